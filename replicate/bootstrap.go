@@ -93,9 +93,9 @@ func (b *bootstrapper) run(ctx context.Context) error {
 		return err
 	}
 	startTime := time.Now()
-	ready := startTime.Add(b.timing.discovery + rand.N(b.timing.discovery/3+1))
+	discoveryEnd := startTime.Add(b.timing.discovery + rand.N(b.timing.discovery/3+1))
 	var reported time.Time
-	var last string
+	var lastWhy string
 	for {
 		changed := b.changed()
 		delay := b.timing.retry
@@ -105,21 +105,22 @@ func (b *bootstrapper) run(ctx context.Context) error {
 		} else if why = advice; why == "" {
 			var created bool
 			var err error
-			created, why, err = b.attempt(ctx, !time.Now().Before(ready))
+			created, why, err = b.attempt(ctx, !time.Now().Before(discoveryEnd))
 			switch {
 			case ctx.Err() != nil || created && err == nil:
 				return nil
 			case err != nil: // for example, a full disk
-				if why = fmt.Sprintf("bootstrap failed and will be retried: %v", err); why != last {
+				if why = fmt.Sprintf("bootstrap failed and will be retried: %v", err); why != lastWhy {
 					b.log.Error("bootstrap failed; will retry", "err", err)
 				}
 			}
 		}
-		if b.setWaitReason != nil && why != last {
+		if b.setWaitReason != nil && why != lastWhy {
 			b.setWaitReason(why)
 		}
-		last = why
-		if now := time.Now(); why != "" && now.Sub(startTime) >= b.timing.report && now.Sub(reported) >= b.timing.report {
+		lastWhy = why
+		now := time.Now()
+		if why != "" && now.Sub(startTime) >= b.timing.report && now.Sub(reported) >= b.timing.report {
 			reported = now
 			b.log.Warn("sidecar has not joined a cluster yet", "waiting", why)
 		}
@@ -143,18 +144,18 @@ func (b *bootstrapper) others() []gossip.Member {
 }
 
 // attempt makes one attempt to bootstrap a cluster. If it does not create one, why is what it is waiting for.
-func (b *bootstrapper) attempt(ctx context.Context, ready bool) (created bool, why string, err error) {
+func (b *bootstrapper) attempt(ctx context.Context, discoveryDone bool) (created bool, why string, err error) {
 	others := b.others()
 	switch {
 	case b.isCreating():
 		return b.create(noAgreementNeeded) // already created, but not yet started
 	case b.arbiter != nil:
-		if !ready {
+		if !discoveryDone {
 			return false, "looking for other sidecars", nil
 		}
 		return b.bootstrapByArbiter(ctx, others)
 	case b.expect > 0:
-		return b.bootstrapByCount(ctx, others, ready)
+		return b.bootstrapByCount(ctx, others, discoveryDone)
 	case len(others) == 0:
 		cause := ""
 		if b.joinError != nil && b.joinError() != "" {
@@ -220,8 +221,8 @@ func (b *bootstrapper) queryAll(ctx context.Context, others []gossip.Member) []q
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			if f, err := b.query(ctx, alive[i].id); err == nil {
-				alive[i].info = &f
+			if info, err := b.query(ctx, alive[i].id); err == nil {
+				alive[i].info = &info
 			}
 		})
 	}
@@ -230,17 +231,19 @@ func (b *bootstrapper) queryAll(ctx context.Context, others []gossip.Member) []q
 }
 
 // findPeerWithState returns a reason to wait if any member has raft state or a cluster ID, and "" otherwise.
-func (b *bootstrapper) findPeerWithState(answers []queryResult) string {
-	for _, a := range answers {
-		if a.info != nil && (a.info.HasState || a.info.ClusterID != (uuid.UUID{})) {
-			return fmt.Sprintf("%s belongs to a cluster; waiting to be added to it", a.id)
+func (b *bootstrapper) findPeerWithState(results []queryResult) string {
+	for _, r := range results {
+		if r.info != nil && (r.info.HasState || r.info.ClusterID != (uuid.UUID{})) {
+			return fmt.Sprintf("%s belongs to a cluster; waiting to be added to it", r.id)
 		}
 	}
 	return ""
 }
 
 // bootstrapByCount implements --bootstrap-expect.
-func (b *bootstrapper) bootstrapByCount(ctx context.Context, others []gossip.Member, ready bool) (created bool, why string, err error) {
+func (b *bootstrapper) bootstrapByCount(
+	ctx context.Context, others []gossip.Member, discoveryDone bool,
+) (created bool, why string, err error) {
 	if why := b.checkBootstrapNode(ctx); why != "" {
 		return false, why, nil
 	}
@@ -256,7 +259,7 @@ func (b *bootstrapper) bootstrapByCount(ctx context.Context, others []gossip.Mem
 	if candidate := b.endorsement(""); candidate != b.node {
 		return false, fmt.Sprintf("%s will bootstrap the cluster because it has the lowest node ID", candidate), nil
 	}
-	if b.join && b.expect == 1 && !ready {
+	if b.join && b.expect == 1 && !discoveryDone {
 		return false, "looking for other sidecars", nil
 	}
 	agreed := func() string { return b.checkAgreement(ctx, others) }
@@ -270,29 +273,30 @@ func (b *bootstrapper) bootstrapByCount(ctx context.Context, others []gossip.Mem
 // checkAgreement returns "" if all live members respond and enough of them endorse this node, and otherwise the reason
 // to wait.
 func (b *bootstrapper) checkAgreement(ctx context.Context, others []gossip.Member) (why string) {
-	answers := b.queryAll(ctx, others)
-	if why := b.findPeerWithState(answers); why != "" {
+	results := b.queryAll(ctx, others)
+	if why := b.findPeerWithState(results); why != "" {
 		return why
 	}
-	empty, endorsing := 1, 1
-	for _, a := range answers {
+	found, endorsing := 1, 1
+	for _, r := range results {
 		switch {
-		case a.info == nil:
-			return fmt.Sprintf("%s is unreachable on its peer port and may have data; make it reachable or stop it", a.id)
-		case a.info.Expect == 0: // it is waiting to be added
+		case r.info == nil:
+			return fmt.Sprintf("%s is unreachable on its peer port and may have data; make it reachable or stop it",
+				r.id)
+		case r.info.Expect == 0: // it is waiting to be added
 			continue
-		case a.info.Expect != b.expect:
+		case r.info.Expect != b.expect:
 			return fmt.Sprintf("%s has --bootstrap-expect %d, but this sidecar has %d; they must be the same",
-				a.id, a.info.Expect, b.expect)
+				r.id, r.info.Expect, b.expect)
 		}
-		empty++
-		if a.info.Leader == b.node {
+		found++
+		if r.info.Leader == b.node {
 			endorsing++
 		}
 	}
 	if endorsing < b.expect {
 		return fmt.Sprintf("found %d of the %d sidecars required by --bootstrap-expect; %d of them agree on which one "+
-			"bootstraps", empty, b.expect, endorsing)
+			"bootstraps", found, b.expect, endorsing)
 	}
 	return ""
 }
@@ -349,13 +353,13 @@ func (b *bootstrapper) checkBootstrapNode(ctx context.Context) (why string) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, b.timing.query)
 	defer cancel()
-	f, err := b.query(ctx, bootstrapNode)
+	info, err := b.query(ctx, bootstrapNode)
 	switch {
 	case err != nil:
 		return fmt.Sprintf("%s bootstrapped or joined a cluster but is unreachable; restart it or another member "+
 			"with its data directory. Only if every member's data is permanently lost, restart all sidecars with "+
 			"empty data directories", bootstrapNode)
-	case f.HasState || f.ClusterID != uuid.Nil:
+	case info.HasState || info.ClusterID != uuid.Nil:
 		return fmt.Sprintf("%s is bootstrapping or belongs to a cluster; waiting to be added to it", bootstrapNode)
 	}
 	b.mu.Lock()
@@ -411,12 +415,15 @@ func (b *bootstrapper) endorsement(bootstrapNode string) string {
 }
 
 // bootstrapByArbiter implements --bootstrap-arbiter.
-func (b *bootstrapper) bootstrapByArbiter(ctx context.Context, others []gossip.Member) (created bool, why string, err error) {
+func (b *bootstrapper) bootstrapByArbiter(
+	ctx context.Context, others []gossip.Member,
+) (created bool, why string, err error) {
 	if why := b.findPeerWithState(b.queryAll(ctx, others)); why != "" {
 		return false, why, nil
 	}
 	present := func(id string) bool {
-		at, found := slices.BinarySearchFunc(others, id, func(m gossip.Member, id string) int { return cmp.Compare(m.ID, id) })
+		byID := func(m gossip.Member, id string) int { return cmp.Compare(m.ID, id) }
+		at, found := slices.BinarySearchFunc(others, id, byID)
 		return found && others[at].Alive()
 	}
 	ask := func(missing string) error {

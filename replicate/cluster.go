@@ -101,5 +101,11 @@ type Security struct {
 }
 
 func (s Security) peerSecurity() peer.Security {
-	return peer.Security{CertFile: s.CertFile, KeyFile: s.KeyFile, CAFile: s.CAFile, Token: s.Token, Insecure: s.Insecure}
+	return peer.Security{
+		CertFile: s.CertFile,
+		KeyFile:  s.KeyFile,
+		CAFile:   s.CAFile,
+		Token:    s.Token,
+		Insecure: s.Insecure,
+	}
 }

@@ -1,5 +1,5 @@
-// Package replicate is a durable, ordered log of records, replicated across sidecars with raft. A record is a partition,
-// a key and a value. Only the coordinator interprets them.
+// Package replicate is a durable, ordered log of records, replicated across sidecars with raft. A record is a
+// partition, a key and a value. Only the coordinator interprets them.
 //
 // # Write path
 //

@@ -77,7 +77,7 @@ func lastEntry(r *raft.Raft) (index, term uint64) {
 
 // campaignIfSoleVoter campaigns immediately if this node is the only voter.
 func (e *elector) campaignIfSoleVoter() {
-	if n, own := countVoters(e.configuration(), e.id); own && n == 1 {
+	if n, isVoter := countVoters(e.configuration(), e.id); isVoter && n == 1 {
 		e.campaign()
 	}
 }

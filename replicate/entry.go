@@ -50,7 +50,8 @@ func (e *Entry) check() error {
 		limit = MaxRecordBytes
 	}
 	if total > limit {
-		return fmt.Errorf("%w: %d bytes in %d records, over the limit of %d", ErrEntryTooLarge, total, len(e.Records), limit)
+		return fmt.Errorf("%w: %d bytes in %d records, over the limit of %d",
+			ErrEntryTooLarge, total, len(e.Records), limit)
 	}
 	return nil
 }

@@ -84,8 +84,11 @@ type replicaInfo struct {
 
 func newInsyncSet(configuration func() raft.Configuration, leadership func() (uint64, bool)) *insyncSet {
 	return &insyncSet{
-		configuration: configuration, leadership: leadership, logger: slog.New(slog.DiscardHandler), advanced: make(chan struct{}, 1),
-		replicas: map[raft.ServerID]*replicaProgress{},
+		configuration: configuration,
+		leadership:    leadership,
+		logger:        slog.New(slog.DiscardHandler),
+		advanced:      make(chan struct{}, 1),
+		replicas:      map[raft.ServerID]*replicaProgress{},
 	}
 }
 
@@ -107,7 +110,13 @@ func (s *insyncSet) resetTerm(term uint64) {
 		s.setMembers(c)
 	}
 	for id, r := range s.replicas {
-		s.replicas[id] = &replicaProgress{sentLast: noIndex, rejoinDelay: r.rejoinDelay, rejoinAt: r.rejoinAt, contact: r.contact, steadySince: r.steadySince}
+		s.replicas[id] = &replicaProgress{
+			sentLast:    noIndex,
+			rejoinDelay: r.rejoinDelay,
+			rejoinAt:    r.rejoinAt,
+			contact:     r.contact,
+			steadySince: r.steadySince,
+		}
 	}
 }
 
@@ -297,7 +306,8 @@ func (s *insyncSet) remove(id raft.ServerID, now time.Time, why string) {
 	r.rejoinDelay = min(max(2*r.rejoinDelay, minRejoinDelay), maxRejoinDelay)
 	r.inSync, r.rejoinAt = false, now.Add(r.rejoinDelay)
 	s.size--
-	s.logger.Info("replica is no longer in sync", "node", id, "term", s.term, "reason", why, "back_after", r.rejoinDelay)
+	s.logger.Info("replica is no longer in sync",
+		"node", id, "term", s.term, "reason", why, "back_after", r.rejoinDelay)
 	s.notify()
 }
 
@@ -356,7 +366,13 @@ func (s *insyncSet) infos() (last uint64, infos []replicaInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, r := range s.replicas {
-		infos = append(infos, replicaInfo{ID: id, Match: r.match, InSync: r.inSync && !s.termEnded, Contact: r.contact, Steady: r.contact.Sub(r.steadySince)})
+		infos = append(infos, replicaInfo{
+			ID:      id,
+			Match:   r.match,
+			InSync:  r.inSync && !s.termEnded,
+			Contact: r.contact,
+			Steady:  r.contact.Sub(r.steadySince),
+		})
 	}
 	slices.SortFunc(infos, func(a, b replicaInfo) int { return cmp.Compare(a.ID, b.ID) })
 	return s.last, infos

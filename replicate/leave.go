@@ -30,7 +30,7 @@ func (l leaver) leave(ctx context.Context) error {
 	if !l.inConfiguration() || !l.hasReplacement() {
 		return nil
 	}
-	announced := l.announce() // the tag is set even if this times out
+	announceErr := l.announce() // the tag is set even if this times out
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
 	for l.inConfiguration() && l.hasReplacement() {
@@ -38,15 +38,15 @@ func (l leaver) leave(ctx context.Context) error {
 		case <-poll.C:
 		case <-ctx.Done():
 			return fmt.Errorf("leave the cluster: no raft leader has removed this sidecar: %w",
-				errors.Join(context.Cause(ctx), announced))
+				errors.Join(context.Cause(ctx), announceErr))
 		}
 	}
 	return nil
 }
 
-// WaitForPeerShutdown keeps a voter available when all replicas are stopping at once, so that active sidecars can shut down cleanly
-// one after another. It returns when no sidecar has been active for a few election timeouts, when this node becomes
-// active, or when ctx is done.
+// WaitForPeerShutdown keeps a voter available when all replicas are stopping at once, so that active sidecars can shut
+// down cleanly one after another. It returns when no sidecar has been active for a few election timeouts, when this
+// node becomes active, or when ctx is done.
 func (n *Node) WaitForPeerShutdown(ctx context.Context) {
 	m := n.membership
 	if m == nil || n.Status().Role != RoleVoter || (leaver{node: n.ID(), members: m.gossip.Members}).hasReplacement() {
@@ -54,12 +54,12 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) {
 	}
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
-	for led := time.Now(); time.Since(led) < peerStopTimeouts*n.config.RaftTimeout; {
+	for lastActive := time.Now(); time.Since(lastActive) < peerStopTimeouts*n.config.RaftTimeout; {
 		if _, active, _ := n.Active(); active == n.ID() {
 			return
 		}
 		if n.HasActive() {
-			led = time.Now()
+			lastActive = time.Now()
 		}
 		select {
 		case <-poll.C:

@@ -30,8 +30,8 @@ func lowestLevel(members []gossip.Member, servers []raft.Server, pushed []string
 		hasReplica := slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == g.ID }) ||
 			len(servers) == 0 && slices.Contains(pushed, g.ID)
 		if g.Tags[gossip.TagRequestedRole] != RoleClient && (g.Alive() || hasReplica) {
-			own, _ := strconv.Atoi(g.Tags[gossip.TagLevel]) // 0 for versions without the tag
-			level = min(level, own)
+			memberLevel, _ := strconv.Atoi(g.Tags[gossip.TagLevel]) // 0 for versions without the tag
+			level = min(level, memberLevel)
 		}
 	}
 	return level

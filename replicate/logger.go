@@ -20,7 +20,11 @@ import (
 const raftLogRepeatInterval = time.Minute
 
 // routineRaftWarnings are logged by raft whenever a replica catches up or leadership is transferred.
-var routineRaftWarnings = []string{"appendEntries rejected, sending older logs", "failed to get previous log", "peer has newer term, stopping replication"}
+var routineRaftWarnings = []string{
+	"appendEntries rejected, sending older logs",
+	"failed to get previous log",
+	"peer has newer term, stopping replication",
+}
 
 // raftLogger adapts slog to hclog.Logger. Raft's info messages, and its routine or repeated warnings and errors, are
 // logged at debug level.
@@ -82,11 +86,16 @@ func isClosedConnError(arg any) bool {
 	return errors.Is(err, net.ErrClosed)
 }
 
+// isRoutine reports whether a raft warning or error also occurs in normal operation.
+func isRoutine(msg string, args []any) bool {
+	return slices.Contains(routineRaftWarnings, msg) || slices.ContainsFunc(args, isClosedConnError)
+}
+
 // Log implements hclog.Logger. Info, Warn and Error call it.
 func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	ctx := context.Background()
 	at := slogLevel(level)
-	if at > slog.LevelDebug && (slices.Contains(routineRaftWarnings, msg) || slices.ContainsFunc(args, isClosedConnError) || l.limiter.suppress(msg, args)) {
+	if at > slog.LevelDebug && (isRoutine(msg, args) || l.limiter.suppress(msg, args)) {
 		at = slog.LevelDebug
 	}
 	if level > hclog.Debug && l.log.Enabled(ctx, at) {
@@ -115,7 +124,8 @@ func (l *raftLogger) ImpliedArgs() []any { return l.args }
 func (l *raftLogger) Name() string       { return l.name }
 
 func (l *raftLogger) With(args ...any) hclog.Logger {
-	return &raftLogger{limiter: l.limiter, log: l.log.With(args...), name: l.name, args: append(l.args[:len(l.args):len(l.args)], args...)}
+	implied := append(l.args[:len(l.args):len(l.args)], args...)
+	return &raftLogger{limiter: l.limiter, log: l.log.With(args...), name: l.name, args: implied}
 }
 
 func (l *raftLogger) Named(name string) hclog.Logger {

@@ -159,8 +159,8 @@ func (n *Node) TrackedMembers() []MemberInfo {
 	}
 	ctx, cancel := context.WithTimeout(n.membership.ctx, queryActiveTimeout)
 	defer cancel()
-	if f, err := n.membership.status.query(ctx, active); err == nil {
-		addReplicaInfo(members, f.Replicas)
+	if info, err := n.membership.status.query(ctx, active); err == nil {
+		addReplicaInfo(members, info.Replicas)
 	}
 	return members
 }
@@ -170,7 +170,14 @@ func (n *Node) Members() []MemberInfo {
 	m := n.membership
 	if m == nil {
 		s := n.Status()
-		return []MemberInfo{{ID: n.ID(), State: gossip.Alive.String(), Role: s.Role, Active: s.Active != "", Tracked: true, InSync: true}}
+		return []MemberInfo{{
+			ID:      n.ID(),
+			State:   gossip.Alive.String(),
+			Role:    s.Role,
+			Active:  s.Active != "",
+			Tracked: true,
+			InSync:  true,
+		}}
 	}
 	_, active, _ := n.Active()
 	if !n.HasActive() { // Active keeps returning the last active node until there is a new one
@@ -181,13 +188,22 @@ func (n *Node) Members() []MemberInfo {
 	m.mu.Unlock()
 	// A forwarder relies on the configuration pushed by the leader, because the tags of dead members are stale.
 	_, _, pushed, _ := m.status.configuration()
-	infos, own := map[string]*MemberInfo{}, m.tags()
+	infos, ownTags := map[string]*MemberInfo{}, m.tags()
 	for _, g := range m.gossip.Members() {
 		infos[g.ID] = &MemberInfo{
-			ID: g.ID, State: g.State.String(), Role: g.Tags[gossip.TagRole], RequestedRole: g.Tags[gossip.TagRequestedRole], Zone: g.Tags[gossip.TagZone], Machine: g.Tags[gossip.TagMachine],
-			Version: g.Tags[gossip.TagVersion], GossipAddr: g.GossipAddr, PeerAddr: g.PeerAddr, Upstream: upstreamOf(g.Tags, own),
+			ID:            g.ID,
+			State:         g.State.String(),
+			Role:          g.Tags[gossip.TagRole],
+			RequestedRole: g.Tags[gossip.TagRequestedRole],
+			Zone:          g.Tags[gossip.TagZone],
+			Machine:       g.Tags[gossip.TagMachine],
+			Version:       g.Tags[gossip.TagVersion],
+			GossipAddr:    g.GossipAddr,
+			PeerAddr:      g.PeerAddr,
+			Upstream:      upstreamOf(g.Tags, ownTags),
 		}
-		if len(configuration.Servers) > 0 || len(pushed) > 0 && !slices.Contains(pushed, g.ID) { // more recent than the tags
+		// The configuration is more recent than the tags.
+		if len(configuration.Servers) > 0 || len(pushed) > 0 && !slices.Contains(pushed, g.ID) {
 			infos[g.ID].Role = RoleForwarder
 		}
 	}

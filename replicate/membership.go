@@ -169,9 +169,9 @@ func (m *membership) load(fresh bool) (removed bool, err error) {
 			return false, fmt.Errorf("parse stored cluster ID: %w", err)
 		}
 	}
-	mark, err := local.Get(removedKey)
-	if err != nil || mark != nil || fresh {
-		return mark != nil, err
+	removedFlag, err := local.Get(removedKey)
+	if err != nil || removedFlag != nil || fresh {
+		return removedFlag != nil, err
 	}
 	// The node may have been killed before it recorded its removal, or before it received the entry that adds it.
 	// Either way, wait for a leader.
@@ -291,7 +291,11 @@ func (m *membership) ensureReplicaStream() (*raftStream, error) {
 	}
 	stream := newRaftStream(m.port, string(n.id), func(from string) { m.raftConnClosed(from) })
 	inner := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: stream, MaxPool: raftPoolSize, Timeout: rpcTimeout, Logger: newRaftLogger(n.log), MsgpackUseNewTimeFormat: true,
+		Stream:                  stream,
+		MaxPool:                 raftPoolSize,
+		Timeout:                 rpcTimeout,
+		Logger:                  newRaftLogger(n.log),
+		MsgpackUseNewTimeFormat: true,
 	})
 	r, err := n.startReplica(inner, m)
 	if err != nil {
@@ -323,7 +327,7 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 	m.mu.Lock()
 	m.stopReconcile()
 	m.stopReconcile = func() {}
-	before := m.reconcileDone
+	previousDone := m.reconcileDone
 	if term == 0 || m.ctx.Err() != nil {
 		m.mu.Unlock()
 		return
@@ -339,8 +343,8 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 	}
 	go func() {
 		defer close(done)
-		if before != nil {
-			<-before
+		if previousDone != nil {
+			<-previousDone
 		}
 		newRoleManager(roleManagerConfig{
 			node: string(m.node.id), maxVoters: m.config.MaxVoters, raft: rolesRaft{r.raft, r, term, m.isStaying},

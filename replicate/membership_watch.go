@@ -58,17 +58,18 @@ func (m *membership) followGossip() {
 // connection after a removal restarts it too. No new configuration arrives in that case, so the end of the grace period
 // triggers another check.
 func (m *membership) followConfiguration() {
-	var settled *replica
+	var pastGrace *replica
 	for {
 		_, index, ids, changed := m.status.configuration()
 		if r := m.node.running.Load(); r != nil && len(ids) > 0 && !slices.Contains(ids, string(m.node.id)) {
-			if in := m.lastIndexAsMember(); in > 0 && index > in || in == 0 && r == settled {
+			memberIndex := m.lastIndexAsMember()
+			if memberIndex > 0 && index > memberIndex || memberIndex == 0 && r == pastGrace {
 				m.stopReplica(r)
 			}
 		}
 		select {
 		case <-changed:
-		case settled = <-m.graceExpired:
+		case pastGrace = <-m.graceExpired:
 		case <-m.ctx.Done():
 			return
 		}
@@ -131,8 +132,10 @@ func roleIn(c raft.Configuration, id raft.ServerID) string {
 }
 
 // memberMatches reports whether gossip knows node and its entry satisfies the predicate.
-func (m *membership) memberMatches(node string, is func(gossip.Member) bool) bool {
-	return slices.ContainsFunc(m.gossip.Members(), func(other gossip.Member) bool { return other.ID == node && is(other) })
+func (m *membership) memberMatches(node string, matches func(gossip.Member) bool) bool {
+	return slices.ContainsFunc(m.gossip.Members(), func(other gossip.Member) bool {
+		return other.ID == node && matches(other)
+	})
 }
 
 // alive reports whether gossip considers node to be running.
@@ -151,14 +154,14 @@ func (m *membership) leaderGone(node string) bool {
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, peer.ProbeTimeout)
 	defer cancel()
-	f, err := m.status.query(ctx, node)
-	return err == nil && f.Leader != node
+	info, err := m.status.query(ctx, node)
+	return err == nil && info.Leader != node
 }
 
 // verifyPeer returns an error unless node responds on its peer port and belongs to this cluster or to none yet.
 func (m *membership) verifyPeer(ctx context.Context, node string) error {
-	f, err := m.status.query(ctx, node)
-	if own := uuid.UUID(m.identity().ClusterID); err == nil && f.ClusterID != own && f.ClusterID != uuid.Nil {
+	info, err := m.status.query(ctx, node)
+	if own := uuid.UUID(m.identity().ClusterID); err == nil && info.ClusterID != own && info.ClusterID != uuid.Nil {
 		return errOtherCluster
 	}
 	return err
@@ -168,8 +171,8 @@ func (m *membership) verifyPeer(ctx context.Context, node string) error {
 func (m *membership) peerHasSpace(node string) bool {
 	ctx, cancel := context.WithTimeout(m.ctx, verifyTimeout)
 	defer cancel()
-	f, err := m.status.query(ctx, node)
-	return err == nil && f.HasSpace
+	info, err := m.status.query(ctx, node)
+	return err == nil && info.HasSpace
 }
 
 // progress returns the replication progress of the other servers. It is meaningful only on the leader.
@@ -230,13 +233,15 @@ func upstreamOf(tags, own map[string]string) string {
 	switch {
 	case prefix == initializingPrefix: // from an earlier version
 		return ""
-	case prefix == own[gossip.TagUpstream] && hash != "" && own[gossip.TagUpstreamHash] != "" && hash != own[gossip.TagUpstreamHash]:
+	case prefix == own[gossip.TagUpstream] && hash != "" &&
+		own[gossip.TagUpstreamHash] != "" && hash != own[gossip.TagUpstreamHash]:
 		return prefix + "#" + hash
 	}
 	return prefix
 }
 
-// SetUpstreamID publishes the ID of this sidecar's upstream cluster. All sidecars in a cluster should have the same one.
+// SetUpstreamID publishes the ID of this sidecar's upstream cluster. All sidecars in a cluster should have the same
+// one.
 func (n *Node) SetUpstreamID(upstream string) {
 	m := n.membership
 	if m == nil {
@@ -261,17 +266,17 @@ type forwardConn struct {
 // reports whether it did.
 func (m *membership) closeMismatchedForward() bool {
 	m.mu.Lock()
-	f := m.forward
+	forward := m.forward
 	m.mu.Unlock()
 	own := m.tags()
 	differs := func(other gossip.Member) bool {
 		theirs := upstreamOf(other.Tags, own)
 		return theirs != "" && theirs != own[gossip.TagUpstream]
 	}
-	if own[gossip.TagUpstream] == "" || f.conn == nil || !m.memberMatches(f.to, differs) {
+	if own[gossip.TagUpstream] == "" || forward.conn == nil || !m.memberMatches(forward.to, differs) {
 		return false
 	}
-	_ = f.conn.Close()
+	_ = forward.conn.Close()
 	return true
 }
 
@@ -320,25 +325,30 @@ func (m *membership) roleLocked() string {
 func (m *membership) info(asker peer.Identity) nodeInfo {
 	<-m.opened
 	m.mu.Lock()
-	f := nodeInfo{ClusterID: m.clusterID, Role: m.roleLocked(), Expect: m.config.BootstrapExpect, Version: m.config.Version}
+	info := nodeInfo{
+		ClusterID: m.clusterID,
+		Role:      m.roleLocked(),
+		Expect:    m.config.BootstrapExpect,
+		Version:   m.config.Version,
+	}
 	m.mu.Unlock()
 	fresh, err := m.node.store.Fresh()
-	f.HasState = err != nil || !fresh
-	f.HasSpace = m.node.store.HasHeadroom()
-	f.Replicas = m.replicas()
+	info.HasState = err != nil || !fresh
+	info.HasSpace = m.node.store.HasHeadroom()
+	info.Replicas = m.replicas()
 	if r := m.node.running.Load(); r != nil {
-		f.Term = r.raft.CurrentTerm()
-		f.LastIndex, f.LastTerm = lastEntry(r.raft)
+		info.Term = r.raft.CurrentTerm()
+		info.LastIndex, info.LastTerm = lastEntry(r.raft)
 		_, id := r.raft.LeaderWithID()
-		f.Leader = string(id)
-	} else if !f.HasState && m.bootstrap != nil {
+		info.Leader = string(id)
+	} else if !info.HasState && m.bootstrap != nil {
 		bootstrapNode := ""
 		if asker.ClusterID != uuid.Nil {
 			bootstrapNode = asker.Node
 		}
-		f.Leader = m.bootstrap.endorsement(bootstrapNode)
+		info.Leader = m.bootstrap.endorsement(bootstrapNode)
 	}
-	return f
+	return info
 }
 
 // replicas returns the status of every replica, or nil if this node is not the leader.
@@ -357,7 +367,9 @@ func (m *membership) replicas() []replicaStatus {
 		if !i.Contact.IsZero() {
 			contact = time.Since(i.Contact).Milliseconds()
 		}
-		replicas = append(replicas, replicaStatus{Node: string(i.ID), Lag: i.lag(last), InSync: i.InSync, Contact: contact})
+		replicas = append(replicas, replicaStatus{
+			Node: string(i.ID), Lag: i.lag(last), InSync: i.InSync, Contact: contact,
+		})
 	}
 	return replicas
 }

@@ -98,10 +98,22 @@ func Open(c Config) (*Node, error) {
 		stop:    make(chan struct{}),
 		ended:   make(chan struct{}),
 	}
-	opt := store.Options{Dir: c.Dir, Fsync: c.Fsync, MinFree: c.MinFree, Quarantine: c.quarantines(), Memory: c.Memory, Files: c.Files, Logger: c.Logger, OnFatal: n.fatal, Dated: c.Dated,
-		OnCompacted: func(took time.Duration) { c.Metrics.Observe(tracing.CompactionTime, took) }}
+	opt := store.Options{
+		Dir:         c.Dir,
+		Fsync:       c.Fsync,
+		MinFree:     c.MinFree,
+		Quarantine:  c.quarantines(),
+		Memory:      c.Memory,
+		Files:       c.Files,
+		Logger:      c.Logger,
+		OnFatal:     n.fatal,
+		Dated:       c.Dated,
+		OnCompacted: func(took time.Duration) { c.Metrics.Observe(tracing.CompactionTime, took) },
+	}
 	if c.Cluster != nil {
-		opt.Space, opt.LocalOnly, opt.Idle = c.Cluster.hooks.space, c.Cluster.RequestedRole == RoleClient, len(c.Cluster.Join) > 0
+		opt.Space = c.Cluster.hooks.space
+		opt.LocalOnly = c.Cluster.RequestedRole == RoleClient
+		opt.Idle = len(c.Cluster.Join) > 0
 	}
 	s, err := store.Open(opt)
 	if err != nil {
@@ -144,7 +156,7 @@ func (n *Node) openStandalone() error {
 		return err
 	}
 	n.running.Store(r)
-	if voters, own := countVoters(r.transport.configuration(), n.id); !own || voters > 1 {
+	if voters, isVoter := countVoters(r.transport.configuration(), n.id); !isVoter || voters > 1 {
 		n.log.Error("cluster member was started standalone and cannot serve group requests", "voters", voters,
 			"hint", "restart it with --gossip and --peer on free ports, "+
 				"or see 'offset-sidecar recover' if the other members are permanently lost")
@@ -159,7 +171,12 @@ func (n *Node) bootstrap(local map[string][]byte) error {
 	if err != nil || !fresh {
 		return err
 	}
-	return n.store.Bootstrap(raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: n.id, Address: raft.ServerAddress(n.id)}}}, 1, local)
+	return n.store.Bootstrap(singleVoter(n.id), 1, local)
+}
+
+// singleVoter returns a raft configuration whose only server is the voter id.
+func singleVoter(id raft.ServerID) raft.Configuration {
+	return raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: id, Address: raft.ServerAddress(id)}}}
 }
 
 // Events returns the channel of log events, in log order. It is closed when the node stops.
@@ -216,8 +233,8 @@ func (n *Node) Local() *store.Local { return n.store.Local() }
 // ID returns the node ID, a UUID kept in the store.
 func (n *Node) ID() string { return string(n.id) }
 
-// ReadBarrier starts a read barrier. It calls done with nil once a quorum has confirmed that this replica was leader in term
-// after the call, and with an error otherwise. With a single voter, done is called synchronously.
+// ReadBarrier starts a read barrier. It calls done with nil once a quorum has confirmed that this replica was leader in
+// term after the call, and with an error otherwise. With a single voter, done is called synchronously.
 func (n *Node) ReadBarrier(term uint64, done func(error)) {
 	r := n.running.Load()
 	if r == nil {

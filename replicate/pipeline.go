@@ -68,7 +68,9 @@ func newPipeline(inner raft.AppendPipeline, t *transport, id raft.ServerID) *pip
 }
 
 // AppendEntries sends the part of a request that was not sent ahead. It blocks while too many requests are in flight.
-func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (p *pipeline) AppendEntries(
+	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	if p.t.hung() {
 		p.t.transferOnHungWrite()
 		return nil, errHung
@@ -122,10 +124,10 @@ func (p *pipeline) unsent(args *raft.AppendEntriesRequest) *raft.AppendEntriesRe
 	return &rest
 }
 
-// send transmits a request. of is the call that its response completes, if any.
-func (p *pipeline) send(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, of *pipelineCall) error {
+// send transmits a request. Its response completes call, which may be nil.
+func (p *pipeline) send(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, call *pipelineCall) error {
 	s := p.t.beginRequest(p.id, args)
-	s.call = of
+	s.call = call
 	p.mu.Lock()
 	p.sent = append(p.sent, s)
 	p.mu.Unlock()
@@ -149,7 +151,8 @@ func (p *pipeline) sendAheadLoop() {
 		select {
 		case args := <-p.aheadQueue:
 			p.sendLock <- struct{}{}
-			if args.Term == p.term && args.PrevLogEntry == p.lastSent && (p.t.faults == nil || p.t.faults.request(p.id) > 0) {
+			if args.Term == p.term && args.PrevLogEntry == p.lastSent &&
+				(p.t.faults == nil || p.t.faults.request(p.id) > 0) {
 				if err := p.send(args, new(raft.AppendEntriesResponse), nil); err != nil {
 					p.rejectAhead(new(raft.AppendEntriesResponse)) // there will be no response
 					p.handleError(args.Term, err)
@@ -201,7 +204,8 @@ func (p *pipeline) handleResponse(f raft.AppendFuture) {
 	if !known {
 		return
 	}
-	err, resp := f.Error(), f.Response() // Raft never checks the error. It treats a response without Success as a failure.
+	// Raft never checks the error. It treats a response without Success as a failure.
+	err, resp := f.Error(), f.Response()
 	switch {
 	case err != nil:
 		p.handleError(s.args.Term, err)

@@ -27,11 +27,18 @@ type raftStream struct {
 
 var _ raft.StreamLayer = (*raftStream)(nil)
 
-// newRaftStream returns the stream layer for one replica. The caller passes incoming connections to deliver. ended is
-// called once for each of them that the peer closes. It runs on the reading goroutine, and must not block or close the
-// connection.
-func newRaftStream(p *peer.Port, node string, ended func(from string)) *raftStream {
-	return &raftStream{port: p, node: node, onPeerClose: ended, incoming: make(chan net.Conn), closed: make(chan struct{}), conns: map[*raftConn]struct{}{}}
+// newRaftStream returns the stream layer for one replica. The caller passes incoming connections to deliver.
+// onPeerClose is called once for each of them that the peer closes. It runs on the reading goroutine, and must not
+// block or close the connection.
+func newRaftStream(p *peer.Port, node string, onPeerClose func(from string)) *raftStream {
+	return &raftStream{
+		port:        p,
+		node:        node,
+		onPeerClose: onPeerClose,
+		incoming:    make(chan net.Conn),
+		closed:      make(chan struct{}),
+		conns:       map[*raftConn]struct{}{},
+	}
 }
 
 // deliver passes an incoming connection to raft. It blocks until raft accepts it, or the stream or connection closes.

@@ -46,26 +46,26 @@ type readBarrier struct {
 // start begins a read barrier and calls done exactly once. The error is nil if this node was leader in term at some
 // point after the call. Otherwise it is ErrNotLeader, delivered no later than when leadership is lost. With a single
 // voter, done is called before start returns. Barriers never wait for the in-sync set.
-func (f *readBarriers) start(term uint64, done func(error)) {
-	if now, leading := f.leadership(); !leading || now != term {
+func (b *readBarriers) start(term uint64, done func(error)) {
+	if current, leading := b.leadership(); !leading || current != term {
 		done(ErrNotLeader)
 		return
 	}
-	if f.soleVoter() {
-		f.finish([]readBarrier{{term: term, done: done}}) // no other node can have been elected
+	if b.soleVoter() {
+		b.finish([]readBarrier{{term: term, done: done}}) // no other node can have been elected
 		return
 	}
-	if !f.enqueue(term, done) {
+	if !b.enqueue(term, done) {
 		done(ErrNotLeader)
 		return
 	}
-	f.sendHeartbeats(term)
+	b.sendHeartbeats(term)
 }
 
 // soleVoter reports whether this node is the only voter.
-func (f *readBarriers) soleVoter() bool {
-	voters, own := countVoters(f.configuration(), f.id)
-	return own && voters == 1
+func (b *readBarriers) soleVoter() bool {
+	voters, isVoter := countVoters(b.configuration(), b.id)
+	return isVoter && voters == 1
 }
 
 // countVoters returns the number of voters in c and whether id is one of them.
@@ -80,65 +80,65 @@ func countVoters(c raft.Configuration, id raft.ServerID) (n int, member bool) {
 }
 
 // enqueue adds a pending barrier. It returns false if term is known to have ended.
-func (f *readBarriers) enqueue(term uint64, done func(error)) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if term <= f.endedTerm {
+func (b *readBarriers) enqueue(term uint64, done func(error)) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if term <= b.endedTerm {
 		return false
 	}
-	f.count.Add(1)
-	f.waiting = append(f.waiting, readBarrier{term: term, stamp: f.clock.Add(1), done: done})
-	if !f.armed {
-		f.armed = true
-		time.AfterFunc(barrierCheckInterval, f.check)
+	b.count.Add(1)
+	b.waiting = append(b.waiting, readBarrier{term: term, stamp: b.clock.Add(1), done: done})
+	if !b.armed {
+		b.armed = true
+		time.AfterFunc(barrierCheckInterval, b.check)
 	}
 	return true
 }
 
 // needsNewer reports whether a pending barrier needs a request newer than stamp.
-func (f *readBarriers) needsNewer(stamp uint64) bool {
-	return f.count.Load() > 0 && f.clock.Load() > stamp
+func (b *readBarriers) needsNewer(stamp uint64) bool {
+	return b.count.Load() > 0 && b.clock.Load() > stamp
 }
 
 // acked records that a replica accepted a request of term that was sent at stamp.
-func (f *readBarriers) acked(id raft.ServerID, term, stamp uint64) {
+func (b *readBarriers) acked(id raft.ServerID, term, stamp uint64) {
 	// count is incremented before clock, so if the request is newer than a pending barrier, count is nonzero here.
-	if f.count.Load() == 0 {
+	if b.count.Load() == 0 {
 		return
 	}
-	f.mu.Lock()
-	complete := f.recordAck(id, term, stamp)
-	f.mu.Unlock()
-	f.finish(complete)
+	b.mu.Lock()
+	complete := b.recordAck(id, term, stamp)
+	b.mu.Unlock()
+	b.finish(complete)
 }
 
 // recordAck records an acknowledgement and returns the barriers that it completes.
-func (f *readBarriers) recordAck(id raft.ServerID, term, stamp uint64) []readBarrier {
-	if term < f.term {
+func (b *readBarriers) recordAck(id raft.ServerID, term, stamp uint64) []readBarrier {
+	if term < b.term {
 		return nil
 	}
-	if term > f.term || f.ackedStamp == nil {
-		f.term, f.ackedStamp = term, map[raft.ServerID]uint64{}
+	if term > b.term || b.ackedStamp == nil {
+		b.term, b.ackedStamp = term, map[raft.ServerID]uint64{}
 	}
-	if stamp <= f.ackedStamp[id] {
+	if stamp <= b.ackedStamp[id] {
 		return nil
 	}
-	f.ackedStamp[id] = stamp
-	return f.takeComplete()
+	b.ackedStamp[id] = stamp
+	return b.takeComplete()
 }
 
 // takeComplete removes and returns the barriers acknowledged by a majority of the latest configuration.
-func (f *readBarriers) takeComplete() []readBarrier {
-	c := f.configuration()
+func (b *readBarriers) takeComplete() []readBarrier {
+	c := b.configuration()
 	n, _ := countVoters(c, "")
-	return f.take(func(w *readBarrier) bool { return f.countAcks(c, w) > n/2 })
+	return b.take(func(w *readBarrier) bool { return b.countAcks(c, w) > n/2 })
 }
 
 // countAcks returns the number of voters that acknowledged a request sent after w started. This node counts if it is a
 // voter: finish checks the term again, and terms never decrease.
-func (f *readBarriers) countAcks(c raft.Configuration, w *readBarrier) (n int) {
+func (b *readBarriers) countAcks(c raft.Configuration, w *readBarrier) (n int) {
 	for _, s := range c.Servers {
-		if s.Suffrage == raft.Voter && (s.ID == f.id || f.term == w.term && f.ackedStamp[s.ID] >= w.stamp) {
+		if s.Suffrage == raft.Voter && (s.ID == b.id || b.term == w.term && b.ackedStamp[s.ID] >= w.stamp) {
 			n++
 		}
 	}
@@ -146,27 +146,27 @@ func (f *readBarriers) countAcks(c raft.Configuration, w *readBarrier) (n int) {
 }
 
 // take removes and returns the pending barriers for which the predicate is true.
-func (f *readBarriers) take(which func(*readBarrier) bool) (taken []readBarrier) {
-	kept := f.waiting[:0]
-	for i := range f.waiting {
-		if which(&f.waiting[i]) {
-			taken = append(taken, f.waiting[i])
+func (b *readBarriers) take(matches func(*readBarrier) bool) (taken []readBarrier) {
+	kept := b.waiting[:0]
+	for i := range b.waiting {
+		if matches(&b.waiting[i]) {
+			taken = append(taken, b.waiting[i])
 		} else {
-			kept = append(kept, f.waiting[i])
+			kept = append(kept, b.waiting[i])
 		}
 	}
-	clear(f.waiting[len(kept):])
-	f.waiting = kept
-	f.count.Add(-int64(len(taken)))
+	clear(b.waiting[len(kept):])
+	b.waiting = kept
+	b.count.Add(-int64(len(taken)))
 	return taken
 }
 
 // finish runs the callbacks of barriers that reached a quorum. The caller must not hold mu.
-func (f *readBarriers) finish(complete []readBarrier) {
+func (b *readBarriers) finish(complete []readBarrier) {
 	if len(complete) == 0 {
 		return
 	}
-	term, leading := f.leadership()
+	term, leading := b.leadership()
 	for _, w := range complete {
 		if leading && term == w.term {
 			w.done(nil)
@@ -177,11 +177,11 @@ func (f *readBarriers) finish(complete []readBarrier) {
 }
 
 // endTerm fails all pending and future barriers of term and earlier terms.
-func (f *readBarriers) endTerm(term uint64) {
-	f.mu.Lock()
-	f.endedTerm = max(f.endedTerm, term)
-	failed := f.take(func(w *readBarrier) bool { return w.term <= term })
-	f.mu.Unlock()
+func (b *readBarriers) endTerm(term uint64) {
+	b.mu.Lock()
+	b.endedTerm = max(b.endedTerm, term)
+	failed := b.take(func(w *readBarrier) bool { return w.term <= term })
+	b.mu.Unlock()
 	for _, w := range failed {
 		w.done(ErrNotLeader)
 	}
@@ -190,18 +190,18 @@ func (f *readBarriers) endTerm(term uint64) {
 // check resolves barriers that no response will resolve. It fails them if raft stepped down because its lease expired,
 // or if the local log write is stuck, in which case another leader is being elected. It completes them if removing an
 // unresponsive voter has left a quorum among the rest.
-func (f *readBarriers) check() {
-	term, leading := f.leadership()
-	hung := f.hung()
-	f.mu.Lock()
-	failed := f.take(func(w *readBarrier) bool { return hung || !leading || w.term != term })
-	complete := f.takeComplete()
-	if f.armed = len(f.waiting) > 0; f.armed {
-		time.AfterFunc(barrierCheckInterval, f.check)
+func (b *readBarriers) check() {
+	term, leading := b.leadership()
+	hung := b.hung()
+	b.mu.Lock()
+	failed := b.take(func(w *readBarrier) bool { return hung || !leading || w.term != term })
+	complete := b.takeComplete()
+	if b.armed = len(b.waiting) > 0; b.armed {
+		time.AfterFunc(barrierCheckInterval, b.check)
 	}
-	f.mu.Unlock()
+	b.mu.Unlock()
 	for _, w := range failed {
 		w.done(ErrNotLeader)
 	}
-	f.finish(complete)
+	b.finish(complete)
 }

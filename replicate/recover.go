@@ -66,18 +66,20 @@ func Recover(dir string, agree func(Survivor) error) error {
 			return err
 		}
 		if found.LastIndex == 0 {
-			return fmt.Errorf("data directory %s has no cluster state to recover; choose another sidecar's directory", dir)
+			return fmt.Errorf("data directory %s has no cluster state to recover; choose another sidecar's directory",
+				dir)
 		}
 		if err := agree(found); err != nil {
 			return err
 		}
 		id := raft.ServerID(found.NodeID)
-		alone := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: id, Address: raft.ServerAddress(id)}}}
+
 		lost, err := uuid.Parse(found.ClusterID)
 		if err != nil { // the replica never learned the cluster ID
 			lost = uuid.New()
 		}
-		if _, _, err := s.ForceMembership(alone, map[string][]byte{clusterIDKey: []byte(nextClusterID(lost).String()), removedKey: nil}); err != nil {
+		local := map[string][]byte{clusterIDKey: []byte(nextClusterID(lost).String()), removedKey: nil}
+		if _, _, err := s.ForceMembership(singleVoter(id), local); err != nil {
 			return fmt.Errorf("recover data directory %s: %w", dir, err)
 		}
 		return nil
@@ -124,7 +126,8 @@ func inspectStore(dir string, s *store.Store) (Survivor, error) {
 	}
 	found.ConfigurationIndex = index
 	for _, server := range c.Servers {
-		found.Servers = append(found.Servers, SurvivorServer{ID: string(server.ID), Voter: server.Suffrage == raft.Voter})
+		isVoter := server.Suffrage == raft.Voter
+		found.Servers = append(found.Servers, SurvivorServer{ID: string(server.ID), Voter: isVoter})
 	}
 	return found, nil
 }

@@ -38,7 +38,7 @@ type replica struct {
 	electionTimeout time.Duration
 	send            func(Event) bool // emits an event; returns false if the node is closing
 	entries         <-chan Entry
-	onLeadership    func(r *replica, term uint64) // called with the term on activation and 0 on deactivation; may be nil
+	onLeadership    func(r *replica, term uint64) // called with the term on activation, 0 on deactivation; may be nil
 	hasSpace        func(node string) bool        // asks a voter whether it has free disk space
 
 	inFlight    chan pendingEntry
@@ -88,17 +88,18 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	if n.config.Acks == AcksAll {
 		r.fsm.isStored = r.transport.insync.allStored
 	}
-	var inLog raft.LogStore = n.store.RaftLog()
+	var logStore raft.LogStore = n.store.RaftLog()
 	if m != nil {
 		r.transport.faults, r.transferWait = m.config.hooks.faults, m.config.hooks.transferWait
 		if m.config.hooks.log != nil {
-			inLog = m.config.hooks.log(inLog)
+			logStore = m.config.hooks.log(logStore)
 		}
 	}
-	log := r.transport.watchLog(inLog)
+	log := r.transport.watchLog(logStore)
 	r.transport.log.metrics = n.config.Metrics
 	var err error
-	r.raft, err = raft.NewRaft(raftConfig(n.config, n.id), r.fsm, log, n.store.Stable(), n.store.Snapshots(), r.transport)
+	config := raftConfig(n.config, n.id)
+	r.raft, err = raft.NewRaft(config, r.fsm, log, n.store.Stable(), n.store.Snapshots(), r.transport)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start raft: %w", err), r.transport.Close())
 	}
@@ -223,8 +224,8 @@ func (r *replica) leadershipLoop() {
 }
 
 func (r *replica) isLeaderIn(term uint64) bool {
-	now, leading := r.leadership()
-	return leading && now == term
+	current, leading := r.leadership()
+	return leading && current == term
 }
 
 // sleep waits for d. It returns false if the replica shuts down first.
@@ -259,7 +260,7 @@ func (r *replica) syncLeadership(active uint64) uint64 {
 		// The barrier passes through the fsm, so all earlier entries have been emitted when it returns.
 		if err := r.raft.Barrier(0).Error(); err != nil {
 			r.log.Debug("barrier failed", "term", term, "err", err)
-			if now, still := r.leadership(); !still || now == term {
+			if current, stillLeading := r.leadership(); !stillLeading || current == term {
 				return active
 			}
 			continue
@@ -267,7 +268,7 @@ func (r *replica) syncLeadership(active uint64) uint64 {
 		if r.fsm.stopped.Load() {
 			return maxTerm // the fsm has stopped applying, so the barrier proves nothing
 		}
-		if now, still := r.leadership(); !still || now != term {
+		if current, stillLeading := r.leadership(); !stillLeading || current != term {
 			continue
 		}
 		if !r.send(Event{Kind: Active, Term: term}) {

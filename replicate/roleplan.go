@@ -37,7 +37,7 @@ type roleNode struct {
 	steady       time.Duration // how long it has kept responding within the leader lease
 
 	anchor, spot                     bool   // --role anchor, --spot
-	revision, zone, machine, version string //
+	revision, zone, machine, version string // from its gossip tags
 	upstream                         string // its upstream cluster; empty if not yet known
 	started                          int64  // process start time, by its own clock
 	// Set by prepare: whether the node has the newest revision, and the voters' scores with it (see scoreWith).
@@ -74,13 +74,22 @@ type roleTiming struct {
 	unreachable     time.Duration // how long a server that is alive in gossip may be out of raft contact
 	exclusion       time.Duration // how long an unreachable standby is excluded
 	minExclusion    time.Duration // first exclusion after a failed verification; doubles up to exclusion
-	transferBackoff time.Duration // delay after a failed leadership transfer, during which commits proceed; doubles each time
+	transferBackoff time.Duration // delay after a failed leadership transfer, to let commits through; doubles
 }
 
 // With these defaults, a new cluster waits only for its standbys to catch up.
 var defaultRoleTiming = roleTiming{
-	stable: 10 * time.Second, steady: time.Second, replacement: 2 * time.Second, dead: 5 * time.Second, deadUnreplaced: 30 * time.Second,
-	absent: 2 * time.Second, leaveGrace: 2 * time.Second, unreachable: 15 * time.Second, exclusion: time.Minute, minExclusion: 5 * time.Second, transferBackoff: 500 * time.Millisecond,
+	stable:          10 * time.Second,
+	steady:          time.Second,
+	replacement:     2 * time.Second,
+	dead:            5 * time.Second,
+	deadUnreplaced:  30 * time.Second,
+	absent:          2 * time.Second,
+	leaveGrace:      2 * time.Second,
+	unreachable:     15 * time.Second,
+	exclusion:       time.Minute,
+	minExclusion:    5 * time.Second,
+	transferBackoff: 500 * time.Millisecond,
 }
 
 // Limits of a configuration.
@@ -154,9 +163,9 @@ func (v *roleView) deadFor(n *roleNode) time.Duration {
 
 func (v *roleView) age(since time.Time) time.Duration { return v.now.Sub(since) }
 
-func (v *roleView) filter(role nodeRole, is func(*roleNode) bool) (found []*roleNode) {
+func (v *roleView) filter(role nodeRole, matches func(*roleNode) bool) (found []*roleNode) {
 	for _, n := range v.nodes {
-		if n.role == role && (is == nil || is(n)) {
+		if n.role == role && (matches == nil || matches(n)) {
 			found = append(found, n)
 		}
 	}
@@ -194,14 +203,24 @@ func votersFor(n, maxVoters int) int {
 //
 // plan never returns a change that would leave the responsive voters without a majority.
 func (v *roleView) plan() roleChange {
-	self, there := v.find(v.self)
-	if !there || self.role != voter || !v.hasQuorumAfter(noChange, "") {
+	self, ok := v.find(v.self)
+	if !ok || self.role != voter || !v.hasQuorumAfter(noChange, "") {
 		return roleChange{}
 	}
 	if v.countStaying() == 0 {
 		return roleChange{} // everyone is leaving, so keep the configuration
 	}
-	rules := []func() roleChange{v.planLeaderExit, v.planUpstream, v.planLostStandby, v.planLeavingVoter, v.planDeadVoter, v.planGrowth, v.planShrink, v.planStandbys, v.planRebalance}
+	rules := []func() roleChange{
+		v.planLeaderExit,
+		v.planUpstream,
+		v.planLostStandby,
+		v.planLeavingVoter,
+		v.planDeadVoter,
+		v.planGrowth,
+		v.planShrink,
+		v.planStandbys,
+		v.planRebalance,
+	}
 	for i, rule := range rules {
 		if i > 0 && v.leaving(self) {
 			break // leave the rest to the next leader
@@ -308,7 +327,12 @@ func (v *roleView) planLeaderExit() roleChange {
 func (v *roleView) pickTransferee(transferees []*roleNode) string {
 	self, _ := v.find(v.self)
 	return slices.MaxFunc(transferees, func(a, b *roleNode) int {
-		return cmp.Or(boolCompare(a.upstream == self.upstream, b.upstream == self.upstream), boolCompare(a.ready, b.ready), cmp.Compare(a.match, b.match), cmp.Compare(b.id, a.id))
+		return cmp.Or(
+			boolCompare(a.upstream == self.upstream, b.upstream == self.upstream),
+			boolCompare(a.ready, b.ready),
+			cmp.Compare(a.match, b.match),
+			cmp.Compare(b.id, a.id),
+		)
 	}).id
 }
 
@@ -328,8 +352,11 @@ func (v *roleView) planUpstream() roleChange {
 			}
 		}
 		if transferee.upstream != "" && transferee.upstream != self.upstream && same > len(voters)/2 {
-			transferees := v.filter(voter, func(n *roleNode) bool { return v.staying(n) && n.upstream == transferee.upstream })
-			return roleChange{kind: transferLeadership, id: v.pickTransferee(transferees), why: "most voters use a different upstream cluster"}
+			transferees := v.filter(voter, func(n *roleNode) bool {
+				return v.staying(n) && n.upstream == transferee.upstream
+			})
+			to := v.pickTransferee(transferees)
+			return roleChange{kind: transferLeadership, id: to, why: "most voters use a different upstream cluster"}
 		}
 	}
 	return roleChange{}
@@ -337,13 +364,14 @@ func (v *roleView) planUpstream() roleChange {
 
 // planLostStandby removes standbys that have left, died or become unreachable.
 func (v *roleView) planLostStandby() roleChange {
-	idle := v.eligibleForwarders()
+	forwarders := v.eligibleForwarders()
 	for _, n := range v.filter(standby, nil) {
 		switch {
 		case v.leaving(n):
 			return roleChange{kind: removeServer, id: n.id, why: "standby is leaving"}
-		case v.unreachable(n) && len(idle) > 0:
-			return roleChange{kind: removeServer, id: n.id, why: "standby is unreachable", newcomer: slices.MinFunc(idle, v.standbyPreference)}
+		case v.unreachable(n) && len(forwarders) > 0:
+			newcomer := slices.MinFunc(forwarders, v.standbyPreference)
+			return roleChange{kind: removeServer, id: n.id, why: "standby is unreachable", newcomer: newcomer}
 		case v.live(n):
 		case n.state == 0 && v.age(n.since) >= v.timing.absent:
 			return roleChange{kind: removeServer, id: n.id, why: "standby is unknown to gossip"}
@@ -361,7 +389,11 @@ func (v *roleView) planLeavingVoter() roleChange {
 		return roleChange{}
 	}
 	leaver := slices.MinFunc(leavers, func(a, b *roleNode) int {
-		return cmp.Or(boolCompare(b.state == gossip.Left, a.state == gossip.Left), a.since.Compare(b.since), cmp.Compare(a.id, b.id))
+		return cmp.Or(
+			boolCompare(b.state == gossip.Left, a.state == gossip.Left),
+			a.since.Compare(b.since),
+			cmp.Compare(a.id, b.id),
+		)
 	})
 	if len(v.filter(voter, v.staying)) < v.targetVoters() && len(v.filter(voter, nil)) <= v.targetVoters() {
 		if ready := v.candidates(0); len(ready) > 0 {
@@ -395,12 +427,13 @@ func (v *roleView) planDeadVoter() roleChange {
 	first := slices.MinFunc(dead, func(a, b *roleNode) int {
 		return cmp.Or(cmp.Compare(v.deadFor(b), v.deadFor(a)), cmp.Compare(a.id, b.id))
 	})
-	age, left := v.deadFor(first), len(v.filter(voter, nil))-1
-	odd := left%2 == 1
-	if age >= v.timing.dead && (odd && left >= v.minVoters() || len(v.candidates(v.timing.replacement)) > 0) {
+	age, remaining := v.deadFor(first), len(v.filter(voter, nil))-1
+	odd := remaining%2 == 1
+	if age >= v.timing.dead && (odd && remaining >= v.minVoters() || len(v.candidates(v.timing.replacement)) > 0) {
 		return roleChange{kind: demote, id: first.id, why: "replacing a failed voter"}
 	}
-	if age >= v.timing.deadUnreplaced && left >= v.minVoters() && (left >= v.targetVoters() || len(dead) > 1) {
+	if age >= v.timing.deadUnreplaced && remaining >= v.minVoters() &&
+		(remaining >= v.targetVoters() || len(dead) > 1) {
 		return roleChange{kind: demote, id: first.id, why: "voter is down"}
 	}
 	return roleChange{}
@@ -443,8 +476,14 @@ func (v *roleView) planShrink() roleChange {
 		return roleChange{}
 	}
 	worst := slices.MaxFunc(others, func(a, b *roleNode) int {
-		return cmp.Or(scoreOf(without(voters, a.id)).compare(scoreOf(without(voters, b.id))), boolCompare(!a.ready, !b.ready),
-			boolCompare(!a.currentRevision, !b.currentRevision), compareVersions(b.version, a.version), cmp.Compare(b.match, a.match), cmp.Compare(a.id, b.id))
+		return cmp.Or(
+			scoreOf(without(voters, a.id)).compare(scoreOf(without(voters, b.id))),
+			boolCompare(!a.ready, !b.ready),
+			boolCompare(!a.currentRevision, !b.currentRevision),
+			compareVersions(b.version, a.version),
+			cmp.Compare(b.match, a.match),
+			cmp.Compare(a.id, b.id),
+		)
 	})
 	return roleChange{kind: demote, id: worst.id, why: "too many voters"}
 }
@@ -459,8 +498,8 @@ func (v *roleView) planStandbys() roleChange {
 	if len(standbys) == maxStandbys {
 		return roleChange{}
 	}
-	if idle := v.eligibleForwarders(); len(idle) > 0 {
-		best := slices.MinFunc(idle, v.standbyPreference)
+	if forwarders := v.eligibleForwarders(); len(forwarders) > 0 {
+		best := slices.MinFunc(forwarders, v.standbyPreference)
 		return roleChange{kind: addStandby, id: best.id, why: "too few standbys", newcomer: best}
 	}
 	return roleChange{}
@@ -478,18 +517,20 @@ func (v *roleView) planRebalance() roleChange {
 	if len(voters) != v.targetVoters() || len(v.filter(voter, v.staying)) != len(voters) {
 		return roleChange{}
 	}
-	now := scoreOf(voters)
-	better := func(n *roleNode) bool { return n.score.compare(now) > 0 }
+	score := scoreOf(voters)
+	better := func(n *roleNode) bool { return n.score.compare(score) > 0 }
 	for _, n := range v.candidates(v.timing.stable) {
 		if !better(n) {
 			continue
 		}
 		others := without(voters, v.self)
-		if !slices.ContainsFunc(others, func(out *roleNode) bool { return scoreOf(append(without(voters, out.id), n)).compare(now) > 0 }) {
+		canReplace := func(out *roleNode) bool { return scoreOf(append(without(voters, out.id), n)).compare(score) > 0 }
+		if !slices.ContainsFunc(others, canReplace) {
 			if len(others) == 0 || v.failedTransfers >= maxTransferAttempts || v.now.Before(v.nextTransfer) {
 				continue
 			}
-			return roleChange{kind: transferLeadership, id: v.pickTransferee(others), why: "better voter candidate must replace the leader"}
+			to := v.pickTransferee(others)
+			return roleChange{kind: transferLeadership, id: to, why: "better voter candidate must replace the leader"}
 		}
 		return roleChange{kind: promote, id: n.id, why: "better placement (anchor, zone, machine or non-spot)"}
 	}
@@ -497,14 +538,15 @@ func (v *roleView) planRebalance() roleChange {
 	if len(standbys) < maxStandbys || slices.ContainsFunc(standbys, better) {
 		return roleChange{}
 	}
-	idle := v.eligibleForwarders()
-	if len(idle) == 0 {
+	forwarders := v.eligibleForwarders()
+	if len(forwarders) == 0 {
 		return roleChange{}
 	}
 	// Consider only the forwarder that would be added next. Otherwise two nodes could keep replacing each other.
-	best, worst := slices.MinFunc(idle, v.standbyPreference), slices.MaxFunc(standbys, v.preference)
+	best, worst := slices.MinFunc(forwarders, v.standbyPreference), slices.MaxFunc(standbys, v.preference)
 	if better(best) && v.preference(best, worst) < 0 && v.age(best.since) >= v.timing.stable {
-		return roleChange{kind: removeServer, id: worst.id, why: "making way for a better voter candidate", newcomer: best}
+		why := "making way for a better voter candidate"
+		return roleChange{kind: removeServer, id: worst.id, why: why, newcomer: best}
 	}
 	return roleChange{}
 }
@@ -521,8 +563,15 @@ func (v *roleView) candidates(stable time.Duration) []*roleNode {
 // preference orders nodes from best voter to worst. It prefers anchors, then the newest revision, the best
 // placementScore, the newest version (older ones are about to be replaced), and finally the longest-standing member.
 func (v *roleView) preference(a, b *roleNode) int {
-	return cmp.Or(boolCompare(b.anchor, a.anchor), boolCompare(b.currentRevision, a.currentRevision), b.score.compare(a.score), b.scoreAdded.compare(a.scoreAdded),
-		compareVersions(b.version, a.version), a.since.Compare(b.since), cmp.Compare(a.id, b.id))
+	return cmp.Or(
+		boolCompare(b.anchor, a.anchor),
+		boolCompare(b.currentRevision, a.currentRevision),
+		b.score.compare(a.score),
+		b.scoreAdded.compare(a.scoreAdded),
+		compareVersions(b.version, a.version),
+		a.since.Compare(b.since),
+		cmp.Compare(a.id, b.id),
+	)
 }
 
 // standbyPreference orders forwarders from best standby to worst. Those that never failed verification come first, so
@@ -539,7 +588,12 @@ type placementScore struct {
 }
 
 func (w placementScore) compare(o placementScore) int {
-	return cmp.Or(cmp.Compare(w.anchors, o.anchors), cmp.Compare(w.zones, o.zones), cmp.Compare(w.machines, o.machines), cmp.Compare(w.nonSpot, o.nonSpot))
+	return cmp.Or(
+		cmp.Compare(w.anchors, o.anchors),
+		cmp.Compare(w.zones, o.zones),
+		cmp.Compare(w.machines, o.machines),
+		cmp.Compare(w.nonSpot, o.nonSpot),
+	)
 }
 
 func scoreOf(voters []*roleNode) (w placementScore) {
@@ -561,13 +615,13 @@ func scoreOf(voters []*roleNode) (w placementScore) {
 	return w
 }
 
-// scoreWith returns two scores for making n a voter. onTop is the score with n added. best is the highest score with n
-// replacing another voter, or equal to onTop if more voters are wanted.
-func scoreWith(voters []*roleNode, n *roleNode, wanted int) (best, onTop placementScore) {
+// scoreWith returns two scores for making n a voter. added is the score with n added. best is the highest score with n
+// replacing another voter, or equal to added if more voters are wanted.
+func scoreWith(voters []*roleNode, n *roleNode, wanted int) (best, added placementScore) {
 	voters = append(without(voters, n.id), n)
-	onTop = scoreOf(voters)
+	added = scoreOf(voters)
 	if len(voters) <= wanted {
-		return onTop, onTop
+		return added, added
 	}
 	last := len(voters) - 1
 	for i := range last {
@@ -577,7 +631,7 @@ func scoreWith(voters []*roleNode, n *roleNode, wanted int) (best, onTop placeme
 		}
 		voters[i], voters[last] = voters[last], voters[i]
 	}
-	return best, onTop
+	return best, added
 }
 
 // without returns a copy of nodes without id.

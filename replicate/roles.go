@@ -96,10 +96,12 @@ func newRoleManager(c roleManagerConfig) *roleManager {
 // changes, which is harmless.
 func (r *roleManager) reconcileRoles(ctx context.Context) {
 	r.mu.Lock()
-	r.contacts, r.exclusions, r.started, r.failedTransfers = map[string]contactState{}, map[string]exclusion{}, time.Now(), 0
+	r.contacts, r.exclusions = map[string]contactState{}, map[string]exclusion{}
+	r.started, r.failedTransfers = time.Now(), 0
 	r.mu.Unlock()
 	r.health.Store(nil)
-	pilot := autopilot.New(autopilotRaft{r}, autopilotDelegate{r}, autopilot.WithPromoter(promoter{r}), autopilot.WithLogger(hclog.NewNullLogger()),
+	pilot := autopilot.New(autopilotRaft{r}, autopilotDelegate{r},
+		autopilot.WithPromoter(promoter{r}), autopilot.WithLogger(hclog.NewNullLogger()),
 		autopilot.WithUpdateInterval(healthInterval), autopilot.WithReconcileInterval(promoteInterval))
 	pilot.Start(ctx)
 	defer func() { <-pilot.Stop() }()
@@ -211,35 +213,50 @@ func (r *roleManager) apply(kind changeKind, id string) error {
 func (r *roleManager) observe(now time.Time) (index uint64, v roleView) {
 	index, configuration := r.configuration()
 	progress, health := r.progress(), r.health.Load()
-	v = roleView{self: r.node, maxVoters: r.maxVoters, now: now, timing: r.timing, failedTransfers: r.failedTransfers, nextTransfer: r.nextTransfer}
+	v = roleView{
+		self:            r.node,
+		maxVoters:       r.maxVoters,
+		now:             now,
+		timing:          r.timing,
+		failedTransfers: r.failedTransfers,
+		nextTransfer:    r.nextTransfer,
+	}
 	servers := map[string]raft.ServerSuffrage{}
 	for _, s := range configuration.Servers {
 		servers[string(s.ID)] = s.Suffrage
 	}
 	for id := range r.contacts {
-		if _, there := servers[id]; !there {
+		if _, ok := servers[id]; !ok {
 			delete(r.contacts, id)
 		}
 	}
 	members := r.members()
-	var own map[string]string
+	var ownTags map[string]string
 	if i := slices.IndexFunc(members, func(m gossip.Member) bool { return m.ID == r.node }); i >= 0 {
-		own = members[i].Tags
+		ownTags = members[i].Tags
 	}
 	for _, m := range members {
 		if m.Tags[gossip.TagRequestedRole] == RoleClient {
 			continue
 		}
 		n := &roleNode{
-			id: m.ID, process: m.Name, state: m.State, since: m.Since, started: m.Started(),
-			anchor: m.Tags[gossip.TagRequestedRole] == RoleAnchor, spot: m.Tags[gossip.TagSpot] != "",
-			revision: m.Tags[gossip.TagRevision], zone: m.Tags[gossip.TagZone], machine: m.Tags[gossip.TagMachine], version: m.Tags[gossip.TagVersion],
-			upstream: upstreamOf(m.Tags, own),
+			id:       m.ID,
+			process:  m.Name,
+			state:    m.State,
+			since:    m.Since,
+			started:  m.Started(),
+			anchor:   m.Tags[gossip.TagRequestedRole] == RoleAnchor,
+			spot:     m.Tags[gossip.TagSpot] != "",
+			revision: m.Tags[gossip.TagRevision],
+			zone:     m.Tags[gossip.TagZone],
+			machine:  m.Tags[gossip.TagMachine],
+			version:  m.Tags[gossip.TagVersion],
+			upstream: upstreamOf(m.Tags, ownTags),
 		}
 		if b := r.exclusions[m.ID]; b.process == m.Name {
 			n.excluded, n.backoff = now.Before(b.until), b.backoff
 		}
-		if suffrage, there := servers[m.ID]; there {
+		if suffrage, ok := servers[m.ID]; ok {
 			r.observeServer(n, suffrage, progress[m.ID], health, now)
 			delete(servers, m.ID)
 		}
@@ -255,13 +272,15 @@ func (r *roleManager) observe(now time.Time) (index uint64, v roleView) {
 }
 
 // observeServer fills in the fields of n that apply to servers in the configuration.
-func (r *roleManager) observeServer(n *roleNode, suffrage raft.ServerSuffrage, p peerProgress, health *autopilot.State, now time.Time) {
+func (r *roleManager) observeServer(
+	n *roleNode, suffrage raft.ServerSuffrage, p peerProgress, health *autopilot.State, now time.Time,
+) {
 	n.role = standby
 	if suffrage == raft.Voter {
 		n.role = voter
 	}
-	s, there := r.contacts[n.id]
-	if contact := !p.contact.IsZero() && now.Sub(p.contact) <= maxContact; !there || contact != s.contact {
+	s, ok := r.contacts[n.id]
+	if contact := !p.contact.IsZero() && now.Sub(p.contact) <= maxContact; !ok || contact != s.contact {
 		s.contact, s.since = contact, now
 	}
 	if n.state != 0 {
@@ -342,7 +361,9 @@ func (h autopilotDelegate) AutopilotConfig() *autopilot.Config {
 func (h autopilotDelegate) NotifyState(s *autopilot.State) { h.r.health.Store(s) }
 
 // FetchServerStats derives the stats from replication progress, without contacting the servers.
-func (h autopilotDelegate) FetchServerStats(_ context.Context, servers map[raft.ServerID]*autopilot.Server) map[raft.ServerID]*autopilot.ServerStats {
+func (h autopilotDelegate) FetchServerStats(
+	_ context.Context, servers map[raft.ServerID]*autopilot.Server,
+) map[raft.ServerID]*autopilot.ServerStats {
 	last := h.r.raft.LastIndex()
 	term, _ := strconv.ParseUint(h.r.raft.Stats()["last_log_term"], 10, 64)
 	progress, now := h.r.progress(), time.Now()
@@ -374,8 +395,14 @@ func (h autopilotDelegate) KnownServers() map[raft.ServerID]*autopilot.Server {
 			status = autopilot.NodeFailed
 		}
 		known[raft.ServerID(m.ID)] = &autopilot.Server{
-			ID: raft.ServerID(m.ID), Name: m.Name, Address: raft.ServerAddress(m.ID), NodeStatus: status, Version: m.Tags[gossip.TagVersion],
-			Meta: m.Tags, RaftVersion: int(raft.ProtocolVersionMax), IsLeader: m.ID == h.r.node,
+			ID:          raft.ServerID(m.ID),
+			Name:        m.Name,
+			Address:     raft.ServerAddress(m.ID),
+			NodeStatus:  status,
+			Version:     m.Tags[gossip.TagVersion],
+			Meta:        m.Tags,
+			RaftVersion: int(raft.ProtocolVersionMax),
+			IsLeader:    m.ID == h.r.node,
 		}
 	}
 	return known
@@ -414,7 +441,9 @@ func (p promoter) GetNodeTypes(_ *autopilot.Config, s *autopilot.State) map[raft
 	return types
 }
 
-func (p promoter) FilterFailedServerRemovals(*autopilot.Config, *autopilot.State, *autopilot.FailedServers) *autopilot.FailedServers {
+func (p promoter) FilterFailedServerRemovals(
+	*autopilot.Config, *autopilot.State, *autopilot.FailedServers,
+) *autopilot.FailedServers {
 	return &autopilot.FailedServers{}
 }
 

@@ -13,7 +13,9 @@ const maxTracedEntryAge = time.Minute
 
 // traceEntries records a span from startTime until now for each traced entry. The trace context is carried in
 // raft.Log.Extensions.
-func traceEntries(t *tracing.Tracer, name tracing.SpanName, entries []*raft.Log, startTime time.Time, attributes ...tracing.Attr) {
+func traceEntries(
+	t *tracing.Tracer, name tracing.SpanName, entries []*raft.Log, startTime time.Time, attributes ...tracing.Attr,
+) {
 	for _, e := range entries {
 		if len(e.Extensions) == 0 || time.Since(e.AppendedAt).Abs() > maxTracedEntryAge {
 			continue

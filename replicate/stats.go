@@ -12,16 +12,16 @@ type Stats struct {
 }
 
 // Stats returns the node's gauges. It is cheap enough to call on every scrape.
-func (n *Node) Stats() (f Stats) {
-	f.StoreBytes, f.DiskFree = n.store.Size()
+func (n *Node) Stats() (stats Stats) {
+	stats.StoreBytes, stats.DiskFree = n.store.Size()
 	r := n.running.Load()
 	if r == nil {
-		return f
+		return stats
 	}
 	term, leading := r.leadership()
-	f.Term = term
-	if heard := r.raft.LastContact(); !leading && !heard.IsZero() {
-		f.Contact = time.Since(heard)
+	stats.Term = term
+	if contact := r.raft.LastContact(); !leading && !contact.IsZero() {
+		stats.Contact = time.Since(contact)
 	}
-	return f
+	return stats
 }

@@ -80,12 +80,21 @@ type pushedConfiguration struct {
 }
 
 // openStatus starts serving status streams. Call setVoters to start dialing them.
-func openStatus(p *peer.Port, own func(asker peer.Identity) nodeInfo, logger *slog.Logger) *statusService {
+func openStatus(p *peer.Port, localInfo func(asker peer.Identity) nodeInfo, logger *slog.Logger) *statusService {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
 	}
-	s := &statusService{port: p, self: p.Identity().Node, localInfo: own, log: logger, voters: map[string]*voterStream{},
-		incoming: map[*statusStream]struct{}{}, localState: message{kind: msgNotActive}, version: 1, changed: make(chan struct{})}
+	s := &statusService{
+		port:       p,
+		self:       p.Identity().Node,
+		localInfo:  localInfo,
+		log:        logger,
+		voters:     map[string]*voterStream{},
+		incoming:   map[*statusStream]struct{}{},
+		localState: message{kind: msgNotActive},
+		version:    1,
+		changed:    make(chan struct{}),
+	}
 	s.members.changed = make(chan struct{})
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	p.Handle(peer.KindStatus, s.serve)
@@ -159,7 +168,8 @@ func (s *statusService) updateActive(from string, m message) {
 func (s *statusService) pushConfiguration(term, index uint64, members []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(members) > maxConfigMembers || slices.ContainsFunc(members, func(id string) bool { _, err := uuid.Parse(id); return err != nil }) {
+	invalid := func(id string) bool { _, err := uuid.Parse(id); return err != nil }
+	if len(members) > maxConfigMembers || slices.ContainsFunc(members, invalid) {
 		s.log.Error("cannot publish an invalid raft configuration", "members", members)
 		return
 	}
@@ -180,7 +190,9 @@ func (s *statusService) configuration() (term, index uint64, members []string, c
 func (s *statusService) updateConfiguration(term, index uint64, members []string) {
 	if old := &s.members; term > old.term || term == old.term && index > old.index {
 		close(old.changed)
-		s.members = pushedConfiguration{term: term, index: index, members: slices.Clone(members), changed: make(chan struct{})}
+		s.members = pushedConfiguration{
+			term: term, index: index, members: slices.Clone(members), changed: make(chan struct{}),
+		}
 	}
 }
 
@@ -243,8 +255,8 @@ func (s *statusService) serve(conn net.Conn, from peer.Identity) {
 func (s *statusService) writeLoop(t *statusStream) {
 	defer s.running.Done()
 	defer t.conn.Close()
-	alive := time.NewTicker(statusHeartbeatInterval)
-	defer alive.Stop()
+	heartbeat := time.NewTicker(statusHeartbeatInterval)
+	defer heartbeat.Stop()
 	var version, term, index uint64
 	for {
 		own := s.port.Identity()
@@ -258,10 +270,10 @@ func (s *statusService) writeLoop(t *statusStream) {
 			term, index = c.term, c.index
 			out = message{kind: msgConfiguration, term: term, index: index, members: c.members}.append(out, own)
 		}
-		asked, now := t.infoRequested, s.term
+		sendInfo, activeTerm := t.infoRequested, s.term
 		t.infoRequested = false
 		s.mu.Unlock()
-		if asked {
+		if sendInfo {
 			info := s.localInfo(t.from)
 			out = message{kind: msgInfoResponse, info: &info}.append(out, own)
 		}
@@ -271,8 +283,8 @@ func (s *statusService) writeLoop(t *statusStream) {
 				continue
 			case <-t.done:
 				return
-			case <-alive.C:
-				out = message{kind: msgHeartbeat, term: now}.append(nil, own)
+			case <-heartbeat.C:
+				out = message{kind: msgHeartbeat, term: activeTerm}.append(nil, own)
 			}
 		}
 		_ = t.conn.SetWriteDeadline(time.Now().Add(statusTimeout))
@@ -389,7 +401,7 @@ func (s *statusService) listen(ctx context.Context, v *voterStream, connected fu
 	s.mu.Lock()
 	v.addr, v.abort = addr, cancel
 	s.mu.Unlock()
-	conn, who, err := s.port.Dial(attempt, v.node, peer.KindStatus)
+	conn, remote, err := s.port.Dial(attempt, v.node, peer.KindStatus)
 	if err != nil {
 		return err
 	}
@@ -404,7 +416,7 @@ func (s *statusService) listen(ctx context.Context, v *voterStream, connected fu
 		if err != nil {
 			return err
 		}
-		if err := s.handleMessage(ctx, who, m); err != nil {
+		if err := s.handleMessage(ctx, remote, m); err != nil {
 			return err
 		}
 	}
@@ -413,7 +425,7 @@ func (s *statusService) listen(ctx context.Context, v *voterStream, connected fu
 var errOtherCluster = errors.New("peer belongs to a different cluster")
 
 // handleMessage processes a message from a voter.
-func (s *statusService) handleMessage(ctx context.Context, who peer.Identity, m message) error {
+func (s *statusService) handleMessage(ctx context.Context, remote peer.Identity, m message) error {
 	if m.kind != msgActive && m.kind != msgNotActive && m.kind != msgConfiguration {
 		return nil
 	}
@@ -421,8 +433,8 @@ func (s *statusService) handleMessage(ctx context.Context, who peer.Identity, m 
 	if own := s.port.Identity(); m.clusterID != own.ClusterID && m.clusterID != uuid.Nil && own.ClusterID != uuid.Nil {
 		return errOtherCluster
 	}
-	if m.kind == msgActive && m.node != who.Node {
-		return fmt.Errorf("node %s sent an activation message for node %s", who.Node, m.node)
+	if m.kind == msgActive && m.node != remote.Node {
+		return fmt.Errorf("node %s sent an activation message for node %s", remote.Node, m.node)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -431,7 +443,7 @@ func (s *statusService) handleMessage(ctx context.Context, who peer.Identity, m 
 	case m.kind == msgConfiguration:
 		s.updateConfiguration(m.term, m.index, m.members)
 	default:
-		if s.updateActive(who.Node, m); s.node == who.Node {
+		if s.updateActive(remote.Node, m); s.node == remote.Node {
 			s.cluster = m.clusterID
 		}
 	}

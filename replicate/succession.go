@@ -42,11 +42,15 @@ func recoveryCount(id uuid.UUID) uint16 {
 func Supersedes(id, other string) bool {
 	a, errA := uuid.Parse(id)
 	b, errB := uuid.Parse(other)
-	return errA == nil && errB == nil && a != b && a.Version() == 8 && [6]byte(a[:6]) == [6]byte(b[:6]) && recoveryCount(a) >= recoveryCount(b)
+	if errA != nil || errB != nil || a == b {
+		return false
+	}
+	sameOrigin := [6]byte(a[:6]) == [6]byte(b[:6])
+	return a.Version() == 8 && sameOrigin && recoveryCount(a) >= recoveryCount(b)
 }
 
-// HasActive reports whether an active sidecar is known and reachable. It uses the status stream, because gossip takes about
-// ten seconds to declare a node dead.
+// HasActive reports whether an active sidecar is known and reachable. It uses the status stream, because gossip takes
+// about ten seconds to declare a node dead.
 func (n *Node) HasActive() bool {
 	if n.membership == nil { // standalone
 		return false
@@ -71,12 +75,13 @@ type Successor struct {
 	Reason     string // why none was chosen
 }
 
-// ChooseSuccessor chooses the node that should recover the cluster: the reachable sidecar with the most up-to-date log, or the
-// lowest ID if none has a log. Nodes that can reach each other make the same choice. No node is chosen while a majority
-// of the voters responds or, unless impatient is set, while an unresponsive node might have a longer log.
+// ChooseSuccessor chooses the node that should recover the cluster: the reachable sidecar with the most up-to-date log,
+// or the lowest ID if none has a log. Nodes that can reach each other make the same choice. No node is chosen while a
+// majority of the voters responds or, unless ignoreUnreachable is set, while an unresponsive node might have a longer
+// log.
 //
 // It queries the peer ports directly, because gossip can take a minute to detect that most members have failed.
-func (n *Node) ChooseSuccessor(ctx context.Context, impatient bool) Successor {
+func (n *Node) ChooseSuccessor(ctx context.Context, ignoreUnreachable bool) Successor {
 	m := n.membership
 	own := m.info(peer.Identity{})
 	var servers []raft.Server
@@ -103,33 +108,37 @@ func (n *Node) ChooseSuccessor(ctx context.Context, impatient bool) Successor {
 		}
 	} else {
 		others = slices.DeleteFunc(others, func(other gossip.Member) bool {
-			return !hasReplica(other) && !slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == other.ID })
+			isOther := func(s raft.Server) bool { return string(s.ID) == other.ID }
+			return !hasReplica(other) && !slices.ContainsFunc(servers, isOther)
 		})
 	}
-	answers := slices.DeleteFunc(m.bootstrap.queryAll(ctx, others), func(a queryResult) bool { return a.info == nil && m.port.IsDown(a.id) })
-	voters, answering := 0, 0
+	isDown := func(a queryResult) bool { return a.info == nil && m.port.IsDown(a.id) }
+	results := slices.DeleteFunc(m.bootstrap.queryAll(ctx, others), isDown)
+	voters, reachable := 0, 0
 	for _, s := range servers {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
 		voters++
-		if s.ID == n.id || slices.ContainsFunc(answers, func(a queryResult) bool { return a.info != nil && a.id == string(s.ID) }) {
-			answering++
+		responded := func(a queryResult) bool { return a.info != nil && a.id == string(s.ID) }
+		if s.ID == n.id || slices.ContainsFunc(results, responded) {
+			reachable++
 		}
 	}
-	if answering > voters/2 {
-		return Successor{Reason: fmt.Sprintf("%d of %d voters are reachable and can elect a leader", answering, voters)}
+	if reachable > voters/2 {
+		return Successor{Reason: fmt.Sprintf("%d of %d voters are reachable and can elect a leader", reachable, voters)}
 	}
-	return pickSuccessor(queryResult{n.ID(), &own}, answers, impatient)
+	return pickSuccessor(queryResult{n.ID(), &own}, results, ignoreUnreachable)
 }
 
-// pickSuccessor returns the node with the most up-to-date log among own and answers. Ties go to the lowest ID.
-func pickSuccessor(own queryResult, answers []queryResult, impatient bool) Successor {
+// pickSuccessor returns the node with the most up-to-date log among own and results. Ties go to the lowest ID.
+func pickSuccessor(own queryResult, results []queryResult, ignoreUnreachable bool) Successor {
 	best := own
-	for _, a := range answers {
+	for _, a := range results {
 		if a.info == nil {
-			if !impatient {
-				return Successor{Reason: fmt.Sprintf("%s is unreachable on its peer port and may have a newer log", a.id)}
+			if !ignoreUnreachable {
+				reason := fmt.Sprintf("%s is unreachable on its peer port and may have a newer log", a.id)
+				return Successor{Reason: reason}
 			}
 			continue
 		}
@@ -149,15 +158,20 @@ func compareLogs(a, b queryResult) int {
 	return int(int64(a.info.LastIndex) - int64(b.info.LastIndex))
 }
 
-// BootstrapSuccessor bootstraps a successor to the cluster with ID after, in a data directory without a usable replica. It is for
-// when no replica has survived. The new cluster's terms start above term, the last one that had an active sidecar.
-func BootstrapSuccessor(dir, after string, term uint64) error {
-	lost, err := uuid.Parse(after)
+// BootstrapSuccessor bootstraps a successor to the cluster with ID lostID, in a data directory without a usable
+// replica. It is for when no replica has survived. The new cluster's terms start above term, the last one that had an
+// active sidecar.
+func BootstrapSuccessor(dir, lostID string, term uint64) error {
+	lost, err := uuid.Parse(lostID)
 	if err != nil {
 		return fmt.Errorf("parse ID of the lost cluster: %w", err)
 	}
 	var fresh bool
-	if err := withOfflineStore(dir, func(s *store.Store) (err error) { fresh, err = s.Fresh(); return err }); err != nil {
+	err = withOfflineStore(dir, func(s *store.Store) (err error) {
+		fresh, err = s.Fresh()
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	if !fresh { // stale state from before the node left the cluster
@@ -169,8 +183,8 @@ func BootstrapSuccessor(dir, after string, term uint64) error {
 	if err != nil {
 		return err
 	}
-	err = s.Bootstrap(raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(s.ID()), Address: raft.ServerAddress(s.ID())}}},
-		term+1, map[string][]byte{clusterIDKey: []byte(nextClusterID(lost).String())})
+	local := map[string][]byte{clusterIDKey: []byte(nextClusterID(lost).String())}
+	err = s.Bootstrap(singleVoter(raft.ServerID(s.ID())), term+1, local)
 	return errors.Join(err, s.Close())
 }
 

@@ -47,7 +47,7 @@ func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) erro
 	}
 	defer func() { <-r.proposeLock }()
 	deadline := time.Now().Add(r.electionTimeout)
-	until := func(ok func() bool) error {
+	waitUntil := func(ok func() bool) error {
 		for !ok() {
 			switch {
 			case time.Now().After(deadline):
@@ -62,7 +62,7 @@ func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) erro
 	caughtUp := func() bool {
 		return r.pendingCount.Load() == 0 && r.transport.insync.match(transferee) >= r.raft.LastIndex()
 	}
-	if err := until(func() bool { return !r.isLeaderIn(term) || caughtUp() }); err != nil {
+	if err := waitUntil(func() bool { return !r.isLeaderIn(term) || caughtUp() }); err != nil {
 		return err
 	}
 	if !r.isLeaderIn(term) {
@@ -73,7 +73,7 @@ func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) erro
 	}
 	// Losing leadership does not mean that the transferee has won it.
 	var next raft.ServerID
-	err := until(func() bool {
+	err := waitUntil(func() bool {
 		if !r.isLeaderIn(term) {
 			_, next = r.raft.LeaderWithID()
 		}
@@ -115,7 +115,9 @@ func (r *replica) transferOnFullDisk(term uint64) {
 // pickTransfereeWithSpace returns the first transferee with free disk space, provided that a majority of all voters has
 // space. Otherwise leadership would bounce between full disks, or move to a node whose entries cannot reach a quorum. A
 // leader with a full disk proposes no entries but still serves reads.
-func pickTransfereeWithSpace(transferees []raft.ServerID, hasSpace func(node string) bool) (to raft.ServerID, found bool) {
+func pickTransfereeWithSpace(
+	transferees []raft.ServerID, hasSpace func(node string) bool,
+) (to raft.ServerID, found bool) {
 	withSpace := 0
 	for _, transferee := range transferees {
 		if !hasSpace(string(transferee)) {
@@ -170,14 +172,14 @@ func (t *transport) transferees() (transferees []raft.ServerID) {
 // much longer to time out.
 func (t *transport) sendTimeoutNow(transferee raft.ServerID, wait time.Duration) error {
 	args := &raft.TimeoutNowRequest{RPCHeader: t.header()}
-	answered := make(chan error, 1)
+	result := make(chan error, 1)
 	t.spawn(func() {
-		answered <- t.TimeoutNow(transferee, raft.ServerAddress(transferee), args, new(raft.TimeoutNowResponse))
+		result <- t.TimeoutNow(transferee, raft.ServerAddress(transferee), args, new(raft.TimeoutNowResponse))
 	})
 	deadline := time.NewTimer(wait)
 	defer deadline.Stop()
 	select {
-	case err := <-answered:
+	case err := <-result:
 		if err != nil && err.Error() == errLoading.Error() {
 			return errLoading // raft's transport carries only the error text
 		}

@@ -98,7 +98,13 @@ func newTransport(inner raft.Transport) *transport {
 		stop:      make(chan struct{}),
 	}
 	t.insync = newInsyncSet(t.configuration, t.leadership)
-	t.barriers = &readBarriers{id: t.id, leadership: t.leadership, configuration: t.configuration, hung: t.hung, sendHeartbeats: t.ping}
+	t.barriers = &readBarriers{
+		id:             t.id,
+		leadership:     t.leadership,
+		configuration:  t.configuration,
+		hung:           t.hung,
+		sendHeartbeats: t.ping,
+	}
 	t.spawn(t.relay)
 	return t
 }
@@ -236,7 +242,9 @@ func (t *transport) handleError(id raft.ServerID, term uint64, err error) {
 }
 
 // AppendEntries implements raft.Transport. Raft uses it for heartbeats and for unpipelined replication.
-func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *transport) AppendEntries(
+	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	if t.hung() {
 		t.transferOnHungWrite()
 		return errHung
@@ -298,8 +306,12 @@ func (t *transport) sendAhead(previous raft.Log, entries []*raft.Log) {
 	t.pipelines.Range(func(p, _ any) bool {
 		if args == nil {
 			args = &raft.AppendEntriesRequest{
-				RPCHeader: t.header(), Term: term,
-				PrevLogEntry: previous.Index, PrevLogTerm: previous.Term, Entries: entries, LeaderCommitIndex: t.raft.Load().CommitIndex(),
+				RPCHeader:         t.header(),
+				Term:              term,
+				PrevLogEntry:      previous.Index,
+				PrevLogTerm:       previous.Term,
+				Entries:           entries,
+				LeaderCommitIndex: t.raft.Load().CommitIndex(),
 			}
 		}
 		p.(*pipeline).queueAhead(args)
@@ -308,7 +320,13 @@ func (t *transport) sendAhead(previous raft.Log, entries []*raft.Log) {
 }
 
 // InstallSnapshot implements raft.Transport. A replica that accepts a snapshot has everything up to its last index.
-func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *transport) InstallSnapshot(
+	id raft.ServerID,
+	target raft.ServerAddress,
+	args *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse,
+	data io.Reader,
+) error {
 	if t.hung() {
 		return errHung
 	}
@@ -333,7 +351,8 @@ func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 // idempotent.
 func (t *transport) retryOnStaleConn(id raft.ServerID, call func() error) (err error) {
 	for range raftPoolSize + 1 {
-		if err = t.withFaults(id, call); !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
+		err = t.withFaults(id, call)
+		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
 			break
 		}
 	}
@@ -341,25 +360,33 @@ func (t *transport) retryOnStaleConn(id raft.ServerID, call func() error) (err e
 }
 
 // RequestVote implements raft.Transport.
-func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t *transport) RequestVote(
+	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
 	return t.retryOnStaleConn(id, func() error { return t.Transport.RequestVote(id, target, args, resp) })
 }
 
 // RequestPreVote implements raft.WithPreVote. A loading node sends no pre-votes until the leader has been missing for
 // loadingGraceTimeouts, so it votes for others but does not campaign.
-func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *transport) RequestPreVote(
+	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	p, ok := t.Transport.(raft.WithPreVote)
 	if !ok {
 		return raft.ErrUnsupportedProtocol
 	}
-	if r := t.raft.Load(); r != nil && t.loading() && time.Since(r.LastContact()) < loadingGraceTimeouts*r.ReloadableConfig().ElectionTimeout {
+	r := t.raft.Load()
+	if r != nil && t.loading() &&
+		time.Since(r.LastContact()) < loadingGraceTimeouts*r.ReloadableConfig().ElectionTimeout {
 		return errLoading
 	}
 	return t.retryOnStaleConn(id, func() error { return p.RequestPreVote(id, target, args, resp) })
 }
 
 // TimeoutNow asks another voter to campaign.
-func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (t *transport) TimeoutNow(
+	id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
+) error {
 	return t.withFaults(id, func() error { return t.Transport.TimeoutNow(id, target, args, resp) })
 }
 
@@ -433,15 +460,17 @@ func (t *transport) relay() {
 
 // watchVoteResponse returns a channel that forwards raft's response to a vote request, and calls onVoteRefused if the
 // vote was refused.
-func (t *transport) watchVoteResponse(vote *raft.RequestVoteRequest, to chan<- raft.RPCResponse) chan<- raft.RPCResponse {
+func (t *transport) watchVoteResponse(
+	vote *raft.RequestVoteRequest, to chan<- raft.RPCResponse,
+) chan<- raft.RPCResponse {
 	refused := t.onVoteRefused.Load()
 	if refused == nil {
 		return to
 	}
-	answer := make(chan raft.RPCResponse, 1)
+	response := make(chan raft.RPCResponse, 1)
 	t.spawn(func() {
 		select {
-		case a := <-answer:
+		case a := <-response:
 			to <- a // both inner transports buffer one response
 			if resp, ok := a.Response.(*raft.RequestVoteResponse); ok && a.Error == nil && !resp.Granted {
 				(*refused)(vote)
@@ -449,14 +478,16 @@ func (t *transport) watchVoteResponse(vote *raft.RequestVoteRequest, to chan<- r
 		case <-t.stop:
 		}
 	})
-	return answer
+	return response
 }
 
 // campaign makes this node a candidate immediately, without a pre-vote, by injecting a TimeoutNow request. It returns
 // once raft has received the request.
 func (t *transport) campaign(id raft.ServerID) {
 	rpc := raft.RPC{
-		Command:  &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raftProtocol, ID: []byte(id), Addr: []byte(id)}},
+		Command: &raft.TimeoutNowRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raftProtocol, ID: []byte(id), Addr: []byte(id)},
+		},
 		RespChan: make(chan raft.RPCResponse, 1),
 	}
 	select {

@@ -77,7 +77,8 @@ func (l *watchedLog) hung() bool {
 // because its main goroutine is the one that is stuck. Without this, the others would wait for their election timeouts.
 func (t *transport) transferOnHungWrite() {
 	since := t.log.since.Load()
-	if old := t.log.transferredFor.Load(); since == 0 || old == since || !t.log.transferredFor.CompareAndSwap(old, since) {
+	old := t.log.transferredFor.Load()
+	if since == 0 || old == since || !t.log.transferredFor.CompareAndSwap(old, since) {
 		return
 	}
 	t.spawn(t.offerLeadership)

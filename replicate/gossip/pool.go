@@ -173,7 +173,8 @@ func (g *Pool) advertise(m *memberlist.Config, bind string) (err error) {
 			return err
 		}
 	} else if ip := net.ParseIP(bind); ip.IsUnspecified() && ip.To4() == nil {
-		return fmt.Errorf("gossip is bound to %s; set --advertise to an address that the other sidecars can reach", bind)
+		return fmt.Errorf("gossip is bound to %s; set --advertise to an address that the other sidecars can reach",
+			bind)
 	}
 	ip, _, err := g.transport.FinalAdvertiseAddr(m.AdvertiseAddr, m.AdvertisePort)
 	if err != nil {
@@ -236,7 +237,8 @@ func (g *Pool) watch() {
 			return
 		}
 		select {
-		case <-time.After(g.timing.Coalesce * time.Duration(1+len(g.Members())/10)): // views cost more in larger clusters
+		// Views cost more in larger clusters.
+		case <-time.After(g.timing.Coalesce * time.Duration(1+len(g.Members())/10)):
 		case <-g.stop:
 			return
 		}
@@ -258,7 +260,7 @@ func (g *Pool) publish() {
 			continue
 		}
 		g.checkDuplicate(member)
-		if other, there := best[member.ID]; !there || g.preferred(member, other) {
+		if other, found := best[member.ID]; !found || g.preferred(member, other) {
 			best[member.ID] = member
 		}
 	}
@@ -267,7 +269,7 @@ func (g *Pool) publish() {
 	for _, id := range slices.Sorted(maps.Keys(best)) {
 		member := best[id]
 		member.Since = now
-		if before, there := old.find(id); there && before.Name == member.Name && before.State == member.State {
+		if before, found := old.find(id); found && before.Name == member.Name && before.State == member.State {
 			member.Since = before.Since
 		}
 		next.members = append(next.members, member)
@@ -369,7 +371,8 @@ func (g *Pool) SetTags(tags map[string]string) error {
 	g.noteClusterID(tags)
 	g.sentTags = nil // until these are known to be sent, treat any tags as a change
 	result := make(chan error, 1)
-	go func() { result <- g.serf.SetTags(all) }() // blocks for up to BroadcastTimeout, even after memberlist is shut down
+	// SetTags blocks for up to BroadcastTimeout, even after memberlist is shut down.
+	go func() { result <- g.serf.SetTags(all) }()
 	select {
 	case err := <-result:
 		if err != nil {

@@ -188,8 +188,9 @@ func (h hello) check(own Identity) (helloCode, string) {
 	case h.from.Cluster != own.Cluster:
 		return codeOtherCluster, "cluster names differ; compare --cluster and --join on both sidecars"
 	case h.version < helloVersion:
-		return codeVersion, fmt.Sprintf("peer protocol version %d is not supported (need %d); upgrade the older sidecar",
-			h.version, helloVersion)
+		return codeVersion,
+			fmt.Sprintf("peer protocol version %d is not supported (need %d); upgrade the older sidecar",
+				h.version, helloVersion)
 	case h.from.ClusterID != own.ClusterID && h.from.ClusterID != [16]byte{} && own.ClusterID != [16]byte{}:
 		return codeOtherClusterID, "two clusters with the same name were bootstrapped separately; " +
 			"stop the sidecars of one, empty their data directories and let them join the other"

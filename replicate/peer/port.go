@@ -82,8 +82,9 @@ var (
 
 const (
 	unsecuredReason = "peer is not on loopback, and peer authentication is not configured"
-	unsecuredHint   = "on every sidecar, set --join-token, or --peer-cert, --peer-key and --peer-ca, or --insecure-peers"
-	floodHint       = "check whether something is repeatedly connecting to the peer port"
+	unsecuredHint   = "on every sidecar, set --join-token, or --peer-cert, --peer-key and --peer-ca, " +
+		"or --insecure-peers"
+	floodHint = "check whether something is repeatedly connecting to the peer port"
 )
 
 // Open binds the port and starts accepting connections.
@@ -381,15 +382,15 @@ func (p *Port) selectHandler(h hello, own Identity) (Handler, *rejection) {
 
 // respondToHello sends the hello response. It omits our IDs if the peer has the wrong cluster name.
 func respondToHello(own Identity, refused *rejection, reply func([]byte) error) error {
-	a := helloResponse{version: helloVersion}
+	resp := helloResponse{version: helloVersion}
 	if refused != nil {
-		a.code, a.message = refused.code, refused.message
+		resp.code, resp.message = refused.code, refused.message
 	}
-	if a.code != codeOtherCluster {
-		a.clusterID = own.ClusterID
-		a.node, _ = uuid.Parse(own.Node)
+	if resp.code != codeOtherCluster {
+		resp.clusterID = own.ClusterID
+		resp.node, _ = uuid.Parse(own.Node)
 	}
-	encoded, err := a.encode()
+	encoded, err := resp.encode()
 	if err != nil {
 		return err
 	}
@@ -398,20 +399,20 @@ func respondToHello(own Identity, refused *rejection, reply func([]byte) error) 
 
 // reportRejected counts and logs a failed handshake.
 func (p *Port) reportRejected(conn net.Conn, err error) {
-	var why *handshakeFailure
-	if !errors.As(err, &why) || p.ctx.Err() != nil {
+	var failure *handshakeFailure
+	if !errors.As(err, &failure) || p.ctx.Err() != nil {
 		return
 	}
-	p.config.Metrics.PeerRejected(why.kind)
+	p.config.Metrics.PeerRejected(failure.kind)
 	host := conn.RemoteAddr().String()
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
 	}
-	fields := []any{"addr", conn.RemoteAddr().String(), "reason", why.reason}
-	if why.hint != "" {
-		fields = append(fields, "hint", why.hint)
+	fields := []any{"addr", conn.RemoteAddr().String(), "reason", failure.reason}
+	if failure.hint != "" {
+		fields = append(fields, "hint", failure.hint)
 	}
-	p.warn(fmt.Sprint(why.kind, " ", host), "peer port rejected a connection", fields...)
+	p.warn(fmt.Sprint(failure.kind, " ", host), "peer port rejected a connection", fields...)
 }
 
 // warn logs a warning, rate-limited by key.
@@ -422,12 +423,12 @@ func (p *Port) warn(key, message string, args ...any) {
 // Dial opens a connection of the given kind to node and returns the peer's identity, including its cluster ID.
 func (p *Port) Dial(ctx context.Context, node string, kind Kind) (net.Conn, Identity, error) {
 	p.config.Metrics.Add(tracing.PeerDials, 1)
-	conn, who, err := p.resolveAndConnect(ctx, node, kind)
+	conn, remote, err := p.resolveAndConnect(ctx, node, kind)
 	if err != nil {
 		p.config.Metrics.Add(tracing.PeerDialsFailed, 1)
 		return nil, Identity{}, fmt.Errorf("dial node %s for %v: %w", node, kind, err)
 	}
-	return conn, who, nil
+	return conn, remote, nil
 }
 
 func (p *Port) resolveAndConnect(ctx context.Context, node string, kind Kind) (net.Conn, Identity, error) {
@@ -442,11 +443,11 @@ func (p *Port) resolveAndConnect(ctx context.Context, node string, kind Kind) (n
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
 	defer context.AfterFunc(p.ctx, cancel)()
-	conn, who, err := p.connect(ctx, addr, to, kind)
+	conn, remote, err := p.connect(ctx, addr, to, kind)
 	if err != nil {
 		return nil, Identity{}, fmt.Errorf("%s: %w", addr, err)
 	}
-	return conn, who, nil
+	return conn, remote, nil
 }
 
 func (p *Port) connect(ctx context.Context, addr string, to uuid.UUID, kind Kind) (net.Conn, Identity, error) {
@@ -459,7 +460,7 @@ func (p *Port) connect(ctx context.Context, addr string, to uuid.UUID, kind Kind
 		return nil, Identity{}, err
 	}
 	stop := context.AfterFunc(ctx, func() { _ = raw.SetDeadline(expiredDeadline) })
-	conn, who, err := p.clientHandshake(ctx, raw, to, kind)
+	conn, remote, err := p.clientHandshake(ctx, raw, to, kind)
 	if !stop() && err == nil {
 		err = ctx.Err()
 	}
@@ -468,7 +469,7 @@ func (p *Port) connect(ctx context.Context, addr string, to uuid.UUID, kind Kind
 		p.reportDialError(addr, err)
 		return nil, Identity{}, err
 	}
-	return conn, who, nil
+	return conn, remote, nil
 }
 
 // reportDialError logs a failed handshake with a peer, unless the failure is routine.
@@ -500,20 +501,20 @@ func (p *Port) clientHandshake(ctx context.Context, raw net.Conn, to uuid.UUID, 
 	if err != nil {
 		return nil, Identity{}, err
 	}
-	a, err := decodeHelloResponse(body)
+	resp, err := decodeHelloResponse(body)
 	if err != nil {
 		return nil, Identity{}, err
 	}
 	switch {
-	case a.code == codeOtherNode, a.code == codeAccepted && a.node != to:
+	case resp.code == codeOtherNode, resp.code == codeAccepted && resp.node != to:
 		return nil, Identity{}, errOtherNode
-	case a.code != codeAccepted:
-		return nil, Identity{}, &rejectedError{a.code, printable(a.message)}
-	case a.version != helloVersion:
-		message := fmt.Sprintf("unsupported peer protocol version %d", a.version)
+	case resp.code != codeAccepted:
+		return nil, Identity{}, &rejectedError{resp.code, printable(resp.message)}
+	case resp.version != helloVersion:
+		message := fmt.Sprintf("unsupported peer protocol version %d", resp.version)
 		return nil, Identity{}, &rejectedError{codeVersion, message}
 	}
-	return conn, Identity{Cluster: own.Cluster, ClusterID: a.clusterID, Node: a.node.String()}, nil
+	return conn, Identity{Cluster: own.Cluster, ClusterID: resp.clusterID, Node: resp.node.String()}, nil
 }
 
 // IsDown probes the peer port of node and reports whether the node is certainly not running: the connection is refused

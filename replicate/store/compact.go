@@ -36,7 +36,9 @@ func (c *compactor) addWritten(n int64) {
 
 func (c *compactor) due(now time.Time) bool {
 	w, since := c.written.Load(), now.Sub(time.UnixMilli(c.lastPass.Load()))
-	return w >= max(compactBytes, c.sizeAfterPass.Load()/2) || w > 0 && since >= compactMaxDelay || since >= tombstoneAge/4
+	return w >= max(compactBytes, c.sizeAfterPass.Load()/2) ||
+		w > 0 && since >= compactMaxDelay ||
+		since >= tombstoneAge/4
 }
 
 // compactLoop runs compaction passes as they become due, until Release.
@@ -53,13 +55,13 @@ func (s *Store) compactLoop() {
 		if !s.compactor.due(time.Now()) || s.Err() != nil || s.checkSpace() != nil {
 			continue
 		}
-		began := time.Now()
+		start := time.Now()
 		err := s.Compact()
 		if err != nil && !errors.Is(err, ErrClosing) {
 			s.log.Warn("log compaction failed; will retry", "err", err)
 		}
 		if err == nil && s.opt.OnCompacted != nil {
-			s.opt.OnCompacted(time.Since(began))
+			s.opt.OnCompacted(time.Since(start))
 		}
 	}
 }
@@ -316,8 +318,8 @@ func (c *compactRun) writeBack() error {
 // the same age, or older than historyAge. Past that age only dated records depend on time, and they carry their own.
 func (c *compactRun) encode() (pairs [][2][]byte) {
 	var b *block
-	var began time.Time
-	cut := func() {
+	var blockTime time.Time
+	finishBlock := func() {
 		if b != nil {
 			key, value := b.encode()
 			pairs = append(pairs, [2][]byte{key, value})
@@ -326,14 +328,14 @@ func (c *compactRun) encode() (pairs [][2][]byte) {
 	}
 	for i := range c.kept {
 		r := &c.kept[i]
-		joins := r.Time.Sub(began) < time.Minute || c.now.Sub(r.Time) >= historyAge
-		if b == nil || !b.accepts(r) || !joins {
-			cut()
-			b, began = &block{partition: c.partition}, r.Time
+		sameAge := r.Time.Sub(blockTime) < time.Minute || c.now.Sub(r.Time) >= historyAge
+		if b == nil || !b.accepts(r) || !sameAge {
+			finishBlock()
+			b, blockTime = &block{partition: c.partition}, r.Time
 		}
 		b.add(r)
 	}
-	cut()
+	finishBlock()
 	return pairs
 }
 

@@ -29,7 +29,13 @@ type tailEntry struct {
 
 // stored returns the record at position p.
 func (e *tailEntry) stored(p int) Stored {
-	return Stored{Record: e.records[p], Offset: e.offsets[p], Index: e.index, Position: p, Time: time.UnixMilli(e.appended)}
+	return Stored{
+		Record:   e.records[p],
+		Offset:   e.offsets[p],
+		Index:    e.index,
+		Position: p,
+		Time:     time.UnixMilli(e.appended),
+	}
 }
 
 // Append applies an entry: it assigns offsets to the records and adds them to the tail, without copying them. An entry
@@ -57,10 +63,10 @@ func (s *Store) appendTail(e tailEntry) error {
 	for i := range e.records {
 		e.bytes += recordBytes(&e.records[i])
 	}
-	flush, most := s.opt.tailLimits()
+	flushAt, limit := s.opt.tailLimits()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.tailBytes > most && !s.closing && s.Err() == nil {
+	for s.tailBytes > limit && !s.closing && s.Err() == nil {
 		s.signalFlush()
 		s.tailSpace.Wait()
 	}
@@ -82,7 +88,7 @@ func (s *Store) appendTail(e tailEntry) error {
 			s.follower(e.stored(p))
 		}
 	}
-	if s.tailBytes >= flush {
+	if s.tailBytes >= flushAt {
 		s.signalFlush()
 	}
 	return nil
@@ -129,7 +135,7 @@ func (s *Store) Flush(index uint64) error {
 func (s *Store) flush(index uint64) error {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
-	thin, limit := false, flushTxnBytes
+	dedup, limit := false, flushTxnBytes
 	for {
 		tail, bytes := s.tailUpTo(index)
 		if len(tail) == 0 {
@@ -138,14 +144,14 @@ func (s *Store) flush(index uint64) error {
 		if err := s.checkSpace(); err != nil {
 			return err
 		}
-		if !thin && bytes >= dedupMinBytes {
-			thin, limit = true, dedupTxnBytes
+		if !dedup && bytes >= dedupMinBytes {
+			dedup, limit = true, dedupTxnBytes
 		}
-		w := s.newFlushWriter(thin)
+		w := s.newFlushWriter(dedup)
 		chunk := w.gather(tail, limit)
 		if limit > flushTxnBytes && w.superseded < len(w.records) { // too little gain for a longer transaction
 			limit = flushTxnBytes
-			w = s.newFlushWriter(thin)
+			w = s.newFlushWriter(dedup)
 			chunk = w.gather(tail, limit)
 		}
 		written, err := w.write(s)
@@ -191,8 +197,8 @@ type flushWriter struct {
 	superseded int // number of records skipped
 }
 
-func (s *Store) newFlushWriter(thin bool) *flushWriter {
-	return &flushWriter{dedup: thin, state: s.flushed.clone(), newest: map[string]int{}}
+func (s *Store) newFlushWriter(dedup bool) *flushWriter {
+	return &flushWriter{dedup: dedup, state: s.flushed.clone(), newest: map[string]int{}}
 }
 
 // gather adds as many whole entries as fit in limit bytes, but at least one, and returns them.
@@ -280,7 +286,7 @@ func (w *flushWriter) blocks() (pairs [][2][]byte) {
 		return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Offset, b.Offset))
 	})
 	var b block
-	cut := func() {
+	finishBlock := func() {
 		if b.count > 0 {
 			key, value := b.encode()
 			pairs = append(pairs, [2][]byte{key, value})
@@ -289,12 +295,12 @@ func (w *flushWriter) blocks() (pairs [][2][]byte) {
 	}
 	for _, r := range order {
 		if r.Partition != b.partition || !b.accepts(r) {
-			cut()
+			finishBlock()
 			b.partition = r.Partition
 		}
 		b.add(r)
 	}
-	cut()
+	finishBlock()
 	return pairs
 }
 

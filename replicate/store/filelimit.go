@@ -6,11 +6,11 @@ func (s *Store) checkFileLimit() {
 		return
 	}
 	defer s.gate.leave()
-	tables, crowded := s.badgerConfig().NearFileLimit(s.db)
-	if s.nearFileLimit.Swap(crowded) == crowded {
+	tables, near := s.badgerConfig().NearFileLimit(s.db)
+	if s.nearFileLimit.Swap(near) == near {
 		return
 	}
-	if crowded {
+	if near {
 		s.log.Error("database is near the open-file limit; rejecting writes", "tables", tables, "files", s.opt.Files,
 			"hint", "raise the limit (ulimit -n) and restart the sidecar")
 	} else {

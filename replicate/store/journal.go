@@ -80,7 +80,8 @@ func (s *Store) openJournal() (err error) {
 	if err := errors.Join(syncDir(dir), s.dir.writeFormat(FormatVersion)); err != nil {
 		return err
 	}
-	if err := s.update(func(txn *badger.Txn) error { return txn.Set(journalKey, encodeJournalState(j.id, 0)) }); err != nil {
+	err = s.update(func(txn *badger.Txn) error { return txn.Set(journalKey, encodeJournalState(j.id, 0)) })
+	if err != nil {
 		return err
 	}
 	s.raftLog.journal.Store(j)
@@ -293,38 +294,38 @@ func (s *Store) replayJournal() error {
 	if s.dir == nil {
 		return nil
 	}
-	mark, err := s.get(journalKey)
-	if err != nil || len(mark) != 16 {
+	state, err := s.get(journalKey)
+	if err != nil || len(state) != 16 {
 		return err
 	}
-	id, checkpointed := binary.BigEndian.Uint64(mark), binary.BigEndian.Uint64(mark[8:])
-	left, err := s.pendingJournalFiles(id, checkpointed)
+	id, checkpointed := binary.BigEndian.Uint64(state), binary.BigEndian.Uint64(state[8:])
+	pending, err := s.pendingJournalFiles(id, checkpointed)
 	defer func() {
-		for _, f := range left {
+		for _, f := range pending {
 			f.file.Close()
 		}
 	}()
-	if err != nil || len(left) == 0 {
+	if err != nil || len(pending) == 0 {
 		return err
 	}
 	name := func(f *journalFile) string { return filepath.Join(journalName, filepath.Base(f.file.Name())) }
-	ends := func(f *journalFile) string {
+	describeEnd := func(f *journalFile) string {
 		return fmt.Sprintf("file %s ends at byte %d with raft log entry %d", name(f), f.end(), f.next()-1)
 	}
-	oldest, newest := left[0], left[len(left)-1]
+	oldest, newest := pending[0], pending[len(pending)-1]
 	if oldest.generation != checkpointed+1 {
 		return &DamagedError{Dir: s.opt.Dir, removable: journalName + " and " + watermarkName,
 			Reason: fmt.Sprintf("the journal file before %s is missing or has a damaged start", name(oldest))}
 	}
 	if oldest != newest && oldest.next() != newest.first {
 		return &DamagedError{Dir: s.opt.Dir, removable: name(newest) + " and " + watermarkName,
-			Reason: fmt.Sprintf("%s, but %s starts at entry %d", ends(oldest), name(newest), newest.first)}
+			Reason: fmt.Sprintf("%s, but %s starts at entry %d", describeEnd(oldest), name(newest), newest.first)}
 	}
-	if known := s.dir.mark.index; newest.next() <= known {
+	if acked := s.dir.mark.index; newest.next() <= acked {
 		return &DamagedError{Dir: s.opt.Dir, removable: watermarkName,
-			Reason: fmt.Sprintf("%s, but everything up to %d was acknowledged", ends(newest), known)}
+			Reason: fmt.Sprintf("%s, but everything up to %d was acknowledged", describeEnd(newest), acked)}
 	}
-	for _, f := range left {
+	for _, f := range pending {
 		if err := s.importJournalFile(f, f.first, encodeJournalState(id, f.generation)); err != nil {
 			return err
 		}
@@ -338,7 +339,7 @@ func (s *Store) replayJournal() error {
 
 // pendingJournalFiles opens the journal files that have not been checkpointed, oldest first. The caller must close
 // them, even after an error.
-func (s *Store) pendingJournalFiles(id, checkpointed uint64) (left []*journalFile, err error) {
+func (s *Store) pendingJournalFiles(id, checkpointed uint64) (pending []*journalFile, err error) {
 	for i := range 2 {
 		name := filepath.Join(s.dir.path(journalName), strconv.Itoa(i+1))
 		b, err := os.ReadFile(name)
@@ -346,19 +347,19 @@ func (s *Store) pendingJournalFiles(id, checkpointed uint64) (left []*journalFil
 			continue
 		}
 		if err != nil {
-			return left, err
+			return pending, err
 		}
 		f := scanJournal(b, id)
 		if len(f.ends) == 0 || f.generation <= checkpointed {
 			continue
 		}
 		if f.file, err = os.Open(name); err != nil {
-			return left, err
+			return pending, err
 		}
-		left = append(left, f)
+		pending = append(pending, f)
 	}
-	slices.SortFunc(left, func(a, b *journalFile) int { return cmp.Compare(a.generation, b.generation) })
-	return left, nil
+	slices.SortFunc(pending, func(a, b *journalFile) int { return cmp.Compare(a.generation, b.generation) })
+	return pending, nil
 }
 
 // removeJournal deletes the journal and sets the format to 1. All its entries must be in the database.

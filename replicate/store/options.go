@@ -61,7 +61,7 @@ func (o *Options) journalBytes() int {
 }
 
 // tailLimits returns the tail size that triggers a flush, and the size above which Append blocks.
-func (o *Options) tailLimits() (flush, most int) {
+func (o *Options) tailLimits() (flushAt, limit int) {
 	if o.lowMemory() {
 		return flushBytes / 2, maxTailBytes / 2
 	}

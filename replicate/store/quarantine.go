@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Quarantine quarantines the contents of a data directory that is not in use, as Open does with a damaged one. It returns
-// the subdirectory that now holds them. Only the three newest quarantines are kept.
+// Quarantine moves aside the contents of a data directory that is not in use, as Open does with a damaged one. It
+// returns the subdirectory that now holds them. Only the three newest quarantines are kept.
 func Quarantine(dir string) (aside string, err error) {
 	log := slog.New(slog.DiscardHandler)
 	f, err := openDataDir(Options{Dir: dir, Logger: log}, log)
@@ -38,15 +38,15 @@ func (f *dataDir) quarantine(now time.Time) (string, error) {
 		f.mark = nil
 	}
 	// Delete the oldest quarantines, so that a disk that keeps corrupting data does not fill up.
-	before, err := filepath.Glob(f.path(quarantinePrefix + "*"))
+	older, err := filepath.Glob(f.path(quarantinePrefix + "*"))
 	if err != nil {
 		return "", err
 	}
-	for len(before) >= maxQuarantines {
-		if err := os.RemoveAll(before[0]); err != nil {
+	for len(older) >= maxQuarantines {
+		if err := os.RemoveAll(older[0]); err != nil {
 			return "", err
 		}
-		before = before[1:]
+		older = older[1:]
 	}
 	aside := f.path(quarantinePrefix + now.UTC().Format("20060102T150405.000Z"))
 	if err := os.Mkdir(aside, 0o700); err != nil {

@@ -139,9 +139,9 @@ func (l *RaftLog) StoreLogs(entries []*raft.Log) error {
 // as votes do, so that a leader can still be elected and serve reads.
 func (l *RaftLog) checkSpace(entries []*raft.Log, total int) error {
 	l.mu.Lock()
-	cut := l.truncated
+	truncated := l.truncated
 	l.mu.Unlock()
-	if cut {
+	if truncated {
 		return nil
 	}
 	err := l.s.CheckFreeSpace(int64(total))
@@ -152,9 +152,9 @@ func (l *RaftLog) checkSpace(entries []*raft.Log, total int) error {
 	return err
 }
 
-// store writes entries to the journal if they directly follow the log and more is nil. Otherwise it writes them to the
-// database, and calls more in the first transaction.
-func (l *RaftLog) store(entries []*raft.Log, more func(*badger.Txn) error) error {
+// store writes entries to the journal if they directly follow the log and extraWrites is nil. Otherwise it writes them
+// to the database, and calls extraWrites in the first transaction.
+func (l *RaftLog) store(entries []*raft.Log, extraWrites func(*badger.Txn) error) error {
 	values := make([][]byte, len(entries))
 	total := 0
 	for i, e := range entries {
@@ -168,13 +168,13 @@ func (l *RaftLog) store(entries []*raft.Log, more func(*badger.Txn) error) error
 		return err
 	}
 	l.mu.Lock()
-	above := max(l.last, l.stale)
-	follows := l.last > 0 && l.last == above && entries[0].Index == above+1
+	oldLast := max(l.last, l.stale)
+	follows := l.last > 0 && l.last == oldLast && entries[0].Index == oldLast+1
 	l.mu.Unlock()
 	stored := false
 	if j := l.journal.Load(); j != nil {
 		var err error
-		if more == nil && follows {
+		if extraWrites == nil && follows {
 			stored, err = j.append(entries, values)
 		}
 		if !stored && err == nil {
@@ -185,19 +185,21 @@ func (l *RaftLog) store(entries []*raft.Log, more func(*badger.Txn) error) error
 		}
 	}
 	if !stored {
-		if err := l.storeInDatabase(entries, values, above, more); err != nil {
+		if err := l.storeInDatabase(entries, values, oldLast, extraWrites); err != nil {
 			return err
 		}
 	}
-	l.recordAppend(entries, total, above)
+	l.recordAppend(entries, total, oldLast)
 	_ = l.raiseWatermark() // maintenanceLoop reports failures
 	return nil
 }
 
 // storeInDatabase writes entries in as many transactions as they need.
-func (l *RaftLog) storeInDatabase(entries []*raft.Log, values [][]byte, above uint64, more func(*badger.Txn) error) error {
+func (l *RaftLog) storeInDatabase(
+	entries []*raft.Log, values [][]byte, oldLast uint64, extraWrites func(*badger.Txn) error,
+) error {
 	l.mu.Lock()
-	l.stale = max(above, entries[len(entries)-1].Index)
+	l.stale = max(oldLast, entries[len(entries)-1].Index)
 	l.mu.Unlock()
 	for from := 0; from < len(entries); {
 		to, size := from+1, len(values[from])
@@ -206,7 +208,7 @@ func (l *RaftLog) storeInDatabase(entries []*raft.Log, values [][]byte, above ui
 			to++
 		}
 		err := l.s.update(func(txn *badger.Txn) error {
-			return l.writeEntries(txn, entries, values, from, to, above, more)
+			return l.writeEntries(txn, entries, values, from, to, oldLast, extraWrites)
 		})
 		if err != nil {
 			if from > 0 {
@@ -218,16 +220,16 @@ func (l *RaftLog) storeInDatabase(entries []*raft.Log, values [][]byte, above ui
 			}
 			return fmt.Errorf("store raft log entries from %d: %w", entries[from].Index, err)
 		}
-		from, more = to, nil
+		from, extraWrites = to, nil
 	}
 	return nil
 }
 
-// writeEntries writes entries[from:to]. With the last entry it also deletes everything after it, up to index above.
-func (l *RaftLog) writeEntries(txn *badger.Txn, entries []*raft.Log, values [][]byte, from, to int, above uint64,
-	more func(*badger.Txn) error) error {
-	if more != nil {
-		if err := more(txn); err != nil {
+// writeEntries writes entries[from:to]. With the last entry it also deletes everything after it, up to index oldLast.
+func (l *RaftLog) writeEntries(txn *badger.Txn, entries []*raft.Log, values [][]byte, from, to int, oldLast uint64,
+	extraWrites func(*badger.Txn) error) error {
+	if extraWrites != nil {
+		if err := extraWrites(txn); err != nil {
 			return err
 		}
 	}
@@ -239,7 +241,7 @@ func (l *RaftLog) writeEntries(txn *badger.Txn, entries []*raft.Log, values [][]
 	if to < len(entries) {
 		return nil
 	}
-	for index := entries[to-1].Index + 1; index <= above; index++ {
+	for index := entries[to-1].Index + 1; index <= oldLast; index++ {
 		if err := txn.Delete(raftLogKey(index)); err != nil {
 			return err
 		}
@@ -247,14 +249,14 @@ func (l *RaftLog) writeEntries(txn *badger.Txn, entries []*raft.Log, values [][]
 	return nil
 }
 
-func (l *RaftLog) recordAppend(entries []*raft.Log, size int, above uint64) {
+func (l *RaftLog) recordAppend(entries []*raft.Log, size int, oldLast uint64) {
 	first, last := entries[0].Index, entries[len(entries)-1].Index
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.last == 0 || first < l.first {
 		l.first = first
 	}
-	if above > last {
+	if oldLast > last {
 		l.cache.clear()
 	}
 	l.last, l.acked, l.stale, l.truncated = last, last, last, false
@@ -277,9 +279,9 @@ func (l *RaftLog) DeleteRange(lo, hi uint64) error {
 		return nil
 	}
 	l.s.mu.Lock()
-	cut := hi > l.s.flushed.Index // deleting flushed entries only frees space
+	unflushed := hi > l.s.flushed.Index // deleting flushed entries only frees space
 	l.s.mu.Unlock()
-	if cut && l.s.dir != nil && !l.s.HasReserve() {
+	if unflushed && l.s.dir != nil && !l.s.HasReserve() {
 		return ErrNoSpace
 	}
 	var err error
@@ -292,7 +294,7 @@ func (l *RaftLog) DeleteRange(lo, hi uint64) error {
 		return fmt.Errorf("delete raft log entries %d to %d: %w", lo, hi, err)
 	}
 	l.mu.Lock()
-	l.truncated = l.truncated || cut
+	l.truncated = l.truncated || unflushed
 	l.mu.Unlock()
 	return nil
 }
@@ -419,11 +421,11 @@ func (l *RaftLog) initWatermark() error {
 }
 
 // recordManifest stores the size of badger's MANIFEST in the watermark.
-func (l *RaftLog) recordManifest(now badgerdb.ManifestMark) error {
+func (l *RaftLog) recordManifest(mark badgerdb.ManifestMark) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.s.dir.mark.watermarkState
-	m.manifest = now
+	m.manifest = mark
 	return l.s.dir.mark.write(m, false)
 }
 

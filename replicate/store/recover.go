@@ -48,8 +48,8 @@ func (s *Store) Membership() (c raft.Configuration, index uint64, err error) {
 	return c, index, nil
 }
 
-// LastWriteTime returns the time at which the newest record was written, or the zero time if there are no records. It is exact
-// while the entry is in the raft log; after that it is the timestamp stored with the flushed record.
+// LastWriteTime returns the time at which the newest record was written, or the zero time if there are no records. It
+// is exact while the entry is in the raft log; after that it is the timestamp stored with the flushed record.
 func (s *Store) LastWriteTime() (time.Time, error) {
 	first, last := s.raftLog.bounds()
 	for i := last; i > 0 && i >= first; i-- {

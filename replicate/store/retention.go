@@ -43,7 +43,7 @@ type keyHistory struct {
 
 // levelsKeeping returns how many retention levels, counted from the finest, keep the superseded record r. It updates p,
 // so it must be called in offset order.
-func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (most int) {
+func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels int) {
 	age := c.now.Sub(r.Time)
 	timestamp, digest, dated := int64(0), int64(0), false
 	if c.s.opt.Dated != nil && !p.expired {
@@ -51,9 +51,9 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (most int) {
 	}
 	if !dated {
 		if age < historyAge && !p.expired {
-			most = 1
+			levels = 1
 		}
-		return most
+		return levels
 	}
 	if r.Value == nil {
 		timestamp = r.Time.UnixMilli()
@@ -62,11 +62,11 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (most int) {
 		return 0
 	}
 	age = c.now.Sub(time.UnixMilli(timestamp))
-	for most < len(retentionLevels) && retains(retentionLevels[most], age, timestamp, p.prevTime) {
-		most++
+	for levels < len(retentionLevels) && retains(retentionLevels[levels], age, timestamp, p.prevTime) {
+		levels++
 	}
-	p.prevTime, p.prevValue, p.prevKept = timestamp, digest, most > c.level
-	return most
+	p.prevTime, p.prevValue, p.prevKept = timestamp, digest, levels > c.level
+	return levels
 }
 
 // retains reports whether rules keep a record. before is the timestamp of the previous record of the same key.

@@ -70,8 +70,12 @@ func (n *Snapshots) List() ([]*raft.SnapshotMeta, error) {
 
 func metaOf(s *State) *raft.SnapshotMeta {
 	return &raft.SnapshotMeta{
-		Version: raft.SnapshotVersionMax, ID: fmt.Sprintf("applied-%d-%d", s.Term, s.Index), Index: s.Index, Term: s.Term,
-		Configuration: raft.DecodeConfiguration(s.Configuration), ConfigurationIndex: s.ConfigurationIndex,
+		Version:            raft.SnapshotVersionMax,
+		ID:                 fmt.Sprintf("applied-%d-%d", s.Term, s.Index),
+		Index:              s.Index,
+		Term:               s.Term,
+		Configuration:      raft.DecodeConfiguration(s.Configuration),
+		ConfigurationIndex: s.ConfigurationIndex,
 	}
 }
 
@@ -427,7 +431,8 @@ func (s *Store) restore(r io.Reader, meta *raft.SnapshotMeta) error {
 	}
 	// A manually restored snapshot gets a new index from raft, so the metadata overrides the header.
 	state.Index, state.Term = meta.Index, meta.Term
-	state.ConfigurationIndex, state.Configuration = meta.ConfigurationIndex, raft.EncodeConfiguration(meta.Configuration)
+	state.ConfigurationIndex = meta.ConfigurationIndex
+	state.Configuration = raft.EncodeConfiguration(meta.Configuration)
 	state.Installed = state.Index
 	s.restoring.Lock()
 	defer s.restoring.Unlock()

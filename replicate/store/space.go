@@ -28,8 +28,8 @@ func (s *Store) Size() (used, free int64) {
 	return used, free
 }
 
-// CheckFreeSpace returns ErrNoSpace if an append of size bytes would fail. A leader calls it to reject an entry up front, because
-// raft steps down when its log store fails.
+// CheckFreeSpace returns ErrNoSpace if an append of size bytes would fail. A leader calls it to reject an entry up
+// front, because raft steps down when its log store fails.
 func (s *Store) CheckFreeSpace(size int64) error {
 	if s.dir == nil {
 		return nil
@@ -45,14 +45,14 @@ func (s *Store) Full() bool {
 	return s.dir != nil && (s.nearFileLimit.Load() || !s.dir.guard.hasFree(FullMargin))
 }
 
-// HasHeadroom reports whether the store is comfortably short of Full. A node checks it before it accepts leadership, so that
-// it need not hand it over again immediately.
+// HasHeadroom reports whether the store is comfortably short of Full. A node checks it before it accepts leadership, so
+// that it need not hand it over again immediately.
 func (s *Store) HasHeadroom() bool {
 	return s.dir == nil || !s.nearFileLimit.Load() && s.dir.guard.hasFree(2*FullMargin)
 }
 
-// BlockedOnDisk reports whether the database has been blocked on a full disk for over a second. It cannot be closed until
-// space is freed.
+// BlockedOnDisk reports whether the database has been blocked on a full disk for over a second. It cannot be closed
+// until space is freed.
 func (s *Store) BlockedOnDisk() bool { return s.dir != nil && s.dir.guard.starved() }
 
 func (s *Store) checkSpace() error {

@@ -495,8 +495,8 @@ func (s *Store) closeDatabase() error {
 		s.gate.active.Wait()
 		closed <- s.db.Close()
 	}()
-	look := time.NewTicker(starvedAfter / 2)
-	defer look.Stop()
+	poll := time.NewTicker(starvedAfter / 2)
+	defer poll.Stop()
 	for open := true; open; {
 		select {
 		case err := <-closed:
@@ -504,7 +504,7 @@ func (s *Store) closeDatabase() error {
 				return fmt.Errorf("close database: %w", err)
 			}
 			open = false
-		case <-look.C:
+		case <-poll.C:
 			if s.BlockedOnDisk() {
 				s.abandon(ErrNoSpace)
 				return nil
@@ -514,9 +514,9 @@ func (s *Store) closeDatabase() error {
 	if s.dir == nil || s.dir.mark == nil {
 		return nil
 	}
-	now, err := badgerdb.ReadManifestMark(s.dir.database())
+	mark, err := badgerdb.ReadManifestMark(s.dir.database())
 	if err == nil {
-		err = s.raftLog.recordManifest(now)
+		err = s.raftLog.recordManifest(mark)
 	}
 	if err != nil {
 		s.log.Warn("failed to write the watermark", "err", err)

@@ -91,12 +91,12 @@ func (k *watermarkUpdater) update(s *Store) {
 		return
 	}
 	err := s.raftLog.raiseWatermark()
-	if now, merr := badgerdb.ReadManifestMark(s.dir.database()); merr != nil {
+	if mark, merr := badgerdb.ReadManifestMark(s.dir.database()); merr != nil {
 		err = errors.Join(err, merr)
-	} else if now != k.manifest {
-		k.manifest = now // badger may not have synced it yet
+	} else if mark != k.manifest {
+		k.manifest = mark // badger may not have synced it yet
 	} else {
-		err = errors.Join(err, s.raftLog.recordManifest(now)) // a no-op if already recorded
+		err = errors.Join(err, s.raftLog.recordManifest(mark)) // a no-op if already recorded
 	}
 	if err != nil && !k.failed {
 		s.log.Warn("failed to write the watermark", "err", err,

@@ -30,9 +30,10 @@
 //
 // # Syncing old logs
 //
-// Durability comes from badger's public SyncWrites option. It also syncs the empty value log, which on some disks nearly
-// doubles the cost of a transaction, but the store's journal keeps transactions off the commit path. Neither SyncWrites
-// nor DB.Sync covers older WALs that were written without it, so [SyncWALs] finds those by name and calls fsync.
+// Durability comes from badger's public SyncWrites option. It also syncs the empty value log, which on some disks
+// nearly doubles the cost of a transaction, but the store's journal keeps transactions off the commit path. Neither
+// SyncWrites nor DB.Sync covers older WALs that were written without it, so [SyncWALs] finds those by name and calls
+// fsync.
 //
 // Tests (store): TestCommitsAreSyncedAcrossWALRotations, TestSyncWALsSyncsEveryLog.
 //

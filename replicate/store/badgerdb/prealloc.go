@@ -39,12 +39,12 @@ const walPreallocBytes = MemTableBytes + MemTableBytes*15/100 + 64<<10
 // preallocateFile is called before a new file is mapped for writing, with the size of the mapping. It ignores files
 // outside the registered directories. allocate reserves blocks for the first size bytes, and fails if the disk is full.
 func preallocateFile(name string, size int64, allocate func(size int64) error) error {
-	g, ours := retryFuncs.Load(filepath.Dir(name))
-	if !ours {
+	retry, registered := retryFuncs.Load(filepath.Dir(name))
+	if !registered {
 		return nil
 	}
 	if strings.HasSuffix(name, WALSuffix) {
 		size = min(size, walPreallocBytes)
 	}
-	return g.(RetryFunc)(func() error { return allocate(size) })
+	return retry.(RetryFunc)(func() error { return allocate(size) })
 }

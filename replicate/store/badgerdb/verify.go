@@ -43,8 +43,8 @@ type CorruptError struct {
 	File    string // name within the database directory
 	Problem string // completes a sentence that starts with the file's name
 
-	// OrphanTable, if set, is a table that the MANIFEST does not list and that holds the only copy of some transactions.
-	// Deleting it leaves a consistent but older database.
+	// OrphanTable, if set, is a table that the MANIFEST does not list and that holds the only copy of some
+	// transactions. Deleting it leaves a consistent but older database.
 	OrphanTable string
 	// TailLost is set if the database is consistent but ends before the acknowledged version.
 	TailLost bool
