@@ -23,9 +23,12 @@ func (t *Telemetry) Produce(context.Context) ([]metricdata.ScopeMetrics, error) 
 	}
 	r.add(counter, nameRequests, helpRequests, counterPoints(m.requests[:], labelAPI, t.apiName, false)...)
 	r.add(counter, nameErrors, helpErrors, counterPoints(m.errors[:], labelError, t.errorName, false)...)
-	r.add(counter, nameProtocolErrors, helpProtocolErrors, counterPoints(m.protocolErrors[:], labelProtocolError, func(k int) string { return protocolErrorLabels[k] }, true)...)
-	r.add(counter, namePeerRejections, helpPeerRejections, counterPoints(m.peerRejections[:], labelReason, func(why int) string { return peerRejectionLabels[why] }, true)...)
-	r.add(counter, nameRefusals, helpRefusals, counterPoints(m.refusals[:], labelReason, func(why int) string { return refusalLabels[why] }, true)...)
+	r.add(counter, nameProtocolErrors, helpProtocolErrors,
+		counterPoints(m.protocolErrors[:], labelProtocolError, labelAt(protocolErrorLabels[:]), true)...)
+	r.add(counter, namePeerRejections, helpPeerRejections,
+		counterPoints(m.peerRejections[:], labelReason, labelAt(peerRejectionLabels[:]), true)...)
+	r.add(counter, nameRefusals, helpRefusals,
+		counterPoints(m.refusals[:], labelReason, labelAt(refusalLabels[:]), true)...)
 	var points []point
 	if t.config.Checks != nil {
 		t.config.Checks(func(check string, ok bool) {
@@ -33,7 +36,11 @@ func (t *Telemetry) Produce(context.Context) ([]metricdata.ScopeMetrics, error) 
 		})
 	}
 	r.add(gauge, nameReady, helpReady, points...)
-	r.add(gauge, nameBuild, helpBuild, point{attribute.NewSet(attribute.String(labelVersion, t.config.Version), attribute.String(labelCluster, t.config.Cluster)), 1})
+	build := attribute.NewSet(
+		attribute.String(labelVersion, t.config.Version),
+		attribute.String(labelCluster, t.config.Cluster),
+	)
+	r.add(gauge, nameBuild, helpBuild, point{build, 1})
 
 	for k, def := range timings {
 		r.addHistogram(def.name, def.help, labeledHistogram{histogram: &m.timings[k]})
@@ -45,15 +52,21 @@ func (t *Telemetry) Produce(context.Context) ([]metricdata.ScopeMetrics, error) 
 		}
 	}
 	r.addHistogram(nameLatency, helpLatency, histograms...)
-	return []metricdata.ScopeMetrics{{Scope: instrumentation.Scope{Name: scope, Version: t.config.Version}, Metrics: r.metrics}}, nil
+	return []metricdata.ScopeMetrics{{
+		Scope:   instrumentation.Scope{Name: scope, Version: t.config.Version},
+		Metrics: r.metrics,
+	}}, nil
 }
 
-// counterPoints returns one point per counter, with the label by set to name(i). Counters at zero are omitted unless
+// labelAt returns a function that looks up a counter's label value in values.
+func labelAt(values []string) func(int) string { return func(i int) string { return values[i] } }
+
+// counterPoints returns one point per counter, with the label key set to name(i). Counters at zero are omitted unless
 // zeros is set.
-func counterPoints(counters []atomic.Int64, by string, name func(int) string, zeros bool) (points []point) {
+func counterPoints(counters []atomic.Int64, key string, name func(int) string, zeros bool) (points []point) {
 	for i := range counters {
 		if n := counters[i].Load(); n != 0 || zeros {
-			points = append(points, point{label(by, name(i)), float64(n)})
+			points = append(points, point{label(key, name(i)), float64(n)})
 		}
 	}
 	return points
@@ -86,11 +99,15 @@ func (r *metricSet) add(k kind, name, help string, points ...point) {
 	for i, p := range points {
 		data[i] = metricdata.DataPoint[float64]{Attributes: p.attrs, StartTime: r.start, Time: r.now, Value: p.value}
 	}
-	shown := metricdata.Metrics{Name: name, Description: help, Data: metricdata.Gauge[float64]{DataPoints: data}}
+	metric := metricdata.Metrics{Name: name, Description: help, Data: metricdata.Gauge[float64]{DataPoints: data}}
 	if k == counter {
-		shown.Data = metricdata.Sum[float64]{DataPoints: data, Temporality: metricdata.CumulativeTemporality, IsMonotonic: true}
+		metric.Data = metricdata.Sum[float64]{
+			DataPoints:  data,
+			Temporality: metricdata.CumulativeTemporality,
+			IsMonotonic: true,
+		}
 	}
-	r.metrics = append(r.metrics, shown)
+	r.metrics = append(r.metrics, metric)
 }
 
 func (r *metricSet) addHistogram(name, help string, histograms ...labeledHistogram) {

@@ -67,7 +67,8 @@ func (t baseline) subtractFrom(all []metricdata.Metrics) []metricdata.Metrics {
 			for j := range data.DataPoints {
 				p := &data.DataPoints[j]
 				before := t[seriesKey{all[i].Name, p.Attributes.Equivalent()}]
-				if p.StartTime = before.deltaStart(p.StartTime); p.Value >= before.value { // otherwise the counter was reset: the group was deleted
+				p.StartTime = before.deltaStart(p.StartTime)
+				if p.Value >= before.value { // otherwise the counter was reset: the group was deleted
 					p.Value -= before.value
 				}
 			}
@@ -77,7 +78,10 @@ func (t baseline) subtractFrom(all []metricdata.Metrics) []metricdata.Metrics {
 			for j := range data.DataPoints {
 				p := &data.DataPoints[j]
 				before := t[seriesKey{all[i].Name, p.Attributes.Equivalent()}]
-				p.StartTime, p.Sum, p.Count, p.BucketCounts = before.deltaStart(p.StartTime), p.Sum-before.value, p.Count-before.count, slices.Clone(p.BucketCounts)
+				p.StartTime = before.deltaStart(p.StartTime)
+				p.Sum -= before.value
+				p.Count -= before.count
+				p.BucketCounts = slices.Clone(p.BucketCounts)
 				for b, n := range before.buckets {
 					p.BucketCounts[b] -= n
 				}
@@ -88,10 +92,10 @@ func (t baseline) subtractFrom(all []metricdata.Metrics) []metricdata.Metrics {
 	return all
 }
 
-// deltaStart returns the start time of the next delta: the time of the last export, or began if there was none.
-func (t exportedTotal) deltaStart(began time.Time) time.Time {
+// deltaStart returns the start time of the next delta: the time of the last export, or start if there was none.
+func (t exportedTotal) deltaStart(start time.Time) time.Time {
 	if t.at.IsZero() {
-		return began
+		return start
 	}
 	return t.at
 }

@@ -45,7 +45,8 @@ func NewTracer(c TracerConfig) *Tracer {
 	}
 	t := &Tracer{config: c, exporter: &retryingExporter{SpanExporter: exporter, to: to, logger: c.Logger}}
 	t.exporter.stopped, t.exporter.stop = context.WithCancel(context.Background())
-	propagators := env.choices("OTEL_PROPAGATORS", "tracecontext", "baggage", "b3", "b3multi", "jaeger", "xray", "ottrace", "none")
+	propagators := env.choices("OTEL_PROPAGATORS",
+		"tracecontext", "baggage", "b3", "b3multi", "jaeger", "xray", "ottrace", "none")
 	t.noPropagation = len(propagators) > 0 && !slices.Contains(propagators, "tracecontext")
 	env.checkSampler()
 	t.batching = env.batching()
@@ -115,9 +116,13 @@ func (all multiExporter) Shutdown(ctx context.Context) (err error) {
 // checkSampler logs invalid sampler settings. The SDK reads these variables itself, and traces everything if they are
 // invalid.
 func (e environment) checkSampler() {
-	known := []string{"always_on", "always_off", "traceidratio", "parentbased_always_on", "parentbased_always_off", "parentbased_traceidratio"}
+	known := []string{
+		"always_on", "always_off", "traceidratio",
+		"parentbased_always_on", "parentbased_always_off", "parentbased_traceidratio",
+	}
 	name, arg := e.choice([]string{"OTEL_TRACES_SAMPLER"}, known...), e.text("OTEL_TRACES_SAMPLER_ARG")
-	if ratio, err := strconv.ParseFloat(arg, 64); strings.HasSuffix(name, "ratio") && arg != "" && (err != nil || !(ratio >= 0 && ratio <= 1)) {
+	ratio, err := strconv.ParseFloat(arg, 64)
+	if strings.HasSuffix(name, "ratio") && arg != "" && (err != nil || !(ratio >= 0 && ratio <= 1)) {
 		e.ignore("OTEL_TRACES_SAMPLER_ARG", arg, "a number from 0 to 1")
 	}
 }
@@ -125,19 +130,26 @@ func (e environment) checkSampler() {
 // batching returns the span queue options from the OTEL_BSP_ variables. They are validated here because the SDK, which
 // also reads them, panics on a negative queue size.
 func (e environment) batching() []sdktrace.BatchSpanProcessorOption {
-	for _, limit := range []string{"OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT", "OTEL_ATTRIBUTE_COUNT_LIMIT", "OTEL_SPAN_ATTRIBUTE_VALUE_LENGTH_LIMIT", "OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT",
-		"OTEL_SPAN_EVENT_COUNT_LIMIT", "OTEL_SPAN_LINK_COUNT_LIMIT", "OTEL_EVENT_ATTRIBUTE_COUNT_LIMIT", "OTEL_LINK_ATTRIBUTE_COUNT_LIMIT"} {
+	for _, limit := range []string{
+		"OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT", "OTEL_ATTRIBUTE_COUNT_LIMIT",
+		"OTEL_SPAN_ATTRIBUTE_VALUE_LENGTH_LIMIT", "OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT",
+		"OTEL_SPAN_EVENT_COUNT_LIMIT", "OTEL_SPAN_LINK_COUNT_LIMIT",
+		"OTEL_EVENT_ATTRIBUTE_COUNT_LIMIT", "OTEL_LINK_ATTRIBUTE_COUNT_LIMIT",
+	} {
 		e.number([]string{limit}, -1, -1) // only to log invalid values, which the SDK ignores silently
 	}
 	number := func(name string, minimum, fallback int) int {
 		return e.number([]string{"OTEL_BSP_" + name}, minimum, fallback)
 	}
 	queue := number("MAX_QUEUE_SIZE", 1, sdktrace.DefaultMaxQueueSize)
+	batch := number("MAX_EXPORT_BATCH_SIZE", 1, sdktrace.DefaultMaxExportBatchSize)
+	delayMillis := number("SCHEDULE_DELAY", 1, sdktrace.DefaultScheduleDelay)
+	timeoutMillis := number("EXPORT_TIMEOUT", 0, sdktrace.DefaultExportTimeout)
 	return []sdktrace.BatchSpanProcessorOption{
 		sdktrace.WithMaxQueueSize(queue),
-		sdktrace.WithMaxExportBatchSize(min(queue, number("MAX_EXPORT_BATCH_SIZE", 1, sdktrace.DefaultMaxExportBatchSize))),
-		sdktrace.WithBatchTimeout(time.Duration(number("SCHEDULE_DELAY", 1, sdktrace.DefaultScheduleDelay)) * time.Millisecond),
-		sdktrace.WithExportTimeout(time.Duration(number("EXPORT_TIMEOUT", 0, sdktrace.DefaultExportTimeout)) * time.Millisecond),
+		sdktrace.WithMaxExportBatchSize(min(queue, batch)),
+		sdktrace.WithBatchTimeout(time.Duration(delayMillis) * time.Millisecond),
+		sdktrace.WithExportTimeout(time.Duration(timeoutMillis) * time.Millisecond),
 	}
 }
 
@@ -214,9 +226,9 @@ func (w *retryingExporter) ExportSpans(ctx context.Context, spans []sdktrace.Rea
 // export retries connection errors for up to maxRetryTime. OpenTelemetry's HTTP exporter retries only if the collector
 // responds that it is busy.
 func (w *retryingExporter) export(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
-	for began, wait := time.Now(), initialBackoff; ; wait *= 2 {
+	for start, wait := time.Now(), initialBackoff; ; wait *= 2 {
 		err := w.SpanExporter.ExportSpans(ctx, spans)
-		if !errors.As(err, new(*url.Error)) || time.Since(began)+wait > maxRetryTime {
+		if !errors.As(err, new(*url.Error)) || time.Since(start)+wait > maxRetryTime {
 			return err
 		}
 		select {

@@ -73,12 +73,12 @@ func logPartition(r *row) int64  { return int64(r.number) }
 
 // ownerLabel returns a label function for a field of the member that a partition is assigned to. Like
 // kafka-lag-exporter, it uses "unknown" for unassigned partitions.
-func ownerLabel(of func(*Member) string) func(*row) string {
+func ownerLabel(field func(*Member) string) func(*row) string {
 	return func(r *row) string {
 		if r.partition.Owner < 0 {
 			return "unknown"
 		}
-		return of(&r.group.Owners[r.partition.Owner])
+		return field(&r.group.Owners[r.partition.Owner])
 	}
 }
 
@@ -86,28 +86,66 @@ func ownerLabel(of func(*Member) string) func(*row) string {
 var (
 	byGroup     = []groupLabel{textLabel("group", groupName)}
 	byTopic     = []groupLabel{textLabel("group", groupName), textLabel("topic", topicName)}
-	byPartition = []groupLabel{textLabel("group", groupName), textLabel("topic", topicName), numberLabel("partition", partition)}
-	byLog       = []groupLabel{textLabel("topic", logName), numberLabel("partition", logPartition)}
+	byPartition = []groupLabel{
+		textLabel("group", groupName),
+		textLabel("topic", topicName),
+		numberLabel("partition", partition),
+	}
+	byLog = []groupLabel{textLabel("topic", logName), numberLabel("partition", logPartition)}
 
 	exporterGroup     = []groupLabel{textLabel("consumergroup", groupName)}
 	exporterTopic     = []groupLabel{textLabel("consumergroup", groupName), textLabel("topic", topicName)}
-	exporterPartition = []groupLabel{textLabel("consumergroup", groupName), textLabel("topic", topicName), numberLabel("partition", partition)}
+	exporterPartition = []groupLabel{
+		textLabel("consumergroup", groupName),
+		textLabel("topic", topicName),
+		numberLabel("partition", partition),
+	}
 
-	minionGroup     = []groupLabel{textLabel("group_id", groupName)}
-	minionInfo      = []groupLabel{textLabel("group_id", groupName), textLabel("protocol", protocol), textLabel("protocol_type", protocolType), textLabel("state", groupState), numberLabel("coordinator_id", node)}
+	minionGroup = []groupLabel{textLabel("group_id", groupName)}
+	minionInfo  = []groupLabel{
+		textLabel("group_id", groupName),
+		textLabel("protocol", protocol),
+		textLabel("protocol_type", protocolType),
+		textLabel("state", groupState),
+		numberLabel("coordinator_id", node),
+	}
 	minionTopic     = []groupLabel{textLabel("group_id", groupName), textLabel("topic_name", topicName)}
-	minionPartition = []groupLabel{textLabel("group_id", groupName), textLabel("topic_name", topicName), numberLabel("partition_id", partition)}
-	minionLog       = []groupLabel{textLabel("topic_name", logName), numberLabel("partition_id", logPartition)}
+	minionPartition = []groupLabel{
+		textLabel("group_id", groupName),
+		textLabel("topic_name", topicName),
+		numberLabel("partition_id", partition),
+	}
+	minionLog = []groupLabel{textLabel("topic_name", logName), numberLabel("partition_id", logPartition)}
 
 	burrowGroup     = []groupLabel{textLabel("cluster", clusterName), textLabel("consumer_group", groupName)}
-	burrowPartition = []groupLabel{textLabel("cluster", clusterName), textLabel("consumer_group", groupName), textLabel("topic", topicName), numberLabel("partition", partition)}
-	burrowLog       = []groupLabel{textLabel("cluster", clusterName), textLabel("topic", logName), numberLabel("partition", logPartition)}
+	burrowPartition = []groupLabel{
+		textLabel("cluster", clusterName),
+		textLabel("consumer_group", groupName),
+		textLabel("topic", topicName),
+		numberLabel("partition", partition),
+	}
+	burrowLog = []groupLabel{
+		textLabel("cluster", clusterName),
+		textLabel("topic", logName),
+		numberLabel("partition", logPartition),
+	}
 
-	lagGroup     = []groupLabel{textLabel("cluster_name", clusterName), textLabel("group", groupName)}
-	lagTopic     = []groupLabel{textLabel("cluster_name", clusterName), textLabel("group", groupName), textLabel("topic", topicName)}
-	lagLog       = []groupLabel{textLabel("cluster_name", clusterName), textLabel("topic", logName), numberLabel("partition", logPartition)}
+	lagGroup = []groupLabel{textLabel("cluster_name", clusterName), textLabel("group", groupName)}
+	lagTopic = []groupLabel{
+		textLabel("cluster_name", clusterName),
+		textLabel("group", groupName),
+		textLabel("topic", topicName),
+	}
+	lagLog = []groupLabel{
+		textLabel("cluster_name", clusterName),
+		textLabel("topic", logName),
+		numberLabel("partition", logPartition),
+	}
 	lagPartition = []groupLabel{
-		textLabel("cluster_name", clusterName), textLabel("group", groupName), textLabel("topic", topicName), numberLabel("partition", partition),
+		textLabel("cluster_name", clusterName),
+		textLabel("group", groupName),
+		textLabel("topic", topicName),
+		numberLabel("partition", partition),
 		textLabel("member_host", ownerLabel(func(m *Member) string { return m.Host })),
 		textLabel("consumer_id", ownerLabel(func(m *Member) string { return m.ID })),
 		textLabel("client_id", ownerLabel(func(m *Member) string { return m.ClientID })),

@@ -78,7 +78,8 @@ type PartitionLog struct{ Start, End int64 }
 
 // Topic returns the entry for a topic, adding it if needed. The pointer is valid until another topic is added.
 func (g *Group) Topic(name string) *GroupTopic {
-	i, found := slices.BinarySearchFunc(g.Topics, name, func(t GroupTopic, name string) int { return strings.Compare(t.Name, name) })
+	byName := func(t GroupTopic, name string) int { return strings.Compare(t.Name, name) }
+	i, found := slices.BinarySearchFunc(g.Topics, name, byName)
 	if !found {
 		g.Topics = slices.Insert(g.Topics, i, GroupTopic{Name: name})
 	}
@@ -171,7 +172,8 @@ func (g *Groups) write(w io.Writer, cluster string, families []string) (err erro
 			continue
 		}
 		out = append(append(append(append(out, "# HELP "...), s.name...), ' '), s.help...)
-		out = append(append(append(out, "\n# TYPE "...), s.name...), map[kind]string{counter: " counter\n", gauge: " gauge\n"}[kindOf(s.name)]...)
+		typeName := map[kind]string{counter: " counter\n", gauge: " gauge\n"}[kindOf(s.name)]
+		out = append(append(append(out, "\n# TYPE "...), s.name...), typeName...)
 		g.visitRows(s.level, cluster, func(r *row) {
 			v := s.value(r)
 			if math.IsNaN(v) || err != nil {

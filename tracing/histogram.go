@@ -10,8 +10,12 @@ import (
 // bucketBounds are the upper bounds of the buckets of every histogram. Two per power of ten are enough to tell memory
 // access, disk writes and stalls apart, and keep scrapes small.
 var bucketBounds = [...]time.Duration{
-	100 * time.Microsecond, 300 * time.Microsecond, time.Millisecond, 3 * time.Millisecond, 10 * time.Millisecond,
-	30 * time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond, time.Second, 3 * time.Second, 10 * time.Second,
+	100 * time.Microsecond, 300 * time.Microsecond,
+	time.Millisecond, 3 * time.Millisecond,
+	10 * time.Millisecond, 30 * time.Millisecond,
+	100 * time.Millisecond, 300 * time.Millisecond,
+	time.Second, 3 * time.Second,
+	10 * time.Second,
 }
 
 // bucketBoundsSeconds is bucketBounds in the form that OpenTelemetry needs.

@@ -41,7 +41,7 @@ const (
 	PeerDialsFailed                     // replicate: failed or rejected peer connection attempts
 	MirrorLag                           // coordinator: age of the oldest change not yet mirrored
 	MirroredOffsets                     // coordinator: offsets written to the upstream
-	MirrorConflicts                     // coordinator: groups that cannot be mirrored because they have upstream members
+	MirrorConflicts                     // coordinator: groups not mirrored because they have upstream members
 	GroupsDenied                        // coordinator: groups for which the sidecar lacks upstream ACLs
 	GroupsRefused                       // coordinator: groups not served because they have upstream members
 	ImportedGroups                      // coordinator: groups whose offsets were imported
@@ -167,7 +167,8 @@ const (
 	labelAPI     = "api"
 
 	nameLatency = "offset_sidecar_request_duration_seconds"
-	helpLatency = "Time from receiving a client request to its response, by API. Fetch, JoinGroup and SyncGroup block by design."
+	helpLatency = "Time from receiving a client request to its response, by API. " +
+		"Fetch, JoinGroup and SyncGroup block by design."
 
 	nameErrors = "offset_sidecar_errors_total"
 	helpErrors = "Kafka errors in group responses, by error name."
@@ -182,7 +183,8 @@ const (
 	labelReason        = "reason"
 
 	nameRefusals = "offset_sidecar_refusals_total"
-	helpRefusals = "Client requests to join, commit or fetch offsets that were refused, by reason. Retrying does not help until the cause is fixed."
+	helpRefusals = "Client requests to join, commit or fetch offsets that were refused, by reason. " +
+		"Retrying does not help until the cause is fixed."
 
 	nameReady  = "offset_sidecar_ready"
 	helpReady  = "1 if the /readyz check passes, otherwise 0, by check."
@@ -210,7 +212,8 @@ const (
 
 var protocolErrorLabels = [protocolErrorCount]string{"tls", "http", "frame_size", "header", "request", "upstream_reply"}
 
-// PeerRejection is the reason why a peer connection was rejected during the handshake, or a gossip message was rejected.
+// PeerRejection is the reason why a peer connection was rejected during the handshake, or a gossip message was
+// rejected.
 type PeerRejection uint8
 
 // The reasons for rejecting a peer.
@@ -230,8 +233,13 @@ const (
 	peerRejectionCount
 )
 
-var peerRejectionLabels = [peerRejectionCount]string{"address", "tls", "token", "silent", "garbage", "cluster", "cluster_id", "version", "node", "kind", "connections", "gossip"}
+var peerRejectionLabels = [peerRejectionCount]string{
+	"address", "tls", "token", "silent", "garbage", "cluster",
+	"cluster_id", "version", "node", "kind", "connections", "gossip",
+}
 
 // refusalLabels are the coordinator's reasons for refusing a client request. Unknown reasons are counted as "other".
-var refusalLabels = [...]string{"assignor", "group_full", "session_timeout", "instance_id", "metadata", "partition", "not_a_member", "lost_place",
-	"other_kind", "held_upstream", "memory", "transactions", "other"}
+var refusalLabels = [...]string{
+	"assignor", "group_full", "session_timeout", "instance_id", "metadata", "partition", "not_a_member",
+	"lost_place", "other_kind", "held_upstream", "memory", "transactions", "other",
+}

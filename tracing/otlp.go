@@ -98,7 +98,9 @@ func newCollector(env environment, signal string) (c collector, err error) {
 // setGRPCEndpoint sets the destination from HOST[:PORT], where the port defaults to 443, or from a gRPC target with a
 // resolver prefix. It reports whether endpoint is valid.
 func (c *collector) setGRPCEndpoint(endpoint string) bool {
-	if resolver, _, _ := strings.Cut(endpoint, ":"); slices.Contains([]string{"dns", "passthrough", "unix", "unix-abstract"}, resolver) && strings.Contains(endpoint, "/") {
+	resolver, _, _ := strings.Cut(endpoint, ":")
+	isResolver := slices.Contains([]string{"dns", "passthrough", "unix", "unix-abstract"}, resolver)
+	if isResolver && strings.Contains(endpoint, "/") {
 		c.url, c.target, c.insecure = endpoint, true, c.insecure || strings.HasPrefix(resolver, "unix")
 		return true
 	}
@@ -106,7 +108,8 @@ func (c *collector) setGRPCEndpoint(endpoint string) bool {
 		endpoint += ":443"
 	}
 	host, port, err := net.SplitHostPort(endpoint)
-	if _, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil || host == "" || strings.ContainsAny(host, "/ ") {
+	_, portErr := strconv.ParseUint(port, 10, 16)
+	if err != nil || portErr != nil || host == "" || strings.ContainsAny(host, "/ ") {
 		return false
 	}
 	c.url = map[bool]string{true: "http://", false: "https://"}[c.insecure] + endpoint
@@ -146,8 +149,14 @@ func LogTo(logger *slog.Logger) {
 // isRedundant reports whether an OpenTelemetry message is about a variable that we have already reported by name, or
 // one that only we can parse, such as the endpoint 10.0.0.5:4317.
 func isRedundant(text string) bool {
-	return slices.ContainsFunc([]string{"parse url", "parse duration", "unsupported sampler: ", "parsing sampler argument: ", "invalid trace ID ratio: "},
-		func(prefix string) bool { return strings.HasPrefix(text, prefix) })
+	prefixes := []string{
+		"parse url",
+		"parse duration",
+		"unsupported sampler: ",
+		"parsing sampler argument: ",
+		"invalid trace ID ratio: ",
+	}
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(text, prefix) })
 }
 
 // filteringHandler drops the messages for which isRedundant is true.
@@ -195,15 +204,30 @@ func sanitizeUTF8(text string) string {
 
 func (c collector) newSpanExporter(ctx context.Context) (sdktrace.SpanExporter, error) {
 	if !c.grpc {
-		options := []otlptracehttp.Option{otlptracehttp.WithEndpointURL(c.url), otlptracehttp.WithTimeout(c.timeout),
-			otlptracehttp.WithRetry(otlptracehttp.RetryConfig{Enabled: true, InitialInterval: initialBackoff, MaxInterval: maxRetryTime, MaxElapsedTime: maxRetryTime})}
+		options := []otlptracehttp.Option{
+			otlptracehttp.WithEndpointURL(c.url),
+			otlptracehttp.WithTimeout(c.timeout),
+			otlptracehttp.WithRetry(otlptracehttp.RetryConfig{
+				Enabled:         true,
+				InitialInterval: initialBackoff,
+				MaxInterval:     maxRetryTime,
+				MaxElapsedTime:  maxRetryTime,
+			}),
+		}
 		if c.gzip {
 			options = append(options, otlptracehttp.WithCompression(otlptracehttp.GzipCompression))
 		}
 		return otlptracehttp.New(ctx, options...)
 	}
-	options := []otlptracegrpc.Option{otlptracegrpc.WithTimeout(c.timeout),
-		otlptracegrpc.WithRetry(otlptracegrpc.RetryConfig{Enabled: true, InitialInterval: initialBackoff, MaxInterval: maxRetryTime, MaxElapsedTime: maxRetryTime})}
+	options := []otlptracegrpc.Option{
+		otlptracegrpc.WithTimeout(c.timeout),
+		otlptracegrpc.WithRetry(otlptracegrpc.RetryConfig{
+			Enabled:         true,
+			InitialInterval: initialBackoff,
+			MaxInterval:     maxRetryTime,
+			MaxElapsedTime:  maxRetryTime,
+		}),
+	}
 	if !c.target {
 		options = append(options, otlptracegrpc.WithEndpointURL(c.url))
 	} else if options = append(options, otlptracegrpc.WithEndpoint(c.url)); c.insecure {
@@ -218,13 +242,20 @@ func (c collector) newSpanExporter(ctx context.Context) (sdktrace.SpanExporter, 
 // newMetricExporter returns an exporter that does not retry, because the next push follows soon.
 func (c collector) newMetricExporter(ctx context.Context) (sdkmetric.Exporter, error) {
 	if !c.grpc {
-		options := []otlpmetrichttp.Option{otlpmetrichttp.WithEndpointURL(c.url), otlpmetrichttp.WithTimeout(c.timeout), otlpmetrichttp.WithRetry(otlpmetrichttp.RetryConfig{})}
+		options := []otlpmetrichttp.Option{
+			otlpmetrichttp.WithEndpointURL(c.url),
+			otlpmetrichttp.WithTimeout(c.timeout),
+			otlpmetrichttp.WithRetry(otlpmetrichttp.RetryConfig{}),
+		}
 		if c.gzip {
 			options = append(options, otlpmetrichttp.WithCompression(otlpmetrichttp.GzipCompression))
 		}
 		return otlpmetrichttp.New(ctx, options...)
 	}
-	options := []otlpmetricgrpc.Option{otlpmetricgrpc.WithTimeout(c.timeout), otlpmetricgrpc.WithRetry(otlpmetricgrpc.RetryConfig{})}
+	options := []otlpmetricgrpc.Option{
+		otlpmetricgrpc.WithTimeout(c.timeout),
+		otlpmetricgrpc.WithRetry(otlpmetricgrpc.RetryConfig{}),
+	}
 	if !c.target {
 		options = append(options, otlpmetricgrpc.WithEndpointURL(c.url))
 	} else if options = append(options, otlpmetricgrpc.WithEndpoint(c.url)); c.insecure {

@@ -124,15 +124,19 @@ const partialSuccessPrefix = "OTLP partial success"
 // newPusher reads the metrics export settings. It returns nil if the export is disabled.
 func newPusher(env environment) (p *pusher, err error) {
 	// "prometheus" needs no action, because /metrics is always served.
-	if env.boolean("OTEL_SDK_DISABLED") || !slices.Contains(env.choices("OTEL_METRICS_EXPORTER", "otlp", "prometheus", "none"), "otlp") {
+	if env.boolean("OTEL_SDK_DISABLED") ||
+		!slices.Contains(env.choices("OTEL_METRICS_EXPORTER", "otlp", "prometheus", "none"), "otlp") {
 		return nil, nil
 	}
 	millis := func(name string, minimum int) time.Duration {
-		return time.Duration(env.number([]string{name}, minimum, int(defaultPushInterval/time.Millisecond))) * time.Millisecond
+		fallback := int(defaultPushInterval / time.Millisecond)
+		return time.Duration(env.number([]string{name}, minimum, fallback)) * time.Millisecond
 	}
 	p = &pusher{interval: millis("OTEL_METRIC_EXPORT_INTERVAL", 1), timeout: millis("OTEL_METRIC_EXPORT_TIMEOUT", 0)}
 	env.choice([]string{"OTEL_EXPORTER_OTLP_METRICS_DEFAULT_HISTOGRAM_AGGREGATION"}, "explicit_bucket_histogram")
-	p.deltas = newDeltaState(env.choice([]string{"OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE"}, "cumulative", "delta", "lowmemory"))
+	preference := env.choice([]string{"OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE"},
+		"cumulative", "delta", "lowmemory")
+	p.deltas = newDeltaState(preference)
 	p.to, err = newCollector(env, "metrics")
 	return p, err
 }
@@ -151,23 +155,23 @@ func (t *Telemetry) groupMetrics() (metrics []metricdata.Metrics) {
 			continue
 		}
 		var points []point
-		groups.visitRows(s.level, t.config.Cluster, func(of *row) {
-			value := s.value(of)
+		groups.visitRows(s.level, t.config.Cluster, func(sample *row) {
+			value := s.value(sample)
 			if math.IsNaN(value) {
 				return
 			}
 			labels := make([]attribute.KeyValue, len(s.labels))
 			for i, l := range s.labels {
 				if l.text != nil {
-					labels[i] = attribute.String(l.name, sanitizeUTF8(l.text(of)))
+					labels[i] = attribute.String(l.name, sanitizeUTF8(l.text(sample)))
 				} else {
-					labels[i] = attribute.Int64(l.name, l.number(of))
+					labels[i] = attribute.Int64(l.name, l.number(sample))
 				}
 			}
 			points = append(points, point{attribute.NewSet(labels...), value})
 		})
 		name := s.name
-		if rest, theirs := strings.CutPrefix(name, "kafka_consumer_group_"); theirs {
+		if rest, ok := strings.CutPrefix(name, "kafka_consumer_group_"); ok {
 			name = "kafka.consumer_group." + rest
 		}
 		for part := range slices.Chunk(points, maxPointsPerExport) {

@@ -138,16 +138,16 @@ func (t *Tracer) tracedInWindow() int64 {
 
 // start starts a span. The sampler is bypassed if forced is set or the parent is sampled.
 func (t *Tracer) start(name SpanName, parent trace.SpanContext, at time.Time, forced bool) *Span {
-	from := t.tracers.Load()
-	if from == nil {
+	tracers := t.tracers.Load()
+	if tracers == nil {
 		return nil
 	}
-	tracer, ctx := from.sampled, context.Background()
+	tracer, ctx := tracers.sampled, context.Background()
 	if parent.IsSampled() {
 		ctx = trace.ContextWithSpanContext(ctx, parent)
 	}
 	if forced || parent.IsSampled() {
-		tracer = from.always
+		tracer = tracers.always
 	}
 	options := name.options
 	if !at.IsZero() {
@@ -216,7 +216,8 @@ func (t *Tracer) ParseOrigin(parent []byte) (Origin, bool) {
 // LinkTo adds a link to a span of another program.
 func (s *Span) LinkTo(o Origin) {
 	if s.Traced() {
-		s.span.AddLink(trace.Link{SpanContext: trace.NewSpanContext(trace.SpanContextConfig{TraceID: o.trace, SpanID: o.span, Remote: true})})
+		origin := trace.NewSpanContext(trace.SpanContextConfig{TraceID: o.trace, SpanID: o.span, Remote: true})
+		s.span.AddLink(trace.Link{SpanContext: origin})
 	}
 }
 
@@ -330,8 +331,8 @@ func (h *traceparentCarrier) Set(key, value string) {
 // Keys implements propagation.TextMapCarrier.
 func (h *traceparentCarrier) Keys() []string { return []string{Traceparent} }
 
-// ForceTracing forces tracing of a group's requests for the duration d, regardless of the sampling ratio. It ignores a new
-// group if maxForcedGroups are already forced.
+// ForceTracing forces tracing of a group's requests for the duration d, regardless of the sampling ratio. It ignores a
+// new group if maxForcedGroups are already forced.
 func (t *Tracer) ForceTracing(group string, d time.Duration) {
 	if t == nil {
 		return

@@ -47,7 +47,10 @@ type Telemetry struct {
 // New returns a Telemetry that exports m.
 func New(config Config, m *Metrics) (*Telemetry, error) {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(
+		collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
+	)
 	t := &Telemetry{metrics: m, config: config, start: time.Now()}
 	exporter, err := prometheusexporter.New(
 		prometheusexporter.WithProducer(t),
