@@ -227,8 +227,8 @@ func (c *Client) Run(ctx context.Context) {
 func (c *Client) waitForRefresh(ctx context.Context, wait time.Duration) bool {
 	minDelay := time.NewTimer(minRefreshInterval)
 	defer minDelay.Stop()
-	whole := time.NewTimer(wait)
-	defer whole.Stop()
+	fullDelay := time.NewTimer(wait)
+	defer fullDelay.Stop()
 	select {
 	case <-ctx.Done():
 		return false
@@ -241,7 +241,7 @@ func (c *Client) waitForRefresh(ctx context.Context, wait time.Duration) bool {
 		return false
 	case <-c.closed:
 		return false
-	case <-whole.C:
+	case <-fullDelay.C:
 	case <-c.refreshNow:
 	}
 	return true
@@ -284,17 +284,17 @@ func (c *Client) hedgedMetadata(ctx context.Context, req *kmsg.MetadataRequest) 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	responses := make(chan kgo.ResponseShard, maxHedges)
-	waiting, left := 0, c.hedgeTargets(len(req.Topics) == 0)
-	ask := func() {
-		if len(left) == 0 || ctx.Err() != nil {
+	waiting, targets := 0, c.hedgeTargets(len(req.Topics) == 0)
+	sendNext := func() {
+		if len(targets) == 0 || ctx.Err() != nil {
 			return
 		}
-		own, broker := *req, left[0] // copy, because kgo sets the request's version
-		left = left[1:]
+		clone, broker := *req, targets[0] // copy, because kgo sets the request's version
+		targets = targets[1:]
 		waiting++
-		go func() { responses <- c.metadataFrom(ctx, broker, &own) }()
+		go func() { responses <- c.metadataFrom(ctx, broker, &clone) }()
 	}
-	ask()
+	sendNext()
 	hedgeTicker := time.NewTicker(hedgeDelay)
 	defer hedgeTicker.Stop()
 	for {
@@ -306,11 +306,11 @@ func (c *Client) hedgedMetadata(ctx context.Context, req *kmsg.MetadataRequest) 
 			}
 			c.lastResponder.CompareAndSwap(r.Meta.NodeID, noBroker)
 			waiting--
-			if ask(); waiting == 0 {
+			if sendNext(); waiting == 0 {
 				return nil, r.Err
 			}
 		case <-hedgeTicker.C:
-			ask()
+			sendNext()
 		case <-ctx.Done():
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				return nil, fmt.Errorf("timed out waiting for a Metadata response: %w", ctx.Err())

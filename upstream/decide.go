@@ -34,7 +34,9 @@ type Decision struct {
 //
 // Decide needs the Describe, Read and Write ACLs on the topic, and Create on first use. After an error the outcome is
 // unknown.
-func (c *Client) Decide(ctx context.Context, topic, proposal string, lease time.Duration, replace bool) (Decision, error) {
+func (c *Client) Decide(
+	ctx context.Context, topic, proposal string, lease time.Duration, replace bool,
+) (Decision, error) {
 	// Use a separate client, because this one consumes and must keep retrying until ctx is done.
 	kafka, err := kgo.NewClient(append(c.opts[:len(c.opts):len(c.opts)],
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(0)}}),
@@ -51,7 +53,9 @@ func (c *Client) Decide(ctx context.Context, topic, proposal string, lease time.
 	return decision, nil
 }
 
-func decide(ctx context.Context, kafka *kgo.Client, topic, proposal string, lease time.Duration, replace bool) (Decision, error) {
+func decide(
+	ctx context.Context, kafka *kgo.Client, topic, proposal string, lease time.Duration, replace bool,
+) (Decision, error) {
 	end, err := prepareDecisionTopic(ctx, kafka, topic)
 	if err != nil {
 		return Decision{}, err
@@ -65,19 +69,19 @@ func decide(ctx context.Context, kafka *kgo.Client, topic, proposal string, leas
 			return Decision{Winner: winner}, nil
 		}
 	}
-	own := &kgo.Record{Topic: topic, Value: []byte(proposal), Headers: []kgo.RecordHeader{
+	proposed := &kgo.Record{Topic: topic, Value: []byte(proposal), Headers: []kgo.RecordHeader{
 		{Key: leaseHeader, Value: strconv.AppendInt(nil, lease.Milliseconds(), 10)},
 	}}
 	if newest != nil {
-		own.Key = strconv.AppendInt(nil, newest.Offset, 10)
+		proposed.Key = strconv.AppendInt(nil, newest.Offset, 10)
 	}
-	if err := kafka.ProduceSync(ctx, own).FirstErr(); err != nil {
+	if err := kafka.ProduceSync(ctx, proposed).FirstErr(); err != nil {
 		return Decision{}, err
 	}
-	if newest, err = readDecisions(ctx, kafka, newest, own.Offset); err != nil {
+	if newest, err = readDecisions(ctx, kafka, newest, proposed.Offset); err != nil {
 		return Decision{}, err
 	}
-	return Decision{Winner: string(newest.Value), New: newest.Offset == own.Offset}, nil
+	return Decision{Winner: string(newest.Value), New: newest.Offset == proposed.Offset}, nil
 }
 
 // prepareDecisionTopic creates the topic if needed, checks that it is usable, and returns its end offset.
@@ -126,7 +130,9 @@ func readDecisions(ctx context.Context, kafka *kgo.Client, newest *kgo.Record, l
 			switch {
 			case newest == nil && record.Offset != 0:
 				return nil, fmt.Errorf("the first record is missing: the topic starts at offset %d", record.Offset)
-			case newest == nil, string(record.Key) == strconv.FormatInt(newest.Offset, 10) && !record.Timestamp.Before(leaseExpiry(newest)):
+			case newest == nil,
+				string(record.Key) == strconv.FormatInt(newest.Offset, 10) &&
+					!record.Timestamp.Before(leaseExpiry(newest)):
 				newest = record
 			}
 			if record.Offset >= last {
@@ -153,7 +159,12 @@ func leaseExpiry(decision *kgo.Record) time.Time {
 // brokers, min.insync.replicas=2 keeps an isolated broker from deciding alone.
 func createDecisionTopic(ctx context.Context, admin *kadm.Client, topic string) error {
 	config := map[string]*string{}
-	for key, value := range map[string]string{"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1", "message.timestamp.type": "LogAppendTime"} {
+	for key, value := range map[string]string{
+		"cleanup.policy":         "delete",
+		"retention.ms":           "-1",
+		"retention.bytes":        "-1",
+		"message.timestamp.type": "LogAppendTime",
+	} {
 		config[key] = &value
 	}
 	majority := "2"

@@ -22,8 +22,8 @@ var (
 	// ErrLoginRequired means that the upstream requires SASL and the sidecar has no login. It matches
 	// kerr.SaslAuthenticationFailed.
 	ErrLoginRequired error = loginRequiredError{}
-	// ErrLoginRejected means that the upstream rejected the sidecar's credentials or SASL mechanism. It matches no Kafka
-	// error: groups must wait for a corrected password, not start without their offsets.
+	// ErrLoginRejected means that the upstream rejected the sidecar's credentials or SASL mechanism. It matches no
+	// Kafka error: groups must wait for a corrected password, not start without their offsets.
 	ErrLoginRejected = errors.New("the upstream cluster rejected the sidecar's login")
 
 	// errTruncated is kmsg's error for every response that it cannot decode. kmsg does not export it.
@@ -41,18 +41,37 @@ func (loginRequiredError) Unwrap() error { return kerr.SaslAuthenticationFailed 
 type cause struct{ message, hint string }
 
 var (
-	causeLoginRequired = cause{"upstream requires a login and the sidecar has none: groups ignore their existing offsets",
-		"set --upstream-config to a client properties file with a login; until then groups start at auto.offset.reset " +
-			"unless they have committed through the sidecars, offsets are not mirrored, and group.protocol=consumer is unavailable"}
-	causeLoginRejected = cause{"upstream rejected the sidecar's login, retrying",
-		"correct the user name, password or sasl.mechanism in the --upstream-config file; new groups wait until then"}
-	causeNoToken = cause{"cannot get credentials for the upstream login, retrying",
-		"check the OAuth token endpoint or token file that --upstream-config names"}
-	causeUndecodable = cause{"cannot decode upstream response",
-		"report this to the vendor of the upstream cluster; if groups cannot import or mirror offsets, set --upstream-offsets off"}
-	causeUnreachable = cause{"upstream cannot be reached, retrying", "check --upstream, and that the brokers are running"}
-	causeTimeout     = cause{"upstream request timed out, retrying", "check the load on the brokers and the network"}
-	causeOther       = cause{"upstream request failed, retrying", "run 'offset-sidecar doctor'"}
+	causeLoginRequired = cause{
+		"upstream requires a login and the sidecar has none: groups ignore their existing offsets",
+		"set --upstream-config to a client properties file with a login; " +
+			"until then groups start at auto.offset.reset unless they have committed through the sidecars, " +
+			"offsets are not mirrored, and group.protocol=consumer is unavailable",
+	}
+	causeLoginRejected = cause{
+		"upstream rejected the sidecar's login, retrying",
+		"correct the user name, password or sasl.mechanism in the --upstream-config file; new groups wait until then",
+	}
+	causeNoToken = cause{
+		"cannot get credentials for the upstream login, retrying",
+		"check the OAuth token endpoint or token file that --upstream-config names",
+	}
+	causeUndecodable = cause{
+		"cannot decode upstream response",
+		"report this to the vendor of the upstream cluster; " +
+			"if groups cannot import or mirror offsets, set --upstream-offsets off",
+	}
+	causeUnreachable = cause{
+		"upstream cannot be reached, retrying",
+		"check --upstream, and that the brokers are running",
+	}
+	causeTimeout = cause{
+		"upstream request timed out, retrying",
+		"check the load on the brokers and the network",
+	}
+	causeOther = cause{
+		"upstream request failed, retrying",
+		"run 'offset-sidecar doctor'",
+	}
 )
 
 func causeOf(err error) cause {
@@ -92,7 +111,8 @@ func IsLoginRejection(err error) bool {
 func (c *Client) classify(ctx context.Context, req kmsg.Request, err error) error {
 	switch {
 	case err == nil, errors.Is(err, api.ErrUndecodable), errors.Is(err, auth.ErrNoCredentials): // the cause is known
-	case errors.Is(err, errTruncated), errors.Is(err, kbin.ErrNotEnoughData), errors.Is(err, wire.ErrShort), errors.Is(err, wire.ErrMalformed):
+	case errors.Is(err, errTruncated), errors.Is(err, kbin.ErrNotEnoughData),
+		errors.Is(err, wire.ErrShort), errors.Is(err, wire.ErrMalformed):
 		return c.recordDecodeFailure(req, err)
 	case c.security.UsesSASL():
 		if IsLoginRejection(err) {
@@ -180,18 +200,18 @@ func (c *Client) Err() error {
 // failureLogInterval.
 func (c *Client) recordFailure(ctx context.Context, err error) {
 	c.failure.Store(&err)
-	now, why := time.Now(), causeOf(err)
+	now, reason := time.Now(), causeOf(err)
 	if c.failingSince.IsZero() {
 		c.failingSince = now
 	}
-	if why == causeUndecodable || now.Sub(c.loggedAt[why]) < failureLogInterval { // classify logs decode failures
+	if reason == causeUndecodable || now.Sub(c.loggedAt[reason]) < failureLogInterval { // classify logs decode failures
 		return
 	}
-	c.loggedAt[why] = now
+	c.loggedAt[reason] = now
 	// Other lines use the key "err". This one was released with "error", which log filters may match.
-	c.log.Warn(why.message, "upstream", strings.Join(c.seeds, ","), "since", c.failingSince.Format(time.RFC3339),
-		"error", err, "hint", why.hint)
-	if why == causeOther && c.config.Identify != nil {
+	c.log.Warn(reason.message, "upstream", strings.Join(c.seeds, ","), "since", c.failingSince.Format(time.RFC3339),
+		"error", err, "hint", reason.hint)
+	if reason == causeOther && c.config.Identify != nil {
 		go c.identify(ctx) // probing can outlast the outage
 	}
 }

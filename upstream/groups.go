@@ -40,14 +40,15 @@ func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 		}
 		return nil, err // drop kgo's partly decoded response
 	}
-	if answered := (*kerr.Error)(nil); err != nil && !errors.As(err, &answered) {
+	if kafkaErr := (*kerr.Error)(nil); err != nil && !errors.As(err, &kafkaErr) {
 		c.Nudge() // so that Err reports the failure soon
 	}
 	return response, err
 }
 
 func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	if api.TraitsOf(req).Strategy == api.Relay || req.Key() == int16(kmsg.ConsumerGroupDescribe) { // newer than groupVersions
+	// These APIs are newer than groupVersions.
+	if api.TraitsOf(req).Strategy == api.Relay || req.Key() == int16(kmsg.ConsumerGroupDescribe) {
 		return c.requestCoordinator(ctx, "", req)
 	}
 	if join, joins := req.(*kmsg.JoinGroupRequest); joins {

@@ -130,7 +130,9 @@ func (t *topic) touch() {
 }
 
 // put adds or replaces a topic. A topic that was deleted and recreated has a new id.
-func (t *topicCache) put(name string, snapshot *api.TopicSnapshot, partitions int32, racks [][]string, requested, now time.Time) {
+func (t *topicCache) put(
+	name string, snapshot *api.TopicSnapshot, partitions int32, racks [][]string, requested, now time.Time,
+) {
 	id := snapshot.ID
 	t.lacksIDs.Store(id == [16]byte{})
 	t.mu.Lock()
@@ -138,7 +140,16 @@ func (t *topicCache) put(name string, snapshot *api.TopicSnapshot, partitions in
 	if t.byName == nil {
 		t.byName, t.byID = make(map[string]*topic), make(map[[16]byte]*topic)
 	}
-	fresh := &topic{name: name, id: id, snapshot: snapshot, partitions: partitions, racks: racks, requested: requested, updatedAt: now, usedAt: now}
+	fresh := &topic{
+		name:       name,
+		id:         id,
+		snapshot:   snapshot,
+		partitions: partitions,
+		racks:      racks,
+		requested:  requested,
+		updatedAt:  now,
+		usedAt:     now,
+	}
 	if old := t.byName[name]; old != nil {
 		if requested.Before(old.requested) { // a newer single-topic request overtook this listing
 			return
@@ -433,7 +444,12 @@ func (c *Client) fetchAllTopics(ctx context.Context, names []string, ids [][16]b
 }
 
 // storeTopics caches the topics in resp for which wanted returns true. requested is when the request was sent.
-func (c *Client) storeTopics(ctx context.Context, resp *kmsg.MetadataResponse, requested time.Time, wanted func(*kmsg.MetadataResponseTopic) bool) {
+func (c *Client) storeTopics(
+	ctx context.Context,
+	resp *kmsg.MetadataResponse,
+	requested time.Time,
+	wanted func(*kmsg.MetadataResponseTopic) bool,
+) {
 	var existing []*kmsg.MetadataResponseTopic
 	for i := range resp.Topics {
 		switch t := &resp.Topics[i]; {
@@ -450,7 +466,8 @@ func (c *Client) storeTopics(ctx context.Context, resp *kmsg.MetadataResponse, r
 	}
 	for i, snapshot := range c.snapshots(ctx, cluster, existing, requested) {
 		t := existing[i]
-		c.topics.put(*t.Topic, snapshot, int32(len(t.Partitions)), racksOf(t, c.Brokers().Brokers), requested, time.Now())
+		racks := racksOf(t, c.Brokers().Brokers)
+		c.topics.put(*t.Topic, snapshot, int32(len(t.Partitions)), racks, requested, time.Now())
 		c.watches.recordExistence(*t.Topic, true)
 	}
 }
@@ -458,7 +475,8 @@ func (c *Client) storeTopics(ctx context.Context, resp *kmsg.MetadataResponse, r
 // handleTopicError handles a topic for which the upstream returned an error.
 func (c *Client) handleTopicError(t *kmsg.MetadataResponseTopic) {
 	switch t.ErrorCode {
-	case kerr.UnknownTopicOrPartition.Code, kerr.InvalidTopicException.Code, kerr.UnknownTopicID.Code, kerr.TopicAuthorizationFailed.Code:
+	case kerr.UnknownTopicOrPartition.Code, kerr.InvalidTopicException.Code,
+		kerr.UnknownTopicID.Code, kerr.TopicAuthorizationFailed.Code:
 		if t.Topic != nil {
 			c.topics.removeName(*t.Topic)
 			c.watches.recordExistence(*t.Topic, false)

@@ -40,6 +40,8 @@ func (c *Client) fetchByName(ctx context.Context, all *kmsg.OffsetFetchRequest) 
 				p.ErrorCode == kerr.UnknownTopicOrPartition.Code || p.ErrorCode == kerr.TopicAuthorizationFailed.Code
 		})
 	}
-	fetched.Topics = slices.DeleteFunc(fetched.Topics, func(t kmsg.OffsetFetchResponseTopic) bool { return len(t.Partitions) == 0 })
+	fetched.Topics = slices.DeleteFunc(fetched.Topics, func(t kmsg.OffsetFetchResponseTopic) bool {
+		return len(t.Partitions) == 0
+	})
 	return fetched, nil
 }

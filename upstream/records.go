@@ -7,8 +7,8 @@ import (
 
 var decompressor = kgo.DefaultDecompressor()
 
-// VisitHeaders calls yield with the offset and the header value of each record in p that has the named header. Records that
-// cannot be decoded are skipped.
+// VisitHeaders calls yield with the offset and the header value of each record in p that has the named header. Records
+// that cannot be decoded are skipped.
 func VisitHeaders(p *kmsg.FetchResponseTopicPartition, name string, yield func(offset int64, value []byte)) {
 	fetched, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Partition: p.Partition}, p, decompressor, nil)
 	for _, r := range fetched.Records {

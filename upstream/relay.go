@@ -53,7 +53,9 @@ type relayConn struct {
 // broker does not support that version, the request is downgraded and the response is converted back.
 //
 // A request that has not been sent by sendBy is dropped with os.ErrDeadlineExceeded. The zero time means no deadline.
-func (c *Client) Relay(ctx context.Context, clientID, group string, req kmsg.Request, sendBy time.Time) (kmsg.Response, error) {
+func (c *Client) Relay(
+	ctx context.Context, clientID, group string, req kmsg.Request, sendBy time.Time,
+) (kmsg.Response, error) {
 	addr, err := c.coordinatorOf(ctx, group)
 	if err != nil {
 		return nil, fmt.Errorf("find upstream group coordinator: %w", err)
@@ -80,10 +82,10 @@ func (c *Client) Relay(ctx context.Context, clientID, group string, req kmsg.Req
 
 func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error) {
 	c.relays.mu.Lock()
-	at, known := c.relays.coordinators[group]
+	cached, known := c.relays.coordinators[group]
 	c.relays.mu.Unlock()
-	if known && time.Now().Before(at.until) {
-		return at.addr, nil
+	if known && time.Now().Before(cached.until) {
+		return cached.addr, nil
 	}
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.CoordinatorKey, req.CoordinatorKeys = group, []string{group}
@@ -177,8 +179,8 @@ func (c *Client) relayConnTo(ctx context.Context, addr string) (conn *relayConn,
 		return nil, true, err
 	}
 	conn = &relayConn{Conn: raw, addr: addr}
-	requested := kmsg.NewPtrApiVersionsRequest() // version 0, which all brokers support
-	response, err := conn.roundTrip(ctx, "", requested, time.Time{})
+	req := kmsg.NewPtrApiVersionsRequest() // version 0, which all brokers support
+	response, err := conn.roundTrip(ctx, "", req, time.Time{})
 	if err != nil {
 		_ = conn.Close()
 		return nil, true, err
@@ -190,7 +192,9 @@ func (c *Client) relayConnTo(ctx context.Context, addr string) (conn *relayConn,
 	return conn, true, nil
 }
 
-func (c *Client) relayOnConn(ctx context.Context, conn *relayConn, clientID string, req kmsg.Request, sendBy time.Time) (kmsg.Response, error) {
+func (c *Client) relayOnConn(
+	ctx context.Context, conn *relayConn, clientID string, req kmsg.Request, sendBy time.Time,
+) (kmsg.Response, error) {
 	newest, known := conn.versions[req.Key()]
 	version := req.GetVersion()
 	if !known {
@@ -212,7 +216,9 @@ func (c *Client) relayOnConn(ctx context.Context, conn *relayConn, clientID stri
 }
 
 // roundTrip sends a request and waits for its response.
-func (r *relayConn) roundTrip(ctx context.Context, clientID string, req kmsg.Request, sendBy time.Time) (kmsg.Response, error) {
+func (r *relayConn) roundTrip(
+	ctx context.Context, clientID string, req kmsg.Request, sendBy time.Time,
+) (kmsg.Response, error) {
 	stop := context.AfterFunc(ctx, func() { _ = r.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	if !sendBy.IsZero() && !time.Now().Before(sendBy) {
@@ -268,7 +274,8 @@ func (c *Client) downgradeRequest(req kmsg.Request, version int16) (kmsg.Request
 			g := older.Groups[0]
 			older.Group, older.Topics = g.Group, nil
 			for _, t := range g.Topics {
-				older.Topics = append(older.Topics, kmsg.OffsetFetchRequestTopic{Topic: t.Topic, Partitions: t.Partitions})
+				topic := kmsg.OffsetFetchRequestTopic{Topic: t.Topic, Partitions: t.Partitions}
+				older.Topics = append(older.Topics, topic)
 			}
 		}
 	}
@@ -290,12 +297,17 @@ func (c *Client) upgradeResponse(response kmsg.Response, req kmsg.Request) {
 		}
 	case *kmsg.OffsetFetchResponse:
 		if version < 8 && req.GetVersion() >= 8 {
-			g := kmsg.OffsetFetchResponseGroup{ErrorCode: r.ErrorCode, Group: req.(*kmsg.OffsetFetchRequest).Groups[0].Group}
+			group := req.(*kmsg.OffsetFetchRequest).Groups[0].Group
+			g := kmsg.OffsetFetchResponseGroup{ErrorCode: r.ErrorCode, Group: group}
 			for _, t := range r.Topics {
 				gt := kmsg.OffsetFetchResponseGroupTopic{Topic: t.Topic}
 				for _, p := range t.Partitions {
 					gt.Partitions = append(gt.Partitions, kmsg.OffsetFetchResponseGroupTopicPartition{
-						Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: p.Metadata, ErrorCode: p.ErrorCode,
+						Partition:   p.Partition,
+						Offset:      p.Offset,
+						LeaderEpoch: p.LeaderEpoch,
+						Metadata:    p.Metadata,
+						ErrorCode:   p.ErrorCode,
 					})
 				}
 				g.Topics = append(g.Topics, gt)

@@ -41,7 +41,9 @@ func (c *Client) Snapshot(name string) *api.TopicSnapshot {
 func (c *Client) ClusterHash() uint32 { return api.HashClusterID(c.brokers.Load().ClusterID) }
 
 // snapshots returns a snapshot for each of the topics, which were requested at the given time.
-func (c *Client) snapshots(ctx context.Context, cluster uint32, topics []*kmsg.MetadataResponseTopic, requested time.Time) []*api.TopicSnapshot {
+func (c *Client) snapshots(
+	ctx context.Context, cluster uint32, topics []*kmsg.MetadataResponseTopic, requested time.Time,
+) []*api.TopicSnapshot {
 	all := make([]*api.TopicSnapshot, len(topics))
 	byLeader := map[int32]boundsQuery{}
 	for i, t := range topics {
@@ -49,7 +51,8 @@ func (c *Client) snapshots(ctx context.Context, cluster uint32, topics []*kmsg.M
 		all[i] = next
 		last := c.topics.snapshot(*t.Topic)
 		same := last != nil && last.ID == next.ID && last.Cluster == next.Cluster
-		switch backoff := min(time.Duration(len(t.Partitions)-unthrottledPartitions)*boundsIntervalPerPartition, maxBoundsInterval); {
+		interval := time.Duration(len(t.Partitions)-unthrottledPartitions) * boundsIntervalPerPartition
+		switch backoff := min(interval, maxBoundsInterval); {
 		case next.ID != [16]byte{} && last == nil:
 			continue
 		case next.ID != [16]byte{} && same:
@@ -98,8 +101,8 @@ func (c *Client) fillBounds(ctx context.Context, leader int32, query boundsQuery
 		// deleted from an empty log.
 		ends, retryEnds := c.listOffsets(ctx, leader, query, latestTimestamp)
 		firsts, retryFirsts := c.listOffsets(ctx, leader, query, 0)
-		for at, first := range firsts {
-			end, ok := ends[at]
+		for tp, first := range firsts {
+			end, ok := ends[tp]
 			if !ok || end.Offset < 0 {
 				continue
 			}
@@ -107,8 +110,8 @@ func (c *Client) fillBounds(ctx context.Context, leader int32, query boundsQuery
 			if first.Offset < 0 {
 				bounds.First = api.FirstRecord{Offset: end.Offset, Timestamp: -1}
 			}
-			*query[at] = bounds
-			delete(query, at)
+			*query[tp] = bounds
+			delete(query, tp)
 		}
 		if len(query) == 0 || !retryEnds && !retryFirsts || try == maxBoundsAttempts {
 			return
@@ -123,18 +126,20 @@ func (c *Client) fillBounds(ctx context.Context, leader int32, query boundsQuery
 
 // listOffsets returns the first record at or after timestamp in each partition for which the broker has a result. retry
 // reports whether the broker is not yet ready to lead some partition.
-func (c *Client) listOffsets(ctx context.Context, leader int32, query boundsQuery, timestamp int64) (found map[topicPartition]api.FirstRecord, retry bool) {
+func (c *Client) listOffsets(
+	ctx context.Context, leader int32, query boundsQuery, timestamp int64,
+) (found map[topicPartition]api.FirstRecord, retry bool) {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.ReplicaID = -1
 	index := map[string]int{}
-	for at := range query {
-		i, ok := index[at.topic]
+	for tp := range query {
+		i, ok := index[tp.topic]
 		if !ok {
-			i, index[at.topic] = len(req.Topics), len(req.Topics)
-			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: at.topic})
+			i, index[tp.topic] = len(req.Topics), len(req.Topics)
+			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: tp.topic})
 		}
 		p := kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition, p.Timestamp = at.partition, timestamp
+		p.Partition, p.Timestamp = tp.partition, timestamp
 		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
 	}
 	// kgo can outlast the context while it connects.
@@ -161,12 +166,17 @@ func (c *Client) listOffsets(ctx context.Context, leader int32, query boundsQuer
 	if resp == nil || resp.Version < 1 { // version 0 has no timestamps
 		return nil, false
 	}
-	notReady := []int16{kerr.NotLeaderForPartition.Code, kerr.UnknownTopicOrPartition.Code, kerr.LeaderNotAvailable.Code, kerr.OffsetNotAvailable.Code}
+	notReady := []int16{
+		kerr.NotLeaderForPartition.Code,
+		kerr.UnknownTopicOrPartition.Code,
+		kerr.LeaderNotAvailable.Code,
+		kerr.OffsetNotAvailable.Code,
+	}
 	found = make(map[topicPartition]api.FirstRecord, len(query))
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			if at := (topicPartition{t.Topic, p.Partition}); p.ErrorCode == 0 && query[at] != nil {
-				found[at] = api.FirstRecord{Offset: p.Offset, Timestamp: p.Timestamp}
+			if tp := (topicPartition{t.Topic, p.Partition}); p.ErrorCode == 0 && query[tp] != nil {
+				found[tp] = api.FirstRecord{Offset: p.Offset, Timestamp: p.Timestamp}
 			}
 			retry = retry || slices.Contains(notReady, p.ErrorCode)
 		}

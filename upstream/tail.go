@@ -20,15 +20,17 @@ const (
 // and the offset after the last record that a read-committed consumer would receive, which is the starting offset if
 // there is none. The two differ when a log ends in control records or aborted records. Partitions that are unknown, or
 // whose tail is too long to read, are skipped.
-func (c *Client) Tails(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error {
-	ask := kmsg.NewPtrMetadataRequest()
-	ask.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
-	known, err := c.metadata(ctx, ask)
+func (c *Client) Tails(
+	ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64),
+) error {
+	metadataReq := kmsg.NewPtrMetadataRequest()
+	metadataReq.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
+	metadata, err := c.metadata(ctx, metadataReq)
 	if err != nil {
 		return err
 	}
 	byLeader := map[int32]*kmsg.FetchRequest{}
-	for _, t := range known.Topics {
+	for _, t := range metadata.Topics {
 		for _, p := range t.Partitions {
 			offset, requested := from[p.Partition]
 			if !requested || p.Leader < 0 {
@@ -41,21 +43,22 @@ func (c *Client) Tails(ctx context.Context, topic string, from map[int32]int64, 
 				req.Topics = []kmsg.FetchRequestTopic{{Topic: topic}}
 				byLeader[p.Leader] = req
 			}
-			of := kmsg.NewFetchRequestTopicPartition()
-			of.Partition, of.FetchOffset, of.PartitionMaxBytes = p.Partition, offset, maxTailPartitionBytes
-			req.Topics[0].Partitions = append(req.Topics[0].Partitions, of)
+			fetchPartition := kmsg.NewFetchRequestTopicPartition()
+			fetchPartition.Partition, fetchPartition.FetchOffset, fetchPartition.PartitionMaxBytes = p.Partition, offset, maxTailPartitionBytes
+			req.Topics[0].Partitions = append(req.Topics[0].Partitions, fetchPartition)
 		}
 	}
 	for leader, req := range byLeader {
-		response, failed := c.groups.get().Broker(int(leader)).Request(ctx, req) // this client's Fetch version uses topic names
-		if failed != nil {
-			err = errors.Join(err, fmt.Errorf("fetch from broker %d: %w", leader, c.classify(ctx, req, failed)))
+		// The group client's Fetch version uses topic names.
+		response, fetchErr := c.groups.get().Broker(int(leader)).Request(ctx, req)
+		if fetchErr != nil {
+			err = errors.Join(err, fmt.Errorf("fetch from broker %d: %w", leader, c.classify(ctx, req, fetchErr)))
 			continue
 		}
 		for _, t := range response.(*kmsg.FetchResponse).Topics {
 			for i := range t.Partitions {
 				p := &t.Partitions[i]
-				if after, whole := parseTail(p, from[p.Partition]); whole {
+				if after, reachedEnd := parseTail(p, from[p.Partition]); reachedEnd {
 					yield(p.Partition, after, p.HighWatermark)
 				}
 			}
@@ -66,7 +69,7 @@ func (c *Client) Tails(ctx context.Context, topic string, from map[int32]int64, 
 
 // parseTail returns the offset after the last committed record at or after from, and whether the fetch reached the end
 // of the log.
-func parseTail(p *kmsg.FetchResponseTopicPartition, from int64) (after int64, whole bool) {
+func parseTail(p *kmsg.FetchResponseTopicPartition, from int64) (after int64, reachedEnd bool) {
 	if kerr.ErrorForCode(p.ErrorCode) != nil {
 		return 0, false
 	}

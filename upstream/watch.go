@@ -188,7 +188,9 @@ func (c *Client) listTopics() {
 }
 
 // matchPattern updates p from a topic listing and caches the metadata of the matching topics.
-func (c *Client) matchPattern(text string, p *patternWatch, listed []string, at time.Time, resp *kmsg.MetadataResponse) {
+func (c *Client) matchPattern(
+	text string, p *patternWatch, listed []string, at time.Time, resp *kmsg.MetadataResponse,
+) {
 	if p.re == nil {
 		if p.re, _ = regexp.Compile(text); p.re != nil { // the coordinator has validated it
 			p.re.Longest() // prefer a match of the whole name
@@ -196,9 +198,9 @@ func (c *Client) matchPattern(text string, p *patternWatch, listed []string, at 
 	}
 	var names []string
 	for _, name := range listed {
-		_, before := slices.BinarySearch(p.candidates, name)
+		_, seen := slices.BinarySearch(p.candidates, name)
 		_, matches := slices.BinarySearch(p.names, name)
-		if !before && p.re != nil {
+		if !seen && p.re != nil {
 			at := p.re.FindStringIndex(name)
 			matches = at != nil && at[0] == 0 && at[1] == len(name)
 		}

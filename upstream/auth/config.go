@@ -61,6 +61,11 @@ type credentials struct {
 	files      []string
 }
 
+// sameProtocol reports whether c and other agree on whether TLS and SASL are used.
+func (c *credentials) sameProtocol(other *credentials) bool {
+	return (c.mechanism == nil) == (other.mechanism == nil) && (c.tls == nil) == (other.tls == nil)
+}
+
 // Load reads security.protocol and the sasl.* and ssl.* settings from a properties file. Errors name the
 // offending property.
 func Load(path string) (*Config, error) {
@@ -87,7 +92,7 @@ func (c *Config) current() *credentials {
 	}
 	c.loadedAt = time.Now()
 	creds, err := readCredentials(c.path)
-	if err == nil && ((creds.mechanism == nil) != (c.creds.mechanism == nil) || (creds.tls == nil) != (c.creds.tls == nil)) {
+	if err == nil && !creds.sameProtocol(c.creds) {
 		err = errors.New("turning TLS or SASL on or off requires a restart") // also catches a half-written file
 	}
 	if err == nil && creds.sum != c.creds.sum {
@@ -182,7 +187,8 @@ func (c *Config) Authenticate(ctx context.Context, conn net.Conn, addr string) (
 				kerr.ErrorForCode(authResp.ErrorCode), creds.user, c.path, why)
 		}
 		if until = (time.Time{}); authResp.SessionLifetimeMillis > 0 {
-			until = requested.Add(time.Duration(min(authResp.SessionLifetimeMillis, maxSessionLifetime.Milliseconds())) * time.Millisecond)
+			millis := min(authResp.SessionLifetimeMillis, maxSessionLifetime.Milliseconds())
+			until = requested.Add(time.Duration(millis) * time.Millisecond)
 		}
 		if write = nil; !done {
 			done, write, err = session.Challenge(authResp.SASLAuthBytes)

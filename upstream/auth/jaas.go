@@ -96,7 +96,11 @@ func isWordChar(c rune) bool {
 
 // skip skips white space and comments, of which there are three kinds: /* … */, // … and / ….
 func (s *jaasScanner) skip() {
-	for s.rest = strings.TrimLeftFunc(s.rest, isBlank); strings.HasPrefix(s.rest, "/"); s.rest = strings.TrimLeftFunc(s.rest, isBlank) {
+	for {
+		s.rest = strings.TrimLeftFunc(s.rest, isBlank)
+		if !strings.HasPrefix(s.rest, "/") {
+			return
+		}
 		if after, block := strings.CutPrefix(s.rest, "/*"); block {
 			_, s.rest, _ = strings.Cut(after, "*/")
 			continue

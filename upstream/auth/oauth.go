@@ -97,9 +97,11 @@ func (c *clientConfig) tokenSource(jaas map[string]string) (func() (string, erro
 		return nil, fmt.Errorf("%s is %q: must be a token endpoint (https://...) or a token file (file:///...)",
 			key, endpoint)
 	}
+	id := c.get("sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id")
+	secret := c.get("sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret")
 	config := clientcredentials.Config{
-		ClientID:     cmp.Or(c.get("sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"), jaas["clientId"]),
-		ClientSecret: cmp.Or(c.get("sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret"), jaas["clientSecret"]),
+		ClientID:     cmp.Or(id, jaas["clientId"]),
+		ClientSecret: cmp.Or(secret, jaas["clientSecret"]),
 		TokenURL:     endpoint.String(),
 	}
 	if scope := cmp.Or(c.get("sasl.oauthbearer.scope"), jaas["scope"]); scope != "" {

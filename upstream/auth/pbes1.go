@@ -29,13 +29,13 @@ func decryptPBES1(info encryptedKeyInfo, password string) ([]byte, error) {
 		Salt       []byte
 		Iterations int
 	}
-	if _, err := asn1.Unmarshal(info.Algorithm.Parameters.FullBytes, &params); err != nil || len(params.Salt) == 0 || params.Iterations < 1 {
+	_, err := asn1.Unmarshal(info.Algorithm.Parameters.FullBytes, &params)
+	if err != nil || len(params.Salt) == 0 || params.Iterations < 1 {
 		return nil, errors.New("the private key has invalid encryption parameters")
 	}
 	derive := func(use byte, size int) []byte { return pkcs12Key(use, password, params.Salt, params.Iterations, size) }
 	var block cipher.Block
 	var iv []byte
-	var err error
 	switch oid := info.Algorithm.Algorithm.String(); oid {
 	case "1.2.840.113549.1.5.3", "1.2.840.113549.1.5.10": // MD5 or SHA-1 with DES: PBKDF1 of RFC 8018
 		sum := append([]byte(password), params.Salt...)

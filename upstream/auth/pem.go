@@ -24,9 +24,10 @@ var (
 	pemBlock = regexp.MustCompile(`(?s)-----BEGIN ([^-]+)-----(.*?)-----END [^-]+-----`)
 	// pemEncrypted matches the two headers of a legacy encrypted key. The IV has a fixed length, which shows where the
 	// key starts even if line breaks were lost.
-	pemEncrypted = regexp.MustCompile(`Proc-Type:\s*4,\s*ENCRYPTED\s*DEK-Info:\s*((?:AES-\d+-CBC,[0-9A-Fa-f]{32})|(?:DES(?:-EDE3)?-CBC,[0-9A-Fa-f]{16}))`)
-	pemHeader    = regexp.MustCompile(`(?m)^[^\r\n:]*:.*$`)
-	pemLineEnds  = strings.NewReplacer(`\r`, "", `\n`, "\n")
+	pemEncrypted = regexp.MustCompile(`Proc-Type:\s*4,\s*ENCRYPTED\s*DEK-Info:\s*` +
+		`((?:AES-\d+-CBC,[0-9A-Fa-f]{32})|(?:DES(?:-EDE3)?-CBC,[0-9A-Fa-f]{16}))`)
+	pemHeader   = regexp.MustCompile(`(?m)^[^\r\n:]*:.*$`)
+	pemLineEnds = strings.NewReplacer(`\r`, "", `\n`, "\n")
 )
 
 // pemBlocks returns the PEM blocks in text. Unlike encoding/pem, it also accepts blocks whose line breaks were removed,
@@ -42,9 +43,9 @@ func pemBlocks(text string) (found []*pem.Block, err error) {
 	for _, part := range pemBlock.FindAllStringSubmatch(text, -1) {
 		block := &pem.Block{Type: part[1], Headers: map[string]string{}}
 		body := pemLineEnds.Replace(part[2])
-		if old := pemEncrypted.FindStringSubmatch(body); old != nil {
-			block.Headers["Proc-Type"], block.Headers["DEK-Info"] = "4,ENCRYPTED", old[1]
-			body = strings.Replace(body, old[0], "", 1)
+		if legacy := pemEncrypted.FindStringSubmatch(body); legacy != nil {
+			block.Headers["Proc-Type"], block.Headers["DEK-Info"] = "4,ENCRYPTED", legacy[1]
+			body = strings.Replace(body, legacy[0], "", 1)
 		}
 		body = strings.Join(strings.Fields(pemHeader.ReplaceAllString(body, "")), "")
 		der, decodeErr := base64.StdEncoding.DecodeString(body)
@@ -88,14 +89,14 @@ func (s *keyStore) addBlocks(blocks []*pem.Block, password string) error {
 
 func decryptKey(block *pem.Block, password string) (crypto.PrivateKey, error) {
 	//lint:ignore SA1019 users have keys in this legacy format, and the file is trusted input
-	old := x509.IsEncryptedPEMBlock(block)
-	if block.Type != "ENCRYPTED PRIVATE KEY" && !old {
+	legacy := x509.IsEncryptedPEMBlock(block)
+	if block.Type != "ENCRYPTED PRIVATE KEY" && !legacy {
 		return parseKey(block.Bytes)
 	}
 	if password == "" {
 		return nil, errKeyPassword
 	}
-	if old {
+	if legacy {
 		//lint:ignore SA1019 as above
 		der, err := x509.DecryptPEMBlock(block, []byte(password))
 		if err != nil {
@@ -152,12 +153,19 @@ type pbkdf2Params struct {
 }
 
 func init() {
-	pkcs8.RegisterKDF(asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 5, 12}, func() pkcs8.KDFParameters { return new(pbkdf2Params) })
+	oid := asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 5, 12}
+	pkcs8.RegisterKDF(oid, func() pkcs8.KDFParameters { return new(pbkdf2Params) })
 }
 
 func (p *pbkdf2Params) DeriveKey(password []byte, size int) ([]byte, error) {
 	const hmac = "1.2.840.113549.2."
-	hashes := map[string]func() hash.Hash{hmac + "7": sha1.New, hmac + "8": sha256.New224, hmac + "9": sha256.New, hmac + "10": sha512.New384, hmac + "11": sha512.New}
+	hashes := map[string]func() hash.Hash{
+		hmac + "7":  sha1.New,
+		hmac + "8":  sha256.New224,
+		hmac + "9":  sha256.New,
+		hmac + "10": sha512.New384,
+		hmac + "11": sha512.New,
+	}
 	newHash, known := hashes[cmp.Or(p.Hash.Algorithm.String(), hmac+"7")]
 	if !known {
 		return nil, fmt.Errorf("unsupported PBKDF2 hash %s", p.Hash.Algorithm)

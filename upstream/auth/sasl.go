@@ -31,7 +31,8 @@ func (c *clientConfig) loadSASL(creds *credentials) error {
 		return fmt.Errorf("sasl.jaas.config: %w", err)
 	}
 	moduleNote := "" // a custom module may behave like Kafka's, so try it and mention it only in errors
-	if module != "" && !slices.Contains([]string{"PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule"}, simpleName(module)) {
+	kafkaModules := []string{"PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule"}
+	if module != "" && !slices.Contains(kafkaModules, simpleName(module)) {
 		moduleNote = fmt.Sprintf(" (sasl.jaas.config uses the login module %s; only Kafka's own are supported)", module)
 	}
 	if mechanism == "OAUTHBEARER" {
@@ -41,20 +42,22 @@ func (c *clientConfig) loadSASL(creds *credentials) error {
 		creds.user = "the OAuth client" + moduleNote
 		return nil
 	}
-	user, password := cmp.Or(jaas["username"], c.get("sasl.username")), cmp.Or(jaas["password"], c.getUntrimmed("sasl.password"))
+	user := cmp.Or(jaas["username"], c.get("sasl.username"))
+	password := cmp.Or(jaas["password"], c.getUntrimmed("sasl.password"))
 	if user == "" || password == "" {
-		return errors.New(`the user name or password is missing: set username="..." password="..." in sasl.jaas.config, ` +
+		return errors.New("the user name or password is missing: " +
+			`set username="..." password="..." in sasl.jaas.config, ` +
 			"or set sasl.username and sasl.password" + moduleNote)
 	}
 	creds.user = user + moduleNote
-	token := scram.Auth{User: user, Pass: password, IsToken: strings.EqualFold(jaas["tokenauth"], "true")} // KIP-48
+	scramAuth := scram.Auth{User: user, Pass: password, IsToken: strings.EqualFold(jaas["tokenauth"], "true")} // KIP-48
 	switch mechanism {
 	case "PLAIN":
 		creds.mechanism = plain.Auth{User: user, Pass: password}.AsMechanism()
 	case "SCRAM-SHA-256":
-		creds.mechanism = token.AsSha256Mechanism()
+		creds.mechanism = scramAuth.AsSha256Mechanism()
 	case "SCRAM-SHA-512":
-		creds.mechanism = token.AsSha512Mechanism()
+		creds.mechanism = scramAuth.AsSha512Mechanism()
 	}
 	return nil
 }
@@ -70,9 +73,12 @@ func (c *clientConfig) rejectCustomLogin(mechanism string) error {
 		known []string
 	}{
 		{"sasl.login.class", []string{"DefaultLogin"}},
-		{"sasl.login.callback.handler.class", []string{"OAuthBearerLoginCallbackHandler", "DefaultLoginCallbackHandler"}},
-		{"sasl.client.callback.handler.class", []string{"SaslClientCallbackHandler", "OAuthBearerSaslClientCallbackHandler"}},
-		{"sasl.oauthbearer.jwt.retriever.class", []string{"DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"}},
+		{"sasl.login.callback.handler.class",
+			[]string{"OAuthBearerLoginCallbackHandler", "DefaultLoginCallbackHandler"}},
+		{"sasl.client.callback.handler.class",
+			[]string{"SaslClientCallbackHandler", "OAuthBearerSaslClientCallbackHandler"}},
+		{"sasl.oauthbearer.jwt.retriever.class",
+			[]string{"DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"}},
 		{"sasl.oauthbearer.method", []string{"oidc", "default"}},
 		{"sasl.oauthbearer.grant.type", []string{"client_credentials"}},
 		{"sasl.oauthbearer.metadata.authentication.type", []string{"none"}},

@@ -15,16 +15,17 @@ import (
 func (c *clientConfig) tlsConfig() (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	trusted := keyStore{certsOnly: true}
-	named, err := c.loadStore(&trusted, passwords{store: c.getUntrimmed("ssl.truststore.password")}, "ssl.truststore.location", "ssl.ca.location")
+	pw := passwords{store: c.getUntrimmed("ssl.truststore.password")}
+	configured, err := c.loadStore(&trusted, pw, "ssl.truststore.location", "ssl.ca.location")
 	if err != nil {
 		return nil, err
 	}
 	if ca := c.get("ssl.truststore.certificates", "ssl.ca.pem"); ca != "" {
-		if named, err = true, trusted.addPEM(ca, ""); err != nil {
+		if configured, err = true, trusted.addPEM(ca, ""); err != nil {
 			return nil, fmt.Errorf("ssl.truststore.certificates or ssl.ca.pem: %w", err)
 		}
 	}
-	if named {
+	if configured {
 		if len(trusted.certificates) == 0 {
 			return nil, errors.New("no certificate found in ssl.truststore.location, " +
 				"ssl.truststore.certificates or ssl.ca.location")
@@ -47,7 +48,8 @@ func (c *clientConfig) clientCertificates() ([]tls.Certificate, error) {
 			return nil, err
 		}
 	}
-	for _, key := range []string{"ssl.keystore.certificate.chain", "ssl.certificate.pem", "ssl.keystore.key", "ssl.key.pem"} {
+	pemKeys := []string{"ssl.keystore.certificate.chain", "ssl.certificate.pem", "ssl.keystore.key", "ssl.key.pem"}
+	for _, key := range pemKeys {
 		if text := c.get(key); text != "" {
 			if err := store.addPEM(text, pw.key); err != nil {
 				return nil, fmt.Errorf("%s: %w", key, err)
