@@ -10,9 +10,9 @@ import (
 	"unicode/utf8"
 )
 
-// Escape returns text with Go escapes (\n, \x1b, \u202e) in place of unprintable characters and invalid UTF-8. Clients choose
-// group ids, client ids and commit metadata freely, and these must not control a terminal or forge lines of output.
-// Escaping a result again does not change it.
+// Escape returns text with Go escapes (\n, \x1b, \u202e) in place of unprintable characters and invalid UTF-8. Clients
+// choose group ids, client ids and commit metadata freely, and these must not control a terminal or forge lines of
+// output. Escaping a result again does not change it.
 func Escape(text string) string {
 	var out strings.Builder
 	for len(text) > 0 {
@@ -37,8 +37,8 @@ func EscapeLines(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-// EscapeJSON returns equivalent JSON without the unprintable characters that encoding/json leaves in strings, such as DEL and
-// the C1 controls.
+// EscapeJSON returns equivalent JSON without the unprintable characters that encoding/json leaves in strings, such as
+// DEL and the C1 controls.
 func EscapeJSON(json []byte) []byte {
 	out := make([]byte, 0, len(json))
 	for _, r := range string(json) {
@@ -53,8 +53,8 @@ func EscapeJSON(json []byte) []byte {
 	return out
 }
 
-// Fprintf is fmt.Fprintf for output that people read: it applies Escape to arguments that are strings or errors. Tabs and
-// line breaks therefore belong in the format.
+// Fprintf is fmt.Fprintf for output that people read: it applies Escape to arguments that are strings or errors. Tabs
+// and line breaks therefore belong in the format.
 func Fprintf(w io.Writer, format string, args ...any) (int, error) {
 	escaped := make([]any, len(args))
 	for i, arg := range args {

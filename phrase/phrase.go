@@ -8,11 +8,11 @@ import (
 )
 
 // Quantity formats a count with a noun: "1 group", "2 groups".
-func Quantity(n int, what string) string {
+func Quantity(n int, noun string) string {
 	if n == 1 {
-		return "1 " + what
+		return "1 " + noun
 	}
-	return fmt.Sprintf("%d %ss", n, what)
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // Partition formats a topic partition as Kafka does: "orders-2".

@@ -27,21 +27,21 @@ func editDistance(a, b string, limit int) int {
 	for j := range row {
 		row[j] = j
 	}
-	before := row
+	prevRow := row
 	for i, r := range from {
 		next := make([]int, len(to)+1)
 		next[0] = i + 1
 		for j, other := range to {
-			changed := row[j]
+			substitute := row[j]
 			if r != other {
-				changed++
+				substitute++
 			}
-			next[j+1] = min(changed, row[j+1]+1, next[j]+1)
+			next[j+1] = min(substitute, row[j+1]+1, next[j]+1)
 			if i > 0 && j > 0 && r == to[j-1] && other == from[i-1] {
-				next[j+1] = min(next[j+1], before[j-1]+1)
+				next[j+1] = min(next[j+1], prevRow[j-1]+1)
 			}
 		}
-		before, row = row, next
+		prevRow, row = row, next
 	}
 	return min(row[len(to)], limit)
 }
@@ -52,14 +52,16 @@ var commonAliases = map[string]string{
 	"broker": "upstream", "brokers": "upstream", "bootstrap-server": "upstream", "bootstrap-servers": "upstream",
 }
 
-// SuggestCommand returns ": did you mean X?" for the known command or flag closest to typed, or "" if none is close. X is
-// wrapped in before and after. Prefixes and commonAliases count as close.
+// SuggestCommand returns ": did you mean X?" for the known command or flag closest to typed, or "" if none is close. X
+// is wrapped in before and after. Prefixes and commonAliases count as close.
 func SuggestCommand(typed string, known []string, before, after string) string {
 	best, bestDistance := "", 2+len(typed)/4
 	for _, name := range known {
 		last := name[strings.LastIndex(name, " ")+1:] // "list" is enough to match "groups list"
 		d := editDistance(typed, last, bestDistance)
-		if name == commonAliases[typed] || len(last) > 3 && strings.HasPrefix(typed, last) || len(typed) > 3 && strings.HasPrefix(last, typed) {
+		extends := len(last) > 3 && strings.HasPrefix(typed, last)
+		abbreviates := len(typed) > 3 && strings.HasPrefix(last, typed)
+		if name == commonAliases[typed] || extends || abbreviates {
 			d = 1
 		}
 		if d < bestDistance {

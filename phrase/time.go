@@ -16,15 +16,22 @@ const TimeHelp = "14:05 (most recent), yesterday 14:05, 2h30m ago, 2026-01-31T14
 
 // Accepted layouts: with a zone offset, in local time, and as a time of day.
 var (
-	zonedLayouts     = []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02 15:04:05Z07:00", "2006-01-02 15:04Z07:00"}
-	localLayouts     = []string{"2006-01-02T15:04:05", "2006-01-02T15:04", time.DateTime, "2006-01-02 15:04", "2006-01-02 3:04PM", "2006-01-02 3:04:05PM", time.DateOnly}
+	zonedLayouts = []string{
+		time.RFC3339, "2006-01-02T15:04Z07:00",
+		"2006-01-02 15:04:05Z07:00", "2006-01-02 15:04Z07:00",
+	}
+	localLayouts = []string{
+		"2006-01-02T15:04:05", "2006-01-02T15:04", time.DateTime, "2006-01-02 15:04",
+		"2006-01-02 3:04PM", "2006-01-02 3:04:05PM", time.DateOnly,
+	}
 	timeOfDayLayouts = []string{"15:04", time.TimeOnly, "3:04PM", "3:04:05PM"}
 )
 
 var (
 	relativeTime = regexp.MustCompile(`(?i)^(?:now)? ?-? ?(.*?)(?: ago)?$`)
 	unitDuration = regexp.MustCompile(`(?i)^(\d+) ?(d|days?|hours?|hrs?|min|minutes?|sec|seconds?)$`)
-	unixTime     = regexp.MustCompile(`^@?(\d{10}(?:\d{3}){0,3})(?:\.\d+)?$`) // seconds, ms, µs or ns; these lengths cover 2001 to 2286
+	// Seconds, ms, µs or ns. These lengths cover 2001 to 2286.
+	unixTime     = regexp.MustCompile(`^@?(\d{10}(?:\d{3}){0,3})(?:\.\d+)?$`)
 	utcSuffix    = regexp.MustCompile(`(:\d\d(?:[.,]\d+)?) ?(?:UTC|GMT|Z)$`)
 	offsetSuffix = regexp.MustCompile(`(:\d\d(?:[.,]\d+)?) ?([+-]\d\d):?(\d\d)?$`)
 	zoneName     = regexp.MustCompile(`:\d\d(?:[.,]\d+)? ?([A-Z]{3,5})$`)
@@ -55,7 +62,8 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 	}
 	for _, layout := range localLayouts {
 		if t, err := time.Parse(layout, text); err == nil {
-			at, found = resolveWallClock(t, now.Location())[0], true // if ambiguous, the earlier: rereading records is safer than skipping them
+			// If the time is ambiguous, take the earlier: rereading records is safer than skipping them.
+			at, found = resolveWallClock(t, now.Location())[0], true
 		}
 	}
 	for _, layout := range timeOfDayLayouts {
@@ -101,19 +109,22 @@ func parseAgo(text string) (ago func(time.Time) time.Time, ok bool) {
 // the error shows both readings.
 func normalizeDate(text string, now time.Time) (string, error) {
 	day, clock, _ := strings.Cut(text, " ")
-	if back, named := map[string]int{"today": 0, "yesterday": 1}[strings.ToLower(day)]; named {
+	if daysAgo, named := map[string]int{"today": 0, "yesterday": 1}[strings.ToLower(day)]; named {
 		if clock = strings.TrimPrefix(clock, "at "); clock == "" {
 			return "", fmt.Errorf("%s needs a time of day, such as %s 14:05", day, day)
 		}
-		text = now.AddDate(0, 0, -back).Format(time.DateOnly) + " " + clock
+		text = now.AddDate(0, 0, -daysAgo).Format(time.DateOnly) + " " + clock
 	}
 	text = utcSuffix.ReplaceAllString(strings.Replace(text, ", ", " ", 1), "$1+00:00")
-	text = amPMSuffix.ReplaceAllStringFunc(text, func(half string) string { return strings.ToUpper(strings.TrimSpace(half)) })
+	text = amPMSuffix.ReplaceAllStringFunc(text, func(suffix string) string {
+		return strings.ToUpper(strings.TrimSpace(suffix))
+	})
 	if off := offsetSuffix.FindStringSubmatch(text); off != nil {
 		text = strings.TrimSuffix(text, off[0]) + off[1] + off[2] + ":" + cmp.Or(off[3], "00")
 	}
 	if zone := zoneName.FindStringSubmatch(text); zone != nil {
-		return "", fmt.Errorf("time zone abbreviation %s is ambiguous: use a UTC offset, such as 14:05:00+01:00", zone[1])
+		return "", fmt.Errorf("time zone abbreviation %s is ambiguous: use a UTC offset, such as 14:05:00+01:00",
+			zone[1])
 	}
 	parts := dayMonth.FindStringSubmatch(text)
 	if parts == nil {
@@ -124,7 +135,8 @@ func normalizeDate(text string, now time.Time) (string, error) {
 	}
 	first, _ := strconv.Atoi(parts[1])
 	second, _ := strconv.Atoi(parts[3])
-	dayFirst, monthFirst := fmt.Sprintf("%s-%02d-%02d", parts[4], second, first), fmt.Sprintf("%s-%02d-%02d", parts[4], first, second)
+	dayFirst := fmt.Sprintf("%s-%02d-%02d", parts[4], second, first)
+	monthFirst := fmt.Sprintf("%s-%02d-%02d", parts[4], first, second)
 	switch {
 	case parts[2] == "." || first > 12 || first == second:
 		return dayFirst + parts[5], nil

@@ -1,5 +1,5 @@
-// Package wire parses Kafka requests, encodes responses and rewrites the broker addresses in upstream responses. It also
-// defines the messages with which sidecars forward requests to each other ([PeerMessage]).
+// Package wire parses Kafka requests, encodes responses and rewrites the broker addresses in upstream responses. It
+// also defines the messages with which sidecars forward requests to each other ([PeerMessage]).
 //
 // A frame excludes its four-byte size prefix unless a function says otherwise. The package opens no connections and
 // retains no frames. Only [HideLeaders] modifies its input, and only [RoundTrip], [RoundTripFrame] and [ReadBytes] do

@@ -150,7 +150,8 @@ func DecodeRequest(h RequestHeader, frame []byte) (kmsg.Request, error) {
 	case layout != nil:
 		r.checkStruct(layout, h.APIVersion)
 		if r.err != nil {
-			return nil, fmt.Errorf("%s version %d: %w at byte %d of %d", kmsg.NameForKey(h.APIKey), h.APIVersion, r.err, h.Length+r.at, len(frame))
+			return nil, fmt.Errorf("%s version %d: %w at byte %d of %d",
+				kmsg.NameForKey(h.APIKey), h.APIVersion, r.err, h.Length+r.at, len(frame))
 		}
 		body = body[:r.at]
 	case r.flexible:

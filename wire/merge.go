@@ -62,7 +62,8 @@ type ListedTopic struct {
 func MergeMetadata(frame []byte, ours *kmsg.MetadataResponse, keep func(ListedTopic) bool) ([]byte, error) {
 	var topics [][]byte
 	own := AppendResponseFrame(nil, 0, ours)
-	if _, _, err := forEachTopic(own, ours.Version, func(_ ListedTopic, raw []byte) { topics = append(topics, raw) }); err != nil {
+	collect := func(_ ListedTopic, raw []byte) { topics = append(topics, raw) }
+	if _, _, err := forEachTopic(own, ours.Version, collect); err != nil {
 		return nil, err
 	}
 	before, after, err := forEachTopic(frame, ours.Version, func(t ListedTopic, raw []byte) {

@@ -38,7 +38,7 @@ type PeerMessage struct {
 	Stream uint32 // chosen by the dialing side; 0 for PeerBegin, PeerPing, PeerPong, PeerTrace and PeerGone
 
 	Process [16]byte // PeerBegin: UUID of the dialing process
-	Number  uint64   // sequence number of the connection in its process (PeerBegin) or the stream in its session (PeerOpen)
+	Number  uint64   // PeerBegin: sequence number of the connection; PeerOpen: of the stream in its session
 
 	Term      uint64   // PeerOpen: the intended term; PeerResponse: the responder's current term
 	Session   [16]byte // PeerOpen, PeerGone: identifies the client connection
@@ -128,7 +128,7 @@ func appendPeerString(dst []byte, s string) []byte {
 func ParsePeer(message []byte) (PeerMessage, error) {
 	r := reader{b: message}
 	m := PeerMessage{Kind: PeerKind(r.int8()), Stream: uint32(r.int32())}
-	whole := true // nothing follows the fields
+	fixedSize := true // nothing follows the fields
 	switch m.Kind {
 	case PeerBegin:
 		copy(m.Process[:], r.bytes(16))
@@ -144,7 +144,7 @@ func ParsePeer(message []byte) (PeerMessage, error) {
 		m.Ordinal = r.uint64()
 		m.Deadline = uint32(r.int32())
 		m.Trace = r.bytes(int(uint8(r.int8())))
-		whole = false
+		fixedSize = false
 	case PeerResponse:
 		m.Ordinal = r.uint64()
 		m.Code = PeerCode(r.int8())
@@ -152,7 +152,7 @@ func ParsePeer(message []byte) (PeerMessage, error) {
 		if m.Code == PeerRefused {
 			m.Error = r.int16()
 		}
-		whole = false
+		fixedSize = false
 	case PeerTrace:
 		m.Deadline = uint32(r.int32())
 		m.Group = string(r.bytes(int(uint16(r.int16()))))
@@ -166,7 +166,7 @@ func ParsePeer(message []byte) (PeerMessage, error) {
 		return m, fmt.Errorf("message of kind %d: %w", m.Kind, r.err)
 	}
 	switch {
-	case !whole:
+	case !fixedSize:
 		m.Frame = r.b[r.at:]
 	case r.remaining() > 0:
 		return m, fmt.Errorf("message of kind %d: %w: %d trailing bytes", m.Kind, ErrMalformed, r.remaining())

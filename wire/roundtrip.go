@@ -11,7 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// InvalidFrameError is returned when the first four bytes of a response are not a valid frame size, or exceed the limit.
+// InvalidFrameError is returned when the first four bytes of a response are not a valid frame size, or exceed the
+// limit.
 type InvalidFrameError struct{ First [4]byte }
 
 func (e *InvalidFrameError) Error() string {
@@ -24,8 +25,8 @@ func (e *InvalidFrameError) Error() string {
 
 var errCorrelationMismatch = errors.New("response has the wrong correlation id")
 
-// RoundTripFrame writes a size-prefixed request frame and returns the response frame without its size prefix. The response
-// may be up to limit bytes long. No other request may be in flight on conn.
+// RoundTripFrame writes a size-prefixed request frame and returns the response frame without its size prefix. The
+// response may be up to limit bytes long. No other request may be in flight on conn.
 func RoundTripFrame(conn io.ReadWriter, request []byte, limit int) ([]byte, error) {
 	if _, err := conn.Write(request); err != nil {
 		return nil, err
@@ -52,8 +53,8 @@ func ReadBytes(from io.Reader, size int64) ([]byte, error) {
 	return whole.Bytes(), err
 }
 
-// RoundTrip sends req on conn and returns the decoded response. An empty clientID is sent as null. A broker that does not
-// support the version of an ApiVersions request responds in version 0 (KIP-511), which is handled here.
+// RoundTrip sends req on conn and returns the decoded response. An empty clientID is sent as null. A broker that does
+// not support the version of an ApiVersions request responds in version 0 (KIP-511), which is handled here.
 func RoundTrip(conn io.ReadWriter, clientID string, req kmsg.Request, limit int) (kmsg.Response, error) {
 	const correlation = 1
 	var opts []kmsg.RequestFormatterOpt

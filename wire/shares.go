@@ -148,7 +148,8 @@ func HideLeaders(end []byte) error {
 	for 2+uvarintLen(tag)+uvarintLen(uint64(size))+size > len(end) {
 		size--
 	}
-	if 2+uvarintLen(tag)+uvarintLen(uint64(size))+size < len(end) { // one byte short, and a larger size would overshoot: use a two-byte tag
+	// One byte is left over, and a larger size would overshoot, so use a two-byte tag.
+	if 2+uvarintLen(tag)+uvarintLen(uint64(size))+size < len(end) {
 		tag += 1 << 7
 	}
 	hidden = binary.AppendUvarint(hidden, tag)

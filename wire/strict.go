@@ -82,7 +82,8 @@ var groupRequests = map[int16][]field{
 	77: {strs(0), num(1, 0)},                                                         // ShareGroupDescribe
 	88: { // StreamsGroupHeartbeat
 		str(0, always), str(0, always), num(4, 0), num(4, 0), nullStr(0), nullStr(0), num(4, 0),
-		maybe(num(4, 0), structs(str(0, always), strs(0), strs(0), streamsTopics, strs(0), streamsTopics, structs(shorts(), shorts(), shorts()))),
+		maybe(num(4, 0), structs(str(0, always), strs(0), strs(0), streamsTopics, strs(0), streamsTopics,
+			structs(shorts(), shorts(), shorts()))),
 		streamsTasks, streamsTasks, streamsTasks, nullStr(0), maybe(str(0, always), num(2, 0)),
 		structs(str(0, always), str(0, always)).nullFrom(0), streamsOffsets, streamsOffsets, num(1, 0),
 	},
@@ -113,7 +114,8 @@ var otherRequests = map[int16][]field{
 		structs(str(7, 12), num(16, 13), ints()).since(7), str(11, always),
 	},
 	2: { // ListOffsets
-		num(4, 0), num(1, 2), structs(str(0, always), structs(num(4, 0), num(4, 4), num(8, 0), num(4, 0).until(0))), num(4, 10),
+		num(4, 0), num(1, 2), structs(str(0, always), structs(num(4, 0), num(4, 4), num(8, 0), num(4, 0).until(0))),
+		num(4, 10),
 	},
 	3:  {structs(num(16, 10), str(0, always).nullFrom(10)).nullFrom(1), num(1, 4), num(1, 8).until(10), num(1, 8)}, // Metadata
 	18: {str(3, always), str(3, always), nullStr(5), num(4, 5)},                                                    // ApiVersions
