@@ -38,9 +38,9 @@ func TestFrameOfDisconnectedClientIsNotAdmitted(t *testing.T) {
 		_, err := c.admit(1)
 		outcome <- err
 	}()
-	soon(t, "a frame is queued for admission", func() bool { _, waiting := p.admission.queue(); return waiting == 1 })
+	eventually(t, "a frame is queued for admission", func() bool { _, waiting := p.admission.queue(); return waiting == 1 })
 	far.Close()
-	soon(t, "the client's disconnect is detected", func() bool { return hungUp(near) })
+	eventually(t, "the client's disconnect is detected", func() bool { return hungUp(near) })
 	p.admission.release(1)
 	if err := <-outcome; !errors.Is(err, net.ErrClosed) {
 		t.Errorf("got %v, want net.ErrClosed", err)

@@ -116,7 +116,14 @@ func (r *replica) append(ctx context.Context, all []*sidecar) {
 			r.index++
 			r.records = append(r.records, e.Records...)
 			for _, s := range all {
-				s.log.push(replicate.Event{Kind: replicate.Applied, Term: e.Term, Sequence: e.Sequence, Index: r.index, Records: e.Records, Stored: true})
+				s.log.push(replicate.Event{
+					Kind:     replicate.Applied,
+					Term:     e.Term,
+					Sequence: e.Sequence,
+					Index:    r.index,
+					Records:  e.Records,
+					Stored:   true,
+				})
 			}
 		} else {
 			r.push(replicate.Event{Kind: replicate.Failed, Term: e.Term, Sequence: e.Sequence, Err: errNotLeader})

@@ -14,22 +14,22 @@ import (
 // client id and host, except Z and z. "A" means that the client closes A, "!A" that the sidecar does, and "." that a
 // second passes.
 func TestDepartureDetection(t *testing.T) {
-	for _, c := range []struct{ what, open, story, gone string }{
-		{"its only connection", "A", "A", "A"},
-		{"the sidecar closes it", "A", "!A", ""},
-		{"no member", "a", "a", ""},
-		{"a live client closes its coordinator's", "Aa", "A", ""},
-		{"and later one of its others", "Aab", "A . a", ""},
-		{"and the sidecar the other", "Aa", "A !a", ""},
-		{"it closes the rest later", "Aa", "A . a", "A"},
+	for _, c := range []struct{ name, open, script, gone string }{
+		{"the client closes its only connection", "A", "A", "A"},
+		{"the sidecar closes the only connection", "A", "!A", ""},
+		{"the client is not a member", "a", "a", ""},
+		{"a live client closes its member connection", "Aa", "A", ""},
+		{"a live client later closes one of its other connections", "Aab", "A . a", ""},
+		{"the sidecar closes the other connection", "Aa", "A !a", ""},
+		{"the client closes the rest later", "Aa", "A . a", "A"},
 		{"killed", "Aa", "a A", "A"},
-		{"killed beside a twin", "AaBb", "A a", "A"},
-		{"in the other order", "AaBb", "a A", "A"},
-		{"with two connections as a member", "ACaBb", "A C a", "AC"},
-		{"a twin is killed after a live client's error", "AaBb", "A . B b", "B"},
-		{"live twins get the same error, and close their coordinator's", "AaBb", "A B", ""},
-		{"another client is no witness", "AaZz", "A z Z", "Z"},
-		{"nor in the way", "Az", "A", "A"},
+		{"killed while another client has the same id", "AaBb", "A a", "A"},
+		{"killed, with the closes in the other order", "AaBb", "a A", "A"},
+		{"killed with two member connections", "ACaBb", "A C a", "AC"},
+		{"killed after an error in a live client with the same id", "AaBb", "A . B b", "B"},
+		{"live clients with the same id close their member connections", "AaBb", "A B", ""},
+		{"another client's close is not evidence", "AaZz", "A z Z", "Z"},
+		{"another client's open connection does not matter", "Az", "A", "A"},
 	} {
 		var d clientRegistry
 		all, now := map[byte]*registration{}, time.Now()
@@ -45,7 +45,7 @@ func TestDepartureDetection(t *testing.T) {
 			}
 		}
 		var gone []byte
-		for step := range strings.FieldsSeq(c.story) {
+		for step := range strings.FieldsSeq(c.script) {
 			if step == "." {
 				now = now.Add(time.Second)
 				continue
@@ -56,28 +56,28 @@ func TestDepartureDetection(t *testing.T) {
 		}
 		for name, a := range all {
 			if name <= 'Z' && len(d.observe(a, kmsg.NewPtrJoinGroupRequest())) > 0 {
-				t.Errorf("%s: %c may replace a member, although its connection is older than that member's departure", c.what, name)
+				t.Errorf("%s: %c may replace a member, although its connection is older than that member's departure", c.name, name)
 			}
 		}
 		all['N'] = new(registration)
 		d.opened(all['N'], clientKey{"one", "/h"}, now.Add(time.Millisecond))
 		if len(d.observe(all['N'], kmsg.NewPtrHeartbeatRequest())) > 0 {
-			t.Errorf("%s: a heartbeat has reported a departure", c.what)
+			t.Errorf("%s: a heartbeat has reported a departure", c.name)
 		}
 		if len(d.observe(all['N'], &kmsg.JoinGroupRequest{Group: "other"})) > 0 {
-			t.Errorf("%s: a join for another group has reported a departure", c.what)
+			t.Errorf("%s: a join for another group has reported a departure", c.name)
 		}
 		for _, session := range d.observe(all['N'], kmsg.NewPtrJoinGroupRequest()) {
 			gone = append(gone, session[0])
 		}
 		if slices.Sort(gone); string(gone) != c.gone {
-			t.Errorf("%s: %q have gone, want %q", c.what, gone, c.gone)
+			t.Errorf("%s: departed %q, want %q", c.name, gone, c.gone)
 		}
 		for _, a := range all {
 			d.closed(a, core.Session{}, false, now)
 		}
 		if len(d.clients) > 0 {
-			t.Errorf("%s: %d clients are remembered without a connection", c.what, len(d.clients))
+			t.Errorf("%s: %d clients are remembered without a connection", c.name, len(d.clients))
 		}
 	}
 }
@@ -96,7 +96,7 @@ func TestClosedConnectionsOfALiveClientAreForgotten(t *testing.T) {
 	}
 	d.closed(&stays, core.Session{}, true, now)
 	if gone := d.departed; len(gone) != maxUndecided || gone[maxUndecided-1].session[0] != 99 {
-		t.Errorf("%v have gone", gone)
+		t.Errorf("departed: %v", gone)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestMemberRequestsAreRecognized(t *testing.T) {
 	} {
 		for _, req := range requests {
 			if isMemberRequest(req) != want {
-				t.Errorf("%T is a member's: %v", req, !want)
+				t.Errorf("isMemberRequest(%T) = %v", req, !want)
 			}
 		}
 	}

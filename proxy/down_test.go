@@ -261,7 +261,10 @@ func TestRejectedProduceWithoutAcksClosesTheClient(t *testing.T) {
 					c.sendBytes(produce)
 					c.closed()
 					until(t, "the rejected request is logged", func() bool {
-						return strings.Contains(s.logs.String(), "broker "+b.addr()+" closed the connection after a Produce request without acks (api key 0, version 8)")
+						return strings.Contains(
+							s.logs.String(),
+							"broker "+b.addr()+" closed the connection after a Produce request without acks (api key 0, version 8)",
+						)
 					})
 				})
 			}
@@ -337,7 +340,10 @@ func TestBrokerShutdownIsNotAClientError(t *testing.T) {
 // protocol error.
 func TestClientDisconnectIsNotLoggedAsAnError(t *testing.T) {
 	const connections, requests = 50, 50
-	for name, req := range map[string]kmsg.Request{"for any broker": metadata(), "for the listener's broker": versioned(kmsg.NewPtrListOffsetsRequest(), 4)} {
+	for name, req := range map[string]kmsg.Request{
+		"for any broker":            metadata(),
+		"for the listener's broker": versioned(kmsg.NewPtrListOffsetsRequest(), 4),
+	} {
 		t.Run(name, func(t *testing.T) {
 			gone, b := make(chan struct{}), newBroker(t, 1, nil)
 			reply := metadataOf(b)

@@ -12,7 +12,8 @@ import (
 func TestGroupCoordinatorLookupMatchesKafka(t *testing.T) {
 	placed := func(group string) (int32, string, int32, bool) { return int32(len(group)), "127.0.0.1", 19093, true }
 	nowhere := func(string) (int32, string, int32, bool) { return 7, "unused", 7, false }
-	const invalid = "This most likely occurs because of a request being malformed by the client library or the message was sent to an incompatible broker. See the broker logs for more details."
+	const invalid = "This most likely occurs because of a request being malformed by the client library " +
+		"or the message was sent to an incompatible broker. See the broker logs for more details."
 	for _, c := range []struct {
 		version int16
 		kind    int8

@@ -29,7 +29,13 @@ func benchPair(b *testing.B, tracer *tracing.Tracer) (active, forwarding string)
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { _ = node.Close() })
-	coord := coordinator.New(coordinator.Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second, Tracer: tracer}, node, anyTopic{}, discard, nil)
+	coord := coordinator.New(
+		coordinator.Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second, Tracer: tracer},
+		node,
+		anyTopic{},
+		discard,
+		nil,
+	)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { _ = coord.Run(ctx) })

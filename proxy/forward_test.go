@@ -252,7 +252,8 @@ func TestParkedJoinWithACommitBehindItOverAFailover(t *testing.T) {
 	again := first.call(joinOf(led.MemberID)).(*kmsg.JoinGroupResponse)
 	id, body := second.receive()
 	joined := decoded[*kmsg.JoinGroupResponse](t, joinOf(""), body)
-	if id != 1 || joined.ErrorCode != 0 || again.ErrorCode != 0 || joined.Generation != again.Generation || len(again.Members)+len(joined.Members) != 2 {
+	if id != 1 || joined.ErrorCode != 0 || again.ErrorCode != 0 || joined.Generation != again.Generation ||
+		len(again.Members)+len(joined.Members) != 2 {
 		t.Fatalf("%+v\n%+v", joined, again)
 	}
 	second.committedAs(2, 0)
@@ -361,7 +362,7 @@ func TestQueuedRequestsOfDisconnectedClientAreNotForwarded(t *testing.T) {
 	// The other client's commit is resent if it reaches b before b's coordinator is active.
 	n, again := b.metrics.Value(tracing.PeerRequests), a.metrics.Value(tracing.ResentRequests)
 	if n-again != 1 || len(c.committed(0)) != 0 {
-		t.Fatalf("%d requests were forwarded, %d of them again; %v were executed", n, again, c.committed(0))
+		t.Fatalf("%d requests were forwarded, %d of them resent; %v were executed", n, again, c.committed(0))
 	}
 }
 

@@ -91,7 +91,9 @@ func kafkaMessages(t *testing.T) []message {
 	}
 	archive, err := zip.OpenReader(jar)
 	if err != nil {
-		t.Fatalf("%v\nThis test needs kafka-clients-4.4.0.jar (Maven Central, org.apache.kafka:kafka-clients:4.4.0, fetched by e2e/setup): put its path into KAFKA_CLIENTS_JAR.", err)
+		t.Fatalf("%v\nThis test needs kafka-clients-4.4.0.jar "+
+			"(Maven Central, org.apache.kafka:kafka-clients:4.4.0, fetched by e2e/setup): "+
+			"put its path into KAFKA_CLIENTS_JAR.", err)
 	}
 	defer archive.Close()
 	var all []message
@@ -215,7 +217,8 @@ func TestJarEveryAddressFieldIsHandled(t *testing.T) {
 				case r.action == refuse:
 				case r.hidden: // served only by controllers, or sent only between brokers
 				default:
-					t.Errorf("%s has %s from version %d on: rewrite it if it is a broker address, or else add it to notAddresses", path, f.Name, since)
+					t.Errorf("%s has %s from version %d on: rewrite it if it is a broker address, or else add it to notAddresses",
+						path, f.Name, since)
 				}
 			}
 		}

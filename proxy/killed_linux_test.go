@@ -71,7 +71,11 @@ func TestKilledClientIsDetectedInEveryConnectionState(t *testing.T) {
 				member.call(heartbeat("m"))
 				other.call(versioned(kmsg.NewPtrApiVersionsRequest(), 0))
 				_ = member.Close()
-				until(t, "only the second connection is left", func() bool { return s.Clients() == 1 && s.metrics.Value(tracing.RequestsInFlight) == 0 })
+				until(
+					t,
+					"only the second connection is left",
+					func() bool { return s.Clients() == 1 && s.metrics.Value(tracing.RequestsInFlight) == 0 },
+				)
 				if c.does(s, other); len(departedAtNextJoin(t, s)) > 0 {
 					t.Fatal("a client with an open connection was reported as departed")
 				}

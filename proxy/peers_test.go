@@ -23,7 +23,10 @@ func (m *linkStarter) begin() []byte {
 }
 
 func openStream(stream uint32, session byte, term uint64) []byte {
-	return wire.AppendPeer(nil, &wire.PeerMessage{Kind: wire.PeerOpen, Stream: stream, Number: 1, Session: [16]byte{session}, Term: term, Host: "/192.0.2.1"})
+	return wire.AppendPeer(
+		nil,
+		&wire.PeerMessage{Kind: wire.PeerOpen, Stream: stream, Number: 1, Session: [16]byte{session}, Term: term, Host: "/192.0.2.1"},
+	)
 }
 
 func peerRequest(stream uint32, ordinal uint64, frame []byte) []byte {

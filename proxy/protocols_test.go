@@ -24,8 +24,9 @@ func (c *client) seesConsumerProtocol(software string) bool {
 func (c *client) usesConsumerProtocol() bool {
 	c.t.Helper()
 	beat := api.FirstError(c.call(&kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g"}))
-	if described := api.FirstError(c.call(&kmsg.ConsumerGroupDescribeRequest{Groups: []string{"g"}})); described != beat || beat != 0 && beat != kerr.UnsupportedVersion.Code {
-		c.t.Fatalf("a heartbeat gets error %d, a description %d", beat, described)
+	if described := api.FirstError(c.call(&kmsg.ConsumerGroupDescribeRequest{Groups: []string{"g"}})); described != beat ||
+		beat != 0 && beat != kerr.UnsupportedVersion.Code {
+		c.t.Fatalf("heartbeat error %d, describe error %d", beat, described)
 	}
 	return beat == 0
 }

@@ -99,7 +99,8 @@ func TestAddOffsetsToTxnGoesToItsBroker(t *testing.T) {
 				}
 				continue
 			}
-			if resp.ErrorCode != codes[group] || resp.ThrottleMillis != 5 || len(seen) != 1 || !bytes.Equal(seen[0].frame[seen[0].Length:], req.AppendTo(nil)) {
+			if resp.ErrorCode != codes[group] || resp.ThrottleMillis != 5 || len(seen) != 1 ||
+				!bytes.Equal(seen[0].frame[seen[0].Length:], req.AppendTo(nil)) {
 				t.Errorf("version %d, %s: %+v, %d requests went upstream", version, group, resp, len(seen))
 			}
 		}
@@ -343,7 +344,11 @@ func TestFranzGoInAShareGroup(t *testing.T) {
 	}
 	defer cluster.Close()
 	cluster.SetGroupConfigs("g", map[string]string{"share.auto.offset.reset": "earliest"})
-	direct, err := kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.DefaultProduceTopic("t"), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
+	direct, err := kgo.NewClient(
+		kgo.SeedBrokers(cluster.ListenAddrs()...),
+		kgo.DefaultProduceTopic("t"),
+		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
+	)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,8 +29,8 @@ func TestRewriteRoutesMatchWirePackage(t *testing.T) {
 	}
 }
 
-// decided returns the route of a client request, including inspection of its body.
-func decided(h wire.RequestHeader, frame []byte) *route {
+// routeFor returns the route of a client request, including inspection of its body.
+func routeFor(h wire.RequestHeader, frame []byte) *route {
 	r := routeByHeader(h)
 	if r.inspect != nil {
 		r, _ = r.refine(nil, request{RequestHeader: h, frame: frame})
@@ -85,12 +85,14 @@ func TestRouteDependsOnRequestBody(t *testing.T) {
 		{"the coordinator of a transaction", find(1), 4, rewrite},
 		{"migrating a group", migration, 1, coordinate},
 	} {
-		if got := decided(frameOf(t, c.req, c.version)).action; got != c.want {
+		if got := routeFor(frameOf(t, c.req, c.version)).action; got != c.want {
 			t.Errorf("%s: action %d, want %d", c.what, got, c.want)
 		}
 	}
 	forReport := kmsg.NewPtrDescribeConfigsRequest()
-	forReport.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{report.ConfigName}}}
+	forReport.Resources = []kmsg.DescribeConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{report.ConfigName},
+	}}
 	h, frame := frameOf(t, forReport, 4)
 	for peer, want := range map[bool]action{false: pass, true: coordinate} {
 		if r, err := routeByHeader(h).refine(nil, request{RequestHeader: h, frame: frame, peer: peer}); err != nil || r.action != want {
@@ -110,7 +112,9 @@ func TestGroupConfigsGoToCoordinatorIfConsumerProtocolIsServed(t *testing.T) {
 			&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kind}, {ResourceType: topic}}},
 		}
 	}
-	report := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{report.ConfigName}}}}
+	report := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{report.ConfigName},
+	}}}
 	groups := requestsFor(kmsg.ConfigResourceTypeGroupConfig)
 	for _, c := range []struct {
 		what                   string
@@ -178,11 +182,11 @@ func TestPinnedRequestsGoOnlyToTheirBroker(t *testing.T) {
 		{"changing a broker's configuration", alter(kmsg.ConfigResourceTypeBroker, "1"), true},
 	} {
 		h, frame := frameOf(t, c.req, c.req.MaxVersion())
-		if got := decided(h, frame).pinned; got != c.bound {
+		if got := routeFor(h, frame).pinned; got != c.bound {
 			t.Errorf("%s: bound %v", c.what, got)
 		}
 	}
-	if h, frame := frameOf(t, transactional, 4); !decided(h, frame[:h.Length]).pinned {
+	if h, frame := frameOf(t, transactional, 4); !routeFor(h, frame[:h.Length]).pinned {
 		t.Error("an undecodable request must go to the listener's broker")
 	}
 }

@@ -29,8 +29,8 @@ func socketPair(t *testing.T) (near, far *net.TCPConn) {
 	return dialed.(*net.TCPConn), accepted.(*net.TCPConn)
 }
 
-// soon waits until the kernel has delivered the other end's action.
-func soon(t *testing.T, what string, now func() bool) {
+// eventually waits until the kernel has delivered the other end's action.
+func eventually(t *testing.T, what string, now func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); !now(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -62,14 +62,14 @@ func TestCloseIsDetectedWithoutReading(t *testing.T) {
 	if _, err := far.Write([]byte("unread bytes")); err != nil {
 		t.Fatal(err)
 	}
-	soon(t, "unsolicited data", func() bool { return idleConnBroken(near) })
+	eventually(t, "unsolicited data", func() bool { return idleConnBroken(near) })
 	if hungUp(near) {
 		t.Error("unread bytes count as a disconnect")
 	}
 	if err := far.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	soon(t, "a disconnect after unread bytes", func() bool { return hungUp(near) })
+	eventually(t, "a disconnect after unread bytes", func() bool { return hungUp(near) })
 	if idleConnBroken(far) || hungUp(far) {
 		t.Error("the half that is still open counts as broken")
 	}

@@ -68,8 +68,8 @@ func frameOf(t *testing.T, req kmsg.Request, version int16) (wire.RequestHeader,
 	return h, frame
 }
 
-// asked returns the response to a valid ApiVersions request of the given version.
-func asked(t *testing.T, version int16, k versionInfo) *kmsg.ApiVersionsResponse {
+// versionsResponse returns the response to a valid ApiVersions request of the given version.
+func versionsResponse(t *testing.T, version int16, k versionInfo) *kmsg.ApiVersionsResponse {
 	t.Helper()
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.ClientSoftwareName, req.ClientSoftwareVersion = "apache-kafka-java", "4.3.0"
@@ -103,8 +103,16 @@ func TestAdvertisedVersions(t *testing.T) {
 			85: {0, -1}, 86: {0, -1}, 87: {0, -1}, 88: {0, 0}, 89: {0, 0}, 90: {0, 1}, 91: {0, 0}, 92: {0, 0}, 93: {0, -1},
 			25: {0, 4}, 28: {0, 5}, 71: {0, 0},
 		}},
-		{"the consumer protocol with Kafka 4.3", versionInfo{upstream: kafka43(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
-		{"the consumer protocol with Kafka 2.8, which lacks it", versionInfo{upstream: kafka28(), topicIDs: true, consumers: true}, map[int16]versions{68: {0, 1}, 69: {0, 1}}},
+		{
+			"the consumer protocol with Kafka 4.3",
+			versionInfo{upstream: kafka43(), topicIDs: true, consumers: true},
+			map[int16]versions{68: {0, 1}, 69: {0, 1}},
+		},
+		{
+			"the consumer protocol with Kafka 2.8, which lacks it",
+			versionInfo{upstream: kafka28(), topicIDs: true, consumers: true},
+			map[int16]versions{68: {0, 1}, 69: {0, 1}},
+		},
 		{"Kafka 2.8", versionInfo{upstream: kafka28(), topicIDs: true, nodeID: 1}, map[int16]versions{
 			0: {0, 9}, 1: {0, 12}, 3: {0, 11}, 8: {1, 10}, 9: {1, 10}, 11: {0, 9}, 13: {0, 5}, 15: {0, 6}, 16: {0, 5},
 			42: {0, 3}, 47: {0, 0}, 4: {0, -1}, 5: {0, -1}, 6: {0, -1}, 7: {0, -1}, 56: {0, -1},
@@ -116,7 +124,7 @@ func TestAdvertisedVersions(t *testing.T) {
 			0: {0, 9}, 1: {4, 12}, 3: {0, 11}, 8: {1, 9}, 9: {1, 9}, 10: {0, 6}, 11: {0, 9}, 18: {0, 5}, 25: {0, 3}, 28: {0, 3}, 76: {0, -1},
 		}},
 	} {
-		resp := asked(t, 4, c.k)
+		resp := versionsResponse(t, 4, c.k)
 		for key, want := range c.want {
 			got, shown := rangeOf(resp, key)
 			if shown != (want.max >= 0) || shown && got != want {
@@ -137,7 +145,7 @@ func TestFutureKeysAreAdvertisedAndUnrewritableKeysHidden(t *testing.T) {
 		upstream.ApiKeys = slices.DeleteFunc(upstream.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == key })
 		upstream.ApiKeys = append(upstream.ApiKeys, k)
 	}
-	resp := asked(t, 4, versionInfo{upstream: upstream})
+	resp := versionsResponse(t, 4, versionInfo{upstream: upstream})
 	if v, shown := rangeOf(resp, 9999); !shown || v != (versions{2, 3}) {
 		t.Errorf("api key 9999 is advertised as %v (%v)", v, shown)
 	}
@@ -148,7 +156,7 @@ func TestFutureKeysAreAdvertisedAndUnrewritableKeysHidden(t *testing.T) {
 
 func TestAdvertisedVersionsAreServed(t *testing.T) {
 	for _, k := range []versionInfo{{upstream: kafka43(), topicIDs: true, consumers: true}, {upstream: kafka28()}, {}} {
-		for _, a := range asked(t, 4, k).ApiKeys {
+		for _, a := range versionsResponse(t, 4, k).ApiKeys {
 			for v := a.MinVersion; v <= a.MaxVersion; v++ {
 				if !served(a.ApiKey, v) {
 					t.Errorf("api key %d, version %d is advertised but not served", a.ApiKey, v)
@@ -192,7 +200,7 @@ func TestFeaturesThatAreNotServedAreHidden(t *testing.T) {
 		3: {"metadata.version"}, // minimum 0 breaks older Java clients (KAFKA-17011)
 		4: {"eligible.leader.replicas.version", "kraft.version", "metadata.version", "share.version", "streams.version", "transaction.version"},
 	} {
-		resp := asked(t, version, versionInfo{upstream: kafka43()})
+		resp := versionsResponse(t, version, versionInfo{upstream: kafka43()})
 		var got []string
 		for _, f := range resp.SupportedFeatures {
 			got = append(got, f.Name)
@@ -224,8 +232,9 @@ func TestFeaturesThatAreNotServedAreHidden(t *testing.T) {
 
 func TestFeaturesMatchUpstreamIfConsumerProtocolIsServed(t *testing.T) {
 	for _, upstream := range []*kmsg.ApiVersionsResponse{kafka43(), kafka28()} {
-		resp := asked(t, 4, versionInfo{upstream: upstream, topicIDs: true, consumers: true})
-		if !reflect.DeepEqual(resp.SupportedFeatures, upstream.SupportedFeatures) || !reflect.DeepEqual(resp.FinalizedFeatures, upstream.FinalizedFeatures) {
+		resp := versionsResponse(t, 4, versionInfo{upstream: upstream, topicIDs: true, consumers: true})
+		if !reflect.DeepEqual(resp.SupportedFeatures, upstream.SupportedFeatures) ||
+			!reflect.DeepEqual(resp.FinalizedFeatures, upstream.FinalizedFeatures) {
 			t.Errorf("the features are %+v and %+v", resp.SupportedFeatures, resp.FinalizedFeatures)
 		}
 	}
@@ -254,7 +263,7 @@ func TestUpstreamVersionsAreNotModified(t *testing.T) {
 	upstream := kafka43()
 	before := upstream.AppendTo(nil)
 	for version := range int16(6) {
-		asked(t, version, versionInfo{upstream: upstream})
+		versionsResponse(t, version, versionInfo{upstream: upstream})
 	}
 	if string(upstream.AppendTo(nil)) != string(before) {
 		t.Error("the cached response was modified")
@@ -300,7 +309,7 @@ func TestClientSoftwareNameValidationMatchesKafka(t *testing.T) {
 			}
 		}
 	}
-	if resp := asked(t, 2, versionInfo{}); resp.ErrorCode != 0 {
+	if resp := versionsResponse(t, 2, versionInfo{}); resp.ErrorCode != 0 {
 		t.Error("version 2 has no names to check")
 	}
 }

@@ -18,7 +18,7 @@ func TestBootstrapNodeLostBeforeGossipIsNotReplaced(t *testing.T) {
 		n.start("c", expecting(2))
 		n.allMeet()
 		for range 1000 {
-			if time.Sleep(time.Millisecond); n.hasFounded() {
+			if time.Sleep(time.Millisecond); n.hasBootstrapped() {
 				break
 			}
 		}
@@ -29,7 +29,7 @@ func TestBootstrapNodeLostBeforeGossipIsNotReplaced(t *testing.T) {
 	})
 }
 
-func (n *bootstrapNet) hasFounded() bool {
+func (n *bootstrapNet) hasBootstrapped() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return len(n.bootstrapped) > 0
@@ -77,7 +77,7 @@ func TestRestartedNodeRemembersBootstrapNode(t *testing.T) {
 			old[id] = n.start(id, expecting(2))
 		}
 		n.allMeet()
-		for !n.hasFounded() {
+		for !n.hasBootstrapped() {
 			time.Sleep(time.Millisecond)
 		}
 		for _, i := range old {
@@ -119,7 +119,7 @@ func TestRepeatedBootstrapAnnouncementIsKept(t *testing.T) {
 	}
 	b.checkBootstrapNode(t.Context())
 	if b.bootstrapNode != "a" || noted != "a" {
-		t.Errorf("endorses %q, has noted %q", b.bootstrapNode, noted)
+		t.Errorf("endorsed node is %q, recorded bootstrap node is %q", b.bootstrapNode, noted)
 	}
 }
 

@@ -210,7 +210,7 @@ func (n *bootstrapNet) waits(i *bootstrapPeer, want string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if !strings.Contains(i.why, want) {
-		n.t.Errorf("%s waits: %q, not for %q", i.node, i.why, want)
+		n.t.Errorf("%s: wait reason is %q, want %q", i.node, i.why, want)
 	}
 }
 
@@ -234,7 +234,7 @@ func TestNodeWithoutPeersBootstrapsImmediately(t *testing.T) {
 		synctest.Wait()
 		n.expect("a")
 		if time.Since(startTime) != 0 {
-			t.Error("it took a while")
+			t.Error("bootstrap was not immediate")
 		}
 	})
 }
@@ -637,7 +637,7 @@ func TestForwarderIsNotReportedAsWaiting(t *testing.T) {
 		time.Sleep(time.Hour)
 		synctest.Wait()
 		if log.Len() > 0 || b.why != "" {
-			t.Errorf("waits for %q, and logs %s", b.why, &log)
+			t.Errorf("wait reason is %q; log: %s", b.why, &log)
 		}
 		n.meet(b, bootstrapNode, gossip.Failed)
 		time.Sleep(time.Minute)

@@ -35,8 +35,17 @@ const (
 // quick has shortened timing: what takes 2s with it takes 15s in production.
 var (
 	quickRoles = roleTiming{
-		stable: 500 * time.Millisecond, steady: 100 * time.Millisecond, replacement: 200 * time.Millisecond, dead: 700 * time.Millisecond, deadUnreplaced: 3 * time.Second,
-		absent: 500 * time.Millisecond, leaveGrace: 500 * time.Millisecond, unreachable: 3 * time.Second, exclusion: time.Second, minExclusion: 500 * time.Millisecond, transferBackoff: 50 * time.Millisecond,
+		stable:          500 * time.Millisecond,
+		steady:          100 * time.Millisecond,
+		replacement:     200 * time.Millisecond,
+		dead:            700 * time.Millisecond,
+		deadUnreplaced:  3 * time.Second,
+		absent:          500 * time.Millisecond,
+		leaveGrace:      500 * time.Millisecond,
+		unreachable:     3 * time.Second,
+		exclusion:       time.Second,
+		minExclusion:    500 * time.Millisecond,
+		transferBackoff: 50 * time.Millisecond,
 	}
 	quickGossip = gossip.Timing{
 		MinJoinRetry: 20 * time.Millisecond, MaxJoinRetry: 200 * time.Millisecond, Rejoin: time.Second, RejoinAfterFailure: 500 * time.Millisecond,
@@ -96,7 +105,8 @@ func newChaos(t *testing.T, seed uint64, size int, lasting time.Duration, real b
 	t.Cleanup(func() { // after the sidecars have been stopped
 		close(c.net.stop)
 		if t.Failed() || testing.Verbose() {
-			t.Logf("repeat with %s=%d, and E2E_LONG as it was (%q), several times if need be; the nemesis did:\n%s", chaosSeed, seed, os.Getenv("E2E_LONG"), strings.Join(c.script, "\n"))
+			t.Logf("to reproduce, run with %s=%d E2E_LONG=%q, several times if necessary; injected faults:\n%s",
+				chaosSeed, seed, os.Getenv("E2E_LONG"), strings.Join(c.script, "\n"))
 		}
 	})
 	return c
@@ -112,7 +122,7 @@ func (c *chaos) run() {
 	var clients sync.WaitGroup
 	rest := sync.OnceFunc(func() { close(stop); clients.Wait() })
 	defer rest()
-	defer c.calm()
+	defer c.clearFaults()
 	for i := range chaosClients {
 		clients.Go(func() { c.client(i, stop) })
 	}
@@ -124,7 +134,7 @@ func (c *chaos) run() {
 	t.Logf("seed %d: healed in %v", c.seed, time.Since(healing).Round(time.Millisecond))
 	rest()
 	c.settle()
-	c.check.compare(c.living())
+	c.check.compare(c.liveSidecars())
 	c.check.linearizable()
 }
 
@@ -161,8 +171,8 @@ func (c *chaos) start(slot int) {
 	c.note("started %d in %v", slot, time.Since(startTime).Round(time.Millisecond))
 }
 
-// living returns the running sidecars.
-func (c *chaos) living() (all []*sidecar) {
+// liveSidecars returns the running sidecars.
+func (c *chaos) liveSidecars() (all []*sidecar) {
 	for i := range c.slots {
 		if s := c.slots[i].Load(); s != nil && !s.ended() {
 			all = append(all, s)
@@ -173,7 +183,7 @@ func (c *chaos) living() (all []*sidecar) {
 
 // by returns the running sidecar with the given ID.
 func (c *chaos) by(id raft.ServerID) *sidecar {
-	for _, s := range c.living() {
+	for _, s := range c.liveSidecars() {
 		if s.n.ID() == string(id) {
 			return s
 		}
@@ -184,7 +194,7 @@ func (c *chaos) by(id raft.ServerID) *sidecar {
 // healthy reports whether the latest configuration has all its voters and standbys, and all are running and responding.
 // One of them can then be lost safely, since none is about to be demoted.
 func (c *chaos) healthy() bool {
-	for _, s := range c.living() {
+	for _, s := range c.liveSidecars() {
 		if r := s.n.running.Load(); s.active() && r != nil && c.healthyBy(s, r) {
 			return true
 		}
@@ -219,7 +229,7 @@ func (c *chaos) client(number int, stop <-chan struct{}) {
 			return
 		case <-time.After(time.Duration(rnd.IntN(16)) * time.Millisecond):
 		}
-		all := c.living()
+		all := c.liveSidecars()
 		actives := slices.DeleteFunc(slices.Clone(all), func(s *sidecar) bool { return !s.active() })
 		if len(actives) == 0 || rnd.IntN(10) == 0 {
 			actives = all
@@ -249,7 +259,7 @@ func (c *chaos) settle() {
 		c.await("last reads", func() bool { return c.check.read(0, c.active(), fmt.Sprint("k", k)) })
 	}
 	last := c.active().value("last")
-	for _, s := range c.living() {
+	for _, s := range c.liveSidecars() {
 		c.await("record on every replica", func() bool { return s.value("last") == last })
 	}
 }
@@ -278,24 +288,24 @@ func (c *chaos) step() {
 		hold += hungWriteTimeout
 	}
 	time.Sleep(hold)
-	c.calmDisks()
+	c.clearDiskFaults()
 	if c.rnd.IntN(2) == 0 { // sometimes restart them while the fault is still present
-		c.calm()
+		c.clearFaults()
 	}
 	for _, slot := range stopped {
 		c.start(slot)
 	}
-	c.calm()
+	c.clearFaults()
 	time.Sleep(pause)
 }
 
-// calm clears all network and disk faults.
-func (c *chaos) calm() {
+// clearFaults clears all network and disk faults.
+func (c *chaos) clearFaults() {
 	c.net.healAll()
-	c.calmDisks()
+	c.clearDiskFaults()
 }
 
-func (c *chaos) calmDisks() {
+func (c *chaos) clearDiskFaults() {
 	for _, d := range c.disks {
 		d.set(0, false)
 	}
@@ -305,7 +315,7 @@ func (c *chaos) calmDisks() {
 func (c *chaos) process(kind int) (stopped []int) {
 	n := len(c.slots)
 	victim := c.rnd.IntN(n)
-	if active := slices.IndexFunc(c.living(), (*sidecar).active); active >= 0 && c.rnd.IntN(2) == 0 {
+	if active := slices.IndexFunc(c.liveSidecars(), (*sidecar).active); active >= 0 && c.rnd.IntN(2) == 0 {
 		victim = active
 	}
 	switch kind {

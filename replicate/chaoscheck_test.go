@@ -108,7 +108,7 @@ func inSync(s *sidecar) (term uint64, ids []raft.ServerID) {
 
 // write appends through a sidecar. An acknowledged write must be on every replica that was in sync both before and
 // after it. Such a replica was in sync throughout, because rejoining takes seconds.
-func (c *chaosCheck) write(client int, s *sidecar, living func(id raft.ServerID) *sidecar, key, value string) {
+func (c *chaosCheck) write(client int, s *sidecar, liveSidecars func(id raft.ServerID) *sidecar, key, value string) {
 	records := []Record{{Partition: 0, Key: []byte(key), Value: []byte(value)}, {Partition: 1, Key: []byte(key), Value: []byte(value)}}
 	call := &appendCall{records: records, done: make(chan error, 1)}
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
@@ -122,7 +122,7 @@ func (c *chaosCheck) write(client int, s *sidecar, living func(id raft.ServerID)
 		if now, after := inSync(s); term != 0 && now == term {
 			for _, id := range before {
 				if slices.Contains(after, id) {
-					c.has(living(id), call.index, value)
+					c.has(liveSidecars(id), call.index, value)
 				}
 			}
 		}
@@ -275,7 +275,8 @@ func (c *chaosCheck) compare(all []*sidecar) {
 		}
 		for p := range first.log {
 			if !slices.EqualFunc(held.log[p], first.log[p], func(a, b store.Stored) bool { return fmt.Sprint(a) == fmt.Sprint(b) }) {
-				c.Errorf("partition %d: %s has %d records, %s %d, and they are not the same", p, s.n.ID(), len(held.log[p]), all[0].n.ID(), len(first.log[p]))
+				c.Errorf("partition %d: %s has %d records, %s %d, and they are not the same",
+					p, s.n.ID(), len(held.log[p]), all[0].n.ID(), len(first.log[p]))
 			}
 		}
 	}

@@ -81,7 +81,7 @@ func TestHundredSidecarsSettleIntoVotersStandbysAndIdleForwarders(t *testing.T) 
 	leaving.Wait()
 	f.settled(3, 0, 0)
 	if got := f.active().value("key"); got != "value" {
-		t.Errorf("what was put before is %q", got)
+		t.Errorf("the value written earlier is now %q", got)
 	}
 	f.put("more", "value")
 }

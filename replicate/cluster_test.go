@@ -46,7 +46,15 @@ var (
 
 func startSidecar(t *testing.T, c Config, observe func(*sidecar, Event)) *sidecar {
 	t.Helper()
-	s := &sidecar{T: t, dir: c.Dir, config: c, observe: observe, appends: make(chan *appendCall), done: make(chan struct{}), state: map[string]string{}}
+	s := &sidecar{
+		T:       t,
+		dir:     c.Dir,
+		config:  c,
+		observe: observe,
+		appends: make(chan *appendCall),
+		done:    make(chan struct{}),
+		state:   map[string]string{},
+	}
 	n, err := Open(c)
 	if err != nil {
 		t.Fatal(err)
@@ -241,8 +249,17 @@ var fastHooks = testHooks{
 		report: 30 * time.Second,
 	},
 	roles: &roleTiming{
-		stable: 2 * time.Second, steady: 200 * time.Millisecond, replacement: 200 * time.Millisecond, dead: time.Second, deadUnreplaced: 3 * time.Second,
-		absent: time.Second, leaveGrace: 2 * time.Second, unreachable: 15 * time.Second, exclusion: 5 * time.Second, minExclusion: 500 * time.Millisecond, transferBackoff: 50 * time.Millisecond,
+		stable:          2 * time.Second,
+		steady:          200 * time.Millisecond,
+		replacement:     200 * time.Millisecond,
+		dead:            time.Second,
+		deadUnreplaced:  3 * time.Second,
+		absent:          time.Second,
+		leaveGrace:      2 * time.Second,
+		unreachable:     15 * time.Second,
+		exclusion:       5 * time.Second,
+		minExclusion:    500 * time.Millisecond,
+		transferBackoff: 50 * time.Millisecond,
 	},
 }
 
@@ -468,7 +485,7 @@ func TestAnchorsReplaceOtherVoters(t *testing.T) {
 	})
 	f.put("another", "value")
 	if got := f.active().value("key"); got != "value" {
-		t.Errorf("what was put before is %q", got)
+		t.Errorf("the value written earlier is now %q", got)
 	}
 }
 

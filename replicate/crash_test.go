@@ -204,7 +204,7 @@ func crashCheck(t *testing.T, dir string, acked map[int]bool) int {
 	}
 	slices.Sort(numbers)
 	if twice := len(numbers); twice != len(slices.Compact(numbers)) {
-		t.Fatal("an entry came twice")
+		t.Fatal("an entry was applied twice")
 	}
 	for n := range acked {
 		if _, ok := slices.BinarySearch(numbers, n); !ok {

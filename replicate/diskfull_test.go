@@ -43,7 +43,7 @@ func TestLeaderWithFullDiskTransfersLeadership(t *testing.T) {
 	f.put("a", "2")
 }
 
-// While a majority of the disks is full, no leader could commit, so keeping leadership put even after a failed entry.
+// While a majority of the disks is full, no leader could commit, so leadership stays put even after a failed entry.
 // Once a majority has space, one of those voters takes over.
 func TestLeadershipDoesNotBounceBetweenFullDisks(t *testing.T) {
 	free, change := smallDisks(3)
@@ -92,7 +92,7 @@ func TestLeaderThatCannotReplicateClosesInTime(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	if err := leader.append(ctx, "a", "2"); err == nil {
-		t.Error("acknowledged by one of three")
+		t.Error("an entry was acknowledged with only one of three replicas")
 	}
 	leader.stop()
 }

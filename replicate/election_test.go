@@ -103,7 +103,7 @@ func TestSilentLeaderIsReplacedByLoadedVoter(t *testing.T) {
 		bubble(t, 3, 0, func(c *cluster) {
 			old, loads, loaded := c.members[0], c.members[1], c.members[2]
 			loads.loading.Store(true)
-			c.net.part(true, old, loads, loaded)
+			c.net.partition(true, old, loads, loaded)
 			if leader := c.another(old); leader != loaded {
 				c.Errorf("%s became leader while loading", leader.id)
 			}
@@ -114,7 +114,7 @@ func TestSilentLeaderIsReplacedByLoadedVoter(t *testing.T) {
 		for _, m := range c.members {
 			m.loading.Store(true)
 		}
-		c.net.part(true, old, c.members[1:]...)
+		c.net.partition(true, old, c.members[1:]...)
 		start := time.Now()
 		c.another(old)
 		if took := time.Since(start); took > 5*time.Second {
@@ -180,7 +180,13 @@ func TestCloseDuringProbeTriggersAnotherProbe(t *testing.T) {
 
 func TestVoterCampaignsAfterRefusingStaleCandidate(t *testing.T) {
 	behind := func(candidate string, term uint64) *raft.RequestVoteRequest {
-		return &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ID: []byte(candidate)}, Term: term, LastLogIndex: 99, LastLogTerm: 7, LeadershipTransfer: true}
+		return &raft.RequestVoteRequest{
+			RPCHeader:          raft.RPCHeader{ID: []byte(candidate)},
+			Term:               term,
+			LastLogIndex:       99,
+			LastLogTerm:        7,
+			LeadershipTransfer: true,
+		}
 	}
 	for name, c := range map[string]struct {
 		arrange func(*fakeElector, *raft.RequestVoteRequest)
@@ -215,7 +221,13 @@ func TestNoCampaignIfRefusedCandidateWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeElector("c", "a", "b", "c")
 		f.leads = ""
-		f.voteRefused(&raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ID: []byte("b")}, Term: 7, LastLogIndex: 99, LastLogTerm: 7, LeadershipTransfer: true})
+		f.voteRefused(&raft.RequestVoteRequest{
+			RPCHeader:          raft.RPCHeader{ID: []byte("b")},
+			Term:               7,
+			LastLogIndex:       99,
+			LastLogTerm:        7,
+			LeadershipTransfer: true,
+		})
 		time.Sleep(electionStep / 2)
 		f.mu.Lock()
 		f.leads = "b"
@@ -251,7 +263,7 @@ func (c *cluster) kill(m *raftMember) {
 	var others []*elector
 	for _, o := range c.members {
 		if o != m {
-			c.net.part(true, m, o)
+			c.net.partition(true, m, o)
 			others = append(others, o.t.newElector(nil, func(node string) bool { return node == string(m.id) }, testLogger().With("at", o.id)))
 		}
 	}

@@ -59,7 +59,10 @@ func TestMalformedEntriesAreRejected(t *testing.T) {
 func repetitive() *Entry {
 	e := &Entry{Term: 7, Sequence: 9}
 	for i := range 10 {
-		e.Records = append(e.Records, record(3, fmt.Sprintf("a group and its topic, partition %d", i), fmt.Sprintf("an offset and its metadata, %d", i)))
+		e.Records = append(
+			e.Records,
+			record(3, fmt.Sprintf("a group and its topic, partition %d", i), fmt.Sprintf("an offset and its metadata, %d", i)),
+		)
 	}
 	return e
 }
@@ -101,7 +104,12 @@ func TestEntryLimits(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	for _, records := range [][]Record{nil, many[:MaxRecords], {record(0, "k", string(make([]byte, MaxRecordBytes-1)))}, {half, record(0, "a", "b")}} {
+	for _, records := range [][]Record{
+		nil,
+		many[:MaxRecords],
+		{record(0, "k", string(make([]byte, MaxRecordBytes-1)))},
+		{half, record(0, "a", "b")},
+	} {
 		if err := (&Entry{Records: records}).check(); err != nil {
 			t.Error(err)
 		}

@@ -18,7 +18,7 @@ func TestNoSnapshotOfUnappliedEntries(t *testing.T) {
 	}
 	f.Apply(&raft.Log{Index: f.index + 1, Term: 1, Type: raft.LogCommand, Data: []byte{99}})
 	if s, err := f.Snapshot(); err == nil {
-		t.Errorf("a snapshot at %d", s.(*fsmSnapshot).index)
+		t.Errorf("unexpected snapshot at index %d", s.(*fsmSnapshot).index)
 	}
 }
 
@@ -42,7 +42,7 @@ func TestNoActivationAfterUndecodableEntry(t *testing.T) {
 			}
 		}
 		if n.Err() == nil {
-			t.Error("the node does not say why it ended")
+			t.Error("Err does not report why the node stopped")
 		}
 		n.Close()
 	}

@@ -106,7 +106,8 @@ func TestClientAmongHundredsOfSidecarsCostsLittle(t *testing.T) {
 	resident, own, used := processUsage(t, cmd.Process.Pid)
 	seconds := time.Since(startTime).Seconds()
 	packets, millicores := (gossipBytesSent(said, "udp")-packetsBefore)/seconds/float64(size-1), (used-cpu).Seconds()*1000/seconds
-	t.Logf("of %d sidecars each says %.0f bytes a second in packets, and of 300 each would say %.0f in lists (goal 2000); a client takes %.1f MB (goal 25), %.1f of them its own, and %.1f millicores (goal 3)",
+	t.Logf("%d sidecars each send %.0f B/s in packets; 300 would each send %.0f B/s in member lists (goal 2000); "+
+		"a client uses %.1f MB (goal 25), %.1f MB of it not file-backed, and %.1f millicores (goal 3)",
 		size, packets, lists, float64(resident)/1e6, float64(own)/1e6, millicores)
 	// CPU is checked only in the long run, because a busy machine or recent joins inflate it
 	if lists > 2000 || own > 15e6 || rest == time.Minute && millicores > 100 {

@@ -67,8 +67,8 @@ func (s *script) is(want uint64) {
 	}
 }
 
-// told checks whether advanced was signaled since the last call.
-func (s *script) told(want bool) {
+// wantSignaled checks whether advanced was signaled since the last call.
+func (s *script) wantSignaled(want bool) {
 	s.Helper()
 	select {
 	case <-s.advanced:
@@ -93,10 +93,10 @@ func TestTermStartsWithOnlyLeaderInSync(t *testing.T) {
 	s.send("b")
 	s.ack("b", 12)
 	s.is(10)
-	s.told(false)
+	s.wantSignaled(false)
 	s.ack("c", 12)
 	s.is(12)
-	s.told(true)
+	s.wantSignaled(true)
 
 	s.beginTerm(2)
 	s.in("b", false)
@@ -193,7 +193,7 @@ func TestClosedConnectionRemovesReplicaImmediately(t *testing.T) {
 	s.connClosed("b", 1, s.now)
 	s.in("b", false)
 	s.is(11)
-	s.told(true)
+	s.wantSignaled(true)
 	s.leaving("c", s.now)
 	s.in("c", false)
 	s.write(12)
@@ -203,7 +203,15 @@ func TestClosedConnectionRemovesReplicaImmediately(t *testing.T) {
 func TestRejoinDelayDoubles(t *testing.T) {
 	s := newScript(t, "b")
 	s.write(10)
-	for _, bar := range []time.Duration{10 * time.Second, 20 * time.Second, 40 * time.Second, 80 * time.Second, 160 * time.Second, 5 * time.Minute, 5 * time.Minute} {
+	for _, bar := range []time.Duration{
+		10 * time.Second,
+		20 * time.Second,
+		40 * time.Second,
+		80 * time.Second,
+		160 * time.Second,
+		5 * time.Minute,
+		5 * time.Minute,
+	} {
 		s.enter("b")
 		s.connClosed("b", s.term, s.now)
 		s.connClosed("b", s.term, s.now) // its other connections
@@ -230,7 +238,7 @@ func TestReplicaLaggingByOneSecondIsRemoved(t *testing.T) {
 	s.enter("c")
 	s.sleep(time.Hour) // nothing to store
 	if next := s.evictLagging(s.now); !next.IsZero() {
-		t.Fatalf("asked to come back at %v", next)
+		t.Fatalf("next check is scheduled at %v", next)
 	}
 	s.in("b", true)
 	s.write(11)
@@ -297,7 +305,7 @@ func TestEndedTermDoesNotAdvance(t *testing.T) {
 	s.endTerm(1)
 	s.send("b")
 	s.ack("b", 11)
-	s.told(false)
+	s.wantSignaled(false)
 	s.sleep(time.Minute)
 	if next := s.evictLagging(s.now); !next.IsZero() {
 		t.Fatal("the periodic check is still running")
@@ -375,7 +383,7 @@ func TestAKilledLeaderDoesNotBlockTheNextTerm(t *testing.T) {
 	bubble(t, 3, 0, func(c *cluster) {
 		old, b := c.members[0], c.members[1]
 		c.await("both are in sync", func() bool { return old.insync(b) && old.insync(c.members[2]) })
-		c.net.part(true, old, b, c.members[2])
+		c.net.partition(true, old, b, c.members[2])
 		b.t.campaign(b.id)
 		leader := c.another(old)
 		index := c.apply(leader)

@@ -39,11 +39,11 @@ func TestLevelIsMinimumOfNodesThatCanBecomeActive(t *testing.T) {
 			pushed = []string{"other"}
 		}
 		if got := lowestLevel(members, servers, pushed); got != c.want {
-			t.Errorf("with %s it is %d, want %d", c.what, got, c.want)
+			t.Errorf("with %s the level is %d, want %d", c.what, got, c.want)
 		}
 	}
 	if got := new(Node).Level(); got != math.MaxInt {
-		t.Errorf("without peers it is %d", got)
+		t.Errorf("without peers the level is %d", got)
 	}
 }
 

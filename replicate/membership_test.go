@@ -110,7 +110,7 @@ func TestRecoveredClusterRejectsOldMembers(t *testing.T) {
 	again := f.add(old.dir, func(_ int, c *Config) { c.Logger = log.logger() })
 	f.await("hint in the log", func() bool { return log.count(old.dir) > 0 })
 	if _, node, _ := again.n.Active(); node != "" {
-		t.Fatalf("the old one believes that %s is active", node)
+		t.Fatalf("the old member believes that %s is active", node)
 	}
 	fresh := f.add(t.TempDir(), nil)
 	f.await("newcomer", func() bool { return fresh.value("another") == "value" })
@@ -169,7 +169,7 @@ func TestAdoptedNodeDoesNotBootstrap(t *testing.T) {
 		t.Fatal(created, err)
 	}
 	if fresh, err := m.node.store.Fresh(); err != nil || !fresh {
-		t.Fatalf("it has made itself a voter in the log that it was to be given: %v %v", fresh, err)
+		t.Fatalf("the adopted node bootstrapped itself as a voter: %v %v", fresh, err)
 	}
 }
 

@@ -238,10 +238,10 @@ func TestNoForwardingToSidecarWithDifferentUpstream(t *testing.T) {
 	other.n.SetUpstreamID("two")
 	_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("the connection has %v", err)
+		t.Errorf("reading the old connection returned %v, want net.ErrClosed", err)
 	}
 	if _, err := dials(); !errors.Is(err, errOtherUpstream) {
-		t.Errorf("another one has %v", err)
+		t.Errorf("a new dial returned %v, want errOtherUpstream", err)
 	}
 	other.n.SetUpstreamID("one")
 	if conn, err = dials(); err != nil {

@@ -358,7 +358,7 @@ func TestCloseReturnsWhenDiskHangs(t *testing.T) {
 		t.Error("a stuck node is reported as closed")
 	}
 	if err := <-outcome; !errors.Is(err, errUnknown) {
-		t.Fatalf("what was not written has the outcome %v", err)
+		t.Fatalf("an entry that was not written has the outcome %v", err)
 	}
 	disk.set(0, false)
 	c := testConfig(s.dir)

@@ -280,7 +280,8 @@ func TestEntriesAreSentBeforeLeaderWriteFinishes(t *testing.T) {
 				return c.members[1].log.last() > before && c.members[2].log.last() > before && c.members[3].log.last() > before
 			})
 			synctest.Wait()
-			if leader.log.last() != before || leader.fsm.index.Load() != before || leader.raft.CommitIndex() != before || leader.t.insync.allStored(before+1) {
+			if leader.log.last() != before || leader.fsm.index.Load() != before ||
+				leader.raft.CommitIndex() != before || leader.t.insync.allStored(before+1) {
 				c.Error("the leader counts an entry that it has not written")
 			}
 			if last, infos := leader.t.insync.infos(); last != before || infos[0].Match != before+1 || infos[0].lag(last) != 0 {
@@ -313,7 +314,7 @@ func TestEntrySentAheadSurvivesLeaderLoss(t *testing.T) {
 		}
 		index := c.apply(leader)
 		old.log.open()
-		c.net.part(false, old, c.members[1:]...)
+		c.net.partition(false, old, c.members[1:]...)
 		_ = applied.Error() // committed, or leadership lost
 		c.await("all have the same", func() bool {
 			for _, m := range c.members {

@@ -183,7 +183,11 @@ func TestNewNodeReceivesSnapshot(t *testing.T) {
 	commit := func(key string) {
 		t.Helper()
 		sequence++
-		e := Entry{Term: a.raft.CurrentTerm(), Sequence: sequence, Records: []Record{record(int32(sequence%5), key, fmt.Sprint(sequence)), record(-1, key, "private")}}
+		e := Entry{
+			Term:     a.raft.CurrentTerm(),
+			Sequence: sequence,
+			Records:  []Record{record(int32(sequence%5), key, fmt.Sprint(sequence)), record(-1, key, "private")},
+		}
 		if err := a.raft.Apply(e.encode(), 0).Error(); err != nil {
 			t.Fatal(err)
 		}
@@ -195,7 +199,7 @@ func TestNewNodeReceivesSnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	if first, _ := a.store.RaftLog().FirstIndex(); first < 250 {
-		t.Fatalf("the leader's log still begins at %d", first)
+		t.Fatalf("the leader's log still starts at %d", first)
 	}
 	dir := t.TempDir()
 	b := openReplica(t, dir, false)
@@ -227,7 +231,7 @@ func TestNewNodeReceivesSnapshot(t *testing.T) {
 	b.inner.Connect(a.inner.LocalAddr(), a.inner)
 	b.await("what it missed", same)
 	if b.resets != 0 {
-		t.Fatal("it needed a whole snapshot again")
+		t.Fatal("the restarted node needed another snapshot")
 	}
 }
 
@@ -244,7 +248,9 @@ func TestFollowerRecoversFromFullDiskDuringTruncation(t *testing.T) {
 	appends := func(term, previous, previousTerm uint64, indexes ...uint64) bool {
 		t.Helper()
 		args := &raft.AppendEntriesRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: raftProtocol, ID: []byte("leader"), Addr: []byte("leader")}, Term: term, PrevLogEntry: previous, PrevLogTerm: previousTerm,
+			RPCHeader: raft.RPCHeader{
+				ProtocolVersion: raftProtocol, ID: []byte("leader"), Addr: []byte("leader"),
+			}, Term: term, PrevLogEntry: previous, PrevLogTerm: previousTerm,
 		}
 		for _, i := range indexes {
 			args.Entries = append(args.Entries, &raft.Log{Index: i, Term: term, Type: raft.LogCommand, Data: []byte("data")})
@@ -265,7 +271,7 @@ func TestFollowerRecoversFromFullDiskDuringTruncation(t *testing.T) {
 		appends(term, 2, 1, 3, 4)
 		free.Store(300 << 20)
 		if !appends(term, 2, 1, 3, 4) || !appends(term, 4, term, 5) {
-			t.Errorf("with %d MiB free its log was cut, and nothing can be appended since", left>>20)
+			t.Errorf("with %d MiB free the log was truncated and no longer accepts entries", left>>20)
 		}
 		free.Store(63 << 20)
 		if appends(term, 5, term, 6) {

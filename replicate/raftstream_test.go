@@ -31,7 +31,12 @@ func raftPair(t *testing.T, ended func(string)) (a, b *raft.NetworkTransport, fr
 			}
 		}
 		p.Handle(peer.KindRaft, stream.deliver)
-		transports[i] = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: stream, MaxPool: 2, Timeout: time.Minute, Logger: &raftLogger{log: slog.New(slog.DiscardHandler)}})
+		transports[i] = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+			Stream:  stream,
+			MaxPool: 2,
+			Timeout: time.Minute,
+			Logger:  &raftLogger{log: slog.New(slog.DiscardHandler)},
+		})
 		t.Cleanup(func() { _ = transports[i].Close() })
 		nodes[i] = transports[i].LocalAddr()
 		if string(nodes[i]) != p.id.Node {
@@ -63,7 +68,12 @@ func TestRaftRunsOverPeerPort(t *testing.T) {
 	})
 	for term := range uint64(10) {
 		var response raft.AppendEntriesResponse
-		err := a.AppendEntries(raft.ServerID(to), to, &raft.AppendEntriesRequest{Term: term, RPCHeader: raft.RPCHeader{Addr: []byte(from)}}, &response)
+		err := a.AppendEntries(
+			raft.ServerID(to),
+			to,
+			&raft.AppendEntriesRequest{Term: term, RPCHeader: raft.RPCHeader{Addr: []byte(from)}},
+			&response,
+		)
 		if err != nil || !response.Success || response.Term != term {
 			t.Fatalf("%+v, %v", response, err)
 		}
@@ -80,7 +90,7 @@ func TestRaftRunsOverPeerPort(t *testing.T) {
 			t.Errorf("close reported for %s", node)
 		}
 	case <-time.After(time.Minute):
-		t.Fatal("the end was not noticed")
+		t.Fatal("the close was not reported")
 	}
 	if len(ends) != 0 {
 		t.Error("reported twice")
@@ -172,7 +182,7 @@ func TestLocalCloseIsNotReported(t *testing.T) {
 	if conn, _, err := a.Dial(context.Background(), b.id.Node, peer.KindRaft); err == nil {
 		defer conn.Close()
 		if _, err := conn.Read(make([]byte, 1)); err == nil {
-			t.Error("a closed stream took a connection")
+			t.Error("a closed stream accepted a connection")
 		}
 	}
 }
@@ -184,7 +194,12 @@ func TestVoteRequestIsRetriedOnStaleConnections(t *testing.T) {
 	answers(t, b, func(raft.RPC) any { return &raft.RequestVoteResponse{Granted: true} })
 	ours := &transport{Transport: a}
 	ask := func() error {
-		return ours.RequestVote(raft.ServerID(to), to, &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{Addr: []byte(from)}}, new(raft.RequestVoteResponse))
+		return ours.RequestVote(
+			raft.ServerID(to),
+			to,
+			&raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{Addr: []byte(from)}},
+			new(raft.RequestVoteResponse),
+		)
 	}
 	if err := errors.Join(ask(), ask()); err != nil {
 		t.Fatal(err)

@@ -14,11 +14,11 @@ import (
 // fakeBarriers is a readBarriers with a fake raft.
 type fakeBarriers struct {
 	readBarriers
-	now     atomic.Uint64
-	deposed atomic.Bool
-	hanging atomic.Bool
-	servers []raft.Server
-	kicks   int
+	now             atomic.Uint64
+	deposed         atomic.Bool
+	hanging         atomic.Bool
+	servers         []raft.Server
+	heartbeatRounds int
 }
 
 func newFakeBarriers(voters ...raft.ServerID) *fakeBarriers {
@@ -32,7 +32,7 @@ func newFakeBarriers(voters ...raft.ServerID) *fakeBarriers {
 	f.readBarriers.leadership = func() (uint64, bool) { return f.now.Load(), !f.deposed.Load() }
 	f.readBarriers.configuration = func() raft.Configuration { return raft.Configuration{Servers: f.servers} }
 	f.readBarriers.hung = f.hanging.Load
-	f.readBarriers.sendHeartbeats = func(uint64) { f.kicks++ }
+	f.readBarriers.sendHeartbeats = func(uint64) { f.heartbeatRounds++ }
 	return f
 }
 
@@ -75,7 +75,7 @@ func TestReadBarrierOfSoleVoterCompletesImmediately(t *testing.T) {
 	f.begin(t, 6).is(ErrNotLeader)
 	f.deposed.Store(true)
 	f.begin(t, 5).is(ErrNotLeader)
-	if f.kicks != 0 {
+	if f.heartbeatRounds != 0 {
 		t.Error("a request was sent")
 	}
 }
@@ -102,8 +102,8 @@ func TestReadBarrierCountsOnlyNewerRequestsToVoters(t *testing.T) {
 	f.acked("b", 5, f.clock.Load())
 	one.is(nil)
 	two.is(nil)
-	if f.kicks != 2 || f.count.Load() != 0 || len(f.waiting) != 0 {
-		t.Errorf("%d kicks, %d waiting", f.kicks, f.count.Load())
+	if f.heartbeatRounds != 2 || f.count.Load() != 0 || len(f.waiting) != 0 {
+		t.Errorf("%d heartbeat rounds, %d barriers waiting", f.heartbeatRounds, f.count.Load())
 	}
 }
 
@@ -186,7 +186,7 @@ func TestPeriodicCheckFailsStuckReadBarrier(t *testing.T) {
 				synctest.Wait()
 				one.is(ErrNotLeader)
 				if f.armed {
-					t.Error("a timer is left")
+					t.Error("a timer is still armed")
 				}
 			})
 		})
@@ -224,7 +224,7 @@ func TestNoReadBarrierCompletesWithoutOtherVoters(t *testing.T) {
 			c.Fatal(err)
 		}
 		term := leader.term()
-		c.net.part(true, leader, c.members[1], c.members[2])
+		c.net.partition(true, leader, c.members[1], c.members[2])
 		var waiting []<-chan error
 		for leader.leads() && leader.term() == term {
 			waiting = append(waiting, leader.readBarrier())
@@ -245,7 +245,7 @@ func TestNoReadBarrierCompletesWithoutOtherVoters(t *testing.T) {
 func TestReadBarriersFailOnDeposedLeader(t *testing.T) {
 	bubble(t, 3, 1, func(c *cluster) {
 		old, b := c.members[0], c.members[1]
-		c.net.part(true, old, b, c.members[2])
+		c.net.partition(true, old, b, c.members[2])
 		b.t.campaign(b.id)
 		c.await("a new leader", func() bool { return b.leads() || c.members[2].leads() })
 		if !old.leads() {
@@ -260,7 +260,7 @@ func TestReadBarriersFailOnDeposedLeader(t *testing.T) {
 			c.Fatalf("answered at once: %v", err)
 		default:
 		}
-		c.net.part(false, old, b, c.members[2])
+		c.net.partition(false, old, b, c.members[2])
 		if err := c.outcome(late); !errors.Is(err, ErrNotLeader) {
 			c.Fatal(err)
 		}
@@ -271,7 +271,7 @@ func TestReadBarriersFailOnDeposedLeader(t *testing.T) {
 func TestReadBarriersSurviveFailedTransfer(t *testing.T) {
 	bubble(t, 3, 0, func(c *cluster) {
 		leader, to := c.members[0], c.members[1]
-		c.net.part(true, leader, to)
+		c.net.partition(true, leader, to)
 		transfer := leader.raft.LeadershipTransferToServer(to.id, raft.ServerAddress(to.id))
 		for range 20 {
 			if err := c.outcome(leader.readBarrier()); err != nil {

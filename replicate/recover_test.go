@@ -58,7 +58,8 @@ func TestInspectAndRecoverSurvivor(t *testing.T) {
 		}
 		voters := slices.DeleteFunc(slices.Clone(found.Servers), func(s SurvivorServer) bool { return !s.Voter })
 		if found.ClusterID != lostCluster || found.Epoch != 0 || len(found.Servers) != 4 || len(voters) != 3 || found.Servers[0].ID != found.NodeID ||
-			found.LastTerm < 2 || found.LastIndex < 52 || found.Applied == 0 || found.Newest.Unix() != 1800000000 || found.ConfigurationIndex != found.LastIndex-1 {
+			found.LastTerm < 2 || found.LastIndex < 52 || found.Applied == 0 || found.Newest.Unix() != 1800000000 ||
+			found.ConfigurationIndex != found.LastIndex-1 {
 			t.Fatalf("%+v", found)
 		}
 	}
@@ -79,7 +80,9 @@ func TestInspectAndRecoverSurvivor(t *testing.T) {
 		t.Fatal(err)
 	}
 	found, err := Inspect(dir)
-	if err != nil || found.Epoch != 1 || !Supersedes(found.ClusterID, lostCluster) || Supersedes(lostCluster, found.ClusterID) || len(found.Servers) != 1 || found.Servers[0].ID != found.NodeID || found.LastTerm < before.LastTerm || found.LastIndex <= before.LastIndex {
+	if err != nil || found.Epoch != 1 || !Supersedes(found.ClusterID, lostCluster) ||
+		Supersedes(lostCluster, found.ClusterID) || len(found.Servers) != 1 || found.Servers[0].ID != found.NodeID ||
+		found.LastTerm < before.LastTerm || found.LastIndex <= before.LastIndex {
 		t.Fatalf("%+v %v", found, err)
 	}
 	h := openHarness(t, testConfig(dir))

@@ -381,7 +381,7 @@ func lastMajority(s *roleSim, n *simNode) bool {
 	return alive <= voters/2
 }
 
-// calm restarts or removes the dead nodes and checks the final role counts.
+// clearFaults restarts or removes the dead nodes and checks the final role counts.
 func calm(t *testing.T, seed int, s *roleSim, story []string) {
 	t.Helper()
 	s.run(2 * time.Minute)
@@ -407,7 +407,8 @@ func calm(t *testing.T, seed int, s *roleSim, story []string) {
 		return
 	}
 	if voters != want || standbys != min(maxStandbys, staying-want) {
-		t.Fatalf("seed %d: of %d there are %d voters and %d standbys\n%s\nafter %s\n%s", seed, staying, voters, standbys, s.roles(), strings.Join(story, ", "), s.log.String())
+		t.Fatalf("seed %d: of %d there are %d voters and %d standbys\n%s\nafter %s\n%s",
+			seed, staying, voters, standbys, s.roles(), strings.Join(story, ", "), s.log.String())
 	}
 }
 

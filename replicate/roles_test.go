@@ -221,7 +221,7 @@ func (k *roleCluster) leave(id string) {
 	err := leaver{
 		node: id, members: k.members,
 		announce:        func() error { k.gossip(id, gossip.Leaving); return nil },
-		inConfiguration: func() bool { return k.enlisted(id) },
+		inConfiguration: func() bool { return k.inConfiguration(id) },
 	}.leave(ctx)
 	if err != nil {
 		k.t.Error(id, err)
@@ -233,8 +233,8 @@ func (k *roleCluster) leave(id string) {
 	k.gossip(id, gossip.Left)
 }
 
-// enlisted reports whether a node is in the leader's configuration.
-func (k *roleCluster) enlisted(id string) bool {
+// inConfiguration reports whether a node is in the leader's configuration.
+func (k *roleCluster) inConfiguration(id string) bool {
 	_, c := k.nodes[k.leader()].configured()
 	return roleIn(c, raft.ServerID(id)) != ""
 }
@@ -345,7 +345,11 @@ func TestAHundredSidecarsHaveThreeVotersAndTwoStandbys(t *testing.T) {
 		k.mu.Lock()
 		for i := range 93 { // these run no raft: forwarders
 			id := "f" + string(rune('0'+i/10)) + string(rune('0'+i%10))
-			k.nodes[id] = &roleClusterNode{id: id, member: gossip.Member{ID: id, State: gossip.Alive, Since: time.Now().Add(time.Hour)}, cancel: func() {}}
+			k.nodes[id] = &roleClusterNode{
+				id:     id,
+				member: gossip.Member{ID: id, State: gossip.Alive, Since: time.Now().Add(time.Hour)},
+				cancel: func() {},
+			}
 		}
 		k.tell()
 		k.mu.Unlock()
@@ -411,7 +415,12 @@ func TestUnresponsiveNodesDoNotStarveOthers(t *testing.T) {
 		k.mu.Lock()
 		for i := range silent {
 			id := fmt.Sprintf("b%02d", i)
-			k.nodes[id] = &roleClusterNode{id: id, mute: true, member: gossip.Member{ID: id, State: gossip.Alive, Since: time.Now(), Tags: map[string]string{gossip.TagZone: "dark"}}, cancel: func() {}}
+			k.nodes[id] = &roleClusterNode{
+				id:     id,
+				mute:   true,
+				member: gossip.Member{ID: id, State: gossip.Alive, Since: time.Now(), Tags: map[string]string{gossip.TagZone: "dark"}},
+				cancel: func() {},
+			}
 		}
 		k.tell()
 		k.mu.Unlock()
@@ -441,7 +450,7 @@ func TestUnresponsiveNodeIsRetriedWithBackoffUntilRestart(t *testing.T) {
 		}
 		time.Sleep(10 * time.Minute)
 		if n := asked(); n < 10 || n > 15 {
-			t.Errorf("it was asked %d times in ten minutes", n)
+			t.Errorf("the node was queried %d times in ten minutes", n)
 		}
 		k.mu.Lock()
 		k.nodes["b"].mute, k.nodes["b"].member.Name = false, "another process"
@@ -495,9 +504,9 @@ func TestLeavingLeaderDemotesItselfAfterFailedTransfers(t *testing.T) {
 			}
 			k.await(20*time.Second, map[int]string{2: "a | b", 3: "a b c |"}[len(all)])
 			refusing := k.refused("a", maxTransferAttempts+1, raft.ErrLeadershipTransferInProgress)
-			for startTime := time.Now(); k.enlisted("a"); time.Sleep(50 * time.Millisecond) {
+			for startTime := time.Now(); k.inConfiguration("a"); time.Sleep(50 * time.Millisecond) {
 				if time.Since(startTime) > 5*time.Second {
-					t.Fatal("a is still there")
+					t.Fatal("a is still in the configuration")
 				}
 			}
 			if len(refusing.asked) != maxTransferAttempts {

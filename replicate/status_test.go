@@ -55,8 +55,8 @@ func (p *statusPeer) stop() {
 	_ = p.Port.Close()
 }
 
-// says checks which sidecar a peer considers active, once all messages have arrived.
-func (p *statusPeer) says(term uint64, node string) {
+// wantActive checks which sidecar a peer considers active, once all messages have arrived.
+func (p *statusPeer) wantActive(term uint64, node string) {
 	p.t.Helper()
 	synctest.Wait()
 	if gotTerm, got, _ := p.active(); gotTerm != term || got != node {
@@ -79,7 +79,7 @@ func TestActivationIsPropagatedImmediately(t *testing.T) {
 		for _, p := range peers {
 			defer p.stop()
 			p.setVoters([]string{a.id.Node, b.id.Node})
-			p.says(0, "")
+			p.wantActive(0, "")
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
@@ -88,15 +88,15 @@ func TestActivationIsPropagatedImmediately(t *testing.T) {
 		for term := uint64(1); term < 9; term += 2 {
 			a.publish(true, term)
 			for _, p := range peers {
-				p.says(term, a.id.Node)
+				p.wantActive(term, a.id.Node)
 			}
 			a.publish(false, term)
 			for _, p := range peers {
-				p.says(term, "")
+				p.wantActive(term, "")
 			}
 			b.publish(true, term+1)
 			for _, p := range peers {
-				p.says(term+1, b.id.Node)
+				p.wantActive(term+1, b.id.Node)
 			}
 		}
 		select {
@@ -119,25 +119,25 @@ func TestHighestTermWins(t *testing.T) {
 		}
 		f.setVoters([]string{a.id.Node, b.id.Node, f.id.Node})
 		b.publish(true, 8)
-		f.says(8, b.id.Node)
+		f.wantActive(8, b.id.Node)
 		a.publish(true, 7)
-		f.says(8, b.id.Node)
+		f.wantActive(8, b.id.Node)
 		a.publish(false, 9) // it knows of a term that has no active sidecar yet
-		f.says(8, b.id.Node)
+		f.wantActive(8, b.id.Node)
 		b.publish(false, 8)
-		f.says(8, "")
+		f.wantActive(8, "")
 		a.publish(true, 7)
-		f.says(8, "")
+		f.wantActive(8, "")
 		a.publish(true, 10)
-		f.says(10, a.id.Node)
+		f.wantActive(10, a.id.Node)
 		f.publish(true, 11)
-		f.says(11, f.id.Node)
+		f.wantActive(11, f.id.Node)
 		if n := f.metrics.Value(tracing.PeerDials); n != 2 {
 			t.Errorf("%d dials, for two other voters", n)
 		}
-		a.says(10, a.id.Node) // it has no stream to f
+		a.wantActive(10, a.id.Node) // it has no stream to f
 		f.publish(false, 11)
-		f.says(11, "")
+		f.wantActive(11, "")
 	})
 }
 
@@ -151,7 +151,7 @@ func TestNewStreamReceivesCurrentState(t *testing.T) {
 		f := n.open()
 		defer f.stop()
 		f.setVoters([]string{a.id.Node})
-		f.says(3, a.id.Node)
+		f.wantActive(3, a.id.Node)
 		if term, index, members, _ := f.configuration(); term != 3 || index != 40 || !slices.Equal(members, []string{a.id.Node}) {
 			t.Errorf("configuration %d/%d: %v", term, index, members)
 		}
@@ -165,10 +165,10 @@ func TestRestartedSidecarIsNotActive(t *testing.T) {
 		defer f.stop()
 		f.setVoters([]string{a.id.Node})
 		a.publish(true, 3)
-		f.says(3, a.id.Node)
+		f.wantActive(3, a.id.Node)
 		a.stop()
 		time.Sleep(time.Minute)
-		f.says(3, a.id.Node) // no other active sidecar is known
+		f.wantActive(3, a.id.Node) // no other active sidecar is known
 		if !strings.Contains(f.testPeer.log.String(), "status stream to voter is down") || strings.Count(f.testPeer.log.String(), "\n") != 1 {
 			t.Errorf("log:\n%s", f.testPeer.log)
 		}
@@ -178,9 +178,9 @@ func TestRestartedSidecarIsNotActive(t *testing.T) {
 		again := n.open(func(c *peer.Config, id *peer.Identity) { c.Bind, *id = a.config.Bind, a.id })
 		defer again.stop()
 		time.Sleep(backoffMax)
-		f.says(3, "")
+		f.wantActive(3, "")
 		again.publish(true, 4)
-		f.says(4, a.id.Node)
+		f.wantActive(4, a.id.Node)
 	})
 }
 
@@ -211,7 +211,7 @@ func TestVoterWithNewAddressIsRedialedImmediately(t *testing.T) {
 			defer a.stop()
 			a.publish(true, 1)
 			f.setVoters([]string{node})
-			f.says(1, node)
+			f.wantActive(1, node)
 			if time.Since(startTime) != 0 {
 				t.Errorf("after %v", time.Since(startTime))
 			}
@@ -228,7 +228,7 @@ func TestStreamsFollowVoterSet(t *testing.T) {
 		}
 		f.setVoters([]string{a.id.Node})
 		a.publish(true, 1)
-		f.says(1, a.id.Node)
+		f.wantActive(1, a.id.Node)
 		f.setVoters([]string{b.id.Node})
 		synctest.Wait()
 		if n := a.metrics.Value(tracing.PeerConnections); n != 0 {
@@ -236,7 +236,7 @@ func TestStreamsFollowVoterSet(t *testing.T) {
 		}
 		a.publish(true, 2)
 		b.publish(true, 3)
-		f.says(3, b.id.Node)
+		f.wantActive(3, b.id.Node)
 		f.setVoters(nil)
 		synctest.Wait()
 		if n := b.metrics.Value(tracing.PeerConnections); n != 0 {
@@ -299,7 +299,7 @@ func TestIdleStreamsCarryOnlyHeartbeats(t *testing.T) {
 		peers[1].publish(true, 1)
 		time.Sleep(time.Hour)
 		f.setVoters(voters) // a gossip event that changes nothing
-		f.says(1, peers[1].id.Node)
+		f.wantActive(1, peers[1].id.Node)
 		if dialled.Load() != 3 || sent.Load() != 3 {
 			t.Errorf("%d dials, %d writes", dialled.Load(), sent.Load())
 		}
@@ -314,7 +314,17 @@ func TestQueryReturnsNodeInfo(t *testing.T) {
 		a, b := n.open(), n.open()
 		defer a.stop()
 		defer b.stop()
-		b.about = nodeInfo{ClusterID: clusterA, HasState: true, Term: 7, LastTerm: 6, LastIndex: 1 << 60, Role: "voter", Leader: a.id.Node, Expect: 3, Version: "1.2.3"}
+		b.about = nodeInfo{
+			ClusterID: clusterA,
+			HasState:  true,
+			Term:      7,
+			LastTerm:  6,
+			LastIndex: 1 << 60,
+			Role:      "voter",
+			Leader:    a.id.Node,
+			Expect:    3,
+			Version:   "1.2.3",
+		}
 		for range 3 {
 			got, err := a.query(t.Context(), b.id.Node)
 			if err != nil || !reflect.DeepEqual(got, b.about) {
@@ -395,7 +405,7 @@ func TestVoterOfAnotherClusterIsIgnored(t *testing.T) {
 		adopted.Store(true)
 		v.publish(true, 5)
 		time.Sleep(time.Minute)
-		f.says(0, "")
+		f.wantActive(0, "")
 		if v.metrics.PeerRejections(tracing.PeerRejectedClusterID) == 0 {
 			t.Error("the voter was not rejected")
 		}
@@ -406,12 +416,15 @@ func TestVoterOfAnotherClusterIsIgnored(t *testing.T) {
 func TestInvalidMessageClosesStream(t *testing.T) {
 	other := peer.Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
 	for name, say := range map[string][]byte{
-		"for another node":      message{kind: msgActive, term: 9}.append(nil, other),
-		"too long":              {0, 1, 0, 1, 1},
-		"empty":                 {0, 0, 0, 0},
-		"cut off":               {0, 0, 0, 3, msgActive, 1, 2},
-		"members cut off":       append([]byte{0, 0, 0, 34, msgConfiguration}, append(make([]byte, 32), 1)...),
-		"too many members":      append([]byte{0, 0, 4, 0x32, msgConfiguration}, append(append(make([]byte, 32), maxConfigMembers+1), make([]byte, 1040)...)...),
+		"for another node": message{kind: msgActive, term: 9}.append(nil, other),
+		"too long":         {0, 1, 0, 1, 1},
+		"empty":            {0, 0, 0, 0},
+		"cut off":          {0, 0, 0, 3, msgActive, 1, 2},
+		"members cut off":  append([]byte{0, 0, 0, 34, msgConfiguration}, append(make([]byte, 32), 1)...),
+		"too many members": append(
+			[]byte{0, 0, 4, 0x32, msgConfiguration},
+			append(append(make([]byte, 32), maxConfigMembers+1), make([]byte, 1040)...)...,
+		),
 		"info is not an object": {0, 0, 0, 3, msgInfoResponse, '[', ']'},
 	} {
 		inStatusNet(t, func(t *testing.T, n *statusNet) {
@@ -430,7 +443,7 @@ func TestInvalidMessageClosesStream(t *testing.T) {
 			if err := <-ended; err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
-			f.says(0, "")
+			f.wantActive(0, "")
 		})
 	}
 }
@@ -447,7 +460,7 @@ func TestStatusMessagesAreForwardCompatible(t *testing.T) {
 		b := m.append(nil, own)
 		got, err := decodeMessage(append(b[4:], "more"...))
 		if err != nil || fmt.Sprint(got) != fmt.Sprint(m) {
-			t.Errorf("%+v came as %+v, %v", m, got, err)
+			t.Errorf("%+v was decoded as %+v, %v", m, got, err)
 		}
 	}
 	got, err := decodeMessage(append([]byte{msgInfoResponse}, `{"role":"voter","later":[1,{"x":2}],"term":3}`...))

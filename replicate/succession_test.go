@@ -27,7 +27,7 @@ func TestSuccessorClusterIsRecognizedByID(t *testing.T) {
 		}
 	}
 	if Supersedes("", first.String()) || Supersedes(second.String(), "") {
-		t.Error("no id supersedes none")
+		t.Error("Supersedes is true for an empty ID")
 	}
 }
 
@@ -67,24 +67,24 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	f.put("key", "value")
 	lost := f.all[0].n.Status().ClusterID
 	for _, s := range f.all {
-		f.await("active one to be known", s.n.HasActive)
+		f.await("the active sidecar to be known", s.n.HasActive)
 		if h := s.n.ChooseSuccessor(context.Background(), true); s.n.Status().Role != RoleForwarder && h.Reason == "" {
-			t.Errorf("%+v beside a majority", h)
+			t.Errorf("%+v was chosen although a majority is reachable", h)
 		}
 	}
-	for _, s := range f.living(RoleVoter) {
+	for _, s := range f.liveSidecars(RoleVoter) {
 		s.stop()
 	}
 	orphaned := func() bool {
-		return !slices.ContainsFunc(f.living(""), func(s *sidecar) bool { return s.n.HasActive() })
+		return !slices.ContainsFunc(f.liveSidecars(""), func(s *sidecar) bool { return s.n.HasActive() })
 	}
 	f.await("notice of the loss", orphaned)
-	for _, s := range f.living("") { // gossip may consider them alive for a long time
+	for _, s := range f.liveSidecars("") { // gossip may consider them alive for a long time
 		if slices.ContainsFunc(s.n.Members(), func(m MemberInfo) bool { return m.Active }) {
 			t.Errorf("a dead sidecar is active: %+v", s.n.Members())
 		}
 	}
-	copies, forwarders := f.living(RoleStandby), f.living(RoleForwarder)
+	copies, forwarders := f.liveSidecars(RoleStandby), f.liveSidecars(RoleForwarder)
 	var chosen string
 	f.await("successor", func() bool {
 		chosen = copies[0].n.ChooseSuccessor(context.Background(), false).Node
@@ -126,8 +126,8 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	if last.n.Status().Role != RoleForwarder {
 		last, other = other, last
 	}
-	f.await("active one to be known", last.n.HasActive)
-	for _, s := range f.living("") {
+	f.await("the active sidecar to be known", last.n.HasActive)
+	for _, s := range f.liveSidecars("") {
 		if s != last {
 			s.stop()
 		}
@@ -146,7 +146,7 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	}
 	bootstrapNode := f.add(last.dir, nil)
 	f.put("key", "newest")
-	f.await("active one to be known", func() bool {
+	f.await("the active sidecar to be known", func() bool {
 		newer, active, _ := bystander.n.Active()
 		return active == bootstrapNode.n.ID() && newer > term
 	})
@@ -155,8 +155,8 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	}
 }
 
-// living returns the running sidecars with the given role, or all of them if role is "".
-func (f *fleet) living(role string) (found []*sidecar) {
+// liveSidecars returns the running sidecars with the given role, or all of them if role is "".
+func (f *fleet) liveSidecars(role string) (found []*sidecar) {
 	for _, s := range f.all {
 		if !s.ended() && (role == "" || s.n.Status().Role == role) {
 			found = append(found, s)
@@ -181,7 +181,7 @@ func TestSupersededStoreIsNotOpened(t *testing.T) {
 		}
 		n, err := Open(c)
 		if errors.Is(err, ErrSuperseded) != gone {
-			t.Errorf("%v where it is %v", err, gone)
+			t.Errorf("Open returned %v, want ErrSuperseded: %v", err, gone)
 		}
 		if err == nil {
 			if err := n.Close(); err != nil {

@@ -272,7 +272,7 @@ func TestFailedHandOverOnlyDelaysCommits(t *testing.T) {
 		}
 	}
 	if kept == 0 {
-		t.Error("the activation has ended each time")
+		t.Error("every attempt ended the activation")
 	}
 	lost.Store(-1)
 	for range rounds {

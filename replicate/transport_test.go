@@ -119,8 +119,8 @@ func (n *network) set(which map[link]bool, on bool, links ...link) {
 	}
 }
 
-// part cuts or restores both directions between one member and others.
-func (n *network) part(cut bool, one *raftMember, others ...*raftMember) {
+// partition cuts or restores both directions between one member and others.
+func (n *network) partition(cut bool, one *raftMember, others ...*raftMember) {
 	for _, o := range others {
 		n.set(n.cut, cut, link{one.id, o.id}, link{o.id, one.id})
 	}

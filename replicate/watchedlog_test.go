@@ -68,7 +68,7 @@ func TestAFollowerWhoseDiskHangsChangesNothing(t *testing.T) {
 func TestHungLeaderTriesNextVoter(t *testing.T) {
 	bubble(t, 5, 0, func(c *cluster) {
 		old := c.members[0]
-		c.net.part(true, c.members[1], old, c.members[2], c.members[3], c.members[4])
+		c.net.partition(true, c.members[1], old, c.members[2], c.members[3], c.members[4])
 		old.log.shut()
 		start := time.Now()
 		stuck := old.raft.Apply([]byte("x"), 0)

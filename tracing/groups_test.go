@@ -188,7 +188,8 @@ func TestDistinctGroupIDsGetDistinctSeries(t *testing.T) {
 			seen[line] = true
 		}
 	}
-	if !utf8.ValidString(text.String()) || len(seen) != len(g.Groups) || !seen[`offset_sidecar_group_members{group=""} 1`] || !seen[`offset_sidecar_group_members{group="ä"} 1`] {
+	if !utf8.ValidString(text.String()) || len(seen) != len(g.Groups) ||
+		!seen[`offset_sidecar_group_members{group=""} 1`] || !seen[`offset_sidecar_group_members{group="ä"} 1`] {
 		t.Errorf("%v", seen)
 	}
 }
@@ -215,11 +216,15 @@ func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
 	m.PublishGroups(twoGroups())
 	scrape := func() string {
 		r := httptest.NewRequest("GET", "/metrics", nil)
-		r.Header.Set("Accept", "application/openmetrics-text;version=1.0.0,application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited;q=0.9,*/*;q=0.1")
+		r.Header.Set(
+			"Accept",
+			"application/openmetrics-text;version=1.0.0,application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited;q=0.9,*/*;q=0.1",
+		)
 		r.Header.Set("Accept-Encoding", "gzip")
 		w := httptest.NewRecorder()
 		telemetry.ServeHTTP(w, r)
-		if kind := w.Header().Get("Content-Type"); !strings.HasPrefix(kind, "text/plain; version=0.0.4") || w.Header().Get("Content-Encoding") != "gzip" {
+		if kind := w.Header().Get("Content-Type"); !strings.HasPrefix(kind, "text/plain; version=0.0.4") ||
+			w.Header().Get("Content-Encoding") != "gzip" {
 			t.Errorf("%q", w.Header())
 		}
 		zipped, err := gzip.NewReader(w.Body)
@@ -237,7 +242,11 @@ func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
 	}
 	m.Set(Active, 1)
 	text := scrape()
-	for _, want := range []string{"offset_sidecar_active 1\n", "\n# TYPE kafka_consumergroup_lag gauge\nkafka_consumergroup_lag{", "process_resident_memory_bytes"} {
+	for _, want := range []string{
+		"offset_sidecar_active 1\n",
+		"\n# TYPE kafka_consumergroup_lag gauge\nkafka_consumergroup_lag{",
+		"process_resident_memory_bytes",
+	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
 		}

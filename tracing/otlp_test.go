@@ -45,7 +45,8 @@ func TestEndpointErrorSuggestsProtocolPort(t *testing.T) {
 	for protocol, port := range map[string]string{"grpc": "4317", "http/protobuf": "4318"} {
 		t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)
 		t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "ftp://collector")
-		if _, err := newCollector(environment{os.Getenv, slog.New(slog.DiscardHandler)}, "traces"); err == nil || !strings.HasSuffix(err.Error(), ":"+port) {
+		if _, err := newCollector(environment{os.Getenv, slog.New(slog.DiscardHandler)}, "traces"); err == nil ||
+			!strings.HasSuffix(err.Error(), ":"+port) {
 			t.Errorf("%s: %v", protocol, err)
 		}
 	}
@@ -70,7 +71,11 @@ func TestGRPCEndpointNeedsNoScheme(t *testing.T) {
 		{"collector:4317/v1/traces", "", "", false},
 		{":4317", "", "", false},
 	} {
-		env := map[string]string{"OTEL_EXPORTER_OTLP_PROTOCOL": "grpc", "OTEL_EXPORTER_OTLP_ENDPOINT": c.endpoint, "OTEL_EXPORTER_OTLP_INSECURE": c.insecure}
+		env := map[string]string{
+			"OTEL_EXPORTER_OTLP_PROTOCOL": "grpc",
+			"OTEL_EXPORTER_OTLP_ENDPOINT": c.endpoint,
+			"OTEL_EXPORTER_OTLP_INSECURE": c.insecure,
+		}
 		got, err := newCollector(environment{func(name string) string { return env[name] }, slog.New(slog.DiscardHandler)}, "metrics")
 		if got.url != c.want || got.insecure != c.plain || (err != nil) != (c.want == "") {
 			t.Errorf("%s, insecure %q: %+v, %v", c.endpoint, c.insecure, got, err)

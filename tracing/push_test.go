@@ -147,7 +147,11 @@ func TestEnvironmentConfiguresMetricsExport(t *testing.T) {
 		{"otlp", "1m", time.Minute, "OTEL_METRIC_EXPORT_INTERVAL"}, {"otlp", "0", time.Minute, "OTEL_METRIC_EXPORT_INTERVAL"},
 	} {
 		var log strings.Builder
-		env := map[string]string{"OTEL_METRICS_EXPORTER": c.exporter, "OTEL_METRIC_EXPORT_INTERVAL": c.interval, "OTEL_EXPORTER_OTLP_ENDPOINT": "http://collector:4318"}
+		env := map[string]string{
+			"OTEL_METRICS_EXPORTER":       c.exporter,
+			"OTEL_METRIC_EXPORT_INTERVAL": c.interval,
+			"OTEL_EXPORTER_OTLP_ENDPOINT": "http://collector:4318",
+		}
 		p, err := newPusher(environment{func(name string) string { return env[name] }, slog.New(slog.NewTextHandler(&log, nil))})
 		if err != nil || (p != nil) != (c.every != 0) || p != nil && p.interval != c.every {
 			t.Errorf("%+v: %+v, %v", c, p, err)
@@ -182,7 +186,14 @@ func TestDeltaTemporalityLosesNoCounts(t *testing.T) {
 		m.Set(Active, 1)
 		commits := []uint32{3, 0, 4, 9, 2, 5} // one group, deleted before the fifth push
 		activations := []int64{1, 1, 1, 1, 1, 2}
-		for round, err := range []error{nil, errors.New("collector is down"), errors.New("collector is down"), nil, errors.New("OTLP partial success: bad (1 metric data points rejected)"), nil} {
+		for round, err := range []error{
+			nil,
+			errors.New("collector is down"),
+			errors.New("collector is down"),
+			nil,
+			errors.New("OTLP partial success: bad (1 metric data points rejected)"),
+			nil,
+		} {
 			m.Add(Commits, int64(round+1))
 			m.ObserveLatency(8, time.Second)
 			m.ObserveLatency(8, time.Microsecond)
@@ -195,12 +206,19 @@ func TestDeltaTemporalityLosesNoCounts(t *testing.T) {
 		if want.ofGroups == metricdata.DeltaTemporality {
 			ofGroup = 9 + 2 + 5 // a lower value or a new activation signals a reset
 		}
-		for name, value := range map[string]float64{"offset_sidecar_commits_total": 1 + 2 + 3 + 4 + 5 + 6, nameLatency: 12, nameLatency + " slow": 6, nameLatency + " sum": 6.000006, "offset_sidecar_group_commits_total": ofGroup} {
+		for name, value := range map[string]float64{
+			"offset_sidecar_commits_total":       1 + 2 + 3 + 4 + 5 + 6,
+			nameLatency:                          12,
+			nameLatency + " slow":                6,
+			nameLatency + " sum":                 6.000006,
+			"offset_sidecar_group_commits_total": ofGroup,
+		} {
 			if math.Abs(sum.sums[name]-value) > 1e-9 {
 				t.Errorf("%s: %s totals %v, want %v", preference, name, sum.sums[name], value)
 			}
 		}
-		if sum.of["offset_sidecar_commits_total"] != want.own || sum.of[nameLatency] != want.own || sum.of["offset_sidecar_group_commits_total"] != want.ofGroups {
+		if sum.of["offset_sidecar_commits_total"] != want.own || sum.of[nameLatency] != want.own ||
+			sum.of["offset_sidecar_group_commits_total"] != want.ofGroups {
 			t.Errorf("%s: %v", preference, sum.of)
 		}
 	}
@@ -227,7 +245,8 @@ func (a *summingExporter) Export(_ context.Context, all *metricdata.ResourceMetr
 			a.sums[name] += value
 		}
 		follows := func(of metricdata.Temporality, start, end time.Time) {
-			if last := a.until[m.Name]; of == metricdata.DeltaTemporality && !last.IsZero() && m.Name != "offset_sidecar_group_commits_total" && !start.Equal(last) {
+			if last := a.until[m.Name]; of == metricdata.DeltaTemporality && !last.IsZero() &&
+				m.Name != "offset_sidecar_group_commits_total" && !start.Equal(last) {
 				a.t.Errorf("%s: starts at %v, but the previous export ended at %v", m.Name, start, last)
 			}
 			a.until[m.Name], a.of[m.Name] = end, of

@@ -57,7 +57,13 @@ func TestSpansReachACollector(t *testing.T) {
 	root := tracer.StartRoot(SpanRebalance, at, false)
 	span := tracer.Request(8, root.Parent(), false, false)
 	span.Detail("orders")
-	span.Set(attribute.Bool("b", true), attribute.Int64("i", -1), attribute.Float64("f", 1.5), attribute.String("s", "text"), attribute.StringSlice("l", []string{"x"}))
+	span.Set(
+		attribute.Bool("b", true),
+		attribute.Int64("i", -1),
+		attribute.Float64("f", 1.5),
+		attribute.String("s", "text"),
+		attribute.StringSlice("l", []string{"x"}),
+	)
 	span.Event(EventUpstream, at, AttrPartitions.Int(300))
 	span.Link(root)
 	span.SetErrorCode(16)
@@ -74,7 +80,8 @@ func TestSpansReachACollector(t *testing.T) {
 	}
 	s := got.ResourceSpans[0].ScopeSpans[0].Spans[0]
 	if fmt.Sprintf("%x", s.ParentSpanId) != root.span.SpanContext().SpanID().String() || !bytes.Equal(s.TraceId, s.Links[0].TraceId) ||
-		s.Name != "commit orders" || s.EndTimeUnixNano != uint64(at.Add(time.Hour*1e6).UnixNano()) || s.Flags != 0x301 || len(got.ProtoReflect().GetUnknown()) != 0 {
+		s.Name != "commit orders" || s.EndTimeUnixNano != uint64(at.Add(time.Hour*1e6).UnixNano()) ||
+		s.Flags != 0x301 || len(got.ProtoReflect().GetUnknown()) != 0 {
 		t.Errorf("%v", s)
 	}
 	all := strings.Join(strings.Fields(prototext.MarshalOptions{Multiline: false}.Format(got)), " ")
@@ -206,7 +213,8 @@ func TestNilTracerCreatesNoSpans(t *testing.T) {
 	s.Event("e", time.Time{})
 	s.SetErrorCode(1)
 	s.End()
-	if s != nil || s.Traced() || s.Parent() != nil || s.Child(SpanAppend, time.Time{}) != nil || tracer.StartRoot(SpanRebalance, time.Time{}, true) != nil || tracer.IsForced("g") {
+	if s != nil || s.Traced() || s.Parent() != nil || s.Child(SpanAppend, time.Time{}) != nil ||
+		tracer.StartRoot(SpanRebalance, time.Time{}, true) != nil || tracer.IsForced("g") {
 		t.Error("a nil *Tracer traces")
 	}
 	tracer.Close()

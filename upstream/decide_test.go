@@ -175,7 +175,7 @@ func TestDecideUsesExistingTopicWithoutCreateACL(t *testing.T) {
 			})
 			winner, err := w.decide("me")
 			if exists && (winner != "me" || err != nil) || !exists && (err == nil || !strings.Contains(err.Error(), "retention.ms")) {
-				t.Errorf("there: %v: %s %v", exists, winner, err)
+				t.Errorf("topic exists %v: got %s, %v", exists, winner, err)
 			}
 		})
 	}

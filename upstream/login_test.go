@@ -45,7 +45,12 @@ func TestSASLMechanismsOverTLS(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			client, err := upstream.New(upstream.Config{Seeds: []string{seed}, Security: security, Dialer: w.network.DialContext, Logger: slog.New(slog.NewTextHandler(w, nil))})
+			client, err := upstream.New(upstream.Config{
+				Seeds:    []string{seed},
+				Security: security,
+				Dialer:   w.network.DialContext,
+				Logger:   slog.New(slog.NewTextHandler(w, nil)),
+			})
 			if err != nil {
 				t.Fatal(err)
 			}

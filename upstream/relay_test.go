@@ -41,7 +41,11 @@ func TestRelayDowngradesForOlderUpstream(t *testing.T) {
 
 			commit := kmsg.NewPtrOffsetCommitRequest()
 			commit.Group, commit.Generation = "g", -1
-			commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: "orders", TopicID: id, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: 1, Offset: 7, LeaderEpoch: -1}}}}
+			commit.Topics = []kmsg.OffsetCommitRequestTopic{{
+				Topic:      "orders",
+				TopicID:    id,
+				Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: 1, Offset: 7, LeaderEpoch: -1}},
+			}}
 			committed := w.relay(commit, 10).(*kmsg.OffsetCommitResponse)
 			if len(committed.Topics) != 1 || committed.Topics[0].TopicID != id || committed.Topics[0].Partitions[0].ErrorCode != 0 {
 				t.Errorf("%s: the commit returned %+v", name, committed)
@@ -49,7 +53,11 @@ func TestRelayDowngradesForOlderUpstream(t *testing.T) {
 			for _, version := range []int16{5, 8, 10} {
 				fetch := kmsg.NewPtrOffsetFetchRequest()
 				fetch.Group, fetch.Topics = "g", []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{1}}}
-				fetch.Groups = []kmsg.OffsetFetchRequestGroup{{Group: "g", MemberEpoch: -1, Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: "orders", TopicID: id, Partitions: []int32{1}}}}}
+				fetch.Groups = []kmsg.OffsetFetchRequestGroup{{
+					Group:       "g",
+					MemberEpoch: -1,
+					Topics:      []kmsg.OffsetFetchRequestGroupTopic{{Topic: "orders", TopicID: id, Partitions: []int32{1}}},
+				}}
 				got := w.relay(fetch, version).(*kmsg.OffsetFetchResponse)
 				offset := int64(-2)
 				if version < 8 {

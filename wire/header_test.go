@@ -399,7 +399,8 @@ func FuzzParseRequestHeader(f *testing.F) {
 		if h.Length > len(frame) {
 			t.Fatalf("a header of %d bytes in a frame of %d", h.Length, len(frame))
 		}
-		if again, err := wire.ParseRequestHeader(frame[:h.Length]); err != nil || fmt.Sprint(again.Length, again.APIKey) != fmt.Sprint(h.Length, h.APIKey) {
+		if again, err := wire.ParseRequestHeader(frame[:h.Length]); err != nil ||
+			fmt.Sprint(again.Length, again.APIKey) != fmt.Sprint(h.Length, h.APIKey) {
 			t.Fatalf("the header parses differently without the body: %+v, %v", again, err)
 		}
 	})

@@ -13,13 +13,21 @@ func fetchedTopics(version int16, names ...string) *kmsg.FetchResponse {
 	for _, name := range names {
 		p := kmsg.NewFetchResponseTopicPartition()
 		p.RecordBatches = []byte("records of " + name)
-		resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: name, TopicID: [16]byte{name[0]}, Partitions: []kmsg.FetchResponseTopicPartition{p}})
+		resp.Topics = append(
+			resp.Topics,
+			kmsg.FetchResponseTopic{Topic: name, TopicID: [16]byte{name[0]}, Partitions: []kmsg.FetchResponseTopicPartition{p}},
+		)
 	}
 	return resp
 }
 
 func listedTopics(version int16, names ...string) *kmsg.MetadataResponse {
-	resp := &kmsg.MetadataResponse{Version: version, ClusterID: new("c"), Brokers: []kmsg.MetadataResponseBroker{{NodeID: 1, Host: "h"}}, AuthorizedOperations: 5}
+	resp := &kmsg.MetadataResponse{
+		Version:              version,
+		ClusterID:            new("c"),
+		Brokers:              []kmsg.MetadataResponseBroker{{NodeID: 1, Host: "h"}},
+		AuthorizedOperations: 5,
+	}
 	for _, name := range names {
 		p := kmsg.MetadataResponseTopicPartition{Replicas: []int32{1, 2}, ISR: []int32{1}, OfflineReplicas: []int32{2}}
 		p.UnknownTags.Set(9, []byte("new"))
@@ -45,7 +53,11 @@ func TestMergedFetchEqualsOneWithAllTopics(t *testing.T) {
 func TestMergedMetadataEqualsOneWithAllTopics(t *testing.T) {
 	for version := range int16(14) {
 		upstreamTopics := AppendResponseFrame(nil, 7, listedTopics(version, "a", "hidden", "b"))
-		got, err := MergeMetadata(upstreamTopics, listedTopics(version, "ours"), func(t ListedTopic) bool { return t.Name != "hidden" && t.Partitions == 2 })
+		got, err := MergeMetadata(
+			upstreamTopics,
+			listedTopics(version, "ours"),
+			func(t ListedTopic) bool { return t.Name != "hidden" && t.Partitions == 2 },
+		)
 		if want := AppendResponseFrame(nil, 7, listedTopics(version, "ours", "a", "b")); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("version %d: %x, %v", version, got, err)
 		}

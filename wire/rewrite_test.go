@@ -119,7 +119,11 @@ func shareFetchResponses() []kmsg.Response {
 		moved.ErrorCode, moved.ErrorMessage, moved.CurrentLeader.LeaderID, moved.UnknownTags = 6, kmsg.StringPtr("moved"), int32(i), unknownTags()
 		moved.Records = []byte{}
 		p.AcknowledgeErrorMessage, p.Records = kmsg.StringPtr("late"), bytes.Repeat([]byte{1, 0}, 200)
-		p.AcquiredRecords = append(p.AcquiredRecords, kmsg.NewShareFetchResponseTopicPartitionAcquiredRecord(), kmsg.NewShareFetchResponseTopicPartitionAcquiredRecord())
+		p.AcquiredRecords = append(
+			p.AcquiredRecords,
+			kmsg.NewShareFetchResponseTopicPartitionAcquiredRecord(),
+			kmsg.NewShareFetchResponseTopicPartitionAcquiredRecord(),
+		)
 		t.Partitions = append(t.Partitions, moved, p)
 		full.Topics = append(full.Topics, t)
 		b := kmsg.NewShareFetchResponseNodeEndpoint()
@@ -286,7 +290,17 @@ func TestEndpointsReturnsUpstreamAddresses(t *testing.T) {
 	if err != nil || len(got) != 3 {
 		t.Fatalf("%v, %v", got, err)
 	}
-	text := fmt.Sprintf("%d %s:%d %v, %d %s:%d %s", got[0].ID, got[0].Host, got[0].Port, got[0].Rack, got[1].ID, got[1].Host, got[1].Port, *got[1].Rack)
+	text := fmt.Sprintf(
+		"%d %s:%d %v, %d %s:%d %s",
+		got[0].ID,
+		got[0].Host,
+		got[0].Port,
+		got[0].Rack,
+		got[1].ID,
+		got[1].Host,
+		got[1].Port,
+		*got[1].Rack,
+	)
 	if text != "0 broker-1.example.org:9092 <nil>, 1 10.0.0.2:9092 rack-a" {
 		t.Error(text)
 	}

@@ -73,7 +73,7 @@ func await(t *testing.T, g *Pool, what string, done func(map[string]Member) bool
 		select {
 		case <-changed:
 		case <-deadline:
-			t.Fatalf("%s waits for %s, has %v", g.node, what, g.Members())
+			t.Fatalf("%s timed out waiting for %s; members: %v", g.node, what, g.Members())
 		}
 	}
 }
@@ -111,7 +111,7 @@ func TestSidecarsFindEachOtherThroughOneAddress(t *testing.T) {
 		}
 	}
 	if addr, known := a.Resolve("nobody"); known {
-		t.Errorf("nobody is known at %q", addr)
+		t.Errorf("an unknown node resolves to %q", addr)
 	}
 	await(t, d, "the tags of a", func(view map[string]Member) bool {
 		tags := view["a"].Tags
@@ -169,7 +169,7 @@ func TestWrongClusterNameOrKeyIsRejectedAndCounted(t *testing.T) {
 		deadline := time.Now().Add(time.Minute)
 		for rejected.Load() == before || b.JoinError() == "" {
 			if time.Now().After(deadline) {
-				t.Fatalf("%d: rejected %d, b says %q", i, rejected.Load(), b.JoinError())
+				t.Fatalf("%d: rejected %d, b reports %q", i, rejected.Load(), b.JoinError())
 			}
 			time.Sleep(5 * time.Millisecond)
 		}

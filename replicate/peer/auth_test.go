@@ -201,7 +201,7 @@ func TestUnauthenticatedTLSClientGetsNoData(t *testing.T) {
 	}
 }
 
-// Certificates may be short-lived. New files nextConn effect on the next connection, and half-written ones are ignored.
+// Certificates may be short-lived. New files take effect on the next connection, and half-written ones are ignored.
 func TestCertificatesAreReloaded(t *testing.T) {
 	old, dirs, d := newAuthority(t), [2]string{t.TempDir(), t.TempDir()}, &peertest.Directory{}
 	a := openTestPeer(t, d, secured(old.issue(dirs[0], nil, "node.orders")))
@@ -375,7 +375,8 @@ func TestHelloResponseMustProveJoinToken(t *testing.T) {
 			_, _ = conn.Write(append(a, proof...))
 			impostor <- err
 		}()
-		if _, _, err := p.Dial(context.Background(), node.String(), KindForward); err == nil || !strings.Contains(err.Error(), "does not know the join token") {
+		if _, _, err := p.Dial(context.Background(), node.String(), KindForward); err == nil ||
+			!strings.Contains(err.Error(), "does not know the join token") {
 			t.Errorf("%v", err)
 		}
 		if err := <-impostor; err != nil {

@@ -154,7 +154,7 @@ func TestJoiningPeerLearnsClusterID(t *testing.T) {
 		t.Errorf("got cluster ID %x", who.ClusterID)
 	}
 	if from := member.nextConn().from; from.ClusterID != uuid.Nil {
-		t.Errorf("the joiner came with %x", from.ClusterID)
+		t.Errorf("the joining peer sent cluster ID %x", from.ClusterID)
 	}
 	back, who, err := member.Dial(context.Background(), joiner.id.Node, KindForward)
 	if err != nil {
@@ -175,8 +175,22 @@ func TestRejectedPeerGetsReason(t *testing.T) {
 		why    tracing.PeerRejection
 		words  string
 	}{
-		{"another cluster", func(_ *Config, id *Identity) { id.Cluster = "payments" }, KindForward, codeOtherCluster, tracing.PeerRejectedCluster, "compare --cluster"},
-		{"bootstrapped separately", func(_ *Config, id *Identity) { id.ClusterID = clusterB }, KindForward, codeOtherClusterID, tracing.PeerRejectedClusterID, "were bootstrapped separately"},
+		{
+			"another cluster",
+			func(_ *Config, id *Identity) { id.Cluster = "payments" },
+			KindForward,
+			codeOtherCluster,
+			tracing.PeerRejectedCluster,
+			"compare --cluster",
+		},
+		{
+			"bootstrapped separately",
+			func(_ *Config, id *Identity) { id.ClusterID = clusterB },
+			KindForward,
+			codeOtherClusterID,
+			tracing.PeerRejectedClusterID,
+			"were bootstrapped separately",
+		},
 		{"no handler for the kind", nil, Kind(77), codeNoHandler, tracing.PeerRejectedKind, "kind 77"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -406,7 +420,8 @@ func TestIdleConnectionsDoNotLockOutPeers(t *testing.T) {
 		}
 		synctest.Wait()
 		// At most two evictions each: the second happens while its hello is being read.
-		if n := b.metrics.PeerRejections(tracing.PeerRejectedSilent); n == 0 || n > 7 || !strings.Contains(b.log.String(), "other connections were waiting") {
+		if n := b.metrics.PeerRejections(tracing.PeerRejectedSilent); n == 0 || n > 7 ||
+			!strings.Contains(b.log.String(), "other connections were waiting") {
 			t.Errorf("%d were evicted:\n%s", n, b.log)
 		}
 	})

@@ -116,7 +116,10 @@ func TestCompactedLogMatchesModel(t *testing.T) {
 				newest[id] = string(rec.Value)
 			}
 			if rec.Partition >= 0 {
-				model[rec.Partition] = append(model[rec.Partition], Stored{Record: rec, Offset: int64(len(model[rec.Partition])), Index: r.State().Index, Position: i})
+				model[rec.Partition] = append(
+					model[rec.Partition],
+					Stored{Record: rec, Offset: int64(len(model[rec.Partition])), Index: r.State().Index, Position: i},
+				)
 			}
 		}
 		switch rnd.IntN(40) {
@@ -144,7 +147,8 @@ func TestCompactedLogMatchesModel(t *testing.T) {
 			for _, b := range slices.Backward(want[from:]) {
 				a, ok := got[b.Offset]
 				delete(got, b.Offset)
-				same := a.Index == b.Index && a.Position == b.Position && bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value) && (a.Value == nil) == (b.Value == nil)
+				same := a.Index == b.Index && a.Position == b.Position && bytes.Equal(a.Key, b.Key) &&
+					bytes.Equal(a.Value, b.Value) && (a.Value == nil) == (b.Value == nil)
 				if missing := !ok && thinned && superseded[string(b.Key)]; !missing && !same {
 					t.Fatalf("partition %d: offset %d is %+v, want %+v", p, b.Offset, a, b)
 				}
@@ -292,7 +296,7 @@ func TestLargeFlushSkipsSupersededRecords(t *testing.T) {
 			}
 			for key, s := range newest {
 				if string(s.Value) != want[fmt.Sprintf("%d/%s", p, key)] {
-					t.Fatalf("partition %d: the newest record of %s is another in the log", p, key)
+					t.Fatalf("partition %d: the newest record of %s differs from the one in the log", p, key)
 				}
 			}
 		}
@@ -625,7 +629,7 @@ func TestTombstoneKeepsEntryTimestamp(t *testing.T) {
 	check := func(where string) {
 		tombstones := slices.DeleteFunc(r.read(0, 0), func(s Stored) bool { return s.Value != nil })
 		if i := slices.IndexFunc(tombstones, func(s Stored) bool { return !s.Time.Equal(at(s.Index)) }); i >= 0 || len(tombstones) != many {
-			t.Errorf("%s: of %d tombstones, number %d has another time", where, len(tombstones), i)
+			t.Errorf("%s: of %d tombstones, number %d has the wrong timestamp", where, len(tombstones), i)
 		}
 	}
 	check("in the tail")

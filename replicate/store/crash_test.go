@@ -251,7 +251,8 @@ func crashCheck(dir string, p ackedState) error {
 	for partition := range int32(crashParts) {
 		rerr := s.Read(partition, 0, func(r Stored) bool {
 			// Entry i has one record in partition i % crashParts.
-			if want := (int64(r.Index) - 1) / crashParts; partition == 0 && r.Offset != int64(r.Index)/crashParts-1 || partition != 0 && r.Offset != want {
+			if want := (int64(r.Index) - 1) / crashParts; partition == 0 && r.Offset != int64(r.Index)/crashParts-1 ||
+				partition != 0 && r.Offset != want {
 				err = fmt.Errorf("partition %d: entry %d has offset %d", partition, r.Index, r.Offset)
 			}
 			return err == nil
@@ -285,14 +286,14 @@ func tear(t *testing.T, dir string, p ackedState) bool {
 	return torn
 }
 
-// tearFile zeroes random pages after the offset that promised returns.
-func tearFile(t *testing.T, name string, promised func([]byte) int) bool {
+// tearFile zeroes random pages after the offset that ackedEnd returns.
+func tearFile(t *testing.T, name string, ackedEnd func([]byte) int) bool {
 	t.Helper()
 	b, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	from, end := promised(b), len(b)
+	from, end := ackedEnd(b), len(b)
 	for end > from && b[end-1] == 0 {
 		end--
 	}

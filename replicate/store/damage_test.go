@@ -86,7 +86,14 @@ func populate(t *testing.T, r *testStore) *expectedState {
 func applyEntry(t *testing.T, r *testStore, index uint64) {
 	t.Helper()
 	n := fmt.Sprint(index)
-	if err := r.Append(index, 1, 1, index+1, time.Now(), []Record{rec(int32(index%5), "k"+fmt.Sprint(index%700), n), rec(-1, "s"+fmt.Sprint(index%9), n)}); err != nil {
+	if err := r.Append(
+		index,
+		1,
+		1,
+		index+1,
+		time.Now(),
+		[]Record{rec(int32(index%5), "k"+fmt.Sprint(index%700), n), rec(-1, "s"+fmt.Sprint(index%9), n)},
+	); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -22,7 +22,7 @@ func TestStoreIsFullNearOpenFileLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s.checkFileLimit(); s.Full() != full || s.HasHeadroom() == full {
-			t.Errorf("with %d files: full is %v, and roomy %v", files, s.Full(), s.HasHeadroom())
+			t.Errorf("with %d files: Full() = %v, HasHeadroom() = %v", files, s.Full(), s.HasHeadroom())
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)

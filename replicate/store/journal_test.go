@@ -189,7 +189,8 @@ func TestFailedJournalCreationCleansUp(t *testing.T) {
 	if err := r.openJournal(); err == nil {
 		t.Fatal("openJournal succeeded although its file is a directory")
 	}
-	if _, err := os.Stat(filepath.Join(r.opt.Dir, journalName)); !errors.Is(err, fs.ErrNotExist) || readFormat(t, r.opt.Dir) != "offset-sidecar store 1\n" {
+	if _, err := os.Stat(filepath.Join(r.opt.Dir, journalName)); !errors.Is(err, fs.ErrNotExist) ||
+		readFormat(t, r.opt.Dir) != "offset-sidecar store 1\n" {
 		t.Fatal(err)
 	}
 	r.mustStore(entries(1, 6, 9, 10))

@@ -26,7 +26,8 @@ func TestRaftLogRoundTrip(t *testing.T) {
 	if err := r.RaftLog().GetLog(1, &got); err != nil {
 		t.Fatal(err)
 	}
-	if got.Index != 1 || got.Term != 3 || got.Type != raft.LogConfiguration || string(got.Data) != "data" || string(got.Extensions) != "ext" || !got.AppendedAt.Equal(at) {
+	if got.Index != 1 || got.Term != 3 || got.Type != raft.LogConfiguration || string(got.Data) != "data" ||
+		string(got.Extensions) != "ext" || !got.AppendedAt.Equal(at) {
 		t.Fatalf("%+v", got)
 	}
 	if err := r.RaftLog().GetLog(2, &got); err != nil || len(got.Data) != 0 || got.Extensions != nil || !got.AppendedAt.IsZero() {

@@ -207,8 +207,10 @@ func wantSameRecords(t *testing.T, a, b []Stored) {
 			continue
 		}
 		both++
-		if string(x.Key) != string(y.Key) || string(x.Value) != string(y.Value) || (x.Value == nil) != (y.Value == nil) || x.Index != y.Index || x.Position != y.Position {
-			t.Fatalf("offset %d of partition %d: entry %d/%d %q and entry %d/%d %q", y.Offset, y.Partition, x.Index, x.Position, x.Key, y.Index, y.Position, y.Key)
+		if string(x.Key) != string(y.Key) || string(x.Value) != string(y.Value) ||
+			(x.Value == nil) != (y.Value == nil) || x.Index != y.Index || x.Position != y.Position {
+			t.Fatalf("offset %d of partition %d: entry %d/%d %q and entry %d/%d %q",
+				y.Offset, y.Partition, x.Index, x.Position, x.Key, y.Index, y.Position, y.Key)
 		}
 	}
 	if both == 0 {

@@ -95,7 +95,10 @@ func TestHistoryOfManyKeysFitsSizeLimit(t *testing.T) {
 	for round := range rounds { // one record each, every 5 minutes for a day
 		var records []Record
 		for key := range keys {
-			records = append(records, datedRecord(int32(key%3), fmt.Sprintf("%060d", key), now.Add(time.Duration(round-rounds)*5*time.Minute), int64(round)))
+			records = append(
+				records,
+				datedRecord(int32(key%3), fmt.Sprintf("%060d", key), now.Add(time.Duration(round-rounds)*5*time.Minute), int64(round)),
+			)
 		}
 		r.apply(records...)
 		r.flushAll()

@@ -381,7 +381,12 @@ func TestDatabaseWithManyTablesIsNotIdle(t *testing.T) {
 func TestWakeFailsCleanlyOnFullDisk(t *testing.T) {
 	var free atomic.Int64
 	free.Store(enoughToOpen)
-	s, err := Open(Options{Dir: t.TempDir(), Idle: true, MinFree: 1 << 20, Space: func(string) (int64, int64, error) { return free.Load(), 10 << 30, nil }})
+	s, err := Open(Options{
+		Dir:     t.TempDir(),
+		Idle:    true,
+		MinFree: 1 << 20,
+		Space:   func(string) (int64, int64, error) { return free.Load(), 10 << 30, nil },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -499,7 +504,7 @@ func TestCallsAfterCloseReturnErrClosing(t *testing.T) {
 	others.Wait()
 	for what, call := range calls {
 		if err := call(); !errors.Is(err, ErrClosing) {
-			t.Errorf("%s, after the end: %v", what, err)
+			t.Errorf("%s after Close: %v", what, err)
 		}
 	}
 }

@@ -86,7 +86,28 @@ func FuzzProperties(f *testing.F) {
 	f.Fuzz(func(t *testing.T, file []byte, value string) {
 		_, _ = parseProperties(file)
 		value = strings.ToValidUTF8(value, "")
-		escaped := strings.NewReplacer(`\`, `\\`, " ", `\ `, "=", `\=`, ":", `\:`, "#", `\#`, "!", `\!`, "\t", `\t`, "\f", `\f`, "\n", `\n`, "\r", `\r`).Replace(value)
+		escaped := strings.NewReplacer(
+			`\`,
+			`\\`,
+			" ",
+			`\ `,
+			"=",
+			`\=`,
+			":",
+			`\:`,
+			"#",
+			`\#`,
+			"!",
+			`\!`,
+			"\t",
+			`\t`,
+			"\f",
+			`\f`,
+			"\n",
+			`\n`,
+			"\r",
+			`\r`,
+		).Replace(value)
 		got, err := parseProperties([]byte("first=\n" + escaped + "=" + escaped))
 		if err != nil || value != "" && value != "first" && got[value] != value {
 			t.Fatalf("%q is %q (%v)", value, got, err)

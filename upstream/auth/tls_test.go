@@ -126,7 +126,13 @@ func TestBrokerCertificateIsVerifiedAsInJava(t *testing.T) {
 		{"self-signed and trusted", "ssl.ca.location=" + write(t, "own.pem", unknownCA.pem()) + "\n", "other:9092", unknownCA, ""},
 		{"signed by an unknown CA", trust, "kafka-1:9092", unknownCA.sign(t, "kafka-1"), "unknown authority"},
 		{"any name", trust + "ssl.endpoint.identification.algorithm=\n", "kafka-2:9092", root.sign(t, "kafka-1"), ""},
-		{"any name, unknown CA", trust + "ssl.endpoint.identification.algorithm=none\n", "kafka-1:9092", unknownCA.sign(t, "kafka-1"), "unknown authority"},
+		{
+			"any name, unknown CA",
+			trust + "ssl.endpoint.identification.algorithm=none\n",
+			"kafka-1:9092",
+			unknownCA.sign(t, "kafka-1"),
+			"unknown authority",
+		},
 		{"unverified", trust + "enable.ssl.certificate.verification=false\n", "kafka-2:9092", unknownCA.sign(t, "kafka-1"), ""},
 	} {
 		_, err := handshakeWith(t, test.properties, test.addr, test.broker)
@@ -148,7 +154,11 @@ func TestAllKeyStoreFormatsAreAccepted(t *testing.T) {
 		err := store.SetTrustedCertificateEntry("ca", keystore.TrustedCertificateEntry{CreationTime: time.Now(), Certificate: found})
 		if key != nil {
 			chain := []keystore.Certificate{found, {Type: "X509", Content: root.Raw}}
-			err = store.SetPrivateKeyEntry("own", keystore.PrivateKeyEntry{CreationTime: time.Now(), PrivateKey: key, CertificateChain: chain}, []byte("gr\xfcn"))
+			err = store.SetPrivateKeyEntry(
+				"own",
+				keystore.PrivateKeyEntry{CreationTime: time.Now(), PrivateKey: key, CertificateChain: chain},
+				[]byte("gr\xfcn"),
+			)
 		}
 		var file bytes.Buffer
 		if err == nil {
