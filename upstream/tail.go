@@ -44,7 +44,8 @@ func (c *Client) Tails(
 				byLeader[p.Leader] = req
 			}
 			fetchPartition := kmsg.NewFetchRequestTopicPartition()
-			fetchPartition.Partition, fetchPartition.FetchOffset, fetchPartition.PartitionMaxBytes = p.Partition, offset, maxTailPartitionBytes
+			fetchPartition.Partition, fetchPartition.FetchOffset = p.Partition, offset
+			fetchPartition.PartitionMaxBytes = maxTailPartitionBytes
 			req.Topics[0].Partitions = append(req.Topics[0].Partitions, fetchPartition)
 		}
 	}
