@@ -268,11 +268,11 @@ func (c *Coordinator) releaseReplies(e *entry, event replicate.Event) {
 	}
 	stored := event.Stored || event.Index <= a.stored
 	waiting := e.replies[:0]
-	for _, h := range e.replies {
-		if h.needsReplicas && !stored {
-			waiting = append(waiting, h)
+	for _, parked := range e.replies {
+		if parked.needsReplicas && !stored {
+			waiting = append(waiting, parked)
 		} else {
-			c.conditionMet(h)
+			c.conditionMet(parked)
 		}
 	}
 	if len(waiting) > 0 {
@@ -288,8 +288,8 @@ func (c *Coordinator) handleStored(index uint64) {
 		e := a.storing[0]
 		a.storing[0] = nil
 		a.storing = a.storing[1:]
-		for _, h := range e.replies {
-			c.conditionMet(h)
+		for _, parked := range e.replies {
+			c.conditionMet(parked)
 		}
 	}
 }
@@ -373,7 +373,7 @@ func (c *Coordinator) requeueAll() {
 	for _, r := range calls {
 		r.Done(nil, ErrInactive)
 	}
-	c.lines.RequeueAll()
+	c.sessions.RequeueAll()
 }
 
 // startBarrier starts one read barrier for all waiting replies. If one is already in progress they wait for the next,
@@ -398,29 +398,29 @@ func (c *Coordinator) startBarrier(now time.Time) {
 }
 
 // sendBarrierResult delivers a result to the loop when the buffer still holds one from an earlier activation.
-func (c *Coordinator) sendBarrierResult(f barrierResult) {
+func (c *Coordinator) sendBarrierResult(result barrierResult) {
 	select {
-	case c.barrierDone <- f:
+	case c.barrierDone <- result:
 	case <-c.stopped:
 	}
 }
 
-func (c *Coordinator) handleBarrierResult(f barrierResult) {
+func (c *Coordinator) handleBarrierResult(result barrierResult) {
 	a := c.activation
-	if a == nil || a.term != f.term {
+	if a == nil || a.term != result.term {
 		return
 	}
-	if errors.Is(f.err, replicate.ErrNotLeader) {
-		c.endActivation("read barrier failed: " + f.err.Error())
+	if errors.Is(result.err, replicate.ErrNotLeader) {
+		c.endActivation("read barrier failed: " + result.err.Error())
 		return
 	}
 	a.barrierPending = false
 	now := time.Now()
-	if f.err != nil {
+	if result.err != nil {
 		// Some voters are unreachable. If the term is over the log will report it, and replies that wait too long
 		// expire at their deadline.
-		c.logger.Debug("read barrier failed", "term", f.term, "err", f.err)
-		waiting := slices.DeleteFunc(a.barrierWaiters, func(h *parkedReply) bool { return h.answered })
+		c.logger.Debug("read barrier failed", "term", result.term, "err", result.err)
+		waiting := slices.DeleteFunc(a.barrierWaiters, func(parked *parkedReply) bool { return parked.answered })
 		a.barrierWaiters, a.nextBarrierWaiters = nil, append(waiting, a.nextBarrierWaiters...)
 		if len(a.nextBarrierWaiters) > 0 {
 			a.barrierRetryAt = now.Add(barrierRetryDelay)
@@ -434,8 +434,8 @@ func (c *Coordinator) handleBarrierResult(f barrierResult) {
 	if c.config.Tracer != nil {
 		c.traceBarrier(waiters, a.barrierStart)
 	}
-	for _, h := range waiters {
-		c.conditionMet(h)
+	for _, parked := range waiters {
+		c.conditionMet(parked)
 	}
 	c.startBarrier(now)
 }

@@ -40,7 +40,8 @@ func (c *Coordinator) postpone(r *Request, behind []*Request) bool {
 		return false
 	}
 	writes := false
-	if c.catchPanic(func() { writes = c.state.MayWrite(&group.Input{Request: r.Body, Client: r.Client}) }) != nil || !writes {
+	check := func() { writes = c.state.MayWrite(&group.Input{Request: r.Body, Client: r.Client}) }
+	if c.catchPanic(check) != nil || !writes {
 		return false // after a panic, step will hit it again and handle it
 	}
 	c.postponed.Wait(r, behind)
@@ -77,14 +78,16 @@ func (c *Coordinator) rejectIfNoMemory(r *Request, behind []*Request) bool {
 		return false
 	}
 	grows := false
-	if c.catchPanic(func() { grows = c.state.MayGrow(&group.Input{Request: r.Body, Client: r.Client, Topics: c.topics}) }) != nil || !grows {
+	check := func() { grows = c.state.MayGrow(&group.Input{Request: r.Body, Client: r.Client, Topics: c.topics}) }
+	if c.catchPanic(check) != nil || !grows {
 		return false
 	}
 	c.metrics.Add(tracing.MemoryRefusals, 1)
 	const hint = "raise the container's memory limit, or delete unused groups"
 	c.warnings.Warn("memory limit reached; rejecting new groups and offsets with a retriable error",
 		"groups", c.state.Groups(), "keys", c.state.Keys(), "bytes", c.state.Bytes(), "hint", hint)
-	c.reject(r, api.TimeoutCode(r.Body), group.RejectMemory, "the sidecar has no memory for more groups or offsets", hint)
+	const why = "the sidecar has no memory for more groups or offsets"
+	c.reject(r, api.TimeoutCode(r.Body), group.RejectMemory, why, hint)
 	c.resume(behind)
 	return true
 }

@@ -55,16 +55,16 @@ func TestCommitsWaitWhileBacklogIsFull(t *testing.T) {
 		first, then, beat := other.Submit(flood(2)), other.Submit(flood(3)), s.Submit(heartbeat)
 		mine, after := s.Submit(own), s.Submit(heartbeat)
 		for _, a := range []*answer{flooded, first, then, mine, after} {
-			a.Is(t, "parked")
+			a.Expect(t, "parked")
 		}
 		if now := len(c.activationOf(t).inflight); now != records {
 			t.Errorf("%d entries are kept, after %d", now, records)
 		}
 		drain(h)
 		for _, a := range []*answer{flooded, first, then, beat, mine, after} {
-			a.Is(t, "NONE")
+			a.Expect(t, "NONE")
 		}
-		if n := len(c.activationOf(t).inflight) + c.activationOf(t).bytes + c.postponed.Len() + c.lines.Len(); n != 0 {
+		if n := len(c.activationOf(t).inflight) + c.activationOf(t).bytes + c.postponed.Len() + c.sessions.Len(); n != 0 {
 			t.Errorf("%d are left", n)
 		}
 	})
@@ -78,14 +78,14 @@ func TestPostponedCommitsTimeOut(t *testing.T) {
 		s := newSession(c, 2)
 		waits, fetched := s.Submit(commit("orders", 5)), newSession(c, 4).Submit(fetch())
 		time.Sleep(5*time.Second - time.Millisecond)
-		waits.Is(t, "parked")
+		waits.Expect(t, "parked")
 		late := s.Submit(commit("orders", 6))
 		time.Sleep(time.Millisecond)
-		waits.Is(t, "COORDINATOR_NOT_AVAILABLE")
-		fetched.Is(t, "NOT_COORDINATOR")
-		late.Is(t, "parked")
+		waits.Expect(t, "COORDINATOR_NOT_AVAILABLE")
+		fetched.Expect(t, "NOT_COORDINATOR")
+		late.Expect(t, "parked")
 		c.endNow(t)
-		late.Is(t, ErrInactive.Error())
+		late.Expect(t, ErrInactive.Error())
 	})
 }
 
@@ -104,10 +104,10 @@ func TestTimeoutsDoNotAddUpWithinSession(t *testing.T) {
 		asked, last := s.Submit(fetch()), other.Submit(commit("orders", 5))
 		time.Sleep(5 * time.Second)
 		for _, a := range append(commits, last) {
-			a.Is(t, "COORDINATOR_NOT_AVAILABLE")
+			a.Expect(t, "COORDINATOR_NOT_AVAILABLE")
 		}
 		time.Sleep(5 * time.Second) // it waits for the entries already in the log
-		asked.Is(t, "NOT_COORDINATOR")
+		asked.Expect(t, "NOT_COORDINATOR")
 	})
 }
 
@@ -117,24 +117,24 @@ func TestNewOffsetsAreRejectedWhenMemoryIsFull(t *testing.T) {
 		s := newSession(c, 1)
 		answer := s.Submit(flood(1))
 		drain(h)
-		answer.Is(t, "NONE")
+		answer.Expect(t, "NONE")
 		c.onLoop(func() { c.config.Memory = stateShare * c.state.Bytes() })
-		s.Submit(commit("orders", 1)).Is(t, "COORDINATOR_NOT_AVAILABLE")
-		s.Submit(join()).Is(t, "COORDINATOR_NOT_AVAILABLE generation -1")
+		s.Submit(commit("orders", 1)).Expect(t, "COORDINATOR_NOT_AVAILABLE")
+		s.Submit(join()).Expect(t, "COORDINATOR_NOT_AVAILABLE generation -1")
 		further := commit("orders", 1).(*kmsg.OffsetCommitRequest)
 		further.Group = "many"
-		s.Submit(further).Is(t, "COORDINATOR_NOT_AVAILABLE")
+		s.Submit(further).Expect(t, "COORDINATOR_NOT_AVAILABLE")
 		again := s.Submit(flood(2))
 		drain(h)
-		again.Is(t, "NONE")
+		again.Expect(t, "NONE")
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Version, remove.Groups = 2, []string{"many"}
 		removed := s.Submit(remove)
 		drain(h)
-		removed.Is(t, "NONE")
+		removed.Expect(t, "NONE")
 		taken := s.Submit(commit("orders", 1))
 		drain(h)
-		taken.Is(t, "NONE")
+		taken.Expect(t, "NONE")
 	})
 }
 

@@ -16,18 +16,18 @@ func TestHeartbeatNeedsBarrierWithinElectionTimeout(t *testing.T) {
 		time.Sleep(time.Second)
 		h.HoldBarriers = true
 		first := s.Submit(heartbeat)
-		first.Is(t, "parked")
+		first.Expect(t, "parked")
 		time.Sleep(100 * time.Millisecond)
 		h.FinishBarrier(nil)
-		first.Is(t, "NONE")
+		first.Expect(t, "NONE")
 		time.Sleep(399 * time.Millisecond) // measured from the start of the barrier
-		s.Submit(heartbeat).Is(t, "NONE")
+		s.Submit(heartbeat).Expect(t, "NONE")
 		h.ExpectNoBarrier()
 		time.Sleep(time.Millisecond)
 		late := s.Submit(heartbeat)
-		late.Is(t, "parked")
+		late.Expect(t, "parked")
 		h.FinishBarrier(nil)
-		late.Is(t, "NONE")
+		late.Expect(t, "NONE")
 	})
 }
 
@@ -36,14 +36,14 @@ func TestFailingHeartbeatNeedsItsOwnBarrier(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		heartbeat := joined(t, s, h)
-		s.Submit(heartbeat).Is(t, "NONE")
+		s.Submit(heartbeat).Expect(t, "NONE")
 		h.HoldBarriers = true
-		stranger := *heartbeat
-		stranger.MemberID = "nobody"
-		failed := s.Submit(&stranger)
-		failed.Is(t, "parked")
+		nonMember := *heartbeat
+		nonMember.MemberID = "nobody"
+		failed := s.Submit(&nonMember)
+		failed.Expect(t, "parked")
 		h.FinishBarrier(nil)
-		failed.Is(t, "UNKNOWN_MEMBER_ID")
+		failed.Expect(t, "UNKNOWN_MEMBER_ID")
 	})
 }
 
@@ -51,11 +51,11 @@ func TestBarrierFromPreviousTermIsIgnored(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		heartbeat := joined(t, s, h)
-		s.Submit(heartbeat).Is(t, "NONE")
-		h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		h.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		s.Submit(heartbeat).Expect(t, "NONE")
+		h.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		h.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		h.HoldBarriers = true
-		s.Submit(heartbeat).Is(t, "parked")
+		s.Submit(heartbeat).Expect(t, "parked")
 		h.FinishBarrier(nil)
 	})
 }
@@ -69,10 +69,10 @@ func TestFailedBarrierIsRetriedWithinTerm(t *testing.T) {
 		second := s.Submit(fetch())
 		h.ExpectNoBarrier() // not immediately
 		time.Sleep(barrierRetryDelay)
-		first.Is(t, "parked")
+		first.Expect(t, "parked")
 		h.FinishBarrier(nil)
-		first.Is(t, "-1")
-		second.Is(t, "-1")
+		first.Expect(t, "-1")
+		second.Expect(t, "-1")
 		h.ExpectNoBarrier()
 		if len(h.Resignations()) != 0 {
 			t.Errorf("resigned %v", h.Resignations())
@@ -91,10 +91,10 @@ func TestRepliesTimeOutWhileBarriersFail(t *testing.T) {
 			h.FinishBarrier(errors.New("no majority answers"))
 			time.Sleep(barrierRetryDelay)
 		}
-		fetched.Is(t, "parked")
+		fetched.Expect(t, "parked")
 		time.Sleep(barrierRetryDelay)
-		fetched.Is(t, "NOT_COORDINATOR")
-		beat.Is(t, "COORDINATOR_NOT_AVAILABLE")
+		fetched.Expect(t, "NOT_COORDINATOR")
+		beat.Expect(t, "COORDINATOR_NOT_AVAILABLE")
 		h.FinishBarrier(errors.New("no majority answers"))
 		time.Sleep(time.Minute)
 		h.ExpectNoBarrier() // no reply is waiting
@@ -108,7 +108,7 @@ func TestNotLeaderFromBarrierEndsActivation(t *testing.T) {
 		h.HoldBarriers = true
 		fetched := newSession(c, 1).Submit(fetch())
 		h.FinishBarrier(replicate.ErrNotLeader)
-		fetched.Is(t, ErrInactive.Error())
+		fetched.Expect(t, ErrInactive.Error())
 		if c.Status().Active {
 			t.Error("still active")
 		}

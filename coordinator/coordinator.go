@@ -37,7 +37,8 @@ const (
 	barrierRetryDelay = 50 * time.Millisecond // before retrying a failed read barrier
 
 	minResignDelay, maxResignDelay = 50 * time.Millisecond, 2 * time.Second // backoff when activations keep failing
-	resignResetAfter               = 10 * time.Second                       // an activation this long resets the backoff
+
+	resignResetAfter = 10 * time.Second // an activation this long resets the backoff
 )
 
 // Log is the part of the replicated log that the coordinator uses (replicate.Node).
@@ -91,7 +92,7 @@ type Coordinator struct {
 	producerHooks
 
 	upstream   Upstream              // nil if no group can be owned by the upstream cluster
-	refusals   report.RefusalHistory // recently refused clients
+	refusals   report.RefusalHistory // recently rejected clients
 	lagResults lag.Results           // published by the lag poller
 
 	inputs      chan *Request
@@ -101,25 +102,25 @@ type Coordinator struct {
 	status      atomic.Pointer[publishedStatus]
 
 	// The remaining fields belong to the event loop.
-	state            *group.State
-	activation       *activation // nil while inactive
-	lastCall         uint64
-	calls            map[uint64]*Request
-	lines            *queue.Lines
-	postponed        *queue.Queue               // sessions waiting for the backlog to shrink
-	runningPostponed bool                       // runPostponed is on the stack
-	warnings         tracing.Warnings           // rate-limits warnings about rejected requests
-	rebalances       report.RebalanceHistory    // recent rebalances
-	joinSpans        map[string][]*tracing.Span // spans of the requests in each group's current rebalance
-	unreachableUntil time.Time                  // set when a topic lookup fails
-	slowUntil        time.Time                  // set when a refresh of known topics is slow
-	slowLogsUntil    time.Time                  // likewise, for an OffsetFetch of topics without IDs
-	verifier         verifier
-	watchdogAt       time.Time // when the loop must next wake; set while active
-	diskFull         bool      // while set, no request that may write is executed
-	diskCheckedAt    time.Time // when the disk was last checked
-	diskFullAt       time.Time // when it was last found full
-	failure          error     // set if the state cannot be rebuilt; stops the loop
+	state               *group.State
+	activation          *activation // nil while inactive
+	lastCall            uint64
+	calls               map[uint64]*Request
+	sessions            *queue.Sessions
+	postponed           *queue.Queue               // sessions waiting for the backlog to shrink
+	runningPostponed    bool                       // runPostponed is on the stack
+	warnings            tracing.Warnings           // rate-limits warnings about rejected requests
+	rebalances          report.RebalanceHistory    // recent rebalances
+	joinSpans           map[string][]*tracing.Span // spans of the requests in each group's current rebalance
+	unreachableUntil    time.Time                  // set when a topic lookup fails
+	slowUntil           time.Time                  // set when a refresh of known topics is slow
+	slowWithoutIDsUntil time.Time                  // likewise, for an OffsetFetch of topics without IDs
+	verifier            verifier
+	watchdogAt          time.Time // when the loop must next wake; set while active
+	diskFull            bool      // while set, no request that may write is executed
+	diskCheckedAt       time.Time // when the disk was last checked
+	diskFullAt          time.Time // when it was last found full
+	failure             error     // set if the state cannot be rebuilt; stops the loop
 
 	resignTerm  uint64    // term to resign from, or 0
 	resignAt    time.Time // when to do so
@@ -153,8 +154,8 @@ func New(config Config, log interface {
 		stopped:     make(chan struct{}),
 		calls:       map[uint64]*Request{},
 	}
-	c.lines = queue.New(c.post)
-	c.postponed = c.lines.NewQueue(config.CommitTimeout, slowLogWarning)
+	c.sessions = queue.New(c.post)
+	c.postponed = c.sessions.NewQueue(config.CommitTimeout, slowLogWarning)
 	c.RelayTo(nil)
 	c.state = c.newState()
 	c.status.Store(&publishedStatus{changed: make(chan struct{})})
@@ -245,8 +246,8 @@ func (c *Coordinator) Run(ctx context.Context) error {
 			c.takeInputs(r)
 		case task := <-c.tasks:
 			task()
-		case f := <-c.barrierDone:
-			c.handleBarrierResult(f)
+		case result := <-c.barrierDone:
+			c.handleBarrierResult(result)
 		case <-c.timer.C:
 			c.handleTimer()
 		}
@@ -282,7 +283,7 @@ func (c *Coordinator) handleRequest(r *Request) {
 		r.Done(nil, ErrInactive)
 		return
 	}
-	if !c.lines.AppendIfWaiting(r) && c.admit(r, nil, false) {
+	if !c.sessions.AppendIfWaiting(r) && c.admit(r, nil, false) {
 		c.step(r, c.upstreamUnreachable())
 	}
 }
@@ -301,7 +302,12 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 	call := c.lastCall
 	c.router.Withhold(r)
 	in := group.Input{
-		Call: call, Request: r.Body, Client: r.Client, Topics: c.topics, AcceptUnknownTopics: acceptUnknownTopics, ResponseBudget: r.ResponseBudget,
+		Call:                call,
+		Request:             r.Body,
+		Client:              r.Client,
+		Topics:              c.topics,
+		AcceptUnknownTopics: acceptUnknownTopics,
+		ResponseBudget:      r.ResponseBudget,
 	}
 	c.calls[call] = r
 	if joins, _ := api.Joins(r.Body); joins {
@@ -363,7 +369,7 @@ func (c *Coordinator) applyEffects(now time.Time, call uint64, effects group.Eff
 	}
 	for _, r := range effects.Rejections {
 		if req := c.calls[call]; call == 0 || req != nil && !req.Internal { // call is 0 if a timer caused it
-			c.recordRefusal(r)
+			c.recordRejection(r)
 		}
 	}
 	for _, reply := range effects.Replies {
@@ -378,47 +384,47 @@ func (c *Coordinator) applyEffects(now time.Time, call uint64, effects group.Eff
 // in-sync replica, and a read barrier has completed if it needs one.
 func (c *Coordinator) park(now time.Time, reply group.Reply, acknowledges bool) {
 	a := c.activation
-	h := &parkedReply{reply: reply, needsReplicas: acknowledges}
+	parked := &parkedReply{reply: reply, needsReplicas: acknowledges}
 	if n := len(a.inflight); n > 0 {
 		last := a.inflight[n-1]
-		last.replies = append(last.replies, h)
-		h.conditions++
+		last.replies = append(last.replies, parked)
+		parked.conditions++
 	} else if n := len(a.storing); n > 0 && acknowledges {
 		last := a.storing[n-1]
-		last.replies = append(last.replies, h)
-		h.conditions++
+		last.replies = append(last.replies, parked)
+		parked.conditions++
 	}
 	if reply.ReadBarrier && !(reply.Recent && now.Sub(a.confirmedAt) < c.config.ElectionTimeout) {
-		a.nextBarrierWaiters = append(a.nextBarrierWaiters, h)
-		h.conditions++
+		a.nextBarrierWaiters = append(a.nextBarrierWaiters, parked)
+		parked.conditions++
 	}
-	if h.conditions == 0 {
-		c.respond(h)
+	if parked.conditions == 0 {
+		c.respond(parked)
 		return
 	}
-	h.deadline = now.Add(c.config.CommitTimeout)
-	a.parked = append(a.parked, h)
+	parked.deadline = now.Add(c.config.CommitTimeout)
+	a.parked = append(a.parked, parked)
 }
 
 // conditionMet records that one of a parked reply's conditions holds, and sends the reply after the last.
-func (c *Coordinator) conditionMet(h *parkedReply) {
-	if h.conditions--; h.conditions == 0 {
-		c.respond(h)
+func (c *Coordinator) conditionMet(parked *parkedReply) {
+	if parked.conditions--; parked.conditions == 0 {
+		c.respond(parked)
 	}
 }
 
-func (c *Coordinator) respond(h *parkedReply) {
-	h.answered = true
-	r, live := c.calls[h.reply.Call]
+func (c *Coordinator) respond(parked *parkedReply) {
+	parked.answered = true
+	r, live := c.calls[parked.reply.Call]
 	if !live {
 		return
 	}
-	delete(c.calls, h.reply.Call)
+	delete(c.calls, parked.reply.Call)
 	if r.Span.Traced() {
 		traceWait(r)
 	}
-	c.countResponse(h.reply.Response)
-	r.Done(h.reply.Response, nil)
+	c.countResponse(parked.reply.Response)
+	r.Done(parked.reply.Response, nil)
 	c.metrics.Set(tracing.ParkedResponses, int64(len(c.calls)))
 }
 
@@ -434,7 +440,7 @@ func (c *Coordinator) setTimer() {
 		if !c.diskFull && !c.backlogFull() {
 			earliest(c.state.Deadline())
 		}
-		earliest(c.lines.Deadline())
+		earliest(c.sessions.Deadline())
 		earliest(c.activation.deadline())
 		earliest(c.watchdogAt)
 		earliest(c.activation.barrierRetryAt)
@@ -472,7 +478,7 @@ func (c *Coordinator) handleTimer() {
 		c.state.Rearm(now)
 	}
 	c.expireParked(now)
-	c.lines.Expire(now, c.rejectOverdue)
+	c.sessions.Expire(now, c.rejectOverdue)
 	if c.activation == nil { // a resumed request ended the activation
 		return
 	}
@@ -490,9 +496,9 @@ func (c *Coordinator) handleTimer() {
 // expireParked fails the replies that have waited for the commit timeout. Their records may still be replicated later;
 // as in Kafka, the client does not know the outcome.
 func (c *Coordinator) expireParked(now time.Time) {
-	for _, h := range c.activation.popExpired(now) {
+	for _, parked := range c.activation.popExpired(now) {
 		c.metrics.Add(tracing.CommitTimeouts, 1)
-		c.failRetriable(h.reply.Call)
+		c.failRetriable(parked.reply.Call)
 	}
 }
 

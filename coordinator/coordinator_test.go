@@ -46,8 +46,8 @@ func bubble(t *testing.T, topics *onlyOrders, test func(c *Coordinator, h *manua
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- c.Run(ctx) }()
-		h.Event(replicate.Event{Kind: replicate.Reset})
-		h.Event(replicate.Event{Kind: replicate.Active, Term: 1})
+		h.Deliver(replicate.Event{Kind: replicate.Reset})
+		h.Deliver(replicate.Event{Kind: replicate.Active, Term: 1})
 		test(c, h)
 		cancel()
 		if err := <-ended; err != nil {
@@ -61,12 +61,12 @@ func TestCommitIsAnsweredOnceReplicated(t *testing.T) {
 		s := newSession(c, 1)
 		committed := s.Submit(commit("orders", 5))
 		e := h.MustTake()
-		committed.Is(t, "parked")
+		committed.Expect(t, "parked")
 		if e.Term != 1 || e.Sequence != 1 {
 			t.Errorf("entry is (%d, %d), want (1, 1)", e.Term, e.Sequence)
 		}
 		h.Applied(e)
-		committed.Is(t, "NONE")
+		committed.Expect(t, "NONE")
 	})
 }
 
@@ -76,9 +76,9 @@ func TestFetchOmitsUnreplicatedOffsets(t *testing.T) {
 		s.Submit(commit("orders", 5))
 		fetched := other.Submit(fetch())
 		e := h.MustTake()
-		fetched.Is(t, "parked")
+		fetched.Expect(t, "parked")
 		h.Applied(e)
-		fetched.Is(t, "5")
+		fetched.Expect(t, "5")
 	})
 }
 
@@ -89,12 +89,12 @@ func TestFetchWaitsForBarrierStartedAfterIt(t *testing.T) {
 		first := s.Submit(fetch())
 		synctest.Wait()
 		second := s.Submit(fetch())
-		second.Is(t, "parked")
+		second.Expect(t, "parked")
 		h.PendingBarriers()[0](nil)
-		first.Is(t, "-1")
-		second.Is(t, "parked")
+		first.Expect(t, "-1")
+		second.Expect(t, "parked")
 		h.PendingBarriers()[1](nil)
-		second.Is(t, "-1")
+		second.Expect(t, "-1")
 	})
 }
 
@@ -184,13 +184,13 @@ func TestDeactivationUndoesUnreplicatedRecords(t *testing.T) {
 			}
 		}
 		fetched := newSession(c, 2).Submit(fetch())
-		h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		h.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		for _, a := range append(lost, fetched) {
-			a.Is(t, ErrInactive.Error())
+			a.Expect(t, ErrInactive.Error())
 		}
-		h.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		h.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		again := newSession(c, 2).Submit(fetch())
-		again.Is(t, "5")
+		again.Expect(t, "5")
 		// The next leader replicates the in-flight entry after all, so it is applied as on any other replica.
 	})
 }
@@ -200,15 +200,15 @@ func TestFailedAppendEndsTerm(t *testing.T) {
 		s := newSession(c, 1)
 		committed := s.Submit(commit("orders", 5))
 		e := h.MustTake()
-		h.Event(replicate.Event{Kind: replicate.Failed, Term: 1, Sequence: e.Sequence, Err: errors.New("disk full")})
-		committed.Is(t, ErrInactive.Error())
+		h.Deliver(replicate.Event{Kind: replicate.Failed, Term: 1, Sequence: e.Sequence, Err: errors.New("disk full")})
+		committed.Expect(t, ErrInactive.Error())
 		if r := h.Resignations(); len(r) != 1 || r[0] != 1 {
 			t.Errorf("resigned from %v, want [1]", h.Resignations())
 		}
 		if c.Status().Active {
 			t.Error("still active in a term that has ended")
 		}
-		s.Submit(commit("orders", 6)).Is(t, ErrInactive.Error())
+		s.Submit(commit("orders", 6)).Expect(t, ErrInactive.Error())
 	})
 }
 
@@ -217,8 +217,8 @@ func TestUnappendableRequestIsNotRequeued(t *testing.T) {
 		s := newSession(c, 1)
 		tooLarge := s.Submit(commit("orders", 5))
 		e := h.MustTake()
-		h.Event(replicate.Event{Kind: replicate.Failed, Term: 1, Sequence: e.Sequence, Err: replicate.ErrEntryTooLarge})
-		tooLarge.Is(t, "UNKNOWN_SERVER_ERROR")
+		h.Deliver(replicate.Event{Kind: replicate.Failed, Term: 1, Sequence: e.Sequence, Err: replicate.ErrEntryTooLarge})
+		tooLarge.Expect(t, "UNKNOWN_SERVER_ERROR")
 		if c.Status().Active {
 			t.Error("still active in a term that has ended")
 		}
@@ -230,15 +230,15 @@ func TestResentCommitIsExecutedOnce(t *testing.T) {
 		s, newer := newSession(c, 1), newSession(c, 2)
 		lost := s.Submit(commit("orders", 5))
 		e := h.MustTake()
-		h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		lost.Is(t, ErrInactive.Error())
+		h.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		lost.Expect(t, ErrInactive.Error())
 		h.Applied(e) // it was replicated; only its response was lost
-		h.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		h.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		newer.Submit(commit("orders", 7))
 		h.Applied(h.MustTake())
 		resent := s.Resubmit(commit("orders", 5), 1)
-		resent.Is(t, "NONE")
-		newer.Submit(fetch()).Is(t, "7")
+		resent.Expect(t, "NONE")
+		newer.Submit(fetch()).Expect(t, "7")
 	})
 }
 
@@ -249,7 +249,7 @@ func TestForeignEntryEndsActivation(t *testing.T) {
 		e := h.MustTake()
 		e.Sequence = 9
 		h.Applied(e)
-		committed.Is(t, ErrInactive.Error())
+		committed.Expect(t, ErrInactive.Error())
 		if len(h.Resignations()) != 1 {
 			t.Errorf("resigned %v, want once", h.Resignations())
 		}
@@ -259,11 +259,11 @@ func TestForeignEntryEndsActivation(t *testing.T) {
 func TestRequestForAnotherTermIsRequeued(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		h.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		h.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		h.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		a := &answer{}
 		c.Submit(&Request{Body: commit("orders", 1), Client: s.Client, Term: 1, Done: a.Done})
-		a.Is(t, ErrInactive.Error())
+		a.Expect(t, ErrInactive.Error())
 	})
 }
 
@@ -273,36 +273,36 @@ func TestCommitTimeoutIsRetriable(t *testing.T) {
 		committed, fetched := s.Submit(commit("orders", 5)), s.Submit(fetch())
 		e := h.MustTake()
 		time.Sleep(5*time.Second - time.Millisecond)
-		committed.Is(t, "parked")
+		committed.Expect(t, "parked")
 		time.Sleep(time.Millisecond)
-		committed.Is(t, "COORDINATOR_NOT_AVAILABLE")
-		fetched.Is(t, "NOT_COORDINATOR")
+		committed.Expect(t, "COORDINATOR_NOT_AVAILABLE")
+		fetched.Expect(t, "NOT_COORDINATOR")
 		h.Applied(e) // too late: the client has already had a timeout and gets no second response
-		committed.Is(t, "COORDINATOR_NOT_AVAILABLE")
-		s.Submit(fetch()).Is(t, "5")
+		committed.Expect(t, "COORDINATOR_NOT_AVAILABLE")
+		s.Submit(fetch()).Expect(t, "5")
 	})
 }
 
 func TestTopicLookupBlocksOnlyItsSessionAndKeepsOrder(t *testing.T) {
 	var pending []func(error)
-	topics := &onlyOrders{Late: map[string]bool{}}
+	topics := &onlyOrders{ExtraTopics: map[string]bool{}}
 	topics.OnRefresh = func(done func(error)) { pending = append(pending, done) }
 	bubble(t, topics, func(c *Coordinator, h *manualLog) {
 		s, other := newSession(c, 1), newSession(c, 2)
 		first, second := s.Submit(commit("new", 1)), s.Submit(commit("orders", 2))
 		bystander := other.Submit(commit("orders", 3))
 		h.Applied(h.MustTake())
-		bystander.Is(t, "NONE")
-		second.Is(t, "parked")
-		topics.Late["new"] = true
+		bystander.Expect(t, "NONE")
+		second.Expect(t, "parked")
+		topics.ExtraTopics["new"] = true
 		pending[0](nil)
 		h.Applied(h.MustTake())
 		if e, more := h.Take(); more {
 			h.Applied(e)
 		}
-		first.Is(t, "NONE")
-		second.Is(t, "NONE")
-		other.Submit(fetch()).Is(t, "2")
+		first.Expect(t, "NONE")
+		second.Expect(t, "NONE")
+		other.Submit(fetch()).Expect(t, "2")
 	})
 }
 
@@ -310,11 +310,11 @@ func TestUnknownTopicIsRejectedUnlessUpstreamIsDown(t *testing.T) {
 	topics := &onlyOrders{}
 	bubble(t, topics, func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
-		s.Submit(commit("nope", 1)).Is(t, "UNKNOWN_TOPIC_OR_PARTITION")
+		s.Submit(commit("nope", 1)).Expect(t, "UNKNOWN_TOPIC_OR_PARTITION")
 		topics.OnRefresh = func(done func(error)) { done(errors.New("connection refused")) }
 		accepted := s.Submit(commit("nope", 1))
 		h.Applied(h.MustTake())
-		accepted.Is(t, "NONE")
+		accepted.Expect(t, "NONE")
 	})
 }
 
@@ -332,14 +332,14 @@ func joined(t *testing.T, s *session, h *manualLog) *kmsg.HeartbeatRequest {
 	t.Helper()
 	answer := s.Submit(join())
 	h.Applied(h.MustTake())
-	answer.Is(t, "NONE generation 1")
+	answer.Expect(t, "NONE generation 1")
 	member := answer.Response.(*kmsg.JoinGroupResponse).MemberID
 	assign := kmsg.NewPtrSyncGroupRequest()
 	assign.Version, assign.Group, assign.Generation, assign.MemberID = 3, "g", 1, member
 	assign.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: member}}
 	synced := s.Submit(assign)
 	h.Applied(h.MustTake())
-	synced.Is(t, "NONE")
+	synced.Expect(t, "NONE")
 	heartbeat := kmsg.NewPtrHeartbeatRequest()
 	heartbeat.Version, heartbeat.Group, heartbeat.Generation, heartbeat.MemberID = 3, "g", 1, member
 	return heartbeat
@@ -355,12 +355,12 @@ func TestProcessPauseExpiresNoMembers(t *testing.T) {
 			// Simulate a stopped process by blocking the loop in Done.
 			c.Submit(&Request{Body: fetch(), Client: newSession(c, 2).Client, Term: 1, Done: func(kmsg.Response, error) { time.Sleep(pause) }})
 			time.Sleep(pause + 9*time.Second)
-			s.Submit(heartbeat).Is(t, "NONE")
+			s.Submit(heartbeat).Expect(t, "NONE")
 			time.Sleep(11 * time.Second)
 			if e, more := h.Take(); more {
 				h.Applied(e)
 			}
-			s.Submit(heartbeat).Is(t, "UNKNOWN_MEMBER_ID")
+			s.Submit(heartbeat).Expect(t, "UNKNOWN_MEMBER_ID")
 		})
 	}
 }
@@ -379,7 +379,7 @@ func TestUnresponsiveUpstreamDelaysSessionOnlyOnce(t *testing.T) {
 		answer := s.Submit(heartbeat)
 		time.Sleep(2 * time.Second)
 		h.Applied(h.MustTake())
-		answer.Is(t, "UNKNOWN_MEMBER_ID")
+		answer.Expect(t, "UNKNOWN_MEMBER_ID")
 	})
 }
 
@@ -395,7 +395,7 @@ func TestManySmallRecordsSpanEntries(t *testing.T) {
 		for e, more := h.Take(); more; e, more = h.Take() {
 			h.Applied(e)
 		}
-		committed.Is(t, "NONE")
+		committed.Expect(t, "NONE")
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Version, remove.Groups = 2, []string{"g"}
 		removed := s.Submit(remove)
@@ -410,7 +410,7 @@ func TestManySmallRecordsSpanEntries(t *testing.T) {
 		if entries < 2 {
 			t.Errorf("12,000 tombstones in %d entries", entries)
 		}
-		removed.Is(t, "NONE")
+		removed.Expect(t, "NONE")
 	})
 }
 
@@ -420,13 +420,13 @@ func TestRepeatedDeactivationsBackOff(t *testing.T) {
 		for term := uint64(1); term <= 10; term++ {
 			newSession(c, 1).Submit(commit("orders", 5))
 			e := h.MustTake()
-			h.Event(replicate.Event{Kind: replicate.Failed, Term: term, Sequence: e.Sequence, Err: errors.New("disk full")})
+			h.Deliver(replicate.Event{Kind: replicate.Failed, Term: term, Sequence: e.Sequence, Err: errors.New("disk full")})
 			for len(h.Resignations()) < int(term) {
 				time.Sleep(10 * time.Millisecond)
 				synctest.Wait()
 			}
-			h.Event(replicate.Event{Kind: replicate.Inactive, Term: term})
-			h.Event(replicate.Event{Kind: replicate.Active, Term: term + 1})
+			h.Deliver(replicate.Event{Kind: replicate.Inactive, Term: term})
+			h.Deliver(replicate.Event{Kind: replicate.Active, Term: term + 1})
 		}
 		if took := time.Since(began); took < 5*time.Second {
 			t.Errorf("ten activations that failed at once took %v", took)
@@ -444,7 +444,7 @@ func TestEveryRequestCompletesWhenLoopStops(t *testing.T) {
 			t.Error(err)
 		}
 		for range 200 {
-			newSession(c, 1).Submit(fetch()).Is(t, ErrInactive.Error())
+			newSession(c, 1).Submit(fetch()).Expect(t, ErrInactive.Error())
 		}
 	})
 }
@@ -456,12 +456,12 @@ func TestBrokenInvariantEndsActivationButNotLoop(t *testing.T) {
 		broken := commit("orders", 1).(*kmsg.OffsetCommitRequest)
 		c.state = nil // break the state while the loop is idle in its select
 		a := s.Submit(broken)
-		a.Is(t, "UNKNOWN_SERVER_ERROR")
+		a.Expect(t, "UNKNOWN_SERVER_ERROR")
 		if len(h.Resignations()) != 1 {
 			t.Errorf("resigned %v, want once", h.Resignations())
 		}
-		h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		h.Event(replicate.Event{Kind: replicate.Active, Term: 2})
-		s.Submit(fetch()).Is(t, "-1")
+		h.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		h.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
+		s.Submit(fetch()).Expect(t, "-1")
 	})
 }

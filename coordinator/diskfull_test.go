@@ -25,7 +25,7 @@ func TestFullDiskRejectsOnlyWrites(t *testing.T) {
 		kept := s.Submit(commit(7))
 		first := s.Ordinal
 		h.Applied(h.MustTake())
-		kept.Is(t, "NONE")
+		kept.Expect(t, "NONE")
 		h.DiskFull.Store(true)
 		time.Sleep(time.Second)
 		quiet := func() {
@@ -35,12 +35,12 @@ func TestFullDiskRejectsOnlyWrites(t *testing.T) {
 			}
 		}
 		for range 3 {
-			s.Submit(commit(8)).Is(t, "COORDINATOR_NOT_AVAILABLE")
-			s.Submit(fetch()).Is(t, "7")
-			s.Submit(heartbeat).Is(t, "NONE")
-			s.Submit(sync).Is(t, "NONE")
-			s.Resubmit(commit(7), first).Is(t, "NONE")
-			newSession(c, 2).Submit(join()).Is(t, "COORDINATOR_NOT_AVAILABLE generation -1")
+			s.Submit(commit(8)).Expect(t, "COORDINATOR_NOT_AVAILABLE")
+			s.Submit(fetch()).Expect(t, "7")
+			s.Submit(heartbeat).Expect(t, "NONE")
+			s.Submit(sync).Expect(t, "NONE")
+			s.Resubmit(commit(7), first).Expect(t, "NONE")
+			newSession(c, 2).Submit(join()).Expect(t, "COORDINATOR_NOT_AVAILABLE generation -1")
 			quiet()
 			time.Sleep(9 * time.Second)
 		}
@@ -52,14 +52,14 @@ func TestFullDiskRejectsOnlyWrites(t *testing.T) {
 		if now := c.Status(); !now.Active || now.Term != 1 || len(h.Resignations()) > 0 {
 			t.Errorf("%+v", now)
 		}
-		s.Submit(heartbeat).Is(t, "NONE")
+		s.Submit(heartbeat).Expect(t, "NONE")
 		taken := s.Submit(commit(9))
 		h.Applied(h.MustTake())
-		taken.Is(t, "NONE")
-		s.Submit(fetch()).Is(t, "9")
+		taken.Expect(t, "NONE")
+		s.Submit(fetch()).Expect(t, "9")
 		time.Sleep(11 * time.Second) // sessions expire again
 		h.Applied(h.MustTake())
-		s.Submit(heartbeat).Is(t, "UNKNOWN_MEMBER_ID")
+		s.Submit(heartbeat).Expect(t, "UNKNOWN_MEMBER_ID")
 		synctest.Wait()
 	})
 }
@@ -71,24 +71,24 @@ func TestDiskNearItsLimitStaysFull(t *testing.T) {
 		for range 20 {
 			h.DiskFull.Store(true)
 			time.Sleep(100 * time.Millisecond)
-			s.Submit(commit("orders", 7)).Is(t, "COORDINATOR_NOT_AVAILABLE")
+			s.Submit(commit("orders", 7)).Expect(t, "COORDINATOR_NOT_AVAILABLE")
 			h.DiskFull.Store(false)
 			time.Sleep(diskFullHoldTime - 10*time.Millisecond)
-			s.Submit(commit("orders", 8)).Is(t, "COORDINATOR_NOT_AVAILABLE")
+			s.Submit(commit("orders", 8)).Expect(t, "COORDINATOR_NOT_AVAILABLE")
 		}
 		time.Sleep(10 * time.Millisecond)
 		taken := s.Submit(commit("orders", 9))
 		h.Applied(h.MustTake())
-		taken.Is(t, "NONE")
+		taken.Expect(t, "NONE")
 		// A new activation discards the previous one's result.
 		h.DiskFull.Store(true)
 		time.Sleep(10 * time.Millisecond)
-		s.Submit(commit("orders", 10)).Is(t, "COORDINATOR_NOT_AVAILABLE")
-		h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		s.Submit(commit("orders", 10)).Expect(t, "COORDINATOR_NOT_AVAILABLE")
+		h.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		h.DiskFull.Store(false)
-		h.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		h.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		taken = s.Submit(commit("orders", 11))
 		h.Applied(h.MustTake())
-		taken.Is(t, "NONE")
+		taken.Expect(t, "NONE")
 	})
 }

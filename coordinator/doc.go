@@ -25,7 +25,7 @@
 //
 // The table in package api says how each request type is served, and admission.go decides whether a request runs now.
 // It may wait for topic metadata (topiclookup.go), for the log (backlog.go) or for the upstream cluster. The later
-// requests of its session wait behind it (package line).
+// requests of its session wait behind it (package queue).
 //
 // While the disk is full, requests that may write get a retriable error, timers are frozen, and other requests are
 // served. While too many records are unreplicated, writes wait for up to the commit timeout. New groups and offsets are
@@ -39,7 +39,7 @@
 //
 // # Reports and lag
 //
-// Package report describes groups and suggests fixes. The event loop records rebalances and refused clients for it, and
+// Package report describes groups and suggests fixes. The event loop records rebalances and rejected clients for it, and
 // answers report requests (reportloop.go). Package lag computes each group's lag and status in the background
 // (lagloop.go). Neither imports this package, and their state is not replicated.
 //

@@ -31,17 +31,17 @@ func TestLeadershipLostAndRegainedBetweenStepAndAppend(t *testing.T) {
 				l.elect(b, 0)
 				newer := other.Send(commit("orders", 7))
 				b.work()
-				newer.Is(t, "NONE")
+				newer.Expect(t, "NONE")
 				l.start(a, 0)
 				if stuck == "with the appender" {
 					a.replicate(1) // in a later term than it was computed in
 				}
 				l.activate()
-				old.Is(t, ErrInactive.Error())
+				old.Expect(t, ErrInactive.Error())
 				l.isCommitted("7")
 				resent := s.Resend(old)
 				a.work()
-				resent.Is(t, "NONE")
+				resent.Expect(t, "NONE")
 				l.isCommitted("5")
 				l.failover(b, 0)
 				l.isCommitted("5")
@@ -60,7 +60,7 @@ func TestGapInAppendsEndsActivation(t *testing.T) {
 				s := newSession(a.c, 1)
 				first := s.Send(commit("orders", 1))
 				a.work()
-				first.Is(t, "NONE")
+				first.Expect(t, "NONE")
 				all := []*sent{s.Send(commit("orders", 2))}
 				a.mustAppend()
 				hole := a.tail[0]
@@ -78,7 +78,7 @@ func TestGapInAppendsEndsActivation(t *testing.T) {
 					a.event(failed)
 				}
 				for _, r := range all {
-					r.Is(t, ErrInactive.Error())
+					r.Expect(t, ErrInactive.Error())
 				}
 				if !slices.Equal(a.resigned, []uint64{1}) {
 					t.Errorf("resigned from %v, want [1]", a.resigned)
@@ -88,7 +88,7 @@ func TestGapInAppendsEndsActivation(t *testing.T) {
 				s.Coordinator = b.c
 				resent := s.Resend(all[0])
 				b.work()
-				resent.Is(t, "NONE")
+				resent.Expect(t, "NONE")
 				l.isCommitted("2")
 			})
 		})
@@ -111,14 +111,14 @@ func TestPipelinedCommitsAcrossFailover(t *testing.T) {
 				a.fill()
 				a.mustAppend()
 				l.failover(b, live)
-				first.Is(t, ErrInactive.Error())
-				second.Is(t, ErrInactive.Error())
+				first.Expect(t, ErrInactive.Error())
+				second.Expect(t, ErrInactive.Error())
 				s.Coordinator = b.c
 				first, second = s.Resend(first), s.Resend(second)
 				before := len(l.log)
 				b.work()
-				first.Is(t, "NONE")
-				second.Is(t, "NONE")
+				first.Expect(t, "NONE")
+				second.Expect(t, "NONE")
 				if live == 2 && len(l.log) > before {
 					t.Error("what was replicated is appended again")
 				}
@@ -141,8 +141,8 @@ func TestResentCommitDoesNotOverwriteNewerOne(t *testing.T) {
 		s.Coordinator = b.c
 		acknowledged := newer.Send(commit("orders", 9))
 		b.work()
-		acknowledged.Is(t, "NONE")
-		s.Resend(lost).Is(t, "NONE")
+		acknowledged.Expect(t, "NONE")
+		s.Resend(lost).Expect(t, "NONE")
 		b.work()
 		l.isCommitted("9")
 	})
@@ -160,7 +160,7 @@ func TestResentDeleteSparesRecreatedGroup(t *testing.T) {
 				deleted := s.Send(deleteGroup())
 				a.mustAppend()
 				l.failover(b, 1)
-				deleted.Is(t, ErrInactive.Error())
+				deleted.Expect(t, ErrInactive.Error())
 				l.isCommitted("-1")
 				m := newConsumer(b, 2, 3)
 				if born == "of members" {
@@ -182,7 +182,7 @@ func TestResentDeleteSparesRecreatedGroup(t *testing.T) {
 				l.isCommitted("1")
 				if born == "of members" {
 					l.isDescribed("Stable 1")
-					m.heartbeat().Is(t, "NONE")
+					m.heartbeat().Expect(t, "NONE")
 				}
 			})
 		})
@@ -214,7 +214,7 @@ func TestNoResponseExposesUnreplicatedState(t *testing.T) {
 			shown = append(shown, reader.Send(fetch()), reader.Send(list), reader.Send(describe))
 		}
 		for _, r := range shown {
-			r.Is(t, "parked")
+			r.Expect(t, "parked")
 		}
 		l.elect(b, 0)
 		for range 3 { // later clients must not see them either, while the log has yet to report
@@ -223,7 +223,7 @@ func TestNoResponseExposesUnreplicatedState(t *testing.T) {
 		a.fail()
 		a.depose()
 		for _, r := range append(lost, shown...) {
-			r.Is(t, ErrInactive.Error())
+			r.Expect(t, ErrInactive.Error())
 		}
 		for _, r := range []*replica{b, a} {
 			l.failover(r, 0)
@@ -251,7 +251,7 @@ func TestTimedOutRequestsExposeNoState(t *testing.T) {
 		a.mustAppend()
 		fetched := reader.Send(fetch())
 		time.Sleep(5 * time.Second)
-		fetched.Is(t, "NOT_COORDINATOR")
+		fetched.Expect(t, "NOT_COORDINATOR")
 		l.failover(l.replicas[1], 0)
 		l.isCommitted("5")
 	})
@@ -273,8 +273,8 @@ func TestActivationEndsWhileSidecarStillLeads(t *testing.T) {
 				e := a.tail[0]
 				a.event(replicate.Event{Kind: replicate.Failed, Term: 1, Sequence: e.Sequence, Err: errors.New("disk full")})
 				a.tail = nil
-				lost.Is(t, ErrInactive.Error())
-				m.heartbeat().Is(t, ErrInactive.Error())
+				lost.Expect(t, ErrInactive.Error())
+				m.heartbeat().Expect(t, ErrInactive.Error())
 				if !slices.Equal(a.resigned, []uint64{1}) || a.c.Status().Active {
 					t.Fatalf("resigned %v, active %t", a.resigned, a.c.Status().Active)
 				}
@@ -283,8 +283,8 @@ func TestActivationEndsWhileSidecarStillLeads(t *testing.T) {
 				m.Coordinator = r.c
 				lost = m.Resend(lost)
 				r.work()
-				lost.Is(t, "NONE")
-				m.heartbeat().Is(t, "NONE")
+				lost.Expect(t, "NONE")
+				m.heartbeat().Expect(t, "NONE")
 				l.isCommitted("2")
 				l.isDescribed("Stable 1")
 			})

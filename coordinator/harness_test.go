@@ -14,7 +14,7 @@ type (
 	manualLog     = coordinatortest.Log
 	onlyOrders    = coordinatortest.Topics
 	ordersCatalog = coordinatortest.Catalog
-	sent          = coordinatortest.Sent
+	sent          = coordinatortest.SentRequest
 	session       = coordinatortest.Session
 )
 

@@ -102,7 +102,7 @@ func (m *lagHarness) commits(offset int64) {
 	m.t.Helper()
 	answer := m.session.Submit(commit("orders", offset))
 	m.hand.Applied(m.hand.MustTake())
-	answer.Is(m.t, "NONE")
+	answer.Expect(m.t, "NONE")
 }
 
 // first waits for the given time and returns the metrics of the group's first partition.
@@ -178,13 +178,13 @@ func TestOnlyActiveSidecarExportsGroups(t *testing.T) {
 	withLag(t, lag.Config{MaxPartitions: 100}, func(m *lagHarness) {
 		m.commits(3500)
 		m.first(2 * time.Second)
-		m.hand.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		m.hand.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		asked := m.there.asked.Load()
 		time.Sleep(time.Minute)
 		if m.metrics.Groups() != nil || m.metrics.Value(tracing.GroupCount) != 0 || m.there.asked.Load() != asked {
 			t.Error("an inactive sidecar still exports or polls groups")
 		}
-		m.hand.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		m.hand.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		m.first(2 * time.Second)
 	})
 }

@@ -19,7 +19,7 @@ func TestDeposedCoordinatorReturnsNoAssignment(t *testing.T) {
 				m, other := newConsumer(a, 1, 3), newConsumer(b, 2, 3)
 				if state == "Stable" {
 					l.stable(m)
-					m.heartbeat().Is(t, "NONE") // so that a recent read barrier exists when the coordinator is deposed
+					m.heartbeat().Expect(t, "NONE") // so that a recent read barrier exists when the coordinator is deposed
 				} else {
 					l.join(m)
 				}
@@ -36,8 +36,8 @@ func TestDeposedCoordinatorReturnsNoAssignment(t *testing.T) {
 				a.append()
 				a.fail()
 				a.depose()
-				queued.Is(t, ErrInactive.Error())
-				other.heartbeat().Is(t, "NONE")
+				queued.Expect(t, ErrInactive.Error())
+				other.heartbeat().Expect(t, "NONE")
 			})
 		})
 	}
@@ -66,17 +66,17 @@ func TestRebalanceContinuesAfterFailover(t *testing.T) {
 					one.joined(joins[1])
 					if lost == "the followers' syncs" {
 						syncs = append(syncs, two.sync())
-						syncs[0].Is(t, "parked")
+						syncs[0].Expect(t, "parked")
 					}
 					l.failover(b, 0)
 				}
 				one.Coordinator, two.Coordinator = b.c, b.c
 				if lost == "the answers to the joins" {
 					for i, m := range []*consumer{two, one} {
-						joins[i].Is(t, ErrInactive.Error())
+						joins[i].Expect(t, ErrInactive.Error())
 						joins[i] = m.Resend(joins[i])
 						b.work()
-						joins[i].Is(t, "NONE generation 2")
+						joins[i].Expect(t, "NONE generation 2")
 						m.joined(joins[i])
 					}
 				}
@@ -88,7 +88,7 @@ func TestRebalanceContinuesAfterFailover(t *testing.T) {
 				} else {
 					syncs = append(syncs, two.sync())
 				}
-				syncs[0].Is(t, "parked")
+				syncs[0].Expect(t, "parked")
 				synced := one.sync()
 				b.work()
 				one.isAssigned(t, synced)
@@ -113,7 +113,7 @@ func TestFailoverDuringJoinLeavesNoPhantomMember(t *testing.T) {
 					l.failover(b, 1)
 					m.Coordinator = b.c
 					join = m.Resend(join)
-					join.Is(t, "MEMBER_ID_REQUIRED generation -1")
+					join.Expect(t, "MEMBER_ID_REQUIRED generation -1")
 					m.joined(join)
 					l.stable(m)
 					l.isDescribed("Stable 1")
@@ -121,7 +121,7 @@ func TestFailoverDuringJoinLeavesNoPhantomMember(t *testing.T) {
 				}
 				a.replicate(1)
 				a.deliver()
-				join.Is(t, "MEMBER_ID_REQUIRED generation -1")
+				join.Expect(t, "MEMBER_ID_REQUIRED generation -1")
 				m.joined(join)
 				join = m.join()
 				if step == "second join executed" {
@@ -130,15 +130,15 @@ func TestFailoverDuringJoinLeavesNoPhantomMember(t *testing.T) {
 				} else {
 					l.failover(b, 0)
 				}
-				join.Is(t, ErrInactive.Error())
+				join.Expect(t, ErrInactive.Error())
 				m.Coordinator = b.c
 				join = m.Resend(join)
 				b.work()
 				if step == "second join executed" {
-					join.Is(t, "NONE generation 1")
+					join.Expect(t, "NONE generation 1")
 					m.joined(join)
 				} else {
-					join.Is(t, "UNKNOWN_MEMBER_ID generation -1")
+					join.Expect(t, "UNKNOWN_MEMBER_ID generation -1")
 					m.member = ""
 				}
 				l.stable(m)
@@ -167,14 +167,14 @@ func TestResentJoinLeavesNoPhantomMember(t *testing.T) {
 					m.Coordinator = b.c
 					join = m.Resend(join)
 					b.work()
-					join.Is(t, "NONE generation 1")
+					join.Expect(t, "NONE generation 1")
 					m.joined(join)
 					l.isDescribed("CompletingRebalance 1")
 					l.failover(a, 0) // and once more
 					m.Coordinator = a.c
 					join = m.Resend(join)
 					a.work()
-					join.Is(t, "NONE generation 1")
+					join.Expect(t, "NONE generation 1")
 					before := m.member
 					m.joined(join)
 					if m.member != before {
@@ -206,14 +206,14 @@ func TestStaticMemberKeepsItsPlaceAcrossFailover(t *testing.T) {
 				other.Coordinator, back.Coordinator = b.c, b.c
 				join = back.Resend(join)
 				b.work()
-				join.Is(t, fmt.Sprint("NONE generation ", m.generation))
+				join.Expect(t, fmt.Sprint("NONE generation ", m.generation))
 				back.joined(join)
 				back.isAssignedAs(l, m.member)
 				l.isDescribed("Stable 2")
-				other.heartbeat().Is(t, "NONE")
-				back.heartbeat().Is(t, "NONE")
+				other.heartbeat().Expect(t, "NONE")
+				back.heartbeat().Expect(t, "NONE")
 				m.Coordinator = b.c
-				m.heartbeat().Is(t, "FENCED_INSTANCE_ID")
+				m.heartbeat().Expect(t, "FENCED_INSTANCE_ID")
 			})
 		})
 	}
@@ -252,17 +252,17 @@ func TestStableGroupSurvivesFailovers(t *testing.T) {
 				m.Coordinator = r.c
 				var beat *sent
 				if before != nil {
-					before[j].Is(t, ErrInactive.Error())
+					before[j].Expect(t, ErrInactive.Error())
 					beat = m.Resend(before[j])
 				} else {
 					beat = m.heartbeat()
 				}
-				beat.Is(t, "NONE")
+				beat.Expect(t, "NONE")
 				c := commit("orders", int64(i)).(*kmsg.OffsetCommitRequest)
 				c.Generation, c.MemberID, c.InstanceID = generation, m.member, m.instance
 				committed := m.Send(c)
 				r.work()
-				committed.Is(t, "NONE")
+				committed.Expect(t, "NONE")
 			}
 			time.Sleep(8 * time.Second) // each new coordinator restarts the 10s session timeout
 			l.isDescribed("Stable 3")
@@ -285,7 +285,7 @@ func TestPausedSidecarWithPeersExpiresNoMembers(t *testing.T) {
 		m.Coordinator = b.c
 		for range 5 {
 			time.Sleep(5 * time.Second)
-			m.heartbeat().Is(t, "NONE")
+			m.heartbeat().Expect(t, "NONE")
 		}
 		close(wake)
 		synctest.Wait()
@@ -294,10 +294,10 @@ func TestPausedSidecarWithPeersExpiresNoMembers(t *testing.T) {
 		a.depose()
 		l.failover(a, 0) // it leads again
 		m.Coordinator = a.c
-		m.heartbeat().Is(t, "NONE")
+		m.heartbeat().Expect(t, "NONE")
 		l.isDescribed("Stable 1")
 		time.Sleep(9 * time.Second)
-		m.heartbeat().Is(t, "NONE")
+		m.heartbeat().Expect(t, "NONE")
 	})
 }
 
@@ -319,18 +319,18 @@ func TestCommitBehindParkedJoinSurvivesFailover(t *testing.T) {
 				l.failover(b, live)
 				one.Coordinator, two.Coordinator, three.Coordinator = b.c, b.c, b.c
 				for i, m := range []*consumer{three, two} {
-					joining[i].Is(t, ErrInactive.Error())
+					joining[i].Expect(t, ErrInactive.Error())
 					joining[i] = m.Resend(joining[i])
 				}
 				committed = two.Resend(committed)
 				b.work()
-				committed.Is(t, "NONE")
+				committed.Expect(t, "NONE")
 				l.isCommitted("7")
-				one.heartbeat().Is(t, "REBALANCE_IN_PROGRESS")
+				one.heartbeat().Expect(t, "REBALANCE_IN_PROGRESS")
 				last := one.join()
 				b.work()
 				for _, a := range []*sent{joining[0], joining[1], last} {
-					a.Is(t, fmt.Sprint("NONE generation ", one.generation+1))
+					a.Expect(t, fmt.Sprint("NONE generation ", one.generation+1))
 				}
 				l.isDescribed("CompletingRebalance 3")
 			})

@@ -40,8 +40,8 @@ func (c *mirrorLoop) Activation() (term uint64, changed <-chan struct{}) {
 
 func (c *mirrorLoop) Look(f func(*group.State)) bool { return c.readState(f) }
 
-func (c *mirrorLoop) LookAtEach(ctx context.Context, look func(s *group.State, id string), rest func()) bool {
-	return c.eachGroup(ctx, look, rest)
+func (c *mirrorLoop) LookAtEach(ctx context.Context, visit func(s *group.State, id string), afterTurn func()) bool {
+	return c.eachGroup(ctx, visit, afterTurn)
 }
 
 func (c *mirrorLoop) Change(term uint64, f func(now time.Time, s *group.State) group.Effects) error {
@@ -67,8 +67,8 @@ func (c *mirrorLoop) Ask(ctx context.Context, term uint64, clientID string, req 
 }
 
 func (c *mirrorLoop) Commits(id string) ([]group.Commit, error) {
-	past, err := lag.ReadCommitHistory(c.log, id)
-	return past.Commits, err
+	history, err := lag.ReadCommitHistory(c.log, id)
+	return history.Commits, err
 }
 
 func (c *mirrorLoop) Topics() group.Topics { return c.topics }

@@ -50,13 +50,13 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.Upstream.MustRequest(t, commit("orders", 1))
 		epoch, since := int16(0), time.Now()
-		w.Upstream.Set(func() { epoch = w.Upstream.Txns.Begin(1) })
-		w.Is(w.Ask(transactional(1, epoch, 3), time.Second), "NONE")
-		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, true) })
+		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.ExpectEqual(w.SubmitAndWait(transactional(1, epoch, 3), time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
 		if r := w.Report(); r.Unsettled != nil || len(r.Open) != 0 || !strings.Contains(r.Summary, "commits offsets in transactions") || r.Reason != report.ReasonTransactions {
 			t.Errorf("%+v", r)
 		}
-		w.Is(w.Ask(transactional(1, epoch, 4), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(transactional(1, epoch, 4), time.Second), "NONE")
 		for _, c := range []struct {
 			told   func(kmsg.Request) (kmsg.Response, error)
 			later  time.Duration
@@ -72,7 +72,7 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 			{txnResponses(since, false, true, ""), 14 * time.Minute, "a transaction of producer 1", "abort --topic __consumer_offsets --partition 3 --start-offset 42"},
 		} {
 			time.Sleep(c.later)
-			w.Upstream.Set(func() { w.Upstream.Txns.Describe = c.told })
+			w.Upstream.WithLock(func() { w.Upstream.Txns.Describe = c.told })
 			r := w.Report()
 			open, advice := strings.Join(r.Open, "\n"), strings.Join(r.Advice, "\n")
 			if !strings.HasPrefix(open, "orders 0: an offset commit is pending in an open transaction") || !strings.Contains(open, c.open) || strings.Contains(open, "other") {
@@ -82,7 +82,7 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 				t.Errorf("no %q in %q", c.advice, advice)
 			}
 		}
-		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, false) })
+		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, false) })
 		if r := w.Report(); r.Unsettled != nil || len(r.Advice) != 0 || len(r.Offsets) != 1 || r.Offsets[0].Offset != 3 {
 			t.Errorf("%+v", r)
 		}
@@ -93,15 +93,15 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 func TestOpenTransactionOfLocalGroupIsExplained(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.Upstream.MustRequest(t, commit("orders", 1))
-		w.Upstream.Set(func() {
+		w.Upstream.WithLock(func() {
 			w.Upstream.Pending = map[int32]bool{0: true}
 			w.Upstream.Txns.Describe = txnResponses(time.Now(), true, true, "Ongoing")
 		})
-		w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
+		w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1")
 		if r := w.Report(); r.Home != "here" || len(r.Open) != 2 || !strings.Contains(r.Open[1], "copier") {
 			t.Errorf("%s %q", r.Home, r.Open)
 		}
-		w.Upstream.Set(func() { clear(w.Upstream.Pending) })
+		w.Upstream.WithLock(func() { clear(w.Upstream.Pending) })
 		if r := w.Report(); len(r.Open) != 0 {
 			t.Errorf("%q", r.Open)
 		}
@@ -112,13 +112,13 @@ func TestOpenTransactionOfLocalGroupIsExplained(t *testing.T) {
 func TestReportDoesNotWaitForUpstream(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		epoch := int16(0)
-		w.Upstream.Set(func() { epoch = w.Upstream.Txns.Begin(1) })
-		w.Is(w.Ask(transactional(1, epoch, 3), time.Second), "NONE")
-		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.ExpectEqual(w.SubmitAndWait(transactional(1, epoch, 3), time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		if r := w.Report(); !strings.Contains(r.Summary, "upstream state could not be fetched: connection refused") {
 			t.Error(r.Summary)
 		}
-		w.Upstream.Set(func() {
+		w.Upstream.WithLock(func() {
 			w.Upstream.Down, w.Upstream.RequestDelay = false, map[string]time.Duration{"DescribeGroups": time.Minute}
 		})
 		began := time.Now()

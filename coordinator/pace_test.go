@@ -27,11 +27,11 @@ func TestMirrorYieldsWhileCommitsWait(t *testing.T) {
 			}
 			time.Sleep(3 * time.Second)
 			for _, a := range all {
-				a.Is(t, "NONE")
+				a.Expect(t, "NONE")
 			}
 			if round == rounds/4 {
 				written = w.metrics.Value(tracing.MirroredOffsets)
-				w.Upstream.Set(func() { joins = w.Upstream.Requests["JoinGroup"] })
+				w.Upstream.WithLock(func() { joins = w.Upstream.Requests["JoinGroup"] })
 			}
 		}
 		took := 3 * time.Second * (rounds - rounds/4)
@@ -39,7 +39,7 @@ func TestMirrorYieldsWhileCommitsWait(t *testing.T) {
 		if limit := int64(5000 * (took + 2*time.Second).Seconds()); written > limit || written < limit/2 {
 			t.Errorf("%d offsets were written in %v", written, took)
 		}
-		w.Upstream.Set(func() {
+		w.Upstream.WithLock(func() {
 			if again := w.Upstream.Requests["JoinGroup"] - joins; again > 0 {
 				t.Errorf("%d claims were made again", again)
 			}

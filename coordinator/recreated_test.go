@@ -90,10 +90,10 @@ func withOrders(t *testing.T, mode mirror.Mode, id byte, test func(w *mirrored, 
 		conn := newSession(w.Coordinator, 200)
 		commits := func(offset int64) {
 			w.T.Helper()
-			conn.Submit(commit("orders", offset)).Is(w.T, "NONE")
+			conn.Submit(commit("orders", offset)).Expect(w.T, "NONE")
 			synctest.Wait()
 		}
-		w.Is(w.Ask(commit("orders", 1), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
 		for offset := int64(95); offset <= 100; offset++ {
 			time.Sleep(time.Second)
 			commits(offset)
@@ -115,7 +115,7 @@ func TestRecreatedTopicHasNoOffsets(t *testing.T) {
 			for _, records := range []int64{0, 50, 150} {
 				withOrders(t, mode, first, func(w *mirrored, orders *cachedOrders, _ func(int64)) {
 					orders.create("one", second, records)
-					w.Is(w.Ask(fetch(), time.Second), "-1")
+					w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 				})
 			}
 		}
@@ -127,12 +127,12 @@ func TestFetchAfterRebalanceIgnoresRecentSnapshot(t *testing.T) {
 		withOrders(t, mirror.Off, first, func(w *mirrored, orders *cachedOrders, _ func(int64)) {
 			conn := newSession(w.Coordinator, 201)
 			for range 5 {
-				conn.Submit(fetch()).Is(t, "100")
+				conn.Submit(fetch()).Expect(t, "100")
 			}
-			w.Is(w.Ask(join(), time.Second), "NONE generation 1")
+			w.ExpectEqual(w.SubmitAndWait(join(), time.Second), "NONE generation 1")
 			time.Sleep(100 * time.Millisecond)
 			orders.create("one", second, 150)
-			conn.Submit(fetch()).Is(t, "-1")
+			conn.Submit(fetch()).Expect(t, "-1")
 		})
 	})
 }
@@ -143,9 +143,9 @@ func TestCommitRightAfterRecreationIsKept(t *testing.T) {
 			withOrders(t, mirror.MirrorOffsets, first, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
 				orders.create("one", second, records)
 				commits(120)
-				w.Is(w.Ask(fetch(), time.Second), "120")
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "120")
 				time.Sleep(20 * time.Second)
-				w.UpstreamHas(120)
+				w.ExpectUpstreamOffset(120)
 			})
 		}
 	})
@@ -165,7 +165,7 @@ func TestUnverifiedCommitIsJudgedByTheFirstRecord(t *testing.T) {
 					commits(120)
 				}
 				time.Sleep(50 * time.Millisecond)
-				w.Is(w.Ask(fetch(), time.Second), want)
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), want)
 			})
 		}
 	})
@@ -181,7 +181,7 @@ func TestFirstRecordIsStoredOnceTheLeaderAnswers(t *testing.T) {
 		orders.set(func() { orders.actual = topic })
 		time.Sleep(5 * time.Second)
 		orders.create("one", 0, 150)
-		w.Is(w.Ask(fetch(), time.Second), "-1")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 	})
 }
 
@@ -213,7 +213,7 @@ func TestCommitDuringOutage(t *testing.T) {
 					orders.create(cluster, second, 150)
 				}
 				orders.set(func() { orders.down = false })
-				w.Is(w.Ask(fetch(), time.Second), want)
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), want)
 			})
 		}
 	})
@@ -226,8 +226,8 @@ func TestOffsetOfReplacedTopicIsNotMirrored(t *testing.T) {
 			time.Sleep(300 * time.Millisecond)
 			orders.create("one", second, 150)
 			w.Upstream.DeleteOffset()
-			w.Restart(func() { w.UpstreamHas(-1) })
-			w.Is(w.Ask(fetch(), time.Second), "-1")
+			w.Restart(func() { w.ExpectUpstreamOffset(-1) })
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 		})
 	})
 }
@@ -237,15 +237,15 @@ func TestOffsetWithoutStampIsHiddenInAnotherCluster(t *testing.T) {
 		orders := &cachedOrders{}
 		orders.create("one", 0, 100)
 		w.readState(func(*group.State) { w.topics = orders }) // without snapshots, like an earlier version
-		w.Is(w.Ask(commit("orders", 100), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 100), time.Second), "NONE")
 		w.Restart(func() {
 			w.readState(func(s *group.State) { s.UseSnapshots(orders) })
 			w.Upstream.DeleteOffset()
 			w.UpstreamID.Store(new("two"))
 			orders.create("two", 0, 150)
 		})
-		w.Is(w.Ask(commit("other", 1), time.Second), "UNKNOWN_TOPIC_OR_PARTITION") // this imports the group
-		w.Is(w.Ask(fetch(), time.Second), "-1")
+		w.ExpectEqual(w.SubmitAndWait(commit("other", 1), time.Second), "UNKNOWN_TOPIC_OR_PARTITION") // this imports the group
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 	})
 }
 
@@ -263,7 +263,7 @@ func TestOffsetThatVanishesUpstream(t *testing.T) {
 		"broker lacks metadata": {20 * time.Second, func(_ *mirrored, o *cachedOrders) { deleteTopic(o) }, "100"},
 		"no ACL": {20 * time.Second, func(w *mirrored, o *cachedOrders) {
 			deleteTopic(o)
-			w.Upstream.Set(func() { w.Upstream.HideTopics = true })
+			w.Upstream.WithLock(func() { w.Upstream.HideTopics = true })
 		}, "100"},
 		"coordinator is loading": {20 * time.Second, func(w *mirrored, _ *cachedOrders) {
 			w.Upstream.Reject("g", kerr.CoordinatorLoadInProgress.Code, func(kmsg.Request) bool { return true })
@@ -275,13 +275,13 @@ func TestOffsetThatVanishesUpstream(t *testing.T) {
 				time.Sleep(10 * time.Second) // until the placeholder has joined
 				commits(100)
 				time.Sleep(c.after)
-				w.UpstreamHas(100)
+				w.ExpectUpstreamOffset(100)
 				topic := orders.actual
 				c.event(w, orders)
 				time.Sleep(30 * time.Second)
 				orders.set(func() { orders.actual = topic })
-				w.Upstream.Set(func() { w.Upstream.HideTopics, w.Upstream.Rule = false, nil })
-				w.Is(w.Ask(fetch(), time.Second), c.want)
+				w.Upstream.WithLock(func() { w.Upstream.HideTopics, w.Upstream.ErrorFor = false, nil })
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), c.want)
 			})
 		})
 	}
@@ -289,7 +289,7 @@ func TestOffsetThatVanishesUpstream(t *testing.T) {
 
 // loseUpstreamGroups makes the upstream forget all groups.
 func (w *mirrored) loseUpstreamGroups() {
-	w.Upstream.Set(func() {
+	w.Upstream.WithLock(func() {
 		w.Upstream.State = group.NewState(group.DefaultConfig())
 		w.Upstream.State.Activate(time.Now(), 1)
 	})

@@ -33,13 +33,13 @@ func (l reportLoop) RefreshTopics(ctx context.Context, names []string) error {
 // barriers fail.
 func (c *Coordinator) serveReport(r *Request, behind []*Request) {
 	defer c.resume(behind)
-	req, activeCtx := r.Body.(*kmsg.DescribeConfigsRequest), c.lines.Context()
+	req, activeCtx := r.Body.(*kmsg.DescribeConfigsRequest), c.sessions.Context()
 	var one *report.Report
 	var all *report.List
 	switch resource := &req.Resources[0]; {
 	case resource.ConfigNames[0] == report.HistoryConfigName: // read below
 	case resource.ResourceName == "" && resource.ConfigNames[0] == report.ConfigName:
-		all = c.newReports()
+		all = c.newReportList()
 	default:
 		one = c.newReport(resource.ResourceName)
 	}
@@ -52,7 +52,7 @@ func (c *Coordinator) serveReport(r *Request, behind []*Request) {
 			one.Complete(activeCtx, c.upstream, reportLoop{c}, &c.lagResults, c.metrics)
 			value = one
 		case all != nil:
-			if !c.fillReports(activeCtx, all) { // the activation has ended
+			if !c.fillReportList(activeCtx, all) { // the activation has ended
 				r.Done(nil, ErrInactive)
 				return
 			}
@@ -93,14 +93,14 @@ func (c *Coordinator) ownerReason(id string) string {
 	return report.OwnerReason(c.state, id, c.groupOwner(id))
 }
 
-// newReports returns a list with everything but the groups.
-func (c *Coordinator) newReports() *report.List {
+// newReportList returns a list with everything but the groups.
+func (c *Coordinator) newReportList() *report.List {
 	return &report.List{ActiveSince: c.activation.startedAt, Elsewhere: c.mayHaveUpstreamGroups(),
 		Groups: []report.GroupSummary{}, Rebalances: c.rebalances.Latest(), Refusals: c.refusals.Latest()}
 }
 
-// fillReports adds the groups to all and reports whether it finished. It must not run on the event loop.
-func (c *Coordinator) fillReports(ctx context.Context, all *report.List) bool {
+// fillReportList adds the groups to all and reports whether it finished. It must not run on the event loop.
+func (c *Coordinator) fillReportList(ctx context.Context, all *report.List) bool {
 	if !all.Fill(ctx, reportLoop{c}, &c.rebalances, &c.refusals, c.metrics) {
 		return false
 	}
@@ -139,30 +139,34 @@ func (c *Coordinator) recordRebalance(r group.Rebalance) {
 		group.Emptied:     "group is now empty",
 		group.Interrupted: "rebalance interrupted by another rebalance",
 	}[r.Outcome]
-	c.traceRebalance(&r).Logger(c.logger).Info(message, "group", r.Group, "generation", r.Generation, "members", r.Members,
+	logger := c.traceRebalance(&r).Logger(c.logger)
+	logger.Info(message, "group", r.Group, "generation", r.Generation, "members", r.Members,
 		"why", r.Explain(), "took", r.Ended.Sub(r.Began).Round(time.Millisecond).String())
 }
 
-// recordRefusal counts, remembers and logs a refusal.
-func (c *Coordinator) recordRefusal(r group.Rejection) {
+// recordRejection counts, remembers and logs a refusal.
+func (c *Coordinator) recordRejection(r group.Rejection) {
 	c.metrics.Refused(string(r.Reason))
 	// Groups claimed upstream are logged elsewhere.
 	if !c.refusals.Add(time.Now(), r) || r.Reason == group.RejectUpstreamMembers {
 		return
 	}
-	fields := []any{"group", r.Group, "client", r.Client, "host", r.Host, "wanted", r.Asked, "err", r.Error, "why", r.Why}
+	fields := []any{
+		"group", r.Group, "client", r.Client, "host", r.Host,
+		"wanted", r.Asked, "err", r.Error, "why", r.Why,
+	}
 	if r.Hint != "" {
 		fields = append(fields, "hint", r.Hint)
 	}
-	c.logger.Warn("client request refused", fields...)
+	c.logger.Warn("client request rejected", fields...)
 }
 
 // reject fails a request and records the refusal. It is for errors that persist until an operator acts.
 func (c *Coordinator) reject(r *Request, code int16, reason group.RejectReason, why, hint string) {
 	if !r.Internal {
-		refusal := group.NewRejection(r.Body, &r.Client, code, reason)
-		refusal.Why, refusal.Hint = why, hint
-		c.recordRefusal(refusal)
+		rejection := group.NewRejection(r.Body, &r.Client, code, reason)
+		rejection.Why, rejection.Hint = why, hint
+		c.recordRejection(rejection)
 	}
 	c.fail(r, code)
 }

@@ -31,8 +31,14 @@ func (c *Coordinator) RelayTo(u Upstream) { c.connectRouter(mirror.None(), u) }
 // connectRouter creates the router and attaches it to the event loop.
 func (c *Coordinator) connectRouter(m *mirror.Mirror, u Upstream) *router.Router {
 	rt := router.New(router.Config{
-		Loop: routerLoop{c}, Lines: c.lines, Mirror: m, Upstream: u, Topics: c.topics, CommitTimeout: c.config.CommitTimeout,
-		Logger: c.logger, Metrics: c.metrics,
+		Loop:          routerLoop{c},
+		Sessions:      c.sessions,
+		Mirror:        m,
+		Upstream:      u,
+		Topics:        c.topics,
+		CommitTimeout: c.config.CommitTimeout,
+		Logger:        c.logger,
+		Metrics:       c.metrics,
 	})
 	c.router, c.producerHooks, c.mirrorView, c.upstream = rt, rt, m, u
 	return rt
@@ -57,7 +63,7 @@ func (c routerLoop) Confirm(now time.Time, r *Request, reply group.Reply) {
 	c.confirmAndReply(now, r, reply)
 }
 func (c routerLoop) Fail(r *Request, code int16) { c.fail(r, code) }
-func (c routerLoop) Refused(r group.Rejection)   { c.recordRefusal(r) }
+func (c routerLoop) Refused(r group.Rejection)   { c.recordRejection(r) }
 
 func (c routerLoop) TurnAway(r *Request, code int16, reason group.RejectReason, why, hint string) {
 	c.reject(r, code, reason, why, hint)

@@ -17,9 +17,9 @@ func TestUnreplicatedConfigIsNotAcknowledged(t *testing.T) {
 		a, b := l.replicas[0], l.replicas[1]
 		altered := newSession(a.c, 1).Submit(altering("g " + sessionConfig + "=50000"))
 		a.mustAppend()
-		altered.Is(t, "parked")
+		altered.Expect(t, "parked")
 		l.failover(b, 0)
-		altered.Is(t, ErrInactive.Error())
+		altered.Expect(t, ErrInactive.Error())
 	})
 }
 
@@ -27,7 +27,7 @@ func TestUnreplicatedConfigIsNotAcknowledged(t *testing.T) {
 func TestAbandonedMigration(t *testing.T) {
 	for home := group.Returning; home <= group.Claiming; home++ {
 		withMirror(t, always, func(w *mirrored) {
-			w.Is(w.Ask(commit("orders", 70), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 70), time.Second), "NONE")
 			w.StopMirror()
 			<-w.MirrorDone
 			w.onLoop(func() {
@@ -35,12 +35,12 @@ func TestAbandonedMigration(t *testing.T) {
 				w.RelayTo(w.Upstream)
 			})
 			if home < group.Vacating {
-				w.Is(w.Ask(streamsBeat(), time.Second), "GROUP_ID_NOT_FOUND")
-				w.Is(w.Ask(fetch(), time.Second), "70")
+				w.ExpectEqual(w.SubmitAndWait(streamsBeat(), time.Second), "GROUP_ID_NOT_FOUND")
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "70")
 				return
 			}
-			w.Is(w.Ask(streamsBeat(), time.Second), "NONE")
-			w.Is(w.Ask(joinOrders(), time.Second), "INCONSISTENT_GROUP_PROTOCOL generation -1")
+			w.ExpectEqual(w.SubmitAndWait(streamsBeat(), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "INCONSISTENT_GROUP_PROTOCOL generation -1")
 		})
 	}
 }
@@ -50,36 +50,36 @@ func TestBrokenInvariantEndsOnlyTheActivation(t *testing.T) {
 		w.onLoop(func() { *w.state = group.State{} })
 		late := newSession(w.Coordinator, 100).Submit(shareBeat())
 		time.Sleep(time.Second)
-		late.Is(t, ErrInactive.Error())
-		w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
-		w.Is(w.Ask(shareBeat(), time.Second), "NONE")
+		late.Expect(t, ErrInactive.Error())
+		w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
+		w.ExpectEqual(w.SubmitAndWait(shareBeat(), time.Second), "NONE")
 	})
 }
 
 // A migration must be recorded first, so it waits for free disk space.
 func TestGroupsDoNotMigrateWhileDiskIsFull(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
-		w.Is(w.Ask(shareBeat(), time.Second), "NONE")
-		w.Upstream.Set(func() { w.Upstream.OtherType = mirror.Occupants{} }) // and its id is free
+		w.ExpectEqual(w.SubmitAndWait(shareBeat(), time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.OtherType = mirror.Occupants{} }) // and its id is free
 		w.Log.DiskFull.Store(true)
 		time.Sleep(diskCheckInterval)
 		written := func() int {
-			w.Log.Mu.Lock()
-			defer w.Log.Mu.Unlock()
+			w.Log.Mutex.Lock()
+			defer w.Log.Mutex.Unlock()
 			return len(w.Log.History)
 		}
 		before := written()
-		w.Is(w.Ask(commit("orders", 7), time.Second), "COORDINATOR_NOT_AVAILABLE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "COORDINATOR_NOT_AVAILABLE")
 		unused := transactional(1, 0, 8)
 		unused.Group = "h"
-		w.Is(w.Ask(unused, time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(unused, time.Second), "NONE")
 		if n := written() - before; n != 0 {
 			t.Errorf("%d records were written", n)
 		}
 		w.Log.DiskFull.Store(false)
 		time.Sleep(diskFullHoldTime + diskCheckInterval)
-		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
-		w.Is(w.Ask(unused, time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(unused, time.Second), "NONE")
 		w.readState(func(s *group.State) {
 			if s.Home("h") != group.Upstream {
 				t.Error("its home is not known")
@@ -96,12 +96,12 @@ func TestRefusedTransactionsDoNotFloodLog(t *testing.T) {
 				w.Transacts(fmt.Sprint("group-", i), group.Client{})
 			}
 		}
-		if n := strings.Count(w.Logged.String(), "cannot be committed in transactions"); n != report.MaxRefusalLogLines {
+		if n := strings.Count(w.LogOutput.String(), "cannot be committed in transactions"); n != report.MaxRefusalLogLines {
 			t.Errorf("the log has %d lines of it", n)
 		}
 		time.Sleep(report.RefusalLogInterval)
 		w.Transacts("another", group.Client{})
-		if len(w.Refusals("another")) != 1 || !strings.Contains(w.Logged.String(), "group=another") {
+		if len(w.Refusals("another")) != 1 || !strings.Contains(w.LogOutput.String(), "group=another") {
 			t.Error("nobody is told why")
 		}
 	})

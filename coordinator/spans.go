@@ -28,8 +28,8 @@ func (c *Coordinator) traceStep(r *Request, now time.Time) {
 	if c.joinSpans == nil || len(c.joinSpans) >= maxJoinGroups {
 		c.joinSpans = map[string][]*tracing.Span{}
 	}
-	if of := c.joinSpans[id]; len(of) < maxJoinLinks {
-		c.joinSpans[id] = append(of, r.Span)
+	if spans := c.joinSpans[id]; len(spans) < maxJoinLinks {
+		c.joinSpans[id] = append(spans, r.Span)
 	}
 }
 
@@ -91,8 +91,8 @@ func (e *entry) endSpan(event replicate.Event) {
 // traceBarrier emits the span of a completed read barrier.
 func (c *Coordinator) traceBarrier(waiters []*parkedReply, began time.Time) {
 	var span *tracing.Span
-	for _, h := range waiters {
-		r := c.calls[h.reply.Call]
+	for _, parked := range waiters {
+		r := c.calls[parked.reply.Call]
 		switch {
 		case r == nil || !r.Span.Traced():
 		case span == nil:

@@ -86,21 +86,28 @@ func (c *Coordinator) fillStarts(ctx context.Context, term uint64, starts []star
 	if err := c.resolveStarts(ctx, starts); err != nil || !mustCommit {
 		return err
 	}
-	return c.changeState(term, func(now time.Time, s *group.State) group.Effects { return c.commitStarts(now, s, starts) })
+	return c.changeState(term, func(now time.Time, s *group.State) group.Effects {
+		return c.commitStarts(now, s, starts)
+	})
 }
 
 // retryResponse makes the affected groups' clients retry. Given no offset, they would fall back to auto.offset.reset.
-func retryResponse(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse, starts []startPartition) kmsg.Response {
+func retryResponse(
+	req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse, starts []startPartition,
+) kmsg.Response {
 	if len(resp.Groups) == 0 {
 		return api.ErrorResponse(req, kerr.CoordinatorLoadInProgress.Code)
 	}
-	waits := map[string]bool{}
+	affected := map[string]bool{}
 	for _, s := range starts {
-		waits[s.group] = true
+		affected[s.group] = true
 	}
 	for i, g := range resp.Groups {
-		if waits[g.Group] {
-			resp.Groups[i] = kmsg.OffsetFetchResponseGroup{Group: g.Group, ErrorCode: kerr.CoordinatorLoadInProgress.Code}
+		if affected[g.Group] {
+			resp.Groups[i] = kmsg.OffsetFetchResponseGroup{
+				Group:     g.Group,
+				ErrorCode: kerr.CoordinatorLoadInProgress.Code,
+			}
 		}
 	}
 	return resp
@@ -198,17 +205,17 @@ func (c *Coordinator) listStarts(ctx context.Context, timestamp int64, starts []
 
 // commitStarts commits the positions of groups that have members. An offset committed in the meantime takes precedence.
 func (c *Coordinator) commitStarts(now time.Time, state *group.State, starts []startPartition) group.Effects {
-	var kept []group.Start
+	var commits []group.Start
 	for i, s := range starts {
 		consumers, subscribed := state.Subscribes(s.group, s.Topic)
 		if *s.offset < 0 || !consumers || !subscribed || c.groupOwner(s.group) != group.Here || c.stateMemoryFull() {
 			continue
 		}
-		kept = append(kept, group.Start{Group: s.group, Topic: s.Topic, Partition: s.Partition, Offset: s.offset})
+		commits = append(commits, group.Start{Group: s.group, Topic: s.Topic, Partition: s.Partition, Offset: s.offset})
 		if i == 0 || starts[i-1].group != s.group || starts[i-1].Topic != s.Topic {
 			c.logger.Info("group has no committed offsets; using the --start position",
 				"group", s.group, "topic", s.Topic, "at", s.rule.Position)
 		}
 	}
-	return state.Start(now, kept, c.topics)
+	return state.Start(now, commits, c.topics)
 }

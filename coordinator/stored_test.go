@@ -12,17 +12,17 @@ func TestCommitIsAnsweredOnceEveryInSyncReplicaStoresIt(t *testing.T) {
 		s := newSession(c, 1)
 		first := s.Submit(commit("orders", 5))
 		h.Replicated(h.MustTake(), 10)
-		first.Is(t, "parked")
+		first.Expect(t, "parked")
 		second := s.Submit(commit("orders", 6)) // the next entry does not wait for replicas to store the previous one
 		h.Replicated(h.MustTake(), 12)
 		h.StoredUpTo(1, 9)
 		h.StoredUpTo(7, 99) // of another term
-		first.Is(t, "parked")
+		first.Expect(t, "parked")
 		h.StoredUpTo(1, 11)
-		first.Is(t, "NONE")
-		second.Is(t, "parked")
+		first.Expect(t, "NONE")
+		second.Expect(t, "parked")
 		h.StoredUpTo(1, 12)
-		second.Is(t, "NONE")
+		second.Expect(t, "NONE")
 	})
 }
 
@@ -31,9 +31,9 @@ func TestReplicasMayStoreEntryBeforeRaftCommits(t *testing.T) {
 		committed := newSession(c, 1).Submit(commit("orders", 5))
 		e := h.MustTake()
 		h.StoredUpTo(1, 10)
-		committed.Is(t, "parked")
+		committed.Expect(t, "parked")
 		h.Replicated(e, 10)
-		committed.Is(t, "NONE")
+		committed.Expect(t, "NONE")
 	})
 }
 
@@ -44,9 +44,9 @@ func TestStoredEntryImpliesEarlierOnesAreStored(t *testing.T) {
 		h.Replicated(h.MustTake(), 10)
 		second := s.Submit(commit("orders", 6))
 		e := h.MustTake()
-		h.Event(replicate.Event{Kind: replicate.Applied, Term: e.Term, Sequence: e.Sequence, Index: 11, Records: e.Records, Stored: true})
-		first.Is(t, "NONE")
-		second.Is(t, "NONE")
+		h.Deliver(replicate.Event{Kind: replicate.Applied, Term: e.Term, Sequence: e.Sequence, Index: 11, Records: e.Records, Stored: true})
+		first.Expect(t, "NONE")
+		second.Expect(t, "NONE")
 	})
 }
 
@@ -54,10 +54,10 @@ func TestReadOnlyReplyWaitsOnlyForRaft(t *testing.T) {
 	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
 		committed, fetched := newSession(c, 1).Submit(commit("orders", 5)), newSession(c, 2).Submit(fetch())
 		e := h.MustTake()
-		fetched.Is(t, "parked")
+		fetched.Expect(t, "parked")
 		h.Replicated(e, 10)
-		fetched.Is(t, "5")
-		committed.Is(t, "parked")
+		fetched.Expect(t, "5")
+		committed.Expect(t, "parked")
 	})
 }
 
@@ -70,11 +70,11 @@ func TestResentCommitWaitsForReplicasToStoreOriginal(t *testing.T) {
 		inFlight := s.Resubmit(commit("orders", 5), 1)
 		h.Replicated(e, 10)
 		storing := s.Resubmit(commit("orders", 5), 1)
-		inFlight.Is(t, "parked")
-		storing.Is(t, "parked")
+		inFlight.Expect(t, "parked")
+		storing.Expect(t, "parked")
 		h.StoredUpTo(1, 10)
-		inFlight.Is(t, "NONE")
-		storing.Is(t, "NONE")
+		inFlight.Expect(t, "NONE")
+		storing.Expect(t, "NONE")
 	})
 }
 
@@ -85,11 +85,11 @@ func TestCommitTimeoutIncludesWaitForReplicas(t *testing.T) {
 		time.Sleep(4 * time.Second)
 		h.Replicated(e, 10)
 		time.Sleep(time.Second - time.Millisecond)
-		committed.Is(t, "parked")
+		committed.Expect(t, "parked")
 		time.Sleep(time.Millisecond)
-		committed.Is(t, "COORDINATOR_NOT_AVAILABLE")
+		committed.Expect(t, "COORDINATOR_NOT_AVAILABLE")
 		h.StoredUpTo(1, 10)
-		committed.Is(t, "COORDINATOR_NOT_AVAILABLE")
+		committed.Expect(t, "COORDINATOR_NOT_AVAILABLE")
 	})
 }
 
@@ -99,12 +99,12 @@ func TestDeactivationRequeuesRequestsWaitingForReplicas(t *testing.T) {
 		s := newSession(c, 1)
 		committed := s.Submit(commit("orders", 5))
 		h.Replicated(h.MustTake(), 10)
-		h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		committed.Is(t, ErrInactive.Error())
-		h.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		h.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		committed.Expect(t, ErrInactive.Error())
+		h.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		h.StoredUpTo(1, 10)
-		s.Resubmit(commit("orders", 5), 1).Is(t, "NONE")
-		s.Submit(fetch()).Is(t, "5")
+		s.Resubmit(commit("orders", 5), 1).Expect(t, "NONE")
+		s.Submit(fetch()).Expect(t, "5")
 		if e, offered := h.Take(); offered {
 			t.Errorf("the resent commit was appended: %d records", len(e.Records))
 		}

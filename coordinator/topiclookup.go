@@ -11,9 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// logRefreshTimeout replaces refreshTimeout for an OffsetFetch if the upstream has no topic IDs, because that lookup
+// noIDRefreshTimeout replaces refreshTimeout for an OffsetFetch if the upstream has no topic IDs, because that lookup
 // takes three requests.
-const logRefreshTimeout = time.Second
+const noIDRefreshTimeout = time.Second
 
 // errSlow means that the upstream did not respond within refreshTimeout.
 var errSlow = errors.New("the upstream is slow")
@@ -38,29 +38,29 @@ func (c *Coordinator) lookUpTopics(r *Request, behind []*Request) bool {
 	}
 	var names []string
 	var ids [][16]byte
-	onlyOld := false
-	if c.catchPanic(func() { names, ids, onlyOld = c.state.UnknownTopics(r.Body, r.Client, topics) }) != nil ||
+	onlyStale := false
+	if c.catchPanic(func() { names, ids, onlyStale = c.state.UnknownTopics(r.Body, r.Client, topics) }) != nil ||
 		len(names)+len(ids) == 0 {
 		return false // after a panic, step will hit it again and handle it
 	}
-	optional, timeout, slowUntil := onlyOld && !r.Internal || unreachable, refreshTimeout, &c.slowUntil
+	optional, timeout, slowUntil := onlyStale && !r.Internal || unreachable, refreshTimeout, &c.slowUntil
 	if isOffsetFetch(r) && slices.ContainsFunc(names, c.lacksID) {
-		timeout, slowUntil = logRefreshTimeout, &c.slowLogsUntil
+		timeout, slowUntil = noIDRefreshTimeout, &c.slowWithoutIDsUntil
 	}
 	if optional && time.Now().Before(*slowUntil) {
 		return false
 	}
-	resume := c.lines.Await(r, behind)
-	answered := func(err error) { resume(func(queue []*Request) { c.handleRefreshed(queue, err, slowUntil) }) }
+	resume := c.sessions.Await(r, behind)
+	finish := func(err error) { resume(func(queue []*Request) { c.handleRefreshed(queue, err, slowUntil) }) }
 	var slow *time.Timer // with cached metadata to fall back on, do not wait long
 	if optional {
-		slow = time.AfterFunc(timeout, func() { answered(errSlow) })
+		slow = time.AfterFunc(timeout, func() { finish(errSlow) })
 	}
 	c.topics.Refresh(names, ids, func(err error) {
 		if slow != nil {
 			slow.Stop()
 		}
-		go answered(err) // this callback may run on the event loop
+		go finish(err) // this callback may run on the event loop
 	})
 	return true
 }

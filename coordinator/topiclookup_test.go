@@ -14,12 +14,12 @@ func TestHangingUpstreamBarelyAffectsClients(t *testing.T) {
 	withMirror(t, mirror.Modes{Other: mirror.Off}, func(w *mirrored) {
 		orders := w.topics.(*onlyOrders)
 		w.topics = &cachedTopics{onlyOrders: orders, id: [16]byte{1}, at: time.Now()}
-		w.Is(w.Ask(commit("orders", 1), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
 		w.topics.(*cachedTopics).hangs = true
 		began := time.Now()
 		for offset := int64(2); offset < 10; offset++ {
-			w.Is(w.Ask(commit("orders", offset), 5*time.Second), "NONE")
-			w.Is(w.Ask(fetch(), 5*time.Second), fmt.Sprint(offset))
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", offset), 5*time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(fetch(), 5*time.Second), fmt.Sprint(offset))
 		}
 		if took := time.Since(began); took > 2*refreshTimeout {
 			t.Errorf("it took %v", took)
@@ -33,10 +33,10 @@ func TestRecreatedTopicIsDetectedBeforeItsOffsets(t *testing.T) {
 		orders := w.topics.(*onlyOrders)
 		w.topics = &cachedTopics{onlyOrders: orders}
 		fetched := fetch() // without a join, as consumers do that choose their partitions
-		w.Is(w.Ask(fetched, time.Second), "-1")
-		w.Is(w.Ask(commit("orders", 20), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(fetched, time.Second), "-1")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 20), time.Second), "NONE")
 		orders.Recreations.Add(1)
-		w.Is(w.Ask(fetched, time.Second), "-1")
+		w.ExpectEqual(w.SubmitAndWait(fetched, time.Second), "-1")
 		w.readState(func(s *group.State) {
 			look, ok := s.Describe("g", w.topics)
 			if look.Decode(); !ok || len(look.Offsets) > 0 {
@@ -44,19 +44,19 @@ func TestRecreatedTopicIsDetectedBeforeItsOffsets(t *testing.T) {
 			}
 		})
 		orders.Recreations.Add(1)
-		w.Is(w.Ask(commit("orders", 1), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.Is(w.Ask(fetched, time.Second), "1")
+		w.ExpectEqual(w.SubmitAndWait(fetched, time.Second), "1")
 
 		goesOn := newSession(w.Coordinator, 200)
 		for range 10 {
-			goesOn.Submit(commit("orders", 2)).Is(t, "NONE")
+			goesOn.Submit(commit("orders", 2)).Expect(t, "NONE")
 			time.Sleep(5 * time.Second)
 		}
 		time.Sleep(5 * time.Second)
 		orders.Recreations.Add(1)
-		goesOn.Submit(commit("orders", 3)).Is(t, "NONE")
+		goesOn.Submit(commit("orders", 3)).Expect(t, "NONE")
 		time.Sleep(time.Minute)
-		w.Is(w.Ask(fetched, time.Second), "3")
+		w.ExpectEqual(w.SubmitAndWait(fetched, time.Second), "3")
 	})
 }

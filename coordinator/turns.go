@@ -89,7 +89,8 @@ func (c *Coordinator) serveListGroups(r *Request, behind []*Request) bool {
 		return false
 	}
 	response := req.ResponseKind().(*kmsg.ListGroupsResponse)
-	c.lines.RunAsync(r, behind, func(ctx context.Context) { c.collectGroups(ctx, response, req, askUpstream) }, func(queue []*Request) {
+	collect := func(ctx context.Context) { c.collectGroups(ctx, response, req, askUpstream) }
+	c.sessions.RunAsync(r, behind, collect, func(queue []*Request) {
 		c.metrics.Add(tracing.GroupRequests, 1)
 		c.confirmAndReply(time.Now(), r, group.Reply{Response: response, ReadBarrier: true})
 		c.resume(queue[1:])
@@ -118,9 +119,13 @@ func (c *Coordinator) collectGroups(activeCtx context.Context, all *kmsg.ListGro
 	}, afterTurn) {
 		return
 	}
-	slices.SortFunc(all.Groups, func(a, b kmsg.ListGroupsResponseGroup) int { return strings.Compare(a.Group, b.Group) })
+	slices.SortFunc(all.Groups, func(a, b kmsg.ListGroupsResponseGroup) int {
+		return strings.Compare(a.Group, b.Group)
+	})
 	// A group recreated during the scan appears twice.
-	all.Groups = slices.CompactFunc(all.Groups, func(a, b kmsg.ListGroupsResponseGroup) bool { return a.Group == b.Group })
+	all.Groups = slices.CompactFunc(all.Groups, func(a, b kmsg.ListGroupsResponseGroup) bool {
+		return a.Group == b.Group
+	})
 	if remote == nil || len(remote.Groups) == 0 {
 		return
 	}
@@ -146,7 +151,7 @@ func (c *Coordinator) serveInPieces(r *Request, behind []*Request) bool {
 	if budget == nil {
 		budget = group.NewResponseBudget()
 	}
-	c.lines.RunAsync(r, behind, func(context.Context) {
+	c.sessions.RunAsync(r, behind, func(context.Context) {
 		limit := maxPieceWeight / 2
 		for from, more := 0, true; more; more = from > 0 {
 			piece := *r

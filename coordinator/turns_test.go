@@ -114,7 +114,7 @@ func TestReadingAllGroupsDoesNotDelayCommits(t *testing.T) {
 				ask(2, "commit", commit("orders", 7))
 				h.Applied(<-h.Offered)
 				if first := <-order; first != "commit" {
-					h.T.Errorf("first comes the answer about %s", first)
+					h.T.Errorf("the first response is about %s", first)
 				}
 				got := slices.DeleteFunc(question.told(<-all), func(id string) bool { return id == "g" })
 				if !slices.Equal(got, ids) {
@@ -135,11 +135,11 @@ func TestReadingAllGroupsEndsWithActivation(t *testing.T) {
 				if name != "report" { // reports need no read barrier
 					synctest.Wait()
 					time.Sleep(time.Second)
-					a.Is(h.T, "parked")
+					a.Expect(h.T, "parked")
 				}
-				h.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+				h.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
 				time.Sleep(time.Second)
-				a.Is(h.T, ErrInactive.Error())
+				a.Expect(h.T, ErrInactive.Error())
 			})
 		})
 	}
@@ -148,7 +148,7 @@ func TestReadingAllGroupsEndsWithActivation(t *testing.T) {
 func TestReportListsFirstGroupsByName(t *testing.T) {
 	withManyGroups(t, 2*lag.MaxReportedGroups+5000, func(c *Coordinator, h *manualLog, ids []string) {
 		all := &report.List{}
-		if !c.fillReports(t.Context(), all) {
+		if !c.fillReportList(t.Context(), all) {
 			h.T.Fatal("it did not come to the end")
 		}
 		if len(all.Groups) != lag.MaxReportedGroups || all.More != len(ids)-lag.MaxReportedGroups || all.Groups[lag.MaxReportedGroups-1].Group != ids[lag.MaxReportedGroups-1] {

@@ -35,7 +35,7 @@ func TestUpstreamOwnedGroupGetsStatus(t *testing.T) {
 		if r := w.Report(); r.Status != "unread" || !strings.Contains(r.Summary, "owned by the upstream cluster") || !strings.Contains(r.StatusWhy, "but it has no members") {
 			t.Errorf("%s: %s %s", r.Summary, r.Status, r.StatusWhy)
 		}
-		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		time.Sleep(20 * time.Second)
 		if groups := w.metrics.Groups().Groups; len(groups) != 0 {
 			t.Errorf("the upstream is down, but the metrics have %+v", groups)

@@ -78,7 +78,7 @@ type entry[Q kmsg.Request, R kmsg.Response] struct {
 	joins       func(Q) (joins, isNew bool)           // see Joins
 	group       func(Q) string                        // the group id, if the request has no list
 	topics      func(Q, cursor) (Topic, cursor, bool) // the next topic, or false at the end
-	shapeError  func(Q, R, int16)                     // adds the request's groups, topics and partitions to an error response
+	shapeError  func(Q, R, int16)                     // adds the request's groups and partitions to an error response
 	codes       func(R, cursor) (*int16, cursor)      // the response's next error code, or nil at the end
 	merge       func(whole, part R)                   // adds a partial response to the whole
 	list        interface {                           // set if the request can list several groups
@@ -174,8 +174,8 @@ func GroupsOf(req kmsg.Request) []string {
 	return slices.Compact(slices.Sorted(slices.Values(ids)))
 }
 
-// EachGroupNeedingOffsets calls each for every group whose local offsets the request needs, possibly with duplicates. Requests from
-// existing members, such as heartbeats, need none.
+// EachGroupNeedingOffsets calls each for every group whose local offsets the request needs, possibly with duplicates.
+// Requests from existing members, such as heartbeats, need none.
 func EachGroupNeedingOffsets(req kmsg.Request, each func(id string)) {
 	r := rowFor(req.Key())
 	if joins, _ := r.joins(req); r.UpstreamOnly() || !r.WritesOffsets && !r.Fetches && !joins {

@@ -25,7 +25,9 @@ var rows = map[int16]*row{
 			for _, t := range q.Topics {
 				rt := kmsg.OffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 				for _, p := range t.Partitions {
-					rt.Partitions = append(rt.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition})
+					rt.Partitions = append(rt.Partitions, kmsg.OffsetCommitResponseTopicPartition{
+						Partition: p.Partition,
+					})
 				}
 				r.Topics = append(r.Topics, rt)
 			}
@@ -62,11 +64,13 @@ var rows = map[int16]*row{
 				if at.outer == len(q.Topics) {
 					return t, at, false
 				}
-				return offsetTopic(q.Group, q.Topics[at.outer].Topic, [16]byte{}, q.Version), cursor{outer: at.outer + 1}, true
+				t = offsetTopic(q.Group, q.Topics[at.outer].Topic, [16]byte{}, q.Version)
+				return t, cursor{outer: at.outer + 1}, true
 			}
 			for ; at.outer < len(q.Groups); at = (cursor{outer: at.outer + 1}) {
 				if g := &q.Groups[at.outer]; at.inner < len(g.Topics) {
-					return offsetTopic(g.Group, g.Topics[at.inner].Topic, g.Topics[at.inner].TopicID, q.Version), cursor{at.outer, at.inner + 1}, true
+					t = offsetTopic(g.Group, g.Topics[at.inner].Topic, g.Topics[at.inner].TopicID, q.Version)
+					return t, cursor{at.outer, at.inner + 1}, true
 				}
 			}
 			return t, at, false
@@ -164,7 +168,9 @@ var rows = map[int16]*row{
 			for _, t := range q.Topics {
 				rt := kmsg.TxnOffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 				for _, p := range t.Partitions {
-					rt.Partitions = append(rt.Partitions, kmsg.TxnOffsetCommitResponseTopicPartition{Partition: p.Partition})
+					rt.Partitions = append(rt.Partitions, kmsg.TxnOffsetCommitResponseTopicPartition{
+						Partition: p.Partition,
+					})
 				}
 				r.Topics = append(r.Topics, rt)
 			}
@@ -182,7 +188,11 @@ var rows = map[int16]*row{
 		Traits: Traits{Strategy: Config},
 		shapeError: func(q *kmsg.DescribeConfigsRequest, r *kmsg.DescribeConfigsResponse, code int16) {
 			for _, c := range q.Resources {
-				r.Resources = append(r.Resources, kmsg.DescribeConfigsResponseResource{ResourceType: c.ResourceType, ResourceName: c.ResourceName, ErrorCode: code})
+				r.Resources = append(r.Resources, kmsg.DescribeConfigsResponseResource{
+					ResourceType: c.ResourceType,
+					ResourceName: c.ResourceName,
+					ErrorCode:    code,
+				})
 			}
 		},
 	}.row(),
@@ -190,7 +200,11 @@ var rows = map[int16]*row{
 		Traits: Traits{Strategy: Config},
 		shapeError: func(q *kmsg.AlterConfigsRequest, r *kmsg.AlterConfigsResponse, code int16) {
 			for _, c := range q.Resources {
-				r.Resources = append(r.Resources, kmsg.AlterConfigsResponseResource{ResourceType: c.ResourceType, ResourceName: c.ResourceName, ErrorCode: code})
+				r.Resources = append(r.Resources, kmsg.AlterConfigsResponseResource{
+					ResourceType: c.ResourceType,
+					ResourceName: c.ResourceName,
+					ErrorCode:    code,
+				})
 			}
 		},
 	}.row(),
@@ -214,7 +228,11 @@ var rows = map[int16]*row{
 		Traits: Traits{Strategy: Config},
 		shapeError: func(q *kmsg.IncrementalAlterConfigsRequest, r *kmsg.IncrementalAlterConfigsResponse, code int16) {
 			for _, c := range q.Resources {
-				r.Resources = append(r.Resources, kmsg.IncrementalAlterConfigsResponseResource{ResourceType: c.ResourceType, ResourceName: c.ResourceName, ErrorCode: code})
+				r.Resources = append(r.Resources, kmsg.IncrementalAlterConfigsResponseResource{
+					ResourceType: c.ResourceType,
+					ResourceName: c.ResourceName,
+					ErrorCode:    code,
+				})
 			}
 		},
 	}.row(),
@@ -246,7 +264,8 @@ var rows = map[int16]*row{
 			if q.MemberEpoch != 0 || at.outer == len(q.SubscribedTopicNames) {
 				return t, at, false
 			}
-			return offsetTopic(q.Group, q.SubscribedTopicNames[at.outer], [16]byte{}, 0), cursor{outer: at.outer + 1}, true
+			t = offsetTopic(q.Group, q.SubscribedTopicNames[at.outer], [16]byte{}, 0)
+			return t, cursor{outer: at.outer + 1}, true
 		},
 		codes: func(r *kmsg.ConsumerGroupHeartbeatResponse, at cursor) (*int16, cursor) {
 			return singleCode(&r.ErrorCode, at)

@@ -16,8 +16,8 @@ func HashClusterID(id string) uint32 {
 	return max(hash, 1)
 }
 
-// TopicSnapshot is what the upstream cluster reported about a topic at one moment. It tells the topic from an earlier
-// one of the same name. It is shared and never changed.
+// TopicSnapshot is what the upstream cluster reported about a topic at one moment. It distinguishes the topic from an
+// earlier one of the same name. It is shared and immutable.
 type TopicSnapshot struct {
 	Cluster uint32   // a hash of the cluster id; 0 if unknown
 	ID      [16]byte // zero if the upstream has no topic ids

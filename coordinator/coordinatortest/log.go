@@ -22,7 +22,7 @@ type Log struct {
 	FailAppends  atomic.Bool // a Sidecar fails every entry
 	events       chan replicate.Event
 
-	Mu             sync.Mutex         // guards the fields below
+	Mutex          sync.Mutex         // guards the fields below
 	History        []replicate.Record // returned by Read
 	DiscardHistory bool               // keeps History empty
 	resigned       []uint64
@@ -45,15 +45,15 @@ func (l *Log) Full() bool { return l.DiskFull.Load() }
 
 // Resign records the term.
 func (l *Log) Resign(term uint64) {
-	l.Mu.Lock()
-	defer l.Mu.Unlock()
+	l.Mutex.Lock()
+	defer l.Mutex.Unlock()
 	l.resigned = append(l.resigned, term)
 }
 
 // Resignations returns the terms resigned from so far.
 func (l *Log) Resignations() []uint64 {
-	l.Mu.Lock()
-	defer l.Mu.Unlock()
+	l.Mutex.Lock()
+	defer l.Mutex.Unlock()
 	return l.resigned
 }
 
@@ -69,8 +69,8 @@ func (l *Log) Latest(yield func(replicate.Record) error) error {
 
 // Read yields History.
 func (l *Log) Read(_ int32, _ int64, f func(replicate.StoredRecord) bool) error {
-	l.Mu.Lock()
-	defer l.Mu.Unlock()
+	l.Mutex.Lock()
+	defer l.Mutex.Unlock()
 	for _, r := range l.History {
 		f(replicate.StoredRecord{Record: r})
 	}
@@ -79,8 +79,8 @@ func (l *Log) Read(_ int32, _ int64, f func(replicate.StoredRecord) bool) error 
 
 // addToHistory adds records to those that Read returns.
 func (l *Log) addToHistory(records []replicate.Record) {
-	l.Mu.Lock()
-	defer l.Mu.Unlock()
+	l.Mutex.Lock()
+	defer l.Mutex.Unlock()
 	if !l.DiscardHistory {
 		l.History = append(l.History, records...)
 	}
@@ -92,8 +92,8 @@ func (l *Log) ReadBarrier(_ uint64, done func(error)) {
 		done(nil)
 		return
 	}
-	l.Mu.Lock()
-	defer l.Mu.Unlock()
+	l.Mutex.Lock()
+	defer l.Mutex.Unlock()
 	l.barriers = append(l.barriers, done)
 }
 
@@ -119,15 +119,21 @@ func (l *Log) MustTake() replicate.Entry {
 	return e
 }
 
-// Event delivers e and waits until it has been handled.
-func (l *Log) Event(e replicate.Event) {
+// Deliver delivers e and waits until it has been handled.
+func (l *Log) Deliver(e replicate.Event) {
 	l.events <- e
 	synctest.Wait()
 }
 
 // Applied reports an entry as committed and stored.
 func (l *Log) Applied(e replicate.Entry) {
-	l.Event(replicate.Event{Kind: replicate.Applied, Term: e.Term, Sequence: e.Sequence, Records: e.Records, Stored: true})
+	l.Deliver(replicate.Event{
+		Kind:     replicate.Applied,
+		Term:     e.Term,
+		Sequence: e.Sequence,
+		Records:  e.Records,
+		Stored:   true,
+	})
 }
 
 // FinishBarrier completes the oldest pending read barrier.
@@ -137,9 +143,9 @@ func (l *Log) FinishBarrier(err error) {
 	if len(done) == 0 {
 		l.T.Fatal("no read barrier is pending")
 	}
-	l.Mu.Lock()
+	l.Mutex.Lock()
 	l.barriers = l.barriers[1:]
-	l.Mu.Unlock()
+	l.Mutex.Unlock()
 	done[0](err)
 	synctest.Wait()
 }
@@ -147,8 +153,8 @@ func (l *Log) FinishBarrier(err error) {
 // PendingBarriers returns the read barriers that have started but not completed.
 func (l *Log) PendingBarriers() []func(error) {
 	synctest.Wait()
-	l.Mu.Lock()
-	defer l.Mu.Unlock()
+	l.Mutex.Lock()
+	defer l.Mutex.Unlock()
 	return l.barriers
 }
 
@@ -162,12 +168,18 @@ func (l *Log) ExpectNoBarrier() {
 
 // Replicated reports an entry as committed by raft, but not yet stored by every in-sync replica.
 func (l *Log) Replicated(e replicate.Entry, index uint64) {
-	l.Event(replicate.Event{Kind: replicate.Applied, Term: e.Term, Sequence: e.Sequence, Index: index, Records: e.Records})
+	l.Deliver(replicate.Event{
+		Kind:     replicate.Applied,
+		Term:     e.Term,
+		Sequence: e.Sequence,
+		Index:    index,
+		Records:  e.Records,
+	})
 }
 
 // StoredUpTo reports that every in-sync replica has stored the entries up to index.
 func (l *Log) StoredUpTo(term, index uint64) {
-	l.Event(replicate.Event{Kind: replicate.Stored, Term: term, Index: index})
+	l.Deliver(replicate.Event{Kind: replicate.Stored, Term: term, Index: index})
 }
 
 // replicateAll applies every offered entry until ctx is canceled, or fails it while FailAppends is set.

@@ -70,7 +70,8 @@ func AlterConfigs(resources ...string) *kmsg.IncrementalAlterConfigsRequest {
 // ConsumerHeartbeat is a heartbeat with all fields, as clients send it when they join and after an error.
 func ConsumerHeartbeat(member string, epoch int32, owned ...int32) *kmsg.ConsumerGroupHeartbeatRequest {
 	req := ShortHeartbeat(member, epoch)
-	req.RebalanceTimeoutMillis, req.SubscribedTopicNames, req.Topics = 20_000, []string{"orders"}, OwnedPartitions(owned)
+	req.RebalanceTimeoutMillis, req.SubscribedTopicNames = 20_000, []string{"orders"}
+	req.Topics = OwnedPartitions(owned)
 	return req
 }
 
@@ -113,8 +114,12 @@ func StreamsHeartbeat() *kmsg.StreamsGroupHeartbeatRequest {
 // JoinOrders returns the JoinGroup request of a new member that subscribes to orders.
 func JoinOrders() *kmsg.JoinGroupRequest {
 	join := kmsg.NewPtrJoinGroupRequest()
-	join.Group, join.ProtocolType, join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = "g", "consumer", 1800000, 10000
-	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: (&kmsg.ConsumerMemberMetadata{Topics: []string{"orders"}}).AppendTo(nil)}}
+	join.Group, join.ProtocolType = "g", "consumer"
+	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 1800000, 10000
+	join.Protocols = []kmsg.JoinGroupRequestProtocol{{
+		Name:     "range",
+		Metadata: (&kmsg.ConsumerMemberMetadata{Topics: []string{"orders"}}).AppendTo(nil),
+	}}
 	return join
 }
 
@@ -133,7 +138,11 @@ func CommitWide(id string, partitions int, offset int64) kmsg.Request {
 // TxnCommit returns a transactional non-member commit for partition 0 of orders.
 func TxnCommit(producer int64, epoch int16, offset int64) *kmsg.TxnOffsetCommitRequest {
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
-	req.Version, req.Group, req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Generation = 3, "g", "copier", producer, epoch, -1
-	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "orders", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}}}}
+	req.Version, req.Group, req.Generation = 3, "g", -1
+	req.TransactionalID, req.ProducerID, req.ProducerEpoch = "copier", producer, epoch
+	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{
+		Topic:      "orders",
+		Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}},
+	}}
 	return req
 }

@@ -18,33 +18,33 @@ import (
 
 // Result holds the arguments of Done. Until Done is called, the request is parked.
 type Result struct {
-	Mu       sync.Mutex
+	Mutex    sync.Mutex
 	Response kmsg.Response
 	Err      error
 	Calls    int
 }
 
 // Done records the outcome of the request.
-func (a *Result) Done(response kmsg.Response, err error) {
-	a.Mu.Lock()
-	defer a.Mu.Unlock()
-	a.Response, a.Err = response, err
-	a.Calls++
+func (res *Result) Done(response kmsg.Response, err error) {
+	res.Mutex.Lock()
+	defer res.Mutex.Unlock()
+	res.Response, res.Err = response, err
+	res.Calls++
 }
 
 // String summarizes the outcome: "parked", an error name, or the fetched offset.
-func (a *Result) String() string {
-	a.Mu.Lock()
-	defer a.Mu.Unlock()
+func (res *Result) String() string {
+	res.Mutex.Lock()
+	defer res.Mutex.Unlock()
 	switch {
-	case a.Calls == 0:
+	case res.Calls == 0:
 		return "parked"
-	case a.Calls > 1:
-		return fmt.Sprintf("answered %d times", a.Calls)
-	case a.Err != nil:
-		return a.Err.Error()
+	case res.Calls > 1:
+		return fmt.Sprintf("answered %d times", res.Calls)
+	case res.Err != nil:
+		return res.Err.Error()
 	}
-	switch r := a.Response.(type) {
+	switch r := res.Response.(type) {
 	case *kmsg.OffsetCommitResponse:
 		return ErrorName(r.Topics[0].Partitions[0].ErrorCode)
 	case *kmsg.TxnOffsetCommitResponse:
@@ -72,7 +72,7 @@ func (a *Result) String() string {
 	case *kmsg.DeleteGroupsResponse:
 		return ErrorName(r.Groups[0].ErrorCode)
 	}
-	return fmt.Sprintf("%T", a.Response)
+	return fmt.Sprintf("%T", res.Response)
 }
 
 // ErrorName returns the name of a Kafka error code, or "NONE".
@@ -83,11 +83,11 @@ func ErrorName(code int16) string {
 	return "NONE"
 }
 
-// Is waits until all goroutines are blocked and then checks the result of String.
-func (a *Result) Is(t *testing.T, want string) {
+// Expect waits until all goroutines are blocked and then checks the result of String.
+func (res *Result) Expect(t *testing.T, want string) {
 	t.Helper()
 	synctest.Wait()
-	if got := a.String(); got != want {
+	if got := res.String(); got != want {
 		t.Errorf("the response is %q, want %q", got, want)
 	}
 }
@@ -120,44 +120,44 @@ func (s *Session) Submit(body kmsg.Request) *Result {
 
 // Resubmit submits a request with the given ordinal.
 func (s *Session) Resubmit(body kmsg.Request, ordinal uint64) *Result {
-	a := &Result{}
+	res := &Result{}
 	client := s.Client
 	client.Ordinal = ordinal
-	s.Coordinator.Submit(&queue.Request{Body: body, Client: client, Term: s.Coordinator.Term(), Done: a.Done})
-	return a
+	s.Coordinator.Submit(&queue.Request{Body: body, Client: client, Term: s.Coordinator.Term(), Done: res.Done})
+	return res
 }
 
 // PartitionsIn returns the partitions of an assignment.
-func PartitionsIn(a *kmsg.ConsumerGroupHeartbeatResponseAssignment) (all []int32) {
-	for _, t := range a.Topics {
+func PartitionsIn(res *kmsg.ConsumerGroupHeartbeatResponseAssignment) (all []int32) {
+	for _, t := range res.Topics {
 		all = append(all, t.Partitions...)
 	}
 	return all
 }
 
 // Parked reports whether the request is still waiting.
-func (a *Result) Parked() bool {
-	a.Mu.Lock()
-	defer a.Mu.Unlock()
-	return a.Response == nil && a.Err == nil
+func (res *Result) Parked() bool {
+	res.Mutex.Lock()
+	defer res.Mutex.Unlock()
+	return res.Response == nil && res.Err == nil
 }
 
-// Sent is a request and its response.
-type Sent struct {
+// SentRequest is a request and its response.
+type SentRequest struct {
 	*Result
 	body    kmsg.Request
 	ordinal uint64
 }
 
 // Send is like Submit, but keeps the request for Resend.
-func (s *Session) Send(body kmsg.Request) *Sent {
-	a := s.Submit(body)
-	return &Sent{a, body, s.Ordinal}
+func (s *Session) Send(body kmsg.Request) *SentRequest {
+	res := s.Submit(body)
+	return &SentRequest{res, body, s.Ordinal}
 }
 
 // Resend resends a request to the session's current coordinator.
-func (s *Session) Resend(r *Sent) *Sent {
-	return &Sent{s.Resubmit(r.body, r.ordinal), r.body, r.ordinal}
+func (s *Session) Resend(r *SentRequest) *SentRequest {
+	return &SentRequest{s.Resubmit(r.body, r.ordinal), r.body, r.ordinal}
 }
 
 // Report requests the report on a group, waits for up to six seconds, and decodes it into r.
@@ -168,16 +168,16 @@ func (s *Session) Report(t *testing.T, id string, r any) {
 	req.Resources = []kmsg.DescribeConfigsRequestResource{
 		{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: id, ConfigNames: []string{report.ConfigName}},
 	}
-	a := s.Submit(req)
+	res := s.Submit(req)
 	for range 60 {
-		if synctest.Wait(); a.String() != "parked" {
+		if synctest.Wait(); res.String() != "parked" {
 			break
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	described, ok := a.Response.(*kmsg.DescribeConfigsResponse)
+	described, ok := res.Response.(*kmsg.DescribeConfigsResponse)
 	if !ok {
-		t.Fatalf("no report: %s", a)
+		t.Fatalf("no report: %s", res)
 	}
 	if err := json.Unmarshal([]byte(*described.Resources[0].Configs[0].Value), r); err != nil {
 		t.Fatal(err)

@@ -40,13 +40,13 @@ func GroupConfig() group.Config {
 
 // Sidecar runs a coordinator and its mirror against an Upstream, on a log that replicates every entry immediately.
 type Sidecar struct {
-	T        *testing.T
-	Log      *Log
-	Topics   *Topics
-	Upstream *Upstream
-	Metrics  *tracing.Metrics
-	Logger   *slog.Logger
-	Logged   bytes.Buffer // the output of Logger
+	T         *testing.T
+	Log       *Log
+	Topics    *Topics
+	Upstream  *Upstream
+	Metrics   *tracing.Metrics
+	Logger    *slog.Logger
+	LogOutput bytes.Buffer // the output of Logger
 
 	Mirror      *mirror.Mirror
 	StopMirror  context.CancelFunc
@@ -65,7 +65,7 @@ type Sidecar struct {
 // NewSidecar returns the fakes from which the caller creates a coordinator and a mirror for RunTest.
 func NewSidecar(t *testing.T) *Sidecar {
 	s := &Sidecar{T: t, Log: NewLog(t), Topics: &Topics{}, Upstream: newUpstream(), Metrics: new(tracing.Metrics)}
-	s.Logger = slog.New(slog.NewTextHandler(&s.Logged, nil))
+	s.Logger = slog.New(slog.NewTextHandler(&s.LogOutput, nil))
 	s.UpstreamID.Store(new("one"))
 	return s
 }
@@ -93,8 +93,8 @@ func (s *Sidecar) RunTest(c Coordinator, m *mirror.Mirror, test func()) {
 	all.Go(func() { _ = c.Run(ctx) })
 	all.Go(func() { m.Run(mirroring); close(s.MirrorDone) })
 	all.Go(func() { s.Log.replicateAll(ctx) })
-	s.Log.Event(replicate.Event{Kind: replicate.Reset})
-	s.Log.Event(replicate.Event{Kind: replicate.Active, Term: 1})
+	s.Log.Deliver(replicate.Event{Kind: replicate.Reset})
+	s.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 1})
 	test()
 	s.StopMirror()
 	<-s.MirrorDone
@@ -108,8 +108,8 @@ func (s *Sidecar) Session(id byte) *Session { return NewSession(s.coordinator, i
 
 // UseWideTopics makes every topic exist with the given number of partitions, both upstream and in the cache.
 func (s *Sidecar) UseWideTopics(partitions int32) {
-	s.Topics.wide.Store(partitions)
-	s.Upstream.Set(func() { s.Upstream.Topics = s.Topics })
+	s.Topics.partitionsPerTopic.Store(partitions)
+	s.Upstream.WithLock(func() { s.Upstream.Topics = s.Topics })
 }
 
 // Restart stops the sidecar gracefully, calls between, and starts it again with its data.
@@ -118,7 +118,7 @@ func (s *Sidecar) Restart(between func()) {
 	s.StopMirror()
 	<-s.MirrorDone
 	term := s.coordinator.Term()
-	s.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: term})
+	s.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: term})
 	between()
 	ctx, stop := context.WithCancel(s.T.Context())
 	ended := make(chan struct{})
@@ -127,11 +127,11 @@ func (s *Sidecar) Restart(between func()) {
 		s.Mirror.Run(ctx)
 		close(ended)
 	}()
-	s.Log.Event(replicate.Event{Kind: replicate.Active, Term: term + 1})
+	s.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: term + 1})
 }
 
-// Ask submits a request in a new session, waits for up to d, and returns the result of [Result.String].
-func (s *Sidecar) Ask(req kmsg.Request, d time.Duration) string {
+// SubmitAndWait submits a request in a new session, waits for up to d, and returns the result of [Result.String].
+func (s *Sidecar) SubmitAndWait(req kmsg.Request, d time.Duration) string {
 	s.T.Helper()
 	s.LastSession++
 	a := s.Session(s.LastSession).Submit(req)
@@ -142,16 +142,16 @@ func (s *Sidecar) Ask(req kmsg.Request, d time.Duration) string {
 	return a.String()
 }
 
-// Is checks that got equals want.
-func (s *Sidecar) Is(got, want string) {
+// ExpectEqual checks that got equals want.
+func (s *Sidecar) ExpectEqual(got, want string) {
 	s.T.Helper()
 	if got != want {
 		s.T.Errorf("got %q, want %q", got, want)
 	}
 }
 
-// UpstreamHas checks the upstream offset for partition 0 of orders.
-func (s *Sidecar) UpstreamHas(want int64) {
+// ExpectUpstreamOffset checks the upstream offset for partition 0 of orders.
+func (s *Sidecar) ExpectUpstreamOffset(want int64) {
 	s.T.Helper()
 	if got := s.Upstream.Offset(s.T); got != want {
 		s.T.Errorf("the upstream offset is %d, want %d", got, want)
@@ -161,30 +161,34 @@ func (s *Sidecar) UpstreamHas(want int64) {
 // Failover starts a new activation and gives it time to compare its offsets with the upstream.
 func (s *Sidecar) Failover() {
 	term := s.coordinator.Term()
-	s.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: term})
-	s.Log.Event(replicate.Event{Kind: replicate.Active, Term: term + 1})
+	s.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: term})
+	s.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: term + 1})
 	time.Sleep(10 * time.Second)
 }
 
 // Crash kills all sidecars, waits for down, calls between, and restarts them with their data.
 func (s *Sidecar) Crash(down time.Duration, between func()) {
 	term := s.coordinator.Term()
-	s.Upstream.Set(func() { s.Upstream.Down = true })
-	s.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: term})
+	s.Upstream.WithLock(func() { s.Upstream.Down = true })
+	s.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: term})
 	time.Sleep(down)
-	s.Upstream.Set(func() { s.Upstream.Down = false })
+	s.Upstream.WithLock(func() { s.Upstream.Down = false })
 	between()
 	s.Mirror.Guarded(time.Time{})
-	s.Log.Event(replicate.Event{Kind: replicate.Active, Term: term + 1})
+	s.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: term + 1})
 }
 
 // BeginTransaction starts an upstream transaction with a pending offset for group g. Calling end commits it.
 func (s *Sidecar) BeginTransaction() (end func(offset int64)) {
-	s.Upstream.Set(func() { s.Upstream.Pending = map[int32]bool{0: true} })
+	s.Upstream.WithLock(func() { s.Upstream.Pending = map[int32]bool{0: true} })
 	return func(offset int64) {
-		s.Upstream.Set(func() {
+		s.Upstream.WithLock(func() {
 			s.Upstream.Pending = nil
-			s.Upstream.Collect(s.Upstream.State.TakeOver(time.Now(), "g", "", []group.ImportedOffset{{Topic: "orders", Offset: offset, LeaderEpoch: -1}}))
+			s.Upstream.Collect(s.Upstream.State.TakeOver(time.Now(), "g", "", []group.ImportedOffset{{
+				Topic:       "orders",
+				Offset:      offset,
+				LeaderEpoch: -1,
+			}}))
 		})
 	}
 }
@@ -197,8 +201,8 @@ func (s *Sidecar) FetchStable() string {
 	s.LastSession++
 	a := s.Session(s.LastSession).Submit(f)
 	time.Sleep(6 * time.Second)
-	a.Mu.Lock()
-	defer a.Mu.Unlock()
+	a.Mutex.Lock()
+	defer a.Mutex.Unlock()
 	p := a.Response.(*kmsg.OffsetFetchResponse).Groups[0].Topics[0].Partitions[0]
 	if p.ErrorCode != 0 {
 		return ErrorName(p.ErrorCode)

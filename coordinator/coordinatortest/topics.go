@@ -7,25 +7,25 @@ import (
 
 // Topics is the metadata cache of an upstream cluster with one topic, "orders", of three partitions.
 type Topics struct {
-	Late        map[string]bool        // further topics that exist
-	OnRefresh   func(done func(error)) // nil completes immediately
-	Recreations atomic.Int32           // how many times orders was recreated
-	Deleted     atomic.Bool            // orders is deleted
-	wide        atomic.Int32           // if not 0, every topic exists, with this many partitions
+	ExtraTopics        map[string]bool        // further topics that exist
+	OnRefresh          func(done func(error)) // nil completes immediately
+	Recreations        atomic.Int32           // how many times orders was recreated
+	Deleted            atomic.Bool            // orders is deleted
+	partitionsPerTopic atomic.Int32           // if not 0, every topic exists, with this many partitions
 }
 
 func (t *Topics) Topic(name string) ([16]byte, int32, bool) {
-	if n := t.wide.Load(); n > 0 {
+	if n := t.partitionsPerTopic.Load(); n > 0 {
 		return [16]byte{15: 1}, n, true
 	}
-	if name == "orders" && !t.Deleted.Load() || t.Late[name] {
+	if name == "orders" && !t.Deleted.Load() || t.ExtraTopics[name] {
 		return [16]byte{1, byte(t.Recreations.Load())}, 3, true
 	}
 	return [16]byte{}, 0, false
 }
 
 func (t *Topics) TopicName([16]byte) (string, bool) {
-	if t.wide.Load() > 0 {
+	if t.partitionsPerTopic.Load() > 0 {
 		return "orders", true
 	}
 	return "", false

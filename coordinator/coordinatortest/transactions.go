@@ -30,13 +30,17 @@ func (x *Transactions) describe(req kmsg.Request) (kmsg.Response, error) {
 }
 
 type txnWrite struct {
-	offset int64
-	at     int
-	plain  bool
+	offset           int64
+	sequence         int
+	nonTransactional bool
 }
 
 func newTransactions() *Transactions {
-	return &Transactions{Epochs: map[int64]int16{}, pending: map[int64]map[int32]txnWrite{}, newest: map[int32]txnWrite{}}
+	return &Transactions{
+		Epochs:  map[int64]int16{},
+		pending: map[int64]map[int32]txnWrite{},
+		newest:  map[int32]txnWrite{},
+	}
 }
 
 // Begin aborts the producer's open transaction and returns its new epoch.
@@ -52,7 +56,7 @@ func (x *Transactions) End(producer int64, epoch int16, commit bool) (ended bool
 		return false
 	}
 	for p, w := range x.pending[producer] {
-		if commit && w.at > x.newest[p].at {
+		if commit && w.sequence > x.newest[p].sequence {
 			x.newest[p] = w
 		}
 	}
@@ -70,7 +74,7 @@ func (x *Transactions) commit(req *kmsg.TxnOffsetCommitRequest) (code int16) {
 	}
 	x.writes++
 	for _, p := range req.Topics[0].Partitions {
-		x.pending[req.ProducerID][p.Partition] = txnWrite{offset: p.Offset, at: x.writes}
+		x.pending[req.ProducerID][p.Partition] = txnWrite{offset: p.Offset, sequence: x.writes}
 	}
 	return 0
 }
@@ -81,7 +85,7 @@ func (x *Transactions) recordCommit(resp *kmsg.OffsetCommitResponse) {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			if p.ErrorCode == 0 {
-				x.newest[p.Partition] = txnWrite{at: x.writes, plain: true}
+				x.newest[p.Partition] = txnWrite{sequence: x.writes, nonTransactional: true}
 			}
 		}
 	}
@@ -94,7 +98,7 @@ func (x *Transactions) applyToFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Off
 	}
 	at := slices.IndexFunc(resp.Topics, func(t kmsg.OffsetFetchResponseTopic) bool { return t.Topic == "orders" })
 	for p, w := range x.newest {
-		if w.plain {
+		if w.nonTransactional {
 			continue
 		}
 		if at < 0 {
@@ -104,12 +108,18 @@ func (x *Transactions) applyToFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Off
 			at, resp.Topics = len(resp.Topics), append(resp.Topics, kmsg.OffsetFetchResponseTopic{Topic: "orders"})
 		}
 		t := &resp.Topics[at]
-		i := slices.IndexFunc(t.Partitions, func(is kmsg.OffsetFetchResponseTopicPartition) bool { return is.Partition == p })
+		i := slices.IndexFunc(t.Partitions, func(candidate kmsg.OffsetFetchResponseTopicPartition) bool {
+			return candidate.Partition == p
+		})
 		if i < 0 {
 			if req.Topics != nil {
 				continue
 			}
-			i, t.Partitions = len(t.Partitions), append(t.Partitions, kmsg.OffsetFetchResponseTopicPartition{Partition: p, LeaderEpoch: -1, Metadata: new(string)})
+			i, t.Partitions = len(t.Partitions), append(t.Partitions, kmsg.OffsetFetchResponseTopicPartition{
+				Partition:   p,
+				LeaderEpoch: -1,
+				Metadata:    new(string),
+			})
 		}
 		t.Partitions[i].Offset = w.offset
 	}
@@ -119,7 +129,7 @@ func (x *Transactions) applyToFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Off
 	for i := range resp.Topics[at].Partitions {
 		p := &resp.Topics[at].Partitions[i]
 		for _, pending := range x.pending {
-			if _, is := pending[p.Partition]; is {
+			if _, candidate := pending[p.Partition]; candidate {
 				p.Offset, p.ErrorCode = -1, kerr.UnstableOffsetCommit.Code
 			}
 		}

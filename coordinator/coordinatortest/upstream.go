@@ -20,7 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Upstream is a fake upstream cluster whose group coordinator is a [group.State]. Access its fields within Set.
+// Upstream is a fake upstream cluster whose group coordinator is a [group.State]. Access its fields within WithLock.
 type Upstream struct {
 	mu    sync.Mutex
 	calls uint64
@@ -44,10 +44,10 @@ type Upstream struct {
 	DropJoins      int                      // this many JoinGroup requests for g lose their connection
 	LoseResponse   string                   // requests that are executed, but whose response is lost
 	MaxMetadata    int                      // limit on the metadata bytes in one commit; 0 for none
-	Fail           map[string]int16         // group-level error codes
+	ErrorCodes     map[string]int16         // group-level error codes
 	RequestDelay   map[string]time.Duration // time before a request arrives
 
-	Rule          func(kmsg.Request) (code int16)  // returns a group-level error code, or 0
+	ErrorFor      func(kmsg.Request) (code int16)  // returns a group-level error code, or 0
 	Hangs         func(kmsg.Request) bool          // selects requests that time out
 	ResponseDelay func(kmsg.Request) time.Duration // time before the response arrives
 	// DescribeError may override the error code for describing a consumer, share or streams group. If it is nil and g
@@ -59,7 +59,14 @@ func newUpstream() *Upstream {
 	state := group.NewState(group.DefaultConfig())
 	state.SetCatalog(Catalog{})
 	state.Activate(time.Now(), 1)
-	return &Upstream{State: state, done: map[uint64]kmsg.Response{}, Fail: map[string]int16{}, Requests: map[string]int{}, Txns: newTransactions(), Topics: anyTopic{}}
+	return &Upstream{
+		State:      state,
+		done:       map[uint64]kmsg.Response{},
+		ErrorCodes: map[string]int16{},
+		Requests:   map[string]int{},
+		Txns:       newTransactions(),
+		Topics:     anyTopic{},
+	}
 }
 
 // ErrDown is the error for an unreachable upstream.
@@ -67,7 +74,14 @@ var ErrDown = errors.New("connection refused")
 
 // clientVersions are the versions that the upstream's client uses.
 var clientVersions = map[string]int16{
-	"JoinGroup": 7, "SyncGroup": 5, "Heartbeat": 4, "LeaveGroup": 4, "OffsetCommit": 8, "OffsetFetch": 7, "DescribeGroups": 5, "DeleteGroups": 2,
+	"JoinGroup":      7,
+	"SyncGroup":      5,
+	"Heartbeat":      4,
+	"LeaveGroup":     4,
+	"OffsetCommit":   8,
+	"OffsetFetch":    7,
+	"DescribeGroups": 5,
+	"DeleteGroups":   2,
 }
 
 // Request executes one of the sidecar's own requests.
@@ -77,13 +91,13 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 	}
 	name := kmsg.NameForKey(req.Key())
 	var slow time.Duration
-	u.Set(func() { slow = u.RequestDelay[name] })
+	u.WithLock(func() { slow = u.RequestDelay[name] })
 	if slow > 0 && !sleep(ctx, slow) {
 		return nil, ctx.Err()
 	}
 	var hangs func(kmsg.Request) bool
 	var delay func(kmsg.Request) time.Duration
-	u.Set(func() { hangs, delay = u.Hangs, u.ResponseDelay })
+	u.WithLock(func() { hangs, delay = u.Hangs, u.ResponseDelay })
 	if delay != nil {
 		defer func() { time.Sleep(delay(req)) }()
 	}
@@ -128,7 +142,7 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 		u.DropJoins--
 		return nil, io.ErrUnexpectedEOF
 	}
-	if code := u.Fail[name]; code != 0 {
+	if code := u.ErrorCodes[name]; code != 0 {
 		return api.ErrorResponse(req, code), nil
 	}
 	if c, ok := req.(*kmsg.OffsetCommitRequest); ok && u.MaxMetadata > 0 {
@@ -142,11 +156,12 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 			return api.ErrorResponse(req, kerr.InvalidCommitOffsetSize.Code), nil
 		}
 	}
-	if u.Rule != nil && u.Rule(req) != 0 {
-		return api.ErrorResponse(req, u.Rule(req)), nil
+	if u.ErrorFor != nil && u.ErrorFor(req) != 0 {
+		return api.ErrorResponse(req, u.ErrorFor(req)), nil
 	}
 	response, err := u.step(ctx, group.Input{Request: req, NewID: uuid.NewString()})
-	if c, ok := req.(*kmsg.OffsetCommitRequest); ok && c.Group == "g" && err == nil { // a transaction does not undo later commits
+	// A transaction does not undo later commits.
+	if c, ok := req.(*kmsg.OffsetCommitRequest); ok && c.Group == "g" && err == nil {
 		for _, t := range response.(*kmsg.OffsetCommitResponse).Topics {
 			for _, p := range t.Partitions {
 				if p.ErrorCode == 0 {
@@ -183,7 +198,9 @@ func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
 		if u.OtherType.Type == mirror.NoGroup || r.Groups[0] != "g" {
 			return nil, nil
 		}
-		return &kmsg.DescribeGroupsResponse{Groups: []kmsg.DescribeGroupsResponseGroup{{Group: "g", State: "Dead"}}}, nil
+		return &kmsg.DescribeGroupsResponse{
+			Groups: []kmsg.DescribeGroupsResponseGroup{{Group: "g", State: "Dead"}},
+		}, nil
 	case *kmsg.ConsumerGroupDescribeRequest:
 		if u.KIP848 {
 			return nil, nil
@@ -216,16 +233,20 @@ func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
 		}
 		return &kmsg.ConsumerGroupDescribeResponse{Groups: []kmsg.ConsumerGroupDescribeResponseGroup{g}}, nil
 	case mirror.ShareGroup:
-		return &kmsg.ShareGroupDescribeResponse{Groups: []kmsg.ShareGroupDescribeResponseGroup{{GroupID: id, ErrorCode: code}}}, nil
+		return &kmsg.ShareGroupDescribeResponse{
+			Groups: []kmsg.ShareGroupDescribeResponseGroup{{GroupID: id, ErrorCode: code}},
+		}, nil
 	default:
-		return &kmsg.StreamsGroupDescribeResponse{Groups: []kmsg.StreamsGroupDescribeResponseGroup{{Group: id, ErrorCode: code}}}, nil
+		return &kmsg.StreamsGroupDescribeResponse{
+			Groups: []kmsg.StreamsGroupDescribeResponseGroup{{Group: id, ErrorCode: code}},
+		}, nil
 	}
 }
 
 // Reject makes the group's requests that match which fail with code.
 func (u *Upstream) Reject(id string, code int16, which func(kmsg.Request) bool) {
-	u.Set(func() {
-		u.Rule = func(req kmsg.Request) int16 {
+	u.WithLock(func() {
+		u.ErrorFor = func(req kmsg.Request) int16 {
 			if slices.Contains(api.GroupsOf(req), id) && which(req) {
 				return code
 			}
@@ -276,7 +297,9 @@ func (u *Upstream) heartbeatOtherType(req kmsg.Request) kmsg.Response {
 	default:
 		return nil
 	}
-	if exists, _ := u.State.Exists("g"); u.OtherType.Type != as && (u.OtherType.Type != mirror.NoGroup || exists && as == mirror.ShareGroup || u.State.Members("g") > 0) {
+	exists, _ := u.State.Exists("g")
+	inUse := u.OtherType.Type != mirror.NoGroup || exists && as == mirror.ShareGroup || u.State.Members("g") > 0
+	if u.OtherType.Type != as && inUse {
 		return api.ErrorResponse(req, kerr.GroupIDNotFound.Code)
 	}
 	u.OtherType.Type = as
@@ -287,7 +310,8 @@ func (u *Upstream) heartbeatOtherType(req kmsg.Request) kmsg.Response {
 func (u *Upstream) commitInTransaction(ctx context.Context, req *kmsg.TxnOffsetCommitRequest) (kmsg.Response, error) {
 	if req.Generation >= 0 || req.MemberID != "" {
 		beat := kmsg.NewPtrHeartbeatRequest()
-		beat.Version, beat.Group, beat.MemberID, beat.Generation, beat.InstanceID = 3, req.Group, req.MemberID, req.Generation, req.InstanceID
+		beat.Version, beat.Group = 3, req.Group
+		beat.MemberID, beat.Generation, beat.InstanceID = req.MemberID, req.Generation, req.InstanceID
 		response, err := u.execute(ctx, group.Input{Request: beat})
 		if err != nil {
 			return nil, err
@@ -330,12 +354,12 @@ func (u *Upstream) Collect(effects group.Effects) {
 	}
 }
 
-// Set runs f with the lock held.
-func (u *Upstream) Set(f func()) { u.mu.Lock(); defer u.mu.Unlock(); f() }
+// WithLock runs f with the lock held.
+func (u *Upstream) WithLock(f func()) { u.mu.Lock(); defer u.mu.Unlock(); f() }
 
 // Count returns Requests[name].
 func (u *Upstream) Count(name string) (n int) {
-	u.Set(func() { n = u.Requests[name] })
+	u.WithLock(func() { n = u.Requests[name] })
 	return n
 }
 
@@ -438,7 +462,11 @@ func (u *Upstream) configure(req kmsg.Request) kmsg.Response {
 			for _, c := range r.Configs {
 				values[c.Name] = c.Value
 			}
-			resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName, ErrorCode: set(r.ResourceName, values, req.ValidateOnly)})
+			resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{
+				ResourceType: r.ResourceType,
+				ResourceName: r.ResourceName,
+				ErrorCode:    set(r.ResourceName, values, req.ValidateOnly),
+			})
 		}
 		return resp
 	case *kmsg.AlterConfigsRequest:
@@ -448,7 +476,11 @@ func (u *Upstream) configure(req kmsg.Request) kmsg.Response {
 			for _, c := range r.Configs {
 				values[c.Name] = c.Value
 			}
-			resp.Resources = append(resp.Resources, kmsg.AlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName, ErrorCode: set(r.ResourceName, values, req.ValidateOnly)})
+			resp.Resources = append(resp.Resources, kmsg.AlterConfigsResponseResource{
+				ResourceType: r.ResourceType,
+				ResourceName: r.ResourceName,
+				ErrorCode:    set(r.ResourceName, values, req.ValidateOnly),
+			})
 		}
 		return resp
 	}
@@ -459,8 +491,12 @@ func (u *Upstream) configure(req kmsg.Request) kmsg.Response {
 			answer.ErrorCode = kerr.InvalidRequest.Code
 		}
 		for _, key := range slices.Sorted(maps.Keys(u.Configs)) {
-			if name, of := strings.CutPrefix(key, r.ResourceName+" "); of && (r.ConfigNames == nil || slices.Contains(r.ConfigNames, name)) {
-				answer.Configs = append(answer.Configs, kmsg.DescribeConfigsResponseResourceConfig{Name: name, Value: new(u.Configs[key])})
+			name, matches := strings.CutPrefix(key, r.ResourceName+" ")
+			if matches && (r.ConfigNames == nil || slices.Contains(r.ConfigNames, name)) {
+				answer.Configs = append(answer.Configs, kmsg.DescribeConfigsResponseResourceConfig{
+					Name:  name,
+					Value: new(u.Configs[key]),
+				})
 			}
 		}
 		resp.Resources = append(resp.Resources, answer)
@@ -471,7 +507,7 @@ func (u *Upstream) configure(req kmsg.Request) kmsg.Response {
 // Relay executes a client's request, keeping its version and client id.
 func (u *Upstream) Relay(ctx context.Context, client, _ string, req kmsg.Request, _ time.Time) (kmsg.Response, error) {
 	var slow time.Duration
-	u.Set(func() { slow = u.RequestDelay["relayed"] + u.RequestDelay["relayed "+kmsg.NameForKey(req.Key())] })
+	u.WithLock(func() { slow = u.RequestDelay["relayed"] + u.RequestDelay["relayed "+kmsg.NameForKey(req.Key())] })
 	if slow > 0 && !sleep(ctx, slow) {
 		return nil, ctx.Err()
 	}
@@ -520,7 +556,13 @@ func (u *Upstream) fetchGroup(ctx context.Context, in group.Input, f *kmsg.Offse
 	for _, t := range found.Topics {
 		topic := kmsg.OffsetFetchResponseGroupTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
-			topic.Partitions = append(topic.Partitions, kmsg.OffsetFetchResponseGroupTopicPartition{Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: p.Metadata, ErrorCode: p.ErrorCode})
+			topic.Partitions = append(topic.Partitions, kmsg.OffsetFetchResponseGroupTopicPartition{
+				Partition:   p.Partition,
+				Offset:      p.Offset,
+				LeaderEpoch: p.LeaderEpoch,
+				Metadata:    p.Metadata,
+				ErrorCode:   p.ErrorCode,
+			})
 		}
 		all.Topics = append(all.Topics, topic)
 	}
@@ -544,5 +586,5 @@ func (u *Upstream) EndTransaction(offset int64) {
 
 // DeleteOffset removes group g's upstream offset without affecting its members.
 func (u *Upstream) DeleteOffset() {
-	u.Set(func() { u.State.DeleteOffsetsBefore(time.Now(), "g", "orders", time.Now()) })
+	u.WithLock(func() { u.State.DeleteOffsetsBefore(time.Now(), "g", "orders", time.Now()) })
 }

@@ -16,23 +16,23 @@ type consumerActivity struct {
 	polled                  time.Time // the last join or commit
 }
 
-func (w *consumerActivity) committed(now time.Time) {
-	if w.commits++; w.commits == 1 {
-		w.firstCommit = now
+func (a *consumerActivity) committed(now time.Time) {
+	if a.commits++; a.commits == 1 {
+		a.firstCommit = now
 	}
-	w.lastCommit = now
+	a.lastCommit = now
 }
 
-func (w *consumerActivity) addTo(l *MemberDescription) {
-	l.Commits, l.FirstCommit, l.LastCommit, l.Polled = w.commits, w.firstCommit, w.lastCommit, w.polled
+func (a *consumerActivity) addTo(d *MemberDescription) {
+	d.Commits, d.FirstCommit, d.LastCommit, d.Polled = a.commits, a.firstCommit, a.lastCommit, a.polled
 }
 
 // exceededPollInterval reports whether a member is leaving because its application exceeded max.poll.interval.ms, which
 // is its rebalance timeout. If the client sent no reason, this is inferred from its not having joined or committed for
 // about that long.
-func (w *consumerActivity) exceededPollInterval(now time.Time, interval time.Duration, reason string) bool {
+func (a *consumerActivity) exceededPollInterval(now time.Time, interval time.Duration, reason string) bool {
 	if reason != "" {
 		return strings.Contains(reason, "poll timeout") // AbstractCoordinator.HeartbeatThread
 	}
-	return now.Sub(w.polled) >= max(interval-autoCommitDelay, interval/2)
+	return now.Sub(a.polled) >= max(interval-autoCommitDelay, interval/2)
 }

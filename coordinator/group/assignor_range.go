@@ -12,14 +12,15 @@ func assignRange(a *assignment) {
 		subscribers *subscriberSet
 		partitions  int
 	}
-	alike := map[shape][]*topicAssignment{}
+	copartitioned := map[shape][]*topicAssignment{}
 	for i := range a.topics {
 		if t := &a.topics[i]; len(t.subscribers.members) > 0 {
-			alike[shape{t.subscribers, len(t.owners)}] = append(alike[shape{t.subscribers, len(t.owners)}], t)
+			key := shape{t.subscribers, len(t.owners)}
+			copartitioned[key] = append(copartitioned[key], t)
 		}
 	}
 	quota := make([]int, len(a.racks))
-	for _, topics := range alike {
+	for _, topics := range copartitioned {
 		members, owners := topics[0].subscribers.members, topics[0].owners
 		for i, m := range members {
 			if quota[m] = len(owners) / len(members); i < len(owners)%len(members) {
@@ -42,7 +43,9 @@ func (a *assignment) commonRacks(topics []*topicAssignment) [][]string {
 	common := make([][]string, len(topics[0].owners))
 	for p := range common {
 		common[p] = slices.DeleteFunc(slices.Clone(topics[0].racksOf(p)), func(rack string) bool {
-			return slices.ContainsFunc(topics[1:], func(t *topicAssignment) bool { return !slices.Contains(t.racksOf(p), rack) })
+			return slices.ContainsFunc(topics[1:], func(t *topicAssignment) bool {
+				return !slices.Contains(t.racksOf(p), rack)
+			})
 		})
 	}
 	return common

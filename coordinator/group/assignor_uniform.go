@@ -116,7 +116,8 @@ func (a *assignment) assignHeterogeneous(topics []*topicAssignment, load []int) 
 func (a *assignment) leastLoaded(t *topicAssignment, load []int, replicas []string) int32 {
 	best := t.subscribers.members[0]
 	for _, m := range t.subscribers.members[1:] {
-		if load[m] < load[best] || load[m] == load[best] && len(replicas) > 0 && !a.isRackLocal(best, replicas) && a.isRackLocal(m, replicas) {
+		winsTie := load[m] == load[best] && !a.isRackLocal(best, replicas) && a.isRackLocal(m, replicas)
+		if load[m] < load[best] || winsTie {
 			best = m
 		}
 	}
@@ -142,7 +143,8 @@ func (a *assignment) balanceTopic(t *topicAssignment, load []int) (moved bool) {
 	}
 	skip := map[route]int{} // how many of an owner's leading partitions are known to have no replica in the rack
 	for len(owners) > 0 {
-		from, to := slices.MaxFunc(owners, func(a, b int32) int { return cmp.Compare(load[a], load[b]) }), a.leastLoaded(t, load, nil)
+		from := slices.MaxFunc(owners, func(a, b int32) int { return cmp.Compare(load[a], load[b]) })
+		to := a.leastLoaded(t, load, nil)
 		if load[from] <= load[to]+1 {
 			break
 		}

@@ -154,8 +154,8 @@ func BenchmarkMemoryPerGroup(b *testing.B) {
 		records map[int16][]byte
 	}{
 		{"offsets alone", nil},
-		{"taken over", map[int16][]byte{keyImported: mark}},
-		{"taken over, sighted", map[int16][]byte{keyImported: mark, keyLastUsed: sighting}},
+		{"imported", map[int16][]byte{keyImported: mark}},
+		{"imported, last use stored", map[int16][]byte{keyImported: mark, keyLastUsed: sighting}},
 		{"empty", map[int16][]byte{keyImported: mark, keyGroup: left}},
 		{"empty, sighted", map[int16][]byte{keyImported: mark, keyGroup: left, keyLastUsed: sighting}},
 		{"a member", map[int16][]byte{keyImported: mark, keyGroup: members, keyRound: round}},

@@ -99,6 +99,9 @@ func (n MemberName) String() string {
 	} else if text == "" {
 		text = Sanitize(n.ID)
 	}
+	if n.Host == "" {
+		return text
+	}
 	return text + " at " + Sanitize(n.Host)
 }
 
@@ -171,26 +174,28 @@ func (r *Rebalance) Explain() string {
 
 // addCause records a cause of the next rebalance. who may be nil. It returns the member's entry in the cause, or nil if
 // the member is not listed by name.
-func (b *machineBase) addCause(s *State, why RebalanceReason, who *identity, timeout time.Duration, reason *string) *MemberName {
-	i := slices.IndexFunc(b.causes, func(x Cause) bool { return x.Why == why })
+func (b *machineBase) addCause(
+	s *State, why RebalanceReason, who *identity, timeout time.Duration, reason *string,
+) *MemberName {
+	i := slices.IndexFunc(b.causes, func(cause Cause) bool { return cause.Why == why })
 	if i < 0 {
 		i = len(b.causes)
 		b.causes = append(b.causes, Cause{Why: why, At: s.now, Members: []MemberName{}})
 	}
-	x := &b.causes[i]
-	x.Timeout = max(x.Timeout, millis(timeout))
+	cause := &b.causes[i]
+	cause.Timeout = max(cause.Timeout, millis(timeout))
 	if who == nil {
 		return nil
 	}
-	if x.Count++; len(x.Members) == maxListedNames {
+	if cause.Count++; len(cause.Members) == maxListedNames {
 		return nil
 	}
 	name := who.name()
 	if reason != nil {
 		name.Reason = Sanitize((*reason)[:min(len(*reason), maxReasonBytes)])
 	}
-	x.Members = append(x.Members, name)
-	return &x.Members[len(x.Members)-1]
+	cause.Members = append(cause.Members, name)
+	return &cause.Members[len(cause.Members)-1]
 }
 
 func (i *identity) name() MemberName {
@@ -210,8 +215,8 @@ func (b *machineBase) beginRebalance(s *State) {
 // interruptRebalance ends the rebalance in progress, if any, when the group changes its type.
 func (b *machineBase) interruptRebalance(s *State) {
 	if r := b.rebalance; r != nil {
-		f := b.impl.info()
-		r.Generation, r.Members, r.Causes = f.generation, f.members, append(r.Causes, b.causes...)
+		info := b.impl.info()
+		r.Generation, r.Members, r.Causes = info.generation, info.members, append(r.Causes, b.causes...)
 		b.endRebalance(s, Interrupted)
 	}
 }
@@ -223,7 +228,7 @@ func (b *machineBase) endRebalance(s *State, outcome Outcome) {
 		return
 	}
 	b.rebalance = nil
-	f := b.impl.info()
-	r.Outcome, r.Ended, r.Assignor, r.Type = outcome, s.now, f.protocol, f.groupType
+	info := b.impl.info()
+	r.Outcome, r.Ended, r.Assignor, r.Type = outcome, s.now, info.protocol, info.groupType
 	s.eff.Rebalances = append(s.eff.Rebalances, *r)
 }

@@ -25,9 +25,9 @@ func (c *classicGroup) rejoinCause(m *member, protocols []protocol) RebalanceRea
 
 // revokedPartitions reports whether a cooperative consumer has revoked any partitions since its previous join.
 func (m *member) revokedPartitions(protocols []protocol) bool {
-	has := ownedPartitions(protocols)
+	owned := ownedPartitions(protocols)
 	for p := range ownedPartitions(m.protocols) {
-		if !has[p] {
+		if !owned[p] {
 			return true
 		}
 	}
@@ -76,13 +76,13 @@ func (s *State) recordJoinPhaseEnd(c *classicGroup) {
 	r.Last, r.LastMillis = &name, last.join.at.Sub(r.Began).Milliseconds()
 }
 
-func (c *classicGroup) explainRejection(s *State, req kmsg.Request, on RejectReason) (why, hint string) {
+func (c *classicGroup) explainRejection(s *State, req kmsg.Request, reason RejectReason) (why, hint string) {
 	join, _ := req.(*kmsg.JoinGroupRequest)
 	switch {
 	case join == nil:
-	case on == RejectAssignor:
+	case reason == RejectAssignor:
 		return explainProtocolMismatch(join, c.protocolTypeName(), c.supported, len(c.members))
-	case on == RejectSessionTimeout:
+	case reason == RejectSessionTimeout:
 		minTimeout, maxTimeout := s.cfg.MinSessionTimeout, s.cfg.MaxSessionTimeout
 		why = fmt.Sprintf("session.timeout.ms=%d is outside the allowed range of %d to %d",
 			join.SessionTimeoutMillis, minTimeout.Milliseconds(), maxTimeout.Milliseconds())
@@ -98,7 +98,9 @@ func (c *classicGroup) explainRejection(s *State, req kmsg.Request, on RejectRea
 
 // explainProtocolMismatch explains why a join is incompatible with the protocol type or protocols of the existing
 // members.
-func explainProtocolMismatch(join *kmsg.JoinGroupRequest, protocolType string, supported map[string]int, members int) (why, hint string) {
+func explainProtocolMismatch(
+	join *kmsg.JoinGroupRequest, protocolType string, supported map[string]int, members int,
+) (why, hint string) {
 	if len(join.Protocols) == 0 || join.ProtocolType == "" {
 		return "the client offers no assignor", "set partition.assignment.strategy on the client"
 	}

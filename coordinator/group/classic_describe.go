@@ -56,7 +56,8 @@ func describedSize(d *kmsg.DescribeGroupsResponseGroup) int {
 	n := 64 + len(d.Group)
 	for i := range d.Members {
 		m := &d.Members[i]
-		n += 32 + len(m.MemberID) + len(m.ClientID) + len(m.ClientHost) + len(m.ProtocolMetadata) + len(m.MemberAssignment)
+		n += 32 + len(m.MemberID) + len(m.ClientID) + len(m.ClientHost)
+		n += len(m.ProtocolMetadata) + len(m.MemberAssignment)
 		if m.InstanceID != nil {
 			n += len(*m.InstanceID)
 		}
@@ -67,11 +68,11 @@ func describedSize(d *kmsg.DescribeGroupsResponseGroup) int {
 // describe fills in a group's description. The protocol and member metadata are included only while the group is
 // Stable.
 func describe(d *kmsg.DescribeGroupsResponseGroup, m machine) {
-	f := m.info()
-	d.State, d.ProtocolType = f.state, f.protocolType
-	agreed := f.state == stable.String()
-	if agreed {
-		d.Protocol = f.protocol
+	info := m.info()
+	d.State, d.ProtocolType = info.state, info.protocolType
+	isStable := info.state == stable.String()
+	if isStable {
+		d.Protocol = info.protocol
 	}
 	for member := range m.eachMember() {
 		dm := kmsg.DescribeGroupsResponseGroupMember{
@@ -81,7 +82,7 @@ func describe(d *kmsg.DescribeGroupsResponseGroup, m machine) {
 		if dm.MemberAssignment == nil {
 			dm.MemberAssignment = []byte{}
 		}
-		if agreed {
+		if isStable {
 			dm.ProtocolMetadata = member.metadata
 		}
 		d.Members = append(d.Members, dm)
@@ -90,8 +91,15 @@ func describe(d *kmsg.DescribeGroupsResponseGroup, m machine) {
 
 func (c *classicGroup) info() groupInfo {
 	return groupInfo{
-		groupType: ClassicType, state: c.state.String(), protocolType: c.protocolTypeName(), protocol: c.protocolName(), generation: c.generation,
-		since: c.stateTimestamp, members: len(c.members), empty: c.state == empty, idle: c.state == empty && len(c.pending) == 0,
+		groupType:    ClassicType,
+		state:        c.state.String(),
+		protocolType: c.protocolTypeName(),
+		protocol:     c.protocolName(),
+		generation:   c.generation,
+		since:        c.stateTimestamp,
+		members:      len(c.members),
+		empty:        c.state == empty,
+		idle:         c.state == empty && len(c.pending) == 0,
 	}
 }
 
@@ -105,46 +113,46 @@ func (c *classicGroup) eachMember() iter.Seq[memberInfo] {
 	}
 }
 
-func (c *classicGroup) addDetails(_ *State, l *Description) {
-	l.Leader = c.leader
+func (c *classicGroup) addDetails(_ *State, d *Description) {
+	d.Leader = c.leader
 	switch c.state {
 	case preparingRebalance:
-		l.Until, l.First = c.joinPhase.at, c.initial
+		d.Until, d.First = c.joinPhase.at, c.initial
 	case completingRebalance:
-		l.Until = c.syncPhase.at
+		d.Until = c.syncPhase.at
 	}
 	for i, m := range c.members {
-		c.addMemberDetails(m, &l.Members[i])
+		c.addMemberDetails(m, &d.Members[i])
 	}
 	for _, p := range c.pending {
-		l.Pending = append(l.Pending, Pending{p.id, p.timer.at})
+		d.Pending = append(d.Pending, Pending{p.id, p.timer.at})
 	}
 }
 
-func (c *classicGroup) addMemberDetails(m *member, l *MemberDescription) {
-	l.SessionTimeout, l.RebalanceTimeout = millis(m.sessionTimeout), millis(m.rebalanceTimeout)
-	l.Type, l.Epoch = ClassicType, c.generation
-	m.consumerActivity.addTo(l)
+func (c *classicGroup) addMemberDetails(m *member, d *MemberDescription) {
+	d.SessionTimeout, d.RebalanceTimeout = millis(m.sessionTimeout), millis(m.rebalanceTimeout)
+	d.Type, d.Epoch = ClassicType, c.generation
+	m.consumerActivity.addTo(d)
 	switch {
 	case c.state == preparingRebalance && m.join.call != 0:
-		l.Doing, l.Since = Waiting, m.join.at
+		d.Doing, d.Since = Waiting, m.join.at
 	case c.state == preparingRebalance:
-		l.Doing, l.Since = Awaited, c.rebalance.Began
+		d.Doing, d.Since = Awaited, c.rebalance.Began
 	case m.sync.call != 0:
-		l.Doing, l.Since = Synced, m.sync.at
+		d.Doing, d.Since = Synced, m.sync.at
 	case c.state == completingRebalance && c.leader == m.id:
-		l.Doing, l.Since = Assigning, c.rebalance.Joined
+		d.Doing, d.Since = Assigning, c.rebalance.Joined
 	case m.awaitsSync:
-		l.Doing = Unsynced
+		d.Doing = Unsynced
 	}
 	if m.session.armed && !m.isNew {
-		l.Heard = m.session.at.Add(-m.session.timeout)
+		d.Heard = m.session.at.Add(-m.session.timeout)
 	}
 	if c.protocolTypeName() != consumerType {
 		return
 	}
 	if len(m.protocols) > 0 {
-		l.subscription = m.protocols[0].metadata
+		d.subscription = m.protocols[0].metadata
 	}
-	l.assignment = m.assignment
+	d.assignment = m.assignment
 }

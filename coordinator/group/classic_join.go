@@ -21,7 +21,12 @@ type joinRequest struct {
 
 // joinGroup handles JoinGroup (GroupCoordinatorService.joinGroup, GroupMetadataManager.classicGroupJoinToClassicGroup).
 func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
-	j := &joinRequest{JoinGroupRequest: req, call: parkedRequest{in.Call, req.Version, s.now}, client: &in.Client, newID: in.NewID}
+	j := &joinRequest{
+		JoinGroupRequest: req,
+		call:             parkedRequest{in.Call, req.Version, s.now},
+		client:           &in.Client,
+		newID:            in.NewID,
+	}
 	j.session = duration(req.SessionTimeoutMillis)
 	j.rebalance = duration(req.RebalanceTimeoutMillis)
 	if req.Version == 0 {
@@ -80,8 +85,9 @@ func (c *classicGroup) join(s *State, j *joinRequest) {
 // Unlike Kafka: if a protocol is listed twice, the first entry wins. In Kafka the member waits forever and the group
 // becomes unusable (ClassicGroup.candidateProtocols).
 func (j *joinRequest) readProtocols() bool {
-	ok := len(j.Group) <= maxString && len(j.ProtocolType) <= maxString && len(j.client.ID) < maxString-memberIDSuffixBytes &&
-		(j.InstanceID == nil || len(*j.InstanceID) < maxString-memberIDSuffixBytes)
+	const maxIDPrefix = maxString - memberIDSuffixBytes
+	ok := len(j.Group) <= maxString && len(j.ProtocolType) <= maxString && len(j.client.ID) < maxIDPrefix &&
+		(j.InstanceID == nil || len(*j.InstanceID) < maxIDPrefix)
 	seen := make(map[string]bool, len(j.Protocols))
 	for _, p := range j.Protocols {
 		ok = ok && len(p.Name) <= maxString
@@ -154,10 +160,10 @@ func (s *State) joinNew(c *classicGroup, j *joinRequest) {
 
 // joinExisting handles a join with a member id.
 func (s *State) joinExisting(c *classicGroup, j *joinRequest) {
-	refuse := func(code int16) { s.respondJoin(j.call, joinError(j.Version, j.MemberID, code)) }
+	reject := func(code int16) { s.respondJoin(j.call, joinError(j.Version, j.MemberID, code)) }
 	switch {
 	case !c.supports(j.ProtocolType, j.protocols):
-		refuse(errInconsistentProtocol)
+		reject(errInconsistentProtocol)
 	case c.pending[j.MemberID] != nil:
 		if j.InstanceID != nil {
 			// The id was issued to a dynamic member, and stays pending. Kafka throws IllegalStateException here
@@ -168,7 +174,7 @@ func (s *State) joinExisting(c *classicGroup, j *joinRequest) {
 		s.addMember(c, j.MemberID, j)
 	default:
 		if code := c.validateMember(j.MemberID, j.InstanceID); code != 0 {
-			refuse(code)
+			reject(code)
 			return
 		}
 		s.rejoin(c, c.byID[j.MemberID], j)
@@ -197,8 +203,8 @@ func (s *State) rejoin(c *classicGroup, m *member, j *joinRequest) {
 // updateMember stores a rejoining member's metadata, parks its join, and starts or continues a rebalance.
 func (s *State) updateMember(c *classicGroup, m *member, j *joinRequest) {
 	changed := &member{identity: m.identity, protocols: j.protocols}
-	if why := c.exceededLimit(changed, m); why != nil {
-		s.problem = *why
+	if limit := c.exceededLimit(changed, m); limit != nil {
+		s.problem = *limit
 		s.respondJoin(j.call, joinError(j.Version, j.MemberID, errMaxSize))
 		return
 	}
@@ -231,8 +237,8 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 		s.respondJoin(j.call, joinError(j.Version, j.MemberID, errServer))
 		return
 	}
-	if why := c.exceededLimit(m, nil); why != nil {
-		s.problem = *why
+	if limit := c.exceededLimit(m, nil); limit != nil {
+		s.problem = *limit
 		s.respondJoin(j.call, joinError(j.Version, j.MemberID, errMaxSize))
 		return
 	}

@@ -76,7 +76,7 @@ func (s *metadataPool) additionalBytes(protocols []protocol) (n int) {
 // index for each protocol of each member.
 func packMetadata(c *classicGroup) []byte {
 	numbers := map[*byte]uint64{}
-	values, uses := make([]byte, 0, c.metadata.bytes+4*len(c.metadata.byChecksum)), []byte(nil)
+	values, indexes := make([]byte, 0, c.metadata.bytes+4*len(c.metadata.byChecksum)), []byte(nil)
 	for _, m := range c.members {
 		for _, p := range m.protocols {
 			number := uint64(0) // 0 stands for empty metadata
@@ -87,11 +87,11 @@ func packMetadata(c *classicGroup) []byte {
 					values = appendBytes(values, p.metadata)
 				}
 			}
-			uses = binary.AppendUvarint(uses, number)
+			indexes = binary.AppendUvarint(indexes, number)
 		}
 	}
-	plain := binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(values)+len(uses)), uint32(len(numbers)))
-	return s2.Encode(nil, append(append(plain, values...), uses...))
+	plain := binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(values)+len(indexes)), uint32(len(numbers)))
+	return s2.Encode(nil, append(append(plain, values...), indexes...))
 }
 
 // unpackMetadata restores the members' metadata from the output of packMetadata, skipping whatever it cannot decode.

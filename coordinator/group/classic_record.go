@@ -47,8 +47,13 @@ func encodeGroup(c *classicGroup, subscriptions bool) []byte {
 	}
 	for _, m := range c.members {
 		member := kmsg.GroupMetadataValueMember{
-			MemberID: m.id, InstanceID: m.instance, ClientID: m.clientID, ClientHost: m.clientHost,
-			RebalanceTimeoutMillis: millis(m.rebalanceTimeout), SessionTimeoutMillis: millis(m.sessionTimeout), Assignment: m.assignment,
+			MemberID:               m.id,
+			InstanceID:             m.instance,
+			ClientID:               m.clientID,
+			ClientHost:             m.clientHost,
+			RebalanceTimeoutMillis: millis(m.rebalanceTimeout),
+			SessionTimeoutMillis:   millis(m.sessionTimeout),
+			Assignment:             m.assignment,
 		}
 		if subscriptions {
 			member.Subscription = m.metadata(c.protocolName())

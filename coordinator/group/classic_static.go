@@ -12,17 +12,22 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 	id := *j.InstanceID + "-" + j.newID
 	m := &member{
 		identity:         identity{id, old.instance, old.clientID, old.clientHost},
-		rebalanceTimeout: old.rebalanceTimeout, sessionTimeout: old.sessionTimeout,
-		protocols: old.protocols, assignment: old.assignment, origin: j.origin(), awaitsSync: old.awaitsSync, slot: old.slot,
+		rebalanceTimeout: old.rebalanceTimeout,
+		sessionTimeout:   old.sessionTimeout,
+		protocols:        old.protocols,
+		assignment:       old.assignment,
+		origin:           j.origin(),
+		awaitsSync:       old.awaitsSync,
+		slot:             old.slot,
 		consumerActivity: consumerActivity{polled: s.now},
 	}
 	changed := &member{identity: m.identity, protocols: j.protocols}
-	why := c.exceededLimit(changed, old)
-	if why == nil && len(c.group.id)+c.baseRecordSize()+2*len(id) > maxRecord {
-		why = limitAssignment
+	limit := c.exceededLimit(changed, old)
+	if limit == nil && len(c.group.id)+c.baseRecordSize()+2*len(id) > maxRecord {
+		limit = limitAssignment
 	}
-	if why != nil {
-		s.problem = *why
+	if limit != nil {
+		s.problem = *limit
 		s.respondJoin(j.call, joinError(j.Version, "", errMaxSize))
 		return
 	}

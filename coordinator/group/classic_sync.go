@@ -169,7 +169,11 @@ func (s *State) leaveGroup(in *Input, req *kmsg.LeaveGroupRequest) {
 		codes = g.machine().leave(s, leaving)
 	}
 	for i, l := range leaving {
-		resp.Members = append(resp.Members, kmsg.LeaveGroupResponseMember{MemberID: l.MemberID, InstanceID: l.InstanceID, ErrorCode: codes[i]})
+		resp.Members = append(resp.Members, kmsg.LeaveGroupResponseMember{
+			MemberID:   l.MemberID,
+			InstanceID: l.InstanceID,
+			ErrorCode:  codes[i],
+		})
 	}
 	if req.Version < 3 {
 		resp.ErrorCode, resp.Members = codes[0], nil
@@ -212,7 +216,8 @@ func (s *State) removeLeaving(c *classicGroup, l kmsg.LeaveGroupRequestMember) i
 			return code
 		}
 	}
-	if name := c.addCause(s, Left, &m.identity, 0, l.Reason); name != nil && m.exceededPollInterval(s.now, m.rebalanceTimeout, name.Reason) {
+	name := c.addCause(s, Left, &m.identity, 0, l.Reason)
+	if name != nil && m.exceededPollInterval(s.now, m.rebalanceTimeout, name.Reason) {
 		name.PollInterval = millis(m.rebalanceTimeout)
 	}
 	s.removeMember(c, m)

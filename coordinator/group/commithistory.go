@@ -6,9 +6,10 @@ import (
 )
 
 // Commit is a committed offset, past or present.
+// TopicID distinguishes it from the commits in a recreated topic of the same name.
 type Commit struct {
 	Topic     string    `json:"topic"`
-	TopicID   []byte    `json:"topic_id,omitempty"` // at commit time, which distinguishes recreated topics; nil if unknown
+	TopicID   []byte    `json:"topic_id,omitempty"` // at commit time; nil if unknown
 	Partition int32     `json:"partition"`
 	Offset    int64     `json:"offset"` // -1 if the offset was deleted
 	At        time.Time `json:"at"`
@@ -33,8 +34,8 @@ func ReadCommit(id string, r Record) (c Commit, ok bool) {
 	return c, ok
 }
 
-// DecodeOffsetRecord returns the commit time (Unix milliseconds) and offset in an offset record, and false for any other record.
-// Offsets are the only records whose history matters to users, so their history is retained for longer.
+// DecodeOffsetRecord returns the commit time (Unix milliseconds) and offset in an offset record, and false for any
+// other record. Offsets are the only records whose history matters to users, so their history is retained for longer.
 func DecodeOffsetRecord(key, value []byte) (committed, offset int64, ok bool) {
 	if k, known := parseKey(key); !known || k.keyType != keyOffset {
 		return 0, 0, false

@@ -13,7 +13,11 @@ import (
 const ConsumerType = "consumer"
 
 var consumerGroupType = &groupType{records: []recordType{
-	{key: keyEpochs, changesMembership: true}, {key: keyMember, perMember: true}, {key: keyOwned, perMember: true}, {key: keyTarget, perMember: true}, {key: keyTopic, perMember: true},
+	{key: keyEpochs, changesMembership: true},
+	{key: keyMember, perMember: true},
+	{key: keyOwned, perMember: true},
+	{key: keyTarget, perMember: true},
+	{key: keyTopic, perMember: true},
 }}
 
 func init() {
@@ -108,9 +112,15 @@ type consumerMember struct {
 
 func newConsumerGroup(epoch int32) *consumerGroup {
 	return &consumerGroup{
-		epoch: epoch, assignmentEpoch: epoch, stateTimestamp: -1,
-		byID: map[string]*consumerMember{}, static: map[string]*consumerMember{}, owners: map[partitionID]*consumerMember{},
-		supported: map[string]int{}, subscriptions: map[string]*consumerSubscription{}, topics: newGroupTopics(),
+		epoch:           epoch,
+		assignmentEpoch: epoch,
+		stateTimestamp:  -1,
+		byID:            map[string]*consumerMember{},
+		static:          map[string]*consumerMember{},
+		owners:          map[partitionID]*consumerMember{},
+		supported:       map[string]int{},
+		subscriptions:   map[string]*consumerSubscription{},
+		topics:          newGroupTopics(),
 	}
 }
 
@@ -214,8 +224,8 @@ func (n *consumerGroup) isReconciled(m *consumerMember) bool {
 
 // setProfile replaces and stores a member's profile.
 func (n *consumerGroup) setProfile(s *State, m *consumerMember, p profile) {
-	if own := n.subscriptions[p.subscription.key]; own != nil {
-		p.subscription = own
+	if shared := n.subscriptions[p.subscription.key]; shared != nil {
+		p.subscription = shared
 	}
 	kept := n.refSubscription(p.subscription, 1) // so that topics in both subscriptions never appear unused
 	n.indexProfile(m, -1)
@@ -266,13 +276,13 @@ func (n *consumerGroup) replaceMember(s *State, old *consumerMember, id string) 
 }
 
 // fenceMembers removes members from the group (consumerGroupFenceMembers). The caller has already recorded the causes.
-func (n *consumerGroup) fenceMembers(s *State, gone ...*consumerMember) {
-	if n.mayDowngrade(s, gone) {
-		n.downgrade(s, gone)
+func (n *consumerGroup) fenceMembers(s *State, departing ...*consumerMember) {
+	if n.mayDowngrade(s, departing) {
+		n.downgrade(s, departing)
 		return
 	}
 	n.bumpEpoch(s)
-	for _, m := range gone {
+	for _, m := range departing {
 		n.removeAndDelete(s, m)
 	}
 	n.dropUnusedTopics(s)

@@ -21,10 +21,10 @@ func (n *consumerGroup) join(s *State, j *joinRequest) {
 	if id == "" {
 		id = kafkaUUID(j.newID)
 	}
-	refuse := func(code int16) { s.respondJoin(j.call, joinError(j.Version, "", code)) }
+	reject := func(code int16) { s.respondJoin(j.call, joinError(j.Version, "", code)) }
 	switch {
 	case !n.supports(j):
-		refuse(errInconsistentProtocol)
+		reject(errInconsistentProtocol)
 		return
 	case j.MemberID == "" && j.InstanceID == nil && j.Version >= 4:
 		s.respondJoin(j.call, joinError(j.Version, id, errMemberIDRequired))
@@ -40,28 +40,31 @@ func (n *consumerGroup) join(s *State, j *joinRequest) {
 		m = n.static[*j.InstanceID]
 	default:
 		if m, rej = n.findMember(id, j.InstanceID); rej != nil {
-			refuse(rej.code)
+			reject(rej.code)
 			return
 		}
 	}
 	if len(id) > maxString || metadata.ReadFrom(j.protocols[0].metadata) != nil {
-		refuse(errServer)
+		reject(errServer)
 		return
 	}
-	p := classicProfile(identity{id, j.InstanceID, j.client.ID, j.client.Host}, &metadata, j.protocols, j.rebalance, j.session)
+	who := identity{id, j.InstanceID, j.client.ID, j.client.Host}
+	p := classicProfile(who, &metadata, j.protocols, j.rebalance, j.session)
 	if m == nil && j.InstanceID == nil {
 		m = n.findPredecessor(s, &p)
 	}
 	if rej := n.checkLimits(s, m, &p); rej != nil {
 		s.problem = rej.Problem
-		refuse(errMaxSize)
+		reject(errMaxSize)
 		return
 	}
 	n.applyClassicJoin(s, j, m, p, &metadata)
 }
 
 // applyClassicJoin executes a join that has passed validation.
-func (n *consumerGroup) applyClassicJoin(s *State, j *joinRequest, m *consumerMember, p profile, metadata *kmsg.ConsumerMemberMetadata) {
+func (n *consumerGroup) applyClassicJoin(
+	s *State, j *joinRequest, m *consumerMember, p profile, metadata *kmsg.ConsumerMemberMetadata,
+) {
 	var replaced *consumerMember
 	if m != nil && m.id != p.id && !m.isClassic() {
 		replaced = m
@@ -78,22 +81,31 @@ func (n *consumerGroup) applyClassicJoin(s *State, j *joinRequest, m *consumerMe
 	resp.Version, resp.MemberID, resp.Generation = j.Version, m.id, m.epoch
 	resp.ProtocolType, resp.Protocol = new(consumerType), &m.protocols[0].name
 	if replaced != nil && n.mayDowngrade(s, nil) {
-		var gone []*consumerMember
+		var departing []*consumerMember
 		if n.reconciled < len(n.byID) {
-			gone = append(gone, replaced)
+			departing = append(departing, replaced)
 		}
-		resp.Protocol = n.downgrade(s, gone).protocol
+		resp.Protocol = n.downgrade(s, departing).protocol
 	}
 	s.respondJoin(j.call, resp)
 }
 
 // supports follows ConsumerGroup.supportsClassicProtocols.
 func (n *consumerGroup) supports(j *joinRequest) bool {
-	return j.ProtocolType == consumerType && slices.ContainsFunc(j.protocols, func(p protocol) bool { return n.supported[p.name] == n.classicMembers })
+	supportedByAll := func(p protocol) bool { return n.supported[p.name] == n.classicMembers }
+	return j.ProtocolType == consumerType && slices.ContainsFunc(j.protocols, supportedByAll)
 }
 
-func classicProfile(who identity, metadata *kmsg.ConsumerMemberMetadata, protocols []protocol, rebalance, session time.Duration) profile {
-	p := profile{identity: who, rebalanceTimeout: rebalance, subscription: newSubscription(metadata.Topics, ""), protocols: protocols, sessionTimeout: session}
+func classicProfile(
+	who identity, metadata *kmsg.ConsumerMemberMetadata, protocols []protocol, rebalance, session time.Duration,
+) profile {
+	p := profile{
+		identity:         who,
+		rebalanceTimeout: rebalance,
+		subscription:     newSubscription(metadata.Topics, ""),
+		protocols:        protocols,
+		sessionTimeout:   session,
+	}
 	if stringOrEmpty(metadata.Rack) != "" {
 		p.rack = metadata.Rack
 	}
@@ -102,7 +114,9 @@ func classicProfile(who identity, metadata *kmsg.ConsumerMemberMetadata, protoco
 
 // reportedByClassic returns the partitions that a classic member reports in its join, limited to the topics in which it
 // owns partitions.
-func (all *groupTopics) reportedByClassic(catalog Catalog, m *consumerMember, metadata *kmsg.ConsumerMemberMetadata) reportedPartitions {
+func (all *groupTopics) reportedByClassic(
+	catalog Catalog, m *consumerMember, metadata *kmsg.ConsumerMemberMetadata,
+) reportedPartitions {
 	ids := map[string][16]byte{}
 	for id := range byTopic(m.owned(), assignedPartition.id) {
 		if name, known := all.nameOf(catalog, id); known {
@@ -112,7 +126,7 @@ func (all *groupTopics) reportedByClassic(catalog Catalog, m *consumerMember, me
 	return func(yield func(partitionID) bool) {
 		for _, owned := range metadata.OwnedPartitions {
 			for _, p := range owned.Partitions {
-				if id, own := ids[owned.Topic]; own && !yield(partitionID{id, p}) {
+				if id, known := ids[owned.Topic]; known && !yield(partitionID{id, p}) {
 					return
 				}
 			}
@@ -151,7 +165,8 @@ func (n *consumerGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 		}
 		n.resetSession(s, m)
 		m.recordRequest(s)
-		resp.ProtocolType, resp.Protocol, resp.MemberAssignment = req.ProtocolType, req.Protocol, n.classicAssignment(m, m.assigned)
+		resp.ProtocolType, resp.Protocol = req.ProtocolType, req.Protocol
+		resp.MemberAssignment = n.classicAssignment(m, m.assigned)
 	}
 	s.respond(s.in.Call, resp)
 }
@@ -164,7 +179,8 @@ func (n *consumerGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
 	}
 	n.resetSession(s, m)
 	m.recordRequest(s)
-	if n.needsReassignment || m.epoch < n.epoch || m.state == unrevokedPartitions || m.state == unreleasedPartitions && !n.awaitsUnreleased(m) {
+	if n.needsReassignment || m.epoch < n.epoch || m.state == unrevokedPartitions ||
+		m.state == unreleasedPartitions && !n.awaitsUnreleased(m) {
 		return m.requestRejoin(s)
 	}
 	return 0
@@ -181,7 +197,7 @@ func (m *consumerMember) requestRejoin(s *State) int16 {
 
 // leave follows classicGroupLeaveToConsumerGroup. Admins also use LeaveGroup to remove KIP-848 members.
 func (n *consumerGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) (codes []int16) {
-	var gone []*consumerMember
+	var departing []*consumerMember
 	seen := map[*consumerMember]bool{}
 	for _, l := range leaving {
 		if l.MemberID == "" && l.InstanceID != nil && n.static[*l.InstanceID] != nil {
@@ -194,11 +210,11 @@ func (n *consumerGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) 
 		}
 		if codes = append(codes, 0); !seen[m] {
 			n.addLeaveCause(s, m, l.Reason)
-			gone, seen[m] = append(gone, m), true
+			departing, seen[m] = append(departing, m), true
 		}
 	}
-	if len(gone) > 0 {
-		n.fenceMembers(s, gone...)
+	if len(departing) > 0 {
+		n.fenceMembers(s, departing...)
 	}
 	return codes
 }

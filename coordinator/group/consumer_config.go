@@ -54,9 +54,14 @@ func (s *State) configOf(id string) groupConfig {
 }
 
 func (c *groupConfig) apply(values map[string]string) {
-	for name, into := range map[string]*time.Duration{configSession: &c.sessionTimeout, configHeartbeat: &c.heartbeatInterval, configAssignment: &c.assignmentInterval} {
+	fields := map[string]*time.Duration{
+		configSession:    &c.sessionTimeout,
+		configHeartbeat:  &c.heartbeatInterval,
+		configAssignment: &c.assignmentInterval,
+	}
+	for name, field := range fields {
 		if ms, err := strconv.ParseInt(values[name], 10, 32); err == nil {
-			*into = duration(int32(ms))
+			*field = duration(int32(ms))
 		}
 	}
 }
@@ -70,13 +75,15 @@ type ConfigEntry struct {
 
 // Config returns the per-group settings that the sidecars store. As in Kafka, the group does not have to exist.
 func (s *State) Config(id string) []ConfigEntry {
-	own, ms := decodeConfig(s.configs[id]), func(d time.Duration) string { return strconv.Itoa(int(millis(d))) }
+	overrides, ms := decodeConfig(s.configs[id]), func(d time.Duration) string { return strconv.Itoa(int(millis(d))) }
 	entries := []ConfigEntry{
-		{Name: configAssignment, Value: "0"}, {Name: configOffload, Value: "false", Boolean: true},
-		{Name: configHeartbeat, Value: ms(s.cfg.Consumer.HeartbeatInterval)}, {Name: configSession, Value: ms(s.cfg.Consumer.SessionTimeout)},
+		{Name: configAssignment, Value: "0"},
+		{Name: configOffload, Value: "false", Boolean: true},
+		{Name: configHeartbeat, Value: ms(s.cfg.Consumer.HeartbeatInterval)},
+		{Name: configSession, Value: ms(s.cfg.Consumer.SessionTimeout)},
 	}
 	for i := range entries {
-		if value, set := own[entries[i].Name]; set {
+		if value, set := overrides[entries[i].Name]; set {
 			entries[i].Value, entries[i].Overridden = value, true
 		}
 	}

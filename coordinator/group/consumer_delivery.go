@@ -53,8 +53,8 @@ func (d *Delivery) Reported(matches bool) {
 func (d *Delivery) Confirmed() bool { return d.state == deliveryConfirmed }
 
 // DemandReport reports whether a heartbeat that omits its partitions should get NOT_COORDINATOR, after which every
-// client sends a full request. (librdkafka answers COORDINATOR_LOAD_IN_PROGRESS by resending the same bytes.) It returns
-// true at most once per reportTimeout, so the member keeps its session even if it never complies.
+// client sends a full request. (librdkafka answers COORDINATOR_LOAD_IN_PROGRESS by resending the same bytes.) It
+// returns true at most once per reportTimeout, so the member keeps its session even if it never complies.
 func (d *Delivery) DemandReport(now time.Time) bool {
 	if d.state != deliveryUnknown || now.Sub(d.since) < reportTimeout {
 		return false

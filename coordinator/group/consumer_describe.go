@@ -27,10 +27,17 @@ func (n *consumerGroup) state() string {
 }
 
 func (n *consumerGroup) info() groupInfo {
-	none := len(n.byID) == 0
+	isEmpty := len(n.byID) == 0
 	return groupInfo{
-		groupType: ConsumerType, state: n.state(), protocolType: consumerType, protocol: n.assignor, generation: n.epoch,
-		since: n.stateTimestamp, members: len(n.byID), empty: none, idle: none,
+		groupType:    ConsumerType,
+		state:        n.state(),
+		protocolType: consumerType,
+		protocol:     n.assignor,
+		generation:   n.epoch,
+		since:        n.stateTimestamp,
+		members:      len(n.byID),
+		empty:        isEmpty,
+		idle:         isEmpty,
 	}
 }
 
@@ -56,32 +63,36 @@ func namedPartitions[T any](all *groupTopics, catalog Catalog, list []T, id func
 	return named
 }
 
-func (n *consumerGroup) addDetails(s *State, l *Description) {
+func (n *consumerGroup) addDetails(s *State, desc *Description) {
 	for i, m := range n.sortedMembers() {
-		d := &l.Members[i]
-		d.Type, d.Epoch, d.Pattern, d.Topics = ConsumerType, m.epoch, m.subscription.pattern, append(d.Topics, m.subscription.names...)
+		d := &desc.Members[i]
+		d.Type, d.Epoch = ConsumerType, m.epoch
+		d.Pattern, d.Topics = m.subscription.pattern, append(d.Topics, m.subscription.names...)
 		if m.isClassic() {
 			d.Type = ClassicType
 		}
-		d.SessionTimeout, d.RebalanceTimeout, d.Heard = millis(m.session.timeout), millis(m.rebalanceTimeout), m.session.at.Add(-m.session.timeout)
+		d.SessionTimeout, d.RebalanceTimeout = millis(m.session.timeout), millis(m.rebalanceTimeout)
+		d.Heard = m.session.at.Add(-m.session.timeout)
 		m.consumerActivity.addTo(d)
 		d.Partitions = namedPartitions(&n.topics, s.catalog, m.assigned, assignedPartition.id)
 		switch {
 		case m.epoch == staticLeaveEpoch:
 			d.Doing, d.Since = Away, m.changedAt
 		case m.state == unrevokedPartitions:
-			d.Doing, d.Since, d.Moving = Revoking, m.changedAt, namedPartitions(&n.topics, s.catalog, m.revoking, assignedPartition.id)
+			d.Doing, d.Since = Revoking, m.changedAt
+			d.Moving = namedPartitions(&n.topics, s.catalog, m.revoking, assignedPartition.id)
 		case m.state == unreleasedPartitions:
 			missing := slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool { return n.owners[p] == m })
-			d.Doing, d.Since, d.Moving = Expecting, m.changedAt, namedPartitions(&n.topics, s.catalog, missing, partitionID.id)
+			d.Doing, d.Since = Expecting, m.changedAt
+			d.Moving = namedPartitions(&n.topics, s.catalog, missing, partitionID.id)
 		case m.epoch < n.epoch:
-			d.Doing, d.Since = NotNotified, l.Began
+			d.Doing, d.Since = NotNotified, desc.Began
 		}
 	}
 }
 
-func (n *consumerGroup) explainRejection(_ *State, req kmsg.Request, on RejectReason) (why, hint string) {
-	if join, _ := req.(*kmsg.JoinGroupRequest); join != nil && on == RejectAssignor {
+func (n *consumerGroup) explainRejection(_ *State, req kmsg.Request, reason RejectReason) (why, hint string) {
+	if join, _ := req.(*kmsg.JoinGroupRequest); join != nil && reason == RejectAssignor {
 		return explainProtocolMismatch(join, consumerType, n.supported, n.classicMembers)
 	}
 	return "", ""
@@ -97,7 +108,8 @@ func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescrib
 		case id == "":
 			d.ErrorCode = errInvalidGroup
 		case !ok:
-			d.ErrorCode, d.ErrorMessage = errGroupNotFound, new("Group "+id+" is not found, or is not a consumer group.")
+			d.ErrorCode = errGroupNotFound
+			d.ErrorMessage = new("Group " + id + " is not found, or is not a consumer group.")
 		case n.describedSize() > *budget:
 			d.ErrorCode = errServer
 		default:
@@ -117,23 +129,37 @@ func (n *consumerGroup) describedSize() int { return 64 + n.bytes + 16*len(n.own
 
 // describe fills in the group's description, and charges the topic entries to the response budget.
 func (n *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponseGroup, budget *int) {
-	d.State, d.Epoch, d.AssignmentEpoch, d.AssignorName = n.state(), n.epoch, n.assignmentEpoch, n.assignorName(&s.cfg.Consumer)
+	d.State, d.Epoch, d.AssignmentEpoch = n.state(), n.epoch, n.assignmentEpoch
+	d.AssignorName = n.assignorName(&s.cfg.Consumer)
 	described := func(topics iter.Seq2[[16]byte, []int32]) (a kmsg.Assignment) {
 		for id, partitions := range topics {
 			if name, known := n.topics.nameOf(s.catalog, id); known {
 				*budget -= topicEntryBytes + len(name)
-				a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{TopicID: id, Topic: name, Partitions: partitions})
+				a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{
+					TopicID:    id,
+					Topic:      name,
+					Partitions: partitions,
+				})
 			}
 		}
-		slices.SortFunc(a.TopicPartitions, func(a, b kmsg.AssignmentTopicPartition) int { return cmp.Compare(a.Topic, b.Topic) })
+		slices.SortFunc(a.TopicPartitions, func(a, b kmsg.AssignmentTopicPartition) int {
+			return cmp.Compare(a.Topic, b.Topic)
+		})
 		return a
 	}
 	for _, m := range n.sortedMembers() {
 		dm := kmsg.ConsumerGroupDescribeResponseGroupMember{
-			MemberID: m.id, InstanceID: m.instance, RackID: m.rack, MemberEpoch: m.epoch, ClientID: m.clientID, ClientHost: m.clientHost,
-			SubscribedTopics: m.subscription.names, SubscribedTopicRegex: &m.subscription.pattern, MemberType: consumerMemberType,
-			Assignment:       described(byTopic(m.owned(), assignedPartition.id)),
-			TargetAssignment: described(byTopic(m.target, partitionID.id)),
+			MemberID:             m.id,
+			InstanceID:           m.instance,
+			RackID:               m.rack,
+			MemberEpoch:          m.epoch,
+			ClientID:             m.clientID,
+			ClientHost:           m.clientHost,
+			SubscribedTopics:     m.subscription.names,
+			SubscribedTopicRegex: &m.subscription.pattern,
+			MemberType:           consumerMemberType,
+			Assignment:           described(byTopic(m.owned(), assignedPartition.id)),
+			TargetAssignment:     described(byTopic(m.target, partitionID.id)),
 		}
 		if m.isClassic() {
 			dm.MemberType = classicMemberType

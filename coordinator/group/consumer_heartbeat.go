@@ -39,27 +39,27 @@ func rejectf(code int16, format string, args ...any) *rejection {
 }
 
 // withHint adds advice on how to fix the problem.
-func (o *rejection) withHint(text string) *rejection {
-	o.Hint = text
-	return o
+func (r *rejection) withHint(text string) *rejection {
+	r.Hint = text
+	return r
 }
 
 // consumerHeartbeat handles ConsumerGroupHeartbeat (GroupMetadataManager.consumerGroupHeartbeat).
 func (s *State) consumerHeartbeat(in *Input, req *kmsg.ConsumerGroupHeartbeatRequest) {
-	b, resp := &heartbeatRequest{req, &in.Client, in.NewID}, req.ResponseKind().(*kmsg.ConsumerGroupHeartbeatResponse)
-	rej := b.validate(&s.cfg.Consumer)
+	hb, resp := &heartbeatRequest{req, &in.Client, in.NewID}, req.ResponseKind().(*kmsg.ConsumerGroupHeartbeatResponse)
+	rej := hb.validate(&s.cfg.Consumer)
 	if rej != nil {
 		resp.ErrorCode, resp.ErrorMessage, s.problem = rej.code, new(rej.Error()), rej.Problem
 		s.rejectInvalid(in.Call, resp)
 		return
 	}
-	n, rej := s.consumerGroupFor(b)
+	n, rej := s.consumerGroupFor(hb)
 	switch {
 	case rej != nil:
 	case req.MemberEpoch < 0:
-		rej = n.handleLeave(s, b, resp)
+		rej = n.handleLeave(s, hb, resp)
 	default:
-		rej = n.handleHeartbeat(s, b, resp)
+		rej = n.handleHeartbeat(s, hb, resp)
 	}
 	if rej != nil {
 		resp.ErrorCode, resp.ErrorMessage, s.problem = rej.code, new(rej.Error()), rej.Problem
@@ -70,33 +70,34 @@ func (s *State) consumerHeartbeat(in *Input, req *kmsg.ConsumerGroupHeartbeatReq
 }
 
 // validate follows GroupCoordinatorService.throwIfConsumerGroupHeartbeatRequestIsInvalid.
-func (b *heartbeatRequest) validate(cfg *ConsumerConfig) *rejection {
-	joins, long := b.MemberEpoch == joinEpoch, func(s string) bool { return len(s) > maxString }
+func (hb *heartbeatRequest) validate(cfg *ConsumerConfig) *rejection {
+	joins, tooLong := hb.MemberEpoch == joinEpoch, func(s string) bool { return len(s) > maxString }
 	isEmpty := func(s *string) bool { return s != nil && *s == "" }
 	var invalid, hint string
 	switch {
-	case b.MemberID == "" && (b.Version >= 1 || b.MemberEpoch > 0 || b.MemberEpoch == leaveEpoch):
+	case hb.MemberID == "" && (hb.Version >= 1 || hb.MemberEpoch > 0 || hb.MemberEpoch == leaveEpoch):
 		invalid = "the member id is empty"
-	case b.Group == "":
+	case hb.Group == "":
 		invalid, hint = "the group id is empty", "set group.id on the client"
-	case isEmpty(b.InstanceID):
+	case isEmpty(hb.InstanceID):
 		invalid, hint = "the instance id is empty", "remove group.instance.id, or give it a value"
-	case isEmpty(b.RackID):
+	case isEmpty(hb.RackID):
 		invalid, hint = "the rack id is empty", "remove client.rack, or give it a value"
-	case joins && b.RebalanceTimeoutMillis == -1:
+	case joins && hb.RebalanceTimeoutMillis == -1:
 		invalid = "a joining member must send a rebalance timeout"
-	case joins && (b.Topics == nil || len(b.Topics) > 0):
+	case joins && (hb.Topics == nil || len(hb.Topics) > 0):
 		invalid = "a joining member must send an empty list of owned partitions"
-	case joins && b.SubscribedTopicNames == nil && b.SubscribedTopicRegex == nil:
+	case joins && hb.SubscribedTopicNames == nil && hb.SubscribedTopicRegex == nil:
 		invalid = "a joining member must subscribe to topics or a pattern"
-	case b.MemberEpoch == staticLeaveEpoch && b.InstanceID == nil:
+	case hb.MemberEpoch == staticLeaveEpoch && hb.InstanceID == nil:
 		invalid = "a static member must send its instance id when it leaves"
-	case b.MemberEpoch < staticLeaveEpoch:
-		invalid = fmt.Sprintf("member epoch %d is invalid", b.MemberEpoch)
-	case long(b.Group) || long(b.MemberID) || long(stringOrEmpty(b.InstanceID)) || long(stringOrEmpty(b.RackID)) || slices.ContainsFunc(b.SubscribedTopicNames, long):
+	case hb.MemberEpoch < staticLeaveEpoch:
+		invalid = fmt.Sprintf("member epoch %d is invalid", hb.MemberEpoch)
+	case tooLong(hb.Group), tooLong(hb.MemberID), tooLong(stringOrEmpty(hb.InstanceID)),
+		tooLong(stringOrEmpty(hb.RackID)), slices.ContainsFunc(hb.SubscribedTopicNames, tooLong):
 		invalid = fmt.Sprintf("an id or topic name is longer than %d bytes", maxString)
-	case b.ServerAssignor != nil && !slices.Contains(cfg.Assignors, *b.ServerAssignor):
-		return rejectf(errUnsupportedAssignor, "assignor %q is not supported", displayName(*b.ServerAssignor)).
+	case hb.ServerAssignor != nil && !slices.Contains(cfg.Assignors, *hb.ServerAssignor):
+		return rejectf(errUnsupportedAssignor, "assignor %q is not supported", displayName(*hb.ServerAssignor)).
 			withHint("set group.remote.assignor to " + joinNames(cfg.Assignors))
 	default:
 		return nil
@@ -116,13 +117,13 @@ func stringOrEmpty(s *string) string {
 //
 // Unlike Kafka: a member of a group that was deleted or downgraded is told to rejoin. Kafka returns GROUP_ID_NOT_FOUND,
 // which is fatal for Java consumers.
-func (s *State) consumerGroupFor(b *heartbeatRequest) (*consumerGroup, *rejection) {
-	m := s.findAndTouch(b.Group).machine()
+func (s *State) consumerGroupFor(hb *heartbeatRequest) (*consumerGroup, *rejection) {
+	m := s.findAndTouch(hb.Group).machine()
 	if n, ok := m.(*consumerGroup); ok {
 		return n, nil
 	}
-	if b.MemberEpoch != joinEpoch {
-		return nil, unknownMember(b.MemberID)
+	if hb.MemberEpoch != joinEpoch {
+		return nil, unknownMember(hb.MemberID)
 	}
 	return s.prepareUpgrade(m.(*classicGroup))
 }
@@ -150,13 +151,15 @@ func (n *consumerGroup) findMember(id string, instance *string) (*consumerMember
 }
 
 // handleLeave handles a heartbeat with a leave epoch (consumerGroupLeave).
-func (n *consumerGroup) handleLeave(s *State, b *heartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse) *rejection {
-	m, rej := n.findMember(b.MemberID, b.InstanceID)
+func (n *consumerGroup) handleLeave(
+	s *State, hb *heartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse,
+) *rejection {
+	m, rej := n.findMember(hb.MemberID, hb.InstanceID)
 	if rej != nil {
 		return rej
 	}
-	resp.MemberID, resp.MemberEpoch = &b.MemberID, b.MemberEpoch
-	if b.MemberEpoch == leaveEpoch {
+	resp.MemberID, resp.MemberEpoch = &hb.MemberID, hb.MemberEpoch
+	if hb.MemberEpoch == leaveEpoch {
 		n.addLeaveCause(s, m, nil)
 		n.fenceMembers(s, m)
 		return nil
@@ -166,53 +169,57 @@ func (n *consumerGroup) handleLeave(s *State, b *heartbeatRequest, resp *kmsg.Co
 }
 
 func (n *consumerGroup) addLeaveCause(s *State, m *consumerMember, reason *string) {
-	if name := n.addCause(s, Left, &m.identity, 0, reason); name != nil && m.exceededPollInterval(s.now, m.rebalanceTimeout, name.Reason) {
+	name := n.addCause(s, Left, &m.identity, 0, reason)
+	if name != nil && m.exceededPollInterval(s.now, m.rebalanceTimeout, name.Reason) {
 		name.PollInterval = millis(m.rebalanceTimeout)
 	}
 }
 
 // handleHeartbeat handles a regular or joining heartbeat. It changes nothing until all checks have passed.
-func (n *consumerGroup) handleHeartbeat(s *State, b *heartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse) *rejection {
-	if m := n.memberOfRetry(b.MemberID, b.client); m != nil { // resend the lost response
+func (n *consumerGroup) handleHeartbeat(
+	s *State, hb *heartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse,
+) *rejection {
+	if m := n.memberOfRetry(hb.MemberID, hb.client); m != nil { // resend the lost response
 		n.fillResponse(s, m, resp, true)
 		return nil
 	}
-	id := b.MemberID
+	id := hb.MemberID
 	if id == "" {
-		id = kafkaUUID(b.newID)
+		id = kafkaUUID(hb.newID)
 	}
-	m, rej := n.senderOf(s, b, id)
+	m, rej := n.senderOf(s, hb, id)
 	if rej != nil {
 		return rej
 	}
-	if m != nil && m.state == unrevokedPartitions && b.Topics == nil && m.delivery.DemandReport(s.now) {
+	if m != nil && m.state == unrevokedPartitions && hb.Topics == nil && m.delivery.DemandReport(s.now) {
 		n.resetSession(s, m)
 		return rejectf(errNotCoordinator, "the member has not reported its partitions").
 			withHint("send a full heartbeat")
 	}
-	p, differs := b.profile(m, id)
-	if m == nil && b.InstanceID == nil {
+	p, profileChanged := hb.profile(m, id)
+	if m == nil && hb.InstanceID == nil {
 		m = n.findPredecessor(s, &p)
 	}
-	if differs {
+	if profileChanged {
 		if rej := n.checkLimits(s, m, &p); rej != nil {
 			return rej
 		}
 	}
 	if n.group == nil {
-		n.install(s, b.Group)
+		n.install(s, hb.Group)
 	}
 	resubscribed := false
-	if differs {
+	if profileChanged {
 		m, resubscribed = n.updateMember(s, m, p, nil)
 	}
 	n.assignIfDue(s, false)
-	has := reportedByHeartbeat(b.Topics)
-	moved := n.reconcile(s, m, has, resubscribed, b.MemberEpoch)
-	if has != nil {
-		m.delivery.Reported(has.equals(m.assigned))
+	reported := reportedByHeartbeat(hb.Topics)
+	assignmentChanged := n.reconcile(s, m, reported, resubscribed, hb.MemberEpoch)
+	if reported != nil {
+		m.delivery.Reported(reported.equals(m.assigned))
 	}
-	n.fillResponse(s, m, resp, moved || IsFullHeartbeat(b.ConsumerGroupHeartbeatRequest) || !m.delivery.Confirmed())
+	withAssignment := assignmentChanged || IsFullHeartbeat(hb.ConsumerGroupHeartbeatRequest) || !m.delivery.Confirmed()
+	n.fillResponse(s, m, resp, withAssignment)
 	return nil
 }
 
@@ -239,29 +246,31 @@ func (n *consumerGroup) memberOfRetry(id string, c *Client) *consumerMember {
 
 // kafkaUUID converts a UUID to the base64 form of Kafka's Uuid class.
 func kafkaUUID(uuid string) string {
-	if b, err := hex.DecodeString(strings.ReplaceAll(uuid, "-", "")); err == nil && len(b) == 16 {
-		return base64.RawURLEncoding.EncodeToString(b)
+	if hb, err := hex.DecodeString(strings.ReplaceAll(uuid, "-", "")); err == nil && len(hb) == 16 {
+		return base64.RawURLEncoding.EncodeToString(hb)
 	}
 	return uuid
 }
 
 // senderOf returns the member that sent a heartbeat, or the static member that the sender replaces. It returns nil for
 // a new member.
-func (n *consumerGroup) senderOf(s *State, b *heartbeatRequest, id string) (*consumerMember, *rejection) {
-	if b.MemberEpoch != joinEpoch {
-		m, rej := n.findMember(id, b.InstanceID)
-		if rej == nil && b.MemberEpoch != m.epoch && !m.mayUsePreviousEpoch(b) {
+func (n *consumerGroup) senderOf(s *State, hb *heartbeatRequest, id string) (*consumerMember, *rejection) {
+	if hb.MemberEpoch != joinEpoch {
+		m, rej := n.findMember(id, hb.InstanceID)
+		if rej == nil && hb.MemberEpoch != m.epoch && !m.mayUsePreviousEpoch(hb) {
 			rej = rejectf(errFencedEpoch, "the member's epoch is %d, not %d: it must revoke its partitions and rejoin",
-				m.epoch, b.MemberEpoch)
+				m.epoch, hb.MemberEpoch)
 		}
 		return m, rej
 	}
-	if b.InstanceID == nil || n.static[*b.InstanceID] == nil {
+	if hb.InstanceID == nil || n.static[*hb.InstanceID] == nil {
 		return n.byID[id], nil
 	}
-	m := n.static[*b.InstanceID]
+	m := n.static[*hb.InstanceID]
 	// Unlike Kafka: a static member that was killed can be replaced without having left.
-	if m.id != id && !m.isClassic() && m.epoch != staticLeaveEpoch && !s.hasDisconnected(&m.connectionHistory, n.sessionTimeoutOf(s, m)) {
+	replaceable := m.id == id || m.isClassic() || m.epoch == staticLeaveEpoch ||
+		s.hasDisconnected(&m.connectionHistory, n.sessionTimeoutOf(s, m))
+	if !replaceable {
 		return nil, rejectf(errUnreleasedInstance, "the group.instance.id is still in use by %s", m.name()).
 			withHint(instanceFenced.Hint)
 	}
@@ -273,14 +282,14 @@ func (n *consumerGroup) senderOf(s *State, b *heartbeatRequest, id string) (*con
 //
 // Unlike Kafka: the member does not have to list its partitions, which librdkafka does not do after a timeout. That is
 // safe because an epoch advances only after the member has reported that it revoked everything it had to.
-func (m *consumerMember) mayUsePreviousEpoch(b *heartbeatRequest) bool {
-	if b.MemberEpoch > m.epoch || b.MemberEpoch != m.previousEpoch {
+func (m *consumerMember) mayUsePreviousEpoch(hb *heartbeatRequest) bool {
+	if hb.MemberEpoch > m.epoch || hb.MemberEpoch != m.previousEpoch {
 		return false
 	}
-	for _, t := range b.Topics {
+	for _, t := range hb.Topics {
 		for _, p := range t.Partitions {
 			// Partitions pending revocation count as owned, because the member may have missed that response too.
-			if _, own := m.assignmentEpochOf(partitionID{t.TopicID, p}); !own {
+			if _, owned := m.assignmentEpochOf(partitionID{t.TopicID, p}); !owned {
 				return false
 			}
 		}
@@ -290,25 +299,25 @@ func (m *consumerMember) mayUsePreviousEpoch(b *heartbeatRequest) bool {
 
 // profile returns the member's profile after this heartbeat, and whether it may have changed. Most heartbeats carry no
 // changes.
-func (b *heartbeatRequest) profile(m *consumerMember, id string) (p profile, differs bool) {
+func (hb *heartbeatRequest) profile(m *consumerMember, id string) (p profile, differs bool) {
 	if m != nil {
-		if p = m.profile; m.id == id && b.leavesProfileUnchanged(m) {
+		if p = m.profile; m.id == id && hb.leavesProfileUnchanged(m) {
 			return p, false
 		}
 	}
-	p.identity = identity{id, cmp.Or(b.InstanceID, p.instance), b.client.ID, b.client.Host}
-	p.rack, p.protocols, p.sessionTimeout = cmp.Or(b.RackID, p.rack), nil, 0
-	if b.ServerAssignor != nil {
-		p.assignor = *b.ServerAssignor
+	p.identity = identity{id, cmp.Or(hb.InstanceID, p.instance), hb.client.ID, hb.client.Host}
+	p.rack, p.protocols, p.sessionTimeout = cmp.Or(hb.RackID, p.rack), nil, 0
+	if hb.ServerAssignor != nil {
+		p.assignor = *hb.ServerAssignor
 	}
-	if b.RebalanceTimeoutMillis != -1 {
-		p.rebalanceTimeout = duration(b.RebalanceTimeoutMillis)
+	if hb.RebalanceTimeoutMillis != -1 {
+		p.rebalanceTimeout = duration(hb.RebalanceTimeoutMillis)
 	}
-	names, pattern := b.SubscribedTopicNames, stringOrEmpty(b.SubscribedTopicRegex)
+	names, pattern := hb.SubscribedTopicNames, stringOrEmpty(hb.SubscribedTopicRegex)
 	if m != nil && names == nil {
 		names = m.subscription.names
 	}
-	if m != nil && b.SubscribedTopicRegex == nil {
+	if m != nil && hb.SubscribedTopicRegex == nil {
 		pattern = m.subscription.pattern
 	}
 	p.subscription = newSubscription(names, pattern)
@@ -316,13 +325,13 @@ func (b *heartbeatRequest) profile(m *consumerMember, id string) (p profile, dif
 }
 
 // leavesProfileUnchanged reports whether every profile field in the heartbeat is omitted or equal to the member's.
-func (b *heartbeatRequest) leavesProfileUnchanged(m *consumerMember) bool {
+func (hb *heartbeatRequest) leavesProfileUnchanged(m *consumerMember) bool {
 	same := func(sent, known *string) bool { return sent == nil || known != nil && *sent == *known }
-	return !m.isClassic() && m.clientID == b.client.ID && m.clientHost == b.client.Host &&
-		same(b.InstanceID, m.instance) && same(b.RackID, m.rack) && same(b.ServerAssignor, &m.assignor) &&
-		same(b.SubscribedTopicRegex, &m.subscription.pattern) &&
-		(b.RebalanceTimeoutMillis == -1 || duration(b.RebalanceTimeoutMillis) == m.rebalanceTimeout) &&
-		(b.SubscribedTopicNames == nil || slices.Equal(b.SubscribedTopicNames, m.subscription.names))
+	return !m.isClassic() && m.clientID == hb.client.ID && m.clientHost == hb.client.Host &&
+		same(hb.InstanceID, m.instance) && same(hb.RackID, m.rack) && same(hb.ServerAssignor, &m.assignor) &&
+		same(hb.SubscribedTopicRegex, &m.subscription.pattern) &&
+		(hb.RebalanceTimeoutMillis == -1 || duration(hb.RebalanceTimeoutMillis) == m.rebalanceTimeout) &&
+		(hb.SubscribedTopicNames == nil || slices.Equal(hb.SubscribedTopicNames, m.subscription.names))
 }
 
 // checkLimits checks p against the group's limits, as the new profile of m or, if m is nil, of a new member.
@@ -354,19 +363,22 @@ func (n *consumerGroup) checkLimits(s *State, m *consumerMember, p *profile) *re
 //
 // Unlike Kafka: the epoch is also bumped if the member's target has topics of the old pattern, because the new pattern
 // may never match anything.
-func (n *consumerGroup) updateMember(s *State, m *consumerMember, p profile, reason *string) (_ *consumerMember, resubscribed bool) {
-	was, why := noSubscription, Joined
+func (n *consumerGroup) updateMember(
+	s *State, m *consumerMember, p profile, reason *string,
+) (_ *consumerMember, resubscribed bool) {
+	oldSub, why := noSubscription, Joined
 	if m != nil {
-		was, why = m.subscription, Resubscribed
+		oldSub, why = m.subscription, Resubscribed
 	}
-	now := p.subscription
-	knownPattern := now.pattern != was.pattern && (now.pattern == "" || n.topics.patterns[now.pattern] > 0)
-	losesTopics := m != nil && now.pattern != was.pattern && slices.ContainsFunc(m.target, func(p partitionID) bool { return !now.has(n.topics.byID[p.topic]) })
+	newSub := p.subscription
+	knownPattern := newSub.pattern != oldSub.pattern && (newSub.pattern == "" || n.topics.patterns[newSub.pattern] > 0)
+	unsubscribed := func(p partitionID) bool { return !newSub.has(n.topics.byID[p.topic]) }
+	losesTopics := m != nil && newSub.pattern != oldSub.pattern && slices.ContainsFunc(m.target, unsubscribed)
 	before := n.epoch
-	if knownPattern || losesTopics || !slices.Equal(was.names, now.names) {
+	if knownPattern || losesTopics || !slices.Equal(oldSub.names, newSub.names) {
 		n.addCause(s, why, &p.identity, 0, reason)
 		n.bumpEpoch(s)
-	} else if now.pattern != was.pattern {
+	} else if newSub.pattern != oldSub.pattern {
 		n.addCause(s, why, &p.identity, 0, reason)
 	}
 	if other := n.byID[p.id]; other != nil && other != m { // an existing member claims another member's instance id
@@ -391,11 +403,13 @@ func (n *consumerGroup) updateMember(s *State, m *consumerMember, p profile, rea
 	if n.topics.resubscribed {
 		n.refreshTopics(s, false, n.epoch > before)
 	}
-	return m, was.key != now.key
+	return m, oldSub.key != newSub.key
 }
 
 // fillResponse fills in the response to a successful heartbeat, and restarts the member's session timer.
-func (n *consumerGroup) fillResponse(s *State, m *consumerMember, resp *kmsg.ConsumerGroupHeartbeatResponse, withAssignment bool) {
+func (n *consumerGroup) fillResponse(
+	s *State, m *consumerMember, resp *kmsg.ConsumerGroupHeartbeatResponse, withAssignment bool,
+) {
 	n.resetSession(s, m)
 	m.recordRequest(s)
 	id := m.id // the response outlives the Step
@@ -405,7 +419,10 @@ func (n *consumerGroup) fillResponse(s *State, m *consumerMember, resp *kmsg.Con
 	}
 	resp.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
 	for topic, partitions := range byTopic(m.assigned, assignedPartition.id) {
-		resp.Assignment.Topics = append(resp.Assignment.Topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: topic, Partitions: partitions})
+		resp.Assignment.Topics = append(resp.Assignment.Topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{
+			TopicID:    topic,
+			Partitions: partitions,
+		})
 	}
 }
 
@@ -415,19 +432,20 @@ func (n *consumerGroup) heartbeatInterval(s *State) time.Duration {
 	if config.heartbeatInterval > 0 {
 		return config.heartbeatInterval
 	}
-	stretched := min(time.Duration(len(n.byID))*time.Second/maxHeartbeatsPerSecond, maxScaledInterval)
-	return min(max(s.cfg.Consumer.HeartbeatInterval, stretched), config.sessionTimeout/3)
+	scaled := min(time.Duration(len(n.byID))*time.Second/maxHeartbeatsPerSecond, maxScaledInterval)
+	return min(max(s.cfg.Consumer.HeartbeatInterval, scaled), config.sessionTimeout/3)
 }
 
 // mayWrite returns false for a heartbeat that changes nothing, so that it does not have to wait for the log.
 func (n *consumerGroup) mayWrite(in *Input) bool {
 	switch req := in.Request.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		m, b := n.byID[req.MemberID], &heartbeatRequest{ConsumerGroupHeartbeatRequest: req, client: &in.Client}
+		m, hb := n.byID[req.MemberID], &heartbeatRequest{ConsumerGroupHeartbeatRequest: req, client: &in.Client}
 		if req.MemberEpoch <= 0 {
 			return true
 		}
-		return m != nil && (n.needsReassignment || n.epoch > n.assignmentEpoch || !n.isReconciled(m) || !b.leavesProfileUnchanged(m))
+		assignmentDue := n.needsReassignment || n.epoch > n.assignmentEpoch
+		return m != nil && (assignmentDue || !n.isReconciled(m) || !hb.leavesProfileUnchanged(m))
 	case *kmsg.JoinGroupRequest:
 		return true
 	}

@@ -45,7 +45,8 @@ func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 			continue
 		}
 		metadata, assignment := new(kmsg.NewConsumerMemberMetadata()), kmsg.NewConsumerMemberAssignment()
-		if metadata.ReadFrom(m.protocols[0].metadata) != nil || len(m.assignment) > 0 && assignment.ReadFrom(m.assignment) != nil {
+		if metadata.ReadFrom(m.protocols[0].metadata) != nil ||
+			len(m.assignment) > 0 && assignment.ReadFrom(m.assignment) != nil {
 			return nil, rejectf(errGroupNotFound,
 				"cannot decode the subscription or assignment of %s, which uses the classic protocol", m.name()).
 				withHint(stopFirstHint)
@@ -59,9 +60,17 @@ func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 		if rej := n.checkLimits(s, nil, &p); rej != nil {
 			return nil, rej
 		}
-		next := &consumerMember{profile: p, epoch: c.generation, previousEpoch: c.generation, connectionHistory: m.connectionHistory, consumerActivity: m.consumerActivity}
+		next := &consumerMember{
+			profile:           p,
+			epoch:             c.generation,
+			previousEpoch:     c.generation,
+			connectionHistory: m.connectionHistory,
+			consumerActivity:  m.consumerActivity,
+		}
 		n.add(next)
-		members, subscriptions, assignments = append(members, next), append(subscriptions, metadata), append(assignments, assignment)
+		members = append(members, next)
+		subscriptions = append(subscriptions, metadata)
+		assignments = append(assignments, assignment)
 	}
 	for name, t := range n.topics.changes(s.catalog, false) {
 		n.topics.set(name, t)
@@ -73,10 +82,16 @@ func (s *State) prepareUpgrade(c *classicGroup) (*consumerGroup, *rejection) {
 //
 // Unlike Kafka: a cooperative member also keeps the partitions that it owned at its last join and that have no new
 // owner, because it may still be consuming them.
-func (n *consumerGroup) inheritAssignments(s *State, members []*consumerMember, subscriptions []*kmsg.ConsumerMemberMetadata, assignments []kmsg.ConsumerMemberAssignment) (rej *rejection) {
-	own := func(m *consumerMember, topic string, partitions []int32) {
+func (n *consumerGroup) inheritAssignments(
+	s *State,
+	members []*consumerMember,
+	subscriptions []*kmsg.ConsumerMemberMetadata,
+	assignments []kmsg.ConsumerMemberAssignment,
+) (rej *rejection) {
+	assign := func(m *consumerMember, topic string, partitions []int32) {
 		id, known, certain := s.catalog.Watch(topic)
-		if known == 0 && !certain && len(partitions) > 0 { // without the topic id, its partitions could be assigned twice
+		// Without the topic id, the topic's partitions could be assigned twice.
+		if known == 0 && !certain && len(partitions) > 0 {
 			rej = rejectf(errLoading, "metadata for the assigned topic %s is not loaded yet", displayName(topic))
 		}
 		for _, index := range partitions {
@@ -87,12 +102,12 @@ func (n *consumerGroup) inheritAssignments(s *State, members []*consumerMember, 
 	}
 	for i, m := range members {
 		for _, t := range assignments[i].Topics {
-			own(m, t.Topic, t.Partitions)
+			assign(m, t.Topic, t.Partitions)
 		}
 	}
 	for i, m := range members {
 		for _, t := range subscriptions[i].OwnedPartitions {
-			own(m, t.Topic, t.Partitions)
+			assign(m, t.Topic, t.Partitions)
 		}
 		sortOwned(m.assigned)
 		size := 0
@@ -145,36 +160,42 @@ func (n *consumerGroup) convertEmptyToClassic(s *State) *classicGroup {
 
 // mayDowngrade reports whether the group should become a classic group once the given members are removed
 // (validateOnlineDowngradeWithFencedMembers).
-func (n *consumerGroup) mayDowngrade(s *State, gone []*consumerMember) bool {
-	left, classics := len(n.byID)-len(gone), n.classicMembers
-	for _, m := range gone {
+func (n *consumerGroup) mayDowngrade(s *State, departing []*consumerMember) bool {
+	remaining, classics := len(n.byID)-len(departing), n.classicMembers
+	for _, m := range departing {
 		if m.isClassic() {
 			classics--
 		}
 	}
-	if !s.cfg.Consumer.Downgrades || left == 0 || classics < left || left > s.cfg.MaxSize {
+	if !s.cfg.Consumer.Downgrades || remaining == 0 || classics < remaining || remaining > s.cfg.MaxSize {
 		return false
 	}
-	c := n.asClassic(gone)
-	return c.size.names <= maxRoundBytes && c.size.largest <= maxLeaderMetadataBytes && len(n.group.id)+c.baseRecordSize()+4 <= maxRecord
+	c := n.asClassic(departing)
+	fitsInRecords := c.size.names <= maxRoundBytes && len(n.group.id)+c.baseRecordSize()+4 <= maxRecord
+	return fitsInRecords && c.size.largest <= maxLeaderMetadataBytes
 }
 
 // asClassic builds the equivalent classic group. Departing members are included as stubs and then removed in the usual
 // way, because the record of their departure is what makes the next active sidecar resume the rebalance.
-func (n *consumerGroup) asClassic(gone []*consumerMember) *classicGroup {
+func (n *consumerGroup) asClassic(departing []*consumerMember) *classicGroup {
 	c := newClassicGroup()
 	c.state, c.generation, c.protocolType = stable, n.epoch, new(consumerType)
 	for _, m := range n.sortedMembers() {
-		if !slices.Contains(gone, m) {
+		if !slices.Contains(departing, m) {
 			c.add(&member{
-				identity: m.identity, rebalanceTimeout: m.rebalanceTimeout, sessionTimeout: m.sessionTimeout, protocols: slices.Clone(m.protocols),
-				assignment: n.classicAssignment(m, m.assigned), connectionHistory: m.connectionHistory, consumerActivity: m.consumerActivity,
+				identity:          m.identity,
+				rebalanceTimeout:  m.rebalanceTimeout,
+				sessionTimeout:    m.sessionTimeout,
+				protocols:         slices.Clone(m.protocols),
+				assignment:        n.classicAssignment(m, m.assigned),
+				connectionHistory: m.connectionHistory,
+				consumerActivity:  m.consumerActivity,
 			})
 		}
 	}
 	c.protocol = new(c.selectProtocol())
 	c.subscribed = c.subscribedTopics()
-	for _, m := range gone {
+	for _, m := range departing {
 		c.add(&member{identity: identity{m.id, nil, m.clientID, m.clientHost}})
 	}
 	return c
@@ -188,8 +209,8 @@ func (m *member) isDowngradeStub() bool {
 
 // downgrade converts the group to a classic group (GroupMetadataManager.convertToClassicGroup). It starts a rebalance
 // if any members are departing.
-func (n *consumerGroup) downgrade(s *State, gone []*consumerMember) *classicGroup {
-	c, g := n.asClassic(gone), n.group
+func (n *consumerGroup) downgrade(s *State, departing []*consumerMember) *classicGroup {
+	c, g := n.asClassic(departing), n.group
 	n.stop(s)
 	s.installClassic(g, c)
 	c.stateTimestamp = s.now.UnixMilli()
@@ -198,13 +219,13 @@ func (n *consumerGroup) downgrade(s *State, gone []*consumerMember) *classicGrou
 	key, value := c.record()
 	s.put(g.partition, key, value)
 	s.putRound(c)
-	for _, m := range gone {
+	for _, m := range departing {
 		s.removeMember(c, c.byID[m.id])
 	}
 	for _, m := range c.members {
 		s.resetSession(m)
 	}
-	if len(gone) > 0 {
+	if len(departing) > 0 {
 		s.prepareRebalance(c)
 		s.flushMachines()
 	}

@@ -29,16 +29,18 @@ func (n *consumerGroup) validateCommit(s *State, id string, _ *string, epoch int
 func (m *consumerMember) hasOwnedSince(in *Input, req *kmsg.OffsetCommitRequest, epoch int32) bool {
 	for i := range req.Topics {
 		t := &req.Topics[i]
-		found := in.topicByName(t.Topic)
+		topic := in.topicByName(t.Topic)
 		if req.Version >= 10 {
-			found = in.topicByID(m.owner.group, t.TopicID)
+			topic = in.topicByID(m.owner.group, t.TopicID)
 		}
-		if own := m.owner.topics.byName[found.name]; own != nil && found.id == [16]byte{} { // the upstream cluster is unavailable
-			found.id = own.id
+		// While the upstream cluster is unavailable, use the id that the group has stored.
+		if own := m.owner.topics.byName[topic.name]; own != nil && topic.id == [16]byte{} {
+			topic.id = own.id
 		}
 		for j := range t.Partitions {
 			index := t.Partitions[j].Partition
-			if since, own := m.assignmentEpochOf(partitionID{found.id, index}); found.code == 0 && found.has(index) && (!own || since > epoch) {
+			since, own := m.assignmentEpochOf(partitionID{topic.id, index})
+			if topic.code == 0 && topic.has(index) && (!own || since > epoch) {
 				return false
 			}
 		}
@@ -76,8 +78,8 @@ func (n *consumerGroup) validateFetch(id *string, epoch int32) int16 {
 // subscribesTo reports whether the group subscribes to the topic. An unresolved pattern is assumed to match every
 // topic.
 func (n *consumerGroup) subscribesTo(topic string) bool {
-	all := &n.topics
-	return all.named[topic] > 0 || all.byName[topic] != nil || all.unresolved && len(all.patterns) > 0
+	topics := &n.topics
+	return topics.named[topic] > 0 || topics.byName[topic] != nil || topics.unresolved && len(topics.patterns) > 0
 }
 
 // retention starts the retention period when the last member leaves.

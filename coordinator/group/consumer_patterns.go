@@ -79,25 +79,25 @@ type patternMatches struct {
 
 // matchPatterns returns, by topic, the hashes of the patterns that match it. An unresolved pattern keeps its current
 // topics. The caller must not modify the result.
-func (all *groupTopics) matchPatterns(catalog Catalog, resolve bool) map[string][]uint64 {
-	names, kept := map[string][]string{}, map[uint64]bool{}
-	for pattern := range all.patterns {
+func (gt *groupTopics) matchPatterns(catalog Catalog, resolve bool) map[string][]uint64 {
+	names, unresolved := map[string][]string{}, map[uint64]bool{}
+	for pattern := range gt.patterns {
 		if matching, certain := catalog.Matching(pattern); certain && resolve {
 			names[pattern] = matching
 		} else {
-			kept[hashPattern(pattern)] = true
+			unresolved[hashPattern(pattern)] = true
 		}
 	}
-	if all.unresolved = len(kept) > 0; all.unresolved {
-		return all.computeMatches(names, kept).hashes
+	if gt.unresolved = len(unresolved) > 0; gt.unresolved {
+		return gt.computeMatches(names, unresolved).hashes
 	}
-	if !maps.EqualFunc(names, all.matches.names, slices.Equal) {
-		all.matches = all.computeMatches(names, nil)
+	if !maps.EqualFunc(names, gt.matches.names, slices.Equal) {
+		gt.matches = gt.computeMatches(names, nil)
 	}
-	return all.matches.hashes
+	return gt.matches.hashes
 }
 
-func (all *groupTopics) computeMatches(names map[string][]string, kept map[uint64]bool) patternMatches {
+func (gt *groupTopics) computeMatches(names map[string][]string, unresolved map[uint64]bool) patternMatches {
 	m := patternMatches{names: names, hashes: map[string][]uint64{}}
 	for _, pattern := range slices.Sorted(maps.Keys(names)) {
 		hash := hashPattern(pattern)
@@ -109,9 +109,9 @@ func (all *groupTopics) computeMatches(names map[string][]string, kept map[uint6
 			}
 		}
 	}
-	for name, t := range all.byName {
+	for name, t := range gt.byName {
 		for _, hash := range t.patternHashes {
-			if kept[hash] {
+			if unresolved[hash] {
 				m.hashes[name] = append(m.hashes[name], hash)
 			}
 		}
@@ -126,7 +126,8 @@ func (all *groupTopics) computeMatches(names map[string][]string, kept map[uint6
 // subscribes with a pattern.
 func (n *consumerGroup) reportExcessTopics(s *State) {
 	members := n.sortedMembers()
-	name := members[slices.IndexFunc(members, func(m *consumerMember) bool { return m.subscription.pattern != "" })].name()
+	usesPattern := func(m *consumerMember) bool { return m.subscription.pattern != "" }
+	name := members[slices.IndexFunc(members, usesPattern)].name()
 	s.eff.Rejections = append(s.eff.Rejections, Rejection{
 		Group: n.group.id, Client: displayName(name.Client), Host: name.Host,
 		Asked: "to subscribe with a pattern", Error: "NONE", Reason: RejectGroupFull,

@@ -134,18 +134,20 @@ type memberAssignment struct {
 }
 
 // reconcile moves a member towards its target (CurrentAssignmentBuilder), and reports whether its assignment changed.
-// known is the epoch that the member is known to have seen.
-func (n *consumerGroup) reconcile(s *State, m *consumerMember, has reportedPartitions, resubscribed bool, known int32) bool {
+// seenEpoch is the epoch that the member is known to have seen.
+func (n *consumerGroup) reconcile(
+	s *State, m *consumerMember, reported reportedPartitions, resubscribed bool, seenEpoch int32,
+) bool {
 	defer n.maybeEndRebalance(s)
-	revokes := has.mayOwnAny(m.revoking)
-	if !resubscribed && (n.isReconciled(m) || revokes) {
+	stillRevoking := reported.mayOwnAny(m.revoking)
+	if !resubscribed && (n.isReconciled(m) || stillRevoking) {
 		return false
 	}
 	wanted := n.subscribedTarget(m)
 	next := memberAssignment{epoch: m.epoch, state: unrevokedPartitions}
 	for _, p := range m.assigned {
 		_, stays := slices.BinarySearchFunc(wanted, p.partitionID, partitionID.compare)
-		if revokes { // while revoking, only unsubscribed topics are added to that (updateCurrentAssignment)
+		if stillRevoking { // while revoking, only unsubscribed topics are added to that (updateCurrentAssignment)
 			stays = m.subscription.has(n.topics.byID[p.topic])
 		}
 		if stays {
@@ -154,15 +156,15 @@ func (n *consumerGroup) reconcile(s *State, m *consumerMember, has reportedParti
 			next.revoking = append(next.revoking, p)
 		}
 	}
-	if revokes {
+	if stillRevoking {
 		next.revoking = append(next.revoking, m.revoking...)
 		sortOwned(next.revoking)
-	} else if !has.mayOwnAny(next.revoking) {
+	} else if !reported.mayOwnAny(next.revoking) {
 		next = n.grant(m, next.assigned, wanted)
 	}
 	same := slices.Equal(next.assigned, m.assigned)
 	if !same || next.epoch != m.epoch || next.state != m.state || !slices.Equal(next.revoking, m.revoking) {
-		n.setAssignment(s, m, next, known)
+		n.setAssignment(s, m, next, seenEpoch)
 	}
 	return !same
 }
@@ -172,13 +174,19 @@ func (n *consumerGroup) subscribedTarget(m *consumerMember) []partitionID {
 	if n.epoch == n.assignmentEpoch {
 		return m.target
 	}
-	return slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool { return !m.subscription.has(n.topics.byID[p.topic]) })
+	return slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool {
+		return !m.subscription.has(n.topics.byID[p.topic])
+	})
 }
 
 // grant advances a member that has nothing left to revoke to the assignment epoch, and assigns it the target partitions
 // that no other member owns. Reconciliation gives a partition an owner nowhere else.
 func (n *consumerGroup) grant(m *consumerMember, kept []assignedPartition, wanted []partitionID) memberAssignment {
-	next := memberAssignment{epoch: n.assignmentEpoch, state: memberStable, assigned: make([]assignedPartition, 0, len(wanted))}
+	next := memberAssignment{
+		epoch:    n.assignmentEpoch,
+		state:    memberStable,
+		assigned: make([]assignedPartition, 0, len(wanted)),
+	}
 	for _, p := range wanted {
 		since, has := findOwned(kept, p)
 		switch owner := n.owners[p]; {
@@ -197,7 +205,7 @@ func (n *consumerGroup) grant(m *consumerMember, kept []assignedPartition, wante
 //
 // Unlike Kafka: the previous epoch is the last one that the member is known to have seen, so it can miss several
 // responses in a row.
-func (n *consumerGroup) setAssignment(s *State, m *consumerMember, next memberAssignment, known int32) {
+func (n *consumerGroup) setAssignment(s *State, m *consumerMember, next memberAssignment, seenEpoch int32) {
 	if next.state != m.state || next.epoch != m.epoch {
 		m.changedAt = s.now
 	}
@@ -206,7 +214,7 @@ func (n *consumerGroup) setAssignment(s *State, m *consumerMember, next memberAs
 	}
 	n.indexPartitions(m, -1)
 	m.epoch, m.state, m.assigned, m.revoking = next.epoch, next.state, next.assigned, next.revoking
-	m.previousEpoch, m.origin = known, requestID{s.in.Client.Session, s.in.Client.Ordinal}
+	m.previousEpoch, m.origin = seenEpoch, requestID{s.in.Client.Session, s.in.Client.Ordinal}
 	n.indexPartitions(m, 1)
 	s.putIfChanged(n.group, keyOwned, m.id, m.encodeOwned())
 	n.updateRevocationTimer(s, m)

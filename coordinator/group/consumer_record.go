@@ -26,7 +26,9 @@ func consumerReader(value []byte) reader {
 func appendInt32(dst []byte, n int32) []byte { return binary.BigEndian.AppendUint32(dst, uint32(n)) }
 
 func (n *consumerGroup) encodeEpochs() []byte {
-	return binary.BigEndian.AppendUint64(appendInt32(appendInt32(consumerValue(16), n.epoch), n.assignmentEpoch), uint64(n.stateTimestamp))
+	dst := appendInt32(consumerValue(16), n.epoch)
+	dst = appendInt32(dst, n.assignmentEpoch)
+	return binary.BigEndian.AppendUint64(dst, uint64(n.stateTimestamp))
 }
 
 func (sub *consumerSubscription) encode() []byte {
@@ -39,7 +41,8 @@ func (sub *consumerSubscription) encode() []byte {
 
 // size returns an upper bound for the size of the member id plus the encoded profile.
 func (p *profile) size() int {
-	n := 32 + len(p.id) + len(stringOrEmpty(p.instance)) + len(p.clientID) + len(p.clientHost) + len(stringOrEmpty(p.rack)) + len(p.assignor) + len(p.subscription.key)
+	n := 32 + len(p.id) + len(stringOrEmpty(p.instance)) + len(p.clientID) + len(p.clientHost)
+	n += len(stringOrEmpty(p.rack)) + len(p.assignor) + len(p.subscription.key)
 	for _, protocol := range p.protocols {
 		n += 6 + len(protocol.name) + len(protocol.metadata)
 	}
@@ -103,7 +106,8 @@ func (m *consumerMember) encodeOwned() []byte {
 	dst := append(appendInt32(appendInt32(consumerValue(64), m.epoch), m.previousEpoch), byte(m.state))
 	dst = binary.BigEndian.AppendUint64(append(dst, m.origin.session[:]...), m.origin.ordinal)
 	since := func(dst []byte, p assignedPartition) []byte { return binary.AppendUvarint(dst, uint64(p.assignedAt)) }
-	return appendPartitions(appendPartitions(dst, m.assigned, assignedPartition.id, since), m.revoking, assignedPartition.id, since)
+	dst = appendPartitions(dst, m.assigned, assignedPartition.id, since)
+	return appendPartitions(dst, m.revoking, assignedPartition.id, since)
 }
 
 func (m *consumerMember) decodeOwned(value []byte) bool {
@@ -120,7 +124,8 @@ func (m *consumerMember) decodeOwned(value []byte) bool {
 }
 
 func encodeTarget(target []partitionID) []byte {
-	return appendPartitions(consumerValue(32), target, partitionID.id, func(dst []byte, _ partitionID) []byte { return dst })
+	noFields := func(dst []byte, _ partitionID) []byte { return dst }
+	return appendPartitions(consumerValue(32), target, partitionID.id, noFields)
 }
 
 func decodeTarget(value []byte) (target []partitionID) {
@@ -134,7 +139,9 @@ func (t *groupTopic) encode() []byte {
 	if t == nil {
 		return nil
 	}
-	dst := appendInt32(appendInt32(append(consumerValue(24+8*len(t.patternHashes)), t.id[:]...), t.partitions), int32(len(t.patternHashes)))
+	dst := append(consumerValue(24+8*len(t.patternHashes)), t.id[:]...)
+	dst = appendInt32(dst, t.partitions)
+	dst = appendInt32(dst, int32(len(t.patternHashes)))
 	for _, hash := range t.patternHashes {
 		dst = binary.BigEndian.AppendUint64(dst, hash)
 	}
@@ -173,17 +180,18 @@ func decodeConsumerGroup(g *group) *consumerGroup {
 	if r := consumerReader(g.record(keyEpochs)); len(r.b) >= 16 {
 		n.epoch, n.assignmentEpoch, n.stateTimestamp = r.int32(), r.int32(), r.int64()
 	}
-	each := g.records.perMember
-	for _, at := range slices.SortedFunc(maps.Keys(each), func(a, b memberKey) int { return cmp.Compare(a.member, b.member) }) {
-		switch at.key {
+	values := g.records.perMember
+	byName := func(a, b memberKey) int { return cmp.Compare(a.member, b.member) }
+	for _, key := range slices.SortedFunc(maps.Keys(values), byName) {
+		switch key.key {
 		case keyTopic:
-			if t, ok := decodeTopic(at.member, each[at]); ok {
+			if t, ok := decodeTopic(key.member, values[key]); ok {
 				n.topics.set(t.name, t)
 			}
 		case keyMember:
-			p, ok := decodeProfile(at.member, each[at])
-			m := &consumerMember{profile: p, target: decodeTarget(each[memberKey{keyTarget, at.member}])}
-			if ok && m.decodeOwned(each[memberKey{keyOwned, at.member}]) {
+			p, ok := decodeProfile(key.member, values[key])
+			m := &consumerMember{profile: p, target: decodeTarget(values[memberKey{keyTarget, key.member}])}
+			if ok && m.decodeOwned(values[memberKey{keyOwned, key.member}]) {
 				n.add(m)
 			}
 		}

@@ -47,7 +47,9 @@ func (n *consumerGroup) assignIfDue(s *State, immediately bool) {
 		return
 	}
 	members := n.sortedMembers()
-	topics := slices.SortedFunc(maps.Values(n.topics.byID), func(a, b *groupTopic) int { return bytes.Compare(a.id[:], b.id[:]) })
+	topics := slices.SortedFunc(maps.Values(n.topics.byID), func(a, b *groupTopic) int {
+		return bytes.Compare(a.id[:], b.id[:])
+	})
 	a := n.assignorInput(s, members, topics)
 	n.assignor = n.assignorName(&s.cfg.Consumer)
 	assignors[n.assignor](a)
@@ -80,8 +82,8 @@ func (n *consumerGroup) assignIfDue(s *State, immediately bool) {
 }
 
 func (s *State) assignmentPause(id string, items int) time.Duration {
-	if own := s.configOf(id).assignmentInterval; own >= 0 {
-		return own
+	if override := s.configOf(id).assignmentInterval; override >= 0 {
+		return override
 	}
 	if pause := time.Duration(items) * pausePerItem; pause >= minAssignmentPause {
 		return min(pause, maxAssignmentPause)
@@ -109,7 +111,9 @@ func (n *consumerGroup) assignorInput(s *State, members []*consumerMember, topic
 			byHash[sub.patternHash] = append(byHash[sub.patternHash], int32(i))
 		}
 	}
-	at, audiences, key := make(map[[16]byte]*topicAssignment, len(topics)), map[string]*subscriberSet{}, []byte(nil)
+	byID := make(map[[16]byte]*topicAssignment, len(topics))
+	subscriberSets := map[string]*subscriberSet{}
+	var key []byte
 	for i, t := range topics {
 		firsts := byName[t.name]
 		for _, hash := range t.patternHashes {
@@ -119,19 +123,23 @@ func (n *consumerGroup) assignorInput(s *State, members []*consumerMember, topic
 		key = key[:0]
 		var lists [][]int32
 		for _, first := range slices.Compact(firsts) {
-			key, lists = binary.AppendUvarint(key, uint64(first)), append(lists, subscribers[members[first].subscription])
+			key = binary.AppendUvarint(key, uint64(first))
+			lists = append(lists, subscribers[members[first].subscription])
 		}
-		if audiences[string(key)] == nil {
-			audiences[string(key)] = &subscriberSet{slices.Sorted(slices.Values(slices.Concat(lists...)))}
+		if subscriberSets[string(key)] == nil {
+			subscriberSets[string(key)] = &subscriberSet{slices.Sorted(slices.Values(slices.Concat(lists...)))}
 		}
-		a.topics[i] = topicAssignment{subscribers: audiences[string(key)], owners: slices.Repeat([]int32{unassigned}, int(t.partitions))}
-		if at[t.id] = &a.topics[i]; a.hasRacks {
+		a.topics[i] = topicAssignment{
+			subscribers: subscriberSets[string(key)],
+			owners:      slices.Repeat([]int32{unassigned}, int(t.partitions)),
+		}
+		if byID[t.id] = &a.topics[i]; a.hasRacks {
 			a.topics[i].racks = s.catalog.Racks(t.name)
 		}
 	}
 	for i, m := range members {
 		for topic, partitions := range byTopic(m.target, partitionID.id) {
-			if t := at[topic]; t != nil && m.subscription.has(n.topics.byID[topic]) {
+			if t := byID[topic]; t != nil && m.subscription.has(n.topics.byID[topic]) {
 				t.setPrevious(int32(i), partitions)
 			}
 		}
@@ -162,7 +170,8 @@ func (n *consumerGroup) reportExcessPartitions(s *State, m *consumerMember, assi
 	s.eff.Rejections = append(s.eff.Rejections, Rejection{
 		Group: n.group.id, Client: displayName(name.Client), Host: name.Host,
 		Asked: "to get its assignment", Error: "NONE", Reason: RejectGroupFull,
-		Why:  fmt.Sprintf("only %d of the member's partitions fit in a record, and the rest are not consumed", assigned),
+		Why: fmt.Sprintf("only %d of the member's partitions fit in a record, and the rest are not consumed",
+			assigned),
 		Hint: "start more members, or split the topics into several groups",
 	})
 }

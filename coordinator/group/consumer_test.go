@@ -305,7 +305,7 @@ func TestOversizedHeartbeatIsRejectedWithoutRecords(t *testing.T) {
 	}
 }
 
-func TestAPatternMayMatchTenThousandTopics(t *testing.T) {
+func TestPatternMayMatchTenThousandTopics(t *testing.T) {
 	c := newUncheckedState(t)
 	for i := range 10_000 {
 		c.w.topics.add(fmt.Sprint("t", i), 6, 1)

@@ -58,7 +58,11 @@ type consumerSubscription struct {
 var noSubscription = newSubscription(nil, "")
 
 func newSubscription(names []string, pattern string) *consumerSubscription {
-	sub := &consumerSubscription{names: slices.Compact(slices.Sorted(slices.Values(names))), pattern: pattern, patternHash: hashPattern(pattern)}
+	sub := &consumerSubscription{
+		names:       slices.Compact(slices.Sorted(slices.Values(names))),
+		pattern:     pattern,
+		patternHash: hashPattern(pattern),
+	}
 	sub.key = string(sub.encode())
 	return sub
 }
@@ -95,25 +99,30 @@ type groupTopics struct {
 }
 
 func newGroupTopics() groupTopics {
-	return groupTopics{byName: map[string]*groupTopic{}, byID: map[[16]byte]*groupTopic{}, named: map[string]int{}, patterns: map[string]int{}}
+	return groupTopics{
+		byName:   map[string]*groupTopic{},
+		byID:     map[[16]byte]*groupTopic{},
+		named:    map[string]int{},
+		patterns: map[string]int{},
+	}
 }
 
 // nameOf returns a topic's name. It falls back on the Catalog, because a member may still be revoking partitions of a
 // topic that the group no longer subscribes to.
-func (all *groupTopics) nameOf(catalog Catalog, id [16]byte) (name string, known bool) {
-	if t := all.byID[id]; t != nil {
+func (gt *groupTopics) nameOf(catalog Catalog, id [16]byte) (name string, known bool) {
+	if t := gt.byID[id]; t != nil {
 		return t.name, true
 	}
 	return catalog.TopicName(id)
 }
 
 // set stores a topic, or removes it if t is nil.
-func (all *groupTopics) set(name string, t *groupTopic) {
-	if old := all.byName[name]; old != nil && all.byID[old.id] == old {
-		delete(all.byID, old.id)
+func (gt *groupTopics) set(name string, t *groupTopic) {
+	if old := gt.byName[name]; old != nil && gt.byID[old.id] == old {
+		delete(gt.byID, old.id)
 	}
-	if delete(all.byName, name); t != nil {
-		all.byName[name], all.byID[t.id] = t, t
+	if delete(gt.byName, name); t != nil {
+		gt.byName[name], gt.byID[t.id] = t, t
 	}
 }
 
@@ -121,7 +130,12 @@ func (all *groupTopics) set(name string, t *groupTopic) {
 func (n *consumerGroup) refSubscription(sub *consumerSubscription, delta int) *consumerSubscription {
 	shared, known := n.subscriptions[sub.key]
 	if !known {
-		shared = &consumerSubscription{key: sub.key, names: sub.names, pattern: sub.pattern, patternHash: sub.patternHash}
+		shared = &consumerSubscription{
+			key:         sub.key,
+			names:       sub.names,
+			pattern:     sub.pattern,
+			patternHash: sub.patternHash,
+		}
 		n.subscriptions[sub.key] = shared
 	}
 	if shared.members += delta; shared.members == 0 {
@@ -129,30 +143,30 @@ func (n *consumerGroup) refSubscription(sub *consumerSubscription, delta int) *c
 	} else if known {
 		return shared
 	}
-	all := &n.topics
+	gt := &n.topics
 	for _, name := range shared.names {
-		all.resubscribed = addCount(all.named, name, delta) || all.resubscribed
+		gt.resubscribed = addCount(gt.named, name, delta) || gt.resubscribed
 	}
 	if shared.pattern != "" {
-		all.resubscribed = addCount(all.patterns, shared.pattern, delta) || all.resubscribed
+		gt.resubscribed = addCount(gt.patterns, shared.pattern, delta) || gt.resubscribed
 	}
 	return shared
 }
 
 // checkLimits validates a subscription's pattern and checks the group's limits on topics and patterns.
-func (all *groupTopics) checkLimits(sub *consumerSubscription) *rejection {
-	if sub.pattern != "" && all.patterns[sub.pattern] == 0 {
+func (gt *groupTopics) checkLimits(sub *consumerSubscription) *rejection {
+	if sub.pattern != "" && gt.patterns[sub.pattern] == 0 {
 		if rej := checkPattern(sub.pattern); rej != nil {
 			return rej
 		}
-		if len(all.patterns) >= maxPatterns {
+		if len(gt.patterns) >= maxPatterns {
 			return rejectf(errMaxSize, "the group would have more than %d distinct patterns", maxPatterns).
 				withHint("split the members into several groups")
 		}
 	}
-	names := len(all.named)
+	names := len(gt.named)
 	for _, name := range sub.names {
-		if all.named[name] == 0 {
+		if gt.named[name] == 0 {
 			names++
 		}
 	}
@@ -167,18 +181,18 @@ func (all *groupTopics) checkLimits(sub *consumerSubscription) *rejection {
 type topicPoll struct{ *consumerGroup }
 
 func (d topicPoll) expire(s *State) {
-	all := &d.topics
+	gt := &d.topics
 	d.refreshTopics(s, true, false)
-	next := max(topicPollInterval, time.Duration(len(all.named)+len(all.byName))*pollDelayPerTopic)
-	if all.unresolved && s.now.Before(all.fastPollUntil) {
+	next := max(topicPollInterval, time.Duration(len(gt.named)+len(gt.byName))*pollDelayPerTopic)
+	if gt.unresolved && s.now.Before(gt.fastPollUntil) {
 		next = fastTopicPollInterval
 	}
-	s.timers.arm(&all.pollTimer, s.now, next)
+	s.timers.arm(&gt.pollTimer, s.now, next)
 }
 
 // refreshTopics applies changes in the upstream topics or in the subscriptions. It bumps the group epoch for them,
 // unless the caller has just done so. As in Kafka, a pattern is not resolved during the request that introduces it.
-func (n *consumerGroup) refreshTopics(s *State, resolve, advanced bool) {
+func (n *consumerGroup) refreshTopics(s *State, resolve, epochBumped bool) {
 	hadExcess := n.topics.matches.truncated
 	changes := n.topics.changes(s.catalog, resolve)
 	if n.topics.matches.truncated && !hadExcess {
@@ -191,7 +205,7 @@ func (n *consumerGroup) refreshTopics(s *State, resolve, advanced bool) {
 	if len(changes) == 0 {
 		return
 	}
-	if !advanced {
+	if !epochBumped {
 		if n.rebalance != nil || len(n.causes) == 0 { // otherwise a member's new pattern is the cause
 			n.addCause(s, TopicsChanged, nil, 0, nil)
 		}
@@ -216,9 +230,9 @@ func (n *consumerGroup) putTopics(s *State, changes map[string]*groupTopic) {
 
 // changes returns the new and changed topics, with nil for removed ones. A known topic is left unchanged unless the
 // Catalog is certain about it.
-func (all *groupTopics) changes(catalog Catalog, resolve bool) (changes map[string]*groupTopic) {
-	all.resubscribed = false
-	hashes := all.matchPatterns(catalog, resolve)
+func (gt *groupTopics) changes(catalog Catalog, resolve bool) (changes map[string]*groupTopic) {
+	gt.resubscribed = false
+	hashes := gt.matchPatterns(catalog, resolve)
 	change := func(name string, t *groupTopic) {
 		if changes == nil {
 			changes = map[string]*groupTopic{}
@@ -226,30 +240,32 @@ func (all *groupTopics) changes(catalog Catalog, resolve bool) (changes map[stri
 		changes[name] = t
 	}
 	check := func(name string) {
-		old := all.byName[name]
+		old := gt.byName[name]
 		id, partitions, certain := catalog.Watch(name)
-		if old != nil && (!certain || id == old.id && partitions < old.partitions) { // topics never shrink, so the broker is lagging
+		// Topics never shrink, so fewer partitions mean that the broker is lagging.
+		if old != nil && (!certain || id == old.id && partitions < old.partitions) {
 			id, partitions = old.id, old.partitions
 		}
 		switch exists := partitions > 0 && id != [16]byte{}; {
 		case !exists && old != nil:
 			change(name, nil)
-		case exists && (old == nil || old.id != id || old.partitions != partitions || !slices.Equal(old.patternHashes, hashes[name])):
+		case exists && (old == nil || old.id != id || old.partitions != partitions ||
+			!slices.Equal(old.patternHashes, hashes[name])):
 			change(name, &groupTopic{name, id, partitions, hashes[name]})
 		}
 	}
-	for name := range all.named {
+	for name := range gt.named {
 		if name != "" && len(name) <= maxTopicNameLength {
 			check(name)
 		}
 	}
 	for name := range hashes {
-		if all.named[name] == 0 {
+		if gt.named[name] == 0 {
 			check(name)
 		}
 	}
-	for name := range all.byName {
-		if all.named[name] == 0 && hashes[name] == nil {
+	for name := range gt.byName {
+		if gt.named[name] == 0 && hashes[name] == nil {
 			change(name, nil)
 		}
 	}

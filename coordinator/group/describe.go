@@ -84,7 +84,7 @@ type MemberDescription struct {
 	Commits          int64             `json:"commits"`          // commit requests since activation or joining
 	FirstCommit      time.Time         `json:"first_commit,omitzero"`
 	LastCommit       time.Time         `json:"last_commit,omitzero"`
-	Polled           time.Time         `json:"polled,omitzero"` // last join or commit; it may be busy with one batch since
+	Polled           time.Time         `json:"polled,omitzero"` // its last join or commit
 	subscription     []byte
 	assignment       []byte
 }
@@ -124,37 +124,51 @@ type OffsetDescription struct {
 	StatusSince time.Time `json:"status_since,omitzero"`
 }
 
-// Describe returns a snapshot of a group, or false if the group does not exist. The caller must complete the snapshot by
-// decoding it, which is the slow part.
+// Describe returns a snapshot of a group, or false if the group does not exist. The caller must complete the snapshot
+// by decoding it, which is the slow part.
 func (s *State) Describe(id string, topics Topics) (Description, bool) {
 	g := s.groups[id]
 	if g == nil || !g.exists() {
 		return Description{}, false
 	}
 	m := g.machine()
-	f := m.info()
-	l := Description{
-		Group: id, Type: f.groupType, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Generation: f.generation,
-		Causes: []Cause{}, Members: []MemberDescription{}, Pending: []Pending{}, Offsets: []OffsetDescription{}, captured: s.captureOffsets(g, topics),
+	info := m.info()
+	d := Description{
+		Group:        id,
+		Type:         info.groupType,
+		State:        info.state,
+		ProtocolType: info.protocolType,
+		Protocol:     info.protocol,
+		Generation:   info.generation,
+		Causes:       []Cause{},
+		Members:      []MemberDescription{},
+		Pending:      []Pending{},
+		Offsets:      []OffsetDescription{},
+		captured:     s.captureOffsets(g, topics),
 	}
-	if f.since > 0 {
-		l.Since = time.UnixMilli(f.since)
+	if info.since > 0 {
+		d.Since = time.UnixMilli(info.since)
 	}
 	if g.runtime != nil && g.runtime.rebalance != nil {
-		l.Began = g.runtime.rebalance.Began
-		l.Causes = append(append(l.Causes, g.runtime.rebalance.Causes...), g.runtime.causes...)
+		d.Began = g.runtime.rebalance.Began
+		d.Causes = append(append(d.Causes, g.runtime.rebalance.Causes...), g.runtime.causes...)
 	}
-	for of := range m.eachMember() {
-		l.Members = append(l.Members, MemberDescription{MemberName: of.name(), Doing: Consuming, Topics: []string{}, Partitions: []TopicPartitions{}})
+	for member := range m.eachMember() {
+		d.Members = append(d.Members, MemberDescription{
+			MemberName: member.name(),
+			Doing:      Consuming,
+			Topics:     []string{},
+			Partitions: []TopicPartitions{},
+		})
 	}
-	m.addDetails(s, &l)
-	return l, true
+	m.addDetails(s, &d)
+	return d, true
 }
 
 // Decode decodes the offsets and the members' topics and partitions. It does not access the State.
-func (l *Description) Decode() {
-	for i := range l.Members {
-		m := &l.Members[i]
+func (d *Description) Decode() {
+	for i := range d.Members {
+		m := &d.Members[i]
 		if topics, _ := parseSubscription(m.subscription); topics != nil {
 			slices.Sort(topics)
 			m.Topics = topics
@@ -164,12 +178,16 @@ func (l *Description) Decode() {
 		}
 		m.subscription, m.assignment = nil, nil
 	}
-	for at, o := range visibleOffsets(l.captured) {
-		l.Offsets = append(l.Offsets, OffsetDescription{
-			Topic: at.topic, Partition: at.partition, Offset: o.offset, Committed: time.UnixMilli(o.committed), Metadata: string(o.metadata),
+	for at, o := range visibleOffsets(d.captured) {
+		d.Offsets = append(d.Offsets, OffsetDescription{
+			Topic:     at.topic,
+			Partition: at.partition,
+			Offset:    o.offset,
+			Committed: time.UnixMilli(o.committed),
+			Metadata:  string(o.metadata),
 		})
 	}
-	l.captured = nil
+	d.captured = nil
 }
 
 // Assignment decodes a ConsumerProtocolAssignment. It returns an empty list if b is malformed.
@@ -199,8 +217,8 @@ func (s *State) Summary(id string) (sum Summary, ok bool) {
 	if g == nil || !g.exists() {
 		return sum, false
 	}
-	f := g.machine().info()
-	return Summary{id, f.state, f.protocolType, f.members, g.offsetCount(), f.groupType}, true
+	info := g.machine().info()
+	return Summary{id, info.state, info.protocolType, info.members, g.offsetCount(), info.groupType}, true
 }
 
 // offsetCount returns the number of partitions in which the group has an offset.

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// While no sidecar was active others may have used any group. That holds from the record on, whichever groups have their marks by
-// then, and also for the next activation if the first one ended in between.
-func TestADoubtedGroupCountsAsUnguardedBeforeItHasItsMark(t *testing.T) {
+// While no sidecar was active, direct clients may have used any group. One record marks all groups as stale, even before
+// their own import states are updated, and also for the next activation if this one ends first.
+func TestGroupIsUnguardedBeforeItsImportStateIsUpdated(t *testing.T) {
 	begin := func() *State {
 		s := NewState(DefaultConfig())
 		s.SetMirrored(func(id string) bool { return id != "private" })
@@ -54,10 +54,10 @@ func TestADoubtedGroupCountsAsUnguardedBeforeItHasItsMark(t *testing.T) {
 	keep(s.Import(now, "used", "kafka", true, at(9)))
 	is("after some have their marks, or were used", "marked", "waiting")
 	if own, _ := decodeOffset(s.Record(appendOffsetKey(nil, "used", "orders", 0))); own.offset != 9 {
-		t.Errorf("the group goes on from %d, and others had read up to 9", own.offset)
+		t.Errorf("the group resumes from %d, but direct consumers had read up to 9", own.offset)
 	}
 
-	s = begin() // another sidecar goes on
+	s = begin() // another sidecar becomes active
 	for _, r := range newest {
 		s.Apply(r)
 	}
@@ -65,13 +65,13 @@ func TestADoubtedGroupCountsAsUnguardedBeforeItHasItsMark(t *testing.T) {
 	keep(s.Unguard(now, ids))
 	keep(s.Undoubt(now))
 	if s.Doubts() || len(s.Undoubt(now).Records) > 0 {
-		t.Error("the doubt has not ended")
+		t.Error("the groups are still marked as stale")
 	}
 	is("after all have their marks", ids[:3]...)
 	for _, r := range doubt.Previous { // it is undone
 		s.Apply(r)
 	}
 	if s.Doubts() {
-		t.Errorf("an undone doubt has left %x", s.doubt.record)
+		t.Errorf("undoing the stale marker left %x", s.doubt.record)
 	}
 }

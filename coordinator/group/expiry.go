@@ -63,8 +63,8 @@ func (s *State) expireOffsets() {
 		g := s.groups[id]
 		checks++
 		if g != nil && g.exists() {
-			checked, all := s.expireGroup(g, maxSweepChecks-checks)
-			if checks += checked; !all {
+			checked, finished := s.expireGroup(g, maxSweepChecks-checks)
+			if checks += checked; !finished {
 				break
 			}
 		} else if g != nil {
@@ -82,13 +82,13 @@ func (s *State) expireOffsets() {
 
 // expireGroup checks a limited number of the group's offsets. It returns how many it checked, and whether it finished
 // the group.
-func (s *State) expireGroup(g *group, checks int) (checked int, all bool) {
+func (s *State) expireGroup(g *group, checks int) (checked int, finished bool) {
 	if !s.sweep.started {
 		s.sweep.started, s.sweep.partition = true, math.MinInt32
 		s.storeLastUsed(g)
 	}
-	if checked, all = s.expireGroupOffsets(g, checks); !all || !g.offsets.empty() {
-		return checked, all
+	if checked, finished = s.expireGroupOffsets(g, checks); !finished || !g.offsets.empty() {
+		return checked, finished
 	}
 	if g.machine().info().idle {
 		s.deleteEmptyGroup(g)
@@ -97,7 +97,7 @@ func (s *State) expireGroup(g *group, checks int) (checked int, all bool) {
 }
 
 // expireGroupOffsets deletes the group's expired offsets, within the sweep's limits.
-func (s *State) expireGroupOffsets(g *group, checks int) (checked int, all bool) {
+func (s *State) expireGroupOffsets(g *group, checks int) (checked int, finished bool) {
 	m := g.machine()
 	base, expire := m.retention()
 	if !expire {
@@ -107,11 +107,11 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, all bool)
 	lastUsed := s.lastUsed(g)
 	budget := maxSweepRecords - len(s.eff.Records)
 	var keys [][]byte
-	all = true
+	finished = true
 	for t, p := range g.offsetsFrom(s.sweep.topic, s.sweep.partition) {
 		if checked >= checks || len(keys) >= budget {
 			s.sweep.topic, s.sweep.partition = t.name(), p.partition
-			all = false
+			finished = false
 			break
 		}
 		checked++
@@ -132,7 +132,7 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, all bool)
 	for _, key := range keys {
 		s.deleteOffset(g, key)
 	}
-	return checked, all
+	return checked, finished
 }
 
 // lastUsed returns the time of the group's last known use, in Unix milliseconds. The stored time is coarse, so after a

@@ -31,7 +31,7 @@ type offsetFetch struct {
 	*Input
 	state          *State
 	version        int16
-	offsetsTopicID [16]byte                // id of the local offsets topic, if any; offsets without it refer to another log
+	offsetsTopicID [16]byte                // of the local offsets topic; offsets without it refer to another log
 	budget         *int                    // bytes left of maxResponse
 	metadata       map[*byte]*string       // strings already returned, by address of the stored bytes
 	allOffsets     map[string]fetchedGroup // cached results for groups whose offsets were all requested
@@ -78,7 +78,11 @@ func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 		resp.Topics[i].Partitions = make([]kmsg.OffsetFetchResponseTopicPartition, len(t.Partitions))
 		for j, p := range t.Partitions {
 			resp.Topics[i].Partitions[j] = kmsg.OffsetFetchResponseTopicPartition{
-				Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: p.Metadata, ErrorCode: p.ErrorCode,
+				Partition:   p.Partition,
+				Offset:      p.Offset,
+				LeaderEpoch: p.LeaderEpoch,
+				Metadata:    p.Metadata,
+				ErrorCode:   p.ErrorCode,
 			}
 		}
 	}
@@ -87,7 +91,9 @@ func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 
 // fetchGroup returns the requested offsets of one group. It returns an error code if they exceed the response budget,
 // or the member fails validation.
-func (s *State) fetchGroup(f *offsetFetch, req *kmsg.OffsetFetchRequestGroup) ([]kmsg.OffsetFetchResponseGroupTopic, int16) {
+func (s *State) fetchGroup(
+	f *offsetFetch, req *kmsg.OffsetFetchRequestGroup,
+) ([]kmsg.OffsetFetchResponseGroupTopic, int16) {
 	if req.Topics == nil && f.version >= 2 {
 		return s.fetchAll(f, req)
 	}
@@ -133,7 +139,9 @@ func (s *State) fetchGroup(f *offsetFetch, req *kmsg.OffsetFetchRequestGroup) ([
 }
 
 // fetchAll returns all offsets of a group. In v10 and later, topics whose id is unknown are omitted.
-func (s *State) fetchAll(f *offsetFetch, req *kmsg.OffsetFetchRequestGroup) ([]kmsg.OffsetFetchResponseGroupTopic, int16) {
+func (s *State) fetchAll(
+	f *offsetFetch, req *kmsg.OffsetFetchRequestGroup,
+) ([]kmsg.OffsetFetchResponseGroupTopic, int16) {
 	g := s.find(req.Group)
 	if code := g.machine().validateFetch(req.MemberID, req.MemberEpoch); code != 0 {
 		return nil, code
@@ -209,14 +217,17 @@ var noMetadata string
 
 // fill copies a stored offset into p, and reports whether there was a visible one. An offset is hidden if it belongs to
 // an earlier topic with the same name or, in a request by id, was committed with another id (isMismatchedTopicId).
-func (f *offsetFetch) fill(p *kmsg.OffsetFetchResponseGroupTopicPartition, value []byte, asked [16]byte, current incarnation) bool {
+func (f *offsetFetch) fill(
+	p *kmsg.OffsetFetchResponseGroupTopicPartition, value []byte, requestedID [16]byte, current incarnation,
+) bool {
 	p.Offset, p.LeaderEpoch, p.Metadata = -1, -1, &noMetadata
 	if value == nil {
 		return false
 	}
 	c, ok := decodeOffset(value)
-	mismatched := asked != [16]byte{} && c.topicID != [16]byte{} && asked != c.topicID
-	if !ok || mismatched || current.replaces(&c, p.Partition) || f.offsetsTopicID != [16]byte{} && current.id == f.offsetsTopicID && c.topicID != f.offsetsTopicID {
+	mismatched := requestedID != [16]byte{} && c.topicID != [16]byte{} && requestedID != c.topicID
+	otherLog := f.offsetsTopicID != [16]byte{} && current.id == f.offsetsTopicID && c.topicID != f.offsetsTopicID
+	if !ok || mismatched || otherLog || current.replaces(&c, p.Partition) {
 		return false
 	}
 	p.Offset, p.LeaderEpoch = c.offset, c.leaderEpoch

@@ -20,10 +20,10 @@ func (s *State) listGroups(in *Input, req *kmsg.ListGroupsRequest) {
 }
 
 // ListEntry returns a group's entry in a ListGroups response, or false if the group is missing or filtered out.
-func (s *State) ListEntry(id string, req *kmsg.ListGroupsRequest) (l kmsg.ListGroupsResponseGroup, ok bool) {
+func (s *State) ListEntry(id string, req *kmsg.ListGroupsRequest) (entry kmsg.ListGroupsResponseGroup, ok bool) {
 	g := s.groups[id]
 	if g == nil || !g.exists() {
-		return l, false
+		return entry, false
 	}
 	wanted := func(filter []string, value string, trim bool) bool {
 		return len(filter) == 0 || slices.ContainsFunc(filter, func(f string) bool {
@@ -34,8 +34,13 @@ func (s *State) ListEntry(id string, req *kmsg.ListGroupsRequest) (l kmsg.ListGr
 		})
 	}
 	f := g.machine().info()
-	l = kmsg.ListGroupsResponseGroup{Group: id, ProtocolType: f.protocolType, GroupState: f.state, GroupType: f.groupType}
-	return l, wanted(req.StatesFilter, l.GroupState, true) && wanted(req.TypesFilter, l.GroupType, false)
+	entry = kmsg.ListGroupsResponseGroup{
+		Group:        id,
+		ProtocolType: f.protocolType,
+		GroupState:   f.state,
+		GroupType:    f.groupType,
+	}
+	return entry, wanted(req.StatesFilter, entry.GroupState, true) && wanted(req.TypesFilter, entry.GroupType, false)
 }
 
 // deleteGroups handles DeleteGroups (GroupCoordinatorShard.deleteGroups). Only Empty groups can be deleted, and their

@@ -20,10 +20,10 @@ type groupType struct {
 // groupTypes lists the registered types, in the order of their file names.
 var groupTypes []*groupType
 
-func register(k *groupType) {
-	groupTypes = append(groupTypes, k)
-	for i := range k.records {
-		k.records[i].add(k)
+func register(t *groupType) {
+	groupTypes = append(groupTypes, t)
+	for i := range t.records {
+		t.records[i].add(t)
 	}
 }
 

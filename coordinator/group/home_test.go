@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// The end of an activation may cut a take-over short, before or after some of its records are replicated: undone it leaves
-// no trace, and repeated it has the same result.
-func TestATakeOverCanBeUndoneAndDoneAgain(t *testing.T) {
+// The end of an activation may interrupt an import, before or after some of its records are replicated. Undoing it
+// leaves no trace, and repeating it has the same result.
+func TestImportCanBeUndoneAndRepeated(t *testing.T) {
 	now := time.UnixMilli(1e12)
 	old := []ImportedOffset{{Topic: "a", Offset: 1}, {Topic: "a", Partition: 1, Offset: 2}, {Topic: "gone", Offset: 3}}
 	newer := []ImportedOffset{{Topic: "a", Offset: 9}, {Topic: "b", Offset: 4, Metadata: "m"}}
@@ -31,7 +31,7 @@ func TestATakeOverCanBeUndoneAndDoneAgain(t *testing.T) {
 	effects := s.TakeOver(now, "g", "", newer)
 	after := records(s)
 	if s.Home("g") != Here || s.Moved() || before == after {
-		t.Errorf("the group is at home %s", s.Home("g"))
+		t.Errorf("the group's owner is %s", s.Home("g"))
 	}
 	for replicated := range len(effects.Records) + 1 {
 		for _, r := range slices.Backward(effects.Previous[replicated:]) {
@@ -41,7 +41,7 @@ func TestATakeOverCanBeUndoneAndDoneAgain(t *testing.T) {
 			t.Error("undone it is not as before")
 		}
 		if replicated < len(effects.Records) && s.Home("g") != Adopting {
-			t.Errorf("with %d of %d records the group is at home %s", replicated, len(effects.Records), s.Home("g"))
+			t.Errorf("with %d of %d records the group's owner is %s", replicated, len(effects.Records), s.Home("g"))
 		}
 		if s.TakeOver(now, "g", "", newer); records(s) != after {
 			t.Errorf("done again after %d records it is another group", replicated)

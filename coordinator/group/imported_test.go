@@ -6,8 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The upstream has nothing to say about such a topic, and need not be asked.
-func TestATopicWithoutANameOrAnIDIsNotLookedFor(t *testing.T) {
+// A topic with neither a name nor an id cannot exist, so it needs no upstream lookup.
+func TestTopicWithoutNameOrIDIsNotLookedUp(t *testing.T) {
 	id := [16]byte{15: 7}
 	for version, topics := range map[int16]int{1: 0, 7: 0, 9: 0, 10: 1} {
 		req := kmsg.NewPtrOffsetFetchRequest()

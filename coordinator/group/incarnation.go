@@ -92,7 +92,8 @@ func (s *State) Replaced(id, topic string, partition int32, topics Topics) bool 
 // StaleTopics returns those of the topics whose snapshot was requested before the given time.
 func (s *State) StaleTopics(names []string, before time.Time) (stale []string) {
 	for _, name := range names {
-		if t := s.incarnation(name, [16]byte{}); t.snapshot != nil && (t.snapshot.Time < before.UnixMilli() || !t.isCurrent()) {
+		t := s.incarnation(name, [16]byte{})
+		if t.snapshot != nil && (t.snapshot.Time < before.UnixMilli() || !t.isCurrent()) {
 			stale = append(stale, name)
 		}
 	}
@@ -102,13 +103,13 @@ func (s *State) StaleTopics(names []string, before time.Time) (stale []string) {
 // stampCluster is called when a group that was imported from one cluster is imported from another. Offsets without a
 // cluster or topic id, as earlier versions wrote them, are stamped with the first.
 func (s *State) stampCluster(g *group, from, to string) {
-	was, is := api.HashClusterID(from), api.HashClusterID(to)
-	if s.snapshots == nil || was == 0 || is == 0 || was == is {
+	fromHash, toHash := api.HashClusterID(from), api.HashClusterID(to)
+	if s.snapshots == nil || fromHash == 0 || toHash == 0 || fromHash == toHash {
 		return
 	}
 	s.rewriteOffsets(g, s.CommittedTopics(g.id), func(c *committedOffset, _ int32) bool {
 		unstamped := c.cluster == 0 && c.topicID == [16]byte{} && !c.hasFirst
-		c.cluster = was
+		c.cluster = fromHash
 		return unstamped
 	})
 }
@@ -227,7 +228,8 @@ func (t incarnation) restamp(c *committedOffset, partition int32) bool {
 		}
 	} else {
 		lacksID := t.id != c.topicID && t.id != [16]byte{}
-		lacksFirst := t.id == [16]byte{} && log != nil && (!c.hasFirst || c.first == api.FirstRecord{Timestamp: -1} && log.First.Timestamp >= 0)
+		neverWritten := c.first == api.FirstRecord{Timestamp: -1}
+		lacksFirst := t.id == [16]byte{} && log != nil && (!c.hasFirst || neverWritten && log.First.Timestamp >= 0)
 		if !unconfirmed && !lacksID && !lacksFirst {
 			return false
 		}

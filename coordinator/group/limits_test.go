@@ -13,7 +13,7 @@ import (
 )
 
 // A sortedList stays sorted after any insertion or removal, and none of its chunks is empty or oversized.
-func TestASortedListStaysSorted(t *testing.T) {
+func TestSortedListStaysSorted(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for _, next := range []func(i int) int32{
 		func(i int) int32 { return int32(i) },

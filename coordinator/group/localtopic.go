@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -28,10 +27,10 @@ func (s *State) refersToLocalTopic(name string, id [16]byte, topics Topics) bool
 // UsesOnlyLocalTopic reports whether a request refers to the local offsets topic and no other.
 func (s *State) UsesOnlyLocalTopic(req kmsg.Request, topics Topics) bool {
 	fetch, _ := req.(*kmsg.OffsetFetchRequest)
-	own, others := 0, len(fetchAllGroups(fetch))
+	local, others := 0, len(fetchAllGroups(fetch))
 	count := func(t api.Topic) {
 		if s.refersToLocalTopic(t.Name, t.ID, topics) {
-			own++
+			local++
 		} else {
 			others++
 		}
@@ -40,12 +39,14 @@ func (s *State) UsesOnlyLocalTopic(req kmsg.Request, topics Topics) bool {
 	for _, name := range TopicsOf(req, topics) {
 		count(api.Topic{Name: name})
 	}
-	return own > 0 && others == 0
+	return local > 0 && others == 0
 }
 
 // CommitsLocalTopic reports whether a transactional commit includes the local offsets topic.
 func (s *State) CommitsLocalTopic(req *kmsg.TxnOffsetCommitRequest, topics Topics) bool {
-	return slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return s.refersToLocalTopic(t.Topic, t.TopicID, topics) })
+	return slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool {
+		return s.refersToLocalTopic(t.Topic, t.TopicID, topics)
+	})
 }
 
 // hasUpstreamOffsets reports whether the group has offsets in any topic other than the local one.
@@ -53,11 +54,15 @@ func (s *State) hasUpstreamOffsets(g *group) bool {
 	return g.offsets.len() > 1 || !g.offsets.empty() && !s.isLocalTopic(g.offsets.head[0].name())
 }
 
-// IsAuthoritative reports whether the group's local offsets are, as far as is known, at least as new as those upstream. It is
-// not enough that the group exists: a consumer of the local offsets topic creates a group without any upstream lookup.
+// IsAuthoritative reports whether the group's local offsets are, as far as is known, at least as new as those upstream.
+// It is not enough that the group exists: a consumer of the local offsets topic creates a group without any upstream
+// lookup.
 func (s *State) IsAuthoritative(id string) bool {
 	g := s.groups[id]
-	return g != nil && g.exists() && !s.isTheirs(g) && (!s.cfg.LocalOffsetsTopic || g.imported != nil || s.hasUpstreamOffsets(g))
+	if g == nil || !g.exists() || s.isTheirs(g) {
+		return false
+	}
+	return !s.cfg.LocalOffsetsTopic || g.imported != nil || s.hasUpstreamOffsets(g)
 }
 
 // SplitLocal splits a single-group request that is bound for the upstream cluster into the part for the local offsets
@@ -67,11 +72,15 @@ func (s *State) SplitLocal(req kmsg.Request, topics Topics) (own, rest kmsg.Requ
 	case *kmsg.OffsetCommitRequest:
 		local, upstream := *req, *req
 		local.MemberID, local.InstanceID, local.Generation = "", nil, -1
-		local.Topics, upstream.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetCommitRequestTopic) bool { return s.refersToLocalTopic(t.Topic, t.TopicID, topics) })
+		local.Topics, upstream.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetCommitRequestTopic) bool {
+			return s.refersToLocalTopic(t.Topic, t.TopicID, topics)
+		})
 		return nonEmptyParts(req, &local, &upstream, len(local.Topics), len(upstream.Topics))
 	case *kmsg.OffsetDeleteRequest:
 		local, upstream := *req, *req
-		local.Topics, upstream.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetDeleteRequestTopic) bool { return s.isLocalTopic(t.Topic) })
+		local.Topics, upstream.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetDeleteRequestTopic) bool {
+			return s.isLocalTopic(t.Topic)
+		})
 		return nonEmptyParts(req, &local, &upstream, len(local.Topics), len(upstream.Topics))
 	case *kmsg.OffsetFetchRequest:
 		return s.splitFetch(req, topics)
@@ -85,12 +94,15 @@ func (s *State) splitFetch(req *kmsg.OffsetFetchRequest, topics Topics) (own, re
 	case len(whole) > 0:
 		return s.localTopicFetch(req.Version, whole[0], topics), req
 	case req.Version < 8:
-		local.Topics, upstream.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetFetchRequestTopic) bool { return s.isLocalTopic(t.Topic) })
+		local.Topics, upstream.Topics = api.Partition(req.Topics, func(t *kmsg.OffsetFetchRequestTopic) bool {
+			return s.isLocalTopic(t.Topic)
+		})
 		return nonEmptyParts(req, &local, &upstream, len(local.Topics), len(upstream.Topics))
 	case len(req.Groups) != 1:
 		return nil, req
 	}
-	local.Groups, upstream.Groups = []kmsg.OffsetFetchRequestGroup{{Group: req.Groups[0].Group, MemberEpoch: -1}}, slices.Clone(req.Groups)
+	local.Groups = []kmsg.OffsetFetchRequestGroup{{Group: req.Groups[0].Group, MemberEpoch: -1}}
+	upstream.Groups = slices.Clone(req.Groups)
 	ours, theirs := api.Partition(req.Groups[0].Topics, func(t *kmsg.OffsetFetchRequestGroupTopic) bool {
 		return s.refersToLocalTopic(t.Topic, t.TopicID, topics)
 	})
@@ -109,9 +121,11 @@ func (s *State) localTopicFetch(version int16, id string, topics Topics) kmsg.Re
 		t.Partitions = append(t.Partitions, p.partition)
 	}
 	if version < 8 {
-		return &kmsg.OffsetFetchRequest{Version: version, Group: id, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: t.Topic, Partitions: t.Partitions}}}
+		old := kmsg.OffsetFetchRequestTopic{Topic: t.Topic, Partitions: t.Partitions}
+		return &kmsg.OffsetFetchRequest{Version: version, Group: id, Topics: []kmsg.OffsetFetchRequestTopic{old}}
 	}
-	return &kmsg.OffsetFetchRequest{Version: version, Groups: []kmsg.OffsetFetchRequestGroup{{Group: id, MemberEpoch: -1, Topics: []kmsg.OffsetFetchRequestGroupTopic{t}}}}
+	g := kmsg.OffsetFetchRequestGroup{Group: id, MemberEpoch: -1, Topics: []kmsg.OffsetFetchRequestGroupTopic{t}}
+	return &kmsg.OffsetFetchRequest{Version: version, Groups: []kmsg.OffsetFetchRequestGroup{g}}
 }
 
 // nonEmptyParts returns the two parts of a split request, with nil for a part that has no topics.
@@ -125,27 +139,27 @@ func nonEmptyParts(whole, local, upstream kmsg.Request, ours, theirs int) (own, 
 	return local, upstream
 }
 
-// FencingError returns the error code with which the upstream cluster rejected a client as not being a current member, or 0.
-// The error also applies to the local part of a split request.
+// FencingError returns the error code with which the upstream cluster rejected a client as not being a current member,
+// or 0. The error also applies to the local part of a split request.
 func FencingError(relayed kmsg.Response) int16 {
-	for _, fenced := range []*kerr.Error{kerr.UnknownMemberID, kerr.IllegalGeneration, kerr.FencedInstanceID, kerr.RebalanceInProgress} {
-		if api.HasError(relayed, fenced.Code) {
-			return fenced.Code
+	for _, code := range []int16{errUnknownMember, errIllegalGeneration, errFencedInstance, errRebalance} {
+		if api.HasError(relayed, code) {
+			return code
 		}
 	}
 	return 0
 }
 
 // MergeLocal merges the responses to the local and upstream parts of a split request.
-func MergeLocal(relayed, own kmsg.Response) kmsg.Response {
+func MergeLocal(relayed, local kmsg.Response) kmsg.Response {
 	switch whole := relayed.(type) {
 	case *kmsg.OffsetCommitResponse:
-		whole.Topics = append(whole.Topics, own.(*kmsg.OffsetCommitResponse).Topics...)
+		whole.Topics = append(whole.Topics, local.(*kmsg.OffsetCommitResponse).Topics...)
 	case *kmsg.OffsetDeleteResponse:
-		part := own.(*kmsg.OffsetDeleteResponse)
+		part := local.(*kmsg.OffsetDeleteResponse)
 		whole.Topics, whole.ErrorCode = append(whole.Topics, part.Topics...), cmp.Or(whole.ErrorCode, part.ErrorCode)
 	case *kmsg.OffsetFetchResponse:
-		part := own.(*kmsg.OffsetFetchResponse)
+		part := local.(*kmsg.OffsetFetchResponse)
 		switch {
 		case api.FirstError(whole) != 0:
 		case api.FirstError(part) != 0, whole.Version >= 8 && len(whole.Groups) == 0:

@@ -91,9 +91,9 @@ func (t *resolvedTopic) has(partition int32) bool {
 func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 	resp := req.ResponseKind().(*kmsg.OffsetCommitResponse)
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, 0, len(req.Topics))
-	var few [4]resolvedTopic
-	topics := few[:0]
-	left, refused, empty := 0, false, false
+	var buf [4]resolvedTopic
+	topics := buf[:0]
+	valid, rejected, empty := 0, false, false
 	byID := (*group)(nil)
 	if req.Version >= 10 {
 		byID = s.groups[req.Group]
@@ -107,7 +107,7 @@ func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 			found = in.topicByName(t.Topic)
 		}
 		topics = append(topics, found)
-		refused = refused || found.code != 0 // even if it lists no partitions
+		rejected = rejected || found.code != 0 // even if it lists no partitions
 		empty = empty || len(t.Partitions) == 0
 		rt := kmsg.OffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 		rt.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(t.Partitions))
@@ -117,39 +117,41 @@ func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 			switch {
 			case found.code != 0:
 			case !found.has(p.Partition):
-				rt.Partitions[j].ErrorCode, refused = errUnknownPartition, true
+				rt.Partitions[j].ErrorCode, rejected = errUnknownPartition, true
 			default:
-				left++
+				valid++
 			}
 		}
 		resp.Topics = append(resp.Topics, rt)
 	}
-	if left > 0 {
-		s.commitValid(in, req, resp, topics, left)
+	if valid > 0 {
+		s.commitValid(in, req, resp, topics, valid)
 	}
-	if refused || empty {
-		resp.Topics = mergeCommitted(resp.Topics, topics, refused)
+	if rejected || empty {
+		resp.Topics = mergeCommitted(resp.Topics, topics, rejected)
 	}
 	s.respond(in.Call, resp)
 }
 
 // commitValid commits the offsets that passed topic validation, or rejects them all if the membership check fails.
-func (s *State) commitValid(in *Input, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, topics []resolvedTopic, left int) {
+func (s *State) commitValid(
+	in *Input, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, topics []resolvedTopic, valid int,
+) {
 	code := int16(0)
 	if !s.duplicate {
 		code = s.validateCommit(req)
 	}
 	if !s.duplicate && code == 0 {
-		s.reserveRecords(left + 2) // plus the session record and one eviction
+		s.reserveRecords(valid + 2) // plus the session record and one eviction
 	}
 	now := s.now.UnixMilli()
 	expires := int64(-1)
 	if req.Version <= 4 && req.RetentionTimeMillis != -1 {
 		expires = now + req.RetentionTimeMillis
 	}
-	partition, put := privatePartition, uint32(0) // the partition is computed on first use
+	partition, stored := privatePartition, uint32(0) // the partition is computed on first use
 	for i := range req.Topics {
-		topic, before := s.incarnation(topics[i].name, topics[i].id), put
+		topic, before := s.incarnation(topics[i].name, topics[i].id), stored
 		for j := range req.Topics[i].Partitions {
 			p, rp := &req.Topics[i].Partitions[j], &resp.Topics[i].Partitions[j]
 			switch {
@@ -181,15 +183,15 @@ func (s *State) commitValid(in *Input, req *kmsg.OffsetCommitRequest, resp *kmsg
 			name := topics[i].name
 			key := appendOffsetKey(make([]byte, 0, 10+len(req.Group)+len(name)), req.Group, name, p.Partition)
 			s.put(partition, key, c.encode())
-			put++
+			stored++
 		}
-		if put > before {
+		if stored > before {
 			s.noteUnverified(req.Group, topics[i].name, topic)
 		}
 	}
 	if g := s.groups[req.Group]; g != nil {
-		g.commits += put
-		if put > 0 {
+		g.commits += stored
+		if stored > 0 {
 			g.machine().committed(s, req.MemberID)
 		}
 		s.dropIfUnused(g) // nothing was stored for a new group
@@ -228,7 +230,9 @@ func (s *State) validateCommit(req *kmsg.OffsetCommitRequest) int16 {
 
 // mergeCommitted arranges the response topics as Kafka's OffsetCommitResponse.Builder does. Known topics without
 // partitions are dropped. If anything failed topic validation, duplicate topics are merged.
-func mergeCommitted(topics []kmsg.OffsetCommitResponseTopic, of []resolvedTopic, refused bool) []kmsg.OffsetCommitResponseTopic {
+func mergeCommitted(
+	topics []kmsg.OffsetCommitResponseTopic, resolved []resolvedTopic, rejected bool,
+) []kmsg.OffsetCommitResponseTopic {
 	type key struct {
 		name string
 		id   [16]byte
@@ -236,11 +240,11 @@ func mergeCommitted(topics []kmsg.OffsetCommitResponseTopic, of []resolvedTopic,
 	at := map[key]int{}
 	merged := topics[:0]
 	for i, t := range topics {
-		if len(t.Partitions) == 0 && of[i].code == 0 {
+		if len(t.Partitions) == 0 && resolved[i].code == 0 {
 			continue
 		}
 		k := key{t.Topic, t.TopicID}
-		if j, ok := at[k]; ok && refused {
+		if j, ok := at[k]; ok && rejected {
 			merged[j].Partitions = append(merged[j].Partitions, t.Partitions...)
 			continue
 		}
@@ -269,12 +273,12 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 	if g != nil {
 		m = s.ensureMachine(g) // a simple group outlives its last offset, until the next sweep
 	}
-	if f := m.info(); !f.empty && f.protocolType != consumerType && !s.duplicate {
+	if info := m.info(); !info.empty && info.protocolType != consumerType && !s.duplicate {
 		resp.ErrorCode = errNonEmpty
 		s.respond(in.Call, resp)
 		return
 	}
-	refused := false
+	rejected := false
 	var known []bool
 	for i := range req.Topics {
 		t := &req.Topics[i]
@@ -295,26 +299,31 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 					s.deleteOffset(g, key)
 				}
 			}
-			refused = refused || code == errUnknownPartition
-			rt.Partitions = append(rt.Partitions, kmsg.OffsetDeleteResponseTopicPartition{Partition: p.Partition, ErrorCode: code})
+			rejected = rejected || code == errUnknownPartition
+			rt.Partitions = append(rt.Partitions, kmsg.OffsetDeleteResponseTopicPartition{
+				Partition: p.Partition,
+				ErrorCode: code,
+			})
 		}
 		resp.Topics = append(resp.Topics, rt)
 		known = append(known, found.code == 0)
 	}
-	resp.Topics = mergeDeleted(resp.Topics, known, refused)
+	resp.Topics = mergeDeleted(resp.Topics, known, rejected)
 	s.recordSession(&in.Client)
 	s.respond(in.Call, resp)
 }
 
 // mergeDeleted is like mergeCommitted, for OffsetDelete (OffsetDeleteResponse.Builder).
-func mergeDeleted(topics []kmsg.OffsetDeleteResponseTopic, known []bool, refused bool) []kmsg.OffsetDeleteResponseTopic {
+func mergeDeleted(
+	topics []kmsg.OffsetDeleteResponseTopic, known []bool, rejected bool,
+) []kmsg.OffsetDeleteResponseTopic {
 	at := map[string]int{}
 	merged := topics[:0]
 	for i, t := range topics {
 		if len(t.Partitions) == 0 && known[i] {
 			continue
 		}
-		if j, ok := at[t.Topic]; ok && refused {
+		if j, ok := at[t.Topic]; ok && rejected {
 			merged[j].Partitions = append(merged[j].Partitions, t.Partitions...)
 			continue
 		}

@@ -53,7 +53,8 @@ type Walk struct {
 
 // Walk returns an iterator over all groups.
 func (s *State) Walk() *Walk {
-	w := &Walk{state: s, rest: []*reflect.MapIter{reflect.ValueOf(s.groups).MapRange(), reflect.ValueOf(s.homes).MapRange()}}
+	groups, homes := reflect.ValueOf(s.groups).MapRange(), reflect.ValueOf(s.homes).MapRange()
+	w := &Walk{state: s, rest: []*reflect.MapIter{groups, homes}}
 	w.into = reflect.ValueOf(&w.id).Elem()
 	return w
 }
@@ -84,10 +85,18 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 		return o, false
 	}
 	m := g.machine()
-	f := m.info()
-	o = Overview{ID: id, Type: f.groupType, State: f.state, ProtocolType: f.protocolType, Protocol: f.protocol, Commits: g.commits, captured: s.captureOffsets(g, topics)}
-	for of := range m.eachMember() {
-		o.Members = append(o.Members, OverviewMember{of.id, of.clientID, of.clientHost, of.assignment})
+	info := m.info()
+	o = Overview{
+		ID:           id,
+		Type:         info.groupType,
+		State:        info.state,
+		ProtocolType: info.protocolType,
+		Protocol:     info.protocol,
+		Commits:      g.commits,
+		captured:     s.captureOffsets(g, topics),
+	}
+	for member := range m.eachMember() {
+		o.Members = append(o.Members, OverviewMember{member.id, member.clientID, member.clientHost, member.assignment})
 	}
 	return o, true
 }
@@ -107,13 +116,13 @@ type capturedTopic struct {
 	offsets []partitionOffset
 }
 
-func (s *State) captureOffsets(g *group, topics Topics) (kept []capturedTopic) {
+func (s *State) captureOffsets(g *group, topics Topics) (captured []capturedTopic) {
 	for t := range g.offsets.all() {
 		k := capturedTopic{name: t.name(), offsets: t.list.clone()}
 		k.current = s.lookUpIncarnation(k.name, topics)
-		kept = append(kept, k)
+		captured = append(captured, k)
 	}
-	return kept
+	return captured
 }
 
 // topicPartition identifies a partition by topic name.
@@ -124,12 +133,14 @@ type topicPartition struct {
 
 // visibleOffsets iterates in order over the offsets that clients can see. It skips those of topics that have been
 // recreated.
-func visibleOffsets(kept []capturedTopic) iter.Seq2[topicPartition, committedOffset] {
+func visibleOffsets(captured []capturedTopic) iter.Seq2[topicPartition, committedOffset] {
 	return func(yield func(topicPartition, committedOffset) bool) {
-		for i := range kept {
-			t := &kept[i]
+		for i := range captured {
+			t := &captured[i]
 			for _, p := range t.offsets {
-				if c, ok := decodeOffset(p.value); ok && !t.current.replaces(&c, p.partition) && !yield(topicPartition{t.name, p.partition}, c) {
+				c, ok := decodeOffset(p.value)
+				visible := ok && !t.current.replaces(&c, p.partition)
+				if visible && !yield(topicPartition{t.name, p.partition}, c) {
 					return
 				}
 			}

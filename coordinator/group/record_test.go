@@ -145,7 +145,7 @@ func TestProtocolTiesFollowJavaHashMapOrder(t *testing.T) {
 		names := strings.Fields(f[0])
 		sortLikeHashMap(names)
 		if got := strings.Join(names, " "); got != f[1] {
-			t.Errorf("%s comes as %s", f[0], got)
+			t.Errorf("%s is served as %s", f[0], got)
 		}
 	}
 }

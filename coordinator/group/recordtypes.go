@@ -128,7 +128,8 @@ func (s *State) putMemberRecord(g *group, key int16, member string, value []byte
 
 // putIfChanged is like putMemberRecord, but does nothing if the record already has this value.
 func (s *State) putIfChanged(g *group, key int16, member string, value []byte) {
-	if !bytes.Equal(g.records.get(&recordKey{keyType: key, recordType: recordTypes[key], member: []byte(member)}), value) {
+	current := g.records.get(&recordKey{keyType: key, recordType: recordTypes[key], member: []byte(member)})
+	if !bytes.Equal(current, value) {
 		s.putMemberRecord(g, key, member, value)
 	}
 }
@@ -142,22 +143,24 @@ func (s *State) deleteRecord(g *group, key int16) {
 
 // deleteRecords emits tombstones for all of the group's records of one groupType. Its first record type is deleted
 // last.
-func (s *State) deleteRecords(g *group, of *groupType) {
+func (s *State) deleteRecords(g *group, typ *groupType) {
 	if g.records == nil {
 		return
 	}
-	var each []memberKey
-	for at := range g.records.perMember {
-		if recordTypes[at.key].groupType == of {
-			each = append(each, at)
+	var keys []memberKey
+	for key := range g.records.perMember {
+		if recordTypes[key.key].groupType == typ {
+			keys = append(keys, key)
 		}
 	}
-	slices.SortFunc(each, func(a, b memberKey) int { return cmp.Or(cmp.Compare(a.key, b.key), cmp.Compare(a.member, b.member)) })
-	for _, at := range each {
-		s.putMemberRecord(g, at.key, at.member, nil)
+	slices.SortFunc(keys, func(a, b memberKey) int {
+		return cmp.Or(cmp.Compare(a.key, b.key), cmp.Compare(a.member, b.member))
+	})
+	for _, key := range keys {
+		s.putMemberRecord(g, key.key, key.member, nil)
 	}
-	for i := range slices.Backward(of.records) {
-		if t := &of.records[i]; !t.perMember {
+	for i := range slices.Backward(typ.records) {
+		if t := &typ.records[i]; !t.perMember {
 			s.deleteRecord(g, t.key)
 		}
 	}

@@ -51,8 +51,8 @@ var RejectReasons = []RejectReason{
 }
 
 // NewRejection returns a rejection whose explanation is the generic description of the error code.
-func NewRejection(req kmsg.Request, by *Client, code int16, why RejectReason) Rejection {
-	r := Rejection{Client: displayName(by.ID), Host: strings.TrimPrefix(by.Host, "/"), Reason: why}
+func NewRejection(req kmsg.Request, client *Client, code int16, why RejectReason) Rejection {
+	r := Rejection{Client: displayName(client.ID), Host: strings.TrimPrefix(client.Host, "/"), Reason: why}
 	r.Asked = api.TraitsOf(req).Intent
 	if ids := api.GroupsOf(req); len(ids) > 0 {
 		r.Group = ids[0]
@@ -65,13 +65,13 @@ func NewRejection(req kmsg.Request, by *Client, code int16, why RejectReason) Re
 
 // RejectionOf reports whether a response rejects its request and, if so, returns the rejection with a generic
 // explanation.
-func RejectionOf(req kmsg.Request, by *Client, response kmsg.Response) (r Rejection, rejected bool) {
+func RejectionOf(req kmsg.Request, client *Client, response kmsg.Response) (r Rejection, rejected bool) {
 	if traits := api.TraitsOf(req); traits.Intent == "" || traits.UpstreamOnly() {
 		return r, false
 	}
 	code := api.FirstError(response)
 	if why := rejectReason(req, code); why != "" {
-		return NewRejection(req, by, code, why), true
+		return NewRejection(req, client, code, why), true
 	}
 	return r, false
 }
@@ -139,7 +139,7 @@ func (s *State) reportRejection(in *Input) {
 
 // explain fills in a specific explanation and hint for a rejection.
 func (s *State) explain(r *Rejection, in *Input, response kmsg.Response) {
-	if beat, ok := response.(*kmsg.ConsumerGroupHeartbeatResponse); ok && beat.ErrorMessage != nil {
+	if heartbeat, ok := response.(*kmsg.ConsumerGroupHeartbeatResponse); ok && heartbeat.ErrorMessage != nil {
 		r.Why, r.Hint = s.problem.Cause, s.problem.Hint
 		return
 	}
@@ -150,6 +150,7 @@ func (s *State) explain(r *Rejection, in *Input, response kmsg.Response) {
 	}
 	joins, _ := api.Joins(in.Request)
 	commit, _ := in.Request.(*kmsg.OffsetCommitRequest)
+	code := api.FirstError(response)
 	switch {
 	case r.Reason == RejectGroupFull:
 		r.Why, r.Hint = s.problem.Cause, s.problem.Hint
@@ -170,9 +171,9 @@ func (s *State) explain(r *Rejection, in *Input, response kmsg.Response) {
 	case r.Reason == RejectFormerMember:
 		r.Why = "the group rebalanced without this client, and other members resume from its last commit"
 		r.Hint = "if this happens often, lower max.poll.records, or raise max.poll.interval.ms and session.timeout.ms"
-	case r.Error == kerr.InvalidGroupID.Message:
+	case code == errInvalidGroup:
 		r.Why, r.Hint = "the group id is empty", "set group.id on the client"
-	case r.Error == kerr.UnknownServerError.Message && commit == nil && !joins:
+	case code == errServer && commit == nil && !joins:
 		r.Why, r.Hint = "the response would exceed 64 MiB", "request fewer groups or topics at a time"
 	}
 }

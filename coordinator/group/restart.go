@@ -43,7 +43,7 @@ type connectionUse struct {
 func (p *connectionHistory) recordRequest(s *State) {
 	c := &s.in.Client
 	p.via = c.Via
-	p.connections = slices.DeleteFunc(p.connections, func(on connectionUse) bool { return on.session == c.Session })
+	p.connections = slices.DeleteFunc(p.connections, func(use connectionUse) bool { return use.session == c.Session })
 	if len(p.connections) == maxConnections {
 		p.connections = slices.Delete(p.connections, 0, 1)
 	}
@@ -58,8 +58,8 @@ func (s *State) hasDisconnected(p *connectionHistory, within time.Duration) bool
 		return false
 	}
 	last := p.connections[len(p.connections)-1].at
-	return !slices.ContainsFunc(p.connections, func(on connectionUse) bool {
-		return last.Sub(on.at) <= within && !s.closed.newer[on.session] && !s.closed.older[on.session]
+	return !slices.ContainsFunc(p.connections, func(use connectionUse) bool {
+		return last.Sub(use.at) <= within && !s.closed.newer[use.session] && !s.closed.older[use.session]
 	})
 }
 
@@ -69,16 +69,20 @@ func (s *State) isSameClient(who *identity) bool {
 }
 
 // findPredecessor returns the disconnected member that a new member replaces, or nil.
-func (n *consumerGroup) findPredecessor(s *State, p *profile) (place *consumerMember) {
+func (n *consumerGroup) findPredecessor(s *State, p *profile) (predecessor *consumerMember) {
 	if len(s.closed.newer) == 0 {
 		return nil
 	}
 	for _, m := range n.byID {
-		if s.isSameClient(&m.identity) && m.subscription.key == p.subscription.key && s.hasDisconnected(&m.connectionHistory, n.sessionTimeoutOf(s, m)) && (place == nil || m.id < place.id) {
-			place = m
+		if !s.isSameClient(&m.identity) || m.subscription.key != p.subscription.key {
+			continue
+		}
+		disconnected := s.hasDisconnected(&m.connectionHistory, n.sessionTimeoutOf(s, m))
+		if disconnected && (predecessor == nil || m.id < predecessor.id) {
+			predecessor = m
 		}
 	}
-	return place
+	return predecessor
 }
 
 // findPredecessor returns the disconnected member that a new member replaces, or nil.
@@ -87,7 +91,8 @@ func (c *classicGroup) findPredecessor(s *State, j *joinRequest) *member {
 		return nil
 	}
 	for _, m := range c.members {
-		if s.isSameClient(&m.identity) && s.hasDisconnected(&m.connectionHistory, m.sessionTimeout) && c.hasSameSubscription(m, j.protocols) {
+		if s.isSameClient(&m.identity) && s.hasDisconnected(&m.connectionHistory, m.sessionTimeout) &&
+			c.hasSameSubscription(m, j.protocols) {
 			return m
 		}
 	}
@@ -100,7 +105,8 @@ func (c *classicGroup) hasSameSubscription(m *member, protocols []protocol) bool
 	if c.protocolTypeName() != consumerType {
 		return m.matches(protocols)
 	}
-	return slices.Equal(sortedTopics(m.protocols), sortedTopics(protocols)) && slices.ContainsFunc(protocols, func(p protocol) bool { return m.metadata(p.name) != nil })
+	supported := func(p protocol) bool { return m.metadata(p.name) != nil }
+	return slices.Equal(sortedTopics(m.protocols), sortedTopics(protocols)) && slices.ContainsFunc(protocols, supported)
 }
 
 // isRevoking reports whether a cooperative consumer joined with partitions that are not in its assignment. Those
@@ -127,14 +133,17 @@ func (s *State) replaceRestarted(c *classicGroup, id string, j *joinRequest) (an
 		return false
 	}
 	m := &member{identity: identity{id, nil, old.clientID, old.clientHost}, protocols: j.protocols}
-	inPlace := c.state == stable && c.leader != old.id && slices.Contains(builtinAssignors, c.protocolName()) && m.metadata(c.protocolName()) != nil &&
+	stableFollower := c.state == stable && c.leader != old.id
+	usesBuiltinAssignor := slices.Contains(builtinAssignors, c.protocolName()) && m.metadata(c.protocolName()) != nil
+	inPlace := stableFollower && usesBuiltinAssignor &&
 		len(id) <= len(old.id) && c.exceededLimit(m, old) == nil && !old.isRevoking()
 	if !inPlace {
 		c.addCause(s, MemberRestarted, &old.identity, 0, nil)
 		s.removeMember(c, old)
 		return false
 	}
-	m.rebalanceTimeout, m.sessionTimeout, m.assignment, m.slot, m.polled = j.rebalance, j.session, old.assignment, old.slot, s.now
+	m.rebalanceTimeout, m.sessionTimeout, m.polled = j.rebalance, j.session, s.now
+	m.assignment, m.slot = old.assignment, old.slot
 	if j.MemberID == "" {
 		m.origin = j.origin()
 	}

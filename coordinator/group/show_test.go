@@ -36,7 +36,16 @@ func (s *scriptRunner) showRecord(r Record) string {
 	if k.keyType >= keyEpochs {
 		return showConsumerRecord(&k, r.Value)
 	}
-	name := map[int16]string{keyOffset: "offset", keyGroup: "group", keyRound: "round", keySession: "session", keyLastUsed: "seen", keyDeparted: "departed", keyImported: "imported", keyHome: "home"}[k.keyType]
+	name := map[int16]string{
+		keyOffset:   "offset",
+		keyGroup:    "group",
+		keyRound:    "round",
+		keySession:  "session",
+		keyLastUsed: "seen",
+		keyDeparted: "departed",
+		keyImported: "imported",
+		keyHome:     "home",
+	}[k.keyType]
 	switch k.keyType {
 	case keySession:
 		name += " " + strings.TrimRight(string(k.session[:]), "\x00")

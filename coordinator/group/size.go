@@ -35,9 +35,9 @@ func (s *State) MayGrow(in *Input) bool {
 		if req.Version >= 10 {
 			name = in.topicByID(g, t.TopicID).name
 		}
-		of := g.topic(name)
+		offsets := g.topic(name)
 		for j := range t.Partitions {
-			if of == nil || of.value(t.Partitions[j].Partition) == nil {
+			if offsets == nil || offsets.value(t.Partitions[j].Partition) == nil {
 				return true
 			}
 		}

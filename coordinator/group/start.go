@@ -13,16 +13,22 @@ type Start struct {
 // *Offset with it.
 func (s *State) Start(now time.Time, starts []Start, topics Topics) Effects {
 	s.begin(now)
-	for _, at := range starts {
-		key := appendOffsetKey(nil, at.Group, at.Topic, at.Partition)
-		topic := s.lookUpIncarnation(at.Topic, topics)
-		if c, ok := decodeOffset(s.Record(key)); ok && c.offset >= 0 && !topic.replaces(&c, at.Partition) {
-			*at.Offset = c.offset
+	for _, start := range starts {
+		key := appendOffsetKey(nil, start.Group, start.Topic, start.Partition)
+		topic := s.lookUpIncarnation(start.Topic, topics)
+		if c, ok := decodeOffset(s.Record(key)); ok && c.offset >= 0 && !topic.replaces(&c, start.Partition) {
+			*start.Offset = c.offset
 			continue
 		}
-		c := committedOffset{offset: *at.Offset, leaderEpoch: -1, committed: now.UnixMilli(), confirmed: now.UnixMilli(), expires: -1}
-		topic.stamp(&c, at.Partition)
-		s.put(s.partitionOf(at.Group), key, c.encode())
+		c := committedOffset{
+			offset:      *start.Offset,
+			leaderEpoch: -1,
+			committed:   now.UnixMilli(),
+			confirmed:   now.UnixMilli(),
+			expires:     -1,
+		}
+		topic.stamp(&c, start.Partition)
+		s.put(s.partitionOf(start.Group), key, c.encode())
 	}
 	return s.finish()
 }
@@ -30,6 +36,6 @@ func (s *State) Start(now time.Time, starts []Start, topics Topics) Effects {
 // Subscribes reports whether the group has local consumers, and whether it subscribes to the topic.
 func (s *State) Subscribes(id, topic string) (consumers, subscribed bool) {
 	m := s.groups[id].machine()
-	f := m.info()
-	return f.members > 0 && f.protocolType == consumerType, m.subscribesTo(topic)
+	info := m.info()
+	return info.members > 0 && info.protocolType == consumerType, m.subscribesTo(topic)
 }

@@ -24,9 +24,16 @@ func DefaultConfig() Config {
 		MaxSessions:           1 << 16,
 		LocalOffsetsTopic:     true,
 		Consumer: ConsumerConfig{
-			SessionTimeout: 45 * time.Second, MinSessionTimeout: 45 * time.Second, MaxSessionTimeout: time.Minute,
-			HeartbeatInterval: 2 * time.Second, MinHeartbeatInterval: 500 * time.Millisecond, MaxHeartbeatInterval: 15 * time.Second,
-			MaxSize: math.MaxInt32, Assignors: Assignors, Upgrades: true, Downgrades: true,
+			SessionTimeout:       45 * time.Second,
+			MinSessionTimeout:    45 * time.Second,
+			MaxSessionTimeout:    time.Minute,
+			HeartbeatInterval:    2 * time.Second,
+			MinHeartbeatInterval: 500 * time.Millisecond,
+			MaxHeartbeatInterval: 15 * time.Second,
+			MaxSize:              math.MaxInt32,
+			Assignors:            Assignors,
+			Upgrades:             true,
+			Downgrades:           true,
 		},
 	}
 }

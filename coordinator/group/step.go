@@ -45,12 +45,12 @@ func (s *State) Step(now time.Time, in Input) Effects {
 // replication is unavailable: reads, retries that the session record resolves, and a SyncGroup that only gets or waits
 // for its assignment. Every JoinGroup counts as a write, because it may start a rebalance that could not finish.
 func (s *State) MayWrite(in *Input) bool {
-	is := api.TraitsOf(in.Request)
-	if is.Deduplicated {
+	traits := api.TraitsOf(in.Request)
+	if traits.Deduplicated {
 		duplicate, superseded := s.checkDuplicate(&in.Client)
 		return !duplicate && !superseded
 	}
-	return (is.Waits || is.Heartbeat) && s.groups[api.GroupsOf(in.Request)[0]].machine().mayWrite(in)
+	return (traits.Waits || traits.Heartbeat) && s.groups[api.GroupsOf(in.Request)[0]].machine().mayWrite(in)
 }
 
 // Tick fires the timers that are due, and does nothing before Deadline. A timer that is armed during a Tick fires no

@@ -29,30 +29,30 @@ const (
 // the lookup fail.
 func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []string, ids [][16]byte, onlyStale bool) {
 	onlyStale = true
-	within := commitMaxAge
+	maxAge := commitMaxAge
 	if _, ok := req.(*kmsg.OffsetFetchRequest); ok {
-		within = fetchMaxAge
+		maxAge = fetchMaxAge
 		if slices.ContainsFunc(api.GroupsOf(req), s.justRebalanced) { // perhaps because a topic was recreated
-			within = 0
+			maxAge = 0
 		}
 	}
 	if c.Ordinal > 0 && c.Ordinal <= initialRequests {
-		within = 0
+		maxAge = 0
 	}
-	var askedNames map[string]bool
-	var askedIDs map[[16]byte]bool
-	name := func(n string, highest int32) {
+	var seenNames map[string]bool
+	var seenIDs map[[16]byte]bool
+	addName := func(n string, highest int32) {
 		if n == "" || len(n) > maxTopicNameLength || len(names)+len(ids) >= maxTopicLookups {
 			return
 		}
 		_, partitions, known := t.Topic(n)
 		has := known && highest < partitions
-		if (!has || !t.Fresh(n, within)) && !askedNames[n] {
+		if (!has || !t.Fresh(n, maxAge)) && !seenNames[n] {
 			onlyStale = onlyStale && has
-			if askedNames == nil {
-				askedNames = map[string]bool{}
+			if seenNames == nil {
+				seenNames = map[string]bool{}
 			}
-			askedNames[n] = true
+			seenNames[n] = true
 			names = append(names, n)
 		}
 	}
@@ -61,33 +61,33 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 			return
 		}
 		if n, known := t.TopicName(id); known {
-			name(n, highest)
-		} else if !askedIDs[id] {
-			if askedIDs == nil {
-				askedIDs = map[[16]byte]bool{}
+			addName(n, highest)
+		} else if !seenIDs[id] {
+			if seenIDs == nil {
+				seenIDs = map[[16]byte]bool{}
 			}
-			askedIDs[id] = true
+			seenIDs[id] = true
 			ids = append(ids, id)
 			onlyStale = false
 		}
 	}
-	fetched := func(g *group, n string) { // skip unknown topics in which the group has no offsets
+	addFetched := func(g *group, n string) { // skip unknown topics in which the group has no offsets
 		if _, _, known := t.Topic(n); known || g != nil && g.topic(n) != nil {
-			name(n, -1)
+			addName(n, -1)
 		}
 	}
-	whole := func(g *group, highest int32) {
+	addAllOf := func(g *group, highest int32) {
 		if g != nil {
 			for t := range g.offsets.all() {
-				name(t.name(), highest)
+				addName(t.name(), highest)
 			}
 		}
 	}
 	if _, isNew := api.Joins(req); isNew {
 		g := s.groups[api.GroupsOf(req)[0]]
-		whole(g, math.MaxInt32)
+		addAllOf(g, math.MaxInt32)
 		for _, n := range topicsToAssign(g, req) {
-			name(n, -1)
+			addName(n, -1)
 		}
 	}
 	fetch, _ := req.(*kmsg.OffsetFetchRequest)
@@ -96,13 +96,13 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 		case t.Name == "":
 			id(t.ID, t.Highest)
 		case fetch != nil:
-			fetched(s.groups[t.Group], t.Name)
+			addFetched(s.groups[t.Group], t.Name)
 		default:
-			name(t.Name, t.Highest)
+			addName(t.Name, t.Highest)
 		}
 	})
-	for _, of := range fetchAllGroups(fetch) {
-		whole(s.groups[of], -1)
+	for _, groupID := range fetchAllGroups(fetch) {
+		addAllOf(s.groups[groupID], -1)
 	}
 	return names, ids, onlyStale
 }

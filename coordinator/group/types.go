@@ -50,7 +50,8 @@ type Input struct {
 	Topics  Topics
 	// AcceptUnknownTopics accepts unverified topics. It is set while the upstream cluster is unavailable.
 	AcceptUnknownTopics bool
-	// ResponseBudget is the remaining response size that the parts of a split request share, or nil if the request is not split.
+	// ResponseBudget is the remaining response size that the parts of a split request share, or nil if the request is
+	// not split.
 	ResponseBudget *int
 
 	topicNames map[*group]map[[16]byte]string // cache for storedTopicNames
@@ -60,9 +61,9 @@ type Input struct {
 type Reply struct {
 	Call     uint64
 	Response kmsg.Response
-	// ReadBarrier is set if the response reports group state without having appended records. It must be held until a read
-	// barrier that started after the request arrived has completed. Every Reply also waits until all earlier records
-	// are replicated.
+	// ReadBarrier is set if the response reports group state without having appended records. It must be held until a
+	// read barrier that started after the request arrived has completed. Every Reply also waits until all earlier
+	// records are replicated.
 	ReadBarrier bool
 	// Recent is set if a read barrier that started shortly before the request arrived is sufficient. This applies to
 	// successful heartbeats, which are almost certainly still valid a moment later, and harmless if not.
@@ -96,7 +97,7 @@ type Config struct {
 	OffsetsRetentionCheck time.Duration // offsets.retention.check.interval.ms, 600 s
 	MaxSessions           int           // session records kept, 65,536
 	Consumer              ConsumerConfig
-	// LocalOffsetsTopic is set if the sidecars serve their own log as OffsetsTopic. Offsets in that topic are then neither
-	// imported from nor mirrored to the upstream cluster.
+	// LocalOffsetsTopic is set if the sidecars serve their own log as OffsetsTopic. Offsets in that topic are then
+	// neither imported from nor mirrored to the upstream cluster.
 	LocalOffsetsTopic bool
 }

@@ -46,11 +46,11 @@ func (h endHistory) isIdle() bool {
 
 // trimBefore drops the samples that only cover offsets before start.
 func (h *endHistory) trimBefore(start int64) {
-	gone := 0
-	for gone+1 < len(*h) && (*h)[gone+1].end <= start {
-		gone++
+	drop := 0
+	for drop+1 < len(*h) && (*h)[drop+1].end <= start {
+		drop++
 	}
-	*h = slices.Delete(*h, 0, gone)
+	*h = slices.Delete(*h, 0, drop)
 }
 
 // age estimates the age of the record at offset, or returns 0 if it has not been written yet. For a record older than

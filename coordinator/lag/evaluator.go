@@ -70,7 +70,8 @@ func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, c
 	} else if seen = log.polls > 1 && p.Offset >= 0; seen {
 		c = s.healthyProgress(window)
 	}
-	if seen && c.offset == p.Offset && p.Lag > 0 && p.Lag <= maxTailLag && log.tail.end != log.end && log.ends.isIdle() {
+	stoppedNearEnd := seen && c.offset == p.Offset && p.Lag > 0 && p.Lag <= maxTailLag
+	if stoppedNearEnd && log.tail.end != log.end && log.ends.isIdle() {
 		e.queueTailQuery(t.Name, p.Partition, p.Offset)
 	}
 	c = c.update(s, window)
@@ -88,16 +89,16 @@ func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, c
 // queueTailQuery schedules a check for readable records from offset on. If several groups ask, the lowest offset is
 // used.
 func (r *scan) queueTailQuery(topic string, partition int32, offset int64) {
-	of := r.tails[topic]
-	if of == nil {
-		of = map[int32]int64{}
-		r.tails[topic] = of
+	offsets := r.tails[topic]
+	if offsets == nil {
+		offsets = map[int32]int64{}
+		r.tails[topic] = offsets
 	}
-	if before, found := of[partition]; !found && r.tailQueries < maxTailQueries {
+	if before, found := offsets[partition]; !found && r.tailQueries < maxTailQueries {
 		r.tailQueries++
-		of[partition] = offset
+		offsets[partition] = offset
 	} else if found {
-		of[partition] = min(before, offset)
+		offsets[partition] = min(before, offset)
 	}
 }
 
@@ -112,14 +113,14 @@ func (e *evaluator) result(g *tracing.Group) (worst tracing.Status, since time.T
 	if worst <= tracing.StatusMoving {
 		return worst, since
 	}
-	least := int64(math.MaxInt64)
+	earliestSince := int64(math.MaxInt64)
 	for i := range e.kept {
 		if e.kept[i].status == worst {
-			least = min(least, e.kept[i].since)
+			earliestSince = min(earliestSince, e.kept[i].since)
 		}
 	}
-	if least < math.MaxInt64 { // otherwise maxTrackedPartitions was exceeded
-		since = time.UnixMilli(least)
+	if earliestSince < math.MaxInt64 { // otherwise maxTrackedPartitions was exceeded
+		since = time.UnixMilli(earliestSince)
 	}
 	return worst, since
 }

@@ -24,7 +24,9 @@ func benchmarkScan(b *testing.B, lag int64) {
 		groups[i] = consumers(3)
 		groups[i].ID = fmt.Sprintf("application-%05d", i)
 		for m := range groups[i].Members {
-			a := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "t", Partitions: []int32{int32(m), int32(m + 3), int32(m + 6), int32(m + 9)}}}}
+			a := kmsg.ConsumerMemberAssignment{
+				Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "t", Partitions: []int32{int32(m), int32(m + 3), int32(m + 6), int32(m + 9)}}},
+			}
 			groups[i].Members[m].Assignment = a.AppendTo(nil)
 		}
 		for p := range w.ends {

@@ -71,7 +71,8 @@ func (p *CommitHistory) Sample(since, until time.Time, step time.Duration, curre
 		h.Oldest = p.Commits[n-1].At
 	}
 	step = max(step, until.Sub(since)/maxSamples, time.Second)
-	if lookups := int(until.Sub(since)/step) * min(len(byPartition), maxHistoryPartitions); lookups > maxHistoryLookups {
+	lookups := int(until.Sub(since)/step) * min(len(byPartition), maxHistoryPartitions)
+	if lookups > maxHistoryLookups {
 		step *= time.Duration((lookups + maxHistoryLookups - 1) / maxHistoryLookups)
 	}
 	h.Moments = sampleTimes(since, until, step, max(step, commitSpacing(byPartition, since, until, p.Now)), p.Now)
@@ -124,9 +125,9 @@ func commitSpacing(byPartition map[TopicPartition][]group.Commit, since, until, 
 		return 0
 	}
 	slices.Sort(gaps)
-	usual := gaps[len(gaps)/2]
+	median := gaps[len(gaps)/2]
 	for _, span := range thinningIntervals {
-		if usual <= span+span/4 && span <= until.Sub(since)/minSamples {
+		if median <= span+span/4 && span <= until.Sub(since)/minSamples {
 			return span
 		}
 	}
@@ -162,15 +163,15 @@ func samplePartition(at TopicPartition, commits []group.Commit, times []time.Tim
 // where the records were deleted or the upstream did not respond.
 func (h *History) FindLag(ctx context.Context, upstream Upstream) {
 	starts, _ := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return earliest })
-	latests, err := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return latest })
-	if h.setError(err); len(latests) > 0 {
+	ends, err := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return latest })
+	if h.setError(err); len(ends) > 0 {
 		var all sync.WaitGroup
-		free := make(chan struct{}, maxConcurrentLookups)
+		sem := make(chan struct{}, maxConcurrentLookups)
 		for i := range h.Moments {
-			free <- struct{}{}
+			sem <- struct{}{}
 			all.Go(func() {
-				defer func() { <-free }()
-				h.findLagAt(ctx, upstream, i, starts, latests)
+				defer func() { <-sem }()
+				h.findLagAt(ctx, upstream, i, starts, ends)
 			})
 		}
 		all.Wait()
@@ -188,7 +189,7 @@ func (h *History) FindLag(ctx context.Context, upstream Upstream) {
 	}
 }
 
-func (h *History) findLagAt(ctx context.Context, upstream Upstream, i int, starts, latests map[TopicPartition]int64) {
+func (h *History) findLagAt(ctx context.Context, upstream Upstream, i int, starts, ends map[TopicPartition]int64) {
 	found, err := h.listOffsets(ctx, upstream, func(p *PartitionHistory) int64 {
 		if p.lookupTimes[i].IsZero() {
 			return latest // the result is ignored
@@ -204,7 +205,7 @@ func (h *History) findLagAt(ctx context.Context, upstream Upstream, i int, start
 			continue
 		}
 		if end < 0 { // no record was written since
-			end = latests[at]
+			end = ends[at]
 		}
 		if start, known := starts[at]; known && *p.Offsets[i] < start && end <= start {
 			continue // the records were deleted, so their number is unknown

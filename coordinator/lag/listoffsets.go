@@ -25,18 +25,18 @@ const (
 
 // ListOffsets returns the offset at the given timestamp in each partition. Partitions that fail are omitted, and the
 // first error is returned.
-func ListOffsets(ctx context.Context, upstream Upstream, when map[TopicPartition]int64,
+func ListOffsets(ctx context.Context, upstream Upstream, timestamps map[TopicPartition]int64,
 	isolation int8) (map[TopicPartition]int64, error) {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.ReplicaID, req.IsolationLevel = -1, isolation
-	for _, p := range slices.SortedFunc(maps.Keys(when), func(a, b TopicPartition) int {
+	for _, p := range slices.SortedFunc(maps.Keys(timestamps), func(a, b TopicPartition) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	}) {
 		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != p.Topic {
 			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: p.Topic})
 		}
 		one := kmsg.NewListOffsetsRequestTopicPartition()
-		one.Partition, one.Timestamp = p.Partition, when[p]
+		one.Partition, one.Timestamp = p.Partition, timestamps[p]
 		t := &req.Topics[len(req.Topics)-1]
 		t.Partitions = append(t.Partitions, one)
 	}
@@ -51,8 +51,8 @@ func ListOffsets(ctx context.Context, upstream Upstream, when map[TopicPartition
 	found := map[TopicPartition]int64{}
 	for _, t := range listed.Topics {
 		for _, p := range t.Partitions {
-			if refused := kerr.ErrorForCode(p.ErrorCode); refused != nil {
-				err = cmp.Or(err, fmt.Errorf("%s-%d: %w", t.Topic, p.Partition, refused))
+			if partitionErr := kerr.ErrorForCode(p.ErrorCode); partitionErr != nil {
+				err = cmp.Or(err, fmt.Errorf("%s-%d: %w", t.Topic, p.Partition, partitionErr))
 				continue
 			}
 			found[TopicPartition{t.Topic, p.Partition}] = p.Offset

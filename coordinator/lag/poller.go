@@ -38,7 +38,8 @@ type Config struct {
 	// Node returns the ID of the broker that clients see as a group's coordinator.
 	Node func(group string) int32
 	// Tails finds the last readable offsets in a topic's partitions (see upstream.Client). It may be nil.
-	Tails func(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error
+	Tails func(ctx context.Context, topic string, from map[int32]int64,
+		yield func(partition int32, after, end int64)) error
 }
 
 // Loop is the poller's view of the coordinator's event loop.
@@ -170,7 +171,8 @@ func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
 			if wait = max(wait-time.Since(began), scanPauseFactor*time.Since(scanStart)); r.hasNewTopics() {
 				wait = newTopicDelay // poll the new topics right away
 			}
-			l.topics, l.commits, l.progress, l.tails, l.upstreamGroups = r.topics, r.commits, r.progress, r.tails, r.upstreamGroups
+			l.topics, l.commits, l.progress = r.topics, r.commits, r.progress
+			l.tails, l.upstreamGroups = r.tails, r.upstreamGroups
 			l.results.progress.Store(&r.progress)
 		}
 		next.Reset(wait)
@@ -208,12 +210,12 @@ func (l *Poller) pollLogOffsets(ctx context.Context) error {
 		l.polledAt = time.Now()
 		return nil
 	}
-	fresh, missing, err := l.syncTopics(ctx, named)
+	newTopics, missing, err := l.syncTopics(ctx, named)
 	if err != nil {
 		return err
 	}
-	if len(fresh) > 0 {
-		err = l.backfill(ctx, fresh)
+	if len(newTopics) > 0 {
+		err = l.backfill(ctx, newTopics)
 	}
 	all := make([]string, 0, len(l.logs))
 	for name := range l.logs {
@@ -262,12 +264,12 @@ func (l *Poller) pollTails(ctx context.Context) {
 }
 
 // backfill seeds the end offset history of newly seen logs, using ListOffsets by timestamp.
-func (l *Poller) backfill(ctx context.Context, fresh []string) error {
-	err := l.listOffsets(ctx, fresh, latest, func(p *partitionLog, listed listedOffset) { p.end = listed.Offset })
+func (l *Poller) backfill(ctx context.Context, newTopics []string) error {
+	err := l.listOffsets(ctx, newTopics, latest, func(p *partitionLog, listed listedOffset) { p.end = listed.Offset })
 	now := time.Now()
 	for _, ago := range backfillAges {
 		since := now.Add(-ago)
-		err = cmp.Or(err, l.listOffsets(ctx, fresh, since.UnixMilli(), func(p *partitionLog, listed listedOffset) {
+		err = cmp.Or(err, l.listOffsets(ctx, newTopics, since.UnixMilli(), func(p *partitionLog, listed listedOffset) {
 			if listed.Offset >= 0 {
 				p.ends.add(time.UnixMilli(min(listed.Timestamp, now.UnixMilli())), listed.Offset)
 			} else if p.end >= 0 { // no record was written since
@@ -280,7 +282,7 @@ func (l *Poller) backfill(ctx context.Context, fresh []string) error {
 
 // syncTopics sizes l.logs to the partition counts of the named topics and returns the newly seen ones. missing is
 // non-nil if a topic does not exist or is hidden by ACLs.
-func (l *Poller) syncTopics(ctx context.Context, named map[string]struct{}) (fresh []string, missing, err error) {
+func (l *Poller) syncTopics(ctx context.Context, named map[string]struct{}) (newTopics []string, missing, err error) {
 	var unknown []string
 	for name := range named {
 		if _, _, known := l.loop.Topics().Topic(name); !known {
@@ -302,11 +304,12 @@ func (l *Poller) syncTopics(ctx context.Context, named map[string]struct{}) (fre
 		for len(logs) < int(partitions) {
 			logs = append(logs, partitionLog{start: -1, end: -1})
 		}
-		if l.logs[name] = logs[:partitions]; slices.ContainsFunc(logs, func(p partitionLog) bool { return p.ends == nil }) {
-			fresh = append(fresh, name)
+		l.logs[name] = logs[:partitions]
+		if slices.ContainsFunc(logs, func(p partitionLog) bool { return p.ends == nil }) {
+			newTopics = append(newTopics, name)
 		}
 	}
-	return fresh, missing, nil
+	return newTopics, missing, nil
 }
 
 type listedOffset = *kmsg.ListOffsetsResponseTopicPartition

@@ -94,7 +94,15 @@ func TestPartitionStatusOverTime(t *testing.T) {
 func TestStalledStatusReportsItsStart(t *testing.T) {
 	var c partitionProgress
 	for now := 0; now <= 100; now += 10 {
-		c = c.update(observation{now: after(now).UnixMilli(), offset: 1200, committedAt: after(-1260).UnixMilli(), end: 17200, lag: 16000, lagAge: 1_250_000, owned: true}, 100*time.Second)
+		c = c.update(observation{
+			now:         after(now).UnixMilli(),
+			offset:      1200,
+			committedAt: after(-1260).UnixMilli(),
+			end:         17200,
+			lag:         16000,
+			lagAge:      1_250_000,
+			owned:       true,
+		}, 100*time.Second)
 	}
 	if since := time.UnixMilli(c.since); c.status != tracing.StatusStalled || !since.Equal(after(-1150)) {
 		t.Errorf("%v since %v", c.status, since)

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// MaxReportedGroups is the number of groups, first by name, whose lag is always kept. A list of groups is no longer.
+// MaxReportedGroups is the number of groups, first by name, whose lag is always kept. It also limits a list of groups.
 const MaxReportedGroups = 10_000
 
 // maxMetricGroups is the number of group and topic pairs that get their own series even if MaxPartitions is lower.
@@ -135,12 +135,12 @@ const (
 
 // limitCardinality drops series if there are too many, starting with the per-partition ones.
 func (r *scan) limitCardinality() {
-	level, limit, sums := noOverflow, r.config.MaxPartitions, r.maxTopicSeries()
+	level, limit, topicLimit := noOverflow, r.config.MaxPartitions, r.maxTopicSeries()
 	if r.overflow != noOverflow {
-		limit, sums = limit-limit/10, sums-sums/10 // hysteresis
+		limit, topicLimit = limit-limit/10, topicLimit-topicLimit/10 // hysteresis
 	}
 	switch {
-	case r.topicSeries > sums:
+	case r.topicSeries > topicLimit:
 		level = tooManyGroups
 	case r.partitionSeries > limit:
 		level = tooManyPartitions
@@ -180,8 +180,15 @@ func (r *scan) limitCardinality() {
 // groupMetrics computes the metrics of one group.
 func (r *scan) groupMetrics(o *group.Overview) tracing.Group {
 	g := tracing.Group{
-		Name: o.ID, Type: o.Type, State: o.State, ProtocolType: o.ProtocolType, Protocol: o.Protocol, Members: len(o.Members), Commits: o.Commits, Node: -1,
-		Unprotected: r.loop.IsUnprotected(o.ID),
+		Name:         o.ID,
+		Type:         o.Type,
+		State:        o.State,
+		ProtocolType: o.ProtocolType,
+		Protocol:     o.Protocol,
+		Members:      len(o.Members),
+		Commits:      o.Commits,
+		Node:         -1,
+		Unprotected:  r.loop.IsUnprotected(o.ID),
 	}
 	if r.config.Node != nil {
 		g.Node = r.config.Node(o.ID)
@@ -304,18 +311,18 @@ func (r *scan) partitionOwners(o *group.Overview, g *tracing.Group) map[string][
 		if len(a.Topics) == 0 {
 			g.Idle++
 		}
-		for _, at := range a.Topics {
-			t := g.Topic(at.Topic)
+		for _, assigned := range a.Topics {
+			t := g.Topic(assigned.Topic)
 			t.Members++
-			t.Assigned += len(at.Partitions)
-			of := owners[t.Name]
-			if of == nil {
-				of = make([]int32, len(r.logs[t.Name]))
-				owners[t.Name] = of
+			t.Assigned += len(assigned.Partitions)
+			byPartition := owners[t.Name]
+			if byPartition == nil {
+				byPartition = make([]int32, len(r.logs[t.Name]))
+				owners[t.Name] = byPartition
 			}
-			for _, p := range at.Partitions {
-				if p >= 0 && int(p) < len(of) {
-					of[p] = int32(i + 1)
+			for _, p := range assigned.Partitions {
+				if p >= 0 && int(p) < len(byPartition) {
+					byPartition[p] = int32(i + 1)
 				}
 			}
 		}

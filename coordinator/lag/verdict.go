@@ -44,12 +44,12 @@ func (c commitWindow) verdict(lag int64, behind, recently time.Duration, now tim
 	if now.UnixMilli()-last.at > last.at-first.at && behind > recently {
 		return tracing.VerdictStopped
 	}
-	highest, caughtUp, moved, nearer := first.offset, first.lag == 0, false, false
+	highest, caughtUp, moved, lagShrank := first.offset, first.lag == 0, false, false
 	for i, next := range c[1:] {
 		highest = max(highest, next.offset)
 		caughtUp = caughtUp || next.lag == 0
 		moved = moved || next.offset != c[i].offset
-		nearer = nearer || next.lag < c[i].lag
+		lagShrank = lagShrank || next.lag < c[i].lag
 	}
 	switch {
 	case last.offset < highest:
@@ -58,7 +58,7 @@ func (c commitWindow) verdict(lag int64, behind, recently time.Duration, now tim
 		return tracing.VerdictOK
 	case !moved:
 		return tracing.VerdictStalled
-	case !nearer:
+	case !lagShrank:
 		return tracing.VerdictSlow
 	}
 	return tracing.VerdictOK

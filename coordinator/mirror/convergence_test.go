@@ -58,9 +58,9 @@ func (w *sidecar) runRandomSchedule(t *testing.T, seed uint64, log *[]string) {
 		w.LastSession++
 		a := w.Session(w.LastSession).Submit(req)
 		for end := time.Now().Add(8 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-			a.Mu.Lock()
+			a.Mutex.Lock()
 			resp, done := a.Response, a.Response != nil || a.Err != nil
-			a.Mu.Unlock()
+			a.Mutex.Unlock()
 			if done {
 				return resp
 			}
@@ -94,7 +94,7 @@ func (w *sidecar) runRandomSchedule(t *testing.T, seed uint64, log *[]string) {
 		return -1
 	}
 	key := func(id string, p int32) string { return fmt.Sprint(id, "/", p) }
-	// Others begin a transaction while no sidecar is there. It commits its offset unless there is a later commit.
+	// A direct client starts a transaction while no sidecar is running. It commits its offset unless there is a later commit.
 	outcomes, late := map[string]int64{}, time.Time{}
 	begin := func(id string, p int32) bool {
 		if id != "g" || len(outcomes) > 0 || r.IntN(3) == 0 || w.Upstream.Members(t) != "" {
@@ -102,7 +102,7 @@ func (w *sidecar) runRandomSchedule(t *testing.T, seed uint64, log *[]string) {
 		}
 		next += 1000
 		outcomes[key("g", p)] = next
-		w.Upstream.Set(func() { w.Upstream.Pending = map[int32]bool{p: true} })
+		w.Upstream.WithLock(func() { w.Upstream.Pending = map[int32]bool{p: true} })
 		say("a transaction is about to commit %s %d", key("g", p), next)
 		return true
 	}
@@ -113,11 +113,11 @@ func (w *sidecar) runRandomSchedule(t *testing.T, seed uint64, log *[]string) {
 			say("it commits %s %d", k, at)
 		}
 		clear(outcomes)
-		w.Upstream.Set(func() { w.Upstream.Pending = nil })
+		w.Upstream.WithLock(func() { w.Upstream.Pending = nil })
 	}
 	up := func() {
-		w.Upstream.Set(func() {
-			w.Upstream.Down, w.Upstream.LoseResponse, w.Upstream.RequestDelay, w.Upstream.Rule = false, "", nil, nil
+		w.Upstream.WithLock(func() {
+			w.Upstream.Down, w.Upstream.LoseResponse, w.Upstream.RequestDelay, w.Upstream.ErrorFor = false, "", nil, nil
 		})
 	}
 	for round := range 4 {
@@ -141,7 +141,7 @@ func (w *sidecar) runRandomSchedule(t *testing.T, seed uint64, log *[]string) {
 					want[k] = at
 					delete(outcomes, k)
 				}
-			case x < 45 && !others: // if others continue while the upstream has yet to learn of a deletion, either may win
+			case x < 45 && !others: // if direct clients commit before a deletion is mirrored, either may win
 				d := kmsg.NewPtrDeleteGroupsRequest()
 				d.Groups = []string{id}
 				resp, _ := do(d).(*kmsg.DeleteGroupsResponse)
@@ -168,30 +168,34 @@ func (w *sidecar) runRandomSchedule(t *testing.T, seed uint64, log *[]string) {
 			case x < 65:
 				at, code := here(id, p)
 				say("look %s: %d %d", k, at, code)
-				silent := time.Now().Before(late) // then ours has to do, though others may be further on
-				w.Upstream.Set(func() { silent = silent || others && (w.Upstream.Down || w.Upstream.LoseResponse != "") })
+				silent := time.Now().Before(late) // then the local offset is served, although direct clients may be ahead
+				w.Upstream.WithLock(func() { silent = silent || others && (w.Upstream.Down || w.Upstream.LoseResponse != "") })
 				if exp, ok := want[k]; code == 0 && at != exp && (ok || at != -1) && !silent {
 					t.Errorf("%v: %s is at %d, want %d", time.Since(began), k, at, exp)
 				}
 			case x < 70:
 				say("upstream down")
-				w.Upstream.Set(func() { w.Upstream.Down = true })
+				w.Upstream.WithLock(func() { w.Upstream.Down = true })
 			case x < 80:
 				say("upstream up")
 				up()
 			case x < 83:
 				say("answers to commits are lost")
-				w.Upstream.Set(func() { w.Upstream.LoseResponse = "OffsetCommit" })
+				w.Upstream.WithLock(func() { w.Upstream.LoseResponse = "OffsetCommit" })
 			case x < 85 && slow:
 				say("slow")
-				w.Upstream.Set(func() {
-					w.Upstream.RequestDelay = map[string]time.Duration{"OffsetFetch": 700 * time.Millisecond, "JoinGroup": 400 * time.Millisecond, "DescribeGroups": 300 * time.Millisecond}
+				w.Upstream.WithLock(func() {
+					w.Upstream.RequestDelay = map[string]time.Duration{
+						"OffsetFetch":    700 * time.Millisecond,
+						"JoinGroup":      400 * time.Millisecond,
+						"DescribeGroups": 300 * time.Millisecond,
+					}
 				})
 			case x < 90:
 				term := w.Status().Term
 				say("failover")
-				w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: term})
-				w.Log.Event(replicate.Event{Kind: replicate.Active, Term: term + 1})
+				w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: term})
+				w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: term + 1})
 			case x < 94:
 				say("crash")
 				up()
@@ -232,7 +236,7 @@ func (w *sidecar) runRandomSchedule(t *testing.T, seed uint64, log *[]string) {
 				}
 			case x < 98:
 				var down bool
-				w.Upstream.Set(func() { down = w.Upstream.Down || w.Upstream.LoseResponse != "" })
+				w.Upstream.WithLock(func() { down = w.Upstream.Down || w.Upstream.LoseResponse != "" })
 				if !down {
 					say("restart")
 					w.Restart(func() {
@@ -267,7 +271,7 @@ func (w *sidecar) runRandomSchedule(t *testing.T, seed uint64, log *[]string) {
 		time.Sleep(10 * time.Minute)
 		asked := w.Upstream.Count("OffsetCommit")
 		time.Sleep(10 * time.Minute)
-		if more := w.Upstream.Count("OffsetCommit") - asked; more > 30 { // the marker's
+		if more := w.Upstream.Count("OffsetCommit") - asked; more > 30 { // requests for the marker group
 			t.Errorf("round %d: %d commits in quiet time", round, more)
 		}
 		for _, id := range groups {

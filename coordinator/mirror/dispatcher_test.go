@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// At a hand-over, somebody waits for the offsets of a group whose worker was only to keep its claim.
-func TestAFlushGetsWhatWasToWait(t *testing.T) {
+// During a handover, a flush waits for the offsets of a group whose worker was only renewing its claim.
+func TestFlushIncludesDeferredOffsets(t *testing.T) {
 	d := newDispatcher(&activation{Mirror: None()})
 	d.Config.Cluster, d.Config.Every = "test", time.Minute
 	j := newJob("group", MirrorOffsets)

@@ -22,13 +22,13 @@ func TestOffsetsAreEventuallyMirroredDespiteUpstreamErrors(t *testing.T) {
 			continue
 		}
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-			w.Is(w.Ask(commit("orders", 3), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE")
 			time.Sleep(40 * time.Second)
-			w.UpstreamHas(3)
-			w.Upstream.Set(func() { w.Upstream.Fail["OffsetCommit"] = code })
-			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			w.ExpectUpstreamOffset(3)
+			w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["OffsetCommit"] = code })
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			time.Sleep(40 * time.Second)
-			w.Upstream.Set(func() { clear(w.Upstream.Fail) })
+			w.Upstream.WithLock(func() { clear(w.Upstream.ErrorCodes) })
 			time.Sleep(mirror.PrivateFor + 2*time.Minute)
 			if got := w.Upstream.Offset(t); got != 5 {
 				t.Errorf("after %s the upstream has the offset %d, want 5", errorName(code), got)
@@ -40,11 +40,11 @@ func TestOffsetsAreEventuallyMirroredDespiteUpstreamErrors(t *testing.T) {
 func TestImportedOffsetsAreDeletedWithTheirTopic(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 7))
-		w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
-		w.Is(w.Ask(fetch(), time.Second), "7")
+		w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
 		time.Sleep(time.Minute)
 		w.Topics.Recreations.Store(1)
-		w.Is(w.Ask(fetch(), time.Second), "-1")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 	})
 }
 
@@ -52,18 +52,18 @@ func TestImportedOffsetsAreDeletedWithTheirTopic(t *testing.T) {
 func TestGroupThatCannotBeDeletedUpstreamIsEmptied(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, isDelete)
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
-		w.Ask(remove, time.Second)
+		w.SubmitAndWait(remove, time.Second)
 		time.Sleep(2 * time.Hour)
-		w.UpstreamHas(-1)
+		w.ExpectUpstreamOffset(-1)
 		if times := w.Upstream.Count("DeleteGroups"); times != 1 {
 			t.Errorf("it was to be deleted %d times", times)
 		}
 		w.Upstream.MustRequest(t, commit("orders", 9))
-		w.Is(w.Ask(fetch(), time.Second), "9")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "9")
 	})
 }
 
@@ -71,38 +71,38 @@ func TestSlowUpstreamEventuallySucceeds(t *testing.T) {
 	for _, slow := range []time.Duration{500 * time.Millisecond, 3 * time.Second} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			w.Upstream.MustRequest(t, commit("orders", 7))
-			w.Upstream.Set(func() {
+			w.Upstream.WithLock(func() {
 				w.Upstream.RequestDelay = map[string]time.Duration{"DescribeGroups": slow, "OffsetFetch": slow, "ConsumerGroupDescribe": slow, "Metadata": slow}
 			})
 			began, got := time.Now(), ""
 			for got != "7" && time.Since(began) < 5*slow {
-				got = w.Ask(fetch(), 6*time.Second)
+				got = w.SubmitAndWait(fetch(), 6*time.Second)
 			}
-			w.Is(got, "7")
+			w.ExpectEqual(got, "7")
 		})
 	}
 }
 
 func TestGroupIsMirroredOnceACLIsGranted(t *testing.T) {
 	refused := func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 3), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE")
 		time.Sleep(40 * time.Second)
 		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return true })
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
-		w.Upstream.Set(func() { w.Upstream.Rule = nil })
+		w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil })
 	}
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		refused(w)
 		time.Sleep(mirror.PrivateFor + time.Minute)
-		w.UpstreamHas(5)
+		w.ExpectUpstreamOffset(5)
 	})
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		refused(w)
-		w.UpstreamHas(3)
+		w.ExpectUpstreamOffset(3)
 		w.StopMirror() // it tries once more
 		<-w.MirrorDone
-		w.UpstreamHas(5)
+		w.ExpectUpstreamOffset(5)
 	})
 }
 
@@ -119,10 +119,10 @@ func (w *sidecar) commitAll(names string, n int, offset int64) {
 func TestHangingGroupsDoNotDelayOthers(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.commitAll("hangs-", 2000, 5)
-		w.Is(w.Ask(commit("orders", 3), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE")
 		time.Sleep(5 * time.Minute)
-		w.UpstreamHas(3)
-		w.Upstream.Set(func() {
+		w.ExpectUpstreamOffset(3)
+		w.Upstream.WithLock(func() {
 			w.Upstream.Hangs = func(req kmsg.Request) bool {
 				groups := api.GroupsOf(req)
 				return len(groups) > 0 && strings.HasPrefix(groups[0], "hangs-")
@@ -130,18 +130,18 @@ func TestHangingGroupsDoNotDelayOthers(t *testing.T) {
 		})
 		w.commitAll("hangs-", 2000, 6)
 		for offset := int64(10); offset < 20; offset++ {
-			w.Is(w.Ask(commit("orders", offset), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", offset), time.Second), "NONE")
 			time.Sleep(20 * time.Second)
-			w.UpstreamHas(offset)
+			w.ExpectUpstreamOffset(offset)
 		}
-		w.Is(w.Upstream.Members(t), w.Mirror.Instance())
+		w.ExpectEqual(w.Upstream.Members(t), w.Mirror.Instance())
 	})
 }
 
 func TestUnusedRefusedGroupsAreForgotten(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.Set(func() {
-			w.Upstream.Rule = func(req kmsg.Request) int16 {
+		w.Upstream.WithLock(func() {
+			w.Upstream.ErrorFor = func(req kmsg.Request) int16 {
 				if groups := api.GroupsOf(req); len(groups) > 0 && strings.HasPrefix(groups[0], "private-") {
 					return kerr.GroupAuthorizationFailed.Code
 				}
@@ -169,15 +169,15 @@ func TestUnusedRefusedGroupsAreForgotten(t *testing.T) {
 // Commits to the old topic do not apply to the new one, even if they were not mirrored yet.
 func TestOffsetsOfRecreatedTopicAreNotMirrored(t *testing.T) {
 	for at := 200 * time.Millisecond; at < 6*time.Second; at += time.Second {
-		for _, gone := range []time.Duration{0, 4 * time.Second} { // for so long there is no such topic
+		for _, gone := range []time.Duration{0, 4 * time.Second} { // how long the topic does not exist
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-				w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 				time.Sleep(40 * time.Second)
-				w.Is(w.Ask(commit("orders", 50), time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 50), time.Second), "NONE")
 				for w.Upstream.Offset(t) != 50 {
 					time.Sleep(50 * time.Millisecond)
 				}
-				w.Is(w.Ask(commit("orders", 99), time.Second), "NONE") // to be written in five seconds
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 99), time.Second), "NONE") // to be written in five seconds
 				time.Sleep(at)
 				orders := w.Topics
 				orders.Deleted.Store(true)
@@ -185,7 +185,7 @@ func TestOffsetsOfRecreatedTopicAreNotMirrored(t *testing.T) {
 				orders.Recreations.Store(1)
 				orders.Deleted.Store(false)
 				time.Sleep(time.Minute)
-				w.UpstreamHas(-1)
+				w.ExpectUpstreamOffset(-1)
 			})
 		}
 	}
@@ -195,8 +195,8 @@ func TestDeletedGroupWithRejectedOffsetsIsDeletedUpstream(t *testing.T) {
 	for _, mayDelete := range []bool{true, false} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			w.Upstream.MustRequest(t, commit("orders", 3))
-			w.Upstream.Set(func() {
-				w.Upstream.Rule = func(req kmsg.Request) int16 {
+			w.Upstream.WithLock(func() {
+				w.Upstream.ErrorFor = func(req kmsg.Request) int16 {
 					switch {
 					case api.GroupsOf(req) == nil || api.GroupsOf(req)[0] != "g":
 					case coordinatortest.IsCommit(req):
@@ -207,19 +207,19 @@ func TestDeletedGroupWithRejectedOffsetsIsDeletedUpstream(t *testing.T) {
 					return 0
 				}
 			})
-			w.Is(w.Ask(fetch(), time.Second), "3")
-			w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "3")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 			time.Sleep(2 * time.Minute)
 			remove := kmsg.NewPtrDeleteGroupsRequest()
 			remove.Groups = []string{"g"}
-			w.Ask(remove, time.Second)
+			w.SubmitAndWait(remove, time.Second)
 			time.Sleep(10 * time.Minute)
-			w.Is(w.Ask(fetch(), time.Second), "-1") // that of old does not come back
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1") // the old offset does not reappear
 			if conflicts := w.Metrics.Value(tracing.MirrorConflicts); mayDelete {
-				w.UpstreamHas(-1)
-				w.Is(fmt.Sprint(conflicts), "0")
+				w.ExpectUpstreamOffset(-1)
+				w.ExpectEqual(fmt.Sprint(conflicts), "0")
 			} else {
-				w.Is(fmt.Sprint(conflicts), "1")
+				w.ExpectEqual(fmt.Sprint(conflicts), "1")
 			}
 		})
 	}
@@ -235,10 +235,10 @@ func TestUpstreamIsLeftAloneAfterOutage(t *testing.T) {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 				w.commitAll("idle-", 100, 5)
 				time.Sleep(5 * time.Minute)
-				w.Upstream.Set(func() { is(w.Upstream, true) })
+				w.Upstream.WithLock(func() { is(w.Upstream, true) })
 				w.commitAll("idle-", 50, 6)
 				time.Sleep(12 * time.Second)
-				w.Upstream.Set(func() { is(w.Upstream, false) })
+				w.Upstream.WithLock(func() { is(w.Upstream, false) })
 				time.Sleep(5 * time.Minute)
 				before := w.Upstream.Count("OffsetFetch")
 				time.Sleep(10 * time.Minute)
@@ -252,8 +252,8 @@ func TestUpstreamIsLeftAloneAfterOutage(t *testing.T) {
 
 func TestGroupsWithoutACLDoNotDelayShutdown(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.Set(func() {
-			w.Upstream.Rule = func(req kmsg.Request) int16 {
+		w.Upstream.WithLock(func() {
+			w.Upstream.ErrorFor = func(req kmsg.Request) int16 {
 				if groups := api.GroupsOf(req); len(groups) > 0 && strings.HasPrefix(groups[0], "denied-") && !isFetch(req) {
 					return kerr.GroupAuthorizationFailed.Code
 				}
@@ -261,14 +261,14 @@ func TestGroupsWithoutACLDoNotDelayShutdown(t *testing.T) {
 			}
 		})
 		w.commitAll("denied-", 1000, 5)
-		w.Is(w.Ask(commit("orders", 3), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE")
 		time.Sleep(2 * time.Minute)
-		w.Is(w.Ask(commit("orders", 4), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 4), time.Second), "NONE")
 		began := time.Now()
 		w.StopMirror()
 		<-w.MirrorDone
-		w.UpstreamHas(4)
-		w.Is(w.Upstream.Members(t), "")
+		w.ExpectUpstreamOffset(4)
+		w.ExpectEqual(w.Upstream.Members(t), "")
 		if trace, err := w.Mirror.Marker(t.Context()); err != nil || trace.Active || time.Since(began) > 2*time.Second {
 			t.Errorf("after %v: %+v, %v", time.Since(began), trace, err)
 		}
@@ -277,18 +277,18 @@ func TestGroupsWithoutACLDoNotDelayShutdown(t *testing.T) {
 
 func TestClaimsAreCountedWhenACLIsRevoked(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		for range 3 {
 			w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, isFetch)
 			w.Topics.Recreations.Add(1) // compares the group
 			time.Sleep(10 * time.Second)
-			w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
-			w.Upstream.Set(func() { w.Upstream.Rule = nil })
+			w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
+			w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil })
 			time.Sleep(mirror.PrivateFor + time.Minute)
-			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			time.Sleep(time.Minute)
-			w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "1")
+			w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "1")
 		}
 	})
 }
@@ -298,19 +298,19 @@ func TestBusyGroupIsClaimed(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		commits := func(d time.Duration) {
 			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
-				w.Is(w.Ask(commit("orders", time.Now().Unix()), time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", time.Now().Unix()), time.Second), "NONE")
 			}
 		}
 		commits(10 * time.Second)
-		w.Is(w.Upstream.Members(t), w.Mirror.Instance())
+		w.ExpectEqual(w.Upstream.Members(t), w.Mirror.Instance())
 		leave, instance := kmsg.NewPtrLeaveGroupRequest(), w.Mirror.Instance()
 		leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{InstanceID: &instance}}
 		w.Upstream.MustRequest(t, leave) // as if it had been silent for too long
-		w.Is(w.Upstream.Members(t), "")
+		w.ExpectEqual(w.Upstream.Members(t), "")
 		commits(20 * time.Second)
-		w.Is(w.Upstream.Members(t), w.Mirror.Instance())
+		w.ExpectEqual(w.Upstream.Members(t), w.Mirror.Instance())
 		time.Sleep(5 * time.Second)
-		w.Is(fmt.Sprint(w.Upstream.Offset(t)), w.Ask(fetch(), time.Second))
+		w.ExpectEqual(fmt.Sprint(w.Upstream.Offset(t)), w.SubmitAndWait(fetch(), time.Second))
 	})
 }
 
@@ -318,18 +318,18 @@ func TestBusyGroupIsClaimed(t *testing.T) {
 func TestAllGroupsAreMirroredSoonAfterOutage(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.commitAll("many-", 200, 5)
-		w.Is(w.Ask(commit("orders", 3), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		again := w.Session(201)
 		for i := range 200 {
 			req := commit("orders", 6).(*kmsg.OffsetCommitRequest)
 			req.Group = fmt.Sprint("many-", i)
 			again.Submit(req)
 		}
-		w.Is(w.Ask(commit("orders", 4), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 4), time.Second), "NONE")
 		time.Sleep(17 * time.Minute)
-		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		back := time.Now()
 		for behind := true; behind && time.Since(back) < 2*time.Minute; time.Sleep(100 * time.Millisecond) {
 			behind = false
@@ -356,13 +356,13 @@ func TestBusyGroupSurvivesOutage(t *testing.T) {
 			}
 		}
 		works(time.Minute)
-		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		works(2 * time.Minute)
-		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		works(time.Minute)
 		if behind := offset - w.Upstream.Offset(t); behind > 20 {
 			t.Errorf("the upstream is %d commits behind", behind)
 		}
-		w.Is(w.Upstream.Members(t), w.Mirror.Instance())
+		w.ExpectEqual(w.Upstream.Members(t), w.Mirror.Instance())
 	})
 }

@@ -19,10 +19,10 @@ import (
 func TestPerGroupErrorMeansGroupDoesNotExist(t *testing.T) {
 	for _, code := range []int16{kerr.UnsupportedVersion.Code, kerr.GroupIDNotFound.Code} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-			w.Upstream.Set(func() { w.Upstream.DescribeError = func(kmsg.Request) (int16, bool) { return code, true } })
-			w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
+			w.Upstream.WithLock(func() { w.Upstream.DescribeError = func(kmsg.Request) (int16, bool) { return code, true } })
+			w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1")
 			time.Sleep(20 * time.Second)
-			w.Is(w.Upstream.Members(t), w.Mirror.Instance())
+			w.ExpectEqual(w.Upstream.Members(t), w.Mirror.Instance())
 		})
 	}
 }
@@ -31,10 +31,10 @@ func TestGroupTypeMismatchReportsActualType(t *testing.T) {
 	for _, other := range []mirror.Occupants{{Type: mirror.ConsumerGroup, Members: nil}, {Type: mirror.ConsumerGroup, Members: []string{"a"}}, {Type: mirror.ShareGroup, Members: nil}, {Type: mirror.StreamsGroup, Members: []string{"a"}}} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			w.Upstream.MustRequest(t, commit("orders", 7))
-			w.Upstream.Set(func() { w.Upstream.OtherType = other })
-			w.Is(w.Ask(fetch(), time.Second), "7")
+			w.Upstream.WithLock(func() { w.Upstream.OtherType = other })
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
 			w.Upstream.MustRequest(t, commit("orders", 8))
-			w.Is(w.Ask(fetch(), time.Second), "8")
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "8")
 			time.Sleep(5 * time.Minute)
 			var used bool
 			w.Mirror.ReadState(func(s *group.State) { used = s.Used("g") })
@@ -59,15 +59,15 @@ func TestGroupOfAnotherTypeIsJoinedOnlyIfKafkaAllows(t *testing.T) {
 	} {
 		withSidecar(t, c.modes, func(w *sidecar) {
 			w.Upstream.MustRequest(t, commit("orders", 7))
-			w.Upstream.Set(func() { w.Upstream.OtherType = c.other })
+			w.Upstream.WithLock(func() { w.Upstream.OtherType = c.other })
 			for range 3 {
-				w.Is(w.Ask(joinOrders(), time.Second), c.want)
+				w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), c.want)
 				if c.want[0] == 'N' {
 					break
 				}
-				w.Upstream.Set(func() { w.Upstream.OtherType.Members = append([]string{"another"}, w.Upstream.OtherType.Members...) })
+				w.Upstream.WithLock(func() { w.Upstream.OtherType.Members = append([]string{"another"}, w.Upstream.OtherType.Members...) })
 			}
-			w.Is(w.Ask(fetch(), time.Second), "7")
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
 			time.Sleep(5 * time.Minute)
 			if joined := w.Upstream.Count("JoinGroup g") > 0; joined != (c.want[0] == 'N') {
 				t.Errorf("%v: joined there: %v", c.other, joined)
@@ -75,8 +75,8 @@ func TestGroupOfAnotherTypeIsJoinedOnlyIfKafkaAllows(t *testing.T) {
 			if r := w.Report(); c.want[0] != 'N' && !strings.Contains(r.Summary, string(c.other.Type)) {
 				t.Errorf("%v: explained as %q", c.other, r.Summary)
 			}
-			if said := strings.Count(w.Logged.String(), "INCONSISTENT_GROUP_PROTOCOL"); c.want[0] != 'N' && said != 1 {
-				t.Errorf("%v: the log says it %d times", c.other, said)
+			if logged := strings.Count(w.LogOutput.String(), "INCONSISTENT_GROUP_PROTOCOL"); c.want[0] != 'N' && logged != 1 {
+				t.Errorf("%v: the log says it %d times", c.other, logged)
 			}
 		})
 	}
@@ -86,15 +86,15 @@ func TestGroupOfAnotherTypeIsJoinedOnlyIfKafkaAllows(t *testing.T) {
 func TestGroupThatChangedTypeIsNotClaimed(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.Reject("g", kerr.CoordinatorNotAvailable.Code, func(req kmsg.Request) bool { _, join := req.(*kmsg.JoinGroupRequest); return join })
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.Upstream.Set(func() {
-			w.Upstream.Rule, w.Upstream.OtherType = nil, mirror.Occupants{Type: mirror.StreamsGroup, Members: []string{"a"}}
+		w.Upstream.WithLock(func() {
+			w.Upstream.ErrorFor, w.Upstream.OtherType = nil, mirror.Occupants{Type: mirror.StreamsGroup, Members: []string{"a"}}
 		})
 		joined := w.Upstream.Count("JoinGroup g")
 		time.Sleep(10 * time.Minute)
-		if again := w.Upstream.Count("JoinGroup g"); again != joined || !strings.Contains(w.Logged.String(), "streams group in the upstream cluster") {
-			t.Errorf("joined %d times; the log:\n%s", again-joined, w.Logged.String())
+		if again := w.Upstream.Count("JoinGroup g"); again != joined || !strings.Contains(w.LogOutput.String(), "streams group in the upstream cluster") {
+			t.Errorf("joined %d times; the log:\n%s", again-joined, w.LogOutput.String())
 		}
 	})
 }
@@ -107,17 +107,17 @@ func TestGroupIsServedWhateverUpstreamResponds(t *testing.T) {
 			continue
 		}
 		for what, says := range map[string]func(e *coordinatortest.Upstream){
-			"which group": func(e *coordinatortest.Upstream) { e.Fail["DescribeGroups"] = code },
+			"which group": func(e *coordinatortest.Upstream) { e.ErrorCodes["DescribeGroups"] = code },
 			"another kind": func(e *coordinatortest.Upstream) {
-				e.DescribeError = func(kmsg.Request) (int16, bool) { return code, code != kerr.TopicAuthorizationFailed.Code } // which says that it is one
+				e.DescribeError = func(kmsg.Request) (int16, bool) { return code, code != kerr.TopicAuthorizationFailed.Code } // that error confirms the group type
 			},
-			"offsets": func(e *coordinatortest.Upstream) { e.Fail["OffsetFetch"] = code },
+			"offsets": func(e *coordinatortest.Upstream) { e.ErrorCodes["OffsetFetch"] = code },
 		} {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-				w.Upstream.Set(func() { says(w.Upstream) })
+				w.Upstream.WithLock(func() { says(w.Upstream) })
 				began, got := time.Now(), ""
 				for got != "NONE generation 1" && time.Since(began) < time.Hour {
-					got = w.Ask(joinOrders(), 6*time.Second)
+					got = w.SubmitAndWait(joinOrders(), 6*time.Second)
 					time.Sleep(100 * time.Millisecond)
 				}
 				took, limit := time.Since(began), mirror.Insists+2*coordinatortest.CommitTimeout
@@ -127,8 +127,8 @@ func TestGroupIsServedWhateverUpstreamResponds(t *testing.T) {
 				if took > limit {
 					t.Errorf("%s: error %d: served after %v with %s", what, code, took, got)
 				}
-				if said := w.Logged.String(); took > time.Second && !strings.Contains(said, errorName(code)) && !strings.Contains(said, fmt.Sprint(code)) {
-					t.Errorf("%s: error %d is not in the log:\n%s", what, code, said)
+				if logged := w.LogOutput.String(); took > time.Second && !strings.Contains(logged, errorName(code)) && !strings.Contains(logged, fmt.Sprint(code)) {
+					t.Errorf("%s: error %d is not in the log:\n%s", what, code, logged)
 				}
 				if status := w.OffsetsUpstream(); what == "offsets" && code != kerr.GroupIDNotFound.Code && !mirror.LacksRight(kerr.ErrorForCode(code)) && !strings.Contains(status, "1 group kept local") {
 					t.Errorf("%s: error %d: the status is %q", what, code, status)
@@ -141,19 +141,19 @@ func TestGroupIsServedWhateverUpstreamResponds(t *testing.T) {
 // A cluster with fewer brokers than the replication factor of its offsets topic never has a coordinator.
 func TestUpstreamWithoutGroupSupportDoesNotBlockGroups(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.Set(func() { w.Upstream.NoOffsetsTopic = true })
+		w.Upstream.WithLock(func() { w.Upstream.NoOffsetsTopic = true })
 		began, got := time.Now(), ""
 		for got != "NONE" && time.Since(began) < time.Hour {
-			got = w.Ask(commit("orders", 5), 6*time.Second)
+			got = w.SubmitAndWait(commit("orders", 5), 6*time.Second)
 		}
 		if took := time.Since(began); took > mirror.Unfounded+coordinatortest.CommitTimeout+time.Second {
 			t.Errorf("served after %v", took)
 		}
-		w.Upstream.Set(func() { w.Upstream.NoOffsetsTopic = false })
+		w.Upstream.WithLock(func() { w.Upstream.NoOffsetsTopic = false })
 		time.Sleep(mirror.PrivateFor)
-		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.UpstreamHas(6)
+		w.ExpectUpstreamOffset(6)
 	})
 }
 
@@ -161,10 +161,10 @@ func TestUpstreamWithoutGroupSupportDoesNotBlockGroups(t *testing.T) {
 func TestPermanentlyRejectedOffsetsAreLoggedOnce(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.Reject("g", kerr.InvalidRequest.Code, coordinatortest.IsCommit)
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(10 * time.Hour)
-		if said := strings.Count(w.Logged.String(), "group=g"); said > 2 {
-			t.Errorf("the log has %d lines on the group:\n%.2000s", said, w.Logged.String())
+		if logged := strings.Count(w.LogOutput.String(), "group=g"); logged > 2 {
+			t.Errorf("the log has %d lines on the group:\n%.2000s", logged, w.LogOutput.String())
 		}
 	})
 }
@@ -173,29 +173,29 @@ func TestPermanentlyRejectedOffsetsAreLoggedOnce(t *testing.T) {
 func TestUpstreamThatHidesOffsetsTopicIsMirrored(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Mirror.Config.Peers = true
-		w.Upstream.Set(func() {
-			w.Upstream.Rule = func(req kmsg.Request) int16 {
+		w.Upstream.WithLock(func() {
+			w.Upstream.ErrorFor = func(req kmsg.Request) int16 {
 				if c, ok := req.(*kmsg.OffsetCommitRequest); ok && c.Topics[0].Topic == group.OffsetsTopic {
 					return kerr.UnknownTopicOrPartition.Code
 				}
 				return 0
 			}
 		})
-		w.Topics.Late = map[string]bool{"a": true, "b": true, "c": true}
+		w.Topics.ExtraTopics = map[string]bool{"a": true, "b": true, "c": true}
 		w.Upstream.MustRequest(t, commit("orders", 7))
-		w.Is(w.Ask(fetch(), time.Second), "7")
-		w.Is(w.Ask(commit("orders", 8), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 8), time.Second), "NONE")
 		for _, name := range []string{"a", "b", "c"} {
 			c := commit(name, 8).(*kmsg.OffsetCommitRequest)
 			c.Group = name
-			w.Is(w.Ask(c, time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(c, time.Second), "NONE")
 		}
 		for range 12 {
 			time.Sleep(2 * mirror.MarkEvery)
 			w.Failover()
 		}
-		w.UpstreamHas(8)
-		if marks, err := w.Upstream.Offsets(t.Context(), w.Mirror.OwnGroup()); err != nil || len(marks) != 1 { // else an old one might count
+		w.ExpectUpstreamOffset(8)
+		if marks, err := w.Upstream.Offsets(t.Context(), w.Mirror.OwnGroup()); err != nil || len(marks) != 1 { // otherwise an old one might be used
 			t.Errorf("the marks are %v (%v)", marks, err)
 		}
 		if last, err := w.Mirror.Marker(t.Context()); err != nil || !last.Active || last.ClusterID != w.Mirror.Config.ClusterID() {
@@ -207,16 +207,16 @@ func TestUpstreamThatHidesOffsetsTopicIsMirrored(t *testing.T) {
 func TestLargeMetadataIsWrittenInPieces(t *testing.T) {
 	for _, limit := range []int{8_100, 4_100, 3_000} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-			w.Upstream.Set(func() { w.Upstream.MaxMetadata = limit })
+			w.Upstream.WithLock(func() { w.Upstream.MaxMetadata = limit })
 			text := strings.Repeat("x", 4000)
 			for p := range int32(3) {
 				c := commit("orders", 5).(*kmsg.OffsetCommitRequest)
 				c.Topics[0].Partitions[0].Partition, c.Topics[0].Partitions[0].Metadata = p, &text
-				w.Is(w.Ask(c, time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(c, time.Second), "NONE")
 			}
 			time.Sleep(time.Minute)
-			w.Is(w.Ask(fetch(), time.Second), "5")
-			w.UpstreamHas(5)
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "5")
+			w.ExpectUpstreamOffset(5)
 		})
 	}
 }
@@ -228,39 +228,43 @@ func TestTransactionThatEndsLaterIsImported(t *testing.T) {
 		f.RequireStable = true
 		return f
 	}
-	for _, before := range []int64{-1, 7} { // the offset that counts until then
+	for _, before := range []int64{-1, 7} { // the offset before the transaction ends
 		for _, commits := range []bool{true, false} {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 				if before >= 0 {
 					w.Upstream.MustRequest(t, commit("orders", before))
 				}
-				w.Upstream.Set(func() { w.Upstream.Pending = map[int32]bool{0: true} })
-				w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
+				w.Upstream.WithLock(func() { w.Upstream.Pending = map[int32]bool{0: true} })
+				w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1")
 				for range 20 {
-					w.Is(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
-					w.Is(w.Ask(fetch(), time.Second), fmt.Sprint(before))
+					w.ExpectEqual(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
+					w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), fmt.Sprint(before))
 				}
 				want := before
 				if n := w.Upstream.Count("OffsetCommit g"); n > 1 {
 					t.Errorf("it was written to %d times, which undoes a transaction", n-1)
 				}
-				w.Upstream.Set(func() {
+				w.Upstream.WithLock(func() {
 					w.Upstream.Pending = nil
 					if commits {
 						want = 20
 						// The offset was committed by a producer, not by a member.
-						w.Upstream.Collect(w.Upstream.State.TakeOver(time.Now(), "g", "", []group.ImportedOffset{{Topic: "orders", Offset: 20, LeaderEpoch: -1}}))
+						w.Upstream.Collect(w.Upstream.State.TakeOver(time.Now(), "g", "", []group.ImportedOffset{{
+							Topic:       "orders",
+							Offset:      20,
+							LeaderEpoch: -1,
+						}}))
 					}
 				})
 				time.Sleep(mirror.UnstableAgain)
-				w.Ask(stable(), time.Second)
+				w.SubmitAndWait(stable(), time.Second)
 				time.Sleep(mirror.UnstableAgain)
-				w.Is(w.Ask(stable(), time.Second), fmt.Sprint(want))
-				w.Is(w.Ask(fetch(), time.Second), fmt.Sprint(want))
+				w.ExpectEqual(w.SubmitAndWait(stable(), time.Second), fmt.Sprint(want))
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), fmt.Sprint(want))
 				time.Sleep(10 * time.Minute)
 				w.Failover()
-				w.Is(w.Ask(stable(), time.Second), fmt.Sprint(want))
-				w.UpstreamHas(want)
+				w.ExpectEqual(w.SubmitAndWait(stable(), time.Second), fmt.Sprint(want))
+				w.ExpectUpstreamOffset(want)
 			})
 		}
 	}
@@ -270,16 +274,16 @@ func TestTransactionThatEndsLaterIsImported(t *testing.T) {
 func TestGroupRecreatedAsAnotherTypeIsOwnedByUpstream(t *testing.T) {
 	for _, other := range []mirror.Occupants{{Type: mirror.ConsumerGroup, Members: nil}, {Type: mirror.ConsumerGroup, Members: []string{"a"}}, {Type: mirror.ShareGroup, Members: nil}} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			time.Sleep(time.Minute)
 			w.Restart(func() {
 				w.Upstream.MustRequest(t, commit("orders", 8))
-				w.Upstream.Set(func() { w.Upstream.OtherType = other })
+				w.Upstream.WithLock(func() { w.Upstream.OtherType = other })
 			})
 			joined := w.Upstream.Count("JoinGroup g")
 			for range 3 {
 				time.Sleep(time.Minute)
-				w.Is(w.Ask(fetch(), time.Second), "8")
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "8")
 			}
 			if again := w.Upstream.Count("JoinGroup g"); again != joined {
 				t.Errorf("%v: joined %d times", other, again-joined)
@@ -293,32 +297,32 @@ func TestLocalGroupIsServedWhateverItsUpstreamType(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 7))
 		w.Upstream.Reject("g", kerr.CoordinatorNotAvailable.Code, func(req kmsg.Request) bool { _, join := req.(*kmsg.JoinGroupRequest); return join })
-		w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
-		w.Upstream.Set(func() {
-			w.Upstream.Rule, w.Upstream.OtherType = nil, mirror.Occupants{Type: mirror.ConsumerGroup, Members: []string{"a"}}
+		w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1")
+		w.Upstream.WithLock(func() {
+			w.Upstream.ErrorFor, w.Upstream.OtherType = nil, mirror.Occupants{Type: mirror.ConsumerGroup, Members: []string{"a"}}
 		})
 		w.Failover()
-		w.Is(w.Ask(fetch(), time.Second), "7")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
 	})
 }
 
 func TestPersistentErrorIsLoggedOnce(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.Set(func() { w.Upstream.Fail["OffsetFetch"] = kerr.UnknownServerError.Code })
+		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["OffsetFetch"] = kerr.UnknownServerError.Code })
 		for range 100 {
-			w.Ask(commit("orders", 5), 6*time.Second)
+			w.SubmitAndWait(commit("orders", 5), 6*time.Second)
 			time.Sleep(mirror.InsistGap)
 		}
-		if said := strings.Count(w.Logged.String(), `upstream error delays the group's import`); said > 2 { // of the marker, too
-			t.Errorf("the log says it %d times", said)
+		if logged := strings.Count(w.LogOutput.String(), `upstream error delays the group's import`); logged > 2 { // includes the marker group
+			t.Errorf("the log says it %d times", logged)
 		}
 	})
 }
 
 func TestReportNamesWhatIsMissing(t *testing.T) {
 	for want, says := range map[string]func(e *coordinatortest.Upstream){
-		"UNKNOWN_SERVER_ERROR": func(e *coordinatortest.Upstream) { e.Fail["OffsetFetch"] = kerr.UnknownServerError.Code },
-		"Read ACL":             func(e *coordinatortest.Upstream) { e.Fail["OffsetFetch"] = kerr.GroupAuthorizationFailed.Code },
+		"UNKNOWN_SERVER_ERROR": func(e *coordinatortest.Upstream) { e.ErrorCodes["OffsetFetch"] = kerr.UnknownServerError.Code },
+		"Read ACL":             func(e *coordinatortest.Upstream) { e.ErrorCodes["OffsetFetch"] = kerr.GroupAuthorizationFailed.Code },
 		"is a share group": func(e *coordinatortest.Upstream) {
 			e.OtherType = mirror.Occupants{Type: mirror.ShareGroup, Members: nil}
 		},
@@ -327,13 +331,13 @@ func TestReportNamesWhatIsMissing(t *testing.T) {
 		},
 	} {
 		modes := coordinatortest.Mirroring
-		if strings.HasPrefix(want, "stop") { // a mirrored one stays at home there
+		if strings.HasPrefix(want, "stop") { // a mirrored group remains owned by the upstream cluster
 			modes = coordinatortest.Importing
 		}
 		withSidecar(t, modes, func(w *sidecar) {
-			w.Upstream.Set(func() { says(w.Upstream) })
+			w.Upstream.WithLock(func() { says(w.Upstream) })
 			for range 4 {
-				w.Ask(joinOrders(), 6*time.Second)
+				w.SubmitAndWait(joinOrders(), 6*time.Second)
 			}
 			if r := w.Report(); len(r.Advice) != 1 || !strings.Contains(r.Advice[0], want) {
 				t.Errorf("the advice is %q, want one with %s", r.Advice, want)

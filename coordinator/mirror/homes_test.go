@@ -9,9 +9,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// Somebody asks for a group to be here, or at the upstream, while it is at home at one of them or on its way.
-func TestTheNextHomeDependsOnTheWayThatAGroupHasGone(t *testing.T) {
-	m := New(nil, Config{Modes: Modes{Rules: []ModeRule{{"private", Off}}, Other: MirrorOffsets}, Cluster: "shop"}, nil, slog.New(slog.DiscardHandler), new(tracing.Metrics))
+// An operator requests a migration in either direction, for each owner and each step of a migration.
+func TestDestinationDependsOnMigrationStep(t *testing.T) {
+	m := New(nil, Config{
+		Modes:   Modes{Rules: []ModeRule{{"private", Off}}, Other: MirrorOffsets},
+		Cluster: "shop",
+	}, nil, slog.New(slog.DiscardHandler), new(tracing.Metrics))
 	now := time.Now()
 	for home, next := range map[group.Home]struct{ here, upstream group.Home }{
 		group.Here:      {group.Here, group.Returning},
@@ -50,20 +53,20 @@ func TestTheNextHomeDependsOnTheWayThatAGroupHasGone(t *testing.T) {
 	}
 }
 
-func TestWithoutAMirrorAllGroupsArePrivate(t *testing.T) {
+func TestAllGroupsArePrivateWithoutMirror(t *testing.T) {
 	none := None()
 	s := group.NewState(group.DefaultConfig())
 	s.MoveFor(time.Now(), "shared", group.Upstream, group.IsShare)
 	s.Move(time.Now(), "moved", group.Upstream)
 	for id, want := range map[string]group.Home{"g": group.Here, "moved": group.Here, "shared": group.Upstream} {
 		if got := none.Home(s, id); got != want {
-			t.Errorf("%s is at home %v, want %v", id, got, want)
+			t.Errorf("the owner of %s is %v, want %v", id, got, want)
 		}
 	}
 	if none.passes || none.Private("g") == nil || none.Immovable("g") == nil {
-		t.Error("some may go to the upstream")
+		t.Error("groups can be migrated upstream without a mirror")
 	}
 	if _, err := none.Destination(s, "g", false, false); err == nil {
-		t.Error("one was sent there")
+		t.Error("a migration upstream was accepted")
 	}
 }

@@ -28,10 +28,10 @@ func limitClaims(t *testing.T, n int) {
 func (w *sidecar) joinLocally(id string) {
 	w.T.Helper()
 	req := kmsg.NewPtrJoinGroupRequest()
-	req.Version, req.Group, req.ProtocolType = 3, id, "consumer" // the last that needs no member id first
+	req.Version, req.Group, req.ProtocolType = 3, id, "consumer" // the last version without MEMBER_ID_REQUIRED
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 1_800_000, 3_600_000
 	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: (&kmsg.ConsumerMemberMetadata{Topics: []string{"orders"}}).AppendTo(nil)}}
-	w.Is(w.Ask(req, 6*time.Second), "NONE generation 1")
+	w.ExpectEqual(w.SubmitAndWait(req, 6*time.Second), "NONE generation 1")
 }
 
 // isClaimed reports whether the placeholder member is in the upstream group.
@@ -76,9 +76,9 @@ func TestGroupWithMembersIsClaimedFirstAmongHundredsOfIdleOnes(t *testing.T) {
 		for began := time.Now(); w.Metrics.Value(tracing.Claims) > 3 && time.Since(began) < time.Hour; {
 			time.Sleep(time.Second)
 		}
-		w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0") // the last sessions have ended as well
-		if lines := strings.Count(w.Logged.String(), "\n"); lines > 50 {
-			t.Errorf("the log has %d lines:\n%.2000s", lines, w.Logged.String())
+		w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0") // the last sessions have ended as well
+		if lines := strings.Count(w.LogOutput.String(), "\n"); lines > 50 {
+			t.Errorf("the log has %d lines:\n%.2000s", lines, w.LogOutput.String())
 		}
 	})
 }
@@ -88,10 +88,10 @@ func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 	for _, offset := range []int64{900, 3} {
 		for _, how := range []string{"fetch", "join", "commit elsewhere", "failover", "restart", "a day"} {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-				w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 				w.mustGoIdle("g")
-				w.UpstreamHas(500)
-				w.Is(w.Ask(fetch(), time.Second), "500")
+				w.ExpectUpstreamOffset(500)
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "500")
 				w.Upstream.MustRequest(t, commit("orders", offset))
 				switch how {
 				case "join":
@@ -99,7 +99,7 @@ func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 				case "commit elsewhere":
 					other := commit("orders", 7).(*kmsg.OffsetCommitRequest)
 					other.Topics[0].Partitions[0].Partition = 1
-					w.Is(w.Ask(other, time.Second), "NONE")
+					w.ExpectEqual(w.SubmitAndWait(other, time.Second), "NONE")
 				case "failover":
 					w.Failover()
 				case "restart":
@@ -107,16 +107,16 @@ func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 				case "a day":
 					time.Sleep(30 * time.Hour)
 				}
-				if got := w.Ask(fetch(), time.Second); got != fmt.Sprint(offset) {
-					t.Errorf("%s: it goes on from %s, want %d", how, got, offset)
+				if got := w.SubmitAndWait(fetch(), time.Second); got != fmt.Sprint(offset) {
+					t.Errorf("%s: the group resumes from %s, want %d", how, got, offset)
 				}
 				time.Sleep(time.Minute)
-				w.UpstreamHas(offset)
-				if how != "join" { // its member alone may commit
-					w.Is(w.Ask(commit("orders", 901), time.Second), "NONE")
+				w.ExpectUpstreamOffset(offset)
+				if how != "join" { // after a join, only the member may commit
+					w.ExpectEqual(w.SubmitAndWait(commit("orders", 901), time.Second), "NONE")
 					time.Sleep(time.Minute)
-					w.UpstreamHas(901)
-					w.Is(w.Ask(fetch(), time.Second), "901")
+					w.ExpectUpstreamOffset(901)
+					w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "901")
 				}
 				if !w.isClaimed("g") {
 					t.Errorf("%s: the group is in use, and not held", how)
@@ -128,18 +128,18 @@ func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 
 func TestIdleGroupWithDirectMembersIsNotServed(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		w.mustGoIdle("g")
 		member := w.Upstream.JoinDirectly(t, "").MemberID
-		w.Is(w.Ask(commit("orders", 501), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 501), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
 		time.Sleep(3 * time.Second)
 		leave := kmsg.NewPtrLeaveGroupRequest()
 		leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{MemberID: member}}
 		w.Upstream.MustRequest(t, leave)
-		w.Is(w.Ask(commit("orders", 501), 6*time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 501), 6*time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.UpstreamHas(501)
-		w.Is(w.Upstream.Members(t), w.Mirror.Instance())
+		w.ExpectUpstreamOffset(501)
+		w.ExpectEqual(w.Upstream.Members(t), w.Mirror.Instance())
 	})
 }
 
@@ -148,15 +148,15 @@ func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
 	for _, slow := range []string{"DescribeGroups", "LeaveGroup"} {
 		for late := time.Duration(0); late < 12*time.Second; late += 1500 * time.Millisecond {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-				w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 				time.Sleep(mirror.ClaimIdle - 5*time.Second)
-				w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{slow: 2 * time.Second} })
+				w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{slow: 2 * time.Second} })
 				time.Sleep(late)
-				w.Is(w.Ask(commit("orders", 501), 5*time.Second), "NONE")
-				w.Is(w.Ask(fetch(), 5*time.Second), "501")
-				w.Upstream.Set(func() { w.Upstream.RequestDelay = nil })
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 501), 5*time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(fetch(), 5*time.Second), "501")
+				w.Upstream.WithLock(func() { w.Upstream.RequestDelay = nil })
 				time.Sleep(2 * time.Minute)
-				w.UpstreamHas(501)
+				w.ExpectUpstreamOffset(501)
 				if !w.isClaimed("g") {
 					t.Errorf("%s, %v: it is not held", slow, late)
 				}
@@ -170,23 +170,23 @@ func TestIdleGroupOffsetsDoNotExpireUpstream(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		config := group.DefaultConfig()
 		config.OffsetsRetention = 36 * time.Hour
-		w.Upstream.Set(func() {
+		w.Upstream.WithLock(func() {
 			w.Upstream.State = group.NewState(config)
 			w.Upstream.State.Activate(time.Now(), 1)
 		})
-		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		w.mustGoIdle("g")
 		for range 6 * 24 {
 			time.Sleep(time.Hour)
-			members := w.Upstream.Members(t) // keeps its time running
+			members := w.Upstream.Members(t) // advances the upstream's timers
 			if got := w.Upstream.Offset(t); got != 500 {
 				t.Fatalf("the upstream has the offset %d, want 500; members %q", got, members)
 			}
 		}
-		time.Sleep(4 * 24 * time.Hour) // here it has expired, and soon after it does so there
-		w.Is(w.Ask(fetch(), time.Second), "-1")
+		time.Sleep(4 * 24 * time.Hour) // it expires locally, and soon afterwards upstream
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 		w.Upstream.Members(t)
-		w.UpstreamHas(-1)
+		w.ExpectUpstreamOffset(-1)
 		w.Mirror.ReadState(func(s *group.State) {
 			for id := range s.IDs() {
 				t.Errorf("something is left of %s", id)
@@ -198,47 +198,47 @@ func TestIdleGroupOffsetsDoNotExpireUpstream(t *testing.T) {
 // An application fetches the offsets of a group to which it rarely commits.
 func TestFetchedGroupDoesNotExpire(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		w.mustGoIdle("g")
 		for range 9 {
 			time.Sleep(24 * time.Hour)
-			w.Is(w.Ask(fetch(), time.Second), "500")
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "500")
 		}
-		w.Is(fmt.Sprint(w.isIdle("g")), "true")
-		w.UpstreamHas(500)
+		w.ExpectEqual(fmt.Sprint(w.isIdle("g")), "true")
+		w.ExpectUpstreamOffset(500)
 	})
 }
 
 func TestIdleGroupIsDeletedOnBothSides(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		w.mustGoIdle("g")
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
-		w.Is(w.Ask(remove, time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(remove, time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.UpstreamHas(-1)
-		w.Is(w.Ask(fetch(), time.Second), "-1")
+		w.ExpectUpstreamOffset(-1)
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 	})
 }
 
 // Earlier sidecars stopped while thousands of unused groups were unclaimed, so direct consumers may have used one.
 func TestDirectCommitsToNeverClaimedGroupAreImported(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		leave := kmsg.NewPtrLeaveGroupRequest()
 		instance := w.Mirror.Instance()
 		leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{InstanceID: &instance}}
-		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		time.Sleep(mirror.ClaimIdle)
 		w.Upstream.MustRequest(t, leave)
 		w.Upstream.MustRequest(t, commit("orders", 900))
-		w.Mirror.Guarded(time.Now()) // somebody was active all the time
-		w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		w.Mirror.Guarded(time.Now()) // a sidecar was active throughout
+		w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		time.Sleep(5 * time.Minute)
-		w.UpstreamHas(900)
-		w.Is(w.Ask(fetch(), time.Second), "900")
+		w.ExpectUpstreamOffset(900)
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "900")
 	})
 }
 
@@ -253,11 +253,11 @@ func TestUnclaimedGroupsAreReported(t *testing.T) {
 		if n != 30 || len(some) != 30 || some[0].Why != mirror.NoRoom || w.Metrics.Value(tracing.GroupsUnprotected) != 30 {
 			t.Errorf("%d groups are told as unprotected, the first is %v, %d are counted", n, some[:min(1, len(some))], w.Metrics.Value(tracing.GroupsUnprotected))
 		}
-		said := w.Logged.String()
-		if n := strings.Count(said, "claim limit reached, group is unprotected"); n != mirror.ToldLimit {
+		logged := w.LogOutput.String()
+		if n := strings.Count(logged, "claim limit reached, group is unprotected"); n != mirror.ToldLimit {
 			t.Errorf("the log names %d of them", n)
 		}
-		if !strings.Contains(said, "more groups are unprotected") || !strings.Contains(w.OffsetsUpstream(), "30 groups with members but no claim") {
+		if !strings.Contains(logged, "more groups are unprotected") || !strings.Contains(w.OffsetsUpstream(), "30 groups with members but no claim") {
 			t.Errorf("there is no summary in the log, or in the status: %s", w.OffsetsUpstream())
 		}
 	})
@@ -269,7 +269,7 @@ func TestBurstOfChangesIsMirrored(t *testing.T) {
 		const groups, partitions = 300, 1000 // more than maxChanged and maxPending
 		w.UseWideTopics(partitions)
 		s := w.Session(200)
-		w.Is(w.Ask(commit("orders", 1), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		for offset := int64(1); offset <= 2; offset++ {
 			asked := w.Upstream.Count("OffsetFetch g")
@@ -297,16 +297,16 @@ func TestUnclaimedGroupsAreMirroredAfterFailure(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		const groups = 20
 		s := w.Session(200)
-		for offset := int64(1); offset <= 60; offset++ { // too often for any to come to rest
+		for offset := int64(1); offset <= 60; offset++ { // too often for any group to go idle
 			for i := range groups {
 				req := commit("orders", offset).(*kmsg.OffsetCommitRequest)
 				req.Group = fmt.Sprint("simple-", i)
 				s.Submit(req)
 			}
 			if offset == 10 {
-				w.Upstream.Set(func() { w.Upstream.Fail["OffsetCommit"] = kerr.NotCoordinator.Code })
+				w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["OffsetCommit"] = kerr.NotCoordinator.Code })
 			} else {
-				w.Upstream.Set(func() { clear(w.Upstream.Fail) })
+				w.Upstream.WithLock(func() { clear(w.Upstream.ErrorCodes) })
 			}
 			time.Sleep(5 * time.Second)
 		}
@@ -323,7 +323,7 @@ func TestClaimIsKeptWhileUpstreamRejectsOffsets(t *testing.T) {
 	for _, code := range []int16{kerr.TopicAuthorizationFailed.Code, kerr.UnknownTopicOrPartition.Code} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			w.Upstream.Reject("g", code, coordinatortest.IsCommit)
-			w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 			w.joinLocally("g")
 			time.Sleep(5 * time.Minute)
 			tried := w.Upstream.Count("OffsetCommit g")
@@ -336,9 +336,9 @@ func TestClaimIsKeptWhileUpstreamRejectsOffsets(t *testing.T) {
 			if n := w.Upstream.Count("OffsetCommit g") - tried; n < 10 || n > 30 {
 				t.Errorf("%s: in 20 minutes it was written %d times", errorName(code), n)
 			}
-			w.Upstream.Set(func() { w.Upstream.Rule = nil })
+			w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil })
 			time.Sleep(2 * time.Minute)
-			w.UpstreamHas(500)
+			w.ExpectUpstreamOffset(500)
 		})
 	}
 }
@@ -346,13 +346,13 @@ func TestClaimIsKeptWhileUpstreamRejectsOffsets(t *testing.T) {
 // The upstream's offset.metadata.max.bytes is lower than the sidecars'.
 func TestMetadataRejectedUpstreamIsKeptLocally(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		said := func(req kmsg.Request) string {
+		logged := func(req kmsg.Request) string {
 			return *req.(*kmsg.OffsetCommitRequest).Topics[0].Partitions[0].Metadata
 		}
-		w.Upstream.Reject("g", kerr.OffsetMetadataTooLarge.Code, func(req kmsg.Request) bool { return coordinatortest.IsCommit(req) && said(req) != "" })
+		w.Upstream.Reject("g", kerr.OffsetMetadataTooLarge.Code, func(req kmsg.Request) bool { return coordinatortest.IsCommit(req) && logged(req) != "" })
 		req, long := commit("orders", 500).(*kmsg.OffsetCommitRequest), "where it was"
 		req.Topics[0].Partitions[0].Metadata = &long
-		w.Is(w.Ask(req, time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(req, time.Second), "NONE")
 		w.mustGoIdle("g")
 		w.joinLocally("g")
 		w.Mirror.ReadState(func(s *group.State) {
@@ -371,19 +371,19 @@ func TestClaimsAreReleasedWhenOffsetsStayLocal(t *testing.T) {
 	withSidecar(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *sidecar) {
 		w.commitAll("seldom-", 20, 5)
 		time.Sleep(20 * time.Second)
-		w.Upstream.Set(func() { w.Upstream.Down = true }) // for a heartbeat
+		w.Upstream.WithLock(func() { w.Upstream.Down = true }) // for a heartbeat
 		time.Sleep(11 * time.Second)
-		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		time.Sleep(mirror.ClaimIdle + time.Hour)
-		w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
-		w.Failover() // which finds groups that nobody has used for long
+		w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
+		w.Failover() // the new activation finds long-unused groups
 		time.Sleep(mirror.ClaimIdle + time.Hour)
-		w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
+		w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
 		w.joinLocally("seldom-3")
 		time.Sleep(10 * time.Second)
-		w.Is(fmt.Sprint(w.isClaimed("seldom-3")), "true")
+		w.ExpectEqual(fmt.Sprint(w.isClaimed("seldom-3")), "true")
 		time.Sleep(mirror.ClaimIdle + time.Hour)
-		w.Is(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
+		w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
 	})
 }
 
@@ -393,8 +393,8 @@ func TestBusyGroupsDoNotBlockOthersFromGoingIdle(t *testing.T) {
 	*mirror.LaterAtOnce = 8
 	t.Cleanup(func() { *mirror.LaterAtOnce = before })
 	withSidecar(t, mirror.Modes{Rules: []mirror.ModeRule{{Pattern: "kept-*", Mode: mirror.ImportOffsets}}, Other: mirror.MirrorOffsets}, func(w *sidecar) {
-		w.Upstream.Set(func() {
-			w.Upstream.Rule = func(req kmsg.Request) int16 {
+		w.Upstream.WithLock(func() {
+			w.Upstream.ErrorFor = func(req kmsg.Request) int16 {
 				if c, ok := req.(*kmsg.OffsetCommitRequest); ok && strings.HasPrefix(c.Group, "refused-") {
 					return kerr.TopicAuthorizationFailed.Code
 				}
@@ -403,7 +403,7 @@ func TestBusyGroupsDoNotBlockOthersFromGoingIdle(t *testing.T) {
 		})
 		w.commitAll("kept-", 10, 5)
 		w.commitAll("refused-", 10, 5)
-		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		w.mustGoIdle("g")
 		joined := w.Upstream.Count("JoinGroup g")
 		time.Sleep(26 * time.Hour)
@@ -417,10 +417,10 @@ func TestBusyGroupsDoNotBlockOthersFromGoingIdle(t *testing.T) {
 func TestGroupClaimedBeforeCreationGoesIdle(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		early := commit("orders", 5).(*kmsg.OffsetCommitRequest)
-		early.MemberID, early.Generation = "somebody", 3
-		w.Is(w.Ask(early, time.Second), "ILLEGAL_GENERATION")
+		early.MemberID, early.Generation = "unknown-member", 3
+		w.ExpectEqual(w.SubmitAndWait(early, time.Second), "ILLEGAL_GENERATION")
 		time.Sleep(time.Second)
-		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		w.mustGoIdle("g")
 	})
 }
@@ -429,7 +429,7 @@ func TestGroupClaimedBeforeCreationGoesIdle(t *testing.T) {
 func TestCommitMadeWhileUpstreamIsDownIsKept(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-			w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 			if restarts {
 				time.Sleep(time.Minute)
 				w.Restart(func() {})
@@ -438,12 +438,12 @@ func TestCommitMadeWhileUpstreamIsDownIsKept(t *testing.T) {
 				w.mustGoIdle("g")
 			}
 			w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return true })
-			w.Is(w.Ask(commit("orders", 23), time.Second), "NONE")
-			w.Upstream.Set(func() { w.Upstream.Rule = nil })
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 23), time.Second), "NONE")
+			w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil })
 			time.Sleep(mirror.PrivateFor + time.Minute)
-			w.Is(w.Ask(fetch(), time.Second), "23")
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "23")
 			time.Sleep(time.Minute)
-			w.UpstreamHas(23)
+			w.ExpectUpstreamOffset(23)
 		})
 	}
 }
@@ -453,17 +453,17 @@ func TestCommitMadeWhileUpstreamIsDownIsKept(t *testing.T) {
 func TestCommitAfterOutageAndIdlePeriodIsKept(t *testing.T) {
 	limitClaims(t, 0)
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(8 * time.Second)
-		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		other := fetch().(*kmsg.OffsetFetchRequest)
 		other.Groups[0].Topics[0].Partitions = []int32{1}
-		w.Is(w.Ask(other, 2*time.Second), "-1")
-		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.ExpectEqual(w.SubmitAndWait(other, 2*time.Second), "-1")
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		w.mustGoIdle("g")
-		w.Is(w.Ask(commit("orders", 23), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 23), time.Second), "NONE")
 		time.Sleep(2 * time.Minute)
-		w.Is(w.Ask(fetch(), time.Second), "23")
-		w.UpstreamHas(23)
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "23")
+		w.ExpectUpstreamOffset(23)
 	})
 }

@@ -18,12 +18,12 @@ import (
 func (w *sidecar) expectOffsetSurvives(offset int64) {
 	w.T.Helper()
 	w.Failover()
-	w.UpstreamHas(offset)
+	w.ExpectUpstreamOffset(offset)
 	member := w.Upstream.JoinDirectly(w.T, "").MemberID
 	w.Failover()
 	w.leaveUpstream(member)
 	time.Sleep(5 * time.Minute)
-	w.UpstreamHas(offset)
+	w.ExpectUpstreamOffset(offset)
 }
 
 // leaveUpstream removes a member from the upstream group.
@@ -36,26 +36,26 @@ func (w *sidecar) leaveUpstream(member string) {
 // A user mistypes a name, or an exporter fetches every group.
 func TestFetchedOnlyGroupIsNotDeletedUpstream(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(fetch(), time.Second), "-1")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 		time.Sleep(time.Hour)
 		w.Upstream.MustRequest(t, commit("orders", 900))
 		w.expectOffsetSurvives(900)
-		w.Is(w.Ask(fetch(), time.Second), "900") // and is taken over when it is used here
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "900") // imported on first use
 	})
 }
 
 func TestFetchedGroupIsImportedOnFirstUse(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(fetch(), time.Second), "-1")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 		time.Sleep(mirror.AskedFor)
 		w.Upstream.MustRequest(t, commit("orders", 900))
-		w.Is(w.Ask(fetch(), time.Second), "900")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "900")
 	})
 }
 
 // replaceUpstream points the upstream address at another cluster that has a topic of the same name.
 func (w *sidecar) replaceUpstream(id string) {
-	w.Upstream.Set(func() {
+	w.Upstream.WithLock(func() {
 		w.Upstream.State = group.NewState(group.DefaultConfig())
 		w.Upstream.State.Activate(time.Now(), 1)
 	})
@@ -66,29 +66,29 @@ func (w *sidecar) replaceUpstream(id string) {
 // Groups continue in another cluster with the same offsets. A sidecar pointed at the wrong cluster leaves it unchanged.
 func TestDifferentUpstreamClusterKeepsItsOffsets(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
-		w.UpstreamHas(5)
+		w.ExpectUpstreamOffset(5)
 		w.Restart(func() {
 			w.replaceUpstream("two")
 			w.Upstream.MustRequest(t, commit("orders", 900))
 		})
 		w.expectOffsetSurvives(900)
-		w.Is(w.Ask(fetch(), time.Second), "900")
-		w.Is(w.Ask(commit("orders", 901), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "900")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 901), time.Second), "NONE")
 		time.Sleep(40 * time.Second)
-		w.UpstreamHas(901)
+		w.ExpectUpstreamOffset(901)
 	})
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) { // while it runs
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
 		w.replaceUpstream("two")
 		w.Upstream.MustRequest(t, commit("orders", 900))
-		w.Is(w.Ask(fetch(), time.Second), "900")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "900")
 		time.Sleep(time.Minute)
-		w.UpstreamHas(900)
+		w.ExpectUpstreamOffset(900)
 		w.replaceUpstream("three") // it was recreated, and is empty
-		w.Is(w.Ask(fetch(), time.Second), "-1")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 	})
 }
 
@@ -99,13 +99,13 @@ func (w *sidecar) joinWithHiddenTopic() (hide func(yes bool)) {
 	orders := w.Topics
 	hide = func(yes bool) {
 		orders.Deleted.Store(yes)
-		w.Upstream.Set(func() { w.Upstream.HideTopics = yes })
+		w.Upstream.WithLock(func() { w.Upstream.HideTopics = yes })
 	}
 	hide(true)
 	join := kmsg.NewPtrJoinGroupRequest()
 	join.Group, join.ProtocolType, join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = "g", "consumer", 1800000, 10000
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: (&kmsg.ConsumerMemberMetadata{Topics: []string{"orders"}}).AppendTo(nil)}}
-	w.Is(w.Ask(join, time.Second), "NONE generation 1")
+	w.ExpectEqual(w.SubmitAndWait(join, time.Second), "NONE generation 1")
 	return hide
 }
 
@@ -116,7 +116,7 @@ func TestHiddenTopicIsImportedLater(t *testing.T) {
 		time.Sleep(time.Minute)
 		hide(false)
 		w.expectOffsetSurvives(7)
-		w.Is(w.Ask(fetch(), time.Second), "7")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
 	})
 }
 
@@ -136,8 +136,8 @@ func TestRefusedGroupDoesNotDelayOthers(t *testing.T) {
 		session := w.Session(w.LastSession)
 		whole, behind := session.Submit(all), session.Submit(fetch())
 		time.Sleep(6 * time.Second)
-		whole.Mu.Lock()
-		defer whole.Mu.Unlock()
+		whole.Mutex.Lock()
+		defer whole.Mutex.Unlock()
 		got := map[string]string{}
 		for _, g := range whole.Response.(*kmsg.OffsetFetchResponse).Groups {
 			got[g.Group] = fmt.Sprint(errorName(g.ErrorCode), " ", len(g.Topics))
@@ -145,21 +145,21 @@ func TestRefusedGroupDoesNotDelayOthers(t *testing.T) {
 		if want := map[string]string{"g": "NOT_COORDINATOR 0", "other0": "NONE 1", "other1": "NONE 1"}; fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
-		behind.Is(t, "NOT_COORDINATOR")
+		behind.Expect(t, "NOT_COORDINATOR")
 	})
 }
 
 // The sidecar stayed active but was cut off from the upstream, while another sidecar recovered the cluster.
 func TestSuccessorsMarkerIsNotOverwritten(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
-		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		for range 12 {
 			time.Sleep(10 * time.Second)
-			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		}
-		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		successor := "0f5a3c1e-90a4-8001-8f53-1c7a1b2d3e4f"
 		instance := w.Mirror.Instance()
 		leave := kmsg.NewPtrLeaveGroupRequest()
@@ -167,7 +167,10 @@ func TestSuccessorsMarkerIsNotOverwritten(t *testing.T) {
 		w.Upstream.MustRequest(t, leave)
 		c := kmsg.NewPtrOffsetCommitRequest()
 		c.Group, c.Generation = w.Mirror.OwnGroup(), -1
-		c.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: group.OffsetsTopic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &successor}}}}
+		c.Topics = []kmsg.OffsetCommitRequestTopic{{
+			Topic:      group.OffsetsTopic,
+			Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &successor}},
+		}}
 		w.Upstream.MustRequest(t, c)
 		time.Sleep(time.Minute)
 		if last, err := w.Mirror.Marker(t.Context()); err != nil || last.ClusterID != successor || !w.Superseded.Load() {
@@ -179,21 +182,21 @@ func TestSuccessorsMarkerIsNotOverwritten(t *testing.T) {
 func TestImportWaitsWhileUpstreamIsStarting(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 7))
-		w.Upstream.Set(func() { w.Upstream.Starting = true })
-		w.Is(w.Ask(fetch(), 6*time.Second), "NOT_COORDINATOR")
-		w.Upstream.Set(func() { w.Upstream.Starting = false })
-		w.Is(w.Ask(fetch(), time.Second), "7")
+		w.Upstream.WithLock(func() { w.Upstream.Starting = true })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "NOT_COORDINATOR")
+		w.Upstream.WithLock(func() { w.Upstream.Starting = false })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
 	})
 }
 
 // A mirrored commit that got no response may arrive late, after the group has rewound.
 func TestLateMirroredOffsetIsNotImported(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		var late *kmsg.OffsetCommitRequest
-		w.Upstream.Set(func() {
-			w.Upstream.Rule = func(req kmsg.Request) int16 {
+		w.Upstream.WithLock(func() {
+			w.Upstream.ErrorFor = func(req kmsg.Request) int16 {
 				if c, ok := req.(*kmsg.OffsetCommitRequest); ok && c.Group == "g" && late == nil {
 					late = c
 				}
@@ -201,15 +204,15 @@ func TestLateMirroredOffsetIsNotImported(t *testing.T) {
 			}
 			w.Upstream.LoseResponse = "OffsetCommit"
 		})
-		w.Is(w.Ask(commit("orders", 100), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 100), time.Second), "NONE")
 		for seen := false; !seen; time.Sleep(100 * time.Millisecond) {
-			w.Upstream.Set(func() { seen = late != nil })
+			w.Upstream.WithLock(func() { seen = late != nil })
 		}
-		w.Upstream.Set(func() { w.Upstream.Rule, w.Upstream.LoseResponse = nil, "" })
-		w.Is(w.Ask(commit("orders", 10), time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.ErrorFor, w.Upstream.LoseResponse = nil, "" })
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 10), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		w.Upstream.MustRequest(t, late)
-		w.UpstreamHas(10)
+		w.ExpectUpstreamOffset(10)
 	})
 }
 
@@ -219,13 +222,13 @@ func TestDirectProgressWhileNoSidecarRanIsImported(t *testing.T) {
 		goes := func(what string, down time.Duration, between func(), want string) {
 			t.Helper()
 			w.Crash(down, between)
-			if got := w.Ask(fetch(), time.Second); got != want {
-				t.Errorf("%s: it goes on from %s, want %s", what, got, want)
+			if got := w.SubmitAndWait(fetch(), time.Second); got != want {
+				t.Errorf("%s: the group resumes from %s, want %s", what, got, want)
 			}
 			time.Sleep(time.Minute)
-			w.Is(fmt.Sprint(w.Upstream.Offset(t)), want)
+			w.ExpectEqual(fmt.Sprint(w.Upstream.Offset(t)), want)
 		}
-		commits := func(offset int64) { w.Is(w.Ask(commit("orders", offset), time.Second), "NONE") }
+		commits := func(offset int64) { w.ExpectEqual(w.SubmitAndWait(commit("orders", offset), time.Second), "NONE") }
 		nothing := func() {}
 		commits(500)
 		time.Sleep(time.Minute)
@@ -236,16 +239,16 @@ func TestDirectProgressWhileNoSidecarRanIsImported(t *testing.T) {
 		goes("read at the upstream", time.Hour, func() { w.Upstream.MustRequest(t, commit("orders", 900)) }, "900")
 		commits(3)
 		goes("killed after a seek back", time.Hour, nothing, "3")
-		w.Crash(time.Hour, func() { w.Upstream.Set(func() { w.Upstream.Down = true }) })
-		w.Is(w.Ask(fetch(), 2*time.Second), "3") // the upstream is away
-		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.Crash(time.Hour, func() { w.Upstream.WithLock(func() { w.Upstream.Down = true }) })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 2*time.Second), "3") // the upstream is down
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		time.Sleep(2 * time.Minute)
 		member := ""
-		w.Crash(time.Hour, func() { member = w.Upstream.JoinDirectly(t, "").MemberID }) // and stays
-		w.Is(w.Ask(fetch(), 6*time.Second), "NOT_COORDINATOR")
+		w.Crash(time.Hour, func() { member = w.Upstream.JoinDirectly(t, "").MemberID }) // the member stays
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "NOT_COORDINATOR")
 		w.leaveUpstream(member)
 		time.Sleep(2 * time.Minute)
-		w.Is(w.Upstream.Members(t), "offset-sidecar.shop") // also if nobody asks for the group
-		w.Is(w.Ask(fetch(), time.Second), "3")
+		w.ExpectEqual(w.Upstream.Members(t), "offset-sidecar.shop") // even without a request for the group
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "3")
 	})
 }

@@ -46,9 +46,9 @@ func TestMemoryUsageOfMillionOffsets(t *testing.T) {
 		}
 	}()
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Log.Mu.Lock()
+		w.Log.Mutex.Lock()
 		w.Log.DiscardHistory = true
-		w.Log.Mu.Unlock()
+		w.Log.Mutex.Unlock()
 		w.UseWideTopics(int32(partitions))
 		began := time.Now()
 		s := w.Session(200)

@@ -31,7 +31,7 @@ func TestGroupResumesFromUpstreamOffsets(t *testing.T) {
 			if mode == mirror.Off {
 				want = "-1"
 			}
-			w.Is(w.Ask(fetch(), time.Second), want)
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), want)
 		})
 	}
 }
@@ -40,36 +40,36 @@ func TestGroupResumesFromUpstreamOffsets(t *testing.T) {
 func TestFetchNeverReportsNoOffsetWhileUpstreamIsDown(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 7))
-		w.Upstream.Set(func() { w.Upstream.Down = true })
-		w.Is(w.Ask(fetch(), 4*time.Second), "parked")
-		w.Is(w.Ask(fetch(), 6*time.Second), "NOT_COORDINATOR")
-		w.Is(w.Ask(commit("orders", 8), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
-		w.Upstream.Set(func() { w.Upstream.Down = false })
-		w.Is(w.Ask(fetch(), time.Second), "7")
-		w.Is(w.Ask(commit("orders", 8), time.Second), "NONE")
-		w.Upstream.Set(func() { w.Upstream.Down = true })
-		w.Is(w.Ask(commit("orders", 9), time.Second), "NONE") // it is known here now
-		w.Is(w.Ask(fetch(), time.Second), "9")
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 4*time.Second), "parked")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "NOT_COORDINATOR")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 8), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 8), time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 9), time.Second), "NONE") // the group now exists locally
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "9")
 	})
 }
 
 func TestCommitRacingImportIsKept(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 7))
-		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		committed, fetched := w.Session(100), w.Session(101)
 		first := committed.Submit(commit("orders", 9))
 		second := fetched.Submit(fetch())
 		third := committed.Submit(fetch()) // behind the commit, on its connection
-		first.Is(t, "parked")
-		w.Upstream.Set(func() { w.Upstream.Down = false })
+		first.Expect(t, "parked")
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		time.Sleep(time.Second)
-		first.Is(t, "NONE")
-		third.Is(t, "9")
+		first.Expect(t, "NONE")
+		third.Expect(t, "9")
 		if got := second.String(); got != "7" && got != "9" {
 			t.Errorf("the other client is told %s", got)
 		}
-		w.Is(w.Ask(fetch(), time.Second), "9")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "9")
 	})
 }
 
@@ -78,122 +78,122 @@ func TestLocalDeletionIsNotReimported(t *testing.T) {
 		w.Upstream.MustRequest(t, commit("orders", 7))
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
-		w.Ask(remove, time.Second)
-		w.Is(w.Ask(fetch(), time.Second), "-1")
-		w.UpstreamHas(7)
+		w.SubmitAndWait(remove, time.Second)
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
+		w.ExpectUpstreamOffset(7)
 	})
 }
 
 func TestCommitsAreMirroredUpstream(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		for _, offset := range []int64{5, 9, 3} { // seeks back, too
-			w.Is(w.Ask(commit("orders", offset), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", offset), time.Second), "NONE")
 			time.Sleep(10 * time.Second)
-			w.UpstreamHas(offset)
+			w.ExpectUpstreamOffset(offset)
 		}
 		asked := w.Upstream.Count("OffsetCommit")
 		for i := range 100 {
-			w.Is(w.Ask(commit("orders", int64(i)), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", int64(i)), time.Second), "NONE")
 		}
 		time.Sleep(10 * time.Second)
-		w.UpstreamHas(99)
+		w.ExpectUpstreamOffset(99)
 		if n := w.Upstream.Count("OffsetCommit") - asked; n > 3 {
 			t.Errorf("100 commits within a moment became %d upstream", n)
 		}
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
-		w.Ask(remove, time.Second)
+		w.SubmitAndWait(remove, time.Second)
 		time.Sleep(10 * time.Second)
-		w.UpstreamHas(-1)
-		w.Is(w.Upstream.Members(t), "")
+		w.ExpectUpstreamOffset(-1)
+		w.ExpectEqual(w.Upstream.Members(t), "")
 	})
 }
 
 func TestUpstreamRejectsDirectConsumerOfClaimedGroup(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.Is(w.Upstream.Members(t), "offset-sidecar.shop")
-		w.Is(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "INCONSISTENT_GROUP_PROTOCOL")
-		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+		w.ExpectEqual(w.Upstream.Members(t), "offset-sidecar.shop")
+		w.ExpectEqual(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "INCONSISTENT_GROUP_PROTOCOL")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
-		w.UpstreamHas(6) // written by the placeholder
+		w.ExpectUpstreamOffset(6) // written by the placeholder
 		w.StopMirror()
 		<-w.MirrorDone
-		w.Is(w.Upstream.Members(t), "")
-		w.Is(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "NONE")
+		w.ExpectEqual(w.Upstream.Members(t), "")
+		w.ExpectEqual(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "NONE")
 	})
 }
 
 // Otherwise every mistyped name would create an upstream group.
 func TestFetchAloneDoesNotClaimGroup(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(fetch(), time.Second), "-1")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 		time.Sleep(5 * time.Minute)
-		w.Is(w.Upstream.Members(t), "")
-		if n := w.Upstream.Count("JoinGroup"); n != 1 { // the marker's
+		w.ExpectEqual(w.Upstream.Members(t), "")
+		if n := w.Upstream.Count("JoinGroup"); n != 1 { // requests for the marker group
 			t.Errorf("%d claims were made", n)
 		}
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(mirror.ClaimAgain + 10*time.Second)
-		w.Is(w.Upstream.Members(t), "offset-sidecar.shop")
+		w.ExpectEqual(w.Upstream.Members(t), "offset-sidecar.shop")
 	})
 }
 
 func TestGroupWithUpstreamMembersIsNotServed(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		member := w.Upstream.JoinDirectly(t, "").MemberID
-		w.Is(w.Ask(fetch(), 6*time.Second), "NOT_COORDINATOR")
-		w.Is(w.Ask(fetch(), time.Second), "parked")
-		for active, want := range []int64{1, 0} { // where another sidecar is active, that one shows it
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "NOT_COORDINATOR")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "parked")
+		for active, want := range []int64{1, 0} { // if another sidecar is active, that one reports it
 			if n := w.Metrics.Value(tracing.GroupsRefused); n != want {
 				t.Errorf("%d groups are shown as refused, want %d", n, want)
 			}
-			w.Log.Event(replicate.Event{Kind: []replicate.EventKind{replicate.Inactive, replicate.Active}[active], Term: uint64(active + 1)})
+			w.Log.Deliver(replicate.Event{Kind: []replicate.EventKind{replicate.Inactive, replicate.Active}[active], Term: uint64(active + 1)})
 			time.Sleep(time.Second)
 		}
 		leave := kmsg.NewPtrLeaveGroupRequest()
 		leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{MemberID: member}}
 		w.Upstream.MustRequest(t, leave)
-		w.Is(w.Ask(fetch(), time.Second), "-1")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 	})
 }
 
 func TestLastSidecarMirrorsLastCommitBeforeExit(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(3500 * time.Millisecond) // the claim is being made
-		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 		w.StopMirror()
 		<-w.MirrorDone
-		w.UpstreamHas(6)
-		w.Is(w.Upstream.Members(t), "")
+		w.ExpectUpstreamOffset(6)
+		w.ExpectEqual(w.Upstream.Members(t), "")
 	})
 }
 
 func TestNewActivationMirrorsRemainingOffsets(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
-		w.Upstream.Set(func() { w.Upstream.Down = true })
-		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
-		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		w.Upstream.Set(func() { w.Upstream.Down = false })
-		w.UpstreamHas(5)
-		w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
+		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
+		w.ExpectUpstreamOffset(5)
+		w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		time.Sleep(5 * time.Second)
-		w.UpstreamHas(6)
-		w.Is(w.Upstream.Members(t), "offset-sidecar.shop")
+		w.ExpectUpstreamOffset(6)
+		w.ExpectEqual(w.Upstream.Members(t), "offset-sidecar.shop")
 	})
 }
 
 func TestGroupWithoutUpstreamACLsIsPrivate(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.Set(func() { w.Upstream.Fail["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
-		w.Is(w.Ask(fetch(), time.Second), "-1")
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		if n := w.Upstream.Count("OffsetCommit"); n > 1 { // the marker's
+		if n := w.Upstream.Count("OffsetCommit"); n > 1 { // requests for the marker group
 			t.Errorf("%d commits upstream", n)
 		}
 	})
@@ -208,13 +208,13 @@ func TestACLIsRevokedAndRestored(t *testing.T) {
 			if n := w.Metrics.Value(tracing.GroupsDenied); n != groups {
 				t.Errorf("%d groups are shown as denied, want %d", n, groups)
 			}
-			if n := strings.Count(w.Logged.String(), "missing upstream ACLs for the group"); n != times {
-				t.Errorf("the log tells of it %d times, want %d:\n%s", n, times, &w.Logged)
+			if n := strings.Count(w.LogOutput.String(), "missing upstream ACLs for the group"); n != times {
+				t.Errorf("the log tells of it %d times, want %d:\n%s", n, times, &w.LogOutput)
 			}
 		}
 		lose := func() {
-			w.Upstream.Set(func() {
-				w.Upstream.Rule = func(req kmsg.Request) int16 {
+			w.Upstream.WithLock(func() {
+				w.Upstream.ErrorFor = func(req kmsg.Request) int16 {
 					if slices.Contains(api.GroupsOf(req), "g") {
 						return kerr.GroupAuthorizationFailed.Code
 					}
@@ -225,26 +225,26 @@ func TestACLIsRevokedAndRestored(t *testing.T) {
 		elsewhere := commit("orders", 1).(*kmsg.OffsetCommitRequest)
 		elsewhere.Topics[0].Partitions[0].Partition = 1
 		for times := range 2 {
-			w.Is(w.Ask(commit("orders", int64(times)), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", int64(times)), time.Second), "NONE")
 			time.Sleep(20 * time.Second)
-			w.UpstreamHas(int64(times))
+			w.ExpectUpstreamOffset(int64(times))
 			denied(0, times)
 			lose()
-			w.Is(w.Ask(commit("orders", 9), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 9), time.Second), "NONE")
 			time.Sleep(20 * time.Second)
 			denied(1, times+1)
-			w.Upstream.Set(func() { w.Upstream.Rule = nil })
+			w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil })
 			time.Sleep(mirror.PrivateFor)
-			w.Is(w.Ask(elsewhere, time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(elsewhere, time.Second), "NONE")
 			time.Sleep(20 * time.Second)
-			w.UpstreamHas(9)
+			w.ExpectUpstreamOffset(9)
 		}
 		denied(0, 2)
 		lose()
-		w.Is(w.Ask(commit("orders", 10), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 10), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
 		denied(1, 3)
-		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		denied(0, 3) // the new active sidecar finds out for itself
 	})
 }
@@ -254,8 +254,8 @@ func TestGroupsAreMirroredWithoutMarkerACL(t *testing.T) {
 	for _, code := range []int16{kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code} {
 		for _, life := range []time.Duration{0, 20 * time.Second} {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-				w.Upstream.Set(func() {
-					w.Upstream.Rule = func(req kmsg.Request) int16 {
+				w.Upstream.WithLock(func() {
+					w.Upstream.ErrorFor = func(req kmsg.Request) int16 {
 						_, commits := req.(*kmsg.OffsetCommitRequest)
 						if slices.Contains(api.GroupsOf(req), w.Mirror.OwnGroup()) && (commits || code == kerr.GroupAuthorizationFailed.Code) {
 							return code
@@ -263,19 +263,19 @@ func TestGroupsAreMirroredWithoutMarkerACL(t *testing.T) {
 						return 0
 					}
 				})
-				w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 				if time.Sleep(life); life > 0 {
-					w.UpstreamHas(5)
-					w.Is(w.Upstream.Members(t), "offset-sidecar.shop")
+					w.ExpectUpstreamOffset(5)
+					w.ExpectEqual(w.Upstream.Members(t), "offset-sidecar.shop")
 					if own := w.Mirror.Standing(w.Mirror.OwnGroup()); !own.Denied && own.Trouble == "" {
 						t.Error("nobody was told")
 					}
 				}
-				w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 				w.StopMirror()
 				<-w.MirrorDone
-				w.UpstreamHas(6)
-				w.Is(w.Upstream.Members(t), "")
+				w.ExpectUpstreamOffset(6)
+				w.ExpectEqual(w.Upstream.Members(t), "")
 			})
 		}
 	}
@@ -284,10 +284,10 @@ func TestGroupsAreMirroredWithoutMarkerACL(t *testing.T) {
 // A broker may stop while the placeholder's first join is waiting. Until it joins again, direct consumers could get in.
 func TestClaimIsRenewedSoonAfterDisconnect(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.Set(func() { w.Upstream.DropJoins = 1 })
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.DropJoins = 1 })
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
-		w.Is(w.Upstream.Members(t), "offset-sidecar.shop")
+		w.ExpectEqual(w.Upstream.Members(t), "offset-sidecar.shop")
 	})
 }
 
@@ -296,16 +296,16 @@ func TestNoUpstreamErrorHarmsGroup(t *testing.T) {
 	for _, request := range []string{"OffsetCommit", "JoinGroup", "SyncGroup", "Heartbeat"} {
 		for code := int16(-1); code < 140; code++ {
 			if kerr.TypedErrorForCode(code) == nil || request != "OffsetCommit" && code > kerr.RebalanceInProgress.Code+5 {
-				continue // all of them once
+				continue // only OffsetCommit is tested with every code
 			}
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-				w.Upstream.Set(func() { w.Upstream.Fail[request] = code })
-				w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+				w.Upstream.WithLock(func() { w.Upstream.ErrorCodes[request] = code })
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 				time.Sleep(40 * time.Second)
-				w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
-				w.Upstream.Set(func() { clear(w.Upstream.Fail) })
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
+				w.Upstream.WithLock(func() { clear(w.Upstream.ErrorCodes) })
 				time.Sleep(mirror.PrivateFor + 2*time.Minute)
-				w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 				time.Sleep(2 * time.Minute)
 				if got := w.Upstream.Offset(t); got != 7 {
 					t.Errorf("after %s was answered %s the upstream has the offset %d, want 7", request, errorName(code), got)
@@ -324,15 +324,15 @@ func TestUpstreamShowsWhetherAnySidecarIsActive(t *testing.T) {
 				t.Errorf("the upstream says %q (%v), want %q", got, err, want)
 			}
 		}
-		alone("unknown") // nobody has ever said so
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		alone("unknown") // the state was never written
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
 		alone("")
-		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		alone("")
 		time.Sleep(mirror.LeaseSession)
 		alone("alone")
-		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		alone("unknown")
 	})
 }
@@ -347,7 +347,10 @@ func TestDeposedSidecarLeavesMarker(t *testing.T) {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			commit := kmsg.NewPtrOffsetCommitRequest()
 			commit.Group, commit.Generation = w.Mirror.OwnGroup(), -1
-			commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: group.OffsetsTopic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &there}}}}
+			commit.Topics = []kmsg.OffsetCommitRequestTopic{{
+				Topic:      group.OffsetsTopic,
+				Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &there}},
+			}}
 			w.Upstream.MustRequest(t, commit)
 			time.Sleep(time.Minute)
 			last, err := w.Mirror.Marker(t.Context())
@@ -367,7 +370,7 @@ func TestGroupClaimedByAnotherSidecarIsLeftAlone(t *testing.T) {
 }
 
 func testClaimedByOtherSidecar(t *testing.T, w *sidecar, soon bool) {
-	w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+	w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 	time.Sleep(10 * time.Second)
 	leave := kmsg.NewPtrLeaveGroupRequest()
 	instance := "offset-sidecar.shop"
@@ -378,111 +381,111 @@ func testClaimedByOtherSidecar(t *testing.T, w *sidecar, soon bool) {
 	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 1800000, 10000
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: instance}}
 	joined := w.Upstream.MustRequest(t, join).(*kmsg.JoinGroupResponse)
-	w.Is(errorName(joined.ErrorCode), "NONE")
+	w.ExpectEqual(errorName(joined.ErrorCode), "NONE")
 	sync := kmsg.NewPtrSyncGroupRequest()
 	sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = "g", joined.MemberID, joined.Generation, &instance
 	sync.ProtocolType, sync.Protocol = &join.ProtocolType, &instance
-	w.Is(errorName(w.Upstream.MustRequest(t, sync).(*kmsg.SyncGroupResponse).ErrorCode), "NONE")
+	w.ExpectEqual(errorName(w.Upstream.MustRequest(t, sync).(*kmsg.SyncGroupResponse).ErrorCode), "NONE")
 	for range 5 {
-		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 		time.Sleep(time.Minute)
 	}
-	w.UpstreamHas(5)
+	w.ExpectUpstreamOffset(5)
 	troubled := func() bool { return w.Report().Trouble != "" }
-	w.Is(fmt.Sprint(troubled()), "true")
+	w.ExpectEqual(fmt.Sprint(troubled()), "true")
 	beat := kmsg.NewPtrHeartbeatRequest()
 	beat.Group, beat.MemberID, beat.Generation, beat.InstanceID = "g", joined.MemberID, joined.Generation, &instance
-	w.Is(errorName(w.Upstream.MustRequest(t, beat).(*kmsg.HeartbeatResponse).ErrorCode), "NONE")
+	w.ExpectEqual(errorName(w.Upstream.MustRequest(t, beat).(*kmsg.HeartbeatResponse).ErrorCode), "NONE")
 	w.Upstream.MustRequest(t, leave)
 	if !soon {
 		time.Sleep(mirror.ClaimAgain + 6*time.Second)
-		w.UpstreamHas(6)
-		w.Is(w.Upstream.Members(t), instance)
-		w.Is(fmt.Sprint(troubled()), "false")
+		w.ExpectUpstreamOffset(6)
+		w.ExpectEqual(w.Upstream.Members(t), instance)
+		w.ExpectEqual(fmt.Sprint(troubled()), "false")
 	}
 	w.StopMirror()
 	<-w.MirrorDone
-	w.UpstreamHas(6)
-	w.Is(w.Upstream.Members(t), "")
+	w.ExpectUpstreamOffset(6)
+	w.ExpectEqual(w.Upstream.Members(t), "")
 }
 
 // The sidecar's disk may be lost when it stops.
 func TestLastSidecarWaitsForUnresponsiveUpstream(t *testing.T) {
 	for i, waits := range []time.Duration{0, 20 * time.Second, 20 * time.Second} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			time.Sleep(20 * time.Second)
-			w.Upstream.Set(func() {
+			w.Upstream.WithLock(func() {
 				w.Upstream.Down, w.Upstream.DownError = true, []error{nil, nil, kerr.CoordinatorNotAvailable}[i]
 			})
-			w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
-			w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1}) // the last one to end has only just taken over
-			w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
+			w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1}) // the last sidecar to stop has only just become active
+			w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 			w.ShutdownDeadline = time.Now().Add(waits)
 			began := time.Now()
 			w.StopMirror()
 			if waits > 0 {
 				time.Sleep(10 * time.Second)
-				w.Upstream.Set(func() { w.Upstream.Down = false })
+				w.Upstream.WithLock(func() { w.Upstream.Down = false })
 			}
 			<-w.MirrorDone
 			took := time.Since(began)
-			w.Upstream.Set(func() { w.Upstream.Down = false })
-			if lost := strings.Contains(w.Logged.String(), "could not mirror the final offsets"); lost != (waits == 0) || took > 11*time.Second {
+			w.Upstream.WithLock(func() { w.Upstream.Down = false })
+			if lost := strings.Contains(w.LogOutput.String(), "could not mirror the final offsets"); lost != (waits == 0) || took > 11*time.Second {
 				t.Errorf("after %v, with %v to wait: lost is %v", took, waits, lost)
 			}
-			w.UpstreamHas(map[bool]int64{true: 5, false: 6}[waits == 0])
+			w.ExpectUpstreamOffset(map[bool]int64{true: 5, false: 6}[waits == 0])
 		})
 	}
 }
 
 func TestMissedUpstreamDeletionIsRetried(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
-		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
-		w.Ask(remove, time.Second)
-		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		w.Upstream.Set(func() { w.Upstream.Down = false })
-		w.UpstreamHas(5)
-		w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		w.SubmitAndWait(remove, time.Second)
+		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
+		w.ExpectUpstreamOffset(5)
+		w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		time.Sleep(10 * time.Second)
-		w.UpstreamHas(-1)
-		w.Is(w.Upstream.Members(t), "")
-		w.Upstream.MustRequest(t, commit("orders", 9)) // another group of that name, and nothing is left here of the old one
-		w.Is(w.Ask(fetch(), time.Second), "9")
+		w.ExpectUpstreamOffset(-1)
+		w.ExpectEqual(w.Upstream.Members(t), "")
+		w.Upstream.MustRequest(t, commit("orders", 9)) // a new group with the same id; the old one is gone locally
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "9")
 	})
 }
 
 // A user may stop the sidecars, continue without them, and start them again.
 func TestCommitsMadeWhileNoSidecarRanAreImported(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
 		w.Restart(func() { w.Upstream.MustRequest(t, commit("orders", 900)) })
-		w.Is(w.Ask(fetch(), time.Second), "900")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "900")
 		time.Sleep(20 * time.Second)
-		w.UpstreamHas(900)
-		w.Restart(func() { w.Upstream.Set(func() { w.Upstream.Down = true }) })
-		w.Is(w.Ask(fetch(), 6*time.Second), "NOT_COORDINATOR") // somebody may have gone on there, and then 900 is old
-		w.Upstream.Set(func() { w.Upstream.Down = false })
-		w.Is(w.Ask(fetch(), time.Second), "900")
+		w.ExpectUpstreamOffset(900)
+		w.Restart(func() { w.Upstream.WithLock(func() { w.Upstream.Down = true }) })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "NOT_COORDINATOR") // a direct consumer may have committed, so 900 may be stale
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "900")
 	})
 }
 
 func TestFormerlyPrivateGroupLeavesUpstreamUnchanged(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 900))
-		w.Upstream.Set(func() { w.Upstream.Fail["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
-		w.Upstream.Set(func() { clear(w.Upstream.Fail) })
+		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		w.Upstream.WithLock(func() { clear(w.Upstream.ErrorCodes) })
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
-		w.Ask(remove, time.Second)
+		w.SubmitAndWait(remove, time.Second)
 		time.Sleep(mirror.PrivateFor + time.Minute)
-		w.UpstreamHas(900)
+		w.ExpectUpstreamOffset(900)
 	})
 }
 
@@ -505,15 +508,15 @@ func TestLeaseDoesNotWaitForOtherClaims(t *testing.T) {
 func TestFormerlyPrivateGroupIsMirroredInFull(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 900))
-		w.Upstream.Set(func() { w.Upstream.Fail["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
-		w.Upstream.Set(func() { clear(w.Upstream.Fail) })
+		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		w.Upstream.WithLock(func() { clear(w.Upstream.ErrorCodes) })
 		time.Sleep(mirror.PrivateFor + time.Minute)
-		w.Is(w.Ask(fetch(), time.Second), "5")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "5")
 		time.Sleep(20 * time.Second)
-		w.UpstreamHas(5)
+		w.ExpectUpstreamOffset(5)
 		w.Restart(func() {})
-		w.Is(w.Ask(fetch(), time.Second), "5")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "5")
 	})
 }
 
@@ -522,13 +525,13 @@ func TestFormerlyPrivateGroupIsMirroredInFull(t *testing.T) {
 func TestLeaseIsRestoredWhenUpstreamReturns(t *testing.T) {
 	for _, outage := range []time.Duration{6 * time.Second, time.Minute, 10 * time.Minute} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			time.Sleep(20 * time.Second)
-			w.Upstream.Set(func() { w.Upstream.Down = true })
+			w.Upstream.WithLock(func() { w.Upstream.Down = true })
 			time.Sleep(outage)
-			w.Upstream.Set(func() { w.Upstream.Down = false })
+			w.Upstream.WithLock(func() { w.Upstream.Down = false })
 			began := time.Now()
-			var last time.Duration // when it was not there
+			var last time.Duration // when the lease was last missing
 			for time.Since(began) < 10*time.Minute {
 				if trace, err := w.Mirror.Marker(t.Context()); !trace.Active || err != nil {
 					last = time.Since(began)
@@ -544,11 +547,11 @@ func TestLeaseIsRestoredWhenUpstreamReturns(t *testing.T) {
 
 func TestLeaseTransferDoesNotImplyNoActiveSidecar(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{"JoinGroup": 300 * time.Millisecond} })
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"JoinGroup": 300 * time.Millisecond} })
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
-		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		var vacant atomic.Bool
 		var looking sync.WaitGroup
 		looking.Go(func() {

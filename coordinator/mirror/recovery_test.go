@@ -30,8 +30,8 @@ func TestTemporarilyHiddenTopicIsNotForgotten(t *testing.T) {
 			time.Sleep(time.Minute)
 			hide(false)
 			time.Sleep(time.Minute)
-			if got := w.Ask(fetch(), time.Second); got != "7" {
-				t.Errorf("%s: it goes on from %s, want 7", how, got)
+			if got := w.SubmitAndWait(fetch(), time.Second); got != "7" {
+				t.Errorf("%s: the group resumes from %s, want 7", how, got)
 			}
 		})
 	}
@@ -39,34 +39,34 @@ func TestTemporarilyHiddenTopicIsNotForgotten(t *testing.T) {
 
 func TestRecreatedGroupIsMirrored(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
-		w.Ask(remove, time.Second)
+		w.SubmitAndWait(remove, time.Second)
 		time.Sleep(2500 * time.Millisecond)
-		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 		time.Sleep(time.Hour)
-		w.UpstreamHas(7)
-		w.Is(w.Upstream.Members(t), "offset-sidecar.shop")
+		w.ExpectUpstreamOffset(7)
+		w.ExpectEqual(w.Upstream.Members(t), "offset-sidecar.shop")
 		w.StopMirror()
 		<-w.MirrorDone
-		w.UpstreamHas(7)
+		w.ExpectUpstreamOffset(7)
 	})
 }
 
 func TestGroupDeletedAfterCrashStaysDeleted(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.Crash(time.Minute, func() { w.Upstream.Set(func() { w.Upstream.Down = true }) })
+		w.Crash(time.Minute, func() { w.Upstream.WithLock(func() { w.Upstream.Down = true }) })
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
-		w.Ask(remove, 3*time.Second)
-		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.SubmitAndWait(remove, 3*time.Second)
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		time.Sleep(10 * time.Minute)
-		w.UpstreamHas(-1)
-		if got := w.Ask(fetch(), time.Second); got != "-1" {
-			t.Errorf("the deleted group goes on from %s", got)
+		w.ExpectUpstreamOffset(-1)
+		if got := w.SubmitAndWait(fetch(), time.Second); got != "-1" {
+			t.Errorf("the deleted group resumes from %s", got)
 		}
 	})
 }
@@ -74,57 +74,57 @@ func TestGroupDeletedAfterCrashStaysDeleted(t *testing.T) {
 // The upstream responds late, and has earlier commits by direct consumers.
 func TestRewindAfterCrashIsKept(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		w.Crash(time.Hour, func() {
 			w.Upstream.MustRequest(t, commit("orders", 900))
-			w.Upstream.Set(func() { w.Upstream.Down = true })
+			w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		})
-		w.Is(w.Ask(commit("orders", 3), 3*time.Second), "NONE")
-		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), 3*time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		time.Sleep(2 * time.Minute)
-		if got := w.Ask(fetch(), time.Second); got != "3" {
-			t.Errorf("the commit of 3 was acknowledged, and it goes on from %s", got)
+		if got := w.SubmitAndWait(fetch(), time.Second); got != "3" {
+			t.Errorf("the commit of 3 was acknowledged, and the group resumes from %s", got)
 		}
 	})
 }
 
 func TestDeletionBeforeCrashKeepsOtherClientsOffsets(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
-		w.Ask(remove, time.Second)
+		w.SubmitAndWait(remove, time.Second)
 		w.Crash(time.Hour, func() { w.Upstream.MustRequest(t, commit("orders", 900)) })
 		time.Sleep(time.Minute)
-		w.UpstreamHas(900)
-		w.Is(w.Ask(fetch(), time.Second), "900")
+		w.ExpectUpstreamOffset(900)
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "900")
 	})
 }
 
 func TestHighLatencyUpstreamIsMirroredAfterCrash(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.Upstream.Set(func() {
+		w.Upstream.WithLock(func() {
 			w.Upstream.RequestDelay = map[string]time.Duration{}
 			for _, n := range []string{"DescribeGroups", "OffsetFetch", "OffsetCommit", "Metadata", "JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup", "ConsumerGroupDescribe"} {
 				w.Upstream.RequestDelay[n] = 300 * time.Millisecond
 			}
 		})
 		w.Crash(time.Hour, func() { w.Upstream.MustRequest(w.T, commit("orders", 900)) })
-		w.Ask(fetch(), 3*time.Second)
+		w.SubmitAndWait(fetch(), 3*time.Second)
 		for i := range 100 {
-			w.Ask(commit("orders", 510+int64(i)), 3*time.Second)
+			w.SubmitAndWait(commit("orders", 510+int64(i)), 3*time.Second)
 			time.Sleep(time.Minute)
 		}
 		time.Sleep(time.Minute)
 		if got := w.Upstream.Offset(w.T); got != 609 {
 			t.Errorf("the upstream has the offset %d, want 609", got)
 		}
-		w.Is(w.Upstream.Members(w.T), "offset-sidecar.shop")
+		w.ExpectEqual(w.Upstream.Members(w.T), "offset-sidecar.shop")
 	})
 }
 
@@ -142,7 +142,7 @@ func TestDeletedGroupsDoNotDelayClaims(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		s.Submit(remove)
 		time.Sleep(10 * time.Minute)
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		began := time.Now()
 		for w.Upstream.Members(w.T) == "" && time.Since(began) < time.Hour {
 			time.Sleep(100 * time.Millisecond)
@@ -156,7 +156,7 @@ func TestDeletedGroupsDoNotDelayClaims(t *testing.T) {
 func TestRequestForManyGroupsIsAnsweredInTime(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		all := fetchMany(400)
-		w.Upstream.Set(func() { w.Upstream.Down = true })
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		began := time.Now()
 		a := w.Session(77).Submit(all)
 		for a.Parked() && time.Since(began) < time.Hour {
@@ -165,20 +165,20 @@ func TestRequestForManyGroupsIsAnsweredInTime(t *testing.T) {
 		if d := time.Since(began); d > 15*time.Second {
 			t.Errorf("it was answered after %v", d)
 		}
-		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 	})
 }
 
 // After ten minutes the log no longer has every commit, so an upstream offset that it lacks may still be ours.
 func TestRewindIsKeptWithThinnedHistory(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 5000), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5000), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
-		w.Upstream.Set(func() { w.Upstream.Down = true })
-		w.Is(w.Ask(commit("orders", 6000), time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6000), time.Second), "NONE")
 		time.Sleep(20 * time.Minute)
-		w.Is(w.Ask(commit("orders", 3), time.Second), "NONE") // reset to earliest
-		w.Log.Mu.Lock()
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE") // reset to earliest
+		w.Log.Mutex.Lock()
 		kept := w.Log.History[:0:0]
 		for _, r := range w.Log.History {
 			if c, ok := group.ReadCommit("g", group.Record(r)); !ok || c.Offset != 5000 {
@@ -186,10 +186,10 @@ func TestRewindIsKeptWithThinnedHistory(t *testing.T) {
 			}
 		}
 		w.Log.History = kept
-		w.Log.Mu.Unlock()
+		w.Log.Mutex.Unlock()
 		w.Crash(time.Minute, func() {})
-		if got := w.Ask(fetch(), time.Second); got != "3" {
-			t.Errorf("it goes on from %s, want 3", got)
+		if got := w.SubmitAndWait(fetch(), time.Second); got != "3" {
+			t.Errorf("the group resumes from %s, want 3", got)
 		}
 	})
 }
@@ -200,7 +200,7 @@ func TestRequestForAllGroupsUsesLittleMemory(t *testing.T) {
 		var before, after runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&before)
-		w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{"DescribeGroups": 10 * time.Millisecond} })
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"DescribeGroups": 10 * time.Millisecond} })
 		a := w.Session(201).Submit(all)
 		time.Sleep(time.Millisecond)
 		runtime.GC()
@@ -220,17 +220,17 @@ func TestRequestForAllGroupsUsesLittleMemory(t *testing.T) {
 // The upstream does not respond when the group is first used after a crash.
 func TestDirectCommitsAreNotOverwrittenLater(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		w.Crash(time.Hour, func() {
 			w.Upstream.MustRequest(t, commit("orders", 900))
-			w.Upstream.Set(func() { w.Upstream.Down = true })
+			w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		})
-		w.Is(w.Ask(fetch(), 3*time.Second), "500")
-		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 3*time.Second), "500")
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		time.Sleep(2 * time.Minute)
-		w.UpstreamHas(900)
-		w.Is(w.Ask(fetch(), time.Second), "900")
+		w.ExpectUpstreamOffset(900)
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "900")
 	})
 }
 

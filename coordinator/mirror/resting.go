@@ -300,6 +300,8 @@ func (t *activation) wake(ctx context.Context, g *remoteGroup) {
 type Unprotected struct {
 	Group string `json:"group"`
 	Why   string `json:"why"`
+
+	overLimit bool // it has no claim because maxClaims is reached
 }
 
 // privates are the groups with members that the sidecars have no right to.
@@ -307,7 +309,8 @@ func (d *dispatcher) privates() (all []Unprotected) {
 	d.mu.Lock()
 	for id, denied := range d.denied {
 		if id != d.OwnGroup() {
-			all = append(all, Unprotected{id, "the upstream cluster denies the sidecars access: " + denied.err.Error()})
+			why := "the upstream cluster denies the sidecars access: " + denied.err.Error()
+			all = append(all, Unprotected{Group: id, Why: why})
 		}
 	}
 	d.mu.Unlock()
@@ -348,12 +351,12 @@ func (d *dispatcher) tellUnprotected(now time.Time, jobs []*job) {
 		case j.unjoined != nil:
 			why = j.unjoined.Error()
 		}
-		all = append(all, Unprotected{j.group, why})
+		all = append(all, Unprotected{Group: j.group, Why: why, overLimit: j.short})
 	}
 	slices.SortFunc(all, func(a, b Unprotected) int { return cmp.Compare(a.Group, b.Group) })
 	short := 0
 	for _, u := range all {
-		if u.Why != noRoom { // the log has other reasons already
+		if !u.overLimit { // the log has other reasons already
 			continue
 		}
 		if short++; d.told[u.Group] || len(d.told) >= toldLimit {

@@ -15,7 +15,7 @@ func TestUnreplicatedStaleMarkIsRepeated(t *testing.T) {
 	for name, first := range map[string]func(w *sidecar){
 		"this sidecar": func(w *sidecar) {
 			w.Log.FailAppends.Store(true)
-			w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+			w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 			synctest.Wait()
 			w.Log.FailAppends.Store(false)
 		},
@@ -26,16 +26,16 @@ func TestUnreplicatedStaleMarkIsRepeated(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-				w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 				time.Sleep(time.Minute)
-				w.Upstream.Set(func() { w.Upstream.Down = true })
-				w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+				w.Upstream.WithLock(func() { w.Upstream.Down = true })
+				w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
 				time.Sleep(time.Hour)
-				w.Upstream.Set(func() { w.Upstream.Down = false })
+				w.Upstream.WithLock(func() { w.Upstream.Down = false })
 				w.Upstream.MustRequest(t, commit("orders", 900))
 				first(w)
-				w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 3})
-				w.Is(w.Ask(fetch(), time.Second), "900")
+				w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 3})
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "900")
 			})
 		})
 	}

@@ -18,16 +18,16 @@ func TestMirrorDoesNotUndoTransaction(t *testing.T) {
 		time.Sleep(mirror.RefreshEvery - time.Minute)
 		w.Upstream.MustRequest(t, commit("orders", 7))
 		commits := w.BeginTransaction()
-		w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
+		w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1")
 		time.Sleep(5 * time.Minute)
 		if n := w.Upstream.Count("OffsetCommit g"); n > 1 {
 			t.Errorf("it was written to %d times", n-1)
 		}
 		commits(20)
-		time.Sleep(2 * time.Hour) // in which nobody asks
+		time.Sleep(2 * time.Hour) // without any requests
 		w.Failover()
-		w.UpstreamHas(20)
-		w.Is(w.FetchStable(), "20")
+		w.ExpectUpstreamOffset(20)
+		w.ExpectEqual(w.FetchStable(), "20")
 	})
 }
 
@@ -40,9 +40,9 @@ func TestErrorDoesNotMeanNothingIsPending(t *testing.T) {
 			f, ok := req.(*kmsg.OffsetFetchRequest)
 			return ok && f.RequireStable
 		})
-		time.AfterFunc(time.Second, func() { w.Upstream.Set(func() { w.Upstream.Rule = nil }) })
-		w.Is(w.Ask(joinOrders(), 2*time.Second), "NONE generation 1")
-		w.Is(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
+		time.AfterFunc(time.Second, func() { w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil }) })
+		w.ExpectEqual(w.SubmitAndWait(joinOrders(), 2*time.Second), "NONE generation 1")
+		w.ExpectEqual(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
 	})
 }
 
@@ -51,13 +51,13 @@ func TestNoOffsetStaysPendingForever(t *testing.T) {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			w.Upstream.MustRequest(t, commit("orders", 7))
 			w.BeginTransaction()
-			w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
-			w.Is(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
-			w.Upstream.Set(func() { w.Upstream.Fail["OffsetFetch"] = code })
+			w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1")
+			w.ExpectEqual(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
+			w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["OffsetFetch"] = code })
 			for began := time.Now(); time.Since(began) < mirror.SettledFor; time.Sleep(10 * time.Second) {
 				w.FetchStable()
 			}
-			w.Is(w.FetchStable(), "7")
+			w.ExpectEqual(w.FetchStable(), "7")
 		})
 	}
 }
@@ -70,16 +70,16 @@ func TestLocallyDeletedOffsetStaysDeleted(t *testing.T) {
 			w.BeginTransaction()
 			other := commit("orders", 3).(*kmsg.OffsetCommitRequest)
 			other.Topics[0].Partitions[0].Partition = 1
-			w.Is(w.Ask(other, time.Second), "NONE")
-			w.Is(w.Ask(fetch(), time.Second), "7")
+			w.ExpectEqual(w.SubmitAndWait(other, time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
 			w.Upstream.Reject("g", kerr.TopicAuthorizationFailed.Code, coordinatortest.IsCommit)
 			remove := kmsg.NewPtrOffsetDeleteRequest()
 			remove.Group = "g"
 			remove.Topics = []kmsg.OffsetDeleteRequestTopic{{Topic: "orders", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}}}}
-			w.Ask(remove, time.Second)
+			w.SubmitAndWait(remove, time.Second)
 			for range 10 {
 				time.Sleep(mirror.UnstableAgain)
-				w.Is(w.Ask(fetch(), time.Second), "-1")
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 				time.Sleep(time.Minute)
 			}
 		})
@@ -93,18 +93,18 @@ func TestTransactionStartedWhileNoSidecarRanIsImported(t *testing.T) {
 		"crash":   func(w *sidecar, between func()) { w.Crash(time.Hour, between) },
 	} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			time.Sleep(time.Minute)
 			var commits func(int64)
 			without(w, func() { commits = w.BeginTransaction() })
-			w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1")
-			w.Is(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
+			w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1")
+			w.ExpectEqual(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
 			commits(20)
 			w.FetchStable()
-			w.Is(w.FetchStable(), "20")
+			w.ExpectEqual(w.FetchStable(), "20")
 			w.Failover()
-			w.Is(w.FetchStable(), "20")
-			if w.UpstreamHas(20); t.Failed() {
+			w.ExpectEqual(w.FetchStable(), "20")
+			if w.ExpectUpstreamOffset(20); t.Failed() {
 				t.Log(name)
 			}
 		})

@@ -3,6 +3,6 @@
 // loop's goroutine.
 //
 // A function that makes a request wait takes the session's later requests as its behind parameter. The continuation
-// receives all of them as requests, starting with the one that waited. If the activation ends first, the continuation is
-// not called and the requests fail with [ErrInactive].
+// receives all of them as requests, starting with the one that waited. If the activation ends first, the continuation
+// is not called and the requests fail with [ErrInactive].
 package queue

@@ -7,21 +7,21 @@ import (
 
 // Queue holds sessions that wait, each up to a timeout, for a limited resource.
 type Queue struct {
-	lines   *Lines
-	timeout time.Duration
-	warning string
-	waiting []waiter // sorted by deadline
+	sessions *Sessions
+	timeout  time.Duration
+	warning  string
+	waiting  []waiter // sorted by deadline
 }
 
 type waiter struct {
-	line     *line
+	session  *waitingSession
 	deadline time.Time
 }
 
 // NewQueue adds a queue. The warning is passed to Expire's callback when a request exceeds the timeout.
-func (ls *Lines) NewQueue(timeout time.Duration, warning string) *Queue {
-	q := &Queue{lines: ls, timeout: timeout, warning: warning}
-	ls.queues = append(ls.queues, q)
+func (s *Sessions) NewQueue(timeout time.Duration, warning string) *Queue {
+	q := &Queue{sessions: s, timeout: timeout, warning: warning}
+	s.queues = append(s.queues, q)
 	return q
 }
 
@@ -41,21 +41,21 @@ func (q *Queue) Wait(r *Request, behind []*Request) {
 		}
 		return -1 // insert after equal deadlines
 	})
-	q.waiting = slices.Insert(q.waiting, at, waiter{q.lines.open(r, behind), until})
+	q.waiting = slices.Insert(q.waiting, at, waiter{q.sessions.open(r, behind), until})
 }
 
-// Pop removes the session that has waited longest and returns its requests, or nil if its line was closed.
+// Pop removes the session that has waited longest and returns its requests, or nil if it is no longer waiting.
 func (q *Queue) Pop() []*Request {
 	first := q.waiting[0]
 	if q.waiting = q.waiting[1:]; len(q.waiting) == 0 {
 		q.waiting = nil
 	}
-	return q.lines.close(first.line)
+	return q.sessions.close(first.session)
 }
 
 // Deadline returns the earliest timeout in any queue, or the zero time if all are empty.
-func (ls *Lines) Deadline() (next time.Time) {
-	for _, q := range ls.queues {
+func (s *Sessions) Deadline() (next time.Time) {
+	for _, q := range s.queues {
 		if len(q.waiting) > 0 && (next.IsZero() || q.waiting[0].deadline.Before(next)) {
 			next = q.waiting[0].deadline
 		}
@@ -63,12 +63,12 @@ func (ls *Lines) Deadline() (next time.Time) {
 	return next
 }
 
-// Expire removes the sessions that have timed out in any queue and calls refuse for each.
-func (ls *Lines) Expire(now time.Time, refuse func(requests []*Request, warning string)) {
-	for _, q := range ls.queues {
+// Expire removes the sessions that have timed out in any queue and calls reject for each.
+func (s *Sessions) Expire(now time.Time, reject func(requests []*Request, warning string)) {
+	for _, q := range s.queues {
 		for len(q.waiting) > 0 && !now.Before(q.waiting[0].deadline) {
 			if requests := q.Pop(); requests != nil {
-				refuse(requests, q.warning)
+				reject(requests, q.warning)
 			}
 		}
 	}

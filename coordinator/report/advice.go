@@ -47,16 +47,32 @@ func (r *Report) advise() {
 				"sooner, or its max.poll.interval.ms (now %v) to limit the delay", m, millis(m.RebalanceTimeout))
 		}
 	}
-	idle := 0
+	r.adviseOnUnassignedMembers(add)
+}
+
+// adviseOnUnassignedMembers adds advice about the members of a stable group that have no partitions. The counts do not
+// determine the cause, which also depends on the assignor and on each member's subscription.
+func (r *Report) adviseOnUnassignedMembers(add func(string, ...any)) {
+	if r.State != "Stable" || r.ProtocolType != "consumer" || len(r.MissingTopics) > 0 {
+		return
+	}
+	unassigned, partitions := 0, 0
 	for i := range r.Members {
-		if m := &r.Members[i]; r.State == "Stable" && r.ProtocolType == "consumer" && len(m.Partitions) == 0 {
-			idle++
+		m := &r.Members[i]
+		if len(m.Partitions) == 0 {
+			unassigned++
+		}
+		for _, t := range m.Partitions {
+			partitions += len(t.Partitions)
 		}
 	}
-	if idle > 0 && len(r.MissingTopics) == 0 {
-		add("the group has %s without partitions because it has more members than partitions: "+
-			"add partitions to keep every member busy", phrase.Quantity(idle, "member"))
+	if unassigned == 0 {
+		return
 	}
+	add("the group has %s without partitions (in total %s and %s): to keep every member busy, "+
+		"check that the subscribed topics have enough partitions and that the assignor spreads them over all members",
+		phrase.Quantity(unassigned, "member"), phrase.Quantity(len(r.Members), "member"),
+		phrase.Quantity(partitions, "assigned partition"))
 }
 
 // adviseOnFrequentRebalances adds advice about clients that repeatedly cause rebalances.
@@ -84,7 +100,8 @@ func (r *Report) adviseOnFrequentRebalances(add func(string, ...any)) {
 				}
 				all[i].times++
 				all[i].why[c.Why]++
-				all[i].slow = all[i].slow || c.Why == group.NotRejoined || c.Why == group.NotRevoked || m.PollInterval > 0
+				timedOut := c.Why == group.NotRejoined || c.Why == group.NotRevoked || m.PollInterval > 0
+				all[i].slow = all[i].slow || timedOut
 				all[i].limit = max(all[i].limit, m.PollInterval)
 			}
 		}

@@ -87,7 +87,7 @@ func (r *Report) summary() string {
 		return "The group has members that bypass the sidecars and connect directly to the upstream cluster. The " +
 			"sidecars will not serve it until they leave, because two consumers could get the same partition."
 	case len(r.Refusals) > 0 && (!r.Known || r.ProtocolType == "" && len(r.Offsets) == 0 && len(r.Rebalances) == 0):
-		return "The group has no members or offsets in the sidecars." // it may exist: a refused join creates a group
+		return "The group has no members or offsets in the sidecars." // it may exist: a rejected join creates a group
 	case !r.Known && r.Trouble != "":
 		return "The sidecars cannot serve this group yet."
 	case !r.Known:
@@ -181,7 +181,8 @@ func (r *Report) upstreamSummary() string {
 		text += fmt.Sprintf(" Its upstream state is %s, with %s.", r.State, phrase.Quantity(len(r.Members), "member"))
 	}
 	if r.Reason == ReasonHandover || r.Reason == ReasonPassthrough || r.Reason == ReasonConsumer {
-		text += " To migrate it to the sidecars, run 'offset-sidecar adopt " + phrase.ShellQuote(r.Group) + " --execute'."
+		command := "offset-sidecar adopt " + phrase.ShellQuote(r.Group) + " --execute"
+		text += " To migrate it to the sidecars, run '" + command + "'."
 	}
 	return text
 }
@@ -231,12 +232,12 @@ func (r *Report) reconcilingSummary() string {
 		doing[r.Members[i].Doing] = append(doing[r.Members[i].Doing], r.Members[i].String())
 	}
 	var waits []string
-	for _, of := range []struct {
+	for _, wait := range []struct {
 		doing group.Activity
 		words string
 	}{{group.Revoking, "to revoke partitions"}, {group.NotNotified, "to send a heartbeat"}, {group.Away, "to rejoin"}} {
-		if names := doing[of.doing]; len(names) > 0 {
-			waits = append(waits, "for "+phrase.ShortList(names, ", ")+" "+of.words)
+		if names := doing[wait.doing]; len(names) > 0 {
+			waits = append(waits, "for "+phrase.ShortList(names, ", ")+" "+wait.words)
 		}
 	}
 	text := "It is waiting " + cmp.Or(strings.Join(waits, ", and "), "for the members' next heartbeats") +

@@ -29,12 +29,21 @@ func reported(change func(r *Report, now time.Time)) string {
 }
 
 func refusedAt(at time.Time, why group.RejectReason) Refusal {
-	return Refusal{Rejection: group.Rejection{Group: "orders", Client: "d", Host: "10.0.0.4", Asked: "to join", Error: "AN_ERROR", Reason: why, Why: "why", Hint: "the hint"}, At: at, Count: 7}
+	return Refusal{
+		Rejection: group.Rejection{Group: "orders", Client: "d", Host: "10.0.0.4", Asked: "to join", Error: "AN_ERROR", Reason: why, Why: "why", Hint: "the hint"},
+		At:        at,
+		Count:     7,
+	}
 }
 
 func TestGroupExplanations(t *testing.T) {
 	why := func(w group.RebalanceReason, client, reason string) group.Cause {
-		return group.Cause{Why: w, Timeout: 10_000, Count: 1, Members: []group.MemberName{{ID: "id-" + client, Client: client, Host: "10.0.0.1", Reason: reason}}}
+		return group.Cause{
+			Why:     w,
+			Timeout: 10_000,
+			Count:   1,
+			Members: []group.MemberName{{ID: "id-" + client, Client: client, Host: "10.0.0.1", Reason: reason}},
+		}
 	}
 	late := func(client, reason string) group.Cause {
 		c := why(group.Left, client, reason)
@@ -43,7 +52,14 @@ func TestGroupExplanations(t *testing.T) {
 	}
 	waiting := func(now time.Time) []group.OffsetDescription {
 		lag := int64(9)
-		return []group.OffsetDescription{{Topic: "t", Offset: 7, Lag: &lag, Committed: now.Add(-2 * time.Hour), Status: "unread", StatusSince: now.Add(-time.Hour)}}
+		return []group.OffsetDescription{{
+			Topic:       "t",
+			Offset:      7,
+			Lag:         &lag,
+			Committed:   now.Add(-2 * time.Hour),
+			Status:      "unread",
+			StatusSince: now.Add(-time.Hour),
+		}}
 	}
 	joining := func(r *Report, now time.Time) {
 		r.State, r.Began, r.Until = "PreparingRebalance", now.Add(-12*time.Second), now.Add(4*time.Minute)
@@ -66,10 +82,10 @@ func TestGroupExplanations(t *testing.T) {
 			"c at 10.0.0.1 has been holding up the rebalance for 12 seconds: it still sends heartbeats, so it is probably processing",
 			"c at 10.0.0.1 polls too rarely and is delaying the rebalance",
 		}},
-		"a client was refused": {func(r *Report, now time.Time) {
+		"a client was rejected": {func(r *Report, now time.Time) {
 			r.Refusals = []Refusal{refusedAt(now.Add(-time.Minute), group.RejectAssignor)}
 		},
-			[]string{"for 5 minutes. However, d at 10.0.0.4 was refused 7 times, most recently 60 seconds ago: why.", "\nd at 10.0.0.4 was refused (AN_ERROR): the hint"}},
+			[]string{"for 5 minutes. However, d at 10.0.0.4 was rejected 7 times, most recently 60 seconds ago: why.", "\nd at 10.0.0.4 was rejected (AN_ERROR): the hint"}},
 		"a member is gone": {func(r *Report, now time.Time) {
 			joining(r, now)
 			r.Members[2].Heard = now.Add(-15 * time.Second)
@@ -141,6 +157,22 @@ func TestGroupExplanations(t *testing.T) {
 				t.Errorf("%s: no %q in\n%s", name, want, got)
 			}
 		}
+	}
+}
+
+// The range assignor divides each topic separately, so a member can get nothing although there are more partitions than
+// members.
+func TestUnassignedMemberAdviceDoesNotGuessTheCause(t *testing.T) {
+	got := reported(func(r *Report, _ time.Time) {
+		for i := range 2 {
+			owned := []int32{int32(i)}
+			r.Members[i].Partitions = []group.TopicPartitions{{Topic: "t", Partitions: owned}, {Topic: "u", Partitions: owned}}
+		}
+		r.Members[2].Partitions = nil
+	})
+	want := "the group has 1 member without partitions (in total 3 members and 4 assigned partitions)"
+	if !strings.Contains(got, want) || strings.Contains(got, "more members than partitions") {
+		t.Errorf("want %q and no claim that there are too few partitions, got\n%s", want, got)
 	}
 }
 

@@ -31,11 +31,11 @@ func (r *Report) formatSince(then time.Time) string { return formatDuration(r.No
 
 func formatDuration(d time.Duration) string {
 	for _, unit := range []struct {
-		of   time.Duration
-		name string
+		length time.Duration
+		name   string
 	}{{24 * time.Hour, "day"}, {time.Hour, "hour"}, {time.Minute, "minute"}} {
-		if d >= 2*unit.of {
-			return phrase.Quantity(int(d/unit.of), unit.name)
+		if d >= 2*unit.length {
+			return phrase.Quantity(int(d/unit.length), unit.name)
 		}
 	}
 	return phrase.Quantity(int(math.Round(max(0, d.Seconds()))), "second")

@@ -37,7 +37,7 @@ type GroupSummary struct {
 	Refused       *Refusal  `json:"refused,omitempty"` // the last refusal, if it needs attention
 }
 
-// Trouble returns "refused" if the group's clients are being refused, and otherwise its status.
+// Trouble returns "refused" if the group's clients are being rejected, and otherwise its status.
 func (e *GroupSummary) Trouble() string {
 	if e.Refused != nil {
 		return "refused"
@@ -91,8 +91,8 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 			return
 		}
 		entry := GroupSummary{Summary: sum, Home: loop.Owner(id).String(), Reason: OwnerReason(s, id, loop.Owner(id))}
-		if of := rebalances.byGroup[id]; len(of) > 0 {
-			entry.LastRebalance = of[len(of)-1].Ended
+		if history := rebalances.byGroup[id]; len(history) > 0 {
+			entry.LastRebalance = history[len(history)-1].Ended
 		}
 		all.Groups = append(all.Groups, entry)
 	}, func() {
@@ -105,13 +105,13 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 		return false
 	}
 	all.truncate()
-	recent, homes := refusals.recent(time.Now()), map[string]string{}
+	recent, owners := refusals.recent(time.Now()), map[string]string{}
 	loop.ReadState(func(*group.State) {
 		for id := range recent {
-			homes[id] = loop.Owner(id).String()
+			owners[id] = loop.Owner(id).String()
 		}
 	})
-	known += all.addRefused(recent, homes)
+	known += all.addRefused(recent, owners)
 	all.More = known - len(all.Groups)
 	groupMetrics := metrics.Groups()
 	for i := range all.Groups {
@@ -122,8 +122,8 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 }
 
 // addRefused attaches recent refusals to their groups. It adds entries for groups that do not exist because all of
-// their clients were refused, and returns how many it added.
-func (all *List) addRefused(recent map[string]Refusal, homes map[string]string) (added int) {
+// their clients were rejected, and returns how many it added.
+func (all *List) addRefused(recent map[string]Refusal, owners map[string]string) (added int) {
 	full := len(all.Groups) == lag.MaxReportedGroups
 	for i := range all.Groups {
 		if f, refused := recent[all.Groups[i].Group]; refused {
@@ -138,7 +138,7 @@ func (all *List) addRefused(recent map[string]Refusal, homes map[string]string) 
 	}
 	for id, f := range recent {
 		all.Groups = append(all.Groups, GroupSummary{Summary: group.Summary{Group: id, State: DeadState},
-			Home: cmp.Or(homes[id], group.Here.String()), Refused: &f})
+			Home: cmp.Or(owners[id], group.Here.String()), Refused: &f})
 	}
 	all.truncate()
 	return len(recent)

@@ -80,7 +80,8 @@ func (r *Report) adviseOnMissing(add func(string, ...any)) {
 	const grant = "grant the sidecars' user the Describe and Read ACLs on "
 	first := r.MissingTopics[0]
 	text := "recreate topic " + first + " if it is still needed; if it exists, " + grant + "it"
-	if !slices.ContainsFunc(r.Offsets, func(o group.OffsetDescription) bool { return o.Topic == first && o.Offset >= 0 }) {
+	committedInFirst := func(o group.OffsetDescription) bool { return o.Topic == first && o.Offset >= 0 }
+	if !slices.ContainsFunc(r.Offsets, committedInFirst) {
 		text = "check the topic name in the consumers' subscription (" + first + "), and create the topic if the " +
 			"name is correct; if it exists, " + grant + "it"
 	}

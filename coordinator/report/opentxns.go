@@ -19,12 +19,13 @@ import (
 // partition's offset. Kafka aborts transactions that exceed their timeout, but one that it has lost track of hangs
 // until an operator aborts it (KIP-664). The transaction markers are in the group's partition of __consumer_offsets.
 
-// PendingOffsets describes a group's offsets that are pending in open transactions.
+// PendingOffsets describes a group's offsets that are pending in open transactions. Other groups share its partition of
+// __consumer_offsets, so some of the Transactions may be theirs.
 type PendingOffsets struct {
 	Partitions   []group.TopicPartitions `json:"partitions"`
 	Log          int32                   `json:"offsets_partition"` // the group's partition of __consumer_offsets
-	Transactions []Transaction           `json:"transactions"`      // open in that partition, oldest first; may include other groups'
-	Unheard      string                  `json:"unheard,omitempty"` // what the upstream failed to report
+	Transactions []Transaction           `json:"transactions"`      // all that are open there, oldest first
+	Unheard      string                  `json:"unheard,omitempty"` // what the upstream did not return
 }
 
 // Transaction is an open transaction, as reported by the upstream cluster.
@@ -48,15 +49,18 @@ const (
 
 // unstablePartitions returns those of the given partitions in which the group has a pending transactional offset.
 func unstablePartitions(ctx context.Context, upstream Upstream, id string,
-	of map[string][]int32) (pending []group.TopicPartitions, err error) {
-	if len(of) == 0 {
+	partitions map[string][]int32) (pending []group.TopicPartitions, err error) {
+	if len(partitions) == 0 {
 		return nil, nil
 	}
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Group, req.RequireStable = id, true
-	for _, topic := range slices.Sorted(maps.Keys(of)) {
-		slices.Sort(of[topic])
-		req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: topic, Partitions: slices.Compact(of[topic])})
+	for _, topic := range slices.Sorted(maps.Keys(partitions)) {
+		slices.Sort(partitions[topic])
+		req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{
+			Topic:      topic,
+			Partitions: slices.Compact(partitions[topic]),
+		})
 	}
 	response, err := upstream.Request(ctx, req)
 	if err != nil {
@@ -78,8 +82,8 @@ func unstablePartitions(ctx context.Context, upstream Upstream, id string,
 
 // addPendingOffsets checks the given partitions for pending offsets, and adds them and their transactions to the
 // report.
-func (r *Report) addPendingOffsets(ctx context.Context, upstream Upstream, of map[string][]int32) error {
-	pending, err := unstablePartitions(ctx, upstream, r.Group, of)
+func (r *Report) addPendingOffsets(ctx context.Context, upstream Upstream, partitions map[string][]int32) error {
+	pending, err := unstablePartitions(ctx, upstream, r.Group, partitions)
 	if err != nil || len(pending) == 0 {
 		return err
 	}
@@ -254,7 +258,8 @@ func (t *Transaction) abortHint(age time.Duration, partition int32) string {
 	const tool = "kafka-transactions.sh --bootstrap-server HOST:PORT "
 	text := fmt.Sprintf("%s is hanging: it has been open for %v, longer than the transaction timeout. ", t, age)
 	switch {
-	case strings.HasPrefix(t.State, "Prepare"): // the outcome is decided, so aborting one partition would break atomicity
+	// The outcome is decided, so aborting one partition would break atomicity.
+	case strings.HasPrefix(t.State, "Prepare"):
 		return text + "Its outcome is decided, but some brokers have not acknowledged it: check that all brokers are up"
 	case t.ID != "":
 		return text + "To end it, restart its producer or run: " + tool +

@@ -20,7 +20,10 @@ func TestPollTimeoutIsAssumedOnlyIfRecordsWereWaiting(t *testing.T) {
 		if test.waited >= 0 {
 			lastScan = &tracing.Groups{Groups: []tracing.Group{{Name: "g", Topics: []tracing.GroupTopic{{Name: "t"}, {Name: "u", SecondsMax: test.waited}}}}}
 		}
-		r := group.Rebalance{Group: "g", Causes: []group.Cause{{Why: group.Left, Members: []group.MemberName{{Client: "c", Reason: test.reason, PollInterval: 300_000}}}}}
+		r := group.Rebalance{
+			Group:  "g",
+			Causes: []group.Cause{{Why: group.Left, Members: []group.MemberName{{Client: "c", Reason: test.reason, PollInterval: 300_000}}}},
+		}
 		if CheckPollTimeoutGuess(&r, lastScan); (r.Causes[0].Members[0].PollInterval > 0) != test.late {
 			t.Error(fmt.Sprintf("%+v", test), r)
 		}

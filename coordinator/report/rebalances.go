@@ -27,10 +27,10 @@ func (h *RebalanceHistory) Add(r group.Rebalance) {
 		h.byGroup = map[string][]group.Rebalance{}
 	}
 	if _, known := h.byGroup[r.Group]; !known {
-		evictOldest(h.byGroup, func(of []group.Rebalance) time.Time { return of[len(of)-1].Ended })
+		evictOldest(h.byGroup, func(history []group.Rebalance) time.Time { return history[len(history)-1].Ended })
 	}
-	of := append(h.byGroup[r.Group], r)
-	h.byGroup[r.Group] = slices.Delete(of, 0, max(0, len(of)-maxRebalances))
+	history := append(h.byGroup[r.Group], r)
+	h.byGroup[r.Group] = slices.Delete(history, 0, max(0, len(history)-maxRebalances))
 	h.latest = append(slices.Delete(h.latest, 0, max(0, len(h.latest)+1-maxRecentRebalances)), r)
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Refused clients are remembered for reports. Like the rebalance history, this is not persisted.
+// Rejected clients are remembered for reports. Like the rebalance history, this is not persisted.
 
 // maxRefusals is the number of refusals kept per group, and reported across all groups.
 const maxRefusals = 10
@@ -24,7 +24,7 @@ const (
 	MaxRefusalLogLines = 256              // per interval, because clients can invent any number of group names
 )
 
-// Refusal records why and how often a client was refused.
+// Refusal records why and how often a client was rejected.
 type Refusal struct {
 	group.Rejection
 	Since time.Time `json:"since"` // first occurrence
@@ -32,7 +32,7 @@ type Refusal struct {
 	Count int       `json:"count"`
 }
 
-// RefusalHistory holds recent refusals. It is safe for concurrent use, because the proxy adds refused producers.
+// RefusalHistory holds recent refusals. It is safe for concurrent use, because the proxy adds rejected producers.
 type RefusalHistory struct {
 	mu       sync.Mutex
 	byGroup  map[string][]Refusal // newest last; at most maxRememberedGroups groups
@@ -52,19 +52,19 @@ func (h *RefusalHistory) Add(now time.Time, r group.Rejection) (shouldLog bool) 
 	if h.byGroup == nil {
 		h.byGroup, h.loggedAt = map[string][]Refusal{}, map[refusalLogKey]time.Time{}
 	}
-	of, known := h.byGroup[r.Group]
+	history, known := h.byGroup[r.Group]
 	if !known {
-		evictOldest(h.byGroup, func(of []Refusal) time.Time { return of[len(of)-1].At })
+		evictOldest(h.byGroup, func(history []Refusal) time.Time { return history[len(history)-1].At })
 	}
 	entry := Refusal{r, now, now, 1}
-	if i := slices.IndexFunc(of, func(f Refusal) bool {
+	if i := slices.IndexFunc(history, func(f Refusal) bool {
 		return f.Client == r.Client && f.Host == r.Host && f.Asked == r.Asked && f.Reason == r.Reason
 	}); i >= 0 {
-		entry.Since, entry.Count = of[i].Since, of[i].Count+1
-		of = slices.Delete(of, i, i+1)
+		entry.Since, entry.Count = history[i].Since, history[i].Count+1
+		history = slices.Delete(history, i, i+1)
 	}
-	of = append(of, entry)
-	h.byGroup[r.Group] = slices.Delete(of, 0, max(0, len(of)-maxRefusals))
+	history = append(history, entry)
+	h.byGroup[r.Group] = slices.Delete(history, 0, max(0, len(history)-maxRefusals))
 
 	maps.DeleteFunc(h.loggedAt, func(_ refusalLogKey, at time.Time) bool { return now.Sub(at) >= RefusalLogInterval })
 	key := refusalLogKey{r.Group, r.Reason}
@@ -80,10 +80,10 @@ func evictOldest[V any](all map[string]V, at func(V) time.Time) {
 	if len(all) < maxRememberedGroups {
 		return
 	}
-	oldest, least := "", time.Time{}
-	for id, of := range all {
-		if at := at(of); least.IsZero() || at.Before(least) {
-			oldest, least = id, at
+	oldest, oldestTime := "", time.Time{}
+	for id, history := range all {
+		if at := at(history); oldestTime.IsZero() || at.Before(oldestTime) {
+			oldest, oldestTime = id, at
 		}
 	}
 	delete(all, oldest)
@@ -102,8 +102,8 @@ func (h *RefusalHistory) recent(now time.Time) map[string]Refusal {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	recent := map[string]Refusal{}
-	for id, of := range h.byGroup {
-		for _, f := range slices.Backward(of) {
+	for id, history := range h.byGroup {
+		for _, f := range slices.Backward(history) {
 			transient := f.Reason == group.RejectInstanceID || f.Reason == group.RejectNonMember
 			if f.needsAttention(now) && (f.Count >= repeatThreshold || !transient) {
 				recent[id] = f
@@ -125,8 +125,8 @@ func (h *RefusalHistory) Latest() []Refusal {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	latest := []Refusal{}
-	for _, of := range h.byGroup {
-		latest = append(latest, of...)
+	for _, history := range h.byGroup {
+		latest = append(latest, history...)
 	}
 	slices.SortFunc(latest, byTime)
 	return latest[max(0, len(latest)-maxRefusals):]
@@ -148,7 +148,7 @@ func (r *Report) AddRefusals(more []Refusal) {
 	slices.SortStableFunc(r.Refusals, byTime)
 }
 
-// explainRefusals adds the most recently refused client to the summary, and one hint per reason to the advice. It
+// explainRefusals adds the most recently rejected client to the summary, and one hint per reason to the advice. It
 // ignores old refusals.
 func (r *Report) explainRefusals() {
 	explained := map[group.RejectReason]bool{}
@@ -159,18 +159,18 @@ func (r *Report) explainRefusals() {
 			continue
 		}
 		if len(explained) == 0 {
-			r.Summary += fmt.Sprintf(" However, %s was refused %s, most recently %s ago: %s.",
+			r.Summary += fmt.Sprintf(" However, %s was rejected %s, most recently %s ago: %s.",
 				f.Who(), formatTimes(f.Count), r.formatSince(f.At), f.Why)
 		}
 		if explained[f.Reason] = true; f.Hint != "" {
-			r.Advice = append(r.Advice, fmt.Sprintf("%s was refused (%s): %s", f.Who(), f.Error, f.Hint))
+			r.Advice = append(r.Advice, fmt.Sprintf("%s was rejected (%s): %s", f.Who(), f.Error, f.Hint))
 		}
 	}
 }
 
-// refusesCommitsIn reports whether the partition's member has had a commit refused since its last successful one. The
+// hasRejectedCommit reports whether the partition's member has had a commit rejected since its last successful one. The
 // refusal's hint is then the relevant advice.
-func (r *Report) refusesCommitsIn(o *group.OffsetDescription) bool {
+func (r *Report) hasRejectedCommit(o *group.OffsetDescription) bool {
 	owner, commits := r.ownerOf(o), api.TraitsOf(kmsg.NewPtrOffsetCommitRequest()).Intent
 	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
 		return f.Asked == commits && f.Client == owner.Client && f.Host == owner.Host && f.At.After(o.Committed) &&
@@ -183,14 +183,15 @@ func (f *Refusal) Who() string {
 	return group.MemberName{Client: cmp.Or(f.Client, "a client"), Host: f.Host}.String()
 }
 
-// Summary returns who was refused, how often and why.
+// Summary returns who was rejected, how often and why.
 func (f *Refusal) Summary() string {
 	return fmt.Sprintf("%s, %s: %s", f.Who(), formatTimes(f.Count), f.Why)
 }
 
 // String returns the refusal as a sentence, including the hint.
 func (f *Refusal) String() string {
-	text := fmt.Sprintf("%s was refused %s (it wanted %s): %s (%s)", f.Who(), formatTimes(f.Count), f.Asked, f.Why, f.Error)
+	text := fmt.Sprintf("%s tried %s and was rejected %s: %s (%s)",
+		f.Who(), f.Asked, formatTimes(f.Count), f.Why, f.Error)
 	if f.Hint != "" {
 		text += "; " + f.Hint
 	}

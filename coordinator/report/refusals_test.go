@@ -30,6 +30,22 @@ func TestRefusalHistoryIsBounded(t *testing.T) {
 	}
 }
 
+func TestRefusalString(t *testing.T) {
+	for _, test := range []struct{ client, host, who string }{
+		{"d", "10.0.0.4", "d at 10.0.0.4"},
+		{"", "10.0.0.4", "a client at 10.0.0.4"},
+		{"d", "", "d"},
+		{"", "", "a client"},
+	} {
+		f := refusedAt(time.Now(), group.RejectAssignor)
+		f.Client, f.Host = test.client, test.host
+		want := test.who + " tried to join and was rejected 7 times: why (AN_ERROR); the hint"
+		if got := f.String(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 func TestRefusalLoggingIsRateLimited(t *testing.T) {
 	var all RefusalHistory
 	now, lines := time.Unix(1, 0), 0
@@ -64,7 +80,7 @@ func TestSingleLostMembershipNeedsNoAttention(t *testing.T) {
 			f.Count = count
 			r.Refusals = []Refusal{f}
 		})
-		if strings.Contains(got, "was refused") != advised {
+		if strings.Contains(got, "was rejected") != advised {
 			t.Errorf("%d times: %s", count, got)
 		}
 		now := time.Now()
@@ -92,8 +108,13 @@ func TestSidecarMergesItsOwnRefusals(t *testing.T) {
 		return f
 	}
 	later := at("b", time.Second)
-	all := &List{Groups: []GroupSummary{{Summary: group.Summary{Group: "b"}, Refused: &later}, {Summary: group.Summary{Group: "c"}}}, Refusals: []Refusal{later}}
-	own := &RefusalHistory{byGroup: map[string][]Refusal{"a": {at("a", time.Minute)}, "b": {at("b", time.Minute)}, "c": {at("c", time.Hour), at("c", time.Minute)}, "d": {at("d", time.Hour)}}}
+	all := &List{
+		Groups:   []GroupSummary{{Summary: group.Summary{Group: "b"}, Refused: &later}, {Summary: group.Summary{Group: "c"}}},
+		Refusals: []Refusal{later},
+	}
+	own := &RefusalHistory{
+		byGroup: map[string][]Refusal{"a": {at("a", time.Minute)}, "b": {at("b", time.Minute)}, "c": {at("c", time.Hour), at("c", time.Minute)}, "d": {at("d", time.Hour)}},
+	}
 	all.MergeRefusals(own)
 	var got []string
 	for _, g := range all.Groups {

@@ -62,7 +62,7 @@ type Report struct {
 
 	ActiveSince time.Time         `json:"active_since"` // earlier events are not included
 	Rebalances  []group.Rebalance `json:"rebalances"`   // recent ones, newest last
-	Sidecars    string            `json:"sidecars"`     // state of the sidecar cluster, added by the sidecar that serves the report
+	Sidecars    string            `json:"sidecars"`     // cluster state, from the sidecar that serves the report
 
 	Explanation
 }

@@ -105,7 +105,7 @@ func (r *Report) statusReason(status tracing.Status, all []*group.OffsetDescript
 		return fmt.Sprintf("%s has records and has been assigned to %s for %s, but no offset was ever committed%s",
 			name, who, r.formatSince(first.StatusSince), others)
 	case tracing.StatusBehind:
-		text := fmt.Sprintf("records arrive in %s faster than the group consumes them: it has %s", name, unreadRecords(first))
+		text := "records arrive in " + name + " faster than the group consumes them: it has " + unreadRecords(first)
 		if first.Behind != nil {
 			text += ", the oldest written " + formatDuration(time.Duration(*first.Behind*float64(time.Second))) + " ago"
 		}
@@ -166,7 +166,7 @@ func (r *Report) describeHealth() string {
 // adviseOnStatus adds advice for partitions that are stalled, unread, uncommitted or falling behind.
 func (r *Report) adviseOnStatus(add func(string, ...any)) {
 	stalled := r.partitionsWithStatus(tracing.StatusStalled)
-	if len(stalled) > 0 && !r.refusesCommitsIn(stalled[0]) {
+	if len(stalled) > 0 && !r.hasRejectedCommit(stalled[0]) {
 		r.adviseOnStalled(stalled[0], add)
 	}
 	if unread := r.partitionsWithStatus(tracing.StatusUnread); len(unread) > 0 {
@@ -174,7 +174,7 @@ func (r *Report) adviseOnStatus(add func(string, ...any)) {
 	}
 	// A member that is stalled elsewhere may not have reached its uncommitted partitions yet.
 	uncommitted := r.partitionsWithStatus(tracing.StatusUncommitted)
-	if len(uncommitted) > 0 && len(stalled) == 0 && !r.hadPollTimeout() && !r.refusesCommitsIn(uncommitted[0]) {
+	if len(uncommitted) > 0 && len(stalled) == 0 && !r.hadPollTimeout() && !r.hasRejectedCommit(uncommitted[0]) {
 		who := "the member"
 		if owner := r.ownerOf(uncommitted[0]); owner != nil {
 			who = owner.String()
@@ -182,10 +182,11 @@ func (r *Report) adviseOnStatus(add func(string, ...any)) {
 		add("make %s commit its offsets, with enable.auto.commit or in its code: "+
 			"otherwise every restart falls back to auto.offset.reset", who)
 	}
-	if behind := r.partitionsWithStatus(tracing.StatusBehind); len(behind) > 0 && len(r.Members) > 0 && !r.hadPollTimeout() {
-		if busy := len(r.Members); busy < len(r.Offsets) {
+	behind := r.partitionsWithStatus(tracing.StatusBehind)
+	if len(behind) > 0 && len(r.Members) > 0 && !r.hadPollTimeout() {
+		if members := len(r.Members); members < len(r.Offsets) {
 			add("add consumers (the group has %d for %s), or process each record faster",
-				busy, phrase.Quantity(len(r.Offsets), "partition"))
+				members, phrase.Quantity(len(r.Offsets), "partition"))
 		} else {
 			add("process each record faster, or add partitions to %s and then more consumers: "+
 				"the group already has a consumer for each partition", behind[0].Topic)

@@ -92,7 +92,12 @@ The group is healthy. It has 1 member and has been stable for 5 minutes.
 		r := &Report{Now: now, Known: true, Home: "here"}
 		r.Group, r.State, r.ProtocolType, r.Protocol, r.Since, r.Offsets = "shop", "Stable", "consumer", "range", ago(5), test.offsets
 		for i := range int32(max(test.members, min(1, -test.members))) {
-			m := group.MemberDescription{Doing: group.Consuming, Heard: now, SessionTimeout: 45_000, Partitions: []group.TopicPartitions{{Topic: "orders", Partitions: []int32{i}}}}
+			m := group.MemberDescription{
+				Doing:          group.Consuming,
+				Heard:          now,
+				SessionTimeout: 45_000,
+				Partitions:     []group.TopicPartitions{{Topic: "orders", Partitions: []int32{i}}},
+			}
 			m.Client, m.Host = "consumer-"+string('0'+i), "10.0.0.7"
 			switch test.members {
 			case -1:

@@ -68,8 +68,10 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 		}
 		return nil
 	}
-	for _, describe := range []func(context.Context, Upstream) error{r.describeShare, r.describeStreams, r.describeConsumer} {
-		if err = describe(ctx, upstream); errors.Is(err, kerr.GroupIDNotFound) || errors.Is(err, kerr.UnsupportedVersion) {
+	otherTypes := []func(context.Context, Upstream) error{r.describeShare, r.describeStreams, r.describeConsumer}
+	for _, describe := range otherTypes {
+		err = describe(ctx, upstream)
+		if errors.Is(err, kerr.GroupIDNotFound) || errors.Is(err, kerr.UnsupportedVersion) {
 			err = nil
 		}
 		if err != nil || r.Known {

@@ -31,7 +31,7 @@ func (rt *Router) keepsConfig(t kmsg.ConfigResourceType, id string) bool {
 func (rt *Router) askUpstream(r *queue.Request, behind []*queue.Request, part kmsg.Request, goOn func(kmsg.Response, error)) {
 	var response kmsg.Response
 	var err error
-	rt.lines.RunAsync(r, behind, func(ctx context.Context) {
+	rt.sessions.RunAsync(r, behind, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, rt.timeout/2) // the client still waits for our part
 		defer cancel()
 		switch {

@@ -13,15 +13,15 @@ import (
 
 // Tests of group configs. "g" is a group and "orders" is a topic.
 
-func (w *sidecar) answered(req kmsg.Request) kmsg.Response {
+func (w *sidecar) send(req kmsg.Request) kmsg.Response {
 	w.LastSession++
-	return (&fleetMember{fleet: &fleet{sidecar: w}, session: w.Session(w.LastSession)}).ask(req)
+	return (&fleetMember{fleet: &fleet{sidecar: w}, session: w.Session(w.LastSession)}).send(req)
 }
 
-// alters returns the outcome for each resource.
-func (w *sidecar) alters(req kmsg.Request) string {
+// alterConfigs returns the outcome for each resource.
+func (w *sidecar) alterConfigs(req kmsg.Request) string {
 	var all []string
-	switch resp := w.answered(req).(type) {
+	switch resp := w.send(req).(type) {
 	case *kmsg.IncrementalAlterConfigsResponse:
 		for _, r := range resp.Resources {
 			all = append(all, errorName(r.ErrorCode))
@@ -34,14 +34,14 @@ func (w *sidecar) alters(req kmsg.Request) string {
 	return strings.Join(all, " ")
 }
 
-// configured returns the errors and the non-default entries.
-func (w *sidecar) configured(resources ...string) string {
+// describeConfigs returns the errors and the non-default entries.
+func (w *sidecar) describeConfigs(resources ...string) string {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, name := range resources {
 		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{ResourceType: coordinatortest.ResourceType(name), ResourceName: name})
 	}
 	var all []string
-	for _, r := range w.answered(req).(*kmsg.DescribeConfigsResponse).Resources {
+	for _, r := range w.send(req).(*kmsg.DescribeConfigsResponse).Resources {
 		if r.ErrorCode != 0 {
 			all = append(all, errorName(r.ErrorCode))
 		}
@@ -55,36 +55,36 @@ func (w *sidecar) configured(resources ...string) string {
 }
 
 func (w *sidecar) upstreamConfigs() (all string) {
-	w.Upstream.Set(func() { all = fmt.Sprint(w.Upstream.Configs) })
+	w.Upstream.WithLock(func() { all = fmt.Sprint(w.Upstream.Configs) })
 	return all
 }
 
 func TestGroupConfigIsStoredLocallyAndUpstream(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.Set(func() { w.Upstream.Configs = map[string]string{"g " + coordinatortest.SessionConfig: "1"} })
-		w.Is(w.configured("g"), "") // that config has no local effect
+		w.Upstream.WithLock(func() { w.Upstream.Configs = map[string]string{"g " + coordinatortest.SessionConfig: "1"} })
+		w.ExpectEqual(w.describeConfigs("g"), "") // that config has no local effect
 		req := coordinatortest.AlterConfigs("g "+coordinatortest.HeartbeatConfig+"=700 "+coordinatortest.ShareConfig+"=earliest", "orders retention.ms=5")
 		req.ValidateOnly = true
-		w.Is(w.alters(req), "NONE NONE")
-		w.Is(w.configured("g", "orders"), "")
+		w.ExpectEqual(w.alterConfigs(req), "NONE NONE")
+		w.ExpectEqual(w.describeConfigs("g", "orders"), "")
 		req.ValidateOnly = false
-		w.Is(w.alters(req), "NONE NONE")
-		w.Is(w.upstreamConfigs(), "map[g "+coordinatortest.SessionConfig+":1 g "+coordinatortest.ShareConfig+":earliest orders retention.ms:5]")
-		w.Is(w.configured("g", "orders"), coordinatortest.ShareConfig+"=earliest "+coordinatortest.HeartbeatConfig+"=700 retention.ms=5")
-		w.Is(fmt.Sprint(w.answered(coordinatortest.ConsumerHeartbeat("m", 0)).(*kmsg.ConsumerGroupHeartbeatResponse).HeartbeatIntervalMillis), "700")
+		w.ExpectEqual(w.alterConfigs(req), "NONE NONE")
+		w.ExpectEqual(w.upstreamConfigs(), "map[g "+coordinatortest.SessionConfig+":1 g "+coordinatortest.ShareConfig+":earliest orders retention.ms:5]")
+		w.ExpectEqual(w.describeConfigs("g", "orders"), coordinatortest.ShareConfig+"=earliest "+coordinatortest.HeartbeatConfig+"=700 retention.ms=5")
+		w.ExpectEqual(fmt.Sprint(w.send(coordinatortest.ConsumerHeartbeat("m", 0)).(*kmsg.ConsumerGroupHeartbeatResponse).HeartbeatIntervalMillis), "700")
 
 		one := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: coordinatortest.ResourceType("g"), ResourceName: "g", ConfigNames: []string{coordinatortest.SessionConfig}}}}
-		if got := w.answered(one).(*kmsg.DescribeConfigsResponse).Resources[0].Configs; len(got) != 1 || *got[0].Value != "45000" || !got[0].IsDefault {
+		if got := w.send(one).(*kmsg.DescribeConfigsResponse).Resources[0].Configs; len(got) != 1 || *got[0].Value != "45000" || !got[0].IsDefault {
 			t.Errorf("one entry is described as %+v", got)
 		}
-		w.Is(w.alters(coordinatortest.AlterConfigs("g "+coordinatortest.HeartbeatConfig)), "NONE")
-		w.Is(w.configured("g"), coordinatortest.ShareConfig+"=earliest")
+		w.ExpectEqual(w.alterConfigs(coordinatortest.AlterConfigs("g "+coordinatortest.HeartbeatConfig)), "NONE")
+		w.ExpectEqual(w.describeConfigs("g"), coordinatortest.ShareConfig+"=earliest")
 	})
 }
 
 func TestResourceIsAlteredAtomically(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.Set(func() { w.Upstream.Configs = map[string]string{} })
+		w.Upstream.WithLock(func() { w.Upstream.Configs = map[string]string{} })
 		share := " " + coordinatortest.ShareConfig + "=earliest"
 		for change, want := range map[string]string{
 			"g " + coordinatortest.SessionConfig + "=1" + share:                                       "INVALID_CONFIG",
@@ -95,26 +95,26 @@ func TestResourceIsAlteredAtomically(t *testing.T) {
 			"g " + coordinatortest.SessionConfig + "=50000 " + coordinatortest.ShareConfig + "=wrong": "INVALID_REQUEST",
 			"g " + coordinatortest.SessionConfig + "=50000 streams.num.standby.replicas=wrong":        "INVALID_REQUEST",
 		} {
-			w.Is(change+": "+w.alters(coordinatortest.AlterConfigs(change, "other "+coordinatortest.SessionConfig+"=46000")), change+": "+want+" NONE")
+			w.ExpectEqual(change+": "+w.alterConfigs(coordinatortest.AlterConfigs(change, "other "+coordinatortest.SessionConfig+"=46000")), change+": "+want+" NONE")
 		}
 		appends := coordinatortest.AlterConfigs("g " + coordinatortest.SessionConfig + "=50000")
 		appends.Resources[0].Configs[0].Op = kmsg.IncrementalAlterConfigOpAppend
-		w.Is(w.alters(appends), "INVALID_CONFIG")
-		w.Is(w.configured("g", "other")+" "+w.upstreamConfigs(), coordinatortest.SessionConfig+"=46000 map[]")
+		w.ExpectEqual(w.alterConfigs(appends), "INVALID_CONFIG")
+		w.ExpectEqual(w.describeConfigs("g", "other")+" "+w.upstreamConfigs(), coordinatortest.SessionConfig+"=46000 map[]")
 	})
 }
 
 func TestAlterConfigsReplacesGroupConfig(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.Set(func() { w.Upstream.Configs = map[string]string{} })
-		w.Is(w.alters(coordinatortest.AlterConfigs("g "+coordinatortest.HeartbeatConfig+"=700")), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.Configs = map[string]string{} })
+		w.ExpectEqual(w.alterConfigs(coordinatortest.AlterConfigs("g "+coordinatortest.HeartbeatConfig+"=700")), "NONE")
 		whole := &kmsg.AlterConfigsRequest{ValidateOnly: true, Resources: []kmsg.AlterConfigsRequestResource{{ResourceType: coordinatortest.ResourceType("g"), ResourceName: "g",
 			Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: coordinatortest.SessionConfig, Value: new("50000")}, {Name: coordinatortest.ShareConfig, Value: new("latest")}}}}}
-		w.Is(w.alters(whole), "NONE")
-		w.Is(w.configured("g"), coordinatortest.HeartbeatConfig+"=700")
+		w.ExpectEqual(w.alterConfigs(whole), "NONE")
+		w.ExpectEqual(w.describeConfigs("g"), coordinatortest.HeartbeatConfig+"=700")
 		whole.ValidateOnly = false
-		w.Is(w.alters(whole), "NONE")
-		w.Is(w.configured("g"), coordinatortest.ShareConfig+"=latest "+coordinatortest.SessionConfig+"=50000")
+		w.ExpectEqual(w.alterConfigs(whole), "NONE")
+		w.ExpectEqual(w.describeConfigs("g"), coordinatortest.ShareConfig+"=latest "+coordinatortest.SessionConfig+"=50000")
 	})
 }
 
@@ -128,32 +128,32 @@ func TestLocalGroupConfigNeedsNoUpstream(t *testing.T) {
 	} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			want = strings.TrimSpace(want)
-			w.Upstream.Set(func() { breaks(w.Upstream) })
-			w.Is(w.alters(coordinatortest.AlterConfigs("g "+coordinatortest.SessionConfig+"=50000", "orders retention.ms=5")), "NONE "+want)
-			w.Is(w.alters(coordinatortest.AlterConfigs("g "+coordinatortest.SessionConfig+"=55000 "+coordinatortest.ShareConfig+"=latest")), want)
-			w.Is(w.configured("g", "orders"), coordinatortest.SessionConfig+"=50000 "+want)
+			w.Upstream.WithLock(func() { breaks(w.Upstream) })
+			w.ExpectEqual(w.alterConfigs(coordinatortest.AlterConfigs("g "+coordinatortest.SessionConfig+"=50000", "orders retention.ms=5")), "NONE "+want)
+			w.ExpectEqual(w.alterConfigs(coordinatortest.AlterConfigs("g "+coordinatortest.SessionConfig+"=55000 "+coordinatortest.ShareConfig+"=latest")), want)
+			w.ExpectEqual(w.describeConfigs("g", "orders"), coordinatortest.SessionConfig+"=50000 "+want)
 		})
 	}
 }
 
 func TestUpstreamOwnedGroupUsesUpstreamConfig(t *testing.T) {
-	withSidecar(t, passing, func(w *sidecar) {
-		w.Upstream.Set(func() { w.Upstream.Configs = map[string]string{} })
-		w.Is(w.alters(coordinatortest.AlterConfigs("g "+coordinatortest.SessionConfig+"=1")), "NONE") // validated against the upstream's limits
-		w.Is(w.upstreamConfigs(), "map[g "+coordinatortest.SessionConfig+":1]")
-		w.Is(w.configured("g"), coordinatortest.SessionConfig+"=1")
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Upstream.WithLock(func() { w.Upstream.Configs = map[string]string{} })
+		w.ExpectEqual(w.alterConfigs(coordinatortest.AlterConfigs("g "+coordinatortest.SessionConfig+"=1")), "NONE") // validated against the upstream's limits
+		w.ExpectEqual(w.upstreamConfigs(), "map[g "+coordinatortest.SessionConfig+":1]")
+		w.ExpectEqual(w.describeConfigs("g"), coordinatortest.SessionConfig+"=1")
 	})
 }
 
 func TestGroupConfigSurvivesFailover(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.alters(coordinatortest.AlterConfigs("g "+coordinatortest.SessionConfig+"=50000")), "NONE")
-		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		w.Log.Mu.Lock()
+		w.ExpectEqual(w.alterConfigs(coordinatortest.AlterConfigs("g "+coordinatortest.SessionConfig+"=50000")), "NONE")
+		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.Log.Mutex.Lock()
 		w.Log.Stored = w.Log.History
-		w.Log.Mu.Unlock()
-		w.Log.Event(replicate.Event{Kind: replicate.Reset}) // the next coordinator has only the log
-		w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
-		w.Is(w.configured("g"), coordinatortest.SessionConfig+"=50000")
+		w.Log.Mutex.Unlock()
+		w.Log.Deliver(replicate.Event{Kind: replicate.Reset}) // the next coordinator has only the log
+		w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
+		w.ExpectEqual(w.describeConfigs("g"), coordinatortest.SessionConfig+"=50000")
 	})
 }

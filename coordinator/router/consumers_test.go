@@ -19,36 +19,36 @@ import (
 // Tests of KIP-848 groups that are owned by the upstream cluster or are migrating.
 
 var consumerKinds = []clientKind{
-	{name: "consumer", consumers: 1},
-	{name: "librdkafka", consumers: 1, terse: true},
-	{name: "static consumer", consumers: 1, static: true},
-	{name: "mixed", consumers: 2, cooperative: true},
+	{name: "consumer", kip848Every: 1},
+	{name: "librdkafka", kip848Every: 1, omitsFullHeartbeat: true},
+	{name: "static consumer", kip848Every: 1, static: true},
+	{name: "mixed", kip848Every: 2, cooperative: true},
 }
 
-// noSessionEnds is the time limit for a migration that must not wait for a KIP-848 member's session to expire.
-const noSessionEnds = 30 * time.Second
+// migrationTimeout is the time limit for a migration that must not wait for a KIP-848 member's session to expire.
+const migrationTimeout = 30 * time.Second
 
 // runConsumer behaves like the Java consumer: it sends only changed fields, applies an assignment at its next poll, and
 // sends a full heartbeat after an error.
 func (c *fleetMember) runConsumer() {
-	c.member = "id-" + c.name
+	c.memberID = "id-" + c.name
 	var target, said []int32
 	for full := true; !c.quitting(); {
 		c.assign(target)
-		req := coordinatortest.ShortHeartbeat(c.member, c.generation)
+		req := coordinatortest.ShortHeartbeat(c.memberID, c.generation)
 		if full {
-			req = coordinatortest.ConsumerHeartbeat(c.member, c.generation, c.owns()...)
-		} else if !slices.Equal(said, c.owns()) {
-			req.Topics = coordinatortest.OwnedPartitions(c.owns())
+			req = coordinatortest.ConsumerHeartbeat(c.memberID, c.generation, c.ownedPartitions()...)
+		} else if !slices.Equal(said, c.ownedPartitions()) {
+			req.Topics = coordinatortest.OwnedPartitions(c.ownedPartitions())
 		}
 		req.InstanceID = c.instance()
-		resp, pause := c.ask(req).(*kmsg.ConsumerGroupHeartbeatResponse), 100*time.Millisecond
-		if c.losesResponse() || resp.ErrorCode == kerr.CoordinatorLoadInProgress.Code {
-			full = full || !c.kind.terse
+		resp, pause := c.send(req).(*kmsg.ConsumerGroupHeartbeatResponse), 100*time.Millisecond
+		if c.shouldDropResponse() || resp.ErrorCode == kerr.CoordinatorLoadInProgress.Code {
+			full = full || !c.kind.omitsFullHeartbeat
 			time.Sleep(time.Second)
 			continue
 		}
-		said = c.owns()
+		said = c.ownedPartitions()
 		switch full = resp.ErrorCode != 0; resp.ErrorCode {
 		case 0:
 			if c.generation = resp.MemberEpoch; resp.Assignment != nil {
@@ -70,22 +70,22 @@ func (c *fleetMember) runConsumer() {
 	}
 	c.commit()
 	c.release(nil)
-	leave := coordinatortest.ShortHeartbeat(c.member, -1)
+	leave := coordinatortest.ShortHeartbeat(c.memberID, -1)
 	leave.InstanceID = c.instance()
-	c.ask(leave)
+	c.send(leave)
 }
 
-func (f *fleet) losesResponse() bool {
+func (f *fleet) shouldDropResponse() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.loses != nil && f.loses()
+	return f.dropsResponse != nil && f.dropsResponse()
 }
 
 // loseResponse loses the k-th heartbeat response from now on, and with twice set also the next one.
 func (f *fleet) loseResponse(k int, twice bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.loses = func() bool {
+	f.dropsResponse = func() bool {
 		k--
 		return k == 0 || twice && k == -1
 	}
@@ -96,7 +96,7 @@ func TestLostHeartbeatResponseLeavesNoPartitionUnread(t *testing.T) {
 	for from, to := range map[string]string{"here": "upstream", "upstream": "here"} {
 		for k := range 28 {
 			t.Run(fmt.Sprint(from, " ", k), func(t *testing.T) {
-				modes := map[string]mirror.Modes{"here": coordinatortest.Mirroring, "upstream": passing}[from]
+				modes := map[string]mirror.Modes{"here": coordinatortest.Mirroring, "upstream": passthrough}[from]
 				withFleetOf(t, consumerKinds[:2], modes, func(f *fleet) {
 					f.start("b", false)
 					f.start("c", false)
@@ -124,7 +124,7 @@ func TestKIP848FleetMigratesToSidecars(t *testing.T) {
 	withFleetOf(t, consumerKinds, coordinatortest.Mirroring, func(f *fleet) {
 		old := []*fleetMember{f.start("a", true), f.start("b", true), f.start("c", true)}
 		f.expectProgress()
-		for i, c := range old { // in the mixed one a classic consumer comes first
+		for i, c := range old { // in a mixed group, a classic consumer is first
 			f.start(fmt.Sprint("new-", i), false)
 			f.expectProgress()
 			c.stop()
@@ -137,19 +137,19 @@ func TestKIP848FleetMigratesToSidecars(t *testing.T) {
 			f.T.Errorf("the placeholder has joined %d times", n)
 		}
 		for range 2 {
-			f.home("here", false)
-			f.awaitOwner("here", noSessionEnds)
+			f.requestOwner("here", false)
+			f.awaitOwner("here", migrationTimeout)
 			f.expectProgress()
-			f.Is(f.Upstream.Members(f.T), "offset-sidecar.shop")
+			f.ExpectEqual(f.Upstream.Members(f.T), "offset-sidecar.shop")
 			f.mu.Lock()
-			committed := f.done[0]
+			committed := f.acknowledged[0]
 			f.mu.Unlock()
 			time.Sleep(10 * time.Second)
 			if at := f.Upstream.Offset(f.T); at < committed {
 				f.T.Errorf("the upstream is at %d, and %d was committed", at, committed)
 			}
-			f.home("upstream", false)
-			f.awaitOwner("upstream", noSessionEnds)
+			f.requestOwner("upstream", false)
+			f.awaitOwner("upstream", migrationTimeout)
 			f.expectProgress()
 		}
 	})
@@ -160,15 +160,15 @@ func TestInitialOwnerOfEmptyKIP848Group(t *testing.T) {
 	for mode, want := range map[mirror.Mode]string{mirror.MirrorOffsets: "upstream", mirror.Passthrough: "upstream", mirror.ImportOffsets: "here"} {
 		for _, join := range []kmsg.Request{coordinatortest.ConsumerHeartbeat("new", 0), joinOrders()} {
 			withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
-				w.Upstream.Set(func() { w.Upstream.KIP848 = true })
+				w.Upstream.WithLock(func() { w.Upstream.KIP848 = true })
 				w.Upstream.MustRequest(t, commit("orders", 7))
 				w.Upstream.MustRequest(t, coordinatortest.ConsumerHeartbeat("old", 0))
 				w.Upstream.MustRequest(t, coordinatortest.ShortHeartbeat("old", -1))
-				if got := w.Ask(join, 5*time.Second); !strings.HasPrefix(got, "NONE") {
+				if got := w.SubmitAndWait(join, 5*time.Second); !strings.HasPrefix(got, "NONE") {
 					t.Errorf("%s, %T: %s", mode, join, got)
 				}
 				w.Failover()
-				w.Is(w.Ask(fetch(), time.Second), "7")
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
 				if r := w.Report(); r.Home != want || len(r.Members) != 1 {
 					t.Errorf("%s, %T: it is %s, with %d members", mode, join, r.Home, len(r.Members))
 				}
@@ -179,26 +179,26 @@ func TestInitialOwnerOfEmptyKIP848Group(t *testing.T) {
 
 func TestImportedGroupWithUpstreamConsumersIsNotJoined(t *testing.T) {
 	withSidecar(t, coordinatortest.Importing, func(w *sidecar) {
-		w.Upstream.Set(func() { w.Upstream.KIP848 = true })
+		w.Upstream.WithLock(func() { w.Upstream.KIP848 = true })
 		w.Upstream.MustRequest(t, coordinatortest.ConsumerHeartbeat("old", 0))
-		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("new", 0), time.Second), "GROUP_ID_NOT_FOUND")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("new", 0), time.Second), "GROUP_ID_NOT_FOUND")
 		w.Upstream.MustRequest(t, coordinatortest.ShortHeartbeat("old", -1))
-		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("new", 0), time.Second), "NONE epoch 2 [0 1 2]")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("new", 0), time.Second), "NONE epoch 2 [0 1 2]")
 	})
 }
 
 func TestKIP848MigrationResumesAfterFailover(t *testing.T) {
 	for at := time.Duration(0); at < 3*time.Second; at += 350 * time.Millisecond {
-		withFleetOf(t, consumerKinds, passing, func(f *fleet) {
+		withFleetOf(t, consumerKinds, passthrough, func(f *fleet) {
 			for _, name := range []string{"a", "b", "c", "d"} { // one has no partition
 				f.start(name, false)
 			}
 			f.expectProgress()
 			for _, to := range []string{"here", "upstream"} {
-				f.home(to, false)
+				f.requestOwner(to, false)
 				time.Sleep(at)
 				f.failover(at / 5)
-				f.awaitOwner(to, noSessionEnds)
+				f.awaitOwner(to, migrationTimeout)
 				f.expectProgress()
 			}
 		})
@@ -211,15 +211,15 @@ func TestKIP848MigrationCanBeCanceled(t *testing.T) {
 		for _, fails := range []bool{false, true} {
 			for at := time.Duration(0); at < 1500*time.Millisecond; at += 230 * time.Millisecond {
 				t.Run(fmt.Sprint(from, " after ", at, " fails ", fails), func(t *testing.T) {
-					withFleetOf(t, consumerKinds, map[string]mirror.Modes{"here": coordinatortest.Mirroring, "upstream": passing}[from], func(f *fleet) {
+					withFleetOf(t, consumerKinds, map[string]mirror.Modes{"here": coordinatortest.Mirroring, "upstream": passthrough}[from], func(f *fleet) {
 						f.start("a", false)
 						f.start("b", false)
 						f.expectProgress()
-						f.home(to, false)
+						f.requestOwner(to, false)
 						if time.Sleep(at); fails {
 							f.failover(0)
 						}
-						f.home(from, false)
+						f.requestOwner(from, false)
 						time.Sleep(5 * time.Second)
 						f.migrate(from)
 						f.expectProgress()
@@ -233,25 +233,25 @@ func TestKIP848MigrationCanBeCanceled(t *testing.T) {
 // A member rejoins with the id that it had. If our LeaveGroup arrived after that, the upstream would give the partitions
 // that it reads to others.
 func TestMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
-	for _, comes := range []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 2), coordinatortest.ConsumerHeartbeat("m", 0)} {
+	for _, heartbeat := range []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 2), coordinatortest.ConsumerHeartbeat("m", 0)} {
 		for _, late := range []int{2, 8, 40} { // seconds
-			withSidecar(t, passing, func(w *sidecar) {
+			withSidecar(t, passthrough, func(w *sidecar) {
 				f := &fleet{sidecar: w}
 				arrives := time.Duration(late)*time.Second + 500*time.Millisecond
-				w.Upstream.Set(func() {
+				w.Upstream.WithLock(func() {
 					w.Upstream.KIP848, w.Upstream.RequestDelay = true, map[string]time.Duration{"relayed LeaveGroup": arrives}
 				})
-				w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
-				f.home("here", false)
-				w.Is(w.Ask(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NONE epoch 2 []")
-				w.Session(100).Submit(comes)
+				w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
+				f.requestOwner("here", false)
+				w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NONE epoch 2 []")
+				w.Session(100).Submit(heartbeat)
 				synctest.Wait()
-				f.home("upstream", false)
+				f.requestOwner("upstream", false)
 				for i := range late {
-					w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", int32(i%2*2)), time.Second), "COORDINATOR_NOT_AVAILABLE")
+					w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", int32(i%2*2)), time.Second), "COORDINATOR_NOT_AVAILABLE")
 				}
-				w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "NONE epoch 4 [0 1 2]")
-				w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 4, 0, 1, 2), time.Second), "NONE epoch 4 [0 1 2]")
+				w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "NONE epoch 4 [0 1 2]")
+				w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 4, 0, 1, 2), time.Second), "NONE epoch 4 [0 1 2]")
 			})
 		}
 	}
@@ -271,10 +271,10 @@ func TestPendingLeaveGroupSurvivesFailover(t *testing.T) {
 		{"answered before the failover", 0, true, 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			withSidecar(t, passing, func(w *sidecar) {
+			withSidecar(t, passthrough, func(w *sidecar) {
 				f := &fleet{sidecar: w}
 				join := func(member string) string {
-					return w.Ask(coordinatortest.ConsumerHeartbeat(member, 0), time.Second)
+					return w.SubmitAndWait(coordinatortest.ConsumerHeartbeat(member, 0), time.Second)
 				}
 				expectJoin := func(member string) {
 					t.Helper()
@@ -282,23 +282,23 @@ func TestPendingLeaveGroupSurvivesFailover(t *testing.T) {
 						t.Errorf("the join of %s got %s", member, got)
 					}
 				}
-				w.Upstream.Set(func() {
+				w.Upstream.WithLock(func() {
 					w.Upstream.KIP848 = true
 					w.Upstream.RequestDelay = map[string]time.Duration{"relayed LeaveGroup": test.leaveDelay}
 				})
 				expectJoin("m")
 				expectJoin("keeps the migration from finishing")
-				f.home("here", false)
+				f.requestOwner("here", false)
 				w.Session(100).Submit(coordinatortest.ConsumerHeartbeat("m", -1))
 				synctest.Wait()
 				if test.cancelsFirst {
-					f.home("upstream", false)
+					f.requestOwner("upstream", false)
 				}
 				f.failover(0)
 				synctest.Wait()
-				f.home("upstream", false)
+				f.requestOwner("upstream", false)
 				for range test.wait {
-					w.Is(join("m"), "COORDINATOR_NOT_AVAILABLE")
+					w.ExpectEqual(join("m"), "COORDINATOR_NOT_AVAILABLE")
 				}
 				expectJoin("other")
 				time.Sleep(500 * time.Millisecond) // a heartbeat is queued for a second, which now includes the 45th
@@ -314,21 +314,21 @@ func TestPendingLeaveGroupSurvivesFailover(t *testing.T) {
 
 // A LeaveGroup matches a classic static member by its instance id, so that member must wait too.
 func TestStaticMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
-	withSidecar(t, passing, func(w *sidecar) {
+	withSidecar(t, passthrough, func(w *sidecar) {
 		f, join := &fleet{sidecar: w}, joinOrders()
 		join.Version, join.InstanceID = 5, new("pod-0")
-		w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed LeaveGroup": 8 * time.Second} })
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed LeaveGroup": 8 * time.Second} })
 		w.Upstream.MustRequest(t, join)
-		f.home("here", false)
+		f.requestOwner("here", false)
 		restarted := w.Session(100).Submit(join)
 		synctest.Wait()
-		f.home("upstream", false)
+		f.requestOwner("upstream", false)
 		time.Sleep(6 * time.Second)
 		synctest.Wait()
 		if code := restarted.Response.(*kmsg.JoinGroupResponse).ErrorCode; code != kerr.CoordinatorNotAvailable.Code {
 			t.Errorf("before the LeaveGroup has arrived, the join gets %s", errorName(code))
 		}
-		if got := w.Ask(join, 10*time.Second); !strings.HasPrefix(got, "NONE") {
+		if got := w.SubmitAndWait(join, 10*time.Second); !strings.HasPrefix(got, "NONE") {
 			t.Errorf("afterwards it gets %s", got)
 		}
 	})
@@ -336,35 +336,35 @@ func TestStaticMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
 
 // The last response before a failover may be lost, or may have revoked everything for a migration that was cancelled.
 func TestRelayedMemberGetsAssignmentAgainAfterFailover(t *testing.T) {
-	withSidecar(t, passing, func(w *sidecar) {
+	withSidecar(t, passthrough, func(w *sidecar) {
 		f := &fleet{sidecar: w}
-		w.Upstream.Set(func() { w.Upstream.KIP848 = true })
-		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
-		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
-		w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE")
-		f.home("here", false)
-		w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE epoch 2 []")
-		f.home("upstream", false)
+		w.Upstream.WithLock(func() { w.Upstream.KIP848 = true })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE")
+		f.requestOwner("here", false)
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE epoch 2 []")
+		f.requestOwner("upstream", false)
 		w.Failover()
 
 		// It is still revoking, so the upstream believes that all is well.
-		w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NOT_COORDINATOR")
-		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NOT_COORDINATOR")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
 		revoked := coordinatortest.ShortHeartbeat("a", 2)
 		revoked.Topics = coordinatortest.OwnedPartitions(nil)
-		w.Is(w.Ask(revoked, time.Second), "NONE epoch 2 [0 1 2]")
+		w.ExpectEqual(w.SubmitAndWait(revoked, time.Second), "NONE epoch 2 [0 1 2]")
 	})
 }
 
 // A client that does not react to NOT_COORDINATOR with a full heartbeat keeps its session.
 func TestFullHeartbeatIsNotDemandedTwiceInARow(t *testing.T) {
-	withSidecar(t, passing, func(w *sidecar) {
-		w.Upstream.Set(func() { w.Upstream.KIP848 = true })
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Upstream.WithLock(func() { w.Upstream.KIP848 = true })
 		w.Upstream.MustRequest(t, coordinatortest.ConsumerHeartbeat("a", 0))
 		w.Upstream.MustRequest(t, coordinatortest.ConsumerHeartbeat("a", 2, 0, 1, 2))
 		for range 30 {
-			w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NOT_COORDINATOR")
-			w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NOT_COORDINATOR")
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE")
 			time.Sleep(3 * time.Second)
 		}
 	})
@@ -377,12 +377,12 @@ func TestAdoptionWaitsForDirectKIP848Consumers(t *testing.T) {
 		f.start("a", false)
 		f.start("b", false)
 		f.expectProgress()
-		f.home("here", false)
+		f.requestOwner("here", false)
 		time.Sleep(time.Minute)
-		f.Is(f.home("here", true), "adopting, waits for past/10.0.0.1")
-		f.expectProgress() // all of it is read by the one
+		f.ExpectEqual(f.requestOwner("here", true), "adopting, waits for past/10.0.0.1")
+		f.expectProgress() // one consumer reads all partitions
 		past.stop()
-		f.awaitOwner("here", noSessionEnds)
+		f.awaitOwner("here", migrationTimeout)
 		f.expectProgress()
 	})
 }
@@ -391,35 +391,35 @@ func TestAdoptionWaitsForDirectKIP848Consumers(t *testing.T) {
 func TestConsumerIsEvictedOnlyAfterRevokingPartitions(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w}
-		w.Upstream.Set(func() { w.Upstream.KIP848 = true })
-		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
-		f.home("upstream", false)
-		w.Is(w.Ask(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NONE epoch 2 []")
-		w.Is(w.Ask(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NOT_COORDINATOR")
+		w.Upstream.WithLock(func() { w.Upstream.KIP848 = true })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "NONE epoch 2 [0 1 2]")
+		f.requestOwner("upstream", false)
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NONE epoch 2 []")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NOT_COORDINATOR")
 		for range 10 {
-			w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 2, 0, 1, 2), time.Second), "NONE epoch 2 []")
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 2, 0, 1, 2), time.Second), "NONE epoch 2 []")
 			time.Sleep(10 * time.Second)
-			w.Is(w.Ask(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NONE epoch 2 []")
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NONE epoch 2 []")
 		}
-		w.Is(f.home("upstream", true), "returning, waits for 1 member")
+		w.ExpectEqual(f.requestOwner("upstream", true), "returning, waits for 1 member")
 		last := commit("orders", 9).(*kmsg.OffsetCommitRequest)
 		last.Version, last.MemberID, last.Generation = 9, "m", 2
-		w.Is(w.Ask(last, time.Second), "NONE")
-		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 2), time.Second), "FENCED_MEMBER_EPOCH")
-		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 0), 5*time.Second), "NONE epoch 2 [0 1 2]")
-		w.Is(f.home("upstream", true), "upstream")
-		w.UpstreamHas(9)
+		w.ExpectEqual(w.SubmitAndWait(last, time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 2), time.Second), "FENCED_MEMBER_EPOCH")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), 5*time.Second), "NONE epoch 2 [0 1 2]")
+		w.ExpectEqual(f.requestOwner("upstream", true), "upstream")
+		w.ExpectUpstreamOffset(9)
 	})
 }
 
 // Kafka's own response, GROUP_ID_NOT_FOUND, is fatal to the Java consumer.
 func TestConsumerThatMissesMigrationRejoins(t *testing.T) {
-	withSidecar(t, passing, func(w *sidecar) {
-		w.Upstream.Set(func() {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Upstream.WithLock(func() {
 			w.Upstream.KIP848, w.Upstream.OtherType.Type = true, mirror.ClassicGroup
 		})
-		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("away", 7), time.Second), "UNKNOWN_MEMBER_ID")
-		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("new", 0), time.Second), "GROUP_ID_NOT_FOUND")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("away", 7), time.Second), "UNKNOWN_MEMBER_ID")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("new", 0), time.Second), "GROUP_ID_NOT_FOUND")
 	})
 }
 
@@ -428,20 +428,20 @@ func TestKIP848GroupIsNotMigratedToUpstreamWithoutSupport(t *testing.T) {
 	for _, replies := range []func(kmsg.Request) (int16, bool){nil, func(kmsg.Request) (int16, bool) { return kerr.UnsupportedVersion.Code, true }} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			f := &fleet{sidecar: w, kind: consumerKinds[0]}
-			w.Upstream.Set(func() { w.Upstream.DescribeError = replies })
+			w.Upstream.WithLock(func() { w.Upstream.DescribeError = replies })
 			c := f.start("a", false)
 			f.expectProgress()
 			for _, dryRun := range []bool{true, false} {
-				if said := f.home("upstream", dryRun); !strings.HasPrefix(said, "INVALID_REQUEST") || !strings.Contains(said, "set group.protocol=classic") {
+				if said := f.requestOwner("upstream", dryRun); !strings.HasPrefix(said, "INVALID_REQUEST") || !strings.Contains(said, "set group.protocol=classic") {
 					t.Errorf("it says %q", said)
 				}
 			}
-			w.Is(f.home("here", true), "here")
+			w.ExpectEqual(f.requestOwner("here", true), "here")
 			f.expectProgress()
 			c.stop()
 			f.migrate("upstream")
-			w.UpstreamHas(f.done[0])
-			w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "UNSUPPORTED_VERSION")
+			w.ExpectUpstreamOffset(f.acknowledged[0])
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "UNSUPPORTED_VERSION")
 		})
 	}
 }
@@ -461,19 +461,19 @@ func TestKIP848GroupIsReported(t *testing.T) {
 				}
 			}
 		}
-		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
-		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
 		explained("Stable", "The group is healthy")
 		time.Sleep(time.Second)
-		w.Is(w.Ask(coordinatortest.ConsumerHeartbeat("b", 0), time.Second), "NONE epoch 3 []")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("b", 0), time.Second), "NONE epoch 3 []")
 		explained("Reconciling", "because test at 127.0.0.1 joined. It is waiting for test at 127.0.0.1 to send a heartbeat", "will learn of the rebalance from its next heartbeat", "for other members to revoke orders 2")
-		w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE epoch 2 [0 1]")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE epoch 2 [0 1]")
 		time.Sleep(11 * time.Second)
-		w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE epoch 2 [0 1]")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NONE epoch 2 [0 1]")
 		explained("Reconciling", "to revoke partitions", "was asked 11 seconds ago to revoke orders 2", "polls too rarely and is delaying the rebalance")
-		w.Is(w.Ask(coordinatortest.ShortHeartbeat("a", -1), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("a", -1), time.Second), "NONE")
 		explained("Assigning", "It is waiting for")
-		w.Is(w.Ask(coordinatortest.ShortHeartbeat("b", 3), time.Second), "NONE epoch 4 [0 1 2]")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("b", 3), time.Second), "NONE epoch 4 [0 1 2]")
 		explained("Stable", "is assigned orders 0-2")
 	})
 }

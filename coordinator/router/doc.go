@@ -14,7 +14,7 @@
 //
 // The room lies between the loop and the mirror. The loop offers each request ([Router.Diverts], [Router.Imports]), and says that an
 // activation began, which records were replicated, and that it ended. The router knows the loop by the interface [Loop], and lets
-// requests wait in its lines (coordinator/queue).
+// requests wait in its queue.Sessions.
 //
 // A Router belongs to the loop's goroutine and never blocks it. Each question to the upstream has a goroutine, which ends with the
 // answer or the activation.

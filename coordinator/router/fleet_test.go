@@ -22,63 +22,63 @@ const fleetPartitions = 3 // of orders
 // fleet is a group of consumers, some of them behind the sidecar. It records partition owners and processed records.
 type fleet struct {
 	*sidecar
-	kind clientKind
-	mu   sync.Mutex
-	next [fleetPartitions]int64 // the first record that nobody has processed
-	from [fleetPartitions]string
-	done [fleetPartitions]int64 // the newest acknowledged commits
-	all  []*fleetMember
+	kind         clientKind
+	mu           sync.Mutex
+	nextRecord   [fleetPartitions]int64 // the first unprocessed record
+	owners       [fleetPartitions]string
+	acknowledged [fleetPartitions]int64 // the newest acknowledged commits
+	members      []*fleetMember
 
-	// loses reports whether a KIP-848 heartbeat response is lost on its way to the member. It is guarded by mu.
-	loses func() bool
+	// dropsResponse reports whether a KIP-848 heartbeat response is lost on its way to the member. It is guarded by mu.
+	dropsResponse func() bool
 
-	exactly   bool // each commits in transactions, with what it writes,
-	anonymous bool // and does not say as which member
-	fickle    bool // every third is aborted by its application
-	out       [fleetPartitions]map[int64]int
-	aborted   int
+	transactional    bool // members commit offsets in the same transaction as their output
+	omitsMemberID    bool // transactional commits carry no member id
+	abortsEveryThird bool // the application aborts every third transaction
+	produced         [fleetPartitions]map[int64]int
+	aborted          int
 }
 
 // clientKind is how a client library behaves in a rebalance.
 type clientKind struct {
-	name        string
-	cooperative bool
-	static      bool // its members have instance ids
-	clings      bool // it keeps its partitions when a JoinGroup is answered UNKNOWN_MEMBER_ID
-	terse       bool // like librdkafka, it sends no full heartbeat after a timeout or COORDINATOR_LOAD_IN_PROGRESS
-	consumers   int  // every so many members one has the consumer protocol; 0: none
+	name               string
+	cooperative        bool
+	static             bool // its members have instance ids
+	keepsPartitions    bool // it keeps its partitions when a JoinGroup is answered UNKNOWN_MEMBER_ID
+	omitsFullHeartbeat bool // like librdkafka, it sends no full heartbeat after a timeout or COORDINATOR_LOAD_IN_PROGRESS
+	kip848Every        int  // every n-th member uses the consumer protocol; 0 for none
 }
 
-var classicKinds = []clientKind{{name: "eager"}, {name: "static", static: true}, {name: "cooperative as Java", cooperative: true}, {name: "cooperative as franz-go", cooperative: true, clings: true}}
+var classicKinds = []clientKind{{name: "eager"}, {name: "static", static: true}, {name: "cooperative as Java", cooperative: true}, {name: "cooperative as franz-go", cooperative: true, keepsPartitions: true}}
 
 // fleetMember is one consumer of a fleet.
 type fleetMember struct {
 	*fleet
-	name       string
-	direct     bool
-	consumer   bool // it has the consumer protocol
-	session    *coordinatortest.Session
-	member     string
-	generation int32
-	owned      map[int32]int64 // positions
-	since      map[int32]int64 // where its transaction has begun
-	producer   int64
-	epoch      int16
-	tries      int // transactions
-	quit       chan struct{}
-	ended      chan struct{}
-	cut        chan struct{} // holds something while it is cut off
+	name         string
+	direct       bool
+	kip848       bool // it uses the consumer protocol
+	session      *coordinatortest.Session
+	memberID     string
+	generation   int32
+	owned        map[int32]int64 // positions
+	txnStart     map[int32]int64 // positions at the start of its transaction
+	producer     int64
+	epoch        int16
+	transactions int // started so far
+	quit         chan struct{}
+	stopped      chan struct{}
+	disconnected chan struct{} // full while the member is disconnected
 }
 
 func (f *fleet) start(name string, direct bool) *fleetMember {
 	f.LastSession++
-	c := &fleetMember{fleet: f, name: name, direct: direct, session: f.Session(f.LastSession), owned: map[int32]int64{}, quit: make(chan struct{}), cut: make(chan struct{}, 1), ended: make(chan struct{})}
+	c := &fleetMember{fleet: f, name: name, direct: direct, session: f.Session(f.LastSession), owned: map[int32]int64{}, quit: make(chan struct{}), disconnected: make(chan struct{}, 1), stopped: make(chan struct{})}
 	c.session.Client.ID = name
-	c.consumer = f.kind.consumers > 0 && len(f.all)%f.kind.consumers == 0
-	f.all = append(f.all, c)
-	if f.exactly {
-		c.producer, c.since = int64(len(f.all)), map[int32]int64{}
-		f.Upstream.Set(func() { c.epoch = f.Upstream.Txns.Begin(c.producer) })
+	c.kip848 = f.kind.kip848Every > 0 && len(f.members)%f.kind.kip848Every == 0
+	f.members = append(f.members, c)
+	if f.transactional {
+		c.producer, c.txnStart = int64(len(f.members)), map[int32]int64{}
+		f.Upstream.WithLock(func() { c.epoch = f.Upstream.Txns.Begin(c.producer) })
 	}
 	go c.run()
 	return c
@@ -86,7 +86,7 @@ func (f *fleet) start(name string, direct bool) *fleetMember {
 
 func (c *fleetMember) stop() {
 	close(c.quit)
-	<-c.ended
+	<-c.stopped
 }
 
 func (c *fleetMember) quitting() bool {
@@ -98,11 +98,11 @@ func (c *fleetMember) quitting() bool {
 	}
 }
 
-// ask sends a request. Like the proxy, it resubmits a request that fails with ErrInactive.
-func (c *fleetMember) ask(req kmsg.Request) kmsg.Response {
-	if c.cut != nil {
-		c.cut <- struct{}{}
-		<-c.cut
+// send sends a request. Like the proxy, it resubmits a request that fails with ErrInactive.
+func (c *fleetMember) send(req kmsg.Request) kmsg.Response {
+	if c.disconnected != nil {
+		c.disconnected <- struct{}{}
+		<-c.disconnected
 	}
 	if c.direct {
 		response, err := c.Upstream.Relay(c.T.Context(), c.name, "g", req, time.Time{})
@@ -126,8 +126,8 @@ func (c *fleetMember) ask(req kmsg.Request) kmsg.Response {
 }
 
 func (c *fleetMember) run() {
-	defer close(c.ended)
-	if c.consumer {
+	defer close(c.stopped)
+	if c.kip848 {
 		c.runConsumer()
 		return
 	}
@@ -139,9 +139,9 @@ func (c *fleetMember) run() {
 	c.commit()
 	c.release(nil)
 	leave := kmsg.NewPtrLeaveGroupRequest()
-	leave.Version, leave.Group, leave.MemberID = 3, "g", c.member
-	leave.Members = []kmsg.LeaveGroupRequestMember{{MemberID: c.member, InstanceID: c.instance()}}
-	c.ask(leave)
+	leave.Version, leave.Group, leave.MemberID = 3, "g", c.memberID
+	leave.Members = []kmsg.LeaveGroupRequestMember{{MemberID: c.memberID, InstanceID: c.instance()}}
+	c.send(leave)
 }
 
 func (c *fleetMember) instance() *string {
@@ -154,28 +154,28 @@ func (c *fleetMember) instance() *string {
 // join goes through a JoinGroup and a SyncGroup.
 func (c *fleetMember) join() (assigned []int32, ok bool) {
 	join := kmsg.NewPtrJoinGroupRequest()
-	join.Version, join.Group, join.ProtocolType, join.MemberID = 5, "g", "consumer", c.member
+	join.Version, join.Group, join.ProtocolType, join.MemberID = 5, "g", "consumer", c.memberID
 	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis, join.InstanceID = 10000, 20000, c.instance()
 	subscription := kmsg.NewConsumerMemberMetadata()
 	subscription.Version, subscription.Topics, subscription.Generation = 2, []string{"orders"}, c.generation
 	if len(c.owned) > 0 {
-		subscription.OwnedPartitions = []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: "orders", Partitions: c.owns()}}
+		subscription.OwnedPartitions = []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: "orders", Partitions: c.ownedPartitions()}}
 	}
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: c.kind.name, Metadata: subscription.AppendTo(nil)}}
-	joined := c.ask(join).(*kmsg.JoinGroupResponse)
+	joined := c.send(join).(*kmsg.JoinGroupResponse)
 	if joined.ErrorCode != 0 {
-		c.refused(joined.ErrorCode, joined.MemberID, c.kind.clings)
+		c.handleError(joined.ErrorCode, joined.MemberID, c.kind.keepsPartitions)
 		return nil, false
 	}
-	c.member, c.generation = joined.MemberID, joined.Generation
+	c.memberID, c.generation = joined.MemberID, joined.Generation
 	sync := kmsg.NewPtrSyncGroupRequest()
-	sync.Version, sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = 3, "g", c.member, c.generation, c.instance()
-	if joined.LeaderID == c.member {
-		sync.GroupAssignment = c.kind.distribute(joined.Members)
+	sync.Version, sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = 3, "g", c.memberID, c.generation, c.instance()
+	if joined.LeaderID == c.memberID {
+		sync.GroupAssignment = c.kind.computeAssignment(joined.Members)
 	}
-	synced := c.ask(sync).(*kmsg.SyncGroupResponse)
+	synced := c.send(sync).(*kmsg.SyncGroupResponse)
 	if synced.ErrorCode != 0 {
-		c.refused(synced.ErrorCode, "", false)
+		c.handleError(synced.ErrorCode, "", false)
 		return nil, false
 	}
 	assignment := kmsg.ConsumerMemberAssignment{}
@@ -188,43 +188,43 @@ func (c *fleetMember) join() (assigned []int32, ok bool) {
 	return assigned, true
 }
 
-// refused handles an error response.
-func (c *fleetMember) refused(code int16, member string, clings bool) {
+// handleError handles an error response.
+func (c *fleetMember) handleError(code int16, member string, keepsPartitions bool) {
 	switch code {
 	case kerr.MemberIDRequired.Code:
-		c.member = member
+		c.memberID = member
 	case kerr.RebalanceInProgress.Code:
 	case kerr.UnknownMemberID.Code, kerr.IllegalGeneration.Code:
-		if c.member = ""; !clings || c.exactly { // a transactional client begins anew whenever it was out
+		if c.memberID = ""; !keepsPartitions || c.transactional { // a fenced transactional client always starts over
 			c.release(nil)
 		}
 	case kerr.CoordinatorNotAvailable.Code, kerr.NotCoordinator.Code:
 		time.Sleep(100 * time.Millisecond)
 	default:
-		c.T.Errorf("%s is told %s, which ends a consumer", c.name, errorName(code))
+		c.T.Errorf("%s got the fatal error %s", c.name, errorName(code))
 		time.Sleep(time.Second)
 	}
 }
 
 // assign applies an assignment, and reports whether the member must rejoin because it revoked partitions.
-func (c *fleetMember) assign(assigned []int32) (again bool) {
+func (c *fleetMember) assign(assigned []int32) (rejoin bool) {
 	for p := range c.owned {
-		again = again || !slices.Contains(assigned, p)
+		rejoin = rejoin || !slices.Contains(assigned, p)
 	}
-	if again {
+	if rejoin {
 		c.commit()
 		c.release(assigned)
 	}
 	for _, p := range assigned {
 		if _, has := c.owned[p]; !has {
-			c.owned[p] = c.committed(p)
-			if c.exactly {
-				c.since[p] = c.owned[p]
+			c.owned[p] = c.fetchCommitted(p)
+			if c.transactional {
+				c.txnStart[p] = c.owned[p]
 			}
-			c.take(p)
+			c.acquire(p)
 		}
 	}
-	return again
+	return rejoin
 }
 
 func (c *fleetMember) consume() {
@@ -232,8 +232,8 @@ func (c *fleetMember) consume() {
 		time.Sleep(time.Second)
 		c.process()
 		beat := kmsg.NewPtrHeartbeatRequest()
-		beat.Version, beat.Group, beat.MemberID, beat.Generation, beat.InstanceID = 3, "g", c.member, c.generation, c.instance()
-		code := c.ask(beat).(*kmsg.HeartbeatResponse).ErrorCode
+		beat.Version, beat.Group, beat.MemberID, beat.Generation, beat.InstanceID = 3, "g", c.memberID, c.generation, c.instance()
+		code := c.send(beat).(*kmsg.HeartbeatResponse).ErrorCode
 		if code == 0 || code == kerr.CoordinatorNotAvailable.Code {
 			if time.Now().Second()%3 == 0 {
 				c.commit()
@@ -245,12 +245,12 @@ func (c *fleetMember) consume() {
 				c.release(nil)
 			}
 		}
-		c.refused(code, "", false)
+		c.handleError(code, "", false)
 		return
 	}
 }
 
-func (c *fleetMember) owns() (all []int32) {
+func (c *fleetMember) ownedPartitions() (all []int32) {
 	for p := range c.owned {
 		all = append(all, p)
 	}
@@ -262,13 +262,13 @@ func (c *fleetMember) commit() {
 	if len(c.owned) == 0 {
 		return
 	}
-	if c.exactly {
+	if c.transactional {
 		c.transact()
 		return
 	}
 	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Version, req.Group, req.MemberID, req.Generation, req.InstanceID = 8, "g", c.member, c.generation, c.instance()
-	if c.consumer {
+	req.Version, req.Group, req.MemberID, req.Generation, req.InstanceID = 8, "g", c.memberID, c.generation, c.instance()
+	if c.kip848 {
 		req.Version = 9
 	}
 	topic := kmsg.OffsetCommitRequestTopic{Topic: "orders"}
@@ -276,23 +276,23 @@ func (c *fleetMember) commit() {
 		topic.Partitions = append(topic.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: at, LeaderEpoch: -1})
 	}
 	req.Topics = append(req.Topics, topic)
-	response := c.ask(req).(*kmsg.OffsetCommitResponse) // a refused one is made up for by processing again
+	response := c.send(req).(*kmsg.OffsetCommitResponse) // after a rejection, the records are processed again
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range response.Topics[0].Partitions {
 		if p.ErrorCode == 0 {
-			c.done[p.Partition] = max(c.done[p.Partition], c.owned[p.Partition])
+			c.acknowledged[p.Partition] = max(c.acknowledged[p.Partition], c.owned[p.Partition])
 		}
 	}
 }
 
-// committed returns the offset to start from, retrying on errors.
-func (c *fleetMember) committed(p int32) int64 {
+// fetchCommitted returns the offset to start from, retrying on errors.
+func (c *fleetMember) fetchCommitted(p int32) int64 {
 	for {
 		req := kmsg.NewPtrOffsetFetchRequest()
 		req.Version, req.Group, req.Topics = 7, "g", []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{p}}}
-		req.RequireStable = c.exactly
-		resp := c.ask(req).(*kmsg.OffsetFetchResponse)
+		req.RequireStable = c.transactional
+		resp := c.send(req).(*kmsg.OffsetFetchResponse)
 		if resp.ErrorCode == 0 && resp.Topics[0].Partitions[0].ErrorCode == 0 {
 			return max(0, resp.Topics[0].Partitions[0].Offset)
 		}
@@ -300,31 +300,31 @@ func (c *fleetMember) committed(p int32) int64 {
 	}
 }
 
-func (c *fleetMember) take(p int32) {
+func (c *fleetMember) acquire(p int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if other := c.from[p]; other != "" && !c.exactly { // then only committed offsets count
+	if other := c.owners[p]; other != "" && !c.transactional { // then only committed offsets count
 		c.T.Errorf("%v: partition %d belongs to %s and to %s", time.Now().Format(time.TimeOnly), p, other, c.name)
 	}
-	c.from[p] = c.name
-	if at := c.owned[p]; at > c.next[p] {
-		c.T.Errorf("partition %d: %s begins at %d, and %d has not been processed", p, c.name, at, c.next[p])
+	c.owners[p] = c.name
+	if at := c.owned[p]; at > c.nextRecord[p] {
+		c.T.Errorf("partition %d: %s starts at %d, and %d has not been processed", p, c.name, at, c.nextRecord[p])
 	}
-	if at := c.owned[p]; at < c.done[p] && !c.exactly { // it may no longer be a member, and ask like a member that is
-		c.T.Errorf("partition %d: %s begins at %d, and the commit of %d was acknowledged", p, c.name, at, c.done[p])
+	if at := c.owned[p]; at < c.acknowledged[p] && !c.transactional { // a transactional client may have been fenced
+		c.T.Errorf("partition %d: %s starts at %d, and the commit of %d was acknowledged", p, c.name, at, c.acknowledged[p])
 	}
 }
 
-// release revokes all partitions except those in but.
-func (c *fleetMember) release(but []int32) {
+// release revokes all partitions except those in keep.
+func (c *fleetMember) release(keep []int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for p := range c.owned {
-		if !slices.Contains(but, p) {
+		if !slices.Contains(keep, p) {
 			delete(c.owned, p)
-			delete(c.since, p)
-			if c.from[p] == c.name {
-				c.from[p] = ""
+			delete(c.txnStart, p)
+			if c.owners[p] == c.name {
+				c.owners[p] = ""
 			}
 		}
 	}
@@ -335,13 +335,13 @@ func (c *fleetMember) process() {
 	defer c.mu.Unlock()
 	for p, at := range c.owned {
 		c.owned[p] = at + 1
-		c.next[p] = max(c.next[p], at+1)
+		c.nextRecord[p] = max(c.nextRecord[p], at+1)
 	}
 }
 
-// distribute gives each member its share. In a cooperative group nobody gets a partition that another still owns. If two claim a
+// computeAssignment gives each member its share. In a cooperative group nobody gets a partition that another still owns. If two claim a
 // partition, the newer generation wins (KAFKA-12984).
-func (k clientKind) distribute(members []kmsg.JoinGroupResponseMember) (all []kmsg.SyncGroupRequestGroupAssignment) {
+func (k clientKind) computeAssignment(members []kmsg.JoinGroupResponseMember) (all []kmsg.SyncGroupRequestGroupAssignment) {
 	slices.SortFunc(members, func(a, b kmsg.JoinGroupResponseMember) int { return strings.Compare(a.MemberID, b.MemberID) })
 	owner, limit := map[int32]int{}, (fleetPartitions+len(members)-1)/len(members)
 	shares, newest := make([][]int32, len(members)), map[int32]int32{}
@@ -385,41 +385,41 @@ func (f *fleet) expectProgress() {
 	progress := func() (next [fleetPartitions]int64, owners string) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		return f.next, strings.Join(f.from[:], ",")
+		return f.nextRecord, strings.Join(f.owners[:], ",")
 	}
 	before, _ := progress()
 	time.Sleep(20 * time.Second)
 	after, owners := progress()
 	for p := range after {
 		if after[p] <= before[p] {
-			f.T.Errorf("partition %d is not read any more, after %d; the owners are %s", p, after[p], owners)
+			f.T.Errorf("partition %d is stuck at offset %d; the owners are %s", p, after[p], owners)
 		}
 	}
 }
 
-// home requests a migration, or with validate only returns the current owner.
-func (f *fleet) home(to string, validate bool) string {
+// requestOwner requests a migration, or with validate only returns the current owner.
+func (f *fleet) requestOwner(to string, validate bool) string {
 	f.LastSession++
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.ValidateOnly = validate
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: 32, ResourceName: "g", Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: router.HomeConfig, Value: &to}}}}
-	asker := &fleetMember{fleet: f, session: f.Session(f.LastSession)}
-	r := asker.ask(req).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
+	admin := &fleetMember{fleet: f, session: f.Session(f.LastSession)}
+	r := admin.send(req).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
 	return strings.TrimSpace(fmt.Sprint(strings.TrimPrefix(errorName(r.ErrorCode), "NONE"), " ", *r.ErrorMessage))
 }
 
 // migrate starts a migration and waits for it to finish.
 func (f *fleet) migrate(to string) {
 	f.T.Helper()
-	f.home(to, false)
+	f.requestOwner(to, false)
 	f.awaitOwner(to, time.Minute)
 }
 
 func (f *fleet) awaitOwner(to string, within time.Duration) {
 	f.T.Helper()
-	for end := time.Now().Add(within); f.home(to, true) != to; time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(within); f.requestOwner(to, true) != to; time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(end) {
-			f.T.Fatalf("the group has not arrived: %s", f.home(to, true))
+			f.T.Fatalf("the migration has not finished: %s", f.requestOwner(to, true))
 		}
 	}
 }
@@ -433,9 +433,9 @@ func withFleetOf(t *testing.T, kinds []clientKind, modes mirror.Modes, test func
 		t.Run(k.name, func(t *testing.T) {
 			withSidecar(t, modes, func(w *sidecar) {
 				f := &fleet{sidecar: w, kind: k}
-				w.Upstream.Set(func() { w.Upstream.KIP848 = k.consumers > 0 })
+				w.Upstream.WithLock(func() { w.Upstream.KIP848 = k.kip848Every > 0 })
 				test(f)
-				for _, c := range f.all {
+				for _, c := range f.members {
 					if !c.quitting() {
 						c.stop()
 					}
@@ -445,11 +445,11 @@ func withFleetOf(t *testing.T, kinds []clientKind, modes mirror.Modes, test func
 	}
 }
 
-var passing = mirror.Modes{Other: mirror.Passthrough}
+var passthrough = mirror.Modes{Other: mirror.Passthrough}
 
 // Consumers switch to the sidecars one by one. Then the group is repeatedly adopted and handed over.
 func TestFleetMigratesToSidecars(t *testing.T) {
-	withFleet(t, passing, func(f *fleet) {
+	withFleet(t, passthrough, func(f *fleet) {
 		old := []*fleetMember{f.start("a", true), f.start("b", true), f.start("c", true)}
 		f.expectProgress()
 		for i, c := range old {
@@ -460,9 +460,9 @@ func TestFleetMigratesToSidecars(t *testing.T) {
 		for range 2 {
 			f.migrate("here")
 			f.expectProgress()
-			f.Is(f.Upstream.Members(t), "offset-sidecar.shop")
+			f.ExpectEqual(f.Upstream.Members(t), "offset-sidecar.shop")
 			f.mu.Lock()
-			committed := f.done[0]
+			committed := f.acknowledged[0]
 			f.mu.Unlock()
 			time.Sleep(10 * time.Second)
 			if at := f.Upstream.Offset(t); at < committed {

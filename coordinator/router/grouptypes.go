@@ -95,7 +95,7 @@ func usesAsClassic(req kmsg.Request) bool {
 func (rt *Router) askKind(r *queue.Request, behind []*queue.Request, id string) {
 	var who mirror.Occupants
 	var err error
-	rt.lines.RunAsync(r, behind, func(ctx context.Context) {
+	rt.sessions.RunAsync(r, behind, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, rt.timeout)
 		defer cancel()
 		who, err = mirror.OccupantsOf(ctx, rt.upstream, id, "")

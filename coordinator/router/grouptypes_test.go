@@ -17,16 +17,16 @@ import (
 func TestShareGroupIsOwnedByUpstream(t *testing.T) {
 	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.ImportOffsets, mirror.Off, mirror.Passthrough} {
 		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
-			w.Is(w.Ask(coordinatortest.ShareHeartbeat(), time.Second), "NONE")
-			w.Is(w.Ask(joinOrders(), time.Second), "INCONSISTENT_GROUP_PROTOCOL generation -1")
-			w.Is(w.Ask(coordinatortest.StreamsHeartbeat(), time.Second), "GROUP_ID_NOT_FOUND")
-			w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-			w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
-			w.Is(w.Ask(joinOrders(), time.Second), "INCONSISTENT_GROUP_PROTOCOL generation -1")
-			w.Is(w.Ask(coordinatortest.DeleteGroup(), time.Second), "NONE")
-			w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
-			w.Is(w.Ask(fetch(), time.Second), "7")
-			w.Is(w.Ask(coordinatortest.ShareHeartbeat(), time.Second), "GROUP_ID_NOT_FOUND") // it is a consumer group's now
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShareHeartbeat(), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "INCONSISTENT_GROUP_PROTOCOL generation -1")
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), time.Second), "GROUP_ID_NOT_FOUND")
+			w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+			w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
+			w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "INCONSISTENT_GROUP_PROTOCOL generation -1")
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.DeleteGroup(), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShareHeartbeat(), time.Second), "GROUP_ID_NOT_FOUND") // the id now belongs to a consumer group
 		})
 	}
 }
@@ -35,16 +35,16 @@ func TestShareGroupIsOwnedByUpstream(t *testing.T) {
 func TestIDOfDeletedShareGroup(t *testing.T) {
 	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.Off} {
 		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
-			w.Is(w.Ask(coordinatortest.ShareHeartbeat(), time.Second), "NONE")
-			w.Upstream.Set(func() { w.Upstream.OtherType = mirror.Occupants{} })
-			w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
-			w.Is(w.Ask(fetch(), time.Second), "7")
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShareHeartbeat(), time.Second), "NONE")
+			w.Upstream.WithLock(func() { w.Upstream.OtherType = mirror.Occupants{} })
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
 			if w.replayLog(func(s *group.State) {
 				if s.Moved() {
-					t.Error("the group is at home at the upstream")
+					t.Error("the group is owned by the upstream cluster")
 				}
 			}); mode == mirror.Off {
-				w.UpstreamHas(-1)
+				w.ExpectUpstreamOffset(-1)
 			}
 		})
 	}
@@ -56,42 +56,42 @@ func TestStreamsApplicationChangesProtocol(t *testing.T) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
 		c := f.start("a", false)
 		time.Sleep(10 * time.Second)
-		w.Is(w.Ask(coordinatortest.StreamsHeartbeat(), time.Second), "GROUP_ID_NOT_FOUND")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), time.Second), "GROUP_ID_NOT_FOUND")
 		c.stop()
-		w.Is(w.Ask(commit("orders", 70), time.Second), "NONE")
-		w.Is(w.Ask(coordinatortest.StreamsHeartbeat(), 5*time.Second), "NONE")
-		w.Is(w.Ask(fetch(), time.Second), "70")
-		w.UpstreamHas(70)
-		w.Is(w.Ask(coordinatortest.DeleteGroup(), time.Second), "NONE")
-		w.Upstream.Set(func() {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 70), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 5*time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "70")
+		w.ExpectUpstreamOffset(70)
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.DeleteGroup(), time.Second), "NONE")
+		w.Upstream.WithLock(func() {
 			w.Upstream.OtherType = mirror.Occupants{}
 			w.Upstream.State = group.NewState(group.DefaultConfig())
 			w.Upstream.State.Activate(time.Now(), 1)
 		})
-		w.Is(w.Ask(joinOrders(), time.Second), "NONE generation 1") // another group of that name
-		w.Is(w.Ask(fetch(), time.Second), "-1")
+		w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1") // another group of that name
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 	})
 	withSidecar(t, mirror.Modes{Other: mirror.Off}, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 70), time.Second), "NONE")
-		w.Is(w.Ask(coordinatortest.StreamsHeartbeat(), 5*time.Second), "GROUP_ID_NOT_FOUND")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 70), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 5*time.Second), "GROUP_ID_NOT_FOUND")
 	})
 }
 
 func TestRequestsForSeveralShareGroups(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(coordinatortest.ShareHeartbeat(), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShareHeartbeat(), time.Second), "NONE")
 		asker := &fleetMember{fleet: &fleet{sidecar: w}, session: w.Session(200)}
 		req := kmsg.NewPtrShareGroupDescribeRequest()
 		req.Version, req.GroupIDs = 1, []string{"g", "h", "g"}
 		var got []string
-		for _, g := range asker.ask(req).(*kmsg.ShareGroupDescribeResponse).Groups {
+		for _, g := range asker.send(req).(*kmsg.ShareGroupDescribeResponse).Groups {
 			got = append(got, g.GroupID+" "+errorName(g.ErrorCode))
 		}
 		if want := []string{"g NONE", "h GROUP_ID_NOT_FOUND"}; !slices.Equal(got, want) {
 			t.Errorf("it says %q, not %q", got, want)
 		}
 		req.GroupIDs = nil
-		if n := len(asker.ask(req).(*kmsg.ShareGroupDescribeResponse).Groups); n != 0 {
+		if n := len(asker.send(req).(*kmsg.ShareGroupDescribeResponse).Groups); n != 0 {
 			t.Errorf("%d groups of none", n)
 		}
 	})
@@ -100,12 +100,12 @@ func TestRequestsForSeveralShareGroups(t *testing.T) {
 // The member may be restarted in a loop.
 func TestRefusedMemberIsLoggedOnce(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 		for range 10 {
-			w.Is(w.Ask(coordinatortest.ShareHeartbeat(), time.Second), "GROUP_ID_NOT_FOUND")
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShareHeartbeat(), time.Second), "GROUP_ID_NOT_FOUND")
 		}
-		if said := w.Logged.String(); strings.Count(said, "client request refused") != 1 {
-			t.Errorf("the log says:\n%s", said)
+		if logged := w.LogOutput.String(); strings.Count(logged, "client request rejected") != 1 {
+			t.Errorf("the log says:\n%s", logged)
 		}
 	})
 }

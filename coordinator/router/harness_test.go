@@ -45,8 +45,8 @@ func (w *sidecar) Term() uint64 { return w.Status().Term }
 func (w *sidecar) replayLog(f func(*group.State)) {
 	synctest.Wait()
 	state := group.NewState(coordinatortest.GroupConfig())
-	w.Log.Mu.Lock()
-	defer w.Log.Mu.Unlock()
+	w.Log.Mutex.Lock()
+	defer w.Log.Mutex.Unlock()
 	for _, r := range w.Log.History {
 		state.Apply(group.Record(r))
 	}

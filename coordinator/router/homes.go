@@ -49,7 +49,7 @@ func (rt *Router) alterHomes(r *queue.Request, behind []*queue.Request) {
 func (rt *Router) afterSign(r *queue.Request, behind []*queue.Request, id string, goOn func(requests []*queue.Request, silent error)) {
 	var silent error
 	consumers := rt.state().HasConsumerProtocol(id)
-	rt.lines.RunAsync(r, behind, func(ctx context.Context) { silent = rt.awaitSign(ctx, id, consumers) }, func(requests []*queue.Request) { goOn(requests, silent) })
+	rt.sessions.RunAsync(r, behind, func(ctx context.Context) { silent = rt.awaitSign(ctx, id, consumers) }, func(requests []*queue.Request) { goOn(requests, silent) })
 }
 
 // awaitSign gives an error if the upstream does not answer, or lacks the consumer protocol where that is needed.

@@ -63,7 +63,7 @@ func (rt *Router) Imports(r *queue.Request, behind []*queue.Request) bool {
 		return true
 	}
 	rt.importing++
-	goOn, id := rt.lines.Await(r, behind), ids[0]
+	goOn, id := rt.sessions.Await(r, behind), ids[0]
 	patience := rt.timeout
 	if rt.state().IsAuthoritative(id) && !r.Internal {
 		patience = min(patience, knownWithin)

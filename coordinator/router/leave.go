@@ -67,7 +67,7 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 // member's session expires instead.
 func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, removals []group.Removal) {
 	term := rt.loop.Term()
-	ctx, finish := context.WithTimeout(rt.lines.Context(), leaveTimeout)
+	ctx, finish := context.WithTimeout(rt.sessions.Context(), leaveTimeout)
 	rt.leaves.prune()
 	for _, removal := range removals {
 		rt.leaves[removal] = ctx
@@ -113,7 +113,7 @@ func (rt *Router) inheritLeaves() {
 	if len(removals) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(rt.lines.Context(), leaveTimeout)
+	ctx, cancel := context.WithTimeout(rt.sessions.Context(), leaveTimeout)
 	for _, removal := range removals {
 		rt.inheritedLeaves[removal] = ctx
 	}

@@ -19,24 +19,24 @@ import (
 // failover ends the activation, and starts another after the given time.
 func (f *fleet) failover(after time.Duration) {
 	term := f.Status().Term
-	f.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: term})
+	f.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: term})
 	time.Sleep(after)
-	f.Log.Event(replicate.Event{Kind: replicate.Active, Term: term + 1})
+	f.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: term + 1})
 }
 
 // The failover may happen at any step of the migration.
 func TestMigrationResumesAfterFailover(t *testing.T) {
 	for at := time.Duration(0); at < 12*time.Second; at += 700 * time.Millisecond {
-		withFleet(t, passing, func(f *fleet) {
+		withFleet(t, passthrough, func(f *fleet) {
 			f.start("a", false)
 			f.start("b", false)
 			f.expectProgress()
 			for i, to := range []string{"here", "upstream", "here"} {
-				f.home(to, false)
+				f.requestOwner(to, false)
 				time.Sleep(at)
 				f.failover(at / 5)
 				if i == 2 {
-					f.home(to, false) // asked again: nothing new
+					f.requestOwner(to, false) // repeating the request changes nothing
 					time.Sleep(time.Second)
 					f.failover(0)
 				}
@@ -49,18 +49,18 @@ func TestMigrationResumesAfterFailover(t *testing.T) {
 
 // The direct consumers are named, and the adoption can be canceled.
 func TestAdoptionWaitsForDirectConsumers(t *testing.T) {
-	withFleet(t, passing, func(f *fleet) {
+	withFleet(t, passthrough, func(f *fleet) {
 		f.start("a", false)
 		past := f.start("past", true)
 		f.start("b", false)
 		f.expectProgress()
-		f.home("here", false)
+		f.requestOwner("here", false)
 		time.Sleep(time.Minute)
-		f.Is(f.home("here", true), "adopting, waits for past/10.0.0.1")
-		f.expectProgress() // all of it is read by the one
+		f.ExpectEqual(f.requestOwner("here", true), "adopting, waits for past/10.0.0.1")
+		f.expectProgress() // one consumer reads all partitions
 		f.migrate("upstream")
 		f.expectProgress()
-		f.home("here", false)
+		f.requestOwner("here", false)
 		time.Sleep(20 * time.Second)
 		past.stop()
 		f.awaitOwner("here", time.Minute)
@@ -71,25 +71,25 @@ func TestAdoptionWaitsForDirectConsumers(t *testing.T) {
 // The member's session expires at the old owner, and its later commits are rejected.
 func TestCutOffMemberKeepsNoPartitions(t *testing.T) {
 	for _, to := range []string{"here", "upstream"} {
-		withFleet(t, passing, func(f *fleet) {
+		withFleet(t, passthrough, func(f *fleet) {
 			f.start("a", false)
 			lost := f.start("lost", false)
 			if f.expectProgress(); to == "upstream" {
 				f.migrate("here")
 				f.expectProgress()
 			}
-			lost.cut <- struct{}{} // it processes nothing either, so others may get its partitions
+			lost.disconnected <- struct{}{} // it processes nothing either, so others may get its partitions
 			time.Sleep(2 * time.Second)
 			f.mu.Lock()
-			for p, name := range f.from {
+			for p, name := range f.owners {
 				if name == "lost" {
-					f.from[p] = ""
+					f.owners[p] = ""
 				}
 			}
 			f.mu.Unlock()
 			f.migrate(to)
 			f.expectProgress()
-			<-lost.cut
+			<-lost.disconnected
 			f.expectProgress()
 		})
 	}
@@ -98,66 +98,66 @@ func TestCutOffMemberKeepsNoPartitions(t *testing.T) {
 // Only the current owner's offsets count. Those left at a former owner are stale.
 func TestGroupHasOneSetOfOffsets(t *testing.T) {
 	for mode, last := range map[mirror.Mode]int64{mirror.MirrorOffsets: 9, mirror.ImportOffsets: 4} {
-		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) { oneSetOfOffsets(t, w, last) })
+		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) { expectSameOffsets(t, w, last) })
 	}
 }
 
-func oneSetOfOffsets(t *testing.T, w *sidecar, last int64) {
+func expectSameOffsets(t *testing.T, w *sidecar, last int64) {
 	t.Helper()
 	f := &fleet{sidecar: w, kind: classicKinds[0]}
-	w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+	w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 	f.migrate("upstream")
-	w.UpstreamHas(5)
-	w.Is(w.Upstream.Members(t), "")
-	w.Is(w.Ask(fetch(), time.Second), "5")
-	w.Upstream.MustRequest(t, commit("orders", 3)) // past the sidecar
-	w.Is(w.Ask(fetch(), time.Second), "3")
-	w.Is(w.Ask(commit("orders", 4), time.Second), "NONE")
+	w.ExpectUpstreamOffset(5)
+	w.ExpectEqual(w.Upstream.Members(t), "")
+	w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "5")
+	w.Upstream.MustRequest(t, commit("orders", 3)) // bypasses the sidecar
+	w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "3")
+	w.ExpectEqual(w.SubmitAndWait(commit("orders", 4), time.Second), "NONE")
 	time.Sleep(time.Minute)
-	w.UpstreamHas(4)
-	w.Upstream.Set(func() { w.Upstream.Down = true })
-	w.Is(w.Ask(fetch(), time.Minute), "NOT_COORDINATOR") // never the old one
-	w.Upstream.Set(func() { w.Upstream.Down = false })
+	w.ExpectUpstreamOffset(4)
+	w.Upstream.WithLock(func() { w.Upstream.Down = true })
+	w.ExpectEqual(w.SubmitAndWait(fetch(), time.Minute), "NOT_COORDINATOR") // never the old one
+	w.Upstream.WithLock(func() { w.Upstream.Down = false })
 
 	both := fetch().(*kmsg.OffsetFetchRequest)
 	both.Groups = append(both.Groups, both.Groups[0])
 	both.Groups[0].Group = "other"
-	w.Is(w.Ask(both, time.Second), "-1")
+	w.ExpectEqual(w.SubmitAndWait(both, time.Second), "-1")
 	both.Groups[0], both.Groups[1] = both.Groups[1], both.Groups[0]
 	asker := &fleetMember{fleet: f, session: w.Session(200)}
 	var got []string
-	for _, g := range asker.ask(both).(*kmsg.OffsetFetchResponse).Groups {
+	for _, g := range asker.send(both).(*kmsg.OffsetFetchResponse).Groups {
 		got = append(got, fmt.Sprint(g.Group, g.Topics[0].Partitions[0].Offset))
 	}
-	w.Is(strings.Join(got, " "), "other-1 g4")
+	w.ExpectEqual(strings.Join(got, " "), "other-1 g4")
 
 	listed := func() string {
 		var ids []string
-		for _, g := range asker.ask(kmsg.NewPtrListGroupsRequest()).(*kmsg.ListGroupsResponse).Groups {
+		for _, g := range asker.send(kmsg.NewPtrListGroupsRequest()).(*kmsg.ListGroupsResponse).Groups {
 			ids = append(ids, g.Group)
 		}
 		return strings.Join(ids, " ")
 	}
-	w.Is(listed(), "g")
+	w.ExpectEqual(listed(), "g")
 
 	f.migrate("here")
-	w.Is(listed(), "g")
-	w.Is(w.Ask(fetch(), time.Second), "4")
-	w.Is(w.Ask(commit("orders", 9), time.Second), "NONE")
+	w.ExpectEqual(listed(), "g")
+	w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "4")
+	w.ExpectEqual(w.SubmitAndWait(commit("orders", 9), time.Second), "NONE")
 	time.Sleep(10 * time.Second)
-	w.UpstreamHas(last)
+	w.ExpectUpstreamOffset(last)
 }
 
 func TestImpossibleMigrationIsReported(t *testing.T) {
 	withSidecar(t, mirror.Modes{Other: mirror.Off}, func(w *sidecar) {
 		f := &fleet{sidecar: w}
-		w.Is(f.home("upstream", false), "INVALID_REQUEST mirroring is disabled for the group (--upstream-offsets off)")
+		w.ExpectEqual(f.requestOwner("upstream", false), "INVALID_REQUEST mirroring is disabled for the group (--upstream-offsets off)")
 	})
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w}
-		w.Is(f.home("elsewhere", false), "INVALID_REQUEST "+router.HomeConfig+` must be "here" or "upstream"`)
-		w.Is(f.home("upstream", false), "upstream") // it was never here
-		w.Is(f.home("upstream", false), "upstream")
+		w.ExpectEqual(f.requestOwner("elsewhere", false), "INVALID_REQUEST "+router.HomeConfig+` must be "here" or "upstream"`)
+		w.ExpectEqual(f.requestOwner("upstream", false), "upstream") // it was never local
+		w.ExpectEqual(f.requestOwner("upstream", false), "upstream")
 	})
 }
 
@@ -170,9 +170,9 @@ func TestHandOverCanBeCanceled(t *testing.T) {
 			f.expectProgress()
 			f.start("c", false)
 			time.Sleep(at)
-			f.home("upstream", false)
+			f.requestOwner("upstream", false)
 			time.Sleep(at / 2)
-			f.home("here", false)
+			f.requestOwner("here", false)
 			time.Sleep(5 * time.Second)
 			f.migrate("here")
 			f.expectProgress()
@@ -189,21 +189,21 @@ func TestMemberWithoutAssignmentRejoinsAfterCanceledMigration(t *testing.T) {
 		for ; !ok; assigned, ok = c.join() {
 		}
 		beat, sync := kmsg.NewPtrHeartbeatRequest(), kmsg.NewPtrSyncGroupRequest()
-		beat.Version, beat.Group, beat.MemberID, beat.Generation = 3, "g", c.member, c.generation
-		sync.Version, sync.Group, sync.MemberID, sync.Generation = 3, "g", c.member, c.generation
-		f.home("upstream", false)
-		if late := c.ask(sync).(*kmsg.SyncGroupResponse); len(assigned) == 0 || late.ErrorCode != kerr.RebalanceInProgress.Code {
+		beat.Version, beat.Group, beat.MemberID, beat.Generation = 3, "g", c.memberID, c.generation
+		sync.Version, sync.Group, sync.MemberID, sync.Generation = 3, "g", c.memberID, c.generation
+		f.requestOwner("upstream", false)
+		if late := c.send(sync).(*kmsg.SyncGroupResponse); len(assigned) == 0 || late.ErrorCode != kerr.RebalanceInProgress.Code {
 			t.Errorf("%v was assigned, then %x with %s", assigned, late.MemberAssignment, errorName(late.ErrorCode))
 		}
-		f.home("here", false)
+		f.requestOwner("here", false)
 		for range 2 { // the first response may be lost
-			w.Is(errorName(c.ask(beat).(*kmsg.HeartbeatResponse).ErrorCode), "REBALANCE_IN_PROGRESS")
+			w.ExpectEqual(errorName(c.send(beat).(*kmsg.HeartbeatResponse).ErrorCode), "REBALANCE_IN_PROGRESS")
 		}
 		if again, ok := c.join(); !ok || len(again) != len(assigned) {
 			t.Errorf("it had %v, and gets %v", assigned, again)
 		}
 		beat.Generation = c.generation
-		w.Is(errorName(c.ask(beat).(*kmsg.HeartbeatResponse).ErrorCode), "NONE")
+		w.ExpectEqual(errorName(c.send(beat).(*kmsg.HeartbeatResponse).ErrorCode), "NONE")
 	})
 }
 
@@ -211,36 +211,36 @@ func TestMemberWithoutAssignmentRejoinsAfterCanceledMigration(t *testing.T) {
 func TestHandOverInterruptedByRestart(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
 		c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
 		for _, ok := c.join(); !ok; _, ok = c.join() {
 		}
-		f.home("upstream", false)
-		w.Is(f.home("upstream", true), "returning")
+		f.requestOwner("upstream", false)
+		w.ExpectEqual(f.requestOwner("upstream", true), "returning")
 		w.Restart(func() { w.Upstream.MustRequest(t, commit("orders", 7)) })
 		f.awaitOwner("upstream", time.Minute)
-		w.UpstreamHas(7)
+		w.ExpectUpstreamOffset(7)
 	})
 }
 
 // New sidecars, which do not know the group, find the killed sidecars' placeholder member and wait for it to expire.
 func TestAdoptedGroupReturnsUpstreamWhenAllSidecarsAreLost(t *testing.T) {
-	withFleet(t, passing, func(f *fleet) {
+	withFleet(t, passthrough, func(f *fleet) {
 		f.start("a", false)
 		f.start("b", false)
 		f.expectProgress()
 		f.migrate("here")
 		f.expectProgress()
-		f.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		f.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
 		f.mu.Lock()
-		f.done = [fleetPartitions]int64{} // the last commits are lost
+		f.acknowledged = [fleetPartitions]int64{} // the last commits are lost
 		f.mu.Unlock()
-		f.Log.Event(replicate.Event{Kind: replicate.Reset})
-		f.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		f.Log.Deliver(replicate.Event{Kind: replicate.Reset})
+		f.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		time.Sleep(mirror.ClaimSession + 10*time.Second)
 		f.expectProgress()
-		f.Is(f.home("here", true), "upstream")
+		f.ExpectEqual(f.requestOwner("here", true), "upstream")
 	})
 }
 
@@ -248,7 +248,7 @@ func TestAdoptedGroupReturnsUpstreamWhenAllSidecarsAreLost(t *testing.T) {
 func TestRequestWaitingForTopicReachesNewOwner(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		topics, found := w.Topics, make(chan func(error), 1)
 		synctest.Wait()
 		topics.OnRefresh = func(done func(error)) { found <- done }
@@ -256,10 +256,10 @@ func TestRequestWaitingForTopicReachesNewOwner(t *testing.T) {
 		done := <-found
 		f.migrate("upstream")
 		synctest.Wait()
-		topics.Late = map[string]bool{"late": true}
+		topics.ExtraTopics = map[string]bool{"late": true}
 		done(nil)
 		synctest.Wait()
-		late.Is(t, "NONE")
+		late.Expect(t, "NONE")
 		req := kmsg.NewPtrOffsetFetchRequest()
 		req.Group = "g"
 		if got := len(w.Upstream.MustRequest(t, req).(*kmsg.OffsetFetchResponse).Topics); got != 2 {
@@ -272,29 +272,29 @@ func TestRequestWaitingForTopicReachesNewOwner(t *testing.T) {
 func TestUpstreamIsCurrentAfterCanceledHandOver(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
 		c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
 		for _, ok := c.join(); !ok; _, ok = c.join() {
 		}
-		w.UpstreamHas(5)
+		w.ExpectUpstreamOffset(5)
 		c.owned[0] = 8
 		c.commit()
 		time.Sleep(1100 * time.Millisecond)
 		c.owned[0] = 9
 		c.commit()
-		f.home("upstream", false)
+		f.requestOwner("upstream", false)
 		time.Sleep(2500 * time.Millisecond)
-		f.Is(f.home("here", true), "returning, waits for 1 member")
-		f.home("here", false)
+		f.ExpectEqual(f.requestOwner("here", true), "returning, waits for 1 member")
+		f.requestOwner("here", false)
 		time.Sleep(time.Minute)
-		w.UpstreamHas(9)
+		w.ExpectUpstreamOffset(9)
 	})
 }
 
 // Two sidecars share a --cluster name but have not joined each other. A group that one has claimed is not the other's.
 func TestGroupClaimedByOtherSidecarsIsNotMigrated(t *testing.T) {
-	withFleet(t, passing, func(f *fleet) {
+	withFleet(t, passthrough, func(f *fleet) {
 		instance := f.Mirror.Instance()
 		ask := func(req kmsg.Request) kmsg.Response { return f.Upstream.MustRequest(t, req) }
 		join := kmsg.NewPtrJoinGroupRequest()
@@ -306,29 +306,29 @@ func TestGroupClaimedByOtherSidecarsIsNotMigrated(t *testing.T) {
 		sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = "g", joined.MemberID, joined.Generation, &instance
 		sync.ProtocolType, sync.Protocol = &join.ProtocolType, &instance
 		sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID}}
-		f.Is(errorName(ask(sync).(*kmsg.SyncGroupResponse).ErrorCode), "NONE")
+		f.ExpectEqual(errorName(ask(sync).(*kmsg.SyncGroupResponse).ErrorCode), "NONE")
 		beat := kmsg.NewPtrHeartbeatRequest()
 		beat.Group, beat.MemberID, beat.Generation, beat.InstanceID = "g", joined.MemberID, joined.Generation, &instance
 		holds := func() {
 			for range 12 {
 				time.Sleep(10 * time.Second)
-				f.Is(errorName(ask(beat).(*kmsg.HeartbeatResponse).ErrorCode), "NONE")
+				f.ExpectEqual(errorName(ask(beat).(*kmsg.HeartbeatResponse).ErrorCode), "NONE")
 			}
 		}
 		f.start("a", false)
 		holds()
-		f.home("here", false)
+		f.requestOwner("here", false)
 		holds()
-		f.Is(f.home("here", true), "adopting, waits for 1 member")
-		f.home("upstream", false)
+		f.ExpectEqual(f.requestOwner("here", true), "adopting, waits for 1 member")
+		f.requestOwner("upstream", false)
 		holds()
-		f.Is(f.home("upstream", true), "upstream")
-		for p, owner := range f.from {
+		f.ExpectEqual(f.requestOwner("upstream", true), "upstream")
+		for p, owner := range f.owners {
 			if owner != "" {
 				t.Errorf("partition %d is %s's", p, owner)
 			}
 		}
-		time.Sleep(40 * time.Second) // whoever held it has ended
+		time.Sleep(40 * time.Second) // the other sidecars' claim has expired
 		f.expectProgress()
 	})
 }
@@ -343,34 +343,34 @@ func TestSlowHandOverKeepsDirectConsumersOut(t *testing.T) {
 		c.owned[0] = 8
 		c.commit()
 		beat := kmsg.NewPtrHeartbeatRequest()
-		beat.Version, beat.Group, beat.MemberID, beat.Generation = 3, "g", c.member, c.generation
+		beat.Version, beat.Group, beat.MemberID, beat.Generation = 3, "g", c.memberID, c.generation
 		works := func(d time.Duration) { // on the records of its last poll
 			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(5 * time.Second) {
-				c.ask(beat)
+				c.send(beat)
 			}
 		}
 		works(time.Minute)
-		f.home("upstream", false)
+		f.requestOwner("upstream", false)
 		works(2 * time.Minute)
-		w.Is(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "INCONSISTENT_GROUP_PROTOCOL")
+		w.ExpectEqual(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "INCONSISTENT_GROUP_PROTOCOL")
 		c.owned[0] = 20
 		c.commit()
-		w.Is(w.Ask(fetch(), time.Second), "20")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "20")
 	})
 }
 
 // The consumer gets no error that its client considers fatal.
 func TestAdoptionIsTransparentToNonMemberCommits(t *testing.T) {
-	withSidecar(t, passing, func(w *sidecar) {
+	withSidecar(t, passthrough, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
-		f.home("here", false)
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		f.requestOwner("here", false)
 		for offset := int64(10); offset < 70; offset++ {
-			w.Is(w.Ask(commit("orders", offset), 6*time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", offset), 6*time.Second), "NONE")
 			time.Sleep(100 * time.Millisecond)
 		}
 		f.awaitOwner("here", time.Second)
-		w.Is(w.Ask(fetch(), time.Second), "69")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "69")
 	})
 }
 
@@ -380,27 +380,27 @@ func TestRefusedHandOverIsCanceled(t *testing.T) {
 		"rejects the group's offsets: INVALID_COMMIT_OFFSET_SIZE": func(e *coordinatortest.Upstream) {
 			e.Reject("g", kerr.InvalidCommitOffsetSize.Code, coordinatortest.IsCommit)
 		},
-		"connection refused": func(e *coordinatortest.Upstream) { e.Set(func() { e.Down = true }) },
+		"connection refused": func(e *coordinatortest.Upstream) { e.WithLock(func() { e.Down = true }) },
 	} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			f := &fleet{sidecar: w, kind: classicKinds[0]}
-			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			time.Sleep(time.Minute)
-			w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{"OffsetCommit": 500 * time.Millisecond} })
-			w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
-			f.home("upstream", false)
+			w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"OffsetCommit": 500 * time.Millisecond} })
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
+			f.requestOwner("upstream", false)
 			time.Sleep(100 * time.Millisecond)
 			refuses(w.Upstream)
 			time.Sleep(2 * mirror.WriteMoved)
-			if why := f.home("upstream", true); !strings.HasPrefix(why, "INVALID_REQUEST the handover failed: ") || !strings.Contains(why, how) {
+			if why := f.requestOwner("upstream", true); !strings.HasPrefix(why, "INVALID_REQUEST the handover failed: ") || !strings.Contains(why, how) {
 				t.Errorf("it says %q, not %q", why, how)
 			}
-			w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
-			w.Upstream.Set(func() { w.Upstream.Rule, w.Upstream.Down = nil, false })
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
+			w.Upstream.WithLock(func() { w.Upstream.ErrorFor, w.Upstream.Down = nil, false })
 			f.migrate("upstream")
-			w.UpstreamHas(7)
+			w.ExpectUpstreamOffset(7)
 			time.Sleep(time.Second)
-			w.Is(fmt.Sprint(w.Metrics.Value(tracing.MirrorConflicts)), "0")
+			w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.MirrorConflicts)), "0")
 		})
 	}
 }
@@ -408,15 +408,15 @@ func TestRefusedHandOverIsCanceled(t *testing.T) {
 func TestUnresponsiveUpstreamStopsNoGroup(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.Upstream.Set(func() { w.Upstream.Down = true })
-		w.Is(f.home("upstream", false), "INVALID_REQUEST the upstream cluster is not responding, so the group stays in the sidecars: connection refused")
-		w.Is(f.home("upstream", true), "here")
-		w.Is(w.Ask(commit("orders", 6), time.Second), "NONE")
-		w.Upstream.Set(func() { w.Upstream.Down = false })
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
+		w.ExpectEqual(f.requestOwner("upstream", false), "INVALID_REQUEST the upstream cluster is not responding, so the group stays in the sidecars: connection refused")
+		w.ExpectEqual(f.requestOwner("upstream", true), "here")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		f.migrate("upstream")
-		w.UpstreamHas(6)
+		w.ExpectUpstreamOffset(6)
 	})
 }
 
@@ -425,13 +425,13 @@ func TestDeleteGroupsCoversBothOwners(t *testing.T) {
 	for at := time.Duration(0); at < 3*time.Second; at += 200 * time.Millisecond {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			f := &fleet{sidecar: w, kind: classicKinds[0]}
-			w.Is(w.Ask(commit("orders", 5), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			other := commit("orders", 6).(*kmsg.OffsetCommitRequest)
 			other.Group = "other"
-			w.Is(w.Ask(other, time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(other, time.Second), "NONE")
 			w.Upstream.Reject("g", kerr.TopicAuthorizationFailed.Code, coordinatortest.IsCommit)
-			w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{"OffsetCommit": 500 * time.Millisecond} })
-			f.home("upstream", false)
+			w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"OffsetCommit": 500 * time.Millisecond} })
+			f.requestOwner("upstream", false)
 			time.Sleep(at)
 			remove := kmsg.NewPtrDeleteGroupsRequest()
 			remove.Version, remove.Groups = 2, []string{"other", "g"}
@@ -439,9 +439,9 @@ func TestDeleteGroupsCoversBothOwners(t *testing.T) {
 			time.Sleep(time.Minute)
 			synctest.Wait()
 			for _, g := range removed.Response.(*kmsg.DeleteGroupsResponse).Groups {
-				w.Is(g.Group+" "+errorName(g.ErrorCode), g.Group+" NONE")
+				w.ExpectEqual(g.Group+" "+errorName(g.ErrorCode), g.Group+" NONE")
 			}
-			w.Is(w.Ask(fetch(), time.Second), "-1")
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 		})
 	}
 }
@@ -449,7 +449,7 @@ func TestDeleteGroupsCoversBothOwners(t *testing.T) {
 // The upstream rejects the placeholder member, but not the consumers.
 func TestAdoptionThatCannotFinishIsCanceled(t *testing.T) {
 	for _, code := range []int16{kerr.GroupAuthorizationFailed.Code, kerr.UnknownServerError.Code} {
-		withFleet(t, passing, func(f *fleet) {
+		withFleet(t, passthrough, func(f *fleet) {
 			f.start("a", false)
 			f.expectProgress()
 			instance := f.Mirror.Instance()
@@ -457,24 +457,24 @@ func TestAdoptionThatCannotFinishIsCanceled(t *testing.T) {
 				join, ok := req.(*kmsg.JoinGroupRequest)
 				return ok && join.InstanceID != nil && *join.InstanceID == instance
 			})
-			f.home("here", false)
+			f.requestOwner("here", false)
 			time.Sleep(time.Minute)
-			f.Is(f.home("upstream", true), "upstream")
+			f.ExpectEqual(f.requestOwner("upstream", true), "upstream")
 			f.expectProgress()
 		})
 	}
 }
 
 func TestTransientErrorsDoNotCancelAdoption(t *testing.T) {
-	withFleet(t, passing, func(f *fleet) {
+	withFleet(t, passthrough, func(f *fleet) {
 		f.start("a", false)
 		past := f.start("past", true)
 		f.expectProgress()
-		f.home("here", false)
+		f.requestOwner("here", false)
 		for range 2 {
 			f.Upstream.Reject("g", kerr.UnknownServerError.Code, func(req kmsg.Request) bool { _, ok := req.(*kmsg.DescribeGroupsRequest); return ok })
 			time.Sleep(mirror.MovesEvery)
-			f.Upstream.Set(func() { f.Upstream.Rule = nil })
+			f.Upstream.WithLock(func() { f.Upstream.ErrorFor = nil })
 			time.Sleep(30 * time.Second)
 		}
 		past.stop()
@@ -493,27 +493,31 @@ func TestEvictedMemberKeepsItsGeneration(t *testing.T) {
 			for _, ok := c.join(); !ok; _, ok = c.join() {
 			}
 		}
-		f.home("upstream", false)
-		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		w.Log.Event(replicate.Event{Kind: replicate.Active, Term: 2})
+		f.requestOwner("upstream", false)
+		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		again := joinOrders()
-		again.MemberID = c.member
-		owns := kmsg.ConsumerMemberMetadata{Version: 1, Topics: []string{"orders"}, OwnedPartitions: []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: "orders", Partitions: []int32{0}}}}
+		again.MemberID = c.memberID
+		owns := kmsg.ConsumerMemberMetadata{
+			Version:         1,
+			Topics:          []string{"orders"},
+			OwnedPartitions: []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: "orders", Partitions: []int32{0}}},
+		}
 		again.Protocols[0].Metadata = owns.AppendTo(nil)
 		if c.generation < 2 {
 			t.Fatalf("the group is of generation %d", c.generation)
 		}
-		w.Is(w.Ask(again, time.Second), fmt.Sprintf("NONE generation %d", c.generation))
+		w.ExpectEqual(w.SubmitAndWait(again, time.Second), fmt.Sprintf("NONE generation %d", c.generation))
 	})
 }
 
 // A member that missed the handover may claim partitions with its local generation, which is higher than the
 // upstream's.
 func TestMemberThatMissesMigrationRevokesPartitions(t *testing.T) {
-	withFleet(t, passing, func(f *fleet) {
+	withFleet(t, passthrough, func(f *fleet) {
 		f.start("a", false)
 		time.Sleep(10 * time.Second)
-		away := &fleetMember{fleet: f, name: "away", session: f.Session(100), member: "away-1", generation: 99, owned: map[int32]int64{1: 5}}
+		away := &fleetMember{fleet: f, name: "away", session: f.Session(100), memberID: "away-1", generation: 99, owned: map[int32]int64{1: 5}}
 		if away.join(); len(away.owned) > 0 {
 			t.Errorf("it still owns %v", away.owned)
 		}
@@ -529,7 +533,7 @@ func TestGroupIsClaimedImmediately(t *testing.T) {
 		for _, ok := c.join(); !ok; _, ok = c.join() {
 		}
 		time.Sleep(100 * time.Millisecond)
-		w.Is(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "INCONSISTENT_GROUP_PROTOCOL")
+		w.ExpectEqual(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "INCONSISTENT_GROUP_PROTOCOL")
 	})
 }
 
@@ -538,10 +542,10 @@ func TestOffsetsRejectedUpstreamStayLocal(t *testing.T) {
 	for how, goes := range map[string]func(f *fleet){
 		"restart": func(f *fleet) { f.Restart(func() {}) },
 		"hand-over": func(f *fleet) {
-			f.home("upstream", false)
+			f.requestOwner("upstream", false)
 			time.Sleep(20 * time.Second)
-			f.Is(f.home("upstream", true), "INVALID_REQUEST "+"the upstream cluster rejects some of the group's offsets: the sidecars lack the READ ACL on their topics")
-			f.Is(fmt.Sprint(f.Metrics.Value(tracing.GroupsDenied)), "0") // it is written on
+			f.ExpectEqual(f.requestOwner("upstream", true), "INVALID_REQUEST "+"the upstream cluster rejects some of the group's offsets: the sidecars lack the READ ACL on their topics")
+			f.ExpectEqual(fmt.Sprint(f.Metrics.Value(tracing.GroupsDenied)), "0") // mirroring continues
 			time.Sleep(2 * time.Minute)
 			f.Restart(func() {})
 		},
@@ -550,11 +554,11 @@ func TestOffsetsRejectedUpstreamStayLocal(t *testing.T) {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 				w.Upstream.MustRequest(t, commit("orders", 3))
 				w.Upstream.Reject("g", kerr.TopicAuthorizationFailed.Code, coordinatortest.IsCommit)
-				w.Is(w.Ask(fetch(), time.Second), "3")
-				w.Is(w.Ask(commit("orders", 500), time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "3")
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 				time.Sleep(2 * time.Minute)
 				goes(&fleet{sidecar: w, kind: classicKinds[0]})
-				w.Is(w.Ask(fetch(), time.Second), "500")
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "500")
 			})
 		})
 	}

@@ -37,7 +37,7 @@ func (rt *Router) keep(r *queue.Request, behind []*queue.Request) {
 		rt.loop.Resume(behind)
 		return
 	}
-	rt.lines.Delay(r, behind, awaitsEvery, rt.loop.Resume)
+	rt.sessions.Delay(r, behind, awaitsEvery, rt.loop.Resume)
 }
 
 // sendAway handles a request for a group that is about to leave its old home. It leaves the rest to that home.

@@ -108,7 +108,7 @@ func (rt *Router) relayThen(r *queue.Request, behind []*queue.Request, id string
 	}
 	response, err := r.Body.ResponseKind(), error(nil)
 	own, rest := rt.state().SplitLocal(r.Body, rt.topics)
-	rt.lines.RunAsync(r, behind, func(ctx context.Context) {
+	rt.sessions.RunAsync(r, behind, func(ctx context.Context) {
 		if rest == nil {
 			return
 		}

@@ -56,7 +56,7 @@ type Upstream interface {
 // Config of a Router.
 type Config struct {
 	Loop     Loop
-	Lines    *queue.Lines
+	Sessions *queue.Sessions
 	Mirror   *mirror.Mirror
 	Upstream Upstream // nil: no group is at home there
 	Topics   group.Topics
@@ -69,7 +69,7 @@ type Config struct {
 // Router serves the requests that involve the upstream's coordinator.
 type Router struct {
 	loop     Loop
-	lines    *queue.Lines
+	sessions *queue.Sessions
 	mirror   *mirror.Mirror
 	upstream Upstream
 	topics   group.Topics
@@ -96,8 +96,8 @@ type activation struct {
 // New makes a Router, before its loop runs.
 func New(c Config) *Router {
 	return &Router{
-		loop: c.Loop, lines: c.Lines, mirror: c.Mirror, upstream: c.Upstream, topics: c.Topics, timeout: c.CommitTimeout,
-		logger: c.Logger, metrics: c.Metrics, queued: c.Lines.NewQueue(c.CommitTimeout, upstreamIsSlow),
+		loop: c.Loop, sessions: c.Sessions, mirror: c.Mirror, upstream: c.Upstream, topics: c.Topics, timeout: c.CommitTimeout,
+		logger: c.Logger, metrics: c.Metrics, queued: c.Sessions.NewQueue(c.CommitTimeout, upstreamIsSlow),
 	}
 }
 

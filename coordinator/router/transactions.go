@@ -115,7 +115,7 @@ func (rt *Router) abort(r *queue.Request, behind []*queue.Request, req *kmsg.Txn
 		told = true
 	}
 	if !told && rt.homeOf(req.Group) == group.Returning && rt.state().Members(req.Group) > 0 && time.Now().Before(by) {
-		rt.lines.Delay(r, behind, awaitsEvery, func(requests []*queue.Request) { rt.abort(r, requests[1:], req, by) })
+		rt.sessions.Delay(r, behind, awaitsEvery, func(requests []*queue.Request) { rt.abort(r, requests[1:], req, by) })
 		return
 	}
 	if rt.aborted == nil {

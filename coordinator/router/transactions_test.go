@@ -20,39 +20,43 @@ import (
 // transact atomically commits the offsets consumed since the last transaction and the records produced from them.
 func (c *fleetMember) transact() {
 	req := coordinatortest.TxnCommit(c.producer, c.epoch, 0)
-	if !c.anonymous {
-		req.MemberID, req.Generation, req.InstanceID = c.member, c.generation, c.instance()
+	if !c.omitsMemberID {
+		req.MemberID, req.Generation, req.InstanceID = c.memberID, c.generation, c.instance()
 	}
 	req.Topics[0].Partitions = nil
-	for _, p := range c.owns() {
-		req.Topics[0].Partitions = append(req.Topics[0].Partitions, kmsg.TxnOffsetCommitRequestTopicPartition{Partition: p, Offset: c.owned[p], LeaderEpoch: -1})
+	for _, p := range c.ownedPartitions() {
+		req.Topics[0].Partitions = append(req.Topics[0].Partitions, kmsg.TxnOffsetCommitRequestTopicPartition{
+			Partition:   p,
+			Offset:      c.owned[p],
+			LeaderEpoch: -1,
+		})
 	}
 	code := kerr.CoordinatorNotAvailable.Code
 	for code == kerr.CoordinatorNotAvailable.Code || code == kerr.NotCoordinator.Code {
-		if code = c.ask(req).(*kmsg.TxnOffsetCommitResponse).Topics[0].Partitions[0].ErrorCode; code != 0 {
+		if code = c.send(req).(*kmsg.TxnOffsetCommitResponse).Topics[0].Partitions[0].ErrorCode; code != 0 {
 			time.Sleep(100 * time.Millisecond)
 		}
 	}
 	ended := false
-	c.tries++
-	thinksBetter := c.fickle && c.tries%3 == 0
-	c.Upstream.Set(func() { ended = c.Upstream.Txns.End(c.producer, c.epoch, code == 0 && !thinksBetter) })
-	if code == 0 && ended && !thinksBetter {
+	c.transactions++
+	appAborts := c.abortsEveryThird && c.transactions%3 == 0
+	c.Upstream.WithLock(func() { ended = c.Upstream.Txns.End(c.producer, c.epoch, code == 0 && !appAborts) })
+	if code == 0 && ended && !appAborts {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		for p, since := range c.since {
-			if c.out[p] == nil {
-				c.out[p] = map[int64]int{}
+		for p, since := range c.txnStart {
+			if c.produced[p] == nil {
+				c.produced[p] = map[int64]int{}
 			}
 			for at := since; at < c.owned[p]; at++ {
-				c.out[p][at]++
+				c.produced[p][at]++
 			}
-			c.since[p], c.done[p] = c.owned[p], max(c.done[p], c.owned[p])
+			c.txnStart[p], c.acknowledged[p] = c.owned[p], max(c.acknowledged[p], c.owned[p])
 		}
 		return
 	}
 	switch code {
-	case 0: // it has thought better of it
+	case 0: // the application aborts
 	case kerr.IllegalGeneration.Code, kerr.UnknownMemberID.Code, kerr.FencedInstanceID.Code:
 		c.mu.Lock()
 		c.aborted++
@@ -61,8 +65,8 @@ func (c *fleetMember) transact() {
 		c.T.Errorf("%s is told %s, which ends a producer", c.name, errorName(code))
 	}
 	for p := range c.owned {
-		c.owned[p] = c.committed(p)
-		c.since[p] = c.owned[p]
+		c.owned[p] = c.fetchCommitted(p)
+		c.txnStart[p] = c.owned[p]
 	}
 }
 
@@ -72,14 +76,14 @@ func (f *fleet) expectExactlyOnce(atMost int) {
 	f.T.Helper()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for p := range f.out {
-		for at := range f.done[p] {
-			if n := f.out[p][at]; n != 1 {
+	for p := range f.produced {
+		for at := range f.acknowledged[p] {
+			if n := f.produced[p][at]; n != 1 {
 				f.T.Errorf("record %d of partition %d was written %d times", at, p, n)
 			}
 		}
-		if int64(len(f.out[p])) != f.done[p] {
-			f.T.Errorf("%d records were written of partition %d, and %d committed", len(f.out[p]), p, f.done[p])
+		if int64(len(f.produced[p])) != f.acknowledged[p] {
+			f.T.Errorf("%d records were written of partition %d, and %d committed", len(f.produced[p]), p, f.acknowledged[p])
 		}
 	}
 	if f.aborted > atMost {
@@ -90,29 +94,29 @@ func (f *fleet) expectExactlyOnce(atMost int) {
 // The first transactional commit starts the migration, whatever was committed locally before.
 func TestTransactionalGroupMigratesUpstream(t *testing.T) {
 	withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
-		f.Is(f.Ask(commit("orders", 9), time.Second), "NONE")
+		f.ExpectEqual(f.SubmitAndWait(commit("orders", 9), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
-		f.Is(f.Ask(commit("orders", 5), time.Second), "NONE") // set back, and not mirrored yet
-		f.next[0] = 5
-		f.done[0] = 5
-		f.exactly = true
+		f.ExpectEqual(f.SubmitAndWait(commit("orders", 5), time.Second), "NONE") // a rewind that is not mirrored yet
+		f.nextRecord[0] = 5
+		f.acknowledged[0] = 5
+		f.transactional = true
 		f.start("a", false)
 		f.start("b", false)
 		f.expectProgress()
-		f.Is(f.home("upstream", true), "upstream")
+		f.ExpectEqual(f.requestOwner("upstream", true), "upstream")
 		f.expectProgress()
 		f.mu.Lock()
 		for at := range int64(5) {
-			f.out[0][at]++
+			f.produced[0][at]++
 		}
 		f.mu.Unlock()
 		f.expectExactlyOnce(8) // two members, some more than once, as they continue until they have joined again
-		if said := f.Logged.String(); strings.Count(said, "it commits in transactions") != 1 {
+		if said := f.LogOutput.String(); strings.Count(said, "it commits in transactions") != 1 {
 			t.Errorf("the log says:\n%s", said)
 		}
-		f.migrate("here") // somebody wants it back
+		f.migrate("here") // an operator adopts it
 		f.expectProgress()
-		f.Is(f.home("upstream", true), "upstream") // until it commits again
+		f.ExpectEqual(f.requestOwner("upstream", true), "upstream") // until it commits again
 		f.expectExactlyOnce(16)
 	})
 }
@@ -121,7 +125,7 @@ func TestTransactionalGroupMigratesUpstream(t *testing.T) {
 func TestNothingIsWrittenTwiceDuringFailover(t *testing.T) {
 	for at := time.Duration(0); at < 18*time.Second; at += 600 * time.Millisecond {
 		withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
-			f.exactly, f.anonymous = true, at >= 9*time.Second
+			f.transactional, f.omitsMemberID = true, at >= 9*time.Second
 			f.start("a", false)
 			f.start("b", false)
 			at := at % (9 * time.Second)
@@ -141,25 +145,25 @@ func TestNothingIsWrittenTwiceDuringFailover(t *testing.T) {
 func TestConsumerAndActiveSidecarStopTogether(t *testing.T) {
 	for at := time.Second; at < 12*time.Second; at += time.Second {
 		withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
-			f.exactly = true
+			f.transactional = true
 			f.start("a", false)
 			lost := f.start("lost", false)
 			time.Sleep(at)
-			lost.cut <- struct{}{}
-			time.Sleep(time.Second) // it may have been given something just now
+			lost.disconnected <- struct{}{}
+			time.Sleep(time.Second) // it may have just been assigned a partition
 			f.mu.Lock()
-			for p, name := range f.from {
+			for p, name := range f.owners {
 				if name == "lost" {
-					f.from[p] = ""
+					f.owners[p] = ""
 				}
 			}
 			f.mu.Unlock()
 			f.failover(time.Second)
-			f.Upstream.Set(func() { f.Upstream.Txns.Begin(lost.producer) }) // its successor, or its time-out
+			f.Upstream.WithLock(func() { f.Upstream.Txns.Begin(lost.producer) }) // fenced by its successor or by a timeout
 			time.Sleep(30 * time.Second)
 			f.expectProgress()
-			<-lost.cut
-			f.Upstream.Set(func() { lost.epoch = f.Upstream.Txns.Epochs[lost.producer] })
+			<-lost.disconnected
+			f.Upstream.WithLock(func() { lost.epoch = f.Upstream.Txns.Epochs[lost.producer] })
 			f.expectProgress()
 			f.expectExactlyOnce(20)
 		})
@@ -170,26 +174,26 @@ func TestTransactionsOfEmptyGroupWaitForMigration(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
 		epoch := int16(0)
-		w.Upstream.Set(func() { epoch = w.Upstream.Txns.Begin(1) })
-		w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, 3), time.Second), "NONE") // nobody has used it here
-		w.Is(f.home("upstream", true), "upstream")
-		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, true) })
-		w.Is(w.Ask(fetch(), time.Second), "3")
+		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 3), time.Second), "NONE") // the group was never used locally
+		w.ExpectEqual(f.requestOwner("upstream", true), "upstream")
+		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "3")
 		f.migrate("here")
-		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
-		w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, 8), 5*time.Second), "NONE")
-		w.Is(w.Ask(fetch(), time.Second), "7")
-		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, false) })
-		w.Is(w.Ask(fetch(), time.Second), "7")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 8), 5*time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
+		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, false) })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
 	})
 }
 
 func TestWhenTransactionsCannotCommitOffsets(t *testing.T) {
 	for _, mode := range []mirror.Mode{mirror.Off, mirror.ImportOffsets} {
 		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
-			w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 			for range 3 {
-				w.Is(w.Ask(coordinatortest.TxnCommit(1, 0, 8), time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
+				w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, 0, 8), time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
 			}
 			if w.Transacts("g", group.Client{}) {
 				t.Error("it says that it can")
@@ -197,18 +201,18 @@ func TestWhenTransactionsCannotCommitOffsets(t *testing.T) {
 			if r := w.Report(); len(r.Advice) != 1 || !strings.Contains(r.Summary, "cannot be committed in transactions: mirroring is disabled") || !strings.Contains(r.Advice[0], "g=passthrough") {
 				t.Errorf("%s it advises %q", r.Summary, r.Advice)
 			}
-			if said := w.Logged.String(); strings.Count(said, "--upstream-offsets "+mode.String()) != 1 {
+			if said := w.LogOutput.String(); strings.Count(said, "--upstream-offsets "+mode.String()) != 1 {
 				t.Errorf("the log says:\n%s", said)
 			}
 		})
 	}
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return true })
-		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 		for range 3 {
-			w.Is(w.Ask(coordinatortest.TxnCommit(1, 0, 8), time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, 0, 8), time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
 		}
-		if said := w.Logged.String(); strings.Count(said, "cannot read the group in the upstream cluster") != 1 {
+		if said := w.LogOutput.String(); strings.Count(said, "cannot read the group in the upstream cluster") != 1 {
 			t.Errorf("the log says:\n%s", said)
 		}
 	})
@@ -219,53 +223,53 @@ func TestWhenTransactionsCannotCommitOffsets(t *testing.T) {
 func TestOnlyUpstreamDecides(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		x, epoch := w.Upstream.Txns, int16(0)
-		end := func(commit bool) { w.Upstream.Set(func() { x.End(1, epoch, commit) }) }
+		end := func(commit bool) { w.Upstream.WithLock(func() { x.End(1, epoch, commit) }) }
 		stable := fetch().(*kmsg.OffsetFetchRequest)
 		stable.RequireStable = true
 		pending := func() int16 {
 			asker := &fleetMember{fleet: &fleet{sidecar: w}, session: w.Session(200)}
-			return asker.ask(stable).(*kmsg.OffsetFetchResponse).Groups[0].Topics[0].Partitions[0].ErrorCode
+			return asker.send(stable).(*kmsg.OffsetFetchResponse).Groups[0].Topics[0].Partitions[0].ErrorCode
 		}
-		w.Is(w.Ask(commit("orders", 5), time.Second), "NONE") // here
-		w.Upstream.Set(func() { epoch = x.Begin(1) })
-		w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, 7), 5*time.Second), "NONE")
-		w.Is(errorName(pending()), "UNSTABLE_OFFSET_COMMIT")
-		w.Is(w.Ask(fetch(), time.Second), "5")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE") // a local commit
+		w.Upstream.WithLock(func() { epoch = x.Begin(1) })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 7), 5*time.Second), "NONE")
+		w.ExpectEqual(errorName(pending()), "UNSTABLE_OFFSET_COMMIT")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "5")
 		before := epoch
-		w.Upstream.Set(func() { epoch = x.Begin(1) }) // its client has died, and is started again
-		w.Is(errorName(pending()), "NONE")
-		w.Is(w.Ask(fetch(), time.Second), "5")
-		w.Is(w.Ask(coordinatortest.TxnCommit(1, before, 9), time.Second), "INVALID_PRODUCER_EPOCH") // it had not died
+		w.Upstream.WithLock(func() { epoch = x.Begin(1) }) // the producer is presumed dead and restarted
+		w.ExpectEqual(errorName(pending()), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "5")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, before, 9), time.Second), "INVALID_PRODUCER_EPOCH") // the old producer is still alive
 		end(true)
-		w.Is(w.Ask(fetch(), time.Second), "5")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "5")
 
-		w.Upstream.Set(func() { w.Upstream.LoseResponse = "TxnOffsetCommit" })
-		w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, 8), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
-		w.Upstream.Set(func() { w.Upstream.LoseResponse = "" })
-		w.Is(errorName(pending()), "UNSTABLE_OFFSET_COMMIT")
+		w.Upstream.WithLock(func() { w.Upstream.LoseResponse = "TxnOffsetCommit" })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 8), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
+		w.Upstream.WithLock(func() { w.Upstream.LoseResponse = "" })
+		w.ExpectEqual(errorName(pending()), "UNSTABLE_OFFSET_COMMIT")
 		end(false)
-		w.Is(w.Ask(fetch(), time.Second), "5")
-		w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, 6), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "5")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 6), time.Second), "NONE")
 		end(true)
-		w.Is(w.Ask(fetch(), time.Second), "6")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "6")
 	})
 }
 
 // Clients before KIP-447 have no error that tells them to abort, so they must not notice the migration.
 func TestMigrationIsTransparentToNonMemberTransactions(t *testing.T) {
 	withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
-		f.exactly, f.anonymous = true, true
-		f.Is(f.Ask(commit("orders", 9), time.Second), "NONE")
+		f.transactional, f.omitsMemberID = true, true
+		f.ExpectEqual(f.SubmitAndWait(commit("orders", 9), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
-		f.Is(f.Ask(commit("orders", 0), time.Second), "NONE") // set back, and not mirrored yet
+		f.ExpectEqual(f.SubmitAndWait(commit("orders", 0), time.Second), "NONE") // a rewind that is not mirrored yet
 		f.start("a", false)
 		f.start("b", false)
 		f.expectProgress()
-		f.Is(f.home("upstream", true), "upstream")
+		f.ExpectEqual(f.requestOwner("upstream", true), "upstream")
 		f.expectProgress()
 		f.migrate("here")
 		f.expectProgress()
-		f.Is(f.home("upstream", true), "upstream")
+		f.ExpectEqual(f.requestOwner("upstream", true), "upstream")
 		f.expectExactlyOnce(0)
 	})
 }
@@ -275,16 +279,16 @@ func TestAbortingClientResumesFromLastCommit(t *testing.T) {
 	for at := 3 * time.Second; at < 4500*time.Millisecond; at += 200 * time.Millisecond {
 		for _, away := range []time.Duration{0, 14 * time.Second} {
 			withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
-				f.exactly, f.anonymous, f.fickle = true, true, true
+				f.transactional, f.omitsMemberID, f.abortsEveryThird = true, true, true
 				f.start("a", false)
 				f.start("b", false)
 				time.Sleep(at)
 				if away == 0 {
-					f.home("here", false)
+					f.requestOwner("here", false)
 				}
-				f.Upstream.Set(func() { f.Upstream.Down = away > 0 })
+				f.Upstream.WithLock(func() { f.Upstream.Down = away > 0 })
 				time.Sleep(away)
-				f.Upstream.Set(func() { f.Upstream.Down = false })
+				f.Upstream.WithLock(func() { f.Upstream.Down = false })
 				time.Sleep(20 * time.Second)
 				f.expectProgress()
 				f.expectExactlyOnce(0)
@@ -301,12 +305,12 @@ func TestCommittedTransactionOffsetsAreVisibleImmediately(t *testing.T) {
 			c, epoch := &fleetMember{fleet: &fleet{sidecar: w, kind: classicKinds[0]}, session: w.Session(100), owned: map[int32]int64{}}, int16(0)
 			for _, ok := c.join(); !ok; _, ok = c.join() {
 			}
-			w.Is(w.Ask(fetch(), time.Second), "-1")
-			w.Upstream.Set(func() { epoch = w.Upstream.Txns.Begin(1) })
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
+			w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
 			for _, next := range []int64{7, 8} {
-				w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, next), 4*time.Second), "NONE")
-				w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, true) })
-				w.Is(w.Ask(fetch(), time.Second), fmt.Sprint(next))
+				w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, next), 4*time.Second), "NONE")
+				w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
+				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), fmt.Sprint(next))
 			}
 			w.replayLog(func(s *group.State) {
 				if s.Home("g") != group.Returning {
@@ -324,17 +328,17 @@ func TestPendingTransactionOffsetsAreVisibleImmediately(t *testing.T) {
 		c, epoch := &fleetMember{fleet: &fleet{sidecar: w, kind: classicKinds[0]}, session: w.Session(100), owned: map[int32]int64{}}, int16(0)
 		for _, ok := c.join(); !ok; _, ok = c.join() {
 		}
-		w.Upstream.Set(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
 		stable := fetch().(*kmsg.OffsetFetchRequest)
 		stable.RequireStable = true
 		for next := range int64(4) {
-			w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, next), 4*time.Second), "NONE")
-			w.Is(w.Ask(stable, time.Second), "-1")
-			w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, true) })
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, next), 4*time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(stable, time.Second), "-1")
+			w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
 			c.owned[1] = next
 			c.commit()
 			time.Sleep(time.Second)
-			w.Is(w.Ask(stable, time.Second), fmt.Sprint(next))
+			w.ExpectEqual(w.SubmitAndWait(stable, time.Second), fmt.Sprint(next))
 		}
 	})
 }
@@ -348,25 +352,28 @@ func TestDeletionKeepsOffsetsCommittedByTransaction(t *testing.T) {
 			if !before {
 				other.Topics[0].Partitions[0].Partition = 1
 			}
-			w.Is(w.Ask(other, time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(other, time.Second), "NONE")
 			time.Sleep(10 * time.Second)
 			if before {
-				w.Is(w.Ask(&kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{"g"}}, time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(&kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{"g"}}, time.Second), "NONE")
 			}
 			c := &fleetMember{fleet: f, session: w.Session(100)}
 			join := joinOrders()
 			join.Protocols[0].Metadata = (&kmsg.ConsumerMemberMetadata{Topics: []string{"payments"}}).AppendTo(nil) // else its offsets could not be deleted
-			joined := c.ask(join).(*kmsg.JoinGroupResponse)
-			c.ask(&kmsg.SyncGroupRequest{Version: 3, Group: "g", MemberID: joined.MemberID, Generation: joined.Generation})
-			w.Upstream.Set(func() { epoch = w.Upstream.Txns.Begin(1) })
-			w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, 9), 4*time.Second), "NONE")
-			w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, true) })
+			joined := c.send(join).(*kmsg.JoinGroupResponse)
+			c.send(&kmsg.SyncGroupRequest{Version: 3, Group: "g", MemberID: joined.MemberID, Generation: joined.Generation})
+			w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 9), 4*time.Second), "NONE")
+			w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
 			if !before {
-				w.Session(101).Submit(&kmsg.OffsetDeleteRequest{Group: "g", Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: "orders", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 1}}}}})
+				w.Session(101).Submit(&kmsg.OffsetDeleteRequest{
+					Group:  "g",
+					Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: "orders", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 1}}}},
+				})
 			}
-			c.ask(&kmsg.LeaveGroupRequest{Version: 3, Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: joined.MemberID}}})
+			c.send(&kmsg.LeaveGroupRequest{Version: 3, Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: joined.MemberID}}})
 			f.awaitOwner("upstream", time.Minute)
-			w.Is(w.Ask(fetch(), time.Second), "9")
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "9")
 		})
 	}
 }
@@ -380,18 +387,18 @@ func TestTransactionOfUnknownMemberIsAborted(t *testing.T) {
 		}
 		c.owned[0] = 7
 		c.commit()
-		w.Upstream.Set(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
 		old := coordinatortest.TxnCommit(1, epoch, 9)
 		old.Version = 2
-		w.Is(w.Ask(old, 4*time.Second), "NONE")
-		w.Is(f.home("upstream", true), "returning, waits for 1 member")
+		w.ExpectEqual(w.SubmitAndWait(old, 4*time.Second), "NONE")
+		w.ExpectEqual(f.requestOwner("upstream", true), "returning, waits for 1 member")
 		c.owned[0] = 8
-		c.commit() // here, and later
-		w.Is(w.Ask(old, 4*time.Second), "NONE")
-		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, false) })
-		c.ask(&kmsg.LeaveGroupRequest{Version: 3, Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: c.member}}})
+		c.commit() // a later local commit
+		w.ExpectEqual(w.SubmitAndWait(old, 4*time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, false) })
+		c.send(&kmsg.LeaveGroupRequest{Version: 3, Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: c.memberID}}})
 		f.awaitOwner("upstream", time.Minute)
-		w.Is(w.Ask(fetch(), time.Second), "8")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "8")
 	})
 }
 
@@ -403,16 +410,16 @@ func TestMemberDoesNotAbortRepeatedly(t *testing.T) {
 		for _, ok := c.join(); !ok; _, ok = c.join() {
 		}
 		commit := coordinatortest.TxnCommit(1, 0, 8)
-		commit.MemberID, commit.Generation = c.member, c.generation
-		w.Is(w.Ask(commit, 100*time.Millisecond), "ILLEGAL_GENERATION")
+		commit.MemberID, commit.Generation = c.memberID, c.generation
+		w.ExpectEqual(w.SubmitAndWait(commit, 100*time.Millisecond), "ILLEGAL_GENERATION")
 		aborted := w.Session(101).Submit(commit)
 		time.Sleep(2 * time.Second)
-		aborted.Is(t, "parked")
+		aborted.Expect(t, "parked")
 		beat := kmsg.NewPtrHeartbeatRequest()
-		beat.Version, beat.Group, beat.MemberID, beat.Generation = 3, "g", c.member, c.generation
-		w.Is(w.Ask(beat, time.Second), "REBALANCE_IN_PROGRESS")
-		time.Sleep(100 * time.Millisecond) // a held request looks again
-		aborted.Is(t, "ILLEGAL_GENERATION")
+		beat.Version, beat.Group, beat.MemberID, beat.Generation = 3, "g", c.memberID, c.generation
+		w.ExpectEqual(w.SubmitAndWait(beat, time.Second), "REBALANCE_IN_PROGRESS")
+		time.Sleep(100 * time.Millisecond) // a queued request is retried
+		aborted.Expect(t, "ILLEGAL_GENERATION")
 	})
 }
 
@@ -421,17 +428,17 @@ func TestMemberDoesNotAbortRepeatedly(t *testing.T) {
 func TestCommitIsNotRelayedOnceAnotherSidecarMayBeActive(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		epoch := int16(0)
-		w.Upstream.Set(func() { epoch = w.Upstream.Txns.Begin(1) })
-		w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, 3), time.Second), "NONE")
+		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 3), time.Second), "NONE")
 		before := w.Upstream.Count("relayed")
 		synctest.Wait()
-		w.Log.HoldBarriers = true // nobody confirms that it still leads
+		w.Log.HoldBarriers = true // no read barrier completes
 		late := w.Session(100).Submit(coordinatortest.TxnCommit(1, epoch, 4))
 		time.Sleep(time.Second)
 		synctest.Wait()
-		late.Is(t, "parked")
-		w.Log.Event(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		late.Is(t, coordinator.ErrInactive.Error())
+		late.Expect(t, "parked")
+		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		late.Expect(t, coordinator.ErrInactive.Error())
 		if got := w.Upstream.Count("relayed"); got != before {
 			t.Errorf("%d requests were relayed", got-before)
 		}
@@ -443,7 +450,7 @@ func TestTransactionWithoutGroupIsRefused(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		nobody := coordinatortest.TxnCommit(1, 0, 8)
 		nobody.Group = ""
-		w.Is(w.Ask(nobody, time.Second), "INVALID_GROUP_ID")
+		w.ExpectEqual(w.SubmitAndWait(nobody, time.Second), "INVALID_GROUP_ID")
 	})
 }
 
@@ -452,7 +459,7 @@ func TestBogusGroupNamesLeaveNoState(t *testing.T) {
 		for i := range 10 {
 			made := coordinatortest.TxnCommit(1, 7, 8) // nor is there such a producer
 			made.Group = fmt.Sprint("group-", i)
-			w.Is(w.Ask(made, time.Second), "INVALID_PRODUCER_EPOCH")
+			w.ExpectEqual(w.SubmitAndWait(made, time.Second), "INVALID_PRODUCER_EPOCH")
 		}
 		w.replayLog(func(s *group.State) {
 			if n := len(s.Homes()); n != 0 {
@@ -465,16 +472,20 @@ func TestBogusGroupNamesLeaveNoState(t *testing.T) {
 // Otherwise one commit would make it look as if no sidecar were running.
 func TestSidecarsOwnGroupCannotBeMigrated(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
 		own := coordinatortest.TxnCommit(1, 0, 8)
 		own.Group = w.Mirror.OwnGroup()
-		w.Is(w.Ask(own, time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
+		w.ExpectEqual(w.SubmitAndWait(own, time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
 		to := "upstream"
 		move := kmsg.NewPtrIncrementalAlterConfigsRequest()
-		move.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: 32, ResourceName: own.Group, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: router.HomeConfig, Value: &to}}}}
+		move.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: 32,
+			ResourceName: own.Group,
+			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: router.HomeConfig, Value: &to}},
+		}}
 		asker := &fleetMember{fleet: &fleet{sidecar: w}, session: w.Session(200)}
-		w.Is(errorName(asker.ask(move).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode), "INVALID_REQUEST")
+		w.ExpectEqual(errorName(asker.send(move).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode), "INVALID_REQUEST")
 		time.Sleep(time.Minute)
 		if trace, err := w.Mirror.Marker(t.Context()); err != nil || !trace.Active {
 			t.Errorf("the upstream says %+v, %v", trace, err)
@@ -486,12 +497,12 @@ func TestSidecarsOwnGroupCannotBeMigrated(t *testing.T) {
 func TestGroupDeniedUpstreamContinuesLocally(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		time.Sleep(5 * time.Second)
-		w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{"JoinGroup": 2 * time.Second} })
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"JoinGroup": 2 * time.Second} })
 		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(req kmsg.Request) bool { return kmsg.NameForKey(req.Key()) == "JoinGroup" })
-		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 		time.Sleep(500 * time.Millisecond) // the claim is being made
-		w.Is(w.Ask(coordinatortest.TxnCommit(1, 0, 8), 5*time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
-		w.Is(w.Ask(joinOrders(), 5*time.Second), "NONE generation 1")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, 0, 8), 5*time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
+		w.ExpectEqual(w.SubmitAndWait(joinOrders(), 5*time.Second), "NONE generation 1")
 	})
 }
 
@@ -499,9 +510,9 @@ func TestGroupDeniedUpstreamContinuesLocally(t *testing.T) {
 func TestCommitDuringMigrationIsRetried(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f, epoch := &fleet{sidecar: w, kind: classicKinds[0]}, int16(0)
-		w.Upstream.Set(func() { epoch = w.Upstream.Txns.Begin(1) })
-		w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, 3), time.Second), "NONE")
-		w.Upstream.Set(func() {
+		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 3), time.Second), "NONE")
+		w.Upstream.WithLock(func() {
 			w.Upstream.Txns.End(1, epoch, true)
 			w.Upstream.RequestDelay = map[string]time.Duration{"relayed": 4 * time.Second}
 			w.Upstream.ResponseDelay = func(req kmsg.Request) time.Duration {
@@ -511,19 +522,19 @@ func TestCommitDuringMigrationIsRetried(t *testing.T) {
 				return 0
 			}
 		})
-		f.home("here", false)
+		f.requestOwner("here", false)
 		late := w.Session(100).Submit(coordinatortest.TxnCommit(1, epoch, 8))
 		time.Sleep(4100 * time.Millisecond)
 		synctest.Wait()
-		late.Is(t, "parked") // it has arrived there, but the group has been read
-		w.Upstream.Set(func() { w.Upstream.RequestDelay, w.Upstream.ResponseDelay = nil, nil })
+		late.Expect(t, "parked") // it has reached the upstream, but only after the import
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay, w.Upstream.ResponseDelay = nil, nil })
 		for late.String() == "parked" {
 			time.Sleep(10 * time.Millisecond)
 			synctest.Wait()
 		}
-		late.Is(t, "NONE")
-		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, true) })
-		w.Is(w.Ask(fetch(), time.Second), "8")
+		late.Expect(t, "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "8")
 		f.awaitOwner("upstream", time.Minute)
 	})
 }
@@ -532,41 +543,41 @@ func TestCommitDuringMigrationIsRetried(t *testing.T) {
 func TestProducerCommitsArriveInOrder(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		epoch := int16(0)
-		w.Upstream.Set(func() { epoch = w.Upstream.Txns.Begin(1) })
-		w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, 3), time.Second), "NONE")
-		w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed": time.Second} })
+		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 3), time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed": time.Second} })
 		first := w.Session(100).Submit(coordinatortest.TxnCommit(1, epoch, 4))
 		synctest.Wait()
-		w.Upstream.Set(func() { w.Upstream.RequestDelay = nil })
-		w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, 4), 3*time.Second), "NONE") // again
-		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, true) })
-		w.Is(w.Ask(coordinatortest.TxnCommit(1, epoch, 9), 3*time.Second), "NONE") // in the next transaction
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = nil })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 4), 3*time.Second), "NONE") // again
+		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 9), 3*time.Second), "NONE") // in the next transaction
 		time.Sleep(time.Second)
-		first.Is(t, "NONE")
-		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, true) })
-		w.Is(w.Ask(fetch(), time.Second), "9")
+		first.Expect(t, "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "9")
 	})
 }
 
 // Clients query many groups at once. Their coordinators are different brokers, one of which may not respond.
 func TestUpstreamGroupsAreQueriedConcurrently(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 		describe, all := kmsg.NewPtrDescribeGroupsRequest(), kmsg.NewPtrShareGroupDescribeRequest()
 		describe.Version, describe.Groups, all.Version = 5, []string{"g"}, 1
 		for i := range 10 {
 			one := coordinatortest.TxnCommit(1, 0, 8)
 			one.Group = fmt.Sprint("group-", i)
-			w.Is(w.Ask(one, time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(one, time.Second), "NONE")
 			describe.Groups, all.GroupIDs = append(describe.Groups, one.Group), append(all.GroupIDs, one.Group)
 		}
-		w.Upstream.Set(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed": 3 * time.Second} })
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed": 3 * time.Second} })
 		asker := &fleetMember{fleet: &fleet{sidecar: w}, session: w.Session(200)}
 		began := time.Now()
-		if n := len(asker.ask(describe).(*kmsg.DescribeGroupsResponse).Groups); n != 11 {
+		if n := len(asker.send(describe).(*kmsg.DescribeGroupsResponse).Groups); n != 11 {
 			t.Errorf("%d groups are described", n)
 		}
-		if n := len(asker.ask(all).(*kmsg.ShareGroupDescribeResponse).Groups); n != 10 {
+		if n := len(asker.send(all).(*kmsg.ShareGroupDescribeResponse).Groups); n != 10 {
 			t.Errorf("%d groups are described", n)
 		}
 		if took := time.Since(began); took > 7*time.Second {
@@ -577,17 +588,17 @@ func TestUpstreamGroupsAreQueriedConcurrently(t *testing.T) {
 
 // Direct consumers may have used the group while no sidecar ran, and the first request may require a migration.
 func TestDirectProgressSurvivesImmediateMigration(t *testing.T) {
-	for _, asks := range []string{"a transaction", "somebody"} {
+	for _, asks := range []string{"a transaction", "an operator"} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-			w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 			time.Sleep(10 * time.Second)
 			w.Crash(time.Hour, func() { w.Upstream.MustRequest(t, commit("orders", 50)) })
-			if asks == "somebody" {
+			if asks == "an operator" {
 				(&fleet{sidecar: w, kind: classicKinds[0]}).migrate("upstream")
 			} else {
-				w.Is(w.Ask(coordinatortest.TxnCommit(1, 0, 60), 5*time.Second), "NONE")
+				w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, 0, 60), 5*time.Second), "NONE")
 			}
-			w.Is(w.Ask(fetch(), time.Second), "50")
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "50")
 		})
 	}
 }
@@ -604,23 +615,23 @@ func TestTransactionalIDIsSafeToDisplay(t *testing.T) {
 // By then the client has been told to retry, and may have abandoned the transaction.
 func TestCommitDoesNotArriveAfterItsDeadline(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Is(w.Ask(commit("orders", 7), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
 		epoch := int16(0)
-		w.Upstream.Set(func() {
+		w.Upstream.WithLock(func() {
 			epoch = w.Upstream.Txns.Begin(1)
 			w.Upstream.RequestDelay = map[string]time.Duration{"LeaveGroup": 4 * time.Second, "relayed": 2 * time.Second}
 		})
-		late := w.Session(100).Submit(coordinatortest.TxnCommit(1, epoch, 8)) // it waits for the group to move, and then is slow
+		late := w.Session(100).Submit(coordinatortest.TxnCommit(1, epoch, 8)) // it waits for the migration, and is then delayed
 		time.Sleep(coordinatortest.CommitTimeout + 100*time.Millisecond)
-		w.Upstream.Set(func() { w.Upstream.Txns.End(1, epoch, false) })
+		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, false) })
 		time.Sleep(5 * time.Second)
-		late.Is(t, "COORDINATOR_NOT_AVAILABLE")
-		w.Upstream.Set(func() {
+		late.Expect(t, "COORDINATOR_NOT_AVAILABLE")
+		w.Upstream.WithLock(func() {
 			w.Upstream.Txns.End(1, epoch, true) // the next one
 			w.Upstream.RequestDelay = nil
 		})
-		w.Is(w.Ask(fetch(), time.Second), "7")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
 	})
 }
 
@@ -629,13 +640,13 @@ func TestAdoptedGroupWaitsForTransaction(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
 		w.Upstream.MustRequest(t, commit("orders", 7))
-		w.Is(w.Ask(commit("orders", 8), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 8), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
 		f.migrate("upstream")
 		commits := w.BeginTransaction()
 		f.migrate("here")
-		w.Is(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
+		w.ExpectEqual(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
 		commits(20)
-		w.Is(w.Ask(fetch(), time.Second), "20")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "20")
 	})
 }

@@ -23,51 +23,92 @@ func createTopic(_ *call, _ *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsRe
 
 // divideDeletions is divide for DeleteTopics, which uses a different list up to version 5.
 func divideDeletions(t *Topic, ours, theirs *kmsg.DeleteTopicsRequest) (_, _ int) {
-	ours.TopicNames, theirs.TopicNames = api.Partition(ours.TopicNames, func(name *string) bool { return *name == Name })
-	ours.Topics, theirs.Topics = api.Partition(ours.Topics, func(e *kmsg.DeleteTopicsRequestTopic) bool { return t.matches(stringValue(e.Topic), e.TopicID) })
+	ours.TopicNames, theirs.TopicNames = api.Partition(ours.TopicNames, func(name *string) bool {
+		return *name == Name
+	})
+	ours.Topics, theirs.Topics = api.Partition(ours.Topics, func(e *kmsg.DeleteTopicsRequestTopic) bool {
+		return t.matches(stringValue(e.Topic), e.TopicID)
+	})
 	return len(ours.TopicNames) + len(ours.Topics), len(theirs.TopicNames) + len(theirs.Topics)
 }
 
 func deleteTopic(a *call, _ *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
-	resp.Topics = []kmsg.DeleteTopicsResponseTopic{{Topic: new(Name), TopicID: a.ID(), ErrorCode: invalidRequest, ErrorMessage: &readOnlyMessage}}
+	resp.Topics = []kmsg.DeleteTopicsResponseTopic{{
+		Topic:        new(Name),
+		TopicID:      a.ID(),
+		ErrorCode:    invalidRequest,
+		ErrorMessage: &readOnlyMessage,
+	}}
 }
 
 func deleteRecords(_ *call, req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRecordsResponse) {
 	resp.Topics = []kmsg.DeleteRecordsResponseTopic{{Topic: Name}}
+	out := &resp.Topics[0]
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			resp.Topics[0].Partitions = append(resp.Topics[0].Partitions, kmsg.DeleteRecordsResponseTopicPartition{Partition: p.Partition, LowWatermark: -1, ErrorCode: invalidRequest})
+			out.Partitions = append(out.Partitions, kmsg.DeleteRecordsResponseTopicPartition{
+				Partition:    p.Partition,
+				LowWatermark: -1,
+				ErrorCode:    invalidRequest,
+			})
 		}
 	}
 }
 
 func alterConfigs(_ *call, _ *kmsg.AlterConfigsRequest, resp *kmsg.AlterConfigsResponse) {
-	resp.Resources = []kmsg.AlterConfigsResponseResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: Name, ErrorCode: invalidRequest, ErrorMessage: &readOnlyMessage}}
+	resp.Resources = []kmsg.AlterConfigsResponseResource{{
+		ResourceType: kmsg.ConfigResourceTypeTopic,
+		ResourceName: Name,
+		ErrorCode:    invalidRequest,
+		ErrorMessage: &readOnlyMessage,
+	}}
 }
 
-func incrementalAlterConfigs(_ *call, _ *kmsg.IncrementalAlterConfigsRequest, resp *kmsg.IncrementalAlterConfigsResponse) {
-	resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: Name, ErrorCode: invalidRequest, ErrorMessage: &readOnlyMessage}}
+func incrementalAlterConfigs(
+	_ *call, _ *kmsg.IncrementalAlterConfigsRequest, resp *kmsg.IncrementalAlterConfigsResponse,
+) {
+	resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{{
+		ResourceType: kmsg.ConfigResourceTypeTopic,
+		ResourceName: Name,
+		ErrorCode:    invalidRequest,
+		ErrorMessage: &readOnlyMessage,
+	}}
 }
 
 func createPartitions(_ *call, _ *kmsg.CreatePartitionsRequest, resp *kmsg.CreatePartitionsResponse) {
-	resp.Topics = []kmsg.CreatePartitionsResponseTopic{{Topic: Name, ErrorCode: invalidRequest, ErrorMessage: &readOnlyMessage}}
+	resp.Topics = []kmsg.CreatePartitionsResponseTopic{{
+		Topic:        Name,
+		ErrorCode:    invalidRequest,
+		ErrorMessage: &readOnlyMessage,
+	}}
 }
 
 func electLeaders(_ *call, req *kmsg.ElectLeadersRequest, resp *kmsg.ElectLeadersResponse) {
 	for _, t := range req.Topics {
-		of := kmsg.ElectLeadersResponseTopic{Topic: Name}
+		topic := kmsg.ElectLeadersResponseTopic{Topic: Name}
 		for _, p := range t.Partitions {
-			of.Partitions = append(of.Partitions, kmsg.ElectLeadersResponseTopicPartition{Partition: p, ErrorCode: invalidRequest, ErrorMessage: &readOnlyMessage})
+			topic.Partitions = append(topic.Partitions, kmsg.ElectLeadersResponseTopicPartition{
+				Partition:    p,
+				ErrorCode:    invalidRequest,
+				ErrorMessage: &readOnlyMessage,
+			})
 		}
-		resp.Topics = append(resp.Topics, of)
+		resp.Topics = append(resp.Topics, topic)
 	}
 }
 
-func alterReassignments(_ *call, req *kmsg.AlterPartitionAssignmentsRequest, resp *kmsg.AlterPartitionAssignmentsResponse) {
+func alterReassignments(
+	_ *call, req *kmsg.AlterPartitionAssignmentsRequest, resp *kmsg.AlterPartitionAssignmentsResponse,
+) {
 	resp.Topics = []kmsg.AlterPartitionAssignmentsResponseTopic{{Topic: Name}}
+	out := &resp.Topics[0]
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			resp.Topics[0].Partitions = append(resp.Topics[0].Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{Partition: p.Partition, ErrorCode: invalidRequest, ErrorMessage: &readOnlyMessage})
+			out.Partitions = append(out.Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{
+				Partition:    p.Partition,
+				ErrorCode:    invalidRequest,
+				ErrorMessage: &readOnlyMessage,
+			})
 		}
 	}
 }
@@ -77,20 +118,26 @@ func divideDirs(_ *Topic, ours, theirs *kmsg.AlterReplicaLogDirsRequest) (own, o
 	dirs := ours.Dirs
 	ours.Dirs, theirs.Dirs = nil, nil
 	for _, dir := range dirs {
-		here, there := dir, dir
-		here.Topics, there.Topics = api.Partition(dir.Topics, func(t *kmsg.AlterReplicaLogDirsRequestDirTopic) bool { return t.Topic == Name })
-		ours.Dirs, theirs.Dirs = append(ours.Dirs, here), append(theirs.Dirs, there)
-		own, others = own+len(here.Topics), others+len(there.Topics)
+		local, remote := dir, dir
+		local.Topics, remote.Topics = api.Partition(dir.Topics, func(t *kmsg.AlterReplicaLogDirsRequestDirTopic) bool {
+			return t.Topic == Name
+		})
+		ours.Dirs, theirs.Dirs = append(ours.Dirs, local), append(theirs.Dirs, remote)
+		own, others = own+len(local.Topics), others+len(remote.Topics)
 	}
 	return own, others
 }
 
 func alterReplicaLogDirs(_ *call, req *kmsg.AlterReplicaLogDirsRequest, resp *kmsg.AlterReplicaLogDirsResponse) {
 	resp.Topics = []kmsg.AlterReplicaLogDirsResponseTopic{{Topic: Name}}
+	out := &resp.Topics[0]
 	for _, dir := range req.Dirs {
 		for _, t := range dir.Topics {
 			for _, p := range t.Partitions {
-				resp.Topics[0].Partitions = append(resp.Topics[0].Partitions, kmsg.AlterReplicaLogDirsResponseTopicPartition{Partition: p, ErrorCode: invalidRequest})
+				out.Partitions = append(out.Partitions, kmsg.AlterReplicaLogDirsResponseTopicPartition{
+					Partition: p,
+					ErrorCode: invalidRequest,
+				})
 			}
 		}
 	}

@@ -42,15 +42,21 @@ func (e *encoder) add(r *replicate.StoredRecord, space int) bool {
 	if b.NumRecords == 0 {
 		b.FirstOffset, b.FirstTimestamp, b.MaxTimestamp = r.Offset, timestampMs, timestampMs
 	}
-	record := kmsg.Record{TimestampDelta64: timestampMs - b.FirstTimestamp, OffsetDelta: int32(r.Offset - b.FirstOffset), Key: r.Key, Value: value}
+	record := kmsg.Record{
+		TimestampDelta64: timestampMs - b.FirstTimestamp,
+		OffsetDelta:      int32(r.Offset - b.FirstOffset),
+		Key:              r.Key,
+		Value:            value,
+	}
 	e.record = record.AppendTo(e.record[:0])
 	body := e.record[1:] // drop the placeholder length; the real one is only known now
-	with := binary.AppendVarint(b.Records, int64(len(body)))
-	if batchHeader+len(with)+len(body) > space || r.Offset-b.FirstOffset > math.MaxInt32 {
+	records := binary.AppendVarint(b.Records, int64(len(body)))
+	if batchHeader+len(records)+len(body) > space || r.Offset-b.FirstOffset > math.MaxInt32 {
 		return false
 	}
-	b.Records = append(with, body...)
-	b.NumRecords, b.LastOffsetDelta, b.MaxTimestamp = b.NumRecords+1, record.OffsetDelta, max(b.MaxTimestamp, timestampMs)
+	b.Records = append(records, body...)
+	b.NumRecords++
+	b.LastOffsetDelta, b.MaxTimestamp = record.OffsetDelta, max(b.MaxTimestamp, timestampMs)
 	return true
 }
 

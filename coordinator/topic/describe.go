@@ -34,8 +34,8 @@ func splitMetadata(ours, theirs *kmsg.MetadataRequest) (_, _ *kmsg.MetadataReque
 // available reports whether this sidecar knows its cluster and a broker.
 func (a *call) available() bool { return a.ID() != [16]byte{} && a.leader(0) >= 0 }
 
-// placement returns a partition's leader, replicas and error. While the topic is unavailable its partitions have no leader:
-// librdkafka and sarama take a topic without partitions for one that does not exist.
+// placement returns a partition's leader, replicas and error. While the topic is unavailable its partitions have no
+// leader: librdkafka and sarama take a topic without partitions for one that does not exist.
 func (a *call) placement(partition int32) (leader int32, replicas []int32, code int16) {
 	if !a.available() {
 		return -1, []int32{}, kerr.LeaderNotAvailable.Code
@@ -77,7 +77,9 @@ func splitPage(ours, theirs *kmsg.DescribeTopicPartitionsRequest) (_, _ *kmsg.De
 		theirs.Cursor = &kmsg.DescribeTopicPartitionsRequestCursor{Topic: Name + "-"} // the next possible topic name
 	default:
 		theirs.Cursor = nil
-		theirs.Topics = slices.DeleteFunc(theirs.Topics, func(t kmsg.DescribeTopicPartitionsRequestTopic) bool { return t.Topic < Name })
+		theirs.Topics = slices.DeleteFunc(theirs.Topics, func(t kmsg.DescribeTopicPartitionsRequestTopic) bool {
+			return t.Topic < Name
+		})
 		if len(theirs.Topics) == 0 {
 			theirs = nil
 		}
@@ -85,8 +87,15 @@ func splitPage(ours, theirs *kmsg.DescribeTopicPartitionsRequest) (_, _ *kmsg.De
 	return ours, theirs
 }
 
-func describeTopicPartitions(a *call, req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.DescribeTopicPartitionsResponse) {
-	t := kmsg.DescribeTopicPartitionsResponseTopic{Topic: new(Name), TopicID: a.ID(), IsInternal: true, AuthorizedOperations: authorizedOperations}
+func describeTopicPartitions(
+	a *call, req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.DescribeTopicPartitionsResponse,
+) {
+	t := kmsg.DescribeTopicPartitionsResponseTopic{
+		Topic:                new(Name),
+		TopicID:              a.ID(),
+		IsInternal:           true,
+		AuthorizedOperations: authorizedOperations,
+	}
 	p := int32(0)
 	if req.Cursor != nil && req.Cursor.Topic == Name {
 		p = req.Cursor.Partition
@@ -94,8 +103,14 @@ func describeTopicPartitions(a *call, req *kmsg.DescribeTopicPartitionsRequest, 
 	for ; p < Partitions; p++ {
 		leader, replicas, code := a.placement(p)
 		t.Partitions = append(t.Partitions, kmsg.DescribeTopicPartitionsResponseTopicPartition{
-			Partition: p, ErrorCode: code, LeaderID: leader, LeaderEpoch: leaderEpoch, Replicas: replicas, ISR: replicas,
-			EligibleLeaderReplicas: []int32{}, LastKnownELR: []int32{},
+			Partition:              p,
+			ErrorCode:              code,
+			LeaderID:               leader,
+			LeaderEpoch:            leaderEpoch,
+			Replicas:               replicas,
+			ISR:                    replicas,
+			EligibleLeaderReplicas: []int32{},
+			LastKnownELR:           []int32{},
 		})
 	}
 	resp.Topics = append(resp.Topics, t)
@@ -127,7 +142,10 @@ func truncatePage(req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.DescribeT
 	for i := range resp.Topics {
 		t := &resp.Topics[i]
 		if len(t.Partitions) > space {
-			resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: stringValue(t.Topic), Partition: t.Partitions[space].Partition}
+			resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{
+				Topic:     stringValue(t.Topic),
+				Partition: t.Partitions[space].Partition,
+			}
 			t.Partitions, resp.Topics = t.Partitions[:space], resp.Topics[:i+min(space, 1)]
 			return
 		}
@@ -138,7 +156,7 @@ func truncatePage(req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.DescribeT
 // configs describes the log's behavior as Kafka topic configs.
 var configs = []struct {
 	name, value string
-	of          kmsg.ConfigType
+	typ         kmsg.ConfigType
 }{
 	{"cleanup.policy", "compact", kmsg.ConfigTypeList},
 	{"compression.type", "uncompressed", kmsg.ConfigTypeString},
@@ -158,9 +176,19 @@ func describeConfigs(_ *call, req *kmsg.DescribeConfigsRequest, resp *kmsg.Descr
 			if len(asked.ConfigNames) > 0 && !slices.Contains(asked.ConfigNames, c.name) {
 				continue
 			}
-			one := kmsg.DescribeConfigsResponseResourceConfig{Name: c.name, Value: &c.value, ReadOnly: true, Source: kmsg.ConfigSourceDynamicTopicConfig, ConfigType: c.of}
+			one := kmsg.DescribeConfigsResponseResourceConfig{
+				Name:       c.name,
+				Value:      &c.value,
+				ReadOnly:   true,
+				Source:     kmsg.ConfigSourceDynamicTopicConfig,
+				ConfigType: c.typ,
+			}
 			if req.IncludeSynonyms {
-				one.ConfigSynonyms = []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym{{Name: one.Name, Value: one.Value, Source: one.Source}}
+				one.ConfigSynonyms = []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym{{
+					Name:   one.Name,
+					Value:  one.Value,
+					Source: one.Source,
+				}}
 			}
 			r.Configs = append(r.Configs, one)
 		}
@@ -170,13 +198,16 @@ func describeConfigs(_ *call, req *kmsg.DescribeConfigsRequest, resp *kmsg.Descr
 
 // describeProducers returns no producers, because the log has no transactions.
 func describeProducers(_ *call, req *kmsg.DescribeProducersRequest, resp *kmsg.DescribeProducersResponse) {
-	of := kmsg.DescribeProducersResponseTopic{Topic: Name}
+	topic := kmsg.DescribeProducersResponseTopic{Topic: Name}
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			of.Partitions = append(of.Partitions, kmsg.DescribeProducersResponseTopicPartition{Partition: p, ErrorCode: checkPartition(p, leaderEpoch)})
+			topic.Partitions = append(topic.Partitions, kmsg.DescribeProducersResponseTopicPartition{
+				Partition: p,
+				ErrorCode: checkPartition(p, leaderEpoch),
+			})
 		}
 	}
-	resp.Topics = append(resp.Topics, of)
+	resp.Topics = append(resp.Topics, topic)
 }
 
 // splitLogDirs always keeps an upstream request, because the Java client treats a response without directories as an
@@ -191,7 +222,10 @@ func splitLogDirs(ours, theirs *kmsg.DescribeLogDirsRequest) (_, _ *kmsg.Describ
 // hideInLogDirs removes the topic from the broker's directories.
 func hideInLogDirs(_ *kmsg.DescribeLogDirsRequest, _, theirs *kmsg.DescribeLogDirsResponse) {
 	for i := range theirs.Dirs {
-		theirs.Dirs[i].Topics = slices.DeleteFunc(theirs.Dirs[i].Topics, func(t kmsg.DescribeLogDirsResponseDirTopic) bool { return t.Topic == Name })
+		dir := &theirs.Dirs[i]
+		dir.Topics = slices.DeleteFunc(dir.Topics, func(t kmsg.DescribeLogDirsResponseDirTopic) bool {
+			return t.Topic == Name
+		})
 	}
 }
 

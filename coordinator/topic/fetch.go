@@ -42,8 +42,8 @@ func splitFetch(ours, theirs *kmsg.FetchRequest) (_, _ *kmsg.FetchRequest) {
 	return ours, theirs
 }
 
-// BalanceFetch adjusts the wait and size limits of the two parts of a mixed fetch. Only the upstream part waits for records,
-// and only if there are none locally.
+// BalanceFetch adjusts the wait and size limits of the two parts of a mixed fetch. Only the upstream part waits for
+// records, and only if there are none locally.
 func (t *Topic) BalanceFetch(ctx context.Context, ours, theirs *kmsg.FetchRequest) {
 	ours.MaxWaitMillis = 0
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -82,13 +82,17 @@ func Size(response kmsg.Response) (bytes int) {
 // failFetch sets an error code on every partition of a fetch.
 func failFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse, code int16) {
 	for _, t := range req.Topics {
-		of := kmsg.FetchResponseTopic{Topic: t.Topic, TopicID: t.TopicID, Partitions: make([]kmsg.FetchResponseTopicPartition, len(t.Partitions))}
+		topic := kmsg.FetchResponseTopic{
+			Topic:      t.Topic,
+			TopicID:    t.TopicID,
+			Partitions: make([]kmsg.FetchResponseTopicPartition, len(t.Partitions)),
+		}
 		for i := range t.Partitions {
-			p := &of.Partitions[i]
+			p := &topic.Partitions[i]
 			p.Default()
 			p.Partition, p.ErrorCode, p.HighWatermark, p.RecordBatches = t.Partitions[i].Partition, code, -1, []byte{}
 		}
-		resp.Topics = append(resp.Topics, of)
+		resp.Topics = append(resp.Topics, topic)
 	}
 }
 
@@ -230,7 +234,8 @@ func (f *fetchState) rejectOutOfRange() {
 	}
 	for _, c := range f.cursors {
 		if c.offset > ends[c.Partition] {
-			c.ErrorCode, c.HighWatermark, c.LastStableOffset, c.LogStartOffset, f.finished = kerr.OffsetOutOfRange.Code, -1, -1, -1, true
+			c.ErrorCode, f.finished = kerr.OffsetOutOfRange.Code, true
+			c.HighWatermark, c.LastStableOffset, c.LogStartOffset = -1, -1, -1
 		}
 	}
 }
@@ -272,7 +277,9 @@ func (f *fetchState) advance(c *cursor) (more bool) {
 		return false
 	default:
 		stored = min(stored, f.ends[c.Partition])
-		c.ErrorCode = f.scan(c.Partition, c.offset, func(r replicate.StoredRecord) bool { return r.Offset < stored && add(r) })
+		c.ErrorCode = f.scan(c.Partition, c.offset, func(r replicate.StoredRecord) bool {
+			return r.Offset < stored && add(r)
+		})
 		if more = more && c.ErrorCode == 0; more {
 			c.offset = stored // skip a gap left by compaction
 		}

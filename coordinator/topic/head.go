@@ -116,15 +116,17 @@ func (h *head) feed(r replicate.StoredRecord) {
 func (h *head) publish(urgent bool) {
 	h.publishMu.Lock()
 	defer h.publishMu.Unlock()
-	fresh, some := h.takeUnpublished(urgent)
-	if !some {
+	fresh, ok := h.takeUnpublished(urgent)
+	if !ok {
 		return
 	}
 	var chunks []*chunk
 	for _, records := range fresh {
 		for len(records) > 0 {
 			n := 1
-			for h.encoder.add(&records[0], math.MaxInt); n < len(records) && h.encoder.add(&records[n], maxChunkBytes); n++ {
+			h.encoder.add(&records[0], math.MaxInt) // the first record is added whatever its size
+			for n < len(records) && h.encoder.add(&records[n], maxChunkBytes) {
+				n++
 			}
 			chunks, records = append(chunks, &chunk{records[:n], h.encoder.finish()}), records[n:]
 		}
@@ -133,7 +135,7 @@ func (h *head) publish(urgent bool) {
 }
 
 // takeUnpublished removes and returns the records to publish, and schedules the next pause.
-func (h *head) takeUnpublished(urgent bool) (fresh [Partitions][]replicate.StoredRecord, some bool) {
+func (h *head) takeUnpublished(urgent bool) (fresh [Partitions][]replicate.StoredRecord, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
@@ -144,8 +146,8 @@ func (h *head) takeUnpublished(urgent bool) (fresh [Partitions][]replicate.Store
 		fresh[i], h.partitions[i].unpublished = h.partitions[i].unpublished, nil
 		h.counted += len(fresh[i])
 	}
-	if over := now.Sub(h.since); over >= rateWindow {
-		h.rate, h.counted, h.since = float64(h.counted)/over.Seconds(), 0, now
+	if elapsed := now.Sub(h.since); elapsed >= rateWindow {
+		h.rate, h.counted, h.since = float64(h.counted)/elapsed.Seconds(), 0, now
 	}
 	pause := time.Duration(float64(h.readers.Load()) * float64(pausePerReader) * min(1, h.rate/busyRate))
 	h.due, h.pausedUntil = false, now.Add(min(pause, maxPause))

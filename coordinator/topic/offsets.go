@@ -19,26 +19,39 @@ const (
 )
 
 // minVersionFor maps each special timestamp to the first request version that supports it.
-var minVersionFor = map[int64]int16{latest: 0, earliest: 0, maxTimestamp: 7, earliestLocal: 8, latestTiered: 9, pendingUpload: 11}
+var minVersionFor = map[int64]int16{
+	latest:        0,
+	earliest:      0,
+	maxTimestamp:  7,
+	earliestLocal: 8,
+	latestTiered:  9,
+	pendingUpload: 11,
+}
 
 // searchTimeout is how long the active sidecar may take to search its log.
 const searchTimeout = 3 * time.Second
 
 func failListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse, code int16) {
 	for _, t := range req.Topics {
-		of := kmsg.ListOffsetsResponseTopic{Topic: t.Topic}
+		topic := kmsg.ListOffsetsResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
-			of.Partitions = append(of.Partitions, kmsg.ListOffsetsResponseTopicPartition{Partition: p.Partition, ErrorCode: code, Timestamp: -1, Offset: -1, LeaderEpoch: -1})
+			topic.Partitions = append(topic.Partitions, kmsg.ListOffsetsResponseTopicPartition{
+				Partition:   p.Partition,
+				ErrorCode:   code,
+				Timestamp:   -1,
+				Offset:      -1,
+				LeaderEpoch: -1,
+			})
 		}
-		resp.Topics = append(resp.Topics, of)
+		resp.Topics = append(resp.Topics, topic)
 	}
 }
 
 // listOffsets implements ReplicaManager.fetchOffset.
 func listOffsets(a *call, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 	if a.shouldAskActive() {
-		if there, ok := a.askActive(req, searchTimeout).(*kmsg.ListOffsetsResponse); ok {
-			*resp = *there
+		if forwarded, ok := a.askActive(req, searchTimeout).(*kmsg.ListOffsetsResponse); ok {
+			*resp = *forwarded
 			return
 		}
 	}
@@ -55,11 +68,11 @@ func listOffsets(a *call, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsRe
 	for i, t := range req.Topics {
 		for j, asked := range t.Partitions {
 			p := &resp.Topics[i].Partitions[j]
-			since, special := minVersionFor[asked.Timestamp]
+			minVersion, special := minVersionFor[asked.Timestamp]
 			switch p.ErrorCode = checkPartition(p.Partition, asked.CurrentLeaderEpoch); {
 			case named[p.Partition] > 1:
 				p.ErrorCode = kerr.InvalidRequest.Code
-			case asked.Timestamp < 0 && (!special || req.Version < since):
+			case asked.Timestamp < 0 && (!special || req.Version < minVersion):
 				p.ErrorCode = kerr.UnsupportedVersion.Code
 			case p.ErrorCode == 0:
 				a.findOffset(p, asked.Timestamp, ends[p.Partition])
@@ -92,11 +105,16 @@ func (a *call) findOffset(p *kmsg.ListOffsetsResponseTopicPartition, timestamp, 
 
 func failEpochs(req *kmsg.OffsetForLeaderEpochRequest, resp *kmsg.OffsetForLeaderEpochResponse, code int16) {
 	for _, t := range req.Topics {
-		of := kmsg.OffsetForLeaderEpochResponseTopic{Topic: t.Topic}
+		topic := kmsg.OffsetForLeaderEpochResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
-			of.Partitions = append(of.Partitions, kmsg.OffsetForLeaderEpochResponseTopicPartition{Partition: p.Partition, ErrorCode: code, LeaderEpoch: -1, EndOffset: -1})
+			topic.Partitions = append(topic.Partitions, kmsg.OffsetForLeaderEpochResponseTopicPartition{
+				Partition:   p.Partition,
+				ErrorCode:   code,
+				LeaderEpoch: -1,
+				EndOffset:   -1,
+			})
 		}
-		resp.Topics = append(resp.Topics, of)
+		resp.Topics = append(resp.Topics, topic)
 	}
 }
 
@@ -104,8 +122,8 @@ func failEpochs(req *kmsg.OffsetForLeaderEpochRequest, resp *kmsg.OffsetForLeade
 // lagging replica's end offset would look like log truncation to clients (KIP-320).
 func offsetForLeaderEpoch(a *call, req *kmsg.OffsetForLeaderEpochRequest, resp *kmsg.OffsetForLeaderEpochResponse) {
 	if a.shouldAskActive() {
-		if there, ok := a.askActive(req, 0).(*kmsg.OffsetForLeaderEpochResponse); ok {
-			*resp = *there
+		if forwarded, ok := a.askActive(req, 0).(*kmsg.OffsetForLeaderEpochResponse); ok {
+			*resp = *forwarded
 			return
 		}
 	}
@@ -116,7 +134,8 @@ func offsetForLeaderEpoch(a *call, req *kmsg.OffsetForLeaderEpochRequest, resp *
 	for i, t := range req.Topics {
 		for j, asked := range t.Partitions {
 			p := &resp.Topics[i].Partitions[j]
-			if p.ErrorCode = checkPartition(p.Partition, asked.CurrentLeaderEpoch); p.ErrorCode == 0 && asked.LeaderEpoch == leaderEpoch {
+			p.ErrorCode = checkPartition(p.Partition, asked.CurrentLeaderEpoch)
+			if p.ErrorCode == 0 && asked.LeaderEpoch == leaderEpoch {
 				p.LeaderEpoch, p.EndOffset = leaderEpoch, ends[p.Partition]
 			}
 		}

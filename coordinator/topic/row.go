@@ -18,8 +18,8 @@ type row struct {
 // entry describes how to handle one API with request type Q and response type R. Only divide and join are required.
 type entry[Q, R any] struct {
 	all    func(*Q) bool                                     // reports whether the request is for all topics
-	divide func(t *Topic, ours, theirs *Q) (own, others int) // filters two copies of the request, and counts their topics
-	adapt  func(ours, theirs *Q) (_, _ *Q)                   // adjusts the two parts; theirs may be nil
+	divide func(t *Topic, ours, theirs *Q) (own, others int) // filters two copies of the request; counts topics
+	adjust func(ours, theirs *Q) (_, _ *Q)                   // adjusts the two parts; theirs may be nil
 	answer func(*call, *Q, *R)
 	join   func(req *Q, ours, theirs *R) // merges ours into theirs
 	fail   func(*Q, *R, int16)           // sets an error code on every partition
@@ -60,8 +60,8 @@ func (e entry[Q, R]) split(t *Topic, req kmsg.Request) (_, _ kmsg.Request) {
 			theirs = nil
 		}
 	}
-	if e.adapt != nil {
-		ours, theirs = e.adapt(ours, theirs)
+	if e.adjust != nil {
+		ours, theirs = e.adjust(ours, theirs)
 	}
 	switch {
 	case ours == nil:
@@ -73,11 +73,11 @@ func (e entry[Q, R]) split(t *Topic, req kmsg.Request) (_, _ kmsg.Request) {
 }
 
 // divide implements entry.divide for a request with a single list of topics.
-func divide[T any](ours, theirs *[]T, is func(*T) bool) (own, others int) {
-	*ours, *theirs = api.Partition(*ours, is)
+func divide[T any](ours, theirs *[]T, match func(*T) bool) (own, others int) {
+	*ours, *theirs = api.Partition(*ours, match)
 	return len(*ours), len(*theirs)
 }
 
-func isResource(of kmsg.ConfigResourceType, name string) bool {
-	return of == kmsg.ConfigResourceTypeTopic && name == Name
+func isResource(typ kmsg.ConfigResourceType, name string) bool {
+	return typ == kmsg.ConfigResourceTypeTopic && name == Name
 }

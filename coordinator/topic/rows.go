@@ -14,9 +14,11 @@ var rows [kmsg.MaxKey + 1]*row
 func init() {
 	rows[kmsg.Fetch] = entry[kmsg.FetchRequest, kmsg.FetchResponse]{
 		divide: func(t *Topic, ours, theirs *kmsg.FetchRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.FetchRequestTopic) bool { return t.matches(e.Topic, e.TopicID) })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.FetchRequestTopic) bool {
+				return t.matches(e.Topic, e.TopicID)
+			})
 		},
-		adapt: splitFetch, answer: fetch, fail: failFetch,
+		adjust: splitFetch, answer: fetch, fail: failFetch,
 		empty: func(r *kmsg.FetchResponse) bool { return len(r.Topics) == 0 },
 		join: func(_ *kmsg.FetchRequest, ours, theirs *kmsg.FetchResponse) {
 			theirs.Topics = append(theirs.Topics, ours.Topics...)
@@ -24,7 +26,9 @@ func init() {
 	}.row()
 	rows[kmsg.ListOffsets] = entry[kmsg.ListOffsetsRequest, kmsg.ListOffsetsResponse]{
 		divide: func(_ *Topic, ours, theirs *kmsg.ListOffsetsRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.ListOffsetsRequestTopic) bool { return e.Topic == Name })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.ListOffsetsRequestTopic) bool {
+				return e.Topic == Name
+			})
 		},
 		answer: listOffsets, fail: failListOffsets,
 		empty: func(r *kmsg.ListOffsetsResponse) bool { return len(r.Topics) == 0 },
@@ -34,7 +38,9 @@ func init() {
 	}.row()
 	rows[kmsg.OffsetForLeaderEpoch] = entry[kmsg.OffsetForLeaderEpochRequest, kmsg.OffsetForLeaderEpochResponse]{
 		divide: func(_ *Topic, ours, theirs *kmsg.OffsetForLeaderEpochRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.OffsetForLeaderEpochRequestTopic) bool { return e.Topic == Name })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.OffsetForLeaderEpochRequestTopic) bool {
+				return e.Topic == Name
+			})
 		},
 		answer: offsetForLeaderEpoch, fail: failEpochs,
 		empty: func(r *kmsg.OffsetForLeaderEpochResponse) bool { return len(r.Topics) == 0 },
@@ -49,24 +55,32 @@ func init() {
 	rows[kmsg.Metadata] = entry[kmsg.MetadataRequest, kmsg.MetadataResponse]{
 		all: ListsAll,
 		divide: func(t *Topic, ours, theirs *kmsg.MetadataRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.MetadataRequestTopic) bool { return t.matches(stringValue(e.Topic), e.TopicID) })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.MetadataRequestTopic) bool {
+				return t.matches(stringValue(e.Topic), e.TopicID)
+			})
 		},
-		adapt: splitMetadata, answer: metadata,
+		adjust: splitMetadata, answer: metadata,
 		join: func(_ *kmsg.MetadataRequest, ours, theirs *kmsg.MetadataResponse) {
-			theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(e kmsg.MetadataResponseTopic) bool { return stringValue(e.Topic) == Name }), ours.Topics...)
+			theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(e kmsg.MetadataResponseTopic) bool {
+				return stringValue(e.Topic) == Name
+			}), ours.Topics...)
 		},
 	}.row()
 	rows[kmsg.DescribeTopicPartitions] = entry[kmsg.DescribeTopicPartitionsRequest, kmsg.DescribeTopicPartitionsResponse]{
 		all: func(q *kmsg.DescribeTopicPartitionsRequest) bool { return len(q.Topics) == 0 },
 		divide: func(_ *Topic, ours, theirs *kmsg.DescribeTopicPartitionsRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DescribeTopicPartitionsRequestTopic) bool { return e.Topic == Name })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DescribeTopicPartitionsRequestTopic) bool {
+				return e.Topic == Name
+			})
 		},
-		adapt: splitPage, answer: describeTopicPartitions,
+		adjust: splitPage, answer: describeTopicPartitions,
 		join: joinPages,
 	}.row()
 	rows[kmsg.DescribeConfigs] = entry[kmsg.DescribeConfigsRequest, kmsg.DescribeConfigsResponse]{
 		divide: func(_ *Topic, ours, theirs *kmsg.DescribeConfigsRequest) (_, _ int) {
-			return divide(&ours.Resources, &theirs.Resources, func(e *kmsg.DescribeConfigsRequestResource) bool { return isResource(e.ResourceType, e.ResourceName) })
+			return divide(&ours.Resources, &theirs.Resources, func(e *kmsg.DescribeConfigsRequestResource) bool {
+				return isResource(e.ResourceType, e.ResourceName)
+			})
 		},
 		answer: describeConfigs,
 		join: func(_ *kmsg.DescribeConfigsRequest, ours, theirs *kmsg.DescribeConfigsResponse) {
@@ -76,23 +90,31 @@ func init() {
 	rows[kmsg.DescribeLogDirs] = entry[kmsg.DescribeLogDirsRequest, kmsg.DescribeLogDirsResponse]{
 		all: func(q *kmsg.DescribeLogDirsRequest) bool { return q.Topics == nil },
 		divide: func(_ *Topic, ours, theirs *kmsg.DescribeLogDirsRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DescribeLogDirsRequestTopic) bool { return e.Topic == Name })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DescribeLogDirsRequestTopic) bool {
+				return e.Topic == Name
+			})
 		},
-		adapt: splitLogDirs,
-		join:  hideInLogDirs,
+		adjust: splitLogDirs,
+		join:   hideInLogDirs,
 	}.row()
 	rows[kmsg.ListPartitionReassignments] = entry[kmsg.ListPartitionReassignmentsRequest, kmsg.ListPartitionReassignmentsResponse]{
 		all: func(q *kmsg.ListPartitionReassignmentsRequest) bool { return q.Topics == nil },
 		divide: func(_ *Topic, ours, theirs *kmsg.ListPartitionReassignmentsRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.ListPartitionReassignmentsRequestTopic) bool { return e.Topic == Name })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.ListPartitionReassignmentsRequestTopic) bool {
+				return e.Topic == Name
+			})
 		},
 		join: func(_ *kmsg.ListPartitionReassignmentsRequest, ours, theirs *kmsg.ListPartitionReassignmentsResponse) {
-			theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(e kmsg.ListPartitionReassignmentsResponseTopic) bool { return e.Topic == Name }), ours.Topics...)
+			theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(e kmsg.ListPartitionReassignmentsResponseTopic) bool {
+				return e.Topic == Name
+			}), ours.Topics...)
 		},
 	}.row()
 	rows[kmsg.DescribeProducers] = entry[kmsg.DescribeProducersRequest, kmsg.DescribeProducersResponse]{
 		divide: func(_ *Topic, ours, theirs *kmsg.DescribeProducersRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DescribeProducersRequestTopic) bool { return e.Topic == Name })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DescribeProducersRequestTopic) bool {
+				return e.Topic == Name
+			})
 		},
 		answer: describeProducers,
 		join: func(_ *kmsg.DescribeProducersRequest, ours, theirs *kmsg.DescribeProducersResponse) {
@@ -105,7 +127,9 @@ func init() {
 func init() {
 	rows[kmsg.CreateTopics] = entry[kmsg.CreateTopicsRequest, kmsg.CreateTopicsResponse]{
 		divide: func(_ *Topic, ours, theirs *kmsg.CreateTopicsRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.CreateTopicsRequestTopic) bool { return e.Topic == Name })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.CreateTopicsRequestTopic) bool {
+				return e.Topic == Name
+			})
 		},
 		answer: createTopic,
 		join: func(_ *kmsg.CreateTopicsRequest, ours, theirs *kmsg.CreateTopicsResponse) {
@@ -121,7 +145,9 @@ func init() {
 	}.row()
 	rows[kmsg.DeleteRecords] = entry[kmsg.DeleteRecordsRequest, kmsg.DeleteRecordsResponse]{
 		divide: func(_ *Topic, ours, theirs *kmsg.DeleteRecordsRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DeleteRecordsRequestTopic) bool { return e.Topic == Name })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DeleteRecordsRequestTopic) bool {
+				return e.Topic == Name
+			})
 		},
 		answer: deleteRecords,
 		join: func(_ *kmsg.DeleteRecordsRequest, ours, theirs *kmsg.DeleteRecordsResponse) {
@@ -130,7 +156,9 @@ func init() {
 	}.row()
 	rows[kmsg.AlterConfigs] = entry[kmsg.AlterConfigsRequest, kmsg.AlterConfigsResponse]{
 		divide: func(_ *Topic, ours, theirs *kmsg.AlterConfigsRequest) (_, _ int) {
-			return divide(&ours.Resources, &theirs.Resources, func(e *kmsg.AlterConfigsRequestResource) bool { return isResource(e.ResourceType, e.ResourceName) })
+			return divide(&ours.Resources, &theirs.Resources, func(e *kmsg.AlterConfigsRequestResource) bool {
+				return isResource(e.ResourceType, e.ResourceName)
+			})
 		},
 		answer: alterConfigs,
 		join: func(_ *kmsg.AlterConfigsRequest, ours, theirs *kmsg.AlterConfigsResponse) {
@@ -154,7 +182,9 @@ func init() {
 func init() {
 	rows[kmsg.CreatePartitions] = entry[kmsg.CreatePartitionsRequest, kmsg.CreatePartitionsResponse]{
 		divide: func(_ *Topic, ours, theirs *kmsg.CreatePartitionsRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.CreatePartitionsRequestTopic) bool { return e.Topic == Name })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.CreatePartitionsRequestTopic) bool {
+				return e.Topic == Name
+			})
 		},
 		answer: createPartitions,
 		join: func(_ *kmsg.CreatePartitionsRequest, ours, theirs *kmsg.CreatePartitionsResponse) {
@@ -164,16 +194,22 @@ func init() {
 	rows[kmsg.ElectLeaders] = entry[kmsg.ElectLeadersRequest, kmsg.ElectLeadersResponse]{
 		all: func(q *kmsg.ElectLeadersRequest) bool { return q.Topics == nil },
 		divide: func(_ *Topic, ours, theirs *kmsg.ElectLeadersRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.ElectLeadersRequestTopic) bool { return e.Topic == Name })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.ElectLeadersRequestTopic) bool {
+				return e.Topic == Name
+			})
 		},
 		answer: electLeaders,
 		join: func(_ *kmsg.ElectLeadersRequest, ours, theirs *kmsg.ElectLeadersResponse) {
-			theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(e kmsg.ElectLeadersResponseTopic) bool { return e.Topic == Name }), ours.Topics...)
+			theirs.Topics = append(slices.DeleteFunc(theirs.Topics, func(e kmsg.ElectLeadersResponseTopic) bool {
+				return e.Topic == Name
+			}), ours.Topics...)
 		},
 	}.row()
 	rows[kmsg.AlterPartitionAssignments] = entry[kmsg.AlterPartitionAssignmentsRequest, kmsg.AlterPartitionAssignmentsResponse]{
 		divide: func(_ *Topic, ours, theirs *kmsg.AlterPartitionAssignmentsRequest) (_, _ int) {
-			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.AlterPartitionAssignmentsRequestTopic) bool { return e.Topic == Name })
+			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.AlterPartitionAssignmentsRequestTopic) bool {
+				return e.Topic == Name
+			})
 		},
 		answer: alterReassignments,
 		join: func(_ *kmsg.AlterPartitionAssignmentsRequest, ours, theirs *kmsg.AlterPartitionAssignmentsResponse) {

@@ -62,7 +62,9 @@ func TestRequestsForTheTopicAreNeverForwarded(t *testing.T) {
 			if hasOurs(whole.AppendTo(nil)) == silent {
 				t.Errorf("%s got response %+v", name, whole)
 			}
-			alters := slices.ContainsFunc([]string{"Alter", "Delete", "CreatePartitions", "Elect"}, func(verb string) bool { return strings.Contains(name, verb) })
+			alters := slices.ContainsFunc([]string{"Alter", "Delete", "CreatePartitions", "Elect"}, func(verb string) bool {
+				return strings.Contains(name, verb)
+			})
 			if alters && !strings.Contains(fmt.Sprintf("%+v", whole), fmt.Sprint("ErrorCode:", kerr.InvalidRequest.Code)) {
 				t.Errorf("%s is not rejected: %+v", name, whole)
 			}

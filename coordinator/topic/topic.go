@@ -64,7 +64,13 @@ type derivedID struct{ log, topic [16]byte }
 
 // New returns a Topic. It does no work until it receives a request.
 func New(log Log, active Active, logger *slog.Logger, metrics *tracing.Metrics) *Topic {
-	t := &Topic{log: log, active: active, metrics: metrics, warnings: tracing.Warnings{Logger: logger}, storeSem: make(chan struct{}, 1)}
+	t := &Topic{
+		log:      log,
+		active:   active,
+		metrics:  metrics,
+		warnings: tracing.Warnings{Logger: logger},
+		storeSem: make(chan struct{}, 1),
+	}
 	t.head.log, t.head.readers, t.head.changed = log, &t.fetches, make(chan struct{})
 	t.id.Store(&derivedID{})
 	return t

@@ -90,7 +90,11 @@ func (s *sidecar) put(partition int32, value []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	key := kmsg.OffsetCommitKey{Version: 1, Group: "g", Topic: "t"}
-	r := replicate.StoredRecord{Record: replicate.Record{Partition: partition, Key: key.AppendTo(nil), Value: value}, Offset: s.ends[partition], Time: time.Now()}
+	r := replicate.StoredRecord{
+		Record: replicate.Record{Partition: partition, Key: key.AppendTo(nil), Value: value},
+		Offset: s.ends[partition],
+		Time:   time.Now(),
+	}
 	s.records = append(s.records, r)
 	if s.ends[partition]++; s.follower != nil {
 		s.follower(r)
@@ -351,7 +355,10 @@ func TestListOffsetsByTimestamp(t *testing.T) {
 		earliest: "0 at -1", earliestLocal: "0 at -1", latest: "5 at -1", maxTimestamp: "2 at 300", latestTiered: "-1 at -1",
 		0: "1 at 100", 100: "1 at 100", 150: "2 at 300", 301: "-1 at -1", pendingUpload: "UNSUPPORTED_VERSION", -99: "UNSUPPORTED_VERSION",
 	} {
-		req := &kmsg.ListOffsetsRequest{Version: 9, Topics: []kmsg.ListOffsetsRequestTopic{{Topic: Name, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp}}}}}
+		req := &kmsg.ListOffsetsRequest{
+			Version: 9,
+			Topics:  []kmsg.ListOffsetsRequestTopic{{Topic: Name, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp}}}},
+		}
 		p := client.ask(req).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]
 		got := fmt.Sprintf("%d at %d", p.Offset, p.Timestamp)
 		if p.ErrorCode != 0 {
@@ -366,7 +373,10 @@ func TestListOffsetsByTimestamp(t *testing.T) {
 func TestLaggingReplicaNeverReportsEpochEnd(t *testing.T) {
 	active, behind := newSidecar(t), newSidecar(t)
 	active.commit(1, 2)
-	req := &kmsg.OffsetForLeaderEpochRequest{Version: 4, Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: Name, Partitions: make([]kmsg.OffsetForLeaderEpochRequestTopicPartition, 1)}}}
+	req := &kmsg.OffsetForLeaderEpochRequest{
+		Version: 4,
+		Topics:  []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: Name, Partitions: make([]kmsg.OffsetForLeaderEpochRequestTopicPartition, 1)}},
+	}
 	for leader, want := range map[*sidecar]int64{active: 2, nil: -1} {
 		behind.leader = leader
 		if p := behind.ask(req).(*kmsg.OffsetForLeaderEpochResponse).Topics[0].Partitions[0]; p.EndOffset != want || (p.ErrorCode == 0) != (want >= 0) {

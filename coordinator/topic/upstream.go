@@ -30,86 +30,93 @@ type overlay struct {
 	own *Topic
 }
 
-func (b overlay) Topic(name string) (id [16]byte, partitions int32, known bool) {
+func (o overlay) Topic(name string) (id [16]byte, partitions int32, known bool) {
 	if name == Name {
-		return b.own.ID(), Partitions, true
+		return o.own.ID(), Partitions, true
 	}
-	return b.Upstream.Topic(name)
+	return o.Upstream.Topic(name)
 }
 
-func (b overlay) TopicName(id [16]byte) (string, bool) {
-	if name, known := b.Upstream.TopicName(id); known && name != Name {
+func (o overlay) TopicName(id [16]byte) (string, bool) {
+	if name, known := o.Upstream.TopicName(id); known && name != Name {
 		return name, true
 	}
-	if b.own.matches("", id) {
+	if o.own.matches("", id) {
 		return Name, true
 	}
 	return "", false
 }
 
-func (b overlay) Watch(name string) (id [16]byte, partitions int32, certain bool) {
+func (o overlay) Watch(name string) (id [16]byte, partitions int32, certain bool) {
 	if name == Name {
-		return b.own.ID(), Partitions, true
+		return o.own.ID(), Partitions, true
 	}
-	return b.Upstream.Watch(name)
+	return o.Upstream.Watch(name)
 }
 
-func (b overlay) Snapshot(name string) *api.TopicSnapshot {
+func (o overlay) Snapshot(name string) *api.TopicSnapshot {
 	if name == Name {
 		return nil
 	}
-	return b.Upstream.Snapshot(name)
+	return o.Upstream.Snapshot(name)
 }
 
-func (b overlay) Fresh(name string, within time.Duration) bool {
-	return name == Name || b.Upstream.Fresh(name, within)
+func (o overlay) Fresh(name string, within time.Duration) bool {
+	return name == Name || o.Upstream.Fresh(name, within)
 }
 
-func (b overlay) Refresh(names []string, ids [][16]byte, done func(error)) {
-	b.Upstream.Refresh(slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == Name }), ids, done)
+func (o overlay) Refresh(names []string, ids [][16]byte, done func(error)) {
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == Name })
+	o.Upstream.Refresh(names, ids, done)
 }
 
-func (b overlay) Tails(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error {
+func (o overlay) Tails(
+	ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64),
+) error {
 	if topic == Name { // it has no transaction markers
 		return nil
 	}
-	return b.Upstream.Tails(ctx, topic, from, yield)
+	return o.Upstream.Tails(ctx, topic, from, yield)
 }
 
-func (b overlay) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+func (o overlay) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	if req.Key() != int16(kmsg.ListOffsets) {
-		return b.Upstream.Request(ctx, req)
+		return o.Upstream.Request(ctx, req)
 	}
-	ours, theirs := b.own.Split(req)
+	ours, theirs := o.own.Split(req)
 	if ours == nil {
-		return b.Upstream.Request(ctx, req)
+		return o.Upstream.Request(ctx, req)
 	}
 	ours.SetVersion(minVersionFor[maxTimestamp]) // callers leave the version to the client
-	own, done := b.own.Answer(ctx, ours, nil)
+	own, done := o.own.Answer(ctx, ours, nil)
 	defer done()
 	if theirs == nil {
 		return own, nil
 	}
-	response, err := b.Upstream.Request(ctx, theirs)
+	response, err := o.Upstream.Request(ctx, theirs)
 	if listed, _ := response.(*kmsg.ListOffsetsResponse); listed != nil { // an error may come with a partial response
-		own = b.own.Join(req, own, listed)
+		own = o.own.Join(req, own, listed)
 	}
 	return own, err
 }
 
 // Relay forwards a request, and removes the upstream's __consumer_offsets from OffsetFetch responses.
-func (b overlay) Relay(ctx context.Context, clientID, group string, req kmsg.Request, by time.Time) (kmsg.Response, error) {
-	response, err := b.Upstream.Relay(ctx, clientID, group, req, by)
+func (o overlay) Relay(
+	ctx context.Context, clientID, group string, req kmsg.Request, deadline time.Time,
+) (kmsg.Response, error) {
+	response, err := o.Upstream.Relay(ctx, clientID, group, req, deadline)
 	fetched, ok := response.(*kmsg.OffsetFetchResponse)
 	if !ok || err != nil {
 		return response, err
 	}
-	fetched.Topics = slices.DeleteFunc(fetched.Topics, func(t kmsg.OffsetFetchResponseTopic) bool { return t.Topic == Name })
+	fetched.Topics = slices.DeleteFunc(fetched.Topics, func(t kmsg.OffsetFetchResponseTopic) bool {
+		return t.Topic == Name
+	})
 	for i := range fetched.Groups {
 		g := &fetched.Groups[i]
-		b.learnNames(ctx, g.Topics)
+		o.learnNames(ctx, g.Topics)
 		g.Topics = slices.DeleteFunc(g.Topics, func(t kmsg.OffsetFetchResponseGroupTopic) bool {
-			name, _ := b.Upstream.TopicName(t.TopicID)
+			name, _ := o.Upstream.TopicName(t.TopicID)
 			return t.Topic == Name || name == Name
 		})
 	}
@@ -117,16 +124,16 @@ func (b overlay) Relay(ctx context.Context, clientID, group string, req kmsg.Req
 }
 
 // learnNames looks up the names of topics that are only known by ID.
-func (b overlay) learnNames(ctx context.Context, topics []kmsg.OffsetFetchResponseGroupTopic) {
+func (o overlay) learnNames(ctx context.Context, topics []kmsg.OffsetFetchResponseGroupTopic) {
 	var ids [][16]byte
 	for _, t := range topics {
-		if _, known := b.Upstream.TopicName(t.TopicID); t.Topic == "" && !known {
+		if _, known := o.Upstream.TopicName(t.TopicID); t.Topic == "" && !known {
 			ids = append(ids, t.TopicID)
 		}
 	}
 	if len(ids) > 0 {
 		ctx, answered := context.WithCancel(ctx)
-		b.Upstream.Refresh(nil, ids, func(error) { answered() })
+		o.Upstream.Refresh(nil, ids, func(error) { answered() })
 		<-ctx.Done()
 	}
 }
