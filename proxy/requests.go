@@ -192,7 +192,7 @@ func (c *conn) badSizeError(size int32) error {
 		return protocolErrorf(tracing.ProtocolErrorTLS,
 			"received %s on a plaintext port: set security.protocol to PLAINTEXT", name)
 	case name != "":
-		return protocolErrorf(tracing.ProtocolErrorHTTP, "received %s on a Kafka port: use the --http address", name)
+		return protocolErrorf(tracing.ProtocolErrorHTTP, "received %s on a Kafka port: health checks and metrics are at --http", name)
 	case size >= 0 && size < 8:
 		return protocolErrorf(tracing.ProtocolErrorHeader, "request of %d bytes is too short for a header", size)
 	}

@@ -30,7 +30,7 @@ func TestReaddedNodeIgnoresItsOldRemoval(t *testing.T) {
 	again := f.add(back.dir, func(_ int, c *Config) { c.Logger = log.logger() })
 	f.await("three voters again", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.await("copy", func() bool { return again.value("key199") == "value" })
-	if n := log.count("no longer a member"); n > 0 {
+	if n := log.count("continuing as a forwarder"); n > 0 {
 		t.Fatalf("removed %d times while it was being added", n)
 	}
 }

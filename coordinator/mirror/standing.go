@@ -384,6 +384,9 @@ func (m *Mirror) Degraded() bool {
 	return m.isActive() && (m.isBehind(lag) || n.failing()+n.Occupied > 0)
 }
 
+// summaryDegraded is a wire constant: the doctor command of released versions warns if a Summary contains it.
+const summaryDegraded = "behind"
+
 // Summary describes the state of the groups' offsets at the upstream.
 func (m *Mirror) Summary() string {
 	if !m.Config.Modes.Any() {
@@ -395,9 +398,9 @@ func (m *Mirror) Summary() string {
 	parts := []string{"up to date"}
 	n, lag := m.Counts()
 	if m.isBehind(lag) {
-		parts[0] = fmt.Sprintf("behind by %d s", lag/time.Second)
-	} else if n.failing() > 0 {
-		parts[0] = "incomplete"
+		parts[0] = fmt.Sprintf("%s by %d s", summaryDegraded, lag/time.Second)
+	} else if n.failing()+n.Occupied > 0 {
+		parts[0] = summaryDegraded + " for some groups"
 	}
 	for _, of := range []struct {
 		n    int

@@ -247,8 +247,9 @@ func TestMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
 				w.Session(100).Submit(heartbeat)
 				synctest.Wait()
 				f.requestOwner("upstream", false)
-				for i := range late {
-					w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", int32(i%2*2)), time.Second), "COORDINATOR_NOT_AVAILABLE")
+				for range late {
+					w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 2), time.Second), "FENCED_MEMBER_EPOCH")
+					w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "COORDINATOR_NOT_AVAILABLE")
 				}
 				w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "NONE epoch 4 [0 1 2]")
 				w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 4, 0, 1, 2), time.Second), "NONE epoch 4 [0 1 2]")
@@ -271,10 +272,10 @@ func TestPendingLeaveGroupSurvivesFailover(t *testing.T) {
 		{"answered before the failover", 0, true, 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			withSidecar(t, passthrough, func(w *sidecar) {
-				f := &fleet{sidecar: w}
+			joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
+			withAdoption(t, test.leaveDelay, joins, func(f *fleet) {
 				join := func(member string) string {
-					return w.SubmitAndWait(coordinatortest.ConsumerHeartbeat(member, 0), time.Second)
+					return f.SubmitAndWait(coordinatortest.ConsumerHeartbeat(member, 0), time.Second)
 				}
 				expectJoin := func(member string) {
 					t.Helper()
@@ -282,14 +283,7 @@ func TestPendingLeaveGroupSurvivesFailover(t *testing.T) {
 						t.Errorf("the join of %s got %s", member, got)
 					}
 				}
-				w.Upstream.WithLock(func() {
-					w.Upstream.KIP848 = true
-					w.Upstream.RequestDelay = map[string]time.Duration{"relayed LeaveGroup": test.leaveDelay}
-				})
-				expectJoin("m")
-				expectJoin("keeps the migration from finishing")
-				f.requestOwner("here", false)
-				w.Session(100).Submit(coordinatortest.ConsumerHeartbeat("m", -1))
+				f.Session(100).Submit(coordinatortest.ConsumerHeartbeat("m", -1))
 				synctest.Wait()
 				if test.cancelsFirst {
 					f.requestOwner("upstream", false)
@@ -298,7 +292,7 @@ func TestPendingLeaveGroupSurvivesFailover(t *testing.T) {
 				synctest.Wait()
 				f.requestOwner("upstream", false)
 				for range test.wait {
-					w.ExpectEqual(join("m"), "COORDINATOR_NOT_AVAILABLE")
+					f.ExpectEqual(join("m"), "COORDINATOR_NOT_AVAILABLE")
 				}
 				expectJoin("other")
 				time.Sleep(500 * time.Millisecond) // a heartbeat is queued for a second, which now includes the 45th
@@ -310,6 +304,66 @@ func TestPendingLeaveGroupSurvivesFailover(t *testing.T) {
 			})
 		})
 	}
+}
+
+// withAdoption runs test during an adoption that the upstream member "blocker" keeps from finishing. The members that
+// send the given heartbeats have joined upstream too, and every LeaveGroup takes leaveDelay to arrive.
+func withAdoption(t *testing.T, leaveDelay time.Duration, joins []*kmsg.ConsumerGroupHeartbeatRequest, test func(*fleet)) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Upstream.WithLock(func() {
+			w.Upstream.KIP848 = true
+			w.Upstream.RequestDelay = map[string]time.Duration{"relayed LeaveGroup": leaveDelay}
+		})
+		for _, join := range append(joins, coordinatortest.ConsumerHeartbeat("blocker", 0)) {
+			w.Upstream.MustRequest(t, join)
+		}
+		f := &fleet{sidecar: w}
+		f.requestOwner("here", false)
+		test(f)
+	})
+}
+
+func TestLeaveGroupIsSentOnlyAfterItIsRecorded(t *testing.T) {
+	joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
+	withAdoption(t, 0, joins, func(f *fleet) {
+		f.Log.DiskFull.Store(true)
+		time.Sleep(5 * time.Second) // free space is polled
+		before := f.Upstream.Count("relayed")
+		f.Session(100).Submit(coordinatortest.ConsumerHeartbeat("m", -1))
+		time.Sleep(10 * time.Second)
+		if sent := f.Upstream.Count("relayed") - before; sent != 0 {
+			t.Errorf("%d requests were sent while nothing could be recorded", sent)
+		}
+		f.Log.DiskFull.Store(false)
+		time.Sleep(5 * time.Second)
+		if sent := f.Upstream.Count("relayed") - before; sent != 1 {
+			t.Errorf("%d requests were sent afterwards, want one LeaveGroup", sent)
+		}
+	})
+}
+
+// A heartbeat may omit an instance id that has not changed, so a static member can be removed by its member id alone.
+func TestStaticMemberRemovedByMemberIDMustWait(t *testing.T) {
+	join := coordinatortest.ConsumerHeartbeat("m", 0)
+	join.InstanceID = new("pod-0")
+	withAdoption(t, time.Minute, []*kmsg.ConsumerGroupHeartbeatRequest{join}, func(f *fleet) {
+		f.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", -1), time.Second)
+		f.requestOwner("upstream", false)
+		f.ExpectEqual(f.SubmitAndWait(join, time.Second), "COORDINATOR_NOT_AVAILABLE")
+	})
+}
+
+// In version 0 every new member joins without an id, so an empty id must not stand for any one of them.
+func TestJoinWithoutMemberIDIsNotRemoved(t *testing.T) {
+	withAdoption(t, time.Minute, nil, func(f *fleet) {
+		join := coordinatortest.ConsumerHeartbeat("", 0)
+		join.Version = 0
+		f.ExpectEqual(f.SubmitAndWait(join, time.Second), "COORDINATOR_NOT_AVAILABLE")
+		f.requestOwner("upstream", false)
+		if got := f.SubmitAndWait(join, time.Second); !strings.HasPrefix(got, "NONE") {
+			t.Errorf("after the cancellation, the join got %s", got)
+		}
+	})
 }
 
 // A LeaveGroup matches a classic static member by its instance id, so that member must wait too.
