@@ -132,6 +132,18 @@ func TestLagHistoryDefaultsToLastHour(t *testing.T) {
 	}
 }
 
+func TestLagHistoryReportsOmittedPartitions(t *testing.T) {
+	probe := healthy()
+	probe.LagHistory = func(context.Context, string, time.Time, time.Time, time.Duration) (*lag.History, error) {
+		return &lag.History{Partitions: make([]lag.PartitionHistory, 3), More: 2}, nil
+	}
+	_, base := serve(t, probe)
+	const want = "The lag covers only the first 3 of 5 partitions.\n"
+	if code, body := get(t, base+"/lag/g"); code != 200 || !strings.Contains(body, want) {
+		t.Errorf("got %d %q, want %q", code, body, want)
+	}
+}
+
 func TestGroupTableHandlesManyAndLongNames(t *testing.T) {
 	var none, some strings.Builder
 	if err := admin.WriteGroups(&none, &report.List{}); err != nil || !strings.Contains(none.String(), "no groups yet") {

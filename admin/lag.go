@@ -51,14 +51,17 @@ func parseTimeParam(text string, fallback time.Time) (time.Time, error) {
 }
 
 // writeLagHistory writes a group's lag over time as a table, oldest first.
-func writeLagHistory(w io.Writer, c *lag.History) {
+func writeLagHistory(w io.Writer, h *lag.History) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "TIME\tLAG")
-	for i, at := range c.Moments {
-		phrase.Fprintf(t, "%s\t%s\n", FormatTime(at), formatOptional(c.Lag[i]))
+	for i, at := range h.Moments {
+		phrase.Fprintf(t, "%s\t%s\n", FormatTime(at), formatOptional(h.Lag[i]))
 	}
 	_ = t.Flush()
-	if c.Trouble != "" {
-		phrase.Fprintf(w, "\nSome past end offsets are unavailable from the upstream cluster: %s\n", c.Trouble)
+	if covered := len(h.Partitions); h.More > 0 {
+		phrase.Fprintf(w, "\nThe lag covers only the first %d of %d partitions.\n", covered, covered+h.More)
+	}
+	if h.Trouble != "" {
+		phrase.Fprintf(w, "\nSome past end offsets are unavailable from the upstream cluster: %s\n", h.Trouble)
 	}
 }

@@ -164,7 +164,9 @@ function statusText(points, markers, loading) {
   if (points.length < 2 && (error || loading)) return error || 'Loading…'
   const peak = points.reduce((n, p) => Math.max(n, p.lag ?? 0), 0)
   const upstreamError = [...chunks.values()].find(c => c.data?.trouble)?.data.trouble
+  const truncated = points.findLast(p => p.data?.more)?.data, covered = truncated?.partitions.length
   return (points.some(p => p.lag != null) ? 'peak ' + number(peak) : 'no data') +
+    (truncated ? ` · covers only the first ${number(covered)} of ${number(covered + truncated.more)} partitions` : '') +
     (markers.some(m => m.at > viewEnd - zoom.span && m.at <= viewEnd) ? ' · ▼ rebalance' : '') +
     (upstreamError ? ` · some past end offsets are unavailable from the upstream cluster (${upstreamError})` : '')
 }
