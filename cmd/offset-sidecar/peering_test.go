@@ -10,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"gopkg.in/yaml.v3"
 )
@@ -24,6 +25,44 @@ func TestTheSecondSidecarOnDefaultPortsRunsStandalone(t *testing.T) {
 	if log := i.stderr.String(); !strings.Contains(log, "running without peers") || !strings.Contains(log, `"gossip":"off"`) {
 		t.Errorf("%s", log)
 	}
+}
+
+// Gossip uses its port for both TCP and UDP.
+func TestGossipPortInUseForUDPNamesFlagAndFix(t *testing.T) {
+	addr := occupyUDPOnly(t)
+	args := append(ephemeral("run", "--upstream", "127.0.0.1:1", "--data-dir", t.TempDir()), "--gossip", addr)
+	code, _, stderr := call(t, nil, args...)
+	if code != exit.Failed {
+		t.Errorf("exit code %d, want %d", code, exit.Failed)
+	}
+	for _, want := range []string{
+		"--gossip " + addr + ": the port is in use",
+		"'ss -uanp sport = :" + settings.PortOf(addr) + "'",
+		"choose another port with --gossip",
+	} {
+		if !strings.Contains(stderr, want) {
+			t.Errorf("no %q in: %s", want, stderr)
+		}
+	}
+}
+
+// occupyUDPOnly returns a loopback address that is in use for UDP and free for TCP.
+func occupyUDPOnly(t *testing.T) string {
+	t.Helper()
+	for range 10 {
+		tcp, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		udp, err := net.ListenPacket("udp", tcp.Addr().String())
+		tcp.Close()
+		if err == nil {
+			t.Cleanup(func() { udp.Close() })
+			return udp.LocalAddr().String()
+		}
+	}
+	t.Fatal("found no port that is free for both TCP and UDP")
+	return ""
 }
 
 func TestJoinedSidecarsFormOneCluster(t *testing.T) {

@@ -544,7 +544,7 @@ func (d *doctor) checkPorts() {
 			}
 			return
 		}
-		err := bindOnce(network, addr)
+		err := settings.CheckBind(network, addr)
 		switch {
 		case err == nil:
 			free = append(free, addr)
@@ -578,21 +578,6 @@ func (d *doctor) checkPorts() {
 	if len(free) > 0 {
 		d.ok("ports", "free: %s", strings.Join(slices.Compact(free), " "))
 	}
-}
-
-func bindOnce(network, addr string) error {
-	if network == "udp" {
-		l, err := net.ListenPacket(network, addr)
-		if err == nil {
-			err = l.Close()
-		}
-		return err
-	}
-	l, err := net.Listen(network, addr)
-	if err == nil {
-		err = l.Close()
-	}
-	return err
 }
 
 // checkPeers resolves the names in --join and checks that the peers accept connections.

@@ -20,13 +20,16 @@ func (s *Sidecar) clusterConfig() (*replicate.ClusterConfig, error) {
 	}
 	cluster.Level = consumerProtocolLevel
 	p := &s.config.Peers
-	for _, bound := range []struct{ flag, addr string }{{"--gossip", p.Gossip}, {"--peer", p.Peer}} {
-		l, err := net.Listen("tcp", bound.addr)
+	peersOptional := len(p.Join) == 0 && !s.config.IsSet("gossip") && !s.config.IsSet("peer")
+	// Try the ports before replicate binds them. memberlist flattens bind errors to text, which hides their cause.
+	for _, bound := range []struct{ flag, network, addr string }{
+		{"--gossip", "tcp", p.Gossip}, {"--gossip", "udp", p.Gossip}, {"--peer", "tcp", p.Peer},
+	} {
+		err := settings.CheckBind(bound.network, bound.addr)
 		if err == nil {
-			_ = l.Close() // replicate binds it again
 			continue
 		}
-		if errors.Is(err, syscall.EADDRINUSE) && len(p.Join) == 0 && !s.config.IsSet("gossip") && !s.config.IsSet("peer") {
+		if errors.Is(err, syscall.EADDRINUSE) && peersOptional {
 			s.logger.Warn("default --gossip or --peer port is in use, running without peers",
 				"flag", bound.flag, "addr", bound.addr,
 				"hint", "another sidecar may be using it; to run several on one machine, set --gossip and --peer")

@@ -32,9 +32,13 @@ func BindError(flag, addr string, err error) error {
 	err = op // drop wrapping that would repeat the address
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
+		ssFlags := "-tanp"
+		if op.Net == "udp" {
+			ssFlags = "-uanp"
+		}
 		return fmt.Errorf("%s %s: the port is in use by another process, perhaps a sidecar; stop it "+
-			"(find it with 'ss -tanp sport = :%s'), or choose another port with %s (0 picks a free one) (%w)",
-			flag, addr, port, flag, err)
+			"(find it with 'ss %s sport = :%s'), or choose another port with %s (0 picks a free one) (%w)",
+			flag, addr, ssFlags, port, flag, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("%s %s: this machine does not have that address; use one of its own, such as 127.0.0.1 (%w)",
 			flag, addr, err)
@@ -42,6 +46,22 @@ func BindError(flag, addr string, err error) error {
 		return fmt.Errorf("%s %s: this user may not bind ports below 1024; choose a higher port (%w)", flag, addr, err)
 	}
 	return fmt.Errorf("%s %s: %w", flag, addr, err)
+}
+
+// CheckBind binds addr and releases it again. network is "tcp" or "udp".
+func CheckBind(network, addr string) error {
+	if network == "udp" {
+		l, err := net.ListenPacket(network, addr)
+		if err == nil {
+			err = l.Close()
+		}
+		return err
+	}
+	l, err := net.Listen(network, addr)
+	if err == nil {
+		err = l.Close()
+	}
+	return err
 }
 
 // SameListener reports whether two local addresses overlap: they cannot both be bound, and dialing one reaches the
