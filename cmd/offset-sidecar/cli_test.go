@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -28,11 +29,24 @@ type invocation struct {
 	exited         bool
 }
 
-// start calls the program with an environment that holds only env ("NAME=value").
+// baseEnv returns the environment that every invocation starts from. Commands that contact a sidecar get port 0 in
+// place of the default addresses, so that they cannot reach one that happens to run on this machine.
+func baseEnv(t *testing.T, args []string) map[string]string {
+	vars := map[string]string{"HOME": t.TempDir()}
+	if len(args) > 0 && slices.Contains([]string{"run", "dev", "config", "manifest"}, args[0]) {
+		return vars // they contact no sidecar, and their tests check the defaults
+	}
+	for _, name := range []string{"OFFSET_SIDECAR_LISTEN", "OFFSET_SIDECAR_HTTP", "OFFSET_SIDECAR_ADMIN"} {
+		vars[name] = "127.0.0.1:0"
+	}
+	return vars
+}
+
+// start calls the program with an environment that holds only baseEnv and env ("NAME=value").
 func start(t *testing.T, env []string, args ...string) *invocation {
 	t.Helper()
 	i := &invocation{signals: make(chan os.Signal, 2), ready: make(chan *daemon.Sidecar, 1), code: make(chan int, 1)}
-	vars := map[string]string{"HOME": t.TempDir()}
+	vars := baseEnv(t, args)
 	for _, e := range env {
 		name, value, _ := strings.Cut(e, "=")
 		vars[name] = value
@@ -108,6 +122,20 @@ func ephemeral(args ...string) []string {
 		args = append(args, "--gossip", "127.0.0.1:0", "--peer", "127.0.0.1:0")
 	}
 	return append(args, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--admin", "127.0.0.1:0")
+}
+
+// A sidecar on the developer's machine must neither affect the tests nor be affected by them.
+func TestCommandsUnderTestAvoidTheDefaultAddresses(t *testing.T) {
+	for command, want := range map[string]string{
+		"status":            "--admin must be",
+		"wait --timeout 0s": "--http must be",
+		"groups export":     "--bootstrap is missing",
+	} {
+		code, _, stderr := call(t, nil, strings.Fields(command)...)
+		if code != exit.Usage || !strings.Contains(stderr, want) {
+			t.Errorf("%s: got %d %q, want a usage error with %q", command, code, stderr, want)
+		}
+	}
 }
 
 // The order of precedence is flag, environment, file, default.
