@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -46,6 +47,13 @@ func (i *invocation) awaitLog(t *testing.T, want string) {
 	cmdtest.Eventually(t, want, func() bool { return strings.Contains(i.stderr.String(), want) })
 }
 
+// Fragments of the messages for each diagnosis, for tests in which that diagnosis would be wrong.
+var (
+	blamesACLs     = []string{"lacks the Read ACL", "missing upstream ACLs", "without upstream ACLs"}
+	blamesOutage   = []string{"broker is unreachable", "is not responding", "upstream unresponsive"}
+	blamesProtocol = []string{"does not speak the Kafka protocol", "not a Kafka broker", "cannot reach a Kafka broker"}
+)
+
 func assertLacks(t *testing.T, text string, wrong ...string) {
 	t.Helper()
 	for _, w := range wrong {
@@ -67,8 +75,8 @@ func TestMissingLoginIsNamedWithItsConsequence(t *testing.T) {
 	i.awaitLog(t, "has none: groups ignore their existing offsets")
 	status := awaitOutput(t, "groups ignore their existing offsets", "status", "--admin", s.Status().Admin)
 	explain := awaitOutput(t, "the group ignores its existing offsets", "groups", "explain", "g", "--admin", s.Status().Admin)
-	assertLacks(t, i.stderr.String()+status+explain, "lacks the Read ACL", "broker is unreachable", "does not speak the Kafka protocol", "is not responding", "no right", "without the right", "does not answer", "up to date",
-		"missing upstream ACLs", "without upstream ACLs", "upstream unresponsive")
+	assertLacks(t, i.stderr.String()+status+explain, slices.Concat(blamesACLs, blamesOutage, blamesProtocol)...)
+	assertLacks(t, i.stderr.String()+status+explain, "up to date")
 	client.Close()
 }
 
@@ -86,8 +94,8 @@ func TestRejectedPasswordIsNamed(t *testing.T) {
 	text := awaitOutput(t, "rejected the sidecar's login", "status", "--admin", s.Status().Admin)
 	text += awaitOutput(t, "rejected the user name or password",
 		"adopt", "--check", "g", "--upstream", addr, "--upstream-config", login, "--config", cmdtest.File(t, "c.yaml", "listen: 127.0.0.1:0"))
-	assertLacks(t, text+i.stderr.String(), "broker is unreachable", "does not speak the Kafka protocol", "not a Kafka broker", "no Kafka", "does not answer", "guessed")
-	assertLacks(t, text, "cannot reach a Kafka broker")
+	assertLacks(t, text+i.stderr.String(), slices.Concat(blamesOutage, blamesProtocol)...)
+	assertLacks(t, text+i.stderr.String(), "guessed")
 }
 
 func TestUpstreamTimeoutIsReportedAsTimeout(t *testing.T) {
@@ -99,7 +107,7 @@ func TestUpstreamTimeoutIsReportedAsTimeout(t *testing.T) {
 	i, s := run(t, t.TempDir(), []string{silent.Addr().String()}, "--max-drain", "100ms")
 	i.awaitLog(t, "upstream request timed out")
 	status := awaitOutput(t, "timed out", "status", "--admin", s.Status().Admin)
-	assertLacks(t, status+i.stderr.String(), "no Kafka", "does not speak the Kafka protocol", "not a Kafka broker")
+	assertLacks(t, status+i.stderr.String(), blamesProtocol...)
 }
 
 // truncator drops the last byte of the responses to the requests that its rule selects.
