@@ -87,7 +87,7 @@ func TestAdoptWarnsAboutTransactionalGroup(t *testing.T) {
 		out  string
 		err  string
 	}{
-		{[]string{"adopt", "copiers"}, "copiers: upstream\nNothing was changed; add --execute to apply.\n", "copiers commits offsets in transactions. If it is adopted, its next transaction migrates it back"},
+		{[]string{"adopt", "copiers"}, "copiers: owned by the upstream cluster\nNothing was changed; add --execute to apply.\n", "copiers commits offsets in transactions. If it is adopted, its next transaction migrates it back"},
 		{[]string{"adopt", "--check", "copiers", "--upstream", kafka.Addrs()[0]}, "copiers: yes, but there is no need", ""},
 		{[]string{"groups", "explain", "copiers"}, "because it commits offsets in transactions (exactly-once)", ""},
 		{[]string{"groups", "list"}, "upstream (transactions)", ""},

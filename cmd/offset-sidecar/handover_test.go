@@ -44,12 +44,12 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 		}
 	}
 	expectOutput("orders: yes: its 1 member can switch", "adopt", "--check", "orders", "--upstream", kafka.Addrs()[0]) // this command's own --upstream-offsets is mirror
-	expectOutput("orders: upstream\nNothing was changed; add --execute to apply.\n", "adopt", "orders")
-	expectOutput("orders: here\n", "adopt", "orders", "--execute")
+	expectOutput("orders: owned by the upstream cluster\nNothing was changed; add --execute to apply.\n", "adopt", "orders")
+	expectOutput("orders: owned by the sidecars\n", "adopt", "orders", "--execute")
 	expectRecord()
-	expectOutput("orders: here\nNothing was changed.\n", "adopt", "orders")
-	expectOutput("other: upstream\n", "handover", "orders", "other", "--execute")
-	expectOutput("orders: upstream\n", "handover", "orders")
+	expectOutput("orders: owned by the sidecars\nNothing was changed.\n", "adopt", "orders")
+	expectOutput("other: owned by the upstream cluster\n", "handover", "orders", "other", "--execute")
+	expectOutput("orders: owned by the upstream cluster\n", "handover", "orders")
 	expectRecord()
 
 	// 'groups list' agrees with 'groups describe'.
@@ -73,11 +73,15 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 
 	// adopt waits for the direct consumer until the migration is canceled or a single signal interrupts the command.
 	for want, end := range map[string]func(*invocation){
-		"group busy: the migration was canceled":    func(*invocation) { expectOutput("busy: upstream\n", "handover", "busy", "--execute") },
+		"group busy: the migration was canceled": func(*invocation) {
+			expectOutput("busy: owned by the upstream cluster\n", "handover", "busy", "--execute")
+		},
 		"the migration continues in the background": func(i *invocation) { i.signals <- syscall.SIGINT },
 	} {
 		adopting := start(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "adopt", "busy", "--execute")
-		cmdtest.Eventually(t, "the migration starts", func() bool { return strings.Contains(adopting.stdout.String(), "busy: adopting") })
+		cmdtest.Eventually(t, "the migration starts", func() bool {
+			return strings.Contains(adopting.stdout.String(), "busy: migrating to the sidecars")
+		})
 		end(adopting)
 		if code := adopting.wait(t); code != exit.Failed || !strings.Contains(adopting.stderr.String(), want) {
 			t.Errorf("%d %s", code, adopting.stderr.String())
@@ -110,7 +114,7 @@ func TestFailedHandoverIsReported(t *testing.T) {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	code, out, stderr = call(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "handover", "orders", "billing", "--execute")
-	if code != exit.Partial || !strings.Contains(out, "billing: upstream\n") || !strings.Contains(stderr, "group orders: the upstream cluster rejects") {
+	if code != exit.Partial || !strings.Contains(out, "billing: owned by the upstream cluster\n") || !strings.Contains(stderr, "group orders: the upstream cluster rejects") {
 		t.Errorf("one failing group must not block the other: %d %s%s", code, out, stderr)
 	}
 }

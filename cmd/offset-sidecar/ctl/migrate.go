@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
@@ -93,7 +94,7 @@ func migrate(to string) func(*subcommand.Invocation) error {
 							"it is owned by %s again", phrase.Group(group), originName)
 					}
 					reported[group] = owners[group]
-					phrase.Fprintf(c.Stdout, "%s: %s\n", group, owners[group])
+					phrase.Fprintf(c.Stdout, "%s: %s\n", group, describeOwner(owners[group]))
 				}
 			}
 			switch {
@@ -127,6 +128,31 @@ func migrate(to string) func(*subcommand.Invocation) error {
 			}
 		}
 	}
+}
+
+// describeOwner returns the text to print for an owner or migration state from requestOwners.
+func describeOwner(state string) string {
+	o := router.ParseOwnership(&state)
+	var text string
+	switch o.Home {
+	case ownerSidecars:
+		text = "owned by the sidecars"
+	case ownerUpstream:
+		text = "owned by the upstream cluster"
+	case group.Adopting.String():
+		text = "migrating to the sidecars"
+	case group.Returning.String(), group.Writing.String(), group.Vacating.String():
+		text = "migrating to the upstream cluster (step: " + o.Home + ")"
+	default: // a state that a newer sidecar has added
+		return state
+	}
+	if o.Transactional {
+		text += " because it commits offsets in transactions"
+	}
+	if o.WaitsFor != "" {
+		text += ", waiting for " + o.WaitsFor
+	}
+	return text
 }
 
 // acceptedGroups returns the groups that have an entry in owners. Refused groups have none.

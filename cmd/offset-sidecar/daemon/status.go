@@ -75,7 +75,7 @@ func (s *Sidecar) checkCoordinator() admin.Check {
 			return admin.Check{Name: "coordinator", OK: true, Detail: "sidecar " + status.ShortID(m.ID) + " is active"}
 		}
 	}
-	return admin.Check{Name: "coordinator", Detail: "no active sidecar: group requests wait, data is still proxied"}
+	return admin.Check{Name: "coordinator", Detail: status.NoActiveSidecar}
 }
 
 func (s *Sidecar) checkUpstream() admin.Check {

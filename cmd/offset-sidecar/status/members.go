@@ -83,6 +83,9 @@ func (m *Member) hasLeft() bool { return m.State == "left" && m.Role != replicat
 // ShortID returns a prefix of a node id that is long enough to tell a cluster's sidecars apart.
 func ShortID(id string) string { return id[:min(8, len(id))] }
 
+// NoActiveSidecar describes a cluster without an active sidecar, in the summary and in the readiness checks.
+const NoActiveSidecar = "no active sidecar: group requests wait, produce and fetch still work"
+
 // Summarize describes the cluster's health in one sentence. waiting is the reason why the sidecar has not joined a
 // cluster yet, if any.
 func Summarize(members []Member, waiting string, autoRecover bool) string {
@@ -139,7 +142,7 @@ func Summarize(members []Member, waiting string, autoRecover bool) string {
 	}
 	switch {
 	case active == "":
-		parts = append(parts, "no active sidecar: group requests wait, produce and fetch still work")
+		parts = append(parts, NoActiveSidecar)
 	case localUpstream != "" && activeUpstream != "" && localUpstream != activeUpstream:
 		parts = append(parts, "active is "+active+", which uses a different upstream cluster: "+
 			"group requests wait on this sidecar; check --upstream, --cluster and --join")
