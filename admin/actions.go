@@ -33,9 +33,9 @@ type Actions struct {
 }
 
 func (s *Server) registerActions(mux *http.ServeMux) {
-	do := s.probe.Actions
+	actions := s.probe.Actions
 	mux.Handle("POST /handover", s.requireActionHeader(func(w http.ResponseWriter, r *http.Request) {
-		text, err := do.Handover(r.Context())
+		text, err := actions.Handover(r.Context())
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
@@ -50,7 +50,7 @@ func (s *Server) registerActions(mux *http.ServeMux) {
 			http.Error(w, "group=GROUP and for=DURATION (such as 60s) are required", http.StatusBadRequest)
 			return
 		}
-		text, err := do.Trace(group, d)
+		text, err := actions.Trace(group, d)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusConflict)
 			return
@@ -58,12 +58,12 @@ func (s *Server) registerActions(mux *http.ServeMux) {
 		_, _ = io.WriteString(w, text+"\n")
 	}))
 	mux.HandleFunc("POST /quitquitquit", func(w http.ResponseWriter, r *http.Request) {
-		if !do.Quit {
+		if !actions.Quit {
 			http.Error(w, "the sidecar was not started with --quitquitquit", http.StatusForbidden)
 			return
 		}
 		s.logAction(r)
-		do.Shutdown()
+		actions.Shutdown()
 		_, _ = io.WriteString(w, "shutting down after clients disconnect\n")
 	})
 }
@@ -82,7 +82,8 @@ func (s *Server) requireActionHeader(act http.HandlerFunc) http.Handler {
 
 // logAction logs a state-changing request and its sender.
 func (s *Server) logAction(r *http.Request) {
-	s.logger.Info("admin request received", "request", r.Method+" "+r.URL.Path, "from", r.RemoteAddr, "by", r.UserAgent())
+	s.logger.Info("admin request received",
+		"request", r.Method+" "+r.URL.Path, "from", r.RemoteAddr, "by", r.UserAgent())
 }
 
 // shutdown handles POST /shutdown. The response is sent only when the shutdown is complete, so the connection is
@@ -99,21 +100,21 @@ func (s *Server) shutdown(w http.ResponseWriter, _ *http.Request) {
 	s.probe.Actions.Shutdown()
 }
 
-// FinishShutdown responds to the clients waiting on POST /shutdown, with failed as the result. Call it after Close, as the
-// last step before the process exits.
-func (s *Server) FinishShutdown(failed error) {
+// FinishShutdown responds to the clients waiting on POST /shutdown, with result as the outcome. Call it after Close, as
+// the last step before the process exits.
+func (s *Server) FinishShutdown(result error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, conn := range s.shutdownWaiters {
-		writeShutdownResponse(conn, failed)
+		writeShutdownResponse(conn, result)
 	}
 	s.shutdownWaiters = nil
 }
 
-func writeShutdownResponse(conn net.Conn, failed error) {
+func writeShutdownResponse(conn net.Conn, result error) {
 	status, body := http.StatusOK, "stopped"
-	if failed != nil {
-		status, body = http.StatusInternalServerError, failed.Error()
+	if result != nil {
+		status, body = http.StatusInternalServerError, result.Error()
 	}
 	resp := http.Response{
 		StatusCode: status, ProtoMajor: 1, ProtoMinor: 1, Close: true, ContentLength: -1,

@@ -28,8 +28,9 @@ const (
 )
 
 // contentSecurityPolicy allows only the embedded assets and forbids building HTML from strings.
-const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; " +
-	"form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; " +
+	"img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; " +
+	"require-trusted-types-for 'script'; trusted-types 'none'"
 
 // web holds the dashboard: its HTML, its styles, the entry point dashboard.js, and the other JavaScript modules.
 //
@@ -222,7 +223,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// waitConnected waits for until. It returns false if the viewer disconnects or the server shuts down preview.
+// waitConnected waits for until. It returns false if the viewer disconnects or the server shuts down first.
 func (s *Server) waitConnected(r *http.Request, until <-chan time.Time) bool {
 	select {
 	case <-until:

@@ -50,7 +50,9 @@ func (s *Server) showGroup(w http.ResponseWriter, r *http.Request) {
 
 // groupParam returns the group id from the path or the query. If there is none, it responds with 400 and returns false.
 func groupParam(w http.ResponseWriter, r *http.Request) (id string, ok bool) {
-	if id = cmp.Or(r.PathValue("group"), r.URL.Query().Get("group")); id == "" && !r.URL.Query().Has("group") { // "" is a valid group id
+	query := r.URL.Query()
+	id = cmp.Or(r.PathValue("group"), query.Get("group"))
+	if id == "" && !query.Has("group") { // "" is a valid group id
 		http.Error(w, "a group is required, as in /groups/orders", http.StatusBadRequest)
 		return "", false
 	}
@@ -133,8 +135,8 @@ func WriteGroups(w io.Writer, all *report.List) error {
 	return t.Flush()
 }
 
-// FormatTime formats t in local time, or returns "-" for the zero time. It includes the zone offset, because the sidecar,
-// the consumers and the reader may be in different zones. --to and --since accept this format.
+// FormatTime formats t in local time, or returns "-" for the zero time. It includes the zone offset, because the
+// sidecar, the consumers and the reader may be in different zones. --to and --since accept this format.
 func FormatTime(t time.Time) string {
 	if t.IsZero() {
 		return "-"

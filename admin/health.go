@@ -114,7 +114,8 @@ func newServer(handler http.Handler) *http.Server {
 
 // serve runs one server until Close.
 func (s *Server) serve(server *http.Server, l net.Listener) {
-	if err := server.Serve(&limitListener{Listener: l, slots: make(chan struct{}, MaxConnections)}); !errors.Is(err, http.ErrServerClosed) {
+	limited := &limitListener{Listener: l, slots: make(chan struct{}, MaxConnections)}
+	if err := server.Serve(limited); !errors.Is(err, http.ErrServerClosed) {
 		s.logger.Error("HTTP server failed", "addr", l.Addr().String(), "err", err)
 	}
 }
@@ -134,7 +135,9 @@ func (s *Server) healthHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /startup", func(w http.ResponseWriter, _ *http.Request) { writeChecks(w, s.probe.Started()) })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { writeChecks(w, s.probe.Ready()) })
-	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { writeChecks(w, []Check{s.checkAlive()}) })
+	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) {
+		writeChecks(w, []Check{s.checkAlive()})
+	})
 	mux.Handle("GET /metrics", s.probe.Metrics)
 	mux.Handle("GET /{$}", index("/startup", "/readyz", "/livez", "/metrics"))
 	return mux
@@ -142,8 +145,12 @@ func (s *Server) healthHandler() http.Handler {
 
 func (s *Server) adminHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, s.probe.Status()) })
-	mux.HandleFunc("GET /members", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, s.probe.Members()) })
+	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
+		writeJSON(w, http.StatusOK, s.probe.Status())
+	})
+	mux.HandleFunc("GET /members", func(w http.ResponseWriter, _ *http.Request) {
+		writeJSON(w, http.StatusOK, s.probe.Members())
+	})
 	mux.HandleFunc("GET /groups", s.listGroups)
 	mux.HandleFunc("GET /groups/{group...}", s.showGroup)
 	mux.HandleFunc("GET /history/{group...}", s.showHistory)
@@ -153,7 +160,8 @@ func (s *Server) adminHandler() http.Handler {
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
-	s.registerDashboard(mux, index("/status", "/members", "/groups", "/groups/GROUP", "/history/GROUP", "/lag/GROUP", "/debug/pprof/"))
+	routes := index("/status", "/members", "/groups", "/groups/GROUP", "/history/GROUP", "/lag/GROUP", "/debug/pprof/")
+	s.registerDashboard(mux, routes)
 	s.registerActions(mux)
 	return mux
 }

@@ -37,11 +37,13 @@ func (l *launcher) dev(c *subcommand.Invocation) error {
 	}
 	defer kafka.Close()
 	// The topic stays empty. The mirror checks for it to learn whether upstream groups can exist.
-	if err := kafka.Cluster.CreateTopic("__consumer_offsets", 1, map[string]string{"kfake.is_internal": "true"}); err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
+	err = kafka.Cluster.CreateTopic("__consumer_offsets", 1, map[string]string{"kfake.is_internal": "true"})
+	if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
 		return fmt.Errorf("starting the embedded Kafka: %w", err)
 	}
 	config.Upstream.Seeds = kafka.Addrs()
-	config.Mirror.Transactions, config.Mirror.Every = true, time.Second // nothing else uses the embedded broker's groups
+	// Nothing else uses the embedded broker's groups.
+	config.Mirror.Transactions, config.Mirror.Every = true, time.Second
 	return l.serve(c, child, config, logger, func(s *daemon.Sidecar) {
 		if child == nil { // do not mix the banner into the child's output
 			fmt.Fprintf(c.Stdout, devBanner, s.Addr(), storageNote(kafkaDir), dashboardNote(s.Status().Admin))

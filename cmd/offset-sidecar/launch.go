@@ -35,7 +35,10 @@ func (l *launcher) run(c *subcommand.Invocation) error {
 }
 
 // serve runs a sidecar, and the child command if there is one, until it stops.
-func (l *launcher) serve(c *subcommand.Invocation, child *daemon.Command, config *settings.Config, logger *slog.Logger, started func(*daemon.Sidecar)) error {
+func (l *launcher) serve(
+	c *subcommand.Invocation, child *daemon.Command, config *settings.Config, logger *slog.Logger,
+	onReady func(*daemon.Sidecar),
+) error {
 	if names := settings.UnknownVariables(c.Environ()); names != nil {
 		logger.Warn("ignoring unknown environment variables", "names", strings.Join(names, " "),
 			"hint", "'offset-sidecar run --help' lists the settings")
@@ -46,7 +49,7 @@ func (l *launcher) serve(c *subcommand.Invocation, child *daemon.Command, config
 		}
 	}
 	p := l.process
-	p.Command, p.OnReady = child, started
+	p.Command, p.OnReady = child, onReady
 	return p.Serve(config, logger)
 }
 

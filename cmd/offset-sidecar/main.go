@@ -26,25 +26,48 @@ func main() {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	l := &launcher{daemon.Process{Signals: signals, Exit: os.Exit, MemoryLimit: memory, OnOpen: daemon.TuneGC}}
-	p := subcommand.Program{Version: versionText(), Subcommands: l.commands, Stdout: os.Stdout, Stderr: os.Stderr, Lookup: os.LookupEnv, Environ: os.Environ, Signals: signals}
+	p := subcommand.Program{
+		Version:     versionText(),
+		Subcommands: l.commands,
+		Stdout:      os.Stdout,
+		Stderr:      os.Stderr,
+		Lookup:      os.LookupEnv,
+		Environ:     os.Environ,
+		Signals:     signals,
+	}
 	os.Exit(p.Run(os.Args))
 }
 
 // commands returns all subcommands.
 func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
 	return []*cli.Command{
-		p.NewCommand("run [-- COMMAND…]", "run a sidecar in front of a Kafka cluster; with COMMAND, also run it and exit when it does", l.run, subcommand.Flags("run")),
-		p.NewCommand("dev [-- COMMAND…]", "run a sidecar with an embedded Kafka broker, for local development", l.dev, subcommand.Flags("dev")),
+		p.NewCommand("run [-- COMMAND…]",
+			"run a sidecar in front of a Kafka cluster; with COMMAND, also run it and exit when it does",
+			l.run, subcommand.Flags("run")),
+		p.NewCommand("dev [-- COMMAND…]",
+			"run a sidecar with an embedded Kafka broker, for local development",
+			l.dev, subcommand.Flags("dev")),
 		subcommand.CommandGroup("config", "inspect the configuration",
-			p.NewCommand("print", "print the settings of 'run' and their sources, as YAML that --config accepts", configPrint, subcommand.Flags("run"))),
-		p.NewCommand("status", "show the status of the local sidecar and its cluster", ctl.Status, subcommand.ViewFlags()),
-		p.NewCommand("members", "list the cluster's sidecars with their roles, replication lag and addresses", ctl.Members, subcommand.ViewFlags()),
+			p.NewCommand("print",
+				"print the settings of 'run' and their sources, as YAML that --config accepts",
+				configPrint, subcommand.Flags("run"))),
+		p.NewCommand("status",
+			"show the status of the local sidecar and its cluster",
+			ctl.Status, subcommand.ViewFlags()),
+		p.NewCommand("members",
+			"list the cluster's sidecars with their roles, replication lag and addresses",
+			ctl.Members, subcommand.ViewFlags()),
 		ctl.Groups(p),
-		p.NewCommand("doctor", "check the settings and environment of a sidecar, running or not; exits with 0 if it finds no problem",
+		p.NewCommand("doctor",
+			"check the settings and environment of a sidecar, running or not; exits with 0 if it finds no problem",
 			ctl.Doctor, subcommand.Flags("run"), subcommand.OutputFlag),
-		p.NewCommand("adopt GROUP…", "migrate groups to the sidecars without stopping their consumers; without --execute, show their owners",
-			ctl.Adopt, ctl.CheckFlag, ctl.ExecuteFlag, ctl.BootstrapFlag, subcommand.OutputFlag, subcommand.Flags("run", "upstream", "upstream-config", "upstream-offsets", "admin")),
-		p.NewCommand("trace GROUP [TIME]", "trace every request of a group for a limited time, regardless of sampling", ctl.Trace, subcommand.Flags("run", "admin")),
+		p.NewCommand("adopt GROUP…",
+			"migrate groups to the sidecars without stopping their consumers; without --execute, show their owners",
+			ctl.Adopt, ctl.CheckFlag, ctl.ExecuteFlag, ctl.BootstrapFlag, subcommand.OutputFlag,
+			subcommand.Flags("run", "upstream", "upstream-config", "upstream-offsets", "admin")),
+		p.NewCommand("trace GROUP [TIME]",
+			"trace every request of a group for a limited time, regardless of sampling",
+			ctl.Trace, subcommand.Flags("run", "admin")),
 		ctl.Wait(p), ctl.Handover(p), ctl.Shutdown(p),
 		p.NewCommand("recover", "recover from a lost quorum using one sidecar's data directory",
 			ctl.Recover, subcommand.Flags("run", "data-dir", "cluster"), ctl.ExecuteFlag, subcommand.OutputFlag),

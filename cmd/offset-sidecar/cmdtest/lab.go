@@ -99,7 +99,9 @@ func CommitAndFetch(t *testing.T, addr, group, topic string, offset int64) {
 	defer client.Close()
 	commit := kmsg.NewPtrOffsetCommitRequest()
 	commit.Group, commit.Generation = group, -1
-	commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}}}}
+	commit.Topics = []kmsg.OffsetCommitRequestTopic{
+		{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}}},
+	}
 	committed, err := commit.RequestWith(ctx, client)
 	if err != nil {
 		t.Fatalf("committing: %v", err)

@@ -180,7 +180,9 @@ func groupsList(c *subcommand.Invocation) error {
 				continue
 			}
 			members, partitions := int64(g.Members), int64(g.Offsets)
-			_ = w.Write([]string{g.Group, g.State, csvInt(&members), csvInt(&partitions), csvInt(g.Lag), g.Home, g.Status})
+			_ = w.Write([]string{
+				g.Group, g.State, csvInt(&members), csvInt(&partitions), csvInt(g.Lag), g.Home, g.Status,
+			})
 		}
 	})
 }
@@ -191,7 +193,10 @@ func groupsDescribe(c *subcommand.Invocation) error {
 	return showGroup(c, &r, func(w io.Writer) error { return admin.WriteGroup(w, &r) }, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "topic", "partition", "offset", "end", "lag", "status"})
 		for _, o := range r.Offsets {
-			_ = w.Write([]string{r.Group, o.Topic, strconv.Itoa(int(o.Partition)), csvInt(&o.Offset), csvInt(o.End), csvInt(o.Lag), o.Status})
+			partition := strconv.Itoa(int(o.Partition))
+			_ = w.Write([]string{
+				r.Group, o.Topic, partition, csvInt(&o.Offset), csvInt(o.End), csvInt(o.Lag), o.Status,
+			})
 		}
 	})
 }

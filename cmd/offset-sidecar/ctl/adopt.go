@@ -27,22 +27,30 @@ var errCheckFailed = errors.New("the group is not ready to be migrated")
 
 // AdoptionStatus is the result of 'adopt --check': what would happen if a group's consumers switched to the sidecars.
 type AdoptionStatus struct {
-	Group            string `json:"group"`
-	OK               bool   `json:"ok"`
-	Verdict          string `json:"verdict"`
-	Upstream         string `json:"upstream"`             // version of the upstream cluster
-	Sidecar          string `json:"sidecar"`              // version that the sidecar presents to clients; "" if none is running
-	Owner            string `json:"home"`                 // "" if the sidecars do not report one
-	Transactional    bool   `json:"comes_back,omitempty"` // its next transaction would migrate it back upstream
-	Protocol         string `json:"protocol"`             // classic, consumer (KIP-848), share or streams; "" if the group does not exist
-	ProtocolDisabled bool   `json:"-"`                    // --group-protocols excludes its protocol
-	NotFound         bool   `json:"-"`                    // neither the upstream cluster nor the sidecars know the group
-	Suggestion       string `json:"-"`                    // "did you mean" hint for that case
-	upstreamAddrs    string
-	describeDenied   bool             // the group's Describe ACL is missing, so its offsets cannot be read
-	Members          []member         `json:"members"` // members of the upstream group
-	MissingACLs      []string         `json:"missing_rights"`
-	Positions        []PositionStatus `json:"positions"`
+	Group   string `json:"group"`
+	OK      bool   `json:"ok"`
+	Verdict string `json:"verdict"`
+	// Upstream is the version of the upstream cluster.
+	Upstream string `json:"upstream"`
+	// Sidecar is the version that the sidecar presents to clients, or "" if none is running.
+	Sidecar string `json:"sidecar"`
+	// Owner is the group's owner or migration state, or "" if the sidecars do not report one.
+	Owner string `json:"home"`
+	// Transactional reports whether the group's next transaction would migrate it back upstream.
+	Transactional bool `json:"comes_back,omitempty"`
+	// Protocol is classic, consumer (KIP-848), share or streams, or "" if the group does not exist.
+	Protocol string `json:"protocol"`
+
+	Members     []member         `json:"members"` // members of the upstream group
+	MissingACLs []string         `json:"missing_rights"`
+	Positions   []PositionStatus `json:"positions"`
+
+	ProtocolDisabled bool   `json:"-"` // --group-protocols excludes its protocol
+	NotFound         bool   `json:"-"` // neither the upstream cluster nor the sidecars know the group
+	Suggestion       string `json:"-"` // "did you mean" hint for that case
+
+	upstreamAddrs  string
+	describeDenied bool // the group's Describe ACL is missing, so its offsets cannot be read
 }
 
 // PositionStatus compares a partition's committed offset upstream and in the sidecars. Null means no offset.
@@ -103,13 +111,14 @@ func Adopt(c *subcommand.Invocation) error {
 func checkAdoption(
 	ctx context.Context, config *settings.Config, sidecarClient *kafkaClient, group string,
 ) (*AdoptionStatus, error) {
-	upstreamClient, err := connect(ctx, "--upstream", strings.Join(config.Upstream.Seeds, ","), config.Upstream.Security)
+	seeds := strings.Join(config.Upstream.Seeds, ",")
+	upstreamClient, err := connect(ctx, "--upstream", seeds, config.Upstream.Security)
 	if err != nil {
 		return nil, err
 	}
 	defer upstreamClient.Close()
 	status := &AdoptionStatus{
-		Group: group, upstreamAddrs: strings.Join(config.Upstream.Seeds, ","),
+		Group: group, upstreamAddrs: seeds,
 		Members: []member{}, MissingACLs: []string{}, Positions: []PositionStatus{},
 	}
 	if err := status.collect(ctx, upstreamClient, sidecarClient); err != nil {
@@ -172,7 +181,8 @@ func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarCli
 			}
 		}
 		owners, err := sidecarClient.requestOwners(ctx, ownerSidecars, []string{s.Group}, true)
-		if err != nil && !errors.Is(err, kerr.InvalidRequest) { // InvalidRequest only means that the group cannot migrate
+		// InvalidRequest only means that the group cannot migrate.
+		if err != nil && !errors.Is(err, kerr.InvalidRequest) {
 			return err
 		}
 		s.Owner, s.Transactional = owners[s.Group], sidecarClient.isTransactional(ctx, s.Group)
@@ -273,8 +283,9 @@ func (s *AdoptionStatus) verdict(mode mirror.Mode) (ok bool, text string) {
 		if s.ProtocolDisabled {
 			protocol = ", each with group.protocol=classic"
 		}
-		return true, fmt.Sprintf("yes: its %s can switch to the sidecars one at a time while the group keeps running%s; "+
-			"then run 'offset-sidecar adopt --execute %s'", members, protocol, phrase.GroupArgs(s.Group))
+		return true, fmt.Sprintf("yes: its %s can switch to the sidecars one at a time "+
+			"while the group keeps running%s; then run 'offset-sidecar adopt --execute %s'",
+			members, protocol, phrase.GroupArgs(s.Group))
 	case len(s.Members) > 0:
 		return false, fmt.Sprintf("not yet: the group has %s upstream, and the sidecars reject it until it is empty. "+
 			"Stop all consumers and restart them with a sidecar as bootstrap.servers, "+
@@ -286,8 +297,8 @@ func (s *AdoptionStatus) verdict(mode mirror.Mode) (ok bool, text string) {
 		return false, fmt.Sprintf("no: consumers would resume from the sidecars' existing offsets, "+
 			"which differ from the upstream offsets in %s; %s", phrase.Quantity(differing, "partition"), s.importHint())
 	case local > 0 && upstream < len(s.Positions):
-		return true, "yes: consumers will resume from the sidecars' existing offsets; the upstream cluster has none in " +
-			phrase.Quantity(len(s.Positions)-upstream, "partition")
+		return true, "yes: consumers will resume from the sidecars' existing offsets; " +
+			"the upstream cluster has none in " + phrase.Quantity(len(s.Positions)-upstream, "partition")
 	case local > 0:
 		return true, "yes: the sidecars already have the same offsets as the upstream cluster"
 	case upstream == 0 && s.Protocol == "" && len(s.MissingACLs) == 0:
@@ -297,7 +308,8 @@ func (s *AdoptionStatus) verdict(mode mirror.Mode) (ok bool, text string) {
 	case upstream == 0:
 		return true, "yes: no committed offsets are visible upstream, so consumers will start from auto.offset.reset"
 	case mode == mirror.Off:
-		return false, "no: --upstream-offsets is off, so consumers would start from auto.offset.reset; " + s.importHint()
+		return false, "no: --upstream-offsets is off, so consumers would start from auto.offset.reset; " +
+			s.importHint()
 	}
 	text = "yes: consumers will resume from their committed offsets in " + phrase.Quantity(upstream, "partition")
 	if len(s.MissingACLs) > 0 {
@@ -326,7 +338,8 @@ func (s *AdoptionStatus) countOffsets() (upstream, local, differing int) {
 
 // importHint suggests the command that imports the group's upstream offsets.
 func (s *AdoptionStatus) importHint() string {
-	return fmt.Sprintf("to import the upstream offsets, run 'offset-sidecar groups import --from %s --group %s --execute'",
+	return fmt.Sprintf("to import the upstream offsets, "+
+		"run 'offset-sidecar groups import --from %s --group %s --execute'",
 		s.upstreamAddrs, phrase.ShellQuote(s.Group))
 }
 

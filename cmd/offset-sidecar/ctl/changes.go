@@ -117,7 +117,8 @@ func (k *kafkaClient) offsetLookup(
 	return func(topic string, partition int32) (int64, error) {
 		o, exists := found.Lookup(topic, partition)
 		if !exists {
-			o.Err = cmp.Or(brokerErrs[phrase.Partition(topic, partition)], found[topic][-1].Err, error(kerr.UnknownTopicOrPartition))
+			brokerErr, topicErr := brokerErrs[phrase.Partition(topic, partition)], found[topic][-1].Err
+			o.Err = cmp.Or(brokerErr, topicErr, error(kerr.UnknownTopicOrPartition))
 		}
 		switch {
 		case errors.Is(o.Err, kerr.LeaderNotAvailable):
@@ -177,7 +178,8 @@ func (k *kafkaClient) dropInvalid(
 	}
 	suggestions := map[string]string{} // by missing topic named in a file
 	for _, p := range all {
-		if _, cached := suggestions[p.Topic]; !cached && p.source != "" && errors.Is(topics[p.Topic].Err, kerr.UnknownTopicOrPartition) {
+		_, cached := suggestions[p.Topic]
+		if !cached && p.source != "" && errors.Is(topics[p.Topic].Err, kerr.UnknownTopicOrPartition) {
 			suggestions[p.Topic] = k.suggestTopic(ctx, p.Topic)
 		}
 	}
@@ -235,8 +237,8 @@ func (k *kafkaClient) planChanges(
 		switch other := similar[foldName(name)]; {
 		case exists || len(committed) > 0:
 		case other != "":
-			phrase.Fprintf(notices, "warning: new group %s differs from existing group %s only in case or Unicode form\n",
-				name, other)
+			phrase.Fprintf(notices,
+				"warning: new group %s differs from existing group %s only in case or Unicode form\n", name, other)
 		default:
 			newGroups = append(newGroups, name)
 		}

@@ -93,7 +93,8 @@ func Doctor(c *subcommand.Invocation) error {
 	defer stop()
 	d := &doctor{config: config, Diagnosis: Diagnosis{OK: true}}
 	d.running, d.statusErr = fetchStatus(config.Admin.Admin)
-	if s := d.running; s != nil && c.String("config") == "" && (!config.IsSet("cluster") || config.Cluster == s.Cluster) {
+	s := d.running
+	if s != nil && c.String("config") == "" && (!config.IsSet("cluster") || config.Cluster == s.Cluster) {
 		// Use the running sidecar's settings: a shell in its container does not know its flags.
 		if complete, err := c.Config("run", settingsOf(s)); err == nil {
 			d.config = complete
@@ -422,7 +423,8 @@ func (d *doctor) checkUpstreamMembers(ctx context.Context) {
 		if cluster == d.config.Cluster {
 			d.ok("groups", "%s claimed upstream by this sidecar cluster", phrase.Quantity(claimants[cluster], "group"))
 		} else {
-			d.warn("groups", "do not share a group between sidecar clusters: only the last one to use it mirrors its offsets",
+			d.warn("groups",
+				"do not share a group between sidecar clusters: only the last one to use it mirrors its offsets",
 				"%s claimed upstream by sidecar cluster %s", phrase.Quantity(claimants[cluster], "group"), cluster)
 		}
 	}
@@ -594,7 +596,8 @@ func (d *doctor) checkPeers(ctx context.Context) {
 		cancel()
 		if err != nil {
 			server := identify.Unreachable(host, err)
-			d.fail("peers", server.Fix+"; a headless Service resolves only once it has a pod (see publishNotReadyAddresses)",
+			d.fail("peers",
+				server.Fix+"; a headless Service resolves only once it has a pod (see publishNotReadyAddresses)",
 				"--join %s: %s", join, server.Problem)
 			continue
 		}

@@ -30,11 +30,12 @@ func Groups(p *subcommand.Program) *cli.Command {
 		Usage: "select groups that match `PATTERN`, where * matches any text and ? one character; may be repeated",
 	}
 	format := &cli.StringFlag{
-		Name:        "format",
-		Usage:       "output `FORMAT`: csv, which kafka-consumer-groups can read, or json, which includes commit metadata",
+		Name: "format",
+		Usage: "output `FORMAT`: csv, which kafka-consumer-groups can read, or json, " +
+			"which includes commit metadata",
 		DefaultText: "json for FILE.json, otherwise csv",
 	}
-	read := &cli.StringFlag{
+	inputFormat := &cli.StringFlag{
 		Name: "format",
 		Usage: "input `FORMAT`: csv (any table of group, topic, partition and offset, as written by " +
 			"Kafka's tools, rpk or a spreadsheet), json, or bytes (csv with names that are not UTF-8)",
@@ -45,19 +46,24 @@ func Groups(p *subcommand.Program) *cli.Command {
 		Name:  "from",
 		Usage: "read offsets from the Kafka cluster or sidecar at `HOST:PORT` instead of FILE",
 	}
-	since := []cli.Flag{&cli.StringFlag{Name: "since", Usage: "show only commits at or after `TIME`: " + phrase.TimeHelp}}
+	since := []cli.Flag{&cli.StringFlag{
+		Name:  "since",
+		Usage: "show only commits at or after `TIME`: " + phrase.TimeHelp,
+	}}
 	to := func(usage string) []cli.Flag { return []cli.Flag{&cli.StringFlag{Name: "to", Usage: usage}} }
 	return subcommand.CommandGroup("groups", "inspect groups, and reset, export or import their offsets",
 		p.NewCommand("list", "list groups and their states", groupsList, subcommand.ViewFlags()),
 		p.NewCommand("describe GROUP",
 			"show a group's members, partitions, offsets and lag", groupsDescribe, subcommand.ViewFlags()),
 		p.NewCommand("explain GROUP",
-			"diagnose a group: its status, recent rebalances and suggested fixes", groupsExplain, subcommand.ViewFlags()),
+			"diagnose a group: its status, recent rebalances and suggested fixes",
+			groupsExplain, subcommand.ViewFlags()),
 		p.NewCommand("history GROUP",
 			"show a group's commit history, newest first", groupsHistory, topicFlag, since, subcommand.ViewFlags()),
 		withPartialSuccessHelp(p.NewCommand("undo GROUP",
 			"restore a group's offsets as of an earlier time (dry run without --execute)",
-			groupsUndo, to("`TIME` to restore: "+phrase.TimeHelp), subcommand.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, waitFlag)),
+			groupsUndo, to("`TIME` to restore: "+phrase.TimeHelp),
+			subcommand.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, waitFlag)),
 		withPartialSuccessHelp(p.NewCommand("seek GROUP",
 			"reset a group's offsets in a topic (dry run without --execute)",
 			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest, latest, +N or -N from the current offset, "+
@@ -66,18 +72,21 @@ func Groups(p *subcommand.Program) *cli.Command {
 			"copy the offsets of group FROM to group TO, as for a blue/green deployment (dry run without --execute)",
 			groupsClone, BootstrapFlag, ExecuteFlag, waitFlag)),
 		p.NewCommand("delete GROUP",
-			"delete a group and its offsets (dry run without --execute)", groupsDelete, BootstrapFlag, ExecuteFlag, waitFlag),
+			"delete a group and its offsets (dry run without --execute)",
+			groupsDelete, BootstrapFlag, ExecuteFlag, waitFlag),
 		withPartialSuccessHelp(p.NewCommand("export",
-			"export committed offsets to a file or stdout", groupsExport, []cli.Flag{patterns, file, format}, BootstrapFlag)),
+			"export committed offsets to a file or stdout",
+			groupsExport, []cli.Flag{patterns, file, format}, BootstrapFlag)),
 		withPartialSuccessHelp(p.NewCommand("import [FILE|-]",
 			"import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
-			groupsImport, []cli.Flag{patterns, from, read}, BootstrapFlag, ExecuteFlag, waitFlag)),
+			groupsImport, []cli.Flag{patterns, from, inputFormat}, BootstrapFlag, ExecuteFlag, waitFlag)),
 	)
 }
 
 // withPartialSuccessHelp adds a description of partial success to a subcommand's help.
 func withPartialSuccessHelp(cmd *cli.Command) *cli.Command {
-	cmd.Description = "Groups and partitions that fail are skipped and listed with the reason; the rest are processed.\n" +
+	cmd.Description = "Groups and partitions that fail are skipped and listed with the reason; " +
+		"the rest are processed.\n" +
 		"Exit codes: 0 success, 1 failure, 2 invalid usage, 3 partial success."
 	return cmd
 }
@@ -129,7 +138,10 @@ func groupsExport(c *subcommand.Invocation) error {
 func formatOf(c *subcommand.Invocation, path string) (string, error) {
 	format := c.String("format")
 	if format == "" {
-		return map[bool]string{true: "json", false: "csv"}[strings.HasSuffix(path, ".json")], nil
+		if strings.HasSuffix(path, ".json") {
+			return "json", nil
+		}
+		return "csv", nil
 	}
 	if err := settings.OneOf(format, "csv", "json"); err != nil {
 		return "", exit.UsageError(fmt.Errorf("--format %q: %w", format, err))
@@ -201,13 +213,17 @@ func readImportSource(ctx context.Context, c *subcommand.Invocation, skips *skip
 		phrase.Fprintf(c.Stdout, "; ignored %s without an offset", phrase.Quantity(uncommittedRows, "more row"))
 	}
 	before := len(all)
-	if all = slices.DeleteFunc(all, func(p position) bool { return strings.HasPrefix(p.Group, settings.InternalGroupPrefix) }); len(all) < before {
+	all = slices.DeleteFunc(all, func(p position) bool {
+		return strings.HasPrefix(p.Group, settings.InternalGroupPrefix)
+	})
+	if len(all) < before {
 		// Kafka's tools list the internal groups too.
 		phrase.Fprintf(c.Stdout, "; ignored %s of the sidecars' internal groups",
 			phrase.Quantity(before-len(all), "row"))
 	}
 	unmatched := unmatchedPatterns(patterns, slices.Collect(maps.Keys(byGroup(all))), path, "")
-	if all = slices.DeleteFunc(all, func(p position) bool { return !matchesAny(patterns, p.Group) }); len(patterns) > 0 {
+	all = slices.DeleteFunc(all, func(p position) bool { return !matchesAny(patterns, p.Group) })
+	if len(patterns) > 0 {
 		phrase.Fprintf(c.Stdout, "; %d selected by --group", len(all))
 	}
 	fmt.Fprintln(c.Stdout)
@@ -355,7 +371,8 @@ func (k *kafkaClient) dropMissingPartitions(ctx context.Context, all []position,
 	gone := map[string]bool{}
 	all = slices.DeleteFunc(all, func(p position) bool {
 		topic, name := topics[p.Topic], phrase.Partition(p.Topic, p.Partition)
-		if _, exists := topic.Partitions[p.Partition]; exists || topic.Err != nil && !errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
+		_, exists := topic.Partitions[p.Partition]
+		if exists || topic.Err != nil && !errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
 			return false
 		}
 		gone[name] = true

@@ -53,13 +53,15 @@ func groupsHistory(c *subcommand.Invocation) error {
 	}, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "committed", "topic", "partition", "offset"})
 		for _, o := range history.Commits {
-			_ = w.Write([]string{history.Group, o.At.Format(time.RFC3339Nano), o.Topic, strconv.Itoa(int(o.Partition)), csvInt(&o.Offset)})
+			committed, partition := o.At.Format(time.RFC3339Nano), strconv.Itoa(int(o.Partition))
+			_ = w.Write([]string{history.Group, committed, o.Topic, partition, csvInt(&o.Offset)})
 		}
 	})
 }
 
 func showHistory(
-	c *subcommand.Invocation, query url.Values, into *lag.CommitHistory, table func(io.Writer) error, rows func(*csv.Writer),
+	c *subcommand.Invocation, query url.Values, into *lag.CommitHistory,
+	table func(io.Writer) error, rows func(*csv.Writer),
 ) error {
 	group, err := groupArg(c)
 	if err != nil {
@@ -83,11 +85,11 @@ func partitionHint(topic string) string {
 
 // parseTopicFlag parses --topic. The partition is -1 if none is given.
 func parseTopicFlag(c *subcommand.Invocation) (topic string, partition int32, err error) {
-	topic, number, one := strings.Cut(c.String("topic"), ":") // topic names cannot contain a colon
-	if strings.ContainsAny(topic, ", *?") {                   // nor these characters
+	topic, number, hasPartition := strings.Cut(c.String("topic"), ":") // topic names cannot contain a colon
+	if strings.ContainsAny(topic, ", *?") {                            // nor these characters
 		return "", -1, exit.UsageError(fmt.Errorf("--topic %q must name a single topic", topic))
 	}
-	if !one {
+	if !hasPartition {
 		return topic, -1, nil
 	}
 	n, err := strconv.ParseInt(number, 10, 32)

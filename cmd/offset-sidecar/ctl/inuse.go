@@ -62,8 +62,9 @@ func waitUntilEmpty(ctx context.Context, c *subcommand.Invocation, k *kafkaClien
 // inUseError returns an error that names a group's members and, if they may have been killed, when they will expire.
 func (k *kafkaClient) inUseError(id string, members []member) error {
 	if claimants := claimingClusters(members); len(claimants) == len(members) {
-		return fmt.Errorf("the group is claimed by sidecar cluster %s, which mirrors its offsets to this Kafka cluster; "+
-			"set --bootstrap to one of those sidecars instead", phrase.Escape(claimants[0]))
+		return fmt.Errorf("the group is claimed by sidecar cluster %s, "+
+			"which mirrors its offsets to this Kafka cluster; set --bootstrap to one of those sidecars instead",
+			phrase.Escape(claimants[0]))
 	}
 	alive, expiresIn := k.memberLiveness(id, members)
 	text := fmt.Sprintf("the group has %s, %s; stop its consumers first",
@@ -75,8 +76,10 @@ func (k *kafkaClient) inUseError(id string, members []member) error {
 			"retry then, or use --execute --wait 1m"
 	default:
 		wait := (expiresIn.Truncate(10*time.Second) + 20*time.Second).String()
-		text += fmt.Sprintf(". If they were killed, their sessions expire by %s, in %v: retry then, or use --execute --wait %s",
-			time.Now().Add(expiresIn).Format("15:04:05Z07:00"), expiresIn.Round(time.Second), strings.Replace(wait, "m0s", "m", 1))
+		expiry := time.Now().Add(expiresIn).Format("15:04:05Z07:00")
+		text += fmt.Sprintf(". If they were killed, their sessions expire by %s, in %v: "+
+			"retry then, or use --execute --wait %s",
+			expiry, expiresIn.Round(time.Second), strings.Replace(wait, "m0s", "m", 1))
 	}
 	return errors.New(text)
 }

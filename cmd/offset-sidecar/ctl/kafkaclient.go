@@ -74,7 +74,8 @@ func connect(ctx context.Context, flag, addrs string, security *auth.Config) (*k
 		case ctx.Err() != nil:
 		case len(server.SASL) > 0 && flag == "--upstream":
 			return nil, fmt.Errorf("%s requires SASL authentication (%s); "+
-				"set --upstream-config to a client properties file with credentials", k.name, strings.Join(server.SASL, ", "))
+				"set --upstream-config to a client properties file with credentials",
+				k.name, strings.Join(server.SASL, ", "))
 		case len(server.SASL) > 0:
 			return nil, fmt.Errorf("%s requires SASL authentication (%s), which %s does not support; "+
 				"connect through a sidecar instead", k.name, strings.Join(server.SASL, ", "), flag)
@@ -142,8 +143,8 @@ type member struct {
 	heartbeatNote string // suffix for messages; set by memberLiveness
 }
 
-// placeholderClientIDPrefix starts the client id of a sidecar's upstream client, "offset-sidecar/CLUSTER@ADMIN". Released
-// sidecars send it, so it must not change.
+// placeholderClientIDPrefix starts the client id of a sidecar's upstream client, "offset-sidecar/CLUSTER@ADMIN".
+// Released sidecars send it, so it must not change.
 const placeholderClientIDPrefix = "offset-sidecar/"
 
 // claimingClusters returns the sidecar cluster name of each placeholder member in members.

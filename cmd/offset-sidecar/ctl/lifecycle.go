@@ -36,7 +36,8 @@ func Wait(p *subcommand.Program) *cli.Command {
 // Shutdown returns the 'shutdown' subcommand.
 func Shutdown(p *subcommand.Program) *cli.Command {
 	return p.NewCommand("shutdown",
-		"stop the local sidecar gracefully, like SIGTERM, and wait for it to exit", shutdown, subcommand.Flags("run", "admin"))
+		"stop the local sidecar gracefully, like SIGTERM, and wait for it to exit",
+		shutdown, subcommand.Flags("run", "admin"))
 }
 
 // Handover returns the 'handover' subcommand.
@@ -44,9 +45,11 @@ func Handover(p *subcommand.Program) *cli.Command {
 	c := p.NewCommand("handover [GROUP…]",
 		"transfer the local sidecar's role to its peers; with GROUP, migrate groups to the upstream cluster",
 		handover, subcommand.Flags("run", "admin"), ExecuteFlag, BootstrapFlag)
-	c.Description = "Without GROUP, the local sidecar gives up its leadership and its vote until it restarts, but keeps serving\n" +
+	c.Description = "Without GROUP, the local sidecar gives up its leadership and its vote until it restarts, " +
+		"but keeps serving\n" +
 		"its clients. Use this in a preStop hook.\n\n" +
-		"With GROUP, it reverses 'adopt': the upstream cluster owns the groups again, and their consumers keep running.\n" +
+		"With GROUP, it reverses 'adopt': the upstream cluster owns the groups again, " +
+		"and their consumers keep running.\n" +
 		"Groups are migrated only with --execute."
 	return c
 }
@@ -190,7 +193,8 @@ func adminPost(c *subcommand.Invocation, route string) error {
 
 // unixTransport returns a transport that sends every request to a Unix socket.
 func unixTransport(socket string) *http.Transport {
-	return &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
-	}}
+	}
+	return &http.Transport{DisableKeepAlives: true, DialContext: dial}
 }

@@ -29,8 +29,8 @@ const (
 	ownerUpstream = "upstream"
 )
 
-// kafkaUnknownResourceType is part of the message with which Kafka before 4.0 rejects a config resource of type GROUP. It
-// has no error code of its own: a sidecar also uses INVALID_REQUEST to refuse a migration.
+// kafkaUnknownResourceType is part of the message with which Kafka before 4.0 rejects a config resource of type GROUP.
+// It has no error code of its own: a sidecar also uses INVALID_REQUEST to refuse a migration.
 const kafkaUnknownResourceType = "resource type"
 
 // errEmptyGroupID rejects the migration of the group "". Kafka lets clients commit to that group but not join it.
@@ -88,10 +88,12 @@ func migrate(to string) func(*subcommand.Invocation) error {
 		for {
 			finished := true
 			for _, group := range slices.Sorted(slices.Values(groups)) {
-				if finished = finished && owners[group] == to; reported[group] != owners[group] {
+				finished = finished && owners[group] == to
+				if reported[group] != owners[group] {
 					if owners[group] == origin && reported[group] != "" && c.Bool("execute") {
-						return fmt.Errorf("group %s: the migration was canceled, or the group commits offsets in transactions; "+
-							"it is owned by %s again", phrase.Group(group), originName)
+						return fmt.Errorf("group %s: the migration was canceled, "+
+							"or the group commits offsets in transactions; it is owned by %s again",
+							phrase.Group(group), originName)
 					}
 					reported[group] = owners[group]
 					phrase.Fprintf(c.Stdout, "%s: %s\n", group, describeOwner(owners[group]))
@@ -106,10 +108,11 @@ func migrate(to string) func(*subcommand.Invocation) error {
 			}
 			if !hinted && time.Since(started) >= slowMigrationAfter && to == ownerSidecars {
 				hinted = true
-				pending := slices.DeleteFunc(slices.Clone(groups), func(group string) bool { return owners[group] == to })
-				phrase.Fprintf(c.Stderr, "Consumers that use the sidecars get no partitions until the migration finishes. "+
-					"Stop the members that it waits for, or reconnect them through a sidecar. "+
-					"To cancel, run 'offset-sidecar handover --execute %s'.\n", phrase.GroupArgs(pending...))
+				pending := slices.DeleteFunc(slices.Clone(groups), func(id string) bool { return owners[id] == to })
+				phrase.Fprintf(c.Stderr,
+					"Consumers that use the sidecars get no partitions until the migration finishes. "+
+						"Stop the members that it waits for, or reconnect them through a sidecar. "+
+						"To cancel, run 'offset-sidecar handover --execute %s'.\n", phrase.GroupArgs(pending...))
 			}
 			select {
 			case <-ctx.Done():
@@ -119,8 +122,10 @@ func migrate(to string) func(*subcommand.Invocation) error {
 			switch next, err := kafka.requestOwners(ctx, to, groups, true); {
 			case err == nil:
 				owners = next
-			case errors.Is(err, kerr.InvalidRequest): // a precondition failed during the migration, so the group keeps its owner
-				if refused, groups, owners = errors.Join(refused, err), acceptedGroups(groups, next), next; len(groups) == 0 {
+			case errors.Is(err, kerr.InvalidRequest):
+				// A precondition failed during the migration, so the group keeps its owner.
+				refused, groups, owners = errors.Join(refused, err), acceptedGroups(groups, next), next
+				if len(groups) == 0 {
 					return refused
 				}
 			case ctx.Err() == nil: // transient: the migration continues without us
@@ -157,7 +162,10 @@ func describeOwner(state string) string {
 
 // acceptedGroups returns the groups that have an entry in owners. Refused groups have none.
 func acceptedGroups(groups []string, owners map[string]string) []string {
-	return slices.DeleteFunc(slices.Clone(groups), func(group string) bool { _, exists := owners[group]; return !exists })
+	return slices.DeleteFunc(slices.Clone(groups), func(group string) bool {
+		_, exists := owners[group]
+		return !exists
+	})
 }
 
 // checkAdoptable returns the groups that can be adopted, a warning for each transactional one, and an error for the
@@ -197,8 +205,8 @@ func (k *kafkaClient) isTransactional(ctx context.Context, id string) bool {
 	return err == nil && len(resp.Resources) == 1 && router.ParseOwnership(resp.Resources[0].ErrorMessage).Transactional
 }
 
-// isKafkaRejection reports whether the error of a migration request comes from a Kafka broker rather than a sidecar. Kafka
-// 4 rejects the config name, and older versions the resource type.
+// isKafkaRejection reports whether the error of a migration request comes from a Kafka broker rather than a sidecar.
+// Kafka 4 rejects the config name, and older versions the resource type.
 func isKafkaRejection(err error, message string) bool {
 	return errors.Is(err, kerr.InvalidConfig) ||
 		errors.Is(err, kerr.InvalidRequest) && (message == "" || strings.Contains(message, kafkaUnknownResourceType))
@@ -230,8 +238,8 @@ func (k *kafkaClient) requestOwners(
 		}
 		if err := kerr.ErrorForCode(r.ErrorCode); err != nil {
 			if isKafkaRejection(err, text) {
-				return nil, fmt.Errorf("%s is a Kafka broker, not a sidecar; set --bootstrap to a sidecar's --listen address",
-					k.name)
+				return nil, fmt.Errorf("%s is a Kafka broker, not a sidecar; "+
+					"set --bootstrap to a sidecar's --listen address", k.name)
 			}
 			refused = errors.Join(refused, k.wrapErr("group "+r.ResourceName, sidecarError{phrase.Escape(text), err}))
 			continue

@@ -23,15 +23,21 @@ type SurvivorStatus struct {
 	Recovered    uint64     `json:"recovered"` // number of earlier recoveries
 	LastTerm     uint64     `json:"last_term"`
 	LastIndex    uint64     `json:"last_index"`
-	MissingSince *time.Time `json:"missing_since"` // later acknowledged commits may be missing; null if there are no commits
+	MissingSince *time.Time `json:"missing_since"` // later commits may be lost; null if there are no commits
 	Voters       []string   `json:"voters"`
 	Others       []string   `json:"others"` // standbys
 }
 
 func survivorStatus(s replicate.Survivor) SurvivorStatus {
 	status := SurvivorStatus{
-		DataDir: s.Dir, NodeID: s.NodeID, ClusterID: s.ClusterID, Recovered: s.Epoch, LastTerm: s.LastTerm, LastIndex: s.LastIndex,
-		Voters: []string{}, Others: []string{},
+		DataDir:   s.Dir,
+		NodeID:    s.NodeID,
+		ClusterID: s.ClusterID,
+		Recovered: s.Epoch,
+		LastTerm:  s.LastTerm,
+		LastIndex: s.LastIndex,
+		Voters:    []string{},
+		Others:    []string{},
 	}
 	if !s.Newest.IsZero() {
 		status.MissingSince = &s.Newest
@@ -73,7 +79,8 @@ func Recover(c *subcommand.Invocation) error {
 		return fmt.Errorf("--data-dir: %w", err)
 	}
 	if output == "table" {
-		phrase.Fprintf(c.Stdout, "Done. Start this sidecar, then start the others with empty data directories so that they join it.\n")
+		phrase.Fprintf(c.Stdout,
+			"Done. Start this sidecar, then start the others with empty data directories so that they join it.\n")
 	}
 	return nil
 }

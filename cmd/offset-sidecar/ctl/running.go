@@ -27,7 +27,8 @@ func configWithUpstream(c *subcommand.Invocation) (*settings.Config, error) {
 	running, err := runningSource(config.Admin.Admin)
 	if err != nil {
 		return nil, exit.UsageError(fmt.Errorf(
-			"--upstream HOST:PORT is missing, and cannot be read from a sidecar at --admin %s: %w", config.Admin.Admin, err))
+			"--upstream HOST:PORT is missing, and cannot be read from a sidecar at --admin %s: %w",
+			config.Admin.Admin, err))
 	}
 	return c.Config("run", running)
 }
@@ -101,7 +102,9 @@ func checkUpstreamGroup(
 }
 
 // describeUnusedGroup returns a notice about a group that the sidecars have never served.
-func describeUnusedGroup(ctx context.Context, c *subcommand.Invocation, sidecarClient *kafkaClient, group string) string {
+func describeUnusedGroup(
+	ctx context.Context, c *subcommand.Invocation, sidecarClient *kafkaClient, group string,
+) string {
 	notice := "group " + group + " has not been used through a sidecar yet"
 	if c.Command.Name != "adopt" {
 		return notice

@@ -28,8 +28,8 @@ func groupsUndo(c *subcommand.Invocation) error {
 		return usageError(c, "expected one GROUP argument and --to TIME")
 	}
 	if c.IsSet("admin") && !c.IsSet("bootstrap") {
-		return exit.UsageError(errors.New(
-			"--admin needs --bootstrap: the history is read from --admin, and the offsets are committed to --bootstrap"))
+		return exit.UsageError(errors.New("--admin needs --bootstrap: the history is read from --admin, " +
+			"and the offsets are committed to --bootstrap"))
 	}
 	then, err := phrase.ParseTime(c.String("to"), time.Now())
 	if err != nil {
@@ -65,9 +65,10 @@ func groupsUndo(c *subcommand.Invocation) error {
 		phrase.Fprintf(c.Stderr, "no offset is recorded for that time, leaving unchanged: %s\n",
 			partitionNames(unknown))
 	}
-	return resetGroup(c, history.Group, func(ctx context.Context, kafka *kafkaClient, skips *skipped) ([]position, error) {
+	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) ([]position, error) {
 		return clampToLogStart(ctx, kafka, wanted, c.Stderr)
-	})
+	}
+	return resetGroup(c, history.Group, positions)
 }
 
 func partitionNames(all []group.Commit) string {
@@ -83,7 +84,7 @@ func groupsClone(c *subcommand.Invocation) error {
 	if len(c.Args) != 2 || c.Args[0] == c.Args[1] {
 		return usageError(c, "expected two different groups, FROM and TO")
 	}
-	return resetGroup(c, c.Args[1], func(ctx context.Context, kafka *kafkaClient, skips *skipped) (wanted []position, err error) {
+	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) (wanted []position, err error) {
 		if _, err := kafka.findGroup(ctx, c.Args[0]); err != nil {
 			return nil, err
 		}
@@ -100,7 +101,8 @@ func groupsClone(c *subcommand.Invocation) error {
 			return nil, fmt.Errorf("group %s has no committed offsets", phrase.Group(c.Args[0]))
 		}
 		return wanted, nil
-	})
+	}
+	return resetGroup(c, c.Args[1], positions)
 }
 
 // groupsSeek implements 'groups seek'.
@@ -123,7 +125,7 @@ func groupsSeek(c *subcommand.Invocation) error {
 		phrase.Fprintf(c.Stdout, "Seeking group %s to the first records at or after %s:\n\n",
 			phrase.Group(c.Args[0]), target.since.Format(time.RFC3339))
 	}
-	return resetGroup(c, c.Args[0], func(ctx context.Context, kafka *kafkaClient, skips *skipped) (wanted []position, err error) {
+	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) (wanted []position, err error) {
 		topics, err := kafka.describeTopicsOf(ctx, []position{{Topic: topic}})
 		if err != nil {
 			return nil, err
@@ -166,8 +168,9 @@ func groupsSeek(c *subcommand.Invocation) error {
 		}
 		if len(wanted) == 0 && len(*skips) == 0 {
 			if partition >= 0 && topics[topic].Err == nil {
-				return nil, fmt.Errorf("partition %s does not exist at %s: the topic has %s", phrase.Partition(topic, partition),
-					kafka.name, phrase.Quantity(len(topics[topic].Partitions), "partition"))
+				return nil, fmt.Errorf("partition %s does not exist at %s: the topic has %s",
+					phrase.Partition(topic, partition), kafka.name,
+					phrase.Quantity(len(topics[topic].Partitions), "partition"))
 			}
 			hint := partitionHint(topic)
 			if hint != "" {
@@ -177,7 +180,8 @@ func groupsSeek(c *subcommand.Invocation) error {
 				phrase.Escape(topic), kafka.name, cmp.Or(hint, kafka.suggestTopic(ctx, topic)))
 		}
 		return clampToLogStart(ctx, kafka, wanted, c.Stderr)
-	})
+	}
+	return resetGroup(c, c.Args[0], positions)
 }
 
 // suggestTopic returns a "did you mean" hint for a mistyped topic, or "" if no name is similar.
@@ -208,9 +212,10 @@ func parseTarget(text string, now time.Time) (t seekTarget, err error) {
 	if err != nil {
 		return t, fmt.Errorf("%w; also accepted: earliest, latest, an offset, +N or -N", err)
 	}
-	return seekTarget{since: at, list: func(k *kadm.Client, ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
+	list := func(k *kadm.Client, ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
 		return k.ListOffsetsAfterMilli(ctx, at.UnixMilli(), topics...)
-	}}, nil
+	}
+	return seekTarget{since: at, list: list}, nil
 }
 
 // clampToLogStart raises offsets below the log start offset to it, and prints a notice for each. An out-of-range offset
@@ -305,7 +310,8 @@ func groupsDelete(c *subcommand.Invocation) error {
 	}
 	var changes []change
 	for _, o := range committed.Sorted() {
-		changes = append(changes, change{position: position{Group: name, Topic: o.Topic, Partition: o.Partition, Offset: -1}, before: o.At})
+		deleted := position{Group: name, Topic: o.Topic, Partition: o.Partition, Offset: -1}
+		changes = append(changes, change{position: deleted, before: o.At})
 	}
 	writeChanges(c.Stdout, changes)
 	if !c.Bool("execute") {
@@ -326,7 +332,8 @@ func groupsDelete(c *subcommand.Invocation) error {
 	}
 	phrase.Fprintf(c.Stdout, "Deleted group %s.\n"+
 		"If --bootstrap is a sidecar, 'offset-sidecar groups undo --to %s --execute %s' restores it within a day.\n"+
-		"For offsets committed long ago, undo may restore an earlier value or none; the table above has the exact values.\n",
+		"For offsets committed long ago, undo may restore an earlier value or none; "+
+		"the table above has the exact values.\n",
 		phrase.Group(name), before.Format("2006-01-02T15:04:05.000Z07:00"), phrase.GroupArgs(name))
 	return nil
 }

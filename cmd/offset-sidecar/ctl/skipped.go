@@ -45,14 +45,18 @@ func (s *skipped) addPartition(p position, format string, args ...any) {
 	*s = append(*s, skipReason{phrase.Group(p.Group), why, []string{where}})
 }
 
-// err returns an error that lists the skipped items, or nil if there are none. If partial is true, other items succeeded
-// and the error carries exit.Partial.
+// err returns an error that lists the skipped items, or nil if there are none. If partial is true, other items
+// succeeded and the error carries exit.Partial.
 func (s skipped) err(partial bool) error {
 	if len(s) == 0 {
 		return nil
 	}
 	var text strings.Builder
-	text.WriteString(map[bool]string{true: "skipped:", false: "nothing was done:"}[partial])
+	if partial {
+		text.WriteString("skipped:")
+	} else {
+		text.WriteString("nothing was done:")
+	}
 	for _, r := range s {
 		text.WriteString("\n  " + phrase.Escape(r.what))
 		if len(r.partitions) > 0 {

@@ -51,7 +51,8 @@ var columnAliases = map[string]int{
 
 // columnAliasHelp lists the same names for error messages.
 var columnAliasHelp = [...]string{
-	"group, group id, group name, consumer group or consumer group id", "topic or topic name", "partition or partition id",
+	"group, group id, group name, consumer group or consumer group id",
+	"topic or topic name", "partition or partition id",
 	"offset, current offset, committed offset or new offset",
 }
 
@@ -86,8 +87,9 @@ func decodeText(content []byte, errs *parseErrors) string {
 	}
 	for n, line := range bytes.Split(text, []byte("\n")) {
 		if !utf8.Valid(line) {
-			errs.add(errs.location(n+1), "%.60q is not UTF-8. If the file uses a legacy code page such as Windows-1252, "+
-				`save it as UTF-8 ("CSV UTF-8" in a spreadsheet). To use these bytes unchanged, add --format bytes`,
+			errs.add(errs.location(n+1),
+				"%.60q is not UTF-8. If the file uses a legacy code page such as Windows-1252, "+
+					`save it as UTF-8 ("CSV UTF-8" in a spreadsheet). To use these bytes unchanged, add --format bytes`,
 				bytes.TrimSpace(line))
 			break
 		}
@@ -111,10 +113,12 @@ func readTable(text, group string, errs *parseErrors) (all []position, uncommitt
 		t := &tableParser{group: group, errs: *errs}
 		t.read(text, separator)
 		switch {
-		case best == nil, t.valid() && !best.valid(), !t.valid() && !best.valid() && t.candidateRows > best.candidateRows:
+		case best == nil, t.valid() && !best.valid(),
+			!t.valid() && !best.valid() && t.candidateRows > best.candidateRows:
 			best = t
 		case t.valid() && !reflect.DeepEqual(t.all, best.all):
-			errs.add(errs.path, "ambiguous column separator: %q and %q give different offsets; add a first line such as sep=%c",
+			errs.add(errs.path, "ambiguous column separator: %q and %q give different offsets; "+
+				"add a first line such as sep=%c",
 				separator, best.comma, separator)
 			return nil, 0
 		}
@@ -229,7 +233,8 @@ func (t *tableParser) parseRow(cells []string) {
 			if len(cells) > 2 && t.header == nil {
 				hint = ". Accepted column names: " + strings.Join(columnAliasHelp[:], "; ")
 			}
-			t.preamble.add(at, "%.60q is not a row of group, topic, partition and offset%s", strings.Join(cells, " "), hint)
+			t.preamble.add(at, "%.60q is not a row of group, topic, partition and offset%s",
+				strings.Join(cells, " "), hint)
 		}
 		return
 	}
@@ -296,7 +301,8 @@ func (t *tableParser) parsePosition(cells []string) (p position, err error) {
 	case len(cells) == 4:
 		where = &columns{0, 1, 2, 3}
 	default:
-		return p, fmt.Errorf("%d columns, expected 4 (group, topic, partition, offset); other layouts need a header line",
+		return p, fmt.Errorf("%d columns, expected 4 (group, topic, partition, offset); "+
+			"other layouts need a header line",
 			len(cells))
 	}
 	text := func(column int) string {
@@ -336,7 +342,8 @@ func parseInteger(text, what string, bits int) (int64, error) {
 	case decimals.MatchString(text):
 		text = text[:strings.IndexAny(text, ".,")]
 	case thousands.MatchString(text):
-		return 0, fmt.Errorf("%q may be %s or a fraction; remove the separators", text, nonDigit.ReplaceAllString(text, ""))
+		return 0, fmt.Errorf("%q may be %s or a fraction; remove the separators",
+			text, nonDigit.ReplaceAllString(text, ""))
 	case exponent.MatchString(text):
 		parts := exponent.FindStringSubmatch(text)
 		digits, _ := strconv.Atoi(parts[2])

@@ -19,8 +19,8 @@ const (
 // redpandaClusterIDPrefix starts the cluster id that Redpanda reports.
 const redpandaClusterIDPrefix = "redpanda."
 
-// kafkaRelease matches the guesses of kversion that identify a release, or one newer than it knows. Its other guesses, such
-// as "between v0.11.0 and v1.0", only mean that the broker lacks some old request.
+// kafkaRelease matches the guesses of kversion that identify a release, or one newer than it knows. Its other guesses,
+// such as "between v0.11.0 and v1.0", only mean that the broker lacks some old request.
 var kafkaRelease = regexp.MustCompile(`^(v\d|at least v([4-9]|\d\d))`)
 
 // brokerInfo is what a cluster's API versions and id reveal.

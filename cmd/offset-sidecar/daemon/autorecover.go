@@ -21,9 +21,9 @@ import (
 // The active sidecar holds a lease in the upstream cluster. A sidecar that has seen no active peer for
 // leaderlessTimeout checks that lease. If it is merely partitioned, it finds the lease held and does nothing.
 // Otherwise, the survivor with the longest log among those that can reach each other becomes the candidate
-// (replicate.Successor). If the survivors are partitioned too, an election in the upstream cluster (upstream.Decide) picks
-// one candidate. The others learn from the upstream cluster that they have been superseded, set their data aside and
-// rejoin empty.
+// (replicate.Successor). If the survivors are partitioned too, an election in the upstream cluster (upstream.Decide)
+// picks one candidate. The others learn from the upstream cluster that they have been superseded, set their data aside
+// and rejoin empty.
 //
 // A replica may be stale because its sidecar was down for a long time. The upstream cluster records the time of the
 // last change, and its mirrored offsets are at most seconds old, so they take precedence over a stale replica.
@@ -33,41 +33,52 @@ import (
 // acknowledged commit (--commit-acks all), so it recovers immediately. Any other replica waits for a kubelet's longest
 // restart backoff.
 const (
-	leaderlessTimeout       = 10 * time.Second
-	leaseGrace              = 3 * time.Second                // how long the lease must be free: it lapses briefly after an upstream pause
-	startupGrace            = time.Minute                    // after a full restart, peers may be slow to come up
-	staleReplicaAge         = 2 * time.Minute                // mirror.Marker lags by at most a minute
-	silentPeerTimeout       = 15 * time.Second               // how long to wait for unreachable peers that may have a longer log
-	maxRestartBackoff       = 5*time.Minute + 30*time.Second // a kubelet's longest backoff, plus startup
-	earlyRestartBackoff     = 90 * time.Second               // its first three backoffs (10, 20, 40 s), plus startup
-	freshMirrorInterval     = time.Second                    // offsets mirrored this often are as good as a replica
+	leaderlessTimeout = 10 * time.Second
+	// leaseGrace is how long the lease must be free. It lapses briefly after an upstream pause.
+	leaseGrace        = 3 * time.Second
+	startupGrace      = time.Minute      // after a full restart, peers may be slow to come up
+	staleReplicaAge   = 2 * time.Minute  // mirror.Marker lags by at most a minute
+	silentPeerTimeout = 15 * time.Second // the wait for unreachable peers that may have a longer log
+
+	maxRestartBackoff   = 5*time.Minute + 30*time.Second // a kubelet's longest backoff, plus startup
+	earlyRestartBackoff = 90 * time.Second               // its first three backoffs (10, 20, 40 s), plus startup
+	freshMirrorInterval = time.Second                    // offsets mirrored this often are as good as a replica
+
 	syncCheckInterval       = 5 * time.Second
 	pollInterval            = time.Second
 	supersededCheckInterval = 30 * time.Second // an active sidecar may have been replaced during a partition
-	upstreamTimeout         = 5 * time.Second
-	startupCheckTimeout     = 3 * time.Second  // if it expires, the data directory is assumed to be current
-	electionTTL             = 15 * time.Second // how long an election result binds the other sidecars
-	electionWinnerTTL       = 8 * time.Second  // shorter, so that the winner restarts and is active before the next election
 	waitLogInterval         = time.Minute
+
+	upstreamTimeout     = 5 * time.Second
+	startupCheckTimeout = 3 * time.Second  // if it expires, the data directory is assumed to be current
+	electionTTL         = 15 * time.Second // how long an election result binds the other sidecars
+	electionWinnerTTL   = 8 * time.Second  // shorter, so that the winner is active before the next election
 )
 
-// errLeaseGrace is the reason for waiting during leaseGrace. It is not logged, so that the lasting reason is.
+// errLeaseGrace is the reason for waiting during leaseGrace. It is not logged, because it would suppress the next, more
+// useful reason for waitLogInterval.
 var errLeaseGrace = errors.New("the upstream lease has only just expired")
 
 // recoveryWatcher detects a lost quorum and decides how this sidecar restarts.
 type recoveryWatcher struct {
 	node          string
-	anyActive     func() bool   // whether gossip reports an active sidecar
-	active        func() bool   // whether this sidecar is active
-	clusterID     func() string // "" if it has never had a replica
-	marker        func(ctx context.Context) (mirror.Marker, error)
-	candidate     func(ctx context.Context, skipSilentPeers bool) replicate.Successor
-	elect         func(ctx context.Context) (chosen bool, err error) // runs the election in the upstream cluster
-	inSync        func() (synced, known bool)                        // the local replica's state, and whether the active sidecar reported it
-	replicating   func() bool                                        // whether the local replica has followed the log since startup
-	noReplicaWait time.Duration                                      // how long to wait for lost peers if no survivor has a replica
-	otherReplicas func() []string                                    // ids of the peers that have a replica
 	log           *slog.Logger
+	noReplicaWait time.Duration // how long to wait for lost peers if no survivor has a replica
+
+	anyActive     func() bool     // whether gossip reports an active sidecar
+	active        func() bool     // whether this sidecar is active
+	clusterID     func() string   // "" if it has never had a replica
+	replicating   func() bool     // whether the local replica has followed the log since startup
+	otherReplicas func() []string // ids of the peers that have a replica
+
+	// marker reads the state that the last active sidecar recorded in the upstream cluster.
+	marker func(ctx context.Context) (mirror.Marker, error)
+	// candidate returns the survivor that should recover the cluster.
+	candidate func(ctx context.Context, skipSilentPeers bool) replicate.Successor
+	// elect runs the election in the upstream cluster.
+	elect func(ctx context.Context) (chosen bool, err error)
+	// inSync returns the local replica's state, and whether the active sidecar has reported it.
+	inSync func() (synced, known bool)
 
 	leaseFreeSince time.Time // zero if the lease is held or its state is unknown
 	lastInSync     time.Time // zero if the last report said that the local replica was behind
@@ -91,8 +102,9 @@ const (
 )
 
 // run blocks until this sidecar must restart. It returns false if ctx is done first.
-func (s *recoveryWatcher) run(ctx context.Context) (plan restartPlan, found bool) {
-	since, lastSupersededCheck, lastLogged := time.Now().Add(startupGrace-leaderlessTimeout), time.Now(), time.Time{}
+func (w *recoveryWatcher) run(ctx context.Context) (plan restartPlan, found bool) {
+	lastActive := time.Now().Add(startupGrace - leaderlessTimeout) // in the future, to give the peers time to start
+	lastSupersededCheck, lastLogged := time.Now(), time.Time{}
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	for hasActive := false; ; {
@@ -103,82 +115,84 @@ func (s *recoveryWatcher) run(ctx context.Context) (plan restartPlan, found bool
 			return plan, false
 		}
 		hadActive := hasActive
-		hasActive = s.anyActive()
+		hasActive = w.anyActive()
 		now := time.Now()
-		if slept := now.Sub(sleptAt); slept > 3*pollInterval { // this process was paused; peers may have been too, so extend their time
-			since, s.leaseFreeSince = since.Add(slept), time.Time{}
-			s.wasInSync = s.wasInSync && !hadActive // an active peer may have committed during the pause
+		// This process was paused; peers may have been too, so extend their time.
+		if slept := now.Sub(sleptAt); slept > 3*pollInterval {
+			lastActive, w.leaseFreeSince = lastActive.Add(slept), time.Time{}
+			w.wasInSync = w.wasInSync && !hadActive // an active peer may have committed during the pause
 		}
 		if hasActive {
-			since, s.leaseFreeSince = now, time.Time{}
-			s.updateSyncState(now)
-			if !s.active() || now.Sub(lastSupersededCheck) < supersededCheckInterval {
+			lastActive, w.leaseFreeSince = now, time.Time{}
+			w.updateSyncState(now)
+			if !w.active() || now.Sub(lastSupersededCheck) < supersededCheckInterval {
 				continue
 			}
 			lastSupersededCheck = now
-			if last, err := s.fetchMarker(ctx); err == nil && replicate.Supersedes(last.ClusterID, s.clusterID()) {
+			if last, err := w.fetchMarker(ctx); err == nil && replicate.Supersedes(last.ClusterID, w.clusterID()) {
 				return restartPlan{mode: rejoinEmpty}, true
 			}
 			continue
 		}
-		if now.Sub(since) < leaderlessTimeout-leaseGrace {
+		if now.Sub(lastActive) < leaderlessTimeout-leaseGrace {
 			continue
 		}
-		plan, reason := s.decide(ctx, now.Sub(since))
+		plan, reason := w.decide(ctx, now.Sub(lastActive))
 		if reason == nil {
-			plan.lostAt = since
+			plan.lostAt = lastActive
 			return plan, true
 		}
-		logDue := now.Sub(since) >= leaderlessTimeout && now.Sub(lastLogged) >= waitLogInterval
+		logDue := now.Sub(lastActive) >= leaderlessTimeout && now.Sub(lastLogged) >= waitLogInterval
 		if logDue && !errors.Is(reason, errLeaseGrace) {
 			lastLogged = now
-			s.log.Warn("no active sidecar, auto-recovery is waiting", "why", reason, "since", since.Format(time.RFC3339))
+			w.log.Warn("no active sidecar, auto-recovery is waiting",
+				"why", reason, "since", lastActive.Format(time.RFC3339))
 		}
 	}
 }
 
 // updateSyncState records whether the local replica is in sync. A missing report does not count as being behind,
 // because the active sidecar may just have died.
-func (s *recoveryWatcher) updateSyncState(now time.Time) {
-	if now.Sub(s.lastInSync) >= syncCheckInterval {
-		synced, known := s.inSync()
+func (w *recoveryWatcher) updateSyncState(now time.Time) {
+	if now.Sub(w.lastInSync) >= syncCheckInterval {
+		synced, known := w.inSync()
 		if synced {
-			s.lastInSync = now
+			w.lastInSync = now
 		} else if known {
-			s.lastInSync = time.Time{}
+			w.lastInSync = time.Time{}
 		}
-		s.behind = known && !synced
+		w.behind = known && !synced
 	}
-	s.wasInSync = now.Sub(s.lastInSync) < 3*syncCheckInterval
+	w.wasInSync = now.Sub(w.lastInSync) < 3*syncCheckInterval
 }
 
 // isNewReplica reports whether the quorum was lost while the local replica was being created, before any report on
 // whether it is in sync. Such a replica lacks at most the last few commits.
-func (s *recoveryWatcher) isNewReplica() bool {
-	return s.lastInSync.IsZero() && !s.behind && s.replicating()
+func (w *recoveryWatcher) isNewReplica() bool {
+	return w.lastInSync.IsZero() && !w.behind && w.replicating()
 }
 
-func (s *recoveryWatcher) fetchMarker(ctx context.Context) (mirror.Marker, error) {
+func (w *recoveryWatcher) fetchMarker(ctx context.Context) (mirror.Marker, error) {
 	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	return s.marker(ctx)
+	return w.marker(ctx)
 }
 
 // decide returns a restart plan, or the reason to keep waiting, after gossip has reported no active sidecar for
 // leaderlessFor.
-func (s *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duration) (plan restartPlan, reason error) {
+func (w *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duration) (plan restartPlan, reason error) {
 	skipSilentPeers := leaderlessFor >= silentPeerTimeout
-	last, err := s.fetchMarker(ctx)
-	own := s.clusterID()
+	last, err := w.fetchMarker(ctx)
+	own := w.clusterID()
 	if err != nil || last.Active {
-		s.leaseFreeSince = time.Time{}
-	} else if s.leaseFreeSince.IsZero() {
-		s.leaseFreeSince = time.Now()
+		w.leaseFreeSince = time.Time{}
+	} else if w.leaseFreeSince.IsZero() {
+		w.leaseFreeSince = time.Now()
 	}
 	if err == nil && last.Active {
-		s.lastLeaseSeen = time.Now()
+		w.lastLeaseSeen = time.Now()
 		if leaderlessFor >= 2*leaderlessTimeout { // too long for a dead sidecar's lease: peers are alive and committing
-			s.wasInSync, s.behind = false, true
+			w.wasInSync, w.behind = false, true
 		}
 	}
 	switch {
@@ -192,21 +206,21 @@ func (s *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duratio
 		return plan, fmt.Errorf("the last active sidecar belonged to a different sidecar cluster (%s); "+
 			"if that cluster has replaced this one, empty the data directory", last.ClusterID)
 	}
-	if time.Since(s.leaseFreeSince) < leaseGrace {
+	if time.Since(w.leaseFreeSince) < leaseGrace {
 		return plan, errLeaseGrace
 	}
-	successor := s.candidate(ctx, skipSilentPeers)
-	lostFor, maxWait := min(leaderlessFor, time.Since(s.lastLeaseSeen)), maxRestartBackoff
+	successor := w.candidate(ctx, skipSilentPeers)
+	lostFor, maxWait := min(leaderlessFor, time.Since(w.lastLeaseSeen)), maxRestartBackoff
 	if !successor.HasReplica {
-		maxWait = s.noReplicaWait
+		maxWait = w.noReplicaWait
 	}
 	switch {
 	case successor.Reason != "":
 		return plan, errors.New(successor.Reason)
-	case successor.Node != s.node:
+	case successor.Node != w.node:
 		return plan, fmt.Errorf("peer %s is the best candidate to recover the cluster", successor.Node)
-	case lostFor < maxWait && !s.wasInSync && !s.isNewReplica():
-		peers := strings.Join(s.otherReplicas(), " or ")
+	case lostFor < maxWait && !w.wasInSync && !w.isNewReplica():
+		peers := strings.Join(w.otherReplicas(), " or ")
 		return plan, fmt.Errorf("%s may come back with newer offsets; waiting until %s",
 			cmp.Or(peers, "a lost peer"), time.Now().Add(maxWait-lostFor).Format(time.RFC3339))
 	case !successor.HasReplica && !skipSilentPeers:
@@ -218,7 +232,7 @@ func (s *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duratio
 	if successor.HasReplica {
 		plan.mode = recoverFromReplica
 	}
-	switch chosen, err := s.elect(ctx); {
+	switch chosen, err := w.elect(ctx); {
 	case err != nil:
 		return plan, fmt.Errorf("the recovery election in the upstream cluster failed: %w", err)
 	case !chosen:
@@ -268,8 +282,9 @@ func (s *Sidecar) inSync() (synced, known bool) {
 // offsets are, the shorter the wait.
 func noReplicaWait(c *mirror.Config) time.Duration {
 	unmirrored := func(m mirror.Mode) bool { return m == mirror.Off || m == mirror.ImportOffsets }
+	ruleUnmirrored := func(r mirror.ModeRule) bool { return unmirrored(r.Mode) }
 	switch {
-	case unmirrored(c.Modes.Other) || slices.ContainsFunc(c.Modes.Rules, func(r mirror.ModeRule) bool { return unmirrored(r.Mode) }):
+	case unmirrored(c.Modes.Other) || slices.ContainsFunc(c.Modes.Rules, ruleUnmirrored):
 		return maxRestartBackoff
 	case c.Every <= freshMirrorInterval:
 		return 0
@@ -303,7 +318,8 @@ func (s *Sidecar) onSuperseded() {
 		return
 	}
 	s.logger.Error("cluster was recovered without this sidecar; mirroring stopped",
-		"hint", "to rejoin, stop this sidecar, empty its data directory and restart it; --auto-recover does this for you")
+		"hint", "to rejoin, stop this sidecar, empty its data directory and restart it; "+
+			"--auto-recover does this for you")
 }
 
 // openNode opens the replicated log. With --auto-recover, it sets the data aside if the cluster has since recovered
@@ -401,8 +417,11 @@ func (s *Sidecar) pinnedConfig() *settings.Config {
 		configured *string
 		bound      string
 	}{
-		{&config.Proxy.Listen, s.Addr()}, {&config.Admin.HTTP, addrOf(s.healthListener)}, {&config.Admin.Admin, addrOf(s.adminListener)},
-		{&config.Peers.Gossip, s.node.GossipAddr()}, {&config.Peers.Peer, s.node.PeerAddr()},
+		{&config.Proxy.Listen, s.Addr()},
+		{&config.Admin.HTTP, addrOf(s.healthListener)},
+		{&config.Admin.Admin, addrOf(s.adminListener)},
+		{&config.Peers.Gossip, s.node.GossipAddr()},
+		{&config.Peers.Peer, s.node.PeerAddr()},
 	} {
 		if host, _, err := net.SplitHostPort(*a.configured); err == nil {
 			*a.configured = net.JoinHostPort(host, settings.PortOf(a.bound))

@@ -62,7 +62,10 @@ func (c *Command) start(s *Sidecar) error {
 	if c == nil || c.exited != nil {
 		return nil // no child, or it is still running after a sidecar restart
 	}
-	c.Env = append(os.Environ(), "OFFSET_SIDECAR_LISTEN="+s.Addr(), "OFFSET_SIDECAR_HTTP="+addrOf(s.healthListener), "OFFSET_SIDECAR_ADMIN="+addrOf(s.adminListener))
+	c.Env = append(os.Environ(),
+		"OFFSET_SIDECAR_LISTEN="+s.Addr(),
+		"OFFSET_SIDECAR_HTTP="+addrOf(s.healthListener),
+		"OFFSET_SIDECAR_ADMIN="+addrOf(s.adminListener))
 	for _, name := range settings.BootstrapEnvVars {
 		c.Env = append(c.Env, name+"="+settings.DialAddr(s.Addr()))
 	}
@@ -71,7 +74,8 @@ func (c *Command) start(s *Sidecar) error {
 	c.foreground = inForeground()
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: !c.foreground}
 	signals := make(chan os.Signal, 8)
-	for _, sig := range []os.Signal{syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH} {
+	forwarded := []os.Signal{syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH}
+	for _, sig := range forwarded {
 		if !signal.Ignored(sig) { // let the child inherit the effect of nohup
 			signal.Notify(signals, sig)
 		}

@@ -56,12 +56,12 @@ func ownershipHint(c *settings.Config, err error) string {
 		return ""
 	}
 	dir := c.DataDir
-	info, missing := os.Stat(dir)
-	for missing != nil && dir != filepath.Dir(dir) { // find the existing ancestor in which mkdir failed
+	info, statErr := os.Stat(dir)
+	for statErr != nil && dir != filepath.Dir(dir) { // find the existing ancestor in which mkdir failed
 		dir = filepath.Dir(dir)
-		info, missing = os.Stat(dir)
+		info, statErr = os.Stat(dir)
 	}
-	if missing != nil {
+	if statErr != nil {
 		return ""
 	}
 	owner, ok := info.Sys().(*syscall.Stat_t)
@@ -76,15 +76,17 @@ func ownershipHint(c *settings.Config, err error) string {
 // dialer returns the function that dials upstream brokers. It warns once about a common mistake: --upstream on
 // localhost inside a container.
 func (s *Sidecar) dialer() func(ctx context.Context, network, addr string) (net.Conn, error) {
-	dialer, once := new(net.Dialer), sync.OnceFunc(func() {
+	dialer := new(net.Dialer)
+	warnOnce := sync.OnceFunc(func() {
 		s.logger.Warn("--upstream is on localhost, which inside a container is the container itself",
-			"hint", "use the name of the Kafka container or service (kafka:9092), or host.docker.internal for a broker "+
-				"on the host; its advertised.listeners must also be reachable from this container")
+			"hint", "use the name of the Kafka container or service (kafka:9092), or host.docker.internal "+
+				"for a broker on the host; its advertised.listeners must also be reachable from this container")
 	})
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dialer.DialContext(ctx, network, addr)
-		if host, _, _ := net.SplitHostPort(addr); errors.Is(err, syscall.ECONNREFUSED) && settings.IsLoopback(host) && inContainer() {
-			once()
+		host, _, _ := net.SplitHostPort(addr)
+		if errors.Is(err, syscall.ECONNREFUSED) && settings.IsLoopback(host) && inContainer() {
+			warnOnce()
 		}
 		return conn, err
 	}
@@ -99,5 +101,6 @@ var inContainer = sync.OnceValue(func() bool {
 	}
 	groups, err := os.ReadFile("/proc/1/cgroup")
 	text := string(groups)
-	return err == nil && (strings.Contains(text, "docker") || strings.Contains(text, "kubepods") || strings.Contains(text, "containerd"))
+	return err == nil &&
+		(strings.Contains(text, "docker") || strings.Contains(text, "kubepods") || strings.Contains(text, "containerd"))
 })

@@ -15,23 +15,26 @@ import (
 )
 
 // lagHistory returns a group's offsets and lag over time, from its commit history and the upstream logs.
-func (s *Sidecar) lagHistory(ctx context.Context, id string, since, until time.Time, step time.Duration) (*lag.History, error) {
+func (s *Sidecar) lagHistory(
+	ctx context.Context, id string, since, until time.Time, step time.Duration,
+) (*lag.History, error) {
 	history, err := s.commitHistory(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	now := &report.Report{}
-	_ = s.fetchReport(ctx, report.ConfigName, id, now) // optional: the logs' end offsets are enough without it
-	lag := history.Sample(since, until, step, now.Offsets)
-	lag.FindLag(ctx, s.kafka)
-	lag.Undo = undoCommand(id, s.Addr(), addrOf(s.adminListener))
-	return lag, nil
+	current := &report.Report{}
+	_ = s.fetchReport(ctx, report.ConfigName, id, current) // optional: the logs' end offsets are enough without it
+	sampled := history.Sample(since, until, step, current.Offsets)
+	sampled.FindLag(ctx, s.kafka)
+	sampled.Undo = undoCommand(id, s.Addr(), addrOf(s.adminListener))
+	return sampled, nil
 }
 
 // undoCommand returns the local command line that restores a group's offsets, in two parts. The time goes between them.
 func undoCommand(id, listen, admin string) []string {
 	command := "offset-sidecar groups undo"
-	if listen, admin = dialAddr(listen), dialAddr(admin); listen != settings.DefaultOf("listen") || admin != settings.DefaultOf("admin") {
+	listen, admin = dialAddr(listen), dialAddr(admin)
+	if listen != settings.DefaultOf("listen") || admin != settings.DefaultOf("admin") {
 		command += " --bootstrap " + listen + " --admin " + admin
 	}
 	return []string{command + " --to", phrase.GroupArgs(id)}

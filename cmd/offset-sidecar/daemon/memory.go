@@ -49,7 +49,8 @@ func tuneGCLoop() {
 	for range time.Tick(gcTuneInterval) {
 		metrics.Read(samples)
 		cycles, scanned := samples[0].Value.Uint64(), samples[1].Value.Uint64()
-		if next := nextGCPercent(percent, float64((cycles-before)*scanned)/scanBytesPerCoreSecond/gcTuneInterval.Seconds()); next != percent {
+		cores := float64((cycles-before)*scanned) / scanBytesPerCoreSecond / gcTuneInterval.Seconds()
+		if next := nextGCPercent(percent, cores); next != percent {
 			percent = next
 			debug.SetGCPercent(percent)
 		}

@@ -79,7 +79,9 @@ func (p *Process) Serve(config *settings.Config, logger *slog.Logger) error {
 }
 
 // openInterruptibly calls open, and exits the process if a signal arrives and open hangs.
-func (p *Process) openInterruptibly(config *settings.Config, logger *slog.Logger, open func() (*Sidecar, error)) (*Sidecar, error) {
+func (p *Process) openInterruptibly(
+	config *settings.Config, logger *slog.Logger, open func() (*Sidecar, error),
+) (*Sidecar, error) {
 	opened := make(chan struct{})
 	defer close(opened)
 	go p.exitIfOpenHangs(config, logger, opened, p.Command.handlesSignal(syscall.SIGINT))
@@ -88,7 +90,9 @@ func (p *Process) openInterruptibly(config *settings.Config, logger *slog.Logger
 
 // exitIfOpenHangs exits the process if a signal has been pending for five seconds and the sidecar is still not open.
 // This happens on a full disk, where the database waits for space. Signals are ignored if the child handles Ctrl-C.
-func (p *Process) exitIfOpenHangs(config *settings.Config, logger *slog.Logger, opened <-chan struct{}, commandHandlesSIGINT bool) {
+func (p *Process) exitIfOpenHangs(
+	config *settings.Config, logger *slog.Logger, opened <-chan struct{}, commandHandlesSIGINT bool,
+) {
 	for pendingSeconds := 0; pendingSeconds < 5; {
 		select {
 		case <-opened:
@@ -148,9 +152,9 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	if err := s.Drain(ctx); err != nil {
 		s.logger.Warn("--max-drain expired, closing client connections", "max_drain", s.config.MaxDrain, "err", err)
 	}
-	last, done := context.WithDeadline(context.Background(), until.Add(maxLinger))
-	defer done()
-	s.node.WaitForPeerShutdown(last)
+	lingerCtx, cancelLinger := context.WithDeadline(context.Background(), until.Add(maxLinger))
+	defer cancelLinger()
+	s.node.WaitForPeerShutdown(lingerCtx)
 	err := s.Close()
 	if err == nil {
 		s.logger.Info("stopped")

@@ -43,48 +43,74 @@ func (s *Sidecar) groupReports(ctx context.Context) (*report.List, error) {
 		return nil, err
 	}
 	if !s.coordinator.Status().Active {
-		s.coordinator.AddRefused(all) // refusals are also recorded by a producer's own sidecar, and by a formerly active one
+		// Refusals are also recorded by a producer's own sidecar, and by a formerly active one.
+		s.coordinator.AddRefused(all)
 	}
-	if !all.Elsewhere {
-		return all, nil
+	if all.Elsewhere {
+		s.addMigrationStates(ctx, all, s.addUpstreamGroups(ctx, all))
 	}
-	// The sidecars have no state, or only stale state, for groups owned by the upstream cluster.
+	return all, nil
+}
+
+// findGroup returns the position of a group in the sorted list, and whether it is there.
+func findGroup(all *report.List, id string) (int, bool) {
+	return slices.BinarySearchFunc(all.Groups, id, func(g report.GroupSummary, id string) int {
+		return strings.Compare(g.Group, id)
+	})
+}
+
+// addUpstreamGroups adds or updates the groups that the upstream cluster owns, for which the sidecars have no state or
+// only stale state. It returns the added groups that could be migrating. On error it changes nothing.
+func (s *Sidecar) addUpstreamGroups(ctx context.Context, all *report.List) (added []string) {
 	list := kmsg.NewPtrListGroupsRequest()
 	list.Version = 4
 	response, err := s.proxy.Ask(ctx, list)
 	if err != nil {
-		return all, nil
+		return nil
 	}
-	find := func(id string) (int, bool) {
-		return slices.BinarySearchFunc(all.Groups, id, func(e report.GroupSummary, id string) int { return strings.Compare(e.Group, id) })
-	}
-	byType := map[string]string{"share": report.ReasonShare, "streams": report.ReasonStreams}
-	var unknown []string
+	reasonByType := map[string]string{"share": report.ReasonShare, "streams": report.ReasonStreams}
 	for _, g := range response.(*kmsg.ListGroupsResponse).Groups {
-		entry := report.GroupSummary{Summary: group.Summary{Group: g.Group, State: g.GroupState, Type: g.ProtocolType, Members: -1, Offsets: -1}, Home: group.Upstream.String(),
-			Reason: cmp.Or(byType[g.ProtocolType], report.ReasonPassthrough)}
-		switch at, known := find(g.Group); {
-		case !known && !strings.HasPrefix(g.Group, settings.InternalGroupPrefix):
-			if all.Groups = slices.Insert(all.Groups, at, entry); entry.Reason == report.ReasonPassthrough {
-				unknown = append(unknown, g.Group)
+		entry := report.GroupSummary{
+			Summary: group.Summary{Group: g.Group, State: g.GroupState, Type: g.ProtocolType, Members: -1, Offsets: -1},
+			Home:    group.Upstream.String(),
+			Reason:  cmp.Or(reasonByType[g.ProtocolType], report.ReasonPassthrough),
+		}
+		switch at, known := findGroup(all, g.Group); {
+		case known:
+			local := &all.Groups[at]
+			ownedUpstream, ownedLocally := local.Home == group.Upstream.String(), local.Home == group.Here.String()
+			if ownedUpstream || !ownedLocally && local.State != g.GroupState {
+				local.Summary, local.LastRebalance = entry.Summary, time.Time{}
 			}
-		case known && (all.Groups[at].Home == group.Upstream.String() || all.Groups[at].Home != group.Here.String() && all.Groups[at].State != g.GroupState):
-			all.Groups[at].Summary, all.Groups[at].LastRebalance = entry.Summary, time.Time{}
+		case !strings.HasPrefix(g.Group, settings.InternalGroupPrefix):
+			all.Groups = slices.Insert(all.Groups, at, entry)
+			if entry.Reason == report.ReasonPassthrough {
+				added = append(added, g.Group)
+			}
 		}
 	}
-	all.Groups = slices.DeleteFunc(all.Groups, func(e report.GroupSummary) bool { return e.State == report.UnknownState }) // the group no longer exists
-	if len(unknown) == 0 {
-		return all, nil
+	// A group whose state is still unknown no longer exists.
+	all.Groups = slices.DeleteFunc(all.Groups, func(g report.GroupSummary) bool {
+		return g.State == report.UnknownState
+	})
+	return added
+}
+
+// addMigrationStates sets the owner or migration state of the named groups. On error it changes nothing.
+func (s *Sidecar) addMigrationStates(ctx context.Context, all *report.List, ids []string) {
+	if len(ids) == 0 {
+		return
 	}
-	if response, err = s.proxy.Ask(ctx, router.HomesRequest("here", unknown[:min(len(unknown), maxOwnerLookups)], true)); err != nil {
-		return all, nil
+	ids = ids[:min(len(ids), maxOwnerLookups)]
+	response, err := s.proxy.Ask(ctx, router.HomesRequest(group.Here.String(), ids, true))
+	if err != nil {
+		return
 	}
 	for _, r := range response.(*kmsg.IncrementalAlterConfigsResponse).Resources {
-		if at, known := find(r.ResourceName); known && r.ErrorCode == 0 && r.ErrorMessage != nil { // the group may be migrating
+		if at, known := findGroup(all, r.ResourceName); known && r.ErrorCode == 0 && r.ErrorMessage != nil {
 			all.Groups[at].Home = router.ParseOwnership(r.ErrorMessage).Home
 		}
 	}
-	return all, nil
 }
 
 // groupReport returns the detailed report on one group.
@@ -97,9 +123,11 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 		return nil, err
 	}
 	if !s.coordinator.Status().Active {
-		r.AddRefusals(s.coordinator.Refusals(id)) // refusals are also recorded by a producer's own sidecar, and by a formerly active one
+		// Refusals are also recorded by a producer's own sidecar, and by a formerly active one.
+		r.AddRefusals(s.coordinator.Refusals(id))
 	}
-	if !r.Known && !r.Occupied && r.Refused == "" && r.Trouble == "" && len(r.Refusals) == 0 && r.Home == group.Here.String() {
+	hasProblem := r.Occupied || r.Refused != "" || r.Trouble != "" || len(r.Refusals) > 0
+	if !r.Known && !hasProblem && r.Home == group.Here.String() {
 		return nil, s.unknownGroupError(ctx, id, r.ActiveSince)
 	}
 	r.AddUncommittedPartitions()
@@ -137,8 +165,8 @@ func upstreamNote(err error) string {
 	case err == nil:
 		return ""
 	case errors.Is(err, upstream.ErrLoginRequired): // clients with their own login still get records
-		return " The upstream cluster requires a login and the sidecar has none, so groups ignore their existing offsets: " +
-			"set --upstream-config."
+		return " The upstream cluster requires a login and the sidecar has none, " +
+			"so groups ignore their existing offsets: set --upstream-config."
 	case errors.Is(err, upstream.ErrLoginRejected):
 		return fmt.Sprintf(" However, %v; %s.", err, upstream.Hint(err))
 	}
@@ -149,8 +177,8 @@ func upstreamNote(err error) string {
 // noGroupDataError means that the group exists but the sidecars lack the requested data. It matches admin.ErrNoGroup.
 type noGroupDataError string
 
-func (a noGroupDataError) Error() string        { return string(a) }
-func (a noGroupDataError) Is(target error) bool { return target == admin.ErrNoGroup }
+func (e noGroupDataError) Error() string        { return string(e) }
+func (e noGroupDataError) Is(target error) bool { return target == admin.ErrNoGroup }
 
 // groupNames returns the names of all groups, or nil on error.
 func (s *Sidecar) groupNames(ctx context.Context) (names []string) {
@@ -169,7 +197,9 @@ func (s *Sidecar) groupNames(ctx context.Context) (names []string) {
 func (s *Sidecar) fetchReport(ctx context.Context, config, id string, into any) error {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version = 4 // flexible version: strings are not limited to 32 KiB
-	req.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kadm.ConfigResourceGroupConfig, ResourceName: id, ConfigNames: []string{config}}}
+	req.Resources = []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kadm.ConfigResourceGroupConfig, ResourceName: id, ConfigNames: []string{config}},
+	}
 	response, err := s.proxy.Ask(ctx, req)
 	if err != nil {
 		return s.noCoordinatorError()
@@ -209,7 +239,8 @@ func (s *Sidecar) addEndOffsets(ctx context.Context, r *report.Report) {
 			if end <= o.NothingUntil {
 				lag = 0
 			}
-			if o.Offset >= 0 && r.Reason != report.ReasonShare { // a share group has already consumed some of those records
+			// A share group has already consumed some of those records.
+			if o.Offset >= 0 && r.Reason != report.ReasonShare {
 				o.Lag = &lag
 				o.Behind = reconcileTimeLag(o.Behind, lag)
 			}

@@ -33,7 +33,9 @@ const (
 	reservedFiles    = 128     // for peers, HTTP and the mirror's connections
 	filesPerClient   = 4       // the client connection, the broker connection and the two ends of a pipe
 
-	decodeMemoryDivisor = 64 // 1/64 of the memory limit caps the group requests being decoded, which grow tenfold
+	// decodeMemoryDivisor limits the group requests being decoded to 1/64 of the memory limit. A decoded request takes
+	// about ten times its size on the wire.
+	decodeMemoryDivisor = 64
 
 	inactiveWarnInterval = 5 * time.Second // between warnings that no coordinator is active
 
@@ -124,7 +126,11 @@ func (s *Sidecar) openTelemetry() (err error) {
 	}
 	s.onClose(func() { _ = s.telemetry.Close() })
 	s.tracer = tracing.NewTracer(tracing.TracerConfig{
-		Version: s.config.Version, APIName: kmsg.NameForKey, ErrorName: errorName, FrequentRatio: s.config.Tracing.DataRatio, Logger: s.logger,
+		Version:       s.config.Version,
+		APIName:       kmsg.NameForKey,
+		ErrorName:     errorName,
+		FrequentRatio: s.config.Tracing.DataRatio,
+		Logger:        s.logger,
 	})
 	s.onClose(s.tracer.Close)
 	return nil
@@ -140,11 +146,14 @@ func errorName(code int16) string {
 // openUpstream creates the upstream client without connecting.
 func (s *Sidecar) openUpstream() (err error) {
 	s.upstream, err = upstream.New(upstream.Config{
-		Seeds: s.config.Upstream.Seeds, ClientID: "offset-sidecar/" + s.config.Cluster + "@" + addrOf(s.adminListener), Logger: s.logger,
-		Security: s.config.Upstream.Security, Dialer: s.dialer(),
+		Seeds:    s.config.Upstream.Seeds,
+		ClientID: "offset-sidecar/" + s.config.Cluster + "@" + addrOf(s.adminListener),
+		Logger:   s.logger,
+		Security: s.config.Upstream.Security,
+		Dialer:   s.dialer(),
 		Identify: func(ctx context.Context, addr string) upstream.Diagnosis {
-			who := identify.At(ctx, addr, s.config.Upstream.Security)
-			return upstream.Diagnosis{Cause: who.Problem, Hint: who.Fix, OtherProtocol: who.OtherProtocol}
+			server := identify.At(ctx, addr, s.config.Upstream.Security)
+			return upstream.Diagnosis{Cause: server.Problem, Hint: server.Fix, OtherProtocol: server.OtherProtocol}
 		},
 	})
 	if err != nil {
@@ -166,8 +175,18 @@ func (s *Sidecar) openStore() error {
 	}
 	files, _ := splitFileLimit(openFileLimit(), s.config.Proxy.MaxConnections)
 	s.node, err = s.openNode(replicate.Config{
-		Dir: s.config.DataDir, Fsync: s.config.Replicate.Fsync, RaftTimeout: s.config.Replicate.RaftTimeout, MinFree: settings.MinFreeBytes,
-		Acks: acks, Memory: s.config.Memory, Files: files, Cluster: cluster, Logger: s.logger, Metrics: s.metrics, Tracer: s.tracer, Dated: group.DecodeOffsetRecord,
+		Dir:         s.config.DataDir,
+		Fsync:       s.config.Replicate.Fsync,
+		RaftTimeout: s.config.Replicate.RaftTimeout,
+		MinFree:     settings.MinFreeBytes,
+		Acks:        acks,
+		Memory:      s.config.Memory,
+		Files:       files,
+		Cluster:     cluster,
+		Logger:      s.logger,
+		Metrics:     s.metrics,
+		Tracer:      s.tracer,
+		Dated:       group.DecodeOffsetRecord,
 	})
 	if err != nil {
 		return s.wrapOpenError(err)
@@ -197,11 +216,11 @@ func (s *Sidecar) openCoordinator() error {
 		mirror.Cluster, mirror.Peers = s.config.Cluster, len(s.config.Peers.Join) > 0
 		mirror.ClusterID = func() string { return cmp.Or(s.node.Status().ClusterID, s.node.ID()) }
 		mirror.KafkaID = func() string {
-			now := s.upstream.Brokers()
-			if now.ClusterID == "" && !now.At.IsZero() {
+			metadata := s.upstream.Brokers()
+			if metadata.ClusterID == "" && !metadata.At.IsZero() {
 				return noClusterID
 			}
-			return now.ClusterID
+			return metadata.ClusterID
 		}
 		mirror.Led = func() bool {
 			_, active, _ := s.node.Active()
@@ -212,7 +231,9 @@ func (s *Sidecar) openCoordinator() error {
 		s.mirror = coordinator.NewMirror(s.coordinator, mirror, s.kafka)
 	}
 	s.start(s.runCoordinator)
-	s.start(func(ctx context.Context) { // the proxy needs broker updates, and the mirror needs the client for its final writes
+	// The upstream client waits for the proxy, which must see every broker update. It is started before the mirror so
+	// that it stops after the mirror's final writes.
+	s.start(func(ctx context.Context) {
 		select {
 		case <-s.serving:
 			s.upstream.Run(ctx)
@@ -226,7 +247,8 @@ func (s *Sidecar) openCoordinator() error {
 		s.start(s.announceActive)
 		s.start(s.watchPeerUpstreams)
 	}
-	if s.config.Peers.AutoRecover && s.config.Peers.Role != replicate.RoleClient { // a client has no data to recover from
+	// A client has no data to recover from.
+	if s.config.Peers.AutoRecover && s.config.Peers.Role != replicate.RoleClient {
 		s.start(s.runAutoRecover)
 	}
 	return nil
@@ -274,12 +296,25 @@ func (s *Sidecar) openProxy() error {
 		login = nil // clients with their own credentials then use the existing connections
 	}
 	s.proxy = proxy.New(proxy.Config{
-		Node: s.node.ID(), Host: host, Topic: s.topic, ConsumerProtocol: s.offersConsumerProtocol,
-		Listen: c.Listen, AdvertiseHost: c.AdvertiseHost, Upstream: s.config.Upstream.Seeds,
-		Dial: security.Dialer(new(net.Dialer).DialContext), Authenticate: login,
-		MaxFrame: int32(c.MaxFrame), MaxGroupFrame: maxGroupFrame,
-		MaxDecoded: s.config.Memory / decodeMemoryDivisor, MaxInflight: c.MaxInflight, MaxConnections: s.maxConnections(), UpstreamTimeout: c.UpstreamTimeout,
-		CommitTimeout: s.config.Coordinator.CommitTimeout, Logger: s.logger, Tracer: s.tracer, RecordLinks: s.config.Tracing.RecordLinks,
+		Node:             s.node.ID(),
+		Host:             host,
+		Topic:            s.topic,
+		ConsumerProtocol: s.offersConsumerProtocol,
+		Listen:           c.Listen,
+		AdvertiseHost:    c.AdvertiseHost,
+		Upstream:         s.config.Upstream.Seeds,
+		Dial:             security.Dialer(new(net.Dialer).DialContext),
+		Authenticate:     login,
+		MaxFrame:         int32(c.MaxFrame),
+		MaxGroupFrame:    maxGroupFrame,
+		MaxDecoded:       s.config.Memory / decodeMemoryDivisor,
+		MaxInflight:      c.MaxInflight,
+		MaxConnections:   s.maxConnections(),
+		UpstreamTimeout:  c.UpstreamTimeout,
+		CommitTimeout:    s.config.Coordinator.CommitTimeout,
+		Logger:           s.logger,
+		Tracer:           s.tracer,
+		RecordLinks:      s.config.Tracing.RecordLinks,
 	}, s.coordinator, s.upstream, s.node.Local(), peers, s.metrics)
 	if err := s.proxy.Start(); err != nil {
 		return settings.BindError("--listen", c.Listen, err)
@@ -293,7 +328,7 @@ func (s *Sidecar) openProxy() error {
 		cancel() // Drain has waited for the clients
 		_ = s.proxy.Shutdown(ctx)
 	})
-	s.upstream.OnBrokers(func(now upstream.Brokers) { go s.recordUpstreamID(now) })
+	s.upstream.OnBrokers(func(metadata upstream.Brokers) { go s.recordUpstreamID(metadata) })
 	close(s.serving)
 	s.start(func(ctx context.Context) { s.telemetry.Push(ctx, s.node.ID(), s.logger) })
 	return nil
@@ -408,7 +443,8 @@ func (s *Sidecar) requestStop() {
 // Leave marks the sidecar as not ready and calls Handover. It is the first step of a shutdown.
 func (s *Sidecar) Leave() error {
 	s.draining.Store(true)
-	ctx, cancel := context.WithTimeout(context.Background(), min(max(s.drainTimeout(), minLeaveTimeout), maxLeaveTimeout))
+	timeout := min(max(s.drainTimeout(), minLeaveTimeout), maxLeaveTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	return s.Handover(ctx)
 }

@@ -35,7 +35,12 @@ func (s *Sidecar) probe() admin.Probe {
 		History:    s.commitHistory,
 		LagHistory: s.lagHistory,
 		Metrics:    s.telemetry,
-		Actions:    admin.Actions{Handover: s.handover, Shutdown: s.requestStop, Trace: s.traceGroup, Quit: s.config.Admin.Quit},
+		Actions: admin.Actions{
+			Handover: s.handover,
+			Shutdown: s.requestStop,
+			Trace:    s.traceGroup,
+			Quit:     s.config.Admin.Quit,
+		},
 
 		CommandLine: settings.RedactArgs(os.Args),
 	}
@@ -45,7 +50,13 @@ func (s *Sidecar) probe() admin.Probe {
 // local checks affect readiness. A sidecar serves data without a coordinator and groups without an upstream, so making
 // every sidecar unready for either would cause a full outage.
 func (s *Sidecar) readinessChecks() []admin.Check {
-	checks := []admin.Check{s.checkListeners(), s.checkDraining(), s.checkCoordinator(), s.checkUpstream(), s.checkBrokerListeners()}
+	checks := []admin.Check{
+		s.checkListeners(),
+		s.checkDraining(),
+		s.checkCoordinator(),
+		s.checkUpstream(),
+		s.checkBrokerListeners(),
+	}
 	for i := range checks {
 		checks[i].Critical = checks[i].Critical || s.config.Admin.StrictReady
 	}
@@ -79,15 +90,15 @@ func (s *Sidecar) checkCoordinator() admin.Check {
 }
 
 func (s *Sidecar) checkUpstream() admin.Check {
-	known := s.upstream.Brokers()
+	metadata := s.upstream.Brokers()
 	if err := s.upstream.Err(); err != nil {
 		return admin.Check{Name: "upstream", Detail: err.Error()}
 	}
-	if len(known.Brokers) == 0 {
+	if len(metadata.Brokers) == 0 {
 		return admin.Check{Name: "upstream", Detail: "not connected yet"}
 	}
 	detail := fmt.Sprintf("%s, metadata refreshed %v ago",
-		phrase.Quantity(len(known.Brokers), "broker"), time.Since(known.At).Round(time.Second))
+		phrase.Quantity(len(metadata.Brokers), "broker"), time.Since(metadata.At).Round(time.Second))
 	return admin.Check{Name: "upstream", OK: true, Detail: detail}
 }
 
@@ -123,33 +134,57 @@ func (s *Sidecar) coordinatorAlive() error {
 
 // Status returns the sidecar's current status.
 func (s *Sidecar) Status() status.Sidecar {
-	active, known := s.coordinator.Status(), s.upstream.Brokers()
-	up := status.Upstream{Seeds: s.config.Upstream.Seeds, Offsets: s.coordinator.OffsetsUpstream(), ClusterID: known.ClusterID, Brokers: []status.Broker{}, Listeners: map[string]string{}}
-	if !known.At.IsZero() {
-		up.AskedAt = &known.At
+	active, metadata := s.coordinator.Status(), s.upstream.Brokers()
+	up := status.Upstream{
+		Seeds:     s.config.Upstream.Seeds,
+		Offsets:   s.coordinator.OffsetsUpstream(),
+		ClusterID: metadata.ClusterID,
+		Brokers:   []status.Broker{},
+		Listeners: map[string]string{},
 	}
-	if up.Unprotected = []mirror.Unprotected{}; s.mirror != nil {
+	if !metadata.At.IsZero() {
+		up.AskedAt = &metadata.At
+	}
+	up.Unprotected = []mirror.Unprotected{}
+	if s.mirror != nil {
 		listed, n := s.mirror.Unprotected()
 		up.Unprotected, up.UnprotectedCount = append(up.Unprotected, listed...), n
 	}
 	s.addUpstreamProblems(&up, active.Active)
-	for _, b := range known.Brokers {
+	for _, b := range metadata.Brokers {
 		up.Brokers = append(up.Brokers, status.Broker{ID: b.ID, Addr: fmt.Sprintf("%s:%d", b.Host, b.Port)})
 	}
 	addrs := s.proxy.Addrs()
 	for _, id := range slices.Sorted(maps.Keys(addrs)) {
 		up.Listeners[strconv.Itoa(int(id))] = addrs[id]
 	}
-	shown := map[string]string{}
+	values := map[string]string{}
 	for name, o := range s.config.RedactedOrigins() {
-		shown[name] = o.Value
+		values[name] = o.Value
 	}
 	node, members := s.node.Status(), status.MembersOf(s.node.TrackedMembers(), s.node.ID())
 	return status.Sidecar{
-		Summary: status.Summarize(members, node.Waiting, s.config.Peers.AutoRecover), ClusterID: node.ClusterID, Role: node.Role, ActiveNode: status.ActiveOf(members), Gossip: cmp.Or(node.GossipAddr, "off"), Peer: cmp.Or(node.PeerAddr, "off"),
-		Version: s.config.Version, Cluster: s.config.Cluster, NodeID: s.node.ID(), UptimeSeconds: int64(time.Since(s.openedAt).Seconds()),
-		DataDir: s.config.DataDir, Active: active.Active, Term: active.Term, Draining: s.draining.Load(),
-		Listen: s.Addr(), HTTP: addrOf(s.healthListener), Admin: addrOf(s.adminListener), Upstream: up, Members: members, Settings: shown, Metrics: s.metrics.Snapshot(),
+		Summary:       status.Summarize(members, node.Waiting, s.config.Peers.AutoRecover),
+		ClusterID:     node.ClusterID,
+		Role:          node.Role,
+		ActiveNode:    status.ActiveOf(members),
+		Gossip:        cmp.Or(node.GossipAddr, "off"),
+		Peer:          cmp.Or(node.PeerAddr, "off"),
+		Version:       s.config.Version,
+		Cluster:       s.config.Cluster,
+		NodeID:        s.node.ID(),
+		UptimeSeconds: int64(time.Since(s.openedAt).Seconds()),
+		DataDir:       s.config.DataDir,
+		Active:        active.Active,
+		Term:          active.Term,
+		Draining:      s.draining.Load(),
+		Listen:        s.Addr(),
+		HTTP:          addrOf(s.healthListener),
+		Admin:         addrOf(s.adminListener),
+		Upstream:      up,
+		Members:       members,
+		Settings:      values,
+		Metrics:       s.metrics.Snapshot(),
 	}
 }
 
@@ -167,9 +202,11 @@ func (s *Sidecar) addUpstreamProblems(up *status.Upstream, active bool) {
 	up.Error, up.Hint = err.Error(), upstream.Hint(err)
 	switch {
 	case errors.Is(err, upstream.ErrLoginRequired) && s.config.Mirror.Modes.Any():
-		up.Offsets, up.OffsetsDegraded = "ignored: the sidecar has no login, so groups ignore their existing offsets", true
+		up.Offsets = "ignored: the sidecar has no login, so groups ignore their existing offsets"
+		up.OffsetsDegraded = true
 	case mirrors:
-		up.Offsets, up.OffsetsDegraded = "not imported or mirrored while requests to the upstream cluster fail", true
+		up.Offsets = "not imported or mirrored while requests to the upstream cluster fail"
+		up.OffsetsDegraded = true
 	}
 }
 
@@ -191,5 +228,11 @@ func (s *Sidecar) dashboardStatus() status.Sidecar {
 // Members returns this sidecar's current view of the cluster.
 func (s *Sidecar) Members() status.Members {
 	node, members := s.node.Status(), status.MembersOf(s.node.TrackedMembers(), s.node.ID())
-	return status.Members{Summary: status.Summarize(members, node.Waiting, s.config.Peers.AutoRecover), Cluster: s.config.Cluster, ClusterID: node.ClusterID, Term: node.Term, Members: members}
+	return status.Members{
+		Summary:   status.Summarize(members, node.Waiting, s.config.Peers.AutoRecover),
+		Cluster:   s.config.Cluster,
+		ClusterID: node.ClusterID,
+		Term:      node.Term,
+		Members:   members,
+	}
 }

@@ -9,7 +9,8 @@ import (
 
 // openTopic exposes the replicated log as __consumer_offsets, unless --offsets-topic is upstream.
 func (s *Sidecar) openTopic() error {
-	if s.kafka = s.upstream; s.config.Coordinator.Group.LocalOffsetsTopic {
+	s.kafka = s.upstream
+	if s.config.Coordinator.Group.LocalOffsetsTopic {
 		s.topic = topic.New(s.node, activeSidecar{s}, s.logger, s.metrics)
 		s.kafka = s.topic.Overlay(s.upstream)
 	}

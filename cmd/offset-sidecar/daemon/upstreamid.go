@@ -18,21 +18,22 @@ const upstreamIDKey = "upstream cluster id"
 // recordUpstreamID stores the upstream cluster id and warns if it has changed, for example after a Docker Compose stack
 // was recreated. Offsets from the old cluster are then hidden, and those of the new one are imported
 // (group.State.Unimported). It writes to disk, so it runs in its own goroutine.
-func (s *Sidecar) recordUpstreamID(now upstream.Brokers) {
-	if now.ClusterID != "" {
-		s.node.SetUpstreamID(now.ClusterID)
+func (s *Sidecar) recordUpstreamID(metadata upstream.Brokers) {
+	id := metadata.ClusterID
+	if id != "" {
+		s.node.SetUpstreamID(id)
 	}
 	before, err := s.node.Local().Get(upstreamIDKey)
-	if err != nil || now.ClusterID == "" || now.ClusterID == upstream.InitializingClusterID || now.ClusterID == string(before) {
+	if err != nil || id == "" || id == upstream.InitializingClusterID || id == string(before) {
 		return
 	}
 	if before != nil && string(before) != upstream.InitializingClusterID { // earlier versions stored that too
 		s.logger.Warn("upstream cluster id changed",
-			"upstream", s.config.Upstream.Seeds, "was", string(before), "is", now.ClusterID,
-			"hint", "groups resume from their offsets in the new cluster, or from auto.offset.reset if they have none; "+
-				"if this is unintended, correct --upstream")
+			"upstream", s.config.Upstream.Seeds, "was", string(before), "is", id,
+			"hint", "groups resume from their offsets in the new cluster, or from auto.offset.reset "+
+				"if they have none; if this is unintended, correct --upstream")
 	}
-	if err := s.node.Local().Put(upstreamIDKey, []byte(now.ClusterID)); err != nil {
+	if err := s.node.Local().Put(upstreamIDKey, []byte(id)); err != nil {
 		s.logger.Warn("cannot store the upstream cluster id", "err", err)
 	}
 }
@@ -57,8 +58,8 @@ func (s *Sidecar) watchPeerUpstreams(ctx context.Context) {
 		if other.Upstream != lastLogged && other.Upstream != "" {
 			s.logger.Error("peer is connected to a different upstream cluster",
 				"upstream", own, "other_upstream", other.Upstream, "other", other.ID, "gossip", other.GossipAddr,
-				"hint", "group requests wait on every sidecar whose upstream differs from the active sidecar's; restart "+
-					"one of the two with a different --cluster and --join and an empty data directory")
+				"hint", "group requests wait on every sidecar whose upstream differs from the active sidecar's; "+
+					"restart one of the two with a different --cluster and --join and an empty data directory")
 		}
 		lastLogged = other.Upstream
 	}

@@ -62,7 +62,8 @@ func Start(dir string, limit int64, logger *slog.Logger) (*Kafka, error) {
 		return nil, fmt.Errorf("starting the embedded Kafka: %w", err)
 	}
 	k.Cluster = cluster
-	if k.client, err = kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.ClientID("offset-sidecar-dev")); err != nil {
+	k.client, err = kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.ClientID("offset-sidecar-dev"))
+	if err != nil {
 		cluster.Close()
 		return nil, fmt.Errorf("starting the embedded Kafka: %w", err)
 	}
@@ -122,7 +123,8 @@ type partitionUsage struct {
 // trim repeatedly deletes the older half of the largest partition until the total is below the limit.
 func (k *Kafka) trim(ctx context.Context) error {
 	partitions, total, err := k.measure(ctx)
-	threshold := k.limit - 2*trimCheckBytes // leave headroom for data that arrives before the next check, and for data in flight
+	// Leave headroom for data that arrives before the next check, and for data in flight.
+	threshold := k.limit - 2*trimCheckBytes
 	if err != nil || total <= threshold {
 		return err
 	}

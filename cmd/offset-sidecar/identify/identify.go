@@ -74,7 +74,8 @@ func At(ctx context.Context, addr string, security *auth.Config) Identity {
 		return Identity{
 			OtherProtocol: true,
 			Problem:       "this is an HTTP server",
-			Fix:           "use the broker's Kafka port (usually 9092), not that of a REST proxy, UI or metrics endpoint",
+			Fix: "use the broker's Kafka port (usually 9092), not that of a REST proxy, " +
+				"UI or metrics endpoint",
 		}
 	case errors.Is(err, errNoResponse):
 		return Identity{
@@ -98,7 +99,11 @@ func At(ctx context.Context, addr string, security *auth.Config) Identity {
 
 // loginFailure describes an error of a SASL login.
 func loginFailure(err error) Identity {
-	id := Identity{LoginFailed: true, Problem: err.Error(), Fix: "check the --upstream-config file and the broker's log"}
+	id := Identity{
+		LoginFailed: true,
+		Problem:     err.Error(),
+		Fix:         "check the --upstream-config file and the broker's log",
+	}
 	switch timeout := net.Error(nil); {
 	case errors.Is(err, kerr.SaslAuthenticationFailed):
 		id.Problem = "the broker rejected the user name or password: " + err.Error()
@@ -142,7 +147,8 @@ func Unreachable(host string, err error) Identity {
 	case errors.As(err, &lookup) && lookup.IsNotFound:
 		return Identity{
 			Problem: fmt.Sprintf("host %s does not resolve", host),
-			Fix:     "check the spelling, DNS and /etc/hosts; in Kubernetes, use NAME.NAMESPACE for a Service in another namespace",
+			Fix: "check the spelling, DNS and /etc/hosts; in Kubernetes, " +
+				"use NAME.NAMESPACE for a Service in another namespace",
 		}
 	case errors.As(err, &lookup):
 		return Identity{
@@ -179,11 +185,12 @@ var (
 func roundTrip(conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
 	_ = conn.SetDeadline(time.Now().Add(Timeout))
 	resp, err := wire.RoundTrip(conn, "offset-sidecar-doctor", req, maxResponseSize)
-	timeout, other := net.Error(nil), (*wire.InvalidFrameError)(nil)
+	timeout, invalid := net.Error(nil), (*wire.InvalidFrameError)(nil)
 	switch {
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return nil, errNoResponse
-	case err == nil || errors.As(err, &other) || isTLSAlert(err): // a server may reject our certificate only after the handshake
+	case err == nil || errors.As(err, &invalid) || isTLSAlert(err):
+		// A server may reject our certificate only after the handshake.
 		return resp, err
 	case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET):
 		return nil, errClosed
@@ -207,7 +214,8 @@ func saslMechanisms(ctx context.Context, addr string, conn net.Conn, security *a
 	req := kmsg.NewPtrSASLHandshakeRequest()
 	req.Version, req.Mechanism = 1, "NONE"
 	resp, err := roundTrip(conn, req)
-	if handshake, ok := resp.(*kmsg.SASLHandshakeResponse); err == nil && ok && handshake.ErrorCode == kerr.UnsupportedSaslMechanism.Code {
+	handshake, ok := resp.(*kmsg.SASLHandshakeResponse)
+	if err == nil && ok && handshake.ErrorCode == kerr.UnsupportedSaslMechanism.Code {
 		return handshake.SupportedMechanisms
 	}
 	return nil
@@ -226,7 +234,8 @@ func speaksTLS(ctx context.Context, addr, host string) bool {
 	return err == nil || isTLSAlert(err)
 }
 
-// tlsAlertOp is the Op of the net.OpError in which crypto/tls wraps an alert from the peer. The alert's type is unexported.
+// tlsAlertOp is the Op of the net.OpError in which crypto/tls wraps an alert from the peer. The alert's type is
+// unexported.
 const tlsAlertOp = "remote error"
 
 // isTLSAlert reports whether err is a TLS alert from the server.

@@ -62,20 +62,20 @@ func (w *workload) applicationPorts() (ports []int) {
 // choosePorts picks sidecar ports that do not conflict with the application's, and adds the settings for them.
 func (w *workload) choosePorts(config *settings.Config, values map[string]string) error {
 	taken := w.applicationPorts()
-	has := func(port, more int) bool {
-		return slices.ContainsFunc(taken, func(t int) bool { return port <= t && t <= port+more })
+	conflicts := func(port, extra int) bool {
+		return slices.ContainsFunc(taken, func(t int) bool { return port <= t && t <= port+extra })
 	}
 	w.Ports, w.ClientAddr = maps.Clone(defaultPorts), settings.DialAddr(config.Proxy.Listen)
-	if port, _ := strconv.Atoi(settings.PortOf(w.ClientAddr)); config.IsSet("listen") && has(port, 0) {
+	if port, _ := strconv.Atoi(settings.PortOf(w.ClientAddr)); config.IsSet("listen") && conflicts(port, 0) {
 		return fmt.Errorf("--listen %s: the application already uses that port; choose another, or remove --listen",
 			config.Proxy.Listen)
 	}
 	for _, name := range slices.Sorted(maps.Keys(defaultPorts)) {
-		port, step, more := defaultPorts[name], -100, 0
+		port, step, extra := defaultPorts[name], -100, 0
 		if name == "listen" {
-			step, more = 1000, 256 // the per-broker ports follow it
+			step, extra = 1000, 256 // the per-broker ports follow it
 		}
-		for has(port, more) {
+		for conflicts(port, extra) {
 			port += step
 		}
 		if port == defaultPorts[name] || name == "listen" && config.IsSet(name) {
@@ -102,9 +102,11 @@ const brokerAddress = `(?:\$[({][\w.-]+[)}]|\[[0-9a-fA-F:]+\]|[A-Za-z0-9][\w.-]*
 
 var (
 	// brokerList matches a list of addresses and the flag or key before it.
-	brokerList = regexp.MustCompile(`(?:([\w.-]+)(?:=|\s+)["']?)?(https?://)?(` + brokerAddress + `(?:\s*,\s*` + brokerAddress + `)*)`)
+	brokerList = regexp.MustCompile(`(?:([\w.-]+)(?:=|\s+)["']?)?(https?://)?(` +
+		brokerAddress + `(?:\s*,\s*` + brokerAddress + `)*)`)
 	// brokerName matches the names of variables and flags that hold broker addresses.
-	brokerName = regexp.MustCompile(`(?i)(bootstrap[-_.]?servers?|(kafka|redpanda)([-_.]?(\w*brokers?\w*|bootstrap\w*|servers?|urls?|hosts?|addr\w*|endpoints?|nodes?))?)$`)
+	brokerName = regexp.MustCompile(`(?i)(bootstrap[-_.]?servers?|(kafka|redpanda)` +
+		`([-_.]?(\w*brokers?\w*|bootstrap\w*|servers?|urls?|hosts?|addr\w*|endpoints?|nodes?))?)$`)
 	// brokerPart matches the names of variables that hold only a broker's host or port.
 	brokerPart = regexp.MustCompile(`(?i)kafka[-_.]?(?:broker[-_.]?)?(host|port)(?:name)?$`)
 	// tlsProtocolSetting matches a security.protocol with TLS, which the sidecar does not accept from clients.
@@ -136,7 +138,8 @@ func (r *wiring) rewrite(name, value string) (newValue, replaced string) {
 	newValue = brokerList.ReplaceAllStringFunc(value, func(found string) string {
 		m := brokerList.FindStringSubmatch(found)
 		flag, httpScheme, list := m[1], m[2], m[3]
-		brokers := httpScheme == "" && (brokerName.MatchString(name) || brokerName.MatchString(flag)) || slices.ContainsFunc(strings.Split(list, ","), r.isBroker)
+		namedAsBrokers := httpScheme == "" && (brokerName.MatchString(name) || brokerName.MatchString(flag))
+		brokers := namedAsBrokers || slices.ContainsFunc(strings.Split(list, ","), r.isBroker)
 		if at, p, _ := net.SplitHostPort(list); !brokers || p == port && settings.IsLoopback(at) {
 			return found
 		}
@@ -155,7 +158,8 @@ func (r *wiring) learnBrokers(name, value string) {
 	for _, m := range brokerList.FindAllStringSubmatch(value, -1) {
 		for addr := range strings.SplitSeq(m[3], ",") {
 			addr = strings.TrimSpace(addr)
-			if host, _, _ := net.SplitHostPort(addr); m[2] == "" && !settings.IsLoopback(host) && !strings.Contains(addr, "$") {
+			host, _, _ := net.SplitHostPort(addr)
+			if m[2] == "" && !settings.IsLoopback(host) && !strings.Contains(addr, "$") {
 				r.brokers = append(r.brokers, addr)
 			}
 		}
@@ -191,7 +195,8 @@ type brokerRef struct {
 func (m *brokerRef) String() string {
 	where := ""
 	if m.container != nil {
-		where = "container " + text(m.container, "name") + ", " + cmp.Or(strings.Join(m.variables, ", "), "command line") + ": "
+		source := cmp.Or(strings.Join(m.variables, ", "), "command line")
+		where = "container " + text(m.container, "name") + ", " + source + ": "
 	}
 	return where + strings.TrimSpace(m.oldValue+" "+m.from)
 }
@@ -213,9 +218,13 @@ func (w *workload) findBrokerRefs(r *wiring, documents []*yaml.Node) (found []br
 			case !v.resolved && v.name == "":
 				unresolved = v.from
 			case !v.resolved && brokerName.MatchString(v.name):
-				found = append(found, brokerRef{container: c, variables: []string{v.name}, from: v.from, newValue: r.sidecar})
+				found = append(found, brokerRef{
+					container: c, variables: []string{v.name}, from: v.from, newValue: r.sidecar,
+				})
 			case replaced != "":
-				found = append(found, brokerRef{container: c, variables: []string{v.name}, oldValue: replaced, from: v.from, newValue: newValue})
+				found = append(found, brokerRef{
+					container: c, variables: []string{v.name}, oldValue: replaced, from: v.from, newValue: newValue,
+				})
 			}
 		}
 		for _, list := range []string{"command", "args"} {
@@ -225,7 +234,7 @@ func (w *workload) findBrokerRefs(r *wiring, documents []*yaml.Node) (found []br
 				if wired = wired || r.isSidecar(arg.Value); replaced != "" {
 					found = append(found, brokerRef{container: c, arg: arg, oldValue: replaced, newValue: newValue})
 				}
-				flag = map[bool]string{true: arg.Value}[strings.HasPrefix(arg.Value, "-")]
+				flag = textIf(strings.HasPrefix(arg.Value, "-"), arg.Value)
 			}
 		}
 		if unresolved != "" && len(found) == before && !wired {
@@ -260,7 +269,8 @@ func variables(c *yaml.Node, documents []*yaml.Node) (all []variable) {
 		for kind, ref := range map[string]string{"ConfigMap": "configMapKeyRef", "Secret": "secretKeyRef"} {
 			if name := text(e, "valueFrom", ref, "name"); name != "" {
 				data := dataOf(documents, kind, name)
-				v.value, v.resolved, v.from = text(data, text(e, "valueFrom", ref, "key")), data != nil, "from the "+kind+" "+name
+				v.value = text(data, text(e, "valueFrom", ref, "key"))
+				v.resolved, v.from = data != nil, "from the "+kind+" "+name
 			}
 		}
 		set[v.name] = true
@@ -352,7 +362,8 @@ func setVariable(c *yaml.Node, name, value string) {
 	i := slices.IndexFunc(env.Content, func(e *yaml.Node) bool { return text(e, "name") == name })
 	if i < 0 {
 		i = len(env.Content)
-		env.Content = append(env.Content, &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{textNode("name"), textNode(name)}})
+		entry := &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{textNode("name"), textNode(name)}}
+		env.Content = append(env.Content, entry)
 	}
 	e := env.Content[i]
 	if old := nodeAt(e, "value"); old != nil {

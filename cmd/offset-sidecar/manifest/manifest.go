@@ -38,8 +38,10 @@ var workloadKinds = map[string]struct {
 const localImage = "offset-sidecar"
 
 // podManagedSettings depend on the pod, so 'manifest' does not offer them as flags.
-var podManagedSettings = []string{"data-dir", "gossip", "peer", "advertise", "zone", "machine", "revision", "http", "admin",
-	"peer-cert", "peer-key", "peer-ca", "gossip-key-file"}
+var podManagedSettings = []string{
+	"data-dir", "gossip", "peer", "advertise", "zone", "machine", "revision", "http", "admin",
+	"peer-cert", "peer-key", "peer-ca", "gossip-key-file",
+}
 
 // Command returns the 'manifest' subcommand. It accepts the settings of 'run' except podManagedSettings.
 func Command(p *subcommand.Program) *cli.Command {
@@ -50,12 +52,24 @@ func Command(p *subcommand.Program) *cli.Command {
 		}
 	}
 	own := []cli.Flag{
-		&cli.BoolFlag{Name: "full", Usage: "print all of FILE with the sidecar added, plus the Service for peer discovery, for 'kubectl apply -f -'"},
-		&cli.BoolFlag{Name: "rewire", Usage: "replace broker addresses in the application's environment and arguments with the sidecar's; by default they are only listed"},
-		&cli.StringSliceFlag{Name: "name", Usage: "select the workload in FILE with this `NAME` or KIND/NAME; may be repeated"},
+		&cli.BoolFlag{
+			Name: "full",
+			Usage: "print all of FILE with the sidecar added, plus the Service for peer discovery, " +
+				"for 'kubectl apply -f -'",
+		},
+		&cli.BoolFlag{
+			Name: "rewire",
+			Usage: "replace broker addresses in the application's environment and arguments with the sidecar's; " +
+				"by default they are only listed",
+		},
+		&cli.StringSliceFlag{
+			Name:  "name",
+			Usage: "select the workload in FILE with this `NAME` or KIND/NAME; may be repeated",
+		},
 		&cli.StringFlag{Name: "image", Value: localImage, Usage: "container `IMAGE` of the sidecar"},
 	}
-	return p.NewCommand("manifest [FILE|-]", "print a patch that adds the sidecar to a Kubernetes Deployment, StatefulSet, DaemonSet, Job or CronJob",
+	return p.NewCommand("manifest [FILE|-]",
+		"print a patch that adds the sidecar to a Kubernetes Deployment, StatefulSet, DaemonSet, Job or CronJob",
 		manifest, own, subcommand.Flags("run", offered...))
 }
 
@@ -118,7 +132,8 @@ type manifestFile struct {
 }
 
 // helmTemplate matches unrendered Helm template actions.
-var helmTemplate = regexp.MustCompile(`\{\{[^}]*(\.(Values|Release|Chart|Capabilities|Template|Files)\b|\b(include|template|tpl) )`)
+var helmTemplate = regexp.MustCompile(
+	`\{\{[^}]*(\.(Values|Release|Chart|Capabilities|Template|Files)\b|\b(include|template|tpl) )`)
 
 // readManifest reads YAML or JSON objects from FILE or stdin.
 func readManifest(c *subcommand.Invocation) (*manifestFile, error) {
@@ -153,7 +168,8 @@ func readManifest(c *subcommand.Invocation) (*manifestFile, error) {
 			return nil, fmt.Errorf("%s is not valid YAML; if it is a template, render it first (%s)",
 				name, strings.Join(strings.Fields(err.Error()), " "))
 		case err != nil:
-			return nil, fmt.Errorf("%s is neither YAML nor JSON: %s", name, strings.Join(strings.Fields(err.Error()), " "))
+			return nil, fmt.Errorf("%s is neither YAML nor JSON: %s",
+				name, strings.Join(strings.Fields(err.Error()), " "))
 		}
 		switch object := document.Content[0]; {
 		case object.Kind == yaml.MappingNode:
@@ -164,7 +180,8 @@ func readManifest(c *subcommand.Invocation) (*manifestFile, error) {
 				file.documents = append(file.documents, document)
 			}
 			for _, item := range items(object, "items") { // each becomes a document
-				file.documents = append(file.documents, &yaml.Node{Kind: yaml.DocumentNode, Content: []*yaml.Node{item}})
+				itemDocument := &yaml.Node{Kind: yaml.DocumentNode, Content: []*yaml.Node{item}}
+				file.documents = append(file.documents, itemDocument)
 			}
 		case object.Tag != "!!null": // null is an empty document
 			return nil, fmt.Errorf("%s: line %d is not a Kubernetes object", name, object.Line)
@@ -177,7 +194,8 @@ func (f *manifestFile) add(all []*yaml.Node) {
 	for _, added := range all {
 		o := added.Content[0]
 		f.documents = append(slices.DeleteFunc(f.documents, func(d *yaml.Node) bool {
-			return text(d.Content[0], "kind") == text(o, "kind") && text(d.Content[0], "metadata", "name") == text(o, "metadata", "name")
+			return text(d.Content[0], "kind") == text(o, "kind") &&
+				text(d.Content[0], "metadata", "name") == text(o, "metadata", "name")
 		}), added)
 	}
 }
@@ -231,7 +249,13 @@ func findWorkloads(documents []*yaml.Node, names []string) (found []*workload, e
 	var others, all []string
 	for _, d := range documents {
 		o := d.Content[0]
-		w := &workload{APIVersion: text(o, "apiVersion"), Kind: text(o, "kind"), Name: text(o, "metadata", "name"), Namespace: text(o, "metadata", "namespace"), object: o}
+		w := &workload{
+			APIVersion: text(o, "apiVersion"),
+			Kind:       text(o, "kind"),
+			Name:       text(o, "metadata", "name"),
+			Namespace:  text(o, "metadata", "namespace"),
+			object:     o,
+		}
 		kind, known := workloadKinds[w.Kind]
 		switch {
 		case !known && w.Kind == "" && nodeAt(o, "services") != nil:
@@ -293,7 +317,8 @@ func (w *workload) configure(config *settings.Config) error {
 	}
 	if values["cluster"] == "" {
 		values["cluster"] = w.Name
-		if _, err := settings.Load("run", []settings.Source{settings.MapSource(map[string]string{"cluster": w.Name})}); err != nil {
+		source := settings.MapSource(map[string]string{"cluster": w.Name})
+		if _, err := settings.Load("run", []settings.Source{source}); err != nil {
 			return fmt.Errorf("the name of the %s cannot be the cluster name; correct it or set %w", w.Kind, err)
 		}
 	}
@@ -326,8 +351,8 @@ func (w *workload) configure(config *settings.Config) error {
 		switch {
 		case config.Peers.Arbiter || config.Peers.BootstrapExpect > 0:
 		case !config.Mirror.Modes.Any():
-			return fmt.Errorf("with --upstream-offsets off, the upstream cluster cannot elect a sidecar to bootstrap: " +
-				"set --bootstrap-expect to the number of sidecars that start together " +
+			return fmt.Errorf("with --upstream-offsets off, the upstream cluster cannot elect a sidecar " +
+				"to bootstrap: set --bootstrap-expect to the number of sidecars that start together " +
 				"(3, or the number of pods if lower)")
 		default:
 			values["bootstrap-arbiter"], values["auto-recover"] = "upstream", "true"
@@ -389,7 +414,8 @@ func (w *workload) instructions(full bool) string {
 	if w.LoginSecret != "" {
 		text += fmt.Sprintf("Create a Secret with the --upstream-config file and the files it refers to "+
 			"(refer to them by file name, without a directory):\n"+
-			"  kubectl create secret generic %s%s --from-file=client.properties=%s", w.LoginSecret, namespace, w.loginFile)
+			"  kubectl create secret generic %s%s --from-file=client.properties=%s",
+			w.LoginSecret, namespace, w.loginFile)
 		for _, file := range w.loginExtraFiles {
 			text += " --from-file=" + file
 		}
@@ -419,27 +445,29 @@ func (w *workload) wiringReport(found []brokerRef, wired, rewire bool) string {
 	var changes, manual strings.Builder
 	tls := false
 	for _, m := range found {
-		now := m.newValue
-		if strings.Contains(now, w.ClientAddr) { // omit the rest of the value
-			now = w.ClientAddr
+		newValue := m.newValue
+		if strings.Contains(newValue, w.ClientAddr) { // omit the rest of the value
+			newValue = w.ClientAddr
 		}
-		if now == "" {
+		if newValue == "" {
 			manual.WriteString("  " + m.String() + "\n")
 		} else {
-			changes.WriteString("  " + m.String() + " → " + now + "\n")
+			changes.WriteString("  " + m.String() + " → " + newValue + "\n")
 		}
-		tls = tls || strings.HasSuffix(now, plainText)
+		tls = tls || strings.HasSuffix(newValue, plainText)
 	}
 	text := ""
 	switch {
 	case changes.Len() > 0 && rewire:
 		text = "Changed the application to connect to the sidecar at " + w.ClientAddr + ":\n" + changes.String()
 	case changes.Len() > 0:
-		text = "The application still connects directly to Kafka. Use --rewire to make these changes:\n" + changes.String()
+		text = "The application still connects directly to Kafka. Use --rewire to make these changes:\n" +
+			changes.String()
 	case wired:
 		text = "The application already connects to the sidecar.\n"
 	case manual.Len() == 0:
-		text = "No broker address found in the workload. Configure the application to connect to " + w.ClientAddr + ".\n"
+		text = "No broker address found in the workload. Configure the application to connect to " +
+			w.ClientAddr + ".\n"
 	}
 	if tls && w.LoginSecret == "" {
 		text += "The application uses TLS to reach Kafka, so the sidecar needs it too: " +

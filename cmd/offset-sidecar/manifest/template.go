@@ -31,7 +31,8 @@ func textIf(wanted bool, text string) string {
 
 // metadata returns the metadata of an object in the workload's namespace.
 func (w *workload) metadata(name string) string {
-	return "metadata: {name: " + inlineYAML(name) + textIf(w.Namespace != "", ", namespace: "+inlineYAML(w.Namespace)) + "}\n"
+	namespace := textIf(w.Namespace != "", ", namespace: "+inlineYAML(w.Namespace))
+	return "metadata: {name: " + inlineYAML(name) + namespace + "}\n"
 }
 
 // patchHeader returns the fields that identify the workload in the patch.
@@ -66,7 +67,8 @@ func (w *workload) podSpecPatch() string {
         valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
       - name: OFFSET_SIDECAR_ZONE # spreads the replicas across zones (Kubernetes 1.35 or later)
         valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-`) + textIf(w.StoresData && w.PeersName != "" && w.Revision != "", `      - name: OFFSET_SIDECAR_REVISION # prefers new pods as voters during a rollout
+`) + textIf(w.StoresData && w.PeersName != "" && w.Revision != "",
+		`      - name: OFFSET_SIDECAR_REVISION # prefers new pods as voters during a rollout
         valueFrom: {fieldRef: {fieldPath: "metadata.labels['`+w.Revision+`']"}}
 `) + `    startupProbe: # delays the application until the sidecar accepts connections
       httpGet: {path: /startup, port: ` + http + `}
@@ -125,5 +127,6 @@ kind: Service
 
 // secret returns the Secret that holds the join token.
 func (w *workload) secret() string {
-	return "apiVersion: v1\nkind: Secret\n" + w.metadata(w.PeersName) + "stringData:\n  join-token: " + inlineYAML(w.Token) + "\n"
+	return "apiVersion: v1\nkind: Secret\n" + w.metadata(w.PeersName) +
+		"stringData:\n  join-token: " + inlineYAML(w.Token) + "\n"
 }

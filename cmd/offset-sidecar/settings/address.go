@@ -69,7 +69,8 @@ func CheckBind(network, addr string) error {
 func SameListener(a, b string) bool {
 	hostA, portA, _ := net.SplitHostPort(a)
 	hostB, portB, _ := net.SplitHostPort(b)
-	return portA == portB && portA != "0" && (canonicalHost(hostA) == canonicalHost(hostB) || isWildcard(hostA) || isWildcard(hostB))
+	hostsOverlap := canonicalHost(hostA) == canonicalHost(hostB) || isWildcard(hostA) || isWildcard(hostB)
+	return portA == portB && portA != "0" && hostsOverlap
 }
 
 // canonicalHost maps the loopback addresses that --listen binds together to 127.0.0.1.

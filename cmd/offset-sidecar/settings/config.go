@@ -145,7 +145,8 @@ func FileSource(path, command string) (Source, error) {
 	}
 	var keys map[string]yaml.Node
 	if err := yaml.Unmarshal(content, &keys); err != nil {
-		return Source{}, fmt.Errorf("--config %s: %s", path, strings.Join(strings.Fields(err.Error()), " ")) // yaml errors span several lines
+		oneLine := strings.Join(strings.Fields(err.Error()), " ") // yaml errors span several lines
+		return Source{}, fmt.Errorf("--config %s: %s", path, oneLine)
 	}
 	values := map[string]string{}
 	for key, node := range keys {
@@ -210,13 +211,15 @@ func EnvSource(lookup func(string) (string, bool)) Source {
 
 // serviceEnvVar matches the variables that Kubernetes sets for a Service. Those of a Service named offset-sidecar have
 // our prefix.
-var serviceEnvVar = regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)?)$`)
+var serviceEnvVar = regexp.MustCompile(
+	`_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)?)$`)
 
 // UnknownVariables returns the OFFSET_SIDECAR_* variables in environ that are not settings.
 func UnknownVariables(environ []string) (names []string) {
 	for _, variable := range environ {
 		name, _, _ := strings.Cut(variable, "=")
-		if strings.HasPrefix(name, "OFFSET_SIDECAR_") && name != "OFFSET_SIDECAR_CONFIG" && !serviceEnvVar.MatchString(name) &&
+		if strings.HasPrefix(name, "OFFSET_SIDECAR_") && name != "OFFSET_SIDECAR_CONFIG" &&
+			!serviceEnvVar.MatchString(name) &&
 			!slices.ContainsFunc(All, func(s Setting) bool { return s.Env() == name }) {
 			names = append(names, name)
 		}
@@ -294,7 +297,8 @@ func (c *Config) Validate(upstreamNeeded bool) error {
 		return err
 	}
 	if g := c.Coordinator.Group; g.MinSessionTimeout > g.MaxSessionTimeout {
-		return fmt.Errorf("--group-min-session-timeout %v is above --group-max-session-timeout %v", g.MinSessionTimeout, g.MaxSessionTimeout)
+		return fmt.Errorf("--group-min-session-timeout %v is above --group-max-session-timeout %v",
+			g.MinSessionTimeout, g.MaxSessionTimeout)
 	}
 	if err := c.validateConsumer(); err != nil {
 		return err
@@ -308,8 +312,13 @@ func (c *Config) validatePorts() error {
 	if host, port, _, err := proxy.ParseListen(listen, c.Proxy.AdvertiseHost); err == nil {
 		listen = net.JoinHostPort(host, strconv.Itoa(port)) // unlike the other listeners, an empty host means loopback
 	}
-	listeners := []struct{ flag, addr string }{{"--listen", listen}, {"--http", c.Admin.HTTP}, {"--admin", c.Admin.Admin},
-		{"--gossip", c.Peers.Gossip}, {"--peer", c.Peers.Peer}}
+	listeners := []struct{ flag, addr string }{
+		{"--listen", listen},
+		{"--http", c.Admin.HTTP},
+		{"--admin", c.Admin.Admin},
+		{"--gossip", c.Peers.Gossip},
+		{"--peer", c.Peers.Peer},
+	}
 	for i, a := range listeners {
 		for _, b := range listeners[i+1:] {
 			if a.addr != "" && b.addr != "" && SameListener(a.addr, b.addr) {
@@ -348,7 +357,8 @@ func DefaultDataDir(cluster string, lookup func(string) (string, bool), root, ha
 	if _, container := lookup(ContainerVariable); root && (!container || hasHostData) {
 		return filepath.Join(hostDataDir, cluster), nil
 	}
-	if dir, ok := lookup("XDG_STATE_HOME"); ok && filepath.IsAbs(dir) { // the XDG specification says to ignore relative paths
+	// The XDG specification says to ignore relative paths.
+	if dir, ok := lookup("XDG_STATE_HOME"); ok && filepath.IsAbs(dir) {
 		return filepath.Join(dir, "offset-sidecar", cluster), nil
 	}
 	if home, ok := lookup("HOME"); ok && filepath.IsAbs(home) {

@@ -241,8 +241,10 @@ func (p *PeersConfig) validateReachable() error {
 
 func (p *PeersConfig) validateSecurity() error {
 	if files := p.CertFile + p.KeyFile + p.CAFile; files != "" && !p.mutualTLS() {
-		for _, f := range []struct{ flag, Value string }{{"--peer-cert", p.CertFile}, {"--peer-key", p.KeyFile}, {"--peer-ca", p.CAFile}} {
-			if f.Value == "" {
+		for _, f := range []struct{ flag, path string }{
+			{"--peer-cert", p.CertFile}, {"--peer-key", p.KeyFile}, {"--peer-ca", p.CAFile},
+		} {
+			if f.path == "" {
 				return fmt.Errorf("%s is missing: --peer-cert, --peer-key and --peer-ca must be set together", f.flag)
 			}
 		}
@@ -349,13 +351,31 @@ func (c *Config) ClusterConfig() (*replicate.ClusterConfig, error) {
 	if err != nil {
 		return nil, err
 	}
-	security := replicate.Security{Keyring: p.Keyring, CertFile: p.CertFile, KeyFile: p.KeyFile, CAFile: p.CAFile, Token: p.Token, Insecure: p.Insecure}
+	security := replicate.Security{
+		Keyring:  p.Keyring,
+		CertFile: p.CertFile,
+		KeyFile:  p.KeyFile,
+		CAFile:   p.CAFile,
+		Token:    p.Token,
+		Insecure: p.Insecure,
+	}
 	if p.GossipKeyFile != "" {
 		security.ReadKeyring = p.readKeyring
 	}
 	return &replicate.ClusterConfig{
-		Name: c.Cluster, Gossip: p.Gossip, Peer: p.Peer, Advertise: advertise, Join: p.Join, BootstrapExpect: p.BootstrapExpect,
-		MaxVoters: p.MaxVoters, RequestedRole: p.Role, Zone: p.Zone, Machine: p.Machine, Revision: p.Revision, Spot: p.Spot, Version: c.Version,
-		Security: security,
+		Name:            c.Cluster,
+		Gossip:          p.Gossip,
+		Peer:            p.Peer,
+		Advertise:       advertise,
+		Join:            p.Join,
+		BootstrapExpect: p.BootstrapExpect,
+		MaxVoters:       p.MaxVoters,
+		RequestedRole:   p.Role,
+		Zone:            p.Zone,
+		Machine:         p.Machine,
+		Revision:        p.Revision,
+		Spot:            p.Spot,
+		Version:         c.Version,
+		Security:        security,
 	}, nil
 }

@@ -43,11 +43,15 @@ func (config *Config) validateConsumer() error {
 	intervalIsSet := config.IsSet("group-consumer-heartbeat-interval")
 	switch {
 	case c.MinSessionTimeout > c.MaxSessionTimeout:
-		return fmt.Errorf("--group-consumer-min-session-timeout %v is above --group-consumer-max-session-timeout %v", c.MinSessionTimeout, c.MaxSessionTimeout)
+		return fmt.Errorf("--group-consumer-min-session-timeout %v is above --group-consumer-max-session-timeout %v",
+			c.MinSessionTimeout, c.MaxSessionTimeout)
 	case c.MinHeartbeatInterval > c.MaxHeartbeatInterval:
-		return fmt.Errorf("--group-consumer-min-heartbeat-interval %v is above --group-consumer-max-heartbeat-interval %v", c.MinHeartbeatInterval, c.MaxHeartbeatInterval)
+		return fmt.Errorf("--group-consumer-min-heartbeat-interval %v is above "+
+			"--group-consumer-max-heartbeat-interval %v",
+			c.MinHeartbeatInterval, c.MaxHeartbeatInterval)
 	case intervalIsSet && c.SessionTimeout > 0 && c.HeartbeatInterval >= c.SessionTimeout:
-		return fmt.Errorf("--group-consumer-heartbeat-interval %v is not below --group-consumer-session-timeout %v", c.HeartbeatInterval, c.SessionTimeout)
+		return fmt.Errorf("--group-consumer-heartbeat-interval %v is not below --group-consumer-session-timeout %v",
+			c.HeartbeatInterval, c.SessionTimeout)
 	}
 	return nil
 }

@@ -90,7 +90,8 @@ var All = []Setting{
 		Usage: "bootstrap brokers of the upstream Kafka cluster",
 		set:   func(c *Config, v string) error { return ParseHostPorts(&c.Upstream.Seeds, v) }},
 	{Name: "upstream-config", Arg: "FILE", excludedFrom: []string{"dev"},
-		Usage: "Kafka client properties file with the TLS and SASL settings for the upstream cluster (security.protocol, sasl.*, ssl.*)",
+		Usage: "Kafka client properties file with the TLS and SASL settings for the upstream cluster " +
+			"(security.protocol, sasl.*, ssl.*)",
 		set: func(c *Config, v string) (err error) {
 			c.Upstream.Security = nil
 			if v != "" {
@@ -99,15 +100,19 @@ var All = []Setting{
 			return err
 		}},
 	{Name: "listen", Common: true, Default: "127.0.0.1:19092", Arg: "ADDR:PORT",
-		Usage: "address that clients use as bootstrap.servers; an empty ADDR means loopback. Each broker gets its own port: PORT + 1 + (broker id mod 256)",
-		set:   func(c *Config, v string) error { return parseListenAddr(&c.Proxy.Listen, v, false) }},
+		Usage: "address that clients use as bootstrap.servers; an empty ADDR means loopback. " +
+			"Each broker gets its own port: PORT + 1 + (broker id mod 256)",
+		set: func(c *Config, v string) error { return parseListenAddr(&c.Proxy.Listen, v, false) }},
 	{Name: "advertise-clients", Arg: "HOST", EmptyMeans: map[string]string{"dev": "127.0.0.1", "run": "127.0.0.1"},
 		Usage: "host name advertised to clients; required if --listen is not on loopback",
 		set:   func(c *Config, v string) error { return parseHost(&c.Proxy.AdvertiseHost, v) }},
 	{Name: "data-dir", Common: true, Arg: "DIR",
-		EmptyMeans: map[string]string{"dev": "in memory", "run": "offset-sidecar/CLUSTER under $XDG_STATE_HOME or ~/.local/state; for root, under /var/lib"},
-		Usage:      "directory that stores offsets and group state",
-		set:        func(c *Config, v string) error { c.DataDir = v; return nil }},
+		EmptyMeans: map[string]string{
+			"dev": "in memory",
+			"run": "offset-sidecar/CLUSTER under $XDG_STATE_HOME or ~/.local/state; for root, under /var/lib",
+		},
+		Usage: "directory that stores offsets and group state",
+		set:   func(c *Config, v string) error { c.DataDir = v; return nil }},
 	{Name: "cluster", Common: true, Default: "default", Arg: "NAME",
 		Usage: "name of the sidecar cluster; use one per application",
 		set: func(c *Config, v string) error {
@@ -121,8 +126,9 @@ var All = []Setting{
 		Usage: "gossip addresses of other sidecars, or a DNS name that resolves to them; requires --cluster",
 		set:   func(c *Config, v string) error { return parseJoinAddrs(&c.Peers.Join, v) }},
 	{Name: "bootstrap-expect", Common: true, Default: "0", Arg: "N", excludedFrom: []string{"dev"},
-		Usage: "with --join, bootstrap a new cluster once N empty sidecars have found each other and no existing cluster; 0 only joins",
-		set:   func(c *Config, v string) error { return parseInt(&c.Peers.BootstrapExpect, v, 0, 1000) }},
+		Usage: "with --join, bootstrap a new cluster once N empty sidecars have found each other and no existing " +
+			"cluster; 0 only joins",
+		set: func(c *Config, v string) error { return parseInt(&c.Peers.BootstrapExpect, v, 0, 1000) }},
 	{Name: "bootstrap-arbiter", Arg: "upstream", excludedFrom: []string{"dev"},
 		Usage: "with --join, use a topic in the upstream cluster to elect the sidecar that bootstraps a new cluster",
 		set: func(c *Config, v string) error {
@@ -132,8 +138,9 @@ var All = []Setting{
 			return OneOf(v, "upstream")
 		}},
 	{Name: "auto-recover", Default: "false", excludedFrom: []string{"dev"}, IsBool: true,
-		Usage: "with --join, recover automatically from a lost quorum once the upstream cluster confirms that no sidecar is active; set it on every sidecar",
-		set:   func(c *Config, v string) error { return parseBool(&c.Peers.AutoRecover, v) }},
+		Usage: "with --join, recover automatically from a lost quorum once the upstream cluster confirms that no " +
+			"sidecar is active; set it on every sidecar",
+		set: func(c *Config, v string) error { return parseBool(&c.Peers.AutoRecover, v) }},
 	{Name: "gossip", Default: defaultGossip, Arg: "ADDR:PORT", excludedFrom: []string{"dev"},
 		Usage: "listen address for peer discovery (TCP and UDP)",
 		set:   func(c *Config, v string) error { return parseListenAddr(&c.Peers.Gossip, v, false) }},
@@ -145,7 +152,8 @@ var All = []Setting{
 		Usage:      "host name or IP address advertised to peers",
 		set:        func(c *Config, v string) error { return parseHost(&c.Peers.Advertise, v) }},
 	{Name: "role", Default: "auto", Arg: "auto|client|anchor", excludedFrom: []string{"dev"},
-		Usage: "auto stores a replica of the log when the cluster needs one; client never does and needs no disk; anchor is preferred as a voter, for sidecars with a persistent volume",
+		Usage: "auto stores a replica of the log when the cluster needs one; client never does and needs no disk; " +
+			"anchor is preferred as a voter, for sidecars with a persistent volume",
 		set: func(c *Config, v string) error {
 			c.Peers.Role = strings.TrimPrefix(v, "auto")
 			return OneOf(v, "auto", replicate.RoleClient, replicate.RoleAnchor)
@@ -157,7 +165,8 @@ var All = []Setting{
 			return OneOf(v, "3", "5")
 		}},
 	{Name: "commit-acks", Default: "all", Arg: "all|quorum", excludedFrom: []string{"dev"},
-		Usage: "acknowledge a commit once it is on disk on all in-sync replicas (all) or on a majority of the voters (quorum)",
+		Usage: "acknowledge a commit once it is on disk on all in-sync replicas (all) or on a majority of the voters " +
+			"(quorum)",
 		set: func(c *Config, v string) error {
 			c.Peers.Quorum = v == "quorum"
 			return OneOf(v, "all", "quorum")
@@ -173,8 +182,9 @@ var All = []Setting{
 		Usage: "mark this machine as preemptible, so that other sidecars are preferred as voters",
 		set:   func(c *Config, v string) error { return parseBool(&c.Peers.Spot, v) }},
 	{Name: "revision", Arg: "NAME", excludedFrom: []string{"dev"},
-		Usage: "deployment revision, such as the pod-template-hash; during a rollout, sidecars of the newest revision are preferred as voters",
-		set:   func(c *Config, v string) error { return parseTag(&c.Peers.Revision, v) }},
+		Usage: "deployment revision, such as the pod-template-hash; during a rollout, " +
+			"sidecars of the newest revision are preferred as voters",
+		set: func(c *Config, v string) error { return parseTag(&c.Peers.Revision, v) }},
 	{Name: "peer-cert", Arg: "FILE", excludedFrom: []string{"dev"},
 		Usage: "TLS certificate for --peer (PEM); reloaded when the file changes",
 		set:   func(c *Config, v string) error { c.Peers.CertFile = v; return nil }},
@@ -185,8 +195,9 @@ var All = []Setting{
 		Usage: "CA certificates used to verify peers (PEM)",
 		set:   func(c *Config, v string) error { c.Peers.CAFile = v; return nil }},
 	{Name: "gossip-key-file", Arg: "FILE", excludedFrom: []string{"dev"},
-		Usage: "gossip encryption keys, one per line, each 16, 24 or 32 bytes in base64; the first encrypts and all decrypt; reloaded when the file changes",
-		set:   func(c *Config, v string) error { c.Peers.GossipKeyFile = v; return nil }},
+		Usage: "gossip encryption keys, one per line, each 16, 24 or 32 bytes in base64; " +
+			"the first encrypts and all decrypt; reloaded when the file changes",
+		set: func(c *Config, v string) error { c.Peers.GossipKeyFile = v; return nil }},
 	{Name: "join-token", Common: true, Arg: "TEXT", excludedFrom: []string{"dev"}, secret: true,
 		Usage: "secret shared by all sidecars of the cluster; secures --gossip and --peer without certificates",
 		set:   func(c *Config, v string) error { c.Peers.Token = v; return nil }},
@@ -201,26 +212,34 @@ var All = []Setting{
 		ClientUsage: "health check address of the sidecar to query (its --http)",
 		set:         func(c *Config, v string) error { return parseListenAddr(&c.Admin.HTTP, v, true) }},
 	{Name: "metrics-compat", Default: "kafka_exporter", Repeatable: true, Arg: "FAMILY[,…]|none",
-		Usage: "also export group metrics under the names that these tools use: " + strings.Join(tracing.Families, ", "),
-		set:   func(c *Config, v string) error { return parseMetricFamilies(&c.MetricFamilies, v) }},
+		Usage: "also export group metrics under the names that these tools use: " +
+			strings.Join(tracing.Families, ", "),
+		set: func(c *Config, v string) error { return parseMetricFamilies(&c.MetricFamilies, v) }},
 	{Name: "metrics-max-partitions", Default: "10000", Arg: "N",
-		Usage: "maximum number of partitions with their own series in /metrics; above it, only totals per group and topic are exported, and if those exceed both N and 10,000, only the number of groups",
-		set:   func(c *Config, v string) error { return parseInt(&c.Lag.MaxPartitions, v, 0, math.MaxInt32) }},
+		Usage: "maximum number of partitions with their own series in /metrics; above it, " +
+			"only totals per group and topic are exported, and if those exceed both N and 10,000, " +
+			"only the number of groups",
+		set: func(c *Config, v string) error { return parseInt(&c.Lag.MaxPartitions, v, 0, math.MaxInt32) }},
 	{Name: "lag-every", Default: "10s", Arg: "TIME",
 		Usage: "interval between measurements of group lag and status; 0s disables them",
 		set:   func(c *Config, v string) error { return ParseDuration(&c.Lag.Every, v, 0, time.Hour) }},
 	{Name: "strict-ready", Default: "false", IsBool: true,
-		Usage: "make /readyz also require the upstream cluster and an active coordinator; an outage of either then makes every sidecar unready",
-		set:   func(c *Config, v string) error { return parseBool(&c.Admin.StrictReady, v) }},
+		Usage: "make /readyz also require the upstream cluster and an active coordinator; " +
+			"an outage of either then makes every sidecar unready",
+		set: func(c *Config, v string) error { return parseBool(&c.Admin.StrictReady, v) }},
 	{Name: "admin", Default: "127.0.0.1:19091", Arg: "ADDR:PORT|off",
-		Usage:       "listen address for the dashboard and admin API, loopback only: / /status /members /groups /debug/pprof/",
+		Usage: "listen address for the dashboard and admin API, loopback only: " +
+			"/ /status /members /groups /debug/pprof/",
 		ClientUsage: "admin address of the sidecar to query (its --admin, shown in its \"ready\" log line)",
 		set:         func(c *Config, v string) error { return parseListenAddr(&c.Admin.Admin, v, true) }},
 	{Name: "quitquitquit", Default: "false", IsBool: true,
-		Usage: "stop the sidecar on a plain POST to /quitquitquit at --admin, for batch jobs; any local process can send one",
-		set:   func(c *Config, v string) error { return parseBool(&c.Admin.Quit, v) }},
-	{Name: "upstream-offsets", Common: true, Default: "mirror", Arg: "MODE[,PATTERN=MODE…]", excludedFrom: []string{"dev"},
-		Usage: "how to treat offsets in the upstream cluster: mirror imports them on a group's first use and writes commits back; " +
+		Usage: "stop the sidecar on a plain POST to /quitquitquit at --admin, for batch jobs; " +
+			"any local process can send one",
+		set: func(c *Config, v string) error { return parseBool(&c.Admin.Quit, v) }},
+	{Name: "upstream-offsets", Common: true, Default: "mirror", Arg: "MODE[,PATTERN=MODE…]",
+		excludedFrom: []string{"dev"},
+		Usage: "how to treat offsets in the upstream cluster: " +
+			"mirror imports them on a group's first use and writes commits back; " +
 			"import only imports them; off ignores them; passthrough leaves groups upstream until 'adopt'. " +
 			"A pattern sets the mode of matching groups: test-*=off",
 		set: func(c *Config, v string) error { return parseOffsetModes(&c.Mirror.Modes, v) }},
@@ -230,21 +249,25 @@ var All = []Setting{
 			return ParseDuration(&c.Mirror.Every, v, 10*time.Millisecond, time.Hour)
 		}},
 	{Name: "offsets-topic", Default: "sidecar", Arg: "sidecar|upstream",
-		Usage: "source of the __consumer_offsets topic that clients read: the sidecars' log or the upstream cluster; use the same value on every sidecar",
+		Usage: "source of the __consumer_offsets topic that clients read: the sidecars' log or the upstream cluster; " +
+			"use the same value on every sidecar",
 		set: func(c *Config, v string) error {
 			c.Coordinator.Group.LocalOffsetsTopic = v == "sidecar"
 			return OneOf(v, "sidecar", "upstream")
 		}},
 	{Name: "start", Repeatable: true, Arg: "GROUP/TOPIC=POSITION[,…]",
-		Usage: "start position in partitions without a committed offset: earliest, latest, an offset, a time, or a relative time such as -2h. GROUP and TOPIC may contain * and ?. If no rule matches, the client decides. Use the same value on every sidecar",
-		set:   func(c *Config, v string) error { return parseStartRules(&c.Coordinator.Starts, v) }},
+		Usage: "start position in partitions without a committed offset: earliest, latest, an offset, a time, " +
+			"or a relative time such as -2h. GROUP and TOPIC may contain * and ?. If no rule matches, " +
+			"the client decides. Use the same value on every sidecar",
+		set: func(c *Config, v string) error { return parseStartRules(&c.Coordinator.Starts, v) }},
 	{Name: "commit-timeout", Default: "5s", Arg: "TIME",
 		Usage: "maximum time for a commit to become durable before the client gets a retriable error",
 		set: func(c *Config, v string) error {
 			return ParseDuration(&c.Coordinator.CommitTimeout, v, time.Millisecond, time.Hour)
 		}},
 	{Name: "fsync", Default: "always", Arg: "always|never",
-		Usage: "whether to sync commits to disk; with never, a crash of the machine (not of the process) can lose commits",
+		Usage: "whether to sync commits to disk; with never, " +
+			"a crash of the machine (not of the process) can lose commits",
 		set: func(c *Config, v string) error {
 			c.Replicate.Fsync = v == "always"
 			return OneOf(v, "always", "never")
@@ -287,8 +310,9 @@ var All = []Setting{
 		Usage: "maximum number of members in a group",
 		set:   func(c *Config, v string) error { return parseInt(&c.Coordinator.Group.MaxSize, v, 1, math.MaxInt32) }},
 	{Name: "group-protocols", Default: "classic,consumer", Arg: "classic[,consumer]",
-		Usage: "group protocols offered to clients; set it to classic before rolling back to a version without the consumer protocol (KIP-848)",
-		set:   func(c *Config, v string) error { return parseGroupProtocols(&c.Proxy.ConsumerProtocol, v) }},
+		Usage: "group protocols offered to clients; " +
+			"set it to classic before rolling back to a version without the consumer protocol (KIP-848)",
+		set: func(c *Config, v string) error { return parseGroupProtocols(&c.Proxy.ConsumerProtocol, v) }},
 	{Name: "group-consumer-session-timeout", Default: "45s", Arg: "TIME",
 		Usage: "session timeout of KIP-848 members (group.protocol=consumer)",
 		set: func(c *Config, v string) error {
@@ -305,19 +329,23 @@ var All = []Setting{
 			return ParseDuration(&c.Coordinator.Group.Consumer.MaxSessionTimeout, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-heartbeat-interval", Default: "2s", Arg: "TIME",
-		Usage: "heartbeat interval of KIP-848 members, which sets how soon they notice a rebalance and is librdkafka's request timeout; capped at a third of the session timeout; rises to 5s in groups of over 4,000 members",
+		Usage: "heartbeat interval of KIP-848 members, " +
+			"which sets how soon they notice a rebalance and is librdkafka's request timeout; " +
+			"capped at a third of the session timeout; rises to 5s in groups of over 4,000 members",
 		set: func(c *Config, v string) error {
 			return ParseDuration(&c.Coordinator.Group.Consumer.HeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-min-heartbeat-interval", Default: "500ms", Arg: "TIME",
 		Usage: "minimum consumer.heartbeat.interval.ms that a group may set",
 		set: func(c *Config, v string) error {
-			return ParseDuration(&c.Coordinator.Group.Consumer.MinHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
+			consumer := &c.Coordinator.Group.Consumer
+			return ParseDuration(&consumer.MinHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-max-heartbeat-interval", Default: "15s", Arg: "TIME",
 		Usage: "maximum consumer.heartbeat.interval.ms that a group may set",
 		set: func(c *Config, v string) error {
-			return ParseDuration(&c.Coordinator.Group.Consumer.MaxHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
+			consumer := &c.Coordinator.Group.Consumer
+			return ParseDuration(&consumer.MaxHeartbeatInterval, v, 10*time.Millisecond, 24*time.Hour)
 		}},
 	{Name: "group-consumer-max-size", Default: "2147483647", Arg: "N",
 		Usage: "maximum number of members in a KIP-848 group",
@@ -328,10 +356,12 @@ var All = []Setting{
 		Usage: "assignors that KIP-848 members may select with group.remote.assignor; the first is the default",
 		set:   func(c *Config, v string) error { return parseAssignors(&c.Coordinator.Group.Consumer.Assignors, v) }},
 	{Name: "group-consumer-migration-policy", Default: "bidirectional", Arg: "bidirectional|upgrade|downgrade|disabled",
-		Usage: "whether a non-empty group may convert from the classic to the consumer protocol (upgrade) and back (downgrade)",
+		Usage: "whether a non-empty group may convert from the classic to the consumer protocol (upgrade) and back " +
+			"(downgrade)",
 		set: func(c *Config, v string) error {
 			consumer := &c.Coordinator.Group.Consumer
-			consumer.Upgrades, consumer.Downgrades = v == "bidirectional" || v == "upgrade", v == "bidirectional" || v == "downgrade"
+			consumer.Upgrades = v == "bidirectional" || v == "upgrade"
+			consumer.Downgrades = v == "bidirectional" || v == "downgrade"
 			return OneOf(v, "bidirectional", "upgrade", "downgrade", "disabled")
 		}},
 	{Name: "offset-metadata-max-bytes", Default: "4096", Arg: "N",
@@ -348,8 +378,9 @@ var All = []Setting{
 		Usage: "maximum time to keep serving connected clients after SIGTERM",
 		set:   func(c *Config, v string) error { return ParseDuration(&c.MaxDrain, v, 0, 24*time.Hour) }},
 	{Name: "trace-data-ratio", Default: "0", Arg: "RATIO",
-		Usage: "fraction of data requests and heartbeats to trace, from 0 to 1, when tracing is enabled (OTEL_TRACES_EXPORTER)",
-		set:   func(c *Config, v string) error { return parseRatio(&c.Tracing.DataRatio, v) }},
+		Usage: "fraction of data requests and heartbeats to trace, from 0 to 1, " +
+			"when tracing is enabled (OTEL_TRACES_EXPORTER)",
+		set: func(c *Config, v string) error { return parseRatio(&c.Tracing.DataRatio, v) }},
 	{Name: "trace-record-links", Default: "false", IsBool: true,
 		Usage: "link each commit's span to the traces of the records it covers; requires decoding fetched records",
 		set:   func(c *Config, v string) error { return parseBool(&c.Tracing.RecordLinks, v) }},
@@ -482,7 +513,12 @@ func rejectURL(addr string) error {
 
 // parseOffsetModes parses a list of PATTERN=MODE rules. A mode without a pattern applies to all other groups.
 func parseOffsetModes(to *mirror.Modes, v string) error {
-	modes := map[string]mirror.Mode{"mirror": mirror.MirrorOffsets, "import": mirror.ImportOffsets, "off": mirror.Off, "passthrough": mirror.Passthrough}
+	modes := map[string]mirror.Mode{
+		"mirror":      mirror.MirrorOffsets,
+		"import":      mirror.ImportOffsets,
+		"off":         mirror.Off,
+		"passthrough": mirror.Passthrough,
+	}
 	*to = mirror.Modes{Other: mirror.MirrorOffsets}
 	hasDefault := false
 	for _, rule := range strings.Split(v, ",") {
@@ -517,7 +553,8 @@ func parseOffsetModes(to *mirror.Modes, v string) error {
 // covers reports whether pattern matches every name that other matches.
 func covers(pattern, other string) bool {
 	filler := strings.Repeat("\x00", len(pattern)+1) // longer than the pattern's question marks can match
-	return mirror.Matches(pattern, strings.ReplaceAll(other, "*", "")) && mirror.Matches(pattern, strings.ReplaceAll(other, "*", filler))
+	return mirror.Matches(pattern, strings.ReplaceAll(other, "*", "")) &&
+		mirror.Matches(pattern, strings.ReplaceAll(other, "*", filler))
 }
 
 // parseMetricFamilies parses --metrics-compat.

@@ -45,8 +45,9 @@ func parseStartRules(to *[]coordinator.StartRule, v string) error {
 // parseStartPosition parses rule.Position. A relative time such as -2h is evaluated each time the rule is applied.
 func parseStartPosition(rule *coordinator.StartRule) error {
 	text := rule.Position
-	if end, named := map[string]int64{"earliest": coordinator.Earliest, "latest": coordinator.Latest}[strings.ToLower(text)]; named {
-		rule.Timestamp = func(time.Time) int64 { return end }
+	named := map[string]int64{"earliest": coordinator.Earliest, "latest": coordinator.Latest}
+	if timestamp, ok := named[strings.ToLower(text)]; ok {
+		rule.Timestamp = func(time.Time) int64 { return timestamp }
 		return nil
 	}
 	if offset, err := strconv.ParseUint(text, 10, 63); err == nil {

@@ -24,8 +24,8 @@ func CheckYAML(content []byte) error {
 	lines := strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n")
 	for i, line := range lines {
 		if !utf8.ValidString(line) {
-			return fmt.Errorf("line %d: the text is not UTF-8 (in Windows-1252, a no-break space or an accent causes this); "+
-				"save the file as UTF-8", i+1)
+			return fmt.Errorf("line %d: the text is not UTF-8 "+
+				"(in Windows-1252, a no-break space or an accent causes this); save the file as UTF-8", i+1)
 		}
 	}
 	if err := checkFences(lines); err != nil {
@@ -54,8 +54,8 @@ func decodeUTF16(content []byte) string {
 
 var fence = regexp.MustCompile("^\\s*(```|~~~)")
 
-// checkFences reports a Markdown code fence. An indented one may be part of a block scalar, so it counts only if the file
-// does not parse with it and does without.
+// checkFences reports a Markdown code fence. An indented one may be part of a block scalar, so it counts only if the
+// file does not parse with it and does without.
 func checkFences(lines []string) error {
 	first, without := -1, slices.Clone(lines)
 	for i, line := range lines {
@@ -76,7 +76,8 @@ func checkFences(lines []string) error {
 }
 
 func fenceError(index int) error {
-	return fmt.Errorf("line %d: a Markdown code fence is not YAML; remove the fence lines and any text outside them", index+1)
+	return fmt.Errorf("line %d: a Markdown code fence is not YAML; remove the fence lines and any text outside them",
+		index+1)
 }
 
 // plainSpace maps characters that look like a space, or like nothing, to what the author saw.
@@ -90,8 +91,8 @@ func plainSpace(r rune) rune {
 	return r
 }
 
-// checkSpaces reports the first line in which an unusual space changes the meaning of the file. Such spaces are harmless in
-// comments, in quotes and in the middle of a value.
+// checkSpaces reports the first line in which an unusual space changes the meaning of the file. Such spaces are
+// harmless in comments, in quotes and in the middle of a value.
 func checkSpaces(lines []string) error {
 	plain := make([]string, len(lines))
 	for i, line := range lines {
@@ -127,8 +128,8 @@ func spaceError(line, column int, r rune) error {
 	case plainSpace(r) < 0:
 		name, fix = "zero-width character", "remove it"
 	}
-	return fmt.Errorf("line %d: column %d has a %s (%U), which YAML does not treat as whitespace; %s, or quote the value if it belongs there",
-		line, column, name, r, fix)
+	return fmt.Errorf("line %d: column %d has a %s (%U), which YAML does not treat as whitespace; "+
+		"%s, or quote the value if it belongs there", line, column, name, r, fix)
 }
 
 // outline returns the structure and the values of all documents in a comparable form, or nil if they do not parse.

@@ -46,8 +46,17 @@ func MembersOf(infos []replicate.MemberInfo, self string) []Member {
 	all := make([]Member, 0, len(infos))
 	for _, m := range infos {
 		s := Member{
-			ID: m.ID, Self: m.ID == self, State: m.State, Role: m.Role, RequestedRole: m.RequestedRole,
-			Zone: m.Zone, Machine: m.Machine, Version: m.Version, Gossip: m.GossipAddr, Peer: m.PeerAddr, Upstream: m.Upstream,
+			ID:            m.ID,
+			Self:          m.ID == self,
+			State:         m.State,
+			Role:          m.Role,
+			RequestedRole: m.RequestedRole,
+			Zone:          m.Zone,
+			Machine:       m.Machine,
+			Version:       m.Version,
+			Gossip:        m.GossipAddr,
+			Peer:          m.PeerAddr,
+			Upstream:      m.Upstream,
 		}
 		s.Active = m.Active && s.alive() // gossip may detect a hung leader before Raft does
 		if m.Tracked {
@@ -193,7 +202,9 @@ func WriteMembers(w io.Writer, s *Members) error {
 		if m.LastContactMS != nil {
 			contact = (time.Duration(*m.LastContactMS) * time.Millisecond).String()
 		}
-		row := []string{id, m.Role, active, m.State, lag, inSync, contact, m.Zone, m.Machine, m.Version, m.Peer, m.Gossip}
+		row := []string{
+			id, m.Role, active, m.State, lag, inSync, contact, m.Zone, m.Machine, m.Version, m.Peer, m.Gossip,
+		}
 		for i := range row {
 			row[i] = cmp.Or(phrase.Escape(row[i]), "-")
 		}

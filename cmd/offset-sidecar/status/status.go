@@ -83,6 +83,7 @@ func WriteSidecar(w io.Writer, s *Sidecar) error {
 		metadata = fmt.Sprintf("brokers: %s; refreshed %v ago",
 			strings.Join(brokers, ", "), time.Since(*s.Upstream.AskedAt).Round(time.Second))
 	}
+	uptime := time.Duration(s.UptimeSeconds) * time.Second
 	_, err := phrase.Fprintf(w, `%s
 
 node          %s, %s, %s, up %v, version %s
@@ -93,17 +94,19 @@ http, admin   %s, %s
 gossip, peer  %s, %s
 upstream      %s (%s)
 mirroring     %s
-`, s.Summary, s.NodeID, cmp.Or(s.Role, "no role"), active, time.Duration(s.UptimeSeconds)*time.Second, s.Version, cluster,
+`, s.Summary, s.NodeID, cmp.Or(s.Role, "no role"), active, uptime, s.Version, cluster,
 		cmp.Or(s.DataDir, "none (in memory)"), s.Listen, s.HTTP, s.Admin, s.Gossip, s.Peer,
 		strings.Join(s.Upstream.Seeds, ","), metadata, s.Upstream.Offsets)
-	for _, line := range [][2]string{{"error", s.Upstream.Error}, {"warning", s.Upstream.Warning}, {"hint", s.Upstream.Hint}} {
+	problems := [][2]string{{"error", s.Upstream.Error}, {"warning", s.Upstream.Warning}, {"hint", s.Upstream.Hint}}
+	for _, line := range problems {
 		if line[1] != "" && err == nil {
 			_, err = phrase.Fprintf(w, "%-13s %s\n", line[0], line[1])
 		}
 	}
 	if u := s.Upstream; len(u.Unprotected) > 0 && err == nil {
 		_, err = phrase.Fprintf(w, "\nNot protected: %s with members but no upstream claim. "+
-			"A consumer that connects directly could read the same partitions.\n", phrase.Quantity(u.UnprotectedCount, "group"))
+			"A consumer that connects directly could read the same partitions.\n",
+			phrase.Quantity(u.UnprotectedCount, "group"))
 		for _, g := range u.Unprotected {
 			if err == nil {
 				_, err = phrase.Fprintf(w, "  %s: %s\n", g.Group, g.Why)

@@ -29,19 +29,21 @@ func (c *Invocation) CommandPath() string { return c.Command.HelpName }
 func (p *Program) NewCommand(use, short string, do func(*Invocation) error, flags ...[]cli.Flag) *cli.Command {
 	name, arguments, _ := strings.Cut(use, " ")
 	return &cli.Command{
-		Name: name, Usage: short, ArgsUsage: arguments, HideHelpCommand: true, OnUsageError: usageError, Flags: sortFlags(slices.Concat(flags...)), CustomHelpTemplate: commandHelpTemplate,
+		Name:               name,
+		Usage:              short,
+		ArgsUsage:          arguments,
+		HideHelpCommand:    true,
+		OnUsageError:       usageError,
+		Flags:              sortFlags(slices.Concat(flags...)),
+		CustomHelpTemplate: commandHelpTemplate,
 		Action: func(ctx *cli.Context) error {
 			c := &Invocation{Context: ctx, Program: p, Args: ctx.Args().Slice()}
 			c.AfterDashes = p.args[len(p.args)-len(c.Args)-1] == "--" // the parser strips "--"
 			if len(c.Args) > 0 && arguments == "" {
-				hint := ""
-				if slices.Contains(flagNames(ctx.Command), "group") {
-					hint = ": did you mean --group " + phrase.ShellQuote(c.Args[0]) + "?"
-				}
-				return exit.UsageError(fmt.Errorf("unexpected argument %q%s (see '%s --help')", c.Args[0], hint, c.CommandPath()))
+				return c.unexpectedArgument()
 			}
 			if !c.AfterDashes && !strings.HasPrefix(arguments, "[--") {
-				if first := slices.IndexFunc(c.Args, func(arg string) bool { return len(arg) > 1 && arg[0] == '-' }); first > 0 {
+				if first := slices.IndexFunc(c.Args, isFlag); first > 0 {
 					return p.rerunWithFlagsFirst(c, first)
 				}
 			}
@@ -52,6 +54,17 @@ func (p *Program) NewCommand(use, short string, do func(*Invocation) error, flag
 			return do(c)
 		},
 	}
+}
+
+func isFlag(arg string) bool { return len(arg) > 1 && arg[0] == '-' }
+
+// unexpectedArgument returns the usage error for an argument to a subcommand that takes none.
+func (c *Invocation) unexpectedArgument() error {
+	hint := ""
+	if slices.Contains(flagNames(c.Command), "group") {
+		hint = ": did you mean --group " + phrase.ShellQuote(c.Args[0]) + "?"
+	}
+	return exit.UsageError(fmt.Errorf("unexpected argument %q%s (see '%s --help')", c.Args[0], hint, c.CommandPath()))
 }
 
 // rerunWithFlagsFirst handles flags that follow positional arguments. The parser stops at the first positional
@@ -65,7 +78,9 @@ func (p *Program) rerunWithFlagsFirst(c *Invocation, first int) error {
 
 // CommandGroup returns a command that only contains subcommands.
 func CommandGroup(name, short string, subcommands ...*cli.Command) *cli.Command {
-	return &cli.Command{Name: name, Usage: short, HideHelpCommand: true, OnUsageError: usageError, Subcommands: subcommands}
+	return &cli.Command{
+		Name: name, Usage: short, HideHelpCommand: true, OnUsageError: usageError, Subcommands: subcommands,
+	}
 }
 
 func (p *Program) unknownCommand(c *cli.Context) error {
@@ -83,7 +98,8 @@ func (p *Program) unknownCommand(c *cli.Context) error {
 			known = append(known, v.Name+" "+sub.Name)
 		}
 	}
-	return exit.UsageError(fmt.Errorf("unknown command %q%s (see '%s --help')", typed, phrase.SuggestCommand(typed, known, "'"+path+" ", "'"), path))
+	suggestion := phrase.SuggestCommand(typed, known, "'"+path+" ", "'")
+	return exit.UsageError(fmt.Errorf("unknown command %q%s (see '%s --help')", typed, suggestion, path))
 }
 
 // Help implements 'help'.
@@ -102,22 +118,27 @@ const (
 	flagBadValueInfix   = " for flag -"
 )
 
-// usageError turns a flag parsing error into a one-line message, which the default page of help would bury.
+// usageError turns a flag parsing error into a one-line message. By default, the library would bury it in a page of
+// help.
 func usageError(c *cli.Context, err error, _ bool) error {
 	text := err.Error()
 	if name, ok := strings.CutPrefix(text, flagUndefinedPrefix); ok {
 		name = strings.TrimLeft(name, "-")
 		suggestion := phrase.SuggestCommand(name, flagNames(c.Command), "--", "")
-		if text = "unknown flag --" + name + suggestion; suggestion == "" && strings.HasPrefix(c.Command.ArgsUsage, "GROUP") {
+		text = "unknown flag --" + name + suggestion
+		if suggestion == "" && strings.HasPrefix(c.Command.ArgsUsage, "GROUP") {
 			text += "; if this is a group name, put it after the flags and a -- separator"
 		}
-		if i := slices.IndexFunc(settings.All, func(s settings.Setting) bool { return s.Name == name }); i >= 0 && c.Command.HelpName == c.App.Name {
-			text = fmt.Sprintf("--%s needs a command before it, as in '%s run --%s %s'", name, c.App.Name, name, settings.All[i].Arg)
+		i := slices.IndexFunc(settings.All, func(s settings.Setting) bool { return s.Name == name })
+		if i >= 0 && c.Command.HelpName == c.App.Name {
+			text = fmt.Sprintf("--%s needs a command before it, as in '%s run --%s %s'",
+				name, c.App.Name, name, settings.All[i].Arg)
 		}
 	} else if name, ok := strings.CutPrefix(text, flagNoValuePrefix); ok {
 		text = "--" + name + " needs a value"
 	}
-	text = strings.Replace(text, flagBadValueInfix, flagBadValueInfix+"-", 1) // our flags are documented with two dashes
+	// Our flags are documented with two dashes.
+	text = strings.Replace(text, flagBadValueInfix, flagBadValueInfix+"-", 1)
 	return exit.UsageError(fmt.Errorf("%s (see '%s --help')", text, c.Command.HelpName))
 }
 
@@ -130,11 +151,19 @@ func flagNames(c *cli.Command) (names []string) {
 
 // Flags returns the flags for a subcommand's settings, or for only the named ones.
 func Flags(command string, only ...string) []cli.Flag {
-	all := []cli.Flag{&cli.StringFlag{Name: "config", Usage: "read settings from this YAML `FILE`, whose keys are the flag names"}}
+	all := []cli.Flag{&cli.StringFlag{
+		Name:  "config",
+		Usage: "read settings from this YAML `FILE`, whose keys are the flag names",
+	}}
 	for i := range settings.All {
 		s := &settings.All[i]
 		if s.AppliesTo(command) && (len(only) == 0 || slices.Contains(only, s.Name)) {
-			flag := &cli.GenericFlag{Name: s.Name, Usage: s.Usage, Value: &flagValue{setting: s}, DefaultText: cmp.Or(s.DefaultFor(command), s.EmptyMeans[command])}
+			flag := &cli.GenericFlag{
+				Name:        s.Name,
+				Usage:       s.Usage,
+				Value:       &flagValue{setting: s},
+				DefaultText: cmp.Or(s.DefaultFor(command), s.EmptyMeans[command]),
+			}
 			if len(only) == 0 || len(only) > maxFlagsWithoutHeadings {
 				flag.Category = s.Heading()
 			} else if s.ClientUsage != "" {

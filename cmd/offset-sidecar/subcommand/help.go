@@ -35,7 +35,8 @@ OPTIONS:{{$heading := ""}}{{range .VisibleFlags}}{{if ne .GetCategory $heading}}
 
 func init() {
 	cli.HelpPrinter = func(w io.Writer, template string, data any) {
-		cli.HelpPrinterCustom(w, template, data, map[string]any{"fold": wrapUsage, "wrapAt": func() int { return helpWidth }})
+		funcs := map[string]any{"fold": wrapUsage, "wrapAt": func() int { return helpWidth }}
+		cli.HelpPrinterCustom(w, template, data, funcs)
 	}
 }
 

@@ -12,10 +12,20 @@ import (
 )
 
 // viewOutputFlag is --output for subcommands that show a response of the admin API.
-var viewOutputFlag = []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "output `FORMAT`: table, json or yaml; also csv for lists of groups and offsets"}}
+var viewOutputFlag = []cli.Flag{&cli.StringFlag{
+	Name:    "output",
+	Aliases: []string{"o"},
+	Value:   "table",
+	Usage:   "output `FORMAT`: table, json or yaml; also csv for lists of groups and offsets",
+}}
 
 // OutputFlag is --output for subcommands that compute their own result.
-var OutputFlag = []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "output `FORMAT`: table or json"}}
+var OutputFlag = []cli.Flag{&cli.StringFlag{
+	Name:    "output",
+	Aliases: []string{"o"},
+	Value:   "table",
+	Usage:   "output `FORMAT`: table or json",
+}}
 
 // OutputFormat returns the value of --output, which must be one of formats.
 func OutputFormat(c *Invocation, formats ...string) (string, error) {
@@ -38,8 +48,8 @@ func (c *Invocation) Show(output string, value any, table func(io.Writer) error)
 	return err
 }
 
-// DataOutput returns the writer for CSV on stdout. CSV has no escapes, so a file or pipe gets names unchanged and can be
-// imported again. Only on a terminal are control characters escaped.
+// DataOutput returns the writer for CSV on stdout. CSV has no escapes, so a file or pipe gets names unchanged and can
+// be imported again. Only on a terminal are control characters escaped.
 func (c *Invocation) DataOutput() io.Writer {
 	if IsTerminal(c.Stdout) {
 		return escaper{c.Stdout}
@@ -47,7 +57,7 @@ func (c *Invocation) DataOutput() io.Writer {
 	return c.Stdout
 }
 
-// escaper may also escape a character that is split between two writes.
+// escaper escapes control characters. It may also escape a multi-byte character that is split between two writes.
 type escaper struct{ io.Writer }
 
 func (e escaper) Write(p []byte) (int, error) {

@@ -44,13 +44,20 @@ func (p *Program) Run(args []string) int {
 // Application returns the top-level command with all subcommands.
 func (p *Program) Application() *cli.App {
 	app := &cli.App{
-		Name: "offset-sidecar", Usage: "a Kafka proxy that is also a consumer group coordinator",
-		Description: "Every setting is a flag (--listen), an environment variable (OFFSET_SIDECAR_LISTEN) and a key (listen)\n" +
+		Name:  "offset-sidecar",
+		Usage: "a Kafka proxy that is also a consumer group coordinator",
+		Description: "Every setting is a flag (--listen), an environment variable (OFFSET_SIDECAR_LISTEN) " +
+			"and a key (listen)\n" +
 			"in the YAML file named by --config. Flags override the environment, which overrides the file.",
-		Version: p.Version, Flags: []cli.Flag{cli.HelpFlag}, HideHelpCommand: true, Writer: p.Stdout, ErrWriter: p.Stderr,
-		OnUsageError: usageError, Action: p.unknownCommand,
-		ExitErrHandler: func(*cli.Context, error) {}, // Run prints errors and chooses the exit code
-		Commands:       p.Subcommands(p),
+		Version:         p.Version,
+		Flags:           []cli.Flag{cli.HelpFlag},
+		HideHelpCommand: true,
+		Writer:          p.Stdout,
+		ErrWriter:       p.Stderr,
+		OnUsageError:    usageError,
+		Action:          p.unknownCommand,
+		ExitErrHandler:  func(*cli.Context, error) {}, // Run prints errors and chooses the exit code
+		Commands:        p.Subcommands(p),
 	}
 	for _, c := range app.Commands {
 		if c.Action == nil { // a command group
@@ -63,7 +70,8 @@ func (p *Program) Application() *cli.App {
 // LoadSettings loads a subcommand's settings from the flags, afterFlags, the environment and the --config file, in that
 // order of precedence.
 func (c *Invocation) LoadSettings(command string, afterFlags ...settings.Source) (*settings.Config, error) {
-	sources := slices.Concat([]settings.Source{flagSource(c)}, afterFlags, []settings.Source{settings.EnvSource(c.Lookup)})
+	sources := append([]settings.Source{flagSource(c)}, afterFlags...)
+	sources = append(sources, settings.EnvSource(c.Lookup))
 	path := c.String("config")
 	if path == "" {
 		path, _ = c.Lookup("OFFSET_SIDECAR_CONFIG")
@@ -91,7 +99,9 @@ func (c *Invocation) Config(command string, afterFlags ...settings.Source) (*set
 	}
 	config.Admin.ContainerSocket = settings.ContainerSocket(c.Lookup)
 	if command == "run" && config.DataDir == "" && config.Peers.Role != replicate.RoleClient {
-		if config.DataDir, err = settings.DefaultDataDir(config.Cluster, c.Lookup, os.Geteuid() == 0, settings.HasHostDataDir()); err != nil {
+		root := os.Geteuid() == 0
+		config.DataDir, err = settings.DefaultDataDir(config.Cluster, c.Lookup, root, settings.HasHostDataDir())
+		if err != nil {
 			return nil, exit.UsageError(err)
 		}
 	}
@@ -140,7 +150,10 @@ func (c *Invocation) Progress(what string) func(done, total int) {
 // DefaultToRunInContainer inserts "run" if the container image is started with flags only, as in 'docker run
 // offset-sidecar --upstream kafka:9092'.
 func DefaultToRunInContainer(args []string, lookup func(string) (string, bool)) []string {
-	if _, container := lookup(settings.ContainerVariable); !container || len(args) < 2 || !strings.HasPrefix(args[1], "--") || args[1] == "--help" || args[1] == "--version" {
+	if _, container := lookup(settings.ContainerVariable); !container || len(args) < 2 {
+		return args
+	}
+	if first := args[1]; !strings.HasPrefix(first, "--") || first == "--help" || first == "--version" {
 		return args
 	}
 	return slices.Insert(slices.Clone(args), 1, "run")

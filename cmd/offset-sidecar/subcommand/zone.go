@@ -50,7 +50,8 @@ func ParseZone(tz string) (*time.Location, error) {
 		}
 		return zone, nil
 	}
-	if zone, err := time.LoadLocation(name); err == nil && name != "Local" { // Go would resolve "Local" to the zone being set
+	// Go would resolve "Local" to the zone being set.
+	if zone, err := time.LoadLocation(name); err == nil && name != "Local" {
 		return zone, nil
 	}
 	if zone := posixZone(name); zone != nil {
@@ -71,10 +72,11 @@ func posixZone(rule string) *time.Location {
 		return nil
 	}
 	const magic, version, reserved = "TZif", "2", 15
-	none := magic + version + strings.Repeat("\x00", reserved+6*4) // empty version 1 header
-	one := []byte(none)
-	one[len(none)-5], one[len(none)-1] = 1, 1                                                   // one local time type, one byte of names
-	content := none + string(one) + strings.Repeat("\x00", 4+1+1) + "\x00" + "\n" + rule + "\n" // that type is an unnamed UTC
+	emptyHeader := magic + version + strings.Repeat("\x00", reserved+6*4) // for version 1
+	header := []byte(emptyHeader)
+	header[len(header)-5], header[len(header)-1] = 1, 1  // one local time type, one byte of names
+	unnamedUTC := strings.Repeat("\x00", 4+1+1) + "\x00" // that type, and its empty name
+	content := emptyHeader + string(header) + unnamedUTC + "\n" + rule + "\n"
 	zone, err := time.LoadLocationFromTZData(rule, []byte(content))
 	if err != nil {
 		return nil
