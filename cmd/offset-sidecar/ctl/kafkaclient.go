@@ -66,9 +66,9 @@ func connect(ctx context.Context, flag, addrs string, security *auth.Config) (*k
 		return nil, fmt.Errorf("%s: %w", flag, err)
 	}
 	k := &kafkaClient{Client: kadm.NewClient(client), raw: client, name: flag + " " + addrs}
-	pinging, cancel := context.WithTimeout(ctx, connectTimeout)
+	pingCtx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	if err := client.Ping(pinging); err != nil {
+	if err := client.Ping(pingCtx); err != nil {
 		client.Close()
 		switch server := identify.At(ctx, seeds[0], security); {
 		case ctx.Err() != nil:
@@ -174,11 +174,11 @@ func (k *kafkaClient) members(ctx context.Context, group kadm.ListedGroup) (all 
 	if len(all) > 0 || classic[group.Group].State == "Empty" || group.State == "" {
 		return all, nil
 	}
-	newer, err := k.DescribeConsumerGroups(ctx, group.Group)
+	kip848, err := k.DescribeConsumerGroups(ctx, group.Group)
 	if err != nil {
 		return nil, k.wrapErr("describing group "+group.Group, err)
 	}
-	for _, m := range newer[group.Group].Members {
+	for _, m := range kip848[group.Group].Members {
 		all = append(all, member{id: m.MemberID, ClientID: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/")})
 	}
 	return all, nil

@@ -59,7 +59,10 @@ func writeJSONLines(w io.Writer, all []position) error {
 		if err != nil {
 			return err
 		}
-		out.WriteString(map[bool]string{true: "\n", false: ",\n"}[i == 0])
+		if i > 0 {
+			out.WriteString(",")
+		}
+		out.WriteString("\n")
 		out.Write(phrase.EscapeJSON(text))
 	}
 	out.WriteString("\n]\n")
@@ -93,12 +96,12 @@ func readPositions(path string, content []byte, format, group string) (all []pos
 	first := map[key]string{}
 	for _, p := range all {
 		k := key{p.Group, p.Topic, p.Partition}
-		switch before, twice := first[k]; {
+		switch before, duplicate := first[k]; {
 		case p.Topic == "":
 			errs.add(p.source, "missing topic")
 		case p.Partition < 0 || p.Offset < 0:
 			errs.add(p.source, "partition and offset are required and must not be negative")
-		case twice:
+		case duplicate:
 			errs.add(p.source, "duplicate offset for %s in group %s, first seen at %s",
 				phrase.Partition(p.Topic, p.Partition), phrase.Group(p.Group), before)
 		}
@@ -123,11 +126,11 @@ func readJSON(content []byte, errs *parseErrors) (all []position) {
 			Group *string `json:"group"` // a pointer, because "" is a valid group
 			position
 		}{position: position{Partition: -1, Offset: -1}}
-		switch err, wrong := in.Decode(&row), (*json.UnmarshalTypeError)(nil); {
-		case errors.As(err, &wrong):
-			field := wrong.Field[strings.LastIndex(wrong.Field, ".")+1:]
+		switch err, typeErr := in.Decode(&row), (*json.UnmarshalTypeError)(nil); {
+		case errors.As(err, &typeErr):
+			field := typeErr.Field[strings.LastIndex(typeErr.Field, ".")+1:]
 			errs.add(at(), "invalid %s: got a JSON %s, expected an entry such as %s",
-				cmp.Or(field, "entry"), wrong.Value, exampleJSON)
+				cmp.Or(field, "entry"), typeErr.Value, exampleJSON)
 			return all
 		case err != nil:
 			errs.add(at(), "%v", err)
@@ -153,35 +156,35 @@ type parseErrors struct {
 	omitted int
 }
 
-func (f *parseErrors) location(n int) string { return fmt.Sprintf("%s:%d", f.path, n) }
+func (e *parseErrors) location(n int) string { return fmt.Sprintf("%s:%d", e.path, n) }
 
-func (f *parseErrors) add(at, format string, args ...any) {
-	if len(f.lines) == maxParseErrors {
-		f.omitted++
+func (e *parseErrors) add(at, format string, args ...any) {
+	if len(e.lines) == maxParseErrors {
+		e.omitted++
 		return
 	}
 	text := phrase.Escape(fmt.Sprintf(format, args...))
 	if at != "" {
 		text = at + ": " + text
 	}
-	f.lines = append(f.lines, text)
+	e.lines = append(e.lines, text)
 }
 
 // merge appends the errors of more.
-func (f *parseErrors) merge(more *parseErrors) {
-	free := min(len(more.lines), maxParseErrors-len(f.lines))
-	f.lines = append(f.lines, more.lines[:free]...)
-	f.omitted += more.omitted + len(more.lines) - free
+func (e *parseErrors) merge(more *parseErrors) {
+	free := min(len(more.lines), maxParseErrors-len(e.lines))
+	e.lines = append(e.lines, more.lines[:free]...)
+	e.omitted += more.omitted + len(more.lines) - free
 }
 
 // err returns all errors, one per line, or nil if there are none.
-func (f *parseErrors) err() error {
-	if len(f.lines) == 0 {
+func (e *parseErrors) err() error {
+	if len(e.lines) == 0 {
 		return nil
 	}
-	text := strings.Join(f.lines, "\n")
-	if f.omitted > 0 {
-		text += fmt.Sprintf("\nand %d more", f.omitted)
+	text := strings.Join(e.lines, "\n")
+	if e.omitted > 0 {
+		text += fmt.Sprintf("\nand %d more", e.omitted)
 	}
 	return errors.New(text)
 }

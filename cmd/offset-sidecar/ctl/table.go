@@ -215,16 +215,16 @@ func (t *tableParser) quoted(i int) bool {
 func (t *tableParser) parseRow(cells []string) {
 	line, _ := t.in.FieldPos(0)
 	at := t.errs.location(line)
-	numbers := slices.ContainsFunc(cells, func(cell string) bool {
+	hasNumber := slices.ContainsFunc(cells, func(cell string) bool {
 		_, err := strconv.ParseInt(cell, 10, 64) // fast path for the common case
 		return err == nil || numeric.MatchString(cell)
 	})
-	if !numbers && t.parseHeader(at, cells) {
+	if !hasNumber && t.parseHeader(at, cells) {
 		t.preamble = parseErrors{path: t.errs.path}
 		return
 	}
 	comment := cells[0] != "" && cells[0][0] == '#' && !t.quoted(0)
-	if len(cells) < 3 || !numbers {
+	if len(cells) < 3 || !hasNumber {
 		if len(cells) == 2 && strings.EqualFold(cells[0], "group") { // rpk prints the group above its table
 			t.group = cells[1]
 		}
@@ -288,31 +288,31 @@ func (t *tableParser) parseHeader(at string, cells []string) bool {
 
 // parsePosition parses a data row.
 func (t *tableParser) parsePosition(cells []string) (p position, err error) {
-	where := t.header
+	layout := t.header
 	switch {
-	case where != nil && t.comma == multiSpaceSeparator && len(cells) < t.width:
+	case layout != nil && t.comma == multiSpaceSeparator && len(cells) < t.width:
 		return p, errors.New("columns must be separated by at least two spaces")
-	case where != nil && len(cells) > t.width:
+	case layout != nil && len(cells) > t.width:
 		return p, fmt.Errorf("%d columns, but the header line has %d; quote names that contain the separator",
 			len(cells), t.width)
-	case where != nil:
+	case layout != nil:
 	case len(cells) == 3:
-		where = &columns{-1, 0, 1, 2}
+		layout = &columns{-1, 0, 1, 2}
 	case len(cells) == 4:
-		where = &columns{0, 1, 2, 3}
+		layout = &columns{0, 1, 2, 3}
 	default:
 		return p, fmt.Errorf("%d columns, expected 4 (group, topic, partition, offset); "+
 			"other layouts need a header line",
 			len(cells))
 	}
 	text := func(column int) string {
-		if i := where[column]; i >= 0 && i < len(cells) {
+		if i := layout[column]; i >= 0 && i < len(cells) {
 			return cells[i]
 		}
 		return ""
 	}
 	p.Group, p.Topic = text(groupColumn), text(topicColumn)
-	switch at := where[groupColumn]; {
+	switch at := layout[groupColumn]; {
 	case at < 0 && t.group == "":
 		return p, fmt.Errorf("%s, but no group column; pass the exact group name with --group",
 			phrase.Quantity(len(cells), "column"))
@@ -325,7 +325,7 @@ func (t *tableParser) parsePosition(cells []string) (p position, err error) {
 	if err != nil {
 		return p, err
 	}
-	if p.Partition = int32(partition); where == t.header && slices.Contains([]string{"", "-"}, text(offsetColumn)) {
+	if p.Partition = int32(partition); layout == t.header && slices.Contains([]string{"", "-"}, text(offsetColumn)) {
 		p.Offset = uncommitted
 		return p, nil
 	}

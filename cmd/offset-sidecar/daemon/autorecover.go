@@ -117,8 +117,8 @@ func (w *recoveryWatcher) run(ctx context.Context) (plan restartPlan, found bool
 		hadActive := hasActive
 		hasActive = w.anyActive()
 		now := time.Now()
-		// This process was paused; peers may have been too, so extend their time.
 		if slept := now.Sub(sleptAt); slept > 3*pollInterval {
+			// This process was paused. The peers may have been too, so do not count the pause against them.
 			lastActive, w.leaseFreeSince = lastActive.Add(slept), time.Time{}
 			w.wasInSync = w.wasInSync && !hadActive // an active peer may have committed during the pause
 		}

@@ -17,7 +17,7 @@ func (s *Sidecar) openTopic() error {
 	return nil
 }
 
-// activeSidecar gives the topic access to the coordinator and the proxy. Both are opened after the topic but before its
+// activeSidecar connects the topic to the coordinator and the proxy. Both are opened after the topic but before its
 // first request.
 type activeSidecar struct{ *Sidecar }
 
