@@ -84,7 +84,8 @@ func TestShutdownRespondsWhenComplete(t *testing.T) {
 			s.Close()
 			s.FinishShutdown(failed)
 		}()
-		if code, body := post(t, "http://"+l.Addr().String()+"/shutdown", admin.ActionHeader, "a"); code != want || failed != nil && body != failed.Error()+"\n" {
+		if code, body := post(t, "http://"+l.Addr().String()+"/shutdown", admin.ActionHeader, "a"); code != want ||
+			failed != nil && body != failed.Error()+"\n" {
 			t.Errorf("%d %s", code, body)
 		}
 	}

@@ -231,7 +231,8 @@ func TestDashboardSendsLeastHealthyGroupsFirst(t *testing.T) {
 	probe.Groups = func(context.Context) (*report.List, error) {
 		all := &report.List{More: 5}
 		for i := range 1000 {
-			all.Groups = append(all.Groups, report.GroupSummary{Summary: group.Summary{Group: fmt.Sprint("g", i)}, Status: map[int]string{700: "stalled", 300: "unread", 900: "stalled", 20: ""}[i]})
+			all.Groups = append(all.Groups, report.GroupSummary{Summary: group.Summary{Group: fmt.Sprint("g", i)},
+				Status: map[int]string{700: "stalled", 300: "unread", 900: "stalled", 20: ""}[i]})
 			if i%2 == 1 {
 				all.Groups[i].Status = "idle"
 			}
@@ -260,7 +261,9 @@ func TestDashboardSendsLeastHealthyGroupsFirst(t *testing.T) {
 	for _, g := range first.Groups {
 		names = append(names, g.Group)
 	}
-	if got := strings.Join(names[:5], " "); got != "g999 g700 g900 g300 g1" || len(names)+first.More != 1005 || first.Counts["stalled"] != 2 || first.Counts["idle"] != 499 || first.Counts["refused"] != 1 || first.Counts[""] != 497 {
+	if got := strings.Join(names[:5], " "); got != "g999 g700 g900 g300 g1" || len(names)+first.More != 1005 ||
+		first.Counts["stalled"] != 2 || first.Counts["idle"] != 499 || first.Counts["refused"] != 1 ||
+		first.Counts[""] != 497 {
 		t.Errorf("%s %d %v", got, first.More, first.Counts)
 	}
 }

@@ -30,8 +30,10 @@ func TestGroupsAreServedAsTextOrJSON(t *testing.T) {
 			Causes: []group.Cause{{Why: group.Left, Count: 1, Members: []group.MemberName{{Client: "evil\x1b[2J", Host: "h"}}}},
 		}}}
 		r.Group, r.State, r.Offsets = id, "Stable", []group.OffsetDescription{{Topic: "t", Partition: 1, Offset: 7, End: &end, Lag: &lag}}
-		r.Members = []group.MemberDescription{{MemberName: group.MemberName{ID: "m", Client: "c", Host: "h"}, Partitions: []group.TopicPartitions{{Topic: "t", Partitions: []int32{1}}}}}
-		r.MissingTopics, r.Refusals = []string{"gone"}, []report.Refusal{{At: at, Count: 2, Rejection: group.Rejection{Client: "d", Host: "h", Why: "why"}}}
+		r.Members = []group.MemberDescription{{MemberName: group.MemberName{ID: "m", Client: "c", Host: "h"},
+			Partitions: []group.TopicPartitions{{Topic: "t", Partitions: []int32{1}}}}}
+		r.MissingTopics, r.Refusals = []string{"gone"}, []report.Refusal{{At: at, Count: 2,
+			Rejection: group.Rejection{Client: "d", Host: "h", Why: "why"}}}
 		r.Explain()
 		return r, nil
 	}
@@ -39,7 +41,8 @@ func TestGroupsAreServedAsTextOrJSON(t *testing.T) {
 	for _, path := range []string{"/groups/a/b", "/groups/?group=a%2Fb"} {
 		code, body := get(t, base+path)
 		if text := strings.Join(strings.Fields(body), " "); code != 200 || !strings.Contains(text, "t 1 7 9 2 - - m") ||
-			!strings.Contains(text, "generation 3, members: 2, took 2s: evil?[2J at h left") || !strings.Contains(text, "no topic gone refused "+admin.FormatTime(at)+" d at h, 2 times: why") {
+			!strings.Contains(text, "generation 3, members: 2, took 2s: evil?[2J at h left") ||
+			!strings.Contains(text, "no topic gone refused "+admin.FormatTime(at)+" d at h, 2 times: why") {
 			t.Errorf("%s: %d %s", path, code, body)
 		}
 	}
@@ -86,7 +89,8 @@ func TestHistoryListsNewestCommitFirst(t *testing.T) {
 	probe, at := healthy(), time.Now()
 	probe.History = func(_ context.Context, id string) (*lag.CommitHistory, error) {
 		return &lag.CommitHistory{Group: id, Commits: []group.Commit{
-			{Topic: "t", Partition: 1, Offset: -1, At: at}, {Topic: "t", Partition: 1, Offset: 7, At: at.Add(-time.Hour)}, {Topic: "u", Partition: 1, Offset: 8, At: at.Add(-time.Hour)},
+			{Topic: "t", Partition: 1, Offset: -1, At: at}, {Topic: "t", Partition: 1, Offset: 7,
+				At: at.Add(-time.Hour)}, {Topic: "u", Partition: 1, Offset: 8, At: at.Add(-time.Hour)},
 		}}, nil
 	}
 	_, base := serve(t, probe)
@@ -115,7 +119,8 @@ func TestLagHistoryDefaultsToLastHour(t *testing.T) {
 		if id != "a/b" {
 			return nil, fmt.Errorf("%w: %q", admin.ErrNoGroup, id)
 		}
-		return &lag.History{Group: fmt.Sprint(until.Sub(since), step), Moments: []time.Time{until, until}, Lag: []*int64{nil, &total}, Trouble: "no broker is reachable"}, nil
+		return &lag.History{Group: fmt.Sprint(until.Sub(since), step), Moments: []time.Time{until, until},
+			Lag: []*int64{nil, &total}, Trouble: "no broker is reachable"}, nil
 	}
 	_, base := serve(t, probe)
 	for query, want := range map[string]string{
@@ -126,7 +131,8 @@ func TestLagHistoryDefaultsToLastHour(t *testing.T) {
 		"a/b?step=x": "invalid duration",
 		"nope":       "no such group",
 	} {
-		if code, body := get(t, base+"/lag/"+query); !strings.Contains(body, want) || (code == 200) != (strings.Contains(want, "42") || strings.Contains(want, `"`)) {
+		if code, body := get(t, base+"/lag/"+query); !strings.Contains(body, want) ||
+			(code == 200) != (strings.Contains(want, "42") || strings.Contains(want, `"`)) {
 			t.Errorf("%s: %d %s", query, code, body)
 		}
 	}
@@ -179,7 +185,8 @@ func TestUnhealthyGroupsAreListedFirst(t *testing.T) {
 	for line := range strings.Lines(out.String()) {
 		names.WriteString(strings.Fields(line)[0] + " ")
 	}
-	if text := strings.Join(strings.Fields(out.String()), " "); names.String() != "GROUP f c e b d " || !strings.Contains(text, "f - - 0 0 - - here - app at 10.0.0.1, 7 times: session.timeout.ms is 1s c Stable") {
+	if text := strings.Join(strings.Fields(out.String()), " "); names.String() != "GROUP f c e b d " ||
+		!strings.Contains(text, "f - - 0 0 - - here - app at 10.0.0.1, 7 times: session.timeout.ms is 1s c Stable") {
 		t.Error(out.String())
 	}
 }

@@ -29,13 +29,15 @@ func TestAdoptCheckHasNoSideEffects(t *testing.T) {
 		}
 		return code, status
 	}
-	if code, found := check("idle"); code != 0 || len(found.Positions) != 2 || *found.Positions[1].Upstream != 5 || found.Positions[1].Sidecar != nil {
+	if code, found := check("idle"); code != 0 || len(found.Positions) != 2 || *found.Positions[1].Upstream != 5 ||
+		found.Positions[1].Sidecar != nil {
 		t.Errorf("%d %+v", code, found)
 	}
 	if _, out, stderr := call(t, nil, "groups", "export", "--bootstrap", s.Addr()); out != "" {
 		t.Errorf("the check made the sidecar import the group: %s%s", out, stderr)
 	}
-	consumer := cmdtest.Client(t, upstream, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	consumer := cmdtest.Client(t, upstream, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"),
+		kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -49,12 +51,9 @@ func TestAdoptCheckHasNoSideEffects(t *testing.T) {
 	if code, found := check("idel"); code != exit.Failed || !strings.Contains(found.Verdict, "no such group") {
 		t.Errorf("%d %+v", code, found)
 	}
-	if code, _, stderr := call(t, nil, "adopt", "--check", "idle", "--execute", "--upstream", upstream); code != exit.Usage || !strings.Contains(stderr, "--check cannot be combined with --execute") {
-		t.Errorf("%d %s", code, stderr)
-	}
-	if code, _, stderr := call(t, nil, "adopt", "--check", "idle"); code != exit.Usage || !strings.Contains(stderr, "--upstream HOST:PORT is missing") {
-		t.Errorf("%d %s", code, stderr)
-	}
+	expectError(t, nil, exit.Usage, "--check cannot be combined with --execute",
+		"adopt", "--check", "idle", "--execute", "--upstream", upstream)
+	expectError(t, nil, exit.Usage, "--upstream HOST:PORT is missing", "adopt", "--check", "idle")
 }
 
 // The next transaction migrates such a group back upstream, so adopt warns about it.
@@ -62,7 +61,8 @@ func TestAdoptWarnsAboutTransactionalGroup(t *testing.T) {
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs())
-	client, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(s.Addr()), kgo.ConsumerGroup("copiers"), kgo.ConsumeTopics("t"), kgo.TransactionalID("copier"),
+	client, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(s.Addr()), kgo.ConsumerGroup("copiers"),
+		kgo.ConsumeTopics("t"), kgo.TransactionalID("copier"),
 		kgo.FetchMaxWait(50*time.Millisecond), kgo.HeartbeatInterval(100*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err != nil {
 		t.Fatal(err)

@@ -73,6 +73,14 @@ func call(t *testing.T, env []string, args ...string) (code int, stdout, stderr 
 	return code, i.stdout.String(), i.stderr.String()
 }
 
+// expectError runs the program and checks that it exits with wantCode and writes want to stderr.
+func expectError(t *testing.T, env []string, wantCode int, want string, args ...string) {
+	t.Helper()
+	if code, _, stderr := call(t, env, args...); code != wantCode || !strings.Contains(stderr, want) {
+		t.Errorf("%v: got exit code %d and %q, want %d and %q", args, code, stderr, wantCode, want)
+	}
+}
+
 func (i *invocation) wait(t *testing.T) int {
 	t.Helper()
 	select {
@@ -167,8 +175,10 @@ func TestConfigPrintShowsEachValueAndItsSource(t *testing.T) {
 
 // Flags may appear anywhere among the positional arguments, which keep their order.
 func TestFlagsMayAppearBetweenArguments(t *testing.T) {
-	for _, args := range []string{"trace orders --admin 127.0.0.1:1 60s", "trace --admin 127.0.0.1:1 orders 60s", "trace orders 60s --admin=127.0.0.1:1"} {
-		if code, _, stderr := call(t, nil, strings.Fields(args)...); code != exit.Failed || !strings.Contains(stderr, "cannot reach a sidecar at --admin 127.0.0.1:1") {
+	for _, args := range []string{"trace orders --admin 127.0.0.1:1 60s", "trace --admin 127.0.0.1:1 orders 60s",
+		"trace orders 60s --admin=127.0.0.1:1"} {
+		if code, _, stderr := call(t, nil, strings.Fields(args)...); code != exit.Failed ||
+			!strings.Contains(stderr, "cannot reach a sidecar at --admin 127.0.0.1:1") {
 			t.Errorf("%s: %d %s", args, code, stderr)
 		}
 	}
@@ -179,7 +189,8 @@ func TestFlagsMayAppearBetweenArguments(t *testing.T) {
 
 func TestConfigFileMayComeFromTheEnvironment(t *testing.T) {
 	file := cmdtest.File(t, "s.yaml", "upstream: a:9092\n")
-	if code, out, stderr := call(t, []string{"OFFSET_SIDECAR_CONFIG=" + file}, "config", "print"); code != 0 || !strings.Contains(out, "upstream: a:9092") {
+	if code, out, stderr := call(t, []string{"OFFSET_SIDECAR_CONFIG=" + file}, "config", "print"); code != 0 ||
+		!strings.Contains(out, "upstream: a:9092") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 }
@@ -312,7 +323,8 @@ func TestHelpAndVersionGoToStdout(t *testing.T) {
 // YAML files, Docker env files and people spell "off" and "false" in different ways.
 func TestOffAcceptsCommonSpellings(t *testing.T) {
 	for _, off := range []string{"off", "false", "no", "Off", `"off"`, "'false'"} {
-		env := []string{"OFFSET_SIDECAR_UPSTREAM=a:1", "OFFSET_SIDECAR_HTTP=" + off, "OFFSET_SIDECAR_UPSTREAM_OFFSETS=" + off, "OFFSET_SIDECAR_STRICT_READY=" + off}
+		env := []string{"OFFSET_SIDECAR_UPSTREAM=a:1", "OFFSET_SIDECAR_HTTP=" + off,
+			"OFFSET_SIDECAR_UPSTREAM_OFFSETS=" + off, "OFFSET_SIDECAR_STRICT_READY=" + off}
 		file := cmdtest.File(t, "s.yaml", fmt.Sprintf("upstream: a:1\nhttp: %[1]s\nupstream-offsets: %[1]s\nstrict-ready: %[1]s\n", off))
 		for _, sources := range []struct{ env, args []string }{{env, nil}, {nil, []string{"--config", file}}} {
 			if code, _, stderr := call(t, sources.env, append([]string{"config", "print"}, sources.args...)...); code != exit.OK {
@@ -328,13 +340,13 @@ func TestHelpWorksInEveryPosition(t *testing.T) {
 		"help groups seek": "offset-sidecar groups seek", "groups help seek": "offset-sidecar groups seek", "config help print": "offset-sidecar config print",
 		"groups seek --help orders": "offset-sidecar groups seek",
 	} {
-		if code, out, stderr := call(t, nil, strings.Fields(args)...); code != exit.OK || !strings.HasPrefix(out, "NAME:\n   offset-sidecar") || !strings.Contains(out, want+" ") && !strings.Contains(out, want+":") {
+		if code, out, stderr := call(t, nil, strings.Fields(args)...); code != exit.OK ||
+			!strings.HasPrefix(out, "NAME:\n   offset-sidecar") ||
+			!strings.Contains(out, want+" ") && !strings.Contains(out, want+":") {
 			t.Errorf("%s: %d %s%s", args, code, out, stderr)
 		}
 	}
-	if code, _, stderr := call(t, nil, "help", "rum"); code != exit.Usage || !strings.Contains(stderr, "did you mean 'offset-sidecar run'?") {
-		t.Errorf("%d %s", code, stderr)
-	}
+	expectError(t, nil, exit.Usage, "did you mean 'offset-sidecar run'?", "help", "rum")
 }
 
 // Common flags come first, and the rest follow under headings.

@@ -41,7 +41,8 @@ func TestImageHealthCheckWorksWithAnyHTTPSetting(t *testing.T) {
 			if err := s.Leave(); err != nil {
 				t.Error(err)
 			}
-			if code, _, stderr := call(t, env, "wait", "--timeout", "0s"); code != exit.Failed || !strings.Contains(stderr, "in this container is not ready") {
+			if code, _, stderr := call(t, env, "wait", "--timeout", "0s"); code != exit.Failed ||
+				!strings.Contains(stderr, "in this container is not ready") {
 				t.Errorf("during shutdown: %d %s", code, stderr)
 			}
 		})
@@ -156,7 +157,8 @@ func TestExamplePodProbesAndVolumesMatchSidecarArguments(t *testing.T) {
 				if !c.Security.RunAsNonRoot || !c.Security.ReadOnly {
 					t.Errorf("%s: %+v", name, c.Security)
 				}
-				if writes := slices.Contains(c.Args, "--data-dir=/data"); writes != (len(c.VolumeMounts) == 1 && c.VolumeMounts[0].MountPath == "/data") {
+				if writes := slices.Contains(c.Args, "--data-dir=/data"); writes != (len(c.VolumeMounts) == 1 &&
+					c.VolumeMounts[0].MountPath == "/data") {
 					t.Errorf("%s: %v with the volumes %v", name, c.Args, c.VolumeMounts)
 				}
 				if c.Args[0] != "run" {

@@ -107,7 +107,8 @@ func TestDoctorPassesForHealthySetup(t *testing.T) {
 func TestDoctorQuotesNamesForTheShell(t *testing.T) {
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
-	cmdtest.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("two words"), kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())).PollRecords(t.Context(), 1)
+	cmdtest.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("two words"), kgo.ConsumeTopics("t"),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())).PollRecords(t.Context(), 1)
 	_, d, text := runDoctor(t, kafka.Addrs()[0])
 	if !slices.ContainsFunc(d.Findings, func(f ctl.Finding) bool { return strings.Contains(f.Fix, "'offset-sidecar adopt --check 'two words''") }) {
 		t.Error(text)

@@ -128,15 +128,19 @@ func TestOffsetsOfDeletedTopicAreSkipped(t *testing.T) {
 			t.Errorf("%s: %d %s%s", c.args, code, out, stderr)
 		}
 	}
-	for args, want := range map[string]string{"export --group g": "g,t,0,5\ng,t,1,5\n", "import --group g --from " + sidecar + " --execute": "2 offsets changed"} {
+	for args, want := range map[string]string{"export --group g": "g,t,0,5\ng,t,1,5\n",
+		"import --group g --from " + sidecar + " --execute": "2 offsets changed"} {
 		at := map[bool]string{true: upstream, false: sidecar}[strings.HasPrefix(args, "import")]
 		code, out, stderr := call(t, nil, append(append([]string{"groups"}, strings.Fields(args)...), "--bootstrap", at)...)
-		if code != exit.Partial || !strings.Contains(out, want) || !strings.Contains(stderr, "skipped:\n  gone-0, gone-1: no such partition at --bootstrap "+at+"\n") {
+		if code != exit.Partial || !strings.Contains(out, want) ||
+			!strings.Contains(stderr, "skipped:\n  gone-0, gone-1: no such partition at --bootstrap "+at+"\n") {
 			t.Errorf("%s: %d %s%s", args, code, out, stderr)
 		}
 	}
-	for _, args := range []string{"export --group lost --bootstrap " + sidecar, "import --group lost --from " + sidecar + " --bootstrap " + upstream} {
-		if code, out, stderr := call(t, nil, append([]string{"groups"}, strings.Fields(args)...)...); code != exit.Failed || !strings.Contains(stderr, "nothing was done:\n  gone-0, gone-1: ") {
+	for _, args := range []string{"export --group lost --bootstrap " + sidecar,
+		"import --group lost --from " + sidecar + " --bootstrap " + upstream} {
+		if code, out, stderr := call(t, nil, append([]string{"groups"}, strings.Fields(args)...)...); code != exit.Failed ||
+			!strings.Contains(stderr, "nothing was done:\n  gone-0, gone-1: ") {
 			t.Errorf("%s: %d %s%s", args, code, out, stderr)
 		}
 	}
@@ -145,7 +149,8 @@ func TestOffsetsOfDeletedTopicAreSkipped(t *testing.T) {
 func TestImportSkipsInvalidPositions(t *testing.T) {
 	upstream, sidecar := startUnmirrored(t)
 	commit(t, sidecar, "t", 5, "idle")
-	consumer := cmdtest.Client(t, sidecar, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	consumer := cmdtest.Client(t, sidecar, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"),
+		kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -155,11 +160,17 @@ func TestImportSkipsInvalidPositions(t *testing.T) {
 		want  []string
 		after string // the offsets of group idle afterwards
 	}{
-		{"idle,t,0,7\nidle,t,1,11\n", exit.Failed, []string{"idle in t-0 (", ":1), t-1 (", ":2): offset 11 of group idle (", ":2) is past the end of t-1 (log end offset 10); the offsets may come from another cluster"}, "idle,t,0,5\nidle,t,1,5\n"},
-		{"idle,t,0,99\nnew,t,0,1\n", exit.Failed, []string{"new in t-0 (", ":2): offset 99 of group idle (", ":1) is past the end of t-0 (log end offset 10)"}, "idle,t,0,5\nidle,t,1,5\n"},
+		{"idle,t,0,7\nidle,t,1,11\n", exit.Failed,
+			[]string{"idle in t-0 (", ":1), t-1 (", ":2): offset 11 of group idle (",
+				":2) is past the end of t-1 (log end offset 10); the offsets may come from another cluster"},
+			"idle,t,0,5\nidle,t,1,5\n"},
+		{"idle,t,0,99\nnew,t,0,1\n", exit.Failed,
+			[]string{"new in t-0 (", ":2): offset 99 of group idle (",
+				":1) is past the end of t-0 (log end offset 10)"}, "idle,t,0,5\nidle,t,1,5\n"},
 		{"idle,t,0,7\nbusy,t,0,7\n", exit.Partial, []string{"busy: the group has 1 member, worker-7 at 127.0.0.1"}, "idle,t,0,7\nidle,t,1,5\n"},
 		{"Idle,t,7,1\nIdle,t,1,2\n", exit.Partial, []string{"new group Idle differs from existing group idle"}, "idle,t,0,7\nidle,t,1,5\n"},
-		{"idle,t,0,6\nidle,t,9,7\nidle,nowhere,0,7\n", exit.Partial, []string{"idle in t-9 (", ":2), nowhere-0 (", ":3): no such partition"}, "idle,t,0,6\nidle,t,1,5\n"},
+		{"idle,t,0,6\nidle,t,9,7\nidle,nowhere,0,7\n", exit.Partial,
+			[]string{"idle in t-9 (", ":2), nowhere-0 (", ":3): no such partition"}, "idle,t,0,6\nidle,t,1,5\n"},
 	} {
 		code, _, stderr := call(t, nil, "groups", "import", cmdtest.File(t, "o.csv", c.text), "--bootstrap", sidecar, "--execute")
 		for _, w := range c.want {
@@ -184,7 +195,8 @@ func TestImportSkipsInvalidPositions(t *testing.T) {
 		}
 	}
 	code, out, stderr := call(t, nil, "groups", "seek", "busy", "--topic", "t:0", "--to", "3", "--bootstrap", sidecar)
-	if code != exit.Failed || !strings.Contains(strings.Join(strings.Fields(out), " "), "FROM TO busy t 0 ") || !strings.Contains(stderr, "busy: the group has 1 member") {
+	if code != exit.Failed || !strings.Contains(strings.Join(strings.Fields(out), " "), "FROM TO busy t 0 ") ||
+		!strings.Contains(stderr, "busy: the group has 1 member") {
 		t.Errorf("a dry run: %d %s%s", code, out, stderr)
 	}
 	for want, args := range map[string][]string{
@@ -211,13 +223,15 @@ func TestEmptyGroupIDIsSupported(t *testing.T) {
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 	commit(t, s.Addr(), "t", 5, "", "second")
 	for _, command := range []string{"describe", "explain", "history"} {
-		if code, out, stderr := call(t, env, "groups", command, ""); code != 0 || strings.Contains(out, "second") || command != "explain" && !strings.Contains(strings.Join(strings.Fields(out), " "), "t 1 5") {
+		if code, out, stderr := call(t, env, "groups", command, ""); code != 0 || strings.Contains(out, "second") ||
+			command != "explain" && !strings.Contains(strings.Join(strings.Fields(out), " "), "t 1 5") {
 			t.Errorf("%s: %d %s%s", command, code, out, stderr)
 		}
 	}
 	for _, command := range []string{"adopt", "handover"} {
 		code, out, stderr := call(t, env, command, "", "second", "--execute")
-		if code != exit.Failed || !strings.Contains(stderr, `group "": the empty group id cannot be migrated because consumers cannot join it`) || !strings.Contains(stderr, "group second: mirroring is disabled for the group") {
+		if code != exit.Failed || !strings.Contains(stderr, `group "": the empty group id cannot be migrated because consumers cannot join it`) ||
+			!strings.Contains(stderr, "group second: mirroring is disabled for the group") {
 			t.Errorf("%s: %d %s%s", command, code, out, stderr)
 		}
 	}
@@ -231,7 +245,9 @@ func TestEmptyGroupIDIsSupported(t *testing.T) {
 		t.Fatal(stderr)
 	}
 	commit(t, s.Addr(), "t", 7, "")
-	if code, out, stderr := call(t, env, "groups", "import", file, "--execute"); code != 0 || !strings.Contains(out, "4 rows in 2 groups") || !strings.Contains(out, "2 offsets changed and verified, 2 already") {
+	if code, out, stderr := call(t, env, "groups", "import", file, "--execute"); code != 0 ||
+		!strings.Contains(out, "4 rows in 2 groups") ||
+		!strings.Contains(out, "2 offsets changed and verified, 2 already") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	if code, out, _ := call(t, env, "groups", "export"); code != 0 || !strings.HasPrefix(out, "\"\",t,0,5\n\"\",t,1,5\n") {
@@ -268,11 +284,12 @@ func TestUnmatchedGroupPatternIsReported(t *testing.T) {
 	} {
 		args := append(append([]string{"groups"}, c.args...), "--group", "ordesr", "--group", "bill*", "--bootstrap", sidecar)
 		code, out, stderr := call(t, nil, args...)
-		if code != c.code || !strings.Contains(out, c.out) || !strings.Contains(stderr, "skipped:\n  --group ordesr: ") || !strings.Contains(stderr, " has no matching group; did you mean orders?\n") {
+		if code != c.code || !strings.Contains(out, c.out) ||
+			!strings.Contains(stderr, "skipped:\n  --group ordesr: ") ||
+			!strings.Contains(stderr, " has no matching group; did you mean orders?\n") {
 			t.Errorf("%v: %d %s%s", c.args, code, out, stderr)
 		}
 	}
-	if code, _, stderr := call(t, nil, "groups", "import", file, "--group", "ordesr", "--bootstrap", sidecar); code != exit.Failed || !strings.Contains(stderr, "did you mean orders?") {
-		t.Errorf("%d %s", code, stderr)
-	}
+	expectError(t, nil, exit.Failed, "did you mean orders?",
+		"groups", "import", file, "--group", "ordesr", "--bootstrap", sidecar)
 }

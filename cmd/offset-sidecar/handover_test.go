@@ -43,7 +43,8 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 			t.Errorf("%v: %d %s%s", args, code, out, stderr)
 		}
 	}
-	expectOutput("orders: yes: its 1 member can switch", "adopt", "--check", "orders", "--upstream", kafka.Addrs()[0]) // this command's own --upstream-offsets is mirror
+	expectOutput("orders: yes: its 1 member can switch", "adopt", "--check", "orders", "--upstream",
+		kafka.Addrs()[0]) // this command's own --upstream-offsets is mirror
 	expectOutput("orders: owned by the upstream cluster\nNothing was changed; add --execute to apply.\n", "adopt", "orders")
 	expectOutput("orders: owned by the sidecars\n", "adopt", "orders", "--execute")
 	expectRecord()
@@ -88,9 +89,8 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 		}
 	}
 
-	if code, _, stderr := call(t, nil, "handover", "orders", "--bootstrap", kafka.Addrs()[0]); code != exit.Failed || !strings.Contains(stderr, kafka.Addrs()[0]+" is a Kafka broker, not a sidecar; set --bootstrap") {
-		t.Errorf("%d %s", code, stderr)
-	}
+	expectError(t, nil, exit.Failed, kafka.Addrs()[0]+" is a Kafka broker, not a sidecar; set --bootstrap",
+		"handover", "orders", "--bootstrap", kafka.Addrs()[0])
 }
 
 // If the upstream cluster rejects the offsets, the sidecars keep the group and the command reports why.
@@ -114,7 +114,8 @@ func TestFailedHandoverIsReported(t *testing.T) {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	code, out, stderr = call(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "handover", "orders", "billing", "--execute")
-	if code != exit.Partial || !strings.Contains(out, "billing: owned by the upstream cluster\n") || !strings.Contains(stderr, "group orders: the upstream cluster rejects") {
+	if code != exit.Partial || !strings.Contains(out, "billing: owned by the upstream cluster\n") ||
+		!strings.Contains(stderr, "group orders: the upstream cluster rejects") {
 		t.Errorf("one failing group must not block the other: %d %s%s", code, out, stderr)
 	}
 }

@@ -113,7 +113,8 @@ func TestLostUpstreamIsReported(t *testing.T) {
 // open starts a sidecar in the cluster "c". Closing it does not notify its peers.
 func open(t *testing.T, upstreams []string, join string) *daemon.Sidecar {
 	t.Helper()
-	config, err := settings.Load("run", []settings.Source{settings.MapSource(map[string]string{"data-dir": t.TempDir(), "join": join, "cluster": "c", "upstream": strings.Join(upstreams, ","),
+	config, err := settings.Load("run", []settings.Source{settings.MapSource(map[string]string{"data-dir": t.TempDir(),
+		"join": join, "cluster": "c", "upstream": strings.Join(upstreams, ","),
 		"listen": "127.0.0.1:0", "http": "127.0.0.1:0", "admin": "off", "gossip": "127.0.0.1:0", "peer": "127.0.0.1:0"})})
 	if err != nil {
 		t.Fatal(err)

@@ -33,7 +33,8 @@ func TestBrokerRequiringLoginIsNotReportedAsSilent(t *testing.T) {
 	}
 	defer kafka.Close()
 	for _, args := range [][]string{{"groups", "export", "--bootstrap"}, {"adopt", "--check", "g", "--upstream"}} {
-		if code, _, stderr := call(t, nil, append(args, kafka.ListenAddrs()[0])...); code != exit.Failed || !strings.Contains(stderr, "requires SASL authentication (PLAIN") {
+		if code, _, stderr := call(t, nil, append(args, kafka.ListenAddrs()[0])...); code != exit.Failed ||
+			!strings.Contains(stderr, "requires SASL authentication (PLAIN") {
 			t.Errorf("%v: %d %s", args, code, stderr)
 		}
 	}

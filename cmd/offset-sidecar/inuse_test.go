@@ -16,7 +16,8 @@ import (
 // addKilledMember leaves behind a member that looks killed. It uses a static member, which sends no LeaveGroup.
 func addKilledMember(t *testing.T, addr, group string, session time.Duration) {
 	t.Helper()
-	consumer := cmdtest.Client(t, addr, kgo.ConsumerGroup(group), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.InstanceID("i"), kgo.SessionTimeout(session),
+	consumer := cmdtest.Client(t, addr, kgo.ConsumerGroup(group), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"),
+		kgo.InstanceID("i"), kgo.SessionTimeout(session),
 		kgo.HeartbeatInterval(session/10), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
@@ -44,7 +45,9 @@ func TestWaitFlagWaitsForKilledConsumer(t *testing.T) {
 	}
 
 	// A member that heartbeats during the wait is alive, so a longer wait is not suggested.
-	consumer := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.HeartbeatInterval(50*time.Millisecond), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	consumer := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"),
+		kgo.HeartbeatInterval(50*time.Millisecond), kgo.FetchMaxWait(50*time.Millisecond),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +56,6 @@ func TestWaitFlagWaitsForKilledConsumer(t *testing.T) {
 	}
 	// A plain broker does not report a member's last heartbeat.
 	addKilledMember(t, kafka.Addrs()[0], "direct", time.Minute)
-	if code, _, stderr := call(t, nil, "groups", "delete", "direct", "--bootstrap", kafka.Addrs()[0]); code != exit.Failed || !strings.Contains(stderr, "A killed consumer remains a member until session.timeout.ms expires (45s by default)") {
-		t.Errorf("%d %s", code, stderr)
-	}
+	expectError(t, nil, exit.Failed, "A killed consumer remains a member until session.timeout.ms expires (45s by default)",
+		"groups", "delete", "direct", "--bootstrap", kafka.Addrs()[0])
 }

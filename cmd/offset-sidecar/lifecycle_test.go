@@ -23,7 +23,8 @@ func TestWaitReturnsWhenTheSidecarIsReady(t *testing.T) {
 		t.Errorf("exit code %d after %d requests: %s", code, requests, stderr)
 	}
 	health.Close()
-	if code, _, stderr := call(t, nil, "wait", "--http", addr, "--timeout", "0s"); code != exit.Failed || !strings.Contains(stderr, addr+" is not ready") {
+	if code, _, stderr := call(t, nil, "wait", "--http", addr, "--timeout", "0s"); code != exit.Failed ||
+		!strings.Contains(stderr, addr+" is not ready") {
 		t.Errorf("with no server: %d %s", code, stderr)
 	}
 	i := start(t, nil, standaloneArgs(t)...)
@@ -54,7 +55,8 @@ func TestShutdownReturnsWhenTheSidecarHasStopped(t *testing.T) {
 	}
 	i.once.Do(func() {}) // no signal is needed
 	i.stop(t)
-	if code, _, stderr := call(t, nil, "shutdown", "--admin", s.Status().Admin); code != exit.Failed || !strings.Contains(stderr, "cannot reach a sidecar") {
+	if code, _, stderr := call(t, nil, "shutdown", "--admin", s.Status().Admin); code != exit.Failed ||
+		!strings.Contains(stderr, "cannot reach a sidecar") {
 		t.Errorf("a second time: %d %s", code, stderr)
 	}
 }
@@ -89,7 +91,8 @@ func TestHandoverDistinguishesRoleFromGroups(t *testing.T) {
 	if code != exit.OK || !strings.Contains(out, "no other sidecar") || s.Status().Draining {
 		t.Errorf("without peers: %d %s%s", code, out, stderr)
 	}
-	for _, args := range [][]string{{"handover", "--execute"}, {"handover", "--bootstrap", "127.0.0.1:1"}, {"handover", "orders", "--admin", "127.0.0.1:1"}} {
+	for _, args := range [][]string{{"handover", "--execute"}, {"handover", "--bootstrap", "127.0.0.1:1"},
+		{"handover", "orders", "--admin", "127.0.0.1:1"}} {
 		if code, _, stderr := call(t, nil, args...); code != exit.Usage || !strings.Contains(stderr, "GROUP") {
 			t.Errorf("%v: %d %s", args, code, stderr)
 		}

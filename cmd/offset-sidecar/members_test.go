@@ -27,22 +27,15 @@ func TestStatusAndMembersCommands(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &m); code != 0 || err != nil || len(m.Members) != 1 || m.Members[0].ID != s.Status().NodeID {
 		t.Errorf("%d %v %s%s", code, err, out, stderr)
 	}
-	if code, _, stderr := call(t, nil, "members", "-o", "xml"); code != exit.Usage || !strings.Contains(stderr, "table, json") {
-		t.Errorf("%d %s", code, stderr)
-	}
-	if code, _, stderr := call(t, nil, "status", "--admin", "off"); code != exit.Usage || !strings.Contains(stderr, "--admin") {
-		t.Errorf("%d %s", code, stderr)
-	}
+	expectError(t, nil, exit.Usage, "table, json", "members", "-o", "xml")
+	expectError(t, nil, exit.Usage, "--admin", "status", "--admin", "off")
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	free.Close()
-	if code, _, stderr := call(t, nil, "status", "--admin", free.Addr().String()); code != exit.Failed || !strings.Contains(stderr, "cannot reach a sidecar at --admin "+free.Addr().String()) {
-		t.Errorf("%d %s", code, stderr)
-	}
+	expectError(t, nil, exit.Failed, "cannot reach a sidecar at --admin "+free.Addr().String(),
+		"status", "--admin", free.Addr().String())
 	// --http serves health checks but not /status.
-	if code, _, stderr := call(t, nil, "status", "--admin", s.Status().HTTP); code != exit.Failed || !strings.Contains(stderr, "404") {
-		t.Errorf("%d %s", code, stderr)
-	}
+	expectError(t, nil, exit.Failed, "404", "status", "--admin", s.Status().HTTP)
 }

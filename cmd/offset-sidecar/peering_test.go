@@ -20,7 +20,8 @@ func TestTheSecondSidecarOnDefaultPortsRunsStandalone(t *testing.T) {
 	if l, err := net.Listen("tcp", settings.DefaultOf("gossip")); err == nil { // if another process holds the port, the test works too
 		defer l.Close()
 	}
-	i := start(t, nil, "run", "--upstream", "127.0.0.1:1", "--data-dir", t.TempDir(), "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--admin", "127.0.0.1:0")
+	i := start(t, nil, "run", "--upstream", "127.0.0.1:1", "--data-dir", t.TempDir(), "--listen", "127.0.0.1:0",
+		"--http", "127.0.0.1:0", "--admin", "127.0.0.1:0")
 	i.sidecar(t)
 	if log := i.stderr.String(); !strings.Contains(log, "running without peers") || !strings.Contains(log, `"gossip":"off"`) {
 		t.Errorf("%s", log)
@@ -90,7 +91,8 @@ func TestJoinedSidecarsFormOneCluster(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	status := all[1].Status()
-	if status.ClusterID == "" || status.ClusterID != all[2].Members().ClusterID || status.ActiveNode == "" || status.Gossip != all[1].Status().Gossip {
+	if status.ClusterID == "" || status.ClusterID != all[2].Members().ClusterID || status.ActiveNode == "" ||
+		status.Gossip != all[1].Status().Gossip {
 		t.Errorf("%+v", status)
 	}
 }

@@ -56,7 +56,8 @@ func TestConsumerProtocolGroupIsVisibleEverywhere(t *testing.T) {
 		"describe readers": {"type consumer (KIP-848)", fmt.Sprint("epoch ", beat.MemberEpoch), "protocol consumer uniform"},
 		"explain readers":  {"numbers"},
 	} {
-		code, stdout, stderr := call(t, nil, slices.Concat([]string{"groups"}, strings.Fields(command), []string{"--admin", second.Status().Admin})...)
+		code, stdout, stderr := call(t, nil, slices.Concat([]string{"groups"}, strings.Fields(command),
+			[]string{"--admin", second.Status().Admin})...)
 		for _, part := range want {
 			if code != 0 || !strings.Contains(strings.Join(strings.Fields(stdout), " "), part) {
 				t.Errorf("groups %s lacks %q: %d %s%s", command, part, code, stdout, stderr)

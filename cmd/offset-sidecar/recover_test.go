@@ -44,7 +44,8 @@ func TestRecoverReportsPossibleLossFirst(t *testing.T) {
 			args = append(args, "--execute")
 		}
 		code, out, stderr := call(t, nil, args...)
-		for _, want := range []string{id + " (this one)", "term ", "index ", "commits acknowledged after " + since, map[bool]string{false: "Nothing was changed", true: "Done."}[execute]} {
+		for _, want := range []string{id + " (this one)", "term ", "index ", "commits acknowledged after " + since,
+			map[bool]string{false: "Nothing was changed", true: "Done."}[execute]} {
 			if code != 0 || !strings.Contains(out, want) {
 				t.Errorf("%d no %q in %s%s", code, want, out, stderr)
 			}
@@ -62,14 +63,10 @@ func TestRecoverReportsPossibleLossFirst(t *testing.T) {
 func TestRecoverRejectsUnrelatedDirectory(t *testing.T) {
 	empty := t.TempDir()
 	for _, dir := range []string{empty, filepath.Join(empty, "nowhere")} {
-		if code, _, stderr := call(t, nil, "recover", "--data-dir", dir, "--execute"); code != exit.Failed || !strings.Contains(stderr, "is not a data directory") {
-			t.Errorf("%d %s", code, stderr)
-		}
+		expectError(t, nil, exit.Failed, "is not a data directory", "recover", "--data-dir", dir, "--execute")
 	}
 	if left, err := os.ReadDir(empty); err != nil || len(left) != 0 {
 		t.Errorf("%v %v", left, err)
 	}
-	if code, _, stderr := call(t, nil, "recover", "--data-dir", empty, "-o", "xml"); code != exit.Usage || !strings.Contains(stderr, "table, json") {
-		t.Errorf("%d %s", code, stderr)
-	}
+	expectError(t, nil, exit.Usage, "table, json", "recover", "--data-dir", empty, "-o", "xml")
 }

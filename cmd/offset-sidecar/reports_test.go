@@ -24,7 +24,8 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 	_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one", "--group-initial-rebalance-delay", "0s")
 	_, second := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one", "--join", first.Status().Gossip, "--max-drain", "100ms")
 	cmdtest.Produce(t, first.Addr(), "numbers", 0, 3)
-	client := cmdtest.Client(t, second.Addr(), kgo.ConsumerGroup("readers"), kgo.ConsumeTopics("numbers"), kgo.ClientID("reader"), kgo.DisableAutoCommit(),
+	client := cmdtest.Client(t, second.Addr(), kgo.ConsumerGroup("readers"), kgo.ConsumeTopics("numbers"),
+		kgo.ClientID("reader"), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -35,13 +36,16 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 	join := kmsg.NewPtrJoinGroupRequest()
 	join.Group, join.ProtocolType, join.SessionTimeoutMillis = "readers", "consumer", 45_000
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "sticky"}}
-	if refused, err := join.RequestWith(ctx, cmdtest.Client(t, second.Addr(), kgo.ClientID("another"))); err != nil || refused.ErrorCode != kerr.InconsistentGroupProtocol.Code {
+	if refused, err := join.RequestWith(ctx, cmdtest.Client(t, second.Addr(), kgo.ClientID("another"))); err != nil ||
+		refused.ErrorCode != kerr.InconsistentGroupProtocol.Code {
 		t.Fatalf("%+v, %v", refused, err)
 	}
 	for _, s := range []*daemon.Sidecar{first, second} {
 		admin := []string{"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 		code, out, stderr := call(t, admin, "groups", "explain", "readers")
-		for _, want := range []string{"readers: The group is healthy. It has 1 member and has been stable", "reader at 127.0.0.1 (leader) is assigned numbers 0", "reader at 127.0.0.1: 1 commit", "generation 1, members: 1, took ", "reader at 127.0.0.1 joined",
+		for _, want := range []string{"readers: The group is healthy. It has 1 member and has been stable",
+			"reader at 127.0.0.1 (leader) is assigned numbers 0", "reader at 127.0.0.1: 1 commit",
+			"generation 1, members: 1, took ", "reader at 127.0.0.1 joined",
 			"However, another at 127.0.0.1 was refused once, most recently ", "\nRejected requests\n  ", "another at 127.0.0.1 was refused once (it wanted to join): the client's assignor is sticky, but the group's members use cooperative-sticky (INCONSISTENT_GROUP_PROTOCOL); use the same"} {
 			if code != 0 || !strings.Contains(out, want) {
 				t.Errorf("no %q: %d %s%s", want, code, out, stderr)
@@ -52,12 +56,14 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 			t.Errorf("%d %s%s", code, out, stderr)
 		}
 		code, out, stderr = call(t, admin, "groups", "history", "readers", "--topic", "numbers", "--since", "1m", "-o", "csv")
-		if lines := strings.Split(out, "\n"); code != 0 || lines[0] != "group,committed,topic,partition,offset" || len(lines) < 3 || !strings.Contains(lines[1], ",numbers,") {
+		if lines := strings.Split(out, "\n"); code != 0 || lines[0] != "group,committed,topic,partition,offset" ||
+			len(lines) < 3 || !strings.Contains(lines[1], ",numbers,") {
 			t.Errorf("%d %s%s", code, out, stderr)
 		}
 		code, out, stderr = call(t, admin, "groups", "list", "-o", "json")
 		var all report.List
-		if err := json.Unmarshal([]byte(out), &all); code != 0 || err != nil || len(all.Groups) != 1 || all.Groups[0].Members != 1 || all.Groups[0].State != "Stable" {
+		if err := json.Unmarshal([]byte(out), &all); code != 0 || err != nil || len(all.Groups) != 1 ||
+			all.Groups[0].Members != 1 || all.Groups[0].State != "Stable" {
 			t.Errorf("%d %v %s%s", code, err, out, stderr)
 		}
 		if len(all.Rebalances) != 1 || all.Rebalances[0].Because != "reader at 127.0.0.1 joined" || all.Upstream == "" {
@@ -68,10 +74,12 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 		if err := yaml.Unmarshal([]byte(out), &shown); code != 0 || err != nil || shown.Group != "readers" || strings.Contains(out, "{\"") {
 			t.Errorf("%d %v %s%s", code, err, out, stderr)
 		}
-		if code, _, stderr := call(t, admin, "groups", "history", "nobody"); code != exit.Failed || !strings.Contains(stderr, `no such group with commits in the sidecars: "nobody"`) {
+		if code, _, stderr := call(t, admin, "groups", "history", "nobody"); code != exit.Failed ||
+			!strings.Contains(stderr, `no such group with commits in the sidecars: "nobody"`) {
 			t.Errorf("%d %s", code, stderr)
 		}
-		if code, _, stderr := call(t, admin, "groups", "explain", "nobody"); code != exit.Failed || !strings.Contains(stderr, `there is no such group: "nobody"`) {
+		if code, _, stderr := call(t, admin, "groups", "explain", "nobody"); code != exit.Failed ||
+			!strings.Contains(stderr, `there is no such group: "nobody"`) {
 			t.Errorf("%d %s", code, stderr)
 		}
 		if _, _, stderr := call(t, admin, "groups", "explain", "raeders"); !strings.Contains(stderr, "did you mean readers?") {

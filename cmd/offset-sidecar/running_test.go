@@ -21,11 +21,13 @@ func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 	_, s := run(t, t.TempDir(), kafka.Addrs())
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 	commit(t, s.Addr(), "t", 5, "invoices")
-	consumer := cmdtest.Client(t, upstream, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"), kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	consumer := cmdtest.Client(t, upstream, kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("worker-7"),
+		kgo.FetchMaxWait(50*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
 	}
-	reader := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("reader"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	reader := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("reader"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err := reader.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +61,8 @@ func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 	}
 	for _, execute := range [][]string{nil, {"--execute"}} {
 		code, out, stderr := call(t, env, append([]string{"adopt", "invocies"}, execute...)...)
-		if code != exit.Failed || out != "" || !strings.Contains(stderr, "invocies: no: the upstream cluster has no such group; did you mean invoices?") {
+		if code != exit.Failed || out != "" ||
+			!strings.Contains(stderr, "invocies: no: the upstream cluster has no such group; did you mean invoices?") {
 			t.Errorf("%d %s%s", code, out, stderr)
 		}
 	}

@@ -72,7 +72,8 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 		"clone nobody g":                   "has no group nobody",
 		"delete nobody":                    "has no group nobody",
 	} {
-		if code, _, stderr := call(t, env, append([]string{"groups"}, strings.Fields(args)...)...); code == exit.OK || !strings.Contains(stderr, want) {
+		if code, _, stderr := call(t, env, append([]string{"groups"}, strings.Fields(args)...)...); code == exit.OK ||
+			!strings.Contains(stderr, want) {
 			t.Errorf("%s: %d %s", args, code, stderr)
 		}
 	}
@@ -90,7 +91,8 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, out, stderr := call(t, env, "groups", "undo", "g", "--to", undoTo, "--execute")
-	if code != exit.Partial || !strings.Contains(out, "2 offsets changed") || !strings.Contains(stderr, "g in t-0, t-1, t-2, t-3: the topic has been recreated") {
+	if code != exit.Partial || !strings.Contains(out, "2 offsets changed") ||
+		!strings.Contains(stderr, "g in t-0, t-1, t-2, t-3: the topic has been recreated") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	if _, err := admin.DeleteTopics(t.Context(), "t", "u"); err != nil {

@@ -118,7 +118,8 @@ func TestReadyLineHasEveryAddress(t *testing.T) {
 	if line == nil {
 		t.Fatalf("no ready line in\n%s", i.stderr.String())
 	}
-	for key, want := range map[string]string{"listen": s.Addr(), "http": s.Status().HTTP, "admin": s.Status().Admin, "upstream": "127.0.0.1:1", "cluster": "default"} {
+	for key, want := range map[string]string{"listen": s.Addr(), "http": s.Status().HTTP, "admin": s.Status().Admin,
+		"upstream": "127.0.0.1:1", "cluster": "default"} {
 		if line[key] != want {
 			t.Errorf("%s is %v, want %s", key, line[key], want)
 		}
@@ -138,7 +139,8 @@ func TestHealthAndStatusWithoutAnUpstream(t *testing.T) {
 		}
 	}
 	var status status.Sidecar
-	if code := cmdtest.GetJSON(t, "http://"+s.Status().Admin+"/status", &status); code != 200 || !status.Active || status.Listen != s.Addr() || status.Term == 0 {
+	if code := cmdtest.GetJSON(t, "http://"+s.Status().Admin+"/status", &status); code != 200 || !status.Active ||
+		status.Listen != s.Addr() || status.Term == 0 {
 		t.Errorf("%d %+v", code, status)
 	}
 	resp, err := http.Get("http://" + s.Status().HTTP + "/metrics")
@@ -157,7 +159,8 @@ func TestDrainServesClientsUntilTheyDisconnect(t *testing.T) {
 	i, s := run(t, t.TempDir(), kafka.Addrs())
 	cmdtest.Produce(t, s.Addr(), "t", 0, 3)
 	ctx := context.Background()
-	client := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	client := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	for n := 0; n < 3; {
 		fetches := client.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
@@ -273,16 +276,16 @@ func TestDevKeepsItsTopicsAndOffsets(t *testing.T) {
 // dev can serve as the upstream cluster of other sidecars, which import its groups' offsets and mirror their commits to
 // it.
 func TestDevIsAnUpstreamForOtherSidecars(t *testing.T) {
-	there := start(t, nil, ephemeral("dev")...).sidecar(t)
-	cmdtest.Produce(t, there.Addr(), "t", 0, 1)
-	cmdtest.CommitAndFetch(t, there.Addr(), "g", "t", 3)
-	i, here := run(t, t.TempDir(), []string{there.Addr()})
+	dev := start(t, nil, ephemeral("dev")...).sidecar(t)
+	cmdtest.Produce(t, dev.Addr(), "t", 0, 1)
+	cmdtest.CommitAndFetch(t, dev.Addr(), "g", "t", 3)
+	i, sidecar := run(t, t.TempDir(), []string{dev.Addr()})
 	has := func(s *daemon.Sidecar, want int64) {
 		t.Helper()
 		client := cmdtest.Client(t, s.Addr())
 		defer client.Close()
 		var all kadm.OffsetResponses
-		cmdtest.Eventually(t, "the sidecar responds", func() (answered bool) { // this client does not retry while the sidecar has no broker metadata yet
+		cmdtest.Eventually(t, "the sidecar responds", func() (responded bool) { // this client does not retry while the sidecar has no broker metadata yet
 			var err error
 			all, err = kadm.NewClient(client).FetchOffsets(t.Context(), "g")
 			return err == nil
@@ -291,10 +294,10 @@ func TestDevIsAnUpstreamForOtherSidecars(t *testing.T) {
 			t.Errorf("offset is %d, want %d", o.At, want)
 		}
 	}
-	has(here, 3)
-	cmdtest.CommitAndFetch(t, here.Addr(), "g", "t", 7)
+	has(sidecar, 3)
+	cmdtest.CommitAndFetch(t, sidecar.Addr(), "g", "t", 7)
 	i.stop(t)
-	has(there, 7)
+	has(dev, 7)
 }
 
 func TestDevInMemoryLeavesNothingBehind(t *testing.T) {

@@ -58,10 +58,14 @@ func TestFailingPartitionDoesNotBlockOthers(t *testing.T) {
 		want       []string
 		after      string // the groups' offsets afterwards
 	}{
-		{"seek a --topic t --to 3", "", exit.Partial, []string{"a in t-1: the partition has no leader"}, "a,t,0,3 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,5 b,t,1,5 "},
-		{"seek a --topic t:1 --to earliest", "", exit.Failed, []string{"a in t-1: the partition has no leader"}, "a,t,0,3 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,5 b,t,1,5 "},
+		{"seek a --topic t --to 3", "", exit.Partial, []string{"a in t-1: the partition has no leader"},
+			"a,t,0,3 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,5 b,t,1,5 "},
+		{"seek a --topic t:1 --to earliest", "", exit.Failed, []string{"a in t-1: the partition has no leader"},
+			"a,t,0,3 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,5 b,t,1,5 "},
 		{"clone b a", "", exit.OK, nil, "a,t,0,5 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,5 b,t,1,5 "},
-		{"import", "b,t,0,1\nb,gone,0,1\nb,t,7,1\nb,t,1,2\n", exit.Partial, []string{"b in gone-0 (", ":2), t-7 (", ":3): no such partition"}, "a,t,0,5 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,1 b,t,1,2 "},
+		{"import", "b,t,0,1\nb,gone,0,1\nb,t,7,1\nb,t,1,2\n", exit.Partial,
+			[]string{"b in gone-0 (", ":2), t-7 (", ":3): no such partition"},
+			"a,t,0,5 a,t,1,5 a,t,2,3 a,t,3,3 b,t,0,1 b,t,1,2 "},
 	} {
 		args := append([]string{"groups"}, strings.Fields(step.args)...)
 		if step.file != "" {
@@ -98,7 +102,8 @@ func TestExportSkipsUnreadableGroup(t *testing.T) {
 		return resp, nil, true
 	})
 	code, out, stderr := call(t, nil, "groups", "export", "--bootstrap", addr)
-	if code != exit.Partial || out != "open,t,0,5\nopen,t,1,5\n" || !strings.Contains(stderr, "secret: ") || !strings.Contains(stderr, "GROUP_AUTHORIZATION_FAILED") {
+	if code != exit.Partial || out != "open,t,0,5\nopen,t,1,5\n" || !strings.Contains(stderr, "secret: ") ||
+		!strings.Contains(stderr, "GROUP_AUTHORIZATION_FAILED") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 }

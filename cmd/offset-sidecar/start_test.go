@@ -26,7 +26,8 @@ func TestStartRulesApplyToGroupsWithoutOffsets(t *testing.T) {
 	}
 	cmdtest.Produce(t, kafka.Addrs()[0], "unread", 0, 1)
 	cmdtest.CommitAndFetch(t, kafka.Addrs()[0], "four-before", "t", 2)
-	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "mirror,four-upstream=passthrough", "--start", "four*/t=4,other/u=4,a/b/?=-2h30m",
+	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "mirror,four-upstream=passthrough", "--start",
+		"four*/t=4,other/u=4,a/b/?=-2h30m",
 		"--start", "date/*="+now.Add(-270*time.Minute).Format(time.RFC3339), "--start", "first/*=earliest,last/t=latest,quiet/t=-1m")
 	for group, want := range map[string]string{"four": "4", "four-upstream": "4", "four-before": "2", "other": "0", "a/b": "8", "date": "6"} {
 		if got := cmdtest.Consume(t, s.Addr(), "t", group, 1); got[0] != want {
@@ -40,7 +41,8 @@ func TestStartRulesApplyToGroupsWithoutOffsets(t *testing.T) {
 		member := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup(group), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
 		cmdtest.Eventually(t, group+" commits "+want, func() bool { return positions(t, s.Addr(), group) == want })
 		fetch := &kmsg.OffsetFetchRequest{Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "unread", Partitions: []int32{0}}}}
-		if resp, err := fetch.RequestWith(t.Context(), cmdtest.Client(t, s.Addr(), kgo.MaxVersions(kversion.V2_8_0()))); err != nil || resp.Topics[0].Partitions[0].Offset != -1 {
+		if resp, err := fetch.RequestWith(t.Context(), cmdtest.Client(t, s.Addr(), kgo.MaxVersions(kversion.V2_8_0()))); err != nil ||
+			resp.Topics[0].Partitions[0].Offset != -1 {
 			t.Errorf("%s must have no offset in an unsubscribed topic: %+v, %v", group, resp, err)
 		}
 		member.Close()
@@ -52,7 +54,8 @@ func TestInvalidStartRuleIsReported(t *testing.T) {
 		"g=earliest": "GROUP/TOPIC=POSITION", "g/t": "GROUP/TOPIC=POSITION", "g/t=soon": `invalid time "soon"`, "g/t=-5": "an offset or a time",
 		"g/t=2999-01-01": "is in the future", "*/*=latest,g/t=3": "is never used",
 	} {
-		if code, _, stderr := call(t, nil, "config", "print", "--upstream", "k:9092", "--start", rule); code != 2 || !strings.Contains(stderr, "--start") || !strings.Contains(stderr, want) {
+		if code, _, stderr := call(t, nil, "config", "print", "--upstream", "k:9092", "--start", rule); code != 2 ||
+			!strings.Contains(stderr, "--start") || !strings.Contains(stderr, want) {
 			t.Errorf("%s: status %d, %s", rule, code, stderr)
 		}
 	}

@@ -97,7 +97,8 @@ func TestOneConsumerReadsOffsetsTopicAndOtherTopics(t *testing.T) {
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
 	for i, versions := range []*kversion.Versions{kversion.V0_11_0(), kversion.V2_4_0(), kversion.V2_8_0(), kversion.Stable()} {
 		group := fmt.Sprint("g", i)
-		reader := cmdtest.Client(t, s.Addr(), kgo.MaxVersions(versions), kgo.ConsumeTopics("t"), kgo.FetchMaxWait(50*time.Millisecond), kgo.MetadataMinAge(10*time.Millisecond))
+		reader := cmdtest.Client(t, s.Addr(), kgo.MaxVersions(versions), kgo.ConsumeTopics("t"),
+			kgo.FetchMaxWait(50*time.Millisecond), kgo.MetadataMinAge(10*time.Millisecond))
 		awaitRecords(t, reader, "t 9")
 		reader.AddConsumeTopics(topic.Name) // within the upstream's fetch session
 		cmdtest.CommitAndFetch(t, s.Addr(), group, "t", 3)
@@ -152,7 +153,8 @@ func TestEverySidecarServesTheSameOffsetsTopic(t *testing.T) {
 	_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "log", "--upstream-offsets", "off")
 	all := []*daemon.Sidecar{first}
 	for _, kind := range []string{"--data-dir=" + t.TempDir(), "--role=client"} {
-		s := start(t, nil, ephemeral("run", kind, "--upstream", kafka.Addrs()[0], "--cluster", "log", "--upstream-offsets", "off", "--join", first.Status().Gossip, "--max-drain", "100ms")...).sidecar(t)
+		s := start(t, nil, ephemeral("run", kind, "--upstream", kafka.Addrs()[0], "--cluster", "log",
+			"--upstream-offsets", "off", "--join", first.Status().Gossip, "--max-drain", "100ms")...).sidecar(t)
 		cmdtest.CommitAndFetch(t, s.Addr(), "my-group", "t", int64(len(all)))
 		all = append(all, s)
 	}
@@ -175,8 +177,8 @@ func TestCommitsForOffsetsTopicAreNotMirrored(t *testing.T) {
 	for _, mode := range []string{"mirror", "passthrough"} {
 		t.Run(mode, func(t *testing.T) {
 			kafka := kafkaWithOffsets(t)
-			there := kafka.Addrs()[0]
-			cmdtest.CommitAndFetch(t, there, "g", topic.Name, 777)
+			upstream := kafka.Addrs()[0]
+			cmdtest.CommitAndFetch(t, upstream, "g", topic.Name, 777)
 			_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", mode, "--mirror-every", "10ms")
 			has := func(addr, want string) {
 				t.Helper()
@@ -192,12 +194,12 @@ func TestCommitsForOffsetsTopicAreNotMirrored(t *testing.T) {
 				if err := kadm.NewClient(cmdtest.Client(t, s.Addr())).CommitAllOffsets(t.Context(), "g", both); err != nil {
 					t.Fatal(err)
 				}
-				has(there, fmt.Sprintf("__consumer_offsets 777, t %d", 2+i))
+				has(upstream, fmt.Sprintf("__consumer_offsets 777, t %d", 2+i))
 				if code, out, errs := call(t, nil, command, "g", "--execute", "--bootstrap", s.Addr()); code != 0 {
 					t.Fatalf("%s: %d %s %s", command, code, out, errs)
 				}
 				has(s.Addr(), fmt.Sprintf("__consumer_offsets %d, t %d", 5+i, 2+i))
-				has(there, fmt.Sprintf("__consumer_offsets 777, t %d", 2+i))
+				has(upstream, fmt.Sprintf("__consumer_offsets 777, t %d", 2+i))
 			}
 		})
 	}

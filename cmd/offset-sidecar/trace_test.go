@@ -165,7 +165,8 @@ func TestACommitIsOneTraceAcrossSidecars(t *testing.T) {
 			t.Errorf("%s belongs to another trace", s.Name)
 		}
 	}
-	if root.Kind != tracepb.Span_SPAN_KIND_SERVER || forward.Kind != tracepb.Span_SPAN_KIND_CLIENT || copies[0].Kind != tracepb.Span_SPAN_KIND_CLIENT {
+	if root.Kind != tracepb.Span_SPAN_KIND_SERVER || forward.Kind != tracepb.Span_SPAN_KIND_CLIENT ||
+		copies[0].Kind != tracepb.Span_SPAN_KIND_CLIENT {
 		t.Errorf("%v %v %v", root.Kind, forward.Kind, copies[0].Kind)
 	}
 	for _, s := range []*span{root, active} {

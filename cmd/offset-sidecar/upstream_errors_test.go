@@ -185,7 +185,8 @@ func TestOffsetsAreImportedWhenFetchOfAllTopicsIsUndecodable(t *testing.T) {
 }
 
 func TestUndecodableResponseDoesNotBlockNewGroups(t *testing.T) {
-	for _, broken := range []kmsg.Key{kmsg.FindCoordinator, kmsg.DescribeGroups, kmsg.ConsumerGroupDescribe, kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.OffsetCommit} {
+	for _, broken := range []kmsg.Key{kmsg.FindCoordinator, kmsg.DescribeGroups, kmsg.ConsumerGroupDescribe,
+		kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.OffsetCommit} {
 		var upstream truncator
 		addrs := fakeKafka(t, kfake.ListenFn(upstream.listen)).ListenAddrs()
 		cmdtest.Produce(t, addrs[0], "t", 0, 3)

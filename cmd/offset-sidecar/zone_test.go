@@ -10,7 +10,8 @@ import (
 // The command must fail before it acts: resetting a group to a time in the wrong zone is worse than not resetting it.
 func TestAnUnknownTZIsAnErrorWhereTimesMatter(t *testing.T) {
 	env := []string{"TZ=Europe/Berln"}
-	for _, args := range [][]string{{"groups", "undo", "orders", "--to", "14:05"}, {"groups", "history", "orders"}, {"status"}, {"recover", "--data-dir", t.TempDir()}} {
+	for _, args := range [][]string{{"groups", "undo", "orders", "--to", "14:05"}, {"groups", "history", "orders"},
+		{"status"}, {"recover", "--data-dir", t.TempDir()}} {
 		if code, _, stderr := call(t, env, args...); code != exit.Usage || !strings.Contains(stderr, `TZ is "Europe/Berln"`) {
 			t.Errorf("%v: %d %s", args, code, stderr)
 		}

@@ -29,7 +29,8 @@ func TestPositionsRoundTripThroughFile(t *testing.T) {
 		}
 	}
 	// kafka-consumer-groups omits the group when there is only one.
-	if got, _, err := readPositions("f", []byte("t,3,7\n"), "csv", "g"); err != nil || !reflect.DeepEqual(got, []position{{Group: "g", Topic: "t", Partition: 3, Offset: 7, source: "f:1"}}) {
+	if got, _, err := readPositions("f", []byte("t,3,7\n"), "csv", "g"); err != nil ||
+		!reflect.DeepEqual(got, []position{{Group: "g", Topic: "t", Partition: 3, Offset: 7, source: "f:1"}}) {
 		t.Errorf("%v %+v", err, got)
 	}
 }

@@ -8,7 +8,8 @@ import (
 )
 
 // wantPositions holds the three positions that every input format should yield.
-var wantPositions = []position{{Group: "orders", Topic: "orders", Offset: 12}, {Group: "orders", Topic: "orders", Partition: 1, Offset: 7}, {Group: "billing", Topic: "orders", Offset: 3}}
+var wantPositions = []position{{Group: "orders", Topic: "orders", Offset: 12},
+	{Group: "orders", Topic: "orders", Partition: 1, Offset: 7}, {Group: "billing", Topic: "orders", Offset: 3}}
 
 const threeRows = "orders,orders,0,12\norders,orders,1,7\nbilling,orders,0,3\n"
 

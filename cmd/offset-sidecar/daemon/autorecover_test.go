@@ -178,7 +178,9 @@ func TestExactlyOneSurvivorRecovers(t *testing.T) {
 			time.Sleep(10 * time.Minute)
 		})
 		for _, s := range all {
-			if sim.recoveries != 1 || s.active != (s.restartMode == recoverFromReplica || s.restartMode == recoverFromUpstream) || s.cluster == lostCluster || replicas > 0 && s.restartMode == recoverFromUpstream {
+			if sim.recoveries != 1 || s.active != (s.restartMode == recoverFromReplica ||
+				s.restartMode == recoverFromUpstream) || s.cluster == lostCluster ||
+				replicas > 0 && s.restartMode == recoverFromUpstream {
 				t.Errorf("seed %d: %d recoveries; %s (log length %d) restarted in mode %q and is in cluster %q",
 					seed, sim.recoveries, s.id, s.logLength, s.restartMode, s.cluster)
 			}
@@ -383,10 +385,13 @@ func TestSurvivorRestartsOnSameAddresses(t *testing.T) {
 		{time.Now().Add(time.Hour), "recovering from the upstream offsets", true},
 	} {
 		before := s.node.Status()
-		s.restarts <- restartPlan{mode: recoverFromReplica, marker: mirror.Marker{ClusterID: before.ClusterID, Changed: c.changed}, deadline: time.Now().Add(time.Minute)}
+		s.restarts <- restartPlan{mode: recoverFromReplica,
+			marker:   mirror.Marker{ClusterID: before.ClusterID, Changed: c.changed},
+			deadline: time.Now().Add(time.Minute)}
 		next := process.sidecar(t)
 		after := next.node.Status()
-		if next.Addr() != s.Addr() || after.GossipAddr != before.GossipAddr || after.PeerAddr != before.PeerAddr || addrOf(next.adminListener) != addrOf(s.adminListener) {
+		if next.Addr() != s.Addr() || after.GossipAddr != before.GossipAddr || after.PeerAddr != before.PeerAddr ||
+			addrOf(next.adminListener) != addrOf(s.adminListener) {
 			t.Errorf("addresses changed from %+v to %+v", before, after)
 		}
 		if log := process.log.String(); strings.Count(log, c.wantLog) != 1 || !replicate.Supersedes(after.ClusterID, before.ClusterID) {
@@ -419,7 +424,8 @@ func TestNoReplicaWaitDependsOnMirroring(t *testing.T) {
 		{mirror.Modes{Other: mirror.MirrorOffsets}, time.Second, 0},
 		{mirror.Modes{Other: mirror.MirrorOffsets}, 5 * time.Second, earlyRestartBackoff},
 		{mirror.Modes{Other: mirror.Off}, time.Second, maxRestartBackoff},
-		{mirror.Modes{Other: mirror.MirrorOffsets, Rules: []mirror.ModeRule{{Pattern: "a-*", Mode: mirror.ImportOffsets}}}, time.Second, maxRestartBackoff},
+		{mirror.Modes{Other: mirror.MirrorOffsets,
+			Rules: []mirror.ModeRule{{Pattern: "a-*", Mode: mirror.ImportOffsets}}}, time.Second, maxRestartBackoff},
 	} {
 		if got := noReplicaWait(&mirror.Config{Modes: c.modes, Every: c.every}); got != c.want {
 			t.Errorf("%+v every %v: %v, want %v", c.modes, c.every, got, c.want)

@@ -21,7 +21,8 @@ func TestHintsOmitDefaultAddresses(t *testing.T) {
 	for _, c := range []struct{ hint, listen, admin, want string }{
 		{"delete it: 'offset-sidecar groups delete x'", "127.0.0.1:19092", "127.0.0.1:1", "delete it: 'offset-sidecar groups delete x'"},
 		{"'offset-sidecar groups seek x --to 1'", "[::]:9092", "off", "'offset-sidecar groups seek --bootstrap 127.0.0.1:9092 x --to 1'"},
-		{"'offset-sidecar adopt --check x'", "127.0.0.1:9092", "127.0.0.1:9091", "'offset-sidecar adopt --bootstrap 127.0.0.1:9092 --admin 127.0.0.1:9091 --check x'"},
+		{"'offset-sidecar adopt --check x'", "127.0.0.1:9092", "127.0.0.1:9091",
+			"'offset-sidecar adopt --bootstrap 127.0.0.1:9092 --admin 127.0.0.1:9091 --check x'"},
 		{"'offset-sidecar groups list'", "127.0.0.1:9092", "127.0.0.1:9091", "'offset-sidecar groups list --admin 127.0.0.1:9091'"},
 		{"'offset-sidecar adopt --check x'", "127.0.0.1:19092", "off", "'offset-sidecar adopt --check x'"},
 	} {

@@ -33,7 +33,8 @@ func serve(t *testing.T, dir string, upstreams []string) *testProcess {
 		t.Fatal(err)
 	}
 	s := &testProcess{ready: make(chan *Sidecar, 1), signals: make(chan os.Signal, 1), exited: make(chan error, 1)}
-	p := Process{Signals: s.signals, OnReady: func(now *Sidecar) { s.ready <- now }, Exit: func(code int) { t.Errorf("unexpected immediate exit with code %d", code) }}
+	p := Process{Signals: s.signals, OnReady: func(now *Sidecar) { s.ready <- now },
+		Exit: func(code int) { t.Errorf("unexpected immediate exit with code %d", code) }}
 	go func() { s.exited <- p.Serve(config, slog.New(slog.NewJSONHandler(&s.log, nil))) }()
 	t.Cleanup(func() { s.stop(t) })
 	return s

@@ -65,7 +65,10 @@ func TestManifestRewiresDirectBrokerConnections(t *testing.T) {
 	if code != 0 || strings.Count(out, "kafka:9092") != strings.Count(wired, "kafka:9092")+1 {
 		t.Fatalf("the application was changed without --rewire\n%s%s", out, stderr)
 	}
-	for _, want := range []string{"--rewire", "KAFKA_SECURITY_PROTOCOL: SSL → PLAINTEXT\n", "--upstream-config FILE", "container migrate, command line: kafka:9092 → 127.0.0.1:19092\n", "container web, KAFKA_BROKERS: kafka:9092,other-0.kafka:9093 →", "container web, CONSUMER_OPTS: other-0.kafka:9093 → 127.0.0.1:19092\n",
+	for _, want := range []string{"--rewire", "KAFKA_SECURITY_PROTOCOL: SSL → PLAINTEXT\n", "--upstream-config FILE",
+		"container migrate, command line: kafka:9092 → 127.0.0.1:19092\n",
+		"container web, KAFKA_BROKERS: kafka:9092,other-0.kafka:9093 →",
+		"container web, CONSUMER_OPTS: other-0.kafka:9093 → 127.0.0.1:19092\n",
 		"container web, SPRING_KAFKA_BOOTSTRAP_SERVERS: from the ConfigMap elsewhere →", "container worker, KAFKA_URL: kafka:9092 from the ConfigMap here →",
 		"container agent, KAFKA_BOOTSTRAP_SERVERS, KAFKA_BROKERS, SPRING_KAFKA_BOOTSTRAP_SERVERS: may be set from the Secret hidden", "kafka:9092 in application.yml of the ConfigMap files\n"} {
 		if !strings.Contains(stderr, want) {
@@ -78,7 +81,8 @@ func TestManifestRewiresDirectBrokerConnections(t *testing.T) {
 			t.Fatal(stderr)
 		}
 		pod := objects(t, out)["Deployment web"]
-		for container, names := range map[string][]string{"web": {"KAFKA_BROKERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS"}, "worker": {"KAFKA_URL"}, "agent": settings.BootstrapEnvVars} {
+		for container, names := range map[string][]string{"web": {"KAFKA_BROKERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS"},
+			"worker": {"KAFKA_URL"}, "agent": settings.BootstrapEnvVars} {
 			has := variablesOf(pod, "containers", container)
 			for _, name := range names {
 				if has[name] != "127.0.0.1:19092" {

@@ -147,7 +147,8 @@ func TestTheRecoveryExampleFindsTheVolumes(t *testing.T) {
 	}
 	args := pod.at("spec", "containers", 0, "args").([]any)
 	mount := pod.at("spec", "containers", 0, "volumeMounts", 0, "mountPath").(string)
-	if args[0] != "recover" || args[1] != "--data-dir="+mount || !slices.Contains(set.at("spec", "template", "spec", "initContainers", 0, "args").([]any), args[1]) {
+	if args[0] != "recover" || args[1] != "--data-dir="+mount ||
+		!slices.Contains(set.at("spec", "template", "spec", "initContainers", 0, "args").([]any), args[1]) {
 		t.Errorf("%v", args)
 	}
 }
@@ -227,13 +228,15 @@ func TestManifestPrintsPatchOrFullFile(t *testing.T) {
 	}
 	all := objects(t, out)
 	web := all["Deployment web"]
-	if web.at("spec", "template", "spec", "initContainers", 0, "name") != "offset-sidecar" || web.at("spec", "template", "spec", "initContainers", 1, "name") != "migrate" {
+	if web.at("spec", "template", "spec", "initContainers", 0, "name") != "offset-sidecar" ||
+		web.at("spec", "template", "spec", "initContainers", 1, "name") != "migrate" {
 		t.Errorf("the sidecar is not the first to start:\n%s", out)
 	}
 	if !strings.Contains(out, "# kept") || !strings.Contains(out, "# and this") {
 		t.Errorf("comments are lost:\n%s", out)
 	}
-	if s := all["Service web-sidecars"]; !reflect.DeepEqual(s.at("spec", "selector"), map[string]any{"app": "web"}) || s.at("metadata", "namespace") != "shop" {
+	if s := all["Service web-sidecars"]; !reflect.DeepEqual(s.at("spec", "selector"), map[string]any{"app": "web"}) ||
+		s.at("metadata", "namespace") != "shop" {
 		t.Errorf("%v", s)
 	}
 	if s := all["Secret web-sidecars"]; s.at("stringData", "join-token") != "s: {" || strings.Contains(stderr, "create secret") {
@@ -244,14 +247,16 @@ func TestManifestPrintsPatchOrFullFile(t *testing.T) {
 // The local --upstream-config file becomes a mounted Secret.
 func TestManifestMountsTheLogin(t *testing.T) {
 	file, token := cmdtest.File(t, "web.yaml", bare), cmdtest.File(t, "token", "")
-	login := cmdtest.File(t, "client.properties", "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file://"+token+"\n")
+	login := cmdtest.File(t, "client.properties",
+		"security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file://"+token+"\n")
 	code, out, stderr := call(t, nil, "manifest", file, "--upstream", "kafka:9093", "--upstream-config", login)
 	if code != 0 || !strings.Contains(stderr, "kubectl create secret generic web-kafka -n shop --from-file=client.properties="+login+" --from-file="+token+"\n") {
 		t.Fatal(stderr)
 	}
 	pod := objects(t, out)["Deployment web"].at("spec", "template", "spec")
 	sidecar := object(object(pod.(map[string]any)).at("initContainers", 0).(map[string]any))
-	if !slices.Contains(sidecar.at("args").([]any), any("--upstream-config=/kafka/client.properties")) || sidecar.at("volumeMounts", 1, "mountPath") != "/kafka" ||
+	if !slices.Contains(sidecar.at("args").([]any), any("--upstream-config=/kafka/client.properties")) ||
+		sidecar.at("volumeMounts", 1, "mountPath") != "/kafka" ||
 		object(pod.(map[string]any)).at("volumes", 1, "secret", "secretName") != "web-kafka" {
 		t.Errorf("%s", out)
 	}

@@ -120,15 +120,18 @@ func TestWithoutADiskASidecarIsAClient(t *testing.T) {
 		config.DataDir = c.dir
 		var log strings.Builder
 		config.FallBackToClientRole(slog.New(slog.NewTextHandler(&log, nil)))
-		if got := config.Peers.Role == replicate.RoleClient; got != c.client || got != (config.DataDir == "") || got != strings.Contains(log.String(), "--role client") {
+		if got := config.Peers.Role == replicate.RoleClient; got != c.client || got != (config.DataDir == "") ||
+			got != strings.Contains(log.String(), "--role client") {
 			t.Errorf("%v in %s: client %v, data in %q, %s", c.values, c.dir, got, config.DataDir, log.String())
 		}
 	}
 }
 
 func TestSecretsAreReadAndNotShown(t *testing.T) {
-	token, keys := cmdtest.File(t, "token", " very secret\n"), cmdtest.File(t, "keys", "AAAAAAAAAAAAAAAAAAAAAA==\n\nAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=\n")
-	c := loadValid(t, nil, map[string]string{"gossip": "0.0.0.0:1", "peer": "0.0.0.0:2", "advertise": "192.0.2.9", "join-token-file": token, "gossip-key-file": keys})
+	token, keys := cmdtest.File(t, "token", " very secret\n"), cmdtest.File(t, "keys",
+		"AAAAAAAAAAAAAAAAAAAAAA==\n\nAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=\n")
+	c := loadValid(t, nil, map[string]string{"gossip": "0.0.0.0:1", "peer": "0.0.0.0:2", "advertise": "192.0.2.9",
+		"join-token-file": token, "gossip-key-file": keys})
 	cluster, err := c.ClusterConfig()
 	if err != nil || cluster.Security.Token != "very secret" || len(cluster.Security.Keyring) != 2 || len(cluster.Security.Keyring[1]) != 32 {
 		t.Errorf("%+v %v", cluster, err)
