@@ -355,7 +355,10 @@ func (w *workload) configure(config *settings.Config) error {
 				"to bootstrap: set --bootstrap-expect to the number of sidecars that start together " +
 				"(3, or the number of pods if lower)")
 		default:
-			values["bootstrap-arbiter"], values["auto-recover"] = "upstream", "true"
+			values["bootstrap-arbiter"] = "upstream"
+			if !config.IsSet("auto-recover") {
+				values["auto-recover"] = "true"
+			}
 		}
 	}
 	w.Args = []string{"run"}
@@ -423,7 +426,7 @@ func (w *workload) instructions(full bool) string {
 	}
 	if w.Image == localImage {
 		text += "The image " + localImage + " is not published: " +
-			"build and push it, then pass --image REGISTRY/offset-sidecar.\n"
+			"build and push it, then pass --image REGISTRY/offset-sidecar:TAG.\n"
 	}
 	switch {
 	case full:

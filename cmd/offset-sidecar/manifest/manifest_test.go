@@ -45,6 +45,15 @@ func call(t *testing.T, env []string, args ...string) (code int, stdout, stderr 
 	return code, out.String(), errOut.String()
 }
 
+func TestAutoRecoverIsOnUnlessDisabled(t *testing.T) {
+	args := []string{"manifest", cmdtest.File(t, "web.yaml", bare), "--upstream", "kafka:9092"}
+	for flag, want := range map[string]string{"--cluster=orders": "- --auto-recover\n", "--auto-recover=false": "- --auto-recover=false\n"} {
+		if code, out, errOut := call(t, nil, append(args, flag)...); code != 0 || !strings.Contains(out, want) {
+			t.Errorf("with %s: exit code %d, want %q in:\n%s%s", flag, code, want, out, errOut)
+		}
+	}
+}
+
 // object is a decoded Kubernetes object.
 type object map[string]any
 
