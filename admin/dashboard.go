@@ -111,7 +111,8 @@ func (s *feed) poll(ctx context.Context) []byte {
 	return s.text
 }
 
-// lastPreview returns the preview from the last poll, or nil if the document is small enough to need none.
+// lastPreview returns the least healthy groups and the status counts from the last poll, or nil if the full list of
+// groups is small.
 func (s *feed) lastPreview() []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -53,7 +53,7 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
 		w.ExpectEqual(w.SubmitAndWait(transactional(1, epoch, 3), time.Second), "NONE")
 		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
-		if r := w.Report(); r.Unsettled != nil || len(r.Open) != 0 || !strings.Contains(r.Summary, "commits offsets in transactions") || r.Reason != report.ReasonTransactions {
+		if r := w.Report(); r.PendingOffsets != nil || len(r.Open) != 0 || !strings.Contains(r.Summary, "commits offsets in transactions") || r.Reason != report.ReasonTransactions {
 			t.Errorf("%+v", r)
 		}
 		w.ExpectEqual(w.SubmitAndWait(transactional(1, epoch, 4), time.Second), "NONE")
@@ -83,7 +83,7 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 			}
 		}
 		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, false) })
-		if r := w.Report(); r.Unsettled != nil || len(r.Advice) != 0 || len(r.Offsets) != 1 || r.Offsets[0].Offset != 3 {
+		if r := w.Report(); r.PendingOffsets != nil || len(r.Advice) != 0 || len(r.Offsets) != 1 || r.Offsets[0].Offset != 3 {
 			t.Errorf("%+v", r)
 		}
 	})
@@ -122,7 +122,7 @@ func TestReportDoesNotWaitForUpstream(t *testing.T) {
 			w.Upstream.Down, w.Upstream.RequestDelay = false, map[string]time.Duration{"DescribeGroups": time.Minute}
 		})
 		began := time.Now()
-		if r := w.Report(); r.Unheard == "" || time.Since(began) > 4*time.Second {
+		if r := w.Report(); r.UpstreamError == "" || time.Since(began) > 4*time.Second {
 			t.Errorf("after %v: %s", time.Since(began), r.Summary)
 		}
 	})

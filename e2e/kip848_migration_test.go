@@ -31,7 +31,7 @@ func TestKIP848GroupMigratesWhileConsuming(t *testing.T) {
 			binary, err := lab.Binary()
 			check(t, err)
 			adopt := startBackground(t, "adopt", exec.Command(binary, "adopt", g.group, "--execute", "--bootstrap", s.Addr()))
-			_, err = adopt.WaitLine(0, waitTimeout, func(line string) bool { return strings.Contains(line, "waits for") })
+			_, err = adopt.WaitLine(0, waitTimeout, func(line string) bool { return strings.Contains(line, "waiting for") })
 			check(t, err)
 			g.a.leave(t) // the last direct consumer
 			g.a = g.joinAs(t, kip848Clients()["franz-go"], s.Addr())

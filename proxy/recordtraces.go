@@ -38,8 +38,8 @@ type position struct {
 
 // tracedRecords is a ring buffer of one partition's traced records.
 type tracedRecords struct {
-	ring []tracedRecord
-	next int
+	ring       []tracedRecord
+	writeIndex int
 }
 
 type tracedRecord struct {
@@ -79,8 +79,8 @@ func (l *recordTraces) add(p topicPartition, r tracedRecord) {
 		traced.ring = append(traced.ring, r)
 		return
 	}
-	traced.ring[traced.next] = r
-	traced.next = (traced.next + 1) % maxTracedPerPartition
+	traced.ring[traced.writeIndex] = r
+	traced.writeIndex = (traced.writeIndex + 1) % maxTracedPerPartition
 }
 
 // linkCommit links span to the records between the group's previous commit through this sidecar and r.
@@ -112,7 +112,7 @@ func (l *recordTraces) linkCommit(
 // linkTo links span to the records with offsets in [from, to), newest first.
 func (t *tracedRecords) linkTo(span *tracing.Span, from, to int64, seen map[tracing.Origin]bool) {
 	for i := len(t.ring) - 1; i >= 0 && len(seen) < maxCommitLinks; i-- {
-		r := t.ring[(t.next+i)%len(t.ring)]
+		r := t.ring[(t.writeIndex+i)%len(t.ring)]
 		if r.offset >= from && r.offset < to && !seen[r.origin] {
 			seen[r.origin] = true
 			span.LinkTo(r.origin)

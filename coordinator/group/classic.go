@@ -103,7 +103,7 @@ type member struct {
 	sessionTimeout   time.Duration
 	protocols        []protocol
 	assignment       []byte
-	origin           requestID
+	joinRequestID    requestID
 	slot             int // 1-based index in the generation's member list; 0 if not in it
 
 	isNew      bool          // its first join is parked
@@ -188,8 +188,8 @@ func (c *classicGroup) indexMember(m *member, n int) {
 	c.size.names += n * size.names
 	c.size.largest += n * size.largest
 	c.size.all += n * size.all
-	if m.origin.ordinal != 0 {
-		c.indexOrigin(m.origin, m.id, n > 0)
+	if m.joinRequestID.ordinal != 0 {
+		c.indexOrigin(m.joinRequestID, m.id, n > 0)
 	}
 	if m.join.call != 0 {
 		c.awaitingJoin += n
@@ -411,7 +411,7 @@ func (c *classicGroup) mergeRound(round *classicGroup) {
 	for _, m := range c.members {
 		if r := round.byID[m.id]; r != nil {
 			c.indexMember(m, -1)
-			m.protocols, m.origin = r.protocols, r.origin
+			m.protocols, m.joinRequestID = r.protocols, r.joinRequestID
 			c.indexMember(m, 1)
 		}
 	}

@@ -39,7 +39,7 @@ func (s *State) describeGroups(in *Input, req *kmsg.DescribeGroupsRequest) {
 func (s *State) describeGroup(id string, req *kmsg.DescribeGroupsRequest) kmsg.DescribeGroupsResponseGroup {
 	d := kmsg.NewDescribeGroupsResponseGroup()
 	d.Group, d.State = id, "Dead"
-	if g := s.find(id); g != nil && g.machine().info().groupType == ClassicType {
+	if g := s.findAndLoad(id); g != nil && g.machine().info().groupType == ClassicType {
 		describe(&d, g.machine())
 	} else if req.Version >= 6 {
 		message := "Group " + id + " not found."

@@ -216,7 +216,7 @@ func (s *State) updateMember(c *classicGroup, m *member, j *joinRequest) {
 	s.completeParkedJoin(c, m, joinError(m.join.version, m.id, errRebalance))
 	if j.MemberID == "" {
 		c.indexMember(m, -1)
-		m.origin = j.origin()
+		m.joinRequestID = j.origin()
 		c.indexMember(m, 1)
 	}
 	c.update(m, j.protocols, j.rebalance, j.session, j.call)
@@ -231,7 +231,7 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 		join: j.call, isNew: true,
 	}
 	if j.MemberID == "" {
-		m.origin = j.origin()
+		m.joinRequestID = j.origin()
 	}
 	if len(id) > maxString {
 		s.respondJoin(j.call, joinError(j.Version, j.MemberID, errServer))

@@ -94,8 +94,8 @@ func encodeRound(c *classicGroup) []byte {
 		dst = appendString(dst, m.clientHost)
 		dst = binary.BigEndian.AppendUint32(dst, uint32(millis(m.rebalanceTimeout)))
 		dst = binary.BigEndian.AppendUint32(dst, uint32(millis(m.sessionTimeout)))
-		dst = append(dst, m.origin.session[:]...)
-		dst = binary.BigEndian.AppendUint64(dst, m.origin.ordinal)
+		dst = append(dst, m.joinRequestID.session[:]...)
+		dst = binary.BigEndian.AppendUint64(dst, m.joinRequestID.ordinal)
 		protocols := m.protocols
 		if chosenOnly {
 			protocols = []protocol{{c.protocolName(), m.metadata(c.protocolName())}}
@@ -135,8 +135,8 @@ func decodeRound(value []byte) (c *classicGroup, ok bool) {
 	for n := r.int32(); n > 0 && !r.bad; n-- {
 		m := &member{identity: identity{r.string(), r.nullable(), r.string(), r.string()}}
 		m.rebalanceTimeout, m.sessionTimeout = duration(r.int32()), duration(r.int32())
-		copy(m.origin.session[:], r.take(len(m.origin.session)))
-		m.origin.ordinal = uint64(r.int64())
+		copy(m.joinRequestID.session[:], r.take(len(m.joinRequestID.session)))
+		m.joinRequestID.ordinal = uint64(r.int64())
 		for n := r.int32(); n > 0 && !r.bad; n-- {
 			m.protocols = append(m.protocols, protocol{r.string(), append([]byte(nil), r.bytes()...)})
 		}

@@ -16,7 +16,7 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 		sessionTimeout:   old.sessionTimeout,
 		protocols:        old.protocols,
 		assignment:       old.assignment,
-		origin:           j.origin(),
+		joinRequestID:    j.origin(),
 		awaitsSync:       old.awaitsSync,
 		slot:             old.slot,
 		consumerActivity: consumerActivity{polled: s.now},

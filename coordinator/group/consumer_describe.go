@@ -104,7 +104,7 @@ func (s *State) describeConsumerGroups(in *Input, req *kmsg.ConsumerGroupDescrib
 	for _, id := range req.Groups {
 		d := kmsg.NewConsumerGroupDescribeResponseGroup()
 		d.Group = id
-		switch n, ok := s.find(id).machine().(*consumerGroup); {
+		switch n, ok := s.findAndLoad(id).machine().(*consumerGroup); {
 		case id == "":
 			d.ErrorCode = errInvalidGroup
 		case !ok:

@@ -253,7 +253,7 @@ func kafkaUUID(uuid string) string {
 }
 
 // senderOf returns the member that sent a heartbeat, or the static member that the sender replaces. It returns nil for
-// a new member.
+// a new member. It rejects a stale epoch, and an instance id that a live member still uses.
 func (n *consumerGroup) senderOf(s *State, hb *heartbeatRequest, id string) (*consumerMember, *rejection) {
 	if hb.MemberEpoch != joinEpoch {
 		m, rej := n.findMember(id, hb.InstanceID)

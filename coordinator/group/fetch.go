@@ -142,7 +142,7 @@ func (s *State) fetchGroup(
 func (s *State) fetchAll(
 	f *offsetFetch, req *kmsg.OffsetFetchRequestGroup,
 ) ([]kmsg.OffsetFetchResponseGroupTopic, int16) {
-	g := s.find(req.Group)
+	g := s.findAndLoad(req.Group)
 	if code := g.machine().validateFetch(req.MemberID, req.MemberEpoch); code != 0 {
 		return nil, code
 	}

@@ -53,7 +53,7 @@ func (s *State) deleteGroups(in *Input, req *kmsg.DeleteGroupsRequest) {
 			continue
 		}
 		seen[id] = true
-		code, g := int16(0), s.find(id)
+		code, g := int16(0), s.findAndLoad(id)
 		switch {
 		case g == nil:
 			if !s.duplicate {

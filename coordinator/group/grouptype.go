@@ -23,7 +23,7 @@ var groupTypes []*groupType
 func register(t *groupType) {
 	groupTypes = append(groupTypes, t)
 	for i := range t.records {
-		t.records[i].add(t)
+		t.records[i].register(t)
 	}
 }
 

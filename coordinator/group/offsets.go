@@ -263,7 +263,7 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 		s.rejectInvalid(in.Call, resp)
 		return
 	}
-	g := s.find(req.Group)
+	g := s.findAndLoad(req.Group)
 	if g == nil && !s.duplicate {
 		resp.ErrorCode = errGroupNotFound
 		s.respond(in.Call, resp)

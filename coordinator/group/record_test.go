@@ -51,7 +51,7 @@ func sampleGroup(state classicState) *classicGroup {
 	instance, kind, chosen := "i1", consumerType, "range"
 	c.add(&member{
 		identity: identity{"m1", &instance, "c", "/h"}, rebalanceTimeout: duration(3000), sessionTimeout: duration(4000),
-		protocols: []protocol{{"range", []byte("A")}, {"sticky", nil}}, assignment: []byte("X"), origin: requestID{Session{1}, 8},
+		protocols: []protocol{{"range", []byte("A")}, {"sticky", nil}}, assignment: []byte("X"), joinRequestID: requestID{Session{1}, 8},
 	})
 	c.state, c.generation, c.protocolType, c.protocol, c.stateTimestamp = state, 4, &kind, &chosen, 9
 	return c

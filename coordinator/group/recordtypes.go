@@ -21,7 +21,7 @@ var (
 	recordTypes        = map[int16]*recordType{} // by key
 )
 
-func (t *recordType) add(to *groupType) {
+func (t *recordType) register(to *groupType) {
 	t.groupType, t.index = to, len(orderedRecordTypes)
 	orderedRecordTypes = append(orderedRecordTypes, t)
 	recordTypes[t.key] = t

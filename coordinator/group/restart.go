@@ -145,7 +145,7 @@ func (s *State) replaceRestarted(c *classicGroup, id string, j *joinRequest) (an
 	m.rebalanceTimeout, m.sessionTimeout, m.polled = j.rebalance, j.session, s.now
 	m.assignment, m.slot = old.assignment, old.slot
 	if j.MemberID == "" {
-		m.origin = j.origin()
+		m.joinRequestID = j.origin()
 	}
 	s.dropPending(c, id)
 	s.timers.cancel(&old.session)

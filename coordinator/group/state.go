@@ -133,8 +133,8 @@ func (s *State) Deactivate() {
 	}
 }
 
-// find returns the group, loading its state machine if needed, or nil if the group does not exist.
-func (s *State) find(id string) *group {
+// findAndLoad returns the group, loading its state machine if needed, or nil if the group does not exist.
+func (s *State) findAndLoad(id string) *group {
 	g := s.groups[id]
 	if g == nil || !g.exists() {
 		return nil
@@ -148,7 +148,7 @@ func (s *State) find(id string) *group {
 // findAndTouch is like find, but also marks the group as used. Monitoring requests, such as those of lag exporters,
 // must use find so that they do not keep offsets from expiring.
 func (s *State) findAndTouch(id string) *group {
-	g := s.find(id)
+	g := s.findAndLoad(id)
 	if g != nil {
 		g.lastUsed = s.now.UnixMilli()
 	}

@@ -173,8 +173,8 @@ func (r *Report) upstreamSummary() string {
 	}
 	text += ". The sidecars relay its requests."
 	switch {
-	case r.Unheard != "":
-		text += " Its upstream state could not be fetched: " + r.Unheard + "."
+	case r.UpstreamError != "":
+		text += " Its upstream state could not be fetched: " + r.UpstreamError + "."
 	case !r.Known:
 		text += " It has no members or offsets upstream."
 	case r.State != "":

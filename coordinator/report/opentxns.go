@@ -22,10 +22,10 @@ import (
 // PendingOffsets describes a group's offsets that are pending in open transactions. Other groups share its partition of
 // __consumer_offsets, so some of the Transactions may be theirs.
 type PendingOffsets struct {
-	Partitions   []group.TopicPartitions `json:"partitions"`
-	Log          int32                   `json:"offsets_partition"` // the group's partition of __consumer_offsets
-	Transactions []Transaction           `json:"transactions"`      // all that are open there, oldest first
-	Unheard      string                  `json:"unheard,omitempty"` // what the upstream did not return
+	Partitions    []group.TopicPartitions `json:"partitions"`
+	Log           int32                   `json:"offsets_partition"` // the group's partition of __consumer_offsets
+	Transactions  []Transaction           `json:"transactions"`      // all that are open there, oldest first
+	FailedLookups string                  `json:"unheard,omitempty"` // what the upstream did not return
 }
 
 // Transaction is an open transaction, as reported by the upstream cluster.
@@ -87,8 +87,8 @@ func (r *Report) addPendingOffsets(ctx context.Context, upstream Upstream, parti
 	if err != nil || len(pending) == 0 {
 		return err
 	}
-	r.Unsettled = &PendingOffsets{Partitions: pending, Transactions: []Transaction{}}
-	r.Unsettled.findTransactions(ctx, upstream, r.Group)
+	r.PendingOffsets = &PendingOffsets{Partitions: pending, Transactions: []Transaction{}}
+	r.PendingOffsets.findTransactions(ctx, upstream, r.Group)
 	return nil
 }
 
@@ -123,7 +123,7 @@ func (u *PendingOffsets) findTransactions(ctx context.Context, upstream Upstream
 	if producersErr != nil {
 		failed = append(failed, fmt.Sprintf("the producers of %s-%d (%v)", group.OffsetsTopic, u.Log, producersErr))
 	}
-	u.Unheard = strings.Join(failed, ", ")
+	u.FailedLookups = strings.Join(failed, ", ")
 }
 
 // offsetsPartitions returns the partition count of the upstream's __consumer_offsets.
@@ -218,7 +218,7 @@ func (t *Transaction) String() string {
 // explainTransactions lists the partitions with pending offsets and their transactions, and adds advice for those that
 // hang.
 func (r *Report) explainTransactions(add func(string, ...any)) {
-	u := r.Unsettled
+	u := r.PendingOffsets
 	if u == nil {
 		return
 	}
@@ -248,8 +248,8 @@ func (r *Report) explainTransactions(add func(string, ...any)) {
 		r.Open = append(r.Open, fmt.Sprintf("some of these may belong to other groups that share %s-%d",
 			group.OffsetsTopic, u.Log))
 	}
-	if u.Unheard != "" {
-		r.Open = append(r.Open, "the upstream cluster did not return "+u.Unheard)
+	if u.FailedLookups != "" {
+		r.Open = append(r.Open, "the upstream cluster did not return "+u.FailedLookups)
 	}
 }
 

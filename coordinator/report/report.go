@@ -42,8 +42,8 @@ type Report struct {
 	Reason string `json:"home_reason,omitempty"` // why the upstream owns or owned it, such as "handover"
 	// Offsets pending in upstream transactions, and the error if the upstream could not be queried. A local group has
 	// pending offsets only if it was imported with them.
-	Unsettled *PendingOffsets `json:"unsettled,omitempty"`
-	Unheard   string          `json:"unheard,omitempty"`
+	PendingOffsets *PendingOffsets `json:"unsettled,omitempty"`
+	UpstreamError  string          `json:"unheard,omitempty"`
 	// PendingPartitions are the partitions of a local group that Complete checks for pending offsets.
 	PendingPartitions map[string][]int32 `json:"-"`
 	// Mode is the group's --upstream-offsets mode.

@@ -33,7 +33,7 @@ func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
 	defer cancel()
 	if r.Home != group.Upstream.String() {
 		if err := r.addPendingOffsets(ctx, upstream, r.PendingPartitions); err != nil {
-			r.Unheard = err.Error()
+			r.UpstreamError = err.Error()
 		}
 		return
 	}
@@ -46,7 +46,7 @@ func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
 		err = r.fetchUpstreamOffsets(ctx, upstream)
 	}
 	if err != nil {
-		r.Unheard = err.Error()
+		r.UpstreamError = err.Error()
 	}
 }
 

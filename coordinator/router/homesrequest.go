@@ -43,7 +43,7 @@ const (
 	wireTransactional = ", as it commits in transactions"
 )
 
-// String returns the wire format, which the CLI also prints.
+// String returns the wire format.
 func (o Ownership) String() string {
 	switch {
 	case o.WaitsFor != "":

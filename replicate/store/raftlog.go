@@ -38,7 +38,7 @@ type RaftLog struct {
 
 	mu          sync.Mutex
 	first, last uint64 // both 0 if the log is empty
-	acked       uint64 // last index for which StoreLogs succeeded
+	lastStored  uint64 // last index for which StoreLogs succeeded
 	stale       uint64 // highest index that a failed StoreLogs may have written
 	truncated   bool   // a suffix was deleted and not yet replaced
 	bytes       int64  // encoded size of the entries from first to last
@@ -259,7 +259,7 @@ func (l *RaftLog) recordAppend(entries []*raft.Log, size int, oldLast uint64) {
 	if oldLast > last {
 		l.cache.clear()
 	}
-	l.last, l.acked, l.stale, l.truncated = last, last, last, false
+	l.last, l.lastStored, l.stale, l.truncated = last, last, last, false
 	l.bytes += int64(size)
 	l.written += int64(size)
 	for _, e := range entries {
@@ -355,7 +355,7 @@ func (l *RaftLog) deleteSuffix(lo, hi uint64) error {
 		l.mu.Lock()
 		l.bytes -= size
 		l.last = hi
-		l.acked = min(l.acked, l.last)
+		l.lastStored = min(l.lastStored, l.last)
 		if l.first > l.last {
 			l.first, l.last, l.bytes = 0, 0, 0
 		}
@@ -384,7 +384,7 @@ func (l *RaftLog) deleteChunk(from, to uint64) (size int64, err error) {
 func (l *RaftLog) lowerWatermark(index uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.acked = min(l.acked, index)
+	l.lastStored = min(l.lastStored, index)
 	if l.s.dir == nil || l.s.dir.mark.index <= index {
 		return nil
 	}
@@ -402,7 +402,7 @@ func (l *RaftLog) raiseWatermark() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.s.dir.mark.watermarkState
-	m.index = max(m.index, l.acked)
+	m.index = max(m.index, l.lastStored)
 	m.version = max(m.version, l.s.version.Load())
 	return l.s.dir.mark.write(m, false)
 }
@@ -416,7 +416,7 @@ func (l *RaftLog) initWatermark() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.s.dir.mark.watermarkState
-	m.index, m.version = max(m.index, l.acked), l.s.db.MaxVersion()
+	m.index, m.version = max(m.index, l.lastStored), l.s.db.MaxVersion()
 	return l.s.dir.mark.write(m, m.version < l.s.dir.mark.version)
 }
 
@@ -467,7 +467,7 @@ func (l *RaftLog) load() error {
 		}
 		return err
 	}
-	l.acked, l.stale = l.last, l.last
+	l.lastStored, l.stale = l.last, l.last
 	if installed := l.s.flushed.Installed; l.last > 0 && l.last < installed {
 		// The process crashed after a restore, before it deleted the entries that the snapshot replaced.
 		if err := l.deleteThrough(installed); err != nil {

@@ -19,7 +19,8 @@ import (
 
 // A snapshot stream is a sequence of frames. Each is a big-endian uint32 length, the content, and the content's CRC32C.
 // The first frame holds the magic and the encoded State, and the last is empty. Those in between hold the raw key-value
-// pairs of the compacted log and the latest range: uvarint key length, key, uvarint value length, value.
+// pairs of the compacted log and of the index of each key's newest record: uvarint key length, key, uvarint value
+// length, value.
 const (
 	snapshotMagic = "ossnap\x01"
 	frameBytes    = 512 << 10 // with one more pair, a frame still fits one transaction

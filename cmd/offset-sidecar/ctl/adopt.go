@@ -271,7 +271,7 @@ func (s *AdoptionStatus) verdict(mode mirror.Mode) (ok bool, text string) {
 	case s.Group == "" && upstream > 0 && differing > 0:
 		return false, "no: offsets of the empty group id are not imported automatically; " + s.importHint()
 	case router.ParseOwnership(&s.Owner).Home == group.Adopting.String():
-		return true, "yes: the migration is already in progress: " + s.Owner
+		return true, "yes: the migration is already in progress: " + describeOwner(s.Owner)
 	case s.Protocol == "share" || s.Protocol == "streams":
 		return false, "no: " + upstreamOnlyReason(s.Protocol)
 	case s.Transactional:

@@ -36,7 +36,7 @@ func TestAdoptionVerdict(t *testing.T) {
 			"'offset-sidecar adopt --execute g'"},
 		{AdoptionStatus{Owner: "here", Members: []member{{ClientID: "a"}}}, mirror.Passthrough, false, "not yet: the group has 1 member"},
 		{AdoptionStatus{Owner: "adopting, waits for a", Members: []member{{ClientID: "a"}}}, mirror.MirrorOffsets, true,
-			"in progress: adopting, waits for a"},
+			"in progress: migrating to the sidecars, waiting for a"},
 		{AdoptionStatus{ProtocolDisabled: true, Members: []member{{ClientID: "a"}}}, mirror.Passthrough, true, "each with group.protocol=classic"},
 		{AdoptionStatus{Members: []member{{ClientID: "offset-sidecar/orders@127.0.0.1:19091"}}}, mirror.MirrorOffsets,
 			true, "cluster orders has already claimed the group"},
