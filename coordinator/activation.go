@@ -29,19 +29,19 @@ type activation struct {
 	term      uint64
 	startedAt time.Time
 	sequence  uint64 // sequence number of the newest entry in flight
-	// inflight holds the unreplicated entries in order. The appender has taken the first `offered` of them; the last
+	// inflight holds the unreplicated entries in order. The appender has taken the first takenCount of them; the last
 	// one may still grow.
-	inflight []*entry
-	offered  int
-	bytes    int // size of their records, including recordOverhead
+	inflight   []*entry
+	takenCount int
+	bytes      int // size of their records, including recordOverhead
 	// The next entry stays open until it has lingerTarget requests or until lingerUntil. A target of 0 disables the
 	// wait.
 	lingerTarget int
 	lingerUntil  time.Time
-	// storing holds, in order, the replicated entries whose replies still wait for an in-sync replica to store them.
-	// These entries can no longer be undone.
-	storing       []*entry
-	stored        uint64 // raft index up to which every in-sync replica has stored this term's entries
+	// awaitingStore holds, in order, the replicated entries whose replies still wait for an in-sync replica to store
+	// them. These entries can no longer be undone.
+	awaitingStore []*entry
+	storedIndex   uint64 // raft index up to which every in-sync replica has stored this term's entries
 	staleSequence uint64 // the entry that marks the groups as stale, until it is replicated; otherwise 0
 
 	barrierWaiters     []*parkedReply // replies waiting for the current read barrier
@@ -56,26 +56,26 @@ type activation struct {
 // entry is a replicate.Entry that is being filled or is in flight, with its undo records and the replies waiting for
 // it.
 type entry struct {
-	sequence uint64
-	index    uint64 // raft index, set once replicated
-	records  []replicate.Record
-	previous []group.Record
-	calls    []uint64 // the requests that produced the records
-	replies  []*parkedReply
-	bytes    int
-	requests int
-	takenAt  time.Time       // when the appender took it
-	traced   []*tracing.Span // spans of those requests
-	span     *tracing.Span   // the entry's own span, a child of traced[0]
+	sequence     uint64
+	index        uint64 // raft index, set once replicated
+	records      []replicate.Record
+	previous     []group.Record
+	calls        []uint64 // the requests that produced the records
+	replies      []*parkedReply
+	bytes        int
+	requests     int
+	takenAt      time.Time       // when the appender took it
+	requestSpans []*tracing.Span // spans of those requests
+	span         *tracing.Span   // the entry's own span, a child of requestSpans[0]
 }
 
 // parkedReply is a reply that is sent once all of its conditions (replication, a read barrier) are met.
 type parkedReply struct {
-	reply         group.Reply
-	deadline      time.Time
-	conditions    int
-	needsReplicas bool // every in-sync replica must first store the records it acknowledges
-	answered      bool
+	reply           group.Reply
+	deadline        time.Time
+	unmetConditions int
+	needsReplicas   bool // every in-sync replica must first store the records it acknowledges
+	answered        bool
 }
 
 // add appends the records of a Step (or of a Tick, if call is 0) to the open entry, starting new entries as needed. If
@@ -105,7 +105,7 @@ func (a *activation) add(call uint64, effects group.Effects) {
 
 // openEntry returns the entry that can still take records, or nil.
 func (a *activation) openEntry() *entry {
-	if len(a.inflight) == a.offered {
+	if len(a.inflight) == a.takenCount {
 		return nil
 	}
 	return a.inflight[len(a.inflight)-1]
@@ -138,19 +138,19 @@ func (a *activation) popExpired(now time.Time) []*parkedReply {
 // With 64 clients this measured a third more commits per second and a sixth less CPU per commit.
 func (c *Coordinator) nextEntry() (chan<- replicate.Entry, replicate.Entry) {
 	a := c.activation
-	if a == nil || a.offered == len(a.inflight) || a.offered > 0 && len(a.inflight)-a.offered == 1 ||
+	if a == nil || a.takenCount == len(a.inflight) || a.takenCount > 0 && len(a.inflight)-a.takenCount == 1 ||
 		a.lingering(time.Now()) {
 		return nil, replicate.Entry{}
 	}
-	e := a.inflight[a.offered]
+	e := a.inflight[a.takenCount]
 	e.startSpan()
 	return c.log.Entries(), replicate.Entry{Term: a.term, Sequence: e.sequence, Records: e.records, Span: e.span}
 }
 
 // markTaken records that the appender has taken the offered entry.
 func (a *activation) markTaken(now time.Time) {
-	a.inflight[a.offered].takenAt = now
-	a.offered++
+	a.inflight[a.takenCount].takenAt = now
+	a.takenCount++
 	a.lingerTarget = 0
 }
 
@@ -230,12 +230,12 @@ func (c *Coordinator) rejectEntry(sequence uint64) {
 // state. Receiving such an entry while active means that the state has diverged from the log, so the activation ends.
 func (c *Coordinator) handleApplied(event replicate.Event) {
 	if a := c.activation; a != nil {
-		if a.offered > 0 && event.Term == a.term && event.Sequence == a.inflight[0].sequence &&
+		if a.takenCount > 0 && event.Term == a.term && event.Sequence == a.inflight[0].sequence &&
 			len(event.Records) == len(a.inflight[0].records) {
 			e := a.inflight[0]
 			a.inflight[0] = nil
 			a.inflight = a.inflight[1:]
-			a.offered--
+			a.takenCount--
 			a.bytes -= e.bytes + len(e.records)*recordOverhead
 			c.metrics.Add(tracing.RaftAppends, 1)
 			c.metrics.Add(tracing.RaftAppendRecords, int64(len(e.records)))
@@ -266,7 +266,7 @@ func (c *Coordinator) releaseReplies(e *entry, event replicate.Event) {
 	if event.Stored {
 		c.handleStored(event.Index)
 	}
-	stored := event.Stored || event.Index <= a.stored
+	stored := event.Stored || event.Index <= a.storedIndex
 	waiting := e.replies[:0]
 	for _, parked := range e.replies {
 		if parked.needsReplicas && !stored {
@@ -276,18 +276,18 @@ func (c *Coordinator) releaseReplies(e *entry, event replicate.Event) {
 		}
 	}
 	if len(waiting) > 0 {
-		a.storing = append(a.storing, &entry{index: event.Index, replies: waiting})
+		a.awaitingStore = append(a.awaitingStore, &entry{index: event.Index, replies: waiting})
 	}
 }
 
 // handleStored releases the replies of all entries up to the raft index that every in-sync replica has now stored.
 func (c *Coordinator) handleStored(index uint64) {
 	a := c.activation
-	a.stored = max(a.stored, index)
-	for len(a.storing) > 0 && a.storing[0].index <= a.stored {
-		e := a.storing[0]
-		a.storing[0] = nil
-		a.storing = a.storing[1:]
+	a.storedIndex = max(a.storedIndex, index)
+	for len(a.awaitingStore) > 0 && a.awaitingStore[0].index <= a.storedIndex {
+		e := a.awaitingStore[0]
+		a.awaitingStore[0] = nil
+		a.awaitingStore = a.awaitingStore[1:]
 		for _, parked := range e.replies {
 			c.conditionMet(parked)
 		}
@@ -336,7 +336,7 @@ func (c *Coordinator) resignIfDue(now time.Time) {
 	}
 	term := c.resignTerm
 	c.resignTerm, c.resignAt = 0, time.Time{}
-	c.leader.Resign(term)
+	c.leadership.Resign(term)
 }
 
 // deactivate undoes unreplicated records, drops soft state and requeues every unanswered request.
@@ -352,7 +352,7 @@ func (c *Coordinator) deactivate(why string) {
 	c.requeueAll() // before undo, which is slow with many groups: another sidecar may already be active
 	if err := c.catchPanic(func() { c.undo(a) }); err != nil {
 		c.logger.Error("cannot undo unreplicated records; rebuilding the state from the store", "err", err)
-		c.failure = c.rebuild()
+		c.fatalErr = c.rebuild()
 	}
 }
 
@@ -387,7 +387,7 @@ func (c *Coordinator) startBarrier(now time.Time) {
 	c.metrics.Add(tracing.ReadBarriers, 1)
 	a.barrierWaiters, a.nextBarrierWaiters = a.nextBarrierWaiters, nil
 	term := a.term
-	c.leader.ReadBarrier(term, func(err error) {
+	c.leadership.ReadBarrier(term, func(err error) {
 		select {
 		// An activation runs one barrier at a time, so a buffer of one is enough.
 		case c.barrierDone <- barrierResult{term, err}:

@@ -15,8 +15,8 @@ import (
 // Groups and offsets may use half of Config.Memory. Unreplicated records may use 1/64, which covers a second or two on
 // a slow disk. A single request may exceed the limit.
 const (
-	stateShare, backlogShare         = 2, 64
-	minBacklogBytes, maxBacklogBytes = 1 << 20, 64 << 20
+	stateMemoryDivisor, backlogMemoryDivisor = 2, 64
+	minBacklogBytes, maxBacklogBytes         = 1 << 20, 64 << 20
 
 	recordOverhead = 200 // bytes of memory per record in flight, beyond its key and value
 )
@@ -28,7 +28,7 @@ const slowLogWarning = "rejecting commits because they arrive faster than they c
 func (c *Coordinator) backlogFull() bool {
 	limit := int64(maxBacklogBytes)
 	if c.config.Memory > 0 {
-		limit = min(max(c.config.Memory/backlogShare, minBacklogBytes), limit)
+		limit = min(max(c.config.Memory/backlogMemoryDivisor, minBacklogBytes), limit)
 	}
 	return int64(c.activation.bytes) >= limit
 }
@@ -68,7 +68,7 @@ func (c *Coordinator) rejectOverdue(queue []*Request, warning string) {
 
 // stateMemoryFull reports whether groups and offsets have used up their share of memory.
 func (c *Coordinator) stateMemoryFull() bool {
-	return c.config.Memory > 0 && c.state.Bytes() >= c.config.Memory/stateShare
+	return c.config.Memory > 0 && c.state.Bytes() >= c.config.Memory/stateMemoryDivisor
 }
 
 // rejectIfNoMemory rejects a request that would grow the state beyond its share of memory, and reports whether it did.

@@ -14,7 +14,7 @@ const floodBytes = 4 << 20
 
 // limitBacklog lowers the memory limit so that one flood commit fills the backlog.
 func limitBacklog(c *Coordinator) {
-	c.onLoop(func() { c.config.Memory = floodBytes * backlogShare })
+	c.onLoop(func() { c.config.Memory = floodBytes * backlogMemoryDivisor })
 }
 
 // flood returns a commit of enough partitions to fill the backlog.
@@ -118,7 +118,7 @@ func TestNewOffsetsAreRejectedWhenMemoryIsFull(t *testing.T) {
 		answer := s.Submit(flood(1))
 		drain(h)
 		answer.Expect(t, "NONE")
-		c.onLoop(func() { c.config.Memory = stateShare * c.state.Bytes() })
+		c.onLoop(func() { c.config.Memory = stateMemoryDivisor * c.state.Bytes() })
 		s.Submit(commit("orders", 1)).Expect(t, "COORDINATOR_NOT_AVAILABLE")
 		s.Submit(join()).Expect(t, "COORDINATOR_NOT_AVAILABLE generation -1")
 		further := commit("orders", 1).(*kmsg.OffsetCommitRequest)

@@ -83,7 +83,7 @@ type Config struct {
 type Coordinator struct {
 	config     Config
 	log        Log
-	leader     Leadership
+	leadership Leadership
 	topics     Topics
 	logger     *slog.Logger
 	metrics    *tracing.Metrics
@@ -102,25 +102,25 @@ type Coordinator struct {
 	status      atomic.Pointer[publishedStatus]
 
 	// The remaining fields belong to the event loop.
-	state               *group.State
-	activation          *activation // nil while inactive
-	lastCall            uint64
-	calls               map[uint64]*Request
-	sessions            *queue.Sessions
-	postponed           *queue.Queue               // sessions waiting for the backlog to shrink
-	runningPostponed    bool                       // runPostponed is on the stack
-	warnings            tracing.Warnings           // rate-limits warnings about rejected requests
-	rebalances          report.RebalanceHistory    // recent rebalances
-	joinSpans           map[string][]*tracing.Span // spans of the requests in each group's current rebalance
-	unreachableUntil    time.Time                  // set when a topic lookup fails
-	slowUntil           time.Time                  // set when a refresh of known topics is slow
-	slowWithoutIDsUntil time.Time                  // likewise, for an OffsetFetch of topics without IDs
-	verifier            verifier
-	watchdogAt          time.Time // when the loop must next wake; set while active
-	diskFull            bool      // while set, no request that may write is executed
-	diskCheckedAt       time.Time // when the disk was last checked
-	diskFullAt          time.Time // when it was last found full
-	failure             error     // set if the state cannot be rebuilt; stops the loop
+	state                *group.State
+	activation           *activation // nil while inactive
+	lastCall             uint64
+	calls                map[uint64]*Request
+	sessions             *queue.Sessions
+	postponed            *queue.Queue               // sessions waiting for the backlog to shrink
+	runningPostponed     bool                       // runPostponed is on the stack
+	warnings             tracing.Warnings           // rate-limits warnings about rejected requests
+	rebalances           report.RebalanceHistory    // recent rebalances
+	joinSpans            map[string][]*tracing.Span // spans of the requests in each group's current rebalance
+	unreachableUntil     time.Time                  // set when a topic lookup fails
+	refreshSlowUntil     time.Time                  // set when a refresh of known topics is slow
+	noIDRefreshSlowUntil time.Time                  // likewise, for an OffsetFetch of topics without IDs
+	verifier             verifier
+	watchdogAt           time.Time // when the loop must next wake; set while active
+	diskFull             bool      // while set, no request that may write is executed
+	diskCheckedAt        time.Time // when the disk was last checked
+	diskFullAt           time.Time // when it was last found full
+	fatalErr             error     // set if the state cannot be rebuilt; stops the loop
 
 	resignTerm  uint64    // term to resign from, or 0
 	resignAt    time.Time // when to do so
@@ -146,7 +146,7 @@ func New(config Config, log interface {
 	Leadership
 }, topics Topics, logger *slog.Logger, metrics *tracing.Metrics) *Coordinator {
 	c := &Coordinator{
-		config: config, log: log, leader: log, topics: topics, logger: logger, metrics: metrics,
+		config: config, log: log, leadership: log, topics: topics, logger: logger, metrics: metrics,
 		warnings:    tracing.Warnings{Logger: logger},
 		inputs:      make(chan *Request, inputQueueSize),
 		barrierDone: make(chan barrierResult, 1),
@@ -251,8 +251,8 @@ func (c *Coordinator) Run(ctx context.Context) error {
 		case <-c.timer.C:
 			c.handleTimer()
 		}
-		if c.failure != nil {
-			return c.failure
+		if c.fatalErr != nil {
+			return c.fatalErr
 		}
 	}
 }
@@ -345,7 +345,7 @@ func (c *Coordinator) diskIsFull(now time.Time) bool {
 		return c.diskFull
 	}
 	c.diskCheckedAt = now
-	switch full := c.leader.Full(); {
+	switch full := c.leadership.Full(); {
 	case full:
 		if !c.diskFull {
 			c.logger.Error("disk is full; rejecting commits and group changes",
@@ -388,17 +388,17 @@ func (c *Coordinator) park(now time.Time, reply group.Reply, acknowledges bool) 
 	if n := len(a.inflight); n > 0 {
 		last := a.inflight[n-1]
 		last.replies = append(last.replies, parked)
-		parked.conditions++
-	} else if n := len(a.storing); n > 0 && acknowledges {
-		last := a.storing[n-1]
+		parked.unmetConditions++
+	} else if n := len(a.awaitingStore); n > 0 && acknowledges {
+		last := a.awaitingStore[n-1]
 		last.replies = append(last.replies, parked)
-		parked.conditions++
+		parked.unmetConditions++
 	}
 	if reply.ReadBarrier && !(reply.Recent && now.Sub(a.confirmedAt) < c.config.ElectionTimeout) {
 		a.nextBarrierWaiters = append(a.nextBarrierWaiters, parked)
-		parked.conditions++
+		parked.unmetConditions++
 	}
-	if parked.conditions == 0 {
+	if parked.unmetConditions == 0 {
 		c.respond(parked)
 		return
 	}
@@ -408,7 +408,7 @@ func (c *Coordinator) park(now time.Time, reply group.Reply, acknowledges bool) 
 
 // conditionMet records that one of a parked reply's conditions holds, and sends the reply after the last.
 func (c *Coordinator) conditionMet(parked *parkedReply) {
-	if parked.conditions--; parked.conditions == 0 {
+	if parked.unmetConditions--; parked.unmetConditions == 0 {
 		c.respond(parked)
 	}
 }
@@ -444,7 +444,7 @@ func (c *Coordinator) setTimer() {
 		earliest(c.activation.deadline())
 		earliest(c.watchdogAt)
 		earliest(c.activation.barrierRetryAt)
-		if a := c.activation; a.lingerTarget > 0 && a.offered == 0 && len(a.inflight) > 0 {
+		if a := c.activation; a.lingerTarget > 0 && a.takenCount == 0 && len(a.inflight) > 0 {
 			earliest(a.lingerUntil)
 		}
 	}
@@ -535,7 +535,7 @@ func (c *Coordinator) abortAndRebuild(cause error) {
 		a.inflight = nil // the state is too broken to undo
 		c.endActivation("internal error")
 	}
-	c.failure = c.rebuild()
+	c.fatalErr = c.rebuild()
 }
 
 func (c *Coordinator) newState() *group.State {

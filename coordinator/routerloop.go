@@ -83,7 +83,7 @@ func (c routerLoop) Term() uint64 {
 func (c routerLoop) LeadsUntil(ctx context.Context, term uint64) (time.Time, error) {
 	for {
 		began, done := time.Now(), make(chan error, 1)
-		c.leader.ReadBarrier(term, func(err error) { done <- err })
+		c.leadership.ReadBarrier(term, func(err error) { done <- err })
 		select {
 		case err := <-done:
 			if err == nil && c.config.ElectionTimeout > 0 {

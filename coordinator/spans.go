@@ -37,7 +37,7 @@ func (c *Coordinator) traceStep(r *Request, now time.Time) {
 func (c *Coordinator) traceRecords(span *tracing.Span) {
 	if a := c.activation; a != nil {
 		last := a.inflight[len(a.inflight)-1]
-		last.traced = append(last.traced, span)
+		last.requestSpans = append(last.requestSpans, span)
 	}
 }
 
@@ -70,8 +70,8 @@ func (c *Coordinator) traceRebalance(r *group.Rebalance) *tracing.Span {
 
 // startSpan starts the entry's span when it is first offered.
 func (e *entry) startSpan() {
-	if e.span == nil && len(e.traced) > 0 {
-		e.span = e.traced[0].Child(tracing.SpanAppend, time.Time{})
+	if e.span == nil && len(e.requestSpans) > 0 {
+		e.span = e.requestSpans[0].Child(tracing.SpanAppend, time.Time{})
 	}
 }
 
@@ -82,7 +82,7 @@ func (e *entry) endSpan(event replicate.Event) {
 	}
 	e.span.Set(tracing.AttrTerm.Int64(int64(event.Term)), tracing.AttrIndex.Int64(int64(event.Index)),
 		tracing.AttrRecords.Int(len(e.records)), tracing.AttrRequests.Int(e.requests))
-	for _, other := range e.traced[1:] {
+	for _, other := range e.requestSpans[1:] {
 		other.Link(e.span)
 	}
 	e.span.End()

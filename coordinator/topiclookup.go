@@ -43,9 +43,9 @@ func (c *Coordinator) lookUpTopics(r *Request, behind []*Request) bool {
 		len(names)+len(ids) == 0 {
 		return false // after a panic, step will hit it again and handle it
 	}
-	optional, timeout, slowUntil := onlyStale && !r.Internal || unreachable, refreshTimeout, &c.slowUntil
+	optional, timeout, slowUntil := onlyStale && !r.Internal || unreachable, refreshTimeout, &c.refreshSlowUntil
 	if isOffsetFetch(r) && slices.ContainsFunc(names, c.lacksID) {
-		timeout, slowUntil = noIDRefreshTimeout, &c.slowWithoutIDsUntil
+		timeout, slowUntil = noIDRefreshTimeout, &c.noIDRefreshSlowUntil
 	}
 	if optional && time.Now().Before(*slowUntil) {
 		return false

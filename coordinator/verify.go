@@ -16,8 +16,8 @@ const (
 
 // verifier rate-limits those lookups. It belongs to the event loop.
 type verifier struct {
-	busy bool      // a lookup is scheduled or in flight
-	next time.Time // the earliest start of the next one; up to verifyBurst intervals in the past
+	busy         bool      // a lookup is scheduled or in flight
+	nextLookupAt time.Time // the earliest start of the next one; up to verifyBurst intervals in the past
 }
 
 // verifyCommits starts or schedules a lookup if there are unverified commits.
@@ -27,14 +27,14 @@ func (c *Coordinator) verifyCommits(now time.Time) {
 		return
 	}
 	v.busy = true
-	if wait := v.next.Sub(now); wait > 0 {
+	if wait := v.nextLookupAt.Sub(now); wait > 0 {
 		time.AfterFunc(wait, func() { c.post(func() { c.finishVerifying(nil, nil) }) })
 		return
 	}
-	if oldest := now.Add(-verifyBurst * verifyInterval); v.next.Before(oldest) {
-		v.next = oldest
+	if oldest := now.Add(-verifyBurst * verifyInterval); v.nextLookupAt.Before(oldest) {
+		v.nextLookupAt = oldest
 	}
-	v.next = v.next.Add(verifyInterval)
+	v.nextLookupAt = v.nextLookupAt.Add(verifyInterval)
 	names := c.state.UnverifiedTopics()
 	c.topics.Refresh(names, nil, func(err error) {
 		go c.post(func() { c.finishVerifying(names, err) }) // this callback may run on the event loop
@@ -46,7 +46,7 @@ func (c *Coordinator) finishVerifying(names []string, err error) {
 	now := time.Now()
 	c.verifier.busy = false
 	if err != nil {
-		names, c.verifier.next = nil, now.Add(verifyInterval)
+		names, c.verifier.nextLookupAt = nil, now.Add(verifyInterval)
 	}
 	c.applySnapshots(now, names)
 	c.verifyCommits(now)

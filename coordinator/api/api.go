@@ -63,12 +63,12 @@ type row struct {
 	joins       func(kmsg.Request) (joins, isNew bool)
 	group       func(kmsg.Request) (id string, single bool)
 	groups      func(kmsg.Request) []string // used if the request has a list of groups
-	topics      func(kmsg.Request, cursor) (Topic, cursor, bool)
-	shapeError  func(kmsg.Request, kmsg.Response, int16)
-	codes       func(kmsg.Response, cursor) (*int16, cursor)
+	nextTopic   func(kmsg.Request, cursor) (Topic, cursor, bool)
+	fillError   func(kmsg.Request, kmsg.Response, int16)
+	nextCode    func(kmsg.Response, cursor) (*int16, cursor)
 	split       func(kmsg.Request, [][]string) []kmsg.Request
 	merge       func(whole, part kmsg.Response)
-	batch       func(kmsg.Request, int, Fits) (kmsg.Request, int)
+	nextBatch   func(kmsg.Request, int, Fits) (kmsg.Request, int)
 }
 
 // entry describes a request type Q and its response type R. Fields that do not apply are left unset.
@@ -77,32 +77,32 @@ type entry[Q kmsg.Request, R kmsg.Response] struct {
 	timeoutCode int16
 	joins       func(Q) (joins, isNew bool)           // see Joins
 	group       func(Q) string                        // the group id, if the request has no list
-	topics      func(Q, cursor) (Topic, cursor, bool) // the next topic, or false at the end
-	shapeError  func(Q, R, int16)                     // adds the request's groups and partitions to an error response
-	codes       func(R, cursor) (*int16, cursor)      // the response's next error code, or nil at the end
+	nextTopic   func(Q, cursor) (Topic, cursor, bool) // the next topic, or false at the end
+	fillError   func(Q, R, int16)                     // adds the request's groups and partitions to an error response
+	nextCode    func(R, cursor) (*int16, cursor)      // the response's next error code, or nil at the end
 	merge       func(whole, part R)                   // adds a partial response to the whole
 	list        interface {                           // set if the request can list several groups
 		Groups(Q) []string
 		Divide(Q, [][]string) []kmsg.Request
 		Piece(Q, int, Fits) (kmsg.Request, int)
 	}
-	listFrom int16 // the first version with the list
+	minListVersion int16 // the first version with the list
 }
 
 func (e entry[Q, R]) row() *row {
 	r := &row{
 		Traits: e.Traits, timeoutCode: e.timeoutCode,
-		joins:      func(kmsg.Request) (joins, isNew bool) { return },
-		group:      func(kmsg.Request) (string, bool) { return "", false },
-		groups:     func(kmsg.Request) []string { return nil },
-		topics:     func(kmsg.Request, cursor) (t Topic, end cursor, more bool) { return },
-		shapeError: func(kmsg.Request, kmsg.Response, int16) {},
-		codes:      func(kmsg.Response, cursor) (c *int16, end cursor) { return },
+		joins:     func(kmsg.Request) (joins, isNew bool) { return },
+		group:     func(kmsg.Request) (string, bool) { return "", false },
+		groups:    func(kmsg.Request) []string { return nil },
+		nextTopic: func(kmsg.Request, cursor) (t Topic, end cursor, more bool) { return },
+		fillError: func(kmsg.Request, kmsg.Response, int16) {},
+		nextCode:  func(kmsg.Response, cursor) (c *int16, end cursor) { return },
 		split: func(req kmsg.Request, lists [][]string) []kmsg.Request {
 			return slices.Repeat([]kmsg.Request{req}, len(lists))
 		},
-		merge: func(kmsg.Response, kmsg.Response) {},
-		batch: func(req kmsg.Request, _ int, _ Fits) (kmsg.Request, int) { return req, 0 },
+		merge:     func(kmsg.Response, kmsg.Response) {},
+		nextBatch: func(req kmsg.Request, _ int, _ Fits) (kmsg.Request, int) { return req, 0 },
 	}
 	if r.timeoutCode == 0 {
 		r.timeoutCode = kerr.CoordinatorNotAvailable.Code
@@ -112,17 +112,17 @@ func (e entry[Q, R]) row() *row {
 	}
 	if e.group != nil {
 		r.group = func(req kmsg.Request) (string, bool) {
-			return e.group(req.(Q)), e.list == nil || req.GetVersion() < e.listFrom
+			return e.group(req.(Q)), e.list == nil || req.GetVersion() < e.minListVersion
 		}
 	}
-	if e.topics != nil {
-		r.topics = func(req kmsg.Request, at cursor) (Topic, cursor, bool) { return e.topics(req.(Q), at) }
+	if e.nextTopic != nil {
+		r.nextTopic = func(req kmsg.Request, at cursor) (Topic, cursor, bool) { return e.nextTopic(req.(Q), at) }
 	}
-	if e.shapeError != nil {
-		r.shapeError = func(req kmsg.Request, resp kmsg.Response, code int16) { e.shapeError(req.(Q), resp.(R), code) }
+	if e.fillError != nil {
+		r.fillError = func(req kmsg.Request, resp kmsg.Response, code int16) { e.fillError(req.(Q), resp.(R), code) }
 	}
-	if e.codes != nil {
-		r.codes = func(resp kmsg.Response, at cursor) (*int16, cursor) { return e.codes(resp.(R), at) }
+	if e.nextCode != nil {
+		r.nextCode = func(resp kmsg.Response, at cursor) (*int16, cursor) { return e.nextCode(resp.(R), at) }
 	}
 	if e.merge != nil {
 		r.merge = func(whole, part kmsg.Response) { e.merge(whole.(R), part.(R)) }
@@ -130,7 +130,7 @@ func (e entry[Q, R]) row() *row {
 	if e.list != nil {
 		r.groups = func(req kmsg.Request) []string { return e.list.Groups(req.(Q)) }
 		r.split = func(req kmsg.Request, lists [][]string) []kmsg.Request { return e.list.Divide(req.(Q), lists) }
-		r.batch = func(req kmsg.Request, from int, fits Fits) (kmsg.Request, int) {
+		r.nextBatch = func(req kmsg.Request, from int, fits Fits) (kmsg.Request, int) {
 			return e.list.Piece(req.(Q), from, fits)
 		}
 	}
@@ -193,7 +193,7 @@ func EachGroupNeedingOffsets(req kmsg.Request, each func(id string)) {
 // EachTopic calls each for every topic that a request refers to.
 func EachTopic(req kmsg.Request, each func(Topic)) {
 	r := rowFor(req.Key())
-	for t, at, more := r.topics(req, cursor{}); more; t, at, more = r.topics(req, at) {
+	for t, at, more := r.nextTopic(req, cursor{}); more; t, at, more = r.nextTopic(req, at) {
 		each(t)
 	}
 }
@@ -202,8 +202,8 @@ func EachTopic(req kmsg.Request, each func(Topic)) {
 // version require (getErrorResponse in Kafka's request classes).
 func ErrorResponse(req kmsg.Request, code int16) kmsg.Response {
 	r, resp := rowFor(req.Key()), req.ResponseKind()
-	r.shapeError(req, resp, code)
-	for c, at := r.codes(resp, cursor{}); c != nil; c, at = r.codes(resp, at) {
+	r.fillError(req, resp, code)
+	for c, at := r.nextCode(resp, cursor{}); c != nil; c, at = r.nextCode(resp, at) {
 		*c = code
 	}
 	return resp
@@ -224,7 +224,7 @@ func EachError(resp kmsg.Response, yield func(code int16) bool) {
 		return
 	}
 	r := rowFor(resp.Key())
-	for c, at := r.codes(resp, cursor{}); c != nil && yield(*c); c, at = r.codes(resp, at) {
+	for c, at := r.nextCode(resp, cursor{}); c != nil && yield(*c); c, at = r.nextCode(resp, at) {
 	}
 }
 
@@ -248,7 +248,7 @@ func Split(req kmsg.Request, lists [][]string) []kmsg.Request {
 // NextBatch returns a request for the groups from index from on, in request order, for as long as they fit. next is the
 // index of the first remaining group, or 0 if none remain.
 func NextBatch(req kmsg.Request, from int, fits Fits) (batch kmsg.Request, next int) {
-	return rowFor(req.Key()).batch(req, from, fits)
+	return rowFor(req.Key()).nextBatch(req, from, fits)
 }
 
 // Merge merges the response to part of a request into the response to the whole request.

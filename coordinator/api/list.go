@@ -4,9 +4,9 @@ import "github.com/twmb/franz-go/pkg/kmsg"
 
 // groupList provides access to the list of groups, of type G, in a request of type T.
 type groupList[T, G any] struct {
-	field func(*T) *[]G
-	name  func(*G) string
-	size  func(*G) int // how many partitions the request lists for a group; -1 for all
+	field          func(*T) *[]G
+	name           func(*G) string
+	partitionCount func(*G) int // how many partitions the request lists for a group; -1 for all
 }
 
 // groupIDs returns the groupList for a request that lists plain group ids.
@@ -49,7 +49,7 @@ func (l groupList[T, G]) Divide(req *T, lists [][]string) (parts []kmsg.Request)
 func (l groupList[T, G]) Piece(req *T, from int, fits Fits) (batch kmsg.Request, next int) {
 	groups := *l.field(req)
 	for next = from; next < len(groups); next++ {
-		if g := &groups[next]; !fits(l.name(g), l.size(g)) {
+		if g := &groups[next]; !fits(l.name(g), l.partitionCount(g)) {
 			return l.withGroups(req, groups[from:next:next]), next
 		}
 	}

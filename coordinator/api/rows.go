@@ -10,7 +10,7 @@ var rows = map[int16]*row{
 	8: entry[*kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse]{
 		Traits: Traits{Deduplicated: true, WritesOffsets: true, Commits: true, Intent: "to commit"},
 		group:  func(q *kmsg.OffsetCommitRequest) string { return q.Group },
-		topics: func(q *kmsg.OffsetCommitRequest, at cursor) (t Topic, next cursor, more bool) {
+		nextTopic: func(q *kmsg.OffsetCommitRequest, at cursor) (t Topic, next cursor, more bool) {
 			if at.outer == len(q.Topics) {
 				return t, at, false
 			}
@@ -21,7 +21,7 @@ var rows = map[int16]*row{
 			}
 			return t, cursor{outer: at.outer + 1}, true
 		},
-		shapeError: func(q *kmsg.OffsetCommitRequest, r *kmsg.OffsetCommitResponse, _ int16) {
+		fillError: func(q *kmsg.OffsetCommitRequest, r *kmsg.OffsetCommitResponse, _ int16) {
 			for _, t := range q.Topics {
 				rt := kmsg.OffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 				for _, p := range t.Partitions {
@@ -32,7 +32,7 @@ var rows = map[int16]*row{
 				r.Topics = append(r.Topics, rt)
 			}
 		},
-		codes: func(r *kmsg.OffsetCommitResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.OffsetCommitResponse, at cursor) (*int16, cursor) {
 			for ; at.outer < len(r.Topics); at = (cursor{outer: at.outer + 1}) {
 				if p := r.Topics[at.outer].Partitions; at.inner < len(p) {
 					return &p[at.inner].ErrorCode, cursor{at.outer, at.inner + 1}
@@ -42,14 +42,14 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	9: entry[*kmsg.OffsetFetchRequest, *kmsg.OffsetFetchResponse]{
-		Traits:      Traits{Strategy: Batched, Fetches: true, Intent: "to fetch offsets"},
-		timeoutCode: kerr.NotCoordinator.Code,
-		group:       func(q *kmsg.OffsetFetchRequest) string { return q.Group },
-		listFrom:    8,
+		Traits:         Traits{Strategy: Batched, Fetches: true, Intent: "to fetch offsets"},
+		timeoutCode:    kerr.NotCoordinator.Code,
+		group:          func(q *kmsg.OffsetFetchRequest) string { return q.Group },
+		minListVersion: 8,
 		list: groupList[kmsg.OffsetFetchRequest, kmsg.OffsetFetchRequestGroup]{
 			field: func(q *kmsg.OffsetFetchRequest) *[]kmsg.OffsetFetchRequestGroup { return &q.Groups },
 			name:  func(g *kmsg.OffsetFetchRequestGroup) string { return g.Group },
-			size: func(g *kmsg.OffsetFetchRequestGroup) (partitions int) {
+			partitionCount: func(g *kmsg.OffsetFetchRequestGroup) (partitions int) {
 				if g.Topics == nil {
 					return -1
 				}
@@ -59,7 +59,7 @@ var rows = map[int16]*row{
 				return partitions
 			},
 		},
-		topics: func(q *kmsg.OffsetFetchRequest, at cursor) (t Topic, next cursor, more bool) {
+		nextTopic: func(q *kmsg.OffsetFetchRequest, at cursor) (t Topic, next cursor, more bool) {
 			if q.Version < 8 {
 				if at.outer == len(q.Topics) {
 					return t, at, false
@@ -76,7 +76,7 @@ var rows = map[int16]*row{
 			return t, at, false
 		},
 		// v8 and later have an error per group, v2 to v7 a top-level error, and v1 only per-partition errors.
-		shapeError: func(q *kmsg.OffsetFetchRequest, r *kmsg.OffsetFetchResponse, code int16) {
+		fillError: func(q *kmsg.OffsetFetchRequest, r *kmsg.OffsetFetchResponse, code int16) {
 			for _, g := range q.Groups {
 				r.Groups = append(r.Groups, kmsg.OffsetFetchResponseGroup{Group: g.Group})
 			}
@@ -93,7 +93,7 @@ var rows = map[int16]*row{
 				r.Topics = append(r.Topics, rt)
 			}
 		},
-		codes: func(r *kmsg.OffsetFetchResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.OffsetFetchResponse, at cursor) (*int16, cursor) {
 			switch {
 			case r.Version >= 8 && at.outer < len(r.Groups):
 				return &r.Groups[at.outer].ErrorCode, cursor{outer: at.outer + 1}
@@ -108,22 +108,22 @@ var rows = map[int16]*row{
 		Traits: Traits{Waits: true, Intent: "to join"},
 		joins:  func(q *kmsg.JoinGroupRequest) (joins, isNew bool) { return true, q.MemberID == "" },
 		group:  func(q *kmsg.JoinGroupRequest) string { return q.Group },
-		shapeError: func(q *kmsg.JoinGroupRequest, r *kmsg.JoinGroupResponse, _ int16) {
+		fillError: func(q *kmsg.JoinGroupRequest, r *kmsg.JoinGroupResponse, _ int16) {
 			if q.Version < 7 { // the field is nullable from v7 on (JoinGroupResponse)
 				r.Protocol = new(string)
 			}
 		},
-		codes: func(r *kmsg.JoinGroupResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
+		nextCode: func(r *kmsg.JoinGroupResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	12: entry[*kmsg.HeartbeatRequest, *kmsg.HeartbeatResponse]{
-		Traits: Traits{Heartbeat: true, Intent: "to send a heartbeat"},
-		group:  func(q *kmsg.HeartbeatRequest) string { return q.Group },
-		codes:  func(r *kmsg.HeartbeatResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
+		Traits:   Traits{Heartbeat: true, Intent: "to send a heartbeat"},
+		group:    func(q *kmsg.HeartbeatRequest) string { return q.Group },
+		nextCode: func(r *kmsg.HeartbeatResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	13: entry[*kmsg.LeaveGroupRequest, *kmsg.LeaveGroupResponse]{
 		Traits: Traits{Deduplicated: true},
 		group:  func(q *kmsg.LeaveGroupRequest) string { return q.Group },
-		codes: func(r *kmsg.LeaveGroupResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.LeaveGroupResponse, at cursor) (*int16, cursor) {
 			if at.outer < len(r.Members) {
 				return &r.Members[at.outer].ErrorCode, cursor{outer: at.outer + 1}
 			}
@@ -134,22 +134,22 @@ var rows = map[int16]*row{
 		},
 	}.row(),
 	14: entry[*kmsg.SyncGroupRequest, *kmsg.SyncGroupResponse]{
-		Traits:     Traits{Waits: true, Intent: "to get its assignment"},
-		group:      func(q *kmsg.SyncGroupRequest) string { return q.Group },
-		shapeError: func(_ *kmsg.SyncGroupRequest, r *kmsg.SyncGroupResponse, _ int16) { r.MemberAssignment = []byte{} },
-		codes:      func(r *kmsg.SyncGroupResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
+		Traits:    Traits{Waits: true, Intent: "to get its assignment"},
+		group:     func(q *kmsg.SyncGroupRequest) string { return q.Group },
+		fillError: func(_ *kmsg.SyncGroupRequest, r *kmsg.SyncGroupResponse, _ int16) { r.MemberAssignment = []byte{} },
+		nextCode:  func(r *kmsg.SyncGroupResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	15: entry[*kmsg.DescribeGroupsRequest, *kmsg.DescribeGroupsResponse]{
 		Traits: Traits{Strategy: Batched},
 		list:   groupIDs(func(q *kmsg.DescribeGroupsRequest) *[]string { return &q.Groups }),
-		shapeError: func(q *kmsg.DescribeGroupsRequest, r *kmsg.DescribeGroupsResponse, _ int16) {
+		fillError: func(q *kmsg.DescribeGroupsRequest, r *kmsg.DescribeGroupsResponse, _ int16) {
 			for _, id := range q.Groups {
 				g := kmsg.NewDescribeGroupsResponseGroup()
 				g.Group = id
 				r.Groups = append(r.Groups, g)
 			}
 		},
-		codes: func(r *kmsg.DescribeGroupsResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.DescribeGroupsResponse, at cursor) (*int16, cursor) {
 			if at.outer == len(r.Groups) {
 				return nil, at
 			}
@@ -158,13 +158,13 @@ var rows = map[int16]*row{
 		merge: func(whole, part *kmsg.DescribeGroupsResponse) { whole.Groups = append(whole.Groups, part.Groups...) },
 	}.row(),
 	16: entry[*kmsg.ListGroupsRequest, *kmsg.ListGroupsResponse]{
-		Traits: Traits{Strategy: List},
-		codes:  func(r *kmsg.ListGroupsResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
+		Traits:   Traits{Strategy: List},
+		nextCode: func(r *kmsg.ListGroupsResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	28: entry[*kmsg.TxnOffsetCommitRequest, *kmsg.TxnOffsetCommitResponse]{
 		Traits: Traits{Strategy: Transaction, WritesOffsets: true, Commits: true, Intent: "to commit in a transaction"},
 		group:  func(q *kmsg.TxnOffsetCommitRequest) string { return q.Group },
-		shapeError: func(q *kmsg.TxnOffsetCommitRequest, r *kmsg.TxnOffsetCommitResponse, _ int16) {
+		fillError: func(q *kmsg.TxnOffsetCommitRequest, r *kmsg.TxnOffsetCommitResponse, _ int16) {
 			for _, t := range q.Topics {
 				rt := kmsg.TxnOffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 				for _, p := range t.Partitions {
@@ -175,7 +175,7 @@ var rows = map[int16]*row{
 				r.Topics = append(r.Topics, rt)
 			}
 		},
-		codes: func(r *kmsg.TxnOffsetCommitResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.TxnOffsetCommitResponse, at cursor) (*int16, cursor) {
 			for ; at.outer < len(r.Topics); at = (cursor{outer: at.outer + 1}) {
 				if p := r.Topics[at.outer].Partitions; at.inner < len(p) {
 					return &p[at.inner].ErrorCode, cursor{at.outer, at.inner + 1}
@@ -186,7 +186,7 @@ var rows = map[int16]*row{
 	}.row(),
 	32: entry[*kmsg.DescribeConfigsRequest, *kmsg.DescribeConfigsResponse]{
 		Traits: Traits{Strategy: Config},
-		shapeError: func(q *kmsg.DescribeConfigsRequest, r *kmsg.DescribeConfigsResponse, code int16) {
+		fillError: func(q *kmsg.DescribeConfigsRequest, r *kmsg.DescribeConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.DescribeConfigsResponseResource{
 					ResourceType: c.ResourceType,
@@ -198,7 +198,7 @@ var rows = map[int16]*row{
 	}.row(),
 	33: entry[*kmsg.AlterConfigsRequest, *kmsg.AlterConfigsResponse]{
 		Traits: Traits{Strategy: Config},
-		shapeError: func(q *kmsg.AlterConfigsRequest, r *kmsg.AlterConfigsResponse, code int16) {
+		fillError: func(q *kmsg.AlterConfigsRequest, r *kmsg.AlterConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.AlterConfigsResponseResource{
 					ResourceType: c.ResourceType,
@@ -211,12 +211,12 @@ var rows = map[int16]*row{
 	42: entry[*kmsg.DeleteGroupsRequest, *kmsg.DeleteGroupsResponse]{
 		Traits: Traits{Deduplicated: true, WritesOffsets: true},
 		list:   groupIDs(func(q *kmsg.DeleteGroupsRequest) *[]string { return &q.Groups }),
-		shapeError: func(q *kmsg.DeleteGroupsRequest, r *kmsg.DeleteGroupsResponse, _ int16) {
+		fillError: func(q *kmsg.DeleteGroupsRequest, r *kmsg.DeleteGroupsResponse, _ int16) {
 			for _, id := range q.Groups {
 				r.Groups = append(r.Groups, kmsg.DeleteGroupsResponseGroup{Group: id})
 			}
 		},
-		codes: func(r *kmsg.DeleteGroupsResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.DeleteGroupsResponse, at cursor) (*int16, cursor) {
 			if at.outer == len(r.Groups) {
 				return nil, at
 			}
@@ -226,7 +226,7 @@ var rows = map[int16]*row{
 	}.row(),
 	44: entry[*kmsg.IncrementalAlterConfigsRequest, *kmsg.IncrementalAlterConfigsResponse]{
 		Traits: Traits{Strategy: Config},
-		shapeError: func(q *kmsg.IncrementalAlterConfigsRequest, r *kmsg.IncrementalAlterConfigsResponse, code int16) {
+		fillError: func(q *kmsg.IncrementalAlterConfigsRequest, r *kmsg.IncrementalAlterConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.IncrementalAlterConfigsResponseResource{
 					ResourceType: c.ResourceType,
@@ -239,7 +239,7 @@ var rows = map[int16]*row{
 	47: entry[*kmsg.OffsetDeleteRequest, *kmsg.OffsetDeleteResponse]{
 		Traits: Traits{Deduplicated: true, WritesOffsets: true},
 		group:  func(q *kmsg.OffsetDeleteRequest) string { return q.Group },
-		topics: func(q *kmsg.OffsetDeleteRequest, at cursor) (t Topic, next cursor, more bool) {
+		nextTopic: func(q *kmsg.OffsetDeleteRequest, at cursor) (t Topic, next cursor, more bool) {
 			if at.outer == len(q.Topics) {
 				return t, at, false
 			}
@@ -249,7 +249,7 @@ var rows = map[int16]*row{
 			}
 			return t, cursor{outer: at.outer + 1}, true
 		},
-		codes: func(r *kmsg.OffsetDeleteResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
+		nextCode: func(r *kmsg.OffsetDeleteResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	68: entry[*kmsg.ConsumerGroupHeartbeatRequest, *kmsg.ConsumerGroupHeartbeatResponse]{
 		Traits:      Traits{Heartbeat: true, Intent: "to join or send a heartbeat"},
@@ -260,28 +260,28 @@ var rows = map[int16]*row{
 		group: func(q *kmsg.ConsumerGroupHeartbeatRequest) string { return q.Group },
 		// Only a join waits for topic metadata. A member that changes its subscription gets the new topics a moment
 		// later.
-		topics: func(q *kmsg.ConsumerGroupHeartbeatRequest, at cursor) (t Topic, next cursor, more bool) {
+		nextTopic: func(q *kmsg.ConsumerGroupHeartbeatRequest, at cursor) (t Topic, next cursor, more bool) {
 			if q.MemberEpoch != 0 || at.outer == len(q.SubscribedTopicNames) {
 				return t, at, false
 			}
 			t = offsetTopic(q.Group, q.SubscribedTopicNames[at.outer], [16]byte{}, 0)
 			return t, cursor{outer: at.outer + 1}, true
 		},
-		codes: func(r *kmsg.ConsumerGroupHeartbeatResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.ConsumerGroupHeartbeatResponse, at cursor) (*int16, cursor) {
 			return singleCode(&r.ErrorCode, at)
 		},
 	}.row(),
 	69: entry[*kmsg.ConsumerGroupDescribeRequest, *kmsg.ConsumerGroupDescribeResponse]{
 		Traits: Traits{Strategy: Batched},
 		list:   groupIDs(func(q *kmsg.ConsumerGroupDescribeRequest) *[]string { return &q.Groups }),
-		shapeError: func(q *kmsg.ConsumerGroupDescribeRequest, r *kmsg.ConsumerGroupDescribeResponse, _ int16) {
+		fillError: func(q *kmsg.ConsumerGroupDescribeRequest, r *kmsg.ConsumerGroupDescribeResponse, _ int16) {
 			for _, id := range q.Groups {
 				g := kmsg.NewConsumerGroupDescribeResponseGroup()
 				g.Group = id
 				r.Groups = append(r.Groups, g)
 			}
 		},
-		codes: func(r *kmsg.ConsumerGroupDescribeResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.ConsumerGroupDescribeResponse, at cursor) (*int16, cursor) {
 			if at.outer == len(r.Groups) {
 				return nil, at
 			}
@@ -295,21 +295,21 @@ var rows = map[int16]*row{
 		Traits:      Traits{Strategy: AsShare, Heartbeat: true, Intent: "to join as a share group"},
 		timeoutCode: kerr.CoordinatorLoadInProgress.Code,
 		group:       func(q *kmsg.ShareGroupHeartbeatRequest) string { return q.GroupID },
-		codes: func(r *kmsg.ShareGroupHeartbeatResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.ShareGroupHeartbeatResponse, at cursor) (*int16, cursor) {
 			return singleCode(&r.ErrorCode, at)
 		},
 	}.row(),
 	77: entry[*kmsg.ShareGroupDescribeRequest, *kmsg.ShareGroupDescribeResponse]{
 		Traits: Traits{Strategy: Relay},
 		list:   groupIDs(func(q *kmsg.ShareGroupDescribeRequest) *[]string { return &q.GroupIDs }),
-		shapeError: func(q *kmsg.ShareGroupDescribeRequest, r *kmsg.ShareGroupDescribeResponse, _ int16) {
+		fillError: func(q *kmsg.ShareGroupDescribeRequest, r *kmsg.ShareGroupDescribeResponse, _ int16) {
 			for _, id := range q.GroupIDs {
 				g := kmsg.NewShareGroupDescribeResponseGroup()
 				g.GroupID = id
 				r.Groups = append(r.Groups, g)
 			}
 		},
-		codes: func(r *kmsg.ShareGroupDescribeResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.ShareGroupDescribeResponse, at cursor) (*int16, cursor) {
 			if at.outer == len(r.Groups) {
 				return nil, at
 			}
@@ -323,21 +323,21 @@ var rows = map[int16]*row{
 		Traits:      Traits{Strategy: AsStreams, Heartbeat: true, Intent: "to join as a streams group"},
 		timeoutCode: kerr.CoordinatorLoadInProgress.Code,
 		group:       func(q *kmsg.StreamsGroupHeartbeatRequest) string { return q.Group },
-		codes: func(r *kmsg.StreamsGroupHeartbeatResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.StreamsGroupHeartbeatResponse, at cursor) (*int16, cursor) {
 			return singleCode(&r.ErrorCode, at)
 		},
 	}.row(),
 	89: entry[*kmsg.StreamsGroupDescribeRequest, *kmsg.StreamsGroupDescribeResponse]{
 		Traits: Traits{Strategy: Relay},
 		list:   groupIDs(func(q *kmsg.StreamsGroupDescribeRequest) *[]string { return &q.Groups }),
-		shapeError: func(q *kmsg.StreamsGroupDescribeRequest, r *kmsg.StreamsGroupDescribeResponse, _ int16) {
+		fillError: func(q *kmsg.StreamsGroupDescribeRequest, r *kmsg.StreamsGroupDescribeResponse, _ int16) {
 			for _, id := range q.Groups {
 				g := kmsg.NewStreamsGroupDescribeResponseGroup()
 				g.Group = id
 				r.Groups = append(r.Groups, g)
 			}
 		},
-		codes: func(r *kmsg.StreamsGroupDescribeResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.StreamsGroupDescribeResponse, at cursor) (*int16, cursor) {
 			if at.outer == len(r.Groups) {
 				return nil, at
 			}
@@ -353,17 +353,17 @@ var rows = map[int16]*row{
 			field: func(q *kmsg.DescribeShareGroupOffsetsRequest) *[]kmsg.DescribeShareGroupOffsetsRequestGroup {
 				return &q.Groups
 			},
-			name: func(g *kmsg.DescribeShareGroupOffsetsRequestGroup) string { return g.GroupID },
-			size: func(g *kmsg.DescribeShareGroupOffsetsRequestGroup) int { return len(g.Topics) },
+			name:           func(g *kmsg.DescribeShareGroupOffsetsRequestGroup) string { return g.GroupID },
+			partitionCount: func(g *kmsg.DescribeShareGroupOffsetsRequestGroup) int { return len(g.Topics) },
 		},
-		shapeError: func(q *kmsg.DescribeShareGroupOffsetsRequest, r *kmsg.DescribeShareGroupOffsetsResponse, _ int16) {
+		fillError: func(q *kmsg.DescribeShareGroupOffsetsRequest, r *kmsg.DescribeShareGroupOffsetsResponse, _ int16) {
 			for _, asked := range q.Groups {
 				g := kmsg.NewDescribeShareGroupOffsetsResponseGroup()
 				g.GroupID = asked.GroupID
 				r.Groups = append(r.Groups, g)
 			}
 		},
-		codes: func(r *kmsg.DescribeShareGroupOffsetsResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.DescribeShareGroupOffsetsResponse, at cursor) (*int16, cursor) {
 			if at.outer == len(r.Groups) {
 				return nil, at
 			}
@@ -376,21 +376,21 @@ var rows = map[int16]*row{
 	91: entry[*kmsg.AlterShareGroupOffsetsRequest, *kmsg.AlterShareGroupOffsetsResponse]{
 		Traits: Traits{Strategy: AsShare},
 		group:  func(q *kmsg.AlterShareGroupOffsetsRequest) string { return q.GroupID },
-		codes: func(r *kmsg.AlterShareGroupOffsetsResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.AlterShareGroupOffsetsResponse, at cursor) (*int16, cursor) {
 			return singleCode(&r.ErrorCode, at)
 		},
 	}.row(),
 	92: entry[*kmsg.DeleteShareGroupOffsetsRequest, *kmsg.DeleteShareGroupOffsetsResponse]{
 		Traits: Traits{Strategy: Relay},
 		group:  func(q *kmsg.DeleteShareGroupOffsetsRequest) string { return q.GroupID },
-		codes: func(r *kmsg.DeleteShareGroupOffsetsResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.DeleteShareGroupOffsetsResponse, at cursor) (*int16, cursor) {
 			return singleCode(&r.ErrorCode, at)
 		},
 	}.row(),
 	93: entry[*kmsg.StreamsGroupTopologyDescriptionUpdateRequest, *kmsg.StreamsGroupTopologyDescriptionUpdateResponse]{
 		Traits: Traits{Strategy: Relay},
 		group:  func(q *kmsg.StreamsGroupTopologyDescriptionUpdateRequest) string { return q.Group },
-		codes: func(r *kmsg.StreamsGroupTopologyDescriptionUpdateResponse, at cursor) (*int16, cursor) {
+		nextCode: func(r *kmsg.StreamsGroupTopologyDescriptionUpdateResponse, at cursor) (*int16, cursor) {
 			return singleCode(&r.ErrorCode, at)
 		},
 	}.row(),

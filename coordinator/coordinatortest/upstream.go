@@ -22,9 +22,9 @@ import (
 
 // Upstream is a fake upstream cluster whose group coordinator is a [group.State]. Access its fields within WithLock.
 type Upstream struct {
-	mu    sync.Mutex
-	calls uint64
-	done  map[uint64]kmsg.Response
+	mu        sync.Mutex
+	calls     uint64
+	responses map[uint64]kmsg.Response
 
 	State     *group.State
 	Topics    group.Topics
@@ -61,7 +61,7 @@ func newUpstream() *Upstream {
 	state.Activate(time.Now(), 1)
 	return &Upstream{
 		State:      state,
-		done:       map[uint64]kmsg.Response{},
+		responses:  map[uint64]kmsg.Response{},
 		ErrorCodes: map[string]int16{},
 		Requests:   map[string]int{},
 		Txns:       newTransactions(),
@@ -333,8 +333,8 @@ func (u *Upstream) execute(ctx context.Context, in group.Input) (kmsg.Response, 
 	effects := u.State.Step(time.Now(), in)
 	for {
 		u.Collect(effects)
-		if response, ok := u.done[call]; ok {
-			delete(u.done, call)
+		if response, ok := u.responses[call]; ok {
+			delete(u.responses, call)
 			return response, nil
 		}
 		u.mu.Unlock()
@@ -350,7 +350,7 @@ func (u *Upstream) execute(ctx context.Context, in group.Input) (kmsg.Response, 
 // Collect stores the responses in effects for the requests that wait for them. The caller holds the lock.
 func (u *Upstream) Collect(effects group.Effects) {
 	for _, r := range effects.Replies {
-		u.done[r.Call] = r.Response
+		u.responses[r.Call] = r.Response
 	}
 }
 

@@ -13,7 +13,7 @@ const autoCommitDelay = 6 * time.Second
 type consumerActivity struct {
 	commits                 int64 // requests that committed at least one offset
 	firstCommit, lastCommit time.Time
-	polled                  time.Time // the last join or commit
+	lastPoll                time.Time // the last join or commit
 }
 
 func (a *consumerActivity) committed(now time.Time) {
@@ -24,7 +24,7 @@ func (a *consumerActivity) committed(now time.Time) {
 }
 
 func (a *consumerActivity) addTo(d *MemberDescription) {
-	d.Commits, d.FirstCommit, d.LastCommit, d.Polled = a.commits, a.firstCommit, a.lastCommit, a.polled
+	d.Commits, d.FirstCommit, d.LastCommit, d.Polled = a.commits, a.firstCommit, a.lastCommit, a.lastPoll
 }
 
 // exceededPollInterval reports whether a member is leaving because its application exceeded max.poll.interval.ms, which
@@ -34,5 +34,5 @@ func (a *consumerActivity) exceededPollInterval(now time.Time, interval time.Dur
 	if reason != "" {
 		return strings.Contains(reason, "poll timeout") // AbstractCoordinator.HeartbeatThread
 	}
-	return now.Sub(a.polled) >= max(interval-autoCommitDelay, interval/2)
+	return now.Sub(a.lastPoll) >= max(interval-autoCommitDelay, interval/2)
 }

@@ -147,7 +147,7 @@ func TestSessionsRememberSixtyFourOrdinals(t *testing.T) {
 	if v.has(1) || !v.has(2) || !v.has(3) || v.has(4) || !v.has(65) {
 		t.Errorf("%+v", v)
 	}
-	if v = v.with(1000); v.has(65) || !v.has(1000) || v.done != 1 {
+	if v = v.with(1000); v.has(65) || !v.has(1000) || v.doneMask != 1 {
 		t.Errorf("%+v", v)
 	}
 	if before := v; v.with(2) != before {

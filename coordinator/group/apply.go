@@ -13,10 +13,10 @@ import (
 type group struct {
 	id            string
 	partition     int32
-	commits       uint32                   // offsets committed since activation
+	commitCount   uint32                   // offsets committed since activation
 	records       *records                 // nil for most groups, which only have offsets
 	lastUsedValue []byte                   // the record of when the group was last used, at a coarse resolution
-	imported      []byte                   // the record of the offset import from upstream; outlives the group
+	importRecord  []byte                   // the record of the offset import from upstream; outlives the group
 	offsets       sortedList[topicOffsets] // by topic
 
 	runtime  *machineBase
@@ -115,7 +115,7 @@ func (s *State) Record(key []byte) []byte {
 		}
 		return nil
 	case keyHome:
-		return s.homes[string(k.group)]
+		return s.ownerRecords[string(k.group)]
 	case keyConfig:
 		return s.configs[string(k.group)]
 	case keyRemoval:
@@ -134,7 +134,7 @@ func (s *State) Record(key []byte) []byte {
 		}
 		return nil
 	case keyImported:
-		return g.imported
+		return g.importRecord
 	case keyLastUsed:
 		return g.lastUsedValue
 	default:
@@ -152,7 +152,7 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 	case keySession:
 		previous = s.sessions.swap(k.session, value)
 	case keyHome:
-		previous = swapIn(s.homes, string(k.group), value)
+		previous = swapIn(s.ownerRecords, string(k.group), value)
 	case keyConfig:
 		previous = swapIn(s.configs, string(k.group), value)
 	case keyRemoval:
@@ -165,10 +165,10 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 	s.bytes += len(value) - len(previous)
 	switch {
 	case previous == nil && value != nil:
-		s.keys++
+		s.keyCount++
 		s.bytes += recordOverhead
 	case previous != nil && value == nil:
-		s.keys--
+		s.keyCount--
 		s.bytes -= recordOverhead
 	}
 	return previous
@@ -187,7 +187,7 @@ func (s *State) swapGroupRecord(k recordKey, value []byte) (previous []byte) {
 	case keyOffset:
 		previous = g.swapOffset(k, value)
 	case keyImported:
-		previous, g.imported = g.imported, value
+		previous, g.importRecord = g.importRecord, value
 	case keyLastUsed:
 		previous, g.lastUsedValue = g.lastUsedValue, value
 	default:
@@ -200,7 +200,7 @@ func (s *State) swapGroupRecord(k recordKey, value []byte) (previous []byte) {
 }
 
 // Keys returns the number of keys that have a record.
-func (s *State) Keys() int { return s.keys }
+func (s *State) Keys() int { return s.keyCount }
 
 // swapProtocolRecord implements swap for the records that belong to a groupType.
 func (s *State) swapProtocolRecord(g *group, k recordKey, value []byte) (previous []byte) {
@@ -209,12 +209,12 @@ func (s *State) swapProtocolRecord(g *group, k recordKey, value []byte) (previou
 			return nil
 		}
 		g.records = &records{}
-		s.withRecords[g.id] = true
+		s.groupsWithRecords[g.id] = true
 	}
 	previous = g.records.swap(&k, value)
 	if g.records.empty() {
 		g.records = nil
-		delete(s.withRecords, g.id)
+		delete(s.groupsWithRecords, g.id)
 	}
 	return previous
 }
@@ -257,7 +257,7 @@ func (s *State) addGroup(id string) *group {
 }
 
 func (s *State) dropIfUnused(g *group) {
-	if !g.exists() && g.lastUsedValue == nil && g.imported == nil {
+	if !g.exists() && g.lastUsedValue == nil && g.importRecord == nil {
 		delete(s.groups, g.id)
 	}
 }

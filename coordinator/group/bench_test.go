@@ -166,7 +166,7 @@ func BenchmarkMemoryPerGroup(b *testing.B) {
 				s := NewState(DefaultConfig())
 				for i := range groups {
 					id := fmt.Sprint("a-group-of-usual-length-", i)
-					s.Apply(Record{Key: appendOffsetKey(nil, id, "orders", 0), Value: (&committedOffset{offset: 1, committed: 1, expires: -1}).encode()})
+					s.Apply(Record{Key: appendOffsetKey(nil, id, "orders", 0), Value: (&committedOffset{offset: 1, committedAt: 1, expiresAt: -1}).encode()})
 					for key, value := range shape.records {
 						s.Apply(Record{Key: groupKey(key, id), Value: value})
 					}

@@ -230,5 +230,5 @@ func (b *machineBase) endRebalance(s *State, outcome Outcome) {
 	b.rebalance = nil
 	info := b.impl.info()
 	r.Outcome, r.Ended, r.Assignor, r.Type = outcome, s.now, info.protocol, info.groupType
-	s.eff.Rebalances = append(s.eff.Rebalances, *r)
+	s.effects.Rebalances = append(s.effects.Rebalances, *r)
 }

@@ -58,7 +58,7 @@ func (s classicState) String() string {
 // in join order, whereas Kafka uses the iteration order of a hash map of random ids.
 type classicGroup struct {
 	machineBase
-	state, previous       classicState
+	state, previousState  classicState
 	generation            int32
 	protocolType          *string
 	protocol              *string
@@ -69,17 +69,17 @@ type classicGroup struct {
 	static                map[string]*member // by instance id
 	pending               map[string]*pendingMember
 	awaitingJoin          int            // members whose join is parked
-	supported             map[string]int // number of members that support each protocol
+	protocolCounts        map[string]int // number of members that support each protocol
 	subscribed            map[string]bool
-	origins               map[requestID]string // member ids, including pending ones, by the request that created them
-	departed              bitmap               // slots of the members that have left this generation
-	departedDirty         bool                 // departed has changed in this Step or Tick
+	idByJoinRequest       map[requestID]string // member ids, including pending ones, by the request that created them
+	departedSlots         bitmap               // slots of the members that have left this generation
+	departedDirty         bool                 // departedSlots has changed in this Step or Tick
 	newMemberAdded        bool                 // a member joined during the initial rebalance delay
 	size                  memberSize           // total over all members
 	metadata              metadataPool         // deduplicated metadata of all members
 	joinPhase             timer
 	syncPhase             timer
-	initial               bool          // joinPhase is timing the initial rebalance delay
+	inInitialDelay        bool          // joinPhase is timing the initial rebalance delay
 	delay, remainingDelay time.Duration // the current initial delay, and how much more is allowed
 }
 
@@ -106,27 +106,27 @@ type member struct {
 	joinRequestID    requestID
 	slot             int // 1-based index in the generation's member list; 0 if not in it
 
-	isNew      bool          // its first join is parked
-	join, sync parkedRequest // requests waiting for a response
-	awaitsSync bool          // has not synced in this generation
-	session    timer
+	isNew        bool          // its first join is parked
+	join, sync   parkedRequest // requests waiting for a response
+	awaitsSync   bool          // has not synced in this generation
+	sessionTimer timer
 	connectionHistory
 	consumerActivity
 }
 
 // pendingMember is a member id that was issued with MEMBER_ID_REQUIRED and has not been used to join yet.
 type pendingMember struct {
-	group  *classicGroup
-	id     string
-	origin requestID
-	timer  timer
+	group         *classicGroup
+	id            string
+	joinRequestID requestID
+	timer         timer
 }
 
 // parkedRequest is a request whose response is deferred.
 type parkedRequest struct {
-	call    uint64
-	version int16
-	at      time.Time // when it was parked
+	call     uint64
+	version  int16
+	parkedAt time.Time // when it was parked
 }
 
 func newClassicGroup() *classicGroup {
@@ -148,7 +148,7 @@ func (c *classicGroup) protocolTypeName() string {
 }
 
 func (c *classicGroup) transition(to classicState, now time.Time) {
-	c.previous, c.state, c.stateTimestamp = c.state, to, now.UnixMilli()
+	c.previousState, c.state, c.stateTimestamp = c.state, to, now.UnixMilli()
 }
 
 func (c *classicGroup) add(m *member) {
@@ -161,7 +161,7 @@ func (c *classicGroup) add(m *member) {
 	if c.leader == "" {
 		c.leader = m.id
 	}
-	m.group, m.session.handler = c, m
+	m.group, m.sessionTimer.handler = c, m
 	c.members = append(c.members, m)
 	c.byID[m.id] = m
 	c.indexMember(m, 1)
@@ -170,13 +170,13 @@ func (c *classicGroup) add(m *member) {
 
 // indexMember updates the group's counters and indexes when a member is added (n = 1) or removed (n = -1).
 func (c *classicGroup) indexMember(m *member, n int) {
-	if c.supported == nil {
-		c.supported = map[string]int{}
+	if c.protocolCounts == nil {
+		c.protocolCounts = map[string]int{}
 	}
 	for i := range m.protocols {
 		p := &m.protocols[i]
-		if c.supported[p.name] += n; c.supported[p.name] == 0 {
-			delete(c.supported, p.name)
+		if c.protocolCounts[p.name] += n; c.protocolCounts[p.name] == 0 {
+			delete(c.protocolCounts, p.name)
 		}
 		if n > 0 {
 			p.metadata = c.metadata.intern(p.metadata)
@@ -185,41 +185,42 @@ func (c *classicGroup) indexMember(m *member, n int) {
 		}
 	}
 	size := m.size()
-	c.size.names += n * size.names
-	c.size.largest += n * size.largest
-	c.size.all += n * size.all
+	c.size.nameBytes += n * size.nameBytes
+	c.size.largestMetadata += n * size.largestMetadata
+	c.size.totalMetadata += n * size.totalMetadata
 	if m.joinRequestID.ordinal != 0 {
-		c.indexOrigin(m.joinRequestID, m.id, n > 0)
+		c.indexJoinRequest(m.joinRequestID, m.id, n > 0)
 	}
 	if m.join.call != 0 {
 		c.awaitingJoin += n
 	}
 }
 
-func (c *classicGroup) indexOrigin(o requestID, id string, added bool) {
+func (c *classicGroup) indexJoinRequest(o requestID, id string, added bool) {
 	switch {
-	case added && c.origins == nil:
-		c.origins = map[requestID]string{o: id}
+	case added && c.idByJoinRequest == nil:
+		c.idByJoinRequest = map[requestID]string{o: id}
 	case added:
-		c.origins[o] = id
-	case c.origins[o] == id:
-		delete(c.origins, o)
+		c.idByJoinRequest[o] = id
+	case c.idByJoinRequest[o] == id:
+		delete(c.idByJoinRequest, o)
 	}
 }
 
-// memberSize measures members in bytes. names is their size in the round record without metadata, largest is the
-// metadata of each member's largest protocol (which might be selected), and all is the metadata of every protocol.
-type memberSize struct{ names, largest, all int }
+// memberSize measures members in bytes. nameBytes is their size in the round record without metadata, largestMetadata
+// is the metadata of each member's largest protocol (which might be selected), and totalMetadata is the metadata of
+// every protocol.
+type memberSize struct{ nameBytes, largestMetadata, totalMetadata int }
 
 func (m *member) size() (s memberSize) {
-	s.names = 64 + len(m.id) + len(m.clientID) + len(m.clientHost)
+	s.nameBytes = 64 + len(m.id) + len(m.clientID) + len(m.clientHost)
 	if m.instance != nil {
-		s.names += len(*m.instance)
+		s.nameBytes += len(*m.instance)
 	}
 	for _, p := range m.protocols {
-		s.names += 6 + len(p.name)
-		s.largest = max(s.largest, len(p.metadata))
-		s.all += len(p.metadata)
+		s.nameBytes += 6 + len(p.name)
+		s.largestMetadata = max(s.largestMetadata, len(p.metadata))
+		s.totalMetadata += len(p.metadata)
 	}
 	return s
 }
@@ -229,13 +230,13 @@ func (c *classicGroup) exceededLimit(m, old *member) *Problem {
 	size := m.size()
 	if old != nil {
 		was := old.size()
-		size.names -= was.names
-		size.largest -= was.largest
+		size.nameBytes -= was.nameBytes
+		size.largestMetadata -= was.largestMetadata
 	}
 	switch {
-	case c.size.names+size.names > maxRoundBytes:
+	case c.size.nameBytes+size.nameBytes > maxRoundBytes:
 		return limitMemberNames
-	case c.size.largest+size.largest > maxLeaderMetadataBytes:
+	case c.size.largestMetadata+size.largestMetadata > maxLeaderMetadataBytes:
 		return limitLeaderMetadata
 	case c.metadata.bytes+c.metadata.additionalBytes(m.protocols) > maxMetadataBytes:
 		return limitMetadata
@@ -257,8 +258,8 @@ func (s *State) addPending(c *classicGroup, p *pendingMember) {
 		c.pending = map[string]*pendingMember{}
 	}
 	c.pending[p.id] = p
-	if p.origin.ordinal != 0 {
-		c.indexOrigin(p.origin, p.id, true)
+	if p.joinRequestID.ordinal != 0 {
+		c.indexJoinRequest(p.joinRequestID, p.id, true)
 	}
 }
 
@@ -268,7 +269,7 @@ func (c *classicGroup) removePending(id string) *pendingMember {
 		return nil
 	}
 	delete(c.pending, id)
-	c.indexOrigin(p.origin, id, false)
+	c.indexJoinRequest(p.joinRequestID, id, false)
 	return p
 }
 
@@ -321,7 +322,7 @@ func (c *classicGroup) supports(protocolType string, protocols []protocol) bool 
 		return protocolType != "" && len(protocols) > 0
 	}
 	return c.protocolType != nil && *c.protocolType == protocolType &&
-		slices.ContainsFunc(protocols, func(p protocol) bool { return c.supported[p.name] == len(c.members) })
+		slices.ContainsFunc(protocols, func(p protocol) bool { return c.protocolCounts[p.name] == len(c.members) })
 }
 
 // electLeader makes sure that the leader is a member that has rejoined. It returns false if no member has.
@@ -348,7 +349,7 @@ func (c *classicGroup) selectProtocol() string {
 	var names []string
 	for _, m := range c.members {
 		for _, p := range m.protocols {
-			if c.supported[p.name] == len(c.members) {
+			if c.protocolCounts[p.name] == len(c.members) {
 				if votes[p.name]++; votes[p.name] == 1 {
 					names = append(names, p.name)
 				}
@@ -509,7 +510,7 @@ func (s *State) installClassic(g *group, c *classicGroup) {
 	g.setMachine(c, &c.machineBase)
 	c.joinPhase.handler, c.syncPhase.handler = joinPhase{c}, syncPhase{c}
 	for _, m := range c.members {
-		m.polled = s.now // the real time is unknown
+		m.lastPoll = s.now // the real time is unknown
 	}
 }
 

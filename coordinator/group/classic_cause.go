@@ -68,12 +68,12 @@ func (s *State) recordJoinPhaseEnd(c *classicGroup) {
 	r := c.rebalance
 	r.Generation, r.Members, r.Joined = c.generation, len(c.members), s.now
 	r.Causes, c.causes = c.causes, nil
-	if c.awaitingJoin < 2 || c.initial {
+	if c.awaitingJoin < 2 || c.inInitialDelay {
 		return
 	}
-	last := slices.MaxFunc(c.members, func(a, b *member) int { return a.join.at.Compare(b.join.at) })
+	last := slices.MaxFunc(c.members, func(a, b *member) int { return a.join.parkedAt.Compare(b.join.parkedAt) })
 	name := last.name()
-	r.Last, r.LastMillis = &name, last.join.at.Sub(r.Began).Milliseconds()
+	r.Last, r.LastMillis = &name, last.join.parkedAt.Sub(r.Began).Milliseconds()
 }
 
 func (c *classicGroup) explainRejection(s *State, req kmsg.Request, reason RejectReason) (why, hint string) {
@@ -81,7 +81,7 @@ func (c *classicGroup) explainRejection(s *State, req kmsg.Request, reason Rejec
 	switch {
 	case join == nil:
 	case reason == RejectAssignor:
-		return explainProtocolMismatch(join, c.protocolTypeName(), c.supported, len(c.members))
+		return explainProtocolMismatch(join, c.protocolTypeName(), c.protocolCounts, len(c.members))
 	case reason == RejectSessionTimeout:
 		minTimeout, maxTimeout := s.cfg.MinSessionTimeout, s.cfg.MaxSessionTimeout
 		why = fmt.Sprintf("session.timeout.ms=%d is outside the allowed range of %d to %d",

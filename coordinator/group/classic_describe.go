@@ -91,15 +91,15 @@ func describe(d *kmsg.DescribeGroupsResponseGroup, m machine) {
 
 func (c *classicGroup) info() groupInfo {
 	return groupInfo{
-		groupType:    ClassicType,
-		state:        c.state.String(),
-		protocolType: c.protocolTypeName(),
-		protocol:     c.protocolName(),
-		generation:   c.generation,
-		since:        c.stateTimestamp,
-		members:      len(c.members),
-		empty:        c.state == empty,
-		idle:         c.state == empty && len(c.pending) == 0,
+		groupType:      ClassicType,
+		state:          c.state.String(),
+		protocolType:   c.protocolTypeName(),
+		protocol:       c.protocolName(),
+		generation:     c.generation,
+		stateTimestamp: c.stateTimestamp,
+		members:        len(c.members),
+		empty:          c.state == empty,
+		idle:           c.state == empty && len(c.pending) == 0,
 	}
 }
 
@@ -117,7 +117,7 @@ func (c *classicGroup) addDetails(_ *State, d *Description) {
 	d.Leader = c.leader
 	switch c.state {
 	case preparingRebalance:
-		d.Until, d.First = c.joinPhase.at, c.initial
+		d.Until, d.First = c.joinPhase.at, c.inInitialDelay
 	case completingRebalance:
 		d.Until = c.syncPhase.at
 	}
@@ -135,18 +135,18 @@ func (c *classicGroup) addMemberDetails(m *member, d *MemberDescription) {
 	m.consumerActivity.addTo(d)
 	switch {
 	case c.state == preparingRebalance && m.join.call != 0:
-		d.Doing, d.Since = Waiting, m.join.at
+		d.Doing, d.Since = Waiting, m.join.parkedAt
 	case c.state == preparingRebalance:
 		d.Doing, d.Since = Awaited, c.rebalance.Began
 	case m.sync.call != 0:
-		d.Doing, d.Since = Synced, m.sync.at
+		d.Doing, d.Since = Synced, m.sync.parkedAt
 	case c.state == completingRebalance && c.leader == m.id:
 		d.Doing, d.Since = Assigning, c.rebalance.Joined
 	case m.awaitsSync:
 		d.Doing = Unsynced
 	}
-	if m.session.armed && !m.isNew {
-		d.Heard = m.session.at.Add(-m.session.timeout)
+	if m.sessionTimer.armed && !m.isNew {
+		d.Heard = m.sessionTimer.at.Add(-m.sessionTimer.timeout)
 	}
 	if c.protocolTypeName() != consumerType {
 		return

@@ -11,12 +11,12 @@ import (
 // joinRequest is a JoinGroup request being processed.
 type joinRequest struct {
 	*kmsg.JoinGroupRequest
-	call      parkedRequest
-	client    *Client
-	newID     string
-	protocols []protocol
-	rebalance time.Duration
-	session   time.Duration
+	call             parkedRequest
+	client           *Client
+	newID            string
+	protocols        []protocol
+	rebalanceTimeout time.Duration
+	sessionTimeout   time.Duration
 }
 
 // joinGroup handles JoinGroup (GroupCoordinatorService.joinGroup, GroupMetadataManager.classicGroupJoinToClassicGroup).
@@ -27,16 +27,16 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 		client:           &in.Client,
 		newID:            in.NewID,
 	}
-	j.session = duration(req.SessionTimeoutMillis)
-	j.rebalance = duration(req.RebalanceTimeoutMillis)
+	j.sessionTimeout = duration(req.SessionTimeoutMillis)
+	j.rebalanceTimeout = duration(req.RebalanceTimeoutMillis)
 	if req.Version == 0 {
-		j.rebalance = j.session
+		j.rebalanceTimeout = j.sessionTimeout
 	}
 	switch {
 	case req.Group == "":
 		s.rejectInvalid(in.Call, joinError(req.Version, req.MemberID, errInvalidGroup))
 		return
-	case j.session < s.cfg.MinSessionTimeout || j.session > s.cfg.MaxSessionTimeout:
+	case j.sessionTimeout < s.cfg.MinSessionTimeout || j.sessionTimeout > s.cfg.MaxSessionTimeout:
 		s.rejectInvalid(in.Call, joinError(req.Version, req.MemberID, errInvalidSession))
 		return
 	case !j.readProtocols():
@@ -54,7 +54,7 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 		g.lastUsed = s.now.UnixMilli()
 	}
 	s.ensureMachine(g).join(s, j)
-	if isNew && len(s.eff.Records) == 0 {
+	if isNew && len(s.effects.Records) == 0 {
 		// The first join creates the group, even if it is rejected or gets MEMBER_ID_REQUIRED.
 		s.putGroupRecord(g, keyGroup, encodeEmptyGroup(s.now.UnixMilli()))
 	}
@@ -85,12 +85,12 @@ func (c *classicGroup) join(s *State, j *joinRequest) {
 // Unlike Kafka: if a protocol is listed twice, the first entry wins. In Kafka the member waits forever and the group
 // becomes unusable (ClassicGroup.candidateProtocols).
 func (j *joinRequest) readProtocols() bool {
-	const maxIDPrefix = maxString - memberIDSuffixBytes
-	ok := len(j.Group) <= maxString && len(j.ProtocolType) <= maxString && len(j.client.ID) < maxIDPrefix &&
+	const maxIDPrefix = maxStringBytes - memberIDSuffixBytes
+	ok := len(j.Group) <= maxStringBytes && len(j.ProtocolType) <= maxStringBytes && len(j.client.ID) < maxIDPrefix &&
 		(j.InstanceID == nil || len(*j.InstanceID) < maxIDPrefix)
 	seen := make(map[string]bool, len(j.Protocols))
 	for _, p := range j.Protocols {
-		ok = ok && len(p.Name) <= maxString
+		ok = ok && len(p.Name) <= maxStringBytes
 		if !seen[p.Name] {
 			seen[p.Name] = true
 			j.protocols = append(j.protocols, protocol{p.Name, bytes.Clone(p.Metadata)})
@@ -99,7 +99,7 @@ func (j *joinRequest) readProtocols() bool {
 	return ok
 }
 
-func (j *joinRequest) origin() requestID { return requestID{j.client.Session, j.client.Ordinal} }
+func (j *joinRequest) requestID() requestID { return requestID{j.client.Session, j.client.Ordinal} }
 
 // memberOfRetry returns the member that an earlier copy of this join created, or nil. Such a retry has no member id,
 // because the response that carried it was lost.
@@ -107,7 +107,7 @@ func (c *classicGroup) memberOfRetry(j *joinRequest) *member {
 	if j.MemberID != "" || j.client.Ordinal == 0 {
 		return nil
 	}
-	id, ok := c.origins[j.origin()]
+	id, ok := c.idByJoinRequest[j.requestID()]
 	if !ok {
 		return nil
 	}
@@ -147,14 +147,14 @@ func (s *State) joinNew(c *classicGroup, j *joinRequest) {
 		return
 	}
 	// KIP-394: issue the member id first, so that a client that abandons its join leaves no member behind.
-	if p := c.pending[c.origins[j.origin()]]; p != nil {
+	if p := c.pending[c.idByJoinRequest[j.requestID()]]; p != nil {
 		s.respondJoin(j.call, joinError(j.Version, p.id, errMemberIDRequired))
 		return
 	}
-	p := &pendingMember{group: c, id: j.client.ID + "-" + j.newID, origin: j.origin()}
+	p := &pendingMember{group: c, id: j.client.ID + "-" + j.newID, joinRequestID: j.requestID()}
 	p.timer.handler = p
 	s.addPending(c, p)
-	s.timers.arm(&p.timer, s.now, j.session)
+	s.timers.arm(&p.timer, s.now, j.sessionTimeout)
 	s.respondJoin(j.call, joinError(j.Version, p.id, errMemberIDRequired))
 }
 
@@ -216,10 +216,10 @@ func (s *State) updateMember(c *classicGroup, m *member, j *joinRequest) {
 	s.completeParkedJoin(c, m, joinError(m.join.version, m.id, errRebalance))
 	if j.MemberID == "" {
 		c.indexMember(m, -1)
-		m.joinRequestID = j.origin()
+		m.joinRequestID = j.requestID()
 		c.indexMember(m, 1)
 	}
-	c.update(m, j.protocols, j.rebalance, j.session, j.call)
+	c.update(m, j.protocols, j.rebalanceTimeout, j.sessionTimeout, j.call)
 	s.rebalanceOrComplete(c)
 }
 
@@ -227,13 +227,13 @@ func (s *State) updateMember(c *classicGroup, m *member, j *joinRequest) {
 func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 	m := &member{
 		identity:         identity{id, j.InstanceID, j.client.ID, j.client.Host},
-		rebalanceTimeout: j.rebalance, sessionTimeout: j.session, protocols: j.protocols,
+		rebalanceTimeout: j.rebalanceTimeout, sessionTimeout: j.sessionTimeout, protocols: j.protocols,
 		join: j.call, isNew: true,
 	}
 	if j.MemberID == "" {
-		m.joinRequestID = j.origin()
+		m.joinRequestID = j.requestID()
 	}
-	if len(id) > maxString {
+	if len(id) > maxStringBytes {
 		s.respondJoin(j.call, joinError(j.Version, j.MemberID, errServer))
 		return
 	}
@@ -246,7 +246,7 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 		return
 	}
 	m.recordRequest(s)
-	if c.state == preparingRebalance && c.previous == empty {
+	if c.state == preparingRebalance && c.previousState == empty {
 		c.newMemberAdded = true // the initial rebalance may be delayed further
 	}
 	if len(c.members) == 0 {
@@ -257,7 +257,7 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 	c.add(m)
 	// The member cannot heartbeat before it knows its id. Time out the join instead, so that client retries do not pile
 	// up members.
-	s.timers.arm(&m.session, s.now, newMemberJoinTimeout)
+	s.timers.arm(&m.sessionTimer, s.now, newMemberJoinTimeout)
 	c.addCause(s, Joined, &m.identity, 0, j.Reason)
 	s.rebalanceOrComplete(c)
 }
@@ -265,11 +265,11 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 const (
 	// maxRoundBytes limits the members' size in the round record, excluding metadata. It leaves space for the other
 	// fields.
-	maxRoundBytes = maxRecord - 4*maxString
+	maxRoundBytes = maxRecordBytes - 4*maxStringBytes
 	// maxMetadataBytes limits the total metadata of a group's members, after deduplication.
 	maxMetadataBytes = 32 << 20
 	// maxLeaderMetadataBytes limits the member metadata in the leader's JoinGroup response.
-	maxLeaderMetadataBytes = maxResponse
+	maxLeaderMetadataBytes = maxResponseBytes
 	// maxPending limits the number of pending member ids per group.
 	maxPending = 10_000
 	// memberIDSuffixBytes is the space reserved for the suffix that the coordinator appends to form a member id.
@@ -331,12 +331,12 @@ func (s *State) dropPending(c *classicGroup, id string) bool {
 func (s *State) removeMember(c *classicGroup, m *member) {
 	s.completeParkedJoin(c, m, joinError(m.join.version, "", errUnknownMember))
 	s.completeParkedSync(m, syncError(m.sync.version, errUnknownMember))
-	s.timers.cancel(&m.session)
+	s.timers.cancel(&m.sessionTimer)
 	c.remove(m)
 	if m.slot == 0 {
 		return
 	}
-	c.departed = c.departed.with(m.slot - 1)
+	c.departedSlots = c.departedSlots.with(m.slot - 1)
 	if !c.departedDirty {
 		c.departedDirty = true
 		s.dirtyMachines = append(s.dirtyMachines, c)

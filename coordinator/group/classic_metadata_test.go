@@ -117,7 +117,7 @@ func TestLargeGroupSurvivesFailover(t *testing.T) {
 		}
 		g := a.s.groups["g"]
 		t.Logf("%3d owned: %7d bytes of metadata, round record of %d bytes", owned, classicIn(g).metadata.bytes, len(g.record(keyRound)))
-		if len(g.record(keyRound)) > maxRecord-100 {
+		if len(g.record(keyRound)) > maxRecordBytes-100 {
 			t.Errorf("the round record has %d bytes", len(g.record(keyRound)))
 		}
 		a.failOver()

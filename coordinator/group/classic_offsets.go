@@ -19,7 +19,7 @@ func (c *classicGroup) validateCommit(s *State, id string, instance *string, gen
 	}
 	m := c.byID[id]
 	s.resetSession(m)
-	m.polled = s.now
+	m.lastPoll = s.now
 	m.recordRequest(s)
 	return 0
 }

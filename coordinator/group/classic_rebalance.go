@@ -9,7 +9,7 @@ import "time"
 const minJoinPhase = time.Second
 
 // resetSession restarts the member's session timer.
-func (s *State) resetSession(m *member) { s.timers.arm(&m.session, s.now, m.sessionTimeout) }
+func (s *State) resetSession(m *member) { s.timers.arm(&m.sessionTimer, s.now, m.sessionTimeout) }
 
 // rebalanceOrComplete starts a rebalance or, during the join phase, completes that phase if every member has joined.
 func (s *State) rebalanceOrComplete(c *classicGroup) {
@@ -39,7 +39,7 @@ func (s *State) prepareRebalance(c *classicGroup) {
 	c.beginRebalance(s)
 	if initial {
 		// Wait for more members, so that a new group does not rebalance once for each of them (KIP-134).
-		c.initial, c.delay = true, s.cfg.InitialRebalanceDelay
+		c.inInitialDelay, c.delay = true, s.cfg.InitialRebalanceDelay
 		c.remainingDelay = max(0, c.rebalanceTimeout()-c.delay)
 		s.timers.arm(&c.joinPhase, s.now, c.delay)
 		return
@@ -48,13 +48,13 @@ func (s *State) prepareRebalance(c *classicGroup) {
 		s.completeJoin(c)
 		return
 	}
-	c.initial = false
+	c.inInitialDelay = false
 	s.timers.arm(&c.joinPhase, s.now, c.rebalanceTimeout())
 }
 
 // maybeCompleteJoin ends the join phase if every member has joined. An initial rebalance always waits out its delay.
 func (s *State) maybeCompleteJoin(c *classicGroup) {
-	if c.state == preparingRebalance && c.previous != empty && c.allJoined() {
+	if c.state == preparingRebalance && c.previousState != empty && c.allJoined() {
 		s.completeJoin(c)
 	}
 }
@@ -69,7 +69,7 @@ type (
 // if new members joined during it.
 func (p joinPhase) expire(s *State) {
 	c := p.classicGroup
-	if next := min(s.cfg.InitialRebalanceDelay, c.remainingDelay); c.initial && c.newMemberAdded && next > 0 {
+	if next := min(s.cfg.InitialRebalanceDelay, c.remainingDelay); c.inInitialDelay && c.newMemberAdded && next > 0 {
 		c.newMemberAdded = false
 		c.remainingDelay = max(0, c.remainingDelay-c.delay)
 		c.delay = next
@@ -91,14 +91,14 @@ func (s *State) completeJoin(c *classicGroup) {
 	}
 	if !c.electLeader() && len(c.members) > 0 {
 		// No member has rejoined. Keep waiting, and let session timeouts remove the dead ones.
-		c.initial = false
+		c.inInitialDelay = false
 		s.timers.arm(&c.joinPhase, s.now, max(c.rebalanceTimeout(), minJoinPhase))
 		return
 	}
 	c.generation++
 	s.recordJoinPhaseEnd(c)
-	c.initial, c.newMemberAdded = false, false
-	c.departed = nil
+	c.inInitialDelay, c.newMemberAdded = false, false
+	c.departedSlots = nil
 	for _, m := range c.members {
 		m.awaitsSync = false
 	}
@@ -124,7 +124,7 @@ func (s *State) completeJoin(c *classicGroup) {
 	for _, m := range c.members {
 		s.completeParkedJoin(c, m, s.joinResponse(c, m, m.join.version))
 		s.resetSession(m)
-		m.isNew, m.awaitsSync, m.polled = false, true, s.now
+		m.isNew, m.awaitsSync, m.lastPoll = false, true, s.now
 	}
 	s.timers.arm(&c.syncPhase, s.now, c.rebalanceTimeout())
 }
@@ -198,7 +198,7 @@ func (c *classicGroup) stop(s *State) {
 	s.timers.cancel(&c.joinPhase)
 	s.timers.cancel(&c.syncPhase)
 	for _, m := range c.members {
-		s.timers.cancel(&m.session)
+		s.timers.cancel(&m.sessionTimer)
 	}
 	for _, p := range c.pending {
 		s.timers.cancel(&p.timer)

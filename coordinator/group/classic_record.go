@@ -11,7 +11,7 @@ import (
 // record too large; they are then only in the round record.
 func (c *classicGroup) record() (key, value []byte) {
 	key = groupKey(keyGroup, c.group.id)
-	return key, encodeGroup(c, len(key)+c.baseRecordSize()+c.selectedMetadataSize() <= maxRecord)
+	return key, encodeGroup(c, len(key)+c.baseRecordSize()+c.selectedMetadataSize() <= maxRecordBytes)
 }
 
 // selectedMetadataSize returns the total size of the members' metadata for the selected protocol.
@@ -73,12 +73,12 @@ func encodeEmptyGroup(since int64) []byte {
 // so that a rejoin after a failover can be compared with them. If that is too large it holds only the selected
 // protocol, and if that is still too large, the metadata is packed.
 func encodeRound(c *classicGroup) []byte {
-	size, chosenOnly, packSeparately := c.size.names+c.size.all, false, false
+	size, chosenOnly, packSeparately := c.size.nameBytes+c.size.totalMetadata, false, false
 	if size > maxRoundBytes {
-		size, chosenOnly = c.size.names+c.selectedMetadataSize(), true
+		size, chosenOnly = c.size.nameBytes+c.selectedMetadataSize(), true
 	}
 	if size > maxRoundBytes {
-		size, chosenOnly, packSeparately = c.size.names, false, true
+		size, chosenOnly, packSeparately = c.size.nameBytes, false, true
 	}
 	dst := binary.BigEndian.AppendUint16(make([]byte, 0, size+128), uint16(roundVersion))
 	dst = binary.BigEndian.AppendUint32(dst, uint32(c.generation))
@@ -112,7 +112,7 @@ func encodeRound(c *classicGroup) []byte {
 	if packSeparately {
 		// Metadata that does not fit even when packed is dropped. After a failover, such members trigger a rebalance
 		// when they rejoin.
-		if packed := packMetadata(c); len(dst)+len(packed) <= maxRecord-maxString-4 {
+		if packed := packMetadata(c); len(dst)+len(packed) <= maxRecordBytes-maxStringBytes-4 {
 			dst = append(dst, packed...)
 		}
 	}
@@ -157,9 +157,9 @@ func decodeRound(value []byte) (c *classicGroup, ok bool) {
 
 // encodeDeparted returns the record of the members that have left the current generation.
 func encodeDeparted(c *classicGroup) []byte {
-	dst := binary.BigEndian.AppendUint16(make([]byte, 0, 10+len(c.departed)), uint16(departedVersion))
+	dst := binary.BigEndian.AppendUint16(make([]byte, 0, 10+len(c.departedSlots)), uint16(departedVersion))
 	dst = binary.BigEndian.AppendUint32(dst, uint32(c.generation))
-	return appendBytes(dst, c.departed)
+	return appendBytes(dst, c.departedSlots)
 }
 
 func decodeDeparted(value []byte) (generation int32, departed bitmap, ok bool) {
@@ -221,11 +221,11 @@ func (s *State) loadClassic(g *group) {
 	for _, m := range c.members {
 		s.resetSession(m)
 	}
-	if c.departed != nil || c.state == completingRebalance {
+	if c.departedSlots != nil || c.state == completingRebalance {
 		c.addCause(s, CoordinatorChanged, nil, 0, nil)
 	}
 	switch {
-	case c.departed != nil:
+	case c.departedSlots != nil:
 		s.prepareRebalance(c) // resume the rebalance that the departures triggered
 	case c.state == completingRebalance:
 		s.timers.arm(&c.syncPhase, s.now, c.rebalanceTimeout())
@@ -275,7 +275,7 @@ func (c *classicGroup) removeDeparted(record []byte) {
 	for _, m := range slices.Clone(c.members) {
 		if departed.has(m.slot-1) || m.isDowngradeStub() {
 			c.remove(m)
-			c.departed = c.departed.with(m.slot - 1)
+			c.departedSlots = c.departedSlots.with(m.slot - 1)
 		}
 	}
 }

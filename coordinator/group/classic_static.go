@@ -16,14 +16,14 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 		sessionTimeout:   old.sessionTimeout,
 		protocols:        old.protocols,
 		assignment:       old.assignment,
-		joinRequestID:    j.origin(),
+		joinRequestID:    j.requestID(),
 		awaitsSync:       old.awaitsSync,
 		slot:             old.slot,
-		consumerActivity: consumerActivity{polled: s.now},
+		consumerActivity: consumerActivity{lastPoll: s.now},
 	}
 	changed := &member{identity: m.identity, protocols: j.protocols}
 	limit := c.exceededLimit(changed, old)
-	if limit == nil && len(c.group.id)+c.baseRecordSize()+2*len(id) > maxRecord {
+	if limit == nil && len(c.group.id)+c.baseRecordSize()+2*len(id) > maxRecordBytes {
 		limit = limitAssignment
 	}
 	if limit != nil {
@@ -35,11 +35,11 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 	fencedJoin := joinError(old.join.version, old.id, errFencedInstance)
 	s.completeParkedJoin(c, old, fencedJoin)
 	s.completeParkedSync(old, syncError(old.sync.version, errFencedInstance))
-	s.timers.cancel(&old.session)
+	s.timers.cancel(&old.sessionTimer)
 	leader := c.leader
 	c.replace(old, m)
 	s.resetSession(m)
-	c.update(m, j.protocols, j.rebalance, j.session, j.call)
+	c.update(m, j.protocols, j.rebalanceTimeout, j.sessionTimeout, j.call)
 
 	switch c.state {
 	case stable:
@@ -63,7 +63,7 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 
 // replace substitutes m for old, at the same position in the member list.
 func (c *classicGroup) replace(old, m *member) {
-	m.group, m.session.handler = c, m
+	m.group, m.sessionTimer.handler = c, m
 	c.indexMember(old, -1)
 	for i := range c.members {
 		if c.members[i] == old {

@@ -66,7 +66,7 @@ func (s *State) applyAssignment(c *classicGroup, assignments []kmsg.SyncGroupReq
 	}
 	c.stateTimestamp = s.now.UnixMilli()
 	key, value := c.record()
-	if len(key)+len(value) > maxRecord {
+	if len(key)+len(value) > maxRecordBytes {
 		for _, m := range c.members {
 			m.assignment = nil
 			if s.completeParkedSync(m, syncError(m.sync.version, errMaxSize)) {
@@ -132,7 +132,7 @@ func (s *State) heartbeatGroup(in *Input, req *kmsg.HeartbeatRequest) {
 	resp.ErrorCode = s.findAndTouch(req.Group).machine().heartbeat(s, req)
 	s.respond(in.Call, resp)
 	// An error makes the client rejoin or start over, so a deposed coordinator must never send one.
-	s.eff.Replies[len(s.eff.Replies)-1].Recent = resp.ErrorCode == 0
+	s.effects.Replies[len(s.effects.Replies)-1].Recent = resp.ErrorCode == 0
 }
 
 func (c *classicGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {

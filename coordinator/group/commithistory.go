@@ -27,7 +27,7 @@ func ReadCommit(id string, r Record) (c Commit, ok bool) {
 		return c, true
 	}
 	o, ok := decodeOffset(r.Value)
-	c.Offset, c.At, c.Metadata = o.offset, time.UnixMilli(o.committed), string(o.metadata)
+	c.Offset, c.At, c.Metadata = o.offset, time.UnixMilli(o.committedAt), string(o.metadata)
 	if o.topicID != [16]byte{} {
 		c.TopicID = bytes.Clone(o.topicID[:])
 	}
@@ -44,5 +44,5 @@ func DecodeOffsetRecord(key, value []byte) (committed, offset int64, ok bool) {
 		return 0, -1, true
 	}
 	o, ok := decodeOffset(value)
-	return o.committed, o.offset, ok
+	return o.committedAt, o.offset, ok
 }

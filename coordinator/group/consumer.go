@@ -44,14 +44,14 @@ type consumerGroup struct {
 	assignmentEpoch int32 // the epoch for which the target assignment was computed
 	stateTimestamp  int64 // Unix milliseconds at which the last rebalance started or ended
 
-	byID       map[string]*consumerMember
-	static     map[string]*consumerMember // by instance id
-	owners     map[partitionID]*consumerMember
-	reconciled int // number of members that have reached their target at assignmentEpoch
-	bytes      int // total size of the members' profiles
+	byID            map[string]*consumerMember
+	static          map[string]*consumerMember // by instance id
+	owners          map[partitionID]*consumerMember
+	reconciledCount int // number of members that have reached their target at assignmentEpoch
+	bytes           int // total size of the members' profiles
 
 	classicMembers int
-	supported      map[string]int // number of classic members that support each protocol
+	protocolCounts map[string]int // number of classic members that support each protocol
 
 	subscriptions map[string]*consumerSubscription // deduplicated, by key
 	topics        groupTopics
@@ -100,12 +100,12 @@ type consumerMember struct {
 	state                memberState
 	assigned, revoking   []assignedPartition // sorted; the member owns both
 	target               []partitionID       // sorted
-	origin               requestID           // the last request that changed its epoch or partitions
+	lastChangeRequest    requestID           // the last request that changed its epoch or partitions
 	changedAt            time.Time           // when its epoch or state last changed, at the earliest the activation
 	delivery             Delivery
 
-	session, deadline timer
-	deadlineCause     RebalanceReason // the cause to report if the deadline expires
+	sessionTimer, deadlineTimer timer
+	deadlineCause               RebalanceReason // the cause to report if the deadline expires
 	connectionHistory
 	consumerActivity
 }
@@ -118,7 +118,7 @@ func newConsumerGroup(epoch int32) *consumerGroup {
 		byID:            map[string]*consumerMember{},
 		static:          map[string]*consumerMember{},
 		owners:          map[partitionID]*consumerMember{},
-		supported:       map[string]int{},
+		protocolCounts:  map[string]int{},
 		subscriptions:   map[string]*consumerSubscription{},
 		topics:          newGroupTopics(),
 	}
@@ -129,7 +129,7 @@ func (n *consumerGroup) start(s *State, g *group) {
 	g.setMachine(n, &n.machineBase)
 	n.topics.pollTimer.handler, n.assignor = topicPoll{n}, n.assignorName(&s.cfg.Consumer)
 	for _, m := range n.sortedMembers() {
-		m.polled, m.changedAt = s.now, s.now // the real times are unknown
+		m.lastPoll, m.changedAt = s.now, s.now // the real times are unknown
 		m.delivery.Changed(s.now)
 		n.resetSession(s, m)
 		n.updateRevocationTimer(s, m)
@@ -142,8 +142,8 @@ func (n *consumerGroup) start(s *State, g *group) {
 func (n *consumerGroup) stop(s *State) {
 	s.timers.cancel(&n.topics.pollTimer)
 	for _, m := range n.byID {
-		s.timers.cancel(&m.session)
-		s.timers.cancel(&m.deadline)
+		s.timers.cancel(&m.sessionTimer)
+		s.timers.cancel(&m.deadlineTimer)
 	}
 }
 
@@ -166,7 +166,7 @@ func (n *consumerGroup) sortedMembers() []*consumerMember {
 }
 
 func (n *consumerGroup) add(m *consumerMember) {
-	m.owner, m.session.handler, m.deadline.handler = n, m, memberDeadline{m}
+	m.owner, m.sessionTimer.handler, m.deadlineTimer.handler = n, m, memberDeadline{m}
 	n.byID[m.id] = m
 	n.indexProfile(m, 1)
 	n.indexPartitions(m, 1)
@@ -185,7 +185,7 @@ func (n *consumerGroup) indexProfile(m *consumerMember, delta int) {
 		n.classicMembers += delta
 	}
 	for _, p := range m.protocols {
-		addCount(n.supported, p.name, delta)
+		addCount(n.protocolCounts, p.name, delta)
 	}
 	n.bytes += delta * m.size()
 	m.subscription = n.refSubscription(m.subscription, delta)
@@ -194,7 +194,7 @@ func (n *consumerGroup) indexProfile(m *consumerMember, delta int) {
 // indexPartitions is like indexProfile for a member's epoch and partitions.
 func (n *consumerGroup) indexPartitions(m *consumerMember, delta int) {
 	if n.isReconciled(m) {
-		n.reconciled += delta
+		n.reconciledCount += delta
 	}
 	for _, list := range [][]assignedPartition{m.assigned, m.revoking} {
 		for _, p := range list {
@@ -239,7 +239,7 @@ func (n *consumerGroup) setProfile(s *State, m *consumerMember, p profile) {
 // without it.
 func (n *consumerGroup) addAndStore(s *State, m *consumerMember) {
 	n.add(m)
-	m.polled = s.now
+	m.lastPoll = s.now
 	n.putMember(s, m)
 	if !n.topics.pollTimer.armed {
 		s.timers.arm(&n.topics.pollTimer, s.now, topicPollInterval)
@@ -254,8 +254,8 @@ func (n *consumerGroup) putMember(s *State, m *consumerMember) {
 
 // removeAndDelete removes a member and deletes its records.
 func (n *consumerGroup) removeAndDelete(s *State, m *consumerMember) {
-	s.timers.cancel(&m.session)
-	s.timers.cancel(&m.deadline)
+	s.timers.cancel(&m.sessionTimer)
+	s.timers.cancel(&m.deadlineTimer)
 	delete(n.byID, m.id)
 	n.indexProfile(m, -1)
 	n.indexPartitions(m, -1)
@@ -312,7 +312,7 @@ func (n *consumerGroup) maybeEndRebalance(s *State) {
 		return
 	case len(n.byID) == 0:
 		outcome = Emptied
-	case n.epoch > n.assignmentEpoch || n.reconciled < len(n.byID):
+	case n.epoch > n.assignmentEpoch || n.reconciledCount < len(n.byID):
 		return
 	}
 	n.stateTimestamp = s.now.UnixMilli()
@@ -322,7 +322,7 @@ func (n *consumerGroup) maybeEndRebalance(s *State) {
 }
 
 func (n *consumerGroup) resetSession(s *State, m *consumerMember) {
-	s.timers.arm(&m.session, s.now, n.sessionTimeoutOf(s, m))
+	s.timers.arm(&m.sessionTimer, s.now, n.sessionTimeoutOf(s, m))
 }
 
 func (n *consumerGroup) sessionTimeoutOf(s *State, m *consumerMember) time.Duration {
@@ -334,7 +334,7 @@ func (n *consumerGroup) sessionTimeoutOf(s *State, m *consumerMember) time.Durat
 
 // expire removes a member whose session has timed out.
 func (m *consumerMember) expire(s *State) {
-	m.owner.addCause(s, SessionExpired, &m.identity, m.session.timeout, nil)
+	m.owner.addCause(s, SessionExpired, &m.identity, m.sessionTimer.timeout, nil)
 	m.owner.fenceMembers(s, m)
 }
 
@@ -349,7 +349,7 @@ func (d memberDeadline) expire(s *State) {
 
 func (m *consumerMember) armDeadline(s *State, why RebalanceReason) {
 	m.deadlineCause = why
-	s.timers.arm(&m.deadline, s.now, m.rebalanceTimeout)
+	s.timers.arm(&m.deadlineTimer, s.now, m.rebalanceTimeout)
 }
 
 // updateRevocationTimer arms the rebalance timeout of a member that must revoke partitions, and cancels it otherwise.
@@ -359,6 +359,6 @@ func (n *consumerGroup) updateRevocationTimer(s *State, m *consumerMember) {
 	case m.state == unrevokedPartitions:
 		m.armDeadline(s, NotRevoked)
 	default:
-		s.timers.cancel(&m.deadline)
+		s.timers.cancel(&m.deadlineTimer)
 	}
 }

@@ -44,12 +44,12 @@ func (n *consumerGroup) join(s *State, j *joinRequest) {
 			return
 		}
 	}
-	if len(id) > maxString || metadata.ReadFrom(j.protocols[0].metadata) != nil {
+	if len(id) > maxStringBytes || metadata.ReadFrom(j.protocols[0].metadata) != nil {
 		reject(errServer)
 		return
 	}
 	who := identity{id, j.InstanceID, j.client.ID, j.client.Host}
-	p := classicProfile(who, &metadata, j.protocols, j.rebalance, j.session)
+	p := classicProfile(who, &metadata, j.protocols, j.rebalanceTimeout, j.sessionTimeout)
 	if m == nil && j.InstanceID == nil {
 		m = n.findPredecessor(s, &p)
 	}
@@ -74,7 +74,7 @@ func (n *consumerGroup) applyClassicJoin(
 	n.reconcile(s, m, n.topics.reportedByClassic(s.catalog, m, metadata), resubscribed, m.epoch)
 	n.resetSession(s, m)
 	m.recordRequest(s)
-	m.polled = s.now
+	m.lastPoll = s.now
 	m.armDeadline(s, NotSynced)
 
 	resp := kmsg.NewPtrJoinGroupResponse()
@@ -82,7 +82,7 @@ func (n *consumerGroup) applyClassicJoin(
 	resp.ProtocolType, resp.Protocol = new(consumerType), &m.protocols[0].name
 	if replaced != nil && n.mayDowngrade(s, nil) {
 		var departing []*consumerMember
-		if n.reconciled < len(n.byID) {
+		if n.reconciledCount < len(n.byID) {
 			departing = append(departing, replaced)
 		}
 		resp.Protocol = n.downgrade(s, departing).protocol
@@ -92,7 +92,7 @@ func (n *consumerGroup) applyClassicJoin(
 
 // supports follows ConsumerGroup.supportsClassicProtocols.
 func (n *consumerGroup) supports(j *joinRequest) bool {
-	supportedByAll := func(p protocol) bool { return n.supported[p.name] == n.classicMembers }
+	supportedByAll := func(p protocol) bool { return n.protocolCounts[p.name] == n.classicMembers }
 	return j.ProtocolType == consumerType && slices.ContainsFunc(j.protocols, supportedByAll)
 }
 
@@ -161,7 +161,7 @@ func (n *consumerGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 	resp := syncError(req.Version, code)
 	if code == 0 {
 		if m.deadlineCause == NotSynced {
-			s.timers.cancel(&m.deadline)
+			s.timers.cancel(&m.deadlineTimer)
 		}
 		n.resetSession(s, m)
 		m.recordRequest(s)
@@ -189,7 +189,7 @@ func (n *consumerGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
 // requestRejoin returns the error code that makes a classic member rejoin, and allows it the rebalance timeout to do
 // so.
 func (m *consumerMember) requestRejoin(s *State) int16 {
-	if !m.deadline.armed || m.deadlineCause != NotRejoined {
+	if !m.deadlineTimer.armed || m.deadlineCause != NotRejoined {
 		m.armDeadline(s, NotRejoined)
 	}
 	return errRebalance
@@ -223,7 +223,7 @@ func (n *consumerGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) 
 func (n *consumerGroup) classicAssignment(m *consumerMember, list []assignedPartition) []byte {
 	a := kmsg.ConsumerMemberAssignment{}
 	if m.isClassic() && len(m.protocols[0].metadata) >= 2 {
-		a.Version = min(max(int16(binary.BigEndian.Uint16(m.protocols[0].metadata)), 0), newestAssignment)
+		a.Version = min(max(int16(binary.BigEndian.Uint16(m.protocols[0].metadata)), 0), maxAssignmentVersion)
 	}
 	for _, t := range namedPartitions(&n.topics, noCatalog{}, list, assignedPartition.id) {
 		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Topic, Partitions: t.Partitions})
@@ -231,5 +231,5 @@ func (n *consumerGroup) classicAssignment(m *consumerMember, list []assignedPart
 	return a.AppendTo(nil)
 }
 
-// newestAssignment is the newest version of ConsumerProtocolAssignment.
-const newestAssignment = 3
+// maxAssignmentVersion is the newest version of ConsumerProtocolAssignment.
+const maxAssignmentVersion = 3

@@ -93,8 +93,8 @@ func (s *State) Config(id string) []ConfigEntry {
 // MergeConfig validates changes to a group's overrides and returns the resulting overrides, without storing them. A nil
 // value removes an override. If replace is set, all existing overrides are dropped first.
 func (s *State) MergeConfig(id string, changes map[string]*string, replace bool) (map[string]string, error) {
-	if id == "" || len(id) > maxString {
-		return nil, fmt.Errorf("the group id must be 1 to %d bytes long", maxString)
+	if id == "" || len(id) > maxStringBytes {
+		return nil, fmt.Errorf("the group id must be 1 to %d bytes long", maxStringBytes)
 	}
 	values := map[string]string{}
 	if !replace {
@@ -149,7 +149,7 @@ func (s *State) Configure(now time.Time, id string, values map[string]string) Ef
 	s.begin(now)
 	var value []byte
 	if len(values) > 0 {
-		value = appendInt32(consumerValue(64), int32(len(values)))
+		value = appendInt32(newConsumerValue(64), int32(len(values)))
 		for _, name := range slices.Sorted(maps.Keys(values)) {
 			value = appendString(appendString(value, name), values[name])
 		}
@@ -161,7 +161,7 @@ func (s *State) Configure(now time.Time, id string, values map[string]string) Ef
 }
 
 func decodeConfig(value []byte) map[string]string {
-	r, values := consumerReader(value), map[string]string{}
+	r, values := newConsumerReader(value), map[string]string{}
 	for n := r.int32(); n > 0 && !r.bad; n-- {
 		name := r.string()
 		values[name] = r.string()

@@ -20,7 +20,7 @@ func (n *consumerGroup) state() string {
 		return "Empty"
 	case n.epoch > n.assignmentEpoch:
 		return "Assigning"
-	case n.reconciled < len(n.byID):
+	case n.reconciledCount < len(n.byID):
 		return "Reconciling"
 	}
 	return "Stable"
@@ -29,15 +29,15 @@ func (n *consumerGroup) state() string {
 func (n *consumerGroup) info() groupInfo {
 	isEmpty := len(n.byID) == 0
 	return groupInfo{
-		groupType:    ConsumerType,
-		state:        n.state(),
-		protocolType: consumerType,
-		protocol:     n.assignor,
-		generation:   n.epoch,
-		since:        n.stateTimestamp,
-		members:      len(n.byID),
-		empty:        isEmpty,
-		idle:         isEmpty,
+		groupType:      ConsumerType,
+		state:          n.state(),
+		protocolType:   consumerType,
+		protocol:       n.assignor,
+		generation:     n.epoch,
+		stateTimestamp: n.stateTimestamp,
+		members:        len(n.byID),
+		empty:          isEmpty,
+		idle:           isEmpty,
 	}
 }
 
@@ -71,8 +71,8 @@ func (n *consumerGroup) addDetails(s *State, desc *Description) {
 		if m.isClassic() {
 			d.Type = ClassicType
 		}
-		d.SessionTimeout, d.RebalanceTimeout = millis(m.session.timeout), millis(m.rebalanceTimeout)
-		d.Heard = m.session.at.Add(-m.session.timeout)
+		d.SessionTimeout, d.RebalanceTimeout = millis(m.sessionTimer.timeout), millis(m.rebalanceTimeout)
+		d.Heard = m.sessionTimer.at.Add(-m.sessionTimer.timeout)
 		m.consumerActivity.addTo(d)
 		d.Partitions = namedPartitions(&n.topics, s.catalog, m.assigned, assignedPartition.id)
 		switch {
@@ -93,7 +93,7 @@ func (n *consumerGroup) addDetails(s *State, desc *Description) {
 
 func (n *consumerGroup) explainRejection(_ *State, req kmsg.Request, reason RejectReason) (why, hint string) {
 	if join, _ := req.(*kmsg.JoinGroupRequest); join != nil && reason == RejectAssignor {
-		return explainProtocolMismatch(join, consumerType, n.supported, n.classicMembers)
+		return explainProtocolMismatch(join, consumerType, n.protocolCounts, n.classicMembers)
 	}
 	return "", ""
 }

@@ -66,12 +66,12 @@ func (s *State) consumerHeartbeat(in *Input, req *kmsg.ConsumerGroupHeartbeatReq
 	}
 	s.respond(in.Call, resp)
 	// Clients act on errors and assignments, so a deposed coordinator must send neither.
-	s.eff.Replies[len(s.eff.Replies)-1].Recent = rej == nil && resp.Assignment == nil
+	s.effects.Replies[len(s.effects.Replies)-1].Recent = rej == nil && resp.Assignment == nil
 }
 
 // validate follows GroupCoordinatorService.throwIfConsumerGroupHeartbeatRequestIsInvalid.
 func (hb *heartbeatRequest) validate(cfg *ConsumerConfig) *rejection {
-	joins, tooLong := hb.MemberEpoch == joinEpoch, func(s string) bool { return len(s) > maxString }
+	joins, tooLong := hb.MemberEpoch == joinEpoch, func(s string) bool { return len(s) > maxStringBytes }
 	isEmpty := func(s *string) bool { return s != nil && *s == "" }
 	var invalid, hint string
 	switch {
@@ -95,7 +95,7 @@ func (hb *heartbeatRequest) validate(cfg *ConsumerConfig) *rejection {
 		invalid = fmt.Sprintf("member epoch %d is invalid", hb.MemberEpoch)
 	case tooLong(hb.Group), tooLong(hb.MemberID), tooLong(stringOrEmpty(hb.InstanceID)),
 		tooLong(stringOrEmpty(hb.RackID)), slices.ContainsFunc(hb.SubscribedTopicNames, tooLong):
-		invalid = fmt.Sprintf("an id or topic name is longer than %d bytes", maxString)
+		invalid = fmt.Sprintf("an id or topic name is longer than %d bytes", maxStringBytes)
 	case hb.ServerAssignor != nil && !slices.Contains(cfg.Assignors, *hb.ServerAssignor):
 		return rejectf(errUnsupportedAssignor, "assignor %q is not supported", displayName(*hb.ServerAssignor)).
 			withHint("set group.remote.assignor to " + joinNames(cfg.Assignors))
@@ -231,13 +231,13 @@ func (n *consumerGroup) memberOfRetry(id string, c *Client) *consumerMember {
 		return nil
 	}
 	if id != "" {
-		if m := n.byID[id]; m != nil && m.origin == from {
+		if m := n.byID[id]; m != nil && m.lastChangeRequest == from {
 			return m
 		}
 		return nil
 	}
 	for _, m := range n.byID {
-		if m.origin == from {
+		if m.lastChangeRequest == from {
 			return m
 		}
 	}
@@ -348,7 +348,7 @@ func (n *consumerGroup) checkLimits(s *State, m *consumerMember, p *profile) *re
 		return rej
 	}
 	switch {
-	case p.size() > maxRecord-2*maxString-16: // Kafka's error for a record that is too large
+	case p.size() > maxRecordBytes-2*maxStringBytes-16: // Kafka's error for a record that is too large
 		return rejectf(errServer, "the subscription exceeds the limit of 830 KiB").
 			withHint("subscribe to fewer topics, or use a pattern")
 	case growth > 0 && n.bytes+growth > maxMetadataBytes:
@@ -371,7 +371,8 @@ func (n *consumerGroup) updateMember(
 		oldSub, why = m.subscription, Resubscribed
 	}
 	newSub := p.subscription
-	knownPattern := newSub.pattern != oldSub.pattern && (newSub.pattern == "" || n.topics.patterns[newSub.pattern] > 0)
+	knownPattern := newSub.pattern != oldSub.pattern &&
+		(newSub.pattern == "" || n.topics.patternRefs[newSub.pattern] > 0)
 	unsubscribed := func(p partitionID) bool { return !newSub.has(n.topics.byID[p.topic]) }
 	losesTopics := m != nil && newSub.pattern != oldSub.pattern && slices.ContainsFunc(m.target, unsubscribed)
 	before := n.epoch

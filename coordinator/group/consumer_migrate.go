@@ -171,8 +171,8 @@ func (n *consumerGroup) mayDowngrade(s *State, departing []*consumerMember) bool
 		return false
 	}
 	c := n.asClassic(departing)
-	fitsInRecords := c.size.names <= maxRoundBytes && len(n.group.id)+c.baseRecordSize()+4 <= maxRecord
-	return fitsInRecords && c.size.largest <= maxLeaderMetadataBytes
+	fitsInRecords := c.size.nameBytes <= maxRoundBytes && len(n.group.id)+c.baseRecordSize()+4 <= maxRecordBytes
+	return fitsInRecords && c.size.largestMetadata <= maxLeaderMetadataBytes
 }
 
 // asClassic builds the equivalent classic group. Departing members are included as stubs and then removed in the usual
@@ -204,7 +204,7 @@ func (n *consumerGroup) asClassic(departing []*consumerMember) *classicGroup {
 // isDowngradeStub reports whether m is a stub that asClassic added for a departing member. A stub has only an identity.
 // It is loaded from records only if a downgrade was truncated before the departed record.
 func (m *member) isDowngradeStub() bool {
-	return m.sessionTimeout == 0 && m.rebalanceTimeout == 0 && m.size().all == 0
+	return m.sessionTimeout == 0 && m.rebalanceTimeout == 0 && m.size().totalMetadata == 0
 }
 
 // downgrade converts the group to a classic group (GroupMetadataManager.convertToClassicGroup). It starts a rebalance

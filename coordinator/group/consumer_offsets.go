@@ -20,7 +20,7 @@ func (n *consumerGroup) validateCommit(s *State, id string, _ *string, epoch int
 	case epoch > m.epoch || epoch < m.epoch && !m.hasOwnedSince(&s.in, req, epoch):
 		return m.staleError()
 	}
-	m.polled = s.now
+	m.lastPoll = s.now
 	m.recordRequest(s)
 	return 0
 }
@@ -40,7 +40,7 @@ func (m *consumerMember) hasOwnedSince(in *Input, req *kmsg.OffsetCommitRequest,
 		for j := range t.Partitions {
 			index := t.Partitions[j].Partition
 			since, own := m.assignmentEpochOf(partitionID{topic.id, index})
-			if topic.code == 0 && topic.has(index) && (!own || since > epoch) {
+			if topic.errorCode == 0 && topic.has(index) && (!own || since > epoch) {
 				return false
 			}
 		}
@@ -79,7 +79,7 @@ func (n *consumerGroup) validateFetch(id *string, epoch int32) int16 {
 // topic.
 func (n *consumerGroup) subscribesTo(topic string) bool {
 	topics := &n.topics
-	return topics.named[topic] > 0 || topics.byName[topic] != nil || topics.unresolved && len(topics.patterns) > 0
+	return topics.nameRefs[topic] > 0 || topics.byName[topic] != nil || topics.unresolved && len(topics.patternRefs) > 0
 }
 
 // retention starts the retention period when the last member leaves.

@@ -19,8 +19,8 @@ const (
 )
 
 func checkPattern(pattern string) *rejection {
-	if len(pattern) > maxString {
-		return rejectf(errInvalidPattern, "the subscription pattern is longer than %d bytes", maxString).
+	if len(pattern) > maxStringBytes {
+		return rejectf(errInvalidPattern, "the subscription pattern is longer than %d bytes", maxStringBytes).
 			withHint("shorten the pattern")
 	}
 	if countNonASCII(pattern) > maxNonASCII {
@@ -81,7 +81,7 @@ type patternMatches struct {
 // topics. The caller must not modify the result.
 func (gt *groupTopics) matchPatterns(catalog Catalog, resolve bool) map[string][]uint64 {
 	names, unresolved := map[string][]string{}, map[uint64]bool{}
-	for pattern := range gt.patterns {
+	for pattern := range gt.patternRefs {
 		if matching, certain := catalog.Matching(pattern); certain && resolve {
 			names[pattern] = matching
 		} else {
@@ -128,7 +128,7 @@ func (n *consumerGroup) reportExcessTopics(s *State) {
 	members := n.sortedMembers()
 	usesPattern := func(m *consumerMember) bool { return m.subscription.pattern != "" }
 	name := members[slices.IndexFunc(members, usesPattern)].name()
-	s.eff.Rejections = append(s.eff.Rejections, Rejection{
+	s.effects.Rejections = append(s.effects.Rejections, Rejection{
 		Group: n.group.id, Client: displayName(name.Client), Host: name.Host,
 		Asked: "to subscribe with a pattern", Error: "NONE", Reason: RejectGroupFull,
 		Why: fmt.Sprintf("the group's patterns match more than %d topics, and the rest are not consumed",

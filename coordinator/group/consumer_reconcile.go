@@ -24,7 +24,7 @@ func (p partitionID) compare(other partitionID) int {
 // assignedPartition is a partition with the epoch at which it was assigned to its member (KIP-1251).
 type assignedPartition struct {
 	partitionID
-	assignedAt int32
+	assignedEpoch int32
 }
 
 func sortOwned(list []assignedPartition) {
@@ -33,7 +33,7 @@ func sortOwned(list []assignedPartition) {
 
 func findOwned(list []assignedPartition, p partitionID) (since int32, found bool) {
 	if i, found := slices.BinarySearchFunc(list, p, assignedPartition.compare); found {
-		return list[i].assignedAt, true
+		return list[i].assignedEpoch, true
 	}
 	return 0, false
 }
@@ -52,7 +52,7 @@ func (m *consumerMember) assignmentEpochOf(p partitionID) (since int32, own bool
 func (m *consumerMember) assignmentForSuccessor() []assignedPartition {
 	list := slices.Clone(m.assigned)
 	for i := range list {
-		list[i].assignedAt = 0
+		list[i].assignedEpoch = 0
 	}
 	return list
 }
@@ -214,7 +214,7 @@ func (n *consumerGroup) setAssignment(s *State, m *consumerMember, next memberAs
 	}
 	n.indexPartitions(m, -1)
 	m.epoch, m.state, m.assigned, m.revoking = next.epoch, next.state, next.assigned, next.revoking
-	m.previousEpoch, m.origin = seenEpoch, requestID{s.in.Client.Session, s.in.Client.Ordinal}
+	m.previousEpoch, m.lastChangeRequest = seenEpoch, requestID{s.in.Client.Session, s.in.Client.Ordinal}
 	n.indexPartitions(m, 1)
 	s.putIfChanged(n.group, keyOwned, m.id, m.encodeOwned())
 	n.updateRevocationTimer(s, m)

@@ -10,12 +10,12 @@ import (
 // consumerVersion is the value version of all five consumer group record types (docs/internals/formats.md).
 const consumerVersion int16 = 1
 
-func consumerValue(size int) []byte {
+func newConsumerValue(size int) []byte {
 	return binary.BigEndian.AppendUint16(make([]byte, 0, 2+size), uint16(consumerVersion))
 }
 
-// consumerReader returns a reader positioned after a value's version. The reader is bad if the version is unknown.
-func consumerReader(value []byte) reader {
+// newConsumerReader returns a reader positioned after a value's version. The reader is bad if the version is unknown.
+func newConsumerReader(value []byte) reader {
 	r := reader{b: value}
 	if r.int16() != consumerVersion {
 		return reader{bad: true}
@@ -26,7 +26,7 @@ func consumerReader(value []byte) reader {
 func appendInt32(dst []byte, n int32) []byte { return binary.BigEndian.AppendUint32(dst, uint32(n)) }
 
 func (n *consumerGroup) encodeEpochs() []byte {
-	dst := appendInt32(consumerValue(16), n.epoch)
+	dst := appendInt32(newConsumerValue(16), n.epoch)
 	dst = appendInt32(dst, n.assignmentEpoch)
 	return binary.BigEndian.AppendUint64(dst, uint64(n.stateTimestamp))
 }
@@ -50,7 +50,7 @@ func (p *profile) size() int {
 }
 
 func (p *profile) encodeProfile() []byte {
-	dst := appendNullable(consumerValue(p.size()), p.instance)
+	dst := appendNullable(newConsumerValue(p.size()), p.instance)
 	dst = appendString(appendString(dst, p.clientID), p.clientHost)
 	dst = appendString(appendNullable(dst, p.rack), p.assignor)
 	dst = appendInt32(appendInt32(dst, millis(p.rebalanceTimeout)), millis(p.sessionTimeout))
@@ -62,7 +62,7 @@ func (p *profile) encodeProfile() []byte {
 }
 
 func decodeProfile(id string, value []byte) (p profile, ok bool) {
-	r := consumerReader(value)
+	r := newConsumerReader(value)
 	p.identity = identity{id, r.nullable(), r.string(), r.string()}
 	p.rack, p.assignor = r.nullable(), r.string()
 	p.rebalanceTimeout, p.sessionTimeout = duration(r.int32()), duration(r.int32())
@@ -103,21 +103,23 @@ func (r *reader) partitions(each func(partitionID)) {
 }
 
 func (m *consumerMember) encodeOwned() []byte {
-	dst := append(appendInt32(appendInt32(consumerValue(64), m.epoch), m.previousEpoch), byte(m.state))
-	dst = binary.BigEndian.AppendUint64(append(dst, m.origin.session[:]...), m.origin.ordinal)
-	since := func(dst []byte, p assignedPartition) []byte { return binary.AppendUvarint(dst, uint64(p.assignedAt)) }
+	dst := append(appendInt32(appendInt32(newConsumerValue(64), m.epoch), m.previousEpoch), byte(m.state))
+	dst = binary.BigEndian.AppendUint64(append(dst, m.lastChangeRequest.session[:]...), m.lastChangeRequest.ordinal)
+	since := func(dst []byte, p assignedPartition) []byte {
+		return binary.AppendUvarint(dst, uint64(p.assignedEpoch))
+	}
 	dst = appendPartitions(dst, m.assigned, assignedPartition.id, since)
 	return appendPartitions(dst, m.revoking, assignedPartition.id, since)
 }
 
 func (m *consumerMember) decodeOwned(value []byte) bool {
-	r := consumerReader(value)
+	r := newConsumerReader(value)
 	m.epoch, m.previousEpoch = r.int32(), r.int32()
 	if b := r.take(1); b != nil {
 		m.state = min(memberState(b[0]), unreleasedPartitions)
 	}
-	copy(m.origin.session[:], r.take(len(m.origin.session)))
-	m.origin.ordinal = uint64(r.int64())
+	copy(m.lastChangeRequest.session[:], r.take(len(m.lastChangeRequest.session)))
+	m.lastChangeRequest.ordinal = uint64(r.int64())
 	r.partitions(func(p partitionID) { m.assigned = append(m.assigned, assignedPartition{p, int32(r.uvarint())}) })
 	r.partitions(func(p partitionID) { m.revoking = append(m.revoking, assignedPartition{p, int32(r.uvarint())}) })
 	return !r.bad
@@ -125,11 +127,11 @@ func (m *consumerMember) decodeOwned(value []byte) bool {
 
 func encodeTarget(target []partitionID) []byte {
 	noFields := func(dst []byte, _ partitionID) []byte { return dst }
-	return appendPartitions(consumerValue(32), target, partitionID.id, noFields)
+	return appendPartitions(newConsumerValue(32), target, partitionID.id, noFields)
 }
 
 func decodeTarget(value []byte) (target []partitionID) {
-	r := consumerReader(value)
+	r := newConsumerReader(value)
 	r.partitions(func(p partitionID) { target = append(target, p) })
 	return target
 }
@@ -139,7 +141,7 @@ func (t *groupTopic) encode() []byte {
 	if t == nil {
 		return nil
 	}
-	dst := append(consumerValue(24+8*len(t.patternHashes)), t.id[:]...)
+	dst := append(newConsumerValue(24+8*len(t.patternHashes)), t.id[:]...)
 	dst = appendInt32(dst, t.partitions)
 	dst = appendInt32(dst, int32(len(t.patternHashes)))
 	for _, hash := range t.patternHashes {
@@ -149,7 +151,7 @@ func (t *groupTopic) encode() []byte {
 }
 
 func decodeTopic(name string, value []byte) (*groupTopic, bool) {
-	r, t := consumerReader(value), &groupTopic{name: name}
+	r, t := newConsumerReader(value), &groupTopic{name: name}
 	copy(t.id[:], r.take(len(t.id)))
 	t.partitions = r.int32()
 	for n := r.int32(); n > 0 && !r.bad; n-- {
@@ -177,7 +179,7 @@ func (n *consumerGroup) isReconciling(m *consumerMember) bool {
 // decodeConsumerGroup builds a consumer group from its records.
 func decodeConsumerGroup(g *group) *consumerGroup {
 	n := newConsumerGroup(firstEpoch)
-	if r := consumerReader(g.record(keyEpochs)); len(r.b) >= 16 {
+	if r := newConsumerReader(g.record(keyEpochs)); len(r.b) >= 16 {
 		n.epoch, n.assignmentEpoch, n.stateTimestamp = r.int32(), r.int32(), r.int64()
 	}
 	values := g.records.perMember

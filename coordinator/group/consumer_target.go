@@ -22,7 +22,7 @@ const (
 // A member's partitions must fit in one record.
 const (
 	topicEntryBytes = 19 // topic id and partition count
-	maxTargetBytes  = maxRecord - 2*maxString - 128
+	maxTargetBytes  = maxRecordBytes - 2*maxStringBytes - 128
 )
 
 // partitionEntryBytes returns an upper bound for the bytes that appending p to a sorted list adds to the member's
@@ -76,7 +76,7 @@ func (n *consumerGroup) assignIfDue(s *State, immediately bool) {
 			s.putMemberRecord(n.group, keyTarget, m.id, encodeTarget(m.target))
 		}
 	}
-	n.assignmentEpoch, n.reconciled = n.epoch, 0
+	n.assignmentEpoch, n.reconciledCount = n.epoch, 0
 	s.putGroupRecord(n.group, keyEpochs, n.encodeEpochs()) // written last, to mark the targets complete
 	n.nextAssignmentAt = s.now.Add(s.assignmentPause(n.group.id, items))
 }
@@ -167,7 +167,7 @@ func (n *consumerGroup) assignorName(cfg *ConsumerConfig) string {
 // reportExcessPartitions reports that part of a member's share does not fit in its record and is left unassigned.
 func (n *consumerGroup) reportExcessPartitions(s *State, m *consumerMember, assigned int) {
 	name := m.name()
-	s.eff.Rejections = append(s.eff.Rejections, Rejection{
+	s.effects.Rejections = append(s.effects.Rejections, Rejection{
 		Group: n.group.id, Client: displayName(name.Client), Host: name.Host,
 		Asked: "to get its assignment", Error: "NONE", Reason: RejectGroupFull,
 		Why: fmt.Sprintf("only %d of the member's partitions fit in a record, and the rest are not consumed",

@@ -54,7 +54,7 @@ func (w *world) checkConsumers(n *consumerGroup, rebuilt *group) {
 			}
 			owners[p.partitionID] = m
 		}
-		if !m.session.armed {
+		if !m.sessionTimer.armed {
 			w.t.Fatalf("the session of %s never expires", m.id)
 		}
 	}
@@ -74,8 +74,8 @@ func (w *world) checkConsumers(n *consumerGroup, rebuilt *group) {
 }
 
 func dumpConsumerGroup(n *consumerGroup) string {
-	text := fmt.Sprintln(n.state(), n.epoch, n.assignmentEpoch, n.reconciled, n.bytes, n.classicMembers, n.supported, len(n.static), len(n.subscriptions),
-		n.topics.named, n.topics.patterns)
+	text := fmt.Sprintln(n.state(), n.epoch, n.assignmentEpoch, n.reconciledCount, n.bytes, n.classicMembers, n.protocolCounts, len(n.static), len(n.subscriptions),
+		n.topics.nameRefs, n.topics.patternRefs)
 	for _, m := range n.sortedMembers() {
 		text += fmt.Sprintf("%s %s %s %s\n", m.id, showProfile(&m.profile), showOwned(m), showPartitions(m.target))
 	}
@@ -131,7 +131,7 @@ func showProfile(p *profile) string {
 
 func showConsumerRecord(k *recordKey, value []byte) string {
 	name := strings.TrimSpace(fmt.Sprintf("%s %s %s", [...]string{"epochs", "member", "owned", "target", "topic", "config"}[k.keyType-keyEpochs], k.group, k.member))
-	r, m := consumerReader(value), &consumerMember{}
+	r, m := newConsumerReader(value), &consumerMember{}
 	switch {
 	case value == nil:
 		return name + " tombstone"
@@ -268,7 +268,7 @@ func (c *uncheckedState) beat(text string, change func(*kmsg.ConsumerGroupHeartb
 	}
 	e := c.Step(c.w.now, Input{Call: 1, Request: req, Client: Client{ID: "c"}, Topics: c.w.topics})
 	for _, r := range e.Records {
-		if len(r.Key)+len(r.Value) > maxRecord {
+		if len(r.Key)+len(r.Value) > maxRecordBytes {
 			c.Fatalf("a record of %d bytes", len(r.Key)+len(r.Value))
 		}
 	}

@@ -86,10 +86,10 @@ type groupTopic struct {
 
 // groupTopics tracks the topics and patterns that a group subscribes to.
 type groupTopics struct {
-	byName   map[string]*groupTopic
-	byID     map[[16]byte]*groupTopic
-	named    map[string]int // named and patterns count distinct subscriptions
-	patterns map[string]int
+	byName      map[string]*groupTopic
+	byID        map[[16]byte]*groupTopic
+	nameRefs    map[string]int // nameRefs and patternRefs count distinct subscriptions
+	patternRefs map[string]int
 
 	resubscribed  bool      // the set of names or patterns changed since the last poll
 	unresolved    bool      // a pattern was unresolved at the last poll
@@ -100,10 +100,10 @@ type groupTopics struct {
 
 func newGroupTopics() groupTopics {
 	return groupTopics{
-		byName:   map[string]*groupTopic{},
-		byID:     map[[16]byte]*groupTopic{},
-		named:    map[string]int{},
-		patterns: map[string]int{},
+		byName:      map[string]*groupTopic{},
+		byID:        map[[16]byte]*groupTopic{},
+		nameRefs:    map[string]int{},
+		patternRefs: map[string]int{},
 	}
 }
 
@@ -145,28 +145,28 @@ func (n *consumerGroup) refSubscription(sub *consumerSubscription, delta int) *c
 	}
 	gt := &n.topics
 	for _, name := range shared.names {
-		gt.resubscribed = addCount(gt.named, name, delta) || gt.resubscribed
+		gt.resubscribed = addCount(gt.nameRefs, name, delta) || gt.resubscribed
 	}
 	if shared.pattern != "" {
-		gt.resubscribed = addCount(gt.patterns, shared.pattern, delta) || gt.resubscribed
+		gt.resubscribed = addCount(gt.patternRefs, shared.pattern, delta) || gt.resubscribed
 	}
 	return shared
 }
 
 // checkLimits validates a subscription's pattern and checks the group's limits on topics and patterns.
 func (gt *groupTopics) checkLimits(sub *consumerSubscription) *rejection {
-	if sub.pattern != "" && gt.patterns[sub.pattern] == 0 {
+	if sub.pattern != "" && gt.patternRefs[sub.pattern] == 0 {
 		if rej := checkPattern(sub.pattern); rej != nil {
 			return rej
 		}
-		if len(gt.patterns) >= maxPatterns {
+		if len(gt.patternRefs) >= maxPatterns {
 			return rejectf(errMaxSize, "the group would have more than %d distinct patterns", maxPatterns).
 				withHint("split the members into several groups")
 		}
 	}
-	names := len(gt.named)
+	names := len(gt.nameRefs)
 	for _, name := range sub.names {
-		if gt.named[name] == 0 {
+		if gt.nameRefs[name] == 0 {
 			names++
 		}
 	}
@@ -183,7 +183,7 @@ type topicPoll struct{ *consumerGroup }
 func (d topicPoll) expire(s *State) {
 	gt := &d.topics
 	d.refreshTopics(s, true, false)
-	next := max(topicPollInterval, time.Duration(len(gt.named)+len(gt.byName))*pollDelayPerTopic)
+	next := max(topicPollInterval, time.Duration(len(gt.nameRefs)+len(gt.byName))*pollDelayPerTopic)
 	if gt.unresolved && s.now.Before(gt.fastPollUntil) {
 		next = fastTopicPollInterval
 	}
@@ -254,18 +254,18 @@ func (gt *groupTopics) changes(catalog Catalog, resolve bool) (changes map[strin
 			change(name, &groupTopic{name, id, partitions, hashes[name]})
 		}
 	}
-	for name := range gt.named {
+	for name := range gt.nameRefs {
 		if name != "" && len(name) <= maxTopicNameLength {
 			check(name)
 		}
 	}
 	for name := range hashes {
-		if gt.named[name] == 0 {
+		if gt.nameRefs[name] == 0 {
 			check(name)
 		}
 	}
 	for name := range gt.byName {
-		if gt.named[name] == 0 && hashes[name] == nil {
+		if gt.nameRefs[name] == 0 && hashes[name] == nil {
 			change(name, nil)
 		}
 	}

@@ -9,15 +9,15 @@ import (
 
 // groupInfo is the basic state of a group of any type. Every listing and description starts from it.
 type groupInfo struct {
-	groupType    string // as Kafka names it
-	state        string // as Kafka names it
-	protocolType string
-	protocol     string
-	generation   int32 // or epoch
-	since        int64 // Unix milliseconds of the last state change; unknown unless positive
-	members      int
-	empty        bool // no members, so the group may be deleted
-	idle         bool // empty, and no pending members either
+	groupType      string // as Kafka names it
+	state          string // as Kafka names it
+	protocolType   string
+	protocol       string
+	generation     int32 // or epoch
+	stateTimestamp int64 // Unix milliseconds of the last state change; unknown unless positive
+	members        int
+	empty          bool // no members, so the group may be deleted
+	idle           bool // empty, and no pending members either
 }
 
 // memberInfo is the basic state of a member of any group type.
@@ -146,8 +146,8 @@ func (s *State) Describe(id string, topics Topics) (Description, bool) {
 		Offsets:      []OffsetDescription{},
 		captured:     s.captureOffsets(g, topics),
 	}
-	if info.since > 0 {
-		d.Since = time.UnixMilli(info.since)
+	if info.stateTimestamp > 0 {
+		d.Since = time.UnixMilli(info.stateTimestamp)
 	}
 	if g.runtime != nil && g.runtime.rebalance != nil {
 		d.Began = g.runtime.rebalance.Began
@@ -183,7 +183,7 @@ func (d *Description) Decode() {
 			Topic:     at.topic,
 			Partition: at.partition,
 			Offset:    o.offset,
-			Committed: time.UnixMilli(o.committed),
+			Committed: time.UnixMilli(o.committedAt),
 			Metadata:  string(o.metadata),
 		})
 	}

@@ -52,13 +52,13 @@ func (s *State) IsDoubted(id string) bool {
 	if g == nil {
 		return false
 	}
-	m, found := decodeMark(g.imported)
+	m, found := decodeMark(g.importRecord)
 	return found && s.doubts(g, m)
 }
 
 // doubts says that the group's own mark is from before.
 func (s *State) doubts(g *group, m mark) bool {
-	if s.doubt.since == 0 || m.taken < 0 || !g.exists() || s.mirrored == nil || !s.mirrored(g.id) {
+	if s.doubt.since == 0 || m.taken < 0 || !g.exists() || s.isMirrored == nil || !s.isMirrored(g.id) {
 		return false
 	}
 	_, over := s.doubt.over[g.id]

@@ -13,8 +13,9 @@ const (
 	maxSweepChecks  = 2048
 )
 
-// lastUsedSteps is the maximum number of times that a group's last-used time is stored per retention period.
-const lastUsedSteps = 8
+// lastUsedWritesPerRetention is the maximum number of times that a group's last-used time is stored per retention
+// period.
+const lastUsedWritesPerRetention = 8
 
 // sweep is the progress of an incremental scan for expired offsets.
 type sweep struct {
@@ -59,7 +60,7 @@ func (s *State) expireOffsets() {
 		s.sweep.groups = s.Walk()
 		id, ok = s.sweep.next()
 	}
-	for checks := 0; ok && checks < maxSweepChecks && len(s.eff.Records) < maxSweepRecords; id, ok = s.sweep.next() {
+	for checks := 0; ok && checks < maxSweepChecks && len(s.effects.Records) < maxSweepRecords; id, ok = s.sweep.next() {
 		g := s.groups[id]
 		checks++
 		if g != nil && g.exists() {
@@ -73,11 +74,11 @@ func (s *State) expireOffsets() {
 		s.sweep.done()
 	}
 	if _, more := s.sweep.next(); more {
-		s.timers.arm(&s.sweeper, s.now, 0)
+		s.timers.arm(&s.sweepTimer, s.now, 0)
 		return
 	}
 	s.sweep = sweep{}
-	s.timers.arm(&s.sweeper, s.now, s.cfg.OffsetsRetentionCheck)
+	s.timers.arm(&s.sweepTimer, s.now, s.cfg.OffsetsRetentionCheck)
 }
 
 // expireGroup checks a limited number of the group's offsets. It returns how many it checked, and whether it finished
@@ -105,7 +106,7 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, finished 
 	}
 	now, retention := s.now.UnixMilli(), s.cfg.OffsetsRetention.Milliseconds()
 	lastUsed := s.lastUsed(g)
-	budget := maxSweepRecords - len(s.eff.Records)
+	budget := maxSweepRecords - len(s.effects.Records)
 	var keys [][]byte
 	finished = true
 	for t, p := range g.offsetsFrom(s.sweep.topic, s.sweep.partition) {
@@ -119,13 +120,13 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, finished 
 			continue
 		}
 		o, ok := decodeOffset(p.value)
-		from := o.committed
+		from := o.committedAt
 		if base != -1 {
 			from = base
 		}
 		// Unlike Kafka: any use of the group counts, so offsets that are read but rarely committed do not expire.
-		if expired := o.expires != -1 && now >= o.expires ||
-			o.expires == -1 && now-max(from, lastUsed) >= retention; ok && expired {
+		if expired := o.expiresAt != -1 && now >= o.expiresAt ||
+			o.expiresAt == -1 && now-max(from, lastUsed) >= retention; ok && expired {
 			keys = append(keys, appendOffsetKey(nil, g.id, t.name(), p.partition))
 		}
 	}
@@ -141,7 +142,9 @@ func (s *State) lastUsed(g *group) int64 {
 	return max(g.lastUsed, g.storedLastUsed()+s.lastUsedResolution().Milliseconds())
 }
 
-func (s *State) lastUsedResolution() time.Duration { return s.cfg.OffsetsRetention / lastUsedSteps }
+func (s *State) lastUsedResolution() time.Duration {
+	return s.cfg.OffsetsRetention / lastUsedWritesPerRetention
+}
 
 func (g *group) storedLastUsed() int64 {
 	r := reader{b: g.lastUsedValue}
@@ -160,7 +163,7 @@ func (s *State) storeLastUsed(g *group) {
 	}
 	needed := false
 	for _, p := range g.allOffsets() {
-		if o, ok := decodeOffset(p.value); ok && g.lastUsed-o.committed >= resolution {
+		if o, ok := decodeOffset(p.value); ok && g.lastUsed-o.committedAt >= resolution {
 			needed = true
 			break
 		}

@@ -7,15 +7,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxResponse is the approximate size limit, in bytes, of an OffsetFetch or DescribeGroups response. It guards against
-// requests that repeat the same names. Groups beyond the limit get UNKNOWN_SERVER_ERROR.
+// maxResponseBytes is the approximate size limit, in bytes, of an OffsetFetch or DescribeGroups response. It guards
+// against requests that repeat the same names. Groups beyond the limit get UNKNOWN_SERVER_ERROR.
 //
 // Unlike Kafka: such a request cannot exhaust the memory, as it can on a broker.
-const maxResponse = 64 << 20
+const maxResponseBytes = 64 << 20
 
 // NewResponseBudget returns a response size budget for all parts of a split request to share.
 func NewResponseBudget() *int {
-	budget := maxResponse
+	budget := maxResponseBytes
 	return &budget
 }
 
@@ -32,7 +32,7 @@ type offsetFetch struct {
 	state          *State
 	version        int16
 	offsetsTopicID [16]byte                // of the local offsets topic; offsets without it refer to another log
-	budget         *int                    // bytes left of maxResponse
+	budget         *int                    // bytes left of maxResponseBytes
 	metadata       map[*byte]*string       // strings already returned, by address of the stored bytes
 	allOffsets     map[string]fetchedGroup // cached results for groups whose offsets were all requested
 }
@@ -108,11 +108,11 @@ func (s *State) fetchGroup(
 		if f.version >= 10 {
 			found = f.topicByID(g, t.TopicID)
 		}
-		if found.code == errLoading { // Java retries this error for a group, but not for a partition
+		if found.errorCode == errLoading { // Java retries this error for a group, but not for a partition
 			return nil, errLoading
 		}
 		var offsets *topicOffsets
-		if g != nil && found.code == 0 {
+		if g != nil && found.errorCode == 0 {
 			offsets = g.topic(found.name)
 		}
 		var current incarnation
@@ -123,7 +123,7 @@ func (s *State) fetchGroup(
 		topics[i].Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, len(t.Partitions))
 		for j, n := range t.Partitions {
 			p := &topics[i].Partitions[j]
-			p.Partition, p.ErrorCode = n, found.code
+			p.Partition, p.ErrorCode = n, found.errorCode
 			var value []byte
 			if offsets != nil {
 				value = offsets.value(n)
@@ -205,8 +205,8 @@ func topicSize(t *kmsg.OffsetFetchResponseGroupTopic) int {
 func (t *topicOffsets) storedID() (id [16]byte) {
 	newest := int64(math.MinInt64)
 	for o := range t.list.all() {
-		if c, ok := decodeOffset(o.value); ok && c.topicID != [16]byte{} && c.committed > newest {
-			id, newest = c.topicID, c.committed
+		if c, ok := decodeOffset(o.value); ok && c.topicID != [16]byte{} && c.committedAt > newest {
+			id, newest = c.topicID, c.committedAt
 		}
 	}
 	return id

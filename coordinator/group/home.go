@@ -43,26 +43,26 @@ func (r Reason) OnlyThere() bool { return r == IsShare || r == IsStreams }
 
 // Home says where the group is coordinated.
 func (s *State) Home(id string) Home {
-	home, _ := decodeHome(s.homes[id])
+	home, _ := decodeHome(s.ownerRecords[id])
 	return home
 }
 
 // Reason says why the group is not at home here.
 func (s *State) Reason(id string) Reason {
-	_, why := decodeHome(s.homes[id])
+	_, why := decodeHome(s.ownerRecords[id])
 	return why
 }
 
 // Moved says whether any group is not at home here.
-func (s *State) Moved() bool { return len(s.homes) > 0 }
+func (s *State) Moved() bool { return len(s.ownerRecords) > 0 }
 
 // Homes gives the groups that are not, or not quite, at home here.
 func (s *State) Homes() map[string]Home {
-	if len(s.homes) == 0 {
+	if len(s.ownerRecords) == 0 {
 		return nil
 	}
-	all := make(map[string]Home, len(s.homes))
-	for id, value := range s.homes {
+	all := make(map[string]Home, len(s.ownerRecords))
+	for id, value := range s.ownerRecords {
 		all[id], _ = decodeHome(value)
 	}
 	return all
@@ -119,7 +119,7 @@ func (s *State) putHome(id string, to Home, why Reason) {
 // Used says whether the group is, or ever was, at home here.
 func (s *State) Used(id string) bool {
 	g := s.groups[id]
-	return g != nil && (g.imported != nil || g.exists())
+	return g != nil && (g.importRecord != nil || g.exists())
 }
 
 // Members is the number of known members that the group has here: none while inactive.

@@ -53,7 +53,7 @@ func decodeMark(value []byte) (m mark, found bool) {
 
 // markOf gives the group's mark, or the one that it has yet to get.
 func (s *State) markOf(g *group) (m mark, found bool) {
-	if m, found = decodeMark(g.imported); found && s.doubts(g, m) {
+	if m, found = decodeMark(g.importRecord); found && s.doubts(g, m) {
 		m = mark{s.doubt.since, unguarded, m.kafka, false}
 	}
 	return m, found
@@ -67,7 +67,7 @@ func (s *State) isImported(g *group, kafka string) bool {
 }
 
 func (g *group) isGivenBack() bool {
-	m, found := decodeMark(g.imported)
+	m, found := decodeMark(g.importRecord)
 	return found && m.taken == givenBack
 }
 
@@ -76,9 +76,9 @@ func (s *State) isTheirs(g *group) bool {
 	if !g.isGivenBack() {
 		return false
 	}
-	m, _ := decodeMark(g.imported)
+	m, _ := decodeMark(g.importRecord)
 	for t, p := range g.allOffsets() {
-		if c, ok := decodeOffset(p.value); ok && !c.imported && c.committed > m.time && !s.isLocalTopic(t.name()) {
+		if c, ok := decodeOffset(p.value); ok && !c.imported && c.committedAt > m.time && !s.isLocalTopic(t.name()) {
 			return false
 		}
 	}
@@ -100,7 +100,7 @@ func (s *State) putMark(g *group, m mark) {
 
 // noteDeletion notes a deletion in the group, so that the upstream learns of it.
 func (s *State) noteDeletion(g *group) {
-	m, found := decodeMark(g.imported)
+	m, found := decodeMark(g.importRecord)
 	if now := s.now.UnixMilli(); found && m.taken != givenBack && (m.taken != deletedHere || m.time < now) {
 		s.putMark(g, mark{max(now, m.time+1), deletedHere, m.kafka, false})
 	}
@@ -126,7 +126,7 @@ func (s *State) Unimported(req kmsg.Request, kafka string, topics Topics) (group
 			return
 		}
 		if g := s.groups[id]; g != nil && s.isImported(g, kafka) {
-			m, _ := decodeMark(g.imported)
+			m, _ := decodeMark(g.importRecord)
 			unseen := func(topic string) bool { return g.topic(topic) == nil }
 			if m.taken != partly || !api.TraitsOf(req).Fetches || !slices.ContainsFunc(TopicsOf(req, topics), unseen) {
 				return
@@ -192,8 +192,8 @@ func (s *State) takeOffsets(g *group, kafka string, whole bool, offsets []Import
 		}
 		if own := s.Record(key); own != nil {
 			c, ok := decodeOffset(own)
-			since := newer && ok && c.committed > before.time
-			theirs := further && c.committed < before.time
+			since := newer && ok && c.committedAt > before.time
+			theirs := further && c.committedAt < before.time
 			otherID := c.topicID != o.TopicID && c.topicID != [16]byte{} && o.TopicID != [16]byte{}
 			old := ok && (otherID || s.incarnation(o.Topic, o.TopicID).replaces(&c, o.Partition)) || theirs && o.Offset > c.offset
 			kept := string(c.metadata) == o.Metadata || o.Metadata == "" // it may have been too long there
@@ -220,11 +220,11 @@ func (o *ImportedOffset) fits() bool {
 // committedThere gives the offset in the form that is kept here.
 func (s *State) committedThere(o *ImportedOffset) *committedOffset {
 	c := &committedOffset{
-		offset: o.Offset, leaderEpoch: o.LeaderEpoch, metadata: []byte(o.Metadata), committed: s.now.UnixMilli(), expires: -1, imported: true,
+		offset: o.Offset, leaderEpoch: o.LeaderEpoch, metadata: []byte(o.Metadata), committedAt: s.now.UnixMilli(), expiresAt: -1, imported: true,
 	}
 	s.incarnation(o.Topic, o.TopicID).stamp(c, o.Partition)
 	if o.TopicID != [16]byte{} {
-		c.confirmed = c.committed
+		c.idConfirmedAt = c.committedAt
 	}
 	return c
 }
@@ -238,7 +238,7 @@ func (s *State) GiveBack(now time.Time, ids []string) Effects {
 		if g == nil || !g.exists() {
 			continue
 		}
-		if m, found := decodeMark(g.imported); found && m.taken != givenBack {
+		if m, found := decodeMark(g.importRecord); found && m.taken != givenBack {
 			s.putMark(g, mark{s.now.UnixMilli(), givenBack, m.kafka, false})
 		}
 	}
@@ -256,7 +256,7 @@ func (s *State) UnguardOne(now time.Time, id string, since time.Time) Effects {
 }
 
 func (s *State) unguard(g *group, since time.Time) {
-	if m, found := decodeMark(g.imported); found && m.taken >= 0 && g.exists() {
+	if m, found := decodeMark(g.importRecord); found && m.taken >= 0 && g.exists() {
 		s.putMark(g, mark{since.UnixMilli(), unguarded, m.kafka, false})
 	}
 }
@@ -298,7 +298,7 @@ func (s *State) IsImported(id, kafka string) bool {
 // Deleted gives the time of a deletion in the group that the upstream may not know yet; 0: there is none.
 func (s *State) Deleted(id string) int64 {
 	if g := s.groups[id]; g != nil {
-		if m, found := decodeMark(g.imported); found && m.taken == deletedHere {
+		if m, found := decodeMark(g.importRecord); found && m.taken == deletedHere {
 			return m.time
 		}
 	}
@@ -324,7 +324,7 @@ func (s *State) Forget(now time.Time, id string, until int64) Effects {
 	if g == nil {
 		return s.finish()
 	}
-	switch m, found := decodeMark(g.imported); {
+	switch m, found := decodeMark(g.importRecord); {
 	case !found || m.time > until && m.taken == deletedHere:
 	case !g.exists():
 		s.put(privatePartition, groupKey(keyImported, id), nil)

@@ -26,15 +26,15 @@ func (s *State) UseSnapshots(snapshots Snapshots) { s.snapshots = snapshots }
 
 // incarnation identifies the topic that currently has some name. Unknown parts are zero.
 type incarnation struct {
-	id       [16]byte
-	cluster  uint32
-	snapshot *api.TopicSnapshot
+	id          [16]byte
+	clusterHash uint32
+	snapshot    *api.TopicSnapshot
 }
 
 func (s *State) incarnation(name string, id [16]byte) incarnation {
 	t := incarnation{id: id}
 	if s.snapshots != nil && !s.isLocalTopic(name) {
-		t.cluster, t.snapshot = s.snapshots.ClusterHash(), s.snapshots.Snapshot(name)
+		t.clusterHash, t.snapshot = s.snapshots.ClusterHash(), s.snapshots.Snapshot(name)
 	}
 	return t
 }
@@ -46,37 +46,38 @@ func (s *State) lookUpIncarnation(name string, topics Topics) incarnation {
 
 // isCurrent reports whether the snapshot, and so the id, is not left over from another cluster.
 func (t incarnation) isCurrent() bool {
-	return t.snapshot == nil || t.snapshot.Cluster == t.cluster || t.snapshot.Cluster == 0 || t.cluster == 0
+	return t.snapshot == nil || t.snapshot.Cluster == t.clusterHash || t.snapshot.Cluster == 0 || t.clusterHash == 0
 }
 
 // stamp marks an offset as one of this incarnation.
 func (t incarnation) stamp(c *committedOffset, partition int32) {
-	c.topicID, c.cluster, c.hasFirst = t.id, t.cluster, false
+	c.topicID, c.clusterHash, c.hasFirstRecord = t.id, t.clusterHash, false
 	if !t.isCurrent() {
-		c.cluster = t.snapshot.Cluster
+		c.clusterHash = t.snapshot.Cluster
 	}
 	if log := t.snapshot.Log(partition); log != nil && t.id == [16]byte{} {
-		c.first, c.hasFirst = log.First, true
+		c.firstRecord, c.hasFirstRecord = log.First, true
 	}
 }
 
 // replaces reports whether the offset belongs to an earlier incarnation.
 func (t incarnation) replaces(c *committedOffset, partition int32) bool {
-	otherCluster := c.cluster != 0 && t.cluster != 0 && c.cluster != t.cluster
+	otherCluster := c.clusterHash != 0 && t.clusterHash != 0 && c.clusterHash != t.clusterHash
 	log := t.snapshot.Log(partition)
 	switch {
 	case !t.isCurrent():
 		return otherCluster
 	case c.topicID != [16]byte{} && t.id != [16]byte{}:
-		return c.topicID != t.id && (c.confirmed >= c.committed || otherCluster)
-	case !c.hasFirst || log == nil || t.id != [16]byte{}:
+		return c.topicID != t.id && (c.idConfirmedAt >= c.committedAt || otherCluster)
+	case !c.hasFirstRecord || log == nil || t.id != [16]byte{}:
 		return otherCluster
-	case log.First.Offset == c.first.Offset && log.First.Timestamp >= 0 && c.first.Timestamp >= 0:
+	case log.First.Offset == c.firstRecord.Offset && log.First.Timestamp >= 0 && c.firstRecord.Timestamp >= 0:
 		// The same record also means the same log under a new cluster id, which Redpanda lets an operator set.
-		return log.First.Timestamp != c.first.Timestamp
-	case log.End < c.offset && (log.End < c.first.Offset || log.End == c.first.Offset && c.first.Timestamp >= 0):
+		return log.First.Timestamp != c.firstRecord.Timestamp
+	case log.End < c.offset &&
+		(log.End < c.firstRecord.Offset || log.End == c.firstRecord.Offset && c.firstRecord.Timestamp >= 0):
 		return true // the log ends before its former first record
-	case log.First.Offset < c.first.Offset && log.First.Timestamp > max(c.first.Timestamp, c.committed):
+	case log.First.Offset < c.firstRecord.Offset && log.First.Timestamp > max(c.firstRecord.Timestamp, c.committedAt):
 		// A new leader may still have records that the old one had deleted, but they are older than the commit.
 		return true
 	}
@@ -108,8 +109,8 @@ func (s *State) stampCluster(g *group, from, to string) {
 		return
 	}
 	s.rewriteOffsets(g, s.CommittedTopics(g.id), func(c *committedOffset, _ int32) bool {
-		unstamped := c.cluster == 0 && c.topicID == [16]byte{} && !c.hasFirst
-		c.cluster = fromHash
+		unstamped := c.clusterHash == 0 && c.topicID == [16]byte{} && !c.hasFirstRecord
+		c.clusterHash = fromHash
 		return unstamped
 	})
 }
@@ -141,10 +142,10 @@ const logBoundsTimeout = time.Minute
 
 // unverifiedCommits tracks the unverified commits in one topic.
 type unverifiedCommits struct {
-	base          *api.TopicSnapshot // confirms the commits up to its time; may be nil
-	since         int64              // Unix milliseconds; no earlier commit is unverified
-	groups        map[string]int64   // the time of each group's last commit
-	lastUnchecked int64              // the time of the last commit accepted while upstream was unavailable
+	baseSnapshot      *api.TopicSnapshot // confirms the commits up to its time; may be nil
+	since             int64              // Unix milliseconds; no earlier commit is unverified
+	lastCommitByGroup map[string]int64   // the time of each group's last commit
+	lastUnchecked     int64              // the time of the last commit accepted while upstream was unavailable
 }
 
 func (s *State) noteUnverified(id, name string, t incarnation) {
@@ -156,10 +157,10 @@ func (s *State) noteUnverified(id, name string, t incarnation) {
 		if s.unverified == nil {
 			s.unverified = map[string]*unverifiedCommits{}
 		}
-		u = &unverifiedCommits{base: t.snapshot, since: now, groups: map[string]int64{}}
+		u = &unverifiedCommits{baseSnapshot: t.snapshot, since: now, lastCommitByGroup: map[string]int64{}}
 		s.unverified[name] = u
 	}
-	u.groups[id] = now
+	u.lastCommitByGroup[id] = now
 	if s.in.AcceptUnknownTopics || t.snapshot != nil && t.snapshot.ID != t.id {
 		u.lastUnchecked = now
 	}
@@ -182,27 +183,27 @@ func (s *State) Verify(now time.Time, refreshed []string) Effects {
 	}
 	for name, u := range s.unverified {
 		snapshot := s.snapshots.Snapshot(name)
-		if snapshot == nil || snapshot == u.base {
+		if snapshot == nil || snapshot == u.baseSnapshot {
 			continue
 		}
-		if u.lastUnchecked >= u.since || !sameStamps(u.base, snapshot) {
+		if u.lastUnchecked >= u.since || !sameStamps(u.baseSnapshot, snapshot) {
 			t := incarnation{snapshot.ID, snapshot.Cluster, snapshot}
-			for _, id := range slices.Sorted(maps.Keys(u.groups)) {
+			for _, id := range slices.Sorted(maps.Keys(u.lastCommitByGroup)) {
 				if g := s.groups[id]; g != nil {
 					s.rewriteOffsets(g, []string{name}, func(c *committedOffset, partition int32) bool {
-						return c.committed >= u.since && !c.imported && t.restamp(c, partition)
+						return c.committedAt >= u.since && !c.imported && t.restamp(c, partition)
 					})
 				}
 			}
 		}
-		u.base = snapshot
+		u.baseSnapshot = snapshot
 		incomplete := snapshot.ID == [16]byte{} && slices.Contains(snapshot.Logs, nil)
 		if incomplete && snapshot.Time-u.since < logBoundsTimeout.Milliseconds() {
 			continue
 		}
 		u.since = max(u.since, snapshot.Time+1)
-		maps.DeleteFunc(u.groups, func(_ string, committed int64) bool { return committed < u.since })
-		if len(u.groups) == 0 {
+		maps.DeleteFunc(u.lastCommitByGroup, func(_ string, committed int64) bool { return committed < u.since })
+		if len(u.lastCommitByGroup) == 0 {
 			delete(s.unverified, name)
 		}
 	}
@@ -217,33 +218,34 @@ func sameStamps(a, b *api.TopicSnapshot) bool {
 
 // restamp updates the stamp of an unverified offset, and reports whether it did.
 func (t incarnation) restamp(c *committedOffset, partition int32) bool {
-	unconfirmed := c.topicID != [16]byte{} && c.confirmed < c.committed
+	unconfirmed := c.topicID != [16]byte{} && c.idConfirmedAt < c.committedAt
 	log := t.snapshot.Log(partition)
 	if t.replaces(c, partition) || unconfirmed && c.topicID != t.id {
 		// The topic was recreated at about the time of the commit. If the order is unclear, assume that the commit came
 		// first: records may then be consumed twice, but none are skipped.
 		if !t.existedAt(c, log) && c.offset > 0 {
-			c.confirmed = c.committed
+			c.idConfirmedAt = c.committedAt
 			return unconfirmed && log != nil
 		}
 	} else {
 		lacksID := t.id != c.topicID && t.id != [16]byte{}
-		neverWritten := c.first == api.FirstRecord{Timestamp: -1}
-		lacksFirst := t.id == [16]byte{} && log != nil && (!c.hasFirst || neverWritten && log.First.Timestamp >= 0)
+		neverWritten := c.firstRecord == api.FirstRecord{Timestamp: -1}
+		lacksFirst := t.id == [16]byte{} && log != nil &&
+			(!c.hasFirstRecord || neverWritten && log.First.Timestamp >= 0)
 		if !unconfirmed && !lacksID && !lacksFirst {
 			return false
 		}
 	}
 	t.stamp(c, partition)
-	c.confirmed = c.committed
+	c.idConfirmedAt = c.committedAt
 	return true
 }
 
 // existedAt reports whether this incarnation already existed at the time of the commit. log may be nil.
 func (t incarnation) existedAt(c *committedOffset, log *api.LogBounds) bool {
-	delay := time.Duration(t.snapshot.Time-c.committed) * time.Millisecond
+	delay := time.Duration(t.snapshot.Time-c.committedAt) * time.Millisecond
 	if delay >= 0 && log != nil && log.First.Timestamp >= 0 {
-		return log.First.Timestamp <= c.committed && (c.offset <= log.End || delay <= minRecreateTime)
+		return log.First.Timestamp <= c.committedAt && (c.offset <= log.End || delay <= minRecreateTime)
 	}
 	return delay <= minRecreateTime
 }
@@ -256,7 +258,7 @@ func (s *State) DeleteOffsetsBefore(now time.Time, id, topic string, until time.
 	if s.CommitsTo(id, topic) {
 		g := s.groups[id]
 		for _, p := range g.topic(topic).list.clone() {
-			if c, ok := decodeOffset(p.value); ok && c.committed <= until.UnixMilli() {
+			if c, ok := decodeOffset(p.value); ok && c.committedAt <= until.UnixMilli() {
 				s.deleteOffset(g, appendOffsetKey(nil, id, topic, p.partition))
 				deleted++
 			}

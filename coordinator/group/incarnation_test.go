@@ -44,7 +44,7 @@ func TestOffsetIsHiddenOnlyOnEvidence(t *testing.T) {
 		"other cluster lacks topic ids":       {withID(1), in(2, log(0, 9000, 150)), true},
 		"other topic id":                      {withID(1), withID(2), true},
 	} {
-		offset := committedOffset{offset: 100, committed: committed, confirmed: committed, expires: -1}
+		offset := committedOffset{offset: 100, committedAt: committed, idConfirmedAt: committed, expiresAt: -1}
 		of(c.then).stamp(&offset, 0)
 		stored, ok := decodeOffset(offset.encode())
 		if got := of(c.now).replaces(&stored, 0); !ok || got != c.hidden {

@@ -103,8 +103,8 @@ func TestPendingMemberIDsAreBounded(t *testing.T) {
 		}
 	}
 	c := classicIn(s.groups["g"])
-	if n := len(c.pending); n > maxPending || n < maxPending/2 || len(c.origins) != n || len(s.timers.heap) != n+1 {
-		t.Errorf("%d ids are pending, of %d requests, with %d timers", n, len(c.origins), len(s.timers.heap))
+	if n := len(c.pending); n > maxPending || n < maxPending/2 || len(c.idByJoinRequest) != n || len(s.timers.heap) != n+1 {
+		t.Errorf("%d ids are pending, of %d requests, with %d timers", n, len(c.idByJoinRequest), len(s.timers.heap))
 	}
 	if c.pending["c-0"] != nil || c.pending[fmt.Sprint("c-", 3*maxPending-1)] == nil {
 		t.Error("the pending ids that were kept are not the newest")
@@ -120,7 +120,7 @@ func TestOverlongClientIDIsRejected(t *testing.T) {
 		w := newWorld(t, scriptConfig())
 		e := w.step(strings.Repeat("x", length), "join", parseRequest(t, w.topics, "join v4"), 0)
 		resp := e.Replies[0].Response.(*kmsg.JoinGroupResponse)
-		if got := errName(resp.ErrorCode); got != want || len(resp.MemberID) > maxString {
+		if got := errName(resp.ErrorCode); got != want || len(resp.MemberID) > maxStringBytes {
 			t.Errorf("%d bytes: %s, an id of %d", length, got, len(resp.MemberID))
 		}
 	}

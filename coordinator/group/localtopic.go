@@ -62,7 +62,7 @@ func (s *State) IsAuthoritative(id string) bool {
 	if g == nil || !g.exists() || s.isTheirs(g) {
 		return false
 	}
-	return !s.cfg.LocalOffsetsTopic || g.imported != nil || s.hasUpstreamOffsets(g)
+	return !s.cfg.LocalOffsetsTopic || g.importRecord != nil || s.hasUpstreamOffsets(g)
 }
 
 // SplitLocal splits a single-group request that is bound for the upstream cluster into the part for the local offsets

@@ -13,7 +13,7 @@ type resolvedTopic struct {
 	id         [16]byte
 	partitions int32 // -1 if unknown, in which case any partition is accepted
 	confirmed  bool  // the upstream cluster confirmed it recently
-	code       int16 // error code if the topic is rejected
+	errorCode  int16 // error code if the topic is rejected
 }
 
 // topicByName resolves a topic name.
@@ -29,7 +29,7 @@ func (in *Input) topicByName(name string) (t resolvedTopic) {
 	case in.AcceptUnknownTopics && name != "" && len(name) <= maxTopicNameLength:
 		t.partitions = -1
 	default:
-		t.code = errUnknownPartition
+		t.errorCode = errUnknownPartition
 	}
 	return t
 }
@@ -39,7 +39,7 @@ func (in *Input) topicByName(name string) (t resolvedTopic) {
 func (in *Input) topicByID(g *group, id [16]byte) (t resolvedTopic) {
 	t.id = id
 	if id == [16]byte{} {
-		t.code = errUnknownTopicID
+		t.errorCode = errUnknownTopicID
 		return t
 	}
 	if name, known := in.Topics.TopicName(id); known {
@@ -56,9 +56,9 @@ func (in *Input) topicByID(g *group, id [16]byte) (t resolvedTopic) {
 			return resolvedTopic{name: name, id: id, partitions: -1}
 		}
 	}
-	t.code = errUnknownTopicID
+	t.errorCode = errUnknownTopicID
 	if in.AcceptUnknownTopics { // only the upstream can say that a topic does not exist
-		t.code = errLoading
+		t.errorCode = errLoading
 	}
 	return t
 }
@@ -107,15 +107,15 @@ func (s *State) commitOffsets(in *Input, req *kmsg.OffsetCommitRequest) {
 			found = in.topicByName(t.Topic)
 		}
 		topics = append(topics, found)
-		rejected = rejected || found.code != 0 // even if it lists no partitions
+		rejected = rejected || found.errorCode != 0 // even if it lists no partitions
 		empty = empty || len(t.Partitions) == 0
 		rt := kmsg.OffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 		rt.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(t.Partitions))
 		for j := range t.Partitions {
 			p := &t.Partitions[j]
-			rt.Partitions[j] = kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: found.code}
+			rt.Partitions[j] = kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: found.errorCode}
 			switch {
-			case found.code != 0:
+			case found.errorCode != 0:
 			case !found.has(p.Partition):
 				rt.Partitions[j].ErrorCode, rejected = errUnknownPartition, true
 			default:
@@ -166,7 +166,7 @@ func (s *State) commitValid(
 			case s.duplicate:
 				continue
 			}
-			c := committedOffset{offset: p.Offset, leaderEpoch: -1, committed: now, expires: expires}
+			c := committedOffset{offset: p.Offset, leaderEpoch: -1, committedAt: now, expiresAt: expires}
 			topic.stamp(&c, p.Partition)
 			if req.Version >= 6 {
 				c.leaderEpoch = p.LeaderEpoch
@@ -175,7 +175,7 @@ func (s *State) commitValid(
 				c.metadata = []byte(*p.Metadata)
 			}
 			if topics[i].confirmed {
-				c.confirmed = now
+				c.idConfirmedAt = now
 			}
 			if partition == privatePartition {
 				partition = s.partitionOf(req.Group)
@@ -190,7 +190,7 @@ func (s *State) commitValid(
 		}
 	}
 	if g := s.groups[req.Group]; g != nil {
-		g.commits += stored
+		g.commitCount += stored
 		if stored > 0 {
 			g.machine().committed(s, req.MemberID)
 		}
@@ -209,7 +209,7 @@ func (s *State) partitionOf(id string) int32 {
 
 // validateCommit follows OffsetMetadataManager.validateOffsetCommit.
 func (s *State) validateCommit(req *kmsg.OffsetCommitRequest) int16 {
-	if len(req.Group) > maxString {
+	if len(req.Group) > maxStringBytes {
 		return errInvalidGroup
 	}
 	g := s.findAndTouch(req.Group)
@@ -240,7 +240,7 @@ func mergeCommitted(
 	at := map[key]int{}
 	merged := topics[:0]
 	for i, t := range topics {
-		if len(t.Partitions) == 0 && resolved[i].code == 0 {
+		if len(t.Partitions) == 0 && resolved[i].errorCode == 0 {
 			continue
 		}
 		k := key{t.Topic, t.TopicID}
@@ -285,7 +285,7 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 		found := in.topicByName(t.Topic)
 		rt := kmsg.OffsetDeleteResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
-			code := found.code
+			code := found.errorCode
 			switch {
 			case code != 0:
 			case !found.has(p.Partition):
@@ -306,7 +306,7 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 			})
 		}
 		resp.Topics = append(resp.Topics, rt)
-		known = append(known, found.code == 0)
+		known = append(known, found.errorCode == 0)
 	}
 	resp.Topics = mergeDeleted(resp.Topics, known, rejected)
 	s.recordSession(&in.Client)

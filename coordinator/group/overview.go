@@ -45,29 +45,29 @@ func (s *State) IDs() iter.Seq[string] {
 // Walk is a resumable iterator over the ids of all groups, including known groups owned by the upstream cluster and
 // possibly deleted groups. The State may change during the iteration; a group that exists throughout is visited once.
 type Walk struct {
-	state *State
-	rest  []*reflect.MapIter // unlike a range loop, these can be paused
-	id    string
-	into  reflect.Value // refers to id
+	state     *State
+	iterators []*reflect.MapIter // unlike a range loop, these can be paused
+	id        string
+	idValue   reflect.Value // refers to id
 }
 
 // Walk returns an iterator over all groups.
 func (s *State) Walk() *Walk {
-	groups, homes := reflect.ValueOf(s.groups).MapRange(), reflect.ValueOf(s.homes).MapRange()
-	w := &Walk{state: s, rest: []*reflect.MapIter{groups, homes}}
-	w.into = reflect.ValueOf(&w.id).Elem()
+	groups, homes := reflect.ValueOf(s.groups).MapRange(), reflect.ValueOf(s.ownerRecords).MapRange()
+	w := &Walk{state: s, iterators: []*reflect.MapIter{groups, homes}}
+	w.idValue = reflect.ValueOf(&w.id).Elem()
 	return w
 }
 
 // Next returns the next id, in no particular order. ok is false when there are no more.
 func (w *Walk) Next() (id string, ok bool) {
-	for len(w.rest) > 0 {
-		if !w.rest[0].Next() {
-			w.rest = w.rest[1:]
+	for len(w.iterators) > 0 {
+		if !w.iterators[0].Next() {
+			w.iterators = w.iterators[1:]
 			continue
 		}
-		w.into.SetIterKey(w.rest[0])
-		if len(w.rest) > 1 || w.state.groups[w.id] == nil { // otherwise it was already visited
+		w.idValue.SetIterKey(w.iterators[0])
+		if len(w.iterators) > 1 || w.state.groups[w.id] == nil { // otherwise it was already visited
 			return w.id, true
 		}
 	}
@@ -92,7 +92,7 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 		State:        info.state,
 		ProtocolType: info.protocolType,
 		Protocol:     info.protocol,
-		Commits:      g.commits,
+		Commits:      g.commitCount,
 		captured:     s.captureOffsets(g, topics),
 	}
 	for member := range m.eachMember() {
@@ -104,7 +104,7 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 // Decode decodes the offsets. It does not access the State.
 func (o *Overview) Decode() {
 	for at, c := range visibleOffsets(o.captured) {
-		o.Offsets = append(o.Offsets, OverviewOffset{at.topic, at.partition, c.offset, c.committed})
+		o.Offsets = append(o.Offsets, OverviewOffset{at.topic, at.partition, c.offset, c.committedAt})
 	}
 	o.captured = nil
 }

@@ -16,28 +16,28 @@ func AppendPublic(dst, key, value []byte) (_ []byte, timestamp int64) {
 	if !ok {
 		return append(dst, value...), -1
 	}
-	be, expires := binary.BigEndian, c.expires != -1
+	be, expires := binary.BigEndian, c.expiresAt != -1
 	if expires {
 		dst = be.AppendUint64(be.AppendUint16(dst, 1), uint64(c.offset))
 	} else {
 		dst = be.AppendUint32(be.AppendUint64(be.AppendUint16(dst, 3), uint64(c.offset)), uint32(c.leaderEpoch))
 	}
-	metadata := c.metadata[:min(len(c.metadata), maxString)]
+	metadata := c.metadata[:min(len(c.metadata), maxStringBytes)]
 	dst = append(be.AppendUint16(dst, uint16(len(metadata))), metadata...)
-	if dst = be.AppendUint64(dst, uint64(c.committed)); expires {
-		dst = be.AppendUint64(dst, uint64(c.expires))
+	if dst = be.AppendUint64(dst, uint64(c.committedAt)); expires {
+		dst = be.AppendUint64(dst, uint64(c.expiresAt))
 	}
-	return dst, c.committed
+	return dst, c.committedAt
 }
 
 // stateTime reads the state timestamp of a GroupMetadataValue.
 func stateTime(value []byte) int64 {
 	r := reader{b: value}
 	version := r.int16()
-	r.short() // protocol type
-	r.int32() // generation
-	r.short() // protocol
-	r.short() // leader
+	r.shortBytes() // protocol type
+	r.int32()      // generation
+	r.shortBytes() // protocol
+	r.shortBytes() // leader
 	if since := r.int64(); !r.bad && version == groupVersion {
 		return since
 	}

@@ -54,8 +54,8 @@ const (
 	tagFirst     = 10005
 )
 
-// maxString is the longest string a non-flexible Kafka field can hold.
-const maxString = math.MaxInt16
+// maxStringBytes is the longest string a non-flexible Kafka field can hold.
+const maxStringBytes = math.MaxInt16
 
 func appendString(dst []byte, s string) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(s)))
@@ -111,9 +111,9 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 	k.keyType = r.int16()
 	switch k.keyType {
 	case keyOffset:
-		k.group, k.topic, k.partition = r.short(), r.short(), r.int32()
+		k.group, k.topic, k.partition = r.shortBytes(), r.shortBytes(), r.int32()
 	case keyLastUsed, keyImported, keyHome, keyConfig:
-		k.group = r.short()
+		k.group = r.shortBytes()
 	case keySession:
 		copy(k.session[:], r.take(len(k.session)))
 	case keyRemoval:
@@ -123,8 +123,8 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 		if k.recordType = recordTypes[k.keyType]; k.recordType == nil {
 			return k, false
 		}
-		if k.group = r.short(); k.recordType.perMember {
-			k.member = r.short()
+		if k.group = r.shortBytes(); k.recordType.perMember {
+			k.member = r.shortBytes()
 		}
 	}
 	return k, !r.bad && len(r.b) == 0
@@ -177,11 +177,11 @@ func (r *reader) uvarint() int {
 	return int(n)
 }
 
-// short reads a field with an int16 length, and bytes one with an int32 length. Both treat null as empty.
-func (r *reader) short() []byte { return r.take(max(0, int(r.int16()))) }
-func (r *reader) bytes() []byte { return r.take(max(0, int(r.int32()))) }
+// shortBytes reads a field with an int16 length, and bytes one with an int32 length. Both treat null as empty.
+func (r *reader) shortBytes() []byte { return r.take(max(0, int(r.int16()))) }
+func (r *reader) bytes() []byte      { return r.take(max(0, int(r.int32()))) }
 
-func (r *reader) string() string { return string(r.short()) }
+func (r *reader) string() string { return string(r.shortBytes()) }
 
 func (r *reader) nullable() *string {
 	n := r.int16()
@@ -194,17 +194,17 @@ func (r *reader) nullable() *string {
 
 // committedOffset is a decoded OffsetCommitValue. metadata points into the value.
 type committedOffset struct {
-	offset      int64
-	leaderEpoch int32
-	metadata    []byte
-	committed   int64 // Unix milliseconds
-	topicID     [16]byte
-	confirmed   int64           // when upstream last confirmed the topic id; 0 if unknown
-	expires     int64           // -1 if the retention period applies
-	imported    bool            // imported from upstream and not committed locally since
-	cluster     uint32          // the hash of the upstream's cluster id; 0: unknown
-	first       api.FirstRecord // the partition's first record at commit time, if hasFirst; only without a topic id
-	hasFirst    bool
+	offset         int64
+	leaderEpoch    int32
+	metadata       []byte
+	committedAt    int64 // Unix milliseconds
+	topicID        [16]byte
+	idConfirmedAt  int64           // when upstream last confirmed the topic id; 0 if unknown
+	expiresAt      int64           // -1 if the retention period applies
+	imported       bool            // imported from upstream and not committed locally since
+	clusterHash    uint32          // the hash of the upstream's cluster id; 0: unknown
+	firstRecord    api.FirstRecord // of the partition at commit time, if hasFirstRecord; only without a topic id
+	hasFirstRecord bool
 }
 
 // encode returns a version 4 OffsetCommitValue. The slice has no spare capacity, because the State retains it.
@@ -216,30 +216,30 @@ func (c *committedOffset) encode() []byte {
 		t = append(t, tagTopicID, byte(len(c.topicID)))
 		t = append(t, c.topicID[:]...)
 	}
-	if c.confirmed != 0 {
+	if c.idConfirmedAt != 0 {
 		tags++
 		t = append(binary.AppendUvarint(t, tagConfirmed), 8)
-		t = binary.BigEndian.AppendUint64(t, uint64(c.confirmed))
+		t = binary.BigEndian.AppendUint64(t, uint64(c.idConfirmedAt))
 	}
-	if c.expires != -1 {
+	if c.expiresAt != -1 {
 		tags++
 		t = append(binary.AppendUvarint(t, tagExpires), 8)
-		t = binary.BigEndian.AppendUint64(t, uint64(c.expires))
+		t = binary.BigEndian.AppendUint64(t, uint64(c.expiresAt))
 	}
 	if c.imported {
 		tags++
 		t = append(binary.AppendUvarint(t, tagImported), 0)
 	}
-	if c.cluster != 0 {
+	if c.clusterHash != 0 {
 		tags++
 		t = append(binary.AppendUvarint(t, tagCluster), 4)
-		t = binary.BigEndian.AppendUint32(t, c.cluster)
+		t = binary.BigEndian.AppendUint32(t, c.clusterHash)
 	}
-	if c.hasFirst {
+	if c.hasFirstRecord {
 		tags++
 		t = append(binary.AppendUvarint(t, tagFirst), 16)
-		t = binary.BigEndian.AppendUint64(t, uint64(c.first.Offset))
-		t = binary.BigEndian.AppendUint64(t, uint64(c.first.Timestamp))
+		t = binary.BigEndian.AppendUint64(t, uint64(c.firstRecord.Offset))
+		t = binary.BigEndian.AppendUint64(t, uint64(c.firstRecord.Timestamp))
 	}
 	var length [binary.MaxVarintLen32]byte
 	l := binary.AppendUvarint(length[:0], uint64(len(c.metadata))+1) // a compact string
@@ -249,7 +249,7 @@ func (c *committedOffset) encode() []byte {
 	dst = binary.BigEndian.AppendUint32(dst, uint32(c.leaderEpoch))
 	dst = append(dst, l...)
 	dst = append(dst, c.metadata...)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(c.committed))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(c.committedAt))
 	dst = append(dst, tags)
 	return append(dst, t...)
 }
@@ -259,7 +259,7 @@ func (c *committedOffset) encode() []byte {
 func decodeOffset(value []byte) (c committedOffset, ok bool) {
 	r := reader{b: value}
 	version := r.int16()
-	c.leaderEpoch, c.expires = -1, -1
+	c.leaderEpoch, c.expiresAt = -1, -1
 	c.offset = r.int64()
 	if version >= 3 {
 		c.leaderEpoch = r.int32()
@@ -267,11 +267,11 @@ func decodeOffset(value []byte) (c committedOffset, ok bool) {
 	if version >= offsetVersion {
 		c.metadata = r.take(max(0, r.uvarint()-1))
 	} else {
-		c.metadata = r.short()
+		c.metadata = r.shortBytes()
 	}
-	c.committed = r.int64()
+	c.committedAt = r.int64()
 	if version == 1 {
-		c.expires = r.int64()
+		c.expiresAt = r.int64()
 	}
 	if version >= offsetVersion {
 		for n := r.uvarint(); n > 0 && !r.bad; n-- {
@@ -281,16 +281,16 @@ func decodeOffset(value []byte) (c committedOffset, ok bool) {
 			case tagTopicID:
 				copy(c.topicID[:], v.b)
 			case tagConfirmed:
-				c.confirmed = v.int64()
+				c.idConfirmedAt = v.int64()
 			case tagExpires:
-				c.expires = v.int64()
+				c.expiresAt = v.int64()
 			case tagImported:
 				c.imported = true
 			case tagCluster:
-				c.cluster = uint32(v.int32())
+				c.clusterHash = uint32(v.int32())
 			case tagFirst:
-				c.first = api.FirstRecord{Offset: v.int64(), Timestamp: v.int64()}
-				c.hasFirst = !v.bad
+				c.firstRecord = api.FirstRecord{Offset: v.int64(), Timestamp: v.int64()}
+				c.hasFirstRecord = !v.bad
 			}
 		}
 	}

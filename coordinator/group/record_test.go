@@ -14,8 +14,8 @@ import (
 // These are the released encodings of each record type. Changing one needs a new format version
 // (docs/internals/formats.md).
 func TestRecordEncodingsAreStable(t *testing.T) {
-	c := committedOffset{offset: 5, leaderEpoch: 2, metadata: []byte("é"), committed: 3, topicID: [16]byte{1, 15: 2}, confirmed: 4, expires: 6}
-	none := committedOffset{offset: -1, leaderEpoch: -1, committed: 3, expires: -1}
+	c := committedOffset{offset: 5, leaderEpoch: 2, metadata: []byte("é"), committedAt: 3, topicID: [16]byte{1, 15: 2}, idConfirmedAt: 4, expiresAt: 6}
+	none := committedOffset{offset: -1, leaderEpoch: -1, committedAt: 3, expiresAt: -1}
 	for _, f := range []struct {
 		name string
 		got  []byte
@@ -34,11 +34,11 @@ func TestRecordEncodingsAreStable(t *testing.T) {
 		{"offset", c.encode(), "0004 0000000000000005 00000002 03c3a9 0000000000000003 03 0010 01000000000000000000000000000002 914e08 0000000000000004 924e08 0000000000000006"},
 		{"bare offset", none.encode(), "0004 ffffffffffffffff ffffffff 01 0000000000000003 00"},
 		{"new group", encodeEmptyGroup(9), "0003 0000 00000000 ffff ffff 0000000000000009 00000000"},
-		{"session", sessionState{highest: 3, done: 5, term: 7, seq: 9}.encode(), "0001 0000000000000003 0000000000000005 0000000000000007 0000000000000009"},
+		{"session", sessionState{highestOrdinal: 3, doneMask: 5, term: 7, seq: 9}.encode(), "0001 0000000000000003 0000000000000005 0000000000000007 0000000000000009"},
 		{"group", encodeGroup(sampleGroup(stable), true), "0003 0008636f6e73756d6572 00000004 000572616e6765 00026d31 0000000000000009 00000001 00026d31 00026931 0001 63 0002 2f68 00000bb8 00000fa0 00000001 41 00000001 58"},
 		{"round", encodeRound(sampleGroup(completingRebalance)), "0001 00000004 0008636f6e73756d6572 000572616e6765 00026d31 0000000000000009 00000001 00026d31 00026931 000163 00022f68 00000bb8 00000fa0 01000000000000000000000000000000 0000000000000008 00000002 000572616e6765 0000000141 0006737469636b79 00000000"},
 		{"round, chosen protocol only", encodeRound(oversizedGroup()), "0001 00000004 0008636f6e73756d6572 000572616e6765 00026d31 0000000000000009 00000001 00026d31 00026931 000163 00022f68 00000bb8 00000fa0 01000000000000000000000000000000 0000000000000008 00000001 000572616e6765 0000000141"},
-		{"departed", encodeDeparted(&classicGroup{generation: 4, departed: bitmap{}.with(0).with(9)}), "0001 00000004 00000002 0102"},
+		{"departed", encodeDeparted(&classicGroup{generation: 4, departedSlots: bitmap{}.with(0).with(9)}), "0001 00000004 00000002 0102"},
 	} {
 		if want := strings.ReplaceAll(f.want, " ", ""); hex.EncodeToString(f.got) != want {
 			t.Errorf("%s is\n%x, not\n%s", f.name, f.got, want)
@@ -67,7 +67,7 @@ func oversizedGroup() *classicGroup {
 
 // Records that use a Kafka schema must be readable by Kafka's own decoders.
 func TestOffsetValuesMatchKafkaSchema(t *testing.T) {
-	c := committedOffset{offset: 5, leaderEpoch: 2, metadata: []byte("note"), committed: 3, topicID: [16]byte{1}, confirmed: 4, expires: 6}
+	c := committedOffset{offset: 5, leaderEpoch: 2, metadata: []byte("note"), committedAt: 3, topicID: [16]byte{1}, idConfirmedAt: 4, expiresAt: 6}
 	var v kmsg.OffsetCommitValue
 	if err := v.ReadFrom(c.encode()); err != nil {
 		t.Fatal(err)
@@ -77,16 +77,16 @@ func TestOffsetValuesMatchKafkaSchema(t *testing.T) {
 	}
 	v.UnknownTags.Set(20000, []byte("of a newer version"))
 	got, ok := decodeOffset(v.AppendTo(nil))
-	if !ok || got.offset != 5 || got.confirmed != 4 || got.expires != 6 || string(got.metadata) != "note" {
+	if !ok || got.offset != 5 || got.idConfirmedAt != 4 || got.expiresAt != 6 || string(got.metadata) != "note" {
 		t.Errorf("%+v", got)
 	}
 	for version := range int16(4) {
 		v := kmsg.OffsetCommitValue{Version: version, Offset: 5, LeaderEpoch: 2, Metadata: "note", CommitTimestamp: 3, ExpireTimestamp: 6}
 		got, ok := decodeOffset(v.AppendTo(nil))
-		if !ok || got.offset != 5 || string(got.metadata) != "note" || got.committed != 3 {
+		if !ok || got.offset != 5 || string(got.metadata) != "note" || got.committedAt != 3 {
 			t.Errorf("v%d: %+v", version, got)
 		}
-		if (version == 1) != (got.expires == 6) || (version == 3) != (got.leaderEpoch == 2) {
+		if (version == 1) != (got.expiresAt == 6) || (version == 3) != (got.leaderEpoch == 2) {
 			t.Errorf("v%d: %+v", version, got)
 		}
 	}
@@ -94,14 +94,14 @@ func TestOffsetValuesMatchKafkaSchema(t *testing.T) {
 
 // FuzzRecords checks that any bytes can be applied and activated without a panic, and are returned unchanged.
 func FuzzRecords(f *testing.F) {
-	c := committedOffset{offset: 5, metadata: []byte("m"), committed: 3, confirmed: 4, expires: 6}
+	c := committedOffset{offset: 5, metadata: []byte("m"), committedAt: 3, idConfirmedAt: 4, expiresAt: 6}
 	f.Add(appendOffsetKey(nil, "g", "orders", 0), c.encode())
 	f.Add(appendOffsetKey(nil, "g", "orders", -1), []byte{})
 	f.Add(groupKey(keyGroup, "g"), encodeGroup(sampleGroup(stable), true))
 	f.Add(groupKey(keyRound, "g"), encodeRound(sampleGroup(completingRebalance)))
-	f.Add(groupKey(keyDeparted, "g"), encodeDeparted(&classicGroup{generation: 4, departed: bitmap{1}}))
+	f.Add(groupKey(keyDeparted, "g"), encodeDeparted(&classicGroup{generation: 4, departedSlots: bitmap{1}}))
 	f.Add(groupKey(keyLastUsed, "g"), []byte{0, 9})
-	f.Add(appendSessionKey(nil, Session{1}), sessionState{highest: 3, done: 5}.encode())
+	f.Add(appendSessionKey(nil, Session{1}), sessionState{highestOrdinal: 3, doneMask: 5}.encode())
 	f.Add([]byte{0, 3, 0, 1, 'g'}, []byte{0, 0, 0, 0, 0, 1}) // Kafka's key for the KIP-848 group epoch, an unknown type here
 	f.Add([]byte{}, []byte{})
 	f.Fuzz(func(t *testing.T, key, value []byte) {

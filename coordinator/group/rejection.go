@@ -125,13 +125,13 @@ func (p *Problem) Error() string {
 
 // reportRejection adds a rejection to the Effects if the current request was rejected.
 func (s *State) reportRejection(in *Input) {
-	for i := range s.eff.Replies {
-		if s.eff.Replies[i].Call != in.Call {
+	for i := range s.effects.Replies {
+		if s.effects.Replies[i].Call != in.Call {
 			continue
 		}
-		if r, rejected := RejectionOf(in.Request, &in.Client, s.eff.Replies[i].Response); rejected {
-			s.explain(&r, in, s.eff.Replies[i].Response)
-			s.eff.Rejections = append(s.eff.Rejections, r)
+		if r, rejected := RejectionOf(in.Request, &in.Client, s.effects.Replies[i].Response); rejected {
+			s.explain(&r, in, s.effects.Replies[i].Response)
+			s.effects.Rejections = append(s.effects.Rejections, r)
 		}
 		return
 	}

@@ -13,8 +13,8 @@ import (
 // removes a member.
 
 const (
-	maxClosed      = 1 << 13 // between this and twice this many closed connections are remembered
-	maxConnections = 4       // connections tracked per member
+	maxClosedSessions = 1 << 13 // between this and twice this many closed connections are remembered
+	maxConnections    = 4       // connections tracked per member
 )
 
 // closedSessions is the set of member connections that clients have closed since activation.
@@ -22,10 +22,10 @@ type closedSessions struct{ newer, older map[Session]bool }
 
 // SessionClosed records that a client has closed a connection that it used as a group member.
 func (s *State) SessionClosed(id Session) {
-	if c := &s.closed; len(c.newer) >= maxClosed || c.newer == nil {
+	if c := &s.closedSessions; len(c.newer) >= maxClosedSessions || c.newer == nil {
 		c.newer, c.older = map[Session]bool{}, c.newer
 	}
-	s.closed.newer[id] = true
+	s.closedSessions.newer[id] = true
 }
 
 // connectionHistory tracks the connections that a member has used since activation.
@@ -59,7 +59,8 @@ func (s *State) hasDisconnected(p *connectionHistory, within time.Duration) bool
 	}
 	last := p.connections[len(p.connections)-1].at
 	return !slices.ContainsFunc(p.connections, func(use connectionUse) bool {
-		return last.Sub(use.at) <= within && !s.closed.newer[use.session] && !s.closed.older[use.session]
+		return last.Sub(use.at) <= within &&
+			!s.closedSessions.newer[use.session] && !s.closedSessions.older[use.session]
 	})
 }
 
@@ -70,7 +71,7 @@ func (s *State) isSameClient(who *identity) bool {
 
 // findPredecessor returns the disconnected member that a new member replaces, or nil.
 func (n *consumerGroup) findPredecessor(s *State, p *profile) (predecessor *consumerMember) {
-	if len(s.closed.newer) == 0 {
+	if len(s.closedSessions.newer) == 0 {
 		return nil
 	}
 	for _, m := range n.byID {
@@ -87,7 +88,7 @@ func (n *consumerGroup) findPredecessor(s *State, p *profile) (predecessor *cons
 
 // findPredecessor returns the disconnected member that a new member replaces, or nil.
 func (c *classicGroup) findPredecessor(s *State, j *joinRequest) *member {
-	if len(s.closed.newer) == 0 || j.InstanceID != nil {
+	if len(s.closedSessions.newer) == 0 || j.InstanceID != nil {
 		return nil
 	}
 	for _, m := range c.members {
@@ -142,13 +143,13 @@ func (s *State) replaceRestarted(c *classicGroup, id string, j *joinRequest) (an
 		s.removeMember(c, old)
 		return false
 	}
-	m.rebalanceTimeout, m.sessionTimeout, m.polled = j.rebalance, j.session, s.now
+	m.rebalanceTimeout, m.sessionTimeout, m.lastPoll = j.rebalanceTimeout, j.sessionTimeout, s.now
 	m.assignment, m.slot = old.assignment, old.slot
 	if j.MemberID == "" {
-		m.joinRequestID = j.origin()
+		m.joinRequestID = j.requestID()
 	}
 	s.dropPending(c, id)
-	s.timers.cancel(&old.session)
+	s.timers.cancel(&old.sessionTimer)
 	c.replace(old, m)
 	s.resetSession(m)
 	m.recordRequest(s)

@@ -25,10 +25,10 @@ func (s *State) LastUse(id string) int64 {
 	if g == nil {
 		return 0
 	}
-	last := g.machine().info().since
+	last := g.machine().info().stateTimestamp
 	for _, p := range g.allOffsets() {
 		if o, ok := decodeOffset(p.value); ok && !o.imported {
-			last = max(last, o.committed)
+			last = max(last, o.committedAt)
 		}
 	}
 	return last
@@ -39,7 +39,7 @@ func (s *State) LastUse(id string) int64 {
 func (s *State) Rest(now time.Time, id string, kept bool) Effects {
 	s.begin(now)
 	if g := s.groups[id]; g != nil && g.exists() {
-		if m, found := decodeMark(g.imported); found && m.taken != deletedHere && (m.taken != givenBack || m.rests != kept) {
+		if m, found := decodeMark(g.importRecord); found && m.taken != deletedHere && (m.taken != givenBack || m.rests != kept) {
 			s.putMark(g, mark{s.now.UnixMilli(), givenBack, m.kafka, kept})
 		}
 	}
@@ -49,7 +49,7 @@ func (s *State) Rest(now time.Time, id string, kept bool) Effects {
 // Resting gives the start of the group's rest in Unix milliseconds; 0: it does not rest.
 func (s *State) Resting(id string) int64 {
 	if g := s.groups[id]; g != nil && g.exists() {
-		if m, found := decodeMark(g.imported); found && m.taken == givenBack && m.rests && s.isTheirs(g) {
+		if m, found := decodeMark(g.importRecord); found && m.taken == givenBack && m.rests && s.isTheirs(g) {
 			return m.time
 		}
 	}

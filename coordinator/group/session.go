@@ -27,16 +27,16 @@ type sessionTable struct {
 
 // sessionState is a session's decoded value.
 type sessionState struct {
-	highest   uint64 // the highest ordinal that emitted records
-	done      uint64 // bit i is set if ordinal highest-i emitted records
-	term, seq uint64 // when the record was written, for eviction order
+	highestOrdinal uint64 // the highest ordinal that emitted records
+	doneMask       uint64 // bit i is set if ordinal highestOrdinal-i emitted records
+	term, seq      uint64 // when the record was written, for eviction order
 }
 
 func (v sessionState) encode() []byte {
 	dst := make([]byte, 0, 34)
 	dst = binary.BigEndian.AppendUint16(dst, uint16(sessionVersion))
-	dst = binary.BigEndian.AppendUint64(dst, v.highest)
-	dst = binary.BigEndian.AppendUint64(dst, v.done)
+	dst = binary.BigEndian.AppendUint64(dst, v.highestOrdinal)
+	dst = binary.BigEndian.AppendUint64(dst, v.doneMask)
 	dst = binary.BigEndian.AppendUint64(dst, v.term)
 	return binary.BigEndian.AppendUint64(dst, v.seq)
 }
@@ -46,7 +46,7 @@ func decodeSession(value []byte) (v sessionState) {
 	if r.int16() != sessionVersion {
 		return v
 	}
-	v.highest, v.done = uint64(r.int64()), uint64(r.int64())
+	v.highestOrdinal, v.doneMask = uint64(r.int64()), uint64(r.int64())
 	v.term, v.seq = uint64(r.int64()), uint64(r.int64())
 	return v
 }
@@ -54,19 +54,19 @@ func decodeSession(value []byte) (v sessionState) {
 // has reports whether the request with this ordinal emitted records. Ordinals more than 63 below the highest are
 // forgotten: a session has at most 64 requests in flight, so those have already completed.
 func (v sessionState) has(ordinal uint64) bool {
-	if ordinal == 0 || ordinal > v.highest || v.highest-ordinal > 63 {
+	if ordinal == 0 || ordinal > v.highestOrdinal || v.highestOrdinal-ordinal > 63 {
 		return false
 	}
-	return v.done>>(v.highest-ordinal)&1 == 1
+	return v.doneMask>>(v.highestOrdinal-ordinal)&1 == 1
 }
 
 func (v sessionState) with(ordinal uint64) sessionState {
 	switch {
-	case ordinal > v.highest:
-		v.done = v.done<<min(64, ordinal-v.highest) | 1
-		v.highest = ordinal
-	case v.highest-ordinal <= 63:
-		v.done |= 1 << (v.highest - ordinal)
+	case ordinal > v.highestOrdinal:
+		v.doneMask = v.doneMask<<min(64, ordinal-v.highestOrdinal) | 1
+		v.highestOrdinal = ordinal
+	case v.highestOrdinal-ordinal <= 63:
+		v.doneMask |= 1 << (v.highestOrdinal - ordinal)
 	}
 	return v
 }
@@ -159,12 +159,12 @@ func (s *State) checkDuplicate(c *Client) (duplicate, superseded bool) {
 	}
 	v := decodeSession(e.value)
 	duplicate = v.has(c.Ordinal)
-	return duplicate, c.Ordinal < v.highest && !duplicate
+	return duplicate, c.Ordinal < v.highestOrdinal && !duplicate
 }
 
 // recordSession emits the session's record if the current request emitted any records.
 func (s *State) recordSession(c *Client) {
-	if len(s.eff.Records) == 0 || c.Ordinal == 0 || s.cfg.MaxSessions < 1 {
+	if len(s.effects.Records) == 0 || c.Ordinal == 0 || s.cfg.MaxSessions < 1 {
 		return
 	}
 	var v sessionState

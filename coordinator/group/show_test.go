@@ -86,7 +86,7 @@ func (s *scriptRunner) showRecord(r Record) string {
 		return name + " " + home.String()
 	case keySession:
 		v := decodeSession(r.Value)
-		return fmt.Sprintf("%s highest %d done %b stamp %d.%d", name, v.highest, v.done, v.term, v.seq)
+		return fmt.Sprintf("%s highest %d done %b stamp %d.%d", name, v.highestOrdinal, v.doneMask, v.term, v.seq)
 	default:
 		g := group{lastUsedValue: r.Value}
 		return fmt.Sprintf("%s at %s", name, s.at(g.storedLastUsed()))
@@ -100,17 +100,17 @@ func (s *scriptRunner) at(ms int64) string {
 
 func (s *scriptRunner) showOffset(value []byte) string {
 	c, _ := decodeOffset(value)
-	text := fmt.Sprintf("%d@%d %q at %s", c.offset, c.leaderEpoch, abbreviate(string(c.metadata)), s.at(c.committed))
+	text := fmt.Sprintf("%d@%d %q at %s", c.offset, c.leaderEpoch, abbreviate(string(c.metadata)), s.at(c.committedAt))
 	if c.topicID == [16]byte{} {
 		text += " without id"
 	} else if c.topicID[15] != 1 {
 		text += fmt.Sprintf(" id %d", c.topicID[15])
 	}
-	if c.topicID != [16]byte{} && c.confirmed == 0 {
+	if c.topicID != [16]byte{} && c.idConfirmedAt == 0 {
 		text += " unconfirmed"
 	}
-	if c.expires != -1 {
-		text += " expires " + s.at(c.expires)
+	if c.expiresAt != -1 {
+		text += " expires " + s.at(c.expiresAt)
 	}
 	return text
 }
@@ -293,7 +293,7 @@ func showDescribed(r *kmsg.DescribeGroupsResponse) string {
 func (s *scriptRunner) dump(out *strings.Builder) {
 	for _, id := range s.state.sortedGroups() {
 		g := s.state.groups[id]
-		if g.imported != nil && !g.exists() {
+		if g.importRecord != nil && !g.exists() {
 			continue
 		}
 		c := classicIn(g)
@@ -319,6 +319,6 @@ func (s *scriptRunner) dump(out *strings.Builder) {
 	for _, id := range slices.SortedFunc(maps.Keys(s.state.sessions.byID), func(a, b Session) int { return slices.Compare(a[:], b[:]) }) {
 		e := s.state.sessions.byID[id]
 		v := decodeSession(e.value)
-		fmt.Fprintf(out, "session %s highest %d done %b stamp %d.%d\n", strings.TrimRight(string(e.id[:]), "\x00"), v.highest, v.done, v.term, v.seq)
+		fmt.Fprintf(out, "session %s highest %d done %b stamp %d.%d\n", strings.TrimRight(string(e.id[:]), "\x00"), v.highestOrdinal, v.doneMask, v.term, v.seq)
 	}
 }

@@ -13,7 +13,7 @@ func TestBytesEstimatesMemoryUse(t *testing.T) {
 	for _, c := range []struct{ groups, partitions, metadata int }{{100_000, 1, 0}, {100, 1000, 0}, {10_000, 10, 0}, {1000, 10, 1000}} {
 		before := int64(heapInUse())
 		s := NewState(DefaultConfig())
-		value := committedOffset{offset: 1, committed: 1, confirmed: 1, expires: -1, topicID: [16]byte{1}, metadata: make([]byte, c.metadata)}
+		value := committedOffset{offset: 1, committedAt: 1, idConfirmedAt: 1, expiresAt: -1, topicID: [16]byte{1}, metadata: make([]byte, c.metadata)}
 		for g := range c.groups {
 			for p := range c.partitions {
 				id := fmt.Sprintf("a-group-of-usual-length-%d", g)
@@ -49,7 +49,7 @@ func TestOverwritingAnOffsetDoesNotGrowState(t *testing.T) {
 	if !grows(commit) || !grows(join) {
 		t.Error("a new group does not grow the state")
 	}
-	w.state.Apply(Record{PartitionOf("g"), appendOffsetKey(nil, "g", "orders", 0), (&committedOffset{expires: -1}).encode()})
+	w.state.Apply(Record{PartitionOf("g"), appendOffsetKey(nil, "g", "orders", 0), (&committedOffset{expiresAt: -1}).encode()})
 	if grows(commit) || grows(join) {
 		t.Error("an existing group grows the state")
 	}

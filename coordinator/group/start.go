@@ -21,11 +21,11 @@ func (s *State) Start(now time.Time, starts []Start, topics Topics) Effects {
 			continue
 		}
 		c := committedOffset{
-			offset:      *start.Offset,
-			leaderEpoch: -1,
-			committed:   now.UnixMilli(),
-			confirmed:   now.UnixMilli(),
-			expires:     -1,
+			offset:        *start.Offset,
+			leaderEpoch:   -1,
+			committedAt:   now.UnixMilli(),
+			idConfirmedAt: now.UnixMilli(),
+			expiresAt:     -1,
 		}
 		topic.stamp(&c, start.Partition)
 		s.put(s.partitionOf(start.Group), key, c.encode())

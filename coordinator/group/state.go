@@ -40,33 +40,33 @@ func DefaultConfig() Config {
 
 // State holds all groups and their offsets. It is not safe for concurrent use.
 type State struct {
-	cfg         Config
-	groups      map[string]*group
-	sessions    sessionTable
-	withRecords map[string]bool   // ids of the groups that have type-specific records, unlike the many simple groups
-	homes       map[string][]byte // ownership records of groups that are not fully local
-	configs     map[string][]byte // records of per-group config overrides
-	doubt       doubt
-	catalog     Catalog
-	snapshots   Snapshots            // if nil, topics are identified only by id
-	removals    map[Removal][]byte   // removals.go
-	mirrored    func(id string) bool // if nil, no group is mirrored
-	keys        int                  // number of keys that have a record
-	bytes       int                  // approximate memory used by records (size.go)
+	cfg               Config
+	groups            map[string]*group
+	sessions          sessionTable
+	groupsWithRecords map[string]bool   // groups that have type-specific records, unlike the many simple groups
+	ownerRecords      map[string][]byte // ownership records of groups that are not fully local
+	configs           map[string][]byte // records of per-group config overrides
+	doubt             doubt
+	catalog           Catalog
+	snapshots         Snapshots            // if nil, topics are identified only by id
+	removals          map[Removal][]byte   // removals.go
+	isMirrored        func(id string) bool // if nil, no group is mirrored
+	keyCount          int                  // number of keys that have a record
+	bytes             int                  // approximate memory used by records (size.go)
 
 	// Runtime state, reset on deactivation.
-	active     bool
-	term       uint64
-	seq        uint64 // sequence number of the last session record in this term
-	timers     timers
-	sweeper    timer
-	sweep      sweep
-	closed     closedSessions
-	unverified map[string]*unverifiedCommits // by topic
+	active         bool
+	term           uint64
+	seq            uint64 // sequence number of the last session record in this term
+	timers         timers
+	sweepTimer     timer
+	sweep          sweep
+	closedSessions closedSessions
+	unverified     map[string]*unverifiedCommits // by topic
 
 	// State of the current Step or Tick.
 	now           time.Time
-	eff           Effects
+	effects       Effects
 	in            Input     // the request of the current Step
 	duplicate     bool      // the request is a retry whose records were already emitted
 	problem       Problem   // why the request was rejected
@@ -76,22 +76,22 @@ type State struct {
 // NewState returns an empty, inactive State.
 func NewState(cfg Config) *State {
 	s := &State{
-		cfg:         cfg,
-		groups:      map[string]*group{},
-		withRecords: map[string]bool{},
-		sessions:    sessionTable{byID: map[Session]*sessionEntry{}},
-		homes:       map[string][]byte{},
-		configs:     map[string][]byte{},
-		removals:    map[Removal][]byte{},
-		catalog:     noCatalog{},
+		cfg:               cfg,
+		groups:            map[string]*group{},
+		groupsWithRecords: map[string]bool{},
+		sessions:          sessionTable{byID: map[Session]*sessionEntry{}},
+		ownerRecords:      map[string][]byte{},
+		configs:           map[string][]byte{},
+		removals:          map[Removal][]byte{},
+		catalog:           noCatalog{},
 	}
-	s.sweeper.handler = &s.sweep
+	s.sweepTimer.handler = &s.sweep
 	return s
 }
 
 // SetMirrored sets the function that reports whether a group's offsets are mirrored to the upstream cluster. For such a
 // group, newer upstream offsets take precedence if other clients could have used the group there.
-func (s *State) SetMirrored(mirrored func(id string) bool) { s.mirrored = mirrored }
+func (s *State) SetMirrored(mirrored func(id string) bool) { s.isMirrored = mirrored }
 
 // Activate builds the state machines from the records. Step and Tick may be called from then until Deactivate. Every
 // timer starts with its full timeout, as in Kafka after loading a partition (GroupMetadataManager.onLoaded), so that no
@@ -107,8 +107,8 @@ func (s *State) Activate(now time.Time, term uint64) Effects {
 			s.seq = max(s.seq, v.seq)
 		}
 	}
-	s.timers.arm(&s.sweeper, now, s.cfg.OffsetsRetentionCheck)
-	for _, id := range slices.Sorted(maps.Keys(s.withRecords)) {
+	s.timers.arm(&s.sweepTimer, now, s.cfg.OffsetsRetentionCheck)
+	for _, id := range slices.Sorted(maps.Keys(s.groupsWithRecords)) {
 		g := s.groups[id]
 		g.records.groupType().load(s, g)
 	}
@@ -124,11 +124,11 @@ func (s *State) Rearm(now time.Time) { s.timers.rearm(now) }
 func (s *State) Deactivate() {
 	s.active, s.term, s.seq = false, 0, 0
 	s.timers = timers{}
-	s.sweeper = timer{handler: &s.sweep}
-	s.sweep, s.closed = sweep{}, closedSessions{}
+	s.sweepTimer = timer{handler: &s.sweep}
+	s.sweep, s.closedSessions = sweep{}, closedSessions{}
 	s.doubt.over, s.unverified = nil, nil
 	for _, g := range s.groups {
-		g.runtime, g.lastUsed, g.commits = nil, 0, 0
+		g.runtime, g.lastUsed, g.commitCount = nil, 0, 0
 		s.dropIfUnused(g)
 	}
 }

@@ -74,15 +74,15 @@ func (s *State) Deadline() time.Time {
 
 func (s *State) begin(now time.Time) {
 	s.now = now
-	s.eff = Effects{}
+	s.effects = Effects{}
 	s.duplicate = false
 	s.dirtyMachines = s.dirtyMachines[:0]
 }
 
 func (s *State) finish() Effects {
 	s.flushMachines()
-	eff := s.eff
-	s.eff, s.in = Effects{}, Input{}
+	eff := s.effects
+	s.effects, s.in = Effects{}, Input{}
 	if len(eff.Records) > 0 {
 		for i := range eff.Replies {
 			eff.Replies[i].ReadBarrier = false // replicating these records serves as the barrier
@@ -102,25 +102,26 @@ func (s *State) flushMachines() {
 // reserveRecords preallocates space for n more records.
 func (s *State) reserveRecords(n int) {
 	both := make([]Record, 2*n) // one allocation for both
-	s.eff.Records = append(both[:0:n], s.eff.Records...)
-	s.eff.Previous = append(both[n:n:2*n], s.eff.Previous...)
+	s.effects.Records = append(both[:0:n], s.effects.Records...)
+	s.effects.Previous = append(both[n:n:2*n], s.effects.Previous...)
 }
 
 // put applies a record and adds it to the Effects. It takes ownership of key and value.
 func (s *State) put(partition int32, key, value []byte) {
 	previous := s.swap(key, value)
-	s.eff.Records = append(s.eff.Records, Record{partition, key, value})
-	s.eff.Previous = append(s.eff.Previous, Record{partition, key, previous})
+	s.effects.Records = append(s.effects.Records, Record{partition, key, value})
+	s.effects.Previous = append(s.effects.Previous, Record{partition, key, previous})
 }
 
 // respond emits a response that is valid only while this coordinator is still the active one.
 func (s *State) respond(call uint64, resp kmsg.Response) {
-	s.eff.Replies = append(s.eff.Replies, Reply{Call: call, Response: resp, ReadBarrier: true, Duplicate: s.duplicate})
+	s.effects.Replies = append(s.effects.Replies,
+		Reply{Call: call, Response: resp, ReadBarrier: true, Duplicate: s.duplicate})
 }
 
 // rejectInvalid emits the response to a request that is invalid in any state, and so needs no read barrier.
 func (s *State) rejectInvalid(call uint64, resp kmsg.Response) {
-	s.eff.Replies = append(s.eff.Replies, Reply{Call: call, Response: resp})
+	s.effects.Replies = append(s.effects.Replies, Reply{Call: call, Response: resp})
 }
 
 func (s *State) sortedGroups() []string {

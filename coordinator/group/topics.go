@@ -110,7 +110,7 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 // justRebalanced reports whether the group has members, and changed its state within fetchMaxAge of the last step.
 func (s *State) justRebalanced(id string) bool {
 	f := s.groups[id].machine().info()
-	return f.members > 0 && s.now.UnixMilli()-f.since < fetchMaxAge.Milliseconds()
+	return f.members > 0 && s.now.UnixMilli()-f.stateTimestamp < fetchMaxAge.Milliseconds()
 }
 
 // topicsToAssign returns the additional topics whose ids a join needs for server-side assignment: those of a classic

@@ -16,8 +16,8 @@ type Record struct {
 // privatePartition holds records that Kafka has no schema for; they are never shown to clients.
 const privatePartition int32 = -1
 
-// maxRecord is the largest key plus value that may be replicated.
-const maxRecord = 900 << 10
+// maxRecordBytes is the largest key plus value that may be replicated.
+const maxRecordBytes = 900 << 10
 
 // Session is a UUID that identifies a client connection to any sidecar.
 type Session [16]byte

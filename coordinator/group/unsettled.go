@@ -163,5 +163,5 @@ func (s *State) IsEntrustedWhole(now time.Time, id string) bool {
 // isFollowed says that the group's offsets at the upstream count. A group that does not share its offsets has no mark.
 func (s *State) isFollowed(now time.Time, id string) bool {
 	g := s.groups[id]
-	return g == nil || g.imported == nil || s.isNew(now, g)
+	return g == nil || g.importRecord == nil || s.isNew(now, g)
 }

@@ -123,7 +123,7 @@ func (w *world) record(e Effects) Effects {
 		if p := e.Previous[i]; !bytes.Equal(p.Key, r.Key) || !bytes.Equal(p.Value, before.Value) || (p.Value == nil) != (before.Value == nil) {
 			w.t.Fatalf("previous of %x is %x, not %x", r.Key, p.Value, before.Value)
 		}
-		if len(r.Key)+len(r.Value) > maxRecord {
+		if len(r.Key)+len(r.Value) > maxRecordBytes {
 			w.t.Fatalf("a record of %d bytes", len(r.Key)+len(r.Value))
 		}
 		w.latest[string(r.Key)] = r
@@ -305,10 +305,10 @@ func dumpDurableState(s *State) string {
 	fmt.Fprintf(&b, "doubt %x\nconfigs %x\n", s.doubt.record, s.configs)
 	for _, id := range s.sortedGroups() {
 		g := s.groups[id]
-		if g.records == nil && g.lastUsedValue == nil && g.imported == nil && g.offsets.empty() {
+		if g.records == nil && g.lastUsedValue == nil && g.importRecord == nil && g.offsets.empty() {
 			continue // only a live state machine
 		}
-		fmt.Fprintf(&b, "group %q of %d seen %x imported %x\n", id, g.partition, g.lastUsedValue, g.imported)
+		fmt.Fprintf(&b, "group %q of %d seen %x imported %x\n", id, g.partition, g.lastUsedValue, g.importRecord)
 		if g.records != nil {
 			fmt.Fprintf(&b, "  %x %x\n", g.records.perGroup, g.records.perMember) // maps are printed in the order of their keys
 			if n := len(g.records.perGroup); g.records.empty() || n > 0 && g.records.perGroup[n-1] == nil {

@@ -23,7 +23,7 @@ type progressByGroup map[string][]partitionProgress
 // evaluator computes the status of one group's partitions, which must be visited in sorted order.
 type evaluator struct {
 	*scan
-	id            string
+	groupID       string
 	previous      []partitionProgress // from the last scan, not yet visited
 	kept          []partitionProgress // for the next scan
 	owners        map[string][]int32  // see partitionOwners
@@ -33,13 +33,15 @@ type evaluator struct {
 
 func (r *scan) newEvaluator(o *group.Overview, owners map[string][]int32) *evaluator {
 	known := r.Poller.progress[o.ID]
-	return &evaluator{scan: r, id: o.ID, previous: known, kept: make([]partitionProgress, 0, len(known)),
+	return &evaluator{scan: r, groupID: o.ID, previous: known, kept: make([]partitionProgress, 0, len(known)),
 		owners: owners, empty: len(o.Members) == 0,
 		ownersUnknown: len(o.Members) > 0 && (o.ProtocolType != "consumer" || o.State != "Stable")}
 }
 
 // stallWindow returns how long a group may make no progress before it counts as stalled.
-func (l *Poller) stallWindow() time.Duration { return max(MinStallWindow, maxCommits*l.config.Every) }
+func (l *Poller) stallWindow() time.Duration {
+	return max(MinStallWindow, commitWindowSize*l.config.Every)
+}
 
 // skipsUncommitted reports whether evaluate would return no status for the topic's partitions that have no offset.
 func (e *evaluator) skipsUncommitted(t *tracing.GroupTopic) bool {
@@ -67,21 +69,21 @@ func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, c
 	c, seen := partitionProgress{}, true
 	if known {
 		c = e.previous[0]
-	} else if seen = log.polls > 1 && p.Offset >= 0; seen {
+	} else if seen = log.pollCount > 1 && p.Offset >= 0; seen {
 		c = s.healthyProgress(window)
 	}
 	stoppedNearEnd := seen && c.offset == p.Offset && p.Lag > 0 && p.Lag <= maxTailLag
-	if stoppedNearEnd && log.tail.end != log.end && log.ends.isIdle() {
+	if stoppedNearEnd && log.emptyTail.end != log.end && log.ends.isIdle() {
 		e.queueTailQuery(t.Name, p.Partition, p.Offset)
 	}
 	c = c.update(s, window)
 	if c.emptyUntil = 0; p.Lag == 0 && log.end > p.Offset {
 		c.emptyUntil = log.end
 	}
-	if (c.emptyUntil > 0 || !c.isHealthy(s, window)) && e.tracked < maxTrackedPartitions {
+	if (c.emptyUntil > 0 || !c.isHealthy(s, window)) && e.trackedPartitions < maxTrackedPartitions {
 		c.topic, c.partition = t.Name, p.Partition
 		e.kept = append(e.kept, c)
-		e.tracked++
+		e.trackedPartitions++
 	}
 	return c.status
 }
@@ -89,13 +91,13 @@ func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, c
 // queueTailQuery schedules a check for readable records from offset on. If several groups ask, the lowest offset is
 // used.
 func (r *scan) queueTailQuery(topic string, partition int32, offset int64) {
-	offsets := r.tails[topic]
+	offsets := r.tailQueries[topic]
 	if offsets == nil {
 		offsets = map[int32]int64{}
-		r.tails[topic] = offsets
+		r.tailQueries[topic] = offsets
 	}
-	if before, found := offsets[partition]; !found && r.tailQueries < maxTailQueries {
-		r.tailQueries++
+	if before, found := offsets[partition]; !found && r.tailQueryCount < maxTailQueries {
+		r.tailQueryCount++
 		offsets[partition] = offset
 	} else if found {
 		offsets[partition] = min(before, offset)
@@ -105,7 +107,7 @@ func (r *scan) queueTailQuery(topic string, partition int32, offset int64) {
 // result returns the status of the whole group and saves its progress for the next scan.
 func (e *evaluator) result(g *tracing.Group) (worst tracing.Status, since time.Time) {
 	if len(e.kept) > 0 {
-		e.progress[e.id] = e.kept
+		e.progress[e.groupID] = e.kept
 	}
 	for i := range g.Topics {
 		worst = max(worst, g.Topics[i].Status)
@@ -116,7 +118,7 @@ func (e *evaluator) result(g *tracing.Group) (worst tracing.Status, since time.T
 	earliestSince := int64(math.MaxInt64)
 	for i := range e.kept {
 		if e.kept[i].status == worst {
-			earliestSince = min(earliestSince, e.kept[i].since)
+			earliestSince = min(earliestSince, e.kept[i].statusSince)
 		}
 	}
 	if earliestSince < math.MaxInt64 { // otherwise maxTrackedPartitions was exceeded

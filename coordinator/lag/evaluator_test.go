@@ -32,7 +32,7 @@ func (w *scanHarness) poll(groups ...group.Overview) {
 	for i := range w.ends {
 		log := &w.logs["t"][i]
 		log.end = w.ends[i]
-		log.polls++
+		log.pollCount++
 		log.ends.add(after(w.seconds), log.end)
 	}
 	w.pollTails(context.Background())
@@ -41,7 +41,7 @@ func (w *scanHarness) poll(groups ...group.Overview) {
 		r.add(&groups[i])
 	}
 	w.shown = r.finish(time.Now())
-	w.topics, w.progress, w.tails = r.topics, r.progress, r.tails
+	w.topics, w.progress, w.tailQueries = r.topics, r.progress, r.tailQueries
 	w.results.progress.Store(&r.progress)
 }
 

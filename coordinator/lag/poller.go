@@ -82,11 +82,11 @@ type Poller struct {
 	logs           map[string][]partitionLog // by topic and partition
 	commits        map[groupPartition]commitWindow
 	progress       progressByGroup
-	tails          map[string]map[int32]int64 // committed offsets near a log's end, for pollTails
+	tailQueries    map[string]map[int32]int64 // committed offsets near a log's end, for pollTails
 	upstreamGroups []string                   // groups owned by the upstream cluster
 	polledAt       time.Time                  // time of the last successful poll
-	warned         bool                       // a polling failure has been logged
-	overflow       overflow                   // the cardinality state that was last logged
+	failureLogged  bool                       // a polling failure has been logged
+	loggedOverflow overflow                   // the cardinality state that was last logged
 	lastGroupCount int                        // groups exported by the last scan
 	failures       pollFailures               // topics whose log offsets could not be fetched
 }
@@ -94,14 +94,14 @@ type Poller struct {
 // partitionLog is what the poller knows about one partition's log.
 type partitionLog struct {
 	start, end int64 // -1 if unknown
-	polls      int   // number of polls that returned the end offset
+	pollCount  int   // number of polls that returned the end offset
 	ends       endHistory
-	tail       struct{ after, end int64 } // while the log ends at end, there is nothing to read from after on
+	emptyTail  struct{ after, end int64 } // while the log ends at end, there is nothing to read from after on
 }
 
 // lag returns the number of records from offset to the end of the log, or 0 if none of them is readable.
 func (p *partitionLog) lag(offset int64) int64 {
-	if from := max(offset, p.start); from >= p.end || p.tail.end == p.end && from >= p.tail.after {
+	if from := max(offset, p.start); from >= p.end || p.emptyTail.end == p.end && from >= p.emptyTail.after {
 		return 0
 	}
 	return p.end - max(0, offset)
@@ -134,10 +134,10 @@ func (l *Poller) Run(ctx context.Context) {
 // runWhileActive updates the group metrics periodically until the activation ends.
 func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
 	metrics := l.metrics
-	l.topics, l.commits, l.progress, l.tails, l.upstreamGroups = nil, nil, nil, nil, nil
+	l.topics, l.commits, l.progress, l.tailQueries, l.upstreamGroups = nil, nil, nil, nil, nil
 	l.logs, l.polledAt = map[string][]partitionLog{}, time.Time{}
 	defer func() {
-		l.topics, l.logs, l.commits, l.progress, l.tails, l.upstreamGroups = nil, nil, nil, nil, nil, nil
+		l.topics, l.logs, l.commits, l.progress, l.tailQueries, l.upstreamGroups = nil, nil, nil, nil, nil, nil
 		l.results.progress.Store(nil)
 		l.results.missingTopics.Store(nil)
 		metrics.PublishGroups(nil)
@@ -167,12 +167,12 @@ func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
 				r.addMetrics(&remote[i])
 			}
 			metrics.PublishGroups(r.finish(began))
-			l.lastGroupCount = len(r.all.Groups)
+			l.lastGroupCount = len(r.groups.Groups)
 			if wait = max(wait-time.Since(began), scanPauseFactor*time.Since(scanStart)); r.hasNewTopics() {
 				wait = newTopicDelay // poll the new topics right away
 			}
 			l.topics, l.commits, l.progress = r.topics, r.commits, r.progress
-			l.tails, l.upstreamGroups = r.tails, r.upstreamGroups
+			l.tailQueries, l.upstreamGroups = r.tailQueries, r.upstreamGroups
 			l.results.progress.Store(&r.progress)
 		}
 		next.Reset(wait)
@@ -224,7 +224,7 @@ func (l *Poller) pollLogOffsets(ctx context.Context) error {
 	now := time.Now()
 	err = cmp.Or(err, l.listOffsets(ctx, all, latest, func(p *partitionLog, listed listedOffset) {
 		p.end = listed.Offset
-		p.polls++
+		p.pollCount++
 		p.ends.add(now, listed.Offset)
 	}))
 	err = cmp.Or(err, l.listOffsets(ctx, all, earliest, func(p *partitionLog, listed listedOffset) {
@@ -244,11 +244,11 @@ func (l *Poller) pollTails(ctx context.Context) {
 	if l.config.Tails == nil {
 		return
 	}
-	for topic, from := range l.tails {
+	for topic, from := range l.tailQueries {
 		logs := l.logs[topic]
 		found := func(partition int32, after, end int64) {
 			if int(partition) < len(logs) {
-				logs[partition].tail.after, logs[partition].tail.end = after, end
+				logs[partition].emptyTail.after, logs[partition].emptyTail.end = after, end
 			}
 		}
 		if l.config.Tails(ctx, topic, from, found) != nil {
@@ -256,7 +256,7 @@ func (l *Poller) pollTails(ctx context.Context) {
 		}
 		for partition := range from {
 			// Tails skips a partition whose tail is too large to read, so that tail must contain records.
-			if int(partition) < len(logs) && logs[partition].tail.end != logs[partition].end {
+			if int(partition) < len(logs) && logs[partition].emptyTail.end != logs[partition].end {
 				found(partition, logs[partition].end, logs[partition].end)
 			}
 		}

@@ -70,19 +70,19 @@ func (l *Poller) logFailures(err error) {
 	}
 	names := slices.Sorted(maps.Keys(failed))
 	if len(names) == 0 && err == nil {
-		if l.warned {
-			l.warned, s.logged = false, nil
+		if l.failureLogged {
+			l.failureLogged, s.logged = false, nil
 			logger.Info("upstream log offsets are available again")
 		}
 		return
 	}
-	if l.warned && !slices.ContainsFunc(names, func(name string) bool { return !s.logged[name] }) {
+	if l.failureLogged && !slices.ContainsFunc(names, func(name string) bool { return !s.logged[name] }) {
 		return
 	}
 	if s.logged == nil {
 		s.logged = map[string]bool{}
 	}
-	l.warned = true
+	l.failureLogged = true
 	for _, name := range names {
 		if !s.logged[name] {
 			err = cmp.Or(err, failed[name])

@@ -37,7 +37,7 @@ type partitionProgress struct {
 	partition    int32
 	status       tracing.Status
 	owned        bool
-	since        int64 // when the status began
+	statusSince  int64 // when the status began
 	ownedSince   int64 // when owned last changed
 	ownerChanges uint8 // times the partition was assigned since the offset last moved
 	offset       int64
@@ -115,10 +115,10 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 		c.status = tracing.StatusUnknown
 	}
 	if c.status != before {
-		if c.since = s.now; c.status == tracing.StatusStalled || c.status == tracing.StatusUnread && s.offset >= 0 {
-			c.since -= c.stalledFor
+		if c.statusSince = s.now; c.status == tracing.StatusStalled || c.status == tracing.StatusUnread && s.offset >= 0 {
+			c.statusSince -= c.stalledFor
 		} else if c.status >= tracing.StatusUncommitted {
-			c.since = c.ownedSince
+			c.statusSince = c.ownedSince
 		}
 	}
 	return c
@@ -148,7 +148,7 @@ func (s observation) healthyProgress(window time.Duration) partitionProgress {
 func (c *partitionProgress) trend(current position, waited, windowMs int64) tracing.Status {
 	took := current.at - c.baseline.at
 	written, read := current.end-c.baseline.end, current.offset-c.baseline.offset
-	tolerance := written * (c.commitGap + windowMs/maxCommits) / max(1, took)
+	tolerance := written * (c.commitGap + windowMs/commitWindowSize) / max(1, took)
 	switch {
 	case waited <= windowMs:
 	case took < windowMs, written-read <= tolerance && read-written <= tolerance && took < maxTrendSpan.Milliseconds():

@@ -104,7 +104,7 @@ func TestStalledStatusReportsItsStart(t *testing.T) {
 			owned:       true,
 		}, 100*time.Second)
 	}
-	if since := time.UnixMilli(c.since); c.status != tracing.StatusStalled || !since.Equal(after(-1150)) {
+	if since := time.UnixMilli(c.statusSince); c.status != tracing.StatusStalled || !since.Equal(after(-1150)) {
 		t.Errorf("%v since %v", c.status, since)
 	}
 }

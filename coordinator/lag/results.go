@@ -62,6 +62,6 @@ func (r *Results) AddStatus(d *group.Description) {
 
 func (c *partitionProgress) setStatus(o *group.OffsetDescription) {
 	if o.Status = c.status.String(); c.status > tracing.StatusMoving {
-		o.StatusSince = time.UnixMilli(c.since)
+		o.StatusSince = time.UnixMilli(c.statusSince)
 	}
 }

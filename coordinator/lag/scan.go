@@ -22,26 +22,26 @@ const maxMetricGroups = 10_000
 // scan is one pass over all groups that computes their lag metrics.
 type scan struct {
 	*Poller
-	now            time.Time
-	topics         map[string]struct{} // topics in which groups have committed offsets
-	commits        map[groupPartition]commitWindow
-	progress       progressByGroup
-	tails          map[string]map[int32]int64
-	tracked        int // number of partitions in progress
-	tailQueries    int // number of partitions in tails
-	upstreamGroups []string
+	now               time.Time
+	topics            map[string]struct{} // topics in which groups have committed offsets
+	commits           map[groupPartition]commitWindow
+	progress          progressByGroup
+	tailQueries       map[string]map[int32]int64
+	trackedPartitions int // number of partitions in progress
+	tailQueryCount    int // number of partitions in tailQueries
+	upstreamGroups    []string
 
-	all             tracing.Groups
-	count, hidden   int // groups seen, and groups omitted from the metrics
-	partitionSeries int // partitions that would get a series
-	topicSeries     int // group and topic pairs that would get a series
+	groups                    tracing.Groups
+	groupCount, omittedGroups int // groups seen, and groups omitted from the metrics
+	partitionSeries           int // partitions that would get a series
+	topicSeries               int // group and topic pairs that would get a series
 }
 
 func (l *Poller) newScan(now time.Time) *scan {
 	r := &scan{Poller: l, now: now, topics: map[string]struct{}{}, commits: map[groupPartition]commitWindow{},
-		progress: progressByGroup{}, tails: map[string]map[int32]int64{}}
+		progress: progressByGroup{}, tailQueries: map[string]map[int32]int64{}}
 	// Growing by append would allocate twice as much.
-	r.all.Groups = make([]tracing.Group, 0, l.lastGroupCount+l.lastGroupCount/16)
+	r.groups.Groups = make([]tracing.Group, 0, l.lastGroupCount+l.lastGroupCount/16)
 	for _, name := range slices.Sorted(maps.Keys(l.logs)) {
 		logs := l.logs[name]
 		t := tracing.TopicLog{Name: name, Count: len(logs), Partitions: make([]tracing.PartitionLog, len(logs))}
@@ -49,7 +49,7 @@ func (l *Poller) newScan(now time.Time) *scan {
 			t.Partitions[i] = tracing.PartitionLog{Start: logs[i].start, End: logs[i].end}
 		}
 		r.partitionSeries += len(logs)
-		r.all.Logs = append(r.all.Logs, t)
+		r.groups.Logs = append(r.groups.Logs, t)
 	}
 	return r
 }
@@ -67,19 +67,19 @@ func (r *scan) hasNewTopics() bool {
 // add counts a local group and computes its metrics.
 func (r *scan) add(o *group.Overview) {
 	o.Decode()
-	r.count++
+	r.groupCount++
 	r.addMetrics(o)
 }
 
 func (r *scan) addMetrics(o *group.Overview) {
 	switch {
 	case isAbandoned(o, r.now):
-		r.hidden++
+		r.omittedGroups++
 	default:
 		g := r.groupMetrics(o)
 		r.topicSeries += max(1, len(g.Topics))
-		if r.all.Groups = append(r.all.Groups, g); r.topicSeries > r.maxTopicSeries() &&
-			len(r.all.Groups) >= 2*MaxReportedGroups {
+		if r.groups.Groups = append(r.groups.Groups, g); r.topicSeries > r.maxTopicSeries() &&
+			len(r.groups.Groups) >= 2*MaxReportedGroups {
 			r.truncate()
 		}
 	}
@@ -89,26 +89,26 @@ func (r *scan) maxTopicSeries() int { return max(maxMetricGroups, r.config.MaxPa
 
 // truncate keeps only the first MaxReportedGroups groups by name, which reports need.
 func (r *scan) truncate() {
-	slices.SortFunc(r.all.Groups, func(a, b tracing.Group) int { return strings.Compare(a.Name, b.Name) })
-	rest := r.all.Groups[min(len(r.all.Groups), MaxReportedGroups):]
+	slices.SortFunc(r.groups.Groups, func(a, b tracing.Group) int { return strings.Compare(a.Name, b.Name) })
+	rest := r.groups.Groups[min(len(r.groups.Groups), MaxReportedGroups):]
 	clear(rest)
-	r.all.Groups = r.all.Groups[:len(r.all.Groups)-len(rest)]
+	r.groups.Groups = r.groups.Groups[:len(r.groups.Groups)-len(rest)]
 }
 
 // finish applies the cardinality limits and returns the metrics of all groups. began is when the poll started.
 func (r *scan) finish(began time.Time) *tracing.Groups {
 	r.limitCardinality()
-	slices.SortFunc(r.all.Groups, func(a, b tracing.Group) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(r.groups.Groups, func(a, b tracing.Group) int { return strings.Compare(a.Name, b.Name) })
 	// A group recreated during the scan appears twice.
-	r.all.Groups = slices.CompactFunc(r.all.Groups, func(a, b tracing.Group) bool { return a.Name == b.Name })
+	r.groups.Groups = slices.CompactFunc(r.groups.Groups, func(a, b tracing.Group) bool { return a.Name == b.Name })
 	metrics := r.metrics
-	metrics.Set(tracing.GroupCount, int64(r.count))
-	metrics.Set(tracing.GroupsHidden, int64(r.hidden))
+	metrics.Set(tracing.GroupCount, int64(r.groupCount))
+	metrics.Set(tracing.GroupsHidden, int64(r.omittedGroups))
 	if !r.polledAt.IsZero() {
 		metrics.Set(tracing.LogOffsetsAge, int64(r.now.Sub(r.polledAt)/time.Second))
 	}
-	r.all.Took = time.Since(began)
-	return &r.all
+	r.groups.Took = time.Since(began)
+	return &r.groups
 }
 
 // isAbandoned reports whether a group has a random name and is no longer used. Each such group would otherwise keep its
@@ -136,7 +136,7 @@ const (
 // limitCardinality drops series if there are too many, starting with the per-partition ones.
 func (r *scan) limitCardinality() {
 	level, limit, topicLimit := noOverflow, r.config.MaxPartitions, r.maxTopicSeries()
-	if r.overflow != noOverflow {
+	if r.loggedOverflow != noOverflow {
 		limit, topicLimit = limit-limit/10, topicLimit-topicLimit/10 // hysteresis
 	}
 	switch {
@@ -145,10 +145,10 @@ func (r *scan) limitCardinality() {
 	case r.partitionSeries > limit:
 		level = tooManyPartitions
 	}
-	if level != r.overflow {
-		r.overflow = level
+	if level != r.loggedOverflow {
+		r.loggedOverflow = level
 		fields := []any{"partitions", r.partitionSeries, "groups_and_topics", r.topicSeries,
-			"limit", r.config.MaxPartitions, "groups", r.count}
+			"limit", r.config.MaxPartitions, "groups", r.groupCount}
 		if level != noOverflow {
 			fields = append(fields, "hint", "raise --metrics-max-partitions")
 		}
@@ -161,18 +161,18 @@ func (r *scan) limitCardinality() {
 	hidden := 0
 	if level != noOverflow {
 		hidden = r.partitionSeries
-		for i := range r.all.Groups {
-			for j := range r.all.Groups[i].Topics {
-				r.all.Groups[i].Topics[j].Partitions = nil
+		for i := range r.groups.Groups {
+			for j := range r.groups.Groups[i].Topics {
+				r.groups.Groups[i].Topics[j].Partitions = nil
 			}
 		}
-		for i := range r.all.Logs {
-			r.all.Logs[i].Partitions = nil
+		for i := range r.groups.Logs {
+			r.groups.Logs[i].Partitions = nil
 		}
 	}
 	if level == tooManyGroups {
 		r.truncate()
-		r.all.Many, r.hidden = true, r.count
+		r.groups.Many, r.omittedGroups = true, r.groupCount
 	}
 	r.metrics.Set(tracing.GroupPartitionsHidden, int64(hidden))
 }
@@ -245,7 +245,7 @@ func (r *scan) fillTopic(t *tracing.GroupTopic, e *evaluator, offsets []group.Ov
 		var committed int64
 		if len(offsets) > 0 && (next >= len(logs) || next == int(offsets[0].Partition)) {
 			next = int(offsets[0].Partition)
-			p, committed = r.partitionMetrics(t, e.id, &offsets[0]), offsets[0].Committed
+			p, committed = r.partitionMetrics(t, e.groupID, &offsets[0]), offsets[0].Committed
 			offsets = offsets[1:]
 		}
 		if p.Owner = -1; next < len(owners) {
@@ -284,7 +284,7 @@ func (r *scan) partitionMetrics(t *tracing.GroupTopic, id string, o *group.Overv
 		at := groupPartition{id, TopicPartition{t.Name, o.Partition}}
 		seen := r.Poller.commits[at].with(commitSample{o.Committed, o.Offset, p.Lag})
 		r.commits[at] = seen
-		p.Verdict = seen.verdict(p.Lag, behind, maxCommits*r.config.Every, r.now)
+		p.Verdict = seen.verdict(p.Lag, behind, commitWindowSize*r.config.Every, r.now)
 		t.Verdict = max(t.Verdict, min(p.Verdict, tracing.VerdictFailing))
 	}
 	return p

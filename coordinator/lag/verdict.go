@@ -6,8 +6,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// maxCommits is the number of commits remembered per partition, as in Burrow (storage.intervals).
-const maxCommits = 10
+// commitWindowSize is the number of commits remembered per partition, as in Burrow (storage.intervals).
+const commitWindowSize = 10
 
 // commitWindow holds a group's recent commits in one partition, as sampled by the scans.
 type commitWindow []commitSample
@@ -28,7 +28,7 @@ func (c commitWindow) with(now commitSample) commitWindow {
 	if n := len(c); n > 0 && c[n-1].at == now.at {
 		return c
 	}
-	if len(c) == maxCommits {
+	if len(c) == commitWindowSize {
 		c = c[1:]
 	}
 	return append(c, now)
@@ -54,7 +54,7 @@ func (c commitWindow) verdict(lag int64, behind, recently time.Duration, now tim
 	switch {
 	case last.offset < highest:
 		return tracing.VerdictRewound
-	case caughtUp || len(c) < maxCommits:
+	case caughtUp || len(c) < commitWindowSize:
 		return tracing.VerdictOK
 	case !moved:
 		return tracing.VerdictStalled

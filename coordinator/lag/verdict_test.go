@@ -11,7 +11,7 @@ import (
 func TestVerdictsMatchBurrow(t *testing.T) {
 	type seen [][2]int64
 	full := func(f func(i int64) [2]int64) (s seen) {
-		for i := range int64(maxCommits) {
+		for i := range int64(commitWindowSize) {
 			s = append(s, f(i))
 		}
 		return s

@@ -31,10 +31,10 @@ func (q *Queue) Len() int { return len(q.waiting) }
 // Wait adds a request to the queue. Time that it has already spent waiting, including behind other requests of its
 // session, counts toward its position and its timeout.
 func (q *Queue) Wait(r *Request, behind []*Request) {
-	if r.since.IsZero() {
-		r.since = time.Now()
+	if r.queuedAt.IsZero() {
+		r.queuedAt = time.Now()
 	}
-	until := r.since.Add(q.timeout)
+	until := r.queuedAt.Add(q.timeout)
 	at, _ := slices.BinarySearchFunc(q.waiting, until, func(t waiter, until time.Time) int {
 		if t.deadline.After(until) {
 			return 1

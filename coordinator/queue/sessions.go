@@ -36,7 +36,7 @@ func (s *Sessions) Len() int { return len(s.bySession) }
 func (s *Sessions) AppendIfWaiting(r *Request) bool {
 	w := s.bySession[r.Client.Session]
 	if w != nil {
-		r.since = time.Now()
+		r.queuedAt = time.Now()
 		w.requests = append(w.requests, r)
 	}
 	return w != nil

@@ -41,8 +41,8 @@ type RefusalHistory struct {
 
 // refusalLogKey is the key by which log lines about refusals are rate-limited.
 type refusalLogKey struct {
-	group string
-	why   group.RejectReason
+	group  string
+	reason group.RejectReason
 }
 
 // Add remembers a refusal and reports whether it should be logged.

@@ -12,9 +12,9 @@ import (
 
 // Layout of a record batch with magic 2 (DefaultRecordBatch).
 const (
-	batchHeader = 61
-	lengthEnd   = 12 // the length field counts the bytes from here
-	crcEnd      = 21 // the checksum covers the bytes from here
+	batchHeaderBytes = 61
+	lengthEnd        = 12 // the length field counts the bytes from here
+	crcEnd           = 21 // the checksum covers the bytes from here
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -51,7 +51,7 @@ func (e *encoder) add(r *replicate.StoredRecord, space int) bool {
 	e.record = record.AppendTo(e.record[:0])
 	body := e.record[1:] // drop the placeholder length; the real one is only known now
 	records := binary.AppendVarint(b.Records, int64(len(body)))
-	if batchHeader+len(records)+len(body) > space || r.Offset-b.FirstOffset > math.MaxInt32 {
+	if batchHeaderBytes+len(records)+len(body) > space || r.Offset-b.FirstOffset > math.MaxInt32 {
 		return false
 	}
 	b.Records = append(records, body...)
@@ -67,7 +67,7 @@ func (e *encoder) finish() []byte {
 	if e.empty() {
 		return nil
 	}
-	b, size := &e.batch, batchHeader+len(e.batch.Records)
+	b, size := &e.batch, batchHeaderBytes+len(e.batch.Records)
 	b.Length, b.PartitionLeaderEpoch, b.Magic = int32(size-lengthEnd), leaderEpoch, 2
 	b.ProducerID, b.ProducerEpoch, b.FirstSequence = -1, -1, -1
 	out := b.AppendTo(make([]byte, 0, size))

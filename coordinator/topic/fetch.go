@@ -99,14 +99,14 @@ func failFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse, code int16) {
 // fetchState is a fetch in progress. It gathers records until it has enough or its wait time is over.
 type fetchState struct {
 	*call
-	req      *kmsg.FetchRequest
-	resp     *kmsg.FetchResponse
-	cursors  []cursor
-	ends     [Partitions]int64
-	limit    int  // maximum bytes of records
-	bytes    int  // bytes gathered so far
-	finished bool // a partition has an error, or more records than fit
-	encoder  encoder
+	req        *kmsg.FetchRequest
+	resp       *kmsg.FetchResponse
+	cursors    []cursor
+	endOffsets [Partitions]int64
+	limit      int  // maximum bytes of records
+	bytes      int  // bytes gathered so far
+	finished   bool // a partition has an error, or more records than fit
+	encoder    encoder
 }
 
 // cursor is a fetch's position in one partition.
@@ -127,21 +127,21 @@ func fetch(a *call, req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
 		return
 	}
-	share := min(max(responseBudget/a.fetches.Add(1), minResponseBytes), maxResponseBytes)
+	share := min(max(responseBudget/a.activeFetches.Add(1), minResponseBytes), maxResponseBytes)
 	f := &fetchState{call: a, req: req, resp: resp, limit: int(min(int64(req.MaxBytes), share))}
 	a.metrics.Add(tracing.TopicFetches, 1)
-	f.open()
+	f.openCursors()
 	f.run(time.Now().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond))
 	t, bytes := a.Topic, int64(f.bytes)
-	a.done = func() {
-		t.fetches.Add(-1)
+	a.release = func() {
+		t.activeFetches.Add(-1)
 		t.bufferedBytes.Add(-bytes)
 		t.metrics.Add(tracing.TopicFetches, -1)
 	}
 }
 
-// open creates a cursor for each readable partition. A partition that is listed twice is read once.
-func (f *fetchState) open() {
+// openCursors creates a cursor for each readable partition. A partition that is listed twice is read once.
+func (f *fetchState) openCursors() {
 	failFetch(f.req, f.resp, 0)
 	var named [Partitions]bool
 	for i, t := range f.req.Topics {
@@ -164,7 +164,7 @@ func (f *fetchState) open() {
 	}
 }
 
-func (f *fetchState) enough() bool {
+func (f *fetchState) hasEnough() bool {
 	return f.finished || len(f.cursors) == 0 || f.bytes >= int(f.req.MinBytes)
 }
 
@@ -172,11 +172,11 @@ func (f *fetchState) run(deadline time.Time) {
 	f.head.follow()
 	for {
 		left := max(time.Until(deadline), 0)
-		last := left == 0 || f.enough() || f.ctx.Err() != nil
+		last := left == 0 || f.hasEnough() || f.ctx.Err() != nil
 		f.head.publish(last)
-		changed, hasLog := f.head.next(), f.log.Ends(f.ends[:])
+		changed, hasLog := f.head.next(), f.log.Ends(f.endOffsets[:])
 		if hasLog {
-			f.gather()
+			f.readAvailable()
 		}
 		if f.shouldAskActive() && (f.bytes == 0 || f.isAhead()) {
 			if answered, final := f.fetchFromActive(left); final {
@@ -187,7 +187,7 @@ func (f *fetchState) run(deadline time.Time) {
 		} else if hasLog && f.isAhead() {
 			f.rejectOutOfRange()
 		}
-		if last || f.enough() {
+		if last || f.hasEnough() {
 			for i := 0; !hasLog && i < len(f.cursors); i++ {
 				f.cursors[i].ErrorCode = kerr.NotLeaderForPartition.Code
 			}
@@ -214,7 +214,7 @@ func (f *fetchState) fetchFromActive(left time.Duration) (answered, final bool) 
 	if bytes > f.limit && f.bufferedBytes.Load() > maxBufferedBytes {
 		return false, false
 	}
-	if final = bytes > 0 || failed || wait == left || f.enough(); final {
+	if final = bytes > 0 || failed || wait == left || f.hasEnough(); final {
 		f.resp.Topics = resp.Topics
 		f.addBytes(bytes - f.bytes)
 	}
@@ -223,7 +223,7 @@ func (f *fetchState) fetchFromActive(left time.Duration) (answered, final bool) 
 
 // isAhead reports whether the reader is past the end of the local replica in any partition.
 func (f *fetchState) isAhead() bool {
-	return slices.ContainsFunc(f.cursors, func(c cursor) bool { return c.offset > f.ends[c.Partition] })
+	return slices.ContainsFunc(f.cursors, func(c cursor) bool { return c.offset > f.endOffsets[c.Partition] })
 }
 
 // rejectOutOfRange fails offsets past the end of the log, once a read barrier proves that no other replica has them.
@@ -240,13 +240,13 @@ func (f *fetchState) rejectOutOfRange() {
 	}
 }
 
-// gather adds the records that are available now.
-func (f *fetchState) gather() {
+// readAvailable adds the records that are available now.
+func (f *fetchState) readAvailable() {
 	for i := range f.cursors {
 		c := &f.cursors[i]
-		for c.offset < f.ends[c.Partition] && f.advance(c) {
+		for c.offset < f.endOffsets[c.Partition] && f.advance(c) {
 		}
-		end := max(f.ends[c.Partition], c.offset) // the reader may come from a replica that is further ahead
+		end := max(f.endOffsets[c.Partition], c.offset) // the reader may come from a replica that is further ahead
 		c.HighWatermark, c.LastStableOffset, c.LogStartOffset = end, end, 0
 	}
 }
@@ -254,7 +254,7 @@ func (f *fetchState) gather() {
 // advance adds one batch and reports whether another may follow.
 func (f *fetchState) advance(c *cursor) (more bool) {
 	space := min(c.limit-len(c.RecordBatches), f.limit-f.bytes)
-	if f.bytes > 0 && space < 2*batchHeader { // too little space to be worth reading
+	if f.bytes > 0 && space < 2*batchHeaderBytes { // too little space to be worth reading
 		f.finished = true
 		return false
 	}
@@ -276,7 +276,7 @@ func (f *fetchState) advance(c *cursor) (more bool) {
 	case stored == c.offset:
 		return false
 	default:
-		stored = min(stored, f.ends[c.Partition])
+		stored = min(stored, f.endOffsets[c.Partition])
 		c.ErrorCode = f.scan(c.Partition, c.offset, func(r replicate.StoredRecord) bool {
 			return r.Offset < stored && add(r)
 		})

@@ -30,23 +30,23 @@ type head struct {
 	log     Log
 	readers *atomic.Int64
 
-	followMu sync.Mutex // held while calling Follow, which must not be called under mu
-	followed bool
-	used     bool // a fetch has arrived since the last idle check
+	followMu        sync.Mutex // held while calling Follow, which must not be called under mu
+	following       bool
+	recentlyFetched bool // a fetch has arrived since the last idle check
 
-	publishMu sync.Mutex // serializes publish and guards the next four fields
-	encoder   encoder
-	counted   int // records published in the current rate window
-	since     time.Time
-	rate      float64
+	publishMu     sync.Mutex // serializes publish and guards the next four fields
+	encoder       encoder
+	windowRecords int // records published in the current rate window
+	windowStart   time.Time
+	rate          float64
 
-	mu          sync.Mutex // feed blocks the log on this lock
-	partitions  [Partitions]partitionHead
-	order       []int32 // the partition of each chunk, oldest first
-	bytes       int
-	due         bool      // there are unpublished records and a timer is set
-	pausedUntil time.Time // end of the current pause
-	changed     chan struct{}
+	mu               sync.Mutex // feed blocks the log on this lock
+	partitions       [Partitions]partitionHead
+	evictionOrder    []int32 // the partition of each chunk, oldest first
+	bytes            int
+	publishScheduled bool      // there are unpublished records and a timer is set
+	pausedUntil      time.Time // end of the current pause
+	changed          chan struct{}
 }
 
 // partitionHead is the cached end of one partition: all records with offsets in [from, next).
@@ -70,8 +70,8 @@ func (c *chunk) size() int    { return 2*len(c.batch) + recordOverhead*len(c.rec
 func (h *head) follow() {
 	h.followMu.Lock()
 	defer h.followMu.Unlock()
-	if h.used = true; !h.followed {
-		h.followed = true
+	if h.recentlyFetched = true; !h.following {
+		h.following = true
 		h.log.Follow(h.feed)
 		time.AfterFunc(followIdleTimeout, h.stopIfUnused)
 	}
@@ -80,18 +80,18 @@ func (h *head) follow() {
 func (h *head) stopIfUnused() {
 	h.followMu.Lock()
 	defer h.followMu.Unlock()
-	if h.used || h.readers.Load() > 0 {
-		h.used = false
+	if h.recentlyFetched || h.readers.Load() > 0 {
+		h.recentlyFetched = false
 		time.AfterFunc(followIdleTimeout, h.stopIfUnused)
 		return
 	}
-	h.followed = false
+	h.following = false
 	h.log.Follow(nil)
 	h.publishMu.Lock()
 	defer h.publishMu.Unlock()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.partitions, h.order, h.bytes, h.encoder = [Partitions]partitionHead{}, nil, 0, encoder{}
+	h.partitions, h.evictionOrder, h.bytes, h.encoder = [Partitions]partitionHead{}, nil, 0, encoder{}
 }
 
 // feed receives a new record. It runs on the log's goroutine.
@@ -106,8 +106,8 @@ func (h *head) feed(r replicate.StoredRecord) {
 		p.from, p.unpublished = r.Offset, nil
 	}
 	p.next, p.unpublished = r.Offset+1, append(p.unpublished, r)
-	if !h.due {
-		h.due = true
+	if !h.publishScheduled {
+		h.publishScheduled = true
 		time.AfterFunc(time.Until(h.pausedUntil), func() { h.publish(false) })
 	}
 }
@@ -139,18 +139,18 @@ func (h *head) takeUnpublished(urgent bool) (fresh [Partitions][]replicate.Store
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
-	if !h.due || !urgent && now.Before(h.pausedUntil) {
+	if !h.publishScheduled || !urgent && now.Before(h.pausedUntil) {
 		return fresh, false
 	}
 	for i := range h.partitions {
 		fresh[i], h.partitions[i].unpublished = h.partitions[i].unpublished, nil
-		h.counted += len(fresh[i])
+		h.windowRecords += len(fresh[i])
 	}
-	if elapsed := now.Sub(h.since); elapsed >= rateWindow {
-		h.rate, h.counted, h.since = float64(h.counted)/elapsed.Seconds(), 0, now
+	if elapsed := now.Sub(h.windowStart); elapsed >= rateWindow {
+		h.rate, h.windowRecords, h.windowStart = float64(h.windowRecords)/elapsed.Seconds(), 0, now
 	}
 	pause := time.Duration(float64(h.readers.Load()) * float64(pausePerReader) * min(1, h.rate/busyRate))
-	h.due, h.pausedUntil = false, now.Add(min(pause, maxPause))
+	h.publishScheduled, h.pausedUntil = false, now.Add(min(pause, maxPause))
 	return fresh, true
 }
 
@@ -161,10 +161,10 @@ func (h *head) addChunks(chunks []*chunk) {
 	for _, c := range chunks {
 		at := c.records[0].Partition
 		h.partitions[at].chunks = append(h.partitions[at].chunks, c)
-		h.order, h.bytes = append(h.order, at), h.bytes+c.size()
+		h.evictionOrder, h.bytes = append(h.evictionOrder, at), h.bytes+c.size()
 	}
-	for ; h.bytes > maxHeadBytes; h.order = h.order[1:] {
-		p := &h.partitions[h.order[0]]
+	for ; h.bytes > maxHeadBytes; h.evictionOrder = h.evictionOrder[1:] {
+		p := &h.partitions[h.evictionOrder[0]]
 		p.from, h.bytes = max(p.from, p.chunks[0].next()), h.bytes-p.chunks[0].size()
 		p.chunks[0], p.chunks = nil, p.chunks[1:]
 	}

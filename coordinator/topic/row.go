@@ -7,27 +7,27 @@ import (
 
 // row is the type-erased form of an entry.
 type row struct {
-	lists  bool // a request can include the topic without naming it
-	split  func(*Topic, kmsg.Request) (ours, theirs kmsg.Request)
-	answer func(*call, kmsg.Request) kmsg.Response
-	join   func(req kmsg.Request, ours, theirs kmsg.Response)
-	fail   func(kmsg.Request, int16) kmsg.Response // nil unless the request reads the log
-	empty  func(kmsg.Response) bool                // likewise
+	canListAll bool // a request can include the topic without naming it
+	split      func(*Topic, kmsg.Request) (ours, theirs kmsg.Request)
+	answer     func(*call, kmsg.Request) kmsg.Response
+	join       func(req kmsg.Request, ours, theirs kmsg.Response)
+	fail       func(kmsg.Request, int16) kmsg.Response // nil unless the request reads the log
+	empty      func(kmsg.Response) bool                // likewise
 }
 
 // entry describes how to handle one API with request type Q and response type R. Only divide and join are required.
 type entry[Q, R any] struct {
-	all    func(*Q) bool                                     // reports whether the request is for all topics
-	divide func(t *Topic, ours, theirs *Q) (own, others int) // filters two copies of the request; counts topics
-	adjust func(ours, theirs *Q) (_, _ *Q)                   // adjusts the two parts; theirs may be nil
-	answer func(*call, *Q, *R)
-	join   func(req *Q, ours, theirs *R) // merges ours into theirs
-	fail   func(*Q, *R, int16)           // sets an error code on every partition
-	empty  func(*R) bool
+	listsAll func(*Q) bool                                     // reports whether the request is for all topics
+	divide   func(t *Topic, ours, theirs *Q) (own, others int) // filters two copies of the request; counts topics
+	adjust   func(ours, theirs *Q) (_, _ *Q)                   // adjusts the two parts; theirs may be nil
+	answer   func(*call, *Q, *R)
+	join     func(req *Q, ours, theirs *R) // merges ours into theirs
+	fail     func(*Q, *R, int16)           // sets an error code on every partition
+	empty    func(*R) bool
 }
 
 func (e entry[Q, R]) row() *row {
-	r := &row{lists: e.all != nil, split: e.split}
+	r := &row{canListAll: e.listsAll != nil, split: e.split}
 	r.answer = func(a *call, req kmsg.Request) kmsg.Response {
 		resp := req.ResponseKind()
 		if e.answer != nil {
@@ -52,7 +52,7 @@ func (e entry[Q, R]) row() *row {
 func (e entry[Q, R]) split(t *Topic, req kmsg.Request) (_, _ kmsg.Request) {
 	whole := any(req).(*Q)
 	ours, theirs := new(*whole), new(*whole)
-	if e.all == nil || !e.all(whole) {
+	if e.listsAll == nil || !e.listsAll(whole) {
 		switch own, others := e.divide(t, ours, theirs); {
 		case own == 0:
 			return nil, req

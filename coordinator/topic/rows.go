@@ -53,7 +53,7 @@ func init() {
 // Requests that describe the topic.
 func init() {
 	rows[kmsg.Metadata] = entry[kmsg.MetadataRequest, kmsg.MetadataResponse]{
-		all: ListsAll,
+		listsAll: ListsAll,
 		divide: func(t *Topic, ours, theirs *kmsg.MetadataRequest) (_, _ int) {
 			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.MetadataRequestTopic) bool {
 				return t.matches(stringValue(e.Topic), e.TopicID)
@@ -67,7 +67,7 @@ func init() {
 		},
 	}.row()
 	rows[kmsg.DescribeTopicPartitions] = entry[kmsg.DescribeTopicPartitionsRequest, kmsg.DescribeTopicPartitionsResponse]{
-		all: func(q *kmsg.DescribeTopicPartitionsRequest) bool { return len(q.Topics) == 0 },
+		listsAll: func(q *kmsg.DescribeTopicPartitionsRequest) bool { return len(q.Topics) == 0 },
 		divide: func(_ *Topic, ours, theirs *kmsg.DescribeTopicPartitionsRequest) (_, _ int) {
 			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DescribeTopicPartitionsRequestTopic) bool {
 				return e.Topic == Name
@@ -88,7 +88,7 @@ func init() {
 		},
 	}.row()
 	rows[kmsg.DescribeLogDirs] = entry[kmsg.DescribeLogDirsRequest, kmsg.DescribeLogDirsResponse]{
-		all: func(q *kmsg.DescribeLogDirsRequest) bool { return q.Topics == nil },
+		listsAll: func(q *kmsg.DescribeLogDirsRequest) bool { return q.Topics == nil },
 		divide: func(_ *Topic, ours, theirs *kmsg.DescribeLogDirsRequest) (_, _ int) {
 			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.DescribeLogDirsRequestTopic) bool {
 				return e.Topic == Name
@@ -98,7 +98,7 @@ func init() {
 		join:   hideInLogDirs,
 	}.row()
 	rows[kmsg.ListPartitionReassignments] = entry[kmsg.ListPartitionReassignmentsRequest, kmsg.ListPartitionReassignmentsResponse]{
-		all: func(q *kmsg.ListPartitionReassignmentsRequest) bool { return q.Topics == nil },
+		listsAll: func(q *kmsg.ListPartitionReassignmentsRequest) bool { return q.Topics == nil },
 		divide: func(_ *Topic, ours, theirs *kmsg.ListPartitionReassignmentsRequest) (_, _ int) {
 			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.ListPartitionReassignmentsRequestTopic) bool {
 				return e.Topic == Name
@@ -192,7 +192,7 @@ func init() {
 		},
 	}.row()
 	rows[kmsg.ElectLeaders] = entry[kmsg.ElectLeadersRequest, kmsg.ElectLeadersResponse]{
-		all: func(q *kmsg.ElectLeadersRequest) bool { return q.Topics == nil },
+		listsAll: func(q *kmsg.ElectLeadersRequest) bool { return q.Topics == nil },
 		divide: func(_ *Topic, ours, theirs *kmsg.ElectLeadersRequest) (_, _ int) {
 			return divide(&ours.Topics, &theirs.Topics, func(e *kmsg.ElectLeadersRequestTopic) bool {
 				return e.Topic == Name

@@ -56,7 +56,7 @@ type Topic struct {
 	storeSem chan struct{} // allows one store reader at a time, leaving the other cores to commits
 	id       atomic.Pointer[derivedID]
 
-	fetches       atomic.Int64 // fetches started and not yet written to their clients
+	activeFetches atomic.Int64 // fetches started and not yet written to their clients
 	bufferedBytes atomic.Int64 // size of their records
 }
 
@@ -71,7 +71,7 @@ func New(log Log, active Active, logger *slog.Logger, metrics *tracing.Metrics) 
 		warnings: tracing.Warnings{Logger: logger},
 		storeSem: make(chan struct{}, 1),
 	}
-	t.head.log, t.head.readers, t.head.changed = log, &t.fetches, make(chan struct{})
+	t.head.log, t.head.readers, t.head.changed = log, &t.activeFetches, make(chan struct{})
 	t.id.Store(&derivedID{})
 	return t
 }
@@ -100,7 +100,7 @@ func Concerns(key int16) bool { return key >= 0 && int(key) < len(rows) && rows[
 
 // MayConcern reports, without decoding it, whether a request may need Split. Concerns(key) must be true.
 func (t *Topic) MayConcern(key int16, body []byte) bool {
-	if rows[key].lists || bytes.Contains(body, []byte(Name)) {
+	if rows[key].canListAll || bytes.Contains(body, []byte(Name)) {
 		return true
 	}
 	id := t.ID()
@@ -119,10 +119,10 @@ func (t *Topic) Split(req kmsg.Request) (ours, theirs kmsg.Request) {
 // call is the state of one call to Answer or AnswerPeer.
 type call struct {
 	*Topic
-	ctx    context.Context
-	leader Leader
-	peer   bool   // the request came from another sidecar and must not be forwarded again
-	done   func() // releases the response's share of the memory budget
+	ctx      context.Context
+	leader   Leader
+	fromPeer bool   // the request came from another sidecar and must not be forwarded again
+	release  func() // releases the response's share of the memory budget
 }
 
 // Answer serves the local part of a request. The caller must call done once it has released the response.
@@ -135,13 +135,13 @@ func ReadsLog(key int16) bool { return Concerns(key) && rows[key].fail != nil }
 
 // AnswerPeer is like Answer, for a request that another sidecar has forwarded.
 func (t *Topic) AnswerPeer(ctx context.Context, ours kmsg.Request) (_ kmsg.Response, done func()) {
-	return (&call{Topic: t, ctx: ctx, peer: true}).answer(ours)
+	return (&call{Topic: t, ctx: ctx, fromPeer: true}).answer(ours)
 }
 
 func (a *call) answer(req kmsg.Request) (kmsg.Response, func()) {
-	a.done = func() {}
+	a.release = func() {}
 	response := rows[req.Key()].answer(a, req)
-	return response, a.done
+	return response, a.release
 }
 
 // Join merges the local and upstream responses, dropping the upstream's own __consumer_offsets.
@@ -156,7 +156,7 @@ func Leaderless(req kmsg.Request) kmsg.Response {
 }
 
 // shouldAskActive reports whether the request can be forwarded to a sidecar with a more current log.
-func (a *call) shouldAskActive() bool { return !a.peer && !a.active.IsHere() }
+func (a *call) shouldAskActive() bool { return !a.fromPeer && !a.active.IsHere() }
 
 // askActive returns the active sidecar's response, or nil if there is none. A response without topics comes from an
 // older version and counts as none.

@@ -339,8 +339,8 @@ func TestUnreadResponsesUseBoundedMemory(t *testing.T) {
 			for _, done := range dones {
 				done()
 			}
-			if s.bufferedBytes.Load() != 0 || s.fetches.Load() != 0 {
-				t.Errorf("%s records: %d fetches with %d bytes are left", name, s.fetches.Load(), s.bufferedBytes.Load())
+			if s.bufferedBytes.Load() != 0 || s.activeFetches.Load() != 0 {
+				t.Errorf("%s records: %d fetches with %d bytes are left", name, s.activeFetches.Load(), s.bufferedBytes.Load())
 			}
 		})
 	}

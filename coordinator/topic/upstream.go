@@ -27,12 +27,12 @@ func (t *Topic) Overlay(u Upstream) Upstream { return overlay{u, t} }
 
 type overlay struct {
 	Upstream
-	own *Topic
+	local *Topic
 }
 
 func (o overlay) Topic(name string) (id [16]byte, partitions int32, known bool) {
 	if name == Name {
-		return o.own.ID(), Partitions, true
+		return o.local.ID(), Partitions, true
 	}
 	return o.Upstream.Topic(name)
 }
@@ -41,7 +41,7 @@ func (o overlay) TopicName(id [16]byte) (string, bool) {
 	if name, known := o.Upstream.TopicName(id); known && name != Name {
 		return name, true
 	}
-	if o.own.matches("", id) {
+	if o.local.matches("", id) {
 		return Name, true
 	}
 	return "", false
@@ -49,7 +49,7 @@ func (o overlay) TopicName(id [16]byte) (string, bool) {
 
 func (o overlay) Watch(name string) (id [16]byte, partitions int32, certain bool) {
 	if name == Name {
-		return o.own.ID(), Partitions, true
+		return o.local.ID(), Partitions, true
 	}
 	return o.Upstream.Watch(name)
 }
@@ -83,19 +83,19 @@ func (o overlay) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 	if req.Key() != int16(kmsg.ListOffsets) {
 		return o.Upstream.Request(ctx, req)
 	}
-	ours, theirs := o.own.Split(req)
+	ours, theirs := o.local.Split(req)
 	if ours == nil {
 		return o.Upstream.Request(ctx, req)
 	}
 	ours.SetVersion(minVersionFor[maxTimestamp]) // callers leave the version to the client
-	own, done := o.own.Answer(ctx, ours, nil)
+	own, done := o.local.Answer(ctx, ours, nil)
 	defer done()
 	if theirs == nil {
 		return own, nil
 	}
 	response, err := o.Upstream.Request(ctx, theirs)
 	if listed, _ := response.(*kmsg.ListOffsetsResponse); listed != nil { // an error may come with a partial response
-		own = o.own.Join(req, own, listed)
+		own = o.local.Join(req, own, listed)
 	}
 	return own, err
 }
