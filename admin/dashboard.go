@@ -78,13 +78,13 @@ func serveEmbedded(kind, file string) http.Handler {
 
 // feed is a JSON document that is streamed to the dashboard. It is polled once for all viewers.
 type feed struct {
-	event string
-	load  func(context.Context) (any, error)
+	eventName string
+	load      func(context.Context) (any, error)
 
-	mu      sync.Mutex
-	next    time.Time // when text expires
-	text    []byte
-	preview []byte // sent to a new viewer before text, if text is large
+	mu        sync.Mutex
+	expiresAt time.Time // when encoded expires
+	encoded   []byte
+	preview   []byte // sent to a new viewer before encoded, if that is large
 }
 
 // poll returns the feed's JSON, reloading it if the cached copy has expired.
@@ -92,8 +92,8 @@ func (s *feed) poll(ctx context.Context) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	start := time.Now()
-	if start.Before(s.next) || ctx.Err() != nil {
-		return s.text
+	if start.Before(s.expiresAt) || ctx.Err() != nil {
+		return s.encoded
 	}
 	ctx, cancel := context.WithTimeout(ctx, groupsTimeout)
 	defer cancel()
@@ -102,13 +102,13 @@ func (s *feed) poll(ctx context.Context) []byte {
 	if err != nil { // the time was spent waiting, not working, so do not back off
 		value, delay = map[string]string{"error": err.Error()}, 0
 	}
-	s.text, _ = json.Marshal(value)
+	s.encoded, _ = json.Marshal(value)
 	s.preview = nil
 	if all, ok := value.(*report.List); ok && len(all.Groups) > previewRows {
 		s.preview, _ = json.Marshal(newGroupsPreview(all))
 	}
-	s.next = time.Now().Add(min(max(minPollInterval, delay), maxPollInterval))
-	return s.text
+	s.expiresAt = time.Now().Add(min(max(minPollInterval, delay), maxPollInterval))
+	return s.encoded
 }
 
 // lastPreview returns the least healthy groups and the status counts from the last poll, or nil if the full list of
@@ -154,18 +154,18 @@ func (s *Server) prefetch() {
 
 // removeViewer releases a viewer slot.
 func (s *Server) removeViewer() {
-	<-s.viewers
+	<-s.viewerSlots
 	s.dropCachedFeeds()
 }
 
 // dropCachedFeeds frees the cached documents, which may be large, if there are no viewers.
 func (s *Server) dropCachedFeeds() {
-	if len(s.viewers) > 0 {
+	if len(s.viewerSlots) > 0 {
 		return
 	}
 	for _, f := range s.feeds {
 		f.mu.Lock()
-		f.next, f.text, f.preview = time.Time{}, nil, nil
+		f.expiresAt, f.encoded, f.preview = time.Time{}, nil, nil
 		f.mu.Unlock()
 	}
 }
@@ -186,7 +186,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 		return err == nil && out.Flush() == nil
 	}
 	select {
-	case s.viewers <- struct{}{}:
+	case s.viewerSlots <- struct{}{}:
 		defer s.removeViewer()
 	default:
 		send("full", []byte("1"))
@@ -207,7 +207,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 					return
 				}
 			}
-			if !send(f.event, current) {
+			if !send(f.eventName, current) {
 				return
 			}
 			seen[i], lastSent = current, time.Now()

@@ -69,15 +69,15 @@ type Probe struct {
 
 // Server runs the health server and the admin server.
 type Server struct {
-	probe  Probe
-	logger *slog.Logger
-	health *http.Server
-	admin  *http.Server
-	alive  chan struct{} // semaphore: one liveness check at a time
+	probe          Probe
+	logger         *slog.Logger
+	healthServer   *http.Server
+	adminServer    *http.Server
+	aliveCheckSlot chan struct{} // semaphore: one liveness check at a time
 
-	viewers chan struct{}   // semaphore: one slot per dashboard stream
-	feeds   []*feed         // streamed to every viewer
-	ctx     context.Context // canceled by Close
+	viewerSlots chan struct{}   // semaphore: one slot per dashboard stream
+	feeds       []*feed         // streamed to every viewer
+	ctx         context.Context // canceled by Close
 
 	mu              sync.Mutex
 	shutdownWaiters []net.Conn // clients waiting for the response to POST /shutdown
@@ -85,22 +85,27 @@ type Server struct {
 
 // Serve starts the health server and the admin server on the given listeners. Either listener may be nil.
 func Serve(health, admin net.Listener, probe Probe, logger *slog.Logger) *Server {
-	s := &Server{probe: probe, logger: logger, alive: make(chan struct{}, 1), viewers: make(chan struct{}, MaxViewers)}
+	s := &Server{
+		probe:          probe,
+		logger:         logger,
+		aliveCheckSlot: make(chan struct{}, 1),
+		viewerSlots:    make(chan struct{}, MaxViewers),
+	}
 	if health != nil {
-		s.health = newServer(s.healthHandler())
-		s.health.WriteTimeout = writeTimeout // not for the admin server, which has long-running routes
-		go s.serve(s.health, health)
+		s.healthServer = newServer(s.healthHandler())
+		s.healthServer.WriteTimeout = writeTimeout // not for the admin server, which has long-running routes
+		go s.serve(s.healthServer, health)
 	}
 	if admin != nil {
 		s.feeds = []*feed{
-			{event: "sidecars", load: func(context.Context) (any, error) { return probe.Overview(), nil }},
-			{event: "groups", load: func(ctx context.Context) (any, error) { return probe.Groups(ctx) }},
+			{eventName: "sidecars", load: func(context.Context) (any, error) { return probe.Overview(), nil }},
+			{eventName: "groups", load: func(ctx context.Context) (any, error) { return probe.Groups(ctx) }},
 		}
-		s.admin = newServer(onlyLoopback(http.NewCrossOriginProtection().Handler(s.adminHandler())))
+		s.adminServer = newServer(onlyLoopback(http.NewCrossOriginProtection().Handler(s.adminHandler())))
 		var cancel func()
 		s.ctx, cancel = context.WithCancel(context.Background())
-		s.admin.RegisterOnShutdown(cancel) // Shutdown would otherwise wait for the dashboard streams
-		go s.serve(s.admin, admin)
+		s.adminServer.RegisterOnShutdown(cancel) // Shutdown would otherwise wait for the dashboard streams
+		go s.serve(s.adminServer, admin)
 	}
 	return s
 }
@@ -124,7 +129,7 @@ func (s *Server) serve(server *http.Server, l net.Listener) {
 func (s *Server) Close() {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
-	for _, server := range []*http.Server{s.health, s.admin} {
+	for _, server := range []*http.Server{s.healthServer, s.adminServer} {
 		if server != nil && server.Shutdown(ctx) != nil {
 			_ = server.Close()
 		}
@@ -139,7 +144,7 @@ func (s *Server) healthHandler() http.Handler {
 		writeChecks(w, []Check{s.checkAlive()})
 	})
 	mux.Handle("GET /metrics", s.probe.Metrics)
-	mux.Handle("GET /{$}", index("/startup", "/readyz", "/livez", "/metrics"))
+	mux.Handle("GET /{$}", indexHandler("/startup", "/readyz", "/livez", "/metrics"))
 	return mux
 }
 
@@ -160,7 +165,8 @@ func (s *Server) adminHandler() http.Handler {
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
-	routes := index("/status", "/members", "/groups", "/groups/GROUP", "/history/GROUP", "/lag/GROUP", "/debug/pprof/")
+	routes := indexHandler("/status", "/members", "/groups", "/groups/GROUP", "/history/GROUP", "/lag/GROUP",
+		"/debug/pprof/")
 	s.registerDashboard(mux, routes)
 	s.registerActions(mux)
 	return mux
@@ -173,8 +179,8 @@ func (s *Server) showCommandLine(w http.ResponseWriter, _ *http.Request) {
 	_, _ = io.WriteString(w, strings.Join(s.probe.CommandLine, "\x00"))
 }
 
-// index returns a handler that lists the given routes.
-func index(routes ...string) http.Handler {
+// indexHandler returns a handler that lists the given routes.
+func indexHandler(routes ...string) http.Handler {
 	text := "offset-sidecar endpoints:\n\n" + strings.Join(routes, "\n") + "\n"
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, text) })
 }
@@ -185,7 +191,7 @@ func (s *Server) checkAlive() Check {
 	timeout := time.NewTimer(aliveTimeout)
 	defer timeout.Stop()
 	select {
-	case s.alive <- struct{}{}:
+	case s.aliveCheckSlot <- struct{}{}:
 	case <-timeout.C:
 		check.Detail = "the previous liveness check is still running"
 		return check
@@ -193,7 +199,7 @@ func (s *Server) checkAlive() Check {
 	done := make(chan error, 1)
 	go func() {
 		done <- s.probe.Alive()
-		<-s.alive
+		<-s.aliveCheckSlot
 	}()
 	select {
 	case err := <-done:

@@ -47,21 +47,21 @@ type brokerTable struct {
 	brokers        map[int32]*broker
 	ports          map[int]int32 // node id by listener port
 	localAddrs     []*net.TCPAddr
-	current        []int32 // sorted ids of the latest non-empty broker list
+	currentIDs     []int32 // sorted ids of the latest non-empty broker list
 	clusterID      string
 	controller     int32
 	versions       map[int32]*kmsg.ApiVersionsResponse // by node id
 	commonVersions *kmsg.ApiVersionsResponse           // shared by the current brokers; nil if none has responded
 	topicIDs       bool                                // all current brokers support Metadata v10
-	needsNames     bool                                // some of them cannot look up topics by id (byname.go)
+	noLookupByID   bool                                // some of them cannot look up topics by id (byname.go)
 
 	topicList           []byte // encoded list of all topics (topiclist.go)
 	topicListWithoutIDs []byte
 	usedTopics          map[string]wire.ListedTopic // topics that clients have requested (topiccache.go)
 
-	saved      []byte            // latest value queued for brokersKey
-	unsaved    map[string][]byte // pending writes; a nil value deletes the key
-	saveNeeded chan struct{}     // capacity 1; wakes saveTableLoop
+	lastSavedBrokers []byte            // latest value queued for brokersKey
+	pendingWrites    map[string][]byte // pending writes; a nil value deletes the key
+	saveNeeded       chan struct{}     // capacity 1; wakes saveTableLoop
 }
 
 type broker struct {
@@ -96,7 +96,7 @@ func (t *brokerTable) init(p *Proxy) {
 	t.ports = map[int]int32{}
 	t.usedTopics = map[string]wire.ListedTopic{}
 	t.versions = map[int32]*kmsg.ApiVersionsResponse{}
-	t.unsaved = map[string][]byte{}
+	t.pendingWrites = map[string][]byte{}
 	t.saveNeeded = make(chan struct{}, 1)
 	t.controller = -1
 }
@@ -117,7 +117,7 @@ func (t *brokerTable) load() {
 	t.topicList, _ = t.proxy.store.Get(topicListKey)
 	used, _ := t.proxy.store.Get(usedTopicsKey)
 	t.usedTopics, _ = parseTopics(used)
-	t.clusterID, t.controller, t.current = s.Cluster, s.Control, s.Current
+	t.clusterID, t.controller, t.currentIDs = s.Cluster, s.Control, s.Current
 	for _, b := range s.Brokers {
 		switch {
 		case slices.Contains(s.Current, b.ID):
@@ -145,14 +145,19 @@ func (t *brokerTable) load() {
 
 // saveBrokers queues the table for saving if it has changed. The caller holds mu.
 func (t *brokerTable) saveBrokers() {
-	s := storedBrokers{Listen: t.proxy.config.Listen, Cluster: t.clusterID, Control: t.controller, Current: t.current}
+	s := storedBrokers{
+		Listen:  t.proxy.config.Listen,
+		Cluster: t.clusterID,
+		Control: t.controller,
+		Current: t.currentIDs,
+	}
 	for _, id := range slices.Sorted(maps.Keys(t.brokers)) {
 		b := t.brokers[id]
 		seen := b.lastSeen.Truncate(time.Hour).Add(time.Hour) // rounded to avoid a write per refresh
 		s.Brokers = append(s.Brokers, storedBroker{ID: b.id, Addr: b.addr, Rack: b.rack, Port: b.port, Seen: seen})
 	}
-	if raw, err := json.Marshal(s); err == nil && !bytes.Equal(raw, t.saved) {
-		t.saved = raw
+	if raw, err := json.Marshal(s); err == nil && !bytes.Equal(raw, t.lastSavedBrokers) {
+		t.lastSavedBrokers = raw
 		t.save(brokersKey, raw)
 	}
 }
@@ -160,7 +165,7 @@ func (t *brokerTable) saveBrokers() {
 // save queues a write; a nil value deletes the key. The caller holds mu. Client requests need mu too, so the disk is
 // written in the background.
 func (t *brokerTable) save(key string, value []byte) {
-	t.unsaved[key] = value
+	t.pendingWrites[key] = value
 	select {
 	case t.saveNeeded <- struct{}{}:
 	default:
@@ -182,8 +187,8 @@ func (p *Proxy) saveTableLoop() {
 
 func (t *brokerTable) flush() {
 	t.mu.Lock()
-	unsaved := t.unsaved
-	t.unsaved = map[string][]byte{}
+	unsaved := t.pendingWrites
+	t.pendingWrites = map[string][]byte{}
 	t.mu.Unlock()
 	for key, value := range unsaved {
 		if err := t.proxy.store.Put(key, value); err != nil {
@@ -211,23 +216,23 @@ func (t *brokerTable) setBrokers(b upstream.Brokers) {
 
 // setCurrent replaces the list of current brokers. The caller holds mu.
 func (t *brokerTable) setCurrent(endpoints []wire.Endpoint) {
-	t.current = t.current[:0:0]
+	t.currentIDs = t.currentIDs[:0:0]
 	for _, e := range endpoints {
 		if t.brokers[e.ID] != nil {
-			t.current = append(t.current, e.ID)
+			t.currentIDs = append(t.currentIDs, e.ID)
 		}
 	}
-	slices.Sort(t.current)
+	slices.Sort(t.currentIDs)
 	t.updateCommonVersions()
 }
 
 // maxOwnMetadataAge is how long the upstream client's broker list takes precedence over responses sent to clients.
 const maxOwnMetadataAge = 2 * time.Minute
 
-// learn opens listeners for the brokers in a response before the client receives it. all means that the response lists
-// every broker. If the sidecar's own client gets no metadata, for example because only the applications have
+// learnBrokers opens listeners for the brokers in a response before the client receives it. all means that the response
+// lists every broker. If the sidecar's own client gets no metadata, for example because only the applications have
 // credentials, these responses are the only source.
-func (t *brokerTable) learn(endpoints []wire.Endpoint, all bool) {
+func (t *brokerTable) learnBrokers(endpoints []wire.Endpoint, all bool) {
 	if t.upToDate(endpoints, all) {
 		return
 	}
@@ -243,8 +248,8 @@ func (t *brokerTable) learn(endpoints []wire.Endpoint, all bool) {
 	switch {
 	case all && !ownIsFresh:
 		t.setCurrent(endpoints)
-	case len(t.current) == 0:
-		t.current = slices.Sorted(maps.Keys(t.brokers))
+	case len(t.currentIDs) == 0:
+		t.currentIDs = slices.Sorted(maps.Keys(t.brokers))
 		t.updateCommonVersions()
 	case !changed:
 		return
@@ -258,11 +263,11 @@ func (t *brokerTable) upToDate(endpoints []wire.Endpoint, all bool) bool {
 	defer t.mu.RUnlock()
 	for _, e := range endpoints {
 		b := t.brokers[e.ID]
-		if b == nil || b.listener == nil || b.addr != addrOf(e) || all && !slices.Contains(t.current, e.ID) {
+		if b == nil || b.listener == nil || b.addr != addrOf(e) || all && !slices.Contains(t.currentIDs, e.ID) {
 			return false
 		}
 	}
-	return !all || len(endpoints) == len(t.current)
+	return !all || len(endpoints) == len(t.currentIDs)
 }
 
 func addrOf(e wire.Endpoint) string { return net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port))) }
@@ -422,7 +427,7 @@ func (t *brokerTable) coordinatorOf(group string) (node int32, host string, port
 func (t *brokerTable) nodes() []int32 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.current
+	return t.currentIDs
 }
 
 // addrOf returns a node's upstream address, or "".
@@ -440,8 +445,8 @@ func (t *brokerTable) addrOf(node int32) string {
 func (t *brokerTable) fallbackAddrs(avoid string, start int) []string {
 	t.mu.RLock()
 	var all []string
-	for i := range t.current {
-		if b := t.brokers[t.current[(i+start)%len(t.current)]]; b != nil && b.addr != avoid {
+	for i := range t.currentIDs {
+		if b := t.brokers[t.currentIDs[(i+start)%len(t.currentIDs)]]; b != nil && b.addr != avoid {
 			all = append(all, b.addr)
 		}
 	}
@@ -502,7 +507,7 @@ func (t *brokerTable) maintain(now time.Time) time.Duration {
 	defer t.mu.Unlock()
 	next := time.Hour
 	changed := false
-	for _, id := range t.current {
+	for _, id := range t.currentIDs {
 		if b := t.brokers[id]; b != nil {
 			b.lastSeen = now
 		}

@@ -68,11 +68,11 @@ func (c *conn) resolveTopicIDs(topics []kmsg.MetadataRequestTopic) error {
 	if len(unknown) == 0 {
 		return nil
 	}
-	return c.refresh(nil, unknown)
+	return c.refreshTopics(nil, unknown)
 }
 
-// refresh calls Upstream.Refresh and waits for it, which takes at most 2s. It blocks the client's later requests.
-func (c *conn) refresh(names []string, ids [][16]byte) error {
+// refreshTopics calls Upstream.Refresh and waits for it, which takes at most 2s. It blocks the client's later requests.
+func (c *conn) refreshTopics(names []string, ids [][16]byte) error {
 	done := make(chan error, 1)
 	c.proxy.upstream.Refresh(names, ids, func(err error) { done <- err })
 	select {

@@ -49,7 +49,7 @@ func encodeVersions(resp *kmsg.ApiVersionsResponse) []byte {
 // to match the others. The caller holds mu.
 func (t *brokerTable) updateCommonVersions() {
 	t.topicIDs, t.commonVersions = false, nil
-	for _, id := range append([]int32{anyNode}, t.current...) {
+	for _, id := range append([]int32{anyNode}, t.currentIDs...) {
 		switch resp := t.versions[id]; {
 		case resp == nil:
 		case t.commonVersions == nil:
@@ -63,7 +63,7 @@ func (t *brokerTable) updateCommonVersions() {
 	}
 	for _, k := range t.commonVersions.ApiKeys {
 		if k.ApiKey == keyMetadata {
-			t.topicIDs, t.needsNames = k.MaxVersion >= 10, k.MaxVersion == lastMetadataByName
+			t.topicIDs, t.noLookupByID = k.MaxVersion >= 10, k.MaxVersion == lastMetadataByName
 		}
 	}
 }
@@ -106,12 +106,12 @@ func (t *brokerTable) versionInfo(node int32) versionInfo {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	info := versionInfo{
-		upstream:   t.commonVersions,
-		topicIDs:   t.topicIDs,
-		needsNames: t.needsNames,
-		clusterID:  t.clusterID,
-		nodeID:     node,
-		ownTopic:   t.proxy.config.Topic != nil,
+		upstream:           t.commonVersions,
+		topicIDs:           t.topicIDs,
+		noLookupByID:       t.noLookupByID,
+		clusterID:          t.clusterID,
+		nodeID:             node,
+		servesOffsetsTopic: t.proxy.config.Topic != nil,
 	}
 	if resp := t.versions[node]; resp != nil && node != anyNode {
 		info.upstream = resp
@@ -139,7 +139,7 @@ func (t *brokerTable) cachedResponse(req kmsg.Request) (kmsg.Response, cacheStat
 	}
 	t.mu.RLock()
 	var brokers []kmsg.MetadataResponseBroker
-	for _, id := range t.current {
+	for _, id := range t.currentIDs {
 		if b := t.brokers[id]; b != nil && b.listener != nil {
 			brokers = append(brokers, kmsg.MetadataResponseBroker{
 				NodeID: id, Host: t.proxy.advertiseHost, Port: int32(b.port), Rack: b.rack,

@@ -22,9 +22,9 @@ type clientRegistry struct {
 
 // clientState is the state of one client. It is dropped when the client's last connection closes.
 type clientState struct {
-	members, others int // open connections with and without member requests
-	closes          recentCloses
-	sawConsumers    bool // the consumer protocol was advertised on one of its connections
+	memberConns, otherConns int // open connections with and without member requests
+	closes                  recentCloses
+	sawConsumers            bool // the consumer protocol was advertised on one of its connections
 }
 
 // registration is a connection's entry in the clientRegistry. It is owned by the reader goroutine.
@@ -32,7 +32,7 @@ type registration struct {
 	key        clientKey
 	since      time.Time // time of the first request
 	registered bool      // has sent a request
-	member     bool
+	isMember   bool
 	group      string // the member's group; the latest if it has joined several
 }
 
@@ -47,22 +47,22 @@ func (r *clientRegistry) opened(reg *registration, key clientKey, now time.Time)
 		r.clients[key] = &clientState{}
 	}
 	reg.key, reg.since, reg.registered = key, now, true
-	r.clients[key].others++
+	r.clients[key].otherConns++
 }
 
 // observe records a group request. For a join, it returns the sessions of the group's members that departed before this
 // connection was opened.
 func (r *clientRegistry) observe(reg *registration, req kmsg.Request) (gone []core.Session) {
 	joins, _ := api.Joins(req)
-	if reg.member && !joins || !isMemberRequest(req) {
+	if reg.isMember && !joins || !isMemberRequest(req) {
 		return nil
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !reg.member {
-		reg.member = true
-		r.clients[reg.key].members++
-		r.clients[reg.key].others--
+	if !reg.isMember {
+		reg.isMember = true
+		r.clients[reg.key].memberConns++
+		r.clients[reg.key].otherConns--
 	}
 	reg.group = api.GroupsOf(req)[0]
 	if !joins {
@@ -88,17 +88,17 @@ func (r *clientRegistry) closed(reg *registration, session core.Session, byClien
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	client := r.clients[reg.key]
-	if reg.member {
-		client.members--
+	if reg.isMember {
+		client.memberConns--
 	} else {
-		client.others--
+		client.otherConns--
 	}
-	if client.members+client.others == 0 {
+	if client.memberConns+client.otherConns == 0 {
 		delete(r.clients, reg.key)
 	}
 	if byClient {
-		client.closes.add(closedConn{session, reg.group, now}, reg.member)
-		r.departed.collect(&client.closes, client.others, now)
+		client.closes.add(closedConn{session, reg.group, now}, reg.isMember)
+		r.departed.collect(&client.closes, client.otherConns, now)
 	}
 }
 

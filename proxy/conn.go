@@ -15,14 +15,14 @@ import (
 
 // conn is a client connection.
 type conn struct {
-	proxy    *Proxy
-	listener *listener
-	client   net.Conn
-	ctx      context.Context
-	cancel   context.CancelFunc
-	session  session
-	inflight inflight
-	exited   atomic.Int32 // how many of the two goroutines have exited
+	proxy            *Proxy
+	listener         *listener
+	client           net.Conn
+	ctx              context.Context
+	cancel           context.CancelFunc
+	session          session
+	inflight         inflight
+	exitedGoroutines atomic.Int32 // how many of the two goroutines have exited
 
 	mu             sync.Mutex      // guards upstreams, closed and closedByClient
 	upstreams      []*upstreamConn // closed along with the connection
@@ -44,11 +44,11 @@ type conn struct {
 	librdkafka   atomic.Bool // identified itself as librdkafka in ApiVersions
 
 	// Owned by the writer goroutine.
-	readsTopic   bool // has fetched from the local offsets topic
-	out          []byte
-	timer        *time.Timer
-	lastUpstream *upstreamConn // used by the latest slot, if any
-	streak       int           // consecutive slots that used lastUpstream
+	readsOffsetsTopic bool // has fetched from the local offsets topic
+	out               []byte
+	timer             *time.Timer
+	lastUpstream      *upstreamConn // used by the latest slot, if any
+	upstreamStreak    int           // consecutive slots that used lastUpstream
 }
 
 // protocolError is a protocol violation that closes the connection. Its text is logged.
@@ -75,7 +75,7 @@ func newConn(p *Proxy, l *listener, client net.Conn) *conn {
 	if p.config.Host != "" && net.ParseIP(host).IsLoopback() {
 		host = p.config.Host // otherwise members behind different sidecars would all show 127.0.0.1
 	}
-	c.session.init(p, l.node, "/"+host, c.inflight.signal, func() bool { return hungUp(client) })
+	c.session.init(p, l.node, "/"+host, c.inflight.notifyWriter, func() bool { return hungUp(client) })
 	return c
 }
 
@@ -109,7 +109,7 @@ func (c *conn) onExit(goroutine string) {
 			"panic", recovered, "stack", string(debug.Stack()))
 		c.close()
 	}
-	if c.exited.Add(1) == 2 {
+	if c.exitedGoroutines.Add(1) == 2 {
 		c.session.end()
 		c.proxy.metrics.Add(tracing.RequestsInFlight, -int64(c.inflight.len()))
 		c.inflight.abandon()
@@ -129,7 +129,7 @@ func (c *conn) primaryUpstream() (*upstreamConn, error) {
 	case !l.dead():
 		return l, nil
 	case c.saslPassthrough || l.noAckMayFail():
-		if !l.up.Load() {
+		if !l.dialSucceeded.Load() {
 			return nil, errUpstreamUnreachable
 		}
 		return nil, errUpstreamClosed
@@ -186,7 +186,7 @@ func (c *conn) anyUpstream() (*upstreamConn, error) {
 
 // isSuspect reports whether l has failed or its broker is suspected to be down.
 func (c *conn) isSuspect(l *upstreamConn) bool {
-	return l != nil && (l.failed() || l.up.Load() && c.proxy.health.suspected(l.addr))
+	return l != nil && (l.failed() || l.dialSucceeded.Load() && c.proxy.health.suspected(l.addr))
 }
 
 // replaceUpstream dials a new upstream connection and retires old, whose outstanding responses are still read. primary

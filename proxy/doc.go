@@ -84,7 +84,7 @@
 //	per upstream connection       dial, until it is up
 //	per suspected broker          probe, until it responds
 //	per remote active sidecar     maintainLink, which also reads the link
-//	per link                      write, watch
+//	per link                      write, closeIfSilent
 //	per peer connection           ServePeer, which reads, and write
 //	per proxy                     saveTableLoop, maintainListeners, resumeSessions, followActive
 //

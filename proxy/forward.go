@@ -43,7 +43,7 @@ var (
 // forwarder maintains a link to the active sidecar while another sidecar is active.
 type forwarder struct {
 	proxy     *Proxy
-	process   [16]byte      // identifies this run of the process
+	processID [16]byte      // identifies this run of the process
 	linkCount atomic.Uint64 // links created so far
 	active    atomic.Pointer[activePeer]
 
@@ -60,7 +60,7 @@ type activePeer struct {
 }
 
 func (f *forwarder) init(p *Proxy) {
-	f.proxy, f.process = p, uuid.New()
+	f.proxy, f.processID = p, uuid.New()
 	f.stop = func() {}
 	f.active.Store(&activePeer{})
 }
@@ -170,8 +170,8 @@ func (f *forwarder) maintainLink(ctx context.Context, to activePeer) {
 			return
 		}
 		l.run()
-		f.setLink(to, l, nil)  // a concurrent close may not have cleared it yet, which would block the next link
-		if l.answered.Load() { // the link worked, so redial immediately
+		f.setLink(to, l, nil)      // a concurrent close may not have cleared it yet, which would block the next link
+		if l.everAnswered.Load() { // the link worked, so redial immediately
 			delay, next = 0, 0
 		}
 	}
@@ -179,18 +179,18 @@ func (f *forwarder) maintainLink(ctx context.Context, to activePeer) {
 
 // link is a connection to the active sidecar for one term. It multiplexes the streams of all sessions.
 type link struct {
-	forwarder *forwarder
-	peer      activePeer
-	number    uint64 // sequence number within this process
-	conn      net.Conn
-	paused    atomic.Bool   // temporarily accepts no new requests
-	received  atomic.Bool   // a message has arrived since the last tick
-	answered  atomic.Bool   // at least one request has succeeded
-	wake      chan struct{} // capacity 1; wakes the writer
-	done      chan struct{} // closed by close
+	forwarder         *forwarder
+	peer              activePeer
+	number            uint64 // sequence number within this process
+	conn              net.Conn
+	paused            atomic.Bool   // temporarily accepts no new requests
+	receivedSinceTick atomic.Bool   // a message has arrived since the last tick
+	everAnswered      atomic.Bool   // at least one request has succeeded
+	wake              chan struct{} // capacity 1; wakes the writer
+	done              chan struct{} // closed by close
 
 	// Owned by the reader goroutine.
-	pause time.Duration
+	pauseBackoff time.Duration
 
 	mu           sync.Mutex
 	dead         bool
@@ -241,7 +241,7 @@ func (l *link) run() {
 	p.logger.Debug("connected to the active sidecar", "peer", l.peer.node, "term", l.peer.term)
 	p.running.Add(2)
 	go l.write()
-	go l.watch()
+	go l.closeIfSilent()
 	l.close(l.read())
 	p.metrics.Add(tracing.ForwardLinks, -1)
 }
@@ -344,7 +344,11 @@ func (l *link) wakeWriter() {
 // write sends queued messages in batches until the link closes.
 func (l *link) write() {
 	defer l.forwarder.proxy.running.Done()
-	out := wire.AppendPeer(nil, &wire.PeerMessage{Kind: wire.PeerBegin, Process: l.forwarder.process, Number: l.number})
+	out := wire.AppendPeer(nil, &wire.PeerMessage{
+		Kind:    wire.PeerBegin,
+		Process: l.forwarder.processID,
+		Number:  l.number,
+	})
 	var batch []outgoing
 	for {
 		l.mu.Lock()
@@ -391,10 +395,10 @@ func (o outgoing) append(out []byte) []byte {
 	case wire.PeerOpen:
 		s := o.stream.session
 		m.Term, m.Session, m.Number = o.stream.link.peer.term, s.client.Session, o.stream.number
-		m.Host, m.Listener = s.client.Host, s.listener
+		m.Host, m.Listener = s.client.Host, s.listenerNode
 	case wire.PeerRequest:
 		left := o.call.timeout
-		if !o.call.queuedOnly {
+		if !o.call.deadlineOnlyIfQueued {
 			left = max(0, time.Until(o.call.deadline))
 		}
 		m.Ordinal, m.Deadline, m.Trace, m.Frame = o.call.ordinal, uint32(left.Milliseconds()), o.trace, o.call.frame
@@ -405,10 +409,10 @@ func (o outgoing) append(out []byte) []byte {
 	return wire.AppendPeer(out, &m)
 }
 
-// watch closes the link if the peer stays silent too long while requests are outstanding. That happens if its host
-// vanishes, or its process is frozen and no other sidecar takes over. The requests are then requeued and get a deadline
-// again.
-func (l *link) watch() {
+// closeIfSilent closes the link if the peer stays silent too long while requests are outstanding. That happens if its
+// host vanishes, or its process is frozen and no other sidecar takes over. The requests are then requeued and get a
+// deadline again.
+func (l *link) closeIfSilent() {
 	defer l.forwarder.proxy.running.Done()
 	ticker := time.NewTicker(linkTick)
 	defer ticker.Stop()
@@ -420,7 +424,7 @@ func (l *link) watch() {
 		}
 		l.mu.Lock()
 		waiting := l.pending > 0
-		if silentTicks++; !waiting || l.received.Swap(false) {
+		if silentTicks++; !waiting || l.receivedSinceTick.Swap(false) {
 			silentTicks = 0
 		}
 		ping := silentTicks >= linkPingAfter && !l.dead
@@ -446,8 +450,8 @@ func (l *link) read() error {
 		if err != nil {
 			return err
 		}
-		if !l.received.Load() {
-			l.received.Store(true)
+		if !l.receivedSinceTick.Load() {
+			l.receivedSinceTick.Store(true)
 		}
 		m, err := wire.ParsePeer(message)
 		if err != nil {
@@ -480,15 +484,15 @@ func (l *link) read() error {
 func (l *link) handleResponse(st *stream, m *wire.PeerMessage) error {
 	switch m.Code {
 	case wire.PeerAnswered:
-		l.pause = 0
-		if !l.answered.Load() {
-			l.answered.Store(true)
+		l.pauseBackoff = 0
+		if !l.everAnswered.Load() {
+			l.everAnswered.Store(true)
 		}
 	case wire.PeerInactive: // no longer active, or not yet; Peers reports the change
 		if !l.paused.Load() {
-			l.pause = min(max(2*l.pause, linkPauseMin), linkPauseMax)
+			l.pauseBackoff = min(max(2*l.pauseBackoff, linkPauseMin), linkPauseMax)
 			l.paused.Store(true)
-			time.AfterFunc(l.pause, func() {
+			time.AfterFunc(l.pauseBackoff, func() {
 				l.paused.Store(false)
 				l.forwarder.proxy.parked.notify()
 			})

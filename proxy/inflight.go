@@ -12,8 +12,8 @@ import (
 // requests that may be retried on another broker. Further requests wait in the socket.
 const maxRetainedBytes = 16 << 20
 
-// epoch is the reference for slot times. time.Since reads only the monotonic clock, at half the cost of time.Now.
-var epoch = time.Now()
+// clockBase is the reference for slot times. time.Since reads only the monotonic clock, at half the cost of time.Now.
+var clockBase = time.Now()
 
 // slotKind identifies the source of a response.
 type slotKind uint8
@@ -29,23 +29,23 @@ const (
 // slot is a request that has been read and not yet answered. It belongs to the reader until it is pushed, then to the
 // writer.
 type slot struct {
-	kind        slotKind
-	rewrite     bool // the response contains broker addresses
-	idempotent  bool // safe to retry on another broker after a short timeout
-	txn         bool // only for the transaction coordinator, although request is kept
-	key         int16
-	version     int16
-	correlation int32
-	start       time.Duration // time of the push, since epoch
-	wait        time.Duration // how long the request allows the broker to wait
-	response    kmsg.Response
-	call        *call
-	split       *splitRequest // set if the request involves the local offsets topic
-	upstream    *upstreamConn
-	noAckBefore uint32 // upstream.noAckSent when the request was sent
-	bytes       int    // memory retained until the response is written
-	request     []byte // the whole frame, if any broker can serve it or txn is set
-	span        *tracing.Span
+	kind            slotKind
+	rewrite         bool // the response contains broker addresses
+	idempotent      bool // safe to retry on another broker after a short timeout
+	txn             bool // only for the transaction coordinator, although request is kept
+	apiKey          int16
+	version         int16
+	correlation     int32
+	pushedAt        time.Duration // time of the push, since clockBase
+	maxWait         time.Duration // how long the request allows the broker to wait
+	response        kmsg.Response
+	call            *call
+	split           *splitRequest // set if the request involves the local offsets topic
+	upstream        *upstreamConn
+	noAckSentBefore uint32 // upstream.noAckSent when the request was sent
+	retainedBytes   int    // memory retained until the response is written
+	request         []byte // the whole frame, if any broker can serve it or txn is set
+	span            *tracing.Span
 }
 
 // slotChunk is the ring's unit of allocation. There may be thousands of clients, most with few outstanding requests.
@@ -58,18 +58,18 @@ const maxChunks = 16
 // inflight is a connection's queue of slots: a single-producer, single-consumer ring. readRequests pushes and
 // writeResponses pops. Its size limits the client's outstanding requests (--max-inflight).
 type inflight struct {
-	size       int // at most 64
-	ring       [maxChunks]*slotChunk
-	spare      atomic.Pointer[slotChunk] // an empty chunk for reuse
-	head, tail atomic.Uint32             // slots popped and pushed so far
-	retained   atomic.Int64              // sum of slot.bytes
-	ended      atomic.Bool               // nothing more will be pushed
+	size          int // at most 64
+	ring          [maxChunks]*slotChunk
+	spare         atomic.Pointer[slotChunk] // an empty chunk for reuse
+	head, tail    atomic.Uint32             // slots popped and pushed so far
+	retainedBytes atomic.Int64              // sum of slot.retainedBytes
+	ended         atomic.Bool               // nothing more will be pushed
 
-	writerWaiting atomic.Bool
-	wakeWriter    chan struct{}                // capacity 1
-	watched       atomic.Pointer[upstreamConn] // the idle writer is blocked reading this connection
-	readerWaiting atomic.Bool
-	wakeReader    chan struct{} // capacity 1
+	writerWaiting   atomic.Bool
+	wakeWriter      chan struct{}                // capacity 1
+	watchedUpstream atomic.Pointer[upstreamConn] // the idle writer is blocked reading this connection
+	readerWaiting   atomic.Bool
+	wakeReader      chan struct{} // capacity 1
 }
 
 func (q *inflight) init(size int) {
@@ -90,7 +90,7 @@ func (q *inflight) hasCapacity(bytes int) bool {
 	if q.len() == q.size {
 		return false
 	}
-	kept := q.retained.Load()
+	kept := q.retainedBytes.Load()
 	return bytes == 0 || kept == 0 || kept+int64(bytes) <= maxRetainedBytes
 }
 
@@ -98,9 +98,9 @@ func (q *inflight) hasCapacity(bytes int) bool {
 // has been sent.
 func (q *inflight) push(s slot) {
 	tail := q.tail.Load()
-	s.start = time.Since(epoch)
-	if s.bytes > 0 {
-		q.retained.Add(int64(s.bytes))
+	s.pushedAt = time.Since(clockBase)
+	if s.retainedBytes > 0 {
+		q.retainedBytes.Add(int64(s.retainedBytes))
 	}
 	chunk, index := q.at(tail)
 	if *chunk == nil {
@@ -112,16 +112,16 @@ func (q *inflight) push(s slot) {
 	q.tail.Store(tail + 1)
 }
 
-// sent wakes the writer after a request was sent on l, unless the writer is already reading from l.
-func (q *inflight) sent(l *upstreamConn) {
-	if q.watched.Load() != l {
-		q.signal()
+// notifySent wakes the writer after a request was sent on l, unless the writer is already reading from l.
+func (q *inflight) notifySent(l *upstreamConn) {
+	if q.watchedUpstream.Load() != l {
+		q.notifyWriter()
 	}
 }
 
-// signal wakes the writer if it is waiting.
-func (q *inflight) signal() {
-	if l := q.watched.Load(); l != nil {
+// notifyWriter wakes the writer if it is waiting.
+func (q *inflight) notifyWriter() {
+	if l := q.watchedUpstream.Load(); l != nil {
 		l.interrupt(q)
 	}
 	if q.writerWaiting.Load() && q.writerWaiting.Swap(false) {
@@ -135,7 +135,7 @@ func (q *inflight) signal() {
 // end notifies the writer that no more slots will be pushed.
 func (q *inflight) end() {
 	q.ended.Store(true)
-	q.signal()
+	q.notifyWriter()
 }
 
 // oldest returns the next slot to answer, nil if there is none. It stays in place until pop.
@@ -164,8 +164,8 @@ func (q *inflight) pop() {
 	chunk, index := q.at(head)
 	s := &(*chunk)[index]
 	s.span.End()
-	if s.bytes > 0 {
-		q.retained.Add(-int64(s.bytes))
+	if s.retainedBytes > 0 {
+		q.retainedBytes.Add(-int64(s.retainedBytes))
 	}
 	if *s = (slot{}); index == len(slotChunk{})-1 {
 		q.spare.Store(*chunk)

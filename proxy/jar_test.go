@@ -213,7 +213,7 @@ func TestJarEveryAddressFieldIsHandled(t *testing.T) {
 						t.Errorf("%s: %s is listed as rewritten but is not", path, f.Name)
 					}
 				case notAddresses[path] != "":
-				case *m.Key == keyFetch && since > maxFetch:
+				case *m.Key == keyFetch && since > maxFetchVersion:
 				case r.action == refuse:
 				case r.hidden: // served only by controllers, or sent only between brokers
 				default:

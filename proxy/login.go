@@ -27,7 +27,7 @@ func (c *conn) awaitLogin() error {
 
 // relayLogin relays the response to a SASL request, and returns errLoginFailed if it is a rejection.
 func (c *conn) relayLogin(s *slot, frame []byte) error {
-	code, err := wire.SASLErrorCode(s.key, s.version, frame)
+	code, err := wire.SASLErrorCode(s.apiKey, s.version, frame)
 	if err != nil {
 		return badResponseError(err)
 	}

@@ -10,13 +10,17 @@ import (
 // writer discards it. Counting is enough to recognize one: the response does not match the oldest slot, and a Produce
 // with acks=0 is still unconfirmed.
 
-// unconfirmed reports whether a Produce with acks=0 was sent that the upstream is not known to have read.
-func (l *upstreamConn) unconfirmed() bool { return l.noAckSent.Load() != l.noAckConfirmed.Load() }
+// hasUnconfirmedNoAck reports whether a Produce with acks=0 was sent that the upstream is not known to have read.
+func (l *upstreamConn) hasUnconfirmedNoAck() bool {
+	return l.noAckSent.Load() != l.noAckConfirmed.Load()
+}
 
-// expectsUnwanted reports whether a response may arrive that no slot is waiting for. Only the writer may call it.
-func (l *upstreamConn) expectsUnwanted() bool { return l.abandoned > 0 || l.unconfirmed() }
+// mayGetStrayResponse reports whether a response may arrive that no slot is waiting for. Only the writer may call it.
+func (l *upstreamConn) mayGetStrayResponse() bool {
+	return l.responsesToDiscard > 0 || l.hasUnconfirmedNoAck()
+}
 
-// discardResponse reads and drops the next response. The caller has checked expectsUnwanted.
+// discardResponse reads and drops the next response. The caller has checked mayGetStrayResponse.
 func (c *conn) discardResponse(l *upstreamConn, timeout time.Duration) error {
 	if err := c.fillResponse(l, 4, timeout); err != nil {
 		return err
@@ -31,8 +35,8 @@ func (c *conn) discardResponse(l *upstreamConn, timeout time.Duration) error {
 		l.in.take(n)
 		left -= n
 	}
-	if l.abandoned > 0 {
-		l.abandoned--
+	if l.responsesToDiscard > 0 {
+		l.responsesToDiscard--
 	} else {
 		l.noAckConfirmed.Add(1)
 	}
@@ -44,11 +48,11 @@ func (c *conn) discardResponse(l *upstreamConn, timeout time.Duration) error {
 // transit. It returns when the upstream closes, or after closeGrace.
 func (c *conn) drainUnconfirmed() {
 	l := c.noAckConn.Load()
-	if l == nil || !l.unconfirmed() || !l.awaitWritable(c.ctx.Done()) || l.failed() {
+	if l == nil || !l.hasUnconfirmedNoAck() || !l.awaitWritable(c.ctx.Done()) || l.failed() {
 		return
 	}
 	if conn, ok := l.conn.(interface{ CloseWrite() error }); ok && conn.CloseWrite() == nil {
-		l.readDeadline.exactly(time.Time{})
+		l.readDeadline.setAt(time.Time{})
 		_, _ = io.Copy(io.Discard, l.conn)
 	}
 }

@@ -43,7 +43,7 @@ func (c *conn) respondInOutage(s *slot, cause error) error {
 // connection for both. They get partial, in which uncached topics have REQUEST_TIMED_OUT, or are disconnected if
 // partial is nil. librdkafka would misread that error, and has a separate connection for its group.
 func (c *conn) awaitUpstream(s *slot, partial kmsg.Response, cause error) error {
-	deadline := epoch.Add(s.start + c.proxy.config.UpstreamTimeout)
+	deadline := clockBase.Add(s.pushedAt + c.proxy.config.UpstreamTimeout)
 	for time.Now().Before(deadline) && c.ctx.Err() == nil {
 		if c.inflight.hasGroupRequest() && !c.librdkafka.Load() {
 			if partial == nil {
@@ -52,7 +52,7 @@ func (c *conn) awaitUpstream(s *slot, partial kmsg.Response, cause error) error 
 			return c.respondCached(s, partial)
 		}
 		if c.pollLateResponse(s.upstream) {
-			s.upstream.abandoned--
+			s.upstream.responsesToDiscard--
 			return c.relay(s)
 		}
 		if frame, err := c.tryHealthyBrokers(s, ""); err == nil {
@@ -64,12 +64,12 @@ func (c *conn) awaitUpstream(s *slot, partial kmsg.Response, cause error) error 
 
 // pollLateResponse waits for up to outagePoll, and reports whether a response that had timed out is now arriving.
 func (c *conn) pollLateResponse(l *upstreamConn) bool {
-	if !l.up.Load() || l.broken.Load() || l.abandoned == 0 {
+	if !l.dialSucceeded.Load() || l.broken.Load() || l.responsesToDiscard == 0 {
 		c.pause(outagePoll)
 		return false
 	}
-	l.readDeadline.exactly(time.Now().Add(outagePoll))
-	err := l.in.need(8)
+	l.readDeadline.setAt(time.Now().Add(outagePoll))
+	err := l.in.fill(8)
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		l.broken.Store(true)
 	}

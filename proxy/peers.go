@@ -52,21 +52,21 @@ type peerConns struct {
 
 // peerNode identifies a peer's latest connection.
 type peerNode struct {
-	process [16]byte
-	number  uint64
-	conn    *peerConn // nil once closed
+	processID  [16]byte
+	linkNumber uint64
+	conn       *peerConn // nil once closed
 }
 
 // peerConn is the receiving end of a peer's link.
 type peerConn struct {
 	proxy    *Proxy
 	conn     net.Conn
-	from     string
+	nodeName string
 	requests atomic.Int64 // outstanding requests
 	bytes    atomic.Int64 // total size of their frames
 
-	submit sync.Mutex // held while a request is submitted
-	ended  bool       // no more requests may be submitted; guarded by submit
+	submitMu sync.Mutex // held while a request is submitted
+	ended    bool       // no more requests may be submitted; guarded by submitMu
 
 	// Owned by the reader goroutine.
 	in       peerReader
@@ -97,8 +97,8 @@ type peerResponse struct {
 	correlation int32
 	size        int // of the request frame
 	code        wire.PeerCode
-	err         int16
-	text        string
+	errorCode   int16
+	errorText   string
 	response    kmsg.Response
 	span        *tracing.Span
 	message     []byte // if set, an encoded message to send as is
@@ -108,7 +108,7 @@ type peerResponse struct {
 // the caller has verified.
 func (p *Proxy) ServePeer(conn net.Conn, from string) {
 	c := &peerConn{
-		proxy: p, conn: conn, from: from,
+		proxy: p, conn: conn, nodeName: from,
 		in:       newPeerReader(conn, maxPeerMessage),
 		streams:  map[uint32]*peerStream{},
 		sessions: map[core.Session]*peerStream{},
@@ -134,7 +134,7 @@ func (p *Proxy) ServePeer(conn net.Conn, from string) {
 // closeAfterPanic is deferred by both goroutines. A panic closes only this connection.
 func (c *peerConn) closeAfterPanic() {
 	if recovered := recover(); recovered != nil {
-		c.proxy.logger.Error("peer connection closed after a panic", "peer", c.from,
+		c.proxy.logger.Error("peer connection closed after a panic", "peer", c.nodeName,
 			"panic", recovered, "stack", string(debug.Stack()))
 		_ = c.conn.Close()
 	}
@@ -146,10 +146,10 @@ func (c *peerConn) logClose(err error) {
 	switch {
 	case errors.Is(err, errPeerProtocol) || errors.Is(err, wire.ErrShort) || errors.Is(err, wire.ErrMalformed):
 		p.metrics.Add(tracing.ForwardProtocolErrors, 1)
-		p.warnings.WarnLimited("peer "+c.from, maxErrorLogLines, "closing peer connection after a protocol error",
-			"peer", c.from, "addr", c.conn.RemoteAddr(), "err", err)
+		p.warnings.WarnLimited("peer "+c.nodeName, maxErrorLogLines, "closing peer connection after a protocol error",
+			"peer", c.nodeName, "addr", c.conn.RemoteAddr(), "err", err)
 	case p.ctx.Err() == nil:
-		p.logger.Debug("peer connection closed", "peer", c.from, "err", err)
+		p.logger.Debug("peer connection closed", "peer", c.nodeName, "err", err)
 	}
 }
 
@@ -173,9 +173,9 @@ func (s *peerConns) remove(c *peerConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.all, c)
-	if n := s.nodes[c.from]; n.conn == c {
+	if n := s.nodes[c.nodeName]; n.conn == c {
 		n.conn = nil
-		s.nodes[c.from] = n
+		s.nodes[c.nodeName] = n
 	}
 }
 
@@ -183,8 +183,8 @@ func (s *peerConns) remove(c *peerConn) {
 // previous connection is submitted.
 func (s *peerConns) supersede(c *peerConn, process [16]byte, number uint64) error {
 	s.mu.Lock()
-	old := s.nodes[c.from]
-	if old.process == process && old.number >= number {
+	old := s.nodes[c.nodeName]
+	if old.processID == process && old.linkNumber >= number {
 		s.mu.Unlock()
 		return errNewerConnection
 	}
@@ -196,7 +196,7 @@ func (s *peerConns) supersede(c *peerConn, process [16]byte, number uint64) erro
 			}
 		}
 	}
-	s.nodes[c.from] = peerNode{process, number, c}
+	s.nodes[c.nodeName] = peerNode{process, number, c}
 	s.mu.Unlock()
 	if old.conn != nil {
 		old.conn.end()
@@ -216,9 +216,9 @@ func (s *peerConns) closeAll() {
 // end closes the connection from another goroutine and waits for a submit in progress.
 func (c *peerConn) end() {
 	_ = c.conn.Close()
-	c.submit.Lock()
+	c.submitMu.Lock()
 	c.ended = true
-	c.submit.Unlock()
+	c.submitMu.Unlock()
 }
 
 // read handles the peer's messages until the connection closes.
@@ -261,14 +261,14 @@ func (c *peerConn) handle(m *wire.PeerMessage) error {
 		return c.handleRequest(m)
 	case wire.PeerClose:
 		if st := c.streams[m.Stream]; st != nil {
-			c.forget(st)
+			c.dropStream(st)
 		}
 	case wire.PeerGone:
 		c.proxy.coordinator.Closed(m.Session)
 	case wire.PeerPing:
 		c.respond(peerResponse{})
 	case wire.PeerTrace:
-		if d := time.Duration(m.Deadline) * time.Millisecond; c.proxy.forward.active.Load().link == nil {
+		if d := time.Duration(m.Deadline) * time.Millisecond; c.proxy.forwarder.active.Load().link == nil {
 			c.proxy.TraceGroup(m.Group, d)
 		} else { // not the active sidecar: passing it on could loop
 			c.proxy.config.Tracer.ForceTracing(m.Group, d)
@@ -288,20 +288,20 @@ func (c *peerConn) open(m *wire.PeerMessage) error {
 		return fmt.Errorf("%w: more than %d streams", errPeerProtocol, maxPeerStreams)
 	}
 	st := &peerStream{id: m.Stream, term: m.Term, number: m.Number}
-	st.client.Host, st.client.Session, st.client.Via = m.Host, m.Session, c.from
+	st.client.Host, st.client.Session, st.client.Via = m.Host, m.Session, c.nodeName
 	if old := c.sessions[m.Session]; old != nil {
 		if old.number >= m.Number {
 			return fmt.Errorf("%w: session's stream number %d is not greater than %d",
 				errPeerProtocol, m.Number, old.number)
 		}
-		c.forget(old)
+		c.dropStream(old)
 	}
 	c.streams[st.id], c.sessions[st.client.Session] = st, st
 	return nil
 }
 
-// forget ends a stream and discards its pending responses.
-func (c *peerConn) forget(st *peerStream) {
+// dropStream ends a stream and discards its pending responses.
+func (c *peerConn) dropStream(st *peerStream) {
 	st.closed.Store(true)
 	delete(c.streams, st.id)
 	if c.sessions[st.client.Session] == st {
@@ -328,8 +328,8 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 		return nil
 	}
 	if c.requests.Load() >= maxPeerRequests || c.bytes.Load() >= maxPeerBytes {
-		resp.code, resp.err = wire.PeerRefused, kerr.CoordinatorNotAvailable.Code
-		resp.text = "too many pending requests from this peer"
+		resp.code, resp.errorCode = wire.PeerRefused, kerr.CoordinatorNotAvailable.Code
+		resp.errorText = "too many pending requests from this peer"
 		c.respond(resp)
 		return nil
 	}
@@ -337,7 +337,7 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 	h, r, req, err := p.decodeForwarded(frame)
 	if err != nil {
 		st.endCode = wire.PeerStreamEnd
-		resp.code, resp.err, resp.text = wire.PeerRefused, kerr.UnknownServerError.Code, err.Error()
+		resp.code, resp.errorCode, resp.errorText = wire.PeerRefused, kerr.UnknownServerError.Code, err.Error()
 		c.respond(resp)
 		return nil
 	}
@@ -349,8 +349,8 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 	counted := int64(0)
 	if !r.rebalance { // parked joins must not block the commits that their members wait for
 		if limit := p.admission.limit; limit > 0 && p.peerConns.bytes.Load() >= 2*limit {
-			resp.code, resp.err = wire.PeerRefused, api.TimeoutCode(req)
-			resp.text = "the active sidecar has too many pending requests"
+			resp.code, resp.errorCode = wire.PeerRefused, api.TimeoutCode(req)
+			resp.errorText = "the active sidecar has too many pending requests"
 			c.respond(resp)
 			return nil
 		}
@@ -373,8 +373,8 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 		c.respond(resp)
 	}
 	submitted := &coordinator.Request{Body: req, Client: client, Term: st.term, Span: resp.span, Done: done}
-	c.submit.Lock()
-	defer c.submit.Unlock()
+	c.submitMu.Lock()
+	defer c.submitMu.Unlock()
 	if c.ended {
 		p.peerConns.bytes.Add(-counted)
 		return errNewerConnection
@@ -400,7 +400,7 @@ func (p *Proxy) decodeForwarded(frame []byte) (h wire.RequestHeader, r *route, r
 	if err != nil {
 		return h, r, nil, fmt.Errorf("malformed request header: %w", err)
 	}
-	if r = p.routeForwarded(h, frame); r.action != coordinate || !served(h.APIKey, h.APIVersion) {
+	if r = p.routeForwarded(h, frame); r.action != coordinate || !isVersionAccepted(h.APIKey, h.APIVersion) {
 		return h, r, nil, fmt.Errorf("%s version %d%s", kmsg.NameForKey(h.APIKey), h.APIVersion, notForCoordinator)
 	}
 	req, err = wire.DecodeRequest(h, frame)
@@ -503,12 +503,12 @@ func (c *peerConn) append(out []byte, resp *peerResponse) []byte {
 		Stream:  resp.stream.id,
 		Ordinal: resp.ordinal,
 		Code:    resp.code,
-		Error:   resp.err,
+		Error:   resp.errorCode,
 	}
 	m.Term = c.proxy.coordinator.Status().Term
 	out, start := wire.BeginPeer(out, &m)
 	if resp.response == nil {
-		return wire.EndPeer(append(out, resp.text...), start)
+		return wire.EndPeer(append(out, resp.errorText...), start)
 	}
 	out = wire.AppendResponseFrame(out, resp.correlation, resp.response)
 	if size := len(out) - start; size > maxPeerResponse {

@@ -18,7 +18,7 @@ func coordinatorOf(groupID string, nodes []int32) (node int32, ok bool) {
 func leaderOf(partition int32, nodes []int32) (node int32, ok bool) {
 	var best uint64
 	for _, n := range nodes {
-		if w := weight(partition, n); !ok || w > best || w == best && n < node {
+		if w := rendezvousHash(partition, n); !ok || w > best || w == best && n < node {
 			best, node, ok = w, n, true
 		}
 	}
@@ -34,13 +34,13 @@ func (p *Proxy) Node(group string) int32 {
 	return node
 }
 
-// weight returns the rendezvous hash of a partition and a node (the splitmix64 finalizer, applied twice). It must never
+// rendezvousHash hashes a partition and a node (the splitmix64 finalizer, applied twice). It must never
 // change, because sidecars of different versions have to agree.
-func weight(partition, node int32) uint64 {
-	return mix(mix(uint64(uint32(partition))) ^ uint64(uint32(node)))
+func rendezvousHash(partition, node int32) uint64 {
+	return splitMix64(splitMix64(uint64(uint32(partition))) ^ uint64(uint32(node)))
 }
 
-func mix(x uint64) uint64 {
+func splitMix64(x uint64) uint64 {
 	x += 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb

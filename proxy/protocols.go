@@ -36,14 +36,14 @@ func isLibrdkafka(req *kmsg.ApiVersionsRequest) bool {
 // versionInfo returns the input for this connection's ApiVersions responses.
 func (c *conn) versionInfo() versionInfo {
 	info := c.proxy.table.versionInfo(c.listener.node)
-	if info.consumers = c.proxy.servesConsumers(info.topicIDs); info.consumers {
+	if info.consumerProtocol = c.proxy.servesConsumers(info.topicIDs); info.consumerProtocol {
 		c.sawConsumers.Store(true)
 	}
 	// Clients learn topic ids with their own login. Ours may be missing, and then we could not resolve them.
 	info.topicIDs = info.topicIDs && len(c.proxy.upstream.Brokers().Brokers) > 0
 	// franz-go chooses the protocol on its first connection. It falls back to the classic one only if a later
 	// connection advertises the heartbeat and then rejects it.
-	offered := c.proxy.clients.sawConsumers(c.registration.key, info.consumers)
+	offered := c.proxy.clients.sawConsumers(c.registration.key, info.consumerProtocol)
 	info.advertiseHeartbeat = offered && c.proxy.upstream.LacksTopicIDs()
 	return info
 }
@@ -51,7 +51,7 @@ func (c *conn) versionInfo() versionInfo {
 // mayUse reports whether the client may use an API key. Once the consumer protocol has been advertised on a connection,
 // it stays available there.
 func (c *conn) mayUse(key int16) bool {
-	return !isConsumerProtocolKey(key) || c.sawConsumers.Load() || c.versionInfo().consumers
+	return !isConsumerProtocolKey(key) || c.sawConsumers.Load() || c.versionInfo().consumerProtocol
 }
 
 // logHiddenProtocol logs why a consumer was rejected, because the client's own error gives no cause.
@@ -74,7 +74,7 @@ func (c *conn) lookUpSubscription(req kmsg.Request) {
 		return
 	}
 	names := heartbeat.SubscribedTopicNames
-	if len(names) > 0 && c.refresh(names[:min(len(names), maxLookupTopics)], nil) != nil {
+	if len(names) > 0 && c.refreshTopics(names[:min(len(names), maxLookupTopics)], nil) != nil {
 		c.proxy.lookUpFailed.Store(true)
 	}
 }

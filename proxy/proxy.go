@@ -108,20 +108,20 @@ type Proxy struct {
 	advertiseHost string
 	basePort      int // port of the bootstrap listener; 0 if ports are ephemeral
 
-	ctx       context.Context
-	cancel    context.CancelFunc
-	running   sync.WaitGroup // counts all goroutines
-	bootstrap *listener
-	table     brokerTable
-	health    health
-	parked    parkedSessions
-	forward   forwarder
-	peerConns peerConns
-	mover     mover
-	admission admission
-	clients   clientRegistry
-	records   *recordTraces // nil unless RecordLinks is in effect
-	rebind    chan struct{} // capacity 1; a bind has failed and must be retried
+	ctx          context.Context
+	cancel       context.CancelFunc
+	running      sync.WaitGroup // counts all goroutines
+	bootstrap    *listener
+	table        brokerTable
+	health       health
+	parked       parkedSessions
+	forwarder    forwarder
+	peerConns    peerConns
+	mover        frameMover
+	admission    admission
+	clients      clientRegistry
+	recordTraces *recordTraces // nil unless RecordLinks is in effect
+	rebind       chan struct{} // capacity 1; a bind has failed and must be retried
 
 	servedCachedList atomic.Bool // some client has gotCachedList set (topiclist.go)
 	lookUpFailed     atomic.Bool // lookUpSubscription has failed, and must not delay further joins during an outage
@@ -133,9 +133,9 @@ type Proxy struct {
 
 // listener accepts client connections for one broker, or for bootstrapping if node is anyNode.
 type listener struct {
-	node     int32
-	lns      []net.Listener
-	failures atomic.Int32 // consecutive failed dials
+	node         int32
+	lns          []net.Listener
+	dialFailures atomic.Int32 // consecutive failed dials
 }
 
 func (l *listener) close() {
@@ -166,16 +166,16 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 		conns:       map[*conn]struct{}{},
 		connClosed:  make(chan struct{}, 1),
 		rebind:      make(chan struct{}, 1),
-		mover:       mover{splices: make(chan struct{}, maxSplices), metrics: metrics},
+		mover:       frameMover{splices: make(chan struct{}, maxSplices), metrics: metrics},
 	}
 	p.admission.limit = config.MaxDecoded
 	if config.Tracer != nil && config.RecordLinks {
-		p.records = &recordTraces{tracer: config.Tracer}
+		p.recordTraces = &recordTraces{tracer: config.Tracer}
 	}
 	p.parked.wake = make(chan struct{}, 1)
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.table.init(p)
-	p.forward.init(p)
+	p.forwarder.init(p)
 	return p
 }
 
@@ -208,7 +208,7 @@ func (p *Proxy) Start() error {
 	go p.resumeSessions()
 	if p.peers != nil {
 		p.running.Add(1)
-		go p.forward.followActive()
+		go p.forwarder.followActive()
 	}
 	p.accept(p.bootstrap)
 	p.logger.Info("listening for clients", "addr", net.JoinHostPort(p.advertiseHost, strconv.Itoa(bound)))
@@ -412,13 +412,13 @@ func (p *Proxy) scheduleRebind() {
 // failureDelay returns how long to wait before disconnecting a client whose broker is unreachable. Clients reset their
 // backoff whenever a connection opens, so without the delay they would reconnect in a tight loop.
 func (l *listener) failureDelay() time.Duration {
-	return min(failureDelayMin<<min(max(l.failures.Load()-1, 0), 8), failureDelayMax)
+	return min(failureDelayMin<<min(max(l.dialFailures.Load()-1, 0), 8), failureDelayMax)
 }
 
-func (l *listener) dialed(err error) {
+func (l *listener) recordDial(err error) {
 	if err == nil {
-		l.failures.Store(0)
+		l.dialFailures.Store(0)
 	} else {
-		l.failures.Add(1)
+		l.dialFailures.Add(1)
 	}
 }

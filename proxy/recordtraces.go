@@ -23,7 +23,7 @@ type recordTraces struct {
 	tracer    *tracing.Tracer
 	mu        sync.Mutex
 	records   map[topicPartition]*tracedRecords
-	committed map[position]int64
+	committed map[groupPartition]int64
 }
 
 type topicPartition struct {
@@ -31,7 +31,7 @@ type topicPartition struct {
 	id    int32
 }
 
-type position struct {
+type groupPartition struct {
 	group string
 	topicPartition
 }
@@ -47,8 +47,8 @@ type tracedRecord struct {
 	origin tracing.Origin
 }
 
-// learn records the trace contexts found in a Fetch response.
-func (l *recordTraces) learn(response *kmsg.FetchResponse, topicName func([16]byte) (string, bool)) {
+// addFromFetch records the trace contexts found in a Fetch response.
+func (l *recordTraces) addFromFetch(response *kmsg.FetchResponse, topicName func([16]byte) (string, bool)) {
 	for i := range response.Topics {
 		t := &response.Topics[i]
 		if t.Topic == "" {
@@ -96,10 +96,10 @@ func (l *recordTraces) linkCommit(
 			topic, _ = topicName(r.Topics[i].TopicID)
 		}
 		for _, p := range r.Topics[i].Partitions {
-			at := position{r.Group, topicPartition{topic, p.Partition}}
+			at := groupPartition{r.Group, topicPartition{topic, p.Partition}}
 			from := l.committed[at]
 			if _, known := l.committed[at]; !known && len(l.committed) >= maxTracedPositions || l.committed == nil {
-				l.committed = map[position]int64{}
+				l.committed = map[groupPartition]int64{}
 			}
 			l.committed[at] = p.Offset
 			if traced := l.records[at.topicPartition]; traced != nil {
@@ -121,7 +121,7 @@ func (t *tracedRecords) linkTo(span *tracing.Span, from, to int64, seen map[trac
 }
 
 // wantsRecords reports whether the slot's response must be decoded for trace contexts.
-func (p *Proxy) wantsRecords(s *slot) bool { return p.records != nil && s.key == keyFetch }
+func (p *Proxy) wantsRecords(s *slot) bool { return p.recordTraces != nil && s.apiKey == keyFetch }
 
 // learnRecords extracts trace contexts from a Fetch response. A failure does not affect the client.
 func (p *Proxy) learnRecords(s *slot, frame []byte) {
@@ -130,7 +130,7 @@ func (p *Proxy) learnRecords(s *slot, frame []byte) {
 			p.warnings.Warn("cannot read trace context from fetched records", "panic", recovered)
 		}
 	}()
-	if response, err := wire.DecodeResponse(s.key, s.version, frame); err == nil {
-		p.records.learn(response.(*kmsg.FetchResponse), p.upstream.TopicName)
+	if response, err := wire.DecodeResponse(s.apiKey, s.version, frame); err == nil {
+		p.recordTraces.addFromFetch(response.(*kmsg.FetchResponse), p.upstream.TopicName)
 	}
 }

@@ -68,7 +68,7 @@ func (c *conn) read() error {
 
 // readRequest reads as much of the next request as routing needs, and dispatches it.
 func (c *conn) readRequest() error {
-	if err := c.in.need(4); err != nil {
+	if err := c.in.fill(4); err != nil {
 		return c.truncatedError(err)
 	}
 	size := int32(binary.BigEndian.Uint32(c.in.buffered()))
@@ -103,7 +103,7 @@ func (c *conn) readRequest() error {
 	}
 	if r.toUpstream() {
 		kept := 0
-		if total <= maxRetryBytes && (!r.pinned || r.txn) {
+		if total <= maxRetryBytes && (!r.pinnedToBroker || r.txn) {
 			kept = total
 		}
 		if !c.reserve(kept) {
@@ -133,7 +133,7 @@ func (c *conn) readRequest() error {
 func (c *conn) inspect(h wire.RequestHeader, r *route, total int) (*route, error) {
 	q := request{RequestHeader: h, size: total, client: c.clientOf(h)}
 	if total <= maxInspectBytes {
-		if err := c.in.need(total); err != nil {
+		if err := c.in.fill(total); err != nil {
 			return r, err
 		}
 		q.frame = c.in.buffered()[4:total]
@@ -213,12 +213,12 @@ func (c *conn) truncatedError(err error) error {
 // readHeader parses the request header, reading no more of the frame than necessary.
 func (c *conn) readHeader(total int) (wire.RequestHeader, error) {
 	for need := 12; ; need = min(total, len(c.in.buffered())+1) {
-		if err := c.in.need(need); err != nil {
+		if err := c.in.fill(need); err != nil {
 			return wire.RequestHeader{}, c.truncatedError(err)
 		}
 		have := c.in.buffered()
 		key, version := int16(binary.BigEndian.Uint16(have[4:])), int16(binary.BigEndian.Uint16(have[6:]))
-		if !served(key, version) { // the rest of the header may differ in an unknown version
+		if !isVersionAccepted(key, version) { // the rest of the header may differ in an unknown version
 			return wire.RequestHeader{}, protocolErrorf(tracing.ProtocolErrorRequest, "%s version %d is not supported",
 				kmsg.NameForKey(key), version)
 		}
@@ -237,7 +237,7 @@ func (c *conn) readHeader(total int) (wire.RequestHeader, error) {
 
 // dispatch handles a fully read request that its header did not route upstream. Its body may still do so.
 func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
-	s := slot{key: h.APIKey, version: h.APIVersion, correlation: h.CorrelationID, bytes: len(frame)}
+	s := slot{apiKey: h.APIKey, version: h.APIVersion, correlation: h.CorrelationID, retainedBytes: len(frame)}
 	if h.APIKey == keyApiVersions {
 		return c.handleAPIVersions(h, s, frame)
 	}
@@ -276,7 +276,7 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 		s.kind = slotCoordinator
 		c.lookUpSubscription(req)
 		c.proxy.reportGone(c.proxy.clients.observe(&c.registration, req))
-		s.call = c.session.submit(req, translate(h, req, frame[4:]), h.ClientID, admitted, s.span)
+		s.call = c.session.submit(req, translateRequest(h, req, frame[4:]), h.ClientID, admitted, s.span)
 	case r.action == refuse:
 		s.response = unsupported(req)
 	case r.toUpstream():
@@ -317,13 +317,13 @@ func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) err
 func (c *conn) push(s slot) {
 	c.proxy.metrics.Add(tracing.RequestsInFlight, 1)
 	c.inflight.push(s)
-	c.inflight.signal()
+	c.inflight.notifyWriter()
 }
 
 // relayRequest sends a request upstream.
 func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 	s := slot{
-		kind: slotRelayed, key: h.APIKey, version: h.APIVersion, correlation: h.CorrelationID,
+		kind: slotRelayed, apiKey: h.APIKey, version: h.APIVersion, correlation: h.CorrelationID,
 		rewrite: r.action == rewrite,
 	}
 	noAck, err := c.readWait(h, total, &s)
@@ -333,24 +333,24 @@ func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 	if s.span = c.proxy.traceData(h); noAck {
 		s.span.End()
 	}
-	if total > maxRetryBytes || total >= spliceThreshold && r.pinned && !r.txn {
+	if total > maxRetryBytes || total >= spliceThreshold && r.pinnedToBroker && !r.txn {
 		return c.relayLarge(s, total, noAck)
 	}
-	if !r.pinned {
+	if !r.pinnedToBroker {
 		frame, err := c.in.readWhole(total)
 		if err != nil {
 			return err
 		}
 		return c.sendToAny(h, r, s, frame)
 	}
-	if err := c.in.need(total); err != nil {
+	if err := c.in.fill(total); err != nil {
 		return err
 	}
 	if r.txn {
-		s.txn, s.request, s.bytes = true, bytes.Clone(c.in.buffered()[:total]), total
+		s.txn, s.request, s.retainedBytes = true, bytes.Clone(c.in.buffered()[:total]), total
 	}
 	if !startsWithTimeout(h.APIKey) {
-		s.wait = adminTimeout(h, c.in.buffered()[4:total])
+		s.maxWait = adminTimeout(h, c.in.buffered()[4:total])
 	}
 	if h.APIKey == keySaslHandshake && !c.saslPassthrough && c.proxy.config.Authenticate != nil {
 		c.saslPassthrough = true
@@ -382,13 +382,13 @@ func startsWithTimeout(key int16) bool {
 	return key == keyProduce || key == keyFetch || key == keyShareFetch
 }
 
-// readWait sets s.wait from the start of a request, and reports whether it is a Produce with acks=0.
+// readWait sets s.maxWait from the start of a request, and reports whether it is a Produce with acks=0.
 func (c *conn) readWait(h wire.RequestHeader, total int, s *slot) (noAck bool, err error) {
 	if !startsWithTimeout(h.APIKey) {
 		return false, nil
 	}
 	for need := min(total, 4+h.Length+8); ; need = min(total, 2*len(c.in.buffered())) {
-		if err := c.in.need(need); err != nil {
+		if err := c.in.fill(need); err != nil {
 			return false, err
 		}
 		have := c.in.buffered()
@@ -396,7 +396,7 @@ func (c *conn) readWait(h wire.RequestHeader, total int, s *slot) (noAck bool, e
 		body := have[4+h.Length : min(len(have), total)]
 		if h.APIKey == keyFetch {
 			wait, _ := wire.FetchWait(h.APIVersion, body) // let the broker reject a truncated request
-			s.wait = millis(wait)
+			s.maxWait = millis(wait)
 			return false, nil
 		}
 		acks, timeout, missing := int16(-1), int32(0), "acks"
@@ -409,7 +409,7 @@ func (c *conn) readWait(h wire.RequestHeader, total int, s *slot) (noAck bool, e
 		switch {
 		case err == nil:
 			if acks == -1 { // the broker waits for the other replicas, or for records
-				s.wait = millis(timeout)
+				s.maxWait = millis(timeout)
 			}
 			return acks == 0, nil
 		case !errors.Is(err, wire.ErrShort) || whole || len(have) > maxHeader:
@@ -424,15 +424,15 @@ func (c *conn) sendToPrimary(s slot, frame []byte, noAck bool) (err error) {
 	if s.upstream, err = c.primaryUpstream(); err != nil {
 		return err
 	}
-	c.trackShareSession(s.upstream, s.key)
+	c.trackShareSession(s.upstream, s.apiKey)
 	return c.send(s, frame, noAck)
 }
 
 // sendToAny sends a request that any broker can serve, preferring a healthy broker.
 func (c *conn) sendToAny(h wire.RequestHeader, r *route, s slot, frame []byte) (err error) {
-	s.kind, s.rewrite, s.bytes = slotRelayed, r.action == rewrite, max(s.bytes, len(frame))
-	s.wait = adminTimeout(h, frame[4:])
-	if h.APIKey == keyMetadata && h.APIVersion == firstMetadataByID && c.proxy.table.versionInfo(anyNode).needsNames {
+	s.kind, s.rewrite, s.retainedBytes = slotRelayed, r.action == rewrite, max(s.retainedBytes, len(frame))
+	s.maxWait = adminTimeout(h, frame[4:])
+	if h.APIKey == keyMetadata && h.APIVersion == firstMetadataByID && c.proxy.table.versionInfo(anyNode).noLookupByID {
 		if frame, err = c.downgradeMetadata(h, frame); err != nil {
 			s.span.End()
 			return err
@@ -451,7 +451,7 @@ func (c *conn) send(s slot, frame []byte, noAck bool) error {
 	if noAck {
 		return c.sendNoAck(s.upstream, frame)
 	}
-	s.noAckBefore = s.upstream.noAckSent.Load()
+	s.noAckSentBefore = s.upstream.noAckSent.Load()
 	s.upstream.outstanding.Add(1)
 	c.proxy.metrics.Add(tracing.RequestsInFlight, 1)
 	c.inflight.push(s)
@@ -461,9 +461,9 @@ func (c *conn) send(s slot, frame []byte, noAck bool) error {
 		s.upstream.broken.Store(true)
 	}
 	if err != nil || s.idempotent { // the writer must wake to apply the right timeout
-		c.inflight.signal()
+		c.inflight.notifyWriter()
 	} else {
-		c.inflight.sent(s.upstream)
+		c.inflight.notifySent(s.upstream)
 	}
 	return nil // the writer handles the failure, and may retry
 }
@@ -478,7 +478,7 @@ func (c *conn) sendNoAck(l *upstreamConn, frame []byte) error {
 	if l.failed() {
 		return errUpstreamUnreachable
 	}
-	c.inflight.sent(l)
+	c.inflight.notifySent(l)
 	return nil
 }
 
@@ -504,8 +504,8 @@ func (c *conn) relayLarge(s slot, total int, noAck bool) error {
 		return err
 	}
 	s.upstream = l
-	c.trackShareSession(l, s.key)
-	s.noAckBefore = l.noAckSent.Load()
+	c.trackShareSession(l, s.apiKey)
+	s.noAckSentBefore = l.noAckSent.Load()
 	if noAck {
 		c.trackNoAck(l, s.version)
 	} else {
@@ -515,12 +515,12 @@ func (c *conn) relayLarge(s slot, total int, noAck bool) error {
 	if !l.awaitWritable(c.ctx.Done()) {
 		return errUpstreamUnreachable
 	}
-	err = c.proxy.mover.move(l.conn, &c.in, total, &upload{c: c, l: l})
+	err = c.proxy.mover.move(l.conn, &c.in, total, &upload{conn: c, upstream: l})
 	_ = c.client.SetReadDeadline(time.Time{})
 	l.lastUsed = time.Now()
 	switch {
 	case err == nil && noAck:
-		c.inflight.sent(l)
+		c.inflight.notifySent(l)
 	case err != nil:
 		l.broken.Store(true)
 		if noAck && c.ctx.Err() == nil && l.closedByUpstream() {
@@ -534,29 +534,29 @@ func (c *conn) relayLarge(s slot, total int, noAck bool) error {
 // --upstream-timeout to accept each chunk. A short read deadline ends each chunk at a point where no data is between
 // the two sockets, so that the write deadline can be renewed.
 type upload struct {
-	c    *conn
-	l    *upstreamConn
-	read deadline
+	conn         *conn
+	upstream     *upstreamConn
+	readDeadline deadline
 }
 
 func (u *upload) begin() {
-	if u.read.set == nil {
-		u.read.set = u.c.client.SetReadDeadline
+	if u.readDeadline.set == nil {
+		u.readDeadline.set = u.conn.client.SetReadDeadline
 	}
-	timeout := u.c.proxy.config.UpstreamTimeout
-	u.read.after(timeout / 4)
-	u.l.writeDeadline.after(timeout + timeout/2)
+	timeout := u.conn.proxy.config.UpstreamTimeout
+	u.readDeadline.setTimeout(timeout / 4)
+	u.upstream.writeDeadline.setTimeout(timeout + timeout/2)
 }
 
 func (u *upload) moved(n int, err error) error {
 	now := time.Now()
-	late := u.l.writeDeadline.at.Add(-u.c.proxy.config.UpstreamTimeout / 8) // deadlines may fire a little early
+	late := u.upstream.writeDeadline.at.Add(-u.conn.proxy.config.UpstreamTimeout / 8) // deadlines may fire a bit early
 	if errors.Is(err, os.ErrDeadlineExceeded) && now.Before(late) {
 		err = nil // it was the client's read deadline
-		u.read.at = time.Time{}
+		u.readDeadline.at = time.Time{}
 	}
 	if err == nil {
-		u.l.lastSend.Store(now.UnixNano())
+		u.upstream.lastSend.Store(now.UnixNano())
 	}
 	return err
 }

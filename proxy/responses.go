@@ -21,7 +21,7 @@ const (
 
 	shareScanBytes = 32 << 10 // bytes of a large ShareFetch response scanned at a time
 
-	watchAfter = 4 // consecutive slots on an upstream connection before the writer watches it
+	watchAfterStreak = 4 // consecutive slots on an upstream connection before the writer watches it
 
 	// A broker that takes longer than retryTimeout for an idempotent request becomes a suspect, and another is tried.
 	// If no other broker is healthy, the limit is retryTimeoutAlone, or retryTimeoutDown if this one is already a
@@ -65,7 +65,7 @@ func (c *conn) write() error {
 			if l := c.upstreamToWatch(); err == nil && l != nil {
 				err = c.watchUpstream(l)
 			} else if err == nil {
-				err = c.sleep(nil, nil, time.Time{})
+				err = c.waitForWork(nil, nil, time.Time{})
 			}
 			if err != nil {
 				return err
@@ -73,13 +73,13 @@ func (c *conn) write() error {
 			continue
 		}
 		if s.upstream == nil || s.upstream != c.lastUpstream {
-			c.lastUpstream, c.streak = s.upstream, 0
+			c.lastUpstream, c.upstreamStreak = s.upstream, 0
 		}
-		c.streak++
+		c.upstreamStreak++
 		if err := c.respond(s); err != nil {
 			return err
 		}
-		c.proxy.metrics.ObserveLatency(s.key, time.Since(epoch)-s.start)
+		c.proxy.metrics.ObserveLatency(s.apiKey, time.Since(clockBase)-s.pushedAt)
 		c.inflight.pop()
 		c.proxy.metrics.Add(tracing.RequestsInFlight, -1)
 		if len(c.out) >= flushBytes {
@@ -107,9 +107,9 @@ func (c *conn) flush() error {
 	return err
 }
 
-// sleep flushes, then blocks until s has a result (or, if s is nil, a slot is pushed), ready is closed, or until has
-// passed. A zero until means no deadline. It may return spuriously.
-func (c *conn) sleep(s *slot, ready <-chan struct{}, until time.Time) error {
+// waitForWork flushes, then blocks until s has a result (or, if s is nil, a slot is pushed), ready is closed, or until
+// has passed. A zero until means no deadline. It may return spuriously.
+func (c *conn) waitForWork(s *slot, ready <-chan struct{}, until time.Time) error {
 	if err := c.flush(); err != nil {
 		return err
 	}
@@ -145,13 +145,13 @@ func (c *conn) upstreamToWatch() *upstreamConn {
 		l = c.shareConn.Load()
 	}
 	if l == nil {
-		if c.streak < watchAfter {
+		if c.upstreamStreak < watchAfterStreak {
 			return nil
 		}
 		l = c.lastUpstream
 	}
-	if !l.up.Load() || l.broken.Load() {
-		c.streak = 0
+	if !l.dialSucceeded.Load() || l.broken.Load() {
+		c.upstreamStreak = 0
 		return nil
 	}
 	return l
@@ -160,17 +160,17 @@ func (c *conn) upstreamToWatch() *upstreamConn {
 // watchUpstream blocks reading from l while no response is outstanding. A slot for any other destination interrupts it.
 func (c *conn) watchUpstream(l *upstreamConn) error {
 	timeout, shares := c.proxy.config.UpstreamTimeout, l == c.shareConn.Load()
-	if c.streak < watchAfter && !shares {
+	if c.upstreamStreak < watchAfterStreak && !shares {
 		timeout = noAckRejectWindow
 	}
-	l.readDeadline.after(timeout)
-	c.inflight.watched.Store(l)
+	l.readDeadline.setTimeout(timeout)
+	c.inflight.watchedUpstream.Store(l)
 	var err error
 	if c.inflight.oldest() == nil && !c.inflight.ended.Load() {
-		err = l.in.need(8)
+		err = l.in.fill(8)
 	}
 	l.mu.Lock() // wait for an interrupt in progress
-	c.inflight.watched.Store(nil)
+	c.inflight.watchedUpstream.Store(nil)
 	if l.interrupted {
 		l.interrupted = false
 		l.readDeadline.at = time.Time{}
@@ -182,18 +182,18 @@ func (c *conn) watchUpstream(l *upstreamConn) error {
 	case c.inflight.oldest() != nil:
 		return nil // a read error will recur when the slot is handled
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		c.streak = 0
+		c.upstreamStreak = 0
 		return nil
 	case err == nil && len(l.in.buffered()) == 0:
 		return nil
-	case err == nil && l.expectsUnwanted():
+	case err == nil && l.mayGetStrayResponse():
 		if err = c.discardResponse(l, c.proxy.config.UpstreamTimeout); err == nil {
 			return nil
 		}
 	}
 	// The broker has closed the connection or sent unsolicited data.
 	l.broken.Store(true)
-	c.streak = 0
+	c.upstreamStreak = 0
 	if shares {
 		return errUpstreamClosed
 	}
@@ -224,7 +224,7 @@ func (c *conn) respond(s *slot) error {
 		return c.respondLocal(s, nil)
 	case slotVersions:
 		for !s.upstream.dialDone() {
-			if err := c.sleep(s, s.upstream.ready, time.Time{}); err != nil {
+			if err := c.waitForWork(s, s.upstream.ready, time.Time{}); err != nil {
 				return err
 			}
 		}
@@ -253,16 +253,16 @@ func (c *conn) respondFromCoordinator(s *slot) error {
 		result, until, err := s.call.result(time.Now())
 		if result.empty() {
 			if err == nil {
-				err = c.sleep(s, nil, until)
+				err = c.waitForWork(s, nil, until)
 			}
 			if err != nil {
 				return err
 			}
 			continue
 		}
-		result, err = translateBack(s, result)
-		if result.response == nil && s.key == keyListGroups && c.listener.node != anyNode {
-			result.response, err = wire.DecodeResponse(s.key, s.version, result.frame)
+		result, err = translateResponse(s, result)
+		if result.response == nil && s.apiKey == keyListGroups && c.listener.node != anyNode {
+			result.response, err = wire.DecodeResponse(s.apiKey, s.version, result.frame)
 		}
 		if err != nil {
 			return protocolErrorf(tracing.ProtocolErrorUpstream, "invalid response from the active sidecar: %v", err)
@@ -299,14 +299,14 @@ func (c *conn) relay(s *slot) error {
 	if err != nil {
 		return c.handleNoResponse(s, err)
 	}
-	l.noAckConfirmed.Store(s.noAckBefore)
+	l.noAckConfirmed.Store(s.noAckSentBefore)
 	total := 4 + size
 	switch {
-	case s.key == keyShareFetch && total >= spliceThreshold:
+	case s.apiKey == keyShareFetch && total >= spliceThreshold:
 		return c.relayShareFetch(s, total)
-	case s.split != nil && s.key == keyFetch && !c.proxy.wantsRecords(s):
+	case s.split != nil && s.apiKey == keyFetch && !c.proxy.wantsRecords(s):
 		return c.relayMergedFetch(s, total)
-	case s.rewrite || s.split != nil || c.proxy.wantsRecords(s) || s.key == keyAddOffsetsToTxn || isLogin(s.key):
+	case s.rewrite || s.split != nil || c.proxy.wantsRecords(s) || s.apiKey == keyAddOffsetsToTxn || isLogin(s.apiKey):
 		return c.relayRewritten(s, total)
 	}
 	return c.moveResponse(l, total)
@@ -366,7 +366,7 @@ func (c *conn) relayShareFetch(s *slot, total int) error {
 		}
 		if err != nil {
 			return protocolErrorf(tracing.ProtocolErrorUpstream, "cannot relay upstream response: %s version %d: %v",
-				kmsg.NameForKey(s.key), s.version, err)
+				kmsg.NameForKey(s.apiKey), s.version, err)
 		}
 		if err := c.moveResponse(l, pass); err != nil {
 			return err
@@ -377,11 +377,11 @@ func (c *conn) relayShareFetch(s *slot, total int) error {
 
 // download is the transfer of a large response. The client may read arbitrarily slowly.
 type download struct {
-	c *conn
-	l *upstreamConn
+	conn     *conn
+	upstream *upstreamConn
 }
 
-func (r download) begin() { r.l.readDeadline.after(r.c.proxy.config.UpstreamTimeout) }
+func (r download) begin() { r.upstream.readDeadline.setTimeout(r.conn.proxy.config.UpstreamTimeout) }
 
 func (r download) moved(n int, err error) error {
 	if n > 0 && errors.Is(err, os.ErrDeadlineExceeded) {
@@ -394,7 +394,7 @@ func (r download) moved(n int, err error) error {
 // them.
 func (c *conn) awaitResponseHeader(s *slot) (size int, err error) {
 	l := s.upstream
-	timeout := c.proxy.config.UpstreamTimeout + s.wait
+	timeout := c.proxy.config.UpstreamTimeout + s.maxWait
 	if s.idempotent {
 		timeout = c.idempotentTimeout(l)
 	}
@@ -406,11 +406,11 @@ func (c *conn) awaitResponseHeader(s *slot) (size int, err error) {
 				return 0, errStalled
 			}
 		}
-		if err := c.sleep(s, l.ready, until); err != nil {
+		if err := c.waitForWork(s, l.ready, until); err != nil {
 			return 0, err
 		}
 	}
-	if !l.up.Load() {
+	if !l.dialSucceeded.Load() {
 		return 0, l.err
 	}
 	l.in.beforeRead = c.flush
@@ -423,10 +423,10 @@ func (c *conn) awaitResponseHeader(s *slot) (size int, err error) {
 		switch got := int32(binary.BigEndian.Uint32(head[4:])); {
 		case size < 4:
 			return 0, protocolErrorf(tracing.ProtocolErrorUpstream, "upstream %s response has invalid size %d",
-				kmsg.NameForKey(s.key), size)
-		case got == s.correlation && l.abandoned == 0:
+				kmsg.NameForKey(s.apiKey), size)
+		case got == s.correlation && l.responsesToDiscard == 0:
 			return size, nil
-		case !l.expectsUnwanted():
+		case !l.mayGetStrayResponse():
 			l.broken.Store(true)
 			return 0, protocolErrorf(tracing.ProtocolErrorUpstream, "%v: correlation id %d instead of %d",
 				errCorrelation, got, s.correlation)
@@ -462,8 +462,8 @@ func (c *conn) fillResponse(l *upstreamConn, n int, timeout time.Duration) error
 		since = time.Unix(0, l.lastSend.Load())
 	}
 	for have := len(l.in.buffered()); ; {
-		l.readDeadline.after(timeout)
-		err := l.in.need(n)
+		l.readDeadline.setTimeout(timeout)
+		err := l.in.fill(n)
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
 		}
@@ -477,7 +477,7 @@ func (c *conn) fillResponse(l *upstreamConn, n int, timeout time.Duration) error
 		if left <= 0 {
 			return errStalled
 		}
-		l.readDeadline.exactly(time.Now().Add(left))
+		l.readDeadline.setAt(time.Now().Add(left))
 	}
 }
 
@@ -488,9 +488,9 @@ func (c *conn) relayRewritten(s *slot, total int) error {
 	if total-4 > int(c.proxy.config.MaxFrame) {
 		return protocolErrorf(tracing.ProtocolErrorUpstream,
 			"upstream %s response of %d bytes exceeds --max-frame (%d)",
-			kmsg.NameForKey(s.key), total-4, c.proxy.config.MaxFrame)
+			kmsg.NameForKey(s.apiKey), total-4, c.proxy.config.MaxFrame)
 	}
-	l.readDeadline.after(c.proxy.config.UpstreamTimeout)
+	l.readDeadline.setTimeout(c.proxy.config.UpstreamTimeout)
 	var frame []byte
 	var err error
 	if total <= largeBuffer {
@@ -507,13 +507,13 @@ func (c *conn) relayRewritten(s *slot, total int) error {
 		return c.handleNoResponse(s, err)
 	}
 	c.proxy.metrics.Add(tracing.CopiedBytes, int64(total))
-	if isLogin(s.key) {
+	if isLogin(s.apiKey) {
 		return c.relayLogin(s, frame[4:])
 	}
 	if c.proxy.wantsRecords(s) {
 		c.proxy.learnRecords(s, frame[4:])
 	}
-	if s.key == keyAddOffsetsToTxn {
+	if s.apiKey == keyAddOffsetsToTxn {
 		c.reportTxnDenied(s, frame[4:])
 	}
 	rewritten, err := c.proxy.rewrite(s, frame[4:])
@@ -537,7 +537,7 @@ func (c *conn) append(frame []byte) {
 // reportTxnDenied notifies the coordinator if the upstream denied an AddOffsetsToTxn request for lack of ACLs. Such a
 // client cannot commit offsets at all, and only the coordinator knows how its group is configured.
 func (c *conn) reportTxnDenied(s *slot, frame []byte) {
-	response, err := wire.DecodeResponse(s.key, s.version, frame)
+	response, err := wire.DecodeResponse(s.apiKey, s.version, frame)
 	if err != nil {
 		return // relay it unchanged
 	}
@@ -560,24 +560,24 @@ func (p *Proxy) rewrite(s *slot, frame []byte) ([]byte, error) {
 	if !s.rewrite {
 		return frame, nil
 	}
-	if s.key == keyMetadata {
-		endpoints, err := wire.Endpoints(s.key, s.version, frame)
+	if s.apiKey == keyMetadata {
+		endpoints, err := wire.Endpoints(s.apiKey, s.version, frame)
 		if err != nil {
 			return nil, err
 		}
 		if len(endpoints) == 0 {
 			return nil, errNoBrokers // librdkafka never recovers from such a response (librdkafka#5301)
 		}
-		p.table.learn(endpoints, true)
+		p.table.learnBrokers(endpoints, true)
 	}
-	rewritten, err := wire.RewriteResponse(s.key, s.version, frame, p.table.advertise)
-	if errors.Is(err, wire.ErrUnknownNode) && s.key != keyMetadata {
-		endpoints, endpointsErr := wire.Endpoints(s.key, s.version, frame)
+	rewritten, err := wire.RewriteResponse(s.apiKey, s.version, frame, p.table.advertise)
+	if errors.Is(err, wire.ErrUnknownNode) && s.apiKey != keyMetadata {
+		endpoints, endpointsErr := wire.Endpoints(s.apiKey, s.version, frame)
 		if endpointsErr != nil {
 			return nil, err
 		}
-		p.table.learn(endpoints, false)
-		rewritten, err = wire.RewriteResponse(s.key, s.version, frame, p.table.advertise)
+		p.table.learnBrokers(endpoints, false)
+		rewritten, err = wire.RewriteResponse(s.apiKey, s.version, frame, p.table.advertise)
 	}
 	return rewritten, err
 }

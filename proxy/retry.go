@@ -27,13 +27,13 @@ func (c *conn) handleNoResponse(s *slot, cause error) error {
 		return cause
 	}
 	dialDone := l.dialDone()
-	sent := dialDone && l.up.Load()
+	sent := dialDone && l.dialSucceeded.Load()
 	switch {
 	case sent && errors.Is(cause, errStalled):
-		l.abandoned++
+		l.responsesToDiscard++
 		c.proxy.suspect(l.addr, cause)
 	case !dialDone:
-		l.abandoned++ // the request is still sent once the dial succeeds
+		l.responsesToDiscard++ // the request is still sent once the dial succeeds
 	case sent:
 		l.broken.Store(true)
 		if err := checkReadable(s.request); err != nil { // a retry would make other brokers disconnect too
@@ -44,7 +44,7 @@ func (c *conn) handleNoResponse(s *slot, cause error) error {
 		if !sent && s.txn {
 			return c.respondNotCoordinator(s, cause)
 		}
-		if !sent && s.split != nil && topic.ReadsLog(s.key) {
+		if !sent && s.split != nil && topic.ReadsLog(s.apiKey) {
 			c.pause(failureDelayMin)
 			return c.respondLocal(s, topic.Leaderless(s.split.upstream))
 		}
@@ -79,13 +79,14 @@ func checkReadable(request []byte) error {
 // malformed requests, and keys or versions that it does not advertise.
 func (c *conn) diagnoseClose(s *slot, cause error) error {
 	upstream := c.proxy.table.versionInfo(c.listener.node).upstream
-	removed := s.key == keyProduce && s.version < 3 // Kafka 4 advertises these only for librdkafka (KAFKA-18659)
+	removed := s.apiKey == keyProduce && s.version < 3 // Kafka 4 advertises these only for librdkafka (KAFKA-18659)
 	if errors.Is(cause, errStalled) {
 		return cause
 	}
-	if upstream == nil || advertises(upstream, s.key, s.version) && !(removed && !advertises(upstream, keyFetch, 3)) {
-		what := fmt.Sprintf("a %s request (api key %d, version %d)", kmsg.NameForKey(s.key), s.key, s.version)
-		if s.upstream.noAckConfirmed.Load() != s.noAckBefore {
+	if upstream == nil || advertises(upstream, s.apiKey, s.version) &&
+		!(removed && !advertises(upstream, keyFetch, 3)) {
+		what := fmt.Sprintf("a %s request (api key %d, version %d)", kmsg.NameForKey(s.apiKey), s.apiKey, s.version)
+		if s.upstream.noAckConfirmed.Load() != s.noAckSentBefore {
 			what += " or, before that, " + s.upstream.describeLastNoAck()
 		}
 		if err := c.flush(); err != nil {
@@ -96,7 +97,7 @@ func (c *conn) diagnoseClose(s *slot, cause error) error {
 	}
 	return protocolErrorf(tracing.ProtocolErrorRequest,
 		"the upstream does not support api key %d (%s) version %d and closed the connection",
-		s.key, kmsg.NameForKey(s.key), s.version)
+		s.apiKey, kmsg.NameForKey(s.apiKey), s.version)
 }
 
 // diagnoseRejection returns a protocol error for the request described by what, unless the broker closed the connection

@@ -40,9 +40,9 @@ type route struct {
 	inspect inspectFunc // if set, may choose another route from the request body
 
 	// For requests relayed upstream.
-	pinned     bool // must go to the listener's broker; otherwise any live broker will do
-	txn        bool // for the transaction coordinator; while it is down, the client gets NOT_COORDINATOR
-	idempotent bool // safe to retry on another broker after a short timeout
+	pinnedToBroker bool // must go to the listener's broker; otherwise any live broker will do
+	txn            bool // for the transaction coordinator; while it is down, the client gets NOT_COORDINATOR
+	idempotent     bool // safe to retry on another broker after a short timeout
 
 	// For requests to the coordinator.
 	rebalance  bool // may wait for or delay other members' requests, so it bypasses admission control
@@ -54,7 +54,7 @@ type route struct {
 	alwaysAdvertised bool      // advertise versions as is, instead of intersecting with the upstream's
 	maxVersion       int16     // highest version served; 0 means no limit
 	minVersion       int16     // lower versions use older
-	older            *route
+	olderRoute       *route
 }
 
 // inspectFunc returns the route for a request, or nil to keep the API key's default. An error is a protocol error and
@@ -64,10 +64,10 @@ type inspectFunc func(*Proxy, request) (*route, error)
 // request is the input of an inspectFunc.
 type request struct {
 	wire.RequestHeader
-	frame  []byte      // nil if the request is too large to inspect
-	size   int         // frame size, for use if frame is nil
-	client core.Client // unset for forwarded requests
-	peer   bool        // forwarded by another sidecar
+	frame    []byte      // nil if the request is too large to inspect
+	size     int         // frame size, for use if frame is nil
+	client   core.Client // unset for forwarded requests
+	fromPeer bool        // forwarded by another sidecar
 }
 
 // decode returns the decoded request, or nil if it cannot be decoded, which leaves it to the broker to reject.
@@ -102,13 +102,15 @@ const (
 	reasonShare          = "bound to the partition leader and this connection; responses contain leader addresses"
 )
 
-func toAnyBroker(reason string) route  { return route{action: pass, reason: reason} }
-func toThisBroker(reason string) route { return route{action: pass, pinned: true, reason: reason} }
+func toAnyBroker(reason string) route { return route{action: pass, reason: reason} }
+func toThisBroker(reason string) route {
+	return route{action: pass, pinnedToBroker: true, reason: reason}
+}
 func toTransaction() route {
-	return route{action: pass, pinned: true, txn: true, reason: reasonTransaction}
+	return route{action: pass, pinnedToBroker: true, txn: true, reason: reasonTransaction}
 }
 func brokersOnly() route {
-	return route{action: pass, pinned: true, hidden: true, reason: reasonBrokersOnly}
+	return route{action: pass, pinnedToBroker: true, hidden: true, reason: reasonBrokersOnly}
 }
 func refused(reason string) route { return route{action: refuse, reason: reason} }
 
@@ -128,17 +130,17 @@ func servedLocally(from, to int16, reason string) route {
 	return route{action: local, reason: reason, versions: &versions{from, to}, alwaysAdvertised: true}
 }
 
-func (r route) decodes(from, to int16) route { r.versions = &versions{from, to}; return r }
-func (r route) upTo(version int16) route     { r.maxVersion = version; return r }
-func (r route) retried() route               { r.idempotent = true; return r }
-func (r route) forRebalance() route          { r.rebalance = true; return r }
-func (r route) unlessGone() route            { r.dropIfGone = true; return r }
-func (r route) rewritten() route             { r.action = rewrite; return r }
-func (r route) except(f inspectFunc) route   { r.inspect = f; return r }
+func (r route) decodes(from, to int16) route    { r.versions = &versions{from, to}; return r }
+func (r route) upTo(version int16) route        { r.maxVersion = version; return r }
+func (r route) withRetry() route                { r.idempotent = true; return r }
+func (r route) forRebalance() route             { r.rebalance = true; return r }
+func (r route) droppedIfGone() route            { r.dropIfGone = true; return r }
+func (r route) rewritten() route                { r.action = rewrite; return r }
+func (r route) withInspect(f inspectFunc) route { r.inspect = f; return r }
 
-// before returns r with a different route for versions below version.
-func (r route) before(version int16, older route) route {
-	r.minVersion, r.older = version, &older
+// belowVersion returns r with a different route for versions below version.
+func (r route) belowVersion(version int16, older route) route {
+	r.minVersion, r.olderRoute = version, &older
 	return r
 }
 
@@ -146,101 +148,101 @@ func (r route) before(version int16, older route) route {
 // jar. It fails if a key is missing, or if a field looks like a broker address and is neither rewritten nor exempted in
 // the test.
 var routes = map[int16]route{
-	0:  toThisBroker(reasonNewLeaders).rewritten().before(10, toThisBroker(reasonPartition)), // Produce
-	1:  toThisBroker(reasonPartition).upTo(maxFetch),                                         // Fetch; responses contain addresses from v16
-	2:  toThisBroker(reasonPartition),                                                        // ListOffsets
-	3:  toAnyBroker(reasonAllBrokers).rewritten().retried(),                                  // Metadata; topics are cached for outages (rememberTopics)
-	4:  brokersOnly(),                                                                        // LeaderAndIsr
-	5:  brokersOnly(),                                                                        // StopReplica
-	6:  brokersOnly(),                                                                        // UpdateMetadata
-	7:  brokersOnly(),                                                                        // ControlledShutdown
-	8:  toCoordinator(1, 10),                                                                 // OffsetCommit; v0 of this and the next is for offsets in ZooKeeper
-	9:  toCoordinator(1, 10),                                                                 // OffsetFetch
-	10: servedLocally(0, 6, reasonPlacement).except(inspectFindCoordinator),                  // FindCoordinator
-	11: toCoordinator(0, 9).forRebalance(),                                                   // JoinGroup
-	12: toCoordinator(0, 4).forRebalance(),                                                   // Heartbeat
-	13: toCoordinator(0, 5).forRebalance(),                                                   // LeaveGroup
-	14: toCoordinator(0, 5).forRebalance(),                                                   // SyncGroup
-	15: toCoordinator(0, 6),                                                                  // DescribeGroups
-	16: toCoordinator(0, 5),                                                                  // ListGroups; see filterListGroups
-	17: toThisBroker(reasonConnection).before(1, refused(reasonRawTokens)),                   // SaslHandshake
-	18: servedLocally(0, 5, reasonVersions),                                                  // ApiVersions; 5: KIP-1242
-	19: toAnyBroker(reasonCluster),                                                           // CreateTopics
-	20: toAnyBroker(reasonCluster),                                                           // DeleteTopics
-	21: toThisBroker(reasonPartition),                                                        // DeleteRecords
-	22: toTransaction().except(inspectInitProducerID),                                        // InitProducerId
-	23: toThisBroker(reasonPartition),                                                        // OffsetForLeaderEpoch
-	24: toTransaction(),                                                                      // AddPartitionsToTxn
-	25: toTransaction().decodes(0, 4).except(inspectAddOffsetsToTxn),                         // AddOffsetsToTxn; see reportTxnDenied
-	26: toTransaction().unlessGone(),                                                         // EndTxn
-	27: toThisBroker(reasonPartition),                                                        // WriteTxnMarkers; the admin client aborts transactions with it
-	28: relayed(0, 6).unlessGone(),                                                           // TxnOffsetCommit
-	29: toAnyBroker(reasonCluster),                                                           // DescribeAcls
-	30: toAnyBroker(reasonCluster),                                                           // CreateAcls
-	31: toAnyBroker(reasonCluster),                                                           // DeleteAcls
-	32: toThisBroker(reasonConfiguration).except(inspectConfigs),                             // DescribeConfigs
-	33: toThisBroker(reasonConfiguration).except(inspectConfigs),                             // AlterConfigs
-	34: toThisBroker(reasonLogDirs),                                                          // AlterReplicaLogDirs
-	35: toThisBroker(reasonLogDirs),                                                          // DescribeLogDirs
-	36: toThisBroker(reasonConnection),                                                       // SaslAuthenticate
-	37: toAnyBroker(reasonCluster),                                                           // CreatePartitions
-	38: toAnyBroker(reasonCluster),                                                           // CreateDelegationToken
-	39: toAnyBroker(reasonCluster),                                                           // RenewDelegationToken
-	40: toAnyBroker(reasonCluster),                                                           // ExpireDelegationToken
-	41: toAnyBroker(reasonCluster),                                                           // DescribeDelegationToken
-	42: toCoordinator(0, 3),                                                                  // DeleteGroups
-	43: toAnyBroker(reasonCluster),                                                           // ElectLeaders
-	44: toThisBroker(reasonConfiguration).except(inspectConfigs),                             // IncrementalAlterConfigs
-	45: toAnyBroker(reasonCluster),                                                           // AlterPartitionReassignments
-	46: toAnyBroker(reasonCluster),                                                           // ListPartitionReassignments
-	47: toCoordinator(0, 0),                                                                  // OffsetDelete
-	48: toAnyBroker(reasonCluster),                                                           // DescribeClientQuotas
-	49: toAnyBroker(reasonCluster),                                                           // AlterClientQuotas
-	50: toAnyBroker(reasonCluster),                                                           // DescribeUserScramCredentials
-	51: toAnyBroker(reasonCluster),                                                           // AlterUserScramCredentials
-	52: brokersOnly(),                                                                        // Vote
-	53: brokersOnly(),                                                                        // BeginQuorumEpoch
-	54: brokersOnly(),                                                                        // EndQuorumEpoch
-	55: toAnyBroker(reasonCluster),                                                           // DescribeQuorum
-	56: brokersOnly(),                                                                        // AlterPartition
-	57: toAnyBroker(reasonCluster),                                                           // UpdateFeatures
-	58: brokersOnly(),                                                                        // Envelope
-	59: brokersOnly(),                                                                        // FetchSnapshot
-	60: toAnyBroker(reasonAllBrokers).rewritten().retried(),                                  // DescribeCluster
-	61: toThisBroker(reasonPartition),                                                        // DescribeProducers
-	62: brokersOnly(),                                                                        // BrokerRegistration
-	63: brokersOnly(),                                                                        // BrokerHeartbeat
-	64: toAnyBroker(reasonCluster),                                                           // UnregisterBroker
-	65: toTransaction(),                                                                      // DescribeTransactions
-	66: toTransaction(),                                                                      // ListTransactions; each broker has those it coordinates
-	67: brokersOnly(),                                                                        // AllocateProducerIds
-	68: toCoordinator(0, 1).forRebalance(),                                                   // ConsumerGroupHeartbeat
-	69: toCoordinator(0, 1),                                                                  // ConsumerGroupDescribe
-	70: brokersOnly(),                                                                        // ControllerRegistration
-	71: toThisBroker(reasonTelemetry),                                                        // GetTelemetrySubscriptions
-	72: toThisBroker(reasonTelemetry),                                                        // PushTelemetry
-	73: brokersOnly(),                                                                        // AssignReplicasToDirs
-	74: toAnyBroker(reasonCluster),                                                           // ListConfigResources
-	75: toAnyBroker(reasonCluster).retried(),                                                 // DescribeTopicPartitions
-	76: relayed(1, 1).forRebalance(),                                                         // ShareGroupHeartbeat
-	77: relayed(1, 1),                                                                        // ShareGroupDescribe
-	78: toThisBroker(reasonShare).rewritten(),                                                // ShareFetch
-	79: toThisBroker(reasonShare).rewritten(),                                                // ShareAcknowledge
-	80: toAnyBroker(reasonCluster),                                                           // AddRaftVoter
-	81: toAnyBroker(reasonCluster),                                                           // RemoveRaftVoter
-	82: brokersOnly(),                                                                        // UpdateRaftVoter
-	83: brokersOnly(),                                                                        // InitializeShareGroupState
-	84: brokersOnly(),                                                                        // ReadShareGroupState
-	85: brokersOnly(),                                                                        // WriteShareGroupState
-	86: brokersOnly(),                                                                        // DeleteShareGroupState
-	87: brokersOnly(),                                                                        // ReadShareGroupStateSummary
-	88: relayed(0, 1).forRebalance(),                                                         // StreamsGroupHeartbeat
-	89: relayed(0, 1),                                                                        // StreamsGroupDescribe
-	90: relayed(0, 1),                                                                        // DescribeShareGroupOffsets
-	91: relayed(0, 0),                                                                        // AlterShareGroupOffsets
-	92: relayed(0, 0),                                                                        // DeleteShareGroupOffsets
-	93: relayed(0, 0),                                                                        // StreamsGroupTopologyDescriptionUpdate
-	94: toAnyBroker(reasonCluster),                                                           // UnregisterController
+	0:  toThisBroker(reasonNewLeaders).rewritten().belowVersion(10, toThisBroker(reasonPartition)), // Produce
+	1:  toThisBroker(reasonPartition).upTo(maxFetchVersion),                                        // Fetch; responses contain addresses from v16
+	2:  toThisBroker(reasonPartition),                                                              // ListOffsets
+	3:  toAnyBroker(reasonAllBrokers).rewritten().withRetry(),                                      // Metadata; topics are cached for outages (rememberTopics)
+	4:  brokersOnly(),                                                                              // LeaderAndIsr
+	5:  brokersOnly(),                                                                              // StopReplica
+	6:  brokersOnly(),                                                                              // UpdateMetadata
+	7:  brokersOnly(),                                                                              // ControlledShutdown
+	8:  toCoordinator(1, 10),                                                                       // OffsetCommit; v0 of this and the next is for offsets in ZooKeeper
+	9:  toCoordinator(1, 10),                                                                       // OffsetFetch
+	10: servedLocally(0, 6, reasonPlacement).withInspect(inspectFindCoordinator),                   // FindCoordinator
+	11: toCoordinator(0, 9).forRebalance(),                                                         // JoinGroup
+	12: toCoordinator(0, 4).forRebalance(),                                                         // Heartbeat
+	13: toCoordinator(0, 5).forRebalance(),                                                         // LeaveGroup
+	14: toCoordinator(0, 5).forRebalance(),                                                         // SyncGroup
+	15: toCoordinator(0, 6),                                                                        // DescribeGroups
+	16: toCoordinator(0, 5),                                                                        // ListGroups; see filterListGroups
+	17: toThisBroker(reasonConnection).belowVersion(1, refused(reasonRawTokens)),                   // SaslHandshake
+	18: servedLocally(0, 5, reasonVersions),                                                        // ApiVersions; 5: KIP-1242
+	19: toAnyBroker(reasonCluster),                                                                 // CreateTopics
+	20: toAnyBroker(reasonCluster),                                                                 // DeleteTopics
+	21: toThisBroker(reasonPartition),                                                              // DeleteRecords
+	22: toTransaction().withInspect(inspectInitProducerID),                                         // InitProducerId
+	23: toThisBroker(reasonPartition),                                                              // OffsetForLeaderEpoch
+	24: toTransaction(),                                                                            // AddPartitionsToTxn
+	25: toTransaction().decodes(0, 4).withInspect(inspectAddOffsetsToTxn),                          // AddOffsetsToTxn; see reportTxnDenied
+	26: toTransaction().droppedIfGone(),                                                            // EndTxn
+	27: toThisBroker(reasonPartition),                                                              // WriteTxnMarkers; the admin client aborts transactions with it
+	28: relayed(0, 6).droppedIfGone(),                                                              // TxnOffsetCommit
+	29: toAnyBroker(reasonCluster),                                                                 // DescribeAcls
+	30: toAnyBroker(reasonCluster),                                                                 // CreateAcls
+	31: toAnyBroker(reasonCluster),                                                                 // DeleteAcls
+	32: toThisBroker(reasonConfiguration).withInspect(inspectConfigs),                              // DescribeConfigs
+	33: toThisBroker(reasonConfiguration).withInspect(inspectConfigs),                              // AlterConfigs
+	34: toThisBroker(reasonLogDirs),                                                                // AlterReplicaLogDirs
+	35: toThisBroker(reasonLogDirs),                                                                // DescribeLogDirs
+	36: toThisBroker(reasonConnection),                                                             // SaslAuthenticate
+	37: toAnyBroker(reasonCluster),                                                                 // CreatePartitions
+	38: toAnyBroker(reasonCluster),                                                                 // CreateDelegationToken
+	39: toAnyBroker(reasonCluster),                                                                 // RenewDelegationToken
+	40: toAnyBroker(reasonCluster),                                                                 // ExpireDelegationToken
+	41: toAnyBroker(reasonCluster),                                                                 // DescribeDelegationToken
+	42: toCoordinator(0, 3),                                                                        // DeleteGroups
+	43: toAnyBroker(reasonCluster),                                                                 // ElectLeaders
+	44: toThisBroker(reasonConfiguration).withInspect(inspectConfigs),                              // IncrementalAlterConfigs
+	45: toAnyBroker(reasonCluster),                                                                 // AlterPartitionReassignments
+	46: toAnyBroker(reasonCluster),                                                                 // ListPartitionReassignments
+	47: toCoordinator(0, 0),                                                                        // OffsetDelete
+	48: toAnyBroker(reasonCluster),                                                                 // DescribeClientQuotas
+	49: toAnyBroker(reasonCluster),                                                                 // AlterClientQuotas
+	50: toAnyBroker(reasonCluster),                                                                 // DescribeUserScramCredentials
+	51: toAnyBroker(reasonCluster),                                                                 // AlterUserScramCredentials
+	52: brokersOnly(),                                                                              // Vote
+	53: brokersOnly(),                                                                              // BeginQuorumEpoch
+	54: brokersOnly(),                                                                              // EndQuorumEpoch
+	55: toAnyBroker(reasonCluster),                                                                 // DescribeQuorum
+	56: brokersOnly(),                                                                              // AlterPartition
+	57: toAnyBroker(reasonCluster),                                                                 // UpdateFeatures
+	58: brokersOnly(),                                                                              // Envelope
+	59: brokersOnly(),                                                                              // FetchSnapshot
+	60: toAnyBroker(reasonAllBrokers).rewritten().withRetry(),                                      // DescribeCluster
+	61: toThisBroker(reasonPartition),                                                              // DescribeProducers
+	62: brokersOnly(),                                                                              // BrokerRegistration
+	63: brokersOnly(),                                                                              // BrokerHeartbeat
+	64: toAnyBroker(reasonCluster),                                                                 // UnregisterBroker
+	65: toTransaction(),                                                                            // DescribeTransactions
+	66: toTransaction(),                                                                            // ListTransactions; each broker has those it coordinates
+	67: brokersOnly(),                                                                              // AllocateProducerIds
+	68: toCoordinator(0, 1).forRebalance(),                                                         // ConsumerGroupHeartbeat
+	69: toCoordinator(0, 1),                                                                        // ConsumerGroupDescribe
+	70: brokersOnly(),                                                                              // ControllerRegistration
+	71: toThisBroker(reasonTelemetry),                                                              // GetTelemetrySubscriptions
+	72: toThisBroker(reasonTelemetry),                                                              // PushTelemetry
+	73: brokersOnly(),                                                                              // AssignReplicasToDirs
+	74: toAnyBroker(reasonCluster),                                                                 // ListConfigResources
+	75: toAnyBroker(reasonCluster).withRetry(),                                                     // DescribeTopicPartitions
+	76: relayed(1, 1).forRebalance(),                                                               // ShareGroupHeartbeat
+	77: relayed(1, 1),                                                                              // ShareGroupDescribe
+	78: toThisBroker(reasonShare).rewritten(),                                                      // ShareFetch
+	79: toThisBroker(reasonShare).rewritten(),                                                      // ShareAcknowledge
+	80: toAnyBroker(reasonCluster),                                                                 // AddRaftVoter
+	81: toAnyBroker(reasonCluster),                                                                 // RemoveRaftVoter
+	82: brokersOnly(),                                                                              // UpdateRaftVoter
+	83: brokersOnly(),                                                                              // InitializeShareGroupState
+	84: brokersOnly(),                                                                              // ReadShareGroupState
+	85: brokersOnly(),                                                                              // WriteShareGroupState
+	86: brokersOnly(),                                                                              // DeleteShareGroupState
+	87: brokersOnly(),                                                                              // ReadShareGroupStateSummary
+	88: relayed(0, 1).forRebalance(),                                                               // StreamsGroupHeartbeat
+	89: relayed(0, 1),                                                                              // StreamsGroupDescribe
+	90: relayed(0, 1),                                                                              // DescribeShareGroupOffsets
+	91: relayed(0, 0),                                                                              // AlterShareGroupOffsets
+	92: relayed(0, 0),                                                                              // DeleteShareGroupOffsets
+	93: relayed(0, 0),                                                                              // StreamsGroupTopologyDescriptionUpdate
+	94: toAnyBroker(reasonCluster),                                                                 // UnregisterController
 }
 
 // API keys referenced in the code.
@@ -286,10 +288,10 @@ func routeOf(key int16) *route {
 	return &unknownKey
 }
 
-// served reports whether a request version is accepted. For APIs that the proxy serves, rewrites or inspects, an
-// unknown version closes the connection, as in Kafka; ApiVersions is the exception (KIP-511). So does a Fetch above the
-// advertised version, whose response could leak a broker address. Other APIs are left to the upstream.
-func served(key, version int16) bool {
+// isVersionAccepted reports whether a request version is accepted. For APIs that the proxy serves, rewrites or
+// inspects, an unknown version closes the connection, as in Kafka; ApiVersions is the exception (KIP-511). So does a
+// Fetch above the advertised version, whose response could leak a broker address. Other APIs are left to the upstream.
+func isVersionAccepted(key, version int16) bool {
 	r := routeOf(key)
 	if r.versions != nil {
 		return key == keyApiVersions || r.versions.has(version)
@@ -303,8 +305,8 @@ func served(key, version int16) bool {
 // routeByHeader returns the route for a request's key and version.
 func routeByHeader(h wire.RequestHeader) *route {
 	r := routeOf(h.APIKey)
-	if r.older != nil && h.APIVersion < r.minVersion {
-		return r.older
+	if r.olderRoute != nil && h.APIVersion < r.minVersion {
+		return r.olderRoute
 	}
 	return r
 }
@@ -325,7 +327,7 @@ func (p *Proxy) routeForwarded(h wire.RequestHeader, frame []byte) *route {
 		return &offsetsTopicRoute
 	}
 	if r.inspect != nil {
-		r, _ = r.refine(p, request{RequestHeader: h, frame: frame, peer: true})
+		r, _ = r.refine(p, request{RequestHeader: h, frame: frame, fromPeer: true})
 	}
 	return r
 }
@@ -349,7 +351,7 @@ func (r *route) refine(p *Proxy, q request) (*route, error) {
 // inspectFindCoordinator sends transaction coordinator lookups to any broker, since the upstream owns transactions.
 func inspectFindCoordinator(_ *Proxy, q request) (*route, error) {
 	if req, _ := q.decode().(*kmsg.FindCoordinatorRequest); req != nil && isTransactionLookup(req) {
-		return new(toAnyBroker(reasonPlacement).rewritten().retried()), nil
+		return new(toAnyBroker(reasonPlacement).rewritten().withRetry()), nil
 	}
 	return nil, nil
 }
@@ -395,7 +397,7 @@ func inspectConfigs(p *Proxy, q request) (*route, error) {
 			classify(r.ResourceType, r.ResourceName)
 		}
 		if report.IsRequest(req) {
-			forCoordinator, hasGroup = q.peer, false
+			forCoordinator, hasGroup = q.fromPeer, false
 		}
 	case *kmsg.AlterConfigsRequest:
 		for _, r := range req.Resources {
@@ -408,7 +410,7 @@ func inspectConfigs(p *Proxy, q request) (*route, error) {
 		}
 	}
 	switch {
-	case forCoordinator || hasGroup && (q.peer || p.servesConsumers(p.table.versionInfo(anyNode).topicIDs)):
+	case forCoordinator || hasGroup && (q.fromPeer || p.servesConsumers(p.table.versionInfo(anyNode).topicIDs)):
 		return new(route{action: coordinate, reason: reasonGroup}), nil
 	case needsThisBroker:
 		return nil, nil

@@ -12,7 +12,7 @@ import (
 )
 
 func TestUnknownKeysPassToTheirOwnBroker(t *testing.T) {
-	if r := routeOf(9999); r.action != pass || !r.pinned || r.hidden {
+	if r := routeOf(9999); r.action != pass || !r.pinnedToBroker || r.hidden {
 		t.Errorf("%+v", r)
 	}
 }
@@ -95,7 +95,7 @@ func TestRouteDependsOnRequestBody(t *testing.T) {
 	}}
 	h, frame := frameOf(t, forReport, 4)
 	for peer, want := range map[bool]action{false: pass, true: coordinate} {
-		if r, err := routeByHeader(h).refine(nil, request{RequestHeader: h, frame: frame, peer: peer}); err != nil || r.action != want {
+		if r, err := routeByHeader(h).refine(nil, request{RequestHeader: h, frame: frame, fromPeer: peer}); err != nil || r.action != want {
 			t.Errorf("a report, forwarded %v: action %d, want %d", peer, r.action, want)
 		}
 	}
@@ -133,7 +133,7 @@ func TestGroupConfigsGoToCoordinatorIfConsumerProtocolIsServed(t *testing.T) {
 		p.table.proxy, p.table.topicIDs = p, c.topicIDs
 		for _, req := range c.requests {
 			h, frame := frameOf(t, req, req.MaxVersion())
-			if r, err := routeByHeader(h).refine(p, request{RequestHeader: h, frame: frame, peer: c.peer}); err != nil || r.action != c.want {
+			if r, err := routeByHeader(h).refine(p, request{RequestHeader: h, frame: frame, fromPeer: c.peer}); err != nil || r.action != c.want {
 				t.Errorf("%s, %s: action %d, want %d (%v)", c.what, kmsg.NameForKey(req.Key()), r.action, c.want, err)
 			}
 		}
@@ -182,11 +182,11 @@ func TestPinnedRequestsGoOnlyToTheirBroker(t *testing.T) {
 		{"changing a broker's configuration", alter(kmsg.ConfigResourceTypeBroker, "1"), true},
 	} {
 		h, frame := frameOf(t, c.req, c.req.MaxVersion())
-		if got := routeFor(h, frame).pinned; got != c.bound {
+		if got := routeFor(h, frame).pinnedToBroker; got != c.bound {
 			t.Errorf("%s: bound %v", c.what, got)
 		}
 	}
-	if h, frame := frameOf(t, transactional, 4); !routeFor(h, frame[:h.Length]).pinned {
+	if h, frame := frameOf(t, transactional, 4); !routeFor(h, frame[:h.Length]).pinnedToBroker {
 		t.Error("an undecodable request must go to the listener's broker")
 	}
 }

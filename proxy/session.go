@@ -29,45 +29,45 @@ type target struct {
 // session is a client connection as the coordinator sees it: an ordered sequence of group requests. Requests are queued
 // while no coordinator is active. Those that a coordinator returns unanswered are resent in order, ahead of newer ones.
 type session struct {
-	proxy    *Proxy
-	wake     func()      // called when a call may have a result
-	gone     func() bool // reports whether the client has disconnected, even with requests unread
-	listener int32       // the node id of the client's listener
-	client   core.Client
+	proxy        *Proxy
+	wake         func()      // called when a call may have a result
+	clientGone   func() bool // reports whether the client has disconnected, even with requests unread
+	listenerNode int32       // the node id of the client's listener
+	client       core.Client
 	// rebalanceTimeout comes from the latest JoinGroup. It is owned by the reader goroutine.
 	rebalanceTimeout time.Duration
 
-	// send is held while requests are submitted, to keep them in order. Responses need only mu, so the coordinator's
+	// sendMu is held while requests are submitted, to keep them in order. Responses need only mu, so the coordinator's
 	// loop, which delivers them, never blocks on its own full queue.
-	send sync.Mutex
+	sendMu sync.Mutex
 
-	mu       sync.Mutex
-	ordinal  uint64
-	pending  []*call // unanswered, oldest first
-	inFlight int     // calls at the target, including those that have timed out
-	to       target  // where they were sent
-	returned bool    // that target returned a call, so it is no longer active
-	closed   bool
-	stream   *stream // the current stream, if any
-	streams  uint64  // opened so far
+	mu             sync.Mutex
+	ordinal        uint64
+	pending        []*call // unanswered, oldest first
+	inFlight       int     // calls at the target, including those that have timed out
+	sentTo         target  // where they were sent
+	targetInactive bool    // that target returned a call, so it is no longer active
+	closed         bool
+	stream         *stream // the current stream, if any
+	streamsOpened  uint64  // opened so far
 }
 
 // call is a pending group request. Its state is guarded by the session's mutex.
 type call struct {
-	session    *session
-	request    kmsg.Request
-	frame      []byte // without the size prefix; set only if there are peers
-	ordinal    uint64
-	timeout    time.Duration
-	deadline   time.Time
-	queuedOnly bool // the deadline applies only while queued: a parked join may last the whole rebalance
-	inFlight   bool // currently at the target
-	sent       bool // has been sent at least once
-	answered   bool
-	outcome    outcome
-	admitted   int // admission bytes, held until it is neither in flight nor queued
-	span       *tracing.Span
-	hop        *tracing.Span // span of the forward to another sidecar
+	session              *session
+	request              kmsg.Request
+	frame                []byte // without the size prefix; set only if there are peers
+	ordinal              uint64
+	timeout              time.Duration
+	deadline             time.Time
+	deadlineOnlyIfQueued bool // the deadline applies only while queued: a parked join may last the whole rebalance
+	inFlight             bool // currently at the target
+	everSent             bool // has been sent at least once
+	answered             bool
+	outcome              outcome
+	admittedBytes        int // admission bytes, held until it is neither in flight nor queued
+	span                 *tracing.Span
+	forwardSpan          *tracing.Span // span of the forward to another sidecar
 }
 
 // outcome is the response to a call: decoded, or a peer's frame without the size prefix. The zero value means none yet.
@@ -79,8 +79,8 @@ type outcome struct {
 func (a outcome) empty() bool { return a.response == nil && a.frame == nil }
 
 func (s *session) init(p *Proxy, listener int32, host string, wake func(), gone func() bool) {
-	s.proxy, s.wake, s.gone = p, wake, gone
-	s.listener = listener
+	s.proxy, s.wake, s.clientGone = p, wake, gone
+	s.listenerNode = listener
 	s.client.Host = host
 	s.client.Session = core.Session(uuid.New())
 }
@@ -89,19 +89,19 @@ func (s *session) init(p *Proxy, listener int32, host string, wake func(), gone 
 func (s *session) submit(req kmsg.Request, frame []byte, clientID *string, admitted int, span *tracing.Span) *call {
 	timeout, onlyWhileQueued := s.timeoutFor(req)
 	c := &call{
-		session:    s,
-		request:    req,
-		admitted:   admitted,
-		timeout:    timeout,
-		deadline:   time.Now().Add(timeout),
-		queuedOnly: onlyWhileQueued,
-		span:       span,
+		session:              s,
+		request:              req,
+		admittedBytes:        admitted,
+		timeout:              timeout,
+		deadline:             time.Now().Add(timeout),
+		deadlineOnlyIfQueued: onlyWhileQueued,
+		span:                 span,
 	}
 	if s.proxy.peers != nil {
 		c.frame = frame
 	}
-	s.send.Lock()
-	defer s.send.Unlock()
+	s.sendMu.Lock()
+	defer s.sendMu.Unlock()
 	s.mu.Lock()
 	if clientID == nil {
 		s.client.ID = ""
@@ -136,7 +136,7 @@ func (s *session) timeoutFor(req kmsg.Request) (timeout time.Duration, onlyWhile
 }
 
 // sendQueued sends all queued requests to the current target. It does nothing while requests are in flight to a
-// previous target, and parks the session if there is no target. The caller holds send.
+// previous target, and parks the session if there is no target. The caller holds sendMu.
 func (s *session) sendQueued() {
 	to := s.proxy.target()
 	if to == (target{}) {
@@ -144,24 +144,24 @@ func (s *session) sendQueued() {
 		return
 	}
 	s.mu.Lock()
-	if s.closed || s.inFlight > 0 && (s.returned || s.to != to) {
+	if s.closed || s.inFlight > 0 && (s.targetInactive || s.sentTo != to) {
 		s.mu.Unlock() // the last call to return triggers another attempt
 		return
 	}
 	var stale *stream
-	if s.returned || s.to != to { // the previous target is no longer active
+	if s.targetInactive || s.sentTo != to { // the previous target is no longer active
 		stale, s.stream = s.stream, nil
 	}
-	s.to = to
-	s.returned = false
+	s.sentTo = to
+	s.targetInactive = false
 	var scratch [4]*call
 	batch := scratch[:0]
 	for _, c := range s.pending {
 		if !c.inFlight {
-			if c.sent {
+			if c.everSent {
 				s.proxy.metrics.Add(tracing.ResentRequests, 1)
 			}
-			c.inFlight, c.sent = true, true
+			c.inFlight, c.everSent = true, true
 			s.inFlight++
 			s.proxy.traceHop(c, to)
 			batch = append(batch, c)
@@ -169,8 +169,8 @@ func (s *session) sendQueued() {
 	}
 	if to.link != nil {
 		if s.stream == nil {
-			s.streams++
-			s.stream = &stream{link: to.link, session: s, number: s.streams}
+			s.streamsOpened++
+			s.stream = &stream{link: to.link, session: s, number: s.streamsOpened}
 		}
 		st := s.stream
 		st.calls = append(st.calls, batch...)
@@ -208,16 +208,16 @@ func (s *session) finishAttempt(c *call, result outcome, returned bool) {
 	s.inFlight--
 	c.inFlight = false
 	if returned {
-		c.hop.Fail("not_active")
+		c.forwardSpan.Fail("not_active")
 	}
-	c.hop.End()
+	c.forwardSpan.End()
 	if !returned {
 		s.complete(c, result)
 		return
 	}
-	s.returned = true
+	s.targetInactive = true
 	s.releaseAdmission(c)
-	if c.queuedOnly { // time spent at the coordinator does not count
+	if c.deadlineOnlyIfQueued { // time spent at the coordinator does not count
 		c.deadline = time.Now().Add(c.timeout)
 	}
 }
@@ -253,9 +253,9 @@ func (s *session) complete(c *call, result outcome) {
 // releaseAdmission frees a call's admission bytes once nothing references its request. That can be later than the
 // response: a commit that has timed out is still at the coordinator. The caller holds mu.
 func (s *session) releaseAdmission(c *call) {
-	if c.admitted > 0 && !c.inFlight && (c.answered || s.closed) {
-		s.proxy.admission.release(int64(c.admitted))
-		c.admitted = 0
+	if c.admittedBytes > 0 && !c.inFlight && (c.answered || s.closed) {
+		s.proxy.admission.release(int64(c.admittedBytes))
+		c.admittedBytes = 0
 	}
 }
 
@@ -279,7 +279,7 @@ func (c *call) result(now time.Time) (outcome, time.Time, error) {
 		return c.outcome, time.Time{}, nil
 	case s.closed && !c.inFlight:
 		return outcome{}, time.Time{}, net.ErrClosed
-	case c.queuedOnly && c.inFlight:
+	case c.deadlineOnlyIfQueued && c.inFlight:
 		return outcome{}, time.Time{}, nil
 	case now.Before(c.deadline):
 		return outcome{}, c.deadline, nil
@@ -387,13 +387,13 @@ func (p *Proxy) resumeSessions() {
 // resume sends the queued requests. It drops them if the client has disconnected, because the client may since have
 // committed a newer offset through another connection.
 func (s *session) resume() {
-	if s.gone() {
+	if s.clientGone() {
 		s.drop()
 		return
 	}
-	s.send.Lock()
+	s.sendMu.Lock()
 	s.sendQueued()
-	s.send.Unlock()
+	s.sendMu.Unlock()
 }
 
 // target returns the current destination of group requests. If the local coordinator and the peers disagree, the higher
@@ -406,5 +406,5 @@ func (p *Proxy) target() target {
 		}
 		return target{}
 	}
-	return p.forward.target(status)
+	return p.forwarder.target(status)
 }

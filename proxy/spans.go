@@ -50,8 +50,8 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 	case *kmsg.OffsetCommitRequest:
 		member(r.MemberID, r.Generation)
 		attributes = p.describeCommit(span, attributes, r)
-		if p.records != nil && parent == nil {
-			p.records.linkCommit(span, r, p.upstream.TopicName)
+		if p.recordTraces != nil && parent == nil {
+			p.recordTraces.linkCommit(span, r, p.upstream.TopicName)
 		}
 	case *kmsg.SyncGroupRequest:
 		member(r.MemberID, r.Generation)
@@ -113,20 +113,20 @@ func (p *Proxy) traceHop(c *call, to target) {
 	if !c.span.Traced() {
 		return
 	}
-	c.hop = nil
+	c.forwardSpan = nil
 	if to.link == nil {
 		c.span.Set(tracing.AttrRole.String(tracing.RoleActive))
 		return
 	}
 	c.span.Set(tracing.AttrRole.String(tracing.RoleForwarder))
-	c.hop = c.span.Child(tracing.SpanForward, time.Time{})
-	c.hop.Set(tracing.AttrPeer.String(to.link.peer.node), tracing.AttrTerm.Int64(int64(to.term)))
+	c.forwardSpan = c.span.Child(tracing.SpanForward, time.Time{})
+	c.forwardSpan.Set(tracing.AttrPeer.String(to.link.peer.node), tracing.AttrTerm.Int64(int64(to.term)))
 }
 
 // parent returns the trace context to send with a forwarded call.
 func (c *call) parent() []byte {
-	if c.hop != nil {
-		return c.hop.Parent()
+	if c.forwardSpan != nil {
+		return c.forwardSpan.Parent()
 	}
 	return c.span.Parent()
 }
@@ -136,7 +136,7 @@ func (c *call) parent() []byte {
 func (p *Proxy) TraceGroup(group string, d time.Duration) (active string) {
 	p.config.Tracer.ForceTracing(group, d)
 	message := traceMessage(group, d)
-	if l := p.forward.active.Load().link; l != nil {
+	if l := p.forwarder.active.Load().link; l != nil {
 		l.post(wire.PeerTrace, message)
 		return l.peer.node
 	}
@@ -160,7 +160,7 @@ func (p *Proxy) traceOutcome(s *slot, result outcome) {
 	}
 	if result.response == nil {
 		// An undecodable response counts as no error.
-		result.response, _ = wire.DecodeResponse(s.key, s.version, result.frame)
+		result.response, _ = wire.DecodeResponse(s.apiKey, s.version, result.frame)
 	}
 	s.span.SetErrorCode(api.FirstError(result.response))
 }

@@ -19,29 +19,29 @@ const (
 
 var largeBuffers = sync.Pool{New: func() any { return new([largeBuffer]byte) }}
 
-// frameReader is a buffered reader for frames. buf[at:end] holds the bytes read but not yet consumed.
+// frameReader is a buffered reader for frames. buf[start:end] holds the bytes read but not yet consumed.
 type frameReader struct {
 	conn       net.Conn
 	buf        []byte
-	at, end    int
-	small      []byte
+	start, end int
+	smallBuf   []byte
 	pooled     *[largeBuffer]byte
 	beforeRead func() error // if set, called before a read that may block
 }
 
-func (f *frameReader) buffered() []byte { return f.buf[f.at:f.end] }
+func (f *frameReader) buffered() []byte { return f.buf[f.start:f.end] }
 
-// take consumes n buffered bytes. They stay valid until the next call to need.
-func (f *frameReader) take(n int) { f.at += n }
+// take consumes n buffered bytes. They stay valid until the next call to fill.
+func (f *frameReader) take(n int) { f.start += n }
 
-// need reads until at least n bytes are buffered. An n above largeBuffer allocates. It returns io.EOF only if the
+// fill reads until at least n bytes are buffered. An n above largeBuffer allocates. It returns io.EOF only if the
 // buffer is empty.
-func (f *frameReader) need(n int) error {
-	if f.end-f.at >= n {
+func (f *frameReader) fill(n int) error {
+	if f.end-f.start >= n {
 		return nil
 	}
 	f.ensureCapacity(n)
-	for f.end-f.at < n {
+	for f.end-f.start < n {
 		if f.beforeRead != nil {
 			if err := f.beforeRead(); err != nil {
 				return err
@@ -52,7 +52,7 @@ func (f *frameReader) need(n int) error {
 		if got > 0 {
 			continue
 		}
-		if err == io.EOF && f.end > f.at {
+		if err == io.EOF && f.end > f.start {
 			return io.ErrUnexpectedEOF
 		}
 		if err != nil {
@@ -68,13 +68,13 @@ func (f *frameReader) ensureCapacity(n int) {
 	rest := f.buffered()
 	switch {
 	case n <= smallBuffer && len(rest) <= smallBuffer:
-		if f.small == nil {
-			f.small = make([]byte, smallBuffer)
+		if f.smallBuf == nil {
+			f.smallBuf = make([]byte, smallBuffer)
 		}
 		if f.pooled != nil || len(f.buf) != smallBuffer {
-			f.end = copy(f.small, rest)
+			f.end = copy(f.smallBuf, rest)
 			f.release()
-			f.buf = f.small
+			f.buf = f.smallBuf
 		} else {
 			f.end = copy(f.buf, rest)
 		}
@@ -91,7 +91,7 @@ func (f *frameReader) ensureCapacity(n int) {
 		f.release()
 		f.buf = buf
 	}
-	f.at = 0
+	f.start = 0
 }
 
 // release returns a pooled buffer; its bytes may not be used afterwards.
@@ -106,9 +106,9 @@ func (f *frameReader) release() {
 // readWhole reads n bytes into a new slice. The slice grows as data arrives, so a bogus length cannot force a large
 // allocation.
 func (f *frameReader) readWhole(n int) ([]byte, error) {
-	have := min(n, f.end-f.at)
+	have := min(n, f.end-f.start)
 	whole := make([]byte, have, min(n, max(have, largeBuffer)))
-	copy(whole, f.buf[f.at:])
+	copy(whole, f.buf[f.start:])
 	f.take(have)
 	for len(whole) < n {
 		if len(whole) == cap(whole) {
@@ -133,8 +133,8 @@ func (f *frameReader) readWhole(n int) ([]byte, error) {
 	return whole, nil
 }
 
-// mover streams large frames from one connection to another.
-type mover struct {
+// frameMover streams large frames from one connection to another.
+type frameMover struct {
 	splices chan struct{} // semaphore of capacity maxSplices
 	metrics *tracing.Metrics
 }
@@ -146,10 +146,10 @@ type transfer interface {
 }
 
 // move transfers n bytes from src to dst, starting with those that src has buffered.
-func (m *mover) move(dst net.Conn, src *frameReader, n int, t transfer) error {
-	if have := min(n, src.end-src.at); have > 0 {
+func (m *frameMover) move(dst net.Conn, src *frameReader, n int, t transfer) error {
+	if have := min(n, src.end-src.start); have > 0 {
 		t.begin()
-		if _, err := dst.Write(src.buf[src.at : src.at+have]); err != nil {
+		if _, err := dst.Write(src.buf[src.start : src.start+have]); err != nil {
 			return err
 		}
 		if err := t.moved(have, nil); err != nil {
@@ -176,7 +176,7 @@ func (m *mover) move(dst net.Conn, src *frameReader, n int, t transfer) error {
 
 // splice transfers up to n bytes and returns how many are left. It stops early if a chunk moves nothing, so that a
 // stalled sender does not occupy a pipe.
-func (m *mover) splice(dst, src *net.TCPConn, n int, t transfer) (left int, err error) {
+func (m *frameMover) splice(dst, src *net.TCPConn, n int, t transfer) (left int, err error) {
 	defer func() { <-m.splices }()
 	m.metrics.Add(tracing.Splices, 1)
 	piece := io.LimitedReader{R: src}
@@ -196,7 +196,7 @@ func (m *mover) splice(dst, src *net.TCPConn, n int, t transfer) (left int, err 
 	return 0, nil
 }
 
-func (m *mover) copy(dst net.Conn, src net.Conn, n int, t transfer) error {
+func (m *frameMover) copy(dst net.Conn, src net.Conn, n int, t transfer) error {
 	if n == 0 {
 		return nil
 	}
@@ -229,14 +229,14 @@ type deadline struct {
 	at  time.Time
 }
 
-func (d *deadline) after(timeout time.Duration) {
+func (d *deadline) setTimeout(timeout time.Duration) {
 	at := time.Now().Add(timeout)
 	if ahead := d.at.Sub(at); ahead < -timeout/4 || ahead > timeout/4 {
-		d.exactly(at)
+		d.setAt(at)
 	}
 }
 
-func (d *deadline) exactly(at time.Time) {
+func (d *deadline) setAt(at time.Time) {
 	d.at = at
 	_ = d.set(at) // fails only on a closed connection, and then so do later calls
 }

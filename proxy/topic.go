@@ -22,10 +22,10 @@ import (
 // so a client that stops reading ties up at most one response.
 
 const (
-	decodedWeight   = 8                    // memory of a split request, as a multiple of its frame size
-	readWeight      = maxRetainedBytes / 5 // minimum charge for a log read, so that few are decoded at a time
-	topicSendBuffer = 64 << 10             // socket send buffer; the default of up to 4 MiB counts as container memory
-	fetchPrefix     = 1 << 10              // upper bound on the bytes before the topics in a Fetch response
+	splitMemoryFactor   = 8                    // memory of a split request, as a multiple of its frame size
+	minLogReadCharge    = maxRetainedBytes / 5 // minimum charge for a log read, so that few are decoded at a time
+	topicSendBuffer     = 64 << 10             // SO_SNDBUF; the default of up to 4 MiB counts as container memory
+	maxFetchPrefixBytes = 1 << 10              // upper bound on the bytes before the topics in a Fetch response
 )
 
 var errNoActive = errors.New("no other sidecar is active")
@@ -36,7 +36,7 @@ type splitRequest struct{ local, upstream kmsg.Request }
 // split dispatches a request in two parts if it involves the local offsets topic, and reports whether it did. Otherwise
 // the request stays in the buffer.
 func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
-	if err := c.in.need(total); err != nil {
+	if err := c.in.fill(total); err != nil {
 		return false, err
 	}
 	t, frame := c.proxy.config.Topic, c.in.buffered()[:total]
@@ -54,17 +54,17 @@ func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 	}
 	c.in.take(total)
 	s := slot{
-		kind:        slotTopic,
-		key:         h.APIKey,
-		version:     h.APIVersion,
-		correlation: h.CorrelationID,
-		split:       &splitRequest{localPart, remote},
-		bytes:       decodedWeight * total,
+		kind:          slotTopic,
+		apiKey:        h.APIKey,
+		version:       h.APIVersion,
+		correlation:   h.CorrelationID,
+		split:         &splitRequest{localPart, remote},
+		retainedBytes: splitMemoryFactor * total,
 	}
-	if topic.ReadsLog(s.key) {
-		s.bytes = max(s.bytes, readWeight)
+	if topic.ReadsLog(s.apiKey) {
+		s.retainedBytes = max(s.retainedBytes, minLogReadCharge)
 	}
-	if !c.reserve(s.bytes) {
+	if !c.reserve(s.retainedBytes) {
 		return true, net.ErrClosed
 	}
 	if s.span = c.proxy.traceData(h); remote == nil {
@@ -74,13 +74,13 @@ func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 	switch remoteReq := remote.(type) {
 	case *kmsg.FetchRequest:
 		t.BalanceFetch(c.ctx, localPart.(*kmsg.FetchRequest), remoteReq)
-		s.wait = millis(remoteReq.MaxWaitMillis)
+		s.maxWait = millis(remoteReq.MaxWaitMillis)
 	case kmsg.TimeoutRequest:
-		s.wait = millis(remoteReq.Timeout())
+		s.maxWait = millis(remoteReq.Timeout())
 	}
 	rest := remote.AppendTo(slices.Clone(frame[:4+h.Length]))
 	binary.BigEndian.PutUint32(rest, uint32(len(rest)-4))
-	if s.kind = slotRelayed; r.pinned {
+	if s.kind = slotRelayed; r.pinnedToBroker {
 		return true, c.sendToPrimary(s, rest, false)
 	}
 	return true, c.sendToAny(h, r, s, rest)
@@ -102,8 +102,8 @@ func (c *conn) respondLocal(s *slot, remote kmsg.Response) error {
 	if err := c.flush(); err != nil { // the local part may block waiting for records
 		return err
 	}
-	if tcp, ok := c.client.(*net.TCPConn); ok && s.key == keyFetch && remote == nil && !c.readsTopic {
-		c.readsTopic = true
+	if tcp, ok := c.client.(*net.TCPConn); ok && s.apiKey == keyFetch && remote == nil && !c.readsOffsetsTopic {
+		c.readsOffsetsTopic = true
 		_ = tcp.SetWriteBuffer(topicSendBuffer)
 	}
 	response, done := c.executeLocal(s, c.proxy.table.nodes())
@@ -125,7 +125,7 @@ func (c *conn) flushLocal() error {
 // relayMergedFetch relays the response to a split Fetch. The local records go first, so that the upstream's can be
 // streamed without decoding.
 func (c *conn) relayMergedFetch(s *slot, total int) error {
-	l, prefix := s.upstream, min(total, fetchPrefix)
+	l, prefix := s.upstream, min(total, maxFetchPrefixBytes)
 	if err := c.fillResponse(l, prefix, c.proxy.config.UpstreamTimeout); err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (c *conn) beginFetch(s *slot, prefix []byte, size int) (replaced int, err e
 
 // deliver relays a fully read upstream response, merged with the local part if the request was split.
 func (c *conn) deliver(s *slot, frame []byte) error {
-	if s.key == keyMetadata && s.request != nil {
+	if s.apiKey == keyMetadata && s.request != nil {
 		c.proxy.rememberTopics(s.request[4:])
 		defer c.proxy.closeCachedListClients()
 	}
@@ -164,16 +164,16 @@ func (c *conn) deliver(s *slot, frame []byte) error {
 	case s.split == nil:
 		c.append(frame)
 		return nil
-	case s.key == keyMetadata:
+	case s.apiKey == keyMetadata:
 		return c.deliverMetadata(s, frame)
-	case s.key == keyFetch:
+	case s.apiKey == keyFetch:
 		replaced, err := c.beginFetch(s, frame, len(frame))
 		if err == nil {
 			c.out = append(c.out, frame[replaced:]...)
 		}
 		return err
 	}
-	remote, err := wire.DecodeResponse(s.key, s.version, frame)
+	remote, err := wire.DecodeResponse(s.apiKey, s.version, frame)
 	if err != nil {
 		return badResponseError(err)
 	}
@@ -183,7 +183,7 @@ func (c *conn) deliver(s *slot, frame []byte) error {
 // deliverMetadata merges the local offsets topic into a Metadata response. Its leaders are chosen from the brokers in
 // that response, because the client knows no others.
 func (c *conn) deliverMetadata(s *slot, frame []byte) error {
-	brokers, err := wire.Endpoints(s.key, s.version, frame)
+	brokers, err := wire.Endpoints(s.apiKey, s.version, frame)
 	if err != nil {
 		return badResponseError(err)
 	}

@@ -82,7 +82,10 @@ func (t *brokerTable) rememberUsed(names []string) {
 	if len(t.usedTopics) >= maxUsedTopics { // the upstream client forgets a topic after an hour without use
 		recent := t.proxy.upstream.TopicNames()
 		slices.Sort(recent)
-		changed = t.keepUsed(func(name string) bool { _, found := slices.BinarySearch(recent, name); return found })
+		changed = t.filterUsedTopics(func(name string) bool {
+			_, found := slices.BinarySearch(recent, name)
+			return found
+		})
 	}
 	for _, name := range names {
 		old, stored := t.usedTopics[name]
@@ -107,13 +110,13 @@ func (t *brokerTable) pruneUsed(all []wire.ListedTopic) {
 		_, found := slices.BinarySearchFunc(all, name, byName)
 		return found
 	}
-	if t.keepUsed(listed) {
+	if t.filterUsedTopics(listed) {
 		t.saveUsed()
 	}
 }
 
-// keepUsed removes the topics that keep rejects, and reports whether there were any. The caller holds mu.
-func (t *brokerTable) keepUsed(keep func(name string) bool) bool {
+// filterUsedTopics removes the topics that keep rejects, and reports whether there were any. The caller holds mu.
+func (t *brokerTable) filterUsedTopics(keep func(name string) bool) bool {
 	before := len(t.usedTopics)
 	maps.DeleteFunc(t.usedTopics, func(name string, _ wire.ListedTopic) bool { return !keep(name) })
 	return len(t.usedTopics) < before

@@ -8,13 +8,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// translate converts a group request that only some coordinators accept to the nearest version that all accept: an
-// older active sidecar, and any supported upstream that owns the group. It changes req in place and returns its frame.
-// Both frames lack the length prefix.
+// translateRequest converts a group request that only some coordinators accept to the nearest version that all accept:
+// an older active sidecar, and any supported upstream that owns the group. It changes req in place and returns its
+// frame. Both frames lack the length prefix.
 //
 // Unlike Kafka: the per-partition timestamp of OffsetCommit v1 is dropped. As with every later version, the commit time
 // is the coordinator's.
-func translate(h wire.RequestHeader, req kmsg.Request, frame []byte) []byte {
+func translateRequest(h wire.RequestHeader, req kmsg.Request, frame []byte) []byte {
 	switch {
 	case h.APIKey == keyOffsetCommit && h.APIVersion == 1: // removed in Kafka 4.0 (KIP-896)
 		req.SetVersion(2)
@@ -28,14 +28,14 @@ func translate(h wire.RequestHeader, req kmsg.Request, frame []byte) []byte {
 	return frame
 }
 
-// translateBack converts the response to a translated request to the version that the client sent.
-func translateBack(s *slot, result outcome) (_ outcome, err error) {
+// translateResponse converts the response to a translated request to the version that the client sent.
+func translateResponse(s *slot, result outcome) (_ outcome, err error) {
 	executed := s.call.request.GetVersion()
 	if executed == s.version {
 		return result, nil
 	}
 	if result.response == nil {
-		if result.response, err = wire.DecodeResponse(s.key, executed, result.frame); err != nil {
+		if result.response, err = wire.DecodeResponse(s.apiKey, executed, result.frame); err != nil {
 			return result, err
 		}
 	}

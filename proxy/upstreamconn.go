@@ -34,17 +34,17 @@ var (
 // upstreamConn is a connection to a broker, dedicated to one client connection. That client's reader goroutine sends
 // the requests, and its writer goroutine reads the responses.
 type upstreamConn struct {
-	proxy   *Proxy
-	owner   *conn
-	addrs   []string      // candidates to dial
-	primary bool          // addrs belong to the listener's broker
-	login   bool          // the sidecar logs in, not the client
-	ready   chan struct{} // closed when the dial has finished
-	up      atomic.Bool   // set before ready is closed if the dial succeeded
-	// flushed is closed once the frames buffered during the dial have been sent or abandoned. If they were sent, open
-	// is set first, and the reader writes to conn directly from then on.
-	flushed chan struct{}
-	open    atomic.Bool
+	proxy         *Proxy
+	owner         *conn
+	addrs         []string      // candidates to dial
+	primary       bool          // addrs belong to the listener's broker
+	sidecarLogsIn bool          // the sidecar logs in, not the client
+	ready         chan struct{} // closed when the dial has finished
+	dialSucceeded atomic.Bool   // set before ready is closed if the dial succeeded
+	// flushed is closed once the frames buffered during the dial have been sent or abandoned. If they were sent,
+	// writeDirect is set first, and the reader writes to conn directly from then on.
+	flushed     chan struct{}
+	writeDirect atomic.Bool
 	// broken is set when reading or writing has failed.
 	broken atomic.Bool
 	// retired is set when the reader is done with the connection. The writer closes it after the last response.
@@ -78,22 +78,22 @@ type upstreamConn struct {
 	lastUsed      time.Time
 
 	// Owned by the writer goroutine.
-	in           frameReader
-	readDeadline deadline
-	abandoned    int // responses still to arrive that must be discarded
+	in                 frameReader
+	readDeadline       deadline
+	responsesToDiscard int // responses still to arrive that must be discarded
 }
 
 // newUpstreamConn starts dialing addrs in the background. The first address that responds is used.
 func (c *conn) newUpstreamConn(addrs []string, primary bool) *upstreamConn {
 	l := &upstreamConn{
-		proxy:    c.proxy,
-		owner:    c,
-		addrs:    addrs,
-		primary:  primary,
-		login:    !c.saslPassthrough,
-		ready:    make(chan struct{}),
-		flushed:  make(chan struct{}),
-		lastUsed: time.Now(),
+		proxy:         c.proxy,
+		owner:         c,
+		addrs:         addrs,
+		primary:       primary,
+		sidecarLogsIn: !c.saslPassthrough,
+		ready:         make(chan struct{}),
+		flushed:       make(chan struct{}),
+		lastUsed:      time.Now(),
 	}
 	c.proxy.running.Add(1)
 	go l.dial()
@@ -103,14 +103,14 @@ func (c *conn) newUpstreamConn(addrs []string, primary bool) *upstreamConn {
 func (l *upstreamConn) dial() {
 	c := l.owner
 	defer c.proxy.running.Done()
-	defer c.inflight.signal()
+	defer c.inflight.notifyWriter()
 	defer close(l.flushed)
 	err := l.tryDial()
 	if l.primary && c.ctx.Err() == nil {
-		c.listener.dialed(err)
+		c.listener.recordDial(err)
 	}
 	close(l.ready)
-	c.inflight.signal()
+	c.inflight.notifyWriter()
 	switch {
 	case err == nil:
 		l.flush()
@@ -127,9 +127,9 @@ func (l *upstreamConn) tryDial() (err error) {
 			l.proxy.logger.Error("panic while dialing the upstream", "panic", recovered, "stack", string(debug.Stack()))
 		}
 		l.err = err
-		l.up.Store(err == nil)
+		l.dialSucceeded.Store(err == nil)
 	}()
-	reached, err := l.proxy.dialFirst(l.owner.ctx, l.addrs, l.login)
+	reached, err := l.proxy.dialFirst(l.owner.ctx, l.addrs, l.sidecarLogsIn)
 	l.addr, l.loginExpiry = reached.addr, reached.loginExpiry
 	left := time.Until(l.loginExpiry)
 	l.renewBefore = min(max(left/10, time.Second), left/2)
@@ -159,7 +159,7 @@ func (l *upstreamConn) flush() {
 		pending := l.pending
 		l.pending = nil
 		if len(pending) == 0 {
-			l.open.Store(true)
+			l.writeDirect.Store(true)
 			l.mu.Unlock()
 			return
 		}
@@ -168,7 +168,7 @@ func (l *upstreamConn) flush() {
 		if _, err := l.conn.Write(pending); err != nil {
 			l.broken.Store(true)
 			_ = l.conn.Close() // so that the writer notices
-			if l.unconfirmed() {
+			if l.hasUnconfirmedNoAck() {
 				l.owner.close() // the only way to report lost acks=0 requests
 			}
 			return
@@ -180,9 +180,9 @@ func (l *upstreamConn) flush() {
 
 // send writes a small frame, or buffers it until the connection is up.
 func (l *upstreamConn) send(frame []byte, done <-chan struct{}) error {
-	for !l.open.Load() {
+	for !l.writeDirect.Load() {
 		l.mu.Lock()
-		if !l.open.Load() && len(l.pending)+len(frame) <= maxPendingBytes {
+		if !l.writeDirect.Load() && len(l.pending)+len(frame) <= maxPendingBytes {
 			l.pending = append(l.pending, frame...)
 			l.mu.Unlock()
 			return nil
@@ -193,7 +193,7 @@ func (l *upstreamConn) send(frame []byte, done <-chan struct{}) error {
 		}
 	}
 	l.lastUsed = time.Now()
-	l.writeDeadline.after(l.proxy.config.UpstreamTimeout)
+	l.writeDeadline.setTimeout(l.proxy.config.UpstreamTimeout)
 	_, err := l.conn.Write(frame)
 	l.lastSend.Store(l.lastUsed.UnixNano())
 	return err
@@ -203,7 +203,7 @@ func (l *upstreamConn) send(frame []byte, done <-chan struct{}) error {
 func (l *upstreamConn) awaitWritable(done <-chan struct{}) bool {
 	select {
 	case <-l.flushed:
-		return l.open.Load()
+		return l.writeDirect.Load()
 	case <-done:
 		return false
 	}
@@ -212,10 +212,10 @@ func (l *upstreamConn) awaitWritable(done <-chan struct{}) bool {
 // dead reports whether the connection is unusable for new requests, because it has failed or because the broker closed
 // it while it was idle (connections.max.idle.ms).
 func (l *upstreamConn) dead() bool {
-	if !l.up.Load() {
+	if !l.dialSucceeded.Load() {
 		return l.failed()
 	}
-	if l.open.Load() && !l.broken.Load() && l.outstanding.Load() == 0 &&
+	if l.writeDirect.Load() && !l.broken.Load() && l.outstanding.Load() == 0 &&
 		time.Since(l.lastUsed) > idleCheckAfter && l.closedByUpstream() {
 		l.broken.Store(true)
 	}
@@ -225,7 +225,7 @@ func (l *upstreamConn) dead() bool {
 // closedByUpstream reports whether the broker has closed a connection on which no slot is waiting. Unread bytes count
 // as a close, unless they may be a response to a Produce with acks=0.
 func (l *upstreamConn) closedByUpstream() bool {
-	if l.unconfirmed() {
+	if l.hasUnconfirmedNoAck() {
 		return hungUp(l.conn)
 	}
 	return idleConnBroken(l.conn)
@@ -235,7 +235,7 @@ func (l *upstreamConn) closedByUpstream() bool {
 // close it on the first request after that. Until expiry is imminent, it waits for a moment with no outstanding
 // requests.
 func (l *upstreamConn) expired() bool {
-	if !l.up.Load() || l.loginExpiry.IsZero() {
+	if !l.dialSucceeded.Load() || l.loginExpiry.IsZero() {
 		return false
 	}
 	left := time.Until(l.loginExpiry)
@@ -244,10 +244,10 @@ func (l *upstreamConn) expired() bool {
 
 // noAckMayFail reports whether a Produce with acks=0 may still fail, in which case a close must reach the client.
 func (l *upstreamConn) noAckMayFail() bool {
-	if !l.unconfirmed() {
+	if !l.hasUnconfirmedNoAck() {
 		return false
 	}
-	return !l.up.Load() || time.Since(time.Unix(0, l.lastSend.Load())) < noAckRejectWindow
+	return !l.dialSucceeded.Load() || time.Since(time.Unix(0, l.lastSend.Load())) < noAckRejectWindow
 }
 
 // describeLastNoAck describes the latest Produce with acks=0 for an error message.
@@ -257,10 +257,10 @@ func (l *upstreamConn) describeLastNoAck() string {
 
 // failed reports whether the dial failed or the connection has broken.
 func (l *upstreamConn) failed() bool {
-	if l.up.Load() {
+	if l.dialSucceeded.Load() {
 		return l.broken.Load()
 	}
-	return l.dialDone() && !l.up.Load()
+	return l.dialDone() && !l.dialSucceeded.Load()
 }
 
 // dialDone reports whether the dial has finished, successfully or not.
@@ -320,7 +320,7 @@ func (l *upstreamConn) isClosed() bool {
 func (l *upstreamConn) interrupt(q *inflight) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if q.watched.Load() == l && !l.interrupted {
+	if q.watchedUpstream.Load() == l && !l.interrupted {
 		l.interrupted = true
 		_ = l.conn.SetReadDeadline(time.Unix(1, 0))
 	}

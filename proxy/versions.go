@@ -20,8 +20,9 @@ func (v versions) has(version int16) bool { return version >= v.min && version <
 // which require Metadata v10 on the brokers (KIP-848, KIP-516).
 const maxWithoutTopicIDs = 9
 
-// maxFetch is the highest Fetch version whose responses contain no broker addresses (KIP-951), and so need no parsing.
-const maxFetch = 15
+// maxFetchVersion is the highest Fetch version whose responses contain no broker addresses (KIP-951), and so need no
+// parsing.
+const maxFetchVersion = 15
 
 // assumedVersions is advertised if no broker has ever been reached. It is the intersection of Kafka 2.8 and 4.3, so a
 // client that connects early can keep its connection whichever version the upstream runs.
@@ -40,10 +41,10 @@ type versionInfo struct {
 	// because older versions omit features whose minimum is 0.
 	upstream           *kmsg.ApiVersionsResponse
 	topicIDs           bool   // every broker has Metadata >= 10
-	needsNames         bool   // some brokers cannot look up topics by id (byname.go)
-	consumers          bool   // the consumer protocol is served
+	noLookupByID       bool   // some brokers cannot look up topics by id (byname.go)
+	consumerProtocol   bool   // the consumer protocol is served
 	advertiseHeartbeat bool   // advertise ConsumerGroupHeartbeat even if it is rejected
-	ownTopic           bool   // requests that may involve __consumer_offsets must be decoded
+	servesOffsetsTopic bool   // requests that may involve __consumer_offsets must be decoded
 	clusterID          string // "" if unknown
 	nodeID             int32  // of the listener; -1 for the bootstrap listener
 }
@@ -135,10 +136,10 @@ func apiKeys(info versionInfo) []kmsg.ApiVersionsResponseApiKey {
 		if r.maxVersion != 0 {
 			v.max = min(v.max, r.maxVersion)
 		}
-		if info.ownTopic && topic.Concerns(key) {
+		if info.servesOffsetsTopic && topic.Concerns(key) {
 			v.max = min(v.max, kmsg.RequestForKey(key).MaxVersion())
 		}
-		if key == keyMetadata && info.consumers && info.needsNames {
+		if key == keyMetadata && info.consumerProtocol && info.noLookupByID {
 			v.max = max(v.max, firstMetadataByID)
 		}
 		if key == keyProduce {
@@ -152,7 +153,7 @@ func apiKeys(info versionInfo) []kmsg.ApiVersionsResponseApiKey {
 		}
 	}
 	for key, r := range routes {
-		hidden := isConsumerProtocolKey(key) && !info.consumers &&
+		hidden := isConsumerProtocolKey(key) && !info.consumerProtocol &&
 			!(info.advertiseHeartbeat && key == keyConsumerHeartbeat)
 		if !r.alwaysAdvertised || hidden {
 			continue
@@ -177,7 +178,9 @@ func apiKeys(info versionInfo) []kmsg.ApiVersionsResponseApiKey {
 
 // copyFeatures copies the upstream's features, except hidden ones, into a response of v3 or later.
 func copyFeatures(resp *kmsg.ApiVersionsResponse, info versionInfo) {
-	upstream, hidden := info.upstream, func(name string) bool { return name == consumerFeature && !info.consumers }
+	upstream, hidden := info.upstream, func(name string) bool {
+		return name == consumerFeature && !info.consumerProtocol
+	}
 	for _, f := range upstream.SupportedFeatures {
 		if hidden(f.Name) {
 			continue

@@ -105,12 +105,12 @@ func TestAdvertisedVersions(t *testing.T) {
 		}},
 		{
 			"the consumer protocol with Kafka 4.3",
-			versionInfo{upstream: kafka43(), topicIDs: true, consumers: true},
+			versionInfo{upstream: kafka43(), topicIDs: true, consumerProtocol: true},
 			map[int16]versions{68: {0, 1}, 69: {0, 1}},
 		},
 		{
 			"the consumer protocol with Kafka 2.8, which lacks it",
-			versionInfo{upstream: kafka28(), topicIDs: true, consumers: true},
+			versionInfo{upstream: kafka28(), topicIDs: true, consumerProtocol: true},
 			map[int16]versions{68: {0, 1}, 69: {0, 1}},
 		},
 		{"Kafka 2.8", versionInfo{upstream: kafka28(), topicIDs: true, nodeID: 1}, map[int16]versions{
@@ -155,10 +155,10 @@ func TestFutureKeysAreAdvertisedAndUnrewritableKeysHidden(t *testing.T) {
 }
 
 func TestAdvertisedVersionsAreServed(t *testing.T) {
-	for _, k := range []versionInfo{{upstream: kafka43(), topicIDs: true, consumers: true}, {upstream: kafka28()}, {}} {
+	for _, k := range []versionInfo{{upstream: kafka43(), topicIDs: true, consumerProtocol: true}, {upstream: kafka28()}, {}} {
 		for _, a := range versionsResponse(t, 4, k).ApiKeys {
 			for v := a.MinVersion; v <= a.MaxVersion; v++ {
-				if !served(a.ApiKey, v) {
+				if !isVersionAccepted(a.ApiKey, v) {
 					t.Errorf("api key %d, version %d is advertised but not served", a.ApiKey, v)
 				}
 			}
@@ -172,12 +172,12 @@ func TestUnknownVersionsAreNotServed(t *testing.T) {
 		{11, 10}, {14, 6}, {12, 5}, {13, 6}, {8, 0}, {8, 11}, {9, 0}, {9, 11}, {10, 7}, {15, 7}, {16, 6}, {42, 4}, {47, 1},
 		{3, 14}, {0, 14}, {60, 3}, {1, 16}, {25, 5}, {28, 7}, {68, 2}, {69, 2}, {76, 0}, {76, 2}, {78, 3}, {79, 3}, {88, 2},
 	} {
-		if served(c.key, c.version) {
+		if isVersionAccepted(c.key, c.version) {
 			t.Errorf("api key %d, version %d is served", c.key, c.version)
 		}
 	}
 	for _, c := range []struct{ key, version int16 }{{18, 99}, {9999, 99}, {2, 99}, {1, 15}} {
-		if !served(c.key, c.version) {
+		if !isVersionAccepted(c.key, c.version) {
 			t.Errorf("api key %d, version %d is not served", c.key, c.version)
 		}
 	}
@@ -232,7 +232,7 @@ func TestFeaturesThatAreNotServedAreHidden(t *testing.T) {
 
 func TestFeaturesMatchUpstreamIfConsumerProtocolIsServed(t *testing.T) {
 	for _, upstream := range []*kmsg.ApiVersionsResponse{kafka43(), kafka28()} {
-		resp := versionsResponse(t, 4, versionInfo{upstream: upstream, topicIDs: true, consumers: true})
+		resp := versionsResponse(t, 4, versionInfo{upstream: upstream, topicIDs: true, consumerProtocol: true})
 		if !reflect.DeepEqual(resp.SupportedFeatures, upstream.SupportedFeatures) ||
 			!reflect.DeepEqual(resp.FinalizedFeatures, upstream.FinalizedFeatures) {
 			t.Errorf("the features are %+v and %+v", resp.SupportedFeatures, resp.FinalizedFeatures)

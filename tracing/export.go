@@ -43,7 +43,7 @@ func NewTracer(c TracerConfig) *Tracer {
 	if exporter == nil {
 		return nil
 	}
-	t := &Tracer{config: c, exporter: &retryingExporter{SpanExporter: exporter, to: to, logger: c.Logger}}
+	t := &Tracer{config: c, exporter: &retryingExporter{SpanExporter: exporter, destination: to, logger: c.Logger}}
 	t.exporter.stopped, t.exporter.stop = context.WithCancel(context.Background())
 	propagators := env.choices("OTEL_PROPAGATORS",
 		"tracecontext", "baggage", "b3", "b3multi", "jaeger", "xray", "ottrace", "none")
@@ -51,8 +51,8 @@ func NewTracer(c TracerConfig) *Tracer {
 	env.checkSampler()
 	t.batching = env.batching()
 	t.untraced = &Span{tracer: t}
-	for key := range t.requests {
-		t.requests[key] = spanName(requestSpan(nameOf(c.APIName, key, apiKeys, "unknown")), trace.SpanKindServer)
+	for key := range t.spanNames {
+		t.spanNames[key] = spanName(requestSpan(nameOf(c.APIName, key, apiKeys, "unknown")), trace.SpanKindServer)
 	}
 	return t
 }
@@ -178,7 +178,7 @@ func newResource(version, node string) (*resource.Resource, error) {
 }
 
 // Destination describes where spans are sent.
-func (t *Tracer) Destination() string { return t.exporter.to }
+func (t *Tracer) Destination() string { return t.exporter.destination }
 
 // Close flushes the remaining spans, waiting at most flushTimeout.
 func (t *Tracer) Close() {
@@ -198,11 +198,11 @@ func (t *Tracer) Close() {
 // retryingExporter retries failed exports. It logs once when exports start to fail and once when they recover.
 type retryingExporter struct {
 	sdktrace.SpanExporter
-	to      string
-	logger  *slog.Logger
-	failing atomic.Bool
-	stopped context.Context // canceled by Tracer.Close to abort exports
-	stop    context.CancelFunc
+	destination string
+	logger      *slog.Logger
+	failing     atomic.Bool
+	stopped     context.Context // canceled by Tracer.Close to abort exports
+	stop        context.CancelFunc
 }
 
 // exportFailureHint is logged when traces or metrics cannot be exported.
@@ -215,9 +215,9 @@ func (w *retryingExporter) ExportSpans(ctx context.Context, spans []sdktrace.Rea
 	defer context.AfterFunc(w.stopped, cancel)()
 	switch err := w.export(ctx, spans); {
 	case err == nil && w.failing.Swap(false):
-		w.logger.Info("trace export resumed", "to", w.to)
+		w.logger.Info("trace export resumed", "to", w.destination)
 	case err != nil && w.stopped.Err() == nil && !w.failing.Swap(true):
-		w.logger.Warn("trace export failed, dropping spans", "to", w.to, "err", truncateError(err),
+		w.logger.Warn("trace export failed, dropping spans", "to", w.destination, "err", truncateError(err),
 			"hint", exportFailureHint)
 	}
 	return nil

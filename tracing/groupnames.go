@@ -69,7 +69,7 @@ func node(r *row) int64          { return int64(r.group.Node) }
 func topicName(r *row) string    { return r.topic.Name }
 func partition(r *row) int64     { return int64(r.partition.Partition) }
 func logName(r *row) string      { return r.log.Name }
-func logPartition(r *row) int64  { return int64(r.number) }
+func logPartition(r *row) int64  { return int64(r.logPartitionIndex) }
 
 // ownerLabel returns a label function for a field of the member that a partition is assigned to. Like
 // kafka-lag-exporter, it uses "unknown" for unassigned partitions.
@@ -173,12 +173,12 @@ func lagSecondsMax(r *row) float64 { return valueIf(r.topic.LagKnown, r.topic.Se
 func logCount(r *row) float64      { return float64(r.log.Count) }
 
 func logStart(r *row) float64 {
-	start := r.log.Partitions[r.number].Start
+	start := r.log.Partitions[r.logPartitionIndex].Start
 	return valueIf(start >= 0, float64(start))
 }
 
 func logEnd(r *row) float64 {
-	end := r.log.Partitions[r.number].End
+	end := r.log.Partitions[r.logPartitionIndex].End
 	return valueIf(end >= 0, float64(end))
 }
 

@@ -103,13 +103,13 @@ func (m *Metrics) Groups() *Groups {
 
 // row is what one sample describes. Fields that do not apply at its level are unset.
 type row struct {
-	cluster   string
-	groups    *Groups
-	group     *Group
-	topic     *GroupTopic
-	partition *GroupPartition
-	log       *TopicLog
-	number    int // index into log.Partitions
+	cluster           string
+	groups            *Groups
+	group             *Group
+	topic             *GroupTopic
+	partition         *GroupPartition
+	log               *TopicLog
+	logPartitionIndex int // index into log.Partitions
 }
 
 // visitRows calls yield for each row at level l. The row is reused between calls.
@@ -125,7 +125,7 @@ func (g *Groups) visitRows(l level, cluster string, yield func(*row)) {
 				yield(&r)
 				continue
 			}
-			for r.number = range r.log.Partitions {
+			for r.logPartitionIndex = range r.log.Partitions {
 				yield(&r)
 			}
 		}

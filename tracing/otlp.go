@@ -37,12 +37,12 @@ const (
 // exporters read the same variables but only log problems. Parsing them here lets us fail when exporting would be
 // futile or unintended.
 type collector struct {
-	grpc     bool
-	url      string
-	target   bool // url is a gRPC target such as dns:///collector:4317
-	insecure bool // no TLS; for a URL, the scheme decides instead
-	gzip     bool
-	timeout  time.Duration // per export; 0 means no limit
+	grpc         bool
+	url          string
+	isGRPCTarget bool // url is a gRPC target such as dns:///collector:4317
+	insecure     bool // no TLS; for a URL, the scheme decides instead
+	gzip         bool
+	timeout      time.Duration // per export; 0 means no limit
 }
 
 // defaultExportTimeoutMillis is the default of OTEL_EXPORTER_OTLP_TIMEOUT.
@@ -101,7 +101,7 @@ func (c *collector) setGRPCEndpoint(endpoint string) bool {
 	resolver, _, _ := strings.Cut(endpoint, ":")
 	isResolver := slices.Contains([]string{"dns", "passthrough", "unix", "unix-abstract"}, resolver)
 	if isResolver && strings.Contains(endpoint, "/") {
-		c.url, c.target, c.insecure = endpoint, true, c.insecure || strings.HasPrefix(resolver, "unix")
+		c.url, c.isGRPCTarget, c.insecure = endpoint, true, c.insecure || strings.HasPrefix(resolver, "unix")
 		return true
 	}
 	if !strings.Contains(endpoint, ":") {
@@ -228,7 +228,7 @@ func (c collector) newSpanExporter(ctx context.Context) (sdktrace.SpanExporter, 
 			MaxElapsedTime:  maxRetryTime,
 		}),
 	}
-	if !c.target {
+	if !c.isGRPCTarget {
 		options = append(options, otlptracegrpc.WithEndpointURL(c.url))
 	} else if options = append(options, otlptracegrpc.WithEndpoint(c.url)); c.insecure {
 		options = append(options, otlptracegrpc.WithInsecure())
@@ -256,7 +256,7 @@ func (c collector) newMetricExporter(ctx context.Context) (sdkmetric.Exporter, e
 		otlpmetricgrpc.WithTimeout(c.timeout),
 		otlpmetricgrpc.WithRetry(otlpmetricgrpc.RetryConfig{}),
 	}
-	if !c.target {
+	if !c.isGRPCTarget {
 		options = append(options, otlpmetricgrpc.WithEndpointURL(c.url))
 	} else if options = append(options, otlpmetricgrpc.WithEndpoint(c.url)); c.insecure {
 		options = append(options, otlpmetricgrpc.WithInsecure())

@@ -32,7 +32,7 @@ func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) 
 		return
 	}
 	if err == nil {
-		p.exporter, err = p.to.newMetricExporter(ctx)
+		p.exporter, err = p.collector.newMetricExporter(ctx)
 	}
 	if err != nil {
 		logger.Error("invalid metrics export settings, export is disabled", "err", err)
@@ -47,9 +47,9 @@ func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) 
 			return
 		}
 		if lastOutcome = outcome; outcome == allSent {
-			logger.Info(allSent, "to", p.to.url)
+			logger.Info(allSent, "to", p.collector.url)
 		} else {
-			logger.Warn(outcome, "to", p.to.url, "err", truncateError(err), "hint", exportFailureHint)
+			logger.Warn(outcome, "to", p.collector.url, "err", truncateError(err), "hint", exportFailureHint)
 		}
 	}
 	tick := time.NewTicker(p.interval)
@@ -79,7 +79,7 @@ const (
 
 // pusher holds the settings and state of the metrics export.
 type pusher struct {
-	to                collector
+	collector         collector
 	interval, timeout time.Duration // a timeout of 0 means no limit
 	exporter          sdkmetric.Exporter
 	resource          *resource.Resource
@@ -137,7 +137,7 @@ func newPusher(env environment) (p *pusher, err error) {
 	preference := env.choice([]string{"OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE"},
 		"cumulative", "delta", "lowmemory")
 	p.deltas = newDeltaState(preference)
-	p.to, err = newCollector(env, "metrics")
+	p.collector, err = newCollector(env, "metrics")
 	return p, err
 }
 

@@ -40,14 +40,14 @@ type Tracer struct {
 	batching      []sdktrace.BatchSpanProcessorOption
 	noPropagation bool // OTEL_PROPAGATORS disables sending and accepting trace context
 	untraced      *Span
-	requests      [apiKeys + 1]SpanName // by API key
+	spanNames     [apiKeys + 1]SpanName // by API key
 	tracers       atomic.Pointer[tracerPair]
 
-	window atomic.Int64 // number of the current rateWindow
-	traced atomic.Int64 // requests traced in that window
+	currentWindow    atomic.Int64 // number of the current rateWindow
+	windowTraceCount atomic.Int64 // requests traced in that window
 
-	forcedMu sync.Mutex
-	forced   atomic.Pointer[map[string]time.Time] // expiry time for each group with forced tracing; may be nil
+	forcedMu    sync.Mutex
+	forcedUntil atomic.Pointer[map[string]time.Time] // expiry time for each group with forced tracing; may be nil
 }
 
 // TracerConfig configures a [Tracer]. The name functions are injected so that this package need not import the Kafka
@@ -83,7 +83,7 @@ func (t *Tracer) Request(key int16, parent []byte, frequent, forced bool) *Span 
 	if t == nil {
 		return nil
 	}
-	from, decided := t.parse(parent)
+	from, decided := t.parseTraceparent(parent)
 	limit := int64(maxRequestSpans)
 	if !from.IsSampled() {
 		from = trace.SpanContext{} // do not refer to a parent that was never exported
@@ -99,9 +99,9 @@ func (t *Tracer) Request(key int16, parent []byte, frequent, forced bool) *Span 
 	if key < 0 || key >= apiKeys {
 		key = apiKeys
 	}
-	span := t.start(t.requests[key], from, time.Time{}, forced)
+	span := t.start(t.spanNames[key], from, time.Time{}, forced)
 	if span.Traced() {
-		t.traced.Add(1)
+		t.windowTraceCount.Add(1)
 	}
 	return span
 }
@@ -112,7 +112,7 @@ func (t *Tracer) Continue(name SpanName, parent []byte, at time.Time) *Span {
 	if t == nil {
 		return nil
 	}
-	from, _ := t.parse(parent)
+	from, _ := t.parseTraceparent(parent)
 	if !from.IsSampled() {
 		return nil
 	}
@@ -129,11 +129,11 @@ func (t *Tracer) StartRoot(name SpanName, at time.Time, forced bool) *Span {
 
 // tracedInWindow returns the number of requests traced in the current rateWindow.
 func (t *Tracer) tracedInWindow() int64 {
-	if now := time.Now().UnixNano() / int64(rateWindow); t.window.Load() != now {
-		t.window.Store(now)
-		t.traced.Store(0)
+	if now := time.Now().UnixNano() / int64(rateWindow); t.currentWindow.Load() != now {
+		t.currentWindow.Store(now)
+		t.windowTraceCount.Store(0)
 	}
-	return t.traced.Load()
+	return t.windowTraceCount.Load()
 }
 
 // start starts a span. The sampler is bypassed if forced is set or the parent is sampled.
@@ -209,7 +209,7 @@ type Origin struct {
 
 // ParseOrigin parses a W3C traceparent and reports whether it is valid.
 func (t *Tracer) ParseOrigin(parent []byte) (Origin, bool) {
-	from, ok := t.parse(parent)
+	from, ok := t.parseTraceparent(parent)
 	return Origin{from.TraceID(), from.SpanID()}, ok
 }
 
@@ -292,8 +292,8 @@ func (s *Span) Logger(l *slog.Logger) *slog.Logger {
 	return l.With("trace_id", c.TraceID().String(), "span_id", c.SpanID().String())
 }
 
-// parse parses a traceparent. decided reports whether it carries a sampling decision.
-func (t *Tracer) parse(parent []byte) (from trace.SpanContext, decided bool) {
+// parseTraceparent parses a traceparent. decided reports whether it carries a sampling decision.
+func (t *Tracer) parseTraceparent(parent []byte) (from trace.SpanContext, decided bool) {
 	if len(parent) == 0 || t.noPropagation {
 		return from, false
 	}
@@ -340,21 +340,21 @@ func (t *Tracer) ForceTracing(group string, d time.Duration) {
 	t.forcedMu.Lock()
 	defer t.forcedMu.Unlock()
 	all, now := map[string]time.Time{}, time.Now()
-	if old := t.forced.Load(); old != nil {
+	if old := t.forcedUntil.Load(); old != nil {
 		maps.Copy(all, *old)
 	}
 	maps.DeleteFunc(all, func(_ string, until time.Time) bool { return !until.After(now) })
 	if _, known := all[group]; known || len(all) < maxForcedGroups {
 		all[group] = now.Add(d)
 	}
-	t.forced.Store(&all)
+	t.forcedUntil.Store(&all)
 }
 
 // ForcedGroups returns the groups with forced tracing and the time left for each.
 func (t *Tracer) ForcedGroups() map[string]time.Duration {
 	all := map[string]time.Duration{}
 	if t.HasForcedGroups() {
-		for group, until := range *t.forced.Load() {
+		for group, until := range *t.forcedUntil.Load() {
 			if left := time.Until(until); left > 0 {
 				all[group] = left
 			}
@@ -364,9 +364,9 @@ func (t *Tracer) ForcedGroups() map[string]time.Duration {
 }
 
 // HasForcedGroups reports whether tracing has ever been forced for a group.
-func (t *Tracer) HasForcedGroups() bool { return t != nil && t.forced.Load() != nil }
+func (t *Tracer) HasForcedGroups() bool { return t != nil && t.forcedUntil.Load() != nil }
 
 // IsForced reports whether tracing is currently forced for group.
 func (t *Tracer) IsForced(group string) bool {
-	return t.HasForcedGroups() && time.Now().Before((*t.forced.Load())[group])
+	return t.HasForcedGroups() && time.Now().Before((*t.forcedUntil.Load())[group])
 }

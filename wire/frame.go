@@ -55,7 +55,7 @@ func DecodeResponse(key, version int16, frame []byte) (kmsg.Response, error) {
 	if r.err != nil {
 		return nil, r.err
 	}
-	if err := resp.ReadFrom(frame[r.at:]); err != nil {
+	if err := resp.ReadFrom(frame[r.pos:]); err != nil {
 		return nil, fmt.Errorf("%s version %d: %w", kmsg.NameForKey(key), version, ErrShort)
 	}
 	return resp, nil

@@ -52,19 +52,19 @@ func ParseRequestHeader(frame []byte) (RequestHeader, error) {
 		return h, fmt.Errorf("%w: api key %d, version %d", ErrMalformed, h.APIKey, h.APIVersion)
 	}
 	if h.APIKey == 7 && h.APIVersion == 0 { // ControlledShutdown 0: header version 0
-		h.Length = r.at
+		h.Length = r.pos
 		return h, r.err
 	}
 	// The client id is a non-compact string even in header v2, because ApiVersions is sent before versions are known.
 	n := r.stringLen()
 	r.skipLen(n, true)
 	if r.err == nil && n >= 0 {
-		id := string(r.b[r.at-n : r.at])
+		id := string(r.b[r.pos-n : r.pos])
 		h.ClientID = &id
 	}
 	r.flexible = flexible(h.APIKey, h.APIVersion)
 	r.skipTags()
-	h.Length = r.at
+	h.Length = r.pos
 	return h, r.err
 }
 
@@ -145,15 +145,15 @@ func DecodeRequest(h RequestHeader, frame []byte) (kmsg.Request, error) {
 		}
 		layout = otherRequests[h.APIKey]
 	}
-	r := reader{b: body, flexible: flexible(h.APIKey, h.APIVersion), tagged: taggedStructs[h.APIKey]}
+	r := reader{b: body, flexible: flexible(h.APIKey, h.APIVersion), tagSchemas: taggedStructs[h.APIKey]}
 	switch {
 	case layout != nil:
 		r.checkStruct(layout, h.APIVersion)
 		if r.err != nil {
 			return nil, fmt.Errorf("%s version %d: %w at byte %d of %d",
-				kmsg.NameForKey(h.APIKey), h.APIVersion, r.err, h.Length+r.at, len(frame))
+				kmsg.NameForKey(h.APIKey), h.APIVersion, r.err, h.Length+r.pos, len(frame))
 		}
-		body = body[:r.at]
+		body = body[:r.pos]
 	case r.flexible:
 		return nil, fmt.Errorf("%w: api key %d, version %d", ErrVersion, h.APIKey, h.APIVersion)
 	}

@@ -15,7 +15,7 @@ import (
 func MergeFetch(dst, prefix []byte, ours *kmsg.FetchResponse) (_ []byte, replaced int, err error) {
 	r := reader{b: prefix, flexible: ours.IsFlexible()}
 	r.skipToFetchTopics(ours.Version)
-	before := r.at
+	before := r.pos
 	upstreamTopics := r.partialArrayLen()
 	if r.err != nil {
 		return dst, 0, fmt.Errorf("read Fetch response version %d: %w", ours.Version, r.err)
@@ -23,12 +23,12 @@ func MergeFetch(dst, prefix []byte, ours *kmsg.FetchResponse) (_ []byte, replace
 	own := reader{b: AppendResponseFrame(nil, 0, ours), flexible: r.flexible}
 	own.skipToFetchTopics(ours.Version)
 	own.partialArrayLen()
-	topics := own.b[own.at:]
+	topics := own.b[own.pos:]
 	if r.flexible {
 		topics = topics[:len(topics)-1] // drop the empty top-level tag section
 	}
 	dst = appendArrayLen(append(dst, prefix[:before]...), upstreamTopics+len(ours.Topics), r.flexible)
-	return append(dst, topics...), r.at, nil
+	return append(dst, topics...), r.pos, nil
 }
 
 func (r *reader) skipToFetchTopics(version int16) {
@@ -84,7 +84,7 @@ func MergeMetadata(frame []byte, ours *kmsg.MetadataResponse, keep func(ListedTo
 
 // metadataPartition is the schema of a partition in a Metadata response: error code, index, leader, leader epoch,
 // replicas, ISR and offline replicas.
-var metadataPartition = []field{num(2+4+4, 0), num(4, 7), ints(), ints(), ints().since(5)}
+var metadataPartition = []field{num(2+4+4, 0), num(4, 7), int32s(), int32s(), int32s().since(5)}
 
 // forEachTopic calls each for every topic in a Metadata response, and returns the start and end offsets of the topic
 // array.
@@ -99,9 +99,9 @@ func forEachTopic(frame []byte, version int16, each func(t ListedTopic, raw []by
 	if version >= 1 {
 		r.skip(4) // the controller
 	}
-	before = r.at
+	before = r.pos
 	for n := r.arrayLen(false); n > 0 && r.err == nil; n-- {
-		from := r.at
+		from := r.pos
 		r.skip(2) // error code
 		t := ListedTopic{Name: string(r.string(true))}
 		if version >= 10 {
@@ -110,18 +110,18 @@ func forEachTopic(frame []byte, version int16, each func(t ListedTopic, raw []by
 		t.Internal = version >= 1 && r.int8() != 0
 		t.Partitions = int32(r.arrayLen(false))
 		for p := t.Partitions; p > 0 && r.err == nil; p-- {
-			r.tags = 0 // these tags are never decoded, so maxTags need not apply
+			r.unknownTags = 0 // these tags are never decoded, so maxTags need not apply
 			r.checkStruct(metadataPartition, version)
 		}
 		if version >= 8 {
 			r.skip(4) // authorized operations
 		}
 		if r.skipTags(); r.err == nil {
-			each(t, frame[from:r.at])
+			each(t, frame[from:r.pos])
 		}
 	}
 	if r.err != nil {
 		return 0, 0, fmt.Errorf("read Metadata response version %d: %w", version, r.err)
 	}
-	return before, r.at, nil
+	return before, r.pos, nil
 }

@@ -167,7 +167,7 @@ func ParsePeer(message []byte) (PeerMessage, error) {
 	}
 	switch {
 	case !fixedSize:
-		m.Frame = r.b[r.at:]
+		m.Frame = r.b[r.pos:]
 	case r.remaining() > 0:
 		return m, fmt.Errorf("message of kind %d: %w: %d trailing bytes", m.Kind, ErrMalformed, r.remaining())
 	}

@@ -5,13 +5,13 @@ import "encoding/binary"
 // reader scans a message without decoding it. Errors are sticky: after the first, which is kept in err, the position
 // stays fixed and all methods return zero.
 type reader struct {
-	b        []byte
-	at       int
-	flexible bool
-	tags     int                // unknown tags seen so far
-	elements int                // array elements that checkStruct has seen
-	tagged   map[uint32][]field // schemas of the tags that hold a struct
-	err      error
+	b           []byte
+	pos         int
+	flexible    bool
+	unknownTags int                // unknown tags seen so far
+	elements    int                // array elements that checkStruct has seen
+	tagSchemas  map[uint32][]field // schemas of the tags that hold a struct
+	err         error
 }
 
 // maxTags limits the unknown tags in a message, because each becomes a map entry when decoded. Unlike Kafka: a broker
@@ -31,7 +31,7 @@ func (r *reader) fail(err error) {
 	}
 }
 
-func (r *reader) remaining() int { return len(r.b) - r.at }
+func (r *reader) remaining() int { return len(r.b) - r.pos }
 
 func (r *reader) skip(n int) {
 	if r.err != nil {
@@ -41,7 +41,7 @@ func (r *reader) skip(n int) {
 		r.fail(ErrShort)
 		return
 	}
-	r.at += n
+	r.pos += n
 }
 
 // bytes returns the next n bytes.
@@ -50,7 +50,7 @@ func (r *reader) bytes(n int) []byte {
 	if r.err != nil {
 		return nil
 	}
-	return r.b[r.at-n : r.at]
+	return r.b[r.pos-n : r.pos]
 }
 
 func (r *reader) int8() int8 {
@@ -58,7 +58,7 @@ func (r *reader) int8() int8 {
 	if r.err != nil {
 		return 0
 	}
-	return int8(r.b[r.at-1])
+	return int8(r.b[r.pos-1])
 }
 
 func (r *reader) int16() int16 {
@@ -66,7 +66,7 @@ func (r *reader) int16() int16 {
 	if r.err != nil {
 		return 0
 	}
-	return int16(binary.BigEndian.Uint16(r.b[r.at-2:]))
+	return int16(binary.BigEndian.Uint16(r.b[r.pos-2:]))
 }
 
 func (r *reader) int32() int32 {
@@ -74,7 +74,7 @@ func (r *reader) int32() int32 {
 	if r.err != nil {
 		return 0
 	}
-	return int32(binary.BigEndian.Uint32(r.b[r.at-4:]))
+	return int32(binary.BigEndian.Uint32(r.b[r.pos-4:]))
 }
 
 func (r *reader) uint64() uint64 {
@@ -96,13 +96,13 @@ func (r *reader) uvarint() uint32 {
 			r.fail(ErrShort)
 			return 0
 		}
-		c := r.b[r.at+i]
+		c := r.b[r.pos+i]
 		if i == 4 && c > 0x0f {
 			break
 		}
 		v |= uint32(c&0x7f) << (7 * i)
 		if c < 0x80 {
-			r.at += i + 1
+			r.pos += i + 1
 			return v
 		}
 	}
@@ -156,7 +156,7 @@ func (r *reader) string(nullable bool) []byte {
 	if r.err != nil || n < 0 {
 		return nil
 	}
-	return r.b[r.at-n : r.at]
+	return r.b[r.pos-n : r.pos]
 }
 
 // arrayLen reads the length of an array. Null yields 0, and is an error unless nullable is set. Like Kafka, it rejects
@@ -190,8 +190,8 @@ func (r *reader) partialArrayLen() int {
 	return n
 }
 
-// count adds n to the element total, fails if that exceeds maxElements, and returns n.
-func (r *reader) count(n int) int {
+// countElements adds n to the element total, fails if that exceeds maxElements, and returns n.
+func (r *reader) countElements(n int) int {
 	if r.elements += n; r.elements > maxElements {
 		r.fail(ErrMalformed)
 	}
@@ -204,11 +204,11 @@ func (r *reader) skipTags() {
 		return
 	}
 	for n := r.uvarint(); n > 0 && r.err == nil; n-- {
-		if r.tags++; r.tags > maxTags {
+		if r.unknownTags++; r.unknownTags > maxTags {
 			r.fail(ErrMalformed)
 			return
 		}
-		layout := r.tagged[r.uvarint()]
+		layout := r.tagSchemas[r.uvarint()]
 		content := reader{b: r.bytes(int(r.uvarint())), flexible: true}
 		if layout != nil && len(content.b) > 8 { // a shorter value is a number: Fetch partitions reuse the tag
 			content.checkStruct(layout, 0)

@@ -18,12 +18,12 @@ type Endpoint struct {
 
 // address locates a broker address in a response. Every response encodes one as consecutive id, host and port fields.
 type address struct {
-	id       int32
-	at, end  int // byte range of host and port, including the host's length prefix
-	host     []byte
-	port     int32
-	rack     []byte // nil for none
-	flexible bool
+	id         int32
+	start, end int // byte range of host and port, including the host's length prefix
+	host       []byte
+	port       int32
+	rack       []byte // nil for none
+	flexible   bool
 }
 
 // addresses holds everything that must be rewritten in a response.
@@ -31,7 +31,7 @@ type addresses struct {
 	all []address
 	// In Produce the addresses are inside a tag, whose size changes with them. These are the byte range of the size
 	// field and the end of the tag.
-	sizeAt, sizeEnd, tagEnd int
+	tagSizeStart, tagSizeEnd, tagEnd int
 }
 
 // MaxRewriteVersion returns the highest version of an API that RewriteResponse supports. known is false if the API's
@@ -60,7 +60,7 @@ func RewriteResponse(key, version int16, frame []byte, adv Advertise) ([]byte, e
 		return frame, nil
 	}
 	out := make([]byte, 0, len(frame)+32*len(found.all))
-	done := found.sizeEnd // the bytes before this are prepended below
+	done := found.tagSizeEnd // the bytes before this are prepended below
 	for i := range found.all {
 		b := &found.all[i]
 		host, port, ok := adv(b.id)
@@ -68,7 +68,7 @@ func RewriteResponse(key, version int16, frame []byte, adv Advertise) ([]byte, e
 			return nil, fmt.Errorf("rewrite response for api key %d, version %d: %w %d",
 				key, version, ErrUnknownNode, b.id)
 		}
-		out = append(out, frame[done:b.at]...)
+		out = append(out, frame[done:b.start]...)
 		if b.flexible {
 			out = binary.AppendUvarint(out, uint64(len(host))+1)
 		} else {
@@ -78,11 +78,11 @@ func RewriteResponse(key, version int16, frame []byte, adv Advertise) ([]byte, e
 		out = binary.BigEndian.AppendUint32(out, uint32(port))
 		done = b.end
 	}
-	if found.sizeEnd == 0 {
+	if found.tagSizeEnd == 0 {
 		return append(out, frame[done:]...), nil
 	}
 	out = append(out, frame[done:found.tagEnd]...)
-	whole := append(make([]byte, 0, len(frame)+len(out)), frame[:found.sizeAt]...)
+	whole := append(make([]byte, 0, len(frame)+len(out)), frame[:found.tagSizeStart]...)
 	whole = binary.AppendUvarint(whole, uint64(len(out)))
 	whole = append(whole, out...)
 	return append(whole, frame[found.tagEnd:]...), nil
@@ -132,13 +132,13 @@ func (a *addresses) find(key, version int16, frame []byte) error {
 	return r.err
 }
 
-// read reads a broker's id, host, port and, if rack is set, rack. It ignores an empty host, which is how Kafka encodes
-// a coordinator that was not found.
-func (a *addresses) read(r *reader, rack bool) {
-	b := address{id: r.int32(), at: r.at, flexible: r.flexible}
+// readBroker reads a broker's id, host, port and, if rack is set, rack. It ignores an empty host, which is how Kafka
+// encodes a coordinator that was not found.
+func (a *addresses) readBroker(r *reader, rack bool) {
+	b := address{id: r.int32(), start: r.pos, flexible: r.flexible}
 	b.host = r.string(false)
 	b.port = r.int32()
-	b.end = r.at
+	b.end = r.pos
 	if rack {
 		b.rack = r.string(true)
 	}
@@ -152,7 +152,7 @@ func (a *addresses) findMetadata(r *reader, version int16) {
 		r.skip(4) // throttle time
 	}
 	for n := r.arrayLen(false); n > 0 && r.err == nil; n-- {
-		a.read(r, version >= 1)
+		a.readBroker(r, version >= 1)
 		r.skipTags()
 	}
 }
@@ -166,12 +166,12 @@ func (a *addresses) findCoordinators(r *reader, version int16) {
 		if version >= 1 {
 			r.skipString(true)
 		}
-		a.read(r, false)
+		a.readBroker(r, false)
 		return
 	}
 	for n := r.arrayLen(false); n > 0 && r.err == nil; n-- {
 		r.skipString(false) // the key
-		a.read(r, false)
+		a.readBroker(r, false)
 		r.skip(2) // error code
 		r.skipString(true)
 		r.skipTags()
@@ -193,7 +193,7 @@ func (a *addresses) findCluster(r *reader, version int16) {
 			r.fail(ErrUnknownNode)
 			return
 		}
-		a.read(r, true)
+		a.readBroker(r, true)
 		if version >= 2 {
 			r.skip(1) // is fenced
 		}
@@ -224,23 +224,23 @@ func (a *addresses) findProduce(r *reader, version int16) {
 	}
 	r.skip(4) // throttle time
 	for tags := r.uvarint(); tags > 0 && r.err == nil; tags-- {
-		tag, sizeAt := r.uvarint(), r.at
+		tag, sizeAt := r.uvarint(), r.pos
 		size := int(r.uvarint())
-		sizeEnd := r.at
+		sizeEnd := r.pos
 		if tag != 0 {
 			r.skip(size)
 			continue
 		}
-		if a.sizeEnd > 0 {
+		if a.tagSizeEnd > 0 {
 			r.fail(ErrMalformed) // the same tag twice
 			return
 		}
-		a.sizeAt, a.sizeEnd, a.tagEnd = sizeAt, sizeEnd, sizeEnd+size
+		a.tagSizeStart, a.tagSizeEnd, a.tagEnd = sizeAt, sizeEnd, sizeEnd+size
 		for n := r.arrayLen(false); n > 0 && r.err == nil; n-- {
-			a.read(r, true)
+			a.readBroker(r, true)
 			r.skipTags()
 		}
-		if r.err == nil && r.at != a.tagEnd {
+		if r.err == nil && r.pos != a.tagEnd {
 			r.fail(ErrMalformed)
 		}
 	}

@@ -20,7 +20,7 @@ func (a *addresses) findShare(r *reader, version int16, fetch bool) {
 		r.skipTags()
 	}
 	for n := r.partialArrayLen(); n > 0 && r.err == nil; n-- {
-		a.read(r, true)
+		a.readBroker(r, true)
 		r.skipTags()
 	}
 }
@@ -31,8 +31,8 @@ func (a *addresses) findShare(r *reader, version int16, fetch bool) {
 type ShareFetchScanner struct {
 	version        int16
 	started        bool
-	topics         int
-	partitions     int  // partitions left in the current topic
+	topicsLeft     int
+	partitionsLeft int  // partitions left in the current topic
 	recordsSkipped bool // the current partition's records have been skipped
 }
 
@@ -45,7 +45,7 @@ func NewShareFetchScanner(version int16) *ShareFetchScanner {
 // no inspection. ErrShort means that ahead must be longer. 0 means that the rest of the response is for [HideLeaders].
 func (s *ShareFetchScanner) Next(ahead []byte) (pass int, err error) {
 	r := &reader{b: ahead, flexible: true}
-	for !s.started || s.topics > 0 {
+	for !s.started || s.topicsLeft > 0 {
 		next := *s
 		records := next.step(r)
 		if errors.Is(r.err, ErrShort) && pass > 0 {
@@ -55,10 +55,10 @@ func (s *ShareFetchScanner) Next(ahead []byte) (pass int, err error) {
 			return 0, r.err
 		}
 		*s = next
-		if pass = r.at + records; pass >= len(ahead) {
+		if pass = r.pos + records; pass >= len(ahead) {
 			return pass, nil
 		}
-		r.at = pass
+		r.pos = pass
 	}
 	return pass, nil
 }
@@ -69,10 +69,10 @@ func (s *ShareFetchScanner) step(r *reader) (records int) {
 	case !s.started:
 		r.skip(4) // the correlation id
 		r.skipTags()
-		s.started, s.topics = true, skipShareHeader(r, s.version, true)
-	case s.partitions == 0:
+		s.started, s.topicsLeft = true, skipShareHeader(r, s.version, true)
+	case s.partitionsLeft == 0:
 		r.skip(16)
-		if s.partitions = r.partialArrayLen(); s.partitions == 0 {
+		if s.partitionsLeft = r.partialArrayLen(); s.partitionsLeft == 0 {
 			s.endTopic(r)
 		}
 	case !s.recordsSkipped:
@@ -83,7 +83,7 @@ func (s *ShareFetchScanner) step(r *reader) (records int) {
 		skipAcquiredRecords(r)
 		r.skipTags()
 		s.recordsSkipped = false
-		if s.partitions--; s.partitions == 0 {
+		if s.partitionsLeft--; s.partitionsLeft == 0 {
 			s.endTopic(r)
 		}
 	}
@@ -92,7 +92,7 @@ func (s *ShareFetchScanner) step(r *reader) (records int) {
 
 func (s *ShareFetchScanner) endTopic(r *reader) {
 	r.skipTags()
-	s.topics--
+	s.topicsLeft--
 }
 
 // skipShareHeader skips to the topics and returns their number.

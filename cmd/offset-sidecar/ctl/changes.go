@@ -30,8 +30,8 @@ const (
 // change is a new position and the offset that it replaces.
 type change struct {
 	position
-	before int64 // -1 if there was none
-	inUse  bool  // the group has members, which blocks the change
+	oldOffset int64 // -1 if there was none
+	inUse     bool  // the group has members, which blocks the change
 }
 
 // differs returns the committed offset and reports whether it differs from p. Empty metadata in p matches any metadata.
@@ -161,8 +161,8 @@ func (k *kafkaClient) dropInvalid(
 				origin := ""
 				if copied { // this reason also covers the topic's other positions
 					origin = " of group " + phrase.Group(p.Group)
-					if p.source != "" {
-						origin += " (" + p.source + ")"
+					if p.fileLine != "" {
+						origin += " (" + p.fileLine + ")"
 					}
 				}
 				pastEndReason[p.Topic] = fmt.Sprintf("offset %d%s is past the end of %s (log end offset %d)",
@@ -179,7 +179,7 @@ func (k *kafkaClient) dropInvalid(
 	suggestions := map[string]string{} // by missing topic named in a file
 	for _, p := range all {
 		_, cached := suggestions[p.Topic]
-		if !cached && p.source != "" && errors.Is(topics[p.Topic].Err, kerr.UnknownTopicOrPartition) {
+		if !cached && p.fileLine != "" && errors.Is(topics[p.Topic].Err, kerr.UnknownTopicOrPartition) {
 			suggestions[p.Topic] = k.suggestTopic(ctx, p.Topic)
 		}
 	}
@@ -190,7 +190,7 @@ func (k *kafkaClient) dropInvalid(
 		case topic.Err != nil && !errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
 			skips.addPartition(p, "%v", topic.Err)
 		case !exists:
-			skips.addPartition(p, "no such partition at %s%s", k.name, suggestions[p.Topic])
+			skips.addPartition(p, "no such partition at %s%s", k.label, suggestions[p.Topic])
 		case p.topicID != nil && topic.ID != (kadm.TopicID{}) && !bytes.Equal(p.topicID, topic.ID[:]):
 			skips.addPartition(p, "the topic has been recreated since that commit")
 		case copied && pastEndReason[p.Topic] != "":
@@ -247,8 +247,8 @@ func (k *kafkaClient) planChanges(
 			switch now, differs := p.differs(committed); {
 			case !differs:
 				same++
-			case p.unavailable != nil:
-				skips.addPartition(p, "%v", p.unavailable)
+			case p.unavailableErr != nil:
+				skips.addPartition(p, "%v", p.unavailableErr)
 			default:
 				changes = append(changes, change{p, now, len(members) > 0})
 			}
@@ -289,7 +289,7 @@ func (k *kafkaClient) commit(
 		}
 		for _, p := range wanted[name] {
 			if now, differs := p.differs(committed); differs && failed == nil &&
-				p.unavailable == nil && !refused[phrase.Partition(p.Topic, p.Partition)] {
+				p.unavailableErr == nil && !refused[phrase.Partition(p.Topic, p.Partition)] {
 				skips.addPartition(p, "committed %d but read back %s: another client is committing to this group",
 					p.Offset, offsetText(now))
 			}
@@ -354,7 +354,7 @@ func writeChanges(w io.Writer, changes []change) {
 	fmt.Fprintln(t, "GROUP\tTOPIC\tPARTITION\tFROM\tTO")
 	for _, c := range changes {
 		phrase.Fprintf(t, "%s\t%s\t%d\t%s\t%s\n",
-			phrase.Group(c.Group), c.Topic, c.Partition, offsetText(c.before), offsetText(c.Offset))
+			phrase.Group(c.Group), c.Topic, c.Partition, offsetText(c.oldOffset), offsetText(c.Offset))
 	}
 	_ = t.Flush()
 	fmt.Fprintln(w)

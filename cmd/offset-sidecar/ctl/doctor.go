@@ -34,9 +34,9 @@ import (
 )
 
 const (
-	lowDiskBytes = 1 << 30         // warn below this much free space
-	maxClockSkew = 5 * time.Second // warn at this clock difference
-	maxChecked   = 20              // brokers, or addresses of one --join name, to probe
+	lowDiskBytes   = 1 << 30         // warn below this much free space
+	maxClockSkew   = 5 * time.Second // warn at this clock difference
+	maxProbedAddrs = 20              // brokers, or addresses of one --join name, to probe
 )
 
 // errChecksFailed makes 'doctor' exit with 1. The findings have already been printed.
@@ -58,25 +58,27 @@ type Diagnosis struct {
 
 // doctor checks the prerequisites of a sidecar with a given configuration, whether or not it is running.
 type doctor struct {
-	config  *settings.Config
-	running *status.Sidecar // of the sidecar at --admin, nil if there is none
-	kafka   *kafkaClient    // nil if the upstream cluster is unreachable
+	config        *settings.Config
+	sidecarStatus *status.Sidecar // of the sidecar at --admin, nil if there is none
+	kafka         *kafkaClient    // nil if the upstream cluster is unreachable
 
 	brokers   brokerInfo
 	statusErr error // why running is nil
 	Diagnosis
 }
 
-func (d *doctor) add(check, result, fix, format string, args ...any) {
+func (d *doctor) addFinding(check, result, fix, format string, args ...any) {
 	d.OK = d.OK && result != "fail"
 	d.Findings = append(d.Findings, Finding{check, result, fmt.Sprintf(format, args...), fix})
 }
-func (d *doctor) ok(check, format string, args ...any) { d.add(check, "ok", "", format, args...) }
+func (d *doctor) ok(check, format string, args ...any) {
+	d.addFinding(check, "ok", "", format, args...)
+}
 func (d *doctor) warn(check, fix, format string, args ...any) {
-	d.add(check, "warn", fix, format, args...)
+	d.addFinding(check, "warn", fix, format, args...)
 }
 func (d *doctor) fail(check, fix, format string, args ...any) {
-	d.add(check, "fail", fix, format, args...)
+	d.addFinding(check, "fail", fix, format, args...)
 }
 
 // Doctor implements 'doctor'. It changes nothing.
@@ -92,8 +94,8 @@ func Doctor(c *subcommand.Invocation) error {
 	ctx, stop := c.Interruptible()
 	defer stop()
 	d := &doctor{config: config, Diagnosis: Diagnosis{OK: true}}
-	d.running, d.statusErr = fetchStatus(config.Admin.Admin)
-	s := d.running
+	d.sidecarStatus, d.statusErr = fetchStatus(config.Admin.Admin)
+	s := d.sidecarStatus
 	if s != nil && c.String("config") == "" && (!config.IsSet("cluster") || config.Cluster == s.Cluster) {
 		// Use the running sidecar's settings: a shell in its container does not know its flags.
 		if complete, err := c.Config("run", settingsOf(s)); err == nil {
@@ -123,7 +125,7 @@ func (d *Diagnosis) write(w io.Writer) error {
 
 func (d *doctor) runChecks(ctx context.Context) {
 	d.checkSidecar()
-	if isDev(d.running) && !d.config.IsSet("upstream") {
+	if isDev(d.sidecarStatus) && !d.config.IsSet("upstream") {
 		d.ok("settings", "the sidecar runs in dev mode with an embedded broker; nothing else to check")
 		return
 	}
@@ -162,12 +164,12 @@ func fetchStatus(addr string) (*status.Sidecar, error) {
 	return &s, nil
 }
 
-const fromRunning = "the running sidecar"
+const originRunningSidecar = "the running sidecar"
 
 // settingsOf returns a Source for a running sidecar's non-default settings.
 func settingsOf(s *status.Sidecar) settings.Source {
 	return settings.Source{
-		From: func(*settings.Setting) string { return fromRunning },
+		From: func(*settings.Setting) string { return originRunningSidecar },
 		Get: func(of *settings.Setting) (string, bool) {
 			v := s.Settings[of.Name]
 			return v, v != "" && v != of.DefaultFor("run")
@@ -188,19 +190,19 @@ func isDev(s *status.Sidecar) bool {
 func (d *doctor) settingsOriginNote() string {
 	var taken []string
 	for i := range settings.All {
-		if name := settings.All[i].Name; d.config.Origins[name].From == fromRunning {
+		if name := settings.All[i].Name; d.config.Origins[name].From == originRunningSidecar {
 			taken = append(taken, "--"+name)
 		}
 	}
 	if len(taken) == 0 {
 		return "; see 'offset-sidecar config print'"
 	}
-	return "; taken from " + fromRunning + ": " + strings.Join(taken, " ")
+	return "; taken from " + originRunningSidecar + ": " + strings.Join(taken, " ")
 }
 
 // checkSidecar reports on the local sidecar, if one is running.
 func (d *doctor) checkSidecar() {
-	addr, s := d.config.Admin.Admin, d.running
+	addr, s := d.config.Admin.Admin, d.sidecarStatus
 	switch {
 	case addr == "" || settings.PortOf(addr) == "0":
 		d.warn("sidecar", "", "cannot check for a running sidecar: --admin is %s", cmp.Or(addr, "off"))
@@ -293,7 +295,7 @@ func (d *doctor) checkBrokers(ctx context.Context) {
 		return
 	}
 	bad := false
-	for _, b := range meta.Brokers[:min(len(meta.Brokers), maxChecked)] {
+	for _, b := range meta.Brokers[:min(len(meta.Brokers), maxProbedAddrs)] {
 		addr := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
 		if server := identify.At(ctx, addr, d.config.Upstream.Security); !server.Kafka {
 			bad = true
@@ -407,7 +409,7 @@ func (d *doctor) checkUpstreamMembers(ctx context.Context) {
 		mode := d.config.Mirror.Modes.Of(name)
 		if g := listed[name]; strings.HasPrefix(name, settings.InternalGroupPrefix) ||
 			g.State == "Empty" || g.State == "Dead" || g.ProtocolType != "consumer" ||
-			mode == mirror.Off || mode == mirror.Passthrough || relayed[name] || len(used) == maxChecked {
+			mode == mirror.Off || mode == mirror.Passthrough || relayed[name] || len(used) == maxProbedAddrs {
 			continue
 		}
 		members, err := d.kafka.members(ctx, listed[name])
@@ -442,7 +444,7 @@ func (d *doctor) checkUpstreamMembers(ctx context.Context) {
 // through a sidecar.
 func (d *doctor) relayedGroups() map[string]bool {
 	relayed := map[string]bool{}
-	if d.running == nil {
+	if d.sidecarStatus == nil {
 		return relayed
 	}
 	var all report.List
@@ -558,7 +560,7 @@ func (d *doctor) checkPorts() {
 			d.fail("ports", "", "%v", settings.BindError(flag, addr, err))
 		}
 	}
-	s := d.running
+	s := d.sidecarStatus
 	if s == nil {
 		s = &status.Sidecar{}
 	}
@@ -601,7 +603,7 @@ func (d *doctor) checkPeers(ctx context.Context) {
 				"--join %s: %s", join, server.Problem)
 			continue
 		}
-		for _, ip := range found[:min(len(found), maxChecked)] {
+		for _, ip := range found[:min(len(found), maxProbedAddrs)] {
 			addr := net.JoinHostPort(ip, port)
 			if settings.SameListener(addr, d.config.Peers.Gossip) {
 				continue // ourselves

@@ -287,7 +287,7 @@ func (k *kafkaClient) fetchPositions(
 		return g.ProtocolType == "share" || strings.HasPrefix(name, settings.InternalGroupPrefix)
 	})
 	if complete {
-		unmatched := unmatchedPatterns(patterns, listed.Groups(), k.name,
+		unmatched := unmatchedPatterns(patterns, listed.Groups(), k.label,
 			"; a sidecar lists only groups that have been used through the sidecars")
 		if len(patterns) > 0 && len(unmatched) == len(patterns) {
 			return nil, unmatched.err(false)
@@ -379,7 +379,7 @@ func (k *kafkaClient) dropMissingPartitions(ctx context.Context, all []position,
 		return true
 	})
 	if len(gone) > 0 {
-		skips.add(strings.Join(slices.Sorted(maps.Keys(gone)), ", "), fmt.Errorf("no such partition at %s", k.name))
+		skips.add(strings.Join(slices.Sorted(maps.Keys(gone)), ", "), fmt.Errorf("no such partition at %s", k.label))
 	}
 	return all, nil
 }

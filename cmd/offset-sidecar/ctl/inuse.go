@@ -28,15 +28,15 @@ var waitFlag = []cli.Flag{&cli.DurationFlag{
 // waitUntilEmpty waits until the groups have no members or --wait expires. Expiry is not an error: the next step
 // reports the remaining members.
 func waitUntilEmpty(ctx context.Context, c *subcommand.Invocation, k *kafkaClient, groups ...string) error {
-	if k.waited = c.Duration("wait"); k.waited <= 0 || !c.Bool("execute") {
-		k.waited = 0
+	if k.waitLimit = c.Duration("wait"); k.waitLimit <= 0 || !c.Bool("execute") {
+		k.waitLimit = 0
 		return nil
 	}
 	listed, _, err := k.listGroups(ctx, &skipped{})
 	if err != nil {
 		return err
 	}
-	until := time.Now().Add(k.waited)
+	until := time.Now().Add(k.waitLimit)
 	for _, name := range groups {
 		group, reported := listed[name], false
 		for group.Group = name; time.Now().Before(until); {
@@ -47,7 +47,7 @@ func waitUntilEmpty(ctx context.Context, c *subcommand.Invocation, k *kafkaClien
 			if !reported {
 				reported = true
 				phrase.Fprintf(c.Stderr, "waiting up to %v for group %s to become empty; it has %s, %s\n",
-					k.waited, phrase.Group(name), phrase.Quantity(len(members), "member"), formatMembers(members))
+					k.waitLimit, phrase.Group(name), phrase.Quantity(len(members), "member"), formatMembers(members))
 			}
 			select {
 			case <-ctx.Done():
@@ -89,7 +89,7 @@ func (k *kafkaClient) inUseError(id string, members []member) error {
 // takes until all of them expire if they stay silent.
 func (k *kafkaClient) memberLiveness(id string, members []member) (alive bool, expiresIn time.Duration) {
 	r := report.Report{}
-	if admin.FetchJSON(k.admin, "/groups/?format=json&group="+url.QueryEscape(id), &r) != nil {
+	if admin.FetchJSON(k.adminAddr, "/groups/?format=json&group="+url.QueryEscape(id), &r) != nil {
 		return false, 0
 	}
 	for i := range members {
@@ -99,7 +99,7 @@ func (k *kafkaClient) memberLiveness(id string, members []member) (alive bool, e
 			}
 			silent := max(0, r.Now.Sub(m.Heard))
 			members[i].heartbeatNote = fmt.Sprintf(" (last heartbeat %v ago)", silent.Round(time.Second))
-			alive = alive || silent < k.waited
+			alive = alive || silent < k.waitLimit
 			expiresIn = max(expiresIn, time.Duration(m.SessionTimeout)*time.Millisecond-silent)
 		}
 	}

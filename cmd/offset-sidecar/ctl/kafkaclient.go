@@ -38,11 +38,11 @@ var BootstrapFlag = []cli.Flag{&cli.StringFlag{
 // kafkaClient is an admin client for a Kafka cluster or a sidecar.
 type kafkaClient struct {
 	*kadm.Client
-	raw  *kgo.Client
-	name string // "--bootstrap 127.0.0.1:19092"
+	raw   *kgo.Client
+	label string // "--bootstrap 127.0.0.1:19092"
 
-	admin  string        // admin address of the local sidecar, which may not be the one connected to
-	waited time.Duration // the effective --wait
+	adminAddr string        // admin address of the local sidecar, which may not be the one connected to
+	waitLimit time.Duration // the effective --wait
 }
 
 // connect returns a client after checking that a broker responds at addrs. A nil security means no TLS and no SASL.
@@ -65,7 +65,7 @@ func connect(ctx context.Context, flag, addrs string, security *auth.Config) (*k
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", flag, err)
 	}
-	k := &kafkaClient{Client: kadm.NewClient(client), raw: client, name: flag + " " + addrs}
+	k := &kafkaClient{Client: kadm.NewClient(client), raw: client, label: flag + " " + addrs}
 	pingCtx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	if err := client.Ping(pingCtx); err != nil {
@@ -75,14 +75,14 @@ func connect(ctx context.Context, flag, addrs string, security *auth.Config) (*k
 		case len(server.SASL) > 0 && flag == "--upstream":
 			return nil, fmt.Errorf("%s requires SASL authentication (%s); "+
 				"set --upstream-config to a client properties file with credentials",
-				k.name, strings.Join(server.SASL, ", "))
+				k.label, strings.Join(server.SASL, ", "))
 		case len(server.SASL) > 0:
 			return nil, fmt.Errorf("%s requires SASL authentication (%s), which %s does not support; "+
-				"connect through a sidecar instead", k.name, strings.Join(server.SASL, ", "), flag)
+				"connect through a sidecar instead", k.label, strings.Join(server.SASL, ", "), flag)
 		case server.LoginFailed:
-			return nil, fmt.Errorf("cannot authenticate to %s: %s; %s", k.name, server.Problem, server.Fix)
+			return nil, fmt.Errorf("cannot authenticate to %s: %s; %s", k.label, server.Problem, server.Fix)
 		case !server.Kafka:
-			return nil, fmt.Errorf("cannot reach a Kafka broker at %s: %s; %s", k.name, server.Problem, server.Fix)
+			return nil, fmt.Errorf("cannot reach a Kafka broker at %s: %s; %s", k.label, server.Problem, server.Fix)
 		}
 		return nil, k.wrapErr("connecting", err)
 	}
@@ -106,7 +106,7 @@ func bootstrap(ctx context.Context, c *subcommand.Invocation) (*kafkaClient, err
 	}
 	k, err := connect(ctx, "--bootstrap", addrs, nil)
 	if err == nil {
-		k.admin = config.Admin.Admin
+		k.adminAddr = config.Admin.Admin
 	}
 	return k, err
 }
@@ -132,7 +132,7 @@ func (k *kafkaClient) wrapErr(what string, err error) error {
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
 		err = fmt.Errorf("timed out; if this is a sidecar, check 'offset-sidecar status' (%w)", err)
 	}
-	return fmt.Errorf("%s: %s: %w", k.name, phrase.Escape(what), err)
+	return fmt.Errorf("%s: %s: %w", k.label, phrase.Escape(what), err)
 }
 
 // member is a member of a consumer group.

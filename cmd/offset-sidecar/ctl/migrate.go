@@ -239,7 +239,7 @@ func (k *kafkaClient) requestOwners(
 		if err := kerr.ErrorForCode(r.ErrorCode); err != nil {
 			if isKafkaRejection(err, text) {
 				return nil, fmt.Errorf("%s is a Kafka broker, not a sidecar; "+
-					"set --bootstrap to a sidecar's --listen address", k.name)
+					"set --bootstrap to a sidecar's --listen address", k.label)
 			}
 			refused = errors.Join(refused, k.wrapErr("group "+r.ResourceName, sidecarError{phrase.Escape(text), err}))
 			continue

@@ -25,9 +25,9 @@ type position struct {
 	Offset    int64  `json:"offset"`
 	Metadata  string `json:"metadata,omitempty"` // commit metadata; not included in CSV
 
-	source      string // file:line, or "" if not read from a file
-	topicID     []byte // id of the topic at the time of the commit; nil matches any
-	unavailable error  // if set, the offset cannot be changed to this position
+	fileLine       string // file:line, or "" if not read from a file
+	topicID        []byte // id of the topic at the time of the commit; nil matches any
+	unavailableErr error  // if set, the offset cannot be changed to this position
 }
 
 // writePositions writes a JSON array with one position per line, or the headerless CSV that kafka-consumer-groups reads
@@ -70,8 +70,8 @@ func writeJSONLines(w io.Writer, all []position) error {
 	return err
 }
 
-// jsonList matches the start of a JSON array or object.
-var jsonList = regexp.MustCompile(`^\s*(\[\s*[{\]]|\{\s*["}])`)
+// jsonStart matches the start of a JSON array or object.
+var jsonStart = regexp.MustCompile(`^\s*(\[\s*[{\]]|\{\s*["}])`)
 
 // readPositions parses the output of writePositions and other offset tables. group applies to tables without a group
 // column, which Kafka's tool and rpk write for a single group. It also returns the number of rows without an offset.
@@ -84,7 +84,7 @@ func readPositions(path string, content []byte, format, group string) (all []pos
 	}
 	switch {
 	case len(errs.lines) > 0:
-	case format == "json", format == "" && jsonList.MatchString(text):
+	case format == "json", format == "" && jsonStart.MatchString(text):
 		all = readJSON([]byte(text), &errs)
 	default:
 		all, uncommittedRows = readTable(text, group, &errs)
@@ -98,14 +98,14 @@ func readPositions(path string, content []byte, format, group string) (all []pos
 		k := key{p.Group, p.Topic, p.Partition}
 		switch before, duplicate := first[k]; {
 		case p.Topic == "":
-			errs.add(p.source, "missing topic")
+			errs.add(p.fileLine, "missing topic")
 		case p.Partition < 0 || p.Offset < 0:
-			errs.add(p.source, "partition and offset are required and must not be negative")
+			errs.add(p.fileLine, "partition and offset are required and must not be negative")
 		case duplicate:
-			errs.add(p.source, "duplicate offset for %s in group %s, first seen at %s",
+			errs.add(p.fileLine, "duplicate offset for %s in group %s, first seen at %s",
 				phrase.Partition(p.Topic, p.Partition), phrase.Group(p.Group), before)
 		}
-		first[k] = p.source
+		first[k] = p.fileLine
 	}
 	return all, uncommittedRows, errs.err()
 }
@@ -140,7 +140,7 @@ func readJSON(content []byte, errs *parseErrors) (all []position) {
 			errs.add(at(), "missing group")
 			continue
 		}
-		row.position.Group, row.source = *row.Group, at()
+		row.position.Group, row.fileLine = *row.Group, at()
 		all = append(all, row.position)
 	}
 	if _, err := in.Token(); err != nil {

@@ -22,7 +22,7 @@ func TestPositionsRoundTripThroughFile(t *testing.T) {
 		}
 		got, _, err := readPositions("f", []byte(want), format, "")
 		for i := range got {
-			got[i].source = ""
+			got[i].fileLine = ""
 		}
 		if err != nil || !reflect.DeepEqual(got, all) {
 			t.Errorf("%s: %v %+v", format, err, got)
@@ -30,7 +30,7 @@ func TestPositionsRoundTripThroughFile(t *testing.T) {
 	}
 	// kafka-consumer-groups omits the group when there is only one.
 	if got, _, err := readPositions("f", []byte("t,3,7\n"), "csv", "g"); err != nil ||
-		!reflect.DeepEqual(got, []position{{Group: "g", Topic: "t", Partition: 3, Offset: 7, source: "f:1"}}) {
+		!reflect.DeepEqual(got, []position{{Group: "g", Topic: "t", Partition: 3, Offset: 7, fileLine: "f:1"}}) {
 		t.Errorf("%v %+v", err, got)
 	}
 }

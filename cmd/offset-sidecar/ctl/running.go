@@ -124,7 +124,7 @@ func printNewGroups(ctx context.Context, c *subcommand.Invocation, k *kafkaClien
 		listed, _, _ := k.listGroups(ctx, &skipped{}) // on error, there is just no suggestion
 		others := slices.DeleteFunc(listed.Groups(), func(name string) bool { return slices.Contains(c.Args, name) })
 		phrase.Fprintf(c.Stdout, "New group: %s does not exist at %s%s\n\n",
-			phrase.Group(newGroups[0]), k.name, phrase.DidYouMean(newGroups[0], others))
+			phrase.Group(newGroups[0]), k.label, phrase.DidYouMean(newGroups[0], others))
 	default:
 		phrase.Fprintf(c.Stdout, "%d new groups: %s\n\n", len(newGroups), phrase.ShortList(newGroups, " and "))
 	}

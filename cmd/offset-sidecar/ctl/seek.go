@@ -118,12 +118,12 @@ func groupsSeek(c *subcommand.Invocation) error {
 	if err != nil {
 		return exit.UsageError(fmt.Errorf("--to: %w", err))
 	}
-	if text := c.String("to"); target.list == nil && !target.relative && phrase.IsUnixTime(text) {
+	if text := c.String("to"); target.listOffsets == nil && !target.relative && phrase.IsUnixTime(text) {
 		phrase.Fprintf(c.Stderr, "treating %s as an offset; for a Unix timestamp, use @%s\n", text, text)
 	}
-	if !target.since.IsZero() {
+	if !target.timestamp.IsZero() {
 		phrase.Fprintf(c.Stdout, "Seeking group %s to the first records at or after %s:\n\n",
-			phrase.Group(c.Args[0]), target.since.Format(time.RFC3339))
+			phrase.Group(c.Args[0]), target.timestamp.Format(time.RFC3339))
 	}
 	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) (wanted []position, err error) {
 		topics, err := kafka.describeTopicsOf(ctx, []position{{Topic: topic}})
@@ -143,8 +143,8 @@ func groupsSeek(c *subcommand.Invocation) error {
 			return nil, kafka.wrapErr("describing topic "+c.String("topic"), topic.Err)
 		}
 		find := func(string, int32) (int64, error) { return target.offset, nil }
-		if target.list != nil {
-			if find, err = kafka.offsetLookup(ctx, target.list, topic); err != nil {
+		if target.listOffsets != nil {
+			if find, err = kafka.offsetLookup(ctx, target.listOffsets, topic); err != nil {
 				return nil, err
 			}
 		}
@@ -169,7 +169,7 @@ func groupsSeek(c *subcommand.Invocation) error {
 		if len(wanted) == 0 && len(*skips) == 0 {
 			if partition >= 0 && topics[topic].Err == nil {
 				return nil, fmt.Errorf("partition %s does not exist at %s: the topic has %s",
-					phrase.Partition(topic, partition), kafka.name,
+					phrase.Partition(topic, partition), kafka.label,
 					phrase.Quantity(len(topics[topic].Partitions), "partition"))
 			}
 			hint := partitionHint(topic)
@@ -177,7 +177,7 @@ func groupsSeek(c *subcommand.Invocation) error {
 				hint = "; " + hint
 			}
 			return nil, fmt.Errorf("topic %s does not exist at %s%s",
-				phrase.Escape(topic), kafka.name, cmp.Or(hint, kafka.suggestTopic(ctx, topic)))
+				phrase.Escape(topic), kafka.label, cmp.Or(hint, kafka.suggestTopic(ctx, topic)))
 		}
 		return clampToLogStart(ctx, kafka, wanted, c.Stderr)
 	}
@@ -192,18 +192,18 @@ func (k *kafkaClient) suggestTopic(ctx context.Context, typed string) string {
 
 // seekTarget is the value of --to: an absolute offset, a relative one, or one that list looks up.
 type seekTarget struct {
-	offset   int64
-	relative bool
-	since    time.Time // zero unless seeking by timestamp
-	list     offsetLister
+	offset      int64
+	relative    bool
+	timestamp   time.Time // zero unless seeking by timestamp
+	listOffsets offsetLister
 }
 
 func parseTarget(text string, now time.Time) (t seekTarget, err error) {
 	switch text {
 	case "earliest":
-		return seekTarget{list: (*kadm.Client).ListStartOffsets}, nil
+		return seekTarget{listOffsets: (*kadm.Client).ListStartOffsets}, nil
 	case "latest":
-		return seekTarget{list: (*kadm.Client).ListEndOffsets}, nil
+		return seekTarget{listOffsets: (*kadm.Client).ListEndOffsets}, nil
 	}
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return seekTarget{offset: n, relative: text[0] == '+' || text[0] == '-'}, nil
@@ -215,7 +215,7 @@ func parseTarget(text string, now time.Time) (t seekTarget, err error) {
 	list := func(k *kadm.Client, ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
 		return k.ListOffsetsAfterMilli(ctx, at.UnixMilli(), topics...)
 	}
-	return seekTarget{since: at, list: list}, nil
+	return seekTarget{timestamp: at, listOffsets: list}, nil
 }
 
 // clampToLogStart raises offsets below the log start offset to it, and prints a notice for each. An out-of-range offset
@@ -234,7 +234,7 @@ func clampToLogStart(ctx context.Context, k *kafkaClient, all []position, notice
 	}
 	for i := range all {
 		w, first := &all[i], int64(0)
-		if first, w.unavailable = start(w.Topic, w.Partition); w.unavailable == nil && w.Offset < first {
+		if first, w.unavailableErr = start(w.Topic, w.Partition); w.unavailableErr == nil && w.Offset < first {
 			phrase.Fprintf(notices, "%s: offset %d is before the start of the log; using %d\n",
 				phrase.Partition(w.Topic, w.Partition), w.Offset, first)
 			w.Offset = first
@@ -274,7 +274,7 @@ func (k *kafkaClient) findGroup(ctx context.Context, name string) (kadm.ListedGr
 	if found.Group = name; !exists && complete {
 		return found, fmt.Errorf("%s has no group %s%s A sidecar lists only groups that have been used through the "+
 			"sidecars; for other groups, set --bootstrap to the upstream cluster",
-			k.name, phrase.Group(name), cmp.Or(phrase.DidYouMean(name, all.Groups()), "."))
+			k.label, phrase.Group(name), cmp.Or(phrase.DidYouMean(name, all.Groups()), "."))
 	}
 	return found, nil
 }
@@ -311,7 +311,7 @@ func groupsDelete(c *subcommand.Invocation) error {
 	var changes []change
 	for _, o := range committed.Sorted() {
 		deleted := position{Group: name, Topic: o.Topic, Partition: o.Partition, Offset: -1}
-		changes = append(changes, change{position: deleted, before: o.At})
+		changes = append(changes, change{position: deleted, oldOffset: o.At})
 	}
 	writeChanges(c.Stdout, changes)
 	if !c.Bool("execute") {

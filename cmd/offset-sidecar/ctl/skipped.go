@@ -33,8 +33,8 @@ func (s *skipped) add(what string, why error) {
 // addPartition records a skipped partition. Partitions of one group with the same reason share an entry.
 func (s *skipped) addPartition(p position, format string, args ...any) {
 	where, why := phrase.Partition(p.Topic, p.Partition), phrase.Escape(fmt.Sprintf(format, args...))
-	if p.source != "" {
-		where += " (" + p.source + ")"
+	if p.fileLine != "" {
+		where += " (" + p.fileLine + ")"
 	}
 	for i := len(*s) - 1; i >= 0 && (*s)[i].what == phrase.Group(p.Group); i-- {
 		if r := &(*s)[i]; r.why == why && r.partitions != nil {

@@ -116,10 +116,10 @@ func readTable(text, group string, errs *parseErrors) (all []position, uncommitt
 		case best == nil, t.valid() && !best.valid(),
 			!t.valid() && !best.valid() && t.candidateRows > best.candidateRows:
 			best = t
-		case t.valid() && !reflect.DeepEqual(t.all, best.all):
+		case t.valid() && !reflect.DeepEqual(t.positions, best.positions):
 			errs.add(errs.path, "ambiguous column separator: %q and %q give different offsets; "+
 				"add a first line such as sep=%c",
-				separator, best.comma, separator)
+				separator, best.separator, separator)
 			return nil, 0
 		}
 	}
@@ -128,30 +128,32 @@ func readTable(text, group string, errs *parseErrors) (all []position, uncommitt
 		return nil, 0
 	}
 	*errs = best.errs
-	return best.all, best.uncommittedRows
+	return best.positions, best.uncommittedRows
 }
 
 // tableParser parses a table with one separator.
 type tableParser struct {
-	in     *csv.Reader
-	comma  rune
-	lines  []string
-	group  string   // default for rows without a group
-	header *columns // nil until a header line is seen
-	width  int      // number of columns in the header
+	in          *csv.Reader
+	separator   rune
+	lines       []string
+	group       string   // default for rows without a group
+	header      *columns // nil until a header line is seen
+	columnCount int      // number of columns in the header
 
-	all             []position
+	positions       []position
 	uncommittedRows int
 	candidateRows   int // rows that look like positions
 	errs            parseErrors
-	preamble        parseErrors // errors to discard if a header follows, such as titles above the table
+	preambleErrs    parseErrors // errors to discard if a header follows, such as titles above the table
 }
 
-func (t *tableParser) valid() bool { return len(t.errs.lines) == 0 && len(t.all)+t.uncommittedRows > 0 }
+func (t *tableParser) valid() bool {
+	return len(t.errs.lines) == 0 && len(t.positions)+t.uncommittedRows > 0
+}
 
 func (t *tableParser) read(text string, separator rune) {
-	t.preamble.path = t.errs.path
-	t.comma, text = separator, trimCells(text, separator)
+	t.preambleErrs.path = t.errs.path
+	t.separator, text = separator, trimCells(text, separator)
 	t.in, t.lines = csv.NewReader(strings.NewReader(text)), strings.Split(text, "\n")
 	t.in.Comma, t.in.FieldsPerRecord, t.in.ReuseRecord = separator, -1, true
 	for {
@@ -163,14 +165,14 @@ func (t *tableParser) read(text string, separator rune) {
 			t.errs.add(t.errs.location(parse.StartLine), "%v", parse.Err)
 			break
 		}
-		for len(cells) > 0 && cells[len(cells)-1] == "" && !t.quoted(len(cells)-1) {
+		for len(cells) > 0 && cells[len(cells)-1] == "" && !t.isQuoted(len(cells)-1) {
 			cells = cells[:len(cells)-1] // a trailing separator, or a blank row
 		}
 		if len(cells) > 0 {
 			t.parseRow(cells)
 		}
 	}
-	t.errs.merge(&t.preamble)
+	t.errs.merge(&t.preambleErrs)
 }
 
 // Separators for space-aligned tables. With multiSpaceSeparator, columns are at least two spaces apart, so that a cell
@@ -206,8 +208,8 @@ func trimCells(text string, separator rune) string {
 
 func isBlank(r rune) bool { return r == '\t' || unicode.Is(unicode.Zs, r) }
 
-// quoted reports whether cell i of the current row is quoted.
-func (t *tableParser) quoted(i int) bool {
+// isQuoted reports whether cell i of the current row is quoted.
+func (t *tableParser) isQuoted(i int) bool {
 	line, column := t.in.FieldPos(i)
 	return strings.HasPrefix(t.lines[line-1][column-1:], `"`)
 }
@@ -220,10 +222,10 @@ func (t *tableParser) parseRow(cells []string) {
 		return err == nil || numeric.MatchString(cell)
 	})
 	if !hasNumber && t.parseHeader(at, cells) {
-		t.preamble = parseErrors{path: t.errs.path}
+		t.preambleErrs = parseErrors{path: t.errs.path}
 		return
 	}
-	comment := cells[0] != "" && cells[0][0] == '#' && !t.quoted(0)
+	comment := cells[0] != "" && cells[0][0] == '#' && !t.isQuoted(0)
 	if len(cells) < 3 || !hasNumber {
 		if len(cells) == 2 && strings.EqualFold(cells[0], "group") { // rpk prints the group above its table
 			t.group = cells[1]
@@ -233,7 +235,7 @@ func (t *tableParser) parseRow(cells []string) {
 			if len(cells) > 2 && t.header == nil {
 				hint = ". Accepted column names: " + strings.Join(columnAliasHelp[:], "; ")
 			}
-			t.preamble.add(at, "%.60q is not a row of group, topic, partition and offset%s",
+			t.preambleErrs.add(at, "%.60q is not a row of group, topic, partition and offset%s",
 				strings.Join(cells, " "), hint)
 		}
 		return
@@ -241,8 +243,8 @@ func (t *tableParser) parseRow(cells []string) {
 	t.candidateRows++
 	p, err := t.parsePosition(cells)
 	switch {
-	case err != nil && t.header == nil && len(t.all) == 0:
-		t.preamble.add(at, "%v", err)
+	case err != nil && t.header == nil && len(t.positions) == 0:
+		t.preambleErrs.add(at, "%v", err)
 	case comment && err == nil:
 		t.errs.add(at, "this line could be a comment or an offset of group %q; remove the line or quote the name",
 			p.Group)
@@ -252,8 +254,8 @@ func (t *tableParser) parseRow(cells []string) {
 	case p.Offset == uncommitted:
 		t.uncommittedRows++
 	default:
-		p.source = at
-		t.all = append(t.all, p)
+		p.fileLine = at
+		t.positions = append(t.positions, p)
 	}
 }
 
@@ -282,7 +284,7 @@ func (t *tableParser) parseHeader(at string, cells []string) bool {
 			columnAliasHelp[groupColumn])
 		t.group = "?" // report the missing group once, not for each row
 	}
-	t.header, t.width = &found, len(cells)
+	t.header, t.columnCount = &found, len(cells)
 	return true
 }
 
@@ -290,11 +292,11 @@ func (t *tableParser) parseHeader(at string, cells []string) bool {
 func (t *tableParser) parsePosition(cells []string) (p position, err error) {
 	layout := t.header
 	switch {
-	case layout != nil && t.comma == multiSpaceSeparator && len(cells) < t.width:
+	case layout != nil && t.separator == multiSpaceSeparator && len(cells) < t.columnCount:
 		return p, errors.New("columns must be separated by at least two spaces")
-	case layout != nil && len(cells) > t.width:
+	case layout != nil && len(cells) > t.columnCount:
 		return p, fmt.Errorf("%d columns, but the header line has %d; quote names that contain the separator",
-			len(cells), t.width)
+			len(cells), t.columnCount)
 	case layout != nil:
 	case len(cells) == 3:
 		layout = &columns{-1, 0, 1, 2}
@@ -318,7 +320,7 @@ func (t *tableParser) parsePosition(cells []string) (p position, err error) {
 			phrase.Quantity(len(cells), "column"))
 	case at < 0:
 		p.Group = t.group
-	case p.Group == "" && !t.quoted(at):
+	case p.Group == "" && !t.isQuoted(at):
 		return p, errors.New(`missing group (write the empty group id as "")`)
 	}
 	partition, err := parseInteger(text(partitionColumn), "a partition number", 32)

@@ -103,7 +103,7 @@ orders  0          falling behind  3       20   17   2026-12-22 10:06:12Z  -
 	} {
 		got, uncommittedRows, err := readPositions("f", []byte(text), "", "")
 		for i := range got {
-			got[i].source = ""
+			got[i].fileLine = ""
 		}
 		if err != nil || uncommittedRows != 0 || !reflect.DeepEqual(got, wantPositions) {
 			t.Errorf("%s: %+v, %d rows without an offset, %v", name, got, uncommittedRows, err)
@@ -136,7 +136,7 @@ func TestNamesRoundTripThroughFile(t *testing.T) {
 				}
 				got, _, err := readPositions("f", []byte(out.String()), "", "")
 				for i := range got {
-					got[i].source = ""
+					got[i].fileLine = ""
 				}
 				if err != nil || !reflect.DeepEqual(got, some) {
 					t.Errorf("%q: %+v %v", out.String(), got, err)

@@ -66,15 +66,15 @@ type recoveryWatcher struct {
 	noReplicaWait time.Duration // how long to wait for lost peers if no survivor has a replica
 
 	anyActive     func() bool     // whether gossip reports an active sidecar
-	active        func() bool     // whether this sidecar is active
+	selfActive    func() bool     // whether this sidecar is active
 	clusterID     func() string   // "" if it has never had a replica
 	replicating   func() bool     // whether the local replica has followed the log since startup
 	otherReplicas func() []string // ids of the peers that have a replica
 
-	// marker reads the state that the last active sidecar recorded in the upstream cluster.
-	marker func(ctx context.Context) (mirror.Marker, error)
-	// candidate returns the survivor that should recover the cluster.
-	candidate func(ctx context.Context, skipSilentPeers bool) replicate.Successor
+	// readMarker reads the state that the last active sidecar recorded in the upstream cluster.
+	readMarker func(ctx context.Context) (mirror.Marker, error)
+	// pickSuccessor returns the survivor that should recover the cluster.
+	pickSuccessor func(ctx context.Context, skipSilentPeers bool) replicate.Successor
 	// elect runs the election in the upstream cluster.
 	elect func(ctx context.Context) (chosen bool, err error)
 	// inSync returns the local replica's state, and whether the active sidecar has reported it.
@@ -83,7 +83,7 @@ type recoveryWatcher struct {
 	leaseFreeSince time.Time // zero if the lease is held or its state is unknown
 	lastInSync     time.Time // zero if the last report said that the local replica was behind
 	wasInSync      bool      // the local replica was in sync when a sidecar was last active
-	behind         bool      // it was reported as behind, or unreachable peers have committed since
+	replicaBehind  bool      // it was reported as behind, or unreachable peers have committed since
 	lastLeaseSeen  time.Time // when an unreachable sidecar last held the lease
 }
 
@@ -125,7 +125,7 @@ func (w *recoveryWatcher) run(ctx context.Context) (plan restartPlan, found bool
 		if hasActive {
 			lastActive, w.leaseFreeSince = now, time.Time{}
 			w.updateSyncState(now)
-			if !w.active() || now.Sub(lastSupersededCheck) < supersededCheckInterval {
+			if !w.selfActive() || now.Sub(lastSupersededCheck) < supersededCheckInterval {
 				continue
 			}
 			lastSupersededCheck = now
@@ -161,7 +161,7 @@ func (w *recoveryWatcher) updateSyncState(now time.Time) {
 		} else if known {
 			w.lastInSync = time.Time{}
 		}
-		w.behind = known && !synced
+		w.replicaBehind = known && !synced
 	}
 	w.wasInSync = now.Sub(w.lastInSync) < 3*syncCheckInterval
 }
@@ -169,13 +169,13 @@ func (w *recoveryWatcher) updateSyncState(now time.Time) {
 // isNewReplica reports whether the quorum was lost while the local replica was being created, before any report on
 // whether it is in sync. Such a replica lacks at most the last few commits.
 func (w *recoveryWatcher) isNewReplica() bool {
-	return w.lastInSync.IsZero() && !w.behind && w.replicating()
+	return w.lastInSync.IsZero() && !w.replicaBehind && w.replicating()
 }
 
 func (w *recoveryWatcher) fetchMarker(ctx context.Context) (mirror.Marker, error) {
 	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	return w.marker(ctx)
+	return w.readMarker(ctx)
 }
 
 // decide returns a restart plan, or the reason to keep waiting, after gossip has reported no active sidecar for
@@ -192,7 +192,7 @@ func (w *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duratio
 	if err == nil && last.Active {
 		w.lastLeaseSeen = time.Now()
 		if leaderlessFor >= 2*leaderlessTimeout { // too long for a dead sidecar's lease: peers are alive and committing
-			w.wasInSync, w.behind = false, true
+			w.wasInSync, w.replicaBehind = false, true
 		}
 	}
 	switch {
@@ -209,7 +209,7 @@ func (w *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duratio
 	if time.Since(w.leaseFreeSince) < leaseGrace {
 		return plan, errLeaseGrace
 	}
-	successor := w.candidate(ctx, skipSilentPeers)
+	successor := w.pickSuccessor(ctx, skipSilentPeers)
 	lostFor, maxWait := min(leaderlessFor, time.Since(w.lastLeaseSeen)), maxRestartBackoff
 	if !successor.HasReplica {
 		maxWait = w.noReplicaWait
@@ -244,12 +244,12 @@ func (w *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duratio
 // runAutoRecover watches for a lost quorum and requests a restart when one is needed.
 func (s *Sidecar) runAutoRecover(ctx context.Context) {
 	watcher := recoveryWatcher{
-		node:      s.node.ID(),
-		anyActive: s.node.HasActive,
-		active:    func() bool { return s.coordinator.Status().Active },
-		clusterID: func() string { return s.node.Status().ClusterID },
-		marker:    s.mirror.Marker,
-		candidate: s.node.ChooseSuccessor,
+		node:          s.node.ID(),
+		anyActive:     s.node.HasActive,
+		selfActive:    func() bool { return s.coordinator.Status().Active },
+		clusterID:     func() string { return s.node.Status().ClusterID },
+		readMarker:    s.mirror.Marker,
+		pickSuccessor: s.node.ChooseSuccessor,
 		elect: func(ctx context.Context) (bool, error) {
 			decision, err := s.upstream.Decide(ctx, s.electionTopic(), s.node.ID(), electionTTL, true)
 			return decision.New, err

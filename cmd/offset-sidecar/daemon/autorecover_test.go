@@ -68,9 +68,9 @@ func (sim *lostClusterSim) start(ctx context.Context, v *survivor) {
 			}
 			return time.Now().Before(sim.lost) || !sim.back.IsZero() && !time.Now().Before(sim.back)
 		}),
-		active:    locked(func() bool { return v.active }),
-		clusterID: func() string { sim.mu.Lock(); defer sim.mu.Unlock(); return v.cluster },
-		marker: func(context.Context) (mirror.Marker, error) {
+		selfActive: locked(func() bool { return v.active }),
+		clusterID:  func() string { sim.mu.Lock(); defer sim.mu.Unlock(); return v.cluster },
+		readMarker: func(context.Context) (mirror.Marker, error) {
 			sim.mu.Lock()
 			defer sim.mu.Unlock()
 			if sim.down {
@@ -82,7 +82,7 @@ func (sim *lostClusterSim) start(ctx context.Context, v *survivor) {
 		replicating:   func() bool { return v.logLength > 0 && !v.stalled },
 		noReplicaWait: map[bool]time.Duration{true: maxRestartBackoff}[v.unmirrored],
 		otherReplicas: func() []string { return []string{"a-voter"} },
-		candidate: func(context.Context, bool) replicate.Successor {
+		pickSuccessor: func(context.Context, bool) replicate.Successor {
 			sim.mu.Lock()
 			defer sim.mu.Unlock()
 			best := v
@@ -322,7 +322,7 @@ func TestPausedSidecarWaitsForPeers(t *testing.T) {
 		defer cancel()
 		polls, woke := 0, time.Time{}
 		s := recoveryWatcher{
-			node: "n", log: slog.New(slog.DiscardHandler), active: func() bool { return false }, clusterID: func() string { return lostCluster },
+			node: "n", log: slog.New(slog.DiscardHandler), selfActive: func() bool { return false }, clusterID: func() string { return lostCluster },
 			anyActive: func() bool {
 				if polls++; polls == 5 {
 					time.Sleep(time.Minute)
@@ -330,11 +330,11 @@ func TestPausedSidecarWaitsForPeers(t *testing.T) {
 				}
 				return polls < 5
 			},
-			marker: func(context.Context) (mirror.Marker, error) {
+			readMarker: func(context.Context) (mirror.Marker, error) {
 				return mirror.Marker{ClusterID: lostCluster}, nil
 			},
 			inSync: func() (bool, bool) { return true, true },
-			candidate: func(_ context.Context, skipSilentPeers bool) replicate.Successor {
+			pickSuccessor: func(_ context.Context, skipSilentPeers bool) replicate.Successor {
 				if skipSilentPeers {
 					cancel()
 				}

@@ -202,9 +202,9 @@ func (c *Command) finished() bool {
 	}
 }
 
-// result returns the error that determines the process's exit code. sig is the signal that stopped the sidecar, if any,
-// and err is the result of closing it.
-func (c *Command) result(sig os.Signal, err error) error {
+// exitError returns the error that determines the process's exit code. sig is the signal that stopped the sidecar, if
+// any, and err is the result of closing it.
+func (c *Command) exitError(sig os.Signal, err error) error {
 	if c == nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func (s *Sidecar) lagHistory(
 	current := &report.Report{}
 	_ = s.fetchReport(ctx, report.ConfigName, id, current) // optional: the logs' end offsets are enough without it
 	sampled := history.Sample(since, until, step, current.Offsets)
-	sampled.FindLag(ctx, s.kafka)
+	sampled.FindLag(ctx, s.topicUpstream)
 	sampled.Undo = undoCommand(id, s.Addr(), addrOf(s.adminListener))
 	return sampled, nil
 }

@@ -159,7 +159,7 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	if err == nil {
 		s.logger.Info("stopped")
 	}
-	return p.Command.result(sig, err)
+	return p.Command.exitError(sig, err)
 }
 
 // maxLinger is how long past --max-drain a sidecar stays up for a peer that is stopping at the same time.

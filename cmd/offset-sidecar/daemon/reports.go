@@ -253,7 +253,7 @@ func (s *Sidecar) listEndOffsets(ctx context.Context, req *kmsg.ListOffsetsReque
 	ctx, cancel := context.WithTimeout(ctx, endOffsetsTimeout)
 	defer cancel()
 	ends := map[string]int64{}
-	response, _ := s.kafka.Request(ctx, req) // keep partial results if one broker fails or a topic is deleted
+	response, _ := s.topicUpstream.Request(ctx, req) // keep partial results if one broker fails or a topic is deleted
 	if listed, _ := response.(*kmsg.ListOffsetsResponse); listed != nil {
 		for _, t := range listed.Topics {
 			for _, p := range t.Partitions {

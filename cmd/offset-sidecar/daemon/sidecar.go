@@ -58,8 +58,8 @@ type Sidecar struct {
 	coordinator       *coordinator.Coordinator
 	mirror            *mirror.Mirror // nil if upstream offsets are neither imported nor mirrored
 	upstream          *upstream.Client
-	topic             *topic.Topic   // nil if clients see the upstream __consumer_offsets
-	kafka             topic.Upstream // the upstream client, wrapped by topic if that is set
+	offsetsTopic      *topic.Topic   // nil if clients see the upstream __consumer_offsets
+	topicUpstream     topic.Upstream // the upstream client, wrapped by topic if that is set
 	proxy             *proxy.Proxy
 	healthListener    net.Listener
 	adminListener     net.Listener
@@ -208,9 +208,9 @@ const noClusterID = "-"
 func (s *Sidecar) openCoordinator() error {
 	config := s.config.Coordinator
 	config.ElectionTimeout, config.Tracer = s.config.Replicate.RaftTimeout, s.tracer
-	config.Memory, config.Catalog = s.config.Memory, s.kafka
-	s.coordinator = coordinator.New(config, s.node, s.kafka, s.logger, s.metrics)
-	s.coordinator.RelayTo(s.kafka)
+	config.Memory, config.Catalog = s.config.Memory, s.topicUpstream
+	s.coordinator = coordinator.New(config, s.node, s.topicUpstream, s.logger, s.metrics)
+	s.coordinator.RelayTo(s.topicUpstream)
 	if s.config.Mirror.Modes.Any() || s.config.Mirror.Transactions {
 		mirror := s.config.Mirror
 		mirror.Cluster, mirror.Peers = s.config.Cluster, len(s.config.Peers.Join) > 0
@@ -228,7 +228,7 @@ func (s *Sidecar) openCoordinator() error {
 		}
 		mirror.Superseded = s.onSuperseded
 		mirror.Until = func() time.Time { return time.Unix(0, s.drainDeadline.Load()) }
-		s.mirror = coordinator.NewMirror(s.coordinator, mirror, s.kafka)
+		s.mirror = coordinator.NewMirror(s.coordinator, mirror, s.topicUpstream)
 	}
 	s.start(s.runCoordinator)
 	// The upstream client waits for the proxy, which must see every broker update. It is started before the mirror so
@@ -298,7 +298,7 @@ func (s *Sidecar) openProxy() error {
 	s.proxy = proxy.New(proxy.Config{
 		Node:             s.node.ID(),
 		Host:             host,
-		Topic:            s.topic,
+		Topic:            s.offsetsTopic,
 		ConsumerProtocol: s.offersConsumerProtocol,
 		Listen:           c.Listen,
 		AdvertiseHost:    c.AdvertiseHost,
@@ -338,8 +338,8 @@ func (s *Sidecar) openProxy() error {
 func (s *Sidecar) openLag() error {
 	config := s.config.Lag
 	config.Node = s.proxy.Node
-	config.Tails, config.Verdicts = s.kafka.Tails, tracing.NeedsVerdicts(s.config.MetricFamilies)
-	s.start(coordinator.NewLag(s.coordinator, config, s.kafka).Run)
+	config.Tails, config.Verdicts = s.topicUpstream.Tails, tracing.NeedsVerdicts(s.config.MetricFamilies)
+	s.start(coordinator.NewLag(s.coordinator, config, s.topicUpstream).Run)
 	return nil
 }
 

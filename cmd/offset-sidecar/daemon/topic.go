@@ -9,10 +9,10 @@ import (
 
 // openTopic exposes the replicated log as __consumer_offsets, unless --offsets-topic is upstream.
 func (s *Sidecar) openTopic() error {
-	s.kafka = s.upstream
+	s.topicUpstream = s.upstream
 	if s.config.Coordinator.Group.LocalOffsetsTopic {
-		s.topic = topic.New(s.node, activeSidecar{s}, s.logger, s.metrics)
-		s.kafka = s.topic.Overlay(s.upstream)
+		s.offsetsTopic = topic.New(s.node, activeSidecar{s}, s.logger, s.metrics)
+		s.topicUpstream = s.offsetsTopic.Overlay(s.upstream)
 	}
 	return nil
 }

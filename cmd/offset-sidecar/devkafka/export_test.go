@@ -4,6 +4,6 @@ import "context"
 
 // Size returns the total size of all topics in bytes.
 func (k *Kafka) Size(ctx context.Context) (int64, error) {
-	_, total, err := k.measure(ctx)
+	_, total, err := k.measureUsage(ctx)
 	return total, err
 }

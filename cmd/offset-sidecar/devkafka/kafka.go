@@ -31,20 +31,20 @@ const (
 
 // Kafka is a kfake cluster that limits its data size and that clients cannot crash.
 type Kafka struct {
-	Cluster    *kfake.Cluster
-	logger     *slog.Logger
-	limit      int64
-	client     *kgo.Client // lists and creates topics
-	received   atomic.Int64
-	trimNeeded chan struct{} // signaled after every trimCheckBytes received
-	stop       context.CancelFunc
-	done       sync.WaitGroup
-	closing    sync.Once
+	Cluster       *kfake.Cluster
+	logger        *slog.Logger
+	dataLimit     int64
+	client        *kgo.Client // lists and creates topics
+	receivedBytes atomic.Int64
+	trimNeeded    chan struct{} // signaled after every trimCheckBytes received
+	stop          context.CancelFunc
+	done          sync.WaitGroup
+	closeOnce     sync.Once
 }
 
 // Start starts one broker on a free loopback port, which keeps its data in dir, or in memory if dir is empty.
 func Start(dir string, limit int64, logger *slog.Logger) (*Kafka, error) {
-	k := &Kafka{logger: logger, limit: limit, trimNeeded: make(chan struct{}, 1)}
+	k := &Kafka{logger: logger, dataLimit: limit, trimNeeded: make(chan struct{}, 1)}
 	options := []kfake.Opt{
 		kfake.NumBrokers(1),
 		kfake.ClusterID(kafkaClusterID),
@@ -90,7 +90,7 @@ func (k *Kafka) Addrs() []string { return k.Cluster.ListenAddrs() }
 
 // Close stops the broker and keeps its data directory, if any. It is idempotent.
 func (k *Kafka) Close() {
-	k.closing.Do(func() {
+	k.closeOnce.Do(func() {
 		k.stop()
 		k.done.Wait()
 		k.client.Close()
@@ -114,27 +114,27 @@ func (k *Kafka) trimLoop(ctx context.Context) {
 
 // partitionUsage is the size and offset range of a partition.
 type partitionUsage struct {
-	topic     string
-	partition int32
-	bytes     int64 // upper bound on its file size
-	low, high int64
+	topic                  string
+	partition              int32
+	bytes                  int64 // upper bound on its file size
+	startOffset, endOffset int64
 }
 
 // trim repeatedly deletes the older half of the largest partition until the total is below the limit.
 func (k *Kafka) trim(ctx context.Context) error {
-	partitions, total, err := k.measure(ctx)
+	partitions, total, err := k.measureUsage(ctx)
 	// Leave headroom for data that arrives before the next check, and for data in flight.
-	threshold := k.limit - 2*trimCheckBytes
+	threshold := k.dataLimit - 2*trimCheckBytes
 	if err != nil || total <= threshold {
 		return err
 	}
 	deleted := int64(0)
 	for total-deleted > threshold*7/8 && len(partitions) > 0 {
-		i := largest(partitions)
+		i := indexOfLargest(partitions)
 		p := &partitions[i]
-		before, to := p.bytes, p.low+(p.high-p.low+1)/2
+		before, to := p.bytes, p.startOffset+(p.endOffset-p.startOffset+1)/2
 		if before <= 2*segmentBytes {
-			to = p.high // too small for halving to free a segment
+			to = p.endOffset // too small for halving to free a segment
 		}
 		if err := k.Cluster.DeleteRecords(p.topic, p.partition, to); err != nil {
 			return fmt.Errorf("deleting old records of %s: %w", p.topic, err)
@@ -148,11 +148,11 @@ func (k *Kafka) trim(ctx context.Context) error {
 		deleted += before - p.bytes
 	}
 	k.logger.Info("embedded Kafka: size limit reached, oldest records deleted",
-		"limit_bytes", k.limit, "deleted_bytes", deleted)
+		"limit_bytes", k.dataLimit, "deleted_bytes", deleted)
 	return nil
 }
 
-func largest(partitions []partitionUsage) (at int) {
+func indexOfLargest(partitions []partitionUsage) (at int) {
 	for i := range partitions {
 		if partitions[i].bytes > partitions[at].bytes {
 			at = i
@@ -169,8 +169,8 @@ func usageOf(topic string, info *kfake.PartitionInfo) partitionUsage {
 	return partitionUsage{topic, info.Partition, size, info.LogStartOffset, info.HighWatermark}
 }
 
-// measure lists all partitions that hold data.
-func (k *Kafka) measure(ctx context.Context) (partitions []partitionUsage, total int64, err error) {
+// measureUsage lists all partitions that hold data.
+func (k *Kafka) measureUsage(ctx context.Context) (partitions []partitionUsage, total int64, err error) {
 	request := kmsg.NewPtrMetadataRequest() // null topics: all
 	response, err := request.RequestWith(ctx, k.client)
 	if err != nil {
@@ -230,16 +230,16 @@ func (c *guardedConn) Read(p []byte) (int, error) {
 			return 0, io.EOF
 		}
 		c.remaining = int(size) + 4
-		c.kafka.count(int64(c.remaining))
+		c.kafka.countReceived(int64(c.remaining))
 	}
 	n, err := c.in.Read(p[:min(len(p), c.remaining)])
 	c.remaining -= n
 	return n, err
 }
 
-// count adds n received bytes and wakes trimLoop at every multiple of trimCheckBytes.
-func (k *Kafka) count(n int64) {
-	if after := k.received.Add(n); after/trimCheckBytes != (after-n)/trimCheckBytes {
+// countReceived adds n received bytes and wakes trimLoop at every multiple of trimCheckBytes.
+func (k *Kafka) countReceived(n int64) {
+	if after := k.receivedBytes.Add(n); after/trimCheckBytes != (after-n)/trimCheckBytes {
 		select {
 		case k.trimNeeded <- struct{}{}:
 		default:

@@ -95,8 +95,8 @@ func (w *workload) choosePorts(config *settings.Config, values map[string]string
 	return nil
 }
 
-// plainText is the security.protocol that clients use with a sidecar.
-const plainText = "PLAINTEXT"
+// plaintextProtocol is the security.protocol that clients use with a sidecar.
+const plaintextProtocol = "PLAINTEXT"
 
 const brokerAddress = `(?:\$[({][\w.-]+[)}]|\[[0-9a-fA-F:]+\]|[A-Za-z0-9][\w.-]*):(?:[0-9]{2,5}\b|\$[({][\w.-]+[)}])`
 
@@ -107,23 +107,23 @@ var (
 	// brokerName matches the names of variables and flags that hold broker addresses.
 	brokerName = regexp.MustCompile(`(?i)(bootstrap[-_.]?servers?|(kafka|redpanda)` +
 		`([-_.]?(\w*brokers?\w*|bootstrap\w*|servers?|urls?|hosts?|addr\w*|endpoints?|nodes?))?)$`)
-	// brokerPart matches the names of variables that hold only a broker's host or port.
-	brokerPart = regexp.MustCompile(`(?i)kafka[-_.]?(?:broker[-_.]?)?(host|port)(?:name)?$`)
+	// brokerHostOrPort matches the names of variables that hold only a broker's host or port.
+	brokerHostOrPort = regexp.MustCompile(`(?i)kafka[-_.]?(?:broker[-_.]?)?(host|port)(?:name)?$`)
 	// tlsProtocolSetting matches a security.protocol with TLS, which the sidecar does not accept from clients.
 	tlsProtocolSetting = regexp.MustCompile(`(?i)(security[-_.]?protocol=)((?:SASL_)?SSL)$`)
 )
 
 // wiring holds the broker addresses to replace and the sidecar address that replaces them.
 type wiring struct {
-	brokers []string // host:port
-	sidecar string   // host:port
+	brokers     []string // host:port
+	sidecarAddr string   // host:port
 }
 
 // rewrite replaces broker addresses, or a TLS protocol, in the value of the named variable or flag. It returns the new
 // value and the part that it replaced, which is "" if nothing matched.
 func (r *wiring) rewrite(name, value string) (newValue, replaced string) {
-	host, port, _ := net.SplitHostPort(r.sidecar)
-	if part := brokerPart.FindStringSubmatch(name); part != nil && value != "" && !strings.Contains(value, ":") {
+	host, port, _ := net.SplitHostPort(r.sidecarAddr)
+	if part := brokerHostOrPort.FindStringSubmatch(name); part != nil && value != "" && !strings.Contains(value, ":") {
 		if strings.EqualFold(part[1], "port") {
 			host = port
 		}
@@ -133,7 +133,7 @@ func (r *wiring) rewrite(name, value string) (newValue, replaced string) {
 		return host, value
 	}
 	if set := tlsProtocolSetting.FindStringSubmatch(name + "=" + value); set != nil {
-		return strings.TrimSuffix(value, set[2]) + plainText, set[2]
+		return strings.TrimSuffix(value, set[2]) + plaintextProtocol, set[2]
 	}
 	newValue = brokerList.ReplaceAllStringFunc(value, func(found string) string {
 		m := brokerList.FindStringSubmatch(found)
@@ -144,7 +144,7 @@ func (r *wiring) rewrite(name, value string) (newValue, replaced string) {
 			return found
 		}
 		replaced = list
-		return strings.TrimSuffix(found, list) + r.sidecar
+		return strings.TrimSuffix(found, list) + r.sidecarAddr
 	})
 	return newValue, replaced
 }
@@ -180,7 +180,7 @@ func (r *wiring) isBroker(addr string) bool {
 
 // isSidecar reports whether value contains the sidecar's address.
 func (r *wiring) isSidecar(value string) bool {
-	return strings.Contains(strings.ReplaceAll(value, "localhost:", "127.0.0.1:"), r.sidecar)
+	return strings.Contains(strings.ReplaceAll(value, "localhost:", "127.0.0.1:"), r.sidecarAddr)
 }
 
 // brokerRef is a place where a workload refers to brokers.
@@ -219,7 +219,7 @@ func (w *workload) findBrokerRefs(r *wiring, documents []*yaml.Node) (found []br
 				unresolved = v.from
 			case !v.resolved && brokerName.MatchString(v.name):
 				found = append(found, brokerRef{
-					container: c, variables: []string{v.name}, from: v.from, newValue: r.sidecar,
+					container: c, variables: []string{v.name}, from: v.from, newValue: r.sidecarAddr,
 				})
 			case replaced != "":
 				found = append(found, brokerRef{
@@ -238,7 +238,7 @@ func (w *workload) findBrokerRefs(r *wiring, documents []*yaml.Node) (found []br
 			}
 		}
 		if unresolved != "" && len(found) == before && !wired {
-			found = append(found, brokerRef{container: c, variables: settings.BootstrapEnvVars, newValue: r.sidecar,
+			found = append(found, brokerRef{container: c, variables: settings.BootstrapEnvVars, newValue: r.sidecarAddr,
 				from: "may be set " + unresolved + ", which is not in this file"})
 		}
 	}
@@ -333,7 +333,7 @@ func (w *workload) rewire(found []brokerRef, spec *yaml.Node) {
 		}
 		if m.arg != nil { // a patch replaces these lists as a whole
 			m.arg.Value = m.newValue
-			patch.Command, patch.Args = texts(m.container, "command"), texts(m.container, "args")
+			patch.Command, patch.Args = scalarsAt(m.container, "command"), scalarsAt(m.container, "args")
 		}
 	}
 	for _, list := range containerLists {

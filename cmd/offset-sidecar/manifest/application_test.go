@@ -11,7 +11,7 @@ import (
 )
 
 func TestBrokerAddressesAreFoundInVariablesAndFlags(t *testing.T) {
-	r := &wiring{brokers: []string{"kafka:9092", "10.0.0.1:9092"}, sidecar: "127.0.0.1:19092"}
+	r := &wiring{brokers: []string{"kafka:9092", "10.0.0.1:9092"}, sidecarAddr: "127.0.0.1:19092"}
 	for _, c := range []struct{ name, value, want string }{
 		{"KAFKA_BOOTSTRAP_SERVERS", "a:9092, b:9092", "127.0.0.1:19092"},
 		{"spring.kafka.bootstrap-servers", "PLAINTEXT://a:9092", "PLAINTEXT://127.0.0.1:19092"},

@@ -457,7 +457,7 @@ func (w *workload) wiringReport(found []brokerRef, wired, rewire bool) string {
 		} else {
 			changes.WriteString("  " + m.String() + " → " + newValue + "\n")
 		}
-		tls = tls || strings.HasSuffix(newValue, plainText)
+		tls = tls || strings.HasSuffix(newValue, plaintextProtocol)
 	}
 	text := ""
 	switch {

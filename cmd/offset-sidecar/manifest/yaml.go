@@ -55,8 +55,8 @@ func items(node *yaml.Node, path ...string) (all []*yaml.Node) {
 	return all
 }
 
-// texts returns the values of the sequence of scalars at path.
-func texts(node *yaml.Node, path ...string) (all []string) {
+// scalarsAt returns the values of the sequence of scalars at path.
+func scalarsAt(node *yaml.Node, path ...string) (all []string) {
 	for _, item := range items(node, path...) {
 		all = append(all, item.Value)
 	}

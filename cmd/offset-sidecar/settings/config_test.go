@@ -183,7 +183,7 @@ func TestPatternCoversNarrowerPatterns(t *testing.T) {
 		{"*", "a*", true}, {"a*", "a", true}, {"a?", "ab", true}, {"a*c", "a?b*c", true},
 		{"a", "a*", false}, {"a?", "a*", false}, {"a?*", "a*", false}, {"a??", "a*", false}, {"a*b", "a*", false},
 	} {
-		if got := covers(c.pattern, c.other); got != c.want {
+		if got := patternCovers(c.pattern, c.other); got != c.want {
 			t.Errorf("%q covers %q: %v", c.pattern, c.other, got)
 		}
 	}

@@ -535,7 +535,7 @@ func parseOffsetModes(to *mirror.Modes, v string) error {
 			return fmt.Errorf("%q has no pattern before the =", rule)
 		case at > 0:
 			for _, r := range to.Rules {
-				if covers(r.Pattern, rule[:at]) {
+				if patternCovers(r.Pattern, rule[:at]) {
 					return fmt.Errorf("pattern %q is never used: the first match wins, and %q comes before it",
 						rule[:at], r.Pattern)
 				}
@@ -550,8 +550,8 @@ func parseOffsetModes(to *mirror.Modes, v string) error {
 	return nil
 }
 
-// covers reports whether pattern matches every name that other matches.
-func covers(pattern, other string) bool {
+// patternCovers reports whether pattern matches every name that other matches.
+func patternCovers(pattern, other string) bool {
 	filler := strings.Repeat("\x00", len(pattern)+1) // longer than the pattern's question marks can match
 	return mirror.Matches(pattern, strings.ReplaceAll(other, "*", "")) &&
 		mirror.Matches(pattern, strings.ReplaceAll(other, "*", filler))

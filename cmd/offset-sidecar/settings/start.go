@@ -32,7 +32,7 @@ func parseStartRules(to *[]coordinator.StartRule, v string) error {
 			return err
 		}
 		for _, r := range *to {
-			if covers(r.Group, rule.Group) && covers(r.Topic, rule.Topic) {
+			if patternCovers(r.Group, rule.Group) && patternCovers(r.Topic, rule.Topic) {
 				return fmt.Errorf("rule %q is never used: the first match wins, and %s/%s comes before it",
 					text, r.Group, r.Topic)
 			}

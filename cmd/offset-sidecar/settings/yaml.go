@@ -52,14 +52,14 @@ func decodeUTF16(content []byte) string {
 	return string(utf16.Decode(units))
 }
 
-var fence = regexp.MustCompile("^\\s*(```|~~~)")
+var markdownFence = regexp.MustCompile("^\\s*(```|~~~)")
 
 // checkFences reports a Markdown code fence. An indented one may be part of a block scalar, so it counts only if the
 // file does not parse with it and does without.
 func checkFences(lines []string) error {
 	first, without := -1, slices.Clone(lines)
 	for i, line := range lines {
-		if !fence.MatchString(line) {
+		if !markdownFence.MatchString(line) {
 			continue
 		}
 		if line[0] == '`' || line[0] == '~' {
@@ -80,8 +80,8 @@ func fenceError(index int) error {
 		index+1)
 }
 
-// plainSpace maps characters that look like a space, or like nothing, to what the author saw.
-func plainSpace(r rune) rune {
+// toPlainSpace maps characters that look like a space, or like nothing, to what the author saw.
+func toPlainSpace(r rune) rune {
 	switch {
 	case r == '\u200b', r == '\u2060', r == '\ufeff':
 		return -1
@@ -96,7 +96,7 @@ func plainSpace(r rune) rune {
 func checkSpaces(lines []string) error {
 	plain := make([]string, len(lines))
 	for i, line := range lines {
-		plain[i] = strings.Map(plainSpace, line)
+		plain[i] = strings.Map(toPlainSpace, line)
 	}
 	if slices.Equal(plain, lines) {
 		return nil
@@ -107,12 +107,12 @@ func checkSpaces(lines []string) error {
 	}
 	for i, line := range lines {
 		for at, r := range line {
-			if plainSpace(r) == r {
+			if toPlainSpace(r) == r {
 				continue
 			}
 			// Restore the unusual spaces one at a time, until one makes a difference.
 			end := at + utf8.RuneLen(r)
-			if plain[i] = line[:end] + strings.Map(plainSpace, line[end:]); !slices.Equal(intended, outline(plain)) {
+			if plain[i] = line[:end] + strings.Map(toPlainSpace, line[end:]); !slices.Equal(intended, outline(plain)) {
 				return spaceError(i+1, utf8.RuneCountInString(line[:end]), r)
 			}
 		}
@@ -125,7 +125,7 @@ func spaceError(line, column int, r rune) error {
 	switch {
 	case r == '\u00a0', r == '\u2007', r == '\u202f':
 		name = "no-break space"
-	case plainSpace(r) < 0:
+	case toPlainSpace(r) < 0:
 		name, fix = "zero-width character", "remove it"
 	}
 	return fmt.Errorf("line %d: column %d has a %s (%U), which YAML does not treat as whitespace; "+
@@ -137,10 +137,10 @@ func outline(lines []string) []string {
 	all := []string{}
 	var walk func(*yaml.Node)
 	walk = func(n *yaml.Node) {
-		value := strings.Map(plainSpace, n.Value)
+		value := strings.Map(toPlainSpace, n.Value)
 		if n.Style&(yaml.LiteralStyle|yaml.FoldedStyle|yaml.SingleQuotedStyle|yaml.DoubleQuotedStyle) != 0 {
 			value = "" // the author has marked where it starts and ends
-		} else if strings.TrimFunc(n.Value, func(r rune) bool { return plainSpace(r) != r }) != n.Value {
+		} else if strings.TrimFunc(n.Value, func(r rune) bool { return toPlainSpace(r) != r }) != n.Value {
 			value = n.Value
 		}
 		all = append(all, fmt.Sprint(n.Kind, len(n.Content), " ", value))
