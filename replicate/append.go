@@ -24,7 +24,7 @@ func (r *replica) appendLoop() {
 	var encoder entryEncoder
 	for {
 		select {
-		case r.slots <- struct{}{}:
+		case r.inFlightSlots <- struct{}{}:
 		case <-r.stop:
 			return
 		}
@@ -81,10 +81,10 @@ func (r *replica) awaitResults() {
 		}
 		if err != nil {
 			r.markTermFailed(p.term)
-			r.send(Event{Kind: Failed, Term: p.term, Sequence: p.sequence, Err: err})
+			r.sendEvent(Event{Kind: Failed, Term: p.term, Sequence: p.sequence, Err: err})
 		}
 		r.pendingCount.Add(-1)
-		<-r.slots
+		<-r.inFlightSlots
 	}
 }
 

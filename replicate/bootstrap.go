@@ -31,29 +31,29 @@ import (
 //     decides again only if the winner is missing and nothing is left of its cluster.
 //   - --join alone: the node never bootstraps.
 type bootstrapper struct {
-	node    string
-	join    bool // --join has at least one address
-	expect  int
-	arbiter Arbiter
+	node          string
+	hasSeeds      bool // --join has at least one address
+	expectedNodes int
+	arbiter       Arbiter
 	// wasMember is set if this node used to belong to a cluster but no longer has usable state.
 	wasMember bool
 	// removed is set if this node left that cluster. Its log may have diverged from the others'.
 	removed bool
 
-	members   func() []gossip.Member
-	joinError func() string // returns why joining failed, or ""; may be nil
-	changed   func() <-chan struct{}
-	query     func(ctx context.Context, node string) (nodeInfo, error)
-	// create turns the store into a single-voter cluster. It calls agreed once our queries carry the new cluster ID,
-	// and gives up if agreed returns a reason. If created is true and err is set, the cluster exists but failed to
+	members        func() []gossip.Member
+	joinError      func() string // returns why joining failed, or ""; may be nil
+	membersChanged func() <-chan struct{}
+	queryPeer      func(ctx context.Context, node string) (nodeInfo, error)
+	// createCluster turns the store into a single-voter cluster. It calls agreed once our queries carry the new cluster
+	// ID, and gives up if agreed returns a reason. If created is true and err is set, the cluster exists but failed to
 	// start.
-	create            func(agreed func() (why string)) (created bool, why string, err error)
+	createCluster     func(agreed func() (why string)) (created bool, why string, err error)
 	saveBootstrapNode func(bootstrapNode string) error // persists bootstrapNode across restarts; "" clears it
 	setWaitReason     func(what string)                // reports progress to the operator; may be nil
 	log               *slog.Logger
 	timing            bootstrapTiming
 
-	winner            string    // the arbiter's choice, if it is another node
+	arbiterWinner     string    // the arbiter's choice, if it is another node
 	decidedAt         time.Time // when the arbiter last responded
 	reportedMissingAt time.Time // when we last reported the winner missing
 
@@ -67,17 +67,17 @@ type bootstrapper struct {
 
 // bootstrapTiming holds the bootstrapper's delays and timeouts.
 type bootstrapTiming struct {
-	discovery time.Duration // time for peers to appear before asking the arbiter or bootstrapping alone
-	debounce  time.Duration // delay after a gossip change
-	retry     time.Duration // interval between attempts when nothing changes
-	query     time.Duration // timeout for querying peers
-	report    time.Duration // interval between log messages, and between arbiter queries
-	missing   time.Duration // interval between reports to the arbiter that its winner is missing
+	discoveryWait         time.Duration // time for peers to appear before asking the arbiter or bootstrapping alone
+	debounce              time.Duration // delay after a gossip change
+	retryInterval         time.Duration // interval between attempts when nothing changes
+	queryTimeout          time.Duration // timeout for querying peers
+	reportInterval        time.Duration // interval between log messages, and between arbiter queries
+	missingWinnerInterval time.Duration // interval between reports to the arbiter that its winner is missing
 }
 
 var defaultBootstrapTiming = bootstrapTiming{
-	discovery: 3 * time.Second, debounce: 50 * time.Millisecond, retry: time.Second, query: 2 * time.Second,
-	report: 30 * time.Second, missing: 500 * time.Millisecond,
+	discoveryWait: 3 * time.Second, debounce: 50 * time.Millisecond, retryInterval: time.Second, queryTimeout: 2 * time.Second,
+	reportInterval: 30 * time.Second, missingWinnerInterval: 500 * time.Millisecond,
 }
 
 const maxConcurrentQueries = 8
@@ -88,24 +88,24 @@ const endorseNone = "nobody"
 // run returns when the node has bootstrapped a cluster or ctx is done. The context is canceled when the node is added
 // to a cluster or closed.
 func (b *bootstrapper) run(ctx context.Context) error {
-	if !b.join && b.expect <= 1 && b.arbiter == nil && !b.wasMember {
-		_, _, err := b.create(noAgreementNeeded)
+	if !b.hasSeeds && b.expectedNodes <= 1 && b.arbiter == nil && !b.wasMember {
+		_, _, err := b.createCluster(noAgreementNeeded)
 		return err
 	}
 	startTime := time.Now()
-	discoveryEnd := startTime.Add(b.timing.discovery + rand.N(b.timing.discovery/3+1))
+	discoveryEnd := startTime.Add(b.timing.discoveryWait + rand.N(b.timing.discoveryWait/3+1))
 	var reported time.Time
 	var lastWhy string
 	for {
-		changed := b.changed()
-		delay := b.timing.retry
+		changed := b.membersChanged()
+		delay := b.timing.retryInterval
 		why := ""
 		if exists, advice := b.findCluster(); exists {
-			delay = b.timing.report // a forwarder may remain in this state forever
+			delay = b.timing.reportInterval // a forwarder may remain in this state forever
 		} else if why = advice; why == "" {
 			var created bool
 			var err error
-			created, why, err = b.attempt(ctx, !time.Now().Before(discoveryEnd))
+			created, why, err = b.attemptBootstrap(ctx, !time.Now().Before(discoveryEnd))
 			switch {
 			case ctx.Err() != nil || created && err == nil:
 				return nil
@@ -120,7 +120,7 @@ func (b *bootstrapper) run(ctx context.Context) error {
 		}
 		lastWhy = why
 		now := time.Now()
-		if why != "" && now.Sub(startTime) >= b.timing.report && now.Sub(reported) >= b.timing.report {
+		if why != "" && now.Sub(startTime) >= b.timing.reportInterval && now.Sub(reported) >= b.timing.reportInterval {
 			reported = now
 			b.log.Warn("sidecar has not joined a cluster yet", "waiting", why)
 		}
@@ -138,23 +138,23 @@ func (b *bootstrapper) run(ctx context.Context) error {
 	}
 }
 
-// others returns all gossip members except this node.
-func (b *bootstrapper) others() []gossip.Member {
+// otherMembers returns all gossip members except this node.
+func (b *bootstrapper) otherMembers() []gossip.Member {
 	return slices.DeleteFunc(slices.Clone(b.members()), func(m gossip.Member) bool { return m.ID == b.node })
 }
 
-// attempt makes one attempt to bootstrap a cluster. If it does not create one, why is what it is waiting for.
-func (b *bootstrapper) attempt(ctx context.Context, discoveryDone bool) (created bool, why string, err error) {
-	others := b.others()
+// attemptBootstrap makes one attempt to bootstrap a cluster. If it does not create one, why is what it is waiting for.
+func (b *bootstrapper) attemptBootstrap(ctx context.Context, discoveryDone bool) (created bool, why string, err error) {
+	others := b.otherMembers()
 	switch {
 	case b.isCreating():
-		return b.create(noAgreementNeeded) // already created, but not yet started
+		return b.createCluster(noAgreementNeeded) // already created, but not yet started
 	case b.arbiter != nil:
 		if !discoveryDone {
 			return false, "looking for other sidecars", nil
 		}
 		return b.bootstrapByArbiter(ctx, others)
-	case b.expect > 0:
+	case b.expectedNodes > 0:
 		return b.bootstrapByCount(ctx, others, discoveryDone)
 	case len(others) == 0:
 		cause := ""
@@ -173,7 +173,7 @@ func (b *bootstrapper) attempt(ctx context.Context, discoveryDone bool) (created
 // to exist, why is advice for the operator.
 func (b *bootstrapper) findCluster() (exists bool, why string) {
 	var dead []string
-	for _, m := range b.others() {
+	for _, m := range b.otherMembers() {
 		switch {
 		case m.Tags[gossip.TagClusterID] == "":
 		case m.Alive():
@@ -207,7 +207,7 @@ type queryResult struct {
 
 // queryAll queries all live members concurrently.
 func (b *bootstrapper) queryAll(ctx context.Context, others []gossip.Member) []queryResult {
-	ctx, cancel := context.WithTimeout(ctx, b.timing.query)
+	ctx, cancel := context.WithTimeout(ctx, b.timing.queryTimeout)
 	defer cancel()
 	var alive []queryResult
 	for _, m := range others {
@@ -221,7 +221,7 @@ func (b *bootstrapper) queryAll(ctx context.Context, others []gossip.Member) []q
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			if info, err := b.query(ctx, alive[i].id); err == nil {
+			if info, err := b.queryPeer(ctx, alive[i].id); err == nil {
 				alive[i].info = &info
 			}
 		})
@@ -253,20 +253,20 @@ func (b *bootstrapper) bootstrapByCount(
 			present++
 		}
 	}
-	if present < b.expect {
-		return false, fmt.Sprintf("found %d of the %d sidecars required by --bootstrap-expect", present, b.expect), nil
+	if present < b.expectedNodes {
+		return false, fmt.Sprintf("found %d of the %d sidecars required by --bootstrap-expect", present, b.expectedNodes), nil
 	}
 	if candidate := b.endorsement(""); candidate != b.node {
 		return false, fmt.Sprintf("%s will bootstrap the cluster because it has the lowest node ID", candidate), nil
 	}
-	if b.join && b.expect == 1 && !discoveryDone {
+	if b.hasSeeds && b.expectedNodes == 1 && !discoveryDone {
 		return false, "looking for other sidecars", nil
 	}
 	agreed := func() string { return b.checkAgreement(ctx, others) }
 	if why := agreed(); why != "" {
 		return false, why, nil
 	}
-	b.log.Info("bootstrapping a new cluster", "expected", b.expect, "found", present)
+	b.log.Info("bootstrapping a new cluster", "expected", b.expectedNodes, "found", present)
 	return b.tryCreate(agreed)
 }
 
@@ -285,18 +285,18 @@ func (b *bootstrapper) checkAgreement(ctx context.Context, others []gossip.Membe
 				r.id)
 		case r.info.Expect == 0: // it is waiting to be added
 			continue
-		case r.info.Expect != b.expect:
+		case r.info.Expect != b.expectedNodes:
 			return fmt.Sprintf("%s has --bootstrap-expect %d, but this sidecar has %d; they must be the same",
-				r.id, r.info.Expect, b.expect)
+				r.id, r.info.Expect, b.expectedNodes)
 		}
 		found++
 		if r.info.Leader == b.node {
 			endorsing++
 		}
 	}
-	if endorsing < b.expect {
+	if endorsing < b.expectedNodes {
 		return fmt.Sprintf("found %d of the %d sidecars required by --bootstrap-expect; %d of them agree on which one "+
-			"bootstraps", found, b.expect, endorsing)
+			"bootstraps", found, b.expectedNodes, endorsing)
 	}
 	return ""
 }
@@ -308,13 +308,13 @@ func noAgreementNeeded() (why string) { return "" }
 // process starts over, because the peers may have chosen another node.
 func (b *bootstrapper) tryCreate(agreed func() (why string)) (created bool, why string, err error) {
 	b.mu.Lock()
-	b.creating = b.bootstrapNode == "" || b.expect == 0
+	b.creating = b.bootstrapNode == "" || b.expectedNodes == 0
 	creating := b.creating
 	b.mu.Unlock()
 	if !creating {
 		return false, "another sidecar is bootstrapping the cluster", nil
 	}
-	if created, why, err = b.create(agreed); !created {
+	if created, why, err = b.createCluster(agreed); !created {
 		b.mu.Lock()
 		b.creating = false
 		b.mu.Unlock()
@@ -351,9 +351,9 @@ func (b *bootstrapper) checkBootstrapNode(ctx context.Context) (why string) {
 	if bootstrapNode == "" {
 		return ""
 	}
-	ctx, cancel := context.WithTimeout(ctx, b.timing.query)
+	ctx, cancel := context.WithTimeout(ctx, b.timing.queryTimeout)
 	defer cancel()
-	info, err := b.query(ctx, bootstrapNode)
+	info, err := b.queryPeer(ctx, bootstrapNode)
 	switch {
 	case err != nil:
 		return fmt.Sprintf("%s bootstrapped or joined a cluster but is unreachable; restart it or another member "+
@@ -399,10 +399,10 @@ func (b *bootstrapper) endorseLocked(others []gossip.Member) string {
 // endorsement returns the value of nodeInfo.Leader for a node without state. bootstrapNode is the querying node if its
 // hello carried a cluster ID, and "" otherwise.
 func (b *bootstrapper) endorsement(bootstrapNode string) string {
-	if b.expect == 0 {
+	if b.expectedNodes == 0 {
 		return ""
 	}
-	others := b.others()
+	others := b.otherMembers()
 	b.mu.Lock() // held across both steps, so that the response matches what was saved
 	defer b.mu.Unlock()
 	if bootstrapNode != "" {
@@ -429,16 +429,16 @@ func (b *bootstrapper) bootstrapByArbiter(
 	ask := func(missing string) error {
 		winner, err := b.arbiter(ctx, b.node, missing)
 		if err == nil {
-			b.winner, b.decidedAt = winner, time.Now()
+			b.arbiterWinner, b.decidedAt = winner, time.Now()
 		}
 		return err
 	}
-	if b.winner == "" || time.Since(b.decidedAt) >= b.timing.report {
+	if b.arbiterWinner == "" || time.Since(b.decidedAt) >= b.timing.reportInterval {
 		err = ask("")
 	}
-	if err == nil && b.winner != b.node && !present(b.winner) && time.Since(b.reportedMissingAt) >= b.timing.missing {
+	if err == nil && b.arbiterWinner != b.node && !present(b.arbiterWinner) && time.Since(b.reportedMissingAt) >= b.timing.missingWinnerInterval {
 		b.reportedMissingAt = time.Now()
-		err = ask(b.winner)
+		err = ask(b.arbiterWinner)
 	}
 	if ctx.Err() != nil {
 		return false, "", nil
@@ -447,13 +447,13 @@ func (b *bootstrapper) bootstrapByArbiter(
 		return false, fmt.Sprintf("--bootstrap-arbiter has not chosen a sidecar yet: %v", err), nil
 	}
 	switch {
-	case b.winner == b.node:
-		b.winner = "" // ask the arbiter again if this attempt fails
+	case b.arbiterWinner == b.node:
+		b.arbiterWinner = "" // ask the arbiter again if this attempt fails
 		b.log.Info("bootstrapping a new cluster", "chosen_by", "arbiter")
 		return b.tryCreate(noAgreementNeeded)
-	case present(b.winner):
-		return false, fmt.Sprintf("the arbiter chose %s to bootstrap the cluster", b.winner), nil
+	case present(b.arbiterWinner):
+		return false, fmt.Sprintf("the arbiter chose %s to bootstrap the cluster", b.arbiterWinner), nil
 	}
 	return false, fmt.Sprintf("the arbiter chose %s to bootstrap the cluster, but it cannot be found; "+
-		"start it or another member of its cluster", b.winner), nil
+		"start it or another member of its cluster", b.arbiterWinner), nil
 }

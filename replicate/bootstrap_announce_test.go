@@ -39,8 +39,8 @@ func TestNodeWithFullDiskLetsOthersBootstrap(t *testing.T) {
 	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		full := true // guarded by n.mu
 		a := n.start("a", expecting(2), func(i *bootstrapPeer) {
-			found := i.create
-			i.create = func(agreed func() string) (bool, string, error) {
+			found := i.createCluster
+			i.createCluster = func(agreed func() string) (bool, string, error) {
 				n.mu.Lock()
 				full := full
 				n.mu.Unlock()
@@ -109,9 +109,9 @@ func TestRestartedNodeRemembersBootstrapNode(t *testing.T) {
 // The node announces a new attempt while it is being queried about the previous one.
 func TestRepeatedBootstrapAnnouncementIsKept(t *testing.T) {
 	noted := "a"
-	b := &bootstrapper{node: "b", expect: 2, bootstrapNode: "a", timing: defaultBootstrapTiming, members: func() []gossip.Member { return nil }}
+	b := &bootstrapper{node: "b", expectedNodes: 2, bootstrapNode: "a", timing: defaultBootstrapTiming, members: func() []gossip.Member { return nil }}
 	b.saveBootstrapNode = func(bootstrapNode string) error { noted = bootstrapNode; return nil }
-	b.query = func(context.Context, string) (nodeInfo, error) { // this response predates the announcement
+	b.queryPeer = func(context.Context, string) (nodeInfo, error) { // this response predates the announcement
 		if b.endorsement("a") != "a" {
 			t.Error("it endorses another")
 		}

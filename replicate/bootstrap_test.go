@@ -62,13 +62,13 @@ func (n *bootstrapNet) start(id string, options ...func(*bootstrapPeer)) *bootst
 		}
 		return all
 	}
-	i.changed = func() <-chan struct{} {
+	i.membersChanged = func() <-chan struct{} {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		return i.changing
 	}
-	i.query = func(ctx context.Context, node string) (nodeInfo, error) { return n.ask(ctx, i, node) }
-	i.create = i.makeCluster
+	i.queryPeer = func(ctx context.Context, node string) (nodeInfo, error) { return n.ask(ctx, i, node) }
+	i.createCluster = i.makeCluster
 	i.saveBootstrapNode = func(bootstrapNode string) error {
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -104,7 +104,7 @@ func (i *bootstrapPeer) makeCluster(agreed func() (why string)) (created bool, w
 	i.n.mu.Lock()
 	i.named = true
 	i.n.mu.Unlock()
-	if why = agreed(); why == "" && i.join {
+	if why = agreed(); why == "" && i.hasSeeds {
 		time.Sleep(i.n.delay())
 	}
 	i.n.mu.Lock()
@@ -137,7 +137,7 @@ func (n *bootstrapNet) ask(ctx context.Context, asker *bootstrapPeer, node strin
 	if dead {
 		return nodeInfo{}, errors.New("connection refused")
 	}
-	f := nodeInfo{HasState: state, Expect: i.expect}
+	f := nodeInfo{HasState: state, Expect: i.expectedNodes}
 	if named {
 		f.ClusterID = uuid.Max
 	}
@@ -164,8 +164,8 @@ func (n *bootstrapNet) meet(a, b *bootstrapPeer, state gossip.State) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	tags := map[string]string{}
-	if b.expect > 0 {
-		tags[gossip.TagExpect] = strconv.Itoa(b.expect)
+	if b.expectedNodes > 0 {
+		tags[gossip.TagExpect] = strconv.Itoa(b.expectedNodes)
 	}
 	if b.state {
 		tags[gossip.TagClusterID] = "one"
@@ -215,9 +215,9 @@ func (n *bootstrapNet) waits(i *bootstrapPeer, want string) {
 }
 
 func expecting(count int) func(*bootstrapPeer) {
-	return func(i *bootstrapPeer) { i.expect, i.join = count, true }
+	return func(i *bootstrapPeer) { i.expectedNodes, i.hasSeeds = count, true }
 }
-func joining(i *bootstrapPeer) { i.join = true }
+func joining(i *bootstrapPeer) { i.hasSeeds = true }
 
 func withBootstrapNet(t *testing.T, story func(t *testing.T, n *bootstrapNet)) {
 	synctest.Test(t, func(t *testing.T) {
@@ -300,8 +300,8 @@ func TestUnresponsiveMemberBlocksBootstrap(t *testing.T) {
 func TestFailedBootstrapIsRetried(t *testing.T) {
 	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		a := n.start("a", expecting(2), func(i *bootstrapPeer) {
-			full, found := time.Now().Add(time.Minute), i.create
-			i.create = func(agreed func() string) (bool, string, error) {
+			full, found := time.Now().Add(time.Minute), i.createCluster
+			i.createCluster = func(agreed func() string) (bool, string, error) {
 				if time.Now().Before(full) {
 					return false, "", errors.New("the disk is full")
 				}
@@ -365,7 +365,7 @@ func TestNoSecondBootstrapWhileFirstClusterIsKnown(t *testing.T) {
 	})
 	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 		a := n.start("a", expecting(1), func(i *bootstrapPeer) {
-			i.query = func(context.Context, string) (nodeInfo, error) {
+			i.queryPeer = func(context.Context, string) (nodeInfo, error) {
 				return nodeInfo{ClusterID: uuid.New(), Expect: 1}, nil
 			}
 		})
@@ -379,7 +379,7 @@ func TestNoSecondBootstrapWhileFirstClusterIsKnown(t *testing.T) {
 
 func TestArbiterChoosesOneBootstrapNode(t *testing.T) {
 	arbiter := func(i *bootstrapPeer) {
-		i.join = true
+		i.hasSeeds = true
 		i.arbiter = func(_ context.Context, proposal, _ string) (string, error) {
 			time.Sleep(time.Duration(rand.IntN(50)) * time.Millisecond)
 			i.n.mu.Lock()
@@ -437,7 +437,7 @@ func TestArbiterReplacesLostWinner(t *testing.T) {
 		n.chosen = "lost"
 		alive := true
 		arbiter := func(i *bootstrapPeer) {
-			i.join = true
+			i.hasSeeds = true
 			i.arbiter = func(_ context.Context, proposal, missing string) (string, error) {
 				n.mu.Lock()
 				defer n.mu.Unlock()

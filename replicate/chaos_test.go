@@ -35,17 +35,17 @@ const (
 // quick has shortened timing: what takes 2s with it takes 15s in production.
 var (
 	quickRoles = roleTiming{
-		stable:          500 * time.Millisecond,
-		steady:          100 * time.Millisecond,
-		replacement:     200 * time.Millisecond,
-		dead:            700 * time.Millisecond,
-		deadUnreplaced:  3 * time.Second,
-		absent:          500 * time.Millisecond,
-		leaveGrace:      500 * time.Millisecond,
-		unreachable:     3 * time.Second,
-		exclusion:       time.Second,
-		minExclusion:    500 * time.Millisecond,
-		transferBackoff: 50 * time.Millisecond,
+		minReady:              500 * time.Millisecond,
+		minSteady:             100 * time.Millisecond,
+		minReadyToReplace:     200 * time.Millisecond,
+		deadTimeout:           700 * time.Millisecond,
+		deadUnreplacedTimeout: 3 * time.Second,
+		absentTimeout:         500 * time.Millisecond,
+		leaveGrace:            500 * time.Millisecond,
+		unreachableTimeout:    3 * time.Second,
+		maxExclusion:          time.Second,
+		minExclusion:          500 * time.Millisecond,
+		transferBackoff:       50 * time.Millisecond,
 	}
 	quickGossip = gossip.Timing{
 		MinJoinRetry: 20 * time.Millisecond, MaxJoinRetry: 200 * time.Millisecond, Rejoin: time.Second, RejoinAfterFailure: 500 * time.Millisecond,
@@ -155,10 +155,10 @@ func (c *chaos) start(slot int) {
 		config.RaftTimeout = 300 * time.Millisecond
 		hooks := testHooks{
 			dial: c.net.dialer(slot), faults: chaosFaults{c.net, slot},
-			log: func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, c.disks[slot]} },
+			wrapLogStore: func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, c.disks[slot]} },
 		}
 		if !c.real {
-			hooks.gossip, hooks.roles = &quickGossip, &quickRoles
+			hooks.gossipTiming, hooks.roleTiming = &quickGossip, &quickRoles
 		} else {
 			config.RaftTimeout = DefaultConfig("").RaftTimeout
 		}
@@ -195,7 +195,7 @@ func (c *chaos) by(id raft.ServerID) *sidecar {
 // One of them can then be lost safely, since none is about to be demoted.
 func (c *chaos) healthy() bool {
 	for _, s := range c.liveSidecars() {
-		if r := s.n.running.Load(); s.active() && r != nil && c.healthyBy(s, r) {
+		if r := s.n.runningReplica.Load(); s.active() && r != nil && c.healthyBy(s, r) {
 			return true
 		}
 	}
@@ -210,7 +210,7 @@ func (c *chaos) healthyBy(s *sidecar, r *replica) bool {
 	servers := r.transport.configuration().Servers
 	for _, server := range servers {
 		other := c.by(server.ID)
-		if other == nil || other != s && time.Since(progress[string(server.ID)].contact) > maxContact/2 {
+		if other == nil || other != s && time.Since(progress[string(server.ID)].lastContact) > contactTimeout/2 {
 			return false
 		}
 		if server.Suffrage == raft.Voter {
@@ -349,7 +349,7 @@ func (c *chaos) process(kind int) (stopped []int) {
 }
 
 func (c *chaos) snapshot(slot int) {
-	r := c.slots[slot].Load().n.running.Load()
+	r := c.slots[slot].Load().n.runningReplica.Load()
 	if r == nil {
 		return
 	}
@@ -416,7 +416,7 @@ func (c *chaos) usurp(transferee int) {
 		if old := c.slots[i].Load(); i != transferee && old.active() && !s.ended() {
 			c.note("%d, which is active, is cut off, and %d stands for election", i, transferee)
 			c.around(i, linkFaults{cut: true}, linkFaults{cut: true})
-			if r := s.n.running.Load(); r != nil {
+			if r := s.n.runningReplica.Load(); r != nil {
 				go r.transport.campaign(r.id) // may block while raft is writing to a hung disk
 			}
 		}

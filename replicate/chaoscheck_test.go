@@ -86,7 +86,7 @@ func describeEntry(e Event) string {
 
 // inSync returns the term that s leads and its in-sync replicas.
 func inSync(s *sidecar) (term uint64, ids []raft.ServerID) {
-	r := s.n.running.Load()
+	r := s.n.runningReplica.Load()
 	if r == nil {
 		return 0, nil
 	}
@@ -94,7 +94,7 @@ func inSync(s *sidecar) (term uint64, ids []raft.ServerID) {
 	if !leading {
 		return 0, nil
 	}
-	_, infos := r.transport.insync.infos()
+	_, infos := r.transport.insync.replicaInfos()
 	for _, i := range infos {
 		if i.InSync {
 			ids = append(ids, i.ID)
@@ -141,7 +141,7 @@ func (c *chaosCheck) has(s *sidecar, index uint64, value string) {
 	if s == nil {
 		return
 	}
-	r := s.n.running.Load()
+	r := s.n.runningReplica.Load()
 	if r == nil {
 		return
 	}

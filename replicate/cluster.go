@@ -72,14 +72,14 @@ type Arbiter func(ctx context.Context, proposal, missing string) (winner string,
 
 // testHooks lets tests inject faults and shorten timeouts. It is zero in production.
 type testHooks struct {
-	dial         func(ctx context.Context, network, addr string) (net.Conn, error) // dials peer ports
-	faults       faultInjector                                                     // applied to raft RPCs
-	log          func(raft.LogStore) raft.LogStore                                 // wraps the raft log
-	gossip       *gossip.Timing
-	bootstrap    *bootstrapTiming
-	roles        *roleTiming
-	closeTimeout time.Duration                                   // overrides the closeTimeout constant
-	space        func(dir string) (free, total int64, err error) // reports disk space
+	dial            func(ctx context.Context, network, addr string) (net.Conn, error) // dials peer ports
+	faults          faultInjector                                                     // applied to raft RPCs
+	wrapLogStore    func(raft.LogStore) raft.LogStore                                 // wraps the raft log
+	gossipTiming    *gossip.Timing
+	bootstrapTiming *bootstrapTiming
+	roleTiming      *roleTiming
+	closeTimeout    time.Duration                                   // overrides the closeTimeout constant
+	diskSpace       func(dir string) (free, total int64, err error) // reports disk space
 
 	transferWait time.Duration // overrides the transferWait constant
 }

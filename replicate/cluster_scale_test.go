@@ -104,7 +104,7 @@ func (f *fleet) settled(voters, standbys, forwarders int) {
 			if _, node, _ := s.n.Active(); node != active {
 				return false
 			}
-			if s.n.running.Load() != nil {
+			if s.n.runningReplica.Load() != nil {
 				replicas++
 			}
 		}

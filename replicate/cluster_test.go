@@ -240,26 +240,26 @@ func (s *sidecar) call(ctx context.Context, call *appendCall) error {
 
 // fastHooks shortens timeouts, and nothing else, so that a fleet grows and heals in seconds.
 var fastHooks = testHooks{
-	gossip: &gossip.Timing{
+	gossipTiming: &gossip.Timing{
 		MinJoinRetry: 20 * time.Millisecond, MaxJoinRetry: 200 * time.Millisecond, Rejoin: time.Second, RejoinAfterFailure: time.Second,
 		Coalesce: time.Millisecond, Probe: 300 * time.Millisecond,
 	},
-	bootstrap: &bootstrapTiming{
-		discovery: 300 * time.Millisecond, debounce: 10 * time.Millisecond, retry: 100 * time.Millisecond, query: 2 * time.Second,
-		report: 30 * time.Second,
+	bootstrapTiming: &bootstrapTiming{
+		discoveryWait: 300 * time.Millisecond, debounce: 10 * time.Millisecond, retryInterval: 100 * time.Millisecond, queryTimeout: 2 * time.Second,
+		reportInterval: 30 * time.Second,
 	},
-	roles: &roleTiming{
-		stable:          2 * time.Second,
-		steady:          200 * time.Millisecond,
-		replacement:     200 * time.Millisecond,
-		dead:            time.Second,
-		deadUnreplaced:  3 * time.Second,
-		absent:          time.Second,
-		leaveGrace:      2 * time.Second,
-		unreachable:     15 * time.Second,
-		exclusion:       5 * time.Second,
-		minExclusion:    500 * time.Millisecond,
-		transferBackoff: 50 * time.Millisecond,
+	roleTiming: &roleTiming{
+		minReady:              2 * time.Second,
+		minSteady:             200 * time.Millisecond,
+		minReadyToReplace:     200 * time.Millisecond,
+		deadTimeout:           time.Second,
+		deadUnreplacedTimeout: 3 * time.Second,
+		absentTimeout:         time.Second,
+		leaveGrace:            2 * time.Second,
+		unreachableTimeout:    15 * time.Second,
+		maxExclusion:          5 * time.Second,
+		minExclusion:          500 * time.Millisecond,
+		transferBackoff:       50 * time.Millisecond,
 	},
 }
 

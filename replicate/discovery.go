@@ -48,8 +48,8 @@ func (c ClusterConfig) gossipConfig(node, peerAddr string, logger *slog.Logger) 
 	if len(s.Keyring) == 0 && s.Token != "" {
 		config.Keyring = [][]byte{peer.GossipKey(s.Token)}
 	}
-	if c.hooks.gossip != nil {
-		config.Timing = *c.hooks.gossip
+	if c.hooks.gossipTiming != nil {
+		config.Timing = *c.hooks.gossipTiming
 	}
 	return config
 }
@@ -69,9 +69,9 @@ const gossipAddressesKey = "gossip-addresses"
 
 // savedAddresses keeps the peers' gossip addresses in the store.
 type savedAddresses struct {
-	local *store.Local
-	log   *slog.Logger
-	last  string // the value last written
+	local     *store.Local
+	log       *slog.Logger
+	lastSaved string // the value last written
 }
 
 func (s *savedAddresses) load() []string {
@@ -84,12 +84,12 @@ func (s *savedAddresses) load() []string {
 
 func (s *savedAddresses) save(addresses []string) {
 	text := strings.Join(addresses, "\n")
-	if text == s.last {
+	if text == s.lastSaved {
 		return
 	}
 	if err := s.local.Put(gossipAddressesKey, []byte(text)); err != nil {
 		s.log.Debug("failed to save gossip addresses", "err", err)
 		return
 	}
-	s.last = text
+	s.lastSaved = text
 }

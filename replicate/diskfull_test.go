@@ -18,7 +18,7 @@ func smallDisks(n int) (free []atomic.Int64, change func(i int, c *Config)) {
 	return free, func(i int, c *Config) {
 		free[i].Store(roomy)
 		c.MinFree = 64 << 20
-		c.Cluster.hooks.space = func(string) (int64, int64, error) { return free[i].Load(), 10 << 30, nil }
+		c.Cluster.hooks.diskSpace = func(string) (int64, int64, error) { return free[i].Load(), 10 << 30, nil }
 	}
 }
 

@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// electionStep staggers the voters' campaigns, in ID order. A vote takes a round trip and a few disk writes, and a
+// campaignStagger staggers the voters' campaigns, in ID order. A vote takes a round trip and a few disk writes, and a
 // split vote can cost a whole election timeout.
-const electionStep = 75 * time.Millisecond
+const campaignStagger = 75 * time.Millisecond
 
 // elector starts an election as soon as the leader is known to be dead, without waiting for raft's election timeout. A
 // killed process closes its connections, and afterwards its port either refuses new ones or is served by a new process
@@ -129,7 +129,7 @@ func (e *elector) probeLeader(from string) {
 // campaignInTurn waits for this node's turn among the voters other than except, then campaigns. It does nothing if by
 // then the term has changed or there is a leader other than gone, which may be "".
 func (e *elector) campaignInTurn(term uint64, gone, except raft.ServerID) {
-	wait := time.NewTimer(time.Duration(e.rank(except)) * electionStep)
+	wait := time.NewTimer(time.Duration(e.turnsToWait(except)) * campaignStagger)
 	defer wait.Stop()
 	select {
 	case <-wait.C:
@@ -141,9 +141,9 @@ func (e *elector) campaignInTurn(term uint64, gone, except raft.ServerID) {
 	}
 }
 
-// rank returns the number of turns to wait: one for each live voter with a lower ID, not counting except. A node that
-// is still loading goes after all the others. It does not know which other nodes are loading.
-func (e *elector) rank(except raft.ServerID) (rank int) {
+// turnsToWait returns the number of turns to wait: one for each live voter with a lower ID, not counting except. A node
+// that is still loading goes after all the others. It does not know which other nodes are loading.
+func (e *elector) turnsToWait(except raft.ServerID) (rank int) {
 	loading := e.loading()
 	for _, s := range e.configuration().Servers {
 		if s.Suffrage != raft.Voter || s.ID == except || !e.alive(string(s.ID)) {

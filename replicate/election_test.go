@@ -76,7 +76,7 @@ func TestVotersCampaignInIDOrder(t *testing.T) {
 			for range 3 { // all its connections close
 				f.connClosed("a")
 			}
-			f.is(t, 1, time.Millisecond+rank*electionStep) // a dial takes 1ms
+			f.is(t, 1, time.Millisecond+rank*campaignStagger) // a dial takes 1ms
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
@@ -94,7 +94,7 @@ func TestLoadingVoterCampaignsLast(t *testing.T) {
 		f.loading = func() bool { return true }
 		f.dead = []string{"a"}
 		f.connClosed("a")
-		f.is(t, 1, time.Millisecond+3*electionStep)
+		f.is(t, 1, time.Millisecond+3*campaignStagger)
 	})
 }
 
@@ -192,8 +192,8 @@ func TestVoterCampaignsAfterRefusingStaleCandidate(t *testing.T) {
 		arrange func(*fakeElector, *raft.RequestVoteRequest)
 		tries   []time.Duration
 	}{
-		"its log lacks what ours has": {nil, []time.Duration{electionStep}},
-		"a stale one is told by term": {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LastLogIndex, v.LastLogTerm = 200, 6 }, []time.Duration{electionStep}},
+		"its log lacks what ours has": {nil, []time.Duration{campaignStagger}},
+		"a stale one is told by term": {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LastLogIndex, v.LastLogTerm = 200, 6 }, []time.Duration{campaignStagger}},
 		"we had voted for another":    {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LastLogIndex = 100 }, nil},
 		"its log is longer":           {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LastLogTerm = 8 }, nil},
 		"election after a timeout":    {func(_ *fakeElector, v *raft.RequestVoteRequest) { v.LeadershipTransfer = false }, nil},
@@ -228,7 +228,7 @@ func TestNoCampaignIfRefusedCandidateWins(t *testing.T) {
 			LastLogTerm:        7,
 			LeadershipTransfer: true,
 		})
-		time.Sleep(electionStep / 2)
+		time.Sleep(campaignStagger / 2)
 		f.mu.Lock()
 		f.leads = "b"
 		f.mu.Unlock()
@@ -308,7 +308,7 @@ func TestKilledLeaderIsReplacedImmediatelyAfterPartialReplication(t *testing.T) 
 				start := time.Now()
 				c.kill(old)
 				leader := c.another(old)
-				if took := time.Since(start); took > 5*electionStep {
+				if took := time.Since(start); took > 5*campaignStagger {
 					c.Errorf("a new leader after %v", took)
 				}
 				if leader != last {

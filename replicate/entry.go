@@ -62,15 +62,15 @@ func (e *Entry) encode() []byte {
 }
 
 // entryEncoder encodes entries using reusable buffers. It returns exact-size copies, because raft retains them.
-type entryEncoder struct{ plain, packed []byte }
+type entryEncoder struct{ plain, compressed []byte }
 
 func (c *entryEncoder) encode(e *Entry) []byte {
 	c.plain = e.appendPlain(c.plain[:0])
 	if len(c.plain) >= minCompressSize {
-		if n := s2.MaxEncodedLen(len(c.plain)); cap(c.packed) < n {
-			c.packed = make([]byte, n)
+		if n := s2.MaxEncodedLen(len(c.plain)); cap(c.compressed) < n {
+			c.compressed = make([]byte, n)
 		}
-		packed := s2.Encode(c.packed[:cap(c.packed)], c.plain[1:])
+		packed := s2.Encode(c.compressed[:cap(c.compressed)], c.plain[1:])
 		if len(packed) < len(c.plain)-len(c.plain)/8 {
 			return append(append(make([]byte, 0, 1+len(packed)), entryCompressed), packed...)
 		}

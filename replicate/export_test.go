@@ -14,6 +14,6 @@ func (c *ClusterConfig) DialBy(dial func(ctx context.Context, network, addr stri
 
 // HandOver transfers the leadership of term to a voter, as the role manager does.
 func (n *Node) HandOver(term uint64, to string) error {
-	r := n.running.Load()
+	r := n.runningReplica.Load()
 	return rolesRaft{r.raft, r, term, n.membership.isStaying}.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to)).Error()
 }

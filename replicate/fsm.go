@@ -13,16 +13,16 @@ import (
 // fsm applies committed raft entries: it filters out stale ones, appends the records of the rest to the store, and
 // emits an event for each. All methods run on raft's FSM goroutine.
 type fsm struct {
-	store *store.Store
-	send  func(Event) bool // returns false if the node is closing
-	fatal func(error)
+	store     *store.Store
+	sendEvent func(Event) bool // returns false if the node is closing
+	fatal     func(error)
 	// isStored, if set, reports whether every in-sync replica has stored the log up to index.
-	isStored func(index uint64) bool
+	isStored func(appliedIndex uint64) bool
 	// onConfiguration, if set, is called for each applied configuration.
-	onConfiguration func(index uint64, c raft.Configuration)
+	onConfiguration func(appliedIndex uint64, c raft.Configuration)
 
-	index      uint64 // index of the last applied entry
-	term, next uint64 // term and sequence number expected of the next entry
+	appliedIndex            uint64 // index of the last applied entry
+	entryTerm, nextSequence uint64 // term and sequence number expected of the next entry
 	// stopped is set once entries are no longer applied. Raft may keep delivering them, and they are replayed at the
 	// next start. The store is then behind raft, so there must be no snapshot and no activation.
 	stopped atomic.Bool
@@ -33,10 +33,10 @@ var (
 	_ raft.ConfigurationStore = (*fsm)(nil)
 )
 
-// resume loads the apply position from the store.
-func (f *fsm) resume() {
+// loadPosition loads the apply position from the store.
+func (f *fsm) loadPosition() {
 	state := f.store.State()
-	f.index, f.term, f.next = state.Index, state.EntryTerm, state.NextSequence
+	f.appliedIndex, f.entryTerm, f.nextSequence = state.Index, state.EntryTerm, state.NextSequence
 }
 
 // notifyConfiguration passes the stored configuration to onConfiguration.
@@ -56,10 +56,10 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 
 // Apply implements raft.FSM. It skips entries that the store already has.
 func (f *fsm) Apply(l *raft.Log) any {
-	if f.stopped.Load() || l.Index <= f.index {
+	if f.stopped.Load() || l.Index <= f.appliedIndex {
 		return nil
 	}
-	f.index = l.Index
+	f.appliedIndex = l.Index
 	var err error
 	switch l.Type {
 	case raft.LogCommand:
@@ -93,14 +93,14 @@ func (f *fsm) applyCommand(l *raft.Log) error {
 	}
 	event := Event{Kind: Ignored, Term: e.Term, Sequence: e.Sequence, Index: l.Index}
 	if f.inSequence(&e, l.Term) {
-		f.term, f.next = e.Term, e.Sequence+1
+		f.entryTerm, f.nextSequence = e.Term, e.Sequence+1
 		event.Kind, event.Records = Applied, e.Records
 		event.Stored = f.isStored == nil || f.isStored(l.Index)
 	}
-	if err := f.store.Append(l.Index, l.Term, f.term, f.next, l.AppendedAt, event.Records); err != nil {
+	if err := f.store.Append(l.Index, l.Term, f.entryTerm, f.nextSequence, l.AppendedAt, event.Records); err != nil {
 		return fmt.Errorf("apply raft entry %d: %w", l.Index, err)
 	}
-	if !f.send(event) {
+	if !f.sendEvent(event) {
 		return errClosing
 	}
 	return nil
@@ -112,10 +112,10 @@ func (f *fsm) inSequence(e *Entry, logTerm uint64) bool {
 	if e.Term != logTerm {
 		return false
 	}
-	if e.Term == f.term {
-		return e.Sequence == f.next
+	if e.Term == f.entryTerm {
+		return e.Sequence == f.nextSequence
 	}
-	return e.Term > f.term && e.Sequence == 1
+	return e.Term > f.entryTerm && e.Sequence == 1
 }
 
 // StoreConfiguration implements raft.ConfigurationStore, which makes raft deliver configurations. In practice they
@@ -129,7 +129,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if f.stopped.Load() {
 		return nil, errClosing // raft's index is ahead of what was applied
 	}
-	return &fsmSnapshot{store: f.store, index: f.index}, nil
+	return &fsmSnapshot{store: f.store, index: f.appliedIndex}, nil
 }
 
 type fsmSnapshot struct {
@@ -154,9 +154,9 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	if err := f.store.Restore(r); err != nil {
 		return err
 	}
-	f.resume()
+	f.loadPosition()
 	f.notifyConfiguration()
-	if !f.send(Event{Kind: Reset}) {
+	if !f.sendEvent(Event{Kind: Reset}) {
 		f.stopped.Store(true)
 	}
 	return nil

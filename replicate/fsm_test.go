@@ -11,12 +11,12 @@ func TestNoSnapshotOfUnappliedEntries(t *testing.T) {
 	h := openHarness(t, testConfig(t.TempDir()))
 	defer h.close()
 	h.active()
-	f := &fsm{store: h.n.store, send: func(Event) bool { return false }, fatal: func(error) {}}
-	f.resume()
+	f := &fsm{store: h.n.store, sendEvent: func(Event) bool { return false }, fatal: func(error) {}}
+	f.loadPosition()
 	if _, err := f.Snapshot(); err != nil {
 		t.Fatal(err)
 	}
-	f.Apply(&raft.Log{Index: f.index + 1, Term: 1, Type: raft.LogCommand, Data: []byte{99}})
+	f.Apply(&raft.Log{Index: f.appliedIndex + 1, Term: 1, Type: raft.LogCommand, Data: []byte{99}})
 	if s, err := f.Snapshot(); err == nil {
 		t.Errorf("unexpected snapshot at index %d", s.(*fsmSnapshot).index)
 	}
@@ -28,7 +28,7 @@ func TestNoActivationAfterUndecodableEntry(t *testing.T) {
 		h := openHarness(t, c)
 		h.active()
 		h.commit(record(0, "k", "v"))
-		_ = h.n.running.Load().raft.Apply([]byte{99, 1, 2, 3}, 0).Error() // an entry in a future format
+		_ = h.n.runningReplica.Load().raft.Apply([]byte{99, 1, 2, 3}, 0).Error() // an entry in a future format
 		for range h.n.Events() {
 		}
 		h.n.Close()

@@ -62,7 +62,7 @@ func TestClientAmongHundredsOfSidecarsCostsLittle(t *testing.T) {
 	for i := range size - 4 {
 		c := ClusterConfig{Name: "crowd", Gossip: "127.0.0.1:0", Join: []string{known}, RequestedRole: RoleClient, Machine: fmt.Sprint("machine-", i),
 			Revision: "5d8f7c9b64", Version: "v1.0.0"}
-		c.hooks.gossip = &timing
+		c.hooks.gossipTiming = &timing
 		g, err := gossip.Open(c.gossipConfig(uuid.NewString(), "127.0.0.1:1", slog.New(slog.DiscardHandler)))
 		if err != nil {
 			t.Fatal(err)

@@ -37,39 +37,39 @@ type insyncSet struct {
 	configuration func() raft.Configuration          // read at the start of a term
 	leadership    func() (term uint64, leading bool) // checked before evicting a lagging replica
 	logger        *slog.Logger
-	lease         time.Duration // raft's leader lease timeout
-	advanced      chan struct{} // signaled when the result of stored increases
+	leaderLease   time.Duration // raft's leader lease timeout
+	advanced      chan struct{} // signaled when the result of storedIndex increases
 
-	mu          sync.Mutex
-	term        uint64
-	termEnded   bool                   // no replica joins once the term has ended
-	members     map[raft.ServerID]bool // servers in the latest configuration; nil if unknown
-	replicas    map[raft.ServerID]*replicaProgress
-	size        int    // number of in-sync replicas, excluding the leader
-	last        uint64 // the leader's last index
-	reported    uint64 // minMatch when advanced was last signaled or a replica joined
-	appendTimes []appendTime
-	timer       *time.Timer // runs tick; nil if not armed
-	stopped     bool
+	mu            sync.Mutex
+	term          uint64
+	termEnded     bool                   // no replica joins once the term has ended
+	members       map[raft.ServerID]bool // servers in the latest configuration; nil if unknown
+	replicas      map[raft.ServerID]*replicaProgress
+	inSyncCount   int    // number of in-sync replicas, excluding the leader
+	lastIndex     uint64 // the leader's last index
+	reportedMatch uint64 // minMatch when advanced was last signaled or a replica joined
+	appendTimes   []appendTime
+	timer         *time.Timer // runs tick; nil if not armed
+	stopped       bool
 }
 
-// appendTime records that the entries from first up to the next appendTime were appended within appendTimeResolution of
-// at.
+// appendTime records that the entries from firstIndex up to the next appendTime were appended within
+// appendTimeResolution of at.
 type appendTime struct {
-	first uint64
-	at    time.Time
+	firstIndex uint64
+	at         time.Time
 }
 
 // replicaProgress is the leader's view of one other replica.
 type replicaProgress struct {
-	match       uint64 // highest index known to be stored on the replica
-	sentLast    uint64 // our last index when the latest AppendEntries was sent; noIndex if none was
-	inSync      bool
-	since       time.Time     // when it joined the set
-	rejoinDelay time.Duration // delay imposed at its last removal
-	rejoinAt    time.Time     // earliest time at which it may rejoin
-	contact     time.Time     // time of its last response, in any term that this process led
-	steadySince time.Time     // since this time, no gap between responses has exceeded the lease
+	match           uint64 // highest index known to be stored on the replica
+	lastIndexAtSend uint64 // our last index when the latest AppendEntries was sent; noIndex if none was
+	inSync          bool
+	inSyncSince     time.Time     // when it joined the set
+	rejoinDelay     time.Duration // delay imposed at its last removal
+	rejoinAt        time.Time     // earliest time at which it may rejoin
+	lastContact     time.Time     // time of its last response, in any term that this process led
+	steadySince     time.Time     // since this time, no gap between responses has exceeded the lease
 }
 
 // replicaInfo is a snapshot of a replica's progress.
@@ -104,18 +104,18 @@ func (s *insyncSet) beginTerm(term uint64) {
 
 // resetTerm resets the set for a new term.
 func (s *insyncSet) resetTerm(term uint64) {
-	s.term, s.termEnded, s.size, s.reported = term, false, 0, 0
+	s.term, s.termEnded, s.inSyncCount, s.reportedMatch = term, false, 0, 0
 	s.members = nil
 	if c := s.configuration(); len(c.Servers) > 0 {
 		s.setMembers(c)
 	}
 	for id, r := range s.replicas {
 		s.replicas[id] = &replicaProgress{
-			sentLast:    noIndex,
-			rejoinDelay: r.rejoinDelay,
-			rejoinAt:    r.rejoinAt,
-			contact:     r.contact,
-			steadySince: r.steadySince,
+			lastIndexAtSend: noIndex,
+			rejoinDelay:     r.rejoinDelay,
+			rejoinAt:        r.rejoinAt,
+			lastContact:     r.lastContact,
+			steadySince:     r.steadySince,
 		}
 	}
 }
@@ -137,9 +137,9 @@ func (s *insyncSet) stop() {
 	}
 }
 
-// stored returns the current term and the highest index stored by all in-sync replicas, including the leader. The index
-// drops when a replica joins that is still missing entries, but entries already reported as stored stay so.
-func (s *insyncSet) stored() (term, index uint64) {
+// storedIndex returns the current term and the highest index stored by all in-sync replicas, including the leader. The
+// index drops when a replica joins that is still missing entries, but entries already reported as stored stay so.
+func (s *insyncSet) storedIndex() (term, index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.term, s.minMatch()
@@ -153,7 +153,7 @@ func (s *insyncSet) allStored(index uint64) bool {
 }
 
 func (s *insyncSet) minMatch() uint64 {
-	low := s.last
+	low := s.lastIndex
 	for _, r := range s.replicas {
 		if r.inSync {
 			low = min(low, r.match)
@@ -164,8 +164,8 @@ func (s *insyncSet) minMatch() uint64 {
 
 // notify signals advanced if minMatch has increased.
 func (s *insyncSet) notify() {
-	if low := s.minMatch(); low > s.reported && !s.termEnded {
-		s.reported = low
+	if low := s.minMatch(); low > s.reportedMatch && !s.termEnded {
+		s.reportedMatch = low
 		select {
 		case s.advanced <- struct{}{}:
 		default:
@@ -173,13 +173,13 @@ func (s *insyncSet) notify() {
 	}
 }
 
-// appended records entries written to the local log, as leader or as follower.
-func (s *insyncSet) appended(first, last uint64, now time.Time) {
+// recordAppend records entries written to the local log, as leader or as follower.
+func (s *insyncSet) recordAppend(first, last uint64, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.last = last
+	s.lastIndex = last
 	n := len(s.appendTimes)
-	for n > 0 && s.appendTimes[n-1].first >= first {
+	for n > 0 && s.appendTimes[n-1].firstIndex >= first {
 		n-- // truncated after a conflict with a newer leader's log
 	}
 	s.appendTimes = s.appendTimes[:n]
@@ -187,10 +187,10 @@ func (s *insyncSet) appended(first, last uint64, now time.Time) {
 		if n == maxAppendTimes {
 			s.appendTimes = s.appendTimes[:copy(s.appendTimes, s.appendTimes[1:])]
 		}
-		s.appendTimes = append(s.appendTimes, appendTime{first: first, at: now})
+		s.appendTimes = append(s.appendTimes, appendTime{firstIndex: first, at: now})
 	}
-	if s.size > 0 && s.timer == nil {
-		s.arm(maxReplicaLag + appendTimeResolution)
+	if s.inSyncCount > 0 && s.timer == nil {
+		s.armTimer(maxReplicaLag + appendTimeResolution)
 	}
 }
 
@@ -198,16 +198,16 @@ func (s *insyncSet) appended(first, last uint64, now time.Time) {
 // recorded.
 func (s *insyncSet) appendedAt(index uint64) time.Time {
 	for _, m := range slices.Backward(s.appendTimes) {
-		if m.first <= index {
+		if m.firstIndex <= index {
 			return m.at
 		}
 	}
 	return time.Time{}
 }
 
-// sending records that an AppendEntries other than a heartbeat is being sent while our last index is last. It returns
-// the value of last from the previous request to that replica, or noIndex if there was none.
-func (s *insyncSet) sending(id raft.ServerID, term, last uint64) (previous uint64) {
+// recordSend records that an AppendEntries other than a heartbeat is being sent while our last index is last. It
+// returns the value of last from the previous request to that replica, or noIndex if there was none.
+func (s *insyncSet) recordSend(id raft.ServerID, term, last uint64) (previous uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if term > s.term {
@@ -218,26 +218,26 @@ func (s *insyncSet) sending(id raft.ServerID, term, last uint64) (previous uint6
 	}
 	r := s.replicas[id]
 	if r == nil {
-		r = &replicaProgress{sentLast: noIndex}
+		r = &replicaProgress{lastIndexAtSend: noIndex}
 		s.replicas[id] = r
 	}
-	previous, r.sentLast = r.sentLast, last
+	previous, r.lastIndexAtSend = r.lastIndexAtSend, last
 	return previous
 }
 
-// acked records that a replica accepted a request of term and has stored the log up to index. index is 0 if the request
-// does not imply one. previous is what sending returned for the request.
-func (s *insyncSet) acked(id raft.ServerID, term, index, previous uint64, now time.Time) {
+// recordAck records that a replica accepted a request of term and has stored the log up to index. index is 0 if the
+// request does not imply one. previous is what recordSend returned for the request.
+func (s *insyncSet) recordAck(id raft.ServerID, term, index, previous uint64, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.replicas[id]
 	if term != s.term || r == nil {
 		return
 	}
-	if now.Sub(r.contact) > s.lease {
+	if now.Sub(r.lastContact) > s.leaderLease {
 		r.steadySince = now
 	}
-	r.contact = now
+	r.lastContact = now
 	if index == 0 {
 		return
 	}
@@ -248,12 +248,12 @@ func (s *insyncSet) acked(id raft.ServerID, term, index, previous uint64, now ti
 	}
 	// If previous is noIndex, the comparison always fails.
 	if r.match >= previous && !s.termEnded && (s.members == nil || s.members[id]) && !now.Before(r.rejoinAt) {
-		r.inSync, r.since = true, now
-		s.size++
-		s.reported = s.minMatch()
+		r.inSync, r.inSyncSince = true, now
+		s.inSyncCount++
+		s.reportedMatch = s.minMatch()
 		s.logger.Info("replica is in sync", "node", id, "term", s.term)
-		if s.timer == nil && r.match < s.last {
-			s.arm(maxReplicaLag + appendTimeResolution)
+		if s.timer == nil && r.match < s.lastIndex {
+			s.armTimer(maxReplicaLag + appendTimeResolution)
 		}
 	}
 }
@@ -267,15 +267,15 @@ func (s *insyncSet) connClosed(id raft.ServerID, term uint64, now time.Time) {
 	}
 }
 
-// leaving removes a replica that has announced its shutdown.
-func (s *insyncSet) leaving(id raft.ServerID, now time.Time) {
+// removeLeaving removes a replica that has announced its shutdown.
+func (s *insyncSet) removeLeaving(id raft.ServerID, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.remove(id, now, "shutting down")
 }
 
-// configured records a configuration appended to the log. Only its members can be in sync.
-func (s *insyncSet) configured(c raft.Configuration, now time.Time) {
+// setConfiguration records a configuration appended to the log. Only its members can be in sync.
+func (s *insyncSet) setConfiguration(c raft.Configuration, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.setMembers(c)
@@ -300,12 +300,12 @@ func (s *insyncSet) remove(id raft.ServerID, now time.Time, why string) {
 	if r == nil || !r.inSync {
 		return
 	}
-	if now.Sub(r.since) >= maxRejoinDelay {
+	if now.Sub(r.inSyncSince) >= maxRejoinDelay {
 		r.rejoinDelay = 0
 	}
 	r.rejoinDelay = min(max(2*r.rejoinDelay, minRejoinDelay), maxRejoinDelay)
 	r.inSync, r.rejoinAt = false, now.Add(r.rejoinDelay)
-	s.size--
+	s.inSyncCount--
 	s.logger.Info("replica is no longer in sync",
 		"node", id, "term", s.term, "reason", why, "back_after", r.rejoinDelay)
 	s.notify()
@@ -315,7 +315,7 @@ func (s *insyncSet) remove(id raft.ServerID, now time.Time, why string) {
 // is needed until the next append.
 func (s *insyncSet) evictLagging(now time.Time) (next time.Time) {
 	for id, r := range s.replicas {
-		if !r.inSync || r.match >= s.last || s.termEnded {
+		if !r.inSync || r.match >= s.lastIndex || s.termEnded {
 			continue
 		}
 		due := s.appendedAt(r.match + 1).Add(maxReplicaLag + appendTimeResolution)
@@ -328,8 +328,8 @@ func (s *insyncSet) evictLagging(now time.Time) (next time.Time) {
 	return next
 }
 
-// arm schedules tick.
-func (s *insyncSet) arm(in time.Duration) {
+// armTimer schedules tick.
+func (s *insyncSet) armTimer(in time.Duration) {
 	if !s.stopped {
 		s.timer = time.AfterFunc(in, s.tick)
 	}
@@ -344,7 +344,7 @@ func (s *insyncSet) tick() {
 	}
 	now := time.Now()
 	if next := s.evictLagging(now); !next.IsZero() {
-		s.arm(next.Sub(now))
+		s.armTimer(next.Sub(now))
 	}
 }
 
@@ -361,8 +361,8 @@ func (s *insyncSet) match(id raft.ServerID) uint64 {
 	return 0
 }
 
-// infos returns our last index and the progress of the other replicas, ordered by ID.
-func (s *insyncSet) infos() (last uint64, infos []replicaInfo) {
+// replicaInfos returns our last index and the progress of the other replicas, ordered by ID.
+func (s *insyncSet) replicaInfos() (last uint64, infos []replicaInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, r := range s.replicas {
@@ -370,10 +370,10 @@ func (s *insyncSet) infos() (last uint64, infos []replicaInfo) {
 			ID:      id,
 			Match:   r.match,
 			InSync:  r.inSync && !s.termEnded,
-			Contact: r.contact,
-			Steady:  r.contact.Sub(r.steadySince),
+			Contact: r.lastContact,
+			Steady:  r.lastContact.Sub(r.steadySince),
 		})
 	}
 	slices.SortFunc(infos, func(a, b replicaInfo) int { return cmp.Compare(a.ID, b.ID) })
-	return s.last, infos
+	return s.lastIndex, infos
 }

@@ -32,15 +32,15 @@ func (s *script) sleep(d time.Duration) { s.now = s.now.Add(d) }
 
 // write appends entries up to an index.
 func (s *script) write(to uint64) {
-	for i := s.last + 1; i <= to; i++ {
-		s.appended(i, i, s.now)
+	for i := s.lastIndex + 1; i <= to; i++ {
+		s.recordAppend(i, i, s.now)
 	}
 }
 
-func (s *script) send(id raft.ServerID) { s.prev[id] = s.sending(id, s.term, s.last) }
+func (s *script) send(id raft.ServerID) { s.prev[id] = s.recordSend(id, s.term, s.lastIndex) }
 
 func (s *script) ack(id raft.ServerID, index uint64) {
-	s.acked(id, s.term, index, s.prev[id], s.now)
+	s.recordAck(id, s.term, index, s.prev[id], s.now)
 }
 
 // enter brings in a replica that has stored everything.
@@ -48,7 +48,7 @@ func (s *script) enter(id raft.ServerID) {
 	s.Helper()
 	for range 2 {
 		s.send(id)
-		s.ack(id, s.last)
+		s.ack(id, s.lastIndex)
 	}
 	s.in(id, true)
 }
@@ -62,7 +62,7 @@ func (s *script) in(id raft.ServerID, want bool) {
 
 func (s *script) is(want uint64) {
 	s.Helper()
-	if _, got := s.stored(); got != want {
+	if _, got := s.storedIndex(); got != want {
 		s.Fatalf("stored up to %d, want %d", got, want)
 	}
 }
@@ -102,14 +102,14 @@ func TestTermStartsWithOnlyLeaderInSync(t *testing.T) {
 	s.in("b", false)
 	s.write(13)
 	s.is(13)
-	s.acked("b", 1, 13, 0, s.now) // a response from the previous term
+	s.recordAck("b", 1, 13, 0, s.now) // a response from the previous term
 	s.in("b", false)
 	s.beginTerm(1)
-	if term, _ := s.stored(); term != 2 {
+	if term, _ := s.storedIndex(); term != 2 {
 		t.Fatalf("back in term %d", term)
 	}
-	s.sending("b", 3, 13) // raft sends in a new term before it reports the term
-	if term, _ := s.stored(); term != 3 {
+	s.recordSend("b", 3, 13) // raft sends in a new term before it reports the term
+	if term, _ := s.storedIndex(); term != 3 {
 		t.Fatalf("still in term %d", term)
 	}
 }
@@ -130,15 +130,15 @@ func TestReplicaIsInSyncWithinOneRoundTrip(t *testing.T) {
 	s = newScript(t, "b")
 	s.write(1000)
 	have := uint64(0)
-	for have+64 < s.last-20 {
+	for have+64 < s.lastIndex-20 {
 		s.send("b")
 		have += 64
-		s.write(s.last + 10) // meanwhile the log grows
+		s.write(s.lastIndex + 10) // meanwhile the log grows
 		s.ack("b", have)
 		s.in("b", false)
 	}
 	s.send("b")
-	s.ack("b", s.last-10)
+	s.ack("b", s.lastIndex-10)
 	s.in("b", true)
 }
 
@@ -148,35 +148,35 @@ func TestHeartbeatDoesNotAdvanceMatchIndex(t *testing.T) {
 	s.enter("b")
 	s.write(6)
 	for range 5 {
-		s.acked("b", 1, 0, noIndex, s.now)
+		s.recordAck("b", 1, 0, noIndex, s.now)
 	}
 	s.is(5)
-	if _, infos := s.infos(); len(infos) != 1 || infos[0].Contact != s.now || infos[0].Match != 5 || !infos[0].InSync {
+	if _, infos := s.replicaInfos(); len(infos) != 1 || infos[0].Contact != s.now || infos[0].Match != 5 || !infos[0].InSync {
 		t.Fatalf("%+v", infos)
 	}
 }
 
 func TestResponseLaterThanLeaseResetsSteadyTime(t *testing.T) {
 	s := newScript(t, "b")
-	s.lease = 250 * time.Millisecond
+	s.leaderLease = 250 * time.Millisecond
 	s.write(5)
 	s.send("b")
 	steady := func(want time.Duration) {
 		t.Helper()
-		s.acked("b", 1, 0, noIndex, s.now)
-		if _, infos := s.infos(); infos[0].Steady != want {
+		s.recordAck("b", 1, 0, noIndex, s.now)
+		if _, infos := s.replicaInfos(); infos[0].Steady != want {
 			t.Fatalf("steady for %v, not %v", infos[0].Steady, want)
 		}
 	}
 	steady(0)
 	for i := range time.Duration(10) {
-		s.sleep(s.lease)
-		steady((i + 1) * s.lease)
+		s.sleep(s.leaderLease)
+		steady((i + 1) * s.leaderLease)
 	}
-	s.sleep(s.lease + 1)
+	s.sleep(s.leaderLease + 1)
 	steady(0)
-	s.sleep(s.lease)
-	steady(s.lease)
+	s.sleep(s.leaderLease)
+	steady(s.leaderLease)
 }
 
 func TestClosedConnectionRemovesReplicaImmediately(t *testing.T) {
@@ -194,7 +194,7 @@ func TestClosedConnectionRemovesReplicaImmediately(t *testing.T) {
 	s.in("b", false)
 	s.is(11)
 	s.wantSignaled(true)
-	s.leaving("c", s.now)
+	s.removeLeaving("c", s.now)
 	s.in("c", false)
 	s.write(12)
 	s.is(12)
@@ -218,9 +218,9 @@ func TestRejoinDelayDoubles(t *testing.T) {
 		s.sleep(bar - time.Millisecond)
 		s.beginTerm(s.term + 1) // a new term does not reset the delay
 		s.send("b")
-		s.ack("b", s.last)
+		s.ack("b", s.lastIndex)
 		s.send("b")
-		s.ack("b", s.last)
+		s.ack("b", s.lastIndex)
 		s.in("b", false)
 		s.sleep(time.Millisecond)
 	}
@@ -245,9 +245,9 @@ func TestReplicaLaggingByOneSecondIsRemoved(t *testing.T) {
 	startTime := s.now
 	for i := range 200 { // the log keeps growing; c keeps up and b stores nothing
 		s.sleep(10 * time.Millisecond)
-		s.write(s.last + 5)
+		s.write(s.lastIndex + 5)
 		s.send("c")
-		s.ack("c", s.last)
+		s.ack("c", s.lastIndex)
 		next := s.evictLagging(s.now)
 		if age := s.now.Sub(startTime); age < maxReplicaLag {
 			s.in("b", true)
@@ -259,7 +259,7 @@ func TestReplicaLaggingByOneSecondIsRemoved(t *testing.T) {
 		}
 	}
 	s.in("c", true)
-	s.is(s.last)
+	s.is(s.lastIndex)
 
 	// A replica that always lags by less than a second stays in sync.
 	s = newScript(t, "b")
@@ -267,10 +267,10 @@ func TestReplicaLaggingByOneSecondIsRemoved(t *testing.T) {
 	s.enter("b")
 	for range 300 {
 		s.sleep(10 * time.Millisecond)
-		s.write(s.last + 1)
-		if s.last > 100 {
+		s.write(s.lastIndex + 1)
+		if s.lastIndex > 100 {
 			s.send("b")
-			s.ack("b", s.last-90) // 900 ms behind
+			s.ack("b", s.lastIndex-90) // 900 ms behind
 		}
 		s.evictLagging(s.now)
 		s.in("b", true)
@@ -283,7 +283,7 @@ func TestNonMemberIsNeverInSync(t *testing.T) {
 	s.enter("b")
 	s.enter("c")
 	s.write(11)
-	s.configured(raft.Configuration{Servers: []raft.Server{{ID: "leader"}, {ID: "c"}, {ID: "d"}}}, s.now)
+	s.setConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "leader"}, {ID: "c"}, {ID: "d"}}}, s.now)
 	s.in("b", false)
 	s.send("c")
 	s.ack("c", 11)
@@ -328,16 +328,16 @@ func TestStoredIndexIsOnEveryInSyncReplica(t *testing.T) {
 			id := ids[rnd.IntN(len(ids))]
 			op := rnd.IntN(12)
 			trace = append(trace, fmt.Sprint(op, id))
-			_, before := s.stored()
+			_, before := s.storedIndex()
 			switch op {
 			case 0, 1, 2:
-				s.write(s.last + 1 + rnd.Uint64N(3))
-				if _, stored := s.stored(); stored < s.last {
-					waiting = append(waiting, s.last)
+				s.write(s.lastIndex + 1 + rnd.Uint64N(3))
+				if _, stored := s.storedIndex(); stored < s.lastIndex {
+					waiting = append(waiting, s.lastIndex)
 				}
 			case 3, 4, 5:
 				s.send(id)
-				flights[id] = append(flights[id], flight{min(s.last, has[id]+4), s.prev[id]})
+				flights[id] = append(flights[id], flight{min(s.lastIndex, has[id]+4), s.prev[id]})
 			case 6, 7:
 				if f := flights[id]; len(f) > 0 {
 					has[id] = max(has[id], f[0].upTo)
@@ -345,7 +345,7 @@ func TestStoredIndexIsOnEveryInSyncReplica(t *testing.T) {
 				}
 			case 8, 9:
 				if a := answers[id]; len(a) > 0 {
-					s.acked(id, s.term, a[0].upTo, a[0].prev, s.now)
+					s.recordAck(id, s.term, a[0].upTo, a[0].prev, s.now)
 					answers[id] = a[1:]
 				}
 			case 10:
@@ -357,7 +357,7 @@ func TestStoredIndexIsOnEveryInSyncReplica(t *testing.T) {
 					flights[id], answers[id] = nil, nil
 				}
 			}
-			_, stored := s.stored()
+			_, stored := s.storedIndex()
 			for _, id := range ids {
 				if r := s.replicas[id]; r != nil && r.inSync && stored > has[id] {
 					t.Fatalf("%v: stored up to %d, but %s has %d", trace, stored, id, has[id])
@@ -387,7 +387,7 @@ func TestAKilledLeaderDoesNotBlockTheNextTerm(t *testing.T) {
 		b.t.campaign(b.id)
 		leader := c.another(old)
 		index := c.apply(leader)
-		if _, stored := leader.t.insync.stored(); stored < index {
+		if _, stored := leader.t.insync.storedIndex(); stored < index {
 			c.Fatalf("stored up to %d only, %d is asked for", stored, index)
 		}
 		rest := c.members[3-map[*raftMember]int{b: 1, c.members[2]: 2}[leader]]
@@ -406,14 +406,14 @@ func TestSlowReplicaDelaysCommitsByAtMostOneSecond(t *testing.T) {
 		slow.log.shut()
 		start := time.Now()
 		index := c.apply(leader)
-		if _, stored := leader.t.insync.stored(); stored >= index {
+		if _, stored := leader.t.insync.storedIndex(); stored >= index {
 			c.Fatal("it was not waited for")
 		}
 		select {
 		case <-leader.t.insync.advanced:
 		default:
 		}
-		for _, stored := leader.t.insync.stored(); stored < index; _, stored = leader.t.insync.stored() {
+		for _, stored := leader.t.insync.storedIndex(); stored < index; _, stored = leader.t.insync.storedIndex() {
 			select {
 			case <-leader.t.insync.advanced: // signaled without any further write
 			case <-time.After(time.Minute):

@@ -67,7 +67,7 @@ func (n *Node) Active() (term uint64, node string, changed <-chan struct{}) {
 // Announce notifies the other sidecars that the local coordinator has become active or inactive in term.
 func (n *Node) Announce(active bool, term uint64) {
 	if n.membership != nil {
-		n.membership.status.publish(active, term)
+		n.membership.status.publishActive(active, term)
 	}
 }
 
@@ -86,7 +86,7 @@ func (n *Node) Dial(ctx context.Context, node string) (net.Conn, error) {
 		return nil, err
 	}
 	m.mu.Lock()
-	m.forward = forwardConn{conn, node}
+	m.lastForward = forwardConn{conn, node}
 	m.mu.Unlock()
 	if m.closeMismatchedForward() {
 		return nil, errOtherUpstream
@@ -125,7 +125,7 @@ func (n *Node) Status() NodeStatus {
 	m := n.membership
 	if m == nil {
 		s := NodeStatus{Role: RoleVoter}
-		if r := n.running.Load(); r != nil {
+		if r := n.runningReplica.Load(); r != nil {
 			if term, leading := r.leadership(); leading {
 				s.Term, s.Active = term, string(n.id)
 			}

@@ -51,7 +51,7 @@ type membership struct {
 	bootstrapCtx  context.Context
 	stopBootstrap context.CancelFunc
 	workers       sync.WaitGroup
-	retag         chan struct{} // signaled when the tags change
+	tagsStale     chan struct{} // signaled when the tags change
 	reconfigured  chan struct{} // signaled when the configuration changes
 	graceExpired  chan *replica // receives a replica joinGraceTimeouts after its start
 	opened        chan struct{} // closed once the fields above are set; peers may connect earlier
@@ -64,8 +64,8 @@ type membership struct {
 	stopReconcile context.CancelFunc // cancels reconcileRoles
 	reconcileDone chan struct{}      // closed when reconcileRoles has returned
 	leaving       bool
-	upstream      string      // upstream cluster ID
-	forward       forwardConn // the most recent forwarding connection
+	upstreamID    string      // upstream cluster ID
+	lastForward   forwardConn // the most recent forwarding connection
 	waitReason    string      // why this node has not joined a cluster
 	configuration raft.Configuration
 	configIndex   uint64 // raft index of configuration
@@ -75,7 +75,7 @@ type membership struct {
 // openClustered opens the peer port, starts gossip, and joins or bootstraps a cluster.
 func (n *Node) openClustered(c ClusterConfig) error {
 	m := &membership{
-		node: n, config: c, retag: make(chan struct{}, 1), reconfigured: make(chan struct{}, 1),
+		node: n, config: c, tagsStale: make(chan struct{}, 1), reconfigured: make(chan struct{}, 1),
 		graceExpired: make(chan *replica, 1), opened: make(chan struct{}), stopReconcile: func() {},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
@@ -86,7 +86,7 @@ func (n *Node) openClustered(c ClusterConfig) error {
 	if err != nil {
 		return err
 	}
-	removed, err := m.load(fresh)
+	removed, err := m.loadClusterID(fresh)
 	if err != nil {
 		return err
 	}
@@ -110,10 +110,10 @@ func (n *Node) openClustered(c ClusterConfig) error {
 		return &PortError{Flag: "--gossip", Addr: c.Gossip, Err: err}
 	}
 	m.bootstrap = &bootstrapper{
-		node: string(n.id), join: len(c.Join) > 0, expect: c.BootstrapExpect, arbiter: c.Arbiter,
+		node: string(n.id), hasSeeds: len(c.Join) > 0, expectedNodes: c.BootstrapExpect, arbiter: c.Arbiter,
 		wasMember: m.clusterID != (uuid.UUID{}) || n.store.Quarantined(), removed: removed,
-		members: m.gossip.Members, joinError: m.gossip.JoinError, changed: m.gossip.Changed, query: m.status.query,
-		create: m.createCluster, saveBootstrapNode: m.saveBootstrapNode, setWaitReason: m.setWaitReason,
+		members: m.gossip.Members, joinError: m.gossip.JoinError, membersChanged: m.gossip.Changed, queryPeer: m.status.query,
+		createCluster: m.createCluster, saveBootstrapNode: m.saveBootstrapNode, setWaitReason: m.setWaitReason,
 		log: n.log, timing: defaultBootstrapTiming,
 	}
 	bootstrapNode, err := n.store.Local().Get(bootstrapNodeKey)
@@ -121,8 +121,8 @@ func (n *Node) openClustered(c ClusterConfig) error {
 		return err
 	}
 	m.bootstrap.bootstrapNode = string(bootstrapNode)
-	if c.hooks.bootstrap != nil {
-		m.bootstrap.timing = *c.hooks.bootstrap
+	if c.hooks.bootstrapTiming != nil {
+		m.bootstrap.timing = *c.hooks.bootstrapTiming
 	}
 	m.workers.Go(m.followGossip)
 	m.workers.Go(m.publishTagsLoop)
@@ -151,8 +151,9 @@ func (m *membership) joinOrBootstrap() error {
 	return nil
 }
 
-// load reads the cluster ID from the store. removed is true if the node has raft state but is not in the configuration.
-func (m *membership) load(fresh bool) (removed bool, err error) {
+// loadClusterID reads the cluster ID from the store. removed is true if the node has raft state but is not in the
+// configuration.
+func (m *membership) loadClusterID(fresh bool) (removed bool, err error) {
 	local := m.node.store.Local()
 	id, err := local.Get(clusterIDKey)
 	if err != nil {
@@ -283,7 +284,7 @@ func (m *membership) ensureReplicaStream() (*raftStream, error) {
 	if m.ctx.Err() != nil {
 		return nil, errClosing
 	}
-	if n.running.Load() != nil {
+	if n.runningReplica.Load() != nil {
 		return m.stream, nil
 	}
 	if err := n.store.Local().Put(removedKey, nil); err != nil {
@@ -302,7 +303,7 @@ func (m *membership) ensureReplicaStream() (*raftStream, error) {
 		return nil, errors.Join(err, inner.Close())
 	}
 	m.stream = stream
-	n.running.Store(r)
+	n.runningReplica.Store(r)
 	time.AfterFunc(joinGraceTimeouts*n.config.RaftTimeout, func() {
 		select {
 		case m.graceExpired <- r:
@@ -338,8 +339,8 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 	m.mu.Unlock()
 	m.pushConfiguration(term)
 	timing := defaultRoleTiming
-	if m.config.hooks.roles != nil {
-		timing = *m.config.hooks.roles
+	if m.config.hooks.roleTiming != nil {
+		timing = *m.config.hooks.roleTiming
 	}
 	go func() {
 		defer close(done)
@@ -348,7 +349,7 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 		}
 		newRoleManager(roleManagerConfig{
 			node: string(m.node.id), maxVoters: m.config.MaxVoters, raft: rolesRaft{r.raft, r, term, m.isStaying},
-			configuration: m.committedConfiguration, members: m.gossip.Members, changed: m.gossip.Changed,
+			configuration: m.committedConfiguration, members: m.gossip.Members, membersChanged: m.gossip.Changed,
 			progress: m.progress, verifyPeer: m.verifyPeer, log: m.node.log, timing: timing,
 		}).reconcileRoles(ctx)
 	}()
@@ -357,7 +358,7 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 // leave gets this node removed from the raft configuration. A node without a replica only sets the leaving tag, so that
 // it is not made a standby. It leaves gossip in close, so that its exit is not seen as a failure.
 func (m *membership) leave(ctx context.Context) error {
-	if m.node.running.Load() == nil {
+	if m.node.runningReplica.Load() == nil {
 		m.mu.Lock()
 		m.leaving = true
 		m.mu.Unlock()
@@ -374,15 +375,15 @@ func (m *membership) leave(ctx context.Context) error {
 		},
 		inConfiguration: func() bool {
 			_, c := m.committedConfiguration()
-			return m.node.running.Load() != nil && roleIn(c, m.node.id) != ""
+			return m.node.runningReplica.Load() != nil && roleIn(c, m.node.id) != ""
 		},
 	}.leave(ctx)
 }
 
 // raftConnClosed is called when a peer closes an incoming raft connection.
 func (m *membership) raftConnClosed(from string) {
-	if r := m.node.running.Load(); r != nil {
-		r.elections.connClosed(from)
+	if r := m.node.runningReplica.Load(); r != nil {
+		r.elector.connClosed(from)
 	}
 }
 
@@ -392,7 +393,7 @@ func (m *membership) stopReplica(r *replica) {
 	m.raftMu.Lock()
 	defer m.raftMu.Unlock()
 	n := m.node
-	if m.ctx.Err() != nil || !n.running.CompareAndSwap(r, nil) {
+	if m.ctx.Err() != nil || !n.runningReplica.CompareAndSwap(r, nil) {
 		return
 	}
 	n.log.Info("removed from the raft configuration; continuing as a forwarder")

@@ -87,8 +87,8 @@ func TestRecoveredClusterRejectsOldMembers(t *testing.T) {
 	}
 	// Elections that the survivor missed.
 	lost, _, _ := forwarder.n.Active()
-	forwarder.n.membership.status.publish(true, lost+50)
-	forwarder.n.membership.status.publish(false, lost+50)
+	forwarder.n.membership.status.publishActive(true, lost+50)
+	forwarder.n.membership.status.publishActive(false, lost+50)
 	var old *sidecar
 	for _, s := range f.all {
 		if s != forwarder {
@@ -251,8 +251,8 @@ func TestLeadershipIsNotTransferredToLoadingVoter(t *testing.T) {
 	}
 	f.add(again.dir, nil)
 	f.await("voter that is back", func() bool {
-		_, infos := leader.n.running.Load().transport.insync.infos()
-		return !slices.ContainsFunc(infos, func(i replicaInfo) bool { return i.Match < leader.n.running.Load().raft.LastIndex() })
+		_, infos := leader.n.runningReplica.Load().transport.insync.replicaInfos()
+		return !slices.ContainsFunc(infos, func(i replicaInfo) bool { return i.Match < leader.n.runningReplica.Load().raft.LastIndex() })
 	})
 	f.stopped(leader, true)
 	f.put("another", "value")
@@ -281,8 +281,8 @@ func TestHandOverFailsIfAnotherVoterWins(t *testing.T) {
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	leader := f.active()
 	at := slices.Index(f.all, leader)
-	transferee, third := (at+1)%3, f.all[(at+2)%3].n.running.Load()
-	heard := f.all[transferee].n.running.Load()
+	transferee, third := (at+1)%3, f.all[(at+2)%3].n.runningReplica.Load()
+	heard := f.all[transferee].n.runningReplica.Load()
 	f.await("transferee to finish loading", func() bool { return !f.all[transferee].n.loading() && !third.transport.loading() })
 	mute[transferee].Store(true)
 	go func() {
@@ -291,7 +291,7 @@ func TestHandOverFailsIfAnotherVoterWins(t *testing.T) {
 		}
 		third.transport.campaign(third.id)
 	}()
-	r := leader.n.running.Load()
+	r := leader.n.runningReplica.Load()
 	term, _ := r.leadership()
 	if err := r.transferLeadership(term, heard.id); !errors.Is(err, errTransferIncomplete) {
 		t.Errorf("%v", err)

@@ -28,10 +28,10 @@ func (m *membership) followGossip() {
 		configuration := m.configuration
 		m.mu.Unlock()
 		var voters []string
-		r := m.node.running.Load()
+		r := m.node.runningReplica.Load()
 		for _, other := range m.gossip.Members() {
 			if other.State == gossip.Leaving && r != nil {
-				r.transport.insync.leaving(raft.ServerID(other.ID), time.Now())
+				r.transport.insync.removeLeaving(raft.ServerID(other.ID), time.Now())
 			}
 			if other.ID != string(m.node.id) && other.Alive() && (other.Tags[gossip.TagRole] == RoleVoter ||
 				roleIn(configuration, raft.ServerID(other.ID)) == RoleVoter || slices.Contains(pushed, other.ID)) {
@@ -61,7 +61,7 @@ func (m *membership) followConfiguration() {
 	var pastGrace *replica
 	for {
 		_, index, ids, changed := m.status.configuration()
-		if r := m.node.running.Load(); r != nil && len(ids) > 0 && !slices.Contains(ids, string(m.node.id)) {
+		if r := m.node.runningReplica.Load(); r != nil && len(ids) > 0 && !slices.Contains(ids, string(m.node.id)) {
 			memberIndex := m.lastIndexAsMember()
 			if memberIndex > 0 && index > memberIndex || memberIndex == 0 && r == pastGrace {
 				m.stopReplica(r)
@@ -103,7 +103,7 @@ func (m *membership) onConfiguration(index uint64, c raft.Configuration) {
 	default:
 	}
 	m.tagsChanged()
-	if r := m.node.running.Load(); r != nil {
+	if r := m.node.runningReplica.Load(); r != nil {
 		if term, leading := r.leadership(); leading {
 			m.pushConfiguration(term)
 		}
@@ -177,14 +177,14 @@ func (m *membership) peerHasSpace(node string) bool {
 
 // progress returns the replication progress of the other servers. It is meaningful only on the leader.
 func (m *membership) progress() map[string]peerProgress {
-	r := m.node.running.Load()
+	r := m.node.runningReplica.Load()
 	if r == nil {
 		return nil
 	}
-	_, infos := r.transport.insync.infos()
+	_, infos := r.transport.insync.replicaInfos()
 	progress := make(map[string]peerProgress, len(infos))
 	for _, i := range infos {
-		progress[string(i.ID)] = peerProgress{match: i.Match, contact: i.Contact, steady: i.Steady}
+		progress[string(i.ID)] = peerProgress{match: i.Match, lastContact: i.Contact, steadyFor: i.Steady}
 	}
 	return progress
 }
@@ -203,7 +203,7 @@ func (m *membership) pushConfiguration(term uint64) {
 // tagsChanged wakes publishTagsLoop.
 func (m *membership) tagsChanged() {
 	select {
-	case m.retag <- struct{}{}:
+	case m.tagsStale <- struct{}{}:
 	default:
 	}
 }
@@ -248,8 +248,8 @@ func (n *Node) SetUpstreamID(upstream string) {
 		return
 	}
 	m.mu.Lock()
-	changed := m.upstream != upstream
-	m.upstream = upstream
+	changed := m.upstreamID != upstream
+	m.upstreamID = upstream
 	m.mu.Unlock()
 	if changed {
 		m.tagsChanged()
@@ -266,7 +266,7 @@ type forwardConn struct {
 // reports whether it did.
 func (m *membership) closeMismatchedForward() bool {
 	m.mu.Lock()
-	forward := m.forward
+	forward := m.lastForward
 	m.mu.Unlock()
 	own := m.tags()
 	differs := func(other gossip.Member) bool {
@@ -285,7 +285,7 @@ func (m *membership) closeMismatchedForward() bool {
 func (m *membership) publishTagsLoop() {
 	for {
 		select {
-		case <-m.retag:
+		case <-m.tagsStale:
 		case <-m.ctx.Done():
 			return
 		}
@@ -303,7 +303,7 @@ func (m *membership) tags() map[string]string {
 	if m.clusterID != (uuid.UUID{}) {
 		tags[gossip.TagClusterID] = m.clusterID.String()
 	}
-	tags[gossip.TagUpstream], tags[gossip.TagUpstreamHash] = upstreamTags(m.upstream)
+	tags[gossip.TagUpstream], tags[gossip.TagUpstreamHash] = upstreamTags(m.upstreamID)
 	if m.leaving {
 		tags[gossip.TagLeaving] = "1"
 	}
@@ -312,7 +312,7 @@ func (m *membership) tags() map[string]string {
 
 // roleLocked returns this node's role in the latest committed configuration. The caller must hold mu.
 func (m *membership) roleLocked() string {
-	if m.node.running.Load() == nil {
+	if m.node.runningReplica.Load() == nil {
 		return RoleForwarder
 	}
 	if role := roleIn(m.configuration, m.node.id); role != "" {
@@ -336,7 +336,7 @@ func (m *membership) info(asker peer.Identity) nodeInfo {
 	info.HasState = err != nil || !fresh
 	info.HasSpace = m.node.store.HasHeadroom()
 	info.Replicas = m.replicas()
-	if r := m.node.running.Load(); r != nil {
+	if r := m.node.runningReplica.Load(); r != nil {
 		info.Term = r.raft.CurrentTerm()
 		info.LastIndex, info.LastTerm = lastEntry(r.raft)
 		_, id := r.raft.LeaderWithID()
@@ -353,7 +353,7 @@ func (m *membership) info(asker peer.Identity) nodeInfo {
 
 // replicas returns the status of every replica, or nil if this node is not the leader.
 func (m *membership) replicas() []replicaStatus {
-	r := m.node.running.Load()
+	r := m.node.runningReplica.Load()
 	if r == nil {
 		return nil
 	}
@@ -361,7 +361,7 @@ func (m *membership) replicas() []replicaStatus {
 		return nil
 	}
 	replicas := []replicaStatus{{Node: string(m.node.id), InSync: true}}
-	last, infos := r.transport.insync.infos()
+	last, infos := r.transport.insync.replicaInfos()
 	for _, i := range infos {
 		contact := int64(-1)
 		if !i.Contact.IsZero() {

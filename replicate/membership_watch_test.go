@@ -57,7 +57,7 @@ func TestWronglyStoppedReplicaRestarts(t *testing.T) {
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	for range 3 {
 		for _, s := range f.all { // stop both at once, so there is no quorum until one is back
-			if r := s.n.running.Load(); r != nil && !s.active() {
+			if r := s.n.runningReplica.Load(); r != nil && !s.active() {
 				s.n.membership.stopReplica(r)
 			}
 		}
@@ -75,7 +75,7 @@ func TestNodeRemovedWhileDownLearnsOfRemoval(t *testing.T) {
 	f.awaitRoles(3, 2, 0)
 	for range 2 { // the second time it already knows
 		again := f.add(victim.dir, nil)
-		f.await("forwarder", func() bool { return again.n.running.Load() == nil && again.n.Status().Role == RoleForwarder })
+		f.await("forwarder", func() bool { return again.n.runningReplica.Load() == nil && again.n.Status().Role == RoleForwarder })
 		f.await("missing hint in the log", func() bool { return again.n.Status().Waiting == "" })
 		again.stop()
 	}
@@ -102,14 +102,14 @@ func TestNodeNeverAddedStopsReplicaAfterDial(t *testing.T) {
 // dialled makes the leader open a raft connection to a forwarder, and waits for the replica that this starts to stop.
 func (f *fleet) dialled(s *sidecar) {
 	f.Helper()
-	forwards := func() bool { return s.n.running.Load() == nil && s.n.Status().Role == RoleForwarder }
+	forwards := func() bool { return s.n.runningReplica.Load() == nil && s.n.Status().Role == RoleForwarder }
 	f.await("forwarder", forwards)
 	f.await("replica", func() bool { // gossip may still have its old address
 		conn, _, err := f.active().n.membership.port.Dial(f.Context(), s.n.ID(), peer.KindRaft)
 		if err == nil {
 			f.Cleanup(func() { _ = conn.Close() })
 		}
-		return s.n.running.Load() != nil
+		return s.n.runningReplica.Load() != nil
 	})
 	f.await("forwarder again", forwards)
 }

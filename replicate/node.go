@@ -65,11 +65,11 @@ type Node struct {
 	events  chan Event
 	entries chan Entry
 
-	running      atomic.Pointer[replica] // nil on a forwarder
-	membership   *membership             // nil on a standalone node
-	standaloneID uuid.UUID               // cluster ID of a standalone node
+	runningReplica atomic.Pointer[replica] // nil on a forwarder
+	membership     *membership             // nil on a standalone node
+	standaloneID   uuid.UUID               // cluster ID of a standalone node
 
-	resets, loaded atomic.Uint64 // Reset events sent so far, and as of the start of the last successful Latest
+	resetsSent, resetsLoaded atomic.Uint64 // Reset events sent so far, and as of the start of the last successful Latest
 
 	started   chan struct{} // closed when Open has finished
 	stop      chan struct{}
@@ -111,7 +111,7 @@ func Open(c Config) (*Node, error) {
 		OnCompacted: func(took time.Duration) { c.Metrics.Observe(tracing.CompactionTime, took) },
 	}
 	if c.Cluster != nil {
-		opt.Space = c.Cluster.hooks.space
+		opt.Space = c.Cluster.hooks.diskSpace
 		opt.LocalOnly = c.Cluster.RequestedRole == RoleClient
 		opt.Idle = len(c.Cluster.Join) > 0
 	}
@@ -155,7 +155,7 @@ func (n *Node) openStandalone() error {
 	if err != nil {
 		return err
 	}
-	n.running.Store(r)
+	n.runningReplica.Store(r)
 	if voters, isVoter := countVoters(r.transport.configuration(), n.id); !isVoter || voters > 1 {
 		n.log.Error("cluster member was started standalone and cannot serve group requests", "voters", voters,
 			"hint", "restart it with --gossip and --peer on free ports, "+
@@ -188,17 +188,17 @@ func (n *Node) Entries() chan<- Entry { return n.entries }
 // Latest calls yield with the newest record of each key, excluding tombstones, in no particular order. It may include
 // records whose Applied event has not been delivered yet.
 func (n *Node) Latest(yield func(Record) error) error {
-	resets := n.resets.Load()
+	resets := n.resetsSent.Load()
 	err := n.store.Latest(yield)
 	if err == nil {
-		n.loaded.Store(resets)
+		n.resetsLoaded.Store(resets)
 	}
 	return err
 }
 
 // loading reports whether the receiver of events has yet to finish Latest after the last Reset. With many records this
 // takes seconds, during which the node could win an election but not serve requests.
-func (n *Node) loading() bool { return n.loaded.Load() < n.resets.Load() }
+func (n *Node) loading() bool { return n.resetsLoaded.Load() < n.resetsSent.Load() }
 
 // Read calls yield with a partition's records, starting at offset. See store.Store.Read.
 func (n *Node) Read(partition int32, offset int64, yield func(StoredRecord) bool) error {
@@ -208,7 +208,7 @@ func (n *Node) Read(partition int32, offset int64, yield func(StoredRecord) bool
 // Ends sets ends[p] to the next offset of partition p, and reports whether this node has a replica.
 func (n *Node) Ends(ends []int64) bool {
 	n.store.Ends(ends)
-	return n.running.Load() != nil
+	return n.runningReplica.Load() != nil
 }
 
 // Follow registers a function to be called for each new record that has an offset. See store.Store.Follow.
@@ -236,7 +236,7 @@ func (n *Node) ID() string { return string(n.id) }
 // ReadBarrier starts a read barrier. It calls done with nil once a quorum has confirmed that this replica was leader in
 // term after the call, and with an error otherwise. With a single voter, done is called synchronously.
 func (n *Node) ReadBarrier(term uint64, done func(error)) {
-	r := n.running.Load()
+	r := n.runningReplica.Load()
 	if r == nil {
 		done(ErrNotLeader)
 		return
@@ -247,7 +247,7 @@ func (n *Node) ReadBarrier(term uint64, done func(error)) {
 // Resign gives up the leadership of term and forces a new term. Call it when activation in term has failed. It does not
 // block, and does nothing if the term has already ended.
 func (n *Node) Resign(term uint64) {
-	if r := n.running.Load(); r != nil {
+	if r := n.runningReplica.Load(); r != nil {
 		r.resign(term)
 	}
 }
@@ -264,7 +264,7 @@ func (n *Node) send(e Event) bool {
 	default:
 	}
 	if e.Kind == Reset {
-		n.resets.Add(1)
+		n.resetsSent.Add(1)
 	}
 	select {
 	case n.events <- e:
@@ -353,7 +353,7 @@ func (n *Node) teardown() (err error) {
 		n.setCloseStep("the replica to finish starting or stopping")
 		n.membership.beginClose()
 	}
-	if r := n.running.Load(); r != nil {
+	if r := n.runningReplica.Load(); r != nil {
 		err = r.shutdown(n.setCloseStep)
 	}
 	if n.membership != nil {

@@ -343,14 +343,14 @@ func TestCloseReturnsWhenDiskHangs(t *testing.T) {
 	disk := new(chaosDisk)
 	f := newFleet(t, 1, func(_ int, c *Config) {
 		c.Cluster.hooks.closeTimeout = 300 * time.Millisecond
-		c.Cluster.hooks.log = func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, disk} }
+		c.Cluster.hooks.wrapLogStore = func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, disk} }
 	})
 	f.put("key", "value")
 	s := f.active()
 	disk.set(0, true)
 	outcome := make(chan error, 1)
 	go func() { outcome <- s.append(context.Background(), "another", "value") }()
-	f.await("write that hangs", func() bool { return s.n.running.Load().transport.log.since.Load() != 0 })
+	f.await("write that hangs", func() bool { return s.n.runningReplica.Load().transport.log.writeStart.Load() != 0 })
 	if err := s.n.Close(); !errors.Is(err, ErrCloseHangs) || !strings.Contains(err.Error(), "pending raft log writes") {
 		t.Fatalf("closed with %v", err)
 	}

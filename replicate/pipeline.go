@@ -15,9 +15,9 @@ import (
 // used. Both raft and the in-sync set still count the leader's own copy only once it is on disk.
 type pipeline struct {
 	raft.AppendPipeline
-	t          *transport
+	transport  *transport
 	id         raft.ServerID
-	ready      chan raft.AppendFuture
+	completed  chan raft.AppendFuture
 	aheadQueue chan *raft.AppendEntriesRequest // at most one request waiting to be sent ahead
 	wakeup     chan struct{}                   // signaled when a call may have completed without a new response
 	stop       chan struct{}
@@ -61,7 +61,7 @@ func (c *pipelineCall) Error() error {
 
 func newPipeline(inner raft.AppendPipeline, t *transport, id raft.ServerID) *pipeline {
 	return &pipeline{
-		AppendPipeline: inner, t: t, id: id, ready: make(chan raft.AppendFuture),
+		AppendPipeline: inner, transport: t, id: id, completed: make(chan raft.AppendFuture),
 		sendLock:   make(chan struct{}, 1),
 		aheadQueue: make(chan *raft.AppendEntriesRequest, 1), wakeup: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
@@ -71,8 +71,8 @@ func newPipeline(inner raft.AppendPipeline, t *transport, id raft.ServerID) *pip
 func (p *pipeline) AppendEntries(
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
-	if p.t.hung() {
-		p.t.transferOnHungWrite()
+	if p.transport.writeHung() {
+		p.transport.transferOnHungWrite()
 		return nil, errHung
 	}
 	c := &pipelineCall{start: time.Now(), args: args, resp: resp, complete: make(chan struct{})}
@@ -81,8 +81,8 @@ func (p *pipeline) AppendEntries(
 	rest := p.unsent(args)
 	c.sentAhead = rest == nil
 	times := 1
-	if p.t.faults != nil && !c.sentAhead {
-		if times = p.t.faults.request(p.id); times == 0 {
+	if p.transport.faults != nil && !c.sentAhead {
+		if times = p.transport.faults.request(p.id); times == 0 {
 			return nil, errDropped
 		}
 	}
@@ -126,7 +126,7 @@ func (p *pipeline) unsent(args *raft.AppendEntriesRequest) *raft.AppendEntriesRe
 
 // send transmits a request. Its response completes call, which may be nil.
 func (p *pipeline) send(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, call *pipelineCall) error {
-	s := p.t.beginRequest(p.id, args)
+	s := p.transport.beginRequest(p.id, args)
 	s.call = call
 	p.mu.Lock()
 	p.sent = append(p.sent, s)
@@ -152,7 +152,7 @@ func (p *pipeline) sendAheadLoop() {
 		case args := <-p.aheadQueue:
 			p.sendLock <- struct{}{}
 			if args.Term == p.term && args.PrevLogEntry == p.lastSent &&
-				(p.t.faults == nil || p.t.faults.request(p.id) > 0) {
+				(p.transport.faults == nil || p.transport.faults.request(p.id) > 0) {
 				if err := p.send(args, new(raft.AppendEntriesResponse), nil); err != nil {
 					p.rejectAhead(new(raft.AppendEntriesResponse)) // there will be no response
 					p.handleError(args.Term, err)
@@ -166,14 +166,14 @@ func (p *pipeline) sendAheadLoop() {
 }
 
 // Consumer implements raft.AppendPipeline.
-func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.ready }
+func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.completed }
 
-// relay processes responses and returns completed calls to raft in order. It keeps reading responses even when raft is
-// not consuming, because raft may be blocked in AppendEntries until the pipeline drains.
-func (p *pipeline) relay() {
+// responseLoop processes responses and returns completed calls to raft in order. It keeps reading responses even when
+// raft is not consuming, because raft may be blocked in AppendEntries until the pipeline drains.
+func (p *pipeline) responseLoop() {
 	for {
 		c := p.nextComplete()
-		ready := p.ready
+		ready := p.completed
 		if c == nil {
 			ready = nil
 		}
@@ -209,10 +209,10 @@ func (p *pipeline) handleResponse(f raft.AppendFuture) {
 	switch {
 	case err != nil:
 		p.handleError(s.args.Term, err)
-	case p.t.faults != nil && !p.t.faults.response(p.id):
+	case p.transport.faults != nil && !p.transport.faults.response(p.id):
 		*resp = raft.AppendEntriesResponse{} // a lost response ends the pipeline
 	default:
-		p.t.handleResult(p.id, s, resp, nil)
+		p.transport.handleResult(p.id, s, resp, nil)
 	}
 	accepted := err == nil && resp.Success
 	if s.call == nil && !accepted {
@@ -286,7 +286,7 @@ func (p *pipeline) handleError(term uint64, err error) {
 	closed := p.closed
 	p.mu.Unlock()
 	if !closed {
-		p.t.handleError(p.id, term, err)
+		p.transport.handleError(p.id, term, err)
 	}
 }
 
@@ -297,7 +297,7 @@ func (p *pipeline) Close() error {
 	p.closed = true
 	p.mu.Unlock()
 	if first {
-		p.t.pipelines.Delete(p)
+		p.transport.pipelines.Delete(p)
 		close(p.stop)
 	}
 	return p.AppendPipeline.Close()

@@ -210,7 +210,7 @@ func TestClosedLeaderConnectionsTriggerElection(t *testing.T) {
 			leader := c.another(old)
 			took := time.Since(start)
 			c.apply(leader)
-			if took > 3*electionStep {
+			if took > 3*campaignStagger {
 				c.Errorf("a new leader after %v", took)
 			}
 			if err := c.outcome(leader.readBarrier()); err != nil {
@@ -284,7 +284,7 @@ func TestEntriesAreSentBeforeLeaderWriteFinishes(t *testing.T) {
 				leader.raft.CommitIndex() != before || leader.t.insync.allStored(before+1) {
 				c.Error("the leader counts an entry that it has not written")
 			}
-			if last, infos := leader.t.insync.infos(); last != before || infos[0].Match != before+1 || infos[0].lag(last) != 0 {
+			if last, infos := leader.t.insync.replicaInfos(); last != before || infos[0].Match != before+1 || infos[0].lag(last) != 0 {
 				c.Errorf("%s is shown at %d, %d behind, and the leader is at %d", infos[0].ID, infos[0].Match, infos[0].lag(last), last)
 			}
 			leader.log.open()
@@ -411,7 +411,7 @@ func TestPipelineDrainsResponsesRaftDoesNotConsume(t *testing.T) {
 		transport := newTransport(&nullTransport{})
 		defer transport.Close()
 		p := newPipeline(narrowPipeline{make(chan raft.AppendFuture)}, transport, "other")
-		go p.relay()
+		go p.responseLoop()
 		defer p.Close()
 		for i := range uint64(5) {
 			args := &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: i, Entries: []*raft.Log{{Index: i + 1, Term: 1}}}
@@ -452,7 +452,7 @@ func aheadOnce(t *testing.T, broken error) (p *pipeline, wire *manualPipeline) {
 	wire = &manualPipeline{requests: make(chan *pipelineCall, 2), answers: make(chan raft.AppendFuture)}
 	p = newPipeline(wire, transport, "other")
 	t.Cleanup(func() { _ = p.Close() })
-	go p.relay()
+	go p.responseLoop()
 	go p.sendAheadLoop()
 	p.ask(t, 1)
 	wire.answer(true)

@@ -91,7 +91,7 @@ func TestUnknownEntryVersionStopsNode(t *testing.T) {
 	h := openHarness(t, testConfig(dir))
 	h.active()
 	h.commit(record(0, "a", "1"))
-	h.n.running.Load().raft.Apply([]byte{entryCompressed + 1, 1, 2, 3}, 0)
+	h.n.runningReplica.Load().raft.Apply([]byte{entryCompressed + 1, 1, 2, 3}, 0)
 	for range 2 { // it is not skipped at the next start either
 		for range h.n.Events() {
 		}
@@ -131,13 +131,13 @@ func openReplicaWith(t *testing.T, o store.Options, bootstrap bool) *bareReplica
 			t.Fatal(err)
 		}
 	}
-	f := &fsm{store: s, fatal: func(err error) { t.Error(err) }, send: func(e Event) bool {
+	f := &fsm{store: s, fatal: func(err error) { t.Error(err) }, sendEvent: func(e Event) bool {
 		if e.Kind == Reset {
 			r.resets++
 		}
 		return true
 	}}
-	f.resume()
+	f.loadPosition()
 	rc := raftConfig(Config{RaftTimeout: 500 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)}, id)
 	rc.TrailingLogs = 3
 	r.raft, err = raft.NewRaft(rc, f, s.RaftLog(), s.Stable(), s.Snapshots(), newTransport(r.inner))

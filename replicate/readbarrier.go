@@ -24,18 +24,18 @@ type readBarriers struct {
 	id             raft.ServerID
 	leadership     func() (term uint64, leading bool)
 	configuration  func() raft.Configuration // latest, committed or not
-	hung           func() bool               // reports whether the local log write is stuck
+	writeHung      func() bool               // reports whether the local log write is stuck
 	sendHeartbeats func(term uint64)         // sends heartbeats immediately
 
-	clock atomic.Uint64 // stamp of the newest barrier
-	count atomic.Int64  // len(waiting); incremented before clock
+	lastStamp    atomic.Uint64 // stamp of the newest barrier
+	waitingCount atomic.Int64  // len(waiting); incremented before lastStamp
 
-	mu         sync.Mutex
-	endedTerm  uint64 // latest term known to have ended
-	term       uint64 // term that ackedStamp refers to
-	ackedStamp map[raft.ServerID]uint64
-	waiting    []readBarrier // ordered by stamp
-	armed      bool          // a call to check is scheduled
+	mu             sync.Mutex
+	endedTerm      uint64 // latest term known to have ended
+	term           uint64 // term that ackedStamp refers to
+	ackedStamp     map[raft.ServerID]uint64
+	waiting        []readBarrier // ordered by stamp
+	checkScheduled bool          // a call to checkStalled is scheduled
 }
 
 type readBarrier struct {
@@ -86,24 +86,25 @@ func (b *readBarriers) enqueue(term uint64, done func(error)) bool {
 	if term <= b.endedTerm {
 		return false
 	}
-	b.count.Add(1)
-	b.waiting = append(b.waiting, readBarrier{term: term, stamp: b.clock.Add(1), done: done})
-	if !b.armed {
-		b.armed = true
-		time.AfterFunc(barrierCheckInterval, b.check)
+	b.waitingCount.Add(1)
+	b.waiting = append(b.waiting, readBarrier{term: term, stamp: b.lastStamp.Add(1), done: done})
+	if !b.checkScheduled {
+		b.checkScheduled = true
+		time.AfterFunc(barrierCheckInterval, b.checkStalled)
 	}
 	return true
 }
 
-// needsNewer reports whether a pending barrier needs a request newer than stamp.
-func (b *readBarriers) needsNewer(stamp uint64) bool {
-	return b.count.Load() > 0 && b.clock.Load() > stamp
+// needsRequestAfter reports whether a pending barrier needs a request newer than stamp.
+func (b *readBarriers) needsRequestAfter(stamp uint64) bool {
+	return b.waitingCount.Load() > 0 && b.lastStamp.Load() > stamp
 }
 
 // acked records that a replica accepted a request of term that was sent at stamp.
 func (b *readBarriers) acked(id raft.ServerID, term, stamp uint64) {
-	// count is incremented before clock, so if the request is newer than a pending barrier, count is nonzero here.
-	if b.count.Load() == 0 {
+	// waitingCount is incremented before lastStamp, so if the request is newer than a pending barrier, waitingCount is
+	// nonzero here.
+	if b.waitingCount.Load() == 0 {
 		return
 	}
 	b.mu.Lock()
@@ -157,7 +158,7 @@ func (b *readBarriers) take(matches func(*readBarrier) bool) (taken []readBarrie
 	}
 	clear(b.waiting[len(kept):])
 	b.waiting = kept
-	b.count.Add(-int64(len(taken)))
+	b.waitingCount.Add(-int64(len(taken)))
 	return taken
 }
 
@@ -187,17 +188,17 @@ func (b *readBarriers) endTerm(term uint64) {
 	}
 }
 
-// check resolves barriers that no response will resolve. It fails them if raft stepped down because its lease expired,
-// or if the local log write is stuck, in which case another leader is being elected. It completes them if removing an
-// unresponsive voter has left a quorum among the rest.
-func (b *readBarriers) check() {
+// checkStalled resolves barriers that no response will resolve. It fails them if raft stepped down because its lease
+// expired, or if the local log write is stuck, in which case another leader is being elected. It completes them if
+// removing an unresponsive voter has left a quorum among the rest.
+func (b *readBarriers) checkStalled() {
 	term, leading := b.leadership()
-	hung := b.hung()
+	hung := b.writeHung()
 	b.mu.Lock()
 	failed := b.take(func(w *readBarrier) bool { return hung || !leading || w.term != term })
 	complete := b.takeComplete()
-	if b.armed = len(b.waiting) > 0; b.armed {
-		time.AfterFunc(barrierCheckInterval, b.check)
+	if b.checkScheduled = len(b.waiting) > 0; b.checkScheduled {
+		time.AfterFunc(barrierCheckInterval, b.checkStalled)
 	}
 	b.mu.Unlock()
 	for _, w := range failed {

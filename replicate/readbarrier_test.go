@@ -24,14 +24,14 @@ type fakeBarriers struct {
 func newFakeBarriers(voters ...raft.ServerID) *fakeBarriers {
 	f := &fakeBarriers{}
 	f.now.Store(5)
-	f.armed = true // check is not called
+	f.checkScheduled = true // check is not called
 	for _, id := range voters {
 		f.servers = append(f.servers, raft.Server{ID: id})
 	}
 	f.readBarriers.id = "a"
 	f.readBarriers.leadership = func() (uint64, bool) { return f.now.Load(), !f.deposed.Load() }
 	f.readBarriers.configuration = func() raft.Configuration { return raft.Configuration{Servers: f.servers} }
-	f.readBarriers.hung = f.hanging.Load
+	f.readBarriers.writeHung = f.hanging.Load
 	f.readBarriers.sendHeartbeats = func(uint64) { f.heartbeatRounds++ }
 	return f
 }
@@ -83,12 +83,12 @@ func TestReadBarrierOfSoleVoterCompletesImmediately(t *testing.T) {
 func TestReadBarrierCountsOnlyNewerRequestsToVoters(t *testing.T) {
 	f := newFakeBarriers("a", "b", "c")
 	f.servers = append(f.servers, raft.Server{ID: "s1", Suffrage: raft.Nonvoter}, raft.Server{ID: "s2", Suffrage: raft.Nonvoter})
-	old := f.clock.Load()
+	old := f.lastStamp.Load()
 	one := f.begin(t, 5)
 	f.acked("b", 5, old)
 	f.acked("c", 5, old)
 	one.is()
-	now := f.clock.Load()
+	now := f.lastStamp.Load()
 	f.acked("s1", 5, now)
 	f.acked("s2", 5, now)
 	f.acked("unknown", 5, now)
@@ -99,11 +99,11 @@ func TestReadBarrierCountsOnlyNewerRequestsToVoters(t *testing.T) {
 	f.acked("c", 5, now) // sent after the first barrier and before the second
 	one.is(nil)
 	two.is()
-	f.acked("b", 5, f.clock.Load())
+	f.acked("b", 5, f.lastStamp.Load())
 	one.is(nil)
 	two.is(nil)
-	if f.heartbeatRounds != 2 || f.count.Load() != 0 || len(f.waiting) != 0 {
-		t.Errorf("%d heartbeat rounds, %d barriers waiting", f.heartbeatRounds, f.count.Load())
+	if f.heartbeatRounds != 2 || f.waitingCount.Load() != 0 || len(f.waiting) != 0 {
+		t.Errorf("%d heartbeat rounds, %d barriers waiting", f.heartbeatRounds, f.waitingCount.Load())
 	}
 }
 
@@ -111,7 +111,7 @@ func TestReadBarrierNeedsQuorumOfLatestConfiguration(t *testing.T) {
 	f := newFakeBarriers("a", "b", "c")
 	one := f.begin(t, 5)
 	f.servers = append(f.servers, raft.Server{ID: "d"}, raft.Server{ID: "e"}) // the configuration grows in the meantime
-	now := f.clock.Load()
+	now := f.lastStamp.Load()
 	f.acked("b", 5, now)
 	one.is()
 	f.acked("d", 5, now)
@@ -120,9 +120,9 @@ func TestReadBarrierNeedsQuorumOfLatestConfiguration(t *testing.T) {
 	// A leader that is being removed does not count itself.
 	f = newFakeBarriers("b", "c")
 	two := f.begin(t, 5)
-	f.acked("b", 5, f.clock.Load())
+	f.acked("b", 5, f.lastStamp.Load())
 	two.is()
-	f.acked("c", 5, f.clock.Load())
+	f.acked("c", 5, f.lastStamp.Load())
 	two.is(nil)
 }
 
@@ -139,11 +139,11 @@ func TestReadBarrierCompletesAfterVotersAreRemoved(t *testing.T) {
 			f := newFakeBarriers(c.voters...)
 			one := f.begin(t, 5)
 			for _, id := range c.answering {
-				f.acked(id, 5, f.clock.Load())
+				f.acked(id, 5, f.lastStamp.Load())
 			}
 			one.is()
 			f.servers = f.servers[:c.stay]
-			f.check()
+			f.checkStalled()
 			one.is(nil)
 		})
 	}
@@ -153,18 +153,18 @@ func TestReadBarrierFailsWhenTermEnds(t *testing.T) {
 	f := newFakeBarriers("a", "b", "c")
 	one := f.begin(t, 5)
 	f.now.Store(6)
-	f.acked("b", 5, f.clock.Load()) // a majority, but the term is over
+	f.acked("b", 5, f.lastStamp.Load()) // a majority, but the term is over
 	one.is(ErrNotLeader)
 	f.now.Store(5)
 	two := f.begin(t, 5)
 	f.endTerm(5)
 	two.is(ErrNotLeader)
-	f.acked("b", 5, f.clock.Load())
+	f.acked("b", 5, f.lastStamp.Load())
 	two.is(ErrNotLeader)
 	f.begin(t, 5).is(ErrNotLeader) // a lost term is never led again
 	f.now.Store(7)
 	three := f.begin(t, 7)
-	f.acked("b", 7, f.clock.Load())
+	f.acked("b", 7, f.lastStamp.Load())
 	three.is(nil)
 }
 
@@ -176,7 +176,7 @@ func TestPeriodicCheckFailsStuckReadBarrier(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFakeBarriers("a", "b", "c")
-				f.armed = false
+				f.checkScheduled = false
 				one := f.begin(t, 5)
 				time.Sleep(10 * barrierCheckInterval)
 				synctest.Wait()
@@ -185,7 +185,7 @@ func TestPeriodicCheckFailsStuckReadBarrier(t *testing.T) {
 				time.Sleep(2 * barrierCheckInterval)
 				synctest.Wait()
 				one.is(ErrNotLeader)
-				if f.armed {
+				if f.checkScheduled {
 					t.Error("a timer is still armed")
 				}
 			})

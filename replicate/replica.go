@@ -32,25 +32,25 @@ type replica struct {
 	store           *store.Store
 	raft            *raft.Raft
 	transport       *transport
-	elections       *elector
+	elector         *elector
 	fsm             *fsm
 	id              raft.ServerID
 	electionTimeout time.Duration
-	send            func(Event) bool // emits an event; returns false if the node is closing
+	sendEvent       func(Event) bool // emits an event; returns false if the node is closing
 	entries         <-chan Entry
 	onLeadership    func(r *replica, term uint64) // called with the term on activation, 0 on deactivation; may be nil
 	hasSpace        func(node string) bool        // asks a voter whether it has free disk space
 
-	inFlight    chan pendingEntry
-	slots       chan struct{} // semaphore: one slot per entry in flight
-	proposeLock chan struct{} // held while proposing an entry or transferring leadership
+	inFlight      chan pendingEntry
+	inFlightSlots chan struct{} // semaphore: one slot per entry in flight
+	proposeLock   chan struct{} // held while proposing an entry or transferring leadership
 	// pendingCount is the number of entries in flight.
 	pendingCount atomic.Int32
 
 	startIndex          uint64        // last log index when the replica started
 	failedTerm          atomic.Uint64 // latest term in which an entry failed
 	resignTerm          atomic.Uint64 // latest term passed to resign
-	wake                chan struct{} // signaled when resignTerm changes
+	resignSignal        chan struct{} // signaled when resignTerm changes
 	diskTransferRunning atomic.Bool   // transferOnFullDisk is running
 
 	transferWait time.Duration // set by tests to override the transferWait constant
@@ -66,33 +66,33 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 		return nil, err
 	}
 	r := &replica{
-		log: n.log, store: n.store, id: n.id, electionTimeout: n.config.RaftTimeout, send: n.send, entries: n.entries,
-		inFlight:    make(chan pendingEntry, EntriesInFlight),
-		slots:       make(chan struct{}, EntriesInFlight),
-		proposeLock: make(chan struct{}, 1),
-		wake:        make(chan struct{}, 1),
-		stop:        make(chan struct{}),
+		log: n.log, store: n.store, id: n.id, electionTimeout: n.config.RaftTimeout, sendEvent: n.send, entries: n.entries,
+		inFlight:      make(chan pendingEntry, EntriesInFlight),
+		inFlightSlots: make(chan struct{}, EntriesInFlight),
+		proposeLock:   make(chan struct{}, 1),
+		resignSignal:  make(chan struct{}, 1),
+		stop:          make(chan struct{}),
 	}
-	r.fsm = &fsm{store: n.store, send: n.send, fatal: func(err error) { go n.fatal(err) }}
+	r.fsm = &fsm{store: n.store, sendEvent: n.send, fatal: func(err error) { go n.fatal(err) }}
 	if m != nil {
 		r.fsm.onConfiguration, r.onLeadership, r.hasSpace = m.onConfiguration, m.onLeadership, m.peerHasSpace
 	}
-	r.fsm.resume()
+	r.fsm.loadPosition()
 	r.fsm.notifyConfiguration()
 	if !n.send(Event{Kind: Reset}) {
 		return nil, errClosing
 	}
 	r.transport = newTransport(inner)
 	r.transport.loading, r.transport.tracer = n.loading, n.config.Tracer
-	r.transport.insync.logger, r.transport.insync.lease = n.log, raftConfig(n.config, n.id).LeaderLeaseTimeout
+	r.transport.insync.logger, r.transport.insync.leaderLease = n.log, raftConfig(n.config, n.id).LeaderLeaseTimeout
 	if n.config.Acks == AcksAll {
 		r.fsm.isStored = r.transport.insync.allStored
 	}
 	var logStore raft.LogStore = n.store.RaftLog()
 	if m != nil {
 		r.transport.faults, r.transferWait = m.config.hooks.faults, m.config.hooks.transferWait
-		if m.config.hooks.log != nil {
-			logStore = m.config.hooks.log(logStore)
+		if m.config.hooks.wrapLogStore != nil {
+			logStore = m.config.hooks.wrapLogStore(logStore)
 		}
 	}
 	log := r.transport.watchLog(logStore)
@@ -106,11 +106,11 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	r.startIndex = r.raft.LastIndex()
 	r.transport.attach(r.raft)
 	if m != nil {
-		r.elections = r.transport.newElector(m.alive, m.leaderGone, n.log)
+		r.elector = r.transport.newElector(m.alive, m.leaderGone, n.log)
 	} else {
-		r.elections = r.transport.newElector(nil, nil, n.log)
+		r.elector = r.transport.newElector(nil, nil, n.log)
 	}
-	go r.elections.campaignIfSoleVoter() // blocks until raft has received the request
+	go r.elector.campaignIfSoleVoter() // blocks until raft has received the request
 	r.workers.Go(r.leadershipLoop)
 	r.workers.Go(r.reportStored)
 	r.workers.Go(r.appendLoop)
@@ -173,7 +173,7 @@ func (r *replica) resign(term uint64) {
 	for old := r.resignTerm.Load(); old < term && !r.resignTerm.CompareAndSwap(old, term); old = r.resignTerm.Load() {
 	}
 	select {
-	case r.wake <- struct{}{}:
+	case r.resignSignal <- struct{}{}:
 	default:
 	}
 }
@@ -183,8 +183,8 @@ func (r *replica) reportStored() {
 	for {
 		select {
 		case <-r.transport.insync.advanced:
-			term, index := r.transport.insync.stored()
-			if !r.send(Event{Kind: Stored, Term: term, Index: index}) {
+			term, index := r.transport.insync.storedIndex()
+			if !r.sendEvent(Event{Kind: Stored, Term: term, Index: index}) {
 				return
 			}
 		case <-r.stop:
@@ -201,7 +201,7 @@ func (r *replica) leadershipLoop() {
 	for {
 		select {
 		case <-r.raft.LeaderCh():
-		case <-r.wake:
+		case <-r.resignSignal:
 			if term, leading := r.leadership(); leading && term == r.resignTerm.Load() && term != steppedDown {
 				steppedDown = term
 				go r.stepDown(term) // a transfer can be slow, and blocks forever if a disk hangs
@@ -213,7 +213,7 @@ func (r *replica) leadershipLoop() {
 		case <-r.stop:
 			if active != 0 {
 				r.endTerm(active)
-				r.send(Event{Kind: Inactive, Term: active})
+				r.sendEvent(Event{Kind: Inactive, Term: active})
 			}
 			return
 		}
@@ -248,7 +248,7 @@ func (r *replica) syncLeadership(active uint64) uint64 {
 		term, leading := r.leadership()
 		if active != 0 && (!leading || term != active) {
 			r.endTerm(active)
-			if !r.send(Event{Kind: Inactive, Term: active}) {
+			if !r.sendEvent(Event{Kind: Inactive, Term: active}) {
 				return maxTerm
 			}
 			active = 0
@@ -271,7 +271,7 @@ func (r *replica) syncLeadership(active uint64) uint64 {
 		if current, stillLeading := r.leadership(); !stillLeading || current != term {
 			continue
 		}
-		if !r.send(Event{Kind: Active, Term: term}) {
+		if !r.sendEvent(Event{Kind: Active, Term: term}) {
 			return maxTerm
 		}
 		active = term

@@ -23,29 +23,29 @@ func (r nodeRole) String() string { return [...]string{RoleForwarder, RoleStandb
 
 // roleNode combines what the raft configuration, gossip and autopilot know about one node.
 type roleNode struct {
-	id      string
-	process string // serf name of the node's current process
-	role    nodeRole
-	state   gossip.State // 0 if unknown to gossip
-	since   time.Time    // when state last changed, as seen by this leader
+	id         string
+	serfName   string // serf name of the node's current process
+	role       nodeRole
+	state      gossip.State // 0 if unknown to gossip
+	stateSince time.Time    // when state last changed, as seen by this leader
 
-	contact      bool          // it responded to raft within maxContact
-	contactSince time.Time     // when contact last changed
+	inContact    bool          // it responded to raft within contactTimeout
+	contactSince time.Time     // when inContact last changed
 	ready        bool          // healthy according to autopilot: in contact, in our term and not far behind
 	readySince   time.Time     // when ready last changed
 	match        uint64        // match index
-	steady       time.Duration // how long it has kept responding within the leader lease
+	steadyFor    time.Duration // how long it has kept responding within the leader lease
 
 	anchor, spot                     bool   // --role anchor, --spot
 	revision, zone, machine, version string // from its gossip tags
 	upstream                         string // its upstream cluster; empty if not yet known
-	started                          int64  // process start time, by its own clock
+	startedAt                        int64  // process start time, by its own clock
 	// Set by prepare: whether the node has the newest revision, and the voters' scores with it (see scoreWith).
 	currentRevision   bool
 	score, scoreAdded placementScore
 
-	excluded bool          // it was an unreachable standby, or failed verification as a new one
-	backoff  time.Duration // length of its last exclusion for failing verification, or 0
+	excluded      bool          // it was an unreachable standby, or failed verification as a new one
+	lastExclusion time.Duration // length of its last exclusion for failing verification, or 0
 }
 
 // roleView is the input to plan. It has one entry for each node in the configuration or in gossip, except nodes with
@@ -63,33 +63,33 @@ type roleView struct {
 // roleTiming holds the delays used by plan.
 type roleTiming struct {
 	// how long a standby must be ready before it replaces a live voter or grows the voters past three
-	stable      time.Duration
-	steady      time.Duration // how long standbys must respond within the lease before the voters grow by two
-	replacement time.Duration // how long a standby must be ready before it replaces a dead voter
-	dead        time.Duration // how long a voter must be dead to be replaced, or a standby to be removed
+	minReady          time.Duration
+	minSteady         time.Duration // how long standbys must respond within the lease before the voters grow by two
+	minReadyToReplace time.Duration // how long a standby must be ready before it replaces a dead voter
+	deadTimeout       time.Duration // how long a voter must be dead to be replaced, or a standby to be removed
 	// the same for a voter with no replacement; also how long a slow standby waits for promotion
-	deadUnreplaced  time.Duration
-	absent          time.Duration // how long a standby must be unknown to gossip to be removed
-	leaveGrace      time.Duration // how long a leaving voter is kept while its replacement catches up
-	unreachable     time.Duration // how long a server that is alive in gossip may be out of raft contact
-	exclusion       time.Duration // how long an unreachable standby is excluded
-	minExclusion    time.Duration // first exclusion after a failed verification; doubles up to exclusion
-	transferBackoff time.Duration // delay after a failed leadership transfer, to let commits through; doubles
+	deadUnreplacedTimeout time.Duration
+	absentTimeout         time.Duration // how long a standby must be unknown to gossip to be removed
+	leaveGrace            time.Duration // how long a leaving voter is kept while its replacement catches up
+	unreachableTimeout    time.Duration // how long a server that is alive in gossip may be out of raft contact
+	maxExclusion          time.Duration // how long an unreachable standby is excluded
+	minExclusion          time.Duration // first exclusion after a failed verification; doubles up to maxExclusion
+	transferBackoff       time.Duration // delay after a failed leadership transfer, to let commits through; doubles
 }
 
 // With these defaults, a new cluster waits only for its standbys to catch up.
 var defaultRoleTiming = roleTiming{
-	stable:          10 * time.Second,
-	steady:          time.Second,
-	replacement:     2 * time.Second,
-	dead:            5 * time.Second,
-	deadUnreplaced:  30 * time.Second,
-	absent:          2 * time.Second,
-	leaveGrace:      2 * time.Second,
-	unreachable:     15 * time.Second,
-	exclusion:       time.Minute,
-	minExclusion:    5 * time.Second,
-	transferBackoff: 500 * time.Millisecond,
+	minReady:              10 * time.Second,
+	minSteady:             time.Second,
+	minReadyToReplace:     2 * time.Second,
+	deadTimeout:           5 * time.Second,
+	deadUnreplacedTimeout: 30 * time.Second,
+	absentTimeout:         2 * time.Second,
+	leaveGrace:            2 * time.Second,
+	unreachableTimeout:    15 * time.Second,
+	maxExclusion:          time.Minute,
+	minExclusion:          5 * time.Second,
+	transferBackoff:       500 * time.Millisecond,
 }
 
 // Limits of a configuration.
@@ -97,7 +97,7 @@ const (
 	maxStandbys         = 2
 	maxTransferAttempts = 2           // for an optional leadership transfer; each attempt blocks commits
 	maxTrailingLogs     = 250         // a standby this far behind may still become a voter
-	maxContact          = time.Second // autopilot's default of 200 ms is too tight under a CPU quota
+	contactTimeout      = time.Second // autopilot's default of 200 ms is too tight under a CPU quota
 )
 
 // changeKind is a kind of change to one server.
@@ -128,7 +128,7 @@ type roleChange struct {
 
 // unreachable reports whether a server has been out of raft contact for too long, even if gossip considers it alive.
 func (v *roleView) unreachable(n *roleNode) bool {
-	return n.id != v.self && n.role != forwarder && !n.contact && v.age(n.contactSince) >= v.timing.unreachable
+	return n.id != v.self && n.role != forwarder && !n.inContact && v.age(n.contactSince) >= v.timing.unreachableTimeout
 }
 
 // live reports whether a node is running. A node that responds to raft is live even if gossip considers it failed.
@@ -139,7 +139,7 @@ func (v *roleView) live(n *roleNode) bool {
 	case n.state == gossip.Alive || n.state == gossip.Leaving:
 		return !v.unreachable(n)
 	}
-	return n.contact && n.state != gossip.Left
+	return n.inContact && n.state != gossip.Left
 }
 
 // staying reports whether a node is running and not leaving.
@@ -158,7 +158,7 @@ func (v *roleView) deadFor(n *roleNode) time.Duration {
 	if v.unreachable(n) {
 		return v.age(n.contactSince)
 	}
-	return v.age(n.since)
+	return v.age(n.stateSince)
 }
 
 func (v *roleView) age(since time.Time) time.Duration { return v.now.Sub(since) }
@@ -212,7 +212,7 @@ func (v *roleView) plan() roleChange {
 	}
 	rules := []func() roleChange{
 		v.planLeaderExit,
-		v.planUpstream,
+		v.planUpstreamMismatch,
 		v.planLostStandby,
 		v.planLeavingVoter,
 		v.planDeadVoter,
@@ -232,7 +232,7 @@ func (v *roleView) plan() roleChange {
 	return roleChange{}
 }
 
-// prepare sorts the nodes and computes the fields that preference uses.
+// prepare sorts the nodes and computes the fields that compareAsVoter uses.
 //
 // The newest revision (--revision) is that of the most recently started sidecar, and pods of other revisions are about
 // to be replaced. Neither the name of a revision nor its first start can decide this: names are unordered, and a
@@ -243,7 +243,7 @@ func (v *roleView) prepare() {
 	slices.SortFunc(v.nodes, func(a, b *roleNode) int { return cmp.Compare(a.id, b.id) })
 	newest := map[bool]*roleNode{false: {}, true: {}}
 	for _, n := range v.nodes {
-		if n.state == gossip.Alive && n.started > newest[n.anchor].started {
+		if n.state == gossip.Alive && n.startedAt > newest[n.anchor].startedAt {
 			newest[n.anchor] = n
 		}
 	}
@@ -287,7 +287,7 @@ func (v *roleView) hasQuorumAfter(kind changeKind, id string) bool {
 		}
 		if votes {
 			voters++
-			if n.contact || n.id == v.self {
+			if n.inContact || n.id == v.self {
 				responsive++
 			}
 		}
@@ -336,9 +336,9 @@ func (v *roleView) pickTransferee(transferees []*roleNode) string {
 	}).id
 }
 
-// planUpstream transfers leadership if most voters use a different upstream cluster than the leader. That happens when
-// a staging sidecar joins by mistake, or when the upstream cluster is being replaced.
-func (v *roleView) planUpstream() roleChange {
+// planUpstreamMismatch transfers leadership if most voters use a different upstream cluster than the leader. That
+// happens when a staging sidecar joins by mistake, or when the upstream cluster is being replaced.
+func (v *roleView) planUpstreamMismatch() roleChange {
 	self, _ := v.find(v.self)
 	if self.upstream == "" || v.failedTransfers >= maxTransferAttempts || v.now.Before(v.nextTransfer) {
 		return roleChange{}
@@ -370,12 +370,12 @@ func (v *roleView) planLostStandby() roleChange {
 		case v.leaving(n):
 			return roleChange{kind: removeServer, id: n.id, why: "standby is leaving"}
 		case v.unreachable(n) && len(forwarders) > 0:
-			newcomer := slices.MinFunc(forwarders, v.standbyPreference)
+			newcomer := slices.MinFunc(forwarders, v.compareAsStandby)
 			return roleChange{kind: removeServer, id: n.id, why: "standby is unreachable", newcomer: newcomer}
 		case v.live(n):
-		case n.state == 0 && v.age(n.since) >= v.timing.absent:
+		case n.state == 0 && v.age(n.stateSince) >= v.timing.absentTimeout:
 			return roleChange{kind: removeServer, id: n.id, why: "standby is unknown to gossip"}
-		case n.state == gossip.Failed && v.age(n.since) >= v.timing.dead:
+		case n.state == gossip.Failed && v.age(n.stateSince) >= v.timing.deadTimeout:
 			return roleChange{kind: removeServer, id: n.id, why: "standby is down"}
 		}
 	}
@@ -391,7 +391,7 @@ func (v *roleView) planLeavingVoter() roleChange {
 	leaver := slices.MinFunc(leavers, func(a, b *roleNode) int {
 		return cmp.Or(
 			boolCompare(b.state == gossip.Left, a.state == gossip.Left),
-			a.since.Compare(b.since),
+			a.stateSince.Compare(b.stateSince),
 			cmp.Compare(a.id, b.id),
 		)
 	})
@@ -399,7 +399,7 @@ func (v *roleView) planLeavingVoter() roleChange {
 		if ready := v.candidates(0); len(ready) > 0 {
 			return roleChange{kind: promote, id: ready[0].id, why: "voter is leaving"}
 		}
-		if leaver.state == gossip.Leaving && v.age(leaver.since) < v.timing.leaveGrace {
+		if leaver.state == gossip.Leaving && v.age(leaver.stateSince) < v.timing.leaveGrace {
 			if c := v.planStandbys(); c.kind == addStandby {
 				return c
 			}
@@ -429,10 +429,10 @@ func (v *roleView) planDeadVoter() roleChange {
 	})
 	age, remaining := v.deadFor(first), len(v.filter(voter, nil))-1
 	odd := remaining%2 == 1
-	if age >= v.timing.dead && (odd && remaining >= v.minVoters() || len(v.candidates(v.timing.replacement)) > 0) {
+	if age >= v.timing.deadTimeout && (odd && remaining >= v.minVoters() || len(v.candidates(v.timing.minReadyToReplace)) > 0) {
 		return roleChange{kind: demote, id: first.id, why: "replacing a failed voter"}
 	}
-	if age >= v.timing.deadUnreplaced && remaining >= v.minVoters() &&
+	if age >= v.timing.deadUnreplacedTimeout && remaining >= v.minVoters() &&
 		(remaining >= v.targetVoters() || len(dead) > 1) {
 		return roleChange{kind: demote, id: first.id, why: "voter is down"}
 	}
@@ -450,14 +450,14 @@ func (v *roleView) planGrowth() roleChange {
 	}
 	stable, steady, needed := time.Duration(0), time.Duration(0), 1
 	if voters%2 == 1 { // grow to the next odd number or not at all
-		steady, needed = v.timing.steady, 2
+		steady, needed = v.timing.minSteady, 2
 		if voters >= 3 {
-			stable = v.timing.stable
+			stable = v.timing.minReady
 		}
 	}
 	ready := slices.DeleteFunc(v.candidates(stable), func(n *roleNode) bool {
 		// eventually accept a slow voter, which is better than none
-		return n.steady < steady && v.age(n.readySince) < v.timing.deadUnreplaced
+		return n.steadyFor < steady && v.age(n.readySince) < v.timing.deadUnreplacedTimeout
 	})
 	if len(ready) >= needed {
 		return roleChange{kind: promote, id: ready[0].id, why: "too few voters"}
@@ -492,14 +492,14 @@ func (v *roleView) planShrink() roleChange {
 func (v *roleView) planStandbys() roleChange {
 	standbys := v.filter(standby, v.staying)
 	if len(standbys) > maxStandbys {
-		worst := slices.MaxFunc(standbys, v.preference)
+		worst := slices.MaxFunc(standbys, v.compareAsVoter)
 		return roleChange{kind: removeServer, id: worst.id, why: "too many standbys"}
 	}
 	if len(standbys) == maxStandbys {
 		return roleChange{}
 	}
 	if forwarders := v.eligibleForwarders(); len(forwarders) > 0 {
-		best := slices.MinFunc(forwarders, v.standbyPreference)
+		best := slices.MinFunc(forwarders, v.compareAsStandby)
 		return roleChange{kind: addStandby, id: best.id, why: "too few standbys", newcomer: best}
 	}
 	return roleChange{}
@@ -519,7 +519,7 @@ func (v *roleView) planRebalance() roleChange {
 	}
 	score := scoreOf(voters)
 	better := func(n *roleNode) bool { return n.score.compare(score) > 0 }
-	for _, n := range v.candidates(v.timing.stable) {
+	for _, n := range v.candidates(v.timing.minReady) {
 		if !better(n) {
 			continue
 		}
@@ -543,8 +543,8 @@ func (v *roleView) planRebalance() roleChange {
 		return roleChange{}
 	}
 	// Consider only the forwarder that would be added next. Otherwise two nodes could keep replacing each other.
-	best, worst := slices.MinFunc(forwarders, v.standbyPreference), slices.MaxFunc(standbys, v.preference)
-	if better(best) && v.preference(best, worst) < 0 && v.age(best.since) >= v.timing.stable {
+	best, worst := slices.MinFunc(forwarders, v.compareAsStandby), slices.MaxFunc(standbys, v.compareAsVoter)
+	if better(best) && v.compareAsVoter(best, worst) < 0 && v.age(best.stateSince) >= v.timing.minReady {
 		why := "making way for a better voter candidate"
 		return roleChange{kind: removeServer, id: worst.id, why: why, newcomer: best}
 	}
@@ -556,28 +556,28 @@ func (v *roleView) candidates(stable time.Duration) []*roleNode {
 	found := v.filter(standby, func(n *roleNode) bool {
 		return n.state == gossip.Alive && n.ready && v.age(n.readySince) >= stable
 	})
-	slices.SortFunc(found, v.preference)
+	slices.SortFunc(found, v.compareAsVoter)
 	return found
 }
 
-// preference orders nodes from best voter to worst. It prefers anchors, then the newest revision, the best
+// compareAsVoter orders nodes from best voter to worst. It prefers anchors, then the newest revision, the best
 // placementScore, the newest version (older ones are about to be replaced), and finally the longest-standing member.
-func (v *roleView) preference(a, b *roleNode) int {
+func (v *roleView) compareAsVoter(a, b *roleNode) int {
 	return cmp.Or(
 		boolCompare(b.anchor, a.anchor),
 		boolCompare(b.currentRevision, a.currentRevision),
 		b.score.compare(a.score),
 		b.scoreAdded.compare(a.scoreAdded),
 		compareVersions(b.version, a.version),
-		a.since.Compare(b.since),
+		a.stateSince.Compare(b.stateSince),
 		cmp.Compare(a.id, b.id),
 	)
 }
 
-// standbyPreference orders forwarders from best standby to worst. Those that never failed verification come first, so
+// compareAsStandby orders forwarders from best standby to worst. Those that never failed verification come first, so
 // that an unreachable zone does not hold up the rest.
-func (v *roleView) standbyPreference(a, b *roleNode) int {
-	return cmp.Or(cmp.Compare(a.backoff, b.backoff), v.preference(a, b))
+func (v *roleView) compareAsStandby(a, b *roleNode) int {
+	return cmp.Or(cmp.Compare(a.lastExclusion, b.lastExclusion), v.compareAsVoter(a, b))
 }
 
 // placementScore rates a set of voters. The fields are in order of importance, and higher is better.

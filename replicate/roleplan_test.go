@@ -86,9 +86,9 @@ func (s *roleSim) view() roleView {
 	for _, id := range slices.Sorted(maps.Keys(s.nodes)) {
 		n := s.nodes[id]
 		v.nodes = append(v.nodes, &roleNode{
-			id: id, role: n.role, state: n.state, since: n.since, contact: n.contact, contactSince: n.contactSince,
-			ready: n.ready, readySince: n.readySince, steady: time.Hour, excluded: s.now.Before(n.barred), zone: n.zone, machine: n.machine, version: n.version,
-			revision: n.revision, upstream: n.upstream, anchor: n.anchor, spot: n.spot, started: n.started.UnixMicro(),
+			id: id, role: n.role, state: n.state, stateSince: n.since, inContact: n.contact, contactSince: n.contactSince,
+			ready: n.ready, readySince: n.readySince, steadyFor: time.Hour, excluded: s.now.Before(n.barred), zone: n.zone, machine: n.machine, version: n.version,
+			revision: n.revision, upstream: n.upstream, anchor: n.anchor, spot: n.spot, startedAt: n.started.UnixMicro(),
 		})
 	}
 	v.prepare()
@@ -145,7 +145,7 @@ func (s *roleSim) step() bool {
 	case removeServer:
 		n.role = forwarder
 		if n.unreachable {
-			n.barred = s.now.Add(defaultRoleTiming.exclusion)
+			n.barred = s.now.Add(defaultRoleTiming.maxExclusion)
 		}
 	case transferLeadership:
 		s.lead(c.id)
@@ -307,7 +307,7 @@ func TestPlanNeverLosesQuorum(t *testing.T) {
 					if s.runs(s.nodes[n.id]) && !s.nodes[n.id].unreachable {
 						answer++
 					}
-				case n.role == standby && after.staying(n) && n.contact:
+				case n.role == standby && after.staying(n) && n.inContact:
 					standbys++
 				}
 			}

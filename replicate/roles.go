@@ -18,9 +18,9 @@ import (
 
 // peerProgress is the leader's view of another server's replication progress.
 type peerProgress struct {
-	match   uint64        // match index
-	contact time.Time     // time of its last response; zero if none in this term
-	steady  time.Duration // how long it has kept responding within the leader lease
+	match       uint64        // match index
+	lastContact time.Time     // time of its last response; zero if none in this term
+	steadyFor   time.Duration // how long it has kept responding within the leader lease
 }
 
 // roleManagerConfig holds the dependencies of a roleManager.
@@ -30,10 +30,10 @@ type roleManagerConfig struct {
 	raft      autopilot.Raft // implemented by *raft.Raft
 	// configuration returns the latest committed configuration and its index. Changes are conditional on that index,
 	// unless it is 0 (unknown).
-	configuration func() (index uint64, c raft.Configuration)
-	members       func() []gossip.Member
-	changed       func() <-chan struct{} // closed when members changes; call it before members
-	progress      func() map[string]peerProgress
+	configuration  func() (index uint64, c raft.Configuration)
+	members        func() []gossip.Member
+	membersChanged func() <-chan struct{} // closed when members changes; call it before members
+	progress       func() map[string]peerProgress
 	// verifyPeer checks, over the authenticated peer port, that node belongs to this cluster.
 	verifyPeer func(ctx context.Context, node string) error
 	log        *slog.Logger
@@ -69,16 +69,16 @@ type roleManager struct {
 
 // contactState tracks the reachability of a server in the configuration.
 type contactState struct {
-	contact bool
-	since   time.Time // when contact last changed
-	absent  time.Time // when it disappeared from gossip; zero if it is present
+	inContact   bool
+	since       time.Time // when inContact last changed
+	absentSince time.Time // when it disappeared from gossip; zero if it is present
 }
 
 // exclusion temporarily keeps a node from becoming a standby.
 type exclusion struct {
-	process string // serf name, so that a restart lifts the exclusion
-	until   time.Time
-	backoff time.Duration // length of the exclusion after a failed verification; doubles each time
+	serfName string // serf name, so that a restart lifts the exclusion
+	until    time.Time
+	backoff  time.Duration // length of the exclusion after a failed verification; doubles each time
 }
 
 var errNotPlanned = errors.New("role change is no longer planned")
@@ -108,13 +108,13 @@ func (r *roleManager) reconcileRoles(ctx context.Context) {
 	tick := time.NewTicker(rolesTick)
 	defer tick.Stop()
 	for {
-		changed := r.changed()
+		changed := r.membersChanged()
 		for ctx.Err() == nil {
 			c := r.nextChange()
 			if c.kind != addStandby && c.kind != removeServer {
 				break
 			}
-			if c.newcomer != nil && !r.verify(ctx, c.newcomer) {
+			if c.newcomer != nil && !r.verifyNewcomer(ctx, c.newcomer) {
 				continue // plan again without it
 			}
 			if err := r.apply(c.kind, c.id); err != nil {
@@ -131,10 +131,10 @@ func (r *roleManager) reconcileRoles(ctx context.Context) {
 	}
 }
 
-// verify reports whether a node found through gossip responds on its peer port. Any gossip member can advertise any
-// node, and an unreachable standby would take up a slot without holding a replica. Verification blocks other changes,
-// so unresponsive nodes are excluded with exponential backoff.
-func (r *roleManager) verify(ctx context.Context, n *roleNode) bool {
+// verifyNewcomer reports whether a node found through gossip responds on its peer port. Any gossip member can advertise
+// any node, and an unreachable standby would take up a slot without holding a replica. Verification blocks other
+// changes, so unresponsive nodes are excluded with exponential backoff.
+func (r *roleManager) verifyNewcomer(ctx context.Context, n *roleNode) bool {
 	verifyCtx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
 	err := r.verifyPeer(verifyCtx, n.id)
@@ -144,8 +144,8 @@ func (r *roleManager) verify(ctx context.Context, n *roleNode) bool {
 		delete(r.exclusions, n.id)
 	} else if ctx.Err() == nil {
 		r.log.Debug("peer verification failed; assigning no role", "node", n.id, "err", err)
-		backoff := min(max(2*n.backoff, r.timing.minExclusion), r.timing.exclusion)
-		r.exclusions[n.id] = exclusion{process: n.process, until: time.Now().Add(backoff), backoff: backoff}
+		backoff := min(max(2*n.lastExclusion, r.timing.minExclusion), r.timing.maxExclusion)
+		r.exclusions[n.id] = exclusion{serfName: n.serfName, until: time.Now().Add(backoff), backoff: backoff}
 	}
 	return err == nil
 }
@@ -154,7 +154,7 @@ func (r *roleManager) verify(ctx context.Context, n *roleNode) bool {
 func (r *roleManager) nextChange() roleChange {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	_, v := r.observe(time.Now())
+	_, v := r.buildView(time.Now())
 	return v.plan()
 }
 
@@ -163,7 +163,7 @@ func (r *roleManager) apply(kind changeKind, id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	index, v := r.observe(now)
+	index, v := r.buildView(now)
 	c := v.plan()
 	if c.kind != kind || c.id != id {
 		return errNotPlanned
@@ -199,7 +199,7 @@ func (r *roleManager) apply(kind changeKind, id string) error {
 		r.contacts[id] = contactState{since: now}
 	case removeServer:
 		if n, _ := v.find(id); v.unreachable(n) {
-			r.exclusions[id] = exclusion{process: n.process, until: now.Add(r.timing.exclusion)}
+			r.exclusions[id] = exclusion{serfName: n.serfName, until: now.Add(r.timing.maxExclusion)}
 		}
 	}
 	select {
@@ -209,8 +209,8 @@ func (r *roleManager) apply(kind changeKind, id string) error {
 	return nil
 }
 
-// observe builds a roleView from the raft configuration, gossip and server health. The caller must hold mu.
-func (r *roleManager) observe(now time.Time) (index uint64, v roleView) {
+// buildView builds a roleView from the raft configuration, gossip and server health. The caller must hold mu.
+func (r *roleManager) buildView(now time.Time) (index uint64, v roleView) {
 	index, configuration := r.configuration()
 	progress, health := r.progress(), r.health.Load()
 	v = roleView{
@@ -240,21 +240,21 @@ func (r *roleManager) observe(now time.Time) (index uint64, v roleView) {
 			continue
 		}
 		n := &roleNode{
-			id:       m.ID,
-			process:  m.Name,
-			state:    m.State,
-			since:    m.Since,
-			started:  m.Started(),
-			anchor:   m.Tags[gossip.TagRequestedRole] == RoleAnchor,
-			spot:     m.Tags[gossip.TagSpot] != "",
-			revision: m.Tags[gossip.TagRevision],
-			zone:     m.Tags[gossip.TagZone],
-			machine:  m.Tags[gossip.TagMachine],
-			version:  m.Tags[gossip.TagVersion],
-			upstream: upstreamOf(m.Tags, ownTags),
+			id:         m.ID,
+			serfName:   m.Name,
+			state:      m.State,
+			stateSince: m.Since,
+			startedAt:  m.Started(),
+			anchor:     m.Tags[gossip.TagRequestedRole] == RoleAnchor,
+			spot:       m.Tags[gossip.TagSpot] != "",
+			revision:   m.Tags[gossip.TagRevision],
+			zone:       m.Tags[gossip.TagZone],
+			machine:    m.Tags[gossip.TagMachine],
+			version:    m.Tags[gossip.TagVersion],
+			upstream:   upstreamOf(m.Tags, ownTags),
 		}
-		if b := r.exclusions[m.ID]; b.process == m.Name {
-			n.excluded, n.backoff = now.Before(b.until), b.backoff
+		if b := r.exclusions[m.ID]; b.serfName == m.Name {
+			n.excluded, n.lastExclusion = now.Before(b.until), b.backoff
 		}
 		if suffrage, ok := servers[m.ID]; ok {
 			r.observeServer(n, suffrage, progress[m.ID], health, now)
@@ -280,46 +280,46 @@ func (r *roleManager) observeServer(
 		n.role = voter
 	}
 	s, ok := r.contacts[n.id]
-	if contact := !p.contact.IsZero() && now.Sub(p.contact) <= maxContact; !ok || contact != s.contact {
-		s.contact, s.since = contact, now
+	if contact := !p.lastContact.IsZero() && now.Sub(p.lastContact) <= contactTimeout; !ok || contact != s.inContact {
+		s.inContact, s.since = contact, now
 	}
 	if n.state != 0 {
-		s.absent = time.Time{}
-	} else if s.absent.IsZero() {
-		s.absent = now
+		s.absentSince = time.Time{}
+	} else if s.absentSince.IsZero() {
+		s.absentSince = now
 	}
 	r.contacts[n.id] = s
-	n.contact, n.contactSince, n.match, n.steady = s.contact, s.since, p.match, p.steady
+	n.inContact, n.contactSince, n.match, n.steadyFor = s.inContact, s.since, p.match, p.steadyFor
 	if n.state == 0 {
-		n.since = s.absent
+		n.stateSince = s.absentSince
 	}
-	if n.since.Before(r.started) {
-		n.since = r.started // a new leader restarts all timers
+	if n.stateSince.Before(r.started) {
+		n.stateSince = r.started // a new leader restarts all timers
 	}
 	if health == nil {
 		return
 	}
 	if state := health.Servers[raft.ServerID(n.id)]; state != nil {
-		n.ready, n.readySince = state.Health.Healthy && n.contact, state.Health.StableSince
+		n.ready, n.readySince = state.Health.Healthy && n.inContact, state.Health.StableSince
 	}
 }
 
 // autopilotRaft restricts autopilot to planned changes.
-type autopilotRaft struct{ r *roleManager }
+type autopilotRaft struct{ manager *roleManager }
 
 var _ autopilot.Raft = autopilotRaft{}
 
 func (p autopilotRaft) AddVoter(id raft.ServerID, _ raft.ServerAddress, _ uint64, _ time.Duration) raft.IndexFuture {
-	return doneFuture{p.r.apply(promote, string(id))}
+	return doneFuture{p.manager.apply(promote, string(id))}
 }
 
 // DemoteVoter may be called twice in one round, the second time based on stale state.
 func (p autopilotRaft) DemoteVoter(id raft.ServerID, _ uint64, _ time.Duration) raft.IndexFuture {
-	return doneFuture{p.r.apply(demote, string(id))}
+	return doneFuture{p.manager.apply(demote, string(id))}
 }
 
 func (p autopilotRaft) LeadershipTransferToServer(id raft.ServerID, _ raft.ServerAddress) raft.Future {
-	return doneFuture{p.r.apply(transferLeadership, string(id))}
+	return doneFuture{p.manager.apply(transferLeadership, string(id))}
 }
 
 // AddNonvoter always fails, as does RemoveServer: reconcileRoles makes those changes.
@@ -331,13 +331,13 @@ func (p autopilotRaft) RemoveServer(raft.ServerID, uint64, time.Duration) raft.I
 	return doneFuture{errNotPlanned}
 }
 
-func (p autopilotRaft) LastIndex() uint64          { return p.r.raft.LastIndex() }
-func (p autopilotRaft) Leader() raft.ServerAddress { return p.r.raft.Leader() }
+func (p autopilotRaft) LastIndex() uint64          { return p.manager.raft.LastIndex() }
+func (p autopilotRaft) Leader() raft.ServerAddress { return p.manager.raft.Leader() }
 func (p autopilotRaft) GetConfiguration() raft.ConfigurationFuture {
-	return p.r.raft.GetConfiguration()
+	return p.manager.raft.GetConfiguration()
 }
-func (p autopilotRaft) Stats() map[string]string { return p.r.raft.Stats() }
-func (p autopilotRaft) State() raft.RaftState    { return p.r.raft.State() }
+func (p autopilotRaft) Stats() map[string]string { return p.manager.raft.Stats() }
+func (p autopilotRaft) State() raft.RaftState    { return p.manager.raft.State() }
 
 // doneFuture is a raft future that has already completed.
 type doneFuture struct{ err error }
@@ -346,35 +346,35 @@ func (d doneFuture) Error() error  { return d.err }
 func (d doneFuture) Index() uint64 { return 0 }
 
 // autopilotDelegate implements autopilot.ApplicationIntegration.
-type autopilotDelegate struct{ r *roleManager }
+type autopilotDelegate struct{ manager *roleManager }
 
 var _ autopilot.ApplicationIntegration = autopilotDelegate{}
 
 func (h autopilotDelegate) AutopilotConfig() *autopilot.Config {
 	return &autopilot.Config{
-		LastContactThreshold: maxContact, MaxTrailingLogs: maxTrailingLogs,
-		ServerStabilizationTime: h.r.timing.stable, MinQuorum: uint(min(3, h.r.maxVoters)),
+		LastContactThreshold: contactTimeout, MaxTrailingLogs: maxTrailingLogs,
+		ServerStabilizationTime: h.manager.timing.minReady, MinQuorum: uint(min(3, h.manager.maxVoters)),
 		CleanupDeadServers: false, // plan decides on removals
 	}
 }
 
-func (h autopilotDelegate) NotifyState(s *autopilot.State) { h.r.health.Store(s) }
+func (h autopilotDelegate) NotifyState(s *autopilot.State) { h.manager.health.Store(s) }
 
 // FetchServerStats derives the stats from replication progress, without contacting the servers.
 func (h autopilotDelegate) FetchServerStats(
 	_ context.Context, servers map[raft.ServerID]*autopilot.Server,
 ) map[raft.ServerID]*autopilot.ServerStats {
-	last := h.r.raft.LastIndex()
-	term, _ := strconv.ParseUint(h.r.raft.Stats()["last_log_term"], 10, 64)
-	progress, now := h.r.progress(), time.Now()
+	last := h.manager.raft.LastIndex()
+	term, _ := strconv.ParseUint(h.manager.raft.Stats()["last_log_term"], 10, 64)
+	progress, now := h.manager.progress(), time.Now()
 	stats := map[raft.ServerID]*autopilot.ServerStats{}
 	for id := range servers {
-		if string(id) == h.r.node {
+		if string(id) == h.manager.node {
 			stats[id] = &autopilot.ServerStats{LastTerm: term, LastIndex: last}
 			continue
 		}
 		p := progress[string(id)]
-		s := &autopilot.ServerStats{LastContact: now.Sub(p.contact), LastIndex: p.match}
+		s := &autopilot.ServerStats{LastContact: now.Sub(p.lastContact), LastIndex: p.match}
 		// Its log equals ours up to match. This close to the end, treat its last term as ours.
 		if p.match > 0 && p.match+maxTrailingLogs >= last {
 			s.LastTerm = term
@@ -386,7 +386,7 @@ func (h autopilotDelegate) FetchServerStats(
 
 func (h autopilotDelegate) KnownServers() map[raft.ServerID]*autopilot.Server {
 	known := map[raft.ServerID]*autopilot.Server{}
-	for _, m := range h.r.members() {
+	for _, m := range h.manager.members() {
 		status := autopilot.NodeAlive
 		switch m.State {
 		case gossip.Left:
@@ -402,7 +402,7 @@ func (h autopilotDelegate) KnownServers() map[raft.ServerID]*autopilot.Server {
 			Version:     m.Tags[gossip.TagVersion],
 			Meta:        m.Tags,
 			RaftVersion: int(raft.ProtocolVersionMax),
-			IsLeader:    m.ID == h.r.node,
+			IsLeader:    m.ID == h.manager.node,
 		}
 	}
 	return known
@@ -411,12 +411,12 @@ func (h autopilotDelegate) KnownServers() map[raft.ServerID]*autopilot.Server {
 func (h autopilotDelegate) RemoveFailedServer(*autopilot.Server) {}
 
 // promoter is an autopilot.Promoter that returns the planned change.
-type promoter struct{ r *roleManager }
+type promoter struct{ manager *roleManager }
 
 var _ autopilot.Promoter = promoter{}
 
 func (p promoter) CalculatePromotionsAndDemotions(*autopilot.Config, *autopilot.State) (changes autopilot.RaftChanges) {
-	switch c := p.r.nextChange(); c.kind {
+	switch c := p.manager.nextChange(); c.kind {
 	case promote:
 		changes.Promotions = []raft.ServerID{raft.ServerID(c.id)}
 	case demote:

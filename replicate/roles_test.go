@@ -105,7 +105,7 @@ func (k *roleCluster) start(id string) {
 func (k *roleCluster) lead(ctx context.Context, n *roleClusterNode) {
 	r := newRoleManager(roleManagerConfig{
 		node: n.id, maxVoters: 3, raft: n.raft, configuration: n.configured, members: k.members,
-		changed: func() <-chan struct{} {
+		membersChanged: func() <-chan struct{} {
 			k.mu.Lock()
 			defer k.mu.Unlock()
 			return k.changed
@@ -153,9 +153,9 @@ func (k *roleCluster) progress() map[string]peerProgress {
 	all := map[string]peerProgress{}
 	for id, n := range k.nodes {
 		if n.up {
-			p := peerProgress{match: n.raft.LastIndex(), contact: time.Now(), steady: time.Hour}
+			p := peerProgress{match: n.raft.LastIndex(), lastContact: time.Now(), steadyFor: time.Hour}
 			if n.late {
-				p.steady = 0
+				p.steadyFor = 0
 			}
 			all[id] = p
 		}
@@ -564,7 +564,7 @@ func (k *roleCluster) refused(id string, times int, err error) *refusingRaft {
 	refusing := &refusingRaft{Raft: leader.raft, refusals: times, err: err}
 	r := newRoleManager(roleManagerConfig{
 		node: id, maxVoters: 3, raft: refusing, configuration: leader.configured, members: k.members,
-		changed: func() <-chan struct{} { return make(chan struct{}) }, progress: k.progress, verifyPeer: k.answers,
+		membersChanged: func() <-chan struct{} { return make(chan struct{}) }, progress: k.progress, verifyPeer: k.answers,
 		log: slog.New(slog.DiscardHandler), timing: defaultRoleTiming,
 	})
 	var ctx context.Context

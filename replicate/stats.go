@@ -14,7 +14,7 @@ type Stats struct {
 // Stats returns the node's gauges. It is cheap enough to call on every scrape.
 func (n *Node) Stats() (stats Stats) {
 	stats.StoreBytes, stats.DiskFree = n.store.Size()
-	r := n.running.Load()
+	r := n.runningReplica.Load()
 	if r == nil {
 		return stats
 	}

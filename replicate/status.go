@@ -59,17 +59,17 @@ type statusService struct {
 	cancel    context.CancelFunc
 	running   sync.WaitGroup // one goroutine per voter, two per incoming stream
 
-	mu         sync.Mutex
-	closed     bool
-	voters     map[string]*voterStream
-	incoming   map[*statusStream]struct{}
-	localState message   // the kind and term that we report
-	version    uint64    // incremented when localState changes
-	term       uint64    // highest term known to have had an active sidecar
-	node       string    // the active sidecar in term; "" if it has stepped down
-	cluster    uuid.UUID // cluster ID of the last active peer
-	changed    chan struct{}
-	members    pushedConfiguration
+	mu                sync.Mutex
+	closed            bool
+	voters            map[string]*voterStream
+	incoming          map[*statusStream]struct{}
+	localState        message   // the kind and term that we report
+	localStateVersion uint64    // incremented when localState changes
+	activeTerm        uint64    // highest term known to have had an active sidecar
+	activeNode        string    // the active sidecar in activeTerm; "" if it has stepped down
+	activeClusterID   uuid.UUID // cluster ID of the last active peer
+	activeChanged     chan struct{}
+	pushedConfig      pushedConfiguration
 }
 
 // pushedConfiguration lists the servers in the raft configuration, as pushed by the leader.
@@ -85,17 +85,17 @@ func openStatus(p *peer.Port, localInfo func(asker peer.Identity) nodeInfo, logg
 		logger = slog.New(slog.DiscardHandler)
 	}
 	s := &statusService{
-		port:       p,
-		self:       p.Identity().Node,
-		localInfo:  localInfo,
-		log:        logger,
-		voters:     map[string]*voterStream{},
-		incoming:   map[*statusStream]struct{}{},
-		localState: message{kind: msgNotActive},
-		version:    1,
-		changed:    make(chan struct{}),
+		port:              p,
+		self:              p.Identity().Node,
+		localInfo:         localInfo,
+		log:               logger,
+		voters:            map[string]*voterStream{},
+		incoming:          map[*statusStream]struct{}{},
+		localState:        message{kind: msgNotActive},
+		localStateVersion: 1,
+		activeChanged:     make(chan struct{}),
 	}
-	s.members.changed = make(chan struct{})
+	s.pushedConfig.changed = make(chan struct{})
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	p.Handle(peer.KindStatus, s.serve)
 	return s
@@ -117,15 +117,15 @@ func (s *statusService) close() {
 	s.running.Wait()
 }
 
-// publish notifies all connected sidecars whether this one is active.
-func (s *statusService) publish(active bool, term uint64) {
+// publishActive notifies all connected sidecars whether this one is active.
+func (s *statusService) publishActive(active bool, term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.localState = message{kind: msgNotActive, term: term}
 	if active {
 		s.localState.kind = msgActive
 	}
-	s.version++
+	s.localStateVersion++
 	s.updateActive(s.self, s.localState)
 	s.wakeWriters()
 }
@@ -135,7 +135,7 @@ func (s *statusService) publish(active bool, term uint64) {
 func (s *statusService) active() (term uint64, node string, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.term, s.node, s.changed
+	return s.activeTerm, s.activeNode, s.activeChanged
 }
 
 // activeCluster returns the cluster ID of the last active peer. A node that never had a replica has no cluster ID of
@@ -143,24 +143,24 @@ func (s *statusService) active() (term uint64, node string, changed <-chan struc
 func (s *statusService) activeCluster() uuid.UUID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.cluster
+	return s.activeClusterID
 }
 
 // updateActive applies a node's report about itself. Reports arrive in order, so msgNotActive from the active node
 // applies regardless of its term.
 func (s *statusService) updateActive(from string, m message) {
 	switch {
-	case m.kind == msgActive && m.term > s.term:
-		s.term, s.node = m.term, from
-	case m.kind == msgActive && m.term == s.term && s.node == "":
-		s.node = from
-	case m.kind == msgNotActive && s.node == from:
-		s.node = ""
+	case m.kind == msgActive && m.term > s.activeTerm:
+		s.activeTerm, s.activeNode = m.term, from
+	case m.kind == msgActive && m.term == s.activeTerm && s.activeNode == "":
+		s.activeNode = from
+	case m.kind == msgNotActive && s.activeNode == from:
+		s.activeNode = ""
 	default:
 		return
 	}
-	close(s.changed)
-	s.changed = make(chan struct{})
+	close(s.activeChanged)
+	s.activeChanged = make(chan struct{})
 }
 
 // pushConfiguration sends the members of the raft configuration at index to all connected sidecars. Only the leader
@@ -182,15 +182,15 @@ func (s *statusService) pushConfiguration(term, index uint64, members []string) 
 func (s *statusService) configuration() (term, index uint64, members []string, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.members.term, s.members.index, s.members.members, s.members.changed
+	return s.pushedConfig.term, s.pushedConfig.index, s.pushedConfig.members, s.pushedConfig.changed
 }
 
 // updateConfiguration stores a configuration if it is newer. Terms are compared first, because a later term may reuse
 // an index.
 func (s *statusService) updateConfiguration(term, index uint64, members []string) {
-	if old := &s.members; term > old.term || term == old.term && index > old.index {
+	if old := &s.pushedConfig; term > old.term || term == old.term && index > old.index {
 		close(old.changed)
-		s.members = pushedConfiguration{
+		s.pushedConfig = pushedConfiguration{
 			term: term, index: index, members: slices.Clone(members), changed: make(chan struct{}),
 		}
 	}
@@ -262,15 +262,15 @@ func (s *statusService) writeLoop(t *statusStream) {
 		own := s.port.Identity()
 		var out []byte
 		s.mu.Lock()
-		if s.version != version {
-			version = s.version
+		if s.localStateVersion != version {
+			version = s.localStateVersion
 			out = s.localState.append(out, own)
 		}
-		if c := s.members; c.term != term || c.index != index {
+		if c := s.pushedConfig; c.term != term || c.index != index {
 			term, index = c.term, c.index
 			out = message{kind: msgConfiguration, term: term, index: index, members: c.members}.append(out, own)
 		}
-		sendInfo, activeTerm := t.infoRequested, s.term
+		sendInfo, activeTerm := t.infoRequested, s.activeTerm
 		t.infoRequested = false
 		s.mu.Unlock()
 		if sendInfo {
@@ -296,12 +296,12 @@ func (s *statusService) writeLoop(t *statusStream) {
 
 // voterStream is an outgoing stream to a voter.
 type voterStream struct {
-	node   string
-	cancel context.CancelFunc
-	redial chan struct{} // cuts the backoff short
-	addr   string        // last address dialed; guarded by statusService.mu
-	abort  func()        // cancels the current dial or stream; guarded by statusService.mu
-	up     bool          // the stream is connected; guarded by statusService.mu
+	node      string
+	cancel    context.CancelFunc
+	redial    chan struct{} // cuts the backoff short
+	addr      string        // last address dialed; guarded by statusService.mu
+	abort     func()        // cancels the current dial or stream; guarded by statusService.mu
+	connected bool          // the stream is connected; guarded by statusService.mu
 }
 
 // setVoters sets the voters to keep streams to. Call it again when addresses may have changed: a voter with a new
@@ -329,7 +329,7 @@ func (s *statusService) setVoters(nodes []string) {
 		if moved {
 			v.abort()
 		}
-		if moved || !v.up { // it may have just restarted
+		if moved || !v.connected { // it may have just restarted
 			select {
 			case v.redial <- struct{}{}:
 			default:
@@ -341,19 +341,19 @@ func (s *statusService) setVoters(nodes []string) {
 			ctx, cancel := context.WithCancel(s.ctx)
 			v := &voterStream{node: node, cancel: cancel, abort: func() {}, redial: make(chan struct{}, 1)}
 			s.voters[node] = v
-			s.running.Go(func() { s.follow(ctx, v) })
+			s.running.Go(func() { s.followVoter(ctx, v) })
 		}
 	}
 }
 
-// follow maintains the stream to one voter, reconnecting with backoff.
-func (s *statusService) follow(ctx context.Context, v *voterStream) {
+// followVoter maintains the stream to one voter, reconnecting with backoff.
+func (s *statusService) followVoter(ctx context.Context, v *voterStream) {
 	var wait time.Duration
 	var lost time.Time // when the stream was lost
 	warned := false
 	for {
 		startTime := time.Now()
-		err := s.listen(ctx, v, func() {
+		err := s.dialAndRead(ctx, v, func() {
 			if warned {
 				s.log.Info("status stream to voter restored", "voter", v.node)
 			}
@@ -387,14 +387,14 @@ func (s *statusService) follow(ctx context.Context, v *voterStream) {
 	}
 }
 
-func (s *statusService) setUp(v *voterStream, up bool) {
+func (s *statusService) setConnected(v *voterStream, up bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	v.up = up
+	v.connected = up
 }
 
-// listen dials a voter and reads its messages until the stream ends.
-func (s *statusService) listen(ctx context.Context, v *voterStream, connected func()) error {
+// dialAndRead dials a voter and reads its messages until the stream ends.
+func (s *statusService) dialAndRead(ctx context.Context, v *voterStream, connected func()) error {
 	addr, _ := s.port.Resolve(v.node)
 	attempt, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -407,8 +407,8 @@ func (s *statusService) listen(ctx context.Context, v *voterStream, connected fu
 	}
 	defer conn.Close()
 	defer context.AfterFunc(attempt, func() { _ = conn.Close() })()
-	s.setUp(v, true)
-	defer s.setUp(v, false)
+	s.setConnected(v, true)
+	defer s.setConnected(v, false)
 	connected()
 	for r := newMessageReader(conn); ; {
 		_ = conn.SetReadDeadline(time.Now().Add(statusTimeout))
@@ -443,8 +443,8 @@ func (s *statusService) handleMessage(ctx context.Context, remote peer.Identity,
 	case m.kind == msgConfiguration:
 		s.updateConfiguration(m.term, m.index, m.members)
 	default:
-		if s.updateActive(remote.Node, m); s.node == remote.Node {
-			s.cluster = m.clusterID
+		if s.updateActive(remote.Node, m); s.activeNode == remote.Node {
+			s.activeClusterID = m.clusterID
 		}
 	}
 	return nil

@@ -86,15 +86,15 @@ func TestActivationIsPropagatedImmediately(t *testing.T) {
 		startTime := time.Now()
 		_, _, changed := peers[4].active()
 		for term := uint64(1); term < 9; term += 2 {
-			a.publish(true, term)
+			a.publishActive(true, term)
 			for _, p := range peers {
 				p.wantActive(term, a.id.Node)
 			}
-			a.publish(false, term)
+			a.publishActive(false, term)
 			for _, p := range peers {
 				p.wantActive(term, "")
 			}
-			b.publish(true, term+1)
+			b.publishActive(true, term+1)
 			for _, p := range peers {
 				p.wantActive(term+1, b.id.Node)
 			}
@@ -118,25 +118,25 @@ func TestHighestTermWins(t *testing.T) {
 			defer p.stop()
 		}
 		f.setVoters([]string{a.id.Node, b.id.Node, f.id.Node})
-		b.publish(true, 8)
+		b.publishActive(true, 8)
 		f.wantActive(8, b.id.Node)
-		a.publish(true, 7)
+		a.publishActive(true, 7)
 		f.wantActive(8, b.id.Node)
-		a.publish(false, 9) // it knows of a term that has no active sidecar yet
+		a.publishActive(false, 9) // it knows of a term that has no active sidecar yet
 		f.wantActive(8, b.id.Node)
-		b.publish(false, 8)
+		b.publishActive(false, 8)
 		f.wantActive(8, "")
-		a.publish(true, 7)
+		a.publishActive(true, 7)
 		f.wantActive(8, "")
-		a.publish(true, 10)
+		a.publishActive(true, 10)
 		f.wantActive(10, a.id.Node)
-		f.publish(true, 11)
+		f.publishActive(true, 11)
 		f.wantActive(11, f.id.Node)
 		if n := f.metrics.Value(tracing.PeerDials); n != 2 {
 			t.Errorf("%d dials, for two other voters", n)
 		}
 		a.wantActive(10, a.id.Node) // it has no stream to f
-		f.publish(false, 11)
+		f.publishActive(false, 11)
 		f.wantActive(11, "")
 	})
 }
@@ -146,7 +146,7 @@ func TestNewStreamReceivesCurrentState(t *testing.T) {
 	inStatusNet(t, func(t *testing.T, n *statusNet) {
 		a := n.open()
 		defer a.stop()
-		a.publish(true, 3)
+		a.publishActive(true, 3)
 		a.pushConfiguration(3, 40, []string{a.id.Node})
 		f := n.open()
 		defer f.stop()
@@ -164,7 +164,7 @@ func TestRestartedSidecarIsNotActive(t *testing.T) {
 		a, f := n.open(), n.open()
 		defer f.stop()
 		f.setVoters([]string{a.id.Node})
-		a.publish(true, 3)
+		a.publishActive(true, 3)
 		f.wantActive(3, a.id.Node)
 		a.stop()
 		time.Sleep(time.Minute)
@@ -179,7 +179,7 @@ func TestRestartedSidecarIsNotActive(t *testing.T) {
 		defer again.stop()
 		time.Sleep(backoffMax)
 		f.wantActive(3, "")
-		again.publish(true, 4)
+		again.publishActive(true, 4)
 		f.wantActive(4, a.id.Node)
 	})
 }
@@ -209,7 +209,7 @@ func TestVoterWithNewAddressIsRedialedImmediately(t *testing.T) {
 			startTime := time.Now()
 			a := n.open(func(_ *peer.Config, id *peer.Identity) { id.Node = node })
 			defer a.stop()
-			a.publish(true, 1)
+			a.publishActive(true, 1)
 			f.setVoters([]string{node})
 			f.wantActive(1, node)
 			if time.Since(startTime) != 0 {
@@ -227,15 +227,15 @@ func TestStreamsFollowVoterSet(t *testing.T) {
 			defer p.stop()
 		}
 		f.setVoters([]string{a.id.Node})
-		a.publish(true, 1)
+		a.publishActive(true, 1)
 		f.wantActive(1, a.id.Node)
 		f.setVoters([]string{b.id.Node})
 		synctest.Wait()
 		if n := a.metrics.Value(tracing.PeerConnections); n != 0 {
 			t.Errorf("%d streams to the one that was dropped", n)
 		}
-		a.publish(true, 2)
-		b.publish(true, 3)
+		a.publishActive(true, 2)
+		b.publishActive(true, 3)
 		f.wantActive(3, b.id.Node)
 		f.setVoters(nil)
 		synctest.Wait()
@@ -296,7 +296,7 @@ func TestIdleStreamsCarryOnlyHeartbeats(t *testing.T) {
 		})
 		defer f.stop()
 		f.setVoters(voters)
-		peers[1].publish(true, 1)
+		peers[1].publishActive(true, 1)
 		time.Sleep(time.Hour)
 		f.setVoters(voters) // a gossip event that changes nothing
 		f.wantActive(1, peers[1].id.Node)
@@ -403,7 +403,7 @@ func TestVoterOfAnotherClusterIsIgnored(t *testing.T) {
 		f.setVoters([]string{v.id.Node})
 		synctest.Wait()
 		adopted.Store(true)
-		v.publish(true, 5)
+		v.publishActive(true, 5)
 		time.Sleep(time.Minute)
 		f.wantActive(0, "")
 		if v.metrics.PeerRejections(tracing.PeerRejectedClusterID) == 0 {

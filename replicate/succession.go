@@ -58,13 +58,13 @@ func (n *Node) HasActive() bool {
 	s := n.membership.status
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stream := s.voters[s.node]
-	return s.node == s.self || stream != nil && stream.up
+	stream := s.voters[s.activeNode]
+	return s.activeNode == s.self || stream != nil && stream.connected
 }
 
 // LogAdvanced reports whether the replica's log has grown since the replica started.
 func (n *Node) LogAdvanced() bool {
-	r := n.running.Load()
+	r := n.runningReplica.Load()
 	return r != nil && r.raft.LastIndex() > r.startIndex
 }
 
@@ -85,7 +85,7 @@ func (n *Node) ChooseSuccessor(ctx context.Context, ignoreUnreachable bool) Succ
 	m := n.membership
 	own := m.info(peer.Identity{})
 	var servers []raft.Server
-	if r := n.running.Load(); r != nil {
+	if r := n.runningReplica.Load(); r != nil {
 		newest := r.raft.GetConfiguration()
 		servers = newest.Configuration().Servers
 	}

@@ -152,7 +152,7 @@ func (r rolesRaft) LeadershipTransferToServer(id raft.ServerID, _ raft.ServerAdd
 
 // transferees returns the other voters, highest match index first.
 func (t *transport) transferees() (transferees []raft.ServerID) {
-	_, infos := t.insync.infos()
+	_, infos := t.insync.replicaInfos()
 	match := map[raft.ServerID]uint64{}
 	for _, i := range infos {
 		match[i.ID] = i.Match

@@ -41,7 +41,7 @@ type transport struct {
 
 	onVoteRefused atomic.Pointer[func(*raft.RequestVoteRequest)] // called when the local raft refuses a vote
 	consumer      chan raft.RPC
-	closing       sync.Once
+	closeOnce     sync.Once
 	stop          chan struct{}
 
 	mu      sync.Mutex
@@ -59,8 +59,8 @@ type faultInjector interface {
 
 // peerState is the transport's state for one peer.
 type peerState struct {
-	pinging atomic.Bool // pingOne is running
-	failed  atomic.Bool // the last request to it failed
+	pinging           atomic.Bool // pingOne is running
+	lastRequestFailed atomic.Bool // the last request to it failed
 }
 
 var (
@@ -102,10 +102,10 @@ func newTransport(inner raft.Transport) *transport {
 		id:             t.id,
 		leadership:     t.leadership,
 		configuration:  t.configuration,
-		hung:           t.hung,
-		sendHeartbeats: t.ping,
+		writeHung:      t.writeHung,
+		sendHeartbeats: t.pingVoters,
 	}
-	t.spawn(t.relay)
+	t.spawn(t.relayRPCs)
 	return t
 }
 
@@ -121,7 +121,7 @@ func (t *transport) spawn(f func()) {
 // watchLog wraps the log store so that the transport learns of appends, configuration changes and stuck writes. Call it
 // before starting raft, and give raft the result.
 func (t *transport) watchLog(log raft.LogStore) raft.LogStore {
-	t.log = &watchedLog{LogStore: log, insync: t.insync, beforeWrite: t.sendAhead, tracer: t.tracer, base: time.Now()}
+	t.log = &watchedLog{LogStore: log, insync: t.insync, beforeWrite: t.sendAhead, tracer: t.tracer, clockBase: time.Now()}
 	return t.log
 }
 
@@ -158,8 +158,8 @@ func (t *transport) lastIndex() uint64 {
 	return noIndex
 }
 
-// hung reports whether this node must stop leading because its log write is stuck or it is shutting down.
-func (t *transport) hung() bool { return t.stopping.Load() || t.log != nil && t.log.hung() }
+// writeHung reports whether this node must stop leading because its log write is stuck or it is shutting down.
+func (t *transport) writeHung() bool { return t.stopping.Load() || t.log != nil && t.log.hung() }
 
 func (t *transport) peer(id raft.ServerID) *peerState {
 	if p, ok := t.peers.Load(id); ok {
@@ -171,21 +171,21 @@ func (t *transport) peer(id raft.ServerID) *peerState {
 
 // sentRequest is the state captured just before a request is sent.
 type sentRequest struct {
-	args     *raft.AppendEntriesRequest
-	stamp    uint64 // value of readBarriers.clock
-	previous uint64 // our last index when the previous request to this replica was sent, or noIndex
-	at       time.Time
-	call     *pipelineCall // the pipelined call to complete; nil if raft must not see the response
+	args          *raft.AppendEntriesRequest
+	barrierStamp  uint64 // value of readBarriers.lastStamp
+	prevLastIndex uint64 // our last index when the previous request to this replica was sent, or noIndex
+	sentAt        time.Time
+	call          *pipelineCall // the pipelined call to complete; nil if raft must not see the response
 }
 
 // beginRequest records that a request is about to be sent.
 func (t *transport) beginRequest(id raft.ServerID, args *raft.AppendEntriesRequest) sentRequest {
-	s := sentRequest{args: args, stamp: t.barriers.clock.Load(), previous: noIndex}
+	s := sentRequest{args: args, barrierStamp: t.barriers.lastStamp.Load(), prevLastIndex: noIndex}
 	if !isHeartbeat(args) {
-		s.previous = t.insync.sending(id, args.Term, t.lastIndex())
+		s.prevLastIndex = t.insync.recordSend(id, args.Term, t.lastIndex())
 	}
 	if t.tracer != nil {
-		s.at = time.Now()
+		s.sentAt = time.Now()
 	}
 	return s
 }
@@ -212,15 +212,15 @@ func (t *transport) handleResult(id raft.ServerID, s sentRequest, resp *raft.App
 		return
 	}
 	if t.tracer != nil && resp.Success {
-		traceEntries(t.tracer, tracing.SpanReplicate, s.args.Entries, s.at, tracing.AttrPeer.String(string(id)))
+		traceEntries(t.tracer, tracing.SpanReplicate, s.args.Entries, s.sentAt, tracing.AttrPeer.String(string(id)))
 	}
 	t.handleResponse(id, s.args.Term, resp.Term, resp.Success, matchIndexOf(s.args), s)
 }
 
 // handleResponse processes a response to an AppendEntries or InstallSnapshot request of term.
 func (t *transport) handleResponse(id raft.ServerID, term, respTerm uint64, success bool, index uint64, s sentRequest) {
-	if p := t.peer(id); p.failed.Load() {
-		p.failed.Store(false)
+	if p := t.peer(id); p.lastRequestFailed.Load() {
+		p.lastRequestFailed.Store(false)
 	}
 	if respTerm > term {
 		t.barriers.endTerm(term)
@@ -229,13 +229,13 @@ func (t *transport) handleResponse(id raft.ServerID, term, respTerm uint64, succ
 	if !success {
 		return // the follower's log does not match yet
 	}
-	t.insync.acked(id, term, index, s.previous, time.Now())
-	t.barriers.acked(id, term, s.stamp)
+	t.insync.recordAck(id, term, index, s.prevLastIndex, time.Now())
+	t.barriers.acked(id, term, s.barrierStamp)
 }
 
 // handleError processes a failed request. Any error other than a timeout counts as a closed connection.
 func (t *transport) handleError(id raft.ServerID, term uint64, err error) {
-	t.peer(id).failed.Store(true)
+	t.peer(id).lastRequestFailed.Store(true)
 	if netErr, ok := errors.AsType[net.Error](err); !ok || !netErr.Timeout() {
 		t.insync.connClosed(id, term, time.Now())
 	}
@@ -245,7 +245,7 @@ func (t *transport) handleError(id raft.ServerID, term uint64, err error) {
 func (t *transport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
-	if t.hung() {
+	if t.writeHung() {
 		t.transferOnHungWrite()
 		return errHung
 	}
@@ -272,19 +272,19 @@ func (t *transport) withFaults(id raft.ServerID, call func() error) error {
 
 // AppendEntriesPipeline implements raft.Transport. Raft uses it for replicas that have caught up.
 func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	if t.hung() {
+	if t.writeHung() {
 		return nil, errHung
 	}
 	inner, err := t.Transport.AppendEntriesPipeline(id, target)
 	if err != nil {
 		if !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
-			t.peer(id).failed.Store(true)
+			t.peer(id).lastRequestFailed.Store(true)
 		}
 		return nil, err
 	}
 	p := newPipeline(inner, t, id)
 	t.pipelines.Store(p, nil)
-	go p.relay()
+	go p.responseLoop()
 	go p.sendAheadLoop()
 	return p, nil
 }
@@ -327,10 +327,10 @@ func (t *transport) InstallSnapshot(
 	resp *raft.InstallSnapshotResponse,
 	data io.Reader,
 ) error {
-	if t.hung() {
+	if t.writeHung() {
 		return errHung
 	}
-	s := sentRequest{stamp: t.barriers.clock.Load(), previous: noIndex}
+	s := sentRequest{barrierStamp: t.barriers.lastStamp.Load(), prevLastIndex: noIndex}
 	if t.faults != nil && t.faults.request(id) == 0 { // never duplicated, because data can be read only once
 		return errDropped
 	}
@@ -394,16 +394,16 @@ func (t *transport) TimeoutNow(
 // main goroutine and can move the term backward after a newer vote (processHeartbeat in raft.go).
 func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// ping sends heartbeats to the other voters immediately, to confirm the leadership of term. Raft's own are sent only
-// every tenth of the election timeout, and raft.VerifyLeader goes through the main goroutine, which may be writing to
-// disk. Each voter has at most one ping in flight, and concurrent calls share the next one.
-func (t *transport) ping(term uint64) {
+// pingVoters sends heartbeats to the other voters immediately, to confirm the leadership of term. Raft's own are sent
+// only every tenth of the election timeout, and raft.VerifyLeader goes through the main goroutine, which may be writing
+// to disk. Each voter has at most one ping in flight, and concurrent calls share the next one.
+func (t *transport) pingVoters(term uint64) {
 	for _, s := range t.configuration().Servers {
 		if s.Suffrage != raft.Voter || s.ID == t.id {
 			continue
 		}
 		// Leave unresponsive voters to raft's heartbeats, which back off.
-		if p := t.peer(s.ID); !p.failed.Load() && p.pinging.CompareAndSwap(false, true) {
+		if p := t.peer(s.ID); !p.lastRequestFailed.Load() && p.pinging.CompareAndSwap(false, true) {
 			t.spawn(func() { t.pingOne(p, s, term) })
 		}
 	}
@@ -413,13 +413,13 @@ func (t *transport) ping(term uint64) {
 func (t *transport) pingOne(p *peerState, s raft.Server, term uint64) {
 	for {
 		args := &raft.AppendEntriesRequest{RPCHeader: t.header(), Term: term}
-		stamp := t.barriers.clock.Load()
+		stamp := t.barriers.lastStamp.Load()
 		err := t.AppendEntries(s.ID, s.Address, args, new(raft.AppendEntriesResponse))
-		if err == nil && t.barriers.needsNewer(stamp) {
+		if err == nil && t.barriers.needsRequestAfter(stamp) {
 			continue
 		}
 		p.pinging.Store(false)
-		if err != nil || !t.barriers.needsNewer(stamp) || !p.pinging.CompareAndSwap(false, true) {
+		if err != nil || !t.barriers.needsRequestAfter(stamp) || !p.pinging.CompareAndSwap(false, true) {
 			return
 		}
 	}
@@ -433,8 +433,8 @@ func (t *transport) header() raft.RPCHeader {
 // Consumer implements raft.Transport.
 func (t *transport) Consumer() <-chan raft.RPC { return t.consumer }
 
-// relay passes incoming RPCs to raft. It declines TimeoutNow while the node is loading.
-func (t *transport) relay() {
+// relayRPCs passes incoming RPCs to raft. It declines TimeoutNow while the node is loading.
+func (t *transport) relayRPCs() {
 	for {
 		select {
 		case rpc := <-t.Transport.Consumer():
@@ -498,7 +498,7 @@ func (t *transport) campaign(id raft.ServerID) {
 
 // Close closes the inner transport and waits for our goroutines. Raft's Shutdown calls it.
 func (t *transport) Close() (err error) {
-	t.closing.Do(func() {
+	t.closeOnce.Do(func() {
 		close(t.stop)
 		t.mu.Lock()
 		t.closed = true

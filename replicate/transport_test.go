@@ -248,7 +248,7 @@ func (m *raftMember) readBarrier() <-chan error {
 }
 
 func (m *raftMember) insync(of *raftMember) bool {
-	_, infos := m.t.insync.infos()
+	_, infos := m.t.insync.replicaInfos()
 	for _, i := range infos {
 		if i.ID == of.id {
 			return i.InSync
@@ -284,7 +284,7 @@ func TestTheTransportLearnsWhatEachReplicaHasStored(t *testing.T) {
 		for range 20 {
 			index := c.apply(leader)
 			c.await("all have it", func() bool {
-				_, infos := leader.t.insync.infos()
+				_, infos := leader.t.insync.replicaInfos()
 				for _, i := range infos {
 					if i.Match > index {
 						c.Fatalf("%s: match %d, beyond %d", i.ID, i.Match, index)
@@ -340,7 +340,10 @@ func TestAnInstalledSnapshotCountsAsStored(t *testing.T) {
 		}
 		c.await("it is in sync", func() bool { return leader.insync(m) })
 		index := c.apply(leader)
-		c.await("it has all", func() bool { _, stored := leader.t.insync.stored(); return stored >= index && m.log.last() >= index })
+		c.await("it has all", func() bool {
+			_, stored := leader.t.insync.storedIndex()
+			return stored >= index && m.log.last() >= index
+		})
 	})
 }
 
@@ -394,11 +397,11 @@ func TestUnresponsiveReplicaLeavesInSyncSet(t *testing.T) {
 		c.net.set(c.net.deaf, true, link{leader.id, b.id})
 		index := c.apply(leader)
 		c.await("it has it", func() bool { return b.log.last() >= index })
-		if _, stored := leader.t.insync.stored(); stored >= index {
+		if _, stored := leader.t.insync.storedIndex(); stored >= index {
 			c.Fatalf("%d is stored, though nobody can know", stored)
 		}
 		c.await("it left", func() bool { return !leader.insync(b) })
-		if _, stored := leader.t.insync.stored(); stored < index {
+		if _, stored := leader.t.insync.storedIndex(); stored < index {
 			c.Fatalf("stored up to %d only", stored)
 		}
 	})

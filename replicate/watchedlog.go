@@ -20,12 +20,12 @@ type watchedLog struct {
 	beforeWrite func(previous raft.Log, entries []*raft.Log) // may be nil
 	metrics     *tracing.Metrics                             // records write latency
 	// index and term of the last entry written; zero if that write failed
-	last raft.Log
-	base time.Time // reference point for since, on the monotonic clock
-	// start of the current write, in nanoseconds after base; 0 if idle
-	since atomic.Int64
+	lastWritten raft.Log
+	clockBase   time.Time // reference point for writeStart, on the monotonic clock
+	// start of the current write, in nanoseconds after clockBase; 0 if idle
+	writeStart atomic.Int64
 
-	transferredFor atomic.Int64 // value of since for the last write that triggered a leadership transfer
+	transferredWriteStart atomic.Int64 // value of writeStart for the last write that triggered a leadership transfer
 }
 
 var _ raft.MonotonicLogStore = (*watchedLog)(nil)
@@ -36,26 +36,26 @@ func (l *watchedLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raf
 // StoreLogs stores entries. Raft calls it from one goroutine at a time.
 func (l *watchedLog) StoreLogs(entries []*raft.Log) error {
 	if l.beforeWrite != nil && len(entries) > 0 {
-		l.beforeWrite(l.last, entries)
+		l.beforeWrite(l.lastWritten, entries)
 	}
-	l.last = raft.Log{}
-	startTime := time.Since(l.base)
-	l.since.Store(max(1, int64(startTime)))
+	l.lastWritten = raft.Log{}
+	startTime := time.Since(l.clockBase)
+	l.writeStart.Store(max(1, int64(startTime)))
 	err := l.LogStore.StoreLogs(entries)
-	l.since.Store(0)
+	l.writeStart.Store(0)
 	if err != nil || len(entries) == 0 {
 		return err
 	}
 	if l.tracer != nil {
-		traceEntries(l.tracer, tracing.SpanStoreWrite, entries, l.base.Add(startTime))
+		traceEntries(l.tracer, tracing.SpanStoreWrite, entries, l.clockBase.Add(startTime))
 	}
 	now, last := time.Now(), entries[len(entries)-1]
-	l.metrics.Observe(tracing.FsyncTime, now.Sub(l.base)-startTime)
-	l.last = raft.Log{Index: last.Index, Term: last.Term}
-	l.insync.appended(entries[0].Index, last.Index, now)
+	l.metrics.Observe(tracing.FsyncTime, now.Sub(l.clockBase)-startTime)
+	l.lastWritten = raft.Log{Index: last.Index, Term: last.Term}
+	l.insync.recordAppend(entries[0].Index, last.Index, now)
 	for _, e := range entries {
 		if e.Type == raft.LogConfiguration {
-			l.insync.configured(raft.DecodeConfiguration(e.Data), now)
+			l.insync.setConfiguration(raft.DecodeConfiguration(e.Data), now)
 		}
 	}
 	return nil
@@ -69,16 +69,16 @@ func (l *watchedLog) IsMonotonic() bool {
 
 // hung reports whether the current write has exceeded hungWriteTimeout.
 func (l *watchedLog) hung() bool {
-	since := l.since.Load()
-	return since != 0 && time.Since(l.base)-time.Duration(since) > hungWriteTimeout
+	since := l.writeStart.Load()
+	return since != 0 && time.Since(l.clockBase)-time.Duration(since) > hungWriteTimeout
 }
 
 // transferOnHungWrite asks another voter to take over, once per stuck write. Raft cannot transfer leadership itself,
 // because its main goroutine is the one that is stuck. Without this, the others would wait for their election timeouts.
 func (t *transport) transferOnHungWrite() {
-	since := t.log.since.Load()
-	old := t.log.transferredFor.Load()
-	if since == 0 || old == since || !t.log.transferredFor.CompareAndSwap(old, since) {
+	since := t.log.writeStart.Load()
+	old := t.log.transferredWriteStart.Load()
+	if since == 0 || old == since || !t.log.transferredWriteStart.CompareAndSwap(old, since) {
 		return
 	}
 	t.spawn(t.offerLeadership)

@@ -129,16 +129,16 @@ func (failingLog) StoreLogs([]*raft.Log) error { return errors.New("no") }
 
 func TestFailedLogWriteIsNotRecorded(t *testing.T) {
 	s := newInsyncSet(func() raft.Configuration { return raft.Configuration{} }, nil)
-	l := &watchedLog{LogStore: failingLog{raft.NewInmemStore()}, insync: s, base: time.Now()}
-	if l.StoreLog(&raft.Log{Index: 1}) == nil || s.last != 0 {
-		t.Fatalf("last is %d", s.last)
+	l := &watchedLog{LogStore: failingLog{raft.NewInmemStore()}, insync: s, clockBase: time.Now()}
+	if l.StoreLog(&raft.Log{Index: 1}) == nil || s.lastIndex != 0 {
+		t.Fatalf("last is %d", s.lastIndex)
 	}
 	l.LogStore = raft.NewInmemStore()
 	c := raft.Configuration{Servers: []raft.Server{{ID: "a"}}}
 	if err := l.StoreLogs([]*raft.Log{{Index: 1}, {Index: 2, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c)}}); err != nil {
 		t.Fatal(err)
 	}
-	if s.last != 2 || !s.members["a"] || len(s.members) != 1 || l.hung() || l.IsMonotonic() {
-		t.Fatalf("last %d, members %v", s.last, s.members)
+	if s.lastIndex != 2 || !s.members["a"] || len(s.members) != 1 || l.hung() || l.IsMonotonic() {
+		t.Fatalf("last %d, members %v", s.lastIndex, s.members)
 	}
 }

@@ -69,17 +69,17 @@ type Brokers struct {
 
 // Client tracks the upstream cluster's brokers and topics and sends requests to it. It is safe for concurrent use.
 type Client struct {
-	log        *slog.Logger
-	config     Config
-	seeds      []string
-	kafka      *kgo.Client
-	opts       []kgo.Opt // the options that kafka was created with
-	groups     groupClients
-	security   *auth.Config
-	dial       auth.DialFunc
-	relays     relayPool
-	refreshNow chan struct{}
-	closed     chan struct{}
+	log          *slog.Logger
+	config       Config
+	seeds        []string
+	kafka        *kgo.Client
+	opts         []kgo.Opt // the options that kafka was created with
+	groupClients groupClients
+	security     *auth.Config
+	dial         auth.DialFunc
+	relays       relayPool
+	refreshNow   chan struct{}
+	closed       chan struct{}
 
 	brokers   atomic.Pointer[Brokers]
 	mu        sync.Mutex // guards onBrokers
@@ -89,7 +89,7 @@ type Client struct {
 	metadataVersion atomic.Int32 // version of the last Metadata response; -1 before the first
 	lastResponder   atomic.Int32 // kgo node id of the last broker to respond; noBroker after a failure
 	roundRobin      atomic.Uint32
-	failure         atomic.Pointer[error]     // error of the last broker refresh; nil if it succeeded
+	refreshErr      atomic.Pointer[error]     // error of the last broker refresh; nil if it succeeded
 	diagnosis       atomic.Pointer[Diagnosis] // explains the current failure; may be nil
 	topics          topicCache
 	refreshQueue    refreshQueue
@@ -160,8 +160,8 @@ func New(c Config) (*Client, error) {
 		decodeFailures: map[int16]decodeFailure{},
 		loggedAt:       map[cause]time.Time{},
 	}
-	client.groups.opts = append(slices.Clone(opts), kgo.MaxVersions(groupVersions()), kgo.WithHooks(&client.groups))
-	if err := client.groups.rotate(); err != nil {
+	client.groupClients.opts = append(slices.Clone(opts), kgo.MaxVersions(groupVersions()), kgo.WithHooks(&client.groupClients))
+	if err := client.groupClients.rotate(); err != nil {
 		return nil, fmt.Errorf("configure upstream client: %w", err)
 	}
 	client.brokers.Store(&Brokers{ControllerID: -1})
@@ -264,7 +264,7 @@ func (c *Client) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg
 	requested := time.Now()
 	resp, err := c.hedgedMetadata(ctx, req)
 	if err != nil {
-		return nil, c.classify(ctx, req, err)
+		return nil, c.classifyError(ctx, req, err)
 	}
 	if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
 		return nil, err
@@ -394,6 +394,6 @@ func (c *Client) Close() {
 	c.closeOnce.Do(func() { close(c.closed) })
 	c.refreshQueue.close()
 	c.kafka.Close()
-	c.groups.close()
+	c.groupClients.close()
 	c.relays.close()
 }

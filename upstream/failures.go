@@ -107,8 +107,8 @@ func IsLoginRejection(err error) bool {
 		errors.Is(err, kerr.IllegalSaslState)
 }
 
-// classify turns the error of one of our own requests into the error that names its cause.
-func (c *Client) classify(ctx context.Context, req kmsg.Request, err error) error {
+// classifyError turns the error of one of our own requests into the error that names its cause.
+func (c *Client) classifyError(ctx context.Context, req kmsg.Request, err error) error {
 	switch {
 	case err == nil, errors.Is(err, api.ErrUndecodable), errors.Is(err, auth.ErrNoCredentials): // the cause is known
 	case errors.Is(err, errTruncated), errors.Is(err, kbin.ErrNotEnoughData),
@@ -128,14 +128,14 @@ func (c *Client) classify(ctx context.Context, req kmsg.Request, err error) erro
 // connections from one that is shutting down. Given an empty SaslHandshake, a broker with SASL lists its mechanisms,
 // while one without returns ILLEGAL_SASL_STATE.
 func (c *Client) requiresSASL(ctx context.Context) bool {
-	response, err := c.groups.get().Request(ctx, kmsg.NewPtrSASLHandshakeRequest())
+	response, err := c.groupClients.get().Request(ctx, kmsg.NewPtrSASLHandshakeRequest())
 	return err == nil && response.(*kmsg.SASLHandshakeResponse).ErrorCode == kerr.UnsupportedSaslMechanism.Code
 }
 
 // decodeFailure is the last response to one kind of request that could not be decoded.
 type decodeFailure struct {
-	err        error
-	at, logged time.Time
+	err          error
+	at, loggedAt time.Time
 }
 
 // recordDecodeFailure records and returns the error for a response that could not be decoded. It logs at most once per
@@ -145,7 +145,7 @@ func (c *Client) recordDecodeFailure(req kmsg.Request, err error) error {
 	err = fmt.Errorf("%w for %s: %v", api.ErrUndecodable, name, err)
 	c.decodeMu.Lock()
 	defer c.decodeMu.Unlock()
-	logged := c.decodeFailures[req.Key()].logged
+	logged := c.decodeFailures[req.Key()].loggedAt
 	if now.Sub(logged) >= failureLogInterval {
 		logged = now
 		c.log.Warn(causeUndecodable.message, "request", name, "upstream", strings.Join(c.seeds, ","),
@@ -186,7 +186,7 @@ func (d *diagnosedError) Unwrap() error { return d.err }
 // Err returns the error of the last broker refresh, or nil if it succeeded. Brokers are refreshed every 30 s and after
 // any failure.
 func (c *Client) Err() error {
-	err := c.failure.Load()
+	err := c.refreshErr.Load()
 	if err == nil {
 		return nil
 	}
@@ -199,12 +199,13 @@ func (c *Client) Err() error {
 // recordFailure records a failed broker refresh. During one outage it logs each cause at most once per
 // failureLogInterval.
 func (c *Client) recordFailure(ctx context.Context, err error) {
-	c.failure.Store(&err)
+	c.refreshErr.Store(&err)
 	now, reason := time.Now(), causeOf(err)
 	if c.failingSince.IsZero() {
 		c.failingSince = now
 	}
-	if reason == causeUndecodable || now.Sub(c.loggedAt[reason]) < failureLogInterval { // classify logs decode failures
+	// classifyError logs decode failures
+	if reason == causeUndecodable || now.Sub(c.loggedAt[reason]) < failureLogInterval {
 		return
 	}
 	c.loggedAt[reason] = now
@@ -212,15 +213,15 @@ func (c *Client) recordFailure(ctx context.Context, err error) {
 	c.log.Warn(reason.message, "upstream", strings.Join(c.seeds, ","), "since", c.failingSince.Format(time.RFC3339),
 		"error", err, "hint", reason.hint)
 	if reason == causeOther && c.config.Identify != nil {
-		go c.identify(ctx) // probing can outlast the outage
+		go c.diagnose(ctx) // probing can outlast the outage
 	}
 }
 
-// identify probes the seeds to explain a failure whose error does not name a cause.
-func (c *Client) identify(ctx context.Context) {
+// diagnose probes the seeds to explain a failure whose error does not name a cause.
+func (c *Client) diagnose(ctx context.Context) {
 	for _, addr := range c.seeds {
 		found := c.config.Identify(ctx, addr)
-		if found.Cause == "" || c.failure.Load() == nil || ctx.Err() != nil {
+		if found.Cause == "" || c.refreshErr.Load() == nil || ctx.Err() != nil {
 			continue
 		}
 		c.diagnosis.Store(&found)
@@ -234,7 +235,7 @@ func (c *Client) identify(ctx context.Context) {
 }
 
 func (c *Client) recordSuccess() {
-	c.failure.Store(nil)
+	c.refreshErr.Store(nil)
 	c.diagnosis.Store(nil)
 	if !c.failingSince.IsZero() {
 		c.log.Info("upstream is reachable again", "upstream", strings.Join(c.seeds, ","),

@@ -11,17 +11,17 @@ import (
 )
 
 // kgo caches the coordinator of every group that it has looked up, at about 250 bytes each, and cannot evict entries.
-// Some applications use a new group id on every start, so the client is replaced after maxLookups lookups.
+// Some applications use a new group id on every start, so the client is replaced after maxCoordinatorLookups lookups.
 const (
-	maxLookups   = 1 << 13
-	drainTimeout = time.Minute // time for a replaced client to finish its requests
+	maxCoordinatorLookups = 1 << 13
+	drainTimeout          = time.Minute // time for a replaced client to finish its requests
 )
 
 // groupClients holds the kgo client for group requests, and replaced clients that may still have requests in flight.
 type groupClients struct {
-	opts    []kgo.Opt
-	client  atomic.Pointer[kgo.Client]
-	lookups atomic.Int32 // FindCoordinator requests sent by client
+	opts               []kgo.Opt
+	client             atomic.Pointer[kgo.Client]
+	coordinatorLookups atomic.Int32 // FindCoordinator requests sent by client
 
 	mu      sync.Mutex
 	retired []*kgo.Client
@@ -31,23 +31,23 @@ type groupClients struct {
 // OnBrokerWrite implements kgo.HookBrokerWrite. It counts coordinator lookups.
 func (g *groupClients) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
 	if key == int16(kmsg.FindCoordinator) {
-		g.lookups.Add(1)
+		g.coordinatorLookups.Add(1)
 	}
 }
 
 func (g *groupClients) get() *kgo.Client {
-	if g.lookups.Load() >= maxLookups {
+	if g.coordinatorLookups.Load() >= maxCoordinatorLookups {
 		_ = g.rotate() // cannot fail: the same options worked in New
 	}
 	return g.client.Load()
 }
 
-// rotate creates a new client if there is none or the current one has reached maxLookups.
+// rotate creates a new client if there is none or the current one has reached maxCoordinatorLookups.
 func (g *groupClients) rotate() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	old := g.client.Load()
-	if g.closed || old != nil && g.lookups.Load() < maxLookups {
+	if g.closed || old != nil && g.coordinatorLookups.Load() < maxCoordinatorLookups {
 		return nil
 	}
 	client, err := kgo.NewClient(g.opts...)
@@ -55,7 +55,7 @@ func (g *groupClients) rotate() error {
 		return err
 	}
 	g.client.Store(client)
-	g.lookups.Store(0)
+	g.coordinatorLookups.Store(0)
 	if old != nil {
 		g.retired = append(g.retired, old)
 		time.AfterFunc(drainTimeout, func() { g.closeRetired(old) })

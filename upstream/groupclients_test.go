@@ -31,7 +31,7 @@ func TestGroupClientIsReplacedAfterManyLookups(t *testing.T) {
 				g.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.FindCoordinator), 0, 0, 0, nil)
 			}
 		}
-		if lookUp(maxLookups - 1); g.get() != first {
+		if lookUp(maxCoordinatorLookups - 1); g.get() != first {
 			t.Error("replaced too early")
 		}
 		lookUp(1)
@@ -43,7 +43,7 @@ func TestGroupClientIsReplacedAfterManyLookups(t *testing.T) {
 		if synctest.Wait(); closed.Load() != 1 {
 			t.Errorf("%d clients are closed, want 1", closed.Load())
 		}
-		lookUp(maxLookups)
+		lookUp(maxCoordinatorLookups)
 		g.get()
 		if g.close(); closed.Load() != 3 {
 			t.Errorf("after close: %d clients are closed, want 3", closed.Load())

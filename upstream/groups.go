@@ -33,7 +33,7 @@ func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 		return nil, err
 	}
 	response, err := c.send(ctx, req)
-	err = c.classify(ctx, req, err)
+	err = c.classifyError(ctx, req, err)
 	if errors.Is(err, api.ErrUndecodable) {
 		if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && fetch.Topics == nil && len(fetch.Groups) == 0 {
 			return c.fetchByName(ctx, fetch)
@@ -54,7 +54,7 @@ func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 	if join, joins := req.(*kmsg.JoinGroupRequest); joins {
 		return c.join(ctx, join)
 	}
-	response, err := c.groups.get().Request(ctx, req)
+	response, err := c.groupClients.get().Request(ctx, req)
 	if groups := api.GroupsOf(req); errors.Is(err, errTruncated) && len(groups) > 0 {
 		// kgo returns the same error if it could not decode its own FindCoordinator response.
 		if _, lookupErr := c.coordinatorOf(ctx, groups[0]); errors.Is(lookupErr, api.ErrUndecodable) {

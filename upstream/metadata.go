@@ -33,7 +33,7 @@ type topic struct {
 	partitions    int32
 	snapshot      *api.TopicSnapshot
 	racks         [][]string  // by partition
-	requested     time.Time   // when the request was sent
+	requestedAt   time.Time   // when the request was sent
 	updatedAt     time.Time   // when the response arrived
 	refreshQueued atomic.Bool // Fresh has queued a refresh of this entry
 	usedAt        time.Time   // when used was last found set; guarded by topicCache.mu
@@ -141,17 +141,17 @@ func (t *topicCache) put(
 		t.byName, t.byID = make(map[string]*topic), make(map[[16]byte]*topic)
 	}
 	fresh := &topic{
-		name:       name,
-		id:         id,
-		snapshot:   snapshot,
-		partitions: partitions,
-		racks:      racks,
-		requested:  requested,
-		updatedAt:  now,
-		usedAt:     now,
+		name:        name,
+		id:          id,
+		snapshot:    snapshot,
+		partitions:  partitions,
+		racks:       racks,
+		requestedAt: requested,
+		updatedAt:   now,
+		usedAt:      now,
 	}
 	if old := t.byName[name]; old != nil {
-		if requested.Before(old.requested) { // a newer single-topic request overtook this listing
+		if requested.Before(old.requestedAt) { // a newer single-topic request overtook this listing
 			return
 		}
 		fresh.usedAt = old.usedAt
@@ -344,7 +344,7 @@ func (c *Client) refreshTopicsLoop(ctx context.Context) {
 		names, ids, waiters := c.refreshQueue.take()
 		err := c.fetchTopics(ctx, names, ids)
 		if err != nil && ctx.Err() == nil {
-			c.failure.Store(&err) // cleared by the next successful broker refresh
+			c.refreshErr.Store(&err) // cleared by the next successful broker refresh
 			c.Nudge()
 		}
 		for _, w := range waiters {
@@ -486,7 +486,7 @@ func (c *Client) handleTopicError(t *kmsg.MetadataResponseTopic) {
 	default: // the error says nothing about whether the topic exists, so keep the cached entry
 		if t.Topic != nil {
 			if old := c.topics.get(*t.Topic); old != nil {
-				c.topics.put(old.name, old.snapshot, old.partitions, old.racks, old.requested, time.Now())
+				c.topics.put(old.name, old.snapshot, old.partitions, old.racks, old.requestedAt, time.Now())
 			}
 		}
 	}

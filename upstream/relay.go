@@ -74,7 +74,7 @@ func (c *Client) Relay(
 		_ = conn.Close()
 		if fresh || ctx.Err() != nil {
 			c.relays.forget(group)
-			return nil, c.classify(ctx, req, err)
+			return nil, c.classifyError(ctx, req, err)
 		}
 		// The broker may have closed the pooled connection while it was idle, so retry on another.
 	}
@@ -89,9 +89,9 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	}
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.CoordinatorKey, req.CoordinatorKeys = group, []string{group}
-	response, err := c.groups.get().Request(ctx, req)
+	response, err := c.groupClients.get().Request(ctx, req)
 	if err != nil {
-		return "", c.classify(ctx, req, err)
+		return "", c.classifyError(ctx, req, err)
 	}
 	found := response.(*kmsg.FindCoordinatorResponse)
 	code, host, port := found.ErrorCode, found.Host, found.Port

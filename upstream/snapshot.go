@@ -149,7 +149,7 @@ func (c *Client) listOffsets(
 		if err != nil {
 			// A broker rejects this client while its ApiVersions v5 request carries another cluster's id. The group
 			// client uses v3.
-			response, err = c.groups.get().Request(ctx, req)
+			response, err = c.groupClients.get().Request(ctx, req)
 		}
 		if err != nil {
 			c.log.Debug("cannot list the offsets of topics without ids", "node", leader, "err", err)

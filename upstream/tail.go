@@ -51,9 +51,9 @@ func (c *Client) Tails(
 	}
 	for leader, req := range byLeader {
 		// The group client's Fetch version uses topic names.
-		response, fetchErr := c.groups.get().Broker(int(leader)).Request(ctx, req)
+		response, fetchErr := c.groupClients.get().Broker(int(leader)).Request(ctx, req)
 		if fetchErr != nil {
-			err = errors.Join(err, fmt.Errorf("fetch from broker %d: %w", leader, c.classify(ctx, req, fetchErr)))
+			err = errors.Join(err, fmt.Errorf("fetch from broker %d: %w", leader, c.classifyError(ctx, req, fetchErr)))
 			continue
 		}
 		for _, t := range response.(*kmsg.FetchResponse).Topics {

@@ -14,11 +14,11 @@ import (
 // With KIP-848 the coordinator assigns partitions, so it must notice when topics are created, expanded or deleted.
 // Kafka sends no notifications, so topics and patterns are polled for as long as a local group keeps asking about them.
 const (
-	watchInterval        = 3 * time.Second  // for a topic that exists
-	missingTopicInterval = time.Second      // shorter, because consumers are waiting for the topic
-	listInterval         = 5 * time.Second  // for listing all topics, which patterns need
-	maxCertainAge        = 20 * time.Second // older metadata may predate what another sidecar has seen
-	watchTTL             = time.Minute      // since the last call of Watch or Matching
+	watchInterval         = 3 * time.Second  // for a topic that exists
+	missingTopicInterval  = time.Second      // shorter, because consumers are waiting for the topic
+	listTopicsInterval    = 5 * time.Second  // for listing all topics, which patterns need
+	maxTrustedMetadataAge = 20 * time.Second // older metadata may predate what another sidecar has seen
+	watchTTL              = time.Minute      // since the last call of Watch or Matching
 
 	maxPatterns = 4096
 )
@@ -32,12 +32,12 @@ type watches struct {
 	mu       sync.Mutex
 	topics   map[string]*topicWatch
 	patterns map[string]*patternWatch
-	swept    time.Time
+	sweptAt  time.Time
 
 	listing    bool // a listing of all topics is in flight
 	nextListAt time.Time
 	listedAt   time.Time
-	listed     []string // sorted
+	allTopics  []string // sorted
 }
 
 type topicWatch struct {
@@ -50,12 +50,13 @@ type patternWatch struct {
 	matching   bool // a matchPattern goroutine owns the next three fields
 	re         *regexp.Regexp
 	candidates []string  // the topics last matched against
-	names      []string  // the candidates that match
+	matches    []string  // the candidates that match
 	listedAt   time.Time // when candidates was requested
 }
 
 // Watch returns a topic's id and partition count, or a count of 0 if the topic is unknown, and keeps its metadata
-// refreshed. certain reports whether the upstream confirmed the result within maxCertainAge. Watch never blocks.
+// refreshed. certain reports whether the upstream confirmed the result within maxTrustedMetadataAge. Watch never
+// blocks.
 func (c *Client) Watch(name string) (id [16]byte, partitions int32, certain bool) {
 	t, now := c.topics.get(name), time.Now()
 	w := &c.watches
@@ -79,7 +80,7 @@ func (c *Client) Watch(name string) (id [16]byte, partitions int32, certain bool
 		watch.requestedAt = now
 		c.refreshQueue.enqueue([]string{name})
 	}
-	return id, partitions, now.Sub(updatedAt) < maxCertainAge
+	return id, partitions, now.Sub(updatedAt) < maxTrustedMetadataAge
 }
 
 // Racks returns the racks of each partition's replicas, or nil if the brokers have no racks. The caller must not modify
@@ -100,10 +101,10 @@ func (c *Client) LacksTopicIDs() bool {
 
 // sweep removes the watches that have not been used for watchTTL. w.mu must be held.
 func (w *watches) sweep(now time.Time) {
-	if now.Sub(w.swept) < watchTTL {
+	if now.Sub(w.sweptAt) < watchTTL {
 		return
 	}
-	w.swept = now
+	w.sweptAt = now
 	topics, patterns := map[string]*topicWatch{}, map[string]*patternWatch{} // rebuild, because Go maps do not shrink
 	for name, watch := range w.topics {
 		if now.Sub(watch.lastUsed) < watchTTL {
@@ -116,7 +117,7 @@ func (w *watches) sweep(now time.Time) {
 		}
 	}
 	if w.topics, w.patterns = topics, patterns; len(patterns) == 0 {
-		w.listed, w.listedAt = nil, time.Time{}
+		w.allTopics, w.listedAt = nil, time.Time{}
 	}
 }
 
@@ -149,10 +150,10 @@ func (c *Client) Matching(text string) (names []string, certain bool) {
 	}
 	p.lastUsed = now
 	if !w.listing && !now.Before(w.nextListAt) {
-		w.listing, w.nextListAt = true, now.Add(listInterval)
+		w.listing, w.nextListAt = true, now.Add(listTopicsInterval)
 		go c.listTopics()
 	}
-	return p.names, now.Sub(p.listedAt) < maxCertainAge
+	return p.matches, now.Sub(p.listedAt) < maxTrustedMetadataAge
 }
 
 // listTopics lists all topics and matches each pattern in its own goroutine, so that a slow pattern does not delay
@@ -175,14 +176,14 @@ func (c *Client) listTopics() {
 	if w.listing = false; err != nil {
 		return
 	}
-	if names = slices.Compact(names); !slices.Equal(names, w.listed) {
-		w.listed = names
+	if names = slices.Compact(names); !slices.Equal(names, w.allTopics) {
+		w.allTopics = names
 	}
 	w.listedAt = requested
 	for text, p := range w.patterns {
 		if !p.matching {
 			p.matching = true
-			go c.matchPattern(text, p, w.listed, w.listedAt, resp)
+			go c.matchPattern(text, p, w.allTopics, w.listedAt, resp)
 		}
 	}
 }
@@ -199,7 +200,7 @@ func (c *Client) matchPattern(
 	var names []string
 	for _, name := range listed {
 		_, seen := slices.BinarySearch(p.candidates, name)
-		_, matches := slices.BinarySearch(p.names, name)
+		_, matches := slices.BinarySearch(p.matches, name)
 		if !seen && p.re != nil {
 			at := p.re.FindStringIndex(name)
 			matches = at != nil && at[0] == 0 && at[1] == len(name)
@@ -216,7 +217,7 @@ func (c *Client) matchPattern(
 	})
 	c.watches.mu.Lock()
 	defer c.watches.mu.Unlock()
-	p.matching, p.candidates, p.names, p.listedAt = false, listed, names, at
+	p.matching, p.candidates, p.matches, p.listedAt = false, listed, names, at
 }
 
 // racksOf returns the racks of each partition's replicas, or nil if no broker has a rack. Equal lists share memory.

@@ -53,7 +53,7 @@ func (g *Pool) hasSeeds() bool { return len(g.config.Join) > 0 || g.config.LoadA
 func (g *Pool) connectivity() (alone, lost bool) {
 	alone = true
 	for _, m := range g.Members() {
-		if m.ID != g.node && m.Alive() {
+		if m.ID != g.nodeID && m.Alive() {
 			alone = false
 		}
 		lost = lost || m.State == Failed

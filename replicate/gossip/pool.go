@@ -22,10 +22,10 @@ import (
 
 // Pool is this sidecar's view of the gossip pool: the list of all sidecars in its cluster.
 type Pool struct {
-	node, name string
-	log        *slog.Logger
-	config     Config
-	timing     Timing
+	nodeID, serfName string
+	log              *slog.Logger
+	config           Config
+	timing           Timing
 
 	serf        *serf.Serf
 	transport   *transport
@@ -38,12 +38,12 @@ type Pool struct {
 	tagsMu   sync.Mutex
 	sentTags map[string]string
 
-	warned  map[string]bool // duplicates already logged; owned by watch
-	events  chan serf.Event
-	dirty   chan struct{}
-	stop    chan struct{}
-	workers sync.WaitGroup
-	closing sync.Once
+	warnedDuplicates map[string]bool // duplicates already logged; owned by updateViewLoop
+	events           chan serf.Event
+	viewStale        chan struct{}
+	stop             chan struct{}
+	workers          sync.WaitGroup
+	closeOnce        sync.Once
 }
 
 const (
@@ -62,9 +62,9 @@ func Open(c Config) (*Pool, error) {
 		c.Lookup = net.DefaultResolver.LookupHost
 	}
 	g := &Pool{
-		node: c.Node, name: c.Node + "." + strconv.FormatInt(time.Now().UnixMicro(), 36),
-		log: c.Logger, config: c, timing: cmp.Or(c.Timing, DefaultTiming), warned: map[string]bool{},
-		events: make(chan serf.Event, 64), dirty: make(chan struct{}, 1), stop: make(chan struct{}),
+		nodeID: c.Node, serfName: c.Node + "." + strconv.FormatInt(time.Now().UnixMicro(), 36),
+		log: c.Logger, config: c, timing: cmp.Or(c.Timing, DefaultTiming), warnedDuplicates: map[string]bool{},
+		events: make(chan serf.Event, 64), viewStale: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
 	g.sentTags = g.allTags(c.Tags)
 	g.noteClusterID(c.Tags)
@@ -78,8 +78,8 @@ func Open(c Config) (*Pool, error) {
 		close(g.stop)
 		return nil, errors.Join(fmt.Errorf("start gossip: %w", err), g.transport.Shutdown())
 	}
-	g.publish()
-	g.workers.Go(g.watch)
+	g.updateView()
+	g.workers.Go(g.updateViewLoop)
 	g.workers.Go(g.joinLoop)
 	if c.ReadKeyring != nil {
 		g.workers.Go(func() { g.reloadKeysLoop(config.MemberlistConfig.Keyring) })
@@ -93,7 +93,7 @@ func (g *Pool) serfConfig() (*serf.Config, error) {
 	if err := validateKeys(keys); err != nil {
 		return nil, err
 	}
-	logger := log.New(&logWriter{g: g}, "", 0)
+	logger := log.New(&logWriter{pool: g}, "", 0)
 	m := memberlist.DefaultLANConfig()
 	m.Logger, m.LogOutput = logger, nil
 	// memberlist drops packets and streams with a different label before any other check.
@@ -134,7 +134,7 @@ func (g *Pool) serfConfig() (*serf.Config, error) {
 	}
 
 	s := serf.DefaultConfig()
-	s.NodeName, s.Tags, s.MemberlistConfig = g.name, g.sentTags, m
+	s.NodeName, s.Tags, s.MemberlistConfig = g.serfName, g.sentTags, m
 	s.EventCh = g.events
 	s.Merge = mergeDelegate{g}
 	s.Logger, s.LogOutput = logger, nil
@@ -219,7 +219,7 @@ func (g *Pool) drainEvents() {
 		select {
 		case <-g.events:
 			select {
-			case g.dirty <- struct{}{}:
+			case g.viewStale <- struct{}{}:
 			default:
 			}
 		case <-g.stop:
@@ -228,11 +228,11 @@ func (g *Pool) drainEvents() {
 	}
 }
 
-// watch publishes a new view after each change.
-func (g *Pool) watch() {
+// updateViewLoop publishes a new view after each change.
+func (g *Pool) updateViewLoop() {
 	for {
 		select {
-		case <-g.dirty:
+		case <-g.viewStale:
 		case <-g.stop:
 			return
 		}
@@ -243,15 +243,15 @@ func (g *Pool) watch() {
 			return
 		}
 		select {
-		case <-g.dirty:
+		case <-g.viewStale:
 		default:
 		}
-		g.publish()
+		g.updateView()
 	}
 }
 
-// publish updates the view from serf's list.
-func (g *Pool) publish() {
+// updateView updates the view from serf's list.
+func (g *Pool) updateView() {
 	old := g.view.Load()
 	best := map[string]Member{}
 	for _, m := range g.serf.Members() {
@@ -288,12 +288,12 @@ func sameMember(a, b Member) bool {
 
 // checkDuplicate logs an error if m is a newer process that uses our node ID.
 func (g *Pool) checkDuplicate(m Member) {
-	if m.ID != g.node || m.Name == g.name || !m.Alive() || g.warned[m.Name] {
+	if m.ID != g.nodeID || m.Name == g.serfName || !m.Alive() || g.warnedDuplicates[m.Name] {
 		return
 	}
-	_, ours, _ := splitName(g.name)
+	_, ours, _ := splitName(g.serfName)
 	if _, theirs, _ := splitName(m.Name); theirs > ours {
-		g.warned[m.Name] = true
+		g.warnedDuplicates[m.Name] = true
 		g.log.Error("another process has this sidecar's node ID", "node", m.ID, "gossip", m.GossipAddr,
 			"hint", "the data directory was copied or is shared; stop one of the two sidecars")
 	}
@@ -327,8 +327,8 @@ func (g *Pool) convertMember(m serf.Member) (Member, bool) {
 
 // preferred reports whether a should be used instead of b, where both have the same node ID.
 func (g *Pool) preferred(a, b Member) bool {
-	if a.Name == g.name || b.Name == g.name {
-		return a.Name == g.name
+	if a.Name == g.serfName || b.Name == g.serfName {
+		return a.Name == g.serfName
 	}
 	if a.Alive() != b.Alive() {
 		return a.Alive()
@@ -410,7 +410,7 @@ func (g *Pool) noteClusterID(tags map[string]string) {
 	id := tags[TagClusterID]
 	g.clusterID.Store(&id)
 	select { // the result of isOtherCluster may have changed
-	case g.dirty <- struct{}{}:
+	case g.viewStale <- struct{}{}:
 	default:
 	}
 }
@@ -431,7 +431,7 @@ func (g *Pool) Leave() error {
 
 // Close shuts gossip down. Unless Leave was called first, the other members see a failure.
 func (g *Pool) Close() (err error) {
-	g.closing.Do(func() {
+	g.closeOnce.Do(func() {
 		g.transport.cancel()
 		err = g.serf.Shutdown()
 		close(g.stop)

@@ -73,7 +73,7 @@ func await(t *testing.T, g *Pool, what string, done func(map[string]Member) bool
 		select {
 		case <-changed:
 		case <-deadline:
-			t.Fatalf("%s timed out waiting for %s; members: %v", g.node, what, g.Members())
+			t.Fatalf("%s timed out waiting for %s; members: %v", g.nodeID, what, g.Members())
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestSidecarsFindEachOtherThroughOneAddress(t *testing.T) {
 	for _, g := range []*Pool{a, b, d} {
 		for _, node := range []string{"a", "b", "d"} {
 			if addr, known := g.Resolve(node); !known || addr != "127.0.0.1:1"+node {
-				t.Errorf("%s resolves %s to %q, %v", g.node, node, addr, known)
+				t.Errorf("%s resolves %s to %q, %v", g.nodeID, node, addr, known)
 			}
 		}
 	}
@@ -402,7 +402,7 @@ func TestTwoProcessesWithOneIdentityAreReported(t *testing.T) {
 	defer first.Close()
 	second := start(t, testConfig(first.Addr()), "a")
 	b := start(t, testConfig(first.Addr()), "b")
-	await(t, b, "the newer of both", func(view map[string]Member) bool { return view["a"].Name == second.name })
+	await(t, b, "the newer of both", func(view map[string]Member) bool { return view["a"].Name == second.serfName })
 	awaitAlive(t, "a b", first, second)
 	select {
 	case <-reported:

@@ -10,7 +10,7 @@ import (
 )
 
 // mergeDelegate is a serf.MergeDelegate that rejects members of other clusters.
-type mergeDelegate struct{ g *Pool }
+type mergeDelegate struct{ pool *Pool }
 
 // NotifyMerge is called once with the whole list of a push/pull, and then for each member. Only single members are
 // checked, so that one bad entry does not reject the rest. memberlist holds its lock during the call.
@@ -20,13 +20,13 @@ func (m mergeDelegate) NotifyMerge(members []*serf.Member) error {
 	}
 	member := members[0]
 	if _, _, ok := splitName(member.Name); !ok {
-		m.g.reject(fmt.Sprintf("%q is not a sidecar", member.Name), "")
+		m.pool.reject(fmt.Sprintf("%q is not a sidecar", member.Name), "")
 		return errors.New("not a sidecar")
 	}
-	if m.g.isOtherCluster(member.Tags) {
+	if m.pool.isOtherCluster(member.Tags) {
 		id := member.Tags[TagClusterID]
-		m.g.reject(fmt.Sprintf("%s at %s belongs to a different cluster with the same name (cluster ID %s)",
-			member.Name, member.Tags[TagPeer], id), m.g.splitHint(id))
+		m.pool.reject(fmt.Sprintf("%s at %s belongs to a different cluster with the same name (cluster ID %s)",
+			member.Name, member.Tags[TagPeer], id), m.pool.splitHint(id))
 		return errors.New("different cluster ID")
 	}
 	return nil
@@ -56,7 +56,7 @@ func (g *Pool) reject(why, hint string) {
 
 // logWriter forwards the log output of serf and memberlist. It also scans it for rejected peers, which memberlist
 // reports in no other way.
-type logWriter struct{ g *Pool }
+type logWriter struct{ pool *Pool }
 
 // rejectionPatterns match memberlist's errors for a different cluster label, a wrong, missing or unexpected key, and
 // traffic that is not gossip.
@@ -79,19 +79,19 @@ func (l *logWriter) Write(line []byte) (int, error) {
 	switch {
 	case !strings.HasPrefix(text, "[ERR]") || !has(rejectionPatterns):
 	case has(timeoutPatterns):
-		l.warnBroken("gossip connection timed out", text)
+		l.warnBrokenConn("gossip connection timed out", text)
 	case has(disconnectPatterns):
-		l.warnBroken("gossip connection closed before its message was complete", text)
+		l.warnBrokenConn("gossip connection closed before its message was complete", text)
 	default:
-		l.g.reject(text, "")
+		l.pool.reject(text, "")
 	}
-	l.g.log.Debug("gossip: " + text)
+	l.pool.log.Debug("gossip: " + text)
 	return len(line), nil
 }
 
-// warnBroken counts a broken connection. It logs when the count is a power of two.
-func (l *logWriter) warnBroken(message, text string) {
-	if n := l.g.brokenConns.Add(1); n&(n-1) == 0 {
-		l.g.log.Warn(message, "err", text, "count", n)
+// warnBrokenConn counts a broken connection. It logs when the count is a power of two.
+func (l *logWriter) warnBrokenConn(message, text string) {
+	if n := l.pool.brokenConns.Add(1); n&(n-1) == 0 {
+		l.pool.log.Warn(message, "err", text, "count", n)
 	}
 }

@@ -13,9 +13,9 @@ import (
 // transport wraps memberlist's transport so that Shutdown cancels dials and tests can simulate partitions.
 type transport struct {
 	*memberlist.NetTransport
-	ctx    context.Context
-	cancel context.CancelFunc
-	cut    atomic.Pointer[func(addr string) bool] // set by tests; reports whether addr is unreachable
+	ctx         context.Context
+	cancel      context.CancelFunc
+	partitioned atomic.Pointer[func(addr string) bool] // set by tests; reports whether addr is unreachable
 }
 
 func openTransport(ip string, port int, logger *log.Logger) (*transport, error) {
@@ -39,7 +39,7 @@ func openTransport(ip string, port int, logger *log.Logger) (*transport, error) 
 }
 
 func (t *transport) unreachable(addr string) bool {
-	cut := t.cut.Load()
+	cut := t.partitioned.Load()
 	return cut != nil && (*cut)(addr)
 }
 
@@ -77,4 +77,6 @@ func (t *transport) Shutdown() error {
 }
 
 // Partition drops all traffic to the addresses for which unreachable returns true. It is for tests.
-func (g *Pool) Partition(unreachable func(addr string) bool) { g.transport.cut.Store(&unreachable) }
+func (g *Pool) Partition(unreachable func(addr string) bool) {
+	g.transport.partitioned.Store(&unreachable)
+}

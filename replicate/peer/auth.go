@@ -296,9 +296,9 @@ type credentials struct {
 	files [3]string
 	warn  warnFunc
 
-	mu    sync.Mutex
-	infos [3]os.FileInfo // of the files last loaded
-	pair  *keyPair
+	mu        sync.Mutex
+	fileInfos [3]os.FileInfo // of the files last loaded
+	pair      *keyPair
 }
 
 type keyPair struct {
@@ -347,7 +347,7 @@ func (c *credentials) load() (*keyPair, error) {
 			return c.pair, fmt.Errorf("%s: %w", securityFlags[i], err)
 		}
 		infos[i] = info
-		old := c.infos[i]
+		old := c.fileInfos[i]
 		changed = changed || old == nil || !os.SameFile(old, info) ||
 			!old.ModTime().Equal(info.ModTime()) || old.Size() != info.Size()
 	}
@@ -358,7 +358,7 @@ func (c *credentials) load() (*keyPair, error) {
 	if err != nil {
 		return c.pair, err // a file may be half written; the next handshake retries
 	}
-	c.infos, c.pair = infos, pair
+	c.fileInfos, c.pair = infos, pair
 	return pair, nil
 }
 

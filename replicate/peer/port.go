@@ -62,11 +62,11 @@ type Port struct {
 	handshakeSlots chan struct{} // semaphore: one slot per pending handshake, plus one for the next Accept
 	ctx            context.Context
 	cancel         context.CancelFunc
-	running        sync.WaitGroup // the accept loop and pending handshakes
+	workers        sync.WaitGroup // the accept loop and pending handshakes
 
 	mu          sync.Mutex
 	handlers    map[Kind]Handler
-	live        map[*incomingConn]struct{}
+	conns       map[*incomingConn]struct{}
 	handshaking []*incomingConn // connections that hold a slot, oldest first
 	closed      bool
 }
@@ -91,7 +91,7 @@ const (
 func Open(c Config) (*Port, error) {
 	p := &Port{
 		config: c, handshakeSlots: make(chan struct{}, maxPendingHandshakes),
-		handlers: map[Kind]Handler{}, live: map[*incomingConn]struct{}{},
+		handlers: map[Kind]Handler{}, conns: map[*incomingConn]struct{}{},
 	}
 	if p.config.Logger == nil {
 		p.config.Logger = slog.New(slog.DiscardHandler)
@@ -122,7 +122,7 @@ func Open(c Config) (*Port, error) {
 		p.Handle(kind, handler)
 	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
-	p.running.Go(p.accept)
+	p.workers.Go(p.accept)
 	return p, nil
 }
 
@@ -154,9 +154,9 @@ func (p *Port) Close() error {
 	p.mu.Unlock()
 	p.cancel()
 	err := p.listener.Close()
-	p.running.Wait()
+	p.workers.Wait()
 	p.mu.Lock()
-	live := slices.Collect(maps.Keys(p.live))
+	live := slices.Collect(maps.Keys(p.conns))
 	p.mu.Unlock()
 	for _, conn := range live {
 		_ = conn.raw.Close() // close this first, or TLS would block sending close_notify
@@ -190,7 +190,7 @@ func (p *Port) accept() {
 			<-p.handshakeSlots
 			continue
 		}
-		p.running.Add(1)
+		p.workers.Add(1)
 		go p.serveConn(incoming)
 	}
 }
@@ -211,7 +211,7 @@ func (p *Port) acquireSlot() bool {
 		}
 		oldest := p.handshaking[0]
 		p.mu.Unlock()
-		timer := time.NewTimer(handshakeEvictAfter - time.Since(oldest.since))
+		timer := time.NewTimer(handshakeEvictAfter - time.Since(oldest.acceptedAt))
 		select {
 		case p.handshakeSlots <- struct{}{}:
 			timer.Stop()
@@ -247,12 +247,12 @@ func (p *Port) track(conn net.Conn) (*incomingConn, error) {
 	if p.closed {
 		return nil, errPortClosed
 	}
-	if len(p.live) >= maxPeerConnections {
+	if len(p.conns) >= maxPeerConnections {
 		return nil, failHandshakef(tracing.PeerRejectedConnections, "limit of %d connections reached",
 			maxPeerConnections).withHint(floodHint)
 	}
-	tracked := &incomingConn{Conn: conn, port: p, raw: conn, since: time.Now(), closed: make(chan struct{})}
-	p.live[tracked] = struct{}{}
+	tracked := &incomingConn{Conn: conn, port: p, raw: conn, acceptedAt: time.Now(), closed: make(chan struct{})}
+	p.conns[tracked] = struct{}{}
 	p.handshaking = append(p.handshaking, tracked)
 	p.config.Metrics.Add(tracing.PeerConnections, 1)
 	return tracked, nil
@@ -260,21 +260,21 @@ func (p *Port) track(conn net.Conn) (*incomingConn, error) {
 
 // incomingConn is an accepted connection.
 type incomingConn struct {
-	net.Conn // wrapped in TLS after the TLS handshake
-	port     *Port
-	raw      net.Conn
-	since    time.Time
-	closing  sync.Once
-	closed   chan struct{} // closed by Close
-	err      error
+	net.Conn   // wrapped in TLS after the TLS handshake
+	port       *Port
+	raw        net.Conn
+	acceptedAt time.Time
+	closeOnce  sync.Once
+	closed     chan struct{} // closed by Close
+	err        error
 }
 
 // Close closes the connection and unregisters it from the port.
 func (c *incomingConn) Close() error {
-	c.closing.Do(func() {
+	c.closeOnce.Do(func() {
 		close(c.closed)
 		c.port.mu.Lock()
-		delete(c.port.live, c)
+		delete(c.port.conns, c)
 		c.port.mu.Unlock()
 		c.port.config.Metrics.Add(tracing.PeerConnections, -1)
 		c.err = c.Conn.Close()
@@ -304,7 +304,7 @@ func (p *Port) serveConn(conn *incomingConn) {
 	if err != nil {
 		p.reportRejected(conn.raw, err)
 	}
-	p.running.Done()
+	p.workers.Done()
 	if err == nil && handler != nil {
 		handler(conn, from)
 	}

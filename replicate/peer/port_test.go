@@ -486,7 +486,7 @@ func TestTooManyConnectionsAreClosed(t *testing.T) {
 	a, b := openTestPeer(t, d, nil), openTestPeer(t, d, nil)
 	b.mu.Lock()
 	for range maxPeerConnections {
-		b.live[&incomingConn{raw: closedConn, Conn: closedConn, port: b.Port, closed: make(chan struct{})}] = struct{}{}
+		b.conns[&incomingConn{raw: closedConn, Conn: closedConn, port: b.Port, closed: make(chan struct{})}] = struct{}{}
 	}
 	b.mu.Unlock()
 	if _, _, err := a.Dial(context.Background(), b.id.Node, KindForward); err == nil {

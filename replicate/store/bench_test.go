@@ -46,7 +46,7 @@ func BenchmarkStoreLogs(b *testing.B) {
 		journal int
 	}{{"journal", 0}, {"database", -1}} {
 		b.Run(c.name, func(b *testing.B) {
-			s, err := Open(Options{Dir: b.TempDir(), Fsync: true, journal: c.journal})
+			s, err := Open(Options{Dir: b.TempDir(), Fsync: true, journalSize: c.journal})
 			if err != nil {
 				b.Fatal(err)
 			}

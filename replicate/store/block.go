@@ -9,14 +9,14 @@ import (
 )
 
 const (
-	blockVersion  = 1
-	latestVersion = 1
+	blockVersion        = 1
+	latestFormatVersion = 1
 
 	// blockBytes is the size at which a block is closed. The last record may take it beyond that.
 	blockBytes = 64 << 10
-	// inlineBytes is the largest value that is duplicated in the latest range, so that startup needs only one
+	// maxInlineValueBytes is the largest value that is duplicated in the latest range, so that startup needs only one
 	// sequential scan.
-	inlineBytes = 64 << 10
+	maxInlineValueBytes = 64 << 10
 )
 
 // Record is a record of the compacted log. A nil Value is a tombstone. Partition -1 is private: its records have no
@@ -46,7 +46,7 @@ type block struct {
 	partition    int32
 	time         int64 // timestamp of the tombstones, or else of the newest record
 	hasTombstone bool
-	base         int64
+	baseOffset   int64
 	index        uint64
 	count        int
 	body         []byte
@@ -64,10 +64,10 @@ func (b *block) add(r *Stored) {
 		b.time = max(b.time, r.Time.UnixMilli())
 	}
 	if b.count == 0 {
-		b.base, b.index = r.Offset, r.Index
+		b.baseOffset, b.index = r.Offset, r.Index
 	}
 	b.count++
-	b.body = binary.AppendUvarint(b.body, uint64(r.Offset-b.base))
+	b.body = binary.AppendUvarint(b.body, uint64(r.Offset-b.baseOffset))
 	b.body = binary.AppendUvarint(b.body, r.Index-b.index)
 	b.body = binary.AppendUvarint(b.body, uint64(r.Position))
 	b.body = binary.AppendUvarint(b.body, uint64(len(r.Key)))
@@ -99,14 +99,14 @@ func readValue(r *decode.Reader) []byte {
 
 // encode returns the block's key and checksummed value.
 func (b *block) encode() (key, value []byte) {
-	key = logKey(b.partition, b.base)
+	key = logKey(b.partition, b.baseOffset)
 	value = make([]byte, 0, len(b.body)+32)
 	value = append(value, blockVersion)
 	value = binary.AppendUvarint(value, uint64(b.time))
 	value = binary.AppendUvarint(value, b.index)
 	value = binary.AppendUvarint(value, uint64(b.count))
 	value = append(value, b.body...)
-	return key, seal(key, value)
+	return key, appendChecksum(key, value)
 }
 
 // decodeBlock calls yield for each record until it returns false. The records alias value.
@@ -114,7 +114,7 @@ func decodeBlock(key, value []byte, yield func(*Stored) bool) error {
 	if len(key) != 14 {
 		return errMalformed
 	}
-	value, ok := unseal(key, value)
+	value, ok := stripChecksum(key, value)
 	if !ok {
 		return errors.New("checksum mismatch")
 	}
@@ -147,7 +147,7 @@ func decodeBlock(key, value []byte, yield func(*Stored) bool) error {
 
 const (
 	flagTombstone = 1 << iota
-	flagInLog     // the value exceeds inlineBytes and is only in the compacted log
+	flagInLog     // the value exceeds maxInlineValueBytes and is only in the compacted log
 )
 
 func encodeLatest(key []byte, s *Stored) []byte {
@@ -156,29 +156,29 @@ func encodeLatest(key []byte, s *Stored) []byte {
 		flags |= flagTombstone
 	}
 	inline := s.Value
-	if s.Partition >= 0 && len(inline) > inlineBytes {
+	if s.Partition >= 0 && len(inline) > maxInlineValueBytes {
 		flags |= flagInLog
 		inline = nil
 	}
 	b := make([]byte, 0, 40+len(inline))
-	b = append(b, latestVersion, flags)
+	b = append(b, latestFormatVersion, flags)
 	b = binary.AppendUvarint(b, uint64(s.Offset+1))
 	b = binary.AppendUvarint(b, s.Index)
 	b = binary.AppendUvarint(b, uint64(s.Position))
 	b = binary.AppendUvarint(b, uint64(s.Time.UnixMilli()))
 	b = append(b, inline...)
-	return seal(key, b)
+	return appendChecksum(key, b)
 }
 
 // decodeLatest decodes a value of the latest range. The result aliases key and value. If inLog is true, the record's
 // value must be read from the compacted log.
 func decodeLatest(key, value []byte) (s Stored, inLog bool, err error) {
-	value, ok := unseal(key, value)
+	value, ok := stripChecksum(key, value)
 	if !ok {
 		return s, false, errors.New("checksum mismatch")
 	}
 	r := decode.Reader{Rest: value}
-	if r.Byte() != latestVersion {
+	if r.Byte() != latestFormatVersion {
 		return s, false, errors.New("unknown version")
 	}
 	flags := r.Byte()

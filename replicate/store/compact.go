@@ -24,18 +24,18 @@ const (
 
 // compactor schedules the compaction passes over the compacted log. It is unrelated to badger's compactors.
 type compactor struct {
-	running       sync.Mutex   // held during a pass
-	written       atomic.Int64 // bytes flushed since the last pass started
-	sizeAfterPass atomic.Int64 // size of the log in bytes
-	lastPass      atomic.Int64 // start time in Unix milliseconds
+	passMu         sync.Mutex   // held during a pass
+	bytesSincePass atomic.Int64 // bytes flushed since the last pass started
+	sizeAfterPass  atomic.Int64 // size of the log in bytes
+	lastPass       atomic.Int64 // start time in Unix milliseconds
 }
 
 func (c *compactor) addWritten(n int64) {
-	c.written.Add(n)
+	c.bytesSincePass.Add(n)
 }
 
 func (c *compactor) due(now time.Time) bool {
-	w, since := c.written.Load(), now.Sub(time.UnixMilli(c.lastPass.Load()))
+	w, since := c.bytesSincePass.Load(), now.Sub(time.UnixMilli(c.lastPass.Load()))
 	return w >= max(compactBytes, c.sizeAfterPass.Load()/2) ||
 		w > 0 && since >= compactMaxDelay ||
 		since >= tombstoneAge/4
@@ -72,10 +72,10 @@ func (s *Store) Compact() error {
 }
 
 func (s *Store) compactAt(now time.Time) error {
-	s.compactor.running.Lock()
-	defer s.compactor.running.Unlock()
+	s.compactor.passMu.Lock()
+	defer s.compactor.passMu.Unlock()
 	s.compactor.lastPass.Store(now.UnixMilli())
-	s.compactor.written.Store(0)
+	s.compactor.bytesSincePass.Store(0)
 	s.mu.Lock()
 	state := s.flushed.clone()
 	s.mu.Unlock()
@@ -86,7 +86,7 @@ func (s *Store) compactAt(now time.Time) error {
 		if err != nil {
 			return fmt.Errorf("compact partition %d: %w", partition, err)
 		}
-		size, live = size+p.bytes, live+p.live
+		size, live = size+p.bytes, live+p.liveBytes
 		plans = append(plans, p)
 	}
 	level := 0
@@ -113,30 +113,30 @@ func (s *Store) compactAt(now time.Time) error {
 
 // partitionSize holds the total bytes of a partition and the bytes of its newest records.
 type partitionSize struct {
-	partition   int32
-	bytes, live int64
+	partition        int32
+	bytes, liveBytes int64
 }
 
 // measurePartition returns the size of a partition without reading its values.
 func (s *Store) measurePartition(partition int32) (*partitionSize, error) {
 	p := &partitionSize{partition: partition}
-	err := s.readStable(func(txn *badger.Txn) error {
+	err := s.readOutsideRestore(func(txn *badger.Txn) error {
 		if err := s.eachKey(txn, partitionPrefix(rangeLog, partition), func(item *badger.Item) {
 			p.bytes += item.ValueSize()
 		}); err != nil {
 			return err
 		}
 		return s.eachKey(txn, partitionPrefix(rangeLatest, partition), func(item *badger.Item) {
-			p.live += item.ValueSize() + item.KeySize()
+			p.liveBytes += item.ValueSize() + item.KeySize()
 		})
 	})
 	return p, err
 }
 
-// readStable is like read, but never sees a half-finished restore.
-func (s *Store) readStable(f func(*badger.Txn) error) error {
-	s.restoring.RLock()
-	defer s.restoring.RUnlock()
+// readOutsideRestore is like read, but never sees a half-finished restore.
+func (s *Store) readOutsideRestore(f func(*badger.Txn) error) error {
+	s.restoreMu.RLock()
+	defer s.restoreMu.RUnlock()
 	return s.read(f)
 }
 
@@ -167,8 +167,8 @@ func (s *Store) isClosing() bool {
 // compactPartition rewrites the blocks that contain expired records, merges small blocks, and returns the remaining
 // size in bytes.
 func (s *Store) compactPartition(partition int32, now time.Time, level int) (left int64, err error) {
-	run := compactRun{s: s, partition: partition, now: now, level: level}
-	err = s.readStable(func(txn *badger.Txn) error {
+	run := compactRun{s: s, partition: partition, now: now, retentionLevel: level}
+	err = s.readOutsideRestore(func(txn *badger.Txn) error {
 		if err := run.prepare(txn); err != nil {
 			return err
 		}
@@ -208,7 +208,7 @@ func (c *compactRun) prepare(txn *badger.Txn) error {
 	if err != nil || value == nil {
 		return err
 	}
-	body, ok := unseal(appliedKey, value)
+	body, ok := stripChecksum(appliedKey, value)
 	if !ok {
 		return c.s.damaged("the applied state fails its checksum")
 	}
@@ -216,14 +216,14 @@ func (c *compactRun) prepare(txn *badger.Txn) error {
 	if err != nil {
 		return c.s.damaged(err.Error())
 	}
-	c.last = state.Next[c.partition] - 1
-	c.keys = map[string]int32{}
+	c.lastOffset = state.Next[c.partition] - 1
+	c.historyIndex = map[string]int32{}
 	return c.s.eachKey(txn, partitionPrefix(rangeLatest, c.partition), func(item *badger.Item) {
 		_ = item.Value(func(v []byte) error {
 			if st, inLog, err := decodeLatest(item.Key(), v); err == nil {
-				c.keys[string(st.Key)] = int32(len(c.histories))
+				c.historyIndex[string(st.Key)] = int32(len(c.histories))
 				expired := !inLog && st.Value == nil && c.now.Sub(st.Time) >= tombstoneAge
-				c.histories = append(c.histories, keyHistory{newest: st.Offset, expired: expired})
+				c.histories = append(c.histories, keyHistory{newestOffset: st.Offset, expired: expired})
 			}
 			return nil
 		})
@@ -232,48 +232,48 @@ func (c *compactRun) prepare(txn *badger.Txn) error {
 
 // compactRun is one compaction pass over one partition.
 type compactRun struct {
-	s         *Store
-	partition int32
-	last      int64 // last flushed offset; its record is always kept
-	now       time.Time
-	level     int              // index into retentionLevels
-	keys      map[string]int32 // index into histories
-	histories []keyHistory
-	keptBytes int64
+	s              *Store
+	partition      int32
+	lastOffset     int64 // last flushed offset; its record is always kept
+	now            time.Time
+	retentionLevel int              // index into retentionLevels
+	historyIndex   map[string]int32 // index into histories
+	histories      []keyHistory
+	keptBytes      int64
 
 	// The batch of blocks that has been read but not written back.
-	old     [][]byte // block keys
-	kept    []Stored
-	bytes   int
-	removed int
-	expired []Stored // tombstones to delete from the latest range
+	batchKeys         [][]byte // block keys
+	kept              []Stored
+	batchBytes        int
+	removed           int
+	expiredTombstones []Stored // tombstones to delete from the latest range
 }
 
 // Limits on one rewrite transaction, in addition to blockBytes.
 const (
-	rewriteBlocks  = 1000
-	rewriteExpired = 2000
+	maxBatchBlocks     = 1000
+	maxBatchTombstones = 2000
 )
 
 // addBlock adds a block to the batch. It writes the batch back first if it is full.
 func (c *compactRun) addBlock(key, value []byte) error {
-	full := c.bytes+len(value) > blockBytes || len(c.old) >= rewriteBlocks || len(c.expired) >= rewriteExpired
-	if len(c.old) > 0 && full {
+	full := c.batchBytes+len(value) > blockBytes || len(c.batchKeys) >= maxBatchBlocks || len(c.expiredTombstones) >= maxBatchTombstones
+	if len(c.batchKeys) > 0 && full {
 		if err := c.writeBack(); err != nil {
 			return err
 		}
 	}
-	c.old = append(c.old, key)
+	c.batchKeys = append(c.batchKeys, key)
 	return decodeBlock(key, value, func(r *Stored) bool {
 		keep, tombstone := c.keep(r)
 		if keep {
 			c.kept = append(c.kept, *r)
-			c.bytes += len(r.Key) + len(r.Value) + 8
+			c.batchBytes += len(r.Key) + len(r.Value) + 8
 			return true
 		}
 		c.removed++
 		if tombstone {
-			c.expired = append(c.expired, *r)
+			c.expiredTombstones = append(c.expiredTombstones, *r)
 		}
 		return true
 	})
@@ -281,7 +281,7 @@ func (c *compactRun) addBlock(key, value []byte) error {
 
 // historyOf returns the history of r's key, or nil if the key is not in the latest range.
 func (c *compactRun) historyOf(r *Stored) *keyHistory {
-	if at, known := c.keys[string(r.Key)]; known {
+	if at, known := c.historyIndex[string(r.Key)]; known {
 		return &c.histories[at]
 	}
 	return nil
@@ -291,10 +291,10 @@ func (c *compactRun) historyOf(r *Stored) *keyHistory {
 func (c *compactRun) keep(r *Stored) (keep, tombstone bool) {
 	p := c.historyOf(r)
 	switch {
-	case r.Offset >= c.last:
+	case r.Offset >= c.lastOffset:
 		return true, false
-	case p != nil && p.newest > r.Offset:
-		return c.levelsKeeping(r, p) > c.level, false
+	case p != nil && p.newestOffset > r.Offset:
+		return c.levelsKeeping(r, p) > c.retentionLevel, false
 	case r.Value == nil && p != nil:
 		return !p.expired, p.expired
 	case r.Value == nil:
@@ -306,8 +306,8 @@ func (c *compactRun) keep(r *Stored) (keep, tombstone bool) {
 // writeBack replaces the batch's blocks in the database, unless that would change nothing.
 func (c *compactRun) writeBack() error {
 	pairs := c.encode()
-	old, removed, expired := c.old, c.removed, c.expired
-	c.old, c.kept, c.bytes, c.removed, c.expired = nil, nil, 0, 0, nil
+	old, removed, expired := c.batchKeys, c.removed, c.expiredTombstones
+	c.batchKeys, c.kept, c.batchBytes, c.removed, c.expiredTombstones = nil, nil, 0, 0, nil
 	if removed == 0 && len(pairs) == len(old) {
 		return nil
 	}
@@ -380,7 +380,7 @@ func dropLatest(txn *badger.Txn, key []byte, index uint64) error {
 // compactPrivate deletes expired tombstones of the private partition, which exists only in the latest range.
 func (s *Store) compactPrivate(now time.Time) error {
 	var old []Stored
-	err := s.readStable(func(txn *badger.Txn) error {
+	err := s.readOutsideRestore(func(txn *badger.Txn) error {
 		return s.eachKey(txn, partitionPrefix(rangeLatest, -1), func(item *badger.Item) {
 			_ = item.Value(func(v []byte) error {
 				st, _, err := decodeLatest(item.Key(), v)

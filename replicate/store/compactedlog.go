@@ -20,21 +20,21 @@ var ErrClosing = errors.New("the store is closing")
 type tailEntry struct {
 	index, term             uint64
 	entryTerm, nextSequence uint64
-	appended                int64  // Unix milliseconds on the leader's clock
+	appendedAt              int64  // Unix milliseconds on the leader's clock
 	configuration           []byte // nil unless this is a configuration entry
 	records                 []Record
 	offsets                 []int64
 	bytes                   int
 }
 
-// stored returns the record at position p.
-func (e *tailEntry) stored(p int) Stored {
+// recordAt returns the record at position p.
+func (e *tailEntry) recordAt(p int) Stored {
 	return Stored{
 		Record:   e.records[p],
 		Offset:   e.offsets[p],
 		Index:    e.index,
 		Position: p,
-		Time:     time.UnixMilli(e.appended),
+		Time:     time.UnixMilli(e.appendedAt),
 	}
 }
 
@@ -45,7 +45,7 @@ func (e *tailEntry) stored(p int) Stored {
 // called again after that.
 func (s *Store) Append(index, term, entryTerm, nextSequence uint64, appended time.Time, records []Record) error {
 	e := tailEntry{index: index, term: term, entryTerm: entryTerm, nextSequence: nextSequence,
-		appended: appended.UnixMilli(), records: records}
+		appendedAt: appended.UnixMilli(), records: records}
 	return s.appendTail(e)
 }
 
@@ -83,9 +83,9 @@ func (s *Store) appendTail(e tailEntry) error {
 	s.current.advance(&e)
 	s.tail = append(s.tail, e)
 	s.tailBytes += e.bytes
-	for p := 0; s.follower != nil && p < len(e.records); p++ {
+	for p := 0; s.followFunc != nil && p < len(e.records); p++ {
 		if e.offsets[p] >= 0 {
-			s.follower(e.stored(p))
+			s.followFunc(e.recordAt(p))
 		}
 	}
 	if s.tailBytes >= flushAt {
@@ -187,18 +187,18 @@ func (s *Store) tailUpTo(index uint64) (head []tailEntry, bytes int) {
 
 // flushWriter builds one flush transaction.
 type flushWriter struct {
-	dedup   bool  // skip records that are superseded within this transaction
-	state   State // after the gathered entries
-	records []Stored
-	newest  map[string]int // key in the latest range -> index into records
-	bytes   int            // estimated size of records
-	key     []byte
+	dedup      bool  // skip records that are superseded within this transaction
+	state      State // after the gathered entries
+	records    []Stored
+	indexByKey map[string]int // key in the latest range -> index into records
+	bytes      int            // estimated size of records
+	keyBuf     []byte
 
 	superseded int // number of records skipped
 }
 
 func (s *Store) newFlushWriter(dedup bool) *flushWriter {
-	return &flushWriter{dedup: dedup, state: s.flushed.clone(), newest: map[string]int{}}
+	return &flushWriter{dedup: dedup, state: s.flushed.clone(), indexByKey: map[string]int{}}
 }
 
 // gather adds as many whole entries as fit in limit bytes, but at least one, and returns them.
@@ -206,12 +206,12 @@ func (w *flushWriter) gather(tail []tailEntry, limit int) (chunk []tailEntry) {
 	n := 0
 	for n < len(tail) {
 		e := &tail[n]
-		bytes, records := w.growth(e, limit)
+		bytes, records := w.maxGrowth(e, limit)
 		if n > 0 && (w.bytes+bytes > limit || len(w.records)+records > MaxEntryRecords) {
 			break
 		}
 		for p := range e.records {
-			w.add(e.stored(p))
+			w.add(e.recordAt(p))
 			w.state.takeOffset(e.records[p].Partition)
 		}
 		w.state.advance(e)
@@ -220,17 +220,17 @@ func (w *flushWriter) gather(tail []tailEntry, limit int) (chunk []tailEntry) {
 	return tail[:n]
 }
 
-// growth returns an upper bound on what e adds to the transaction. Only near the limit does it look up which keys are
-// new.
-func (w *flushWriter) growth(e *tailEntry, limit int) (bytes, records int) {
+// maxGrowth returns an upper bound on what e adds to the transaction. Only near the limit does it look up which keys
+// are new.
+func (w *flushWriter) maxGrowth(e *tailEntry, limit int) (bytes, records int) {
 	if !w.dedup || w.bytes+e.bytes <= limit && len(w.records)+len(e.records) <= MaxEntryRecords {
 		return e.bytes, len(e.records)
 	}
 	for p := range e.records {
 		r := &e.records[p]
 		bytes += recordBytes(r)
-		w.key = appendLatestKey(w.key[:0], r.Partition, r.Key)
-		if at, known := w.newest[string(w.key)]; known {
+		w.keyBuf = appendLatestKey(w.keyBuf[:0], r.Partition, r.Key)
+		if at, known := w.indexByKey[string(w.keyBuf)]; known {
 			bytes -= recordBytes(&w.records[at].Record)
 		} else {
 			records++
@@ -241,15 +241,15 @@ func (w *flushWriter) growth(e *tailEntry, limit int) (bytes, records int) {
 
 func (w *flushWriter) add(r Stored) {
 	w.bytes += recordBytes(&r.Record)
-	w.key = appendLatestKey(w.key[:0], r.Partition, r.Key)
-	at, known := w.newest[string(w.key)]
+	w.keyBuf = appendLatestKey(w.keyBuf[:0], r.Partition, r.Key)
+	at, known := w.indexByKey[string(w.keyBuf)]
 	if known && w.dedup {
 		w.bytes -= recordBytes(&w.records[at].Record)
 		w.records[at] = r
 		w.superseded++
 		return
 	}
-	w.newest[string(w.key)] = len(w.records)
+	w.indexByKey[string(w.keyBuf)] = len(w.records)
 	w.records = append(w.records, r)
 }
 
@@ -263,13 +263,13 @@ func (w *flushWriter) write(s *Store) (written int64, err error) {
 			}
 			written += int64(len(kv[1]))
 		}
-		for key, at := range w.newest {
+		for key, at := range w.indexByKey {
 			k := []byte(key)
 			if err := txn.Set(k, encodeLatest(k, &w.records[at])); err != nil {
 				return err
 			}
 		}
-		return txn.Set(appliedKey, seal(appliedKey, w.state.encode()))
+		return txn.Set(appliedKey, appendChecksum(appliedKey, w.state.encode()))
 	})
 	return written, err
 }
@@ -323,8 +323,8 @@ func (s *Store) closeView(txn *badger.Txn) {
 // yield may keep the record. Latest stops at the first error from yield, and returns a DamagedError if a record is
 // unreadable.
 func (s *Store) Latest(yield func(Record) error) error {
-	s.restoring.RLock()
-	defer s.restoring.RUnlock()
+	s.restoreMu.RLock()
+	defer s.restoreMu.RUnlock()
 	txn, tail, err := s.openView()
 	if err != nil {
 		return err
@@ -452,8 +452,8 @@ func scanLog(txn *badger.Txn, partition int32, from int64, yield func(*Stored) b
 // Read calls yield with the records of a partition, flushed or not, in order from the given offset, until yield returns
 // false. Compaction leaves gaps in the offsets. yield may keep the records but must not modify them.
 func (s *Store) Read(partition int32, from int64, yield func(Stored) bool) error {
-	s.restoring.RLock()
-	defer s.restoring.RUnlock()
+	s.restoreMu.RLock()
+	defer s.restoreMu.RUnlock()
 	txn, tail, err := s.openView()
 	if err != nil {
 		return err
@@ -472,7 +472,7 @@ func (s *Store) Read(partition int32, from int64, yield func(Stored) bool) error
 		e := &tail[i]
 		for p := 0; more && p < len(e.records); p++ {
 			if e.offsets[p] >= next && e.records[p].Partition == partition {
-				more = yield(e.stored(p))
+				more = yield(e.recordAt(p))
 			}
 		}
 	}
@@ -494,5 +494,5 @@ func (s *Store) Ends(ends []int64) {
 func (s *Store) Follow(follower func(Stored)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.follower = follower
+	s.followFunc = follower
 }

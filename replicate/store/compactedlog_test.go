@@ -100,7 +100,7 @@ func TestCompactedLogMatchesModel(t *testing.T) {
 			if rnd.IntN(5) > 0 {
 				size := rnd.IntN(100)
 				if rnd.IntN(200) == 0 {
-					size = inlineBytes + rnd.IntN(inlineBytes)
+					size = maxInlineValueBytes + rnd.IntN(maxInlineValueBytes)
 				}
 				rec.Value = bytes.Repeat([]byte{byte('a' + step%26)}, size)
 			}
@@ -212,7 +212,7 @@ func TestLargestRecordAndEntryFitOneTransaction(t *testing.T) {
 	r.apply(many...)
 	r.apply(many...)
 	r.flushAll()
-	inline := string(make([]byte, inlineBytes)) // in a block and in latest
+	inline := string(make([]byte, maxInlineValueBytes)) // in a block and in latest
 	for i := range 100 {
 		r.apply(rec(1, fmt.Sprint("inline", i%7), inline))
 	}
@@ -558,7 +558,7 @@ func TestOpenResumesInterruptedRestore(t *testing.T) {
 	}
 	dir := t.TempDir() // the process is killed here
 	copyDir(t, b.opt.Dir, dir)
-	copyFile(t, b.opt.Dir, dir, incomingName)
+	copyFile(t, b.opt.Dir, dir, incomingSnapshotName)
 	c := openTest(t, dir)
 	if got := c.latest(); !maps.Equal(got, want) {
 		t.Fatalf("%d keys, want %d", len(got), len(want))
@@ -581,7 +581,7 @@ func TestDatabaseWithPendingRestoreIsNotIdle(t *testing.T) {
 	b.open()
 	defer b.close()
 	killed := t.TempDir()
-	b.Store.opt.hook = func(point string) {
+	b.Store.opt.testHook = func(point string) {
 		if point == "filling" {
 			copySparse(t, b.opt.Dir, killed)
 		}

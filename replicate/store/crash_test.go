@@ -318,10 +318,10 @@ func ackedJournalEnd(b []byte, last uint64) int {
 	}
 	f := scanJournal(b, binary.BigEndian.Uint64(b[8:]))
 	switch {
-	case len(f.ends) == 0 || f.first > last:
+	case len(f.entryEnds) == 0 || f.firstIndex > last:
 		return 0
-	case f.next() <= last+1:
-		return int(f.end())
+	case f.nextIndex() <= last+1:
+		return int(f.endOffset())
 	}
 	return int(f.offsetOf(last + 1))
 }
@@ -361,7 +361,7 @@ func TestWatermarkCoversOverlappingTransactions(t *testing.T) {
 	}
 	s.raftLog.mu.Lock()
 	defer s.raftLog.mu.Unlock()
-	if named, newest := s.dir.mark.version, s.db.MaxVersion(); named != newest {
+	if named, newest := s.dir.watermark.version, s.db.MaxVersion(); named != newest {
 		t.Errorf("watermark has version %d, want %d", named, newest)
 	}
 }

@@ -73,7 +73,7 @@ func populate(t *testing.T, r *testStore) *expectedState {
 		logs, err := filepath.Glob(filepath.Join(r.opt.Dir, databaseName, "*"+badgerdb.WALSuffix))
 		return err == nil && len(logs) == 1
 	})
-	now, err := badgerdb.ReadManifestMark(r.dir.database())
+	now, err := badgerdb.ReadManifestMark(r.dir.databasePath())
 	if err == nil {
 		err = r.raftLog.recordManifest(now) // as maintenanceLoop does after two ticks
 	}
@@ -507,7 +507,7 @@ func TestRestoreKilledAtAnyStepIsAtomic(t *testing.T) {
 		before := b.latest()
 		var images []string
 		var points []string
-		b.opt.hook = func(point string) {
+		b.opt.testHook = func(point string) {
 			dir := t.TempDir()
 			copySparse(t, b.opt.Dir, dir)
 			images, points = append(images, dir), append(points, point)
@@ -516,7 +516,7 @@ func TestRestoreKilledAtAnyStepIsAtomic(t *testing.T) {
 		if err := install(t, b, meta, stream); err != nil {
 			t.Fatal(err)
 		}
-		b.opt.hook("done")
+		b.opt.testHook("done")
 		if len(points) < 7 {
 			t.Fatalf("%q", points)
 		}

@@ -30,10 +30,10 @@ const (
 	databaseName  = "db"
 	watermarkName = "watermark"
 	// FormatName is the file that marks a data directory and holds its format version.
-	FormatName   = "FORMAT"
-	lockName     = "LOCK"
-	ballastName  = "ballast"
-	incomingName = "incoming.snapshot"
+	FormatName           = "FORMAT"
+	lockName             = "LOCK"
+	ballastName          = "ballast"
+	incomingSnapshotName = "incoming.snapshot"
 
 	quarantinePrefix = "quarantine-"
 	maxQuarantines   = 3
@@ -41,15 +41,15 @@ const (
 
 // dataDir manages the files around the database: the lock, FORMAT, the watermark, the ballast and an incoming snapshot.
 type dataDir struct {
-	root  string
-	log   *slog.Logger
-	lock  *os.File
-	mark  *watermark
-	guard *spaceGuard
+	root      string
+	log       *slog.Logger
+	lock      *os.File
+	watermark *watermark
+	guard     *spaceGuard
 }
 
 func (f *dataDir) path(name string) string { return filepath.Join(f.root, name) }
-func (f *dataDir) database() string        { return f.path(databaseName) }
+func (f *dataDir) databasePath() string    { return f.path(databaseName) }
 
 // openDataDir creates the directory if necessary and locks it until close.
 func openDataDir(opt Options, log *slog.Logger) (*dataDir, error) {
@@ -104,7 +104,7 @@ func (f *dataDir) checkFormat() error {
 	first, _, _ := strings.Cut(rest, "\n")
 	version, err := strconv.Atoi(strings.TrimSpace(first))
 	if !ok || err != nil || version < 1 {
-		if _, err := os.Stat(filepath.Join(f.database(), badgerdb.ManifestName)); err == nil {
+		if _, err := os.Stat(filepath.Join(f.databasePath(), badgerdb.ManifestName)); err == nil {
 			return f.formatError(fmt.Sprintf("file %s cannot be read (it contains %q)", FormatName, text))
 		}
 		return fmt.Errorf("%s is not an offset-sidecar data directory, or its %s file is damaged (it contains %q); "+
@@ -178,7 +178,7 @@ func (f *dataDir) prepare() error {
 	if err := f.guard.checkStartup(); err != nil {
 		return err
 	}
-	if err := badgerdb.Preallocate(f.database(), f.guard.retryAllocate); err != nil {
+	if err := badgerdb.Preallocate(f.databasePath(), f.guard.retryAllocate); err != nil {
 		return fmt.Errorf("resolve %s: %w", f.root, err)
 	}
 	mark, err := openWatermark(f.path(watermarkName))
@@ -188,15 +188,15 @@ func (f *dataDir) prepare() error {
 		}
 		return fmt.Errorf("open %s: %w", f.path(watermarkName), err)
 	}
-	f.mark = mark
-	_, dbErr := os.Stat(f.database())
+	f.watermark = mark
+	_, dbErr := os.Stat(f.databasePath())
 	_, formatErr := os.Stat(f.path(FormatName))
 	if formatErr == nil {
 		if dbErr != nil && mark.index > 0 {
 			return &DamagedError{Dir: f.root, Err: dbErr,
 				Reason: fmt.Sprintf("the database is missing, but %d entries were acknowledged", mark.index)}
 		}
-		return badgerdb.RemoveEmptyLogs(f.database(), f.log)
+		return badgerdb.RemoveEmptyLogs(f.databasePath(), f.log)
 	}
 	if dbErr == nil {
 		return f.formatError("the database exists but file " + FormatName + " is missing")
@@ -220,8 +220,8 @@ var abandonedLocks sync.Map
 // close unlocks the directory, unless its database was abandoned.
 func (f *dataDir) close(abandoned bool) error {
 	var err error
-	if f.mark != nil {
-		err = f.mark.close()
+	if f.watermark != nil {
+		err = f.watermark.close()
 	}
 	if abandoned {
 		abandonedLocks.Store(f.lock, nil)
@@ -233,8 +233,8 @@ func (f *dataDir) close(abandoned bool) error {
 
 // canIdle reports whether badger can run without compactors: there are few tables and no restore to resume.
 func (f *dataDir) canIdle() bool {
-	_, err := os.Stat(f.path(incomingName))
-	return badgerdb.FewTables(f.database()) && errors.Is(err, fs.ErrNotExist)
+	_, err := os.Stat(f.path(incomingSnapshotName))
+	return badgerdb.FewTables(f.databasePath()) && errors.Is(err, fs.ErrNotExist)
 }
 
 // checkDatabase verifies the database against the watermark before badger opens and modifies it.
@@ -242,16 +242,16 @@ func (s *Store) checkDatabase() error {
 	if s.dir == nil {
 		return nil
 	}
-	err := badgerdb.Verify(s.dir.database(), s.dir.mark.version, s.dir.mark.manifest, s.log)
+	err := badgerdb.Verify(s.dir.databasePath(), s.dir.watermark.version, s.dir.watermark.manifest, s.log)
 	var corrupt *badgerdb.CorruptError
 	if errors.As(err, &corrupt) {
 		damaged := &DamagedError{Dir: s.opt.Dir,
 			Reason: "file " + filepath.Join(databaseName, corrupt.File) + " " + corrupt.Problem}
 		switch {
 		case corrupt.OrphanTable != "":
-			damaged.removable = filepath.Join(databaseName, corrupt.OrphanTable)
+			damaged.removableFiles = filepath.Join(databaseName, corrupt.OrphanTable)
 		case corrupt.TailLost:
-			damaged.removable = watermarkName
+			damaged.removableFiles = watermarkName
 		}
 		return damaged
 	}

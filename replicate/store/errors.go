@@ -37,9 +37,9 @@ func (e *NewerFormatError) Error() string {
 
 // DamagedError reports that acknowledged data is missing or unreadable. No data has been changed or deleted.
 type DamagedError struct {
-	Dir, Reason string
-	Err         error
-	removable   string // files to delete in order to open an older state; empty if there is none
+	Dir, Reason    string
+	Err            error
+	removableFiles string // files to delete in order to open an older state; empty if there is none
 }
 
 func (e *DamagedError) Error() string {
@@ -48,8 +48,8 @@ func (e *DamagedError) Error() string {
 		msg += ": " + e.Err.Error()
 	}
 	msg += "; nothing was moved or deleted. Restore the directory from a backup; or, "
-	if e.removable != "" {
-		msg += fmt.Sprintf("to keep the intact data and lose the writes after it, delete %s; or, ", e.removable)
+	if e.removableFiles != "" {
+		msg += fmt.Sprintf("to keep the intact data and lose the writes after it, delete %s; or, ", e.removableFiles)
 	}
 	return msg + fmt.Sprintf("to start empty and lose all data, move %s, %s and (if present) %s out of the directory",
 		databaseName, watermarkName, journalName)

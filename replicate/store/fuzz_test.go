@@ -19,14 +19,14 @@ func FuzzDecoders(f *testing.F) {
 	key = appendLatestKey(nil, 3, []byte("key"))
 	f.Add(key, encodeLatest(key, &s))
 	state := State{Index: 5, Term: 2, Next: map[int32]int64{3: 71}, Configuration: []byte("c")}
-	f.Add(appliedKey, seal(appliedKey, state.encode()))
+	f.Add(appliedKey, appendChecksum(appliedKey, state.encode()))
 	f.Add(raftLogKey(7), encodeLog(&raft.Log{Index: 7, Term: 1, Data: []byte("data"), AppendedAt: at}))
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		if len(key) < 10 {
 			return
 		}
 		if len(value) >= 4 { // fix the checksum to reach the code behind it
-			value = seal(key, bytes.Clone(value[:len(value)-4]))
+			value = appendChecksum(key, bytes.Clone(value[:len(value)-4]))
 		}
 		_ = decodeBlock(key, value, func(r *Stored) bool {
 			if len(r.Key) > len(value) || len(r.Value) > len(value) {
@@ -37,7 +37,7 @@ func FuzzDecoders(f *testing.F) {
 		_, _, _ = decodeLatest(key, value)
 		var l raft.Log
 		_ = decodeLog(key, value, &l)
-		if body, ok := unseal(key, value); ok {
+		if body, ok := stripChecksum(key, value); ok {
 			if state, err := decodeState(body); err == nil {
 				if _, err := decodeState(state.encode()); err != nil {
 					t.Fatal(err)
@@ -69,10 +69,10 @@ func FuzzJournal(f *testing.F) {
 		}
 		end := len(b)
 		got := scanJournal(append(b, rest...), 7)
-		if len(got.ends) < int(n) || n > 0 && (got.first != 5 || int(got.ends[n-1]) != end) || got.end() > int64(len(b)+len(rest)) {
-			t.Fatalf("%d entries from %d, of %d", len(got.ends), got.first, n)
+		if len(got.entryEnds) < int(n) || n > 0 && (got.firstIndex != 5 || int(got.entryEnds[n-1]) != end) || got.endOffset() > int64(len(b)+len(rest)) {
+			t.Fatalf("%d entries from %d, of %d", len(got.entryEnds), got.firstIndex, n)
 		}
-		if n > 0 && len(scanJournal(b, 8).ends) > 0 {
+		if n > 0 && len(scanJournal(b, 8).entryEnds) > 0 {
 			t.Fatal("entries of another journal")
 		}
 		_ = scanJournal(rest, 7)

@@ -35,9 +35,9 @@ var journalKey = localKey("journal")
 // database, except those that have been deleted by then. Rare operations, such as truncating the log, checkpoint both
 // files and then work on the database. So the entries in the journal always come after those in the database.
 type journal struct {
-	s    *Store
-	id   uint64 // random, so that journal files of another database are ignored
-	size int
+	s        *Store
+	id       uint64 // random, so that journal files of another database are ignored
+	fileSize int
 
 	buf        []byte // used only by append
 	generation uint64 // of the active file; used only by append
@@ -53,16 +53,16 @@ type journal struct {
 func (s *Store) openJournal() (err error) {
 	s.raftLog.openJournalMu.Lock()
 	defer s.raftLog.openJournalMu.Unlock()
-	if s.dir == nil || !s.opt.Fsync || s.opt.journal < 0 || s.raftLog.journal.Load() != nil {
+	if s.dir == nil || !s.opt.Fsync || s.opt.journalSize < 0 || s.raftLog.journal.Load() != nil {
 		return nil
 	}
-	j := &journal{s: s, id: rand.Uint64(), size: s.opt.journalBytes()}
-	if _, last := s.raftLog.bounds(); last == 0 || !s.dir.guard.hasFree(int64(2*j.size)) {
+	j := &journal{s: s, id: rand.Uint64(), fileSize: s.opt.journalBytes()}
+	if _, last := s.raftLog.bounds(); last == 0 || !s.dir.guard.hasFree(int64(2*j.fileSize)) {
 		return nil
 	}
 	defer func() {
 		if err != nil {
-			s.opt.journal = -1
+			s.opt.journalSize = -1
 			err = errors.Join(err, j.closeFiles(), s.dir.removeJournal())
 		}
 	}()
@@ -71,7 +71,7 @@ func (s *Store) openJournal() (err error) {
 		return err
 	}
 	for i := range j.files {
-		file, err := createJournalFile(filepath.Join(dir, strconv.Itoa(i+1)), j.size)
+		file, err := createJournalFile(filepath.Join(dir, strconv.Itoa(i+1)), j.fileSize)
 		if err != nil {
 			return err
 		}
@@ -100,20 +100,20 @@ func (j *journal) append(entries []*raft.Log, values [][]byte) (bool, error) {
 	}
 	size := journalHeaderBytes
 	for _, v := range values {
-		size += len(v) + journalEntryBytes
+		size += len(v) + journalEntryOverhead
 	}
-	if size > j.size {
+	if size > j.fileSize {
 		return false, nil
 	}
 	f := j.files[0] // only this goroutine swaps the files
-	if f.end()+int64(size) > int64(j.size) {
+	if f.endOffset()+int64(size) > int64(j.fileSize) {
 		if err := j.rotate(); err != nil {
 			return false, err
 		}
 		f = j.files[0]
 	}
-	at, b := f.end(), j.buf[:0]
-	if len(f.ends) == 0 {
+	at, b := f.endOffset(), j.buf[:0]
+	if len(f.entryEnds) == 0 {
 		j.generation++
 		f.setGeneration(j.id, j.generation)
 		at, b = 0, append(b, f.header(j.id)...)
@@ -136,11 +136,11 @@ func (j *journal) append(entries []*raft.Log, values [][]byte) (bool, error) {
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if len(f.ends) == 0 {
-		f.first = entries[0].Index
+	if len(f.entryEnds) == 0 {
+		f.firstIndex = entries[0].Index
 	}
 	for _, v := range values {
-		f.ends = append(f.ends, uint32(f.end())+uint32(len(v))+journalEntryBytes)
+		f.entryEnds = append(f.entryEnds, uint32(f.endOffset())+uint32(len(v))+journalEntryOverhead)
 	}
 	return true, nil
 }
@@ -172,18 +172,18 @@ func (j *journal) checkpointAll() error {
 
 // checkpoint copies the entries of f to the database and marks f as free.
 func (j *journal) checkpoint(f *journalFile) error {
-	if len(f.ends) == 0 {
+	if len(f.entryEnds) == 0 {
 		return nil
 	}
 	first, _ := j.s.raftLog.bounds()
-	if err := j.s.importJournalFile(f, max(first, f.first), encodeJournalState(j.id, f.generation)); err != nil {
+	if err := j.s.importJournalFile(f, max(first, f.firstIndex), encodeJournalState(j.id, f.generation)); err != nil {
 		j.s.fatal(err)
 		return err
 	}
 	_ = j.s.raftLog.raiseWatermark() // cover the transactions that now hold the entries
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	f.first, f.ends = 0, f.ends[:0]
+	f.firstIndex, f.entryEnds = 0, f.entryEnds[:0]
 	return nil
 }
 
@@ -192,13 +192,13 @@ func (j *journal) checkpoint(f *journalFile) error {
 func (s *Store) importJournalFile(f *journalFile, index uint64, checkpointed []byte) error {
 	for {
 		var values [][]byte
-		if index < f.next() {
+		if index < f.nextIndex() {
 			var err error
 			if values, err = f.read(index, storeTxnBytes); err != nil {
 				return fmt.Errorf("read %s: %w", f.file.Name(), err)
 			}
 		}
-		last := index+uint64(len(values)) >= f.next()
+		last := index+uint64(len(values)) >= f.nextIndex()
 		err := s.update(func(txn *badger.Txn) error {
 			for i, v := range values {
 				if err := txn.Set(raftLogKey(index+uint64(i)), v); err != nil {
@@ -222,7 +222,7 @@ func (j *journal) get(index uint64) ([]byte, error) {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	for _, f := range j.files {
-		if len(f.ends) > 0 && index >= f.first && index < f.next() {
+		if len(f.entryEnds) > 0 && index >= f.firstIndex && index < f.nextIndex() {
 			values, err := f.read(index, 0)
 			if err != nil {
 				return nil, fmt.Errorf("read %s: %w", f.file.Name(), err)
@@ -238,8 +238,8 @@ func (j *journal) firstIndex() (index uint64, ok bool) {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	for _, f := range []*journalFile{j.files[1], j.files[0]} {
-		if len(f.ends) > 0 {
-			return f.first, true
+		if len(f.entryEnds) > 0 {
+			return f.firstIndex, true
 		}
 	}
 	return 0, false
@@ -250,7 +250,7 @@ func (j *journal) valueBytes(lo, hi uint64) (size int64) {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	for _, f := range j.files {
-		if from, to := max(lo, f.first), min(hi+1, f.next()); from < to {
+		if from, to := max(lo, f.firstIndex), min(hi+1, f.nextIndex()); from < to {
 			size += f.valueBytesBefore(to) - f.valueBytesBefore(from)
 		}
 	}
@@ -310,29 +310,29 @@ func (s *Store) replayJournal() error {
 	}
 	name := func(f *journalFile) string { return filepath.Join(journalName, filepath.Base(f.file.Name())) }
 	describeEnd := func(f *journalFile) string {
-		return fmt.Sprintf("file %s ends at byte %d with raft log entry %d", name(f), f.end(), f.next()-1)
+		return fmt.Sprintf("file %s ends at byte %d with raft log entry %d", name(f), f.endOffset(), f.nextIndex()-1)
 	}
 	oldest, newest := pending[0], pending[len(pending)-1]
 	if oldest.generation != checkpointed+1 {
-		return &DamagedError{Dir: s.opt.Dir, removable: journalName + " and " + watermarkName,
+		return &DamagedError{Dir: s.opt.Dir, removableFiles: journalName + " and " + watermarkName,
 			Reason: fmt.Sprintf("the journal file before %s is missing or has a damaged start", name(oldest))}
 	}
-	if oldest != newest && oldest.next() != newest.first {
-		return &DamagedError{Dir: s.opt.Dir, removable: name(newest) + " and " + watermarkName,
-			Reason: fmt.Sprintf("%s, but %s starts at entry %d", describeEnd(oldest), name(newest), newest.first)}
+	if oldest != newest && oldest.nextIndex() != newest.firstIndex {
+		return &DamagedError{Dir: s.opt.Dir, removableFiles: name(newest) + " and " + watermarkName,
+			Reason: fmt.Sprintf("%s, but %s starts at entry %d", describeEnd(oldest), name(newest), newest.firstIndex)}
 	}
-	if acked := s.dir.mark.index; newest.next() <= acked {
-		return &DamagedError{Dir: s.opt.Dir, removable: watermarkName,
+	if acked := s.dir.watermark.index; newest.nextIndex() <= acked {
+		return &DamagedError{Dir: s.opt.Dir, removableFiles: watermarkName,
 			Reason: fmt.Sprintf("%s, but everything up to %d was acknowledged", describeEnd(newest), acked)}
 	}
 	for _, f := range pending {
-		if err := s.importJournalFile(f, f.first, encodeJournalState(id, f.generation)); err != nil {
+		if err := s.importJournalFile(f, f.firstIndex, encodeJournalState(id, f.generation)); err != nil {
 			return err
 		}
 	}
 	if !s.opt.Fsync { // the entries were durable in the journal, so they must stay durable once it is deleted
 		s.testHook("synced")
-		return badgerdb.SyncWALs(s.dir.database())
+		return badgerdb.SyncWALs(s.dir.databasePath())
 	}
 	return nil
 }
@@ -350,7 +350,7 @@ func (s *Store) pendingJournalFiles(id, checkpointed uint64) (pending []*journal
 			return pending, err
 		}
 		f := scanJournal(b, id)
-		if len(f.ends) == 0 || f.generation <= checkpointed {
+		if len(f.entryEnds) == 0 || f.generation <= checkpointed {
 			continue
 		}
 		if f.file, err = os.Open(name); err != nil {

@@ -18,7 +18,7 @@ import (
 // openWithJournal returns a store with one entry and journal files of the given size, or the default size if it is 0.
 func openWithJournal(t *testing.T, size int) *testStore {
 	t.Helper()
-	r := openWith(t, Options{Dir: t.TempDir(), Fsync: true, journal: size})
+	r := openWith(t, Options{Dir: t.TempDir(), Fsync: true, journalSize: size})
 	r.mustStore(entries(1, 1, 1, 10))
 	return r
 }
@@ -152,7 +152,7 @@ func TestTruncatedJournalIsDamage(t *testing.T) {
 	j := r.RaftLog().journal.Load()
 	waitUntil(t, "the full file's entries in the database", func() bool {
 		first, ok := j.firstIndex()
-		return ok && first == j.files[0].first
+		return ok && first == j.files[0].firstIndex
 	})
 	image := t.TempDir()
 	copySparse(t, r.opt.Dir, image)
@@ -305,8 +305,8 @@ func TestJournalIgnoresEarlierGeneration(t *testing.T) {
 	}
 	old, b := write(1, 1, 2, 3, 4), write(2, 1, 2)
 	b = append(b, old[len(b):]...)
-	if f := scanJournal(b, 7); len(f.ends) != 2 || f.generation != 2 {
-		t.Fatalf("%d entries of generation %d", len(f.ends), f.generation)
+	if f := scanJournal(b, 7); len(f.entryEnds) != 2 || f.generation != 2 {
+		t.Fatalf("%d entries of generation %d", len(f.entryEnds), f.generation)
 	}
 }
 
@@ -378,7 +378,7 @@ func TestRestoreOverJournalResumesAfterCrash(t *testing.T) {
 		b := openWithJournal(t, 64<<10)
 		b.mustStore(entries(1, 2, last, 0))
 		images := map[string]string{}
-		b.Store.opt.hook = func(point string) {
+		b.Store.opt.testHook = func(point string) {
 			if images[point] == "" {
 				images[point] = t.TempDir()
 				copySparse(t, b.opt.Dir, images[point])

@@ -11,10 +11,10 @@ import (
 // reused without being cleared, so each entry's checksum is salted with the generation, which invalidates older
 // entries.
 const (
-	journalMagic       = "osjourn1"
-	journalHeaderBytes = 28
-	journalEntryHead   = 12 // value length and index
-	journalEntryBytes  = journalEntryHead + 4
+	journalMagic            = "osjourn1"
+	journalHeaderBytes      = 28
+	journalEntryHeaderBytes = 12 // value length and index
+	journalEntryOverhead    = journalEntryHeaderBytes + 4
 )
 
 // journalFile is a journal file and the positions of its entries.
@@ -22,39 +22,39 @@ type journalFile struct {
 	file       *os.File
 	generation uint64
 	salt       uint32   // seeds the entry checksums
-	first      uint64   // index of the first entry
-	ends       []uint32 // end offset of each entry; empty if the file is free
+	firstIndex uint64   // index of the first entry
+	entryEnds  []uint32 // end offset of each entry; empty if the file is free
 }
 
-// next returns the index after the last entry.
-func (f *journalFile) next() uint64 { return f.first + uint64(len(f.ends)) }
+// nextIndex returns the index after the last entry.
+func (f *journalFile) nextIndex() uint64 { return f.firstIndex + uint64(len(f.entryEnds)) }
 
-// end returns the file offset after the last entry.
-func (f *journalFile) end() int64 {
-	if len(f.ends) == 0 {
+// endOffset returns the file offset after the last entry.
+func (f *journalFile) endOffset() int64 {
+	if len(f.entryEnds) == 0 {
 		return journalHeaderBytes
 	}
-	return int64(f.ends[len(f.ends)-1])
+	return int64(f.entryEnds[len(f.entryEnds)-1])
 }
 
 // offsetOf returns the file offset of the entry at index.
 func (f *journalFile) offsetOf(index uint64) int64 {
-	if index == f.first {
+	if index == f.firstIndex {
 		return journalHeaderBytes
 	}
-	return int64(f.ends[index-f.first-1])
+	return int64(f.entryEnds[index-f.firstIndex-1])
 }
 
 // valueBytesBefore returns the total size of the values of the entries before index.
 func (f *journalFile) valueBytesBefore(index uint64) int64 {
-	return f.offsetOf(index) - journalHeaderBytes - int64(index-f.first)*journalEntryBytes
+	return f.offsetOf(index) - journalHeaderBytes - int64(index-f.firstIndex)*journalEntryOverhead
 }
 
 // read returns the encoded entries starting at index: at least one, and otherwise at most size bytes and
 // MaxEntryRecords entries, so that they fit one transaction.
 func (f *journalFile) read(index uint64, size int64) ([][]byte, error) {
 	from, to := f.offsetOf(index), index+1
-	for to < f.next() && to-index < MaxEntryRecords && f.offsetOf(to+1)-from <= size {
+	for to < f.nextIndex() && to-index < MaxEntryRecords && f.offsetOf(to+1)-from <= size {
 		to++
 	}
 	b := make([]byte, f.offsetOf(to)-from)
@@ -64,7 +64,7 @@ func (f *journalFile) read(index uint64, size int64) ([][]byte, error) {
 	values := make([][]byte, 0, to-index)
 	for at := int64(0); index < to; index++ {
 		next := f.offsetOf(index+1) - from
-		values = append(values, b[at+journalEntryHead:next-4:next-4])
+		values = append(values, b[at+journalEntryHeaderBytes:next-4:next-4])
 		at = next
 	}
 	return values, nil
@@ -105,24 +105,24 @@ func scanJournal(b []byte, id uint64) *journalFile {
 	}
 	for at := journalHeaderBytes; ; {
 		index, n := f.parseEntry(b[at:])
-		if n == 0 || len(f.ends) > 0 && index != f.next() {
+		if n == 0 || len(f.entryEnds) > 0 && index != f.nextIndex() {
 			break
 		}
-		if len(f.ends) == 0 {
-			f.first = index
+		if len(f.entryEnds) == 0 {
+			f.firstIndex = index
 		}
 		at += n
-		f.ends = append(f.ends, uint32(at))
+		f.entryEnds = append(f.entryEnds, uint32(at))
 	}
 	return f
 }
 
 // parseEntry returns the index and the size of the entry at the start of b. n is 0 if there is no valid entry.
 func (f *journalFile) parseEntry(b []byte) (index uint64, n int) {
-	if len(b) < journalEntryBytes {
+	if len(b) < journalEntryOverhead {
 		return 0, 0
 	}
-	size := uint64(binary.BigEndian.Uint32(b)) + journalEntryBytes
+	size := uint64(binary.BigEndian.Uint32(b)) + journalEntryOverhead
 	if size > uint64(len(b)) || binary.BigEndian.Uint32(b[size-4:]) != crc32.Update(f.salt, castagnoli, b[:size-4]) {
 		return 0, 0
 	}

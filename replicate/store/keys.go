@@ -63,14 +63,14 @@ func latestKeyParts(key []byte) (partition int32, name []byte) {
 	return int32(binary.BigEndian.Uint32(key[2:])), key[6:]
 }
 
-// seal appends the CRC32C of key and value to value. Including the key detects a value that is stored under the wrong
-// key.
-func seal(key, value []byte) []byte {
+// appendChecksum appends the CRC32C of key and value to value. Including the key detects a value that is stored under
+// the wrong key.
+func appendChecksum(key, value []byte) []byte {
 	return binary.BigEndian.AppendUint32(value, checksum(key, value))
 }
 
-// unseal verifies and strips the checksum that seal appended.
-func unseal(key, value []byte) ([]byte, bool) {
+// stripChecksum verifies and strips the checksum that appendChecksum appended.
+func stripChecksum(key, value []byte) ([]byte, bool) {
 	n := len(value) - 4
 	if n < 0 || binary.BigEndian.Uint32(value[n:]) != checksum(key, value[:n]) {
 		return nil, false

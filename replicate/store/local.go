@@ -14,10 +14,10 @@ import (
 type Local struct {
 	s *Store
 
-	written atomic.Int64 // bytes written since Open
+	bytesWritten atomic.Int64 // bytes written since Open
 
-	mu   sync.Mutex
-	only map[string][]byte // replaces the database if Options.LocalOnly is set
+	mu       sync.Mutex
+	inMemory map[string][]byte // replaces the database if Options.LocalOnly is set
 }
 
 // Get returns the value of name, or nil if it does not exist.
@@ -25,7 +25,7 @@ func (l *Local) Get(name string) ([]byte, error) {
 	if l.s.opt.LocalOnly {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return l.only[name], nil
+		return l.inMemory[name], nil
 	}
 	return l.s.get(localKey(name))
 }
@@ -36,16 +36,17 @@ func (l *Local) Put(name string, value []byte) error {
 	if l.s.opt.LocalOnly {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.only == nil {
-			l.only = map[string][]byte{}
+		if l.inMemory == nil {
+			l.inMemory = map[string][]byte{}
 		}
-		l.only[name] = slices.Clone(value)
+		l.inMemory[name] = slices.Clone(value)
 		return nil
 	}
 	if err := l.s.checkSpace(); err != nil {
 		return err
 	}
-	if l.written.Add(int64(len(value))) > badgerdb.MemTableBytes { // without compactors, writes would eventually stall
+	// without compactors, writes would eventually stall
+	if l.bytesWritten.Add(int64(len(value))) > badgerdb.MemTableBytes {
 		if err := l.s.Wake(); err != nil {
 			return err
 		}

@@ -15,9 +15,9 @@ const (
 type loadTracker struct {
 	lastTotal      int64 // total bytes written at the previous tick
 	totalAtRelease int64 // total bytes written when memory was last released
-	peak           int64 // highest bytes per tick since then
+	peakPerTick    int64 // highest bytes per tick since then
 	quietTicks     int   // ticks since the load ended
-	armed          bool
+	releasePending bool
 	idleTicks      int // ticks since the last one with busyBytes or more
 }
 
@@ -25,20 +25,20 @@ type loadTracker struct {
 // after each burst and never otherwise. A burst ends when the rate drops below an eighth of its peak.
 func (c *loadTracker) tick(stored int64) bool {
 	now := stored - c.lastTotal
-	c.lastTotal, c.peak = stored, max(c.peak, now)
+	c.lastTotal, c.peakPerTick = stored, max(c.peakPerTick, now)
 	if c.idleTicks++; now >= busyBytes {
 		c.idleTicks = 0
 	}
-	if now >= min(max(c.peak/8, quietBytes), busyBytes) {
+	if now >= min(max(c.peakPerTick/8, quietBytes), busyBytes) {
 		c.quietTicks = 0
-		c.armed = c.armed || now >= busyBytes || stored-c.totalAtRelease >= releaseAfterBytes
+		c.releasePending = c.releasePending || now >= busyBytes || stored-c.totalAtRelease >= releaseAfterBytes
 		return false
 	}
-	if !c.armed {
+	if !c.releasePending {
 		return false
 	}
 	if c.quietTicks++; c.quietTicks == secondReleaseTicks {
-		c.armed, c.totalAtRelease, c.peak = false, stored, 0
+		c.releasePending, c.totalAtRelease, c.peakPerTick = false, stored, 0
 		return true
 	}
 	return c.quietTicks == firstReleaseTicks

@@ -39,8 +39,8 @@ type Options struct {
 	Space func(dir string) (free, total int64, err error)
 
 	// For tests only.
-	hook    func(point string) // called at the steps of a restore or a journal replay
-	journal int                // size of each journal file; negative disables the journal
+	testHook    func(point string) // called at the steps of a restore or a journal replay
+	journalSize int                // size of each journal file; negative disables the journal
 }
 
 // LowMemoryLimit is the value of Options.Memory below which the store uses fewer memtables and halves the tail and the
@@ -52,8 +52,8 @@ func (o *Options) lowMemory() bool { return o.Memory > 0 && o.Memory < LowMemory
 // journalBytes returns the size of each journal file.
 func (o *Options) journalBytes() int {
 	switch {
-	case o.journal > 0:
-		return o.journal
+	case o.journalSize > 0:
+		return o.journalSize
 	case o.lowMemory():
 		return journalBytes / 2
 	}
@@ -79,7 +79,7 @@ func (s *Store) badgerConfig() badgerdb.Config {
 		Logger:       s.log,
 	}
 	if s.dir != nil {
-		c.Dir = s.dir.database()
+		c.Dir = s.dir.databasePath()
 	}
 	return c
 }

@@ -34,7 +34,7 @@ func TestPagedOutTablesStayReadable(t *testing.T) {
 	}
 	read()
 	before := mappedKiB(t, r.opt.Dir, badgerdb.TableSuffix, "Rss:")
-	badgerdb.PageOutTables(r.dir.database())
+	badgerdb.PageOutTables(r.dir.databasePath())
 	after := mappedKiB(t, r.opt.Dir, badgerdb.TableSuffix, "Rss:")
 	read()
 	probe, err := unix.Mmap(-1, 0, unix.Getpagesize(), unix.PROT_READ, unix.MAP_PRIVATE|unix.MAP_ANON) // madvise needs an aligned address

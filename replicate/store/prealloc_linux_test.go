@@ -39,7 +39,7 @@ func TestCompactionWaitsForDiskSpace(t *testing.T) {
 			}
 		}
 		freed := make(chan struct{})
-		err := badgerdb.Preallocate(s.dir.database(), func(allocate func() error) error {
+		err := badgerdb.Preallocate(s.dir.databasePath(), func(allocate func() error) error {
 			return s.dir.guard.retryAllocate(func() error {
 				select {
 				case <-freed:

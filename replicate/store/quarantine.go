@@ -33,9 +33,9 @@ func (s *Store) Quarantined() bool {
 // quarantine moves the database, the journal, the watermark, FORMAT and any incoming snapshot to a new subdirectory,
 // and returns its path.
 func (f *dataDir) quarantine(now time.Time) (string, error) {
-	if f.mark != nil {
-		f.mark.close()
-		f.mark = nil
+	if f.watermark != nil {
+		f.watermark.close()
+		f.watermark = nil
 	}
 	// Delete the oldest quarantines, so that a disk that keeps corrupting data does not fill up.
 	older, err := filepath.Glob(f.path(quarantinePrefix + "*"))
@@ -52,7 +52,7 @@ func (f *dataDir) quarantine(now time.Time) (string, error) {
 	if err := os.Mkdir(aside, 0o700); err != nil {
 		return "", err
 	}
-	for _, name := range []string{databaseName, journalName, watermarkName, incomingName, FormatName} {
+	for _, name := range []string{databaseName, journalName, watermarkName, incomingSnapshotName, FormatName} {
 		if err := os.Rename(f.path(name), filepath.Join(aside, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", err
 		}

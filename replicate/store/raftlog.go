@@ -36,14 +36,14 @@ type RaftLog struct {
 	journal       atomic.Pointer[journal] // nil if all entries are in the database
 	openJournalMu sync.Mutex              // held while the journal is created
 
-	mu          sync.Mutex
-	first, last uint64 // both 0 if the log is empty
-	lastStored  uint64 // last index for which StoreLogs succeeded
-	stale       uint64 // highest index that a failed StoreLogs may have written
-	truncated   bool   // a suffix was deleted and not yet replaced
-	bytes       int64  // encoded size of the entries from first to last
-	written     int64  // encoded size of all entries stored since Open
-	cache       logCache
+	mu             sync.Mutex
+	first, last    uint64 // both 0 if the log is empty
+	lastStored     uint64 // last index for which StoreLogs succeeded
+	maxFailedIndex uint64 // highest index that a failed StoreLogs may have written
+	suffixDeleted  bool   // a suffix was deleted and not yet replaced
+	bytes          int64  // encoded size of the entries from first to last
+	bytesWritten   int64  // encoded size of all entries stored since Open
+	cache          logCache
 }
 
 var _ raft.LogStore = (*RaftLog)(nil)
@@ -76,7 +76,7 @@ func (l *RaftLog) Size() (entries uint64, bytes int64) {
 func (l *RaftLog) totalBytesWritten() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.written
+	return l.bytesWritten
 }
 
 // GetLog reads the entry at index into out and verifies its checksum.
@@ -93,7 +93,7 @@ func (l *RaftLog) GetLog(index uint64, out *raft.Log) error {
 		return raft.ErrLogNotFound // even if the journal or a failed StoreLogs still has it
 	}
 	key := raftLogKey(index)
-	value, err := l.value(key, index)
+	value, err := l.encodedEntry(key, index)
 	if err != nil {
 		return fmt.Errorf("read raft log entry %d: %w", index, err)
 	}
@@ -106,9 +106,9 @@ func (l *RaftLog) GetLog(index uint64, out *raft.Log) error {
 	return nil
 }
 
-// value returns the encoded entry at index, or nil. It checks the journal first, because a concurrent checkpoint adds
-// an entry to the database before it removes it from the journal.
-func (l *RaftLog) value(key []byte, index uint64) (value []byte, err error) {
+// encodedEntry returns the encoded entry at index, or nil. It checks the journal first, because a concurrent checkpoint
+// adds an entry to the database before it removes it from the journal.
+func (l *RaftLog) encodedEntry(key []byte, index uint64) (value []byte, err error) {
 	if j := l.journal.Load(); j != nil {
 		value, err = j.get(index)
 	}
@@ -139,7 +139,7 @@ func (l *RaftLog) StoreLogs(entries []*raft.Log) error {
 // as votes do, so that a leader can still be elected and serve reads.
 func (l *RaftLog) checkSpace(entries []*raft.Log, total int) error {
 	l.mu.Lock()
-	truncated := l.truncated
+	truncated := l.suffixDeleted
 	l.mu.Unlock()
 	if truncated {
 		return nil
@@ -168,7 +168,7 @@ func (l *RaftLog) store(entries []*raft.Log, extraWrites func(*badger.Txn) error
 		return err
 	}
 	l.mu.Lock()
-	oldLast := max(l.last, l.stale)
+	oldLast := max(l.last, l.maxFailedIndex)
 	follows := l.last > 0 && l.last == oldLast && entries[0].Index == oldLast+1
 	l.mu.Unlock()
 	stored := false
@@ -199,7 +199,7 @@ func (l *RaftLog) storeInDatabase(
 	entries []*raft.Log, values [][]byte, oldLast uint64, extraWrites func(*badger.Txn) error,
 ) error {
 	l.mu.Lock()
-	l.stale = max(oldLast, entries[len(entries)-1].Index)
+	l.maxFailedIndex = max(oldLast, entries[len(entries)-1].Index)
 	l.mu.Unlock()
 	for from := 0; from < len(entries); {
 		to, size := from+1, len(values[from])
@@ -259,9 +259,9 @@ func (l *RaftLog) recordAppend(entries []*raft.Log, size int, oldLast uint64) {
 	if oldLast > last {
 		l.cache.clear()
 	}
-	l.last, l.lastStored, l.stale, l.truncated = last, last, last, false
+	l.last, l.lastStored, l.maxFailedIndex, l.suffixDeleted = last, last, last, false
 	l.bytes += int64(size)
-	l.written += int64(size)
+	l.bytesWritten += int64(size)
 	for _, e := range entries {
 		l.cache.put(e)
 	}
@@ -294,7 +294,7 @@ func (l *RaftLog) DeleteRange(lo, hi uint64) error {
 		return fmt.Errorf("delete raft log entries %d to %d: %w", lo, hi, err)
 	}
 	l.mu.Lock()
-	l.truncated = l.truncated || unflushed
+	l.suffixDeleted = l.suffixDeleted || unflushed
 	l.mu.Unlock()
 	return nil
 }
@@ -385,12 +385,12 @@ func (l *RaftLog) lowerWatermark(index uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lastStored = min(l.lastStored, index)
-	if l.s.dir == nil || l.s.dir.mark.index <= index {
+	if l.s.dir == nil || l.s.dir.watermark.index <= index {
 		return nil
 	}
-	m := l.s.dir.mark.watermarkState
+	m := l.s.dir.watermark.watermarkState
 	m.index = index
-	return l.s.dir.mark.write(m, true)
+	return l.s.dir.watermark.write(m, true)
 }
 
 // raiseWatermark records what has been acknowledged. An unsynced write costs a few hundred nanoseconds, so it runs
@@ -401,10 +401,10 @@ func (l *RaftLog) raiseWatermark() error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m := l.s.dir.mark.watermarkState
+	m := l.s.dir.watermark.watermarkState
 	m.index = max(m.index, l.lastStored)
-	m.version = max(m.version, l.s.version.Load())
-	return l.s.dir.mark.write(m, false)
+	m.version = max(m.version, l.s.committedBadgerVersion.Load())
+	return l.s.dir.watermark.write(m, false)
 }
 
 // initWatermark resets the watermark's version to that of the newly opened database. Badger continues from the newest
@@ -415,18 +415,18 @@ func (l *RaftLog) initWatermark() error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m := l.s.dir.mark.watermarkState
+	m := l.s.dir.watermark.watermarkState
 	m.index, m.version = max(m.index, l.lastStored), l.s.db.MaxVersion()
-	return l.s.dir.mark.write(m, m.version < l.s.dir.mark.version)
+	return l.s.dir.watermark.write(m, m.version < l.s.dir.watermark.version)
 }
 
 // recordManifest stores the size of badger's MANIFEST in the watermark.
 func (l *RaftLog) recordManifest(mark badgerdb.ManifestMark) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m := l.s.dir.mark.watermarkState
+	m := l.s.dir.watermark.watermarkState
 	m.manifest = mark
-	return l.s.dir.mark.write(m, false)
+	return l.s.dir.watermark.write(m, false)
 }
 
 // load finds the bounds of the log. It checks that the log has no gaps, that it reaches the acknowledged index, and
@@ -467,7 +467,7 @@ func (l *RaftLog) load() error {
 		}
 		return err
 	}
-	l.lastStored, l.stale = l.last, l.last
+	l.lastStored, l.maxFailedIndex = l.last, l.last
 	if installed := l.s.flushed.Installed; l.last > 0 && l.last < installed {
 		// The process crashed after a restore, before it deleted the entries that the snapshot replaced.
 		if err := l.deleteThrough(installed); err != nil {
@@ -482,13 +482,13 @@ func (l *RaftLog) checkBounds() error {
 	// After a restore, the log may be empty or end below the snapshot.
 	last, need := max(l.last, installed), applied
 	if l.s.dir != nil {
-		need = max(need, l.s.dir.mark.index)
+		need = max(need, l.s.dir.watermark.index)
 	}
 	if last < need {
 		err := &DamagedError{Dir: l.s.opt.Dir,
 			Reason: fmt.Sprintf("the raft log ends at %d, but everything up to %d was acknowledged", last, need)}
 		if last >= applied {
-			err.removable = watermarkName
+			err.removableFiles = watermarkName
 		}
 		return err
 	}
@@ -521,12 +521,12 @@ func encodeLog(e *raft.Log) []byte {
 	b = binary.AppendUvarint(b, uint64(len(e.Extensions)))
 	b = append(b, e.Extensions...)
 	b = append(b, e.Data...)
-	return seal(raftLogKey(e.Index), b)
+	return appendChecksum(raftLogKey(e.Index), b)
 }
 
 // decodeLog decodes an entry into out. It copies the data, because badger may own value.
 func decodeLog(key, value []byte, out *raft.Log) error {
-	value, ok := unseal(key, value)
+	value, ok := stripChecksum(key, value)
 	if !ok {
 		return errors.New("checksum mismatch")
 	}

@@ -130,7 +130,7 @@ func TestStoreLogsRemovesEntriesOfFailedCall(t *testing.T) {
 		}
 		return nil
 	})
-	r.RaftLog().stale = 9
+	r.RaftLog().maxFailedIndex = 9
 	var got raft.Log
 	if err := r.RaftLog().GetLog(5, &got); !errors.Is(err, raft.ErrLogNotFound) {
 		t.Fatalf("read an entry of the failed call: %+v", got)
@@ -156,7 +156,7 @@ func TestPartialStoreLogsIsFatal(t *testing.T) {
 	r.Store.opt.OnFatal = func(err error) { fatalErrs <- err }
 	r.mustStore(entries(1, 1, 3, 10))
 	// 3 MiB take three transactions. The last one fails, because it has more keys to delete than badger allows.
-	r.RaftLog().stale = 1 << 40
+	r.RaftLog().maxFailedIndex = 1 << 40
 	if err := r.RaftLog().StoreLogs(entries(1, 4, 27, 128<<10)); !errors.Is(err, badger.ErrTxnTooBig) {
 		t.Fatal(err)
 	}
@@ -392,26 +392,26 @@ func TestBallastIsDeletedToStartOnFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	free, total := int64(40<<20), int64(10<<30)
 	g := newSpaceGuard(Options{Dir: dir, MinFree: 64 << 20}, nopLogger())
-	g.space = func(string) (int64, int64, error) {
-		if _, err := os.Stat(g.ballast); err == nil {
+	g.diskSpace = func(string) (int64, int64, error) {
+		if _, err := os.Stat(g.ballastPath); err == nil {
 			return free - ballastBytes, total, nil
 		}
 		return free, total, nil
 	}
 	free = 10 << 30
 	g.createBallast()
-	if info, err := os.Stat(g.ballast); err != nil || info.Size() != ballastBytes {
+	if info, err := os.Stat(g.ballastPath); err != nil || info.Size() != ballastBytes {
 		t.Fatal(info, err)
 	}
 	free = 40 << 20 // 8 MiB free while the ballast exists
 	if err := g.checkStartup(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(g.ballast); err == nil {
+	if _, err := os.Stat(g.ballastPath); err == nil {
 		t.Fatal("the ballast is still there")
 	}
 	g.createBallast()
-	if _, err := os.Stat(g.ballast); err == nil {
+	if _, err := os.Stat(g.ballastPath); err == nil {
 		t.Fatal("the ballast was created on a nearly full filesystem")
 	}
 	free = 5 << 20

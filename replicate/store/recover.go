@@ -62,7 +62,7 @@ func (s *Store) LastWriteTime() (time.Time, error) {
 		}
 	}
 	var newest time.Time
-	err := s.readStable(func(txn *badger.Txn) error {
+	err := s.readOutsideRestore(func(txn *badger.Txn) error {
 		return s.eachKey(txn, []byte{rangeLatest, shard}, func(item *badger.Item) {
 			_ = item.Value(func(v []byte) error {
 				if st, _, err := decodeLatest(item.Key(), v); err == nil && st.Time.After(newest) {

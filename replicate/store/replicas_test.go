@@ -28,7 +28,7 @@ func (r *testStore) positions() map[string]position {
 	r.t.Helper()
 	r.flushAll()
 	all := map[string]position{}
-	err := r.readStable(func(txn *badger.Txn) error {
+	err := r.readOutsideRestore(func(txn *badger.Txn) error {
 		return r.eachKey(txn, []byte{rangeLatest, shard}, func(item *badger.Item) {
 			err := item.Value(func(v []byte) error {
 				st, inLog, err := decodeLatest(item.Key(), v)
@@ -119,7 +119,7 @@ func randomRecords(rnd *rand.Rand) (records []Record) {
 		switch rnd.IntN(12) {
 		case 0:
 		case 1: // too large for the latest range
-			r.Value = slices.Repeat([]byte{byte(rnd.IntN(256))}, inlineBytes+rnd.IntN(100<<10))
+			r.Value = slices.Repeat([]byte{byte(rnd.IntN(256))}, maxInlineValueBytes+rnd.IntN(100<<10))
 		default:
 			r.Value = fmt.Appendf(nil, "%d", rnd.Uint64())
 		}

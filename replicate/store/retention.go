@@ -13,9 +13,9 @@ import (
 // It is also called for tombstones, with a nil value. Their timestamp is ignored in favor of their entry's.
 type Dated func(key, value []byte) (timestamp, digest int64, ok bool)
 
-// retentionRule applies to records younger than age. It keeps the first record in each interval of length every, or all
-// of them if every is 0.
-type retentionRule struct{ age, every time.Duration }
+// retentionRule applies to records younger than maxAge. It keeps the first record in each interval, or all
+// of them if interval is 0.
+type retentionRule struct{ maxAge, interval time.Duration }
 
 const day = 24 * time.Hour
 
@@ -35,10 +35,10 @@ var retentionLevels = [][]retentionRule{
 
 // keyHistory is the state of one key during a compaction pass.
 type keyHistory struct {
-	newest              int64 // offset of the key's newest record
-	expired             bool  // the newest record is an expired tombstone, so all records go
-	prevKept            bool  // the previous dated record was kept
-	prevTime, prevValue int64 // its timestamp and digest
+	newestOffset         int64 // offset of the key's newest record
+	expired              bool  // the newest record is an expired tombstone, so all records go
+	prevKept             bool  // the previous dated record was kept
+	prevTime, prevDigest int64 // its timestamp and digest
 }
 
 // levelsKeeping returns how many retention levels, counted from the finest, keep the superseded record r. It updates p,
@@ -58,22 +58,22 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels int) {
 	if r.Value == nil {
 		timestamp = r.Time.UnixMilli()
 	}
-	if p.prevKept && digest == p.prevValue {
+	if p.prevKept && digest == p.prevDigest {
 		return 0
 	}
 	age = c.now.Sub(time.UnixMilli(timestamp))
 	for levels < len(retentionLevels) && retains(retentionLevels[levels], age, timestamp, p.prevTime) {
 		levels++
 	}
-	p.prevTime, p.prevValue, p.prevKept = timestamp, digest, levels > c.level
+	p.prevTime, p.prevDigest, p.prevKept = timestamp, digest, levels > c.retentionLevel
 	return levels
 }
 
 // retains reports whether rules keep a record. before is the timestamp of the previous record of the same key.
 func retains(rules []retentionRule, age time.Duration, timestamp, before int64) bool {
 	for _, rule := range rules {
-		if age < rule.age {
-			every := rule.every.Milliseconds()
+		if age < rule.maxAge {
+			every := rule.interval.Milliseconds()
 			return every == 0 || timestamp/every != before/every
 		}
 	}
@@ -86,13 +86,13 @@ func (s *Store) chooseRetention(partitions []*partitionSize, now time.Time) (lev
 	bytes := make([]int64, len(retentionLevels)+1) // indexed by the result of levelsKeeping
 	for _, p := range partitions {
 		run := compactRun{s: s, partition: p.partition, now: now}
-		err := s.readStable(func(txn *badger.Txn) error {
+		err := s.readOutsideRestore(func(txn *badger.Txn) error {
 			if err := run.prepare(txn); err != nil {
 				return err
 			}
 			return run.eachBlock(txn, func(key, value []byte) error {
 				return decodeBlock(key, value, func(r *Stored) bool {
-					if p := run.historyOf(r); p != nil && p.newest > r.Offset {
+					if p := run.historyOf(r); p != nil && p.newestOffset > r.Offset {
 						bytes[run.levelsKeeping(r, p)] += int64(len(r.Key) + len(r.Value) + 8)
 					}
 					return true

@@ -24,7 +24,7 @@ import (
 const (
 	snapshotMagic = "ossnap\x01"
 	frameBytes    = 512 << 10 // with one more pair, a frame still fits one transaction
-	framePairs    = 4096
+	maxFramePairs = 4096
 	maxFrameBytes = 2 << 20
 
 	restoreFreeBytes = 16 << 20 // needed before each restore transaction, which may create a table
@@ -42,7 +42,7 @@ type Snapshots struct {
 // incomingSnapshot is a received snapshot that has not been restored yet.
 type incomingSnapshot struct {
 	meta raft.SnapshotMeta
-	mem  []byte // the stream, for an in-memory store; otherwise it is in the file incomingName
+	mem  []byte // the stream, for an in-memory store; otherwise it is in the file incomingSnapshotName
 }
 
 var _ raft.SnapshotStore = (*Snapshots)(nil)
@@ -56,7 +56,7 @@ func (n *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, c r
 	}
 	meta := raft.SnapshotMeta{Version: version, ID: fmt.Sprintf("incoming-%d-%d", term, index),
 		Index: index, Term: term, Configuration: c, ConfigurationIndex: cIndex}
-	return &snapshotSink{n: n, meta: meta}, nil
+	return &snapshotSink{snapshots: n, meta: meta}, nil
 }
 
 // List returns the metadata of the flushed state, or nothing if no configuration has been flushed.
@@ -92,7 +92,7 @@ func (n *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 		if n.s.dir == nil {
 			return &meta, io.NopCloser(bytes.NewReader(in.mem)), nil
 		}
-		f, err := os.Open(n.s.dir.path(incomingName))
+		f, err := os.Open(n.s.dir.path(incomingSnapshotName))
 		return &meta, f, err
 	}
 	txn := n.s.db.NewTransaction(false)
@@ -109,7 +109,7 @@ func openSnapshot(txn *badger.Txn) (*snapshotReader, *raft.SnapshotMeta, error) 
 	if err != nil {
 		return nil, nil, err
 	}
-	body, ok := unseal(appliedKey, value)
+	body, ok := stripChecksum(appliedKey, value)
 	if !ok {
 		return nil, nil, errors.New("nothing has been flushed yet")
 	}
@@ -135,15 +135,15 @@ func openSnapshot(txn *badger.Txn) (*snapshotReader, *raft.SnapshotMeta, error) 
 	meta := metaOf(&state)
 	meta.Size = size
 	r := &snapshotReader{frames: frameIterator{txn: txn}}
-	r.frame(header)
+	r.setFrame(header)
 	return r, meta, nil
 }
 
 // frameIterator iterates over the compacted log and the latest range, one frame at a time.
 type frameIterator struct {
-	txn   *badger.Txn
-	it    *badger.Iterator
-	stage int
+	txn        *badger.Txn
+	it         *badger.Iterator
+	rangeIndex int
 }
 
 var snapshotRanges = []byte{rangeLog, rangeLatest}
@@ -151,18 +151,18 @@ var snapshotRanges = []byte{rangeLog, rangeLatest}
 // next calls each for every pair of the next frame. It returns the size of the frame's content, or 0 at the end.
 func (p *frameIterator) next(each func(*badger.Item) error) (int, error) {
 	size := 0
-	for count := 0; count < framePairs; count++ {
+	for count := 0; count < maxFramePairs; count++ {
 		for p.it == nil || !p.it.Valid() {
 			p.close()
-			if p.stage == len(snapshotRanges) {
+			if p.rangeIndex == len(snapshotRanges) {
 				return size, nil
 			}
 			opt := badger.DefaultIteratorOptions
 			opt.PrefetchValues = false
-			opt.Prefix = []byte{snapshotRanges[p.stage], shard}
+			opt.Prefix = []byte{snapshotRanges[p.rangeIndex], shard}
 			p.it = p.txn.NewIterator(opt)
 			p.it.Rewind()
-			p.stage++
+			p.rangeIndex++
 		}
 		item := p.it.Item()
 		k, v := int(item.KeySize()), int(item.ValueSize())
@@ -195,18 +195,18 @@ func uvarintLen(n int) int {
 type snapshotReader struct {
 	frames  frameIterator
 	content []byte
-	buf     []byte // unread part of the current frame
+	unread  []byte // unread part of the current frame
 	done    bool
 }
 
-func (r *snapshotReader) frame(content []byte) {
-	r.buf = binary.BigEndian.AppendUint32(nil, uint32(len(content)))
-	r.buf = append(r.buf, content...)
-	r.buf = binary.BigEndian.AppendUint32(r.buf, crc32.Checksum(content, castagnoli))
+func (r *snapshotReader) setFrame(content []byte) {
+	r.unread = binary.BigEndian.AppendUint32(nil, uint32(len(content)))
+	r.unread = append(r.unread, content...)
+	r.unread = binary.BigEndian.AppendUint32(r.unread, crc32.Checksum(content, castagnoli))
 }
 
 func (r *snapshotReader) Read(b []byte) (int, error) {
-	if len(r.buf) == 0 {
+	if len(r.unread) == 0 {
 		if r.done {
 			return 0, io.EOF
 		}
@@ -224,10 +224,10 @@ func (r *snapshotReader) Read(b []byte) (int, error) {
 			return 0, err
 		}
 		r.done = n == 0
-		r.frame(r.content)
+		r.setFrame(r.content)
 	}
-	n := copy(b, r.buf)
-	r.buf = r.buf[n:]
+	n := copy(b, r.unread)
+	r.unread = r.unread[n:]
 	return n, nil
 }
 
@@ -239,16 +239,16 @@ func (r *snapshotReader) Close() error {
 
 // snapshotSink implements raft.SnapshotSink.
 type snapshotSink struct {
-	n      *Snapshots
-	meta   raft.SnapshotMeta
-	file   *os.File
-	mem    []byte
-	wrote  int64
-	closed bool
+	snapshots    *Snapshots
+	meta         raft.SnapshotMeta
+	file         *os.File
+	mem          []byte
+	bytesWritten int64
+	closed       bool
 }
 
 func (k *snapshotSink) ID() string {
-	if k.wrote == 0 {
+	if k.bytesWritten == 0 {
 		return fmt.Sprintf("applied-%d-%d", k.meta.Term, k.meta.Index)
 	}
 	return k.meta.ID
@@ -256,24 +256,24 @@ func (k *snapshotSink) ID() string {
 
 // Write spools a received snapshot to a temporary file, or to memory.
 func (k *snapshotSink) Write(b []byte) (int, error) {
-	files := k.n.s.dir
+	files := k.snapshots.s.dir
 	if files == nil {
 		k.mem = append(k.mem, b...)
-		k.wrote += int64(len(b))
+		k.bytesWritten += int64(len(b))
 		return len(b), nil
 	}
 	if err := files.guard.check(int64(len(b))); err != nil {
 		return 0, err
 	}
 	if k.file == nil {
-		f, err := os.OpenFile(files.path(incomingName+".new"), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+		f, err := os.OpenFile(files.path(incomingSnapshotName+".new"), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 		if err != nil {
 			return 0, err
 		}
 		k.file = f
 	}
 	n, err := k.file.Write(b)
-	k.wrote += int64(n)
+	k.bytesWritten += int64(n)
 	return n, err
 }
 
@@ -283,16 +283,16 @@ func (k *snapshotSink) Close() error {
 		return nil
 	}
 	k.closed = true
-	if k.wrote == 0 {
-		return k.n.s.advanceApplied(&k.meta)
+	if k.bytesWritten == 0 {
+		return k.snapshots.s.advanceApplied(&k.meta)
 	}
 	if err := k.commit(); err != nil {
 		return fmt.Errorf("received snapshot rejected, nothing was changed: %w", err)
 	}
-	k.meta.Size = k.wrote
-	k.n.mu.Lock()
-	k.n.incoming = &incomingSnapshot{meta: k.meta, mem: k.mem}
-	k.n.mu.Unlock()
+	k.meta.Size = k.bytesWritten
+	k.snapshots.mu.Lock()
+	k.snapshots.incoming = &incomingSnapshot{meta: k.meta, mem: k.mem}
+	k.snapshots.mu.Unlock()
 	return nil
 }
 
@@ -302,7 +302,7 @@ func (k *snapshotSink) commit() error {
 	if k.file == nil {
 		return verifySnapshot(bytes.NewReader(k.mem))
 	}
-	files := k.n.s.dir
+	files := k.snapshots.s.dir
 	_, err := k.file.Seek(0, io.SeekStart)
 	if err == nil {
 		err = verifySnapshot(bufio.NewReaderSize(k.file, 64<<10))
@@ -313,7 +313,7 @@ func (k *snapshotSink) commit() error {
 	if err := errors.Join(err, k.file.Close()); err != nil {
 		return errors.Join(err, os.Remove(k.file.Name()))
 	}
-	return errors.Join(os.Rename(k.file.Name(), files.path(incomingName)), syncDir(files.root))
+	return errors.Join(os.Rename(k.file.Name(), files.path(incomingSnapshotName)), syncDir(files.root))
 }
 
 // verifySnapshot reads a stream to its end. It checks the header, the key range and checksum of each pair, and that
@@ -331,7 +331,7 @@ func verifySnapshot(r io.Reader) error {
 			break
 		}
 		err = eachPair(content, func(key, value []byte) error {
-			if _, ok := unseal(key, value); !ok {
+			if _, ok := stripChecksum(key, value); !ok {
 				return fmt.Errorf("the value of key %q fails its checksum", key)
 			}
 			return nil
@@ -378,7 +378,7 @@ func (s *Store) advanceApplied(meta *raft.SnapshotMeta) error {
 	if err := s.checkSpace(); err != nil {
 		return err
 	}
-	err := s.update(func(txn *badger.Txn) error { return txn.Set(appliedKey, seal(appliedKey, state.encode())) })
+	err := s.update(func(txn *badger.Txn) error { return txn.Set(appliedKey, appendChecksum(appliedKey, state.encode())) })
 	if err != nil {
 		return fmt.Errorf("write applied index: %w", err)
 	}
@@ -413,7 +413,7 @@ func (s *Store) dropIncoming() {
 	if s.dir == nil {
 		return
 	}
-	for _, name := range []string{incomingName, incomingName + ".new"} {
+	for _, name := range []string{incomingSnapshotName, incomingSnapshotName + ".new"} {
 		if err := os.Remove(s.dir.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			s.log.Warn("failed to remove the snapshot file", "err", err)
 		}
@@ -435,11 +435,13 @@ func (s *Store) restore(r io.Reader, meta *raft.SnapshotMeta) error {
 	state.ConfigurationIndex = meta.ConfigurationIndex
 	state.Configuration = raft.EncodeConfiguration(meta.Configuration)
 	state.Installed = state.Index
-	s.restoring.Lock()
-	defer s.restoring.Unlock()
+	s.restoreMu.Lock()
+	defer s.restoreMu.Unlock()
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
-	err = s.update(func(txn *badger.Txn) error { return txn.Set(restoringKey, seal(restoringKey, state.encode())) })
+	err = s.update(func(txn *badger.Txn) error {
+		return txn.Set(restoringKey, appendChecksum(restoringKey, state.encode()))
+	})
 	if err != nil {
 		return err
 	}
@@ -501,7 +503,7 @@ func (s *Store) replaceLog(r io.Reader, state State, waitForSpace func() error) 
 		if err := txn.Delete(restoringKey); err != nil {
 			return err
 		}
-		return txn.Set(appliedKey, seal(appliedKey, state.encode()))
+		return txn.Set(appliedKey, appendChecksum(appliedKey, state.encode()))
 	})
 	if err != nil {
 		return err
@@ -581,7 +583,7 @@ func (s *Store) resumeRestore() error {
 		s.dropIncoming()
 		return nil
 	}
-	body, ok := unseal(restoringKey, value)
+	body, ok := stripChecksum(restoringKey, value)
 	if !ok {
 		return s.damaged("the restore marker fails its checksum")
 	}
@@ -589,7 +591,7 @@ func (s *Store) resumeRestore() error {
 	if err != nil {
 		return s.damaged(err.Error())
 	}
-	f, err := os.Open(s.dir.path(incomingName))
+	f, err := os.Open(s.dir.path(incomingSnapshotName))
 	if err != nil {
 		return &DamagedError{Dir: s.opt.Dir, Err: err,
 			Reason: "a snapshot was only partly restored, and its file cannot be opened"}

@@ -7,7 +7,7 @@ func Space(dir string) (free, total int64, err error) { return diskSpace(dir) }
 
 // Floor returns the number of bytes that must stay free on a filesystem of size total. It is minFree, capped at a
 // quarter of the filesystem or 24 MiB, whichever is larger.
-func Floor(minFree, total int64) int64 { return min(minFree, max(total/4, openBytes)) }
+func Floor(minFree, total int64) int64 { return min(minFree, max(total/4, openCloseBytes)) }
 
 // Size returns the total size of the database files and the free space on their filesystem, in bytes. Both are 0 for an
 // in-memory store.
@@ -15,7 +15,7 @@ func (s *Store) Size() (used, free int64) {
 	if s.dir == nil {
 		return 0, 0
 	}
-	entries, err := os.ReadDir(s.dir.database())
+	entries, err := os.ReadDir(s.dir.databasePath())
 	if err != nil {
 		return 0, 0
 	}
@@ -24,7 +24,7 @@ func (s *Store) Size() (used, free int64) {
 			used += info.Size()
 		}
 	}
-	free, _, _ = s.dir.guard.space(s.opt.Dir)
+	free, _, _ = s.dir.guard.diskSpace(s.opt.Dir)
 	return used, free
 }
 
@@ -53,7 +53,7 @@ func (s *Store) HasHeadroom() bool {
 
 // BlockedOnDisk reports whether the database has been blocked on a full disk for over a second. It cannot be closed
 // until space is freed.
-func (s *Store) BlockedOnDisk() bool { return s.dir != nil && s.dir.guard.starved() }
+func (s *Store) BlockedOnDisk() bool { return s.dir != nil && s.dir.guard.blockedTooLong() }
 
 func (s *Store) checkSpace() error {
 	return s.CheckFreeSpace(0)

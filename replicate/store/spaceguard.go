@@ -20,11 +20,11 @@ const (
 	ballastHeadroom = 3
 
 	// allocateRetryInterval is the delay between attempts to preallocate a file on a full disk. Once they have failed
-	// for starvedAfter, Close no longer waits for the database.
+	// for maxBlockedTime, Close no longer waits for the database.
 	allocateRetryInterval = 20 * time.Millisecond
-	starvedAfter          = time.Second
-	// openBytes is the most that opening or closing the database writes, when it turns memtables into tables.
-	openBytes = 24 << 20
+	maxBlockedTime        = time.Second
+	// openCloseBytes is the most that opening or closing the database writes, when it turns memtables into tables.
+	openCloseBytes = 24 << 20
 	// spaceCacheTTL is how long a statfs result is reused, less the store's own writes. Other processes cannot use up
 	// MinFree that quickly.
 	spaceCacheTTL = 5 * time.Millisecond
@@ -33,32 +33,32 @@ const (
 	FullMargin = 8 << 20
 )
 
-const ballastDeleted = "deleted the ballast file to free disk space"
+const msgBallastDeleted = "deleted the ballast file to free disk space"
 
 // spaceGuard watches the free space of the data directory's filesystem. It also owns the ballast, a file that reserves
 // space and is deleted when the disk is nearly full.
 type spaceGuard struct {
-	dir     string
-	minFree int64 // 0 disables the checks
-	ballast string
-	log     *slog.Logger
-	// space returns the bytes available to this process and the size of the filesystem.
-	space    func(dir string) (free, total int64, err error)
-	cacheTTL time.Duration // 0 if Options.Space is set
+	dir         string
+	minFree     int64 // 0 disables the checks
+	ballastPath string
+	log         *slog.Logger
+	// diskSpace returns the bytes available to this process and the size of the filesystem.
+	diskSpace func(dir string) (free, total int64, err error)
+	cacheTTL  time.Duration // 0 if Options.Space is set
 
 	mu           sync.Mutex
 	cachedFree   int64     // bytes above the floor
 	cachedUntil  time.Time // expiry of cachedFree
-	tripped      bool
-	waiting      int       // goroutines blocked in retryAllocate
-	waitingSince time.Time // when the first of them blocked
+	lowOnSpace   bool
+	blockedCount int       // goroutines blocked in retryAllocate
+	blockedSince time.Time // when the first of them blocked
 }
 
 func newSpaceGuard(opt Options, log *slog.Logger) *spaceGuard {
-	g := &spaceGuard{dir: opt.Dir, minFree: opt.MinFree, ballast: filepath.Join(opt.Dir, ballastName),
-		log: log, space: opt.Space}
-	if g.space == nil {
-		g.space, g.cacheTTL = diskSpace, spaceCacheTTL
+	g := &spaceGuard{dir: opt.Dir, minFree: opt.MinFree, ballastPath: filepath.Join(opt.Dir, ballastName),
+		log: log, diskSpace: opt.Space}
+	if g.diskSpace == nil {
+		g.diskSpace, g.cacheTTL = diskSpace, spaceCacheTTL
 	}
 	return g
 }
@@ -71,19 +71,19 @@ func (g *spaceGuard) checkStartup() error {
 	if g.minFree <= 0 {
 		return nil
 	}
-	free, total, err := g.space(g.dir)
+	free, total, err := g.diskSpace(g.dir)
 	if err != nil {
 		return fmt.Errorf("get free space of %s: %w", g.dir, err)
 	}
 	if free < g.floor(total) {
-		if os.Remove(g.ballast) == nil {
-			g.log.Warn(ballastDeleted, "dir", g.dir, "reason", "opening the database", "free", free)
+		if os.Remove(g.ballastPath) == nil {
+			g.log.Warn(msgBallastDeleted, "dir", g.dir, "reason", "opening the database", "free", free)
 		}
-		if free, _, err = g.space(g.dir); err != nil {
+		if free, _, err = g.diskSpace(g.dir); err != nil {
 			return fmt.Errorf("get free space of %s: %w", g.dir, err)
 		}
 	}
-	if need := min(g.floor(total), openBytes); free < need {
+	if need := min(g.floor(total), openCloseBytes); free < need {
 		return fmt.Errorf("data directory %s: %w (%d MiB free, %d MiB needed to start); "+
 			"free some space, or choose another data directory", g.dir, ErrNoSpace, free>>20, need>>20)
 	}
@@ -100,7 +100,7 @@ func (g *spaceGuard) check(size int64) error {
 	if g.takeCached(now, size) {
 		return nil
 	}
-	free, total, err := g.space(g.dir)
+	free, total, err := g.diskSpace(g.dir)
 	if err != nil {
 		return fmt.Errorf("get free space of %s: %w", g.dir, err)
 	}
@@ -108,19 +108,19 @@ func (g *spaceGuard) check(size int64) error {
 	defer g.mu.Unlock()
 	need := g.floor(total) + size
 	if g.cachedFree, g.cachedUntil = free-need, now.Add(g.cacheTTL); free >= need {
-		if g.tripped {
+		if g.lowOnSpace {
 			g.log.Warn("disk space recovered; accepting writes", "dir", g.dir, "free", free)
 		}
-		g.tripped = false
+		g.lowOnSpace = false
 		return nil
 	}
-	if !g.tripped {
+	if !g.lowOnSpace {
 		g.log.Error("disk space is low; rejecting writes", "dir", g.dir, "free", free, "needed", need,
 			"hint", "free some space or enlarge the volume")
 	}
-	g.tripped = true
-	if free < need/4 && os.Remove(g.ballast) == nil {
-		g.log.Warn(ballastDeleted, "dir", g.dir, "reason", "disk space is very low", "free", free)
+	g.lowOnSpace = true
+	if free < need/4 && os.Remove(g.ballastPath) == nil {
+		g.log.Warn(msgBallastDeleted, "dir", g.dir, "reason", "disk space is very low", "free", free)
 	}
 	return fmt.Errorf("%w: %d MiB free in %s, %d MiB needed", ErrNoSpace, free>>20, g.dir, need>>20)
 }
@@ -138,7 +138,7 @@ func (g *spaceGuard) hasFree(size int64) bool {
 	if g.minFree <= 0 {
 		return true
 	}
-	free, total, err := g.space(g.dir)
+	free, total, err := g.diskSpace(g.dir)
 	return err == nil && free >= g.floor(total)+size
 }
 
@@ -147,7 +147,7 @@ func (g *spaceGuard) hasReserve() bool {
 	if g.minFree <= 0 {
 		return true
 	}
-	free, total, err := g.space(g.dir)
+	free, total, err := g.diskSpace(g.dir)
 	return err == nil && free >= g.floor(total)/8
 }
 
@@ -163,7 +163,7 @@ func (g *spaceGuard) waitFor(stop <-chan struct{}, size int64) bool {
 		return true
 	}
 	for {
-		free, total, err := g.space(g.dir)
+		free, total, err := g.diskSpace(g.dir)
 		if err == nil && free >= max(g.floor(total)/8, min(size, g.floor(total))) {
 			return true
 		}
@@ -186,8 +186,8 @@ func (g *spaceGuard) checkClose() error {
 		return nil
 	}
 	for {
-		free, _, err := g.space(g.dir)
-		if err != nil || free >= openBytes {
+		free, _, err := g.diskSpace(g.dir)
+		if err != nil || free >= openCloseBytes {
 			return err
 		}
 		if !g.releaseBallast("closing the database") {
@@ -201,22 +201,22 @@ func (g *spaceGuard) createBallast() {
 	if g.minFree <= 0 {
 		return
 	}
-	free, total, err := g.space(g.dir)
+	free, total, err := g.diskSpace(g.dir)
 	size := min(ballastBytes, total/8)
-	if info, serr := os.Stat(g.ballast); serr == nil && info.Size() == size || err != nil {
+	if info, serr := os.Stat(g.ballastPath); serr == nil && info.Size() == size || err != nil {
 		return
 	}
 	if free < g.floor(total)+ballastHeadroom*size {
 		return
 	}
-	f, err := os.OpenFile(g.ballast, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := os.OpenFile(g.ballastPath, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		g.log.Debug("failed to create the ballast file", "err", err)
 		return
 	}
 	if err := errors.Join(allocate(f, size), f.Close()); err != nil {
 		g.log.Debug("failed to create the ballast file", "err", err)
-		os.Remove(g.ballast)
+		os.Remove(g.ballastPath)
 	}
 }
 
@@ -228,8 +228,8 @@ func (g *spaceGuard) retryAllocate(allocateBlocks func() error) error {
 		return nil
 	}
 	g.mu.Lock()
-	if g.waiting++; g.waiting == 1 {
-		g.waitingSince = time.Now()
+	if g.blockedCount++; g.blockedCount == 1 {
+		g.blockedSince = time.Now()
 		g.log.Error("disk is full; database is blocked", "dir", g.dir, "hint", "free some space or enlarge the volume")
 	}
 	g.mu.Unlock()
@@ -240,26 +240,26 @@ func (g *spaceGuard) retryAllocate(allocateBlocks func() error) error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.waiting--; g.waiting == 0 {
+	if g.blockedCount--; g.blockedCount == 0 {
 		g.log.Warn("database is no longer blocked", "dir", g.dir,
-			"after", time.Since(g.waitingSince).Round(time.Millisecond))
+			"after", time.Since(g.blockedSince).Round(time.Millisecond))
 	}
 	return nil
 }
 
-func (g *spaceGuard) starved() bool {
+func (g *spaceGuard) blockedTooLong() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.waiting > 0 && time.Since(g.waitingSince) > starvedAfter
+	return g.blockedCount > 0 && time.Since(g.blockedSince) > maxBlockedTime
 }
 
 // releaseBallast deletes the ballast and reports whether there was one.
 func (g *spaceGuard) releaseBallast(reason string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if os.Remove(g.ballast) != nil {
+	if os.Remove(g.ballastPath) != nil {
 		return false
 	}
-	g.log.Warn(ballastDeleted, "dir", g.dir, "reason", reason)
+	g.log.Warn(msgBallastDeleted, "dir", g.dir, "reason", reason)
 	return true
 }

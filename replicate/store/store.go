@@ -39,8 +39,8 @@ const (
 )
 
 func (s *Store) testHook(point string) {
-	if s.opt.hook != nil {
-		s.opt.hook(point)
+	if s.opt.testHook != nil {
+		s.opt.testHook(point)
 	}
 }
 
@@ -67,27 +67,27 @@ type Store struct {
 	local     Local
 
 	// mu guards the fields below. The tail holds the entries that are applied but not yet flushed.
-	mu        sync.Mutex
-	tailSpace *sync.Cond
-	tail      []tailEntry
-	tailBytes int
-	current   State // includes the tail
-	flushed   State // excludes the tail; writers also hold flushMu
-	closing   bool
-	follower  func(Stored) // see Follow
+	mu         sync.Mutex
+	tailSpace  *sync.Cond
+	tail       []tailEntry
+	tailBytes  int
+	current    State // includes the tail
+	flushed    State // excludes the tail; writers also hold flushMu
+	closing    bool
+	followFunc func(Stored) // see Follow
 
 	// flushMu serializes the writers of the compacted log: flush, compaction and restore.
 	flushMu   sync.Mutex
-	restoring sync.RWMutex // write-locked while a restore replaces the compacted log
+	restoreMu sync.RWMutex // write-locked while a restore replaces the compacted log
 
 	compactor   compactor
 	flushSignal chan struct{}
 	stop        chan struct{}
 	workers     sync.WaitGroup
 
-	version   atomic.Uint64 // badger version up to which all transactions are committed
-	fatalErr  atomic.Pointer[error]
-	fatalOnce sync.Once
+	committedBadgerVersion atomic.Uint64 // badger version up to which all transactions are committed
+	fatalErr               atomic.Pointer[error]
+	fatalOnce              sync.Once
 }
 
 // Open opens or creates the store. Its errors name the directory and how to fix the problem; see DamagedError,
@@ -140,7 +140,7 @@ func (s *Store) open() error {
 	if err := s.checkDatabase(); err != nil {
 		return err
 	}
-	s.idle.Store(s.opt.Idle && s.dir != nil && s.dir.mark.index == 0 && s.dir.canIdle())
+	s.idle.Store(s.opt.Idle && s.dir != nil && s.dir.watermark.index == 0 && s.dir.canIdle())
 	if err := s.openDatabase(); err != nil {
 		return s.openError(err)
 	}
@@ -169,8 +169,8 @@ func (s *Store) Wake() error {
 	if !s.idle.Load() {
 		return nil
 	}
-	s.compactor.running.Lock() // a compaction writes while it reads, which would deadlock with exclusive
-	defer s.compactor.running.Unlock()
+	s.compactor.passMu.Lock() // a compaction writes while it reads, which would deadlock with exclusive
+	defer s.compactor.passMu.Unlock()
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
 	return s.gate.exclusive(func() error {
@@ -202,7 +202,7 @@ func (s *Store) reopen() error {
 	if err != nil {
 		return err
 	}
-	s.version.Store(0) // badger's versions may restart lower after any open
+	s.committedBadgerVersion.Store(0) // badger's versions may restart lower after any open
 	return s.raftLog.initWatermark()
 }
 
@@ -220,7 +220,7 @@ func (s *Store) load() error {
 	if v, err := s.get(appliedKey); err != nil {
 		return err
 	} else if v != nil {
-		b, ok := unseal(appliedKey, v)
+		b, ok := stripChecksum(appliedKey, v)
 		if !ok {
 			return s.damaged("the applied state fails its checksum")
 		}
@@ -364,7 +364,7 @@ func (s *Store) update(fill func(*badger.Txn) error) error {
 		return err
 	}
 	version := s.committedVersion()
-	for old := s.version.Load(); old < version && !s.version.CompareAndSwap(old, version); old = s.version.Load() {
+	for old := s.committedBadgerVersion.Load(); old < version && !s.committedBadgerVersion.CompareAndSwap(old, version); old = s.committedBadgerVersion.Load() {
 	}
 	return nil
 }
@@ -428,7 +428,7 @@ func (s *Store) maintenanceLoop() {
 				debug.FreeOSMemory()
 			}
 			if load.shouldPageOut() && s.dir != nil {
-				badgerdb.PageOutTables(s.dir.database())
+				badgerdb.PageOutTables(s.dir.databasePath())
 			}
 			if time.Since(last) < flushInterval {
 				continue
@@ -495,7 +495,7 @@ func (s *Store) closeDatabase() error {
 		s.gate.active.Wait()
 		closed <- s.db.Close()
 	}()
-	poll := time.NewTicker(starvedAfter / 2)
+	poll := time.NewTicker(maxBlockedTime / 2)
 	defer poll.Stop()
 	for open := true; open; {
 		select {
@@ -511,10 +511,10 @@ func (s *Store) closeDatabase() error {
 			}
 		}
 	}
-	if s.dir == nil || s.dir.mark == nil {
+	if s.dir == nil || s.dir.watermark == nil {
 		return nil
 	}
-	mark, err := badgerdb.ReadManifestMark(s.dir.database())
+	mark, err := badgerdb.ReadManifestMark(s.dir.databasePath())
 	if err == nil {
 		err = s.raftLog.recordManifest(mark)
 	}

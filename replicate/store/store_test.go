@@ -35,7 +35,7 @@ func openTest(t *testing.T, dir string) *testStore {
 // openWithoutJournal returns a store that writes raft log entries directly to the database.
 func openWithoutJournal(t *testing.T, dir string) *testStore {
 	t.Helper()
-	return openWith(t, Options{Dir: dir, Fsync: true, journal: -1})
+	return openWith(t, Options{Dir: dir, Fsync: true, journalSize: -1})
 }
 
 func openWith(t *testing.T, opt Options) *testStore {
@@ -390,7 +390,7 @@ func TestWakeFailsCleanlyOnFullDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	free.Store(openBytes - 1)
+	free.Store(openCloseBytes - 1)
 	if err := s.Wake(); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("woken with %v", err)
 	}
@@ -511,7 +511,7 @@ func TestCallsAfterCloseReturnErrClosing(t *testing.T) {
 
 // A database that cannot be closed keeps writing, so callers must be told not to move its files.
 func TestCloseAbandonsDatabaseOnFullDisk(t *testing.T) {
-	for free, abandoned := range map[int64]bool{enoughToOpen: false, openBytes - 1: true} {
+	for free, abandoned := range map[int64]bool{enoughToOpen: false, openCloseBytes - 1: true} {
 		var now atomic.Int64
 		now.Store(enoughToOpen)
 		s, err := Open(Options{Dir: t.TempDir(), MinFree: 1 << 20, Space: func(string) (int64, int64, error) { return now.Load(), 10 << 30, nil }})

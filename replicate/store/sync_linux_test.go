@@ -13,7 +13,7 @@ import (
 
 func newestNumber(t *testing.T, s *Store) (newest int) {
 	t.Helper()
-	names, err := os.ReadDir(s.dir.database())
+	names, err := os.ReadDir(s.dir.databasePath())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +33,7 @@ func TestWALKeptByReaderIsNotReportedAsGap(t *testing.T) {
 	reader := txn.NewIterator(badger.DefaultIteratorOptions)
 	defer reader.Close()
 	numbers := func() (all []int) {
-		files, err := os.ReadDir(r.dir.database())
+		files, err := os.ReadDir(r.dir.databasePath())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -62,13 +62,13 @@ func TestJournalReplayIsSyncedWithoutFsync(t *testing.T) {
 	r := openWithJournal(t, 0)
 	syncs := 0
 	count := func(string) { syncs++ }
-	plain := openWith(t, Options{Dir: t.TempDir(), hook: count})
+	plain := openWith(t, Options{Dir: t.TempDir(), testHook: count})
 	plain.mustStore(entries(1, 1, 9, 10))
 	r.mustStore(entries(1, 2, 9, 10))
 	if syncs > 0 || plain.db.Opts().SyncWrites {
 		t.Fatal("a store without Fsync syncs ordinary writes")
 	}
-	r.opt.Fsync, r.opt.hook = false, count
+	r.opt.Fsync, r.opt.testHook = false, count
 	k := openCrashCopy(t, r)
 	k.wantEnds(1, 9)
 	if syncs == 0 {
@@ -124,7 +124,7 @@ func TestSyncWALsSyncsEveryLog(t *testing.T) {
 	reader := txn.NewIterator(badger.DefaultIteratorOptions)
 	defer reader.Close()
 	r.mustStore(entries(1, 1, 24, 512<<10))
-	if err := badgerdb.SyncWALs(r.dir.database()); err != nil {
+	if err := badgerdb.SyncWALs(r.dir.databasePath()); err != nil {
 		t.Fatal(err)
 	}
 	wantSynced(t, r)

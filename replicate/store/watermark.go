@@ -91,7 +91,7 @@ func (k *watermarkUpdater) update(s *Store) {
 		return
 	}
 	err := s.raftLog.raiseWatermark()
-	if mark, merr := badgerdb.ReadManifestMark(s.dir.database()); merr != nil {
+	if mark, merr := badgerdb.ReadManifestMark(s.dir.databasePath()); merr != nil {
 		err = errors.Join(err, merr)
 	} else if mark != k.manifest {
 		k.manifest = mark // badger may not have synced it yet

@@ -57,7 +57,7 @@ type credentials struct {
 	verifyMode verifyMode     // how broker certificates are checked
 	mechanism  sasl.Mechanism // nil without SASL
 	user       string         // for error messages
-	sum        [sha256.Size]byte
+	digest     [sha256.Size]byte
 	files      []string
 }
 
@@ -95,7 +95,7 @@ func (c *Config) current() *credentials {
 	if err == nil && !creds.sameProtocol(c.creds) {
 		err = errors.New("turning TLS or SASL on or off requires a restart") // also catches a half-written file
 	}
-	if err == nil && creds.sum != c.creds.sum {
+	if err == nil && creds.digest != c.creds.digest {
 		c.creds = creds
 	} else if err != nil && !c.reloadFailed {
 		c.log.Warn("cannot reload --upstream-config, keeping the previous settings", "file", c.path, "err", err)

@@ -34,7 +34,7 @@ func readCredentials(path string) (*credentials, error) {
 	if err = cmp.Or(c.err, err); err != nil {
 		return nil, err
 	}
-	creds.sum, creds.files = [sha256.Size]byte(c.digest.Sum(nil)), c.paths
+	creds.digest, creds.files = [sha256.Size]byte(c.digest.Sum(nil)), c.paths
 	return creds, nil
 }
 

@@ -26,7 +26,7 @@ func parseJAAS(text string) (module string, options map[string]string, err error
 			}
 			return module, options, nil
 		}
-		s.skip()
+		s.skipSpaceAndComments()
 		value, isOption := strings.CutPrefix(s.rest, "=")
 		if kind != jaasWord || !isOption && len(options) > 0 {
 			return "", nil, errJAAS
@@ -54,7 +54,7 @@ type jaasScanner struct{ rest string }
 
 // next returns the next token: a word or a single character.
 func (s *jaasScanner) next() (kind rune, text string) {
-	if s.skip(); s.rest == "" {
+	if s.skipSpaceAndComments(); s.rest == "" {
 		return jaasEnd, ""
 	}
 	c, size := utf8.DecodeRuneInString(s.rest)
@@ -70,7 +70,7 @@ func (s *jaasScanner) next() (kind rune, text string) {
 // value is like next, but lets an unquoted word contain characters that Java rejects: =, and in single-line input also
 // /, which would otherwise start a comment.
 func (s *jaasScanner) value() (kind rune, text string) {
-	s.skip()
+	s.skipSpaceAndComments()
 	if c, _ := utf8.DecodeRuneInString(s.rest); s.rest == "" || !isWordChar(c) {
 		return s.next()
 	}
@@ -94,8 +94,8 @@ func isWordChar(c rune) bool {
 	return c > ' ' && !strings.ContainsRune(`;="'/`, c) && (c <= 128 || c >= 160)
 }
 
-// skip skips white space and comments, of which there are three kinds: /* … */, // … and / ….
-func (s *jaasScanner) skip() {
+// skipSpaceAndComments skips white space and comments, of which there are three kinds: /* … */, // … and / ….
+func (s *jaasScanner) skipSpaceAndComments() {
 	for {
 		s.rest = strings.TrimLeftFunc(s.rest, isBlank)
 		if !strings.HasPrefix(s.rest, "/") {

@@ -7,15 +7,15 @@ import badger "github.com/dgraph-io/badger/v4"
 
 const (
 	tableBytes = 1 << 20 // a dozen are built at a time, each in five times as much memory
-	// fewFiles is the value of Config.MaxFiles below which tables are made larger, at the cost of memory.
-	fewFiles      = 2048
+	// lowFileLimit is the value of Config.MaxFiles below which tables are made larger, at the cost of memory.
+	lowFileLimit  = 2048
 	nonTableFiles = 18 // lock, journal, write-ahead logs and newly written tables
 )
 
 // tableSize returns the target size of new tables.
 func (c Config) tableSize() int64 {
 	switch {
-	case c.MaxFiles == 0 || c.MaxFiles >= fewFiles:
+	case c.MaxFiles == 0 || c.MaxFiles >= lowFileLimit:
 		return tableBytes
 	case c.LowMemory:
 		return 2 * tableBytes

@@ -29,18 +29,18 @@ type manifest struct {
 	// rewrittenUpTo is the highest table ID in the first record. Badger occasionally rewrites the MANIFEST with only
 	// the live tables, so tables up to this ID may have been deleted without being mentioned.
 	rewrittenUpTo uint64
-	end           int // offset after the last complete record
-	size          int // file size
+	validBytes    int // offset after the last complete record
+	fileSize      int // file size
 }
 
 // readManifest parses a MANIFEST. An invalid last record is not an error, because a crash may have torn it.
 func readManifest(b []byte) (manifest, error) {
-	m := manifest{tables: map[uint64]bool{}, end: manifestMagicBytes, size: len(b)}
+	m := manifest{tables: map[uint64]bool{}, validBytes: manifestMagicBytes, fileSize: len(b)}
 	if !strings.HasPrefix(string(b), manifestMagicText) {
 		return m, errors.New("cannot be read")
 	}
 	for {
-		r := decode.Reader{Rest: b[m.end:]}
+		r := decode.Reader{Rest: b[m.validBytes:]}
 		length, sum := r.Bytes(4), r.Bytes(4)
 		if r.Bad || int64(binary.BigEndian.Uint32(length)) > int64(len(r.Rest)) {
 			return m, nil
@@ -50,12 +50,12 @@ func readManifest(b []byte) (manifest, error) {
 			if len(r.Rest) == 0 {
 				return m, nil
 			}
-			return m, fmt.Errorf("fails its checksum at byte %d", m.end)
+			return m, fmt.Errorf("fails its checksum at byte %d", m.validBytes)
 		}
 		if !m.apply(content) {
-			return m, fmt.Errorf("cannot be read at byte %d", m.end)
+			return m, fmt.Errorf("cannot be read at byte %d", m.validBytes)
 		}
-		m.end = len(b) - len(r.Rest)
+		m.validBytes = len(b) - len(r.Rest)
 	}
 }
 
@@ -78,7 +78,7 @@ func (m *manifest) apply(content []byte) bool {
 		}
 		id := fields[1]
 		m.tables[id] = pb.ManifestChange_Operation(fields[2]) == pb.ManifestChange_CREATE
-		if m.end == manifestMagicBytes {
+		if m.validBytes == manifestMagicBytes {
 			m.rewrittenUpTo = max(m.rewrittenUpTo, id)
 		}
 	}
@@ -110,8 +110,8 @@ func (d *verifier) checkManifest(required bool) error {
 	if d.manifest, err = readManifest(b); err != nil {
 		return corrupt(ManifestName, "%v", err)
 	}
-	if acked := d.ackedManifest; acked.Size > int64(d.manifest.end) && acked.Head == firstRecordHeader(b) {
-		return corrupt(ManifestName, "ends at byte %d, but previously had %d bytes", d.manifest.end, acked.Size)
+	if acked := d.ackedManifest; acked.Size > int64(d.manifest.validBytes) && acked.Head == firstRecordHeader(b) {
+		return corrupt(ManifestName, "ends at byte %d, but previously had %d bytes", d.manifest.validBytes, acked.Size)
 	}
 	return nil
 }
@@ -135,14 +135,14 @@ func (d *verifier) checkOrphanTables(names []string) error {
 			return err
 		}
 		version, err := verifyTable(b)
-		if err != nil || version <= d.maxVersion || d.firstLogged > 0 && d.firstLogged <= version {
+		if err != nil || version <= d.maxVersion || d.firstWALVersion > 0 && d.firstWALVersion <= version {
 			continue // half written, or its data exists elsewhere
 		}
 		// A power loss under --fsync never can also cause this, if the table reached the disk and the log did not.
 		return &CorruptError{File: ManifestName, OrphanTable: name, Problem: fmt.Sprintf(
 			"does not list %s, which has the only copy of transactions up to %d: "+
 				"it is truncated or damaged from byte %d, or the machine lost power with --fsync never",
-			name, version, d.manifest.end)}
+			name, version, d.manifest.validBytes)}
 	}
 	return nil
 }
@@ -150,12 +150,12 @@ func (d *verifier) checkOrphanTables(names []string) error {
 // truncateManifest removes a torn last record. Badger does that itself if the record is too short, but refuses to open
 // if part of it is zeros.
 func (d *verifier) truncateManifest() error {
-	if d.manifest.end == d.manifest.size {
+	if d.manifest.validBytes == d.manifest.fileSize {
 		return nil
 	}
 	name := filepath.Join(d.dir, ManifestName)
-	d.log.Info("truncating a torn MANIFEST record", "file", name, "bytes", d.manifest.size-d.manifest.end)
-	return os.Truncate(name, int64(d.manifest.end))
+	d.log.Info("truncating a torn MANIFEST record", "file", name, "bytes", d.manifest.fileSize-d.manifest.validBytes)
+	return os.Truncate(name, int64(d.manifest.validBytes))
 }
 
 // ManifestMark records the size of a MANIFEST, so that Verify can detect that it was truncated. Head identifies the

@@ -26,10 +26,10 @@ const (
 	keyRegistryName = badger.KeyRegistryFileName
 	discardName     = "DISCARD"
 
-	LogHeaderBytes  = 20 // header of a .mem or .vlog: key ID (0 without encryption) and IV
-	discardBytes    = 1 << 20
-	registrySanity  = "Hello Badger"
-	registryIVBytes = 16
+	LogHeaderBytes     = 20 // header of a .mem or .vlog: key ID (0 without encryption) and IV
+	discardBytes       = 1 << 20
+	registrySanityText = "Hello Badger"
+	registryIVBytes    = 16
 
 	metaTxn        = 1 << 6 // the entry is part of a transaction
 	metaFinTxn     = 1 << 7 // the entry ends a transaction
@@ -75,9 +75,9 @@ type verifier struct {
 	ackedVersion  uint64
 	ackedManifest ManifestMark
 
-	manifest    manifest
-	maxVersion  uint64 // highest version in any live table
-	firstLogged uint64 // first version in the newest gapless run of logs, or 0
+	manifest        manifest
+	maxVersion      uint64 // highest version in any live table
+	firstWALVersion uint64 // first version in the newest gapless run of logs, or 0
 }
 
 func (d *verifier) check() error {
@@ -155,7 +155,7 @@ func validDiscard(b []byte) bool {
 
 // validKeyRegistry reports whether b is a key registry without keys. The database is never encrypted.
 func validKeyRegistry(b []byte) bool {
-	return len(b) == registryIVBytes+len(registrySanity) && string(b[registryIVBytes:]) == registrySanity
+	return len(b) == registryIVBytes+len(registrySanityText) && string(b[registryIVBytes:]) == registrySanityText
 }
 
 func allZero(b []byte) bool {
@@ -214,24 +214,24 @@ func (d *verifier) checkLogs(names []string) error {
 		w := scanWAL(b)
 		if number > 0 && numbers[name] > number+1 {
 			// Badger keeps an old log while a reader uses it, but deletes later ones. Their transactions are in tables.
-			known, d.firstLogged = known && d.maxVersion <= last, 0
+			known, d.firstWALVersion = known && d.maxVersion <= last, 0
 		}
 		number = numbers[name]
-		if w.first > 0 && (d.firstLogged == 0 || w.first < d.firstLogged) {
-			d.firstLogged = w.first
+		if w.firstVersion > 0 && (d.firstWALVersion == 0 || w.firstVersion < d.firstWALVersion) {
+			d.firstWALVersion = w.firstVersion
 		}
 		switch {
-		case w.last == 0 && w.clean:
+		case w.lastVersion == 0 && w.zeroTail:
 			continue // not used yet
-		case w.last == 0 && !known:
-			known, last, end, at = true, d.maxVersion, w.end, name
+		case w.lastVersion == 0 && !known:
+			known, last, end, at = true, d.maxVersion, w.validBytes, name
 			continue
-		case w.last == 0:
+		case w.lastVersion == 0:
 			continue
-		case known && w.first > last+1:
-			return corrupt(at, "is damaged at byte %d: transactions %d to %d are missing", end, last+1, w.first-1)
+		case known && w.firstVersion > last+1:
+			return corrupt(at, "is damaged at byte %d: transactions %d to %d are missing", end, last+1, w.firstVersion-1)
 		}
-		known, last, end, at = true, w.last, w.end, name
+		known, last, end, at = true, w.lastVersion, w.validBytes, name
 	}
 	if known && last < d.ackedVersion {
 		return &CorruptError{File: at, TailLost: true, Problem: fmt.Sprintf(

@@ -19,7 +19,7 @@ func TestVerifyAcceptsOldWALFollowedByEmptyOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	last, dir := scanWAL(kept).last, t.TempDir()
+	last, dir := scanWAL(kept).lastVersion, t.TempDir()
 	for name, b := range map[string][]byte{"00001.mem": kept, "00003.mem": make([]byte, 100)} {
 		if err := os.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
 			t.Fatal(err)

@@ -17,16 +17,16 @@ import (
 
 // walScan summarizes a write-ahead log.
 type walScan struct {
-	first, last uint64 // versions of the complete transactions; 0 if there are none
-	end         int    // offset after the last complete transaction
-	clean       bool   // only zeros follow end
+	firstVersion, lastVersion uint64 // versions of the complete transactions; 0 if there are none
+	validBytes                int    // offset after the last complete transaction
+	zeroTail                  bool   // only zeros follow end
 }
 
 // scanWAL reads a write-ahead log by the same rules as badger's logFile.iterate.
 func scanWAL(b []byte) walScan {
-	w := walScan{end: min(LogHeaderBytes, len(b))}
+	w := walScan{validBytes: min(LogHeaderBytes, len(b))}
 	var open uint64 // the transaction in progress
-	at := w.end
+	at := w.validBytes
 scan:
 	for {
 		e, n := ReadWALEntry(b[at:])
@@ -53,12 +53,12 @@ scan:
 		default:
 			open = e.Version()
 		}
-		if w.first == 0 {
-			w.first = open
+		if w.firstVersion == 0 {
+			w.firstVersion = open
 		}
-		w.last, w.end, open = open, at, 0
+		w.lastVersion, w.validBytes, open = open, at, 0
 	}
-	w.clean = allZero(b[w.end:])
+	w.zeroTail = allZero(b[w.validBytes:])
 	return w
 }
 
