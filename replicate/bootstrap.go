@@ -76,7 +76,8 @@ type bootstrapTiming struct {
 }
 
 var defaultBootstrapTiming = bootstrapTiming{
-	discoveryWait: 3 * time.Second, debounce: 50 * time.Millisecond, retryInterval: time.Second, queryTimeout: 2 * time.Second,
+	discoveryWait: 3 * time.Second, debounce: 50 * time.Millisecond, retryInterval: time.Second,
+	queryTimeout:   2 * time.Second,
 	reportInterval: 30 * time.Second, missingWinnerInterval: 500 * time.Millisecond,
 }
 
@@ -254,7 +255,8 @@ func (b *bootstrapper) bootstrapByCount(
 		}
 	}
 	if present < b.expectedNodes {
-		return false, fmt.Sprintf("found %d of the %d sidecars required by --bootstrap-expect", present, b.expectedNodes), nil
+		return false, fmt.Sprintf("found %d of the %d sidecars required by --bootstrap-expect",
+			present, b.expectedNodes), nil
 	}
 	if candidate := b.endorsement(""); candidate != b.node {
 		return false, fmt.Sprintf("%s will bootstrap the cluster because it has the lowest node ID", candidate), nil
@@ -436,7 +438,8 @@ func (b *bootstrapper) bootstrapByArbiter(
 	if b.arbiterWinner == "" || time.Since(b.decidedAt) >= b.timing.reportInterval {
 		err = ask("")
 	}
-	if err == nil && b.arbiterWinner != b.node && !present(b.arbiterWinner) && time.Since(b.reportedMissingAt) >= b.timing.missingWinnerInterval {
+	if err == nil && b.arbiterWinner != b.node && !present(b.arbiterWinner) &&
+		time.Since(b.reportedMissingAt) >= b.timing.missingWinnerInterval {
 		b.reportedMissingAt = time.Now()
 		err = ask(b.arbiterWinner)
 	}

@@ -112,7 +112,8 @@ func (n *Node) openClustered(c ClusterConfig) error {
 	m.bootstrap = &bootstrapper{
 		node: string(n.id), hasSeeds: len(c.Join) > 0, expectedNodes: c.BootstrapExpect, arbiter: c.Arbiter,
 		wasMember: m.clusterID != (uuid.UUID{}) || n.store.Quarantined(), removed: removed,
-		members: m.gossip.Members, joinError: m.gossip.JoinError, membersChanged: m.gossip.Changed, queryPeer: m.status.query,
+		members: m.gossip.Members, joinError: m.gossip.JoinError, membersChanged: m.gossip.Changed,
+		queryPeer:     m.status.query,
 		createCluster: m.createCluster, saveBootstrapNode: m.saveBootstrapNode, setWaitReason: m.setWaitReason,
 		log: n.log, timing: defaultBootstrapTiming,
 	}

@@ -429,7 +429,8 @@ func (v *roleView) planDeadVoter() roleChange {
 	})
 	age, remaining := v.deadFor(first), len(v.filter(voter, nil))-1
 	odd := remaining%2 == 1
-	if age >= v.timing.deadTimeout && (odd && remaining >= v.minVoters() || len(v.candidates(v.timing.minReadyToReplace)) > 0) {
+	if age >= v.timing.deadTimeout &&
+		(odd && remaining >= v.minVoters() || len(v.candidates(v.timing.minReadyToReplace)) > 0) {
 		return roleChange{kind: demote, id: first.id, why: "replacing a failed voter"}
 	}
 	if age >= v.timing.deadUnreplacedTimeout && remaining >= v.minVoters() &&

@@ -160,7 +160,8 @@ func New(c Config) (*Client, error) {
 		decodeFailures: map[int16]decodeFailure{},
 		loggedAt:       map[cause]time.Time{},
 	}
-	client.groupClients.opts = append(slices.Clone(opts), kgo.MaxVersions(groupVersions()), kgo.WithHooks(&client.groupClients))
+	client.groupClients.opts = append(slices.Clone(opts),
+		kgo.MaxVersions(groupVersions()), kgo.WithHooks(&client.groupClients))
 	if err := client.groupClients.rotate(); err != nil {
 		return nil, fmt.Errorf("configure upstream client: %w", err)
 	}

@@ -257,7 +257,8 @@ const (
 
 // addBlock adds a block to the batch. It writes the batch back first if it is full.
 func (c *compactRun) addBlock(key, value []byte) error {
-	full := c.batchBytes+len(value) > blockBytes || len(c.batchKeys) >= maxBatchBlocks || len(c.expiredTombstones) >= maxBatchTombstones
+	full := c.batchBytes+len(value) > blockBytes ||
+		len(c.batchKeys) >= maxBatchBlocks || len(c.expiredTombstones) >= maxBatchTombstones
 	if len(c.batchKeys) > 0 && full {
 		if err := c.writeBack(); err != nil {
 			return err

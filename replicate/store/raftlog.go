@@ -403,7 +403,7 @@ func (l *RaftLog) raiseWatermark() error {
 	defer l.mu.Unlock()
 	m := l.s.dir.watermark.watermarkState
 	m.index = max(m.index, l.lastStored)
-	m.version = max(m.version, l.s.committedBadgerVersion.Load())
+	m.version = max(m.version, l.s.txnVersion.Load())
 	return l.s.dir.watermark.write(m, false)
 }
 

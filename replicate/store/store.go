@@ -85,9 +85,9 @@ type Store struct {
 	stop        chan struct{}
 	workers     sync.WaitGroup
 
-	committedBadgerVersion atomic.Uint64 // badger version up to which all transactions are committed
-	fatalErr               atomic.Pointer[error]
-	fatalOnce              sync.Once
+	txnVersion atomic.Uint64 // badger version up to which all transactions are committed
+	fatalErr   atomic.Pointer[error]
+	fatalOnce  sync.Once
 }
 
 // Open opens or creates the store. Its errors name the directory and how to fix the problem; see DamagedError,
@@ -202,7 +202,7 @@ func (s *Store) reopen() error {
 	if err != nil {
 		return err
 	}
-	s.committedBadgerVersion.Store(0) // badger's versions may restart lower after any open
+	s.txnVersion.Store(0) // badger's versions may restart lower after any open
 	return s.raftLog.initWatermark()
 }
 
@@ -364,7 +364,7 @@ func (s *Store) update(fill func(*badger.Txn) error) error {
 		return err
 	}
 	version := s.committedVersion()
-	for old := s.committedBadgerVersion.Load(); old < version && !s.committedBadgerVersion.CompareAndSwap(old, version); old = s.committedBadgerVersion.Load() {
+	for old := s.txnVersion.Load(); old < version && !s.txnVersion.CompareAndSwap(old, version); old = s.txnVersion.Load() {
 	}
 	return nil
 }
