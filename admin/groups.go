@@ -251,7 +251,7 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 				owners[fmt.Sprintf("%s/%d", topic.Topic, p)] = m.ID
 			}
 		}
-		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%d\n", m.ID, m.Client, m.Host, m.Doing, FormatTime(m.Heard), partitions)
+		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%d\n", m.ID, m.Client, m.Host, m.Activity, FormatTime(m.LastSeen), partitions)
 	}
 	if len(r.Offsets) > 0 {
 		fmt.Fprintln(t, "\nTOPIC\tPARTITION\tOFFSET\tEND\tLAG\tBEHIND\tCOMMITTED\tMEMBER\tSTATUS")

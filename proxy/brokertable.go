@@ -236,7 +236,7 @@ func (t *brokerTable) learnBrokers(endpoints []wire.Endpoint, all bool) {
 	if t.upToDate(endpoints, all) {
 		return
 	}
-	t.proxy.upstream.Nudge()
+	t.proxy.upstream.RequestRefresh()
 	own := t.proxy.upstream.Brokers()
 	ownIsFresh := len(own.Brokers) > 0 && time.Since(own.At) < maxOwnMetadataAge
 	if ownIsFresh {

@@ -48,7 +48,7 @@ func (p *Proxy) suspect(addr string, cause error) {
 	}
 	p.logger.Warn("upstream broker is unreachable", "upstream", addr, "err", cause,
 		"hint", "check the broker; until it recovers, requests that any broker can serve go to the others")
-	p.upstream.Nudge()
+	p.upstream.RequestRefresh()
 	go p.probe(addr)
 }
 
@@ -65,13 +65,13 @@ func (p *Proxy) probe(addr string) {
 			_ = r.conn.Close()
 			p.table.learnVersions(addr, r.versions)
 			p.logger.Info("upstream broker is reachable again", "upstream", addr)
-			p.upstream.Nudge()
+			p.upstream.RequestRefresh()
 			return
 		}
 		if !p.table.isKnownAddr(addr) {
 			return
 		}
-		p.upstream.Nudge() // until the broker drops out of the list: FindCoordinator must agree with Metadata
+		p.upstream.RequestRefresh() // until the broker drops out of the list: FindCoordinator must agree with Metadata
 		select {
 		case <-time.After(probeInterval):
 		case <-p.ctx.Done():

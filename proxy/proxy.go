@@ -85,7 +85,7 @@ type Peers interface {
 type Upstream interface {
 	Brokers() upstream.Brokers
 	OnBrokers(func(upstream.Brokers))
-	Nudge()
+	RequestRefresh()
 	Topic(name string) (id [16]byte, partitions int32, known bool)
 	TopicName(id [16]byte) (string, bool)
 	TopicNames() []string

@@ -132,7 +132,7 @@ func (b *brokers) set(all ...upstream.Broker) {
 	}
 }
 
-func (b *brokers) Nudge()               {}
+func (b *brokers) RequestRefresh()      {}
 func (b *brokers) TopicNames() []string { return nil }
 
 func (b *brokers) TopicName(id [16]byte) (string, bool) { return b.names[id], b.names[id] != "" }

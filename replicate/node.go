@@ -38,8 +38,8 @@ type Config struct {
 	Files int
 	// Quarantine moves a corrupt store into a subdirectory and starts the node empty, instead of failing Open.
 	Quarantine bool
-	// Dated, if set, identifies the records whose history is kept and returns their timestamps.
-	Dated store.Dated
+	// RecordTime, if set, identifies the records whose history is kept and returns their timestamps.
+	RecordTime store.RecordTimeFunc
 	// Acks selects the replicas that a commit waits for.
 	Acks Acks
 	// Cluster configures clustering. If nil, the node is standalone and cannot be joined.
@@ -107,7 +107,7 @@ func Open(c Config) (*Node, error) {
 		Files:       c.Files,
 		Logger:      c.Logger,
 		OnFatal:     n.fatal,
-		Dated:       c.Dated,
+		RecordTime:  c.RecordTime,
 		OnCompacted: func(took time.Duration) { c.Metrics.Observe(tracing.CompactionTime, took) },
 	}
 	if c.Cluster != nil {

@@ -23,7 +23,7 @@ var ErrClosed = errors.New("upstream client is closed")
 
 const (
 	brokerRefreshInterval = 30 * time.Second
-	minRefreshInterval    = 250 * time.Millisecond // between broker refreshes, however often Nudge is called
+	minRefreshInterval    = 250 * time.Millisecond // between broker refreshes, however often RequestRefresh is called
 	initialBackoff        = 250 * time.Millisecond // doubles with each consecutive error
 	maxBackoff            = 5 * time.Second
 	dialTimeout           = 3 * time.Second
@@ -182,9 +182,9 @@ func (c *Client) OnBrokers(fn func(Brokers)) {
 	c.onBrokers = append(c.onBrokers, fn)
 }
 
-// Nudge requests an early broker refresh, for example after a failure or on seeing an unknown node id. Refreshes are at
-// least 250 ms apart. Nudge never blocks.
-func (c *Client) Nudge() {
+// RequestRefresh requests an early broker refresh, for example after a failure or on seeing an unknown node id. Refreshes are at
+// least 250 ms apart. RequestRefresh never blocks.
+func (c *Client) RequestRefresh() {
 	select {
 	case c.refreshNow <- struct{}{}:
 	default:
@@ -223,7 +223,7 @@ func (c *Client) Run(ctx context.Context) {
 	}
 }
 
-// waitForRefresh waits for the given time or until Nudge is called, but at least minRefreshInterval. It reports whether
+// waitForRefresh waits for the given time or until RequestRefresh is called, but at least minRefreshInterval. It reports whether
 // Run should continue.
 func (c *Client) waitForRefresh(ctx context.Context, wait time.Duration) bool {
 	minDelay := time.NewTimer(minRefreshInterval)

@@ -2,7 +2,7 @@
 // group and offset requests ([Client.Request], [Client.Relay]). Applications' produce and fetch traffic does not pass
 // through it.
 //
-// [Client.Run] refreshes the broker list every 30 s, after errors, and on [Client.Nudge]. It starts a second goroutine
+// [Client.Run] refreshes the broker list every 30 s, after errors, and on [Client.RequestRefresh]. It starts a second goroutine
 // that fetches topic metadata when the coordinator needs it. Both stop with Run's context. Results stay cached during
 // an outage: [Client.Brokers] returns the last non-empty list, and [Client.Topic] the last metadata of a topic.
 //

@@ -345,7 +345,7 @@ func (c *Client) refreshTopicsLoop(ctx context.Context) {
 		err := c.fetchTopics(ctx, names, ids)
 		if err != nil && ctx.Err() == nil {
 			c.refreshErr.Store(&err) // cleared by the next successful broker refresh
-			c.Nudge()
+			c.RequestRefresh()
 		}
 		for _, w := range waiters {
 			w.deadline.Stop()

@@ -182,16 +182,16 @@ func TestNewBrokerIsSeenAtOnceWhenNudged(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		if got := ids(w.client.Brokers()); !slices.Equal(got, []int32{0}) {
-			t.Fatalf("brokers are %v before Nudge", got)
+			t.Fatalf("brokers are %v before RequestRefresh", got)
 		}
-		w.client.Nudge()
+		w.client.RequestRefresh()
 		time.Sleep(250 * time.Millisecond)
 		if got := ids(w.client.Brokers()); !slices.Equal(got, []int32{0, 7}) || !slices.Equal(notified, got) {
 			t.Errorf("%v, told %v", got, notified)
 		}
 		w.takeRequests()
 		for range 1000 {
-			w.client.Nudge()
+			w.client.RequestRefresh()
 			time.Sleep(time.Millisecond)
 		}
 		if n := len(w.takeRequests()); n > 5 {
@@ -694,7 +694,7 @@ func TestConcurrentUse(t *testing.T) {
 				if name, ok := client.TopicName(id); !known || !ok || name != "orders" {
 					t.Errorf("orders: %x %v, %q", id, known, name)
 				}
-				client.Nudge()
+				client.RequestRefresh()
 				_ = client.Brokers()
 			}
 		})

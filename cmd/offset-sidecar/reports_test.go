@@ -66,7 +66,7 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 			all.Groups[0].Members != 1 || all.Groups[0].State != "Stable" {
 			t.Errorf("%d %v %s%s", code, err, out, stderr)
 		}
-		if len(all.Rebalances) != 1 || all.Rebalances[0].Because != "reader at 127.0.0.1 joined" || all.Upstream == "" {
+		if len(all.Rebalances) != 1 || all.Rebalances[0].Explanation != "reader at 127.0.0.1 joined" || all.Upstream == "" {
 			t.Errorf("%+v, offsets upstream %q", all.Rebalances, all.Upstream)
 		}
 		code, out, stderr = call(t, admin, "groups", "describe", "readers", "-o", "yaml")

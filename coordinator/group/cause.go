@@ -86,9 +86,9 @@ type Rebalance struct {
 	Ended      time.Time `json:"ended"`
 	// Last is the last member to join, if several joined, and LastMillis is how long after Began it did so. Both are
 	// unset for a group's initial rebalance, which always waits.
-	Last       *MemberName `json:"last,omitempty"`
-	LastMillis int64       `json:"last_ms,omitempty"`
-	Because    string      `json:"because,omitempty"` // the causes as a sentence; filled in for reports
+	Last        *MemberName `json:"last,omitempty"`
+	LastMillis  int64       `json:"last_ms,omitempty"`
+	Explanation string      `json:"because,omitempty"` // the causes as a sentence; filled in for reports
 }
 
 // String returns a human-readable name for the member.

@@ -117,7 +117,7 @@ func (c *classicGroup) addDetails(_ *State, d *Description) {
 	d.Leader = c.leader
 	switch c.state {
 	case preparingRebalance:
-		d.Until, d.First = c.joinPhase.at, c.inInitialDelay
+		d.Until, d.Initial = c.joinPhase.at, c.inInitialDelay
 	case completingRebalance:
 		d.Until = c.syncPhase.at
 	}
@@ -135,18 +135,18 @@ func (c *classicGroup) addMemberDetails(m *member, d *MemberDescription) {
 	m.consumerActivity.addTo(d)
 	switch {
 	case c.state == preparingRebalance && m.join.call != 0:
-		d.Doing, d.Since = Waiting, m.join.parkedAt
+		d.Activity, d.Since = Waiting, m.join.parkedAt
 	case c.state == preparingRebalance:
-		d.Doing, d.Since = Awaited, c.rebalance.Began
+		d.Activity, d.Since = Awaited, c.rebalance.Began
 	case m.sync.call != 0:
-		d.Doing, d.Since = Synced, m.sync.parkedAt
+		d.Activity, d.Since = Synced, m.sync.parkedAt
 	case c.state == completingRebalance && c.leader == m.id:
-		d.Doing, d.Since = Assigning, c.rebalance.Joined
+		d.Activity, d.Since = Assigning, c.rebalance.Joined
 	case m.awaitsSync:
-		d.Doing = Unsynced
+		d.Activity = Unsynced
 	}
 	if m.sessionTimer.armed && !m.isNew {
-		d.Heard = m.sessionTimer.at.Add(-m.sessionTimer.timeout)
+		d.LastSeen = m.sessionTimer.at.Add(-m.sessionTimer.timeout)
 	}
 	if c.protocolTypeName() != consumerType {
 		return

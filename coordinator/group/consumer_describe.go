@@ -72,21 +72,21 @@ func (n *consumerGroup) addDetails(s *State, desc *Description) {
 			d.Type = ClassicType
 		}
 		d.SessionTimeout, d.RebalanceTimeout = millis(m.sessionTimer.timeout), millis(m.rebalanceTimeout)
-		d.Heard = m.sessionTimer.at.Add(-m.sessionTimer.timeout)
+		d.LastSeen = m.sessionTimer.at.Add(-m.sessionTimer.timeout)
 		m.consumerActivity.addTo(d)
 		d.Partitions = namedPartitions(&n.topics, s.catalog, m.assigned, assignedPartition.id)
 		switch {
 		case m.epoch == staticLeaveEpoch:
-			d.Doing, d.Since = Away, m.changedAt
+			d.Activity, d.Since = Away, m.changedAt
 		case m.state == unrevokedPartitions:
-			d.Doing, d.Since = Revoking, m.changedAt
+			d.Activity, d.Since = Revoking, m.changedAt
 			d.Moving = namedPartitions(&n.topics, s.catalog, m.revoking, assignedPartition.id)
 		case m.state == unreleasedPartitions:
 			missing := slices.DeleteFunc(slices.Clone(m.target), func(p partitionID) bool { return n.owners[p] == m })
-			d.Doing, d.Since = Expecting, m.changedAt
+			d.Activity, d.Since = Expecting, m.changedAt
 			d.Moving = namedPartitions(&n.topics, s.catalog, missing, partitionID.id)
 		case m.epoch < n.epoch:
-			d.Doing, d.Since = NotNotified, desc.Began
+			d.Activity, d.Since = NotNotified, desc.Began
 		}
 	}
 }

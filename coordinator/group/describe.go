@@ -56,10 +56,10 @@ type Description struct {
 	Generation   int32     `json:"generation"`
 	Leader       string    `json:"leader"` // member id
 	// The rebalance in progress: its start, the deadline of its current phase, and its causes.
-	Began  time.Time `json:"began,omitzero"`
-	Until  time.Time `json:"until,omitzero"`
-	First  bool      `json:"first"` // initial rebalance: it waits for more members until the deadline
-	Causes []Cause   `json:"causes"`
+	Began   time.Time `json:"began,omitzero"`
+	Until   time.Time `json:"until,omitzero"`
+	Initial bool      `json:"first"` // initial rebalance: it waits for more members until the deadline
+	Causes  []Cause   `json:"causes"`
 
 	Members  []MemberDescription `json:"members"`
 	Pending  []Pending           `json:"pending"`
@@ -72,9 +72,9 @@ type MemberDescription struct {
 	MemberName
 	Type             string            `json:"member_type,omitempty"` // its protocol: classic or consumer
 	Epoch            int32             `json:"epoch"`                 // the generation, in a classic group
-	Doing            Activity          `json:"doing"`
+	Activity         Activity          `json:"doing"`
 	Since            time.Time         `json:"since,omitzero"` // when the current activity started
-	Heard            time.Time         `json:"heard,omitzero"` // when its session was last renewed
+	LastSeen         time.Time         `json:"heard,omitzero"` // when its session was last renewed
 	SessionTimeout   int32             `json:"session_timeout_ms"`
 	RebalanceTimeout int32             `json:"rebalance_timeout_ms"`
 	Topics           []string          `json:"topics"` // subscribed topics
@@ -156,7 +156,7 @@ func (s *State) Describe(id string, topics Topics) (Description, bool) {
 	for member := range m.eachMember() {
 		d.Members = append(d.Members, MemberDescription{
 			MemberName: member.name(),
-			Doing:      Consuming,
+			Activity:   Consuming,
 			Topics:     []string{},
 			Partitions: []TopicPartitions{},
 		})

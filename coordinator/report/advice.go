@@ -14,8 +14,8 @@ const slowPollThreshold = 10 * time.Second
 
 // delaysRebalance reports whether a member is alive but has been holding up a rebalance for too long.
 func (r *Report) delaysRebalance(m *group.MemberDescription) bool {
-	return (m.Doing == group.Awaited || m.Doing == group.Revoking) && m.Heard.After(m.Since) &&
-		r.ago(m.Since) >= slowPollThreshold && (m.Doing == group.Awaited || !r.missedHeartbeat(m))
+	return (m.Activity == group.Awaited || m.Activity == group.Revoking) && m.LastSeen.After(m.Since) &&
+		r.ago(m.Since) >= slowPollThreshold && (m.Activity == group.Awaited || !r.missedHeartbeat(m))
 }
 
 // advise adds a suggested fix for each problem it finds.

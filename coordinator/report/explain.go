@@ -43,7 +43,7 @@ func (r *Report) Explain() {
 
 func explainRebalances(all []group.Rebalance) {
 	for i := range all {
-		all[i].Because = all[i].Explain()
+		all[i].Explanation = all[i].Explain()
 	}
 }
 
@@ -193,7 +193,7 @@ func (r *Report) stableSummary() string {
 		if m := &r.Members[i]; r.missedHeartbeat(m) {
 			return fmt.Sprintf("The group has been stable for %s, but %s has sent no heartbeat for %s "+
 				"and will be removed in %s unless it sends one.",
-				r.formatSince(r.Since), m, r.formatSince(m.Heard), r.formatSessionLeft(m))
+				r.formatSince(r.Since), m, r.formatSince(m.LastSeen), r.formatSessionLeft(m))
 		}
 	}
 	subject := "The group"
@@ -206,13 +206,13 @@ func (r *Report) stableSummary() string {
 
 // joiningSummary returns the summary of a classic group that is waiting for its members to join.
 func (r *Report) joiningSummary() string {
-	if r.First {
+	if r.Initial {
 		return fmt.Sprintf("The group is waiting until %s for more members to join, so that it does not rebalance "+
 			"once for each (--group-initial-rebalance-delay).", r.formatDeadline(r.Until))
 	}
 	var missing []string
 	for i := range r.Members {
-		if m := &r.Members[i]; m.Doing == group.Awaited {
+		if m := &r.Members[i]; m.Activity == group.Awaited {
 			missing = append(missing, m.String())
 		}
 	}
@@ -229,7 +229,7 @@ func (r *Report) joiningSummary() string {
 func (r *Report) reconcilingSummary() string {
 	doing := map[group.Activity][]string{}
 	for i := range r.Members {
-		doing[r.Members[i].Doing] = append(doing[r.Members[i].Doing], r.Members[i].String())
+		doing[r.Members[i].Activity] = append(doing[r.Members[i].Activity], r.Members[i].String())
 	}
 	var waits []string
 	for _, wait := range []struct {
@@ -266,7 +266,7 @@ func (r *Report) leaderName() string {
 // missedHeartbeat reports whether a member has probably missed a heartbeat. Clients send at least three per session
 // timeout.
 func (r *Report) missedHeartbeat(m *group.MemberDescription) bool {
-	return !m.Heard.IsZero() && r.Now.Sub(m.Heard) > millis(m.SessionTimeout)/2
+	return !m.LastSeen.IsZero() && r.Now.Sub(m.LastSeen) > millis(m.SessionTimeout)/2
 }
 
 // memberNote describes what a member is doing or waiting for.
@@ -278,13 +278,13 @@ func (r *Report) memberNote(m *group.MemberDescription) string {
 	if r.Type == group.ConsumerType && m.Type == group.ClassicType {
 		who += " (classic protocol)"
 	}
-	since, heard, assigned := r.formatSince(m.Since), r.formatSince(m.Heard), formatAssignment(m.Partitions)
-	switch m.Doing {
+	since, heard, assigned := r.formatSince(m.Since), r.formatSince(m.LastSeen), formatAssignment(m.Partitions)
+	switch m.Activity {
 	case group.Waiting:
 		return fmt.Sprintf("%s joined %s ago and is waiting for the other members", who, since)
 	case group.Awaited:
 		text := fmt.Sprintf("%s has been holding up the rebalance for %s", who, since)
-		if m.Heard.After(r.Began) {
+		if m.LastSeen.After(r.Began) {
 			return text + ": it still sends heartbeats, so it is probably processing the records of its last poll"
 		}
 		return fmt.Sprintf("%s and may be down: its last heartbeat was %s ago, and its session expires in %s",
@@ -309,7 +309,7 @@ func (r *Report) memberNote(m *group.MemberDescription) string {
 			who, assigned, r.formatSessionLeft(m))
 	}
 	text := who + " is assigned " + assigned
-	if !m.Heard.IsZero() {
+	if !m.LastSeen.IsZero() {
 		text += "; last heartbeat " + heard + " ago"
 	}
 	return text

@@ -15,7 +15,7 @@ func reported(change func(r *Report, now time.Time)) string {
 	r := &Report{Now: now, Known: true, Home: "here"}
 	r.Group, r.State, r.ProtocolType, r.Protocol, r.Generation, r.Since = "orders", "Stable", "consumer", "range", 4, now.Add(-5*time.Minute)
 	for i, client := range []string{"a", "b", "c"} {
-		m := group.MemberDescription{Doing: group.Consuming, Heard: now.Add(-time.Second), SessionTimeout: 45_000, RebalanceTimeout: 300_000,
+		m := group.MemberDescription{Activity: group.Consuming, LastSeen: now.Add(-time.Second), SessionTimeout: 45_000, RebalanceTimeout: 300_000,
 			Partitions: []group.TopicPartitions{{Topic: "t", Partitions: []int32{int32(i)}}}}
 		m.ID, m.Client, m.Host = "id-"+client, client, "10.0.0.1"
 		r.Members = append(r.Members, m)
@@ -64,9 +64,9 @@ func TestGroupExplanations(t *testing.T) {
 	joining := func(r *Report, now time.Time) {
 		r.State, r.Began, r.Until = "PreparingRebalance", now.Add(-12*time.Second), now.Add(4*time.Minute)
 		r.Causes = []group.Cause{why(group.Joined, "b", "")}
-		r.Members[0].Doing, r.Members[0].Since = group.Waiting, now.Add(-10*time.Second)
-		r.Members[1].Doing, r.Members[1].Since = group.Waiting, now.Add(-12*time.Second)
-		r.Members[2].Doing, r.Members[2].Since = group.Awaited, r.Began
+		r.Members[0].Activity, r.Members[0].Since = group.Waiting, now.Add(-10*time.Second)
+		r.Members[1].Activity, r.Members[1].Since = group.Waiting, now.Add(-12*time.Second)
+		r.Members[2].Activity, r.Members[2].Since = group.Awaited, r.Began
 	}
 	for name, c := range map[string]struct {
 		change func(r *Report, now time.Time)
@@ -88,16 +88,16 @@ func TestGroupExplanations(t *testing.T) {
 			[]string{"for 5 minutes. However, d at 10.0.0.4 was rejected 7 times, most recently 60 seconds ago: why.", "\nd at 10.0.0.4 was rejected (AN_ERROR): the hint"}},
 		"a member is gone": {func(r *Report, now time.Time) {
 			joining(r, now)
-			r.Members[2].Heard = now.Add(-15 * time.Second)
+			r.Members[2].LastSeen = now.Add(-15 * time.Second)
 		}, []string{"c at 10.0.0.1 has been holding up the rebalance for 12 seconds and may be down: its last heartbeat was 15 seconds ago, and its session expires in 30 seconds"}},
-		"a member is quiet": {func(r *Report, now time.Time) { r.Members[1].Heard = now.Add(-30 * time.Second) },
+		"a member is quiet": {func(r *Report, now time.Time) { r.Members[1].LastSeen = now.Add(-30 * time.Second) },
 			[]string{"but b at 10.0.0.1 has sent no heartbeat for 30 seconds and will be removed in 15 seconds unless it sends one."}},
 		"the leader assigns": {func(r *Report, now time.Time) {
 			r.State, r.Began, r.Until = "CompletingRebalance", now.Add(-2*time.Second), now.Add(time.Minute)
 			r.Causes = []group.Cause{why(group.SessionExpired, "d", "")}
-			r.Members[0].Doing, r.Members[0].Since = group.Assigning, now.Add(-time.Second)
-			r.Members[1].Doing, r.Members[1].Since = group.Synced, now.Add(-time.Second)
-			r.Members[2].Doing = group.Unsynced
+			r.Members[0].Activity, r.Members[0].Since = group.Assigning, now.Add(-time.Second)
+			r.Members[1].Activity, r.Members[1].Since = group.Synced, now.Add(-time.Second)
+			r.Members[2].Activity = group.Unsynced
 		}, []string{
 			"because d at 10.0.0.1 sent no heartbeat for 10s (session.timeout.ms). All members have joined, and the leader, a at 10.0.0.1, is assigning",
 			"a at 10.0.0.1 (leader) has been assigning the partitions for 1 second", "b at 10.0.0.1 has been waiting 1 second for the leader", "c at 10.0.0.1 has joined but has not requested its assignment",
@@ -105,7 +105,7 @@ func TestGroupExplanations(t *testing.T) {
 		"a static member of the consumer protocol is away": {func(r *Report, now time.Time) {
 			r.Type, r.State, r.Leader = group.ConsumerType, "Reconciling", ""
 			r.Members[0].Type = group.ClassicType
-			r.Members[2].Doing, r.Members[2].Heard = group.Away, now.Add(-5*time.Second)
+			r.Members[2].Activity, r.Members[2].LastSeen = group.Away, now.Add(-5*time.Second)
 		}, []string{
 			"The group's assignment is incomplete. It is waiting for c at 10.0.0.1 to rejoin.", "a at 10.0.0.1 (classic protocol) is assigned t 0",
 			"c at 10.0.0.1 has left; its assignment (t 2) is reserved for another 40 seconds",

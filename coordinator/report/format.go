@@ -48,7 +48,7 @@ func (r *Report) formatDeadline(then time.Time) string {
 
 // formatSessionLeft formats the time until a member's session expires.
 func (r *Report) formatSessionLeft(m *group.MemberDescription) string {
-	return formatDuration(millis(m.SessionTimeout) - r.Now.Sub(m.Heard))
+	return formatDuration(millis(m.SessionTimeout) - r.Now.Sub(m.LastSeen))
 }
 
 // formatAssignment formats partitions as in "orders 0-3, payments 1 3".

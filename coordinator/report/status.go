@@ -240,8 +240,8 @@ func (r *Report) adviseOnStalled(o *group.OffsetDescription, add func(string, ..
 			"in that case, lower max.poll.records so that it commits sooner", who)
 		return
 	default:
-		if owner != nil && !owner.Heard.IsZero() {
-			heard = fmt.Sprintf(", although it sent a heartbeat %s ago", r.formatSince(owner.Heard))
+		if owner != nil && !owner.LastSeen.IsZero() {
+			heard = fmt.Sprintf(", although it sent a heartbeat %s ago", r.formatSince(owner.LastSeen))
 		}
 		add("check the log of %s for problems with the record at offset %d of %s: "+
 			"it has not committed past that record%s", who, o.Offset, at, heard)

@@ -93,8 +93,8 @@ The group is healthy. It has 1 member and has been stable for 5 minutes.
 		r.Group, r.State, r.ProtocolType, r.Protocol, r.Since, r.Offsets = "shop", "Stable", "consumer", "range", ago(5), test.offsets
 		for i := range int32(max(test.members, min(1, -test.members))) {
 			m := group.MemberDescription{
-				Doing:          group.Consuming,
-				Heard:          now,
+				Activity:       group.Consuming,
+				LastSeen:       now,
 				SessionTimeout: 45_000,
 				Partitions:     []group.TopicPartitions{{Topic: "orders", Partitions: []int32{i}}},
 			}
@@ -103,7 +103,7 @@ The group is healthy. It has 1 member and has been stable for 5 minutes.
 			case -1:
 				m.Polled, m.RebalanceTimeout = ago(3), 300_000
 			case -2:
-				m.Heard = now.Add(-42 * time.Second)
+				m.LastSeen = now.Add(-42 * time.Second)
 			}
 			r.Members = append(r.Members, m)
 		}

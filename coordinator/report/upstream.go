@@ -82,7 +82,7 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 }
 
 func (r *Report) addMember(id, client, host string, instance *string, partitions []group.TopicPartitions) {
-	m := group.MemberDescription{Doing: group.Consuming, Topics: []string{}, Partitions: partitions}
+	m := group.MemberDescription{Activity: group.Consuming, Topics: []string{}, Partitions: partitions}
 	m.ID, m.Client, m.Host = id, client, strings.TrimPrefix(host, "/")
 	if instance != nil {
 		m.Instance = *instance

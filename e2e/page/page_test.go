@@ -60,7 +60,7 @@ func manyGroups(now time.Time) *report.List {
 func rebalance(id string, ended time.Time, generation int32) group.Rebalance {
 	r := group.Rebalance{Group: id, Generation: generation, Outcome: group.Assigned, Members: 12, Began: ended.Add(-800 * time.Millisecond), Ended: ended,
 		Causes: []group.Cause{{Why: group.Joined, Count: 1, Members: []group.MemberName{{Client: fmt.Sprintf("worker-%d", generation), Host: "10.1.2.3"}}}}}
-	r.Because = r.Explain()
+	r.Explanation = r.Explain()
 	return r
 }
 
@@ -71,7 +71,7 @@ func oneGroup(now time.Time) *report.Report {
 	r.Group, r.State, r.ProtocolType, r.Protocol, r.Generation, r.Since = longest, "Stable", "consumer", "range", 7, now.Add(-25*time.Minute)
 	for i := range 12 {
 		m := group.MemberDescription{MemberName: group.MemberName{ID: fmt.Sprintf("worker-%d-6ba7b810-9dad-11d1-80b4-00c04fd430c8", i), Client: fmt.Sprintf("reconciliation-worker-eu-central-1-pod-%d", i), Host: fmt.Sprintf("10.1.2.%d", i)},
-			Doing: group.Consuming, Heard: now.Add(-2 * time.Second), SessionTimeout: 45_000, RebalanceTimeout: 300_000, Commits: 250, FirstCommit: now.Add(-20 * time.Minute), LastCommit: now.Add(-4 * time.Second)}
+			Activity: group.Consuming, LastSeen: now.Add(-2 * time.Second), SessionTimeout: 45_000, RebalanceTimeout: 300_000, Commits: 250, FirstCommit: now.Add(-20 * time.Minute), LastCommit: now.Add(-4 * time.Second)}
 		for p := int32(i); p < 40; p += 12 {
 			if len(m.Partitions) == 0 {
 				m.Partitions = []group.TopicPartitions{{Topic: topic}}

@@ -10,7 +10,7 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 )
 
-// Compaction keeps superseded records for historyAge. Those selected by Options.Dated are kept longer and downsampled
+// Compaction keeps superseded records for historyAge. Those selected by Options.RecordTime are kept longer and downsampled
 // with age; see retentionLevels. Together they take about historyBytes at most.
 const (
 	historyAge   = 10 * time.Minute
@@ -93,7 +93,7 @@ func (s *Store) compactAt(now time.Time) error {
 	if size-live > historyBytes {
 		level = len(retentionLevels) - 1
 	}
-	if level > 0 && s.opt.Dated != nil {
+	if level > 0 && s.opt.RecordTime != nil {
 		var err error
 		if level, err = s.chooseRetention(plans, now); err != nil {
 			return fmt.Errorf("measure history size: %w", err)

@@ -27,7 +27,7 @@
 // that are superseded within the same transaction, because compaction would drop them within seconds.
 //
 // Offsets count from 0 in each partition, in the order of Append, and are the same on every replica. Partition -1 is
-// private and has no offsets. Compaction removes superseded records after 10 minutes or beyond 4 MiB (see [Dated] for
+// private and has no offsets. Compaction removes superseded records after 10 minutes or beyond 4 MiB (see [RecordTimeFunc] for
 // longer history) and tombstones after a day, but never the last record of a partition. Records keep their offsets, and
 // the gaps may differ between replicas.
 //

@@ -30,8 +30,8 @@ type Options struct {
 	Logger     *slog.Logger
 	// OnFatal, if set, is called once, on its own goroutine, when the store becomes unusable.
 	OnFatal func(error)
-	// Dated, if set, selects the records whose history is kept long term.
-	Dated Dated
+	// RecordTime, if set, selects the records whose history is kept long term.
+	RecordTime RecordTimeFunc
 	// OnCompacted, if set, is called with the duration of each background compaction pass.
 	OnCompacted func(took time.Duration)
 

@@ -66,7 +66,7 @@ func TestReplicasAgreeDespiteIndependentCompaction(t *testing.T) {
 	}
 	var replicas []*testStore
 	for range 3 {
-		r := &testStore{t: t, opt: Options{Dir: t.TempDir(), Dated: dated}}
+		r := &testStore{t: t, opt: Options{Dir: t.TempDir(), RecordTime: dated}}
 		r.open()
 		t.Cleanup(func() { r.Store.Close() })
 		r.mustStore([]*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(testConfiguration)}})

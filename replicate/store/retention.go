@@ -6,12 +6,12 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 )
 
-// Dated selects the records whose history is kept for longer than historyAge. It returns the record's timestamp in Unix
+// RecordTimeFunc selects the records whose history is kept for longer than historyAge. It returns the record's timestamp in Unix
 // milliseconds, which must be the same on every replica, and a digest of its content. A record with the same digest as
 // its kept predecessor is dropped. For other kinds of record, ok is false.
 //
 // It is also called for tombstones, with a nil value. Their timestamp is ignored in favor of their entry's.
-type Dated func(key, value []byte) (timestamp, digest int64, ok bool)
+type RecordTimeFunc func(key, value []byte) (timestamp, digest int64, ok bool)
 
 // retentionRule applies to records younger than maxAge. It keeps the first record in each interval, or all
 // of them if interval is 0.
@@ -46,8 +46,8 @@ type keyHistory struct {
 func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels int) {
 	age := c.now.Sub(r.Time)
 	timestamp, digest, dated := int64(0), int64(0), false
-	if c.s.opt.Dated != nil && !p.expired {
-		timestamp, digest, dated = c.s.opt.Dated(r.Key, r.Value)
+	if c.s.opt.RecordTime != nil && !p.expired {
+		timestamp, digest, dated = c.s.opt.RecordTime(r.Key, r.Value)
 	}
 	if !dated {
 		if age < historyAge && !p.expired {

@@ -142,7 +142,7 @@ func TestDeletedKeyKeepsHistoryForOneDay(t *testing.T) {
 }
 
 func openDated(t *testing.T) *testStore {
-	r := &testStore{t: t, opt: Options{Dated: parseDated}}
+	r := &testStore{t: t, opt: Options{RecordTime: parseDated}}
 	r.open()
 	t.Cleanup(func() { r.Store.Close() })
 	return r

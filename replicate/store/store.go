@@ -268,8 +268,8 @@ func newUUID() string {
 // name can return with an empty disk.
 func (s *Store) ID() string { return s.id }
 
-// New reports whether this Open generated the node ID, that is, whether the node has never run before.
-func (s *Store) New() bool { return s.newID }
+// IsNew reports whether this Open generated the node ID, that is, whether the node has never run before.
+func (s *Store) IsNew() bool { return s.newID }
 
 // RaftLog returns the raft.LogStore.
 func (s *Store) RaftLog() *RaftLog { return &s.raftLog }

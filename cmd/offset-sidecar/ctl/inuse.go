@@ -94,10 +94,10 @@ func (k *kafkaClient) memberLiveness(id string, members []member) (alive bool, e
 	}
 	for i := range members {
 		for _, m := range r.Members {
-			if m.ID != members[i].id || m.Heard.IsZero() {
+			if m.ID != members[i].id || m.LastSeen.IsZero() {
 				continue
 			}
-			silent := max(0, r.Now.Sub(m.Heard))
+			silent := max(0, r.Now.Sub(m.LastSeen))
 			members[i].heartbeatNote = fmt.Sprintf(" (last heartbeat %v ago)", silent.Round(time.Second))
 			alive = alive || silent < k.waitLimit
 			expiresIn = max(expiresIn, time.Duration(m.SessionTimeout)*time.Millisecond-silent)

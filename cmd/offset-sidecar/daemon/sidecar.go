@@ -186,7 +186,7 @@ func (s *Sidecar) openStore() error {
 		Logger:      s.logger,
 		Metrics:     s.metrics,
 		Tracer:      s.tracer,
-		Dated:       group.DecodeOffsetRecord,
+		RecordTime:  group.DecodeOffsetRecord,
 	})
 	if err != nil {
 		return s.wrapOpenError(err)

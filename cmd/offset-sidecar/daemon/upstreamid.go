@@ -53,7 +53,7 @@ func (s *Sidecar) watchPeerUpstreams(ctx context.Context) {
 		}
 		own, other := findUpstreamMismatch(s.node.ID(), s.node.Members())
 		if other.Upstream != "" {
-			s.upstream.Nudge() // our own id may be the outdated one
+			s.upstream.RequestRefresh() // our own id may be the outdated one
 		}
 		if other.Upstream != lastLogged && other.Upstream != "" {
 			s.logger.Error("peer is connected to a different upstream cluster",
