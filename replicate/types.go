@@ -30,7 +30,7 @@ type Entry struct {
 	Span           *tracing.Span // span of the append; its context is propagated to the other replicas
 }
 
-// EventKind is the type of an Event.
+// EventKind is what an Event reports: an entry's outcome, a change of leadership, or that the state must be reloaded.
 type EventKind uint8
 
 const (

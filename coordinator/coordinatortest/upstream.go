@@ -26,14 +26,14 @@ type Upstream struct {
 	calls     uint64
 	responses map[uint64]kmsg.Response
 
-	State     *group.State
-	Topics    group.Topics
-	Txns      *Transactions
-	Requests  map[string]int    // counts by "Name" and "Name group"; "relayed" counts all relayed requests
-	KIP848    bool              // supports the consumer protocol
-	Configs   map[string]string // by "resource name"; nil if group configs are not supported
-	OtherType mirror.Occupants  // the type and members of group g, unless it is a classic group
-	Pending   map[int32]bool    // partitions of orders whose offset is part of an open transaction
+	State        *group.State
+	Topics       group.Topics
+	Txns         *Transactions
+	Requests     map[string]int    // counts by "Name" and "Name group"; "relayed" counts all relayed requests
+	KIP848       bool              // supports the consumer protocol
+	GroupConfigs map[string]string // by "resource name"; nil if group configs are not supported
+	OtherType    mirror.Occupants  // the type and members of group g, unless it is a classic group
+	Pending      map[int32]bool    // partitions of orders whose offset is part of an open transaction
 
 	// Faults. Requests are identified by name, such as "JoinGroup".
 	Down           bool                     // every request fails
@@ -443,13 +443,13 @@ func sleep(ctx context.Context, d time.Duration) bool {
 func (u *Upstream) configure(req kmsg.Request) kmsg.Response {
 	set := func(resource string, values map[string]*string, only bool) int16 {
 		for _, value := range values {
-			if u.Configs == nil || *value == "wrong" {
+			if u.GroupConfigs == nil || *value == "wrong" {
 				return kerr.InvalidRequest.Code
 			}
 		}
 		for name, value := range values {
 			if !only {
-				u.Configs[resource+" "+name] = *value
+				u.GroupConfigs[resource+" "+name] = *value
 			}
 		}
 		return 0
@@ -487,15 +487,15 @@ func (u *Upstream) configure(req kmsg.Request) kmsg.Response {
 	resp := &kmsg.DescribeConfigsResponse{}
 	for _, r := range req.(*kmsg.DescribeConfigsRequest).Resources {
 		answer := kmsg.DescribeConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
-		if u.Configs == nil {
+		if u.GroupConfigs == nil {
 			answer.ErrorCode = kerr.InvalidRequest.Code
 		}
-		for _, key := range slices.Sorted(maps.Keys(u.Configs)) {
+		for _, key := range slices.Sorted(maps.Keys(u.GroupConfigs)) {
 			name, matches := strings.CutPrefix(key, r.ResourceName+" ")
 			if matches && (r.ConfigNames == nil || slices.Contains(r.ConfigNames, name)) {
 				answer.Configs = append(answer.Configs, kmsg.DescribeConfigsResponseResourceConfig{
 					Name:  name,
-					Value: new(u.Configs[key]),
+					Value: new(u.GroupConfigs[key]),
 				})
 			}
 		}

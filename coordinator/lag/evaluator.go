@@ -61,7 +61,7 @@ func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, c
 		return tracing.StatusUnknown // a consumer with manual assignment may be skipping it on purpose
 	}
 	s := observation{now: e.now.UnixMilli(), offset: p.Offset, committedAt: committed, end: log.end,
-		owned: p.Owner >= 0, ownerUnknown: e.ownersUnknown}
+		assigned: p.Owner >= 0, assignmentUnknown: e.ownersUnknown}
 	if s.lag, s.lagAge = p.Lag, int64(p.Seconds*1000); p.Offset < 0 {
 		s.lag, s.lagAge = log.lag(log.start), log.ends.age(log.start, e.now).Milliseconds()
 	}

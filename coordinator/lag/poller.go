@@ -34,7 +34,7 @@ var randomName = regexp.MustCompile(`[0-9a-fA-F]{8}-([0-9a-fA-F]{4}-){3}[0-9a-fA
 type Config struct {
 	Every         time.Duration // interval between scans; 0 disables them
 	MaxPartitions int           // above this many partitions, only per-topic sums are exported
-	Verdicts      bool          // also report Burrow's status of each partition
+	BurrowStatus  bool          // also report Burrow's status of each partition
 	// Node returns the ID of the broker that clients see as a group's coordinator.
 	Node func(group string) int32
 	// Tails finds the last readable offsets in a topic's partitions (see upstream.Client). It may be nil.

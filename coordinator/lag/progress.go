@@ -21,30 +21,30 @@ const (
 
 // observation is what one scan sees of a group in one partition. Times are in milliseconds.
 type observation struct {
-	now          int64
-	offset       int64 // committed offset, or -1
-	committedAt  int64 // time of that commit, or 0 if unknown
-	end          int64 // log end offset
-	lag          int64 // number of unread records
-	lagAge       int64 // age of the oldest unread record
-	owned        bool  // the partition is assigned to a member
-	ownerUnknown bool  // the group is rebalancing, or its members are not consumers
+	now               int64
+	offset            int64 // committed offset, or -1
+	committedAt       int64 // time of that commit, or 0 if unknown
+	end               int64 // log end offset
+	lag               int64 // number of unread records
+	lagAge            int64 // age of the oldest unread record
+	assigned          bool  // the partition is assigned to a member
+	assignmentUnknown bool  // the group is rebalancing, or its members are not consumers
 }
 
 // partitionProgress is the state that one scan keeps about a partition for the next. Times are in milliseconds.
 type partitionProgress struct {
-	topic        string
-	partition    int32
-	status       tracing.Status
-	owned        bool
-	statusSince  int64 // when the status began
-	ownedSince   int64 // when owned last changed
-	ownerChanges uint8 // times the partition was assigned since the offset last moved
-	offset       int64
-	movedAt      int64 // when the offset was first committed
-	stalledFor   int64 // how long the offset has been unchanged with records to read
-	commitGap    int64 // recent values of stalledFor when the offset moved, as a decaying maximum
-	baseline     position
+	topic         string
+	partition     int32
+	status        tracing.Status
+	assigned      bool
+	statusSince   int64 // when the status began
+	assignedSince int64 // when assigned last changed
+	ownerChanges  uint8 // times the partition was assigned since the offset last moved
+	offset        int64
+	movedAt       int64 // when the offset was first committed
+	stalledFor    int64 // how long the offset has been unchanged with records to read
+	commitGap     int64 // recent values of stalledFor when the offset moved, as a decaying maximum
+	baseline      position
 	// emptyUntil is the log end offset if it is past the committed offset but nothing readable lies between them.
 	// Otherwise it is 0.
 	emptyUntil int64
@@ -57,17 +57,17 @@ type position struct{ at, offset, end int64 }
 // update returns the progress after one more observation. c is the zero value for a newly seen partition.
 func (c partitionProgress) update(s observation, window time.Duration) partitionProgress {
 	windowMs, current := window.Milliseconds(), position{s.now, s.offset, s.end}
-	first, moved, wasOwned := c.ownedSince == 0, c.offset != s.offset, c.owned
+	first, moved, wasAssigned := c.assignedSince == 0, c.offset != s.offset, c.assigned
 	committed := s.committedAt
 	if committed == 0 {
 		committed = s.now
 	}
 	switch {
 	case first:
-		c.owned, c.ownedSince, c.movedAt, c.baseline = s.owned || s.ownerUnknown, s.now, committed, current
+		c.assigned, c.assignedSince, c.movedAt, c.baseline = s.assigned || s.assignmentUnknown, s.now, committed, current
 	case moved:
 		c.ownerChanges = 0
-		if c.owned {
+		if c.assigned {
 			c.ownerChanges = 1
 		}
 		c.movedAt, c.commitGap = committed, max(c.commitGap/2, min(c.stalledFor, maxCommitGap.Milliseconds()))
@@ -76,10 +76,10 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 		}
 	}
 	c.offset = s.offset
-	if !s.ownerUnknown && s.owned != c.owned {
-		c.owned, c.ownedSince = s.owned, s.now
+	if !s.assignmentUnknown && s.assigned != c.assigned {
+		c.assigned, c.assignedSince = s.assigned, s.now
 	}
-	if c.owned && !wasOwned {
+	if c.assigned && !wasAssigned {
 		c.ownerChanges = min(c.ownerChanges+1, maxOwnerChanges)
 	}
 	if s.offset < 0 && s.end == c.baseline.end {
@@ -88,37 +88,37 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 	if c.stalledFor = 0; s.lag > 0 && s.offset >= 0 {
 		c.stalledFor = max(0, min(s.now-c.movedAt, s.lagAge))
 	}
-	settled := s.now-c.ownedSince >= windowMs || c.owned && c.ownerChanges == maxOwnerChanges
+	settled := s.now-c.assignedSince >= windowMs || c.assigned && c.ownerChanges == maxOwnerChanges
 	long := c.stalledFor >= max(windowMs, 2*c.commitGap)
 	before := c.status
 	switch {
 	case s.lag == 0:
 		c.status, c.baseline = tracing.StatusIdle, current
-	case s.offset < 0 && !settled && !c.owned && before == tracing.StatusUncommitted: // its member may come back
+	case s.offset < 0 && !settled && !c.assigned && before == tracing.StatusUncommitted: // its member may come back
 	case s.offset < 0 && (!settled || s.lagAge < windowMs || c.ownerChanges > 0 && s.now-c.baseline.at < windowMs):
 		c.status = tracing.StatusUnknown
-	case s.offset < 0 && c.owned:
+	case s.offset < 0 && c.assigned:
 		c.status = tracing.StatusUncommitted
 	case s.offset < 0:
 		c.status = tracing.StatusUnread
 	case moved && !first:
 		c.status = c.trend(current, s.lagAge, windowMs)
-	case long && settled && c.owned:
+	case long && settled && c.assigned:
 		c.status = tracing.StatusStalled
 	case long && settled:
 		c.status = tracing.StatusUnread
-	case c.owned && (before == tracing.StatusIdle || before == tracing.StatusUnknown && s.now-s.committedAt < windowMs):
+	case c.assigned && (before == tracing.StatusIdle || before == tracing.StatusUnknown && s.now-s.committedAt < windowMs):
 		c.status = tracing.StatusMoving
-	case c.owned && before == tracing.StatusUnread, // a member is starting to read it
+	case c.assigned && before == tracing.StatusUnread, // a member is starting to read it
 		// The group may have no consumer.
-		!c.owned && (before == tracing.StatusIdle || before <= tracing.StatusBehind && c.stalledFor >= windowMs/3):
+		!c.assigned && (before == tracing.StatusIdle || before <= tracing.StatusBehind && c.stalledFor >= windowMs/3):
 		c.status = tracing.StatusUnknown
 	}
 	if c.status != before {
 		if c.statusSince = s.now; c.status == tracing.StatusStalled || c.status == tracing.StatusUnread && s.offset >= 0 {
 			c.statusSince -= c.stalledFor
 		} else if c.status >= tracing.StatusUncommitted {
-			c.statusSince = c.ownedSince
+			c.statusSince = c.assignedSince
 		}
 	}
 	return c
@@ -127,14 +127,14 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 // isHealthy reports whether the group has read everything or is about to, so that no state needs to be kept.
 func (c *partitionProgress) isHealthy(s observation, window time.Duration) bool {
 	windowMs := window.Milliseconds()
-	keepingUp := c.status == tracing.StatusIdle || c.status == tracing.StatusMoving && c.owned && s.lagAge < windowMs/2
+	keepingUp := c.status == tracing.StatusIdle || c.status == tracing.StatusMoving && c.assigned && s.lagAge < windowMs/2
 	return keepingUp && c.offset >= 0 && 2*c.commitGap <= windowMs
 }
 
 // healthyProgress reconstructs the state of a partition that was healthy at the last scan.
 func (s observation) healthyProgress(window time.Duration) partitionProgress {
 	c := partitionProgress{
-		status: tracing.StatusIdle, owned: s.owned || s.ownerUnknown, ownedSince: s.now - window.Milliseconds(),
+		status: tracing.StatusIdle, assigned: s.assigned || s.assignmentUnknown, assignedSince: s.now - window.Milliseconds(),
 		offset: s.offset, movedAt: s.committedAt, baseline: position{s.now, s.offset, s.end},
 	}
 	if c.movedAt == 0 {

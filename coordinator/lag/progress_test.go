@@ -33,7 +33,7 @@ func (s scenario) statuses(until int) string {
 	for now := 0; now <= until; now += 10 {
 		offset, end := s.offset(now), s.end(now)
 		seen := observation{now: after(now).UnixMilli(), offset: offset, end: end, lag: end - max(0, offset),
-			owned: !s.alone && (now < s.absent[0] || now >= s.absent[1]) && (s.crashes == 0 || now/s.crashes%2 == 0)}
+			assigned: !s.alone && (now < s.absent[0] || now >= s.absent[1]) && (s.crashes == 0 || now/s.crashes%2 == 0)}
 		seen.lagAge = 1000 * ago(now, func(at int) bool { return s.end(at) > max(0, offset) })
 		if seen.committedAt = seen.now; !s.again {
 			seen.committedAt -= 1000 * ago(now, func(at int) bool { return s.offset(at) == offset })
@@ -101,7 +101,7 @@ func TestStalledStatusReportsItsStart(t *testing.T) {
 			end:         17200,
 			lag:         16000,
 			lagAge:      1_250_000,
-			owned:       true,
+			assigned:    true,
 		}, 100*time.Second)
 	}
 	if since := time.UnixMilli(c.statusSince); c.status != tracing.StatusStalled || !since.Equal(after(-1150)) {

@@ -52,7 +52,7 @@ func (r *Results) AddStatus(d *group.Description) {
 		_, found := slices.BinarySearchFunc(committed, c, func(o group.OffsetDescription, c *partitionProgress) int {
 			return -c.compare(o.Topic, o.Partition)
 		})
-		if !found && c.offset < 0 && (c.owned || c.status >= tracing.StatusUncommitted) {
+		if !found && c.offset < 0 && (c.assigned || c.status >= tracing.StatusUncommitted) {
 			d.Offsets = append(d.Offsets, group.OffsetDescription{Topic: c.topic, Partition: c.partition, Offset: -1,
 				NothingUntil: c.baseline.end})
 			c.setStatus(&d.Offsets[len(d.Offsets)-1])

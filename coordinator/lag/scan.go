@@ -280,7 +280,7 @@ func (r *scan) partitionMetrics(t *tracing.GroupTopic, id string, o *group.Overv
 	t.LagKnown = true
 	t.Lag += p.Lag
 	t.LagMax, t.SecondsMax = max(t.LagMax, p.Lag), max(t.SecondsMax, p.Seconds)
-	if r.config.Verdicts {
+	if r.config.BurrowStatus {
 		at := groupPartition{id, TopicPartition{t.Name, o.Partition}}
 		seen := r.Poller.commits[at].with(commitSample{o.Committed, o.Offset, p.Lag})
 		r.commits[at] = seen

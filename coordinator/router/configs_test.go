@@ -55,13 +55,13 @@ func (w *sidecar) describeConfigs(resources ...string) string {
 }
 
 func (w *sidecar) upstreamConfigs() (all string) {
-	w.Upstream.WithLock(func() { all = fmt.Sprint(w.Upstream.Configs) })
+	w.Upstream.WithLock(func() { all = fmt.Sprint(w.Upstream.GroupConfigs) })
 	return all
 }
 
 func TestGroupConfigIsStoredLocallyAndUpstream(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.WithLock(func() { w.Upstream.Configs = map[string]string{"g " + coordinatortest.SessionConfig: "1"} })
+		w.Upstream.WithLock(func() { w.Upstream.GroupConfigs = map[string]string{"g " + coordinatortest.SessionConfig: "1"} })
 		w.ExpectEqual(w.describeConfigs("g"), "") // that config has no local effect
 		req := coordinatortest.AlterConfigs("g "+coordinatortest.HeartbeatConfig+"=700 "+coordinatortest.ShareConfig+"=earliest", "orders retention.ms=5")
 		req.ValidateOnly = true
@@ -84,7 +84,7 @@ func TestGroupConfigIsStoredLocallyAndUpstream(t *testing.T) {
 
 func TestResourceIsAlteredAtomically(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.WithLock(func() { w.Upstream.Configs = map[string]string{} })
+		w.Upstream.WithLock(func() { w.Upstream.GroupConfigs = map[string]string{} })
 		share := " " + coordinatortest.ShareConfig + "=earliest"
 		for change, want := range map[string]string{
 			"g " + coordinatortest.SessionConfig + "=1" + share:                                       "INVALID_CONFIG",
@@ -106,7 +106,7 @@ func TestResourceIsAlteredAtomically(t *testing.T) {
 
 func TestAlterConfigsReplacesGroupConfig(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.WithLock(func() { w.Upstream.Configs = map[string]string{} })
+		w.Upstream.WithLock(func() { w.Upstream.GroupConfigs = map[string]string{} })
 		w.ExpectEqual(w.alterConfigs(coordinatortest.AlterConfigs("g "+coordinatortest.HeartbeatConfig+"=700")), "NONE")
 		whole := &kmsg.AlterConfigsRequest{ValidateOnly: true, Resources: []kmsg.AlterConfigsRequestResource{{ResourceType: coordinatortest.ResourceType("g"), ResourceName: "g",
 			Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: coordinatortest.SessionConfig, Value: new("50000")}, {Name: coordinatortest.ShareConfig, Value: new("latest")}}}}}
@@ -138,7 +138,7 @@ func TestLocalGroupConfigNeedsNoUpstream(t *testing.T) {
 
 func TestUpstreamOwnedGroupUsesUpstreamConfig(t *testing.T) {
 	withSidecar(t, passthrough, func(w *sidecar) {
-		w.Upstream.WithLock(func() { w.Upstream.Configs = map[string]string{} })
+		w.Upstream.WithLock(func() { w.Upstream.GroupConfigs = map[string]string{} })
 		w.ExpectEqual(w.alterConfigs(coordinatortest.AlterConfigs("g "+coordinatortest.SessionConfig+"=1")), "NONE") // validated against the upstream's limits
 		w.ExpectEqual(w.upstreamConfigs(), "map[g "+coordinatortest.SessionConfig+":1]")
 		w.ExpectEqual(w.describeConfigs("g"), coordinatortest.SessionConfig+"=1")

@@ -26,8 +26,8 @@ type Record struct {
 	Key, Value []byte
 }
 
-// Stored is a Record with its offset (-1 in the private partition), the raft index of its entry, and its position in
-// that entry.
+// Stored is a Record with its offset, the raft index of its entry, and its position in that entry. The offset is -1 in
+// the private partition, which holds the records that Kafka clients never see.
 type Stored struct {
 	Record
 	Offset   int64

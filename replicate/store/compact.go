@@ -251,14 +251,14 @@ type compactRun struct {
 
 // Limits on one rewrite transaction, in addition to blockBytes.
 const (
-	maxBatchBlocks     = 1000
-	maxBatchTombstones = 2000
+	maxBatchBlocks          = 1000
+	maxTombstonesPerRewrite = 2000
 )
 
 // addBlock adds a block to the batch. It writes the batch back first if it is full.
 func (c *compactRun) addBlock(key, value []byte) error {
 	full := c.batchBytes+len(value) > blockBytes ||
-		len(c.batchKeys) >= maxBatchBlocks || len(c.expiredTombstones) >= maxBatchTombstones
+		len(c.batchKeys) >= maxBatchBlocks || len(c.expiredTombstones) >= maxTombstonesPerRewrite
 	if len(c.batchKeys) > 0 && full {
 		if err := c.writeBack(); err != nil {
 			return err

@@ -338,7 +338,7 @@ func (s *Sidecar) openProxy() error {
 func (s *Sidecar) openLag() error {
 	config := s.config.Lag
 	config.Node = s.proxy.Node
-	config.Tails, config.Verdicts = s.topicUpstream.Tails, tracing.NeedsVerdicts(s.config.MetricFamilies)
+	config.Tails, config.BurrowStatus = s.topicUpstream.Tails, tracing.NeedsVerdicts(s.config.MetricFamilies)
 	s.start(coordinator.NewLag(s.coordinator, config, s.topicUpstream).Run)
 	return nil
 }

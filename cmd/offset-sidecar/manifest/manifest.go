@@ -225,17 +225,17 @@ func (f *manifestFile) write(w io.Writer, all []*yaml.Node) error {
 type workload struct {
 	APIVersion, Kind, Name, Namespace string
 
-	Image       string
-	Args        []string
-	Env         []string          // environment entries, as YAML
-	StoresData  bool              // whether the sidecar has a data directory
-	Revision    string            // label that holds the pod's revision
-	PeersName   string            // name of the shared Service and Secret; "" for a single sidecar
-	Labels      map[string]string // selector of the Service
-	Token       string            // join token for the Secret; "" if the user creates the Secret
-	LoginSecret string            // name of the Secret with the --upstream-config file, if any
-	ClientAddr  string            // address that the application connects to
-	Ports       map[string]int    // the sidecar's ports, by flag name
+	Image            string
+	Args             []string
+	Env              []string          // environment entries, as YAML
+	StoresData       bool              // whether the sidecar has a data directory
+	Revision         string            // label that holds the pod's revision
+	PeerResourceName string            // name of the shared Service and Secret; "" for a single sidecar
+	Labels           map[string]string // selector of the Service
+	Token            string            // join token for the Secret; "" if the user creates the Secret
+	LoginSecret      string            // name of the Secret with the --upstream-config file, if any
+	ClientAddr       string            // address that the application connects to
+	Ports            map[string]int    // the sidecar's ports, by flag name
 
 	object          *yaml.Node
 	loginFile       string   // local path of the --upstream-config file
@@ -337,14 +337,14 @@ func (w *workload) configure(config *settings.Config) error {
 		}
 	}
 	if joins || w.mayHaveMultiplePods() {
-		w.PeersName, w.Token = w.Name+"-sidecars", config.Peers.Token
+		w.PeerResourceName, w.Token = w.Name+"-sidecars", config.Peers.Token
 	}
-	if w.PeersName != "" && w.StoresData && !joins {
+	if w.PeerResourceName != "" && w.StoresData && !joins {
 		if w.Labels = w.podLabels(); len(w.Labels) == 0 {
 			return fmt.Errorf("the pods of %s %s have no labels, which their sidecars need to find each other: "+
 				"add labels to the pod template", w.Kind, w.Name)
 		}
-		values["join"] = w.PeersName
+		values["join"] = w.PeerResourceName
 		if port := values["gossip"]; port != "" {
 			values["join"] += port
 		}
@@ -409,10 +409,10 @@ func (w *workload) instructions(full bool) string {
 	if w.Namespace != "" {
 		namespace = " -n " + w.Namespace
 	}
-	if w.PeersName != "" && w.Token == "" {
+	if w.PeerResourceName != "" && w.Token == "" {
 		text = fmt.Sprintf("Create the sidecars' join token, unless it already exists:\n"+
 			"  kubectl create secret generic %s%s --from-literal=join-token=\"$(openssl rand -hex 32)\"\n",
-			w.PeersName, namespace)
+			w.PeerResourceName, namespace)
 	}
 	if w.LoginSecret != "" {
 		text += fmt.Sprintf("Create a Secret with the --upstream-config file and the files it refers to "+
@@ -434,7 +434,7 @@ func (w *workload) instructions(full bool) string {
 		text += "An existing Job cannot be patched: use --full and pipe the output to 'kubectl create -f -'.\n"
 	case w.Labels != nil:
 		text += fmt.Sprintf("The sidecars find each other through the Service %s, which --full also prints.\n",
-			w.PeersName)
+			w.PeerResourceName)
 		fallthrough
 	default:
 		text += fmt.Sprintf("Save the patch to a file and apply it:\n  kubectl patch %s %s%s --patch-file FILE\n",

@@ -58,16 +58,16 @@ func (w *workload) podSpecPatch() string {
     restartPolicy: Always # native sidecar: starts before the application and stops after it
     args:
 ` + args.String() + `    ports: [{name: sidecar-metrics, containerPort: ` + http + `}]
-` + textIf(w.PeersName != "" || w.Env != nil, `    env:
-`) + env.String() + textIf(w.PeersName != "", `      - name: POD_IP
+` + textIf(w.PeerResourceName != "" || w.Env != nil, `    env:
+`) + env.String() + textIf(w.PeerResourceName != "", `      - name: POD_IP
         valueFrom: {fieldRef: {fieldPath: status.podIP}}
       - name: OFFSET_SIDECAR_JOIN_TOKEN
-        valueFrom: {secretKeyRef: {name: `+inlineYAML(w.PeersName)+`, key: join-token}}
-`) + textIf(w.StoresData && w.PeersName != "", `      - name: NODE_NAME # spreads the replicas across nodes
+        valueFrom: {secretKeyRef: {name: `+inlineYAML(w.PeerResourceName)+`, key: join-token}}
+`) + textIf(w.StoresData && w.PeerResourceName != "", `      - name: NODE_NAME # spreads the replicas across nodes
         valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
       - name: OFFSET_SIDECAR_ZONE # spreads the replicas across zones (Kubernetes 1.35 or later)
         valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-`) + textIf(w.StoresData && w.PeersName != "" && w.Revision != "",
+`) + textIf(w.StoresData && w.PeerResourceName != "" && w.Revision != "",
 		`      - name: OFFSET_SIDECAR_REVISION # prefers new pods as voters during a rollout
         valueFrom: {fieldRef: {fieldPath: "metadata.labels['`+w.Revision+`']"}}
 `) + `    startupProbe: # delays the application until the sidecar accepts connections
@@ -79,7 +79,7 @@ func (w *workload) podSpecPatch() string {
       timeoutSeconds: 5
     readinessProbe:
       httpGet: {path: /readyz, port: ` + http + `}
-` + textIf(w.StoresData && w.PeersName != "", `    lifecycle:
+` + textIf(w.StoresData && w.PeerResourceName != "", `    lifecycle:
       preStop: # hands over to the peers immediately, while the application is still committing
         exec: {command: [/offset-sidecar, handover]}
 `) + `    resources:
@@ -114,7 +114,7 @@ func (w *workload) service() string {
 	return `# Headless Service for peer discovery. It includes pods that are not ready yet.
 apiVersion: v1
 kind: Service
-` + w.metadata(w.PeersName) + `spec:
+` + w.metadata(w.PeerResourceName) + `spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector:
@@ -127,6 +127,6 @@ kind: Service
 
 // secret returns the Secret that holds the join token.
 func (w *workload) secret() string {
-	return "apiVersion: v1\nkind: Secret\n" + w.metadata(w.PeersName) +
+	return "apiVersion: v1\nkind: Secret\n" + w.metadata(w.PeerResourceName) +
 		"stringData:\n  join-token: " + inlineYAML(w.Token) + "\n"
 }
