@@ -129,7 +129,7 @@ func (x *Transactions) applyToFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Off
 	for i := range resp.Topics[at].Partitions {
 		p := &resp.Topics[at].Partitions[i]
 		for _, pending := range x.pending {
-			if _, candidate := pending[p.Partition]; candidate {
+			if _, ok := pending[p.Partition]; ok {
 				p.Offset, p.ErrorCode = -1, kerr.UnstableOffsetCommit.Code
 			}
 		}

@@ -246,8 +246,8 @@ func (n *consumerGroup) memberOfRetry(id string, c *Client) *consumerMember {
 
 // kafkaUUID converts a UUID to the base64 form of Kafka's Uuid class.
 func kafkaUUID(uuid string) string {
-	if hb, err := hex.DecodeString(strings.ReplaceAll(uuid, "-", "")); err == nil && len(hb) == 16 {
-		return base64.RawURLEncoding.EncodeToString(hb)
+	if raw, err := hex.DecodeString(strings.ReplaceAll(uuid, "-", "")); err == nil && len(raw) == 16 {
+		return base64.RawURLEncoding.EncodeToString(raw)
 	}
 	return uuid
 }

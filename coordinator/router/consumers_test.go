@@ -350,6 +350,44 @@ func TestStaticMemberRemovedByMemberIDMustWait(t *testing.T) {
 		f.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", -1), time.Second)
 		f.requestOwner("upstream", false)
 		f.ExpectEqual(f.SubmitAndWait(join, time.Second), "COORDINATOR_NOT_AVAILABLE")
+		if got := f.SubmitAndWait(coordinatortest.ConsumerHeartbeat("other", 0), time.Second); !strings.HasPrefix(got, "NONE") {
+			t.Errorf("the join of another member got %s", got)
+		}
+	})
+}
+
+// A request that is sent late would still be in flight when its member is released.
+func TestLeaveGroupIsRetriedOnlyAtFirst(t *testing.T) {
+	for outage, wantSent := range map[time.Duration]int{10 * time.Second: 1, 30 * time.Second: 0} {
+		joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
+		withAdoption(t, 0, joins, func(f *fleet) {
+			f.Upstream.WithLock(func() { f.Upstream.Down = true })
+			f.Session(100).Submit(coordinatortest.ConsumerHeartbeat("m", -1))
+			time.Sleep(outage + 100*time.Millisecond)
+			before := f.Upstream.Count("relayed")
+			f.Upstream.WithLock(func() { f.Upstream.Down = false })
+			time.Sleep(5 * time.Second)
+			if sent := f.Upstream.Count("relayed") - before; sent != wantSent {
+				t.Errorf("after an outage of %s, %d requests were sent, want %d", outage, sent, wantSent)
+			}
+		})
+	}
+}
+
+func TestRemovalIsDeletedOnceTheDiskHasSpace(t *testing.T) {
+	join := coordinatortest.ConsumerHeartbeat("m", 0)
+	withAdoption(t, 5*time.Second, []*kmsg.ConsumerGroupHeartbeatRequest{join}, func(f *fleet) {
+		f.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", -1), time.Second)
+		f.requestOwner("upstream", false)
+		f.Log.DiskFull.Store(true)
+		time.Sleep(10 * time.Second)
+		f.Log.DiskFull.Store(false)
+		time.Sleep(10 * time.Second)
+		f.failover(0)
+		synctest.Wait()
+		if got := f.SubmitAndWait(join, time.Second); !strings.HasPrefix(got, "NONE") {
+			t.Errorf("after a failover, the join got %s", got)
+		}
 	})
 }
 

@@ -20,9 +20,14 @@ import (
 //
 // A LeaveGroup can outlive its sender, so it is recorded before it is sent (group.Removal). The next active sidecar
 // cannot learn its outcome, and keeps the member out of the upstream group for leaveTimeout.
+//
+// Kafka cannot fence a LeaveGroup, so two cases remain: a request that is delayed beyond leaveTimeout, and one whose
+// connection broke but which arrives after its retry was answered.
 const (
-	leaveTimeout = 45 * time.Second // after which a LeaveGroup counts as lost; Kafka's default session timeout
-	leaveBackoff = 250 * time.Millisecond
+	leaveTimeout    = 45 * time.Second // after which a LeaveGroup counts as lost; Kafka's default session timeout
+	leaveSendWindow = 15 * time.Second // the part of leaveTimeout in which it may be sent
+	leaveBackoff    = 250 * time.Millisecond
+	deleteBackoff   = 5 * time.Second
 )
 
 // pendingLeaves holds LeaveGroup requests whose outcome is unknown. Each context ends when its request no longer counts.
@@ -63,40 +68,42 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 	done(nil)
 }
 
-// startLeave records a LeaveGroup and then sends it, in the background. If that takes longer than leaveTimeout, the
-// member's session expires instead.
+// startLeave records a LeaveGroup and then sends it, in the background. If it cannot be sent in time, the member's
+// session expires instead.
 func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, removals []group.Removal) {
-	term := rt.loop.Term()
-	ctx, finish := context.WithTimeout(rt.sessions.Context(), leaveTimeout)
-	rt.leaves.prune()
+	term, active, sendBy := rt.loop.Term(), rt.sessions.Context(), time.Now().Add(leaveSendWindow)
+	ctx, finish := context.WithTimeout(active, leaveTimeout)
 	for _, removal := range removals {
 		rt.leaves[removal] = ctx
 	}
 	record := func(now time.Time, s *group.State) group.Effects { return s.RecordRemovals(now, removals) }
 	go func() {
-		for ctx.Err() == nil {
+		answered := false
+		for !answered && time.Now().Before(sendBy) && ctx.Err() == nil {
 			err := rt.loop.Change(term, record)
 			if err == nil {
-				err = rt.leaveUpstream(ctx, clientID, leave)
+				err = rt.leaveUpstream(ctx, clientID, leave, sendBy)
 			}
-			if err == nil {
-				break
-			}
-			rt.logger.Debug("failed to remove member from upstream group",
-				"group", leave.Group, "member", leave.MemberID, "err", err)
-			select {
-			case <-ctx.Done():
-			case <-time.After(leaveBackoff):
+			if answered = err == nil; !answered {
+				rt.logger.Debug("failed to remove member from upstream group",
+					"group", leave.Group, "member", leave.MemberID, "err", err)
+				select {
+				case <-ctx.Done():
+				case <-time.After(leaveBackoff):
+				}
 			}
 		}
+		if !answered {
+			<-ctx.Done()
+		}
 		finish()
-		rt.deleteFinishedRemovals(term)
+		rt.deleteFinishedRemovals(active, term)
 	}()
 }
 
 // leaveUpstream sends a LeaveGroup once, and returns an error if it should be sent again.
-func (rt *Router) leaveUpstream(ctx context.Context, clientID string, leave *kmsg.LeaveGroupRequest) error {
-	response, err := rt.upstream.Relay(ctx, clientID, leave.Group, leave, time.Time{})
+func (rt *Router) leaveUpstream(ctx context.Context, clientID string, leave *kmsg.LeaveGroupRequest, sendBy time.Time) error {
+	response, err := rt.upstream.Relay(ctx, clientID, leave.Group, leave, sendBy)
 	if err == nil {
 		if err = kerr.ErrorForCode(api.FirstError(response)); !kerr.IsRetriable(err) {
 			return nil
@@ -113,21 +120,31 @@ func (rt *Router) inheritLeaves() {
 	if len(removals) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(rt.sessions.Context(), leaveTimeout)
+	active := rt.sessions.Context()
+	ctx, cancel := context.WithTimeout(active, leaveTimeout)
 	for _, removal := range removals {
 		rt.inheritedLeaves[removal] = ctx
 	}
 	context.AfterFunc(ctx, func() {
 		cancel()
-		rt.deleteFinishedRemovals(term)
+		rt.deleteFinishedRemovals(active, term)
 	})
 }
 
-// deleteFinishedRemovals must not be called on the event loop. If it fails, the next activation inherits the records.
-func (rt *Router) deleteFinishedRemovals(term uint64) {
-	_ = rt.loop.Change(term, func(now time.Time, s *group.State) group.Effects {
+// deleteFinishedRemovals retries until it succeeds or the activation ends, because a leftover record would hold back a
+// healthy member after the next failover. It must not be called on the event loop.
+func (rt *Router) deleteFinishedRemovals(active context.Context, term uint64) {
+	deleteRecords := func(now time.Time, s *group.State) group.Effects {
+		rt.leaves.prune()
+		rt.inheritedLeaves.prune()
 		return s.DeleteRemovals(now, func(r group.Removal) bool { return !rt.leaves.has(r) && !rt.inheritedLeaves.has(r) })
-	})
+	}
+	for active.Err() == nil && rt.loop.Change(term, deleteRecords) != nil {
+		select {
+		case <-active.Done():
+		case <-time.After(deleteBackoff):
+		}
+	}
 }
 
 // isLeaving reports whether a request must not proceed because its member's LeaveGroup may still reach the upstream.
