@@ -10,8 +10,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -32,7 +34,7 @@ func init() {
 }
 
 // diskChild appends, flushes and compacts until its standard input is closed. It prints a line when appends start to
-// fail and when they succeed again. Reads must never fail.
+// fail, when the database blocks, and when appends succeed again. Reads must never fail.
 func diskChild(dir string) error {
 	s, err := Open(Options{Dir: dir, Fsync: true, MinFree: 64 << 20})
 	if err != nil {
@@ -43,8 +45,11 @@ func diskChild(dir string) error {
 		_, _ = bufio.NewReader(os.Stdin).ReadString('\n')
 		close(stop)
 	}()
+	var mu sync.Mutex
 	said := ""
 	say := func(what string) {
+		mu.Lock()
+		defer mu.Unlock()
 		if said != what {
 			fmt.Println(what)
 			said = what
@@ -53,6 +58,13 @@ func diskChild(dir string) error {
 	_, index := s.RaftLog().bounds()
 	index = max(index, s.State().Index)
 	fmt.Println("open", index)
+	go func() {
+		for range time.Tick(100 * time.Millisecond) {
+			if s.BlockedOnDisk() {
+				say("blocked")
+			}
+		}
+	}()
 	for step := 0; ; step++ {
 		select {
 		case <-stop:
@@ -153,21 +165,21 @@ func (p *diskProcess) first() string {
 	panic("unreachable")
 }
 
-// await returns the next line of output that starts with prefix.
-func (p *diskProcess) await(prefix string) string {
+// await returns the next line of output that starts with one of the prefixes.
+func (p *diskProcess) await(prefixes ...string) string {
 	p.Helper()
 	late := time.After(60 * time.Second)
 	for {
 		select {
 		case line, ok := <-p.lines:
-			if strings.HasPrefix(line, prefix) {
+			if slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(line, prefix) }) {
 				return line
 			}
 			if !ok || strings.HasPrefix(line, "stderr") || strings.HasPrefix(line, "failed") {
-				p.Fatalf("waiting for %q: %.2000s", prefix, line)
+				p.Fatalf("waiting for %q: %.2000s", prefixes, line)
 			}
 		case <-late:
-			p.Fatalf("timed out waiting for %q", prefix)
+			p.Fatalf("timed out waiting for %q", prefixes)
 		}
 	}
 }
@@ -182,9 +194,11 @@ func (p *diskProcess) end() (last string) {
 	return last
 }
 
-// fill uses up all free space, at once or gradually, and returns a function that frees it.
-func fill(t *testing.T, dir string, atOnce bool) (free func()) {
+// fill uses up all free space and returns a function that frees it. If belowFloor is nil, it does so at once. Otherwise
+// it does so gradually, and calls belowFloor once less is free than the store requires.
+func fill(t *testing.T, dir string, belowFloor func()) (free func()) {
 	t.Helper()
+	atOnce := belowFloor == nil
 	name := filepath.Join(dir, "filler")
 	f, err := os.Create(name)
 	if err != nil {
@@ -201,8 +215,13 @@ func fill(t *testing.T, dir string, atOnce bool) (free func()) {
 			continue
 		}
 		size += chunk
-		if !atOnce {
-			time.Sleep(time.Millisecond)
+		if atOnce {
+			continue
+		}
+		time.Sleep(time.Millisecond)
+		if left, total, err := Space(dir); err == nil && left < Floor(64<<20, total)/2 && belowFloor != nil {
+			belowFloor()
+			belowFloor = nil
 		}
 	}
 	return func() {
@@ -251,16 +270,22 @@ func TestAFullDiskStopsAppendsAndNothingElse(t *testing.T) {
 			if v := os.Getenv("STORE_FILLS"); v != "" {
 				rounds, _ = strconv.Atoi(v)
 			}
+			fillGradually := func() (free func()) { return fill(t, mount, func() { p.await("full") }) }
 			for round := range rounds {
-				free := fill(t, mount, round%2 == 1)
-				p.await("full")
+				var free func()
+				if round%2 == 0 {
+					free = fillGradually()
+				} else {
+					// If badger is just creating a file, and the ballast is used up, it blocks before an append can fail.
+					free = fill(t, mount, nil)
+					p.await("full", "blocked")
+				}
 				time.Sleep(200 * time.Millisecond) // let compactions and flushes run into the full disk
 				free()
 				p.await("writing")
 				time.Sleep(300 * time.Millisecond)
 			}
-			free := fill(t, mount, false)
-			p.await("full")
+			free := fillGradually()
 			last := p.end()
 
 			p = startDisk(t, dir) // either reports the full disk or starts by deleting the ballast
@@ -303,7 +328,7 @@ func TestADiskThatFillsAtOnceLosesNothing(t *testing.T) {
 					}
 					enough := 200 + rand.Uint64N(3000) // a few memtables
 					waitUntil(t, "some entries", func() bool { return readAcked(progress).last > enough })
-					free := fill(t, mount, true)
+					free := fill(t, mount, nil)
 					late := time.AfterFunc(300*time.Millisecond, func() { _ = cmd.Process.Kill() }) // the child should still be running
 					_ = cmd.Wait()
 					late.Stop()
