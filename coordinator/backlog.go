@@ -35,7 +35,7 @@ func (c *Coordinator) backlogFull() bool {
 
 // postpone queues a request that may write if the backlog is full or others are already queued, and reports whether it
 // did. The session's later requests wait behind it.
-func (c *Coordinator) postpone(r *Request, behind []*Request) bool {
+func (c *Coordinator) postpone(r *Request) bool {
 	if c.activation == nil || !c.backlogFull() && (c.postponed.Len() == 0 || c.runningPostponed) {
 		return false
 	}
@@ -44,7 +44,7 @@ func (c *Coordinator) postpone(r *Request, behind []*Request) bool {
 	if c.catchPanic(check) != nil || !writes {
 		return false // after a panic, step will hit it again and handle it
 	}
-	c.postponed.Wait(r, behind)
+	c.postponed.Wait(r)
 	c.router.CommitsWait(time.Now())
 	return true
 }
@@ -54,16 +54,15 @@ func (c *Coordinator) runPostponed() {
 	c.runningPostponed = true
 	defer func() { c.runningPostponed = false }()
 	for c.postponed.Len() > 0 && c.activation != nil && !c.backlogFull() {
-		c.resume(c.postponed.Pop())
+		c.postponed.Pop()
 	}
 }
 
-// rejectOverdue fails queue[0], which has waited too long, and resumes the rest of its session.
-func (c *Coordinator) rejectOverdue(queue []*Request, warning string) {
+// rejectOverdue fails a request that has waited too long in a queue.
+func (c *Coordinator) rejectOverdue(r *Request, warning string) {
 	c.metrics.Add(tracing.CommitTimeouts, 1)
 	c.warnings.Warn(warning)
-	c.fail(queue[0], api.TimeoutCode(queue[0].Body))
-	c.resume(queue[1:])
+	c.fail(r, api.TimeoutCode(r.Body))
 }
 
 // stateMemoryFull reports whether groups and offsets have used up their share of memory.
@@ -73,7 +72,7 @@ func (c *Coordinator) stateMemoryFull() bool {
 
 // rejectIfNoMemory rejects a request that would grow the state beyond its share of memory, and reports whether it did.
 // Existing offsets can still be committed, deleted and fetched.
-func (c *Coordinator) rejectIfNoMemory(r *Request, behind []*Request) bool {
+func (c *Coordinator) rejectIfNoMemory(r *Request) bool {
 	if c.activation == nil || r.Internal || !c.stateMemoryFull() {
 		return false
 	}
@@ -88,6 +87,5 @@ func (c *Coordinator) rejectIfNoMemory(r *Request, behind []*Request) bool {
 		"groups", c.state.Groups(), "keys", c.state.Keys(), "bytes", c.state.Bytes(), "hint", hint)
 	const why = "the sidecar has no memory for more groups or offsets"
 	c.reject(r, api.TimeoutCode(r.Body), group.RejectMemory, why, hint)
-	c.resume(behind)
 	return true
 }

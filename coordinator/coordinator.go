@@ -154,7 +154,7 @@ func New(config Config, log interface {
 		stopped:     make(chan struct{}),
 		calls:       map[uint64]*Request{},
 	}
-	c.sessions = queue.New(c.post)
+	c.sessions = queue.New(c.post, c.dispatch)
 	c.postponed = c.sessions.NewQueue(config.CommitTimeout, slowLogWarning)
 	c.RelayTo(nil)
 	c.state = c.newState()
@@ -283,9 +283,7 @@ func (c *Coordinator) handleRequest(r *Request) {
 		r.Done(nil, ErrInactive)
 		return
 	}
-	if !c.sessions.AppendIfWaiting(r) && c.admit(r, nil, false) {
-		c.step(r, c.upstreamUnreachable())
-	}
+	c.sessions.Submit(r)
 }
 
 // step executes a request in the current activation.

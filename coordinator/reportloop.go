@@ -31,8 +31,7 @@ func (l reportLoop) RefreshTopics(ctx context.Context, names []string) error {
 
 // serveReport responds to a report request. It skips the read barrier, because the client may be investigating why
 // barriers fail.
-func (c *Coordinator) serveReport(r *Request, behind []*Request) {
-	defer c.resume(behind)
+func (c *Coordinator) serveReport(r *Request) {
 	req, activeCtx := r.Body.(*kmsg.DescribeConfigsRequest), c.sessions.Context()
 	var one *report.Report
 	var all *report.List

@@ -14,8 +14,8 @@ import (
 // upstreamRouter is the event loop's view of router.Router. None of its methods block.
 type upstreamRouter interface {
 	// These report whether the router took the request, to respond to it or to queue it.
-	Diverts(r *Request, behind []*Request) bool
-	Imports(r *Request, behind []*Request) bool
+	Diverts(r *Request) bool
+	Imports(r *Request) bool
 	// Withhold is called before a request is executed locally, and CommitsWait when a write is postponed.
 	Withhold(r *Request)
 	CommitsWait(now time.Time)
@@ -58,7 +58,6 @@ func (c routerLoop) State() *group.State                               { return 
 func (c routerLoop) Record(now time.Time, f func() group.Effects) bool { return c.emitRecords(now, f) }
 func (c routerLoop) DiskIsFull(now time.Time) bool                     { return c.diskIsFull(now) }
 func (c routerLoop) Step(r *Request)                                   { c.step(r, c.upstreamUnreachable()) }
-func (c routerLoop) Resume(queue []*Request)                           { c.resume(queue) }
 func (c routerLoop) Confirm(now time.Time, r *Request, reply group.Reply) {
 	c.confirmAndReply(now, r, reply)
 }

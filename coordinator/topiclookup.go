@@ -26,7 +26,7 @@ func (c *Coordinator) upstreamUnreachable() bool {
 
 // lookUpTopics starts a lookup of the request's unknown topics and reports whether it did. The response depends on the
 // result, because Kafka rejects commits for unknown topics. The session's later requests wait.
-func (c *Coordinator) lookUpTopics(r *Request, behind []*Request) bool {
+func (c *Coordinator) lookUpTopics(r *Request) bool {
 	// Two kinds of request look topics up even after a failure. The sidecar's own requests are written upstream, where
 	// stale metadata could refer to another topic's records. An OffsetFetch must notice if the upstream came back as a
 	// new cluster.
@@ -50,8 +50,8 @@ func (c *Coordinator) lookUpTopics(r *Request, behind []*Request) bool {
 	if optional && time.Now().Before(*slowUntil) {
 		return false
 	}
-	resume := c.sessions.Await(r, behind)
-	finish := func(err error) { resume(func(queue []*Request) { c.handleRefreshed(queue, err, slowUntil) }) }
+	resume := c.sessions.Await(r)
+	finish := func(err error) { resume(func() { c.handleRefreshed(r, err, slowUntil) }) }
 	var slow *time.Timer // with cached metadata to fall back on, do not wait long
 	if optional {
 		slow = time.AfterFunc(timeout, func() { finish(errSlow) })
@@ -82,8 +82,8 @@ func (t strictTopics) Fresh(name string, within time.Duration) bool {
 	return t.Topics.Fresh(name, within) && t.state.StaleTopics([]string{name}, time.Now().Add(-within)) == nil
 }
 
-// handleRefreshed resumes a session after the topic lookup for its first request has succeeded or failed.
-func (c *Coordinator) handleRefreshed(queue []*Request, err error, slowUntil *time.Time) {
+// handleRefreshed continues with a request after its topic lookup has succeeded or failed.
+func (c *Coordinator) handleRefreshed(r *Request, err error, slowUntil *time.Time) {
 	switch {
 	case errors.Is(err, errSlow):
 		*slowUntil = time.Now().Add(lookupBackoff)
@@ -92,15 +92,12 @@ func (c *Coordinator) handleRefreshed(queue []*Request, err error, slowUntil *ti
 	default:
 		c.unreachableUntil = time.Time{}
 	}
-	first, behind := queue[0], queue[1:]
-	if first.Internal && err != nil {
-		c.fail(first, api.TimeoutCode(first.Body))
-		c.resume(behind)
+	if r.Internal && err != nil {
+		c.fail(r, api.TimeoutCode(r.Body))
 		return
 	}
-	if c.admit(first, behind, true) { // the group's owner or the upstream cluster may have changed
-		c.step(first, err != nil)
-		c.resume(behind)
+	if c.admit(r, true) { // the group's owner or the upstream cluster may have changed
+		c.step(r, err != nil)
 	}
 }
 

@@ -82,7 +82,7 @@ func (c *Coordinator) eachGroup(ctx context.Context, visit func(s *group.State, 
 
 // serveListGroups handles a ListGroups request that covers many groups or must include upstream-owned ones, and reports
 // whether it took r. If the upstream does not respond, only local groups are listed. The session's later requests wait.
-func (c *Coordinator) serveListGroups(r *Request, behind []*Request) bool {
+func (c *Coordinator) serveListGroups(r *Request) bool {
 	req := r.Body.(*kmsg.ListGroupsRequest)
 	askUpstream := c.upstream != nil && (c.mayHaveUpstreamGroups() || listsUpstreamOnlyTypes(req))
 	if !askUpstream && c.state.Groups() <= maxTurnGroups {
@@ -90,10 +90,9 @@ func (c *Coordinator) serveListGroups(r *Request, behind []*Request) bool {
 	}
 	response := req.ResponseKind().(*kmsg.ListGroupsResponse)
 	collect := func(ctx context.Context) { c.collectGroups(ctx, response, req, askUpstream) }
-	c.sessions.RunAsync(r, behind, collect, func(queue []*Request) {
+	c.sessions.RunAsync(r, collect, func() {
 		c.metrics.Add(tracing.GroupRequests, 1)
 		c.confirmAndReply(time.Now(), r, group.Reply{Response: response, ReadBarrier: true})
-		c.resume(queue[1:])
 	})
 	return true
 }
@@ -143,7 +142,7 @@ func (c *Coordinator) collectGroups(activeCtx context.Context, all *kmsg.ListGro
 
 // serveInPieces handles a request for many groups or much data a few groups at a time, and reports whether it took r.
 // The session's later requests wait.
-func (c *Coordinator) serveInPieces(r *Request, behind []*Request) bool {
+func (c *Coordinator) serveInPieces(r *Request) bool {
 	if _, next := nextPiece(c.state, r.Body, 0, maxPieceWeight); next == 0 {
 		return false
 	}
@@ -151,7 +150,7 @@ func (c *Coordinator) serveInPieces(r *Request, behind []*Request) bool {
 	if budget == nil {
 		budget = group.NewResponseBudget()
 	}
-	c.sessions.RunAsync(r, behind, func(context.Context) {
+	c.sessions.RunAsync(r, func(context.Context) {
 		limit := maxPieceWeight / 2
 		for from, more := 0, true; more; more = from > 0 {
 			piece := *r
@@ -185,9 +184,8 @@ func (c *Coordinator) serveInPieces(r *Request, behind []*Request) bool {
 			}
 			api.Merge(whole, response)
 		}
-	}, func(queue []*Request) {
+	}, func() {
 		r.Done(whole, nil)
-		c.resume(queue[1:])
 	})
 	return true
 }

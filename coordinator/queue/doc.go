@@ -2,7 +2,10 @@
 // for the upstream cluster, the log or a timer. The event loop and the router share it, and use it only on the event
 // loop's goroutine.
 //
-// A function that makes a request wait takes the session's later requests as its behind parameter. The continuation
-// receives all of them as requests, starting with the one that waited. If the activation ends first, the continuation
-// is not called and the requests fail with [ErrInactive].
+// Every request enters through [Sessions.Submit], which passes it to the handler. The handler either finishes with the
+// request or makes it wait, with [Sessions.Await], [Sessions.RunAsync], [Sessions.Delay], [Sessions.Park] or
+// [Queue.Wait]. When the wait ends its continuation runs, and then this package passes the session's later requests to
+// the handler, until one of them waits again. A continuation that wants its request handled again submits it.
+//
+// If the activation ends first, the continuation is not called and the requests fail with [ErrInactive].
 package queue

@@ -2,6 +2,7 @@ package queue
 
 import (
 	"slices"
+	"sort"
 	"time"
 )
 
@@ -16,6 +17,17 @@ type Queue struct {
 type waiter struct {
 	session  *waitingSession
 	deadline time.Time
+	key      string // set by Park
+}
+
+// countDue returns how many of the waiters, which are sorted by deadline, are due at the given time.
+func countDue(waiters []waiter, at time.Time) int {
+	return sort.Search(len(waiters), func(i int) bool { return waiters[i].deadline.After(at) })
+}
+
+// insert adds w to a sorted list, after any waiters with the same deadline.
+func insert(waiters []waiter, w waiter) []waiter {
+	return slices.Insert(waiters, countDue(waiters, w.deadline), w)
 }
 
 // NewQueue adds a queue. The warning is passed to Expire's callback when a request exceeds the timeout.
@@ -30,31 +42,32 @@ func (q *Queue) Len() int { return len(q.waiting) }
 
 // Wait adds a request to the queue. Time that it has already spent waiting, including behind other requests of its
 // session, counts toward its position and its timeout.
-func (q *Queue) Wait(r *Request, behind []*Request) {
+func (q *Queue) Wait(r *Request) {
 	if r.queuedAt.IsZero() {
 		r.queuedAt = time.Now()
 	}
-	until := r.queuedAt.Add(q.timeout)
-	at, _ := slices.BinarySearchFunc(q.waiting, until, func(t waiter, until time.Time) int {
-		if t.deadline.After(until) {
-			return 1
-		}
-		return -1 // insert after equal deadlines
-	})
-	q.waiting = slices.Insert(q.waiting, at, waiter{q.sessions.open(r, behind), until})
+	q.waiting = insert(q.waiting, waiter{session: q.sessions.open(r), deadline: r.queuedAt.Add(q.timeout)})
 }
 
-// Pop removes the session that has waited longest and returns its requests, or nil if it is no longer waiting.
-func (q *Queue) Pop() []*Request {
+// Pop submits the request that has waited longest again, and continues with its session. The queue must not be empty.
+func (q *Queue) Pop() { q.pop(q.sessions.Submit) }
+
+func (q *Queue) pop(then func(*Request)) {
 	first := q.waiting[0]
 	if q.waiting = q.waiting[1:]; len(q.waiting) == 0 {
 		q.waiting = nil
 	}
-	return q.sessions.close(first.session)
+	q.sessions.resume(first.session, then)
 }
 
-// Deadline returns the earliest timeout in any queue, or the zero time if all are empty.
+// Deadline returns when Expire must next be called, or the zero time if no request is parked or in a queue.
 func (s *Sessions) Deadline() (next time.Time) {
+	if len(s.woken) > 0 {
+		return s.wokenAt
+	}
+	if len(s.parked) > 0 {
+		next = s.parked[0].deadline
+	}
 	for _, q := range s.queues {
 		if len(q.waiting) > 0 && (next.IsZero() || q.waiting[0].deadline.Before(next)) {
 			next = q.waiting[0].deadline
@@ -63,13 +76,13 @@ func (s *Sessions) Deadline() (next time.Time) {
 	return next
 }
 
-// Expire removes the sessions that have timed out in any queue and calls reject for each.
-func (s *Sessions) Expire(now time.Time, reject func(requests []*Request, warning string)) {
+// Expire submits the parked requests that are woken or due, and calls reject for each request that has timed out in a
+// queue. Their sessions then continue.
+func (s *Sessions) Expire(now time.Time, reject func(r *Request, warning string)) {
+	s.unpark(now)
 	for _, q := range s.queues {
 		for len(q.waiting) > 0 && !now.Before(q.waiting[0].deadline) {
-			if requests := q.Pop(); requests != nil {
-				reject(requests, q.warning)
-			}
+			q.pop(func(r *Request) { reject(r, q.warning) })
 		}
 	}
 }

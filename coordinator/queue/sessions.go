@@ -11,71 +11,105 @@ import (
 // Sessions tracks the sessions whose first request is waiting.
 type Sessions struct {
 	onLoop    func(func())
+	handle    func(*Request)
 	bySession map[group.Session]*waitingSession
+	resuming  *waitingSession // the session whose continuation is running, or nil
 	queues    []*Queue
+
+	parked  []waiter // sorted by deadline
+	woken   []waiter // parked sessions that the next Expire resumes
+	wokenAt time.Time
 
 	ctx    context.Context // for background work; created on first use in each activation
 	cancel context.CancelFunc
 }
 
-// waitingSession is a session's waiting request, followed by its later requests.
+// waitingSession is one wait of a request, with the later requests of its session.
 type waitingSession struct {
-	id       group.Session
-	requests []*Request
+	id    group.Session
+	first *Request
+	later []*Request
 }
 
-// New returns an empty set of Sessions. Other goroutines call onLoop to run a function on the event loop.
-func New(onLoop func(func())) *Sessions {
-	return &Sessions{onLoop: onLoop, bySession: map[group.Session]*waitingSession{}}
+// New returns an empty set of Sessions. Other goroutines call onLoop to run a function on the event loop. handle is
+// called with each request whose turn has come. It must fail requests once the activation has ended.
+func New(onLoop func(func()), handle func(*Request)) *Sessions {
+	return &Sessions{onLoop: onLoop, handle: handle, bySession: map[group.Session]*waitingSession{}}
 }
 
 // Len returns the number of waiting sessions.
 func (s *Sessions) Len() int { return len(s.bySession) }
 
-// AppendIfWaiting queues r behind its session's waiting requests, if it has any, and reports whether it did.
-func (s *Sessions) AppendIfWaiting(r *Request) bool {
+// Submit handles r now, unless its session is waiting, in which case r is queued. Requests that a handler or a
+// continuation submits come before the later requests of the session.
+func (s *Sessions) Submit(r *Request) {
 	w := s.bySession[r.Client.Session]
-	if w != nil {
-		r.queuedAt = time.Now()
-		w.requests = append(w.requests, r)
+	if w == nil {
+		s.handle(r)
+		return
 	}
-	return w != nil
+	if r.queuedAt.IsZero() {
+		r.queuedAt = time.Now()
+	}
+	w.later = append(w.later, r)
 }
 
-// open marks r's session as waiting.
-func (s *Sessions) open(r *Request, behind []*Request) *waitingSession {
-	w := &waitingSession{r.Client.Session, append([]*Request{r}, behind...)}
+// open marks r's session as waiting. It must not be waiting already.
+func (s *Sessions) open(r *Request) *waitingSession {
+	w := &waitingSession{id: r.Client.Session, first: r}
 	s.bySession[w.id] = w
 	return w
 }
 
-// close removes w and returns its requests, or nil if it was already closed.
-func (s *Sessions) close(w *waitingSession) (requests []*Request) {
+// resume ends the wait w, passes its request to then, and handles the session's later requests. It does nothing if the
+// wait has already ended.
+func (s *Sessions) resume(w *waitingSession, then func(*Request)) {
 	if s.bySession[w.id] != w {
-		return nil
+		return
 	}
 	delete(s.bySession, w.id)
-	requests, w.requests = w.requests, nil
-	return requests
+	outer := s.resuming
+	s.resuming = w
+	then(w.first)
+	s.resuming = outer
+
+	later := w.later
+	w.first, w.later = nil, nil
+	for i, r := range later {
+		if next := s.bySession[w.id]; next != nil {
+			if len(next.later) == 0 {
+				next.later = later[i:] // copying would make a long session quadratic
+			} else {
+				next.later = append(next.later, later[i:]...)
+			}
+			return
+		}
+		later[i] = nil
+		s.handle(r)
+	}
+}
+
+// TakeLater offers the later requests of a continuation's session to take, in order, until it returns false. take must
+// respond to those for which it returns true. Only a continuation may call TakeLater.
+func (s *Sessions) TakeLater(take func(*Request) bool) {
+	for w := s.resuming; len(w.later) > 0 && take(w.later[0]); {
+		w.later = w.later[1:]
+	}
 }
 
 // Await makes r wait for the upstream cluster. Another goroutine calls the returned function to run a continuation on
 // the event loop. Only the first call has an effect.
-func (s *Sessions) Await(r *Request, behind []*Request) (resume func(then func(requests []*Request))) {
+func (s *Sessions) Await(r *Request) (resume func(then func())) {
 	r.Span.Event(tracing.EventUpstream, time.Now())
-	w := s.open(r, behind)
-	return func(then func(requests []*Request)) {
-		s.onLoop(func() {
-			if requests := s.close(w); requests != nil {
-				then(requests)
-			}
-		})
+	w := s.open(r)
+	return func(then func()) {
+		s.onLoop(func() { s.resume(w, func(*Request) { then() }) })
 	}
 }
 
 // RunAsync makes r wait while work runs in a new goroutine, and afterwards calls then on the event loop.
-func (s *Sessions) RunAsync(r *Request, behind []*Request, work func(context.Context), then func(requests []*Request)) {
-	resume, ctx := s.Await(r, behind), s.Context()
+func (s *Sessions) RunAsync(r *Request, work func(context.Context), then func()) {
+	resume, ctx := s.Await(r), s.Context()
 	go func() {
 		work(ctx)
 		resume(then)
@@ -83,8 +117,8 @@ func (s *Sessions) RunAsync(r *Request, behind []*Request, work func(context.Con
 }
 
 // Delay makes r wait for the given duration, and afterwards calls then on the event loop.
-func (s *Sessions) Delay(r *Request, behind []*Request, wait time.Duration, then func(requests []*Request)) {
-	resume := s.Await(r, behind)
+func (s *Sessions) Delay(r *Request, wait time.Duration, then func()) {
+	resume := s.Await(r)
 	time.AfterFunc(wait, func() { resume(then) })
 }
 
@@ -103,11 +137,13 @@ func (s *Sessions) RequeueAll() {
 	}
 	sessions := s.bySession
 	s.bySession, s.ctx, s.cancel = map[group.Session]*waitingSession{}, nil, nil
+	s.parked, s.woken = nil, nil
 	for _, q := range s.queues {
 		q.waiting = nil
 	}
 	for _, w := range sessions {
-		for _, r := range w.requests {
+		w.first.Done(nil, ErrInactive)
+		for _, r := range w.later {
 			r.Done(nil, ErrInactive)
 		}
 	}

@@ -28,10 +28,10 @@ func (rt *Router) keepsConfig(t kmsg.ConfigResourceType, id string) bool {
 }
 
 // askUpstream has the upstream answer its part of a request, nil for none, and goes on with the answer, nil for none.
-func (rt *Router) askUpstream(r *queue.Request, behind []*queue.Request, part kmsg.Request, goOn func(kmsg.Response, error)) {
+func (rt *Router) askUpstream(r *queue.Request, part kmsg.Request, goOn func(kmsg.Response, error)) {
 	var response kmsg.Response
 	var err error
-	rt.sessions.RunAsync(r, behind, func(ctx context.Context) {
+	rt.sessions.RunAsync(r, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, rt.timeout/2) // the client still waits for our part
 		defer cancel()
 		switch {
@@ -41,9 +41,8 @@ func (rt *Router) askUpstream(r *queue.Request, behind []*queue.Request, part km
 		default:
 			response, err = rt.upstream.Request(ctx, part)
 		}
-	}, func(requests []*queue.Request) {
+	}, func() {
 		goOn(response, err)
-		rt.loop.Resume(requests[1:])
 	})
 }
 
@@ -52,9 +51,9 @@ func unanswered(err error) (int16, *string) {
 }
 
 // describeConfigs gives the upstream's answer with our entries. Where that has none for a group, ours are all.
-func (rt *Router) describeConfigs(r *queue.Request, behind []*queue.Request, req *kmsg.DescribeConfigsRequest) {
+func (rt *Router) describeConfigs(r *queue.Request, req *kmsg.DescribeConfigsRequest) {
 	asked := *req // the client sets the version
-	rt.askUpstream(r, behind, &asked, func(response kmsg.Response, err error) {
+	rt.askUpstream(r, &asked, func(response kmsg.Response, err error) {
 		theirs, _ := response.(*kmsg.DescribeConfigsResponse)
 		resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
 		for _, resource := range req.Resources {
@@ -125,7 +124,7 @@ func (a *alteration) values(s *group.State) map[string]string {
 }
 
 // alterConfigs changes our part of a resource only if the upstream has taken its own, and asks that only if ours is valid.
-func (rt *Router) alterConfigs(r *queue.Request, behind []*queue.Request) {
+func (rt *Router) alterConfigs(r *queue.Request) {
 	var all []*alteration
 	var part kmsg.Request
 	only := false
@@ -140,7 +139,7 @@ func (rt *Router) alterConfigs(r *queue.Request, behind []*queue.Request) {
 	if !slices.ContainsFunc(all, func(a *alteration) bool { return a.there }) {
 		part = nil
 	}
-	rt.askUpstream(r, behind, part, func(response kmsg.Response, err error) {
+	rt.askUpstream(r, part, func(response kmsg.Response, err error) {
 		now := time.Now()
 		if rt.loop.DiskIsFull(now) {
 			rt.loop.Fail(r, api.TimeoutCode(r.Body))
@@ -243,17 +242,17 @@ func altered(req kmsg.Request, all []*alteration) kmsg.Response {
 }
 
 // configure serves a request for configurations that is no report.
-func (rt *Router) configure(r *queue.Request, behind []*queue.Request) {
+func (rt *Router) configure(r *queue.Request) {
 	switch req := r.Body.(type) {
 	case *kmsg.DescribeConfigsRequest:
-		rt.describeConfigs(r, behind, req)
+		rt.describeConfigs(r, req)
 	case *kmsg.IncrementalAlterConfigsRequest:
 		if NamesHome(req) {
-			rt.alterHomes(r, behind)
+			rt.alterHomes(r)
 			return
 		}
-		rt.alterConfigs(r, behind)
+		rt.alterConfigs(r)
 	default:
-		rt.alterConfigs(r, behind)
+		rt.alterConfigs(r)
 	}
 }

@@ -39,32 +39,30 @@ func (rt *Router) leaveThere(now time.Time, id string) {
 }
 
 // drainConsumer is sendAway for a KIP-848 heartbeat.
-func (rt *Router) drainConsumer(r *queue.Request, behind []*queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
+func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
 	key := keyOf(req.Group, req.MemberID)
 	switch m := rt.members[key]; {
 	case req.MemberEpoch < 0: // a static member's place is not kept either
 		rt.removeConsumer(r, req, from)
 		r.Done(&kmsg.ConsumerGroupHeartbeatResponse{Version: req.Version, MemberID: &req.MemberID, MemberEpoch: req.MemberEpoch}, nil)
-		rt.loop.Resume(behind)
 	case req.MemberEpoch == 0:
 		if firstAttempt := r.WaitingSince.IsZero(); firstAttempt {
 			rt.removeConsumer(r, req, from)
 		}
-		rt.keep(r, behind)
+		rt.keep(r)
 	case m == nil || !m.draining:
 		rt.trackMember(key).draining = true
-		rt.atHome(r, behind, req.Group, from, assignNothing)
+		rt.atHome(r, req.Group, from, assignNothing)
 	case req.Topics != nil && !ownsAny(req):
 		rt.removeConsumer(r, req, from)
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
-		rt.loop.Resume(behind)
 	case req.Topics == nil && m.delivery.DemandReport(time.Now()): // one that had no partitions has nothing to acknowledge
-		rt.demandFullHeartbeat(r, behind)
+		rt.demandFullHeartbeat(r)
 	default:
 		if req.Topics != nil {
 			m.delivery.Reported(false)
 		}
-		rt.atHome(r, behind, req.Group, from, assignNothing)
+		rt.atHome(r, req.Group, from, assignNothing)
 	}
 }
 

@@ -17,45 +17,43 @@ import (
 // upstream from their first request, whatever --upstream-offsets says. As in Kafka, an id belongs to one kind of group at a time.
 
 // relayEach relays a request about several groups, for each to its own coordinator.
-func (rt *Router) relayEach(r *queue.Request, behind []*queue.Request) {
+func (rt *Router) relayEach(r *queue.Request) {
 	ids := api.GroupsOf(r.Body)
 	switch len(ids) {
 	case 0:
 		r.Done(r.Body.ResponseKind(), nil)
-		rt.loop.Resume(behind)
 	case 1:
-		rt.relayAside(r, behind, ids[0])
+		rt.relayAside(r, ids[0])
 	default:
 		each := make([][]string, len(ids))
 		for i := range ids {
 			each[i] = ids[i : i+1]
 		}
-		rt.loop.Resume(append(rt.apart(divide(r, each)), behind...))
+		rt.submitAll(rt.apart(divide(r, each)))
 	}
 }
 
 // relayAside relays a request that the upstream should answer wherever its group is at home.
-func (rt *Router) relayAside(r *queue.Request, behind []*queue.Request, id string) {
+func (rt *Router) relayAside(r *queue.Request, id string) {
 	r.ForUpstream = true
-	rt.relay(r, behind, id, func(kmsg.Response) {})
+	rt.relay(r, id, func(kmsg.Response) {})
 }
 
 // serveThere relays a request of a member of a share or streams group, unless the id belongs to another group here.
-func (rt *Router) serveThere(r *queue.Request, behind []*queue.Request, as group.Reason) {
+func (rt *Router) serveThere(r *queue.Request, as group.Reason) {
 	id := api.GroupsOf(r.Body)[0]
 	exists, _ := rt.state().Exists(id)
 	switch home := rt.homeOf(id); {
 	case home == group.Upstream || home == group.Here && !exists:
-		rt.relayAside(r, behind, id)
+		rt.relayAside(r, id)
 	case home != group.Here:
-		rt.keep(r, behind)
+		rt.keep(r)
 	case as == group.IsStreams && rt.state().Members(id) == 0 && rt.mirror.Immovable(id) == nil:
-		rt.handOver(r, behind, id, as) // an application changes its protocol, and should continue where it was
+		rt.handOver(r, id, as) // an application changes its protocol, and should continue where it was
 	default:
 		rt.loop.TurnAway(r, kerr.GroupIDNotFound.Code, group.RejectGroupType,
 			"the group.id is in use by consumers, or their sessions have not expired yet",
 			"stop them and wait until the group is empty, or choose another group.id")
-		rt.loop.Resume(behind)
 	}
 }
 
@@ -92,28 +90,25 @@ func usesAsClassic(req kmsg.Request) bool {
 }
 
 // askKind asks for the current kind of a share or streams group: it may have been deleted at the upstream, and its id be free.
-func (rt *Router) askKind(r *queue.Request, behind []*queue.Request, id string) {
+func (rt *Router) askKind(r *queue.Request, id string) {
 	var who mirror.Occupants
 	var err error
-	rt.sessions.RunAsync(r, behind, func(ctx context.Context) {
+	rt.sessions.RunAsync(r, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, rt.timeout)
 		defer cancel()
 		who, err = mirror.OccupantsOf(ctx, rt.upstream, id, "")
-	}, func(requests []*queue.Request) {
+	}, func() {
 		switch {
 		case err != nil || !who.Bars() && rt.loop.DiskIsFull(time.Now()):
 			rt.loop.Fail(r, api.TimeoutCode(r.Body))
 		case !who.Bars():
 			rt.release(time.Now(), id)
-			rt.loop.Resume(requests)
-			return
+			rt.sessions.Submit(r)
 		case joins(r.Body):
 			rt.bar(r, id, mirror.OtherTypeError{Occupants: who})
 		default:
-			rt.relay(r, requests[1:], id, func(kmsg.Response) {})
-			return
+			rt.relay(r, id, func(kmsg.Response) {})
 		}
-		rt.loop.Resume(requests[1:])
 	})
 }
 

@@ -53,11 +53,11 @@ func (rt *Router) trackMember(key memberKey) *consumerMember {
 }
 
 // relayHeartbeat relays the heartbeat of a group that the upstream cluster owns.
-func (rt *Router) relayHeartbeat(r *queue.Request, behind []*queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest) {
+func (rt *Router) relayHeartbeat(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest) {
 	key := keyOf(req.Group, req.MemberID)
 	if req.MemberEpoch < 0 || req.MemberID == "" {
 		delete(rt.members, key)
-		rt.relay(r, behind, req.Group, func(kmsg.Response) {})
+		rt.relay(r, req.Group, func(kmsg.Response) {})
 		return
 	}
 	m := rt.members[key]
@@ -65,12 +65,12 @@ func (rt *Router) relayHeartbeat(r *queue.Request, behind []*queue.Request, req 
 		m = rt.trackMember(key)
 	}
 	if req.MemberEpoch > 0 && !group.IsFullHeartbeat(req) && m.needsFullHeartbeat(req) {
-		rt.demandFullHeartbeat(r, behind)
+		rt.demandFullHeartbeat(r)
 		return
 	}
 	m.inFlight++
 	m.overlapped = m.overlapped || m.inFlight > 1
-	rt.relayThen(r, behind, req.Group, rt.rejoin(req), func(response kmsg.Response, err error) {
+	rt.relayThen(r, req.Group, rt.rejoin(req), func(response kmsg.Response, err error) {
 		m.inFlight--
 		resp, _ := response.(*kmsg.ConsumerGroupHeartbeatResponse)
 		if err != nil || resp.ErrorCode != 0 || m.overlapped {
@@ -82,9 +82,8 @@ func (rt *Router) relayHeartbeat(r *queue.Request, behind []*queue.Request, req 
 	})
 }
 
-func (rt *Router) demandFullHeartbeat(r *queue.Request, behind []*queue.Request) {
+func (rt *Router) demandFullHeartbeat(r *queue.Request) {
 	rt.loop.Fail(r, kerr.NotCoordinator.Code)
-	rt.loop.Resume(behind)
 }
 
 func (m *consumerMember) needsFullHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) bool {

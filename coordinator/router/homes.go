@@ -23,14 +23,13 @@ const answersIn = 3 * time.Second
 
 // alterHomes moves groups, or says how they move. A handover stops the group's members, so the upstream must first show that
 // it answers. A dry run asks it only whether it has the consumer protocol.
-func (rt *Router) alterHomes(r *queue.Request, behind []*queue.Request) {
+func (rt *Router) alterHomes(r *queue.Request) {
 	req := r.Body.(*kmsg.IncrementalAlterConfigsRequest)
 	needsSign := func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
 		return rt.handsOver(r) && (!req.ValidateOnly || rt.homeOf(r.ResourceName) == group.Here && rt.state().HasConsumerProtocol(r.ResourceName))
 	}
 	if !slices.ContainsFunc(req.Resources, needsSign) {
 		rt.moveGroups(r, req, nil)
-		rt.loop.Resume(behind)
 		return
 	}
 	asked := req.Resources[0].ResourceName
@@ -39,17 +38,16 @@ func (rt *Router) alterHomes(r *queue.Request, behind []*queue.Request) {
 			asked = resource.ResourceName
 		}
 	}
-	rt.afterSign(r, behind, asked, func(requests []*queue.Request, silent error) {
+	rt.afterSign(r, asked, func(silent error) {
 		rt.moveGroups(r, req, silent)
-		rt.loop.Resume(requests[1:])
 	})
 }
 
-// afterSign continues a request, and those behind it, once the upstream has answered, or has failed to.
-func (rt *Router) afterSign(r *queue.Request, behind []*queue.Request, id string, goOn func(requests []*queue.Request, silent error)) {
+// afterSign continues a request once the upstream has answered, or has failed to.
+func (rt *Router) afterSign(r *queue.Request, id string, goOn func(silent error)) {
 	var silent error
 	consumers := rt.state().HasConsumerProtocol(id)
-	rt.sessions.RunAsync(r, behind, func(ctx context.Context) { silent = rt.awaitSign(ctx, id, consumers) }, func(requests []*queue.Request) { goOn(requests, silent) })
+	rt.sessions.RunAsync(r, func(ctx context.Context) { silent = rt.awaitSign(ctx, id, consumers) }, func() { goOn(silent) })
 }
 
 // awaitSign gives an error if the upstream does not answer, or lacks the consumer protocol where that is needed.

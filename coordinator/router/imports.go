@@ -37,39 +37,38 @@ func (rt *Router) unimported(r *queue.Request) (ids []string) {
 
 // Imports begins to take over the groups of a request, if necessary, and says whether it did. Later requests of its
 // session wait, too.
-func (rt *Router) Imports(r *queue.Request, behind []*queue.Request) bool {
+func (rt *Router) Imports(r *queue.Request) bool {
 	ids := rt.unimported(r)
 	if len(ids) == 0 {
 		return false
 	}
 	if all := api.GroupsOf(r.Body); len(all) > 1 {
-		rt.loop.Resume(append(rt.scatter(r, all, ids), behind...))
+		rt.submitAll(rt.scatter(r, all, ids))
 		return true
 	}
 	if fetch, asks := r.Body.(*kmsg.OffsetFetchRequest); asks && !r.Internal && rt.upstream != nil && rt.state().Resting(ids[0]) > 0 { // the upstream has all the offsets
 		if len(group.TopicsOf(fetch, rt.topics))+len(group.UnnamedTopics(fetch, rt.topics)) > 0 {
 			rt.state().Sighted(time.Now(), ids[0])
 		}
-		rt.relayAside(r, behind, ids[0])
+		rt.relayAside(r, ids[0])
 		return true
 	}
 	if !r.WaitingSince.IsZero() && time.Since(r.WaitingSince) >= rt.timeout { // one of many groups that has waited for the others
 		rt.loop.Fail(r, api.TimeoutCode(r.Body))
-		rt.loop.Resume(behind)
 		return true
 	}
 	if rt.importing >= maxImports && !r.Internal {
-		rt.queued.Wait(r, behind)
+		rt.queued.Wait(r)
 		return true
 	}
 	rt.importing++
-	goOn, id := rt.sessions.Await(r, behind), ids[0]
+	goOn, id := rt.sessions.Await(r), ids[0]
 	patience := rt.timeout
 	if rt.state().IsAuthoritative(id) && !r.Internal {
 		patience = min(patience, knownWithin)
 	}
 	rt.mirror.Read(rt.state(), id, r.Body, patience, func(found mirror.Committed, err error) {
-		goOn(func(requests []*queue.Request) { rt.handleImported(requests, id, &found, err) })
+		goOn(func() { rt.handleImported(r, id, &found, err) })
 	})
 	return true
 }
@@ -79,13 +78,13 @@ func (rt *Router) needs(r *queue.Request, id string) bool {
 	return slices.Contains(rt.unimported(r), id)
 }
 
-// handleImported continues with requests when the upstream has answered for the group of the first, or has failed to.
-func (rt *Router) handleImported(requests []*queue.Request, id string, found *mirror.Committed, err error) {
+// handleImported continues with a request when the upstream has answered for its group, or has failed to.
+func (rt *Router) handleImported(first *queue.Request, id string, found *mirror.Committed, err error) {
 	rt.importing--
 	defer rt.importMore()
-	now, first := time.Now(), requests[0]
+	now := time.Now()
 	if !first.Internal && rt.homeOf(id) >= group.Vacating { // it has moved meanwhile
-		rt.loop.Resume(requests)
+		rt.sessions.Submit(first)
 		return
 	}
 	other := mirror.OtherTypeError{}
@@ -100,32 +99,35 @@ func (rt *Router) handleImported(requests []*queue.Request, id string, found *mi
 	case (!rt.state().IsAuthoritative(id) || isOther) && !first.Internal && isAside(first, found.Type, err):
 		if rt.needs(first, id) {
 			first.ForUpstream = true
-			rt.relay(first, requests[1:], id, func(kmsg.Response) {})
+			rt.relay(first, id, func(kmsg.Response) {})
 			return
 		}
 	case isOther && joins(first.Body):
 		rt.bar(first, id, other)
-		requests = requests[1:]
+		return
 	case rt.mirror.ServesWithout(now, rt.state(), id, first.Internal, err):
 	case err == nil && !rt.loop.DiskIsFull(now):
 		if rt.needs(first, id) { // else another session has been faster
 			rt.loop.Record(now, func() group.Effects { return rt.mirror.TakeIn(now, rt.state(), id, first.Body, found) })
 		}
 	default:
-		for len(requests) > 0 { // they have all waited
-			r := requests[0]
+		reject := func(r *queue.Request) bool {
 			if !rt.needs(r, id) {
-				break
+				return false
 			}
 			if errors.Is(err, mirror.ErrOccupied) {
 				rt.turnAwayHeld(r, id)
 			} else {
 				rt.loop.Fail(r, api.TimeoutCode(r.Body))
 			}
-			requests = requests[1:]
+			return true
+		}
+		if reject(first) {
+			rt.sessions.TakeLater(reject) // they have all waited
+			return
 		}
 	}
-	rt.loop.Resume(requests)
+	rt.sessions.Submit(first)
 }
 
 // isAside says whether the upstream should answer a request for a group that nobody uses here: it only asks for the group's
@@ -146,7 +148,7 @@ func joins(req kmsg.Request) bool {
 // importMore continues requests whose groups can be taken over now.
 func (rt *Router) importMore() {
 	for rt.queued.Len() > 0 && rt.loop.Term() != 0 && rt.importing < maxImports {
-		rt.loop.Resume(rt.queued.Pop())
+		rt.queued.Pop()
 	}
 }
 

@@ -169,11 +169,10 @@ func (rt *Router) isLeaving(body kmsg.Request, home group.Home) bool {
 
 // holdBack handles a request for which isLeaving is true. A KIP-848 member that still has an epoch is fenced first, so
 // that it cannot be reading while it waits: an older release ignores the records, and may have let it rejoin.
-func (rt *Router) holdBack(r *queue.Request, behind []*queue.Request) {
+func (rt *Router) holdBack(r *queue.Request) {
 	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok && beat.MemberEpoch > 0 {
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
-		rt.loop.Resume(behind)
 		return
 	}
-	rt.keep(r, behind)
+	rt.keep(r)
 }

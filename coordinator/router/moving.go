@@ -22,7 +22,7 @@ const awaitsEvery = 100 * time.Millisecond // between two checks whether a group
 const maxHeartbeatWait = time.Second
 
 // keep queues a request until its group has migrated, at most for the commit timeout.
-func (rt *Router) keep(r *queue.Request, behind []*queue.Request) {
+func (rt *Router) keep(r *queue.Request) {
 	now := time.Now()
 	if r.WaitingSince.IsZero() {
 		r.WaitingSince = now
@@ -34,21 +34,20 @@ func (rt *Router) keep(r *queue.Request, behind []*queue.Request) {
 	}
 	if now.Sub(r.WaitingSince) >= limit {
 		rt.loop.Fail(r, code)
-		rt.loop.Resume(behind)
 		return
 	}
-	rt.sessions.Delay(r, behind, awaitsEvery, rt.loop.Resume)
+	rt.sessions.Delay(r, awaitsEvery, func() { rt.sessions.Submit(r) })
 }
 
 // sendAway handles a request for a group that is about to leave its old home. It leaves the rest to that home.
-func (rt *Router) sendAway(r *queue.Request, behind []*queue.Request, id string, from group.Home) bool {
+func (rt *Router) sendAway(r *queue.Request, id string, from group.Home) bool {
 	switch req := r.Body.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		rt.drainConsumer(r, behind, req, from)
+		rt.drainConsumer(r, req, from)
 		return true
 	case *kmsg.HeartbeatRequest:
 		rt.tell(req.MemberID, toldMember{generation: req.Generation})
-		rt.atHome(r, behind, id, from, joinAgain)
+		rt.atHome(r, id, from, joinAgain)
 		return true
 	case *kmsg.SyncGroupRequest:
 		// Only a member that rejoined with partitions gets an empty assignment: after revoking them it rejoins by itself.
@@ -69,7 +68,7 @@ func (rt *Router) sendAway(r *queue.Request, behind []*queue.Request, id string,
 			rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(error) {})
 			anew := *req
 			anew.MemberID, r.Body = "", &anew
-			rt.keep(r, behind)
+			rt.keep(r)
 			return true
 		case req.MemberID != "": // a static one would be fenced if it came back after its replacement
 			rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(err error) {
@@ -83,7 +82,7 @@ func (rt *Router) sendAway(r *queue.Request, behind []*queue.Request, id string,
 			if req.InstanceID != nil && r.WaitingSince.IsZero() { // it was restarted: its old member is gone
 				rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(error) {})
 			}
-			rt.keep(r, behind)
+			rt.keep(r)
 			return true
 		}
 	default:
@@ -92,24 +91,23 @@ func (rt *Router) sendAway(r *queue.Request, behind []*queue.Request, id string,
 		_, deletes := r.Body.(*kmsg.OffsetDeleteRequest)
 		switch {
 		case from == group.Returning && deletes && rt.mirror.IsAhead(id): // the upstream could not tell it from an offset that only a transaction has committed
-			rt.keep(r, behind)
+			rt.keep(r)
 		case from == group.Returning && !(asks && rt.state().IsEntrustedWhole(time.Now(), id)): // otherwise a transaction may have committed there since
 			return false
 		case commits && from == group.Claiming: // the upstream would refuse it: the placeholder is in the group, or about to join
-			rt.keep(r, behind)
+			rt.keep(r)
 		default:
-			rt.relay(r, behind, id, func(kmsg.Response) {})
+			rt.relay(r, id, func(kmsg.Response) {})
 		}
 		return true
 	}
-	rt.loop.Resume(behind)
 	return true
 }
 
 // atHome lets the group's current home answer a request.
-func (rt *Router) atHome(r *queue.Request, behind []*queue.Request, id string, from group.Home, change func(kmsg.Response)) {
+func (rt *Router) atHome(r *queue.Request, id string, from group.Home, change func(kmsg.Response)) {
 	if from != group.Returning {
-		rt.relay(r, behind, id, change)
+		rt.relay(r, id, change)
 		return
 	}
 	rt.loop.Step(&queue.Request{Body: r.Body, Client: r.Client, Term: r.Term, Done: func(response kmsg.Response, err error) {
@@ -118,7 +116,6 @@ func (rt *Router) atHome(r *queue.Request, behind []*queue.Request, id string, f
 		}
 		r.Done(response, err)
 	}})
-	rt.loop.Resume(behind)
 }
 
 // toldMember is a classic member that was told to rejoin, for a migration.

@@ -27,11 +27,11 @@ const (
 var errTooManyRelayed = errors.New("too many relayed requests")
 
 // passThrough handles a request whose group is at home at the upstream, or moving, and says whether it did.
-func (rt *Router) passThrough(r *queue.Request, behind []*queue.Request) bool {
+func (rt *Router) passThrough(r *queue.Request) bool {
 	switch req := r.Body.(type) { // local groups whose migration was cancelled or has finished
 	case *kmsg.HeartbeatRequest:
 		if len(rt.told) > 0 && rt.homeOf(req.Group) == group.Here {
-			rt.atHome(r, behind, req.Group, group.Returning, rt.rejoin(req))
+			rt.atHome(r, req.Group, group.Returning, rt.rejoin(req))
 			return true
 		}
 	case *kmsg.JoinGroupRequest:
@@ -53,17 +53,17 @@ func (rt *Router) passThrough(r *queue.Request, behind []*queue.Request) bool {
 		case home == group.Here:
 			continue
 		case len(ids) > 1:
-			rt.loop.Resume(append(rt.split(r, ids), behind...))
+			rt.submitAll(rt.split(r, ids))
 		case home == group.Upstream && rt.isOther(id) && usesAsClassic(r.Body):
-			rt.askKind(r, behind, id)
+			rt.askKind(r, id)
 		case rt.isLeaving(r.Body, home):
-			rt.holdBack(r, behind)
+			rt.holdBack(r)
 		case home == group.Upstream:
-			rt.relayForOwner(r, behind, id)
+			rt.relayForOwner(r, id)
 		case home == group.Writing || home == group.Vacating:
-			rt.keep(r, behind)
+			rt.keep(r)
 		default:
-			return rt.sendAway(r, behind, id, home)
+			return rt.sendAway(r, id, home)
 		}
 		return true
 	}
@@ -71,30 +71,29 @@ func (rt *Router) passThrough(r *queue.Request, behind []*queue.Request) bool {
 }
 
 // relayForOwner relays a request for a group that the upstream cluster owns.
-func (rt *Router) relayForOwner(r *queue.Request, behind []*queue.Request, id string) {
+func (rt *Router) relayForOwner(r *queue.Request, id string) {
 	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok {
-		rt.relayHeartbeat(r, behind, beat)
+		rt.relayHeartbeat(r, beat)
 		return
 	}
 	change := rt.rejoin(r.Body)
 	if join, ok := r.Body.(*kmsg.JoinGroupRequest); ok {
 		delete(rt.told, join.MemberID)
 	}
-	rt.relay(r, behind, id, change)
+	rt.relay(r, id, change)
 }
 
 // relay lets the upstream's coordinator answer a request. Later requests of its session wait, as they would there.
-func (rt *Router) relay(r *queue.Request, behind []*queue.Request, id string, change func(kmsg.Response)) {
-	rt.relayThen(r, behind, id, change, func(kmsg.Response, error) {})
+func (rt *Router) relay(r *queue.Request, id string, change func(kmsg.Response)) {
+	rt.relayThen(r, id, change, func(kmsg.Response, error) {})
 }
 
 // relayThen is relay with a second hook. Change runs outside the loop, and only for a response. Then runs in the loop,
 // for every outcome, before the client gets it.
-func (rt *Router) relayThen(r *queue.Request, behind []*queue.Request, id string, change func(kmsg.Response), then func(kmsg.Response, error)) {
+func (rt *Router) relayThen(r *queue.Request, id string, change func(kmsg.Response), then func(kmsg.Response, error)) {
 	if rt.relayed >= maxRelayed {
 		then(nil, errTooManyRelayed)
 		rt.loop.Fail(r, api.TimeoutCode(r.Body))
-		rt.loop.Resume(behind)
 		return
 	}
 	rt.relayed++
@@ -108,7 +107,7 @@ func (rt *Router) relayThen(r *queue.Request, behind []*queue.Request, id string
 	}
 	response, err := r.Body.ResponseKind(), error(nil)
 	own, rest := rt.state().SplitLocal(r.Body, rt.topics)
-	rt.sessions.RunAsync(r, behind, func(ctx context.Context) {
+	rt.sessions.RunAsync(r, func(ctx context.Context) {
 		if rest == nil {
 			return
 		}
@@ -122,9 +121,9 @@ func (rt *Router) relayThen(r *queue.Request, behind []*queue.Request, id string
 		if code := api.FirstError(response); err == nil && joins(rest) && (code == 0 || code == kerr.InconsistentGroupProtocol.Code || code == kerr.GroupIDNotFound.Code) {
 			err = rt.mirror.Joined(ctx, id, code)
 		}
-	}, func(requests []*queue.Request) {
+	}, func() {
 		then(response, err)
-		rt.handleRelayed(requests, id, own, response, err)
+		rt.handleRelayed(r, id, own, response, err)
 	})
 }
 
@@ -153,9 +152,9 @@ func (rt *Router) askThere(ctx context.Context, term uint64, clientID, id string
 
 // handleRelayed answers the first of the queue as the upstream did, once it is certain that this sidecar was allowed to ask. Own is
 // its part for the sidecars' own topic, or nil.
-func (rt *Router) handleRelayed(requests []*queue.Request, id string, own kmsg.Request, response kmsg.Response, err error) {
+func (rt *Router) handleRelayed(r *queue.Request, id string, own kmsg.Request, response kmsg.Response, err error) {
 	rt.relayed--
-	r, now := requests[0], time.Now()
+	now := time.Now()
 	unjoined := joins(r.Body) && api.FirstError(response) != 0
 	txn, transacts := r.Body.(*kmsg.TxnOffsetCommitRequest) // its group may have moved here just after the upstream answered
 	if transacts {
@@ -163,8 +162,7 @@ func (rt *Router) handleRelayed(requests []*queue.Request, id string, own kmsg.R
 	}
 	switch home := rt.homeOf(id); {
 	case home == group.Here && !r.ForUpstream && !transacts, transacts && !rt.transactsThere(txn), home != group.Upstream && unjoined:
-		rt.loop.Resume(requests) // it has moved meanwhile: the placeholder was in the way, or the answer is old
-		return
+		rt.sessions.Submit(r) // it has moved meanwhile: the placeholder was in the way, or the answer is old
 	case errors.Is(err, kerr.UnsupportedVersion):
 		rt.loop.Fail(r, kerr.UnsupportedVersion.Code)
 	case errors.Is(err, mirror.ErrOccupied):
@@ -185,7 +183,6 @@ func (rt *Router) handleRelayed(requests []*queue.Request, id string, own kmsg.R
 		_, beat := r.Body.(*kmsg.HeartbeatRequest)
 		rt.loop.Confirm(now, r, group.Reply{Response: response, ReadBarrier: !api.TraitsOf(r.Body).WritesOffsets, Recent: beat})
 	}
-	rt.loop.Resume(requests[1:])
 }
 
 // refusedThere notes a refusal by the upstream for a group that is at home there.

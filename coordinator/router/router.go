@@ -31,8 +31,6 @@ type Loop interface {
 
 	// Step executes a request here at once.
 	Step(r *queue.Request)
-	// Resume admits the requests of a session anew, in their order.
-	Resume(requests []*queue.Request)
 	// Confirm answers a request, once it is certain that this sidecar was allowed to.
 	Confirm(now time.Time, r *queue.Request, reply group.Reply)
 	// Fail answers a whole request with an error.
@@ -120,22 +118,22 @@ func (rt *Router) Ended(guarded bool) {
 }
 
 // Diverts serves a request that is not simply executed here, because of its row or its group's home, and says whether it did.
-func (rt *Router) Diverts(r *queue.Request, behind []*queue.Request) bool {
+func (rt *Router) Diverts(r *queue.Request) bool {
 	switch served := api.TraitsOf(r.Body).Strategy; {
 	case served == api.Config:
-		rt.configure(r, behind)
+		rt.configure(r)
 	case rt.upstream == nil || r.Internal:
 		return false
 	case served == api.Transaction:
-		rt.commitInTransaction(r, behind)
+		rt.commitInTransaction(r)
 	case served == api.AsShare:
-		rt.serveThere(r, behind, group.IsShare)
+		rt.serveThere(r, group.IsShare)
 	case served == api.AsStreams:
-		rt.serveThere(r, behind, group.IsStreams)
+		rt.serveThere(r, group.IsStreams)
 	case served == api.Relay:
-		rt.relayEach(r, behind)
+		rt.relayEach(r)
 	default:
-		return rt.passThrough(r, behind)
+		return rt.passThrough(r)
 	}
 	return true
 }

@@ -36,12 +36,19 @@ func (rt *Router) split(r *queue.Request, ids []string) (rest []*queue.Request) 
 	return append(parts[:len(parts)-len(there):len(parts)-len(there)], rt.apart(there)...)
 }
 
+// submitAll submits the parts of a request in order, ahead of the later requests of its session.
+func (rt *Router) submitAll(parts []*queue.Request) {
+	for _, part := range parts {
+		rt.sessions.Submit(part)
+	}
+}
+
 // apart starts parts of a request independently, so that none waits for another, and gives the excess ones.
 func (rt *Router) apart(parts []*queue.Request) (rest []*queue.Request) {
 	n := min(len(parts), maxScattered)
 	for _, part := range parts[:n] {
 		part.Client.Session = group.Session(uuid.New())
-		rt.loop.Resume([]*queue.Request{part})
+		rt.sessions.Submit(part)
 	}
 	return parts[n:]
 }

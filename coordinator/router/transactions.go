@@ -22,34 +22,31 @@ import (
 // that an aborted transaction leaves them.
 
 // commitInTransaction handles offsets that are part of a transaction.
-func (rt *Router) commitInTransaction(r *queue.Request, behind []*queue.Request) {
+func (rt *Router) commitInTransaction(r *queue.Request) {
 	req := r.Body.(*kmsg.TxnOffsetCommitRequest)
 	id, first := req.Group, rt.isFirst(r, req.ProducerID)
 	switch home := rt.homeOf(id); {
 	case id == "":
 		rt.loop.Fail(r, kerr.InvalidGroupID.Code)
-		rt.loop.Resume(behind)
 	case rt.state().CommitsLocalTopic(req, rt.topics):
 		rt.refuseTransaction(id, r.Client, noTransactions, errOwnTopic)
 		rt.loop.Fail(r, noTransactions)
-		rt.loop.Resume(behind)
 	case home == group.Here && rt.mirror.Immovable(id) != nil:
 		rt.refuseTransaction(id, r.Client, noTransactions, rt.mirror.Immovable(id))
 		rt.loop.Fail(r, noTransactions)
-		rt.loop.Resume(behind)
 	case rt.transactsThere(req) && first:
 		rt.mirror.Transacts(rt.state(), id)
-		rt.relay(r, behind, id, func(kmsg.Response) {})
+		rt.relay(r, id, func(kmsg.Response) {})
 	case rt.transactsThere(req) || home != group.Here && isForNobody(req):
-		rt.keep(r, behind)
+		rt.keep(r)
 	case home == group.Here:
-		rt.handOver(r, behind, id, group.Transacts)
+		rt.handOver(r, id, group.Transacts)
 	default:
 		by := time.Now()
 		if rt.aborted[req.ProducerID] {
 			by = by.Add(min(toldWithin, rt.timeout*3/4))
 		}
-		rt.abort(r, behind, req, by)
+		rt.abort(r, req, by)
 	}
 }
 
@@ -109,13 +106,13 @@ const toldWithin = 3500 * time.Millisecond
 
 // abort makes a member abort its transaction, as its group is moving: at once, as some clients then ask whether to join again
 // (franz-go). The others would begin the same transaction anew, so they are answered after their heartbeat has told them.
-func (rt *Router) abort(r *queue.Request, behind []*queue.Request, req *kmsg.TxnOffsetCommitRequest, by time.Time) {
+func (rt *Router) abort(r *queue.Request, req *kmsg.TxnOffsetCommitRequest, by time.Time) {
 	_, told := rt.told[req.MemberID]
 	if m := rt.members[keyOf(req.Group, req.MemberID)]; m != nil && m.draining {
 		told = true
 	}
 	if !told && rt.homeOf(req.Group) == group.Returning && rt.state().Members(req.Group) > 0 && time.Now().Before(by) {
-		rt.sessions.Delay(r, behind, awaitsEvery, func(requests []*queue.Request) { rt.abort(r, requests[1:], req, by) })
+		rt.sessions.Delay(r, awaitsEvery, func() { rt.abort(r, req, by) })
 		return
 	}
 	if rt.aborted == nil {
@@ -123,7 +120,6 @@ func (rt *Router) abort(r *queue.Request, behind []*queue.Request, req *kmsg.Txn
 	}
 	rt.aborted[req.ProducerID] = true
 	rt.loop.Fail(r, kerr.IllegalGeneration.Code)
-	rt.loop.Resume(behind)
 }
 
 // noTransactions is the error that ends a producer: it would retry others, or abort over and over.
@@ -147,20 +143,20 @@ func (rt *Router) refuseTransaction(id string, by group.Client, code int16, why 
 
 // handOver moves a group to the upstream for a request that needs it there. The upstream must first show that it answers, as the
 // group's members stop for the move.
-func (rt *Router) handOver(r *queue.Request, behind []*queue.Request, id string, why group.Reason) {
-	rt.afterSign(r, behind, id, func(requests []*queue.Request, silent error) {
+func (rt *Router) handOver(r *queue.Request, id string, why group.Reason) {
+	rt.afterSign(r, id, func(silent error) {
 		switch {
 		case errors.Is(silent, errNoConsumerProtocol):
 			rt.refuseTransaction(id, r.Client, noTransactions, silent)
 			rt.loop.Fail(r, noTransactions)
-			requests = requests[1:]
+			return
 		case silent != nil || rt.loop.DiskIsFull(time.Now()):
 			rt.loop.Fail(r, api.TimeoutCode(r.Body))
-			requests = requests[1:]
+			return
 		case rt.homeOf(id) == group.Here && rt.mirror.Immovable(id) == nil:
 			rt.sendOff(time.Now(), id, why, r)
 		}
-		rt.loop.Resume(requests)
+		rt.sessions.Submit(r)
 	})
 }
 
