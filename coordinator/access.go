@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // Only the event loop touches group state. Other goroutines read it with readState and modify it with changeState,
@@ -28,8 +27,8 @@ func (c *Coordinator) onLoop(f func()) bool {
 // readState runs f, which must not modify the state, on the event loop. It reports false if the loop has stopped.
 func (c *Coordinator) readState(f func(*group.State)) bool { return c.onLoop(func() { f(c.state) }) }
 
-// changeState runs f on the event loop and waits until its records are replicated. It fails unless this sidecar is
-// active in term.
+// changeState runs f on the event loop and waits until its records are replicated and a read barrier has
+// completed. It fails if this sidecar is not active in term, the activation ends or the commit timeout passes.
 func (c *Coordinator) changeState(term uint64, f func(now time.Time, s *group.State) group.Effects) error {
 	done := make(chan error, 1)
 	ran := c.onLoop(func() {
@@ -38,24 +37,17 @@ func (c *Coordinator) changeState(term uint64, f func(now time.Time, s *group.St
 			done <- errNotReplicated
 			return
 		}
-		c.lastCall++
-		call := c.lastCall
-		c.calls[call] = &Request{Body: kmsg.NewPtrHeartbeatRequest(), Done: func(r kmsg.Response, err error) {
-			if err == nil && r.(*kmsg.HeartbeatResponse).ErrorCode != 0 {
-				err = errNotReplicated
-			}
-			done <- err
-		}}
+		parked := &parkedReply{reply: group.Reply{ReadBarrier: true}, callback: func(err error) { done <- err }}
 		err := c.catchPanic(func() {
 			effects := f(now, c.state)
-			effects.Replies = append(effects.Replies, group.Reply{Call: call, Response: kmsg.NewPtrHeartbeatResponse(),
-				ReadBarrier: true})
-			c.applyEffects(now, call, effects)
+			c.queueEffects(now, 0, effects)
+			parked.needsReplicas = len(effects.Records) > 0
+			c.park(now, parked)
+			c.startBarrier(now)
 		})
 		if err != nil {
-			delete(c.calls, call)
+			parked.notify(errNotReplicated)
 			c.abortAndRebuild(err)
-			done <- errNotReplicated
 		}
 	})
 	if !ran {

@@ -76,6 +76,16 @@ type parkedReply struct {
 	unmetConditions int
 	needsReplicas   bool // every in-sync replica must first store the records it acknowledges
 	answered        bool
+	// callback is set if changeState waits rather than a request. reply.Call is then 0, which matches no request.
+	callback func(error)
+}
+
+// notify passes the outcome to the callback, if there is one. Only the first call has an effect.
+func (p *parkedReply) notify(err error) {
+	if callback := p.callback; callback != nil {
+		p.callback = nil
+		callback(err)
+	}
 }
 
 // add appends the records of a Step (or of a Tick, if call is 0) to the open entry, starting new entries as needed. If
@@ -349,7 +359,7 @@ func (c *Coordinator) deactivate(why string) {
 	c.publishStatus(false, a.term)
 	c.router.Ended(a.staleSequence == 0) // otherwise the next activation must mark the groups as stale
 	c.logger.Info("coordinator is inactive", "term", a.term, "why", why, "unanswered", len(c.calls))
-	c.requeueAll() // before undo, which is slow with many groups: another sidecar may already be active
+	c.requeueAll(a) // before undo, which is slow with many groups: another sidecar may already be active
 	if err := c.catchPanic(func() { c.undo(a) }); err != nil {
 		c.logger.Error("cannot undo unreplicated records; rebuilding the state from the store", "err", err)
 		c.fatalErr = c.rebuild()
@@ -367,7 +377,10 @@ func (c *Coordinator) undo(a *activation) {
 	c.state.Deactivate()
 }
 
-func (c *Coordinator) requeueAll() {
+func (c *Coordinator) requeueAll(a *activation) {
+	for _, parked := range a.parked {
+		parked.notify(ErrInactive)
+	}
 	calls := c.calls
 	c.calls = map[uint64]*Request{}
 	for _, r := range calls {

@@ -358,8 +358,16 @@ func (c *Coordinator) diskIsFull(now time.Time) bool {
 	return c.diskFull
 }
 
-// applyEffects queues the records of a Step for the log and parks its replies. call is 0 for a Tick.
+// applyEffects queues the effects of a Step and starts a read barrier if its replies need one. call is 0 for a Tick.
 func (c *Coordinator) applyEffects(now time.Time, call uint64, effects group.Effects) {
+	c.queueEffects(now, call, effects)
+	if effects.Replies != nil {
+		c.startBarrier(now)
+	}
+}
+
+// queueEffects queues records for the log and parks replies.
+func (c *Coordinator) queueEffects(now time.Time, call uint64, effects group.Effects) {
 	a := c.activation
 	a.add(call, effects)
 	for _, r := range effects.Rebalances {
@@ -371,23 +379,19 @@ func (c *Coordinator) applyEffects(now time.Time, call uint64, effects group.Eff
 		}
 	}
 	for _, reply := range effects.Replies {
-		c.park(now, reply, len(effects.Records) > 0 || reply.Duplicate)
-	}
-	if effects.Replies != nil {
-		c.startBarrier(now)
+		c.park(now, &parkedReply{reply: reply, needsReplicas: len(effects.Records) > 0 || reply.Duplicate})
 	}
 }
 
 // park holds a reply back until the state it reports is replicated, the records it acknowledges are stored by every
 // in-sync replica, and a read barrier has completed if it needs one.
-func (c *Coordinator) park(now time.Time, reply group.Reply, acknowledges bool) {
-	a := c.activation
-	parked := &parkedReply{reply: reply, needsReplicas: acknowledges}
+func (c *Coordinator) park(now time.Time, parked *parkedReply) {
+	a, reply := c.activation, &parked.reply
 	if n := len(a.inflight); n > 0 {
 		last := a.inflight[n-1]
 		last.replies = append(last.replies, parked)
 		parked.unmetConditions++
-	} else if n := len(a.awaitingStore); n > 0 && acknowledges {
+	} else if n := len(a.awaitingStore); n > 0 && parked.needsReplicas {
 		last := a.awaitingStore[n-1]
 		last.replies = append(last.replies, parked)
 		parked.unmetConditions++
@@ -413,6 +417,7 @@ func (c *Coordinator) conditionMet(parked *parkedReply) {
 
 func (c *Coordinator) respond(parked *parkedReply) {
 	parked.answered = true
+	parked.notify(nil)
 	r, live := c.calls[parked.reply.Call]
 	if !live {
 		return
@@ -496,6 +501,7 @@ func (c *Coordinator) handleTimer() {
 func (c *Coordinator) expireParked(now time.Time) {
 	for _, parked := range c.activation.popExpired(now) {
 		c.metrics.Add(tracing.CommitTimeouts, 1)
+		parked.notify(errNotReplicated)
 		c.failRetriable(parked.reply.Call)
 	}
 }
