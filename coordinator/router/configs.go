@@ -14,235 +14,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A group has a configuration of its own (Kafka's resource type GROUP). Its entries consumer.* are kept here while the group is at home
-// here; share.* and streams.*, and all other resources of such a request, are the upstream's.
+// Groups have their own configuration (Kafka's resource type GROUP). The sidecars store the consumer.* entries of the
+// groups that they own. All other entries, such as share.* and streams.*, and all other resources go to the upstream.
 
-// IsGroup says whether a resource is a group.
+// IsGroup reports whether t is Kafka's resource type GROUP.
 func IsGroup(t kmsg.ConfigResourceType) bool { return t == groupResource }
 
 // groupSource is Kafka's source DYNAMIC_GROUP_CONFIG.
 const groupSource kmsg.ConfigSource = 8
 
-func (rt *Router) keepsConfig(t kmsg.ConfigResourceType, id string) bool {
-	return IsGroup(t) && rt.homeOf(id) < group.Vacating
-}
-
-// askUpstream has the upstream answer its part of a request, nil for none, and goes on with the answer, nil for none.
-func (rt *Router) askUpstream(r *queue.Request, part kmsg.Request, goOn func(kmsg.Response, error)) {
-	var response kmsg.Response
-	var err error
-	rt.sessions.RunAsync(r, func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, rt.timeout/2) // the client still waits for our part
-		defer cancel()
-		switch {
-		case part == nil:
-		case rt.upstream == nil:
-			err = errors.New("no upstream cluster is configured")
-		default:
-			response, err = rt.upstream.Request(ctx, part)
-		}
-	}, func() {
-		goOn(response, err)
-	})
-}
-
-func unanswered(err error) (int16, *string) {
-	return kerr.RequestTimedOut.Code, new(fmt.Sprint("the upstream cluster did not respond: ", err))
-}
-
-// describeConfigs gives the upstream's answer with our entries. Where that has none for a group, ours are all.
-func (rt *Router) describeConfigs(r *queue.Request, req *kmsg.DescribeConfigsRequest) {
-	asked := *req // the client sets the version
-	rt.askUpstream(r, &asked, func(response kmsg.Response, err error) {
-		theirs, _ := response.(*kmsg.DescribeConfigsResponse)
-		resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
-		for _, resource := range req.Resources {
-			answer := kmsg.DescribeConfigsResponseResource{ResourceType: resource.ResourceType, ResourceName: resource.ResourceName}
-			answer.ErrorCode, answer.ErrorMessage = unanswered(err)
-			for i := 0; theirs != nil && i < len(theirs.Resources); i++ {
-				if of := &theirs.Resources[i]; of.ResourceType == resource.ResourceType && of.ResourceName == resource.ResourceName {
-					answer = *of
-				}
-			}
-			if rt.keepsConfig(resource.ResourceType, resource.ResourceName) && resource.ResourceName != "" {
-				rt.addOwnConfig(&answer, resource.ConfigNames)
-			}
-			resp.Resources = append(resp.Resources, answer)
-		}
-		rt.loop.Confirm(time.Now(), r, group.Reply{Response: resp, ReadBarrier: true})
-	})
-}
-
-func (rt *Router) addOwnConfig(answer *kmsg.DescribeConfigsResponseResource, names []string) {
-	answer.ErrorCode, answer.ErrorMessage = 0, nil
-	answer.Configs = slices.DeleteFunc(slices.Clone(answer.Configs), func(c kmsg.DescribeConfigsResponseResourceConfig) bool { return group.IsLocalConfig(c.Name) })
-	for _, entry := range rt.state().Config(answer.ResourceName) {
-		if len(names) > 0 && !slices.Contains(names, entry.Name) {
-			continue
-		}
-		c := kmsg.DescribeConfigsResponseResourceConfig{
-			Name: entry.Name, Value: &entry.Value, IsDefault: !entry.Overridden, Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeInt,
-		}
-		if entry.Overridden {
-			c.Source = groupSource
-		}
-		if entry.Boolean {
-			c.ConfigType = kmsg.ConfigTypeBoolean
-		}
-		answer.Configs = append(answer.Configs, c)
-	}
-}
-
-// alteration is what a request changes in one resource here, and the outcome.
-type alteration struct {
-	kind    kmsg.ConfigResourceType
-	name    string
-	changes map[string]*string // nil: nothing
-	anew    bool               // entries that are not named go
-	there   bool               // the upstream has a part
-	code    int16
-	message *string
-}
-
-func (a *alteration) set(name string, value *string) {
-	if _, twice := a.changes[name]; twice {
-		a.code, a.message = kerr.InvalidRequest.Code, new(name+" is specified more than once")
-	}
-	a.changes[name] = value
-}
-
-// values gives the group's next configuration, or notes why there is none.
-func (a *alteration) values(s *group.State) map[string]string {
-	if a.code != 0 || a.changes == nil {
-		return nil
-	}
-	values, err := s.MergeConfig(a.name, a.changes, a.anew)
-	if err != nil {
-		a.code, a.message = kerr.InvalidConfig.Code, new(err.Error())
-	}
-	return values
-}
-
-// alterConfigs changes our part of a resource only if the upstream has taken its own, and asks that only if ours is valid.
-func (rt *Router) alterConfigs(r *queue.Request) {
-	var all []*alteration
-	var part kmsg.Request
-	only := false
-	switch req := r.Body.(type) {
-	case *kmsg.IncrementalAlterConfigsRequest:
-		all, part = rt.divideIncremental(req)
-		only = req.ValidateOnly
-	case *kmsg.AlterConfigsRequest:
-		all, part = rt.divideWhole(req)
-		only = req.ValidateOnly
-	}
-	if !slices.ContainsFunc(all, func(a *alteration) bool { return a.there }) {
-		part = nil
-	}
-	rt.askUpstream(r, part, func(response kmsg.Response, err error) {
-		now := time.Now()
-		if rt.loop.DiskIsFull(now) {
-			rt.loop.Fail(r, api.TimeoutCode(r.Body))
-			return
-		}
-		for _, a := range all {
-			if a.there {
-				a.hear(response, err)
-			}
-			values := a.values(rt.state())
-			if values != nil && !only && !rt.loop.Record(now, func() group.Effects { return rt.state().Configure(now, a.name, values) }) {
-				r.Done(nil, queue.ErrInactive)
-				return
-			}
-		}
-		rt.loop.Confirm(now, r, group.Reply{Response: altered(r.Body, all), ReadBarrier: true})
-	})
-}
-
-func (rt *Router) divideIncremental(req *kmsg.IncrementalAlterConfigsRequest) (all []*alteration, part kmsg.Request) {
-	theirs := *req
-	theirs.Resources = nil
-	for _, resource := range req.Resources {
-		a := &alteration{kind: resource.ResourceType, name: resource.ResourceName, there: true}
-		if all = append(all, a); rt.keepsConfig(a.kind, a.name) {
-			ours, rest := api.Partition(resource.Configs, func(c *kmsg.IncrementalAlterConfigsRequestResourceConfig) bool { return group.IsLocalConfig(c.Name) })
-			a.changes, resource.Configs = map[string]*string{}, rest
-			for _, c := range ours {
-				switch {
-				case c.Op == kmsg.IncrementalAlterConfigOpDelete:
-					a.set(c.Name, nil)
-				case c.Op == kmsg.IncrementalAlterConfigOpSet && c.Value != nil:
-					a.set(c.Name, c.Value)
-				default:
-					a.code, a.message = kerr.InvalidConfig.Code, new(c.Name+" can only be set to a value or deleted")
-				}
-			}
-			a.values(rt.state())
-			a.there = a.code == 0 && len(rest) > 0
-		}
-		if a.there {
-			theirs.Resources = append(theirs.Resources, resource)
-		}
-	}
-	return all, &theirs
-}
-
-func (rt *Router) divideWhole(req *kmsg.AlterConfigsRequest) (all []*alteration, part kmsg.Request) {
-	theirs := *req
-	theirs.Resources = nil
-	for _, resource := range req.Resources {
-		a := &alteration{kind: resource.ResourceType, name: resource.ResourceName, there: true, anew: true}
-		if all = append(all, a); rt.keepsConfig(a.kind, a.name) {
-			ours, rest := api.Partition(resource.Configs, func(c *kmsg.AlterConfigsRequestResourceConfig) bool { return group.IsLocalConfig(c.Name) })
-			a.changes, resource.Configs = map[string]*string{}, rest
-			for _, c := range ours {
-				a.set(c.Name, c.Value)
-			}
-			a.values(rt.state())
-			a.there = a.code == 0 && len(rest) > 0
-		}
-		if a.there {
-			theirs.Resources = append(theirs.Resources, resource)
-		}
-	}
-	return all, &theirs
-}
-
-// hear takes the upstream's answer on the resource.
-func (a *alteration) hear(response kmsg.Response, err error) {
-	a.code, a.message = unanswered(err)
-	take := func(kind kmsg.ConfigResourceType, name string, code int16, message *string) {
-		if kind == a.kind && name == a.name {
-			a.code, a.message = code, message
-		}
-	}
-	switch resp := response.(type) {
-	case *kmsg.IncrementalAlterConfigsResponse:
-		for _, of := range resp.Resources {
-			take(of.ResourceType, of.ResourceName, of.ErrorCode, of.ErrorMessage)
-		}
-	case *kmsg.AlterConfigsResponse:
-		for _, of := range resp.Resources {
-			take(of.ResourceType, of.ResourceName, of.ErrorCode, of.ErrorMessage)
-		}
-	}
-}
-
-func altered(req kmsg.Request, all []*alteration) kmsg.Response {
-	response := req.ResponseKind()
-	for _, a := range all {
-		switch resp := response.(type) {
-		case *kmsg.IncrementalAlterConfigsResponse:
-			resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{ResourceType: a.kind, ResourceName: a.name, ErrorCode: a.code, ErrorMessage: a.message})
-		case *kmsg.AlterConfigsResponse:
-			resp.Resources = append(resp.Resources, kmsg.AlterConfigsResponseResource{ResourceType: a.kind, ResourceName: a.name, ErrorCode: a.code, ErrorMessage: a.message})
-		}
-	}
-	return response
-}
-
-// configure serves a request for configurations that is no report.
-func (rt *Router) configure(r *queue.Request) {
+// serveConfigs handles a request that describes or alters configurations. Reports do not reach it.
+func (rt *Router) serveConfigs(r *queue.Request) {
 	switch req := r.Body.(type) {
 	case *kmsg.DescribeConfigsRequest:
 		rt.describeConfigs(r, req)
@@ -251,8 +33,246 @@ func (rt *Router) configure(r *queue.Request) {
 			rt.alterHomes(r)
 			return
 		}
-		rt.alterConfigs(r)
-	default:
-		rt.alterConfigs(r)
+		alterations, remote := rt.splitIncrementalAlter(req)
+		rt.alterConfigs(r, alterations, remote, req.ValidateOnly)
+	case *kmsg.AlterConfigsRequest:
+		alterations, remote := rt.splitAlter(req)
+		rt.alterConfigs(r, alterations, remote, req.ValidateOnly)
 	}
+}
+
+// hasLocalConfig reports whether the sidecars store part of a resource's configuration.
+func (rt *Router) hasLocalConfig(t kmsg.ConfigResourceType, id string) bool {
+	return IsGroup(t) && rt.homeOf(id) < group.Vacating
+}
+
+// forwardConfigs makes r wait while remote is sent to the upstream, and calls then with the result. If remote is nil,
+// so are the response and the error.
+func (rt *Router) forwardConfigs(r *queue.Request, remote kmsg.Request, then func(kmsg.Response, error)) {
+	var response kmsg.Response
+	var err error
+	rt.sessions.RunAsync(r, func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, rt.timeout/2) // leave time for the local part
+		defer cancel()
+		switch {
+		case remote == nil:
+		case rt.upstream == nil:
+			err = errors.New("no upstream cluster is configured")
+		default:
+			response, err = rt.upstream.Request(ctx, remote)
+		}
+	}, func() { then(response, err) })
+}
+
+// noResponse returns the error code and message for a resource that the upstream did not respond to.
+func noResponse(err error) (int16, *string) {
+	return kerr.RequestTimedOut.Code, new(fmt.Sprint("the upstream cluster did not respond: ", err))
+}
+
+// describeConfigs responds with the upstream's entries merged with the local ones.
+func (rt *Router) describeConfigs(r *queue.Request, req *kmsg.DescribeConfigsRequest) {
+	remote := *req // the upstream client overwrites the version
+	rt.forwardConfigs(r, &remote, func(response kmsg.Response, err error) {
+		var described []kmsg.DescribeConfigsResponseResource
+		if resp, _ := response.(*kmsg.DescribeConfigsResponse); resp != nil {
+			described = resp.Resources
+		}
+		resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
+		for _, resource := range req.Resources {
+			kind, name := resource.ResourceType, resource.ResourceName
+			result := kmsg.DescribeConfigsResponseResource{ResourceType: kind, ResourceName: name}
+			result.ErrorCode, result.ErrorMessage = noResponse(err)
+			for _, d := range described {
+				if d.ResourceType == kind && d.ResourceName == name {
+					result = d
+				}
+			}
+			if rt.hasLocalConfig(kind, name) && name != "" {
+				rt.addLocalConfig(&result, resource.ConfigNames)
+			}
+			resp.Resources = append(resp.Resources, result)
+		}
+		rt.loop.Confirm(time.Now(), r, group.Reply{Response: resp, ReadBarrier: true})
+	})
+}
+
+// addLocalConfig replaces the consumer.* entries of result with the local ones, limited to names if there are any. It
+// clears the upstream's error, because the local entries are valid regardless.
+func (rt *Router) addLocalConfig(result *kmsg.DescribeConfigsResponseResource, names []string) {
+	isLocal := func(c kmsg.DescribeConfigsResponseResourceConfig) bool { return group.IsLocalConfig(c.Name) }
+	result.ErrorCode, result.ErrorMessage = 0, nil
+	result.Configs = slices.DeleteFunc(slices.Clone(result.Configs), isLocal)
+	for _, entry := range rt.state().Config(result.ResourceName) {
+		if len(names) > 0 && !slices.Contains(names, entry.Name) {
+			continue
+		}
+		c := kmsg.DescribeConfigsResponseResourceConfig{
+			Name: entry.Name, Value: &entry.Value, IsDefault: !entry.Overridden,
+			Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeInt,
+		}
+		if entry.Overridden {
+			c.Source = groupSource
+		}
+		if entry.Boolean {
+			c.ConfigType = kmsg.ConfigTypeBoolean
+		}
+		result.Configs = append(result.Configs, c)
+	}
+}
+
+// alteration is the local change to one resource, and the outcome for that resource.
+type alteration struct {
+	kind      kmsg.ConfigResourceType
+	name      string
+	changes   map[string]*string // nil if the resource has no local configuration; a nil value deletes the entry
+	replace   bool               // delete the entries that are not in changes
+	forwarded bool               // some entries are sent to the upstream
+	code      int16
+	message   *string
+}
+
+func (a *alteration) set(name string, value *string) {
+	if _, duplicate := a.changes[name]; duplicate {
+		a.code, a.message = kerr.InvalidRequest.Code, new(name+" is specified more than once")
+	}
+	a.changes[name] = value
+}
+
+// merge returns the group's new configuration, or nil if there is no local change or the alteration has failed. An
+// invalid configuration sets a.code.
+func (a *alteration) merge(s *group.State) map[string]string {
+	if a.code != 0 || a.changes == nil {
+		return nil
+	}
+	values, err := s.MergeConfig(a.name, a.changes, a.replace)
+	if err != nil {
+		a.code, a.message = kerr.InvalidConfig.Code, new(err.Error())
+	}
+	return values
+}
+
+// alterConfigs sends remote to the upstream, and then applies each local change whose resource it did not reject.
+func (rt *Router) alterConfigs(r *queue.Request, alterations []*alteration, remote kmsg.Request, validateOnly bool) {
+	if !slices.ContainsFunc(alterations, func(a *alteration) bool { return a.forwarded }) {
+		remote = nil
+	}
+	rt.forwardConfigs(r, remote, func(response kmsg.Response, err error) {
+		now := time.Now()
+		if rt.loop.DiskIsFull(now) {
+			rt.loop.Fail(r, api.TimeoutCode(r.Body))
+			return
+		}
+		for _, a := range alterations {
+			if a.forwarded {
+				a.setUpstreamResult(response, err)
+			}
+			values := a.merge(rt.state())
+			if values == nil || validateOnly {
+				continue
+			}
+			if !rt.loop.Record(now, func() group.Effects { return rt.state().Configure(now, a.name, values) }) {
+				r.Done(nil, queue.ErrInactive)
+				return
+			}
+		}
+		rt.loop.Confirm(now, r, group.Reply{Response: alterResponse(r.Body, alterations), ReadBarrier: true})
+	})
+}
+
+// takeLocalEntries adds the entries of a resource that the sidecars store to a, and returns those for the upstream.
+// It sets a.forwarded, which is false if the local entries are invalid.
+func takeLocalEntries[E any](rt *Router, a *alteration, entries []E, name func(*E) string, add func(E)) []E {
+	if !rt.hasLocalConfig(a.kind, a.name) {
+		a.forwarded = true
+		return entries
+	}
+	local, remote := api.Partition(entries, func(e *E) bool { return group.IsLocalConfig(name(e)) })
+	a.changes = map[string]*string{}
+	for _, e := range local {
+		add(e)
+	}
+	a.merge(rt.state()) // only to validate
+	a.forwarded = a.code == 0 && len(remote) > 0
+	return remote
+}
+
+// splitIncrementalAlter returns an alteration for each resource, and the request for the upstream.
+func (rt *Router) splitIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest) ([]*alteration, kmsg.Request) {
+	type entry = kmsg.IncrementalAlterConfigsRequestResourceConfig
+	var alterations []*alteration
+	remote := *req
+	remote.Resources = nil
+	for _, resource := range req.Resources {
+		a := &alteration{kind: resource.ResourceType, name: resource.ResourceName}
+		add := func(e entry) {
+			switch {
+			case e.Op == kmsg.IncrementalAlterConfigOpDelete:
+				a.set(e.Name, nil)
+			case e.Op == kmsg.IncrementalAlterConfigOpSet && e.Value != nil:
+				a.set(e.Name, e.Value)
+			default:
+				a.code, a.message = kerr.InvalidConfig.Code, new(e.Name+" can only be set to a value or deleted")
+			}
+		}
+		resource.Configs = takeLocalEntries(rt, a, resource.Configs, func(e *entry) string { return e.Name }, add)
+		if alterations = append(alterations, a); a.forwarded {
+			remote.Resources = append(remote.Resources, resource)
+		}
+	}
+	return alterations, &remote
+}
+
+// splitAlter is splitIncrementalAlter for AlterConfigs, which replaces a resource's whole configuration.
+func (rt *Router) splitAlter(req *kmsg.AlterConfigsRequest) ([]*alteration, kmsg.Request) {
+	type entry = kmsg.AlterConfigsRequestResourceConfig
+	var alterations []*alteration
+	remote := *req
+	remote.Resources = nil
+	for _, resource := range req.Resources {
+		a := &alteration{kind: resource.ResourceType, name: resource.ResourceName, replace: true}
+		add := func(e entry) { a.set(e.Name, e.Value) }
+		resource.Configs = takeLocalEntries(rt, a, resource.Configs, func(e *entry) string { return e.Name }, add)
+		if alterations = append(alterations, a); a.forwarded {
+			remote.Resources = append(remote.Resources, resource)
+		}
+	}
+	return alterations, &remote
+}
+
+// setUpstreamResult copies the resource's outcome from the upstream's response.
+func (a *alteration) setUpstreamResult(response kmsg.Response, err error) {
+	a.code, a.message = noResponse(err)
+	take := func(kind kmsg.ConfigResourceType, name string, code int16, message *string) {
+		if kind == a.kind && name == a.name {
+			a.code, a.message = code, message
+		}
+	}
+	switch resp := response.(type) {
+	case *kmsg.IncrementalAlterConfigsResponse:
+		for _, r := range resp.Resources {
+			take(r.ResourceType, r.ResourceName, r.ErrorCode, r.ErrorMessage)
+		}
+	case *kmsg.AlterConfigsResponse:
+		for _, r := range resp.Resources {
+			take(r.ResourceType, r.ResourceName, r.ErrorCode, r.ErrorMessage)
+		}
+	}
+}
+
+// alterResponse returns the response to req, with the outcome of each alteration.
+func alterResponse(req kmsg.Request, alterations []*alteration) kmsg.Response {
+	response := req.ResponseKind()
+	for _, a := range alterations {
+		switch resp := response.(type) {
+		case *kmsg.IncrementalAlterConfigsResponse:
+			resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{
+				ResourceType: a.kind, ResourceName: a.name, ErrorCode: a.code, ErrorMessage: a.message,
+			})
+		case *kmsg.AlterConfigsResponse:
+			resp.Resources = append(resp.Resources, kmsg.AlterConfigsResponseResource{
+				ResourceType: a.kind, ResourceName: a.name, ErrorCode: a.code, ErrorMessage: a.message,
+			})
+		}
+	}
+	return response
 }

@@ -23,46 +23,51 @@ var errNoConsumerProtocol = &group.Problem{
 	Hint:  "set group.protocol=classic on them",
 }
 
-// staysThere says whether a group of the consumer protocol at the upstream is left there by its first join here. A placeholder
-// would end Java consumers that still bypass the sidecars, so only 'adopt' claims it.
-func (rt *Router) staysThere(r *queue.Request, id string, who mirror.Occupants) bool {
+// staysUpstream reports whether r is the first join through the sidecars of a KIP-848 group that should remain owned by
+// the upstream cluster. A placeholder member is fatal to Java consumers that still bypass the sidecars, so only 'adopt'
+// claims such a group.
+func (rt *Router) staysUpstream(r *queue.Request, id string, found mirror.Occupants) bool {
 	s := rt.state()
-	return who.Type == mirror.ConsumerGroup && joins(r.Body) && !r.Internal && rt.upstream != nil && rt.mirror.Mode(id) >= mirror.MirrorOffsets &&
-		rt.homeOf(id) == group.Here && s.Members(id) == 0 && (len(who.Members) > 0 || !s.IsAuthoritative(id))
+	return found.Type == mirror.ConsumerGroup && joins(r.Body) && !r.Internal && rt.upstream != nil &&
+		rt.mirror.Mode(id) >= mirror.MirrorOffsets && rt.homeOf(id) == group.Here && s.Members(id) == 0 &&
+		(len(found.Members) > 0 || !s.IsAuthoritative(id))
 }
 
-// leaveThere notes that.
-func (rt *Router) leaveThere(now time.Time, id string) {
+// keepUpstream records that the upstream cluster owns a group for which staysUpstream is true.
+func (rt *Router) keepUpstream(now time.Time, id string) {
 	rt.logger.Info("group uses the consumer protocol upstream and stays there", "group", id,
 		"hint", "once all its members connect through sidecars, migrate it with 'offset-sidecar adopt'")
 	rt.loop.Record(now, func() group.Effects { return rt.state().MoveFor(now, id, group.Upstream, group.WasConsumer) })
 }
 
-// drainConsumer is sendAway for a KIP-848 heartbeat.
+// drainConsumer is drain for a KIP-848 heartbeat.
 func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
 	key := keyOf(req.Group, req.MemberID)
 	switch m := rt.members[key]; {
-	case req.MemberEpoch < 0: // a static member's place is not kept either
+	case req.MemberEpoch < 0: // it is leaving; even a static member is removed
 		rt.removeConsumer(r, req, from)
-		r.Done(&kmsg.ConsumerGroupHeartbeatResponse{Version: req.Version, MemberID: &req.MemberID, MemberEpoch: req.MemberEpoch}, nil)
+		r.Done(&kmsg.ConsumerGroupHeartbeatResponse{
+			Version: req.Version, MemberID: &req.MemberID, MemberEpoch: req.MemberEpoch,
+		}, nil)
 	case req.MemberEpoch == 0:
 		if firstAttempt := r.WaitingSince.IsZero(); firstAttempt {
 			rt.removeConsumer(r, req, from)
 		}
-		rt.keep(r)
+		rt.waitForMigration(r)
 	case m == nil || !m.draining:
 		rt.trackMember(key).draining = true
-		rt.atHome(r, req.Group, from, assignNothing)
-	case req.Topics != nil && !ownsAny(req):
+		rt.askOwner(r, req.Group, from, assignNothing)
+	case req.Topics != nil && !reportsPartitions(req):
 		rt.removeConsumer(r, req, from)
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
-	case req.Topics == nil && m.delivery.DemandReport(time.Now()): // one that had no partitions has nothing to acknowledge
+	case req.Topics == nil && m.delivery.DemandReport(time.Now()):
+		// A member that had no partitions has nothing to acknowledge, so it would never report.
 		rt.demandFullHeartbeat(r)
 	default:
 		if req.Topics != nil {
 			m.delivery.Reported(false)
 		}
-		rt.atHome(r, req.Group, from, assignNothing)
+		rt.askOwner(r, req.Group, from, assignNothing)
 	}
 }
 
@@ -76,7 +81,7 @@ func (rt *Router) removeConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartb
 	rt.removeMember(r, req.Group, member, req.InstanceID, from, func(error) {})
 }
 
-func ownsAny(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
+func reportsPartitions(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
 	for _, t := range req.Topics {
 		if len(t.Partitions) > 0 {
 			return true
@@ -88,23 +93,26 @@ func ownsAny(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
 // drainingIntervalMillis is the longest heartbeat interval during a migration. librdkafka also uses it as its timeout.
 const drainingIntervalMillis = 2000
 
+// assignNothing rewrites a heartbeat response so that the member revokes all its partitions.
 func assignNothing(response kmsg.Response) {
 	beat := response.(*kmsg.ConsumerGroupHeartbeatResponse)
-	if joinIfGone(beat); beat.ErrorCode == 0 {
+	if rejoinIfGroupMissing(beat); beat.ErrorCode == 0 {
 		beat.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
 		beat.HeartbeatIntervalMillis = min(beat.HeartbeatIntervalMillis, drainingIntervalMillis)
 	}
 }
 
-// joinIfGone makes a member join again whose group the upstream does not know: it has missed a move. Java consumers end at Kafka's error.
-func joinIfGone(response kmsg.Response) {
+// rejoinIfGroupMissing makes a member that missed a migration rejoin if the upstream does not know its group. Java
+// consumers treat GROUP_ID_NOT_FOUND as fatal.
+func rejoinIfGroupMissing(response kmsg.Response) {
 	if beat := response.(*kmsg.ConsumerGroupHeartbeatResponse); beat.ErrorCode == kerr.GroupIDNotFound.Code {
 		beat.ErrorCode = kerr.UnknownMemberID.Code
 	}
 }
 
-// servesConsumers gives errNoConsumerProtocol if the upstream lacks that protocol. Kafka 3.7 to 3.9 know its requests, and refuse them.
-func (rt *Router) servesConsumers(ctx context.Context, id string) error {
+// checkConsumerProtocol returns errNoConsumerProtocol if the upstream does not support KIP-848. It sends a request,
+// because Kafka 3.7 to 3.9 advertise the APIs but reject them.
+func (rt *Router) checkConsumerProtocol(ctx context.Context, id string) error {
 	req := kmsg.NewPtrConsumerGroupDescribeRequest()
 	req.Groups = []string{id}
 	response, err := rt.upstream.Request(ctx, req)

@@ -1,8 +1,8 @@
 // Package router decides whether the coordinator here or the upstream's serves a request, and serves it if it involves the upstream.
 //
 //	imports.go       a group's first request waits until its offsets at the upstream are taken over
-//	passthrough.go   requests of a group that is at home at the upstream are relayed
-//	moving.go        the members of a moving group are sent away from its old home
+//	relay.go         requests of a group that is at home at the upstream are relayed
+//	drain.go         the members of a moving group are sent away from its old home
 //	homes.go         an operator moves groups
 //	transactions.go  a commit in a transaction moves its group to the upstream
 //	grouptypes.go    share and streams groups always live there

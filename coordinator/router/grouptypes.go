@@ -29,7 +29,7 @@ func (rt *Router) relayEach(r *queue.Request) {
 		for i := range ids {
 			each[i] = ids[i : i+1]
 		}
-		rt.submitAll(rt.apart(divide(r, each)))
+		rt.submitAll(rt.startConcurrently(splitRequest(r, each)))
 	}
 }
 
@@ -47,7 +47,7 @@ func (rt *Router) serveThere(r *queue.Request, as group.Reason) {
 	case home == group.Upstream || home == group.Here && !exists:
 		rt.relayAside(r, id)
 	case home != group.Here:
-		rt.keep(r)
+		rt.waitForMigration(r)
 	case as == group.IsStreams && rt.state().Members(id) == 0 && rt.mirror.Immovable(id) == nil:
 		rt.handOver(r, id, as) // an application changes its protocol, and should continue where it was
 	default:

@@ -70,7 +70,7 @@ func (rt *Router) relayHeartbeat(r *queue.Request, req *kmsg.ConsumerGroupHeartb
 	}
 	m.inFlight++
 	m.overlapped = m.overlapped || m.inFlight > 1
-	rt.relayThen(r, req.Group, rt.rejoin(req), func(response kmsg.Response, err error) {
+	rt.relayThen(r, req.Group, rt.rejoinRewrite(req), func(response kmsg.Response, err error) {
 		m.inFlight--
 		resp, _ := response.(*kmsg.ConsumerGroupHeartbeatResponse)
 		if err != nil || resp.ErrorCode != 0 || m.overlapped {
@@ -82,6 +82,7 @@ func (rt *Router) relayHeartbeat(r *queue.Request, req *kmsg.ConsumerGroupHeartb
 	})
 }
 
+// demandFullHeartbeat fails a heartbeat with a retriable error, after which clients send all fields again.
 func (rt *Router) demandFullHeartbeat(r *queue.Request) {
 	rt.loop.Fail(r, kerr.NotCoordinator.Code)
 }
@@ -100,7 +101,8 @@ func (m *consumerMember) forgetAssignment() {
 }
 
 // repeatAssignment records a successful heartbeat, and adds the assignment to resp unless the member has reported it.
-func (m *consumerMember) repeatAssignment(req *kmsg.ConsumerGroupHeartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse) {
+func (m *consumerMember) repeatAssignment(req *kmsg.ConsumerGroupHeartbeatRequest,
+	resp *kmsg.ConsumerGroupHeartbeatResponse) {
 	m.epoch = resp.MemberEpoch
 	if resp.Assignment != nil {
 		m.assignment = resp.Assignment

@@ -58,7 +58,7 @@ func (rt *Router) awaitSign(ctx context.Context, id string, consumers bool) erro
 		sign.Groups = []string{id}
 		_, err := rt.upstream.Request(ctx, sign)
 		if err == nil && consumers {
-			err = rt.servesConsumers(ctx, id)
+			err = rt.checkConsumerProtocol(ctx, id)
 		}
 		if mirror.LacksRight(err) {
 			err = nil // that is an answer, too

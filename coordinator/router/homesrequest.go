@@ -10,17 +10,20 @@ import (
 // groupResource is Kafka's resource type GROUP.
 const groupResource kmsg.ConfigResourceType = 32
 
-// NamesHome says whether a request is about the home of groups.
+// NamesHome reports whether req alters HomeConfig, which makes it a migration request.
 func NamesHome(req *kmsg.IncrementalAlterConfigsRequest) bool {
 	return slices.ContainsFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
-		return slices.ContainsFunc(r.Configs, func(c kmsg.IncrementalAlterConfigsRequestResourceConfig) bool { return c.Name == HomeConfig })
+		return slices.ContainsFunc(r.Configs, func(c kmsg.IncrementalAlterConfigsRequestResourceConfig) bool {
+			return c.Name == HomeConfig
+		})
 	})
 }
 
-// HomesRequest asks where groups are, and has them move unless it only asks.
-func HomesRequest(to string, groups []string, only bool) *kmsg.IncrementalAlterConfigsRequest {
+// HomesRequest returns a request that migrates groups to "here" or "upstream". With validateOnly, it only reports their
+// [Ownership].
+func HomesRequest(to string, groups []string, validateOnly bool) *kmsg.IncrementalAlterConfigsRequest {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
-	req.ValidateOnly = only
+	req.ValidateOnly = validateOnly
 	for _, group := range groups {
 		req.Resources = append(req.Resources, kmsg.IncrementalAlterConfigsRequestResource{
 			ResourceType: groupResource, ResourceName: group,

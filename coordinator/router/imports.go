@@ -43,7 +43,7 @@ func (rt *Router) Imports(r *queue.Request) bool {
 		return false
 	}
 	if all := api.GroupsOf(r.Body); len(all) > 1 {
-		rt.submitAll(rt.scatter(r, all, ids))
+		rt.submitAll(rt.splitForImport(r, all, ids))
 		return true
 	}
 	if fetch, asks := r.Body.(*kmsg.OffsetFetchRequest); asks && !r.Internal && rt.upstream != nil && rt.state().Resting(ids[0]) > 0 { // the upstream has all the offsets
@@ -94,8 +94,8 @@ func (rt *Router) handleImported(first *queue.Request, id string, found *mirror.
 		who = other.Occupants
 	}
 	switch {
-	case rt.staysThere(first, id, who) && !rt.loop.DiskIsFull(now):
-		rt.leaveThere(now, id)
+	case rt.staysUpstream(first, id, who) && !rt.loop.DiskIsFull(now):
+		rt.keepUpstream(now, id)
 	case (!rt.state().IsAuthoritative(id) || isOther) && !first.Internal && isAside(first, found.Type, err):
 		if rt.needs(first, id) {
 			first.ForUpstream = true

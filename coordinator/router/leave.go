@@ -30,7 +30,8 @@ const (
 	deleteBackoff   = 5 * time.Second
 )
 
-// pendingLeaves holds LeaveGroup requests whose outcome is unknown. Each context ends when its request no longer counts.
+// pendingLeaves holds LeaveGroup requests whose outcome is unknown. Each context ends when its request has been
+// answered or counts as lost.
 type pendingLeaves map[group.Removal]context.Context
 
 func (p pendingLeaves) has(r group.Removal) bool { return p[r] != nil && p[r].Err() == nil }
@@ -53,13 +54,16 @@ func removalsOf(groupID, member string, instance *string) (removals []group.Remo
 
 // removeMember removes a member that owns no partitions from its group's old coordinator. It calls done once the
 // member may be told so: when the local removal is replicated, or as soon as the upstream's has started.
-func (rt *Router) removeMember(r *queue.Request, id, member string, instance *string, from group.Home, done func(error)) {
-	delete(rt.told, member)
+func (rt *Router) removeMember(r *queue.Request, id, member string, instance *string, from group.Home,
+	done func(error)) {
+	delete(rt.draining, member)
 	leave := kmsg.NewPtrLeaveGroupRequest()
 	leave.Version, leave.Group, leave.MemberID = 3, id, member
-	leave.Members = []kmsg.LeaveGroupRequestMember{{MemberID: member, InstanceID: instance, Reason: new("the group is migrating")}}
+	leave.Members = []kmsg.LeaveGroupRequestMember{
+		{MemberID: member, InstanceID: instance, Reason: new("the group is migrating")},
+	}
 	if from == group.Returning {
-		rt.loop.Step(&queue.Request{Body: leave, Client: r.Client, Term: r.Term, Done: func(_ kmsg.Response, err error) { done(err) }})
+		rt.executeFor(r, leave, func(_ kmsg.Response, err error) { done(err) })
 		return
 	}
 	if removals := removalsOf(id, member, instance); len(removals) > 0 {
@@ -87,10 +91,7 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 			if answered = err == nil; !answered {
 				rt.logger.Debug("failed to remove member from upstream group",
 					"group", leave.Group, "member", leave.MemberID, "err", err)
-				select {
-				case <-ctx.Done():
-				case <-time.After(leaveBackoff):
-				}
+				sleep(ctx, leaveBackoff)
 			}
 		}
 		if !answered {
@@ -102,7 +103,8 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 }
 
 // leaveUpstream sends a LeaveGroup once, and returns an error if it should be sent again.
-func (rt *Router) leaveUpstream(ctx context.Context, clientID string, leave *kmsg.LeaveGroupRequest, sendBy time.Time) error {
+func (rt *Router) leaveUpstream(ctx context.Context, clientID string, leave *kmsg.LeaveGroupRequest,
+	sendBy time.Time) error {
 	response, err := rt.upstream.Relay(ctx, clientID, leave.Group, leave, sendBy)
 	if err == nil {
 		if err = kerr.ErrorForCode(api.FirstError(response)); !kerr.IsRetriable(err) {
@@ -137,13 +139,20 @@ func (rt *Router) deleteFinishedRemovals(active context.Context, term uint64) {
 	deleteRecords := func(now time.Time, s *group.State) group.Effects {
 		rt.leaves.prune()
 		rt.inheritedLeaves.prune()
-		return s.DeleteRemovals(now, func(r group.Removal) bool { return !rt.leaves.has(r) && !rt.inheritedLeaves.has(r) })
+		return s.DeleteRemovals(now, func(r group.Removal) bool {
+			return !rt.leaves.has(r) && !rt.inheritedLeaves.has(r)
+		})
 	}
 	for active.Err() == nil && rt.loop.Change(term, deleteRecords) != nil {
-		select {
-		case <-active.Done():
-		case <-time.After(deleteBackoff):
-		}
+		sleep(active, deleteBackoff)
+	}
+}
+
+// sleep returns after d, or earlier if ctx is done.
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
 	}
 }
 
@@ -160,19 +169,20 @@ func (rt *Router) isLeaving(body kmsg.Request, home group.Home) bool {
 		removals = removalsOf(req.Group, req.MemberID, req.InstanceID)
 	case *kmsg.JoinGroupRequest:
 		removals = removalsOf(req.Group, req.MemberID, req.InstanceID)
-		checkInherited = checkInherited && !owns(req) // one with partitions has rejoined under an older release
+		// A member with partitions has rejoined under an older release.
+		checkInherited = checkInherited && !ownsPartitions(req)
 	}
 	return slices.ContainsFunc(removals, func(r group.Removal) bool {
 		return rt.leaves.has(r) || checkInherited && rt.inheritedLeaves.has(r)
 	})
 }
 
-// holdBack handles a request for which isLeaving is true. A KIP-848 member that still has an epoch is fenced first, so
-// that it cannot be reading while it waits: an older release ignores the records, and may have let it rejoin.
-func (rt *Router) holdBack(r *queue.Request) {
+// waitForLeave handles a request for which isLeaving is true. A KIP-848 member that still has an epoch is fenced first,
+// so that it cannot be reading while it waits: an older release ignores the records, and may have let it rejoin.
+func (rt *Router) waitForLeave(r *queue.Request) {
 	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok && beat.MemberEpoch > 0 {
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
 		return
 	}
-	rt.keep(r)
+	rt.waitForMigration(r)
 }

@@ -83,7 +83,7 @@ type Router struct {
 type activation struct {
 	importing int                           // groups that are being taken over
 	relayed   int                           // requests that the upstream has yet to answer
-	told      map[string]toldMember         // by member id
+	draining  map[string]drainingMember     // by member id
 	members   map[memberKey]*consumerMember // heartbeats.go
 	commits   map[int64][]*queue.Request    // unanswered ones in transactions, by producer; the oldest first
 	aborted   map[int64]bool                // producers that were told to abort, as their group moves
@@ -121,7 +121,7 @@ func (rt *Router) Ended(guarded bool) {
 func (rt *Router) Diverts(r *queue.Request) bool {
 	switch served := api.TraitsOf(r.Body).Strategy; {
 	case served == api.Config:
-		rt.configure(r)
+		rt.serveConfigs(r)
 	case rt.upstream == nil || r.Internal:
 		return false
 	case served == api.Transaction:

@@ -11,29 +11,28 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxScattered is how many groups of one request are taken over, or asked for at the upstream, at a time; the others follow one
-// by one.
-const maxScattered = 256
+// maxConcurrentParts is how many parts of one request are imported or relayed at once. The rest follow one at a time.
+const maxConcurrentParts = 256
 
-// split divides a request for several groups: one part for those at home here, and one for each of the others. The parts run side
-// by side, and their answers are put together. It gives the rest of the request.
-func (rt *Router) split(r *queue.Request, ids []string) (rest []*queue.Request) {
-	here := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return rt.homeOf(id) != group.Here })
+// splitByOwner splits a request for several groups into one part for the local groups and one for each other group. It
+// starts the latter concurrently, and returns the parts that the caller must submit.
+func (rt *Router) splitByOwner(r *queue.Request, ids []string) (rest []*queue.Request) {
+	local := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return rt.homeOf(id) != group.Here })
 	var groups [][]string
-	if len(here) > 0 {
-		groups = append(groups, here)
+	if len(local) > 0 {
+		groups = append(groups, local)
 	}
 	for _, id := range ids {
 		if rt.homeOf(id) != group.Here {
 			groups = append(groups, []string{id})
 		}
 	}
-	parts := divide(r, groups)
-	there := parts[min(len(here), 1):]
-	for _, part := range there {
-		part.Client.Ordinal = 0 // its record belongs to the part for groups here: this part would count as done
+	parts := splitRequest(r, groups)
+	remote := parts[min(len(local), 1):]
+	for _, part := range remote {
+		part.Client.Ordinal = 0 // only the local part is deduplicated, or this one would look like a repeat
 	}
-	return append(parts[:len(parts)-len(there):len(parts)-len(there)], rt.apart(there)...)
+	return append(parts[:len(parts)-len(remote):len(parts)-len(remote)], rt.startConcurrently(remote)...)
 }
 
 // submitAll submits the parts of a request in order, ahead of the later requests of its session.
@@ -43,9 +42,10 @@ func (rt *Router) submitAll(parts []*queue.Request) {
 	}
 }
 
-// apart starts parts of a request independently, so that none waits for another, and gives the excess ones.
-func (rt *Router) apart(parts []*queue.Request) (rest []*queue.Request) {
-	n := min(len(parts), maxScattered)
+// startConcurrently submits up to maxConcurrentParts parts, each in a session of its own so that none waits for
+// another. It returns the remaining parts.
+func (rt *Router) startConcurrently(parts []*queue.Request) (rest []*queue.Request) {
+	n := min(len(parts), maxConcurrentParts)
 	for _, part := range parts[:n] {
 		part.Client.Session = group.Session(uuid.New())
 		rt.sessions.Submit(part)
@@ -53,9 +53,9 @@ func (rt *Router) apart(parts []*queue.Request) (rest []*queue.Request) {
 	return parts[n:]
 }
 
-// scatter makes a request wait separately for each group to take over: a group with members at the upstream is refused alone,
-// and as soon as if it were the only one. It gives the rest of the request.
-func (rt *Router) scatter(r *queue.Request, all, unimported []string) (rest []*queue.Request) {
+// splitForImport splits off a part for each group that must be imported, so that a group with upstream members fails
+// without affecting or waiting for the others. It returns the parts that the caller must submit.
+func (rt *Router) splitForImport(r *queue.Request, all, unimported []string) (rest []*queue.Request) {
 	missing := map[string]bool{}
 	for _, id := range unimported {
 		missing[id] = true
@@ -67,27 +67,27 @@ func (rt *Router) scatter(r *queue.Request, all, unimported []string) (rest []*q
 	if others := slices.DeleteFunc(slices.Clone(all), func(id string) bool { return missing[id] }); len(others) > 0 {
 		groups = append(groups, others)
 	}
-	parts := divide(r, groups)
+	parts := splitRequest(r, groups)
 	for i, part := range parts[:len(missing)] {
-		if part.Client.Ordinal = 0; i >= maxScattered { // as above
+		if part.Client.Ordinal = 0; i >= maxConcurrentParts { // see splitByOwner
 			part.WaitingSince = time.Now()
 		}
 	}
-	return append(rt.apart(parts[:len(missing):len(missing)]), parts[len(missing):]...)
+	return append(rt.startConcurrently(parts[:len(missing):len(missing)]), parts[len(missing):]...)
 }
 
-// divide splits a request for several groups into parts that are answered together.
-func divide(r *queue.Request, groups [][]string) (parts []*queue.Request) {
-	answers, left, failed := make([]kmsg.Response, len(groups)), len(groups), error(nil)
+// splitRequest returns a part of r for each list of groups. When all parts are done, r gets their merged response.
+func splitRequest(r *queue.Request, groups [][]string) (parts []*queue.Request) {
+	responses, pending, failed := make([]kmsg.Response, len(groups)), len(groups), error(nil)
 	bodies := api.Split(r.Body, groups)
 	for i := range groups {
 		part := *r
 		part.Body = bodies[i]
-		part.Done = func(response kmsg.Response, err error) { // on the loop, like all parts
-			if answers[i] = response; err != nil {
+		part.Done = func(response kmsg.Response, err error) { // always called on the event loop
+			if responses[i] = response; err != nil {
 				failed = err
 			}
-			if left--; left > 0 {
+			if pending--; pending > 0 {
 				return
 			}
 			if failed != nil {
@@ -95,8 +95,8 @@ func divide(r *queue.Request, groups [][]string) (parts []*queue.Request) {
 				return
 			}
 			whole := r.Body.ResponseKind()
-			for _, answer := range answers {
-				api.Merge(whole, answer)
+			for _, response := range responses {
+				api.Merge(whole, response)
 			}
 			r.Done(whole, nil)
 		}

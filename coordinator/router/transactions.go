@@ -38,7 +38,7 @@ func (rt *Router) commitInTransaction(r *queue.Request) {
 		rt.mirror.Transacts(rt.state(), id)
 		rt.relay(r, id, func(kmsg.Response) {})
 	case rt.transactsThere(req) || home != group.Here && isForNobody(req):
-		rt.keep(r)
+		rt.waitForMigration(r)
 	case home == group.Here:
 		rt.handOver(r, id, group.Transacts)
 	default:
@@ -107,12 +107,12 @@ const toldWithin = 3500 * time.Millisecond
 // abort makes a member abort its transaction, as its group is moving: at once, as some clients then ask whether to join again
 // (franz-go). The others would begin the same transaction anew, so they are answered after their heartbeat has told them.
 func (rt *Router) abort(r *queue.Request, req *kmsg.TxnOffsetCommitRequest, by time.Time) {
-	_, told := rt.told[req.MemberID]
+	_, told := rt.draining[req.MemberID]
 	if m := rt.members[keyOf(req.Group, req.MemberID)]; m != nil && m.draining {
 		told = true
 	}
 	if !told && rt.homeOf(req.Group) == group.Returning && rt.state().Members(req.Group) > 0 && time.Now().Before(by) {
-		rt.sessions.Delay(r, awaitsEvery, func() { rt.abort(r, req, by) })
+		rt.sessions.Delay(r, migrationPollInterval, func() { rt.abort(r, req, by) })
 		return
 	}
 	if rt.aborted == nil {

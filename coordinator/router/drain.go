@@ -1,0 +1,210 @@
+package router
+
+import (
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A migration first drains the group: all members leave the old coordinator before the new one serves any. A classic
+// member's heartbeat tells it to rejoin. If it rejoins with partitions, it gets an empty assignment and revokes them as
+// in any rebalance. If it rejoins with none, it is removed from the old coordinator and waits as a new member until the
+// migration has finished. So no partition is assigned before its owner has revoked it, however the client handles
+// errors: franz-go keeps its partitions when a JoinGroup fails with UNKNOWN_MEMBER_ID.
+
+// migrationPollInterval is how often a waiting request checks whether its group has migrated.
+const migrationPollInterval = 100 * time.Millisecond
+
+// maxHeartbeatWait limits how long a KIP-848 heartbeat is queued: librdkafka drops its connection after one interval.
+const maxHeartbeatWait = time.Second
+
+// waitForMigration queues a request until its group has migrated, at most for the commit timeout.
+func (rt *Router) waitForMigration(r *queue.Request) {
+	now := time.Now()
+	if r.WaitingSince.IsZero() {
+		r.WaitingSince = now
+	}
+	limit, code := rt.timeout, api.TimeoutCode(r.Body)
+	if _, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok {
+		// After COORDINATOR_LOAD_IN_PROGRESS librdkafka would retry within the first attempt's timeout.
+		limit, code = min(limit, maxHeartbeatWait), kerr.CoordinatorNotAvailable.Code
+	}
+	if now.Sub(r.WaitingSince) >= limit {
+		rt.loop.Fail(r, code)
+		return
+	}
+	rt.sessions.Delay(r, migrationPollInterval, func() { rt.sessions.Submit(r) })
+}
+
+// drain handles a request for a group whose members are leaving its old coordinator. It reports false if the request
+// should be executed locally as usual.
+func (rt *Router) drain(r *queue.Request, id string, from group.Home) bool {
+	switch req := r.Body.(type) {
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		rt.drainConsumer(r, req, from)
+	case *kmsg.HeartbeatRequest:
+		rt.trackDraining(req.MemberID, drainingMember{generation: req.Generation})
+		rt.askOwner(r, id, from, demandRejoin)
+	case *kmsg.SyncGroupRequest:
+		// Only a member that rejoined with partitions gets an empty assignment: it rejoins after revoking them.
+		// Any other would stay idle if the migration were cancelled and the next active sidecar did not know of it.
+		revokes := rt.draining[req.MemberID].revokes
+		if rt.trackDraining(req.MemberID, drainingMember{generation: req.Generation}); !revokes {
+			rt.loop.Fail(r, kerr.RebalanceInProgress.Code)
+			break
+		}
+		r.Done(emptyAssignment(req), nil)
+	case *kmsg.JoinGroupRequest:
+		switch {
+		case req.MemberID != "" && ownsPartitions(req):
+			joined := rt.joinSameGeneration(req, from)
+			rt.trackDraining(req.MemberID, drainingMember{generation: joined.Generation, revokes: true})
+			r.Done(joined, nil)
+		case req.MemberID != "" && req.InstanceID == nil: // it waits as a new member
+			rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(error) {})
+			fresh := *req
+			fresh.MemberID, r.Body = "", &fresh
+			rt.waitForMigration(r)
+		case req.MemberID != "": // a static member would be fenced if it came back after its replacement
+			rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(err error) {
+				if err != nil { // it is still a member
+					r.Done(nil, err)
+					return
+				}
+				rt.loop.Fail(r, kerr.UnknownMemberID.Code)
+			})
+		default:
+			if req.InstanceID != nil && r.WaitingSince.IsZero() { // it was restarted: its old member is gone
+				rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(error) {})
+			}
+			rt.waitForMigration(r)
+		}
+	default:
+		return rt.serveWhileDraining(r, id, from)
+	}
+	return true
+}
+
+// serveWhileDraining is drain for requests other than joins, syncs and heartbeats.
+func (rt *Router) serveWhileDraining(r *queue.Request, id string, from group.Home) bool {
+	_, commits := r.Body.(*kmsg.OffsetCommitRequest)
+	_, fetches := r.Body.(*kmsg.OffsetFetchRequest)
+	_, deletes := r.Body.(*kmsg.OffsetDeleteRequest)
+	switch {
+	case from == group.Returning && deletes && rt.mirror.IsAhead(id):
+		// Upstream, a deleted offset would look like one that only a transaction has committed.
+		rt.waitForMigration(r)
+	case from == group.Returning && !(fetches && rt.state().IsEntrustedWhole(time.Now(), id)):
+		// Once all offsets are upstream, a fetch is relayed instead: a transaction may have committed since.
+		return false
+	case from == group.Claiming && commits:
+		// The upstream would reject it, because the placeholder member has joined or is about to.
+		rt.waitForMigration(r)
+	default:
+		rt.relay(r, id, func(kmsg.Response) {})
+	}
+	return true
+}
+
+// askOwner has the group's current coordinator handle r, and applies rewrite to the response. That coordinator is the
+// local one if from is group.Returning, and the upstream one otherwise.
+func (rt *Router) askOwner(r *queue.Request, id string, from group.Home, rewrite func(kmsg.Response)) {
+	if from != group.Returning {
+		rt.relay(r, id, rewrite)
+		return
+	}
+	rt.executeFor(r, r.Body, func(response kmsg.Response, err error) {
+		if err == nil {
+			rewrite(response)
+		}
+		r.Done(response, err)
+	})
+}
+
+// drainingMember is a classic member that was told to rejoin, for a migration.
+type drainingMember struct {
+	generation int32 // the last one that it knows
+	revokes    bool  // it has rejoined with partitions, which its SyncGroup must revoke
+}
+
+func (rt *Router) trackDraining(member string, m drainingMember) {
+	if rt.draining == nil {
+		rt.draining = map[string]drainingMember{}
+	}
+	rt.draining[member] = m
+}
+
+// rejoinRewrite returns the response rewrite for a member that missed a migration, or whose migration was cancelled.
+// The latter may own less than its coordinator believes, so every heartbeat tells it to rejoin until it has.
+func (rt *Router) rejoinRewrite(req kmsg.Request) func(kmsg.Response) {
+	if beat, ok := req.(*kmsg.HeartbeatRequest); ok {
+		if _, draining := rt.draining[beat.MemberID]; draining {
+			return demandRejoin
+		}
+	}
+	if beat, ok := req.(*kmsg.ConsumerGroupHeartbeatRequest); ok && beat.MemberEpoch > 0 {
+		return rejoinIfGroupMissing
+	}
+	if join, ok := req.(*kmsg.JoinGroupRequest); ok && join.MemberID != "" && ownsPartitions(join) {
+		return rt.revokeIfUnknown(join)
+	}
+	return func(kmsg.Response) {}
+}
+
+// revokeIfUnknown returns a rewrite for the join of a member that still owns partitions and may have missed a
+// migration. After UNKNOWN_MEMBER_ID, franz-go would claim them again, with a local generation that may be higher than
+// their new owner's. So the join succeeds instead, and the member learns from its SyncGroup that it has lost them.
+func (rt *Router) revokeIfUnknown(join *kmsg.JoinGroupRequest) func(kmsg.Response) {
+	success := rt.joinSameGeneration(join, group.Upstream)
+	return func(response kmsg.Response) {
+		if joined := response.(*kmsg.JoinGroupResponse); joined.ErrorCode == kerr.UnknownMemberID.Code {
+			*joined = *success
+		}
+	}
+}
+
+// demandRejoin turns a successful heartbeat response into REBALANCE_IN_PROGRESS.
+func demandRejoin(response kmsg.Response) {
+	if beat := response.(*kmsg.HeartbeatResponse); beat.ErrorCode == 0 {
+		beat.ErrorCode = kerr.RebalanceInProgress.Code
+	}
+}
+
+// emptyAssignment returns a SyncGroup response that assigns no partitions.
+func emptyAssignment(req *kmsg.SyncGroupRequest) kmsg.Response {
+	resp := req.ResponseKind().(*kmsg.SyncGroupResponse)
+	resp.ProtocolType, resp.Protocol = req.ProtocolType, req.Protocol
+	resp.MemberAssignment = (&kmsg.ConsumerMemberAssignment{}).AppendTo(nil)
+	return resp
+}
+
+// joinSameGeneration returns a successful join for a member with partitions, so that its SyncGroup can revoke them. The
+// member keeps its generation, so its commits remain valid until then.
+func (rt *Router) joinSameGeneration(req *kmsg.JoinGroupRequest, from group.Home) *kmsg.JoinGroupResponse {
+	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
+	known, draining := rt.draining[req.MemberID]
+	if !draining && from == group.Returning { // another sidecar has told it to rejoin
+		known.generation = rt.state().Generation(req.Group)
+	}
+	resp.Generation = max(1, known.generation)
+	resp.MemberID, resp.ProtocolType, resp.Protocol = req.MemberID, &req.ProtocolType, &req.Protocols[0].Name
+	return resp
+}
+
+// ownsPartitions reports whether a member joins while it owns partitions, as in cooperative rebalancing (KIP-429).
+func ownsPartitions(req *kmsg.JoinGroupRequest) bool {
+	if req.ProtocolType != "consumer" {
+		return false
+	}
+	for _, p := range req.Protocols {
+		subscription := kmsg.NewConsumerMemberMetadata()
+		if subscription.ReadFrom(p.Metadata) == nil && len(subscription.OwnedPartitions) > 0 {
+			return true
+		}
+	}
+	return false
+}
