@@ -259,7 +259,9 @@ func mounted(t *testing.T, kind string) string {
 	return dir
 }
 
-func TestAFullDiskStopsAppendsAndNothingElse(t *testing.T) {
+// When the disk fills gradually, appends must fail. When it fills at once, they may either fail ("full") or block
+// ("blocked"). In both cases they resume once space is freed, and no read fails.
+func TestAFullDiskFailsOrBlocksAppendsUntilSpaceIsFreed(t *testing.T) {
 	for _, kind := range []string{"tmpfs", "ext4"} {
 		t.Run(kind, func(t *testing.T) {
 			mount := mounted(t, kind)
