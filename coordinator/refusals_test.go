@@ -59,7 +59,7 @@ func TestRefusedClientIsReported(t *testing.T) {
 		}, group.RejectAssignor, []string{"test at 127.0.0.1 was rejected once", "the client's assignor is sticky, but the group's members use range", "use the same partition.assignment.strategy"}},
 		"there is no such group": {func(w *mirrored) {
 			ask(w, func(j *kmsg.JoinGroupRequest) { j.SessionTimeoutMillis = 1000 }, "INVALID_SESSION_TIMEOUT")
-		}, group.RejectSessionTimeout, []string{"no members or offsets in the sidecars. However, test at", "session.timeout.ms=1000 is outside the allowed range of 6000 to 1800000"}},
+		}, group.RejectSessionTimeout, []string{"A request from test at", "no members or offsets in the sidecars.", "session.timeout.ms=1000 is outside the allowed range of 6000 to 1800000"}},
 		"members at the upstream": {func(w *mirrored) {
 			w.ExpectEqual(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "NONE")
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), 10*time.Second), "COORDINATOR_NOT_AVAILABLE")

@@ -11,14 +11,13 @@ const listSection = (title, lines) => lines?.length ? section(title, el('ul', { 
 // swatch renders the colour of the member with index i, or an empty box for no member.
 const swatch = i => el('i', { className: i == null ? 'unassigned' : 'colour' + i % 12 })
 
-// groupSummary renders the status, summary and advice of a group's report.
+// groupSummary renders the summary, status and advice of a group's report.
 export function groupSummary(g) {
-  const out = []
+  const out = [el('p', {}, g.summary)] // first, because the status covers only the partitions' progress
   if (g.status) {
     out.push(el('p', { className: 'health' },
       badge(g.status), ' ', g.status_since ? time(g.status_since, true) : '', g.status_why && ' · ' + g.status_why))
   }
-  out.push(el('p', {}, g.summary))
   if (g.advice?.length) {
     out.push(el('div', { className: 'advice' }, el('b', {}, 'What to do'), el('ul', {}, ...listItems(g.advice))))
   }

@@ -43,10 +43,10 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 	for _, s := range []*daemon.Sidecar{first, second} {
 		admin := []string{"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 		code, out, stderr := call(t, admin, "groups", "explain", "readers")
-		for _, want := range []string{"readers: The group is healthy. It has 1 member and has been stable",
+		for _, want := range []string{"The group has 1 member and has been stable",
 			"reader at 127.0.0.1 (leader) is assigned numbers 0", "reader at 127.0.0.1: 1 commit",
 			"generation 1, members: 1, took ", "reader at 127.0.0.1 joined",
-			"However, another at 127.0.0.1 was rejected once, most recently ", "\nRejected requests\n  ", "another at 127.0.0.1 tried to join and was rejected once: the client's assignor is sticky, but the group's members use cooperative-sticky (INCONSISTENT_GROUP_PROTOCOL); use the same"} {
+			"readers: A request from another at 127.0.0.1 was rejected once, most recently ", "\nRejected requests\n  ", "another at 127.0.0.1 tried to join and was rejected once: the client's assignor is sticky, but the group's members use cooperative-sticky (INCONSISTENT_GROUP_PROTOCOL); use the same"} {
 			if code != 0 || !strings.Contains(out, want) {
 				t.Errorf("no %q: %d %s%s", want, code, out, stderr)
 			}

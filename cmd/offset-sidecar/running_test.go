@@ -87,5 +87,7 @@ func TestExplainReportsUnreachableUpstream(t *testing.T) {
 		t.Error(out)
 	}
 	kafka.Close()
-	cmdtest.Eventually(t, "explain reports the outage", func() bool { return strings.Contains(explained(), unreachable) })
+	cmdtest.Eventually(t, "explain reports the outage", func() bool {
+		return strings.HasPrefix(explained(), "invoices: "+unreachable)
+	})
 }

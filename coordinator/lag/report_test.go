@@ -50,7 +50,8 @@ func TestMemberWaitsForNextRecordOnlyUntilItArrives(t *testing.T) {
 		}
 		r := &report.Report{Now: lag.After(300), Known: true, Home: "here"}
 		r.Group, r.State, r.ProtocolType, r.Since = "g", "Stable", "consumer", lag.After(0)
-		r.Members = []group.MemberDescription{{Partitions: []group.TopicPartitions{{Topic: "t", Partitions: []int32{0}}}}}
+		r.Members = []group.MemberDescription{{Activity: group.Consuming,
+			Partitions: []group.TopicPartitions{{Topic: "t", Partitions: []int32{0}}}}}
 		w.Results().AddStatus(&r.Description)
 		r.Offsets[0].End = &w.Ends()[0]
 		r.Explain()

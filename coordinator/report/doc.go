@@ -16,9 +16,11 @@
 //
 // # Explanations
 //
-// Explain only reads the report, so it is tested without a coordinator. explain.go writes the summary and a note per
-// member. Each kind of problem has a file that detects it and suggests a fix: status.go (stalled, unread, uncommitted
-// or lagging partitions), polltimeout.go, missingtopics.go, outofrange.go, opentxns.go and refusals.go.
+// Explain only reads the report, so it is tested without a coordinator. problems.go runs a check for each kind of
+// problem, worst first. The summary names the problems in that order and then describes the group's state (explain.go).
+// It calls the group healthy only if there are none. Advice can only be added to a problem. The checks are in
+// problems.go (conflicts, migrations and mirroring), members.go, status.go (stalled, unread, uncommitted or lagging
+// partitions), missingtopics.go, outofrange.go, opentxns.go and refusals.go.
 //
 // The summary consists of full sentences. Notes, the status reason and advice start in lower case and have no final
 // period, because they are printed as list items.

@@ -8,16 +8,15 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
 // Explanation is the human-readable part of a [Report].
 type Explanation struct {
-	Summary    string   `json:"summary"`                     // why the group is in its current state
+	Summary    string   `json:"summary"`                     // the group's problems, worst first, then its state
 	Notes      []string `json:"notes"`                       // what each member is doing or waiting for
 	Committers []string `json:"committers"`                  // members that commit, most active first
-	Advice     []string `json:"advice"`                      // suggested fixes, if there are problems
+	Advice     []string `json:"advice"`                      // suggested fixes, in the order of the problems
 	Open       []string `json:"open_transactions,omitempty"` // partitions with pending offsets, and their transactions
 }
 
@@ -31,14 +30,17 @@ func (r *Report) Explain() {
 	r.computeStatus()
 	r.pruneMissing()
 	r.Explanation = Explanation{Notes: []string{}, Committers: []string{}, Advice: []string{}}
-	r.Summary = r.summary() + r.notStartedSummary() + r.missingSummary() + r.outOfRangeSummary()
+	problems := r.findProblems()
+	r.Summary = r.summarize(problems)
+	for _, p := range problems {
+		r.Advice = append(r.Advice, p.advice...)
+	}
 	for i := range r.Members {
 		r.Notes = append(r.Notes, r.memberNote(&r.Members[i]))
 	}
 	r.explainCommitters()
-	r.advise()
+	r.explainTransactions()
 	explainRebalances(r.Rebalances)
-	r.explainRefusals()
 }
 
 func explainRebalances(all []group.Rebalance) {
@@ -70,32 +72,37 @@ func (r *Report) AddUncommittedPartitions() {
 // ago returns the time elapsed since then, rounded to seconds.
 func (r *Report) ago(then time.Time) time.Duration { return max(0, r.Now.Sub(then)).Round(time.Second) }
 
-// summary returns the sentences that say what state the group is in, and why.
-func (r *Report) summary() string {
+// stateSummary returns the sentences that say what state the group is in, and why. It returns "" if the state is itself
+// one of the group's problems: a conflict, a migration or a rebalance.
+func (r *Report) stateSummary(healthy bool) string {
 	switch {
-	case r.Held:
-		return fmt.Sprintf("Other sidecars have claimed this group in the upstream cluster. Either they belong to "+
-			"another sidecar cluster, or they were killed and lost their data, in which case their claim expires "+
-			"%v after they stopped.", mirror.ClaimSession)
-	case r.Home == group.Upstream.String():
+	case r.conflictSummary() != "":
+		return ""
+	case r.isUpstream():
 		return r.upstreamSummary()
-	case r.Home != group.Here.String():
-		return r.migrationSummary()
-	case r.Refused != "":
-		return "Consumers cannot join this group through a sidecar: " + r.Refused + "."
-	case r.Occupied:
-		return "The group has members that bypass the sidecars and connect directly to the upstream cluster. The " +
-			"sidecars will not serve it until they leave, because two consumers could get the same partition."
+	case !r.isLocal() || r.progressSummary() != "":
+		return ""
 	case len(r.Refusals) > 0 && (!r.Known || r.ProtocolType == "" && len(r.Offsets) == 0 && len(r.Rebalances) == 0):
 		return "The group has no members or offsets in the sidecars." // it may exist: a rejected join creates a group
-	case !r.Known && r.Trouble != "":
-		return "The sidecars cannot serve this group yet."
 	case !r.Known:
 		return "There is no such group: no client has joined it or committed offsets for it through a sidecar."
+	case r.State != "Stable":
+		return r.emptySummary()
+	}
+	subject := "The group"
+	if healthy {
+		subject = "The group is healthy. It"
+	}
+	return fmt.Sprintf("%s has %s and has been stable for %s.",
+		subject, phrase.Quantity(len(r.Members), "member"), r.formatSince(r.Since))
+}
+
+// progressSummary describes the rebalance that the sidecars are running, or returns "" if there is none.
+func (r *Report) progressSummary() string {
+	if r.isUpstream() {
+		return ""
 	}
 	switch r.State {
-	case "Stable":
-		return r.stableSummary()
 	case "PreparingRebalance":
 		return r.joiningSummary()
 	case "Assigning", "Reconciling":
@@ -105,7 +112,7 @@ func (r *Report) summary() string {
 			"Members that do not send SyncGroup by %s will be removed.",
 			r.rebalanceSummary(), r.leaderName(), r.formatDeadline(r.Until))
 	}
-	return r.emptySummary()
+	return ""
 }
 
 // emptySummary returns the summary of a group without members.
@@ -173,8 +180,7 @@ func (r *Report) upstreamSummary() string {
 	}
 	text += ". The sidecars relay its requests."
 	switch {
-	case r.UpstreamError != "":
-		text += " Its upstream state could not be fetched: " + r.UpstreamError + "."
+	case r.UpstreamError != "": // reported as a problem
 	case !r.Known:
 		text += " It has no members or offsets upstream."
 	case r.State != "":
@@ -185,23 +191,6 @@ func (r *Report) upstreamSummary() string {
 		text += " To migrate it to the sidecars, run '" + command + "'."
 	}
 	return text
-}
-
-// stableSummary returns the summary of a group in which every member has its partitions.
-func (r *Report) stableSummary() string {
-	for i := range r.Members {
-		if m := &r.Members[i]; r.missedHeartbeat(m) {
-			return fmt.Sprintf("The group has been stable for %s, but %s has sent no heartbeat for %s "+
-				"and will be removed in %s unless it sends one.",
-				r.formatSince(r.Since), m, r.formatSince(m.LastSeen), r.formatSessionLeft(m))
-		}
-	}
-	subject := "The group"
-	if health := r.describeHealth(); health != "" {
-		subject = "The group is " + health + ". It"
-	}
-	return fmt.Sprintf("%s has %s and has been stable for %s.",
-		subject, phrase.Quantity(len(r.Members), "member"), r.formatSince(r.Since))
 }
 
 // joiningSummary returns the summary of a classic group that is waiting for its members to join.

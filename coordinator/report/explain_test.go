@@ -85,13 +85,13 @@ func TestGroupExplanations(t *testing.T) {
 		"a client was rejected": {func(r *Report, now time.Time) {
 			r.Refusals = []Refusal{refusedAt(now.Add(-time.Minute), group.RejectAssignor)}
 		},
-			[]string{"for 5 minutes. However, d at 10.0.0.4 was rejected 7 times, most recently 60 seconds ago: why.", "\nd at 10.0.0.4 was rejected (AN_ERROR): the hint"}},
+			[]string{"A request from d at 10.0.0.4 was rejected 7 times, most recently 60 seconds ago: why.", "\nd at 10.0.0.4 was rejected (AN_ERROR): the hint"}},
 		"a member is gone": {func(r *Report, now time.Time) {
 			joining(r, now)
 			r.Members[2].LastSeen = now.Add(-15 * time.Second)
 		}, []string{"c at 10.0.0.1 has been holding up the rebalance for 12 seconds and may be down: its last heartbeat was 15 seconds ago, and its session expires in 30 seconds"}},
 		"a member is quiet": {func(r *Report, now time.Time) { r.Members[1].LastSeen = now.Add(-30 * time.Second) },
-			[]string{"but b at 10.0.0.1 has sent no heartbeat for 30 seconds and will be removed in 15 seconds unless it sends one."}},
+			[]string{"Member b at 10.0.0.1 has sent no heartbeat for 30 seconds and will be removed in 15 seconds unless it sends one."}},
 		"the leader assigns": {func(r *Report, now time.Time) {
 			r.State, r.Began, r.Until = "CompletingRebalance", now.Add(-2*time.Second), now.Add(time.Minute)
 			r.Causes = []group.Cause{why(group.SessionExpired, "d", "")}
@@ -117,7 +117,7 @@ func TestGroupExplanations(t *testing.T) {
 		}, []string{"c at 10.0.0.1: 101 commits, one every 100ms on average, the last 2 seconds ago\na at 10.0.0.1: 1 commit, 60 seconds ago"}},
 		"a member exceeds max.poll.interval.ms": {func(r *Report, now time.Time) {
 			r.Rebalances = []group.Rebalance{{Ended: now.Add(-time.Minute), Causes: []group.Cause{late("c", "consumer poll timeout has expired.")}}}
-		}, []string{"unhealthy: a member recently exceeded max.poll.interval.ms", "c at 10.0.0.1 exceeded its max.poll.interval.ms (now 5m0s)"}},
+		}, []string{"A member exceeded max.poll.interval.ms", "c at 10.0.0.1 exceeded its max.poll.interval.ms (now 5m0s)"}},
 		"the only member hangs": {func(r *Report, now time.Time) {
 			r.State, r.Members, r.Offsets = "Empty", nil, waiting(now)
 			r.Rebalances = []group.Rebalance{{Ended: now.Add(-time.Hour), Outcome: group.Emptied, Causes: []group.Cause{late("c", "")}}}

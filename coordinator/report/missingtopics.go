@@ -60,23 +60,19 @@ func (r *Report) pruneMissing() {
 	r.MissingTopics = slices.DeleteFunc(r.MissingTopics, func(topic string) bool { return exists[topic] })
 }
 
-// missingSummary returns a sentence about the missing topics, or "" if there are none.
-func (r *Report) missingSummary() string {
+// checkMissingTopics reports the missing topics.
+func (r *Report) checkMissingTopics(p *problems) {
 	switch names := phrase.ShortList(r.MissingTopics, ", "); len(r.MissingTopics) {
 	case 0:
-		return ""
 	case 1:
-		return fmt.Sprintf(" Topic %s does not exist upstream, or ACLs hide it from the sidecars.", names)
+		r.adviseOnMissing(p.add("Topic " + names + " does not exist upstream, or ACLs hide it from the sidecars."))
 	default:
-		return fmt.Sprintf(" %d of its topics do not exist upstream, or ACLs hide them from the sidecars: %s.",
-			len(r.MissingTopics), names)
+		r.adviseOnMissing(p.add(fmt.Sprintf("%d of the group's topics do not exist upstream, or ACLs hide them from "+
+			"the sidecars: %s.", len(r.MissingTopics), names)))
 	}
 }
 
-func (r *Report) adviseOnMissing(add func(string, ...any)) {
-	if len(r.MissingTopics) == 0 {
-		return
-	}
+func (r *Report) adviseOnMissing(add adviceFunc) {
 	const grant = "grant the sidecars' user the Describe and Read ACLs on "
 	first := r.MissingTopics[0]
 	text := "recreate topic " + first + " if it is still needed; if it exists, " + grant + "it"

@@ -23,13 +23,13 @@ func TestMissingTopicsAreReportedWithHint(t *testing.T) {
 		want    string
 	}{
 		"no members": {false, all, []group.OffsetDescription{at("gone", 5, nil), at("gone", 6, nil)}, `
-The group has had no members for 5 minutes. It still has committed offsets for 2 partitions. Topic gone does not exist upstream, or ACLs hide it from the sidecars.
+Topic gone does not exist upstream, or ACLs hide it from the sidecars. The group has had no members for 5 minutes. It still has committed offsets for 2 partitions.
 recreate topic gone if it is still needed; if it exists, grant the sidecars' user the Describe and Read ACLs on it; if the group is no longer needed, delete it: 'offset-sidecar groups delete orders --execute'`},
 		"members read another topic": {true, all, []group.OffsetDescription{at("gone", 5, nil), at("t", 6, &end)}, `
-The group has 3 members and has been stable for 5 minutes. Topic gone does not exist upstream, or ACLs hide it from the sidecars.
+Topic gone does not exist upstream, or ACLs hide it from the sidecars. The group has 3 members and has been stable for 5 minutes.
 recreate topic gone if it is still needed; if it exists, grant the sidecars' user the Describe and Read ACLs on it`},
 		"two missing topics": {true, all, []group.OffsetDescription{at("old", 5, nil), at("gone", 6, nil)}, `
-The group has 3 members and has been stable for 5 minutes. 2 of its topics do not exist upstream, or ACLs hide them from the sidecars: gone, old.
+2 of the group's topics do not exist upstream, or ACLs hide them from the sidecars: gone, old. The group has 3 members and has been stable for 5 minutes.
 create the missing topics (gone, old) if they are still needed; if they exist, grant the sidecars' user the Describe and Read ACLs on them`},
 		"topic was recreated": {true, all, []group.OffsetDescription{at("gone", 5, &end)}, `
 The group is healthy. It has 3 members and has been stable for 5 minutes.
@@ -62,7 +62,7 @@ func TestNonexistentSubscribedTopicIsMissing(t *testing.T) {
 		err    error
 		want   string
 	}{
-		{[]string{"ordres"}, nil, "Topic ordres does not exist upstream, or ACLs hide it from the sidecars.\ncheck the topic name in the consumers' subscription (ordres)"},
+		{[]string{"ordres"}, nil, "Topic ordres does not exist upstream, or ACLs hide it from the sidecars. The group has 3 members and has been stable for 5 minutes.\ncheck the topic name in the consumers' subscription (ordres)"},
 		{[]string{"ordres"}, errors.New("no answer"), "1 member without partitions"},
 		{[]string{"orders"}, nil, "1 member without partitions"},
 	} {

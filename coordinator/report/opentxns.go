@@ -215,23 +215,31 @@ func (t *Transaction) String() string {
 	return "transaction " + group.Sanitize(t.ID)
 }
 
-// explainTransactions lists the partitions with pending offsets and their transactions, and adds advice for those that
-// hang.
-func (r *Report) explainTransactions(add func(string, ...any)) {
+// checkTransactions reports hanging transactions. Others are normal and end by themselves.
+func (r *Report) checkTransactions(p *problems) {
+	u := r.PendingOffsets
+	if u == nil {
+		return
+	}
+	for i := range u.Transactions {
+		if t := &u.Transactions[i]; t.isHanging(r.Now) {
+			// It may belong to another group that shares the partition of __consumer_offsets.
+			add := p.add("A hanging transaction may be blocking " + formatAssignment(u.Partitions) + ".")
+			add("%s", t.abortHint(r.ago(t.Since), u.Log))
+		}
+	}
+}
+
+// explainTransactions lists the partitions with pending offsets and their transactions.
+func (r *Report) explainTransactions() {
 	u := r.PendingOffsets
 	if u == nil {
 		return
 	}
 	r.Open = append(r.Open, formatAssignment(u.Partitions)+": an offset commit is pending in an open transaction; "+
 		"a member that is newly assigned the partition must wait for the transaction to end")
-	for i := range u.Transactions {
+	for i := range min(len(u.Transactions), maxExplainedTxns) {
 		t := &u.Transactions[i]
-		if t.isHanging(r.Now) {
-			add("%s", t.abortHint(r.ago(t.Since), u.Log))
-		}
-		if i >= maxExplainedTxns {
-			continue
-		}
 		text := t.String()
 		if !t.Since.IsZero() {
 			text += fmt.Sprintf(", open for %s", r.formatSince(t.Since))

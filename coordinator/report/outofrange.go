@@ -37,30 +37,22 @@ func isBeforeLogStart(o *group.OffsetDescription) bool {
 }
 func isPastLogEnd(o *group.OffsetDescription) bool { return o.End != nil && o.Offset > *o.End }
 
-// outOfRangeSummary describes the first offset that is before its log's start and the first that is past its log's end.
-func (r *Report) outOfRangeSummary() (text string) {
+// checkOutOfRange reports the first offset that is before its log's start and the first that is past its log's end.
+func (r *Report) checkOutOfRange(p *problems) {
 	if i := slices.IndexFunc(r.Offsets, func(o group.OffsetDescription) bool { return isBeforeLogStart(&o) }); i >= 0 {
 		o := &r.Offsets[i]
-		text = fmt.Sprintf(" Records in %s were deleted before the group consumed them: its committed offset is %s, "+
-			"but the log now starts at %s.", partitionName(o), formatThousands(o.Offset), formatThousands(*o.Start))
-	}
-	if i := slices.IndexFunc(r.Offsets, func(o group.OffsetDescription) bool { return isPastLogEnd(&o) }); i >= 0 {
-		o := &r.Offsets[i]
-		text += fmt.Sprintf(" The committed offset for %s is out of range: it is %s, but the log ends at %s.",
-			partitionName(o), formatThousands(o.Offset), formatThousands(*o.End))
-	}
-	return text
-}
-
-func (r *Report) adviseOnOutOfRange(add func(string, ...any)) {
-	if slices.ContainsFunc(r.Offsets, func(o group.OffsetDescription) bool { return isBeforeLogStart(&o) }) {
+		add := p.add(fmt.Sprintf("Records in %s were deleted before the group consumed them: its committed offset is "+
+			"%s, but the log now starts at %s.", partitionName(o), formatThousands(o.Offset), formatThousands(*o.Start)))
 		add("raise the topic's retention.ms or retention.bytes to cover the group's worst lag: " +
 			"the deleted records cannot be recovered")
 	}
 	if i := slices.IndexFunc(r.Offsets, func(o group.OffsetDescription) bool { return isPastLogEnd(&o) }); i >= 0 {
+		o := &r.Offsets[i]
+		add := p.add(fmt.Sprintf("The committed offset for %s is out of range: it is %s, but the log ends at %s.",
+			partitionName(o), formatThousands(o.Offset), formatThousands(*o.End)))
 		add("reset the group to a valid offset, or its consumers will fall back to auto.offset.reset: "+
 			"'offset-sidecar groups seek %s --topic %s:%d --to latest --execute' (or --to earliest)",
-			phrase.ShellQuote(r.Group), r.Offsets[i].Topic, r.Offsets[i].Partition)
+			phrase.ShellQuote(r.Group), o.Topic, o.Partition)
 	}
 }
 
@@ -72,7 +64,7 @@ func (r *Report) notStartedSummary() string {
 		owner := r.ownerOf(o)
 		if o.Offset < 0 && o.Status == "" && owner != nil && o.End != nil && *o.End > 0 && *o.End <= o.NothingUntil &&
 			r.Now.Sub(r.Since) > lag.MinStallWindow && !r.hasRejectedCommit(o) {
-			return fmt.Sprintf(" No offset has been committed for %s yet: if %s started at the end of the log "+
+			return fmt.Sprintf("No offset has been committed for %s yet: if %s started at the end of the log "+
 				"(auto.offset.reset=latest), it is waiting for the next record.", partitionName(o), owner)
 		}
 	}

@@ -94,7 +94,7 @@ func (r *Report) busyUntil(m *group.MemberDescription, o *group.OffsetDescriptio
 }
 
 // adviseOnPollTimeout adds advice for a member that exceeded max.poll.interval.ms. interval is 0 if unknown.
-func adviseOnPollTimeout(who string, interval int32, add func(string, ...any)) {
+func adviseOnPollTimeout(who string, interval int32, add adviceFunc) {
 	now := ""
 	if interval > 0 {
 		now = fmt.Sprintf(" (now %v)", millis(interval))

@@ -148,22 +148,24 @@ func (r *Report) AddRefusals(more []Refusal) {
 	slices.SortStableFunc(r.Refusals, byTime)
 }
 
-// explainRefusals adds the most recently rejected client to the summary, and one hint per reason to the advice. It
-// ignores old refusals.
-func (r *Report) explainRefusals() {
+// checkRefusals reports the most recently rejected client, with one hint per reason. It ignores old refusals, and those
+// that a conflict already explains.
+func (r *Report) checkRefusals(p *problems) {
+	var add adviceFunc
 	explained := map[group.RejectReason]bool{}
+	if r.conflictSummary() != "" {
+		explained[group.RejectUpstreamMembers], explained[group.RejectGroupType] = r.Occupied, r.Refused != ""
+	}
 	for _, f := range slices.Backward(r.Refusals) {
-		inSummary := f.Reason == group.RejectUpstreamMembers && r.Occupied ||
-			f.Reason == group.RejectGroupType && r.Refused != ""
-		if inSummary || explained[f.Reason] || !f.needsAttention(r.Now) {
+		if explained[f.Reason] || !f.needsAttention(r.Now) {
 			continue
 		}
-		if len(explained) == 0 {
-			r.Summary += fmt.Sprintf(" However, %s was rejected %s, most recently %s ago: %s.",
-				f.Who(), formatTimes(f.Count), r.formatSince(f.At), f.Why)
+		if add == nil {
+			add = p.add(fmt.Sprintf("A request from %s was rejected %s, most recently %s ago: %s.",
+				f.Who(), formatTimes(f.Count), r.formatSince(f.At), f.Why))
 		}
 		if explained[f.Reason] = true; f.Hint != "" {
-			r.Advice = append(r.Advice, fmt.Sprintf("%s was rejected (%s): %s", f.Who(), f.Error, f.Hint))
+			add("%s was rejected (%s): %s", f.Who(), f.Error, f.Hint)
 		}
 	}
 }

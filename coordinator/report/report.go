@@ -44,6 +44,8 @@ type Report struct {
 	// pending offsets only if it was imported with them.
 	PendingOffsets *PendingOffsets `json:"unsettled,omitempty"`
 	UpstreamError  string          `json:"unheard,omitempty"`
+	// Outage is a sentence that says why the sidecar that serves the report cannot use the upstream cluster, or "".
+	Outage string `json:"-"`
 	// PendingPartitions are the partitions of a local group that Complete checks for pending offsets.
 	PendingPartitions map[string][]int32 `json:"-"`
 	// Mode is the group's --upstream-offsets mode.

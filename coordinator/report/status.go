@@ -141,30 +141,23 @@ func lastCommit(all []*group.OffsetDescription) (last time.Time) {
 	return last
 }
 
-// describeHealth returns "healthy", or "unhealthy" with the reason, for a stable group. It returns "" if the only
-// problem may be missing topics, which the group might not need.
-func (r *Report) describeHealth() string {
+// checkStatus reports the worst status of the partitions, if it is a problem.
+func (r *Report) checkStatus(p *problems) {
 	status := tracing.StatusOf(r.Status)
-	problem := map[tracing.Status]string{
+	symptom := map[tracing.Status]string{
 		tracing.StatusStalled:     "it is stalled on",
 		tracing.StatusUnread:      "it is not consuming",
 		tracing.StatusUncommitted: "it has never committed an offset for",
 		tracing.StatusBehind:      "it is falling behind on",
 	}[status]
-	switch {
-	case problem != "":
-		return fmt.Sprintf("unhealthy: %s %d of %s",
-			problem, len(r.partitionsWithStatus(status)), phrase.Quantity(len(r.Offsets), "partition"))
-	case len(r.MissingTopics) > 0:
-		return ""
-	case r.hadPollTimeout():
-		return "unhealthy: a member recently exceeded max.poll.interval.ms"
+	if symptom != "" {
+		r.adviseOnStatus(p.add(fmt.Sprintf("The group is unhealthy: %s %d of %s.",
+			symptom, len(r.partitionsWithStatus(status)), phrase.Quantity(len(r.Offsets), "partition"))))
 	}
-	return "healthy"
 }
 
 // adviseOnStatus adds advice for partitions that are stalled, unread, uncommitted or falling behind.
-func (r *Report) adviseOnStatus(add func(string, ...any)) {
+func (r *Report) adviseOnStatus(add adviceFunc) {
 	stalled := r.partitionsWithStatus(tracing.StatusStalled)
 	if len(stalled) > 0 && !r.hasRejectedCommit(stalled[0]) {
 		r.adviseOnStalled(stalled[0], add)
@@ -194,7 +187,7 @@ func (r *Report) adviseOnStatus(add func(string, ...any)) {
 	}
 }
 
-func (r *Report) adviseOnUnread(o *group.OffsetDescription, add func(string, ...any)) {
+func (r *Report) adviseOnUnread(o *group.OffsetDescription, add adviceFunc) {
 	switch {
 	case r.emptiedByPollTimeout():
 		add("the consumers rejoin the group on their next poll: if they do not, check their logs to find where " +
@@ -220,7 +213,7 @@ func (r *Report) adviseOnUnread(o *group.OffsetDescription, add func(string, ...
 	}
 }
 
-func (r *Report) adviseOnStalled(o *group.OffsetDescription, add func(string, ...any)) {
+func (r *Report) adviseOnStalled(o *group.OffsetDescription, add adviceFunc) {
 	at, who, heard := partitionName(o), "the member assigned to "+partitionName(o), ""
 	owner := r.ownerOf(o)
 	if owner != nil {

@@ -31,49 +31,49 @@ func TestGroupWithoutProgressIsExplained(t *testing.T) {
 		want    string
 	}{
 		"one partition is stalled": {2, []group.OffsetDescription{at(0, "stalled", 1200, 16000, 21), at(1, "moving", 3000, 5, 1), at(2, "uncommitted", -1, 0, 21)}, `
-The group is unhealthy: it is stalled on 1 of 3 partitions. It has 2 members and has been stable for 5 minutes.
+The group is unhealthy: it is stalled on 1 of 3 partitions. The group has 2 members and has been stable for 5 minutes.
 stalled: orders-0 has been stuck at offset 1,200 for 21 minutes with 16,000 unread records; it is assigned to consumer-0 at 10.0.0.7
 check the log of consumer-0 at 10.0.0.7 for problems with the record at offset 1200 of orders-0: it has not committed past that record, although it sent a heartbeat 0 seconds ago
 if that record cannot be processed, stop the group's consumers and skip it: 'offset-sidecar groups seek shop --topic orders:0 --to 1201 --execute'`},
 		"its batches may take that long": {-1, []group.OffsetDescription{at(0, "stalled", 1200, 16000, 3)}, `
-The group is unhealthy: it is stalled on 1 of 1 partition. It has 1 member and has been stable for 5 minutes.
+The group is unhealthy: it is stalled on 1 of 1 partition. The group has 1 member and has been stable for 5 minutes.
 stalled: orders-0 has been stuck at offset 1,200 for 3 minutes with 16,000 unread records; it is assigned to consumer-0 at 10.0.0.7, which may still be processing its last poll: its max.poll.interval.ms of 5m0s allows that until 15:06:05Z (2 minutes from now)
 check the log of consumer-0 at 10.0.0.7, unless one poll normally takes this long to process: in that case, lower max.poll.records so that it commits sooner`},
 		"its member is silent": {-2, []group.OffsetDescription{at(0, "stalled", 1200, 16000, 3)}, `
-The group has been stable for 5 minutes, but consumer-0 at 10.0.0.7 has sent no heartbeat for 42 seconds and will be removed in 3 seconds unless it sends one.
+Member consumer-0 at 10.0.0.7 has sent no heartbeat for 42 seconds and will be removed in 3 seconds unless it sends one. The group is unhealthy: it is stalled on 1 of 1 partition. The group has 1 member and has been stable for 5 minutes.
 stalled: orders-0 has been stuck at offset 1,200 for 3 minutes with 16,000 unread records; it is assigned to consumer-0 at 10.0.0.7
 check whether consumer-0 at 10.0.0.7 is still running, and how it handled the record at offset 1200 of orders-0`},
 		"it keeps committing one offset": {1, []group.OffsetDescription{again}, `
-The group is unhealthy: it is stalled on 1 of 1 partition. It has 1 member and has been stable for 5 minutes.
+The group is unhealthy: it is stalled on 1 of 1 partition. The group has 1 member and has been stable for 5 minutes.
 stalled: orders-0 has been stuck at offset 1,200 for 21 minutes with 16,000 unread records; it is assigned to consumer-0 at 10.0.0.7
 check the log of consumer-0 at 10.0.0.7: it keeps committing offset 1200 of orders-0, so it has either paused the partition or fails on that record every time
 if that record cannot be processed, stop the group's consumers and skip it: 'offset-sidecar groups seek shop --topic orders:0 --to 1201 --execute'`},
 		"never commits": {2, []group.OffsetDescription{at(0, "uncommitted", -1, 0, 8), at(1, "uncommitted", -1, 0, 8)}, `
-The group is unhealthy: it has never committed an offset for 2 of 2 partitions. It has 2 members and has been stable for 5 minutes.
+The group is unhealthy: it has never committed an offset for 2 of 2 partitions. The group has 2 members and has been stable for 5 minutes.
 uncommitted: orders-0 has records and has been assigned to consumer-0 at 10.0.0.7 for 8 minutes, but no offset was ever committed; the same applies to 1 other partition
 make consumer-0 at 10.0.0.7 commit its offsets, with enable.auto.commit or in its code: otherwise every restart falls back to auto.offset.reset`},
 		"never committed, and has gone": {0, []group.OffsetDescription{at(0, "unread", -1, 0, 8), at(1, "unread", -1, 0, 8)}, `
-The group has had no members for 5 minutes. It has no committed offsets, so new members will start according to auto.offset.reset.
+The group is unhealthy: it is not consuming 2 of 2 partitions. The group has had no members for 5 minutes. It has no committed offsets, so new members will start according to auto.offset.reset.
 unread: orders-0 has records but no consumer, and its previous consumers never committed an offset; the same applies to 1 other partition
 make the consumers commit their offsets, with enable.auto.commit or in their code: otherwise every restart falls back to auto.offset.reset
 start the group's consumers, or delete the group if it is no longer needed: 'offset-sidecar groups delete shop --execute'`},
 		"no members": {0, []group.OffsetDescription{at(0, "unread", 50, 1, 150), at(1, "unread", 70, 1999, 180), at(2, "idle", 3, 0, 0)}, `
-The group has had no members for 5 minutes. It still has committed offsets for 3 partitions.
+The group is unhealthy: it is not consuming 2 of 3 partitions. The group has had no members for 5 minutes. It still has committed offsets for 3 partitions.
 unread: the group has 2,000 unread records in 2 partitions, but it has no members and has not committed for 2 hours
 start the group's consumers, or delete the group if it is no longer needed: 'offset-sidecar groups delete shop --execute'`},
 		"a partition is unassigned": {1, []group.OffsetDescription{at(0, "moving", 50, 1, 1), at(1, "unread", 70, 1999, 180)}, `
-The group is unhealthy: it is not consuming 1 of 2 partitions. It has 1 member and has been stable for 5 minutes.
+The group is unhealthy: it is not consuming 1 of 2 partitions. The group has 1 member and has been stable for 5 minutes.
 unread: orders-1 has unread records, but is not assigned to any member and receives no commits
 the members do not subscribe to orders, or have not discovered its new partitions yet (metadata.max.age.ms): if the group no longer needs the topic, delete its offsets with kafka-consumer-groups.sh --delete-offsets`},
 		"a member has just joined": {1, []group.OffsetDescription{at(0, "unread", 50, 1999, 180)}, `
-The group is unhealthy: it is not consuming 1 of 1 partition. It has 1 member and has been stable for 5 minutes.
+The group is unhealthy: it is not consuming 1 of 1 partition. The group has 1 member and has been stable for 5 minutes.
 unread: orders-0 has been stuck at offset 50 for 3 hours with 1,999 unread records`},
 		"a partition is new": {1, []group.OffsetDescription{at(0, "idle", 50, 0, 180), at(1, "unread", -1, 0, 8)}, `
-The group is unhealthy: it is not consuming 1 of 2 partitions. It has 1 member and has been stable for 5 minutes.
+The group is unhealthy: it is not consuming 1 of 2 partitions. The group has 1 member and has been stable for 5 minutes.
 unread: orders-1 has unread records, but is not assigned to any member and receives no commits
 orders-1 is probably a new partition: consumers discover it within metadata.max.age.ms (librdkafka: topic.metadata.refresh.interval.ms), or when they restart`},
 		"falls behind": {1, []group.OffsetDescription{behind, at(1, "moving", 70, 3, 1)}, `
-The group is unhealthy: it is falling behind on 1 of 2 partitions. It has 1 member and has been stable for 5 minutes.
+The group is unhealthy: it is falling behind on 1 of 2 partitions. The group has 1 member and has been stable for 5 minutes.
 behind: records arrive in orders-0 faster than the group consumes them: it has 16,000 unread records, the oldest written 12 minutes ago
 add consumers (the group has 1 for 2 partitions), or process each record faster`},
 		"healthy": {1, []group.OffsetDescription{at(0, "moving", 50, 7, 1), at(1, "idle", 70, 0, 0)}, `

@@ -133,8 +133,8 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 	r.AddUncommittedPartitions()
 	s.addEndOffsets(ctx, r)
 	r.Sidecars = s.Members().Summary
+	r.Outage = upstreamNote(s.upstream.Err())
 	r.Explain()
-	r.Summary += upstreamNote(s.upstream.Err())
 	for i, advice := range r.Advice {
 		r.Advice[i] = s.withAddressFlags(advice)
 	}
@@ -150,7 +150,7 @@ func (s *Sidecar) unknownGroupError(ctx context.Context, id string, activeSince 
 			"Run %s to see whether it can be migrated", unused, state, check))
 	}
 	if note := upstreamNote(s.upstream.Err()); note != "" {
-		return noGroupDataError(unused + "." + note)
+		return noGroupDataError(unused + ". " + note)
 	}
 	return fmt.Errorf("%w: %q%s Run %s to list the groups, or %s to look for it in the upstream cluster. "+
 		"Check the topic name too: some consumers join only once their topic exists. "+
@@ -159,18 +159,18 @@ func (s *Sidecar) unknownGroupError(ctx context.Context, id string, activeSince 
 		s.withAddressFlags("'offset-sidecar groups list'"), check, admin.FormatTime(activeSince))
 }
 
-// upstreamNote returns the sentence that a group's summary ends with while requests to the upstream fail with err.
+// upstreamNote returns a sentence that says how the upstream error err affects groups, or "" if err is nil.
 func upstreamNote(err error) string {
 	switch {
 	case err == nil:
 		return ""
 	case errors.Is(err, upstream.ErrLoginRequired): // clients with their own login still get records
-		return " The upstream cluster requires a login and the sidecar has none, " +
+		return "The upstream cluster requires a login and the sidecar has none, " +
 			"so groups ignore their existing offsets: set --upstream-config."
 	case errors.Is(err, upstream.ErrLoginRejected):
-		return fmt.Sprintf(" However, %v; %s.", err, upstream.Hint(err))
+		return fmt.Sprintf("The sidecar cannot log in: %v; %s.", err, upstream.Hint(err))
 	}
-	return fmt.Sprintf(" The upstream cluster is not responding, so the group receives no records (%v). "+
+	return fmt.Sprintf("The upstream cluster is not responding, so the group receives no records (%v). "+
 		"Run 'offset-sidecar doctor' for details.", err)
 }
 

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -18,41 +19,55 @@ func (r *Report) delaysRebalance(m *group.MemberDescription) bool {
 		r.ago(m.Since) >= slowPollThreshold && (m.Activity == group.Awaited || !r.missedHeartbeat(m))
 }
 
-// advise adds a suggested fix for each problem it finds.
-func (r *Report) advise() {
-	add := func(format string, args ...any) { r.Advice = append(r.Advice, fmt.Sprintf(format, args...)) }
-	if r.Occupied && !r.Held {
-		add("stop the consumers that connect to the upstream cluster directly, or migrate them one at a time: "+
-			"start with 'offset-sidecar adopt --check %s'", phrase.ShellQuote(r.Group))
+// checkRebalance reports a rebalance in progress, and the members that delay it.
+func (r *Report) checkRebalance(p *problems) {
+	summary := r.progressSummary()
+	if summary == "" {
+		return
 	}
-	if r.Trouble != "" {
-		add("%s", r.Trouble)
-	}
-	r.explainTransactions(add)
-	r.adviseOnMissing(add)
-	r.adviseOnOutOfRange(add)
-	r.adviseOnFrequentRebalances(add)
-	r.adviseOnStatus(add)
-	if r.NoLogin {
-		add("the upstream cluster requires a login and the sidecar has none, so " +
-			"the group ignores its existing offsets and its commits are not mirrored: " +
-			"set --upstream-config to a client properties file with a login")
-	} else if r.Denied {
-		add("the sidecar lacks the Read ACL on this group in the upstream cluster, so the group's offsets are stored " +
-			"only in the sidecars: grant the ACL to have them mirrored")
-	}
+	add := p.add(summary)
 	for i := range r.Members {
 		if m := &r.Members[i]; r.delaysRebalance(m) {
 			add("%s polls too rarely and is delaying the rebalance: lower its max.poll.records so that it polls "+
 				"sooner, or its max.poll.interval.ms (now %v) to limit the delay", m, millis(m.RebalanceTimeout))
 		}
 	}
-	r.adviseOnUnassignedMembers(add)
 }
 
-// adviseOnUnassignedMembers adds advice about the members of a stable group that have no partitions. The counts do not
-// determine the cause, which also depends on the assignor and on each member's subscription.
-func (r *Report) adviseOnUnassignedMembers(add func(string, ...any)) {
+// checkMembers reports the members of a stable group that are not consuming their partitions. A group is stable as soon
+// as its assignment is decided, even if a member never fetches it.
+func (r *Report) checkMembers(p *problems) {
+	if r.State != "Stable" {
+		return
+	}
+	var silent, away *group.MemberDescription // the first of each
+	var waiting []string
+	for i := range r.Members {
+		switch m := &r.Members[i]; {
+		case m.Activity == group.Away:
+			away = cmp.Or(away, m)
+		case r.missedHeartbeat(m):
+			silent = cmp.Or(silent, m)
+		case m.Activity != group.Consuming:
+			waiting = append(waiting, m.String())
+		}
+	}
+	if silent != nil {
+		p.add(fmt.Sprintf("Member %s has sent no heartbeat for %s and will be removed in %s unless it sends one.",
+			silent, r.formatSince(silent.LastSeen), r.formatSessionLeft(silent)))
+	}
+	if away != nil {
+		p.add(fmt.Sprintf("Member %s has left, and its partitions are not consumed until it rejoins or its session "+
+			"expires in %s.", away, r.formatSessionLeft(away)))
+	}
+	if len(waiting) > 0 {
+		p.add("The group's assignment has not reached " + phrase.ShortList(waiting, ", ") + " yet.")
+	}
+}
+
+// checkUnassignedMembers reports the members of a stable group that have no partitions. The counts do not determine the
+// cause, which also depends on the assignor and on each member's subscription.
+func (r *Report) checkUnassignedMembers(p *problems) {
 	if r.State != "Stable" || r.ProtocolType != "consumer" || len(r.MissingTopics) > 0 {
 		return
 	}
@@ -69,14 +84,15 @@ func (r *Report) adviseOnUnassignedMembers(add func(string, ...any)) {
 	if unassigned == 0 {
 		return
 	}
+	add := p.add("The group has " + phrase.Quantity(unassigned, "member") + " without partitions.")
 	add("the group has %s without partitions (in total %s and %s): to keep every member busy, "+
 		"check that the subscribed topics have enough partitions and that the assignor spreads them over all members",
 		phrase.Quantity(unassigned, "member"), phrase.Quantity(len(r.Members), "member"),
 		phrase.Quantity(partitions, "assigned partition"))
 }
 
-// adviseOnFrequentRebalances adds advice about clients that repeatedly cause rebalances.
-func (r *Report) adviseOnFrequentRebalances(add func(string, ...any)) {
+// checkPastRebalances reports clients that recently timed out or repeatedly caused rebalances.
+func (r *Report) checkPastRebalances(p *problems) {
 	type memberCauses struct {
 		who   string
 		times int
@@ -106,10 +122,11 @@ func (r *Report) adviseOnFrequentRebalances(add func(string, ...any)) {
 			}
 		}
 	}
+	add := func(format string, args ...any) { p.add("A member repeatedly causes rebalances.")(format, args...) }
 	for _, t := range all {
 		switch {
 		case t.slow:
-			adviseOnPollTimeout(t.who, t.limit, add)
+			adviseOnPollTimeout(t.who, t.limit, p.add("A member exceeded max.poll.interval.ms."))
 		case t.why[group.SessionExpired]+t.why[group.MemberRestarted] >= 2:
 			add("%s repeatedly disappears without leaving the group: check whether it crashes, is OOM-killed or "+
 				"pauses for longer than its session.timeout.ms%s", t.who, r.stuckOffsetsHint(t.since))

@@ -1,0 +1,143 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
+)
+
+// problem is something that keeps a group from being healthy.
+type problem struct {
+	summary string   // one or more sentences
+	advice  []string // suggested fixes
+}
+
+// problems lists a group's problems, worst first. Both the summary and the advice are built from it, so they cannot
+// disagree about whether the group is healthy.
+type problems []problem
+
+// adviceFunc adds a suggested fix to a problem.
+type adviceFunc func(format string, args ...any)
+
+// add records a problem, unless one with the same summary exists, and returns the function that adds advice to it.
+func (p *problems) add(summary string) adviceFunc {
+	i := slices.IndexFunc(*p, func(other problem) bool { return other.summary == summary })
+	if i < 0 {
+		i, *p = len(*p), append(*p, problem{summary: summary})
+	}
+	return func(format string, args ...any) {
+		(*p)[i].advice = append((*p)[i].advice, fmt.Sprintf(format, args...))
+	}
+}
+
+// findProblems runs all checks. Their order is the order of severity.
+func (r *Report) findProblems() (p problems) {
+	// The whole group may be unable to consume.
+	r.checkConflict(&p)
+	if r.Outage != "" {
+		p.add(r.Outage)
+	}
+	r.checkMigration(&p)
+	// Some partitions are not being consumed, or not fast enough.
+	r.checkTransactions(&p)
+	r.checkRebalance(&p)
+	r.checkMembers(&p)
+	r.checkStatus(&p)
+	r.checkOutOfRange(&p)
+	r.checkRefusals(&p)
+	// The group is consuming, but needs attention.
+	r.checkMirroring(&p)
+	if r.UpstreamError != "" {
+		p.add("The group's upstream state could not be fetched: " + r.UpstreamError + ".")
+	}
+	r.checkPastRebalances(&p)
+	r.checkMissingTopics(&p)
+	r.checkUnassignedMembers(&p)
+	return p
+}
+
+// isLocal reports whether the sidecars own the group and it is not migrating.
+func (r *Report) isLocal() bool { return r.Home == group.Here.String() }
+
+// isUpstream reports whether the upstream cluster owns the group and it is not migrating.
+func (r *Report) isUpstream() bool { return r.Home == group.Upstream.String() }
+
+// conflictSummary returns why the sidecars do not serve the group, or "" if they serve or relay it.
+func (r *Report) conflictSummary() string {
+	switch {
+	case r.Held:
+		return fmt.Sprintf("Other sidecars have claimed this group in the upstream cluster. Either they belong to "+
+			"another sidecar cluster, or they were killed and lost their data, in which case their claim expires "+
+			"%v after they stopped.", mirror.ClaimSession)
+	case !r.isLocal():
+		return ""
+	case r.Refused != "":
+		return "Consumers cannot join this group through a sidecar: " + r.Refused + "."
+	case r.Occupied:
+		return "The group has members that bypass the sidecars and connect directly to the upstream cluster. The " +
+			"sidecars will not serve it until they leave, because two consumers could get the same partition."
+	case !r.Known && r.Trouble != "":
+		return "The sidecars cannot serve this group yet."
+	}
+	return ""
+}
+
+// checkConflict reports a group that the sidecars do not serve.
+func (r *Report) checkConflict(p *problems) {
+	summary := r.conflictSummary()
+	if summary == "" {
+		return
+	}
+	add := p.add(summary)
+	r.adviseOnDirectMembers(add)
+	if r.Trouble != "" {
+		add("%s", r.Trouble)
+	}
+}
+
+// adviseOnDirectMembers adds advice if the group has members that bypass the sidecars.
+func (r *Report) adviseOnDirectMembers(add adviceFunc) {
+	if r.Occupied && !r.Held {
+		add("stop the consumers that connect to the upstream cluster directly, or migrate them one at a time: "+
+			"start with 'offset-sidecar adopt --check %s'", phrase.ShellQuote(r.Group))
+	}
+}
+
+// checkMigration reports an unfinished migration, during which members may have no partitions.
+func (r *Report) checkMigration(p *problems) {
+	if !r.isLocal() && !r.isUpstream() {
+		r.adviseOnDirectMembers(p.add(r.migrationSummary()))
+	}
+}
+
+// checkMirroring reports offsets that do not reach the upstream cluster.
+func (r *Report) checkMirroring(p *problems) {
+	if r.Trouble != "" && r.conflictSummary() == "" {
+		add := p.add("The group's offsets are not in sync with the upstream cluster.")
+		add("%s", r.Trouble)
+	}
+	if r.NoLogin {
+		add := p.add("The group's offsets are not mirrored, because the sidecar has no upstream login.")
+		add("the upstream cluster requires a login and the sidecar has none, so " +
+			"the group ignores its existing offsets and its commits are not mirrored: " +
+			"set --upstream-config to a client properties file with a login")
+	} else if r.Denied {
+		add := p.add("The group's offsets are not mirrored, because the sidecar lacks an upstream ACL.")
+		add("the sidecar lacks the Read ACL on this group in the upstream cluster, so the group's offsets are stored " +
+			"only in the sidecars: grant the ACL to have them mirrored")
+	}
+}
+
+// summarize returns the problems, followed by the group's state.
+func (r *Report) summarize(all problems) string {
+	var sentences []string
+	for _, p := range all {
+		sentences = append(sentences, p.summary)
+	}
+	sentences = append(sentences, r.stateSummary(len(all) == 0), r.notStartedSummary())
+	return strings.Join(slices.DeleteFunc(sentences, func(s string) bool { return s == "" }), " ")
+}
