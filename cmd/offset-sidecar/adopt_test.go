@@ -56,6 +56,25 @@ func TestAdoptCheckHasNoSideEffects(t *testing.T) {
 	expectError(t, nil, exit.Usage, "--upstream HOST:PORT is missing", "adopt", "--check", "idle")
 }
 
+func TestAdoptHonorsOutputFormat(t *testing.T) {
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+	fillTopic(t, kafka.Addrs()[0], "t")
+	_, s := run(t, t.TempDir(), kafka.Addrs())
+	commit(t, s.Addr(), "t", 5, "orders")
+	for _, execute := range []string{"--execute=false", "--execute"} {
+		code, out, stderr := call(t, nil, "adopt", "orders", execute, "--bootstrap", s.Addr(), "-o", "json")
+		var got []ctl.GroupOwner
+		err := json.Unmarshal([]byte(out), &got)
+		if code != 0 || err != nil || len(got) != 1 || got[0] != (ctl.GroupOwner{Group: "orders", Owner: "here"}) {
+			t.Errorf("%s: %d %v %s%s", execute, code, err, out, stderr)
+		}
+	}
+	code, out, stderr := call(t, nil, "adopt", "orders", "--bootstrap", s.Addr(), "-o", "yaml")
+	if code != 0 || !strings.HasPrefix(out, "orders: owned by") || !strings.Contains(stderr, "ignoring --output") {
+		t.Errorf("unknown format: %d %s%s", code, out, stderr)
+	}
+}
+
 // The next transaction migrates such a group back upstream, so adopt warns about it.
 func TestAdoptWarnsAboutTransactionalGroup(t *testing.T) {
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)

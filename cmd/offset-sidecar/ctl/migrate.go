@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -84,6 +85,7 @@ func migrate(to string) func(*subcommand.Invocation) error {
 		if to == ownerUpstream {
 			origin, originName = ownerSidecars, "the sidecars"
 		}
+		out := newMigrationOutput(c)
 		reported, started, hinted := map[string]string{}, time.Now(), false
 		for {
 			finished := true
@@ -96,15 +98,15 @@ func migrate(to string) func(*subcommand.Invocation) error {
 							phrase.Group(group), originName)
 					}
 					reported[group] = owners[group]
-					phrase.Fprintf(c.Stdout, "%s: %s\n", group, describeOwner(owners[group]))
+					phrase.Fprintf(out.progress, "%s: %s\n", group, describeOwner(owners[group]))
 				}
 			}
 			switch {
 			case !c.Bool("execute"):
-				phrase.Fprintf(c.Stdout, "%s\n", dryRunNotice(!finished))
-				return exit.PartialError(refused)
+				phrase.Fprintf(out.progress, "%s\n", dryRunNotice(!finished))
+				return cmp.Or(out.finish(groups, owners), exit.PartialError(refused))
 			case finished:
-				return exit.PartialError(refused)
+				return cmp.Or(out.finish(groups, owners), exit.PartialError(refused))
 			}
 			if !hinted && time.Since(started) >= slowMigrationAfter && to == ownerSidecars {
 				hinted = true
@@ -133,6 +135,43 @@ func migrate(to string) func(*subcommand.Invocation) error {
 			}
 		}
 	}
+}
+
+// GroupOwner is an element of the JSON output of 'adopt'. The keys mean the same as in a group's report.
+type GroupOwner struct {
+	Group    string `json:"group"`
+	Owner    string `json:"home"`
+	WaitsFor string `json:"awaits,omitempty"`
+}
+
+// migrationOutput prints a migration in the format that --output selects.
+type migrationOutput struct {
+	c        *subcommand.Invocation
+	format   string
+	progress io.Writer // stderr if stdout is reserved for JSON
+}
+
+func newMigrationOutput(c *subcommand.Invocation) migrationOutput {
+	out := migrationOutput{c: c, format: c.String("output"), progress: c.Stdout}
+	switch out.format {
+	case "json":
+		out.progress = c.Stderr
+	case "table", "": // 'handover' has no --output
+	default: // not an error, because released versions accept any value
+		phrase.Fprintf(c.Stderr, "warning: ignoring --output %q: expected table or json\n", out.format)
+	}
+	return out
+}
+
+// finish prints the groups' final owners if the format is JSON. Otherwise the progress already shows them.
+func (out migrationOutput) finish(groups []string, owners map[string]string) error {
+	var all []GroupOwner
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(groups))) {
+		state := owners[id]
+		o := router.ParseOwnership(&state)
+		all = append(all, GroupOwner{Group: id, Owner: o.Home, WaitsFor: o.WaitsFor})
+	}
+	return out.c.Show(out.format, all, func(io.Writer) error { return nil })
 }
 
 // describeOwner returns the text to print for an owner or migration state from requestOwners.
