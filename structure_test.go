@@ -45,23 +45,26 @@ const (
 )
 
 var importRules = map[string]importRule{
-	"admin":       {allow: []string{"coordinator/lag", "coordinator/report", "coordinator", "coordinator/group", "replicate", "tracing", "phrase"}},
+	"admin":       {allow: []string{"coordinator/lag", "coordinator/report", "coordinator", "coordinator/group", "coordinator/ownership", "replicate", "tracing", "phrase"}},
 	"proxy":       {allow: []string{"coordinator/report", "wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/router", "coordinator/topic", "upstream", "upstream/auth", "tracing", kmsg, kerr, uuid, sys}},
 	"wire":        {allow: []string{kmsg, kerr}, deny: []string{"net"}, lowLevel: true},
-	"coordinator": {allow: []string{"coordinator/lag", "coordinator/report", "coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/router", "replicate", "phrase", "tracing", kmsg, kerr, uuid}, deny: []string{"net"}},
-	"coordinator/coordinatortest": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror",
+	"coordinator": {allow: []string{"coordinator/lag", "coordinator/report", "coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership", "coordinator/router", "replicate", "phrase", "tracing", kmsg, kerr, uuid}, deny: []string{"net"}},
+	"coordinator/coordinatortest": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership",
 		"coordinator/report", "replicate", "tracing", kmsg, kerr, uuid}}, // for tests only, so no rule allows importing it
 	"coordinator/api": {allow: []string{kmsg, kerr}, deny: []string{"net", "sync", "time"}, lowLevel: true},
 	"coordinator/group": {allow: []string{"coordinator/api", kmsg, kerr, "github.com/klauspost/compress/s2"}, lowLevel: true,
 		deny: []string{"net", "os", "log", "log/slog", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand", "context"}},
-	"coordinator/queue": {allow: []string{"coordinator/group", "tracing", kmsg}, deny: []string{"net", "sync"}},
-	"coordinator/router": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "replicate", "phrase", "tracing", kmsg, kerr, uuid},
+	// It uses log/slog only for levels, and context only for its errors.
+	"coordinator/ownership": {allow: []string{"coordinator/api", "coordinator/group", "phrase", kmsg, kerr}, lowLevel: true,
+		deny: []string{"net", "os", "log", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand"}},
+	"coordinator/queue": {allow: []string{"coordinator/group", "coordinator/ownership", "tracing", kmsg}, deny: []string{"net", "sync"}},
+	"coordinator/router": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership", "replicate", "phrase", "tracing", kmsg, kerr, uuid},
 		deny: []string{"net", "sync"}},
 	"coordinator/lag": {allow: []string{"coordinator/group", "replicate", "tracing", kmsg, kerr}, deny: []string{"net"}},
-	"coordinator/report": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/lag", "coordinator/mirror", "phrase", "tracing", kmsg, kerr},
+	"coordinator/report": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/lag", "coordinator/mirror", "coordinator/ownership", "phrase", "tracing", kmsg, kerr},
 		deny: []string{"net"}},
 	"coordinator/topic": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/router", "replicate", "tracing", kmsg, kerr}, deny: []string{"net"}},
-	"coordinator/mirror": {allow: []string{"coordinator/api", "coordinator/group", "replicate", "phrase", "tracing", kmsg, kerr},
+	"coordinator/mirror": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/ownership", "replicate", "phrase", "tracing", kmsg, kerr},
 		deny: []string{"net"}},
 	"replicate":                {allow: []string{"replicate/gossip", "replicate/peer", "replicate/store", "replicate/store/decode", "tracing", raft, "github.com/klauspost/compress", "github.com/hashicorp/raft-autopilot", hclog, uuid}},
 	"replicate/gossip":         {allow: []string{"github.com/hashicorp/serf", "github.com/hashicorp/memberlist"}},
@@ -78,16 +81,16 @@ var importRules = map[string]importRule{
 
 	program: {allow: []string{program + "/ctl", program + "/daemon", program + "/devkafka", program + "/manifest", program + "/subcommand", program + "/settings", program + "/exit", cli, kerr}},
 	program + "/daemon": {allow: []string{"coordinator/lag", "coordinator/report", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
-		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "coordinator/topic", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
+		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/ownership", "coordinator/router", "coordinator/topic", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
 	program + "/ctl": {allow: []string{"coordinator/lag", "coordinator/report", program + "/subcommand", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
-		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/router", "replicate", "replicate/store", "upstream/auth", kgo, kvers, kadm, kmsg, kerr,
+		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/ownership", "coordinator/router", "replicate", "replicate/store", "upstream/auth", kgo, kvers, kadm, kmsg, kerr,
 		"github.com/hashicorp/memberlist", "golang.org/x/text", cli, yaml}},
 	program + "/manifest":   {allow: []string{program + "/subcommand", program + "/settings", program + "/exit", "replicate", cli, yaml}, deny: []string{"net/http"}},
 	program + "/devkafka":   {allow: []string{"github.com/twmb/franz-go/pkg/kfake", kgo, kvers, kmsg}},
 	program + "/subcommand": {allow: []string{program + "/settings", "phrase", program + "/exit", "coordinator", "replicate", cli}, deny: []string{"net", "net/http"}},
 	program + "/identify":   {allow: []string{"admin", "upstream", "upstream/auth", "wire", kmsg, kerr}},
-	program + "/status":     {allow: []string{"phrase", "coordinator", "coordinator/mirror", "replicate"}, deny: []string{"net", "net/http"}},
-	program + "/settings":   {allow: []string{"coordinator/lag", "phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "replicate", "upstream/auth", "tracing", yaml}, deny: []string{"net/http"}},
+	program + "/status":     {allow: []string{"phrase", "coordinator", "coordinator/ownership", "replicate"}, deny: []string{"net", "net/http"}},
+	program + "/settings":   {allow: []string{"coordinator/lag", "phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/ownership", "replicate", "upstream/auth", "tracing", yaml}, deny: []string{"net/http"}},
 	program + "/exit":       {deny: []string{"os"}, lowLevel: true},
 	program + "/cmdtest":    {allow: []string{program + "/devkafka", kgo, kvers, kmsg, kerr}}, // for tests only, so no rule allows importing it
 }
@@ -219,9 +222,13 @@ func TestNoCatchAllPackages(t *testing.T) {
 // The core is given the time, ids and topics as input. It never looks them up and has no concurrency.
 func TestCoreHasNoClockGoroutineOrChannel(t *testing.T) {
 	clock := []string{"Now", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick", "Sleep", "Since", "Until"}
-	files, err := filepath.Glob("coordinator/group/*.go")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("no files: %v", err)
+	var files []string
+	for _, dir := range []string{"coordinator/group", "coordinator/ownership"} {
+		found, err := filepath.Glob(dir + "/*.go")
+		if err != nil || len(found) == 0 {
+			t.Fatalf("no files in %s: %v", dir, err)
+		}
+		files = append(files, found...)
 	}
 	for _, name := range files {
 		if strings.HasSuffix(name, "_test.go") {
@@ -246,6 +253,10 @@ func TestCoreHasNoClockGoroutineOrChannel(t *testing.T) {
 			case *ast.SelectorExpr:
 				if x, ok := n.X.(*ast.Ident); ok && x.Name == "time" && x.Obj == nil && slices.Contains(clock, n.Sel.Name) {
 					what = "time." + n.Sel.Name
+				} else if ok && x.Name == "slog" && !strings.HasPrefix(n.Sel.Name, "Level") {
+					what = "slog." + n.Sel.Name
+				} else if ok && x.Name == "context" && x.Obj == nil && n.Sel.Name != "Canceled" {
+					what = "context." + n.Sel.Name
 				}
 			}
 			if what != "" {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
@@ -167,7 +168,7 @@ func WriteExplanation(w io.Writer, r *report.Report) {
 	section("Offsets in open transactions", r.Open)
 	section("Members", r.Notes)
 	section("Committing clients", r.Committers)
-	if r.Home == group.Upstream.String() {
+	if r.Home == ownership.Upstream.String() {
 		return
 	}
 	var rebalances []string

@@ -27,21 +27,25 @@ func (c *Coordinator) onLoop(f func()) bool {
 // readState runs f, which must not modify the state, on the event loop. It reports false if the loop has stopped.
 func (c *Coordinator) readState(f func(*group.State)) bool { return c.onLoop(func() { f(c.state) }) }
 
-// changeState runs f on the event loop and waits until its records are replicated and a read barrier has
-// completed. It fails if this sidecar is not active in term, the activation ends or the commit timeout passes.
+// changeState runs f, unless it is nil, on the event loop and waits until its records are replicated and a read
+// barrier has completed. It fails if this sidecar is not active in term, the activation ends or the commit timeout
+// passes.
 func (c *Coordinator) changeState(term uint64, f func(now time.Time, s *group.State) group.Effects) error {
 	done := make(chan error, 1)
 	ran := c.onLoop(func() {
 		now := time.Now()
-		if c.activation == nil || c.activation.term != term || c.diskIsFull(now) {
+		if c.activation == nil || c.activation.term != term || f != nil && c.diskIsFull(now) {
 			done <- errNotReplicated
 			return
 		}
 		parked := &parkedReply{reply: group.Reply{ReadBarrier: true}, callback: func(err error) { done <- err }}
 		err := c.catchPanic(func() {
-			effects := f(now, c.state)
-			c.queueEffects(now, 0, effects)
-			parked.needsReplicas = len(effects.Records) > 0
+			if f != nil {
+				effects := f(now, c.state)
+				c.ownership.Observe(now, effects.Records)
+				c.queueEffects(now, 0, effects)
+				parked.needsReplicas = len(effects.Records) > 0
+			}
 			c.park(now, parked)
 			c.startBarrier(now)
 		})

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -26,9 +27,10 @@ const (
 
 // activation is the state of one raft term in which this sidecar's coordinator serves requests.
 type activation struct {
-	term      uint64
-	startedAt time.Time
-	sequence  uint64 // sequence number of the newest entry in flight
+	term                uint64
+	startedAt           time.Time
+	pausedAt, resumedAt time.Time // of the last pause of the process
+	sequence            uint64    // sequence number of the newest entry in flight
 	// inflight holds the unreplicated entries in order. The appender has taken the first takenCount of them; the last
 	// one may still grow.
 	inflight   []*entry
@@ -249,7 +251,6 @@ func (c *Coordinator) handleApplied(event replicate.Event) {
 			a.bytes -= e.bytes + len(e.records)*recordOverhead
 			c.metrics.Add(tracing.RaftAppends, 1)
 			c.metrics.Add(tracing.RaftAppendRecords, int64(len(e.records)))
-			c.router.Replicated(e.records)
 			if e.sequence == a.staleSequence {
 				a.staleSequence = 0
 			}
@@ -315,10 +316,12 @@ func (c *Coordinator) activate(term uint64) {
 	if !c.emitRecords(now, func() group.Effects { return c.state.Activate(now, term) }) {
 		return
 	}
-	if c.router.Began(now) {
-		if !c.emitRecords(now, func() group.Effects { return c.state.Doubt(now) }) {
-			return
-		}
+	c.router.Activate()
+	lapsed := c.mirror.MayHaveLapsed(now)
+	if !c.updateOwnership(func(now time.Time, m *ownership.Machine) { m.Activate(now, lapsed) }) {
+		return
+	}
+	if lapsed {
 		c.activation.staleSequence = c.activation.sequence
 	}
 	c.logger.Info("coordinator is active", "term", term)
@@ -357,12 +360,29 @@ func (c *Coordinator) deactivate(why string) {
 	}
 	c.activation = nil
 	c.publishStatus(false, a.term)
-	c.router.Ended(a.staleSequence == 0) // otherwise the next activation must mark the groups as stale
+	if a.staleSequence == 0 { // otherwise the next activation must mark the groups as stale
+		c.mirror.SetGuardedAt(c.guardedAt(a))
+	}
+	c.router.Deactivate()
+	c.ownership.Deactivate()
+	c.mirror.Publish(ownership.Status{})
 	c.logger.Info("coordinator is inactive", "term", a.term, "why", why, "unanswered", len(c.calls))
 	c.requeueAll(a) // before undo, which is slow with many groups: another sidecar may already be active
 	if err := c.catchPanic(func() { c.undo(a) }); err != nil {
 		c.logger.Error("cannot undo unreplicated records; rebuilding the state from the store", "err", err)
 		c.fatalErr = c.rebuild()
+	}
+}
+
+// guardedAt returns until when an activation has kept its claims. Just after a pause, that is when the pause began.
+func (c *Coordinator) guardedAt(a *activation) time.Time {
+	switch now := time.Now(); {
+	case now.Round(0).Sub(c.watchdogAt) > pauseThreshold:
+		return c.watchdogAt
+	case now.Sub(a.resumedAt) < ownership.ClaimSession:
+		return a.pausedAt
+	default:
+		return now
 	}
 }
 

@@ -20,9 +20,8 @@ func (c *Coordinator) dispatch(r *Request) {
 func (c *Coordinator) admit(r *Request, topicsLookedUp bool) bool {
 	switch {
 	case c.serveOffLoop(r), // it covers many groups or asks for a report
-		c.router.Diverts(r),   // its group is owned by the upstream cluster or is migrating
 		c.rejectIfNoMemory(r), // it would exceed the memory limit
-		c.router.Imports(r),   // its group's offsets must be imported first
+		!c.router.Route(r),    // it involves the upstream coordinator
 		!topicsLookedUp && c.lookUpTopics(r),
 		c.postpone(r): // too many records are waiting for the log
 		return false

@@ -5,6 +5,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -45,7 +46,7 @@ func (c *Coordinator) postpone(r *Request) bool {
 		return false // after a panic, step will hit it again and handle it
 	}
 	c.postponed.Wait(r)
-	c.router.CommitsWait(time.Now())
+	c.ownership.CommitsWait(time.Now())
 	return true
 }
 
@@ -73,12 +74,12 @@ func (c *Coordinator) stateMemoryFull() bool {
 // rejectIfNoMemory rejects a request that would grow the state beyond its share of memory, and reports whether it did.
 // Existing offsets can still be committed, deleted and fetched.
 func (c *Coordinator) rejectIfNoMemory(r *Request) bool {
-	if c.activation == nil || r.Internal || !c.stateMemoryFull() {
+	if c.activation == nil || !c.stateMemoryFull() {
 		return false
 	}
 	grows := false
 	check := func() { grows = c.state.MayGrow(&group.Input{Request: r.Body, Client: r.Client, Topics: c.topics}) }
-	if c.catchPanic(check) != nil || !grows {
+	if c.catchPanic(check) != nil || !grows || c.groupOwner(api.GroupsOf(r.Body)[0]) != ownership.Local {
 		return false
 	}
 	c.metrics.Add(tracing.MemoryRefusals, 1)

@@ -14,8 +14,10 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -87,9 +89,10 @@ type Coordinator struct {
 	topics     Topics
 	logger     *slog.Logger
 	metrics    *tracing.Metrics
-	router     upstreamRouter
-	mirrorView mirrorStatus
-	producerHooks
+	router     *router.Router
+	mirror     *mirror.Mirror
+
+	ownershipConfig ownership.Config
 
 	upstream   Upstream              // nil if no group can be owned by the upstream cluster
 	refusals   report.RefusalHistory // recently rejected clients
@@ -103,6 +106,7 @@ type Coordinator struct {
 
 	// The remaining fields belong to the event loop.
 	state                *group.State
+	ownership            *ownership.Machine
 	activation           *activation // nil while inactive
 	lastCall             uint64
 	calls                map[uint64]*Request
@@ -157,7 +161,6 @@ func New(config Config, log interface {
 	c.sessions = queue.New(c.post, c.dispatch)
 	c.postponed = c.sessions.NewQueue(config.CommitTimeout, slowLogWarning)
 	c.RelayTo(nil)
-	c.state = c.newState()
 	c.status.Store(&publishedStatus{changed: make(chan struct{})})
 	return c
 }
@@ -165,7 +168,7 @@ func New(config Config, log interface {
 // Submit queues a request, blocking while the input queue is full. A session's requests must be submitted in order.
 // r.Done is always called.
 func (c *Coordinator) Submit(r *Request) {
-	if fetch, ok := r.Body.(*kmsg.OffsetFetchRequest); ok && len(c.config.Starts) > 0 && !r.Internal {
+	if fetch, ok := r.Body.(*kmsg.OffsetFetchRequest); ok && len(c.config.Starts) > 0 {
 		c.applyStartRules(r, fetch)
 	}
 	select {
@@ -298,7 +301,7 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 	now := time.Now()
 	c.lastCall++
 	call := c.lastCall
-	c.router.Withhold(r)
+	c.router.WithholdPending(now, r)
 	in := group.Input{
 		Call:                call,
 		Request:             r.Body,
@@ -360,6 +363,7 @@ func (c *Coordinator) diskIsFull(now time.Time) bool {
 
 // applyEffects queues the effects of a Step and starts a read barrier if its replies need one. call is 0 for a Tick.
 func (c *Coordinator) applyEffects(now time.Time, call uint64, effects group.Effects) {
+	c.ownership.Observe(now, effects.Records)
 	c.queueEffects(now, call, effects)
 	if effects.Replies != nil {
 		c.startBarrier(now)
@@ -374,7 +378,7 @@ func (c *Coordinator) queueEffects(now time.Time, call uint64, effects group.Eff
 		c.recordRebalance(r)
 	}
 	for _, r := range effects.Rejections {
-		if req := c.calls[call]; call == 0 || req != nil && !req.Internal { // call is 0 if a timer caused it
+		if call == 0 || c.calls[call] != nil { // call is 0 if a timer caused it
 			c.recordRejection(r)
 		}
 	}
@@ -444,6 +448,7 @@ func (c *Coordinator) setTimer() {
 			earliest(c.state.Deadline())
 		}
 		earliest(c.sessions.Deadline())
+		earliest(c.ownership.Deadline())
 		earliest(c.activation.deadline())
 		earliest(c.watchdogAt)
 		earliest(c.activation.barrierRetryAt)
@@ -479,8 +484,12 @@ func (c *Coordinator) handleTimer() {
 	if late > pauseThreshold {
 		c.logger.Warn("process was paused; restarting all session timeouts", "for", late+watchdogInterval)
 		c.state.Rearm(now)
+		c.activation.pausedAt, c.activation.resumedAt = now.Add(-late), now
 	}
 	c.expireParked(now)
+	if at := c.ownership.Deadline(); !at.IsZero() && !at.After(now) {
+		c.updateOwnership(func(now time.Time, m *ownership.Machine) { m.Tick(now) })
+	}
 	c.sessions.Expire(now, c.rejectOverdue)
 	if c.activation == nil { // a resumed request ended the activation
 		return
@@ -542,22 +551,22 @@ func (c *Coordinator) abortAndRebuild(cause error) {
 	c.fatalErr = c.rebuild()
 }
 
-func (c *Coordinator) newState() *group.State {
+// resetState replaces the state with an empty one.
+func (c *Coordinator) resetState() {
 	s := group.NewState(c.config.Group)
-	s.SetMirrored(func(id string) bool { return c.mirrorView.Mode(id) >= mirror.MirrorOffsets })
+	c.state, c.ownership = s, ownership.New(c.ownershipConfig, s)
 	if c.config.Catalog != nil {
 		s.SetCatalog(c.config.Catalog)
 	}
 	if snapshots, ok := c.topics.(group.Snapshots); ok {
 		s.UseSnapshots(snapshots)
 	}
-	return s
 }
 
 // rebuild reloads the state from the newest record of each key. The log may deliver some of those records again later;
 // they arrive in order, so the result is the same.
 func (c *Coordinator) rebuild() error {
-	c.state = c.newState() // drop the old one first: there may not be memory for both
+	c.resetState() // drop the old one first: there may not be memory for both
 	err := c.log.Latest(func(r replicate.Record) error {
 		c.state.Apply(group.Record(r))
 		return nil

@@ -33,14 +33,15 @@
 //
 // # The upstream coordinator
 //
-// Package router handles the requests that involve the upstream coordinator: a group's first request, and those of
-// groups that are owned upstream or migrating (routerloop.go). Package mirror writes offsets upstream on its own
-// goroutines (mirrorloop.go). Groups without an offset can get an initial position from --start (startrules.go).
+// The event loop also drives an ownership.Machine, which decides whether the sidecars or the upstream cluster own each
+// group (ownershiploop.go). Package router asks it about every request, and relays, drains or parks those that are not
+// served locally. Package mirror carries out its actions, such as imports, claims and offset writes, on other
+// goroutines. Groups without an offset can get an initial position from --start (startrules.go).
 //
 // # Reports and lag
 //
-// Package report describes groups and suggests fixes. The event loop records rebalances and rejected clients for it, and
-// answers report requests (reportloop.go). Package lag computes each group's lag and status in the background
+// Package report describes groups and suggests fixes. The event loop records rebalances and rejected clients for it,
+// and answers report requests (reportloop.go). Package lag computes each group's lag and status in the background
 // (lagloop.go). Neither imports this package, and their state is not replicated.
 //
 // Connections and framing belong to package proxy, leader election to replicate, and serving the log as

@@ -3,9 +3,11 @@ package coordinator
 import (
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 )
 
 // Short names for the most used helpers.
@@ -49,14 +51,14 @@ type mirrored struct {
 }
 
 // withMirror runs a test with a coordinator that is active in term 1.
-func withMirror(t *testing.T, modes mirror.Modes, test func(w *mirrored)) {
+func withMirror(t *testing.T, modes ownership.Modes, test func(w *mirrored)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := coordinatortest.NewSidecar(t)
 		c := New(Config{
 			Group: coordinatortest.GroupConfig(), Catalog: coordinatortest.Catalog{},
 			CommitTimeout: coordinatortest.CommitTimeout, ElectionTimeout: coordinatortest.ElectionTimeout,
-		}, s.Log, s.Topics, s.Logger, s.Metrics)
+		}, s.Log, &replaceableTopics{s.Topics}, s.Logger, s.Metrics)
 		w := &mirrored{c, s}
 		s.RunTest(w, NewMirror(c, s.MirrorConfig(modes), s.Upstream), func() { test(w) })
 	})
@@ -64,3 +66,15 @@ func withMirror(t *testing.T, modes mirror.Modes, test func(w *mirrored)) {
 
 // Term implements coordinatortest.Coordinator.
 func (c *Coordinator) Term() uint64 { return c.Status().Term }
+
+// putOwner stores a group's owner record.
+func putOwner(s *group.State, id string, owner ownership.Owner) group.Effects {
+	return s.Edit(time.Now(), func(ed group.Editor) { ed.Put(group.OwnerRecord, id, owner.Encode()) })
+}
+
+// replaceableTopics lets a test replace the topic cache that all parts of the coordinator use.
+type replaceableTopics struct{ Topics }
+
+func (w *mirrored) useTopics(topics Topics) {
+	w.readState(func(*group.State) { w.topics.(*replaceableTopics).Topics = topics })
+}

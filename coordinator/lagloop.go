@@ -5,6 +5,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 )
 
@@ -24,10 +25,12 @@ func (l lagLoop) Active() (active bool, changed <-chan struct{}) {
 	return status.Active, status.Changed
 }
 
-func (l lagLoop) IsUnprotected(id string) bool { return l.c.mirrorView.IsUnprotected(id) }
+func (l lagLoop) IsUnprotected(id string) bool { return l.c.ownership.IsUnprotected(id) }
+
+func (l lagLoop) IsUpstream(id string) bool { return l.c.groupOwner(id).IsUpstream() }
 
 func (l lagLoop) CommitsUpstream(id string) bool {
-	return l.c.upstream != nil && l.c.groupOwner(id) == group.Upstream && l.c.ownerReason(id) != report.ReasonShare
+	return l.c.upstream != nil && l.c.groupOwner(id) == ownership.Upstream && l.c.ownerReason(id) != report.ReasonShare
 }
 
 func (l lagLoop) FetchUpstreamGroup(ctx context.Context, id string) (group.Overview, bool) {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -53,7 +53,7 @@ func TestPendingOffsetsAreExplained(t *testing.T) {
 		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
 		w.ExpectEqual(w.SubmitAndWait(transactional(1, epoch, 3), time.Second), "NONE")
 		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
-		if r := w.Report(); r.PendingOffsets != nil || len(r.Open) != 0 || !strings.Contains(r.Summary, "commits offsets in transactions") || r.Reason != report.ReasonTransactions {
+		if r := w.Report(); r.PendingOffsets != nil || len(r.Open) != 0 || !strings.Contains(r.Summary, "committed offsets in transactions") || r.Reason != report.ReasonTransactions {
 			t.Errorf("%+v", r)
 		}
 		w.ExpectEqual(w.SubmitAndWait(transactional(1, epoch, 4), time.Second), "NONE")
@@ -129,7 +129,7 @@ func TestReportDoesNotWaitForUpstream(t *testing.T) {
 }
 
 func TestReportExplainsUpstreamOwnership(t *testing.T) {
-	withMirror(t, mirror.Modes{Other: mirror.MirrorOffsets, Rules: []mirror.ModeRule{{Pattern: "p*", Mode: mirror.Passthrough}}}, func(w *mirrored) {
+	withMirror(t, ownership.Modes{Other: ownership.MirrorOffsets, Rules: []ownership.ModeRule{{Pattern: "p*", Mode: ownership.Passthrough}}}, func(w *mirrored) {
 		why := func(id string) (short, long string) {
 			w.readState(func(s *group.State) {
 				r := w.newReport(id)
@@ -144,19 +144,21 @@ func TestReportExplainsUpstreamOwnership(t *testing.T) {
 			return short, long
 		}
 		for _, c := range []struct {
-			to    group.Home
-			as    group.Reason
+			to    ownership.Phase
+			as    ownership.Reason
 			short string
 			long  string
 		}{
-			{group.Upstream, group.Transacts, report.ReasonTransactions, "commits offsets in transactions (exactly-once)"},
-			{group.Returning, group.Transacts, report.ReasonTransactions, "migrating to the upstream cluster (step: returning) because it commits offsets in transactions"},
-			{group.Adopting, group.Transacts, report.ReasonTransactions, "its next transaction will migrate it back"},
-			{group.Upstream, group.IsShare, report.ReasonShare, "a share group"},
-			{group.Upstream, group.IsStreams, report.ReasonStreams, "a streams group"},
-			{group.Upstream, group.Asked, report.ReasonHandover, "To migrate it to the sidecars, run 'offset-sidecar adopt g --execute'"},
+			{ownership.Upstream, ownership.Transactions, report.ReasonTransactions, "committed offsets in transactions (exactly-once)"},
+			{ownership.Returning, ownership.Transactions, report.ReasonTransactions, "migrating to the upstream cluster (step: returning)"},
+			{ownership.Adopting, ownership.Transactions, report.ReasonTransactions, "migrating to the sidecars"},
+			{ownership.Upstream, ownership.ShareProtocol, report.ReasonShare, "a share group"},
+			{ownership.Upstream, ownership.StreamsProtocol, report.ReasonStreams, "a streams group"},
+			{ownership.Upstream, ownership.Requested, report.ReasonHandover, "To migrate it to the sidecars, run 'offset-sidecar adopt g --execute'"},
 		} {
-			w.onLoop(func() { w.applyEffects(time.Now(), 0, w.state.MoveFor(time.Now(), "g", c.to, c.as)) })
+			w.onLoop(func() {
+				w.applyEffects(time.Now(), 0, putOwner(w.state, "g", ownership.Owner{Phase: c.to, Reason: c.as}))
+			})
 			if short, long := why("g"); short != c.short || !strings.Contains(long, c.long) {
 				t.Errorf("%v %v: %s, %s", c.to, c.as, short, long)
 			}

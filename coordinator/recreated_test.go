@@ -8,7 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -81,12 +81,13 @@ func (o *cachedOrders) Refresh(_ []string, _ [][16]byte, done func(error)) {
 
 // withOrders runs a test after group g has committed 100 in orders, on a connection whose commits no longer wait for
 // the upstream.
-func withOrders(t *testing.T, mode mirror.Mode, id byte, test func(w *mirrored, orders *cachedOrders, commits func(offset int64))) {
+func withOrders(t *testing.T, mode ownership.Mode, id byte, test func(w *mirrored, orders *cachedOrders, commits func(offset int64))) {
 	t.Helper()
-	withMirror(t, mirror.Modes{Other: mode}, func(w *mirrored) {
+	withMirror(t, ownership.Modes{Other: mode}, func(w *mirrored) {
 		orders := &cachedOrders{}
 		orders.create("one", id, 100)
-		w.readState(func(s *group.State) { w.topics = orders; s.UseSnapshots(orders) })
+		w.useTopics(orders)
+		w.readState(func(s *group.State) { s.UseSnapshots(orders) })
 		conn := newSession(w.Coordinator, 200)
 		commits := func(offset int64) {
 			w.T.Helper()
@@ -111,7 +112,7 @@ func withAndWithoutIDs(t *testing.T, test func(t *testing.T, first, second byte)
 
 func TestRecreatedTopicHasNoOffsets(t *testing.T) {
 	withAndWithoutIDs(t, func(t *testing.T, first, second byte) {
-		for _, mode := range []mirror.Mode{mirror.Off, mirror.ImportOffsets, mirror.MirrorOffsets} {
+		for _, mode := range []ownership.Mode{ownership.Off, ownership.ImportOffsets, ownership.MirrorOffsets} {
 			for _, records := range []int64{0, 50, 150} {
 				withOrders(t, mode, first, func(w *mirrored, orders *cachedOrders, _ func(int64)) {
 					orders.create("one", second, records)
@@ -124,7 +125,7 @@ func TestRecreatedTopicHasNoOffsets(t *testing.T) {
 
 func TestFetchAfterRebalanceIgnoresRecentSnapshot(t *testing.T) {
 	withAndWithoutIDs(t, func(t *testing.T, first, second byte) {
-		withOrders(t, mirror.Off, first, func(w *mirrored, orders *cachedOrders, _ func(int64)) {
+		withOrders(t, ownership.Off, first, func(w *mirrored, orders *cachedOrders, _ func(int64)) {
 			conn := newSession(w.Coordinator, 201)
 			for range 5 {
 				conn.Submit(fetch()).Expect(t, "100")
@@ -140,7 +141,7 @@ func TestFetchAfterRebalanceIgnoresRecentSnapshot(t *testing.T) {
 func TestCommitRightAfterRecreationIsKept(t *testing.T) {
 	withAndWithoutIDs(t, func(t *testing.T, first, second byte) {
 		for _, records := range []int64{0, 150} {
-			withOrders(t, mirror.MirrorOffsets, first, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
+			withOrders(t, ownership.MirrorOffsets, first, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
 				orders.create("one", second, records)
 				commits(120)
 				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "120")
@@ -155,7 +156,7 @@ func TestCommitRightAfterRecreationIsKept(t *testing.T) {
 func TestUnverifiedCommitIsJudgedByTheFirstRecord(t *testing.T) {
 	withAndWithoutIDs(t, func(t *testing.T, first, second byte) {
 		for commitsAfter, want := range map[bool]string{false: "-1", true: "120"} {
-			withOrders(t, mirror.Off, first, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
+			withOrders(t, ownership.Off, first, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
 				for range 2 * verifyBurst {
 					time.Sleep(time.Millisecond)
 					commits(100)
@@ -172,7 +173,7 @@ func TestUnverifiedCommitIsJudgedByTheFirstRecord(t *testing.T) {
 }
 
 func TestFirstRecordIsStoredOnceTheLeaderAnswers(t *testing.T) {
-	withOrders(t, mirror.Off, 0, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
+	withOrders(t, ownership.Off, 0, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
 		topic := orders.actual
 		orders.set(func() { orders.actual = &api.TopicSnapshot{Cluster: topic.Cluster, Logs: []*api.LogBounds{nil}} })
 		time.Sleep(time.Minute)
@@ -186,7 +187,7 @@ func TestFirstRecordIsStoredOnceTheLeaderAnswers(t *testing.T) {
 }
 
 func TestVerificationIsRateLimited(t *testing.T) {
-	withOrders(t, mirror.Off, 1, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
+	withOrders(t, ownership.Off, 1, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
 		orders.set(func() { orders.lookups = 0 })
 		for range 1000 {
 			time.Sleep(10 * time.Millisecond)
@@ -204,7 +205,7 @@ func TestVerificationIsRateLimited(t *testing.T) {
 func TestCommitDuringOutage(t *testing.T) {
 	withAndWithoutIDs(t, func(t *testing.T, first, second byte) {
 		for cluster, want := range map[string]string{"": "110", "one": "-1", "two": "-1"} { // "": the topic stays
-			withOrders(t, mirror.Off, first, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
+			withOrders(t, ownership.Off, first, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
 				orders.set(func() { orders.down = true })
 				time.Sleep(time.Minute)
 				commits(110)
@@ -221,7 +222,7 @@ func TestCommitDuringOutage(t *testing.T) {
 
 func TestOffsetOfReplacedTopicIsNotMirrored(t *testing.T) {
 	withAndWithoutIDs(t, func(t *testing.T, first, second byte) {
-		withOrders(t, mirror.MirrorOffsets, first, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
+		withOrders(t, ownership.MirrorOffsets, first, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
 			commits(101)
 			time.Sleep(300 * time.Millisecond)
 			orders.create("one", second, 150)
@@ -236,7 +237,7 @@ func TestOffsetWithoutStampIsHiddenInAnotherCluster(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		orders := &cachedOrders{}
 		orders.create("one", 0, 100)
-		w.readState(func(*group.State) { w.topics = orders }) // without snapshots, like an earlier version
+		w.useTopics(orders) // without snapshots, like an earlier version
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 100), time.Second), "NONE")
 		w.Restart(func() {
 			w.readState(func(s *group.State) { s.UseSnapshots(orders) })
@@ -271,7 +272,7 @@ func TestOffsetThatVanishesUpstream(t *testing.T) {
 		"upstream lost its groups": {20 * time.Second, func(w *mirrored, _ *cachedOrders) { w.loseUpstreamGroups() }, "100"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withOrders(t, mirror.MirrorOffsets, 0, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
+			withOrders(t, ownership.MirrorOffsets, 0, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
 				time.Sleep(10 * time.Second) // until the placeholder has joined
 				commits(100)
 				time.Sleep(c.after)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -65,7 +66,7 @@ func TestRefusedClientIsReported(t *testing.T) {
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), 10*time.Second), "COORDINATOR_NOT_AVAILABLE")
 		}, group.RejectUpstreamMembers, []string{"members that bypass the sidecars"}},
 	} {
-		withMirror(t, always, func(w *mirrored) {
+		withMirror(t, coordinatortest.Importing, func(w *mirrored) { // which does not relay
 			c.refused(w)
 			r := w.Report()
 			if len(r.Refusals) != 1 || r.Refusals[0].Reason != c.why || r.Refusals[0].Count != 1 || w.metrics.Refusals(string(c.why)) != 1 {

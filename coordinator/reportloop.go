@@ -8,6 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -18,7 +19,8 @@ import (
 type reportLoop struct{ c *Coordinator }
 
 func (l reportLoop) ReadState(f func(*group.State)) bool { return l.c.readState(f) }
-func (l reportLoop) Owner(id string) group.Home          { return l.c.groupOwner(id) }
+func (l reportLoop) Owner(id string) ownership.Phase     { return l.c.groupOwner(id) }
+func (l reportLoop) OwnerReason(id string) string        { return l.c.ownerReason(id) }
 func (l reportLoop) Topics() group.Topics                { return l.c.topics }
 
 func (l reportLoop) EachGroup(ctx context.Context, visit func(s *group.State, id string), afterTurn func()) bool {
@@ -78,10 +80,13 @@ func (c *Coordinator) serveReport(r *Request) {
 // newReport collects the event loop's data on a group. The caller must then call Complete on the result, off the loop.
 func (c *Coordinator) newReport(id string) *report.Report {
 	r := &report.Report{Now: time.Now(), Home: c.groupOwner(id).String(), Reason: c.ownerReason(id),
-		Refusals: c.Refusals(id), Awaits: c.mirrorView.Awaited(id),
-		Mode: c.mirrorView.Mode(id).String(), Standing: c.mirrorView.Standing(id),
+		Refusals: c.Refusals(id), Awaits: c.ownership.Awaited(id),
+		Mode: c.ownership.Mode(id).String(), Conflict: c.ownership.Conflict(time.Now(), id),
 		ActiveSince: c.activation.startedAt, Rebalances: c.rebalances.Of(id)}
-	r.PendingPartitions = c.mirrorView.PendingIn(r.Now, id)
+	r.PendingPartitions = map[string][]int32{}
+	for p := range c.ownership.PendingOffsets(r.Now, id) {
+		r.PendingPartitions[p.Topic] = append(r.PendingPartitions[p.Topic], p.Index)
+	}
 	r.Description, r.Known = c.state.Describe(id, c.topics)
 	r.Group = id
 	return r
@@ -89,12 +94,12 @@ func (c *Coordinator) newReport(id string) *report.Report {
 
 // ownerReason returns why the upstream cluster owns a group (see report.OwnerReason).
 func (c *Coordinator) ownerReason(id string) string {
-	return report.OwnerReason(c.state, id, c.groupOwner(id))
+	return report.OwnerReason(c.ownership.Owner(id), ownership.StoredOwner(c.state, id))
 }
 
 // newReportList returns a list with everything but the groups.
 func (c *Coordinator) newReportList() *report.List {
-	return &report.List{ActiveSince: c.activation.startedAt, Elsewhere: c.mayHaveUpstreamGroups(),
+	return &report.List{ActiveSince: c.activation.startedAt, Elsewhere: c.ownership.MayHaveUpstreamGroups(),
 		Groups: []report.GroupSummary{}, Rebalances: c.rebalances.Latest(), Refusals: c.refusals.Latest()}
 }
 
@@ -108,7 +113,7 @@ func (c *Coordinator) fillReportList(ctx context.Context, all *report.List) bool
 }
 
 // OffsetsUpstream returns a summary of the mirror's state.
-func (c *Coordinator) OffsetsUpstream() string { return c.mirrorView.Summary() }
+func (c *Coordinator) OffsetsUpstream() string { return c.mirror.Summary() }
 
 // DescribeUpstreamGroup returns a short description of the upstream group with this ID, or "" if there is none or the
 // lookup fails.
@@ -162,10 +167,8 @@ func (c *Coordinator) recordRejection(r group.Rejection) {
 
 // reject fails a request and records the refusal. It is for errors that persist until an operator acts.
 func (c *Coordinator) reject(r *Request, code int16, reason group.RejectReason, why, hint string) {
-	if !r.Internal {
-		rejection := group.NewRejection(r.Body, &r.Client, code, reason)
-		rejection.Why, rejection.Hint = why, hint
-		c.recordRejection(rejection)
-	}
+	rejection := group.NewRejection(r.Body, &r.Client, code, reason)
+	rejection.Why, rejection.Hint = why, hint
+	c.recordRejection(rejection)
 	c.fail(r, code)
 }

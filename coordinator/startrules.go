@@ -11,7 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -120,7 +120,7 @@ func (c *Coordinator) matchStartRules(req *kmsg.OffsetFetchRequest,
 		if *offset != -1 || code != 0 || topic == "" {
 			return
 		}
-		matches := func(r StartRule) bool { return mirror.Matches(r.Group, id) && mirror.Matches(r.Topic, topic) }
+		matches := func(r StartRule) bool { return ownership.Matches(r.Group, id) && ownership.Matches(r.Topic, topic) }
 		if i := slices.IndexFunc(c.config.Starts, matches); i >= 0 {
 			starts = append(starts, startPartition{&c.config.Starts[i], id,
 				lag.TopicPartition{Topic: topic, Partition: partition}, offset})
@@ -205,17 +205,22 @@ func (c *Coordinator) listStarts(ctx context.Context, timestamp int64, starts []
 
 // commitStarts commits the positions of groups that have members. An offset committed in the meantime takes precedence.
 func (c *Coordinator) commitStarts(now time.Time, state *group.State, starts []startPartition) group.Effects {
-	var commits []group.Start
+	var commits []startPartition
 	for i, s := range starts {
 		consumers, subscribed := state.Subscribes(s.group, s.Topic)
-		if *s.offset < 0 || !consumers || !subscribed || c.groupOwner(s.group) != group.Here || c.stateMemoryFull() {
+		local := c.ownership.Owner(s.group) == ownership.Owner{}
+		if *s.offset < 0 || !consumers || !subscribed || !local || c.stateMemoryFull() {
 			continue
 		}
-		commits = append(commits, group.Start{Group: s.group, Topic: s.Topic, Partition: s.Partition, Offset: s.offset})
+		commits = append(commits, s)
 		if i == 0 || starts[i-1].group != s.group || starts[i-1].Topic != s.Topic {
 			c.logger.Info("group has no committed offsets; using the --start position",
 				"group", s.group, "topic", s.Topic, "at", s.rule.Position)
 		}
 	}
-	return state.Start(now, commits, c.topics)
+	return state.Edit(now, func(e group.Editor) {
+		for _, s := range commits {
+			*s.offset = e.StartAt(s.group, group.Partition{Topic: s.Topic, Index: s.Partition}, *s.offset, c.topics)
+		}
+	})
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -27,10 +26,8 @@ func (c *Coordinator) upstreamUnreachable() bool {
 // lookUpTopics starts a lookup of the request's unknown topics and reports whether it did. The response depends on the
 // result, because Kafka rejects commits for unknown topics. The session's later requests wait.
 func (c *Coordinator) lookUpTopics(r *Request) bool {
-	// Two kinds of request look topics up even after a failure. The sidecar's own requests are written upstream, where
-	// stale metadata could refer to another topic's records. An OffsetFetch must notice if the upstream came back as a
-	// new cluster.
-	unreachable, topics := c.upstreamUnreachable() && !r.Internal, group.Topics(c.topics)
+	// An OffsetFetch looks topics up even after a failure, to notice if the upstream came back as a new cluster.
+	unreachable, topics := c.upstreamUnreachable(), group.Topics(c.topics)
 	if isOffsetFetch(r) {
 		topics = strictTopics{topics, c.state}
 	} else if unreachable {
@@ -43,7 +40,7 @@ func (c *Coordinator) lookUpTopics(r *Request) bool {
 		len(names)+len(ids) == 0 {
 		return false // after a panic, step will hit it again and handle it
 	}
-	optional, timeout, slowUntil := onlyStale && !r.Internal || unreachable, refreshTimeout, &c.refreshSlowUntil
+	optional, timeout, slowUntil := onlyStale || unreachable, refreshTimeout, &c.refreshSlowUntil
 	if isOffsetFetch(r) && slices.ContainsFunc(names, c.lacksID) {
 		timeout, slowUntil = noIDRefreshTimeout, &c.noIDRefreshSlowUntil
 	}
@@ -91,10 +88,6 @@ func (c *Coordinator) handleRefreshed(r *Request, err error, slowUntil *time.Tim
 		c.unreachableUntil = time.Now().Add(lookupBackoff)
 	default:
 		c.unreachableUntil = time.Time{}
-	}
-	if r.Internal && err != nil {
-		c.fail(r, api.TimeoutCode(r.Body))
-		return
 	}
 	if c.admit(r, true) { // the group's owner or the upstream cluster may have changed
 		c.step(r, err != nil)

@@ -6,16 +6,16 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 )
 
 // A new connection waits briefly, once. Existing connections do not wait.
 func TestHangingUpstreamBarelyAffectsClients(t *testing.T) {
-	withMirror(t, mirror.Modes{Other: mirror.Off}, func(w *mirrored) {
-		orders := w.topics.(*onlyOrders)
-		w.topics = &cachedTopics{onlyOrders: orders, id: [16]byte{1}, at: time.Now()}
+	withMirror(t, ownership.Modes{Other: ownership.Off}, func(w *mirrored) {
+		topics := &cachedTopics{onlyOrders: w.Topics, id: [16]byte{1}, at: time.Now()}
+		w.useTopics(topics)
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
-		w.topics.(*cachedTopics).hangs = true
+		topics.hangs = true
 		began := time.Now()
 		for offset := int64(2); offset < 10; offset++ {
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", offset), 5*time.Second), "NONE")
@@ -29,9 +29,9 @@ func TestHangingUpstreamBarelyAffectsClients(t *testing.T) {
 
 // Cached metadata may be stale when a topic is recreated. New commits belong to the new topic, and earlier ones do not.
 func TestRecreatedTopicIsDetectedBeforeItsOffsets(t *testing.T) {
-	withMirror(t, mirror.Modes{Other: mirror.Off}, func(w *mirrored) {
-		orders := w.topics.(*onlyOrders)
-		w.topics = &cachedTopics{onlyOrders: orders}
+	withMirror(t, ownership.Modes{Other: ownership.Off}, func(w *mirrored) {
+		orders := w.Topics
+		w.useTopics(&cachedTopics{onlyOrders: orders})
 		fetched := fetch() // without a join, as consumers do that choose their partitions
 		w.ExpectEqual(w.SubmitAndWait(fetched, time.Second), "-1")
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 20), time.Second), "NONE")

@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -84,7 +84,7 @@ func (c *Coordinator) eachGroup(ctx context.Context, visit func(s *group.State, 
 // whether it took r. If the upstream does not respond, only local groups are listed. The session's later requests wait.
 func (c *Coordinator) serveListGroups(r *Request) bool {
 	req := r.Body.(*kmsg.ListGroupsRequest)
-	askUpstream := c.upstream != nil && (c.mayHaveUpstreamGroups() || listsUpstreamOnlyTypes(req))
+	askUpstream := c.upstream != nil && (c.ownership.MayHaveUpstreamGroups() || listsUpstreamOnlyTypes(req))
 	if !askUpstream && c.state.Groups() <= maxTurnGroups {
 		return false
 	}
@@ -108,7 +108,7 @@ func (c *Coordinator) collectGroups(activeCtx context.Context, all *kmsg.ListGro
 		cancel()
 		remote, _ = response.(*kmsg.ListGroupsResponse)
 	}
-	ownedUpstream := func(id string) bool { return remote != nil && c.groupOwner(id) >= group.Vacating }
+	ownedUpstream := func(id string) bool { return remote != nil && c.groupOwner(id).IsUpstream() }
 	var batch []kmsg.ListGroupsResponseGroup // keeps the copying of the growing list off the loop
 	afterTurn := func() { all.Groups, batch = append(all.Groups, batch...), batch[:0] }
 	if !c.eachGroup(activeCtx, func(s *group.State, id string) {
@@ -131,7 +131,7 @@ func (c *Coordinator) collectGroups(activeCtx context.Context, all *kmsg.ListGro
 	next := 0
 	c.runInTurns(activeCtx, func(s *group.State) bool {
 		g := remote.Groups[next]
-		if exists, _ := s.Exists(g.Group); ownedUpstream(g.Group) || isUpstreamOnlyType(g.GroupType) && !exists {
+		if ownedUpstream(g.Group) || isUpstreamOnlyType(g.GroupType) && !s.Info(g.Group).Exists {
 			g.GroupType = cmp.Or(g.GroupType, group.ClassicType) // Kafka before 3.8 has no other type
 			batch = append(batch, g)
 		}
@@ -159,8 +159,8 @@ func (c *Coordinator) serveInPieces(r *Request) bool {
 			if from > 0 {
 				piece.Client.Ordinal = 0 // reuse the topic metadata fetched for the first piece
 			}
-			if r.WaitingSince.IsZero() {
-				piece.WaitingSince = start // the client's wait covers all pieces
+			if r.Wait.Since.IsZero() {
+				piece.Wait.Since = start // the client's wait covers all pieces
 			}
 			done := make(chan kmsg.Response, 1)
 			piece.Done = func(response kmsg.Response, _ error) { done <- response }
@@ -211,5 +211,6 @@ func listsUpstreamOnlyTypes(list *kmsg.ListGroupsRequest) bool {
 }
 
 func isUpstreamOnlyType(name string) bool {
-	return strings.EqualFold(name, string(mirror.ShareGroup)) || strings.EqualFold(name, string(mirror.StreamsGroup))
+	return strings.EqualFold(name, string(ownership.ShareGroup)) ||
+		strings.EqualFold(name, string(ownership.StreamsGroup))
 }

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -16,7 +16,7 @@ func TestUpstreamOwnedGroupGetsStatus(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.Upstream.MustRequest(t, commit("orders", 5))
 		w.onLoop(func() {
-			w.applyEffects(time.Now(), 0, w.state.MoveFor(time.Now(), "g", group.Upstream, group.Transacts))
+			w.applyEffects(time.Now(), 0, putOwner(w.state, "g", ownership.Owner{Phase: ownership.Upstream, Reason: ownership.Transactions}))
 		})
 		ctx, stop := context.WithCancel(w.T.Context())
 		defer stop()

@@ -6,9 +6,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// After a commit, its topics are looked up in the background in case one was just recreated (group.State.Verify). The
-// sooner the lookup, the more reliable the result, so occasional commits are verified immediately and a steady stream
-// at a fixed rate.
+// After a commit, its topics are looked up in the background in case one was just recreated (group.Editor.Verify).
+// The sooner the lookup, the more reliable the result, so occasional commits are verified immediately and a steady
+// stream at a fixed rate.
 const (
 	verifyInterval = 500 * time.Millisecond
 	verifyBurst    = 8
@@ -55,6 +55,8 @@ func (c *Coordinator) finishVerifying(names []string, err error) {
 // applySnapshots verifies, and corrects if necessary, the commits for which the cached topic metadata is sufficient.
 func (c *Coordinator) applySnapshots(now time.Time, refreshed []string) {
 	if c.activation != nil && c.state.HasUnverified() && !c.diskIsFull(now) {
-		c.emitRecords(now, func() group.Effects { return c.state.Verify(now, refreshed) })
+		c.emitRecords(now, func() group.Effects {
+			return c.state.Edit(now, func(e group.Editor) { e.Verify(refreshed) })
+		})
 	}
 }

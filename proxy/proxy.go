@@ -66,8 +66,8 @@ type Coordinator interface {
 	Status() coordinator.Status
 	// Closed notifies the coordinator that the client of a member's session has exited.
 	Closed(core.Session)
-	// Transacts reports whether a client may commit a group's offsets in transactions.
-	Transacts(id string, by core.Client) bool
+	// AllowsTransactions reports whether a client may commit a group's offsets in transactions.
+	AllowsTransactions(id string, by core.Client) bool
 	// TransactionDenied notifies the coordinator that the upstream rejected the client's AddOffsetsToTxn with code.
 	TransactionDenied(id string, by core.Client, transactionalID string, code int16)
 }

@@ -40,7 +40,7 @@ func (e *echo) gone() []group.Session {
 }
 
 // Transacts allows transactional commits for all groups but one.
-func (e *echo) Transacts(id string, _ group.Client) bool { return id != "local-only" }
+func (e *echo) AllowsTransactions(id string, _ group.Client) bool { return id != "local-only" }
 
 func (e *echo) TransactionDenied(id string, by group.Client, transactionalID string, code int16) {
 	e.mu.Lock()

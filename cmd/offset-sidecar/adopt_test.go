@@ -41,7 +41,7 @@ func TestAdoptCheckHasNoSideEffects(t *testing.T) {
 	if err := consumer.PollFetches(context.Background()).Err(); err != nil {
 		t.Fatal(err)
 	}
-	if code, found := check("busy"); code != exit.Failed || len(found.Members) != 1 || found.Members[0].ClientID != "worker-7" {
+	if code, found := check("busy"); code != exit.OK || len(found.Members) != 1 || found.Members[0].ClientID != "worker-7" {
 		t.Errorf("%d %+v", code, found)
 	}
 	code, out, stderr := call(t, []string{"OFFSET_SIDECAR_LISTEN=127.0.0.1:1"}, "adopt", "--check", "idle", "--upstream", upstream)
@@ -75,8 +75,7 @@ func TestAdoptHonorsOutputFormat(t *testing.T) {
 	}
 }
 
-// The next transaction migrates such a group back upstream, so adopt warns about it.
-func TestAdoptWarnsAboutTransactionalGroup(t *testing.T) {
+func TestTransactionalGroupStaysInTheSidecars(t *testing.T) {
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs())
@@ -106,10 +105,9 @@ func TestAdoptWarnsAboutTransactionalGroup(t *testing.T) {
 		out  string
 		err  string
 	}{
-		{[]string{"adopt", "copiers"}, "copiers: owned by the upstream cluster\nNothing was changed; add --execute to apply.\n", "copiers commits offsets in transactions. If it is adopted, its next transaction migrates it back"},
-		{[]string{"adopt", "--check", "copiers", "--upstream", kafka.Addrs()[0]}, "copiers: yes, but there is no need", ""},
-		{[]string{"groups", "explain", "copiers"}, "because it commits offsets in transactions (exactly-once)", ""},
-		{[]string{"groups", "list"}, "upstream (transactions)", ""},
+		{[]string{"adopt", "copiers"}, "copiers: owned by the sidecars", ""},
+		{[]string{"groups", "describe", "copiers"}, "here (transactions)", ""},
+		{[]string{"groups", "list"}, "here (transactions)", ""},
 	} {
 		if code, out, stderr := call(t, env, c.args...); code != exit.OK || !strings.Contains(out, c.out) || !strings.Contains(stderr, c.err) {
 			t.Errorf("%v: %d %s%s", c.args, code, out, stderr)

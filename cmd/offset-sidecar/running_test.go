@@ -34,9 +34,9 @@ func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 	check := "'offset-sidecar adopt --bootstrap " + s.Addr() + " --admin " + s.Status().Admin + " --check "
 	for args, want := range map[string]string{
 		"adopt --check orders":                    "orders: yes: consumers will resume from their committed offsets in 2 partitions",
-		"adopt --check busy":                      "busy: not yet: the group has 1 member upstream",
+		"adopt --check busy":                      "busy: yes: its 1 member can switch to the sidecars one at a time",
 		"adopt orders":                            "group orders has not been used through a sidecar yet. Ready to migrate? yes: consumers will resume from their committed offsets",
-		"adopt busy":                              "busy: not yet: the group has 1 member upstream",
+		"adopt busy":                              "Ready to migrate? yes: its 1 member can switch to the sidecars one at a time",
 		"adopt --check ordesr":                    "ordesr: no: the upstream cluster has no such group; did you mean orders?",
 		"groups explain busy":                     `group "busy" has not been used through a sidecar yet; in the upstream cluster it is a classic group with 1 member, worker-7`,
 		"groups describe busy":                    check + "busy' to see whether it can be migrated",

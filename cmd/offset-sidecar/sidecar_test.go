@@ -85,7 +85,7 @@ func TestGroupsWorkWhileEveryBrokerIsDown(t *testing.T) {
 func TestThreeSidecarsRunInOneProcess(t *testing.T) {
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	for range 3 {
-		_, s := run(t, t.TempDir(), kafka.Addrs())
+		_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off") // or the first would claim the group
 		cmdtest.Produce(t, s.Addr(), "shared", 0, 1)
 		offsets := cmdtest.Consume(t, s.Addr(), "shared", "same-group", 1)
 		if len(offsets) != 1 {

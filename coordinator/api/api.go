@@ -10,14 +10,14 @@ import (
 // Strategy is the strategy with which the coordinator serves a request.
 type Strategy uint8
 
-// The strategies are implemented in coordinator/admission.go or, from Config on, in Router.Diverts.
+// The strategies are implemented in coordinator/admission.go or, from Config on, in Router.Route.
 const (
 	Step    Strategy = iota // one State.Step; forwarded if the upstream cluster owns the group
 	Batched                 // like Step, but in batches of groups
 	List                    // merges the local and the upstream groups
 	Config                  // a group's config: its overrides, its owner, or a report on it
 	// The rest are executed only by the upstream coordinator.
-	Transaction // forwarded once the upstream cluster owns the group
+	Transaction // relayed; for a local group, after its member is checked
 	AsShare     // forwarded as a share group request
 	AsStreams   // forwarded as a streams group request
 	Relay       // forwarded unchanged for each group
@@ -174,20 +174,16 @@ func GroupsOf(req kmsg.Request) []string {
 	return slices.Compact(slices.Sorted(slices.Values(ids)))
 }
 
-// EachGroupNeedingOffsets calls each for every group whose local offsets the request needs, possibly with duplicates.
-// Requests from existing members, such as heartbeats, need none.
-func EachGroupNeedingOffsets(req kmsg.Request, each func(id string)) {
+// SingleGroup returns the group of a request that names exactly one, perhaps repeatedly.
+func SingleGroup(req kmsg.Request) (id string, ok bool) {
 	r := rowFor(req.Key())
-	if joins, _ := r.joins(req); r.UpstreamOnly() || !r.WritesOffsets && !r.Fetches && !joins {
-		return
+	if id, ok = r.group(req); ok {
+		return id, true
 	}
-	if id, single := r.group(req); single {
-		each(id)
-		return
+	if ids := r.groups(req); len(ids) > 0 && !slices.ContainsFunc(ids, func(id string) bool { return id != ids[0] }) {
+		return ids[0], true
 	}
-	for _, id := range r.groups(req) {
-		each(id)
-	}
+	return "", false
 }
 
 // EachTopic calls each for every topic that a request refers to.
@@ -253,3 +249,29 @@ func NextBatch(req kmsg.Request, from int, fits Fits) (batch kmsg.Request, next 
 
 // Merge merges the response to part of a request into the response to the whole request.
 func Merge(whole, part kmsg.Response) { rowFor(whole.Key()).merge(whole, part) }
+
+// NoOffsets returns the response to an OffsetFetch for groups that have no offsets.
+func NoOffsets(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchResponse {
+	resp := req.ResponseKind().(*kmsg.OffsetFetchResponse)
+	for _, t := range req.Topics {
+		topic := kmsg.OffsetFetchResponseTopic{Topic: t.Topic}
+		for _, p := range t.Partitions {
+			topic.Partitions = append(topic.Partitions,
+				kmsg.OffsetFetchResponseTopicPartition{Partition: p, Offset: -1, LeaderEpoch: -1, Metadata: new("")})
+		}
+		resp.Topics = append(resp.Topics, topic)
+	}
+	for _, g := range req.Groups {
+		group := kmsg.OffsetFetchResponseGroup{Group: g.Group}
+		for _, t := range g.Topics {
+			topic := kmsg.OffsetFetchResponseGroupTopic{Topic: t.Topic, TopicID: t.TopicID}
+			for _, p := range t.Partitions {
+				topic.Partitions = append(topic.Partitions,
+					kmsg.OffsetFetchResponseGroupTopicPartition{Partition: p, Offset: -1, LeaderEpoch: -1, Metadata: new("")})
+			}
+			group.Topics = append(group.Topics, topic)
+		}
+		resp.Groups = append(resp.Groups, group)
+	}
+	return resp
+}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -27,8 +28,8 @@ const (
 
 // Modes that apply to every group.
 var (
-	Mirroring = mirror.Modes{Other: mirror.MirrorOffsets}
-	Importing = mirror.Modes{Other: mirror.ImportOffsets}
+	Mirroring = ownership.Modes{Other: ownership.MirrorOffsets}
+	Importing = ownership.Modes{Other: ownership.ImportOffsets}
 )
 
 // GroupConfig returns the default group config without the initial rebalance delay.
@@ -71,16 +72,16 @@ func NewSidecar(t *testing.T) *Sidecar {
 }
 
 // MirrorConfig returns the mirror's config, for the sidecar cluster "shop".
-func (s *Sidecar) MirrorConfig(modes mirror.Modes) mirror.Config {
+func (s *Sidecar) MirrorConfig(modes ownership.Modes) mirror.Config {
 	return mirror.Config{
-		Modes:      modes,
-		Every:      5 * time.Second,
-		Cluster:    "shop",
-		ClusterID:  func() string { return "0f5a3c1e-90a4-4e5b-8f53-1c7a1b2d3e4f" },
-		KafkaID:    func() string { return *s.UpstreamID.Load() },
-		Led:        func() bool { return s.PeerActiveOnce.CompareAndSwap(true, false) },
-		Superseded: func() { s.Superseded.Store(true) },
-		Until:      func() time.Time { return s.ShutdownDeadline },
+		Modes:        modes,
+		Every:        5 * time.Second,
+		Cluster:      "shop",
+		ClusterID:    func() string { return "0f5a3c1e-90a4-4e5b-8f53-1c7a1b2d3e4f" },
+		KafkaID:      func() string { return *s.UpstreamID.Load() },
+		PeerIsActive: func() bool { return s.PeerActiveOnce.CompareAndSwap(true, false) },
+		Superseded:   func() { s.Superseded.Store(true) },
+		Until:        func() time.Time { return s.ShutdownDeadline },
 	}
 }
 
@@ -101,6 +102,7 @@ func (s *Sidecar) RunTest(c Coordinator, m *mirror.Mirror, test func()) {
 	time.Sleep(CommitTimeout + time.Second) // pending imports end with the requests that wait for them
 	cancel()
 	all.Wait()
+	time.Sleep(hangTime) // hanging requests ignore their context
 }
 
 // Session returns a new session with the given id.
@@ -174,7 +176,7 @@ func (s *Sidecar) Crash(down time.Duration, between func()) {
 	time.Sleep(down)
 	s.Upstream.WithLock(func() { s.Upstream.Down = false })
 	between()
-	s.Mirror.Guarded(time.Time{})
+	s.Mirror.SetGuardedAt(time.Time{})
 	s.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: term + 1})
 }
 
@@ -184,11 +186,7 @@ func (s *Sidecar) BeginTransaction() (end func(offset int64)) {
 	return func(offset int64) {
 		s.Upstream.WithLock(func() {
 			s.Upstream.Pending = nil
-			s.Upstream.Collect(s.Upstream.State.TakeOver(time.Now(), "g", "", []group.ImportedOffset{{
-				Topic:       "orders",
-				Offset:      offset,
-				LeaderEpoch: -1,
-			}}))
+			s.Upstream.SetOffset(0, offset)
 		})
 	}
 }
@@ -232,4 +230,16 @@ func (s *Sidecar) ReportInto(id string, r any) {
 	s.T.Helper()
 	s.LastSession++
 	s.Session(s.LastSession).Report(s.T, id, r)
+}
+
+// ReplayLog calls f with the state that the replicated records describe.
+func (s *Sidecar) ReplayLog(f func(*group.State)) {
+	synctest.Wait()
+	state := group.NewState(GroupConfig())
+	s.Log.Mutex.Lock()
+	defer s.Log.Mutex.Unlock()
+	for _, r := range s.Log.History {
+		state.Apply(group.Record(r))
+	}
+	f(state)
 }

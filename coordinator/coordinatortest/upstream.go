@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -29,11 +31,11 @@ type Upstream struct {
 	State        *group.State
 	Topics       group.Topics
 	Txns         *Transactions
-	Requests     map[string]int    // counts by "Name" and "Name group"; "relayed" counts all relayed requests
-	KIP848       bool              // supports the consumer protocol
-	GroupConfigs map[string]string // by "resource name"; nil if group configs are not supported
-	OtherType    mirror.Occupants  // the type and members of group g, unless it is a classic group
-	Pending      map[int32]bool    // partitions of orders whose offset is part of an open transaction
+	Requests     map[string]int          // counts by "Name" and "Name group"; "relayed" counts all relayed requests
+	KIP848       bool                    // supports the consumer protocol
+	GroupConfigs map[string]string       // by "resource name"; nil if group configs are not supported
+	OtherType    ownership.UpstreamGroup // the type and members of group g, unless it is a classic group
+	Pending      map[int32]bool          // partitions of orders whose offset is part of an open transaction
 
 	// Faults. Requests are identified by name, such as "JoinGroup".
 	Down           bool                     // every request fails
@@ -69,6 +71,9 @@ func newUpstream() *Upstream {
 	}
 }
 
+// hangTime is how long a request that Hangs selects takes to fail.
+const hangTime = 8 * time.Second
+
 // ErrDown is the error for an unreachable upstream.
 var ErrDown = errors.New("connection refused")
 
@@ -82,6 +87,7 @@ var clientVersions = map[string]int16{
 	"OffsetFetch":    7,
 	"DescribeGroups": 5,
 	"DeleteGroups":   2,
+	"OffsetDelete":   0,
 }
 
 // Request executes one of the sidecar's own requests.
@@ -102,7 +108,7 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 		defer func() { time.Sleep(delay(req)) }()
 	}
 	if hangs != nil && hangs(req) {
-		time.Sleep(8 * time.Second)
+		time.Sleep(hangTime)
 		return nil, ErrDown
 	}
 	u.mu.Lock()
@@ -192,10 +198,10 @@ func (u *Upstream) withhold(req *kmsg.OffsetFetchRequest, f *kmsg.OffsetFetchRes
 
 // describeOtherType handles describe requests that involve a non-classic group. It returns nil for all others.
 func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
-	as, id := mirror.NoGroup, ""
+	as, id := ownership.NoGroup, ""
 	switch r := req.(type) {
 	case *kmsg.DescribeGroupsRequest:
-		if u.OtherType.Type == mirror.NoGroup || r.Groups[0] != "g" {
+		if u.OtherType.Type == ownership.NoGroup || r.Groups[0] != "g" {
 			return nil, nil
 		}
 		return &kmsg.DescribeGroupsResponse{
@@ -205,11 +211,11 @@ func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
 		if u.KIP848 {
 			return nil, nil
 		}
-		as, id = mirror.ConsumerGroup, r.Groups[0]
+		as, id = ownership.ConsumerGroup, r.Groups[0]
 	case *kmsg.ShareGroupDescribeRequest:
-		as, id = mirror.ShareGroup, r.GroupIDs[0]
+		as, id = ownership.ShareGroup, r.GroupIDs[0]
 	case *kmsg.StreamsGroupDescribeRequest:
-		as, id = mirror.StreamsGroup, r.Groups[0]
+		as, id = ownership.StreamsGroup, r.Groups[0]
 	default:
 		return nil, nil
 	}
@@ -218,7 +224,7 @@ func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
 		if refused, ok := u.DescribeError(req); ok {
 			code = refused
 		}
-	} else if u.OtherType.Type == mirror.NoGroup {
+	} else if u.OtherType.Type == ownership.NoGroup {
 		return nil, kerr.UnsupportedVersion
 	}
 	var names []string
@@ -226,13 +232,13 @@ func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
 		code, names = 0, u.OtherType.Members
 	}
 	switch as {
-	case mirror.ConsumerGroup:
+	case ownership.ConsumerGroup:
 		g := kmsg.ConsumerGroupDescribeResponseGroup{Group: id, ErrorCode: code}
 		for _, name := range names {
 			g.Members = append(g.Members, kmsg.ConsumerGroupDescribeResponseGroupMember{ClientID: name})
 		}
 		return &kmsg.ConsumerGroupDescribeResponse{Groups: []kmsg.ConsumerGroupDescribeResponseGroup{g}}, nil
-	case mirror.ShareGroup:
+	case ownership.ShareGroup:
 		return &kmsg.ShareGroupDescribeResponse{
 			Groups: []kmsg.ShareGroupDescribeResponseGroup{{GroupID: id, ErrorCode: code}},
 		}, nil
@@ -282,23 +288,23 @@ func (u *Upstream) step(ctx context.Context, in group.Input) (kmsg.Response, err
 // heartbeatOtherType handles heartbeats for, and deletion of, a share or streams group. It returns nil for other
 // requests.
 func (u *Upstream) heartbeatOtherType(req kmsg.Request) kmsg.Response {
-	as := mirror.NoGroup
+	as := ownership.NoGroup
 	switch r := req.(type) {
 	case *kmsg.ShareGroupHeartbeatRequest:
-		as = mirror.ShareGroup
+		as = ownership.ShareGroup
 	case *kmsg.StreamsGroupHeartbeatRequest:
-		as = mirror.StreamsGroup
+		as = ownership.StreamsGroup
 	case *kmsg.DeleteGroupsRequest:
-		if u.OtherType.Type != mirror.NoGroup {
-			u.OtherType = mirror.Occupants{}
+		if u.OtherType.Type != ownership.NoGroup {
+			u.OtherType = ownership.UpstreamGroup{}
 			return api.ErrorResponse(r, 0)
 		}
 		return nil
 	default:
 		return nil
 	}
-	exists, _ := u.State.Exists("g")
-	inUse := u.OtherType.Type != mirror.NoGroup || exists && as == mirror.ShareGroup || u.State.Members("g") > 0
+	info := u.State.Info("g")
+	inUse := u.OtherType.Type != ownership.NoGroup || info.Exists && as == ownership.ShareGroup || info.Members > 0
 	if u.OtherType.Type != as && inUse {
 		return api.ErrorResponse(req, kerr.GroupIDNotFound.Code)
 	}
@@ -388,17 +394,6 @@ func (u *Upstream) Offset(t *testing.T) int64 {
 	return -1
 }
 
-// Offsets returns all committed offsets of a group.
-func (u *Upstream) Offsets(ctx context.Context, id string) ([]group.ImportedOffset, error) {
-	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Group = id
-	response, err := u.Request(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	return mirror.OffsetsOf(response.(*kmsg.OffsetFetchResponse))
-}
-
 // Members returns the instance ids, or else the member ids, of the members of group g.
 func (u *Upstream) Members(t *testing.T) string {
 	t.Helper()
@@ -443,12 +438,14 @@ func sleep(ctx context.Context, d time.Duration) bool {
 func (u *Upstream) configure(req kmsg.Request) kmsg.Response {
 	set := func(resource string, values map[string]*string, only bool) int16 {
 		for _, value := range values {
-			if u.GroupConfigs == nil || *value == "wrong" {
+			if u.GroupConfigs == nil || value != nil && *value == "wrong" {
 				return kerr.InvalidRequest.Code
 			}
 		}
 		for name, value := range values {
-			if !only {
+			if value == nil && !only {
+				delete(u.GroupConfigs, resource+" "+name)
+			} else if !only {
 				u.GroupConfigs[resource+" "+name] = *value
 			}
 		}
@@ -494,8 +491,9 @@ func (u *Upstream) configure(req kmsg.Request) kmsg.Response {
 			name, matches := strings.CutPrefix(key, r.ResourceName+" ")
 			if matches && (r.ConfigNames == nil || slices.Contains(r.ConfigNames, name)) {
 				answer.Configs = append(answer.Configs, kmsg.DescribeConfigsResponseResourceConfig{
-					Name:  name,
-					Value: new(u.GroupConfigs[key]),
+					Name:   name,
+					Source: kmsg.ConfigSourceGroupConfig,
+					Value:  new(u.GroupConfigs[key]),
 				})
 			}
 		}
@@ -505,7 +503,10 @@ func (u *Upstream) configure(req kmsg.Request) kmsg.Response {
 }
 
 // Relay executes a client's request, keeping its version and client id.
-func (u *Upstream) Relay(ctx context.Context, client, _ string, req kmsg.Request, _ time.Time) (kmsg.Response, error) {
+func (u *Upstream) Relay(ctx context.Context, client, _ string, req kmsg.Request, sendBy time.Time) (kmsg.Response, error) {
+	if !sendBy.IsZero() && !time.Now().Before(sendBy) {
+		return nil, os.ErrDeadlineExceeded
+	}
 	var slow time.Duration
 	u.WithLock(func() { slow = u.RequestDelay["relayed"] + u.RequestDelay["relayed "+kmsg.NameForKey(req.Key())] })
 	if slow > 0 && !sleep(ctx, slow) {
@@ -524,7 +525,7 @@ func (u *Upstream) Relay(ctx context.Context, client, _ string, req kmsg.Request
 		if !u.KIP848 {
 			return nil, kerr.UnsupportedVersion
 		}
-		if u.OtherType.Type != mirror.NoGroup {
+		if u.OtherType.Type != ownership.NoGroup {
 			return api.ErrorResponse(req, kerr.GroupIDNotFound.Code), nil
 		}
 	}
@@ -569,22 +570,34 @@ func (u *Upstream) fetchGroup(ctx context.Context, in group.Input, f *kmsg.Offse
 	return &kmsg.OffsetFetchResponse{Version: f.Version, Groups: []kmsg.OffsetFetchResponseGroup{all}}, nil
 }
 
+// Offsets returns all committed offsets of a group.
+func (u *Upstream) Offsets(ctx context.Context, id string) ([]group.Offset, error) {
+	return mirror.FetchOffsets(ctx, u, id)
+}
+
+// SetOffset sets an offset of group g in orders, whatever its members. The caller holds the lock.
+func (u *Upstream) SetOffset(partition int32, offset int64) {
+	u.State.Edit(time.Now(), func(ed group.Editor) {
+		ed.Import("g", group.Offset{Partition: group.Partition{Topic: "orders", Index: partition}, Offset: offset, LeaderEpoch: -1})
+	})
+}
+
 // EndTransaction commits the given offset for the partitions that are still Pending.
 func (u *Upstream) EndTransaction(offset int64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Version, req.Group = 7, "g"
-	response, _ := u.step(context.Background(), group.Input{Request: req})
-	offsets, _ := mirror.OffsetsOf(response.(*kmsg.OffsetFetchResponse))
 	for p := range u.Pending {
-		offsets = slices.DeleteFunc(offsets, func(o group.ImportedOffset) bool { return o.Partition == p })
-		offsets = append(offsets, group.ImportedOffset{Topic: "orders", Partition: p, Offset: offset, LeaderEpoch: -1})
+		u.SetOffset(p, offset)
 	}
-	u.Collect(u.State.TakeOver(time.Now(), "g", "", offsets))
 }
 
-// DeleteOffset removes group g's upstream offset without affecting its members.
+// DeleteOffset removes group g's upstream offsets without affecting its members.
 func (u *Upstream) DeleteOffset() {
-	u.WithLock(func() { u.State.DeleteOffsetsBefore(time.Now(), "g", "orders", time.Now()) })
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.State.Edit(time.Now(), func(ed group.Editor) {
+		for _, o := range slices.Collect(u.State.Offsets("g", u.Topics)) {
+			ed.DeleteOffset("g", o.Partition)
+		}
+	})
 }

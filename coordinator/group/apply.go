@@ -114,14 +114,8 @@ func (s *State) Record(key []byte) []byte {
 			return e.value
 		}
 		return nil
-	case keyHome:
-		return s.ownerRecords[string(k.group)]
-	case keyConfig:
-		return s.configs[string(k.group)]
-	case keyRemoval:
-		return s.removals[k.removal]
-	case keyDoubt:
-		return s.doubt.record
+	case keyOwner, keyLapse, keyRemoval, keyConfig:
+		return s.table(RecordKind(k.keyType))[string(k.group)]
 	}
 	g := s.groups[string(k.group)]
 	if g == nil {
@@ -151,14 +145,8 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 	switch k.keyType {
 	case keySession:
 		previous = s.sessions.swap(k.session, value)
-	case keyHome:
-		previous = swapIn(s.ownerRecords, string(k.group), value)
-	case keyConfig:
-		previous = swapIn(s.configs, string(k.group), value)
-	case keyRemoval:
-		previous = swapIn(s.removals, k.removal, value)
-	case keyDoubt:
-		previous = s.doubt.swap(value)
+	case keyOwner, keyLapse, keyRemoval, keyConfig:
+		previous = swapIn(s.table(RecordKind(k.keyType)), string(k.group), value)
 	default:
 		previous = s.swapGroupRecord(k, value)
 	}

@@ -1,5 +1,10 @@
 package group
 
+import (
+	"iter"
+	"maps"
+)
+
 // validateCommit follows ClassicGroup.validateOffsetCommit.
 func (c *classicGroup) validateCommit(s *State, id string, instance *string, generation int32) int16 {
 	switch {
@@ -31,6 +36,8 @@ func (c *classicGroup) committed(s *State, id string) {
 }
 
 func (c *classicGroup) topicName([16]byte) (string, bool) { return "", false }
+
+func (c *classicGroup) subscription() iter.Seq[string] { return maps.Keys(c.subscribed) }
 
 // validateFetch accepts every fetch, like ClassicGroup.validateOffsetFetch.
 func (c *classicGroup) validateFetch(*string, int32) int16 { return 0 }

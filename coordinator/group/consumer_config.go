@@ -148,7 +148,7 @@ func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
 func (s *State) Configure(now time.Time, id string, values map[string]string) Effects {
 	s.begin(now)
 	var value []byte
-	if len(values) > 0 {
+	if len(values) > 0 || s.configs[id] != nil { // an empty record shows a handover that entries were deleted
 		value = appendInt32(newConsumerValue(64), int32(len(values)))
 		for _, name := range slices.Sorted(maps.Keys(values)) {
 			value = appendString(appendString(value, name), values[name])

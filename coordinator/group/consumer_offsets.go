@@ -1,6 +1,10 @@
 package group
 
 import (
+	"iter"
+	"maps"
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -80,6 +84,10 @@ func (n *consumerGroup) validateFetch(id *string, epoch int32) int16 {
 func (n *consumerGroup) subscribesTo(topic string) bool {
 	topics := &n.topics
 	return topics.nameRefs[topic] > 0 || topics.byName[topic] != nil || topics.unresolved && len(topics.patternRefs) > 0
+}
+
+func (n *consumerGroup) subscription() iter.Seq[string] {
+	return slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(n.topics.nameRefs)), maps.Keys(n.topics.byName)))
 }
 
 // retention starts the retention period when the last member leaves.

@@ -180,8 +180,8 @@ func (d *Description) Decode() {
 	}
 	for at, o := range visibleOffsets(d.captured) {
 		d.Offsets = append(d.Offsets, OffsetDescription{
-			Topic:     at.topic,
-			Partition: at.partition,
+			Topic:     at.Topic,
+			Partition: at.Index,
 			Offset:    o.offset,
 			Committed: time.UnixMilli(o.committedAt),
 			Metadata:  string(o.metadata),

@@ -78,6 +78,12 @@
 // just a later ordinal, the original was rejected, because requests are processed in order. Executing the retry would
 // undo newer changes, so it gets COORDINATOR_NOT_AVAILABLE.
 //
+// # Ownership
+//
+// This package does not know who owns a group. Package ownership stores its own records in the State, and imports
+// offsets and removes members, through [State.Edit] (edit.go). For a group whose offsets live upstream, it validates
+// the sender of a request with [State.CheckMember].
+//
 // # Diagnostics
 //
 // [Effects] also lists finished rebalances with their causes (cause.go) and rejected requests with an explanation

@@ -80,7 +80,7 @@ func (s *State) deleteGroups(in *Input, req *kmsg.DeleteGroupsRequest) {
 
 // deleteGroup emits tombstones for an Empty group and all of its offsets.
 func (s *State) deleteGroup(g *group) {
-	s.noteDeletion(g)
+	s.beforeDelete(g, false)
 	for !g.offsets.empty() {
 		t := &g.offsets.head[0]
 		s.put(g.partition, appendOffsetKey(nil, g.id, t.name(), t.list.head[0].partition), nil)
@@ -99,9 +99,7 @@ func (s *State) deleteEmptyGroup(g *group) {
 
 // deleteGroupRecords stops the group's state machine and deletes its records, other than offsets.
 func (s *State) deleteGroupRecords(g *group) {
-	if g.exists() {
-		s.noteDeletion(g)
-	}
+	s.beforeDelete(g, true)
 	if g.runtime != nil {
 		g.runtime.impl.stop(s)
 		g.runtime = nil
@@ -111,9 +109,6 @@ func (s *State) deleteGroupRecords(g *group) {
 	}
 	if g.lastUsedValue != nil {
 		s.put(privatePartition, groupKey(keyLastUsed, g.id), nil)
-	}
-	if g.isGivenBack() { // irrelevant once the group is deleted
-		s.put(privatePartition, groupKey(keyImported, g.id), nil)
 	}
 	s.dropIfUnused(g)
 }

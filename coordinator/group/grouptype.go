@@ -56,6 +56,8 @@ type offsetPolicy interface {
 	// outside the group has no member id and a negative epoch. For a classic member, the epoch is its generation. The
 	// partitions are available in State.in.
 	validateCommit(s *State, member string, instance *string, epoch int32) int16
+	// validateTxnCommit is like validateCommit for a member's commit in a transaction, and changes nothing.
+	validateTxnCommit(*Input, *kmsg.TxnOffsetCommitRequest) int16
 	// committed records a successful commit. It ignores unknown members.
 	committed(s *State, member string)
 	// validateFetch returns the error code for an offset fetch. Non-members have no member id and a negative epoch.
@@ -63,6 +65,8 @@ type offsetPolicy interface {
 	// subscribesTo reports whether members consume, or may consume, the topic. If so, its offsets do not expire and
 	// cannot be deleted.
 	subscribesTo(topic string) bool
+	// subscription iterates over the topics that members are known to consume, possibly with duplicates.
+	subscription() iter.Seq[string]
 	// retention returns when the retention period of all offsets starts, in Unix milliseconds, or -1 if it starts at
 	// each offset's commit. expire is false if no offset may expire in the group's current state.
 	retention() (from int64, expire bool)

@@ -84,12 +84,6 @@ func (t incarnation) replaces(c *committedOffset, partition int32) bool {
 	return otherCluster
 }
 
-// Replaced reports whether the group's offset in a partition belongs to an earlier topic of that name.
-func (s *State) Replaced(id, topic string, partition int32, topics Topics) bool {
-	c, ok := decodeOffset(s.Record(appendOffsetKey(nil, id, topic, partition)))
-	return ok && s.lookUpIncarnation(topic, topics).replaces(&c, partition)
-}
-
 // StaleTopics returns those of the topics whose snapshot was requested before the given time.
 func (s *State) StaleTopics(names []string, before time.Time) (stale []string) {
 	for _, name := range names {
@@ -99,20 +93,6 @@ func (s *State) StaleTopics(names []string, before time.Time) (stale []string) {
 		}
 	}
 	return stale
-}
-
-// stampCluster is called when a group that was imported from one cluster is imported from another. Offsets without a
-// cluster or topic id, as earlier versions wrote them, are stamped with the first.
-func (s *State) stampCluster(g *group, from, to string) {
-	fromHash, toHash := api.HashClusterID(from), api.HashClusterID(to)
-	if s.snapshots == nil || fromHash == 0 || toHash == 0 || fromHash == toHash {
-		return
-	}
-	s.rewriteOffsets(g, s.CommittedTopics(g.id), func(c *committedOffset, _ int32) bool {
-		unstamped := c.clusterHash == 0 && c.topicID == [16]byte{} && !c.hasFirstRecord
-		c.clusterHash = fromHash
-		return unstamped
-	})
 }
 
 // rewriteOffsets stores the group's offsets in the topics for which change returns true.
@@ -169,13 +149,14 @@ func (s *State) noteUnverified(id, name string, t incarnation) {
 // HasUnverified reports whether any commit is unverified.
 func (s *State) HasUnverified() bool { return len(s.unverified) > 0 }
 
-// UnverifiedTopics returns the topics with unverified commits. The caller refreshes them and then calls Verify.
+// UnverifiedTopics returns the topics with unverified commits. The caller refreshes them and then calls
+// [Editor.Verify].
 func (s *State) UnverifiedTopics() []string { return slices.Sorted(maps.Keys(s.unverified)) }
 
 // Verify compares unverified commits with the current snapshots and corrects their stamps. refreshed lists the topics
 // that were just fetched from upstream; those without a snapshot have been deleted.
-func (s *State) Verify(now time.Time, refreshed []string) Effects {
-	s.begin(now)
+func (e Editor) Verify(refreshed []string) {
+	s := e.s
 	for _, name := range refreshed {
 		if s.unverified[name] != nil && s.snapshots.Snapshot(name) == nil {
 			delete(s.unverified, name)
@@ -207,7 +188,6 @@ func (s *State) Verify(now time.Time, refreshed []string) Effects {
 			delete(s.unverified, name)
 		}
 	}
-	return s.finish()
 }
 
 // sameStamps reports whether two snapshots of a topic stamp offsets alike.
@@ -248,21 +228,4 @@ func (t incarnation) existedAt(c *committedOffset, log *api.LogBounds) bool {
 		return log.First.Timestamp <= c.committedAt && (c.offset <= log.End || delay <= minRecreateTime)
 	}
 	return delay <= minRecreateTime
-}
-
-// DeleteOffsetsBefore deletes the group's offsets in a topic that were committed no later than the given time, and
-// returns their number.
-func (s *State) DeleteOffsetsBefore(now time.Time, id, topic string, until time.Time) (Effects, int) {
-	s.begin(now)
-	deleted := 0
-	if s.CommitsTo(id, topic) {
-		g := s.groups[id]
-		for _, p := range g.topic(topic).list.clone() {
-			if c, ok := decodeOffset(p.value); ok && c.committedAt <= until.UnixMilli() {
-				s.deleteOffset(g, appendOffsetKey(nil, id, topic, p.partition))
-				deleted++
-			}
-		}
-	}
-	return s.finish(), deleted
 }

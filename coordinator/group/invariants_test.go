@@ -89,7 +89,7 @@ func (s *simulation) run(steps int) {
 		case n < 2:
 			id, offset := s.oneOf("g", "h"), int64(s.IntN(100))
 			fmt.Fprintf(&s.text, "import %s orders/0:%d\n----\n\n", id, offset)
-			s.observe(s.record(s.state.Import(s.now, id, "", true, []ImportedOffset{{Topic: "orders", Offset: offset, LeaderEpoch: -1}})))
+			s.observe(s.importOffsets(id, fmt.Sprint("orders/0:", offset)))
 		case n < 6 && s.mixed:
 			conn := fmt.Sprint("c", 1+s.IntN(4))
 			fmt.Fprintf(&s.text, "closed %s\n----\n\n", conn)

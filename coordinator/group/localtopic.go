@@ -42,29 +42,6 @@ func (s *State) UsesOnlyLocalTopic(req kmsg.Request, topics Topics) bool {
 	return local > 0 && others == 0
 }
 
-// CommitsLocalTopic reports whether a transactional commit includes the local offsets topic.
-func (s *State) CommitsLocalTopic(req *kmsg.TxnOffsetCommitRequest, topics Topics) bool {
-	return slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool {
-		return s.refersToLocalTopic(t.Topic, t.TopicID, topics)
-	})
-}
-
-// hasUpstreamOffsets reports whether the group has offsets in any topic other than the local one.
-func (s *State) hasUpstreamOffsets(g *group) bool {
-	return g.offsets.len() > 1 || !g.offsets.empty() && !s.isLocalTopic(g.offsets.head[0].name())
-}
-
-// IsAuthoritative reports whether the group's local offsets are, as far as is known, at least as new as those upstream.
-// It is not enough that the group exists: a consumer of the local offsets topic creates a group without any upstream
-// lookup.
-func (s *State) IsAuthoritative(id string) bool {
-	g := s.groups[id]
-	if g == nil || !g.exists() || s.isTheirs(g) {
-		return false
-	}
-	return !s.cfg.LocalOffsetsTopic || g.importRecord != nil || s.hasUpstreamOffsets(g)
-}
-
 // SplitLocal splits a single-group request that is bound for the upstream cluster into the part for the local offsets
 // topic and the rest. Either may be nil. The local part carries no member, because the members are upstream.
 func (s *State) SplitLocal(req kmsg.Request, topics Topics) (own, rest kmsg.Request) {
@@ -112,7 +89,7 @@ func (s *State) splitFetch(req *kmsg.OffsetFetchRequest, topics Topics) (own, re
 
 // localTopicFetch returns an OffsetFetch for the group's offsets in the local topic, or nil if it has none.
 func (s *State) localTopicFetch(version int16, id string, topics Topics) kmsg.Request {
-	if !s.cfg.LocalOffsetsTopic || !s.CommitsTo(id, OffsetsTopic) {
+	if g := s.groups[id]; !s.cfg.LocalOffsetsTopic || g == nil || g.topic(OffsetsTopic) == nil {
 		return nil
 	}
 	t := kmsg.OffsetFetchRequestGroupTopic{Topic: OffsetsTopic}
@@ -177,7 +154,7 @@ func MergeLocal(relayed, local kmsg.Response) kmsg.Response {
 // for the upstream cluster.
 func (s *State) deleteOffset(g *group, key []byte) {
 	if k, _ := parseKey(key); !s.isLocalTopic(string(k.topic)) {
-		s.noteDeletion(g)
+		s.beforeDelete(g, false)
 	}
 	s.put(g.partition, key, nil)
 }

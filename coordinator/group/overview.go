@@ -11,6 +11,7 @@ type Overview struct {
 	Type                          string // classic or consumer
 	State, ProtocolType, Protocol string
 	Commits                       uint32 // offsets committed since activation
+	Unprotected                   bool   // it lacks its upstream claim; set by the caller
 	Members                       []OverviewMember
 	Offsets                       []OverviewOffset // by topic and partition; empty until decoded
 	captured                      []capturedTopic
@@ -28,18 +29,6 @@ type OverviewOffset struct {
 	Partition int32
 	Offset    int64
 	Committed int64 // Unix milliseconds
-}
-
-// IDs iterates over the ids of all groups in no particular order, and may include deleted groups. The State may change
-// during the iteration; a group that exists throughout is visited once.
-func (s *State) IDs() iter.Seq[string] {
-	return func(yield func(string) bool) {
-		for id := range s.groups {
-			if !yield(id) {
-				return
-			}
-		}
-	}
 }
 
 // Walk is a resumable iterator over the ids of all groups, including known groups owned by the upstream cluster and
@@ -77,11 +66,11 @@ func (w *Walk) Next() (id string, ok bool) {
 // Groups returns the number of groups, including deleted groups that still have an entry.
 func (s *State) Groups() int { return len(s.groups) }
 
-// Overview returns a snapshot of a group, or false unless the sidecars coordinate the group. The caller must complete
+// Overview returns a snapshot of a group, or false if it does not exist. The caller must complete
 // the snapshot by decoding it, which is the slow part.
 func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 	g := s.groups[id]
-	if g == nil || !g.exists() || s.Home(id) >= Vacating {
+	if g == nil || !g.exists() {
 		return o, false
 	}
 	m := g.machine()
@@ -104,7 +93,7 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 // Decode decodes the offsets. It does not access the State.
 func (o *Overview) Decode() {
 	for at, c := range visibleOffsets(o.captured) {
-		o.Offsets = append(o.Offsets, OverviewOffset{at.topic, at.partition, c.offset, c.committedAt})
+		o.Offsets = append(o.Offsets, OverviewOffset{at.Topic, at.Index, c.offset, c.committedAt})
 	}
 	o.captured = nil
 }
@@ -125,22 +114,16 @@ func (s *State) captureOffsets(g *group, topics Topics) (captured []capturedTopi
 	return captured
 }
 
-// topicPartition identifies a partition by topic name.
-type topicPartition struct {
-	topic     string
-	partition int32
-}
-
 // visibleOffsets iterates in order over the offsets that clients can see. It skips those of topics that have been
 // recreated.
-func visibleOffsets(captured []capturedTopic) iter.Seq2[topicPartition, committedOffset] {
-	return func(yield func(topicPartition, committedOffset) bool) {
+func visibleOffsets(captured []capturedTopic) iter.Seq2[Partition, committedOffset] {
+	return func(yield func(Partition, committedOffset) bool) {
 		for i := range captured {
 			t := &captured[i]
 			for _, p := range t.offsets {
 				c, ok := decodeOffset(p.value)
 				visible := ok && !t.current.replaces(&c, p.partition)
-				if visible && !yield(topicPartition{t.name, p.partition}, c) {
+				if visible && !yield(Partition{t.name, p.partition}, c) {
 					return
 				}
 			}

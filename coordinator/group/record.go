@@ -18,8 +18,8 @@ const (
 	keyLastUsed     int16 = 1003
 	keyDeparted     int16 = 1004
 	keyImported     int16 = 1005
-	keyHome         int16 = 1006
-	keyDoubt        int16 = 1007
+	keyOwner        int16 = 1006
+	keyLapse        int16 = 1007
 	keyEpochs       int16 = 1008
 	keyMember       int16 = 1009
 	keyOwned        int16 = 1010
@@ -37,10 +37,6 @@ const (
 	roundVersion    int16 = 1
 	lastUsedVersion int16 = 1
 	departedVersion int16 = 1
-	importedVersion int16 = 1
-	homeVersion     int16 = 1
-	doubtVersion    int16 = 1
-	removalVersion  int16 = 1
 )
 
 // Tagged fields of an OffsetCommitValue. Tag 0 is Kafka's. The private tags are far above any that Kafka is likely to
@@ -96,10 +92,9 @@ func appendSessionKey(dst []byte, id Session) []byte {
 // recordKey is a decoded key; its slices point into the key.
 type recordKey struct {
 	keyType      int16
-	group, topic []byte
+	group, topic []byte // for a removal, group is the hash that identifies it
 	partition    int32
 	session      Session
-	removal      Removal
 	recordType   *recordType // set if the record belongs to a groupType
 	member       []byte      // set for per-member records
 }
@@ -112,13 +107,13 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 	switch k.keyType {
 	case keyOffset:
 		k.group, k.topic, k.partition = r.shortBytes(), r.shortBytes(), r.int32()
-	case keyLastUsed, keyImported, keyHome, keyConfig:
+	case keyLastUsed, keyImported, keyOwner, keyConfig:
 		k.group = r.shortBytes()
 	case keySession:
 		copy(k.session[:], r.take(len(k.session)))
 	case keyRemoval:
-		copy(k.removal[:], r.take(len(k.removal)))
-	case keyDoubt: // a singleton, with no further fields
+		k.group = r.take(32)
+	case keyLapse: // a singleton, with no further fields
 	default:
 		if k.recordType = recordTypes[k.keyType]; k.recordType == nil {
 			return k, false

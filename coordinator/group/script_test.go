@@ -27,6 +27,9 @@ import (
 //	blind                                       make the upstream cluster unavailable
 //	rearm, deadline                             call State.Rearm or State.Deadline
 //	import G [orders/0:5]…                      import these upstream offsets for the group
+//	remove-members G                            call Editor.RemoveMembers
+//	delete-hook                                 set a delete hook that reports its call in the group's owner record
+//	check-member                                call State.CheckMember with one request per line: VERB vVERSION …
 //	rebalances                                  print the rebalances that ended since the last such directive
 //	refusals                                    print the rejections since the last such directive
 //	closed CONNECTION…                          report that the clients closed these connections
@@ -105,16 +108,23 @@ func (s *scriptRunner) directive(d *datadriven.TestData) string {
 	case "configure":
 		s.configure(&out, d.CmdArgs)
 	case "import":
-		id, offsets := d.CmdArgs[0].Key, []ImportedOffset(nil)
+		var offsets []string
 		for _, a := range d.CmdArgs[1:] {
-			o := ImportedOffset{LeaderEpoch: -1}
-			if _, err := fmt.Sscanf(strings.NewReplacer("/", " ", ":", " ").Replace(a.Key), "%s %d %d", &o.Topic, &o.Partition, &o.Offset); err != nil {
-				d.Fatalf(s.t, "%v", err)
-			}
-			o.TopicID, _, _ = s.topics.Topic(o.Topic)
-			offsets = append(offsets, o)
+			offsets = append(offsets, a.Key)
 		}
-		took(s.record(s.state.Import(s.now, id, "", true, offsets)))
+		took(s.importOffsets(d.CmdArgs[0].Key, offsets...))
+	case "remove-members":
+		took(s.record(s.state.Edit(s.now, func(e Editor) { e.RemoveMembers(d.CmdArgs[0].Key, "others took over") })))
+		s.checkParked()
+	case "delete-hook":
+		s.state.SetDeleteHook(func(_ time.Time, e Editor, id string, whole bool) {
+			e.Put(OwnerRecord, id, fmt.Appendf(nil, "hook: whole=%v, %d items", whole, s.state.ItemCount(id)))
+		})
+	case "check-member":
+		for line := range strings.SplitSeq(d.Input, "\n") {
+			fmt.Fprintf(&out, "%s: %s\n", line, errName(s.state.CheckMember(parseRequest(s.t, s.topics, line), s.topics)))
+		}
+		s.check()
 	case "deadline":
 		at := s.state.Deadline()
 		if at.IsZero() {
@@ -141,6 +151,21 @@ func (s *scriptRunner) directive(d *datadriven.TestData) string {
 		return "ok\n"
 	}
 	return out.String()
+}
+
+// importOffsets stores copies of upstream offsets, each given as TOPIC/PARTITION:OFFSET.
+func (w *world) importOffsets(id string, offsets ...string) Effects {
+	return w.record(w.state.Edit(w.now, func(e Editor) {
+		for _, text := range offsets {
+			o, fields := Offset{LeaderEpoch: -1}, strings.NewReplacer("/", " ", ":", " ").Replace(text)
+			if _, err := fmt.Sscan(fields, &o.Topic, &o.Index, &o.Offset); err != nil {
+				w.t.Fatalf("%s: %v", text, err)
+			}
+			o.TopicID, _, _ = w.topics.Topic(o.Topic)
+			e.Import(id, o)
+		}
+		e.Put(ImportRecord, id, []byte("opaque"))
+	}))
 }
 
 func (s *scriptRunner) config(d *datadriven.TestData) Config {
@@ -407,6 +432,8 @@ func (a arguments) request(verb string, version int) kmsg.Request {
 		return r
 	case "commit":
 		return a.commit(version)
+	case "txn":
+		return a.txnCommit(version)
 	case "fetch":
 		return a.fetch(version)
 	case "offsetdelete":
@@ -469,6 +496,17 @@ func (a arguments) commit(version int) kmsg.Request {
 		}
 		t.Partitions = append(t.Partitions, p)
 		r.Topics = append(r.Topics, t)
+	}
+	return r
+}
+
+// txnCommit takes the same arguments as commit.
+func (a arguments) txnCommit(version int) kmsg.Request {
+	commit, r := a.commit(version).(*kmsg.OffsetCommitRequest), kmsg.NewPtrTxnOffsetCommitRequest()
+	r.Group, r.MemberID, r.InstanceID, r.Generation = commit.Group, commit.MemberID, commit.InstanceID, commit.Generation
+	for _, t := range commit.Topics {
+		partitions := []kmsg.TxnOffsetCommitRequestTopicPartition{{Partition: t.Partitions[0].Partition}}
+		r.Topics = append(r.Topics, kmsg.TxnOffsetCommitRequestTopic{Topic: t.Topic, Partitions: partitions})
 	}
 	return r
 }

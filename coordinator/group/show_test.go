@@ -44,7 +44,7 @@ func (s *scriptRunner) showRecord(r Record) string {
 		keyLastUsed: "seen",
 		keyDeparted: "departed",
 		keyImported: "imported",
-		keyHome:     "home",
+		keyOwner:    "owner",
 	}[k.keyType]
 	switch k.keyType {
 	case keySession:
@@ -75,15 +75,8 @@ func (s *scriptRunner) showRecord(r Record) string {
 			}
 		}
 		return name
-	case keyImported:
-		m, _ := decodeMark(r.Value)
-		if m.taken < 0 {
-			return name + " " + map[int32]string{givenBack: "given back", deletedHere: "something deleted", partly: "in part", unguarded: "unguarded"}[m.taken]
-		}
-		return fmt.Sprintf("%s %d offsets", name, m.taken)
-	case keyHome:
-		home, _ := decodeHome(r.Value)
-		return name + " " + home.String()
+	case keyImported, keyOwner:
+		return fmt.Sprintf("%s %q", name, r.Value)
 	case keySession:
 		v := decodeSession(r.Value)
 		return fmt.Sprintf("%s highest %d done %b stamp %d.%d", name, v.highestOrdinal, v.doneMask, v.term, v.seq)

@@ -1,36 +1,18 @@
 package group
 
-import "time"
-
-// Start is the offset at which a group should start consuming a partition.
-type Start struct {
-	Group, Topic string
-	Partition    int32
-	Offset       *int64
-}
-
-// Start commits each starting offset for which the group has no committed offset. Where it has one, Start overwrites
-// *Offset with it.
-func (s *State) Start(now time.Time, starts []Start, topics Topics) Effects {
-	s.begin(now)
-	for _, start := range starts {
-		key := appendOffsetKey(nil, start.Group, start.Topic, start.Partition)
-		topic := s.lookUpIncarnation(start.Topic, topics)
-		if c, ok := decodeOffset(s.Record(key)); ok && c.offset >= 0 && !topic.replaces(&c, start.Partition) {
-			*start.Offset = c.offset
-			continue
-		}
-		c := committedOffset{
-			offset:        *start.Offset,
-			leaderEpoch:   -1,
-			committedAt:   now.UnixMilli(),
-			idConfirmedAt: now.UnixMilli(),
-			expiresAt:     -1,
-		}
-		topic.stamp(&c, start.Partition)
-		s.put(s.partitionOf(start.Group), key, c.encode())
+// StartAt commits the offset at which a group should start consuming a partition, unless it already has one. It returns
+// the group's committed offset.
+func (e Editor) StartAt(id string, p Partition, offset int64, topics Topics) int64 {
+	s, key := e.s, appendOffsetKey(nil, id, p.Topic, p.Index)
+	topic := s.lookUpIncarnation(p.Topic, topics)
+	if c, ok := decodeOffset(s.Record(key)); ok && c.offset >= 0 && !topic.replaces(&c, p.Index) {
+		return c.offset
 	}
-	return s.finish()
+	now := s.now.UnixMilli()
+	c := committedOffset{offset: offset, leaderEpoch: -1, committedAt: now, idConfirmedAt: now, expiresAt: -1}
+	topic.stamp(&c, p.Index)
+	s.put(s.partitionOf(id), key, c.encode())
+	return offset
 }
 
 // Subscribes reports whether the group has local consumers, and whether it subscribes to the topic.

@@ -44,15 +44,15 @@ type State struct {
 	groups            map[string]*group
 	sessions          sessionTable
 	groupsWithRecords map[string]bool   // groups that have type-specific records, unlike the many simple groups
-	ownerRecords      map[string][]byte // ownership records of groups that are not fully local
+	ownerRecords      map[string][]byte // these three are opaque (RecordKind)
+	lapseRecords      map[string][]byte
+	removalRecords    map[string][]byte
 	configs           map[string][]byte // records of per-group config overrides
-	doubt             doubt
 	catalog           Catalog
-	snapshots         Snapshots            // if nil, topics are identified only by id
-	removals          map[Removal][]byte   // removals.go
-	isMirrored        func(id string) bool // if nil, no group is mirrored
-	keyCount          int                  // number of keys that have a record
-	bytes             int                  // approximate memory used by records (size.go)
+	snapshots         Snapshots // if nil, topics are identified only by id
+	deleteHook        func(now time.Time, e Editor, id string, whole bool)
+	keyCount          int // number of keys that have a record
+	bytes             int // approximate memory used by records (size.go)
 
 	// Runtime state, reset on deactivation.
 	active         bool
@@ -82,16 +82,13 @@ func NewState(cfg Config) *State {
 		sessions:          sessionTable{byID: map[Session]*sessionEntry{}},
 		ownerRecords:      map[string][]byte{},
 		configs:           map[string][]byte{},
-		removals:          map[Removal][]byte{},
+		lapseRecords:      map[string][]byte{},
+		removalRecords:    map[string][]byte{},
 		catalog:           noCatalog{},
 	}
 	s.sweepTimer.handler = &s.sweep
 	return s
 }
-
-// SetMirrored sets the function that reports whether a group's offsets are mirrored to the upstream cluster. For such a
-// group, newer upstream offsets take precedence if other clients could have used the group there.
-func (s *State) SetMirrored(mirrored func(id string) bool) { s.isMirrored = mirrored }
 
 // Activate builds the state machines from the records. Step and Tick may be called from then until Deactivate. Every
 // timer starts with its full timeout, as in Kafka after loading a partition (GroupMetadataManager.onLoaded), so that no
@@ -126,7 +123,7 @@ func (s *State) Deactivate() {
 	s.timers = timers{}
 	s.sweepTimer = timer{handler: &s.sweep}
 	s.sweep, s.closedSessions = sweep{}, closedSessions{}
-	s.doubt.over, s.unverified = nil, nil
+	s.unverified = nil
 	for _, g := range s.groups {
 		g.runtime, g.lastUsed, g.commitCount = nil, 0, 0
 		s.dropIfUnused(g)

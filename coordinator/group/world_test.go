@@ -302,7 +302,7 @@ func classicIn(g *group) *classicGroup {
 // dumpDurableState formats everything that a State derives from its records.
 func dumpDurableState(s *State) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "doubt %x\nconfigs %x\n", s.doubt.record, s.configs)
+	fmt.Fprintf(&b, "opaque %x %x %x\nconfigs %x\n", s.ownerRecords, s.lapseRecords, s.removalRecords, s.configs)
 	for _, id := range s.sortedGroups() {
 		g := s.groups[id]
 		if g.records == nil && g.lastUsedValue == nil && g.importRecord == nil && g.offsets.empty() {

@@ -52,7 +52,9 @@ type Loop interface {
 	// Topics returns the cached topic metadata, and RefreshTopics updates it.
 	Topics() group.Topics
 	RefreshTopics(ctx context.Context, names []string) error
-	// IsUnprotected reports whether a group that should be claimed upstream is not.
+	// IsUpstream reports whether the upstream cluster has a group's offsets. It may only be called from visit.
+	IsUpstream(id string) bool
+	// IsUnprotected reports whether a group that should be claimed upstream is not. It may only be called from visit.
 	IsUnprotected(id string) bool
 	// CommitsUpstream reports whether the upstream cluster owns a group and keeps committed offsets for it, which share
 	// groups do not have. It may only be called from visit.
@@ -183,7 +185,8 @@ func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
 func (r *scan) scanGroups(ctx context.Context) bool {
 	var groups []group.Overview
 	return r.loop.EachGroup(ctx, func(s *group.State, id string) {
-		if o, ok := s.Overview(id, r.loop.Topics()); ok {
+		if o, ok := s.Overview(id, r.loop.Topics()); ok && !r.loop.IsUpstream(id) {
+			o.Unprotected = r.loop.IsUnprotected(id)
 			groups = append(groups, o)
 		} else if len(r.upstreamGroups) <= maxUpstreamGroups && r.loop.CommitsUpstream(id) {
 			r.upstreamGroups = append(r.upstreamGroups, id)

@@ -188,7 +188,7 @@ func (r *scan) groupMetrics(o *group.Overview) tracing.Group {
 		Members:      len(o.Members),
 		Commits:      o.Commits,
 		Node:         -1,
-		Unprotected:  r.loop.IsUnprotected(o.ID),
+		Unprotected:  o.Unprotected,
 	}
 	if r.config.Node != nil {
 		g.Node = r.config.Node(o.ID)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -109,7 +109,7 @@ func (w *sidecar) runRandomSchedule(t *testing.T, seed uint64, log *[]string) {
 	end := func() {
 		for k, at := range outcomes {
 			w.Upstream.EndTransaction(at)
-			want[k], late = at, time.Now().Add(mirror.UnheardFor)
+			want[k], late = at, time.Now().Add(ownership.PendingRetry)
 			say("it commits %s %d", k, at)
 		}
 		clear(outcomes)
@@ -216,7 +216,7 @@ func (w *sidecar) runRandomSchedule(t *testing.T, seed uint64, log *[]string) {
 					}
 				})
 			case x < 98 && r.IntN(2) == 0:
-				time.Sleep(mirror.ClaimIdle + 2*time.Minute)
+				time.Sleep(ownership.IdleAfter + 2*time.Minute)
 				say("hours go by; %s rests: %v", id, w.isIdle(id))
 				if up(); others && w.isIdle(id) && !begin(id, p) {
 					at := next + 10

@@ -8,7 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -29,7 +29,7 @@ func TestOffsetsAreEventuallyMirroredDespiteUpstreamErrors(t *testing.T) {
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			time.Sleep(40 * time.Second)
 			w.Upstream.WithLock(func() { clear(w.Upstream.ErrorCodes) })
-			time.Sleep(mirror.PrivateFor + 2*time.Minute)
+			time.Sleep(ownership.DeniedFor + 2*time.Minute)
 			if got := w.Upstream.Offset(t); got != 5 {
 				t.Errorf("after %s the upstream has the offset %d, want 5", errorName(code), got)
 			}
@@ -94,7 +94,7 @@ func TestGroupIsMirroredOnceACLIsGranted(t *testing.T) {
 	}
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		refused(w)
-		time.Sleep(mirror.PrivateFor + time.Minute)
+		time.Sleep(ownership.DeniedFor + time.Minute)
 		w.ExpectUpstreamOffset(5)
 	})
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
@@ -159,7 +159,7 @@ func TestUnusedRefusedGroupsAreForgotten(t *testing.T) {
 			t.Errorf("%d groups are said to be refused", denied)
 		}
 		time.Sleep(2 * time.Hour)
-		refused, _ := w.Mirror.Counts()
+		refused := w.Mirror.Status()
 		if left := refused.Denied + refused.Kept + int(w.Metrics.Value(tracing.GroupsDenied)); left != 0 {
 			t.Errorf("%d are left", left)
 		}
@@ -285,7 +285,7 @@ func TestClaimsAreCountedWhenACLIsRevoked(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
 			w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil })
-			time.Sleep(mirror.PrivateFor + time.Minute)
+			time.Sleep(ownership.DeniedFor + time.Minute)
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			time.Sleep(time.Minute)
 			w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "1")
@@ -339,7 +339,7 @@ func TestAllGroupsAreMirroredSoonAfterOutage(t *testing.T) {
 				behind = behind || w.Upstream.MustRequest(t, req).(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].Offset != 6
 			}
 		}
-		if took := time.Since(back); took > mirror.RetrySlowest/2 {
+		if took := time.Since(back); took > ownership.MaxRetry/2 {
 			t.Errorf("it took %v", took)
 		}
 	})

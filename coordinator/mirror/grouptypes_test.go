@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -28,7 +29,7 @@ func TestPerGroupErrorMeansGroupDoesNotExist(t *testing.T) {
 }
 
 func TestGroupTypeMismatchReportsActualType(t *testing.T) {
-	for _, other := range []mirror.Occupants{{Type: mirror.ConsumerGroup, Members: nil}, {Type: mirror.ConsumerGroup, Members: []string{"a"}}, {Type: mirror.ShareGroup, Members: nil}, {Type: mirror.StreamsGroup, Members: []string{"a"}}} {
+	for _, other := range []ownership.UpstreamGroup{{Type: ownership.ConsumerGroup, Members: nil}, {Type: ownership.ConsumerGroup, Members: []string{"a"}}, {Type: ownership.ShareGroup, Members: nil}, {Type: ownership.StreamsGroup, Members: []string{"a"}}} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			w.Upstream.MustRequest(t, commit("orders", 7))
 			w.Upstream.WithLock(func() { w.Upstream.OtherType = other })
@@ -37,7 +38,7 @@ func TestGroupTypeMismatchReportsActualType(t *testing.T) {
 			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "8")
 			time.Sleep(5 * time.Minute)
 			var used bool
-			w.Mirror.ReadState(func(s *group.State) { used = s.Used("g") })
+			w.ReplayLog(func(s *group.State) { used = s.Info("g").Exists || s.Lookup(group.ImportRecord, "g") != nil })
 			if joined, left := w.Upstream.Count("JoinGroup g"), w.Upstream.Count("LeaveGroup g"); joined+left > 0 || used {
 				t.Errorf("%v: joined %d times, left %d times, used here: %v", other, joined, left, used)
 			}
@@ -48,14 +49,14 @@ func TestGroupTypeMismatchReportsActualType(t *testing.T) {
 // A KIP-848 group is served by the sidecars only in import mode. Otherwise it stays upstream (see router's tests).
 func TestGroupOfAnotherTypeIsJoinedOnlyIfKafkaAllows(t *testing.T) {
 	for _, c := range []struct {
-		modes mirror.Modes
-		other mirror.Occupants
+		modes ownership.Modes
+		other ownership.UpstreamGroup
 		want  string
 	}{
-		{coordinatortest.Importing, mirror.Occupants{Type: mirror.ConsumerGroup, Members: nil}, "NONE generation 1"},
-		{coordinatortest.Importing, mirror.Occupants{Type: mirror.ConsumerGroup, Members: []string{"a"}}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
-		{coordinatortest.Mirroring, mirror.Occupants{Type: mirror.ShareGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
-		{coordinatortest.Mirroring, mirror.Occupants{Type: mirror.StreamsGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+		{coordinatortest.Importing, ownership.UpstreamGroup{Type: ownership.ConsumerGroup, Members: nil}, "NONE generation 1"},
+		{coordinatortest.Importing, ownership.UpstreamGroup{Type: ownership.ConsumerGroup, Members: []string{"a"}}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+		{coordinatortest.Mirroring, ownership.UpstreamGroup{Type: ownership.ShareGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+		{coordinatortest.Mirroring, ownership.UpstreamGroup{Type: ownership.StreamsGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
 	} {
 		withSidecar(t, c.modes, func(w *sidecar) {
 			w.Upstream.MustRequest(t, commit("orders", 7))
@@ -89,7 +90,7 @@ func TestGroupThatChangedTypeIsNotClaimed(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		w.Upstream.WithLock(func() {
-			w.Upstream.ErrorFor, w.Upstream.OtherType = nil, mirror.Occupants{Type: mirror.StreamsGroup, Members: []string{"a"}}
+			w.Upstream.ErrorFor, w.Upstream.OtherType = nil, ownership.UpstreamGroup{Type: ownership.StreamsGroup, Members: []string{"a"}}
 		})
 		joined := w.Upstream.Count("JoinGroup g")
 		time.Sleep(10 * time.Minute)
@@ -120,9 +121,9 @@ func TestGroupIsServedWhateverUpstreamResponds(t *testing.T) {
 					got = w.SubmitAndWait(joinOrders(), 6*time.Second)
 					time.Sleep(100 * time.Millisecond)
 				}
-				took, limit := time.Since(began), mirror.Insists+2*coordinatortest.CommitTimeout
-				if mirror.IsMoving(kerr.ErrorForCode(code)) {
-					limit = mirror.Loads + 2*coordinatortest.CommitTimeout
+				took, limit := time.Since(began), ownership.RejectionTimeout+2*coordinatortest.CommitTimeout
+				if ownership.IsCoordinatorMoving(kerr.ErrorForCode(code)) {
+					limit = ownership.LoadTimeout + 2*coordinatortest.CommitTimeout
 				}
 				if took > limit {
 					t.Errorf("%s: error %d: served after %v with %s", what, code, took, got)
@@ -130,7 +131,7 @@ func TestGroupIsServedWhateverUpstreamResponds(t *testing.T) {
 				if logged := w.LogOutput.String(); took > time.Second && !strings.Contains(logged, errorName(code)) && !strings.Contains(logged, fmt.Sprint(code)) {
 					t.Errorf("%s: error %d is not in the log:\n%s", what, code, logged)
 				}
-				if status := w.OffsetsUpstream(); what == "offsets" && code != kerr.GroupIDNotFound.Code && !mirror.LacksRight(kerr.ErrorForCode(code)) && !strings.Contains(status, "1 group kept local") {
+				if status := w.OffsetsUpstream(); what == "offsets" && code != kerr.GroupIDNotFound.Code && !ownership.IsDenied(kerr.ErrorForCode(code)) && !strings.Contains(status, "1 group kept local") {
 					t.Errorf("%s: error %d: the status is %q", what, code, status)
 				}
 			})
@@ -146,11 +147,11 @@ func TestUpstreamWithoutGroupSupportDoesNotBlockGroups(t *testing.T) {
 		for got != "NONE" && time.Since(began) < time.Hour {
 			got = w.SubmitAndWait(commit("orders", 5), 6*time.Second)
 		}
-		if took := time.Since(began); took > mirror.Unfounded+coordinatortest.CommitTimeout+time.Second {
+		if took := time.Since(began); took > ownership.NoOffsetsTopicTimeout+coordinatortest.CommitTimeout+time.Second {
 			t.Errorf("served after %v", took)
 		}
 		w.Upstream.WithLock(func() { w.Upstream.NoOffsetsTopic = false })
-		time.Sleep(mirror.PrivateFor)
+		time.Sleep(ownership.DeniedFor)
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		w.ExpectUpstreamOffset(6)
@@ -249,16 +250,12 @@ func TestTransactionThatEndsLaterIsImported(t *testing.T) {
 					if commits {
 						want = 20
 						// The offset was committed by a producer, not by a member.
-						w.Upstream.Collect(w.Upstream.State.TakeOver(time.Now(), "g", "", []group.ImportedOffset{{
-							Topic:       "orders",
-							Offset:      20,
-							LeaderEpoch: -1,
-						}}))
+						w.Upstream.SetOffset(0, 20)
 					}
 				})
-				time.Sleep(mirror.UnstableAgain)
+				time.Sleep(ownership.PendingRecheck)
 				w.SubmitAndWait(stable(), time.Second)
-				time.Sleep(mirror.UnstableAgain)
+				time.Sleep(ownership.PendingRecheck)
 				w.ExpectEqual(w.SubmitAndWait(stable(), time.Second), fmt.Sprint(want))
 				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), fmt.Sprint(want))
 				time.Sleep(10 * time.Minute)
@@ -272,7 +269,7 @@ func TestTransactionThatEndsLaterIsImported(t *testing.T) {
 
 // The group was served by the sidecars earlier, and then released.
 func TestGroupRecreatedAsAnotherTypeIsOwnedByUpstream(t *testing.T) {
-	for _, other := range []mirror.Occupants{{Type: mirror.ConsumerGroup, Members: nil}, {Type: mirror.ConsumerGroup, Members: []string{"a"}}, {Type: mirror.ShareGroup, Members: nil}} {
+	for _, other := range []ownership.UpstreamGroup{{Type: ownership.ConsumerGroup, Members: nil}, {Type: ownership.ConsumerGroup, Members: []string{"a"}}, {Type: ownership.ShareGroup, Members: nil}} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			time.Sleep(time.Minute)
@@ -299,7 +296,7 @@ func TestLocalGroupIsServedWhateverItsUpstreamType(t *testing.T) {
 		w.Upstream.Reject("g", kerr.CoordinatorNotAvailable.Code, func(req kmsg.Request) bool { _, join := req.(*kmsg.JoinGroupRequest); return join })
 		w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1")
 		w.Upstream.WithLock(func() {
-			w.Upstream.ErrorFor, w.Upstream.OtherType = nil, mirror.Occupants{Type: mirror.ConsumerGroup, Members: []string{"a"}}
+			w.Upstream.ErrorFor, w.Upstream.OtherType = nil, ownership.UpstreamGroup{Type: ownership.ConsumerGroup, Members: []string{"a"}}
 		})
 		w.Failover()
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
@@ -311,7 +308,7 @@ func TestPersistentErrorIsLoggedOnce(t *testing.T) {
 		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["OffsetFetch"] = kerr.UnknownServerError.Code })
 		for range 100 {
 			w.SubmitAndWait(commit("orders", 5), 6*time.Second)
-			time.Sleep(mirror.InsistGap)
+			time.Sleep(ownership.ErrorGap)
 		}
 		if logged := strings.Count(w.LogOutput.String(), `upstream error delays the group's import`); logged > 2 { // includes the marker group
 			t.Errorf("the log says it %d times", logged)
@@ -324,10 +321,10 @@ func TestReportNamesWhatIsMissing(t *testing.T) {
 		"UNKNOWN_SERVER_ERROR": func(e *coordinatortest.Upstream) { e.ErrorCodes["OffsetFetch"] = kerr.UnknownServerError.Code },
 		"Read ACL":             func(e *coordinatortest.Upstream) { e.ErrorCodes["OffsetFetch"] = kerr.GroupAuthorizationFailed.Code },
 		"is a share group": func(e *coordinatortest.Upstream) {
-			e.OtherType = mirror.Occupants{Type: mirror.ShareGroup, Members: nil}
+			e.OtherType = ownership.UpstreamGroup{Type: ownership.ShareGroup, Members: nil}
 		},
 		"stop the consumers that connect to": func(e *coordinatortest.Upstream) {
-			e.OtherType = mirror.Occupants{Type: mirror.ConsumerGroup, Members: []string{"a"}}
+			e.OtherType = ownership.UpstreamGroup{Type: ownership.ConsumerGroup, Members: []string{"a"}}
 		},
 	} {
 		modes := coordinatortest.Mirroring

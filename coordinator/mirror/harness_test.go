@@ -7,6 +7,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 )
 
 // Short names for the most used helpers.
@@ -24,7 +25,13 @@ type sidecar struct {
 }
 
 // withSidecar runs a test with a coordinator that is active in term 1.
-func withSidecar(t *testing.T, modes mirror.Modes, test func(w *sidecar)) {
+func withSidecar(t *testing.T, modes ownership.Modes, test func(w *sidecar)) {
+	t.Helper()
+	withConfig(t, modes, func(*mirror.Config) {}, test)
+}
+
+// withConfig is like withSidecar, but lets configure change the mirror's config first.
+func withConfig(t *testing.T, modes ownership.Modes, configure func(*mirror.Config), test func(w *sidecar)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := coordinatortest.NewSidecar(t)
@@ -33,7 +40,9 @@ func withSidecar(t *testing.T, modes mirror.Modes, test func(w *sidecar)) {
 			CommitTimeout: coordinatortest.CommitTimeout, ElectionTimeout: coordinatortest.ElectionTimeout,
 		}, s.Log, s.Topics, s.Logger, s.Metrics)
 		w := &sidecar{c, s}
-		s.RunTest(w, coordinator.NewMirror(c, s.MirrorConfig(modes), s.Upstream), func() { test(w) })
+		config := s.MirrorConfig(modes)
+		configure(&config)
+		s.RunTest(w, coordinator.NewMirror(c, config, s.Upstream), func() { test(w) })
 	})
 }
 

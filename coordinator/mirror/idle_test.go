@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"bytes"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -17,12 +19,8 @@ import (
 
 // Idle groups release their upstream claims, without losing a commit on either side.
 
-// limitClaims lowers the limit on claims for the rest of the test.
-func limitClaims(t *testing.T, n int) {
-	before := *mirror.MaxClaims
-	*mirror.MaxClaims = n
-	t.Cleanup(func() { *mirror.MaxClaims = before })
-}
+// maxClaims lowers the limit on claims.
+func maxClaims(n int) func(*mirror.Config) { return func(c *mirror.Config) { c.MaxClaims = n } }
 
 // joinLocally joins a group through the sidecar, as a consumer that then stays silent.
 func (w *sidecar) joinLocally(id string) {
@@ -42,14 +40,14 @@ func (w *sidecar) isClaimed(id string) bool {
 
 // isIdle reports whether the group is idle.
 func (w *sidecar) isIdle(id string) (yes bool) {
-	w.Mirror.ReadState(func(s *group.State) { yes = s.Resting(id) > 0 })
+	w.ReplayLog(func(s *group.State) { yes = bytes.HasSuffix(s.Lookup(group.ImportRecord, id), []byte("one\x00")) })
 	return yes
 }
 
 func (w *sidecar) mustGoIdle(id string) {
 	w.T.Helper()
 	for began := time.Now(); !w.isIdle(id); time.Sleep(time.Second) {
-		if time.Since(began) > 3*mirror.ClaimIdle {
+		if time.Since(began) > 3*ownership.IdleAfter {
 			w.T.Fatal(id, "does not come to rest")
 		}
 	}
@@ -60,8 +58,7 @@ func (w *sidecar) mustGoIdle(id string) {
 }
 
 func TestGroupWithMembersIsClaimedFirstAmongHundredsOfIdleOnes(t *testing.T) {
-	limitClaims(t, 400)
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, maxClaims(400), func(w *sidecar) {
 		w.commitAll("dead-", 600, 5)
 		time.Sleep(5 * time.Second)
 		for i := range 3 {
@@ -126,12 +123,12 @@ func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 	}
 }
 
-func TestIdleGroupWithDirectMembersIsNotServed(t *testing.T) {
+func TestIdleGroupWithDirectMembersIsLeftToUpstream(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		w.mustGoIdle("g")
 		member := w.Upstream.JoinDirectly(t, "").MemberID
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 501), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 501), 6*time.Second), "UNKNOWN_MEMBER_ID") // as from Kafka
 		time.Sleep(3 * time.Second)
 		leave := kmsg.NewPtrLeaveGroupRequest()
 		leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{MemberID: member}}
@@ -149,7 +146,7 @@ func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
 		for late := time.Duration(0); late < 12*time.Second; late += 1500 * time.Millisecond {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
-				time.Sleep(mirror.ClaimIdle - 5*time.Second)
+				time.Sleep(ownership.IdleAfter - 5*time.Second)
 				w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{slow: 2 * time.Second} })
 				time.Sleep(late)
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", 501), 5*time.Second), "NONE")
@@ -187,8 +184,8 @@ func TestIdleGroupOffsetsDoNotExpireUpstream(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 		w.Upstream.Members(t)
 		w.ExpectUpstreamOffset(-1)
-		w.Mirror.ReadState(func(s *group.State) {
-			for id := range s.IDs() {
+		w.ReplayLog(func(s *group.State) {
+			if id, more := s.Walk().Next(); more {
 				t.Errorf("something is left of %s", id)
 			}
 		})
@@ -231,10 +228,10 @@ func TestDirectCommitsToNeverClaimedGroupAreImported(t *testing.T) {
 		instance := w.Mirror.Instance()
 		leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{InstanceID: &instance}}
 		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		time.Sleep(mirror.ClaimIdle)
+		time.Sleep(ownership.IdleAfter)
 		w.Upstream.MustRequest(t, leave)
 		w.Upstream.MustRequest(t, commit("orders", 900))
-		w.Mirror.Guarded(time.Now()) // a sidecar was active throughout
+		w.Mirror.SetGuardedAt(time.Now()) // a sidecar was active throughout
 		w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		time.Sleep(5 * time.Minute)
 		w.ExpectUpstreamOffset(900)
@@ -243,18 +240,17 @@ func TestDirectCommitsToNeverClaimedGroupAreImported(t *testing.T) {
 }
 
 func TestUnclaimedGroupsAreReported(t *testing.T) {
-	limitClaims(t, 400)
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		for i := range *mirror.MaxClaims + 30 {
+	withConfig(t, coordinatortest.Mirroring, maxClaims(400), func(w *sidecar) {
+		for i := range w.Mirror.Config.MaxClaims + 30 {
 			w.joinLocally(fmt.Sprintf("g-%04d", i))
 		}
 		time.Sleep(5 * time.Minute)
-		some, n := w.Mirror.Unprotected()
-		if n != 30 || len(some) != 30 || some[0].Why != mirror.NoRoom || w.Metrics.Value(tracing.GroupsUnprotected) != 30 {
+		some, n := w.Mirror.Status().SomeUnprotected, w.Mirror.Status().Unprotected
+		if n != 30 || len(some) != 30 || some[0].Why != ownership.ClaimLimitReached || w.Metrics.Value(tracing.GroupsUnprotected) != 30 {
 			t.Errorf("%d groups are told as unprotected, the first is %v, %d are counted", n, some[:min(1, len(some))], w.Metrics.Value(tracing.GroupsUnprotected))
 		}
 		logged := w.LogOutput.String()
-		if n := strings.Count(logged, "claim limit reached, group is unprotected"); n != mirror.ToldLimit {
+		if n := strings.Count(logged, "claim limit reached, group is unprotected"); n != ownership.MaxLoggedGroups {
 			t.Errorf("the log names %d of them", n)
 		}
 		if !strings.Contains(logged, "more groups are unprotected") || !strings.Contains(w.OffsetsUpstream(), "30 groups with members but no claim") {
@@ -293,8 +289,7 @@ func TestBurstOfChangesIsMirrored(t *testing.T) {
 // An upstream coordinator moves, and the commits of all groups fail briefly. Groups beyond the claim limit are also
 // mirrored afterwards.
 func TestUnclaimedGroupsAreMirroredAfterFailure(t *testing.T) {
-	limitClaims(t, 8)
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, maxClaims(8), func(w *sidecar) {
 		const groups = 20
 		s := w.Session(200)
 		for offset := int64(1); offset <= 60; offset++ { // too often for any group to go idle
@@ -355,9 +350,9 @@ func TestMetadataRejectedUpstreamIsKeptLocally(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(req, time.Second), "NONE")
 		w.mustGoIdle("g")
 		w.joinLocally("g")
-		w.Mirror.ReadState(func(s *group.State) {
-			for _, r := range s.Offsets("g") {
-				if _, o, _ := group.ParseOffset(r); o.Offset != 500 || o.Metadata != long {
+		w.ReplayLog(func(s *group.State) {
+			for o := range s.Offsets("g", w.Topics) {
+				if o.Offset != 500 || o.Metadata != long {
 					t.Errorf("%+v is left", o)
 				}
 			}
@@ -367,32 +362,30 @@ func TestMetadataRejectedUpstreamIsKeptLocally(t *testing.T) {
 
 // This includes --upstream-offsets import.
 func TestClaimsAreReleasedWhenOffsetsStayLocal(t *testing.T) {
-	limitClaims(t, 8)
-	withSidecar(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *sidecar) {
+	withConfig(t, ownership.Modes{Other: ownership.ImportOffsets}, maxClaims(8), func(w *sidecar) {
 		w.commitAll("seldom-", 20, 5)
 		time.Sleep(20 * time.Second)
 		w.Upstream.WithLock(func() { w.Upstream.Down = true }) // for a heartbeat
 		time.Sleep(11 * time.Second)
 		w.Upstream.WithLock(func() { w.Upstream.Down = false })
-		time.Sleep(mirror.ClaimIdle + time.Hour)
+		time.Sleep(ownership.IdleAfter + time.Hour)
 		w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
 		w.Failover() // the new activation finds long-unused groups
-		time.Sleep(mirror.ClaimIdle + time.Hour)
+		time.Sleep(ownership.IdleAfter + time.Hour)
 		w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
 		w.joinLocally("seldom-3")
 		time.Sleep(10 * time.Second)
 		w.ExpectEqual(fmt.Sprint(w.isClaimed("seldom-3")), "true")
-		time.Sleep(mirror.ClaimIdle + time.Hour)
+		time.Sleep(ownership.IdleAfter + time.Hour)
 		w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
 	})
 }
 
 // Groups that never go idle, because their offsets stay local or are rejected upstream, do not delay other groups.
 func TestBusyGroupsDoNotBlockOthersFromGoingIdle(t *testing.T) {
-	before := *mirror.LaterAtOnce
-	*mirror.LaterAtOnce = 8
-	t.Cleanup(func() { *mirror.LaterAtOnce = before })
-	withSidecar(t, mirror.Modes{Rules: []mirror.ModeRule{{Pattern: "kept-*", Mode: mirror.ImportOffsets}}, Other: mirror.MirrorOffsets}, func(w *sidecar) {
+	modes := coordinatortest.Mirroring
+	modes.Rules = []ownership.ModeRule{{Pattern: "kept-*", Mode: ownership.ImportOffsets}}
+	withConfig(t, modes, func(c *mirror.Config) { c.MaxBacklog = 8 }, func(w *sidecar) {
 		w.Upstream.WithLock(func() {
 			w.Upstream.ErrorFor = func(req kmsg.Request) int16 {
 				if c, ok := req.(*kmsg.OffsetCommitRequest); ok && strings.HasPrefix(c.Group, "refused-") {
@@ -440,7 +433,7 @@ func TestCommitMadeWhileUpstreamIsDownIsKept(t *testing.T) {
 			w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return true })
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 23), time.Second), "NONE")
 			w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil })
-			time.Sleep(mirror.PrivateFor + time.Minute)
+			time.Sleep(ownership.DeniedFor + time.Minute)
 			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "23")
 			time.Sleep(time.Minute)
 			w.ExpectUpstreamOffset(23)
@@ -451,8 +444,7 @@ func TestCommitMadeWhileUpstreamIsDownIsKept(t *testing.T) {
 // After a brief upstream outage, a group is served for a minute without another import attempt. That must not apply to
 // a group that has gone idle since.
 func TestCommitAfterOutageAndIdlePeriodIsKept(t *testing.T) {
-	limitClaims(t, 0)
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, maxClaims(0), func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(8 * time.Second)
 		w.Upstream.WithLock(func() { w.Upstream.Down = true })

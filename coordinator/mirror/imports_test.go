@@ -7,7 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -47,7 +47,7 @@ func TestFetchedOnlyGroupIsNotDeletedUpstream(t *testing.T) {
 func TestFetchedGroupIsImportedOnFirstUse(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
-		time.Sleep(mirror.AskedFor)
+		time.Sleep(ownership.ImportValidFor)
 		w.Upstream.MustRequest(t, commit("orders", 900))
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "900")
 	})
@@ -122,7 +122,7 @@ func TestHiddenTopicIsImportedLater(t *testing.T) {
 
 // One group has members that bypass the sidecars. A request for many groups still returns the others.
 func TestRefusedGroupDoesNotDelayOthers(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withSidecar(t, coordinatortest.Importing, func(w *sidecar) {
 		for i := range 2 {
 			c := commit("orders", 5).(*kmsg.OffsetCommitRequest)
 			c.Group = fmt.Sprint("other", i)
@@ -244,8 +244,9 @@ func TestDirectProgressWhileNoSidecarRanIsImported(t *testing.T) {
 		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		time.Sleep(2 * time.Minute)
 		member := ""
-		w.Crash(time.Hour, func() { member = w.Upstream.JoinDirectly(t, "").MemberID }) // the member stays
-		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "NOT_COORDINATOR")
+		w.Crash(time.Hour, func() { member = w.Upstream.JoinDirectly(t, "").MemberID })         // the member stays
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 4), 6*time.Second), "UNKNOWN_MEMBER_ID") // from the upstream
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "3")
 		w.leaveUpstream(member)
 		time.Sleep(2 * time.Minute)
 		w.ExpectEqual(w.Upstream.Members(t), "offset-sidecar.shop") // even without a request for the group

@@ -8,231 +8,263 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Limits and times of the mirror.
 const (
-	mirrorSettles  = 1024 // groups settled at a time: some of the upstream's coordinators may not answer
-	settlesAtOnce  = 128  // of those that may still be answered soon: each takes some 20 KB
-	answersSoon    = time.Second
-	mirrorJoins    = 128            // also groups whose claim is being made: Kafka lets a first member wait for 3 s, with a connection of its own
-	mirrorMoves    = 1024           // also groups moving to another home, which wait for their members
-	maxChanged     = 1 << 16        // changed offsets remembered between two checks; beyond that, only their groups
-	maxPending     = 1 << 17        // the same until they are written; a group with more is compared as a whole
-	maxSettled     = 1 << 16        // offsets in the hands of workers, of all groups together: each takes some hundred bytes
-	comparesAfter  = time.Second    // after an activation began: clients come first
-	refreshEvery   = 24 * time.Hour // all offsets are written anew, so that they do not expire there
-	retryFirst     = time.Second    // after a failure; doubles
-	retrySlowest   = time.Minute
-	looksForOthers = 5 * time.Second // between two checks whether another sidecar is active
-	doubtsWithin   = time.Second     // a sidecar that has been active for so long has replicated its first entries
-	flushTimeout   = time.Second     // for the last offsets when leadership is handed over
-	unasked        = time.Hour       // until trouble with a group is forgotten
-	unbarred       = 5 * time.Minute // the same for a refusal because the group is of another kind: that ends a consumer
+	peerCheckInterval = 5 * time.Second // between checks whether another sidecar is active
+	peerSettledAfter  = time.Second     // a sidecar that has been active for so long has replicated its first entries
+
+	progressInterval = 10 * time.Millisecond // between checks on a flush or the final release
+	releaseTimeout   = 5 * time.Second       // for the final release, unless Config.Until allows more
+	releaseStall     = 3 * time.Second       // without progress, after which the upstream counts as unresponsive
 )
 
-// Upstream is the upstream cluster, with its own group coordinator (upstream.Client).
+// Upstream is the upstream cluster (upstream.Client).
 type Upstream interface {
-	// Request sends a request to the right broker and gives the response, including its Kafka errors. It gives an error
-	// if there was no response, or no coordinator.
+	// Request sends a request to the right broker and returns the response, including its error codes. It returns an
+	// error if there was no response, or no coordinator.
 	Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error)
 }
 
-// Config of a Mirror.
+// Loop is the coordinator's event loop. Its methods block, so only other goroutines may call them.
+type Loop interface {
+	// Activation returns the term in which the coordinator is active, or 0, and a channel that is closed when that
+	// changes.
+	Activation() (term uint64, changed <-chan struct{})
+	// Call runs f on the event loop and carries out the Machine's output. It reports false if the term is over.
+	Call(term uint64, f func(now time.Time, m *ownership.Machine)) bool
+	// Barrier waits until all earlier records are replicated and a read barrier has passed.
+	Barrier(term uint64) error
+	// Commits returns the commits of a group that the log still has, oldest first.
+	Commits(id string) ([]group.Commit, error)
+	// Topics returns the cache of upstream topics, and Refresh updates some of them.
+	Topics() group.Topics
+	Refresh(ctx context.Context, names []string, ids [][16]byte) error
+}
+
+// Config configures a Mirror and the ownership.Machine that it works for.
 type Config struct {
-	Modes Modes
-	Every time.Duration // how often a group's changed offsets are written to the upstream
-	// Transactions lets groups that commit in transactions live at the upstream, whatever their mode.
-	Transactions bool
-	// OwnTopic is [group.Config.LocalOffsetsTopic].
-	OwnTopic bool
-	// Cluster is the name of these sidecars, by which they recognise their own traces at the upstream.
+	Modes        ownership.Modes
+	Every        time.Duration // between writes of a group's offsets
+	Transactions bool          // allow transactional commits in every mode
+	// MaxClaims and MaxBacklog are those of [ownership.Config].
+	MaxClaims, MaxBacklog int
+
+	// Cluster is the name of the sidecar cluster.
 	Cluster string
-	// ClusterID distinguishes this cluster from an earlier one of that name; "" while it is not known.
+	// ClusterID distinguishes this cluster from others of that name.
 	ClusterID func() string
-	// KafkaID is the upstream's cluster id; "" while it is not known. Another Kafka has offsets of its own.
+	// KafkaID returns the upstream cluster id, or "" while it is unknown.
 	KafkaID func() string
-	// Led says whether another sidecar is active.
-	Led func() bool
+	// Peers is true if there are other sidecars, or may be.
+	Peers bool
+	// PeerIsActive reports whether another sidecar of this cluster is active.
+	PeerIsActive func() bool
 	// Superseded is called, perhaps more than once, when another cluster has replaced this one.
 	Superseded func()
-	Peers      bool // there are other sidecars, or may be
-	// Until gives the time until which the last sidecar may wait at its end for a silent upstream; the zero time: not at all.
+	// Until returns how long the last sidecar may wait for an unresponsive upstream cluster when it stops.
 	Until func() time.Time
 }
 
-// Mirror connects this coordinator with the upstream's own: it reads a group's offsets there before the group's first use
-// here, and writes back what the group commits here. So lag tools keep working, and no position is lost with the last
-// sidecar. It works while the coordinator is active. Only a group's first request waits for it.
-//
-// One goroutine, [Mirror.Run], keeps a job for each group and lets a few workers settle those that are due.
+// Mirror carries out the actions of an ownership.Machine.
 type Mirror struct {
-	Config   Config
-	loop     Loop
-	upstream Upstream
-	logger   *slog.Logger
-	metrics  *tracing.Metrics
-	flushes  chan chan struct{}
-	begun    chan struct{} // a group was taken over: claim it before others join it there
-	none     bool          // see None
-	passes   bool          // some groups begin at the upstream
-	led      atomic.Int64  // when a sidecar was last known to be active, with the doubt replicated that it had (group.State.Doubt), Unix ms
+	Config     Config
+	loop       Loop
+	upstream   Upstream
+	logger     *slog.Logger
+	metrics    *tracing.Metrics
+	localTopic bool // the sidecars serve __consumer_offsets themselves
 
-	delayed atomic.Int64 // when a commit last had to wait for the log, Unix ms
+	guardedAt atomic.Int64  // Unix milliseconds when a sidecar was last known to keep the claims
+	hasWork   chan struct{} // signals that the Machine is tracking groups
 
-	takeovers takeovers // the loop alone uses them
-
-	mu        sync.Mutex
-	changed   map[string][]byte   // by record key: the newest values of offsets, since they were last taken
-	crowded   map[string]struct{} // groups with further changed offsets
-	gathered  map[string]struct{} // groups whose members have changed
-	imported  map[string]bool     // groups taken over since the last take; true: the upstream's offsets may differ
-	reads     map[string]*reading
-	denied    map[string]denial      // groups that are served without their offsets there
-	insisting map[string]*insistence // groups for which the upstream has recently answered with errors
-	occupied  map[string]occupation  // groups not served here, as others use them there
-	waits     map[string]*wait       // what moving groups wait for
-	untaken   map[string]untaken     // why groups could not be handed over
-	troubles  map[string]string      // why the offsets of groups do not reach the upstream
-	held      int                    // groups in which the placeholder is, without the sidecars' own
-	lag       time.Duration          // how long the oldest unwritten change has waited
-	// unprotected are the groups with members that are not held there, by name.
-	unprotected []Unprotected
+	mu            sync.Mutex
+	status        ownership.Status
+	actions       map[*ownership.Action]context.CancelFunc // in flight
+	predecessor   string                                   // the id of a lost cluster of this name
+	predecessorAt time.Time                                // when it was found to be lost
+	rival         bool                                     // another cluster of this name may hold the lease
+	checked       bool                                     // the lease has been read in this activation
 }
 
-// New makes a Mirror for a coordinator's loop, before that runs.
-func New(loop Loop, config Config, upstream Upstream, logger *slog.Logger, metrics *tracing.Metrics) *Mirror {
+// New returns a Mirror. localTopic is [group.Config.LocalOffsetsTopic].
+func New(config Config, localTopic bool, loop Loop, upstream Upstream, logger *slog.Logger,
+	metrics *tracing.Metrics) *Mirror {
 	return &Mirror{
-		Config: config, loop: loop, upstream: upstream, logger: logger, metrics: metrics, flushes: make(chan chan struct{}), begun: make(chan struct{}, 1),
-		passes: config.Modes.passes(), takeovers: newTakeovers(),
-		changed: map[string][]byte{}, reads: map[string]*reading{}, denied: map[string]denial{}, occupied: map[string]occupation{},
-		insisting: map[string]*insistence{}, waits: map[string]*wait{}, untaken: map[string]untaken{}, troubles: map[string]string{},
+		Config: config, loop: loop, upstream: upstream, logger: logger, metrics: metrics, localTopic: localTopic,
+		hasWork: make(chan struct{}, 1), actions: map[*ownership.Action]context.CancelFunc{},
 	}
 }
 
-// None is the Mirror where no offsets are shared with the upstream. It does not run and keeps nothing.
-func None() *Mirror {
-	m := New(nil, Config{}, nil, nil, nil)
-	m.none = true
-	return m
+// MayHaveLapsed reports whether no sidecar was active for so long that the claims may have expired.
+func (m *Mirror) MayHaveLapsed(now time.Time) bool {
+	return now.Sub(time.UnixMilli(m.guardedAt.Load())) > ownership.ClaimSession-2*peerCheckInterval
 }
 
-// Replicated takes in the records of an activation that are replicated.
-func (m *Mirror) Replicated(records []replicate.Record) {
-	if m.none {
-		return
-	}
+// SetGuardedAt records that at this time a sidecar kept the claims, and had replicated any lapse before it.
+func (m *Mirror) SetGuardedAt(at time.Time) { m.guardedAt.Store(at.UnixMilli()) }
+
+// Start carries out an action in the background, and reports its result to the Machine of the given term.
+func (m *Mirror) Start(ctx context.Context, term uint64, a *ownership.Action) {
+	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, r := range records {
-		switch id, of := group.Concerns(group.Record(r)); of {
-		case group.Deletion:
-			m.recall(string(id), true)
-		case group.Membership:
-			add(&m.gathered, string(id))
-			m.hurry()
-		case group.Departure:
-			m.hurry()
-		case group.Offset:
-			if _, again := m.changed[string(r.Key)]; !again && len(m.changed) >= maxChanged {
-				add(&m.crowded, string(id))
-				continue
-			}
-			m.changed[string(r.Key)] = r.Value
+	m.actions[a] = cancel
+	m.mu.Unlock()
+	go func() {
+		defer cancel()
+		r := &ownership.Result{}
+		if a.Kind.Mutates() {
+			r.Err = m.loop.Barrier(term)
 		}
-	}
+		if r.Err == nil {
+			r.Err = m.execute(ctx, a, r)
+		}
+		if r.Err != nil && ctx.Err() == context.Canceled {
+			r.Err = context.Canceled
+		}
+		m.mu.Lock()
+		delete(m.actions, a)
+		m.mu.Unlock()
+		m.loop.Call(term, func(now time.Time, machine *ownership.Machine) { machine.Finish(now, a, r) })
+	}()
 }
 
-func add(to *map[string]struct{}, id string) {
-	if *to == nil {
-		*to = map[string]struct{}{}
-	}
-	(*to)[id] = struct{}{}
-}
-
-// Guarded notes that a sidecar was active at that moment, and kept others out of the groups.
-func (m *Mirror) Guarded(at time.Time) { m.led.Store(at.UnixMilli()) }
-
-// Ended drops the unwritten changes of an ended activation: the next one compares. That one also finds out anew which groups
-// it cannot use, perhaps at another sidecar. Until now this one was active, and guarded says that it kept others out of the groups.
-func (m *Mirror) Ended(guarded bool) {
-	if guarded {
-		m.Guarded(time.Now())
-	}
-	m.takeovers.drop()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.changed = map[string][]byte{}
-	m.crowded, m.gathered, m.imported, m.unprotected = nil, nil, nil, nil
-	clear(m.denied)
-	clear(m.occupied)
-	clear(m.insisting)
-	clear(m.untaken)
-	m.metrics.Set(tracing.GroupsUnprotected, 0)
-	m.count()
-}
-
-// Run works until ctx is done. If this coordinator is still active then, no sidecar continues after it: Run writes the
-// last offsets and gives the groups back.
+// Run keeps the lease whenever the coordinator is active, until ctx is done. If it is still active then, no sidecar
+// succeeds it, so Run writes the last offsets and releases all groups.
 func (m *Mirror) Run(ctx context.Context) {
-	for led := false; ; {
+	for peerWasActive := false; ctx.Err() == nil; {
 		term, changed := m.loop.Activation()
 		if term != 0 {
-			led = false
-			newDispatcher(&activation{Mirror: m, term: term, over: changed, began: time.Now()}).run(ctx)
+			m.runActivation(ctx, term, changed)
+			peerWasActive = false
+			continue
 		}
-		before, next := led, looksForOthers
-		if led = m.Config.Led(); led && before {
-			m.Guarded(time.Now())
-		} else if led {
-			next = doubtsWithin
+		peerIsActive, wait := m.Config.PeerIsActive(), peerSettledAfter
+		if peerIsActive && peerWasActive {
+			m.SetGuardedAt(time.Now())
+			wait = peerCheckInterval
 		}
+		peerWasActive = peerIsActive
+		checkedAt := time.Now().Round(0)
 		select {
 		case <-ctx.Done():
-			return
 		case <-changed:
-			led = false
-		case <-time.After(next):
+			peerWasActive = false
+		case <-time.After(wait):
+			// After a pause, what this sidecar knows of its peers is out of date.
+			peerWasActive = peerWasActive && time.Since(checkedAt) < 2*peerCheckInterval
 		}
 	}
 }
 
-// Flush writes all changes at once. It returns after the attempt, which takes a second at most.
-func (m *Mirror) Flush(ctx context.Context) {
-	term, changed := m.loop.Activation()
-	if term == 0 {
-		return
+func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan struct{}) {
+	l := newLease(m, term)
+	leaseCtx, stopLease := context.WithCancel(context.WithoutCancel(ctx))
+	var running sync.WaitGroup
+	running.Go(func() { l.run(leaseCtx) })
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	responsive := false
+	for done := false; !done; {
+		select {
+		case <-tick.C:
+			m.metrics.Set(tracing.MirrorLag, int64(m.lag()))
+		case <-ended:
+			done = true
+		case <-ctx.Done():
+			responsive, done = m.releaseAll(l), true
+		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
-	defer cancel()
-	done := make(chan struct{})
-	select {
-	case m.flushes <- done:
-	case <-changed:
-	case <-ctx.Done():
-	}
-	select {
-	case <-done:
-	case <-changed:
-	case <-ctx.Done():
+	stopLease()
+	running.Wait()
+	if responsive {
+		l.release()
 	}
 }
 
-// hurry lets the mirror handle new changes at once.
-func (m *Mirror) hurry() {
+// releaseAll releases all groups. It waits for an unresponsive upstream cluster as long as Config.Until allows: if the
+// disk goes with the sidecar, unwritten offsets are lost. It reports whether the upstream cluster has responded.
+func (m *Mirror) releaseAll(l *lease) bool {
+	start, until := time.Now(), m.Config.Until()
+	m.mu.Lock()
+	for a, cancel := range m.actions {
+		if a.Kind == ownership.Join { // it may take 3 s
+			cancel()
+		}
+	}
+	m.mu.Unlock()
+	l.stopping.Store(true)
+	m.signalWork()
+	var p ownership.ReleaseProgress
+	progressAt, started, warned := start, false, false
+	for ; ; time.Sleep(progressInterval) {
+		before := p
+		active := m.loop.Call(l.term, func(now time.Time, machine *ownership.Machine) {
+			if !started && l.mayWrite.Load() {
+				started = true
+				machine.ReleaseAll(now)
+			}
+			p = machine.Releasing()
+		})
+		if !active {
+			return false // the next active sidecar continues
+		}
+		now := time.Now()
+		if p.Groups != before.Groups {
+			progressAt = now
+		}
+		unreachable := p.Unreachable || !started && l.unreachable.Load()
+		stalled := unreachable || now.Sub(progressAt) >= releaseStall && p.Unwritten == 0
+		overdue := now.Sub(start) >= releaseTimeout
+		switch {
+		case p.Groups == 0:
+			return true
+		case !stalled && !overdue: // keep waiting
+		case p.Unwritten == 0: // their placeholders expire
+			return false
+		case until.Sub(now) <= ownership.UrgentRetry:
+			m.logger.Warn("could not mirror the final offsets", "groups", p.Unwritten,
+				"hint", "keep the data directory: it has the only copy of these offsets")
+			return false
+		case !warned:
+			warned = true
+			m.logger.Warn("upstream unresponsive, waiting to mirror the final offsets", "groups", p.Unwritten,
+				"until", until, "hint", "this is the last sidecar; send a second signal to exit immediately")
+		}
+	}
+}
+
+// Flush writes all changes at once. It returns after the attempt, or after ownership.FlushTimeout.
+func (m *Mirror) Flush(ctx context.Context) {
+	term, _ := m.loop.Activation()
+	ctx, cancel := context.WithTimeout(ctx, ownership.FlushTimeout)
+	defer cancel()
+	flushed := false
+	active := m.loop.Call(term, func(now time.Time, machine *ownership.Machine) {
+		machine.Flush(now)
+		flushed = machine.Flushed()
+	})
+	for active && !flushed && sleep(ctx, progressInterval) {
+		active = m.loop.Call(term, func(_ time.Time, machine *ownership.Machine) { flushed = machine.Flushed() })
+	}
+}
+
+func (m *Mirror) signalWork() {
 	select {
-	case m.begun <- struct{}{}:
+	case m.hasWork <- struct{}{}:
 	default:
 	}
 }
 
-func (m *Mirror) isActive() bool {
-	term, _ := m.loop.Activation()
-	return term != 0
+// sleep waits for d, and reports false if ctx is done first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
-
-// look runs a function that only reads on the coordinator's loop, and says whether it did.
-func (m *Mirror) look(f func(*group.State)) bool { return m.loop.Look(f) }

@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -24,11 +25,11 @@ func isDelete(req kmsg.Request) bool { _, ok := req.(*kmsg.DeleteGroupsRequest);
 func isFetch(req kmsg.Request) bool  { _, ok := req.(*kmsg.OffsetFetchRequest); return ok }
 
 func TestGroupResumesFromUpstreamOffsets(t *testing.T) {
-	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.ImportOffsets, mirror.Off} {
-		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
+	for _, mode := range []ownership.Mode{ownership.MirrorOffsets, ownership.ImportOffsets, ownership.Off} {
+		withSidecar(t, ownership.Modes{Other: mode}, func(w *sidecar) {
 			w.Upstream.MustRequest(t, commit("orders", 7))
 			want := "7"
-			if mode == mirror.Off {
+			if mode == ownership.Off {
 				want = "-1"
 			}
 			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), want)
@@ -74,7 +75,7 @@ func TestCommitRacingImportIsKept(t *testing.T) {
 }
 
 func TestLocalDeletionIsNotReimported(t *testing.T) {
-	withSidecar(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *sidecar) {
+	withSidecar(t, ownership.Modes{Other: ownership.ImportOffsets}, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 7))
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
@@ -135,13 +136,13 @@ func TestFetchAloneDoesNotClaimGroup(t *testing.T) {
 			t.Errorf("%d claims were made", n)
 		}
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
-		time.Sleep(mirror.ClaimAgain + 10*time.Second)
+		time.Sleep(ownership.MaxRetry + 10*time.Second)
 		w.ExpectEqual(w.Upstream.Members(t), "offset-sidecar.shop")
 	})
 }
 
 func TestGroupWithUpstreamMembersIsNotServed(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withSidecar(t, coordinatortest.Importing, func(w *sidecar) {
 		member := w.Upstream.JoinDirectly(t, "").MemberID
 		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "NOT_COORDINATOR")
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "parked")
@@ -234,7 +235,7 @@ func TestACLIsRevokedAndRestored(t *testing.T) {
 			time.Sleep(20 * time.Second)
 			denied(1, times+1)
 			w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil })
-			time.Sleep(mirror.PrivateFor)
+			time.Sleep(ownership.DeniedFor)
 			w.ExpectEqual(w.SubmitAndWait(elsewhere, time.Second), "NONE")
 			time.Sleep(20 * time.Second)
 			w.ExpectUpstreamOffset(9)
@@ -267,7 +268,7 @@ func TestGroupsAreMirroredWithoutMarkerACL(t *testing.T) {
 				if time.Sleep(life); life > 0 {
 					w.ExpectUpstreamOffset(5)
 					w.ExpectEqual(w.Upstream.Members(t), "offset-sidecar.shop")
-					if own := w.Mirror.Standing(w.Mirror.OwnGroup()); !own.Denied && own.Trouble == "" {
+					if !strings.Contains(w.LogOutput.String(), "the sidecars' own group") {
 						t.Error("nobody was told")
 					}
 				}
@@ -304,7 +305,7 @@ func TestNoUpstreamErrorHarmsGroup(t *testing.T) {
 				time.Sleep(40 * time.Second)
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 				w.Upstream.WithLock(func() { clear(w.Upstream.ErrorCodes) })
-				time.Sleep(mirror.PrivateFor + 2*time.Minute)
+				time.Sleep(ownership.DeniedFor + 2*time.Minute)
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 				time.Sleep(2 * time.Minute)
 				if got := w.Upstream.Offset(t); got != 7 {
@@ -371,7 +372,7 @@ func TestGroupClaimedByAnotherSidecarIsLeftAlone(t *testing.T) {
 
 func testClaimedByOtherSidecar(t *testing.T, w *sidecar, soon bool) {
 	w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
-	time.Sleep(10 * time.Second)
+	time.Sleep(5 * time.Second) // the claim takes 3 s, and its first heartbeat is due 10 s later
 	leave := kmsg.NewPtrLeaveGroupRequest()
 	instance := "offset-sidecar.shop"
 	leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{InstanceID: &instance}}
@@ -386,19 +387,20 @@ func testClaimedByOtherSidecar(t *testing.T, w *sidecar, soon bool) {
 	sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = "g", joined.MemberID, joined.Generation, &instance
 	sync.ProtocolType, sync.Protocol = &join.ProtocolType, &instance
 	w.ExpectEqual(errorName(w.Upstream.MustRequest(t, sync).(*kmsg.SyncGroupResponse).ErrorCode), "NONE")
+	w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE") // the sidecar does not know yet
 	for range 5 {
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 		time.Sleep(time.Minute)
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
 	}
 	w.ExpectUpstreamOffset(5)
-	troubled := func() bool { return w.Report().Trouble != "" }
+	troubled := func() bool { return w.Report().Held }
 	w.ExpectEqual(fmt.Sprint(troubled()), "true")
 	beat := kmsg.NewPtrHeartbeatRequest()
 	beat.Group, beat.MemberID, beat.Generation, beat.InstanceID = "g", joined.MemberID, joined.Generation, &instance
 	w.ExpectEqual(errorName(w.Upstream.MustRequest(t, beat).(*kmsg.HeartbeatResponse).ErrorCode), "NONE")
 	w.Upstream.MustRequest(t, leave)
 	if !soon {
-		time.Sleep(mirror.ClaimAgain + 6*time.Second)
+		time.Sleep(ownership.MaxRetry + 6*time.Second)
 		w.ExpectUpstreamOffset(6)
 		w.ExpectEqual(w.Upstream.Members(t), instance)
 		w.ExpectEqual(fmt.Sprint(troubled()), "false")
@@ -484,7 +486,7 @@ func TestFormerlyPrivateGroupLeavesUpstreamUnchanged(t *testing.T) {
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
 		w.SubmitAndWait(remove, time.Second)
-		time.Sleep(mirror.PrivateFor + time.Minute)
+		time.Sleep(ownership.DeniedFor + time.Minute)
 		w.ExpectUpstreamOffset(900)
 	})
 }
@@ -511,7 +513,7 @@ func TestFormerlyPrivateGroupIsMirroredInFull(t *testing.T) {
 		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		w.Upstream.WithLock(func() { clear(w.Upstream.ErrorCodes) })
-		time.Sleep(mirror.PrivateFor + time.Minute)
+		time.Sleep(ownership.DeniedFor + time.Minute)
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "5")
 		time.Sleep(20 * time.Second)
 		w.ExpectUpstreamOffset(5)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -130,7 +130,7 @@ func TestHighLatencyUpstreamIsMirroredAfterCrash(t *testing.T) {
 
 // The import state of a deleted group stays forever if its offsets are not mirrored.
 func TestDeletedGroupsDoNotDelayClaims(t *testing.T) {
-	withSidecar(t, mirror.Modes{Other: mirror.ImportOffsets}, func(w *sidecar) {
+	withSidecar(t, ownership.Modes{Other: ownership.ImportOffsets}, func(w *sidecar) {
 		s := w.Session(200)
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		for i := range 3000 {

@@ -21,7 +21,7 @@ func TestUnreplicatedStaleMarkIsRepeated(t *testing.T) {
 		},
 		"another": func(w *sidecar) {
 			w.PeerActiveOnce.Store(true)
-			time.Sleep(2 * mirror.LooksForOthers)
+			time.Sleep(2 * mirror.PeerCheckInterval)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -15,7 +15,7 @@ import (
 // The mirror rewrites all offsets daily, and compares them after each failover.
 func TestMirrorDoesNotUndoTransaction(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		time.Sleep(mirror.RefreshEvery - time.Minute)
+		time.Sleep(ownership.RefreshEvery - time.Minute)
 		w.Upstream.MustRequest(t, commit("orders", 7))
 		commits := w.BeginTransaction()
 		w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1")
@@ -54,7 +54,7 @@ func TestNoOffsetStaysPendingForever(t *testing.T) {
 			w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1")
 			w.ExpectEqual(w.FetchStable(), "UNSTABLE_OFFSET_COMMIT")
 			w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["OffsetFetch"] = code })
-			for began := time.Now(); time.Since(began) < mirror.SettledFor; time.Sleep(10 * time.Second) {
+			for began := time.Now(); time.Since(began) < ownership.PendingWindow; time.Sleep(10 * time.Second) {
 				w.FetchStable()
 			}
 			w.ExpectEqual(w.FetchStable(), "7")
@@ -64,8 +64,8 @@ func TestNoOffsetStaysPendingForever(t *testing.T) {
 
 // A locally deleted offset is not mistaken for a transaction's outcome, even if the upstream still has it.
 func TestLocallyDeletedOffsetStaysDeleted(t *testing.T) {
-	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.ImportOffsets} {
-		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
+	for _, mode := range []ownership.Mode{ownership.MirrorOffsets, ownership.ImportOffsets} {
+		withSidecar(t, ownership.Modes{Other: mode}, func(w *sidecar) {
 			w.Upstream.MustRequest(t, commit("orders", 7))
 			w.BeginTransaction()
 			other := commit("orders", 3).(*kmsg.OffsetCommitRequest)
@@ -78,7 +78,7 @@ func TestLocallyDeletedOffsetStaysDeleted(t *testing.T) {
 			remove.Topics = []kmsg.OffsetDeleteRequestTopic{{Topic: "orders", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}}}}
 			w.SubmitAndWait(remove, time.Second)
 			for range 10 {
-				time.Sleep(mirror.UnstableAgain)
+				time.Sleep(ownership.PendingRecheck)
 				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 				time.Sleep(time.Minute)
 			}

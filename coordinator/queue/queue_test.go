@@ -95,27 +95,13 @@ func TestLaterRequestsFollowTheContinuation(t *testing.T) {
 
 func TestRequestsSubmittedByAContinuationComeFirst(t *testing.T) {
 	run(t, func(h *harness) {
-		h.Delay(h.request("a1"), time.Second, func() { h.submit("a1.1", "a1.2") })
-		h.next["a1.1"] = func(r *Request) { h.Delay(r, time.Second, func() { h.Submit(r) }) }
+		h.Await(h.request("a1"))(func() { h.submit("a1.1", "a1.2") })
+		h.next["a1.1"] = func(r *Request) { h.Await(r)(func() { h.Submit(r) }) }
 		h.submit("a2", "a3")
 		h.runTask()
 		h.expect("a1.1")
 		h.runTask()
 		h.expect("a1.1 a1.2 a2 a3")
-	})
-}
-
-func TestTakeLaterStopsAtTheFirstRefusal(t *testing.T) {
-	run(t, func(h *harness) {
-		q := h.NewQueue(time.Second, "late")
-		q.Wait(h.request("b1"))
-		h.Await(h.request("a1"))(func() {
-			q.Pop() // another session's continuation does not interfere
-			h.TakeLater(func(r *Request) bool { return r.Client.ID != "a3" })
-		})
-		h.submit("a2", "a3", "a4", "b2")
-		h.runTask()
-		h.expect("b1 b2 a3 a4")
 	})
 }
 

@@ -13,7 +13,6 @@ type Sessions struct {
 	onLoop    func(func())
 	handle    func(*Request)
 	bySession map[group.Session]*waitingSession
-	resuming  *waitingSession // the session whose continuation is running, or nil
 	queues    []*Queue
 
 	parked  []waiter // sorted by deadline
@@ -68,10 +67,7 @@ func (s *Sessions) resume(w *waitingSession, then func(*Request)) {
 		return
 	}
 	delete(s.bySession, w.id)
-	outer := s.resuming
-	s.resuming = w
 	then(w.first)
-	s.resuming = outer
 
 	later := w.later
 	w.first, w.later = nil, nil
@@ -86,14 +82,6 @@ func (s *Sessions) resume(w *waitingSession, then func(*Request)) {
 		}
 		later[i] = nil
 		s.handle(r)
-	}
-}
-
-// TakeLater offers the later requests of a continuation's session to take, in order, until it returns false. take must
-// respond to those for which it returns true. Only a continuation may call TakeLater.
-func (s *Sessions) TakeLater(take func(*Request) bool) {
-	for w := s.resuming; len(w.later) > 0 && take(w.later[0]); {
-		w.later = w.later[1:]
 	}
 }
 
@@ -114,12 +102,6 @@ func (s *Sessions) RunAsync(r *Request, work func(context.Context), then func())
 		work(ctx)
 		resume(then)
 	}()
-}
-
-// Delay makes r wait for the given duration, and afterwards calls then on the event loop.
-func (s *Sessions) Delay(r *Request, wait time.Duration, then func()) {
-	resume := s.Await(r)
-	time.AfterFunc(wait, func() { resume(then) })
 }
 
 // Context returns a context for background work that is canceled when the activation ends.

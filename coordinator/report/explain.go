@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
@@ -134,19 +135,16 @@ func (r *Report) emptySummary() string {
 
 // migrationSummary returns the summary of a group whose owner is changing.
 func (r *Report) migrationSummary() string {
-	adopting, target := r.Home == group.Adopting.String(), "the upstream cluster"
+	adopting, target := r.Home == ownership.Adopting.String(), "the upstream cluster"
 	if adopting {
 		target = "the sidecars"
 	}
 	text := fmt.Sprintf("The group is migrating to %s (step: %s)", target, r.Home)
-	if why := ownerReasonText[r.Reason]; why != "" && !adopting {
+	if why := ownerReasonText[r.Reason]; why != "" && !adopting && r.Reason != ReasonTransactions {
 		text += " because " + why
 	}
 	if text += "."; r.Awaits != "" {
 		text += " The migration is waiting for " + r.Awaits + "."
-	}
-	if r.Reason == ReasonTransactions && adopting {
-		text += " The group commits offsets in transactions, so its next transaction will migrate it back upstream."
 	}
 	return text
 }
@@ -163,11 +161,13 @@ func (r *Report) committedCount() (n int) {
 
 // ownerReasonText explains each reason why the upstream cluster may own a group. The text follows "because".
 var ownerReasonText = map[string]string{
-	ReasonHandover:     "an operator ran 'offset-sidecar handover'",
-	ReasonPassthrough:  "--upstream-offsets passthrough applies to it",
-	ReasonTransactions: "it commits offsets in transactions (exactly-once), whose outcome only the brokers know",
-	ReasonShare:        "it is a share group, which the sidecars cannot coordinate",
-	ReasonStreams:      "it is a streams group, which the sidecars cannot coordinate",
+	ReasonHandover:    "an operator ran 'offset-sidecar handover'",
+	ReasonPassthrough: "--upstream-offsets passthrough applies to it",
+	ReasonTransactions: "it committed offsets in transactions (exactly-once) without members in the sidecars, " +
+		"or under an older release",
+	ReasonMembers: "it had members there when the first one connected through a sidecar",
+	ReasonShare:   "it is a share group, which the sidecars cannot coordinate",
+	ReasonStreams: "it is a streams group, which the sidecars cannot coordinate",
 	ReasonConsumer: "it used group.protocol=consumer upstream, and migrating it automatically would break any " +
 		"consumers that bypass the sidecars",
 }
@@ -186,7 +186,9 @@ func (r *Report) upstreamSummary() string {
 	case r.State != "":
 		text += fmt.Sprintf(" Its upstream state is %s, with %s.", r.State, phrase.Quantity(len(r.Members), "member"))
 	}
-	if r.Reason == ReasonHandover || r.Reason == ReasonPassthrough || r.Reason == ReasonConsumer {
+	if r.Reason == ReasonMembers {
+		text += " The sidecars adopt a group of consumers once all its members connect through them."
+	} else if r.Reason != ReasonShare && r.Reason != ReasonStreams {
 		command := "offset-sidecar adopt " + phrase.ShellQuote(r.Group) + " --execute"
 		text += " To migrate it to the sidecars, run '" + command + "'."
 	}

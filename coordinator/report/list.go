@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -64,7 +65,8 @@ type Loop interface {
 	// goroutine after each turn. It reports false if it could not finish.
 	EachGroup(ctx context.Context, visit func(s *group.State, id string), afterTurn func()) bool
 	// Owner returns a group's owner. It may only be called on the event loop.
-	Owner(id string) group.Home
+	Owner(id string) ownership.Phase
+	OwnerReason(id string) string
 }
 
 // turnCapacity is the number of entries allocated before each turn, so that the event loop does not have to grow the
@@ -82,7 +84,7 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 	done := loop.EachGroup(ctx, func(s *group.State, id string) {
 		sum, exists := s.Summary(id)
 		if !exists {
-			if loop.Owner(id) == group.Here {
+			if loop.Owner(id) == ownership.Local {
 				return
 			}
 			sum = group.Summary{Group: id, State: UnknownState, Members: -1, Offsets: -1}
@@ -90,7 +92,7 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 		if known++; last != "" && id > last {
 			return
 		}
-		entry := GroupSummary{Summary: sum, Home: loop.Owner(id).String(), Reason: OwnerReason(s, id, loop.Owner(id))}
+		entry := GroupSummary{Summary: sum, Home: loop.Owner(id).String(), Reason: loop.OwnerReason(id)}
 		if history := rebalances.byGroup[id]; len(history) > 0 {
 			entry.LastRebalance = history[len(history)-1].Ended
 		}
@@ -138,7 +140,7 @@ func (all *List) addRefused(recent map[string]Refusal, owners map[string]string)
 	}
 	for id, f := range recent {
 		all.Groups = append(all.Groups, GroupSummary{Summary: group.Summary{Group: id, State: DeadState},
-			Home: cmp.Or(owners[id], group.Here.String()), Refused: &f})
+			Home: cmp.Or(owners[id], ownership.Local.String()), Refused: &f})
 	}
 	all.truncate()
 	return len(recent)

@@ -5,8 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
@@ -61,10 +60,10 @@ func (r *Report) findProblems() (p problems) {
 }
 
 // isLocal reports whether the sidecars own the group and it is not migrating.
-func (r *Report) isLocal() bool { return r.Home == group.Here.String() }
+func (r *Report) isLocal() bool { return r.Home == ownership.Local.String() }
 
 // isUpstream reports whether the upstream cluster owns the group and it is not migrating.
-func (r *Report) isUpstream() bool { return r.Home == group.Upstream.String() }
+func (r *Report) isUpstream() bool { return r.Home == ownership.Upstream.String() }
 
 // conflictSummary returns why the sidecars do not serve the group, or "" if they serve or relay it.
 func (r *Report) conflictSummary() string {
@@ -72,7 +71,7 @@ func (r *Report) conflictSummary() string {
 	case r.Held:
 		return fmt.Sprintf("Other sidecars have claimed this group in the upstream cluster. Either they belong to "+
 			"another sidecar cluster, or they were killed and lost their data, in which case their claim expires "+
-			"%v after they stopped.", mirror.ClaimSession)
+			"%v after they stopped.", ownership.ClaimSession)
 	case !r.isLocal():
 		return ""
 	case r.Refused != "":

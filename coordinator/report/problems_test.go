@@ -9,7 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// problemCase gives a healthy group one problem.
+// problemCase adds one problem to a healthy group.
 type problemCase struct {
 	name    string
 	opening string // how the summary begins if this is the worst problem

@@ -9,7 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -50,7 +50,7 @@ type Report struct {
 	PendingPartitions map[string][]int32 `json:"-"`
 	// Mode is the group's --upstream-offsets mode.
 	Mode string `json:"upstream_offsets"`
-	mirror.Standing
+	ownership.Conflict
 
 	// MissingTopics are the group's committed or subscribed topics that do not exist upstream or are hidden by ACLs.
 	MissingTopics []string `json:"missing_topics,omitempty"`
@@ -74,29 +74,31 @@ const (
 	ReasonHandover     = "handover"     // an operator migrated it
 	ReasonPassthrough  = "passthrough"  // its mode is passthrough
 	ReasonTransactions = "transactions" // it commits offsets in transactions
+	ReasonMembers      = "members"      // it had members upstream when the first one came through a sidecar
 	ReasonShare        = "share"        // it is a share group
 	ReasonStreams      = "streams"      // it is a streams group
 	ReasonConsumer     = "consumer"     // it used the KIP-848 protocol upstream
 )
 
-// OwnerReason returns why the upstream cluster owns, or until now owned, a group. It returns "" for a local group or if
-// the reason is unknown.
-func OwnerReason(s *group.State, id string, home group.Home) string {
-	why := s.Reason(id)
+// OwnerReason returns why the upstream cluster has, or until now had, a group or its offsets. It returns "" for a plain
+// local group or if the reason is unknown. stored is the group's owner record.
+func OwnerReason(owner, stored ownership.Owner) string {
 	switch {
-	case home == group.Here:
-		return ""
-	case why == group.Transacts:
+	case owner.Reason == ownership.Transactions:
 		return ReasonTransactions
-	case why == group.IsShare:
-		return ReasonShare
-	case why == group.IsStreams:
-		return ReasonStreams
-	case home >= group.Adopting:
+	case owner.Phase == ownership.Local:
 		return ""
-	case why == group.WasConsumer:
+	case owner.Reason == ownership.ShareProtocol:
+		return ReasonShare
+	case owner.Reason == ownership.StreamsProtocol:
+		return ReasonStreams
+	case owner.Reason == ownership.DirectMembers:
+		return ReasonMembers
+	case owner.Phase >= ownership.Adopting:
+		return ""
+	case owner.Reason == ownership.ConsumerProtocol:
 		return ReasonConsumer
-	case s.Home(id) == group.Here:
+	case stored.Phase == ownership.Local:
 		return ReasonPassthrough
 	}
 	return ReasonHandover
@@ -122,7 +124,8 @@ type Topics interface {
 func (r *Report) Complete(ctx context.Context, upstream Upstream, topics Topics, results *lag.Results,
 	metrics *tracing.Metrics) {
 	r.Decode()
-	if upstream != nil && (r.Home == group.Upstream.String() || len(r.PendingPartitions) > 0) {
+	if upstream != nil && (r.Home == ownership.Upstream.String() || len(r.PendingPartitions) > 0 ||
+		r.Reason == ReasonTransactions) {
 		r.addUpstreamDetails(ctx, upstream)
 	}
 	r.addMissingSubscriptions(ctx, topics)

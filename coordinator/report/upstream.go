@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -26,12 +27,15 @@ type Upstream interface {
 // upstreamReportTimeout limits all upstream requests for one report. Clients wait 5s for the report.
 const upstreamReportTimeout = 3 * time.Second
 
-// addUpstreamDetails adds what the upstream cluster knows about a group that it owns, or about a local group that was
-// imported with pending offsets. Failures are noted in the report.
+// addUpstreamDetails adds what the upstream cluster knows about a group that it owns, or about a local group that may
+// have pending offsets there. Failures are noted in the report.
 func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
 	ctx, cancel := context.WithTimeout(ctx, upstreamReportTimeout)
 	defer cancel()
-	if r.Home != group.Upstream.String() {
+	if r.Home != ownership.Upstream.String() {
+		if r.Reason == ReasonTransactions {
+			r.PendingPartitions = r.partitionsInUse()
+		}
 		if err := r.addPendingOffsets(ctx, upstream, r.PendingPartitions); err != nil {
 			r.UpstreamError = err.Error()
 		}
@@ -203,6 +207,11 @@ func (r *Report) fetchUpstreamOffsets(ctx context.Context, upstream Upstream) er
 	if err := r.fetchCommitted(ctx, upstream); err != nil {
 		return err
 	}
+	return r.addPendingOffsets(ctx, upstream, r.partitionsInUse())
+}
+
+// partitionsInUse returns the partitions that have an offset or are assigned, by topic.
+func (r *Report) partitionsInUse() map[string][]int32 {
 	byName := map[string][]int32{}
 	for _, o := range r.Offsets {
 		byName[o.Topic] = append(byName[o.Topic], o.Partition)
@@ -212,19 +221,13 @@ func (r *Report) fetchUpstreamOffsets(ctx context.Context, upstream Upstream) er
 			byName[t.Topic] = append(byName[t.Topic], t.Partitions...)
 		}
 	}
-	return r.addPendingOffsets(ctx, upstream, byName)
+	return byName
 }
 
 func (r *Report) fetchCommitted(ctx context.Context, upstream Upstream) error {
-	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Group = r.Group
-	response, err := upstream.Request(ctx, req)
-	if err != nil {
-		return err
-	}
-	committed, err := mirror.OffsetsOf(response.(*kmsg.OffsetFetchResponse))
+	committed, err := mirror.FetchOffsets(ctx, upstream, r.Group)
 	for _, o := range committed {
-		r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: o.Topic, Partition: o.Partition, Offset: o.Offset,
+		r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: o.Topic, Partition: o.Index, Offset: o.Offset,
 			Metadata: o.Metadata})
 	}
 	return err
@@ -233,9 +236,9 @@ func (r *Report) fetchCommitted(ctx context.Context, upstream Upstream) error {
 // DescribeUpstreamGroup returns a short description of the upstream group with this ID, or "" if there is none or the
 // lookup fails.
 func DescribeUpstreamGroup(ctx context.Context, upstream Upstream, id string) string {
-	who, err := mirror.OccupantsOf(ctx, upstream, id, "")
+	who, err := mirror.DescribeGroup(ctx, upstream, id)
 	switch {
-	case err != nil || who.Type == mirror.NoGroup:
+	case err != nil || who.Type == ownership.NoGroup:
 		return ""
 	case len(who.Members) == 0:
 		return fmt.Sprintf("a %s group without members", who.Type)

@@ -30,7 +30,7 @@ func (rt *Router) serveConfigs(r *queue.Request) {
 		rt.describeConfigs(r, req)
 	case *kmsg.IncrementalAlterConfigsRequest:
 		if NamesHome(req) {
-			rt.alterHomes(r)
+			rt.migrate(r, req)
 			return
 		}
 		alterations, remote := rt.splitIncrementalAlter(req)
@@ -43,7 +43,7 @@ func (rt *Router) serveConfigs(r *queue.Request) {
 
 // hasLocalConfig reports whether the sidecars store part of a resource's configuration.
 func (rt *Router) hasLocalConfig(t kmsg.ConfigResourceType, id string) bool {
-	return IsGroup(t) && rt.homeOf(id) < group.Vacating
+	return IsGroup(t) && !rt.phaseOf(id).IsUpstream()
 }
 
 // forwardConfigs makes r wait while remote is sent to the upstream, and calls then with the result. If remote is nil,
@@ -52,7 +52,7 @@ func (rt *Router) forwardConfigs(r *queue.Request, remote kmsg.Request, then fun
 	var response kmsg.Response
 	var err error
 	rt.sessions.RunAsync(r, func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, rt.timeout/2) // leave time for the local part
+		ctx, cancel := context.WithTimeout(ctx, rt.config.RequestTimeout/2) // leave time for the local part
 		defer cancel()
 		switch {
 		case remote == nil:

@@ -1,13 +1,9 @@
 package router
 
 import (
-	"context"
-	"errors"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -18,30 +14,8 @@ import (
 // and fenced. It rejoins, and waits until the migration has finished. If the migration is cancelled, the coordinator
 // repeats the real assignment (group.Delivery, heartbeats.go).
 
-var errNoConsumerProtocol = &group.Problem{
-	Cause: "its members use group.protocol=consumer, which the upstream cluster does not support",
-	Hint:  "set group.protocol=classic on them",
-}
-
-// staysUpstream reports whether r is the first join through the sidecars of a KIP-848 group that should remain owned by
-// the upstream cluster. A placeholder member is fatal to Java consumers that still bypass the sidecars, so only 'adopt'
-// claims such a group.
-func (rt *Router) staysUpstream(r *queue.Request, id string, found mirror.Occupants) bool {
-	s := rt.state()
-	return found.Type == mirror.ConsumerGroup && joins(r.Body) && !r.Internal && rt.upstream != nil &&
-		rt.mirror.Mode(id) >= mirror.MirrorOffsets && rt.homeOf(id) == group.Here && s.Members(id) == 0 &&
-		(len(found.Members) > 0 || !s.IsAuthoritative(id))
-}
-
-// keepUpstream records that the upstream cluster owns a group for which staysUpstream is true.
-func (rt *Router) keepUpstream(now time.Time, id string) {
-	rt.logger.Info("group uses the consumer protocol upstream and stays there", "group", id,
-		"hint", "once all its members connect through sidecars, migrate it with 'offset-sidecar adopt'")
-	rt.loop.Record(now, func() group.Effects { return rt.state().MoveFor(now, id, group.Upstream, group.WasConsumer) })
-}
-
 // drainConsumer is drain for a KIP-848 heartbeat.
-func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
+func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from ownership.Phase) {
 	key := keyOf(req.Group, req.MemberID)
 	switch m := rt.members[key]; {
 	case req.MemberEpoch < 0: // it is leaving; even a static member is removed
@@ -50,10 +24,10 @@ func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbe
 			Version: req.Version, MemberID: &req.MemberID, MemberEpoch: req.MemberEpoch,
 		}, nil)
 	case req.MemberEpoch == 0:
-		if firstAttempt := r.WaitingSince.IsZero(); firstAttempt {
+		if firstAttempt := r.Wait.Since.IsZero(); firstAttempt {
 			rt.removeConsumer(r, req, from)
 		}
-		rt.waitForMigration(r)
+		rt.wait(r, req.Group)
 	case m == nil || !m.draining:
 		rt.trackMember(key).draining = true
 		rt.askOwner(r, req.Group, from, assignNothing)
@@ -72,7 +46,7 @@ func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbe
 }
 
 // removeConsumer removes the sender of a heartbeat from its group's old coordinator.
-func (rt *Router) removeConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from group.Home) {
+func (rt *Router) removeConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from ownership.Phase) {
 	delete(rt.members, keyOf(req.Group, req.MemberID))
 	member := req.MemberID
 	if req.MemberEpoch == 0 && req.InstanceID != nil {
@@ -108,16 +82,4 @@ func rejoinIfGroupMissing(response kmsg.Response) {
 	if beat := response.(*kmsg.ConsumerGroupHeartbeatResponse); beat.ErrorCode == kerr.GroupIDNotFound.Code {
 		beat.ErrorCode = kerr.UnknownMemberID.Code
 	}
-}
-
-// checkConsumerProtocol returns errNoConsumerProtocol if the upstream does not support KIP-848. It sends a request,
-// because Kafka 3.7 to 3.9 advertise the APIs but reject them.
-func (rt *Router) checkConsumerProtocol(ctx context.Context, id string) error {
-	req := kmsg.NewPtrConsumerGroupDescribeRequest()
-	req.Groups = []string{id}
-	response, err := rt.upstream.Request(ctx, req)
-	if errors.Is(err, kerr.UnsupportedVersion) || err == nil && api.HasError(response, kerr.UnsupportedVersion.Code) {
-		return errNoConsumerProtocol
-	}
-	return err
 }

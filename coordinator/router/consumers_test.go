@@ -10,7 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -96,7 +96,7 @@ func TestLostHeartbeatResponseLeavesNoPartitionUnread(t *testing.T) {
 	for from, to := range map[string]string{"here": "upstream", "upstream": "here"} {
 		for k := range 28 {
 			t.Run(fmt.Sprint(from, " ", k), func(t *testing.T) {
-				modes := map[string]mirror.Modes{"here": coordinatortest.Mirroring, "upstream": passthrough}[from]
+				modes := map[string]ownership.Modes{"here": coordinatortest.Mirroring, "upstream": passthrough}[from]
 				withFleetOf(t, consumerKinds[:2], modes, func(f *fleet) {
 					f.start("b", false)
 					f.start("c", false)
@@ -157,9 +157,9 @@ func TestKIP848FleetMigratesToSidecars(t *testing.T) {
 
 // The group's consumers may be about to restart without the sidecars.
 func TestInitialOwnerOfEmptyKIP848Group(t *testing.T) {
-	for mode, want := range map[mirror.Mode]string{mirror.MirrorOffsets: "upstream", mirror.Passthrough: "upstream", mirror.ImportOffsets: "here"} {
+	for mode, want := range map[ownership.Mode]string{ownership.MirrorOffsets: "upstream", ownership.Passthrough: "upstream", ownership.ImportOffsets: "here"} {
 		for _, join := range []kmsg.Request{coordinatortest.ConsumerHeartbeat("new", 0), joinOrders()} {
-			withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
+			withSidecar(t, ownership.Modes{Other: mode}, func(w *sidecar) {
 				w.Upstream.WithLock(func() { w.Upstream.KIP848 = true })
 				w.Upstream.MustRequest(t, commit("orders", 7))
 				w.Upstream.MustRequest(t, coordinatortest.ConsumerHeartbeat("old", 0))
@@ -211,7 +211,7 @@ func TestKIP848MigrationCanBeCanceled(t *testing.T) {
 		for _, fails := range []bool{false, true} {
 			for at := time.Duration(0); at < 1500*time.Millisecond; at += 230 * time.Millisecond {
 				t.Run(fmt.Sprint(from, " after ", at, " fails ", fails), func(t *testing.T) {
-					withFleetOf(t, consumerKinds, map[string]mirror.Modes{"here": coordinatortest.Mirroring, "upstream": passthrough}[from], func(f *fleet) {
+					withFleetOf(t, consumerKinds, map[string]ownership.Modes{"here": coordinatortest.Mirroring, "upstream": passthrough}[from], func(f *fleet) {
 						f.start("a", false)
 						f.start("b", false)
 						f.expectProgress()
@@ -357,7 +357,7 @@ func TestStaticMemberRemovedByMemberIDMustWait(t *testing.T) {
 }
 
 // A request that is sent late would still be in flight when its member is released.
-func TestLeaveGroupIsRetriedOnlyAtFirst(t *testing.T) {
+func TestLeaveGroupIsNotSentAfterTheSendWindow(t *testing.T) {
 	for outage, wantSent := range map[time.Duration]int{10 * time.Second: 1, 30 * time.Second: 0} {
 		joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
 		withAdoption(t, 0, joins, func(f *fleet) {
@@ -369,6 +369,15 @@ func TestLeaveGroupIsRetriedOnlyAtFirst(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			if sent := f.Upstream.Count("relayed") - before; sent != wantSent {
 				t.Errorf("after an outage of %s, %d requests were sent, want %d", outage, sent, wantSent)
+			}
+			// The member may rejoin once its LeaveGroup has been answered or counts as lost.
+			f.requestOwner("upstream", false)
+			want := "NONE"
+			if wantSent == 0 {
+				want = "COORDINATOR_NOT_AVAILABLE"
+			}
+			if got := f.SubmitAndWait(joins[0], 6*time.Second); !strings.HasPrefix(got, want) {
+				t.Errorf("after an outage of %s, the member's join got %s, want %s", outage, got, want)
 			}
 		})
 	}
@@ -508,7 +517,7 @@ func TestConsumerIsEvictedOnlyAfterRevokingPartitions(t *testing.T) {
 func TestConsumerThatMissesMigrationRejoins(t *testing.T) {
 	withSidecar(t, passthrough, func(w *sidecar) {
 		w.Upstream.WithLock(func() {
-			w.Upstream.KIP848, w.Upstream.OtherType.Type = true, mirror.ClassicGroup
+			w.Upstream.KIP848, w.Upstream.OtherType.Type = true, ownership.ClassicGroup
 		})
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("away", 7), time.Second), "UNKNOWN_MEMBER_ID")
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("new", 0), time.Second), "GROUP_ID_NOT_FOUND")

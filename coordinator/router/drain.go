@@ -1,10 +1,7 @@
 package router
 
 import (
-	"time"
-
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -16,33 +13,8 @@ import (
 // migration has finished. So no partition is assigned before its owner has revoked it, however the client handles
 // errors: franz-go keeps its partitions when a JoinGroup fails with UNKNOWN_MEMBER_ID.
 
-// migrationPollInterval is how often a waiting request checks whether its group has migrated.
-const migrationPollInterval = 100 * time.Millisecond
-
-// maxHeartbeatWait limits how long a KIP-848 heartbeat is queued: librdkafka drops its connection after one interval.
-const maxHeartbeatWait = time.Second
-
-// waitForMigration queues a request until its group has migrated, at most for the commit timeout.
-func (rt *Router) waitForMigration(r *queue.Request) {
-	now := time.Now()
-	if r.WaitingSince.IsZero() {
-		r.WaitingSince = now
-	}
-	limit, code := rt.timeout, api.TimeoutCode(r.Body)
-	if _, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok {
-		// After COORDINATOR_LOAD_IN_PROGRESS librdkafka would retry within the first attempt's timeout.
-		limit, code = min(limit, maxHeartbeatWait), kerr.CoordinatorNotAvailable.Code
-	}
-	if now.Sub(r.WaitingSince) >= limit {
-		rt.loop.Fail(r, code)
-		return
-	}
-	rt.sessions.Delay(r, migrationPollInterval, func() { rt.sessions.Submit(r) })
-}
-
-// drain handles a request for a group whose members are leaving its old coordinator. It reports false if the request
-// should be executed locally as usual.
-func (rt *Router) drain(r *queue.Request, id string, from group.Home) bool {
+// drain handles a request for a group whose members are leaving its old coordinator.
+func (rt *Router) drain(r *queue.Request, id string, from ownership.Phase) {
 	switch req := r.Body.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		rt.drainConsumer(r, req, from)
@@ -52,23 +24,25 @@ func (rt *Router) drain(r *queue.Request, id string, from group.Home) bool {
 	case *kmsg.SyncGroupRequest:
 		// Only a member that rejoined with partitions gets an empty assignment: it rejoins after revoking them.
 		// Any other would stay idle if the migration were cancelled and the next active sidecar did not know of it.
-		revokes := rt.draining[req.MemberID].revokes
-		if rt.trackDraining(req.MemberID, drainingMember{generation: req.Generation}); !revokes {
+		member := rt.draining[req.MemberID]
+		if rt.trackDraining(req.MemberID, drainingMember{generation: req.Generation}); !member.revokes {
 			rt.loop.Fail(r, kerr.RebalanceInProgress.Code)
 			break
 		}
-		r.Done(emptyAssignment(req), nil)
+		r.Done(emptyAssignment(req, member.protocol), nil)
 	case *kmsg.JoinGroupRequest:
 		switch {
 		case req.MemberID != "" && ownsPartitions(req):
 			joined := rt.joinSameGeneration(req, from)
-			rt.trackDraining(req.MemberID, drainingMember{generation: joined.Generation, revokes: true})
+			rt.trackDraining(req.MemberID, drainingMember{
+				generation: joined.Generation, revokes: true, protocol: *joined.Protocol,
+			})
 			r.Done(joined, nil)
 		case req.MemberID != "" && req.InstanceID == nil: // it waits as a new member
 			rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(error) {})
 			fresh := *req
 			fresh.MemberID, r.Body = "", &fresh
-			rt.waitForMigration(r)
+			rt.wait(r, id)
 		case req.MemberID != "": // a static member would be fenced if it came back after its replacement
 			rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(err error) {
 				if err != nil { // it is still a member
@@ -78,43 +52,38 @@ func (rt *Router) drain(r *queue.Request, id string, from group.Home) bool {
 				rt.loop.Fail(r, kerr.UnknownMemberID.Code)
 			})
 		default:
-			if req.InstanceID != nil && r.WaitingSince.IsZero() { // it was restarted: its old member is gone
+			if req.InstanceID != nil && r.Wait.Since.IsZero() { // it was restarted: its old member is gone
 				rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(error) {})
 			}
-			rt.waitForMigration(r)
+			rt.wait(r, id)
 		}
-	default:
-		return rt.serveWhileDraining(r, id, from)
 	}
-	return true
 }
 
-// serveWhileDraining is drain for requests other than joins, syncs and heartbeats.
-func (rt *Router) serveWhileDraining(r *queue.Request, id string, from group.Home) bool {
-	_, commits := r.Body.(*kmsg.OffsetCommitRequest)
-	_, fetches := r.Body.(*kmsg.OffsetFetchRequest)
-	_, deletes := r.Body.(*kmsg.OffsetDeleteRequest)
-	switch {
-	case from == group.Returning && deletes && rt.mirror.IsAhead(id):
-		// Upstream, a deleted offset would look like one that only a transaction has committed.
-		rt.waitForMigration(r)
-	case from == group.Returning && !(fetches && rt.state().IsEntrustedWhole(time.Now(), id)):
-		// Once all offsets are upstream, a fetch is relayed instead: a transaction may have committed since.
-		return false
-	case from == group.Claiming && commits:
-		// The upstream would reject it, because the placeholder member has joined or is about to.
-		rt.waitForMigration(r)
-	default:
-		rt.relay(r, id, func(kmsg.Response) {})
+// undoDrain is called for a request that is served locally. A member that was being drained when its migration was
+// cancelled must still rejoin. undoDrain reports false if it has taken the request.
+func (rt *Router) undoDrain(r *queue.Request, id string) (serve bool) {
+	switch req := r.Body.(type) {
+	case *kmsg.HeartbeatRequest:
+		if _, draining := rt.draining[req.MemberID]; draining {
+			rt.askOwner(r, id, ownership.Returning, demandRejoin)
+			return false
+		}
+	case *kmsg.JoinGroupRequest:
+		delete(rt.draining, req.MemberID)
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		if len(rt.members) > 0 {
+			delete(rt.members, keyOf(id, req.MemberID))
+		}
 	}
 	return true
 }
 
 // askOwner has the group's current coordinator handle r, and applies rewrite to the response. That coordinator is the
-// local one if from is group.Returning, and the upstream one otherwise.
-func (rt *Router) askOwner(r *queue.Request, id string, from group.Home, rewrite func(kmsg.Response)) {
-	if from != group.Returning {
-		rt.relay(r, id, rewrite)
+// local one if from is ownership.Returning, and the upstream one otherwise.
+func (rt *Router) askOwner(r *queue.Request, id string, from ownership.Phase, rewrite func(kmsg.Response)) {
+	if from != ownership.Returning {
+		rt.relayAs(r, id, relaying{verdict: ownership.Relay, rewrite: rewrite})
 		return
 	}
 	rt.executeFor(r, r.Body, func(response kmsg.Response, err error) {
@@ -127,8 +96,9 @@ func (rt *Router) askOwner(r *queue.Request, id string, from group.Home, rewrite
 
 // drainingMember is a classic member that was told to rejoin, for a migration.
 type drainingMember struct {
-	generation int32 // the last one that it knows
-	revokes    bool  // it has rejoined with partitions, which its SyncGroup must revoke
+	generation int32  // the last one that it knows
+	revokes    bool   // it has rejoined with partitions, which its SyncGroup must revoke
+	protocol   string // of that join
 }
 
 func (rt *Router) trackDraining(member string, m drainingMember) {
@@ -159,7 +129,7 @@ func (rt *Router) rejoinRewrite(req kmsg.Request) func(kmsg.Response) {
 // migration. After UNKNOWN_MEMBER_ID, franz-go would claim them again, with a local generation that may be higher than
 // their new owner's. So the join succeeds instead, and the member learns from its SyncGroup that it has lost them.
 func (rt *Router) revokeIfUnknown(join *kmsg.JoinGroupRequest) func(kmsg.Response) {
-	success := rt.joinSameGeneration(join, group.Upstream)
+	success := rt.joinSameGeneration(join, ownership.Upstream)
 	return func(response kmsg.Response) {
 		if joined := response.(*kmsg.JoinGroupResponse); joined.ErrorCode == kerr.UnknownMemberID.Code {
 			*joined = *success
@@ -175,20 +145,24 @@ func demandRejoin(response kmsg.Response) {
 }
 
 // emptyAssignment returns a SyncGroup response that assigns no partitions.
-func emptyAssignment(req *kmsg.SyncGroupRequest) kmsg.Response {
+func emptyAssignment(req *kmsg.SyncGroupRequest, protocol string) kmsg.Response {
+	var assignment kmsg.ConsumerMemberAssignment
+	if protocol == "stream" { // Kafka Streams requires an AssignmentInfo: version 1, no active tasks, no standby tasks
+		assignment.UserData = []byte{0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0}
+	}
 	resp := req.ResponseKind().(*kmsg.SyncGroupResponse)
 	resp.ProtocolType, resp.Protocol = req.ProtocolType, req.Protocol
-	resp.MemberAssignment = (&kmsg.ConsumerMemberAssignment{}).AppendTo(nil)
+	resp.MemberAssignment = assignment.AppendTo(nil)
 	return resp
 }
 
 // joinSameGeneration returns a successful join for a member with partitions, so that its SyncGroup can revoke them. The
 // member keeps its generation, so its commits remain valid until then.
-func (rt *Router) joinSameGeneration(req *kmsg.JoinGroupRequest, from group.Home) *kmsg.JoinGroupResponse {
+func (rt *Router) joinSameGeneration(req *kmsg.JoinGroupRequest, from ownership.Phase) *kmsg.JoinGroupResponse {
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
 	known, draining := rt.draining[req.MemberID]
-	if !draining && from == group.Returning { // another sidecar has told it to rejoin
-		known.generation = rt.state().Generation(req.Group)
+	if !draining && from == ownership.Returning { // another sidecar has told it to rejoin
+		known.generation = rt.state().Info(req.Group).Generation
 	}
 	resp.Generation = max(1, known.generation)
 	resp.MemberID, resp.ProtocolType, resp.Protocol = req.MemberID, &req.ProtocolType, &req.Protocols[0].Name

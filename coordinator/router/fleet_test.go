@@ -11,7 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -339,8 +339,8 @@ func (c *fleetMember) process() {
 	}
 }
 
-// computeAssignment gives each member its share. In a cooperative group nobody gets a partition that another still owns. If two claim a
-// partition, the newer generation wins (KAFKA-12984).
+// computeAssignment returns each member's share. In a cooperative group nobody gets a partition that another still
+// owns. If two claim a partition, the newer generation wins (KAFKA-12984).
 func (k clientKind) computeAssignment(members []kmsg.JoinGroupResponseMember) (all []kmsg.SyncGroupRequestGroupAssignment) {
 	slices.SortFunc(members, func(a, b kmsg.JoinGroupResponseMember) int { return strings.Compare(a.MemberID, b.MemberID) })
 	owner, limit := map[int32]int{}, (fleetPartitions+len(members)-1)/len(members)
@@ -424,11 +424,11 @@ func (f *fleet) awaitOwner(to string, within time.Duration) {
 	}
 }
 
-func withFleet(t *testing.T, modes mirror.Modes, test func(f *fleet)) {
+func withFleet(t *testing.T, modes ownership.Modes, test func(f *fleet)) {
 	withFleetOf(t, classicKinds, modes, test)
 }
 
-func withFleetOf(t *testing.T, kinds []clientKind, modes mirror.Modes, test func(f *fleet)) {
+func withFleetOf(t *testing.T, kinds []clientKind, modes ownership.Modes, test func(f *fleet)) {
 	for _, k := range kinds {
 		t.Run(k.name, func(t *testing.T) {
 			withSidecar(t, modes, func(w *sidecar) {
@@ -445,7 +445,7 @@ func withFleetOf(t *testing.T, kinds []clientKind, modes mirror.Modes, test func
 	}
 }
 
-var passthrough = mirror.Modes{Other: mirror.Passthrough}
+var passthrough = ownership.Modes{Other: ownership.Passthrough}
 
 // Consumers switch to the sidecars one by one. Then the group is repeatedly adopted and handed over.
 func TestFleetMigratesToSidecars(t *testing.T) {

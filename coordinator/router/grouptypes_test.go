@@ -8,15 +8,15 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // This holds in every mode, and the group id stays taken until the group is deleted.
 func TestShareGroupIsOwnedByUpstream(t *testing.T) {
-	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.ImportOffsets, mirror.Off, mirror.Passthrough} {
-		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
+	for _, mode := range []ownership.Mode{ownership.MirrorOffsets, ownership.ImportOffsets, ownership.Off, ownership.Passthrough} {
+		withSidecar(t, ownership.Modes{Other: mode}, func(w *sidecar) {
 			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShareHeartbeat(), time.Second), "NONE")
 			w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "INCONSISTENT_GROUP_PROTOCOL generation -1")
 			w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), time.Second), "GROUP_ID_NOT_FOUND")
@@ -33,17 +33,17 @@ func TestShareGroupIsOwnedByUpstream(t *testing.T) {
 
 // Deleting a share group upstream frees its id.
 func TestIDOfDeletedShareGroup(t *testing.T) {
-	for _, mode := range []mirror.Mode{mirror.MirrorOffsets, mirror.Off} {
-		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
+	for _, mode := range []ownership.Mode{ownership.MirrorOffsets, ownership.Off} {
+		withSidecar(t, ownership.Modes{Other: mode}, func(w *sidecar) {
 			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShareHeartbeat(), time.Second), "NONE")
-			w.Upstream.WithLock(func() { w.Upstream.OtherType = mirror.Occupants{} })
+			w.Upstream.WithLock(func() { w.Upstream.OtherType = ownership.UpstreamGroup{} })
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
-			if w.replayLog(func(s *group.State) {
-				if s.Moved() {
+			if w.ReplayLog(func(s *group.State) {
+				if s.Lookup(group.OwnerRecord, "g") != nil {
 					t.Error("the group is owned by the upstream cluster")
 				}
-			}); mode == mirror.Off {
+			}); mode == ownership.Off {
 				w.ExpectUpstreamOffset(-1)
 			}
 		})
@@ -64,14 +64,14 @@ func TestStreamsApplicationChangesProtocol(t *testing.T) {
 		w.ExpectUpstreamOffset(70)
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.DeleteGroup(), time.Second), "NONE")
 		w.Upstream.WithLock(func() {
-			w.Upstream.OtherType = mirror.Occupants{}
+			w.Upstream.OtherType = ownership.UpstreamGroup{}
 			w.Upstream.State = group.NewState(group.DefaultConfig())
 			w.Upstream.State.Activate(time.Now(), 1)
 		})
 		w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1") // another group of that name
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 	})
-	withSidecar(t, mirror.Modes{Other: mirror.Off}, func(w *sidecar) {
+	withSidecar(t, ownership.Modes{Other: ownership.Off}, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 70), time.Second), "NONE")
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 5*time.Second), "GROUP_ID_NOT_FOUND")
 	})

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -57,7 +58,7 @@ func (rt *Router) relayHeartbeat(r *queue.Request, req *kmsg.ConsumerGroupHeartb
 	key := keyOf(req.Group, req.MemberID)
 	if req.MemberEpoch < 0 || req.MemberID == "" {
 		delete(rt.members, key)
-		rt.relay(r, req.Group, func(kmsg.Response) {})
+		rt.relayAs(r, req.Group, relaying{verdict: ownership.Relay})
 		return
 	}
 	m := rt.members[key]
@@ -70,7 +71,7 @@ func (rt *Router) relayHeartbeat(r *queue.Request, req *kmsg.ConsumerGroupHeartb
 	}
 	m.inFlight++
 	m.overlapped = m.overlapped || m.inFlight > 1
-	rt.relayThen(r, req.Group, rt.rejoinRewrite(req), func(response kmsg.Response, err error) {
+	then := func(response kmsg.Response, err error) {
 		m.inFlight--
 		resp, _ := response.(*kmsg.ConsumerGroupHeartbeatResponse)
 		if err != nil || resp.ErrorCode != 0 || m.overlapped {
@@ -79,7 +80,8 @@ func (rt *Router) relayHeartbeat(r *queue.Request, req *kmsg.ConsumerGroupHeartb
 			return
 		}
 		m.repeatAssignment(req, resp)
-	})
+	}
+	rt.relayAs(r, req.Group, relaying{verdict: ownership.Relay, rewrite: rt.rejoinRewrite(req), then: then})
 }
 
 // demandFullHeartbeat fails a heartbeat with a retriable error, after which clients send all fields again.

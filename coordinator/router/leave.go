@@ -8,6 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -18,43 +19,44 @@ import (
 // rejoined, the upstream reassigns partitions that the member still reads. So a member's requests are queued until the
 // upstream has responded to its LeaveGroup.
 //
-// A LeaveGroup can outlive its sender, so it is recorded before it is sent (group.Removal). The next active sidecar
+// A LeaveGroup can outlive its sender, so it is recorded before it is sent (ownership.Removal). The next active sidecar
 // cannot learn its outcome, and keeps the member out of the upstream group for leaveTimeout.
 //
-// Kafka cannot fence a LeaveGroup, so two cases remain: a request that is delayed beyond leaveTimeout, and one whose
-// connection broke but which arrives after its retry was answered.
+// Kafka cannot fence a LeaveGroup, so two cases remain: a request that is more than 30 s late (leaveTimeout minus
+// leaveSendWindow), and one whose connection broke but which arrives after its retry was answered.
 const (
 	leaveTimeout    = 45 * time.Second // after which a LeaveGroup counts as lost; Kafka's default session timeout
 	leaveSendWindow = 15 * time.Second // the part of leaveTimeout in which it may be sent
 	leaveBackoff    = 250 * time.Millisecond
+	leavePoll       = 100 * time.Millisecond
 	deleteBackoff   = 5 * time.Second
 )
 
 // pendingLeaves holds LeaveGroup requests whose outcome is unknown. Each context ends when its request has been
 // answered or counts as lost.
-type pendingLeaves map[group.Removal]context.Context
+type pendingLeaves map[ownership.Removal]context.Context
 
-func (p pendingLeaves) has(r group.Removal) bool { return p[r] != nil && p[r].Err() == nil }
+func (p pendingLeaves) has(r ownership.Removal) bool { return p[r] != nil && p[r].Err() == nil }
 
 func (p pendingLeaves) prune() {
-	maps.DeleteFunc(p, func(r group.Removal, _ context.Context) bool { return !p.has(r) })
+	maps.DeleteFunc(p, func(r ownership.Removal, _ context.Context) bool { return !p.has(r) })
 }
 
 // removalsOf returns a key for each id by which a LeaveGroup can match a member. A static member needs both, because a
 // heartbeat may omit its instance id, and a restart changes its member id.
-func removalsOf(groupID, member string, instance *string) (removals []group.Removal) {
+func removalsOf(groupID, member string, instance *string) (removals []ownership.Removal) {
 	if member != "" {
-		removals = append(removals, group.Removal(keyOf(groupID, member)))
+		removals = append(removals, ownership.Removal(keyOf(groupID, member)))
 	}
 	if instance != nil {
-		removals = append(removals, group.Removal(keyOf(groupID, "\x00"+*instance)))
+		removals = append(removals, ownership.Removal(keyOf(groupID, "\x00"+*instance)))
 	}
 	return removals
 }
 
 // removeMember removes a member that owns no partitions from its group's old coordinator. It calls done once the
 // member may be told so: when the local removal is replicated, or as soon as the upstream's has started.
-func (rt *Router) removeMember(r *queue.Request, id, member string, instance *string, from group.Home,
+func (rt *Router) removeMember(r *queue.Request, id, member string, instance *string, from ownership.Phase,
 	done func(error)) {
 	delete(rt.draining, member)
 	leave := kmsg.NewPtrLeaveGroupRequest()
@@ -62,7 +64,7 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 	leave.Members = []kmsg.LeaveGroupRequestMember{
 		{MemberID: member, InstanceID: instance, Reason: new("the group is migrating")},
 	}
-	if from == group.Returning {
+	if from == ownership.Returning {
 		rt.executeFor(r, leave, func(_ kmsg.Response, err error) { done(err) })
 		return
 	}
@@ -74,13 +76,19 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 
 // startLeave records a LeaveGroup and then sends it, in the background. If it cannot be sent in time, the member's
 // session expires instead.
-func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, removals []group.Removal) {
+func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, removals []ownership.Removal) {
 	term, active, sendBy := rt.loop.Term(), rt.sessions.Context(), time.Now().Add(leaveSendWindow)
 	ctx, finish := context.WithTimeout(active, leaveTimeout)
 	for _, removal := range removals {
 		rt.leaves[removal] = ctx
 	}
-	record := func(now time.Time, s *group.State) group.Effects { return s.RecordRemovals(now, removals) }
+	record := func(now time.Time, s *group.State) group.Effects {
+		return s.Edit(now, func(ed group.Editor) {
+			for _, removal := range removals {
+				removal.Record(ed)
+			}
+		})
+	}
 	go func() {
 		answered := false
 		for !answered && time.Now().Before(sendBy) && ctx.Err() == nil {
@@ -118,7 +126,7 @@ func (rt *Router) leaveUpstream(ctx context.Context, clientID string, leave *kms
 // inheritLeaves starts an activation with the LeaveGroup requests that earlier ones may have left in flight.
 func (rt *Router) inheritLeaves() {
 	rt.leaves, rt.inheritedLeaves = pendingLeaves{}, pendingLeaves{}
-	removals, term := rt.state().Removals(), rt.loop.Term()
+	removals, term := ownership.Removals(rt.state()), rt.loop.Term()
 	if len(removals) == 0 {
 		return
 	}
@@ -139,8 +147,12 @@ func (rt *Router) deleteFinishedRemovals(active context.Context, term uint64) {
 	deleteRecords := func(now time.Time, s *group.State) group.Effects {
 		rt.leaves.prune()
 		rt.inheritedLeaves.prune()
-		return s.DeleteRemovals(now, func(r group.Removal) bool {
-			return !rt.leaves.has(r) && !rt.inheritedLeaves.has(r)
+		return s.Edit(now, func(ed group.Editor) {
+			for _, r := range ownership.Removals(s) {
+				if !rt.leaves.has(r) && !rt.inheritedLeaves.has(r) {
+					r.Delete(ed)
+				}
+			}
 		})
 	}
 	for active.Err() == nil && rt.loop.Change(term, deleteRecords) != nil {
@@ -158,12 +170,16 @@ func sleep(ctx context.Context, d time.Duration) {
 
 // isLeaving reports whether a request must not proceed because its member's LeaveGroup may still reach the upstream.
 // An inherited one does not hold up a migration that continues: it may never have been sent, so it is sent again.
-func (rt *Router) isLeaving(body kmsg.Request, home group.Home) bool {
+func (rt *Router) isLeaving(body kmsg.Request, id string) bool {
 	if len(rt.leaves)+len(rt.inheritedLeaves) == 0 {
 		return false
 	}
-	var removals []group.Removal
-	checkInherited := home == group.Upstream
+	var removals []ownership.Removal
+	phase := rt.phaseOf(id)
+	if phase == ownership.Local {
+		return false
+	}
+	checkInherited := phase == ownership.Upstream
 	switch req := body.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		removals = removalsOf(req.Group, req.MemberID, req.InstanceID)
@@ -172,17 +188,21 @@ func (rt *Router) isLeaving(body kmsg.Request, home group.Home) bool {
 		// A member with partitions has rejoined under an older release.
 		checkInherited = checkInherited && !ownsPartitions(req)
 	}
-	return slices.ContainsFunc(removals, func(r group.Removal) bool {
+	return slices.ContainsFunc(removals, func(r ownership.Removal) bool {
 		return rt.leaves.has(r) || checkInherited && rt.inheritedLeaves.has(r)
 	})
 }
 
 // waitForLeave handles a request for which isLeaving is true. A KIP-848 member that still has an epoch is fenced first,
 // so that it cannot be reading while it waits: an older release ignores the records, and may have let it rejoin.
-func (rt *Router) waitForLeave(r *queue.Request) {
+func (rt *Router) waitForLeave(r *queue.Request, id string) {
 	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok && beat.MemberEpoch > 0 {
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
 		return
 	}
-	rt.waitForMigration(r)
+	d := rt.loop.Machine().WaitForMigration(time.Now(), rt.requestFor(r, id))
+	if next := time.Now().Add(leavePoll); next.Before(d.Until) { // an inherited removal does not name its group
+		d.Until = next
+	}
+	rt.carryOut(r, id, d)
 }

@@ -2,6 +2,7 @@ package router_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -97,8 +99,8 @@ func TestCutOffMemberKeepsNoPartitions(t *testing.T) {
 
 // Only the current owner's offsets count. Those left at a former owner are stale.
 func TestGroupHasOneSetOfOffsets(t *testing.T) {
-	for mode, last := range map[mirror.Mode]int64{mirror.MirrorOffsets: 9, mirror.ImportOffsets: 4} {
-		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) { expectSameOffsets(t, w, last) })
+	for mode, last := range map[ownership.Mode]int64{ownership.MirrorOffsets: 9, ownership.ImportOffsets: 4} {
+		withSidecar(t, ownership.Modes{Other: mode}, func(w *sidecar) { expectSameOffsets(t, w, last) })
 	}
 }
 
@@ -122,14 +124,13 @@ func expectSameOffsets(t *testing.T, w *sidecar, last int64) {
 	both := fetch().(*kmsg.OffsetFetchRequest)
 	both.Groups = append(both.Groups, both.Groups[0])
 	both.Groups[0].Group = "other"
-	w.ExpectEqual(w.SubmitAndWait(both, time.Second), "-1")
-	both.Groups[0], both.Groups[1] = both.Groups[1], both.Groups[0]
 	asker := &fleetMember{fleet: f, session: w.Session(200)}
 	var got []string
 	for _, g := range asker.send(both).(*kmsg.OffsetFetchResponse).Groups {
 		got = append(got, fmt.Sprint(g.Group, g.Topics[0].Partitions[0].Offset))
 	}
-	w.ExpectEqual(strings.Join(got, " "), "other-1 g4")
+	slices.Sort(got)
+	w.ExpectEqual(strings.Join(got, " "), "g4 other-1")
 
 	listed := func() string {
 		var ids []string
@@ -149,7 +150,7 @@ func expectSameOffsets(t *testing.T, w *sidecar, last int64) {
 }
 
 func TestImpossibleMigrationIsReported(t *testing.T) {
-	withSidecar(t, mirror.Modes{Other: mirror.Off}, func(w *sidecar) {
+	withSidecar(t, ownership.Modes{Other: ownership.Off}, func(w *sidecar) {
 		f := &fleet{sidecar: w}
 		w.ExpectEqual(f.requestOwner("upstream", false), "INVALID_REQUEST mirroring is disabled for the group (--upstream-offsets off)")
 	})
@@ -217,7 +218,7 @@ func TestHandOverInterruptedByRestart(t *testing.T) {
 		for _, ok := c.join(); !ok; _, ok = c.join() {
 		}
 		f.requestOwner("upstream", false)
-		w.ExpectEqual(f.requestOwner("upstream", true), "returning")
+		w.ExpectEqual(f.requestOwner("upstream", true), "returning, waits for 1 member")
 		w.Restart(func() { w.Upstream.MustRequest(t, commit("orders", 7)) })
 		f.awaitOwner("upstream", time.Minute)
 		w.ExpectUpstreamOffset(7)
@@ -238,7 +239,7 @@ func TestAdoptedGroupReturnsUpstreamWhenAllSidecarsAreLost(t *testing.T) {
 		f.mu.Unlock()
 		f.Log.Deliver(replicate.Event{Kind: replicate.Reset})
 		f.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
-		time.Sleep(mirror.ClaimSession + 10*time.Second)
+		time.Sleep(ownership.ClaimSession + 10*time.Second)
 		f.expectProgress()
 		f.ExpectEqual(f.requestOwner("here", true), "upstream")
 	})
@@ -254,6 +255,8 @@ func TestRequestWaitingForTopicReachesNewOwner(t *testing.T) {
 		topics.OnRefresh = func(done func(error)) { found <- done }
 		late := w.Session(100).Submit(commit("late", 7))
 		done := <-found
+		synctest.Wait()
+		topics.OnRefresh = nil
 		f.migrate("upstream")
 		synctest.Wait()
 		topics.ExtraTopics = map[string]bool{"late": true}
@@ -300,7 +303,7 @@ func TestGroupClaimedByOtherSidecarsIsNotMigrated(t *testing.T) {
 		join := kmsg.NewPtrJoinGroupRequest()
 		join.Group, join.ProtocolType, join.InstanceID = "g", "consumer", &instance
 		join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 30000, 30000
-		join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: instance, Metadata: mirror.SubscriptionTo(nil)}}
+		join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: instance, Metadata: mirror.Subscription(nil, "")}}
 		joined := ask(join).(*kmsg.JoinGroupResponse)
 		sync := kmsg.NewPtrSyncGroupRequest()
 		sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = "g", joined.MemberID, joined.Generation, &instance
@@ -391,7 +394,7 @@ func TestRefusedHandOverIsCanceled(t *testing.T) {
 			f.requestOwner("upstream", false)
 			time.Sleep(100 * time.Millisecond)
 			refuses(w.Upstream)
-			time.Sleep(2 * mirror.WriteMoved)
+			time.Sleep(2 * ownership.HandoverTimeout)
 			if why := f.requestOwner("upstream", true); !strings.HasPrefix(why, "INVALID_REQUEST the handover failed: ") || !strings.Contains(why, how) {
 				t.Errorf("it says %q, not %q", why, how)
 			}
@@ -473,7 +476,7 @@ func TestTransientErrorsDoNotCancelAdoption(t *testing.T) {
 		f.requestOwner("here", false)
 		for range 2 {
 			f.Upstream.Reject("g", kerr.UnknownServerError.Code, func(req kmsg.Request) bool { _, ok := req.(*kmsg.DescribeGroupsRequest); return ok })
-			time.Sleep(mirror.MovesEvery)
+			time.Sleep(ownership.UrgentRetry)
 			f.Upstream.WithLock(func() { f.Upstream.ErrorFor = nil })
 			time.Sleep(30 * time.Second)
 		}

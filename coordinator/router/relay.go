@@ -8,7 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -26,48 +26,21 @@ const (
 
 var errTooManyRelayed = errors.New("too many relayed requests")
 
-// passThrough handles a request whose group is at home at the upstream, or moving, and says whether it did.
-func (rt *Router) passThrough(r *queue.Request) bool {
-	switch req := r.Body.(type) { // local groups whose migration was cancelled or has finished
-	case *kmsg.HeartbeatRequest:
-		if len(rt.draining) > 0 && rt.homeOf(req.Group) == group.Here {
-			rt.askOwner(r, req.Group, group.Returning, rt.rejoinRewrite(req))
-			return true
-		}
-	case *kmsg.JoinGroupRequest:
-		if len(rt.draining) > 0 && rt.homeOf(req.Group) == group.Here {
-			delete(rt.draining, req.MemberID)
-		}
-	case *kmsg.ConsumerGroupHeartbeatRequest:
-		if len(rt.members) > 0 && rt.homeOf(req.Group) == group.Here {
-			delete(rt.members, keyOf(req.Group, req.MemberID))
-		}
-	}
-	if !rt.mirror.Moves(rt.state()) {
-		return false
-	}
-	ids := api.GroupsOf(r.Body)
-	for _, id := range ids {
-		home := rt.homeOf(id)
-		switch {
-		case home == group.Here:
-			continue
-		case len(ids) > 1:
-			rt.submitAll(rt.splitByOwner(r, ids))
-		case home == group.Upstream && rt.isOther(id) && usesAsClassic(r.Body):
-			rt.askKind(r, id)
-		case rt.isLeaving(r.Body, home):
-			rt.waitForLeave(r)
-		case home == group.Upstream:
-			rt.relayForOwner(r, id)
-		case home == group.Writing || home == group.Vacating:
-			rt.waitForMigration(r)
-		default:
-			return rt.drain(r, id, home)
-		}
-		return true
-	}
-	return false
+// relaying describes how a request is relayed. Only verdict is required.
+type relaying struct {
+	verdict ownership.Verdict
+	body    kmsg.Request               // sent in place of the request
+	claim   ownership.Claim            // the member that body names
+	rewrite func(kmsg.Response)        // may modify the response; it runs off the event loop
+	then    func(kmsg.Response, error) // runs on the event loop, whatever the outcome, before the client gets it
+}
+
+// relayed is the outcome of relaying a request.
+type relayed struct {
+	response kmsg.Response
+	err      error
+	local    kmsg.Request             // the part of the request that covers the sidecars' own topic, or nil
+	group    *ownership.UpstreamGroup // if a join was refused
 }
 
 // relayForOwner relays a request for a group that the upstream cluster owns.
@@ -80,143 +53,153 @@ func (rt *Router) relayForOwner(r *queue.Request, id string) {
 	if join, ok := r.Body.(*kmsg.JoinGroupRequest); ok {
 		delete(rt.draining, join.MemberID)
 	}
-	rt.relay(r, id, rewrite)
+	rt.relayAs(r, id, relaying{verdict: ownership.Relay, rewrite: rewrite})
 }
 
-// relay sends r to the upstream coordinator of group id and responds with the result. As in Kafka, the session's later
-// requests wait. rewrite may modify the response; it runs off the event loop.
-func (rt *Router) relay(r *queue.Request, id string, rewrite func(kmsg.Response)) {
-	rt.relayThen(r, id, rewrite, func(kmsg.Response, error) {})
-}
-
-// relayThen is like relay, but also calls then on the event loop, whatever the outcome, before responding.
-func (rt *Router) relayThen(r *queue.Request, id string, rewrite func(kmsg.Response),
-	then func(kmsg.Response, error)) {
+// relayAs sends r to the upstream coordinator of a group and responds with the result. As in Kafka, the session's later
+// requests wait.
+func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
+	if how.body == nil {
+		how.body = r.Body
+	}
 	if rt.relayed >= maxRelayed {
-		then(nil, errTooManyRelayed)
+		if how.then != nil {
+			how.then(nil, errTooManyRelayed)
+		}
 		rt.loop.Fail(r, api.TimeoutCode(r.Body))
 		return
 	}
 	rt.relayed++
 	rt.metrics.Add(tracing.RelayedRequests, 1)
-	term, timeout := rt.loop.Term(), rt.timeout
-	if !r.WaitingSince.IsZero() { // the timeout covers the earlier wait too
-		timeout -= time.Since(r.WaitingSince)
-	}
+	term, timeout := rt.loop.Term(), rt.config.RequestTimeout
 	if api.TraitsOf(r.Body).Waits {
 		timeout = relayJoinTimeout
+	} else if !r.Wait.Since.IsZero() { // the timeout covers the earlier wait too
+		timeout -= time.Since(r.Wait.Since)
 	}
-	response, err := r.Body.ResponseKind(), error(nil)
-	local, remote := rt.state().SplitLocal(r.Body, rt.topics)
+	out := relayed{response: r.Body.ResponseKind()}
+	out.local, how.body = rt.state().SplitLocal(how.body, rt.config.Topics)
 	rt.sessions.RunAsync(r, func(ctx context.Context) {
-		if remote == nil {
-			return
-		}
-		ctx, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		response, err = rt.sendUpstream(ctx, term, r.Client.ID, id, remote)
-		if err == nil {
-			rewrite(response)
-		}
-		// A placeholder member makes classic and KIP-848 joins fail with these errors.
-		code := api.FirstError(response)
-		blocked := code == kerr.InconsistentGroupProtocol.Code || code == kerr.GroupIDNotFound.Code
-		if err == nil && joins(remote) && (code == 0 || blocked) {
-			err = rt.mirror.Joined(ctx, id, code)
+		if how.body != nil {
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			rt.exchange(ctx, term, r.Client.ID, id, &how, &out)
 		}
 	}, func() {
-		then(response, err)
-		rt.handleRelayed(r, id, local, response, err)
+		rt.relayed--
+		if how.then != nil {
+			how.then(out.response, out.err)
+		}
+		rt.finishRelay(r, id, &how, &out)
 	})
 }
 
-// sendUpstream sends req to the group's upstream coordinator. A request that writes offsets is sent only while no other
-// sidecar can be active. Otherwise that sidecar could have answered the client's retry, and the write could land in the
-// client's next transaction.
-func (rt *Router) sendUpstream(ctx context.Context, term uint64, clientID, id string,
-	req kmsg.Request) (kmsg.Response, error) {
+// exchange does the part of relaying that must not block the event loop.
+func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string, how *relaying, out *relayed) {
+	// A write without the placeholder is sent only while no other sidecar can be active. Otherwise that sidecar could
+	// have answered the client's retry, and the write could land in the client's next transaction.
+	unfenced := api.TraitsOf(how.body).WritesOffsets && how.claim == ownership.Claim{}
 	for retried := false; ; {
 		var sendBy time.Time
-		if api.TraitsOf(req).WritesOffsets {
-			var err error
-			if sendBy, err = rt.loop.LeadsUntil(ctx, term); err != nil {
-				return nil, err
+		if unfenced {
+			if sendBy, out.err = rt.loop.LeadsUntil(ctx, term); out.err != nil {
+				return
 			}
 		}
-		response, err := rt.upstream.Relay(ctx, clientID, id, req, sendBy)
-		switch {
-		case errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() == nil: // the process was paused
-		case err == nil && !retried && api.HasError(response, kerr.NotCoordinator.Code):
+		out.response, out.err = rt.upstream.Relay(ctx, clientID, id, how.body, sendBy)
+		if out.err == nil && !retried && api.HasError(out.response, kerr.NotCoordinator.Code) {
 			retried = true
 			rt.upstream.Forget(id)
-		default:
-			return response, err
+			continue
+		}
+		// If sendBy passed first, as after a pause, nothing was sent. Confirm leadership again.
+		missedSendBy := unfenced && errors.Is(out.err, os.ErrDeadlineExceeded) && ctx.Err() == nil
+		if !missedSendBy {
+			break
+		}
+	}
+	if out.err != nil {
+		return
+	}
+	if how.rewrite != nil {
+		how.rewrite(out.response)
+	}
+	// A placeholder makes classic and KIP-848 joins fail with these errors.
+	code := api.FirstError(out.response)
+	mayBeClaimed := code == kerr.InconsistentGroupProtocol.Code || code == kerr.GroupIDNotFound.Code
+	if joins, _ := api.Joins(how.body); joins && mayBeClaimed {
+		if g, err := rt.mirror.Describe(ctx, id); err == nil {
+			out.group = &g
 		}
 	}
 }
 
-// handleRelayed responds to a relayed request, or submits it again if the group's owner has changed. local is the part
-// of the request that covers the sidecars' own topic, or nil.
-func (rt *Router) handleRelayed(r *queue.Request, id string, local kmsg.Request, response kmsg.Response,
-	err error) {
-	rt.relayed--
-	now := time.Now()
-	joinFailed := joins(r.Body) && api.FirstError(response) != 0
-	txn, transactional := r.Body.(*kmsg.TxnOffsetCommitRequest)
-	if transactional { // the group may have been adopted just after the upstream responded
-		rt.mirror.Transacts(rt.state(), id)
-	}
-	switch home := rt.homeOf(id); {
-	case home == group.Here && !r.ForUpstream && !transactional,
-		transactional && !rt.transactsThere(txn),
-		home != group.Upstream && joinFailed:
-		rt.sessions.Submit(r) // the group has migrated: the placeholder blocked the join, or the response is stale
-	case errors.Is(err, kerr.UnsupportedVersion):
+// finishRelay responds to a relayed request, or routes it again if the Machine says so.
+func (rt *Router) finishRelay(r *queue.Request, id string, how *relaying, out *relayed) {
+	commitsAsMember := how.verdict == ownership.RelayOffsets && api.TraitsOf(r.Body).Commits
+	switch {
+	case errors.Is(out.err, kerr.UnsupportedVersion):
 		rt.loop.Fail(r, kerr.UnsupportedVersion.Code)
-	case errors.Is(err, mirror.ErrOccupied):
-		rt.turnAwayHeld(r, id)
-	case err != nil:
-		rt.logger.Debug("failed to relay request", "group", id, "err", err)
-		rt.loop.Fail(r, api.TimeoutCode(r.Body))
-	default:
-		if rt.learnFrom(now, r, id, response); rt.loop.Term() == 0 { // recording it ended the activation
-			r.Done(nil, queue.ErrInactive)
-			break
+		return
+	case out.err != nil:
+		rt.logger.Debug("failed to relay request", "group", id, "err", out.err)
+		out.response = nil
+		if !commitsAsMember {
+			rt.loop.Fail(r, api.TimeoutCode(r.Body))
+			return
 		}
-		rt.recordUpstreamRejection(r, response)
-		if local != nil {
-			rt.executeLocalPart(r, id, local, response)
-			break
-		}
-		_, beat := r.Body.(*kmsg.HeartbeatRequest)
-		barrier := !api.TraitsOf(r.Body).WritesOffsets // sendUpstream has already confirmed leadership for a write
-		rt.loop.Confirm(now, r, group.Reply{Response: response, ReadBarrier: barrier, Recent: beat})
 	}
+	var d ownership.Decision
+	active := rt.loop.Update(func(now time.Time, m *ownership.Machine) {
+		if commitsAsMember {
+			txn, _ := out.response.(*kmsg.TxnOffsetCommitResponse) // nil if there was no response
+			d = m.Committed(now, rt.requestFor(r, id), how.claim, txn)
+		} else {
+			d = m.Relayed(now, rt.requestFor(r, id), how.verdict, out.response, out.group)
+		}
+		commitsLocally := out.local != nil && api.TraitsOf(out.local).Commits
+		if d.Verdict == ownership.Serve && commitsLocally && !m.PinUpstream(now, id) {
+			d = ownership.Decision{Verdict: ownership.Reject, Code: api.TimeoutCode(r.Body)}
+		}
+	})
+	if !active {
+		r.Done(nil, queue.ErrInactive)
+		return
+	}
+	if d.Verdict != ownership.Serve {
+		rt.carryOut(r, id, d)
+		return
+	}
+	rt.recordUpstreamRejection(r, out.response)
+	if out.local != nil {
+		rt.executeLocalPart(r, out.local, out.response)
+		return
+	}
+	traits := api.TraitsOf(r.Body)
+	rt.loop.Confirm(time.Now(), r, group.Reply{
+		Response:    out.response,
+		ReadBarrier: commitsAsMember || !traits.WritesOffsets, // exchange has confirmed leadership for other writes
+		Recent:      r.Body.Key() == int16(kmsg.Heartbeat),
+	})
 }
 
 // recordUpstreamRejection records a rejection in the upstream's response, if any, for the log and reports.
 func (rt *Router) recordUpstreamRejection(r *queue.Request, response kmsg.Response) {
+	if txn, ok := r.Body.(*kmsg.TxnOffsetCommitRequest); ok {
+		rt.TransactionDenied(txn.Group, r.Client, txn.TransactionalID, api.FirstError(response))
+	}
 	if rejection, rejected := group.RejectionOf(r.Body, &r.Client, response); rejected {
-		rejection.Why = "the upstream cluster, which owns the group, reports: " + rejection.Why
+		rejection.Why = "the upstream cluster reports: " + rejection.Why
 		rt.loop.Refused(rejection)
 	}
 }
 
 // executeLocalPart executes the part of a relayed request that covers the sidecars' own topic, and responds with the
 // merged result.
-func (rt *Router) executeLocalPart(r *queue.Request, id string, local kmsg.Request, relayed kmsg.Response) {
+func (rt *Router) executeLocalPart(r *queue.Request, local kmsg.Request, relayed kmsg.Response) {
 	if code := group.FencingError(relayed); code != 0 {
 		rt.loop.Fail(r, code)
 		return
-	}
-	if api.TraitsOf(local).Commits && rt.homeOf(id) == group.Upstream && rt.state().Home(id) != group.Upstream {
-		now := time.Now()
-		if rt.loop.DiskIsFull(now) {
-			rt.loop.Fail(r, api.TimeoutCode(r.Body))
-			return
-		}
-		// Record the owner: passthrough mode keeps a group upstream only while it has no local offsets.
-		rt.loop.Record(now, func() group.Effects { return rt.state().Move(now, id, group.Upstream) })
 	}
 	rt.executeFor(r, local, func(response kmsg.Response, err error) {
 		if err == nil {

@@ -8,144 +8,201 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
-	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Loop is the coordinator's loop. Only its own goroutine calls it, except for Change, LeadsUntil and Refused.
+// Loop is the coordinator's event loop. Other goroutines may call only Change, LeadsUntil and Refused.
 type Loop interface {
-	// State is for reading; Record changes it.
+	// State and Machine are for reading. Record and Update change them.
 	State() *group.State
-	// Record lets the state yield records that no request waits for. It says whether the activation goes on.
+	Machine() *ownership.Machine
+	// Record appends the records that f returns. It reports whether the activation continues.
 	Record(now time.Time, f func() group.Effects) bool
-	// Change runs f on the event loop and waits until its records are replicated. Only other goroutines may call it.
+	// Update calls f and carries out the Machine's output. It reports whether the activation continues.
+	Update(f func(now time.Time, m *ownership.Machine)) bool
+	// Route is like Update for a call to the Machine's Route.
+	Route(r *ownership.Request) ownership.Decision
+	// Change runs f on the event loop and waits until its records are replicated.
 	Change(term uint64, f func(now time.Time, s *group.State) group.Effects) error
-	// DiskIsFull says that nothing may be recorded now.
+	// DiskIsFull reports whether nothing may be recorded now.
 	DiskIsFull(now time.Time) bool
-	// Term is the activation's; 0: it has ended.
+	// Term returns the term of the activation, or 0 if it has ended.
 	Term() uint64
-	// LeadsUntil makes certain that this sidecar is active in term, and says until when no other can be.
+	// LeadsUntil confirms that this sidecar is active in term, and returns until when no other can be.
 	LeadsUntil(ctx context.Context, term uint64) (time.Time, error)
 
-	// Step executes a request here at once.
+	// Step executes a request locally.
 	Step(r *queue.Request)
-	// Confirm answers a request, once it is certain that this sidecar was allowed to.
+	// Confirm responds to a request once all earlier records are replicated, and the reply's read barrier has passed.
 	Confirm(now time.Time, r *queue.Request, reply group.Reply)
-	// Fail answers a whole request with an error.
+	// Fail responds to a whole request with an error.
 	Fail(r *queue.Request, code int16)
-	// TurnAway is Fail for an error that stays until somebody acts.
-	TurnAway(r *queue.Request, code int16, reason group.RejectReason, why, wayOut string)
-	// Refused notes a refused client, for the log and reports.
+	// Refused records a rejected request for the log and reports.
 	Refused(group.Rejection)
 }
 
-// Upstream is the upstream cluster, with its own group coordinator (upstream.Client).
+// Upstream is the upstream cluster (upstream.Client).
 type Upstream interface {
 	mirror.Upstream
-	// Relay lets a group's coordinator answer a client's own request, however long that takes. A request that is not sent by then
-	// gives os.ErrDeadlineExceeded; with the zero time there is no limit.
-	Relay(ctx context.Context, clientID, group string, req kmsg.Request, by time.Time) (kmsg.Response, error)
-	// Forget says that the group's coordinator has changed since the last answer.
+	// Relay sends a client's request to its group's coordinator, and waits as long as ctx allows. A request that is not
+	// sent by sendBy fails with os.ErrDeadlineExceeded. The zero time means no limit.
+	Relay(ctx context.Context, clientID, group string, req kmsg.Request, sendBy time.Time) (kmsg.Response, error)
+	// Forget drops the group's cached coordinator.
 	Forget(group string)
 }
 
-// Config of a Router.
+// Config configures a Router.
 type Config struct {
-	Loop     Loop
-	Sessions *queue.Sessions
-	Mirror   *mirror.Mirror
-	Upstream Upstream // nil: no group is at home there
-	Topics   group.Topics
-	// CommitTimeout limits the time for which a request waits.
-	CommitTimeout time.Duration
-	Logger        *slog.Logger
-	Metrics       *tracing.Metrics
+	Loop      Loop
+	Sessions  *queue.Sessions
+	Ownership ownership.Config
+	Mirror    *mirror.Mirror
+	Upstream  Upstream // if nil, all groups are local
+	Logger    *slog.Logger
+	Metrics   *tracing.Metrics
 }
 
-// Router serves the requests that involve the upstream's coordinator.
+// Router serves the requests that involve the upstream coordinator.
 type Router struct {
 	loop     Loop
 	sessions *queue.Sessions
+	config   ownership.Config
 	mirror   *mirror.Mirror
 	upstream Upstream
-	topics   group.Topics
-	timeout  time.Duration
 	logger   *slog.Logger
 	metrics  *tracing.Metrics
-	queued   *queue.Queue // sessions that wait for their turn to take over a group
+	routing  ownership.Request // reused, so that routing a request does not allocate
 
 	activation
 }
 
 // activation is the part of a Router that ends with an activation.
 type activation struct {
-	importing int                           // groups that are being taken over
-	relayed   int                           // requests that the upstream has yet to answer
-	draining  map[string]drainingMember     // by member id
-	members   map[memberKey]*consumerMember // heartbeats.go
-	commits   map[int64][]*queue.Request    // unanswered ones in transactions, by producer; the oldest first
-	aborted   map[int64]bool                // producers that were told to abort, as their group moves
+	relayed  int                           // requests in flight to the upstream cluster
+	draining map[string]drainingMember     // by member id
+	members  map[memberKey]*consumerMember // heartbeats.go
+	commits  map[int64][]*queue.Request    // unanswered transactional commits by producer, oldest first
 
 	leaves, inheritedLeaves pendingLeaves // sent by this activation, and by earlier ones
 }
 
-// New makes a Router, before its loop runs.
+// New returns a Router.
 func New(c Config) *Router {
 	return &Router{
-		loop: c.Loop, sessions: c.Sessions, mirror: c.Mirror, upstream: c.Upstream, topics: c.Topics, timeout: c.CommitTimeout,
-		logger: c.Logger, metrics: c.Metrics, queued: c.Sessions.NewQueue(c.CommitTimeout, upstreamIsSlow),
+		loop: c.Loop, sessions: c.Sessions, config: c.Ownership, mirror: c.Mirror, upstream: c.Upstream,
+		logger: c.Logger, metrics: c.Metrics,
 	}
 }
 
-// Began says whether others could use the groups at the upstream before this activation.
-func (rt *Router) Began(now time.Time) (doubtful bool) {
-	rt.inheritLeaves()
-	return rt.mirror.Began(now)
-}
+// Activate starts an activation.
+func (rt *Router) Activate() { rt.inheritLeaves() }
 
-// Replicated passes an activation's records on to the mirror.
-func (rt *Router) Replicated(records []replicate.Record) { rt.mirror.Replicated(records) }
+// Deactivate drops the state of an activation.
+func (rt *Router) Deactivate() { rt.activation = activation{} }
 
-// CommitsWait slows the mirror down: the log needs the processor.
-func (rt *Router) CommitsWait(now time.Time) { rt.mirror.CommitsWait(now) }
-
-// Ended drops an activation's state. Guarded says that it kept others out of the groups.
-func (rt *Router) Ended(guarded bool) {
-	rt.activation = activation{}
-	rt.mirror.Ended(guarded)
-}
-
-// Diverts serves a request that is not simply executed here, because of its row or its group's home, and says whether it did.
-func (rt *Router) Diverts(r *queue.Request) bool {
-	switch served := api.TraitsOf(r.Body).Strategy; {
-	case served == api.Config:
+// Route reports whether the coordinator should execute a request now. If not, the Router has responded to it, or the
+// request is waiting.
+func (rt *Router) Route(r *queue.Request) (serve bool) {
+	traits := api.TraitsOf(r.Body)
+	switch {
+	case traits.Strategy == api.Config:
 		rt.serveConfigs(r)
-	case rt.upstream == nil || r.Internal:
 		return false
-	case served == api.Transaction:
-		rt.commitInTransaction(r)
-	case served == api.AsShare:
-		rt.serveThere(r, group.IsShare)
-	case served == api.AsStreams:
-		rt.serveThere(r, group.IsStreams)
-	case served == api.Relay:
-		rt.relayEach(r)
-	default:
-		return rt.passThrough(r)
+	case rt.upstream == nil:
+		return true
 	}
-	return true
+	id, single := api.SingleGroup(r.Body)
+	if !single {
+		return rt.routeEach(r, api.GroupsOf(r.Body))
+	}
+	if traits.Strategy == api.Transaction && !rt.isProducersOldest(r) {
+		rt.wait(r, id)
+		return false
+	}
+	if rt.isLeaving(r.Body, id) {
+		rt.waitForLeave(r, id)
+		return false
+	}
+	return rt.carryOut(r, id, rt.loop.Route(rt.requestFor(r, id)))
 }
 
-// Withhold is called as a request is executed here. Its answer will lack offsets that are pending in a transaction at the upstream.
-func (rt *Router) Withhold(r *queue.Request) {
-	if !r.Internal {
-		r.Done = rt.mirror.Withhold(r.Body, r.Done)
+// requestFor returns r as the Machine sees it. The result is valid until the next call.
+func (rt *Router) requestFor(r *queue.Request, id string) *ownership.Request {
+	rt.routing = ownership.Request{Group: id, Body: r.Body, ClientID: r.Client.ID, Wait: &r.Wait}
+	return &rt.routing
+}
+
+// routeEach is Route for a request that names no group, or several.
+func (rt *Router) routeEach(r *queue.Request, ids []string) (serve bool) {
+	if len(ids) == 0 && api.TraitsOf(r.Body).UpstreamOnly() {
+		r.Done(r.Body.ResponseKind(), nil)
+		return false
 	}
+	var local, others []string
+	active := rt.loop.Update(func(now time.Time, m *ownership.Machine) {
+		local, others = api.Partition(ids, func(id *string) bool { return m.IsLocal(now, *id, r.Body) })
+	})
+	if !active {
+		r.Done(nil, queue.ErrInactive)
+		return false
+	}
+	if len(others) > 0 {
+		rt.split(r, local, others)
+	}
+	return len(others) == 0
+}
+
+// carryOut acts on a decision, and reports whether the coordinator should execute the request.
+func (rt *Router) carryOut(r *queue.Request, id string, d ownership.Decision) (serve bool) {
+	switch d.Verdict {
+	case ownership.Serve:
+		return rt.undoDrain(r, id)
+	case ownership.Relay:
+		rt.relayForOwner(r, id)
+	case ownership.RelayOnce:
+		rt.relayAs(r, id, relaying{verdict: d.Verdict})
+	case ownership.RelayOffsets:
+		rt.relayOffsets(r, id, d.Claim)
+	case ownership.Drain:
+		rt.drain(r, id, rt.phaseOf(id))
+	case ownership.Wait:
+		rt.sessions.Park(r, id, d.Until)
+	case ownership.Reject:
+		rt.reject(r, d)
+	}
+	return false
+}
+
+// wait parks a request until its group is woken, or rejects it if it has waited too long.
+func (rt *Router) wait(r *queue.Request, id string) {
+	rt.carryOut(r, id, rt.loop.Machine().WaitForMigration(time.Now(), rt.requestFor(r, id)))
+}
+
+// reject responds with an error. One that depends on the group's members waits for a read barrier.
+func (rt *Router) reject(r *queue.Request, d ownership.Decision) {
+	if d.Reason != "" {
+		rt.recordRejection(r.Body, &r.Client, d)
+	}
+	if !d.NotMember {
+		rt.loop.Fail(r, d.Code)
+		return
+	}
+	response := api.ErrorResponse(r.Body, d.Code)
+	if rejection, rejected := group.RejectionOf(r.Body, &r.Client, response); rejected {
+		rt.loop.Refused(rejection)
+	}
+	rt.loop.Confirm(time.Now(), r, group.Reply{Response: response, ReadBarrier: true})
+}
+
+func (rt *Router) recordRejection(req kmsg.Request, by *group.Client, d ownership.Decision) {
+	rejection := group.NewRejection(req, by, d.Code, d.Reason)
+	rejection.Why, rejection.Hint = d.Problem.Cause, d.Problem.Hint
+	rt.loop.Refused(rejection)
 }
 
 func (rt *Router) state() *group.State { return rt.loop.State() }
 
-// homeOf says where a group is coordinated.
-func (rt *Router) homeOf(id string) group.Home { return rt.mirror.Home(rt.state(), id) }
+func (rt *Router) phaseOf(id string) ownership.Phase { return rt.loop.Machine().Owner(id).Phase }

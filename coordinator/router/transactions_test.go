@@ -2,6 +2,7 @@ package router_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -11,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -91,8 +93,8 @@ func (f *fleet) expectExactlyOnce(atMost int) {
 	}
 }
 
-// The first transactional commit starts the migration, whatever was committed locally before.
-func TestTransactionalGroupMigratesUpstream(t *testing.T) {
+// No transaction is aborted, whatever was committed locally before, and also in a handover and an adoption.
+func TestFirstTransactionSucceeds(t *testing.T) {
 	withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
 		f.ExpectEqual(f.SubmitAndWait(commit("orders", 9), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
@@ -103,25 +105,27 @@ func TestTransactionalGroupMigratesUpstream(t *testing.T) {
 		f.start("a", false)
 		f.start("b", false)
 		f.expectProgress()
-		f.ExpectEqual(f.requestOwner("upstream", true), "upstream")
+		f.ExpectEqual(f.requestOwner("upstream", true), "here")
 		f.expectProgress()
 		f.mu.Lock()
 		for at := range int64(5) {
 			f.produced[0][at]++
 		}
 		f.mu.Unlock()
-		f.expectExactlyOnce(8) // two members, some more than once, as they continue until they have joined again
-		if said := f.LogOutput.String(); strings.Count(said, "it commits in transactions") != 1 {
+		f.expectExactlyOnce(0)
+		if said := f.LogOutput.String(); strings.Count(said, "group commits in transactions") != 1 {
 			t.Errorf("the log says:\n%s", said)
 		}
-		f.migrate("here") // an operator adopts it
-		f.expectProgress()
-		f.ExpectEqual(f.requestOwner("upstream", true), "upstream") // until it commits again
-		f.expectExactlyOnce(16)
+		for _, to := range []string{"upstream", "here"} {
+			f.migrate(to)
+			f.expectProgress()
+			f.ExpectEqual(f.requestOwner("upstream", true), to)
+		}
+		f.expectExactlyOnce(0)
 	})
 }
 
-// The failover may happen at any step of the migration.
+// The failover may happen at any step of the first transactions.
 func TestNothingIsWrittenTwiceDuringFailover(t *testing.T) {
 	for at := time.Duration(0); at < 18*time.Second; at += 600 * time.Millisecond {
 		withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
@@ -135,8 +139,7 @@ func TestNothingIsWrittenTwiceDuringFailover(t *testing.T) {
 			f.failover(0)
 			f.expectProgress()
 			f.expectProgress()
-			f.awaitOwner("upstream", time.Minute)
-			f.expectExactlyOnce(20)
+			f.expectExactlyOnce(0)
 		})
 	}
 }
@@ -189,13 +192,13 @@ func TestTransactionsOfEmptyGroupWaitForMigration(t *testing.T) {
 }
 
 func TestWhenTransactionsCannotCommitOffsets(t *testing.T) {
-	for _, mode := range []mirror.Mode{mirror.Off, mirror.ImportOffsets} {
-		withSidecar(t, mirror.Modes{Other: mode}, func(w *sidecar) {
+	for _, mode := range []ownership.Mode{ownership.Off, ownership.ImportOffsets} {
+		withSidecar(t, ownership.Modes{Other: mode}, func(w *sidecar) {
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 			for range 3 {
 				w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, 0, 8), time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
 			}
-			if w.Transacts("g", group.Client{}) {
+			if w.AllowsTransactions("g", group.Client{}) {
 				t.Error("it says that it can")
 			}
 			if r := w.Report(); len(r.Advice) != 1 || !strings.Contains(r.Summary, "cannot be committed in transactions: mirroring is disabled") || !strings.Contains(r.Advice[0], "g=passthrough") {
@@ -265,11 +268,10 @@ func TestMigrationIsTransparentToNonMemberTransactions(t *testing.T) {
 		f.start("a", false)
 		f.start("b", false)
 		f.expectProgress()
-		f.ExpectEqual(f.requestOwner("upstream", true), "upstream")
+		f.migrate("upstream")
 		f.expectProgress()
 		f.migrate("here")
 		f.expectProgress()
-		f.ExpectEqual(f.requestOwner("upstream", true), "upstream")
 		f.expectExactlyOnce(0)
 	})
 }
@@ -299,9 +301,8 @@ func TestAbortingClientResumesFromLastCommit(t *testing.T) {
 
 // This also holds before the migration has finished, and when offsets are not mirrored (as in dev).
 func TestCommittedTransactionOffsetsAreVisibleImmediately(t *testing.T) {
-	for _, modes := range []mirror.Modes{coordinatortest.Mirroring, {}} {
-		withSidecar(t, modes, func(w *sidecar) {
-			w.Mirror.Config.Transactions = true
+	for _, modes := range []ownership.Modes{coordinatortest.Mirroring, {}} {
+		withConfig(t, modes, func(c *mirror.Config) { c.Transactions = true }, func(w *sidecar) {
 			c, epoch := &fleetMember{fleet: &fleet{sidecar: w, kind: classicKinds[0]}, session: w.Session(100), owned: map[int32]int64{}}, int16(0)
 			for _, ok := c.join(); !ok; _, ok = c.join() {
 			}
@@ -312,9 +313,9 @@ func TestCommittedTransactionOffsetsAreVisibleImmediately(t *testing.T) {
 				w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
 				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), fmt.Sprint(next))
 			}
-			w.replayLog(func(s *group.State) {
-				if s.Home("g") != group.Returning {
-					t.Errorf("the group is %v", s.Home("g"))
+			w.ReplayLog(func(s *group.State) {
+				if owner := ownership.StoredOwner(s, "g"); owner != (ownership.Owner{Reason: ownership.Transactions}) {
+					t.Errorf("the owner is %v", owner)
 				}
 			})
 		})
@@ -338,6 +339,9 @@ func TestPendingTransactionOffsetsAreVisibleImmediately(t *testing.T) {
 			c.owned[1] = next
 			c.commit()
 			time.Sleep(time.Second)
+			if next == 0 {
+				time.Sleep(2 * time.Second) // the placeholder is still joining
+			}
 			w.ExpectEqual(w.SubmitAndWait(stable, time.Second), fmt.Sprint(next))
 		}
 	})
@@ -372,7 +376,8 @@ func TestDeletionKeepsOffsetsCommittedByTransaction(t *testing.T) {
 				})
 			}
 			c.send(&kmsg.LeaveGroupRequest{Version: 3, Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: joined.MemberID}}})
-			f.awaitOwner("upstream", time.Minute)
+			w.ExpectEqual(w.SubmitAndWait(fetch(), 4*time.Second), "9")
+			f.migrate("upstream")
 			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "9")
 		})
 	}
@@ -391,35 +396,12 @@ func TestTransactionOfUnknownMemberIsAborted(t *testing.T) {
 		old := coordinatortest.TxnCommit(1, epoch, 9)
 		old.Version = 2
 		w.ExpectEqual(w.SubmitAndWait(old, 4*time.Second), "NONE")
-		w.ExpectEqual(f.requestOwner("upstream", true), "returning, waits for 1 member")
 		c.owned[0] = 8
 		c.commit() // a later local commit
 		w.ExpectEqual(w.SubmitAndWait(old, 4*time.Second), "NONE")
 		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, false) })
 		c.send(&kmsg.LeaveGroupRequest{Version: 3, Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: c.memberID}}})
-		f.awaitOwner("upstream", time.Minute)
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "8")
-	})
-}
-
-// A member that aborts before learning that it must rejoin would start the same transaction over and over.
-func TestMemberDoesNotAbortRepeatedly(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		f := &fleet{sidecar: w, kind: classicKinds[0]}
-		c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
-		for _, ok := c.join(); !ok; _, ok = c.join() {
-		}
-		commit := coordinatortest.TxnCommit(1, 0, 8)
-		commit.MemberID, commit.Generation = c.memberID, c.generation
-		w.ExpectEqual(w.SubmitAndWait(commit, 100*time.Millisecond), "ILLEGAL_GENERATION")
-		aborted := w.Session(101).Submit(commit)
-		time.Sleep(2 * time.Second)
-		aborted.Expect(t, "parked")
-		beat := kmsg.NewPtrHeartbeatRequest()
-		beat.Version, beat.Group, beat.MemberID, beat.Generation = 3, "g", c.memberID, c.generation
-		w.ExpectEqual(w.SubmitAndWait(beat, time.Second), "REBALANCE_IN_PROGRESS")
-		time.Sleep(100 * time.Millisecond) // a queued request is retried
-		aborted.Expect(t, "ILLEGAL_GENERATION")
 	})
 }
 
@@ -461,8 +443,8 @@ func TestBogusGroupNamesLeaveNoState(t *testing.T) {
 			made.Group = fmt.Sprint("group-", i)
 			w.ExpectEqual(w.SubmitAndWait(made, time.Second), "INVALID_PRODUCER_EPOCH")
 		}
-		w.replayLog(func(s *group.State) {
-			if n := len(s.Homes()); n != 0 {
+		w.ReplayLog(func(s *group.State) {
+			if n := len(slices.Collect(s.Names(group.OwnerRecord))); n != 0 {
 				t.Errorf("%d groups are known", n)
 			}
 		})
@@ -535,7 +517,6 @@ func TestCommitDuringMigrationIsRetried(t *testing.T) {
 		late.Expect(t, "NONE")
 		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "8")
-		f.awaitOwner("upstream", time.Minute)
 	})
 }
 
@@ -620,9 +601,9 @@ func TestCommitDoesNotArriveAfterItsDeadline(t *testing.T) {
 		epoch := int16(0)
 		w.Upstream.WithLock(func() {
 			epoch = w.Upstream.Txns.Begin(1)
-			w.Upstream.RequestDelay = map[string]time.Duration{"LeaveGroup": 4 * time.Second, "relayed": 2 * time.Second}
+			w.Upstream.RequestDelay = map[string]time.Duration{"OffsetCommit": 4 * time.Second, "relayed": 2 * time.Second}
 		})
-		late := w.Session(100).Submit(coordinatortest.TxnCommit(1, epoch, 8)) // it waits for the migration, and is then delayed
+		late := w.Session(100).Submit(coordinatortest.TxnCommit(1, epoch, 8)) // it waits for the earlier commit, and is then delayed
 		time.Sleep(coordinatortest.CommitTimeout + 100*time.Millisecond)
 		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, false) })
 		time.Sleep(5 * time.Second)

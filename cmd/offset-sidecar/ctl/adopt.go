@@ -13,7 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -206,7 +206,7 @@ func (s *AdoptionStatus) checkGroupACLs(ctx context.Context, upstreamClient *kaf
 		return nil, upstreamClient.wrapErr("describing group "+s.Group, err)
 	}
 	group := described[s.Group]
-	s.Protocol = string(mirror.ClassicGroup)
+	s.Protocol = string(ownership.ClassicGroup)
 	if group.State == "Dead" || errors.Is(group.Err, kerr.GroupIDNotFound) {
 		s.Protocol = "consumer"
 	}
@@ -249,11 +249,11 @@ func (s *AdoptionStatus) compare(upstream, sidecar kadm.OffsetResponses) {
 
 // setVerdict sets OK and Verdict from the collected facts. mode is the locally configured mode. The owner that the
 // sidecars report overrides it.
-func (s *AdoptionStatus) setVerdict(mode mirror.Mode) {
-	if s.Owner == group.Upstream.String() {
-		mode = mirror.Passthrough
-	} else if s.Owner != "" && mode == mirror.Passthrough {
-		mode = mirror.MirrorOffsets
+func (s *AdoptionStatus) setVerdict(mode ownership.Mode) {
+	if s.Owner == ownership.Upstream.String() {
+		mode = ownership.Passthrough
+	} else if s.Owner != "" && mode == ownership.Passthrough {
+		mode = ownership.MirrorOffsets
 	}
 	s.OK, s.Verdict = s.verdict(mode)
 	if s.OK && s.ProtocolDisabled && len(s.Members) == 0 {
@@ -262,7 +262,7 @@ func (s *AdoptionStatus) setVerdict(mode mirror.Mode) {
 }
 
 // verdict reports whether the group can be migrated, and why. It sets NotFound if the group does not exist.
-func (s *AdoptionStatus) verdict(mode mirror.Mode) (ok bool, text string) {
+func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 	upstream, local, differing := s.countOffsets()
 	claimants, members := claimingClusters(s.Members), phrase.Quantity(len(s.Members), "member")
 	switch {
@@ -270,7 +270,7 @@ func (s *AdoptionStatus) verdict(mode mirror.Mode) (ok bool, text string) {
 		return true, fmt.Sprintf("yes: sidecar cluster %s has already claimed the group", claimants[0])
 	case s.Group == "" && upstream > 0 && differing > 0:
 		return false, "no: offsets of the empty group id are not imported automatically; " + s.importHint()
-	case router.ParseOwnership(&s.Owner).Home == group.Adopting.String():
+	case router.ParseOwnership(&s.Owner).Home == ownership.Adopting.String():
 		return true, "yes: the migration is already in progress: " + describeOwner(s.Owner)
 	case s.Protocol == "share" || s.Protocol == "streams":
 		return false, "no: " + upstreamOnlyReason(s.Protocol)
@@ -278,7 +278,7 @@ func (s *AdoptionStatus) verdict(mode mirror.Mode) (ok bool, text string) {
 		return true, "yes, but there is no need: the upstream cluster owns the group because it commits offsets in " +
 			"transactions, and its members can switch to the sidecars one at a time. " + transactionalWarning
 	case len(s.Members) > 0 &&
-		(mode == mirror.Passthrough || mode == mirror.MirrorOffsets && s.Protocol == group.ConsumerType):
+		(mode == ownership.Passthrough || mode == ownership.MirrorOffsets && s.Protocol == group.ConsumerType):
 		protocol := ""
 		if s.ProtocolDisabled {
 			protocol = ", each with group.protocol=classic"
@@ -286,10 +286,13 @@ func (s *AdoptionStatus) verdict(mode mirror.Mode) (ok bool, text string) {
 		return true, fmt.Sprintf("yes: its %s can switch to the sidecars one at a time "+
 			"while the group keeps running%s; then run 'offset-sidecar adopt --execute %s'",
 			members, protocol, phrase.GroupArgs(s.Group))
+	case len(s.Members) > 0 && mode == ownership.MirrorOffsets && !s.describeDenied:
+		return true, fmt.Sprintf("yes: its %s can switch to the sidecars one at a time while the group keeps running; "+
+			"the sidecars adopt it once all have", members)
 	case len(s.Members) > 0:
 		return false, fmt.Sprintf("not yet: the group has %s upstream, and the sidecars reject it until it is empty. "+
 			"Stop all consumers and restart them with a sidecar as bootstrap.servers, "+
-			"or use --upstream-offsets passthrough for a rolling migration", members)
+			"or use --upstream-offsets mirror for a rolling migration", members)
 	case s.describeDenied:
 		return false, "no: the sidecars need the Describe ACL on the group to import its offsets; " +
 			"without them, consumers would start from auto.offset.reset"
@@ -302,12 +305,12 @@ func (s *AdoptionStatus) verdict(mode mirror.Mode) (ok bool, text string) {
 	case local > 0:
 		return true, "yes: the sidecars already have the same offsets as the upstream cluster"
 	case upstream == 0 && s.Protocol == "" && len(s.MissingACLs) == 0:
-		s.NotFound = mode != mirror.Passthrough // in passthrough mode, a group can be adopted before its first use
+		s.NotFound = mode != ownership.Passthrough // in passthrough mode, a group can be adopted before its first use
 		return false, "no: the upstream cluster has no such group" + cmp.Or(s.Suggestion, "; check the name.") +
 			" A new group needs no migration: its consumers start from auto.offset.reset"
 	case upstream == 0:
 		return true, "yes: no committed offsets are visible upstream, so consumers will start from auto.offset.reset"
-	case mode == mirror.Off:
+	case mode == ownership.Off:
 		return false, "no: --upstream-offsets is off, so consumers would start from auto.offset.reset; " +
 			s.importHint()
 	}

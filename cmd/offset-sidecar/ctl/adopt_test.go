@@ -5,53 +5,54 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 )
 
 func TestAdoptionVerdict(t *testing.T) {
 	five, six := int64(5), int64(6)
 	for _, c := range []struct {
 		status AdoptionStatus
-		mode   mirror.Mode
+		mode   ownership.Mode
 		ok     bool
 		want   string
 	}{
-		{AdoptionStatus{}, mirror.MirrorOffsets, false, "has no such group"},
-		{AdoptionStatus{Protocol: "classic"}, mirror.MirrorOffsets, true, "no committed offsets are visible"},
-		{AdoptionStatus{Positions: []PositionStatus{{Upstream: &five}}}, mirror.ImportOffsets, true,
+		{AdoptionStatus{}, ownership.MirrorOffsets, false, "has no such group"},
+		{AdoptionStatus{Protocol: "classic"}, ownership.MirrorOffsets, true, "no committed offsets are visible"},
+		{AdoptionStatus{Positions: []PositionStatus{{Upstream: &five}}}, ownership.ImportOffsets, true,
 			"resume from their committed offsets in 1 partition"},
-		{AdoptionStatus{upstreamAddrs: "kafka:9092", Positions: []PositionStatus{{Upstream: &five}}}, mirror.Off, false,
+		{AdoptionStatus{upstreamAddrs: "kafka:9092", Positions: []PositionStatus{{Upstream: &five}}}, ownership.Off, false,
 			"'offset-sidecar groups import --from kafka:9092 --group g --execute'"},
-		{AdoptionStatus{Positions: []PositionStatus{{Upstream: &five, Sidecar: &five}}}, mirror.Off, true, "have the same offsets as the upstream"},
-		{AdoptionStatus{Positions: []PositionStatus{{Sidecar: &five}, {Sidecar: &six}}}, mirror.Off, true,
+		{AdoptionStatus{Positions: []PositionStatus{{Upstream: &five, Sidecar: &five}}}, ownership.Off, true, "have the same offsets as the upstream"},
+		{AdoptionStatus{Positions: []PositionStatus{{Sidecar: &five}, {Sidecar: &six}}}, ownership.Off, true,
 			"existing offsets; the upstream cluster has none in 2 partitions"},
-		{AdoptionStatus{Positions: []PositionStatus{{Upstream: &five, Sidecar: &six}}}, mirror.MirrorOffsets, false,
+		{AdoptionStatus{Positions: []PositionStatus{{Upstream: &five, Sidecar: &six}}}, ownership.MirrorOffsets, false,
 			"differ from the upstream offsets in 1 partition"},
-		{AdoptionStatus{Positions: []PositionStatus{{Upstream: &five}, {Sidecar: &six}}}, mirror.MirrorOffsets, false,
+		{AdoptionStatus{Positions: []PositionStatus{{Upstream: &five}, {Sidecar: &six}}}, ownership.MirrorOffsets, false,
 			"differ from the upstream offsets in 1 partition"},
-		{AdoptionStatus{Members: []member{{ClientID: "a"}, {ClientID: "offset-sidecar/orders"}}}, mirror.MirrorOffsets,
-			false, "not yet: the group has 2 members"},
-		{AdoptionStatus{Group: "g", Members: []member{{ClientID: "a"}}}, mirror.Passthrough, true, "'offset-sidecar adopt --execute g'"},
-		{AdoptionStatus{Group: "g", Owner: "upstream", Members: []member{{ClientID: "a"}}}, mirror.MirrorOffsets, true,
+		{AdoptionStatus{Members: []member{{ClientID: "a"}, {ClientID: "offset-sidecar/orders"}}}, ownership.MirrorOffsets,
+			true, "the sidecars adopt it once all have"},
+		{AdoptionStatus{Group: "g", Members: []member{{ClientID: "a"}}}, ownership.Passthrough, true, "'offset-sidecar adopt --execute g'"},
+		{AdoptionStatus{Group: "g", Owner: "upstream", Members: []member{{ClientID: "a"}}}, ownership.MirrorOffsets, true,
 			"'offset-sidecar adopt --execute g'"},
-		{AdoptionStatus{Owner: "here", Members: []member{{ClientID: "a"}}}, mirror.Passthrough, false, "not yet: the group has 1 member"},
-		{AdoptionStatus{Owner: "adopting, waits for a", Members: []member{{ClientID: "a"}}}, mirror.MirrorOffsets, true,
+		{AdoptionStatus{Owner: "here", Members: []member{{ClientID: "a"}}}, ownership.Passthrough, true, "the sidecars adopt it once all have"},
+		{AdoptionStatus{Members: []member{{ClientID: "a"}}}, ownership.ImportOffsets, false, "not yet: the group has 1 member"},
+		{AdoptionStatus{Owner: "adopting, waits for a", Members: []member{{ClientID: "a"}}}, ownership.MirrorOffsets, true,
 			"in progress: migrating to the sidecars, waiting for a"},
-		{AdoptionStatus{ProtocolDisabled: true, Members: []member{{ClientID: "a"}}}, mirror.Passthrough, true, "each with group.protocol=classic"},
-		{AdoptionStatus{Members: []member{{ClientID: "offset-sidecar/orders@127.0.0.1:19091"}}}, mirror.MirrorOffsets,
+		{AdoptionStatus{ProtocolDisabled: true, Members: []member{{ClientID: "a"}}}, ownership.Passthrough, true, "each with group.protocol=classic"},
+		{AdoptionStatus{Members: []member{{ClientID: "offset-sidecar/orders@127.0.0.1:19091"}}}, ownership.MirrorOffsets,
 			true, "cluster orders has already claimed the group"},
-		{AdoptionStatus{Protocol: "consumer", Members: []member{{ClientID: "a"}}}, mirror.MirrorOffsets, true,
+		{AdoptionStatus{Protocol: "consumer", Members: []member{{ClientID: "a"}}}, ownership.MirrorOffsets, true,
 			"one at a time while the group keeps running"},
-		{AdoptionStatus{Protocol: "consumer", Members: []member{{ClientID: "a"}}}, mirror.ImportOffsets, false, "Stop all consumers"},
+		{AdoptionStatus{Protocol: "consumer", Members: []member{{ClientID: "a"}}}, ownership.ImportOffsets, false, "Stop all consumers"},
 		{AdoptionStatus{Protocol: "consumer", ProtocolDisabled: true, Members: []member{{ClientID: "a"}}},
-			mirror.MirrorOffsets, true, "group.protocol=classic"},
-		{AdoptionStatus{ProtocolDisabled: true, Protocol: "consumer"}, mirror.MirrorOffsets, true, "need group.protocol=classic"},
-		{AdoptionStatus{Protocol: "share"}, mirror.MirrorOffsets, false, "only the upstream cluster can coordinate a share group"},
+			ownership.MirrorOffsets, true, "group.protocol=classic"},
+		{AdoptionStatus{ProtocolDisabled: true, Protocol: "consumer"}, ownership.MirrorOffsets, true, "need group.protocol=classic"},
+		{AdoptionStatus{Protocol: "share"}, ownership.MirrorOffsets, false, "only the upstream cluster can coordinate a share group"},
 		{AdoptionStatus{Owner: "upstream", Transactional: true, Members: []member{{ClientID: "a"}}},
-			mirror.MirrorOffsets, true, "its next transaction migrates it back"},
-		{AdoptionStatus{MissingACLs: []string{"to describe the group"}, describeDenied: true}, mirror.MirrorOffsets, false, "need the Describe ACL"},
+			ownership.MirrorOffsets, true, "its next transaction migrates it back"},
+		{AdoptionStatus{MissingACLs: []string{"to describe the group"}, describeDenied: true}, ownership.MirrorOffsets, false, "need the Describe ACL"},
 		{AdoptionStatus{MissingACLs: []string{"to read the group"}, Positions: []PositionStatus{{Upstream: &five}}},
-			mirror.MirrorOffsets, true, "will not be mirrored"},
+			ownership.MirrorOffsets, true, "will not be mirrored"},
 	} {
 		c.status.Group = cmp.Or(c.status.Group, "g")
 		if c.status.setVerdict(c.mode); c.status.OK != c.ok || !strings.Contains(c.status.Verdict, c.want) {

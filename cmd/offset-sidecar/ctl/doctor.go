@@ -22,8 +22,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
@@ -381,7 +380,7 @@ func (d *doctor) checkGroups(ctx context.Context) {
 	}
 	if err = cmp.Or(err, described[own].Err); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		fix := "check the broker's log"
-		if mirror.IsMoving(err) {
+		if ownership.IsCoordinatorMoving(err) {
 			fix = "if the broker has just started, wait a minute; otherwise check its log: " +
 				"offsets.topic.replication.factor may exceed the number of brokers"
 		}
@@ -409,7 +408,7 @@ func (d *doctor) checkUpstreamMembers(ctx context.Context) {
 		mode := d.config.Mirror.Modes.Of(name)
 		if g := listed[name]; strings.HasPrefix(name, settings.InternalGroupPrefix) ||
 			g.State == "Empty" || g.State == "Dead" || g.ProtocolType != "consumer" ||
-			mode == mirror.Off || mode == mirror.Passthrough || relayed[name] || len(used) == maxProbedAddrs {
+			mode == ownership.Off || mode == ownership.Passthrough || relayed[name] || len(used) == maxProbedAddrs {
 			continue
 		}
 		members, err := d.kafka.members(ctx, listed[name])
@@ -426,14 +425,14 @@ func (d *doctor) checkUpstreamMembers(ctx context.Context) {
 			d.ok("groups", "%s claimed upstream by this sidecar cluster", phrase.Quantity(claimants[cluster], "group"))
 		} else {
 			d.warn("groups",
-				"do not share a group between sidecar clusters: only the last one to use it mirrors its offsets",
+				"do not share a group between sidecar clusters: only the first one to claim it serves it",
 				"%s claimed upstream by sidecar cluster %s", phrase.Quantity(claimants[cluster], "group"), cluster)
 		}
 	}
 	if len(used) > 0 {
-		d.warn("groups", "stop those consumers, or see 'offset-sidecar adopt --check "+phrase.ShellQuote(used[0])+
-			"' for a rolling migration",
-			"the sidecars reject groups that have consumers connected directly to the upstream cluster: %s",
+		d.warn("groups", "connect those consumers to sidecars; 'offset-sidecar adopt --check "+
+			phrase.ShellQuote(used[0])+"' shows how",
+			"the sidecars cannot own groups that have consumers connected directly to the upstream cluster: %s",
 			phrase.ShortList(used, " and "))
 	} else if len(claimants) == 0 {
 		d.ok("groups", "group ACLs are sufficient, and no group has direct consumers upstream")
@@ -450,7 +449,7 @@ func (d *doctor) relayedGroups() map[string]bool {
 	var all report.List
 	if admin.FetchJSON(d.config.Admin.Admin, "/groups?format=json", &all) == nil {
 		for _, g := range all.Groups {
-			relayed[g.Group] = g.Home != group.Here.String()
+			relayed[g.Group] = g.Home != ownership.Local.String()
 		}
 	}
 	return relayed

@@ -15,7 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -235,13 +235,13 @@ func readImportSource(ctx context.Context, c *subcommand.Invocation, skips *skip
 }
 
 func matchesAny(patterns []string, group string) bool {
-	return len(patterns) == 0 || slices.ContainsFunc(patterns, func(p string) bool { return mirror.Matches(p, group) })
+	return len(patterns) == 0 || slices.ContainsFunc(patterns, func(p string) bool { return ownership.Matches(p, group) })
 }
 
 // unmatchedPatterns reports the patterns that match no group, each with a spelling suggestion or else with hint.
 func unmatchedPatterns(patterns, groups []string, where, hint string) (reported skipped) {
 	for _, pattern := range patterns {
-		if !slices.ContainsFunc(groups, func(name string) bool { return mirror.Matches(pattern, name) }) {
+		if !slices.ContainsFunc(groups, func(name string) bool { return ownership.Matches(pattern, name) }) {
 			reported.add("--group "+phrase.ShellQuote(pattern),
 				fmt.Errorf("%s has no matching group%s", where, cmp.Or(phrase.DidYouMean(pattern, groups), hint)))
 		}

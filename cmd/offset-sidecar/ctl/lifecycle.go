@@ -50,7 +50,7 @@ func Handover(p *subcommand.Program) *cli.Command {
 		"its clients. Use this in a preStop hook.\n\n" +
 		"With GROUP, it reverses 'adopt': the upstream cluster owns the groups again, " +
 		"and their consumers keep running.\n" +
-		"Groups are migrated only with --execute."
+		"They stay upstream until 'adopt'. Groups are migrated only with --execute."
 	return c
 }
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
@@ -183,9 +183,9 @@ func describeOwner(state string) string {
 		text = "owned by the sidecars"
 	case ownerUpstream:
 		text = "owned by the upstream cluster"
-	case group.Adopting.String():
+	case ownership.Adopting.String():
 		text = "migrating to the sidecars"
-	case group.Returning.String(), group.Writing.String(), group.Vacating.String():
+	case ownership.Returning.String(), ownership.Writing.String(), ownership.Vacating.String():
 		text = "migrating to the upstream cluster (step: " + o.Home + ")"
 	default: // a state that a newer sidecar has added
 		return state

@@ -13,6 +13,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
@@ -281,8 +282,8 @@ func (s *Sidecar) inSync() (synced, known bool) {
 // noReplicaWait returns how long to wait for lost peers when no survivor has a replica. The more complete the mirrored
 // offsets are, the shorter the wait.
 func noReplicaWait(c *mirror.Config) time.Duration {
-	unmirrored := func(m mirror.Mode) bool { return m == mirror.Off || m == mirror.ImportOffsets }
-	ruleUnmirrored := func(r mirror.ModeRule) bool { return unmirrored(r.Mode) }
+	unmirrored := func(m ownership.Mode) bool { return m == ownership.Off || m == ownership.ImportOffsets }
+	ruleUnmirrored := func(r ownership.ModeRule) bool { return unmirrored(r.Mode) }
 	switch {
 	case unmirrored(c.Modes.Other) || slices.ContainsFunc(c.Modes.Rules, ruleUnmirrored):
 		return maxRestartBackoff

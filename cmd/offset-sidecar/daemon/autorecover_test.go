@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -417,15 +418,15 @@ func TestSurvivorRestartsOnSameAddresses(t *testing.T) {
 // If no replica survives, the wait is shorter the more complete the mirrored offsets are.
 func TestNoReplicaWaitDependsOnMirroring(t *testing.T) {
 	for _, c := range []struct {
-		modes mirror.Modes
+		modes ownership.Modes
 		every time.Duration
 		want  time.Duration
 	}{
-		{mirror.Modes{Other: mirror.MirrorOffsets}, time.Second, 0},
-		{mirror.Modes{Other: mirror.MirrorOffsets}, 5 * time.Second, earlyRestartBackoff},
-		{mirror.Modes{Other: mirror.Off}, time.Second, maxRestartBackoff},
-		{mirror.Modes{Other: mirror.MirrorOffsets,
-			Rules: []mirror.ModeRule{{Pattern: "a-*", Mode: mirror.ImportOffsets}}}, time.Second, maxRestartBackoff},
+		{ownership.Modes{Other: ownership.MirrorOffsets}, time.Second, 0},
+		{ownership.Modes{Other: ownership.MirrorOffsets}, 5 * time.Second, earlyRestartBackoff},
+		{ownership.Modes{Other: ownership.Off}, time.Second, maxRestartBackoff},
+		{ownership.Modes{Other: ownership.MirrorOffsets,
+			Rules: []ownership.ModeRule{{Pattern: "a-*", Mode: ownership.ImportOffsets}}}, time.Second, maxRestartBackoff},
 	} {
 		if got := noReplicaWait(&mirror.Config{Modes: c.modes, Every: c.every}); got != c.want {
 			t.Errorf("%+v every %v: %v, want %v", c.modes, c.every, got, c.want)

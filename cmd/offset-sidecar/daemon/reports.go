@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
@@ -72,13 +73,13 @@ func (s *Sidecar) addUpstreamGroups(ctx context.Context, all *report.List) (adde
 	for _, g := range response.(*kmsg.ListGroupsResponse).Groups {
 		entry := report.GroupSummary{
 			Summary: group.Summary{Group: g.Group, State: g.GroupState, Type: g.ProtocolType, Members: -1, Offsets: -1},
-			Home:    group.Upstream.String(),
+			Home:    ownership.Upstream.String(),
 			Reason:  cmp.Or(reasonByType[g.ProtocolType], report.ReasonPassthrough),
 		}
 		switch at, known := findGroup(all, g.Group); {
 		case known:
 			local := &all.Groups[at]
-			ownedUpstream, ownedLocally := local.Home == group.Upstream.String(), local.Home == group.Here.String()
+			ownedUpstream, ownedLocally := local.Home == ownership.Upstream.String(), local.Home == ownership.Local.String()
 			if ownedUpstream || !ownedLocally && local.State != g.GroupState {
 				local.Summary, local.LastRebalance = entry.Summary, time.Time{}
 			}
@@ -102,7 +103,7 @@ func (s *Sidecar) addMigrationStates(ctx context.Context, all *report.List, ids 
 		return
 	}
 	ids = ids[:min(len(ids), maxOwnerLookups)]
-	response, err := s.proxy.Ask(ctx, router.HomesRequest(group.Here.String(), ids, true))
+	response, err := s.proxy.Ask(ctx, router.HomesRequest(ownership.Local.String(), ids, true))
 	if err != nil {
 		return
 	}
@@ -127,7 +128,7 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 		r.AddRefusals(s.coordinator.Refusals(id))
 	}
 	hasProblem := r.Occupied || r.Refused != "" || r.Trouble != "" || len(r.Refusals) > 0
-	if !r.Known && !hasProblem && r.Home == group.Here.String() {
+	if !r.Known && !hasProblem && r.Home == ownership.Local.String() {
 		return nil, s.unknownGroupError(ctx, id, r.ActiveSince)
 	}
 	r.AddUncommittedPartitions()

@@ -222,7 +222,7 @@ func (s *Sidecar) openCoordinator() error {
 			}
 			return metadata.ClusterID
 		}
-		mirror.Led = func() bool {
+		mirror.PeerIsActive = func() bool {
 			_, active, _ := s.node.Active()
 			return active != s.node.ID() && s.node.HasActive()
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -145,10 +145,10 @@ func (s *Sidecar) Status() status.Sidecar {
 	if !metadata.At.IsZero() {
 		up.AskedAt = &metadata.At
 	}
-	up.Unprotected = []mirror.Unprotected{}
+	up.Unprotected = []ownership.Unprotected{}
 	if s.mirror != nil {
-		listed, n := s.mirror.Unprotected()
-		up.Unprotected, up.UnprotectedCount = append(up.Unprotected, listed...), n
+		groups := s.mirror.Status()
+		up.Unprotected, up.UnprotectedCount = append(up.Unprotected, groups.SomeUnprotected...), groups.Unprotected
 	}
 	s.addUpstreamProblems(&up, active.Active)
 	for _, b := range metadata.Brokers {

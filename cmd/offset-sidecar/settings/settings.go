@@ -11,7 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
@@ -512,21 +512,21 @@ func rejectURL(addr string) error {
 }
 
 // parseOffsetModes parses a list of PATTERN=MODE rules. A mode without a pattern applies to all other groups.
-func parseOffsetModes(to *mirror.Modes, v string) error {
-	modes := map[string]mirror.Mode{
-		"mirror":      mirror.MirrorOffsets,
-		"import":      mirror.ImportOffsets,
-		"off":         mirror.Off,
-		"passthrough": mirror.Passthrough,
+func parseOffsetModes(to *ownership.Modes, v string) error {
+	modes := map[string]ownership.Mode{
+		"mirror":      ownership.MirrorOffsets,
+		"import":      ownership.ImportOffsets,
+		"off":         ownership.Off,
+		"passthrough": ownership.Passthrough,
 	}
-	*to = mirror.Modes{Other: mirror.MirrorOffsets}
+	*to = ownership.Modes{Other: ownership.MirrorOffsets}
 	hasDefault := false
 	for _, rule := range strings.Split(v, ",") {
 		rule = strings.TrimSpace(rule)
 		at := strings.LastIndex(rule, "=")
 		mode, known := modes[rule[at+1:]]
 		if isOff(rule[at+1:]) {
-			mode, known = mirror.Off, true
+			mode, known = ownership.Off, true
 		}
 		switch {
 		case !known:
@@ -540,7 +540,7 @@ func parseOffsetModes(to *mirror.Modes, v string) error {
 						rule[:at], r.Pattern)
 				}
 			}
-			to.Rules = append(to.Rules, mirror.ModeRule{Pattern: rule[:at], Mode: mode})
+			to.Rules = append(to.Rules, ownership.ModeRule{Pattern: rule[:at], Mode: mode})
 		case hasDefault:
 			return fmt.Errorf("has two modes without a pattern")
 		default:
@@ -553,8 +553,8 @@ func parseOffsetModes(to *mirror.Modes, v string) error {
 // patternCovers reports whether pattern matches every name that other matches.
 func patternCovers(pattern, other string) bool {
 	filler := strings.Repeat("\x00", len(pattern)+1) // longer than the pattern's question marks can match
-	return mirror.Matches(pattern, strings.ReplaceAll(other, "*", "")) &&
-		mirror.Matches(pattern, strings.ReplaceAll(other, "*", filler))
+	return ownership.Matches(pattern, strings.ReplaceAll(other, "*", "")) &&
+		ownership.Matches(pattern, strings.ReplaceAll(other, "*", filler))
 }
 
 // parseMetricFamilies parses --metrics-compat.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
@@ -50,9 +50,9 @@ type Upstream struct {
 	OffsetsDegraded bool `json:"offsets_degraded,omitempty"`
 	// Unprotected is a sample of the groups that have members but no claim, and UnprotectedCount is their total. Only
 	// the active sidecar sets them.
-	Unprotected      []mirror.Unprotected `json:"unprotected"`
-	UnprotectedCount int                  `json:"unprotected_count"`
-	Listeners        map[string]string    `json:"listeners"` // by node id
+	Unprotected      []ownership.Unprotected `json:"unprotected"`
+	UnprotectedCount int                     `json:"unprotected_count"`
+	Listeners        map[string]string       `json:"listeners"` // by node id
 }
 
 // Broker is one upstream broker.

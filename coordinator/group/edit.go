@@ -1,0 +1,286 @@
+package group
+
+import (
+	"bytes"
+	"encoding/binary"
+	"iter"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// This file lets other packages, mainly ownership, read and change groups outside of requests.
+
+// RecordKind is the key type of a record that package ownership defines. The State stores such records without
+// interpreting them.
+type RecordKind int16
+
+// The kinds of record, and what identifies each.
+const (
+	ImportRecord  = RecordKind(keyImported) // a group id
+	OwnerRecord   = RecordKind(keyOwner)    // a group id
+	LapseRecord   = RecordKind(keyLapse)    // ""
+	RemovalRecord = RecordKind(keyRemoval)  // 32 bytes
+	ConfigRecord  = RecordKind(keyConfig)   // a group id; Configure writes it
+)
+
+func (k RecordKind) key(name string) []byte {
+	if k != LapseRecord && k != RemovalRecord {
+		return groupKey(int16(k), name)
+	}
+	return append(binary.BigEndian.AppendUint16(nil, uint16(k)), name...)
+}
+
+// Lookup returns the value of a record, or nil. The caller must not modify it.
+func (s *State) Lookup(kind RecordKind, name string) []byte {
+	if kind != ImportRecord {
+		return s.table(kind)[name]
+	}
+	if g := s.groups[name]; g != nil {
+		return g.importRecord
+	}
+	return nil
+}
+
+// Names iterates over the records of a kind other than ImportRecord, in no particular order.
+func (s *State) Names(kind RecordKind) iter.Seq[string] { return maps.Keys(s.table(kind)) }
+
+func (s *State) table(kind RecordKind) map[string][]byte {
+	switch kind {
+	case OwnerRecord:
+		return s.ownerRecords
+	case ConfigRecord:
+		return s.configs
+	case LapseRecord:
+		return s.lapseRecords
+	}
+	return s.removalRecords
+}
+
+// Info is the basic state of a group.
+type Info struct {
+	Exists           bool
+	InUse            bool // it has members, or clients are joining it
+	ConsumerProtocol bool // some members use KIP-848
+	Members          int
+	Generation       int32
+	ChangedAt        int64 // Unix milliseconds of the last change in membership; unknown unless positive
+}
+
+// Info returns the basic state of a group. An inactive State has no members.
+func (s *State) Info(id string) Info {
+	g := s.groups[id]
+	if g == nil || !g.exists() {
+		return Info{}
+	}
+	info := g.machine().info()
+	n, isConsumer := g.machine().(*consumerGroup)
+	return Info{
+		Exists:           true,
+		InUse:            !info.idle,
+		ConsumerProtocol: isConsumer && len(n.byID) > n.classicMembers,
+		Members:          info.members,
+		Generation:       info.generation,
+		ChangedAt:        info.stateTimestamp,
+	}
+}
+
+// GroupTopics returns the topics in which a group has offsets, and those that its members subscribe to. Both lists are
+// sorted, and omit the local offsets topic.
+func (s *State) GroupTopics(id string) (committed, subscribed []string) {
+	g := s.groups[id]
+	if g == nil {
+		return nil, nil
+	}
+	for t := range g.offsets.all() {
+		committed = append(committed, t.name())
+	}
+	subscribed = slices.Compact(slices.Sorted(g.machine().subscription()))
+	return slices.DeleteFunc(committed, s.isLocalTopic), slices.DeleteFunc(subscribed, s.isLocalTopic)
+}
+
+// Partition identifies a partition by topic name.
+type Partition struct {
+	Topic string
+	Index int32
+}
+
+// Offset is a committed offset, either in the sidecars or in the upstream cluster.
+type Offset struct {
+	Partition
+	Offset      int64
+	LeaderEpoch int32 // -1 if there is none
+	Metadata    string
+	TopicID     [16]byte // zero if unknown
+
+	// These are set only for offsets that the State returns.
+	CommittedAt int64 // Unix milliseconds
+	Imported    bool  // it is a copy of the upstream offset, not a local commit
+	Replaced    bool  // it belongs to an earlier topic of that name
+}
+
+// Offsets iterates over a group's offsets, except those in the local offsets topic. The State must not change during
+// the iteration.
+func (s *State) Offsets(id string, topics Topics) iter.Seq[Offset] {
+	return func(yield func(Offset) bool) {
+		g := s.groups[id]
+		if g == nil {
+			return
+		}
+		for t := range g.offsets.all() {
+			if s.isLocalTopic(t.name()) {
+				continue
+			}
+			current := s.lookUpIncarnation(t.name(), topics)
+			for p := range t.list.all() {
+				if o, ok := current.export(Partition{t.name(), p.partition}, p.value); ok && !yield(o) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Offset returns a group's offset in a partition, if it has one.
+func (s *State) Offset(id string, p Partition, topics Topics) (Offset, bool) {
+	if g := s.groups[id]; g != nil {
+		if t := g.topic(p.Topic); t != nil {
+			return s.lookUpIncarnation(p.Topic, topics).export(p, t.value(p.Index))
+		}
+	}
+	return Offset{}, false
+}
+
+func (t incarnation) export(p Partition, value []byte) (Offset, bool) {
+	c, ok := decodeOffset(value)
+	return Offset{
+		Partition: p, Offset: c.offset, LeaderEpoch: c.leaderEpoch, Metadata: string(c.metadata), TopicID: c.topicID,
+		CommittedAt: c.committedAt, Imported: c.imported, Replaced: ok && t.replaces(&c, p.Index),
+	}, ok
+}
+
+// Change describes a record that commits an offset or changes a group's members. The slices point into its key.
+type Change struct {
+	Group     []byte
+	Topic     []byte // nil if the members changed
+	Partition int32
+}
+
+// ChangeOf returns what a record changes, or false for a deleted offset or any other kind of record.
+func ChangeOf(r Record) (Change, bool) {
+	k, ok := parseKey(r.Key)
+	commits := k.keyType == keyOffset && r.Value != nil
+	changesMembers := k.recordType != nil && k.recordType.changesMembership
+	return Change{k.group, k.topic, k.partition}, ok && (commits || changesMembers)
+}
+
+// Editor changes the State during a call to Edit or to the delete hook.
+type Editor struct{ s *State }
+
+// Edit applies the changes that f makes, and returns their records.
+func (s *State) Edit(now time.Time, f func(Editor)) Effects {
+	s.begin(now)
+	f(Editor{s})
+	return s.finish()
+}
+
+// Put stores a record, or deletes it if value is nil. It does nothing if the record already has this value.
+func (e Editor) Put(kind RecordKind, name string, value []byte) {
+	if !bytes.Equal(e.s.Lookup(kind, name), value) {
+		e.s.put(privatePartition, kind.key(name), value)
+	}
+}
+
+// Import stores a copy of an upstream offset, and reports whether it is valid.
+func (e Editor) Import(id string, o Offset) bool {
+	if o.Index < 0 || len(o.Topic) > maxTopicNameLength {
+		return false
+	}
+	c := &committedOffset{
+		offset:      o.Offset,
+		leaderEpoch: o.LeaderEpoch,
+		metadata:    []byte(o.Metadata),
+		committedAt: e.s.now.UnixMilli(),
+		expiresAt:   -1,
+		imported:    true,
+	}
+	e.s.incarnation(o.Topic, o.TopicID).stamp(c, o.Index)
+	if o.TopicID != [16]byte{} {
+		c.idConfirmedAt = c.committedAt
+	}
+	e.s.put(e.s.partitionOf(id), appendOffsetKey(nil, id, o.Topic, o.Index), c.encode())
+	return true
+}
+
+// MarkImported turns a local commit into a copy of the upstream offset, without otherwise changing it.
+func (e Editor) MarkImported(id string, p Partition) {
+	key := appendOffsetKey(nil, id, p.Topic, p.Index)
+	if c, ok := decodeOffset(e.s.Record(key)); ok && !c.imported {
+		c.imported = true
+		e.s.put(e.s.partitionOf(id), key, c.encode())
+	}
+}
+
+// DeleteOffset deletes an offset without calling the delete hook.
+func (e Editor) DeleteOffset(id string, p Partition) {
+	e.s.put(e.s.partitionOf(id), appendOffsetKey(nil, id, p.Topic, p.Index), nil)
+}
+
+// DeleteGroup deletes a group and its offsets.
+func (e Editor) DeleteGroup(id string) {
+	if g := e.s.groups[id]; g != nil {
+		e.s.deleteGroup(g)
+	}
+}
+
+// RemoveMembers removes all members of a group, as an administrator would.
+func (e Editor) RemoveMembers(id, reason string) {
+	m := e.s.groups[id].machine()
+	var leaving []kmsg.LeaveGroupRequestMember
+	for member := range m.eachMember() {
+		leaving = append(leaving, kmsg.LeaveGroupRequestMember{
+			MemberID: member.id, InstanceID: member.instance, Reason: &reason,
+		})
+	}
+	if len(leaving) > 0 {
+		m.leave(e.s, leaving)
+	}
+}
+
+// Touch records a use of the group that the upstream cluster served, which keeps its offsets from expiring. If member
+// is not empty, that member has committed.
+func (e Editor) Touch(id, member string) {
+	if g := e.s.findAndTouch(id); g != nil && member != "" {
+		g.machine().committed(e.s, member)
+	}
+}
+
+// StampCluster is called when a group that was imported from one cluster is imported from another. Offsets without a
+// cluster or topic id, as earlier versions wrote them, are stamped with the first.
+func (e Editor) StampCluster(id, from, to string) {
+	s, fromHash, toHash := e.s, api.HashClusterID(from), api.HashClusterID(to)
+	if s.snapshots == nil || fromHash == 0 || toHash == 0 || fromHash == toHash || s.groups[id] == nil {
+		return
+	}
+	topics, _ := s.GroupTopics(id)
+	s.rewriteOffsets(s.groups[id], topics, func(c *committedOffset, _ int32) bool {
+		unstamped := c.clusterHash == 0 && c.topicID == [16]byte{} && !c.hasFirstRecord
+		c.clusterHash = fromHash
+		return unstamped
+	})
+}
+
+// SetDeleteHook sets a function that is called before offsets of a group are deleted or expire. whole is true if the
+// group itself is deleted. The hook's records precede the tombstones.
+func (s *State) SetDeleteHook(hook func(now time.Time, e Editor, id string, whole bool)) {
+	s.deleteHook = hook
+}
+
+func (s *State) beforeDelete(g *group, whole bool) {
+	if s.deleteHook != nil {
+		s.deleteHook(s.now, Editor{s}, g.id, whole)
+	}
+}

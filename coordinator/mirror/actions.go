@@ -1,0 +1,340 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const (
+	actionTimeout  = time.Minute
+	refreshTimeout = 500 * time.Millisecond // before a write, which then goes ahead with older topic metadata
+	configTimeout  = 2 * time.Second        // a migration does not depend on its group's configuration
+)
+
+// execute fills in the result of an action.
+func (m *Mirror) execute(ctx context.Context, a *ownership.Action, r *ownership.Result) (err error) {
+	switch a.Kind {
+	case ownership.Describe:
+		r.Group, err = m.Describe(ctx, a.Group)
+	case ownership.Read:
+		err = m.read(ctx, a, r)
+		r.NoOffsetsTopic = err != nil && a.ProbeOffsetTopic && m.lacksOffsetsTopic(ctx)
+	case ownership.ReadPending:
+		err = m.readOffsets(ctx, a, r, true)
+	case ownership.Check:
+		err = m.check(ctx, a, r)
+	case ownership.Join:
+		r.Claim, err = m.join(ctx, a.Group, a.Claim.MemberID, a.Topics, ownership.ClaimSession)
+	case ownership.Write:
+		r.Codes, err = m.commit(ctx, a.Group, a.Claim, a.Offsets)
+	case ownership.Leave:
+		err = m.leave(ctx, a.Group, a.Claim)
+	case ownership.DeleteOffsets:
+		err = m.deleteOffsets(ctx, a)
+	case ownership.DeleteGroup:
+		err = m.deleteGroup(ctx, a.Group, r)
+	case ownership.WriteConfig:
+		r.ConfigErr = m.writeConfig(ctx, a)
+	}
+	return err
+}
+
+// request sends a group request, and returns the response's first error code as an error.
+func request[R kmsg.Response](ctx context.Context, upstream Upstream, req kmsg.Request) (r R, err error) {
+	response, err := upstream.Request(ctx, req)
+	if err != nil {
+		return r, err
+	}
+	return response.(R), kerr.ErrorForCode(api.FirstError(response))
+}
+
+// tolerates reports whether an action continues after one of its optional requests has failed with err.
+func tolerates(a *ownership.Action, err error) bool {
+	return a.Lenient && ownership.IsRejection(err) && !ownership.IsDenied(err)
+}
+
+// read describes a group and, if the sidecars could claim it, gets its offsets and whatever else the action asks for.
+func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Result) (err error) {
+	r.Group, err = m.describe(ctx, a.Group, a.Fenced)
+	switch g := &r.Group; {
+	case tolerates(a, err):
+		r.DescribeErr = err
+	case err != nil:
+		return err
+	case g.ExcludesClassic() || len(g.Members) > 0:
+		r.NoConsumerProtocol = a.ProbeProtocol && m.lacksConsumerProtocol(ctx, a.Group)
+		return nil
+	}
+	if err = m.readOffsets(ctx, a, r, !a.OnlyIfUnclaimed || r.Group.Holder == ""); err != nil {
+		return err
+	}
+	if a.WithConfig {
+		r.Config, r.ConfigErr = m.readConfig(ctx, a.Group)
+	}
+	if a.WithHistory {
+		r.History, err = m.loop.Commits(a.Group)
+	}
+	return err
+}
+
+// readOffsets gets all of a group's offsets, and refreshes their topics: a group must not start in the middle of a
+// recreated topic. With pending, it also asks for every partition of those topics by name, because a response for all
+// topics omits partitions that have only a pending offset (OffsetMetadataManager.fetchAllOffsets).
+func (m *Mirror) readOffsets(ctx context.Context, a *ownership.Action, r *ownership.Result, pending bool) (err error) {
+	if r.Offsets, err = FetchOffsets(ctx, m.upstream, a.Group); err != nil {
+		return err
+	}
+	r.Offsets = slices.DeleteFunc(r.Offsets, func(o group.Offset) bool { return m.isLocalTopic(o.Topic) })
+	names, topics := slices.Clone(a.Topics), m.loop.Topics()
+	for _, o := range r.Offsets {
+		if len(names) == 0 || names[len(names)-1] != o.Topic {
+			names = append(names, o.Topic)
+		}
+	}
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	old := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		_, _, known := topics.Topic(name)
+		return known && !pending && topics.Fresh(name, ownership.TopicsFreshFor)
+	})
+	if len(old)+len(a.TopicIDs) > 0 {
+		if err := m.loop.Refresh(ctx, old, a.TopicIDs); err != nil {
+			return err
+		}
+	}
+	if pending {
+		r.Checked = names
+		for _, id := range a.TopicIDs {
+			name, known := topics.TopicName(id)
+			if !known {
+				name = string(id[:])
+			}
+			r.Checked = append(r.Checked, name)
+		}
+		r.Checked = slices.Compact(slices.Sorted(slices.Values(r.Checked)))
+		if err = m.readPending(ctx, a.Group, r); tolerates(a, err) {
+			r.PendingErr, err = err, nil
+		}
+	}
+	for i := range r.Offsets {
+		r.Offsets[i].TopicID, _, _ = topics.Topic(r.Offsets[i].Topic)
+	}
+	return err
+}
+
+func (m *Mirror) isLocalTopic(topic string) bool { return m.localTopic && topic == group.OffsetsTopic }
+
+// readPending asks for the stable offset of each partition in r.Checked.
+func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result) error {
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Group, req.RequireStable = id, true
+	for _, name := range r.Checked {
+		if _, n, known := m.loop.Topics().Topic(name); known && !m.isLocalTopic(name) {
+			t := kmsg.OffsetFetchRequestTopic{Topic: name, Partitions: make([]int32, n)}
+			for p := range n {
+				t.Partitions[p] = p
+			}
+			req.Topics = append(req.Topics, t)
+		}
+	}
+	if len(req.Topics) == 0 {
+		return nil
+	}
+	at := make(map[group.Partition]int, len(r.Offsets))
+	for i, o := range r.Offsets {
+		at[o.Partition] = i
+	}
+	r.Absent = map[group.Partition]bool{}
+	return fetch(ctx, m.upstream, req, func(o group.Offset, code int16) {
+		switch i, listed := at[o.Partition]; {
+		case code == kerr.UnstableOffsetCommit.Code:
+			r.Pending = append(r.Pending, o.Partition)
+		case code != 0:
+		case o.Offset < 0:
+			r.Absent[o.Partition] = !listed || r.Offsets[i].Offset < 0
+		case listed:
+			r.Offsets[i] = o
+		default: // committed a moment ago
+			r.Offsets = append(r.Offsets, o)
+		}
+	})
+}
+
+// FetchOffsets returns all offsets that a group has committed upstream, without those pending in a transaction.
+func FetchOffsets(ctx context.Context, upstream Upstream, id string) (offsets []group.Offset, err error) {
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Group = id
+	var partitionErr error
+	err = fetch(ctx, upstream, req, func(o group.Offset, code int16) {
+		offsets = append(offsets, o)
+		if code != 0 && partitionErr == nil {
+			partitionErr = fmt.Errorf("%s-%d: %w", o.Topic, o.Index, kerr.ErrorForCode(code))
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return offsets, partitionErr
+}
+
+// fetch calls each for every partition in the response to an OffsetFetch.
+func fetch(ctx context.Context, upstream Upstream, req *kmsg.OffsetFetchRequest,
+	each func(o group.Offset, code int16)) error {
+	response, err := upstream.Request(ctx, req)
+	if err != nil {
+		return err
+	}
+	resp := response.(*kmsg.OffsetFetchResponse)
+	if resp.ErrorCode == kerr.GroupIDNotFound.Code { // some clusters say so instead of returning no offsets
+		resp = api.NoOffsets(req)
+	}
+	if resp.ErrorCode != 0 {
+		return kerr.ErrorForCode(resp.ErrorCode)
+	}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			o := group.Offset{Partition: group.Partition{Topic: t.Topic, Index: p.Partition}}
+			o.Offset, o.LeaderEpoch = p.Offset, p.LeaderEpoch
+			if p.Metadata != nil {
+				o.Metadata = *p.Metadata
+			}
+			each(o, p.ErrorCode)
+		}
+	}
+	return nil
+}
+
+// check looks up a.Partitions, sends the placeholder's heartbeat, and refreshes a.Topics. It reports a partition as
+// absent only if its topic could be refreshed too.
+func (m *Mirror) check(ctx context.Context, a *ownership.Action, r *ownership.Result) error {
+	var missing []string
+	if len(a.Partitions) > 0 {
+		req := kmsg.NewPtrOffsetFetchRequest()
+		req.Group, r.Absent = a.Group, map[group.Partition]bool{}
+		for _, p := range a.Partitions { // by name, because a response for all topics omits those without an ACL
+			req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: p.Topic, Partitions: []int32{p.Index}})
+		}
+		// After an error, no partition counts as present or absent.
+		_ = fetch(ctx, m.upstream, req, func(o group.Offset, code int16) {
+			if code == 0 && o.Offset >= 0 {
+				r.Offsets = append(r.Offsets, o)
+			} else if code == 0 {
+				r.Absent[o.Partition] = true
+				missing = append(missing, o.Topic)
+			}
+		})
+	}
+	if a.Claim.MemberID != "" {
+		if err := m.heartbeat(ctx, a.Group, a.Claim); err != nil {
+			return err
+		}
+	}
+	if len(missing) > 0 && m.loop.Refresh(ctx, missing, nil) != nil {
+		r.Absent = nil
+	}
+	if len(a.Topics) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+		defer cancel()
+		_ = m.loop.Refresh(ctx, a.Topics, nil)
+	}
+	return nil
+}
+
+// deleteOffsets ignores a rejection, because the offsets are already -1. Kafka 2.3 lacks the request, and it needs the
+// DELETE ACL.
+func (m *Mirror) deleteOffsets(ctx context.Context, a *ownership.Action) error {
+	req := kmsg.NewPtrOffsetDeleteRequest()
+	req.Group = a.Group
+	for _, p := range a.Partitions {
+		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != p.Topic {
+			req.Topics = append(req.Topics, kmsg.OffsetDeleteRequestTopic{Topic: p.Topic})
+		}
+		t := &req.Topics[len(req.Topics)-1]
+		t.Partitions = append(t.Partitions, kmsg.OffsetDeleteRequestTopicPartition{Partition: p.Index})
+	}
+	_, err := request[*kmsg.OffsetDeleteResponse](ctx, m.upstream, req)
+	if ownership.IsRejection(err) {
+		m.logger.Debug("deleted offsets remain upstream as -1", "group", a.Group, "err", err)
+		return nil
+	}
+	return err
+}
+
+func (m *Mirror) deleteGroup(ctx context.Context, id string, r *ownership.Result) error {
+	_, err := request[*kmsg.DeleteGroupsResponse](ctx, m.upstream, &kmsg.DeleteGroupsRequest{Groups: []string{id}})
+	r.NotDeleted = errors.Is(err, kerr.GroupAuthorizationFailed)
+	if r.NotDeleted || errors.Is(err, kerr.GroupIDNotFound) {
+		return nil
+	}
+	return err
+}
+
+// readConfig returns the consumer.* entries that are set for a group. A cluster without KIP-848 has none.
+func (m *Mirror) readConfig(ctx context.Context, id string) (map[string]*string, error) {
+	ctx, cancel := context.WithTimeout(ctx, configTimeout)
+	defer cancel()
+	if m.lacksConsumerProtocol(ctx, id) {
+		return nil, nil
+	}
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	req.Resources = []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: id},
+	}
+	response, err := m.upstream.Request(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	config := map[string]*string{}
+	for _, resource := range response.(*kmsg.DescribeConfigsResponse).Resources {
+		err = kerr.ErrorForCode(resource.ErrorCode)
+		for _, c := range resource.Configs {
+			if c.Source == kmsg.ConfigSourceGroupConfig && group.IsLocalConfig(c.Name) {
+				config[c.Name] = c.Value
+			}
+		}
+	}
+	return config, err
+}
+
+// writeConfig sets a group's consumer.* entries, and deletes the others. It names only entries that are set on either
+// side, because an older cluster rejects those that it does not know.
+func (m *Mirror) writeConfig(ctx context.Context, a *ownership.Action) error {
+	type change = kmsg.IncrementalAlterConfigsRequestResourceConfig
+	var changes []change
+	before, _ := m.readConfig(ctx, a.Group) // without the ACL for that, nothing is deleted
+	for name := range before {
+		if a.Config[name] == nil {
+			changes = append(changes, change{Name: name, Op: kmsg.IncrementalAlterConfigOpDelete})
+		}
+	}
+	for name, value := range a.Config {
+		changes = append(changes, change{Name: name, Value: value})
+	}
+	if len(changes) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, configTimeout)
+	defer cancel()
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: a.Group, Configs: changes},
+	}
+	response, err := m.upstream.Request(ctx, req)
+	if err != nil {
+		return err
+	}
+	for _, result := range response.(*kmsg.IncrementalAlterConfigsResponse).Resources {
+		if err = kerr.ErrorForCode(result.ErrorCode); err != nil && result.ErrorMessage != nil {
+			err = fmt.Errorf("%w: %s", err, *result.ErrorMessage)
+		}
+	}
+	return err
+}

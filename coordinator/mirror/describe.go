@@ -1,0 +1,201 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// leaseCheckWait is how long Describe waits for the first check of the lease, which shows who owns a placeholder.
+const leaseCheckWait = 500 * time.Millisecond
+
+// Describe returns the type and members of an upstream group. This cluster's placeholder is not a member.
+func (m *Mirror) Describe(ctx context.Context, id string) (ownership.UpstreamGroup, error) {
+	return m.describe(ctx, id, false)
+}
+
+// describe is Describe with [ownership.Action.Fenced].
+func (m *Mirror) describe(ctx context.Context, id string, fenced bool) (ownership.UpstreamGroup, error) {
+	inherited := false
+	g, err := describe(ctx, m.upstream, id, func(instance, clusterID string) bool {
+		ours := instance == m.Instance() && (clusterID != "" || !fenced) && m.isOurs(ctx, clusterID)
+		inherited = ours && clusterID != "" && clusterID != m.Config.ClusterID()
+		return ours
+	})
+	g.Inherited = inherited
+	return g, err
+}
+
+// isOurs reports whether this cluster may replace a placeholder with its name and the given cluster id. The id is ""
+// for an older release, and while the group is rebalancing.
+func (m *Mirror) isOurs(ctx context.Context, clusterID string) bool {
+	if own := m.Config.ClusterID(); clusterID == own || replicate.Supersedes(own, clusterID) {
+		return true
+	}
+	for start := time.Now(); ; {
+		m.mu.Lock()
+		checked, ours := m.checked, !m.rival
+		if clusterID != "" {
+			// The claims of a lost cluster expire within a session, so a later one means that it has come back.
+			ours = clusterID == m.predecessor && time.Since(m.predecessorAt) < ownership.ClaimSession
+		}
+		m.mu.Unlock()
+		if checked || time.Since(start) >= leaseCheckWait || !sleep(ctx, progressInterval) {
+			return ours
+		}
+	}
+}
+
+// DescribeGroup returns the type and members of an upstream group. All placeholders count as members.
+func DescribeGroup(ctx context.Context, upstream Upstream, id string) (ownership.UpstreamGroup, error) {
+	return describe(ctx, upstream, id, func(_, _ string) bool { return false })
+}
+
+func describe(ctx context.Context, upstream Upstream, id string,
+	isOurs func(instance, clusterID string) bool) (g ownership.UpstreamGroup, err error) {
+	described, err := DescribeClassic(ctx, upstream, id)
+	if err != nil {
+		return g, err
+	}
+	if described.State == "Dead" {
+		return describeOtherTypes(ctx, upstream, id)
+	}
+	g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable" && described.ProtocolType == "consumer"
+	for _, member := range described.Members {
+		name := member.ClientID + member.ClientHost
+		if member.InstanceID != nil && strings.HasPrefix(*member.InstanceID, placeholderPrefix) {
+			if topics, clusterID := parseSubscription(member.ProtocolMetadata); isOurs(*member.InstanceID, clusterID) {
+				g.Holder, g.Subscription = cmp.Or(name, "1 member"), topics
+				continue
+			}
+			g.OtherClaims++
+		}
+		g.Members, g.MemberIDs = append(g.Members, name), append(g.MemberIDs, member.MemberID)
+	}
+	return g, nil
+}
+
+// DescribeClassic describes a classic group. The state of any other group is "Dead".
+func DescribeClassic(ctx context.Context, upstream Upstream,
+	id string) (g kmsg.DescribeGroupsResponseGroup, err error) {
+	req := kmsg.NewPtrDescribeGroupsRequest()
+	req.Groups = []string{id}
+	response, err := upstream.Request(ctx, req)
+	if err != nil {
+		return g, err
+	}
+	groups := response.(*kmsg.DescribeGroupsResponse).Groups
+	if len(groups) != 1 {
+		return g, errors.New("the upstream DescribeGroups response does not match the request")
+	}
+	if g = groups[0]; g.ErrorCode == kerr.GroupIDNotFound.Code { // since version 6
+		g.ErrorCode, g.State = 0, "Dead"
+	}
+	return g, kerr.ErrorForCode(g.ErrorCode)
+}
+
+// describeOtherTypes looks for a group that is not classic. A cluster that does not know a type has no such groups.
+func describeOtherTypes(ctx context.Context, upstream Upstream, id string) (ownership.UpstreamGroup, error) {
+	var found [3]ownership.UpstreamGroup
+	var errs [3]error
+	var requests sync.WaitGroup
+	for i, t := range []ownership.GroupType{ownership.ConsumerGroup, ownership.ShareGroup, ownership.StreamsGroup} {
+		requests.Go(func() {
+			if found[i], errs[i] = describeAs(ctx, upstream, id, t); errors.Is(errs[i], kerr.UnsupportedVersion) {
+				errs[i] = nil
+			}
+		})
+	}
+	requests.Wait()
+	for _, g := range found {
+		if g.Type != ownership.NoGroup {
+			return g, nil
+		}
+	}
+	return ownership.UpstreamGroup{}, cmp.Or(errs[:]...)
+}
+
+// CheckConsumerProtocol returns kerr.UnsupportedVersion if the upstream cluster does not support KIP-848. It sends a
+// request, because Kafka 3.7 to 3.9 advertise the APIs but reject them.
+func (m *Mirror) CheckConsumerProtocol(ctx context.Context, id string) error {
+	_, err := describeAs(ctx, m.upstream, id, ownership.ConsumerGroup)
+	return err
+}
+
+func (m *Mirror) lacksConsumerProtocol(ctx context.Context, id string) bool {
+	return errors.Is(m.CheckConsumerProtocol(ctx, id), kerr.UnsupportedVersion)
+}
+
+func describeAs(ctx context.Context, upstream Upstream, id string,
+	t ownership.GroupType) (g ownership.UpstreamGroup, err error) {
+	var req kmsg.Request
+	switch t {
+	case ownership.ShareGroup:
+		req = &kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: []string{id}} // version 0 was a preview
+	case ownership.StreamsGroup:
+		req = &kmsg.StreamsGroupDescribeRequest{Groups: []string{id}}
+	default:
+		req = &kmsg.ConsumerGroupDescribeRequest{Groups: []string{id}}
+	}
+	response, err := upstream.Request(ctx, req)
+	if err != nil {
+		return g, err
+	}
+	code := kerr.GroupIDNotFound.Code
+	switch r := response.(type) {
+	case *kmsg.ConsumerGroupDescribeResponse:
+		for _, described := range r.Groups {
+			code = described.ErrorCode
+			for _, member := range described.Members {
+				g.Members = append(g.Members, member.ClientID+member.ClientHost)
+			}
+		}
+	case *kmsg.ShareGroupDescribeResponse:
+		for _, described := range r.Groups {
+			code = described.ErrorCode
+			for _, member := range described.Members {
+				g.Members = append(g.Members, member.ClientID+member.ClientHost)
+			}
+		}
+	case *kmsg.StreamsGroupDescribeResponse:
+		for _, described := range r.Groups {
+			code = described.ErrorCode
+			for _, member := range described.Members {
+				g.Members = append(g.Members, member.ClientID+member.ClientHost)
+			}
+		}
+	}
+	switch code {
+	case 0:
+	case kerr.TopicAuthorizationFailed.Code:
+		g.Members = append(g.Members, "members whose topics the sidecars may not describe")
+	case kerr.GroupIDNotFound.Code:
+		return ownership.UpstreamGroup{}, nil
+	default:
+		return ownership.UpstreamGroup{}, kerr.ErrorForCode(code)
+	}
+	g.Type = t
+	return g, nil
+}
+
+// lacksOffsetsTopic reports whether the upstream cluster has no __consumer_offsets, or hides it. Kafka cannot create it
+// with fewer brokers than its replication factor, and then has no group coordinator.
+func (m *Mirror) lacksOffsetsTopic(ctx context.Context) bool {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{{Topic: new(group.OffsetsTopic)}}
+	response, err := m.upstream.Request(ctx, req)
+	if err != nil {
+		return false
+	}
+	topics := response.(*kmsg.MetadataResponse).Topics
+	return len(topics) == 1 && topics[0].ErrorCode == kerr.UnknownTopicOrPartition.Code
+}

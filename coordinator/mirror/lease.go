@@ -1,0 +1,323 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// A sidecar cluster has an upstream group of its own. Its offset, the marker, names the cluster and the time of its
+// last change, so new sidecars can tell that they continue from earlier ones. Its only member, a placeholder, is the
+// lease: it shows that a sidecar is active, so sidecars that are cut off can tell whether they are the last.
+const (
+	leaseSession  = 6 * time.Second // Kafka's default group.min.session.timeout.ms
+	leaseDelay    = time.Second     // after an activation without groups
+	leaseRetry    = time.Second
+	leaseHandover = time.Second // is enough for a new active sidecar to replace the placeholder
+	markEvery     = time.Minute // while offsets change, and after the upstream cluster has rejected the group
+	markTries     = 3           // before the marker is written as an offset of another topic
+
+	leaseHint = "offsets are still mirrored, but the upstream cluster cannot show that these sidecars are running: " +
+		"--auto-recover does nothing, and sidecars that return after being replaced do not notice"
+)
+
+var errLeaseHeld = errors.New("other sidecars hold the lease")
+
+// OwnGroup returns the id of the sidecars' own upstream group.
+func (m *Mirror) OwnGroup() string { return "__offset_sidecar." + m.Config.Cluster }
+
+// lease keeps the sidecars' own group during one activation.
+type lease struct {
+	*Mirror
+	term      uint64
+	startedAt time.Time
+
+	mayWrite    atomic.Bool // it is known that no newer cluster has replaced this one, or it cannot be known
+	stopping    atomic.Bool // the last sidecar is releasing its groups
+	unreachable atomic.Bool // the last attempt got no response
+
+	claim     ownership.Claim
+	session   time.Duration
+	fenced    bool      // another sidecar has replaced the placeholder
+	rivalAt   time.Time // when another cluster was first seen holding the lease
+	warned    bool      // that cluster has been logged
+	topic     string    // the topic whose offset is the marker
+	unknown   int       // how often the upstream cluster did not know that topic
+	marked    time.Time // the marker's value, if this activation has written it
+	markedAt  time.Time
+	failingAt time.Time // since when the upstream cluster has returned error codes
+	denial    error     // the error that was logged
+}
+
+func newLease(m *Mirror, term uint64) *lease {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.checked = false
+	return &lease{Mirror: m, term: term, startedAt: time.Now(), session: leaseSession, topic: group.OffsetsTopic}
+}
+
+func (l *lease) run(ctx context.Context) {
+	if !l.waitUntilNeeded(ctx) {
+		return
+	}
+	for {
+		err := l.step(ctx)
+		if !sleep(ctx, l.pauseAfter(err)) {
+			return
+		}
+	}
+}
+
+// waitUntilNeeded delays the lease so that a single sidecar without groups does not make Kafka create
+// __consumer_offsets. It reports false if ctx is done first.
+func (l *lease) waitUntilNeeded(ctx context.Context) bool {
+	for wait := leaseDelay; l.Status().Tracked == 0; {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-l.hasWork:
+			return true
+		case <-time.After(wait):
+		}
+		if l.Config.KafkaID() == "" {
+			continue
+		}
+		if l.Config.Peers || !l.lacksOffsetsTopic(ctx) {
+			return true
+		}
+		wait = ownership.RefreshEvery
+	}
+	return true
+}
+
+// step makes or renews the lease, and writes the marker if that is due.
+func (l *lease) step(ctx context.Context) (err error) {
+	id := l.OwnGroup()
+	if l.claim.MemberID == "" {
+		if err = l.checkMarker(ctx); err != nil {
+			return err
+		}
+		l.allowWrites()
+		if l.stopping.Load() {
+			return nil
+		}
+		// Leave first: joining in place of the previous placeholder would keep its client id.
+		if err = l.leave(ctx, id, l.claim); err != nil {
+			return err
+		}
+		l.claim, err = l.join(ctx, id, "", []string{group.OffsetsTopic}, l.session)
+		l.marked = time.Time{}
+	} else {
+		err = l.heartbeat(ctx, id, l.claim)
+	}
+	if err == nil && (l.marked.IsZero() || l.lastChange().After(l.marked) && time.Since(l.markedAt) >= markEvery) {
+		err = l.writeMarker(ctx)
+	}
+	if errors.Is(err, kerr.InvalidSessionTimeout) {
+		l.session = ownership.ClaimSession
+	}
+	l.fenced = errors.Is(err, kerr.FencedInstanceID)
+	if ownership.IsRejection(err) {
+		l.claim = ownership.Claim{}
+	}
+	return err
+}
+
+// pauseAfter logs a lasting error of a step, and returns the time until the next one.
+func (l *lease) pauseAfter(err error) time.Duration {
+	deadline, responded := ownership.ErrorDeadline(err)
+	l.unreachable.Store(err != nil && !ownership.IsRejection(err) && !errors.Is(err, errLeaseHeld))
+	if !responded {
+		l.failingAt = time.Time{}
+	} else if l.failingAt.IsZero() {
+		l.failingAt = time.Now()
+	}
+	denied := ownership.IsDenied(err) || errors.Is(err, kerr.TopicAuthorizationFailed)
+	switch {
+	case err == nil:
+		if l.denial != nil {
+			l.logger.Info("upstream access to the group restored", "group", l.OwnGroup())
+		}
+		l.denial = nil
+		return l.session / 3
+	case errors.Is(err, errLeaseHeld) && !l.warned, l.stopping.Load() && !denied:
+		return leaseRetry / 4 // groups may be waiting
+	case !denied && (!responded || time.Since(l.failingAt) < deadline):
+		l.logger.Debug("failed to renew the upstream lease", "err", err)
+		return leaseRetry
+	case l.denial != nil && ownership.IsDenied(l.denial) == ownership.IsDenied(err), ownership.NeedsLogin(err):
+		// Do not repeat a warning, and do not blame ACLs for a missing login.
+	case ownership.IsDenied(err):
+		l.logger.Warn("missing upstream ACLs for the sidecars' own group", "group", l.OwnGroup(),
+			"hint", "grant READ on the group and on the topic "+group.OffsetsTopic+"; until then "+leaseHint)
+	default:
+		l.logger.Warn("upstream rejects the sidecars' own group", "group", l.OwnGroup(), "err", err, "hint", leaseHint)
+	}
+	// Without the marker no other cluster can have replaced this one automatically. After 'recover', abandoned sidecars
+	// might return with their data, and then only the claims keep the two apart.
+	l.denial = err
+	l.allowWrites()
+	return markEvery
+}
+
+// allowWrites starts the Machine, once per activation.
+func (l *lease) allowWrites() {
+	l.setRival(!l.rivalAt.IsZero(), "")
+	if !l.mayWrite.Swap(true) && !l.stopping.Load() {
+		l.loop.Call(l.term, func(now time.Time, m *ownership.Machine) { m.Start(now) })
+	}
+}
+
+// setRival publishes the result of a check for isOurs. predecessor is the id of a lost cluster, or "".
+func (l *lease) setRival(rival bool, predecessor string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.checked, l.rival = true, rival
+	if predecessor != "" {
+		l.predecessor, l.predecessorAt = predecessor, time.Now()
+	}
+}
+
+// checkMarker returns nil if this sidecar may take the lease. It logs a warning if another cluster of this name
+// is running, or was lost.
+func (l *lease) checkMarker(ctx context.Context) error {
+	marker, err := readMarker(ctx, l.upstream, l.OwnGroup())
+	if err != nil {
+		return err
+	}
+	holders, err := DescribeClassic(ctx, l.upstream, l.OwnGroup())
+	if err != nil {
+		return err
+	}
+	own := l.Config.ClusterID()
+	if marker.Topic != "" {
+		l.topic = marker.Topic // overwrite it: with two markers, only clocks could tell which is newer
+	}
+	other := marker.Metadata != "" && marker.Metadata != own && !replicate.Supersedes(own, marker.Metadata)
+	switch {
+	case replicate.Supersedes(marker.Metadata, own):
+		l.Config.Superseded()
+		return errors.New("the sidecar cluster has recovered without this sidecar")
+	case len(holders.Members) > 0 && (other || l.fenced):
+		if l.rivalAt.IsZero() {
+			l.rivalAt = time.Now()
+		}
+		l.allowWrites()                                                      // the groups that it has claimed are left alone
+		if !l.warned && time.Since(l.rivalAt) > leaseSession+leaseHandover { // it would have expired
+			l.warned = true
+			l.logger.Warn("another sidecar cluster with the same name uses this upstream cluster",
+				"cluster", l.Config.Cluster, "others", holders.Members[0].ClientID+holders.Members[0].ClientHost,
+				"hint", "each group is served only by the cluster that claims it first; merge them with --join, "+
+					"give them different --cluster names, or set --upstream-offsets off")
+		}
+		return errLeaseHeld
+	case other:
+		l.setRival(false, marker.Metadata)
+		l.logger.Warn("previous sidecar cluster was lost, groups resume from its mirrored offsets",
+			"cluster", l.Config.Cluster, "cluster_id", marker.Metadata,
+			"last_change", time.UnixMilli(marker.Offset).Format(time.RFC3339))
+	}
+	l.rivalAt, l.warned = time.Time{}, false
+	return nil
+}
+
+// lastChange returns the value of the marker. A replica of the log that does not reach this time is out of date.
+func (l *lease) lastChange() time.Time {
+	if at := l.Status().ChangedAt; at.After(l.startedAt) {
+		return at
+	}
+	return l.startedAt
+}
+
+// writeMarker commits the marker. Where the upstream cluster hides __consumer_offsets, any topic of a group will do.
+func (l *lease) writeMarker(ctx context.Context) error {
+	at, partition := l.lastChange(), group.Partition{Topic: l.topic}
+	codes, err := l.commit(ctx, l.OwnGroup(), l.claim, []group.Offset{{
+		Partition: partition, Offset: at.UnixMilli(), LeaderEpoch: -1, Metadata: l.Config.ClusterID(),
+	}})
+	switch code := codes[partition]; {
+	case err != nil:
+		return err
+	case code == 0:
+		l.marked, l.markedAt = at, time.Now()
+	case code != kerr.UnknownTopicOrPartition.Code:
+		return kerr.ErrorForCode(code)
+	case l.unknown+1 < markTries: // a new cluster may have just created it
+		l.unknown++
+	default:
+		l.loop.Call(l.term, func(_ time.Time, m *ownership.Machine) { l.topic = cmp.Or(m.AnyTopic(l.topic), l.topic) })
+	}
+	return nil
+}
+
+// release writes the last marker and gives up the lease, so that others need not wait for it to expire.
+func (l *lease) release() {
+	if !l.mayWrite.Load() || l.denial != nil || !l.rivalAt.IsZero() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), releaseStall)
+	defer cancel()
+	if l.claim.MemberID != "" {
+		_ = l.writeMarker(ctx)
+	}
+	err := l.leave(ctx, l.OwnGroup(), l.claim)
+	if err != nil || l.claim.MemberID != "" || l.Status().ChangedAt.IsZero() {
+		return
+	}
+	// If its join was cut short, Kafka accepts a commit without a member once it has noticed that the group is empty.
+	for errors.Is(l.writeMarker(ctx), kerr.UnknownMemberID) && sleep(ctx, ownership.UrgentRetry) {
+	}
+}
+
+// readMarker returns the newest marker in a cluster's own group, or the zero value.
+func readMarker(ctx context.Context, upstream Upstream, id string) (newest group.Offset, err error) {
+	offsets, err := FetchOffsets(ctx, upstream, id)
+	for _, o := range offsets {
+		if o.Offset >= 0 && o.Offset >= newest.Offset {
+			newest = o
+		}
+	}
+	return newest, err
+}
+
+// Marker is what the upstream cluster shows of the sidecar clusters with one name.
+type Marker struct {
+	ClusterID string    // of the last one that was active
+	Active    bool      // it still is
+	Changed   time.Time // its last change, by its own clock; later ones followed within a minute
+}
+
+// FindMarker is Mirror.Marker for callers that have no Mirror yet.
+func FindMarker(ctx context.Context, upstream Upstream, cluster string) (Marker, error) {
+	return (&Mirror{Config: Config{Cluster: cluster}, upstream: upstream}).Marker(ctx)
+}
+
+// Marker reads the marker and the lease. After an error, sidecars may or may not be active.
+func (m *Mirror) Marker(ctx context.Context) (Marker, error) {
+	marker, err := readMarker(ctx, m.upstream, m.OwnGroup())
+	if err != nil {
+		return Marker{}, err
+	}
+	if marker.Topic == "" {
+		return Marker{}, errors.New("no sidecar of this cluster has ever written to the upstream cluster")
+	}
+	holders, err := DescribeClassic(ctx, m.upstream, m.OwnGroup())
+	return Marker{marker.Metadata, len(holders.Members) > 0, time.UnixMilli(marker.Offset)}, err
+}
+
+// Alone reports whether the upstream cluster shows that no sidecar of this cluster is active. It checks twice, because
+// a new active sidecar replaces the placeholder of the previous one.
+func (m *Mirror) Alone(ctx context.Context) (bool, error) {
+	marker, err := m.Marker(ctx)
+	if err == nil && !marker.Active && sleep(ctx, leaseHandover) {
+		marker, err = m.Marker(ctx)
+	}
+	return err == nil && !marker.Active, errors.Join(err, ctx.Err())
+}

@@ -1,0 +1,126 @@
+package mirror
+
+import (
+	"context"
+	"encoding/binary"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A consumer that joined a group upstream would get the same partitions as the members in the sidecars. So the upstream
+// group has one member, the placeholder, with a protocol that no client offers. Kafka itself then rejects other members
+// (INCONSISTENT_GROUP_PROTOCOL, or GROUP_ID_NOT_FOUND with KIP-848) and their commits. The placeholder is a static
+// member (KIP-345), so the next active sidecar can replace it at once, which fences the previous one.
+
+// placeholderPrefix starts the group.instance.id of every placeholder.
+const placeholderPrefix = "offset-sidecar."
+
+// Instance returns the placeholder's group.instance.id, which is also the name of its protocol.
+func (m *Mirror) Instance() string { return placeholderPrefix + m.Config.Cluster }
+
+// Subscription returns the placeholder's join metadata. Its user data is the id of its sidecar cluster.
+//
+// The header promises a field of version 1 that is missing. Kafka reads only the topics while the group is classic
+// (ClassicGroup.computeSubscribedTopics). But it cannot convert the group to KIP-848, which would let others in
+// (ConsumerGroup.fromClassicGroup).
+func Subscription(topics []string, clusterID string) []byte {
+	b := (&kmsg.ConsumerMemberMetadata{Topics: topics, UserData: []byte(clusterID)}).AppendTo(nil)
+	binary.BigEndian.PutUint16(b, 1)
+	return b
+}
+
+// parseSubscription is the inverse of Subscription. The placeholders of older releases have no cluster id.
+func parseSubscription(b []byte) (topics []string, clusterID string) {
+	var s kmsg.ConsumerMemberMetadata
+	if len(b) < 2 || s.ReadFrom(append([]byte{0, 0}, b[2:]...)) != nil {
+		return nil, ""
+	}
+	return s.Topics, string(s.UserData)
+}
+
+// join adds the placeholder to a group, or replaces it. With a member id, it changes its subscription.
+func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
+	session time.Duration) (ownership.Claim, error) {
+	instance, millis := m.Instance(), int32(session/time.Millisecond)
+	join := kmsg.NewPtrJoinGroupRequest()
+	join.Group, join.MemberID, join.InstanceID, join.ProtocolType = id, member, &instance, "consumer"
+	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = millis, millis
+	subscription := Subscription(topics, m.Config.ClusterID())
+	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: instance, Metadata: subscription}}
+	joined, err := request[*kmsg.JoinGroupResponse](ctx, m.upstream, join)
+	if err != nil {
+		return ownership.Claim{}, err
+	}
+	sync := kmsg.NewPtrSyncGroupRequest()
+	sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = id, joined.MemberID, joined.Generation, &instance
+	sync.ProtocolType, sync.Protocol = &join.ProtocolType, &instance
+	if joined.LeaderID == joined.MemberID {
+		sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{
+			MemberID: joined.MemberID, MemberAssignment: (&kmsg.ConsumerMemberAssignment{}).AppendTo(nil),
+		}}
+	}
+	if _, err = request[*kmsg.SyncGroupResponse](ctx, m.upstream, sync); err != nil {
+		return ownership.Claim{}, err
+	}
+	return ownership.Claim{MemberID: joined.MemberID, Generation: joined.Generation}, nil
+}
+
+func (m *Mirror) heartbeat(ctx context.Context, id string, c ownership.Claim) error {
+	req := kmsg.NewPtrHeartbeatRequest()
+	req.Group, req.MemberID, req.Generation, req.InstanceID = id, c.MemberID, c.Generation, new(m.Instance())
+	_, err := request[*kmsg.HeartbeatResponse](ctx, m.upstream, req)
+	return err
+}
+
+// leave removes the placeholder, by its instance id alone if c is zero. It may be gone already.
+func (m *Mirror) leave(ctx context.Context, id string, c ownership.Claim) error {
+	req := kmsg.NewPtrLeaveGroupRequest()
+	req.Group, req.MemberID = id, c.MemberID
+	req.Members = []kmsg.LeaveGroupRequestMember{{MemberID: c.MemberID, InstanceID: new(m.Instance())}}
+	response, err := m.upstream.Request(ctx, req)
+	if err != nil {
+		return err
+	}
+	if err = kerr.ErrorForCode(response.(*kmsg.LeaveGroupResponse).ErrorCode); ownership.IsCoordinatorMoving(err) {
+		return err
+	}
+	return nil
+}
+
+// commit writes offsets, as the placeholder unless c is zero. It returns the error codes other than 0.
+func (m *Mirror) commit(ctx context.Context, id string, c ownership.Claim,
+	offsets []group.Offset) (map[group.Partition]int16, error) {
+	req := kmsg.NewPtrOffsetCommitRequest()
+	req.Group, req.Generation = id, -1
+	if c.MemberID != "" {
+		req.MemberID, req.Generation, req.InstanceID = c.MemberID, c.Generation, new(m.Instance())
+	}
+	topics := map[string]int{}
+	for i := range offsets {
+		o := &offsets[i]
+		if _, listed := topics[o.Topic]; !listed {
+			topics[o.Topic] = len(req.Topics)
+			req.Topics = append(req.Topics, kmsg.OffsetCommitRequestTopic{Topic: o.Topic})
+		}
+		p, t := kmsg.NewOffsetCommitRequestTopicPartition(), &req.Topics[topics[o.Topic]]
+		p.Partition, p.Offset, p.LeaderEpoch, p.Metadata = o.Index, o.Offset, o.LeaderEpoch, &o.Metadata
+		t.Partitions = append(t.Partitions, p)
+	}
+	response, err := m.upstream.Request(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	codes := map[group.Partition]int16{}
+	for _, t := range response.(*kmsg.OffsetCommitResponse).Topics {
+		for _, p := range t.Partitions {
+			if p.ErrorCode != 0 {
+				codes[group.Partition{Topic: t.Topic, Index: p.Partition}] = p.ErrorCode
+			}
+		}
+	}
+	return codes, nil
+}

@@ -1,0 +1,95 @@
+package mirror
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+// Publish makes the Machine's status available to other goroutines and to the metrics. The zero value ends an
+// activation.
+func (m *Mirror) Publish(s ownership.Status) {
+	m.mu.Lock()
+	before := m.status
+	m.status = s
+	m.mu.Unlock()
+	if s.Tracked > 0 && before.Tracked == 0 {
+		m.signalWork()
+	}
+	m.metrics.Add(tracing.ImportedGroups, max(0, s.Imports-before.Imports))
+	m.metrics.Add(tracing.MirroredOffsets, max(0, s.MirroredOffsets-before.MirroredOffsets))
+	m.metrics.Add(tracing.ClaimsLost, max(0, s.ClaimsLost-before.ClaimsLost))
+	m.metrics.Set(tracing.Claims, int64(s.Claimed))
+	m.metrics.Set(tracing.MirrorConflicts, int64(s.Troubled))
+	m.metrics.Set(tracing.GroupsDenied, int64(s.Denied+s.Kept+s.NoLogin))
+	m.metrics.Set(tracing.GroupsRefused, int64(s.Blocked))
+	m.metrics.Set(tracing.GroupsUnprotected, int64(s.Unprotected))
+	if s.BehindSince.IsZero() {
+		m.metrics.Set(tracing.MirrorLag, 0)
+	}
+}
+
+// Status returns the status that was last published. It is zero on a sidecar that is not active.
+func (m *Mirror) Status() ownership.Status {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.status
+}
+
+// lag returns how long the oldest unwritten change has waited.
+func (m *Mirror) lag() time.Duration {
+	if since := m.Status().BehindSince; !since.IsZero() {
+		return time.Since(since)
+	}
+	return 0
+}
+
+func (m *Mirror) isBehind() bool { return m.lag() >= m.Config.Every+time.Second }
+
+func hasProblems(s ownership.Status) bool {
+	return s.Blocked+s.Troubled+s.Waiting+s.Kept+s.Denied+s.NoLogin > 0
+}
+
+// Degraded reports whether Summary names a problem that an operator should look at.
+func (m *Mirror) Degraded() bool { return m.isBehind() || hasProblems(m.Status()) }
+
+// summaryDegraded is a wire constant: the doctor command of released versions warns if a Summary contains it.
+const summaryDegraded = "behind"
+
+// Summary describes the state of the groups' upstream offsets.
+func (m *Mirror) Summary() string {
+	if !m.Config.Modes.Any() {
+		return "not mirrored (--upstream-offsets off)"
+	}
+	if term, _ := m.loop.Activation(); term == 0 {
+		return "managed by the active sidecar"
+	}
+	s, parts := m.Status(), []string{"up to date"}
+	if m.isBehind() {
+		parts[0] = fmt.Sprintf("%s by %d s", summaryDegraded, m.lag()/time.Second)
+	} else if hasProblems(s) {
+		parts[0] = summaryDegraded + " for some groups"
+	}
+	for _, count := range []struct {
+		groups int
+		text   string
+	}{
+		{s.Claimed, "claimed"},
+		{s.Blocked, "blocked by upstream members"},
+		{s.Troubled, "whose offsets cannot be mirrored"},
+		{s.Waiting, "waiting for an offset import that keeps failing"},
+		{s.Kept, "kept local because of an upstream error"},
+		{s.Denied, "without upstream ACLs"},
+		{s.NoLogin, "ignoring existing offsets because the sidecar has no login"},
+		{s.Unprotected, "with members but no claim"},
+	} {
+		if count.groups > 0 {
+			parts = append(parts, phrase.Quantity(count.groups, "group")+" "+count.text)
+		}
+	}
+	return strings.Join(parts, ", ")
+}

@@ -1,0 +1,163 @@
+package ownership
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// ActionKind says what an Action does in the upstream cluster.
+type ActionKind uint8
+
+// The kinds of action.
+const (
+	Describe      ActionKind = iota // get the group's type and members
+	Read                            // Describe, then get its offsets unless others are in it
+	ReadPending                     // get its offsets, and which of them are in open transactions
+	Check                           // refresh topic metadata, read back offsets and send a heartbeat, as requested
+	Join                            // add the placeholder, take it over, or change its subscription
+	Write                           // commit offsets
+	Leave                           // remove the placeholder
+	DeleteOffsets                   // delete offsets
+	DeleteGroup                     // delete the group
+	WriteConfig                     // set the group's consumer.* configuration
+)
+
+func (k ActionKind) String() string {
+	return [...]string{
+		"describe", "read", "read-pending", "check", "join", "write", "leave", "delete-offsets", "delete-group",
+		"write-config",
+	}[k]
+}
+
+// Mutates reports whether the action changes the upstream cluster. It must not start until all earlier records are
+// replicated and a read barrier has confirmed that this sidecar is active.
+func (k ActionKind) Mutates() bool { return k >= Join }
+
+// Claim identifies the placeholder member in an upstream group. The zero value means that there is none.
+type Claim struct {
+	MemberID   string
+	Generation int32
+}
+
+// Action is work for the upstream cluster. Each must be answered by one call to [Machine.Finish].
+type Action struct {
+	Kind  ActionKind
+	Group string
+	Claim Claim // the member to act as
+
+	Topics     []string           // to subscribe to, to refresh, or to get pending offsets for
+	TopicIDs   [][16]byte         // further topics to get pending offsets for
+	Offsets    []group.Offset     // to commit; -1 stands for none
+	Partitions []group.Partition  // to delete, or to read back
+	Config     map[string]*string // the entries that are set
+
+	// Options of Read.
+	Lenient          bool // ignore error codes other than those of the plain OffsetFetch
+	OnlyIfUnclaimed  bool // skip the pending offsets if the placeholder is in the group
+	Fenced           bool // someone has taken the placeholder over, so one without a cluster id is theirs
+	WithHistory      bool // add the group's local commit history
+	WithConfig       bool // add the group's consumer.* configuration
+	ProbeProtocol    bool // if the group has members, find out whether the cluster supports KIP-848
+	ProbeOffsetTopic bool // after an error, find out whether the cluster has __consumer_offsets
+
+	startedAt    time.Time
+	waitingSince time.Time // startedAt, or the end of a later pause
+	sequence     uint64
+	cluster      string // the upstream cluster id at the start
+}
+
+// Result is the outcome of an Action. Fields that do not apply to its kind are zero.
+type Result struct {
+	// Err is an error code for the whole group, as a kerr error, or the reason why there was no response.
+	Err error
+	// These errors do not fail the action. DescribeErr and PendingErr are set only if it is Lenient.
+	DescribeErr, PendingErr, ConfigErr error
+
+	Group   UpstreamGroup
+	Offsets []group.Offset
+	Checked []string                  // the topics, or ids of unknown ones, for which Pending is complete
+	Pending []group.Partition         // whose newest offset is in an open transaction
+	Absent  map[group.Partition]bool  // that certainly have no offset
+	History []group.Commit            // oldest first
+	Config  map[string]*string        // the entries that are set for this group
+	Claim   Claim                     // after a Join
+	Codes   map[group.Partition]int16 // the error codes of a Write, except 0
+
+	NotDeleted         bool // a DeleteGroup lacked the DELETE ACL
+	NoConsumerProtocol bool // see Action.ProbeProtocol
+	NoOffsetsTopic     bool // see Action.ProbeOffsetTopic
+}
+
+// GroupType is the type of an upstream group, named as in Kafka's tools.
+type GroupType string
+
+// The group types.
+const (
+	NoGroup       GroupType = ""
+	ClassicGroup  GroupType = group.ClassicType
+	ConsumerGroup GroupType = group.ConsumerType // KIP-848
+	ShareGroup    GroupType = "share"            // KIP-932
+	StreamsGroup  GroupType = "streams"          // KIP-1071
+)
+
+// UpstreamGroup describes a group in the upstream cluster.
+type UpstreamGroup struct {
+	Type    GroupType
+	Members []string // the client id and host of each member other than this cluster's placeholder
+
+	// These are set only for classic groups.
+	MemberIDs    []string // in the order of Members
+	OtherClaims  int      // how many of Members are placeholders of other sidecar clusters
+	Stable       bool     // the group has the protocol type "consumer" and is not rebalancing
+	Holder       string   // the client id and host of this cluster's placeholder; "" if it is not in the group
+	Inherited    bool     // a lost cluster of this name left that placeholder, so it has not kept that cluster out
+	Subscription []string // that placeholder's topics, if the group is Stable
+}
+
+// ExcludesClassic reports whether a consumer with the classic protocol, such as the placeholder, must not join.
+func (g *UpstreamGroup) ExcludesClassic() bool {
+	return g.Type == ShareGroup || g.Type == StreamsGroup || g.Type == ConsumerGroup && len(g.Members) > 0
+}
+
+// conflict describes a group for which ExcludesClassic is true.
+func (g *UpstreamGroup) conflict() string {
+	if g.Type != ConsumerGroup {
+		return fmt.Sprintf("the group is a %s group in the upstream cluster", g.Type)
+	}
+	return "the group has upstream members with group.protocol=consumer: " + phrase.ShortList(g.Members, ", ")
+}
+
+// IsDenied reports whether an error means that the sidecars lack an ACL on the group, or a login.
+func IsDenied(err error) bool {
+	return errors.Is(err, kerr.GroupAuthorizationFailed) || NeedsLogin(err)
+}
+
+// NeedsLogin reports whether the upstream cluster requires a login and the sidecar has none.
+func NeedsLogin(err error) bool { return errors.Is(err, kerr.SaslAuthenticationFailed) }
+
+// IsCoordinatorMoving reports whether an error means that the group has no upstream coordinator at the moment.
+func IsCoordinatorMoving(err error) bool {
+	return errors.Is(err, kerr.NotCoordinator) || errors.Is(err, kerr.CoordinatorNotAvailable) ||
+		errors.Is(err, kerr.CoordinatorLoadInProgress)
+}
+
+// IsRejection reports whether an error is the coordinator's response, rather than the lack of one.
+func IsRejection(err error) bool {
+	var code *kerr.Error
+	return errors.As(err, &code) && !IsCoordinatorMoving(err) || errors.Is(err, api.ErrUndecodable)
+}
+
+// ErrorDeadline returns how long the upstream cluster must keep returning an error before it counts as permanent.
+// There is no such time for an error that is not a response.
+func ErrorDeadline(err error) (time.Duration, bool) {
+	if IsCoordinatorMoving(err) {
+		return LoadTimeout, true
+	}
+	return RejectionTimeout, IsRejection(err)
+}

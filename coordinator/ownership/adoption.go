@@ -1,0 +1,87 @@
+package ownership
+
+import (
+	"log/slog"
+	"maps"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A group with the reason DirectMembers is adopted without an operator once all its members use the sidecars.
+const (
+	// AdoptAfter is how long all members of a group must have come through the sidecars before it is adopted. It spans
+	// the gaps in a rolling update, and the restart of a direct consumer.
+	AdoptAfter = 15 * time.Second
+
+	watchInterval     = 3 * time.Second // while a relayed group waits to be adopted
+	directMemberGrace = 5 * time.Second // for a member's next heartbeat to show that it uses a sidecar
+	maxRelayedMembers = 1 << 14
+)
+
+// classicMemberOf returns the sender of a request that only a current member of a classic group sends.
+func classicMemberOf(req kmsg.Request) string {
+	switch req := req.(type) {
+	case *kmsg.HeartbeatRequest:
+		return req.MemberID
+	case *kmsg.SyncGroupRequest:
+		return req.MemberID
+	case *kmsg.JoinGroupRequest:
+		return req.MemberID
+	}
+	return ""
+}
+
+// noteRelayedMember records that a member of a group with the reason DirectMembers uses a sidecar.
+func (m *Machine) noteRelayedMember(id, member string) {
+	e := m.entryOf(id)
+	if e.move.relayed == nil {
+		e.move.relayed = map[string]bool{}
+	}
+	e.move.relayedAt = m.now
+	if len(e.move.relayed) < maxRelayedMembers && len(member) <= maxImportedID {
+		e.move.relayed[member] = true
+	}
+	m.advanceAt(e, later(e.move.polledAt.Add(watchInterval), m.now))
+}
+
+// mayAdopt reports whether a group with the reason DirectMembers is a candidate for automatic adoption.
+func (m *Machine) mayAdopt(e *entry) bool {
+	if m.lifecycle != running || m.Mode(e.id) != MirrorOffsets || m.now.Sub(e.move.relayedAt) >= ClaimSession {
+		return false
+	}
+	return e.move.failure == nil || m.isDue(e, e.move.failedAt.Add(DeniedFor))
+}
+
+// watchMembers starts an automatic adoption once all members have come through the sidecars for AdoptAfter.
+func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
+	switch {
+	case !m.allMembersRelayed(e, g) || !g.Stable:
+		e.move.allRelayedSince = time.Time{}
+	case e.move.allRelayedSince.IsZero():
+		e.move.allRelayedSince = m.now
+	case m.now.Sub(e.move.allRelayedSince) >= AdoptAfter && m.setOwner(e, Owner{Adopting, DirectMembers}):
+		m.log(slog.LevelInfo, "all members connect through sidecars, adopting the group", e.id)
+	}
+}
+
+// allMembersRelayed reports whether every member of a classic group is known to use a sidecar.
+func (m *Machine) allMembersRelayed(e *entry, g *UpstreamGroup) bool {
+	mv, current := &e.move, map[string]bool{}
+	for _, id := range g.MemberIDs {
+		current[id] = true
+	}
+	maps.DeleteFunc(mv.relayed, func(id string, _ bool) bool { return !current[id] })
+	all := len(mv.relayed) == len(g.Members)
+	if all {
+		mv.directSince = time.Time{}
+	} else if mv.directSince.IsZero() {
+		mv.directSince = m.now
+	}
+	return all
+}
+
+// hasDirectMember reports whether some member has had time to come through a sidecar, and has not.
+func (m *Machine) hasDirectMember(e *entry, g *UpstreamGroup) bool {
+	return !m.allMembersRelayed(e, g) && m.now.Sub(e.move.directSince) >= directMemberGrace
+}

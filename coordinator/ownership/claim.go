@@ -1,0 +1,299 @@
+package ownership
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+const (
+	ClaimSession     = 30 * time.Second // the placeholder's session timeout
+	DefaultMaxClaims = 4096             // each takes a heartbeat every 10 s
+
+	heartbeatRetry = 2 * time.Second
+	slowJoin       = 5 * time.Second // from a Read to the end of the Join; others may have used the group after that
+	maxJoining     = 128             // each Join takes a connection, for 3 s if the group is empty
+	readFreshFor   = time.Second     // how old a Read may be when the claim is made or released
+)
+
+// claimPhase is how far a group's claim has come.
+type claimPhase uint8
+
+const (
+	unclaimed claimPhase = iota
+	queued               // waiting for the claim budget
+	granted              // the placeholder may join, or is joining
+	held                 // the placeholder is in the group, and its member id is known
+)
+
+// claim is the state of the placeholder member in one group.
+type claim struct {
+	phase claimPhase
+	Claim // set only while held
+	// leftover means that a placeholder of this cluster may be in the group although the claim is not held. Kafka
+	// accepts commits from no one until it is replaced or removed.
+	leftover    bool
+	joined      bool      // this activation has had the claim before, so a leftover placeholder has its client id
+	joinedLate  bool      // others may have come and gone between the last Read and the Join
+	fenced      bool      // someone else took the placeholder over, and may still have it
+	topics      []string  // the placeholder's subscription
+	since       time.Time // when the phase began
+	exclusiveAt time.Time // when it was last certain that no one else had the group
+	heartbeatAt time.Time
+	lapsedAt    uint64 // the sequence number of the last lapse
+	inUse       bool   // while queued: it is in the queue of groups with members
+
+	err          error     // why the upstream cluster rejected the last join
+	retryAt      time.Time // when to try again after that
+	missingSince time.Time // since when the group has had members but no claim
+}
+
+func (c *claim) isHeld() bool { return c.phase == held }
+
+// claimBudget limits the number of claims. Groups without members may use three quarters of it.
+type claimBudget struct {
+	inPhase       [held + 1]int
+	inUse, unused []*entry // queues; may include entries that no longer wait
+}
+
+func (m *Machine) setClaimPhase(e *entry, phase claimPhase) {
+	if e.claim.phase != unclaimed {
+		m.claims.inPhase[e.claim.phase]--
+	}
+	if phase != unclaimed {
+		m.claims.inPhase[phase]++
+	}
+	e.claim.phase, e.claim.since, e.claim.inUse = phase, m.now, false
+	if phase != held {
+		e.claim.Claim = Claim{}
+	}
+}
+
+// atClaimLimit reports whether there is no claim left for a group with or without members.
+func (m *Machine) atClaimLimit(inUse bool) bool {
+	limit := m.cfg.MaxClaims
+	if !inUse {
+		limit = limit * 3 / 4
+	}
+	return m.claims.inPhase[granted]+m.claims.inPhase[held] >= limit
+}
+
+// requestClaim queues the entry for a claim if it needs one.
+func (m *Machine) requestClaim(e *entry, owner Owner) {
+	info := m.state.Info(e.id)
+	switch {
+	case e.claim.phase == held:
+	case !info.Exists || m.lifecycle == releasing || m.isUnusedImport(e, info):
+		m.setClaimPhase(e, unclaimed)
+	case e.claim.phase == granted:
+	case owner.Phase == Local && !m.isDue(e, e.claim.retryAt):
+	case owner != Owner{} || e.use.phase == refreshing:
+		m.grant(e)
+	case info.InUse && !e.claim.inUse:
+		m.setClaimPhase(e, queued)
+		e.claim.inUse, m.claims.inUse = true, append(m.claims.inUse, e)
+	case e.claim.phase == unclaimed:
+		m.setClaimPhase(e, queued)
+		m.claims.unused = append(m.claims.unused, e)
+	}
+}
+
+// grant lets the placeholder join. Others may have used the group while it waited, so it is read again.
+func (m *Machine) grant(e *entry) {
+	m.setClaimPhase(e, granted)
+	if !e.isRunning(Read) && m.now.Sub(e.sync.readAt) > readFreshFor {
+		m.invalidate(e)
+	}
+}
+
+// grantClaims serves the queues: first groups with members, then the others, most recent first.
+func (m *Machine) grantClaims() {
+	c := &m.claims
+	for len(c.inUse) > 0 && !m.atClaimLimit(true) && c.inPhase[granted] < maxJoining {
+		e := c.inUse[0]
+		c.inUse[0], c.inUse = nil, c.inUse[1:]
+		m.grantQueued(e)
+	}
+	for len(c.unused) > 0 && !m.atClaimLimit(false) && c.inPhase[granted] < maxJoining/2 {
+		n := len(c.unused) - 1
+		e := c.unused[n]
+		c.unused[n], c.unused = nil, c.unused[:n]
+		m.grantQueued(e)
+	}
+}
+
+// pruneClaimQueues removes the entries that no longer wait. At the claim limit, nothing else would.
+func (m *Machine) pruneClaimQueues() {
+	c := &m.claims
+	c.inUse = slices.DeleteFunc(c.inUse, func(e *entry) bool { return e.claim.phase != queued })
+	c.unused = slices.DeleteFunc(c.unused, func(e *entry) bool { return e.claim.phase != queued || e.claim.inUse })
+}
+
+func (m *Machine) grantQueued(e *entry) {
+	if e.claim.phase == queued {
+		m.grant(e)
+		m.advance(e)
+	}
+}
+
+// nextClaim returns the action that makes the claim or updates its subscription, if one is needed.
+func (m *Machine) nextClaim(e *entry, owner Owner) *Action {
+	switch c := &e.claim; {
+	case c.phase == granted && c.leftover && !c.joined && owner == Owner{}:
+		// A placeholder that is taken over keeps its client id, from which the CLI finds the active sidecar. Replacing
+		// it takes 3 s, which only plain local groups can afford.
+		return &Action{Kind: Leave}
+	case c.phase == granted, c.phase == held && m.lifecycle == running && !slices.Equal(c.topics, m.subscription(e)):
+		return m.joinAction(e)
+	}
+	return nil
+}
+
+func leaveAction(e *entry) *Action { return &Action{Kind: Leave, Claim: e.claim.Claim} }
+
+func (m *Machine) joinAction(e *entry) *Action {
+	return &Action{Kind: Join, Claim: e.claim.Claim, Topics: m.subscription(e)}
+}
+
+// subscription returns the topics that the placeholder should subscribe to. Kafka neither expires nor deletes their
+// offsets.
+func (m *Machine) subscription(e *entry) []string {
+	committed, subscribed := m.state.GroupTopics(e.id)
+	topics := slices.Compact(slices.Sorted(slices.Values(append(committed, subscribed...))))
+	for _, p := range e.sync.toDelete {
+		if i, found := slices.BinarySearch(topics, p.Topic); found {
+			topics = slices.Delete(topics, i, i+1)
+		}
+	}
+	return topics
+}
+
+func (m *Machine) finishJoin(e *entry, a *Action, c Claim) {
+	if !e.claim.leftover { // Kafka ignores the subscription of a member that only takes over another's place
+		e.claim.topics = a.Topics
+	}
+	m.setClaimPhase(e, held)
+	e.claim.Claim, e.claim.joined, e.claim.leftover, e.claim.err = c, true, false, nil
+	m.confirmClaim(e, a)
+	m.accessRestored(e)
+	if e.sync.rejected == nil && e.sync.phase == known && !e.sync.isBehind() {
+		m.mirrorSucceeded(e)
+	}
+}
+
+// confirmClaim notes that the upstream cluster has accepted a request from the placeholder.
+func (m *Machine) confirmClaim(e *entry, a *Action) {
+	if e.claim.isHeld() {
+		e.claim.exclusiveAt, e.claim.heartbeatAt = a.startedAt, m.now.Add(ClaimSession/3)
+	}
+}
+
+func (m *Machine) finishLeave(e *entry) {
+	e.claim.leftover = false
+	if e.claim.isHeld() {
+		m.setClaimPhase(e, unclaimed)
+	}
+	if m.Owner(e.id).Phase == Vacating {
+		m.finishHandover(e)
+	}
+}
+
+// loseClaim gives up the placeholder's member id. The group is read again before anything is written.
+func (m *Machine) loseClaim(e *entry) {
+	e.claim.leftover = true
+	m.setClaimPhase(e, unclaimed)
+	m.invalidate(e)
+	m.dropChanges(e) // the comparison finds them again; keeping them through an outage would double their memory
+}
+
+// joinRejected handles an error code that is unlikely to pass soon. Offsets are written without a claim meanwhile.
+func (m *Machine) joinRejected(e *entry, err error) {
+	wait := MaxRetry
+	if e.claim.err == nil { // a consumer may have been faster, which the next Read shows
+		wait = FirstRetry
+	} else {
+		m.setTrouble(e, "the upstream cluster rejects the group's claim: "+err.Error())
+	}
+	e.claim.err, e.claim.retryAt = err, m.now.Add(wait)
+}
+
+// isNotMember reports whether an error means that the placeholder's member id or generation is no longer valid.
+func isNotMember(err error) bool {
+	return slices.ContainsFunc([]*kerr.Error{
+		kerr.UnknownMemberID, kerr.FencedInstanceID, kerr.IllegalGeneration, kerr.RebalanceInProgress,
+		kerr.GroupIDNotFound, kerr.StaleMemberEpoch,
+	}, func(code *kerr.Error) bool { return errors.Is(err, code) })
+}
+
+// claimRejected handles an error for which isNotMember is true.
+func (m *Machine) claimRejected(e *entry, err error) {
+	if errors.Is(err, kerr.UnknownMemberID) {
+		m.tally.ClaimsLost++
+	}
+	e.claim.fenced = errors.Is(err, kerr.FencedInstanceID)
+	if m.now.Sub(e.claim.since) < FirstRetry && m.now.Sub(e.claim.exclusiveAt) < FirstRetry {
+		m.fail(e, &Action{Kind: Join, startedAt: m.now}, err) // it may reject the next one too
+	}
+	m.lapse(e)
+}
+
+// checkLapse gives up a claim whose session may have expired. That includes a leftover placeholder, and a granted claim
+// that has not been made in time. It runs before each action and each request.
+func (m *Machine) checkLapse(e *entry) {
+	c := &e.claim
+	reliedOn := c.phase >= granted || c.leftover && e.obstacle.kind != denied
+	if !reliedOn || m.elapsed(c.exclusiveAt) < ClaimSession {
+		return
+	}
+	if c.phase == granted && !c.leftover && m.elapsed(c.since) < ClaimSession {
+		return
+	}
+	if c.isHeld() {
+		m.log(slog.LevelInfo, "claim may have expired, checking for upstream changes", e.id)
+		m.tally.ClaimsLost++
+	}
+	if e.action != nil && !m.failedRecently(e) { // the process was paused, so the upstream has not had time to respond
+		e.action.waitingSince = m.now
+	}
+	m.lapse(e)
+}
+
+// elapsed returns the time since then by whichever clock has advanced more. The monotonic clock stops while the machine
+// sleeps, and the wall clock may be set back.
+func (m *Machine) elapsed(then time.Time) time.Duration {
+	return max(m.now.Sub(then), m.now.Round(0).Sub(then))
+}
+
+// noteLateJoin makes the group be read again if the placeholder may have joined long after the last Read.
+func (m *Machine) noteLateJoin(e *entry, a *Action, err error) {
+	if a.Claim != (Claim{}) || m.Owner(e.id).Phase.IsUpstream() {
+		return
+	}
+	_, responded := ErrorDeadline(err)
+	late := err != nil && !responded || m.now.Sub(e.sync.readAt) > slowJoin // a lost request may still arrive
+	if late || err != nil {
+		e.claim.joinedLate = e.claim.joinedLate || late
+		m.invalidate(e)
+	}
+}
+
+// lapse records that others may have used the group, and has it read again. Its requests wait for that, unless a
+// deletion is pending or the disk is full.
+func (m *Machine) lapse(e *entry) {
+	m.loseClaim(e)
+	e.demand.importedAt, e.claim.exclusiveAt, e.claim.lapsedAt = time.Time{}, m.now, m.nextSequence()
+	if record := m.importOf(e.id); record.isImported() {
+		m.markStale(e, record)
+	}
+	m.advanceSoon(e)
+}
+
+func (m *Machine) markStale(e *entry, record importRecord) {
+	if m.isMirrored(e.id) && !m.Owner(e.id).Phase.IsUpstream() {
+		m.edit(func(ed group.Editor) { m.putImport(ed, e.id, record.with(stale, m.now.UnixMilli())) })
+	}
+}

@@ -1,0 +1,190 @@
+package ownership
+
+import (
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// beforeDelete is the State's delete hook. The import record outlives the group until the upstream cluster knows of
+// the deletion, so that the offsets are not imported again.
+func (m *Machine) beforeDelete(now time.Time, ed group.Editor, id string, whole bool) {
+	m.now = now
+	record, at := decodeImport(m.state.Lookup(group.ImportRecord, id)), now.UnixMilli()
+	switch {
+	case record.isReleased() || record.state == notImported:
+		if whole {
+			m.forgetImport(ed, id)
+		}
+		return
+	case whole && !m.state.Info(id).Exists: // a sweep of leftover records
+		return
+	case record.state != deleting || record.at < at:
+		m.putImport(ed, id, record.with(deleting, max(at, record.at+1)))
+	}
+	if m.lifecycle != inactive && m.isMirrored(id) && !m.Owner(id).Phase.IsUpstream() {
+		e := m.entryOf(id)
+		m.invalidate(e)
+		m.markBehind(e)
+		m.advanceSoon(e)
+	}
+}
+
+// nextDeletion returns the action that deletes upstream what was deleted locally. Those offsets are already -1 there.
+func (m *Machine) nextDeletion(e *entry) *Action {
+	s, exists := &e.sync, m.state.Info(e.id).Exists
+	s.toDelete = slices.DeleteFunc(s.toDelete, func(p group.Partition) bool {
+		_, committedAgain := m.state.Offset(e.id, p, m.cfg.Topics)
+		return committedAgain
+	})
+	switch {
+	case exists && len(s.toDelete) == 0:
+		m.finishDeletion(e)
+		m.advanceAt(e, m.now)
+		return nil
+	case e.claim.leftover, e.claim.isHeld() && (!exists || m.lifecycle == releasing):
+		return leaveAction(e)
+	case !exists:
+		return &Action{Kind: DeleteGroup}
+	case e.claim.isHeld() && !slices.Equal(e.claim.topics, m.subscription(e)):
+		return m.joinAction(e) // Kafka does not delete offsets in subscribed topics
+	}
+	return &Action{Kind: DeleteOffsets, Partitions: s.toDelete}
+}
+
+// finishDeleteGroup can do without the DELETE ACL if all offsets are -1, because the group then expires by itself.
+func (m *Machine) finishDeleteGroup(e *entry, r *Result) {
+	if r.NotDeleted && e.sync.rejected != nil {
+		m.retryRejected(e)
+		return
+	}
+	m.finishDeletion(e)
+}
+
+// finishDeletion records that the upstream cluster knows of the deletions that the last comparison covered.
+func (m *Machine) finishDeletion(e *entry) {
+	record := m.importOf(e.id)
+	e.sync.toDelete = nil
+	if record.state != deleting || record.at != e.sync.deletedAt {
+		return
+	}
+	if m.endDeletion(e) && e.sync.rejected == nil {
+		m.mirrorSucceeded(e)
+	}
+}
+
+// endDeletion ends the state deleting. It reports false if the disk is full.
+func (m *Machine) endDeletion(e *entry) bool {
+	e.sync.deletedAt, e.demand.importedAt = 0, time.Time{}
+	m.wake(e.id)
+	return m.editOrRetry(e, func(ed group.Editor) {
+		if record := m.importOf(e.id); m.state.Info(e.id).Exists {
+			// Backdating it keeps a deleted offset from being taken for the outcome of a transaction.
+			m.putImport(ed, e.id, record.with(imported, record.at-PendingWindow.Milliseconds()))
+		} else {
+			m.forgetImport(ed, e.id)
+			m.skipChanges(e)
+			m.mirrorSucceeded(e)
+		}
+	})
+}
+
+// Kafka deletes a topic's offsets together with the topic. Where there are no topic ids, an offset that disappears
+// upstream is therefore the only sure sign that its topic was deleted.
+
+// shortestRetention is the minimum of offsets.retention.minutes.
+const shortestRetention = time.Minute
+
+// witness is an offset that the placeholder has written in a topic without an id.
+type witness struct {
+	partition int32
+	memberID  string    // while the placeholder is unchanged, the upstream cluster has not lost the group
+	wroteAt   time.Time // when the request was sent
+	seenAt    time.Time // when the upstream cluster last had it
+	confirmed bool      // an offset in this topic was read back; some clusters accept commits without keeping them
+}
+
+func (s *syncState) hasUnconfirmedWitness() bool {
+	for _, w := range s.witnesses {
+		if !w.confirmed {
+			return true
+		}
+	}
+	return false
+}
+
+func (m *Machine) noteWitness(e *entry, o group.Offset, sentAt time.Time) {
+	s := &e.sync
+	if w, ok := s.witnesses[o.Topic]; ok && o.Offset < 0 && w.partition == o.Index {
+		delete(s.witnesses, o.Topic)
+	}
+	if id, _, exists := m.cfg.Topics.Topic(o.Topic); !exists || id != [16]byte{} || o.Offset < 0 || !e.claim.isHeld() {
+		return
+	}
+	if s.witnesses == nil {
+		s.witnesses = map[string]witness{}
+	}
+	s.witnesses[o.Topic] = witness{o.Index, e.claim.MemberID, sentAt, sentAt, s.witnesses[o.Topic].confirmed}
+}
+
+// checkAction returns a Check that refreshes the topics and reads back the witnesses. A missing witness means nothing
+// unless the claim is still held, so they need a heartbeat.
+func (m *Machine) checkAction(e *entry, topics []string, heartbeat bool) *Action {
+	a := &Action{Kind: Check, Topics: topics}
+	maps.DeleteFunc(e.sync.witnesses, func(_ string, w witness) bool { return w.memberID != e.claim.MemberID })
+	for topic, w := range e.sync.witnesses {
+		a.Partitions = append(a.Partitions, group.Partition{Topic: topic, Index: w.partition})
+	}
+	if heartbeat || len(a.Partitions) > 0 {
+		a.Claim = e.claim.Claim
+	}
+	return a
+}
+
+func (m *Machine) finishCheck(e *entry, a *Action, r *Result) {
+	if a.Claim == (Claim{}) || a.Claim != e.claim.Claim {
+		return
+	}
+	m.confirmClaim(e, a)
+	if m.failing[e] {
+		m.succeed(e)
+	}
+	for _, o := range r.Offsets {
+		if w, ok := e.sync.witnesses[o.Topic]; ok {
+			w.seenAt, w.confirmed = a.startedAt, true
+			e.sync.witnesses[o.Topic] = w
+		}
+	}
+	for p := range r.Absent {
+		w := e.sync.witnesses[p.Topic]
+		if !w.confirmed {
+			continue
+		}
+		delete(e.sync.witnesses, p.Topic)
+		if m.isUnknownTopic(p.Topic) {
+			m.deleteOffsetsBefore(e, p.Topic, a.startedAt)
+		} else if m.now.Sub(w.wroteAt) < shortestRetention { // otherwise it may have expired
+			m.deleteOffsetsBefore(e, p.Topic, w.seenAt)
+		}
+	}
+}
+
+// deleteOffsetsBefore deletes a group's offsets in a topic that were committed no later than the given time.
+func (m *Machine) deleteOffsetsBefore(e *entry, topic string, until time.Time) {
+	old := slices.DeleteFunc(slices.Collect(m.state.Offsets(e.id, m.cfg.Topics)), func(o group.Offset) bool {
+		return o.Topic != topic || o.CommittedAt > until.UnixMilli()
+	})
+	deleteOld := func(ed group.Editor) {
+		m.beforeDelete(m.now, ed, e.id, false)
+		for _, o := range old {
+			ed.DeleteOffset(e.id, o.Partition)
+		}
+	}
+	if len(old) > 0 && m.edit(deleteOld) {
+		m.log(slog.LevelInfo, "deleted offsets that the upstream cluster has deleted", e.id,
+			"topic", topic, "partitions", len(old))
+	}
+}

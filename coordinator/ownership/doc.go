@@ -1,0 +1,116 @@
+// Package ownership decides whether the sidecars or the upstream cluster coordinate each group, and what must be done
+// upstream for it. Like package group, it is a pure state machine: the caller supplies the time and does all I/O.
+// docs/concepts.md describes the behavior that users see.
+//
+// # Driving a Machine
+//
+// The coordinator's event loop calls [Machine.Activate] when its sidecar becomes active, and then reports events:
+//
+//	Route               a client's request; returns a Decision: serve, relay, drain, wait or reject
+//	Relayed, Committed  the upstream cluster's response to a relayed request
+//	Observe             records that package group has applied
+//	Finish              the Result of an Action
+//	Tick                the time that Deadline returned has come
+//	Plan, Migrate       an operator's adopt or handover
+//	Start               no newer sidecar cluster has replaced this one; until then only imports run
+//	Flush, ReleaseAll   write all changes now; the last sidecar is stopping
+//
+// After each event, [Machine.Drain] returns the [Output]: records to replicate, actions to start, groups whose waiting
+// requests must be routed again, and log messages. Package router carries out the decisions, and package mirror the
+// actions. A group has one action in flight at a time, apart from ReadPending. The next one is derived from its state
+// (Machine.next), so a new activation continues from the records alone.
+//
+// A group's state has three parts. Its owner and its import state are replicated. Its claim is not.
+//
+// # Owner
+//
+// At most one coordinator assigns partitions: during a migration, neither does. Every member revokes its partitions
+// before the new owner takes over.
+//
+//	Phase      Invariant                                       Next       When
+//	Local      members are in the sidecars                     Returning  handover, or a streams member joins
+//	                                                           Upstream   others use it upstream; see the reasons
+//	Returning  local members are drained, and may commit       Writing    none are left
+//	Writing    requests wait                                   Vacating   the offsets are written under a claim
+//	Vacating   upstream has the offsets; requests wait         Upstream   the placeholder has left
+//	Upstream   requests are relayed                            Adopting   adopt, or AdoptAfter (DirectMembers)
+//	Adopting   upstream members are drained, and may commit    Claiming   none are left
+//	Claiming   the placeholder joins; commits wait             Local      the offsets are read under the claim
+//
+// A handover that fails or is cancelled in Returning or Writing goes back to Local. An adoption goes back to Upstream,
+// through Vacating if the placeholder may have joined.
+//
+//	Reason                           Set when                                    Returns to the sidecars
+//	Requested                        an operator hands the group over            by adopt
+//	DirectMembers                    a join finds classic members upstream       automatically
+//	ConsumerProtocol                 a join finds a KIP-848 group upstream       by adopt
+//	Transactions                     its first request is a TxnOffsetCommit      by adopt
+//	ShareProtocol, StreamsProtocol   upstream accepts such a member              once the group is deleted
+//
+// A Local group gets the reason Transactions at its first transactional commit. Its members stay in the sidecars, but
+// its offsets live upstream until it is released for being unused. transactions.go has the rules.
+//
+// # Import state
+//
+// The import state says whose offsets are newer. A join or commit waits until the group is imported, partial or
+// deleting. It goes ahead without that if the upstream cluster rejects the import for good, or if it is silent and the
+// local offsets are the newest known.
+//
+//	State        Invariant                                     Next      When
+//	notImported  upstream has not been read                    imported  a join or commit, then a Read
+//	imported     the local offsets are the newest              deleting  offsets are deleted locally
+//	                                                           stale     the claim lapses, or others are found
+//	                                                           released  ReleaseAll has written them
+//	                                                           idle      unused for IdleAfter, or evicted
+//	partial      likewise, but some topics were not visible    as imported; a fetch in a new topic reads again
+//	deleting     likewise, but upstream may have deleted ones  imported  upstream has deleted them, or has -1
+//	stale        others may have committed higher offsets      imported  a Read; only higher offsets are taken
+//	released     the upstream offsets are the newest           imported  a Read; missing offsets are deleted
+//	idle         likewise, and kept from expiring              imported  the same, or every RefreshEvery
+//
+// If a Read shows that others have used the group, its local members are removed, so that they rejoin and fetch the
+// new offsets. The same applies if the Read changes an offset after a fetch was served without it. A Read that began
+// before a lapse is discarded, and so is any result but a Describe's that took ClaimSession or longer.
+//
+// # Claim
+//
+// A claim is a placeholder member in the upstream group. While it is held, Kafka rejects all other members.
+//
+//	Phase      Invariant                                       Next       When
+//	unclaimed  others may use the group                        queued     it is imported and exists locally
+//	queued     it waits for the claim budget                   granted    a claim is free
+//	granted    the group is read again, then joined            held       the Join succeeds
+//	                                                           unclaimed  it fails, or does not end in ClaimSession
+//	held       confirmed less than ClaimSession ago            unclaimed  Leave; a lapse; a failed Join or Write
+//
+// A group with an owner record skips the queue, as does an idle one that is being refreshed.
+//
+// A request that got no response may still arrive. So the claim is given up after one, and nothing more is written
+// until the leftover placeholder has been replaced or removed. A leftover or granted claim lapses like a held one.
+//
+// A Read that finds the placeholder shows that others were kept out, with two exceptions: it joined long after the
+// previous Read (claim.joinedLate), or a lost cluster of the same name left it there (UpstreamGroup.Inherited).
+//
+// # Files
+//
+//	machine.go       the Machine, and the choice of a group's next action
+//	route.go         decisions on requests
+//	action.go        actions, results and classes of errors
+//	records.go       the replicated state
+//	mode.go          --upstream-offsets
+//	imports.go       when a group is read, and what its requests do meanwhile
+//	merge.go         merging upstream offsets into local ones
+//	pending.go       imported offsets that are in open transactions
+//	sync.go          comparing offsets, and writing them upstream
+//	deletion.go      deleted offsets, groups and topics
+//	claim.go         claims and their budget
+//	idle.go          releasing groups
+//	migration.go     handover and adoption
+//	adoption.go      automatic adoption
+//	transactions.go  groups whose offsets live upstream
+//	obstacle.go      upstream errors, and other users of a group
+//	scan.go          the walk through all groups at activation, and periodic work
+//	schedule.go      timers, and limits on concurrent actions
+//	retry.go         backoff after failed actions
+//	status.go        counters and reports
+package ownership

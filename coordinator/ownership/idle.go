@@ -1,0 +1,195 @@
+package ownership
+
+import (
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// Groups without members need no claim, and there may be any number of them: an application that picks a new group id
+// at each start leaves thousands a week. An unused group is therefore released once its offsets are upstream, and the
+// Machine keeps only its id. Its upstream offsets expire some time after the last member has left, so the placeholder
+// joins it once a day.
+const (
+	IdleAfter    = 2 * time.Hour  // groups that are used every hour stay claimed
+	RefreshEvery = 24 * time.Hour // also the interval at which the offsets of claimed groups are rewritten
+
+	evictAfter = 10 * time.Second // replaces IdleAfter if claims are short
+)
+
+// usePhase is how a group without members is being released.
+type usePhase uint8
+
+const (
+	inUse        usePhase = iota // it is released after IdleAfter
+	evicting                     // a group with members needs its claim
+	refreshing                   // it was idle, and the placeholder joins it to keep its offsets from expiring
+	usedByOthers                 // the refresh found commits by others, who keep the offsets from expiring
+)
+
+type usage struct {
+	at    time.Time // when it last had members or a commit
+	phase usePhase
+}
+
+func (u *usage) touch(now time.Time) { u.at, u.phase = now, inUse }
+
+// isUnused reports whether a group without members is due to be released.
+func (m *Machine) isUnused(e *entry) bool {
+	switch {
+	case e.use.phase != inUse:
+		return true
+	case e.claim.phase == queued && m.atClaimLimit(false):
+		return m.isDue(e, e.use.at.Add(evictAfter))
+	case e.claim.phase == queued:
+		m.revisitAt(e, m.now.Add(evictAfter/2))
+	}
+	return m.isDue(e, e.use.at.Add(IdleAfter))
+}
+
+// isUnusedImport reports whether a group whose offsets are not mirrored can do without its claim.
+func (m *Machine) isUnusedImport(e *entry, info group.Info) bool {
+	return !m.isMirrored(e.id) && !info.InUse && m.Owner(e.id).Phase == Local && m.isUnused(e)
+}
+
+// nextIdle releases a group that is up to date upstream and no longer used.
+func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
+	info, s := m.state.Info(e.id), &e.sync
+	inTransaction := !s.copyAt.IsZero() || e.pending.offsets != nil && m.now.Before(e.pending.keepUntil())
+	switch {
+	case info.InUse:
+		e.use.touch(m.now)
+	case !m.isMirrored(e.id):
+		if e.claim.isHeld() && (!info.Exists || m.isUnused(e)) {
+			return leaveAction(e)
+		}
+	case !info.Exists, !m.isUnused(e), !m.isDue(e, e.demand.until):
+	case !m.mayRelease(e, record) || len(s.changes) > 0 || inTransaction:
+		m.revisitAt(e, m.now.Add(MaxRetry))
+	case m.now.Sub(s.readAt) > readFreshFor:
+		m.invalidate(e)
+		m.advanceAt(e, m.now)
+	case e.use.phase == usedByOthers:
+		m.release(e, record, released)
+	default:
+		m.release(e, record, idle)
+	}
+	return nil
+}
+
+// mayRelease reports whether the upstream cluster is known to have all of a group's offsets. At its next use, one that
+// is missing upstream counts as deleted.
+func (m *Machine) mayRelease(e *entry, record importRecord) bool {
+	return record.state != deleting && e.sync.rejected == nil && !e.sync.hasUnconfirmedWitness()
+}
+
+// release records that the upstream offsets apply at the group's next use. The placeholder leaves afterwards.
+func (m *Machine) release(e *entry, record importRecord, state importState) {
+	at := m.now.UnixMilli()
+	if !m.editOrRetry(e, func(ed group.Editor) {
+		m.putImport(ed, e.id, record.with(state, at))
+		if m.lifecycle != releasing && m.Owner(e.id) == (Owner{Local, Transactions}) {
+			ed.Put(group.OwnerRecord, e.id, nil)
+		}
+	}) {
+		return
+	}
+	if state == idle {
+		m.scan.idle = append(m.scan.idle, idleGroup{e.id, at})
+	}
+	if m.lifecycle != releasing {
+		e.demand.importedAt, e.pending, e.use.phase = time.Time{}, pending{action: e.pending.action}, inUse
+	}
+	m.advanceAt(e, m.now)
+}
+
+// evictUnused releases the least recently used groups if groups with members are waiting for claims.
+func (m *Machine) evictUnused() {
+	if len(m.claims.inUse) == 0 || !m.atClaimLimit(true) {
+		return
+	}
+	var unused []*entry
+	needed := len(m.claims.inUse)
+	for _, e := range m.entries {
+		if e.use.phase == evicting && e.claim.isHeld() {
+			needed--
+		} else if e.claim.isHeld() && m.now.Sub(e.use.at) >= evictAfter && !m.state.Info(e.id).InUse {
+			unused = append(unused, e)
+		}
+	}
+	slices.SortFunc(unused, func(a, b *entry) int { return a.use.at.Compare(b.use.at) })
+	for _, e := range unused[:max(0, min(needed, len(unused)))] {
+		e.use.phase = evicting
+		m.advanceAt(e, m.now)
+	}
+}
+
+// ReleaseAll starts releasing every group, because the last sidecar is stopping.
+func (m *Machine) ReleaseAll(now time.Time) {
+	m.now, m.lifecycle = now, releasing
+	for _, e := range m.entries {
+		if e.obstacle.kind == denied {
+			e.obstacle.last = time.Time{} // try once more
+		}
+		e.retry = retry{}
+		if !e.sync.copyAt.IsZero() {
+			e.sync.copyAt = time.Time{}
+			m.invalidate(e)
+		}
+	}
+	clear(m.failing)
+	m.advanceAll()
+	if m.cfg.Enabled() {
+		m.scan.dueAt = now
+	}
+}
+
+// nextRelease is next for a group that is up to date upstream, or cannot be, while the last sidecar stops.
+func (m *Machine) nextRelease(e *entry, record importRecord) *Action {
+	if e.claim.isHeld() || e.claim.leftover && e.retry.failures == 0 && !m.isDenied(e) {
+		if !m.mayRetry(e) {
+			return nil
+		}
+		return leaveAction(e)
+	}
+	upToDate := e.sync.phase == known && !e.sync.isBehind() && m.isCurrent(e.id, record)
+	if upToDate && m.isMirrored(e.id) && m.mayRelease(e, record) {
+		m.release(e, record, released)
+	}
+	return nil
+}
+
+// hasGivenUp reports whether the last sidecar has tried to release a group, and further attempts would fail too.
+func (m *Machine) hasGivenUp(e *entry) bool {
+	return m.lifecycle == releasing && !m.wantsImport(e) &&
+		(m.isDenied(e) || e.retry.failures > 0 && (e.obstacle.trouble != "" || e.isBlocked()))
+}
+
+// ReleaseProgress is the state of ReleaseAll.
+type ReleaseProgress struct {
+	Groups      int  // that are still being released
+	Unwritten   int  // those of them whose offsets may not be upstream
+	Unreachable bool // some got no response
+}
+
+// Releasing returns the state of ReleaseAll. Before that is called, it describes what it would have to do.
+func (m *Machine) Releasing() ReleaseProgress {
+	p := ReleaseProgress{Unwritten: len(m.scan.backlog), Unreachable: len(m.failing) > 0}
+	if !m.scan.complete && m.cfg.Enabled() && m.state.Groups() > 0 {
+		p.Unwritten++
+	}
+	p.Groups = p.Unwritten
+	for _, e := range m.entries {
+		nothingToRelease := !m.isUsed(e.id) || m.isDenied(e) || m.Owner(e.id).Phase.IsUpstream() ||
+			m.importOf(e.id).isReleased() && !e.sync.isBehind()
+		if nothingToRelease && e.action == nil && e.claim.phase == unclaimed {
+			continue
+		}
+		p.Groups++
+		if m.isMirrored(e.id) && (e.sync.isBehind() || e.sync.phase != known) {
+			p.Unwritten++
+		}
+	}
+	return p
+}

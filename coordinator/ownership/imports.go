@@ -1,0 +1,364 @@
+package ownership
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const (
+	// ImportValidFor is how long an import serves requests although the group does not exist yet, or lacks topics.
+	ImportValidFor = 5 * time.Second
+
+	silentAfter     = time.Second       // a group with local offsets is then served without the upstream ones
+	maxImportedID   = 1 << 10           // Kafka allows longer group ids, but not in all requests that an import needs
+	unusedImportFor = 100 * time.Second // until the import record of a group that was never created is deleted
+)
+
+// intent is what a waiting request wants to do with a group that has to be imported. Higher ones take precedence.
+type intent uint8
+
+const (
+	noIntent intent = iota
+	toFetch         // the upstream cluster can serve this, so that a lag monitor does not cause claims
+	toCommit
+	toJoinConsumer // with KIP-848
+	toJoinClassic
+)
+
+func (i intent) joins() bool { return i >= toJoinConsumer }
+
+func intentOf(req kmsg.Request) intent {
+	switch joins, _ := api.Joins(req); {
+	case joins && req.Key() == int16(kmsg.JoinGroup):
+		return toJoinClassic
+	case joins:
+		return toJoinConsumer
+	case api.TraitsOf(req).WritesOffsets:
+		return toCommit
+	case api.TraitsOf(req).Fetches:
+		return toFetch
+	}
+	return noIntent
+}
+
+// demand describes the requests that wait for a group.
+type demand struct {
+	until    time.Time // when the last of them times out
+	intent   intent    // the highest of those that wait for an import
+	topics   []string
+	topicIDs [][16]byte
+
+	importedAt   time.Time
+	readSequence uint64    // when the last successful Read ended
+	upstreamType GroupType // according to that Read
+	servedFetch  bool      // a fetch got the local offsets because the upstream cluster did not respond
+	needsHistory bool      // the next Read must include the commit history
+}
+
+// importOf returns a group's import record, as stale if the lapse record applies to it.
+func (m *Machine) importOf(id string) importRecord {
+	r := decodeImport(m.state.Lookup(group.ImportRecord, id))
+	lapsed := m.scan.lapsedAt != 0 && r.isImported() && !m.scan.reimported[id]
+	if lapsed && m.state.Info(id).Exists && m.isMirrored(id) {
+		return r.with(stale, m.scan.lapsedAt)
+	}
+	return r
+}
+
+func (m *Machine) putImport(ed group.Editor, id string, r importRecord) {
+	if m.scan.lapsedAt != 0 && r.isImported() {
+		m.scan.reimported[id] = true
+	}
+	ed.Put(group.ImportRecord, id, r.encode())
+}
+
+// isCurrent reports whether a group's local offsets include all that the upstream cluster has. An import has no effect
+// until the group exists, because direct consumers may use the group first.
+func (m *Machine) isCurrent(id string, r importRecord) bool {
+	return (r.state == deleting || r.isImported() && m.state.Info(id).Exists) && r.isFrom(m.cfg.UpstreamID())
+}
+
+// wasJustImported reports whether the last import is less than ImportValidFor old. The entry may be nil.
+func (m *Machine) wasJustImported(e *entry) bool {
+	return e != nil && m.now.Sub(e.demand.importedAt) < ImportValidFor
+}
+
+// hasNewestOffsets reports whether a group's local offsets are, as far as is known, at least as new as those upstream.
+// It is not enough that the group exists: a consumer of the local offsets topic creates one without an import.
+func (m *Machine) hasNewestOffsets(id string, r importRecord) bool {
+	switch {
+	case !m.state.Info(id).Exists:
+		return false
+	case r.isReleased():
+		return m.committedSince(id, r.at)
+	case r.state == notImported && m.cfg.LocalOffsetsTopic:
+		committed, _ := m.state.GroupTopics(id)
+		return len(committed) > 0
+	}
+	return true
+}
+
+// committedSince reports whether a client has committed for the group after the given Unix milliseconds.
+func (m *Machine) committedSince(id string, at int64) bool { return m.lastCommit(id) > at }
+
+func (m *Machine) lastCommit(id string) (at int64) {
+	for o := range m.state.Offsets(id, m.cfg.Topics) {
+		if !o.Imported {
+			at = max(at, o.CommittedAt)
+		}
+	}
+	return at
+}
+
+// needsImport reports whether a request cannot be served locally until its group has been read upstream.
+func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record importRecord) bool {
+	wanted := intentOf(req)
+	if wanted == noIntent { // a member's heartbeat must not tell it to continue if others have taken over
+		traits := api.TraitsOf(req)
+		outdated := record.state == stale || record.isReleased() && m.lifecycle != releasing
+		return outdated && (traits.Heartbeat || traits.Waits) && m.state.Info(id).Members > 0 &&
+			!m.isDenied(e) && m.modeOf(id) != Off
+	}
+	fetchesNewTopic := record.state == partial && wanted == toFetch && m.lacksTopic(id, req)
+	if m.isCurrent(id, record) && !e.isBlocked() && !fetchesNewTopic {
+		return false
+	}
+	if m.isDenied(e) || m.wasJustImported(e) {
+		return false
+	}
+	return id != "" && len(id) <= maxImportedID && m.modeOf(id) != Off && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
+}
+
+// lacksTopic reports whether a request names a topic in which the group has no local offsets.
+func (m *Machine) lacksTopic(id string, req kmsg.Request) bool {
+	committed, _ := m.state.GroupTopics(id)
+	return slices.ContainsFunc(group.TopicsOf(req, m.cfg.Topics), func(topic string) bool {
+		_, found := slices.BinarySearch(committed, topic)
+		return !found
+	})
+}
+
+// routeImport decides on a request for which needsImport is true. Without the upstream offsets, a client would skip
+// or repeat records, so the request waits and then gets an error that clients retry.
+func (m *Machine) routeImport(r *Request, record importRecord) Decision {
+	wanted, newest := intentOf(r.Body), m.hasNewestOffsets(r.Group, record)
+	topics, topicIDs := group.TopicsOf(r.Body, m.cfg.Topics), group.UnnamedTopics(r.Body, m.cfg.Topics)
+	if wanted == toFetch && record.state == idle && !newest {
+		if len(topics)+len(topicIDs) > 0 {
+			m.edit(func(ed group.Editor) { ed.Touch(r.Group, "") })
+		}
+		return Decision{Verdict: RelayOnce}
+	}
+	e := m.entryOf(r.Group)
+	e.obstacle.askedAt = m.now
+	if r.Wait.Ticket != 0 && e.demand.readSequence > r.Wait.Ticket && !m.Owner(e.id).Transactional() {
+		if d, decided := m.routeAfterRead(e, wanted, newest); decided {
+			return d
+		}
+	}
+	until := m.waitUntil(r)
+	if since, silent := m.silentSince(e); newest && !e.isBlocked() {
+		if silent && m.now.Sub(since) >= silentAfter {
+			if !m.state.Info(e.id).InUse { // groups with members are retried often anyway
+				e.retry.failures = min(e.retry.failures, 1)
+			}
+			e.demand.servedFetch = e.demand.servedFetch || wanted == toFetch
+			m.advanceSoon(e)
+			return Decision{Verdict: Serve}
+		}
+		until = earlier(until, since.Add(silentAfter))
+	}
+	if !m.now.Before(until) {
+		m.advanceSoon(e)
+		return m.importTimedOut(e, r, wanted)
+	}
+	if !m.isAwaited(e) {
+		e.demand.intent = noIntent
+	}
+	if wanted >= e.demand.intent {
+		e.demand.intent, e.demand.topics, e.demand.topicIDs = max(wanted, toFetch), topics, topicIDs
+	}
+	return m.await(e, r, until)
+}
+
+// routeAfterRead decides on a request whose group was read while it waited, and was not imported.
+func (m *Machine) routeAfterRead(e *entry, wanted intent, newest bool) (Decision, bool) {
+	switch kind := e.obstacle.kind; {
+	case wanted == noIntent:
+		return Decision{Verdict: Serve}, true
+	case kind == otherType && wanted.joins():
+		return m.rejectOtherType(e, wanted == toJoinClassic, e.obstacle.group), true
+	case kind == otherType, kind == otherMembers && !wanted.joins() && m.isMirrored(e.id):
+		return Decision{Verdict: RelayOnce}, true
+	case !e.isBlocked() && !newest && servesUpstream(wanted, e.demand.upstreamType):
+		return Decision{Verdict: RelayOnce}, true
+	}
+	return Decision{}, false
+}
+
+// servesUpstream reports whether a request for a group that the sidecars do not use is left to the upstream cluster.
+func servesUpstream(wanted intent, upstream GroupType) bool {
+	return wanted == toFetch || wanted == toCommit && upstream == ConsumerGroup
+}
+
+// silentSince returns since when attempts to reach the upstream cluster have been failing or outstanding. If there are
+// none, it returns the current time and false.
+func (m *Machine) silentSince(e *entry) (time.Time, bool) {
+	switch {
+	case m.failedRecently(e):
+		return e.retry.since, true
+	case e.action != nil && e.action.Kind != Join:
+		return e.action.waitingSince, true
+	case e.slot.queuedIn != nil && m.isStalled(e.slot.queuedIn):
+		return e.slot.since, true
+	}
+	return m.now, false
+}
+
+func (m *Machine) importTimedOut(e *entry, r *Request, wanted intent) Decision {
+	switch {
+	case wanted == noIntent:
+		return Decision{Verdict: Serve}
+	case e.obstacle.competes():
+		return e.obstacle.rejection(r.Body)
+	}
+	return timeout(r.Body)
+}
+
+// isAwaited reports whether a request may be waiting for the group.
+func (m *Machine) isAwaited(e *entry) bool { return e.demand.until.After(m.now) }
+
+// wantsImport reports whether a request is waiting for the group to be read.
+func (m *Machine) wantsImport(e *entry) bool { return e.demand.intent != noIntent && m.isAwaited(e) }
+
+// nextImport is next for a local group that is not current, or whose import a request waits for.
+func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action {
+	if e.claim.phase == queued || e.claim.phase == granted {
+		m.setClaimPhase(e, unclaimed)
+	}
+	switch info := m.state.Info(e.id); {
+	case m.wantsImport(e), info.Exists && m.needsOffsets(e, owner, record):
+		if m.lifecycle == starting && !m.wantsImport(e) {
+			m.revisitAt(e, m.now.Add(FirstRetry))
+		} else if m.acquireSlot(e) {
+			return m.readAction(e, record)
+		}
+	case owner.Phase == Writing && m.lifecycle == running: // it has no offsets
+		return m.nextWriting(e)
+	case e.claim.isHeld() && (info.Exists || m.lifecycle == releasing || m.isDue(e, e.use.at.Add(unusedImportFor))):
+		return leaveAction(e)
+	case !info.Exists && record.state != notImported && m.lifecycle != releasing && m.Mode(e.id) != Passthrough:
+		if m.isDue(e, later(e.use.at, e.demand.importedAt).Add(unusedImportFor)) {
+			m.editOrRetry(e, func(ed group.Editor) { m.forgetImport(ed, e.id) })
+		} else if m.wasJustImported(e) {
+			m.revisitAt(e, m.now.Add(changeDelay+m.now.Sub(e.demand.importedAt))) // a first join has no record yet
+		}
+	default:
+		m.skipChanges(e)
+	}
+	return nil
+}
+
+// needsOffsets reports whether a group that exists but is not current must be imported without waiting for a request.
+func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool {
+	switch {
+	case owner.Phase != Local && m.lifecycle != releasing || e.use.phase == refreshing:
+		return true
+	case m.modeOf(e.id) == Off || record.state == notImported && e.obstacle.kind != denied:
+		return false
+	case e.isBlocked() && m.now.Sub(e.use.at) >= IdleAfter: // others have it now
+		return false
+	case m.lifecycle == releasing:
+		return record.state == stale || e.sync.isBehind()
+	}
+	return record.state == stale || e.sync.isBehind() || m.state.Info(e.id).InUse
+}
+
+// forgetImport deletes the records of a group that no longer exists.
+func (m *Machine) forgetImport(ed group.Editor, id string) {
+	ed.Put(group.ImportRecord, id, nil)
+	if StoredOwner(m.state, id).Phase == Local {
+		ed.Put(group.OwnerRecord, id, nil)
+	}
+}
+
+func (m *Machine) readAction(e *entry, record importRecord) *Action {
+	committed, subscribed := m.state.GroupTopics(e.id)
+	a := &Action{
+		Kind:             Read,
+		Topics:           append(committed, subscribed...),
+		Lenient:          m.hasFailedFor(e, RejectionTimeout/2),
+		ProbeOffsetTopic: m.hasFailedFor(e, NoOffsetsTopicTimeout),
+		Fenced:           e.claim.fenced,
+		WithHistory:      e.demand.needsHistory,
+		OnlyIfUnclaimed:  m.isCurrent(e.id, record) && !m.Owner(e.id).Transactional(),
+	}
+	if m.wantsImport(e) {
+		a.Topics, a.TopicIDs = append(a.Topics, e.demand.topics...), e.demand.topicIDs
+		a.ProbeProtocol, a.OnlyIfUnclaimed = e.demand.intent == toJoinConsumer, false
+	}
+	return a
+}
+
+// finishRead imports a group, compares it, or finds that others have it.
+func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
+	owner := m.Owner(e.id)
+	switch {
+	case a.sequence < e.claim.lapsedAt: // others may have used the group since
+		return
+	case owner.Phase.IsUpstream():
+		m.finishAdoptionRead(e, a, r)
+		return
+	}
+	m.noteClaim(e, r)
+	record := m.importOf(e.id)
+	if r.Group.ExcludesClassic() || len(r.Group.Members) > 0 {
+		m.foundOthers(e, a, r)
+		return
+	}
+	wanted := noIntent
+	if m.wantsImport(e) {
+		wanted = e.demand.intent
+	}
+	newest := m.hasNewestOffsets(e.id, record)
+	switch {
+	case wanted.joins() && r.Group.Type == ConsumerGroup && !newest && m.mayRelay(e.id):
+		m.relayFromNowOn(e, ConsumerProtocol, &r.Group)
+	case !newest && servesUpstream(wanted, r.Group.Type) && !owner.Transactional() &&
+		!(m.state.Info(e.id).Exists && m.needsOffsets(e, owner, record)): // the request is relayed without an import
+	case !m.importOffsets(e, a, r, record, wanted != noIntent):
+		return
+	}
+	m.clearObstacle(e, cmp.Or(r.DescribeErr, r.PendingErr))
+	if m.failing[e] || e.retry.kind == Read {
+		m.succeed(e)
+	}
+	e.demand.intent, e.demand.readSequence, e.demand.upstreamType = noIntent, m.nextSequence(), r.Group.Type
+}
+
+// noteClaim updates the claim from a description of the upstream group.
+func (m *Machine) noteClaim(e *entry, r *Result) {
+	g := &r.Group
+	if r.DescribeErr != nil {
+		if e.claim.isHeld() {
+			g.Holder = e.claim.MemberID
+		} else { // a join could end the members of a KIP-848 group
+			m.setClaimPhase(e, unclaimed)
+			e.claim.leftover, e.claim.err, e.claim.retryAt = false, r.DescribeErr, m.now.Add(MaxRetry)
+		}
+		return
+	}
+	if e.claim.isHeld() && g.Holder == "" {
+		m.tally.ClaimsLost++
+		m.lapse(e)
+	}
+	if e.claim.leftover = g.Holder != "" && !e.claim.isHeld(); e.claim.leftover {
+		e.claim.topics, e.claim.exclusiveAt = g.Subscription, m.now
+	}
+	e.claim.fenced = e.claim.fenced && g.OtherClaims > 0
+}

@@ -1,0 +1,523 @@
+package ownership
+
+import (
+	"container/list"
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// changeDelay is how long changes to a group are collected before the Machine acts on them.
+const changeDelay = 10 * time.Millisecond
+
+// Config configures a Machine. Its functions must not block.
+type Config struct {
+	Modes Modes
+	// Transactions allows transactional commits in every mode.
+	Transactions bool
+	// MirrorEvery is the interval between writes of a group's offsets.
+	MirrorEvery time.Duration
+	// RequestTimeout limits how long a request waits.
+	RequestTimeout time.Duration
+	// ReservedGroup is the sidecars' own upstream group, which never migrates.
+	ReservedGroup string
+	// LocalOffsetsTopic is [group.Config.LocalOffsetsTopic].
+	LocalOffsetsTopic bool
+	// MaxClaims and MaxBacklog replace DefaultMaxClaims and DefaultMaxBacklog unless they are 0.
+	MaxClaims, MaxBacklog int
+
+	Topics     group.Topics
+	UpstreamID func() string // the upstream cluster id; "" while it is unknown
+	DiskFull   func() bool   // whether no record may be written
+	LogBusy    func() bool   // whether bulk changes should wait for the log
+}
+
+// Enabled reports whether any group may have offsets in both coordinators.
+func (c *Config) Enabled() bool { return c.Modes.Any() || c.Transactions }
+
+// Output is what the caller must do after calling a Machine's methods.
+type Output struct {
+	group.Effects           // records, already applied to the State, and responses to removed members
+	Actions       []*Action // to start
+	Wake          []string  // groups whose waiting requests must be routed again
+	Logs          []Log
+}
+
+// Log is a message for the operator.
+type Log struct {
+	Level   slog.Level
+	Message string
+	Fields  []any
+}
+
+// lifecycle is the state of the Machine as a whole.
+type lifecycle uint8
+
+const (
+	inactive lifecycle = iota
+	starting           // only imports run, until Start is called
+	running
+	releasing // the last sidecar is releasing all groups
+)
+
+// Machine decides who owns each group, and what must be done upstream for it. It is not safe for concurrent use.
+type Machine struct {
+	cfg   Config
+	state *group.State
+	now   time.Time
+	out   Output
+	activation
+}
+
+// activation is the state that lasts while this sidecar is active.
+type activation struct {
+	lifecycle lifecycle
+	startedAt time.Time
+	sequence  uint64 // orders requests, commits and actions
+	entries   map[string]*entry
+	timers    timers
+	last      *entry // the entry that Observe last used
+
+	urgent, background pool // schedule.go
+	pacing             pacing
+	claims             claimBudget         // claim.go
+	rechecks           int                 // ReadPending actions in flight
+	changedOffsets     int                 // the size of all entries' changes
+	behind             list.List           // entries with unwritten changes, oldest first
+	failing            map[*entry]bool     // entries whose last action did not reach the group's coordinator
+	topicIDs           map[string][16]byte // of the topics with mirrored offsets
+	flushedAt          time.Time
+	scan               scan // scan.go
+	tally              tally
+}
+
+// entry is the state of a group that the Machine is working on. Most groups have none.
+type entry struct {
+	id     string
+	action *Action // in flight; nil if there is none
+
+	claim    claim     // claim.go
+	sync     syncState // sync.go
+	obstacle obstacle  // obstacle.go
+	retry    retry     // retry.go
+	demand   demand    // imports.go
+	pending  pending   // pending.go
+	move     migration // migration.go
+	use      usage     // idle.go
+
+	dueAt     time.Time // when to advance it again; zero if only an event can
+	heapIndex int       // in timers; -1 if it has no timer
+	slot      slot      // schedule.go
+	counted   category  // status.go
+}
+
+// isBlocked reports whether others have the group upstream. The entry may be nil.
+func (e *entry) isBlocked() bool { return e != nil && e.obstacle.blocks() }
+
+// isRunning reports whether the entry has an action of this kind in flight.
+func (e *entry) isRunning(kind ActionKind) bool { return e.action != nil && e.action.Kind == kind }
+
+// New returns an inactive Machine for the groups in state.
+func New(cfg Config, state *group.State) *Machine {
+	if cfg.MaxClaims == 0 {
+		cfg.MaxClaims = DefaultMaxClaims
+	}
+	if cfg.MaxBacklog == 0 {
+		cfg.MaxBacklog = DefaultMaxBacklog
+	}
+	m := &Machine{cfg: cfg, state: state}
+	state.SetDeleteHook(m.beforeDelete)
+	return m
+}
+
+// Activate is called after the State's Activate. lapsed says that no sidecar was active for so long that the claims
+// may have expired.
+func (m *Machine) Activate(now time.Time, lapsed bool) {
+	m.now = now
+	m.activation = activation{
+		lifecycle: starting,
+		startedAt: now,
+		entries:   map[string]*entry{},
+		failing:   map[*entry]bool{},
+		topicIDs:  map[string][16]byte{},
+	}
+	if m.cfg.Enabled() {
+		m.startScan(lapsed)
+	}
+}
+
+// Start allows actions other than imports. Call it once it is certain that no newer sidecar cluster replaces this one.
+func (m *Machine) Start(now time.Time) {
+	m.now = now
+	if m.lifecycle == starting {
+		m.lifecycle = running
+		m.advanceAll()
+	}
+}
+
+// Deactivate drops all state that is not replicated. The results of actions in flight must be discarded.
+func (m *Machine) Deactivate() { m.activation, m.out = activation{}, Output{} }
+
+// HasOutput reports whether Drain would return anything.
+func (m *Machine) HasOutput() bool {
+	o := &m.out
+	return len(o.Records)+len(o.Replies)+len(o.Actions)+len(o.Wake)+len(o.Logs) > 0
+}
+
+// Drain returns the output of all calls since the last one. The State must not change between those calls and Drain.
+func (m *Machine) Drain() Output {
+	out := m.out
+	m.out = Output{}
+	return out
+}
+
+// Deadline returns when Tick is due, or the zero time.
+func (m *Machine) Deadline() time.Time {
+	at := earlier(m.scan.dueAt, m.pacing.dueAt)
+	if len(m.timers) > 0 {
+		at = earlier(at, m.timers[0].dueAt)
+	}
+	return at
+}
+
+// maxTickEntries limits the work of one Tick, so that requests get a turn.
+const maxTickEntries = 256
+
+// Tick does the work that is due.
+func (m *Machine) Tick(now time.Time) {
+	m.now = now
+	for n := 0; n < maxTickEntries && len(m.timers) > 0 && !m.timers[0].dueAt.After(now); n++ {
+		e := m.timers[0]
+		m.advance(e)
+		if e.action == nil && m.isAwaited(e) {
+			m.wake(e.id)
+		}
+	}
+	if at := m.scan.dueAt; !at.IsZero() && !at.After(now) {
+		m.tickScan()
+	}
+	m.dispatch()
+}
+
+// Observe must be called with all records that do not come from the Machine itself, as soon as they are applied. It
+// has no output.
+func (m *Machine) Observe(now time.Time, records []group.Record) {
+	m.now = now
+	if m.lifecycle == inactive || !m.cfg.Enabled() {
+		return
+	}
+	for _, r := range records {
+		c, ok := group.ChangeOf(r)
+		if !ok || m.isLocalTopic(string(c.Topic)) {
+			continue
+		}
+		e := m.last
+		if e == nil || e.id != string(c.Group) {
+			if e = m.entries[string(c.Group)]; e == nil {
+				if e = m.track(string(c.Group)); e == nil {
+					continue
+				}
+			}
+			m.last = e
+		}
+		e.use.touch(now)
+		if c.Topic == nil {
+			m.advanceSoon(e)
+		} else {
+			m.noteCommit(e, c)
+		}
+	}
+}
+
+// Finish reports the result of an action.
+func (m *Machine) Finish(now time.Time, a *Action, r *Result) {
+	m.now = now
+	if a.Kind == ReadPending {
+		m.rechecks--
+	}
+	e := m.entries[a.Group]
+	switch {
+	case e == nil:
+		return
+	case e.pending.action == a:
+		m.finishReadPending(e, r)
+		return
+	case e.action != a:
+		return
+	}
+	e.action = nil
+	m.finish(e, a, r)
+	if m.isAwaited(e) {
+		m.wake(e.id)
+	}
+	m.advance(e)
+	m.dispatch()
+}
+
+func (m *Machine) finish(e *entry, a *Action, r *Result) {
+	if a.Kind == Join {
+		m.noteLateJoin(e, a, r.Err)
+	}
+	if r.Err != nil {
+		m.actionFailed(e, a, r)
+		return
+	}
+	if a.Kind != Describe && m.elapsed(a.startedAt) >= ClaimSession { // the process was paused
+		m.lapse(e)
+		return
+	}
+	switch a.Kind {
+	case Describe:
+		m.finishDescribe(e, &r.Group)
+	case Read:
+		m.finishRead(e, a, r)
+	case Check:
+		m.finishCheck(e, a, r)
+	case Join:
+		m.finishJoin(e, a, r.Claim)
+	case Write:
+		m.finishWrite(e, a, r)
+	case Leave:
+		m.finishLeave(e)
+	case DeleteOffsets:
+		m.finishDeletion(e)
+	case DeleteGroup:
+		m.finishDeleteGroup(e, r)
+	case WriteConfig:
+		m.finishWriteConfig(e, r.ConfigErr)
+	}
+}
+
+// actionFailed handles an error for a whole action.
+func (m *Machine) actionFailed(e *entry, a *Action, r *Result) {
+	if a.Claim != (Claim{}) && a.Kind != Read && isNotMember(r.Err) {
+		m.claimRejected(e, r.Err)
+		return
+	}
+	switch {
+	case a.Kind == Join, a.Kind == Write, a.Kind == Check && IsRejection(r.Err):
+		m.loseClaim(e) // the request may still arrive; replacing the placeholder fences it
+	case a.Kind == Check:
+		e.claim.heartbeatAt = m.now.Add(heartbeatRetry)
+	case a.Kind == DeleteGroup, a.Kind == DeleteOffsets:
+		m.invalidate(e) // others may use the group before the next attempt
+	}
+	joinRejected := a.Kind == Join && IsRejection(r.Err) && !IsDenied(r.Err) && !isNotMember(r.Err)
+	switch {
+	case errors.Is(r.Err, context.Canceled):
+	case joinRejected && m.Owner(e.id).Phase == Local:
+		m.joinRejected(e, r.Err)
+	default:
+		m.fail(e, a, r.Err)
+		m.classifyFailure(e, a, r)
+	}
+}
+
+// advance starts the entry's next action if one is due, and otherwise sets its timer or forgets it. It derives what to
+// do from the state alone, so calling it too often does no harm.
+func (m *Machine) advance(e *entry) {
+	e.dueAt = time.Time{}
+	m.checkLapse(e)
+	if e.action == nil {
+		if a := m.next(e); a != nil {
+			e.action = m.start(e, a)
+		} else {
+			m.releaseSlot(e)
+		}
+	}
+	m.recount(e)
+	if e.action == nil && e.dueAt.IsZero() && e.slot.queuedIn == nil && !m.isNeeded(e) {
+		m.forget(e)
+	}
+	m.timers.update(e)
+}
+
+// next returns the action that is due for an entry, or nil. It may change the group's records.
+func (m *Machine) next(e *entry) *Action {
+	owner := m.Owner(e.id)
+	switch migrates := owner.Phase.IsUpstream() && owner.Phase != Upstream; {
+	case migrates && m.lifecycle == starting:
+		m.revisitAt(e, m.now.Add(FirstRetry))
+		return nil
+	case migrates && m.lifecycle == releasing, m.hasGivenUp(e):
+		return m.nextRelease(e, importRecord{})
+	}
+	switch owner.Phase {
+	case Vacating:
+		return m.nextVacating(e)
+	case Upstream:
+		return m.nextRelayed(e, owner)
+	case Adopting:
+		return m.nextDescribe(e, pollInterval)
+	case Claiming:
+		return m.nextClaiming(e)
+	case Returning, Writing:
+		owner = m.advanceHandover(e, owner)
+	}
+	return m.nextLocal(e, owner)
+}
+
+// nextLocal is next for a group whose members, if it has any, are in the sidecars.
+func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
+	if e.claim.isHeld() && m.isDue(e, e.claim.heartbeatAt) {
+		return m.checkAction(e, nil, true)
+	}
+	record := m.importOf(e.id)
+	if m.isDenied(e) && m.state.Info(e.id).Exists {
+		m.revisitAt(e, e.obstacle.last.Add(DeniedFor))
+	}
+	if m.isDenied(e) || !m.mayRetry(e) {
+		return nil
+	}
+	if !m.isCurrent(e.id, record) || m.wantsImport(e) {
+		return m.nextImport(e, owner, record)
+	}
+	if m.lifecycle == starting {
+		m.revisitAt(e, m.now.Add(FirstRetry))
+		return nil
+	}
+	m.requestClaim(e, owner)
+	if a, busy := m.nextSync(e, owner, record); busy {
+		return a
+	}
+	if a := m.nextClaim(e, owner); a != nil {
+		return a
+	}
+	switch {
+	case m.lifecycle == releasing:
+		return m.nextRelease(e, record)
+	case owner.Phase == Writing:
+		return m.nextWriting(e)
+	case owner.Phase == Local:
+		return m.nextIdle(e, record)
+	}
+	return nil
+}
+
+func (m *Machine) start(e *entry, a *Action) *Action {
+	a.Group, a.startedAt, a.sequence, a.cluster = e.id, m.now, m.nextSequence(), m.cfg.UpstreamID()
+	a.waitingSince = m.now
+	m.out.Actions = append(m.out.Actions, a)
+	return a
+}
+
+func (m *Machine) nextSequence() uint64 {
+	m.sequence++
+	return m.sequence
+}
+
+// entryOf returns a group's entry, creating it if needed.
+func (m *Machine) entryOf(id string) *entry {
+	e := m.entries[id]
+	if e == nil {
+		e = &entry{id: id, heapIndex: -1}
+		e.claim.exclusiveAt, e.use.at, e.move.since = m.startedAt, m.now, m.now
+		m.entries[id] = e
+		m.advanceSoon(e)
+	}
+	return e
+}
+
+// track is like entryOf for a local group that has been imported, and advances it soon. For others it returns nil.
+func (m *Machine) track(id string) *entry {
+	if m.state.Lookup(group.ImportRecord, id) == nil || m.modeOf(id) == Off || m.Owner(id).Phase.IsUpstream() {
+		return nil
+	}
+	e := m.entryOf(id)
+	m.advanceSoon(e)
+	return e
+}
+
+// isNeeded reports whether an entry without work must be kept. If that is only for a time, it calls revisitAt.
+func (m *Machine) isNeeded(e *entry) bool {
+	return e.claim.phase != unclaimed || e.pending.action != nil || !m.isDue(e, m.keepUntil(e))
+}
+
+func (m *Machine) forget(e *entry) {
+	m.skipChanges(e)
+	m.setCategory(e, 0)
+	m.setUnprotected(e.id, "")
+	delete(m.failing, e)
+	delete(m.entries, e.id)
+	m.last = nil
+}
+
+// edit changes the State, and reports false if the disk is full.
+func (m *Machine) edit(f func(group.Editor)) bool {
+	if m.cfg.DiskFull() {
+		return false
+	}
+	m.emit(m.state.Edit(m.now, f))
+	return true
+}
+
+func (m *Machine) emit(effects group.Effects) {
+	o := &m.out
+	o.Records, o.Previous = append(o.Records, effects.Records...), append(o.Previous, effects.Previous...)
+	o.Replies, o.Rebalances = append(o.Replies, effects.Replies...), append(o.Rebalances, effects.Rebalances...)
+}
+
+func (m *Machine) wake(id string) { m.out.Wake = append(m.out.Wake, id) }
+
+func (m *Machine) log(level slog.Level, message, id string, fields ...any) {
+	m.out.Logs = append(m.out.Logs, Log{level, message, append([]any{"group", id}, fields...)})
+}
+
+// Owner returns who coordinates a group: according to its record, or else to the configuration.
+func (m *Machine) Owner(id string) Owner {
+	owner := StoredOwner(m.state, id)
+	switch {
+	case owner == Owner{}:
+		if id != "" && m.cfg.Modes.Of(id) == Passthrough && !m.isUsed(id) {
+			return Owner{Phase: Upstream}
+		}
+	case m.cfg.Enabled():
+	case owner.Phase.IsUpstream() && owner.Reason.upstreamOnly():
+		owner.Phase = Upstream
+	default:
+		return Owner{}
+	}
+	return owner
+}
+
+// MayHaveUpstreamGroups reports whether the upstream cluster may own any group.
+func (m *Machine) MayHaveUpstreamGroups() bool {
+	for range m.state.Names(group.OwnerRecord) {
+		return true
+	}
+	return m.cfg.Modes.atLeast(Passthrough)
+}
+
+// Mode returns the configured mode of a group.
+func (m *Machine) Mode(id string) Mode { return m.cfg.Modes.Of(id) }
+
+// modeOf returns how a local group is treated now. Transactions and a handover need its offsets upstream in any mode.
+func (m *Machine) modeOf(id string) Mode {
+	if owner := m.Owner(id); owner.Transactional() || owner.Phase == Writing {
+		return MirrorOffsets
+	}
+	if id == m.cfg.ReservedGroup {
+		return Off
+	}
+	return min(m.cfg.Modes.Of(id), MirrorOffsets)
+}
+
+func (m *Machine) isMirrored(id string) bool { return m.modeOf(id) == MirrorOffsets }
+
+// isUsed reports whether the sidecars serve a group, or have served it.
+func (m *Machine) isUsed(id string) bool {
+	return m.state.Lookup(group.ImportRecord, id) != nil || m.state.Info(id).Exists
+}
+
+// isLocalTopic reports whether the sidecars serve a topic themselves, so that its offsets mean nothing upstream.
+func (m *Machine) isLocalTopic(topic string) bool {
+	return m.cfg.LocalOffsetsTopic && topic == group.OffsetsTopic
+}
+
+func (m *Machine) isUnknownTopic(name string) bool {
+	_, _, known := m.cfg.Topics.Topic(name)
+	return !known
+}

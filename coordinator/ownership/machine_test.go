@@ -1,0 +1,180 @@
+package ownership
+
+import (
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// seedImported stores a group with one imported offset.
+func seedImported(s *script, id string) {
+	s.store(s.state.Edit(s.now, func(e group.Editor) {
+		e.Import(id, group.Offset{Partition: group.Partition{Topic: "orders"}, Offset: 5})
+		e.Put(group.ImportRecord, id, importRecord{state: imported, at: s.now.UnixMilli()}.encode())
+	}).Records)
+}
+
+func TestPlanDependsOnPhase(t *testing.T) {
+	const refused Phase = -1
+	for from, want := range map[Phase]struct{ adopt, handover Phase }{
+		Local:     {Local, Returning},
+		Returning: {Local, Returning},
+		Writing:   {Local, Writing},
+		Vacating:  {refused, Vacating},
+		Upstream:  {Adopting, Upstream},
+		Adopting:  {Adopting, Upstream},
+		Claiming:  {Claiming, Vacating},
+	} {
+		s := newScript(t, MirrorOffsets)
+		seedImported(s, "g")
+		putRecord(s.state, group.OwnerRecord, "g", Owner{Phase: from}.Encode())
+		for toSidecars, want := range map[bool]Phase{true: want.adopt, false: want.handover} {
+			got, err := s.machine.Plan(s.now, "g", toSidecars)
+			if err != nil {
+				got = refused
+			}
+			if got != want {
+				t.Errorf("Plan from phase %d with toSidecars=%v is %d (%v), want %d", from, toSidecars, got, err, want)
+			}
+		}
+	}
+
+	m := newScript(t, MirrorOffsets).machine
+	m.cfg.Modes.Rules, m.cfg.ReservedGroup = []ModeRule{{"private", Off}}, "reserved"
+	if to, err := m.Plan(scriptEpoch, "unused", false); to != Upstream || err != nil {
+		t.Errorf("an unused group goes to %v (%v)", to, err)
+	}
+	for _, id := range []string{"private", "reserved"} {
+		if to, err := m.Plan(scriptEpoch, id, false); err == nil {
+			t.Errorf("group %s goes to %v", id, to)
+		}
+	}
+}
+
+func TestOnlyShareAndStreamsGroupsStayUpstreamInModeOff(t *testing.T) {
+	s := newScript(t, Off)
+	for stored, want := range map[Owner]Owner{
+		{}:                           {},
+		{Upstream, Requested}:        {},
+		{Local, Transactions}:        {},
+		{Upstream, ShareProtocol}:    {Upstream, ShareProtocol},
+		{Vacating, StreamsProtocol}:  {Upstream, StreamsProtocol},
+		{Upstream, ConsumerProtocol}: {},
+	} {
+		if putRecord(s.state, group.OwnerRecord, "g", stored.Encode()); s.machine.Owner("g") != want {
+			t.Errorf("with the record %v the owner is %v, want %v", stored, s.machine.Owner("g"), want)
+		}
+	}
+}
+
+// One record makes all groups stale before their own records are updated, and also for the next activation if this one
+// ends first.
+func TestLapseRecordAppliesToAllMirroredGroups(t *testing.T) {
+	s, ids := newScript(t, MirrorOffsets), []string{"g", "private", "waiting"}
+	for _, id := range ids {
+		seedImported(s, id)
+	}
+	m := s.machine
+	m.cfg.Modes.Rules = []ModeRule{{"private", Off}}
+	m.cfg.LogBusy = func() bool { return true } // which holds up the scan
+	expectStale := func(when string, want ...string) {
+		t.Helper()
+		got := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return m.importOf(id).state != stale })
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: stale groups are %v, want %v", when, got, want)
+		}
+	}
+	expectStale("at first")
+
+	s.now = s.now.Add(time.Hour)
+	m.Activate(s.now, true)
+	lapse := m.Drain()
+	expectStale("after the lapse", "g", "waiting")
+
+	s.upstream.command([]string{"commit", "orders/0:9"})
+	s.send("c1 join", false)
+	s.advance(0)
+	expectStale("after an import", "waiting")
+	if o, _ := s.state.Offset("g", group.Partition{Topic: "orders"}, scriptTopics{}); o.Offset != 9 {
+		t.Errorf("the group resumes from %d, but others had read up to 9", o.Offset)
+	}
+
+	m.Activate(s.now, false)
+	expectStale("after a failover", "g", "waiting")
+
+	m.cfg.LogBusy = func() bool { return false }
+	m.Tick(s.now)
+	if value := s.state.Lookup(group.LapseRecord, ""); value != nil {
+		t.Errorf("the lapse record is still %x after the scan", value)
+	}
+	expectStale("after the scan", "g", "waiting")
+
+	s.state.Apply(lapse.Records[0])
+	s.state.Apply(lapse.Previous[0])
+	if s.state.Lookup(group.LapseRecord, "") != nil {
+		t.Error("undoing the lapse record has left it in place")
+	}
+}
+
+// A failover may replicate any prefix of the records that end an adoption.
+func TestInterruptedAdoptionEndsWithTheSameOffsets(t *testing.T) {
+	s := newScript(t, MirrorOffsets)
+	seedImported(s, "g")
+	s.store(putRecord(s.state, group.OwnerRecord, "g", Owner{Phase: Claiming}.Encode()))
+	s.upstream.command([]string{"commit", "orders/1:9", "payments/0:4"})
+	before := maps.Clone(s.records)
+
+	var records []group.Record
+	s.machine.Activate(s.now, false)
+	s.machine.Start(s.now)
+	s.machine.Tick(s.now)
+	for s.machine.HasOutput() {
+		out := s.machine.Drain()
+		records = append(records, out.Records...)
+		for _, a := range out.Actions {
+			result, _ := s.upstream.execute(a)
+			s.machine.Finish(s.now, a, result)
+		}
+	}
+	if owner := s.machine.Owner("g"); owner != (Owner{}) {
+		t.Fatalf("the adoption ended with the owner %v", owner)
+	}
+
+	for n := range len(records) + 1 {
+		s.records = maps.Clone(before)
+		s.store(records[:n])
+		s.activate(false)
+		s.advance(5 * time.Second)
+		got := showScriptOffsets(slices.Collect(s.state.Offsets("g", scriptTopics{})))
+		if owner := s.machine.Owner("g"); owner != (Owner{}) || got != "orders/1:9* payments/0:4*" {
+			t.Errorf("with %d of %d records: owner %v, offsets %s", n, len(records), owner, got)
+		}
+	}
+}
+
+func TestFlushIncludesOffsetsThatWaitBehindAHeartbeat(t *testing.T) {
+	s := newScript(t, MirrorOffsets)
+	s.machine.cfg.MirrorEvery = time.Minute
+	s.send("c1 commit orders/0:1", false)
+	s.advance(5 * time.Second)
+	s.upstream.command([]string{"hold", "check"})
+	s.send("c1 commit orders/0:2", false)
+	s.advance(10 * time.Second)
+	if len(s.inFlight) != 1 {
+		t.Fatalf("%d actions are in flight, want the heartbeat", len(s.inFlight))
+	}
+
+	s.machine.Flush(s.now)
+	s.advance(0)
+	if s.machine.Flushed() {
+		t.Error("the flush has ended before the write")
+	}
+	s.inFlight[0].at = s.now
+	s.advance(0)
+	if got := s.upstream.offsets[group.Partition{Topic: "orders"}]; got != 2 || !s.machine.Flushed() {
+		t.Errorf("the upstream offset is %d and Flushed is %v, want 2 and true", got, s.machine.Flushed())
+	}
+}

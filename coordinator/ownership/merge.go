@@ -1,0 +1,181 @@
+package ownership
+
+import (
+	"log/slog"
+	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// importOffsets applies a Read of a group without other members. It reports false if the group must be read again.
+func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRecord, requested bool) bool {
+	current, mirrored := m.isCurrent(e.id, record), m.isMirrored(e.id)
+	in := importer{m: m, e: e, result: r, record: record}
+	in.claimed = r.Group.Holder != "" && !r.Group.Inherited && !e.claim.joinedLate
+	if record.state == stale && !m.Owner(e.id).Transactional() { // an earlier activation may have joined late
+		in.claimed = false
+	}
+	in.lostClaim = mirrored && !in.claimed && current
+	if in.lostClaim {
+		in.record.at = e.claim.exclusiveAt.UnixMilli()
+	}
+	e.demand.needsHistory = !a.WithHistory && in.needsHistory()
+	if e.demand.needsHistory {
+		return false
+	}
+	if record.state == deleting && mirrored && in.outdatesDeletion(record) {
+		return m.endDeletion(e)
+	}
+	full := !current || requested // otherwise the Read is only a comparison, and the import record stays
+	if (full || in.lostClaim) && !m.editOrRetry(e, func(ed group.Editor) { in.run(ed, a.cluster, full) }) {
+		return false
+	}
+	if requested && e.demand.intent > toFetch {
+		e.use.touch(m.now)
+	}
+	if full {
+		m.tally.Imports++
+		e.demand.importedAt = m.now
+		m.notePending(e, r)
+		if e.use.phase == refreshing && in.changed > 0 {
+			e.use.phase = usedByOthers
+		}
+	}
+	if !in.claimed {
+		e.claim.exclusiveAt, e.claim.joinedLate = m.now, false
+	}
+	e.demand.servedFetch = false
+	return m.compare(e, a, r)
+}
+
+// importer merges a group's upstream offsets into its local ones.
+type importer struct {
+	m         *Machine
+	e         *entry
+	result    *Result
+	record    importRecord // before the import
+	claimed   bool         // the placeholder has kept others out
+	lostClaim bool         // the record is current, but the group was found without a claim
+
+	highest map[group.Partition]int64 // the highest offset in the commit history
+	before  map[group.Partition]int64 // the last offset in it before record.at
+	changed int32                     // local offsets that were added, changed or deleted
+}
+
+func (in *importer) local(p group.Partition) (group.Offset, bool) {
+	return in.m.state.Offset(in.e.id, p, in.m.cfg.Topics)
+}
+
+// mayBeOvertaken reports whether others may have committed although the sidecars never released the group.
+func (in *importer) mayBeOvertaken() bool { return in.record.state == stale || in.lostClaim }
+
+// needsHistory reports whether an upstream offset is ahead of ours. It may be progress by others, or our own commit
+// from before a rewind or a deletion.
+func (in *importer) needsHistory() bool {
+	return in.mayBeOvertaken() && !in.claimed && slices.ContainsFunc(in.result.Offsets, func(o group.Offset) bool {
+		local, ok := in.local(o.Partition)
+		return o.Offset >= 0 && (!ok && in.record.state == deleting || ok && !local.Imported && o.Offset > local.Offset)
+	})
+}
+
+// isForeign reports whether an upstream offset cannot be one that the sidecars wrote. The history omits some commits,
+// so only an offset above all of them qualifies.
+func (in *importer) isForeign(o group.Offset) bool {
+	if in.highest == nil {
+		in.highest, in.before = map[group.Partition]int64{}, map[group.Partition]int64{}
+		for _, c := range in.result.History {
+			p := group.Partition{Topic: c.Topic, Index: c.Partition}
+			in.highest[p] = max(in.highest[p], c.Offset)
+			if c.Offset >= 0 && c.At.UnixMilli() < in.record.at {
+				in.before[p] = c.Offset
+			}
+		}
+	}
+	highest, known := in.highest[o.Partition]
+	return o.Offset >= 0 && !in.claimed && (!known || o.Offset > highest)
+}
+
+// outdatesDeletion reports whether others have committed for a group that was deleted before this activation.
+func (in *importer) outdatesDeletion(record importRecord) bool {
+	return record.at < in.m.startedAt.UnixMilli() && !in.m.state.Info(in.e.id).Exists &&
+		slices.ContainsFunc(in.result.Offsets, in.isForeign)
+}
+
+// replaces reports whether an upstream offset replaces the local one.
+func (in *importer) replaces(o, local group.Offset) bool {
+	same := sameOffset(local, o)
+	// If others have a transaction open, its outcome must count later, so the local commit becomes a copy.
+	awaitsOutcome := same && !local.Imported && slices.Contains(in.result.Pending, o.Partition) &&
+		!in.m.Owner(in.e.id).Transactional()
+	replaced := local.Replaced || local.TopicID != o.TopicID && local.TopicID != [16]byte{} && o.TopicID != [16]byte{}
+	switch {
+	case in.record.isReleased():
+		return replaced || local.CommittedAt <= in.record.at && (!same || awaitsOutcome)
+	case !in.mayBeOvertaken():
+		return replaced && in.record.state != deleting
+	case replaced:
+		return !in.lostClaim && (in.result.History == nil || in.isForeign(o))
+	case local.Imported:
+		return !same
+	case local.CommittedAt < in.record.at:
+		return awaitsOutcome || o.Offset > local.Offset && in.isForeign(o)
+	}
+	// A commit since the lapse wins if it may be a rewind, but not if a member merely continued from its old position.
+	foreign := o.Offset > local.Offset && in.isForeign(o)
+	before, known := in.before[o.Partition]
+	info := in.m.state.Info(in.e.id)
+	byMember := info.Members > 0 || local.CommittedAt <= info.ChangedAt
+	return foreign && (known && before == local.Offset || byMember && before <= local.Offset)
+}
+
+// sameOffset reports whether an upstream offset equals a local one. The metadata may have been too long for upstream.
+func sameOffset(local, upstream group.Offset) bool {
+	return local.Offset == upstream.Offset && (local.Metadata == upstream.Metadata || upstream.Metadata == "")
+}
+
+// run imports the offsets. If they show that others have used the group, its members are removed, because they would
+// continue from their old positions.
+func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
+	m, id, moved := in.m, in.e.id, false
+	ed.StampCluster(id, string(in.record.cluster), cluster)
+	for _, o := range in.result.Offsets {
+		local, ok := in.local(o.Partition)
+		if o.Offset >= 0 && (!ok && in.record.state != deleting || ok && in.replaces(o, local)) && ed.Import(id, o) {
+			in.changed++
+			moved = moved || !ok || local.Offset != o.Offset
+		}
+	}
+	if in.record.isReleased() && in.record.isFrom(cluster) && m.isMirrored(id) {
+		for _, o := range slices.Collect(m.state.Offsets(id, m.cfg.Topics)) {
+			if in.result.Absent[o.Partition] && o.CommittedAt <= in.record.at {
+				ed.DeleteOffset(id, o.Partition)
+				in.changed++
+			}
+		}
+	}
+	// The copies of a transactional group also differ because of its own transactions. After a lapse, those look like
+	// others' commits, so its members are removed in either case.
+	usedByOthers := in.record.isReleased() || in.record.state == stale ||
+		in.lostClaim && m.now.Sub(in.e.sync.transactedAt) >= m.cfg.MirrorEvery+2*slowJoin
+	if moved && (usedByOthers && !in.claimed || in.e.demand.servedFetch) {
+		m.removeMembers(ed, id, "its upstream offsets changed while it was not claimed")
+	}
+	if !updateRecord || in.record.state == deleting && in.record.isFrom(cluster) {
+		return
+	}
+	next := importRecord{state: imported, at: m.now.UnixMilli(), count: in.changed, cluster: []byte(cluster)}
+	_, subscribed := m.state.GroupTopics(id)
+	if in.record.state == partial && string(in.record.cluster) == cluster ||
+		slices.ContainsFunc(append(subscribed, in.e.demand.topics...), m.isUnknownTopic) {
+		next.state = partial
+	}
+	m.putImport(ed, id, next)
+}
+
+// removeMembers makes a group's local members rejoin, and so fetch their offsets again.
+func (m *Machine) removeMembers(ed group.Editor, id, why string) {
+	if n := m.state.Info(id).Members; n > 0 {
+		m.log(slog.LevelWarn, "removing the group's members so that they rejoin", id, "members", n, "why", why)
+		ed.RemoveMembers(id, why)
+	}
+}

@@ -1,0 +1,418 @@
+package ownership
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
+)
+
+const (
+	// HandoverTimeout limits the phase Writing, during which nobody can commit.
+	HandoverTimeout = 10 * time.Second
+
+	pollInterval    = 200 * time.Millisecond // while an adoption waits for upstream members
+	slowMigration   = 15 * time.Second       // after which the log names the members that it waits for
+	failureShownFor = time.Minute            // by Failure, unless another attempt would fail too
+)
+
+// migration is the state of a group's migration that is not replicated.
+type migration struct {
+	since    time.Time // when the current phase began, or when this activation first saw it
+	polledAt time.Time
+	awaited  string // the members that it waits for
+	logged   bool   // that the wait is long
+
+	failure  error // why the last migration was cancelled
+	failedAt time.Time
+
+	// For a group with the reason DirectMembers.
+	relayed         map[string]bool // the ids of the members that have come through the sidecars
+	relayedAt       time.Time       // when one last did
+	allRelayedSince time.Time       // since when all members have
+	directSince     time.Time       // since when some member has not
+}
+
+// setOwner records the next phase of a migration. It reports false if the disk is full.
+func (m *Machine) setOwner(e *entry, owner Owner) bool {
+	if !m.editOrRetry(e, func(ed group.Editor) { ed.Put(group.OwnerRecord, e.id, owner.Encode()) }) {
+		return false
+	}
+	m.enterPhase(e, owner)
+	return true
+}
+
+func (m *Machine) enterPhase(e *entry, owner Owner) {
+	mv := &e.move
+	mv.since, mv.polledAt, mv.awaited, mv.logged, mv.allRelayedSince = m.now, time.Time{}, "", false, time.Time{}
+	if owner.Phase != Returning {
+		m.invalidate(e)
+	}
+	if owner.Phase.IsUpstream() {
+		m.skipChanges(e)
+		e.obstacle, e.retry, e.pending, e.claim.retryAt = obstacle{}, retry{}, pending{}, time.Time{}
+	}
+	if owner.Phase == Upstream {
+		m.setClaimPhase(e, unclaimed)
+	}
+	m.wake(e.id)
+	m.advanceAt(e, m.now)
+}
+
+// Plan returns the phase in which a migration to the sidecars, or away from them, starts or continues.
+func (m *Machine) Plan(now time.Time, id string, toSidecars bool) (Phase, error) {
+	m.now = now
+	phase, e := m.Owner(id).Phase, m.entries[id]
+	switch {
+	case m.Mode(id) == Off:
+		return 0, errors.New("mirroring is disabled for the group (--upstream-offsets off)")
+	case id == m.cfg.ReservedGroup:
+		return 0, errReservedGroup
+	case phase == Local && m.isDenied(e):
+		return 0, errCannotRead(e)
+	case toSidecars && phase == Vacating:
+		return 0, errors.New("the group is migrating to the upstream cluster; adopt it once that has finished")
+	case toSidecars && phase == Upstream:
+		return Adopting, nil
+	case toSidecars && !phase.IsUpstream():
+		return Local, nil
+	case toSidecars:
+	case phase == Local && m.isUsed(id):
+		return Returning, nil
+	case phase == Local, phase == Adopting:
+		return Upstream, nil
+	case phase == Claiming:
+		return Vacating, nil
+	}
+	return phase, nil
+}
+
+var errReservedGroup = errors.New("the group is reserved for the sidecars' own use")
+
+func errCannotRead(e *entry) error {
+	return fmt.Errorf("the sidecars cannot read the group in the upstream cluster (%w)", e.obstacle.err)
+}
+
+// Migrate moves a group to a phase that Plan has returned, at an operator's request.
+func (m *Machine) Migrate(now time.Time, id string, to Phase, client string) error {
+	m.now = now
+	from := m.Owner(id)
+	next := Owner{to, from.Reason}
+	if from.Reason == DirectMembers || to == Local && from.Reason != Transactions {
+		next.Reason = Requested // which also ends automatic adoption
+	}
+	if next == from {
+		return nil
+	}
+	e := m.entryOf(id)
+	if !m.setOwner(e, next) {
+		return errDiskFull
+	}
+	e.move.failure = nil
+	if to != from.Phase {
+		m.log(slog.LevelInfo, "group migration started", id,
+			"from", from.Phase.String(), "to", to.String(), "client", client)
+	}
+	return nil
+}
+
+// Failure returns why the group's last migration was cancelled, or nil if it was not or that was long ago.
+func (m *Machine) Failure(now time.Time, id string) error {
+	e := m.entries[id]
+	if e == nil || now.Sub(e.move.failedAt) >= failureShownFor && !errors.Is(e.move.failure, errTopicDenied) {
+		return nil
+	}
+	return e.move.failure
+}
+
+// Awaited names the members that a group's migration waits for.
+func (m *Machine) Awaited(id string) string {
+	if m.Owner(id).Phase == Returning {
+		if n := m.state.Info(id).Members; n > 0 {
+			return phrase.Quantity(n, "member")
+		}
+	} else if e := m.entries[id]; e != nil {
+		return e.move.awaited
+	}
+	return ""
+}
+
+// warnIfSlow logs, once, the members that have held up a migration for long.
+func (m *Machine) warnIfSlow(e *entry) {
+	if awaited := m.Awaited(e.id); awaited != "" && !e.move.logged && m.isDue(e, e.move.since.Add(slowMigration)) {
+		e.move.logged = true
+		m.log(slog.LevelWarn, "migration is waiting for members to rejoin through a sidecar", e.id, "members", awaited,
+			"hint", "stop the members that bypass the sidecars, or connect them to one")
+	}
+}
+
+// advanceHandover moves a group in the phase Returning or Writing on, or back. It returns the new owner.
+func (m *Machine) advanceHandover(e *entry, owner Owner) Owner {
+	switch {
+	case m.lifecycle == releasing:
+	case m.isDenied(e):
+		m.cancelHandover(e, errCannotRead(e))
+	case owner.Phase == Returning && m.state.Info(e.id).Members > 0:
+		m.warnIfSlow(e)
+		m.revisitAt(e, m.now.Add(slowMigration)) // keeps the entry
+	case owner.Phase == Returning:
+		m.setOwner(e, Owner{Writing, owner.Reason})
+	case m.isDue(e, e.move.since.Add(HandoverTimeout)) && e.retry.err != nil:
+		m.cancelHandover(e, fmt.Errorf("the handover failed: %s", cmp.Or(e.obstacle.trouble, e.retry.err.Error())))
+	}
+	return m.Owner(e.id)
+}
+
+func (m *Machine) cancelHandover(e *entry, why error) {
+	next := Owner{}
+	if m.Owner(e.id).Transactional() {
+		next.Reason = Transactions
+	}
+	if m.setOwner(e, next) {
+		e.move.failure, e.move.failedAt = why, m.now
+		m.log(slog.LevelError, "handover cancelled, the group stays in the sidecars", e.id, "err", why)
+	}
+}
+
+// nextWriting is next for a group in the phase Writing whose offsets are all upstream.
+func (m *Machine) nextWriting(e *entry) *Action {
+	if m.state.Info(e.id).Exists && !e.claim.isHeld() { // otherwise others could have committed in between
+		m.revisitAt(e, m.now.Add(UrgentRetry))
+		return nil
+	}
+	config := map[string]*string{}
+	for _, entry := range m.state.Config(e.id) {
+		if entry.Overridden {
+			config[entry.Name] = &entry.Value
+		}
+	}
+	if m.state.Lookup(group.ConfigRecord, e.id) != nil {
+		return &Action{Kind: WriteConfig, Config: config}
+	}
+	m.startVacating(e)
+	return nil
+}
+
+func (m *Machine) finishWriteConfig(e *entry, rejected error) {
+	if m.Owner(e.id).Phase != Writing {
+		return
+	}
+	if rejected != nil {
+		m.log(slog.LevelWarn, "cannot copy the group's configuration to the upstream cluster", e.id, "err", rejected,
+			"hint", "grant ALTER_CONFIGS on the group, or set its consumer.* entries with kafka-configs.sh")
+	} else {
+		m.edit(func(ed group.Editor) { ed.Put(group.ConfigRecord, e.id, nil) })
+	}
+	m.startVacating(e)
+}
+
+func (m *Machine) startVacating(e *entry) {
+	next := Owner{Vacating, m.Owner(e.id).Reason}
+	if next.Reason == Transactions { // transactions do not force a handover, so an operator asked for it
+		next.Reason = Requested
+	}
+	m.setOwner(e, next)
+}
+
+func (m *Machine) nextVacating(e *entry) *Action {
+	if m.mayRetry(e) && m.acquireSlot(e) {
+		return leaveAction(e)
+	}
+	return nil
+}
+
+func (m *Machine) finishHandover(e *entry) {
+	if m.setOwner(e, Owner{Upstream, m.Owner(e.id).Reason}) {
+		m.log(slog.LevelInfo, "group migrated to the upstream cluster", e.id)
+	}
+}
+
+// mayRelay reports whether a group without local members may be left to the upstream cluster.
+func (m *Machine) mayRelay(id string) bool {
+	return m.Mode(id) >= MirrorOffsets && m.Owner(id).Phase == Local && m.state.Info(id).Members == 0
+}
+
+// relayFromNowOn leaves a group to the upstream cluster because a join has found it in use there.
+func (m *Machine) relayFromNowOn(e *entry, reason Reason, g *UpstreamGroup) {
+	switch {
+	case !m.setOwner(e, Owner{Upstream, reason}):
+	case reason == DirectMembers:
+		e.move.failure = nil
+		m.log(slog.LevelInfo, "group has members upstream, relaying its requests", e.id,
+			"members", phrase.ShortList(g.Members, ", "),
+			"hint", "the sidecars adopt the group once all its members connect through them")
+	default: // a placeholder would make Java consumers that still bypass the sidecars exit
+		m.log(slog.LevelInfo, "group uses the consumer protocol upstream and stays there", e.id,
+			"hint", "once all its members connect through sidecars, migrate it with 'offset-sidecar adopt'")
+	}
+}
+
+// nextRelayed is next for a group that the upstream cluster owns.
+func (m *Machine) nextRelayed(e *entry, owner Owner) *Action {
+	switch {
+	case owner.Reason.upstreamOnly() && m.wantsImport(e):
+		return m.nextDescribe(e, 0)
+	case owner.Reason == DirectMembers && m.mayAdopt(e):
+		return m.nextDescribe(e, watchInterval)
+	}
+	return nil
+}
+
+func (m *Machine) nextDescribe(e *entry, interval time.Duration) *Action {
+	m.warnIfSlow(e)
+	if m.mayRetry(e) && m.isDue(e, e.move.polledAt.Add(interval)) && m.acquireSlot(e) {
+		return &Action{Kind: Describe}
+	}
+	return nil
+}
+
+func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
+	m.succeed(e)
+	e.move.polledAt = m.now
+	switch owner := m.Owner(e.id); {
+	case owner.Phase == Adopting:
+		if g.Holder != "" { // a placeholder from an earlier claim counts as a member until it expires
+			g.Members, g.MemberIDs = append(g.Members, g.Holder), append(g.MemberIDs, "")
+		}
+		if m.mayContinueAdoption(e, owner, g) {
+			m.setOwner(e, Owner{Claiming, owner.Reason})
+		}
+	case owner.Phase != Upstream:
+	case owner.Reason.upstreamOnly():
+		e.demand.intent, e.demand.readSequence = noIntent, m.nextSequence()
+		e.obstacle.group = g
+		if !g.ExcludesClassic() { // it was deleted, and its id is free
+			m.forgetGroup(e.id)
+		}
+	case owner.Reason == DirectMembers && g.Type == ConsumerGroup:
+		m.relayFromNowOn(e, ConsumerProtocol, g)
+	case owner.Reason == DirectMembers:
+		m.watchMembers(e, g)
+	}
+}
+
+// mayContinueAdoption reports whether the upstream members have left. It cancels an adoption that cannot succeed, and
+// an automatic one that a direct consumer would hold up.
+func (m *Machine) mayContinueAdoption(e *entry, owner Owner, g *UpstreamGroup) bool {
+	e.move.awaited = strings.Join(g.Members, ", ")
+	switch {
+	case g.Type == ShareGroup || g.Type == StreamsGroup:
+		m.adoptionFailed(e, errors.New(g.conflict()))
+	case len(g.Members) == 0:
+		return true
+	case owner.Reason == DirectMembers && m.hasDirectMember(e, g):
+		m.log(slog.LevelInfo, "a member bypasses the sidecars, adoption postponed", e.id, "members", e.move.awaited)
+		m.cancelAdoption(e)
+	default:
+		e.obstacle.set(noObstacle, m.now)
+	}
+	return false
+}
+
+func (m *Machine) cancelAdoption(e *entry) {
+	owner := m.Owner(e.id)
+	owner.Phase = Upstream
+	if e.claim.isHeld() || e.claim.leftover {
+		owner.Phase = Vacating
+	}
+	m.setOwner(e, owner)
+}
+
+func (m *Machine) adoptionFailed(e *entry, err error) {
+	m.log(slog.LevelError, "adoption failed, the group stays upstream", e.id, "err", err)
+	if IsDenied(err) { // the placeholder cannot have joined, and could not leave
+		e.claim.leftover = false
+	}
+	m.cancelAdoption(e)
+	e.move.failure, e.move.failedAt = err, m.now
+}
+
+// nextClaiming is next for a group in the phase Claiming. Once the placeholder is in it, Kafka rejects all other joins
+// and commits, so the offsets that are read then are final.
+func (m *Machine) nextClaiming(e *entry) *Action {
+	m.warnIfSlow(e)
+	switch {
+	case !m.mayRetry(e) || !m.isDue(e, e.move.polledAt.Add(pollInterval)) || !m.acquireSlot(e):
+		return nil
+	case e.sync.phase == known && !e.claim.isHeld():
+		return m.joinAction(e)
+	}
+	lenient := e.claim.isHeld() && m.hasFailedFor(e, RejectionTimeout/2)
+	return &Action{Kind: Read, Claim: e.claim.Claim, WithConfig: e.claim.isHeld(), Lenient: lenient}
+}
+
+func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
+	owner := m.Owner(e.id)
+	if owner.Phase != Claiming {
+		return
+	}
+	m.noteClaim(e, r)
+	if !m.mayContinueAdoption(e, owner, &r.Group) {
+		e.move.polledAt = m.now
+		return
+	}
+	if !e.claim.isHeld() || !a.WithConfig {
+		e.sync.phase = known
+		return
+	}
+	next := Owner{}
+	if owner.Reason == Transactions {
+		next.Reason = Transactions
+	}
+	if !m.cfg.DiskFull() {
+		m.adoptConfig(e, r)
+	}
+	if !m.editOrRetry(e, func(ed group.Editor) {
+		m.replaceOffsets(ed, e.id, a.cluster, r.Offsets)
+		ed.Put(group.OwnerRecord, e.id, next.Encode())
+	}) {
+		return
+	}
+	m.enterPhase(e, next)
+	e.move, e.retry, e.obstacle, e.demand.importedAt = migration{}, retry{}, obstacle{}, m.now
+	e.use.touch(m.now)
+	e.sync.phase, e.sync.readAt = known, m.now
+	m.notePending(e, r)
+	m.log(slog.LevelInfo, "group migrated to the sidecars", e.id, "offsets", len(r.Offsets))
+}
+
+// replaceOffsets gives an adopted group exactly its upstream offsets. Its local ones are from before the handover.
+func (m *Machine) replaceOffsets(ed group.Editor, id, cluster string, offsets []group.Offset) {
+	for _, o := range slices.Collect(m.state.Offsets(id, m.cfg.Topics)) {
+		ed.DeleteOffset(id, o.Partition)
+	}
+	record := importRecord{state: imported, at: m.now.UnixMilli(), cluster: []byte(cluster)}
+	for _, o := range offsets {
+		if o.Offset >= 0 && ed.Import(id, o) {
+			record.count++
+		}
+	}
+	m.putImport(ed, id, record)
+}
+
+func (m *Machine) adoptConfig(e *entry, r *Result) {
+	values, err := m.state.MergeConfig(e.id, r.Config, false)
+	if err == nil {
+		m.emit(m.state.Configure(m.now, e.id, values))
+	}
+	if err = cmp.Or(err, r.ConfigErr); err != nil {
+		m.log(slog.LevelWarn, "cannot copy the group's configuration from the upstream cluster", e.id, "err", err,
+			"hint", "set its consumer.* entries again through a sidecar; "+
+				"reading them needs DESCRIBE_CONFIGS on the group")
+	}
+}
+
+// forgetGroup deletes what is left of a group that the upstream cluster owned and has deleted.
+func (m *Machine) forgetGroup(id string) {
+	m.edit(func(ed group.Editor) {
+		ed.DeleteGroup(id)
+		ed.Put(group.ImportRecord, id, nil)
+		ed.Put(group.OwnerRecord, id, nil)
+	})
+}

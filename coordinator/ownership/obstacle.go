@@ -1,0 +1,348 @@
+package ownership
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// An import that keeps failing with an error code is given up after one of these times, and the group is served
+// without its upstream offsets. One that gets no response is never given up, because there may be offsets.
+const (
+	RejectionTimeout      = 10 * time.Second
+	LoadTimeout           = 10 * time.Minute // if the coordinator is loading or moving
+	NoOffsetsTopicTimeout = 30 * time.Second // likewise, if there is no __consumer_offsets to load
+
+	DeniedFor   = 10 * time.Minute // until a group that was given up is tried again
+	ErrorGap    = time.Minute      // a longer pause between attempts restarts the timeouts above
+	forgetAfter = time.Hour        // without a request, until an obstacle is no longer reported
+	// A consumer exits when it is refused because of the group's type, so that is reported for a shorter time.
+	forgetTypeAfter = 5 * time.Minute
+	troubleAfter    = 4 // failures in a row
+)
+
+const (
+	waitingHint = "a group that is new to the sidecars waits for the import; run 'offset-sidecar doctor', " +
+		"or set --upstream-offsets off to ignore upstream offsets"
+	loginHint = "set --upstream-config to a client properties file with a login"
+)
+
+// obstacleKind is what keeps the sidecars from using a group in the upstream cluster.
+type obstacleKind uint8
+
+const (
+	noObstacle    obstacleKind = iota
+	unreachable                // requests for it get no response
+	rejecting                  // they get an error code, which may pass
+	denied                     // the error is permanent, so the group is served without its upstream offsets
+	otherMembers               // it has consumers that bypass the sidecars
+	otherSidecars              // another sidecar cluster has claimed it
+	otherType                  // classic consumers cannot join it
+)
+
+type obstacle struct {
+	kind        obstacleKind
+	err         error          // for unreachable, rejecting and denied
+	group       *UpstreamGroup // for the kinds that block
+	since, last time.Time      // when it was first and last seen
+	askedAt     time.Time      // when a client last asked for the group
+	reported    bool           // it was logged, and is shown in the status
+
+	// trouble is why the offsets of a local group do not reach the upstream cluster. It is independent of kind.
+	trouble string
+}
+
+// blocks reports whether others have the group, so that the sidecars must not serve it.
+func (o *obstacle) blocks() bool { return o.kind >= otherMembers }
+
+// competes reports whether others read the group's partitions.
+func (o *obstacle) competes() bool { return o.kind == otherMembers || o.kind == otherSidecars }
+
+func (o *obstacle) set(kind obstacleKind, now time.Time) {
+	if o.kind != kind || kind < denied && now.Sub(o.last) > ErrorGap {
+		reported := o.kind == kind && o.reported
+		*o = obstacle{kind: kind, since: now, askedAt: o.askedAt, trouble: o.trouble, reported: reported}
+	}
+	o.last = now
+}
+
+// isDenied reports whether the group is served without its upstream offsets for now. The entry may be nil.
+func (m *Machine) isDenied(e *entry) bool {
+	return e != nil && e.obstacle.kind == denied && m.now.Sub(e.obstacle.last) < DeniedFor
+}
+
+// hasFailedFor reports whether the upstream cluster has been rejecting the group's actions for at least d.
+func (m *Machine) hasFailedFor(e *entry, d time.Duration) bool {
+	o := &e.obstacle
+	return o.kind == rejecting && m.now.Sub(o.since) >= d && m.now.Sub(o.last) <= ErrorGap || o.kind == denied
+}
+
+// classifyFailure decides what a failed action means for its group.
+func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
+	o, err := &e.obstacle, r.Err
+	deadline, responded := ErrorDeadline(err)
+	permanent := IsDenied(err) || errors.Is(err, kerr.TopicAuthorizationFailed) && a.Kind != Read ||
+		o.kind == denied && responded && a.Kind == Read
+	if !permanent && o.kind != denied && (!o.blocks() || responded) {
+		if responded {
+			o.set(rejecting, m.now)
+		} else {
+			o.set(unreachable, m.now)
+		}
+		o.err = err
+	}
+	expired := o.kind == rejecting && (m.now.Sub(o.since) >= deadline || r.NoOffsetsTopic)
+	switch phase, record := m.Owner(e.id).Phase, m.importOf(e.id); {
+	case phase.IsUpstream():
+		if phase >= Adopting && (permanent || expired && IsRejection(err)) {
+			m.adoptionFailed(e, err)
+		}
+	case permanent:
+		m.deny(e, err)
+	case m.isCurrent(e.id, record):
+		if IsRejection(err) && a.Kind == Write && !isNotMember(err) {
+			m.setTrouble(e, "the upstream cluster rejects the group's offsets: "+err.Error())
+		} else if IsRejection(err) && e.retry.failures > troubleAfter {
+			m.setTrouble(e, "mirroring the group's offsets keeps failing: "+err.Error())
+		}
+	case expired && !(record.state == stale && m.hasNewestOffsets(e.id, record)): // a running group keeps trying
+		m.deny(e, err)
+	case o.kind < denied && !o.reported && m.now.Sub(o.since) >= RejectionTimeout/2 && m.wantsImport(e):
+		o.reported = true
+		if !responded {
+			m.log(slog.LevelWarn, "cannot import the group's offsets, retrying", e.id, "err", err, "hint", waitingHint)
+			return
+		}
+		m.log(slog.LevelWarn, "upstream error delays the group's import", e.id,
+			"err", err, "at_most_until", o.since.Add(deadline).Format(time.RFC3339),
+			"hint", "the group's requests are rejected until the error clears or the deadline passes, "+
+				"so that its consumers do not repeat or skip records")
+	}
+}
+
+// deny serves a group without its upstream offsets for a while.
+func (m *Machine) deny(e *entry, err error) {
+	o := &e.obstacle
+	logged := o.kind == denied && IsDenied(o.err) == IsDenied(err) && NeedsLogin(o.err) == NeedsLogin(err)
+	o.set(denied, m.now)
+	o.err, o.trouble, e.retry = err, "", retry{}
+	m.loseClaim(e)
+	m.clearBehind(e)
+	if e.sync.noTransactionYet && m.Owner(e.id) == (Owner{Local, Transactions}) { // it can still be served locally
+		m.edit(func(ed group.Editor) { ed.Put(group.OwnerRecord, e.id, nil) })
+	}
+	switch {
+	case logged:
+	case NeedsLogin(err):
+		m.log(slog.LevelWarn,
+			"upstream requires a login and the sidecar has none: the group ignores its existing offsets", e.id,
+			"err", err, "hint", loginHint)
+	case IsDenied(err):
+		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
+			"hint", "grant READ and DESCRIBE on the group; until then its offsets are neither imported nor mirrored, "+
+				"as with --upstream-offsets off")
+	default:
+		m.log(slog.LevelError, "serving the group without its upstream offsets", e.id,
+			"err", err, "asked_again_in", DeniedFor.String(),
+			"hint", "its offsets are neither imported nor mirrored, as with --upstream-offsets off; "+
+				"partitions with no offset in the sidecars start at auto.offset.reset")
+	}
+}
+
+// accessRestored is called when the upstream cluster has accepted a request that needs the READ ACL.
+func (m *Machine) accessRestored(e *entry) {
+	if e.obstacle.kind == denied {
+		m.log(slog.LevelInfo, "upstream access to the group restored", e.id)
+		e.obstacle.set(noObstacle, m.now)
+	}
+}
+
+// clearObstacle is called after a successful Read. ignored is an error that it tolerated.
+func (m *Machine) clearObstacle(e *entry, ignored error) {
+	switch o := &e.obstacle; {
+	case o.kind == denied && IsDenied(o.err): // a Read needs only the DESCRIBE ACL
+	case o.kind == rejecting && ignored != nil: // the next Read must tolerate it too
+		if !o.reported {
+			m.log(slog.LevelWarn, "importing the group's offsets despite an upstream error", e.id, "err", ignored)
+		}
+		o.err, o.last, o.reported = nil, m.now, true
+	default:
+		m.accessRestored(e)
+		if o.blocks() && o.reported {
+			m.log(slog.LevelInfo, "upstream members have left the group", e.id)
+		}
+		o.set(noObstacle, m.now)
+	}
+}
+
+// setTrouble reports, once, why a group's offsets do not reach the upstream cluster. "" means that they do.
+func (m *Machine) setTrouble(e *entry, trouble string) {
+	switch {
+	case trouble == e.obstacle.trouble:
+	case trouble == "":
+		m.log(slog.LevelInfo, "mirroring resumed", e.id)
+	default:
+		m.log(slog.LevelError, "cannot mirror the group's offsets", e.id, "why", trouble)
+	}
+	e.obstacle.trouble = trouble
+}
+
+// offsetsRejected handles a batch of which the upstream cluster has rejected some offsets.
+func (m *Machine) offsetsRejected(e *entry) {
+	err := e.sync.rejected
+	if errors.Is(err, errTopicDenied) && m.Owner(e.id).Phase == Writing {
+		m.cancelHandover(e, err)
+	}
+	if m.state.Info(e.id).Exists { // otherwise they go with the group
+		m.retryRejected(e)
+	}
+}
+
+func (m *Machine) retryRejected(e *entry) {
+	err := e.sync.rejected
+	m.fail(e, &Action{Kind: Write, startedAt: m.now}, err)
+	delete(m.failing, e)
+	m.invalidate(e)
+	if errors.Is(err, errTopicDenied) {
+		m.setTrouble(e, err.Error())
+	} else if e.retry.failures > troubleAfter {
+		m.setTrouble(e, "mirroring the group's offsets keeps failing: "+err.Error())
+	}
+}
+
+// foundOthers handles a Read of a group that has other members upstream, or is of another type there.
+func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
+	g, record := &r.Group, m.importOf(e.id)
+	current, info := m.isCurrent(e.id, record), m.state.Info(e.id)
+	m.setClaimPhase(e, unclaimed)
+	m.dropChanges(e)
+	m.invalidate(e)
+	m.clearBehind(e)
+	m.fail(e, a, errOthers)
+	delete(m.failing, e)
+	e.demand.readSequence, e.demand.importedAt = m.nextSequence(), time.Time{}
+	if record.state == deleting && !info.Exists {
+		m.endDeletion(e) // its offsets are theirs now
+		current = false
+	} else if current && (len(g.Members) == 0 || g.Type == ShareGroup) { // they read no partition for this group
+		e.demand.importedAt = m.now
+		m.setTrouble(e, g.conflict()+"; mirroring is paused until that changes")
+		return
+	}
+	if len(g.Members) > 0 && g.Type != ShareGroup && m.readsUpstreamTopics(e.id) {
+		m.edit(func(ed group.Editor) { m.removeMembers(ed, e.id, "others use the group in the upstream cluster") })
+	}
+	if record.state == idle && e.use.phase == refreshing { // they keep its offsets from expiring
+		m.release(e, record, released)
+	} else if current {
+		m.markStale(e, record)
+	}
+	kind := otherMembers
+	if g.ExcludesClassic() {
+		kind = otherType
+	} else if g.OtherClaims > 0 {
+		kind = otherSidecars
+	}
+	e.obstacle.set(kind, m.now)
+	e.obstacle.group = g
+	joins := m.wantsImport(e) && e.demand.intent.joins()
+	becomesConsumerGroup := kind == otherMembers && e.demand.intent == toJoinConsumer && !r.NoConsumerProtocol
+	switch relay := joins && m.mayRelay(e.id); {
+	case relay && (g.Type == ConsumerGroup || becomesConsumerGroup):
+		m.relayFromNowOn(e, ConsumerProtocol, g)
+	case relay && kind == otherMembers && e.demand.intent == toJoinClassic:
+		m.relayFromNowOn(e, DirectMembers, g)
+	case current && kind == otherType:
+		m.setTrouble(e, g.conflict()+"; mirroring is paused until that changes")
+	case kind == otherType:
+	case current || joins || kind == otherSidecars || !m.isMirrored(e.id):
+		m.reportOthers(e)
+	}
+}
+
+// readsUpstreamTopics is false for a group that has only ever consumed the local offsets topic.
+func (m *Machine) readsUpstreamTopics(id string) bool {
+	_, subscribed := m.state.GroupTopics(id)
+	return len(subscribed) > 0 || m.state.Lookup(group.ImportRecord, id) != nil
+}
+
+var errOthers = errors.New("the group has other members in the upstream cluster")
+
+// reportOthers logs, once, who keeps the sidecars from serving a group.
+func (m *Machine) reportOthers(e *entry) {
+	o := &e.obstacle
+	if o.reported {
+		return
+	}
+	o.reported = true
+	who := strings.Join(o.group.Members, ", ")
+	if o.kind == otherSidecars {
+		m.log(slog.LevelWarn, "group is claimed by other sidecars", e.id, "sidecars", who,
+			"hint", "they belong to another sidecar cluster, or were killed and lost their data; "+
+				"the group waits until their claim ends, at most "+ClaimSession.String()+" after they stop; "+
+				"sidecars that share a group must find each other with --join")
+		return
+	}
+	m.log(slog.LevelError, "group has members that bypass the sidecars", e.id, "members", who,
+		"hint", "stop them or connect them to a sidecar; until they leave, the group's requests are rejected "+
+			"so that no partition is assigned twice")
+}
+
+// rejection returns the retriable error for a request whose group others have.
+func (o *obstacle) rejection(req kmsg.Request) Decision {
+	who := phrase.ShortList(o.group.Members, ", ")
+	p := group.Problem{
+		Cause: "the group has members that bypass the sidecars and connect directly to the upstream cluster: " + who,
+		Hint:  "stop them, or connect them to a sidecar",
+	}
+	if o.kind == otherSidecars {
+		p.Cause = "the group is claimed by other sidecars: " + who
+		p.Hint = fmt.Sprintf("stop them; if they were killed, their claim expires after %v", ClaimSession)
+	}
+	return Decision{Verdict: Reject, Code: api.TimeoutCode(req), Reason: group.RejectUpstreamMembers, Problem: p}
+}
+
+// rejectOtherType returns Kafka's error for a consumer whose group is of another type upstream.
+func (m *Machine) rejectOtherType(e *entry, classic bool, g *UpstreamGroup) Decision {
+	o := &e.obstacle
+	o.set(otherType, m.now)
+	o.group, o.reported, o.askedAt = g, true, m.now
+	m.advanceSoon(e)
+	d := Decision{Verdict: Reject, Code: kerr.GroupIDNotFound.Code, Reason: group.RejectGroupType,
+		Problem: group.Problem{Cause: g.conflict(), Hint: "choose another group.id"}}
+	if classic {
+		d.Code = kerr.InconsistentGroupProtocol.Code
+	}
+	if g.Type == ConsumerGroup {
+		d.Problem.Hint = "stop them first, or choose another group.id; to migrate them one at a time, see " +
+			"'offset-sidecar adopt --check " + phrase.ShellQuote(e.id) + "'"
+	}
+	return d
+}
+
+// keepUntil returns until when an entry without work must be remembered.
+func (m *Machine) keepUntil(e *entry) time.Time {
+	if m.lifecycle == releasing {
+		return e.demand.until
+	}
+	at := later(later(e.demand.until, e.demand.importedAt.Add(ImportValidFor)), e.pending.keepUntil())
+	at = later(at, later(e.move.failedAt.Add(DeniedFor), e.move.relayedAt.Add(ClaimSession)))
+	switch o := &e.obstacle; {
+	case o.kind == noObstacle, o.blocks() && !o.reported:
+	case o.kind < denied:
+		at = later(at, o.last.Add(ErrorGap))
+	case o.kind == otherType:
+		at = later(at, o.askedAt.Add(forgetTypeAfter))
+	default:
+		at = later(at, later(o.askedAt, o.since).Add(forgetAfter))
+	}
+	return at
+}

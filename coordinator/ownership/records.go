@@ -1,0 +1,207 @@
+package ownership
+
+import (
+	"bytes"
+	"encoding/binary"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// This file defines the replicated state. See docs/internals/formats.md for the layouts.
+
+// recordVersion starts the value of each record.
+const recordVersion = 1
+
+// Phase is a group's owner, or the current step of its migration.
+type Phase int16
+
+// The phases, in the order of a handover followed by an adoption.
+const (
+	Local     Phase = iota // the sidecars own the group
+	Returning              // local members are being drained
+	Writing                // none are left, and the offsets are being written upstream
+	Vacating               // the placeholder member is leaving
+	Upstream               // the upstream cluster owns the group
+	Adopting               // upstream members are being drained
+	Claiming               // none are left; the placeholder joins, and the offsets are imported
+)
+
+// String returns the released name of the phase. Users see the last two as one.
+func (p Phase) String() string {
+	return [...]string{"here", "returning", "writing", "vacating", "upstream", "adopting", "adopting"}[p]
+}
+
+// IsUpstream reports whether the upstream cluster has the group's members and offsets in this phase.
+func (p Phase) IsUpstream() bool { return p >= Vacating }
+
+// Reason is why the upstream cluster has a group, or its offsets.
+type Reason int16
+
+// The reasons. A release treats one that it does not know like Requested.
+const (
+	Requested        Reason = iota // by an operator
+	Transactions                   // the group commits offsets in transactions
+	ShareProtocol                  // it is a share group (KIP-932)
+	StreamsProtocol                // it is a streams group (KIP-1071)
+	ConsumerProtocol               // it used KIP-848 upstream, and has not been adopted
+	DirectMembers                  // it had members upstream when the first one came through a sidecar
+
+	// storedTransactional stands for the phase Local with the reason Transactions. It is stored with the phase
+	// Vacating, so that an older release, which cannot serve such a group, hands it to the upstream cluster.
+	storedTransactional
+)
+
+// upstreamOnly reports whether the sidecars cannot coordinate such a group.
+func (r Reason) upstreamOnly() bool { return r == ShareProtocol || r == StreamsProtocol }
+
+// Owner is the value of a group's owner record. The zero value, a plain local group, has no record.
+type Owner struct {
+	Phase  Phase
+	Reason Reason
+}
+
+// Transactional reports whether the group's members are in the sidecars while its offsets live upstream.
+func (o Owner) Transactional() bool { return o.Reason == Transactions && !o.Phase.IsUpstream() }
+
+// StoredOwner returns a group's owner record. An unreadable one means Upstream: two coordinators are worse than none.
+func StoredOwner(s *group.State, id string) Owner {
+	value := s.Lookup(group.OwnerRecord, id)
+	if value == nil {
+		return Owner{}
+	}
+	fields, ok := fieldsOf(value, 2)
+	if !ok {
+		return Owner{Phase: Upstream}
+	}
+	o := Owner{Phase: Phase(binary.BigEndian.Uint16(fields))}
+	if len(fields) >= 4 {
+		o.Reason = Reason(binary.BigEndian.Uint16(fields[2:]))
+	}
+	switch {
+	case o.Phase <= Local || o.Phase > Claiming:
+		return Owner{Phase: Upstream}
+	case o == Owner{Vacating, storedTransactional}:
+		return Owner{Local, Transactions}
+	case o.Reason == storedTransactional:
+		o.Reason = Transactions
+	}
+	return o
+}
+
+// Encode returns the value of the owner record, or nil if there is none.
+func (o Owner) Encode() []byte {
+	if o.Phase == Local {
+		if o.Reason != Transactions {
+			return nil
+		}
+		o = Owner{Vacating, storedTransactional}
+	}
+	value := binary.BigEndian.AppendUint16(newValue(), uint16(o.Phase))
+	if o.Reason != Requested {
+		value = binary.BigEndian.AppendUint16(value, uint16(o.Reason))
+	}
+	return value
+}
+
+// importState says how a group's local offsets relate to its upstream offsets.
+type importState uint8
+
+const (
+	notImported importState = iota // there is no record
+	imported                       // the local offsets are the newest
+	partial                        // likewise, but some topics were not visible, and may have offsets upstream
+	deleting                       // likewise, but the upstream cluster may not know of a deletion yet
+	stale                          // the claim has lapsed: others may have committed higher offsets
+	released                       // the last sidecar gave up the claim: the upstream offsets are the newest
+	idle                           // like released, for an unused group whose upstream offsets are kept from expiring
+)
+
+// storedStates are the values that a record has in place of the number of imported offsets.
+var storedStates = [...]int32{released: -1, idle: -1, deleting: -2, partial: -3, stale: -4}
+
+// idleSuffix follows the cluster id of an idle group. A release that does not know it sees a released group.
+const idleSuffix = "\x00"
+
+// importRecord is the value of a group's import record.
+type importRecord struct {
+	state   importState
+	at      int64  // Unix milliseconds of the change to this state
+	count   int32  // how many offsets were imported; only in the state imported
+	cluster []byte // the upstream cluster id; empty if it was unknown
+}
+
+func (r importRecord) isImported() bool { return r.state == imported || r.state == partial }
+func (r importRecord) isReleased() bool { return r.state == released || r.state == idle }
+
+// isFrom reports whether the offsets were imported from this cluster, as far as is known.
+func (r importRecord) isFrom(cluster string) bool {
+	return string(r.cluster) == cluster || len(r.cluster) == 0 || cluster == ""
+}
+
+// with returns the record after a change of state.
+func (r importRecord) with(state importState, at int64) importRecord {
+	return importRecord{state: state, at: at, cluster: r.cluster}
+}
+
+func decodeImport(value []byte) importRecord {
+	fields, ok := fieldsOf(value, 12)
+	if !ok {
+		return importRecord{}
+	}
+	r := importRecord{state: imported, at: int64(binary.BigEndian.Uint64(fields))}
+	cluster, isIdle := bytes.CutSuffix(fields[12:], []byte(idleSuffix))
+	count := int32(binary.BigEndian.Uint32(fields[8:]))
+	r.cluster, r.count = cluster, max(count, 0)
+	for state := partial; count < 0 && state <= released; state++ {
+		if storedStates[state] == count {
+			r.state = state
+		}
+	}
+	if r.state == released && isIdle {
+		r.state = idle
+	}
+	return r
+}
+
+func (r importRecord) encode() []byte {
+	if r.state == notImported {
+		return nil
+	}
+	if r.state != imported {
+		r.count = storedStates[r.state]
+	}
+	value := binary.BigEndian.AppendUint64(newValue(), uint64(r.at))
+	value = append(binary.BigEndian.AppendUint32(value, uint32(r.count)), r.cluster...)
+	if r.state == idle {
+		value = append(value, idleSuffix...)
+	}
+	return value
+}
+
+func newValue() []byte { return []byte{0, recordVersion} }
+
+// fieldsOf returns what follows the version in a record's value, if that is at least n bytes.
+func fieldsOf(value []byte, n int) (fields []byte, ok bool) {
+	if len(value) < 2+n || binary.BigEndian.Uint16(value) != recordVersion {
+		return nil, false
+	}
+	return value[2:], true
+}
+
+// A Removal identifies a member that a sidecar is removing from an upstream group. It is recorded while the LeaveGroup
+// request is in flight, so that the next active sidecar knows that the request may still arrive.
+type Removal [32]byte
+
+// Removals returns the removals that are recorded.
+func Removals(s *group.State) (all []Removal) {
+	for name := range s.Names(group.RemovalRecord) {
+		all = append(all, Removal([]byte(name)))
+	}
+	return all
+}
+
+// Record stores the removal.
+func (r Removal) Record(e group.Editor) { e.Put(group.RemovalRecord, string(r[:]), newValue()) }
+
+// Delete deletes the record of the removal.
+func (r Removal) Delete(e group.Editor) { e.Put(group.RemovalRecord, string(r[:]), nil) }

@@ -1,0 +1,130 @@
+package ownership
+
+import (
+	"encoding/hex"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// The bytes in this file are those of earlier releases, which share a cluster with this one during an upgrade.
+
+func unhex(t *testing.T, text string) []byte {
+	t.Helper()
+	b, err := hex.DecodeString(strings.ReplaceAll(text, " ", ""))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// expectRecord checks that records is one private record with the given key and value.
+func expectRecord(t *testing.T, records []group.Record, key, value string) {
+	t.Helper()
+	if len(records) != 1 || records[0].Partition != -1 ||
+		!slices.Equal(records[0].Key, unhex(t, key)) || !slices.Equal(records[0].Value, unhex(t, value)) {
+		t.Errorf("records are %x, want key %s and value %s", records, key, value)
+	}
+}
+
+func putRecord(s *group.State, kind group.RecordKind, id string, value []byte) []group.Record {
+	return s.Edit(scriptEpoch, func(e group.Editor) { e.Put(kind, id, value) }).Records
+}
+
+func TestImportRecordEncodingIsStable(t *testing.T) {
+	k := []byte("k")
+	for value, want := range map[string]importRecord{
+		"0001 0000000000000009 00000000":       {state: imported, at: 9},
+		"0001 0000000000000009 00000002 6b":    {state: imported, at: 9, count: 2, cluster: k},
+		"0001 0000000000000009 ffffffff 6b":    {state: released, at: 9, cluster: k},
+		"0001 0000000000000009 ffffffff 6b 00": {state: idle, at: 9, cluster: k},
+		"0001 0000000000000009 ffffffff 00":    {state: idle, at: 9},
+		"0001 0000000000000009 fffffffe 6b":    {state: deleting, at: 9, cluster: k},
+		"0001 0000000000000009 fffffffd 6b":    {state: partial, at: 9, cluster: k},
+		"0001 0000000000000009 fffffffc 6b":    {state: stale, at: 9, cluster: k},
+	} {
+		s := group.NewState(group.DefaultConfig())
+		expectRecord(t, putRecord(s, group.ImportRecord, "g", want.encode()), "03ed 0001 67", value)
+		got := decodeImport(unhex(t, value))
+		if got.state != want.state || got.at != want.at || got.count != want.count ||
+			!slices.Equal(got.cluster, want.cluster) {
+			t.Errorf("%s decodes to %+v, want %+v", value, got, want)
+		}
+	}
+	for value, want := range map[string]importState{
+		"":                               notImported,
+		"0001 0000000000000009 0000":     notImported,
+		"0002 0000000000000009 00000000": notImported,
+		"0001 0000000000000009 fffffff0": imported, // a state of a newer release
+	} {
+		if got := decodeImport(unhex(t, value)).state; got != want {
+			t.Errorf("%q has state %d, want %d", value, got, want)
+		}
+	}
+}
+
+func TestOwnerRecordEncodingIsStable(t *testing.T) {
+	for value, want := range map[string]Owner{
+		"0001 0001":      {Returning, Requested},
+		"0001 0002":      {Writing, Requested},
+		"0001 0003":      {Vacating, Requested},
+		"0001 0004":      {Upstream, Requested},
+		"0001 0005":      {Adopting, Requested},
+		"0001 0006":      {Claiming, Requested},
+		"0001 0001 0001": {Returning, Transactions},
+		"0001 0003 0001": {Vacating, Transactions},
+		"0001 0004 0001": {Upstream, Transactions},
+		"0001 0004 0002": {Upstream, ShareProtocol},
+		"0001 0004 0003": {Upstream, StreamsProtocol},
+		"0001 0004 0004": {Upstream, ConsumerProtocol},
+		// Earlier releases do not know these reasons, and go by the phase.
+		"0001 0004 0005": {Upstream, DirectMembers},
+		"0001 0003 0006": {Local, Transactions},
+	} {
+		s := group.NewState(group.DefaultConfig())
+		expectRecord(t, putRecord(s, group.OwnerRecord, "g", want.Encode()), "03ee 0001 67", value)
+		if got := StoredOwner(s, "g"); got != want {
+			t.Errorf("%s decodes to %v, want %v", value, got, want)
+		}
+	}
+	if value := (Owner{}).Encode(); value != nil {
+		t.Errorf("a plain local group has the record %x", value)
+	}
+	for value, want := range map[string]Owner{
+		"0001 0004 0006": {Upstream, Transactions}, // an earlier release has finished the handover and kept the reason
+		"0001":           {Phase: Upstream},
+		"0001 0000":      {Phase: Upstream},
+		"0001 0007":      {Phase: Upstream},
+		"0002 0001":      {Phase: Upstream},
+	} {
+		s := group.NewState(group.DefaultConfig())
+		if putRecord(s, group.OwnerRecord, "g", unhex(t, value)); StoredOwner(s, "g") != want {
+			t.Errorf("%s decodes to %v, want %v", value, StoredOwner(s, "g"), want)
+		}
+	}
+}
+
+func TestLapseRecordEncodingIsStable(t *testing.T) {
+	s := newScript(t, MirrorOffsets)
+	s.machine.Activate(time.UnixMilli(9), true)
+	expectRecord(t, s.machine.Drain().Records, "03ef", "0001 0000000000000009")
+	s.machine.Activate(time.UnixMilli(20), false)
+	if s.machine.scan.lapsedAt != 9 {
+		t.Errorf("the next activation reads %d", s.machine.scan.lapsedAt)
+	}
+}
+
+func TestRemovalRecordEncodingIsStable(t *testing.T) {
+	s, r := group.NewState(group.DefaultConfig()), Removal{1, 31: 2}
+	key := "03f6 01" + strings.Repeat("00", 30) + "02"
+	expectRecord(t, s.Edit(scriptEpoch, r.Record).Records, key, "0001")
+	if got := Removals(s); !slices.Equal(got, []Removal{r}) {
+		t.Errorf("removals are %x", got)
+	}
+	if expectRecord(t, s.Edit(scriptEpoch, r.Delete).Records, key, ""); len(Removals(s)) > 0 {
+		t.Errorf("removals are still %x", Removals(s))
+	}
+}

@@ -1,0 +1,300 @@
+package ownership
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// maxHeartbeatWait limits how long a heartbeat waits: librdkafka drops its connection after one KIP-848 interval.
+const maxHeartbeatWait = time.Second
+
+// Request is a client's request for one group.
+type Request struct {
+	Group    string
+	Body     kmsg.Request
+	ClientID string
+	Wait     *WaitState // the same value each time that the request is routed
+}
+
+// WaitState is the Machine's note on a request that has waited.
+type WaitState struct {
+	Since    time.Time // zero if it has not
+	Ticket   uint64    // its place among commits and actions
+	VacantAt time.Time // when the upstream group was last seen without other members, as of relaying it
+}
+
+// Verdict says who serves a request.
+type Verdict uint8
+
+// The verdicts.
+const (
+	Serve        Verdict = iota // execute it locally
+	Relay                       // the upstream cluster owns the group
+	RelayOnce                   // the upstream cluster serves this request, although it does not own the group
+	RelayOffsets                // the group is transactional: check the member locally, and relay it without the member
+	Drain                       // a member's request during a migration: make it revoke its partitions and leave
+	Wait                        // route it again when its group is woken, or at Until
+	Reject                      // respond with Code
+)
+
+func (v Verdict) String() string {
+	return [...]string{"serve", "relay", "relay-once", "relay-offsets", "drain", "wait", "reject"}[v]
+}
+
+// Decision is the result of Route.
+type Decision struct {
+	Verdict Verdict
+	Until   time.Time // for Wait
+	Claim   Claim     // for RelayOffsets: the member to commit as, if any
+
+	// For Reject. Reason and Problem are set if the error lasts until an operator acts.
+	Code      int16
+	NotMember bool // the sender is no longer a member, which only the active sidecar can know
+	Reason    group.RejectReason
+	Problem   group.Problem
+}
+
+func timeout(req kmsg.Request) Decision { return Decision{Verdict: Reject, Code: api.TimeoutCode(req)} }
+
+// IsLocal reports whether Route would serve a request's part for one group at once.
+func (m *Machine) IsLocal(now time.Time, id string, req kmsg.Request) bool {
+	m.now = now
+	owner, e := m.Owner(id), m.entries[id]
+	if owner.Phase != Local || api.TraitsOf(req).UpstreamOnly() {
+		return false
+	}
+	if !m.cfg.Enabled() {
+		return true
+	}
+	if e != nil {
+		m.checkLapse(e)
+	}
+	record := m.importOf(id)
+	fetch, fetches := req.(*kmsg.OffsetFetchRequest)
+	return !m.needsImport(e, id, req, record) &&
+		!(fetches && (owner.Transactional() || m.needsPendingCheck(e, id, fetch, record)))
+}
+
+// Route decides who serves a request.
+func (m *Machine) Route(now time.Time, r *Request) Decision {
+	m.now = now
+	owner := m.Owner(r.Group)
+	if e := m.entries[r.Group]; e != nil {
+		m.checkLapse(e)
+	}
+	switch api.TraitsOf(r.Body).Strategy {
+	case api.Transaction:
+		return m.routeTransaction(r, owner)
+	case api.AsShare:
+		return m.routeUpstreamOnly(r, owner, ShareProtocol)
+	case api.AsStreams:
+		return m.routeUpstreamOnly(r, owner, StreamsProtocol)
+	case api.Relay:
+		return Decision{Verdict: RelayOnce}
+	}
+	if member := classicMemberOf(r.Body); owner.Reason == DirectMembers && member != "" {
+		m.noteRelayedMember(r.Group, member)
+	}
+	traits := api.TraitsOf(r.Body)
+	switch phase := owner.Phase; {
+	case phase == Upstream && owner.Reason.upstreamOnly() && usesAsConsumerGroup(r.Body):
+		return m.routeAfterDescribe(r)
+	case phase == Upstream:
+		return Decision{Verdict: Relay}
+	case phase == Writing, phase == Vacating:
+		return m.WaitForMigration(now, r)
+	case phase != Local && (traits.Heartbeat || traits.Waits):
+		return Decision{Verdict: Drain}
+	case phase == Claiming && traits.Commits: // the placeholder would make the upstream cluster reject it
+		return m.WaitForMigration(now, r)
+	case phase.IsUpstream():
+		return Decision{Verdict: Relay}
+	}
+	return m.routeLocal(r, owner)
+}
+
+func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
+	e, record := m.entries[r.Group], m.importOf(r.Group)
+	fetch, fetches := r.Body.(*kmsg.OffsetFetchRequest)
+	if fetches && owner.Transactional() {
+		return m.routeUpstreamOffsets(r, record)
+	}
+	if e != nil && e.obstacle.competes() && isMemberHeartbeat(r.Body) && m.readsUpstreamTopics(r.Group) {
+		// The members are normally removed by now, but that takes a record, and the disk may be full.
+		return Decision{Verdict: Reject, Code: kerr.UnknownMemberID.Code, NotMember: true}
+	}
+	if m.needsImport(e, r.Group, r.Body, record) {
+		return m.routeImport(r, record)
+	}
+	if fetches && m.needsPendingCheck(e, r.Group, fetch, record) {
+		return m.routePendingCheck(r)
+	}
+	if intentOf(r.Body).joins() && (e == nil || !e.claim.isHeld()) {
+		m.track(r.Group) // Observe does not see a join until it completes
+	}
+	return Decision{Verdict: Serve}
+}
+
+func isMemberHeartbeat(req kmsg.Request) bool {
+	return api.TraitsOf(req).Heartbeat && intentOf(req) == noIntent
+}
+
+// WaitForMigration makes a request wait until its group's phase changes, or rejects it if it has waited too long.
+func (m *Machine) WaitForMigration(now time.Time, r *Request) Decision {
+	m.now = now
+	until := m.waitUntil(r)
+	if _, is := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); is {
+		if until = earlier(until, r.Wait.Since.Add(maxHeartbeatWait)); !now.Before(until) {
+			// After COORDINATOR_LOAD_IN_PROGRESS librdkafka would retry within the first attempt's timeout.
+			return Decision{Verdict: Reject, Code: kerr.CoordinatorNotAvailable.Code}
+		}
+	}
+	if !now.Before(until) {
+		return timeout(r.Body)
+	}
+	return Decision{Verdict: Wait, Until: until}
+}
+
+// waitUntil starts a request's wait, if it has not begun, and returns when it ends.
+func (m *Machine) waitUntil(r *Request) time.Time {
+	if r.Wait.Since.IsZero() {
+		r.Wait.Since = m.now
+	}
+	limit := m.cfg.RequestTimeout
+	if isMemberHeartbeat(r.Body) {
+		limit = min(limit, maxHeartbeatWait)
+	}
+	return r.Wait.Since.Add(limit)
+}
+
+// ticket returns the request's place among commits and actions.
+func (m *Machine) ticket(r *Request) uint64 {
+	if r.Wait.Ticket == 0 {
+		r.Wait.Ticket = m.nextSequence()
+	}
+	return r.Wait.Ticket
+}
+
+// await makes a request wait for its group's next action, which becomes urgent.
+func (m *Machine) await(e *entry, r *Request, until time.Time) Decision {
+	m.ticket(r)
+	e.demand.until = later(e.demand.until, until)
+	m.advance(e)
+	return Decision{Verdict: Wait, Until: until}
+}
+
+// routeUpstreamOnly decides on a request from a member of a share or streams group. Their data cannot leave the
+// brokers, so the upstream cluster owns them in every mode. As in Kafka, an id belongs to one type at a time.
+func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision {
+	info := m.state.Info(r.Group)
+	switch {
+	case owner.Phase == Upstream, owner.Phase == Local && !info.Exists:
+		return Decision{Verdict: RelayOnce}
+	case owner.Phase != Local:
+	case as != StreamsProtocol || info.Members > 0 || m.whyOffsetsStayLocal(r.Group) != nil:
+		p := group.Problem{
+			Cause: "the group.id is in use by consumers, or their sessions have not expired yet",
+			Hint:  "stop them and wait until the group is empty, or choose another group.id",
+		}
+		return Decision{Verdict: Reject, Code: kerr.GroupIDNotFound.Code, Reason: group.RejectGroupType, Problem: p}
+	case owner.Transactional() && !m.hasCurrentCopies(m.entryOf(r.Group), m.ticket(r)): // the handover may be cancelled
+		return m.awaitOrTimeout(m.entryOf(r.Group), r)
+	case m.setOwner(m.entryOf(r.Group), Owner{Returning, as}): // an application continues with the new protocol
+		m.log(slog.LevelInfo, "migrating group to the upstream cluster", r.Group, "client", r.ClientID,
+			"why", "it is becoming a streams group, which only the upstream cluster can serve")
+	}
+	return m.WaitForMigration(m.now, r)
+}
+
+func (m *Machine) awaitOrTimeout(e *entry, r *Request) Decision {
+	if until := m.waitUntil(r); m.now.Before(until) {
+		return m.await(e, r, until)
+	}
+	m.advanceSoon(e)
+	return timeout(r.Body)
+}
+
+// usesAsConsumerGroup reports whether a request is one that members of share and streams groups never send.
+func usesAsConsumerGroup(req kmsg.Request) bool {
+	commit, commits := req.(*kmsg.OffsetCommitRequest)
+	return intentOf(req).joins() || commits && commit.MemberID == ""
+}
+
+// routeAfterDescribe decides on a consumer's request for a share or streams group, which may have been deleted.
+func (m *Machine) routeAfterDescribe(r *Request) Decision {
+	e, wanted := m.entryOf(r.Group), intentOf(r.Body)
+	g := e.obstacle.group
+	switch {
+	case e.demand.readSequence < m.ticket(r):
+		e.demand.intent = wanted
+		return m.awaitOrTimeout(e, r)
+	case g == nil || !g.ExcludesClassic(): // its record could not be deleted
+		return timeout(r.Body)
+	case wanted.joins():
+		return m.rejectOtherType(e, wanted == toJoinClassic, g)
+	}
+	return Decision{Verdict: Relay}
+}
+
+// Relayed reports the upstream cluster's response to a request with the verdict Relay or RelayOnce. For a join that it
+// has refused, g describes the group. Relayed returns Serve if the client may have the response, Wait if the request
+// must be routed again, or Reject.
+func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Response, g *UpstreamGroup) Decision {
+	m.now = now
+	owner, code := m.Owner(r.Group), api.FirstError(resp)
+	strategy, joins := api.TraitsOf(r.Body).Strategy, intentOf(r.Body).joins()
+	switch {
+	case strategy == api.Transaction && !m.relaysTransactions(r.Group, owner) && !m.entries[r.Group].isBlocked(),
+		strategy != api.Transaction && v == Relay && owner.Phase == Local,
+		joins && code != 0 && owner.Phase != Upstream:
+		return Decision{Verdict: Wait, Until: now} // the group was imported or adopted meanwhile
+	case joins && g != nil && (g.OtherClaims > 0 || g.Holder != ""):
+		if g.Holder != "" {
+			g.Members = append(g.Members, g.Holder)
+		}
+		e := m.entryOf(r.Group)
+		e.obstacle.set(otherSidecars, now)
+		e.obstacle.group, e.obstacle.askedAt = g, now
+		m.reportOthers(e)
+		m.advanceSoon(e)
+		return e.obstacle.rejection(r.Body)
+	case joins && code == 0:
+		if e := m.entries[r.Group]; e != nil && e.obstacle.kind == otherSidecars {
+			m.clearObstacle(e, nil)
+			m.advanceSoon(e)
+		}
+	case strategy == api.Transaction && code == 0 && owner.Phase == Local && !m.isUsed(r.Group):
+		m.recordUpstream(r.Group, Transactions)
+	case strategy == api.AsShare && code == 0:
+		m.recordUpstream(r.Group, ShareProtocol)
+	case strategy == api.AsStreams && code == 0:
+		m.recordUpstream(r.Group, StreamsProtocol)
+	case r.Body.Key() == int16(kmsg.DeleteGroups) && (code == 0 || code == kerr.GroupIDNotFound.Code):
+		_, hasLocalTopic := m.state.Offset(r.Group, group.Partition{Topic: group.OffsetsTopic}, m.cfg.Topics)
+		if owner.Phase.IsUpstream() && (owner.Reason != Requested || hasLocalTopic) {
+			m.forgetGroup(r.Group)
+		}
+	}
+	return Decision{Verdict: Serve}
+}
+
+// recordUpstream records that the upstream cluster owns a group, once it has accepted a request that only it can
+// serve. So a mistyped group id leaves no record.
+func (m *Machine) recordUpstream(id string, reason Reason) {
+	if owner := (Owner{Upstream, reason}); StoredOwner(m.state, id) != owner {
+		m.setOwner(m.entryOf(id), owner)
+	}
+}
+
+// PinUpstream is called before a relayed group commits in the local offsets topic. The mode Passthrough alone keeps a
+// group upstream only while it has no local offsets. PinUpstream reports false if the disk is full.
+func (m *Machine) PinUpstream(now time.Time, id string) bool {
+	m.now = now
+	owner := m.Owner(id)
+	return owner.Phase != Upstream || owner == StoredOwner(m.state, id) || m.setOwner(m.entryOf(id), owner)
+}

@@ -1,0 +1,245 @@
+package ownership
+
+import (
+	"container/heap"
+	"time"
+)
+
+// Thousands of groups become due together after a failover. Pools limit how many are worked on at a time, which bounds
+// memory and the load on the upstream cluster. An entry keeps its slot until it has no further action due.
+const (
+	maxUrgent      = 64          // groups that a client waits for; each takes about 100 KB
+	maxBackground  = 128         // others, not counting slow ones; each takes about 20 KB
+	maxWorking     = 1024        // including slow ones, because some upstream coordinators may not respond
+	maxSlotOffsets = 1 << 16     // offsets of all groups in the background pool; each takes a few hundred bytes
+	slowAfter      = time.Second // in a slot
+)
+
+// The upstream cluster spends about as much CPU on a commit as the sidecar, and often shares a machine with it. So
+// while commits wait for the log, background work is paced, and offsets reach the upstream cluster late.
+const (
+	pacedFor      = 10 * time.Second       // after a commit last waited
+	pacePerOffset = 200 * time.Microsecond // 5,000 offsets per second
+	pacePerGroup  = 5 * time.Millisecond
+	paceBurst     = time.Second // unused time that can be spent later
+)
+
+type pool struct {
+	holders map[*entry]bool
+	offsets int      // the sum of their slots' offsets
+	queue   []*entry // may include entries that no longer wait
+}
+
+// slot is an entry's place in a pool, or in its queue.
+type slot struct {
+	heldIn, queuedIn *pool
+	since            time.Time
+	offsets          int
+}
+
+type pacing struct {
+	until  time.Time // background work is paced until then
+	nextAt time.Time // the earliest start of the next group
+	dueAt  time.Time // when dispatch must run again; zero if only an event can free a slot
+}
+
+// CommitsWait reports that a commit had to wait for the log.
+func (m *Machine) CommitsWait(now time.Time) { m.pacing.until = now.Add(pacedFor) }
+
+// isUrgent reports whether something waits for the entry's next action.
+func (m *Machine) isUrgent(e *entry) bool {
+	phase := m.Owner(e.id).Phase
+	return m.isAwaited(e) || m.lifecycle == releasing || m.isFlushing(e) || phase != Local && phase != Upstream
+}
+
+// acquireSlot reports whether the entry may start an action. If not, it is advanced again when its turn comes.
+func (m *Machine) acquireSlot(e *entry) bool {
+	if e.slot.heldIn != nil || e.claim.phase == granted { // the number of joins has its own limit
+		return true
+	}
+	p := &m.background
+	if m.isAwaited(e) {
+		p = &m.urgent
+	}
+	if len(p.queue) == 0 && m.admit(p, e) {
+		return true
+	}
+	if e.slot.queuedIn == nil {
+		e.slot.since = m.now
+	}
+	if e.slot.queuedIn != p {
+		e.slot.queuedIn, p.queue = p, append(p.queue, e)
+	}
+	return false
+}
+
+// admit gives the entry a slot in the pool if there is room.
+func (m *Machine) admit(p *pool, e *entry) bool {
+	offsets := 0
+	if p == &m.urgent {
+		if len(p.holders) >= maxUrgent {
+			return false
+		}
+	} else {
+		offsets = len(e.sync.changes)
+		if e.sync.phase != known {
+			offsets = m.state.ItemCount(e.id)
+		}
+		if !m.hasBackgroundRoom(offsets) {
+			return false
+		}
+	}
+	if p.holders == nil {
+		p.holders = map[*entry]bool{}
+	}
+	p.holders[e], p.offsets = true, p.offsets+offsets
+	e.slot = slot{heldIn: p, since: m.now, offsets: offsets}
+	return true
+}
+
+func (m *Machine) hasBackgroundRoom(offsets int) bool {
+	p := &m.background
+	if len(p.holders) >= maxWorking || p.offsets > 0 && p.offsets+offsets > maxSlotOffsets {
+		return false
+	}
+	if m.lifecycle == releasing || m.now.Sub(m.flushedAt) < FlushTimeout {
+		return true
+	}
+	if len(p.holders) >= maxBackground {
+		recent := 0
+		for e := range p.holders {
+			if m.now.Sub(e.slot.since) < slowAfter {
+				recent++
+			}
+		}
+		if recent >= maxBackground {
+			return false // the next scan tick tries again
+		}
+	}
+	if m.now.Before(m.pacing.until) {
+		start := later(m.pacing.nextAt, m.now.Add(-paceBurst))
+		if start.After(m.now) {
+			m.pacing.dueAt = start
+			return false
+		}
+		m.pacing.nextAt = start.Add(pacePerGroup + time.Duration(offsets)*pacePerOffset)
+	}
+	return true
+}
+
+// isStalled reports whether a pool's queue waits because the upstream cluster does not respond.
+func (m *Machine) isStalled(p *pool) bool {
+	for e := range p.holders {
+		if m.failing[e] || e.action != nil && m.now.Sub(e.action.waitingSince) >= silentAfter {
+			return true
+		}
+	}
+	return false
+}
+
+func (m *Machine) releaseSlot(e *entry) {
+	if p := e.slot.heldIn; p != nil {
+		delete(p.holders, e)
+		p.offsets -= e.slot.offsets
+		e.slot = slot{}
+	}
+}
+
+// dispatch gives free slots and claims to the entries that wait for them.
+func (m *Machine) dispatch() {
+	m.pacing.dueAt = time.Time{}
+	m.grantClaims()
+	for _, p := range [...]*pool{&m.urgent, &m.background} {
+		for len(p.queue) > 0 {
+			e := p.queue[0]
+			waits := e.slot.queuedIn == p
+			if waits && !m.admit(p, e) {
+				break
+			}
+			p.queue[0], p.queue = nil, p.queue[1:]
+			if waits {
+				m.advance(e)
+			}
+		}
+	}
+}
+
+// isDue reports whether a time has come. If not, it calls revisitAt.
+func (m *Machine) isDue(e *entry, at time.Time) bool {
+	m.revisitAt(e, at)
+	return !at.After(m.now)
+}
+
+// revisitAt makes sure that the entry is advanced again by a future time. Unlike advanceAt, it is for use within
+// advance, which updates the timer at its end.
+func (m *Machine) revisitAt(e *entry, at time.Time) {
+	if at.After(m.now) {
+		e.dueAt = earlier(e.dueAt, at)
+	}
+}
+
+// advanceAt makes sure that the entry is advanced by the given time.
+func (m *Machine) advanceAt(e *entry, at time.Time) {
+	if e.dueAt.IsZero() || at.Before(e.dueAt) {
+		e.dueAt = at
+		m.timers.update(e)
+	}
+}
+
+func (m *Machine) advanceSoon(e *entry) { m.advanceAt(e, m.now.Add(changeDelay)) }
+
+func (m *Machine) advanceAll() {
+	for _, e := range m.entries {
+		m.advanceAt(e, m.now)
+	}
+}
+
+// earlier returns the earlier of two times, where the zero time means never.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+// timers is a heap of the entries that have a dueAt.
+type timers []*entry
+
+func (t timers) Len() int           { return len(t) }
+func (t timers) Less(i, j int) bool { return t[i].dueAt.Before(t[j].dueAt) }
+
+func (t timers) Swap(i, j int) {
+	t[i], t[j] = t[j], t[i]
+	t[i].heapIndex, t[j].heapIndex = i, j
+}
+
+func (t *timers) Push(x any) {
+	x.(*entry).heapIndex = len(*t)
+	*t = append(*t, x.(*entry))
+}
+
+func (t *timers) Pop() any {
+	n := len(*t) - 1
+	e := (*t)[n]
+	(*t)[n], *t, e.heapIndex = nil, (*t)[:n], -1
+	return e
+}
+
+// update moves an entry to its place after its dueAt has changed.
+func (t *timers) update(e *entry) {
+	switch {
+	case e.heapIndex >= 0 && e.dueAt.IsZero():
+		heap.Remove(t, e.heapIndex)
+	case e.heapIndex >= 0:
+		heap.Fix(t, e.heapIndex)
+	case !e.dueAt.IsZero():
+		heap.Push(t, e)
+	}
+}

@@ -1,0 +1,487 @@
+package ownership
+
+import (
+	"cmp"
+	"container/list"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// Kafka stores the offsets of one request in one batch, which max.message.bytes limits to 1 MB by default.
+const (
+	maxWriteOffsets = 2000
+	maxWriteBytes   = 256 << 10
+	offsetOverhead  = 100 // bytes per offset, besides names and metadata
+
+	maxChangedOffsets = 1 << 17                // remembered for all groups together; beyond that, groups are compared
+	TopicsFreshFor    = 250 * time.Millisecond // how old topic metadata may be when offsets are written
+	FlushTimeout      = time.Second
+)
+
+var errTopicDenied = errors.New("the upstream cluster rejects some of the group's offsets: " +
+	"the sidecars lack the READ ACL on their topics")
+
+// syncPhase is what is known about a group's upstream offsets.
+type syncPhase uint8
+
+const (
+	unknown    syncPhase = iota // they must be compared at once
+	overflowed                  // they must be compared when the next write is due
+	rewrite                     // they must all be written again, so that they do not expire
+	known                       // they differ from the local ones only in changes and batch
+)
+
+// A copy is a local offset that was imported, rather than committed through the sidecars (group.Offset.Imported).
+
+// change is a partition whose offset must be written. The offset itself is read from the State at that time.
+type change struct {
+	sequence   uint64 // of its oldest unwritten commit
+	force      bool   // write it even if it is a copy, or write -1 if there is none
+	noMetadata bool   // the upstream cluster rejects its metadata
+}
+
+// syncState is the state of mirroring one group.
+type syncState struct {
+	phase         syncPhase
+	invalidatedAt uint64 // the sequence number at which phase last stopped being known
+	changes       map[group.Partition]change
+	batch         map[group.Partition]change // the changes that are being written
+	overdue       bool                       // the changes are written without waiting for Config.MirrorEvery
+	batchSequence uint64                     // when the batch began
+	batchChecked  bool                       // their topics have been refreshed
+	writeBytes    int                        // replaces maxWriteBytes unless it is 0
+	rejected      error                      // why the last batch skipped some offsets
+
+	noTransactionYet bool // the group has just become transactional, and the upstream cluster has accepted no commit
+
+	readAt, wroteAt time.Time
+	vacantAt        time.Time // when the last Read that found no other members was sent
+	copyAt          time.Time // when to copy the outcome of transactions; zero if there are none
+	transactedAt    time.Time // of the last transactional commit
+	changedAt       time.Time // of the oldest unwritten change
+	behind          *list.Element
+
+	deletedAt int64             // the deletion that the last comparison covered
+	toDelete  []group.Partition // upstream offsets that it found to be deleted
+	witnesses map[string]witness
+}
+
+// isBehind reports whether commits have yet to be written.
+func (s *syncState) isBehind() bool { return s.behind != nil }
+
+// invalidate makes the next action a comparison.
+func (m *Machine) invalidate(e *entry) {
+	e.sync.invalidatedAt = m.nextSequence()
+	if e.sync.phase != rewrite {
+		e.sync.phase = unknown
+	}
+}
+
+// noteCommit remembers a committed offset. It is on the path of every commit.
+func (m *Machine) noteCommit(e *entry, c group.Change) {
+	s := &e.sync
+	if _, seen := s.changes[group.Partition{Topic: string(c.Topic), Index: c.Partition}]; seen {
+		return
+	}
+	if len(s.changes) == 0 {
+		if !m.isMirrored(e.id) {
+			m.advanceSoon(e)
+			return
+		}
+		m.markBehind(e)
+		// An older release that became active would hand a transactional group upstream without its changes.
+		if s.overdue = s.overdue || m.Owner(e.id).Transactional(); s.overdue {
+			m.advanceSoon(e)
+		}
+		m.advanceAt(e, later(s.wroteAt.Add(m.cfg.MirrorEvery), m.now.Add(changeDelay)))
+	}
+	switch {
+	case m.changedOffsets < maxChangedOffsets:
+		m.addChange(e, group.Partition{Topic: string(c.Topic), Index: c.Partition}, change{sequence: m.nextSequence()})
+	case s.phase == known:
+		s.phase = overflowed
+	}
+}
+
+func (m *Machine) addChange(e *entry, p group.Partition, c change) {
+	if e.sync.changes == nil {
+		e.sync.changes = map[group.Partition]change{}
+	}
+	if old, seen := e.sync.changes[p]; seen {
+		c.sequence = min(c.sequence, old.sequence)
+	} else {
+		m.changedOffsets++
+	}
+	e.sync.changes[p] = c
+}
+
+func (m *Machine) dropChanges(e *entry) {
+	m.changedOffsets -= len(e.sync.changes)
+	e.sync.changes, e.sync.batch, e.sync.toDelete = nil, nil, nil
+}
+
+// skipChanges is dropChanges for changes that will not be written, so that the group no longer counts as behind.
+func (m *Machine) skipChanges(e *entry) {
+	m.dropChanges(e)
+	m.clearBehind(e)
+}
+
+func (m *Machine) markBehind(e *entry) {
+	m.tally.ChangedAt = m.now
+	if e.sync.behind == nil {
+		e.sync.changedAt, e.sync.behind = m.now, m.behind.PushBack(e)
+	}
+}
+
+func (m *Machine) clearBehind(e *entry) {
+	if e.sync.behind != nil {
+		m.behind.Remove(e.sync.behind)
+		e.sync.behind = nil
+	}
+}
+
+// Flush writes all changes without delay, for at most FlushTimeout.
+func (m *Machine) Flush(now time.Time) {
+	m.now, m.flushedAt = now, now
+	for at := m.behind.Front(); at != nil; at = at.Next() {
+		m.advanceAt(at.Value.(*entry), now)
+	}
+	m.pacing.dueAt = now
+}
+
+// Flushed reports whether every group has been written since the last Flush, or cannot be for now.
+func (m *Machine) Flushed() bool {
+	for at := m.behind.Front(); at != nil && !at.Value.(*entry).sync.changedAt.After(m.flushedAt); at = at.Next() {
+		if e := at.Value.(*entry); e.retry.last.Before(m.flushedAt) && !e.isRunning(Join) {
+			return false
+		}
+	}
+	return true
+}
+
+func (m *Machine) isFlushing(e *entry) bool {
+	return e.sync.isBehind() && !e.sync.changedAt.After(m.flushedAt) && m.now.Sub(m.flushedAt) < FlushTimeout
+}
+
+// nextSync returns the action that brings the upstream offsets up to date. busy is true if there is one, or if it only
+// waits for a slot.
+func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Action, busy bool) {
+	s, mirrored := &e.sync, m.isMirrored(e.id)
+	if !mirrored {
+		m.skipChanges(e)
+	}
+	if mirrored && record.state == deleting && record.at != s.deletedAt && s.phase == known {
+		m.invalidate(e)
+	}
+	copyDue := func() bool { return s.batch == nil && !s.copyAt.IsZero() && m.isDue(e, s.copyAt) }
+	writeDue := func() bool { return s.overdue || m.isUrgent(e) || m.isDue(e, s.wroteAt.Add(m.cfg.MirrorEvery)) }
+	switch {
+	case !mirrored && (s.phase == known || e.claim.phase != granted):
+		return nil, false
+	case s.phase == overflowed && !writeDue():
+		return nil, false
+	case s.phase != known, owner.Transactional() && copyDue():
+		if m.acquireSlot(e) {
+			a = m.readAction(e, record)
+		}
+	case e.claim.phase == granted && (owner != Owner{} || s.batch == nil && !s.wroteAt.Before(e.claim.since)):
+		return nil, false // the claim comes first: to fence late writes, or because a busy group always has changes
+	case s.batch != nil, len(s.changes) > 0 && writeDue():
+		if m.acquireSlot(e) {
+			if a = m.nextWrite(e, owner); a == nil {
+				m.finishBatch(e)
+				m.advanceAt(e, m.now)
+			}
+		}
+	case record.state == deleting && record.at == s.deletedAt && !e.hasChangesBefore(s.invalidatedAt+1):
+		if m.acquireSlot(e) {
+			a = m.nextDeletion(e)
+		}
+	default:
+		return nil, false
+	}
+	return a, true
+}
+
+// hasChangesBefore reports whether a commit from before the given sequence number has yet to be written.
+func (e *entry) hasChangesBefore(sequence uint64) bool {
+	for _, changes := range [...]map[group.Partition]change{e.sync.batch, e.sync.changes} {
+		for _, c := range changes {
+			if c.sequence < sequence {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// compare finds the offsets that the upstream cluster lacks, and updates the local copies of upstream offsets. It
+// reports false if the disk is full.
+func (m *Machine) compare(e *entry, a *Action, r *Result) bool {
+	s, transactional := &e.sync, m.Owner(e.id).Transactional()
+	if m.isMirrored(e.id) {
+		copies := m.findChanges(e, r, transactional)
+		importCopies := func(ed group.Editor) {
+			for _, o := range copies {
+				ed.Import(e.id, o)
+			}
+		}
+		if len(copies) > 0 && !m.editOrRetry(e, importCopies) {
+			return false
+		}
+	}
+	s.readAt, s.vacantAt, s.copyAt = m.now, a.startedAt, time.Time{}
+	if transactional && m.lifecycle != releasing && (len(r.Pending) > 0 || !s.transactedAt.Before(a.startedAt)) {
+		s.copyAt = m.now.Add(m.cfg.MirrorEvery)
+	}
+	if a.sequence < s.invalidatedAt {
+		return true
+	}
+	if len(s.changes) > 0 {
+		m.markBehind(e)
+		s.overdue = s.overdue || s.phase != known
+	} else if s.batch == nil {
+		m.clearBehind(e)
+		s.rejected = nil
+		if e.claim.isHeld() && s.deletedAt == 0 {
+			m.mirrorSucceeded(e)
+		}
+	}
+	s.phase = known
+	return true
+}
+
+// findChanges adds the offsets that differ upstream to the entry's changes. It returns those that are newer upstream.
+func (m *Machine) findChanges(e *entry, r *Result, transactional bool) (copies []group.Offset) {
+	upstream := make(map[group.Partition]group.Offset, len(r.Offsets))
+	for _, o := range r.Offsets {
+		upstream[o.Partition] = o
+	}
+	write := func(p group.Partition) { m.addChange(e, p, change{force: true}) }
+	for local := range m.state.Offsets(e.id, m.cfg.Topics) {
+		m.watchTopic(local.Topic)
+		o, found := upstream[local.Partition]
+		found = found && o.Offset >= 0
+		delete(upstream, local.Partition)
+		switch {
+		case local.Replaced && found && transactional:
+			copies = append(copies, o)
+		case local.Replaced: // the upstream offset is ours too, and was written just after the topic was recreated
+			if found {
+				write(local.Partition)
+			}
+		case local.Imported && found: // writing it back would undo a transaction
+			if !sameOffset(local, o) {
+				copies = append(copies, o)
+			}
+		case transactional:
+			if !local.Imported && e.sync.phase != known {
+				write(local.Partition)
+			}
+		case local.Imported && slices.Contains(r.Pending, local.Partition):
+		case e.sync.phase == rewrite, !found && local.Offset >= 0,
+			found && (o.Offset != local.Offset || o.Metadata != local.Metadata && !e.sync.omitsMetadata(o)):
+			write(local.Partition)
+		}
+	}
+	record := m.importOf(e.id)
+	e.sync.deletedAt, e.sync.toDelete = 0, nil
+	if record.state == deleting {
+		e.sync.deletedAt = record.at
+	}
+	for _, p := range slices.SortedFunc(maps.Keys(upstream), comparePartitions) {
+		switch o := upstream[p]; {
+		case record.state == deleting:
+			e.sync.toDelete = append(e.sync.toDelete, p)
+			if o.Offset >= 0 {
+				write(p) // as -1, which needs no DELETE ACL
+			}
+		case transactional && o.Offset >= 0:
+			copies = append(copies, o)
+		}
+	}
+	return copies
+}
+
+// omitsMetadata reports whether an upstream offset has no metadata because a batch just had to leave it out.
+func (s *syncState) omitsMetadata(o group.Offset) bool { return o.Metadata == "" && s.phase == known }
+
+func comparePartitions(a, b group.Partition) int {
+	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
+}
+
+// nextWrite returns the next action of the current batch, starting one if needed. It returns nil when it is written.
+func (m *Machine) nextWrite(e *entry, owner Owner) *Action {
+	s := &e.sync
+	if e.claim.leftover {
+		return &Action{Kind: Leave}
+	}
+	if s.batch == nil {
+		m.changedOffsets -= len(s.changes)
+		s.batch, s.changes, s.batchChecked, s.rejected = s.changes, nil, false, nil
+		s.batchSequence, s.overdue = m.nextSequence(), false
+	}
+	if !s.batchChecked { // an offset must not be written to a new topic with the name of its own
+		s.batchChecked = true
+		topics := map[string]bool{}
+		for p := range s.batch {
+			topics[p.Topic] = true
+		}
+		old := m.state.StaleTopics(slices.Collect(maps.Keys(topics)), m.now.Add(-TopicsFreshFor))
+		if len(old)+len(s.witnesses) > 0 {
+			return m.checkAction(e, old, false)
+		}
+	}
+	a, size := &Action{Kind: Write, Claim: e.claim.Claim}, 0
+	if s.writeBytes == 0 {
+		s.writeBytes = maxWriteBytes
+	}
+	for p, c := range s.batch {
+		o, exists := m.state.Offset(e.id, p, m.cfg.Topics)
+		switch usable := exists && !o.Replaced; {
+		case !c.force && !usable, usable && o.Imported && (!c.force || owner.Transactional()):
+			delete(s.batch, p)
+			continue
+		case !usable:
+			o = group.Offset{Partition: p, Offset: -1, LeaderEpoch: -1}
+		case c.noMetadata:
+			o.Metadata = ""
+		}
+		size += writeSize(e.id, o)
+		if len(a.Offsets) == maxWriteOffsets || len(a.Offsets) > 0 && size > s.writeBytes {
+			break
+		}
+		m.watchTopic(p.Topic)
+		a.Offsets = append(a.Offsets, o)
+	}
+	if len(a.Offsets) == 0 {
+		return nil
+	}
+	return a
+}
+
+func writeSize(id string, o group.Offset) int {
+	return offsetOverhead + len(id) + len(o.Topic) + len(o.Metadata)
+}
+
+// finishWrite handles the error codes of single partitions.
+func (m *Machine) finishWrite(e *entry, a *Action, r *Result) {
+	s := &e.sync
+	if s.batch == nil { // the claim has lapsed meanwhile
+		return
+	}
+	var written []group.Offset
+	size := 0
+	for _, o := range a.Offsets {
+		size += writeSize(e.id, o)
+	}
+	for _, o := range a.Offsets {
+		code := r.Codes[o.Partition]
+		tooLarge := code == kerr.OffsetMetadataTooLarge.Code || code == kerr.InvalidCommitOffsetSize.Code
+		switch {
+		case code == 0:
+			written = append(written, o)
+			m.noteWitness(e, o, a.startedAt)
+		case code == kerr.TopicAuthorizationFailed.Code:
+			s.rejected = errTopicDenied
+		case code == kerr.UnknownTopicOrPartition.Code:
+			_, partitions, exists := m.cfg.Topics.Topic(o.Topic)
+			if exists && o.Index < partitions && s.rejected == nil {
+				s.rejected = kerr.UnknownTopicOrPartition
+			}
+		case code == kerr.InvalidCommitOffsetSize.Code && len(a.Offsets) > 1:
+			s.writeBytes = size / 2
+			continue
+		case tooLarge && o.Metadata != "":
+			c := s.batch[o.Partition]
+			c.noMetadata = true
+			s.batch[o.Partition] = c
+			continue
+		default:
+			m.actionFailed(e, a, &Result{Err: kerr.ErrorForCode(code)})
+			return
+		}
+		delete(s.batch, o.Partition)
+	}
+	m.tally.MirroredOffsets += int64(len(written))
+	m.accessRestored(e)
+	if m.Owner(e.id).Transactional() && !m.markWritten(e, written) {
+		m.invalidate(e)
+	}
+	if len(s.batch) == 0 {
+		m.finishBatch(e)
+	}
+}
+
+// markWritten turns the commits of a transactional group into copies, so that they are never written over the outcome
+// of a later transaction.
+func (m *Machine) markWritten(e *entry, written []group.Offset) bool {
+	return m.editOrRetry(e, func(ed group.Editor) {
+		for _, o := range written {
+			_, changed := e.sync.changes[o.Partition]
+			if local, _ := m.state.Offset(e.id, o.Partition, m.cfg.Topics); !changed && local.Offset == o.Offset {
+				ed.MarkImported(e.id, o.Partition)
+			}
+		}
+	})
+}
+
+func (m *Machine) finishBatch(e *entry) {
+	s := &e.sync
+	s.batch, s.wroteAt = nil, m.now
+	m.clearBehind(e)
+	if len(s.changes) > 0 || s.phase != known {
+		m.markBehind(e)
+	}
+	if e.claim.isHeld() && s.hasUnconfirmedWitness() {
+		e.claim.heartbeatAt = m.now // which reads the witnesses back
+	}
+	if s.rejected == nil {
+		m.mirrorSucceeded(e)
+		return
+	}
+	m.offsetsRejected(e)
+}
+
+// mirrorSucceeded ends the backoff and any trouble of a group whose offsets have reached the upstream cluster.
+func (m *Machine) mirrorSucceeded(e *entry) {
+	m.succeed(e)
+	if e.claim.err == nil {
+		m.setTrouble(e, "")
+	}
+}
+
+// watchTopic remembers a topic's id, so that recreatedTopics notices a change.
+func (m *Machine) watchTopic(name string) {
+	if _, watched := m.topicIDs[name]; !watched {
+		if id, _, exists := m.cfg.Topics.Topic(name); exists && id != [16]byte{} {
+			m.topicIDs[name] = id
+		}
+	}
+}
+
+// checkRecreatedTopics compares the groups with offsets in a topic that was recreated. A commit from just before may
+// have been written just after, and would be taken for a position in the new topic.
+func (m *Machine) checkRecreatedTopics() {
+	var recreated []string
+	for name, id := range m.topicIDs {
+		if newID, _, exists := m.cfg.Topics.Topic(name); exists && newID != id {
+			m.topicIDs[name], recreated = newID, append(recreated, name)
+		}
+	}
+	if len(recreated) == 0 {
+		return
+	}
+	for _, e := range m.entries {
+		committed, _ := m.state.GroupTopics(e.id)
+		if slices.ContainsFunc(committed, func(topic string) bool { return slices.Contains(recreated, topic) }) {
+			m.invalidate(e)
+			m.advanceSoon(e)
+		}
+	}
+}

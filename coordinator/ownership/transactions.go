@@ -1,0 +1,283 @@
+package ownership
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Only the upstream cluster knows how a transaction ends. From its first transactional commit, a group's offsets
+// therefore live upstream, while its members stay in the sidecars. Four rules keep delivery exactly once:
+//
+//  1. The member is checked before its commit is relayed, and again, under a read barrier, before it is told that the
+//     commit succeeded. A producer cannot commit its transaction without that. So whoever gets the partition later
+//     fetches after the offset has become pending upstream, and waits for the outcome.
+//  2. Fetches are relayed. The local copies are only for reports, and never decide an outcome.
+//  3. Plain commits and deletions are local, as always. A fetch or a transactional commit waits until those that
+//     preceded it are upstream. Once written, they become copies and are never written again.
+//  4. The commit is sent as the placeholder. After a failover or a lost response the placeholder is replaced before the
+//     next one is sent, so a request that is still in flight cannot join the producer's next transaction.
+//
+// Kafka makes the first member of an empty group wait for 3 s. To spare the first transaction that wait, a commit is
+// sent without a member while the placeholder is joining an empty group, or cannot join it. Rule 4 does not cover it.
+
+// unclaimedCommitsFor is how long after the group was seen empty a commit may be sent without a claim. A direct
+// consumer that joins just then gets no partitions for 3 s.
+const (
+	unclaimedCommitsFor   = initialRebalanceDelay - 500*time.Millisecond
+	initialRebalanceDelay = 3 * time.Second // Kafka's default
+)
+
+// NoTransactions is the error code for a commit that can never succeed. It ends the producer, which would retry other
+// errors or abort over and over.
+var NoTransactions = kerr.UnsupportedForMessageFormat.Code
+
+// WhyPrivate returns the reason if the configuration keeps a group's offsets from the upstream cluster, or nil.
+func (c *Config) WhyPrivate(id string) *group.Problem {
+	mode := c.Modes.Of(id)
+	if mode >= MirrorOffsets || c.Transactions {
+		return nil
+	}
+	return &group.Problem{
+		Cause: fmt.Sprintf("mirroring is disabled for the group (--upstream-offsets %s)", mode),
+		Hint:  fmt.Sprintf("add %s=passthrough to --upstream-offsets", group.Sanitize(id)),
+	}
+}
+
+// whyOffsetsStayLocal returns the reason if a local group's offsets cannot live upstream, or nil.
+func (m *Machine) whyOffsetsStayLocal(id string) *group.Problem {
+	e, err := m.entries[id], error(nil)
+	switch private := m.cfg.WhyPrivate(id); {
+	case private != nil:
+		return private
+	case id == m.cfg.ReservedGroup:
+		err = errReservedGroup
+	case len(id) > maxImportedID && m.isUsed(id):
+		err = fmt.Errorf("the group id is longer than %d bytes", maxImportedID)
+	case e == nil:
+		return nil
+	case m.isDenied(e):
+		err = errCannotRead(e)
+	case errors.Is(e.move.failure, errTopicDenied) && m.now.Sub(e.move.failedAt) < DeniedFor:
+		err = errTopicDenied
+	default:
+		return nil
+	}
+	return &group.Problem{Cause: err.Error()}
+}
+
+// RejectTransaction returns the decision for a transactional commit that can never succeed.
+func RejectTransaction(code int16, p group.Problem) Decision {
+	p.Cause = "its offsets cannot be committed in transactions: " + p.Cause
+	return Decision{Verdict: Reject, Code: code, Reason: group.RejectTransactions, Problem: p}
+}
+
+// relaysTransactions reports whether a transactional commit is relayed as it is.
+func (m *Machine) relaysTransactions(id string, owner Owner) bool {
+	return owner.Phase == Upstream || owner.Phase == Adopting || owner.Phase == Local && !m.isUsed(id)
+}
+
+func (m *Machine) routeTransaction(r *Request, owner Owner) Decision {
+	req := r.Body.(*kmsg.TxnOffsetCommitRequest)
+	isLocal := func(t kmsg.TxnOffsetCommitRequestTopic) bool { return m.isLocalTopic(m.topicName(t.Topic, t.TopicID)) }
+	switch {
+	case r.Group == "":
+		return Decision{Verdict: Reject, Code: kerr.InvalidGroupID.Code}
+	case slices.ContainsFunc(req.Topics, isLocal):
+		return RejectTransaction(NoTransactions, group.Problem{
+			Cause: "some are offsets of " + group.OffsetsTopic +
+				", which is served by the sidecars, not the upstream cluster",
+			Hint: "commit those outside the transaction",
+		})
+	case !owner.Phase.IsUpstream() && !owner.Transactional() && m.whyOffsetsStayLocal(r.Group) != nil:
+		return RejectTransaction(NoTransactions, *m.whyOffsetsStayLocal(r.Group))
+	case m.relaysTransactions(r.Group, owner):
+		return Decision{Verdict: Relay}
+	case owner.Phase != Local && owner.Phase != Returning, owner.Reason.upstreamOnly():
+		return m.WaitForMigration(m.now, r)
+	}
+	record := m.importOf(r.Group)
+	knowsMembers := m.isCurrent(r.Group, record) || m.state.Info(r.Group).InUse
+	if code := m.state.CheckMember(req, m.cfg.Topics); code != 0 && knowsMembers {
+		return Decision{Verdict: Reject, Code: code, NotMember: true}
+	}
+	if !owner.Transactional() && !m.becomeTransactional(m.entryOf(r.Group), owner, r.ClientID) {
+		return timeout(r.Body)
+	}
+	return m.routeUpstreamOffsets(r, record)
+}
+
+func (m *Machine) topicName(name string, id [16]byte) string {
+	if name == "" {
+		name, _ = m.cfg.Topics.TopicName(id)
+	}
+	return name
+}
+
+// becomeTransactional moves a group's offsets upstream. It reports false if the disk is full.
+func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool {
+	owner.Reason = Transactions
+	m.advanceSoon(e)
+	if !m.edit(func(ed group.Editor) { ed.Put(group.OwnerRecord, e.id, owner.Encode()) }) {
+		return false
+	}
+	e.sync.noTransactionYet = true
+	for o := range m.state.Offsets(e.id, m.cfg.Topics) {
+		if !o.Imported { // even if it is upstream already: writing it makes it a copy
+			m.addChange(e, o.Partition, change{})
+		}
+	}
+	m.log(slog.LevelInfo, "group commits in transactions, its offsets now live in the upstream cluster", e.id,
+		"client", client)
+	return true
+}
+
+// routeUpstreamOffsets decides on a fetch or a transactional commit for a transactional group.
+func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision {
+	e, commits := m.entryOf(r.Group), api.TraitsOf(r.Body).Commits
+	current := m.isCurrent(e.id, record) || m.wasJustImported(e)
+	if m.isDenied(e) && r.Wait.Since.IsZero() && m.now.Sub(e.obstacle.last) >= FirstRetry {
+		e.obstacle.last = time.Time{} // the group cannot do without the upstream cluster, so try again
+	}
+	switch {
+	case m.isDenied(e) && IsDenied(e.obstacle.err):
+		return Decision{Verdict: Reject, Code: kerr.GroupAuthorizationFailed.Code}
+	case m.isDenied(e):
+		return timeout(r.Body)
+	case !commits && record.isReleased() && !m.hasNewestOffsets(e.id, record): // a fetch needs no import
+	case e.isBlocked() && e.demand.readSequence > m.ticket(r):
+		m.advanceSoon(e)
+		if e.obstacle.kind != otherSidecars {
+			return Decision{Verdict: RelayOnce}
+		}
+		return e.obstacle.rejection(r.Body)
+	case !current:
+		e.demand.intent = max(e.demand.intent, toCommit)
+		return m.awaitOrTimeout(e, r)
+	case !m.isFlushed(e, m.ticket(r)) || commits && !m.mayCommit(e):
+		return m.awaitOrTimeout(e, r)
+	}
+	if e.dueAt.IsZero() && e.action == nil {
+		m.advanceSoon(e)
+	}
+	if code := m.state.CheckMember(r.Body, m.cfg.Topics); code != 0 {
+		return Decision{Verdict: Reject, Code: code, NotMember: true}
+	}
+	r.Wait.VacantAt = e.sync.vacantAt
+	return Decision{Verdict: RelayOffsets, Claim: e.claim.Claim}
+}
+
+// isFlushed reports whether the upstream cluster has all commits and deletions from before the given sequence number.
+// Offsets that it rejects for good do not count.
+func (m *Machine) isFlushed(e *entry, sequence uint64) bool {
+	if m.importOf(e.id).state == deleting {
+		return false
+	}
+	s := &e.sync
+	written := s.phase == known && !e.hasChangesBefore(sequence)
+	rejected := s.rejected != nil && s.batch == nil && s.batchSequence > sequence
+	return written || rejected || !m.state.Info(e.id).Exists
+}
+
+// hasCurrentCopies is like isFlushed, but also requires the outcome of all transactions to be known locally.
+func (m *Machine) hasCurrentCopies(e *entry, sequence uint64) bool {
+	return m.isFlushed(e, sequence) && e.sync.copyAt.IsZero()
+}
+
+// mayCommit reports whether a transactional commit may be sent now.
+func (m *Machine) mayCommit(e *entry) bool {
+	switch c := &e.claim; {
+	case c.isHeld():
+		return !e.isRunning(Join) && !e.isRunning(Leave)
+	case c.leftover:
+		return false
+	case m.now.Sub(e.sync.vacantAt) < unclaimedCommitsFor:
+		return true
+	case e.action == nil && e.sync.phase == known:
+		m.invalidate(e)
+	}
+	return false
+}
+
+// Committed reports the outcome of a transactional commit with the verdict RelayOffsets. resp is nil if there was no
+// response. Committed returns Serve if the client may have the response once a read barrier has passed, Wait if the
+// request must be routed again, or Reject.
+func (m *Machine) Committed(now time.Time, r *Request, as Claim, resp *kmsg.TxnOffsetCommitResponse) Decision {
+	m.now = now
+	req, e := r.Body.(*kmsg.TxnOffsetCommitRequest), m.entryOf(r.Group)
+	if e.dueAt.IsZero() && e.action == nil {
+		m.advanceSoon(e)
+	}
+	sameClaim := as != Claim{} && as == e.claim.Claim && !e.isRunning(Join)
+	if resp == nil || api.HasError(resp, 0) {
+		e.sync.noTransactionYet = false
+	}
+	if resp == nil {
+		if as.MemberID != "" && as.MemberID == e.claim.MemberID {
+			m.loseClaim(e)
+			m.advanceSoon(e)
+		}
+		return timeout(req)
+	}
+	if err := kerr.ErrorForCode(api.FirstError(resp)); as != (Claim{}) && isNotMember(err) {
+		if sameClaim {
+			m.claimRejected(e, err)
+		}
+		return m.routeAgain(r)
+	}
+	// Without a claim, a direct consumer may have fetched its offsets before a slow commit arrived.
+	tooSlow := as == (Claim{}) && m.elapsed(r.Wait.VacantAt) >= initialRebalanceDelay
+	if api.HasError(resp, 0) && (tooSlow || m.Owner(e.id) == Owner{}) {
+		return m.routeAgain(r)
+	}
+	if code := m.state.CheckMember(req, m.cfg.Topics); code != 0 {
+		return Decision{Verdict: Reject, Code: code, NotMember: true}
+	}
+	if m.Owner(e.id).Transactional() && !m.noteTransaction(e, req, resp) {
+		return timeout(req)
+	}
+	return Decision{Verdict: Serve}
+}
+
+// routeAgain repeats a request at once, unless it has waited too long.
+func (m *Machine) routeAgain(r *Request) Decision {
+	if !m.now.Before(m.waitUntil(r)) {
+		return timeout(r.Body)
+	}
+	return Decision{Verdict: Wait, Until: m.now}
+}
+
+// noteTransaction schedules a copy of a transaction's outcome. Each partition gets a local record at once, with the
+// offset -1, because an upstream offset without one would be taken for a deleted offset.
+func (m *Machine) noteTransaction(e *entry, req *kmsg.TxnOffsetCommitRequest, resp *kmsg.TxnOffsetCommitResponse) bool {
+	var missing []group.Offset
+	for _, t := range resp.Topics {
+		name := m.topicName(t.Topic, t.TopicID)
+		for _, p := range t.Partitions {
+			o := group.Offset{Partition: group.Partition{Topic: name, Index: p.Partition}, Offset: -1, LeaderEpoch: -1}
+			if _, ok := m.state.Offset(e.id, o.Partition, m.cfg.Topics); !ok && p.ErrorCode == 0 && name != "" {
+				o.TopicID, _, _ = m.cfg.Topics.Topic(name)
+				missing = append(missing, o)
+			}
+		}
+	}
+	e.use.touch(m.now)
+	if e.sync.copyAt.IsZero() && m.lifecycle != releasing {
+		e.sync.copyAt = m.now.Add(min(m.cfg.MirrorEvery, max(time.Second, m.cfg.MirrorEvery-m.now.Sub(e.sync.readAt))))
+		m.advanceAt(e, e.sync.copyAt)
+	}
+	e.sync.transactedAt = m.now
+	return m.edit(func(ed group.Editor) {
+		for _, o := range missing {
+			ed.Import(e.id, o)
+		}
+		ed.Touch(e.id, req.MemberID)
+	}) || len(missing) == 0
+}

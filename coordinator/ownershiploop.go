@@ -1,0 +1,204 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// The event loop drives the ownership.Machine as it drives group.State. The router asks it about each request, and the
+// mirror carries out its actions.
+
+// RelayTo allows groups to be owned by the upstream cluster, without sharing offsets. It must be called before Run.
+func (c *Coordinator) RelayTo(u Upstream) {
+	none := func() string { return "" }
+	NewMirror(c, mirror.Config{ClusterID: none, KafkaID: none}, u)
+}
+
+// NewMirror connects c to the upstream coordinator. It must be called before Run.
+func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.Mirror {
+	localTopic := c.config.Group.LocalOffsetsTopic
+	c.upstream, c.mirror = upstream, mirror.New(config, localTopic, mirrorLoop{c}, upstream, c.logger, c.metrics)
+	c.ownershipConfig = ownership.Config{
+		Modes:             config.Modes,
+		Transactions:      config.Transactions,
+		MirrorEvery:       config.Every,
+		RequestTimeout:    c.config.CommitTimeout,
+		ReservedGroup:     c.mirror.OwnGroup(),
+		LocalOffsetsTopic: localTopic,
+		MaxClaims:         config.MaxClaims,
+		MaxBacklog:        config.MaxBacklog,
+		Topics:            c.topics,
+		UpstreamID:        config.KafkaID,
+		DiskFull:          func() bool { return c.diskIsFull(time.Now()) },
+		LogBusy:           func() bool { return len(c.activation.inflight) > 0 },
+	}
+	c.router = router.New(router.Config{
+		Loop:      routerLoop{c},
+		Sessions:  c.sessions,
+		Ownership: c.ownershipConfig,
+		Mirror:    c.mirror,
+		Upstream:  upstream,
+		Logger:    c.logger,
+		Metrics:   c.metrics,
+	})
+	c.resetState()
+	return c.mirror
+}
+
+// AllowsTransactions reports whether a client may commit a group's offsets in transactions. It is safe for concurrent
+// use.
+func (c *Coordinator) AllowsTransactions(id string, by group.Client) bool {
+	return c.router.AllowsTransactions(id, by)
+}
+
+// TransactionDenied records that the upstream cluster has rejected a client's AddOffsetsToTxn. It is safe for
+// concurrent use.
+func (c *Coordinator) TransactionDenied(id string, by group.Client, transactionalID string, code int16) {
+	c.router.TransactionDenied(id, by, transactionalID, code)
+}
+
+// updateOwnership calls f and carries out the Machine's output. It reports whether the activation survived.
+func (c *Coordinator) updateOwnership(f func(now time.Time, m *ownership.Machine)) bool {
+	if c.activation == nil {
+		return false
+	}
+	now := time.Now()
+	err := c.catchPanic(func() {
+		f(now, c.ownership)
+		c.drainOwnership(now)
+	})
+	if err != nil {
+		c.abortAndRebuild(err)
+	}
+	return err == nil
+}
+
+func (c *Coordinator) drainOwnership(now time.Time) {
+	out := c.ownership.Drain()
+	c.queueEffects(now, 0, out.Effects)
+	if len(out.Replies) > 0 {
+		c.startBarrier(now)
+	}
+	for _, l := range out.Logs {
+		c.logger.Log(context.Background(), l.Level, l.Message, l.Fields...)
+	}
+	for _, id := range out.Wake {
+		c.sessions.Wake(id)
+	}
+	for _, a := range out.Actions {
+		c.mirror.Start(c.sessions.Context(), c.activation.term, a)
+	}
+	c.mirror.Publish(c.ownership.Status())
+}
+
+// groupOwner returns the owner of a group, or the phase of its migration.
+func (c *Coordinator) groupOwner(id string) ownership.Phase { return c.ownership.Owner(id).Phase }
+
+// mirrorLoop adapts the Coordinator to the interface that package mirror needs.
+type mirrorLoop struct{ c *Coordinator }
+
+func (l mirrorLoop) Activation() (term uint64, changed <-chan struct{}) {
+	status := l.c.Status()
+	if !status.Active {
+		return 0, status.Changed
+	}
+	return status.Term, status.Changed
+}
+
+func (l mirrorLoop) Call(term uint64, f func(now time.Time, m *ownership.Machine)) (ok bool) {
+	l.c.onLoop(func() { ok = routerLoop(l).Term() == term && l.c.updateOwnership(f) })
+	return ok
+}
+
+func (l mirrorLoop) Barrier(term uint64) error { return l.c.changeState(term, nil) }
+
+func (l mirrorLoop) Commits(id string) ([]group.Commit, error) {
+	history, err := lag.ReadCommitHistory(l.c.log, id)
+	return history.Commits, err
+}
+
+func (l mirrorLoop) Topics() group.Topics { return l.c.topics }
+
+func (l mirrorLoop) Refresh(ctx context.Context, names []string, ids [][16]byte) error {
+	return refreshTopics(ctx, l.c.topics, names, ids)
+}
+
+// routerLoop adapts the Coordinator to the interface that package router needs.
+type routerLoop struct{ c *Coordinator }
+
+func (l routerLoop) State() *group.State           { return l.c.state }
+func (l routerLoop) Machine() *ownership.Machine   { return l.c.ownership }
+func (l routerLoop) DiskIsFull(now time.Time) bool { return l.c.diskIsFull(now) }
+func (l routerLoop) Step(r *Request)               { l.c.step(r, l.c.upstreamUnreachable()) }
+func (l routerLoop) Fail(r *Request, code int16)   { l.c.fail(r, code) }
+func (l routerLoop) Refused(r group.Rejection)     { l.c.recordRejection(r) }
+
+func (l routerLoop) Record(now time.Time, f func() group.Effects) bool {
+	return l.c.emitRecords(now, f)
+}
+
+func (l routerLoop) Update(f func(now time.Time, m *ownership.Machine)) bool {
+	return l.c.updateOwnership(f)
+}
+
+// Route is on the path of every request, so it skips the work of an Update if there is no output.
+func (l routerLoop) Route(r *ownership.Request) (d ownership.Decision) {
+	c, now := l.c, time.Now()
+	err := c.catchPanic(func() {
+		d = c.ownership.Route(now, r)
+		if c.ownership.HasOutput() || d.Verdict != ownership.Serve {
+			c.drainOwnership(now)
+		}
+	})
+	if err != nil { // requeuing the request would break the next activation too
+		c.abortAndRebuild(err)
+		return ownership.Decision{Verdict: ownership.Reject, Code: kerr.UnknownServerError.Code}
+	}
+	return d
+}
+
+func (l routerLoop) Confirm(now time.Time, r *Request, reply group.Reply) {
+	l.c.confirmAndReply(now, r, reply)
+}
+
+func (l routerLoop) Change(term uint64, f func(now time.Time, s *group.State) group.Effects) error {
+	return l.c.changeState(term, f)
+}
+
+func (l routerLoop) Term() uint64 {
+	if l.c.activation == nil {
+		return 0
+	}
+	return l.c.activation.term
+}
+
+func (l routerLoop) LeadsUntil(ctx context.Context, term uint64) (time.Time, error) {
+	for {
+		began, done := time.Now(), make(chan error, 1)
+		l.c.leadership.ReadBarrier(term, func(err error) { done <- err })
+		select {
+		case err := <-done:
+			if err == nil && l.c.config.ElectionTimeout > 0 {
+				return began.Add(l.c.config.ElectionTimeout), nil
+			}
+			if err == nil || errors.Is(err, replicate.ErrNotLeader) {
+				return time.Time{}, err
+			}
+		case <-ctx.Done():
+		}
+		select {
+		case <-time.After(barrierRetryDelay):
+		case <-ctx.Done():
+			return time.Time{}, ctx.Err()
+		}
+	}
+}

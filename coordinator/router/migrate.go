@@ -1,0 +1,135 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// HomeConfig is the name of the group configuration through which operators migrate a group. Its value is "here" or
+// "upstream". Each response, also to a mere validation, reports the group's [Ownership].
+const HomeConfig = "offset-sidecar.home"
+
+// probeTimeout limits the check that the upstream cluster responds before a handover.
+const probeTimeout = 3 * time.Second
+
+var errNoConsumerProtocol = &group.Problem{
+	Cause: "its members use group.protocol=consumer, which the upstream cluster does not support",
+	Hint:  "set group.protocol=classic on them",
+}
+
+// migrate starts migrations, or reports on them. A handover stops the group's members, so the upstream cluster must
+// first show that it responds. A dry run only checks that it supports the group's protocol.
+func (rt *Router) migrate(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
+	probed, consumerProtocol := "", false
+	for i := range req.Resources {
+		id := req.Resources[i].ResourceName
+		to, err := plan(time.Now(), rt.loop.Machine(), &req.Resources[i])
+		if err != nil || to != ownership.Returning || consumerProtocol {
+			continue
+		}
+		uses := rt.state().Info(id).ConsumerProtocol
+		if !req.ValidateOnly || uses && rt.phaseOf(id) == ownership.Local {
+			probed, consumerProtocol = id, uses
+		}
+	}
+	if probed == "" {
+		rt.startMigrations(r, req, nil)
+		return
+	}
+	var err error
+	rt.sessions.RunAsync(r, func(ctx context.Context) { err = rt.probe(ctx, probed, consumerProtocol) },
+		func() { rt.startMigrations(r, req, err) })
+}
+
+// probe returns an error if the upstream cluster does not respond, or lacks KIP-848 where that is needed.
+func (rt *Router) probe(ctx context.Context, id string, consumerProtocol bool) error {
+	done := make(chan error, 1)
+	go func() { // a request may outlast its context
+		_, err := mirror.DescribeClassic(ctx, rt.upstream, id)
+		if err == nil && consumerProtocol {
+			if err = rt.mirror.CheckConsumerProtocol(ctx, id); errors.Is(err, kerr.UnsupportedVersion) {
+				err = errNoConsumerProtocol
+			}
+		}
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		if ownership.IsRejection(err) {
+			return nil
+		}
+		return err
+	case <-time.After(probeTimeout):
+		return fmt.Errorf("no response within %v", probeTimeout)
+	}
+}
+
+func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest, probeErr error) {
+	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
+	active := rt.loop.Update(func(now time.Time, m *ownership.Machine) {
+		for i := range req.Resources {
+			resource := &req.Resources[i]
+			id := resource.ResourceName
+			to, err := plan(now, m, resource)
+			if err == nil && to == ownership.Returning {
+				err = rt.checkHandover(id, probeErr)
+			}
+			switch phase := m.Owner(id).Phase; {
+			case err != nil:
+			case !req.ValidateOnly:
+				err = m.Migrate(now, id, to, r.Client.ID)
+			case to != phase && (phase == ownership.Local || phase == ownership.Upstream):
+				err = m.Failure(now, id) // the CLI is waiting for a migration that was cancelled
+			}
+			result := kmsg.IncrementalAlterConfigsResponseResource{
+				ResourceType: resource.ResourceType,
+				ResourceName: id,
+				ErrorMessage: new(Ownership{Home: m.Owner(id).Phase.String(), WaitsFor: m.Awaited(id)}.String()),
+			}
+			if err != nil {
+				result.ErrorCode, result.ErrorMessage = kerr.InvalidRequest.Code, new(err.Error())
+			}
+			resp.Resources = append(resp.Resources, result)
+		}
+	})
+	if !active {
+		r.Done(nil, queue.ErrInactive)
+		return
+	}
+	rt.loop.Confirm(time.Now(), r, group.Reply{Response: resp, ReadBarrier: true})
+}
+
+// checkHandover returns an error if the result of the probe rules out handing a group over.
+func (rt *Router) checkHandover(id string, probeErr error) error {
+	switch {
+	case probeErr == nil:
+		return nil
+	case !errors.Is(probeErr, errNoConsumerProtocol):
+		return fmt.Errorf("the upstream cluster is not responding, so the group stays in the sidecars: %w", probeErr)
+	case rt.state().Info(id).ConsumerProtocol:
+		return probeErr
+	}
+	return nil
+}
+
+// plan returns the phase that one resource of a migration request leads to.
+func plan(now time.Time, m *ownership.Machine,
+	r *kmsg.IncrementalAlterConfigsRequestResource) (ownership.Phase, error) {
+	if len(r.Configs) != 1 || r.Configs[0].Name != HomeConfig || r.Configs[0].Value == nil || r.ResourceName == "" {
+		return 0, fmt.Errorf("a migration request must name a group and set only %s", HomeConfig)
+	}
+	switch to := *r.Configs[0].Value; to {
+	case "here", "upstream":
+		return m.Plan(now, r.ResourceName, to == "here")
+	}
+	return 0, fmt.Errorf(`%s must be "here" or "upstream"`, HomeConfig)
+}
