@@ -1,0 +1,534 @@
+package ownership_test
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+var (
+	simInstance      = "placeholder"
+	errSimNoResponse = errors.New("no response")
+)
+
+// simSidecar is whichever sidecar is active. It stands in for the event loop and the packages router and mirror.
+type simSidecar struct {
+	*simulation
+	simCoordinator
+	machine           *ownership.Machine // nil while none is active
+	term              uint64
+	serving, released bool
+	pausedFor         time.Duration // the last time
+
+	log        [][]group.Record
+	replicated int
+	barrierAt  time.Time // when the last barrier passes
+
+	requests []*simRequest // that have no response yet
+	draining map[string]bool
+	inFlight int // requests on their way to the upstream cluster
+	actions  int // started in the last second
+}
+
+type simRequest struct {
+	ownership.Request
+	done  func(kmsg.Response)
+	parks int // how often it was parked or resumed; odd while it is parked
+}
+
+func (c *simSidecar) activate(lapsed bool) {
+	c.logf("activating, lapsed: %v", lapsed)
+	c.simCoordinator, c.draining = simNewCoordinator(0), map[string]bool{}
+	for _, r := range slices.Concat(c.log...) {
+		c.state.Apply(r)
+	}
+	never := func() bool { return false }
+	c.machine = ownership.New(ownership.Config{
+		Modes: ownership.Modes{Other: ownership.MirrorOffsets}, MirrorEvery: time.Second, RequestTimeout: simTimeout,
+		Topics: simTopics{}, UpstreamID: func() string { return "upstream" }, DiskFull: never, LogBusy: never,
+	}, c.state)
+	c.serving, c.released = true, false
+	c.apply(c.state.Activate(c.now, c.term))
+	c.machine.Activate(c.now, lapsed)
+	c.drain()
+	c.then(c.upTo(200*time.Millisecond), func() { c.machine.Start(c.now) })
+}
+
+// disconnect closes the clients' connections.
+func (c *simSidecar) disconnect() {
+	for c.serving = false; len(c.requests) > 0; {
+		c.finish(c.requests[0], nil)
+	}
+}
+
+// stop ends the activation, and loses some of the records that were not replicated. The next one starts after d.
+func (c *simSidecar) stop(d time.Duration, lapsed bool) {
+	c.disconnect()
+	c.replicated += c.IntN(len(c.log) - c.replicated + 1)
+	c.machine, c.term, c.log = nil, c.term+1, c.log[:c.replicated]
+	c.at(c.disturb(d), func() { c.activate(lapsed) })
+}
+
+func (c *simSidecar) isRunning() bool { return c.serving && !c.during(c.pausedUntil) }
+
+func (c *simSidecar) failOver() {
+	if c.isRunning() {
+		c.logf("FAULT failover")
+		c.stop(c.upTo(2*time.Second), c.during(c.pausedUntil.Add(10*time.Second))) // as Mirror.MayHaveLapsed
+	}
+}
+
+func (c *simSidecar) crash() {
+	if c.isRunning() {
+		c.logf("FAULT crash")
+		c.stop(c.upTo(time.Minute), true)
+		c.mayLoseDisk()
+	}
+}
+
+func (c *simSidecar) mayLoseDisk() {
+	if c.chance(40) {
+		c.logf("FAULT empty disk")
+		c.log, c.replicated = nil, 0
+	}
+}
+
+// restart stops the last sidecar cleanly.
+func (c *simSidecar) restart() {
+	if !c.isRunning() {
+		return
+	}
+	c.logf("FAULT clean restart")
+	c.disconnect()
+	c.machine.ReleaseAll(c.now)
+	var wait func()
+	until := c.now.Add(simTimeout)
+	wait = func() {
+		done := c.machine.Releasing().Groups == 0
+		if !done && c.during(until) {
+			c.then(10*time.Millisecond, wait)
+			return
+		}
+		c.logf("stopping, released: %v", done)
+		c.released, c.replicated = done && !c.upstream.state.Info(simGroup).InUse, len(c.log)
+		d := c.upTo(time.Minute)
+		c.after(c.upTo(d+1), c.runTool)
+		c.stop(d, true)
+		c.mayLoseDisk()
+	}
+	c.then(0, wait)
+}
+
+// pause stops the sidecar and its consumers, which do not notice.
+func (c *simSidecar) pause() {
+	if !c.isRunning() {
+		return
+	}
+	d := 20*time.Second + c.upTo(time.Minute)
+	c.pausedUntil, c.pausedFor = c.disturb(d), d
+	c.logf("FAULT paused until %v", c.pausedUntil)
+	c.then(d, func() { c.state.Rearm(c.now) })
+	for _, consumer := range c.consumers {
+		if !consumer.direct {
+			consumer.beatAt = consumer.beatAt.Add(d)
+		}
+	}
+}
+
+func (c *simSidecar) migrate() {
+	if !c.isRunning() {
+		return
+	}
+	to, err := c.machine.Plan(c.now, simGroup, c.chance(50))
+	if err == nil {
+		err = c.machine.Migrate(c.now, simGroup, to, "operator")
+	}
+	c.logf("FAULT migrate to %v: %v", to, err)
+	c.drain()
+}
+
+// then runs do on the event loop after d, unless the activation has ended.
+func (c *simSidecar) then(d time.Duration, do func()) {
+	term := c.term
+	c.after(d, func() {
+		if c.term == term && c.during(c.pausedUntil) {
+			c.then(c.pausedUntil.Sub(c.now), do)
+		} else if c.term == term {
+			do()
+			c.drain()
+		}
+	})
+}
+
+// barrier runs do once all records so far are replicated.
+func (c *simSidecar) barrier(do func()) {
+	n := len(c.log)
+	c.barrierAt = simLater(c.barrierAt, c.now.Add(5*c.latency()))
+	c.then(c.barrierAt.Sub(c.now), func() {
+		c.replicated = max(c.replicated, n)
+		do()
+	})
+}
+
+func (c *simSidecar) tickState() { c.apply(c.state.Tick(c.now)) }
+
+func (c *simSidecar) tickMachine() {
+	c.machine.Tick(c.now)
+	c.drain()
+}
+
+func (c *simSidecar) apply(effects group.Effects) {
+	c.machine.Observe(c.now, effects.Records)
+	c.append(effects)
+}
+
+func (c *simSidecar) append(effects group.Effects) {
+	if len(effects.Records) > 0 {
+		c.log = append(c.log, slices.Clone(effects.Records))
+		c.checkOffsets()
+	}
+	if len(effects.Records)+len(effects.Replies) > 0 {
+		replies := slices.Clone(effects.Replies)
+		c.barrier(func() { c.respond(replies) })
+	}
+}
+
+func (c *simSidecar) drain() {
+	if c.machine == nil || !c.machine.HasOutput() {
+		return
+	}
+	out := c.machine.Drain()
+	c.append(out.Effects)
+	for _, l := range out.Logs {
+		c.logf("  log: %s %v", l.Message, l.Fields[2:])
+	}
+	for _, r := range c.requests {
+		if len(out.Wake) > 0 && r.parks%2 == 1 {
+			c.resume(r, 0)
+		}
+	}
+	for _, a := range out.Actions {
+		c.logf("  action %v as %v %v", a.Kind, a.Claim, a.Offsets)
+		c.actions++
+		if c.actions > 50 {
+			c.fatalf("the Machine starts actions without pause")
+		}
+		c.after(time.Second, func() { c.actions-- })
+		if (a.Kind == ownership.Join || a.Kind == ownership.Leave || len(out.Records) > 0) && c.chance(5) {
+			c.after(c.upTo(50*time.Millisecond), c.injectFault) // in the middle of a change
+		}
+		if a.Kind == ownership.Join && c.during(c.lossyUntil) && c.chance(50) {
+			c.startConsumer(true) // which may be faster
+		}
+		if a.Kind.Mutates() {
+			c.barrier(func() { c.execute(a) })
+		} else {
+			c.execute(a)
+		}
+	}
+}
+
+// send passes the upstream cluster's response to done, or nil if there is none. The request may arrive after that.
+func (c *simSidecar) send(client string, req kmsg.Request, done func(kmsg.Response)) {
+	term, ended := c.term, false
+	end := func(d time.Duration, resp kmsg.Response) {
+		if !ended && c.term == term {
+			ended = true
+			c.then(d, func() { done(resp) })
+		}
+	}
+	delay := func() (d time.Duration, lost bool) {
+		switch lossy := c.during(c.lossyUntil); {
+		case c.during(c.cutUntil) || c.during(c.downUntil) || lossy && c.chance(8):
+			d, lost = c.upTo(simTimeout), true
+			end(d, nil)
+		case lossy && c.chance(15):
+			if d = c.upTo(2 * simTimeout); d > simTimeout {
+				end(simTimeout, nil)
+			}
+		default:
+			return c.latency(), false
+		}
+		c.logf("    network: %v from %s takes %v, lost: %v", req, client, d, lost)
+		c.disturb(d)
+		return d, lost
+	}
+	if d, lost := delay(); !lost {
+		c.inFlight++
+		c.after(d, func() {
+			c.inFlight--
+			if c.during(c.downUntil) {
+				end(0, nil)
+				return
+			}
+			c.upstream.handle(client, req, func(resp kmsg.Response) {
+				d, _ := delay()
+				end(d, resp)
+			})
+		})
+	}
+}
+
+// execute carries out an action as package mirror does.
+func (c *simSidecar) execute(a *ownership.Action) {
+	r := &ownership.Result{}
+	finish := func() {
+		c.logf("  result %v: %v %v %+v %v pending %v", a.Kind, r.Err, r.Claim, r.Group, r.Offsets, r.Pending)
+		c.then(0, func() { c.machine.Finish(c.now, a, r) })
+	}
+	send := func(req kmsg.Request, next func(kmsg.Response)) {
+		c.send("sidecar", req, func(resp kmsg.Response) {
+			if resp == nil {
+				r.Err = errSimNoResponse
+				finish()
+			} else {
+				next(resp)
+			}
+		})
+	}
+	last := func(resp kmsg.Response) { r.Err = kerr.ErrorForCode(api.FirstError(resp)); finish() }
+	ignore := func(kmsg.Response) { finish() }
+	readOffsets := func(withPending bool) {
+		send(&kmsg.OffsetFetchRequest{Version: 7, Group: simGroup}, func(resp kmsg.Response) {
+			simNoteOffsets(resp, r)
+			if !withPending || len(a.Topics)+len(r.Offsets) == 0 {
+				finish()
+				return
+			}
+			send(simFetch([]int32{0, 1, 2}, true), func(resp kmsg.Response) {
+				r.Checked, r.Absent = []string{simTopic}, map[group.Partition]bool{}
+				simNoteOffsets(resp, r)
+				finish()
+			})
+		})
+	}
+	switch a.Kind {
+	case ownership.Describe, ownership.Read:
+		send(simDescribe, func(resp kmsg.Response) {
+			if r.Group = simDescribed(resp); a.Kind == ownership.Describe || len(r.Group.Members) > 0 {
+				finish()
+				return
+			}
+			if a.WithHistory {
+				r.History = c.history()
+			}
+			readOffsets(!a.OnlyIfUnclaimed || r.Group.Holder == "")
+		})
+	case ownership.ReadPending:
+		readOffsets(true)
+	case ownership.Check:
+		if a.Claim.MemberID == "" {
+			finish()
+		} else {
+			send(simBeat(a.Claim, &simInstance), last)
+		}
+	case ownership.Join:
+		join := simJoin(a.Claim.MemberID, &simInstance, simInstance, a.Topics, ownership.ClaimSession)
+		send(join, func(j kmsg.Response) {
+			if joined := j.(*kmsg.JoinGroupResponse); joined.ErrorCode != 0 {
+				last(j)
+			} else {
+				r.Claim = ownership.Claim{MemberID: joined.MemberID, Generation: joined.Generation}
+				send(simSync(joined, &simInstance, 0), last)
+			}
+		})
+	case ownership.Write:
+		as, instance := simSender(a.Claim)
+		send(simCommit(as, instance, a.Offsets), func(resp kmsg.Response) {
+			r.Codes = map[group.Partition]int16{}
+			for _, p := range resp.(*kmsg.OffsetCommitResponse).Topics[0].Partitions {
+				r.Codes[c.partition(int(p.Partition))] = p.ErrorCode
+			}
+			finish()
+		})
+	case ownership.Leave:
+		send(simLeave(a.Claim.MemberID, &simInstance), ignore)
+	case ownership.DeleteOffsets:
+		send(simDelete(a.Partitions), ignore)
+	case ownership.DeleteGroup:
+		send(&kmsg.DeleteGroupsRequest{Groups: []string{simGroup}}, ignore)
+	default:
+		finish()
+	}
+}
+
+func (c *simSidecar) history() (commits []group.Commit) {
+	for _, record := range slices.Concat(c.log[:c.replicated]...) {
+		if commit, ok := group.ReadCommit(simGroup, record); ok {
+			commits = append(commits, commit)
+		}
+	}
+	return commits
+}
+
+// simSender returns the member that a commit names.
+func simSender(claim ownership.Claim) (ownership.Claim, *string) {
+	if claim.MemberID == "" {
+		return ownership.Claim{Generation: -1}, nil
+	}
+	return claim, &simInstance
+}
+
+var simDescribe = &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{simGroup}}
+
+func simDescribed(resp kmsg.Response) (g ownership.UpstreamGroup) {
+	described := resp.(*kmsg.DescribeGroupsResponse).Groups[0]
+	if described.State != "Dead" {
+		g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable"
+	}
+	for _, m := range described.Members {
+		if m.InstanceID == nil {
+			g.Members, g.MemberIDs = append(g.Members, m.ClientID), append(g.MemberIDs, m.MemberID)
+			continue
+		}
+		var subscription kmsg.ConsumerMemberMetadata
+		_ = subscription.ReadFrom(m.ProtocolMetadata) // there is none during a rebalance
+		g.Holder, g.Subscription = m.ClientID, subscription.Topics
+	}
+	return g
+}
+
+func simNoteOffsets(resp kmsg.Response, r *ownership.Result) {
+	for _, t := range resp.(*kmsg.OffsetFetchResponse).Topics {
+		for _, p := range t.Partitions {
+			at := group.Partition{Topic: t.Topic, Index: p.Partition}
+			o := group.Offset{Partition: at, Offset: p.Offset, TopicID: [16]byte{1}}
+			switch i := slices.IndexFunc(r.Offsets, func(o group.Offset) bool { return o.Partition == at }); {
+			case p.ErrorCode != 0:
+				r.Pending = append(r.Pending, at)
+			case p.Offset < 0 && r.Absent != nil:
+				r.Absent[at] = i < 0 || r.Offsets[i].Offset < 0
+			case i >= 0:
+				r.Offsets[i] = o
+			default:
+				r.Offsets = append(r.Offsets, o)
+			}
+		}
+	}
+}
+
+// handle serves a client's request. done gets nil if the connection closes.
+func (c *simSidecar) handle(client string, req kmsg.Request, done func(kmsg.Response)) {
+	if !c.serving {
+		done(nil)
+		return
+	}
+	r := &simRequest{done: done}
+	r.Request = ownership.Request{Group: simGroup, Body: req, ClientID: client, Wait: &ownership.WaitState{}}
+	c.requests = append(c.requests, r)
+	c.resume(r, c.latency())
+}
+
+func (c *simSidecar) resume(r *simRequest, d time.Duration) {
+	parks := r.parks
+	c.then(d, func() {
+		if r.parks == parks && slices.Contains(c.requests, r) {
+			r.parks += r.parks % 2
+			c.carryOut(r, c.machine.Route(c.now, &r.Request))
+		}
+	})
+}
+
+func (c *simSidecar) finish(r *simRequest, resp kmsg.Response) {
+	if i := slices.Index(c.requests, r); i >= 0 {
+		if beat, ok := resp.(*kmsg.HeartbeatResponse); ok && beat.ErrorCode == 0 &&
+			c.draining[r.Body.(*kmsg.HeartbeatRequest).MemberID] {
+			beat.ErrorCode = kerr.RebalanceInProgress.Code
+		}
+		c.requests = slices.Delete(c.requests, i, i+1)
+		r.done(resp)
+	}
+}
+
+// carryOut acts on a decision as package router does.
+func (c *simSidecar) carryOut(r *simRequest, d ownership.Decision) {
+	c.logf("  %v from %s: %v %v", r.Body, r.ClientID, d.Verdict, d.Code)
+	c.drain()
+	if join, ok := r.Body.(*kmsg.JoinGroupRequest); ok {
+		delete(c.draining, join.MemberID)
+	}
+	switch d.Verdict {
+	case ownership.Serve:
+		pending := c.machine.PendingOffsets(c.now, simGroup)
+		c.apply(c.step(c.simulation, r.ClientID, r.Body, func(resp kmsg.Response) {
+			if api.TraitsOf(r.Body).Fetches {
+				simWithhold(resp, func(p int32, offset int64) bool {
+					earlier, ok := pending[c.partition(int(p))]
+					return ok && earlier == offset
+				})
+			}
+			c.finish(r, resp)
+		}))
+	case ownership.Wait:
+		r.parks++
+		c.resume(r, d.Until.Sub(c.now))
+	case ownership.Reject:
+		c.barrier(func() { c.finish(r, api.ErrorResponse(r.Body, d.Code)) })
+	case ownership.Drain:
+		c.drainMember(r, c.machine.Owner(simGroup).Phase == ownership.Returning)
+	default:
+		c.relay(r, d)
+	}
+}
+
+func (c *simSidecar) drainMember(r *simRequest, local bool) {
+	switch req := r.Body.(type) {
+	case *kmsg.HeartbeatRequest:
+		c.draining[req.MemberID] = true
+		c.carryOut(r, ownership.Decision{Verdict: map[bool]ownership.Verdict{false: ownership.Relay}[local]})
+	case *kmsg.SyncGroupRequest:
+		c.draining[req.MemberID] = true
+		c.carryOut(r, ownership.Decision{Verdict: ownership.Reject, Code: kerr.RebalanceInProgress.Code})
+	case *kmsg.JoinGroupRequest:
+		if leave := simLeave(req.MemberID, nil); req.MemberID != "" && local {
+			c.apply(c.step(c.simulation, r.ClientID, leave, func(kmsg.Response) {}))
+		} else if req.MemberID != "" {
+			c.barrier(func() { c.send(r.ClientID, leave, func(kmsg.Response) {}) })
+		}
+		fresh := *req
+		fresh.MemberID, r.Body = "", &fresh
+		c.carryOut(r, c.machine.WaitForMigration(c.now, &r.Request))
+	}
+}
+
+func (c *simSidecar) relay(r *simRequest, d ownership.Decision) {
+	body := r.Body
+	txn, asMember := body.(*kmsg.TxnOffsetCommitRequest)
+	if asMember = asMember && d.Verdict == ownership.RelayOffsets; asMember {
+		commit := *txn
+		as, instance := simSender(d.Claim)
+		commit.MemberID, commit.Generation, commit.InstanceID, body = as.MemberID, as.Generation, instance, &commit
+	}
+	c.send(r.ClientID, body, func(resp kmsg.Response) {
+		then := func(d ownership.Decision) {
+			c.drain()
+			if d.Verdict == ownership.Serve {
+				c.barrier(func() { c.finish(r, resp) })
+			} else {
+				c.carryOut(r, d)
+			}
+		}
+		switch committed, _ := resp.(*kmsg.TxnOffsetCommitResponse); {
+		case asMember:
+			then(c.machine.Committed(c.now, &r.Request, d.Claim, committed))
+		case resp == nil:
+			c.finish(r, nil)
+		case api.FirstError(resp) == kerr.InconsistentGroupProtocol.Code:
+			c.send("sidecar", simDescribe, func(described kmsg.Response) {
+				var g *ownership.UpstreamGroup
+				if described != nil {
+					g = new(simDescribed(described))
+				}
+				then(c.machine.Relayed(c.now, &r.Request, d.Verdict, resp, g))
+			})
+		default:
+			then(c.machine.Relayed(c.now, &r.Request, d.Verdict, resp, nil))
+		}
+	})
+}
