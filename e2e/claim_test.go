@@ -148,11 +148,11 @@ func TestCleanExitMirrorsAllOffsets(t *testing.T) {
 	}
 }
 
-// While a group has members upstream, the sidecar assigns none of its partitions and logs one warning. Once those
-// members have left, a waiting consumer resumes from their offsets.
+// In import mode, the sidecar assigns none of a group's partitions while it has members upstream, and logs one
+// warning. Once those members have left, a waiting consumer resumes from their offsets.
 func TestGroupWithUpstreamMembersIsNotServed(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
-	s := startSidecar(t, k, append([]string{"--commit-timeout", "1s"}, fastMirrorFlags...)...)
+	s := startSidecar(t, k, "--upstream-offsets", "import", "--commit-timeout", "1s")
 	all := directConsumers()
 	delete(all, "java-kip848") // its group has a different type
 	delete(all, "kcat")

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -24,6 +25,8 @@ func copiers() map[string]client {
 	all := map[string]client{
 		"librdkafka": {name: "librdkafka", command: pythonCopier("librdkafka.py")},
 		"aiokafka":   {name: "aiokafka", command: pythonCopier("aio.py")},
+		"quix":       {name: "quix", command: quixCopier},
+		"spring":     {name: "spring", command: springCopier},
 		"java-2.4": {name: "java-2.4", command: func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 			old := filepath.Join(labPaths(t).Cache, "java-2.4")
 			return exec.Command("java", append([]string{"-Xmx64m", "-cp", old + ":" + old + "/*:" + labPaths(t).Jars(lab.Oldest), "Copier", subcommand}, args...)...)
@@ -43,6 +46,21 @@ func pythonCopier(file string) func(t *testing.T, subcommand string, args ...str
 	}
 }
 
+// quixCopier runs Quix Streams, which needs its own version of confluent-kafka.
+func quixCopier(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	cmd := pythonCopier("quix.py")(t, subcommand, args...)
+	cmd.Env = append(cmd.Environ(), "PYTHONPATH="+filepath.Join(labPaths(t).Cache, "quix"))
+	return cmd
+}
+
+func springCopier(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	p := labPaths(t)
+	spring := filepath.Join(p.Cache, "spring")
+	classPath := p.Jars(lab.Newest) + ":" + spring + ":" + spring + "/*" // replaces the default one
+	java := p.Java(lab.Newest, "96m", "-cp", classPath, "SpringCopier", subcommand)
+	return exec.Command("java", append(java, args...)...)
+}
+
 // copyGroup is a group whose members copy one topic to another in transactions.
 type copyGroup struct {
 	client
@@ -54,8 +72,12 @@ type copyGroup struct {
 // newCopyGroup creates both topics. If the test fails, the members' output is logged.
 func newCopyGroup(t *testing.T, k *lab.Kafka, c client, addr, name string) *copyGroup {
 	t.Helper()
-	g := &copyGroup{client: c, addr: addr, from: createTopic(t, k, name, partitions),
-		to: createTopic(t, k, name+"-copied", partitions), group: name}
+	return copyGroupFor(t, c, addr, createTopic(t, k, name, partitions), createTopic(t, k, name+"-copied", partitions))
+}
+
+// copyGroupFor is like newCopyGroup for existing topics. The group is named after its source topic.
+func copyGroupFor(t *testing.T, c client, addr, from, to string) *copyGroup {
+	g := &copyGroup{client: c, addr: addr, from: from, to: to, group: from}
 	t.Cleanup(func() {
 		for _, m := range g.members {
 			m.Kill()
@@ -117,6 +139,33 @@ func copiedCount(m *lab.Process) (n int) {
 	}
 	return n
 }
+
+// waitCopiedCleanly waits until a group's only member has copied n records, and checks that it has neither aborted a
+// transaction nor logged an error.
+func waitCopiedCleanly(t *testing.T, m *lab.Process, n int) {
+	t.Helper()
+	var complaints []string
+	check(t, lab.Eventually(60*time.Second, func() error {
+		complaints = slices.DeleteFunc(m.Lines(), func(line string) bool {
+			return !complaint.MatchString(line) || brokerRetry.MatchString(line)
+		})
+		if copied := copiedCount(m); copied != n && len(complaints) == 0 {
+			return fmt.Errorf("%s copied %d records, want %d", m.Name, copied, n)
+		}
+		return nil
+	}))
+	if len(complaints) > 0 {
+		t.Fatalf("%s reported errors:\n%s", m.Name, strings.Join(complaints[:min(len(complaints), 5)], "\n"))
+	}
+}
+
+// complaint matches a copier's line about a failed transaction, and a library's warning or error. It skips
+// "log4j:WARN", which is about the logging setup.
+var complaint = regexp.MustCompile(`^(aborted|fatal) |(^|[^:\w])(WARN|WARNING|ERROR)\b|Exception|^%[0-4]\|`)
+
+// brokerRetry matches the warnings that clients also log without a sidecar: they retry a write or InitProducerId while
+// the broker's transaction coordinator is loading or reconnecting.
+var brokerRetry = regexp.MustCompile(`Got error produce response .* retrying|\|GETPID\|.* retrying`)
 
 // committedReader reads a topic from the start with read_committed isolation.
 type committedReader struct {
@@ -185,7 +234,7 @@ func checkExactlyOnce(t *testing.T, addr, topic string, n int) {
 }
 
 // Every client library copies a topic in transactions that include its offsets, first with one member and then with
-// two.
+// two. The first member sees no error while it is alone.
 func TestClientsCopyExactlyOnce(t *testing.T) {
 	const records = 500
 	k := sharedKafka(t, lab.Newest, 1)
@@ -198,13 +247,8 @@ func TestClientsCopyExactlyOnce(t *testing.T) {
 		adm := newAdmin(t, addr)
 		produce(t, k.Addrs(), g.from, 0, records)
 		first := g.join(t, "50")
+		waitCopiedCleanly(t, first, records)
 		waitCaughtUp(t, adm, g.group, g.from, 60*time.Second)
-		check(t, lab.Eventually(10*time.Second, func() error { // printed only after the transaction
-			if alone := copiedCount(first); alone != records {
-				return fmt.Errorf("the first member copied %d records, want %d", alone, records)
-			}
-			return nil
-		}))
 
 		second := g.join(t, "50")
 		produce(t, k.Addrs(), g.from, records, records+records/2)

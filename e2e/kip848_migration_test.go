@@ -50,7 +50,7 @@ func TestKIP848GroupMigratesWhileConsuming(t *testing.T) {
 	})
 }
 
-// The group starts in the sidecar and migrates upstream with its first transaction.
+// The group stays in the sidecar, and its member sees no error.
 func TestKIP848MemberCopiesExactlyOnce(t *testing.T) {
 	const records = 500
 	k := sharedKafka(t, lab.Newest, 1)
@@ -58,13 +58,14 @@ func TestKIP848MemberCopiesExactlyOnce(t *testing.T) {
 	runPhase(t, "copy", kip848Clients(), func(t *testing.T, c client) {
 		g := newCopyGroup(t, k, c, s.Addr(), "consumer-copy-"+c.name)
 		produce(t, k.Addrs(), g.from, 0, records)
-		g.join(t, "50")
+		waitCopiedCleanly(t, g.join(t, "50"), records)
 		waitCaughtUp(t, newAdmin(t, s.Addr()), g.group, g.from, 60*time.Second)
+		checkOwner(t, s, g.group, "here", "transactions")
+		if typ := groupTypeOf(t, newClient(t, s.Addr()), g.group); typ != "consumer" {
+			t.Errorf("the group has type %q, want consumer", typ)
+		}
 		g.leave(t)
 		checkExactlyOnce(t, k.Addrs(), g.to, records)
-		if typ := groupTypeOf(t, newClient(t, k.Addrs()), g.group); typ != "consumer" {
-			t.Errorf("the upstream group has type %q, want consumer", typ)
-		}
 	})
 }
 

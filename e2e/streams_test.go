@@ -37,7 +37,10 @@ func TestStreamsAndShareGroupsSurviveFailover(t *testing.T) {
 	addr, kill := k.Addrs(), func() {}
 	if !direct {
 		c := startCluster(t, k, 3, 3)
-		addr, kill = bootstrapAddrs(c), func() { bounceActive(t, c) }
+		addr, kill = bootstrapAddrs(c), func() {
+			bounceActive(t, c)
+			checkOwner(t, activeSidecar(t, c), "counting-classic", "here", "transactions")
+		}
 	}
 	all := map[string]application{
 		"counting-classic": startWordCount(t, k, addr, "classic"),

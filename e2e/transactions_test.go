@@ -3,6 +3,8 @@
 package e2e
 
 import (
+	"encoding/json"
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -11,10 +13,79 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// Transactions without offsets just work. A group's first transaction with offsets is aborted, because the group
-// migrates upstream. With --upstream-offsets off it cannot migrate, so that producer fails at once with a clear
-// error. A bystander group is not affected.
-func TestFirstTransactionalCommitAbortsOrFailsFast(t *testing.T) {
+// An exactly-once application starts behind a sidecar with an empty data directory, twice. Each time its first
+// transaction succeeds, without a rebalance and without an error in its log, and its group stays in the sidecar.
+func TestFirstTransactionSucceeds(t *testing.T) {
+	const records = 40
+	k := sharedKafka(t, lab.Newest, 1)
+	addr, s := k.Addrs(), (*lab.Sidecar)(nil)
+	if !direct {
+		s = startSidecar(t, k)
+		addr = s.Addr()
+	}
+	groups := map[string]*copyGroup{}
+	for _, name := range []string{"franz-go", "quix", "spring"} {
+		groups[name] = newCopyGroup(t, k, copiers()[name], addr, "first-transaction-"+name)
+	}
+	for i, phase := range []string{"new group", "existing group"} {
+		if i > 0 && !direct {
+			terminateCleanly(t, s)
+			check(t, s.Wipe())
+			check(t, s.Up())
+		}
+		groups = runPhase(t, phase, groups, func(t *testing.T, g *copyGroup) {
+			produce(t, k.Addrs(), g.from, i*records, (i+1)*records)
+			waitCopiedCleanly(t, g.join(t, "10"), records)
+			if !direct {
+				if report := checkOwner(t, s, g.group, "here", "transactions"); report.Generation != 1 {
+					t.Errorf("the group is in generation %d, want 1", report.Generation)
+				}
+			}
+			g.leave(t)
+			g.members = nil
+			checkExactlyOnce(t, k.Addrs(), g.to, (i+1)*records)
+		})
+	}
+}
+
+func TestFirstTransactionSucceedsInDevMode(t *testing.T) {
+	const records = 40
+	s := newSidecar(t, "")
+	s.Subcommand, s.Args = "dev", nil
+	check(t, s.Up())
+	g, adm := copyGroupFor(t, copiers()["librdkafka"], s.Addr(), "originals", "copies"), newAdmin(t, s.Addr())
+	created, err := adm.CreateTopics(timeoutCtx(t, waitTimeout), partitions, 1, nil, g.from, g.to)
+	check(t, errors.Join(err, created.Error()))
+	produce(t, s.Addr(), g.from, 0, records)
+	waitCopiedCleanly(t, g.join(t, "10"), records)
+	waitCaughtUp(t, adm, g.group, g.from, waitTimeout)
+	checkOwner(t, s, g.group, "here", "transactions")
+	g.leave(t)
+	checkExactlyOnce(t, s.Addr(), g.to, records)
+}
+
+// ownerReport holds the fields of 'groups describe' that the transaction tests use.
+type ownerReport struct {
+	Home       string `json:"home"`
+	Reason     string `json:"home_reason"`
+	Generation int32  `json:"generation"`
+}
+
+// checkOwner checks the home and home_reason that a sidecar reports for a group, and returns the report.
+func checkOwner(t *testing.T, s *lab.Sidecar, group, home, reason string) (report ownerReport) {
+	t.Helper()
+	out, err := tryCLI(t, "groups", "describe", group, "--admin", s.AdminAddr(), "-o", "json")
+	check(t, err)
+	check(t, json.Unmarshal([]byte(out), &report))
+	if report.Home != home || report.Reason != reason {
+		t.Errorf("%s has home %q and home_reason %q, want %q and %q", group, report.Home, report.Reason, home, reason)
+	}
+	return report
+}
+
+// With --upstream-offsets off, transactions without offsets work. A producer that commits offsets in one fails at once
+// with a clear error. A bystander group is not affected.
+func TestTransactionalCommitFailsFastWithoutUpstreamOffsets(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	s := startSidecar(t, k, "--upstream-offsets", "mirror,*-off=off")
 	bystander := newBystander(t, k, s)
@@ -22,8 +93,6 @@ func TestFirstTransactionalCommitAbortsOrFailsFast(t *testing.T) {
 	const refused = "message format version on the broker does not support the request"
 	// What each client prints for a transaction with offsets.
 	runPhase(t, "transact", map[string][]string{
-		"java":         {"offsets CommitFailedException", "still usable"},
-		"franz-go":     {"offsets false <nil>"},
 		"java-off":     {"offsets ", refused, "fatal "},
 		"franz-go-off": {"offsets ", refused},
 	}, func(t *testing.T, wantOutput []string) {

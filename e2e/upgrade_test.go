@@ -51,7 +51,8 @@ func TestRollingUpgradeFromClassicOnlyRelease(t *testing.T) {
 }
 
 // TestRollingUpgradeFromKIP848Release upgrades a cluster while a group of each protocol reads. In every mix of versions
-// each record is read once, a new member can join and leave, and every sidecar serves commits.
+// each record is read once, a new member can join and leave, and every sidecar serves commits. A transactional group,
+// which the old release migrates upstream, stays there and copies each record once.
 func TestRollingUpgradeFromKIP848Release(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	c := releasedCluster(t, k, releaseWithKIP848)
@@ -67,9 +68,11 @@ func TestRollingUpgradeFromKIP848Release(t *testing.T) {
 		g.produceAndConsume(t, false)
 	}
 	commits, offset := createTopic(t, k, "upgraded-commits", 1), int64(0)
+	copier := startContinuousCopy(t, k, c, "upgraded-copy")
+	checkOwner(t, c.Sidecars[0], copier.group, "upstream", "transactions")
 	for _, s := range c.Sidecars {
 		before := groups["consumer"].waitStable(t, "consumer", groups["consumer"].a)
-		upgrade(t, c, s)
+		copier.during(t, func() { upgrade(t, c, s) })
 		groups["consumer"].checkNoRebalance(t, before, "consumer", groups["consumer"].a)
 		for groupType, g := range groups {
 			g.b = g.joinAs(t, g.client, s.Addr())
@@ -87,6 +90,59 @@ func TestRollingUpgradeFromKIP848Release(t *testing.T) {
 		}
 	}
 	checkOffsetEverywhere(t, c, "upgraded-commits", commits, offset)
+	checkOwner(t, c.Sidecars[0], copier.group, "upstream", "transactions")
+	copier.finish(t)
+}
+
+// A transactional group copies each record once while its sidecars are rolled back, the active one last. The old
+// release then migrates the group upstream.
+func TestRollbackKeepsCopyingExactlyOnce(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	binary := buildCommit(t, releaseWithKIP848)
+	c := startCluster(t, k, 3, 3)
+	copier := startContinuousCopy(t, k, c, "rolled-back-copy")
+	active := activeSidecar(t, c)
+	checkOwner(t, active, copier.group, "here", "transactions")
+	for _, s := range append(runningExcept(c, active), active) {
+		copier.during(t, func() { restartWith(t, c, s, func(cmd *exec.Cmd) { cmd.Path = binary }) })
+	}
+	checkOwner(t, active, copier.group, "upstream", "handover") // what the old release calls any reason it does not know
+	copier.finish(t)
+}
+
+// continuousCopy is a transactional group with one member that is kept busy while sidecars are replaced.
+type continuousCopy struct {
+	*copyGroup
+	kafka   *lab.Kafka
+	written int
+}
+
+// startContinuousCopy starts the member and waits until it has committed transactions.
+func startContinuousCopy(t *testing.T, k *lab.Kafka, c *lab.Cluster, name string) *continuousCopy {
+	t.Helper()
+	g := &continuousCopy{copyGroup: newCopyGroup(t, k, copiers()["franz-go"], bootstrapAddrs(c), name), kafka: k}
+	g.join(t, "10")
+	g.during(t, func() {})
+	return g
+}
+
+// during gives the member records to copy while action runs and afterwards, and waits until it has copied them.
+func (g *continuousCopy) during(t *testing.T, action func()) {
+	t.Helper()
+	feed := func(records int) {
+		produce(t, g.kafka.Addrs(), g.from, g.written, g.written+records)
+		g.written += records
+	}
+	feed(300)
+	action()
+	feed(20)
+	waitCaughtUp(t, newAdmin(t, g.kafka.Addrs()), g.group, g.from, 60*time.Second)
+}
+
+func (g *continuousCopy) finish(t *testing.T) {
+	t.Helper()
+	g.leave(t)
+	checkExactlyOnce(t, g.kafka.Addrs(), g.to, g.written)
 }
 
 // releasedCluster starts three voters that run the given commit.
@@ -104,15 +160,27 @@ func releasedCluster(t *testing.T, k *lab.Kafka, commit string) *lab.Cluster {
 // upgrade restarts a sidecar with the current build, on the same data directory.
 func upgrade(t *testing.T, c *lab.Cluster, s *lab.Sidecar) {
 	t.Helper()
+	restartWith(t, c, s, nil)
+}
+
+// restartWith restarts a sidecar with command as its lab.Sidecar.Command, and waits until the cluster has settled.
+func restartWith(t *testing.T, c *lab.Cluster, s *lab.Sidecar, command func(*exec.Cmd)) {
+	t.Helper()
 	terminateCleanly(t, s)
-	s.Command = nil
+	s.Command = command
 	check(t, s.Up())
 	check(t, c.WaitSettled(60*time.Second, 3))
 }
 
+// builtCommits caches the results of buildCommit.
+var builtCommits = map[string]string{}
+
 // buildCommit builds the sidecar from a commit of this repository and returns the binary's path.
 func buildCommit(t *testing.T, commit string) string {
 	t.Helper()
+	if binary, ok := builtCommits[commit]; ok {
+		return binary
+	}
 	source := tempDir(t, commit)
 	archive, binary := filepath.Join(source, "source.tar"), filepath.Join(source, "offset-sidecar")
 	if _, err := lab.Run(time.Minute, nil, "git", "-C", labPaths(t).Root, "archive", "-o", archive, commit); err != nil {
@@ -124,5 +192,6 @@ func buildCommit(t *testing.T, commit string) string {
 	_, err = lab.Run(10*time.Minute, nil, "go", "-C", source, "build", "-buildvcs=false", "-o", binary,
 		"./cmd/offset-sidecar")
 	check(t, err)
+	builtCommits[commit] = binary
 	return binary
 }
