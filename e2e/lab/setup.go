@@ -41,6 +41,16 @@ var Rust = sync.OnceValue(func() error {
 	return err
 })
 
+// KubernetesTools installs Kubernetes once, and returns the directory that contains helm and kubectl.
+var KubernetesTools = sync.OnceValues(func() (string, error) {
+	p, err := Setup()
+	if err != nil {
+		return "", err
+	}
+	out, err := Run(10*time.Minute, nil, "bash", filepath.Join(p.Root, "e2e", "setup"), "kubernetes")
+	return out[strings.LastIndex(out, "\n")+1:], err
+})
+
 // Jars returns the class path of a Kafka version.
 func (p Paths) Jars(version string) string {
 	return filepath.Join(p.Cache, "kafka-"+version) + "/*"
