@@ -1,0 +1,90 @@
+// Counter is the application of the Kubernetes tests. It reads a topic in a consumer group, and reports every record
+// that it has processed before it commits.
+//
+//	KAFKA_BOOTSTRAP_SERVERS=kafka:9092 counter -topic orders -group orders [-report processed] [-for 10s]
+//
+// It prints "got PARTITION OFFSET KEY" for each record. With -report it also writes a record to that topic, which
+// outlives the pod: the key is the processed record's, and the value is the pod's name. On SIGTERM it finishes the
+// current poll and leaves the group.
+package main
+
+import (
+	"context"
+	"flag"
+	"log"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+func main() {
+	topic := flag.String("topic", "orders", "the topic to read")
+	group := flag.String("group", "orders", "the consumer group")
+	report := flag.String("report", "", "the topic to which processed records are reported")
+	duration := flag.Duration("for", 0, "exit this long after the first record; 0 means never")
+	session := flag.Duration("session-timeout", 45*time.Second, "the group's session timeout")
+	flag.Parse()
+	log.SetFlags(log.Ltime | log.Lmicroseconds)
+	log.SetOutput(os.Stdout)
+
+	pod, err := os.Hostname()
+	if err != nil {
+		log.Fatal(err)
+	}
+	client, err := kgo.NewClient(
+		kgo.SeedBrokers(strings.Split(os.Getenv("KAFKA_BOOTSTRAP_SERVERS"), ",")...),
+		kgo.ClientID(pod),
+		kgo.ConsumerGroup(*group),
+		kgo.ConsumeTopics(*topic),
+		kgo.SessionTimeout(*session),
+		kgo.DisableAutoCommit(),
+		kgo.BlockRebalanceOnPoll(),
+		kgo.OnPartitionsAssigned(logPartitions("assigned")),
+		kgo.OnPartitionsRevoked(logPartitions("revoked")),
+		kgo.OnPartitionsLost(logPartitions("lost")),
+	)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.CloseAllowingRebalance()
+
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
+	defer stop()
+	log.Print("started")
+	for first := true; ctx.Err() == nil; client.AllowRebalance() {
+		fetches := client.PollFetches(ctx)
+		if err := fetches.Err(); err != nil && ctx.Err() == nil {
+			log.Print("fetch: ", err)
+		}
+		if fetches.NumRecords() == 0 {
+			continue
+		}
+		if first && *duration > 0 {
+			time.AfterFunc(*duration, stop)
+		}
+		first = false
+		var reports []*kgo.Record
+		for r := range fetches.RecordsAll() {
+			log.Printf("got %d %d %s", r.Partition, r.Offset, r.Key)
+			reports = append(reports, &kgo.Record{Topic: *report, Key: r.Key, Value: []byte(pod)})
+		}
+		if *report != "" {
+			if err := client.ProduceSync(context.Background(), reports...).FirstErr(); err != nil {
+				log.Fatal("report: ", err)
+			}
+		}
+		if err := client.CommitUncommittedOffsets(context.Background()); err != nil {
+			log.Print("commit: ", err)
+		}
+	}
+}
+
+func logPartitions(event string) func(context.Context, *kgo.Client, map[string][]int32) {
+	return func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) {
+		log.Println(event, partitions)
+	}
+}
