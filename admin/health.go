@@ -44,6 +44,8 @@ type Probe struct {
 	Started func() []Check
 	// Ready returns the readiness checks, including informational ones.
 	Ready func() []Check
+	// Joined returns the check that /readyz?joined adds: the sidecar has been part of its cluster.
+	Joined func() Check
 	// Alive checks that the process is responsive. It may block if the process is stuck.
 	Alive func() error
 	// Status returns the value of /status.
@@ -139,7 +141,13 @@ func (s *Server) Close() {
 func (s *Server) healthHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /startup", func(w http.ResponseWriter, _ *http.Request) { writeChecks(w, s.probe.Started()) })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { writeChecks(w, s.probe.Ready()) })
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
+		checks := s.probe.Ready()
+		if r.URL.Query().Has("joined") {
+			checks = append(checks, s.probe.Joined())
+		}
+		writeChecks(w, checks)
+	})
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) {
 		writeChecks(w, []Check{s.checkAlive()})
 	})

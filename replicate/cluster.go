@@ -39,6 +39,10 @@ type ClusterConfig struct {
 	// Voters are spread across values of Zone and Machine. Version is shown in the member list.
 	Zone, Machine, Version string
 	Security               Security
+	// Pod is the name of the Kubernetes pod, if known. It is shown in the member list.
+	Pod string
+	// UpstreamSeeds is the value of --upstream. Peers only learn whether theirs is the same.
+	UpstreamSeeds []string
 	// Level is the feature level. It increases with each release that adds a coordinator feature which older releases
 	// cannot serve.
 	Level int

@@ -2,7 +2,9 @@ package replicate
 
 import (
 	"fmt"
+	"hash/crc32"
 	"log/slog"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -28,7 +30,8 @@ func (m *membership) openGossip() (*gossip.Pool, error) {
 func (c ClusterConfig) gossipConfig(node, peerAddr string, logger *slog.Logger) gossip.Config {
 	tags := map[string]string{
 		gossip.TagPeer: peerAddr, gossip.TagZone: c.Zone, gossip.TagMachine: c.Machine, gossip.TagRevision: c.Revision,
-		gossip.TagVersion: c.Version, gossip.TagRequestedRole: c.RequestedRole,
+		gossip.TagVersion: c.Version, gossip.TagRequestedRole: c.RequestedRole, gossip.TagPod: c.Pod,
+		gossip.TagSeeds: c.seedsHash(),
 	}
 	if c.Level > 0 {
 		tags[gossip.TagLevel] = strconv.Itoa(c.Level)
@@ -52,6 +55,12 @@ func (c ClusterConfig) gossipConfig(node, peerAddr string, logger *slog.Logger) 
 		config.Timing = *c.hooks.gossipTiming
 	}
 	return config
+}
+
+// seedsHash returns the value of gossip.TagSeeds.
+func (c ClusterConfig) seedsHash() string {
+	seeds := strings.Join(slices.Sorted(slices.Values(c.UpstreamSeeds)), ",")
+	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(seeds)))
 }
 
 // splitHint returns advice for the operator about another cluster that has our name. dir is our data directory.

@@ -42,6 +42,8 @@ type MemberInfo struct {
 	// These come from the member's gossip, and are "" until it has arrived.
 	Zone, Machine, Version, GossipAddr, PeerAddr string
 	Upstream                                     string // see upstreamOf
+	Pod                                          string // "" outside Kubernetes, and for earlier versions
+	OtherSeeds                                   bool   // its --upstream is not known to be the same as ours
 }
 
 // NodeStatus describes this node and its view of the cluster.
@@ -110,6 +112,14 @@ func (n *Node) GossipAddr() string {
 		return ""
 	}
 	return n.membership.gossip.Addr()
+}
+
+// LastJoin returns the result of the last attempt to reach the --join addresses.
+func (n *Node) LastJoin() gossip.JoinResult {
+	if n.membership == nil {
+		return gossip.JoinResult{Outcome: gossip.Joined}
+	}
+	return n.membership.gossip.LastJoin()
 }
 
 // PeerAddr returns the advertised address of the peer port, or "" on a standalone node.
@@ -188,7 +198,7 @@ func (n *Node) Members() []MemberInfo {
 	m.mu.Unlock()
 	// A forwarder relies on the configuration pushed by the leader, because the tags of dead members are stale.
 	_, _, pushed, _ := m.status.configuration()
-	infos, ownTags := map[string]*MemberInfo{}, m.tags()
+	infos, ownTags, ownSeeds := map[string]*MemberInfo{}, m.tags(), m.config.seedsHash()
 	for _, g := range m.gossip.Members() {
 		infos[g.ID] = &MemberInfo{
 			ID:            g.ID,
@@ -201,6 +211,8 @@ func (n *Node) Members() []MemberInfo {
 			GossipAddr:    g.GossipAddr,
 			PeerAddr:      g.PeerAddr,
 			Upstream:      upstreamOf(g.Tags, ownTags),
+			Pod:           g.Tags[gossip.TagPod],
+			OtherSeeds:    g.Tags[gossip.TagSeeds] != ownSeeds,
 		}
 		// The configuration is more recent than the tags.
 		if len(configuration.Servers) > 0 || len(pushed) > 0 && !slices.Contains(pushed, g.ID) {

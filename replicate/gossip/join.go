@@ -10,6 +10,25 @@ import (
 	"time"
 )
 
+// JoinOutcome classifies an attempt to join. If the addresses fail in different ways, the highest value applies.
+type JoinOutcome uint8
+
+// Outcomes of an attempt to join.
+const (
+	Pending    JoinOutcome = iota // the first attempt has not finished
+	Joined                        // no address failed, or there is none but our own
+	Unresolved                    // no name in Config.Join resolves
+	Refused                       // nothing listens at an address
+	NoResponse                    // a connection timed out, or has no route
+	Rejected                      // a peer has a different key or cluster name
+)
+
+// JoinResult is the result of an attempt to join.
+type JoinResult struct {
+	Outcome JoinOutcome
+	Errors  string // why names or addresses failed; "" if none did
+}
+
 // joinLoop keeps trying to join peers: frequently while there are none, and occasionally afterwards so that a
 // partitioned cluster heals. DNS names are resolved again on every attempt.
 func (g *Pool) joinLoop() {
@@ -77,6 +96,7 @@ func (g *Pool) joinOnce() {
 	ctx, cancel := context.WithTimeout(g.transport.ctx, 2*streamTimeout)
 	defer cancel()
 	addresses, problems := g.seeds(ctx)
+	unresolved, outcome := len(problems) > 0 && len(problems) == len(g.config.Join), Joined
 	if alone, _ := g.connectivity(); alone && g.config.LoadAddresses != nil {
 		addresses = append(addresses, g.config.LoadAddresses()...)
 	}
@@ -96,14 +116,28 @@ func (g *Pool) joinOnce() {
 			if err := g.Join(address); err != nil {
 				mu.Lock()
 				problems = append(problems, address+": "+lastLine(err))
+				outcome = max(outcome, outcomeOf(err))
 				mu.Unlock()
 			}
 		})
 	}
 	joiners.Wait()
 	slices.Sort(problems)
-	text := strings.Join(problems, "; ")
-	g.joinError.Store(&text)
+	if unresolved {
+		outcome = Unresolved
+	}
+	g.lastJoin.Store(&JoinResult{Outcome: outcome, Errors: strings.Join(problems, "; ")})
+}
+
+// outcomeOf classifies an error of Join, which memberlist has flattened to text.
+func outcomeOf(err error) JoinOutcome {
+	switch text := err.Error(); {
+	case strings.Contains(text, "connection refused"):
+		return Refused
+	case strings.Contains(text, "dial tcp"), strings.Contains(text, "i/o timeout"):
+		return NoResponse
+	}
+	return Rejected
 }
 
 // Join exchanges member lists with the sidecar at address. The Pool does this by itself for Config.Join.
@@ -152,12 +186,10 @@ func (g *Pool) seeds(ctx context.Context) (addresses, problems []string) {
 }
 
 // JoinError returns why the last join attempt failed, or "" if it did not.
-func (g *Pool) JoinError() string {
-	if text := g.joinError.Load(); text != nil {
-		return *text
-	}
-	return ""
-}
+func (g *Pool) JoinError() string { return g.LastJoin().Errors }
+
+// LastJoin returns the result of the last join attempt.
+func (g *Pool) LastJoin() JoinResult { return *g.lastJoin.Load() }
 
 // saveAddresses persists the peers' addresses for the next start, when the --join addresses may be stale.
 func (g *Pool) saveAddresses() {

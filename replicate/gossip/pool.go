@@ -33,7 +33,7 @@ type Pool struct {
 	clusterID   atomic.Pointer[string] // our own; "" while unknown
 	brokenConns atomic.Uint64          // connections that timed out or were closed early
 	rejections  atomic.Uint64          // counted by reject
-	joinError   atomic.Pointer[string] // why the last join attempt failed
+	lastJoin    atomic.Pointer[JoinResult]
 
 	tagsMu   sync.Mutex
 	sentTags map[string]string
@@ -67,6 +67,7 @@ func Open(c Config) (*Pool, error) {
 		events: make(chan serf.Event, 64), viewStale: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
 	g.sentTags = g.allTags(c.Tags)
+	g.lastJoin.Store(&JoinResult{})
 	g.noteClusterID(c.Tags)
 	g.view.Store(&memberView{changed: make(chan struct{})})
 	config, err := g.serfConfig()
@@ -403,7 +404,21 @@ func (g *Pool) allTags(tags map[string]string) map[string]string {
 			}
 		}
 	}
+	for _, optional := range []string{TagPod, TagSeeds} {
+		if encodedSize(all) > memberlist.MetaMaxSize {
+			delete(all, optional)
+		}
+	}
 	return all
+}
+
+// encodedSize returns an upper bound on the size of tags in serf's encoding: a magic byte and a MessagePack map.
+func encodedSize(tags map[string]string) int {
+	size := 1 + 3
+	for tag, value := range tags {
+		size += 1 + len(tag) + 3 + len(value)
+	}
+	return size
 }
 
 func (g *Pool) noteClusterID(tags map[string]string) {

@@ -427,3 +427,13 @@ func TestGossipNetworkErrorsAreNotRejections(t *testing.T) {
 		}
 	}
 }
+
+func TestAPodNameThatDoesNotFitIsOmitted(t *testing.T) {
+	for length, want := range map[int]bool{63: true, 253: false} {
+		tags := map[string]string{TagPod: strings.Repeat("p", length), TagZone: strings.Repeat("z", 300)}
+		g := &Pool{config: Config{StaticTags: tags}}
+		if all := g.allTags(nil); (all[TagPod] != "") != want || all[TagZone] == "" {
+			t.Errorf("pod name of %d bytes: tags are %v", length, all)
+		}
+	}
+}

@@ -395,6 +395,9 @@ func (s *Sidecar) restart(plan restartPlan) (*Sidecar, error) {
 	if openErr != nil {
 		return nil, errors.Join(err, openErr)
 	}
+	if s.joined.Load() { // its data directory may have been replaced
+		next.setJoined()
+	}
 	if err != nil { // the new sidecar has the old data and will try again
 		s.logger.Error("auto-recovery failed", "err", err)
 	}

@@ -74,6 +74,7 @@ type Sidecar struct {
 	closeOnce     sync.Once
 	openedAt      time.Time
 	draining      atomic.Bool
+	joined        atomic.Bool  // it has been part of its cluster
 	lastHandover  atomic.Int64 // time of the last handover request, in Unix nanoseconds
 	drainDeadline atomic.Int64 // end of --max-drain, in Unix nanoseconds
 	closers       []func()     // cleanup functions, in opening order
@@ -92,7 +93,7 @@ func Open(config *settings.Config, logger *slog.Logger) (*Sidecar, error) {
 	}
 	for _, open := range []func() error{
 		s.openTelemetry, s.bindAdmin, s.bindContainerSocket, s.openUpstream, s.openStore, s.openTopic,
-		s.openCoordinator, s.openProxy, s.openLag, s.openAdmin, s.serveContainerSocket,
+		s.openCoordinator, s.openProxy, s.openLag, s.openJoined, s.openAdmin, s.serveContainerSocket,
 	} {
 		if err := open(); err != nil {
 			return nil, errors.Join(err, s.closeAll())

@@ -26,6 +26,7 @@ func (s *Sidecar) probe() admin.Probe {
 	return admin.Probe{
 		Started:    func() []admin.Check { return []admin.Check{s.checkListeners()} },
 		Ready:      s.readinessChecks,
+		Joined:     s.checkJoined,
 		Alive:      s.coordinatorAlive,
 		Status:     func() any { return s.Status() },
 		Members:    func() any { return s.Members() },

@@ -85,14 +85,15 @@ func TestSidecarsOnOneMachineNeedNoSecret(t *testing.T) {
 
 // In Kubernetes, POD_IP and a secret are enough. Without --join, the sidecar stays on loopback.
 func TestPodIPIsBoundAndAdvertised(t *testing.T) {
-	env := map[string]string{"POD_IP": "192.0.2.7", "NODE_NAME": "node-1"}
+	env := map[string]string{"POD_IP": "192.0.2.7", "NODE_NAME": "node-1", "POD_NAME": "orders-0"}
 	c := loadValid(t, env, map[string]string{"join": "192.0.2.1", "join-token": "s"})
 	if p := c.Peers; p.Gossip != "192.0.2.7:7946" || p.Peer != "192.0.2.7:7947" || p.Machine != "node-1" {
 		t.Errorf("%+v", p)
 	}
 	c = loadValid(t, env, map[string]string{"join": "192.0.2.1", "join-token": "s", "gossip": "0.0.0.0:1", "machine": "m"})
 	cluster, err := c.ClusterConfig()
-	if err != nil || cluster.Gossip != "0.0.0.0:1" || cluster.Advertise != "192.0.2.7" || cluster.Machine != "m" || cluster.Name != "c" {
+	if err != nil || cluster.Gossip != "0.0.0.0:1" || cluster.Advertise != "192.0.2.7" || cluster.Machine != "m" || cluster.Name != "c" ||
+		cluster.Pod != "orders-0" {
 		t.Errorf("%+v %v", cluster, err)
 	}
 	if c = loadValid(t, env, map[string]string{}); c.Peers.Gossip != defaultGossip {

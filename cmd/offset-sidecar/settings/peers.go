@@ -38,6 +38,7 @@ type PeersConfig struct {
 	Quorum          bool   // --commit-acks quorum
 	Zone, Machine   string
 	Revision        string
+	Pod             string // $POD_NAME
 	Spot            bool
 
 	CertFile, KeyFile, CAFile string
@@ -64,6 +65,7 @@ func (c *Config) ResolvePeers(lookup func(string) (string, bool)) error {
 	if ip, ok := lookup("POD_IP"); ok && net.ParseIP(ip) != nil {
 		p.podIP = ip
 	}
+	p.Pod, _ = lookup("POD_NAME")
 	if p.Machine == "" {
 		if name, ok := lookup("NODE_NAME"); ok && parseTag(&p.Machine, name) == nil {
 			p.Machine = name
@@ -375,6 +377,8 @@ func (c *Config) ClusterConfig() (*replicate.ClusterConfig, error) {
 		Machine:         p.Machine,
 		Revision:        p.Revision,
 		Spot:            p.Spot,
+		Pod:             p.Pod,
+		UpstreamSeeds:   c.Upstream.Seeds,
 		Version:         c.Version,
 		Security:        security,
 	}, nil

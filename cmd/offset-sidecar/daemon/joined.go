@@ -1,0 +1,205 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
+	"github.com/offset-sidecar/offset-sidecar/upstream"
+)
+
+// This file implements /readyz?joined, which stops a rollout whose sidecars cannot join their cluster.
+
+const (
+	// joinedKey is the local store's key for the revision in which this sidecar has joined its cluster.
+	joinedKey = "joined"
+
+	joinPollInterval = 250 * time.Millisecond
+	// joinWarnAfter is how long a start may take. CoreDNS remembers for up to 30 s that a Service had no pods.
+	joinWarnAfter = 35 * time.Second
+)
+
+// joinProblem is the reason why a sidecar has not joined its cluster.
+type joinProblem struct {
+	cause  string // constant
+	detail string
+	hint   string // "" if there is nothing to fix yet
+}
+
+func (p *joinProblem) String() string {
+	text := p.cause
+	if p.detail != "" {
+		text += " (" + p.detail + ")"
+	}
+	if p.hint != "" {
+		text += "; " + p.hint
+	}
+	return text
+}
+
+// joinState is what a sidecar knows about its way into the cluster.
+type joinState struct {
+	self      string
+	members   []replicate.MemberInfo
+	hasActive bool
+	attempt   gossip.JoinResult // the last attempt to reach the --join addresses
+	waiting   string            // replicate.NodeStatus.Waiting
+	arbiter   bool              // the upstream cluster elects the sidecar that bootstraps
+
+	upstreamReached bool
+	upstreamErr     error
+}
+
+// problem returns nil if the sidecar is part of its cluster, and otherwise the cause that should be fixed first.
+func (j joinState) problem() *joinProblem {
+	peers := slices.DeleteFunc(slices.Clone(j.members), func(m replicate.MemberInfo) bool {
+		return m.ID == j.self || m.State != gossip.Alive.String() && m.State != gossip.Leaving.String()
+	})
+	// A sidecar may join during an upstream outage, but not with an --upstream that has never worked and that its peers
+	// do not share.
+	unproven := !j.upstreamReached && slices.ContainsFunc(peers, func(m replicate.MemberInfo) bool { return m.OtherSeeds })
+	own, other := findUpstreamMismatch(j.self, j.members)
+	switch {
+	case j.upstreamErr != nil && unproven:
+		return j.upstreamProblem("the upstream cluster cannot be reached, and --upstream differs from the peers'")
+	case j.upstreamErr != nil && j.arbiter && !j.hasActive && j.waiting != "":
+		return j.upstreamProblem("the upstream cluster cannot be reached to elect the sidecar that bootstraps")
+	case unproven:
+		return &joinProblem{cause: "connecting to the upstream cluster"}
+	case other.Upstream != "" && other.Active:
+		return &joinProblem{
+			"the active sidecar is connected to a different upstream cluster",
+			fmt.Sprintf("cluster id %s, not %s", other.Upstream, own), "check --upstream, --cluster and --join",
+		}
+	// A sidecar that bootstrapped alone has joined only if later ones will be able to find it.
+	case j.hasActive && (len(peers) > 0 || j.attempt.Outcome != gossip.Pending && j.attempt.Outcome != gossip.Unresolved):
+		return nil
+	case len(peers) > 0:
+		return &joinProblem{
+			"peers were found, but no active sidecar", j.waiting,
+			"if this lasts, run 'offset-sidecar members', and check that a NetworkPolicy allows the --peer port",
+		}
+	}
+	return j.discoveryProblem()
+}
+
+func (j joinState) upstreamProblem(cause string) *joinProblem {
+	return &joinProblem{cause, j.upstreamErr.Error(), upstream.Hint(j.upstreamErr)}
+}
+
+// discoveryProblem returns why a sidecar has found no peers.
+func (j joinState) discoveryProblem() *joinProblem {
+	switch detail := j.attempt.Errors; j.attempt.Outcome {
+	case gossip.Unresolved:
+		return &joinProblem{
+			"the --join name does not resolve", detail,
+			"if this lasts, check that --join names a headless Service that selects this pod and sets " +
+				"publishNotReadyAddresses, and that a NetworkPolicy allows DNS",
+		}
+	case gossip.NoResponse:
+		return &joinProblem{
+			"the peers do not respond", detail,
+			"check that a NetworkPolicy or firewall allows the --gossip port (TCP and UDP) and the --peer port " +
+				"between the sidecars",
+		}
+	case gossip.Refused:
+		return &joinProblem{
+			"no sidecar listens at the --join addresses", detail,
+			"if this lasts, check the port in --join, and that no NetworkPolicy rejects connections to it",
+		}
+	case gossip.Rejected:
+		return &joinProblem{
+			"the peers reject this sidecar", detail,
+			"give all sidecars the same --cluster, and the same --join-token or --gossip-key-file",
+		}
+	}
+	return &joinProblem{cause: "no active sidecar yet", detail: j.waiting}
+}
+
+// checkJoined returns the check that /readyz?joined adds. Once it has passed, it always does.
+func (s *Sidecar) checkJoined() admin.Check {
+	if problem := s.joinProblem(); problem != nil {
+		return admin.Check{Name: "joined", Critical: true, Detail: problem.String()}
+	}
+	return admin.Check{Name: "joined", OK: true, Critical: true}
+}
+
+// joinProblem returns nil if the sidecar has ever been part of its cluster.
+func (s *Sidecar) joinProblem() *joinProblem {
+	if s.joined.Load() {
+		return nil
+	}
+	err := s.upstream.Err()
+	problem := joinState{
+		self: s.node.ID(), members: s.node.Members(), hasActive: s.node.HasActive() || s.coordinator.Status().Active,
+		attempt: s.node.LastJoin(), waiting: s.node.Status().Waiting, arbiter: s.config.Peers.Arbiter,
+		// Clients with a login of their own can use an upstream cluster that the sidecar cannot log in to.
+		upstreamReached: !s.upstream.Brokers().At.IsZero() || errors.Is(err, upstream.ErrLoginRequired),
+		upstreamErr:     err,
+	}.problem()
+	if problem == nil {
+		s.setJoined()
+	}
+	return problem
+}
+
+// joinedValue returns the value of joinedKey. A pod of a new revision must join again, even if it keeps its volume.
+func (s *Sidecar) joinedValue() string { return "revision " + s.config.Peers.Revision }
+
+// setJoined records that the sidecar has joined, so that a restart during an outage does not make it unready.
+func (s *Sidecar) setJoined() {
+	if len(s.config.Peers.Join) > 0 {
+		if err := s.node.Local().Put(joinedKey, []byte(s.joinedValue())); err != nil {
+			s.logger.Debug("cannot record that the sidecar has joined its cluster", "err", err)
+		}
+	}
+	s.joined.Store(true)
+}
+
+// openJoined restores the state of /readyz?joined.
+func (s *Sidecar) openJoined() error {
+	value, _ := s.node.Local().Get(joinedKey) // after an error, the sidecar only has to join again
+	s.joined.Store(string(value) == s.joinedValue())
+	if len(s.config.Peers.Join) > 0 && !s.joined.Load() {
+		s.start(s.logJoining)
+	}
+	return nil
+}
+
+// logJoining logs what keeps the sidecar from joining its cluster, because the kubelet reports only the status code of
+// a failed probe. Most causes also occur in a normal start, so they are warnings only after joinWarnAfter.
+func (s *Sidecar) logJoining(ctx context.Context) {
+	poll := time.NewTicker(joinPollInterval)
+	defer poll.Stop()
+	logged := map[string]slog.Level{} // by cause
+	for {
+		select {
+		case <-poll.C:
+		case <-ctx.Done():
+			return
+		}
+		problem, waited := s.joinProblem(), time.Since(s.openedAt)
+		if problem == nil {
+			s.logger.Info("joined the cluster", "after", waited.Round(time.Millisecond))
+			return
+		}
+		level := slog.LevelInfo
+		if waited >= joinWarnAfter {
+			level = slog.LevelWarn
+		}
+		if before, ok := logged[problem.cause]; ok && before == level || level == slog.LevelInfo && problem.hint == "" {
+			continue
+		}
+		logged[problem.cause] = level
+		s.logger.Log(ctx, level, "waiting to join the cluster", "why", problem.cause, "detail", problem.detail,
+			"join", strings.Join(s.config.Peers.Join, ","), "hint", cmp.Or(problem.hint, "run 'offset-sidecar status'"))
+	}
+}
