@@ -5,7 +5,6 @@ package e2e
 import (
 	"errors"
 	"os/exec"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -181,16 +180,7 @@ func buildCommit(t *testing.T, commit string) string {
 	if binary, ok := builtCommits[commit]; ok {
 		return binary
 	}
-	source := tempDir(t, commit)
-	archive, binary := filepath.Join(source, "source.tar"), filepath.Join(source, "offset-sidecar")
-	if _, err := lab.Run(time.Minute, nil, "git", "-C", labPaths(t).Root, "archive", "-o", archive, commit); err != nil {
-		t.Fatalf("this test needs commit %s in the git history; in a shallow clone run 'git fetch --unshallow': %v",
-			commit, err)
-	}
-	_, err := lab.Run(time.Minute, nil, "tar", "-C", source, "-xf", archive)
-	check(t, err)
-	_, err = lab.Run(10*time.Minute, nil, "go", "-C", source, "build", "-buildvcs=false", "-o", binary,
-		"./cmd/offset-sidecar")
+	binary, err := lab.BuildCommit(commit)
 	check(t, err)
 	builtCommits[commit] = binary
 	return binary

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -27,6 +28,7 @@ const (
 type KafkaConfig struct {
 	Version    string            // defaults to Newest
 	Brokers    int               // defaults to 1; ids start at 1
+	Listen     netip.AddrPort    // the address of a single broker; defaults to a free port on loopback
 	Dir        string            // for data and logs
 	Props      map[string]string // extra broker properties
 	Feature    string            // a feature to downgrade, as NAME=LEVEL
@@ -84,6 +86,9 @@ func StartKafka(c KafkaConfig) (*Kafka, error) {
 	if err != nil {
 		return nil, err
 	}
+	if c.Listen.IsValid() {
+		base = int(c.Listen.Port())
+	}
 	k := &Kafka{config: c, paths: paths, base: base, clusterID: "b2Zmc2V0LXNpZGVjYXItZQ"}
 	if c.Version == Oldest {
 		if err := k.startZooKeeper(); err != nil {
@@ -139,7 +144,12 @@ func (k *Kafka) Add() (*Broker, error) {
 }
 
 // Addr returns the broker's address.
-func (b *Broker) Addr() string { return fmt.Sprintf("127.0.0.1:%d", b.Port) }
+func (b *Broker) Addr() string {
+	if listen := b.kafka.config.Listen; listen.IsValid() {
+		return listen.String()
+	}
+	return fmt.Sprintf("127.0.0.1:%d", b.Port)
+}
 
 // Addrs returns the cluster's comma-separated bootstrap list.
 func (k *Kafka) Addrs() string {

@@ -58,6 +58,30 @@ var Binary = sync.OnceValues(func() (string, error) {
 	return bin, nil
 })
 
+// BuildCommit builds the sidecar from a commit of this repository, with env added to the compiler's environment, and
+// returns the binary's path.
+func BuildCommit(commit string, env ...string) (string, error) {
+	paths, err := Setup()
+	if err != nil {
+		return "", err
+	}
+	source, err := TempDir(commit)
+	if err != nil {
+		return "", err
+	}
+	archive, binary := filepath.Join(source, "source.tar"), filepath.Join(source, "offset-sidecar")
+	if _, err := Run(time.Minute, nil, "git", "-C", paths.Root, "archive", "-o", archive, commit); err != nil {
+		return "", fmt.Errorf("commit %s must be in the git history; in a shallow clone run 'git fetch --unshallow': %w",
+			commit, err)
+	}
+	if _, err := Run(time.Minute, nil, "tar", "-C", source, "-xf", archive); err != nil {
+		return "", err
+	}
+	_, err = Run(10*time.Minute, env, "go", "-C", source, "build", "-buildvcs=false", "-o", binary,
+		"./cmd/offset-sidecar")
+	return binary, err
+}
+
 var tempRoot = sync.OnceValues(func() (string, error) {
 	dir, err := os.MkdirTemp("", "offset-sidecar-e2e-")
 	if err != nil {

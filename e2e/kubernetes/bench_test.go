@@ -1,0 +1,82 @@
+//go:build kubernetes
+
+package kubernetes
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"testing"
+	"time"
+)
+
+// BenchmarkDeployment compares a Deployment of three pods with and without sidecars, and reports medians in seconds:
+//
+//	start     from kubectl apply to the first record
+//	0to3      from kubectl scale to the first record
+//	rollout   from kubectl rollout restart to the end of kubectl rollout status
+//	settled   from kubectl rollout restart until the old pods are gone and all new pods read
+//
+// Each iteration measures both variants, so that they see the same load.
+func BenchmarkDeployment(b *testing.B) {
+	samples := map[string][]float64{}
+	for b.Loop() {
+		for _, variant := range []string{"direct", "sidecar"} {
+			for name, d := range measure(b, variant == "direct") {
+				samples[name+"-"+variant] = append(samples[name+"-"+variant], d.Round(10*time.Millisecond).Seconds())
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(samples)) {
+		values := slices.Sorted(slices.Values(samples[name]))
+		b.Log(name, values)
+		b.ReportMetric((values[(len(values)-1)/2]+values[len(values)/2])/2, "s/"+name)
+	}
+	b.ReportMetric(0, "ns/op")
+}
+
+func measure(b *testing.B, direct bool) map[string]time.Duration {
+	a := newApp(b)
+	defer a.stop()
+	a.direct = direct
+	file := a.deployment()
+	if !direct {
+		a.createSecret()
+		file = a.manifest(current, file)
+	}
+	settle := func() {
+		a.settle(3)
+		if !direct {
+			a.waitForVoters()
+		}
+	}
+	timeToFirstRecord := func(action func()) (d time.Duration) {
+		start := time.Now()
+		action()
+		a.wait(func() error {
+			for _, r := range a.records.since(0) {
+				if d = r.time.Sub(start); d > 0 {
+					return nil
+				}
+			}
+			return errors.New("no record was processed")
+		})
+		settle()
+		return d
+	}
+	scaleToZero := func() {
+		a.setReplicas(0)
+		a.settle(0)
+	}
+
+	times := map[string]time.Duration{"start": timeToFirstRecord(func() { a.apply(file) })}
+	scaleToZero()
+	times["0to3"] = timeToFirstRecord(func() { a.setReplicas(3) })
+	start := time.Now()
+	a.restart()
+	times["rollout"] = time.Since(start)
+	a.settle(3)
+	times["settled"] = time.Since(start)
+	scaleToZero()
+	return times
+}
