@@ -241,18 +241,13 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	owners := map[string]string{}
-	if len(r.Members) > 0 {
-		fmt.Fprintln(t, "\nMEMBER\tCLIENT\tHOST\tACTIVITY\tLAST SEEN\tPARTITIONS")
-	}
+	writeMembers(t, r.Members)
 	for _, m := range r.Members {
-		partitions := 0
 		for _, topic := range m.Partitions {
-			partitions += len(topic.Partitions)
 			for _, p := range topic.Partitions {
 				owners[fmt.Sprintf("%s/%d", topic.Topic, p)] = m.ID
 			}
 		}
-		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%d\n", m.ID, m.Client, m.Host, m.Activity, FormatTime(m.LastSeen), partitions)
 	}
 	if len(r.Offsets) > 0 {
 		fmt.Fprintln(t, "\nTOPIC\tPARTITION\tOFFSET\tEND\tLAG\tBEHIND\tCOMMITTED\tMEMBER\tSTATUS")
@@ -264,6 +259,30 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 			cmp.Or(owners[fmt.Sprintf("%s/%d", o.Topic, o.Partition)], "-"), cmp.Or(o.Status, "-"))
 	}
 	return t.Flush()
+}
+
+// writeMembers writes the table of a group's members. It has a POD column if any member's pod is known.
+func writeMembers(t io.Writer, members []group.MemberDescription) {
+	if len(members) == 0 {
+		return
+	}
+	hasPods := slices.ContainsFunc(members, func(m group.MemberDescription) bool { return m.Pod != "" })
+	fmt.Fprint(t, "\nMEMBER\tCLIENT\tHOST\t")
+	if hasPods {
+		fmt.Fprint(t, "POD\t")
+	}
+	fmt.Fprintln(t, "ACTIVITY\tLAST SEEN\tPARTITIONS")
+	for _, m := range members {
+		partitions := 0
+		for _, topic := range m.Partitions {
+			partitions += len(topic.Partitions)
+		}
+		phrase.Fprintf(t, "%s\t%s\t%s\t", m.ID, m.Client, m.Host)
+		if hasPods {
+			phrase.Fprintf(t, "%s\t", cmp.Or(m.Pod, "-"))
+		}
+		phrase.Fprintf(t, "%s\t%s\t%d\n", m.Activity, FormatTime(m.LastSeen), partitions)
+	}
 }
 
 // formatOwner formats a group's owner, followed by the reason if there is one.

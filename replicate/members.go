@@ -41,9 +41,10 @@ type MemberInfo struct {
 	LastContact time.Duration // time since its last response to the active sidecar; negative if none in this term
 	// These come from the member's gossip, and are "" until it has arrived.
 	Zone, Machine, Version, GossipAddr, PeerAddr string
-	Upstream                                     string // see upstreamOf
-	Pod                                          string // "" outside Kubernetes, and for earlier versions
-	OtherSeeds                                   bool   // its --upstream is not known to be the same as ours
+	Upstream                                     string    // see upstreamOf
+	Pod                                          string    // "" outside Kubernetes, and for earlier versions
+	OtherSeeds                                   bool      // its --upstream is not known to be the same as ours
+	Started                                      time.Time // of its process, by its own clock
 }
 
 // NodeStatus describes this node and its view of the cluster.
@@ -211,6 +212,7 @@ func (n *Node) Members() []MemberInfo {
 			GossipAddr:    g.GossipAddr,
 			PeerAddr:      g.PeerAddr,
 			Upstream:      upstreamOf(g.Tags, ownTags),
+			Started:       time.UnixMicro(g.Started()),
 			Pod:           g.Tags[gossip.TagPod],
 			OtherSeeds:    g.Tags[gossip.TagSeeds] != ownSeeds,
 		}

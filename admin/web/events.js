@@ -29,5 +29,6 @@ export const rejectionItems = (all, withGroup) => all.toReversed().map(r => el('
   ...groupPrefix(r, withGroup),
   el('span', { className: 'muted' }, time(r.at), r.count > 1 ? `, ${number(r.count)} times` : ''),
   el('div', {},
-    el('b', {}, r.client_id || 'A client'), r.host ? ` at ${r.host}` : '', ` tried ${r.asked}: ${r.why} (${r.error})`),
+    el('b', {}, r.client_id || 'A client'), r.pod ? ` in pod ${r.pod}` : r.host ? ` at ${r.host}` : '',
+    ` tried ${r.asked}: ${r.why} (${r.error})`),
   r.way_out ? el('div', { className: 'hint' }, r.way_out) : ''))

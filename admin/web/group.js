@@ -57,7 +57,7 @@ function topicSection(g, name, offsets, owners, maxLag) {
     rank(o.status) < rank('moving') && o.status_since ? el('small', {}, time(o.status_since, true)) : '')
   const memberCell = o => {
     const i = owners.get(o.topic + '/' + o.partition), m = g.members?.[i]
-    return el('span', { title: m?.member ?? '' }, swatch(i), m ? m.instance || m.client_id || m.member : 'none')
+    return el('span', { title: m?.member ?? '' }, swatch(i), m ? m.instance || m.pod || m.client_id || m.member : 'none')
   }
   const columns = [ // heading, class, content
     ['Partition', 'partition', o => o.partition],

@@ -15,7 +15,7 @@ function syncState(m) {
 
 // sidecarCard renders one sidecar. Its version is shown only if it differs from ownVersion.
 const sidecarCard = (m, ownVersion) => el('li', { className: m.active ? 'active' : '' },
-  el('b', { className: 'id', title: m.id }, m.id.slice(0, 8)), m.self ? ' this sidecar' : '',
+  el('b', { className: 'id', title: m.id }, m.pod || m.id.slice(0, 8)), m.self ? ' this sidecar' : '',
   el('div', {}, m.active ? 'active ' : '', m.role || 'unknown'),
   syncState(m),
   el('small', {}, [m.machine, m.zone, m.version !== ownVersion && m.version].filter(Boolean).join(' · ')))

@@ -46,6 +46,7 @@ type MemberName struct {
 	Instance string `json:"instance,omitempty"` // set for static members
 	Client   string `json:"client_id"`
 	Host     string `json:"host"`
+	Pod      string `json:"pod,omitempty"`    // filled in for reports, if known
 	Reason   string `json:"reason,omitempty"` // the client's reason for joining or leaving (KIP-800)
 	// PollInterval is the member's max.poll.interval.ms, set if it left because it exceeded that interval. Java clients
 	// report this as their reason; for other clients it is inferred.
@@ -98,6 +99,9 @@ func (n MemberName) String() string {
 		text = "static member " + Sanitize(n.Instance)
 	} else if text == "" {
 		text = Sanitize(n.ID)
+	}
+	if n.Pod != "" {
+		return text + " in pod " + Sanitize(n.Pod)
 	}
 	if n.Host == "" {
 		return text

@@ -27,8 +27,9 @@ const (
 // Refusal records why and how often a client was rejected.
 type Refusal struct {
 	group.Rejection
-	Since time.Time `json:"since"` // first occurrence
-	At    time.Time `json:"at"`    // last occurrence
+	Pod   string    `json:"pod,omitempty"` // the client's, if known
+	Since time.Time `json:"since"`         // first occurrence
+	At    time.Time `json:"at"`            // last occurrence
 	Count int       `json:"count"`
 }
 
@@ -56,7 +57,7 @@ func (h *RefusalHistory) Add(now time.Time, r group.Rejection) (shouldLog bool) 
 	if !known {
 		evictOldest(h.byGroup, func(history []Refusal) time.Time { return history[len(history)-1].At })
 	}
-	entry := Refusal{r, now, now, 1}
+	entry := Refusal{Rejection: r, Since: now, At: now, Count: 1}
 	if i := slices.IndexFunc(history, func(f Refusal) bool {
 		return f.Client == r.Client && f.Host == r.Host && f.Asked == r.Asked && f.Reason == r.Reason
 	}); i >= 0 {
@@ -182,7 +183,7 @@ func (r *Report) hasRejectedCommit(o *group.OffsetDescription) bool {
 
 // Who returns the client's ID and host for display.
 func (f *Refusal) Who() string {
-	return group.MemberName{Client: cmp.Or(f.Client, "a client"), Host: f.Host}.String()
+	return group.MemberName{Client: cmp.Or(f.Client, "a client"), Host: f.Host, Pod: f.Pod}.String()
 }
 
 // Summary returns who was rejected, how often and why.

@@ -437,3 +437,27 @@ func TestAPodNameThatDoesNotFitIsOmitted(t *testing.T) {
 		}
 	}
 }
+
+func TestAFailedJoinIsClassified(t *testing.T) {
+	silent, err := net.Listen("tcp", "127.0.0.1:0") // never accepts
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	otherName := testConfig()
+	otherName.Cluster = "other"
+	for seed, want := range map[string]JoinOutcome{
+		start(t, testConfig(), "a").Addr(): Joined, start(t, otherName, "b").Addr(): Rejected,
+		"no-such-name": Unresolved, "127.0.0.1:1": Refused, silent.Addr().String(): NoResponse,
+	} {
+		c := testConfig(seed)
+		c.Lookup = func(context.Context, string) ([]string, error) { return nil, &net.DNSError{IsNotFound: true} }
+		g := start(t, c, "c")
+		for g.LastJoin().Outcome == Pending {
+			time.Sleep(time.Millisecond)
+		}
+		if got := g.LastJoin(); got.Outcome != want {
+			t.Errorf("%s: got %v, want outcome %d", seed, got, want)
+		}
+	}
+}

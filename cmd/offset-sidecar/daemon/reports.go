@@ -50,6 +50,7 @@ func (s *Sidecar) groupReports(ctx context.Context) (*report.List, error) {
 	if all.Elsewhere {
 		s.addMigrationStates(ctx, all, s.addUpstreamGroups(ctx, all))
 	}
+	all.AddPods(podNamer(s.node.Members()))
 	return all, nil
 }
 
@@ -135,6 +136,7 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 	s.addEndOffsets(ctx, r)
 	r.Sidecars = s.Members().Summary
 	r.Outage = upstreamNote(s.upstream.Err())
+	r.AddPods(podNamer(s.node.Members()))
 	r.Explain()
 	for i, advice := range r.Advice {
 		r.Advice[i] = s.withAddressFlags(advice)

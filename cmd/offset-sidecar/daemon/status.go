@@ -84,7 +84,7 @@ func (s *Sidecar) checkCoordinator() admin.Check {
 	}
 	for _, m := range status.MembersOf(s.node.Members(), s.node.ID()) {
 		if m.Active && !m.Self {
-			return admin.Check{Name: "coordinator", OK: true, Detail: "sidecar " + status.ShortID(m.ID) + " is active"}
+			return admin.Check{Name: "coordinator", OK: true, Detail: "sidecar " + m.Name() + " is active"}
 		}
 	}
 	return admin.Check{Name: "coordinator", Detail: status.NoActiveSidecar}
@@ -167,6 +167,7 @@ func (s *Sidecar) Status() status.Sidecar {
 	return status.Sidecar{
 		Summary:       status.Summarize(members, node.Waiting, s.config.Peers.AutoRecover),
 		ClusterID:     node.ClusterID,
+		Pod:           s.config.Peers.Pod,
 		Role:          node.Role,
 		ActiveNode:    status.ActiveOf(members),
 		Gossip:        cmp.Or(node.GossipAddr, "off"),

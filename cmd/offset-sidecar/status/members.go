@@ -25,6 +25,7 @@ type Members struct {
 // Member describes one sidecar. The pointer fields are null unless the active sidecar has reported them.
 type Member struct {
 	ID            string `json:"id"`
+	Pod           string `json:"pod,omitempty"`
 	Self          bool   `json:"self"`
 	State         string `json:"state"`
 	Role          string `json:"role"`
@@ -47,6 +48,7 @@ func MembersOf(infos []replicate.MemberInfo, self string) []Member {
 	for _, m := range infos {
 		s := Member{
 			ID:            m.ID,
+			Pod:           m.Pod,
 			Self:          m.ID == self,
 			State:         m.State,
 			Role:          m.Role,
@@ -92,6 +94,9 @@ func (m *Member) hasLeft() bool { return m.State == "left" && m.Role != replicat
 // ShortID returns a prefix of a node id that is long enough to tell a cluster's sidecars apart.
 func ShortID(id string) string { return id[:min(8, len(id))] }
 
+// Name returns the name of the sidecar's pod if it is known, and otherwise its short id.
+func (m *Member) Name() string { return cmp.Or(m.Pod, ShortID(m.ID)) }
+
 // NoActiveSidecar describes a cluster without an active sidecar, in the summary and in the readiness checks.
 const NoActiveSidecar = "no active sidecar: group requests wait, produce and fetch still work"
 
@@ -119,9 +124,9 @@ func Summarize(members []Member, waiting string, autoRecover bool) string {
 		}
 		switch {
 		case m.Role == replicate.RoleVoter && !m.alive():
-			dead = append(dead, ShortID(m.ID))
+			dead = append(dead, m.Name())
 		case m.Role == replicate.RoleVoter && m.InSync != nil && !*m.InSync:
-			behind = append(behind, ShortID(m.ID))
+			behind = append(behind, m.Name())
 		}
 		tracked = tracked || m.InSync != nil
 		if m.Self {
@@ -129,7 +134,7 @@ func Summarize(members []Member, waiting string, autoRecover bool) string {
 		}
 		if m.Active {
 			activeUpstream = m.Upstream
-			active = ShortID(m.ID)
+			active = m.Name()
 			if m.Self {
 				active = "this sidecar, " + active
 			}
@@ -184,7 +189,12 @@ func failoverNote(eligible, voters, dead int, active, autoRecover bool) string {
 func WriteMembers(w io.Writer, s *Members) error {
 	phrase.Fprintf(w, "%s\n\n", s.Summary)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "ID\tROLE\tACTIVE\tSTATE\tLAG\tIN SYNC\tLAST CONTACT\tZONE\tMACHINE\tVERSION\tPEER\tGOSSIP")
+	header := "ID\tROLE\tACTIVE\tSTATE\tLAG\tIN SYNC\tLAST CONTACT\tZONE\tMACHINE\tVERSION\tPEER\tGOSSIP"
+	hasPods := slices.ContainsFunc(s.Members, func(m Member) bool { return m.Pod != "" })
+	if hasPods {
+		header = strings.Replace(header, "\t", "\tPOD\t", 1)
+	}
+	fmt.Fprintln(t, header)
 	untracked := true
 	for _, m := range s.Members {
 		id, active := ShortID(m.ID), ""
@@ -204,6 +214,9 @@ func WriteMembers(w io.Writer, s *Members) error {
 		}
 		row := []string{
 			id, m.Role, active, m.State, lag, inSync, contact, m.Zone, m.Machine, m.Version, m.Peer, m.Gossip,
+		}
+		if hasPods {
+			row = slices.Insert(row, 1, m.Pod)
 		}
 		for i := range row {
 			row[i] = cmp.Or(phrase.Escape(row[i]), "-")

@@ -104,3 +104,11 @@ func TestMembersTable(t *testing.T) {
 		t.Errorf("%s", out.String())
 	}
 }
+
+func TestSummaryNamesPodsWhereTheyAreKnown(t *testing.T) {
+	infos := voters(3, func(m []replicate.MemberInfo) { m[0].Pod, m[2].State = "orders-0", "failed" })
+	got := Summarize(MembersOf(infos, "bbbbbbbb-rest"), "", false)
+	if want := "3 voters, 1 down (cccccccc), active is orders-0"; !strings.HasPrefix(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -18,6 +18,7 @@ type Sidecar struct {
 	Cluster       string             `json:"cluster"`
 	ClusterID     string             `json:"cluster_id"`
 	NodeID        string             `json:"node_id"`
+	Pod           string             `json:"pod,omitempty"`
 	Role          string             `json:"role"`
 	ActiveNode    string             `json:"active_node"`
 	UptimeSeconds int64              `json:"uptime_seconds"`
@@ -83,6 +84,10 @@ func WriteSidecar(w io.Writer, s *Sidecar) error {
 		metadata = fmt.Sprintf("brokers: %s; refreshed %v ago",
 			strings.Join(brokers, ", "), time.Since(*s.Upstream.AskedAt).Round(time.Second))
 	}
+	node := s.NodeID
+	if s.Pod != "" {
+		node += " in pod " + s.Pod
+	}
 	uptime := time.Duration(s.UptimeSeconds) * time.Second
 	_, err := phrase.Fprintf(w, `%s
 
@@ -94,7 +99,7 @@ http, admin   %s, %s
 gossip, peer  %s, %s
 upstream      %s (%s)
 mirroring     %s
-`, s.Summary, s.NodeID, cmp.Or(s.Role, "no role"), active, uptime, s.Version, cluster,
+`, s.Summary, node, cmp.Or(s.Role, "no role"), active, uptime, s.Version, cluster,
 		cmp.Or(s.DataDir, "none (in memory)"), s.Listen, s.HTTP, s.Admin, s.Gossip, s.Peer,
 		strings.Join(s.Upstream.Seeds, ","), metadata, s.Upstream.Offsets)
 	problems := [][2]string{{"error", s.Upstream.Error}, {"warning", s.Upstream.Warning}, {"hint", s.Upstream.Hint}}
