@@ -165,7 +165,9 @@ func TestExamplePodProbesAndVolumesMatchSidecarArguments(t *testing.T) {
 					continue
 				}
 				run++
-				for path, probe := range map[string]podProbe{"/startup": c.Startup, "/livez": c.Live, "/readyz": c.Ready} {
+				for path, probe := range map[string]podProbe{
+					"/startup": c.Startup, "/livez": c.Live, "/readyz?joined": c.Ready,
+				} {
 					if probe.HTTPGet.Path != path || !slices.Contains(c.Args, fmt.Sprintf("--http=:%d", probe.HTTPGet.Port)) {
 						t.Errorf("%s: %+v with %v", name, probe, c.Args)
 					}

@@ -16,7 +16,7 @@ spec:
     matchLabels: {app: orders}
   template:
     metadata:
-      labels: {app: orders}
+      labels: {app: orders, offset-sidecar/cluster: orders}
     spec:
       securityContext:
         fsGroup: 65532 # makes the volume writable by the sidecar
@@ -25,7 +25,7 @@ spec:
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels: {app: orders}
+            matchLabels: {offset-sidecar/cluster: orders}
       initContainers:
         - name: offset-sidecar
           image: offset-sidecar
@@ -41,6 +41,12 @@ spec:
             - --http=:19090
           ports: [{name: sidecar-metrics, containerPort: 19090}]
           env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: OFFSET_SIDECAR_NAMESPACE # with the next variable, makes the cluster's name unique upstream
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: OFFSET_SIDECAR_KUBERNETES_CA
+              valueFrom: {configMapKeyRef: {name: kube-root-ca.crt, key: ca.crt, optional: true}}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: OFFSET_SIDECAR_JOIN_TOKEN
@@ -58,8 +64,10 @@ spec:
           livenessProbe:
             httpGet: {path: /livez, port: 19090}
             timeoutSeconds: 5
-          readinessProbe:
-            httpGet: {path: /readyz, port: 19090}
+          readinessProbe: # stops a rollout whose sidecars cannot join their cluster
+            httpGet: {path: "/readyz?joined", port: 19090}
+            periodSeconds: 1
+            timeoutSeconds: 5
           lifecycle:
             preStop: # hands over to the peers immediately, while the application is still committing
               exec: {command: [/offset-sidecar, handover]}
@@ -79,6 +87,12 @@ spec:
         - name: app # replace with your application, and set bootstrap.servers=127.0.0.1:19092
           image: edenhill/kcat:1.7.1
           args: [-b, "127.0.0.1:19092", -G, orders, -E, orders]
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
   volumeClaimTemplates:
     - metadata:
         name: offset-sidecar
@@ -101,7 +115,7 @@ spec:
     - {name: gossip-udp, port: 7946, protocol: UDP}
     - {name: peer, port: 7947}
 ---
-# Node drains evict one pod at a time, which preserves the quorum.
+# Node drains evict one pod at a time, which preserves the quorum. A budget cannot count the pods of Jobs.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -109,9 +123,10 @@ metadata:
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app: orders}
+    matchLabels: {offset-sidecar/cluster: orders}
+    matchExpressions: [{key: batch.kubernetes.io/job-name, operator: DoesNotExist}]
 ---
-# Restricts the peer ports to the sidecars. Add your application's ports: all unlisted ports are blocked.
+# Admits only the sidecars to the peer ports.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -124,9 +139,15 @@ spec:
     - from:
         - podSelector:
             matchLabels: {app: orders}
+        - podSelector: # other workloads that share these sidecars
+            matchLabels: {offset-sidecar/cluster: orders}
       ports:
         - {port: 7946}
         - {port: 7946, protocol: UDP}
         - {port: 7947}
-    - ports:
-        - {port: 19090} # metrics and health
+    - ports: # All other ports stay open. If other policies restrict these pods, keep only the metrics port, 19090.
+        - {port: 1, endPort: 7945}
+        - {port: 1, endPort: 7945, protocol: UDP}
+        - {port: 7948, endPort: 65535}
+        - {port: 7948, endPort: 65535, protocol: UDP}
+        - {protocol: SCTP}

@@ -65,7 +65,7 @@ func (w *workload) choosePorts(config *settings.Config, values map[string]string
 	conflicts := func(port, extra int) bool {
 		return slices.ContainsFunc(taken, func(t int) bool { return port <= t && t <= port+extra })
 	}
-	w.Ports, w.ClientAddr = maps.Clone(defaultPorts), settings.DialAddr(config.Proxy.Listen)
+	w.Ports, w.Env, w.ClientAddr = maps.Clone(defaultPorts), map[string]string{}, settings.DialAddr(config.Proxy.Listen)
 	if port, _ := strconv.Atoi(settings.PortOf(w.ClientAddr)); config.IsSet("listen") && conflicts(port, 0) {
 		return fmt.Errorf("--listen %s: the application already uses that port; choose another, or remove --listen",
 			config.Proxy.Listen)
@@ -87,7 +87,7 @@ func (w *workload) choosePorts(config *settings.Config, values map[string]string
 			w.ClientAddr = addr
 			fallthrough
 		case "admin": // set in the environment, so that commands run with 'kubectl exec' see it
-			w.Env = append(w.Env, fmt.Sprintf("{name: OFFSET_SIDECAR_%s, value: %q}", strings.ToUpper(name), addr))
+			w.Env["OFFSET_SIDECAR_"+strings.ToUpper(name)] = addr
 		default:
 			values[name] = fmt.Sprintf(":%d", port)
 		}
@@ -234,7 +234,9 @@ func (w *workload) findBrokerRefs(r *wiring, documents []*yaml.Node) (found []br
 				if wired = wired || r.isSidecar(arg.Value); replaced != "" {
 					found = append(found, brokerRef{container: c, arg: arg, oldValue: replaced, newValue: newValue})
 				}
-				flag = textIf(strings.HasPrefix(arg.Value, "-"), arg.Value)
+				if flag = arg.Value; !strings.HasPrefix(flag, "-") {
+					flag = ""
+				}
 			}
 		}
 		if unresolved != "" && len(found) == before && !wired {
@@ -295,8 +297,8 @@ func variables(c *yaml.Node, documents []*yaml.Node) (all []variable) {
 
 // dataOf returns the data of a ConfigMap or the stringData of a Secret, or nil if documents does not have it.
 func dataOf(documents []*yaml.Node, kind, name string) *yaml.Node {
-	for _, d := range documents {
-		if o := d.Content[0]; text(o, "kind") == kind && text(o, "metadata", "name") == name {
+	for _, o := range documents {
+		if text(o, "kind") == kind && text(o, "metadata", "name") == name {
 			return nodeAt(o, map[string]string{"ConfigMap": "data", "Secret": "stringData"}[kind])
 		}
 	}
@@ -362,8 +364,7 @@ func setVariable(c *yaml.Node, name, value string) {
 	i := slices.IndexFunc(env.Content, func(e *yaml.Node) bool { return text(e, "name") == name })
 	if i < 0 {
 		i = len(env.Content)
-		entry := &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{textNode("name"), textNode(name)}}
-		env.Content = append(env.Content, entry)
+		env.Content = append(env.Content, mapping("name", textNode(name)))
 	}
 	e := env.Content[i]
 	if old := nodeAt(e, "value"); old != nil {
@@ -377,4 +378,43 @@ func setVariable(c *yaml.Node, name, value string) {
 		}
 	}
 	e.Content = append(e.Content, textNode("value"), textNode(value))
+}
+
+// wiringReport describes whether the application connects to the sidecar, and what must change if not.
+func (w *workload) wiringReport(found []brokerRef, wired, rewire bool) string {
+	var changes, manual strings.Builder
+	tls := false
+	for _, m := range found {
+		newValue := m.newValue
+		if strings.Contains(newValue, w.ClientAddr) { // omit the rest of the value
+			newValue = w.ClientAddr
+		}
+		if newValue == "" {
+			manual.WriteString("  " + m.String() + "\n")
+		} else {
+			changes.WriteString("  " + m.String() + " → " + newValue + "\n")
+		}
+		tls = tls || strings.HasSuffix(newValue, plaintextProtocol)
+	}
+	text := ""
+	switch {
+	case changes.Len() > 0 && rewire:
+		text = "Changed the application to connect to the sidecar at " + w.ClientAddr + ":\n" + changes.String()
+	case changes.Len() > 0:
+		text = "The application still connects directly to Kafka. Use --rewire to make these changes:\n" +
+			changes.String()
+	case wired:
+		text = "The application already connects to the sidecar.\n"
+	case manual.Len() == 0:
+		text = "No broker address found in the workload. Configure the application to connect to " +
+			w.ClientAddr + ".\n"
+	}
+	if tls && w.LoginFile == "" {
+		text += "The application uses TLS to reach Kafka, so the sidecar needs it too: " +
+			"pass the application's TLS and login settings with --upstream-config FILE.\n"
+	}
+	if manual.Len() > 0 {
+		text += "If the application reads these addresses, change them to " + w.ClientAddr + " manually:\n"
+	}
+	return text + manual.String()
 }

@@ -168,7 +168,7 @@ func TestManifestLeavesExamplesUnchanged(t *testing.T) {
 		file, kind string
 		flags      []string
 	}{
-		{"deployment.yaml", "", nil},
+		{"deployment.yaml", "", []string{"--network-policy", "--disruption-budget", "--spread"}},
 		{"anchors.yaml", "Deployment", []string{"--role", "client", "--join", "orders-sidecars"}},
 	} {
 		content := readExample(t, c.file)
@@ -271,8 +271,9 @@ func TestManifestMountsTheLogin(t *testing.T) {
 	}
 }
 
-func TestJobSidecarHasNoPeers(t *testing.T) {
-	job := cmdtest.File(t, "job.json", `{"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "nightly"}, "spec": {"schedule": "0 3 * * *", "jobTemplate": {"spec": {
+func TestSidecarOfExclusiveJobHasNoPeers(t *testing.T) {
+	job := cmdtest.File(t, "job.json", `{"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "nightly"}, "spec": {"schedule": "0 3 * * *",
+		"concurrencyPolicy": "Forbid", "jobTemplate": {"spec": {
 		"template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]}}}}}}`)
 	code, out, stderr := call(t, nil, "manifest", job, "--full", "--upstream", "kafka:9092")
 	if code != 0 {
@@ -280,7 +281,8 @@ func TestJobSidecarHasNoPeers(t *testing.T) {
 	}
 	all := objects(t, out)
 	sidecar := all["CronJob nightly"].at("spec", "jobTemplate", "spec", "template", "spec", "initContainers", 0)
-	if len(all) != 1 || sidecar == nil || strings.Contains(out, "--join") || strings.Contains(out, `{"`) {
+	if len(all) != 1 || sidecar == nil || strings.Contains(out, "--join") || strings.Contains(out, `{"`) ||
+		all["CronJob nightly"].at("spec", "jobTemplate", "spec", "podReplacementPolicy") != "Failed" {
 		t.Fatalf("%s", out)
 	}
 	startsInPod(t, sidecar)
@@ -310,7 +312,10 @@ func TestManifestReportsInvalidInput(t *testing.T) {
 		"wrong value":     {bare, []string{"--upstream", "kafka"}, "HOST:PORT"},
 		"no arbiter":      {bare, []string{"--upstream", "k:1", "--upstream-offsets", "off"}, "--bootstrap-expect"},
 		"client, no join": {bare, []string{"--upstream", "k:1", "--role", "client"}, "--role client needs --join"},
-		"pods unlabelled": {strings.ReplaceAll(strings.ReplaceAll(bare, "{app: web, tier: front}", "{}"), "{app: web}", "{}"), nil, "no labels"},
+		"wrong quantity":  {bare, []string{"--upstream", "k:1", "--limits", "cpu=much"}, "--limits cpu=much: expected"},
+		"wrong direction": {bare, []string{"--upstream", "k:1", "--default-deny", "in"}, "ingress, egress or both"},
+		"policy in patch": {bare, []string{"--upstream", "k:1", "--network-policy"}, "add --full"},
+		"wrong sharing":   {bare, []string{"--upstream", "k:1", "--share-sidecars", "deploy/web"}, "--share-sidecars"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if c.args == nil {

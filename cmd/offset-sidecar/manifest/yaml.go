@@ -1,11 +1,60 @@
 package manifest
 
 import (
+	_ "embed"
 	"iter"
 	"slices"
+	"strings"
+	"text/template"
 
 	"gopkg.in/yaml.v3"
 )
+
+//go:embed sidecar.tmpl
+var templateText string
+
+// render executes a template of sidecar.tmpl. The templates are valid for any workload, so it panics on an error.
+func (w *workload) render(name string) string {
+	var out strings.Builder
+	functions := template.FuncMap{"yaml": inlineYAML, "lower": strings.ToLower}
+	templates := template.Must(template.New("").Funcs(functions).Parse(templateText))
+	if err := templates.ExecuteTemplate(&out, name, w); err != nil {
+		panic(err)
+	}
+	return out.String()
+}
+
+// parse renders a template that holds YAML.
+func (w *workload) parse(name string) *yaml.Node {
+	document := new(yaml.Node)
+	if err := yaml.Unmarshal([]byte(w.render(name)), document); err != nil {
+		panic(err)
+	}
+	return root(document)
+}
+
+// inlineYAML returns a string or a map of strings as one line of YAML.
+func inlineYAML(value any) string {
+	var node yaml.Node
+	_ = node.Encode(value) // cannot fail for strings
+	if node.Style |= yaml.FlowStyle; strings.Contains(node.Value, "\n") {
+		node.Style = yaml.DoubleQuotedStyle
+	}
+	out, _ := yaml.Marshal(&node)
+	return strings.TrimSuffix(string(out), "\n")
+}
+
+// root returns the content of a document, and any other node unchanged.
+func root(node *yaml.Node) *yaml.Node {
+	if node != nil && node.Kind == yaml.DocumentNode {
+		return node.Content[0]
+	}
+	return node
+}
+
+func mapping(key string, value *yaml.Node) *yaml.Node {
+	return &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{textNode(key), value}}
+}
 
 // nodeAt returns the node at a path of mapping keys, or nil.
 func nodeAt(node *yaml.Node, path ...string) *yaml.Node {
@@ -26,7 +75,7 @@ func nodeAt(node *yaml.Node, path ...string) *yaml.Node {
 // pairs iterates over the keys and values of a mapping. It yields nothing for other nodes.
 func pairs(node *yaml.Node) iter.Seq2[string, *yaml.Node] {
 	return func(yield func(string, *yaml.Node) bool) {
-		if node == nil || node.Kind != yaml.MappingNode {
+		if node = root(node); node == nil || node.Kind != yaml.MappingNode {
 			return
 		}
 		for i := 0; i < len(node.Content); i += 2 {
