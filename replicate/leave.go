@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
@@ -22,6 +23,8 @@ type leaver struct {
 const (
 	leavePoll        = 10 * time.Millisecond
 	peerStopTimeouts = 3 // election timeouts without an active sidecar
+	// departureWindow is how long a departure explains lost connections. It covers Kubernetes' default grace period.
+	departureWindow = 30 * time.Second
 )
 
 // leave blocks until the node has been removed or no node remains that could replace it. If ctx is done first, the
@@ -67,6 +70,16 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// departing reports whether node or this node has recently announced that it leaves, so that a lost connection between
+// them is no failure. If node is "", any member counts.
+func (m *membership) departing(node string) bool {
+	return slices.ContainsFunc(m.gossip.Members(), func(other gossip.Member) bool {
+		announced := other.State == gossip.Leaving || other.State == gossip.Left || other.Tags[gossip.TagLeaving] != ""
+		return (node == "" || other.ID == node || other.ID == m.node.ID()) &&
+			announced && time.Since(other.Since) < departureWindow
+	})
 }
 
 // hasReplacement reports whether another node that can hold a replica is staying. If all nodes leave at once, the

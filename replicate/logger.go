@@ -9,10 +9,12 @@ import (
 	"log/slog"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 )
 
 // raftLogRepeatInterval limits how often a raft message about one peer is logged. Raft logs every failed attempt to
@@ -26,13 +28,25 @@ var routineRaftWarnings = []string{
 	"peer has newer term, stopping replication",
 }
 
-// raftLogger adapts slog to hclog.Logger. Raft's info messages, and its routine or repeated warnings and errors, are
-// logged at debug level.
+// departureMessages start raft's messages about lost connections and elections, which are expected while a sidecar
+// leaves.
+var departureMessages = []string{
+	"failed to appendEntries", "failed to heartbeat", "failed to pipeline", "failed to start pipeline",
+	"failed to contact", "failed to make requestVote", "failed to decode incoming command", "failed to flush response",
+	"heartbeat timeout reached", "Election timeout reached", "rejecting vote request", "rejecting pre-vote request",
+	"new leader elected",
+}
+
+// raftLogger adapts slog to hclog.Logger. Raft's info messages, and its routine, expected or repeated warnings and
+// errors, are logged at debug level.
 type raftLogger struct {
 	log     *slog.Logger
 	name    string
 	args    []any
 	limiter *logLimiter
+	// departing, if set, reports whether a planned departure explains a failure to reach peer. peer is "" if the message
+	// names none.
+	departing func(peer string) bool
 }
 
 // logLimiter records when each message was last logged. Its size is bounded by raft's distinct messages times the
@@ -42,21 +56,16 @@ type logLimiter struct {
 	lastLogged map[string]time.Time
 }
 
-func newRaftLogger(log *slog.Logger) *raftLogger {
-	return &raftLogger{log: log, limiter: &logLimiter{lastLogged: map[string]time.Time{}}}
+func newRaftLogger(log *slog.Logger, departing func(peer string) bool) *raftLogger {
+	return &raftLogger{log: log, departing: departing, limiter: &logLimiter{lastLogged: map[string]time.Time{}}}
 }
 
 // suppress reports whether the same message about the same peer was logged recently.
 func (r *logLimiter) suppress(msg string, args []any) bool {
-	key := msg
-	for i := 0; i+1 < len(args); i += 2 {
-		if name, _ := args[i].(string); name == "peer" || name == "server-id" || name == "id" {
-			key += fmt.Sprint(" ", args[i+1])
-		}
-	}
 	if r == nil {
 		return false
 	}
+	key := msg + " " + peerIn(args)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
@@ -65,6 +74,20 @@ func (r *logLimiter) suppress(msg string, args []any) bool {
 	}
 	r.lastLogged[key] = now
 	return false
+}
+
+// peerIn returns the ID of the peer that a message is about, or "" if it names none.
+func peerIn(args []any) string {
+	for i := 0; i+1 < len(args); i += 2 {
+		switch args[i] {
+		case "peer", "server-id", "target", "last-leader-id":
+			if server, ok := args[i+1].(raft.Server); ok {
+				return string(server.ID)
+			}
+			return fmt.Sprint(args[i+1]) // an ID, or an address, which is the same
+		}
+	}
+	return ""
 }
 
 var _ hclog.Logger = (*raftLogger)(nil)
@@ -91,11 +114,17 @@ func isRoutine(msg string, args []any) bool {
 	return slices.Contains(routineRaftWarnings, msg) || slices.ContainsFunc(args, isClosedConnError)
 }
 
+// isExpected reports whether a raft warning or error is caused by a sidecar that leaves on purpose.
+func (l *raftLogger) isExpected(msg string, args []any) bool {
+	starts := func(prefix string) bool { return strings.HasPrefix(msg, prefix) }
+	return l.departing != nil && slices.ContainsFunc(departureMessages, starts) && l.departing(peerIn(args))
+}
+
 // Log implements hclog.Logger. Info, Warn and Error call it.
 func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	ctx := context.Background()
 	at := slogLevel(level)
-	if at > slog.LevelDebug && (isRoutine(msg, args) || l.limiter.suppress(msg, args)) {
+	if at > slog.LevelDebug && (isRoutine(msg, args) || l.isExpected(msg, args) || l.limiter.suppress(msg, args)) {
 		at = slog.LevelDebug
 	}
 	if level > hclog.Debug && l.log.Enabled(ctx, at) {
@@ -124,12 +153,15 @@ func (l *raftLogger) ImpliedArgs() []any { return l.args }
 func (l *raftLogger) Name() string       { return l.name }
 
 func (l *raftLogger) With(args ...any) hclog.Logger {
-	implied := append(l.args[:len(l.args):len(l.args)], args...)
-	return &raftLogger{limiter: l.limiter, log: l.log.With(args...), name: l.name, args: implied}
+	with := *l
+	with.log, with.args = l.log.With(args...), slices.Concat(l.args, args)
+	return &with
 }
 
 func (l *raftLogger) Named(name string) hclog.Logger {
-	return &raftLogger{limiter: l.limiter, log: l.log, name: name, args: l.args}
+	named := *l
+	named.name = name
+	return &named
 }
 
 func (l *raftLogger) ResetNamed(name string) hclog.Logger { return l.Named(name) }

@@ -105,6 +105,7 @@ func (n *Node) openClustered(c ClusterConfig) error {
 		return &PortError{Flag: "--peer", Addr: c.Peer, Err: err}
 	}
 	m.status = openStatus(m.port, m.info, n.log)
+	m.status.departing = m.departing
 	m.gossip, err = m.openGossip()
 	if err != nil {
 		return &PortError{Flag: "--gossip", Addr: c.Gossip, Err: err}
@@ -296,7 +297,7 @@ func (m *membership) ensureReplicaStream() (*raftStream, error) {
 		Stream:                  stream,
 		MaxPool:                 raftPoolSize,
 		Timeout:                 rpcTimeout,
-		Logger:                  newRaftLogger(n.log),
+		Logger:                  newRaftLogger(n.log, m.departing),
 		MsgpackUseNewTimeFormat: true,
 	})
 	r, err := n.startReplica(inner, m)

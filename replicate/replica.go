@@ -99,6 +99,12 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	r.transport.log.metrics = n.config.Metrics
 	var err error
 	config := raftConfig(n.config, n.id)
+	if m != nil {
+		config.Logger = newRaftLogger(n.log, func(peer string) bool {
+			removed := peer != "" && roleIn(r.transport.configuration(), raft.ServerID(peer)) == ""
+			return removed || m.departing(peer)
+		})
+	}
 	r.raft, err = raft.NewRaft(config, r.fsm, log, n.store.Stable(), n.store.Snapshots(), r.transport)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start raft: %w", err), r.transport.Close())
@@ -161,7 +167,7 @@ func raftConfig(c Config, id raft.ServerID) *raft.Config {
 	// With BatchApplyCh, buffered entries never get a result after shutdown. It would not improve batching either:
 	// appendLoop is the only proposer, has at most EntriesInFlight in flight, and blocks in Apply while raft writes.
 	rc.BatchApplyCh = false
-	rc.Logger = newRaftLogger(c.Logger)
+	rc.Logger = newRaftLogger(c.Logger, nil)
 	return rc
 }
 

@@ -54,6 +54,7 @@ type statusService struct {
 	port      *peer.Port
 	self      string // our node id
 	localInfo func(asker peer.Identity) nodeInfo
+	departing func(node string) bool // see membership.departing; set before setVoters is called
 	log       *slog.Logger
 	ctx       context.Context
 	cancel    context.CancelFunc
@@ -88,6 +89,7 @@ func openStatus(p *peer.Port, localInfo func(asker peer.Identity) nodeInfo, logg
 		port:              p,
 		self:              p.Identity().Node,
 		localInfo:         localInfo,
+		departing:         func(string) bool { return false },
 		log:               logger,
 		voters:            map[string]*voterStream{},
 		incoming:          map[*statusStream]struct{}{},
@@ -365,7 +367,7 @@ func (s *statusService) followVoter(ctx context.Context, v *voterStream) {
 		if lost.IsZero() {
 			lost = time.Now()
 		}
-		if !warned && time.Since(lost) > statusTimeout {
+		if !warned && time.Since(lost) > statusTimeout && !s.departing(v.node) {
 			warned = true
 			s.log.Warn("status stream to voter is down; retrying", "voter", v.node, "err", err,
 				"hint", "until it is restored, a failover to that voter is noticed late")

@@ -1,0 +1,71 @@
+package replicate
+
+import (
+	"errors"
+	"io"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// newWarningFleet returns three voters, and their warnings and errors.
+func newWarningFleet(t *testing.T) (*fleet, func() string) {
+	var warnings lines
+	f := newFleet(t, 3, func(_ int, c *Config) {
+		c.Logger = slog.New(slog.NewTextHandler(&warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		c.RaftTimeout = 2 * time.Second // a busy machine must not cause an election
+	})
+	f.awaitRoles(3, 0, 0)
+	return f, func() string {
+		warnings.mu.Lock()
+		defer warnings.mu.Unlock()
+		return warnings.buf.String()
+	}
+}
+
+func TestSidecarsThatLeaveCauseNoWarnings(t *testing.T) {
+	t.Parallel()
+	f, warnings := newWarningFleet(t)
+	f.stopped(f.active(), true)
+	f.add(t.TempDir(), func(_ int, c *Config) { c.Logger, c.RaftTimeout = f.all[0].config.Logger, 2*time.Second })
+	f.awaitRoles(3, 0, 0)
+	f.put("k", "v")
+	var stopping sync.WaitGroup
+	for _, s := range f.all {
+		if !s.ended() {
+			stopping.Go(func() { f.stopped(s, true) })
+		}
+	}
+	stopping.Wait()
+	if got := warnings(); got != "" {
+		t.Error(got)
+	}
+}
+
+func TestAVoterThatCrashesCausesAWarning(t *testing.T) {
+	t.Parallel()
+	f, warnings := newWarningFleet(t)
+	victim := f.all[2]
+	f.stopped(victim, false)
+	f.await("warning about the voter", func() bool { return strings.Contains(warnings(), victim.n.ID()) })
+}
+
+func TestADepartureHidesOnlyWhatItExplains(t *testing.T) {
+	var out strings.Builder
+	logger := newRaftLogger(slog.New(slog.NewTextHandler(&out, nil)), func(peer string) bool { return peer != "crashed" })
+	logger.Error("failed to appendEntries to", "peer", raft.Server{ID: "leaving"}, "error", io.EOF)
+	logger.Warn("Election timeout reached, restarting election")
+	if out.Len() > 0 {
+		t.Errorf("logged %s", &out)
+	}
+	logger.Error("failed to appendEntries to", "peer", raft.Server{ID: "crashed"}, "error", io.EOF)
+	logger.Warn("failed to contact", "server-id", raft.ServerID("crashed"))
+	logger.Error("failed to commit logs", "error", errors.New("disk error"))
+	if got := strings.Count(out.String(), "\n"); got != 3 {
+		t.Errorf("logged %d of 3 failures:\n%s", got, &out)
+	}
+}
