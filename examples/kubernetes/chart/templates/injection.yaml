@@ -1,0 +1,122 @@
+{{- /* A cluster reports its kinds. Without one, as in 'helm template', the version decides. */}}
+{{- $has := .Capabilities.APIVersions }}
+{{- $api := "admissionregistration.k8s.io/v1" }}
+{{- if $has.Has (print $api "/MutatingAdmissionPolicy") }}
+{{- else if $has.Has (print $api "beta1/MutatingAdmissionPolicy") }}
+  {{- $api = print $api "beta1" }}
+{{- else if $has.Has "apps/v1/Deployment" }}
+  {{- fail (printf "Kubernetes %s does not serve MutatingAdmissionPolicy, which injects the sidecar. It needs 1.36, or 1.34 with the API server flags --feature-gates=MutatingAdmissionPolicy=true and --runtime-config=admissionregistration.k8s.io/v1beta1=true. Otherwise use 'offset-sidecar manifest', also as a Helm post-renderer: see docs/guides/kubernetes.md" .Capabilities.KubeVersion.Version) }}
+{{- else if semverCompare "<1.36-0" .Capabilities.KubeVersion.Version }}
+  {{- $api = print $api "beta1" }}
+{{- end }}
+{{- $sidecar := printf "127.0.0.1:%d" (int .Values.ports.listen) }}
+{{- $volumes := list }}
+{{- if not .Values.anchors.enabled }}
+  {{- $volumes = append $volumes (dict "name" "offset-sidecar" "emptyDir" dict) }}
+{{- end }}
+{{- with .Values.upstreamSecret }}
+  {{- $volumes = append $volumes (dict "name" "offset-sidecar-kafka" "secret" (dict "secretName" .)) }}
+{{- end }}
+{{- $pullSecrets := list }}
+{{- range .Values.imagePullSecrets }}{{ $pullSecrets = append $pullSecrets (dict "name" .) }}{{ end }}
+{{- $noSidecar := "!(object.spec.?initContainers.orValue([]) + object.spec.containers).exists(c, c.name == 'offset-sidecar')" }}
+apiVersion: {{ $api }}
+kind: MutatingAdmissionPolicy
+metadata:
+  name: {{ include "sidecar.policyName" . }}
+spec:
+  failurePolicy: Fail
+  reinvocationPolicy: Never
+  matchConstraints:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: {{ .Release.Namespace | quote }}}
+    objectSelector:
+      matchLabels: { {{- include "sidecar.label" . -}} }
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}
+  matchConditions:
+    - name: has-no-sidecar
+      expression: {{ quote $noSidecar }}
+  mutations:
+    {{- if .Values.rewire.enabled }}
+    {{- $variables := toJson .Values.rewire.variables }}
+    {{- range $list := list "initContainers" "containers" }}
+    # Point the application's {{ $list }} at the sidecar.
+    - patchType: JSONPatch
+      jsonPatch:
+        expression: |
+          object.spec.?{{ $list }}.orValue([]).transformList(i, c, has(c.env) || has(c.envFrom),
+            JSONPatch{op: "add", path: "/spec/{{ $list }}/" + string(i) + "/env", value:
+              c.?env.orValue([]).map(e,
+                e.name in {{ $variables }} ? dyn({"name": string(e.name), "value": "{{ $sidecar }}"}) :
+                !has(e.value) ? dyn(e) :
+                dyn({"name": string(e.name), "value": {{ include "sidecar.rewire" (list $ "e.name" "e.value") }}})) +
+              {{ $variables }}.filter(name, has(c.envFrom) && !c.?env.orValue([]).exists(e, e.name == name))
+                .map(name, dyn({"name": string(name), "value": "{{ $sidecar }}"}))})
+          {{- range $field := list "command" "args" }} +
+          object.spec.?{{ $list }}.orValue([]).transformList(i, c, has(c.{{ $field }}),
+            JSONPatch{op: "add", path: "/spec/{{ $list }}/" + string(i) + "/{{ $field }}", value:
+              c.{{ $field }}.transformList(j, arg,
+                {{ include "sidecar.rewire" (list $ (printf `(j > 0 ? c.%s[j - 1] : "")` $field) "arg") }})})
+          {{- end }}
+    {{- end }}
+    {{- end }}
+    # Add the sidecar as the first init container, because the others may use Kafka.
+    - patchType: JSONPatch
+      jsonPatch:
+        expression: |
+          (has(object.spec.initContainers) ? [] : [JSONPatch{op: "add", path: "/spec/initContainers", value: []}]) +
+          [JSONPatch{op: "add", path: "/spec/initContainers/0", value:
+            {{ include "sidecar.container" (dict "anchor" false "Values" .Values "Release" .Release) | fromYaml | include "sidecar.cel" }}}]
+          {{- if not .Values.anchors.enabled }} +
+          ["pod-template-hash", "controller-revision-hash"].filter(label, label in object.metadata.labels).map(label,
+            JSONPatch{op: "add", path: "/spec/initContainers/0/env/-", value: {"name": dyn("OFFSET_SIDECAR_REVISION"),
+              "valueFrom": dyn({"fieldRef": {"fieldPath": "metadata.labels['" + label + "']"}})}})
+          {{- end }}
+    {{- range $list, $items := dict "volumes" $volumes "imagePullSecrets" $pullSecrets }}
+    {{- if $items }}
+    # Add the {{ $list }} that the pod lacks. A StatefulSet may provide the data volume from a claim template.
+    - patchType: JSONPatch
+      jsonPatch:
+        expression: |
+          (has(object.spec.{{ $list }}) ? [] : [JSONPatch{op: "add", path: "/spec/{{ $list }}", value: []}]) +
+          {{ include "sidecar.cel" $items }}
+            .filter(item, !object.spec.?{{ $list }}.orValue([]).exists(old, old.name == item.name))
+            .map(item, JSONPatch{op: "add", path: "/spec/{{ $list }}/-", value: item})
+    {{- end }}
+    {{- end }}
+---
+apiVersion: {{ $api }}
+kind: MutatingAdmissionPolicyBinding
+metadata:
+  name: {{ include "sidecar.policyName" . }}
+spec:
+  policyName: {{ include "sidecar.policyName" . }}
+{{- if .Values.rejectUnknownRelease }}
+---
+# Validation follows all mutations, so a labeled pod that still has no sidecar matched no release.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: {{ include "sidecar.policyName" . }}
+spec:
+  matchConstraints:
+    objectSelector:
+      matchExpressions: [{key: offset-sidecar/cluster, operator: Exists}]
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}
+  validations:
+    - expression: {{ trimPrefix "!" $noSidecar | quote }}
+      messageExpression: >-
+        "the label offset-sidecar/cluster=" + object.metadata.labels["offset-sidecar/cluster"] +
+        " names no Helm release of offset-sidecar in the namespace " + request.namespace +
+        ": install one with that name, or correct or remove the label"
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: {{ include "sidecar.policyName" . }}
+spec:
+  policyName: {{ include "sidecar.policyName" . }}
+  validationActions: [Deny]
+{{- end }}

@@ -1,0 +1,43 @@
+{{- if .Values.networkPolicy.enabled }}
+{{- $denied := include "sidecar.defaultDeny" . }}
+{{- $egress := has $denied (list "egress" "both") }}
+{{- $pods := printf "{matchLabels: {%s}}" (include "sidecar.label" .) }}
+{{- $gossip := int .Values.ports.gossip }}{{ $peer := int .Values.ports.peer }}
+{{- $ports := printf "[{port: %d}, {port: %d, protocol: UDP}, {port: %d}]" $gossip $gossip $peer }}
+# Admits only the sidecars to the peer ports.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "sidecar.metadata" . | nindent 2 }}
+spec:
+  podSelector: {{ $pods }}
+  policyTypes: [Ingress{{ if $egress }}, Egress{{ end }}]
+  ingress:
+    - from: [{podSelector: {{ $pods }}}]
+      ports: {{ $ports }}
+    {{- if has $denied (list "ingress" "both") }}
+    - ports: [{port: {{ .Values.ports.http }}}] # metrics and health
+    {{- else }}
+    - ports: # all other ports stay open
+        {{- $from := 1 }}
+        {{- range list (min $gossip $peer) (max $gossip $peer) 65536 }}
+        {{- if lt $from . }}
+        - {port: {{ $from }}, endPort: {{ sub . 1 }}}
+        - {port: {{ $from }}, endPort: {{ sub . 1 }}, protocol: UDP}
+        {{- end }}
+        {{- $from = add1 . }}
+        {{- end }}
+        - {protocol: SCTP}
+    {{- end }}
+  {{- if $egress }}
+  egress:
+    - to: [{podSelector: {{ $pods }}}]
+      ports: {{ $ports }}
+    - ports: # DNS and Kafka
+        - {port: 53}
+        - {port: 53, protocol: UDP}
+        {{- range splitList "," (nospace .Values.upstream) }}
+        - {port: {{ regexFind "[0-9]+$" . }}}
+        {{- end }}
+  {{- end }}
+{{- end }}

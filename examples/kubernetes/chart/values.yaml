@@ -1,0 +1,79 @@
+# The release's name is the name of the sidecar cluster. Pods in the release's namespace get a sidecar if they have the
+# label offset-sidecar/cluster: RELEASE. Changes apply to new pods, so follow 'helm upgrade' with a rollout restart.
+
+# Required. The Kafka brokers, as HOST:PORT or a comma-separated list. With --set, escape each comma: 'a:9092\,b:9092'.
+upstream: ""
+
+# Required. The sidecar's image, which you build from this repository.
+image: ""
+imagePullPolicy: IfNotPresent
+# Names of Secrets for pulling it. They are added to the pods.
+imagePullSecrets: []
+
+# An existing Secret with the upstream cluster's TLS and SASL settings under the key client.properties, and any files
+# that those refer to. See docs/guides/security.md#connecting-with-tls-or-sasl.
+upstreamSecret: ""
+
+# An existing Secret with the key join-token. By default, the chart generates RELEASE-sidecars and keeps it through
+# upgrades and uninstalls. Set this if you render the chart without cluster access, as 'helm template' and Argo CD do:
+# they generate another token each time.
+joinTokenSecret: ""
+
+# Points the application's containers at the sidecar. The chart cannot see into ConfigMaps, Secrets or images.
+rewire:
+  enabled: true
+  # In variables, commands and arguments, the upstream addresses are replaced, under any name of their Service. So are
+  # these. With upstreamSecret, a security.protocol of SSL or SASL_SSL also becomes PLAINTEXT.
+  addresses: []
+  # These variables are replaced whatever their value or source, and added to containers that have envFrom.
+  variables: [KAFKA_BOOTSTRAP_SERVERS, KAFKA_BROKERS, SPRING_KAFKA_BOOTSTRAP_SERVERS]
+
+# 0 lets the upstream cluster elect the sidecar that bootstraps (--bootstrap-arbiter upstream, --auto-recover), which
+# needs the ACLs in docs/guides/security.md#required-acls. Otherwise, this many pods must start at once, and none is
+# ready before then: scale a running workload to zero first, and give a StatefulSet podManagementPolicy: Parallel.
+bootstrapExpect: 0
+
+# More flags and variables for sidecars and anchors. See docs/reference/configuration.md.
+extraArgs: [] # [--mirror-every=1s]
+extraEnv: [] # [{name: PASSWORD, valueFrom: {secretKeyRef: {name: kafka, key: password}}}]
+
+# See docs/performance.md#sizing. Set limits.cpu if a ResourceQuota requires it.
+resources:
+  requests: {cpu: 20m, memory: 64Mi}
+  limits: {memory: 256Mi}
+
+# Change the ports that the application uses itself. Each broker gets one of the ports that follow listen.
+ports: {listen: 19092, http: 19090, admin: 19091, gossip: 7946, peer: 7947}
+
+# Rejects pods, in any namespace, that have the label offset-sidecar/cluster but got no sidecar from any release.
+rejectUnknownRelease: true
+
+# Admits only the sidecars to the peer ports.
+networkPolicy:
+  enabled: true
+  # The traffic of the application's pods that other policies already restrict:
+  #   none     All other ports stay open.
+  #   ingress  Only the metrics port is opened too. Your policies decide on the application's ports.
+  #   egress   As none, and the pods may connect to their peers, to DNS and to the ports of upstream.
+  #   both     ingress and egress.
+  #   auto     Chooses from the namespace's policies at each install or upgrade. Without cluster access, it is none.
+  defaultDeny: auto
+
+# Node drains evict one pod, or one anchor, at a time. Turn it off if the application has a budget of its own:
+# Kubernetes refuses to evict a pod that has two.
+podDisruptionBudget:
+  enabled: true
+
+# Three anchors with volumes store the groups, and the injected sidecars store nothing. Use them above about 20 pods.
+anchors:
+  enabled: false
+  storage: 4Gi
+  storageClassName: ""
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+    limits: {memory: 1Gi}
+
+# A PodMonitor for the Prometheus Operator.
+podMonitor:
+  enabled: false
+  labels: {} # those that your Prometheus selects

@@ -1,0 +1,143 @@
+# The objects of ../deployment.yaml, with arguments that follow a renaming.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: orders
+spec:
+  replicas: 3
+  selector:
+    matchLabels: {app: orders}
+  template:
+    metadata:
+      labels: {app: orders, offset-sidecar/cluster: orders}
+    spec:
+      topologySpreadConstraints: # keeps the pods on different nodes
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {offset-sidecar/cluster: orders}
+      initContainers:
+        - name: offset-sidecar
+          image: offset-sidecar
+          imagePullPolicy: IfNotPresent
+          restartPolicy: Always # native sidecar: starts before the application and stops after it
+          args:
+            - run
+            - --upstream=kafka:9092
+            - --data-dir=/data
+            - --cluster # names are separate arguments, so that kustomize can rename them; see names.yaml
+            - orders
+            - --join
+            - orders-sidecars
+            - --bootstrap-arbiter=upstream # elects one pod to bootstrap the cluster
+            - --auto-recover
+            - --http=:19090
+          ports: [{name: sidecar-metrics, containerPort: 19090}]
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: OFFSET_SIDECAR_NAMESPACE # with the next variable, makes the cluster's name unique upstream
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: OFFSET_SIDECAR_KUBERNETES_CA
+              valueFrom: {configMapKeyRef: {name: kube-root-ca.crt, key: ca.crt, optional: true}}
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: OFFSET_SIDECAR_JOIN_TOKEN
+              valueFrom: {secretKeyRef: {name: orders-sidecars, key: join-token}}
+            - name: NODE_NAME # spreads the replicas across nodes
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: OFFSET_SIDECAR_ZONE # spreads the replicas across zones (Kubernetes 1.35 or later)
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            - name: OFFSET_SIDECAR_REVISION # prefers new pods as voters during a rollout
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['pod-template-hash']"}}
+          startupProbe: # delays the application until the sidecar accepts connections
+            httpGet: {path: /startup, port: 19090}
+            periodSeconds: 1
+            failureThreshold: 60
+          livenessProbe:
+            httpGet: {path: /livez, port: 19090}
+            timeoutSeconds: 5
+          readinessProbe: # stops a rollout whose sidecars cannot join their cluster
+            httpGet: {path: "/readyz?joined", port: 19090}
+            periodSeconds: 1
+            timeoutSeconds: 5
+          lifecycle:
+            preStop: # hands over to the peers immediately, while the application is still committing
+              exec: {command: [/offset-sidecar, handover]}
+          resources:
+            requests: {cpu: 20m, memory: 64Mi}
+            limits: {memory: 256Mi} # enough for 100 groups of 1,000 partitions; see docs/performance.md
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
+          volumeMounts:
+            - {name: offset-sidecar, mountPath: /data}
+      containers:
+        - name: app # replace with your application, and set bootstrap.servers=127.0.0.1:19092
+          image: edenhill/kcat:1.7.1
+          args: [-b, "127.0.0.1:19092", -G, orders, -E, orders]
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
+      volumes:
+        - name: offset-sidecar
+          emptyDir: {}
+---
+# Headless Service for peer discovery. It includes pods that are not ready yet.
+apiVersion: v1
+kind: Service
+metadata:
+  name: orders-sidecars
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app: orders}
+  ports:
+    - {name: gossip, port: 7946}
+    - {name: gossip-udp, port: 7946, protocol: UDP}
+    - {name: peer, port: 7947}
+---
+# Node drains evict one pod at a time, which preserves the quorum. A budget cannot count the pods of Jobs.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: orders-sidecars
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {offset-sidecar/cluster: orders}
+    matchExpressions: [{key: batch.kubernetes.io/job-name, operator: DoesNotExist}]
+---
+# Admits only the sidecars to the peer ports.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: orders-sidecars
+spec:
+  podSelector:
+    matchLabels: {app: orders}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {app: orders}
+        - podSelector: # other workloads that share these sidecars
+            matchLabels: {offset-sidecar/cluster: orders}
+      ports:
+        - {port: 7946}
+        - {port: 7946, protocol: UDP}
+        - {port: 7947}
+    - ports: # All other ports stay open. If other policies restrict these pods, keep only the metrics port, 19090.
+        - {port: 1, endPort: 7945}
+        - {port: 1, endPort: 7945, protocol: UDP}
+        - {port: 7948, endPort: 65535}
+        - {port: 7948, endPort: 65535, protocol: UDP}
+        - {protocol: SCTP}

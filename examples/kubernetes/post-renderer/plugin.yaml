@@ -1,0 +1,11 @@
+# A Helm 4 post-renderer that adds the sidecar to a chart's workloads. offset-sidecar must be in PATH.
+# See docs/guides/kubernetes.md.
+apiVersion: v1
+type: postrenderer/v1
+name: offset-sidecar
+version: 0.1.0
+runtime: subprocess
+runtimeConfig:
+  platformCommand:
+    - command: offset-sidecar
+      args: [manifest, --full, --rewire]
