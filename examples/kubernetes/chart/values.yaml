@@ -9,6 +9,9 @@ image: ""
 imagePullPolicy: IfNotPresent
 # Names of Secrets for pulling it. They are added to the pods.
 imagePullSecrets: []
+# Runs the image once, as a hook, so that Helm fails if it cannot run. The hook also outlasts the second in which the API
+# server loads the policy. Without it, wait a moment before you create pods.
+checkImage: true
 
 # An existing Secret with the upstream cluster's TLS and SASL settings under the key client.properties, and any files
 # that those refer to. See docs/guides/security.md#connecting-with-tls-or-sasl.
