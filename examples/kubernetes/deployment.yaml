@@ -45,6 +45,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: OFFSET_SIDECAR_KUBERNETES_CA
               valueFrom: {configMapKeyRef: {name: kube-root-ca.crt, key: ca.crt, optional: true}}
+            - name: OFFSET_SIDECAR_GROUP_INITIAL_REBALANCE_DELAY # first joins wait for the bootstrap anyway
+              value: 250ms
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: OFFSET_SIDECAR_JOIN_TOKEN

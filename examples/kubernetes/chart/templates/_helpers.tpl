@@ -77,6 +77,10 @@ env:
     valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
   - name: OFFSET_SIDECAR_KUBERNETES_CA
     valueFrom: {configMapKeyRef: {name: kube-root-ca.crt, key: ca.crt, optional: true}}
+  {{- if and $stores (not (contains "GROUP_INITIAL_REBALANCE_DELAY" (toString .Values.extraEnv))) }}
+  - name: OFFSET_SIDECAR_GROUP_INITIAL_REBALANCE_DELAY
+    value: 250ms
+  {{- end }}
   - name: POD_IP
     valueFrom: {fieldRef: {fieldPath: status.podIP}}
   - name: OFFSET_SIDECAR_JOIN_TOKEN
