@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -133,7 +134,21 @@ func WriteGroups(w io.Writer, all *report.List) error {
 	if all.More > 0 {
 		phrase.Fprintf(t, "and %d more\n", all.More)
 	}
+	writeUnmirrored(t, groups)
 	return t.Flush()
+}
+
+// writeUnmirrored names the groups whose offsets do not reach the upstream cluster, one line for each reason.
+func writeUnmirrored(w io.Writer, groups []report.GroupSummary) {
+	byReason := map[string][]string{}
+	for _, g := range groups {
+		if g.Unmirrored != "" {
+			byReason[g.Unmirrored] = append(byReason[g.Unmirrored], abbreviate(g.Group))
+		}
+	}
+	for _, why := range slices.Sorted(maps.Keys(byReason)) {
+		phrase.Fprintf(w, "\nThe offsets of %s are not mirrored: %s.\n", phrase.ShortList(byReason[why], ", "), why)
+	}
 }
 
 // FormatTime formats t in local time, or returns "-" for the zero time. It includes the zone offset, because the

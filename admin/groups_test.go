@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -197,5 +198,21 @@ func TestGroupsAreUnavailableWithoutActiveSidecar(t *testing.T) {
 	_, base := serve(t, probe)
 	if code, body := get(t, base+"/groups"); code != 503 || !strings.Contains(body, "no active sidecar") {
 		t.Errorf("%d %s", code, body)
+	}
+}
+
+func TestGroupListNamesUnmirroredGroups(t *testing.T) {
+	all := &report.List{Groups: []report.GroupSummary{
+		{Summary: group.Summary{Group: "fine"}, Status: "moving"},
+		{Summary: group.Summary{Group: "orders"}, Status: "idle", Unmirrored: "no ACL"},
+		{Summary: group.Summary{Group: "stuck"}, Status: "stalled", Unmirrored: "no ACL"},
+	}}
+	var text strings.Builder
+	if err := admin.WriteGroups(&text, all); err != nil {
+		t.Fatal(err)
+	}
+	want := `(?s)\nstuck .*\norders .*\nfine .*\nThe offsets of stuck, orders are not mirrored: no ACL\.\n$`
+	if !regexp.MustCompile(want).MatchString(text.String()) {
+		t.Errorf("the list does not match %s:\n%s", want, &text)
 	}
 }

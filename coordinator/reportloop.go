@@ -23,6 +23,10 @@ func (l reportLoop) Owner(id string) ownership.Phase     { return l.c.groupOwner
 func (l reportLoop) OwnerReason(id string) string        { return l.c.ownerReason(id) }
 func (l reportLoop) Topics() group.Topics                { return l.c.topics }
 
+func (l reportLoop) Conflict(id string) ownership.Conflict {
+	return l.c.ownership.Conflict(time.Now(), id)
+}
+
 func (l reportLoop) EachGroup(ctx context.Context, visit func(s *group.State, id string), afterTurn func()) bool {
 	return l.c.eachGroup(ctx, visit, afterTurn)
 }

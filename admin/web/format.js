@@ -49,6 +49,8 @@ export const statuses = [
     help: 'A member is assigned but has never committed an offset.' },
   { name: 'behind', singular: 'is falling behind', plural: 'are falling behind',
     help: 'Records arrive faster than they are consumed.' },
+  { name: 'unmirrored', singular: 'is not mirrored', plural: 'are not mirrored',
+    help: 'Committed offsets do not reach the upstream cluster.' },
   { name: 'moving', help: 'Consumers are keeping up or catching up.' },
   { name: 'idle', help: 'There is nothing to read.' },
   { name: '', help: 'The status has not been measured yet, or cannot be measured.' },
@@ -58,7 +60,8 @@ const ranks = new Map(statuses.map((status, i) => [status.name, i]))
 export const rank = name => ranks.get(name ?? '') ?? statuses.length - 1
 export const worst = names => statuses[names.reduce((r, name) => Math.min(r, rank(name)), statuses.length - 1)].name
 // statusOf returns the status to display for a group.
-export const statusOf = group => group.refused ? 'refused' : group.status
+export const statusOf = group =>
+  group.refused ? 'refused' : group.unmirrored ? worst([group.status, 'unmirrored']) : group.status
 
 export function badge(name) {
   const status = statuses[rank(name)], label = status.name || 'unknown'

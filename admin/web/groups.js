@@ -52,11 +52,12 @@ function updateRow(g, maxLag) {
     rows.set(g.group, row)
   }
   const [, status, lag, behind, members, partitions, state] = row.cells
-  const key = `${statusOf(g) ?? ''} ${g.status_since ?? ''} ${g.refused?.why ?? ''}`
+  const key = `${statusOf(g) ?? ''} ${g.status_since ?? ''} ${g.refused?.why ?? g.unmirrored ?? ''}`
   if (status.renderedKey !== key) {
     status.renderedKey = key
     status.replaceChildren(badge(statusOf(g)))
     if (g.refused) status.firstChild.title = `${g.refused.client_id || 'A client'} tried ${g.refused.asked}: ${g.refused.why}`
+    else if (statusOf(g) === 'unmirrored') status.firstChild.title = `Offsets are not mirrored: ${g.unmirrored}`
     else if (g.status_since) status.append(' ', el('small', {}, time(g.status_since, true)))
   }
   setText(lag, number(g.lag))

@@ -35,27 +35,29 @@ type GroupSummary struct {
 	Behind        *float64  `json:"behind_seconds"` // the largest lag of any partition, in seconds
 	Status        string    `json:"status"`         // as in a Report
 	StatusSince   time.Time `json:"status_since,omitzero"`
-	Refused       *Refusal  `json:"refused,omitempty"` // the last refusal, if it needs attention
+	Refused       *Refusal  `json:"refused,omitempty"`    // the last refusal, if it needs attention
+	Unmirrored    string    `json:"unmirrored,omitempty"` // why its offsets do not reach the upstream cluster
 }
 
-// Trouble returns "refused" if the group's clients are being rejected, and otherwise its status.
+// troubles lists the results of Trouble, worst last. The dashboard has the same list.
+var troubles = [...]string{"", "idle", "moving", "unmirrored", "behind", "uncommitted", "unread", "stalled", "refused"}
+
+// Trouble returns the worst of the group's status, "refused" if its clients are being rejected, and "unmirrored".
 func (e *GroupSummary) Trouble() string {
-	if e.Refused != nil {
+	switch {
+	case e.Refused != nil:
 		return "refused"
+	case e.Unmirrored != "" && tracing.StatusOf(e.Status) < tracing.StatusBehind:
+		return "unmirrored"
 	}
 	return e.Status
 }
 
 // MaxSeverity is the highest severity that a group can have.
-const MaxSeverity = int(tracing.StatusStalled) + 1
+const MaxSeverity = len(troubles) - 1
 
 // Severity ranks the group for sorting. Higher is worse.
-func (e *GroupSummary) Severity() int {
-	if e.Refused != nil {
-		return MaxSeverity
-	}
-	return int(tracing.StatusOf(e.Status))
-}
+func (e *GroupSummary) Severity() int { return max(0, slices.Index(troubles[:], e.Trouble())) }
 
 // Loop is the view of the coordinator's event loop that a List needs.
 type Loop interface {
@@ -67,6 +69,7 @@ type Loop interface {
 	// Owner returns a group's owner. It may only be called on the event loop.
 	Owner(id string) ownership.Phase
 	OwnerReason(id string) string
+	Conflict(id string) ownership.Conflict
 }
 
 // turnCapacity is the number of entries allocated before each turn, so that the event loop does not have to grow the
@@ -93,6 +96,7 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 			return
 		}
 		entry := GroupSummary{Summary: sum, Home: loop.Owner(id).String(), Reason: loop.OwnerReason(id)}
+		entry.Unmirrored = whyUnmirrored(loop.Conflict(id))
 		if history := rebalances.byGroup[id]; len(history) > 0 {
 			entry.LastRebalance = history[len(history)-1].Ended
 		}
@@ -121,6 +125,16 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 	}
 	explainRebalances(all.Rebalances)
 	return true
+}
+
+func whyUnmirrored(c ownership.Conflict) string {
+	switch {
+	case c.NoLogin:
+		return "the sidecar has no upstream login"
+	case c.Denied:
+		return "the sidecar lacks the Read ACL on the group"
+	}
+	return c.Trouble
 }
 
 // addRefused attaches recent refusals to their groups. It adds entries for groups that do not exist because all of
