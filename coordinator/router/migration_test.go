@@ -2,7 +2,6 @@ package router_test
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -129,8 +128,7 @@ func expectSameOffsets(t *testing.T, w *sidecar, last int64) {
 	for _, g := range asker.send(both).(*kmsg.OffsetFetchResponse).Groups {
 		got = append(got, fmt.Sprint(g.Group, g.Topics[0].Partitions[0].Offset))
 	}
-	slices.Sort(got)
-	w.ExpectEqual(strings.Join(got, " "), "g4 other-1")
+	w.ExpectEqual(strings.Join(got, " "), "other-1 g4")
 
 	listed := func() string {
 		var ids []string

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -64,9 +65,21 @@ func splitRequest(r *queue.Request, groups [][]string) (parts []*queue.Request) 
 			for _, response := range responses {
 				api.Merge(whole, response)
 			}
+			restoreOrder(r.Body, whole)
 			r.Done(whole, nil)
 		}
 		parts = append(parts, &part)
 	}
 	return parts
+}
+
+// restoreOrder lists the groups of an OffsetFetch response as the request does. Kafka keeps the order only for these.
+func restoreOrder(req kmsg.Request, response kmsg.Response) {
+	if resp, ok := response.(*kmsg.OffsetFetchResponse); ok {
+		at := map[string]int{}
+		for i, g := range req.(*kmsg.OffsetFetchRequest).Groups {
+			at[g.Group] = i
+		}
+		slices.SortStableFunc(resp.Groups, func(a, b kmsg.OffsetFetchResponseGroup) int { return at[a.Group] - at[b.Group] })
+	}
 }
