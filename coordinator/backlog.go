@@ -68,7 +68,7 @@ func (c *Coordinator) rejectOverdue(r *Request, warning string) {
 
 // stateMemoryFull reports whether groups and offsets have used up their share of memory.
 func (c *Coordinator) stateMemoryFull() bool {
-	return c.config.Memory > 0 && c.state.Bytes() >= c.config.Memory/stateMemoryDivisor
+	return c.config.Memory > 0 && c.state.Size().Bytes >= c.config.Memory/stateMemoryDivisor
 }
 
 // rejectIfNoMemory rejects a request that would grow the state beyond its share of memory, and reports whether it did.
@@ -84,8 +84,9 @@ func (c *Coordinator) rejectIfNoMemory(r *Request) bool {
 	}
 	c.metrics.Add(tracing.MemoryRefusals, 1)
 	const hint = "raise the container's memory limit, or delete unused groups"
+	size := c.state.Size()
 	c.warnings.Warn("memory limit reached; rejecting new groups and offsets with a retriable error",
-		"groups", c.state.Groups(), "keys", c.state.Keys(), "bytes", c.state.Bytes(), "hint", hint)
+		"groups", size.Groups, "keys", size.Keys, "bytes", size.Bytes, "hint", hint)
 	const why = "the sidecar has no memory for more groups or offsets"
 	c.reject(r, api.TimeoutCode(r.Body), group.RejectMemory, why, hint)
 	return true

@@ -118,7 +118,7 @@ func TestNewOffsetsAreRejectedWhenMemoryIsFull(t *testing.T) {
 		answer := s.Submit(flood(1))
 		drain(h)
 		answer.Expect(t, "NONE")
-		c.onLoop(func() { c.config.Memory = stateMemoryDivisor * c.state.Bytes() })
+		c.onLoop(func() { c.config.Memory = stateMemoryDivisor * c.state.Size().Bytes })
 		s.Submit(commit("orders", 1)).Expect(t, "COORDINATOR_NOT_AVAILABLE")
 		s.Submit(join()).Expect(t, "COORDINATOR_NOT_AVAILABLE generation -1")
 		further := commit("orders", 1).(*kmsg.OffsetCommitRequest)

@@ -75,8 +75,6 @@ type Config struct {
 	ElectionTimeout time.Duration
 	// Memory is the process's memory limit in bytes, or 0 for none. backlog.go describes how it is divided.
 	Memory int64
-	// Catalog provides the topics for KIP-848 groups. If it is nil, they are assigned no partitions.
-	Catalog group.Catalog
 	// Starts sets the initial position of groups that have no committed offset (see startrules.go).
 	Starts []StartRule
 }
@@ -242,7 +240,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 			if err := c.handleEvent(event); err != nil {
 				return err
 			}
-			c.metrics.Set(tracing.StoreKeys, int64(c.state.Keys()))
+			c.metrics.Set(tracing.StoreKeys, int64(c.state.Size().Keys))
 		case entries <- next:
 			c.activation.markTaken(time.Now())
 		case r := <-c.inputs:
@@ -555,9 +553,6 @@ func (c *Coordinator) abortAndRebuild(cause error) {
 func (c *Coordinator) resetState() {
 	s := group.NewState(c.config.Group)
 	c.state, c.ownership = s, ownership.New(c.ownershipConfig, s)
-	if c.config.Catalog != nil {
-		s.SetCatalog(c.config.Catalog)
-	}
 	if snapshots, ok := c.topics.(group.Snapshots); ok {
 		s.UseSnapshots(snapshots)
 	}

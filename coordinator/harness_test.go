@@ -56,7 +56,7 @@ func withMirror(t *testing.T, modes ownership.Modes, test func(w *mirrored)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := coordinatortest.NewSidecar(t)
 		c := New(Config{
-			Group: coordinatortest.GroupConfig(), Catalog: coordinatortest.Catalog{},
+			Group:         coordinatortest.GroupConfig(),
 			CommitTimeout: coordinatortest.CommitTimeout, ElectionTimeout: coordinatortest.ElectionTimeout,
 		}, s.Log, &replaceableTopics{s.Topics}, s.Logger, s.Metrics)
 		w := &mirrored{c, s}

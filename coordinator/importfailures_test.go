@@ -24,6 +24,7 @@ func TestImportThatKeepsTimingOutIsReported(t *testing.T) {
 		}
 		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), 6*time.Second), "NONE")
+		time.Sleep(2 * time.Second) // the status is updated once a second
 		if status := w.OffsetsUpstream(); strings.Contains(status, "waiting") {
 			t.Errorf("status after the import: %s", status)
 		}

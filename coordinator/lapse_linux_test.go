@@ -84,7 +84,7 @@ func BenchmarkUnguarded(b *testing.B) {
 		loop := <-thread
 		log.events <- replicate.Event{Kind: replicate.Reset}
 		for there := 0; there < groups; {
-			c.readState(func(s *group.State) { there = s.Groups() })
+			c.readState(func(s *group.State) { there = s.Size().Groups })
 		}
 		runtime.GC()
 		before, began := threadTime(loop), time.Now()

@@ -151,7 +151,8 @@ func withReplicas(t *testing.T, n int, test func(l *ledger)) {
 		ended := make(chan error, n)
 		for range n {
 			r := &replica{ledger: l, events: make(chan replicate.Event), entries: make(chan replicate.Entry)}
-			config := Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second, ElectionTimeout: 500 * time.Millisecond, Catalog: ordersCatalog{}}
+			config := Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second, ElectionTimeout: 500 * time.Millisecond}
+			config.Group.Catalog = ordersCatalog{}
 			config.Group.InitialRebalanceDelay, config.Group.Consumer.SessionTimeout = 0, 10*time.Second
 			r.c = New(config, r, &onlyOrders{}, slog.New(slog.DiscardHandler), nil)
 			l.replicas = append(l.replicas, r)

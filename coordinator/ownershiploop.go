@@ -142,8 +142,8 @@ func (l routerLoop) Step(r *Request)               { l.c.step(r, l.c.upstreamUnr
 func (l routerLoop) Fail(r *Request, code int16)   { l.c.fail(r, code) }
 func (l routerLoop) Refused(r group.Rejection)     { l.c.recordRejection(r) }
 
-func (l routerLoop) Record(now time.Time, f func() group.Effects) bool {
-	return l.c.emitRecords(now, f)
+func (l routerLoop) Edit(now time.Time, f func(group.Editor)) bool {
+	return l.c.emitRecords(now, func() group.Effects { return l.c.state.Edit(now, f) })
 }
 
 func (l routerLoop) Update(f func(now time.Time, m *ownership.Machine)) bool {
@@ -170,9 +170,11 @@ func (l routerLoop) Confirm(now time.Time, r *Request, reply group.Reply) {
 	l.c.confirmAndReply(now, r, reply)
 }
 
-func (l routerLoop) Change(term uint64, f func(now time.Time, s *group.State) group.Effects) error {
-	return l.c.changeState(term, f)
+func (l routerLoop) Change(term uint64, f func(group.Editor)) error {
+	return l.c.changeState(term, func(now time.Time, s *group.State) group.Effects { return s.Edit(now, f) })
 }
+
+func (l routerLoop) Wake(id string) { l.c.post(func() { l.c.sessions.Wake(id) }) }
 
 func (l routerLoop) Term() uint64 {
 	if l.c.activation == nil {

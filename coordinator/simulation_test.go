@@ -515,7 +515,6 @@ func (s *simulation) checkSurfaces(r *simReplica) {
 	for _, record := range s.newest(len(s.log)) {
 		rebuilt.Apply(group.Record(record))
 	}
-	rebuilt.SetCatalog(ordersCatalog{})
 	rebuilt.Activate(time.Now(), s.ledger.term)
 	list := kmsg.NewPtrListGroupsRequest()
 	list.Version = 4

@@ -85,7 +85,7 @@ func (c *Coordinator) eachGroup(ctx context.Context, visit func(s *group.State, 
 func (c *Coordinator) serveListGroups(r *Request) bool {
 	req := r.Body.(*kmsg.ListGroupsRequest)
 	askUpstream := c.upstream != nil && (c.ownership.MayHaveUpstreamGroups() || listsUpstreamOnlyTypes(req))
-	if !askUpstream && c.state.Groups() <= maxTurnGroups {
+	if !askUpstream && c.state.Size().Groups <= maxTurnGroups {
 		return false
 	}
 	response := req.ResponseKind().(*kmsg.ListGroupsResponse)

@@ -23,7 +23,7 @@ type verifier struct {
 // verifyCommits starts or schedules a lookup if there are unverified commits.
 func (c *Coordinator) verifyCommits(now time.Time) {
 	v := &c.verifier
-	if v.busy || !c.state.HasUnverified() {
+	if v.busy || c.state.Size().Unverified == 0 {
 		return
 	}
 	v.busy = true
@@ -54,7 +54,7 @@ func (c *Coordinator) finishVerifying(names []string, err error) {
 
 // applySnapshots verifies, and corrects if necessary, the commits for which the cached topic metadata is sufficient.
 func (c *Coordinator) applySnapshots(now time.Time, refreshed []string) {
-	if c.activation != nil && c.state.HasUnverified() && !c.diskIsFull(now) {
+	if c.activation != nil && c.state.Size().Unverified > 0 && !c.diskIsFull(now) {
 		c.emitRecords(now, func() group.Effects {
 			return c.state.Edit(now, func(e group.Editor) { e.Verify(refreshed) })
 		})

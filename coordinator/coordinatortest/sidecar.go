@@ -32,10 +32,10 @@ var (
 	Importing = ownership.Modes{Other: ownership.ImportOffsets}
 )
 
-// GroupConfig returns the default group config without the initial rebalance delay.
+// GroupConfig returns the default group config with a Catalog, and without the initial rebalance delay.
 func GroupConfig() group.Config {
 	config := group.DefaultConfig()
-	config.InitialRebalanceDelay = 0
+	config.InitialRebalanceDelay, config.Catalog = 0, Catalog{}
 	return config
 }
 

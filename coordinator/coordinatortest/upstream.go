@@ -58,8 +58,9 @@ type Upstream struct {
 }
 
 func newUpstream() *Upstream {
-	state := group.NewState(group.DefaultConfig())
-	state.SetCatalog(Catalog{})
+	config := group.DefaultConfig()
+	config.Catalog = Catalog{}
+	state := group.NewState(config)
 	state.Activate(time.Now(), 1)
 	return &Upstream{
 		State:      state,

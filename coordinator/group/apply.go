@@ -187,9 +187,6 @@ func (s *State) swapGroupRecord(k recordKey, value []byte) (previous []byte) {
 	return previous
 }
 
-// Keys returns the number of keys that have a record.
-func (s *State) Keys() int { return s.keyCount }
-
 // swapProtocolRecord implements swap for the records that belong to a groupType.
 func (s *State) swapProtocolRecord(g *group, k recordKey, value []byte) (previous []byte) {
 	if g.records == nil {

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"bytes"
 	"fmt"
 	"maps"
 	"slices"
@@ -145,19 +144,15 @@ func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
 }
 
 // Configure stores a group's overrides, which the caller must have validated.
-func (s *State) Configure(now time.Time, id string, values map[string]string) Effects {
-	s.begin(now)
+func (e Editor) Configure(id string, values map[string]string) {
 	var value []byte
-	if len(values) > 0 || s.configs[id] != nil { // an empty record shows a handover that entries were deleted
+	if len(values) > 0 || e.s.configs[id] != nil { // an empty record shows a handover that entries were deleted
 		value = appendInt32(newConsumerValue(64), int32(len(values)))
 		for _, name := range slices.Sorted(maps.Keys(values)) {
 			value = appendString(appendString(value, name), values[name])
 		}
 	}
-	if !bytes.Equal(value, s.configs[id]) {
-		s.put(privatePartition, groupKey(keyConfig, id), value)
-	}
-	return s.finish()
+	e.Put(ConfigRecord, id, value)
 }
 
 func decodeConfig(value []byte) map[string]string {

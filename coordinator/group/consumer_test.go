@@ -245,7 +245,7 @@ func (s *scriptRunner) configure(out *strings.Builder, args []datadriven.CmdArg)
 		fmt.Fprintln(out, err)
 		return
 	}
-	s.write(out, s.record(s.state.Configure(s.now, args[0].Key, values)))
+	s.write(out, s.record(s.state.Edit(s.now, func(e Editor) { e.Configure(args[0].Key, values) })))
 }
 
 // uncheckedState is a State without the world's invariant checks, which are too slow for very large groups.
@@ -487,7 +487,7 @@ func BenchmarkRefreshTopics(b *testing.B) {
 			for i := range 10_000 {
 				c.w.topics.add(fmt.Sprint("t", i), 1, 1)
 			}
-			c.SetCatalog(matchesAll{worldCatalog{c.w}, slices.Sorted(maps.Keys(c.w.topics))})
+			c.catalog = matchesAll{worldCatalog{c.w}, slices.Sorted(maps.Keys(c.w.topics))}
 			for i := range patterns {
 				c.beat(fmt.Sprintf("member=m%d regex=.*|%[1]d", i), nil)
 			}

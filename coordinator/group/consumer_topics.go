@@ -32,9 +32,6 @@ func (noCatalog) Matching(string) ([]string, bool)                           { r
 func (noCatalog) Racks(string) [][]string                                    { return nil }
 func (noCatalog) TopicName([16]byte) (string, bool)                          { return "", false }
 
-// SetCatalog sets the Catalog that the State uses.
-func (s *State) SetCatalog(c Catalog) { s.catalog = c }
-
 const (
 	topicPollInterval     = time.Second            // how often a non-empty group polls the Catalog
 	fastTopicPollInterval = 100 * time.Millisecond // after loading, and while a new pattern is unresolved

@@ -146,9 +146,6 @@ func (s *State) noteUnverified(id, name string, t incarnation) {
 	}
 }
 
-// HasUnverified reports whether any commit is unverified.
-func (s *State) HasUnverified() bool { return len(s.unverified) > 0 }
-
 // UnverifiedTopics returns the topics with unverified commits. The caller refreshes them and then calls
 // [Editor.Verify].
 func (s *State) UnverifiedTopics() []string { return slices.Sorted(maps.Keys(s.unverified)) }

@@ -63,9 +63,6 @@ func (w *Walk) Next() (id string, ok bool) {
 	return "", false
 }
 
-// Groups returns the number of groups, including deleted groups that still have an entry.
-func (s *State) Groups() int { return len(s.groups) }
-
 // Overview returns a snapshot of a group, or false if it does not exist. The caller must complete
 // the snapshot by decoding it, which is the slow part.
 func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {

@@ -12,8 +12,18 @@ const (
 	groupOverhead  = 232
 )
 
-// Bytes returns the approximate memory used by groups and offsets.
-func (s *State) Bytes() int64 { return int64(s.bytes) + int64(len(s.groups))*groupOverhead }
+// Size is how much a State holds.
+type Size struct {
+	Groups     int   // including deleted groups that still have an entry
+	Keys       int   // that have a record
+	Unverified int   // the length of UnverifiedTopics
+	Bytes      int64 // the approximate memory used by groups and offsets
+}
+
+// Size returns the size of the State, in constant time.
+func (s *State) Size() Size {
+	return Size{len(s.groups), s.keyCount, len(s.unverified), int64(s.bytes) + int64(len(s.groups))*groupOverhead}
+}
 
 // MayGrow reports whether the request could add data rather than replace it, by creating a group or committing to a
 // partition that has no offset yet.

@@ -21,7 +21,7 @@ func TestBytesEstimatesMemoryUse(t *testing.T) {
 			}
 		}
 		took := int64(heapInUse()) - before
-		if says := s.Bytes(); says < took*3/4 || says > took*5/4 {
+		if says := s.Size().Bytes; says < took*3/4 || says > took*5/4 {
 			t.Errorf("%d groups × %d offsets take %d bytes, want %d", c.groups, c.partitions, took, says)
 		}
 		for id, g := range s.groups {
@@ -33,8 +33,8 @@ func TestBytesEstimatesMemoryUse(t *testing.T) {
 				break
 			}
 		}
-		if c.partitions == 1 && s.Bytes() != 0 {
-			t.Errorf("an empty state takes %d bytes", s.Bytes())
+		if c.partitions == 1 && s.Size().Bytes != 0 {
+			t.Errorf("an empty state takes %d bytes", s.Size().Bytes)
 		}
 		runtime.KeepAlive(s)
 	}

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"slices"
@@ -84,7 +85,7 @@ func NewState(cfg Config) *State {
 		configs:           map[string][]byte{},
 		lapseRecords:      map[string][]byte{},
 		removalRecords:    map[string][]byte{},
-		catalog:           noCatalog{},
+		catalog:           cmp.Or(cfg.Catalog, Catalog(noCatalog{})),
 	}
 	s.sweepTimer.handler = &s.sweep
 	return s

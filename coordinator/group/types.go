@@ -97,6 +97,8 @@ type Config struct {
 	OffsetsRetentionCheck time.Duration // offsets.retention.check.interval.ms, 600 s
 	MaxSessions           int           // session records kept, 65,536
 	Consumer              ConsumerConfig
+	// Catalog provides the topics for KIP-848 groups. If it is nil, they are assigned no partitions.
+	Catalog Catalog
 	// LocalOffsetsTopic is set if the sidecars serve their own log as OffsetsTopic. Offsets in that topic are then
 	// neither imported from nor mirrored to the upstream cluster.
 	LocalOffsetsTopic bool

@@ -166,8 +166,8 @@ func (w *world) check() {
 			w.t.Fatalf("record of %x is %x, not %x", k, got, r.Value)
 		}
 	}
-	if w.state.Keys() != keys {
-		w.t.Fatalf("%d keys have a record, and %d are counted", keys, w.state.Keys())
+	if w.state.Size().Keys != keys {
+		w.t.Fatalf("%d keys have a record, and %d are counted", keys, w.state.Size().Keys)
 	}
 	rebuilt.Activate(w.now, 0)
 	for id, g := range w.state.groups {
@@ -222,8 +222,9 @@ func (w *world) checkParked() {
 
 // rebuild returns a new State with the latest record of each key applied in the given order.
 func (w *world) rebuild(order []string) *State {
-	s := NewState(w.cfg)
-	s.SetCatalog(worldCatalog{w})
+	cfg := w.cfg
+	cfg.Catalog = worldCatalog{w}
+	s := NewState(cfg)
 	for _, k := range order {
 		s.Apply(w.latest[k])
 	}

@@ -131,6 +131,7 @@ func TestGroupIsServedWhateverUpstreamResponds(t *testing.T) {
 				if logged := w.LogOutput.String(); took > time.Second && !strings.Contains(logged, errorName(code)) && !strings.Contains(logged, fmt.Sprint(code)) {
 					t.Errorf("%s: error %d is not in the log:\n%s", what, code, logged)
 				}
+				time.Sleep(2 * time.Second) // the status is updated once a second
 				if status := w.OffsetsUpstream(); what == "offsets" && code != kerr.GroupIDNotFound.Code && !ownership.IsDenied(kerr.ErrorForCode(code)) && !strings.Contains(status, "1 group kept local") {
 					t.Errorf("%s: error %d: the status is %q", what, code, status)
 				}

@@ -36,7 +36,7 @@ func withConfig(t *testing.T, modes ownership.Modes, configure func(*mirror.Conf
 	synctest.Test(t, func(t *testing.T) {
 		s := coordinatortest.NewSidecar(t)
 		c := coordinator.New(coordinator.Config{
-			Group: coordinatortest.GroupConfig(), Catalog: coordinatortest.Catalog{},
+			Group:         coordinatortest.GroupConfig(),
 			CommitTimeout: coordinatortest.CommitTimeout, ElectionTimeout: coordinatortest.ElectionTimeout,
 		}, s.Log, s.Topics, s.Logger, s.Metrics)
 		w := &sidecar{c, s}

@@ -165,18 +165,11 @@ func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan st
 	leaseCtx, stopLease := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
 	running.Go(func() { l.run(leaseCtx) })
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
 	responsive := false
-	for done := false; !done; {
-		select {
-		case <-tick.C:
-			m.metrics.Set(tracing.MirrorLag, int64(m.lag()))
-		case <-ended:
-			done = true
-		case <-ctx.Done():
-			responsive, done = m.releaseAll(l), true
-		}
+	select {
+	case <-ended:
+	case <-ctx.Done():
+		responsive = m.releaseAll(l)
 	}
 	stopLease()
 	running.Wait()

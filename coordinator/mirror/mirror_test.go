@@ -197,8 +197,35 @@ func TestGroupWithoutUpstreamACLsIsPrivate(t *testing.T) {
 		if n := w.Upstream.Count("OffsetCommit"); n > 1 { // requests for the marker group
 			t.Errorf("%d commits upstream", n)
 		}
+		listed := w.ReportAll().Groups[0]
+		w.ExpectEqual(listed.Unmirrored, "the sidecar lacks the Read ACL on the group")
+		listed.Status = "idle"
+		w.ExpectEqual(listed.Trouble(), "unmirrored")
 	})
 }
+
+// In a rolling restart, a sidecar may become active seconds after it has started. Its peer has kept the claims.
+func TestStandbyThatHasSeenAnActivePeerAssumesNoLapse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var peerIsActive atomic.Bool
+		m := mirror.New(mirror.Config{PeerIsActive: peerIsActive.Load}, false, standbyLoop{}, nil, nil, nil)
+		go m.Run(t.Context())
+		time.Sleep(500 * time.Millisecond)
+		if !m.MayHaveLapsed(time.Now()) {
+			t.Error("a sidecar that has seen no active peer rules out a lapse")
+		}
+		peerIsActive.Store(true)
+		time.Sleep(2 * time.Second)
+		if m.MayHaveLapsed(time.Now()) {
+			t.Error("a sidecar assumes a lapse although its peer has been active for 2 s")
+		}
+	})
+}
+
+// standbyLoop is the event loop of a sidecar that never becomes active.
+type standbyLoop struct{ mirror.Loop }
+
+func (standbyLoop) Activation() (uint64, <-chan struct{}) { return 0, nil }
 
 // Each change is logged, and the missing offsets are mirrored once the ACL is restored.
 func TestACLIsRevokedAndRestored(t *testing.T) {

@@ -28,9 +28,7 @@ func (m *Mirror) Publish(s ownership.Status) {
 	m.metrics.Set(tracing.GroupsDenied, int64(s.Denied+s.Kept+s.NoLogin))
 	m.metrics.Set(tracing.GroupsRefused, int64(s.Blocked))
 	m.metrics.Set(tracing.GroupsUnprotected, int64(s.Unprotected))
-	if s.BehindSince.IsZero() {
-		m.metrics.Set(tracing.MirrorLag, 0)
-	}
+	m.metrics.Set(tracing.MirrorLag, int64(s.Lag))
 }
 
 // Status returns the status that was last published. It is zero on a sidecar that is not active.
@@ -40,15 +38,7 @@ func (m *Mirror) Status() ownership.Status {
 	return m.status
 }
 
-// lag returns how long the oldest unwritten change has waited.
-func (m *Mirror) lag() time.Duration {
-	if since := m.Status().BehindSince; !since.IsZero() {
-		return time.Since(since)
-	}
-	return 0
-}
-
-func (m *Mirror) isBehind() bool { return m.lag() >= m.Config.Every+time.Second }
+func (m *Mirror) isBehind() bool { return m.Status().Lag >= m.Config.Every+time.Second }
 
 func hasProblems(s ownership.Status) bool {
 	return s.Blocked+s.Troubled+s.Waiting+s.Kept+s.Denied+s.NoLogin > 0
@@ -70,7 +60,7 @@ func (m *Mirror) Summary() string {
 	}
 	s, parts := m.Status(), []string{"up to date"}
 	if m.isBehind() {
-		parts[0] = fmt.Sprintf("%s by %d s", summaryDegraded, m.lag()/time.Second)
+		parts[0] = fmt.Sprintf("%s by %d s", summaryDegraded, s.Lag/time.Second)
 	} else if hasProblems(s) {
 		parts[0] = summaryDegraded + " for some groups"
 	}

@@ -50,9 +50,13 @@ type claim struct {
 	err          error     // why the upstream cluster rejected the last join
 	retryAt      time.Time // when to try again after that
 	missingSince time.Time // since when the group has had members but no claim
+	unprotected  bool      // that is reported
 }
 
 func (c *claim) isHeld() bool { return c.phase == held }
+
+// canTakeOver reports whether a Join would replace this activation's own placeholder, at once and without a gap.
+func (c *claim) canTakeOver() bool { return c.leftover && c.joined }
 
 // claimBudget limits the number of claims. Groups without members may use three quarters of it.
 type claimBudget struct {
@@ -91,7 +95,8 @@ func (m *Machine) requestClaim(e *entry, owner Owner) {
 		m.setClaimPhase(e, unclaimed)
 	case e.claim.phase == granted:
 	case owner.Phase == Local && !m.isDue(e, e.claim.retryAt):
-	case owner != Owner{} || e.use.phase == refreshing:
+	case owner != Owner{} || e.use.phase == refreshing,
+		e.claim.canTakeOver() && e.sync.phase == known && !m.atClaimLimit(info.InUse):
 		m.grant(e)
 	case info.InUse && !e.claim.inUse:
 		m.setClaimPhase(e, queued)
@@ -232,7 +237,7 @@ func isNotMember(err error) bool {
 // claimRejected handles an error for which isNotMember is true.
 func (m *Machine) claimRejected(e *entry, err error) {
 	if errors.Is(err, kerr.UnknownMemberID) {
-		m.tally.ClaimsLost++
+		m.status.ClaimsLost++
 	}
 	e.claim.fenced = errors.Is(err, kerr.FencedInstanceID)
 	if m.now.Sub(e.claim.since) < FirstRetry && m.now.Sub(e.claim.exclusiveAt) < FirstRetry {
@@ -254,7 +259,7 @@ func (m *Machine) checkLapse(e *entry) {
 	}
 	if c.isHeld() {
 		m.log(slog.LevelInfo, "claim may have expired, checking for upstream changes", e.id)
-		m.tally.ClaimsLost++
+		m.status.ClaimsLost++
 	}
 	if e.action != nil && !m.failedRecently(e) { // the process was paused, so the upstream has not had time to respond
 		e.action.waitingSince = m.now

@@ -147,6 +147,10 @@ func (m *Machine) ReleaseAll(now time.Time) {
 
 // nextRelease is next for a group that is up to date upstream, or cannot be, while the last sidecar stops.
 func (m *Machine) nextRelease(e *entry, record importRecord) *Action {
+	if m.keepsClaim(e) {
+		m.setClaimPhase(e, unclaimed)
+		return nil
+	}
 	if e.claim.isHeld() || e.claim.leftover && e.retry.failures == 0 && !m.isDenied(e) {
 		if !m.mayRetry(e) {
 			return nil
@@ -158,6 +162,12 @@ func (m *Machine) nextRelease(e *entry, record importRecord) *Action {
 		m.release(e, record, released)
 	}
 	return nil
+}
+
+// keepsClaim reports whether the last sidecar leaves the placeholder to expire, because a member is in the middle of a
+// transaction. After a restart, only the placeholder can show that the outcome is not another consumer's commit.
+func (m *Machine) keepsClaim(e *entry) bool {
+	return m.lifecycle == releasing && !e.sync.copyAt.IsZero() && m.state.Info(e.id).Members > 0
 }
 
 // hasGivenUp reports whether the last sidecar has tried to release a group, and further attempts would fail too.
@@ -176,13 +186,13 @@ type ReleaseProgress struct {
 // Releasing returns the state of ReleaseAll. Before that is called, it describes what it would have to do.
 func (m *Machine) Releasing() ReleaseProgress {
 	p := ReleaseProgress{Unwritten: len(m.scan.backlog), Unreachable: len(m.failing) > 0}
-	if !m.scan.complete && m.cfg.Enabled() && m.state.Groups() > 0 {
+	if !m.scan.complete && m.cfg.Enabled() && m.state.Size().Groups > 0 {
 		p.Unwritten++
 	}
 	p.Groups = p.Unwritten
 	for _, e := range m.entries {
 		nothingToRelease := !m.isUsed(e.id) || m.isDenied(e) || m.Owner(e.id).Phase.IsUpstream() ||
-			m.importOf(e.id).isReleased() && !e.sync.isBehind()
+			(m.importOf(e.id).isReleased() || m.keepsClaim(e)) && !e.sync.isBehind()
 		if nothingToRelease && e.action == nil && e.claim.phase == unclaimed {
 			continue
 		}

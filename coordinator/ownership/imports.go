@@ -354,7 +354,7 @@ func (m *Machine) noteClaim(e *entry, r *Result) {
 		return
 	}
 	if e.claim.isHeld() && g.Holder == "" {
-		m.tally.ClaimsLost++
+		m.status.ClaimsLost++
 		m.lapse(e)
 	}
 	if e.claim.leftover = g.Holder != "" && !e.claim.isHeld(); e.claim.leftover {

@@ -1,7 +1,6 @@
 package ownership
 
 import (
-	"container/list"
 	"context"
 	"errors"
 	"log/slog"
@@ -86,12 +85,12 @@ type activation struct {
 	claims             claimBudget         // claim.go
 	rechecks           int                 // ReadPending actions in flight
 	changedOffsets     int                 // the size of all entries' changes
-	behind             list.List           // entries with unwritten changes, oldest first
 	failing            map[*entry]bool     // entries whose last action did not reach the group's coordinator
 	topicIDs           map[string][16]byte // of the topics with mirrored offsets
 	flushedAt          time.Time
-	scan               scan // scan.go
-	tally              tally
+	scan               scan   // scan.go
+	status             Status // status.go
+	overLimit          overLimit
 }
 
 // entry is the state of a group that the Machine is working on. Most groups have none.
@@ -111,7 +110,6 @@ type entry struct {
 	dueAt     time.Time // when to advance it again; zero if only an event can
 	heapIndex int       // in timers; -1 if it has no timer
 	slot      slot      // schedule.go
-	counted   category  // status.go
 }
 
 // isBlocked reports whether others have the group upstream. The entry may be nil.
@@ -328,7 +326,6 @@ func (m *Machine) advance(e *entry) {
 			m.releaseSlot(e)
 		}
 	}
-	m.recount(e)
 	if e.action == nil && e.dueAt.IsZero() && e.slot.queuedIn == nil && !m.isNeeded(e) {
 		m.forget(e)
 	}
@@ -433,13 +430,15 @@ func (m *Machine) track(id string) *entry {
 
 // isNeeded reports whether an entry without work must be kept. If that is only for a time, it calls revisitAt.
 func (m *Machine) isNeeded(e *entry) bool {
+	if m.lifecycle != releasing && m.state.Info(e.id).InUse && !e.claim.isHeld() && !m.Owner(e.id).Phase.IsUpstream() {
+		m.revisitAt(e, m.now.Add(unprotectedAfter/3)) // it is reported as unprotected until its members leave
+		return true
+	}
 	return e.claim.phase != unclaimed || e.pending.action != nil || !m.isDue(e, m.keepUntil(e))
 }
 
 func (m *Machine) forget(e *entry) {
 	m.skipChanges(e)
-	m.setCategory(e, 0)
-	m.setUnprotected(e.id, "")
 	delete(m.failing, e)
 	delete(m.entries, e.id)
 	m.last = nil

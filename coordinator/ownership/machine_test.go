@@ -3,6 +3,7 @@ package ownership
 import (
 	"maps"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -176,5 +177,30 @@ func TestFlushIncludesOffsetsThatWaitBehindAHeartbeat(t *testing.T) {
 	s.advance(0)
 	if got := s.upstream.offsets[group.Partition{Topic: "orders"}]; got != 2 || !s.machine.Flushed() {
 		t.Errorf("the upstream offset is %d and Flushed is %v, want 2 and true", got, s.machine.Flushed())
+	}
+}
+
+// A running group is served without its import once the upstream cluster has been silent for a second. That second
+// includes the time that it spent in the background queue before a client asked for it.
+func TestWaitForSlotContinuesInUrgentQueue(t *testing.T) {
+	m := newScript(t, MirrorOffsets).machine
+	for i := range maxUrgent + maxWorking {
+		e := m.entryOf(strconv.Itoa(i))
+		if e.action = (&Action{waitingSince: m.now}); i < maxUrgent {
+			e.demand.until = m.now.Add(time.Hour)
+		} else {
+			m.flushedAt = m.now // lifts the lower limit
+		}
+		if !m.acquireSlot(e) {
+			t.Fatalf("group %d gets no slot", i)
+		}
+	}
+	e, queuedAt := m.entryOf("g"), m.now
+	m.acquireSlot(e)
+	m.now = m.now.Add(silentAfter)
+	e.demand.until = m.now.Add(time.Hour)
+	m.acquireSlot(e)
+	if since, silent := m.silentSince(e); !silent || !since.Equal(queuedAt) || e.slot.queuedIn != &m.urgent {
+		t.Errorf("silent is %v since %v, want true since %v in the urgent queue", silent, since, queuedAt)
 	}
 }

@@ -34,7 +34,7 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 		e.use.touch(m.now)
 	}
 	if full {
-		m.tally.Imports++
+		m.status.Imports++
 		e.demand.importedAt = m.now
 		m.notePending(e, r)
 		if e.use.phase == refreshing && in.changed > 0 {

@@ -365,10 +365,8 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 	if owner.Reason == Transactions {
 		next.Reason = Transactions
 	}
-	if !m.cfg.DiskFull() {
-		m.adoptConfig(e, r)
-	}
 	if !m.editOrRetry(e, func(ed group.Editor) {
+		m.adoptConfig(ed, e, r)
 		m.replaceOffsets(ed, e.id, a.cluster, r.Offsets)
 		ed.Put(group.OwnerRecord, e.id, next.Encode())
 	}) {
@@ -396,10 +394,10 @@ func (m *Machine) replaceOffsets(ed group.Editor, id, cluster string, offsets []
 	m.putImport(ed, id, record)
 }
 
-func (m *Machine) adoptConfig(e *entry, r *Result) {
+func (m *Machine) adoptConfig(ed group.Editor, e *entry, r *Result) {
 	values, err := m.state.MergeConfig(e.id, r.Config, false)
 	if err == nil {
-		m.emit(m.state.Configure(m.now, e.id, values))
+		ed.Configure(e.id, values)
 	}
 	if err = cmp.Or(err, r.ConfigErr); err != nil {
 		m.log(slog.LevelWarn, "cannot copy the group's configuration from the upstream cluster", e.id, "err", err,

@@ -135,7 +135,7 @@ func (m *Machine) deny(e *entry, err error) {
 	o.set(denied, m.now)
 	o.err, o.trouble, e.retry = err, "", retry{}
 	m.loseClaim(e)
-	m.clearBehind(e)
+	e.sync.changedAt = time.Time{}
 	if e.sync.noTransactionYet && m.Owner(e.id) == (Owner{Local, Transactions}) { // it can still be served locally
 		m.edit(func(ed group.Editor) { ed.Put(group.OwnerRecord, e.id, nil) })
 	}
@@ -223,9 +223,8 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	g, record := &r.Group, m.importOf(e.id)
 	current, info := m.isCurrent(e.id, record), m.state.Info(e.id)
 	m.setClaimPhase(e, unclaimed)
-	m.dropChanges(e)
+	m.skipChanges(e)
 	m.invalidate(e)
-	m.clearBehind(e)
 	m.fail(e, a, errOthers)
 	delete(m.failing, e)
 	e.demand.readSequence, e.demand.importedAt = m.nextSequence(), time.Time{}

@@ -145,9 +145,9 @@ func (m *Machine) periodicWork() {
 	m.checkRecreatedTopics()
 	m.pruneClaimQueues()
 	m.evictUnused()
-	m.logUnprotected()
+	dormant := m.updateStatus()
 	if !m.now.Before(s.rewriteAt) {
-		s.rewriteAt, m.tally.ChangedAt = m.now.Add(RefreshEvery), m.now
+		s.rewriteAt, m.status.ChangedAt = m.now.Add(RefreshEvery), m.now
 		maps.DeleteFunc(m.topicIDs, func(name string, _ [16]byte) bool { return m.isUnknownTopic(name) })
 		for _, e := range m.entries {
 			m.invalidate(e)
@@ -155,7 +155,7 @@ func (m *Machine) periodicWork() {
 		}
 		m.advanceAll()
 	}
-	room := m.cfg.MaxBacklog - m.tally.groups[dormant]
+	room := m.cfg.MaxBacklog - dormant
 	for ; room > 0 && len(s.backlog) > 0 && m.lifecycle != starting; s.backlog = s.backlog[1:] {
 		if id := s.backlog[0]; m.entries[id] == nil && m.track(id) != nil {
 			m.entries[id].use.at = m.now.Add(-IdleAfter)

@@ -178,7 +178,8 @@ func (s *script) directive(d *datadriven.TestData) {
 		}
 		s.advance(0)
 	case "configure":
-		s.apply(s.state.Configure(s.now, scriptGroup, map[string]string{d.CmdArgs[0].Key: d.CmdArgs[0].Vals[0]}))
+		values := map[string]string{d.CmdArgs[0].Key: d.CmdArgs[0].Vals[0]}
+		s.apply(s.state.Edit(s.now, func(e group.Editor) { e.Configure(scriptGroup, values) }))
 	case "state":
 		s.printState()
 	default:
@@ -358,6 +359,7 @@ func (s *script) printState() {
 	for _, name := range slices.Sorted(maps.Keys(u.config)) {
 		s.printf("upstream: %s=%s", name, *u.config[name])
 	}
+	m.updateStatus()
 	status := m.Status()
 	text := fmt.Sprintf("status: tracked %d", status.Tracked)
 	names := []string{"claimed", "blocked", "troubled", "waiting", "kept", "denied", "unprotected"}
@@ -368,7 +370,7 @@ func (s *script) printState() {
 			text += fmt.Sprintf(", %s %d", names[i], n)
 		}
 	}
-	if !status.BehindSince.IsZero() {
+	if m.entries[scriptGroup] != nil && m.entries[scriptGroup].sync.isBehind() {
 		text += ", behind"
 	}
 	s.printf("%s", text)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 	"time"
 )
@@ -18,42 +17,19 @@ const (
 	ClaimLimitReached = "the limit on upstream claims is reached"
 )
 
-// category is a set of the conditions below, by which groups are counted.
-type category uint16
-
-const (
-	blocked = iota
-	troubled
-	waiting
-	kept
-	unauthorized
-	noLogin
-	dormant // unused, and about to be released
-	categories
-)
-
-// tally keeps the Status up to date as entries change.
-type tally struct {
-	Counters
-	groups      [categories]int
-	unprotected map[string]Unprotected
-	listed      []Unprotected // the first of them by name, as of the last periodic work
-	listStale   bool
-	logged      map[string]bool // groups that were logged as beyond the claim limit
-	loggedCount int
-}
-
-// Counters are totals since the activation began.
-type Counters struct {
-	Imports, MirroredOffsets, ClaimsLost int64
-	ChangedAt                            time.Time // when offsets last changed; zero if they have not
-}
-
 // Status summarizes all groups.
 type Status struct {
-	Counters
-	Tracked     int // groups that the Machine is working on
-	Claimed     int
+	// Totals since the activation began.
+	Imports, MirroredOffsets, ClaimsLost int64
+	ChangedAt                            time.Time // when offsets last changed; zero if they have not
+
+	Tracked int // groups that the Machine is working on
+	Claimed int
+	Health
+}
+
+// Health counts the groups that need attention. It is updated once a second.
+type Health struct {
 	Blocked     int // not served because others have them upstream
 	Troubled    int // whose offsets do not reach the upstream cluster
 	Waiting     int // for an import that keeps failing
@@ -62,8 +38,8 @@ type Status struct {
 	NoLogin     int // likewise, for lack of a login
 	Unprotected int // with members but no claim
 
-	BehindSince     time.Time     // of the oldest unwritten change; zero if there is none
-	SomeUnprotected []Unprotected // must not be modified
+	Lag             time.Duration // the age of the oldest unwritten change
+	SomeUnprotected []Unprotected // the first by name; must not be modified
 }
 
 // Unprotected is a group with members in the sidecars that a direct consumer could join upstream.
@@ -74,55 +50,56 @@ type Unprotected struct {
 
 // Status returns the summary of all groups. It takes constant time.
 func (m *Machine) Status() Status {
-	t := &m.tally
-	s := Status{
-		Counters: t.Counters, Tracked: len(m.entries), Claimed: m.claims.inPhase[held],
-		Blocked: t.groups[blocked], Troubled: t.groups[troubled], Waiting: t.groups[waiting], Kept: t.groups[kept],
-		Denied: t.groups[unauthorized], NoLogin: t.groups[noLogin],
-		Unprotected: len(t.unprotected), SomeUnprotected: t.listed,
-	}
-	if oldest := m.behind.Front(); oldest != nil {
-		s.BehindSince = oldest.Value.(*entry).sync.changedAt
-	}
-	return s
+	m.status.Tracked, m.status.Claimed = len(m.entries), m.claims.inPhase[held]
+	return m.status
 }
 
 // IsUnprotected reports whether a group has members but no claim.
 func (m *Machine) IsUnprotected(id string) bool {
-	_, found := m.tally.unprotected[id]
-	return found
+	e := m.entries[id]
+	return e != nil && e.claim.unprotected
 }
 
-// recount updates the tally after an entry has changed.
-func (m *Machine) recount(e *entry) {
-	o, c := &e.obstacle, category(0)
-	for i, is := range [categories]bool{
-		blocked:      o.blocks() && o.reported,
-		troubled:     o.trouble != "",
-		waiting:      m.isWaiting(e),
-		kept:         o.kind == denied && !IsDenied(o.err),
-		unauthorized: o.kind == denied && IsDenied(o.err) && !NeedsLogin(o.err),
-		noLogin:      o.kind == denied && NeedsLogin(o.err),
-		dormant:      m.now.Sub(e.use.at) >= IdleAfter && o.trouble == "" && o.kind < denied,
-	} {
-		if is {
-			c |= 1 << i
+// updateStatus updates the Health. It returns how many groups are unused and about to be released.
+func (m *Machine) updateStatus() (dormant int) {
+	var h Health
+	var unprotected []Unprotected
+	for _, e := range m.entries {
+		switch o := &e.obstacle; {
+		case o.blocks() && o.reported:
+			h.Blocked++
+		case o.kind == denied && NeedsLogin(o.err):
+			h.NoLogin++
+		case o.kind == denied && IsDenied(o.err):
+			h.Denied++
+		case o.kind == denied:
+			h.Kept++
+		case m.isWaiting(e):
+			h.Waiting++
+		}
+		if e.obstacle.trouble != "" {
+			h.Troubled++
+		} else if m.now.Sub(e.use.at) >= IdleAfter && e.obstacle.kind < denied {
+			dormant++
+		}
+		if e.sync.isBehind() {
+			h.Lag = max(h.Lag, m.now.Sub(e.sync.changedAt))
+		}
+		why := m.whyUnprotected(e)
+		if e.claim.unprotected = why != ""; e.claim.unprotected {
+			unprotected = append(unprotected, Unprotected{e.id, why})
 		}
 	}
-	m.setCategory(e, c)
-	m.setUnprotected(e.id, m.whyUnprotected(e))
-}
-
-func (m *Machine) setCategory(e *entry, c category) {
-	for i := range m.tally.groups {
-		m.tally.groups[i] += int(c>>i&1) - int(e.counted>>i&1)
-	}
-	e.counted = c
+	slices.SortFunc(unprotected, func(a, b Unprotected) int { return cmp.Compare(a.Group, b.Group) })
+	h.Unprotected, h.SomeUnprotected = len(unprotected), slices.Clone(unprotected[:min(len(unprotected), maxListedGroups)])
+	m.status.Health = h
+	m.logOverLimit(slices.DeleteFunc(unprotected, func(u Unprotected) bool { return u.Why != ClaimLimitReached }))
+	return dormant
 }
 
 func (m *Machine) isWaiting(e *entry) bool {
 	o := &e.obstacle
-	return o.kind < denied && o.reported && o.err != nil && !m.isDue(e, o.last.Add(ErrorGap))
+	return o.kind < denied && o.reported && o.err != nil && m.now.Sub(o.last) < ErrorGap
 }
 
 // whyUnprotected returns why a group with members has no claim, or "" if it needs none or is about to get it.
@@ -132,10 +109,7 @@ func (m *Machine) whyUnprotected(e *entry) string {
 		c.missingSince = time.Time{}
 		return ""
 	}
-	if c.missingSince.IsZero() {
-		c.missingSince = m.now
-	}
-	m.revisitAt(e, m.now.Add(unprotectedAfter/3)) // its members may leave
+	c.missingSince = earlier(c.missingSince, m.now)
 	switch err := cmp.Or(c.err, e.retry.err); {
 	case e.obstacle.kind == denied:
 		return "the upstream cluster denies the sidecars access: " + e.obstacle.err.Error()
@@ -151,49 +125,31 @@ func (m *Machine) whyUnprotected(e *entry) string {
 	return "its claim is pending"
 }
 
-func (m *Machine) setUnprotected(id, why string) {
-	t := &m.tally
-	if t.unprotected[id].Why == why {
-		return
-	}
-	t.listStale = true
-	if why == "" {
-		delete(t.unprotected, id)
-		return
-	}
-	if t.unprotected == nil {
-		t.unprotected, t.logged = map[string]Unprotected{}, map[string]bool{}
-	}
-	t.unprotected[id] = Unprotected{id, why}
+// overLimit is what has been logged about the groups beyond the claim limit.
+type overLimit struct {
+	named []string
+	count int
 }
 
-// logUnprotected updates the list of unprotected groups, and logs those beyond the claim limit. The other reasons are
-// logged where they arise.
-func (m *Machine) logUnprotected() {
-	t := &m.tally
-	if !t.listStale {
-		return
-	}
-	byGroup := func(a, b Unprotected) int { return cmp.Compare(a.Group, b.Group) }
-	all := slices.SortedFunc(maps.Values(t.unprotected), byGroup)
-	t.listed, t.listStale = slices.Clone(all[:min(len(all), maxListedGroups)]), false
-	all = slices.DeleteFunc(all, func(u Unprotected) bool { return u.Why != ClaimLimitReached })
+// logOverLimit logs the groups that are unprotected because of the claim limit. Other reasons are logged where they
+// arise.
+func (m *Machine) logOverLimit(all []Unprotected) {
+	logged := &m.overLimit
 	for _, u := range all {
-		if !t.logged[u.Group] && len(t.logged) < MaxLoggedGroups {
-			t.logged[u.Group] = true
+		if len(logged.named) < MaxLoggedGroups && !slices.Contains(logged.named, u.Group) {
+			logged.named = append(logged.named, u.Group)
 			m.log(slog.LevelError, "claim limit reached, group is unprotected", u.Group, "held", m.cfg.MaxClaims,
 				"hint", "a consumer that bypasses the sidecars could join the group upstream "+
 					"and read the same partitions")
 		}
 	}
 	switch {
-	case len(all) > MaxLoggedGroups && len(all) > 2*t.loggedCount:
-		t.loggedCount = len(all)
+	case len(all) > MaxLoggedGroups && len(all) > 2*logged.count:
+		logged.count = len(all)
 		m.out.Logs = append(m.out.Logs, Log{slog.LevelError, "claim limit reached, more groups are unprotected",
 			[]any{"groups", len(all), "hint", "'offset-sidecar status' and /metrics list them"}})
-	case len(all) == 0 && len(t.logged) > 0:
-		clear(t.logged)
-		t.loggedCount = 0
+	case len(all) == 0 && len(logged.named) > 0:
+		*logged = overLimit{}
 		m.out.Logs = append(m.out.Logs, Log{slog.LevelInfo, "claim limit no longer leaves groups unprotected", nil})
 	}
 }
@@ -223,7 +179,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	case m.isDenied(e):
 		c.Trouble = "the upstream cluster does not return the group's offsets, " +
 			"so they are kept only in the sidecars: " + o.err.Error()
-	case e.counted&(1<<waiting) != 0 && c.Trouble == "":
+	case m.isWaiting(e) && c.Trouble == "":
 		c.Trouble = fmt.Sprintf("the group's offsets cannot be imported from the upstream cluster (%v): %s",
 			o.err, waitingHint)
 	case !c.Occupied:

@@ -2,7 +2,6 @@ package ownership
 
 import (
 	"cmp"
-	"container/list"
 	"errors"
 	"maps"
 	"slices"
@@ -63,8 +62,7 @@ type syncState struct {
 	vacantAt        time.Time // when the last Read that found no other members was sent
 	copyAt          time.Time // when to copy the outcome of transactions; zero if there are none
 	transactedAt    time.Time // of the last transactional commit
-	changedAt       time.Time // of the oldest unwritten change
-	behind          *list.Element
+	changedAt       time.Time // of the oldest unwritten change; zero if there is none
 
 	deletedAt int64             // the deletion that the last comparison covered
 	toDelete  []group.Partition // upstream offsets that it found to be deleted
@@ -72,7 +70,7 @@ type syncState struct {
 }
 
 // isBehind reports whether commits have yet to be written.
-func (s *syncState) isBehind() bool { return s.behind != nil }
+func (s *syncState) isBehind() bool { return !s.changedAt.IsZero() }
 
 // invalidate makes the next action a comparison.
 func (m *Machine) invalidate(e *entry) {
@@ -128,36 +126,29 @@ func (m *Machine) dropChanges(e *entry) {
 // skipChanges is dropChanges for changes that will not be written, so that the group no longer counts as behind.
 func (m *Machine) skipChanges(e *entry) {
 	m.dropChanges(e)
-	m.clearBehind(e)
+	e.sync.changedAt = time.Time{}
 }
 
 func (m *Machine) markBehind(e *entry) {
-	m.tally.ChangedAt = m.now
-	if e.sync.behind == nil {
-		e.sync.changedAt, e.sync.behind = m.now, m.behind.PushBack(e)
-	}
-}
-
-func (m *Machine) clearBehind(e *entry) {
-	if e.sync.behind != nil {
-		m.behind.Remove(e.sync.behind)
-		e.sync.behind = nil
-	}
+	m.status.ChangedAt = m.now
+	e.sync.changedAt = earlier(e.sync.changedAt, m.now)
 }
 
 // Flush writes all changes without delay, for at most FlushTimeout.
 func (m *Machine) Flush(now time.Time) {
 	m.now, m.flushedAt = now, now
-	for at := m.behind.Front(); at != nil; at = at.Next() {
-		m.advanceAt(at.Value.(*entry), now)
+	for _, e := range m.entries {
+		if e.sync.isBehind() {
+			m.advanceAt(e, now)
+		}
 	}
 	m.pacing.dueAt = now
 }
 
 // Flushed reports whether every group has been written since the last Flush, or cannot be for now.
 func (m *Machine) Flushed() bool {
-	for at := m.behind.Front(); at != nil && !at.Value.(*entry).sync.changedAt.After(m.flushedAt); at = at.Next() {
-		if e := at.Value.(*entry); e.retry.last.Before(m.flushedAt) && !e.isRunning(Join) {
+	for _, e := range m.entries {
+		if m.isFlushing(e) && e.retry.last.Before(m.flushedAt) && !e.isRunning(Join) {
 			return false
 		}
 	}
@@ -189,7 +180,8 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 		if m.acquireSlot(e) {
 			a = m.readAction(e, record)
 		}
-	case e.claim.phase == granted && (owner != Owner{} || s.batch == nil && !s.wroteAt.Before(e.claim.since)):
+	case e.claim.phase == granted &&
+		(owner != Owner{} || e.claim.canTakeOver() || s.batch == nil && !s.wroteAt.Before(e.claim.since)):
 		return nil, false // the claim comes first: to fence late writes, or because a busy group always has changes
 	case s.batch != nil, len(s.changes) > 0 && writeDue():
 		if m.acquireSlot(e) {
@@ -236,7 +228,7 @@ func (m *Machine) compare(e *entry, a *Action, r *Result) bool {
 		}
 	}
 	s.readAt, s.vacantAt, s.copyAt = m.now, a.startedAt, time.Time{}
-	if transactional && m.lifecycle != releasing && (len(r.Pending) > 0 || !s.transactedAt.Before(a.startedAt)) {
+	if transactional && (len(r.Pending) > 0 || m.lifecycle != releasing && !s.transactedAt.Before(a.startedAt)) {
 		s.copyAt = m.now.Add(m.cfg.MirrorEvery)
 	}
 	if a.sequence < s.invalidatedAt {
@@ -246,7 +238,7 @@ func (m *Machine) compare(e *entry, a *Action, r *Result) bool {
 		m.markBehind(e)
 		s.overdue = s.overdue || s.phase != known
 	} else if s.batch == nil {
-		m.clearBehind(e)
+		e.sync.changedAt = time.Time{}
 		s.rejected = nil
 		if e.claim.isHeld() && s.deletedAt == 0 {
 			m.mirrorSucceeded(e)
@@ -408,7 +400,7 @@ func (m *Machine) finishWrite(e *entry, a *Action, r *Result) {
 		}
 		delete(s.batch, o.Partition)
 	}
-	m.tally.MirroredOffsets += int64(len(written))
+	m.status.MirroredOffsets += int64(len(written))
 	m.accessRestored(e)
 	if m.Owner(e.id).Transactional() && !m.markWritten(e, written) {
 		m.invalidate(e)
@@ -434,7 +426,7 @@ func (m *Machine) markWritten(e *entry, written []group.Offset) bool {
 func (m *Machine) finishBatch(e *entry) {
 	s := &e.sync
 	s.batch, s.wroteAt = nil, m.now
-	m.clearBehind(e)
+	e.sync.changedAt = time.Time{}
 	if len(s.changes) > 0 || s.phase != known {
 		m.markBehind(e)
 	}

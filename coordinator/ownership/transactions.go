@@ -123,14 +123,18 @@ func (m *Machine) topicName(name string, id [16]byte) string {
 
 // becomeTransactional moves a group's offsets upstream. It reports false if the disk is full.
 func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool {
+	upToDate := m.isMirrored(e.id) && e.sync.phase == known && !e.sync.isBehind()
 	owner.Reason = Transactions
 	m.advanceSoon(e)
 	if !m.edit(func(ed group.Editor) { ed.Put(group.OwnerRecord, e.id, owner.Encode()) }) {
 		return false
 	}
 	e.sync.noTransactionYet = true
+	if upToDate { // writing them again might have to wait for the placeholder to join
+		m.markWritten(e, slices.Collect(m.state.Offsets(e.id, m.cfg.Topics)))
+	}
 	for o := range m.state.Offsets(e.id, m.cfg.Topics) {
-		if !o.Imported { // even if it is upstream already: writing it makes it a copy
+		if !o.Imported { // writing it makes it a copy
 			m.addChange(e, o.Partition, change{})
 		}
 	}

@@ -80,7 +80,7 @@ const turnCapacity = 4000
 func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHistory, refusals *RefusalHistory,
 	metrics *tracing.Metrics) bool {
 	groups := 0
-	loop.ReadState(func(s *group.State) { groups = s.Groups() })
+	loop.ReadState(func(s *group.State) { groups = s.Size().Groups })
 	all.Groups = make([]GroupSummary, 0, min(groups, turnCapacity)) // allocate off the loop
 	// known counts the groups. last is the last name to keep if there are too many.
 	known, last := 0, ""

@@ -170,7 +170,7 @@ func (rt *Router) alterConfigs(r *queue.Request, alterations []*alteration, remo
 			if values == nil || validateOnly {
 				continue
 			}
-			if !rt.loop.Record(now, func() group.Effects { return rt.state().Configure(now, a.name, values) }) {
+			if !rt.loop.Edit(now, func(ed group.Editor) { ed.Configure(a.name, values) }) {
 				r.Done(nil, queue.ErrInactive)
 				return
 			}

@@ -28,7 +28,6 @@ const (
 	leaveTimeout    = 45 * time.Second // after which a LeaveGroup counts as lost; Kafka's default session timeout
 	leaveSendWindow = 15 * time.Second // the part of leaveTimeout in which it may be sent
 	leaveBackoff    = 250 * time.Millisecond
-	leavePoll       = 100 * time.Millisecond
 	deleteBackoff   = 5 * time.Second
 )
 
@@ -37,10 +36,6 @@ const (
 type pendingLeaves map[ownership.Removal]context.Context
 
 func (p pendingLeaves) has(r ownership.Removal) bool { return p[r] != nil && p[r].Err() == nil }
-
-func (p pendingLeaves) prune() {
-	maps.DeleteFunc(p, func(r ownership.Removal, _ context.Context) bool { return !p.has(r) })
-}
 
 // removalsOf returns a key for each id by which a LeaveGroup can match a member. A static member needs both, because a
 // heartbeat may omit its instance id, and a restart changes its member id.
@@ -82,12 +77,10 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 	for _, removal := range removals {
 		rt.leaves[removal] = ctx
 	}
-	record := func(now time.Time, s *group.State) group.Effects {
-		return s.Edit(now, func(ed group.Editor) {
-			for _, removal := range removals {
-				removal.Record(ed)
-			}
-		})
+	record := func(ed group.Editor) {
+		for _, removal := range removals {
+			removal.Record(ed)
+		}
 	}
 	go func() {
 		answered := false
@@ -106,6 +99,7 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 			<-ctx.Done()
 		}
 		finish()
+		rt.loop.Wake(leave.Group)
 		rt.deleteFinishedRemovals(active, term)
 	}()
 }
@@ -125,35 +119,33 @@ func (rt *Router) leaveUpstream(ctx context.Context, clientID string, leave *kms
 
 // inheritLeaves starts an activation with the LeaveGroup requests that earlier ones may have left in flight.
 func (rt *Router) inheritLeaves() {
-	rt.leaves, rt.inheritedLeaves = pendingLeaves{}, pendingLeaves{}
-	removals, term := ownership.Removals(rt.state()), rt.loop.Term()
-	if len(removals) == 0 {
+	rt.leaves, rt.inheritedLeaves = pendingLeaves{}, ownership.Removals(rt.state())
+	if len(rt.inheritedLeaves) == 0 {
 		return
 	}
-	active := rt.sessions.Context()
-	ctx, cancel := context.WithTimeout(active, leaveTimeout)
-	for _, removal := range removals {
-		rt.inheritedLeaves[removal] = ctx
-	}
-	context.AfterFunc(ctx, func() {
-		cancel()
+	active, term := rt.sessions.Context(), rt.loop.Term()
+	rt.inheritedUntil = time.Now().Add(leaveTimeout)
+	go func() {
+		sleep(active, leaveTimeout)
 		rt.deleteFinishedRemovals(active, term)
-	})
+	}()
+}
+
+// inherits reports whether a LeaveGroup from an earlier activation may still reach the upstream.
+func (rt *Router) inherits(r ownership.Removal) bool {
+	return time.Now().Before(rt.inheritedUntil) && slices.Contains(rt.inheritedLeaves, r)
 }
 
 // deleteFinishedRemovals retries until it succeeds or the activation ends, because a leftover record would hold back a
 // healthy member after the next failover. It must not be called on the event loop.
 func (rt *Router) deleteFinishedRemovals(active context.Context, term uint64) {
-	deleteRecords := func(now time.Time, s *group.State) group.Effects {
-		rt.leaves.prune()
-		rt.inheritedLeaves.prune()
-		return s.Edit(now, func(ed group.Editor) {
-			for _, r := range ownership.Removals(s) {
-				if !rt.leaves.has(r) && !rt.inheritedLeaves.has(r) {
-					r.Delete(ed)
-				}
+	deleteRecords := func(ed group.Editor) {
+		maps.DeleteFunc(rt.leaves, func(r ownership.Removal, _ context.Context) bool { return !rt.leaves.has(r) })
+		for _, r := range ownership.Removals(rt.state()) {
+			if !rt.leaves.has(r) && !rt.inherits(r) {
+				r.Delete(ed)
 			}
-		})
+		}
 	}
 	for active.Err() == nil && rt.loop.Change(term, deleteRecords) != nil {
 		sleep(active, deleteBackoff)
@@ -171,15 +163,11 @@ func sleep(ctx context.Context, d time.Duration) {
 // isLeaving reports whether a request must not proceed because its member's LeaveGroup may still reach the upstream.
 // An inherited one does not hold up a migration that continues: it may never have been sent, so it is sent again.
 func (rt *Router) isLeaving(body kmsg.Request, id string) bool {
-	if len(rt.leaves)+len(rt.inheritedLeaves) == 0 {
+	if len(rt.leaves)+len(rt.inheritedLeaves) == 0 || rt.phaseOf(id) == ownership.Local {
 		return false
 	}
 	var removals []ownership.Removal
-	phase := rt.phaseOf(id)
-	if phase == ownership.Local {
-		return false
-	}
-	checkInherited := phase == ownership.Upstream
+	checkInherited := rt.phaseOf(id) == ownership.Upstream
 	switch req := body.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		removals = removalsOf(req.Group, req.MemberID, req.InstanceID)
@@ -189,7 +177,7 @@ func (rt *Router) isLeaving(body kmsg.Request, id string) bool {
 		checkInherited = checkInherited && !ownsPartitions(req)
 	}
 	return slices.ContainsFunc(removals, func(r ownership.Removal) bool {
-		return rt.leaves.has(r) || checkInherited && rt.inheritedLeaves.has(r)
+		return rt.leaves.has(r) || checkInherited && rt.inherits(r)
 	})
 }
 
@@ -201,8 +189,8 @@ func (rt *Router) waitForLeave(r *queue.Request, id string) {
 		return
 	}
 	d := rt.loop.Machine().WaitForMigration(time.Now(), rt.requestFor(r, id))
-	if next := time.Now().Add(leavePoll); next.Before(d.Until) { // an inherited removal does not name its group
-		d.Until = next
+	if at := rt.inheritedUntil; at.After(time.Now()) && at.Before(d.Until) { // they do not name a group to wake
+		d.Until = at
 	}
 	rt.carryOut(r, id, d)
 }

@@ -14,19 +14,21 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Loop is the coordinator's event loop. Other goroutines may call only Change, LeadsUntil and Refused.
+// Loop is the coordinator's event loop. Other goroutines may call only Change, Wake, LeadsUntil and Refused.
 type Loop interface {
-	// State and Machine are for reading. Record and Update change them.
+	// State and Machine are for reading. Edit and Update change them.
 	State() *group.State
 	Machine() *ownership.Machine
-	// Record appends the records that f returns. It reports whether the activation continues.
-	Record(now time.Time, f func() group.Effects) bool
+	// Edit changes the State. It reports whether the activation continues.
+	Edit(now time.Time, f func(group.Editor)) bool
 	// Update calls f and carries out the Machine's output. It reports whether the activation continues.
 	Update(f func(now time.Time, m *ownership.Machine)) bool
 	// Route is like Update for a call to the Machine's Route.
 	Route(r *ownership.Request) ownership.Decision
-	// Change runs f on the event loop and waits until its records are replicated.
-	Change(term uint64, f func(now time.Time, s *group.State) group.Effects) error
+	// Change is Edit for other goroutines. It waits until the records are replicated.
+	Change(term uint64, f func(group.Editor)) error
+	// Wake is queue.Sessions.Wake for other goroutines.
+	Wake(group string)
 	// DiskIsFull reports whether nothing may be recorded now.
 	DiskIsFull(now time.Time) bool
 	// Term returns the term of the activation, or 0 if it has ended.
@@ -86,7 +88,9 @@ type activation struct {
 	members  map[memberKey]*consumerMember // heartbeats.go
 	commits  map[int64][]*queue.Request    // unanswered transactional commits by producer, oldest first
 
-	leaves, inheritedLeaves pendingLeaves // sent by this activation, and by earlier ones
+	leaves          pendingLeaves       // sent by this activation
+	inheritedLeaves []ownership.Removal // sent by earlier ones
+	inheritedUntil  time.Time           // when those count as lost
 }
 
 // New returns a Router.

@@ -482,7 +482,8 @@ func TestGroupDeniedUpstreamContinuesLocally(t *testing.T) {
 		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"JoinGroup": 2 * time.Second} })
 		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(req kmsg.Request) bool { return kmsg.NameForKey(req.Key()) == "JoinGroup" })
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
-		time.Sleep(500 * time.Millisecond) // the claim is being made
+		time.Sleep(500 * time.Millisecond) // the claim is being made, so the next commit cannot be written
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, 0, 8), 5*time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
 		w.ExpectEqual(w.SubmitAndWait(joinOrders(), 5*time.Second), "NONE generation 1")
 	})
@@ -596,13 +597,14 @@ func TestTransactionalIDIsSafeToDisplay(t *testing.T) {
 // By then the client has been told to retry, and may have abandoned the transaction.
 func TestCommitDoesNotArriveAfterItsDeadline(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
 		epoch := int16(0)
 		w.Upstream.WithLock(func() {
 			epoch = w.Upstream.Txns.Begin(1)
 			w.Upstream.RequestDelay = map[string]time.Duration{"OffsetCommit": 4 * time.Second, "relayed": 2 * time.Second}
 		})
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 		late := w.Session(100).Submit(coordinatortest.TxnCommit(1, epoch, 8)) // it waits for the earlier commit, and is then delayed
 		time.Sleep(coordinatortest.CommitTimeout + 100*time.Millisecond)
 		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, false) })
