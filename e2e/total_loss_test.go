@@ -49,13 +49,13 @@ func destroyCluster(t *testing.T, c *lab.Cluster) {
 	}
 }
 
-// waitPreviousClusterLogged waits until a sidecar logs that a cluster of its name existed before.
-func waitPreviousClusterLogged(t *testing.T, c *lab.Cluster) {
+// waitPreviousClusterLogged waits until a sidecar logs that a cluster of its name was "stopped" or "lost".
+func waitPreviousClusterLogged(t *testing.T, c *lab.Cluster, how string) {
 	t.Helper()
 	check(t, lab.Eventually(maxRecoveryTime, func() error {
 		for _, s := range c.Sidecars {
 			for _, line := range s.Lines() {
-				if strings.Contains(line, "previous sidecar cluster was lost") && strings.Contains(line, c.Name) {
+				if strings.Contains(line, "previous sidecar cluster was "+how) && strings.Contains(line, c.Name) {
 					return nil
 				}
 			}
@@ -126,7 +126,7 @@ func TestGroupsResumeAfterTotalLoss(t *testing.T) {
 		destroyCluster(t, c)
 		c = startFleet(parent, k, name)
 		g.resumeOn(t, k, c)
-		waitPreviousClusterLogged(t, c)
+		waitPreviousClusterLogged(t, c, "stopped")
 		checkOffsetInRange(t, c.Sidecars[0], last, last.acked)
 	})
 
@@ -152,7 +152,7 @@ func TestGroupsResumeAfterTotalLoss(t *testing.T) {
 		last.halt()
 		c = startFleet(parent, k, name) // the dead cluster's claim has not expired yet
 		g.resumeOn(t, k, c)
-		waitPreviousClusterLogged(t, c)
+		waitPreviousClusterLogged(t, c, "lost")
 		checkOffsetInRange(t, c.Sidecars[0], last, safe)
 	})
 }

@@ -3,6 +3,7 @@ package replicate
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -40,8 +41,11 @@ type bootstrapper struct {
 	// removed is set if this node left that cluster. Its log may have diverged from the others'.
 	removed bool
 
-	members        func() []gossip.Member
-	joinError      func() string // returns why joining failed, or ""; may be nil
+	members   func() []gossip.Member
+	joinError func() string // returns why joining failed, or ""; may be nil
+	// joinAttempted, if set, reports whether the first attempt to reach the --join addresses has ended. Discovery then
+	// ends with that attempt: a Kubernetes Service lists all running pods, and the arbiter orders those that start now.
+	joinAttempted  func() bool
 	membersChanged func() <-chan struct{}
 	queryPeer      func(ctx context.Context, node string) (nodeInfo, error)
 	// createCluster turns the store into a single-voter cluster. It calls agreed once our queries carry the new cluster
@@ -56,6 +60,7 @@ type bootstrapper struct {
 	arbiterWinner     string    // the arbiter's choice, if it is another node
 	decidedAt         time.Time // when the arbiter last responded
 	reportedMissingAt time.Time // when we last reported the winner missing
+	arbiterErr        error     // from its last response
 
 	mu sync.Mutex
 	// bootstrapNode is the node that announced a bootstrap or belongs to a cluster. While it is set, no other node is
@@ -95,6 +100,9 @@ func (b *bootstrapper) run(ctx context.Context) error {
 	}
 	startTime := time.Now()
 	discoveryEnd := startTime.Add(b.timing.discoveryWait + rand.N(b.timing.discoveryWait/3+1))
+	if b.joinAttempted != nil {
+		discoveryEnd = b.awaitJoinAttempt(ctx)
+	}
 	var reported time.Time
 	var lastWhy string
 	for {
@@ -137,6 +145,19 @@ func (b *bootstrapper) run(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// awaitJoinAttempt waits until the first attempt to join has ended, or retryInterval has passed. It returns the time.
+func (b *bootstrapper) awaitJoinAttempt(ctx context.Context) time.Time {
+	for start, done := time.Now(), false; !done; {
+		done = b.joinAttempted() || time.Since(start) >= b.timing.retryInterval
+		select {
+		case <-time.After(b.timing.debounce): // also lets the member list catch up
+		case <-ctx.Done():
+			done = true
+		}
+	}
+	return time.Now()
 }
 
 // otherMembers returns all gossip members except this node.
@@ -433,6 +454,7 @@ func (b *bootstrapper) bootstrapByArbiter(
 		if err == nil {
 			b.arbiterWinner, b.decidedAt = winner, time.Now()
 		}
+		b.arbiterErr = err
 		return err
 	}
 	if b.arbiterWinner == "" || time.Since(b.decidedAt) >= b.timing.reportInterval {
@@ -446,7 +468,12 @@ func (b *bootstrapper) bootstrapByArbiter(
 	if ctx.Err() != nil {
 		return false, "", nil
 	}
-	if err != nil {
+	if !present(b.arbiterWinner) {
+		err = b.arbiterErr // still the reason, if it was too soon to ask again
+	}
+	if reason := WaitReason(""); errors.As(err, &reason) {
+		return false, string(reason), nil
+	} else if err != nil {
 		return false, fmt.Sprintf("--bootstrap-arbiter has not chosen a sidecar yet: %v", err), nil
 	}
 	switch {

@@ -39,6 +39,8 @@ type ClusterConfig struct {
 	// Voters are spread across values of Zone and Machine. Version is shown in the member list.
 	Zone, Machine, Version string
 	Security               Security
+	// Scope tells clusters with the same Name apart in the upstream cluster. See Node.Scope.
+	Scope string
 	// Pod is the name of the Kubernetes pod, if known. It is shown in the member list.
 	Pod string
 	// UpstreamSeeds is the value of --upstream. Peers only learn whether theirs is the same.
@@ -73,6 +75,11 @@ func (e *PortError) Unwrap() error { return e.Err }
 // that cannot be found, or "". In that case the arbiter may decide again if it knows that nothing is left of the
 // cluster.
 type Arbiter func(ctx context.Context, proposal, missing string) (winner string, err error)
+
+// WaitReason is an error of an Arbiter that is shown to the operator as it is.
+type WaitReason string
+
+func (r WaitReason) Error() string { return string(r) }
 
 // testHooks lets tests inject faults and shorten timeouts. It is zero in production.
 type testHooks struct {

@@ -64,6 +64,8 @@ type membership struct {
 	stopReconcile context.CancelFunc // cancels reconcileRoles
 	reconcileDone chan struct{}      // closed when reconcileRoles has returned
 	leaving       bool
+	scope         string      // see scope.go
+	gossipedID    string      // the cluster ID last seen in a live member's tags
 	upstreamID    string      // upstream cluster ID
 	lastForward   forwardConn // the most recent forwarding connection
 	waitReason    string      // why this node has not joined a cluster
@@ -76,7 +78,7 @@ type membership struct {
 func (n *Node) openClustered(c ClusterConfig) error {
 	m := &membership{
 		node: n, config: c, tagsStale: make(chan struct{}, 1), reconfigured: make(chan struct{}, 1),
-		graceExpired: make(chan *replica, 1), opened: make(chan struct{}), stopReconcile: func() {},
+		graceExpired: make(chan *replica, 1), opened: make(chan struct{}), stopReconcile: func() {}, scope: c.Scope,
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.bootstrapCtx, m.stopBootstrap = context.WithCancel(m.ctx)
@@ -117,6 +119,9 @@ func (n *Node) openClustered(c ClusterConfig) error {
 		queryPeer:     m.status.query,
 		createCluster: m.createCluster, saveBootstrapNode: m.saveBootstrapNode, setWaitReason: m.setWaitReason,
 		log: n.log, timing: defaultBootstrapTiming,
+	}
+	if c.Scope != "" && c.Arbiter != nil {
+		m.bootstrap.joinAttempted = func() bool { return m.gossip.LastJoin().Outcome != gossip.Pending }
 	}
 	bootstrapNode, err := n.store.Local().Get(bootstrapNodeKey)
 	if err != nil {

@@ -39,6 +39,7 @@ func (m *membership) followGossip() {
 			}
 		}
 		m.status.setVoters(voters)
+		m.adoptIdentity(m.gossip.Members())
 		m.closeMismatchedForward()
 		select {
 		case <-changed:
@@ -299,7 +300,7 @@ func (m *membership) publishTagsLoop() {
 func (m *membership) tags() map[string]string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	tags := map[string]string{gossip.TagRole: m.roleLocked()}
+	tags := map[string]string{gossip.TagRole: m.roleLocked(), gossip.TagScope: m.scope}
 	if m.clusterID != (uuid.UUID{}) {
 		tags[gossip.TagClusterID] = m.clusterID.String()
 	}

@@ -15,9 +15,20 @@ import (
 // leaseHeader is the record header that holds a decision's lease: the milliseconds during which it cannot be replaced.
 const leaseHeader = "stands_ms"
 
+// noteHeader is the record header that describes the proposer.
+const noteHeader = "sidecar"
+
+// Proposal is a candidate in [Client.Decide].
+type Proposal struct {
+	Value string
+	Note  string // describes the proposer to the others; may be ""
+}
+
 // Decision is the result of [Client.Decide].
 type Decision struct {
 	Winner string
+	Note   string    // of the winning proposal
+	At     time.Time // when it was appended
 	// New reports whether this call's proposal has just won.
 	New bool
 }
@@ -35,7 +46,7 @@ type Decision struct {
 // Decide needs the Describe, Read and Write ACLs on the topic, and Create on first use. After an error the outcome is
 // unknown.
 func (c *Client) Decide(
-	ctx context.Context, topic, proposal string, lease time.Duration, replace bool,
+	ctx context.Context, topic string, proposal Proposal, lease time.Duration, replace bool,
 ) (Decision, error) {
 	// Use a separate client, because this one consumes and must keep retrying until ctx is done.
 	kafka, err := kgo.NewClient(append(c.opts[:len(c.opts):len(c.opts)],
@@ -54,7 +65,7 @@ func (c *Client) Decide(
 }
 
 func decide(
-	ctx context.Context, kafka *kgo.Client, topic, proposal string, lease time.Duration, replace bool,
+	ctx context.Context, kafka *kgo.Client, topic string, proposal Proposal, lease time.Duration, replace bool,
 ) (Decision, error) {
 	end, err := prepareDecisionTopic(ctx, kafka, topic)
 	if err != nil {
@@ -65,12 +76,13 @@ func decide(
 		if newest, err = readDecisions(ctx, kafka, nil, end-1); err != nil {
 			return Decision{}, err
 		}
-		if winner := string(newest.Value); !replace && winner != proposal {
-			return Decision{Winner: winner}, nil
+		if !replace && string(newest.Value) != proposal.Value {
+			return decisionOf(newest, false), nil
 		}
 	}
-	proposed := &kgo.Record{Topic: topic, Value: []byte(proposal), Headers: []kgo.RecordHeader{
+	proposed := &kgo.Record{Topic: topic, Value: []byte(proposal.Value), Headers: []kgo.RecordHeader{
 		{Key: leaseHeader, Value: strconv.AppendInt(nil, lease.Milliseconds(), 10)},
+		{Key: noteHeader, Value: []byte(proposal.Note)},
 	}}
 	if newest != nil {
 		proposed.Key = strconv.AppendInt(nil, newest.Offset, 10)
@@ -81,7 +93,17 @@ func decide(
 	if newest, err = readDecisions(ctx, kafka, newest, proposed.Offset); err != nil {
 		return Decision{}, err
 	}
-	return Decision{Winner: string(newest.Value), New: newest.Offset == proposed.Offset}, nil
+	return decisionOf(newest, newest.Offset == proposed.Offset), nil
+}
+
+func decisionOf(winner *kgo.Record, isNew bool) Decision {
+	d := Decision{Winner: string(winner.Value), At: winner.Timestamp, New: isNew}
+	for _, h := range winner.Headers {
+		if h.Key == noteHeader {
+			d.Note = string(h.Value)
+		}
+	}
+	return d
 }
 
 // prepareDecisionTopic creates the topic if needed, checks that it is usable, and returns its end offset.

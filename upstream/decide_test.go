@@ -20,7 +20,7 @@ const decisionLease = 15 * time.Second
 func (w *fixture) decide(proposal string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	decision, err := w.client.Decide(ctx, "elections", proposal, decisionLease, false)
+	decision, err := w.client.Decide(ctx, "elections", upstream.Proposal{Value: proposal}, decisionLease, false)
 	return decision.Winner, err
 }
 
@@ -65,7 +65,7 @@ func TestExactlyOneProposalReplacesDecision(t *testing.T) {
 				decisions := make(chan upstream.Decision, candidates)
 				for i := range candidates {
 					go func() {
-						d, err := w.client.Decide(context.Background(), "elections", fmt.Sprint("node-", round, at, i), decisionLease, true)
+						d, err := w.client.Decide(context.Background(), "elections", upstream.Proposal{Value: fmt.Sprint("node-", round, at, i)}, decisionLease, true)
 						if err != nil {
 							t.Error(err)
 						}
@@ -99,7 +99,7 @@ func TestExpiredDecisionIsContestedAgain(t *testing.T) {
 	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
 		w.startCluster(3)
 		ask := func(who string, replace bool) upstream.Decision {
-			d, err := w.client.Decide(context.Background(), "elections", who, decisionLease, replace)
+			d, err := w.client.Decide(context.Background(), "elections", upstream.Proposal{Value: who, Note: "from " + who}, decisionLease, replace)
 			if err != nil {
 				t.Error(err)
 			}
@@ -108,7 +108,7 @@ func TestExpiredDecisionIsContestedAgain(t *testing.T) {
 		if d := ask("first", false); !d.New {
 			t.Errorf("%+v", d)
 		}
-		if d := ask("first", false); d.New || d.Winner != "first" {
+		if d := ask("first", false); d.New || d.Winner != "first" || d.Note != "from first" {
 			t.Errorf("won again during the lease: %+v", d)
 		}
 		for range 20 {

@@ -26,8 +26,8 @@ func (m *Mirror) Describe(ctx context.Context, id string) (ownership.UpstreamGro
 // describe is Describe with [ownership.Action.Fenced].
 func (m *Mirror) describe(ctx context.Context, id string, fenced bool) (ownership.UpstreamGroup, error) {
 	inherited := false
-	g, err := describe(ctx, m.upstream, id, func(instance, clusterID string) bool {
-		ours := instance == m.Instance() && (clusterID != "" || !fenced) && m.isOurs(ctx, clusterID)
+	g, err := describe(ctx, m.upstream, id, m.Config.Self, func(instance, clusterID string, holder Identity) bool {
+		ours := instance == m.Instance() && (clusterID != "" || !fenced) && m.isOurs(ctx, clusterID, holder)
 		inherited = ours && clusterID != "" && clusterID != m.Config.ClusterID()
 		return ours
 	})
@@ -37,31 +37,36 @@ func (m *Mirror) describe(ctx context.Context, id string, fenced bool) (ownershi
 
 // isOurs reports whether this cluster may replace a placeholder with its name and the given cluster id. The id is ""
 // for an older release, and while the group is rebalancing.
-func (m *Mirror) isOurs(ctx context.Context, clusterID string) bool {
+func (m *Mirror) isOurs(ctx context.Context, clusterID string, holder Identity) bool {
 	if own := m.Config.ClusterID(); clusterID == own || replicate.Supersedes(own, clusterID) {
 		return true
 	}
 	for start := time.Now(); ; {
 		m.mu.Lock()
-		checked, ours := m.checked, !m.rival
-		if clusterID != "" {
-			// The claims of a lost cluster expire within a session, so a later one means that it has come back.
-			ours = clusterID == m.predecessor && time.Since(m.predecessorAt) < ownership.ClaimSession
-		}
+		checked, rival, scoped, activeAt := m.checked, m.rival, m.scoped, m.activeAt
+		// The claims of a lost cluster expire within a session, so a later one means that it has come back.
+		lost := clusterID == m.predecessor && time.Since(m.predecessorAt) < ownership.ClaimSession
 		m.mu.Unlock()
-		if checked || time.Since(start) >= leaseCheckWait || !sleep(ctx, progressInterval) {
-			return ours
+		switch {
+		case !checked && time.Since(start) < leaseCheckWait && sleep(ctx, progressInterval):
+		case clusterID == "": // the scoped lease says nothing about sidecars without that scope
+			return !rival && !m.isOtherScope(holder) && (!scoped || holder.Scope() != "")
+		case lost || !scoped || m.isOtherScope(holder) || time.Since(activeAt) >= ownership.ClaimSession:
+			return lost
+		default: // the lost cluster may have had its lease in the unscoped group
+			last, err := confirmed(ctx, m.UnscopedLease)
+			return err == nil && !last.Active && last.ClusterID == clusterID
 		}
 	}
 }
 
 // DescribeGroup returns the type and members of an upstream group. All placeholders count as members.
 func DescribeGroup(ctx context.Context, upstream Upstream, id string) (ownership.UpstreamGroup, error) {
-	return describe(ctx, upstream, id, func(_, _ string) bool { return false })
+	return describe(ctx, upstream, id, Identity{}, func(_, _ string, _ Identity) bool { return false })
 }
 
-func describe(ctx context.Context, upstream Upstream, id string,
-	isOurs func(instance, clusterID string) bool) (g ownership.UpstreamGroup, err error) {
+func describe(ctx context.Context, upstream Upstream, id string, self Identity,
+	isOurs func(instance, clusterID string, holder Identity) bool) (g ownership.UpstreamGroup, err error) {
 	described, err := DescribeClassic(ctx, upstream, id)
 	if err != nil {
 		return g, err
@@ -73,11 +78,17 @@ func describe(ctx context.Context, upstream Upstream, id string,
 	for _, member := range described.Members {
 		name := member.ClientID + member.ClientHost
 		if member.InstanceID != nil && strings.HasPrefix(*member.InstanceID, placeholderPrefix) {
-			if topics, clusterID := parseSubscription(member.ProtocolMetadata); isOurs(*member.InstanceID, clusterID) {
+			holder := ParseIdentity(member.ClientID, member.ClientHost)
+			if holder.Pod != "" || holder.Namespace != "" {
+				name = self.describe(holder)
+			}
+			topics, clusterID := parseSubscription(member.ProtocolMetadata)
+			if isOurs(*member.InstanceID, clusterID, holder) {
 				g.Holder, g.Subscription = cmp.Or(name, "1 member"), topics
 				continue
 			}
 			g.OtherClaims++
+			g.OtherCluster = strings.TrimPrefix(*member.InstanceID, placeholderPrefix)
 		}
 		g.Members, g.MemberIDs = append(g.Members, name), append(g.MemberIDs, member.MemberID)
 	}
@@ -85,10 +96,14 @@ func describe(ctx context.Context, upstream Upstream, id string,
 }
 
 // DescribeClassic describes a classic group. The state of any other group is "Dead".
-func DescribeClassic(ctx context.Context, upstream Upstream,
-	id string) (g kmsg.DescribeGroupsResponseGroup, err error) {
+func DescribeClassic(ctx context.Context, upstream Upstream, id string) (kmsg.DescribeGroupsResponseGroup, error) {
+	return describeClassic(ctx, upstream, id, false)
+}
+
+func describeClassic(ctx context.Context, upstream Upstream, id string,
+	withOperations bool) (g kmsg.DescribeGroupsResponseGroup, err error) {
 	req := kmsg.NewPtrDescribeGroupsRequest()
-	req.Groups = []string{id}
+	req.Groups, req.IncludeAuthorizedOperations = []string{id}, withOperations
 	response, err := upstream.Request(ctx, req)
 	if err != nil {
 		return g, err

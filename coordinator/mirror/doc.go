@@ -8,6 +8,8 @@
 //	describe.go     the type and members of an upstream group
 //	placeholder.go  the requests of the placeholder member
 //	lease.go        the sidecars' own group
+//	marker.go       reading that group, and its id in a namespace
+//	identity.go     the client id, which names a sidecar's pod
 //	status.go       metrics, and the summary that 'status' and 'doctor' show
 //
 // Each action runs in a goroutine of its own, which ends with the response or the activation. [Mirror.Run] owns the

@@ -1,8 +1,16 @@
 package mirror
 
+import "context"
+
 // Intervals that the tests in package mirror_test refer to.
 const (
 	LeaseSession      = leaseSession
 	PeerCheckInterval = peerCheckInterval
 	MarkEvery         = markEvery
 )
+
+// Alone reports whether the upstream cluster shows that no sidecar of this cluster is active.
+func (m *Mirror) Alone(ctx context.Context) (bool, error) {
+	marker, err := m.ConfirmedMarker(ctx)
+	return err == nil && !marker.Active, err
+}

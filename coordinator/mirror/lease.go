@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -30,14 +31,12 @@ const (
 
 var errLeaseHeld = errors.New("other sidecars hold the lease")
 
-// OwnGroup returns the id of the sidecars' own upstream group.
-func (m *Mirror) OwnGroup() string { return "__offset_sidecar." + m.Config.Cluster }
-
 // lease keeps the sidecars' own group during one activation.
 type lease struct {
 	*Mirror
 	term      uint64
 	startedAt time.Time
+	group     string // the id of the sidecars' own group, once checkMarker has run
 
 	mayWrite    atomic.Bool // it is known that no newer cluster has replaced this one, or it cannot be known
 	stopping    atomic.Bool // the last sidecar is releasing its groups
@@ -47,7 +46,6 @@ type lease struct {
 	session   time.Duration
 	fenced    bool      // another sidecar has replaced the placeholder
 	rivalAt   time.Time // when another cluster was first seen holding the lease
-	warned    bool      // that cluster has been logged
 	topic     string    // the topic whose offset is the marker
 	unknown   int       // how often the upstream cluster did not know that topic
 	marked    time.Time // the marker's value, if this activation has written it
@@ -59,7 +57,7 @@ type lease struct {
 func newLease(m *Mirror, term uint64) *lease {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.checked = false
+	m.checked, m.activeAt = false, time.Now()
 	return &lease{Mirror: m, term: term, startedAt: time.Now(), session: leaseSession, topic: group.OffsetsTopic}
 }
 
@@ -99,7 +97,6 @@ func (l *lease) waitUntilNeeded(ctx context.Context) bool {
 
 // step makes or renews the lease, and writes the marker if that is due.
 func (l *lease) step(ctx context.Context) (err error) {
-	id := l.OwnGroup()
 	if l.claim.MemberID == "" {
 		if err = l.checkMarker(ctx); err != nil {
 			return err
@@ -109,16 +106,16 @@ func (l *lease) step(ctx context.Context) (err error) {
 			return nil
 		}
 		// Leave first: joining in place of the previous placeholder would keep its client id.
-		if err = l.leave(ctx, id, l.claim); err != nil {
+		if err = l.leave(ctx, l.group, l.claim); err != nil {
 			return err
 		}
-		l.claim, err = l.join(ctx, id, "", []string{group.OffsetsTopic}, l.session)
+		l.claim, err = l.join(ctx, l.group, "", []string{group.OffsetsTopic}, l.session)
 		l.marked = time.Time{}
 	} else {
-		err = l.heartbeat(ctx, id, l.claim)
+		err = l.heartbeat(ctx, l.group, l.claim)
 	}
 	if err == nil && (l.marked.IsZero() || l.lastChange().After(l.marked) && time.Since(l.markedAt) >= markEvery) {
-		err = l.writeMarker(ctx)
+		err = l.writeMarker(ctx, -1)
 	}
 	if errors.Is(err, kerr.InvalidSessionTimeout) {
 		l.session = ownership.ClaimSession
@@ -143,11 +140,11 @@ func (l *lease) pauseAfter(err error) time.Duration {
 	switch {
 	case err == nil:
 		if l.denial != nil {
-			l.logger.Info("upstream access to the group restored", "group", l.OwnGroup())
+			l.logger.Info("upstream access to the group restored", "group", l.group)
 		}
 		l.denial = nil
 		return l.session / 3
-	case errors.Is(err, errLeaseHeld) && !l.warned, l.stopping.Load() && !denied:
+	case errors.Is(err, errLeaseHeld) && l.Conflict() == nil, l.stopping.Load() && !denied:
 		return leaseRetry / 4 // groups may be waiting
 	case !denied && (!responded || time.Since(l.failingAt) < deadline):
 		l.logger.Debug("failed to renew the upstream lease", "err", err)
@@ -155,10 +152,10 @@ func (l *lease) pauseAfter(err error) time.Duration {
 	case l.denial != nil && ownership.IsDenied(l.denial) == ownership.IsDenied(err), ownership.NeedsLogin(err):
 		// Do not repeat a warning, and do not blame ACLs for a missing login.
 	case ownership.IsDenied(err):
-		l.logger.Warn("missing upstream ACLs for the sidecars' own group", "group", l.OwnGroup(),
+		l.logger.Warn("missing upstream ACLs for the sidecars' own group", "group", l.group,
 			"hint", "grant READ on the group and on the topic "+group.OffsetsTopic+"; until then "+leaseHint)
 	default:
-		l.logger.Warn("upstream rejects the sidecars' own group", "group", l.OwnGroup(), "err", err, "hint", leaseHint)
+		l.logger.Warn("upstream rejects the sidecars' own group", "group", l.group, "err", err, "hint", leaseHint)
 	}
 	// Without the marker no other cluster can have replaced this one automatically. After 'recover', abandoned sidecars
 	// might return with their data, and then only the claims keep the two apart.
@@ -188,43 +185,51 @@ func (l *lease) setRival(rival bool, predecessor string) {
 // checkMarker returns nil if this sidecar may take the lease. It logs a warning if another cluster of this name
 // is running, or was lost.
 func (l *lease) checkMarker(ctx context.Context) error {
-	marker, err := readMarker(ctx, l.upstream, l.OwnGroup())
-	if err != nil {
-		return err
+	marker, err := l.findMarker(ctx)
+	if marker.deniedGroup != "" && l.group == "" {
+		l.logger.Info("missing upstream ACLs for the namespace's own group, using the shared one",
+			"group", marker.deniedGroup, "using", marker.Group,
+			"hint", "grant READ on the group if another namespace uses the same --cluster")
 	}
-	holders, err := DescribeClassic(ctx, l.upstream, l.OwnGroup())
-	if err != nil {
+	if l.group = marker.Group; err != nil {
 		return err
 	}
 	own := l.Config.ClusterID()
-	if marker.Topic != "" {
-		l.topic = marker.Topic // overwrite it: with two markers, only clocks could tell which is newer
-	}
-	other := marker.Metadata != "" && marker.Metadata != own && !replicate.Supersedes(own, marker.Metadata)
+	l.topic = cmp.Or(marker.topic, l.topic) // overwrite it: with two markers, only clocks could tell which is newer
+	l.mu.Lock()
+	l.scoped = l.group != l.OwnGroup()
+	l.mu.Unlock()
+	other := marker.ClusterID != "" && marker.ClusterID != own && !replicate.Supersedes(own, marker.ClusterID)
 	switch {
-	case replicate.Supersedes(marker.Metadata, own):
+	case replicate.Supersedes(marker.ClusterID, own):
 		l.Config.Superseded()
 		return errors.New("the sidecar cluster has recovered without this sidecar")
-	case len(holders.Members) > 0 && (other || l.fenced):
+	case marker.Active && (other || l.fenced):
 		if l.rivalAt.IsZero() {
 			l.rivalAt = time.Now()
 		}
-		l.allowWrites()                                                      // the groups that it has claimed are left alone
-		if !l.warned && time.Since(l.rivalAt) > leaseSession+leaseHandover { // it would have expired
-			l.warned = true
+		// The groups that it has claimed are left alone.
+		l.allowWrites()
+		if time.Since(l.rivalAt) <= leaseSession+leaseHandover { // it may yet expire
+			return errLeaseHeld
+		}
+		if conflict := l.ConflictWith(marker); l.conflict.Swap(conflict) == nil {
 			l.logger.Warn("another sidecar cluster with the same name uses this upstream cluster",
-				"cluster", l.Config.Cluster, "others", holders.Members[0].ClientID+holders.Members[0].ClientHost,
-				"hint", "each group is served only by the cluster that claims it first; merge them with --join, "+
-					"give them different --cluster names, or set --upstream-offsets off")
+				"cluster", l.Config.Cluster, "others", conflict.Holder,
+				"hint", "each group is served only by the cluster that claims it first; "+conflict.Hint)
 		}
 		return errLeaseHeld
 	case other:
-		l.setRival(false, marker.Metadata)
-		l.logger.Warn("previous sidecar cluster was lost, groups resume from its mirrored offsets",
-			"cluster", l.Config.Cluster, "cluster_id", marker.Metadata,
-			"last_change", time.UnixMilli(marker.Offset).Format(time.RFC3339))
+		l.setRival(false, marker.ClusterID)
+		level, message := slog.LevelWarn, "previous sidecar cluster was lost, groups resume from its mirrored offsets"
+		if marker.Stopped {
+			level, message = slog.LevelInfo, "previous sidecar cluster was stopped, groups resume from its final offsets"
+		}
+		l.logger.Log(ctx, level, message, "cluster", l.Config.Cluster, "cluster_id", marker.ClusterID,
+			"last_change", marker.Changed.Format(time.RFC3339))
 	}
-	l.rivalAt, l.warned = time.Time{}, false
+	l.rivalAt = time.Time{}
+	l.conflict.Store(nil)
 	return nil
 }
 
@@ -237,10 +242,10 @@ func (l *lease) lastChange() time.Time {
 }
 
 // writeMarker commits the marker. Where the upstream cluster hides __consumer_offsets, any topic of a group will do.
-func (l *lease) writeMarker(ctx context.Context) error {
+func (l *lease) writeMarker(ctx context.Context, epoch int32) error {
 	at, partition := l.lastChange(), group.Partition{Topic: l.topic}
-	codes, err := l.commit(ctx, l.OwnGroup(), l.claim, []group.Offset{{
-		Partition: partition, Offset: at.UnixMilli(), LeaderEpoch: -1, Metadata: l.Config.ClusterID(),
+	codes, err := l.commit(ctx, l.group, l.claim, []group.Offset{{
+		Partition: partition, Offset: at.UnixMilli(), LeaderEpoch: epoch, Metadata: l.Config.ClusterID(),
 	}})
 	switch code := codes[partition]; {
 	case err != nil:
@@ -265,59 +270,13 @@ func (l *lease) release() {
 	ctx, cancel := context.WithTimeout(context.Background(), releaseStall)
 	defer cancel()
 	if l.claim.MemberID != "" {
-		_ = l.writeMarker(ctx)
+		_ = l.writeMarker(ctx, stoppedEpoch)
 	}
-	err := l.leave(ctx, l.OwnGroup(), l.claim)
+	err := l.leave(ctx, l.group, l.claim)
 	if err != nil || l.claim.MemberID != "" || l.Status().ChangedAt.IsZero() {
 		return
 	}
 	// If its join was cut short, Kafka accepts a commit without a member once it has noticed that the group is empty.
-	for errors.Is(l.writeMarker(ctx), kerr.UnknownMemberID) && sleep(ctx, ownership.UrgentRetry) {
+	for errors.Is(l.writeMarker(ctx, stoppedEpoch), kerr.UnknownMemberID) && sleep(ctx, ownership.UrgentRetry) {
 	}
-}
-
-// readMarker returns the newest marker in a cluster's own group, or the zero value.
-func readMarker(ctx context.Context, upstream Upstream, id string) (newest group.Offset, err error) {
-	offsets, err := FetchOffsets(ctx, upstream, id)
-	for _, o := range offsets {
-		if o.Offset >= 0 && o.Offset >= newest.Offset {
-			newest = o
-		}
-	}
-	return newest, err
-}
-
-// Marker is what the upstream cluster shows of the sidecar clusters with one name.
-type Marker struct {
-	ClusterID string    // of the last one that was active
-	Active    bool      // it still is
-	Changed   time.Time // its last change, by its own clock; later ones followed within a minute
-}
-
-// FindMarker is Mirror.Marker for callers that have no Mirror yet.
-func FindMarker(ctx context.Context, upstream Upstream, cluster string) (Marker, error) {
-	return (&Mirror{Config: Config{Cluster: cluster}, upstream: upstream}).Marker(ctx)
-}
-
-// Marker reads the marker and the lease. After an error, sidecars may or may not be active.
-func (m *Mirror) Marker(ctx context.Context) (Marker, error) {
-	marker, err := readMarker(ctx, m.upstream, m.OwnGroup())
-	if err != nil {
-		return Marker{}, err
-	}
-	if marker.Topic == "" {
-		return Marker{}, errors.New("no sidecar of this cluster has ever written to the upstream cluster")
-	}
-	holders, err := DescribeClassic(ctx, m.upstream, m.OwnGroup())
-	return Marker{marker.Metadata, len(holders.Members) > 0, time.UnixMilli(marker.Offset)}, err
-}
-
-// Alone reports whether the upstream cluster shows that no sidecar of this cluster is active. It checks twice, because
-// a new active sidecar replaces the placeholder of the previous one.
-func (m *Mirror) Alone(ctx context.Context) (bool, error) {
-	marker, err := m.Marker(ctx)
-	if err == nil && !marker.Active && sleep(ctx, leaseHandover) {
-		marker, err = m.Marker(ctx)
-	}
-	return err == nil && !marker.Active, errors.Join(err, ctx.Err())
 }

@@ -55,6 +55,10 @@ type Config struct {
 
 	// Cluster is the name of the sidecar cluster.
 	Cluster string
+	// Self is this sidecar.
+	Self Identity
+	// Scope, if set, returns the scope on which the cluster's sidecars agree. See [Identity.Scope].
+	Scope func() string
 	// ClusterID distinguishes this cluster from others of that name.
 	ClusterID func() string
 	// KafkaID returns the upstream cluster id, or "" while it is unknown.
@@ -78,8 +82,9 @@ type Mirror struct {
 	metrics    *tracing.Metrics
 	localTopic bool // the sidecars serve __consumer_offsets themselves
 
-	guardedAt atomic.Int64  // Unix milliseconds when a sidecar was last known to keep the claims
-	hasWork   chan struct{} // signals that the Machine is tracking groups
+	guardedAt atomic.Int64                 // Unix milliseconds when a sidecar was last known to keep the claims
+	hasWork   chan struct{}                // signals that the Machine is tracking groups
+	conflict  atomic.Pointer[NameConflict] // set while another cluster of this name keeps the lease
 
 	mu            sync.Mutex
 	status        ownership.Status
@@ -88,6 +93,8 @@ type Mirror struct {
 	predecessorAt time.Time                                // when it was found to be lost
 	rival         bool                                     // another cluster of this name may hold the lease
 	checked       bool                                     // the lease has been read in this activation
+	scoped        bool                                     // it is in the scoped group
+	activeAt      time.Time                                // when the activation started
 }
 
 // New returns a Mirror. localTopic is [group.Config.LocalOffsetsTopic].
@@ -173,6 +180,7 @@ func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan st
 	}
 	stopLease()
 	running.Wait()
+	m.conflict.Store(nil)
 	if responsive {
 		l.release()
 	}

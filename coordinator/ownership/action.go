@@ -114,6 +114,7 @@ type UpstreamGroup struct {
 	// These are set only for classic groups.
 	MemberIDs    []string // in the order of Members
 	OtherClaims  int      // how many of Members are placeholders of other sidecar clusters
+	OtherCluster string   // the name of one of those clusters
 	Stable       bool     // the group has the protocol type "consumer" and is not rebalancing
 	Holder       string   // the client id and host of this cluster's placeholder; "" if it is not in the group
 	Inherited    bool     // a lost cluster of this name left that placeholder, so it has not kept that cluster out

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -21,7 +22,7 @@ type Config struct {
 	MirrorEvery time.Duration
 	// RequestTimeout limits how long a request waits.
 	RequestTimeout time.Duration
-	// ReservedGroup is the sidecars' own upstream group, which never migrates.
+	// ReservedGroup is the sidecars' own upstream group, which never migrates. Nor do its scoped forms.
 	ReservedGroup string
 	// LocalOffsetsTopic is [group.Config.LocalOffsetsTopic].
 	LocalOffsetsTopic bool
@@ -498,7 +499,7 @@ func (m *Machine) modeOf(id string) Mode {
 	if owner := m.Owner(id); owner.Transactional() || owner.Phase == Writing {
 		return MirrorOffsets
 	}
-	if id == m.cfg.ReservedGroup {
+	if m.isReserved(id) {
 		return Off
 	}
 	return min(m.cfg.Modes.Of(id), MirrorOffsets)
@@ -519,4 +520,10 @@ func (m *Machine) isLocalTopic(topic string) bool {
 func (m *Machine) isUnknownTopic(name string) bool {
 	_, _, known := m.cfg.Topics.Topic(name)
 	return !known
+}
+
+// isReserved reports whether id is Config.ReservedGroup, with or without a scope.
+func (m *Machine) isReserved(id string) bool {
+	scope, ok := strings.CutPrefix(id, m.cfg.ReservedGroup)
+	return ok && (scope == "" || scope[0] == '.' && m.cfg.ReservedGroup != "")
 }

@@ -72,7 +72,7 @@ func (m *Machine) Plan(now time.Time, id string, toSidecars bool) (Phase, error)
 	switch {
 	case m.Mode(id) == Off:
 		return 0, errors.New("mirroring is disabled for the group (--upstream-offsets off)")
-	case id == m.cfg.ReservedGroup:
+	case m.isReserved(id):
 		return 0, errReservedGroup
 	case phase == Local && m.isDenied(e):
 		return 0, errCannotRead(e)

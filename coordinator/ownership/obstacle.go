@@ -1,6 +1,7 @@
 package ownership
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -284,15 +285,20 @@ func (m *Machine) reportOthers(e *entry) {
 	o.reported = true
 	who := strings.Join(o.group.Members, ", ")
 	if o.kind == otherSidecars {
-		m.log(slog.LevelWarn, "group is claimed by other sidecars", e.id, "sidecars", who,
-			"hint", "they belong to another sidecar cluster, or were killed and lost their data; "+
-				"the group waits until their claim ends, at most "+ClaimSession.String()+" after they stop; "+
-				"sidecars that share a group must find each other with --join")
+		m.log(slog.LevelWarn, "group is claimed by other sidecars", e.id, "sidecars", who, "hint", o.group.shareHint())
 		return
 	}
 	m.log(slog.LevelError, "group has members that bypass the sidecars", e.id, "members", who,
 		"hint", "stop them or connect them to a sidecar; until they leave, the group's requests are rejected "+
 			"so that no partition is assigned twice")
+}
+
+// shareHint returns the advice for a group that other sidecars have claimed. They may well be production's.
+func (g *UpstreamGroup) shareHint() string {
+	return fmt.Sprintf("workloads that share a group, such as a canary and its main workload, must share one sidecar "+
+		"cluster: use 'offset-sidecar manifest --share-sidecars %[1]s', the label offset-sidecar/cluster: %[1]s with "+
+		"Helm, or the same --cluster, --join and join token; otherwise choose another group.id. If those sidecars "+
+		"were killed, their claim expires after %v", cmp.Or(g.OtherCluster, "NAME"), ClaimSession)
 }
 
 // rejection returns the retriable error for a request whose group others have.
@@ -304,7 +310,7 @@ func (o *obstacle) rejection(req kmsg.Request) Decision {
 	}
 	if o.kind == otherSidecars {
 		p.Cause = "the group is claimed by other sidecars: " + who
-		p.Hint = fmt.Sprintf("stop them; if they were killed, their claim expires after %v", ClaimSession)
+		p.Hint = o.group.shareHint()
 	}
 	return Decision{Verdict: Reject, Code: api.TimeoutCode(req), Reason: group.RejectUpstreamMembers, Problem: p}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -156,12 +157,14 @@ func (m *Machine) logOverLimit(all []Unprotected) {
 
 // Conflict is what keeps the sidecars from sharing a group with the upstream cluster.
 type Conflict struct {
-	Denied   bool   `json:"denied"`             // the sidecars lack ACLs for it
-	NoLogin  bool   `json:"no_login,omitempty"` // it is denied because the sidecar has no upstream login
-	Occupied bool   `json:"occupied"`           // it has members upstream, so the sidecars do not serve it
-	Held     bool   `json:"held"`               // those are other sidecars
-	Refused  string `json:"refused"`            // why classic consumers cannot join it; empty if they can
-	Trouble  string `json:"trouble"`            // why its offsets do not reach the upstream cluster, if they should
+	Denied   bool   `json:"denied"`              // the sidecars lack ACLs for it
+	NoLogin  bool   `json:"no_login,omitempty"`  // it is denied because the sidecar has no upstream login
+	Occupied bool   `json:"occupied"`            // it has members upstream, so the sidecars do not serve it
+	Held     bool   `json:"held"`                // those are other sidecars
+	HeldBy   string `json:"held_by,omitempty"`   // the one that holds their claim
+	HeldHint string `json:"held_hint,omitempty"` // the fix
+	Refused  string `json:"refused"`             // why classic consumers cannot join it; empty if they can
+	Trouble  string `json:"trouble"`             // why its offsets do not reach the upstream cluster, if they should
 }
 
 // Conflict returns the conflict of a group, or the zero value.
@@ -184,7 +187,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 			o.err, waitingHint)
 	case !c.Occupied:
 	case o.kind == otherSidecars:
-		c.Held = true
+		c.Held, c.HeldBy, c.HeldHint = true, strings.Join(o.group.Members, ", "), o.group.shareHint()
 	case o.kind == otherType:
 		c.Refused = o.group.conflict()
 		if o.group.Type != ConsumerGroup { // its members are not the obstacle

@@ -57,7 +57,7 @@ func (m *Machine) whyOffsetsStayLocal(id string) *group.Problem {
 	switch private := m.cfg.WhyPrivate(id); {
 	case private != nil:
 		return private
-	case id == m.cfg.ReservedGroup:
+	case m.isReserved(id):
 		err = errReservedGroup
 	case len(id) > maxImportedID && m.isUsed(id):
 		err = fmt.Errorf("the group id is longer than %d bytes", maxImportedID)

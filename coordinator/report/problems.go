@@ -93,6 +93,12 @@ func (r *Report) checkConflict(p *problems) {
 	}
 	add := p.add(summary)
 	r.adviseOnDirectMembers(add)
+	if r.HeldBy != "" {
+		add("the claim is held by %s", r.HeldBy)
+	}
+	if r.HeldHint != "" {
+		add("%s", r.HeldHint)
+	}
 	if r.Trouble != "" {
 		add("%s", r.Trouble)
 	}

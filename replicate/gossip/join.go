@@ -29,16 +29,22 @@ type JoinResult struct {
 	Errors  string // why names or addresses failed; "" if none did
 }
 
+// unresolvedFor is how long after a start the --join names are expected not to resolve: DNS may remember that a
+// Kubernetes Service had no pods.
+const unresolvedFor = 35 * time.Second
+
 // joinLoop keeps trying to join peers: frequently while there are none, and occasionally afterwards so that a
 // partitioned cluster heals. DNS names are resolved again on every attempt.
 func (g *Pool) joinLoop() {
-	delay := g.timing.MinJoinRetry
+	start, delay := time.Now(), g.timing.MinJoinRetry
 	for {
 		g.joinOnce()
 		g.saveAddresses()
 		wait := g.timing.Rejoin
 		switch alone, lost := g.connectivity(); {
-		case alone && g.hasSeeds():
+		case g.LastJoin().Outcome == Unresolved && time.Since(start) < unresolvedFor:
+			wait = 2 * g.timing.MinJoinRetry
+		case alone && g.hasSeeds(), g.LastJoin().Outcome == Unresolved:
 			wait, delay = delay, min(2*delay, g.timing.MaxJoinRetry)
 		case lost:
 			wait, delay = g.timing.RejoinAfterFailure, g.timing.MinJoinRetry

@@ -24,6 +24,7 @@ const (
 	TagUpstream      = "upstream" // prefix of the upstream cluster ID
 	TagUpstreamHash  = "uphash"   // hash of the whole upstream cluster ID; TagUpstream has only a prefix
 	TagLeaving       = "leaving"  // "1" if the node asks to be removed from the raft configuration
+	TagScope         = "scope"    // the scope of the cluster's upstream names; omitted if it does not fit
 	TagPod           = "pod"      // $POD_NAME; omitted if it does not fit
 	TagSeeds         = "seeds"    // hash of --upstream; omitted if it does not fit
 )

@@ -404,7 +404,7 @@ func (g *Pool) allTags(tags map[string]string) map[string]string {
 			}
 		}
 	}
-	for _, optional := range []string{TagPod, TagSeeds} {
+	for _, optional := range []string{TagPod, TagSeeds, TagScope} {
 		if encodedSize(all) > memberlist.MetaMaxSize {
 			delete(all, optional)
 		}

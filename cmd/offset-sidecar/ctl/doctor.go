@@ -414,6 +414,11 @@ func (d *doctor) checkUpstreamMembers(ctx context.Context) {
 		members, err := d.kafka.members(ctx, listed[name])
 		claims := claimingClusters(members)
 		for _, cluster := range claims {
+			_, namespace, _ := strings.Cut(members[0].ClientID, ";namespace=")
+			if namespace, _, _ = strings.Cut(namespace, ";"); namespace != "" && d.config.Namespace != "" &&
+				namespace != d.config.Namespace {
+				cluster += " in namespace " + namespace
+			}
 			claimants[cluster]++
 		}
 		if err == nil && len(members) > len(claims) {

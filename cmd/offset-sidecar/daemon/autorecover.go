@@ -202,7 +202,8 @@ func (w *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duratio
 	case replicate.Supersedes(last.ClusterID, own):
 		return restartPlan{mode: rejoinEmpty}, nil
 	case last.Active:
-		return plan, errors.New("another sidecar is active according to the upstream cluster, but is unreachable")
+		return plan, fmt.Errorf("another sidecar is active according to the upstream cluster, but is unreachable: %v",
+			last.Holder)
 	case own != "" && last.ClusterID != own && !replicate.Supersedes(own, last.ClusterID):
 		return plan, fmt.Errorf("the last active sidecar belonged to a different sidecar cluster (%s); "+
 			"if that cluster has replaced this one, empty the data directory", last.ClusterID)
@@ -252,7 +253,11 @@ func (s *Sidecar) runAutoRecover(ctx context.Context) {
 		readMarker:    s.mirror.Marker,
 		pickSuccessor: s.node.ChooseSuccessor,
 		elect: func(ctx context.Context) (bool, error) {
-			decision, err := s.upstream.Decide(ctx, s.electionTopic(), s.node.ID(), electionTTL, true)
+			last, err := s.mirror.Marker(ctx) // the topic has the name of the group that the cluster uses
+			if err != nil {
+				return false, err
+			}
+			decision, err := s.decide(ctx, last.Group, electionTTL, true)
 			return decision.New, err
 		},
 		inSync:        s.inSync,
@@ -330,7 +335,7 @@ func (s *Sidecar) openNode(c replicate.Config) (*replicate.Node, error) {
 		c.Cluster.Superseded = func(own string) bool {
 			ctx, cancel := context.WithTimeout(context.Background(), startupCheckTimeout)
 			defer cancel()
-			last, err := mirror.FindMarker(ctx, s.upstream, s.config.Cluster)
+			last, err := mirror.FindMarker(ctx, s.upstream, s.identity, own)
 			return err == nil && replicate.Supersedes(last.ClusterID, own)
 		}
 	}

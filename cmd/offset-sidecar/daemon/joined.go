@@ -79,8 +79,9 @@ func (j joinState) problem() *joinProblem {
 			"the active sidecar is connected to a different upstream cluster",
 			fmt.Sprintf("cluster id %s, not %s", other.Upstream, own), "check --upstream, --cluster and --join",
 		}
-	// A sidecar that bootstrapped alone has joined only if later ones will be able to find it.
-	case j.hasActive && (len(peers) > 0 || j.attempt.Outcome != gossip.Pending && j.attempt.Outcome != gossip.Unresolved):
+	// The first sidecars need no DNS to bootstrap, but have joined only if later ones will be able to find them.
+	case j.hasActive && j.attempt.Outcome == gossip.Unresolved:
+	case j.hasActive && (len(peers) > 0 || j.attempt.Outcome != gossip.Pending):
 		return nil
 	case len(peers) > 0:
 		return &joinProblem{

@@ -25,10 +25,14 @@ func TestJoinProblem(t *testing.T) {
 		"first pod beside pods without ours": {alone(true, gossip.Refused), ""},
 		"bootstrapped with a wrong --join":   {alone(true, gossip.Unresolved), "does not resolve"},
 		"bootstrapped before the lookup":     {alone(true, gossip.Pending), "yet"},
-		"gossip port blocked":                {alone(false, gossip.NoResponse), "NetworkPolicy"},
-		"peer port blocked":                  {withPeer(false, "x"), "--peer port"},
-		"follower":                           {withPeer(true, "x"), ""},
-		"other upstream cluster":             {withPeer(true, "y"), "different upstream"},
+		"joined the winner with a wrong --join": {joinState{
+			hasActive: true, attempt: gossip.JoinResult{Outcome: gossip.Unresolved},
+			members: []replicate.MemberInfo{{ID: "b", State: "alive"}},
+		}, "does not resolve"},
+		"gossip port blocked":    {alone(false, gossip.NoResponse), "NetworkPolicy"},
+		"peer port blocked":      {withPeer(false, "x"), "--peer port"},
+		"follower":               {withPeer(true, "x"), ""},
+		"other upstream cluster": {withPeer(true, "y"), "different upstream"},
 	} {
 		if p := c.state.problem(); (p == nil) != (c.want == "") || p != nil && !strings.Contains(p.String(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, p, c.want)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"syscall"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
@@ -18,7 +17,7 @@ func (s *Sidecar) clusterConfig() (*replicate.ClusterConfig, error) {
 	if cluster == nil || err != nil {
 		return nil, err
 	}
-	cluster.Level = consumerProtocolLevel
+	cluster.Level, cluster.Scope = consumerProtocolLevel, s.identity.Scope()
 	p := &s.config.Peers
 	peersOptional := len(p.Join) == 0 && !s.config.IsSet("gossip") && !s.config.IsSet("peer")
 	// Try the ports before replicate binds them. memberlist flattens bind errors to text, which hides their cause.
@@ -53,40 +52,6 @@ func (s *Sidecar) clusterConfig() (*replicate.ClusterConfig, error) {
 		}
 	}
 	return cluster, nil
-}
-
-// electionTopic returns the upstream topic that records which sidecar bootstraps or recovers the cluster.
-func (s *Sidecar) electionTopic() string { return "__offset_sidecar." + s.config.Cluster }
-
-// bootstrapElectionTTL is how long an election result keeps other sidecars from bootstrapping. The winner starts
-// immediately.
-const bootstrapElectionTTL = 6 * time.Second
-
-// arbitrate implements --bootstrap-arbiter upstream. It holds a new election only if the previous winner is missing and
-// the upstream cluster confirms that no sidecar is active.
-func (s *Sidecar) arbitrate(ctx context.Context, proposal, missing string) (winner string, err error) {
-	reelect := false
-	if missing != "" {
-		select {
-		case <-s.serving: // s.mirror is set by then
-		case <-ctx.Done():
-			return "", ctx.Err()
-		}
-		if s.mirror == nil {
-			return missing, nil
-		}
-		if reelect, err = s.mirror.Alone(ctx); err != nil {
-			return "", fmt.Errorf("sidecar %s bootstrapped the cluster but is unreachable, and the check for an "+
-				"active sidecar failed: %w; if all sidecars are permanently lost, delete the upstream topic %s",
-				missing, err, s.electionTopic())
-		}
-	}
-	started := time.Now()
-	decision, err := s.upstream.Decide(ctx, s.electionTopic(), proposal, bootstrapElectionTTL, reelect)
-	if err == nil && decision.Winner == proposal && (!decision.New || time.Since(started) > bootstrapElectionTTL*2/3) {
-		return "", errors.New("this sidecar won the bootstrap election too long ago; a new election is needed")
-	}
-	return decision.Winner, err
 }
 
 // wrapOpenError adds the responsible flag to an error from replicate.Open. Errors about --gossip and --peer already

@@ -52,6 +52,7 @@ type Sidecar struct {
 	logger  *slog.Logger
 	metrics *tracing.Metrics
 
+	identity          mirror.Identity
 	telemetry         *tracing.Telemetry
 	tracer            *tracing.Tracer // nil if tracing is off
 	node              *replicate.Node
@@ -66,19 +67,20 @@ type Sidecar struct {
 	containerListener net.Listener // nil outside the container image
 	admin             *admin.Server
 
-	hasPeers      bool          // whether peers can join
-	serving       chan struct{} // closed once the proxy has started
-	closing       chan struct{} // closed when shutdown starts
-	restarts      chan restartPlan
-	stopRequested chan struct{} // receives a value when a stop is requested
-	closeOnce     sync.Once
-	openedAt      time.Time
-	draining      atomic.Bool
-	joined        atomic.Bool  // it has been part of its cluster
-	lastHandover  atomic.Int64 // time of the last handover request, in Unix nanoseconds
-	drainDeadline atomic.Int64 // end of --max-drain, in Unix nanoseconds
-	closers       []func()     // cleanup functions, in opening order
-	closeErr      error        // error from closing the store
+	hasPeers       bool          // whether peers can join
+	serving        chan struct{} // closed once the proxy has started
+	closing        chan struct{} // closed when shutdown starts
+	restarts       chan restartPlan
+	stopRequested  chan struct{} // receives a value when a stop is requested
+	unscopedSeenAt time.Time     // when the arbiter last waited for a cluster without a scope
+	closeOnce      sync.Once
+	openedAt       time.Time
+	draining       atomic.Bool
+	joined         atomic.Bool  // it has been part of its cluster
+	lastHandover   atomic.Int64 // time of the last handover request, in Unix nanoseconds
+	drainDeadline  atomic.Int64 // end of --max-drain, in Unix nanoseconds
+	closers        []func()     // cleanup functions, in opening order
+	closeErr       error        // error from closing the store
 
 	mu                 sync.Mutex
 	coordinatorExitErr error // set if the coordinator loop exited unexpectedly
@@ -146,9 +148,10 @@ func errorName(code int16) string {
 
 // openUpstream creates the upstream client without connecting.
 func (s *Sidecar) openUpstream() (err error) {
+	s.identity = s.config.Identity(addrOf(s.adminListener))
 	s.upstream, err = upstream.New(upstream.Config{
 		Seeds:    s.config.Upstream.Seeds,
-		ClientID: "offset-sidecar/" + s.config.Cluster + "@" + addrOf(s.adminListener),
+		ClientID: s.identity.ClientID(),
 		Logger:   s.logger,
 		Security: s.config.Upstream.Security,
 		Dialer:   s.dialer(),
@@ -215,7 +218,8 @@ func (s *Sidecar) openCoordinator() error {
 	if s.config.Mirror.Modes.Any() || s.config.Mirror.Transactions {
 		mirror := s.config.Mirror
 		mirror.Cluster, mirror.Peers = s.config.Cluster, len(s.config.Peers.Join) > 0
-		mirror.ClusterID = func() string { return cmp.Or(s.node.Status().ClusterID, s.node.ID()) }
+		mirror.Self, mirror.Scope = s.identity, s.scope
+		mirror.ClusterID = func() string { return cmp.Or(s.node.KnownClusterID(), s.node.ID()) }
 		mirror.KafkaID = func() string {
 			metadata := s.upstream.Brokers()
 			if metadata.ClusterID == "" && !metadata.At.IsZero() {

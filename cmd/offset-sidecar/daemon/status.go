@@ -174,6 +174,7 @@ func (s *Sidecar) Status() status.Sidecar {
 		Peer:          cmp.Or(node.PeerAddr, "off"),
 		Version:       s.config.Version,
 		Cluster:       s.config.Cluster,
+		Scope:         s.scope(),
 		NodeID:        s.node.ID(),
 		UptimeSeconds: int64(time.Since(s.openedAt).Seconds()),
 		DataDir:       s.config.DataDir,
@@ -194,6 +195,11 @@ func (s *Sidecar) Status() status.Sidecar {
 func (s *Sidecar) addUpstreamProblems(up *status.Upstream, active bool) {
 	mirrors := active && s.mirror != nil && s.config.Mirror.Modes.Any()
 	up.OffsetsDegraded = mirrors && s.mirror.Degraded()
+	if s.mirror != nil {
+		if conflict := s.mirror.Conflict(); conflict != nil {
+			up.Warning, up.Hint = conflict.Problem(), conflict.Hint
+		}
+	}
 	if err := s.upstream.DecodeErr(); err != nil {
 		up.Warning, up.Hint = err.Error(), upstream.Hint(err)
 	}

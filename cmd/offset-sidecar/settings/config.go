@@ -32,6 +32,9 @@ type Config struct {
 	MaxDrain time.Duration // how long clients may stay after SIGTERM
 	Memory   int64         // memory limit in bytes, or 0; has no flag, see daemon.ApplyMemoryLimit
 
+	Namespace  string
+	Kubernetes string // hash of --kubernetes-ca, or ""
+
 	Log struct {
 		Format string // auto, json or text
 		Level  string // debug, info, warn or error

@@ -118,10 +118,21 @@ var All = []Setting{
 		set: func(c *Config, v string) error {
 			c.Cluster = v
 			if !clusterName.MatchString(v) {
-				return fmt.Errorf("must be 1 to 63 characters from a-z A-Z 0-9 . _ - and start with a letter or digit")
+				return errInvalidName
 			}
 			return nil
 		}},
+	{Name: "namespace", Arg: "NAME", excludedFrom: []string{"dev"},
+		Usage: "Kubernetes namespace; sidecar clusters in different namespaces may have the same --cluster",
+		set: func(c *Config, v string) error {
+			if c.Namespace = v; v != "" && !clusterName.MatchString(v) {
+				return errInvalidName
+			}
+			return nil
+		}},
+	{Name: "kubernetes-ca", Arg: "TEXT", excludedFrom: []string{"dev"}, secret: true, // too long to show
+		Usage: "the Kubernetes cluster's CA certificate, or any text that identifies it; only a hash is used",
+		set:   func(c *Config, v string) error { c.Kubernetes = shortHash(v); return nil }},
 	{Name: "join", Common: true, Repeatable: true, Arg: "HOST[:PORT][,…]", excludedFrom: []string{"dev"},
 		Usage: "gossip addresses of other sidecars, or a DNS name that resolves to them; requires --cluster",
 		set:   func(c *Config, v string) error { return parseJoinAddrs(&c.Peers.Join, v) }},

@@ -16,6 +16,7 @@ type Sidecar struct {
 	Summary       string             `json:"summary"`
 	Version       string             `json:"version"`
 	Cluster       string             `json:"cluster"`
+	Scope         string             `json:"scope,omitempty"` // the namespace, and a hash of the Kubernetes CA
 	ClusterID     string             `json:"cluster_id"`
 	NodeID        string             `json:"node_id"`
 	Pod           string             `json:"pod,omitempty"`
@@ -44,7 +45,7 @@ type Upstream struct {
 	Brokers   []Broker   `json:"brokers"`
 	AskedAt   *time.Time `json:"asked_at,omitempty"`
 	Error     string     `json:"error,omitempty"`   // why requests to its brokers fail
-	Warning   string     `json:"warning,omitempty"` // a recent response that could not be decoded
+	Warning   string     `json:"warning,omitempty"` // an undecodable response, or a conflict over the cluster name
 	Hint      string     `json:"hint,omitempty"`    // the fix for Error, or else for Warning
 	Offsets   string     `json:"offsets"`           // state of offset import and mirroring
 	// OffsetsDegraded reports whether Offsets names a problem.
@@ -72,6 +73,9 @@ func WriteSidecar(w io.Writer, s *Sidecar) error {
 		active += ", stopping"
 	}
 	cluster := s.Cluster
+	if s.Scope != "" {
+		cluster += " in " + s.Scope
+	}
 	if s.ClusterID != "" {
 		cluster += " (id " + s.ClusterID + ")"
 	}

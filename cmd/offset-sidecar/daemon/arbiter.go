@@ -1,0 +1,134 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
+	"github.com/offset-sidecar/offset-sidecar/upstream"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// This file implements --bootstrap-arbiter upstream.
+
+const (
+	// bootstrapElectionTTL is how long an election result keeps other sidecars from bootstrapping. The winner starts
+	// immediately.
+	bootstrapElectionTTL = 6 * time.Second
+	// winnerAddressTTL is how long the losers join the winner at the address in its proposal. They need not wait for
+	// DNS then, which may remember for that long that --join had no addresses. Later, another pod may have the address.
+	winnerAddressTTL = 30 * time.Second
+)
+
+// scope returns the suffix of the cluster's upstream group and topic. See [mirror.Identity.Scope].
+func (s *Sidecar) scope() string {
+	if !s.hasPeers {
+		return s.identity.Scope()
+	}
+	return s.node.Scope()
+}
+
+// unscopedTopic returns the upstream topic that records which sidecar bootstraps or recovers a cluster without a scope.
+func (s *Sidecar) unscopedTopic() string { return settings.InternalGroupPrefix + s.config.Cluster }
+
+// arbitrate implements replicate.Arbiter. It holds a new election only if the previous winner is missing and the
+// upstream cluster confirms that no sidecar is active.
+func (s *Sidecar) arbitrate(ctx context.Context, proposal, missing string) (winner string, err error) {
+	select {
+	case <-s.serving: // s.node and s.mirror are set by then
+	case <-ctx.Done():
+		return "", ctx.Err()
+	}
+	topic, scope := s.unscopedTopic(), s.scope()
+	if scope != "" {
+		topic += "." + scope
+		if err := s.checkUnscopedCluster(ctx); err != nil {
+			return "", err
+		}
+	}
+	if missing != "" {
+		if s.mirror == nil {
+			return missing, nil
+		}
+		if err := s.checkNoneActive(ctx, topic, missing); err != nil {
+			return "", err
+		}
+	}
+	started := time.Now()
+	decision, err := s.decide(ctx, topic, bootstrapElectionTTL, missing != "")
+	switch other := mirror.ParseIdentity(decision.Note, ""); {
+	case err != nil:
+	case decision.Winner == proposal && (!decision.New || time.Since(started) > bootstrapElectionTTL*2/3):
+		return "", errors.New("this sidecar won the bootstrap election too long ago; a new election is needed")
+	case decision.Winner != proposal && scope != "" && other.Scope() == scope && time.Since(decision.At) < winnerAddressTTL:
+		s.node.JoinPeer(other.Address)
+	}
+	return decision.Winner, err
+}
+
+// decide proposes this sidecar in an election topic. If that is a scoped topic which the sidecar may not create or use,
+// it uses the unscoped one.
+func (s *Sidecar) decide(ctx context.Context, topic string, ttl time.Duration, replace bool) (upstream.Decision, error) {
+	self := s.identity
+	self.Address = s.node.GossipAddr()
+	proposal := upstream.Proposal{Value: s.node.ID(), Note: self.ClientID()}
+	decision, err := s.upstream.Decide(ctx, topic, proposal, ttl, replace)
+	denied := errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.ClusterAuthorizationFailed) ||
+		errors.Is(err, kerr.PolicyViolation)
+	if denied && topic != s.unscopedTopic() {
+		s.logger.Debug("cannot use the namespace's election topic, using the shared one", "err", err)
+		return s.upstream.Decide(ctx, s.unscopedTopic(), proposal, ttl, replace)
+	}
+	return decision, err
+}
+
+// foundAllPeers reports whether --join has resolved, and every address is a peer or has no sidecar.
+func (s *Sidecar) foundAllPeers() bool {
+	outcome := s.node.LastJoin().Outcome
+	return outcome == gossip.Joined || outcome == gossip.Refused
+}
+
+// checkUnscopedCluster returns an error if this sidecar may belong to a cluster that runs without a scope, as during an
+// upgrade. The upstream cluster cannot tell such a cluster from one in another namespace, but --join can.
+func (s *Sidecar) checkUnscopedCluster(ctx context.Context) error {
+	var lease mirror.Marker
+	var err error = kerr.GroupAuthorizationFailed // without a mirror, the lease is unknown too
+	if s.mirror != nil {
+		lease, err = s.mirror.UnscopedLease(ctx)
+	}
+	switch {
+	case lease.Active && (lease.Holder.Scope() != "" || !s.foundAllPeers()):
+		s.unscopedSeenAt = time.Now()
+		return replicate.WaitReason(s.mirror.ConflictWith(lease).Error())
+	case time.Since(s.unscopedSeenAt) < leaseGrace && !s.foundAllPeers():
+		return errLeaseGrace
+	case err == nil || s.foundAllPeers():
+		return nil
+	case ownership.IsDenied(err):
+		return replicate.WaitReason("waiting until all --join addresses respond, because the upstream cluster " +
+			"cannot show whether other sidecars are running")
+	}
+	return fmt.Errorf("the check for an active sidecar failed: %w", err)
+}
+
+// checkNoneActive returns an error unless the upstream cluster shows that nothing is left of the cluster that the
+// sidecar missing has bootstrapped.
+func (s *Sidecar) checkNoneActive(ctx context.Context, topic, missing string) error {
+	last, err := s.mirror.ConfirmedMarker(ctx)
+	switch {
+	case last.Active:
+		return replicate.WaitReason(s.mirror.ConflictWith(last).Error())
+	case err == nil:
+		return nil
+	case errors.Is(err, mirror.ErrNoMarker) && s.scope() != "" && s.foundAllPeers():
+		return nil // it stopped within seconds, or had no scope and shared the topic
+	}
+	return fmt.Errorf("sidecar %s bootstrapped the cluster but is unreachable, and the check for an active sidecar "+
+		"failed: %w; if all sidecars are permanently lost, delete the upstream topic %s", missing, err, topic)
+}

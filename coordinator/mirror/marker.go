@@ -1,0 +1,177 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A cluster with a scope (see Identity.Scope) appends it to the id of its own group, so that the same name can be used
+// in several namespaces. It uses the unscoped group in two cases:
+//
+//   - The marker in that group is its own. Sidecars without a scope bootstrapped the cluster, or were active in it, and
+//     any that remain look for the lease there.
+//   - The ACLs cover only that group.
+
+// stoppedEpoch is the leader epoch of a marker that the last sidecar wrote as it stopped. It is otherwise -1.
+const stoppedEpoch = 0
+
+// ErrNoMarker is returned if the sidecars' own group has no marker.
+var ErrNoMarker = errors.New("no sidecar of this cluster has ever written to the upstream cluster")
+
+// Marker is what the upstream cluster shows of the sidecar clusters with one name.
+type Marker struct {
+	Group     string    // the id of their own group, which is also the name of their election topic
+	ClusterID string    // of the last one that was active
+	Active    bool      // it still is
+	Holder    Identity  // its active sidecar, if Active
+	Stopped   bool      // its last sidecar released all groups and exited
+	Changed   time.Time // its last change, by its own clock; later ones followed within a minute
+
+	topic       string // whose offset is the marker; "" if there is no marker
+	deniedGroup string // the scoped group, if Group is used because the ACLs for it are missing
+}
+
+// OwnGroup returns the id of the sidecars' own upstream group, without the scope.
+func (m *Mirror) OwnGroup() string { return "__offset_sidecar." + m.Config.Cluster }
+
+func (m *Mirror) scope() string {
+	if m.Config.Scope == nil {
+		return ""
+	}
+	return m.Config.Scope()
+}
+
+// isOtherScope reports whether a sidecar is known to be in another namespace or Kubernetes cluster.
+func (m *Mirror) isOtherScope(other Identity) bool {
+	theirs, ours := other.Scope(), m.scope()
+	return theirs != "" && ours != "" && theirs != ours && theirs != m.Config.Self.Scope()
+}
+
+// findMarker reads the group that this cluster uses. After an error, only Group is valid.
+func (m *Mirror) findMarker(ctx context.Context) (Marker, error) {
+	unscoped, err := m.readMarker(ctx, m.OwnGroup())
+	scope := m.scope()
+	if scope == "" || err != nil && !ownership.IsDenied(err) {
+		return unscoped, err
+	}
+	if own, last := m.Config.ClusterID(), unscoped.ClusterID; own == last ||
+		replicate.Supersedes(own, last) || replicate.Supersedes(last, own) {
+		return unscoped, err
+	}
+	scoped, scopedErr := m.readMarker(ctx, m.OwnGroup()+"."+scope)
+	if ownership.IsDenied(scopedErr) && err == nil {
+		unscoped.deniedGroup = scoped.Group
+		return unscoped, nil
+	}
+	return scoped, scopedErr
+}
+
+// readMarker returns the newest marker in a group, and the holder of its lease.
+func (m *Mirror) readMarker(ctx context.Context, id string) (Marker, error) {
+	offsets, err := FetchOffsets(ctx, m.upstream, id)
+	if err != nil {
+		return Marker{Group: id}, err
+	}
+	// A scoped group may be covered by a Describe ACL on all groups, but not by the Read ACL that the lease needs.
+	described, err := describeClassic(ctx, m.upstream, id, id != m.OwnGroup())
+	if allowed := described.AuthorizedOperations; allowed > 0 && allowed&(1<<kmsg.ACLOperationRead) == 0 {
+		err = kerr.GroupAuthorizationFailed
+	}
+	if err != nil {
+		return Marker{Group: id}, err
+	}
+	var newest group.Offset
+	for _, o := range offsets {
+		if o.Offset >= 0 && o.Offset >= newest.Offset {
+			newest = o
+		}
+	}
+	marker := Marker{
+		Group: id, ClusterID: newest.Metadata, Active: len(described.Members) > 0, topic: newest.Topic,
+		Stopped: newest.Topic != "" && newest.LeaderEpoch == stoppedEpoch, Changed: time.UnixMilli(newest.Offset),
+	}
+	if marker.Active {
+		marker.Holder = ParseIdentity(described.Members[0].ClientID, described.Members[0].ClientHost)
+	}
+	return marker, nil
+}
+
+// FindMarker is Mirror.Marker for a member of the cluster clusterID that has no Mirror yet.
+func FindMarker(ctx context.Context, upstream Upstream, self Identity, clusterID string) (Marker, error) {
+	config := Config{Cluster: self.Cluster, Scope: self.Scope, ClusterID: func() string { return clusterID }}
+	return (&Mirror{Config: config, upstream: upstream}).Marker(ctx)
+}
+
+// Marker reads the marker and the lease. After an error, sidecars may or may not be active.
+func (m *Mirror) Marker(ctx context.Context) (Marker, error) {
+	marker, err := m.findMarker(ctx)
+	if err == nil && marker.topic == "" {
+		err = ErrNoMarker
+	}
+	return marker, err
+}
+
+// UnscopedLease reads the unscoped group. Active is false if its holder is known to have another scope.
+func (m *Mirror) UnscopedLease(ctx context.Context) (Marker, error) {
+	marker, err := m.readMarker(ctx, m.OwnGroup())
+	marker.Active = marker.Active && !m.isOtherScope(marker.Holder)
+	return marker, err
+}
+
+// ConfirmedMarker is like Marker, but makes sure that a free lease is not merely changing hands.
+func (m *Mirror) ConfirmedMarker(ctx context.Context) (Marker, error) {
+	return confirmed(ctx, m.Marker)
+}
+
+// confirmed calls read again if the lease is free and the cluster has not stopped, because a new active sidecar
+// replaces the placeholder of the previous one.
+func confirmed(ctx context.Context, read func(context.Context) (Marker, error)) (Marker, error) {
+	marker, err := read(ctx)
+	if err == nil && !marker.Active && !marker.Stopped && sleep(ctx, leaseHandover) {
+		marker, err = read(ctx)
+	}
+	return marker, errors.Join(err, ctx.Err())
+}
+
+// NameConflict is the error that sidecars which this one has not joined are active under its cluster's name.
+type NameConflict struct {
+	Cluster string
+	Holder  string // their active sidecar
+	Hint    string
+}
+
+// Problem describes the conflict without the hint.
+func (c *NameConflict) Problem() string {
+	return fmt.Sprintf("the cluster name %s is in use by %s, which this sidecar has not joined", c.Cluster, c.Holder)
+}
+
+func (c *NameConflict) Error() string { return c.Problem() + "; " + c.Hint }
+
+// ConflictWith returns the conflict with the holder of an active lease.
+func (m *Mirror) ConflictWith(lease Marker) *NameConflict {
+	const joinIt = "if it belongs to this application, check that --join resolves to it and that no firewall or " +
+		"NetworkPolicy blocks the --gossip and --peer ports; otherwise "
+	hint := joinIt + "give one of the two a different --cluster"
+	switch other := m.isOtherScope(lease.Holder); {
+	case lease.deniedGroup != "":
+		hint = "grant the ACLs for " + lease.Group + " on " + lease.deniedGroup + " too, or give one of the two " +
+			"a different --cluster"
+		if !other {
+			hint = joinIt + hint
+		}
+	case m.scope() == "":
+		hint += " or --namespace"
+	}
+	return &NameConflict{Cluster: m.Config.Cluster, Holder: m.Config.Self.describe(lease.Holder), Hint: hint}
+}
+
+// Conflict returns the conflict that keeps this sidecar from taking the lease while it is active, or nil.
+func (m *Mirror) Conflict() *NameConflict { return m.conflict.Load() }

@@ -1,0 +1,74 @@
+package mirror_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+func TestIdentitySurvivesClientID(t *testing.T) {
+	full := mirror.Identity{
+		Cluster: "shop", Admin: "[::1]:19091", Pod: "shop-0", Namespace: "staging", Kubernetes: "0a1b2c3d", Address: "10.0.0.7",
+	}
+	if got := mirror.ParseIdentity(full.ClientID()+";future=1", "/192.0.2.1"); got != full {
+		t.Errorf("got %#v", got)
+	}
+	released := mirror.ParseIdentity("offset-sidecar/shop@127.0.0.1:19091", "/10.0.0.8")
+	if got := released.String(); got != "a sidecar at 10.0.0.8" || released.Scope() != "" {
+		t.Errorf("got %q in scope %q", got, released.Scope())
+	}
+}
+
+// placeUnscoped adds the placeholder of a cluster without a scope to an upstream group, and commits its id.
+func placeUnscoped(w *sidecar, id string, session time.Duration) {
+	instance, clusterID := w.Mirror.Instance(), "6a1f2c3d-90a4-4e5b-8f53-1c7a1b2d3e4f"
+	if id == w.Mirror.OwnGroup() {
+		w.Upstream.MustRequest(w.T, &kmsg.OffsetCommitRequest{
+			Group: id, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{
+				Topic:      group.OffsetsTopic,
+				Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &clusterID}},
+			}},
+		})
+	}
+	join := kmsg.NewPtrJoinGroupRequest()
+	join.Group, join.ProtocolType, join.InstanceID = id, "consumer", &instance
+	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = int32(session.Milliseconds()), 10000
+	join.Protocols = []kmsg.JoinGroupRequestProtocol{
+		{Name: instance, Metadata: mirror.Subscription([]string{"orders"}, clusterID)},
+	}
+	joined := w.Upstream.MustRequest(w.T, join).(*kmsg.JoinGroupResponse)
+	sync := kmsg.NewPtrSyncGroupRequest()
+	sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = id, joined.MemberID, joined.Generation, &instance
+	sync.ProtocolType, sync.Protocol = &join.ProtocolType, &instance
+	w.ExpectEqual(errorName(w.Upstream.MustRequest(w.T, sync).(*kmsg.SyncGroupResponse).ErrorCode), "NONE")
+}
+
+// A cluster without a scope has claimed a group. Its claim is taken over if it was killed, as before an upgrade, and
+// respected if it is running, as in another namespace.
+func TestClaimOfUnscopedCluster(t *testing.T) {
+	scoped := func(c *mirror.Config) { c.Scope = func() string { return "default" } }
+	for leaseLasts, want := range map[time.Duration]string{
+		mirror.LeaseSession: "NONE", 10 * time.Minute: "COORDINATOR_NOT_AVAILABLE",
+	} {
+		withConfig(t, coordinatortest.Mirroring, scoped, func(w *sidecar) {
+			placeUnscoped(w, "g", 10*time.Minute)
+			placeUnscoped(w, w.Mirror.OwnGroup(), leaseLasts)
+			time.Sleep(mirror.LeaseSession + time.Second)
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), 6*time.Second), want)
+			if want == "NONE" {
+				return
+			}
+			advice := strings.Join(w.Report().Advice, "\n")
+			for _, text := range []string{advice, w.LogOutput.String()} {
+				if !strings.Contains(text, "manifest --share-sidecars shop") || strings.Contains(text, "stop them") {
+					t.Errorf("got advice %q", text)
+				}
+			}
+		})
+	}
+}
