@@ -100,6 +100,9 @@ func (n MemberName) String() string {
 	} else if text == "" {
 		text = Sanitize(n.ID)
 	}
+	if n.Pod != "" && text == Sanitize(n.Pod) { // clients are often named after their pod
+		return text
+	}
 	if n.Pod != "" {
 		return text + " in pod " + Sanitize(n.Pod)
 	}
