@@ -101,7 +101,7 @@ func (n *Node) openClustered(c ClusterConfig) error {
 	}
 	m.port, err = peer.Open(peer.Config{
 		Bind: c.Peer, Dial: c.hooks.dial, Identity: m.identity, Resolve: m.resolve, Handlers: handlers,
-		Security: c.Security.peerSecurity(), Logger: n.log, Metrics: n.config.Metrics,
+		Security: c.Security.peerSecurity(), Logger: n.log, Metrics: n.config.Metrics, HasMemberAt: m.hasMemberAt,
 	})
 	if err != nil {
 		return &PortError{Flag: "--peer", Addr: c.Peer, Err: err}

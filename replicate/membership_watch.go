@@ -142,6 +142,15 @@ func (m *membership) memberMatches(node string, matches func(gossip.Member) bool
 // alive reports whether gossip considers node to be running.
 func (m *membership) alive(node string) bool { return m.memberMatches(node, gossip.Member.Alive) }
 
+// hasMemberAt reports whether gossip knows another member whose peer port is on host.
+func (m *membership) hasMemberAt(host string) bool {
+	<-m.opened
+	return m.gossip != nil && slices.ContainsFunc(m.gossip.Members(), func(other gossip.Member) bool {
+		theirs, _, _ := net.SplitHostPort(other.PeerAddr)
+		return other.ID != m.node.ID() && theirs == host
+	})
+}
+
 // isStaying reports whether node is running and has not announced that it is leaving.
 func (m *membership) isStaying(node string) bool {
 	return m.memberMatches(node, func(other gossip.Member) bool { return other.State == gossip.Alive })

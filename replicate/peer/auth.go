@@ -78,6 +78,7 @@ type handshakeFailure struct {
 	kind   tracing.PeerRejection // the metric label
 	reason string
 	hint   string // may be empty
+	closed bool   // the dialer closed the connection
 }
 
 func (f *handshakeFailure) Error() string { return f.reason }
@@ -286,7 +287,9 @@ func helloReadError(err error) error {
 		return failHandshakef(tracing.PeerRejectedSilent, "handshake timed out after %v: %v", helloTimeout, err)
 	}
 	if isDisconnectOrTimeout(err) {
-		return failHandshakef(tracing.PeerRejectedSilent, "connection closed during the handshake: %v", err)
+		failure := failHandshakef(tracing.PeerRejectedSilent, "connection closed during the handshake: %v", err)
+		failure.closed = true
+		return failure
 	}
 	return failHandshakef(tracing.PeerRejectedGarbage, "not the peer protocol: %v", err)
 }

@@ -43,6 +43,10 @@ type Config struct {
 	Logger   *slog.Logger
 	Metrics  *tracing.Metrics
 
+	// HasMemberAt, if set, reports whether a member of the cluster runs on host. Members cancel their dials when they
+	// stop or change roles, so a connection that one closes during the handshake is not logged.
+	HasMemberAt func(host string) bool
+
 	// Listen and Dial default to those of package net.
 	Listen func(network, addr string) (net.Listener, error)
 	Dial   func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -407,6 +411,9 @@ func (p *Port) reportRejected(conn net.Conn, err error) {
 	host := conn.RemoteAddr().String()
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
+	}
+	if failure.closed && p.config.HasMemberAt != nil && p.config.HasMemberAt(host) {
+		return
 	}
 	fields := []any{"addr", conn.RemoteAddr().String(), "reason", failure.reason}
 	if failure.hint != "" {

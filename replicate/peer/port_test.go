@@ -497,3 +497,24 @@ func TestTooManyConnectionsAreClosed(t *testing.T) {
 
 // closedConn is a closed connection.
 var closedConn = func() net.Conn { c, _ := net.Pipe(); _ = c.Close(); return c }()
+
+func TestADialThatAMemberCancelsIsNotLogged(t *testing.T) {
+	for _, isMember := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			var network peertest.Network
+			p := openTestPeer(t, new(peertest.Directory), func(c *Config, id *Identity) {
+				on(&network, "127.0.0.1:2")(c, id)
+				c.HasMemberAt = func(host string) bool { return isMember && host == "127.0.0.1" }
+			})
+			conn, err := network.Dial(t.Context(), "tcp", "127.0.0.1:2")
+			if err != nil {
+				t.Fatal(err)
+			}
+			_ = conn.Close()
+			synctest.Wait()
+			if logged := strings.Contains(p.log.String(), "closed during the handshake"); logged == isMember {
+				t.Errorf("member: %v, log: %q", isMember, p.log)
+			}
+		})
+	}
+}

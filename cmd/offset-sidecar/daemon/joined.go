@@ -108,8 +108,8 @@ func (j joinState) discoveryProblem() *joinProblem {
 	case gossip.NoResponse:
 		return &joinProblem{
 			"the peers do not respond", detail,
-			"check that a NetworkPolicy or firewall allows the --gossip port (TCP and UDP) and the --peer port " +
-				"between the sidecars",
+			"if this lasts, check that a NetworkPolicy or firewall allows the --gossip port (TCP and UDP) and the " +
+				"--peer port between the sidecars",
 		}
 	case gossip.Refused:
 		return &joinProblem{
