@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -151,100 +150,6 @@ func (a *app) pods() []pod {
 	})
 }
 
-// settle waits until exactly n pods exist, all are ready, and between them they read new records from all partitions.
-// It returns the number of records that had been produced when it was called.
-func (a *app) settle(n int) (mark int) {
-	a.t.Helper()
-	mark = a.records.produced()
-	a.wait(func() error {
-		pods := a.pods()
-		if len(pods) != n {
-			return fmt.Errorf("there are %d pods, want %d", len(pods), n)
-		}
-		var names []string
-		for _, p := range pods {
-			if !p.ready() {
-				return fmt.Errorf("pod %s is not ready", p.Metadata.Name)
-			}
-			if direct := p.brokers() == upstream; direct != a.direct {
-				return fmt.Errorf("pod %s connects to %s", p.Metadata.Name, p.brokers())
-			}
-			names = append(names, p.Metadata.Name)
-		}
-		if n == 0 {
-			return nil
-		}
-		readers, err := a.records.readers(mark)
-		if err == nil && !slices.Equal(readers, names) {
-			err = fmt.Errorf("the partitions are read by %v, want %v", readers, names)
-		}
-		return err
-	})
-	return mark
-}
-
-var warningLevel = regexp.MustCompile(`"level":"(WARN|ERROR)"`)
-
-// step runs an action, waits for n pods to settle, and checks that no record was lost. It returns the repeated records
-// and the sidecars' warnings and errors since the previous step.
-func (a *app) step(name string, n int, action func()) (repeats []int, warnings []logLine) {
-	a.t.Helper()
-	start := time.Now()
-	a.t.Logf("%s %s", start.UTC().Format(time.TimeOnly), name)
-	action()
-	a.settle(n)
-	if n >= 3 && !a.direct {
-		a.waitForVoters()
-	}
-	if lost := a.records.skipped(); len(lost) > 0 {
-		a.t.Fatalf("%s: %d records were lost, starting with %d", name, len(lost), lost[0])
-	}
-	for _, r := range a.records.since(a.checkedReports) {
-		a.checkedReports++
-		if r.repeat {
-			repeats = append(repeats, r.record)
-		}
-	}
-	for _, line := range a.logs.since(a.checkedLines) {
-		a.checkedLines++
-		if line.container == "offset-sidecar" && warningLevel.MatchString(line.text) {
-			warnings = append(warnings, line)
-		}
-	}
-	a.t.Logf("    took %s; %d repeats, %d warnings", time.Since(start).Round(100*time.Millisecond), len(repeats),
-		len(warnings))
-	return repeats, warnings
-}
-
-// lossless is a step in which no record may be repeated. It returns the sidecars' warnings and errors.
-func (a *app) lossless(name string, n int, action func()) []logLine {
-	a.t.Helper()
-	repeats, warnings := a.step(name, n, action)
-	if len(repeats) > 0 {
-		a.t.Errorf("%s: %d records were repeated, starting with %d", name, len(repeats), repeats[0])
-	}
-	return warnings
-}
-
-// orderly is a step in which no record may be repeated, and no sidecar may log a warning or an error.
-func (a *app) orderly(name string, n int, action func()) {
-	a.t.Helper()
-	if warnings := a.lossless(name, n, action); len(warnings) > 0 {
-		a.t.Errorf("%s: the sidecars logged:\n%s", name, join(warnings))
-	}
-}
-
-// abrupt is a step in which records may be repeated, unless they were committed before it.
-func (a *app) abrupt(name string, n int, action func()) {
-	a.t.Helper()
-	committed := a.settle(n)
-	a.settle(n) // the counter commits before it polls again
-	a.settle(n)
-	if repeats, _ := a.step(name, n, action); len(repeats) > 0 && slices.Min(repeats) < committed {
-		a.t.Errorf("%s: record %d was repeated, although all before %d were committed", name, slices.Min(repeats), committed)
-	}
-}
-
 // sidecarCommand runs a command of offset-sidecar in a pod.
 func (a *app) sidecarCommand(p pod, args ...string) (string, error) {
 	return a.try("", "kubectl", append([]string{"-n", a.namespace, "exec", p.Metadata.Name, "-c", "offset-sidecar",
@@ -263,17 +168,22 @@ func (a *app) waitForVoters() {
 	})
 }
 
+// members returns the sidecar cluster as a pod's sidecar sees it.
+func (a *app) members(p pod) (view lab.Members) {
+	a.t.Helper()
+	a.wait(func() error {
+		out, err := a.sidecarCommand(p, "members", "--output", "json")
+		return errors.Join(err, json.Unmarshal([]byte(out), &view))
+	})
+	return view
+}
+
 // activePod returns the pod whose sidecar is the coordinator.
 func (a *app) activePod() (active pod) {
 	a.t.Helper()
 	a.wait(func() error {
 		for _, active = range a.pods() {
-			out, err := a.sidecarCommand(active, "members", "--output", "json")
-			var view lab.Members
-			if err = errors.Join(err, json.Unmarshal([]byte(out), &view)); err != nil {
-				return err
-			}
-			if slices.ContainsFunc(view.Members, func(m lab.Member) bool { return m.Self && m.Active }) {
+			if slices.ContainsFunc(a.members(active).Members, func(m lab.Member) bool { return m.Self && m.Active }) {
 				return nil
 			}
 		}
@@ -337,13 +247,22 @@ func (a *app) setReplicas(n int) {
 	a.kubectl("scale", "deployment/"+a.name, "--replicas", strconv.Itoa(n))
 }
 
-// container returns the application's container in YAML's flow style.
-func (a *app) container(brokers string, args ...string) string {
+// counterFields returns the YAML fields that make a container run the counter.
+func (a *app) counterFields(brokers string, args ...string) []string {
 	args = append(args, "-topic="+a.namespace, "-group="+a.namespace, "-report="+a.namespace+"-reports")
-	return fmt.Sprintf(`{name: app, image: %q, args: [%s], env: [{name: KAFKA_BOOTSTRAP_SERVERS, value: %q}], `+
-		`resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {cpu: 1, memory: 128Mi}}, `+
-		`securityContext: {runAsNonRoot: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}, `+
-		`seccompProfile: {type: RuntimeDefault}}}`, counter.image, strings.Join(args, ", "), brokers)
+	return []string{
+		fmt.Sprintf("image: %q", counter.image),
+		fmt.Sprintf("args: [%s]", strings.Join(args, ", ")),
+		fmt.Sprintf("env: [{name: KAFKA_BOOTSTRAP_SERVERS, value: %q}]", brokers),
+	}
+}
+
+// container returns the application's container in YAML's flow style. It connects directly to Kafka.
+func (a *app) container(args ...string) string {
+	return "{name: app, " + strings.Join(a.counterFields(upstream, args...), ", ") + ", " +
+		"resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {cpu: 1, memory: 128Mi}}, " +
+		"securityContext: {runAsNonRoot: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}, " +
+		"seccompProfile: {type: RuntimeDefault}}}"
 }
 
 // deployment returns the application's Deployment, with three pods and no sidecar. It names no namespace.
@@ -362,7 +281,7 @@ spec:
     spec:
       containers:
         - %s
-`, name, replicas, labels, a.container(upstream))
+`, name, replicas, labels, a.container())
 }
 
 // createSecret creates the join token, as the guide says to.

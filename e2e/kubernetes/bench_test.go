@@ -17,7 +17,8 @@ import (
 //	rollout   from kubectl rollout restart to the end of kubectl rollout status
 //	settled   from kubectl rollout restart until the old pods are gone and all new pods read
 //
-// Each iteration measures both variants, so that they see the same load.
+// Each iteration measures both variants, so that they see the same load. The broker has
+// group.initial.rebalance.delay.ms=0, so with Kafka's default the direct start and 0to3 would take at least 3s longer.
 func BenchmarkDeployment(b *testing.B) {
 	samples := map[string][]float64{}
 	for b.Loop() {

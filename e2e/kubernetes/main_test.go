@@ -152,8 +152,7 @@ func startKafka() (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	kafka, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Listen: netip.MustParseAddrPort("10.244.0.1:9092"),
-		Props: map[string]string{"group.initial.rebalance.delay.ms": "3000"}}) // Kafka's default, and the sidecar's
+	kafka, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Listen: netip.MustParseAddrPort("10.244.0.1:9092")})
 	if err != nil {
 		return nil, err
 	}

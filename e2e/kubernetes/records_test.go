@@ -23,6 +23,7 @@ const (
 // n % partitions.
 type ledger struct {
 	mu      sync.Mutex
+	sent    []time.Time        // by record
 	counts  []int              // by record: how often it was processed
 	reports []report           // in order of arrival
 	latest  [partitions]report // by partition
@@ -32,6 +33,7 @@ type report struct {
 	record int
 	pod    string
 	time   time.Time
+	delay  time.Duration // since the record was produced
 	repeat bool
 }
 
@@ -39,7 +41,7 @@ type report struct {
 func (l *ledger) produce(ctx context.Context, client *kgo.Client, topic string) {
 	for n := 0; ctx.Err() == nil; n++ {
 		l.mu.Lock()
-		l.counts = append(l.counts, 0)
+		l.sent, l.counts = append(l.sent, time.Now()), append(l.counts, 0)
 		l.mu.Unlock()
 		// The client retries until ctx is done. Any other failure shows up as a missing record.
 		client.Produce(ctx, &kgo.Record{Topic: topic, Partition: int32(n % partitions), Key: fmt.Append(nil, n)}, nil)
@@ -54,7 +56,7 @@ func (l *ledger) collect(ctx context.Context, client *kgo.Client) {
 			n, _ := strconv.Atoi(string(r.Key))
 			l.mu.Lock()
 			l.counts[n]++
-			l.latest[n%partitions] = report{n, string(r.Value), r.Timestamp, l.counts[n] > 1}
+			l.latest[n%partitions] = report{n, string(r.Value), r.Timestamp, r.Timestamp.Sub(l.sent[n]), l.counts[n] > 1}
 			l.reports = append(l.reports, l.latest[n%partitions])
 			l.mu.Unlock()
 		}

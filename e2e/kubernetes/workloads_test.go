@@ -58,7 +58,7 @@ func TestEvictionRespectsBudget(t *testing.T) {
 // jobSpec returns the spec of a Job without labels.
 func (a *app) jobSpec(args ...string) string {
 	return fmt.Sprintf("{backoffLimit: 0, template: {spec: {restartPolicy: Never, containers: [%s]}}}",
-		a.container(upstream, args...))
+		a.container(args...))
 }
 
 func (a *app) waitForJob(name string) {
@@ -113,11 +113,15 @@ func TestUpgradeFromRelease(t *testing.T) {
 			a.createSecret()
 			files := map[string]string{"original": a.deployment(), "patched": a.manifest(released, a.deployment())}
 			a.lossless("install the release", 3, func() { a.rollOut(files["patched"]) })
+			before := a.members(a.pods()[0]).ClusterID
 			// The release logs warnings in every rollout.
 			a.lossless("upgrade", 3, func() { a.rollOut(a.manifest(current, files[input])) })
 			for _, p := range a.pods() {
 				if image := p.container("offset-sidecar").Image; !strings.HasSuffix(image, current.image) {
 					t.Fatalf("pod %s runs %s, want %s", p.Metadata.Name, image, current.image)
+				}
+				if after := a.members(p).ClusterID; after != before {
+					t.Errorf("pod %s is in cluster %s instead of joining %s", p.Metadata.Name, after, before)
 				}
 			}
 			a.orderly("rollout restart", 3, a.restart)
