@@ -1,4 +1,4 @@
-.PHONY: compose test lint cross oracle race fuzz e2e faults bench soak build
+.PHONY: compose test lint cross oracle race fuzz e2e faults bench soak build kubernetes kubernetes-bench
 
 # -s -w drops the debug information, which is a quarter of the binary.
 build: ; CGO_ENABLED=0 go build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o bin/offset-sidecar ./cmd/offset-sidecar
@@ -9,6 +9,8 @@ oracle: ; go run ./e2e/oracle $(ORACLE)
 race:  ; go test -race -count 1 ./...
 fuzz:  ; .ci/fuzz 600
 e2e:   ; e2e/setup && go test -tags e2e -run ^TestJar ./proxy && go test -tags e2e -run '^TestAFullDisk|^TestADiskThatFills' ./replicate/store && go test -tags e2e -count 1 -timeout 60m -v ./e2e/...
+kubernetes: ; go test -tags kubernetes -count 1 -timeout 90m -v ./e2e/kubernetes
+kubernetes-bench: ; go test -tags kubernetes -short -run '^$$' -bench . -benchtime 5x -timeout 60m -v ./e2e/kubernetes
 compose: ; e2e/compose/run
 soak:  ; e2e/setup && E2E_LONG=1 go test -tags e2e -count 1 -timeout 3h -v ./e2e/...
 faults: ; e2e/setup && STORE_FILLS=20 go test -tags e2e -count 1 -run FullDisk ./replicate/store && E2E_LONG=1 go test -count 1 -p 1 -timeout 1h -run 'Chaos|HandOver|Hundred|FailoversKeep' ./replicate ./coordinator ./coordinator/mirror ./coordinator/router && E2E_LONG=1 go test -tags e2e -count 1 -timeout 3h -v -run 'Killed|Stopped|AskedToStop|Rolling|Rollout|History|Kills|Partitions|Addresses|Wiped|NothingAck|Clocks|Fleet' ./e2e
