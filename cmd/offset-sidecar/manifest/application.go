@@ -344,11 +344,7 @@ func (w *workload) rewire(found []brokerRef, spec *yaml.Node) {
 			if patches[c] == nil || node.Encode(patches[c]) != nil { // encoding strings cannot fail
 				continue
 			}
-			all := nodeAt(spec, list)
-			if all == nil {
-				all = &yaml.Node{Kind: yaml.SequenceNode}
-				spec.Content = append(spec.Content, textNode(list), all)
-			}
+			all := listAt(spec, list)
 			all.Content = append(all.Content, &node)
 		}
 	}
@@ -356,28 +352,16 @@ func (w *workload) rewire(found []brokerRef, spec *yaml.Node) {
 
 // setVariable sets a container's variable to a literal value, replacing any valueFrom.
 func setVariable(c *yaml.Node, name, value string) {
-	env := nodeAt(c, "env")
-	if env == nil || env.Kind != yaml.SequenceNode {
-		env = &yaml.Node{Kind: yaml.SequenceNode}
-		c.Content = append(c.Content, textNode("env"), env)
-	}
-	i := slices.IndexFunc(env.Content, func(e *yaml.Node) bool { return text(e, "name") == name })
-	if i < 0 {
-		i = len(env.Content)
-		env.Content = append(env.Content, mapping("name", textNode(name)))
-	}
-	e := env.Content[i]
-	if old := nodeAt(e, "value"); old != nil {
+	entry := mapping("name", textNode(name))
+	entry.Content = append(entry.Content, textNode("value"), textNode(value))
+	env := listAt(c, "env")
+	if i := slices.IndexFunc(env.Content, func(e *yaml.Node) bool { return text(e, "name") == name }); i < 0 {
+		env.Content = append(env.Content, entry)
+	} else if old := nodeAt(env.Content[i], "value"); old != nil {
 		old.Value = value
-		return
+	} else {
+		env.Content[i].Content = entry.Content
 	}
-	for i := 0; i < len(e.Content); i += 2 {
-		if e.Content[i].Value == "valueFrom" {
-			e.Content = slices.Delete(e.Content, i, i+2)
-			break
-		}
-	}
-	e.Content = append(e.Content, textNode("value"), textNode(value))
 }
 
 // wiringReport describes whether the application connects to the sidecar, and what must change if not.

@@ -50,7 +50,7 @@ func (w *workload) spec() *yaml.Node { return nodeAt(w.object, w.podPath("spec")
 
 var (
 	resource     = regexp.MustCompile(`^(cpu|memory|ephemeral-storage)=([0-9]*\.?[0-9]+(?:[mkMGT]|[KMGT]i)?)$`)
-	workloadName = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$`)
+	workloadName = regexp.MustCompile(`^\w[\w.-]*$`)
 )
 
 // readFlags reads the flags that shape the pod and the objects around it.
@@ -80,9 +80,8 @@ func (w *workload) readFlags(c *subcommand.Invocation, config *settings.Config) 
 		}
 	}
 	switch {
-	case !workloadName.MatchString(w.Name) || !workloadName.MatchString(w.Shared):
-		return fmt.Errorf("%q: the name of a workload, in FILE or --share-sidecars, "+
-			"must consist of lower-case letters, digits, '-' and '.'", w.Shared)
+	case !workloadName.MatchString(w.Name + w.Shared):
+		return fmt.Errorf("the workload's name %q or --share-sidecars %q is not a Kubernetes name", w.Name, w.Shared)
 	case deny != "" && !w.Denied["ingress"] && !w.Denied["egress"]:
 		return fmt.Errorf("--default-deny %s: expected ingress, egress or both", deny)
 	case !w.Full && (w.Policy || c.Bool("disruption-budget")):

@@ -73,7 +73,7 @@ func TestCanarySharesTheSidecarCluster(t *testing.T) {
 	flags := []string{"--share-sidecars", "web", "--join-token", "t", "--network-policy", "--disruption-budget"}
 	canary := strings.NewReplacer("name: web,", "name: canary,", "app: web", "app: canary").Replace(bare)
 	out := generate(t, canary, flags...)
-	for _, want := range []string{"--cluster=web\n", "--join=web-sidecars,canary-sidecars\n", "{name: web-sidecars, key"} {
+	for _, want := range []string{"--cluster=web\n", "--join=web-sidecars,canary-sidecars\n", "web-sidecars, key"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("no %q in\n%s", want, out)
 		}

@@ -104,6 +104,12 @@ func items(node *yaml.Node, path ...string) (all []*yaml.Node) {
 	return all
 }
 
+// listAt returns the sequence under a key of a mapping, and creates it if the key is missing or null.
+func listAt(node *yaml.Node, key string) *yaml.Node {
+	merge(node, mapping(key, &yaml.Node{Kind: yaml.SequenceNode}))
+	return nodeAt(node, key)
+}
+
 // scalarsAt returns the values of the sequence of scalars at path.
 func scalarsAt(node *yaml.Node, path ...string) (all []string) {
 	for _, item := range items(node, path...) {
