@@ -25,6 +25,13 @@
       {{- end }}
     {{- end }}
   {{- end }}
+  {{- if not (or (dig "limits" "cpu" "" .Values.resources) (lookup "v1" "LimitRange" .Release.Namespace "").items) }}
+    {{- range (lookup "v1" "ResourceQuota" .Release.Namespace "").items }}
+      {{- if and (dig "spec" "hard" "limits.cpu" "" .) (not .spec.scopes) (not .spec.scopeSelector) }}
+        {{- fail (printf "the ResourceQuota %s rejects pods without a CPU limit: --set resources.limits.cpu=1" .metadata.name) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
   {{- if and .Values.podMonitor.enabled (not (.Capabilities.APIVersions.Has "monitoring.coreos.com/v1/PodMonitor")) }}
     {{- fail "podMonitor.enabled: this cluster has no PodMonitor API: install the Prometheus Operator first" }}
   {{- end }}
