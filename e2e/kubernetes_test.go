@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -59,7 +60,8 @@ func TestManifestsMatchKubernetesSchemas(t *testing.T) {
 		file := save(kind+".in", fmt.Sprintf("apiVersion: %s\nkind: %s\nmetadata: {name: a}\nspec: {%s}\n",
 			version, kind, spec))
 		out, err := exec.CommandContext(timeoutCtx(t, 10*time.Second), bin, "manifest", file,
-			"--full", "--rewire", "--upstream", "kafka:9092", "--join-token", "secret").Output()
+			"--full", "--rewire", "--upstream", "kafka:9092", "--join-token", "secret",
+			"--network-policy", "--disruption-budget", "--spread").Output()
 		check(t, err)
 		files = append(files, save(kind+".yaml", string(out)))
 	}
@@ -78,7 +80,7 @@ func TestManifestsMatchKubernetesSchemas(t *testing.T) {
 type container struct {
 	Name           string
 	Args           []string
-	Env            []struct{ Name string }
+	Env            []struct{ Name, Value string }
 	StartupProbe   probe `yaml:"startupProbe"`
 	LivenessProbe  probe `yaml:"livenessProbe"`
 	ReadinessProbe probe `yaml:"readinessProbe"`
@@ -187,7 +189,7 @@ func (p *pod) env(number int) (all []string) {
 		value := map[string]string{"NODE_NAME": fmt.Sprint("node-", number),
 			"OFFSET_SIDECAR_REVISION": fmt.Sprint("hash-", number/4), "OFFSET_SIDECAR_JOIN_TOKEN": "secret"}[e.Name]
 		if e.Name != "POD_IP" { // must be a real interface's address
-			all = append(all, e.Name+"="+value)
+			all = append(all, e.Name+"="+cmp.Or(e.Value, value))
 		}
 	}
 	return append(all, "OFFSET_SIDECAR_ADMIN="+p.admin)
