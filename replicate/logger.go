@@ -44,8 +44,8 @@ type raftLogger struct {
 	name    string
 	args    []any
 	limiter *logLimiter
-	// departing, if set, reports whether a planned departure explains a failure to reach peer. peer is "" if the message
-	// names none.
+	// departing, if set, reports whether a planned departure explains a failure to reach peer. peer is "" if the
+	// message names none.
 	departing func(peer string) bool
 }
 

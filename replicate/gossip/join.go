@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -22,6 +23,9 @@ const (
 	NoResponse                    // a connection timed out, or has no route
 	Rejected                      // a peer has a different key or cluster name
 )
+
+// maxJoinErrors limits JoinResult.Errors, because a name may resolve to hundreds of addresses.
+const maxJoinErrors = 3
 
 // JoinResult is the result of an attempt to join.
 type JoinResult struct {
@@ -121,7 +125,7 @@ func (g *Pool) joinOnce() {
 			}
 			if err := g.Join(address); err != nil {
 				mu.Lock()
-				problems = append(problems, address+": "+lastLine(err))
+				problems = append(problems, strings.TrimPrefix(lastLine(err), "failed to join "))
 				outcome = max(outcome, outcomeOf(err))
 				mu.Unlock()
 			}
@@ -129,6 +133,9 @@ func (g *Pool) joinOnce() {
 	}
 	joiners.Wait()
 	slices.Sort(problems)
+	if more := len(problems) - maxJoinErrors; more > 0 {
+		problems = append(problems[:maxJoinErrors], fmt.Sprintf("and %d more", more))
+	}
 	if unresolved {
 		outcome = Unresolved
 	}

@@ -23,6 +23,8 @@ const (
 	joinedKey = "joined"
 
 	joinPollInterval = 250 * time.Millisecond
+	// joinQuietFor is how long the steps of a normal start are not logged.
+	joinQuietFor = 5 * time.Second
 	// joinWarnAfter is how long a start may take. CoreDNS remembers for up to 30 s that a Service had no pods.
 	joinWarnAfter = 35 * time.Second
 )
@@ -32,6 +34,7 @@ type joinProblem struct {
 	cause  string // constant
 	detail string
 	hint   string // "" if there is nothing to fix yet
+	normal bool   // every start goes through this step
 }
 
 func (p *joinProblem) String() string {
@@ -65,7 +68,8 @@ func (j joinState) problem() *joinProblem {
 	})
 	// A sidecar may join during an upstream outage, but not with an --upstream that has never worked and that its peers
 	// do not share.
-	unproven := !j.upstreamReached && slices.ContainsFunc(peers, func(m replicate.MemberInfo) bool { return m.OtherSeeds })
+	unproven := !j.upstreamReached &&
+		slices.ContainsFunc(peers, func(m replicate.MemberInfo) bool { return m.OtherSeeds })
 	own, other := findUpstreamMismatch(j.self, j.members)
 	switch {
 	case j.upstreamErr != nil && unproven:
@@ -73,11 +77,12 @@ func (j joinState) problem() *joinProblem {
 	case j.upstreamErr != nil && j.arbiter && !j.hasActive && j.waiting != "":
 		return j.upstreamProblem("the upstream cluster cannot be reached to elect the sidecar that bootstraps")
 	case unproven:
-		return &joinProblem{cause: "connecting to the upstream cluster"}
+		return &joinProblem{cause: "connecting to the upstream cluster", normal: true}
 	case other.Upstream != "" && other.Active:
 		return &joinProblem{
-			"the active sidecar is connected to a different upstream cluster",
-			fmt.Sprintf("cluster id %s, not %s", other.Upstream, own), "check --upstream, --cluster and --join",
+			cause:  "the active sidecar is connected to a different upstream cluster",
+			detail: fmt.Sprintf("cluster id %s, not %s", other.Upstream, own),
+			hint:   "check --upstream, --cluster and --join",
 		}
 	// The first sidecars need no DNS to bootstrap, but have joined only if later ones will be able to find them.
 	case j.hasActive && j.attempt.Outcome == gossip.Unresolved:
@@ -85,15 +90,15 @@ func (j joinState) problem() *joinProblem {
 		return nil
 	case len(peers) > 0:
 		return &joinProblem{
-			"peers were found, but no active sidecar", j.waiting,
-			"if this lasts, run 'offset-sidecar members', and check that a NetworkPolicy allows the --peer port",
+			cause: "peers were found, but no active sidecar", detail: j.waiting, normal: true,
+			hint: "if this lasts, run 'offset-sidecar members', and check that a NetworkPolicy allows the --peer port",
 		}
 	}
 	return j.discoveryProblem()
 }
 
 func (j joinState) upstreamProblem(cause string) *joinProblem {
-	return &joinProblem{cause, j.upstreamErr.Error(), upstream.Hint(j.upstreamErr)}
+	return &joinProblem{cause: cause, detail: j.upstreamErr.Error(), hint: upstream.Hint(j.upstreamErr)}
 }
 
 // discoveryProblem returns why a sidecar has found no peers.
@@ -101,28 +106,28 @@ func (j joinState) discoveryProblem() *joinProblem {
 	switch detail := j.attempt.Errors; j.attempt.Outcome {
 	case gossip.Unresolved:
 		return &joinProblem{
-			"the --join name does not resolve", detail,
-			"if this lasts, check that --join names a headless Service that selects this pod and sets " +
+			cause: "the --join name does not resolve", detail: detail,
+			hint: "if this lasts, check that --join names a headless Service that selects this pod and sets " +
 				"publishNotReadyAddresses, and that a NetworkPolicy allows DNS",
 		}
 	case gossip.NoResponse:
 		return &joinProblem{
-			"the peers do not respond", detail,
-			"if this lasts, check that a NetworkPolicy or firewall allows the --gossip port (TCP and UDP) and the " +
-				"--peer port between the sidecars",
+			cause: "the peers do not respond", detail: detail,
+			hint: "if this lasts, check that a NetworkPolicy or firewall allows the --gossip port (TCP and UDP) " +
+				"and the --peer port between the sidecars",
 		}
 	case gossip.Refused:
 		return &joinProblem{
-			"no sidecar listens at the --join addresses", detail,
-			"if this lasts, check the port in --join, and that no NetworkPolicy rejects connections to it",
+			cause: "no sidecar listens at the --join addresses", detail: detail,
+			hint: "if this lasts, check the port in --join, and that no NetworkPolicy rejects connections to it",
 		}
 	case gossip.Rejected:
 		return &joinProblem{
-			"the peers reject this sidecar", detail,
-			"give all sidecars the same --cluster, and the same --join-token or --gossip-key-file",
+			cause: "the peers reject this sidecar", detail: detail,
+			hint: "give all sidecars the same --cluster, and the same --join-token or --gossip-key-file",
 		}
 	}
-	return &joinProblem{cause: "no active sidecar yet", detail: j.waiting}
+	return &joinProblem{cause: "no active sidecar yet", detail: j.waiting, normal: true}
 }
 
 // checkJoined returns the check that /readyz?joined adds. Once it has passed, it always does.
@@ -196,7 +201,7 @@ func (s *Sidecar) logJoining(ctx context.Context) {
 		if waited >= joinWarnAfter {
 			level = slog.LevelWarn
 		}
-		if before, ok := logged[problem.cause]; ok && before == level || level == slog.LevelInfo && problem.hint == "" {
+		if before, ok := logged[problem.cause]; ok && before == level || problem.normal && waited < joinQuietFor {
 			continue
 		}
 		logged[problem.cause] = level
