@@ -81,19 +81,17 @@ type container struct {
 	Name           string
 	Args           []string
 	Env            []struct{ Name, Value string }
-	StartupProbe   probe `yaml:"startupProbe"`
 	LivenessProbe  probe `yaml:"livenessProbe"`
 	ReadinessProbe probe `yaml:"readinessProbe"`
 	Lifecycle      struct {
-		PreStop struct{ Exec struct{ Command []string } } `yaml:"preStop"`
+		PostStart struct{ Exec struct{ Command []string } } `yaml:"postStart"`
+		PreStop   struct{ Exec struct{ Command []string } } `yaml:"preStop"`
 	}
 }
 
 type probe struct {
-	HTTPGet          struct{ Path string } `yaml:"httpGet"`
-	PeriodSeconds    int                   `yaml:"periodSeconds"`
-	TimeoutSeconds   int                   `yaml:"timeoutSeconds"`
-	FailureThreshold int                   `yaml:"failureThreshold"`
+	HTTPGet        struct{ Path string } `yaml:"httpGet"`
+	TimeoutSeconds int                   `yaml:"timeoutSeconds"`
 }
 
 // get runs the probe once, as the kubelet would.
@@ -143,7 +141,7 @@ type pod struct {
 // gracePeriod is the default terminationGracePeriodSeconds.
 const gracePeriod = 30 * time.Second
 
-// startPod follows the kubelet's order: the sidecar, its startup probe, the application, then the readiness probe.
+// startPod follows the kubelet's order: the sidecar, its postStart hook, the application, then the readiness probe.
 func startPod(t *testing.T, k *lab.Kafka, c container, number int, others []*pod, g *testGroup) *pod {
 	t.Helper()
 	host := fmt.Sprintf("127.0.9.%d", number)
@@ -174,8 +172,11 @@ func startPod(t *testing.T, k *lab.Kafka, c container, number int, others []*pod
 			t.Logf("last lines of pod %d (gossip %s):\n%s", number, p.sidecar.Gossip, p.sidecar.Tail(80))
 		}
 	})
-	check(t, lab.Eventually(time.Duration(c.StartupProbe.PeriodSeconds*c.StartupProbe.FailureThreshold)*time.Second,
-		func() error { return c.StartupProbe.get(p.http) }))
+	bin, err := lab.Binary()
+	check(t, err)
+	hook := strings.Replace(strings.Join(c.Lifecycle.PostStart.Exec.Command[1:], " "), "127.0.0.1:19090", p.http, 1)
+	_, err = lab.Run(2*time.Minute, nil, bin, strings.Fields(hook)...)
+	check(t, err)
 	g.addr = p.sidecar.Addr()
 	p.app = g.join(t)
 	p.probed.Go(func() { p.probeLiveness(t) })

@@ -96,11 +96,14 @@ func TestDockerfileSetsContainerVariable(t *testing.T) {
 
 // podContainer holds the fields of a container spec that must match the sidecar's arguments.
 type podContainer struct {
-	Image        string
-	Args         []string
-	Startup      podProbe `yaml:"startupProbe"`
-	Live         podProbe `yaml:"livenessProbe"`
-	Ready        podProbe `yaml:"readinessProbe"`
+	Image     string
+	Args      []string
+	Startup   podProbe `yaml:"startupProbe"`
+	Live      podProbe `yaml:"livenessProbe"`
+	Ready     podProbe `yaml:"readinessProbe"`
+	Lifecycle struct {
+		PostStart struct{ Exec struct{ Command []string } } `yaml:"postStart"`
+	}
 	VolumeMounts []struct {
 		MountPath string `yaml:"mountPath"`
 	} `yaml:"volumeMounts"`
@@ -165,9 +168,13 @@ func TestExamplePodProbesAndVolumesMatchSidecarArguments(t *testing.T) {
 					continue
 				}
 				run++
-				for path, probe := range map[string]podProbe{
-					"/startup": c.Startup, "/livez": c.Live, "/readyz?joined": c.Ready,
-				} {
+				probes := map[string]podProbe{"/livez": c.Live, "/readyz?joined": c.Ready}
+				if hook := c.Lifecycle.PostStart.Exec.Command; hook == nil {
+					probes["/startup"] = c.Startup
+				} else if !slices.Contains(hook, fmt.Sprint("--http=127.0.0.1:", c.Live.HTTPGet.Port)) {
+					t.Errorf("%s: %v with %v", name, hook, c.Args)
+				}
+				for path, probe := range probes {
 					if probe.HTTPGet.Path != path || !slices.Contains(c.Args, fmt.Sprintf("--http=:%d", probe.HTTPGet.Port)) {
 						t.Errorf("%s: %+v with %v", name, probe, c.Args)
 					}

@@ -128,10 +128,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: OFFSET_SIDECAR_JOIN_TOKEN
               valueFrom: {secretKeyRef: {name: orders-sidecars, key: join-token}}
-          startupProbe: # delays the application until the sidecar accepts connections
-            httpGet: {path: /startup, port: 19090}
-            periodSeconds: 1
-            failureThreshold: 60
+          lifecycle:
+            postStart: # delays the application until the sidecar accepts connections, sooner than a startupProbe can
+              exec: {command: [/offset-sidecar, wait, "--http=127.0.0.1:19090", --timeout=60s]}
           livenessProbe:
             httpGet: {path: /livez, port: 19090}
             timeoutSeconds: 5

@@ -59,10 +59,6 @@ spec:
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: OFFSET_SIDECAR_REVISION # prefers new pods as voters during a rollout
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['controller-revision-hash']"}}
-          startupProbe: # delays the application until the sidecar accepts connections
-            httpGet: {path: /startup, port: 19090}
-            periodSeconds: 1
-            failureThreshold: 60
           livenessProbe:
             httpGet: {path: /livez, port: 19090}
             timeoutSeconds: 5
@@ -71,6 +67,8 @@ spec:
             periodSeconds: 1
             timeoutSeconds: 5
           lifecycle:
+            postStart: # delays the application until the sidecar accepts connections, sooner than a startupProbe can
+              exec: {command: [/offset-sidecar, wait, "--http=127.0.0.1:19090", --timeout=60s]}
             preStop: # hands over to the peers immediately, while the application is still committing
               exec: {command: [/offset-sidecar, handover]}
           resources:

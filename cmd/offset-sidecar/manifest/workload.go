@@ -31,6 +31,7 @@ type workload struct {
 	StoresData bool            // whether the sidecar has a data directory
 	Expect     int             // --bootstrap-expect
 	Ordered    bool            // whether bootstrapping needs pods that start only after this one is ready
+	Strict     bool            // --strict-ready, with which a postStart hook would wait for the upstream cluster
 	Revision   string          // label that holds the pod's revision
 	Token      string          // join token for the Secret; "" if the user creates the Secret
 	LoginFile  string          // local path of the --upstream-config file, if any
@@ -61,7 +62,7 @@ func (w *workload) readFlags(c *subcommand.Invocation, config *settings.Config) 
 	w.Image, w.Full, w.Policy = c.String("image"), c.Bool("full"), c.Bool("network-policy") || deny != ""
 	w.Spread = c.Bool("spread") && nodeAt(w.spec(), "topologySpreadConstraints") == nil
 	w.Budget = c.Bool("disruption-budget") && (w.Kind == "Deployment" || w.Kind == "StatefulSet") // needs a scale
-	w.Token, w.Expect = config.Peers.Token, config.Peers.BootstrapExpect
+	w.Token, w.Expect, w.Strict = config.Peers.Token, config.Peers.BootstrapExpect, config.Admin.StrictReady
 	w.Ordered = w.Expect > 1 && w.Kind == "StatefulSet" && text(w.object, "spec", "podManagementPolicy") != "Parallel"
 	for _, seed := range config.Upstream.Seeds {
 		w.UpstreamPorts = append(w.UpstreamPorts, settings.PortOf(seed))

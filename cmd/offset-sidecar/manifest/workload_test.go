@@ -120,3 +120,13 @@ func TestReadinessDoesNotBlockOrderedBootstrap(t *testing.T) {
 		expect(t, web.at("spec", "template", "spec", "initContainers", 0, "readinessProbe", "httpGet", "path"), want)
 	}
 }
+
+// With --strict-ready, 'wait' would keep the application from starting during an upstream outage.
+func TestStrictReadinessDoesNotDelayTheApplication(t *testing.T) {
+	for _, in := range []string{bare, job("")} {
+		out := generate(t, in, "--strict-ready")
+		if strings.Contains(out, "postStart") || !strings.Contains(out, "startupProbe") {
+			t.Error(out)
+		}
+	}
+}

@@ -95,10 +95,11 @@ env:
   {{- range .Values.extraEnv }}
   - {{ toJson . }}
   {{- end }}
-startupProbe:
-  httpGet: {path: /startup, port: {{ $ports.http }}}
-  periodSeconds: 1
-  failureThreshold: 60
+{{- /* With --strict-ready, the postStart hook would wait for the upstream cluster. */}}
+{{- $probed := or .anchor (regexMatch "(?i)strict.ready" (print .Values.extraArgs .Values.extraEnv)) }}
+{{- if $probed }}
+startupProbe: {httpGet: {path: /startup, port: {{ $ports.http }}}, periodSeconds: 1, failureThreshold: 60}
+{{- end }}
 livenessProbe:
   httpGet: {path: /livez, port: {{ $ports.http }}}
   timeoutSeconds: 5
@@ -106,11 +107,17 @@ readinessProbe:
   httpGet: {path: "/readyz?joined", port: {{ $ports.http }}}
   periodSeconds: 1
   timeoutSeconds: 5
-{{- if $stores }}
+{{- if or $stores (not $probed) }}
 lifecycle:
+{{- end }}
+  {{- if not $probed }}
+  postStart:
+    exec: {command: [/offset-sidecar, wait, "--http=127.0.0.1:{{ $ports.http }}", --timeout=60s]}
+  {{- end }}
+  {{- if $stores }}
   preStop:
     exec: {command: [/offset-sidecar, handover]}
-{{- end }}
+  {{- end }}
 resources: {{ ternary .Values.anchors.resources .Values.resources .anchor | toJson }}
 securityContext:
   runAsNonRoot: true
