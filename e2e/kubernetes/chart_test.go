@@ -1,0 +1,154 @@
+//go:build kubernetes
+
+package kubernetes
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"reflect"
+	"regexp"
+	"strings"
+	"testing"
+
+	"gopkg.in/yaml.v3"
+)
+
+// podSpec is the part of a pod that the tests of this file compare.
+type podSpec struct {
+	InitContainers, Containers, Volumes []map[string]any
+}
+
+// admit returns the spec of a pod after defaulting and admission, without creating the pod.
+func (a *app) admit(labels, spec string) (podSpec, error) {
+	pod := fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: p, labels: {%s}}\nspec: %s", labels, spec)
+	out, err := a.try(pod, "kubectl", "-n", a.namespace, "create", "--dry-run=server", "-o", "json", "-f", "-")
+	var admitted struct{ Spec podSpec }
+	if err == nil {
+		err = json.Unmarshal([]byte(out), &admitted)
+	}
+	return admitted.Spec, err
+}
+
+// admitWorkload admits a pod of the first workload of a kind in a file, and returns its sidecar or anchor.
+func (a *app) admitWorkload(file, kind string) map[string]any {
+	a.t.Helper()
+	var object struct {
+		Kind string
+		Spec struct{ Template struct{ Spec map[string]any } }
+	}
+	for d := yaml.NewDecoder(strings.NewReader(file)); object.Kind != kind; {
+		object.Spec.Template.Spec = nil
+		check(a.t, d.Decode(&object))
+	}
+	// A StatefulSet's volume comes from its claim template.
+	object.Spec.Template.Spec["volumes"] = []any{map[string]any{"name": "offset-sidecar"}}
+	object.Spec.Template.Spec["automountServiceAccountToken"] = false
+	spec, err := json.Marshal(object.Spec.Template.Spec)
+	check(a.t, err)
+	admitted, err := a.admit("", string(spec))
+	check(a.t, err)
+	return append(admitted.InitContainers, admitted.Containers...)[0]
+}
+
+func TestChartManifestAndExamplesHaveTheSameContainer(t *testing.T) {
+	a := newApp(t)
+	a.name = "orders"
+	example := func(name string) string {
+		content, err := os.ReadFile(examples + "/" + name)
+		check(t, err)
+		joined := regexp.MustCompile(`(--cluster|--join)( #.*)?\n +- `).ReplaceAllString(string(content), "$1=")
+		return strings.NewReplacer("image: offset-sidecar", "image: "+current.image, "kafka:9092", upstream).
+			Replace(joined)
+	}
+	inject := func(revisionLabel string) map[string]any {
+		spec, err := a.admit("offset-sidecar/cluster: orders, "+revisionLabel+": x",
+			"{automountServiceAccountToken: false, containers: ["+a.container(upstream)+"]}")
+		check(t, err)
+		return spec.InitContainers[0]
+	}
+	same := func(got map[string]any, name, file, kind string) {
+		t.Helper()
+		if want := a.admitWorkload(file, kind); !reflect.DeepEqual(got, want) {
+			t.Errorf("the chart has\n%v\nbut %s has\n%v", got, name, want)
+		}
+	}
+
+	a.installChart()
+	sidecar := inject("pod-template-hash")
+	same(sidecar, "manifest", a.manifest(current, a.deployment()), "Deployment")
+	same(sidecar, "deployment.yaml", example("deployment.yaml"), "Deployment")
+	same(sidecar, "the kustomize base", example("kustomize/orders.yaml"), "Deployment")
+
+	a.installChart("--set", "bootstrapExpect=3")
+	same(inject("controller-revision-hash"), "statefulset.yaml", example("statefulset.yaml"), "StatefulSet")
+
+	a.installChart("--set", "anchors.enabled=true,resources.requests.memory=48Mi,resources.limits.memory=128Mi")
+	same(inject("pod-template-hash"), "anchors.yaml", example("anchors.yaml"), "Deployment")
+	anchor := a.admitWorkload(a.kubectl("get", "statefulset/orders-anchor", "-o", "yaml"), "StatefulSet")
+	same(anchor, "anchors.yaml", example("anchors.yaml"), "StatefulSet")
+}
+
+func TestChartRewiresApplicationAndKeepsItsVolumes(t *testing.T) {
+	a := newApp(t)
+	a.kubectl("label", "namespace", a.namespace, "pod-security.kubernetes.io/enforce-")
+	a.kubectl("create", "secret", "generic", "login", "--from-literal=client.properties=")
+	a.installChart("--set", "upstreamSecret=login")
+	spec, err := a.admit("offset-sidecar/cluster: "+a.name, `{
+  automountServiceAccountToken: false,
+  initContainers: [{name: wait, image: i, command: [sh, -c, "wait kafka.default.svc:9092 db:5432"]}],
+  containers: [
+    {name: a, image: i, args: ["--brokers=other:9092,kafka.default:9092", "kafka:9092", --security.protocol, SSL],
+     env: [
+      {name: KAFKA_BROKERS, valueFrom: {secretKeyRef: {name: s, key: k}}},
+      {name: SEEDS, value: "kafka.default.svc.cluster.local:9092"}, {name: EMPTY}]},
+    {name: b, image: i, envFrom: [{secretRef: {name: s}}]}],
+  volumes: [{name: offset-sidecar, persistentVolumeClaim: {claimName: c}}]}`)
+	check(t, err)
+	for _, c := range []struct {
+		got  any
+		want string
+	}{
+		{spec.InitContainers[0]["name"], "offset-sidecar"},
+		{spec.InitContainers[1]["command"], "[sh -c wait SIDECAR db:5432]"},
+		// In this namespace, kafka is not kafka.default.
+		{spec.Containers[0]["args"], "[--brokers=SIDECAR kafka:9092 --security.protocol PLAINTEXT]"},
+		{spec.Containers[0]["env"],
+			"[map[name:KAFKA_BROKERS value:SIDECAR] map[name:SEEDS value:SIDECAR] map[name:EMPTY]]"},
+		{spec.Containers[1]["env"].([]any)[0], "map[name:KAFKA_BOOTSTRAP_SERVERS value:SIDECAR]"},
+		{spec.Volumes[0], "map[name:offset-sidecar persistentVolumeClaim:map[claimName:c]]"},
+		{spec.Volumes[1]["name"], "offset-sidecar-kafka"},
+	} {
+		if got := strings.ReplaceAll(fmt.Sprint(c.got), "127.0.0.1:19092", "SIDECAR"); got != c.want {
+			t.Errorf("got %s, want %s", got, c.want)
+		}
+	}
+	if _, err := a.admit("offset-sidecar/cluster: typo", "{containers: [{name: a, image: i}]}"); err == nil ||
+		!strings.Contains(err.Error(), "offset-sidecar/cluster=typo names no Helm release") {
+		t.Errorf("a label without a release returned %v", err)
+	}
+}
+
+func TestChartNamesTheCauseOfBadInput(t *testing.T) {
+	a := newApp(t)
+	a.kubectl("create", "quota", "cpu", "--hard=limits.cpu=4")
+	for flags, want := range map[string]string{
+		"install --set resources.limits.cpu=":                              "the ResourceQuota cpu rejects pods",
+		"install --set upstream=":                                          "upstream is missing",
+		"install --set upstream=kafka":                                     `"kafka" is not HOST:PORT`,
+		"install --set image=":                                             "image is missing",
+		"install --set upstraem=x":                                         "upstraem",
+		"install --set joinTokenSecret=token":                              "no Secret token with the key join-token",
+		"install --set upstreamSecret=login":                               "no Secret login with the key client.",
+		"install --set podMonitor.enabled=true":                            "install the Prometheus Operator",
+		"template --kube-version 1.28.0":                                   "no native sidecar containers",
+		"template --kube-version 1.33.0 --api-versions apps/v1/Deployment": "does not serve MutatingAdmissionPolicy",
+	} {
+		args := strings.Fields(flags)
+		_, err := a.try("", "helm", append([]string{args[0], "orders", examples + "/chart", "-n", a.namespace,
+			"--set", "upstream=" + upstream, "--set", "image=i,resources.limits.cpu=1"}, args[1:]...)...)
+		if err == nil || !strings.Contains(strings.SplitN(err.Error(), "\n", 2)[1], want) {
+			t.Errorf("helm %s returned %v, want %q", flags, err, want)
+		}
+	}
+}
