@@ -13,5 +13,6 @@
 //	KUBE_DIR       use the cluster that 'kube start' started in this directory, and its Service default/kafka if any
 //	KUBE_BINARIES  use the static binaries offset-sidecar, counter and released in this directory instead of building
 //
-// With -short the previous release is not built, so select tests that do not upgrade from it.
+// CI runs one test with -short, which prints the sidecars' warnings without failing, because they depend on the
+// machine's load. It also does not build the previous release, so the upgrade tests cannot run.
 package kubernetes

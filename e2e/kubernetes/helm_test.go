@@ -42,6 +42,18 @@ func TestHelmAddsSidecarsToRunningDeployment(t *testing.T) {
 	a.abrupt("kill the active sidecar", 3, a.killActiveSidecar)
 }
 
+// The namespace denies all traffic but the application's to Kafka and DNS, and has a quota on CPU limits.
+func TestHelmWithDefaultDenyAndQuota(t *testing.T) {
+	a := newApp(t)
+	a.apply("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: default-deny}\n" +
+		"spec: {podSelector: {}, policyTypes: [Ingress, Egress], " +
+		"egress: [{ports: [{port: 9092}, {port: 53, protocol: UDP}]}]}")
+	a.kubectl("create", "quota", "compute", "--hard=limits.cpu=20")
+	a.installDirect()
+	a.installChart("--set", "resources.limits.cpu=1")
+	a.orderly("add the label", 3, a.addLabel)
+}
+
 func TestHelmWithAnchors(t *testing.T) {
 	a := newApp(t)
 	a.installDirect()

@@ -29,6 +29,11 @@ func TestKilledSidecarAndForcedDelete(t *testing.T) {
 	a.abrupt("force the deletion of the active pod", 3, func() {
 		a.kubectl("delete", "pod", a.activePod().Metadata.Name, "--force", "--grace-period=0")
 	})
+	a.abrupt("kill every sidecar", 3, func() {
+		for _, p := range a.pods() {
+			a.signal(p, "offset-sidecar", "KILL")
+		}
+	})
 }
 
 // All pods are evicted, as by draining their node. The budget lets only one go at a time.
@@ -126,6 +131,7 @@ func TestUpgradeFromRelease(t *testing.T) {
 			}
 			a.orderly("rollout restart", 3, a.restart)
 			a.scale(0, 3)
+			a.lossless("roll back", 3, func() { a.rollOut(files["patched"]) })
 		})
 	}
 }
