@@ -49,13 +49,20 @@ func (m *Mirror) isOurs(ctx context.Context, clusterID string, holder Identity) 
 		m.mu.Unlock()
 		switch {
 		case !checked && time.Since(start) < leaseCheckWait && sleep(ctx, progressInterval):
-		case clusterID == "": // the scoped lease says nothing about sidecars without that scope
-			return !rival && !m.isOtherScope(holder) && (!scoped || holder.Scope() != "")
-		case lost || !scoped || m.isOtherScope(holder) || time.Since(activeAt) >= ownership.ClaimSession:
-			return lost
-		default: // the lost cluster may have had its lease in the unscoped group
+		case lost && clusterID != "":
+			return true
+		case m.isOtherScope(holder):
+			return false
+		case clusterID == "" && (rival || !scoped || holder.Scope() != ""):
+			return !rival
+		case clusterID != "" && (!scoped || time.Since(activeAt) >= ownership.ClaimSession):
+			return false
+		default: // its cluster may have its lease in the unscoped group
 			last, err := confirmed(ctx, m.UnscopedLease)
-			return err == nil && !last.Active && last.ClusterID == clusterID
+			if ownership.IsDenied(err) {
+				return clusterID == ""
+			}
+			return err == nil && !last.Active && (clusterID == "" || clusterID == last.ClusterID)
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (l *lease) run(ctx context.Context) {
 	}
 	for {
 		err := l.step(ctx)
-		if !sleep(ctx, l.pauseAfter(err)) {
+		if ctx.Err() != nil || !sleep(ctx, l.pauseAfter(err)) {
 			return
 		}
 	}
@@ -264,16 +264,20 @@ func (l *lease) writeMarker(ctx context.Context, epoch int32) error {
 
 // release writes the last marker and gives up the lease, so that others need not wait for it to expire.
 func (l *lease) release() {
+	ctx, cancel := context.WithTimeout(context.Background(), releaseStall)
+	defer cancel()
+	// When all sidecars stop at once, the last one may have only just become active. The lease is then its peer's.
+	if !l.mayWrite.Load() && l.Config.Peers && !l.unreachable.Load() && l.checkMarker(ctx) == nil {
+		l.allowWrites()
+	}
 	if !l.mayWrite.Load() || l.denial != nil || !l.rivalAt.IsZero() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), releaseStall)
-	defer cancel()
 	if l.claim.MemberID != "" {
 		_ = l.writeMarker(ctx, stoppedEpoch)
 	}
 	err := l.leave(ctx, l.group, l.claim)
-	if err != nil || l.claim.MemberID != "" || l.Status().ChangedAt.IsZero() {
+	if err != nil || l.claim.MemberID != "" || l.Status().ChangedAt.IsZero() && !l.Config.Peers {
 		return
 	}
 	// If its join was cut short, Kafka accepts a commit without a member once it has noticed that the group is empty.

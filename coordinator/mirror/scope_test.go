@@ -8,6 +8,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -24,16 +25,20 @@ func TestIdentitySurvivesClientID(t *testing.T) {
 	}
 }
 
-// placeUnscoped adds the placeholder of a cluster without a scope to an upstream group, and commits its id.
-func placeUnscoped(w *sidecar, id string, session time.Duration) {
+// placeUnscoped adds the placeholder of a cluster without a scope to an upstream group. The placeholders of
+// f95a1aa have no cluster id.
+func placeUnscoped(w *sidecar, id string, session time.Duration, withID bool) {
 	instance, clusterID := w.Mirror.Instance(), "6a1f2c3d-90a4-4e5b-8f53-1c7a1b2d3e4f"
 	if id == w.Mirror.OwnGroup() {
 		w.Upstream.MustRequest(w.T, &kmsg.OffsetCommitRequest{
 			Group: id, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{
 				Topic:      group.OffsetsTopic,
-				Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &clusterID}},
+				Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: new(clusterID)}},
 			}},
 		})
+	}
+	if !withID {
+		clusterID = ""
 	}
 	join := kmsg.NewPtrJoinGroupRequest()
 	join.Group, join.ProtocolType, join.InstanceID = id, "consumer", &instance
@@ -52,12 +57,14 @@ func placeUnscoped(w *sidecar, id string, session time.Duration) {
 // respected if it is running, as in another namespace.
 func TestClaimOfUnscopedCluster(t *testing.T) {
 	scoped := func(c *mirror.Config) { c.Scope = func() string { return "default" } }
-	for leaseLasts, want := range map[time.Duration]string{
-		mirror.LeaseSession: "NONE", 10 * time.Minute: "COORDINATOR_NOT_AVAILABLE",
-	} {
+	for _, c := range []struct{ killed, withID bool }{{true, true}, {true, false}, {false, true}, {false, false}} {
+		leaseLasts, want := 10*time.Minute, "COORDINATOR_NOT_AVAILABLE"
+		if c.killed {
+			leaseLasts, want = mirror.LeaseSession, "NONE"
+		}
 		withConfig(t, coordinatortest.Mirroring, scoped, func(w *sidecar) {
-			placeUnscoped(w, "g", 10*time.Minute)
-			placeUnscoped(w, w.Mirror.OwnGroup(), leaseLasts)
+			placeUnscoped(w, "g", 10*time.Minute, c.withID)
+			placeUnscoped(w, w.Mirror.OwnGroup(), leaseLasts, c.withID)
 			time.Sleep(mirror.LeaseSession + time.Second)
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), 6*time.Second), want)
 			if want == "NONE" {
@@ -68,6 +75,25 @@ func TestClaimOfUnscopedCluster(t *testing.T) {
 				if !strings.Contains(text, "manifest --share-sidecars shop") || strings.Contains(text, "stop them") {
 					t.Errorf("got advice %q", text)
 				}
+			}
+		})
+	}
+}
+
+func TestCleanStopIsRecordedSoonAfterFailover(t *testing.T) {
+	for _, activeFor := range []time.Duration{10 * time.Millisecond, 2 * time.Second, time.Minute} {
+		withConfig(t, coordinatortest.Mirroring, func(c *mirror.Config) { c.Peers = true }, func(w *sidecar) {
+			time.Sleep(10 * time.Second)
+			w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+			w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
+			time.Sleep(activeFor)
+			if last, err := w.Mirror.Marker(w.T.Context()); err != nil || last.Stopped {
+				t.Errorf("while active: %+v, %v", last, err)
+			}
+			w.StopMirror()
+			<-w.MirrorDone
+			if last, err := w.Mirror.Marker(w.T.Context()); err != nil || last.Active || !last.Stopped {
+				t.Errorf("stopped after %v: %+v, %v", activeFor, last, err)
 			}
 		})
 	}
