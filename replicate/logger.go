@@ -26,6 +26,7 @@ var routineRaftWarnings = []string{
 	"appendEntries rejected, sending older logs",
 	"failed to get previous log",
 	"peer has newer term, stopping replication",
+	"skipping application of old log", // the leader has committed entries that this replica has yet to receive
 }
 
 // departureMessages start raft's messages about lost connections and elections, which are expected while a sidecar
