@@ -59,6 +59,9 @@ func (c ClusterConfig) gossipConfig(node, peerAddr string, logger *slog.Logger) 
 
 // seedsHash returns the value of gossip.TagSeeds.
 func (c ClusterConfig) seedsHash() string {
+	if len(c.UpstreamSeeds) == 0 {
+		return ""
+	}
 	seeds := strings.Join(slices.Sorted(slices.Values(c.UpstreamSeeds)), ",")
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(seeds)))
 }

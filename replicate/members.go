@@ -115,10 +115,27 @@ func (n *Node) GossipAddr() string {
 	return n.membership.gossip.Addr()
 }
 
+type (
+	// JoinResult is the result of an attempt to reach the --join addresses.
+	JoinResult = gossip.JoinResult
+	// JoinOutcome classifies such an attempt.
+	JoinOutcome = gossip.JoinOutcome
+)
+
+// Outcomes of an attempt to join. Package gossip describes them.
+const (
+	JoinPending    = gossip.Pending
+	JoinSucceeded  = gossip.Joined
+	JoinUnresolved = gossip.Unresolved
+	JoinRefused    = gossip.Refused
+	JoinNoResponse = gossip.NoResponse
+	JoinRejected   = gossip.Rejected
+)
+
 // LastJoin returns the result of the last attempt to reach the --join addresses.
-func (n *Node) LastJoin() gossip.JoinResult {
+func (n *Node) LastJoin() JoinResult {
 	if n.membership == nil {
-		return gossip.JoinResult{Outcome: gossip.Joined}
+		return JoinResult{Outcome: JoinSucceeded}
 	}
 	return n.membership.gossip.LastJoin()
 }

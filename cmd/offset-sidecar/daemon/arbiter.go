@@ -10,7 +10,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
-	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -91,7 +90,7 @@ func (s *Sidecar) decide(ctx context.Context, topic string, ttl time.Duration, r
 // foundAllPeers reports whether --join has resolved, and every address is a peer or has no sidecar.
 func (s *Sidecar) foundAllPeers() bool {
 	outcome := s.node.LastJoin().Outcome
-	return outcome == gossip.Joined || outcome == gossip.Refused
+	return outcome == replicate.JoinSucceeded || outcome == replicate.JoinRefused
 }
 
 // checkUnscopedCluster returns an error if this sidecar may belong to a cluster that runs without a scope, as during an

@@ -12,7 +12,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
-	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 )
 
@@ -53,9 +52,9 @@ type joinState struct {
 	self      string
 	members   []replicate.MemberInfo
 	hasActive bool
-	attempt   gossip.JoinResult // the last attempt to reach the --join addresses
-	waiting   string            // replicate.NodeStatus.Waiting
-	arbiter   bool              // the upstream cluster elects the sidecar that bootstraps
+	attempt   replicate.JoinResult // the last attempt to reach the --join addresses
+	waiting   string               // replicate.NodeStatus.Waiting
+	arbiter   bool                 // the upstream cluster elects the sidecar that bootstraps
 
 	upstreamReached bool
 	upstreamErr     error
@@ -64,7 +63,7 @@ type joinState struct {
 // problem returns nil if the sidecar is part of its cluster, and otherwise the cause that should be fixed first.
 func (j joinState) problem() *joinProblem {
 	peers := slices.DeleteFunc(slices.Clone(j.members), func(m replicate.MemberInfo) bool {
-		return m.ID == j.self || m.State != gossip.Alive.String() && m.State != gossip.Leaving.String()
+		return m.ID == j.self || m.State != "alive" && m.State != "leaving"
 	})
 	// A sidecar may join during an upstream outage, but not with an --upstream that has never worked and that its peers
 	// do not share.
@@ -85,8 +84,8 @@ func (j joinState) problem() *joinProblem {
 			hint:   "check --upstream, --cluster and --join",
 		}
 	// The first sidecars need no DNS to bootstrap, but have joined only if later ones will be able to find them.
-	case j.hasActive && j.attempt.Outcome == gossip.Unresolved:
-	case j.hasActive && (len(peers) > 0 || j.attempt.Outcome != gossip.Pending):
+	case j.hasActive && j.attempt.Outcome == replicate.JoinUnresolved:
+	case j.hasActive && (len(peers) > 0 || j.attempt.Outcome != replicate.JoinPending):
 		return nil
 	case len(peers) > 0:
 		return &joinProblem{
@@ -104,24 +103,24 @@ func (j joinState) upstreamProblem(cause string) *joinProblem {
 // discoveryProblem returns why a sidecar has found no peers.
 func (j joinState) discoveryProblem() *joinProblem {
 	switch detail := j.attempt.Errors; j.attempt.Outcome {
-	case gossip.Unresolved:
+	case replicate.JoinUnresolved:
 		return &joinProblem{
 			cause: "the --join name does not resolve", detail: detail,
 			hint: "if this lasts, check that --join names a headless Service that selects this pod and sets " +
 				"publishNotReadyAddresses, and that a NetworkPolicy allows DNS",
 		}
-	case gossip.NoResponse:
+	case replicate.JoinNoResponse:
 		return &joinProblem{
 			cause: "the peers do not respond", detail: detail,
 			hint: "if this lasts, check that a NetworkPolicy or firewall allows the --gossip port (TCP and UDP) " +
 				"and the --peer port between the sidecars",
 		}
-	case gossip.Refused:
+	case replicate.JoinRefused:
 		return &joinProblem{
 			cause: "no sidecar listens at the --join addresses", detail: detail,
 			hint: "if this lasts, check the port in --join, and that no NetworkPolicy rejects connections to it",
 		}
-	case gossip.Rejected:
+	case replicate.JoinRejected:
 		return &joinProblem{
 			cause: "the peers reject this sidecar", detail: detail,
 			hint: "give all sidecars the same --cluster, and the same --join-token or --gossip-key-file",

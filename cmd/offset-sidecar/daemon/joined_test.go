@@ -5,12 +5,11 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/replicate"
-	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 func TestJoinProblem(t *testing.T) {
-	alone := func(hasActive bool, outcome gossip.JoinOutcome) joinState {
-		return joinState{hasActive: hasActive, attempt: gossip.JoinResult{Outcome: outcome}}
+	alone := func(hasActive bool, outcome replicate.JoinOutcome) joinState {
+		return joinState{hasActive: hasActive, attempt: replicate.JoinResult{Outcome: outcome}}
 	}
 	withPeer := func(hasActive bool, upstream string) joinState {
 		return joinState{self: "a", hasActive: hasActive, members: []replicate.MemberInfo{
@@ -21,15 +20,15 @@ func TestJoinProblem(t *testing.T) {
 		state joinState
 		want  string // "" if it has joined
 	}{
-		"the only pod":                       {alone(true, gossip.Joined), ""},
-		"first pod beside pods without ours": {alone(true, gossip.Refused), ""},
-		"bootstrapped with a wrong --join":   {alone(true, gossip.Unresolved), "does not resolve"},
-		"bootstrapped before the lookup":     {alone(true, gossip.Pending), "yet"},
+		"the only pod":                       {alone(true, replicate.JoinSucceeded), ""},
+		"first pod beside pods without ours": {alone(true, replicate.JoinRefused), ""},
+		"bootstrapped with a wrong --join":   {alone(true, replicate.JoinUnresolved), "does not resolve"},
+		"bootstrapped before the lookup":     {alone(true, replicate.JoinPending), "yet"},
 		"joined the winner with a wrong --join": {joinState{
-			hasActive: true, attempt: gossip.JoinResult{Outcome: gossip.Unresolved},
+			hasActive: true, attempt: replicate.JoinResult{Outcome: replicate.JoinUnresolved},
 			members: []replicate.MemberInfo{{ID: "b", State: "alive"}},
 		}, "does not resolve"},
-		"gossip port blocked":    {alone(false, gossip.NoResponse), "NetworkPolicy"},
+		"gossip port blocked":    {alone(false, replicate.JoinNoResponse), "NetworkPolicy"},
 		"peer port blocked":      {withPeer(false, "x"), "--peer port"},
 		"follower":               {withPeer(true, "x"), ""},
 		"other upstream cluster": {withPeer(true, "y"), "different upstream"},

@@ -6,7 +6,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
-	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
 // podNamer returns a function that names a client's pod. A client that connects over loopback has its sidecar's address
@@ -23,7 +22,7 @@ func podNamer(members []replicate.MemberInfo) report.PodNamer {
 		var last replicate.MemberInfo
 		running := 0
 		for _, m := range byHost[host] {
-			if m.State == gossip.Alive.String() {
+			if m.State == "alive" {
 				running++
 			}
 			if !m.Started.After(at) && m.Started.After(last.Started) {
