@@ -428,6 +428,17 @@ func TestGossipNetworkErrorsAreNotRejections(t *testing.T) {
 	}
 }
 
+func TestADialThatAMemberCancelsIsNotARejection(t *testing.T) {
+	g := &Pool{nodeID: "a", log: slog.New(slog.DiscardHandler)}
+	g.view.Store(&memberView{members: []Member{{ID: "b", GossipAddr: "10.0.0.2:7946"}}})
+	for want, host := range []string{"10.0.0.2", "10.0.0.3"} {
+		fmt.Fprintf(&logWriter{g}, "[ERR] memberlist: discarding stream with unacceptable label \"\": from=%s:1\n", host)
+		if got := g.rejections.Load(); got != uint64(want) {
+			t.Errorf("%d rejections after a connection from %s, want %d", got, host, want)
+		}
+	}
+}
+
 func TestAPodNameThatDoesNotFitIsOmitted(t *testing.T) {
 	for length, want := range map[int]bool{63: true, 253: false} {
 		tags := map[string]string{TagPod: strings.Repeat("p", length), TagZone: strings.Repeat("z", 300)}

@@ -3,6 +3,7 @@ package gossip
 import (
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 
@@ -77,7 +78,7 @@ func (l *logWriter) Write(line []byte) (int, error) {
 		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
 	}
 	switch {
-	case !strings.HasPrefix(text, "[ERR]") || !has(rejectionPatterns):
+	case !strings.HasPrefix(text, "[ERR]") || !has(rejectionPatterns) || l.pool.isCanceledDial(text):
 	case has(timeoutPatterns):
 		l.warnBrokenConn("gossip connection timed out", text)
 	case has(disconnectPatterns):
@@ -87,6 +88,17 @@ func (l *logWriter) Write(line []byte) (int, error) {
 	}
 	l.pool.log.Debug("gossip: " + text)
 	return len(line), nil
+}
+
+// isCanceledDial reports whether a line of memberlist's log is about a connection that a member closed before sending
+// anything, as it does when it stops. memberlist reports that as an empty label, which no sidecar has.
+func (g *Pool) isCanceledDial(text string) bool {
+	_, from, found := strings.Cut(text, `discarding stream with unacceptable label "": from=`)
+	host, _, _ := net.SplitHostPort(from)
+	return found && slices.ContainsFunc(g.Members(), func(m Member) bool {
+		theirs, _, _ := net.SplitHostPort(m.GossipAddr)
+		return m.ID != g.nodeID && theirs == host
+	})
 }
 
 // warnBrokenConn counts a broken connection. It logs when the count is a power of two.
