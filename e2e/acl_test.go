@@ -109,6 +109,16 @@ func TestDocumentedRightsAreSufficientACLs(t *testing.T) {
 	waitAnyOffset(t, upstream, "__offset_sidecar.orders") // without it the survivor cannot tell who was active
 	active.Kill()
 	check(t, with.WaitSettled(90*time.Second, 1))
+	with.Kill()
+
+	// The prefix covers every namespace. With ACLs on the literal name, the sidecars use that name.
+	grantACL(t, k, "--operation", "Read", "--operation", "Write", "--operation", "Create", "--topic", "__offset_sidecar.literal")
+	grantACL(t, k, "--operation", "Read", "--group", "__offset_sidecar.literal")
+	for cluster, group := range map[string]string{"orders": "orders.staging", "literal": "literal"} {
+		c := newNamedCluster(t, cluster, k.Addrs(), 2, 0, "--bootstrap-arbiter", "upstream", "--namespace", "staging")
+		check(t, c.Up(1))
+		waitAnyOffset(t, upstream, "__offset_sidecar."+group)
+	}
 }
 
 // grantACL adds an upstream ACL for the anonymous user, which the sidecars use.
