@@ -27,6 +27,9 @@ var routineRaftWarnings = []string{
 	"failed to get previous log",
 	"peer has newer term, stopping replication",
 	"skipping application of old log", // the leader has committed entries that this replica has yet to receive
+	// A new replica has yet to receive the configuration that includes it.
+	"no known peers, aborting election",
+	"not part of stable configuration, aborting election",
 }
 
 // departureMessages start raft's messages about lost connections and elections, which are expected while a sidecar
