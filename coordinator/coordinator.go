@@ -73,6 +73,8 @@ type Config struct {
 	// ElectionTimeout is raft's election timeout. A read barrier covers heartbeats for this long after it started. If
 	// it is 0, every heartbeat needs a new barrier.
 	ElectionTimeout time.Duration
+	// AllowsControl reports whether every sidecar that can become active knows seeks and pauses. It may be nil.
+	AllowsControl func() bool
 	// Memory is the process's memory limit in bytes, or 0 for none. backlog.go describes how it is divided.
 	Memory int64
 	// Starts sets the initial position of groups that have no committed offset (see startrules.go).

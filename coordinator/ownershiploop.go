@@ -42,13 +42,14 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.
 		LogBusy:           func() bool { return len(c.activation.inflight) > 0 },
 	}
 	c.router = router.New(router.Config{
-		Loop:      routerLoop{c},
-		Sessions:  c.sessions,
-		Ownership: c.ownershipConfig,
-		Mirror:    c.mirror,
-		Upstream:  upstream,
-		Logger:    c.logger,
-		Metrics:   c.metrics,
+		Loop:          routerLoop{c},
+		Sessions:      c.sessions,
+		Ownership:     c.ownershipConfig,
+		Mirror:        c.mirror,
+		Upstream:      upstream,
+		Logger:        c.logger,
+		Metrics:       c.metrics,
+		AllowsControl: c.config.AllowsControl,
 	})
 	c.resetState()
 	return c.mirror

@@ -404,7 +404,7 @@ func inspectConfigs(p *Proxy, q request) (*route, error) {
 			classify(r.ResourceType, r.ResourceName)
 		}
 	case *kmsg.IncrementalAlterConfigsRequest:
-		forCoordinator = router.NamesHome(req)
+		forCoordinator = router.IsCommand(req)
 		for _, r := range req.Resources {
 			classify(r.ResourceType, r.ResourceName)
 		}

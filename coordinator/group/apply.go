@@ -114,7 +114,7 @@ func (s *State) Record(key []byte) []byte {
 			return e.value
 		}
 		return nil
-	case keyOwner, keyLapse, keyRemoval, keyConfig:
+	case keyOwner, keyLapse, keyRemoval, keyConfig, keyControl, keyEvents:
 		return s.table(RecordKind(k.keyType))[string(k.group)]
 	}
 	g := s.groups[string(k.group)]
@@ -145,7 +145,7 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 	switch k.keyType {
 	case keySession:
 		previous = s.sessions.swap(k.session, value)
-	case keyOwner, keyLapse, keyRemoval, keyConfig:
+	case keyOwner, keyLapse, keyRemoval, keyConfig, keyControl, keyEvents:
 		previous = swapIn(s.table(RecordKind(k.keyType)), string(k.group), value)
 	default:
 		previous = s.swapGroupRecord(k, value)

@@ -38,6 +38,7 @@ const (
 	MemberRestarted    RebalanceReason = "came_back"        // a restarted client could not inherit its old assignment
 	NotRevoked         RebalanceReason = "not_revoked"      // the member did not revoke partitions in time (KIP-848)
 	TopicsChanged      RebalanceReason = "topics_changed"   // topics or partitions were added or removed (KIP-848)
+	SeekOrPause        RebalanceReason = "seek_or_pause"    // an operator ran a seek, pause or resume
 )
 
 // MemberName identifies a member.
@@ -141,6 +142,7 @@ var causeFormats = map[RebalanceReason]string{
 	MemberRestarted:    "%s was restarted without leaving the group",
 	NotRevoked:         "%s did not revoke partitions within %v (max.poll.interval.ms)",
 	TopicsChanged:      "subscribed topics or partitions were added or removed",
+	SeekOrPause:        "an operator's seek, pause or resume changed which partitions are assigned",
 }
 
 // String returns a human-readable description of the cause.

@@ -42,6 +42,9 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 	case !j.readProtocols():
 		s.rejectInvalid(in.Call, joinError(req.Version, req.MemberID, errInvalidRequest))
 		return
+	case s.controls[req.Group].keepsOut(j):
+		s.respondJoin(j.call, joinError(req.Version, req.MemberID, errLoading))
+		return
 	}
 	g := s.findAndTouch(req.Group)
 	isNew := g == nil

@@ -89,6 +89,7 @@ func (s *State) completeJoin(c *classicGroup) {
 			s.removeMember(c, m)
 		}
 	}
+	s.controls[c.group.id].endJoinPhase(s, c)
 	if !c.electLeader() && len(c.members) > 0 {
 		// No member has rejoined. Keep waiting, and let session timeouts remove the dead ones.
 		c.inInitialDelay = false

@@ -43,6 +43,7 @@ func (c *classicGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 		s.timers.cancel(&c.syncPhase)
 	}
 	if c.state == stable {
+		s.controls[req.Group].synced(m.id)
 		s.respond(s.in.Call, syncResponse(c, m, req.Version))
 		return
 	}
@@ -64,6 +65,8 @@ func (s *State) applyAssignment(c *classicGroup, assignments []kmsg.SyncGroupReq
 			m.assignment = bytes.Clone(assignments[i].MemberAssignment)
 		}
 	}
+	control := s.controls[c.group.id]
+	control.filterAssignments(s, c)
 	c.stateTimestamp = s.now.UnixMilli()
 	key, value := c.record()
 	if len(key)+len(value) > maxRecordBytes {
@@ -84,6 +87,7 @@ func (s *State) applyAssignment(c *classicGroup, assignments []kmsg.SyncGroupReq
 	for _, m := range c.members {
 		if s.completeParkedSync(m, syncResponse(c, m, m.sync.version)) {
 			s.resetSession(m)
+			control.synced(m.id)
 		}
 	}
 }
@@ -129,7 +133,11 @@ func (s *State) heartbeatGroup(in *Input, req *kmsg.HeartbeatRequest) {
 		s.rejectInvalid(in.Call, resp)
 		return
 	}
-	resp.ErrorCode = s.findAndTouch(req.Group).machine().heartbeat(s, req)
+	m := s.findAndTouch(req.Group).machine()
+	resp.ErrorCode = m.heartbeat(s, req)
+	if (resp.ErrorCode == 0 || resp.ErrorCode == errRebalance) && s.controls[req.Group].heard(s, req.MemberID) {
+		resp.ErrorCode = m.heartbeat(s, req) // the seek may have started a rebalance
+	}
 	s.respond(in.Call, resp)
 	// An error makes the client rejoin or start over, so a deposed coordinator must never send one.
 	s.effects.Replies[len(s.effects.Replies)-1].Recent = resp.ErrorCode == 0

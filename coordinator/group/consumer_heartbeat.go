@@ -215,6 +215,11 @@ func (n *consumerGroup) handleHeartbeat(
 	n.assignIfDue(s, false)
 	reported := reportedByHeartbeat(hb.Topics)
 	assignmentChanged := n.reconcile(s, m, reported, resubscribed, hb.MemberEpoch)
+	if control := s.controls[hb.Group]; control.isBusy() { // a partition that it has just released need not wait
+		control.advance(s)
+		n.assignIfDue(s, false)
+		assignmentChanged = n.reconcile(s, m, reported, false, hb.MemberEpoch) || assignmentChanged
+	}
 	if reported != nil {
 		m.delivery.Reported(reported.equals(m.assigned))
 	}

@@ -143,7 +143,7 @@ func (n *consumerGroup) reconcile(
 	if !resubscribed && (n.isReconciled(m) || stillRevoking) {
 		return false
 	}
-	wanted := n.subscribedTarget(m)
+	wanted := s.controls[n.group.id].filterTarget(n, n.subscribedTarget(m))
 	next := memberAssignment{epoch: m.epoch, state: unrevokedPartitions}
 	for _, p := range m.assigned {
 		_, stays := slices.BinarySearchFunc(wanted, p.partitionID, partitionID.compare)

@@ -64,6 +64,7 @@ type Description struct {
 	Members  []MemberDescription `json:"members"`
 	Pending  []Pending           `json:"pending"`
 	Offsets  []OffsetDescription `json:"offsets"`
+	Control  *Control            `json:"control,omitempty"` // its pauses and recent seeks
 	captured []capturedTopic
 }
 
@@ -144,6 +145,7 @@ func (s *State) Describe(id string, topics Topics) (Description, bool) {
 		Members:      []MemberDescription{},
 		Pending:      []Pending{},
 		Offsets:      []OffsetDescription{},
+		Control:      s.controls[id].describe(),
 		captured:     s.captureOffsets(g, topics),
 	}
 	if info.stateTimestamp > 0 {

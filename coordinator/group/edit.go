@@ -25,6 +25,8 @@ const (
 	LapseRecord   = RecordKind(keyLapse)    // ""
 	RemovalRecord = RecordKind(keyRemoval)  // 32 bytes
 	ConfigRecord  = RecordKind(keyConfig)   // a group id; Configure writes it
+	ControlRecord = RecordKind(keyControl)  // a group id; Run writes it
+	EventsRecord  = RecordKind(keyEvents)   // likewise
 )
 
 func (k RecordKind) key(name string) []byte {
@@ -54,6 +56,10 @@ func (s *State) table(kind RecordKind) map[string][]byte {
 		return s.ownerRecords
 	case ConfigRecord:
 		return s.configs
+	case ControlRecord:
+		return s.controlRecords
+	case EventsRecord:
+		return s.eventRecords
 	case LapseRecord:
 		return s.lapseRecords
 	}
@@ -65,6 +71,7 @@ type Info struct {
 	Exists           bool
 	InUse            bool // it has members, or clients are joining it
 	ConsumerProtocol bool // some members use KIP-848
+	Controlled       bool // it is paused, or a seek has yet to store an offset
 	Members          int
 	Generation       int32
 	ChangedAt        int64 // Unix milliseconds of the last change in membership; unknown unless positive
@@ -82,6 +89,7 @@ func (s *State) Info(id string) Info {
 		Exists:           true,
 		InUse:            !info.idle,
 		ConsumerProtocol: isConsumer && len(n.byID) > n.classicMembers,
+		Controlled:       s.controls[id].isPending(),
 		Members:          info.members,
 		Generation:       info.generation,
 		ChangedAt:        info.stateTimestamp,

@@ -133,6 +133,7 @@ func (s *State) fetchGroup(
 		if budget -= topicSize(&topics[i]); budget < 0 {
 			return nil, errServer
 		}
+		s.controls[req.Group].fetched(s, req, found.name, t.Partitions)
 	}
 	*f.budget = budget
 	return topics, 0

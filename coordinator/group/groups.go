@@ -100,6 +100,7 @@ func (s *State) deleteEmptyGroup(g *group) {
 // deleteGroupRecords stops the group's state machine and deletes its records, other than offsets.
 func (s *State) deleteGroupRecords(g *group) {
 	s.beforeDelete(g, true)
+	s.deleteControl(g.id)
 	if g.runtime != nil {
 		g.runtime.impl.stop(s)
 		g.runtime = nil

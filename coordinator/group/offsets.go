@@ -150,6 +150,7 @@ func (s *State) commitValid(
 		expires = now + req.RetentionTimeMillis
 	}
 	partition, stored := privatePartition, uint32(0) // the partition is computed on first use
+	control := s.controls[req.Group]
 	for i := range req.Topics {
 		topic, before := s.incarnation(topics[i].name, topics[i].id), stored
 		for j := range req.Topics[i].Partitions {
@@ -163,7 +164,7 @@ func (s *State) commitValid(
 			case p.Metadata != nil && utf16Longer(*p.Metadata, s.cfg.OffsetMetadataMaxSize):
 				rp.ErrorCode = errMetadataTooLarge
 				continue
-			case s.duplicate:
+			case s.duplicate, control != nil && !control.admitsCommit(s, req.MemberID, topics[i].name, p):
 				continue
 			}
 			c := committedOffset{offset: p.Offset, leaderEpoch: -1, committedAt: now, expiresAt: expires}

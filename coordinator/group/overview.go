@@ -12,6 +12,7 @@ type Overview struct {
 	State, ProtocolType, Protocol string
 	Commits                       uint32 // offsets committed since activation
 	Unprotected                   bool   // it lacks its upstream claim; set by the caller
+	Pauses                        Pauses
 	Members                       []OverviewMember
 	Offsets                       []OverviewOffset // by topic and partition; empty until decoded
 	captured                      []capturedTopic
@@ -80,6 +81,9 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 		Protocol:     info.protocol,
 		Commits:      g.commitCount,
 		captured:     s.captureOffsets(g, topics),
+	}
+	if c := s.controls[id]; c != nil {
+		o.Pauses = c.Pauses
 	}
 	for member := range m.eachMember() {
 		o.Members = append(o.Members, OverviewMember{member.id, member.clientID, member.clientHost, member.assignment})

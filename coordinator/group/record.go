@@ -27,6 +27,8 @@ const (
 	keyTopic        int16 = 1012
 	keyConfig       int16 = 1013
 	keyRemoval      int16 = 1014
+	keyControl      int16 = 1015
+	keyEvents       int16 = 1016
 )
 
 // Versions of the values that are written.
@@ -107,7 +109,7 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 	switch k.keyType {
 	case keyOffset:
 		k.group, k.topic, k.partition = r.shortBytes(), r.shortBytes(), r.int32()
-	case keyLastUsed, keyImported, keyOwner, keyConfig:
+	case keyLastUsed, keyImported, keyOwner, keyConfig, keyControl, keyEvents:
 		k.group = r.shortBytes()
 	case keySession:
 		copy(k.session[:], r.take(len(k.session)))

@@ -49,6 +49,8 @@ type State struct {
 	lapseRecords      map[string][]byte
 	removalRecords    map[string][]byte
 	configs           map[string][]byte // records of per-group config overrides
+	controlRecords    map[string][]byte // pauses and seeks (control.go)
+	eventRecords      map[string][]byte
 	catalog           Catalog
 	snapshots         Snapshots // if nil, topics are identified only by id
 	deleteHook        func(now time.Time, e Editor, id string, whole bool)
@@ -64,14 +66,16 @@ type State struct {
 	sweep          sweep
 	closedSessions closedSessions
 	unverified     map[string]*unverifiedCommits // by topic
+	controls       map[string]*control           // by group
 
 	// State of the current Step or Tick.
-	now           time.Time
-	effects       Effects
-	in            Input     // the request of the current Step
-	duplicate     bool      // the request is a retry whose records were already emitted
-	problem       Problem   // why the request was rejected
-	dirtyMachines []machine // machines with deferred records, each listed once
+	now             time.Time
+	effects         Effects
+	in              Input     // the request of the current Step
+	duplicate       bool      // the request is a retry whose records were already emitted
+	problem         Problem   // why the request was rejected
+	dirtyMachines   []machine // machines with deferred records, each listed once
+	changedControls []*control
 }
 
 // NewState returns an empty, inactive State.
@@ -83,6 +87,8 @@ func NewState(cfg Config) *State {
 		sessions:          sessionTable{byID: map[Session]*sessionEntry{}},
 		ownerRecords:      map[string][]byte{},
 		configs:           map[string][]byte{},
+		controlRecords:    map[string][]byte{},
+		eventRecords:      map[string][]byte{},
 		lapseRecords:      map[string][]byte{},
 		removalRecords:    map[string][]byte{},
 		catalog:           cmp.Or(cfg.Catalog, Catalog(noCatalog{})),
@@ -110,6 +116,7 @@ func (s *State) Activate(now time.Time, term uint64) Effects {
 		g := s.groups[id]
 		g.records.groupType().load(s, g)
 	}
+	s.loadControls()
 	return s.finish()
 }
 
@@ -124,7 +131,7 @@ func (s *State) Deactivate() {
 	s.timers = timers{}
 	s.sweepTimer = timer{handler: &s.sweep}
 	s.sweep, s.closedSessions = sweep{}, closedSessions{}
-	s.unverified = nil
+	s.unverified, s.controls, s.changedControls = nil, nil, nil
 	for _, g := range s.groups {
 		g.runtime, g.lastUsed, g.commitCount = nil, 0, 0
 		s.dropIfUnused(g)

@@ -38,6 +38,9 @@ func (s *State) Step(now time.Time, in Input) Effects {
 		}
 	}
 	s.reportRejection(&s.in)
+	if len(s.controls) > 0 {
+		s.advanceControl(in.Request)
+	}
 	return s.finish()
 }
 
@@ -49,6 +52,9 @@ func (s *State) MayWrite(in *Input) bool {
 	if traits.Deduplicated {
 		duplicate, superseded := s.checkDuplicate(&in.Client)
 		return !duplicate && !superseded
+	}
+	if len(s.controls) > 0 && s.controlsMayWrite(in.Request) {
+		return true
 	}
 	return (traits.Waits || traits.Heartbeat) && s.groups[api.GroupsOf(in.Request)[0]].machine().mayWrite(in)
 }
@@ -81,6 +87,7 @@ func (s *State) begin(now time.Time) {
 
 func (s *State) finish() Effects {
 	s.flushMachines()
+	s.flushControls()
 	eff := s.effects
 	s.effects, s.in = Effects{}, Input{}
 	if len(eff.Records) > 0 {

@@ -83,6 +83,8 @@ func (m *Machine) Plan(now time.Time, id string, toSidecars bool) (Phase, error)
 	case toSidecars && !phase.IsUpstream():
 		return Local, nil
 	case toSidecars:
+	case phase == Local && m.state.Info(id).Controlled:
+		return 0, errors.New("the group is paused or following a seek; resume it, or wait a minute for the seek")
 	case phase == Local && m.isUsed(id):
 		return Returning, nil
 	case phase == Local, phase == Adopting:

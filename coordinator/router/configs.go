@@ -29,8 +29,12 @@ func (rt *Router) serveConfigs(r *queue.Request) {
 	case *kmsg.DescribeConfigsRequest:
 		rt.describeConfigs(r, req)
 	case *kmsg.IncrementalAlterConfigsRequest:
-		if NamesHome(req) {
+		if namesConfig(req, HomeConfig) {
 			rt.migrate(r, req)
+			return
+		}
+		if namesConfig(req, ControlConfig) {
+			rt.control(r, req)
 			return
 		}
 		alterations, remote := rt.splitIncrementalAlter(req)

@@ -9,6 +9,7 @@
 //	transactions.go  fetches and transactional commits of groups whose offsets live upstream
 //	pending.go       offsets in open upstream transactions are withheld from local fetches
 //	migrate.go       an operator's requests to migrate groups
+//	control.go       an operator's requests to seek, pause and resume
 //	drain.go         classic members leave the old coordinator of a migrating group
 //	consumers.go     the same for KIP-848 members
 //	heartbeats.go    relayed KIP-848 assignments are repeated until the member has reported them

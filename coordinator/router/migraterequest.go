@@ -10,11 +10,15 @@ import (
 // groupResource is Kafka's resource type GROUP.
 const groupResource kmsg.ConfigResourceType = 32
 
-// NamesHome reports whether req alters HomeConfig, which makes it a migration request.
-func NamesHome(req *kmsg.IncrementalAlterConfigsRequest) bool {
+// IsCommand reports whether req is an operator's command to the sidecars rather than a change of configuration.
+func IsCommand(req *kmsg.IncrementalAlterConfigsRequest) bool {
+	return namesConfig(req, HomeConfig) || namesConfig(req, ControlConfig)
+}
+
+func namesConfig(req *kmsg.IncrementalAlterConfigsRequest, name string) bool {
 	return slices.ContainsFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
 		return slices.ContainsFunc(r.Configs, func(c kmsg.IncrementalAlterConfigsRequestResourceConfig) bool {
-			return c.Name == HomeConfig
+			return c.Name == name
 		})
 	})
 }

@@ -65,18 +65,21 @@ type Config struct {
 	Upstream  Upstream // if nil, all groups are local
 	Logger    *slog.Logger
 	Metrics   *tracing.Metrics
+	// AllowsControl is that of coordinator.Config.
+	AllowsControl func() bool
 }
 
 // Router serves the requests that involve the upstream coordinator.
 type Router struct {
-	loop     Loop
-	sessions *queue.Sessions
-	config   ownership.Config
-	mirror   *mirror.Mirror
-	upstream Upstream
-	logger   *slog.Logger
-	metrics  *tracing.Metrics
-	routing  ownership.Request // reused, so that routing a request does not allocate
+	loop          Loop
+	sessions      *queue.Sessions
+	config        ownership.Config
+	mirror        *mirror.Mirror
+	upstream      Upstream
+	logger        *slog.Logger
+	metrics       *tracing.Metrics
+	allowsControl func() bool
+	routing       ownership.Request // reused, so that routing a request does not allocate
 
 	activation
 }
@@ -97,7 +100,7 @@ type activation struct {
 func New(c Config) *Router {
 	return &Router{
 		loop: c.Loop, sessions: c.Sessions, config: c.Ownership, mirror: c.Mirror, upstream: c.Upstream,
-		logger: c.Logger, metrics: c.Metrics,
+		logger: c.Logger, metrics: c.Metrics, allowsControl: c.AllowsControl,
 	}
 }
 

@@ -1,7 +1,13 @@
 package daemon
 
-// consumerProtocolLevel is the feature level that adds the consumer protocol (KIP-848). It is this version's level.
-const consumerProtocolLevel = 1
+// Feature levels. A feature is available once every sidecar that can become active has its level.
+const (
+	consumerProtocolLevel = 1 // KIP-848
+	controlLevel          = 2 // live seeks and pauses
+	currentLevel          = controlLevel
+)
+
+func (s *Sidecar) allowsControl() bool { return s.node.Level() >= controlLevel }
 
 // offersConsumerProtocol reports whether to advertise KIP-848 to clients. The proxy also requires an upstream Metadata
 // version that can carry topic ids.

@@ -1,0 +1,371 @@
+package group
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// An operator can pause a running group (pause.go) and move its offsets (seek.go, seek_guard.go). Both withhold
+// partitions from the members' assignments. A group has a control only while it has a pause or a recent seek, and the
+// rest of this package consults it only then.
+
+const (
+	// DefaultSeekDeadline is how long a member gets to respond to a seek before it is removed.
+	DefaultSeekDeadline = 15 * time.Second
+
+	streamsProtocol = "stream" // Kafka Streams' assignor
+
+	assignedManuallyFor = 30 * time.Second   // after a commit from outside the group
+	maxControlBytes     = maxRecordBytes / 2 // for a new command; the record grows as its seeks progress
+	busyControlTick     = 250 * time.Millisecond
+	idleControlTick     = 10 * time.Second // bounds the delay that Rearm adds to the end of a pause
+)
+
+// Action is what a Command does.
+type Action string
+
+// The actions.
+const (
+	SeekAction   Action = "seek"
+	PauseAction  Action = "pause"
+	ResumeAction Action = "resume"
+)
+
+// Target names what a Command applies to. For a pause or resume, an empty Topic means all topics, and the Partition
+// AllPartitions all of a topic's.
+type Target struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset,omitempty"`   // for a seek
+	Metadata  string `json:"metadata,omitempty"` // for a seek
+}
+
+// AllPartitions is the Partition of a Target that covers a topic or the whole group.
+const AllPartitions = -1
+
+func (t *Target) partition() Partition { return Partition{t.Topic, t.Partition} }
+
+// Command is an operator's request to seek, pause or resume.
+type Command struct {
+	ID      string    `json:"id"` // unique; a command that is sent twice is executed once
+	Action  Action    `json:"action"`
+	Targets []Target  `json:"targets"`
+	Until   time.Time `json:"until,omitzero"` // when a pause ends by itself
+	// DeadlineMillis replaces DefaultSeekDeadline unless it is 0.
+	DeadlineMillis int32 `json:"deadline_ms,omitempty"`
+}
+
+// Control is the state of a group's pauses and seeks. It is the value of the control record.
+type Control struct {
+	Pauses Pauses `json:"pauses,omitempty"`
+	Seeks  []Seek `json:"seeks,omitempty"` // at most one per partition
+	// Reassign is true until the members' assignments reflect which partitions are withheld.
+	Reassign       bool         `json:"reassign,omitempty"`
+	DeadlineMillis int32        `json:"deadline_ms,omitempty"` // of the last seek
+	Removed        []MemberName `json:"removed,omitempty"`     // members that missed that deadline
+	// Holding lists the members that may still be reading a withheld partition. Only a Description has it.
+	Holding []MemberName `json:"holding,omitempty"`
+}
+
+// control is the runtime state of a Control.
+type control struct {
+	Control
+	group   *group
+	seekOf  map[Partition]*Seek // indexes Seeks
+	changed bool                // the record must be written at the end of this Step or Tick
+	timer   timer
+	release // seek.go
+}
+
+// Run executes a command. With dryRun it only validates it. An error is a *Problem.
+func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
+	s, g := e.s, e.s.findAndLoad(id)
+	events := DecodeEvents(s.Lookup(EventsRecord, id))
+	if slices.ContainsFunc(events, func(ev Event) bool { return ev.ID == cmd.ID }) {
+		return nil
+	}
+	if p := s.checkCommand(g, cmd); p != nil {
+		return p
+	}
+	c := s.controls[id]
+	if c == nil {
+		c = &control{group: g}
+	}
+	next := c.Control
+	if cmd.Action == SeekAction {
+		next.Seeks = withSeeks(c.Seeks, s.newSeeks(g, cmd, topics))
+	} else {
+		next.Pauses = c.Pauses.with(cmd, s.now)
+	}
+	if len(encodeJSON(next))+len(encodeJSON(cmd)) > maxControlBytes {
+		return &Problem{Cause: "the command names too many partitions", Hint: "repeat it for one topic at a time"}
+	}
+	if dryRun {
+		return nil
+	}
+	c.Control = next
+	c.start(s)
+	s.addEvent(id, events, cmd)
+	if isStreams(g.machine()) && cmd.Action != ResumeAction {
+		// Streams exits if its partitions differ from the tasks in its user data, whose format is private.
+		e.RemoveMembers(id, fmt.Sprintf("an operator's %s removes the members of a Kafka Streams group", cmd.Action))
+	}
+	if cmd.Action == SeekAction {
+		c.DeadlineMillis, c.Removed = cmd.DeadlineMillis, nil
+		c.startRelease(s, false)
+	} else {
+		c.Reassign = true
+	}
+	c.markChanged(s)
+	c.advance(s)
+	return nil
+}
+
+// checkCommand returns why a group cannot follow a command, or nil. g may be nil.
+func (s *State) checkCommand(g *group, cmd *Command) *Problem {
+	seeks, info := cmd.Action == SeekAction, g.machine().info()
+	invalid := func(t Target) bool {
+		if seeks {
+			return t.Topic == "" || t.Partition < 0 || t.Offset < 0 || len(t.Topic) > maxTopicNameLength ||
+				utf16Longer(t.Metadata, s.cfg.OffsetMetadataMaxSize)
+		}
+		return t.Partition < AllPartitions || t.Topic == "" && t.Partition != AllPartitions
+	}
+	namesTopic := func(t Target) bool { return t.Topic != "" }
+	switch {
+	case !seeks && cmd.Action != PauseAction && cmd.Action != ResumeAction, cmd.ID == "", len(cmd.ID) > maxReasonBytes,
+		len(cmd.Targets) == 0, cmd.DeadlineMillis < 0, slices.ContainsFunc(cmd.Targets, invalid):
+		return &Problem{Cause: "the command is malformed", Hint: "use the CLI of the same version as the sidecars"}
+	case g == nil:
+		return &Problem{Cause: "the sidecars have no such group", Hint: "see 'offset-sidecar groups list'"}
+	case cmd.Action == ResumeAction:
+	case !cmd.Until.IsZero() && !cmd.Until.After(s.now):
+		return &Problem{Cause: "the pause would end in the past", Hint: "set --until to a later time"}
+	case !info.empty && info.protocolType != consumerType:
+		return &Problem{
+			Cause: fmt.Sprintf("its members use the protocol type %q, whose assignments the sidecars cannot read",
+				displayName(info.protocolType)),
+			Hint: "stop its members instead",
+		}
+	case !seeks && isStreams(g.machine()) && slices.ContainsFunc(cmd.Targets, namesTopic):
+		return &Problem{Cause: "a Kafka Streams group can only be paused as a whole", Hint: "remove --topic"}
+	case info.empty && s.hasOutsideCommit(g):
+		return &Problem{
+			Cause: fmt.Sprintf("a client that is not a member has committed in the last %v; "+
+				"consumers that use assign() follow neither a seek nor a pause", assignedManuallyFor),
+			Hint: "stop those consumers instead, or try again later if it was an admin tool",
+		}
+	}
+	return nil
+}
+
+// hasOutsideCommit reports whether an empty group has a recent commit that neither a member nor a seek has made.
+func (s *State) hasOutsideCommit(g *group) bool {
+	after := max(s.now.Add(-assignedManuallyFor).UnixMilli(), g.machine().info().stateTimestamp)
+	for t, p := range g.allOffsets() {
+		if o, ok := decodeOffset(p.value); ok && !o.imported && o.committedAt > after {
+			seek := s.controls[g.id].seekIn(Partition{t.name(), p.partition})
+			if seek == nil || seek.Phase == Replaced {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func isStreams(m machine) bool {
+	c, ok := m.(*classicGroup)
+	return ok && c.protocolCounts[streamsProtocol] > 0
+}
+
+// start registers the control, and indexes its seeks.
+func (c *control) start(s *State) {
+	if s.controls == nil {
+		s.controls = map[string]*control{}
+	}
+	s.controls[c.group.id], c.timer.handler, c.seekOf = c, c, map[Partition]*Seek{}
+	for i := range c.Seeks {
+		c.seekOf[c.Seeks[i].partition()] = &c.Seeks[i]
+	}
+}
+
+// loadControls builds the controls from their records. It runs after the groups are loaded.
+func (s *State) loadControls() {
+	for _, id := range slices.Sorted(maps.Keys(s.controlRecords)) {
+		c := &control{group: s.findAndLoad(id)}
+		if c.group == nil { // an older version has deleted it
+			s.deleteControl(id)
+			continue
+		}
+		decodeJSON(s.controlRecords[id], &c.Control)
+		c.start(s)
+		c.dropOldSeeks(s)
+		if c.isReleasing() {
+			c.startRelease(s, true)
+		}
+		c.expire(s)
+	}
+}
+
+// deleteControl deletes a group's pauses, seeks and events.
+func (s *State) deleteControl(id string) {
+	if c := s.controls[id]; c != nil {
+		s.timers.cancel(&c.timer)
+		delete(s.controls, id)
+	}
+	Editor{s}.Put(ControlRecord, id, nil)
+	Editor{s}.Put(EventsRecord, id, nil)
+}
+
+// seekIn returns the seek in a partition, or nil. c may be nil.
+func (c *control) seekIn(p Partition) *Seek {
+	if c == nil {
+		return nil
+	}
+	return c.seekOf[p]
+}
+
+// withholds reports whether a partition must not be assigned.
+func (c *control) withholds(p Partition) bool { return c.releases(p) || c.Pauses.Has(p) }
+
+// isBusy reports whether the control waits for members. c may be nil.
+func (c *control) isBusy() bool { return c != nil && (c.Reassign || c.isReleasing()) }
+
+// isPending reports whether the group would lose a pause, a seek or a commit without its control. c may be nil.
+func (c *control) isPending() bool {
+	return c != nil && (len(c.Pauses) > 0 ||
+		slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Phase == Releasing || seek.Deferred != 0 }))
+}
+
+// controlsMayWrite reports whether a request may make a seek or pause progress.
+func (s *State) controlsMayWrite(req kmsg.Request) bool {
+	traits := api.TraitsOf(req)
+	return slices.ContainsFunc(api.GroupsOf(req), func(id string) bool {
+		c := s.controls[id]
+		return (traits.Heartbeat || traits.Waits) && c.isBusy() || traits.Fetches && c != nil && c.hasPhase(Written)
+	})
+}
+
+// advanceControl lets the control of a request's group react to what the request has changed.
+func (s *State) advanceControl(req kmsg.Request) {
+	traits := api.TraitsOf(req)
+	byMember := traits.Heartbeat || traits.Waits || req.Key() == int16(kmsg.LeaveGroup)
+	if id, _ := api.SingleGroup(req); byMember && !s.duplicate && s.controls[id].isBusy() {
+		s.controls[id].advance(s)
+	}
+}
+
+// advance writes the offsets that are released, and has the group's partitions assigned again if that is needed.
+func (c *control) advance(s *State) {
+	switch m := c.group.machine().(type) {
+	case *classicGroup:
+		c.advanceClassic(s, m)
+	case *consumerGroup:
+		c.writeReleased(s, m)
+		if c.Reassign && len(m.byID) > 0 {
+			m.addCause(s, SeekOrPause, nil, 0, nil)
+			m.bumpEpoch(s)
+		}
+		c.reassigned(s)
+	}
+}
+
+// reassigned records that the assignments no longer depend on an earlier set of withheld partitions.
+func (c *control) reassigned(s *State) {
+	if c.Reassign {
+		c.Reassign = false
+		c.markChanged(s)
+	}
+}
+
+// expire does the control's work that depends on time.
+func (c *control) expire(s *State) {
+	if pauses, ended := c.Pauses.expire(s.now); ended {
+		c.Pauses, c.Reassign = pauses, true
+		c.markChanged(s)
+	}
+	c.removeLateMembers(s)
+	c.endGuards(s)
+	c.dropOldSeeks(s)
+	c.advance(s)
+	c.arm(s)
+}
+
+func (c *control) arm(s *State) {
+	wait := idleControlTick
+	if c.isBusy() {
+		wait = busyControlTick
+	}
+	for _, p := range c.Pauses {
+		if !p.Until.IsZero() {
+			wait = min(wait, p.Until.Sub(s.now))
+		}
+	}
+	s.timers.arm(&c.timer, s.now, wait)
+}
+
+// markChanged has the record written at the end of the Step or Tick. It thus follows the records of the change, so an
+// append that is truncated between them repeats a step rather than skips it.
+func (c *control) markChanged(s *State) {
+	if !c.changed {
+		c.changed, s.changedControls = true, append(s.changedControls, c)
+	}
+}
+
+// flushControls writes the records of the controls that have changed, and drops those that have nothing left to do.
+func (s *State) flushControls() {
+	for _, c := range s.changedControls {
+		switch c.changed = false; {
+		case s.controls[c.group.id] != c: // its group was deleted
+		case len(c.Pauses)+len(c.Seeks) == 0 && !c.Reassign:
+			s.timers.cancel(&c.timer)
+			delete(s.controls, c.group.id)
+			Editor{s}.Put(ControlRecord, c.group.id, nil)
+		default:
+			Editor{s}.Put(ControlRecord, c.group.id, encodeJSON(c.Control))
+			c.arm(s)
+		}
+	}
+	s.changedControls = nil
+}
+
+// describe returns a snapshot for a Description. c may be nil.
+func (c *control) describe() *Control {
+	if c == nil {
+		return nil
+	}
+	d := c.Control
+	d.Seeks = slices.Clone(c.Seeks) // the other lists are only ever replaced or appended to
+	for m := range c.group.machine().eachMember() {
+		if _, holds := c.holders[m.id]; holds || c.mayOwn(m.id, c.withholds) {
+			d.Holding = append(d.Holding, m.name())
+		}
+	}
+	return &d
+}
+
+func (c *control) deadline() time.Duration {
+	return cmp.Or(duration(c.DeadlineMillis), DefaultSeekDeadline)
+}
+
+// controlVersion starts the values of the control and events records. JSON follows it.
+const controlVersion int16 = 1
+
+func encodeJSON(v any) []byte {
+	text, _ := json.Marshal(v) // it fails only for a year beyond 9999, which Unmarshal has rejected
+	return append([]byte{0, byte(controlVersion)}, text...)
+}
+
+// decodeJSON leaves v empty if the value is from a newer version.
+func decodeJSON(value []byte, v any) {
+	if r := (reader{b: value}); r.int16() == controlVersion {
+		_ = json.Unmarshal(r.b, v)
+	}
+}

@@ -1,0 +1,69 @@
+package group
+
+import (
+	"slices"
+	"time"
+)
+
+// The events record lists a group's commands. The log thins out old commits, so this is what keeps the offsets that a
+// seek has replaced.
+const (
+	keepEventsFor  = 30 * 24 * time.Hour // like the commit history
+	maxEvents      = 100
+	maxEventsBytes = 64 << 10 // the newest one is kept regardless
+)
+
+// Event is a command that was executed.
+type Event struct {
+	ID      string    `json:"id"`
+	Action  Action    `json:"action"`
+	At      time.Time `json:"at"`
+	Until   time.Time `json:"until,omitzero"`    // of a pause
+	Targets []Target  `json:"targets,omitempty"` // of a pause or resume
+	Moves   []Move    `json:"moves,omitempty"`   // the offsets that a seek has written
+}
+
+// Move is the change that a seek has made in one partition.
+type Move struct {
+	Topic     string `json:"topic"`
+	TopicID   []byte `json:"topic_id,omitempty"`
+	Partition int32  `json:"partition"`
+	From      int64  `json:"from"` // -1 if there was no offset
+	To        int64  `json:"to"`
+}
+
+// DecodeEvents returns the events in the value of an EventsRecord, oldest first.
+func DecodeEvents(value []byte) (events []Event) {
+	decodeJSON(value, &events)
+	return events
+}
+
+func (s *State) addEvent(id string, events []Event, cmd *Command) {
+	e := Event{ID: cmd.ID, Action: cmd.Action, At: s.now.Truncate(time.Millisecond), Until: cmd.Until}
+	if cmd.Action != SeekAction {
+		e.Targets = cmd.Targets
+	}
+	s.putEvents(id, append(events, e))
+}
+
+// addMoves adds seeks that were just written to the events of their commands.
+func (s *State) addMoves(id string, seeks []*Seek) {
+	events := DecodeEvents(s.Lookup(EventsRecord, id))
+	for _, seek := range seeks {
+		if i := slices.IndexFunc(events, func(e Event) bool { return e.ID == seek.Command }); i >= 0 {
+			move := Move{seek.Topic, seek.TopicID, seek.Partition, seek.From, seek.Offset}
+			events[i].Moves = append(events[i].Moves, move)
+		}
+	}
+	s.putEvents(id, events)
+}
+
+func (s *State) putEvents(id string, events []Event) {
+	value := encodeJSON(events)
+	for len(events) > 1 &&
+		(len(events) > maxEvents || len(value) > maxEventsBytes || s.now.Sub(events[0].At) > keepEventsFor) {
+		events = events[1:]
+		value = encodeJSON(events)
+	}
+	Editor{s}.Put(EventsRecord, id, value)
+}

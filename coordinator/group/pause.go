@@ -1,0 +1,122 @@
+package group
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Pause is a rule that pauses a group, a topic or a partition, or exempts one from a wider pause.
+type Pause struct {
+	Topic     string    `json:"topic"`     // "" for all
+	Partition int32     `json:"partition"` // or AllPartitions
+	Since     time.Time `json:"since"`
+	Until     time.Time `json:"until,omitzero"`
+	Resumed   bool      `json:"resumed,omitempty"` // it is an exemption
+}
+
+// covers reports whether the rule applies to everything that p names. p may itself name a topic or the whole group.
+func (r *Pause) covers(p Partition) bool {
+	return r.Topic == "" || r.Topic == p.Topic && (r.Partition == AllPartitions || r.Partition == p.Index)
+}
+
+// Pauses are a group's rules, oldest first. The newest one that covers a partition applies. A value is never modified.
+type Pauses []Pause
+
+// Of returns the rule that pauses a partition, or nil.
+func (all Pauses) Of(p Partition) *Pause {
+	for i := range slices.Backward(all) {
+		if r := &all[i]; r.covers(p) && r.Resumed {
+			return nil
+		} else if r.covers(p) {
+			return r
+		}
+	}
+	return nil
+}
+
+// Has reports whether a partition is paused.
+func (all Pauses) Has(p Partition) bool { return all.Of(p) != nil }
+
+// with returns the rules after a pause or resume command.
+func (all Pauses) with(cmd *Command, now time.Time) Pauses {
+	all = slices.Clone(all)
+	for _, t := range cmd.Targets {
+		all = all.add(Pause{t.Topic, t.Partition, now, cmd.Until, cmd.Action == ResumeAction})
+	}
+	return all
+}
+
+// add appends a rule in place of those that it covers. It omits an exemption that has no effect.
+func (all Pauses) add(r Pause) Pauses {
+	all = slices.DeleteFunc(all, func(old Pause) bool { return r.covers(Partition{old.Topic, old.Partition}) })
+	if r.Resumed {
+		if r.Until = (time.Time{}); !all.Has(Partition{r.Topic, r.Partition}) {
+			return all
+		}
+	}
+	return append(all, r)
+}
+
+// expire returns the rules with each pause that has ended turned into a resume, and whether there was one.
+func (all Pauses) expire(now time.Time) (left Pauses, ended bool) {
+	isOver := func(r Pause) bool { return !r.Until.IsZero() && !r.Until.After(now) }
+	if !slices.ContainsFunc(all, isOver) {
+		return all, false
+	}
+	for _, r := range all {
+		r.Resumed = r.Resumed || isOver(r)
+		left = left.add(r)
+	}
+	return left, true
+}
+
+// filterAssignments removes the withheld partitions from the assignments that a classic group's leader has sent. It
+// keeps their version and user data. c may be nil.
+func (c *control) filterAssignments(s *State, g *classicGroup) {
+	if c == nil {
+		return
+	}
+	c.reassigned(s)
+	if g.protocolTypeName() != consumerType || isStreams(g) {
+		return
+	}
+	for _, m := range g.members {
+		a, removed := kmsg.NewConsumerMemberAssignment(), 0
+		if a.ReadFrom(m.assignment) != nil {
+			continue
+		}
+		kept := a.Topics[:0]
+		for _, t := range a.Topics {
+			n, withheld := len(t.Partitions), func(p int32) bool { return c.withholds(Partition{t.Topic, p}) }
+			t.Partitions = slices.DeleteFunc(t.Partitions, withheld)
+			if removed += n - len(t.Partitions); len(t.Partitions) > 0 {
+				kept = append(kept, t)
+			}
+		}
+		if a.Topics = kept; removed > 0 {
+			m.assignment = a.AppendTo(nil)
+		}
+	}
+}
+
+// filterTarget returns a KIP-848 member's target without the withheld partitions. c may be nil.
+func (c *control) filterTarget(n *consumerGroup, target []partitionID) []partitionID {
+	if c == nil {
+		return target
+	}
+	return slices.DeleteFunc(slices.Clone(target), func(p partitionID) bool { return c.withholds(n.named(p)) })
+}
+
+// named returns a partition by topic name. The name is empty if the topic is gone.
+func (n *consumerGroup) named(p partitionID) Partition {
+	name, _ := n.topicName(p.topic)
+	return Partition{name, p.index}
+}
+
+// keepsOut reports whether a join must be refused, because Kafka Streams can only be paused that way. c may be nil.
+func (c *control) keepsOut(j *joinRequest) bool {
+	return c != nil && len(c.Pauses) > 0 &&
+		slices.ContainsFunc(j.protocols, func(p protocol) bool { return p.name == streamsProtocol })
+}

@@ -1,0 +1,157 @@
+package group
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// An application may finish its batch while its client rejoins, and then commit its old position with the new
+// generation. Such a stale commit would undo a seek, so it is acknowledged but not stored:
+//
+//   - before the partition's owner has fetched the offset, any commit;
+//   - after that, a commit below the new offset;
+//   - after a backward seek, a commit at or above the old offset. That may also come from a consumer that has caught
+//     up, and most never repeat a commit. So it is deferred until the guard ends, and dropped if a lower one follows.
+//
+// The guard ends guardFor after the fetch. It trusts the owner sooner once it has sent a commit that cannot be stale,
+// or more different ones than a finished batch explains.
+const (
+	guardFor        = time.Minute
+	maxStaleCommits = 2
+)
+
+// guard is the part of a Seek that is not replicated. After a failover, the guard is only more cautious.
+type guard struct {
+	reader           string    // the member that has fetched the offset
+	droppingSince    time.Time // the owner's first commit without a fetch
+	commits          int       // of different offsets, since the fetch
+	last             int64     // the last of them
+	deferredMetadata string
+}
+
+// fetched advances the seeks in partitions whose owner has sent the current request. A classic member does not identify
+// itself in a fetch, so it is recognized by its sidecar, host and client id. Other clients, such as lag monitors,
+// change nothing. c may be nil.
+func (c *control) fetched(s *State, req *kmsg.OffsetFetchRequestGroup, topic string, partitions []int32) {
+	if c == nil {
+		return
+	}
+	var senders []string
+	for _, index := range partitions {
+		p := Partition{topic, index}
+		seek := c.seekOf[p]
+		if seek == nil || seek.Phase != Written {
+			continue
+		}
+		if senders == nil {
+			senders = c.possibleSenders(s, stringOrEmpty(req.MemberID))
+		}
+		if i := slices.IndexFunc(senders, func(id string) bool { return c.owns(id, p) }); i >= 0 {
+			seek.Phase, seek.Since, seek.reader = Fetched, s.now.UnixMilli(), senders[i]
+			c.markChanged(s)
+		}
+	}
+}
+
+// possibleSenders returns the members that may have sent the current request.
+func (c *control) possibleSenders(s *State, member string) []string {
+	ids, client := []string{member}, &s.in.Client
+	add := func(who *identity, seen *connectionHistory) {
+		sameSidecar := seen.via == client.Via || len(seen.connections) == 0
+		if member == "" && who.clientID == client.ID && who.clientHost == client.Host && sameSidecar {
+			ids = append(ids, who.id)
+		}
+	}
+	switch g := c.group.machine().(type) {
+	case *classicGroup:
+		for _, m := range g.members {
+			add(&m.identity, &m.connectionHistory)
+		}
+	case *consumerGroup:
+		for _, m := range g.byID {
+			add(&m.identity, &m.connectionHistory)
+		}
+	}
+	return ids
+}
+
+func (c *control) owns(member string, p Partition) bool {
+	return c.mayOwn(member, func(owned Partition) bool { return owned == p })
+}
+
+// admitsCommit reports whether a valid commit may be stored, and advances the partition's seek.
+func (c *control) admitsCommit(s *State, member, topic string, p *kmsg.OffsetCommitRequestTopicPartition) bool {
+	seek := c.seekOf[Partition{topic, p.Partition}]
+	if seek == nil {
+		return true
+	}
+	phase, deferred := seek.Phase, seek.Deferred
+	admitted := c.judgeCommit(s, seek, member, p)
+	if admitted {
+		seek.Deferred = 0
+	}
+	if seek.Phase != phase || seek.Deferred != deferred {
+		c.markChanged(s)
+	}
+	return admitted
+}
+
+func (c *control) judgeCommit(s *State, seek *Seek, member string, p *kmsg.OffsetCommitRequestTopicPartition) bool {
+	guarded := seek.Phase == Written || s.now.Sub(time.UnixMilli(seek.Since)) < guardFor
+	wasRemoved := func(m MemberName) bool { return m.Client == displayName(s.in.Client.ID) }
+	switch {
+	case seek.Phase == Releasing, seek.Phase == Ignored, seek.Phase == Replaced:
+		return true
+	case guarded && c.group.machine().info().empty && slices.ContainsFunc(c.Removed, wasRemoved):
+		return false // a removed aiokafka consumer commits without a generation, which an empty group accepts
+	case c.group.machine().info().empty:
+		seek.Phase = Replaced
+		return true
+	case guarded && member != seek.reader && !c.owns(member, seek.partition()):
+		return false // kafka-go commits for partitions that it no longer has
+	case seek.Phase == Written:
+		if seek.droppingSince.IsZero() {
+			seek.droppingSince = s.now
+		}
+		if s.now.Sub(seek.droppingSince) >= c.deadline() {
+			seek.Phase, seek.Since = Ignored, s.now.UnixMilli()
+		}
+		return seek.Phase == Ignored
+	}
+	behind, caughtUp := p.Offset < seek.Offset, seek.Offset < seek.From && p.Offset >= seek.From
+	if !behind {
+		seek.Phase = Committed
+	}
+	if !behind && !caughtUp {
+		seek.commits = maxStaleCommits + 1
+	} else if seek.commits == 0 || p.Offset != seek.last {
+		seek.commits, seek.last = seek.commits+1, p.Offset
+	}
+	if !guarded || seek.commits > maxStaleCommits {
+		if seek.Phase == Fetched {
+			seek.Phase = Ignored
+		}
+		return true
+	}
+	if caughtUp {
+		seek.Deferred, seek.deferredMetadata = p.Offset, stringOrEmpty(p.Metadata)
+	}
+	return false
+}
+
+// endGuards stores the deferred commits whose guard has ended, unless the offset was deleted or imported meanwhile.
+func (c *control) endGuards(s *State) {
+	for i := range c.Seeks {
+		seek := &c.Seeks[i]
+		if seek.Deferred == 0 || seek.Phase == Releasing || s.now.Sub(time.UnixMilli(seek.Since)) < guardFor {
+			continue
+		}
+		if o, ok := c.stored(s, seek); ok && !o.imported && o.offset < seek.Deferred {
+			c.store(s, seek, seek.Deferred, seek.deferredMetadata)
+		}
+		seek.Deferred = 0
+		c.markChanged(s)
+	}
+}

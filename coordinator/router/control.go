@@ -1,0 +1,120 @@
+package router
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// ControlConfig is the name of the group configuration through which operators seek, pause and resume a group. Its
+// value is a [group.Command] as JSON, or null to only ask for the group's state.
+const ControlConfig = "offset-sidecar.control"
+
+// ControlRequest returns a request that runs a command, or only validates it. cmd may be nil.
+//
+// In the response, the resource's ErrorMessage is the group's [group.Description] as JSON if there is no error, and
+// otherwise the reason. The codes are INVALID_REQUEST if the command is refused, GROUP_ID_NOT_FOUND if the sidecars do
+// not use the group at present, and COORDINATOR_NOT_AVAILABLE if the request may be repeated. Any other code comes
+// from the upstream cluster, to which older releases forward the request.
+func ControlRequest(id string, cmd *group.Command, validateOnly bool) *kmsg.IncrementalAlterConfigsRequest {
+	value, _ := json.Marshal(cmd)
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	req.ValidateOnly = validateOnly
+	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: groupResource, ResourceName: id,
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: ControlConfig, Value: new(string(value))}},
+	}}
+	return req
+}
+
+var errUnusedGroup = errors.New("no consumer has used the group through the sidecars recently")
+
+// control serves a ControlRequest.
+func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
+	now, resource := time.Now(), &req.Resources[0]
+	id, resp := resource.ResourceName, req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
+	resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{{ResourceType: groupResource, ResourceName: id}}
+	result, reply := &resp.Resources[0], group.Reply{Response: resp, ReadBarrier: true}
+	cmd, err := parseCommand(req)
+	if cmd != nil && err == nil {
+		err = rt.checkControl(now, id, cmd)
+	}
+	if cmd != nil && err == nil {
+		if !req.ValidateOnly && rt.loop.DiskIsFull(now) {
+			rt.loop.Fail(r, api.TimeoutCode(req))
+			return
+		}
+		if !rt.loop.Edit(now, func(ed group.Editor) { err = ed.Run(id, cmd, rt.config.Topics, req.ValidateOnly) }) {
+			r.Done(nil, queue.ErrInactive)
+			return
+		}
+		if err == nil && !req.ValidateOnly {
+			rt.logger.Info("operator command accepted", "group", id, "action", cmd.Action, "targets", len(cmd.Targets),
+				"client", r.Client.ID, "host", r.Client.Host)
+		}
+	}
+	described, exists := rt.state().Describe(id, rt.config.Topics)
+	if err == nil && !exists {
+		err = errUnusedGroup
+	}
+	if err != nil {
+		result.ErrorCode, result.ErrorMessage = kerr.InvalidRequest.Code, new(err.Error())
+		if errors.Is(err, errUnusedGroup) {
+			result.ErrorCode = kerr.GroupIDNotFound.Code
+		}
+		rt.loop.Confirm(now, r, reply)
+		return
+	}
+	rt.sessions.RunAsync(r, func(context.Context) {
+		described.Decode()
+		text, _ := json.Marshal(described)
+		result.ErrorMessage = new(string(text))
+	}, func() { rt.loop.Confirm(time.Now(), r, reply) })
+}
+
+func parseCommand(req *kmsg.IncrementalAlterConfigsRequest) (cmd *group.Command, err error) {
+	configs := req.Resources[0].Configs
+	if len(req.Resources) != 1 || len(configs) != 1 || configs[0].Value == nil {
+		return nil, fmt.Errorf("a request for %s must name one group and set nothing else", ControlConfig)
+	}
+	if err := json.Unmarshal([]byte(*configs[0].Value), &cmd); err != nil {
+		return nil, fmt.Errorf("%s: %w", ControlConfig, err)
+	}
+	return cmd, nil
+}
+
+// checkControl returns why a command cannot work, as far as that depends on the sidecars and on the group's owner.
+func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) (err error) {
+	owner, exists := rt.loop.Machine().Owner(id), rt.state().Info(id).Exists
+	switch {
+	case cmd.Action == group.ResumeAction && exists:
+	case rt.allowsControl != nil && !rt.allowsControl():
+		return errors.New("some sidecars run an older version, which would ignore the command after a failover; " +
+			"finish the upgrade first ('offset-sidecar members' lists the versions)")
+	case owner.Phase != ownership.Local:
+		return fmt.Errorf("the upstream cluster owns the group, or it is migrating; "+
+			"stop its consumers instead, or run 'offset-sidecar adopt %s' first", phrase.ShellQuote(id))
+	case owner.Transactional():
+		return errors.New("the group commits offsets in transactions, whose outcome the sidecars do not control; " +
+			"stop its consumers instead")
+	case !exists:
+		return errUnusedGroup
+	case cmd.Action == group.SeekAction: // an import would replace the offsets
+		rt.loop.Update(func(_ time.Time, m *ownership.Machine) {
+			if !m.IsLocal(now, id, &kmsg.OffsetCommitRequest{Group: id}) {
+				err = errUnusedGroup
+			}
+		})
+	}
+	return err
+}
