@@ -114,6 +114,25 @@ func TestHistoryListsNewestCommitFirst(t *testing.T) {
 	}
 }
 
+func TestHistoryListsSeeksAndPauses(t *testing.T) {
+	at := time.Date(2030, 1, 2, 15, 4, 5, 0, time.Local)
+	var text strings.Builder
+	_ = admin.WriteHistory(&text, &lag.CommitHistory{Events: []group.Event{
+		{Action: group.SeekAction, At: at, Moves: []group.Move{{Topic: "t", From: 7, To: 8}, {Topic: "u", From: -1}}},
+		{Action: group.SeekAction, At: at},
+		{Action: group.PauseAction, At: at, Until: at.Add(time.Hour), Targets: []group.Target{{Partition: -1}}},
+		{Action: group.ResumeAction, At: at, Targets: []group.Target{{Topic: "t", Partition: -1}, {Topic: "u"}}},
+	}})
+	for _, want := range []string{
+		"seek    t-0 from 7 to 8, u-0 to 0; to revert it, undo --to 2030-01-02T15:04:04.999",
+		"seek    no offset was written\n", "pause   all topics, until 2030-01-02 16:04:05", "resume  topic t, u-0\n",
+	} {
+		if !strings.Contains(text.String(), want) {
+			t.Errorf("%q is missing in:\n%s", want, &text)
+		}
+	}
+}
+
 func TestLagHistoryDefaultsToLastHour(t *testing.T) {
 	probe, total := healthy(), int64(42)
 	probe.LagHistory = func(_ context.Context, id string, since, until time.Time, step time.Duration) (*lag.History, error) {

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -9,7 +10,9 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
@@ -45,8 +48,42 @@ func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	s.respond(w, r, history, err, func(w io.Writer) { _ = WriteHistory(w, history) })
 }
 
-// WriteHistory writes a group's commit history as a table.
+// WriteHistory writes a group's commits as a table, and its seeks, pauses and resumes as another.
 func WriteHistory(w io.Writer, history *lag.CommitHistory) error {
+	if err := writeCommits(w, history); err != nil || len(history.Events) == 0 {
+		return err
+	}
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "\nREQUESTED\tACTION\tDETAILS")
+	for _, e := range history.Events {
+		phrase.Fprintf(t, "%s\t%s\t%s\n", FormatTime(e.At), e.Action, describeEvent(&e))
+	}
+	return t.Flush()
+}
+
+// describeEvent returns what a seek, pause or resume applied to.
+func describeEvent(e *group.Event) string {
+	var parts []string
+	for _, t := range e.Targets {
+		parts = append(parts, report.TargetName(t.Topic, t.Partition))
+	}
+	undo := ""
+	for _, m := range e.Moves {
+		from := ""
+		if m.From >= 0 {
+			from = fmt.Sprintf(" from %d", m.From)
+			undo = "; to revert it, undo --to " + lag.BeforeSeek(e).Local().Format("2006-01-02T15:04:05.000Z07:00")
+		}
+		parts = append(parts, fmt.Sprintf("%s%s to %d", phrase.Partition(m.Topic, m.Partition), from, m.To))
+	}
+	text := cmp.Or(phrase.ShortList(parts, ", "), "no offset was written") + undo
+	if !e.Until.IsZero() {
+		text += ", until " + FormatTime(e.Until)
+	}
+	return text
+}
+
+func writeCommits(w io.Writer, history *lag.CommitHistory) error {
 	if len(history.Commits) == 0 {
 		_, err := fmt.Fprintln(w, "There are no matching commits. Older commits may have expired from the history.")
 		return err

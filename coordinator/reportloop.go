@@ -41,6 +41,7 @@ func (c *Coordinator) serveReport(r *Request) {
 	req, activeCtx := r.Body.(*kmsg.DescribeConfigsRequest), c.sessions.Context()
 	var one *report.Report
 	var all *report.List
+	events := c.state.Lookup(group.EventsRecord, req.Resources[0].ResourceName)
 	switch resource := &req.Resources[0]; {
 	case resource.ConfigNames[0] == report.HistoryConfigName: // read below
 	case resource.ResourceName == "" && resource.ConfigNames[0] == report.ConfigName:
@@ -63,7 +64,10 @@ func (c *Coordinator) serveReport(r *Request) {
 			}
 			value = all
 		default:
-			value, err = lag.ReadCommitHistory(c.log, resource.ResourceName)
+			var history *lag.CommitHistory
+			history, err = lag.ReadCommitHistory(c.log, resource.ResourceName)
+			history.AddEvents(group.DecodeEvents(events))
+			value = history
 		}
 		result := kmsg.DescribeConfigsResponseResource{ResourceType: resource.ResourceType,
 			ResourceName: resource.ResourceName}

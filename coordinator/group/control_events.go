@@ -30,6 +30,7 @@ type Move struct {
 	Partition int32  `json:"partition"`
 	From      int64  `json:"from"` // -1 if there was no offset
 	To        int64  `json:"to"`
+	Written   int64  `json:"written_ms"` // Unix milliseconds
 }
 
 // DecodeEvents returns the events in the value of an EventsRecord, oldest first.
@@ -51,7 +52,7 @@ func (s *State) addMoves(id string, seeks []*Seek) {
 	events := DecodeEvents(s.Lookup(EventsRecord, id))
 	for _, seek := range seeks {
 		if i := slices.IndexFunc(events, func(e Event) bool { return e.ID == seek.Command }); i >= 0 {
-			move := Move{seek.Topic, seek.TopicID, seek.Partition, seek.From, seek.Offset}
+			move := Move{seek.Topic, seek.TopicID, seek.Partition, seek.From, seek.Offset, s.now.UnixMilli()}
 			events[i].Moves = append(events[i].Moves, move)
 		}
 	}

@@ -16,8 +16,9 @@ const maxHistory = 100_000
 type CommitHistory struct {
 	Group   string         `json:"group"`
 	Now     time.Time      `json:"now"`
-	Commits []group.Commit `json:"commits"` // newest first
-	More    int            `json:"more"`    // number of older commits omitted
+	Commits []group.Commit `json:"commits"`          // newest first
+	More    int            `json:"more"`             // number of older commits omitted
+	Events  []group.Event  `json:"events,omitempty"` // seeks, pauses and resumes, newest first
 }
 
 // Log reads the records of one partition of the replicated log (replicate.Node).
@@ -58,12 +59,78 @@ func ReadCommitHistory(log Log, id string) (*CommitHistory, error) {
 	return p, err
 }
 
-// Filter removes commits that are older than since or belong to another topic or partition. An empty topic or a
-// partition of -1 matches any.
+// AddEvents adds a group's events, which must be oldest first. For each offset that a seek has moved, it also adds two
+// commits that the log may have thinned out: the old offset as of BeforeSeek, and the new one.
+func (p *CommitHistory) AddEvents(events []group.Event) {
+	if len(events) == 0 {
+		return
+	}
+	p.Events = slices.Clone(events)
+	slices.Reverse(p.Events)
+	logged := map[TopicPartition][]*group.Commit{}
+	for i := range p.Commits {
+		at := TopicPartition{p.Commits[i].Topic, p.Commits[i].Partition}
+		logged[at] = append(logged[at], &p.Commits[i])
+	}
+	var added []group.Commit
+	for _, e := range p.Events {
+		for _, m := range e.Moves {
+			added = append(added, commitsOfMove(&e, &m, logged[TopicPartition{m.Topic, m.Partition}])...)
+		}
+	}
+	slices.SortStableFunc(added, func(a, b group.Commit) int { return b.At.Compare(a.At) })
+	merged := make([]group.Commit, 0, len(p.Commits)+len(added))
+	for _, c := range p.Commits { // they stay in log order
+		for len(added) > 0 && !added[0].At.Before(c.At) {
+			merged, added = append(merged, added[0]), added[1:]
+		}
+		merged = append(merged, c)
+	}
+	if p.Commits = merged; p.More == 0 { // otherwise they would stand in for the omitted commits
+		p.Commits = append(merged, added...)
+	}
+}
+
+// BeforeSeek returns the time as of which a CommitHistory has exactly the offsets that a seek replaced.
+func BeforeSeek(e *group.Event) time.Time { return e.At.Add(-time.Millisecond) }
+
+// commitsOfMove returns the commits to add for a move, given its partition's commits. Both lists are newest first.
+func commitsOfMove(e *group.Event, m *group.Move, logged []*group.Commit) (added []group.Commit) {
+	to := group.Commit{Topic: m.Topic, TopicID: m.TopicID, Partition: m.Partition, Offset: m.To,
+		At: time.UnixMilli(m.Written)}
+	if !slices.ContainsFunc(logged, func(c *group.Commit) bool { return c.Offset == m.To && c.At.Equal(to.At) }) {
+		added = append(added, to)
+	}
+	if m.From < 0 {
+		return added
+	}
+	from := to
+	from.Offset, from.At = m.From, BeforeSeek(e)
+	replaced := func(c *group.Commit) bool { return c.Offset == m.From && !c.At.After(to.At) }
+	if i := slices.IndexFunc(logged, replaced); i >= 0 {
+		from.Metadata = logged[i].Metadata
+	}
+	return append(added, from)
+}
+
+// Filter removes commits and events that are older than since or belong to another topic or partition. An empty topic
+// or a partition of -1 matches any.
 func (p *CommitHistory) Filter(topic string, partition int32, since time.Time) {
+	other := func(name string, index int32) bool { // a pause may also apply to any
+		return topic != "" && name != "" && name != topic || partition >= 0 && index >= 0 && index != partition
+	}
 	p.Commits = slices.DeleteFunc(p.Commits, func(c group.Commit) bool {
-		return topic != "" && c.Topic != topic || partition >= 0 && c.Partition != partition || c.At.Before(since)
+		return other(c.Topic, c.Partition) || c.At.Before(since)
 	})
+	kept := p.Events[:0]
+	for _, e := range p.Events {
+		e.Moves = slices.DeleteFunc(e.Moves, func(m group.Move) bool { return other(m.Topic, m.Partition) })
+		e.Targets = slices.DeleteFunc(e.Targets, func(t group.Target) bool { return other(t.Topic, t.Partition) })
+		if !e.At.Before(since) && (len(e.Moves)+len(e.Targets) > 0 || topic == "" && partition < 0) {
+			kept = append(kept, e)
+		}
+	}
+	p.Events = kept
 }
 
 // AsOf returns the group's offsets at the given time: the newest commit up to then in each partition, sorted by topic

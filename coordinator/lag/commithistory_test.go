@@ -42,3 +42,48 @@ func TestAsOfReturnsOffsetsAtGivenTime(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// A member commits once more between the request for a seek and the write.
+func TestSeekCanBeUndoneExactlyEvenIfItsCommitsWereThinnedOut(t *testing.T) {
+	commit := func(second int, offset int64) group.Commit {
+		return group.Commit{Topic: "t", Offset: offset, At: after(second), Metadata: fmt.Sprint("m", offset)}
+	}
+	seek := group.Event{Action: group.SeekAction, At: after(20), Moves: []group.Move{
+		{Topic: "t", From: 120, To: 5, Written: after(23).UnixMilli()},
+		{Topic: "t", Partition: 1, From: -1, To: 9, Written: after(23).UnixMilli()},
+	}}
+	for name, test := range map[string]struct {
+		logged   []group.Commit
+		commits  int
+		metadata string
+	}{
+		"complete": {[]group.Commit{commit(60, 30), commit(23, 5), commit(21, 120), commit(1, 100)}, 6, "m120"},
+		"thinned":  {[]group.Commit{commit(60, 30), commit(21, 110), commit(1, 100)}, 6, ""},
+	} {
+		past := &CommitHistory{Commits: test.logged}
+		past.AddEvents([]group.Event{seek})
+		for then, want := range map[time.Time]int64{after(19): 100, BeforeSeek(&seek): 120, after(23): 5, after(60): 30} {
+			if known, _ := past.AsOf(then); known[0].Offset != want {
+				t.Errorf("%s: %d as of %v, want %d", name, known[0].Offset, then, want)
+			}
+		}
+		known, unknown := past.AsOf(BeforeSeek(&seek))
+		if len(past.Commits) != test.commits || known[0].Metadata != test.metadata || len(unknown) != 1 {
+			t.Errorf("%s: %+v", name, past.Commits)
+		}
+	}
+}
+
+func TestFilterAppliesToEvents(t *testing.T) {
+	past := &CommitHistory{}
+	past.AddEvents([]group.Event{
+		{ID: "old", At: after(1), Targets: []group.Target{{Partition: group.AllPartitions}}},
+		{ID: "group", At: after(2), Targets: []group.Target{{Partition: group.AllPartitions}}},
+		{ID: "other", At: after(3), Targets: []group.Target{{Topic: "u", Partition: group.AllPartitions}}},
+		{ID: "seek", At: after(4), Moves: []group.Move{{Topic: "t"}, {Topic: "t", Partition: 1}}},
+	})
+	past.Filter("t", 1, after(2))
+	if e := past.Events; len(e) != 2 || e[0].ID != "seek" || len(e[0].Moves) != 1 || e[1].ID != "group" {
+		t.Errorf("%+v", e)
+	}
+}

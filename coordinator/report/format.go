@@ -86,3 +86,14 @@ func formatTimes(n int) string {
 	}
 	return fmt.Sprintf("%d times", n)
 }
+
+// TargetName returns the name of what a pause or resume applies to: a partition, a topic or all topics.
+func TargetName(topic string, partition int32) string {
+	switch {
+	case topic == "":
+		return "all topics"
+	case partition == group.AllPartitions:
+		return "topic " + topic
+	}
+	return phrase.Partition(topic, partition)
+}
