@@ -46,9 +46,34 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 	if ago, ok := parseAgo(relativeTime.FindStringSubmatch(text)[1]); ok {
 		return ago(now), nil
 	}
+	at, err := parseAbsolute(text, now, now, TimeHelp)
+	if err == nil && at.After(now) {
+		err = fmt.Errorf("%s is in the future", at.Format(time.RFC3339))
+	}
+	return at, err
+}
+
+// FutureTimeHelp lists the forms that ParseFutureTime accepts.
+const FutureTimeHelp = "10m (from now), 15:30 (the next), 2026-01-31T15:30 (local time), or 2026-01-31T15:30:00+01:00"
+
+// ParseFutureTime is like ParseTime for a time after now. A duration counts from now.
+func ParseFutureTime(text string, now time.Time) (time.Time, error) {
+	text = strings.Join(strings.Fields(text), " ")
+	at, err := parseAbsolute(text, now, now.AddDate(0, 0, 1), FutureTimeHelp)
+	if ago, ok := parseAgo(text); ok {
+		at, err = now.Add(now.Sub(ago(now))), nil
+	}
+	if err == nil && !at.After(now) {
+		err = fmt.Errorf("%s is not in the future", at.Format(time.RFC3339))
+	}
+	return at, err
+}
+
+// parseAbsolute parses a Unix time, a date or a time of day, which means its last occurrence up to latest.
+func parseAbsolute(text string, now, latest time.Time, help string) (time.Time, error) {
 	if digits := unixTime.FindStringSubmatch(text); digits != nil {
 		n, err := strconv.ParseInt(digits[1]+strings.Repeat("0", 19-len(digits[1])), 10, 64)
-		return rejectFuture(time.Unix(0, n).In(now.Location()), now, err)
+		return time.Unix(0, n).In(now.Location()), err
 	}
 	text, err := normalizeDate(text, now)
 	if err != nil {
@@ -68,21 +93,13 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 	}
 	for _, layout := range timeOfDayLayouts {
 		if t, err := time.Parse(layout, text); err == nil {
-			at, found = lastOccurrence(t, now), true
+			at, found = lastOccurrence(t, latest), true
 		}
 	}
 	if !found {
-		return at, fmt.Errorf("invalid time %q: use %s", text, TimeHelp)
+		return at, fmt.Errorf("invalid time %q: use %s", text, help)
 	}
-	return rejectFuture(at, now, nil)
-}
-
-// rejectFuture returns at and err, or an error if at is after now.
-func rejectFuture(at, now time.Time, err error) (time.Time, error) {
-	if err == nil && at.After(now) {
-		err = fmt.Errorf("%s is in the future", at.Format(time.RFC3339))
-	}
-	return at, err
+	return at, nil
 }
 
 // parseAgo parses a Go duration, or a number with a unit such as "3 days". It returns a function that subtracts the

@@ -31,7 +31,8 @@ func TestWaitFlagWaitsForKilledConsumer(t *testing.T) {
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off", "--group-min-session-timeout", "1s")
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 	addKilledMember(t, s.Addr(), "g", time.Minute)
-	want := regexp.MustCompile(`g: the group has 1 member, worker-7 at 127\.0\.0\.1 \(last heartbeat \d+s ago\); stop its consumers first\. ` +
+	want := regexp.MustCompile(`g: the group has 1 member, worker-7 at 127\.0\.0\.1 \(last heartbeat \d+s ago\); ` +
+		`add --live to keep them running, or stop its consumers first\. ` +
 		`If they were killed, their sessions expire by \d\d:\d\d:\d\d\S+, in (1m0s|5\ds): retry then, or use --execute --wait 1m(\d0s)?\n`)
 	if code, _, stderr := call(t, env, "groups", "seek", "g", "--topic", "t", "--to", "3", "--execute"); code != exit.Failed || !want.MatchString(stderr) {
 		t.Errorf("%d %s", code, stderr)

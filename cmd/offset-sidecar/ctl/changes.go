@@ -53,9 +53,20 @@ func applyPositions(
 	if err != nil {
 		return err
 	}
+	if c.Bool("live") {
+		return applyLive(ctx, c, kafka, wanted, skips)
+	}
+	succeeded, err := commitPositions(ctx, c, kafka, wanted, skips)
+	return cmp.Or(err, skips.err(succeeded))
+}
+
+// commitPositions is applyPositions for valid positions of groups without members. It reports whether any succeeded.
+func commitPositions(
+	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, skips *skipped,
+) (bool, error) {
 	changes, same, newGroups, err := kafka.planChanges(ctx, wanted, skips, c.Stderr, c.Progress("groups compared"))
 	if err != nil {
-		return err
+		return false, err
 	}
 	printNewGroups(ctx, c, kafka, newGroups)
 	possible := slices.DeleteFunc(slices.Clone(changes), func(c change) bool { return c.inUse })
@@ -67,16 +78,16 @@ func applyPositions(
 		}
 		phrase.Fprintf(c.Stdout, "%s to change%s, %d already correct. %s\n",
 			phrase.Quantity(len(possible), "offset"), blocked, same, dryRunNotice(len(possible) > 0))
-		return skips.err(len(possible)+same > 0)
+		return len(possible)+same > 0, nil
 	}
 	done, err := kafka.commit(ctx, possible, byGroup(wanted), skips, c.Progress("groups committed"))
 	writeChanges(c.Stdout, done)
 	phrase.Fprintf(c.Stdout, "%s changed and verified, %d already correct.\n",
 		phrase.Quantity(len(done), "offset"), same)
 	if err != nil {
-		return fmt.Errorf("stopped after %d of %s: %w", len(done), phrase.Quantity(len(possible), "offset"), err)
+		err = fmt.Errorf("stopped after %d of %s: %w", len(done), phrase.Quantity(len(possible), "offset"), err)
 	}
-	return skips.err(len(done)+same > 0)
+	return len(done)+same > 0, err
 }
 
 // dryRunNotice returns the last sentence of a dry run. pending means that --execute would change something.

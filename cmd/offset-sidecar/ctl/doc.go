@@ -8,6 +8,9 @@
 // A subcommand that changes groups or data is a dry run unless --execute is set. If one group or partition fails, it is
 // reported and the others are still processed (skipped.go).
 //
+// The sidecars themselves change a group whose members run. The subcommand sends them a command (control.go) for a seek
+// (live.go) or a pause (pause.go), and reports whether the members follow it (follow.go).
+//
 // Offsets can be read from the files of many tools (positions.go, table.go). Ambiguous input is rejected, because a
 // wrong offset skips records.
 package ctl

@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -51,7 +52,7 @@ func Groups(p *subcommand.Program) *cli.Command {
 		Usage: "show only commits at or after `TIME`: " + phrase.TimeHelp,
 	}}
 	to := func(usage string) []cli.Flag { return []cli.Flag{&cli.StringFlag{Name: "to", Usage: usage}} }
-	return subcommand.CommandGroup("groups", "inspect groups, and reset, export or import their offsets",
+	return subcommand.CommandGroup("groups", "inspect groups, pause them, and reset, export or import their offsets",
 		p.NewCommand("list", "list groups and their states", groupsList, subcommand.ViewFlags()),
 		p.NewCommand("describe GROUP",
 			"show a group's members, partitions, offsets and lag", groupsDescribe, subcommand.ViewFlags()),
@@ -62,12 +63,18 @@ func Groups(p *subcommand.Program) *cli.Command {
 			"show a group's commit history, newest first", groupsHistory, topicFlag, since, subcommand.ViewFlags()),
 		withPartialSuccessHelp(p.NewCommand("undo GROUP",
 			"restore a group's offsets as of an earlier time (dry run without --execute)",
-			groupsUndo, to("`TIME` to restore: "+phrase.TimeHelp),
-			subcommand.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, waitFlag)),
+			groupsUndo, topicFlag, to("`TIME` to restore: "+phrase.TimeHelp),
+			subcommand.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, liveFlags())),
 		withPartialSuccessHelp(p.NewCommand("seek GROUP",
 			"reset a group's offsets in a topic (dry run without --execute)",
 			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest, latest, +N or -N from the current offset, "+
-				"or the first record at or after a time: "+phrase.TimeHelp), BootstrapFlag, ExecuteFlag, waitFlag)),
+				"or the first record at or after a time: "+phrase.TimeHelp), BootstrapFlag, ExecuteFlag, liveFlags())),
+		p.NewCommand("pause GROUP",
+			"stop a running group from consuming all or some partitions (dry run without --execute)",
+			groupsPause(group.PauseAction), pauseFlags(), untilFlag),
+		p.NewCommand("resume GROUP",
+			"let a paused group consume again (dry run without --execute)",
+			groupsPause(group.ResumeAction), pauseFlags()),
 		withPartialSuccessHelp(p.NewCommand("clone FROM TO",
 			"copy the offsets of group FROM to group TO, as for a blue/green deployment (dry run without --execute)",
 			groupsClone, BootstrapFlag, ExecuteFlag, waitFlag)),
@@ -79,7 +86,7 @@ func Groups(p *subcommand.Program) *cli.Command {
 			groupsExport, []cli.Flag{patterns, file, format}, BootstrapFlag)),
 		withPartialSuccessHelp(p.NewCommand("import [FILE|-]",
 			"import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
-			groupsImport, []cli.Flag{patterns, from, inputFormat}, BootstrapFlag, ExecuteFlag, waitFlag)),
+			groupsImport, []cli.Flag{patterns, from, inputFormat}, BootstrapFlag, ExecuteFlag, liveFlags())),
 	)
 }
 
@@ -153,6 +160,9 @@ func formatOf(c *subcommand.Invocation, path string) (string, error) {
 func groupsImport(c *subcommand.Invocation) error {
 	if (len(c.Args) == 1) == (c.String("from") != "") || len(c.Args) > 1 {
 		return usageError(c, "expected either one FILE or --from HOST:PORT")
+	}
+	if err := checkLiveFlags(c); err != nil {
+		return err
 	}
 	ctx, stop := c.Interruptible()
 	defer stop()

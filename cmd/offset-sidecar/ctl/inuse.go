@@ -15,7 +15,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Offsets can be changed only while a group is empty. A killed consumer remains a member until its session times out.
+// Without --live, offsets can be changed only while a group is empty. A killed consumer remains a member until its
+// session times out.
 
 const memberPollInterval = 250 * time.Millisecond
 
@@ -28,7 +29,7 @@ var waitFlag = []cli.Flag{&cli.DurationFlag{
 // waitUntilEmpty waits until the groups have no members or --wait expires. Expiry is not an error: the next step
 // reports the remaining members.
 func waitUntilEmpty(ctx context.Context, c *subcommand.Invocation, k *kafkaClient, groups ...string) error {
-	if k.waitLimit = c.Duration("wait"); k.waitLimit <= 0 || !c.Bool("execute") {
+	if k.waitLimit = c.Duration("wait"); k.waitLimit <= 0 || !c.Bool("execute") || c.Bool("live") {
 		k.waitLimit = 0
 		return nil
 	}
@@ -67,8 +68,8 @@ func (k *kafkaClient) inUseError(id string, members []member) error {
 			phrase.Escape(claimants[0]))
 	}
 	alive, expiresIn := k.memberLiveness(id, members)
-	text := fmt.Sprintf("the group has %s, %s; stop its consumers first",
-		phrase.Quantity(len(members), "member"), formatMembers(members))
+	text := fmt.Sprintf("the group has %s, %s; %sstop its consumers first",
+		phrase.Quantity(len(members), "member"), formatMembers(members), k.liveHint)
 	switch {
 	case alive:
 	case expiresIn == 0:

@@ -43,6 +43,7 @@ type kafkaClient struct {
 
 	adminAddr string        // admin address of the local sidecar, which may not be the one connected to
 	waitLimit time.Duration // the effective --wait
+	liveHint  string        // how the subcommand can change a group that has members, or ""
 }
 
 // connect returns a client after checking that a broker responds at addrs. A nil security means no TLS and no SASL.
@@ -107,6 +108,9 @@ func bootstrap(ctx context.Context, c *subcommand.Invocation) (*kafkaClient, err
 	k, err := connect(ctx, "--bootstrap", addrs, nil)
 	if err == nil {
 		k.adminAddr = config.Admin.Admin
+		if c.Value("live") == false { // the subcommand has the flag, and it is not set
+			k.liveHint = "add --live to keep them running, or "
+		}
 	}
 	return k, err
 }

@@ -22,6 +22,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
+// millisecondLayout formats a time for 'groups undo' as precisely as the history stores it.
+const millisecondLayout = "2006-01-02T15:04:05.000Z07:00"
+
 // groupsUndo implements 'groups undo'.
 func groupsUndo(c *subcommand.Invocation) error {
 	if len(c.Args) != 1 || c.String("to") == "" {
@@ -35,6 +38,10 @@ func groupsUndo(c *subcommand.Invocation) error {
 	if err != nil {
 		return exit.UsageError(fmt.Errorf("--to: %w", err))
 	}
+	topic, partition, err := parseTopicFlag(c)
+	if err = cmp.Or(err, checkLiveFlags(c)); err != nil {
+		return err
+	}
 	resp, err := adminGet(c, "/history/?format=json&group="+url.QueryEscape(c.Args[0]))
 	if err != nil {
 		return err
@@ -43,6 +50,7 @@ func groupsUndo(c *subcommand.Invocation) error {
 	if err := resp.decode(&history); err != nil {
 		return err
 	}
+	history.Filter(topic, partition, time.Time{})
 	known, unknown := history.AsOf(then)
 	var wanted []position
 	for _, o := range known {
@@ -56,8 +64,12 @@ func groupsUndo(c *subcommand.Invocation) error {
 		})
 	}
 	if len(wanted) == 0 {
-		return fmt.Errorf("the history of group %s has no offsets as of %s; see 'offset-sidecar groups history %s'",
-			phrase.Group(history.Group), then.Format(time.RFC3339), phrase.GroupArgs(history.Group))
+		where := ""
+		if topic != "" {
+			where = " for --topic " + phrase.Escape(c.String("topic"))
+		}
+		return fmt.Errorf("the history of group %s has no offsets%s as of %s; see 'offset-sidecar groups history %s'",
+			phrase.Group(history.Group), where, then.Format(time.RFC3339), phrase.GroupArgs(history.Group))
 	}
 	phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n\n",
 		phrase.Group(history.Group), then.Format(time.RFC3339))
@@ -108,7 +120,7 @@ func groupsClone(c *subcommand.Invocation) error {
 // groupsSeek implements 'groups seek'.
 func groupsSeek(c *subcommand.Invocation) error {
 	topic, partition, err := parseTopicFlag(c)
-	if err != nil {
+	if err = cmp.Or(err, checkLiveFlags(c)); err != nil {
 		return err
 	}
 	if len(c.Args) != 1 || topic == "" || c.String("to") == "" {
@@ -167,21 +179,25 @@ func groupsSeek(c *subcommand.Invocation) error {
 			wanted = append(wanted, w)
 		}
 		if len(wanted) == 0 && len(*skips) == 0 {
-			if partition >= 0 && topics[topic].Err == nil {
-				return nil, fmt.Errorf("partition %s does not exist at %s: the topic has %s",
-					phrase.Partition(topic, partition), kafka.label,
-					phrase.Quantity(len(topics[topic].Partitions), "partition"))
-			}
-			hint := partitionHint(topic)
-			if hint != "" {
-				hint = "; " + hint
-			}
-			return nil, fmt.Errorf("topic %s does not exist at %s%s",
-				phrase.Escape(topic), kafka.label, cmp.Or(hint, kafka.suggestTopic(ctx, topic)))
+			return nil, kafka.notFoundError(ctx, topic, partition, topics[topic])
 		}
 		return clampToLogStart(ctx, kafka, wanted, c.Stderr)
 	}
 	return resetGroup(c, c.Args[0], positions)
+}
+
+// notFoundError returns the error for a --topic whose topic or partition does not exist.
+func (k *kafkaClient) notFoundError(ctx context.Context, topic string, partition int32, found kadm.TopicDetail) error {
+	if partition >= 0 && found.Err == nil {
+		return fmt.Errorf("partition %s does not exist at %s: the topic has %s",
+			phrase.Partition(topic, partition), k.label, phrase.Quantity(len(found.Partitions), "partition"))
+	}
+	hint := partitionHint(topic)
+	if hint != "" {
+		hint = "; " + hint
+	}
+	return fmt.Errorf("topic %s does not exist at %s%s",
+		phrase.Escape(topic), k.label, cmp.Or(hint, k.suggestTopic(ctx, topic)))
 }
 
 // suggestTopic returns a "did you mean" hint for a mistyped topic, or "" if no name is similar.
@@ -334,6 +350,6 @@ func groupsDelete(c *subcommand.Invocation) error {
 		"If --bootstrap is a sidecar, 'offset-sidecar groups undo --to %s --execute %s' restores it within a day.\n"+
 		"For offsets committed long ago, undo may restore an earlier value or none; "+
 		"the table above has the exact values.\n",
-		phrase.Group(name), before.Format("2006-01-02T15:04:05.000Z07:00"), phrase.GroupArgs(name))
+		phrase.Group(name), before.Format(millisecondLayout), phrase.GroupArgs(name))
 	return nil
 }

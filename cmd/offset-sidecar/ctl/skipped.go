@@ -51,21 +51,22 @@ func (s skipped) err(partial bool) error {
 	if len(s) == 0 {
 		return nil
 	}
-	var text strings.Builder
 	if partial {
-		text.WriteString("skipped:")
-	} else {
-		text.WriteString("nothing was done:")
+		return exit.PartialError(s.list("skipped:"))
 	}
+	return s.list("nothing was done:")
+}
+
+// list returns an error with the heading and one line for each item.
+func (s skipped) list(heading string) error {
+	var text strings.Builder
+	text.WriteString(heading)
 	for _, r := range s {
 		text.WriteString("\n  " + phrase.Escape(r.what))
 		if len(r.partitions) > 0 {
 			text.WriteString(" in " + strings.Join(r.partitions, ", "))
 		}
 		text.WriteString(": " + strings.ReplaceAll(r.why, "\n", "\n    "))
-	}
-	if partial {
-		return exit.PartialError(errors.New(text.String()))
 	}
 	return errors.New(text.String())
 }

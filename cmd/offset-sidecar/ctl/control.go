@@ -1,0 +1,208 @@
+package ctl
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The sidecars execute a live seek, a pause or a resume on their own. The CLI sends the command, and then only watches.
+
+const (
+	defaultControlWait = 2 * time.Minute
+	streamsProtocol    = "stream" // Kafka Streams' assignor
+)
+
+// errNoControl is wrapped by the error for a response that does not come from a sidecar of this version.
+var errNoControl = errors.New("unexpected response")
+
+// controlWait returns how long to wait for the members to follow a command.
+func controlWait(c *subcommand.Invocation) time.Duration {
+	if c.IsSet("wait") {
+		return c.Duration("wait")
+	}
+	return defaultControlWait
+}
+
+// control sends a command once and returns the group's state. A nil cmd only asks for the state.
+func (k *kafkaClient) control(
+	ctx context.Context, id string, cmd *group.Command, dryRun bool,
+) (*group.Description, error) {
+	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
+	defer cancel()
+	resp, err := router.ControlRequest(id, cmd, dryRun || cmd == nil).RequestWith(ctx, k.raw)
+	if err != nil {
+		return nil, k.wrapErr("group "+phrase.Group(id), err)
+	}
+	if len(resp.Resources) != 1 {
+		return nil, errNoControl
+	}
+	text, code := *cmp.Or(resp.Resources[0].ErrorMessage, new("")), kerr.ErrorForCode(resp.Resources[0].ErrorCode)
+	var d group.Description
+	switch {
+	case code == nil && json.Unmarshal([]byte(text), &d) == nil:
+		d.Control = cmp.Or(d.Control, &group.Control{})
+		return &d, nil
+	case kerr.IsRetriable(code):
+		return nil, k.wrapErr("group "+phrase.Group(id), code)
+	case errors.Is(code, kerr.GroupIDNotFound),
+		errors.Is(code, kerr.InvalidRequest) && cmd != nil && !isKafkaRejection(code, text):
+		return nil, sidecarError{phrase.Escape(text), code}
+	}
+	return nil, fmt.Errorf("%w from %s: %s", errNoControl, k.label, phrase.Escape(cmp.Or(text, fmt.Sprint(code))))
+}
+
+// isRefusal reports whether an error from control is the sidecars' decision, which a retry does not change.
+func isRefusal(err error) bool { return errors.As(err, new(sidecarError)) }
+
+// controlUntil repeats a command through broken connections and failovers, until it has a response or the deadline has
+// passed. The command's id makes that safe.
+func (k *kafkaClient) controlUntil(
+	ctx context.Context, deadline time.Time, id string, cmd *group.Command, dryRun bool,
+) (*group.Description, error) {
+	for {
+		d, err := k.control(ctx, id, cmd, dryRun)
+		if err == nil || isRefusal(err) || errors.Is(err, errNoControl) || time.Now().After(deadline) || !nextPoll(ctx) {
+			return d, err
+		}
+	}
+}
+
+// validate returns the group's state if the sidecars would accept the command.
+func (k *kafkaClient) validate(ctx context.Context, id string, cmd *group.Command) (*group.Description, error) {
+	return k.controlUntil(ctx, time.Now().Add(retryTimeout), id, cmd, true)
+}
+
+// execute sends a command. An error other than a refusal says that the outcome is unknown.
+func (k *kafkaClient) execute(
+	ctx context.Context, deadline time.Time, id string, cmd *group.Command,
+) (*group.Description, error) {
+	d, err := k.controlUntil(ctx, deadline, id, cmd, false)
+	if err != nil && !isRefusal(err) {
+		err = fmt.Errorf("%w; the %s may have been accepted: check 'offset-sidecar groups describe %s'",
+			err, cmd.Action, phrase.GroupArgs(id))
+	}
+	return d, err
+}
+
+// checkControl returns an error unless --bootstrap is a sidecar whose cluster knows live seeks and pauses. what names
+// the flag or subcommand that needs them.
+func (k *kafkaClient) checkControl(ctx context.Context, id, what string) error {
+	versions, _ := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, k.raw)
+	tooOld := versions != nil && !slices.ContainsFunc(versions.ApiKeys, func(key kmsg.ApiVersionsResponseApiKey) bool {
+		return key.ApiKey == kmsg.IncrementalAlterConfigs.Int16()
+	})
+	if tooOld {
+		return fmt.Errorf("%s is a Kafka broker before 2.3, or an older sidecar in front of one; "+
+			"%s needs the --listen address of a sidecar of this version", k.label, what)
+	}
+	switch _, err := k.validate(ctx, id, nil); {
+	case err == nil || isRefusal(err):
+		return nil
+	case !errors.Is(err, errNoControl):
+		return err
+	}
+	if owners, _ := k.requestOwners(ctx, ownerSidecars, []string{id}, true); len(owners) > 0 {
+		return fmt.Errorf("the sidecars at %s run an older version, which does not support %s; "+
+			"upgrade all of them first ('offset-sidecar members' lists the versions)", k.label, what)
+	}
+	return fmt.Errorf("%s is a Kafka broker, and %s needs a sidecar; set --bootstrap to a sidecar's --listen address",
+		k.label, what)
+}
+
+// nextPoll sleeps until the next poll is due. It reports false if the command was interrupted.
+func nextPoll(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(memberPollInterval):
+		return true
+	}
+}
+
+// ownerOf returns the member to which a partition is assigned, or nil.
+func ownerOf(d *group.Description, p group.Partition) *group.MemberName {
+	for i := range d.Members {
+		for _, t := range d.Members[i].Partitions {
+			if t.Topic == p.Topic && slices.Contains(t.Partitions, p.Index) {
+				return &d.Members[i].MemberName
+			}
+		}
+	}
+	return nil
+}
+
+// hasSubscriber reports whether a member subscribes to a topic. One whose subscription is not known yet counts.
+func hasSubscriber(d *group.Description, topic string) bool {
+	return slices.ContainsFunc(d.Members, func(m group.MemberDescription) bool {
+		if m.Pattern == "" {
+			return len(m.Topics) == 0 || slices.Contains(m.Topics, topic)
+		}
+		matches, err := regexp.MatchString("^(?:"+m.Pattern+")$", topic)
+		return matches || err != nil || slices.Contains(m.Topics, topic)
+	})
+}
+
+// blockers returns the members for which a command waits: those that hold up a rebalance, or else those that have not
+// released a withheld partition.
+func blockers(d *group.Description) []group.MemberName {
+	return d.Control.Holding
+}
+
+// memberNames lists the first few members for a message.
+func memberNames(all []group.MemberName) string {
+	var names []string
+	for _, m := range all {
+		names = append(names, m.String())
+	}
+	return phrase.ShortList(names, " and ")
+}
+
+// progress prints the state of a command as it changes.
+type progress struct {
+	c     *subcommand.Invocation
+	group string
+	last  map[string]string // by subject
+}
+
+// update prints text unless it is empty or the last one printed about the subject.
+func (p *progress) update(subject, text string) {
+	if p.last == nil {
+		p.last = map[string]string{}
+	}
+	if text != "" && p.last[subject] != text {
+		p.last[subject] = text
+		phrase.Fprintf(p.c.Stdout, "%s: %s\n", phrase.Group(p.group), text)
+	}
+}
+
+// poll returns the group's state. It returns neither a state nor an error if the next poll may succeed.
+func (p *progress) poll(ctx context.Context, k *kafkaClient) (*group.Description, error) {
+	d, err := k.control(ctx, p.group, nil, true)
+	switch {
+	case isRefusal(err):
+		return nil, errors.New("the sidecars no longer have the group: it was deleted or migrated, or they lost their data")
+	case err != nil && ctx.Err() == nil:
+		p.update("error", err.Error()+"; retrying")
+	}
+	return d, nil
+}
+
+// members prints which members the command waits for.
+func (p *progress) members(d *group.Description) {
+	if waiting := blockers(d); len(waiting) > 0 {
+		p.update("waiting", "waiting for "+memberNames(waiting))
+	}
+}
