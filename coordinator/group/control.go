@@ -87,16 +87,15 @@ type control struct {
 // Run executes a command. With dryRun it only validates it. An error is a *Problem.
 func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	s, g := e.s, e.s.findAndLoad(id)
-	events := DecodeEvents(s.Lookup(EventsRecord, id))
-	if slices.ContainsFunc(events, func(ev Event) bool { return ev.ID == cmd.ID }) {
+	c, events := cmp.Or(s.controls[id], &control{group: g}), DecodeEvents(s.Lookup(EventsRecord, id))
+	// If the command's event is the last one, the append may have been truncated after it. A pause can be repeated.
+	repeated := slices.IndexFunc(events, func(ev Event) bool { return ev.ID == cmd.ID })
+	seeks := slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Command == cmd.ID })
+	if seeks || repeated >= 0 && repeated < len(events)-1 {
 		return nil
 	}
-	if p := s.checkCommand(g, cmd); p != nil {
+	if p := s.checkCommand(g, cmd, repeated >= 0); p != nil {
 		return p
-	}
-	c := s.controls[id]
-	if c == nil {
-		c = &control{group: g}
 	}
 	next := c.Control
 	if cmd.Action == SeekAction {
@@ -112,7 +111,9 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	}
 	c.Control = next
 	c.start(s)
-	s.addEvent(id, events, cmd)
+	if repeated < 0 {
+		s.addEvent(id, events, cmd)
+	}
 	if isStreams(g.machine()) && cmd.Action != ResumeAction {
 		// Streams exits if its partitions differ from the tasks in its user data, whose format is private.
 		e.RemoveMembers(id, fmt.Sprintf("an operator's %s removes the members of a Kafka Streams group", cmd.Action))
@@ -129,7 +130,7 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 }
 
 // checkCommand returns why a group cannot follow a command, or nil. g may be nil.
-func (s *State) checkCommand(g *group, cmd *Command) *Problem {
+func (s *State) checkCommand(g *group, cmd *Command, repeated bool) *Problem {
 	seeks, info := cmd.Action == SeekAction, g.machine().info()
 	invalid := func(t Target) bool {
 		if seeks {
@@ -156,7 +157,7 @@ func (s *State) checkCommand(g *group, cmd *Command) *Problem {
 		}
 	case !seeks && isStreams(g.machine()) && slices.ContainsFunc(cmd.Targets, namesTopic):
 		return &Problem{Cause: "a Kafka Streams group can only be paused as a whole", Hint: "remove --topic"}
-	case info.empty && s.hasOutsideCommit(g):
+	case info.empty && !repeated && s.hasOutsideCommit(g):
 		return &Problem{
 			Cause: fmt.Sprintf("a client that is not a member has committed in the last %v; "+
 				"consumers that use assign() follow neither a seek nor a pause", assignedManuallyFor),
@@ -249,7 +250,7 @@ func (s *State) controlsMayWrite(req kmsg.Request) bool {
 	traits := api.TraitsOf(req)
 	return slices.ContainsFunc(api.GroupsOf(req), func(id string) bool {
 		c := s.controls[id]
-		return (traits.Heartbeat || traits.Waits) && c.isBusy() || traits.Fetches && c != nil && c.hasPhase(Written)
+		return (traits.Heartbeat || traits.Waits) && c.isBusy() || traits.Fetches && c != nil && len(c.Seeks) > 0
 	})
 }
 

@@ -51,7 +51,9 @@ func (s *State) addEvent(id string, events []Event, cmd *Command) {
 func (s *State) addMoves(id string, seeks []*Seek) {
 	events := DecodeEvents(s.Lookup(EventsRecord, id))
 	for _, seek := range seeks {
-		if i := slices.IndexFunc(events, func(e Event) bool { return e.ID == seek.Command }); i >= 0 {
+		i := slices.IndexFunc(events, func(e Event) bool { return e.ID == seek.Command })
+		listed := func(m Move) bool { return m.Topic == seek.Topic && m.Partition == seek.Partition }
+		if i >= 0 && !slices.ContainsFunc(events[i].Moves, listed) {
 			move := Move{seek.Topic, seek.TopicID, seek.Partition, seek.From, seek.Offset, s.now.UnixMilli()}
 			events[i].Moves = append(events[i].Moves, move)
 		}

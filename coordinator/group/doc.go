@@ -84,6 +84,11 @@
 // offsets and removes members, through [State.Edit] (edit.go). For a group whose offsets live upstream, it validates
 // the sender of a request with [State.CheckMember].
 //
+// # Seeks and pauses
+//
+// An operator's command ([Editor.Run]) withholds partitions from a running group, to pause them (pause.go) or to move
+// their offsets (seek.go, seek_guard.go). Its state is one more record of the group (control.go).
+//
 // # Diagnostics
 //
 // [Effects] also lists finished rebalances with their causes (cause.go) and rejected requests with an explanation

@@ -32,6 +32,8 @@ type fleet struct {
 	faultsOff bool                 // stop injecting faults
 	started   int
 	trace     []string
+
+	changed func(*consumer) // is called when a client may have revoked partitions
 }
 
 // consumer is a simulated client. It uses KIP-848, or the classic protocol with eager or cooperative rebalancing.
@@ -53,6 +55,7 @@ type consumer struct {
 
 func newFleet(t *testing.T, seed uint64) *fleet {
 	f := &fleet{world: newWorld(t, scriptConfig()), Rand: rand.New(rand.NewPCG(seed, 1)), waiting: map[uint64]*consumer{}}
+	f.changed = func(*consumer) {}
 	t.Cleanup(func() {
 		for _, line := range f.trace[max(0, len(f.trace)-120):] {
 			if t.Failed() {
@@ -140,6 +143,7 @@ func (f *fleet) round() {
 		if c.inFlight == nil {
 			f.ordinals[c.conn]++
 			c.inFlight, c.ordinal = f.next(c), f.ordinals[c.conn]
+			f.changed(c)
 		}
 		f.waiting[f.calls+1], c.parked = c, true
 		e := f.step(c.conn, c.conn, c.inFlight, c.ordinal)
@@ -181,6 +185,7 @@ func (f *fleet) deliver(e Effects) {
 		}
 		f.tracef("%s hears %s", c.conn, showResponse(r.Response))
 		f.handleResponse(c, r.Response)
+		f.changed(c)
 	}
 	f.checkReaders()
 }

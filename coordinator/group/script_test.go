@@ -34,6 +34,9 @@ import (
 //	refusals                                    print the rejections since the last such directive
 //	closed CONNECTION…                          report that the clients closed these connections
 //	configure G NAME=VALUE…                     override group settings; a name without a value removes its override
+//	seek G orders/0:5… [id=X]                   run a command, and print the group's pauses and seeks
+//	pause, resume G [orders[/0]]… [for=D]       likewise
+//	control G, events G                         print its pauses and seeks, or its events
 //	quiet                                       stop printing records
 //	state                                       print the groups, members, offsets and sessions
 //
@@ -113,6 +116,19 @@ func (s *scriptRunner) directive(d *datadriven.TestData) string {
 			offsets = append(offsets, a.Key)
 		}
 		took(s.importOffsets(d.CmdArgs[0].Key, offsets...))
+	case "seek", "pause", "resume":
+		s.command(&out, d)
+		s.checkParked()
+	case "control":
+		s.showControl(&out, d.CmdArgs[0].Key)
+	case "events":
+		for _, e := range DecodeEvents(s.state.Lookup(EventsRecord, d.CmdArgs[0].Key)) {
+			fmt.Fprintf(&out, "%s at %s", e.Action, s.at(e.At.UnixMilli()))
+			for _, m := range e.Moves {
+				fmt.Fprintf(&out, ", %s/%d from %d to %d", m.Topic, m.Partition, m.From, m.To)
+			}
+			fmt.Fprintln(&out)
+		}
 	case "remove-members":
 		took(s.record(s.state.Edit(s.now, func(e Editor) { e.RemoveMembers(d.CmdArgs[0].Key, "others took over") })))
 		s.checkParked()

@@ -55,6 +55,8 @@ type Seek struct {
 	Since   int64     `json:"since_ms"` // Unix milliseconds when it was last requested, written or fetched
 	// Deferred is a commit that was acknowledged but is not stored yet, because it may be stale; or 0.
 	Deferred int64 `json:"deferred,omitempty"`
+	// Reader is a checksum of the id of the member that has last fetched the offset, while the guard lasts.
+	Reader uint32 `json:"reader,omitempty"`
 
 	guard // seek_guard.go
 }
@@ -105,11 +107,9 @@ func withSeeks(older, newer []Seek) []Seek {
 	})
 }
 
-func (c *control) hasPhase(phase SeekPhase) bool {
-	return slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Phase == phase })
+func (c *control) isReleasing() bool {
+	return slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Phase == Releasing })
 }
-
-func (c *control) isReleasing() bool { return c.hasPhase(Releasing) }
 
 // releases reports whether a seek waits for a partition to be released.
 func (c *control) releases(p Partition) bool {

@@ -10,7 +10,7 @@ import (
 // An application may finish its batch while its client rejoins, and then commit its old position with the new
 // generation. Such a stale commit would undo a seek, so it is acknowledged but not stored:
 //
-//   - before the partition's owner has fetched the offset, any commit;
+//   - any commit from a member that has not fetched the offset;
 //   - after that, a commit below the new offset;
 //   - after a backward seek, a commit at or above the old offset. That may also come from a consumer that has caught
 //     up, and most never repeat a commit. So it is deferred until the guard ends, and dropped if a lower one follows.
@@ -24,11 +24,19 @@ const (
 
 // guard is the part of a Seek that is not replicated. After a failover, the guard is only more cautious.
 type guard struct {
-	reader           string    // the member that has fetched the offset
 	droppingSince    time.Time // the owner's first commit without a fetch
 	commits          int       // of different offsets, since the fetch
 	last             int64     // the last of them
 	deferredMetadata string
+}
+
+func (seek *Seek) isGuarded(now time.Time) bool {
+	followed := seek.Phase == Fetched || seek.Phase == Committed
+	return seek.Phase == Written || followed && now.Sub(time.UnixMilli(seek.Since)) < guardFor
+}
+
+func (seek *Seek) isReader(member string) bool {
+	return seek.Phase != Written && seek.Reader == crc([]byte(member))
 }
 
 // fetched advances the seeks in partitions whose owner has sent the current request. A classic member does not identify
@@ -42,16 +50,21 @@ func (c *control) fetched(s *State, req *kmsg.OffsetFetchRequestGroup, topic str
 	for _, index := range partitions {
 		p := Partition{topic, index}
 		seek := c.seekOf[p]
-		if seek == nil || seek.Phase != Written {
+		if seek == nil || !seek.isGuarded(s.now) {
 			continue
 		}
 		if senders == nil {
 			senders = c.possibleSenders(s, stringOrEmpty(req.MemberID))
 		}
-		if i := slices.IndexFunc(senders, func(id string) bool { return c.owns(id, p) }); i >= 0 {
-			seek.Phase, seek.Since, seek.reader = Fetched, s.now.UnixMilli(), senders[i]
-			c.markChanged(s)
+		i := slices.IndexFunc(senders, func(id string) bool { return c.owns(id, p) })
+		if i < 0 || seek.isReader(senders[i]) {
+			continue
 		}
+		if seek.Phase == Written {
+			seek.Phase, seek.Since = Fetched, s.now.UnixMilli()
+		}
+		seek.Reader, seek.commits = crc([]byte(senders[i])), 0
+		c.markChanged(s)
 	}
 }
 
@@ -99,7 +112,7 @@ func (c *control) admitsCommit(s *State, member, topic string, p *kmsg.OffsetCom
 }
 
 func (c *control) judgeCommit(s *State, seek *Seek, member string, p *kmsg.OffsetCommitRequestTopicPartition) bool {
-	guarded := seek.Phase == Written || s.now.Sub(time.UnixMilli(seek.Since)) < guardFor
+	guarded := seek.isGuarded(s.now)
 	wasRemoved := func(m MemberName) bool { return m.Client == displayName(s.in.Client.ID) }
 	switch {
 	case seek.Phase == Releasing, seek.Phase == Ignored, seek.Phase == Replaced:
@@ -109,9 +122,7 @@ func (c *control) judgeCommit(s *State, seek *Seek, member string, p *kmsg.Offse
 	case c.group.machine().info().empty:
 		seek.Phase = Replaced
 		return true
-	case guarded && member != seek.reader && !c.owns(member, seek.partition()):
-		return false // kafka-go commits for partitions that it no longer has
-	case seek.Phase == Written:
+	case seek.Phase == Written && c.owns(member, seek.partition()):
 		if seek.droppingSince.IsZero() {
 			seek.droppingSince = s.now
 		}
@@ -119,6 +130,8 @@ func (c *control) judgeCommit(s *State, seek *Seek, member string, p *kmsg.Offse
 			seek.Phase, seek.Since = Ignored, s.now.UnixMilli()
 		}
 		return seek.Phase == Ignored
+	case guarded && !seek.isReader(member):
+		return false // kafka-go even commits for partitions that it no longer has
 	}
 	behind, caughtUp := p.Offset < seek.Offset, seek.Offset < seek.From && p.Offset >= seek.From
 	if !behind {
@@ -145,7 +158,7 @@ func (c *control) judgeCommit(s *State, seek *Seek, member string, p *kmsg.Offse
 func (c *control) endGuards(s *State) {
 	for i := range c.Seeks {
 		seek := &c.Seeks[i]
-		if seek.Deferred == 0 || seek.Phase == Releasing || s.now.Sub(time.UnixMilli(seek.Since)) < guardFor {
+		if seek.Deferred == 0 || seek.Phase == Releasing || seek.isGuarded(s.now) {
 			continue
 		}
 		if o, ok := c.stored(s, seek); ok && !o.imported && o.offset < seek.Deferred {

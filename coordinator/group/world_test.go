@@ -169,6 +169,7 @@ func (w *world) check() {
 	if w.state.Size().Keys != keys {
 		w.t.Fatalf("%d keys have a record, and %d are counted", keys, w.state.Size().Keys)
 	}
+	clear(rebuilt.controlRecords) // or an unfinished seek would start another rebalance
 	rebuilt.Activate(w.now, 0)
 	for id, g := range w.state.groups {
 		if n, is := g.machine().(*consumerGroup); is {
@@ -303,6 +304,7 @@ func classicIn(g *group) *classicGroup {
 // dumpDurableState formats everything that a State derives from its records.
 func dumpDurableState(s *State) string {
 	var b strings.Builder
+	fmt.Fprintf(&b, "controls %s %s\n", s.controlRecords, s.eventRecords)
 	fmt.Fprintf(&b, "opaque %x %x %x\nconfigs %x\n", s.ownerRecords, s.lapseRecords, s.removalRecords, s.configs)
 	for _, id := range s.sortedGroups() {
 		g := s.groups[id]

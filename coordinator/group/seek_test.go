@@ -1,0 +1,246 @@
+package group
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// An operator seeks, pauses and resumes the fleet of TestMixedProtocolsNeverShareAPartition. Its consumers keep their
+// position if they get a partition back, and commit stale positions. No stale commit is stored, every seek is followed,
+// and in the end exactly the partitions that are not paused are read.
+func TestSeeksAreFollowedDespiteFaults(t *testing.T) {
+	seeds := uint64(40)
+	if os.Getenv("E2E_LONG") != "" {
+		seeds = 600
+	}
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			f := &seekingFleet{fleet: newFleet(t, seed), readers: map[*consumer]*positions{}, sought: map[int32]int64{}}
+			f.changed = f.dropPositions
+			f.run()
+		})
+	}
+}
+
+// seekStride separates the targets of seeks, so that any offset shows which seek it continues from.
+const seekStride = 10_000
+
+type seekingFleet struct {
+	*fleet
+	readers  map[*consumer]*positions
+	sought   map[int32]int64 // the last target in each partition
+	commands int
+}
+
+// positions is where a consumer reads, and where it did in the partitions that it has lost.
+type positions struct {
+	current, stale map[int32]int64
+	lostAt         map[int32]time.Time
+}
+
+func (f *seekingFleet) run() {
+	onlyClassic := f.IntN(3) == 0
+	for range 100 {
+		switch n := f.IntN(30); {
+		case n < 2 && len(f.clients) < 4 || len(f.clients) == 0:
+			f.start()
+			if c := f.clients[len(f.clients)-1]; onlyClassic {
+				c.classic, c.id = true, ""
+			}
+		case n == 2:
+			f.stop(f.IntN(len(f.clients)), f.IntN(2) == 0)
+		case n >= 3 && n < 8:
+			f.command([]Action{SeekAction, SeekAction, SeekAction, PauseAction, ResumeAction}[n-3], f.Int32N(3))
+		}
+		f.consume(1)
+	}
+	if f.faultsOff = true; len(f.clients) == 0 {
+		f.start()
+	}
+	f.consume(120)
+	f.checkProgress()
+	f.command(ResumeAction, AllPartitions)
+	f.consume(20)
+	f.checkProgress()
+	f.advance(reportSeekFor+idleControlTick, f.deliver)
+	if record := f.state.Lookup(ControlRecord, "g"); record != nil {
+		f.t.Fatalf("the control record remains: %s", record)
+	}
+}
+
+// command runs a command, and repeats it after a failover as the CLI does.
+func (f *seekingFleet) command(action Action, partition int32) {
+	f.commands++
+	cmd := &Command{ID: fmt.Sprint(f.commands), Action: action, Targets: []Target{{Topic: "orders", Partition: partition}}}
+	if action == SeekAction {
+		cmd.Targets[0].Offset = (f.Int64N(9)*1000 + int64(f.commands)) * seekStride
+	}
+	for {
+		var err error
+		e := f.record(f.state.Edit(f.now, func(e Editor) { err = e.Run("g", cmd, f.topics, false) }))
+		if f.tracef("%s %v: %v", action, cmd.Targets, err); err != nil {
+			return
+		}
+		if f.faultsOff || f.IntN(4) > 0 {
+			f.deliver(e)
+			break
+		}
+		f.truncateAndFailOver(e)
+	}
+	if action == SeekAction {
+		f.sought[partition] = cmd.Targets[0].Offset
+		for _, r := range f.readers { // a batch does not outlast two seeks
+			delete(r.stale, partition)
+		}
+	}
+}
+
+// dropPositions forgets the positions in revoked partitions. An eager consumer keeps them while it rejoins.
+func (f *seekingFleet) dropPositions(c *consumer) {
+	r := f.readers[c]
+	if r == nil || c.classic && c.eager && c.id != "" && (c.rejoins || !c.synced) {
+		return
+	}
+	for p, offset := range r.current {
+		if !slices.Contains(indexes(c.reads), p) {
+			delete(r.current, p)
+			r.stale[p], r.lostAt[p] = offset, f.now
+		}
+	}
+}
+
+// consume lets each consumer fetch, read and commit after each round.
+func (f *seekingFleet) consume(rounds int) {
+	for range rounds {
+		f.round()
+		for _, c := range f.clients {
+			if f.readers[c] == nil {
+				f.readers[c] = &positions{map[int32]int64{}, map[int32]int64{}, map[int32]time.Time{}}
+			}
+			f.dropPositions(c)
+			f.read(c, f.readers[c])
+		}
+		f.checkOffsets()
+	}
+}
+
+func (f *seekingFleet) read(c *consumer, r *positions) {
+	send := func(format string, args ...any) kmsg.Response {
+		text := fmt.Sprintf(format, args...)
+		e := f.step(c.conn+"-offsets", "", parseRequest(f.t, f.topics, text), 0)
+		f.takeReplies(e)
+		f.tracef("%s sends %s: %s", c.conn, text, showResponse(e.Replies[0].Response))
+		return e.Replies[0].Response
+	}
+	commit := func(p int32, offset int64) {
+		send("commit v9 member=%s generation=%d offsets=orders/%d:%d", c.id, c.epoch, p, offset)
+	}
+	for _, p := range indexes(c.reads) {
+		stale, hasStale := r.stale[p]
+		hasStale = hasStale && f.now.Sub(r.lostAt[p]) < guardFor
+		delete(r.stale, p)
+		if hasStale && f.IntN(2) == 0 {
+			commit(p, stale)
+		}
+		if _, known := r.current[p]; !known {
+			resp := send("fetch v7 topics=orders/%d", p).(*kmsg.OffsetFetchResponse)
+			r.current[p] = max(0, resp.Topics[0].Partitions[0].Offset)
+		}
+		if hasStale && f.IntN(2) == 0 {
+			commit(p, stale)
+		}
+		r.current[p]++
+		commit(p, r.current[p])
+	}
+}
+
+func (f *seekingFleet) checkOffsets() {
+	for p, target := range f.sought {
+		seek := f.state.controls["g"].seekIn(Partition{"orders", p})
+		o, _ := f.state.Offset("g", Partition{"orders", p}, f.topics)
+		if (seek == nil || seek.Phase != Releasing) && o.Offset/seekStride != target/seekStride {
+			f.t.Fatalf("partition %d is at %d after a seek to %d: %+v", p, o.Offset, target, seek)
+		}
+	}
+}
+
+func (f *seekingFleet) checkProgress() {
+	control := f.state.controls["g"]
+	for p := range int32(3) {
+		position, read := int64(0), false
+		for _, c := range f.clients {
+			if slices.Contains(indexes(c.reads), p) {
+				position, read = f.readers[c].current[p], true
+			}
+		}
+		seek := control.seekIn(Partition{"orders", p})
+		switch paused := control != nil && control.Pauses.Has(Partition{"orders", p}); {
+		case read == paused:
+			f.t.Fatalf("partition %d: read is %v, and so is paused: %s", p, read, f.state.Lookup(ControlRecord, "g"))
+		case read && position/seekStride != f.sought[p]/seekStride:
+			f.t.Fatalf("partition %d is read at %d after a seek to %d", p, position, f.sought[p])
+		case seek != nil && seek.Phase != Committed && (!paused || seek.Phase == Releasing):
+			f.t.Fatalf("the seek in partition %d has ended as %s", p, seek.Phase)
+		}
+	}
+}
+
+// command runs a seek, pause or resume directive.
+func (s *scriptRunner) command(out *strings.Builder, d *datadriven.TestData) {
+	s.ids++
+	cmd := &Command{ID: fmt.Sprint(s.ids), Action: Action(d.Cmd)}
+	for _, a := range d.CmdArgs[1:] {
+		t, fields := Target{Partition: AllPartitions}, strings.NewReplacer("/", " ", ":", " ").Replace(a.Key)
+		switch a.Key {
+		case "id":
+			cmd.ID = a.Vals[0]
+		case "for":
+			by, _ := time.ParseDuration(a.Vals[0])
+			cmd.Until = s.now.Add(by)
+		default:
+			_, _ = fmt.Sscan(fields, &t.Topic, &t.Partition, &t.Offset) // the later ones are optional
+			cmd.Targets = append(cmd.Targets, t)
+		}
+	}
+	if cmd.Targets == nil {
+		cmd.Targets = []Target{{Partition: AllPartitions}}
+	}
+	s.write(out, s.record(s.state.Edit(s.now, func(e Editor) {
+		if err := e.Run(d.CmdArgs[0].Key, cmd, s.topics, false); err != nil {
+			fmt.Fprintln(out, "refused:", err)
+		}
+	})))
+	s.showControl(out, d.CmdArgs[0].Key)
+}
+
+// showControl prints a group's pauses and seeks, with the stored offsets of the latter.
+func (s *scriptRunner) showControl(out *strings.Builder, id string) {
+	c := s.state.controls[id].describe()
+	if c == nil {
+		return
+	}
+	for _, p := range c.Pauses {
+		fmt.Fprintf(out, "%s %q/%d\n", map[bool]string{false: "paused", true: "except"}[p.Resumed], p.Topic, p.Partition)
+	}
+	for _, seek := range c.Seeks {
+		o, _ := s.state.Offset(id, seek.partition(), s.topics)
+		fmt.Fprintf(out, "%s/%d from %d to %d: %s, stored %d", seek.Topic, seek.Partition, seek.From, seek.Offset, seek.Phase, o.Offset)
+		if seek.Deferred != 0 {
+			fmt.Fprintf(out, ", deferred %d", seek.Deferred)
+		}
+		fmt.Fprintln(out)
+	}
+	for _, m := range c.Holding {
+		fmt.Fprintln(out, "waits for", m.ID)
+	}
+	for _, m := range c.Removed {
+		fmt.Fprintln(out, "removed", m.ID)
+	}
+}

@@ -1,0 +1,63 @@
+package router_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// expectCommand sends a command for group g, and checks the error code and a part of the message.
+func expectCommand(w *sidecar, action group.Action, code, text string) {
+	w.T.Helper()
+	cmd := &group.Command{ID: time.Now().String() + string(action), Action: action, Targets: []group.Target{{Topic: "orders", Offset: 2}}}
+	operator := &fleetMember{fleet: &fleet{sidecar: w}, session: w.Session(201)}
+	result := operator.send(router.ControlRequest("g", cmd, false)).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
+	if errorName(result.ErrorCode) != code || !strings.Contains(*result.ErrorMessage, text) {
+		w.T.Errorf("%s: got %s with %q, want %s with %q", action, errorName(result.ErrorCode), *result.ErrorMessage, code, text)
+	}
+}
+
+func TestSeekIsMirrored(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		expectCommand(w, group.SeekAction, "GROUP_ID_NOT_FOUND", "no consumer has used the group")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(time.Minute)
+		expectCommand(w, group.SeekAction, "NONE", `"phase":"written"`)
+		time.Sleep(time.Minute)
+		w.ExpectUpstreamOffset(2)
+	})
+}
+
+// The upstream cluster would assign the paused partitions.
+func TestPausedGroupIsNotHandedOver(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(time.Minute)
+		expectCommand(w, group.PauseAction, "NONE", `"pauses"`)
+		w.Failover()
+		operator := &fleetMember{fleet: f, session: w.Session(202)}
+		resp := operator.send(router.HomesRequest("upstream", []string{"g"}, false)).(*kmsg.IncrementalAlterConfigsResponse)
+		if got := *resp.Resources[0].ErrorMessage; !strings.Contains(got, "paused") {
+			t.Errorf("the handover returned %q", got)
+		}
+		expectCommand(w, group.ResumeAction, "NONE", "")
+		f.migrate("upstream")
+		expectCommand(w, group.SeekAction, "INVALID_REQUEST", "the upstream cluster owns the group")
+	})
+}
+
+func TestTransactionalGroupIsNotSought(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		epoch := int16(0)
+		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 8), 5*time.Second), "NONE")
+		expectCommand(w, group.SeekAction, "INVALID_REQUEST", "in transactions")
+	})
+}
