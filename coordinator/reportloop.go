@@ -41,7 +41,7 @@ func (c *Coordinator) serveReport(r *Request) {
 	req, activeCtx := r.Body.(*kmsg.DescribeConfigsRequest), c.sessions.Context()
 	var one *report.Report
 	var all *report.List
-	events := c.state.Lookup(group.EventsRecord, req.Resources[0].ResourceName)
+	events := c.state.Lookup(group.EventsRecord, req.Resources[0].ResourceName) // decoded off the loop
 	switch resource := &req.Resources[0]; {
 	case resource.ConfigNames[0] == report.HistoryConfigName: // read below
 	case resource.ResourceName == "" && resource.ConfigNames[0] == report.ConfigName:
@@ -55,6 +55,7 @@ func (c *Coordinator) serveReport(r *Request) {
 		resource := &req.Resources[0]
 		switch {
 		case one != nil:
+			one.Events = group.DecodeEvents(events)
 			one.Complete(activeCtx, c.upstream, reportLoop{c}, &c.lagResults, c.metrics)
 			value = one
 		case all != nil:

@@ -211,7 +211,7 @@ func reduceTopics(add func(sum float64, t *GroupTopic) float64) func(*row) float
 }
 
 func groupStatus(r *row) float64 {
-	return valueIf(r.group.Status > StatusUnknown, float64(r.group.Status))
+	return valueIf(r.group.Status > StatusUnknown, statusNumbers[r.group.Status])
 }
 
 func addLag(sum float64, t *GroupTopic) float64 { return sum + float64(t.Lag) }
@@ -251,7 +251,7 @@ var groupSeries = []struct {
 		"Always 1. The type label is the group's protocol: classic or consumer."},
 	{"", "offset_sidecar_group_members", perGroup, byGroup, members, "Members of the group."},
 	{"", "offset_sidecar_group_status", perGroup, byGroup, groupStatus,
-		"Status of the group's worst partition. 1: idle (nothing to consume), 2: moving, 3: behind (lag is growing), 4: uncommitted (its member has never committed), 5: unread (no consumer), 6: stalled."},
+		"Status of the group's worst partition. 0: paused, 1: idle (nothing to consume), 2: moving, 3: behind (lag is growing), 4: uncommitted (its member has never committed), 5: unread (no consumer), 6: stalled."},
 	{"", "offset_sidecar_group_unprotected", perGroup, byGroup, func(r *row) float64 { return valueIf(r.group.Unprotected, 1) },
 		"1 if the group has members but no claim. A consumer that bypasses the sidecars could join the same group upstream."},
 	{"", "offset_sidecar_group_commits_total", perGroup, byGroup, commits, "Offsets committed by the group since this sidecar became active, counted per partition."},

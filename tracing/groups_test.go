@@ -275,3 +275,13 @@ func BenchmarkScrape(b *testing.B) {
 		})
 	}
 }
+
+func TestStatusNumbersAreStable(t *testing.T) {
+	for name, want := range map[string]float64{
+		"paused": 0, "idle": 1, "moving": 2, "behind": 3, "uncommitted": 4, "unread": 5, "stalled": 6,
+	} {
+		if got := groupStatus(&row{group: &Group{Status: StatusOf(name)}}); got != want {
+			t.Errorf("%s is %v, want %v", name, got, want)
+		}
+	}
+}

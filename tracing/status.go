@@ -11,13 +11,20 @@ const (
 	StatusUnknown     Status = iota // not determined yet
 	StatusIdle                      // nothing to consume
 	StatusMoving                    // consuming, with steady or shrinking lag
+	StatusPaused                    // paused by an operator
 	StatusBehind                    // consuming, with growing lag
 	StatusUncommitted               // assigned to a member that has never committed in it
 	StatusUnread                    // has records, but no assigned member and no commits
 	StatusStalled                   // assigned and has records, but the offset does not advance
 )
 
-var statusNames = [...]string{"", "idle", "moving", "behind", "uncommitted", "unread", "stalled"}
+var statusNames = [...]string{"", "idle", "moving", "paused", "behind", "uncommitted", "unread", "stalled"}
+
+// statusNumbers are the values of offset_sidecar_group_status. Alert rules compare them with >=, so paused is lowest.
+var statusNumbers = [...]float64{
+	StatusPaused: 0, StatusIdle: 1, StatusMoving: 2, StatusBehind: 3, StatusUncommitted: 4, StatusUnread: 5,
+	StatusStalled: 6,
+}
 
 // String returns the name used in all output, or "" for StatusUnknown.
 func (s Status) String() string { return statusNames[s] }

@@ -9,6 +9,14 @@ const tickIntervals = [minute, 2 * minute, 5 * minute, 10 * minute, 15 * minute,
 const timeFormat = new Intl.DateTimeFormat([], { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' })
 const dayFormat = new Intl.DateTimeFormat([], { day: 'numeric', month: 'short' })
 
+// markerKinds has each kind's symbol in text, and its shape from the top left corner.
+export const markerKinds = {
+  rebalance: { symbol: '▼', path: 'h10l-5,8z' },
+  seek: { symbol: '◆', path: 'm5,-1l6,6l-6,6l-6,-6z' },
+  pause: { symbol: '■', path: 'h10v10h-10z' },
+  resume: { symbol: '►', path: 'l11,5l-11,5z' },
+}
+
 // roundUp returns the top of the y axis for values up to n.
 function roundUp(n) {
   if (n <= 4) return 4
@@ -16,8 +24,8 @@ function roundUp(n) {
   return [1, 2, 4, 5, 8, 10].map(m => m * magnitude).find(m => m >= n)
 }
 
-// drawChart draws points {at, lag} between from and to; a null lag is unknown. Each marker {at, text} becomes a vertical
-// line. selected is the point to highlight, if any.
+// drawChart draws points {at, lag} between from and to; a null lag is unknown. Each marker {at, kind, text} becomes a
+// vertical line. selected is the point to highlight, if any.
 export function drawChart(svg, { from, to, width, points, markers, selected }) {
   const yMax = roundUp(points.reduce((n, p) => Math.max(n, p.lag ?? 0), 0))
   const x = at => (at - from) / (to - from) * width, y = lag => baseline - lag / yMax * (baseline - top)
@@ -46,8 +54,8 @@ export function drawChart(svg, { from, to, width, points, markers, selected }) {
   for (const marker of markers) {
     const left = x(marker.at)
     if (left < 0 || left > width) continue
-    nodes.push(svgEl('g', { class: 'marker' }, svgEl('line', { x1: left, x2: left, y1: 8, y2: baseline }),
-      svgEl('path', { d: `M${left - 5},2h10l-5,8z` }), svgEl('title', {}, marker.text)))
+    nodes.push(svgEl('g', { class: 'marker ' + marker.kind }, svgEl('line', { x1: left, x2: left, y1: 8, y2: baseline }),
+      svgEl('path', { d: `M${left - 5},2${markerKinds[marker.kind].path}` }), svgEl('title', {}, marker.text)))
   }
   if (selected) {
     const left = x(selected.at)

@@ -51,6 +51,8 @@ export const statuses = [
     help: 'Records arrive faster than they are consumed.' },
   { name: 'unmirrored', singular: 'is not mirrored', plural: 'are not mirrored',
     help: 'Committed offsets do not reach the upstream cluster.' },
+  { name: 'paused', singular: 'is paused', plural: 'are paused',
+    help: 'An operator has paused the group or some of its partitions.' },
   { name: 'moving', help: 'Consumers are keeping up or catching up.' },
   { name: 'idle', help: 'There is nothing to read.' },
   { name: '', help: 'The status has not been measured yet, or cannot be measured.' },

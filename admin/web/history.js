@@ -1,6 +1,7 @@
 // A group's lag history, scrollable over thirty days. Only the visible range is fetched, in chunks of one zoom span.
 import { $, el, setChildren, setText } from '/dashboard/dom.js'
 import { drawChart } from '/dashboard/chart.js'
+import { legend, markersOf } from '/dashboard/markers.js'
 import { showPoint } from '/dashboard/point.js'
 import { ago, count, date, number } from '/dashboard/format.js'
 
@@ -167,7 +168,7 @@ function statusText(points, markers, loading) {
   const truncated = points.findLast(p => p.data?.more)?.data, covered = truncated?.partitions.length
   return (points.some(p => p.lag != null) ? 'peak ' + number(peak) : 'no data') +
     (truncated ? ` · covers only the first ${number(covered)} of ${number(covered + truncated.more)} partitions` : '') +
-    (markers.some(m => m.at > viewEnd - zoom.span && m.at <= viewEnd) ? ' · ▼ rebalance' : '') +
+    legend(markers.filter(m => m.at > viewEnd - zoom.span && m.at <= viewEnd)) +
     (upstreamError ? ` · some past end offsets are unavailable from the upstream cluster (${upstreamError})` : '')
 }
 
@@ -180,8 +181,7 @@ function render() {
     pinnedPoint = found && { ...found, pinnedAt, selection }
   }
   const selected = pinnedPoint ?? nearest(points, pinnedAt ?? hoveredAt, loading)
-  const markers = (report.rebalances ?? []).map(r =>
-    ({ at: Date.parse(r.ended), text: `${date(Date.parse(r.ended))}: ${r.because || 'cause unknown'}` }))
+  const markers = markersOf(report)
   const width = Math.max(scroller.clientWidth, 200)
   drawChart(chart, { from: viewEnd - zoom.span, to: viewEnd, width, points, markers, selected })
   setText($('history-status'), statusText(points, markers, loading))
@@ -192,8 +192,9 @@ function render() {
   chart.ariaValueNow = Math.max(0, points.findIndex(p => p.at === current?.at))
   showPoint(selected && { at: selected.at, lag: selected.lag, undo: selected.data?.undo, partitions: offsetsAt(selected) }, {
     members: report.members?.length ?? 0,
+    followsLive: report.home === 'here' && report.home_reason !== 'transactions' && report.protocol_type === 'consumer',
     unpin: pinnedAt != null && unpin,
-    rebalances: selected ? markers.filter(m => Math.abs(m.at - selected.at) <= zoom.step).map(m => m.text) : [],
+    markers: selected ? markers.filter(m => Math.abs(m.at - selected.at) <= zoom.step) : [],
   })
 }
 

@@ -29,8 +29,9 @@ async function copy({ target: button }) {
 }
 
 // showPoint renders a point of the lag history: its time, lag and offsets, and the reset command. members is the
-// current member count, rebalances are those near that time, and unpin is set if the point is pinned.
-export function showPoint(point, { members, rebalances, unpin }) {
+// current member count, followsLive is true if they can follow a live seek, markers are those near that time, and
+// unpin is set if the point is pinned.
+export function showPoint(point, { members, followsLive, markers, unpin }) {
   if (!point) {
     return setChildren($('point'),
       [note('Hover over the chart or use the arrow keys to see past offsets and the command that restores them.')])
@@ -41,13 +42,15 @@ export function showPoint(point, { members, rebalances, unpin }) {
       el('b', {}, point.lag == null ? 'lag unknown' : `lag ${number(point.lag)}`), ' · ',
       unpin ? el('button', { type: 'button', className: 'muted', onclick: unpin }, 'unpin (Esc)')
         : el('span', { className: 'muted' }, 'click to pin')),
-    ...rebalances.map(text => el('p', { className: 'warn' }, '▼ ' + text)),
+    ...markers.map(m => el('p', { className: m.kind === 'rebalance' ? 'warn' : '' }, m.text)),
   ]
   if (point.undo && known.length) {
-    const [prefix, group] = point.undo, at = cliTime(point.at)
-    const warning = members > 0 ? ` (stop the group's ${count(members, 'member')} first)` : ''
-    out.push(command(`${prefix} ${at} ${group}`, 'Preview a reset to this point:'),
-      command(`${prefix} ${at} --execute ${group}`, `Reset the offsets${warning}:`))
+    const [prefix, group] = point.undo, live = members > 0 && followsLive
+    const start = `${prefix} ${cliTime(point.at)}${live ? ' --live' : ''}`
+    const condition = live ? ' while the consumers keep running'
+      : members > 0 ? ` (stop the group's ${count(members, 'member')} first)` : ''
+    out.push(command(`${start} ${group}`, 'Preview a reset to this point:'),
+      command(`${start} --execute ${group}`, `Reset the offsets${condition}:`))
   }
   const offsetItem = p => el('li', {}, el('span', { className: 'muted' }, p.partition + ': '), number(p.offset))
   const topics = [...Map.groupBy(known, p => p.topic)].map(([topic, partitions]) =>

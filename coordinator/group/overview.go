@@ -3,6 +3,7 @@ package group
 import (
 	"iter"
 	"reflect"
+	"slices"
 )
 
 // Overview is a lightweight snapshot of a group, for monitoring all groups at once.
@@ -13,6 +14,7 @@ type Overview struct {
 	Commits                       uint32 // offsets committed since activation
 	Unprotected                   bool   // it lacks its upstream claim; set by the caller
 	Pauses                        Pauses
+	Seeks                         []Seek // sorted by partition
 	Members                       []OverviewMember
 	Offsets                       []OverviewOffset // by topic and partition; empty until decoded
 	captured                      []capturedTopic
@@ -83,7 +85,7 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 		captured:     s.captureOffsets(g, topics),
 	}
 	if c := s.controls[id]; c != nil {
-		o.Pauses = c.Pauses
+		o.Pauses, o.Seeks = c.Pauses, slices.Clone(c.Seeks)
 	}
 	for member := range m.eachMember() {
 		o.Members = append(o.Members, OverviewMember{member.id, member.clientID, member.clientHost, member.assignment})

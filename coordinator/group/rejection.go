@@ -166,7 +166,7 @@ func (s *State) explain(r *Rejection, in *Input, response kmsg.Response) {
 		r.Hint = "check the topic name, and whether the topic was deleted"
 	case r.Reason == RejectNonMember:
 		r.Why = fmt.Sprintf("the client is not a member of the group, which has active members (%d)", m.info().members)
-		r.Hint = "to reset offsets, stop the group's consumers first; " +
+		r.Hint = "to reset offsets, use 'offset-sidecar groups seek --live' or stop the group's consumers first; " +
 			"an application that assigns partitions manually needs its own group.id"
 	case r.Reason == RejectFormerMember:
 		r.Why = "the group rebalanced without this client, and other members resume from its last commit"

@@ -11,9 +11,10 @@
 //
 // # Status
 //
-// Each partition is idle, moving, behind, uncommitted, unread or stalled, and a group has the status of its worst
-// partition. progress.go has the rules, as a pure function of the previous state and one observation. evaluator.go
-// applies them to a group. verdict.go separately computes Burrow's status, for the metrics that imitate Burrow.
+// Each partition is idle, moving, paused, behind, uncommitted, unread or stalled, and a group has the status of its
+// worst partition. progress.go has the rules, as a pure function of the previous state and one observation.
+// evaluator.go applies them to a group. verdict.go separately computes Burrow's status, for the metrics that imitate
+// Burrow.
 //
 // The poller publishes metrics as tracing.Groups, and the status of each partition as [Results] for package report.
 // None of this is replicated: a sidecar that becomes active starts from scratch.

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	maxTrackedPartitions = 100_000 // about 120 bytes each; further partitions are assumed to have been healthy
+	maxTrackedPartitions = 100_000 // about 150 bytes each; further partitions are assumed to have been healthy
 	maxTailLag           = 100     // a lag this small may consist only of transaction markers
 	maxTailQueries       = 1000    // partitions checked per poll
 )
@@ -29,12 +29,15 @@ type evaluator struct {
 	owners        map[string][]int32  // see partitionOwners
 	ownersUnknown bool                // the group is rebalancing, or its members are not consumers
 	empty         bool                // the group has no members
+	members       []group.OverviewMember
+	pauses        group.Pauses
+	seeking       map[TopicPartition]bool
 }
 
 func (r *scan) newEvaluator(o *group.Overview, owners map[string][]int32) *evaluator {
 	known := r.Poller.progress[o.ID]
 	return &evaluator{scan: r, groupID: o.ID, previous: known, kept: make([]partitionProgress, 0, len(known)),
-		owners: owners, empty: len(o.Members) == 0,
+		owners: owners, empty: len(o.Members) == 0, members: o.Members, pauses: o.Pauses, seeking: Seeking(o.Seeks),
 		ownersUnknown: len(o.Members) > 0 && (o.ProtocolType != "consumer" || o.State != "Stable")}
 }
 
@@ -45,9 +48,8 @@ func (l *Poller) stallWindow() time.Duration {
 
 // skipsUncommitted reports whether evaluate would return no status for the topic's partitions that have no offset.
 func (e *evaluator) skipsUncommitted(t *tracing.GroupTopic) bool {
-	return t.Assigned == 0 && !e.ownersUnknown && !slices.ContainsFunc(e.previous, func(c partitionProgress) bool {
-		return c.offset < 0
-	})
+	return t.Assigned == 0 && !e.ownersUnknown && len(e.pauses) == 0 &&
+		!slices.ContainsFunc(e.previous, func(c partitionProgress) bool { return c.offset < 0 })
 }
 
 // evaluate returns the group's status in a partition whose log offsets are known.
@@ -57,11 +59,13 @@ func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, c
 		e.previous = e.previous[1:]
 	}
 	known := len(e.previous) > 0 && e.previous[0].compare(t.Name, p.Partition) == 0
-	if p.Offset < 0 && t.Assigned == 0 && !e.ownersUnknown && !(e.empty && known && e.previous[0].offset < 0) {
+	paused := e.pauses.Has(group.Partition{Topic: t.Name, Index: p.Partition})
+	if p.Offset < 0 && t.Assigned == 0 && !e.ownersUnknown && !paused && !(e.empty && known && e.previous[0].offset < 0) {
 		return tracing.StatusUnknown // a consumer with manual assignment may be skipping it on purpose
 	}
 	s := observation{now: e.now.UnixMilli(), offset: p.Offset, committedAt: committed, end: log.end,
-		assigned: p.Owner >= 0, assignmentUnknown: e.ownersUnknown}
+		assigned: p.Owner >= 0, assignmentUnknown: e.ownersUnknown,
+		paused: paused, seeking: e.seeking[TopicPartition{t.Name, p.Partition}]}
 	if s.lag, s.lagAge = p.Lag, int64(p.Seconds*1000); p.Offset < 0 {
 		s.lag, s.lagAge = log.lag(log.start), log.ends.age(log.start, e.now).Milliseconds()
 	}
@@ -76,16 +80,37 @@ func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, c
 	if stoppedNearEnd && log.emptyTail.end != log.end && log.ends.isIdle() {
 		e.queueTailQuery(t.Name, p.Partition, p.Offset)
 	}
+	moved := c.offset != p.Offset
 	c = c.update(s, window)
+	e.trackOwner(&c, p.Owner, moved)
+	if p.Verdict > 0 && c.wasWithheld(s.now, window) {
+		p.Verdict = tracing.VerdictOK
+	}
 	if c.emptyUntil = 0; p.Lag == 0 && log.end > p.Offset {
 		c.emptyUntil = log.end
 	}
-	if (c.emptyUntil > 0 || !c.isHealthy(s, window)) && e.trackedPartitions < maxTrackedPartitions {
+	mayBeFailing := p.Offset >= 0 && s.lagAge >= window.Milliseconds()/commitWindowSize
+	if (c.emptyUntil > 0 || mayBeFailing || !c.isHealthy(s, window)) && e.trackedPartitions < maxTrackedPartitions {
 		c.topic, c.partition = t.Name, p.Partition
 		e.kept = append(e.kept, c)
 		e.trackedPartitions++
 	}
 	return c.status
+}
+
+// trackOwner counts the members that disappear without advancing a partition's offset. A restarted consumer may take
+// its predecessor's place without a rebalance, so nothing else records that. owner is an index into e.members, or -1.
+func (e *evaluator) trackOwner(c *partitionProgress, owner int32, moved bool) {
+	if moved || c.stalledFor == 0 {
+		c.owner, c.lostOwners = "", 0
+	}
+	if owner < 0 || c.stalledFor == 0 || e.members[owner].ID == c.owner {
+		return
+	}
+	if c.owner != "" && !slices.ContainsFunc(e.members, func(m group.OverviewMember) bool { return m.ID == c.owner }) {
+		c.lostOwners = min(c.lostOwners, math.MaxUint8-1) + 1
+	}
+	c.owner = e.members[owner].ID
 }
 
 // queueTailQuery schedules a check for readable records from offset on. If several groups ask, the lowest offset is
@@ -112,8 +137,20 @@ func (e *evaluator) result(g *tracing.Group) (worst tracing.Status, since time.T
 	for i := range g.Topics {
 		worst = max(worst, g.Topics[i].Status)
 	}
+	if worst < tracing.StatusPaused && len(e.pauses) > 0 {
+		var topics []string
+		for i := range g.Topics {
+			topics = append(topics, g.Topics[i].Name)
+		}
+		if PausesUnknownTopic(e.pauses, topics) {
+			worst = tracing.StatusPaused
+		}
+	}
 	if worst <= tracing.StatusMoving {
 		return worst, since
+	}
+	if worst == tracing.StatusPaused {
+		return worst, e.pauses[0].Since // the oldest rule is never an exemption
 	}
 	earliestSince := int64(math.MaxInt64)
 	for i := range e.kept {

@@ -29,6 +29,8 @@ type observation struct {
 	lagAge            int64 // age of the oldest unread record
 	assigned          bool  // the partition is assigned to a member
 	assignmentUnknown bool  // the group is rebalancing, or its members are not consumers
+	paused            bool
+	seeking           bool // see Seeking
 }
 
 // partitionProgress is the state that one scan keeps about a partition for the next. Times are in milliseconds.
@@ -43,8 +45,12 @@ type partitionProgress struct {
 	offset        int64
 	movedAt       int64 // when the offset was first committed
 	stalledFor    int64 // how long the offset has been unchanged with records to read
+	stuckSince    int64 // when that began
 	commitGap     int64 // recent values of stalledFor when the offset moved, as a decaying maximum
 	baseline      position
+	withheldAt    int64  // when it was last paused or seeking
+	owner         string // id of the last member that had it while records waited at this offset
+	lostOwners    uint8  // such members that have since disappeared
 	// emptyUntil is the log end offset if it is past the committed offset but nothing readable lies between them.
 	// Otherwise it is 0.
 	emptyUntil int64
@@ -57,6 +63,12 @@ type position struct{ at, offset, end int64 }
 // update returns the progress after one more observation. c is the zero value for a newly seen partition.
 func (c partitionProgress) update(s observation, window time.Duration) partitionProgress {
 	windowMs, current := window.Milliseconds(), position{s.now, s.offset, s.end}
+	if s.paused || s.seeking {
+		return c.withhold(s)
+	}
+	if c.status == tracing.StatusPaused {
+		c.status = tracing.StatusIdle
+	}
 	first, moved, wasAssigned := c.assignedSince == 0, c.offset != s.offset, c.assigned
 	committed := s.committedAt
 	if committed == 0 {
@@ -70,7 +82,7 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 		if c.assigned {
 			c.ownerChanges = 1
 		}
-		c.movedAt, c.commitGap = committed, max(c.commitGap/2, min(c.stalledFor, maxCommitGap.Milliseconds()))
+		c.movedAt, c.commitGap = max(committed, c.withheldAt), max(c.commitGap/2, min(c.stalledFor, maxCommitGap.Milliseconds()))
 		if s.offset < c.offset || c.offset < 0 {
 			c.baseline = current
 		}
@@ -87,6 +99,7 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 	}
 	if c.stalledFor = 0; s.lag > 0 && s.offset >= 0 {
 		c.stalledFor = max(0, min(s.now-c.movedAt, s.lagAge))
+		c.stuckSince = s.now - c.stalledFor
 	}
 	settled := s.now-c.assignedSince >= windowMs || c.assigned && c.ownerChanges == maxOwnerChanges
 	long := c.stalledFor >= max(windowMs, 2*c.commitGap)
@@ -124,11 +137,31 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 	return c
 }
 
+// withhold returns the progress of a partition that is paused or seeking. That time does not count against the group,
+// so everything starts from scratch.
+func (c partitionProgress) withhold(s observation) partitionProgress {
+	next := partitionProgress{
+		status: tracing.StatusMoving, statusSince: s.now, assigned: s.assigned, assignedSince: s.now, offset: s.offset,
+		movedAt: s.now, commitGap: c.commitGap, baseline: position{s.now, s.offset, s.end}, withheldAt: s.now,
+	}
+	if s.paused {
+		next.status = tracing.StatusPaused
+	} else if s.lag == 0 {
+		next.status = tracing.StatusIdle
+	}
+	return next
+}
+
+// wasWithheld reports whether the partition was paused or seeking within the window.
+func (c *partitionProgress) wasWithheld(now int64, window time.Duration) bool {
+	return c.withheldAt > 0 && now-c.withheldAt < window.Milliseconds()
+}
+
 // isHealthy reports whether the group has read everything or is about to, so that no state needs to be kept.
 func (c *partitionProgress) isHealthy(s observation, window time.Duration) bool {
 	windowMs := window.Milliseconds()
 	keepingUp := c.status == tracing.StatusIdle || c.status == tracing.StatusMoving && c.assigned && s.lagAge < windowMs/2
-	return keepingUp && c.offset >= 0 && 2*c.commitGap <= windowMs
+	return keepingUp && c.offset >= 0 && 2*c.commitGap <= windowMs && !c.wasWithheld(s.now, window)
 }
 
 // healthyProgress reconstructs the state of a partition that was healthy at the last scan.

@@ -52,12 +52,33 @@ func (r *Results) AddStatus(d *group.Description) {
 		_, found := slices.BinarySearchFunc(committed, c, func(o group.OffsetDescription, c *partitionProgress) int {
 			return -c.compare(o.Topic, o.Partition)
 		})
-		if !found && c.offset < 0 && (c.assigned || c.status >= tracing.StatusUncommitted) {
+		if !found && c.offset < 0 && (c.assigned || c.status >= tracing.StatusPaused) {
 			d.Offsets = append(d.Offsets, group.OffsetDescription{Topic: c.topic, Partition: c.partition, Offset: -1,
 				NothingUntil: c.baseline.end})
 			c.setStatus(&d.Offsets[len(d.Offsets)-1])
 		}
 	}
+}
+
+// Stuck is a committed offset that has not advanced for some time, although records are waiting.
+type Stuck struct {
+	Topic      string    `json:"topic"`
+	Partition  int32     `json:"partition"`
+	Offset     int64     `json:"offset"`
+	Since      time.Time `json:"since"`
+	LostOwners int       `json:"lost_owners"` // members that had the partition since then and have disappeared
+}
+
+// Stuck returns a group's stuck offsets as of the last scan.
+func (r *Results) Stuck(id string) (stuck []Stuck) {
+	if all := r.progress.Load(); all != nil {
+		for _, c := range (*all)[id] {
+			if c.stalledFor > 0 {
+				stuck = append(stuck, Stuck{c.topic, c.partition, c.offset, time.UnixMilli(c.stuckSince), int(c.lostOwners)})
+			}
+		}
+	}
+	return stuck
 }
 
 func (c *partitionProgress) setStatus(o *group.OffsetDescription) {

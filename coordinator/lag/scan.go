@@ -253,7 +253,10 @@ func (r *scan) fillTopic(t *tracing.GroupTopic, e *evaluator, offsets []group.Ov
 		}
 		if next < len(logs) && logs[next].end >= 0 {
 			t.Status = max(t.Status, e.evaluate(t, &p, committed, &logs[next]))
+		} else if e.pauses.Has(group.Partition{Topic: t.Name, Index: p.Partition}) {
+			t.Status = max(t.Status, tracing.StatusPaused)
 		}
+		t.Verdict = max(t.Verdict, min(p.Verdict, tracing.VerdictFailing))
 		if t.Committed == 0 {
 			continue // the topic gets no per-partition series
 		}
@@ -285,7 +288,6 @@ func (r *scan) partitionMetrics(t *tracing.GroupTopic, id string, o *group.Overv
 		seen := r.Poller.commits[at].with(commitSample{o.Committed, o.Offset, p.Lag})
 		r.commits[at] = seen
 		p.Verdict = seen.verdict(p.Lag, behind, commitWindowSize*r.config.Every, r.now)
-		t.Verdict = max(t.Verdict, min(p.Verdict, tracing.VerdictFailing))
 	}
 	return p
 }

@@ -20,7 +20,8 @@
 // problem, worst first. The summary names the problems in that order and then describes the group's state (explain.go).
 // It calls the group healthy only if there are none. Advice can only be added to a problem. The checks are in
 // problems.go (conflicts, migrations and mirroring), members.go, status.go (stalled, unread, uncommitted or lagging
-// partitions), missingtopics.go, outofrange.go, opentxns.go and refusals.go.
+// partitions), control.go (seeks and pauses), failures.go (poison records), missingtopics.go, outofrange.go,
+// opentxns.go and refusals.go.
 //
 // The summary consists of full sentences. Notes, the status reason and advice start in lower case and have no final
 // period, because they are printed as list items.

@@ -13,6 +13,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
+const timeOfDay = "15:04:05Z07:00"
+
 func partitionName(o *group.OffsetDescription) string {
 	return fmt.Sprintf("%s-%d", o.Topic, o.Partition)
 }
@@ -43,7 +45,7 @@ func formatDuration(d time.Duration) string {
 
 // formatDeadline formats a deadline as in "15:06:05Z (2 minutes from now)".
 func (r *Report) formatDeadline(then time.Time) string {
-	return fmt.Sprintf("%s (%s from now)", then.Format("15:04:05Z07:00"), formatDuration(then.Sub(r.Now)))
+	return fmt.Sprintf("%s (%s from now)", then.Format(timeOfDay), formatDuration(then.Sub(r.Now)))
 }
 
 // formatSessionLeft formats the time until a member's session expires.

@@ -37,10 +37,14 @@ type GroupSummary struct {
 	StatusSince   time.Time `json:"status_since,omitzero"`
 	Refused       *Refusal  `json:"refused,omitempty"`    // the last refusal, if it needs attention
 	Unmirrored    string    `json:"unmirrored,omitempty"` // why its offsets do not reach the upstream cluster
+
+	pauses group.Pauses
 }
 
 // troubles lists the results of Trouble, worst last. The dashboard has the same list.
-var troubles = [...]string{"", "idle", "moving", "unmirrored", "behind", "uncommitted", "unread", "stalled", "refused"}
+var troubles = [...]string{
+	"", "idle", "moving", "paused", "unmirrored", "behind", "uncommitted", "unread", "stalled", "refused",
+}
 
 // Trouble returns the worst of the group's status, "refused" if its clients are being rejected, and "unmirrored".
 func (e *GroupSummary) Trouble() string {
@@ -70,6 +74,7 @@ type Loop interface {
 	Owner(id string) ownership.Phase
 	OwnerReason(id string) string
 	Conflict(id string) ownership.Conflict
+	Topics() group.Topics
 }
 
 // turnCapacity is the number of entries allocated before each turn, so that the event loop does not have to grow the
@@ -97,6 +102,10 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 		}
 		entry := GroupSummary{Summary: sum, Home: loop.Owner(id).String(), Reason: loop.OwnerReason(id)}
 		entry.Unmirrored = whyUnmirrored(loop.Conflict(id))
+		if s.Lookup(group.ControlRecord, id) != nil {
+			overview, _ := s.Overview(id, loop.Topics())
+			entry.pauses = overview.Pauses
+		}
 		if history := rebalances.byGroup[id]; len(history) > 0 {
 			entry.LastRebalance = history[len(history)-1].Ended
 		}
@@ -122,6 +131,7 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 	groupMetrics := metrics.Groups()
 	for i := range all.Groups {
 		all.Groups[i].addLag(findGroupMetrics(groupMetrics, all.Groups[i].Group))
+		all.Groups[i].addPauses()
 	}
 	explainRebalances(all.Rebalances)
 	return true
@@ -183,4 +193,16 @@ func (e *GroupSummary) addLag(g *tracing.Group) {
 		e.Lag, e.Behind = &lag, &behind
 	}
 	e.Status, e.StatusSince = g.Status.String(), g.StatusSince
+}
+
+// addPauses corrects the status for a pause or resume since the last scan, as far as the rules alone show it.
+func (e *GroupSummary) addPauses() {
+	status, n := tracing.StatusOf(e.Status), len(e.pauses)
+	switch {
+	case n == 0 && status == tracing.StatusPaused:
+		e.Status, e.StatusSince = tracing.StatusMoving.String(), time.Time{}
+	case n == 0 || e.pauses[n-1].Resumed:
+	case status < tracing.StatusPaused || e.pauses[n-1].Topic == "":
+		e.Status, e.StatusSince = tracing.StatusPaused.String(), e.pauses[0].Since
+	}
 }

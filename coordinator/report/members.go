@@ -68,7 +68,7 @@ func (r *Report) checkMembers(p *problems) {
 // checkUnassignedMembers reports the members of a stable group that have no partitions. The counts do not determine the
 // cause, which also depends on the assignor and on each member's subscription.
 func (r *Report) checkUnassignedMembers(p *problems) {
-	if r.State != "Stable" || r.ProtocolType != "consumer" || len(r.MissingTopics) > 0 {
+	if r.State != "Stable" || r.ProtocolType != "consumer" || len(r.MissingTopics) > 0 || r.withholdsPartitions() {
 		return
 	}
 	unassigned, partitions := 0, 0
@@ -108,6 +108,9 @@ func (r *Report) checkPastRebalances(p *problems) {
 		}
 		for _, c := range rebalance.Causes {
 			for _, m := range c.Members {
+				if r.removedByOperator(&c, &m) {
+					continue
+				}
 				i := slices.IndexFunc(all, func(t *memberCauses) bool { return t.who == m.String() })
 				if i < 0 {
 					i = len(all)
@@ -145,7 +148,7 @@ func (r *Report) checkPastRebalances(p *problems) {
 func (r *Report) stuckOffsetsHint(then time.Time) string {
 	var at []string
 	for i := range r.Offsets {
-		if o := &r.Offsets[i]; o.Offset >= 0 && totalLag(o) > 0 && !o.Committed.After(then) {
+		if o := &r.Offsets[i]; o.Offset >= 0 && totalLag(o) > 0 && !o.Committed.After(then) && r.pauseOf(o) == nil {
 			at = append(at, fmt.Sprintf("%d of %s", o.Offset, partitionName(o)))
 		}
 	}

@@ -50,9 +50,13 @@ func (r *Report) checkOutOfRange(p *problems) {
 		o := &r.Offsets[i]
 		add := p.add(fmt.Sprintf("The committed offset for %s is out of range: it is %s, but the log ends at %s.",
 			partitionName(o), formatThousands(o.Offset), formatThousands(*o.End)))
+		live := ""
+		if len(r.Members) > 0 && r.followsLiveSeeks() {
+			live = " --live"
+		}
 		add("reset the group to a valid offset, or its consumers will fall back to auto.offset.reset: "+
-			"'offset-sidecar groups seek %s --topic %s:%d --to latest --execute' (or --to earliest)",
-			phrase.ShellQuote(r.Group), o.Topic, o.Partition)
+			"'offset-sidecar groups seek %s --topic %s:%d --to latest%s --execute' (or --to earliest)",
+			phrase.ShellQuote(r.Group), o.Topic, o.Partition, live)
 	}
 }
 

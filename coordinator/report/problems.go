@@ -43,11 +43,14 @@ func (r *Report) findProblems() (p problems) {
 	r.checkMigration(&p)
 	// Some partitions are not being consumed, or not fast enough.
 	r.checkTransactions(&p)
+	r.checkSeeks(&p)
+	r.checkFailures(&p)
 	r.checkRebalance(&p)
 	r.checkMembers(&p)
 	r.checkStatus(&p)
 	r.checkOutOfRange(&p)
 	r.checkRefusals(&p)
+	r.checkPauses(&p)
 	// The group is consuming, but needs attention.
 	r.checkMirroring(&p)
 	if r.UpstreamError != "" {
@@ -143,6 +146,6 @@ func (r *Report) summarize(all problems) string {
 	for _, p := range all {
 		sentences = append(sentences, p.summary)
 	}
-	sentences = append(sentences, r.stateSummary(len(all) == 0), r.notStartedSummary())
+	sentences = append(sentences, r.stateSummary(len(all) == 0), r.notStartedSummary(), r.seekSummary())
 	return strings.Join(slices.DeleteFunc(sentences, func(s string) bool { return s == "" }), " ")
 }

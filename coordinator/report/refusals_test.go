@@ -131,7 +131,7 @@ func TestRefusedCommitsAreExplained(t *testing.T) {
 		status string
 		offset int64
 		advice string
-	}{{"uncommitted", -1, "enable.auto.commit"}, {"stalled", 7, "if that record cannot be processed"}} {
+	}{{"uncommitted", -1, "enable.auto.commit"}, {"stalled", 7, "cannot be processed, skip it"}} {
 		for _, refused := range []bool{false, true} {
 			got := reported(func(r *Report, now time.Time) {
 				r.Offsets = []group.OffsetDescription{{Topic: "t", Offset: test.offset, Status: test.status, StatusSince: now.Add(-4 * time.Minute)}}

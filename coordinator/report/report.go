@@ -62,6 +62,9 @@ type Report struct {
 	StatusSince time.Time `json:"status_since,omitzero"`
 	StatusWhy   string    `json:"status_why,omitempty"`
 
+	Stuck  []lag.Stuck   `json:"stuck,omitempty"`
+	Events []group.Event `json:"events,omitempty"` // seeks, pauses and resumes, newest last
+
 	ActiveSince time.Time         `json:"active_since"` // earlier events are not included
 	Rebalances  []group.Rebalance `json:"rebalances"`   // recent ones, newest last
 	Sidecars    string            `json:"sidecars"`     // cluster state, from the sidecar that serves the report
@@ -134,6 +137,7 @@ func (r *Report) Complete(ctx context.Context, upstream Upstream, topics Topics,
 	if groupMetrics := findGroupMetrics(metrics.Groups(), r.Group); groupMetrics != nil {
 		r.addAge(groupMetrics)
 		results.AddStatus(&r.Description)
+		r.Stuck = results.Stuck(r.Group)
 	}
 }
 

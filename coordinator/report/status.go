@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
@@ -14,11 +15,18 @@ import (
 // computeStatus corrects each partition's status for its current lag, then sets the group's status to the worst of
 // them.
 func (r *Report) computeStatus() {
-	worst := tracing.StatusUnknown
+	worst, seeking := tracing.StatusUnknown, lag.Seeking(r.control().Seeks)
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
+		if o.Status == tracing.StatusPaused.String() || seeking[lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}] {
+			if o.Status, o.StatusSince = "", (time.Time{}); o.Offset >= 0 { // the last scan may be out of date
+				o.Status = tracing.StatusIdle.String()
+			}
+		}
 		idle := o.Status == tracing.StatusIdle.String()
-		switch {
+		switch pause := r.pauseOf(o); {
+		case pause != nil:
+			o.Status, o.StatusSince = tracing.StatusPaused.String(), pause.Since
 		case o.Offset < 0:
 		case o.Lag != nil && *o.Lag == 0:
 			o.Status, o.StatusSince = tracing.StatusIdle.String(), time.Time{}
@@ -28,6 +36,11 @@ func (r *Report) computeStatus() {
 			o.Status = "" // the log end offset is unknown
 		}
 		worst = max(worst, tracing.StatusOf(o.Status))
+	}
+	if worst < tracing.StatusPaused && r.isPaused() {
+		r.Status, r.StatusSince = tracing.StatusPaused.String(), r.Control.Pauses[0].Since
+		r.StatusWhy = "the group has no offsets in what is paused"
+		return
 	}
 	r.Status, r.StatusSince, r.StatusWhy = worst.String(), time.Time{}, ""
 	if worst == tracing.StatusUnknown {
@@ -110,6 +123,12 @@ func (r *Report) statusReason(status tracing.Status, all []*group.OffsetDescript
 			text += ", the oldest written " + formatDuration(time.Duration(*first.Behind*float64(time.Second))) + " ago"
 		}
 		return text + others
+	case tracing.StatusPaused:
+		text := fmt.Sprintf("the pause covers %d of %s", len(all), phrase.Quantity(len(r.Offsets), "partition"))
+		if totalLag(all...) > 0 {
+			text += ", with " + unreadRecords(all...)
+		}
+		return text
 	case tracing.StatusMoving:
 		if r.membersGone() {
 			return "the group was consuming until recently and has " + unreadRecords(all...)
@@ -159,10 +178,15 @@ func (r *Report) checkStatus(p *problems) {
 // adviseOnStatus adds advice for partitions that are stalled, unread, uncommitted or falling behind.
 func (r *Report) adviseOnStatus(add adviceFunc) {
 	stalled := r.partitionsWithStatus(tracing.StatusStalled)
+	failing, _ := r.failingPartitions() // checkFailures has advice for them
 	if len(stalled) > 0 && !r.hasRejectedCommit(stalled[0]) {
 		r.adviseOnStalled(stalled[0], add)
+		if len(failing) == 0 {
+			r.adviseOnSkipping(stalled, add)
+		}
 	}
-	if unread := r.partitionsWithStatus(tracing.StatusUnread); len(unread) > 0 {
+	unread := r.partitionsWithStatus(tracing.StatusUnread)
+	if len(unread) > 0 && (!slices.Contains(failing, unread[0]) || r.emptiedByPollTimeout()) {
 		r.adviseOnUnread(unread[0], add)
 	}
 	// A member that is stalled elsewhere may not have reached its uncommitted partitions yet.
@@ -224,14 +248,12 @@ func (r *Report) adviseOnStalled(o *group.OffsetDescription, add adviceFunc) {
 	switch stalledFor := r.Now.Sub(o.StatusSince); {
 	case owner != nil && r.missedHeartbeat(owner):
 		add("check whether %s is still running, and how it handled the record at offset %d of %s", who, o.Offset, at)
-		return
 	case r.Now.Sub(o.Committed) < stalledFor/2:
 		add("check the log of %s: it keeps committing offset %d of %s, so it has either paused the partition or "+
 			"fails on that record every time", who, o.Offset, at)
 	case owner != nil && !r.busyUntil(owner, o).IsZero():
 		add("check the log of %s, unless one poll normally takes this long to process: "+
 			"in that case, lower max.poll.records so that it commits sooner", who)
-		return
 	default:
 		if owner != nil && !owner.LastSeen.IsZero() {
 			heard = fmt.Sprintf(", although it sent a heartbeat %s ago", r.formatSince(owner.LastSeen))
@@ -239,9 +261,6 @@ func (r *Report) adviseOnStalled(o *group.OffsetDescription, add adviceFunc) {
 		add("check the log of %s for problems with the record at offset %d of %s: "+
 			"it has not committed past that record%s", who, o.Offset, at, heard)
 	}
-	add("if that record cannot be processed, stop the group's consumers and skip it: "+
-		"'offset-sidecar groups seek %s --topic %s:%d --to %d --execute'",
-		phrase.ShellQuote(r.Group), o.Topic, o.Partition, o.Offset+1)
 }
 
 // ownerOf returns the member that a partition is assigned to, or nil.

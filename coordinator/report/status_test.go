@@ -20,6 +20,9 @@ func TestGroupWithoutProgressIsExplained(t *testing.T) {
 		}
 		return o
 	}
+	const skip = `
+if the record at offset 1200 of orders-0 cannot be processed, skip it: 'offset-sidecar groups seek shop --topic orders:0 --to +1 --live --execute'
+consumers that commit in batches may be failing on a later record: take its position from their logs, because a seek also skips all records before it`
 	seconds := 720.0
 	behind := at(0, "behind", 5000, 16000, 30)
 	behind.Behind = &seconds
@@ -33,21 +36,19 @@ func TestGroupWithoutProgressIsExplained(t *testing.T) {
 		"one partition is stalled": {2, []group.OffsetDescription{at(0, "stalled", 1200, 16000, 21), at(1, "moving", 3000, 5, 1), at(2, "uncommitted", -1, 0, 21)}, `
 The group is unhealthy: it is stalled on 1 of 3 partitions. The group has 2 members and has been stable for 5 minutes.
 stalled: orders-0 has been stuck at offset 1,200 for 21 minutes with 16,000 unread records; it is assigned to consumer-0 at 10.0.0.7
-check the log of consumer-0 at 10.0.0.7 for problems with the record at offset 1200 of orders-0: it has not committed past that record, although it sent a heartbeat 0 seconds ago
-if that record cannot be processed, stop the group's consumers and skip it: 'offset-sidecar groups seek shop --topic orders:0 --to 1201 --execute'`},
+check the log of consumer-0 at 10.0.0.7 for problems with the record at offset 1200 of orders-0: it has not committed past that record, although it sent a heartbeat 0 seconds ago` + skip},
 		"its batches may take that long": {-1, []group.OffsetDescription{at(0, "stalled", 1200, 16000, 3)}, `
 The group is unhealthy: it is stalled on 1 of 1 partition. The group has 1 member and has been stable for 5 minutes.
 stalled: orders-0 has been stuck at offset 1,200 for 3 minutes with 16,000 unread records; it is assigned to consumer-0 at 10.0.0.7, which may still be processing its last poll: its max.poll.interval.ms of 5m0s allows that until 15:06:05Z (2 minutes from now)
-check the log of consumer-0 at 10.0.0.7, unless one poll normally takes this long to process: in that case, lower max.poll.records so that it commits sooner`},
+check the log of consumer-0 at 10.0.0.7, unless one poll normally takes this long to process: in that case, lower max.poll.records so that it commits sooner` + skip},
 		"its member is silent": {-2, []group.OffsetDescription{at(0, "stalled", 1200, 16000, 3)}, `
 Member consumer-0 at 10.0.0.7 has sent no heartbeat for 42 seconds and will be removed in 3 seconds unless it sends one. The group is unhealthy: it is stalled on 1 of 1 partition. The group has 1 member and has been stable for 5 minutes.
 stalled: orders-0 has been stuck at offset 1,200 for 3 minutes with 16,000 unread records; it is assigned to consumer-0 at 10.0.0.7
-check whether consumer-0 at 10.0.0.7 is still running, and how it handled the record at offset 1200 of orders-0`},
+check whether consumer-0 at 10.0.0.7 is still running, and how it handled the record at offset 1200 of orders-0` + skip},
 		"it keeps committing one offset": {1, []group.OffsetDescription{again}, `
 The group is unhealthy: it is stalled on 1 of 1 partition. The group has 1 member and has been stable for 5 minutes.
 stalled: orders-0 has been stuck at offset 1,200 for 21 minutes with 16,000 unread records; it is assigned to consumer-0 at 10.0.0.7
-check the log of consumer-0 at 10.0.0.7: it keeps committing offset 1200 of orders-0, so it has either paused the partition or fails on that record every time
-if that record cannot be processed, stop the group's consumers and skip it: 'offset-sidecar groups seek shop --topic orders:0 --to 1201 --execute'`},
+check the log of consumer-0 at 10.0.0.7: it keeps committing offset 1200 of orders-0, so it has either paused the partition or fails on that record every time` + skip},
 		"never commits": {2, []group.OffsetDescription{at(0, "uncommitted", -1, 0, 8), at(1, "uncommitted", -1, 0, 8)}, `
 The group is unhealthy: it has never committed an offset for 2 of 2 partitions. The group has 2 members and has been stable for 5 minutes.
 uncommitted: orders-0 has records and has been assigned to consumer-0 at 10.0.0.7 for 8 minutes, but no offset was ever committed; the same applies to 1 other partition

@@ -106,12 +106,13 @@ groups:
           do: Find the client that opens so many connections, or raise --max-connections and the open file limit.
 
       - alert: OffsetSidecarLagGrows
-        expr: offset_sidecar_group_lag_seconds_max > 300 and deriv(offset_sidecar_group_lag_sum[10m]) > 0
+        # Status 0 is a group that is paused, fully or in part, and has no worse partition.
+        expr: offset_sidecar_group_lag_seconds_max > 300 and deriv(offset_sidecar_group_lag_sum[10m]) > 0 unless ignoring (topic) offset_sidecar_group_status == 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in topic {{ $labels.topic }}, and its lag is growing.
-          do: "`offset-sidecar groups explain {{ $labels.group }}` shows what it is waiting for. If that finds no problem, add consumers or make them faster."
+          do: "`offset-sidecar groups explain {{ $labels.group }}` shows what it is waiting for, or whether the topic is paused. If that finds no problem, add consumers or make them faster."
 
       - alert: OffsetSidecarGroupDoesNotGetOn
         expr: offset_sidecar_group_status >= 5

@@ -29,6 +29,9 @@ tests:
       - {series: 'offset_sidecar_group_lag_sum{job="a", instance="1", group="g", topic="t"}', values: 500-10x30}
       - {series: 'offset_sidecar_group_lag_seconds_max{job="a", instance="1", group="g", topic="t"}', values: 400x30}
       - {series: 'offset_sidecar_group_status{job="a", instance="1", group="g"}', values: 3x30}
+      - {series: 'offset_sidecar_group_lag_sum{job="a", instance="1", group="paused", topic="t"}', values: 0+10x30}
+      - {series: 'offset_sidecar_group_lag_seconds_max{job="a", instance="1", group="paused", topic="t"}', values: 400x30}
+      - {series: 'offset_sidecar_group_status{job="a", instance="1", group="paused"}', values: 0x30}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 30m, exp_samples: []}
 

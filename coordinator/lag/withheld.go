@@ -1,0 +1,29 @@
+package lag
+
+import (
+	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// Seeking returns the partitions whose committed offsets are not expected to advance because of a seek: it withholds
+// them from the members, or defers their commits.
+func Seeking(seeks []group.Seek) (all map[TopicPartition]bool) {
+	for i := range seeks {
+		if seek := &seeks[i]; seek.Phase == group.Releasing || seek.Deferred != 0 {
+			if all == nil {
+				all = map[TopicPartition]bool{}
+			}
+			all[TopicPartition{seek.Topic, seek.Partition}] = true
+		}
+	}
+	return all
+}
+
+// PausesUnknownTopic reports whether a pause covers none of the topics that a group is known to consume. A paused topic
+// is not assigned, so it is unknown unless it has an offset.
+func PausesUnknownTopic(pauses group.Pauses, known []string) bool {
+	return slices.ContainsFunc(pauses, func(p group.Pause) bool {
+		return !p.Resumed && (len(known) == 0 || p.Topic != "" && !slices.Contains(known, p.Topic))
+	})
+}

@@ -1,0 +1,170 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
+)
+
+// control returns the group's pauses and recent seeks. It is never nil.
+func (r *Report) control() *group.Control {
+	if r.Control == nil {
+		return &group.Control{}
+	}
+	return r.Control
+}
+
+// pauseOf returns the rule that pauses a partition, or nil.
+func (r *Report) pauseOf(o *group.OffsetDescription) *group.Pause {
+	return r.control().Pauses.Of(group.Partition{Topic: o.Topic, Index: o.Partition})
+}
+
+// isPaused reports whether anything is paused. Rules may remain after each topic was resumed separately.
+func (r *Report) isPaused() bool {
+	if len(r.control().Pauses) == 0 {
+		return false
+	}
+	var topics []string
+	for i := range r.Offsets {
+		if r.pauseOf(&r.Offsets[i]) != nil {
+			return true
+		}
+		topics = append(topics, r.Offsets[i].Topic)
+	}
+	return lag.PausesUnknownTopic(r.Control.Pauses, slices.Compact(topics))
+}
+
+// withholdsPartitions reports whether a pause or seek may leave members without partitions.
+func (r *Report) withholdsPartitions() bool {
+	return r.isPaused() || r.control().Reassign || len(r.seeksIn(group.Releasing)) > 0
+}
+
+// followsLiveSeeks reports whether the group can be moved with --live.
+func (r *Report) followsLiveSeeks() bool {
+	return r.isLocal() && r.Reason != ReasonTransactions && r.ProtocolType == "consumer"
+}
+
+// removedByOperator reports whether a member left because a seek or pause removed it.
+func (r *Report) removedByOperator(c *group.Cause, m *group.MemberName) bool {
+	isRemoved := func(other group.MemberName) bool { return other.ID == m.ID }
+	atOnce := func(e group.Event) bool { return e.At.Equal(c.At.Truncate(time.Millisecond)) } // Kafka Streams
+	return c.Why == group.Left &&
+		(slices.ContainsFunc(r.control().Removed, isRemoved) || slices.ContainsFunc(r.Events, atOnce))
+}
+
+// checkPauses reports what is paused, and how to resume it.
+func (r *Report) checkPauses(p *problems) {
+	if !r.isPaused() {
+		return
+	}
+	var sentences, names []string
+	pauses := r.Control.Pauses
+	for i, rule := range pauses {
+		names = append(names, TargetName(rule.Topic, rule.Partition))
+		if i+1 < len(pauses) && pauses[i+1].Since.Equal(rule.Since) && pauses[i+1].Resumed == rule.Resumed {
+			continue // one command has named both
+		}
+		what := phrase.ShortList(names, ", ")
+		if names = nil; rule.Resumed {
+			sentences = append(sentences, "The pause no longer applies to "+what+".")
+			continue
+		}
+		until := "it is resumed"
+		if !rule.Until.IsZero() {
+			until = r.formatDeadline(rule.Until)
+		}
+		sentences = append(sentences, fmt.Sprintf("An operator paused %s at %s (%s ago), until %s.",
+			what, rule.Since.Format(timeOfDay), r.formatSince(rule.Since), until))
+	}
+	if holding := r.Control.Holding; len(holding) > 0 && len(r.seeksIn(group.Releasing)) == 0 {
+		sentences = append(sentences, "The pause has not reached "+memberNames(holding)+" yet.")
+	}
+	if len(r.Members) == 0 {
+		sentences = append(sentences, "Kafka Streams applications wait outside a paused group.")
+	}
+	p.add(strings.Join(sentences, " "))("to end the pause now, run 'offset-sidecar groups resume %s --execute'",
+		phrase.ShellQuote(r.Group))
+}
+
+// checkSeeks reports seeks that wait for members, and those that the members did not follow.
+func (r *Report) checkSeeks(p *problems) {
+	if seeks := r.seeksIn(group.Releasing); len(seeks) > 0 {
+		waitsFor := "the group to rebalance"
+		if len(r.Control.Holding) > 0 {
+			waitsFor = memberNames(r.Control.Holding) + " to release the partitions"
+		}
+		deadline := group.DefaultSeekDeadline
+		if r.Control.DeadlineMillis > 0 {
+			deadline = millis(r.Control.DeadlineMillis)
+		}
+		p.add(fmt.Sprintf("A seek of %s has been waiting %s for %s. Members that do not respond within %v are removed.",
+			seekNames(seeks), r.formatSince(time.UnixMilli(seeks[0].Since)), waitsFor, deadline))
+	}
+	if seeks := r.seeksIn(group.Ignored); len(seeks) > 0 {
+		who := r.ownerName(seeks[0])
+		add := p.add(fmt.Sprintf("A seek of %s was ignored: %s continued from its old position.", seekNames(seeks), who))
+		add("check whether %s keeps its own offsets or seeks when it is assigned a partition; "+
+			"if not, stop the group's consumers and repeat the seek", who)
+	}
+	if seeks := r.seeksIn(group.Replaced); len(seeks) > 0 {
+		p.add(fmt.Sprintf("A seek of %s was overwritten by a client that is not a member.", seekNames(seeks)))
+	}
+}
+
+// seekSummary describes the parts of recent seeks that need no action, or returns "".
+func (r *Report) seekSummary() string {
+	var sentences []string
+	if seeks := r.seeksIn(group.Written); len(seeks) > 0 {
+		sentences = append(sentences, fmt.Sprintf("A seek of %s is stored, and waits for %s to fetch the new offset.",
+			seekNames(seeks), r.ownerName(seeks[0])))
+	}
+	c := r.control()
+	if slices.ContainsFunc(c.Seeks, func(seek group.Seek) bool { return seek.Deferred != 0 }) {
+		sentences = append(sentences, "A commit at or past the offset that a seek replaced may be stale, "+
+			"so it is stored about a minute after the seek. Until then the lag is overstated.")
+	}
+	if len(c.Seeks) > 0 && len(c.Removed) > 0 {
+		sentences = append(sentences, "The last seek removed "+memberNames(c.Removed)+
+			" for not releasing partitions in time.")
+	}
+	return strings.Join(sentences, " ")
+}
+
+func (r *Report) seeksIn(phase group.SeekPhase) (seeks []*group.Seek) {
+	c := r.control()
+	for i := range c.Seeks {
+		if c.Seeks[i].Phase == phase {
+			seeks = append(seeks, &c.Seeks[i])
+		}
+	}
+	return seeks
+}
+
+// ownerName returns the name of the member that is assigned a seek's partition.
+func (r *Report) ownerName(seek *group.Seek) string {
+	if owner := r.ownerOf(&group.OffsetDescription{Topic: seek.Topic, Partition: seek.Partition}); owner != nil {
+		return owner.String()
+	}
+	return "a consumer"
+}
+
+func seekNames(seeks []*group.Seek) string {
+	var names []string
+	for _, seek := range seeks {
+		names = append(names, fmt.Sprintf("%s to offset %d", phrase.Partition(seek.Topic, seek.Partition), seek.Offset))
+	}
+	return phrase.ShortList(names, ", ")
+}
+
+func memberNames(members []group.MemberName) string {
+	var names []string
+	for _, m := range members {
+		names = append(names, m.String())
+	}
+	return phrase.ShortList(names, ", ")
+}

@@ -1,0 +1,52 @@
+package report
+
+import (
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// withCauses adds one rebalance for each reason, a second apart and ending a second ago, and then applies change.
+func withCauses(change func(*Report), reasons ...group.RebalanceReason) func(*Report, time.Time) {
+	return func(r *Report, now time.Time) {
+		for i, why := range reasons {
+			at := now.Add(time.Duration(i-len(reasons)) * time.Second)
+			cause := group.Cause{Why: why, At: at, Count: 1, Members: []group.MemberName{{ID: "x", Client: "x"}}}
+			r.Rebalances = append(r.Rebalances, group.Rebalance{Ended: at, Causes: []group.Cause{cause}})
+		}
+		if change != nil {
+			change(r)
+		}
+	}
+}
+
+func TestSkippingIsSuggestedWhenConsumersKeepFailing(t *testing.T) {
+	const left, joined, restarted = group.Left, group.Joined, group.MemberRestarted
+	skip := []string{"'offset-sidecar groups seek orders --topic t:0 --to +1 --live --execute'", "a later record"}
+	suggested := func(change func(*Report), reasons ...group.RebalanceReason) explanationCase {
+		return explanationCase{withCauses(change, reasons...), "moving", skip, []string{"is healthy"}}
+	}
+	notSuggested := func(change func(*Report), reasons ...group.RebalanceReason) explanationCase {
+		return explanationCase{withCauses(change, reasons...), "moving", nil, []string{"--live"}}
+	}
+	checkExplanations(t, map[string]explanationCase{
+		"restarts":          suggested(nil, restarted, restarted),
+		"expiries":          suggested(nil, group.SessionExpired, joined, group.SessionExpired),
+		"clean exits":       suggested(nil, left, joined, left, joined, left),
+		"restarts in place": suggested(func(r *Report) { r.Stuck[0].LostOwners = 2 }),
+		"poll timeout":      suggested(func(r *Report) { r.Rebalances[0].Causes[0].Members[0].PollInterval = 1 }, left),
+
+		"one restart":   notSuggested(nil, restarted),
+		"scaling down":  notSuggested(nil, left, left, left),
+		"older crashes": notSuggested(func(r *Report) { r.Stuck[0].Since = r.Now }, restarted, restarted),
+		"it has moved":  notSuggested(func(r *Report) { r.Offsets[0].Offset++ }, restarted, restarted),
+		"transactions":  notSuggested(func(r *Report) { r.Reason = ReasonTransactions }, restarted, restarted),
+		"upstream":      notSuggested(func(r *Report) { r.Home = "upstream" }, restarted, restarted),
+		"seeks removed the members": {withCauses(func(r *Report) {
+			for _, b := range r.Rebalances {
+				r.Events = append(r.Events, group.Event{At: b.Ended})
+			}
+		}, joined, left, joined, left, joined, left), "moving", []string{"is healthy"}, nil},
+	})
+}
