@@ -60,7 +60,8 @@ func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, c
 	}
 	known := len(e.previous) > 0 && e.previous[0].compare(t.Name, p.Partition) == 0
 	paused := e.pauses.Has(group.Partition{Topic: t.Name, Index: p.Partition})
-	if p.Offset < 0 && t.Assigned == 0 && !e.ownersUnknown && !paused && !(e.empty && known && e.previous[0].offset < 0) {
+	if p.Offset < 0 && t.Assigned == 0 && !e.ownersUnknown && !paused &&
+		!(e.empty && known && e.previous[0].offset < 0) {
 		return tracing.StatusUnknown // a consumer with manual assignment may be skipping it on purpose
 	}
 	s := observation{now: e.now.UnixMilli(), offset: p.Offset, committedAt: committed, end: log.end,

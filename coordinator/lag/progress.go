@@ -82,7 +82,8 @@ func (c partitionProgress) update(s observation, window time.Duration) partition
 		if c.assigned {
 			c.ownerChanges = 1
 		}
-		c.movedAt, c.commitGap = max(committed, c.withheldAt), max(c.commitGap/2, min(c.stalledFor, maxCommitGap.Milliseconds()))
+		c.movedAt = max(committed, c.withheldAt)
+		c.commitGap = max(c.commitGap/2, min(c.stalledFor, maxCommitGap.Milliseconds()))
 		if s.offset < c.offset || c.offset < 0 {
 			c.baseline = current
 		}

@@ -66,7 +66,8 @@ type Stuck struct {
 	Partition  int32     `json:"partition"`
 	Offset     int64     `json:"offset"`
 	Since      time.Time `json:"since"`
-	LostOwners int       `json:"lost_owners"` // members that had the partition since then and have disappeared
+	LostOwners int       `json:"lost_owners"`     // members that had the partition since then and have disappeared
+	Owner      string    `json:"owner,omitempty"` // id of the last member that had it
 }
 
 // Stuck returns a group's stuck offsets as of the last scan.
@@ -74,7 +75,8 @@ func (r *Results) Stuck(id string) (stuck []Stuck) {
 	if all := r.progress.Load(); all != nil {
 		for _, c := range (*all)[id] {
 			if c.stalledFor > 0 {
-				stuck = append(stuck, Stuck{c.topic, c.partition, c.offset, time.UnixMilli(c.stuckSince), int(c.lostOwners)})
+				since := time.UnixMilli(c.stuckSince)
+				stuck = append(stuck, Stuck{c.topic, c.partition, c.offset, since, int(c.lostOwners), c.owner})
 			}
 		}
 	}

@@ -56,6 +56,10 @@ func (r *Report) failingPartitions() (failing []*group.OffsetDescription, worst 
 		if !known || s.Offset != o.Offset {
 			continue
 		}
+		isLastOwner := func(m group.MemberDescription) bool { return m.ID == s.Owner }
+		if s.Owner != "" && !slices.ContainsFunc(r.Members, isLastOwner) && r.ownerOf(o) != nil {
+			s.LostOwners++ // since the last scan
+		}
 		f := r.failuresSince(s.Since)
 		f.total, f.crashes = max(f.total, s.LostOwners), max(f.crashes, s.LostOwners)
 		if f.total >= repeatThreshold || f.crashes >= minCrashes || f.timeouts > 0 {
@@ -120,5 +124,5 @@ func (r *Report) adviseOnSkipping(all []*group.OffsetDescription, add adviceFunc
 	if len(all) > 1 {
 		text = "one bad record can block all partitions of its consumer, and " + text
 	}
-	add("%s: take its position from their logs, because a seek also skips all records before it", text)
+	add("%s: take its position from their logs; seeking past it also skips the records before it", text)
 }

@@ -34,7 +34,7 @@ func TestSkippingIsSuggestedWhenConsumersKeepFailing(t *testing.T) {
 		"restarts":          suggested(nil, restarted, restarted),
 		"expiries":          suggested(nil, group.SessionExpired, joined, group.SessionExpired),
 		"clean exits":       suggested(nil, left, joined, left, joined, left),
-		"restarts in place": suggested(func(r *Report) { r.Stuck[0].LostOwners = 2 }),
+		"restarts in place": suggested(func(r *Report) { r.Stuck[0].LostOwners, r.Stuck[0].Owner = 1, "gone" }),
 		"poll timeout":      suggested(func(r *Report) { r.Rebalances[0].Causes[0].Members[0].PollInterval = 1 }, left),
 
 		"one restart":   notSuggested(nil, restarted),

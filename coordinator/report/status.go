@@ -18,7 +18,8 @@ func (r *Report) computeStatus() {
 	worst, seeking := tracing.StatusUnknown, lag.Seeking(r.control().Seeks)
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
-		if o.Status == tracing.StatusPaused.String() || seeking[lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}] {
+		at := lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}
+		if o.Status == tracing.StatusPaused.String() || seeking[at] {
 			if o.Status, o.StatusSince = "", (time.Time{}); o.Offset >= 0 { // the last scan may be out of date
 				o.Status = tracing.StatusIdle.String()
 			}
@@ -130,6 +131,9 @@ func (r *Report) statusReason(status tracing.Status, all []*group.OffsetDescript
 		}
 		return text
 	case tracing.StatusMoving:
+		if failing, _ := r.failingPartitions(); len(failing) > 0 {
+			return "the group has " + unreadRecords(all...) + ", and has not been stuck long enough to count as stalled"
+		}
 		if r.membersGone() {
 			return "the group was consuming until recently and has " + unreadRecords(all...)
 		}

@@ -22,7 +22,7 @@ func TestGroupWithoutProgressIsExplained(t *testing.T) {
 	}
 	const skip = `
 if the record at offset 1200 of orders-0 cannot be processed, skip it: 'offset-sidecar groups seek shop --topic orders:0 --to +1 --live --execute'
-consumers that commit in batches may be failing on a later record: take its position from their logs, because a seek also skips all records before it`
+consumers that commit in batches may be failing on a later record: take its position from their logs; seeking past it also skips the records before it`
 	seconds := 720.0
 	behind := at(0, "behind", 5000, 16000, 30)
 	behind.Behind = &seconds
