@@ -51,6 +51,26 @@ func TestTimeFormats(t *testing.T) {
 	}
 }
 
+func TestFutureTimeFormats(t *testing.T) {
+	now := time.Date(2026, 3, 2, 9, 30, 0, 0, time.UTC)
+	for text, want := range map[string]string{
+		"10m":              "2026-03-02T09:40:00Z",
+		"2 days":           "2026-03-04T09:30:00Z",
+		"15:30":            "2026-03-02T15:30:00Z",
+		"09:00":            "2026-03-03T09:00:00Z",
+		"2026-04-01T08:00": "2026-04-01T08:00:00Z",
+		"2026-03-01T08:00": "",
+		"0s":               "",
+		"-10m":             "",
+		"10m ago":          "",
+	} {
+		got, err := ParseFutureTime(text, now)
+		if (err != nil) != (want == "") || err == nil && got.Format(time.RFC3339) != want {
+			t.Errorf("%s: got %v, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
 func TestAmbiguousTimeIsRejected(t *testing.T) {
 	_, err := ParseTime("03/04/2026 14:05", time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC))
 	if err == nil || !strings.Contains(err.Error(), "is ambiguous: write 2026-04-03 or 2026-03-04") {

@@ -113,7 +113,7 @@ func leafCommands(prefix string, commands []*cli.Command) (leaves []commandDoc) 
 		for _, f := range c.Flags {
 			name := f.Names()[0]
 			switch f.(type) {
-			case *cli.StringFlag, *cli.StringSliceFlag, *cli.BoolFlag, *cli.DurationFlag, *cli.IntFlag:
+			case *cli.StringFlag, *cli.StringSliceFlag, *cli.BoolFlag, *cli.DurationFlag, *cli.IntFlag, *cli.GenericFlag:
 				if name != "help" && name != "config" {
 					leaf.flags = append(leaf.flags, flagDoc{name, flagRow(f.(cli.DocGenerationFlag))})
 				}

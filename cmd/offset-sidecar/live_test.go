@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"regexp"
 	"strings"
 	"sync"
@@ -10,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -18,6 +20,8 @@ type liveGroup struct {
 	t                 *testing.T
 	upstream, sidecar string
 	env               []string
+	restartSidecar    func()
+	consumer          *kgo.Client
 
 	mu    sync.Mutex
 	reads [4]int // by partition
@@ -27,17 +31,23 @@ func startLiveGroup(t *testing.T, options ...kgo.Opt) *liveGroup {
 	t.Helper()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
-	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
+	dir := t.TempDir()
+	process, s := run(t, dir, kafka.Addrs(), "--upstream-offsets", "off", "--max-drain", "10ms")
 	g := &liveGroup{t: t, upstream: kafka.Addrs()[0], sidecar: s.Addr()}
 	g.env = []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
-	consumer := cmdtest.Client(t, s.Addr(), append(options, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"),
+	g.restartSidecar = func() {
+		process.stop(t)
+		args := ephemeral("run", "--upstream", g.upstream, "--data-dir", dir, "--upstream-offsets", "off")
+		start(t, nil, append(args, "--max-drain", "10ms", "--listen", g.sidecar)...).sidecar(t)
+	}
+	g.consumer = cmdtest.Client(t, s.Addr(), append(options, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"),
 		kgo.ClientID("worker-7"), kgo.HeartbeatInterval(50*time.Millisecond), kgo.FetchMaxWait(50*time.Millisecond),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
 	var polling sync.WaitGroup
 	t.Cleanup(polling.Wait)
 	polling.Go(func() {
 		for t.Context().Err() == nil {
-			fetches := consumer.PollFetches(t.Context())
+			fetches := g.consumer.PollFetches(t.Context())
 			g.mu.Lock()
 			fetches.EachRecord(func(r *kgo.Record) { g.reads[r.Partition]++ })
 			g.mu.Unlock()
@@ -59,8 +69,25 @@ func (g *liveGroup) awaitReads(want [4]int) {
 // expect runs a 'groups' subcommand, checks its exit code and that its output matches each pattern, and returns that.
 func (g *liveGroup) expect(args string, wantCode int, patterns ...string) string {
 	g.t.Helper()
-	code, out, stderr := call(g.t, g.env, append([]string{"groups"}, strings.Fields(args)...)...)
-	out += stderr
+	return g.expectExit(g.start(args), args, wantCode, patterns...)
+}
+
+func (g *liveGroup) start(args string) *invocation {
+	return start(g.t, g.env, append([]string{"groups"}, strings.Fields(args)...)...)
+}
+
+// startSeek starts a seek and waits until the consumer has fetched the offset.
+func (g *liveGroup) startSeek(args string) *invocation {
+	g.t.Helper()
+	i := g.start("seek g --live --execute " + args)
+	cmdtest.Eventually(g.t, "the offset is fetched", func() bool { return strings.Contains(i.stdout.String(), "fetched") })
+	return i
+}
+
+func (g *liveGroup) expectExit(i *invocation, args string, wantCode int, patterns ...string) string {
+	g.t.Helper()
+	code := i.wait(g.t)
+	out := i.stdout.String() + i.stderr.String()
 	g.t.Logf("%s:\n%s", args, out)
 	if code != wantCode {
 		g.t.Errorf("%s: got exit code %d, want %d", args, code, wantCode)
@@ -102,6 +129,86 @@ func TestLiveSeekMovesRunningConsumer(t *testing.T) {
 
 	fillTopic(t, g.upstream, "u")
 	g.expect("seek g --topic u:0 --to 1 --live --execute", exit.OK, "written; no member subscribes to the topic")
+}
+
+func TestLiveSeekReportsWhatDoesNotFollow(t *testing.T) {
+	g := startLiveGroup(t, kgo.DisableAutoCommit())
+	file := cmdtest.File(t, "offsets.csv", "g,t,0,8\ng,t,1,10\n")
+	g.expect("import "+file+" --live --execute --wait 3s", exit.Partial, "1 of 2 partitions followed",
+		"g in t-0: after --wait 3s, worker-7 at 127.0.0.1 has fetched the offset but not committed")
+
+	seek := g.startSeek("--topic t:2 --to 1")
+	seek.terminate()
+	g.expectExit(seek, "interrupted", exit.Failed, "does not cancel the seek")
+
+	seek = g.startSeek("--topic t:2 --to 2")
+	g.expect("seek g --topic t:2 --to latest --live --execute", exit.OK)
+	g.expectExit(seek, "replaced", exit.Failed, "a newer seek has replaced this one")
+
+	seek = g.startSeek("--topic t:3 --to 2")
+	if _, err := kadm.NewClient(cmdtest.Client(t, g.upstream)).DeleteTopic(t.Context(), "t"); err != nil {
+		t.Fatal(err)
+	}
+	g.expectExit(seek, "deleted", exit.Failed, "g in t-3: the topic was deleted")
+}
+
+func TestLiveSeekOutlastsRestartOfSidecar(t *testing.T) {
+	g := startLiveGroup(t, kgo.DisableAutoCommit(), kgo.MetadataMinAge(50*time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }))
+	seek := g.startSeek("--topic t:0 --to 4")
+	g.awaitReads([4]int{16, 10, 10, 10})
+	g.restartSidecar()
+	cmdtest.Eventually(t, "the consumer commits", func() bool {
+		return g.consumer.CommitRecords(t.Context(), &kgo.Record{Topic: "t", Offset: 9, LeaderEpoch: -1}) == nil
+	})
+	g.expectExit(seek, "restarted", exit.OK, "1 of 1 partition followed")
+}
+
+func TestLiveCommandsNameUnresponsiveMember(t *testing.T) {
+	g := startCommittingGroup(t)
+	addKilledMember(t, g.sidecar, "hung", time.Minute)
+	g.expect("pause hung --topic t:0 --execute --wait 300ms", exit.Failed, "still waits for static member i ")
+	g.expect("seek hung --topic t:1 --to 3 --live --execute --release-timeout 1s --wait 4s", exit.OK,
+		"removed static member i ", "for the consumers to rejoin", "written; the group has no members")
+}
+
+func TestLiveSeekToTransactionMarkerNeedsNoCommit(t *testing.T) {
+	g := startLiveGroup(t, kgo.DisableAutoCommit())
+	producer := cmdtest.Client(t, g.upstream, kgo.TransactionalID("x"), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	err := errors.Join(producer.BeginTransaction(), producer.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr(),
+		producer.EndTransaction(t.Context(), kgo.TryCommit))
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.expect("seek g --topic t:0 --to 11 --live --execute", exit.OK, "fetched; nothing to read yet")
+}
+
+func TestLiveCommandsRejectBadInput(t *testing.T) {
+	g := startCommittingGroup(t)
+	commit(t, g.sidecar, "t", 5, "manual")
+	fillTopic(t, g.upstream, "orders")
+	for args, want := range map[string]string{
+		"seek g --topic t --to 11 --live":                          "past the end",
+		"seek manual --topic t --to 1 --live":                      `assign\(\)`,
+		"seek g --topic t --to 1 --live --bootstrap " + g.upstream: "is a Kafka broker, and --live needs a sidecar",
+		"undo g --topic t:9 --to 0s --live":                        "no offsets for --topic t:9",
+		"pause g --bootstrap " + g.upstream:                        "is a Kafka broker, and 'groups pause' needs",
+		"pause g --topic ordres":                                   "did you mean.*orders",
+		"pause g --topic t:1,4":                                    "partition t-4 does not exist",
+		"pause manaul":                                             "did you mean manual",
+		"resume nobody":                                            "no consumer has used the group",
+	} {
+		g.expect(args+" --execute", exit.Failed, want)
+	}
+	for args, want := range map[string]string{
+		"seek g --topic t --to 1 --release-timeout 5s":        "requires --live",
+		"seek g --topic t --to 1 --release-timeout 0s --live": "between 1s and 30m",
+		"pause g --topic t,u":                                 "must name a single topic",
+		"pause g --topic t:-1":                                "TOPIC:PARTITION",
+		"pause g --until 2020-01-01":                          "not in the future",
+	} {
+		g.expect(args+" --execute", exit.Usage, want)
+	}
 }
 
 func TestPauseAndResume(t *testing.T) {

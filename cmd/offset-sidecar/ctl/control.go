@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"regexp"
 	"slices"
 	"time"
@@ -42,7 +43,8 @@ func (k *kafkaClient) control(
 ) (*group.Description, error) {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
-	resp, err := router.ControlRequest(id, cmd, dryRun || cmd == nil).RequestWith(ctx, k.raw)
+	seeds := k.raw.SeedBrokers() // any sidecar will do, and the callers retry sooner than the client would
+	resp, err := router.ControlRequest(id, cmd, dryRun || cmd == nil).RequestWith(ctx, seeds[rand.IntN(len(seeds))])
 	if err != nil {
 		return nil, k.wrapErr("group "+phrase.Group(id), err)
 	}
@@ -155,10 +157,20 @@ func hasSubscriber(d *group.Description, topic string) bool {
 	})
 }
 
-// blockers returns the members for which a command waits: those that hold up a rebalance, or else those that have not
-// released a withheld partition.
+// blockers returns the members for which a command waits: those that hold up a rebalance, or those that have not
+// released a withheld partition. With KIP-848 the latter matter more, because members do not wait for each other.
 func blockers(d *group.Description) []group.MemberName {
-	return d.Control.Holding
+	var late []group.MemberName
+	for _, m := range d.Members {
+		switch m.Activity {
+		case group.Awaited, group.Assigning, group.Unsynced, group.Revoking, group.Away:
+			late = append(late, m.MemberName)
+		}
+	}
+	if len(late) == 0 || d.Type == group.ConsumerType && len(d.Control.Holding) > 0 {
+		return d.Control.Holding
+	}
+	return late
 }
 
 // memberNames lists the first few members for a message.

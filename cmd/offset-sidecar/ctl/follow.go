@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,12 +11,18 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
 	logCheckInterval = time.Second
+	maxEmptyTail     = 100 // offsets; a longer tail is assumed to have records
+	deletedFailure   = "the topic was deleted or truncated during the seek"
+
 	// rejoinGrace is how long a seek waits for a topic's last subscriber to come back, as one that crash-loops does.
 	rejoinGrace = 30 * time.Second
 )
@@ -41,6 +46,8 @@ type partitionSeek struct {
 	owner   *group.MemberName // the last one seen, or nil
 	result  string            // how it has followed
 	failure string            // why it has not, and what to do
+
+	checkedEnd int64 // the log end offset at the last check, or -1
 }
 
 func (p *partitionSeek) id() group.Partition {
@@ -107,6 +114,10 @@ func (s *liveSeek) refresh(ctx context.Context, kafka *kafkaClient) {
 // reached another phase.
 func (s *liveSeek) observe(d *group.Description) bool {
 	s.state = d
+	if removed := d.Control.Removed; len(removed) > 0 {
+		s.update("removed", fmt.Sprintf("removed %s, which did not respond within --release-timeout; "+
+			"restart any that is blocked", memberNames(removed)))
+	}
 	seeks, reached := map[group.Partition]group.Seek{}, map[group.SeekPhase][]string{}
 	for _, seek := range d.Control.Seeks {
 		seeks[group.Partition{Topic: seek.Topic, Index: seek.Partition}] = seek
@@ -128,10 +139,6 @@ func (s *liveSeek) observe(d *group.Description) bool {
 			p.Seek, p.owner = seek, cmp.Or(ownerOf(d, p.id()), p.owner)
 			s.judge(p, rejoinGrace)
 		}
-	}
-	if removed := d.Control.Removed; len(removed) > 0 {
-		s.update("removed", fmt.Sprintf("removed %s, which did not respond within --release-timeout; "+
-			"restart any that is blocked", memberNames(removed)))
 	}
 	for i, text := range []string{"releasing", "released and written", "fetched", "committed"} {
 		if names := reached[phases[i]]; len(names) > 0 {
@@ -177,16 +184,14 @@ func (s *liveSeek) judge(p *partitionSeek, grace time.Duration) {
 func (s *liveSeek) checkLogs(ctx context.Context, kafka *kafkaClient) {
 	ctx, cancel := context.WithTimeout(ctx, listOffsetsTimeout)
 	defer cancel()
-	names, fetched := map[string]bool{}, map[string]bool{}
+	ids, fetched := map[string][]byte{}, map[string]bool{}
 	for _, p := range s.pending() {
-		names[p.Topic] = true
+		ids[p.Topic] = p.TopicID
 	}
-	topics, _ := kafka.describeTopics(ctx, slices.Sorted(maps.Keys(names)))
+	gone := kafka.deletedTopics(ctx, ids)
 	for _, p := range s.pending() {
-		topic := topics[p.Topic]
-		recreated := p.TopicID != nil && topic.ID != (kadm.TopicID{}) && !bytes.Equal(p.TopicID, topic.ID[:])
-		if recreated || errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
-			p.failure = "the topic was deleted during the seek"
+		if gone[p.Topic] {
+			p.failure = deletedFailure
 		} else if p.Phase == group.Fetched {
 			fetched[p.Topic] = true
 		}
@@ -199,10 +204,51 @@ func (s *liveSeek) checkLogs(ctx context.Context, kafka *kafkaClient) {
 		if err != nil || p.Phase != group.Fetched {
 			continue
 		}
-		if end, err := end(p.Topic, p.Partition); err == nil && p.Offset >= end {
+		end, err := end(p.Topic, p.Partition)
+		if err != nil || end == p.checkedEnd {
+			continue
+		}
+		if p.checkedEnd = end; p.Offset > end {
+			p.failure = deletedFailure
+		} else if p.Offset == end || end-p.Offset <= maxEmptyTail && kafka.isTailEmpty(ctx, &p.Target) {
 			p.result = "fetched; nothing to read yet"
 		}
 	}
+}
+
+// deletedTopics returns the topics that are known to be missing, or to have another id than the given one unless that
+// is nil. It bypasses the client's metadata cache.
+func (k *kafkaClient) deletedTopics(ctx context.Context, ids map[string][]byte) map[string]bool {
+	req, gone := kmsg.NewPtrMetadataRequest(), map[string]bool{}
+	for name := range ids {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+	}
+	if len(ids) == 0 { // an empty list would request all topics
+		return nil
+	}
+	resp, err := req.RequestWith(ctx, k.raw)
+	if err != nil {
+		return nil
+	}
+	for _, t := range resp.Topics {
+		name := *cmp.Or(t.Topic, new(""))
+		gone[name] = t.ErrorCode == kerr.UnknownTopicOrPartition.Code ||
+			ids[name] != nil && t.TopicID != [16]byte{} && !bytes.Equal(ids[name], t.TopicID[:])
+	}
+	return gone
+}
+
+// isTailEmpty reports whether only transaction markers and aborted records are known to follow an offset.
+func (k *kafkaClient) isTailEmpty(ctx context.Context, t *group.Target) (empty bool) {
+	seeds, _ := k.raw.OptValue(kgo.SeedBrokers).([]string)
+	client, err := upstream.New(upstream.Config{Seeds: seeds, ClientID: cliClientID})
+	if err != nil {
+		return false
+	}
+	defer client.Close()
+	from := map[int32]int64{t.Partition: t.Offset}
+	_ = client.Tails(ctx, t.Topic, from, func(_ int32, after, _ int64) { empty = after == t.Offset })
+	return empty
 }
 
 // whyPending explains a partition that has not followed by the end of --wait.

@@ -110,13 +110,16 @@ func planLiveSeek(
 		}
 		target := group.Target{Topic: p.Topic, Partition: p.Partition, Offset: p.Offset, Metadata: p.Metadata}
 		s.cmd.Targets = append(s.cmd.Targets, target)
-		s.partitions = append(s.partitions, &partitionSeek{Seek: group.Seek{Target: target}})
+		s.partitions = append(s.partitions, &partitionSeek{Seek: group.Seek{Target: target}, checkedEnd: -1})
 	}
 	if len(s.partitions) == 0 {
 		return nil, nil
 	}
 	var err error
 	if s.state, err = kafka.validate(ctx, s.group, &s.cmd); err != nil {
+		if errors.Is(err, kerr.InvalidRequest) {
+			err = fmt.Errorf("%w. A group whose consumers have stopped does not need --live", err)
+		}
 		return nil, err
 	}
 	committed, err := kafka.committedOffsets(ctx, s.group)
@@ -157,6 +160,12 @@ func (s *liveSeek) printPlan() {
 	})
 	phrase.Fprintf(out, "%s to replay and %d to skip, counted from the committed offsets.\n",
 		phrase.Quantity(int(replayed), "record"), skippedRecords)
+	if slices.ContainsFunc(s.state.Control.Seeks, func(o group.Seek) bool {
+		return (o.Deferred != 0 || o.Phase == group.Releasing) &&
+			slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return covers(p.Target, o.Topic, o.Partition) })
+	}) {
+		phrase.Fprintf(s.c.Stderr, "warning: this replaces a recent seek, so FROM may not be where the consumers are\n")
+	}
 	members := phrase.Quantity(len(s.state.Members), "member")
 	switch {
 	case len(s.state.Members) == 0:
@@ -164,7 +173,9 @@ func (s *liveSeek) printPlan() {
 	case s.state.Protocol == streamsProtocol:
 		phrase.Fprintf(s.c.Stderr, "warning: %s is a Kafka Streams group: all its members are removed and rejoin, "+
 			"and its state stores are not rewound\n", phrase.Group(s.group))
-	case s.state.Type == "consumer":
+	case len(owners) == 0:
+		phrase.Fprintf(out, "None of these partitions is assigned at present.\n")
+	case s.state.Type == group.ConsumerType:
 		phrase.Fprintf(out, "This affects %d of %s; other partitions do not stop.\n", len(owners), members)
 	default:
 		phrase.Fprintf(out, "This affects %d of %s directly, and the whole group rebalances.\n", len(owners), members)

@@ -110,8 +110,8 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	}
 	d, err := p.kafka.validate(ctx, p.group, &p.cmd)
 	if errors.Is(err, kerr.GroupIDNotFound) {
-		if _, err := p.kafka.findGroup(ctx, p.group); err != nil {
-			return false, err
+		if known, _ := p.kafka.ListGroups(ctx); known[p.group].Group == "" {
+			err = fmt.Errorf("%w%s", err, phrase.DidYouMean(p.group, known.Groups()))
 		}
 	}
 	if err != nil {
@@ -136,7 +136,8 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 		phrase.Fprintf(p.c.Stderr, "warning: %s is a Kafka Streams group: its members are removed and kept out until it "+
 			"is resumed, and then repeat the work that they had not committed\n", phrase.Group(p.group))
 	} else if len(affected) > 0 {
-		phrase.Fprintf(out, "This takes partitions from %s, which stay in the group.\n", memberNames(affected))
+		phrase.Fprintf(out, "This affects %d of %s: %s.\n",
+			len(affected), phrase.Quantity(len(d.Members), "member"), memberNames(affected))
 	}
 	return true, nil
 }
@@ -252,6 +253,8 @@ func (p *pauseChange) printResult(d *group.Description) {
 		phrase.Fprintf(p.c.Stdout, "Paused %s. Its lag will grow, which can trigger an autoscaler.\n", what)
 	case len(d.Members) == 0:
 		phrase.Fprintf(p.c.Stdout, "Resumed %s. The group has no members at present.\n", what)
+	case len(p.resumed) == 0:
+		phrase.Fprintf(p.c.Stdout, "Resumed %s.\n", what)
 	default:
 		phrase.Fprintf(p.c.Stdout, "Resumed %s. The members have their partitions again.\n", what)
 	}
