@@ -80,7 +80,9 @@ func (g *liveGroup) start(args string) *invocation {
 func (g *liveGroup) startSeek(args string) *invocation {
 	g.t.Helper()
 	i := g.start("seek g --live --execute " + args)
-	cmdtest.Eventually(g.t, "the offset is fetched", func() bool { return strings.Contains(i.stdout.String(), "fetched") })
+	cmdtest.Eventually(g.t, "the offset is fetched", func() bool {
+		return strings.Contains(i.stdout.String(), "fetched")
+	})
 	return i
 }
 
@@ -114,7 +116,8 @@ func TestLiveSeekMovesRunningConsumer(t *testing.T) {
 	g := startCommittingGroup(t)
 	g.expect("seek g --topic t:1 --to 4 --execute", exit.Failed, "add --live")
 	g.expect("seek g --topic t --to -3 --live", exit.OK,
-		`g +t +1 +10 +7 +worker-7 .* replay 3\n`, "12 records to replay and 0 to skip", "1 of 1 member", "add --execute")
+		`g +t +1 +10 +7 +worker-7 .* replay 3\n`, "12 records to replay and 0 to skip",
+		"1 of 1 member", "add --execute")
 	out := g.expect("seek g --topic t:1 --to 4 --live --execute", exit.OK,
 		"(?s)t-1 released and written.*t-1 fetched.*t-1 committed", "1 of 1 partition followed", "up to a minute")
 	g.awaitReads([4]int{10, 16, 10, 10})
@@ -175,7 +178,8 @@ func TestLiveCommandsNameUnresponsiveMember(t *testing.T) {
 func TestLiveSeekToTransactionMarkerNeedsNoCommit(t *testing.T) {
 	g := startLiveGroup(t, kgo.DisableAutoCommit())
 	producer := cmdtest.Client(t, g.upstream, kgo.TransactionalID("x"), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	err := errors.Join(producer.BeginTransaction(), producer.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr(),
+	err := errors.Join(producer.BeginTransaction(),
+		producer.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr(),
 		producer.EndTransaction(t.Context(), kgo.TryCommit))
 	if err != nil {
 		t.Fatal(err)

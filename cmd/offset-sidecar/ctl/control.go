@@ -76,7 +76,8 @@ func (k *kafkaClient) controlUntil(
 ) (*group.Description, error) {
 	for {
 		d, err := k.control(ctx, id, cmd, dryRun)
-		if err == nil || isRefusal(err) || errors.Is(err, errNoControl) || time.Now().After(deadline) || !nextPoll(ctx) {
+		final := err == nil || isRefusal(err) || errors.Is(err, errNoControl)
+		if final || time.Now().After(deadline) || !nextPoll(ctx) {
 			return d, err
 		}
 	}
@@ -205,7 +206,7 @@ func (p *progress) poll(ctx context.Context, k *kafkaClient) (*group.Description
 	d, err := k.control(ctx, p.group, nil, true)
 	switch {
 	case isRefusal(err):
-		return nil, errors.New("the sidecars no longer have the group: it was deleted or migrated, or they lost their data")
+		return nil, errors.New("the sidecars no longer have the group: it was deleted, migrated or lost")
 	case err != nil && ctx.Err() == nil:
 		p.update("error", err.Error()+"; retrying")
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
-	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -19,9 +18,10 @@ import (
 )
 
 const (
-	logCheckInterval = time.Second
-	maxEmptyTail     = 100 // offsets; a longer tail is assumed to have records
-	deletedFailure   = "the topic was deleted or truncated during the seek"
+	logCheckInterval  = time.Second
+	maxEmptyTail      = 100 // offsets; a longer tail is assumed to have records
+	maxEmptyTailBytes = 16 << 10
+	deletedFailure    = "the topic was deleted or truncated during the seek"
 
 	// rejoinGrace is how long a seek waits for a topic's last subscriber to come back, as one that crash-loops does.
 	rejoinGrace = 30 * time.Second
@@ -63,7 +63,9 @@ func (p *partitionSeek) ownerName() string {
 
 // pending returns the partitions in which the seek has not ended.
 func (s *liveSeek) pending() []*partitionSeek {
-	return slices.DeleteFunc(slices.Clone(s.partitions), func(p *partitionSeek) bool { return p.result+p.failure != "" })
+	return slices.DeleteFunc(slices.Clone(s.partitions), func(p *partitionSeek) bool {
+		return p.result != "" || p.failure != ""
+	})
 }
 
 // start sends the command.
@@ -72,7 +74,8 @@ func (s *liveSeek) start(ctx context.Context, kafka *kafkaClient, deadline time.
 	d, err := kafka.execute(ctx, deadline, s.group, &s.cmd)
 	if isRefusal(err) { // perhaps only of a repetition, after the first response was lost
 		now, _ := kafka.validate(ctx, s.group, nil)
-		if now != nil && slices.ContainsFunc(now.Control.Seeks, func(o group.Seek) bool { return o.Command == s.cmd.ID }) {
+		isOurs := func(seek group.Seek) bool { return seek.Command == s.cmd.ID }
+		if now != nil && slices.ContainsFunc(now.Control.Seeks, isOurs) {
 			d, err = now, nil
 		}
 	}
@@ -239,16 +242,22 @@ func (k *kafkaClient) deletedTopics(ctx context.Context, ids map[string][]byte) 
 }
 
 // isTailEmpty reports whether only transaction markers and aborted records are known to follow an offset.
-func (k *kafkaClient) isTailEmpty(ctx context.Context, t *group.Target) (empty bool) {
-	seeds, _ := k.raw.OptValue(kgo.SeedBrokers).([]string)
-	client, err := upstream.New(upstream.Config{Seeds: seeds, ClientID: cliClientID})
-	if err != nil {
+func (k *kafkaClient) isTailEmpty(ctx context.Context, t *group.Target) bool {
+	topics, _ := k.describeTopics(ctx, []string{t.Topic})
+	topic, req, from := topics[t.Topic], kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
+	from.Partition, from.FetchOffset, from.PartitionMaxBytes = t.Partition, t.Offset, maxEmptyTailBytes
+	req.ReplicaID, req.SessionEpoch, req.IsolationLevel = -1, -1, 1 // read_committed
+	req.Topics = []kmsg.FetchRequestTopic{
+		{Topic: t.Topic, TopicID: topic.ID, Partitions: []kmsg.FetchRequestTopicPartition{from}},
+	}
+	resp, err := req.RequestWith(ctx, k.raw.Broker(int(topic.Partitions[t.Partition].Leader)))
+	if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
 		return false
 	}
-	defer client.Close()
-	from := map[int32]int64{t.Partition: t.Offset}
-	_ = client.Tails(ctx, t.Topic, from, func(_ int32, after, _ int64) { empty = after == t.Offset })
-	return empty
+	tail := &resp.Topics[0].Partitions[0]
+	options := kgo.ProcessFetchPartitionOpts{Offset: t.Offset, IsolationLevel: kgo.ReadCommitted()}
+	fetched, next := kgo.ProcessFetchPartition(options, tail, kgo.DefaultDecompressor(), nil)
+	return fetched.Err == nil && len(fetched.Records) == 0 && next >= tail.HighWatermark
 }
 
 // whyPending explains a partition that has not followed by the end of --wait.
@@ -291,7 +300,7 @@ func (s *liveSeek) finish(interrupted bool, skips *skipped) bool {
 	})
 	phrase.Fprintf(out, "%d of %s followed.\n", followed, phrase.Quantity(len(s.partitions), "partition"))
 	if slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return p.Deferred != 0 }) {
-		phrase.Fprintf(out, "After a backward seek, the stored offsets can lag behind the consumers for up to a minute.\n")
+		phrase.Fprintf(out, "After a backward seek, the stored offsets can lag for up to a minute.\n")
 	}
 	if slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return p.From >= 0 }) {
 		phrase.Fprintf(out, "To undo: %s\n", s.undoCommand())

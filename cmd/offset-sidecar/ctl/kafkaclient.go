@@ -24,7 +24,6 @@ import (
 )
 
 const (
-	cliClientID    = "offset-sidecar-cli"
 	connectTimeout = 5 * time.Second
 	retryTimeout   = 15 * time.Second // per request, while its broker or coordinator is unavailable
 )
@@ -62,7 +61,7 @@ func connect(ctx context.Context, flag, addrs string, security *auth.Config) (*k
 	dialer := &net.Dialer{Timeout: connectTimeout}
 	client, err := kgo.NewClient(append(security.Opts(dialer.DialContext),
 		kgo.SeedBrokers(seeds...), kgo.MaxVersions(byName),
-		kgo.ClientID(cliClientID), kgo.SoftwareNameAndVersion("offset-sidecar", "1"),
+		kgo.ClientID("offset-sidecar-cli"), kgo.SoftwareNameAndVersion("offset-sidecar", "1"),
 		kgo.RetryTimeout(retryTimeout), kgo.DisableClientMetrics())...)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", flag, err)

@@ -161,8 +161,8 @@ func (s *liveSeek) printPlan() {
 	phrase.Fprintf(out, "%s to replay and %d to skip, counted from the committed offsets.\n",
 		phrase.Quantity(int(replayed), "record"), skippedRecords)
 	if slices.ContainsFunc(s.state.Control.Seeks, func(o group.Seek) bool {
-		return (o.Deferred != 0 || o.Phase == group.Releasing) &&
-			slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return covers(p.Target, o.Topic, o.Partition) })
+		replaces := func(t group.Target) bool { return covers(t, o.Topic, o.Partition) }
+		return (o.Deferred != 0 || o.Phase == group.Releasing) && slices.ContainsFunc(s.cmd.Targets, replaces)
 	}) {
 		phrase.Fprintf(s.c.Stderr, "warning: this replaces a recent seek, so FROM may not be where the consumers are\n")
 	}
@@ -198,7 +198,8 @@ func (s *liveSeek) printTable(heading string, text func(*partitionSeek) string) 
 // runLiveSeeks executes the seeks, follows them to their end and reports the result. succeeded means that the command
 // has already changed another group.
 func runLiveSeeks(
-	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, seeks []*liveSeek, succeeded bool, skips *skipped,
+	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient,
+	seeks []*liveSeek, succeeded bool, skips *skipped,
 ) error {
 	fmt.Fprintln(c.Stdout)
 	deadline, unconfirmed := time.Now().Add(controlWait(c)), false

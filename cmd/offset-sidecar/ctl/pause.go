@@ -133,8 +133,8 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 		}
 	}
 	if d.Protocol == streamsProtocol {
-		phrase.Fprintf(p.c.Stderr, "warning: %s is a Kafka Streams group: its members are removed and kept out until it "+
-			"is resumed, and then repeat the work that they had not committed\n", phrase.Group(p.group))
+		phrase.Fprintf(p.c.Stderr, "warning: %s is a Kafka Streams group: its members are removed and kept out "+
+			"until it is resumed, and then repeat the work that they had not committed\n", phrase.Group(p.group))
 	} else if len(affected) > 0 {
 		phrase.Fprintf(out, "This affects %d of %s: %s.\n",
 			len(affected), phrase.Quantity(len(d.Members), "member"), memberNames(affected))
@@ -169,8 +169,8 @@ func (p *pauseChange) checkTargets(ctx context.Context, d *group.Description) er
 func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (bool, error) {
 	pauses := d.Control.Pauses
 	p.cmd.Targets = slices.DeleteFunc(p.cmd.Targets, func(t group.Target) bool {
-		paused := pauses.Has(group.Partition{Topic: t.Topic, Index: t.Partition}) ||
-			slices.ContainsFunc(pauses, func(r group.Pause) bool { return !r.Resumed && covers(t, r.Topic, r.Partition) })
+		within := func(r group.Pause) bool { return !r.Resumed && covers(t, r.Topic, r.Partition) }
+		paused := pauses.Has(group.Partition{Topic: t.Topic, Index: t.Partition}) || slices.ContainsFunc(pauses, within)
 		if !paused {
 			phrase.Fprintf(p.c.Stdout, "Not paused: %s.\n", p.describe([]group.Target{t}))
 		}
@@ -216,7 +216,8 @@ func (p *pauseChange) run(ctx context.Context) error {
 				why = "the group still waits for " + memberNames(waiting) + "; restart any that is blocked"
 			}
 			return fmt.Errorf("group %s: the %s is stored and stays in force, but after --wait %v %s "+
-				"(see 'offset-sidecar groups explain %s')", name, action, controlWait(p.c), why, phrase.GroupArgs(p.group))
+				"(see 'offset-sidecar groups explain %s')",
+				name, action, controlWait(p.c), why, phrase.GroupArgs(p.group))
 		}
 		if p.members(d); !nextPoll(ctx) {
 			return fmt.Errorf("interrupted, which does not cancel the %s", action)
