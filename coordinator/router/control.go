@@ -37,7 +37,10 @@ func ControlRequest(id string, cmd *group.Command, validateOnly bool) *kmsg.Incr
 	return req
 }
 
-var errUnusedGroup = errors.New("no consumer has used the group through the sidecars recently")
+var (
+	errUnusedGroup = errors.New("no consumer has used the group through the sidecars recently")
+	errImporting   = errors.New("the sidecars are comparing the group with the upstream cluster after losing contact")
+)
 
 // control serves a ControlRequest.
 func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
@@ -71,6 +74,8 @@ func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 		result.ErrorCode, result.ErrorMessage = kerr.InvalidRequest.Code, new(err.Error())
 		if errors.Is(err, errUnusedGroup) {
 			result.ErrorCode = kerr.GroupIDNotFound.Code
+		} else if errors.Is(err, errImporting) {
+			result.ErrorCode = kerr.CoordinatorNotAvailable.Code
 		}
 		rt.loop.Confirm(now, r, reply)
 		return
@@ -111,7 +116,11 @@ func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) (er
 		return errUnusedGroup
 	case cmd.Action == group.SeekAction: // an import would replace the offsets
 		rt.loop.Update(func(_ time.Time, m *ownership.Machine) {
-			if !m.IsLocal(now, id, &kmsg.OffsetCommitRequest{Group: id}) {
+			switch {
+			case m.IsLocal(now, id, &kmsg.OffsetCommitRequest{Group: id}):
+			case rt.state().Info(id).InUse:
+				err = errImporting
+			default:
 				err = errUnusedGroup
 			}
 		})

@@ -61,3 +61,19 @@ func TestTransactionalGroupIsNotSought(t *testing.T) {
 		expectCommand(w, group.SeekAction, "INVALID_REQUEST", "in transactions")
 	})
 }
+
+// The import that follows a lapse could replace the new offset, so the seek must come after it.
+func TestSeekIsRetriedWhileGroupIsComparedWithUpstream(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		join := joinOrders()
+		join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 600_000, 600_000
+		w.ExpectEqual(w.SubmitAndWait(join, time.Second), "NONE generation 1")
+		time.Sleep(10 * time.Second)
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
+		time.Sleep(time.Minute)
+		expectCommand(w, group.SeekAction, "COORDINATOR_NOT_AVAILABLE", "comparing the group")
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
+		time.Sleep(10 * time.Second)
+		expectCommand(w, group.SeekAction, "NONE", `"phase":"releasing"`)
+	})
+}

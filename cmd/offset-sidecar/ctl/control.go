@@ -57,6 +57,8 @@ func (k *kafkaClient) control(
 	case code == nil && json.Unmarshal([]byte(text), &d) == nil:
 		d.Control = cmp.Or(d.Control, &group.Control{})
 		return &d, nil
+	case kerr.IsRetriable(code) && text != "":
+		return nil, fmt.Errorf("%s: %s; try again shortly", k.label, phrase.Escape(text))
 	case kerr.IsRetriable(code):
 		return nil, k.wrapErr("group "+phrase.Group(id), code)
 	case errors.Is(code, kerr.GroupIDNotFound),

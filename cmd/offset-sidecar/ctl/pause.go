@@ -133,8 +133,9 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 		}
 	}
 	if d.Protocol == streamsProtocol {
-		phrase.Fprintf(p.c.Stderr, "warning: %s is a Kafka Streams group: its members are removed and kept out "+
-			"until it is resumed, and then repeat the work that they had not committed\n", phrase.Group(p.group))
+		phrase.Fprintf(p.c.Stderr, "warning: %s is a Kafka Streams group: its members stop at their next heartbeat, "+
+			"are kept out until it is resumed, and then repeat the work that they had not committed\n",
+			phrase.Group(p.group))
 	} else if len(affected) > 0 {
 		phrase.Fprintf(out, "This affects %d of %s: %s.\n",
 			len(affected), phrase.Quantity(len(d.Members), "member"), memberNames(affected))
