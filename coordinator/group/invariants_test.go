@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/cockroachdb/datadriven"
 )
 
 // FuzzInvariants sends random requests, mixed with ticks, failovers, lost appends and lost responses. After every Step
@@ -54,6 +56,8 @@ type simulation struct {
 	deleted map[string]int    // how often each group was deleted or converted
 	sent    []sentRequest
 	mixed   bool // some clients use KIP-848, and all classic ones are consumers
+
+	controlled bool // an operator seeks, pauses and resumes
 }
 
 type sentRequest struct {
@@ -72,7 +76,7 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 		cfg.MaxSize = 2
 	}
 	s := &simulation{world: newWorld(t, cfg), Rand: r, rounds: map[string]string{}, deleted: map[string]int{}}
-	s.runner.world, s.mixed = s.world, seed%3 == 0
+	s.runner.world, s.mixed, s.controlled = s.world, seed%3 == 0, seed%4 == 3
 	fmt.Fprintf(&s.text, "config initial=%v max-size=%d retention=10m check=1m max-sessions=%d\n----\n\n",
 		cfg.InitialRebalanceDelay, cfg.MaxSize, cfg.MaxSessions)
 	t.Cleanup(func() {
@@ -98,6 +102,8 @@ func (s *simulation) run(steps int) {
 			topic := s.oneOf("orders:4", "orders:2/2", "-payments", "payments:2", "news:1")
 			fmt.Fprintf(&s.text, "topics %s\n----\n\n", topic)
 			s.runner.topic(topic)
+		case n < 13 && s.controlled:
+			s.command()
 		case n < 78:
 			s.request()
 		case n < 90:
@@ -120,6 +126,16 @@ func (s *simulation) run(steps int) {
 		}
 		s.checkParked()
 	}
+}
+
+// command runs a random seek, pause or resume.
+func (s *simulation) command() {
+	line := s.oneOf("seek %s orders/0:7", "seek %s orders/1:900 payments/0:0", "pause %s orders/0", "pause %s for=1m", "resume %s")
+	line = fmt.Sprintf(line, s.oneOf("g", "h"))
+	fmt.Fprintf(&s.text, "%s\n----\n\n", line)
+	action, args, _ := datadriven.ParseLine(line)
+	e, _ := s.runner.run(action, args)
+	s.observe(e)
 }
 
 // request sends a random request, which is valid about half of the time.

@@ -194,9 +194,18 @@ func (f *seekingFleet) checkProgress() {
 
 // command runs a seek, pause or resume directive.
 func (s *scriptRunner) command(out *strings.Builder, d *datadriven.TestData) {
+	e, err := s.run(d.Cmd, d.CmdArgs)
+	if err != nil {
+		fmt.Fprintln(out, "refused:", err)
+	}
+	s.write(out, e)
+	s.showControl(out, d.CmdArgs[0].Key)
+}
+
+func (s *scriptRunner) run(action string, args []datadriven.CmdArg) (_ Effects, err error) {
 	s.ids++
-	cmd := &Command{ID: fmt.Sprint(s.ids), Action: Action(d.Cmd)}
-	for _, a := range d.CmdArgs[1:] {
+	cmd := &Command{ID: fmt.Sprint(s.ids), Action: Action(action)}
+	for _, a := range args[1:] {
 		t, fields := Target{Partition: AllPartitions}, strings.NewReplacer("/", " ", ":", " ").Replace(a.Key)
 		switch a.Key {
 		case "id":
@@ -212,12 +221,8 @@ func (s *scriptRunner) command(out *strings.Builder, d *datadriven.TestData) {
 	if cmd.Targets == nil {
 		cmd.Targets = []Target{{Partition: AllPartitions}}
 	}
-	s.write(out, s.record(s.state.Edit(s.now, func(e Editor) {
-		if err := e.Run(d.CmdArgs[0].Key, cmd, s.topics, false); err != nil {
-			fmt.Fprintln(out, "refused:", err)
-		}
-	})))
-	s.showControl(out, d.CmdArgs[0].Key)
+	effects := s.record(s.state.Edit(s.now, func(e Editor) { err = e.Run(args[0].Key, cmd, s.topics, false) }))
+	return effects, err
 }
 
 // showControl prints a group's pauses and seeks, with the stored offsets of the latter.
