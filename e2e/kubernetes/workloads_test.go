@@ -4,6 +4,7 @@ package kubernetes
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -190,4 +191,38 @@ func TestQuotaOnCPULimits(t *testing.T) {
 	a := newApp(t)
 	a.kubectl("create", "quota", "compute", "--hard=limits.cpu=10,limits.memory=4Gi,requests.cpu=1")
 	a.install("--requests", "cpu=50m,memory=64Mi", "--limits", "cpu=1,memory=256Mi")
+}
+
+// The README's undo example, on a running Deployment.
+func TestLiveUndoRewindsRunningDeployment(t *testing.T) {
+	a := newApp(t)
+	a.install()
+	first := a.settle(3)
+	a.settle(3) // the counter commits before it polls again
+	a.settle(3)
+	then, last := time.Now(), a.records.produced()
+	a.wait(func() error {
+		_, err := a.records.readers(last + 25*partitions)
+		return err
+	})
+	pods := a.pods()
+	repeats, _ := a.step("undo", 3, func() {
+		out, err := a.sidecarCommand(pods[0], "groups", "undo", a.namespace,
+			"--to", then.Format(time.RFC3339Nano), "--live", "--execute")
+		t.Log(out)
+		check(t, err)
+	})
+	for n := last; n < last+25*partitions; n++ {
+		if !slices.Contains(repeats, n) {
+			t.Fatalf("record %d was produced after the time of the undo, but was not read again", n)
+		}
+	}
+	if slices.Min(repeats) < first {
+		t.Errorf("record %d was read again, although all before %d were committed at that time", slices.Min(repeats), first)
+	}
+	for i, p := range a.pods() {
+		if p.Metadata.Name != pods[i].Metadata.Name {
+			t.Errorf("pod %s was replaced", pods[i].Metadata.Name)
+		}
+	}
 }
