@@ -12,9 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// An operator can pause a running group (pause.go) and move its offsets (seek.go, seek_guard.go). Both withhold
-// partitions from the members' assignments. A group has a control only while it has a pause or a recent seek, and the
-// rest of this package consults it only then.
+// An operator can pause a running group (pause.go) and change its offsets (seek.go, seek_guard.go). Both work by
+// withholding partitions from the members' assignments. The type control holds the state of both. A group has one only
+// while it has a pause or a recent seek, so other groups pay nothing for this.
 
 const (
 	// DefaultSeekDeadline is how long a member gets to respond to a seek before it is removed.
@@ -22,7 +22,7 @@ const (
 
 	streamsProtocol = "stream" // Kafka Streams' assignor
 
-	assignedManuallyFor = 30 * time.Second   // after a commit from outside the group
+	assignedManuallyFor = 30 * time.Second   // how long a non-member's commit suggests that assign() is in use
 	maxControlBytes     = maxRecordBytes / 2 // for a new command; the record grows as its seeks progress
 	busyControlTick     = 250 * time.Millisecond
 	idleControlTick     = 10 * time.Second // bounds the delay that Rearm adds to the end of a pause
@@ -88,7 +88,8 @@ type control struct {
 func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	s, g := e.s, e.s.findAndLoad(id)
 	c, events := cmp.Or(s.controls[id], &control{group: g}), DecodeEvents(s.Lookup(EventsRecord, id))
-	// If the command's event is the last one, the append may have been truncated after it. A pause can be repeated.
+	// Skip a command that was already executed. If its event is the newest, a failover may have lost the records that
+	// followed the event, so execute it again unless its seeks exist. Repeating a pause or resume is harmless.
 	repeated := slices.IndexFunc(events, func(ev Event) bool { return ev.ID == cmd.ID })
 	seeks := slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Command == cmd.ID })
 	if seeks || repeated >= 0 && repeated < len(events)-1 {
@@ -129,7 +130,7 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	return nil
 }
 
-// checkCommand returns why a group cannot follow a command, or nil. g may be nil.
+// checkCommand returns why a command must be refused, or nil. g may be nil.
 func (s *State) checkCommand(g *group, cmd *Command, repeated bool) *Problem {
 	seeks, info := cmd.Action == SeekAction, g.machine().info()
 	invalid := func(t Target) bool {
@@ -239,7 +240,7 @@ func (c *control) withholds(p Partition) bool { return c.releases(p) || c.Pauses
 // isBusy reports whether the control waits for members. c may be nil.
 func (c *control) isBusy() bool { return c != nil && (c.Reassign || c.isReleasing()) }
 
-// isPending reports whether the group would lose a pause, a seek or a commit without its control. c may be nil.
+// isPending reports whether there is a pause, an unwritten seek or a deferred commit. c may be nil.
 func (c *control) isPending() bool {
 	return c != nil && (len(c.Pauses) > 0 ||
 		slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Phase == Releasing || seek.Deferred != 0 }))
@@ -263,7 +264,7 @@ func (s *State) advanceControl(req kmsg.Request) {
 	}
 }
 
-// advance writes the offsets that are released, and has the group's partitions assigned again if that is needed.
+// advance writes the offsets of released partitions, and starts a rebalance if one is needed.
 func (c *control) advance(s *State) {
 	switch m := c.group.machine().(type) {
 	case *classicGroup:
@@ -278,7 +279,7 @@ func (c *control) advance(s *State) {
 	}
 }
 
-// reassigned records that the assignments no longer depend on an earlier set of withheld partitions.
+// reassigned clears Reassign, once the assignments reflect the partitions that are now withheld.
 func (c *control) reassigned(s *State) {
 	if c.Reassign {
 		c.Reassign = false
@@ -286,7 +287,7 @@ func (c *control) reassigned(s *State) {
 	}
 }
 
-// expire does the control's work that depends on time.
+// expire handles the control's timer: it ends pauses and guards, removes late members and drops old seeks.
 func (c *control) expire(s *State) {
 	if pauses, ended := c.Pauses.expire(s.now); ended {
 		c.Pauses, c.Reassign = pauses, true
@@ -312,8 +313,8 @@ func (c *control) arm(s *State) {
 	s.timers.arm(&c.timer, s.now, wait)
 }
 
-// markChanged has the record written at the end of the Step or Tick. It thus follows the records of the change, so an
-// append that is truncated between them repeats a step rather than skips it.
+// markChanged schedules the control record for the end of the Step or Tick, after the change's other records. If a
+// failover loses the end of that batch, the next active sidecar then repeats a step rather than skipping it.
 func (c *control) markChanged(s *State) {
 	if !c.changed {
 		c.changed, s.changedControls = true, append(s.changedControls, c)

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// The events record lists a group's commands. The log thins out old commits, so this is what keeps the offsets that a
-// seek has replaced.
+// The events record lists a group's seeks, pauses and resumes. The commit history drops old commits, so this record
+// preserves the exact offsets that a seek replaced.
 const (
 	keepEventsFor  = 30 * 24 * time.Hour // like the commit history
 	maxEvents      = 100

@@ -13,7 +13,7 @@ type Pause struct {
 	Partition int32     `json:"partition"` // or AllPartitions
 	Since     time.Time `json:"since"`
 	Until     time.Time `json:"until,omitzero"`
-	Resumed   bool      `json:"resumed,omitempty"` // it is an exemption
+	Resumed   bool      `json:"resumed,omitempty"` // the rule exempts its target from an older, wider pause
 }
 
 // covers reports whether the rule applies to everything that p names. p may itself name a topic or the whole group.
@@ -115,7 +115,8 @@ func (n *consumerGroup) named(p partitionID) Partition {
 	return Partition{name, p.index}
 }
 
-// keepsOut reports whether a join must be refused, because Kafka Streams can only be paused that way. c may be nil.
+// keepsOut reports whether a join must be refused. Kafka Streams exits if its assignment is filtered, so its members
+// are kept out while the group has any pause. c may be nil.
 func (c *control) keepsOut(j *joinRequest) bool {
 	return c != nil && len(c.Pauses) > 0 &&
 		slices.ContainsFunc(j.protocols, func(p protocol) bool { return p.name == streamsProtocol })

@@ -13,9 +13,10 @@ import (
 // has the partitions assigned again, so that their new owners fetch the offsets.
 //
 // One rebalance is not enough: several clients keep their position if they get a partition back. A KIP-848 member
-// reports what it has revoked. A classic member that may own a partition is a holder until it has left, or
+// reports what it has revoked. A classic member does not, so one that may own a withheld partition counts as a
+// "holder" until it has left, or
 //
-//   - has stopped claiming the partition in its joins (cooperative rebalancing), or
+//   - no longer lists the partition as owned in its joins (cooperative rebalancing), or
 //   - has received an assignment without it and then sent a heartbeat. The SyncGroup alone proves nothing, because
 //     kafka-python may discard the response and rejoin.
 //
@@ -25,8 +26,8 @@ const (
 	maxReleaseRounds  = 4 // after these, and after the deadline, holders are removed even though they respond
 	maxRemovedMembers = 20
 
-	abandonSeekAfter = time.Hour        // if no sidecar that knows seeks was active to finish it
-	reportSeekFor    = 10 * time.Minute // after its last change
+	abandonSeekAfter = time.Hour        // an unfinished seek, as after a rollback and another upgrade
+	reportSeekFor    = 10 * time.Minute // how long a finished seek stays visible
 
 	lateReason = "it did not release its partitions in time for a seek"
 )
@@ -118,7 +119,7 @@ func (c *control) releases(p Partition) bool {
 }
 
 // startRelease finds the holders. If no member can have a position, it writes the offsets at once. After a failover it
-// is not known which assignments the members have received, so all count.
+// is not known which assignments the members have received, so all are holders.
 func (c *control) startRelease(s *State, afterFailover bool) {
 	unsettled := afterFailover || c.Reassign || len(c.holders) > 0
 	c.release = release{holders: map[string]holderState{}, startedAt: s.now}
@@ -198,7 +199,8 @@ func (c *control) synced(member string) {
 	}
 }
 
-// heard records a classic member's heartbeat in its current generation. It reports whether that has released it.
+// heard records a classic member's heartbeat in its current generation, and reports whether the member has thereby
+// stopped being a holder.
 func (c *control) heard(s *State, member string) bool {
 	if c == nil || c.holders[member] != notified {
 		return false
@@ -266,7 +268,7 @@ func (c *control) write(s *State, released func(Partition) bool) {
 		if seek.Phase != Releasing || !released(seek.partition()) {
 			continue
 		}
-		// If the offset is there already, an append may have been truncated after it.
+		// Keep From if the new offset is already stored: a failover may have lost only the control record.
 		if o, ok := c.stored(s, seek); ok && o.offset != seek.Offset && seek.Deferred == 0 {
 			seek.From = o.offset
 		}
@@ -284,7 +286,8 @@ func (c *control) write(s *State, released func(Partition) bool) {
 	}
 }
 
-// incarnation returns the topic for which a seek was requested. If it has been recreated, the offset is not visible.
+// incarnation identifies the topic as it was when the seek was requested, so that the offset does not apply to a
+// recreated topic.
 func (seek *Seek) incarnation(s *State) incarnation {
 	var id [16]byte
 	copy(id[:], seek.TopicID)
@@ -347,7 +350,7 @@ func (c *control) noteRemoved(s *State, who *identity) {
 	}
 }
 
-// dropOldSeeks forgets the seeks that have ended. One that is written waits for a consumer however long that takes.
+// dropOldSeeks forgets finished and abandoned seeks. A Written seek waits for a consumer indefinitely.
 func (c *control) dropOldSeeks(s *State) {
 	n := len(c.Seeks)
 	c.Seeks = slices.DeleteFunc(c.Seeks, func(seek Seek) bool {

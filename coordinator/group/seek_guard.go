@@ -8,24 +8,24 @@ import (
 )
 
 // An application may finish its batch while its client rejoins, and then commit its old position with the new
-// generation. Such a stale commit would undo a seek, so it is acknowledged but not stored:
+// generation. Such a stale commit would undo a seek, so the seek's guard acknowledges these without storing them:
 //
 //   - any commit from a member that has not fetched the offset;
 //   - after that, a commit below the new offset;
 //   - after a backward seek, a commit at or above the old offset. That may also come from a consumer that has caught
 //     up, and most never repeat a commit. So it is deferred until the guard ends, and dropped if a lower one follows.
 //
-// The guard ends guardFor after the fetch. It trusts the owner sooner once it has sent a commit that cannot be stale,
-// or more different ones than a finished batch explains.
+// The guard ends guardFor after the fetch. It trusts the partition's owner sooner if that sends a commit that cannot be
+// stale, or commits more than maxStaleCommits different offsets, which one leftover batch would not.
 const (
 	guardFor        = time.Minute
 	maxStaleCommits = 2
 )
 
-// guard is the part of a Seek that is not replicated. After a failover, the guard is only more cautious.
+// guard is the part of a Seek that is not replicated. Losing it in a failover only makes the guard more cautious.
 type guard struct {
-	droppingSince    time.Time // the owner's first commit without a fetch
-	commits          int       // of different offsets, since the fetch
+	droppingSince    time.Time // when the owner first committed without having fetched the offset
+	commits          int       // how many different offsets it has committed since the fetch
 	last             int64     // the last of them
 	deferredMetadata string
 }

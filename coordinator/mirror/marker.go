@@ -13,6 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+// The sidecars have an upstream group of their own. Its member is the active sidecar, which thereby holds the lease.
+// Its committed offset is the marker: the offset is the time of the last change, and the metadata the cluster id.
+//
 // A cluster with a scope (see Identity.Scope) appends it to the id of its own group, so that the same name can be used
 // in several namespaces. It uses the unscoped group in two cases:
 //
@@ -26,14 +29,14 @@ const stoppedEpoch = 0
 // ErrNoMarker is returned if the sidecars' own group has no marker.
 var ErrNoMarker = errors.New("no sidecar of this cluster has ever written to the upstream cluster")
 
-// Marker is what the upstream cluster shows of the sidecar clusters with one name.
+// Marker is the state of the sidecars' own upstream group: the marker and the lease.
 type Marker struct {
-	Group     string    // the id of their own group, which is also the name of their election topic
-	ClusterID string    // of the last one that was active
-	Active    bool      // it still is
-	Holder    Identity  // its active sidecar, if Active
-	Stopped   bool      // its last sidecar released all groups and exited
-	Changed   time.Time // its last change, by its own clock; later ones followed within a minute
+	Group     string    // the group's id, which is also the name of the election topic
+	ClusterID string    // the sidecar cluster that was last active
+	Active    bool      // a sidecar holds the lease
+	Holder    Identity  // that sidecar, if Active
+	Stopped   bool      // the cluster's last sidecar released all groups and exited
+	Changed   time.Time // when its offsets last changed, by its own clock; up to a minute too early
 
 	topic       string // whose offset is the marker; "" if there is no marker
 	deniedGroup string // the scoped group, if Group is used because the ACLs for it are missing
@@ -141,7 +144,7 @@ func confirmed(ctx context.Context, read func(context.Context) (Marker, error)) 
 	return marker, errors.Join(err, ctx.Err())
 }
 
-// NameConflict is the error that sidecars which this one has not joined are active under its cluster's name.
+// NameConflict reports that another sidecar cluster is active under this cluster's name.
 type NameConflict struct {
 	Cluster string
 	Holder  string // their active sidecar

@@ -12,7 +12,7 @@
 //	Finish              the Result of an Action
 //	Tick                the time that Deadline returned has come
 //	Plan, Migrate       an operator's adopt or handover
-//	Start               no newer sidecar cluster has replaced this one; until then only imports run
+//	Start               upstream shows that no newer cluster has replaced this one; until then only imports run
 //	Flush, ReleaseAll   write all changes now; the last sidecar is stopping
 //
 // After each event, [Machine.Drain] returns the [Output]: records to replicate, actions to start, groups whose waiting
@@ -25,7 +25,7 @@
 // # Owner
 //
 // At most one coordinator assigns partitions: during a migration, neither does. Every member revokes its partitions
-// before the new owner takes over.
+// before the new owner assigns any.
 //
 //	Phase      Invariant                                       Next       When
 //	Local      members are in the sidecars                     Returning  handover, or a streams member joins
@@ -53,8 +53,8 @@
 // # Import state
 //
 // The import state says whose offsets are newer. A join or commit waits until the group is imported, partial or
-// deleting. It goes ahead without that if the upstream cluster rejects the import for good, or if it is silent and the
-// local offsets are the newest known.
+// deleting. It goes ahead without that if the upstream cluster rejects the import permanently, or does not respond
+// while the local offsets are the newest known.
 //
 //	State        Invariant                                     Next      When
 //	notImported  upstream has not been read                    imported  a join or commit, then a Read

@@ -98,7 +98,8 @@ func parseCommand(req *kmsg.IncrementalAlterConfigsRequest) (cmd *group.Command,
 	return cmd, nil
 }
 
-// checkControl returns why a command cannot work, as far as that depends on the sidecars and on the group's owner.
+// checkControl returns an error if the sidecars' versions, or the group's owner or import state, rule out a command.
+// Package group checks the rest.
 func (rt *Router) checkControl(now time.Time, id string, cmd *group.Command) (err error) {
 	owner, exists := rt.loop.Machine().Owner(id), rt.state().Info(id).Exists
 	switch {

@@ -20,8 +20,8 @@ const (
 	// bootstrapElectionTTL is how long an election result keeps other sidecars from bootstrapping. The winner starts
 	// immediately.
 	bootstrapElectionTTL = 6 * time.Second
-	// winnerAddressTTL is how long the losers join the winner at the address in its proposal. They need not wait for
-	// DNS then, which may remember for that long that --join had no addresses. Later, another pod may have the address.
+	// winnerAddressTTL is how long after an election the losers join the winner at the address in its proposal. This
+	// bypasses DNS, which may cache an empty answer for --join that long. Later, another pod may have the address.
 	winnerAddressTTL = 30 * time.Second
 )
 
@@ -116,8 +116,8 @@ func (s *Sidecar) checkUnscopedCluster(ctx context.Context) error {
 	return fmt.Errorf("the check for an active sidecar failed: %w", err)
 }
 
-// checkNoneActive returns an error unless the upstream cluster shows that nothing is left of the cluster that the
-// sidecar missing has bootstrapped.
+// checkNoneActive returns an error unless the upstream cluster shows that no sidecar is active. missing is the node id
+// of the previous election's winner, which cannot be reached.
 func (s *Sidecar) checkNoneActive(ctx context.Context, topic, missing string) error {
 	last, err := s.mirror.ConfirmedMarker(ctx)
 	switch {
@@ -126,7 +126,7 @@ func (s *Sidecar) checkNoneActive(ctx context.Context, topic, missing string) er
 	case err == nil:
 		return nil
 	case errors.Is(err, mirror.ErrNoMarker) && s.scope() != "" && s.foundAllPeers():
-		return nil // it stopped within seconds, or had no scope and shared the topic
+		return nil // the winner stopped before it wrote a marker, or had no scope and shared the topic
 	}
 	return fmt.Errorf("sidecar %s bootstrapped the cluster but is unreachable, and the check for an active sidecar "+
 		"failed: %w; if all sidecars are permanently lost, delete the upstream topic %s", missing, err, topic)

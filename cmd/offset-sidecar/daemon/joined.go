@@ -24,13 +24,14 @@ const (
 	joinPollInterval = 250 * time.Millisecond
 	// joinQuietFor is how long the steps of a normal start are not logged.
 	joinQuietFor = 5 * time.Second
-	// joinWarnAfter is how long a start may take. CoreDNS remembers for up to 30 s that a Service had no pods.
+	// joinWarnAfter is how long joining may take without a warning. CoreDNS caches for up to 30 s that a Service had
+	// no pods.
 	joinWarnAfter = 35 * time.Second
 )
 
 // joinProblem is the reason why a sidecar has not joined its cluster.
 type joinProblem struct {
-	cause  string // constant
+	cause  string // a constant text, so that each cause is logged once
 	detail string
 	hint   string // "" if there is nothing to fix yet
 	normal bool   // every start goes through this step
@@ -47,7 +48,7 @@ func (p *joinProblem) String() string {
 	return text
 }
 
-// joinState is what a sidecar knows about its way into the cluster.
+// joinState is the input for deciding whether a sidecar has joined its cluster.
 type joinState struct {
 	self      string
 	members   []replicate.MemberInfo
