@@ -9,8 +9,8 @@ image: ""
 imagePullPolicy: IfNotPresent
 # Names of Secrets for pulling it. They are added to the pods.
 imagePullSecrets: []
-# Runs the image once, as a hook, so that Helm fails if it cannot run. The hook also outlasts the second in which the API
-# server loads the policy. Without it, wait a moment before you create pods.
+# Runs the image once, as a hook, so that Helm fails if it cannot run. It also gives the API server the second that it
+# needs to load the admission policy. Without it, a pod created right after 'helm install' may get no sidecar.
 checkImage: true
 
 # An existing Secret with the upstream cluster's TLS and SASL settings under the key client.properties, and any files
@@ -25,8 +25,9 @@ joinTokenSecret: ""
 # Points the application's containers at the sidecar. The chart cannot see into ConfigMaps, Secrets or images.
 rewire:
   enabled: true
-  # In variables, commands and arguments, the upstream addresses are replaced, under any name of their Service. So are
-  # these. With upstreamSecret, a security.protocol of SSL or SASL_SSL also becomes PLAINTEXT.
+  # The upstream addresses are replaced in environment variables, commands and arguments, under any DNS name of their
+  # Service. With upstreamSecret, a security.protocol of SSL or SASL_SSL also becomes PLAINTEXT.
+  # More broker addresses to replace:
   addresses: []
   # These variables are replaced whatever their value or source, and added to containers that have envFrom.
   variables: [KAFKA_BOOTSTRAP_SERVERS, KAFKA_BROKERS, SPRING_KAFKA_BOOTSTRAP_SERVERS]
@@ -57,7 +58,7 @@ networkPolicy:
   # The traffic of the application's pods that other policies already restrict:
   #   none     All other ports stay open.
   #   ingress  Only the metrics port is opened too. Your policies decide on the application's ports.
-  #   egress   As none, and the pods may connect to their peers, to DNS and to the ports of upstream.
+  #   egress   Like none, but also lets the pods connect to their peers, to DNS and to the ports of upstream.
   #   both     ingress and egress.
   #   auto     Chooses from the namespace's policies at each install or upgrade. Without cluster access, it is none.
   defaultDeny: auto
