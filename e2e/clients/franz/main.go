@@ -29,6 +29,8 @@ func main() {
 		err = produce(bootstrap, topic, rest[0], rest[1])
 	case "consume":
 		err = consume(bootstrap, topic, rest[0], rest[1])
+	case "work":
+		err = work(bootstrap, topic, rest[0], rest[1], rest[2] == "auto")
 	case "transact":
 		err = transact(bootstrap, topic, rest[0])
 	case "copy":

@@ -41,6 +41,31 @@ async function consume(groupId) {
   });
 }
 
+async function work(groupId, mode, commits) {
+  const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+  const auto = commits === 'auto';
+  const consumer = kafka.consumer({ groupId, maxWaitTimeInMs: 500 });
+  consumer.on(consumer.events.CRASH, ({ payload }) => { if (!payload.restart) fatal(payload.error); });
+  await consumer.connect();
+  await consumer.subscribe({ topic, fromBeginning: true });
+  await consumer.run({
+    autoCommit: auto,
+    eachBatchAutoResolve: false,
+    eachBatch: async ({ batch: { partition, messages }, resolveOffset }) => {
+      const some = messages.slice(0, 50); // the others are fetched again
+      for (const { offset, value } of some) {
+        say(`read ${Date.now() * 1000} ${partition} ${offset}`);
+        if (String(value) === 'retry') throw new Error('poison record');
+        await sleep(String(value) === 'hang' ? 3600_000 : 10);
+        resolveOffset(offset);
+      }
+      if (auto) return;
+      await sleep(300);
+      await consumer.commitOffsets([{ topic, partition, offset: String(BigInt(some.at(-1).offset) + 1n) }]);
+    },
+  });
+}
+
 // copy uses one producer and transactional id per partition, because KafkaJS commits offsets without a member id.
 // Starting a transaction then fences the partition's previous owner and aborts any transaction that it left open.
 async function copy(to, groupId, id, size) {
@@ -102,7 +127,7 @@ function fatal(e) {
   process.exit(1);
 }
 
-({ produce, consume, copy })[subcommand](...rest).catch((e) => {
+({ produce, consume, work, copy })[subcommand](...rest).catch((e) => {
   process.stderr.write(e.stack + '\n');
   process.exit(1);
 });
