@@ -98,6 +98,14 @@ func javaDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 	return exec.Command("java", append(labPaths(t).Java(lab.Newest, "96m", "Driver", subcommand), args...)...)
 }
 
+func javaWorker(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	return exec.Command("java", append(labPaths(t).Java(lab.Newest, "96m", "Worker", subcommand), args...)...)
+}
+
+func kafkaGoDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	return exec.Command(filepath.Join(labPaths(t).Cache, "kafka-go/kafka-go"), append([]string{subcommand}, args...)...)
+}
+
 func pythonDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 	p := labPaths(t)
 	return exec.Command(filepath.Join(p.Cache, "python/bin/python"),

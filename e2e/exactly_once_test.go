@@ -26,7 +26,7 @@ func copiers() map[string]client {
 		"librdkafka": {name: "librdkafka", command: pythonCopier("librdkafka.py")},
 		"aiokafka":   {name: "aiokafka", command: pythonCopier("aio.py")},
 		"quix":       {name: "quix", command: quixCopier},
-		"spring":     {name: "spring", command: springCopier},
+		"spring":     {name: "spring", command: springDriver("SpringCopier")},
 		"java-2.4": {name: "java-2.4", command: func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 			old := filepath.Join(labPaths(t).Cache, "java-2.4")
 			return exec.Command("java", append([]string{"-Xmx64m", "-cp", old + ":" + old + "/*:" + labPaths(t).Jars(lab.Oldest), "Copier", subcommand}, args...)...)
@@ -53,12 +53,14 @@ func quixCopier(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-func springCopier(t *testing.T, subcommand string, args ...string) *exec.Cmd {
-	p := labPaths(t)
-	spring := filepath.Join(p.Cache, "spring")
-	classPath := p.Jars(lab.Newest) + ":" + spring + ":" + spring + "/*" // replaces the default one
-	java := p.Java(lab.Newest, "96m", "-cp", classPath, "SpringCopier", subcommand)
-	return exec.Command("java", append(java, args...)...)
+func springDriver(class string) func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+	return func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+		p := labPaths(t)
+		spring := filepath.Join(p.Cache, "spring")
+		classPath := p.Jars(lab.Newest) + ":" + spring + ":" + spring + "/*" // replaces the default one
+		java := p.Java(lab.Newest, "96m", "-cp", classPath, class, subcommand)
+		return exec.Command("java", append(java, args...)...)
+	}
 }
 
 // copyGroup is a group whose members copy one topic to another in transactions.

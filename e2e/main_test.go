@@ -68,6 +68,27 @@ func sharedKafka(t *testing.T, version string, brokers int) *lab.Kafka {
 	return k
 }
 
+var parallelSetup sync.Mutex
+
+// parallelKafka makes the test run beside the others that call it, after all sequential tests, and returns the cluster
+// that they share. Unlike in sharedKafka, a broker that is short of CPU neither closes connections nor is fenced.
+// With E2E_LONG the tests are too heavy to run at once.
+func parallelKafka(t *testing.T) *lab.Kafka {
+	t.Helper()
+	if !long {
+		t.Parallel()
+	}
+	parallelSetup.Lock()
+	defer parallelSetup.Unlock()
+	if sharedClusters["parallel"] == nil {
+		k, err := lab.StartKafka(lab.KafkaConfig{Dir: tempDir(t, "kafka"),
+			Props: map[string]string{"broker.session.timeout.ms": "60000"}})
+		check(t, err)
+		sharedClusters["parallel"] = k
+	}
+	return sharedClusters["parallel"]
+}
+
 // dedicatedKafka starts a cluster that is stopped when the test ends.
 func dedicatedKafka(t *testing.T, config lab.KafkaConfig) *lab.Kafka {
 	t.Helper()
