@@ -6,8 +6,8 @@
 //	go run ./e2e/bench -against OTHER   compare this build with another sidecar binary
 //
 // The default benchmarks are idle, start, latency, commit, pipeline, transactions and data. The others take minutes
-// and run only with -only: memory, starved, keys, mirrored, copies, groups, readers and consumers. Of these, memory
-// and starved need root, for control groups.
+// and run only with -only: memory, starved, keys, mirrored, copies, groups, readers, consumers and seek. Of these,
+// memory and starved need root, for control groups.
 package main
 
 import (
@@ -50,12 +50,13 @@ var parts = []struct {
 	{"groups", (*bench).groups, true},
 	{"readers", (*bench).readers, true},
 	{"consumers", (*bench).consumers, true},
+	{"seek", (*bench).seek, true},
 	{"against", (*bench).against, true},
 }
 
 func main() {
 	log.SetFlags(0)
-	only := flag.String("only", "", "run only this benchmark: idle, start, latency, commit, pipeline, transactions, data, memory, starved, keys, mirrored, copies, groups, readers, consumers")
+	only := flag.String("only", "", "run only this benchmark: idle, start, latency, commit, pipeline, transactions, data, memory, starved, keys, mirrored, copies, groups, readers, consumers, seek")
 	other := flag.String("against", "", "path of another sidecar binary to compare this build with")
 	duration := flag.Duration("time", 5*time.Second, "how long each measurement lasts")
 	flag.Parse()
