@@ -25,6 +25,8 @@ const (
 	peerStopTimeouts = 3 // election timeouts without an active sidecar
 	// departureWindow is how long a departure explains lost connections. It covers Kubernetes' default grace period.
 	departureWindow = 30 * time.Second
+	// arrivalWindow is how long a start explains failed connections. Raft retries, so lasting failures are logged later.
+	arrivalWindow = 10 * time.Second
 )
 
 // leave blocks until the node has been removed or no node remains that could replace it. If ctx is done first, the
@@ -79,6 +81,15 @@ func (m *membership) departing(node string) bool {
 		announced := other.State == gossip.Leaving || other.State == gossip.Left || other.Tags[gossip.TagLeaving] != ""
 		return (node == "" || other.ID == node || other.ID == m.node.ID()) &&
 			announced && time.Since(other.Since) < departureWindow
+	})
+}
+
+// arriving reports whether node or this node has just started. After a restart with its data, a node runs raft before
+// gossip has found its peers, and they still have pooled connections to its previous process.
+func (m *membership) arriving(node string) bool {
+	return slices.ContainsFunc(m.gossip.Members(), func(other gossip.Member) bool {
+		return (other.ID == node || other.ID == m.node.ID()) &&
+			other.State == gossip.Alive && time.Since(other.Since) < arrivalWindow
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -48,8 +49,8 @@ type raftLogger struct {
 	name    string
 	args    []any
 	limiter *logLimiter
-	// departing, if set, reports whether a planned departure explains a failure to reach peer. peer is "" if the
-	// message names none.
+	// departing, if set, reports whether a planned departure or a start explains a failure to reach peer. peer is ""
+	// if the message names none.
 	departing func(peer string) bool
 }
 
@@ -113,12 +114,21 @@ func isClosedConnError(arg any) bool {
 	return errors.Is(err, net.ErrClosed)
 }
 
+func isConnReset(arg any) bool {
+	err, _ := arg.(error)
+	return errors.Is(err, syscall.ECONNRESET)
+}
+
 // isRoutine reports whether a raft warning or error also occurs in normal operation.
 func isRoutine(msg string, args []any) bool {
+	// A peer that exits resets its connections. If it has crashed, the side that dials it reports that.
+	if msg == "failed to decode incoming command" && slices.ContainsFunc(args, isConnReset) {
+		return true
+	}
 	return slices.Contains(routineRaftWarnings, msg) || slices.ContainsFunc(args, isClosedConnError)
 }
 
-// isExpected reports whether a raft warning or error is caused by a sidecar that leaves on purpose.
+// isExpected reports whether a raft warning or error is caused by a sidecar that starts, or leaves on purpose.
 func (l *raftLogger) isExpected(msg string, args []any) bool {
 	starts := func(prefix string) bool { return strings.HasPrefix(msg, prefix) }
 	return l.departing != nil && slices.ContainsFunc(departureMessages, starts) && l.departing(peerIn(args))

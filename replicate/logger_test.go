@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -54,6 +55,25 @@ func TestAVoterThatCrashesCausesAWarning(t *testing.T) {
 	f.await("warning about the voter", func() bool { return strings.Contains(warnings(), victim.n.ID()) })
 }
 
+func TestARestartedVoterWarnsOnlyIfItsPeersStayAway(t *testing.T) {
+	t.Parallel()
+	f, _ := newWarningFleet(t)
+	for _, s := range f.all {
+		f.stopped(s, false)
+	}
+	var log lines
+	f.add(f.all[0].config.Dir, func(_ int, c *Config) {
+		c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	})
+	for _, level := range []string{"DEBUG", "ERROR"} {
+		f.await("a failed vote request at level "+level, func() bool {
+			log.mu.Lock()
+			defer log.mu.Unlock()
+			return strings.Contains(log.buf.String(), level+` msg="raft: failed to make requestVote`)
+		})
+	}
+}
+
 func TestADepartureHidesOnlyWhatItExplains(t *testing.T) {
 	var out strings.Builder
 	logger := newRaftLogger(slog.New(slog.NewTextHandler(&out, nil)), func(peer string) bool { return peer != "crashed" })
@@ -67,5 +87,15 @@ func TestADepartureHidesOnlyWhatItExplains(t *testing.T) {
 	logger.Error("failed to commit logs", "error", errors.New("disk error"))
 	if got := strings.Count(out.String(), "\n"); got != 3 {
 		t.Errorf("logged %d of 3 failures:\n%s", got, &out)
+	}
+}
+
+func TestAResetOfAnIncomingConnectionIsRoutine(t *testing.T) {
+	var out strings.Builder
+	logger := newRaftLogger(slog.New(slog.NewTextHandler(&out, nil)), nil)
+	logger.Error("failed to decode incoming command", "error", syscall.ECONNRESET)
+	logger.Error("failed to decode incoming command", "error", errors.New("unknown rpc type 9"))
+	if got := out.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "unknown rpc type") {
+		t.Errorf("logged %s", got)
 	}
 }

@@ -102,7 +102,7 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	if m != nil {
 		config.Logger = newRaftLogger(n.log, func(peer string) bool {
 			removed := peer != "" && roleIn(r.transport.configuration(), raft.ServerID(peer)) == ""
-			return removed || m.departing(peer)
+			return removed || m.departing(peer) || m.arriving(peer)
 		})
 	}
 	r.raft, err = raft.NewRaft(config, r.fsm, log, n.store.Stable(), n.store.Snapshots(), r.transport)
