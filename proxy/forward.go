@@ -141,10 +141,15 @@ func (f *forwarder) setLink(to activePeer, from, l *link) bool {
 	return ok
 }
 
+// linkWarnAfter is how long dials may fail without a warning. An active sidecar that exits closes its port before the
+// others learn that it is gone.
+const linkWarnAfter = 2 * time.Second
+
 // maintainLink keeps a link to the active sidecar open, redialing with backoff, until ctx is canceled.
 func (f *forwarder) maintainLink(ctx context.Context, to activePeer) {
 	p := f.proxy
 	defer p.running.Done()
+	lost := time.Now()
 	for delay, next := time.Duration(0), time.Duration(0); ; {
 		select {
 		case <-time.After(delay):
@@ -157,7 +162,7 @@ func (f *forwarder) maintainLink(ctx context.Context, to activePeer) {
 		conn, err := p.peers.Dial(dialCtx, to.node)
 		cancel()
 		if err != nil {
-			if ctx.Err() == nil {
+			if ctx.Err() == nil && time.Since(lost) > linkWarnAfter {
 				p.warnings.WarnLimited("link "+to.node, 1, "active sidecar is unreachable, retrying",
 					"peer", to.node, "err", err)
 			}
@@ -170,6 +175,7 @@ func (f *forwarder) maintainLink(ctx context.Context, to activePeer) {
 			return
 		}
 		l.run()
+		lost = time.Now()
 		f.setLink(to, l, nil)      // a concurrent close may not have cleared it yet, which would block the next link
 		if l.everAnswered.Load() { // the link worked, so redial immediately
 			delay, next = 0, 0
