@@ -242,7 +242,7 @@ func (s *State) addGroup(id string) *group {
 }
 
 func (s *State) dropIfUnused(g *group) {
-	if !g.exists() && g.lastUsedValue == nil && g.importRecord == nil {
+	if !g.exists() && g.lastUsedValue == nil && g.importRecord == nil && s.controls[g.id] == nil {
 		delete(s.groups, g.id)
 	}
 }

@@ -42,7 +42,7 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 	case !j.readProtocols():
 		s.rejectInvalid(in.Call, joinError(req.Version, req.MemberID, errInvalidRequest))
 		return
-	case s.controls[req.Group].keepsOut(j):
+	case s.controls[req.Group].refusesJoin(j):
 		s.respondJoin(j.call, joinError(req.Version, req.MemberID, errLoading))
 		return
 	}

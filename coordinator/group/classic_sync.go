@@ -43,7 +43,7 @@ func (c *classicGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 		s.timers.cancel(&c.syncPhase)
 	}
 	if c.state == stable {
-		s.controls[req.Group].synced(m.id)
+		s.controls[req.Group].noteSync(m.id)
 		s.respond(s.in.Call, syncResponse(c, m, req.Version))
 		return
 	}
@@ -87,7 +87,7 @@ func (s *State) applyAssignment(c *classicGroup, assignments []kmsg.SyncGroupReq
 	for _, m := range c.members {
 		if s.completeParkedSync(m, syncResponse(c, m, m.sync.version)) {
 			s.resetSession(m)
-			control.synced(m.id)
+			control.noteSync(m.id)
 		}
 	}
 }
@@ -135,7 +135,7 @@ func (s *State) heartbeatGroup(in *Input, req *kmsg.HeartbeatRequest) {
 	}
 	m := s.findAndTouch(req.Group).machine()
 	resp.ErrorCode = m.heartbeat(s, req)
-	if (resp.ErrorCode == 0 || resp.ErrorCode == errRebalance) && s.controls[req.Group].heard(s, req.MemberID) {
+	if (resp.ErrorCode == 0 || resp.ErrorCode == errRebalance) && s.controls[req.Group].noteHeartbeat(s, req.MemberID) {
 		resp.ErrorCode = m.heartbeat(s, req) // the seek may have started a rebalance
 	}
 	s.respond(in.Call, resp)

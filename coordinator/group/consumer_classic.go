@@ -70,7 +70,7 @@ func (n *consumerGroup) applyClassicJoin(
 		replaced = m
 	}
 	m, resubscribed := n.updateMember(s, m, p, j.Reason)
-	s.controls[j.Group].joined(m.id, j.protocols)
+	s.controls[j.Group].noteJoin(m.id, j.protocols)
 	n.assignIfDue(s, true) // a classic member cannot pick up its assignment with a later heartbeat
 	n.reconcile(s, m, n.topics.reportedByClassic(s.catalog, m, metadata), resubscribed, m.epoch)
 	n.resetSession(s, m)
@@ -168,7 +168,7 @@ func (n *consumerGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 		m.recordRequest(s)
 		resp.ProtocolType, resp.Protocol = req.ProtocolType, req.Protocol
 		resp.MemberAssignment = n.classicAssignment(m, m.assigned)
-		s.controls[req.Group].synced(m.id)
+		s.controls[req.Group].noteSync(m.id)
 	}
 	s.respond(s.in.Call, resp)
 }

@@ -22,8 +22,10 @@ const (
 
 	streamsProtocol = "stream" // Kafka Streams' assignor
 
-	assignedManuallyFor = 30 * time.Second   // how long a non-member's commit suggests that assign() is in use
-	maxControlBytes     = maxRecordBytes / 2 // for a new command; the record grows as its seeks progress
+	outsideCommitWindow = 30 * time.Second   // how long a non-member's commit suggests that assign() is in use
+	maxSeekBytes        = maxRecordBytes / 2 // for a new command; the record grows as its seeks progress
+	maxPauseBytes       = 64 << 10
+	largeSeek           = 64 // partitions
 	busyControlTick     = 250 * time.Millisecond
 	idleControlTick     = 10 * time.Second // bounds the delay that Rearm adds to the end of a pause
 )
@@ -64,8 +66,9 @@ type Command struct {
 
 // Control is the state of a group's pauses and seeks. It is the value of the control record.
 type Control struct {
-	Pauses Pauses `json:"pauses,omitempty"`
-	Seeks  []Seek `json:"seeks,omitempty"` // at most one per partition
+	Pauses  Pauses `json:"pauses,omitempty"`
+	Streams bool   `json:"streams,omitempty"` // the paused group is a Kafka Streams application
+	Seeks   []Seek `json:"seeks,omitempty"`   // at most one per partition
 	// Reassign is true until the members' assignments reflect which partitions are withheld.
 	Reassign       bool         `json:"reassign,omitempty"`
 	DeadlineMillis int32        `json:"deadline_ms,omitempty"` // of the last seek
@@ -80,6 +83,7 @@ type control struct {
 	group   *group
 	seekOf  map[Partition]*Seek // indexes Seeks
 	changed bool                // the record must be written at the end of this Step or Tick
+	unsaved bool                // the record must be written at the next tick
 	timer   timer
 	release // seek.go
 }
@@ -98,14 +102,9 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	if p := s.checkCommand(g, cmd, repeated >= 0); p != nil {
 		return p
 	}
-	next := c.Control
-	if cmd.Action == SeekAction {
-		next.Seeks = withSeeks(c.Seeks, s.newSeeks(g, cmd, topics))
-	} else {
-		next.Pauses = c.Pauses.with(cmd, s.now)
-	}
-	if len(encodeJSON(next))+len(encodeJSON(cmd)) > maxControlBytes {
-		return &Problem{Cause: "the command names too many partitions", Hint: "repeat it for one topic at a time"}
+	next, p := c.after(s, cmd, topics)
+	if p != nil {
+		return p
 	}
 	if dryRun {
 		return nil
@@ -130,6 +129,35 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	return nil
 }
 
+// after returns the Control with a command added, or why that does not fit.
+func (c *control) after(s *State, cmd *Command, topics Topics) (Control, *Problem) {
+	next := c.Control
+	if cmd.Action == SeekAction {
+		next.Seeks = withSeeks(c.Seeks, s.newSeeks(c.group, cmd, topics))
+		if len(encodeJSON(next.Seeks)) > maxSeekBytes { // make space by forgetting those that have ended
+			next.Seeks = slices.DeleteFunc(next.Seeks, func(seek Seek) bool {
+				return seek.Phase != Releasing && seek.Deferred == 0 && !seek.isGuarded(s.now)
+			})
+		}
+		if len(encodeJSON(next.Seeks)) > maxSeekBytes {
+			return next, &Problem{
+				Cause: "too many partitions would be following a seek at once",
+				Hint:  "seek one topic at a time, and wait a minute after each has been followed",
+			}
+		}
+		return next, nil
+	}
+	next.Pauses = c.Pauses.with(cmd, s.now)
+	next.Streams = len(next.Pauses) > 0 && (c.Streams || isStreams(c.group.machine()))
+	switch {
+	case next.Streams && slices.ContainsFunc(cmd.Targets, func(t Target) bool { return t.Topic != "" }):
+		return next, &Problem{"a Kafka Streams group can only be paused and resumed as a whole", "remove --topic"}
+	case len(encodeJSON(cmd)) > maxPauseBytes, len(encodeJSON(next.Pauses)) > maxPauseBytes:
+		return next, &Problem{"too many single partitions would be paused or resumed", "name whole topics instead"}
+	}
+	return next, nil
+}
+
 // checkCommand returns why a command must be refused, or nil. g may be nil.
 func (s *State) checkCommand(g *group, cmd *Command, repeated bool) *Problem {
 	seeks, info := cmd.Action == SeekAction, g.machine().info()
@@ -140,7 +168,6 @@ func (s *State) checkCommand(g *group, cmd *Command, repeated bool) *Problem {
 		}
 		return t.Partition < AllPartitions || t.Topic == "" && t.Partition != AllPartitions
 	}
-	namesTopic := func(t Target) bool { return t.Topic != "" }
 	switch {
 	case !seeks && cmd.Action != PauseAction && cmd.Action != ResumeAction, cmd.ID == "", len(cmd.ID) > maxReasonBytes,
 		len(cmd.Targets) == 0, cmd.DeadlineMillis < 0, slices.ContainsFunc(cmd.Targets, invalid):
@@ -156,12 +183,10 @@ func (s *State) checkCommand(g *group, cmd *Command, repeated bool) *Problem {
 				displayName(info.protocolType)),
 			Hint: "stop its members instead",
 		}
-	case !seeks && isStreams(g.machine()) && slices.ContainsFunc(cmd.Targets, namesTopic):
-		return &Problem{Cause: "a Kafka Streams group can only be paused as a whole", Hint: "remove --topic"}
 	case info.empty && !repeated && s.hasOutsideCommit(g):
 		return &Problem{
 			Cause: fmt.Sprintf("a client that is not a member has committed in the last %v; "+
-				"consumers that use assign() follow neither a seek nor a pause", assignedManuallyFor),
+				"consumers that use assign() follow neither a seek nor a pause", outsideCommitWindow),
 			Hint: "stop those consumers instead, or try again later if it was an admin tool",
 		}
 	}
@@ -170,7 +195,7 @@ func (s *State) checkCommand(g *group, cmd *Command, repeated bool) *Problem {
 
 // hasOutsideCommit reports whether an empty group has a recent commit that neither a member nor a seek has made.
 func (s *State) hasOutsideCommit(g *group) bool {
-	after := max(s.now.Add(-assignedManuallyFor).UnixMilli(), g.machine().info().stateTimestamp)
+	after := max(s.now.Add(-outsideCommitWindow).UnixMilli(), g.machine().info().stateTimestamp)
 	for t, p := range g.allOffsets() {
 		if o, ok := decodeOffset(p.value); ok && !o.imported && o.committedAt > after {
 			seek := s.controls[g.id].seekIn(Partition{t.name(), p.partition})
@@ -293,6 +318,9 @@ func (c *control) expire(s *State) {
 		c.Pauses, c.Reassign = pauses, true
 		c.markChanged(s)
 	}
+	if c.unsaved {
+		c.markChanged(s)
+	}
 	c.removeLateMembers(s)
 	c.endGuards(s)
 	c.dropOldSeeks(s)
@@ -302,7 +330,7 @@ func (c *control) expire(s *State) {
 
 func (c *control) arm(s *State) {
 	wait := idleControlTick
-	if c.isBusy() {
+	if c.isBusy() || c.unsaved {
 		wait = busyControlTick
 	}
 	for _, p := range c.Pauses {
@@ -321,10 +349,23 @@ func (c *control) markChanged(s *State) {
 	}
 }
 
+func (c *control) isLarge() bool { return len(c.Seeks) > largeSeek }
+
+// markProgress is markChanged for a member's fetch or commit. A large record is written only once per tick. If a
+// failover loses such a change, the guard drops more commits than it must, or the seek is reported as ignored.
+func (c *control) markProgress(s *State) {
+	if !c.isLarge() {
+		c.markChanged(s)
+	} else if !c.unsaved {
+		c.unsaved = true
+		c.arm(s)
+	}
+}
+
 // flushControls writes the records of the controls that have changed, and drops those that have nothing left to do.
 func (s *State) flushControls() {
 	for _, c := range s.changedControls {
-		switch c.changed = false; {
+		switch c.changed, c.unsaved = false, false; {
 		case s.controls[c.group.id] != c: // its group was deleted
 		case len(c.Pauses)+len(c.Seeks) == 0 && !c.Reassign:
 			s.timers.cancel(&c.timer)

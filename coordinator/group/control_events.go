@@ -10,7 +10,7 @@ import (
 const (
 	keepEventsFor  = 30 * 24 * time.Hour // like the commit history
 	maxEvents      = 100
-	maxEventsBytes = 64 << 10 // the newest one is kept regardless
+	maxEventsBytes = 64 << 10 // the newest event and the newest seek are kept regardless
 )
 
 // Event is a command that was executed.
@@ -61,12 +61,21 @@ func (s *State) addMoves(id string, seeks []*Seek) {
 	s.putEvents(id, events)
 }
 
+// putEvents stores the events without the oldest ones beyond the limits.
 func (s *State) putEvents(id string, events []Event) {
-	value := encodeJSON(events)
-	for len(events) > 1 &&
-		(len(events) > maxEvents || len(value) > maxEventsBytes || s.now.Sub(events[0].At) > keepEventsFor) {
-		events = events[1:]
-		value = encodeJSON(events)
+	var lastSeek string
+	for _, e := range events {
+		if len(e.Moves) > 0 {
+			lastSeek = e.ID
+		}
 	}
-	Editor{s}.Put(EventsRecord, id, value)
+	for i := 0; i < len(events)-1; {
+		tooMany := len(events) > maxEvents || len(encodeJSON(events)) > maxEventsBytes
+		if s.now.Sub(events[i].At) > keepEventsFor || tooMany && events[i].ID != lastSeek {
+			events = slices.Delete(events, i, i+1)
+		} else if i++; !tooMany {
+			break
+		}
+	}
+	Editor{s}.Put(EventsRecord, id, encodeJSON(events))
 }

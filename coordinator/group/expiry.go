@@ -88,6 +88,9 @@ func (s *State) expireGroup(g *group, checks int) (checked int, finished bool) {
 		s.sweep.started, s.sweep.partition = true, math.MinInt32
 		s.storeLastUsed(g)
 	}
+	if s.controls[g.id].isPending() { // a paused Kafka Streams group has no members
+		return 0, true
+	}
 	if checked, finished = s.expireGroupOffsets(g, checks); !finished || !g.offsets.empty() {
 		return checked, finished
 	}

@@ -115,9 +115,9 @@ func (n *consumerGroup) named(p partitionID) Partition {
 	return Partition{name, p.index}
 }
 
-// keepsOut reports whether a join must be refused. Kafka Streams exits if its assignment is filtered, so its members
+// refusesJoin reports whether a join must be refused. Kafka Streams exits if its assignment is filtered, so its members
 // are kept out while the group has any pause. c may be nil.
-func (c *control) keepsOut(j *joinRequest) bool {
+func (c *control) refusesJoin(j *joinRequest) bool {
 	return c != nil && len(c.Pauses) > 0 &&
 		slices.ContainsFunc(j.protocols, func(p protocol) bool { return p.name == streamsProtocol })
 }

@@ -40,7 +40,7 @@ const (
 	Releasing SeekPhase = "releasing" // the partition is withheld until no member has it
 	Written   SeekPhase = "written"   // the offset is stored
 	Fetched   SeekPhase = "fetched"   // the partition's owner has fetched it
-	Committed SeekPhase = "committed" // and has then committed it, or a higher one
+	Committed SeekPhase = "committed" // and has then committed a higher one
 
 	Ignored  SeekPhase = "ignored"  // the owner has continued from its old position, and its commits count again
 	Replaced SeekPhase = "replaced" // a client outside the group has committed another offset
@@ -72,9 +72,9 @@ type release struct {
 type holderState uint8
 
 const (
-	holding  holderState = iota // nothing shows that it has dropped its position
-	claiming                    // its last join listed the partition as owned
-	notified                    // it was sent an assignment without the partition
+	holding   holderState = iota // nothing shows that it has dropped its position
+	reporting                    // its last join listed the partition as owned
+	notified                     // it was sent an assignment without the partition
 )
 
 func (s *State) newSeeks(g *group, cmd *Command, topics Topics) (seeks []Seek) {
@@ -127,7 +127,7 @@ func (c *control) startRelease(s *State, afterFailover bool) {
 	case *classicGroup:
 		for _, m := range g.members {
 			known := !unsettled && g.state == stable && !m.awaitsSync
-			if !known || c.mayOwn(m.id, c.releases) || c.isClaimed(m.protocols) {
+			if !known || c.mayOwn(m.id, c.releases) || c.isReportedOwned(m.protocols) {
 				c.holders[m.id] = holding
 			}
 		}
@@ -164,8 +164,8 @@ func (c *control) mayOwn(member string, matches func(Partition) bool) bool {
 	return false
 }
 
-// isClaimed reports whether a join lists a partition that is being released as owned.
-func (c *control) isClaimed(protocols []protocol) bool {
+// isReportedOwned reports whether a join lists a partition that is being released as owned.
+func (c *control) isReportedOwned(protocols []protocol) bool {
 	for p := range ownedPartitions(protocols) {
 		if c.releases(Partition{p.topic, p.partition}) {
 			return true
@@ -174,23 +174,23 @@ func (c *control) isClaimed(protocols []protocol) bool {
 	return false
 }
 
-// joined updates a classic member's state from its join. c may be nil, as for synced and heard.
-func (c *control) joined(member string, protocols []protocol) {
+// noteJoin updates a classic member's state from its join. c may be nil, as for noteSync and noteHeartbeat.
+func (c *control) noteJoin(member string, protocols []protocol) {
 	if c == nil || c.holders == nil {
 		return
 	}
 	switch state, holds := c.holders[member]; {
-	case c.isClaimed(protocols):
-		c.holders[member] = claiming
-	case state == claiming:
+	case c.isReportedOwned(protocols):
+		c.holders[member] = reporting
+	case state == reporting:
 		delete(c.holders, member)
 	case holds:
 		c.holders[member] = holding
 	}
 }
 
-// synced records that a classic member was sent its assignment.
-func (c *control) synced(member string) {
+// noteSync records that a classic member was sent its assignment.
+func (c *control) noteSync(member string) {
 	if c == nil {
 		return
 	}
@@ -199,9 +199,9 @@ func (c *control) synced(member string) {
 	}
 }
 
-// heard records a classic member's heartbeat in its current generation, and reports whether the member has thereby
-// stopped being a holder.
-func (c *control) heard(s *State, member string) bool {
+// noteHeartbeat records a classic member's heartbeat in its current generation, and reports whether the member has
+// thereby stopped being a holder.
+func (c *control) noteHeartbeat(s *State, member string) bool {
 	if c == nil || c.holders[member] != notified {
 		return false
 	}
@@ -232,7 +232,7 @@ func (c *control) endJoinPhase(s *State, g *classicGroup) {
 	overdue := c.rounds >= maxReleaseRounds && s.now.Sub(c.startedAt) >= c.deadline()
 	for _, m := range slices.Clone(g.members) {
 		if m.join.call != 0 {
-			c.joined(m.id, m.protocols)
+			c.noteJoin(m.id, m.protocols)
 		}
 		if _, holds := c.holders[m.id]; holds && overdue {
 			c.noteRemoved(s, &m.identity)
@@ -249,7 +249,7 @@ func (c *control) endJoinPhase(s *State, g *classicGroup) {
 // writeReleased writes the offsets of the partitions that no member of a KIP-848 group has.
 func (c *control) writeReleased(s *State, g *consumerGroup) {
 	maps.DeleteFunc(c.holders, func(id string, _ holderState) bool { return g.byID[id] == nil })
-	if len(c.holders) > 0 {
+	if len(c.holders) > 0 || c.isLarge() && s.in.Request != nil { // the next tick writes them together
 		return
 	}
 	c.write(s, func(p Partition) bool {

@@ -64,7 +64,8 @@ func (c *control) fetched(s *State, req *kmsg.OffsetFetchRequestGroup, topic str
 			seek.Phase, seek.Since = Fetched, s.now.UnixMilli()
 		}
 		seek.Reader, seek.commits = crc([]byte(senders[i])), 0
-		c.markChanged(s)
+		seek.Deferred = 0 // it starts from the stored offset, and has yet to read that far
+		c.markProgress(s)
 	}
 }
 
@@ -94,6 +95,15 @@ func (c *control) owns(member string, p Partition) bool {
 	return c.mayOwn(member, func(owned Partition) bool { return owned == p })
 }
 
+func (c *control) isAssigned(p Partition) bool {
+	for m := range c.group.machine().eachMember() {
+		if c.owns(m.id, p) {
+			return true
+		}
+	}
+	return false
+}
+
 // admitsCommit reports whether a valid commit may be stored, and advances the partition's seek.
 func (c *control) admitsCommit(s *State, member, topic string, p *kmsg.OffsetCommitRequestTopicPartition) bool {
 	seek := c.seekOf[Partition{topic, p.Partition}]
@@ -106,18 +116,18 @@ func (c *control) admitsCommit(s *State, member, topic string, p *kmsg.OffsetCom
 		seek.Deferred = 0
 	}
 	if seek.Phase != phase || seek.Deferred != deferred {
-		c.markChanged(s)
+		c.markProgress(s)
 	}
 	return admitted
 }
 
 func (c *control) judgeCommit(s *State, seek *Seek, member string, p *kmsg.OffsetCommitRequestTopicPartition) bool {
-	guarded := seek.isGuarded(s.now)
+	guarded, recent := seek.isGuarded(s.now), s.now.Sub(time.UnixMilli(seek.Since)) < guardFor
 	wasRemoved := func(m MemberName) bool { return m.Client == displayName(s.in.Client.ID) }
 	switch {
 	case seek.Phase == Releasing, seek.Phase == Ignored, seek.Phase == Replaced:
 		return true
-	case guarded && c.group.machine().info().empty && slices.ContainsFunc(c.Removed, wasRemoved):
+	case recent && c.group.machine().info().empty && slices.ContainsFunc(c.Removed, wasRemoved):
 		return false // a removed aiokafka consumer commits without a generation, which an empty group accepts
 	case c.group.machine().info().empty:
 		seek.Phase = Replaced
@@ -130,8 +140,13 @@ func (c *control) judgeCommit(s *State, seek *Seek, member string, p *kmsg.Offse
 			seek.Phase, seek.Since = Ignored, s.now.UnixMilli()
 		}
 		return seek.Phase == Ignored
+	case seek.Phase == Written && !recent && !c.Pauses.Has(seek.partition()) && !c.isAssigned(seek.partition()):
+		seek.Phase = Replaced // by a member that does not subscribe to the topic
+		return true
 	case guarded && !seek.isReader(member):
 		return false // kafka-go even commits for partitions that it no longer has
+	case p.Offset == seek.Offset: // aiokafka commits this in the background, even while the application hangs
+		return true
 	}
 	behind, caughtUp := p.Offset < seek.Offset, seek.Offset < seek.From && p.Offset >= seek.From
 	if !behind {

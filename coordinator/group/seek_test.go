@@ -249,3 +249,62 @@ func (s *scriptRunner) showControl(out *strings.Builder, id string) {
 		fmt.Fprintln(out, "removed", m.ID)
 	}
 }
+
+// The members of a large group release, fetch and commit one after the other. Writing the control record for each would
+// flood the log. Later commands must leave the seek's old offsets in the history.
+func TestLargeSeekWritesLittleAndStaysUndoable(t *testing.T) {
+	const members, partitions = 20, 800
+	w := newWorld(t, scriptConfig())
+	w.topics.add("orders", partitions, 1)
+	writes, epochs, owned := 0, make([]int32, members), make([][]int32, members)
+	count := func(e Effects) Effects {
+		for _, r := range e.Records {
+			if k, _ := parseKey(r.Key); k.keyType == keyControl {
+				writes++
+			}
+		}
+		return e
+	}
+	round := func() {
+		for i := range members {
+			req := parseRequest(t, w.topics, fmt.Sprintf("beat v1 member=m%d epoch=%d names=orders", i, epochs[i])).(*kmsg.ConsumerGroupHeartbeatRequest)
+			if epochs[i] > 0 {
+				req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{{TopicID: w.topics["orders"].id, Partitions: owned[i]}}
+			}
+			in := Input{Call: 1, Request: req, Topics: w.topics}
+			resp := count(w.state.Step(w.now, in)).Replies[0].Response.(*kmsg.ConsumerGroupHeartbeatResponse)
+			if epochs[i] = resp.MemberEpoch; resp.Assignment != nil {
+				owned[i] = indexes(assignedIn(resp))
+			}
+			in.Request = &kmsg.OffsetFetchRequest{Version: 7, Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: owned[i]}}}
+			count(w.state.Step(w.now, in))
+		}
+		w.now = w.now.Add(time.Second)
+		count(w.state.Tick(w.now))
+	}
+	run := func(cmd *Command) {
+		w.state.Edit(w.now, func(e Editor) {
+			if err := e.Run("g", cmd, w.topics, false); err != nil {
+				t.Fatal(err)
+			}
+		})
+		for range 5 {
+			round()
+		}
+	}
+	for range 5 {
+		round()
+	}
+	seek := &Command{ID: "seek", Action: SeekAction}
+	for p := range int32(partitions) {
+		seek.Targets = append(seek.Targets, Target{Topic: "orders", Partition: p, Offset: 9})
+	}
+	run(seek)
+	if n := strings.Count(string(w.state.Lookup(ControlRecord, "g")), `"fetched"`); n != partitions || writes > 5 {
+		t.Errorf("%d of %d partitions are fetched after %d writes, want all after at most 5", n, partitions, writes)
+	}
+	run(&Command{ID: "pause", Action: PauseAction, Targets: []Target{{Partition: AllPartitions}}})
+	if events := DecodeEvents(w.state.Lookup(EventsRecord, "g")); len(events) != 2 || len(events[0].Moves) != partitions {
+		t.Errorf("the history has %d events, want the whole seek and the pause", len(events))
+	}
+}

@@ -235,9 +235,11 @@ func (m *Machine) finishHandover(e *entry) {
 	}
 }
 
-// mayRelay reports whether a group without local members may be left to the upstream cluster.
+// mayRelay reports whether a group without local members may be left to the upstream cluster, which would not
+// keep it paused.
 func (m *Machine) mayRelay(id string) bool {
-	return m.Mode(id) >= MirrorOffsets && m.Owner(id).Phase == Local && m.state.Info(id).Members == 0
+	info := m.state.Info(id)
+	return m.Mode(id) >= MirrorOffsets && m.Owner(id).Phase == Local && info.Members == 0 && !info.Controlled
 }
 
 // relayFromNowOn leaves a group to the upstream cluster because a join has found it in use there.

@@ -196,6 +196,8 @@ func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision
 	case owner.Phase == Upstream, owner.Phase == Local && !info.Exists:
 		return Decision{Verdict: RelayOnce}
 	case owner.Phase != Local:
+	case info.Controlled: // the upstream cluster would not keep it paused
+		return timeout(r.Body)
 	case as != StreamsProtocol || info.Members > 0 || m.whyOffsetsStayLocal(r.Group) != nil:
 		p := group.Problem{
 			Cause: "the group.id is in use by consumers, or their sessions have not expired yet",

@@ -92,7 +92,8 @@ func (m *Machine) updateStatus() (dormant int) {
 		}
 	}
 	slices.SortFunc(unprotected, func(a, b Unprotected) int { return cmp.Compare(a.Group, b.Group) })
-	h.Unprotected, h.SomeUnprotected = len(unprotected), slices.Clone(unprotected[:min(len(unprotected), maxListedGroups)])
+	h.Unprotected = len(unprotected)
+	h.SomeUnprotected = slices.Clone(unprotected[:min(h.Unprotected, maxListedGroups)])
 	m.status.Health = h
 	m.logOverLimit(slices.DeleteFunc(unprotected, func(u Unprotected) bool { return u.Why != ClaimLimitReached }))
 	return dormant

@@ -38,7 +38,7 @@ func ControlRequest(id string, cmd *group.Command, validateOnly bool) *kmsg.Incr
 }
 
 var (
-	errUnusedGroup = errors.New("no consumer has used the group through the sidecars recently")
+	errUnusedGroup = errors.New("no consumer has used the group through the sidecars recently; start one first")
 	errImporting   = errors.New("the sidecars are comparing the group with the upstream cluster after losing contact")
 )
 

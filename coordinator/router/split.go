@@ -80,6 +80,7 @@ func restoreOrder(req kmsg.Request, response kmsg.Response) {
 		for i, g := range req.(*kmsg.OffsetFetchRequest).Groups {
 			at[g.Group] = i
 		}
-		slices.SortStableFunc(resp.Groups, func(a, b kmsg.OffsetFetchResponseGroup) int { return at[a.Group] - at[b.Group] })
+		byRequest := func(a, b kmsg.OffsetFetchResponseGroup) int { return at[a.Group] - at[b.Group] }
+		slices.SortStableFunc(resp.Groups, byRequest)
 	}
 }
