@@ -46,6 +46,9 @@ type Config struct {
 	Proxy struct {
 		Listen           string
 		AdvertiseHost    string // "" = 127.0.0.1
+		CertFile         string // "" means no TLS for clients
+		KeyFile          string
+		CheckACLs        bool // --client-acls upstream
 		MaxFrame         int64
 		MaxInflight      int
 		MaxConnections   int

@@ -106,6 +106,19 @@ var All = []Setting{
 	{Name: "advertise-clients", Arg: "HOST", EmptyMeans: map[string]string{"dev": "127.0.0.1", "run": "127.0.0.1"},
 		Usage: "host name advertised to clients; required if --listen is not on loopback",
 		set:   func(c *Config, v string) error { return parseHost(&c.Proxy.AdvertiseHost, v) }},
+	{Name: "listen-cert", Arg: "FILE",
+		Usage: "TLS certificate for --listen and the broker ports (PEM); reloaded when the file changes",
+		set:   func(c *Config, v string) error { c.Proxy.CertFile = v; return nil }},
+	{Name: "listen-key", Arg: "FILE",
+		Usage: "private key for --listen-cert (PEM)",
+		set:   func(c *Config, v string) error { c.Proxy.KeyFile = v; return nil }},
+	{Name: "client-acls", Default: "off", Arg: "off|upstream", excludedFrom: []string{"dev"},
+		Usage: "off lets any client act with the sidecar's permissions; upstream makes clients log in, and applies " +
+			"the upstream cluster's ACLs to their groups and offsets",
+		set: func(c *Config, v string) error {
+			c.Proxy.CheckACLs = v == "upstream"
+			return OneOf(v, "off", "upstream")
+		}},
 	{Name: "data-dir", Common: true, Arg: "DIR",
 		EmptyMeans: map[string]string{
 			"dev": "in memory",
