@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"crypto/tls"
 	"net"
 
 	"golang.org/x/sys/unix"
@@ -10,10 +9,7 @@ import (
 // control calls f with a TCP connection's file descriptor. It does nothing for other connections, such as a test's
 // pipe. An error means that the connection was closed locally.
 func control(conn net.Conn, f func(fd int)) error {
-	if secured, ok := conn.(*tls.Conn); ok {
-		conn = secured.NetConn()
-	}
-	tcp, ok := conn.(*net.TCPConn)
+	tcp, ok := socketOf(conn)
 	if !ok {
 		return nil
 	}

@@ -19,6 +19,16 @@ const (
 
 var largeBuffers = sync.Pool{New: func() any { return new([largeBuffer]byte) }}
 
+// socketOf returns the TCP connection below TLS and any other wrappers that have a NetConn method. It is for socket
+// options: bytes must go through conn.
+func socketOf(conn net.Conn) (*net.TCPConn, bool) {
+	if wrapper, ok := conn.(interface{ NetConn() net.Conn }); ok {
+		return socketOf(wrapper.NetConn())
+	}
+	tcp, ok := conn.(*net.TCPConn)
+	return tcp, ok
+}
+
 // frameReader is a buffered reader for frames. buf[start:end] holds the bytes read but not yet consumed.
 type frameReader struct {
 	conn       net.Conn
