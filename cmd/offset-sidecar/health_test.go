@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -69,12 +68,7 @@ func servesData(t *testing.T, s *daemon.Sidecar) {
 
 func TestSidecarWithoutPeersServesData(t *testing.T) {
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	closed.Close()
-	noPeers := []string{"--cluster", "c", "--join", closed.Addr().String()}
+	noPeers := []string{"--cluster", "c", "--join", cmdtest.ClosedAddr}
 	_, s := run(t, t.TempDir(), kafka.Addrs(), noPeers...)
 	servesData(t, s)
 	if _, failing := getHealth(t, s, "/readyz"); !slices.Equal(failing, []string{"coordinator"}) {

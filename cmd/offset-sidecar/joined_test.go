@@ -1,7 +1,6 @@
 package main
 
 import (
-	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -25,30 +24,19 @@ func awaitJoined(t *testing.T, s *daemon.Sidecar) {
 	cmdtest.Eventually(t, "/readyz?joined", func() bool { code, _ := getJoined(t, s); return code == 200 })
 }
 
-// closedAddr returns an address on which nothing listens.
-func closedAddr(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
-}
-
 func TestASidecarThatCannotJoinNamesTheCauseAndTheFix(t *testing.T) {
 	kafka, token := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs(), strings.Repeat("t", 32)
 	_, first := run(t, t.TempDir(), kafka, "--cluster", "c", "--join-token", token)
-	gossip, wrong := first.Status().Gossip, []string{closedAddr(t)}
+	gossip, wrong := first.Status().Gossip, []string{cmdtest.ClosedAddr}
 	for name, c := range map[string]struct {
 		upstream   []string
 		args       []string
 		cause, fix string
 	}{
-		"no listener": {kafka, []string{"--join", closedAddr(t)}, "no sidecar listens", "port in --join"},
+		"no listener": {kafka, []string{"--join", cmdtest.ClosedAddr}, "no sidecar listens", "port in --join"},
 		"wrong token": {kafka, []string{"--join", gossip, "--join-token", token + "x"}, "reject", "--join-token"},
 		"wrong upstream in a first install": {
-			wrong, []string{"--join", closedAddr(t), "--bootstrap-arbiter", "upstream"}, "to elect", "check --upstream",
+			wrong, []string{"--join", cmdtest.ClosedAddr, "--bootstrap-arbiter", "upstream"}, "to elect", "check --upstream",
 		},
 		"wrong upstream in a rollout": {
 			wrong, []string{"--join", gossip, "--join-token", token}, "differs from the peers'", "check --upstream",
@@ -104,6 +92,6 @@ func TestAnOutageDoesNotMakeAJoinedSidecarUnready(t *testing.T) {
 }
 
 func TestASidecarWithoutPeersHasJoined(t *testing.T) {
-	_, s := run(t, t.TempDir(), []string{closedAddr(t)})
+	_, s := run(t, t.TempDir(), []string{cmdtest.ClosedAddr})
 	awaitJoined(t, s)
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/json"
-	"net"
 	"strings"
 	"testing"
 
@@ -33,13 +32,8 @@ func TestStatusAndMembersCommands(t *testing.T) {
 	}
 	expectError(t, nil, exit.Usage, "table, json", "members", "-o", "xml")
 	expectError(t, nil, exit.Usage, "--admin", "status", "--admin", "off")
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	free.Close()
-	expectError(t, nil, exit.Failed, "cannot reach a sidecar at --admin "+free.Addr().String(),
-		"status", "--admin", free.Addr().String())
+	expectError(t, nil, exit.Failed, "cannot reach a sidecar at --admin "+cmdtest.ClosedAddr,
+		"status", "--admin", cmdtest.ClosedAddr)
 	// --http serves health checks but not /status.
 	expectError(t, nil, exit.Failed, "404", "status", "--admin", s.Status().HTTP)
 }

@@ -166,3 +166,7 @@ func File(t *testing.T, name, content string) string {
 	}
 	return path
 }
+
+// ClosedAddr is an address on which nothing listens. A port that a test has just closed would not do, because the
+// kernel may give it to a sidecar of another test.
+const ClosedAddr = "127.0.0.1:1"

@@ -38,6 +38,7 @@ func startPod(t *testing.T, kafka *devkafka.Kafka, name, join string, extra ...s
 	values := map[string]string{
 		"upstream": kafka.Addrs()[0], "data-dir": t.TempDir(), "cluster": "shop", "join": join,
 		"bootstrap-arbiter": "upstream", "auto-recover": "true",
+		"join-token": "the token of " + t.Name(), // a parallel test may be given the port of a pod that has stopped
 	}
 	for _, port := range []string{"listen", "http", "admin", "gossip", "peer"} {
 		values[port] = "127.0.0.1:0"
@@ -91,27 +92,17 @@ func blockedAddr(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// emptyAddr returns a --join address at which no sidecar is running.
-func emptyAddr(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().String()
-}
-
 func scopedGroup(p *testPod) string { return "__offset_sidecar.shop." + p.identity.Scope() }
 
 func TestSameNameInOtherNamespacesIsIndependent(t *testing.T) {
 	t.Parallel()
 	kafka := startKafka(t)
-	released := startPod(t, kafka, "released", emptyAddr(t))
+	released := startPod(t, kafka, "released", cmdtest.ClosedAddr)
 	released.awaitLease("__offset_sidecar.shop")
 	for _, p := range []*testPod{
-		startPod(t, kafka, "staging", emptyAddr(t), "namespace=staging", "kubernetes-ca=east"),
-		startPod(t, kafka, "east", emptyAddr(t), "namespace=default", "kubernetes-ca=east"),
-		startPod(t, kafka, "west", emptyAddr(t), "namespace=default", "kubernetes-ca=west"),
+		startPod(t, kafka, "staging", cmdtest.ClosedAddr, "namespace=staging", "kubernetes-ca=east"),
+		startPod(t, kafka, "east", cmdtest.ClosedAddr, "namespace=default", "kubernetes-ca=east"),
+		startPod(t, kafka, "west", cmdtest.ClosedAddr, "namespace=default", "kubernetes-ca=west"),
 	} {
 		p.awaitLease(scopedGroup(p))
 	}
@@ -121,7 +112,7 @@ func TestSameNameInOtherNamespacesIsIndependent(t *testing.T) {
 func TestUpgradeKeepsUnscopedLease(t *testing.T) {
 	t.Parallel()
 	kafka := startKafka(t)
-	old := startPod(t, kafka, "old", emptyAddr(t))
+	old := startPod(t, kafka, "old", cmdtest.ClosedAddr)
 	old.awaitLease("__offset_sidecar.shop")
 
 	cutOff := startPod(t, kafka, "cut-off", blockedAddr(t), "namespace=default")
@@ -137,7 +128,7 @@ func TestUpgradeKeepsUnscopedLease(t *testing.T) {
 func TestScopeOutlivesRotatedCA(t *testing.T) {
 	t.Parallel()
 	kafka := startKafka(t)
-	before := startPod(t, kafka, "before", emptyAddr(t), "namespace=default", "kubernetes-ca=one")
+	before := startPod(t, kafka, "before", cmdtest.ClosedAddr, "namespace=default", "kubernetes-ca=one")
 	before.awaitLease(scopedGroup(before))
 	after := startPod(t, kafka, "after", before.node.GossipAddr(), "namespace=default", "kubernetes-ca=two")
 	cmdtest.Eventually(t, "the new pod has a replica", func() bool { return after.node.Status().ClusterID != "" })
@@ -148,8 +139,8 @@ func TestScopeOutlivesRotatedCA(t *testing.T) {
 func TestLosersJoinWinnerWithoutDNS(t *testing.T) {
 	t.Parallel()
 	kafka := startKafka(t)
-	a := startPod(t, kafka, "a", emptyAddr(t), "namespace=default")
-	b := startPod(t, kafka, "b", emptyAddr(t), "namespace=default")
+	a := startPod(t, kafka, "a", cmdtest.ClosedAddr, "namespace=default")
+	b := startPod(t, kafka, "b", cmdtest.ClosedAddr, "namespace=default")
 	cmdtest.Eventually(t, "both are in one cluster", func() bool {
 		id := a.node.Status().ClusterID
 		return id != "" && id == b.node.Status().ClusterID
@@ -160,7 +151,7 @@ func TestRestartAfterCleanStopLogsNoWarning(t *testing.T) {
 	t.Parallel()
 	kafka := startKafka(t)
 	for _, name := range []string{"first", "second"} {
-		p := startPod(t, kafka, name, emptyAddr(t), "namespace=default")
+		p := startPod(t, kafka, name, cmdtest.ClosedAddr, "namespace=default")
 		p.awaitLease(scopedGroup(p))
 		p.stop()
 		if log := p.log.String(); strings.Contains(log, "level=WARN") ||
@@ -199,8 +190,8 @@ func TestACLsForUnscopedNamesSuffice(t *testing.T) {
 	t.Parallel()
 	kafka := startKafka(t)
 	denyScopedNames(kafka)
-	startPod(t, kafka, "shop-0", emptyAddr(t), "namespace=default").awaitLease("__offset_sidecar.shop")
-	startPod(t, kafka, "shop-1", emptyAddr(t), "namespace=staging").awaitSummary(
+	startPod(t, kafka, "shop-0", cmdtest.ClosedAddr, "namespace=default").awaitLease("__offset_sidecar.shop")
+	startPod(t, kafka, "shop-1", cmdtest.ClosedAddr, "namespace=staging").awaitSummary(
 		"in use by pod shop-0 in namespace default at 127.0.0.1",
 		"grant the ACLs for __offset_sidecar.shop on __offset_sidecar.shop.staging too")
 }
@@ -209,8 +200,8 @@ func TestLeaseConflictNamesHolder(t *testing.T) {
 	t.Parallel()
 	kafka := startKafka(t)
 	alone := []string{"bootstrap-arbiter=", "bootstrap-expect=1", "namespace=default"}
-	startPod(t, kafka, "shop-0", emptyAddr(t), alone...).awaitLease("__offset_sidecar.shop.default")
-	second := startPod(t, kafka, "shop-1", emptyAddr(t), alone...)
+	startPod(t, kafka, "shop-0", cmdtest.ClosedAddr, alone...).awaitLease("__offset_sidecar.shop.default")
+	second := startPod(t, kafka, "shop-1", cmdtest.ClosedAddr, alone...)
 	holder := mirror.Identity{Pod: "shop-0", Namespace: "default", Address: "127.0.0.1"}.String()
 	cmdtest.Eventually(t, "the status and the log name the holder", func() bool {
 		up := second.Status().Upstream
