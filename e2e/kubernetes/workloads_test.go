@@ -30,6 +30,9 @@ func TestKilledSidecarAndForcedDelete(t *testing.T) {
 	a.abrupt("force the deletion of the active pod", 3, func() {
 		a.kubectl("delete", "pod", a.activePod().Metadata.Name, "--force", "--grace-period=0")
 	})
+	a.abrupt("force the deletion of every pod", 3, func() {
+		a.kubectl("delete", "pods", "--all", "--force", "--grace-period=0")
+	})
 	a.abrupt("kill every sidecar", 3, func() {
 		for _, p := range a.pods() {
 			a.signal(p, "offset-sidecar", "KILL")

@@ -32,7 +32,8 @@ import (
 // The lost voters may only have crashed, and may return with their disks. Waiting for them blocks group requests, while
 // recovering without them loses the commits that only they had. A replica that was in sync to the end has every
 // acknowledged commit (--commit-acks all), so it recovers immediately. Any other replica waits for a kubelet's longest
-// restart backoff.
+// restart backoff. An empty sidecar that met the cluster only as it died does not wait, because --bootstrap-arbiter
+// would have let it bootstrap at once if it had started a moment later.
 const (
 	leaderlessTimeout = 10 * time.Second
 	// leaseGrace is how long the lease must be free. It lapses briefly after an upstream pause.
@@ -65,6 +66,7 @@ type recoveryWatcher struct {
 	node          string
 	log           *slog.Logger
 	noReplicaWait time.Duration // how long to wait for lost peers if no survivor has a replica
+	hasArbiter    bool          // --bootstrap-arbiter is set
 
 	anyActive     func() bool     // whether gossip reports an active sidecar
 	selfActive    func() bool     // whether this sidecar is active
@@ -81,11 +83,12 @@ type recoveryWatcher struct {
 	// inSync returns the local replica's state, and whether the active sidecar has reported it.
 	inSync func() (synced, known bool)
 
-	leaseFreeSince time.Time // zero if the lease is held or its state is unknown
-	lastInSync     time.Time // zero if the last report said that the local replica was behind
-	wasInSync      bool      // the local replica was in sync when a sidecar was last active
-	replicaBehind  bool      // it was reported as behind, or unreachable peers have committed since
-	lastLeaseSeen  time.Time // when an unreachable sidecar last held the lease
+	activeFor      time.Duration // how long it has seen an active sidecar in total
+	leaseFreeSince time.Time     // zero if the lease is held or its state is unknown
+	lastInSync     time.Time     // zero if the last report said that the local replica was behind
+	wasInSync      bool          // the local replica was in sync when a sidecar was last active
+	replicaBehind  bool          // it was reported as behind, or unreachable peers have committed since
+	lastLeaseSeen  time.Time     // when an unreachable sidecar last held the lease
 }
 
 // restartPlan describes how a sidecar restarts after a lost quorum.
@@ -125,6 +128,7 @@ func (w *recoveryWatcher) run(ctx context.Context) (plan restartPlan, found bool
 		}
 		if hasActive {
 			lastActive, w.leaseFreeSince = now, time.Time{}
+			w.activeFor += pollInterval
 			w.updateSyncState(now)
 			if !w.selfActive() || now.Sub(lastSupersededCheck) < supersededCheckInterval {
 				continue
@@ -134,6 +138,9 @@ func (w *recoveryWatcher) run(ctx context.Context) (plan restartPlan, found bool
 				return restartPlan{mode: rejoinEmpty}, true
 			}
 			continue
+		}
+		if lastActive.After(now) && w.isNewcomer() {
+			lastActive = now // skip startupGrace
 		}
 		if now.Sub(lastActive) < leaderlessTimeout-leaseGrace {
 			continue
@@ -171,6 +178,13 @@ func (w *recoveryWatcher) updateSyncState(now time.Time) {
 // whether it is in sync. Such a replica lacks at most the last few commits.
 func (w *recoveryWatcher) isNewReplica() bool {
 	return w.lastInSync.IsZero() && !w.replicaBehind && w.replicating()
+}
+
+// isNewcomer reports whether this sidecar is empty and met the cluster only as it died, as when all pods are deleted by
+// force and their replacements start at once. It is false if some groups are not mirrored: they would lose everything.
+func (w *recoveryWatcher) isNewcomer() bool {
+	return w.hasArbiter && w.noReplicaWait < maxRestartBackoff && w.activeFor < leaderlessTimeout &&
+		w.clusterID() == "" && len(w.otherReplicas()) > 0
 }
 
 func (w *recoveryWatcher) fetchMarker(ctx context.Context) (mirror.Marker, error) {
@@ -214,7 +228,9 @@ func (w *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duratio
 	successor := w.pickSuccessor(ctx, skipSilentPeers)
 	lostFor, maxWait := min(leaderlessFor, time.Since(w.lastLeaseSeen)), maxRestartBackoff
 	if !successor.HasReplica {
-		maxWait = w.noReplicaWait
+		if maxWait = w.noReplicaWait; w.isNewcomer() {
+			maxWait = 0
+		}
 	}
 	switch {
 	case successor.Reason != "":
@@ -263,6 +279,7 @@ func (s *Sidecar) runAutoRecover(ctx context.Context) {
 		inSync:        s.inSync,
 		replicating:   s.node.LogAdvanced,
 		noReplicaWait: noReplicaWait(&s.config.Mirror),
+		hasArbiter:    s.config.Peers.Arbiter,
 		otherReplicas: s.otherReplicas,
 		log:           s.logger,
 	}

@@ -46,7 +46,8 @@ type survivor struct {
 	stale           bool // its replica was not in sync
 	syncUnknown     bool // it has had no report on whether it is in sync
 	stalled         bool // its replica has not grown since startup
-	unmirrored      bool // the upstream cluster lacks some commits
+	hasArbiter      bool
+	noReplicaWait   time.Duration
 	active          bool
 	restartMode     string // how it restarted
 }
@@ -81,7 +82,8 @@ func (sim *lostClusterSim) start(ctx context.Context, v *survivor) {
 		},
 		inSync:        func() (bool, bool) { return v.logLength > 0 && !v.stale && !v.syncUnknown, !v.syncUnknown },
 		replicating:   func() bool { return v.logLength > 0 && !v.stalled },
-		noReplicaWait: map[bool]time.Duration{true: maxRestartBackoff}[v.unmirrored],
+		noReplicaWait: v.noReplicaWait,
+		hasArbiter:    v.hasArbiter,
 		otherReplicas: func() []string { return []string{"a-voter"} },
 		pickSuccessor: func(context.Context, bool) replicate.Successor {
 			sim.mu.Lock()
@@ -226,7 +228,7 @@ func TestRecoveryWaitsForCrashedMajority(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for _, after := range []time.Duration{20 * time.Second, 40 * time.Second, 80 * time.Second, 160 * time.Second, 5 * time.Minute, 0} {
 				s := c.survivor
-				s.id, s.cluster, s.unmirrored = "n", lostCluster, true
+				s.id, s.cluster, s.noReplicaWait = "n", lostCluster, maxRestartBackoff
 				sim := simulateLoss(t, 8*time.Second, []*survivor{&s}, func(sim *lostClusterSim) {
 					sim.mu.Lock()
 					if after > 0 {
@@ -248,6 +250,37 @@ func TestRecoveryWaitsForCrashedMajority(t *testing.T) {
 				if want := "a-voter may come back with newer offsets; waiting until " + sim.lost.Add(maxRestartBackoff-pollInterval).Format(time.RFC3339); strings.Contains(log, want) != c.waits {
 					t.Errorf("majority back after %v: log contains %q = %v, want %v:\n%s", after, want, !c.waits, c.waits, log)
 				}
+			}
+		})
+	}
+}
+
+// When all pods are deleted by force, their replacements meet the old sidecars during their last seconds.
+func TestReplacementsDoNotWaitForAClusterThatDiedAsTheyStarted(t *testing.T) {
+	mirrored := survivor{hasArbiter: true, noReplicaWait: earlyRestartBackoff}
+	for name, c := range map[string]struct {
+		survivor  survivor
+		activeFor time.Duration
+		waits     bool
+	}{
+		"saw no active sidecar": {mirrored, 0, false},
+		"saw one briefly":       {mirrored, 3 * time.Second, false},
+		"was in the cluster":    {mirrored, time.Minute, true},
+		"no arbiter":            {survivor{noReplicaWait: earlyRestartBackoff}, 0, true},
+		"unmirrored groups":     {survivor{hasArbiter: true, noReplicaWait: maxRestartBackoff}, 0, true},
+		"restarted with a replica": {
+			survivor{hasArbiter: true, noReplicaWait: earlyRestartBackoff, cluster: lostCluster, logLength: 1}, 0, true,
+		},
+	} {
+		simulateLoss(t, c.activeFor+8*time.Second, []*survivor{&c.survivor}, func(sim *lostClusterSim) {
+			sim.mu.Lock()
+			sim.lost = time.Now().Add(c.activeFor)
+			sim.mu.Unlock()
+			time.Sleep(c.activeFor + 25*time.Second)
+			sim.mu.Lock()
+			defer sim.mu.Unlock()
+			if sim.recoveries > 0 == c.waits {
+				t.Errorf("%s: %d recoveries after 25 s", name, sim.recoveries)
 			}
 		})
 	}
