@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -17,13 +18,16 @@ import (
 //	rollout   from kubectl rollout restart to the end of kubectl rollout status
 //	settled   from kubectl rollout restart until the old pods are gone and all new pods read
 //
-// Each iteration measures both variants, so that they see the same load. The broker has
+// The variant "idle" connects directly, and has a native sidecar that does nothing and has no probes. It shows what the
+// kubelet takes to start any second container.
+//
+// Each iteration measures all variants, so that they see the same load. The broker has
 // group.initial.rebalance.delay.ms=0, so with Kafka's default the direct start and 0to3 would take at least 3s longer.
 func BenchmarkDeployment(b *testing.B) {
 	samples := map[string][]float64{}
 	for b.Loop() {
-		for _, variant := range []string{"direct", "sidecar"} {
-			for name, d := range measure(b, variant == "direct") {
+		for _, variant := range []string{"direct", "idle", "sidecar"} {
+			for name, d := range measure(b, variant) {
 				samples[name+"-"+variant] = append(samples[name+"-"+variant], d.Round(10*time.Millisecond).Seconds())
 			}
 		}
@@ -36,18 +40,22 @@ func BenchmarkDeployment(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-func measure(b *testing.B, direct bool) map[string]time.Duration {
+func measure(b *testing.B, variant string) map[string]time.Duration {
 	a := newApp(b)
 	defer a.stop()
-	a.direct = direct
+	a.direct = variant != "sidecar"
 	file := a.deployment()
-	if !direct {
+	switch variant {
+	case "idle":
+		idle := strings.NewReplacer("name: app", "name: idle, restartPolicy: Always", upstream, "127.0.0.1:1")
+		file += "      initContainers: [" + idle.Replace(a.container()) + "]\n"
+	case "sidecar":
 		a.createSecret()
 		file = a.manifest(current, file)
 	}
 	settle := func() {
 		a.settle(3)
-		if !direct {
+		if !a.direct {
 			a.waitForVoters()
 		}
 	}
