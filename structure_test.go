@@ -68,7 +68,7 @@ var importRules = map[string]importRule{
 		deny: []string{"net"}},
 	"replicate":                {allow: []string{"replicate/gossip", "replicate/peer", "replicate/store", "replicate/store/decode", "tracing", raft, "github.com/klauspost/compress", "github.com/hashicorp/raft-autopilot", hclog, uuid}},
 	"replicate/gossip":         {allow: []string{"github.com/hashicorp/serf", "github.com/hashicorp/memberlist"}},
-	"replicate/peer":           {allow: []string{"tracing", uuid, sys}},
+	"replicate/peer":           {allow: []string{"certfile", "tracing", uuid, sys}},
 	"replicate/peer/peertest":  {}, // for tests only, so no rule allows importing it
 	"replicate/store/decode":   {deny: []string{"net", "os"}, lowLevel: true},
 	"replicate/store":          {allow: []string{"github.com/dgraph-io/badger/v4", "replicate/store/badgerdb", "replicate/store/decode", raft}, deny: []string{"net"}, lowLevel: true},
@@ -76,11 +76,12 @@ var importRules = map[string]importRule{
 	"upstream":                 {allow: []string{"wire", "coordinator/api", "upstream/auth", "tracing", kgo, kvers, kadm, kmsg, kerr, "github.com/twmb/franz-go/pkg/kbin"}},
 	"upstream/auth": {allow: []string{"wire", kgo, kmsg, kerr, "github.com/twmb/franz-go/pkg/sasl", "golang.org/x/oauth2",
 		"github.com/pavlo-v-chernykh/keystore-go", "software.sslmate.com/src/go-pkcs12", "github.com/youmark/pkcs8"}},
-	"phrase":  {deny: []string{"net", "os"}, lowLevel: true},
-	"tracing": {allow: []string{"go.opentelemetry.io/otel", "github.com/prometheus", "github.com/go-logr/logr"}},
+	"certfile": {},
+	"phrase":   {deny: []string{"net", "os"}, lowLevel: true},
+	"tracing":  {allow: []string{"go.opentelemetry.io/otel", "github.com/prometheus", "github.com/go-logr/logr"}},
 
 	program: {allow: []string{program + "/ctl", program + "/daemon", program + "/devkafka", program + "/manifest", program + "/subcommand", program + "/settings", program + "/exit", cli, kerr}},
-	program + "/daemon": {allow: []string{"coordinator/lag", "coordinator/report", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
+	program + "/daemon": {allow: []string{"certfile", "coordinator/lag", "coordinator/report", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/ownership", "coordinator/router", "coordinator/topic", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
 	program + "/ctl": {allow: []string{"coordinator/lag", "coordinator/report", program + "/subcommand", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/ownership", "coordinator/router", "replicate", "replicate/store", "upstream/auth", kgo, kvers, kadm, kmsg, kerr,
@@ -90,7 +91,7 @@ var importRules = map[string]importRule{
 	program + "/subcommand": {allow: []string{program + "/settings", "phrase", program + "/exit", "coordinator", "replicate", cli}, deny: []string{"net", "net/http"}},
 	program + "/identify":   {allow: []string{"admin", "upstream", "upstream/auth", "wire", kmsg, kerr}},
 	program + "/status":     {allow: []string{"phrase", "coordinator", "coordinator/ownership", "replicate"}, deny: []string{"net", "net/http"}},
-	program + "/settings":   {allow: []string{"coordinator/lag", "phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/ownership", "replicate", "upstream/auth", "tracing", yaml}, deny: []string{"net/http"}},
+	program + "/settings":   {allow: []string{"certfile", "coordinator/lag", "phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/ownership", "replicate", "upstream/auth", "tracing", yaml}, deny: []string{"net/http"}},
 	program + "/exit":       {deny: []string{"os"}, lowLevel: true},
 	program + "/cmdtest":    {allow: []string{program + "/devkafka", kgo, kvers, kmsg, kerr}}, // for tests only, so no rule allows importing it
 }
