@@ -4,30 +4,33 @@ import (
 	"context"
 	"crypto/hkdf"
 	"crypto/hmac"
-	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"os"
 	"slices"
 	"strings"
-	"sync"
 
+	"github.com/offset-sidecar/offset-sidecar/certfile"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // tokenMagic starts a handshake in which both sides prove that they know the join token.
 const tokenMagic = "OSPT"
 
+const nonceSize = 32
+
 // Security configures authentication. With none configured, only loopback peers are accepted unless Insecure is set.
 type Security struct {
 	// CertFile, KeyFile and CAFile are PEM files that enable mutual TLS. They are reloaded when they change.
 	CertFile, KeyFile, CAFile string
-	// Token is a secret shared by all sidecars in the cluster. It authenticates connections but does not encrypt them.
+	// Token is a secret shared by all sidecars in the cluster. It authenticates connections, which are then encrypted
+	// even without certificates.
 	Token    string
 	Insecure bool
 }
@@ -92,65 +95,63 @@ func (f *handshakeFailure) withHint(hint string) *handshakeFailure {
 	return f
 }
 
-// warnFunc logs a warning, rate-limited by key.
-type warnFunc func(key, message string, args ...any)
-
 // authenticator performs the TLS and join token parts of the peer handshake.
 type authenticator struct {
-	credentials *credentials // nil without TLS
-	token       []byte       // nil without a join token
+	credentials *certfile.Reloader[*keyPair] // nil without certificates
+	token       []byte                       // nil without a join token
+	offersTLS   bool                         // in the join token handshake; certificates make that unnecessary
 }
 
-func newAuthenticator(s Security, cluster string, warn warnFunc) (authenticator, error) {
+func newAuthenticator(s Security, cluster string, logger *slog.Logger) (a authenticator, err error) {
 	if err := s.validate(); err != nil {
 		return authenticator{}, err
 	}
-	a := authenticator{}
 	if s.Token != "" {
-		a.token = deriveKey(s.Token, peerPurpose)
+		a.token, a.offersTLS = deriveKey(s.Token, peerPurpose), !s.tls()
 	}
 	if !s.tls() {
 		return a, nil
 	}
-	a.credentials = &credentials{files: s.files(), warn: warn}
-	pair, err := a.credentials.load()
-	if err != nil {
+	files := s.files()
+	load := func() (*keyPair, error) { return loadCredentials(files) }
+	if a.credentials, err = certfile.NewReloader("peer certificate", files[:], load, logger); err != nil {
 		return authenticator{}, err
 	}
+	pair := a.credentials.Get()
 	if err := pair.checkName(pair.cert.Leaf, cluster); err != nil {
 		return authenticator{}, fmt.Errorf("--peer-cert %s: %w", s.CertFile, err)
 	}
 	if err := pair.verify(pair.chain(), cluster); err != nil {
 		// Not fatal: client traffic works without peers, and the files are reloaded when they change.
-		warn("own certificate", "peers will reject this sidecar's certificate", "file", s.CertFile, "err", err,
+		logger.Warn("peers will reject this sidecar's certificate", "file", s.CertFile, "err", err,
 			"hint", "--peer-cert must be valid and signed by --peer-ca")
 	}
 	return a, nil
 }
 
-// clientTLS wraps an outgoing connection in TLS, if TLS is enabled.
+// clientTLS wraps an outgoing connection in TLS, if certificates are configured.
 func (a authenticator) clientTLS(ctx context.Context, conn net.Conn, cluster string) (net.Conn, error) {
 	if a.credentials == nil {
 		return conn, nil
 	}
-	tlsConn := tls.Client(conn, a.credentials.config(cluster))
+	tlsConn := tls.Client(conn, a.credentials.Get().config(cluster))
 	if err := tlsConn.HandshakeContext(ctx); err != nil {
 		return nil, fmt.Errorf("TLS: %w", err)
 	}
-	return tlsConn, nil
+	return encryptedConn{tlsConn}, nil
 }
 
-// serverTLS wraps an incoming connection in TLS, if TLS is enabled.
+// serverTLS wraps an incoming connection in TLS, if certificates are configured.
 func (a authenticator) serverTLS(ctx context.Context, conn net.Conn, cluster string) (net.Conn, error) {
 	if a.credentials == nil {
 		return conn, nil
 	}
-	tlsConn := tls.Server(conn, a.credentials.config(cluster))
+	tlsConn := tls.Server(conn, a.credentials.Get().config(cluster))
 	err := tlsConn.HandshakeContext(ctx)
 	var record tls.RecordHeaderError
 	switch {
 	case err == nil:
-		return tlsConn, nil
+		return encryptedConn{tlsConn}, nil
 	case errors.As(err, &record):
 		return nil, failHandshakef(tracing.PeerRejectedTLS, "peer does not use TLS").
 			withHint("if it is a sidecar, set --peer-cert, --peer-key and --peer-ca on it")
@@ -161,41 +162,76 @@ func (a authenticator) serverTLS(ctx context.Context, conn net.Conn, cluster str
 		withHint("each sidecar's --peer-cert must be signed by the other's --peer-ca and name node." + cluster)
 }
 
+// session is one side of the exchange of a hello and its response.
+type session struct {
+	authenticator
+	conn    net.Conn // replaced by encrypt
+	nonces  []byte   // the dialer's, then the listener's
+	binding []byte   // identifies the TLS session that encrypt started, if any
+	hello   []byte   // as the listener received it
+}
+
 // sendHello sends a hello and returns the body of the response.
-func (a authenticator) sendHello(conn net.Conn, hello []byte) ([]byte, error) {
-	if a.token == nil {
-		if _, err := conn.Write(hello); err != nil {
+func (s *session) sendHello(hello []byte) ([]byte, error) {
+	if s.token == nil {
+		if _, err := s.conn.Write(hello); err != nil {
 			return nil, err
 		}
-		whole, err := readFrame(conn)
+		whole, err := readFrame(s.conn)
 		if err != nil {
 			return nil, err
 		}
 		return whole[2:], nil
 	}
-	nonces := make([]byte, 64) // ours, then theirs
-	_, _ = rand.Read(nonces[:32])
-	if _, err := conn.Write(append([]byte(tokenMagic), nonces[:32]...)); err != nil {
-		return nil, err
-	}
-	if _, err := io.ReadFull(conn, nonces[32:]); err != nil {
+	if err := s.sendNonce(); err != nil {
 		return nil, handshakeError(err)
 	}
-	if _, err := conn.Write(append(slices.Clone(hello), a.proof("dial", nonces, hello)...)); err != nil {
+	if _, err := s.conn.Write(slices.Concat(hello, s.proof("dial", hello))); err != nil {
 		return nil, err
 	}
-	whole, err := readFrame(conn)
+	whole, err := readFrame(s.conn)
 	if err != nil {
 		return nil, handshakeError(err)
 	}
 	proof := make([]byte, sha256.Size)
-	if _, err := io.ReadFull(conn, proof); err != nil {
+	if _, err := io.ReadFull(s.conn, proof); err != nil {
 		return nil, handshakeError(err)
 	}
-	if !hmac.Equal(proof, a.proof("answer", nonces, hello, whole)) {
+	if !hmac.Equal(proof, s.proof("answer", hello, whole)) {
 		return nil, errors.New("peer does not know the join token")
 	}
 	return whole[2:], nil
+}
+
+// sendNonce is the dialer's side of the nonce exchange. It starts TLS if the listener accepts the offer.
+func (s *session) sendNonce() error {
+	ours, theirs := newNonce(s.offersTLS), make([]byte, nonceSize)
+	if _, err := s.conn.Write(append([]byte(tokenMagic), ours...)); err != nil {
+		return err
+	}
+	if _, err := io.ReadFull(s.conn, theirs); err != nil {
+		return err
+	}
+	if s.nonces = slices.Concat(ours, theirs); s.offersTLS && hasMarker(theirs) {
+		return s.encrypt(tls.Client)
+	}
+	return nil
+}
+
+// receiveNonce is the listener's side of the nonce exchange. It starts TLS if both sides offer it.
+func (s *session) receiveNonce() error {
+	theirs := make([]byte, nonceSize)
+	if _, err := io.ReadFull(s.conn, theirs); err != nil {
+		return err
+	}
+	ours := newNonce(s.offersTLS && hasMarker(theirs))
+	if _, err := s.conn.Write(ours); err != nil {
+		return err
+	}
+	if s.nonces = slices.Concat(theirs, ours); hasMarker(ours) {
+		return s.encrypt(tls.Server)
+	}
+	return nil
 }
 
 // handshakeError describes a failed read in the join token handshake. A peer closes the connection when it has
@@ -212,71 +248,75 @@ func handshakeError(err error) error {
 
 const sameTokenHint = "set the same --join-token on every sidecar in the cluster"
 
-// receiveHello reads a hello, and returns its body and a function that sends the response. The dialer must prove
-// knowledge of the token first, so that an unauthenticated peer gets no MAC to brute-force offline.
-func (a authenticator) receiveHello(conn net.Conn) (body []byte, reply func(response []byte) error, err error) {
+// receiveHello reads a hello and returns its body. The dialer must prove knowledge of the token first, so that an
+// unauthenticated peer gets no MAC to brute-force offline.
+func (s *session) receiveHello() ([]byte, error) {
 	magic := make([]byte, 4)
-	if _, err := io.ReadFull(conn, magic); err != nil {
-		return nil, nil, helloReadError(err)
+	if _, err := io.ReadFull(s.conn, magic); err != nil {
+		return nil, helloReadError(err)
 	}
-	nonces := make([]byte, 64)
 	switch {
-	case string(magic) == helloMagic && a.token == nil:
+	case string(magic) == helloMagic && s.token == nil:
 	case string(magic) == helloMagic:
-		return nil, nil, failHandshakef(tracing.PeerRejectedToken, "peer has no join token").
+		return nil, failHandshakef(tracing.PeerRejectedToken, "peer has no join token").
 			withHint(sameTokenHint)
-	case string(magic) == tokenMagic && a.token == nil:
-		return nil, nil, failHandshakef(tracing.PeerRejectedToken, "peer has a join token, but this sidecar has none").
+	case string(magic) == tokenMagic && s.token == nil:
+		return nil, failHandshakef(tracing.PeerRejectedToken, "peer has a join token, but this sidecar has none").
 			withHint(sameTokenHint)
 	case string(magic) == tokenMagic:
-		if _, err := io.ReadFull(conn, nonces[:32]); err != nil {
-			return nil, nil, helloReadError(err)
+		if err := s.receiveNonce(); err != nil {
+			return nil, helloReadError(err)
 		}
-		_, _ = rand.Read(nonces[32:])
-		if _, err := conn.Write(nonces[32:]); err != nil {
-			return nil, nil, helloReadError(err)
-		}
-		if _, err := io.ReadFull(conn, magic); err != nil {
-			return nil, nil, helloReadError(err)
+		if _, err := io.ReadFull(s.conn, magic); err != nil {
+			return nil, helloReadError(err)
 		}
 		if string(magic) != helloMagic {
-			return nil, nil, failHandshakef(tracing.PeerRejectedGarbage, "invalid hello after the nonce exchange")
+			return nil, failHandshakef(tracing.PeerRejectedGarbage, "invalid hello after the nonce exchange")
 		}
 	case magic[0] == 0x16 && magic[1] == 3: // a TLS handshake
-		return nil, nil, failHandshakef(tracing.PeerRejectedTLS, "peer uses TLS, but this sidecar does not").
+		return nil, failHandshakef(tracing.PeerRejectedTLS, "peer uses TLS, but this sidecar has no certificate").
 			withHint("if it is a sidecar, set --peer-cert, --peer-key and --peer-ca on this one too")
 	default:
-		return nil, nil, failHandshakef(tracing.PeerRejectedGarbage, "not the peer protocol")
+		return nil, failHandshakef(tracing.PeerRejectedGarbage, "not the peer protocol")
 	}
-	whole, err := readFrame(conn)
+	whole, err := readFrame(s.conn)
 	if err != nil {
-		return nil, nil, helloReadError(err)
+		return nil, helloReadError(err)
 	}
-	if a.token == nil {
-		return whole[2:], func(response []byte) error { _, err := conn.Write(response); return err }, nil
+	if s.token == nil {
+		return whole[2:], nil
 	}
-	hello := append(magic, whole...)
+	s.hello = append(magic, whole...)
 	proof := make([]byte, sha256.Size)
-	if _, err := io.ReadFull(conn, proof); err != nil {
-		return nil, nil, helloReadError(err)
+	if _, err := io.ReadFull(s.conn, proof); err != nil {
+		return nil, helloReadError(err)
 	}
-	if !hmac.Equal(proof, a.proof("dial", nonces, hello)) {
-		return nil, nil, failHandshakef(tracing.PeerRejectedToken, "peer has a different join token").
-			withHint(sameTokenHint)
+	if !hmac.Equal(proof, s.proof("dial", s.hello)) {
+		return nil, failHandshakef(tracing.PeerRejectedToken, "peer has a different join token").
+			withHint(sameTokenHint + "; if they match, something between the sidecars intercepts the connection")
 	}
-	return whole[2:], func(response []byte) error {
-		_, err := conn.Write(append(slices.Clone(response), a.proof("answer", nonces, hello, response)...))
-		return err
-	}, nil
+	return whole[2:], nil
 }
 
-// proof returns the HMAC of role and parts under the token. The parts include fresh nonces, which prevents replay.
-// Every part except the last must be length-prefixed or of fixed size.
-func (a authenticator) proof(role string, parts ...[]byte) []byte {
-	mac := hmac.New(sha256.New, a.token)
-	mac.Write(append([]byte(role), 0))
-	for _, part := range parts {
-		mac.Write(part)
+// sendResponse responds to the hello that receiveHello returned.
+func (s *session) sendResponse(response []byte) error {
+	if s.token != nil {
+		response = slices.Concat(response, s.proof("answer", s.hello, response))
+	}
+	_, err := s.conn.Write(response)
+	return err
+}
+
+// proof returns the HMAC of role and messages under the token. It also covers the nonces, which prevents replay and the
+// removal of tlsMarker, and the TLS session, if any. Each message must be length-prefixed.
+func (s *session) proof(role string, messages ...[]byte) []byte {
+	if s.binding != nil {
+		role += " tls"
+	}
+	mac := hmac.New(sha256.New, s.token)
+	mac.Write(slices.Concat([]byte(role), []byte{0}, s.nonces, s.binding))
+	for _, message := range messages {
+		mac.Write(message)
 	}
 	return mac.Sum(nil)
 }
@@ -294,16 +334,7 @@ func helloReadError(err error) error {
 	return failHandshakef(tracing.PeerRejectedGarbage, "not the peer protocol: %v", err)
 }
 
-// credentials holds the node's certificate and trusted CAs, and reloads them when their files change.
-type credentials struct {
-	files [3]string
-	warn  warnFunc
-
-	mu        sync.Mutex
-	fileInfos [3]os.FileInfo // of the files last loaded
-	pair      *keyPair
-}
-
+// keyPair holds the node's certificate and trusted CAs.
 type keyPair struct {
 	cert  *tls.Certificate
 	roots *x509.CertPool
@@ -322,67 +353,32 @@ func (p *keyPair) chain() []*x509.Certificate {
 
 // config returns the TLS configuration for one handshake. It uses custom verification because the certificate names the
 // cluster rather than a host, and the cluster name must not be sent in clear text as SNI.
-func (c *credentials) config(cluster string) *tls.Config {
-	pair, err := c.load()
-	if err != nil {
-		c.warn("certificate files", "cannot reload the peer certificate; keeping the previous one", "err", err)
-	}
+func (p *keyPair) config(cluster string) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
-		Certificates:           []tls.Certificate{*pair.cert},
+		Certificates:           []tls.Certificate{*p.cert},
 		ClientAuth:             tls.RequireAnyClientCert,
 		InsecureSkipVerify:     true, // VerifyConnection verifies instead, on both sides
 		SessionTicketsDisabled: true, // verify every connection against the current files
-		VerifyConnection:       func(s tls.ConnectionState) error { return pair.verify(s.PeerCertificates, cluster) },
+		VerifyConnection:       func(s tls.ConnectionState) error { return p.verify(s.PeerCertificates, cluster) },
 	}
 }
 
-// load returns the key pair, reloading it if the files have changed. On error it also returns the previous pair, if
-// any.
-func (c *credentials) load() (*keyPair, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var infos [3]os.FileInfo
-	changed := c.pair == nil
-	for i, name := range c.files {
-		info, err := os.Stat(name)
-		if err != nil {
-			return c.pair, fmt.Errorf("%s: %w", securityFlags[i], err)
-		}
-		infos[i] = info
-		old := c.fileInfos[i]
-		changed = changed || old == nil || !os.SameFile(old, info) ||
-			!old.ModTime().Equal(info.ModTime()) || old.Size() != info.Size()
-	}
-	if !changed {
-		return c.pair, nil
-	}
-	pair, err := loadCredentials(c.files)
+func loadCredentials(paths [3]string) (*keyPair, error) {
+	file := func(i int) certfile.File { return certfile.File{Flag: securityFlags[i], Path: paths[i]} }
+	cert, err := certfile.LoadPair(file(0), file(1))
 	if err != nil {
-		return c.pair, err // a file may be half written; the next handshake retries
+		return nil, err
 	}
-	c.fileInfos, c.pair = infos, pair
-	return pair, nil
-}
-
-func loadCredentials(files [3]string) (*keyPair, error) {
-	var content [3][]byte
-	for i, name := range files {
-		b, err := os.ReadFile(name)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", securityFlags[i], err)
-		}
-		content[i] = b
-	}
-	cert, err := tls.X509KeyPair(content[0], content[1])
+	authorities, err := file(2).Read()
 	if err != nil {
-		return nil, fmt.Errorf("--peer-cert %s, --peer-key %s: %w", files[0], files[1], err)
+		return nil, err
 	}
 	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(content[2]) {
-		return nil, fmt.Errorf("--peer-ca %s: no PEM certificate found", files[2])
+	if !roots.AppendCertsFromPEM(authorities) {
+		return nil, fmt.Errorf("%v: no PEM certificate found", file(2))
 	}
-	return &keyPair{cert: &cert, roots: roots}, nil
+	return &keyPair{cert: cert, roots: roots}, nil
 }
 
 // verify accepts any certificate that the CA has signed for the cluster's nodes. It ignores key usages, because a node

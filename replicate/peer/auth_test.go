@@ -410,10 +410,23 @@ func TestAJoinTokenCannotBeReplayed(t *testing.T) {
 	}
 	_ = conn.Close()
 	_ = p.nextConn().conn.Close()
+	sendRaw(t, p, written.Bytes())
+	p.rejectedFor(tracing.PeerRejectedGarbage, "tls:") // the recorded records do not decrypt in a new session
+
+	written.Reset()
+	a.auth.offersTLS = false
+	if conn, _, err = a.Dial(context.Background(), p.id.Node, KindForward); err != nil {
+		t.Fatal(err)
+	}
+	_ = conn.Close()
+	_ = p.nextConn().conn.Close()
 	if got := sendRaw(t, p, written.Bytes()); len(got) != 32 {
 		t.Errorf("%d bytes", len(got))
 	}
-	p.rejectedFor(tracing.PeerRejectedToken)
+	waitFor(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedToken) == 1 })
+	if len(p.accepted) != 0 {
+		t.Error("a connection was accepted")
+	}
 }
 
 // Without authentication, only loopback peers are accepted.
@@ -476,7 +489,8 @@ func TestHandshakeTimeoutIsNotBlamedOnTheJoinToken(t *testing.T) {
 			go io.Copy(io.Discard, theirs)
 			go theirs.Write(make([]byte, sent))
 			_ = ours.SetDeadline(time.Now().Add(helloTimeout))
-			_, err := authenticator{token: []byte("secret")}.sendHello(ours, []byte("hello"))
+			s := session{authenticator: authenticator{token: []byte("secret")}, conn: ours}
+			_, err := s.sendHello([]byte("hello"))
 			if err == nil || !strings.Contains(err.Error(), "timed out") || strings.Contains(err.Error(), "token") {
 				t.Errorf("after %d bytes: %v", sent, err)
 			}

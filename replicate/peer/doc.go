@@ -8,13 +8,28 @@
 // # Handshake
 //
 //  1. Mutual TLS, if certificates are configured. Both must be signed by the CA for the DNS name node.<cluster>.
-//  2. An exchange of nonces, if a join token is configured. The next two messages then carry an HMAC that proves
-//     knowledge of the token. The dialer proves it first.
+//  2. An exchange of nonces, if a join token is configured, followed by TLS unless step 1 has started it. The next two
+//     messages then carry an HMAC that proves knowledge of the token. The dialer proves it first.
 //  3. The hello: protocol version, Kind, the dialer's Identity and the node that it expects to reach.
 //  4. The response, which accepts the connection or gives the reason for rejecting it.
 //
 // With neither certificates nor a token, only loopback peers are allowed, unless Security.Insecure is set. The byte
 // layout is in docs/internals/formats.md.
+//
+// # Encryption with a join token
+//
+// Package crypto/tls has no external pre-shared keys, so the token cannot key the session. Instead the sidecars run TLS
+// 1.3 with a throwaway certificate that nobody verifies, and each proof covers the session's tls-exporter channel
+// binding (RFC 9266), as in SCRAM-SHA-256-PLUS. Whoever terminates TLS on the path has a different session with each
+// side, so the proofs that it relays fail, and nothing follows the hello. A token that leaks later does not decrypt
+// recorded connections. The token must be hard to guess: an impostor that is dialed can test guesses against the
+// dialer's proof, as anyone can against a recorded gossip packet.
+//
+// Earlier versions have no such TLS, and log a warning for any first bytes that they do not know. TLS is therefore
+// negotiated within the nonces, which they take as random: the dialer's starts with a marker to offer it, and the
+// listener's to accept. The proofs of every version cover both nonces, so removing a marker fails the handshake, as
+// with the downgrade sentinel of RFC 8446, section 4.1.3. Only a connection with an earlier version remains in
+// plaintext. Port.Encrypted reports those.
 //
 // # Limits and goroutines
 //

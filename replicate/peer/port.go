@@ -72,6 +72,7 @@ type Port struct {
 	handlers    map[Kind]Handler
 	conns       map[*incomingConn]struct{}
 	handshaking []*incomingConn // connections that hold a slot, oldest first
+	encrypted   map[string]bool // by node; pruned when it exceeds maxPeerConnections
 	closed      bool
 }
 
@@ -95,7 +96,7 @@ const (
 func Open(c Config) (*Port, error) {
 	p := &Port{
 		config: c, handshakeSlots: make(chan struct{}, maxPendingHandshakes),
-		handlers: map[Kind]Handler{}, conns: map[*incomingConn]struct{}{},
+		handlers: map[Kind]Handler{}, conns: map[*incomingConn]struct{}{}, encrypted: map[string]bool{},
 	}
 	if p.config.Logger == nil {
 		p.config.Logger = slog.New(slog.DiscardHandler)
@@ -106,7 +107,7 @@ func Open(c Config) (*Port, error) {
 		return nil, err
 	}
 	var err error
-	if p.auth, err = newAuthenticator(c.Security, own.Cluster, p.warn); err != nil {
+	if p.auth, err = newAuthenticator(c.Security, own.Cluster, p.config.Logger); err != nil {
 		return nil, err
 	}
 	if p.config.Listen == nil {
@@ -163,7 +164,6 @@ func (p *Port) Close() error {
 	live := slices.Collect(maps.Keys(p.conns))
 	p.mu.Unlock()
 	for _, conn := range live {
-		_ = conn.raw.Close() // close this first, or TLS would block sending close_notify
 		_ = conn.Close()
 	}
 	return err
@@ -325,20 +325,21 @@ func (p *Port) serverHandshake(conn *incomingConn) (from Identity, handler Handl
 	stop := context.AfterFunc(ctx, func() { _ = conn.raw.SetDeadline(expiredDeadline) })
 	defer stop()
 	own := p.config.Identity()
-	if conn.Conn, err = p.auth.serverTLS(ctx, conn.raw, own.Cluster); err != nil {
-		conn.Conn = conn.raw
+	s := session{authenticator: p.auth}
+	if s.conn, err = p.auth.serverTLS(ctx, conn.raw, own.Cluster); err != nil {
 		return from, nil, err
 	}
-	body, reply, err := p.auth.receiveHello(conn)
+	body, err := s.receiveHello()
 	if err != nil {
 		return from, nil, err
 	}
+	conn.Conn = s.conn
 	h, err := decodeHello(body)
 	if err != nil {
 		return from, nil, failHandshakef(tracing.PeerRejectedGarbage, "malformed hello")
 	}
 	handler, refused := p.selectHandler(h, own)
-	if err := respondToHello(own, refused, reply); err != nil {
+	if err := respondToHello(own, refused, s.sendResponse); err != nil {
 		return from, nil, helloReadError(err)
 	}
 	if refused != nil {
@@ -348,6 +349,7 @@ func (p *Port) serverHandshake(conn *incomingConn) (from Identity, handler Handl
 	if !stop() {
 		return from, nil, failHandshakef(tracing.PeerRejectedSilent, "handshake timed out")
 	}
+	p.noteEncryption(h.from.Node, s.conn)
 	return h.from, handler, nil
 }
 
@@ -504,7 +506,8 @@ func (p *Port) clientHandshake(ctx context.Context, raw net.Conn, to uuid.UUID, 
 	if err != nil {
 		return nil, Identity{}, err
 	}
-	body, err := p.auth.sendHello(conn, encoded)
+	s := session{authenticator: p.auth, conn: conn}
+	body, err := s.sendHello(encoded)
 	if err != nil {
 		return nil, Identity{}, err
 	}
@@ -521,7 +524,8 @@ func (p *Port) clientHandshake(ctx context.Context, raw net.Conn, to uuid.UUID, 
 		message := fmt.Sprintf("unsupported peer protocol version %d", resp.version)
 		return nil, Identity{}, &rejectedError{codeVersion, message}
 	}
-	return conn, Identity{Cluster: own.Cluster, ClusterID: resp.clusterID, Node: resp.node.String()}, nil
+	p.noteEncryption(to.String(), s.conn)
+	return s.conn, Identity{Cluster: own.Cluster, ClusterID: resp.clusterID, Node: resp.node.String()}, nil
 }
 
 // IsDown probes the peer port of node and reports whether the node is certainly not running: the connection is refused

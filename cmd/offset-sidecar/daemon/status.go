@@ -163,7 +163,7 @@ func (s *Sidecar) Status() status.Sidecar {
 	for name, o := range s.config.RedactedOrigins() {
 		values[name] = o.Value
 	}
-	node, members := s.node.Status(), status.MembersOf(s.node.TrackedMembers(), s.node.ID())
+	node, members := s.node.Status(), s.trackedMembers()
 	return status.Sidecar{
 		Summary:       status.Summarize(members, node.Waiting, s.config.Peers.AutoRecover),
 		ClusterID:     node.ClusterID,
@@ -235,7 +235,7 @@ func (s *Sidecar) dashboardStatus() status.Sidecar {
 
 // Members returns this sidecar's current view of the cluster.
 func (s *Sidecar) Members() status.Members {
-	node, members := s.node.Status(), status.MembersOf(s.node.TrackedMembers(), s.node.ID())
+	node, members := s.node.Status(), s.trackedMembers()
 	return status.Members{
 		Summary:   status.Summarize(members, node.Waiting, s.config.Peers.AutoRecover),
 		Cluster:   s.config.Cluster,
@@ -243,4 +243,15 @@ func (s *Sidecar) Members() status.Members {
 		Term:      node.Term,
 		Members:   members,
 	}
+}
+
+// trackedMembers returns the cluster's sidecars for display.
+func (s *Sidecar) trackedMembers() []status.Member {
+	members := status.MembersOf(s.node.TrackedMembers(), s.node.ID())
+	for i, m := range members {
+		if encrypted, known := s.node.Encrypted(m.ID); known {
+			members[i].Encrypted = &encrypted
+		}
+	}
+	return members
 }

@@ -40,6 +40,9 @@ type Member struct {
 	Gossip        string `json:"gossip"`
 	Peer          string `json:"peer"`
 	Upstream      string `json:"upstream"` // prefix of its upstream cluster id
+	// Encrypted reports whether its peer connections with the queried sidecar are encrypted. It is omitted until there
+	// has been one.
+	Encrypted *bool `json:"encrypted,omitempty"`
 }
 
 // MembersOf converts replicate's member list for display, with voters first.
@@ -227,8 +230,21 @@ func WriteMembers(w io.Writer, s *Members) error {
 		return err
 	}
 	fmt.Fprintln(w, "\n* the sidecar that was queried")
+	if names := unencrypted(s.Members); len(names) > 0 {
+		phrase.Fprintf(w, "Its peer connections are not encrypted with: %s\n", strings.Join(names, ", "))
+	}
 	if untracked && len(s.Members) > 1 {
 		fmt.Fprintln(w, "LAG, IN SYNC and LAST CONTACT are unknown because the active sidecar did not respond")
 	}
 	return nil
+}
+
+// unencrypted returns the names of the running sidecars whose peer connections are not encrypted.
+func unencrypted(members []Member) (names []string) {
+	for _, m := range members {
+		if m.alive() && m.Encrypted != nil && !*m.Encrypted {
+			names = append(names, m.Name())
+		}
+	}
+	return names
 }

@@ -1,0 +1,189 @@
+package peer
+
+import (
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+var withToken = secured(Security{Token: "correct horse"})
+
+// withoutTLS makes p behave like a version that does not encrypt.
+func withoutTLS(p *testPeer) *testPeer {
+	p.mu.Lock() // the accept loop takes the lock before it starts a handshake
+	defer p.mu.Unlock()
+	p.auth.offersTLS = false
+	return p
+}
+
+// relay stands between a dialer and a listener, and records the bytes that it copies.
+type relay struct {
+	dialer, listener net.Conn
+	seen             peertest.Log
+}
+
+// startRelay routes the next dial of to through a relay. It calls start, if set, and then copies bytes both ways.
+func startRelay(t *testing.T, d *peertest.Directory, to *testPeer, start func(*relay)) *relay {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	d.Set(to.id.Node, l.Addr().String())
+	r := new(relay)
+	var running sync.WaitGroup
+	t.Cleanup(func() { _ = l.Close(); running.Wait() })
+	running.Go(func() {
+		var err error
+		if r.dialer, err = l.Accept(); err != nil {
+			return
+		}
+		defer r.dialer.Close()
+		if r.listener, err = net.Dial("tcp", to.Addr().String()); err != nil {
+			return
+		}
+		if start != nil {
+			start(r)
+		}
+		running.Go(func() { _, _ = io.Copy(r.listener, io.TeeReader(r.dialer, &r.seen)); _ = r.listener.Close() })
+		_, _ = io.Copy(r.dialer, io.TeeReader(r.listener, &r.seen))
+	})
+	return r
+}
+
+// copyNonces relays both nonces, and replaces the first byte of each if asked to.
+func (r *relay) copyNonces(changeOffer, changeAcceptance bool) {
+	b := make([]byte, len(tokenMagic)+nonceSize)
+	nonce := b[len(tokenMagic):]
+	if _, _ = io.ReadFull(r.dialer, b); changeOffer {
+		nonce[0] = 'x'
+	}
+	_, _ = r.listener.Write(b)
+	if _, _ = io.ReadFull(r.listener, nonce); changeAcceptance {
+		nonce[0] = 'x'
+	}
+	_, _ = r.dialer.Write(nonce)
+}
+
+func TestJoinTokenEncryptsUnlessAPeerIsOlder(t *testing.T) {
+	for _, older := range []string{"neither", "dialer", "listener"} {
+		t.Run(older, func(t *testing.T) {
+			d := &peertest.Directory{}
+			a, b := openTestPeer(t, d, withToken), openTestPeer(t, d, withToken)
+			switch older {
+			case "dialer":
+				withoutTLS(a)
+			case "listener":
+				withoutTLS(b)
+			}
+			if _, known := a.Encrypted(b.id.Node); known {
+				t.Error("known before any connection")
+			}
+			r, want := startRelay(t, d, b, nil), older == "neither"
+			connect(t, a, b)
+			connect(t, b, a)
+			for _, text := range []string{"hello there", "orders"} {
+				if readable := strings.Contains(r.seen.String(), text); readable == want {
+					t.Errorf("%q is readable: %v", text, readable)
+				}
+			}
+			for p, other := range map[*testPeer]*testPeer{a: b, b: a} {
+				if encrypted, known := p.Encrypted(other.id.Node); encrypted != want || !known {
+					t.Errorf("encrypted: %v, known: %v", encrypted, known)
+				}
+				log := p.log.String()
+				if n := strings.Count(log, "not encrypted"); (n == 0) != want || n > 1 || strings.Contains(log, "WARN") {
+					t.Errorf("log:\n%s", log)
+				}
+			}
+		})
+	}
+}
+
+func TestHandshakeFailsIfItIsChangedOnThePath(t *testing.T) {
+	for name, start := range map[string]func(*relay){
+		"offer removed":      func(r *relay) { r.copyNonces(true, false) },
+		"acceptance removed": func(r *relay) { r.copyNonces(false, true) },
+		"both removed":       func(r *relay) { r.copyNonces(true, true) },
+		"TLS terminated": func(r *relay) {
+			r.copyNonces(false, false)
+			r.dialer, r.listener = tls.Server(r.dialer, tokenTLSConfig()), tls.Client(r.listener, tokenTLSConfig())
+		},
+		"TLS to the listener only": func(r *relay) {
+			r.copyNonces(false, true)
+			r.listener = tls.Client(r.listener, tokenTLSConfig())
+		},
+		"TLS to the dialer only": func(r *relay) {
+			b := make([]byte, len(tokenMagic)+nonceSize)
+			_, _ = io.ReadFull(r.dialer, b)
+			b[len(tokenMagic)] = 'x'
+			_, _ = r.listener.Write(b)
+			_, _ = io.ReadFull(r.listener, b[:nonceSize])
+			copy(b, tlsMarker)
+			_, _ = r.dialer.Write(b[:nonceSize])
+			r.dialer = tls.Server(r.dialer, tokenTLSConfig())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := &peertest.Directory{}
+			a, b := openTestPeer(t, d, withToken), openTestPeer(t, d, withToken)
+			startRelay(t, d, b, start)
+			if conn, _, err := a.Dial(context.Background(), b.id.Node, KindForward); err == nil {
+				_ = conn.Close()
+				t.Fatal("connected")
+			}
+			reason := tracing.PeerRejectedToken
+			if name == "acceptance removed" { // the hello arrives in place of a TLS handshake
+				reason = tracing.PeerRejectedGarbage
+			}
+			b.rejectedFor(reason)
+			if len(b.accepted) != 0 {
+				t.Error("a connection was accepted")
+			}
+		})
+	}
+}
+
+// A pipe has no buffer, like the socket of a frozen peer.
+func TestCloseDoesNotWaitForThePeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, d := &peertest.Network{}, &peertest.Directory{}
+		open := func(addr string) *testPeer {
+			return openTestPeer(t, d, func(c *Config, id *Identity) { on(network, addr)(c, id); withToken(c, id) })
+		}
+		a, b := open("127.0.0.1:1"), open("127.0.0.1:2")
+		conn, _, err := a.Dial(t.Context(), b.id.Node, KindForward)
+		if err != nil {
+			t.Fatal(err)
+		}
+		accepted, start := b.nextConn(), time.Now()
+		if _ = conn.Close(); time.Since(start) != 0 {
+			t.Errorf("Close took %v", time.Since(start))
+		}
+		if _, err := accepted.conn.Read(make([]byte, 1)); err != io.EOF {
+			t.Errorf("the peer read %v", err)
+		}
+	})
+}
+
+func TestEncryptionOfDepartedNodesIsForgotten(t *testing.T) {
+	d := &peertest.Directory{}
+	a, b := openTestPeer(t, d, withToken), openTestPeer(t, d, withToken)
+	connect(t, a, b)
+	for range maxPeerConnections {
+		a.noteEncryption(uuid.NewString(), encryptedConn{})
+	}
+	if _, known := a.Encrypted(b.id.Node); !known || len(a.encrypted) != 1 {
+		t.Errorf("member is known: %v; %d nodes are kept", known, len(a.encrypted))
+	}
+}
