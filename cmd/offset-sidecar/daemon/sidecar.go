@@ -289,6 +289,10 @@ func (s *Sidecar) runCoordinator(ctx context.Context) {
 
 // openProxy binds the listeners.
 func (s *Sidecar) openProxy() error {
+	listener, err := s.clientListener()
+	if err != nil {
+		return err
+	}
 	c := s.config.Proxy
 	var peers proxy.Peers
 	host := ""
@@ -307,6 +311,7 @@ func (s *Sidecar) openProxy() error {
 		Topic:            s.offsetsTopic,
 		ConsumerProtocol: s.offersConsumerProtocol,
 		Listen:           c.Listen,
+		Listener:         listener,
 		AdvertiseHost:    c.AdvertiseHost,
 		Upstream:         s.config.Upstream.Seeds,
 		Dial:             security.Dialer(new(net.Dialer).DialContext),

@@ -292,6 +292,9 @@ func (c *Config) Validate(upstreamNeeded bool) error {
 	if _, _, _, err := proxy.ParseListen(c.Proxy.Listen, c.Proxy.AdvertiseHost); err != nil {
 		return err
 	}
+	if _, err := c.ListenCertificate(); err != nil {
+		return err
+	}
 	if host, _, _ := net.SplitHostPort(c.Admin.Admin); c.Admin.Admin != "" && !IsLoopback(host) {
 		return fmt.Errorf("--admin %s: must be a loopback address; use --http to expose health checks and metrics",
 			c.Admin.Admin)
