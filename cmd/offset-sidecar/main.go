@@ -72,6 +72,9 @@ func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
 		p.NewCommand("recover", "recover from a lost quorum using one sidecar's data directory",
 			ctl.Recover, subcommand.Flags("run", "data-dir", "cluster"), ctl.ExecuteFlag, subcommand.OutputFlag),
 		manifest.Command(p),
+		p.NewCommand("completion SHELL",
+			"print a script that makes bash, zsh or fish complete commands and flags",
+			subcommand.Completion),
 		p.NewCommand("version", "print the version", printVersion),
 		p.NewCommand("help [COMMAND]", "show help for a command", subcommand.Help),
 	}
