@@ -1,26 +1,30 @@
-# The program and certificates, nothing else: docker build -t offset-sidecar .
-FROM golang:1.26 AS build
+# The image has only the program and CA certificates:
+#   docker build -t offset-sidecar .
+#   docker buildx build --platform linux/amd64,linux/arm64 -t offset-sidecar .
+# Go cross-compiles, so no emulator is needed. The default after :- is for builders without BuildKit.
+FROM --platform=${BUILDPLATFORM:-linux} golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
 ARG VERSION
-RUN make build VERSION=$VERSION
+ARG TARGETARCH
+RUN GOARCH=$TARGETARCH make build VERSION=$VERSION
 
 WORKDIR /image
 RUN install -D -m 644 -t etc/ssl/certs /etc/ssl/certs/ca-certificates.crt && mv /src/bin/offset-sidecar .
-# By these names 'docker run --user' knows them.
+# The names for 'docker run --user'.
 RUN printf 'root:x:0:0::/:\nnonroot:x:65532:65532::/data:\n' >etc/passwd && printf 'root:x:0:\nnonroot:x:65532:\n' >etc/group
-# Any user may keep offsets there, as anything in /tmp: a new volume takes the folder's mode.
+# A new volume gets this directory's mode, so any user can write to it.
 RUN install -d -m 1777 data
 
 FROM scratch
 COPY --from=build /image /
 USER 65532:65532
-# Offsets are kept below /data, whoever the user is: mount a volume there that outlives the container.
+# Offsets are stored under /data for every user. Mount a persistent volume there.
 ENV PATH=/ XDG_STATE_HOME=/data CONTAINER_OF=offset-sidecar
 VOLUME /data
-# It finds the sidecar of this container, wherever --http is.
+# This reaches the container's sidecar whatever its --http is.
 HEALTHCHECK --interval=5s --timeout=6s CMD ["offset-sidecar", "wait", "--timeout", "5s"]
 ENTRYPOINT ["offset-sidecar"]
 CMD ["run"]

@@ -1,7 +1,12 @@
-.PHONY: compose test lint cross oracle race fuzz e2e faults bench soak build kubernetes kubernetes-bench
+.PHONY: compose test lint cross oracle race fuzz e2e faults bench soak build release kubernetes kubernetes-bench
+
+# Go finds the commit itself in a clone, but not in a linked work tree.
+VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null)
 
 # -s -w drops the debug information, which is a quarter of the binary.
 build: ; CGO_ENABLED=0 go build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o bin/offset-sidecar ./cmd/offset-sidecar
+# Builds the archives, the Helm chart and their checksums in dist/, and publishes nothing. Needs goreleaser and helm.
+release: ; goreleaser release --clean $(if $(shell git tag --points-at HEAD),--skip=publish,--snapshot)
 test:  ; go test ./...
 lint:  ; .ci/lint
 cross: ; .ci/cross

@@ -72,7 +72,7 @@ func build() error {
 		return err
 	}
 	const static = "CGO_ENABLED=0"
-	_, err = lab.Run(15*time.Minute, []string{static}, "go", "build", "-ldflags=-s -w", "-o", dir,
+	_, err = lab.Run(15*time.Minute, []string{static}, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", dir,
 		"../../cmd/offset-sidecar", "./counter")
 	if err != nil {
 		return err

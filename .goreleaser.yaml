@@ -1,0 +1,31 @@
+# 'make release' builds all of this in dist/. The release workflow also publishes it.
+version: 2
+project_name: offset-sidecar
+
+before:
+  hooks:
+    - helm package examples/kubernetes/chart --destination bin --version {{ .Version }} --app-version {{ .Version }}
+
+builds:
+  - main: ./cmd/offset-sidecar
+    targets: [linux_amd64, linux_arm64, darwin_amd64, darwin_arm64]
+    env: [CGO_ENABLED=0]
+    flags: [-trimpath]
+    ldflags: ["-s -w -X main.version=v{{ .Version }}"]
+    mod_timestamp: "{{ .CommitTimestamp }}"
+
+archives:
+  - files: [LICENSE, README.md, CHANGELOG.md, docs]
+
+checksum:
+  name_template: checksums.txt
+  extra_files: &chart
+    - glob: bin/offset-sidecar-{{ .Version }}.tgz
+
+changelog:
+  disable: true # CHANGELOG.md is written by hand
+
+release:
+  prerelease: auto
+  header: See CHANGELOG.md in the archive for the changes and the upgrade notes.
+  extra_files: *chart

@@ -1,0 +1,120 @@
+//go:build e2e
+
+// Package release tests the files that a release publishes, and the workflows that publish them.
+package release
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+)
+
+func must[T any](value T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return value
+	}
+}
+
+// run runs a program in dir and returns its output.
+func run(t *testing.T, dir, program string, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", cmd, err, out)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+// clone returns a clone of the last commit, and puts the release tools on the PATH.
+func clone(t *testing.T) string {
+	root := must(lab.Setup())(t).Root
+	tools := strings.Split(run(t, root, "bash", "e2e/setup", "release"), "\n")
+	t.Setenv("PATH", strings.Join([]string{os.Getenv("PATH"), tools[len(tools)-1], must(lab.KubernetesTools())(t)}, ":"))
+	dir := t.TempDir()
+	run(t, root, "git", "clone", "--quiet", "--no-tags", root, dir)
+	return dir
+}
+
+func TestWorkflowsPassActionlint(t *testing.T) {
+	if out := run(t, clone(t), "actionlint", "-verbose"); !strings.Contains(out, "Found 0 errors in 2 files") {
+		t.Error(out)
+	}
+}
+
+func TestPlainBuildReportsItsCommitOrTag(t *testing.T) {
+	source := clone(t)
+	t.Setenv("CGO_ENABLED", "0") // like -trimpath, this shares the build cache with the other test
+	version := func() string {
+		run(t, source, "go", "build", "-trimpath", "-o", "bin/", "./cmd/offset-sidecar")
+		return run(t, source, "bin/offset-sidecar", "version")
+	}
+	if got, commit := version(), run(t, source, "git", "rev-parse", "--short=12", "HEAD"); !strings.HasSuffix(got, commit) {
+		t.Errorf("%q does not name the commit %s", got, commit)
+	}
+	run(t, source, "git", "tag", "v1.2.3")
+	if got := version(); got != "offset-sidecar v1.2.3" {
+		t.Errorf("%q does not name the tag", got)
+	}
+}
+
+// Without E2E_LONG, only this machine's archive is built.
+func TestUnpackedArchiveServesAConsumerGroup(t *testing.T) {
+	source, platform, archives := clone(t), runtime.GOOS+"_"+runtime.GOARCH, 4
+	if os.Getenv("E2E_LONG") == "" {
+		file := filepath.Join(source, ".goreleaser.yaml")
+		config := regexp.MustCompile(`targets: .*`).ReplaceAll(must(os.ReadFile(file))(t), []byte("targets: ["+platform+"]"))
+		must(0, os.WriteFile(file, config, 0o644))(t)
+		run(t, source, "git", "-c", "user.name=test", "-c", "user.email=test@example.com", "commit", "-am", "one target")
+		archives = 1
+	}
+	run(t, source, "git", "tag", "v1.2.3")
+	run(t, source, "make", "release")
+
+	archive := filepath.Join(source, "dist", "offset-sidecar_1.2.3_"+platform+".tar.gz")
+	chart := filepath.Join(source, "bin", "offset-sidecar-1.2.3.tgz")
+	checksums := string(must(os.ReadFile(filepath.Join(source, "dist", "checksums.txt")))(t))
+	for _, file := range []string{archive, chart} {
+		line := fmt.Sprintf("%x  %s\n", sha256.Sum256(must(os.ReadFile(file))(t)), filepath.Base(file))
+		if !strings.Contains(checksums, line) || strings.Count(checksums, "\n") != archives+1 {
+			t.Errorf("want %d checksums, including %sgot:\n%s", archives+1, line, checksums)
+		}
+	}
+	if got := run(t, source, "helm", "show", "chart", chart); !strings.Contains(got, "\nversion: 1.2.3") {
+		t.Errorf("the chart does not have the tag's version:\n%s", got)
+	}
+
+	unpacked := t.TempDir()
+	run(t, unpacked, "tar", "-xzf", archive)
+	must(0, os.RemoveAll(source))(t)
+	binary := filepath.Join(unpacked, "offset-sidecar")
+	if got := run(t, unpacked, binary, "version"); got != "offset-sidecar v1.2.3" {
+		t.Errorf("%q does not name the tag", got)
+	}
+	t.Setenv("E2E_BINARY", binary)
+	s := &lab.Sidecar{Subcommand: "dev", Command: func(cmd *exec.Cmd) { cmd.Dir, cmd.Env = unpacked, []string{} }}
+	must(0, s.Up())(t)
+	defer s.Kill()
+	for _, record := range []string{"first", "second"} { // the second run resumes from the first one's commit
+		must(lab.Run(time.Minute, nil, "bash", "-c", "echo "+record+" | kcat -P -t orders -b "+s.Addr()))(t)
+		got := must(lab.Run(time.Minute, nil,
+			"kcat", "-q", "-e", "-b", s.Addr(), "-X", "auto.offset.reset=earliest", "-G", "billing", "orders"))(t)
+		if got != record {
+			t.Errorf("the group read %q, want %q", got, record)
+		}
+	}
+}
