@@ -49,11 +49,12 @@ var (
 	}
 	causeLoginRejected = cause{
 		"upstream rejected the sidecar's login, retrying",
-		"correct the user name, password or sasl.mechanism in the --upstream-config file; new groups wait until then",
+		"correct the credentials or sasl.mechanism in the --upstream-config file, or run 'offset-sidecar doctor'; " +
+			"new groups wait until then",
 	}
 	causeNoToken = cause{
 		"cannot get credentials for the upstream login, retrying",
-		"check the OAuth token endpoint or token file that --upstream-config names",
+		"run 'offset-sidecar doctor'",
 	}
 	causeUndecodable = cause{
 		"cannot decode upstream response",
@@ -98,6 +99,9 @@ func Hint(err error) string {
 	if found := (*diagnosedError)(nil); errors.As(err, &found) {
 		return found.Hint
 	}
+	if missing, ok := errors.AsType[*auth.CredentialsError](err); ok {
+		return missing.Fix
+	}
 	return causeOf(err).hint
 }
 
@@ -116,6 +120,7 @@ func (c *Client) classifyError(ctx context.Context, req kmsg.Request, err error)
 		return c.recordDecodeFailure(req, err)
 	case c.security.UsesSASL():
 		if IsLoginRejection(err) {
+			c.security.Rejected()
 			return fmt.Errorf("%w: %v", ErrLoginRejected, err)
 		}
 	case (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) && c.requiresSASL(ctx):
@@ -211,7 +216,7 @@ func (c *Client) recordFailure(ctx context.Context, err error) {
 	c.loggedAt[reason] = now
 	// Other lines use the key "err". This one was released with "error", which log filters may match.
 	c.log.Warn(reason.message, "upstream", strings.Join(c.seeds, ","), "since", c.failingSince.Format(time.RFC3339),
-		"error", err, "hint", reason.hint)
+		"error", err, "hint", Hint(err))
 	if reason == causeOther && c.config.Identify != nil {
 		go c.diagnose(ctx) // probing can outlast the outage
 	}

@@ -47,6 +47,7 @@ type relayConn struct {
 	addr     string
 	versions map[int16]int16 // the broker's maximum version, by API key
 	lastUsed time.Time
+	retireAt time.Time // well before the broker ends the SASL session (KIP-368); zero for never
 }
 
 // Relay forwards a client's request to the group's upstream coordinator, keeping its version and client id. If the
@@ -148,7 +149,8 @@ func (r *relayPool) get(addr string) *relayConn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, conn := range slices.Backward(r.idle) {
-		if conn.addr == addr && time.Since(conn.lastUsed) <= relayIdleTimeout {
+		if conn.addr == addr && time.Since(conn.lastUsed) <= relayIdleTimeout &&
+			(conn.retireAt.IsZero() || time.Now().Before(conn.retireAt)) {
 			r.idle = slices.Delete(r.idle, i, i+1)
 			return conn
 		}
@@ -174,11 +176,15 @@ func (c *Client) relayConnTo(ctx context.Context, addr string) (conn *relayConn,
 	if err != nil {
 		return nil, true, err
 	}
-	if _, err := c.security.Authenticate(ctx, raw, addr); err != nil {
+	expiry, err := c.security.Authenticate(ctx, raw, addr)
+	if err != nil {
 		_ = raw.Close()
 		return nil, true, err
 	}
 	conn = &relayConn{Conn: raw, addr: addr}
+	if !expiry.IsZero() {
+		conn.retireAt = time.Now().Add(time.Until(expiry) / 2)
+	}
 	req := kmsg.NewPtrApiVersionsRequest() // version 0, which all brokers support
 	response, err := conn.roundTrip(ctx, "", req, time.Time{})
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -31,8 +32,8 @@ const (
 var (
 	// ErrNoTLS means that the server responded to a TLS handshake in plain text.
 	ErrNoTLS = errors.New("the server does not use TLS")
-	// ErrNoCredentials means that a client configured with [Config.Opts] could not start its SASL login, for example
-	// because the OAuth token endpoint is down.
+	// ErrNoCredentials means that a login could not start, for example because the OAuth token endpoint is down. See
+	// [CredentialsError].
 	ErrNoCredentials = errors.New("cannot get credentials for the upstream login")
 )
 
@@ -48,6 +49,7 @@ type Config struct {
 	mu           sync.Mutex
 	loadedAt     time.Time
 	reloadFailed bool // the last reload failed, and that has been logged
+	rejected     bool // a broker has rejected creds, so the next reload discards their tokens and tickets
 	creds        *credentials
 }
 
@@ -59,6 +61,10 @@ type credentials struct {
 	user       string         // for error messages
 	digest     [sha256.Size]byte
 	files      []string
+
+	// The rest is unset for a login with a password.
+	check        func(ctx context.Context, broker string) (lease, error) // obtains a token, a ticket or AWS credentials
+	rejectionFix string
 }
 
 // sameProtocol reports whether c and other agree on whether TLS and SASL are used.
@@ -95,8 +101,8 @@ func (c *Config) current() *credentials {
 	if err == nil && !creds.sameProtocol(c.creds) {
 		err = errors.New("turning TLS or SASL on or off requires a restart") // also catches a half-written file
 	}
-	if err == nil && creds.digest != c.creds.digest {
-		c.creds = creds
+	if err == nil && (creds.digest != c.creds.digest || c.rejected) {
+		c.creds, c.rejected = creds, false
 	} else if err != nil && !c.reloadFailed {
 		c.log.Warn("cannot reload --upstream-config, keeping the previous settings", "file", c.path, "err", err)
 	}
@@ -119,6 +125,7 @@ func (c *Config) Dialer(next DialFunc) DialFunc {
 		}
 		config := creds.tls.Clone()
 		config.ServerName, _, _ = net.SplitHostPort(addr)
+		config.GetClientCertificate = creds.clientCertificate
 		config.InsecureSkipVerify = true // VerifyConnection does the verification
 		config.VerifyConnection = func(state tls.ConnectionState) error {
 			return creds.verifyMode.verify(state.PeerCertificates, config.RootCAs, config.ServerName)
@@ -135,6 +142,24 @@ func (c *Config) Dialer(next DialFunc) DialFunc {
 	}
 }
 
+// clientCertificate chooses a certificate as crypto/tls does, but fails if it has expired. The broker would only abort
+// the handshake, without saying why.
+func (c *credentials) clientCertificate(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+	var expired error
+	for _, certificate := range c.tls.Certificates {
+		leaf, err := x509.ParseCertificate(certificate.Certificate[0])
+		if err != nil || request.SupportsCertificate(&certificate) != nil {
+			continue
+		}
+		if time.Now().Before(leaf.NotAfter) {
+			return &certificate, nil
+		}
+		expired = &CredentialsError{"the client certificate " + leaf.Subject.String(),
+			"it expired at " + formatTime(leaf.NotAfter), "renew the certificate that --upstream-config names"}
+	}
+	return new(tls.Certificate), expired
+}
+
 // UsesSASL reports whether connections authenticate with SASL.
 func (c *Config) UsesSASL() bool { return c != nil && c.current().mechanism != nil }
 
@@ -147,13 +172,47 @@ func (c *Config) HasCredentials() bool {
 	return creds.mechanism != nil || creds.tls != nil && len(creds.tls.Certificates) > 0
 }
 
+// CheckCredentials obtains the token, ticket or AWS credentials for a login to the broker at addr, and describes them.
+// It waits longer than a login does. The description is empty if the login needs none of these.
+func (c *Config) CheckCredentials(ctx context.Context, addr string) (string, error) {
+	if !c.UsesSASL() {
+		return "", nil
+	}
+	creds := c.current()
+	if creds.check == nil {
+		return "", nil
+	}
+	lease, err := creds.check(ctx, addr)
+	if err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("%s as %s: %v", creds.mechanism.Name(), creds.user, lease), nil
+}
+
+// RejectionFix returns what to check when a broker rejects the login, or "" if that is the password.
+func (c *Config) RejectionFix() string { return c.current().rejectionFix }
+
+// Rejected records that a broker has rejected the login. Within 10 s, logins stop using the cached token, ticket or AWS
+// credentials, which may have been revoked. [Config.Authenticate] calls it itself.
+func (c *Config) Rejected() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.rejected = true
+}
+
 // Authenticate performs the SASL login on a new connection, if one is configured. It returns when the session expires
 // (KIP-368), or the zero time if it does not. The error matches kerr.SaslAuthenticationFailed if the credentials are
-// rejected, and kerr.UnsupportedSaslMechanism if the broker does not offer the mechanism.
+// rejected, kerr.UnsupportedSaslMechanism if the broker does not offer the mechanism, and [ErrNoCredentials] if there
+// are none to present.
 func (c *Config) Authenticate(ctx context.Context, conn net.Conn, addr string) (until time.Time, err error) {
 	if !c.UsesSASL() {
 		return until, nil
 	}
+	defer func() {
+		if errors.Is(err, kerr.SaslAuthenticationFailed) {
+			c.Rejected()
+		}
+	}()
 	creds := c.current()
 	handshake := kmsg.NewPtrSASLHandshakeRequest()
 	handshake.Version, handshake.Mechanism = 1, creds.mechanism.Name()

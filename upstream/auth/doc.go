@@ -8,8 +8,12 @@
 // A Config rereads its files when it is used, at most every 10 s, so new connections pick up rotated passwords and
 // certificates. If a reload fails, or would turn TLS or SASL on or off, the previous settings stay in use.
 //
-// The SASL mechanisms are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER. Keys and certificates may be PEM, JKS or
-// PKCS12.
+// The SASL mechanisms are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, GSSAPI and AWS_MSK_IAM. Keys and
+// certificates may be PEM, JKS or PKCS12.
+//
+// Load uses no network. Tokens, tickets and AWS credentials are requested by the first login that needs them, and are
+// renewed halfway through their lifetime. If there are none, the login fails with a [CredentialsError] that names the
+// server or file at fault.
 //
 // # Files
 //
@@ -18,7 +22,12 @@
 //	properties.go        the syntax of java.util.Properties
 //	providers.go         ${provider:path:key} variables (config.providers)
 //	sasl.go, jaas.go     the SASL mechanism and sasl.jaas.config
-//	oauth.go             OAUTHBEARER tokens and extensions
+//	issuer.go            caching and renewing credentials that expire
+//	oauth.go             OAUTHBEARER, and the settings of Kafka's, Strimzi's and Azure's handlers
+//	token.go             token files and token endpoints
+//	kerberos.go          GSSAPI with a keytab
+//	krb5conf.go          krb5.conf
+//	msk.go               AWS_MSK_IAM and the AWS SDK
 //	tls.go               ssl.* properties and broker certificate verification
 //	keystore.go          JKS and PKCS12 stores
 //	pem.go, pbes1.go     PEM blocks and encrypted private keys

@@ -3,6 +3,7 @@ package auth
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"maps"
@@ -11,49 +12,82 @@ import (
 	"os"
 	"regexp"
 	"strings"
-	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
-	"golang.org/x/oauth2"
-	"golang.org/x/oauth2/clientcredentials"
 )
 
-const tokenTimeout = 3 * time.Second
+const (
+	endpointKey      = "sasl.oauthbearer.token.endpoint.url"
+	jwtBearerGrant   = "urn:ietf:params:oauth:grant-type:jwt-bearer" // RFC 7523
+	jwtAssertionType = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
+)
 
-// oauthMechanism returns the SASL/OAUTHBEARER mechanism, including extensions (KIP-342). Confluent Cloud uses those to
-// select the cluster.
-func (c *clientConfig) oauthMechanism(jaas map[string]string) (sasl.Mechanism, error) {
-	extensions, err := c.extensions(jaas)
-	if err != nil {
-		return nil, err
+// oauthMechanism is OAUTHBEARER, including extensions (KIP-342). Confluent Cloud uses those to select the cluster.
+type oauthMechanism struct {
+	tokens     tokenSource
+	extensions map[string]string
+}
+
+// loadOAuth sets up OAUTHBEARER as the login callback handler would.
+func (c *clientConfig) loadOAuth(creds *credentials, jaas map[string]string) (err error) {
+	var m oauthMechanism
+	if m.extensions, err = c.extensions(jaas); err != nil {
+		return err
 	}
-	tokens, err := c.tokenSource(jaas)
-	if err != nil {
-		return nil, err
+	switch c.loginHandler() {
+	case strimziHandler:
+		m.tokens, err = c.strimziTokens(jaas)
+	case azureHandler:
+		m.tokens, err = c.azureTokens(jaas)
+	default:
+		m.tokens, err = c.kafkaTokens(jaas)
 	}
-	lock := make(chan struct{}, 1) // unlike a mutex, lets waiters give up when their context is done
-	return oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
-		select {
-		case lock <- struct{}{}:
-			defer func() { <-lock }()
-		case <-ctx.Done():
-			return oauth.Auth{}, ctx.Err()
-		}
-		token, err := tokens()
-		return oauth.Auth{Token: token, Extensions: extensions}, err
-	}), nil
+	creds.mechanism, creds.user = m, "the OAuth client"
+	creds.check = func(ctx context.Context, broker string) (lease, error) {
+		_, lease, err := m.tokens.get(ctx, broker, checkWait)
+		return lease, err
+	}
+	creds.rejectionFix = "check that the broker trusts the token's issuer and audience, and check the scope and the " +
+		"extensions in the --upstream-config file"
+	return err
+}
+
+func (oauthMechanism) Name() string { return "OAUTHBEARER" }
+
+func (m oauthMechanism) Authenticate(ctx context.Context, broker string) (sasl.Session, []byte, error) {
+	token, _, err := m.tokens.get(ctx, broker, issuerWait)
+	if err != nil {
+		return nil, nil, err
+	}
+	_, write, err := oauth.Auth{Token: token, Extensions: m.extensions}.AsMechanism().Authenticate(ctx, broker)
+	return oauthSession(token), write, err
+}
+
+// oauthSession is a login with a token.
+type oauthSession string
+
+// Challenge reports a rejection, which a broker sends as a challenge, not as an error code (RFC 7628, section 3.2.2).
+func (s oauthSession) Challenge(challenge []byte) (done bool, write []byte, err error) {
+	if len(challenge) > 0 {
+		return false, nil, fmt.Errorf("%w The broker rejected the token: %.*s",
+			kerr.SaslAuthenticationFailed, maxQuotedBytes, redact(string(challenge), string(s)))
+	}
+	return true, nil, nil
 }
 
 // The extension names and values that Kafka brokers accept (OAuthBearerClientInitialResponse).
 var extensionName, extensionValue = regexp.MustCompile(`^[A-Za-z]+$`), regexp.MustCompile(`^[\x21-\x7E \t\r\n]+$`)
 
-// extensions returns the OAUTHBEARER extensions from sasl.jaas.config (extension_NAME="VALUE") and from librdkafka's
-// sasl.oauthbearer.extensions (NAME=VALUE,…).
+// extensions returns the OAUTHBEARER extensions from sasl.jaas.config (extension_NAME="VALUE", or Strimzi's
+// oauth.sasl.extension.NAME) and from librdkafka's sasl.oauthbearer.extensions (NAME=VALUE,…).
 func (c *clientConfig) extensions(jaas map[string]string) (map[string]string, error) {
 	found := map[string]string{}
 	for option, value := range jaas {
 		if name, ok := strings.CutPrefix(option, "extension_"); ok {
+			found[name] = value
+		} else if name, ok := strings.CutPrefix(option, "oauth.sasl.extension."); ok {
 			found[name] = value
 		}
 	}
@@ -72,70 +106,156 @@ func (c *clientConfig) extensions(jaas map[string]string) (map[string]string, er
 	return found, nil
 }
 
-// tokenSource returns a function that supplies OAUTHBEARER tokens (KIP-768). A file: URL is read on every call, because
-// another process renews the file. An HTTP endpoint is called with OAuth 2.0 client credentials, and its token is
-// cached until it expires.
-func (c *clientConfig) tokenSource(jaas map[string]string) (func() (string, error), error) {
-	const key = "sasl.oauthbearer.token.endpoint.url"
-	endpoint, err := url.Parse(c.get(key))
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", key, err)
+// kafkaTokens follows the sasl.oauthbearer.* properties of the Java client and librdkafka: a token file or client
+// credentials (KIP-768), the jwt-bearer grant (KIP-1139), or a client assertion (KIP-1258).
+func (c *clientConfig) kafkaTokens(jaas map[string]string) (tokenSource, error) {
+	if c.get(endpointKey) == "" {
+		return nil, errors.New(endpointKey + " is missing: set it to a token endpoint (https://...) or a token file " +
+			"(file:///...); for Amazon MSK, set sasl.mechanism=AWS_MSK_IAM instead")
 	}
-	switch endpoint.Scheme {
-	case "file":
-		if endpoint.Path == "" { // file:token is an opaque URL, and file://token names a host
+	if file, err := url.Parse(c.get(endpointKey)); err == nil && file.Scheme == "file" {
+		if file.Path == "" { // file:token is an opaque URL, and file://token names a host
 			return nil, fmt.Errorf("%s is %q: a token file needs an absolute path, such as file:///run/secrets/token",
-				key, endpoint)
+				endpointKey, file)
 		}
-		c.recordPath(endpoint.Path)
-		return func() (string, error) {
-			token, err := os.ReadFile(endpoint.Path)
-			return strings.TrimSpace(string(token)), err
-		}, nil
-	case "https", "http":
-	default:
-		return nil, fmt.Errorf("%s is %q: must be a token endpoint (https://...) or a token file (file:///...)",
-			key, endpoint)
+		c.recordPath(file.Path)
+		return &tokenFile{path: file.Path}, nil
 	}
-	id := c.get("sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id")
-	secret := c.get("sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret")
-	config := clientcredentials.Config{
-		ClientID:     cmp.Or(id, jaas["clientId"]),
-		ClientSecret: cmp.Or(secret, jaas["clientSecret"]),
-		TokenURL:     endpoint.String(),
-	}
-	if scope := cmp.Or(c.get("sasl.oauthbearer.scope"), jaas["scope"]); scope != "" {
-		config.Scopes = []string{scope}
-	}
-	if config.ClientID == "" || config.ClientSecret == "" {
-		return nil, errors.New("sasl.oauthbearer.client.credentials.client.id or .secret is missing")
-	}
-	client, err := c.endpointClient(jaas)
+	e, err := c.newEndpoint(endpointKey, c.get(endpointKey), jaas)
 	if err != nil {
 		return nil, err
 	}
-	source := config.TokenSource(context.WithValue(context.Background(), oauth2.HTTPClient, client))
-	return func() (string, error) {
-		token, err := source.Token()
-		if err != nil {
-			return "", err
-		}
-		return token.AccessToken, nil
-	}, nil
+	e.id = cmp.Or(c.get("sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"), jaas["clientId"])
+	e.secret = cmp.Or(c.get("sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret"),
+		jaas["clientSecret"])
+	e.set("scope", cmp.Or(c.get("sasl.oauthbearer.scope"), jaas["scope"]))
+	assertion := c.get("sasl.oauthbearer.assertion.file")
+	bearer := c.get("sasl.oauthbearer.grant.type") == jwtBearerGrant ||
+		simpleName(c.get("sasl.oauthbearer.jwt.retriever.class")) == "JwtBearerJwtRetriever"
+	switch {
+	case e.id != "" && e.secret != "" && !bearer:
+	case assertion != "" && bearer:
+		e.id, e.secret = "", ""
+		e.set("grant_type", jwtBearerGrant)
+		e.files["assertion"] = &tokenFile{path: c.resolvePath(assertion)}
+	case assertion != "":
+		e.secret = ""
+		e.set("client_assertion_type", jwtAssertionType)
+		e.files["client_assertion"] = &tokenFile{path: c.resolvePath(assertion)}
+	case bearer || c.get("sasl.oauthbearer.assertion.private.key.file") != "":
+		return nil, errors.New("sasl.oauthbearer.assertion.file is missing: " +
+			"signing assertions with sasl.oauthbearer.assertion.private.key.file is not supported")
+	default:
+		return nil, errors.New("sasl.oauthbearer.client.credentials.client.id or .secret is missing: " +
+			"set both, or set sasl.oauthbearer.assertion.file")
+	}
+	return e.issuer(), nil
 }
 
-// endpointClient returns the HTTP client for the token endpoint. The endpoint is not a broker, so its TLS settings come
-// from the ssl options inside sasl.jaas.config, or from librdkafka's https.ca settings.
-func (c *clientConfig) endpointClient(jaas map[string]string) (*http.Client, error) {
+// strimziTokens follows the oauth.* options of Strimzi's handler. Each may also be an environment variable, such as
+// OAUTH_CLIENT_ID.
+func (c *clientConfig) strimziTokens(jaas map[string]string) (tokenSource, error) {
+	option := func(name string) string {
+		return cmp.Or(jaas["oauth."+name], os.Getenv("OAUTH_"+strings.ToUpper(strings.ReplaceAll(name, ".", "_"))))
+	}
+	if path := option("access.token.location"); path != "" {
+		return &tokenFile{path: c.resolvePath(path)}, nil
+	} else if token := option("access.token"); token != "" {
+		return fixedToken(token), nil
+	} else if option("token.endpoint.uri") == "" {
+		return nil, errors.New("sasl.jaas.config needs oauth.access.token.location or oauth.token.endpoint.uri")
+	}
+	tlsOptions := map[string]string{}
+	for _, name := range []string{"ssl.truststore.location", "ssl.truststore.certificates", "ssl.truststore.password"} {
+		tlsOptions[name] = option(name)
+	}
+	if algorithm, set := jaas["oauth.ssl.endpoint.identification.algorithm"]; set {
+		tlsOptions["ssl.endpoint.identification.algorithm"] = algorithm
+	}
+	e, err := c.newEndpoint("oauth.token.endpoint.uri", option("token.endpoint.uri"), tlsOptions)
+	if err != nil {
+		return nil, err
+	}
+	setToken := func(field, name string) bool {
+		if e.set(field, option(name)); option(name+".location") != "" {
+			e.files[field] = &tokenFile{path: c.resolvePath(option(name + ".location"))}
+		}
+		return e.form.Has(field) || e.files[field] != nil
+	}
+	e.id, e.secret = option("client.id"), option("client.secret")
+	e.set("scope", option("scope"))
+	e.set("audience", option("audience"))
+	e.set("grant_type", option("client.credentials.grant.type"))
+	switch {
+	case e.id == "":
+		return nil, errors.New("sasl.jaas.config: oauth.client.id is missing")
+	case setToken("refresh_token", "refresh.token"):
+		e.set("grant_type", "refresh_token")
+	case option("password.grant.username") != "":
+		e.set("grant_type", "password")
+		e.set("username", option("password.grant.username"))
+		e.set("password", option("password.grant.password"))
+	case e.secret != "":
+	case setToken("client_assertion", "client.assertion"):
+		e.set("client_assertion_type", cmp.Or(option("client.assertion.type"), jwtAssertionType))
+	default:
+		return nil, errors.New("sasl.jaas.config needs oauth.client.secret, oauth.client.assertion.location " +
+			"or oauth.refresh.token")
+	}
+	return e.issuer(), nil
+}
+
+// azureTokens exchanges the pod's service account token at Microsoft Entra ID. Its settings are the environment
+// variables that the workload identity webhook adds.
+func (c *clientConfig) azureTokens(jaas map[string]string) (tokenSource, error) {
+	for _, name := range []string{"AZURE_FEDERATED_TOKEN_FILE", "AZURE_CLIENT_ID", "AZURE_TENANT_ID"} {
+		if os.Getenv(name) == "" {
+			return nil, fmt.Errorf("%s needs the environment variable %s: label the pod "+
+				"azure.workload.identity/use=true, and annotate its service account with the client id", azureHandler, name)
+		}
+	}
+	authority := strings.TrimSuffix(cmp.Or(os.Getenv("AZURE_AUTHORITY_HOST"), "https://login.microsoftonline.com"), "/")
+	e, err := c.newEndpoint("AZURE_AUTHORITY_HOST", authority+"/"+os.Getenv("AZURE_TENANT_ID")+"/oauth2/v2.0/token", jaas)
+	if err != nil {
+		return nil, err
+	}
+	e.id = os.Getenv("AZURE_CLIENT_ID")
+	e.set("scope", cmp.Or(c.get("sasl.oauthbearer.scope"), jaas["scope"], os.Getenv("AZURE_TOKEN_REQUEST_SCOPE"),
+		e.id+"/.default"))
+	e.set("client_assertion_type", jwtAssertionType)
+	e.files["client_assertion"] = &tokenFile{path: os.Getenv("AZURE_FEDERATED_TOKEN_FILE")}
+	return e.issuer(), nil
+}
+
+// newEndpoint returns the token endpoint that the setting key names, set up for the client credentials grant. The
+// endpoint is not a broker, so its TLS settings come from the ssl options inside sasl.jaas.config, or from librdkafka's
+// https.ca settings.
+func (c *clientConfig) newEndpoint(key, address string, options map[string]string) (*tokenEndpoint, error) {
+	endpoint, err := url.Parse(address)
+	if err != nil || endpoint.Scheme != "https" && endpoint.Scheme != "http" || endpoint.Host == "" {
+		return nil, fmt.Errorf("%s is not a valid URL: it must start with https:// or http://", key)
+	}
 	sub := *c
-	sub.values = maps.Clone(jaas)
-	sub.values["ssl.ca.location"], sub.values["ssl.ca.pem"] = c.get("https.ca.location"), c.get("https.ca.pem")
+	sub.values = map[string]string{"ssl.ca.location": c.get("https.ca.location"), "ssl.ca.pem": c.get("https.ca.pem")}
+	maps.Copy(sub.values, options)
 	config, err := sub.tlsConfig()
 	c.paths = sub.paths
 	if err != nil {
 		return nil, fmt.Errorf("TLS settings of the token endpoint: %w", err)
 	}
+	if sub.verifyMode() == verifyChain {
+		config.InsecureSkipVerify = true // VerifyConnection does the verification
+		config.VerifyConnection = func(state tls.ConnectionState) error {
+			return verifyChain.verify(state.PeerCertificates, config.RootCAs, "")
+		}
+	}
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.TLSClientConfig = config
-	return &http.Client{Timeout: tokenTimeout, Transport: transport}, nil
+	disableKeepAlives(transport)
+	return &tokenEndpoint{
+		url:    endpoint,
+		client: &http.Client{Timeout: issuerTimeout, Transport: transport},
+		form:   url.Values{"grant_type": {"client_credentials"}},
+		files:  map[string]*tokenFile{},
+	}, nil
 }

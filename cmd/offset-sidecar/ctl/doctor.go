@@ -27,6 +27,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
+	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -138,7 +139,9 @@ func (d *doctor) runChecks(ctx context.Context) {
 			"--listen %s is not on loopback: anyone who can connect uses the sidecar's upstream login",
 			d.config.Proxy.Listen)
 	}
-	d.checkUpstream(ctx)
+	if d.checkLogin(ctx) {
+		d.checkUpstream(ctx)
+	}
 	if d.kafka != nil {
 		defer d.kafka.Close()
 		d.checkBrokers(ctx)
@@ -238,6 +241,23 @@ func (d *doctor) checkMirror(s *status.Sidecar) {
 		return
 	}
 	d.ok("mirror", "upstream offsets: %s", s.Upstream.Offsets)
+}
+
+// checkLogin obtains the token, ticket or AWS credentials of the upstream login, if it has any. It reports whether
+// there is something to log in with.
+func (d *doctor) checkLogin(ctx context.Context) bool {
+	if len(d.config.Upstream.Seeds) == 0 {
+		return true
+	}
+	obtained, err := d.config.Upstream.Security.CheckCredentials(ctx, d.config.Upstream.Seeds[0])
+	if missing, ok := errors.AsType[*auth.CredentialsError](err); ok {
+		d.fail("login", missing.Fix, "%v", missing)
+		return false
+	}
+	if obtained != "" {
+		d.ok("login", "%s", obtained)
+	}
+	return true
 }
 
 // checkUpstream identifies the server at each --upstream address.

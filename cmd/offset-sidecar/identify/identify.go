@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -49,7 +50,7 @@ func At(ctx context.Context, addr string, security *auth.Config) Identity {
 		if security.UsesSASL() {
 			_ = conn.SetDeadline(time.Now().Add(Timeout))
 			if _, err := security.Authenticate(ctx, conn, addr); err != nil {
-				return loginFailure(err)
+				return loginFailure(err, security)
 			}
 			return Identity{Kafka: true}
 		}
@@ -98,13 +99,17 @@ func At(ctx context.Context, addr string, security *auth.Config) Identity {
 }
 
 // loginFailure describes an error of a SASL login.
-func loginFailure(err error) Identity {
+func loginFailure(err error, security *auth.Config) Identity {
 	id := Identity{
 		LoginFailed: true,
 		Problem:     err.Error(),
 		Fix:         "check the --upstream-config file and the broker's log",
 	}
 	switch timeout := net.Error(nil); {
+	case errors.Is(err, auth.ErrNoCredentials):
+		id.Fix = upstream.Hint(err)
+	case errors.Is(err, kerr.SaslAuthenticationFailed) && security.RejectionFix() != "":
+		id.Problem, id.Fix = "the broker rejected the login: "+err.Error(), security.RejectionFix()
 	case errors.Is(err, kerr.SaslAuthenticationFailed):
 		id.Problem = "the broker rejected the user name or password: " + err.Error()
 		id.Fix = "correct the credentials in the --upstream-config file"
@@ -132,7 +137,14 @@ func Dial(ctx context.Context, addr string, security *auth.Config) (net.Conn, er
 func Unreachable(host string, err error) Identity {
 	lookup, timeout := (*net.DNSError)(nil), net.Error(nil)
 	certificate := (*tls.CertificateVerificationError)(nil)
-	switch {
+	switch invalid := (x509.CertificateInvalidError{}); {
+	case errors.Is(err, auth.ErrNoCredentials):
+		return Identity{LoginFailed: true, Problem: err.Error(), Fix: upstream.Hint(err)}
+	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+		return Identity{
+			Problem: fmt.Sprintf("cannot verify the server's certificate: %v", invalid),
+			Fix:     "renew the certificate " + invalid.Cert.Subject.String() + ", or correct the local clock",
+		}
 	case errors.As(err, &certificate):
 		return Identity{
 			Problem: fmt.Sprintf("cannot verify the server's certificate: %v", certificate.Err),
