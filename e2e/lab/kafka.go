@@ -31,6 +31,7 @@ type KafkaConfig struct {
 	Listen     netip.AddrPort    // the address of a single broker; defaults to a free port on loopback
 	Dir        string            // for data and logs
 	Props      map[string]string // extra broker properties
+	ClassPath  string            // added to the brokers' class path
 	Feature    string            // a feature to downgrade, as NAME=LEVEL
 	Heap       string            // defaults to 512m, or 320m each for several brokers
 	Tuned      bool              // use the full JIT compiler and G1, for benchmarks
@@ -189,6 +190,9 @@ func (b *Broker) Start() error {
 	args := k.paths.Java(k.config.Version, k.config.Heap, "kafka.Kafka", file)
 	if k.config.Tuned {
 		args = k.paths.java(k.config.Version, k.config.Heap, []string{"-XX:+UseG1GC"}, []string{"kafka.Kafka", file})
+	}
+	if k.config.ClassPath != "" {
+		args[slices.Index(args, "-cp")+1] += ":" + k.config.ClassPath
 	}
 	var err error
 	b.Process, err = StartProcess(fmt.Sprintf("kafka-%d", b.ID), nil, "java", args...)
