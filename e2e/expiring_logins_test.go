@@ -251,9 +251,8 @@ func (l *loginLab) checkFailure(t *testing.T, c login) {
 	if !strings.Contains(out, c.want) || strings.Contains(out, "(Kafka 4") {
 		t.Errorf("doctor logged in, or did not print %q:\n%s", c.want, out)
 	}
-	line, err := s.WaitLine(0, time.Minute, func(line string) bool { return strings.Contains(line, c.want) })
+	_, err := s.WaitLine(0, time.Minute, func(line string) bool { return strings.Contains(line, c.want) })
 	check(t, err)
-	t.Log(line)
 	record := &kgo.Record{Topic: "listed"}
 	if newClient(t, s.Addr()).ProduceSync(timeoutCtx(t, time.Second), record).FirstErr() == nil {
 		t.Error("a client produced a record")
@@ -263,5 +262,4 @@ func (l *loginLab) checkFailure(t *testing.T, c login) {
 	if all := out + s.Tail(1000) + stacks; strings.Contains(all, "hush") || strings.Contains(all, "eyJ") {
 		t.Errorf("a secret was printed:\n%s", all)
 	}
-	t.Log(out, s.Tail(20)) // DEBUG
 }

@@ -174,7 +174,7 @@ type kdc struct {
 }
 
 func krb5Conf(kdc string) []byte {
-	return []byte("[libdefaults]\n default_realm = TEST\n dns_lookup_kdc = false\n dns_canonicalize_hostname = false\n" +
+	return []byte("[libdefaults]\n default_realm = TEST\n dns_lookup_kdc = false\n" +
 		"[realms]\n TEST = {\n  kdc = " + kdc + "\n }\n")
 }
 
@@ -185,14 +185,14 @@ func startKDC(t *testing.T) *kdc {
 	k.env = []string{"KRB5_CONFIG=" + k.dir + "/krb5.conf", "KRB5_KDC_PROFILE=" + k.dir + "/kdc.conf"}
 	replaceFile(t, k.dir+"/krb5.conf", krb5Conf(k.addr))
 	replaceFile(t, k.dir+"/kdc.conf", fmt.Appendf(nil, "[logging]\n kdc = STDERR\n[realms]\n TEST = {\n"+
-		"  kdc_listen = %[1]s\n  kdc_tcp_listen = %[1]s\n  database_name = %[2]s/db\n  key_stash_file = %[2]s/stash\n }\n",
-		k.addr, k.dir))
+		"  kdc_listen = %[1]s\n  kdc_tcp_listen = %[1]s\n  database_name = %[2]s/db\n"+
+		"  key_stash_file = %[2]s/stash\n }\n", k.addr, k.dir))
 	_, err = lab.Run(time.Minute, k.env, "/usr/sbin/kdb5_util", "create", "-s", "-P", "master")
 	check(t, err)
 	k.Process, err = lab.StartProcess("kdc", k.env, "/usr/sbin/krb5kdc", "-n")
 	check(t, err)
 	t.Cleanup(k.Kill)
-	_, err = k.WaitLine(0, time.Minute, func(line string) bool { return strings.Contains(line, "commencing operation") })
+	_, err = k.WaitLine(0, time.Minute, func(l string) bool { return strings.Contains(l, "commencing operation") })
 	check(t, err)
 	return k
 }

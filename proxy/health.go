@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/upstream"
 )
 
 const probeInterval = 500 * time.Millisecond
@@ -46,8 +48,13 @@ func (p *Proxy) suspect(addr string, cause error) {
 	if known {
 		return
 	}
-	p.logger.Warn("upstream broker is unreachable", "upstream", addr, "err", cause,
-		"hint", "check the broker; until it recovers, requests that any broker can serve go to the others")
+	if !upstream.IsLoginFailure(cause) {
+		p.logger.Warn("upstream broker is unreachable", "upstream", addr, "err", cause,
+			"hint", "check the broker; until it recovers, requests that any broker can serve go to the others")
+	} else if client, ok := p.upstream.(*upstream.Client); !ok || !upstream.IsLoginFailure(client.Err()) {
+		// Otherwise the upstream client has logged it, once for all brokers.
+		p.logger.Warn("cannot log in to upstream broker", "upstream", addr, "err", cause, "hint", upstream.Hint(cause))
+	}
 	p.upstream.RequestRefresh()
 	go p.probe(addr)
 }

@@ -420,10 +420,12 @@ func (p *Proxy) connect(ctx context.Context, addr string, login bool) (r dialRes
 	}
 	disablePacing(conn)
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	step := "log in to"
 	if login && p.config.Authenticate != nil {
 		r.loginExpiry, err = p.config.Authenticate(ctx, conn, addr)
 	}
 	if err == nil {
+		step = "ApiVersions request to"
 		r.versions, err = negotiateVersions(conn)
 	}
 	if !stop() && err == nil {
@@ -432,7 +434,7 @@ func (p *Proxy) connect(ctx context.Context, addr string, login bool) (r dialRes
 	if err != nil {
 		_ = conn.Close()
 		p.dialFailed(ctx, addr, err)
-		return r, fmt.Errorf("ApiVersions request to %s: %w", addr, err)
+		return r, fmt.Errorf("%s %s: %w", step, addr, err)
 	}
 	r.conn = conn
 	return r, nil

@@ -101,6 +101,8 @@ func Hint(err error) string {
 	}
 	if missing, ok := errors.AsType[*auth.CredentialsError](err); ok {
 		return missing.Fix
+	} else if IsLoginRejection(err) && !errors.Is(err, ErrLoginRequired) {
+		return causeLoginRejected.hint
 	}
 	return causeOf(err).hint
 }
@@ -109,6 +111,11 @@ func Hint(err error) string {
 func IsLoginRejection(err error) bool {
 	return errors.Is(err, kerr.SaslAuthenticationFailed) || errors.Is(err, kerr.UnsupportedSaslMechanism) ||
 		errors.Is(err, kerr.IllegalSaslState)
+}
+
+// IsLoginFailure reports whether err means that the sidecar has no valid credentials, or that they were rejected.
+func IsLoginFailure(err error) bool {
+	return errors.Is(err, auth.ErrNoCredentials) || errors.Is(err, ErrLoginRejected) || IsLoginRejection(err)
 }
 
 // classifyError turns the error of one of our own requests into the error that names its cause.

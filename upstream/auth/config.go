@@ -130,7 +130,7 @@ func (c *Config) Dialer(next DialFunc) DialFunc {
 		config.VerifyConnection = func(state tls.ConnectionState) error {
 			return creds.verifyMode.verify(state.PeerCertificates, config.RootCAs, config.ServerName)
 		}
-		secured := tls.Client(conn, config)
+		secured := TLSClient(conn, config)
 		if err := secured.HandshakeContext(ctx); err != nil {
 			_ = conn.Close()
 			if headerErr := (tls.RecordHeaderError{}); errors.As(err, &headerErr) {
@@ -291,8 +291,8 @@ func (l currentMechanism) Name() string { return l.current().mechanism.Name() }
 
 func (l currentMechanism) Authenticate(ctx context.Context, host string) (sasl.Session, []byte, error) {
 	session, write, err := l.current().mechanism.Authenticate(ctx, host)
-	if err != nil { // a local failure: nothing has been sent to the broker yet
-		return nil, nil, fmt.Errorf("%w: %w", ErrNoCredentials, err)
+	if err != nil && !errors.Is(err, ErrNoCredentials) { // a local failure: nothing has been sent to the broker yet
+		err = fmt.Errorf("%w: %w", ErrNoCredentials, err)
 	}
-	return session, write, nil
+	return session, write, err
 }

@@ -79,8 +79,8 @@ func (c *clientConfig) loadKerberos(creds *credentials, jaas map[string]string) 
 	}
 	creds.mechanism, creds.user = m, m.user+"@"+m.realm
 	creds.check = func(ctx context.Context, broker string) (lease, error) { return m.issuer(broker).check(ctx, broker) }
-	creds.rejectionFix = "check that the broker's keytab has the current key of " + m.service + "/HOST for the name " +
-		"that was dialed, that its sasl.kerberos.principal.to.local.rules cover the principal, and that the clocks agree"
+	creds.rejectionFix = "check that the broker's keytab has the current key of " + m.service + "/HOST, " +
+		"that its sasl.kerberos.principal.to.local.rules cover the principal, and that the clocks agree"
 	return nil
 }
 
@@ -138,7 +138,8 @@ func (m *kerberosMechanism) issuer(broker string) *issuer[serviceTicket] {
 		i := &issuer[serviceTicket]{
 			what: "a ticket for " + m.service + "/" + host,
 			fix: fmt.Sprintf("check the KDC's address in %s, that the keytab has the current key of %s@%s, "+
-				"that the principal %s/%s exists, and that the clocks agree", m.conf.path, m.user, m.realm, m.service, host),
+				"that the principal %s/%s exists, and that the clocks agree",
+				m.conf.path, m.user, m.realm, m.service, host),
 		}
 		i.fetch = func(string) (ticket serviceTicket, expiry time.Time, err error) {
 			err = recovered(func() (err error) {
@@ -173,7 +174,8 @@ func (m *kerberosMechanism) requestTicket(host string, setSource func(string)) (
 	granted := login.KDCRepFields
 	ask := func(realm string, name types.PrincipalName) error {
 		setSource(m.conf.describeKDC(realm))
-		_, response, err := kdc.TGSREQGenerateAndExchange(name, realm, granted.Ticket, granted.DecryptedEncPart.Key, false)
+		key := granted.DecryptedEncPart.Key
+		_, response, err := kdc.TGSREQGenerateAndExchange(name, realm, granted.Ticket, key, false)
 		granted = response.KDCRepFields
 		return err
 	}

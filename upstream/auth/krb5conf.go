@@ -70,7 +70,9 @@ func (k *krb5Conf) read(c *clientConfig, path string, depth int) error {
 			files := words[1:]
 			if words[0] == "includedir" {
 				files, _ = filepath.Glob(filepath.Join(words[1], "*"))
-				files = slices.DeleteFunc(files, func(f string) bool { return cmp.Or(filepath.Ext(f), ".conf") != ".conf" })
+				files = slices.DeleteFunc(files, func(f string) bool {
+					return cmp.Or(filepath.Ext(f), ".conf") != ".conf"
+				})
 			}
 			for _, file := range files {
 				_ = k.read(c, file, depth+1) // a file that was copied into a container has lost its includes

@@ -147,11 +147,13 @@ func (m *mskMechanism) recordSource(stack *middleware.Stack) error {
 		ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler,
 	) (middleware.DeserializeOutput, middleware.Metadata, error) {
 		if request, ok := in.Request.(*smithyhttp.Request); ok {
-			service := awsmiddleware.GetServiceID(ctx)
-			name := cmp.Or(map[string]string{
-				"endpoint-credentials": "the container credentials endpoint",
-				"ec2imds":              "the EC2 instance metadata service",
-			}[service], "AWS "+service)
+			name := "AWS " + awsmiddleware.GetServiceID(ctx)
+			switch stack.ID() { // these two clients set no service id
+			case "GetCredentials":
+				name = "the container credentials endpoint"
+			case "GetToken", "GetMetadata":
+				name = "the EC2 instance metadata service"
+			}
 			m.issuer.setSource(name + " at " + request.URL.Host)
 		}
 		return next.HandleDeserialize(ctx, in)

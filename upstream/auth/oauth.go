@@ -125,7 +125,8 @@ func (c *clientConfig) kafkaTokens(jaas map[string]string) (tokenSource, error) 
 	if err != nil {
 		return nil, err
 	}
-	e.id = cmp.Or(c.get("sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"), jaas["clientId"])
+	e.id = cmp.Or(c.get("sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"),
+		jaas["clientId"])
 	e.secret = cmp.Or(c.get("sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret"),
 		jaas["clientSecret"])
 	e.set("scope", cmp.Or(c.get("sasl.oauthbearer.scope"), jaas["scope"]))
@@ -211,11 +212,13 @@ func (c *clientConfig) azureTokens(jaas map[string]string) (tokenSource, error) 
 	for _, name := range []string{"AZURE_FEDERATED_TOKEN_FILE", "AZURE_CLIENT_ID", "AZURE_TENANT_ID"} {
 		if os.Getenv(name) == "" {
 			return nil, fmt.Errorf("%s needs the environment variable %s: label the pod "+
-				"azure.workload.identity/use=true, and annotate its service account with the client id", azureHandler, name)
+				"azure.workload.identity/use=true, and annotate its service account with the client id",
+				azureHandler, name)
 		}
 	}
 	authority := strings.TrimSuffix(cmp.Or(os.Getenv("AZURE_AUTHORITY_HOST"), "https://login.microsoftonline.com"), "/")
-	e, err := c.newEndpoint("AZURE_AUTHORITY_HOST", authority+"/"+os.Getenv("AZURE_TENANT_ID")+"/oauth2/v2.0/token", jaas)
+	address := authority + "/" + os.Getenv("AZURE_TENANT_ID") + "/oauth2/v2.0/token"
+	e, err := c.newEndpoint("AZURE_AUTHORITY_HOST", address, jaas)
 	if err != nil {
 		return nil, err
 	}

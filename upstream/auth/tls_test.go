@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
@@ -208,4 +209,18 @@ func TestAllKeyStoreFormatsAreAccepted(t *testing.T) {
 			t.Errorf("%s: got %v, want an error containing %q", properties, err, wantErr)
 		}
 	}
+}
+
+func TestExpiredClientCertificateIsNamed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		root := (*testCert)(nil).sign(t, "root")
+		client := root.sign(t, "client")
+		key := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: client.pkcs8(t)})
+		time.Sleep(time.Until(client.NotAfter) + time.Second)
+		_, err := handshakeWith(t, "enable.ssl.certificate.verification=false\nssl.keystore.location="+
+			write(t, "client.pem", string(key)+client.pem()), "kafka:9092", root.sign(t, "kafka"))
+		if want := "the client certificate CN=client: it expired at"; err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	})
 }

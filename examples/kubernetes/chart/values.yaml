@@ -14,7 +14,7 @@ imagePullSecrets: []
 checkImage: true
 
 # An existing Secret with the upstream cluster's TLS and SASL settings under the key client.properties, and any files
-# that those refer to. See docs/guides/security.md#connecting-with-tls-or-sasl.
+# that those refer to, such as a keytab and krb5.conf. It is mounted at /kafka. See docs/guides/logins.md#on-kubernetes.
 upstreamSecret: ""
 
 # An existing Secret with the key join-token. By default, the chart generates RELEASE-sidecars and keeps it through
@@ -26,7 +26,7 @@ joinTokenSecret: ""
 rewire:
   enabled: true
   # The upstream addresses are replaced in environment variables, commands and arguments, under any DNS name of their
-  # Service. With upstreamSecret, a security.protocol of SSL or SASL_SSL also becomes PLAINTEXT.
+  # Service. With upstreamSecret, a security.protocol with SSL or SASL also becomes PLAINTEXT.
   # More broker addresses to replace:
   addresses: []
   # These variables are replaced whatever their value or source, and added to containers that have envFrom.
@@ -40,6 +40,10 @@ bootstrapExpect: 0
 # More flags and variables for sidecars and anchors. See docs/reference/configuration.md.
 extraArgs: [] # [--mirror-every=1s]
 extraEnv: [] # [{name: PASSWORD, valueFrom: {secretKeyRef: {name: kafka, key: password}}}]
+# More volumes, for files that client.properties names by absolute path. A mount may also name a volume that the
+# application's pods already have, unless anchors are enabled.
+extraVolumes: [] # [{name: token, projected: {sources: [{serviceAccountToken: {audience: kafka, path: token}}]}}]
+extraVolumeMounts: [] # [{name: token, mountPath: /var/run/secrets/kafka, readOnly: true}]
 
 # See docs/performance.md#sizing. Set limits.cpu if a ResourceQuota requires it.
 resources:
@@ -62,6 +66,9 @@ networkPolicy:
   #   both     ingress and egress.
   #   auto     Chooses from the namespace's policies at each install or upgrade. Without cluster access, it is none.
   defaultDeny: auto
+  # More ports that egress opens, for the upstream login: 443 for STS or a token endpoint, 80 for Pod Identity, 88 for
+  # a KDC.
+  loginPorts: []
 
 # Node drains evict one pod, or one anchor, at a time. Turn it off if the application has a budget of its own:
 # Kubernetes refuses to evict a pod that has two.
@@ -73,6 +80,9 @@ anchors:
   enabled: false
   storage: 4Gi
   storageClassName: ""
+  # Anchors log in to the upstream cluster too. With IAM or workload identity, give them the application's identity.
+  serviceAccountName: ""
+  podLabels: {} # {azure.workload.identity/use: "true"}
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 1Gi}

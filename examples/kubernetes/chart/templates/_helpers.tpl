@@ -126,7 +126,7 @@ securityContext:
   allowPrivilegeEscalation: false
   capabilities: {drop: [ALL]}
   seccompProfile: {type: RuntimeDefault}
-{{- if or $stores .Values.upstreamSecret }}
+{{- if or $stores .Values.upstreamSecret .Values.extraVolumeMounts }}
 volumeMounts:
   {{- if $stores }}
   - {name: offset-sidecar, mountPath: /data}
@@ -134,7 +134,19 @@ volumeMounts:
   {{- if .Values.upstreamSecret }}
   - {name: offset-sidecar-kafka, mountPath: /kafka, readOnly: true}
   {{- end }}
+  {{- range .Values.extraVolumeMounts }}
+  - {{ toJson . }}
+  {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* The volumes of sidecars and anchors, other than the data volume, as JSON. */}}
+{{- define "sidecar.volumes" -}}
+{{- $volumes := list }}
+{{- with .Values.upstreamSecret }}
+  {{- $volumes = append $volumes (dict "name" "offset-sidecar-kafka" "secret" (dict "secretName" .)) }}
+{{- end }}
+{{- concat $volumes (.Values.extraVolumes | default list) | default list | toJson }}
 {{- end }}
 
 {{/* A value as a CEL literal. Kubernetes requires one type for all elements of a literal, so each is wrapped in dyn. */}}
@@ -173,8 +185,8 @@ A CEL expression for the new value of a variable or argument. It takes the chart
 {{- $chart := index . 0 }}{{ $name := index . 1 }}{{ $value := printf "string(%s)" (index . 2) }}
 {{- $address := `(\[[0-9a-fA-F:]+\]|\w[\w.-]*):[0-9]+` }}
 {{- if $chart.Values.upstreamSecret -}}
-(string({{ $name }}) + "=" + {{ $value }}).matches(r'(?i:security[-_.]?protocol)=(SASL_)?SSL$') ? {{ $value -}}
-  .replace("SASL_SSL", "SSL").replace("SSL", "PLAINTEXT") : {{ end -}}
+(string({{ $name }}) + "=" + {{ $value }}).matches(r'(?i:security[-_.]?protocol)=(SASL_PLAINTEXT|(SASL_)?SSL)$') ? {{ $value -}}
+  .replace("SASL_PLAINTEXT", "SSL").replace("SASL_SSL", "SSL").replace("SSL", "PLAINTEXT") : {{ end -}}
 ({{ $value }}.findAll(r'{{ $address }}(\s*,\s*([A-Z_]+://)?{{ $address }})*')
   {{- "" }}.filter(found, found.findAll(r'{{ $address }}').exists(one, one in {{ include "sidecar.brokers" $chart }}))
   {{- "" }}.map(found, {{ $value }}.replace(found, "127.0.0.1:{{ $chart.Values.ports.listen }}")) + [{{ $value }}])[0]

@@ -13,8 +13,11 @@ spec:
     matchLabels: {{ $labels }}
   template:
     metadata:
-      labels: {{ $labels }}
+      labels: {{ merge (print "labels: " $labels | fromYaml).labels (.Values.anchors.podLabels | default dict) | toJson }}
     spec:
+      {{- with .Values.anchors.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       securityContext:
         fsGroup: 65532 # makes the volume writable by the sidecar
       topologySpreadConstraints:
@@ -31,9 +34,8 @@ spec:
       {{- end }}
       containers:
         - {{ include "sidecar.container" (dict "anchor" true "Values" .Values "Release" .Release) | indent 10 | trim }}
-      {{- with .Values.upstreamSecret }}
-      volumes:
-        - {name: offset-sidecar-kafka, secret: {secretName: {{ quote . }}}}
+      {{- with include "sidecar.volumes" . | fromJsonArray }}
+      volumes: {{ toJson . }}
       {{- end }}
   volumeClaimTemplates:
     - metadata:

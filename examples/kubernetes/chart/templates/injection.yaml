@@ -10,12 +10,9 @@
   {{- $api = print $api "beta1" }}
 {{- end }}
 {{- $sidecar := printf "127.0.0.1:%d" (int .Values.ports.listen) }}
-{{- $volumes := list }}
+{{- $volumes := include "sidecar.volumes" . | fromJsonArray }}
 {{- if not .Values.anchors.enabled }}
-  {{- $volumes = append $volumes (dict "name" "offset-sidecar" "emptyDir" dict) }}
-{{- end }}
-{{- with .Values.upstreamSecret }}
-  {{- $volumes = append $volumes (dict "name" "offset-sidecar-kafka" "secret" (dict "secretName" .)) }}
+  {{- $volumes = prepend $volumes (dict "name" "offset-sidecar" "emptyDir" dict) }}
 {{- end }}
 {{- $pullSecrets := list }}
 {{- range .Values.imagePullSecrets }}{{ $pullSecrets = append $pullSecrets (dict "name" .) }}{{ end }}

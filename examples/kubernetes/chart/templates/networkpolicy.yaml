@@ -33,11 +33,15 @@ spec:
   egress:
     - to: [{podSelector: {{ $pods }}}]
       ports: {{ $ports }}
-    - ports: # DNS and Kafka
+    - ports: # DNS, Kafka, and the servers that its login needs
         - {port: 53}
         - {port: 53, protocol: UDP}
         {{- range splitList "," (nospace .Values.upstream) }}
         - {port: {{ regexFind "[0-9]+$" . }}}
+        {{- end }}
+        {{- range .Values.networkPolicy.loginPorts }}
+        - {port: {{ . }}}
+        - {port: {{ . }}, protocol: UDP}
         {{- end }}
   {{- end }}
 {{- end }}
