@@ -33,7 +33,8 @@ type conn struct {
 	in                frameReader
 	primary, fallback *upstreamConn
 	registration      registration
-	saslPassthrough   bool // the client logged in itself, so only primary is authenticated as it
+	saslPassthrough   bool        // the client logged in itself, so only primary is authenticated as it
+	acls              *clientACLs // nil unless Config.CheckACLs is set; the pointer never changes
 
 	noAckConn atomic.Pointer[upstreamConn] // carried the latest Produce with acks=0
 	shareConn atomic.Pointer[upstreamConn] // carries a share session (KIP-932); if it closes, so must the client
@@ -67,6 +68,9 @@ func newConn(p *Proxy, l *listener, client net.Conn) *conn {
 	c := &conn{proxy: p, listener: l, client: client}
 	c.ctx, c.cancel = context.WithCancel(p.ctx)
 	c.in.conn = client
+	if p.config.CheckACLs {
+		c.acls, c.saslPassthrough = new(clientACLs), true // no upstream connection gets the sidecar's login
+	}
 	c.inflight.init(p.config.MaxInflight)
 	host := client.RemoteAddr().String()
 	if h, _, err := net.SplitHostPort(host); err == nil {

@@ -14,6 +14,9 @@
 //   - The coordinator is told about members whose process has exited (clients.go, departures.go).
 //   - A client's own SASL login is passed through to its broker. No later request is read until the broker has
 //     responded, and a rejection closes the connection (login.go).
+//   - With Config.CheckACLs, a client must log in, and its requests are checked against its upstream ACLs before the
+//     coordinator or the offsets topic sees them (acls.go). It has one upstream connection, and ends with it: the next
+//     two guarantees do not apply.
 //   - While its broker is down, a listener still serves ApiVersions, group FindCoordinator and all group requests,
 //     and sends requests that any broker can serve to another broker.
 //   - While no broker responds, Metadata comes from a cache, or waits if its topics are not cached. The proxy never

@@ -24,6 +24,8 @@ const (
 	slotRelayed                     // a broker, through slot.upstream
 	slotVersions                    // the proxy, once the dial has fetched the upstream's versions
 	slotTopic                       // the local offsets topic
+	slotQuestion                    // a broker; the response is for the reader, not the client (acls.go)
+	slotWithheld                    // the coordinator; likewise
 )
 
 // slot is a request that has been read and not yet answered. It belongs to the reader until it is pushed, then to the
@@ -41,6 +43,7 @@ type slot struct {
 	response        kmsg.Response
 	call            *call
 	split           *splitRequest // set if the request involves the local offsets topic
+	exchange        *exchange     // set if the response is for the reader
 	upstream        *upstreamConn
 	noAckSentBefore uint32 // upstream.noAckSent when the request was sent
 	retainedBytes   int    // memory retained until the response is written

@@ -3,9 +3,11 @@ package proxy
 import (
 	"errors"
 	"net"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // A client's own SASL login is passed through to the upstream. Group requests are served locally, so the upstream's
@@ -22,7 +24,24 @@ func (c *conn) awaitLogin() error {
 	if !c.awaitWriter(func() bool { return c.inflight.len() == 0 }) {
 		return net.ErrClosed
 	}
+	if c.acls != nil {
+		c.acls.restart()
+	}
 	return nil
+}
+
+// requireLogin returns errLoginFailed if the client must log in before this request. The upstream rejects a login that
+// was started but not finished, when it is asked for the client's permissions.
+func (c *conn) requireLogin(h wire.RequestHeader, total int) error {
+	if c.acls == nil || c.acls.loginStarted {
+		return nil
+	}
+	if total <= maxInspectBytes && (h.APIKey == keyApiVersions || h.APIKey == keySaslHandshake) {
+		return nil
+	}
+	return c.loginFailed("err", "the client sent "+kmsg.NameForKey(h.APIKey)+" without logging in",
+		"hint", "--client-acls upstream requires a SASL login: set security.protocol and sasl.* in the client, "+
+			"or pass --command-config to offset-sidecar")
 }
 
 // relayLogin relays the response to a SASL request, and returns errLoginFailed if it is a rejection.
@@ -33,9 +52,22 @@ func (c *conn) relayLogin(s *slot, frame []byte) error {
 	}
 	c.append(frame)
 	if code != 0 {
-		return c.loginFailed("err", kerr.ErrorForCode(code))
+		return c.loginFailed("err", kerr.ErrorForCode(code), "upstream", s.upstream.addr)
+	}
+	if c.acls != nil {
+		c.acls.loginExpiry = loginExpiry(s, frame)
 	}
 	return nil
+}
+
+// loginExpiry returns when the session that a SASL response has started expires (KIP-368), or zero for never.
+func loginExpiry(s *slot, frame []byte) time.Time {
+	resp, _ := wire.DecodeResponse(s.apiKey, s.version, frame)
+	if login, ok := resp.(*kmsg.SASLAuthenticateResponse); ok && login.SessionLifetimeMillis > 0 {
+		const never = 1 << 40 // milliseconds; much more would overflow a Duration
+		return time.Now().Add(time.Duration(min(login.SessionLifetimeMillis, never)) * time.Millisecond)
+	}
+	return time.Time{}
 }
 
 // rejectHandshakeV0 returns the error that ends a connection after SaslHandshake v0.

@@ -50,6 +50,7 @@ type Config struct {
 	Topic           *topic.Topic    // if nil, clients see the upstream's __consumer_offsets
 	Tracer          *tracing.Tracer // nil disables tracing
 	RecordLinks     bool            // link commit spans to the traces of fetched records; requires Tracer
+	CheckACLs       bool            // clients must log in, and have only their own upstream permissions (acls.go)
 	// ConsumerProtocol reports whether KIP-848 may currently be served. If it is nil, the protocol is never served.
 	ConsumerProtocol func() bool
 	Logger           *slog.Logger

@@ -80,6 +80,9 @@ func (c *conn) readRequest() error {
 	if err != nil {
 		return err
 	}
+	if err := c.requireLogin(h, total); err != nil {
+		return err
+	}
 	if !c.registration.registered {
 		sender := c.clientOf(h)
 		c.proxy.clients.opened(&c.registration, clientKey{sender.ID, sender.Host}, time.Now())
@@ -272,11 +275,10 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 	switch {
 	case refused:
 		s.response = c.overloadResponse(req)
+	case c.acls != nil && (r.action == coordinate || r.action == local || h.APIKey == keyAddOffsetsToTxn):
+		return c.serveChecked(h, r, s, req, frame[4:], admitted)
 	case r.action == coordinate:
-		s.kind = slotCoordinator
-		c.lookUpSubscription(req)
-		c.proxy.reportGone(c.proxy.clients.observe(&c.registration, req))
-		s.call = c.session.submit(req, translateRequest(h, req, frame[4:]), h.ClientID, admitted, s.span)
+		s.kind, s.call = slotCoordinator, c.submit(h, req, frame[4:], admitted, s.span)
 	case r.action == refuse:
 		s.response = unsupported(req)
 	case r.toUpstream():
@@ -289,6 +291,13 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 		return c.rejectHandshakeV0()
 	}
 	return nil
+}
+
+// submit sends a request to the coordinator. frame has no size prefix.
+func (c *conn) submit(h wire.RequestHeader, req kmsg.Request, frame []byte, admitted int, span *tracing.Span) *call {
+	c.lookUpSubscription(req)
+	c.proxy.reportGone(c.proxy.clients.observe(&c.registration, req))
+	return c.session.submit(req, translateRequest(h, req, frame), h.ClientID, admitted, span)
 }
 
 func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) error {

@@ -220,6 +220,10 @@ func (c *conn) respond(s *slot) error {
 	switch s.kind {
 	case slotCoordinator:
 		return c.respondFromCoordinator(s)
+	case slotQuestion:
+		return c.receiveAnswer(s)
+	case slotWithheld:
+		return c.withhold(s)
 	case slotTopic:
 		return c.respondLocal(s, nil)
 	case slotVersions:
@@ -513,7 +517,7 @@ func (c *conn) relayRewritten(s *slot, total int) error {
 	if c.proxy.wantsRecords(s) {
 		c.proxy.learnRecords(s, frame[4:])
 	}
-	if s.apiKey == keyAddOffsetsToTxn {
+	if s.apiKey == keyAddOffsetsToTxn && c.acls == nil { // otherwise the client lacks the ACL, not the sidecar
 		c.reportTxnDenied(s, frame[4:])
 	}
 	rewritten, err := c.proxy.rewrite(s, frame[4:])

@@ -12,6 +12,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/offset-sidecar/offset-sidecar/proxy/acl"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -31,7 +32,10 @@ const (
 var errNoActive = errors.New("no other sidecar is active")
 
 // splitRequest is a request divided between the local offsets topic and the upstream. upstream may be nil.
-type splitRequest struct{ local, upstream kmsg.Request }
+type splitRequest struct {
+	local, upstream kmsg.Request
+	access          acl.TopicAccess // what the client may not do to the local part
+}
 
 // split dispatches a request in two parts if it involves the local offsets topic, and reports whether it did. Otherwise
 // the request stays in the buffer.
@@ -52,13 +56,18 @@ func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 	if localPart == nil {
 		return false, nil
 	}
+	access, err := c.checkOffsetsTopic(h, localPart)
+	if err != nil || access.Denied && !topic.ReadsLog(h.APIKey) {
+		// The upstream denies the request for its own topic of that name. A fetch may use an id that it does not know.
+		return false, err
+	}
 	c.in.take(total)
 	s := slot{
 		kind:          slotTopic,
 		apiKey:        h.APIKey,
 		version:       h.APIVersion,
 		correlation:   h.CorrelationID,
-		split:         &splitRequest{localPart, remote},
+		split:         &splitRequest{localPart, remote, access},
 		retainedBytes: splitMemoryFactor * total,
 	}
 	if topic.ReadsLog(s.apiKey) {
@@ -73,7 +82,9 @@ func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 	}
 	switch remoteReq := remote.(type) {
 	case *kmsg.FetchRequest:
-		t.BalanceFetch(c.ctx, localPart.(*kmsg.FetchRequest), remoteReq)
+		if !access.Denied {
+			t.BalanceFetch(c.ctx, localPart.(*kmsg.FetchRequest), remoteReq)
+		}
 		s.maxWait = millis(remoteReq.MaxWaitMillis)
 	case kmsg.TimeoutRequest:
 		s.maxWait = millis(remoteReq.Timeout())
@@ -88,12 +99,17 @@ func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 
 // executeLocal executes the local part of a split request. Partition leaders are chosen from nodes.
 func (c *conn) executeLocal(s *slot, nodes []int32) (_ kmsg.Response, done func()) {
-	return c.proxy.config.Topic.Answer(c.ctx, s.split.local, func(partition int32) int32 {
+	if s.split.access.Denied {
+		return topic.Unauthorized(s.split.local), func() {}
+	}
+	response, done := c.proxy.config.Topic.Answer(c.ctx, s.split.local, func(partition int32) int32 {
 		if node, ok := leaderOf(partition, nodes); ok {
 			return node
 		}
 		return -1
 	})
+	s.split.access.Restrict(response)
+	return response, done
 }
 
 // respondLocal executes the local part of a split request and writes the response, merged with remote if that is not
@@ -102,7 +118,7 @@ func (c *conn) respondLocal(s *slot, remote kmsg.Response) error {
 	if err := c.flush(); err != nil { // the local part may block waiting for records
 		return err
 	}
-	if tcp, ok := c.client.(*net.TCPConn); ok && s.apiKey == keyFetch && remote == nil && !c.readsOffsetsTopic {
+	if tcp, ok := socketOf(c.client); ok && s.apiKey == keyFetch && remote == nil && !c.readsOffsetsTopic {
 		c.readsOffsetsTopic = true
 		_ = tcp.SetWriteBuffer(topicSendBuffer)
 	}

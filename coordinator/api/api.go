@@ -40,6 +40,10 @@ type Traits struct {
 // UpstreamOnly reports whether only the upstream coordinator executes the request.
 func (t Traits) UpstreamOnly() bool { return t.Strategy >= Transaction }
 
+// ACL is the permission that Kafka requires for a request: an operation on each kind of resource that the request or
+// its response names, or zero for none. Package proxy/acl enforces it.
+type ACL struct{ TransactionalID, Group, Topics kmsg.ACLOperation }
+
 // Fits reports whether a group still fits in the current batch, given the number of its partitions that the request
 // lists (-1 for all).
 type Fits func(group string, partitions int) bool
@@ -59,6 +63,7 @@ type cursor struct{ outer, inner int }
 // row is the type-erased form of an entry. Functions that do not apply to the request are no-ops.
 type row struct {
 	Traits
+	acl         ACL
 	timeoutCode int16 // the error code if the request times out
 	joins       func(kmsg.Request) (joins, isNew bool)
 	group       func(kmsg.Request) (id string, single bool)
@@ -67,6 +72,7 @@ type row struct {
 	fillError   func(kmsg.Request, kmsg.Response, int16)
 	nextCode    func(kmsg.Response, cursor) (*int16, cursor)
 	split       func(kmsg.Request, [][]string) []kmsg.Request
+	filter      func(kmsg.Request, func(string) bool) kmsg.Request
 	merge       func(whole, part kmsg.Response)
 	nextBatch   func(kmsg.Request, int, Fits) (kmsg.Request, int)
 }
@@ -74,6 +80,7 @@ type row struct {
 // entry describes a request type Q and its response type R. Fields that do not apply are left unset.
 type entry[Q kmsg.Request, R kmsg.Response] struct {
 	Traits
+	acl         ACL // required
 	timeoutCode int16
 	joins       func(Q) (joins, isNew bool)           // see Joins
 	group       func(Q) string                        // the group id, if the request has no list
@@ -84,6 +91,7 @@ type entry[Q kmsg.Request, R kmsg.Response] struct {
 	list        interface {                           // set if the request can list several groups
 		Groups(Q) []string
 		Divide(Q, [][]string) []kmsg.Request
+		Filter(Q, func(string) bool) kmsg.Request
 		Piece(Q, int, Fits) (kmsg.Request, int)
 	}
 	minListVersion int16 // the first version with the list
@@ -91,7 +99,7 @@ type entry[Q kmsg.Request, R kmsg.Response] struct {
 
 func (e entry[Q, R]) row() *row {
 	r := &row{
-		Traits: e.Traits, timeoutCode: e.timeoutCode,
+		Traits: e.Traits, acl: e.acl, timeoutCode: e.timeoutCode,
 		joins:     func(kmsg.Request) (joins, isNew bool) { return },
 		group:     func(kmsg.Request) (string, bool) { return "", false },
 		groups:    func(kmsg.Request) []string { return nil },
@@ -130,6 +138,7 @@ func (e entry[Q, R]) row() *row {
 	if e.list != nil {
 		r.groups = func(req kmsg.Request) []string { return e.list.Groups(req.(Q)) }
 		r.split = func(req kmsg.Request, lists [][]string) []kmsg.Request { return e.list.Divide(req.(Q), lists) }
+		r.filter = func(req kmsg.Request, keep func(string) bool) kmsg.Request { return e.list.Filter(req.(Q), keep) }
 		r.nextBatch = func(req kmsg.Request, from int, fits Fits) (kmsg.Request, int) {
 			return e.list.Piece(req.(Q), from, fits)
 		}
@@ -149,6 +158,9 @@ func rowFor(key int16) *row {
 
 // TraitsOf returns the traits of a request.
 func TraitsOf(req kmsg.Request) Traits { return rowFor(req.Key()).Traits }
+
+// ACLOf returns the permission that a request requires. It is zero if the request is not a group request.
+func ACLOf(req kmsg.Request) ACL { return rowFor(req.Key()).acl }
 
 // ResponseTraits returns the traits of the request that resp responds to. resp may be nil.
 func ResponseTraits(resp kmsg.Response) Traits {
@@ -239,6 +251,12 @@ func HasError(resp kmsg.Response, code int16) (has bool) {
 // Split returns one request for each list of group ids. A request that cannot be split is repeated unchanged.
 func Split(req kmsg.Request, lists [][]string) []kmsg.Request {
 	return rowFor(req.Key()).split(req, lists)
+}
+
+// Filter returns a copy of a request with only the groups to keep, in request order. The request must list its groups,
+// as any does that names more than one.
+func Filter(req kmsg.Request, keep func(group string) bool) kmsg.Request {
+	return rowFor(req.Key()).filter(req, keep)
 }
 
 // NextBatch returns a request for the groups from index from on, in request order, for as long as they fit. next is the

@@ -46,6 +46,11 @@ func (l groupList[T, G]) Divide(req *T, lists [][]string) (parts []kmsg.Request)
 	return parts
 }
 
+func (l groupList[T, G]) Filter(req *T, keep func(string) bool) kmsg.Request {
+	kept, _ := Partition(*l.field(req), func(g *G) bool { return keep(l.name(g)) })
+	return l.withGroups(req, kept)
+}
+
 func (l groupList[T, G]) Piece(req *T, from int, fits Fits) (batch kmsg.Request, next int) {
 	groups := *l.field(req)
 	for next = from; next < len(groups); next++ {

@@ -5,10 +5,21 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+// The operations of the acl column.
+const (
+	read            = kmsg.ACLOperationRead
+	write           = kmsg.ACLOperationWrite
+	remove          = kmsg.ACLOperationDelete
+	describe        = kmsg.ACLOperationDescribe
+	describeConfigs = kmsg.ACLOperationDescribeConfigs
+	alterConfigs    = kmsg.ACLOperationAlterConfigs
+)
+
 // rows describes every request that the coordinator handles, by API key.
 var rows = map[int16]*row{
 	8: entry[*kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse]{
 		Traits: Traits{Deduplicated: true, WritesOffsets: true, Commits: true, Intent: "to commit"},
+		acl:    ACL{Group: read, Topics: read},
 		group:  func(q *kmsg.OffsetCommitRequest) string { return q.Group },
 		nextTopic: func(q *kmsg.OffsetCommitRequest, at cursor) (t Topic, next cursor, more bool) {
 			if at.outer == len(q.Topics) {
@@ -43,6 +54,7 @@ var rows = map[int16]*row{
 	}.row(),
 	9: entry[*kmsg.OffsetFetchRequest, *kmsg.OffsetFetchResponse]{
 		Traits:         Traits{Strategy: Batched, Fetches: true, Intent: "to fetch offsets"},
+		acl:            ACL{Group: describe, Topics: describe},
 		timeoutCode:    kerr.NotCoordinator.Code,
 		group:          func(q *kmsg.OffsetFetchRequest) string { return q.Group },
 		minListVersion: 8,
@@ -106,6 +118,7 @@ var rows = map[int16]*row{
 	}.row(),
 	11: entry[*kmsg.JoinGroupRequest, *kmsg.JoinGroupResponse]{
 		Traits: Traits{Waits: true, Intent: "to join"},
+		acl:    ACL{Group: read},
 		joins:  func(q *kmsg.JoinGroupRequest) (joins, isNew bool) { return true, q.MemberID == "" },
 		group:  func(q *kmsg.JoinGroupRequest) string { return q.Group },
 		fillError: func(q *kmsg.JoinGroupRequest, r *kmsg.JoinGroupResponse, _ int16) {
@@ -117,11 +130,13 @@ var rows = map[int16]*row{
 	}.row(),
 	12: entry[*kmsg.HeartbeatRequest, *kmsg.HeartbeatResponse]{
 		Traits:   Traits{Heartbeat: true, Intent: "to send a heartbeat"},
+		acl:      ACL{Group: read},
 		group:    func(q *kmsg.HeartbeatRequest) string { return q.Group },
 		nextCode: func(r *kmsg.HeartbeatResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	13: entry[*kmsg.LeaveGroupRequest, *kmsg.LeaveGroupResponse]{
 		Traits: Traits{Deduplicated: true},
+		acl:    ACL{Group: read},
 		group:  func(q *kmsg.LeaveGroupRequest) string { return q.Group },
 		nextCode: func(r *kmsg.LeaveGroupResponse, at cursor) (*int16, cursor) {
 			if at.outer < len(r.Members) {
@@ -135,12 +150,14 @@ var rows = map[int16]*row{
 	}.row(),
 	14: entry[*kmsg.SyncGroupRequest, *kmsg.SyncGroupResponse]{
 		Traits:    Traits{Waits: true, Intent: "to get its assignment"},
+		acl:       ACL{Group: read},
 		group:     func(q *kmsg.SyncGroupRequest) string { return q.Group },
 		fillError: func(_ *kmsg.SyncGroupRequest, r *kmsg.SyncGroupResponse, _ int16) { r.MemberAssignment = []byte{} },
 		nextCode:  func(r *kmsg.SyncGroupResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	15: entry[*kmsg.DescribeGroupsRequest, *kmsg.DescribeGroupsResponse]{
 		Traits: Traits{Strategy: Batched},
+		acl:    ACL{Group: describe},
 		list:   groupIDs(func(q *kmsg.DescribeGroupsRequest) *[]string { return &q.Groups }),
 		fillError: func(q *kmsg.DescribeGroupsRequest, r *kmsg.DescribeGroupsResponse, _ int16) {
 			for _, id := range q.Groups {
@@ -159,10 +176,12 @@ var rows = map[int16]*row{
 	}.row(),
 	16: entry[*kmsg.ListGroupsRequest, *kmsg.ListGroupsResponse]{
 		Traits:   Traits{Strategy: List},
+		acl:      ACL{Group: describe},
 		nextCode: func(r *kmsg.ListGroupsResponse, at cursor) (*int16, cursor) { return singleCode(&r.ErrorCode, at) },
 	}.row(),
 	28: entry[*kmsg.TxnOffsetCommitRequest, *kmsg.TxnOffsetCommitResponse]{
 		Traits: Traits{Strategy: Transaction, WritesOffsets: true, Commits: true, Intent: "to commit in a transaction"},
+		acl:    ACL{TransactionalID: write, Group: read, Topics: read},
 		group:  func(q *kmsg.TxnOffsetCommitRequest) string { return q.Group },
 		fillError: func(q *kmsg.TxnOffsetCommitRequest, r *kmsg.TxnOffsetCommitResponse, _ int16) {
 			for _, t := range q.Topics {
@@ -186,6 +205,7 @@ var rows = map[int16]*row{
 	}.row(),
 	32: entry[*kmsg.DescribeConfigsRequest, *kmsg.DescribeConfigsResponse]{
 		Traits: Traits{Strategy: Config},
+		acl:    ACL{Group: describeConfigs},
 		fillError: func(q *kmsg.DescribeConfigsRequest, r *kmsg.DescribeConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.DescribeConfigsResponseResource{
@@ -198,6 +218,7 @@ var rows = map[int16]*row{
 	}.row(),
 	33: entry[*kmsg.AlterConfigsRequest, *kmsg.AlterConfigsResponse]{
 		Traits: Traits{Strategy: Config},
+		acl:    ACL{Group: alterConfigs},
 		fillError: func(q *kmsg.AlterConfigsRequest, r *kmsg.AlterConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.AlterConfigsResponseResource{
@@ -210,6 +231,7 @@ var rows = map[int16]*row{
 	}.row(),
 	42: entry[*kmsg.DeleteGroupsRequest, *kmsg.DeleteGroupsResponse]{
 		Traits: Traits{Deduplicated: true, WritesOffsets: true},
+		acl:    ACL{Group: remove},
 		list:   groupIDs(func(q *kmsg.DeleteGroupsRequest) *[]string { return &q.Groups }),
 		fillError: func(q *kmsg.DeleteGroupsRequest, r *kmsg.DeleteGroupsResponse, _ int16) {
 			for _, id := range q.Groups {
@@ -226,6 +248,7 @@ var rows = map[int16]*row{
 	}.row(),
 	44: entry[*kmsg.IncrementalAlterConfigsRequest, *kmsg.IncrementalAlterConfigsResponse]{
 		Traits: Traits{Strategy: Config},
+		acl:    ACL{Group: alterConfigs},
 		fillError: func(q *kmsg.IncrementalAlterConfigsRequest, r *kmsg.IncrementalAlterConfigsResponse, code int16) {
 			for _, c := range q.Resources {
 				r.Resources = append(r.Resources, kmsg.IncrementalAlterConfigsResponseResource{
@@ -238,6 +261,7 @@ var rows = map[int16]*row{
 	}.row(),
 	47: entry[*kmsg.OffsetDeleteRequest, *kmsg.OffsetDeleteResponse]{
 		Traits: Traits{Deduplicated: true, WritesOffsets: true},
+		acl:    ACL{Group: remove, Topics: read},
 		group:  func(q *kmsg.OffsetDeleteRequest) string { return q.Group },
 		nextTopic: func(q *kmsg.OffsetDeleteRequest, at cursor) (t Topic, next cursor, more bool) {
 			if at.outer == len(q.Topics) {
@@ -253,6 +277,7 @@ var rows = map[int16]*row{
 	}.row(),
 	68: entry[*kmsg.ConsumerGroupHeartbeatRequest, *kmsg.ConsumerGroupHeartbeatResponse]{
 		Traits:      Traits{Heartbeat: true, Intent: "to join or send a heartbeat"},
+		acl:         ACL{Group: read, Topics: describe},
 		timeoutCode: kerr.CoordinatorLoadInProgress.Code,
 		joins: func(q *kmsg.ConsumerGroupHeartbeatRequest) (joins, isNew bool) {
 			return q.MemberEpoch == 0, q.MemberEpoch == 0
@@ -273,6 +298,7 @@ var rows = map[int16]*row{
 	}.row(),
 	69: entry[*kmsg.ConsumerGroupDescribeRequest, *kmsg.ConsumerGroupDescribeResponse]{
 		Traits: Traits{Strategy: Batched},
+		acl:    ACL{Group: describe, Topics: describe},
 		list:   groupIDs(func(q *kmsg.ConsumerGroupDescribeRequest) *[]string { return &q.Groups }),
 		fillError: func(q *kmsg.ConsumerGroupDescribeRequest, r *kmsg.ConsumerGroupDescribeResponse, _ int16) {
 			for _, id := range q.Groups {
@@ -293,6 +319,7 @@ var rows = map[int16]*row{
 	}.row(),
 	76: entry[*kmsg.ShareGroupHeartbeatRequest, *kmsg.ShareGroupHeartbeatResponse]{
 		Traits:      Traits{Strategy: AsShare, Heartbeat: true, Intent: "to join as a share group"},
+		acl:         ACL{Group: read, Topics: describe},
 		timeoutCode: kerr.CoordinatorLoadInProgress.Code,
 		group:       func(q *kmsg.ShareGroupHeartbeatRequest) string { return q.GroupID },
 		nextCode: func(r *kmsg.ShareGroupHeartbeatResponse, at cursor) (*int16, cursor) {
@@ -301,6 +328,7 @@ var rows = map[int16]*row{
 	}.row(),
 	77: entry[*kmsg.ShareGroupDescribeRequest, *kmsg.ShareGroupDescribeResponse]{
 		Traits: Traits{Strategy: Relay},
+		acl:    ACL{Group: describe, Topics: describe},
 		list:   groupIDs(func(q *kmsg.ShareGroupDescribeRequest) *[]string { return &q.GroupIDs }),
 		fillError: func(q *kmsg.ShareGroupDescribeRequest, r *kmsg.ShareGroupDescribeResponse, _ int16) {
 			for _, id := range q.GroupIDs {
@@ -321,6 +349,7 @@ var rows = map[int16]*row{
 	}.row(),
 	88: entry[*kmsg.StreamsGroupHeartbeatRequest, *kmsg.StreamsGroupHeartbeatResponse]{
 		Traits:      Traits{Strategy: AsStreams, Heartbeat: true, Intent: "to join as a streams group"},
+		acl:         ACL{Group: read, Topics: describe},
 		timeoutCode: kerr.CoordinatorLoadInProgress.Code,
 		group:       func(q *kmsg.StreamsGroupHeartbeatRequest) string { return q.Group },
 		nextCode: func(r *kmsg.StreamsGroupHeartbeatResponse, at cursor) (*int16, cursor) {
@@ -329,6 +358,7 @@ var rows = map[int16]*row{
 	}.row(),
 	89: entry[*kmsg.StreamsGroupDescribeRequest, *kmsg.StreamsGroupDescribeResponse]{
 		Traits: Traits{Strategy: Relay},
+		acl:    ACL{Group: describe, Topics: describe},
 		list:   groupIDs(func(q *kmsg.StreamsGroupDescribeRequest) *[]string { return &q.Groups }),
 		fillError: func(q *kmsg.StreamsGroupDescribeRequest, r *kmsg.StreamsGroupDescribeResponse, _ int16) {
 			for _, id := range q.Groups {
@@ -349,6 +379,7 @@ var rows = map[int16]*row{
 	}.row(),
 	90: entry[*kmsg.DescribeShareGroupOffsetsRequest, *kmsg.DescribeShareGroupOffsetsResponse]{
 		Traits: Traits{Strategy: Relay},
+		acl:    ACL{Group: describe, Topics: describe},
 		list: groupList[kmsg.DescribeShareGroupOffsetsRequest, kmsg.DescribeShareGroupOffsetsRequestGroup]{
 			field: func(q *kmsg.DescribeShareGroupOffsetsRequest) *[]kmsg.DescribeShareGroupOffsetsRequestGroup {
 				return &q.Groups
@@ -375,6 +406,7 @@ var rows = map[int16]*row{
 	}.row(),
 	91: entry[*kmsg.AlterShareGroupOffsetsRequest, *kmsg.AlterShareGroupOffsetsResponse]{
 		Traits: Traits{Strategy: AsShare},
+		acl:    ACL{Group: read, Topics: read},
 		group:  func(q *kmsg.AlterShareGroupOffsetsRequest) string { return q.GroupID },
 		nextCode: func(r *kmsg.AlterShareGroupOffsetsResponse, at cursor) (*int16, cursor) {
 			return singleCode(&r.ErrorCode, at)
@@ -382,6 +414,7 @@ var rows = map[int16]*row{
 	}.row(),
 	92: entry[*kmsg.DeleteShareGroupOffsetsRequest, *kmsg.DeleteShareGroupOffsetsResponse]{
 		Traits: Traits{Strategy: Relay},
+		acl:    ACL{Group: remove, Topics: read},
 		group:  func(q *kmsg.DeleteShareGroupOffsetsRequest) string { return q.GroupID },
 		nextCode: func(r *kmsg.DeleteShareGroupOffsetsResponse, at cursor) (*int16, cursor) {
 			return singleCode(&r.ErrorCode, at)
@@ -389,6 +422,7 @@ var rows = map[int16]*row{
 	}.row(),
 	93: entry[*kmsg.StreamsGroupTopologyDescriptionUpdateRequest, *kmsg.StreamsGroupTopologyDescriptionUpdateResponse]{
 		Traits: Traits{Strategy: Relay},
+		acl:    ACL{Group: read},
 		group:  func(q *kmsg.StreamsGroupTopologyDescriptionUpdateRequest) string { return q.Group },
 		nextCode: func(r *kmsg.StreamsGroupTopologyDescriptionUpdateResponse, at cursor) (*int16, cursor) {
 			return singleCode(&r.ErrorCode, at)

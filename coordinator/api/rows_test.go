@@ -68,6 +68,15 @@ func TestErrorResponseCarriesItsCode(t *testing.T) {
 	})
 }
 
+// Without one, --client-acls upstream would deny the request to everyone.
+func TestEveryRowRequiresAPermission(t *testing.T) {
+	for key, r := range rows {
+		if r.acl.Group == 0 {
+			t.Errorf("%s requires no permission on its groups", kmsg.NameForKey(key))
+		}
+	}
+}
+
 // containsCode reports whether any error code field in v has this code.
 func containsCode(v reflect.Value, code int64) bool {
 	switch v.Kind() {

@@ -155,6 +155,11 @@ func Leaderless(req kmsg.Request) kmsg.Response {
 	return rows[req.Key()].fail(req, kerr.NotLeaderForPartition.Code)
 }
 
+// Unauthorized returns the response to a log-reading request from a client without the permission for it.
+func Unauthorized(req kmsg.Request) kmsg.Response {
+	return rows[req.Key()].fail(req, kerr.TopicAuthorizationFailed.Code)
+}
+
 // shouldAskActive reports whether the request can be forwarded to a sidecar with a more current log.
 func (a *call) shouldAskActive() bool { return !a.fromPeer && !a.active.IsHere() }
 

@@ -316,6 +316,7 @@ func (s *Sidecar) openProxy() error {
 		Upstream:         s.config.Upstream.Seeds,
 		Dial:             security.Dialer(new(net.Dialer).DialContext),
 		Authenticate:     login,
+		CheckACLs:        c.CheckACLs,
 		MaxFrame:         int32(c.MaxFrame),
 		MaxGroupFrame:    maxGroupFrame,
 		MaxDecoded:       s.config.Memory / decodeMemoryDivisor,

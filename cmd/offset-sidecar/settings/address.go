@@ -94,10 +94,15 @@ func IsLoopback(host string) bool {
 }
 
 // ExposedLoginHint is the fix for a configuration for which [Config.ExposesLogin] is true.
-const ExposedLoginHint = "listen on 127.0.0.1, or restrict access to the client ports with a firewall or NetworkPolicy"
+const ExposedLoginHint = "listen on 127.0.0.1, set --client-acls upstream, " +
+	"or restrict access to the client ports with a firewall or NetworkPolicy"
 
-// ExposesLogin reports whether clients on other hosts can use the sidecar's upstream credentials.
+// ExposesLogin reports whether clients on other hosts can use the sidecar's upstream credentials. TLS on the
+// listener does not prevent that, because it does not authenticate clients.
 func (c *Config) ExposesLogin() bool {
+	if c.Proxy.CheckACLs {
+		return false
+	}
 	host, _, _ := net.SplitHostPort(c.Proxy.Listen)
 	return host != "" && !IsLoopback(host) && c.Upstream.Security.HasCredentials() // --listen :PORT binds loopback
 }

@@ -305,6 +305,9 @@ func (c *Config) Validate(upstreamNeeded bool) error {
 	if err := c.validatePeers(); err != nil {
 		return err
 	}
+	if err := c.validateClientACLs(); err != nil {
+		return err
+	}
 	if g := c.Coordinator.Group; g.MinSessionTimeout > g.MaxSessionTimeout {
 		return fmt.Errorf("--group-min-session-timeout %v is above --group-max-session-timeout %v",
 			g.MinSessionTimeout, g.MaxSessionTimeout)
@@ -313,6 +316,20 @@ func (c *Config) Validate(upstreamNeeded bool) error {
 		return err
 	}
 	return c.validatePorts()
+}
+
+// validateClientACLs rejects settings with which --client-acls upstream could be bypassed or cannot work.
+func (c *Config) validateClientACLs() error {
+	switch p := &c.Peers; {
+	case !c.Proxy.CheckACLs:
+	case p.Token == "" && !p.mutualTLS():
+		return fmt.Errorf("--client-acls upstream needs authenticated peers, also on loopback, because requests to " +
+			"--peer are not checked: set --join-token-file, or --peer-cert, --peer-key and --peer-ca")
+	case c.Mirror.Modes.Any() && !c.Upstream.Security.HasCredentials():
+		return fmt.Errorf("--client-acls upstream needs a login for the sidecar, which imports and mirrors offsets " +
+			"as itself: set --upstream-config to a file with credentials, or set --upstream-offsets off")
+	}
+	return nil
 }
 
 // validatePorts rejects two listeners on the same port, and an upstream address that is one of the listeners.

@@ -1,0 +1,166 @@
+package acl
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+type noTopics struct{}
+
+func (noTopics) TopicName([16]byte) (string, bool) { return "", false }
+
+// planFor returns the plan for a client that has exactly these permissions.
+func planFor(req kmsg.Request, granted ...Permission) Plan {
+	for k := (Check{Cache: new(Cache), Topics: noTopics{}}); ; {
+		if plan := k.Request(req); k.Complete() {
+			return plan
+		}
+		k.UnknownTopicIDs()
+		for _, q := range k.Questions() {
+			for _, p := range q.permissions {
+				k.Learn(Answers{p: slices.Contains(granted, p)})
+			}
+		}
+	}
+}
+
+// A request that names no resource must still prove the login, and every permission in the table must have a question.
+func TestEveryRequestAsksSomething(t *testing.T) {
+	for key := range int16(kmsg.MaxKey + 1) {
+		req := kmsg.RequestForKey(key)
+		if req == nil || api.ACLOf(req).Group == 0 && key != kmsg.FindCoordinator.Int16() {
+			continue
+		}
+		req.SetVersion(req.MaxVersion())
+		k := Check{Cache: new(Cache), Topics: noTopics{}}
+		if k.Request(req); len(k.Questions()) == 0 {
+			t.Errorf("%s is served without a question", kmsg.NameForKey(key))
+		}
+		if _, single := api.SingleGroup(req); single && planFor(req).Allowed != nil {
+			t.Errorf("%s is served without a permission", kmsg.NameForKey(key))
+		}
+	}
+	if plan := planFor(new(kmsg.ProduceRequest)); plan.Allowed != nil {
+		t.Error("a request without a row is served")
+	}
+}
+
+func TestEveryRequestForTheOffsetsTopicRequiresAPermission(t *testing.T) {
+	for key := range int16(kmsg.MaxKey + 1) {
+		if topic.Concerns(key) && offsetsTopicOperations[kmsg.Key(key)] == 0 {
+			t.Errorf("%s has no entry in offsetsTopicOperations", kmsg.NameForKey(key))
+		}
+	}
+}
+
+func TestCommandsRequirePermissions(t *testing.T) {
+	targets := []group.Target{{Topic: "t"}}
+	control := func(action group.Action) kmsg.Request {
+		return router.ControlRequest("g", &group.Command{Action: action, Targets: targets}, false)
+	}
+	asTopic := router.HomesRequest("here", []string{"g"}, false)
+	asTopic.Resources[0].ResourceType = kmsg.ConfigResourceTypeTopic
+	malformed := router.ControlRequest("g", nil, true)
+	malformed.Resources[0].Configs[0].Value = new("{")
+	readGroup, describeGroup := onGroup(read, "g"), onGroup(describe, "g")
+	for _, c := range []struct {
+		req   kmsg.Request
+		needs []Permission
+	}{
+		{router.HomesRequest("here", []string{"g"}, true), []Permission{describeGroup}},
+		{router.HomesRequest("here", []string{"g"}, false), []Permission{readGroup}},
+		{router.HomesRequest("upstream", []string{"g"}, false), []Permission{readGroup}},
+		{asTopic, []Permission{readGroup}},
+		{router.ControlRequest("g", nil, true), []Permission{describeGroup}},
+		{malformed, []Permission{readGroup}},
+		{control(group.PauseAction), []Permission{readGroup}},
+		{control(group.ResumeAction), []Permission{readGroup}},
+		{control(group.SeekAction), []Permission{readGroup, onTopic(read, "t")}},
+	} {
+		name, _ := json.Marshal(c.req)
+		if plan := planFor(c.req, c.needs...); plan.Allowed == nil || !plan.Unchanged() {
+			t.Errorf("%s is denied with %v", name, c.needs)
+		}
+		for i, p := range c.needs {
+			if plan := planFor(c.req, slices.Delete(slices.Clone(c.needs), i, i+1)...); plan.Allowed != nil {
+				t.Errorf("%s is allowed without %v", name, p)
+			}
+		}
+	}
+}
+
+// Reports and histories are for other sidecars. Removing a denied resource must not turn a request into one.
+func TestClientsGetNoReports(t *testing.T) {
+	for _, name := range []string{report.ConfigName, report.OneConfigName, report.HistoryConfigName} {
+		req := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{
+			{ResourceType: groupConfig, ResourceName: "g", ConfigNames: []string{name}},
+			{ResourceType: groupConfig, ResourceName: "denied"},
+		}}
+		if plan := planFor(req, onGroup(describeConfigs, "g")); plan.Allowed != nil {
+			t.Errorf("the coordinator gets %+v", plan.Allowed)
+		}
+	}
+}
+
+func TestUncheckableNamesAreDenied(t *testing.T) {
+	long := strings.Repeat("g", 1<<16+1) // a question's length field would wrap around to "g"
+	if plan := planFor(&kmsg.HeartbeatRequest{Group: long}, onGroup(read, long)); plan.Allowed != nil {
+		t.Error("a group id that no question can carry is allowed")
+	}
+	commit := &kmsg.OffsetCommitRequest{Version: 10, Group: "g", Topics: []kmsg.OffsetCommitRequestTopic{
+		{TopicID: [16]byte{1}, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{}}}}}
+	if plan := planFor(commit, onGroup(read, "g")); plan.Allowed != nil || api.FirstError(plan.Denied) != errUnknownTopicID {
+		t.Errorf("a commit for an unknown topic id has the plan %+v", plan)
+	}
+}
+
+func TestStreamsMemberMustBeAbleToCreateItsTopics(t *testing.T) {
+	req := &kmsg.StreamsGroupHeartbeatRequest{Group: "g", Topology: &kmsg.StreamsGroupHeartbeatRequestTopology{
+		Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{{StateChangelogTopics: []kmsg.TopicInfo{{Topic: "t"}}}},
+	}}
+	for p, want := range map[Permission]bool{onTopic(read, "t"): false, onTopic(create, "t"): true, onCluster(create): true} {
+		if got := planFor(req, onGroup(read, "g"), onTopic(describe, "t"), p).Allowed != nil; got != want {
+			t.Errorf("with %v: allowed is %t", p, got)
+		}
+	}
+}
+
+func TestOnlyKnownCodesGrantAPermission(t *testing.T) {
+	p := onGroup(read, "g")
+	q := questionsFor([]Permission{p})[0]
+	for code := int16(-1); code < 200; code++ {
+		answers, err := q.Answers(&kmsg.HeartbeatResponse{ErrorCode: code})
+		if answers[p] != slices.Contains([]int16{0, 14, 15, 16, 24, 25, 68, 69}, code) ||
+			(err == nil) != (answers[p] || code == kerr.GroupAuthorizationFailed.Code) {
+			t.Errorf("code %d: %v, %v", code, answers, err)
+		}
+	}
+	for _, p := range []Permission{onGroup(describe, "g"), onGroup(alterConfigs, "g"), onTopic(read, "t"), onCluster(describe)} {
+		q := questionsFor([]Permission{p})[0]
+		if answers, err := q.Answers(q.Request.ResponseKind()); err == nil {
+			t.Errorf("an empty response gives %v", answers)
+		}
+	}
+}
+
+func TestCacheIsLimited(t *testing.T) {
+	var c Cache
+	for i := range 50_000 {
+		c.Store(Answers{onGroup(read, fmt.Sprint(i)): true}, time.Time{})
+	}
+	if n := len(c.grants); n == 0 || n > maxCacheBytes/entryBytes {
+		t.Errorf("the cache has %d entries", n)
+	}
+}

@@ -1,0 +1,216 @@
+package acl
+
+import (
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const (
+	// RefreshAfter is the age at which a granted permission is asked for again, while it stays in use.
+	RefreshAfter = 30 * time.Second
+	// ExpireAfter is the age at which it is no longer used, and so the longest time that a revocation takes.
+	ExpireAfter = 60 * time.Second
+
+	maxCacheBytes = 1 << 20 // per connection; about 7,000 permissions
+	entryBytes    = 128     // memory of a cache entry without its names
+)
+
+const (
+	groupResource   = kmsg.ACLResourceTypeGroup
+	topicResource   = kmsg.ACLResourceTypeTopic
+	clusterResource = kmsg.ACLResourceTypeCluster
+	txnResource     = kmsg.ACLResourceTypeTransactionalId
+
+	read            = kmsg.ACLOperationRead
+	create          = kmsg.ACLOperationCreate
+	remove          = kmsg.ACLOperationDelete
+	alter           = kmsg.ACLOperationAlter
+	describe        = kmsg.ACLOperationDescribe
+	describeConfigs = kmsg.ACLOperationDescribeConfigs
+	alterConfigs    = kmsg.ACLOperationAlterConfigs
+)
+
+// Permission is an operation on a resource.
+type Permission struct {
+	Operation kmsg.ACLOperation
+	Resource  kmsg.ACLResourceType
+	Name      string
+	group     string // for a transactional id: the group of the request, which the question must name too
+}
+
+// String returns a text such as `READ on GROUP "billing"`.
+func (p Permission) String() string {
+	return fmt.Sprintf("%v on %v %.200q", p.Operation, p.Resource, p.Name)
+}
+
+// Answers says which permissions the client has.
+type Answers map[Permission]bool
+
+// Cache holds the permissions that one login was granted. Denials are not kept, so a new ACL applies at once. The zero
+// value is empty.
+type Cache struct {
+	grants map[Permission]grant
+	bytes  int // never less than the memory of grants
+}
+
+type grant struct {
+	askedAt    time.Time
+	refreshing bool
+}
+
+// Store records the answers to a question that was sent at askedAt. A full cache starts again empty.
+func (c *Cache) Store(answers Answers, askedAt time.Time) {
+	for p, allowed := range answers {
+		if !allowed {
+			delete(c.grants, p)
+			continue
+		}
+		if _, known := c.grants[p]; !known {
+			size := entryBytes + len(p.Name) + len(p.group)
+			if c.bytes += size; c.grants == nil || c.bytes > maxCacheBytes {
+				c.grants, c.bytes = map[Permission]grant{}, size
+			}
+		}
+		c.grants[p] = grant{askedAt: askedAt}
+	}
+}
+
+// Check decides one request and its response.
+type Check struct {
+	Cache  *Cache
+	Now    time.Time
+	Topics interface {
+		TopicName(id [16]byte) (string, bool)
+	}
+
+	answers    Answers // to this check's own questions; they hold however long it takes
+	missing    []Permission
+	stale      []Permission
+	unknownIDs [][16]byte
+	denial     Permission // the first one
+	lookedUp   bool       // ids that are still unknown do not exist
+	consulted  bool       // some permission was needed
+}
+
+// Complete reports whether the last result rests on answers only, without assumptions.
+func (k *Check) Complete() bool { return len(k.missing) == 0 && len(k.unknownIDs) == 0 }
+
+// Denial returns the first permission that the client was found to lack, if any.
+func (k *Check) Denial() (Permission, bool) { return k.denial, k.denial.Operation != 0 }
+
+// Questions returns what the upstream must answer before the check is repeated.
+func (k *Check) Questions() []Question {
+	missing := k.missing
+	k.missing = nil
+	return questionsFor(missing)
+}
+
+// UnknownTopicIDs returns the ids that the caller must look up before the check is repeated.
+func (k *Check) UnknownTopicIDs() [][16]byte {
+	ids := k.unknownIDs
+	k.unknownIDs, k.lookedUp = nil, k.lookedUp || len(ids) > 0
+	return ids
+}
+
+// Refreshes returns the questions for permissions that were used and will expire soon. Nothing waits for their
+// answers, which belong in the cache.
+func (k *Check) Refreshes() []Question {
+	stale := k.stale
+	k.stale = nil
+	return questionsFor(stale)
+}
+
+// Learn records the answers to one of the check's questions.
+func (k *Check) Learn(answers Answers) {
+	if k.answers == nil {
+		k.answers = Answers{}
+	}
+	for p, allowed := range answers {
+		k.answers[p] = allowed
+	}
+}
+
+// allows reports whether the client has a permission, or true if that is not known yet.
+func (k *Check) allows(p Permission) bool {
+	if p.Operation == 0 || len(p.Name) > math.MaxInt16 || len(p.group) > math.MaxInt16 {
+		return false // no question can express it
+	}
+	k.consulted = true
+	if allowed, answered := k.answers[p]; answered {
+		if !allowed && k.denial.Operation == 0 {
+			k.denial = p
+		}
+		return allowed
+	}
+	g, cached := k.Cache.grants[p]
+	switch age := k.Now.Sub(g.askedAt); {
+	case !cached || age >= ExpireAfter:
+		k.missing = append(k.missing, p)
+	case age >= RefreshAfter && !g.refreshing:
+		k.Cache.grants[p] = grant{askedAt: g.askedAt, refreshing: true}
+		k.stale = append(k.stale, p)
+	}
+	return true
+}
+
+func onGroup(op kmsg.ACLOperation, id string) Permission {
+	return Permission{Operation: op, Resource: groupResource, Name: id}
+}
+
+func onTopic(op kmsg.ACLOperation, name string) Permission {
+	return Permission{Operation: op, Resource: topicResource, Name: name}
+}
+
+func onCluster(op kmsg.ACLOperation) Permission {
+	return Permission{Operation: op, Resource: clusterResource}
+}
+
+// operations returns those of ops that the client may perform on a resource, as a bit field (KIP-430).
+func (k *Check) operations(resource kmsg.ACLResourceType, name string, ops ...kmsg.ACLOperation) (bits int32) {
+	for _, op := range ops {
+		if k.allows(Permission{Operation: op, Resource: resource, Name: name}) {
+			bits |= 1 << op
+		}
+	}
+	return bits
+}
+
+// topicError returns the error code for an operation on a topic, which is given by name or else by id.
+func (k *Check) topicError(op kmsg.ACLOperation, name string, id [16]byte) int16 {
+	if name == "" && id != [16]byte{} {
+		var known bool
+		switch name, known = k.Topics.TopicName(id); {
+		case known:
+		case k.lookedUp:
+			return errUnknownTopicID // the active sidecar might know it, so it must not get there
+		default:
+			k.unknownIDs = append(k.unknownIDs, id)
+			return 0
+		}
+	}
+	if !k.allows(onTopic(op, name)) {
+		return errTopicDenied
+	}
+	return 0
+}
+
+// allowsTopics reports whether the client may perform an operation on all of the topics.
+func (k *Check) allowsTopics(op kmsg.ACLOperation, names []string) bool {
+	for _, name := range names {
+		if !k.allows(onTopic(op, name)) {
+			return false
+		}
+	}
+	return true
+}
+
+// requireLogin makes a request that needs no permission ask for one, because only an answer proves the login.
+func (k *Check) requireLogin() {
+	if !k.consulted {
+		k.allows(onCluster(describe))
+		k.consulted = false
+	}
+}

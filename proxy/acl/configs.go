@@ -1,0 +1,138 @@
+package acl
+
+import (
+	"encoding/json"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The coordinator would forward the resources that are not groups with the sidecar's login. They go upstream with the
+// client's instead.
+
+// planConfigs divides a configuration request between the coordinator, the upstream and denials.
+func (k *Check) planConfigs(request kmsg.Request, op kmsg.ACLOperation) Plan {
+	switch req := request.(type) {
+	case *kmsg.DescribeConfigsRequest:
+		return k.planDescribeConfigs(req, op)
+	case *kmsg.AlterConfigsRequest:
+		return k.planAlterConfigs(req, op)
+	}
+	return k.planIncrementalAlter(request.(*kmsg.IncrementalAlterConfigsRequest), op)
+}
+
+// planOf returns a plan with those of the three parts that have resources.
+func planOf(ours, theirs kmsg.Request, denied kmsg.Response, nOurs, nTheirs, nDenied int) (plan Plan) {
+	if nOurs > 0 {
+		plan.Allowed = ours
+	}
+	if nTheirs > 0 {
+		plan.Upstream = theirs
+	}
+	if nDenied > 0 || nOurs+nTheirs == 0 {
+		plan.Denied = denied
+	}
+	return plan
+}
+
+func (k *Check) planDescribeConfigs(req *kmsg.DescribeConfigsRequest, op kmsg.ACLOperation) Plan {
+	ours, theirs, denied := *req, *req, req.ResponseKind().(*kmsg.DescribeConfigsResponse)
+	ours.Resources, theirs.Resources = nil, nil
+	for i, r := range req.Resources {
+		// Reports are for other sidecars only. One must not be left over when the other resources are taken out.
+		isReport := report.IsRequest(&kmsg.DescribeConfigsRequest{Resources: req.Resources[i : i+1]})
+		switch {
+		case !router.IsGroup(r.ResourceType) || isReport:
+			theirs.Resources = append(theirs.Resources, r)
+		case k.allows(onGroup(op, r.ResourceName)):
+			ours.Resources = append(ours.Resources, r)
+		default:
+			denied.Resources = append(denied.Resources, kmsg.DescribeConfigsResponseResource{
+				ResourceType: r.ResourceType, ResourceName: r.ResourceName,
+				ErrorCode: errGroupDenied, ErrorMessage: message(errGroupDenied),
+			})
+		}
+	}
+	return planOf(&ours, &theirs, denied, len(ours.Resources), len(theirs.Resources), len(denied.Resources))
+}
+
+func (k *Check) planAlterConfigs(req *kmsg.AlterConfigsRequest, op kmsg.ACLOperation) Plan {
+	ours, theirs, denied := *req, *req, req.ResponseKind().(*kmsg.AlterConfigsResponse)
+	ours.Resources, theirs.Resources = nil, nil
+	for _, r := range req.Resources {
+		switch {
+		case !router.IsGroup(r.ResourceType):
+			theirs.Resources = append(theirs.Resources, r)
+		case k.allows(onGroup(op, r.ResourceName)):
+			ours.Resources = append(ours.Resources, r)
+		default:
+			denied.Resources = append(denied.Resources, kmsg.AlterConfigsResponseResource{
+				ResourceType: r.ResourceType, ResourceName: r.ResourceName,
+				ErrorCode: errGroupDenied, ErrorMessage: message(errGroupDenied),
+			})
+		}
+	}
+	return planOf(&ours, &theirs, denied, len(ours.Resources), len(theirs.Resources), len(denied.Resources))
+}
+
+func (k *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, op kmsg.ACLOperation) Plan {
+	ours, theirs, denied := *req, *req, req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
+	ours.Resources, theirs.Resources = nil, nil
+	for i, r := range req.Resources {
+		var code int16
+		text := message(errGroupDenied)
+		switch {
+		case router.IsCommand(&kmsg.IncrementalAlterConfigsRequest{Resources: req.Resources[i : i+1]}):
+			// The coordinator takes it for a group, whatever its type.
+			code, text = k.commandError(&r, req.ValidateOnly)
+		case !router.IsGroup(r.ResourceType):
+			theirs.Resources = append(theirs.Resources, r)
+			continue
+		case !k.allows(onGroup(op, r.ResourceName)):
+			code = errGroupDenied
+		}
+		if code == 0 {
+			ours.Resources = append(ours.Resources, r)
+			continue
+		}
+		denied.Resources = append(denied.Resources, kmsg.IncrementalAlterConfigsResponseResource{
+			ResourceType: r.ResourceType, ResourceName: r.ResourceName, ErrorCode: code, ErrorMessage: text,
+		})
+	}
+	return planOf(&ours, &theirs, denied, len(ours.Resources), len(theirs.Resources), len(denied.Resources))
+}
+
+// commandError returns the error code and message for an operator's command. Asking for a group's owner or state needs
+// Describe. Adopting, handing over, pausing and resuming need Read, with which a client could also remove the group's
+// members. A seek needs what a commit needs.
+func (k *Check) commandError(r *kmsg.IncrementalAlterConfigsRequestResource, validateOnly bool) (int16, *string) {
+	op, topics := describe, []string(nil)
+	for _, c := range r.Configs {
+		var cmd *group.Command
+		switch {
+		case c.Name == router.HomeConfig && validateOnly:
+		case c.Name != router.ControlConfig || c.Value == nil || json.Unmarshal([]byte(*c.Value), &cmd) != nil:
+			op = read
+		case cmd == nil:
+		case cmd.Action == group.PauseAction || cmd.Action == group.ResumeAction:
+			op = read
+		default:
+			op = read
+			for _, t := range cmd.Targets {
+				topics = append(topics, t.Topic)
+			}
+		}
+	}
+	lacks := func(p Permission) *string { return new("not authorized: your login needs an ACL for " + p.String()) }
+	if p := onGroup(op, r.ResourceName); !k.allows(p) {
+		return errGroupDenied, lacks(p)
+	}
+	for _, name := range topics {
+		if p := onTopic(read, name); !k.allows(p) {
+			return errTopicDenied, lacks(p)
+		}
+	}
+	return 0, nil
+}

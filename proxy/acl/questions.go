@@ -1,0 +1,209 @@
+package acl
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// maxBatch limits the resources in one question.
+const maxBatch = 500
+
+// groupConfig is Kafka's config resource type GROUP.
+const groupConfig kmsg.ConfigResourceType = 32
+
+var (
+	errGroupDenied    = kerr.GroupAuthorizationFailed.Code
+	errTopicDenied    = kerr.TopicAuthorizationFailed.Code
+	errTxnDenied      = kerr.TransactionalIDAuthorizationFailed.Code
+	errUnknownTopicID = kerr.UnknownTopicID.Code
+)
+
+// ErrNotLoggedIn means that the upstream rejected a question because the client has not finished its login.
+var ErrNotLoggedIn = errors.New("the client has not finished its SASL login")
+
+// Question is a request that changes nothing, and whose response shows whether the sender has some permissions.
+type Question struct {
+	Request     kmsg.Request
+	permissions []Permission
+}
+
+// questionsFor returns the questions for a list of permissions, which may have duplicates.
+func questionsFor(permissions []Permission) (questions []Question) {
+	if len(permissions) == 0 {
+		return nil
+	}
+	seen := map[Permission]bool{}
+	batches := map[kmsg.Key]int{} // the index of the latest question of each kind
+	for _, p := range permissions {
+		if seen[p] {
+			continue
+		}
+		seen[p] = true
+		key, batched := questionKey(p)
+		i, open := batches[key]
+		if !batched || !open || len(questions[i].permissions) == maxBatch {
+			i, questions = len(questions), append(questions, Question{Request: key.Request()})
+			batches[key] = i
+		}
+		questions[i].add(p)
+	}
+	return questions
+}
+
+// questionKey returns the API that checks a permission first, and whether it takes a list of resources.
+func questionKey(p Permission) (_ kmsg.Key, batched bool) {
+	switch {
+	case p.Resource == txnResource:
+		return kmsg.AddOffsetsToTxn, false
+	case p.Resource != groupResource:
+		return kmsg.Metadata, true
+	case p.Operation == read:
+		return kmsg.Heartbeat, false
+	case p.Operation == remove:
+		return kmsg.OffsetDelete, false
+	case p.Operation == describe:
+		return kmsg.DescribeGroups, true
+	case p.Operation == describeConfigs:
+		return kmsg.DescribeConfigs, true
+	case p.Operation == alterConfigs:
+		return kmsg.IncrementalAlterConfigs, true
+	}
+	panic(fmt.Sprint("acl: no question for ", p))
+}
+
+// add adds a permission to the question. Every Kafka from 2.4 on has the versions used.
+func (q *Question) add(p Permission) {
+	q.permissions = append(q.permissions, p)
+	switch req := q.Request.(type) {
+	case *kmsg.HeartbeatRequest: // no member has an empty id
+		req.Group, req.Generation = p.Name, -1
+	case *kmsg.OffsetDeleteRequest: // without topics
+		req.Group = p.Name
+	case *kmsg.AddOffsetsToTxnRequest: // no producer has this id
+		req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = p.Name, p.group, -1, -1
+	case *kmsg.DescribeGroupsRequest:
+		req.Version, req.Groups = 4, append(req.Groups, p.Name)
+	case *kmsg.DescribeConfigsRequest:
+		req.Version, req.Resources = 1, append(req.Resources, kmsg.DescribeConfigsRequestResource{
+			ResourceType: groupConfig, ResourceName: p.Name, ConfigNames: []string{"consumer.session.timeout.ms"},
+		})
+	case *kmsg.IncrementalAlterConfigsRequest:
+		req.ValidateOnly, req.Resources = true, append(req.Resources, kmsg.IncrementalAlterConfigsRequestResource{
+			ResourceType: groupConfig, ResourceName: p.Name,
+		})
+	case *kmsg.MetadataRequest:
+		req.Version, req.AllowAutoTopicCreation, req.IncludeTopicAuthorizedOperations = 8, false, true
+		if req.Topics == nil {
+			req.Topics = []kmsg.MetadataRequestTopic{} // nil would mean all
+		}
+		if p.Resource == clusterResource {
+			req.IncludeClusterAuthorizedOperations = true
+		} else {
+			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &p.Name})
+		}
+	}
+}
+
+// Answers interprets the response to the question. Only a known error code grants a permission. A response that
+// neither grants nor denies each of them is an error, after which the client must be disconnected.
+func (q Question) Answers(response kmsg.Response) (Answers, error) {
+	answers := Answers{}
+	for _, p := range q.permissions {
+		allowed, err := answer(p, response)
+		if errors.Is(err, kerr.IllegalSaslState) {
+			return nil, ErrNotLoggedIn
+		} else if err != nil {
+			return nil, fmt.Errorf("%s request for %v: %w", kmsg.NameForKey(q.Request.Key()), p, err)
+		}
+		answers[p] = allowed
+	}
+	return answers, nil
+}
+
+var errOmitted = errors.New("the response omits the resource")
+
+// Errors that a broker returns only after it has authorized the request.
+var (
+	fromCoordinator = []error{nil, kerr.NotCoordinator, kerr.CoordinatorNotAvailable, kerr.CoordinatorLoadInProgress}
+	forGroup        = append(slices.Clip(fromCoordinator),
+		kerr.UnknownMemberID, kerr.GroupIDNotFound, kerr.InvalidGroupID, kerr.NonEmptyGroup)
+	// The group is checked after the transactional id, and separately by the caller.
+	forTransaction = append(slices.Clip(fromCoordinator),
+		kerr.InvalidProducerIDMapping, kerr.GroupAuthorizationFailed)
+	forTopic = []error{nil, kerr.UnknownTopicOrPartition, kerr.LeaderNotAvailable, kerr.InvalidTopicException}
+)
+
+func answer(p Permission, response kmsg.Response) (bool, error) {
+	switch resp := response.(type) {
+	case *kmsg.HeartbeatResponse:
+		return interpret(resp.ErrorCode, errGroupDenied, forGroup)
+	case *kmsg.OffsetDeleteResponse:
+		return interpret(resp.ErrorCode, errGroupDenied, forGroup)
+	case *kmsg.AddOffsetsToTxnResponse:
+		return interpret(resp.ErrorCode, errTxnDenied, forTransaction)
+	case *kmsg.DescribeGroupsResponse:
+		for _, g := range resp.Groups {
+			if g.Group == p.Name {
+				return interpret(g.ErrorCode, errGroupDenied, forGroup)
+			}
+		}
+	case *kmsg.DescribeConfigsResponse:
+		for _, r := range resp.Resources {
+			if r.ResourceName == p.Name {
+				return interpretConfig(r.ErrorCode)
+			}
+		}
+	case *kmsg.IncrementalAlterConfigsResponse:
+		for _, r := range resp.Resources {
+			if r.ResourceName == p.Name {
+				return interpretConfig(r.ErrorCode)
+			}
+		}
+	case *kmsg.MetadataResponse:
+		return interpretMetadata(p, resp)
+	}
+	return false, errOmitted
+}
+
+func interpret(code, denied int16, granted []error) (bool, error) {
+	switch err := kerr.ErrorForCode(code); {
+	case code == denied:
+		return false, nil
+	case slices.Contains(granted, err):
+		return true, nil
+	default:
+		return false, err
+	}
+}
+
+// interpretConfig is interpret for a group's configuration. A broker without that resource type lets nobody use it.
+func interpretConfig(code int16) (bool, error) {
+	if code == kerr.InvalidRequest.Code {
+		return false, nil
+	}
+	return interpret(code, errGroupDenied, []error{nil})
+}
+
+func interpretMetadata(p Permission, resp *kmsg.MetadataResponse) (bool, error) {
+	if p.Resource == clusterResource {
+		if len(resp.Brokers) == 0 { // the response has no field for the error code
+			return false, ErrNotLoggedIn
+		}
+		return resp.AuthorizedOperations&(1<<p.Operation) != 0, nil
+	}
+	for i := range resp.Topics {
+		t := &resp.Topics[i]
+		if t.Topic == nil || *t.Topic != p.Name {
+			continue
+		}
+		visible, err := interpret(t.ErrorCode, errTopicDenied, forTopic)
+		// Creating a topic that exists does nothing, so it needs no permission.
+		needless := p.Operation == create && t.ErrorCode == 0
+		return visible && (p.Operation == describe || needless || t.AuthorizedOperations&(1<<p.Operation) != 0), err
+	}
+	return false, errOmitted
+}

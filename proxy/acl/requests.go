@@ -1,0 +1,314 @@
+package acl
+
+import (
+	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Plan says how to serve a request.
+type Plan struct {
+	// Allowed is the part for the sidecars to execute: the request itself, a reduced copy, or nil.
+	Allowed kmsg.Request
+	// Upstream is the part to send on the client's own upstream connection, or nil.
+	Upstream kmsg.Request
+	// Denied is the response to the rest, or nil.
+	Denied kmsg.Response
+	// Reveals is true if the response to Allowed must pass through [Check.Response].
+	Reveals bool
+}
+
+// Unchanged reports whether the request is served as it would be without ACLs.
+func (p Plan) Unchanged() bool { return p.Denied == nil && p.Upstream == nil && !p.Reveals }
+
+func deny(req kmsg.Request, code int16) Plan { return Plan{Denied: api.ErrorResponse(req, code)} }
+
+// Request returns the plan for a request, which it does not change.
+func (k *Check) Request(req kmsg.Request) Plan {
+	plan := k.plan(req)
+	k.requireLogin()
+	return plan
+}
+
+// plan checks the transactional id, then the groups, then the topics, as Kafka does.
+func (k *Check) plan(request kmsg.Request) Plan {
+	need := api.ACLOf(request)
+	switch req := request.(type) {
+	case *kmsg.FindCoordinatorRequest:
+		if req.CoordinatorType != 0 {
+			return Plan{Allowed: req} // it is rejected
+		}
+		k.consulted = k.consulted || req.Version < 4 || len(req.CoordinatorKeys) > 0 // for the response
+		return Plan{Allowed: req, Reveals: true}
+	case *kmsg.ListGroupsRequest:
+		return Plan{Allowed: req, Reveals: !k.allows(onCluster(describe))}
+	case *kmsg.DescribeConfigsRequest, *kmsg.AlterConfigsRequest, *kmsg.IncrementalAlterConfigsRequest:
+		return k.planConfigs(req, need.Group)
+	case *kmsg.AddOffsetsToTxnRequest: // only if the proxy rejects it; otherwise the broker checks it
+		need = api.ACLOf(new(kmsg.TxnOffsetCommitRequest))
+		if code := k.transactionError(need, req.TransactionalID, req.Group); code != 0 {
+			return Plan{Denied: &kmsg.AddOffsetsToTxnResponse{Version: req.Version, ErrorCode: code}}
+		}
+		return Plan{Allowed: req}
+	case *kmsg.TxnOffsetCommitRequest:
+		if code := k.transactionError(need, req.TransactionalID, req.Group); code != 0 {
+			return deny(req, code)
+		}
+	}
+	if need.Group == 0 {
+		return deny(request, errGroupDenied)
+	}
+	plan := k.planGroups(request, need.Group)
+	if plan.Allowed != nil && need.Topics != 0 {
+		k.planTopics(&plan, need.Topics)
+	}
+	if req, ok := plan.Allowed.(*kmsg.DescribeGroupsRequest); ok {
+		plan.Reveals = req.IncludeAuthorizedOperations
+	}
+	return plan
+}
+
+func (k *Check) transactionError(need api.ACL, transactionalID, group string) int16 {
+	switch {
+	case transactionalID == "", !k.allows(Permission{need.TransactionalID, txnResource, transactionalID, group}):
+		return errTxnDenied
+	case !k.allows(onGroup(need.Group, group)):
+		return errGroupDenied
+	}
+	return 0
+}
+
+// planGroups divides a request between the groups that the client may use and the others.
+func (k *Check) planGroups(req kmsg.Request, op kmsg.ACLOperation) Plan {
+	if id, single := api.SingleGroup(req); single {
+		if !k.allows(onGroup(op, id)) {
+			return deny(req, errGroupDenied)
+		}
+		return Plan{Allowed: req}
+	}
+	ids, denied := api.GroupsOf(req), map[string]bool{}
+	for _, id := range ids {
+		if !k.allows(onGroup(op, id)) {
+			denied[id] = true
+		}
+	}
+	if len(denied) == 0 {
+		return Plan{Allowed: req}
+	}
+	plan := deny(api.Filter(req, func(id string) bool { return denied[id] }), errGroupDenied)
+	if len(denied) < len(ids) {
+		plan.Allowed = api.Filter(req, func(id string) bool { return !denied[id] })
+	}
+	return plan
+}
+
+// planTopics checks the topics of plan.Allowed.
+func (k *Check) planTopics(plan *Plan, op kmsg.ACLOperation) {
+	switch req := plan.Allowed.(type) {
+	case *kmsg.OffsetCommitRequest:
+		*plan = k.planCommit(req, op)
+	case *kmsg.TxnOffsetCommitRequest:
+		*plan = k.planTxnCommit(req, op)
+	case *kmsg.OffsetDeleteRequest:
+		*plan = k.planOffsetDelete(req, op)
+	case *kmsg.AlterShareGroupOffsetsRequest:
+		*plan = k.planAlterShareOffsets(req, op)
+	case *kmsg.DeleteShareGroupOffsetsRequest:
+		*plan = k.planDeleteShareOffsets(req, op)
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		plan.Reveals = true // the member may have a pattern, which the coordinator resolves as the sidecar
+		if !k.allowsTopics(op, req.SubscribedTopicNames) {
+			*plan = deny(req, errTopicDenied)
+		}
+	case *kmsg.ShareGroupHeartbeatRequest:
+		if !k.allowsTopics(op, req.SubscribedTopicNames) {
+			*plan = deny(req, errTopicDenied)
+		}
+	case *kmsg.StreamsGroupHeartbeatRequest:
+		if req.Topology != nil && !k.allowsTopology(op, req.Topology) {
+			*plan = deny(req, errTopicDenied)
+		}
+	default: // it only reads, and the topics are checked in the response
+		plan.Reveals = true
+	}
+}
+
+// allowsTopology reports whether the client may use the topics of a streams group.
+//
+// Unlike Kafka: a member that may not create a missing internal topic is rejected, instead of waiting for the topic.
+// The broker would create it with the permissions of the sidecar, which relays the heartbeat.
+func (k *Check) allowsTopology(op kmsg.ACLOperation, topology *kmsg.StreamsGroupHeartbeatRequestTopology) bool {
+	for _, s := range topology.Subtopologies {
+		internal := topicNames(s.RepartitionSourceTopics, s.StateChangelogTopics)
+		if !k.allowsTopics(op, slices.Concat(s.SourceTopics, s.RepartitionSinkTopics, internal)) ||
+			!k.allowsTopics(create, internal) && !k.allows(onCluster(create)) {
+			return false
+		}
+	}
+	return true
+}
+
+func topicNames(lists ...[]kmsg.TopicInfo) (names []string) {
+	for _, t := range slices.Concat(lists...) {
+		names = append(names, t.Topic)
+	}
+	return names
+}
+
+// without returns the elements that denied does not report, in all itself if that is all of them.
+func without[T any](all []T, denied func(*T) bool) []T {
+	for i := range all {
+		if denied(&all[i]) {
+			_, rest := api.Partition(all[i+1:], denied)
+			return append(all[:i:i], rest...)
+		}
+	}
+	return all
+}
+
+func (k *Check) planCommit(req *kmsg.OffsetCommitRequest, op kmsg.ACLOperation) Plan {
+	var denied []kmsg.OffsetCommitResponseTopic
+	topics := without(req.Topics, func(t *kmsg.OffsetCommitRequestTopic) bool {
+		code := k.topicError(op, t.Topic, t.TopicID)
+		if code != 0 {
+			one := &kmsg.OffsetCommitRequest{Topics: []kmsg.OffsetCommitRequestTopic{*t}}
+			denied = append(denied, api.ErrorResponse(one, code).(*kmsg.OffsetCommitResponse).Topics...)
+		}
+		return code != 0
+	})
+	if denied == nil {
+		return Plan{Allowed: req}
+	}
+	plan, rest := Plan{Denied: &kmsg.OffsetCommitResponse{Version: req.Version, Topics: denied}}, *req
+	if rest.Topics = topics; len(topics) > 0 {
+		plan.Allowed = &rest
+	}
+	return plan
+}
+
+func (k *Check) planTxnCommit(req *kmsg.TxnOffsetCommitRequest, op kmsg.ACLOperation) Plan {
+	var denied []kmsg.TxnOffsetCommitResponseTopic
+	topics := without(req.Topics, func(t *kmsg.TxnOffsetCommitRequestTopic) bool {
+		code := k.topicError(op, t.Topic, t.TopicID)
+		if code != 0 {
+			one := &kmsg.TxnOffsetCommitRequest{Topics: []kmsg.TxnOffsetCommitRequestTopic{*t}}
+			denied = append(denied, api.ErrorResponse(one, code).(*kmsg.TxnOffsetCommitResponse).Topics...)
+		}
+		return code != 0
+	})
+	if denied == nil {
+		return Plan{Allowed: req}
+	}
+	plan, rest := Plan{Denied: &kmsg.TxnOffsetCommitResponse{Version: req.Version, Topics: denied}}, *req
+	if rest.Topics = topics; len(topics) > 0 {
+		plan.Allowed = &rest
+	}
+	return plan
+}
+
+// planOffsetDelete keeps a request without topics, because an error for the group takes precedence over theirs.
+func (k *Check) planOffsetDelete(req *kmsg.OffsetDeleteRequest, op kmsg.ACLOperation) Plan {
+	denied, rest := req.ResponseKind().(*kmsg.OffsetDeleteResponse), *req
+	rest.Topics = without(req.Topics, func(t *kmsg.OffsetDeleteRequestTopic) bool {
+		if k.allows(onTopic(op, t.Topic)) {
+			return false
+		}
+		out := kmsg.OffsetDeleteResponseTopic{Topic: t.Topic}
+		for _, p := range t.Partitions {
+			out.Partitions = append(out.Partitions,
+				kmsg.OffsetDeleteResponseTopicPartition{Partition: p.Partition, ErrorCode: errTopicDenied})
+		}
+		denied.Topics = append(denied.Topics, out)
+		return true
+	})
+	if denied.Topics == nil {
+		return Plan{Allowed: req}
+	}
+	return Plan{Allowed: &rest, Denied: denied}
+}
+
+func (k *Check) planAlterShareOffsets(req *kmsg.AlterShareGroupOffsetsRequest, op kmsg.ACLOperation) Plan {
+	denied, rest := req.ResponseKind().(*kmsg.AlterShareGroupOffsetsResponse), *req
+	rest.Topics = without(req.Topics, func(t *kmsg.AlterShareGroupOffsetsRequestTopic) bool {
+		if k.allows(onTopic(op, t.Topic)) {
+			return false
+		}
+		out := kmsg.AlterShareGroupOffsetsResponseTopic{Topic: t.Topic}
+		for _, p := range t.Partitions {
+			out.Partitions = append(out.Partitions, kmsg.AlterShareGroupOffsetsResponseTopicPartition{
+				Partition: p.Partition, ErrorCode: errTopicDenied, ErrorMessage: message(errTopicDenied),
+			})
+		}
+		denied.Topics = append(denied.Topics, out)
+		return true
+	})
+	if denied.Topics == nil {
+		return Plan{Allowed: req}
+	}
+	return Plan{Allowed: &rest, Denied: denied}
+}
+
+func (k *Check) planDeleteShareOffsets(req *kmsg.DeleteShareGroupOffsetsRequest, op kmsg.ACLOperation) Plan {
+	denied, rest := req.ResponseKind().(*kmsg.DeleteShareGroupOffsetsResponse), *req
+	rest.Topics = without(req.Topics, func(t *kmsg.DeleteShareGroupOffsetsRequestTopic) bool {
+		if k.allows(onTopic(op, t.Topic)) {
+			return false
+		}
+		denied.Topics = append(denied.Topics, kmsg.DeleteShareGroupOffsetsResponseTopic{
+			Topic: t.Topic, ErrorCode: errTopicDenied, ErrorMessage: message(errTopicDenied),
+		})
+		return true
+	})
+	if denied.Topics == nil {
+		return Plan{Allowed: req}
+	}
+	return Plan{Allowed: &rest, Denied: denied}
+}
+
+// message returns Kafka's text for an authorization error.
+func message(code int16) *string {
+	if code == kerr.TopicAuthorizationFailed.Code {
+		return new("Topic authorization failed.")
+	}
+	return new("Group authorization failed.")
+}
+
+// Merge adds the response to one part of a plan to the response to another, and returns the result. Either may be nil.
+// As in Kafka, an error for a request's only group leaves no room for errors of its topics.
+func Merge(response, part kmsg.Response) kmsg.Response {
+	switch {
+	case response == nil:
+		return part
+	case part == nil:
+		return response
+	}
+	switch resp := response.(type) {
+	case *kmsg.OffsetCommitResponse:
+		resp.Topics = append(part.(*kmsg.OffsetCommitResponse).Topics, resp.Topics...)
+	case *kmsg.TxnOffsetCommitResponse:
+		resp.Topics = append(part.(*kmsg.TxnOffsetCommitResponse).Topics, resp.Topics...)
+	case *kmsg.OffsetDeleteResponse:
+		if resp.ErrorCode == 0 {
+			resp.Topics = append(part.(*kmsg.OffsetDeleteResponse).Topics, resp.Topics...)
+		}
+	case *kmsg.AlterShareGroupOffsetsResponse:
+		if resp.ErrorCode == 0 {
+			resp.Topics = append(part.(*kmsg.AlterShareGroupOffsetsResponse).Topics, resp.Topics...)
+		}
+	case *kmsg.DeleteShareGroupOffsetsResponse:
+		if resp.ErrorCode == 0 {
+			resp.Topics = append(part.(*kmsg.DeleteShareGroupOffsetsResponse).Topics, resp.Topics...)
+		}
+	case *kmsg.DescribeConfigsResponse:
+		resp.Resources = append(resp.Resources, part.(*kmsg.DescribeConfigsResponse).Resources...)
+	case *kmsg.AlterConfigsResponse:
+		resp.Resources = append(resp.Resources, part.(*kmsg.AlterConfigsResponse).Resources...)
+	case *kmsg.IncrementalAlterConfigsResponse:
+		resp.Resources = append(resp.Resources, part.(*kmsg.IncrementalAlterConfigsResponse).Resources...)
+	default:
+		api.Merge(resp, part)
+	}
+	return response
+}

@@ -1,0 +1,66 @@
+package acl
+
+import (
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// refused marks a request for which the sidecars only refuse or hide their topic, whoever asks.
+const refused = kmsg.ACLOperationAny
+
+// offsetsTopicOperations is the operation on __consumer_offsets that each request of coordinator/topic requires.
+var offsetsTopicOperations = map[kmsg.Key]kmsg.ACLOperation{
+	kmsg.Fetch:                      read,
+	kmsg.DescribeProducers:          read,
+	kmsg.ListOffsets:                describe,
+	kmsg.OffsetForLeaderEpoch:       describe,
+	kmsg.Metadata:                   describe,
+	kmsg.DescribeTopicPartitions:    describe,
+	kmsg.DescribeConfigs:            describeConfigs,
+	kmsg.AlterConfigs:               alterConfigs,
+	kmsg.IncrementalAlterConfigs:    alterConfigs,
+	kmsg.DeleteTopics:               remove,
+	kmsg.DeleteRecords:              remove,
+	kmsg.CreatePartitions:           alter,
+	kmsg.CreateTopics:               refused,
+	kmsg.DescribeLogDirs:            refused,
+	kmsg.ListPartitionReassignments: refused,
+	kmsg.ElectLeaders:               refused,
+	kmsg.AlterPartitionAssignments:  refused,
+	kmsg.AlterReplicaLogDirs:        refused,
+}
+
+// TopicAccess limits a request for the sidecars' __consumer_offsets. The zero value sets no limit.
+type TopicAccess struct {
+	Denied           bool
+	deniedOperations int32
+}
+
+// OffsetsTopic checks a request for the sidecars' __consumer_offsets against the ACLs of the upstream's.
+func (k *Check) OffsetsTopic(req kmsg.Request) (access TopicAccess) {
+	op := offsetsTopicOperations[kmsg.Key(req.Key())]
+	if op == refused {
+		k.requireLogin()
+		return access
+	}
+	access.Denied = !k.allows(onTopic(op, group.OffsetsTopic))
+	metadata, _ := req.(*kmsg.MetadataRequest)
+	if metadata != nil && metadata.IncludeTopicAuthorizedOperations || req.Key() == kmsg.DescribeTopicPartitions.Int16() {
+		access.deniedOperations = ^k.operations(topicResource, group.OffsetsTopic, read, describe, describeConfigs)
+	}
+	return access
+}
+
+// Restrict reduces the topic's authorized operations in the sidecars' response to those of the client.
+func (a TopicAccess) Restrict(response kmsg.Response) {
+	switch resp := response.(type) {
+	case *kmsg.MetadataResponse:
+		for i := range resp.Topics {
+			resp.Topics[i].AuthorizedOperations &^= a.deniedOperations
+		}
+	case *kmsg.DescribeTopicPartitionsResponse:
+		for i := range resp.Topics {
+			resp.Topics[i].AuthorizedOperations &^= a.deniedOperations
+		}
+	}
+}

@@ -1,0 +1,298 @@
+package proxy
+
+import (
+	"errors"
+	"math"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/offset-sidecar/offset-sidecar/proxy/acl"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// This file carries out the decisions of package acl. The reader makes them all. If it needs a response for that, from
+// the upstream or the coordinator, it pushes a slot whose response the writer hands back instead of sending it to the
+// client, and waits until the queue is empty. Like a broker, it reads no further request meanwhile.
+//
+// Questions are only sent when the client sends a request, never by a timer: after its SASL session has expired, one
+// would close a connection on which the client is about to log in again.
+
+// questionCorrelation is the correlation id of the proxy's own requests on a client's upstream connection.
+const questionCorrelation = math.MinInt32
+
+var errCannotCheck = errors.New("the client's ACLs cannot be checked")
+
+// clientACLs is what is known about the permissions of a connection's client. It belongs to the reader goroutine.
+type clientACLs struct {
+	loginStarted bool      // the upstream has accepted a SaslHandshake
+	loginExpiry  time.Time // set by the writer while the reader is in awaitLogin; zero for never
+	cache        acl.Cache
+	pending      []*exchange // questions whose answers are not in the cache yet, oldest first
+}
+
+// exchange is a request whose response is for the reader. The writer fills it in, and then sets done.
+type exchange struct {
+	question *acl.Question // nil for a part of the client's request
+	askedAt  time.Time
+	frame    []byte // the response without its size prefix, unless this is a question
+	answers  acl.Answers
+	done     atomic.Bool
+}
+
+// restart forgets all permissions after a step of a login, which may not be the last one.
+func (a *clientACLs) restart() { a.loginStarted, a.cache, a.pending = true, acl.Cache{}, nil }
+
+// collect moves the answers that have arrived to the cache.
+func (a *clientACLs) collect() {
+	for len(a.pending) > 0 && a.pending[0].done.Load() {
+		a.cache.Store(a.pending[0].answers, a.pending[0].askedAt)
+		a.pending[0], a.pending = nil, a.pending[1:]
+	}
+}
+
+// newCheck starts the check of a request.
+func (c *conn) newCheck() acl.Check {
+	a, now := c.acls, time.Now()
+	if a.collect(); !a.loginExpiry.IsZero() && now.After(a.loginExpiry) {
+		a.cache = acl.Cache{} // so that the broker sees a request, and closes the connection
+	}
+	return acl.Check{Cache: &a.cache, Now: now, Topics: (*topicNames)(c.proxy)}
+}
+
+// topicNames resolves topic ids as the coordinator does.
+type topicNames Proxy
+
+func (p *topicNames) TopicName(id [16]byte) (string, bool) {
+	if t := p.config.Topic; t != nil && id == t.ID() {
+		return topic.Name, true
+	}
+	return p.upstream.TopicName(id)
+}
+
+// serveChecked serves as much of a request as the client's ACLs allow. frame has no size prefix.
+func (c *conn) serveChecked(h wire.RequestHeader, r *route, s slot, req kmsg.Request, frame []byte, admitted int) error {
+	check := c.newCheck()
+	plan := check.Request(req)
+	if check.Complete() && plan.Unchanged() && r.action == coordinate {
+		s.kind, s.call = slotCoordinator, c.submit(h, req, frame, admitted, s.span)
+		c.push(s)
+		return c.refresh(h, &check)
+	}
+	if !check.Complete() || plan.Allowed == nil || r.action != coordinate {
+		c.proxy.admission.release(int64(admitted)) // a slow broker or client must not hold up the other clients
+		admitted = 0
+	}
+	var err error
+	for err == nil && !check.Complete() {
+		if err = c.complete(h, &check); err == nil {
+			plan = check.Request(req)
+		}
+	}
+	if err == nil {
+		s.response, err = c.execute(h, r, &s, &check, plan, frame, admitted)
+	}
+	if err != nil {
+		s.span.Fail("connection_closed")
+		s.span.End()
+		return err
+	}
+	if denial, denied := check.Denial(); denied && plan.Denied != nil {
+		c.proxy.warnings.WarnLimited("denied "+c.session.client.Host, 1, "client is not authorized",
+			"client", c.client.RemoteAddr(), "client_id", c.clientOf(h).ID, "request", kmsg.NameForKey(h.APIKey),
+			"needs", denial, "hint", "grant the ACL to the client's principal in the upstream cluster")
+	}
+	c.push(s) // the queue has not grown since the caller reserved the slot
+	return c.refresh(h, &check)
+}
+
+// execute carries out a plan for the request of s, and returns the whole response.
+func (c *conn) execute(
+	h wire.RequestHeader, r *route, s *slot, check *acl.Check, plan acl.Plan, frame []byte, admitted int,
+) (response kmsg.Response, err error) {
+	if req := plan.Allowed; req != nil {
+		own := new(exchange)
+		switch r.action {
+		case local:
+			found := findGroupCoordinator(req.(*kmsg.FindCoordinatorRequest), c.proxy.table.coordinatorOf)
+			own.frame = wire.AppendResponse(nil, 0, found)[4:]
+		case refuse:
+			own.frame = wire.AppendResponse(nil, 0, unsupported(req))[4:]
+		default:
+			if api.TraitsOf(req).WritesOffsets && hungUp(c.client) { // it may have committed elsewhere since
+				c.proxy.admission.release(int64(admitted))
+				return nil, net.ErrClosed
+			}
+			withheld := *s
+			withheld.kind, withheld.exchange, s.span = slotWithheld, own, nil
+			withheld.call = c.submit(h, req, req.AppendTo(slices.Clone(frame[:h.Length])), admitted, withheld.span)
+			c.push(withheld)
+			err = c.awaitQueue()
+		}
+		for check.Now = time.Now(); err == nil; err = c.complete(h, check) {
+			if response, err = wire.DecodeResponse(h.APIKey, h.APIVersion, own.frame); err != nil {
+				break
+			}
+			if plan.Reveals {
+				check.Response(req, response)
+			}
+			if check.Complete() {
+				break
+			}
+		}
+	}
+	if err == nil && plan.Upstream != nil {
+		var theirs kmsg.Response
+		theirs, err = c.roundTripAsClient(h, plan.Upstream)
+		response = acl.Merge(response, theirs)
+	}
+	return acl.Merge(response, plan.Denied), err
+}
+
+// checkOffsetsTopic returns what the client may do with a request for the local offsets topic.
+func (c *conn) checkOffsetsTopic(h wire.RequestHeader, req kmsg.Request) (acl.TopicAccess, error) {
+	if c.acls == nil {
+		return acl.TopicAccess{}, nil
+	}
+	for check := c.newCheck(); ; {
+		if access := check.OffsetsTopic(req); check.Complete() {
+			return access, c.refresh(h, &check)
+		}
+		if err := c.complete(h, &check); err != nil {
+			return acl.TopicAccess{}, err
+		}
+	}
+}
+
+// complete finds out what a check has had to assume.
+func (c *conn) complete(h wire.RequestHeader, check *acl.Check) error {
+	if ids := check.UnknownTopicIDs(); len(ids) > 0 {
+		_ = c.refreshTopics(nil, ids) // an id that stays unknown is rejected
+	}
+	if err := c.ask(h, check.Questions()); err != nil {
+		return err
+	}
+	if err := c.awaitQueue(); err != nil {
+		return err
+	}
+	for _, e := range c.acls.pending {
+		check.Learn(e.answers)
+	}
+	c.acls.collect()
+	return nil
+}
+
+// refresh asks again for the permissions that a check has used and that expire soon. It does not wait for the answers.
+func (c *conn) refresh(h wire.RequestHeader, check *acl.Check) error {
+	return c.ask(h, check.Refreshes())
+}
+
+func (c *conn) ask(h wire.RequestHeader, questions []acl.Question) error {
+	for i := range questions {
+		e := &exchange{question: &questions[i], askedAt: time.Now()}
+		c.acls.pending = append(c.acls.pending, e)
+		if err := c.sendAsClient(h, e.question.Request, e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// roundTripAsClient sends a request on the client's upstream connection, and waits for its response.
+func (c *conn) roundTripAsClient(h wire.RequestHeader, req kmsg.Request) (kmsg.Response, error) {
+	e := new(exchange)
+	if err := c.sendAsClient(h, req, e); err != nil {
+		return nil, err
+	}
+	if err := c.awaitQueue(); err != nil {
+		return nil, err
+	}
+	return wire.DecodeResponse(req.Key(), req.GetVersion(), e.frame)
+}
+
+// sendAsClient sends a request on the client's upstream connection, with the client id of h.
+func (c *conn) sendAsClient(h wire.RequestHeader, req kmsg.Request, e *exchange) error {
+	if !c.reserve(0) {
+		return net.ErrClosed
+	}
+	s := slot{
+		kind: slotQuestion, apiKey: req.Key(), version: req.GetVersion(), correlation: questionCorrelation, exchange: e,
+	}
+	formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID(c.clientOf(h).ID))
+	if err := c.sendToPrimary(s, formatter.AppendRequest(nil, req, s.correlation), false); err != nil {
+		return c.cannotCheck(c.primary, err)
+	}
+	return nil
+}
+
+// awaitQueue waits until the writer has finished all slots. A slot that fails is never finished.
+func (c *conn) awaitQueue() error {
+	if c.inflight.len() > 0 && !c.awaitWriter(func() bool { return c.inflight.len() == 0 }) {
+		return net.ErrClosed
+	}
+	return nil
+}
+
+// receiveAnswer reads the upstream's response to a slotQuestion. It runs on the writer goroutine.
+func (c *conn) receiveAnswer(s *slot) error {
+	l, e := s.upstream, s.exchange
+	defer l.requestDone()
+	size, err := c.awaitResponseHeader(s)
+	if err == nil && size > int(c.proxy.config.MaxFrame) {
+		err = protocolErrorf(tracing.ProtocolErrorUpstream, "response of %d bytes exceeds --max-frame", size)
+	}
+	if err != nil {
+		return c.cannotCheck(l, err)
+	}
+	l.noAckConfirmed.Store(s.noAckSentBefore)
+	l.readDeadline.setTimeout(c.proxy.config.UpstreamTimeout)
+	frame, err := l.in.readWhole(4 + size)
+	if err != nil {
+		return c.cannotCheck(l, err)
+	}
+	if e.question == nil {
+		e.frame = frame[4:]
+		return nil
+	}
+	response, err := wire.DecodeResponse(s.apiKey, s.version, frame[4:])
+	if err == nil {
+		e.answers, err = e.question.Answers(response)
+	}
+	if err != nil {
+		return c.cannotCheck(l, err)
+	}
+	e.done.Store(true)
+	return nil
+}
+
+// withhold takes the coordinator's response to a slotWithheld out of the write buffer. It runs on the writer goroutine.
+func (c *conn) withhold(s *slot) error {
+	if err := c.flush(); err != nil {
+		return err
+	}
+	if err := c.respondFromCoordinator(s); err != nil {
+		return err
+	}
+	s.exchange.frame, c.out = c.out[4:], nil
+	return nil
+}
+
+// cannotCheck logs why the upstream has not answered a question, and returns the error that disconnects the client.
+func (c *conn) cannotCheck(l *upstreamConn, cause error) error {
+	switch {
+	case c.ctx.Err() != nil:
+		return net.ErrClosed
+	case errors.Is(cause, acl.ErrNotLoggedIn):
+		return c.loginFailed("err", acl.ErrNotLoggedIn, "upstream", l.address())
+	}
+	c.proxy.warnings.WarnLimited("acls "+l.address(), 1,
+		"the upstream did not answer an ACL check; closing the client connection",
+		"upstream", l.address(), "client", c.client.RemoteAddr(), "err", cause,
+		"hint", "the broker is down, or has closed an idle connection or an expired login; the client will reconnect")
+	return errCannotCheck
+}
