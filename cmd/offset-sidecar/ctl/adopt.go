@@ -93,7 +93,7 @@ func Adopt(c *subcommand.Invocation) error {
 	sidecarClient, err := bootstrap(ctx, c)
 	if err == nil {
 		defer sidecarClient.Close()
-	} else if c.String("bootstrap") != "" {
+	} else if c.String("bootstrap") != "" || c.IsSet("command-config") || errors.As(err, new(loginError)) {
 		return err
 	} // otherwise no sidecar is running yet
 	status, err := checkAdoption(ctx, config, sidecarClient, group)

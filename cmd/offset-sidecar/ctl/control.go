@@ -62,6 +62,7 @@ func (k *kafkaClient) control(
 	case kerr.IsRetriable(code):
 		return nil, k.wrapErr("group "+phrase.Group(id), code)
 	case errors.Is(code, kerr.GroupIDNotFound),
+		errors.Is(code, kerr.GroupAuthorizationFailed), errors.Is(code, kerr.TopicAuthorizationFailed),
 		errors.Is(code, kerr.InvalidRequest) && cmd != nil && !isKafkaRejection(code, text):
 		return nil, sidecarError{phrase.Escape(text), code}
 	}

@@ -316,7 +316,7 @@ func (s *liveSeek) undoCommand() string {
 	} else if !slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return p.Topic != first.Topic }) {
 		text += " --topic " + first.Topic
 	}
-	for _, flag := range []string{"admin", "bootstrap"} {
+	for _, flag := range []string{"admin", "bootstrap", "command-config"} {
 		if s.c.IsSet(flag) {
 			text += " --" + flag + " " + phrase.ShellQuote(s.c.String(flag))
 		}

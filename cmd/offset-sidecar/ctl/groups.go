@@ -52,6 +52,10 @@ func Groups(p *subcommand.Program) *cli.Command {
 		Usage: "show only commits at or after `TIME`: " + phrase.TimeHelp,
 	}}
 	to := func(usage string) []cli.Flag { return []cli.Flag{&cli.StringFlag{Name: "to", Usage: usage}} }
+	fromConfig := &cli.StringFlag{
+		Name:  "from-config",
+		Usage: "Kafka client properties `FILE` with the TLS and SASL settings for --from",
+	}
 	return subcommand.CommandGroup("groups", "inspect groups, pause them, and reset, export or import their offsets",
 		p.NewCommand("list", "list groups and their states", groupsList, subcommand.ViewFlags()),
 		p.NewCommand("describe GROUP",
@@ -86,7 +90,8 @@ func Groups(p *subcommand.Program) *cli.Command {
 			groupsExport, []cli.Flag{patterns, file, format}, BootstrapFlag)),
 		withPartialSuccessHelp(p.NewCommand("import [FILE|-]",
 			"import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
-			groupsImport, []cli.Flag{patterns, from, inputFormat}, BootstrapFlag, ExecuteFlag, liveFlags())),
+			groupsImport, []cli.Flag{patterns, from, fromConfig, inputFormat},
+			BootstrapFlag, ExecuteFlag, liveFlags())),
 	)
 }
 
@@ -161,6 +166,9 @@ func groupsImport(c *subcommand.Invocation) error {
 	if (len(c.Args) == 1) == (c.String("from") != "") || len(c.Args) > 1 {
 		return usageError(c, "expected either one FILE or --from HOST:PORT")
 	}
+	if c.IsSet("from-config") && c.String("from") == "" {
+		return usageError(c, "--from-config needs --from HOST:PORT")
+	}
 	if err := checkLiveFlags(c); err != nil {
 		return err
 	}
@@ -191,7 +199,7 @@ func groupsImport(c *subcommand.Invocation) error {
 func readImportSource(ctx context.Context, c *subcommand.Invocation, skips *skipped) ([]position, error) {
 	patterns := c.StringSlice("group")
 	if from := c.String("from"); from != "" {
-		source, err := connect(ctx, "--from", from, nil)
+		source, err := connectWithFile(ctx, c, "--from", from)
 		if err != nil {
 			return nil, err
 		}

@@ -28,12 +28,23 @@ const (
 	retryTimeout   = 15 * time.Second // per request, while its broker or coordinator is unavailable
 )
 
-// BootstrapFlag is --bootstrap, for subcommands that use the Kafka protocol.
+// BootstrapFlag is --bootstrap and --command-config, for subcommands that use the Kafka protocol.
 var BootstrapFlag = []cli.Flag{&cli.StringFlag{
 	Name:        "bootstrap",
 	Usage:       "`HOST:PORT` of a sidecar or a Kafka broker",
 	DefaultText: "the --listen address",
+}, &cli.StringFlag{
+	Name:  "command-config",
+	Usage: "Kafka client properties `FILE` with the TLS and SASL settings for --bootstrap",
 }}
+
+// configFlags maps each flag with Kafka addresses to the flag with their client properties file.
+var configFlags = map[string]string{
+	"--upstream": "--upstream-config", "--bootstrap": "--command-config", "--from": "--from-config",
+}
+
+// loginError is the failure to connect without credentials to a server that requires them.
+type loginError struct{ error }
 
 // kafkaClient is an admin client for a Kafka cluster or a sidecar.
 type kafkaClient struct {
@@ -71,23 +82,33 @@ func connect(ctx context.Context, flag, addrs string, security *auth.Config) (*k
 	defer cancel()
 	if err := client.Ping(pingCtx); err != nil {
 		client.Close()
-		switch server := identify.At(ctx, seeds[0], security); {
+		server := identify.At(ctx, seeds[0], security)
+		fix := strings.NewReplacer("--upstream-config", configFlags[flag], "--upstream", flag).Replace(server.Fix)
+		switch {
 		case ctx.Err() != nil:
-		case len(server.SASL) > 0 && flag == "--upstream":
-			return nil, fmt.Errorf("%s requires SASL authentication (%s); "+
-				"set --upstream-config to a client properties file with credentials",
-				k.label, strings.Join(server.SASL, ", "))
 		case len(server.SASL) > 0:
-			return nil, fmt.Errorf("%s requires SASL authentication (%s), which %s does not support; "+
-				"connect through a sidecar instead", k.label, strings.Join(server.SASL, ", "), flag)
+			return nil, loginError{fmt.Errorf("%s requires SASL authentication (%s); "+
+				"set %s to a client properties file with credentials",
+				k.label, strings.Join(server.SASL, ", "), configFlags[flag])}
 		case server.LoginFailed:
-			return nil, fmt.Errorf("cannot authenticate to %s: %s; %s", k.label, server.Problem, server.Fix)
+			return nil, fmt.Errorf("cannot authenticate to %s: %s; %s", k.label, server.Problem, fix)
 		case !server.Kafka:
-			return nil, fmt.Errorf("cannot reach a Kafka broker at %s: %s; %s", k.label, server.Problem, server.Fix)
+			return nil, fmt.Errorf("cannot reach a Kafka broker at %s: %s; %s", k.label, server.Problem, fix)
 		}
 		return nil, k.wrapErr("connecting", err)
 	}
 	return k, nil
+}
+
+// connectWithFile is connect with the properties file that belongs to flag, if one is set.
+func connectWithFile(ctx context.Context, c *subcommand.Invocation, flag, addrs string) (_ *kafkaClient, err error) {
+	var security *auth.Config
+	if path := c.String(strings.TrimPrefix(configFlags[flag], "--")); path != "" {
+		if security, err = auth.Load(path); err != nil {
+			return nil, exit.UsageError(fmt.Errorf("%s %q: %w", configFlags[flag], path, err))
+		}
+	}
+	return connect(ctx, flag, addrs, security)
 }
 
 // bootstrap connects to --bootstrap, which defaults to the local sidecar's --listen.
@@ -105,7 +126,7 @@ func bootstrap(ctx context.Context, c *subcommand.Invocation) (*kafkaClient, err
 		}
 		addrs = net.JoinHostPort(cmp.Or(host, "127.0.0.1"), port)
 	}
-	k, err := connect(ctx, "--bootstrap", addrs, nil)
+	k, err := connectWithFile(ctx, c, "--bootstrap", addrs)
 	if err == nil {
 		k.adminAddr = config.Admin.Admin
 		if c.Value("live") == false { // the subcommand has the flag, and it is not set
