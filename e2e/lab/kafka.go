@@ -36,6 +36,7 @@ type KafkaConfig struct {
 	Heap       string            // defaults to 512m, or 320m each for several brokers
 	Tuned      bool              // use the full JIT compiler and G1, for benchmarks
 	SecurePort int               // adds a SASL_SSL listener on localhost to a single broker; configure it in Props
+	SASLPort   int               // adds SASL_PLAINTEXT listeners from this port on, one per broker; configure them in Props
 	Redpanda   bool              // put a Redpanda stand-in in front of the brokers; Addrs returns its address
 }
 
@@ -244,6 +245,11 @@ func (k *Kafka) properties(b *Broker, dir string) []byte {
 		p["listeners"] += secured
 		p["advertised.listeners"] += secured
 		p["listener.security.protocol.map"] += ",SASL_SSL:SASL_SSL"
+	}
+	if sasl := fmt.Sprintf(",SASL_PLAINTEXT://127.0.0.1:%d", k.config.SASLPort+b.ID-1); k.config.SASLPort > 0 {
+		p["listeners"] += sasl
+		p["advertised.listeners"] += sasl
+		p["listener.security.protocol.map"] += ",SASL_PLAINTEXT:SASL_PLAINTEXT"
 	}
 	maps.Copy(p, k.config.Props)
 	var out bytes.Buffer

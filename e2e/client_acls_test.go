@@ -1,0 +1,410 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+)
+
+const aclTimeout = time.Minute
+
+// aclUsers are the users whose requests are compared. The sidecars are a super user, so that nothing but their own
+// checks can deny a request.
+var aclUsers = []string{"nobody", "viewer", "reader", "owner", "auditor"}
+
+// aclLab is two brokers with an authorizer, and two sidecars with --client-acls upstream.
+type aclLab struct {
+	kafka            *lab.Kafka
+	admin            *kadm.Client // anonymous, and a super user
+	saslPort         int
+	coordinator      int // the broker that coordinates all groups
+	ids              map[string][16]byte
+	active, follower *lab.Sidecar
+	dir              string
+}
+
+// With --client-acls upstream, a client may do what Kafka would let it do.
+func TestClientACLs(t *testing.T) {
+	l := startACLLab(t)
+	t.Run("requests get Kafka's errors", l.compareRequests)
+	t.Run("patterns", l.testPatterns)
+	t.Run("real clients", l.testRealClients)
+	t.Run("commands", l.testCommands)
+	t.Run("bad logins", l.testBadLogins)
+	t.Run("revocation", l.testRevocation)
+}
+
+func startACLLab(t *testing.T) *aclLab {
+	port, err := lab.Ports(2)
+	check(t, err)
+	const module = "org.apache.kafka.common.security."
+	passwords := ""
+	for _, user := range append([]string{"sidecar", "root", "leaver"}, aclUsers...) {
+		passwords += fmt.Sprintf(` user_%s="%[1]s-secret"`, user)
+	}
+	l := &aclLab{saslPort: port, dir: tempDir(t, "logins"), ids: map[string][16]byte{}}
+	l.kafka = dedicatedKafka(t, lab.KafkaConfig{Brokers: 2, SASLPort: port, Props: map[string]string{
+		"authorizer.class.name":   "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+		"super.users":             "User:ANONYMOUS;User:sidecar;User:root",
+		"sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256",
+		"listener.name.sasl_plaintext.plain.sasl.jaas.config":         module + "plain.PlainLoginModule required" + passwords + ";",
+		"listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config": module + "scram.ScramLoginModule required;",
+		"connections.max.reauth.ms":                                   "3600000",
+		"offsets.topic.num.partitions":                                "1",
+		"offsets.topic.replication.factor":                            "1",
+		"transaction.state.log.num.partitions":                        "1",
+		"share.coordinator.state.topic.num.partitions":                "1",
+		"broker.session.timeout.ms":                                   "60000",
+		"group.consumer.session.timeout.ms":                           "600000",
+		"group.consumer.max.session.timeout.ms":                       "600000",
+	}})
+	l.admin = newAdmin(t, l.kafka.Addrs())
+	ctx := timeoutCtx(t, 2*aclTimeout)
+	_, err = l.admin.AlterUserSCRAMs(ctx, nil,
+		[]kadm.UpsertSCRAM{{User: "owner", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "owner-secret"}})
+	check(t, err)
+	for _, name := range aclTopics {
+		createTopic(t, l.kafka, name, 1)
+		topics, err := l.admin.ListTopics(ctx, name)
+		check(t, err)
+		l.ids[name] = topics[name].ID
+	}
+	produce(t, l.kafka.Addrs(), "open", 0, 10)
+	seedOffset(t, l.admin, "open", 0, "first")                            // creates __consumer_offsets
+	check(t, commitInTransaction(t, l.kafka.Addrs(), "first", "open", 0)) // creates __transaction_state
+	l.coordinator = int(l.admin.FindGroupCoordinators(ctx, "first")["first"].NodeID)
+	acls := kadm.NewACLs
+	l.grant(t, "viewer", acls().Groups("app.").Topics("open", "visible").Operations(kadm.OpDescribe))
+	l.grant(t, "viewer", acls().Topics("__consumer_offsets").Operations(kadm.OpDescribe))
+	l.grant(t, "reader", acls().Groups("app.").Topics("open").Operations(kadm.OpRead))
+	l.grant(t, "reader", acls().Topics("visible").Operations(kadm.OpDescribe))
+	l.grant(t, "owner", acls().Groups("app.").TransactionalIDs("app.").Topics("open").Operations(kadm.OpAll))
+	l.grant(t, "owner", acls().Topics("__consumer_offsets").Operations(kadm.OpRead))
+	l.grant(t, "auditor", acls().Clusters().Operations(kadm.OpDescribe))
+	l.grant(t, "leaver", acls().Groups("app.").Topics("open").Operations(kadm.OpRead))
+	for broker := 1; broker <= 2; broker++ { // brokers apply ACLs in order
+		c := loginRaw(t, l.brokerAddr(broker), "leaver")
+		check(t, lab.Eventually(aclTimeout, func() error {
+			resp := c.mustCall(t, &kmsg.MetadataRequest{Version: 9, Topics: []kmsg.MetadataRequestTopic{{Topic: new("open")}}})
+			return kerr.ErrorForCode(resp.(*kmsg.MetadataResponse).Topics[0].ErrorCode)
+		}))
+	}
+
+	cluster := newNamedCluster(t, "acls", l.brokerAddr(1), 2, 2, "--client-acls", "upstream",
+		"--upstream-config", l.properties(t, "sidecar", "sidecar-secret"), "--join-token", "the token of the ACL test",
+		"--group-consumer-session-timeout", "10m", "--group-consumer-max-session-timeout", "10m")
+	check(t, cluster.Up(1))
+	l.active, err = cluster.Active()
+	check(t, err)
+	l.follower = cluster.Sidecars[1-slices.Index(cluster.Sidecars, l.active)]
+	for _, s := range cluster.Sidecars { // until it has its broker ports, and offers KIP-848
+		check(t, lab.Eventually(aclTimeout, func() error {
+			c := loginRaw(t, s.Addr(), "root")
+			defer c.Close()
+			c.mustCall(t, &kmsg.MetadataRequest{Version: 9})
+			resp := c.mustCall(t, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{"first"}})
+			if code := resp.(*kmsg.ConsumerGroupDescribeResponse).Groups[0].ErrorCode; code != kerr.GroupIDNotFound.Code {
+				return fmt.Errorf("error code %d", code)
+			}
+			return nil
+		}))
+	}
+	return l
+}
+
+func (l *aclLab) brokerAddr(id int) string { return fmt.Sprint("127.0.0.1:", l.saslPort+id-1) }
+
+// grant adds ACLs for the resources whose names start with those in rule.
+func (l *aclLab) grant(t *testing.T, user string, rule *kadm.ACLBuilder) {
+	t.Helper()
+	pattern := kadm.ACLPatternPrefixed
+	if user == "auditor" {
+		pattern = kadm.ACLPatternLiteral // the cluster has no prefix
+	}
+	created, err := l.admin.CreateACLs(timeoutCtx(t, aclTimeout), rule.Allow("User:"+user).AllowHosts().ResourcePatternType(pattern))
+	check(t, err)
+	for _, c := range created {
+		check(t, c.Err)
+	}
+}
+
+// properties writes a client properties file and returns its path.
+func (l *aclLab) properties(t *testing.T, user, password string) string {
+	path := filepath.Join(l.dir, password+".properties")
+	replaceFile(t, path, fmt.Appendf(nil, "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n"+
+		"sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username=%q password=%q;\n",
+		user, password))
+	return path
+}
+
+func (r *rawConn) mustCall(t *testing.T, req kmsg.Request) kmsg.Response {
+	t.Helper()
+	resp, err := r.roundTrip(req, aclTimeout)
+	if err != nil {
+		t.Fatalf("%s v%d: %v", kmsg.NameForKey(req.Key()), req.GetVersion(), err)
+	}
+	return resp
+}
+
+// loginPlain logs in and returns the broker's error.
+func (r *rawConn) loginPlain(t *testing.T, user, password string) error {
+	t.Helper()
+	r.mustCall(t, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
+	resp := r.mustCall(t, &kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: []byte("\x00" + user + "\x00" + password)})
+	return kerr.ErrorForCode(resp.(*kmsg.SASLAuthenticateResponse).ErrorCode)
+}
+
+func loginRaw(t *testing.T, addr, user string) *rawConn {
+	t.Helper()
+	c := dialRaw(t, addr)
+	check(t, c.loginPlain(t, user, user+"-secret"))
+	return c
+}
+
+// commitError commits to the topic "open" and returns its error.
+func (l *aclLab) commitError(t *testing.T, c *rawConn, group string) error {
+	t.Helper()
+	req := commitAll(9, group, l.ids)
+	req.Topics = req.Topics[:1]
+	return kerr.ErrorForCode(c.mustCall(t, req).(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode)
+}
+
+// awaitAssignment joins a KIP-848 group and returns the names of the topics that the member is assigned.
+func (l *aclLab) awaitAssignment(t *testing.T, c *rawConn, group string, topics []string, pattern *string) (names []string) {
+	t.Helper()
+	req := &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: group, MemberID: "m", RebalanceTimeoutMillis: 10_000,
+		SubscribedTopicNames: topics, SubscribedTopicRegex: pattern, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{}}
+	check(t, lab.Eventually(aclTimeout, func() error {
+		resp := c.mustCall(t, req).(*kmsg.ConsumerGroupHeartbeatResponse)
+		if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
+			return err
+		}
+		if req.MemberEpoch = resp.MemberEpoch; resp.Assignment == nil || len(resp.Assignment.Topics) == 0 {
+			return fmt.Errorf("%s has no assignment", group)
+		}
+		for _, topic := range resp.Assignment.Topics {
+			i := slices.IndexFunc(aclTopics, func(name string) bool { return l.ids[name] == topic.TopicID })
+			names = append(names, aclTopics[i])
+		}
+		return nil
+	}))
+	slices.Sort(names)
+	return names
+}
+
+// compareRequests sends each request as each user to Kafka and to a sidecar, for groups of their own.
+func (l *aclLab) compareRequests(t *testing.T) {
+	for i, user := range aclUsers {
+		// Most users are on the sidecar that is not active, and on the broker that is not the coordinator.
+		sidecar, broker := l.follower, 3-l.coordinator
+		if i == 2 {
+			sidecar, broker = l.active, l.coordinator
+		}
+		want := l.outcomes(t, user, "kafka", l.brokerAddr(l.coordinator), l.brokerAddr(l.coordinator))
+		got := l.outcomes(t, user, "sidecar", sidecar.BrokerAddr(broker), sidecar.Addr())
+		for i := range want {
+			if got[i] != want[i] {
+				t.Errorf("user %s:\n  Kafka: %s\nsidecar: %s", user, want[i], got[i])
+			}
+		}
+	}
+}
+
+func (l *aclLab) outcomes(t *testing.T, user, side, addr, listAddr string) (all []string) {
+	suffix := "." + side + "." + user
+	app, other := "app"+suffix, "other"+suffix
+	root := loginRaw(t, addr, "root")
+	for _, group := range []string{app, other} {
+		check(t, lab.Eventually(aclTimeout, func() error { return l.commitError(t, root, group) }))
+		root.mustCall(t, commitAll(8, group, l.ids))
+	}
+	for _, topic := range []string{"open", "secret"} {
+		l.awaitAssignment(t, root, app+"-reads-"+topic, []string{topic}, nil)
+	}
+	c := loginRaw(t, addr, user)
+	for _, one := range aclCases(app, other, l.ids) {
+		conn := c
+		if one.req.Key() == kmsg.ListGroups.Int16() {
+			conn = loginRaw(t, listAddr, user)
+		}
+		var lines []string
+		check(t, lab.Eventually(aclTimeout, func() error {
+			lines = one.outcome(conn.mustCall(t, one.req))
+			for _, busy := range []*kerr.Error{kerr.CoordinatorLoadInProgress, kerr.CoordinatorNotAvailable} {
+				if strings.Contains(strings.Join(lines, ";")+";", fmt.Sprintf("ErrorCode=%d;", busy.Code)) {
+					return fmt.Errorf("%s: %w", one.title(), busy)
+				}
+			}
+			return nil
+		}))
+		lines = slices.DeleteFunc(lines, func(line string) bool { // the other users' groups, and internal topics
+			return one.req.Key() == kmsg.ListGroups.Int16() && !strings.Contains(line, suffix+" ")
+		})
+		all = append(all, one.title()+": "+strings.ReplaceAll(strings.Join(lines, "; "), suffix, ""))
+	}
+	return all
+}
+
+// A pattern matches only the topics that the member may describe.
+func (l *aclLab) testPatterns(t *testing.T) {
+	for side, addr := range map[string]string{"kafka": l.brokerAddr(l.coordinator), "sidecar": l.follower.Addr()} {
+		c, group := loginRaw(t, addr, "reader"), "app.pattern."+side
+		if got := l.awaitAssignment(t, c, group, nil, new("open|visible|secret")); !slices.Equal(got, aclTopics[:2]) {
+			t.Errorf("%s assigned %v", side, got)
+		}
+		described := c.mustCall(t, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{group}})
+		if text := fmt.Sprintf("%+v", described); !strings.Contains(text, "visible") || strings.Contains(text, "secret") {
+			t.Errorf("%s described the group as %s", side, text)
+		}
+	}
+}
+
+func (l *aclLab) testRealClients(t *testing.T) {
+	consume := func(client, user, group string) string {
+		ctx := timeoutCtx(t, 2*aclTimeout)
+		cmd := exec.CommandContext(ctx, "kcat", "-b", l.follower.Addr(), "-G", group, "-c", "10", "-X", "auto.offset.reset=earliest",
+			"-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanism=PLAIN", "-X", "sasl.username="+user,
+			"-X", "sasl.password="+user+"-secret", "open")
+		if client != "kcat" {
+			cmd = exec.CommandContext(ctx, "java", labPaths(t).Java(lab.Newest, "96m", "org.apache.kafka.tools.consumer.ConsoleConsumer",
+				"--bootstrap-server", l.follower.Addr(), "--group", group, "--topic", "open", "--from-beginning", "--max-messages", "10",
+				"--command-property", "group.protocol="+client, "--command-config", l.properties(t, user, user+"-secret"))...)
+		}
+		out, _ := cmd.CombinedOutput()
+		return string(out)
+	}
+	root := newAdmin(t, l.active.Addr(), kgo.SASL(plain.Auth{User: "root", Pass: "root-secret"}.AsMechanism()))
+	for _, client := range []string{"kcat", "classic", "consumer"} {
+		out := consume(client, "reader", "app."+client)
+		if err := verifyOffset(t, root, "app."+client, "open", 10); err != nil {
+			t.Errorf("%s: %v\n%s", client, err, out)
+		}
+	}
+	checkContains(t, consume("kcat", "reader", "other.kcat"), "Group authorization failed")
+	checkContains(t, consume("classic", "reader", "other.java"), "GroupAuthorizationException")
+
+	// franz-go reads __consumer_offsets by topic id, and logs in with SCRAM.
+	owner := kgo.SASL(scram.Auth{User: "owner", Pass: "owner-secret"}.AsSha256Mechanism())
+	check(t, newClient(t, l.follower.Addr(), owner, kgo.ConsumeTopics("__consumer_offsets")).PollFetches(timeoutCtx(t, aclTimeout)).Err())
+	viewer := kgo.SASL(plain.Auth{User: "viewer", Pass: "viewer-secret"}.AsMechanism())
+	fetches := newClient(t, l.follower.Addr(), viewer, kgo.ConsumeTopics("__consumer_offsets")).PollFetches(timeoutCtx(t, aclTimeout))
+	checkContains(t, fmt.Sprint(fetches.Err()), "TOPIC_AUTHORIZATION_FAILED")
+}
+
+func (l *aclLab) testCommands(t *testing.T) {
+	const group = "app.commands"
+	check(t, lab.Eventually(aclTimeout, func() error { return l.commitError(t, loginRaw(t, l.follower.Addr(), "reader"), group) }))
+	as := func(user, command string) []string {
+		words := strings.Fields(command)
+		at := slices.IndexFunc(words, func(w string) bool { return strings.HasPrefix(w, "--") })
+		return slices.Insert(words, at, "--bootstrap", l.follower.Addr(), "--command-config", l.properties(t, user, user+"-secret"))
+	}
+	fails := func(args []string, wants ...string) {
+		t.Helper()
+		out, err := tryCLI(t, args...)
+		if err == nil {
+			t.Errorf("%v succeeded: %s", args, out)
+		}
+		checkContains(t, fmt.Sprint(out, err), wants...)
+	}
+	fails([]string{"groups", "export", "--bootstrap", l.follower.Addr()}, "requires SASL authentication", "--command-config")
+	fails([]string{"groups", "export", "--bootstrap", l.follower.Addr(), "--command-config", l.properties(t, "reader", "guess")},
+		"rejected the user name or password", "--command-config")
+	runCLI(t, as("viewer", "groups export --group "+group), group+",open,0,9")
+	runCLI(t, []string{"groups", "export", "--bootstrap", l.brokerAddr(1), "--command-config",
+		l.properties(t, "root", "root-secret"), "--group", "first"}, "first,open,0,0")
+	runCLI(t, as("root", "groups import --group first --from "+l.brokerAddr(1)+" --from-config "+l.properties(t, "root", "root-secret")),
+		"1 already correct")
+
+	fails(as("viewer", "groups seek --topic open --to 3 --execute "+group), "AUTHORIZATION_FAILED")
+	runCLI(t, as("reader", "groups seek --topic open --to 3 --execute "+group))
+	fails(as("reader", "groups delete --execute "+group), "AUTHORIZATION_FAILED")
+	fails(as("viewer", "handover --execute "+group), `READ on GROUP "`+group+`"`)
+	l.awaitAssignment(t, loginRaw(t, l.follower.Addr(), "root"), "app.live", []string{"open", "visible"}, nil)
+	fails(as("nobody", "groups pause --execute app.live"), `on GROUP "app.live"`)
+	fails(as("viewer", "groups pause --execute app.live"), `READ on GROUP "app.live"`)
+	fails(as("viewer", "groups resume --execute app.live"), `READ on GROUP "app.live"`)
+	runCLI(t, as("reader", "groups pause --topic open app.live"))
+	fails(as("reader", "groups seek --live --topic visible --to 0 --execute app.live"), `READ on TOPIC "visible"`)
+	runCLI(t, as("reader", "groups seek --live --topic open --to 3 app.live"))
+	runCLI(t, as("reader", "handover --execute "+group))
+	fails(as("viewer", "adopt --admin "+l.active.AdminAddr()+" --execute "+group), `READ on GROUP "`+group+`"`)
+	runCLI(t, as("reader", "adopt --admin "+l.active.AdminAddr()+" --execute "+group))
+	runCLI(t, as("owner", "groups delete --execute "+group))
+}
+
+func (l *aclLab) testBadLogins(t *testing.T) {
+	const group = "app.logins"
+	for name, login := range map[string]func(*rawConn){
+		"none":           func(*rawConn) {},
+		"wrong password": func(c *rawConn) { _ = c.loginPlain(t, "owner", "guess") },
+		"only a handshake": func(c *rawConn) {
+			c.mustCall(t, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
+		},
+		"half of SCRAM": func(c *rawConn) {
+			c.mustCall(t, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "SCRAM-SHA-256"})
+			resp := c.mustCall(t, &kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: []byte("n,,n=owner,r=nonce")})
+			check(t, kerr.ErrorForCode(resp.(*kmsg.SASLAuthenticateResponse).ErrorCode))
+		},
+		"half of a second login": func(c *rawConn) {
+			check(t, c.loginPlain(t, "owner", "owner-secret"))
+			c.mustCall(t, &kmsg.DescribeGroupsRequest{Groups: []string{group}})
+			c.mustCall(t, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
+		},
+		"second login as another user": func(c *rawConn) {
+			check(t, c.loginPlain(t, "nobody", "nobody-secret"))
+			_ = c.loginPlain(t, "owner", "owner-secret")
+		},
+	} {
+		for _, req := range []kmsg.Request{
+			commitAll(9, group, l.ids), &kmsg.DescribeGroupsRequest{Groups: []string{group}}, &kmsg.ListGroupsRequest{},
+			&kmsg.FindCoordinatorRequest{CoordinatorKey: group}, &kmsg.DescribeGroupsRequest{}, &kmsg.MetadataRequest{Version: 9},
+		} {
+			c := dialRaw(t, l.follower.Addr())
+			login(c)
+			if resp, err := c.roundTrip(req, aclTimeout); !isNetworkError(err) || os.IsTimeout(err) {
+				t.Errorf("login %q: %s returned %+v, %v", name, kmsg.NameForKey(req.Key()), resp, err)
+			}
+		}
+	}
+	c := loginRaw(t, l.follower.Addr(), "owner")
+	fetched := c.mustCall(t, &kmsg.OffsetFetchRequest{Version: 7, Group: group}).(*kmsg.OffsetFetchResponse)
+	if len(fetched.Topics) > 0 {
+		t.Errorf("offsets were committed: %+v", fetched.Topics)
+	}
+	check(t, c.loginPlain(t, "owner", "owner-secret"))
+	check(t, lab.Eventually(aclTimeout, func() error { return l.commitError(t, c, group) }))
+	if log := strings.Join(l.follower.Lines(), "\n"); !strings.Contains(log, "client login failed") || strings.Contains(log, "-secret") {
+		t.Errorf("the log lacks the failures, or has a password:\n%s", log)
+	}
+}
+
+func (l *aclLab) testRevocation(t *testing.T) {
+	longOnly(t, "it waits for 30s; package proxy tests the same with a fake clock")
+	c := loginRaw(t, l.follower.Addr(), "leaver")
+	check(t, lab.Eventually(aclTimeout, func() error { return l.commitError(t, c, "app.leaver") }))
+	_, err := l.admin.DeleteACLs(timeoutCtx(t, aclTimeout), kadm.NewACLs().Groups("app.").Operations(kadm.OpRead).
+		Allow("User:leaver").AllowHosts().ResourcePatternType(kadm.ACLPatternPrefixed))
+	check(t, err)
+	check(t, lab.Eventually(time.Minute, func() error {
+		if err := l.commitError(t, c, "app.leaver"); err != kerr.GroupAuthorizationFailed {
+			return fmt.Errorf("a commit returned %v", err)
+		}
+		return nil
+	}))
+}
