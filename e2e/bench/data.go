@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -25,37 +27,47 @@ func (b *bench) createTopic(name string, partitions int32) error {
 	return err
 }
 
-// latency measures produce latency with one 100-byte record at a time, alternating between Kafka and the sidecar.
-func (b *bench) latency() error {
+// produceLatencies produces one 100-byte record at a time with each of the clients in turn, and returns the latencies
+// by client.
+func (b *bench) produceLatencies(options ...[]kgo.Opt) ([][]time.Duration, error) {
 	if err := b.createTopic("latency", 1); err != nil {
-		return err
+		return nil, err
 	}
 	record := &kgo.Record{Topic: "latency", Value: make([]byte, 100)}
-	addrs := []string{b.kafka.Addrs(), b.sidecar.Addr()}
-	var latencies [2][]time.Duration
-	var clients [2]*kgo.Client
-	for i, addr := range addrs {
-		cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.ProducerLinger(0),
+	latencies := make([][]time.Duration, len(options))
+	var clients []*kgo.Client
+	for _, opts := range options {
+		cl, err := kgo.NewClient(append(opts, kgo.ProducerLinger(0),
 			kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite(),
-			kgo.ProducerBatchCompression(kgo.NoCompression()))
+			kgo.ProducerBatchCompression(kgo.NoCompression()))...)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		defer cl.Close()
-		clients[i] = cl
+		clients = append(clients, cl)
 	}
 	const warm, n = 1000, 8000
 	for i := range warm + n {
-		for j, cl := range clients {
+		for _, j := range rand.Perm(len(clients)) { // a request is faster after a similar one
 			r := *record
 			start := time.Now()
-			if err := cl.ProduceSync(context.Background(), &r).FirstErr(); err != nil {
-				return err
+			if err := clients[j].ProduceSync(context.Background(), &r).FirstErr(); err != nil {
+				return nil, err
 			}
 			if i >= warm {
 				latencies[j] = append(latencies[j], time.Since(start))
 			}
 		}
+	}
+	return latencies, nil
+}
+
+// latency compares the latency of small produce requests to Kafka and through the sidecar.
+func (b *bench) latency() error {
+	latencies, err := b.produceLatencies([]kgo.Opt{kgo.SeedBrokers(b.kafka.Addrs())},
+		[]kgo.Opt{kgo.SeedBrokers(b.sidecar.Addr())})
+	if err != nil {
+		return err
 	}
 	direct, proxied := quantile(latencies[0], 0.5), quantile(latencies[1], 0.5)
 	row("produce of 100 bytes, p50", direct.String(), proxied.String(), "+"+(proxied-direct).String(), "≤ +60 µs")
@@ -77,7 +89,7 @@ func (b *bench) data() error {
 			if err := b.createTopic(fmt.Sprintf("bulk-%d-%d", i, len(write[i])), 1); err != nil {
 				return err
 			}
-			speed, cost, err := b.measureTransfer(func() (int64, error) {
+			speed, cost, err := measureTransfer(b.sidecar.Process, func() (int64, error) {
 				return produceMB(addr, fmt.Sprintf("bulk-%d-%d", i, len(write[i])), fillMB/2)
 			})
 			if err != nil {
@@ -98,7 +110,9 @@ func (b *bench) data() error {
 			if err != nil {
 				return err
 			}
-			speed, cost, err := b.measureTransfer(func() (int64, error) { return consumeMB(addr, "bulk", fillMB) })
+			speed, cost, err := measureTransfer(b.sidecar.Process, func() (int64, error) {
+				return consumeMB(addr, "bulk", fillMB)
+			})
 			if err != nil {
 				return err
 			}
@@ -136,9 +150,9 @@ func (b *bench) transferredBytes() (spliced, copied float64, err error) {
 	return spliced, copied, err
 }
 
-// measureTransfer runs a transfer and returns its speed in MB/s and the sidecar's CPU time in seconds per GB.
-func (b *bench) measureTransfer(transfer func() (int64, error)) (speed, cost float64, err error) {
-	pid := b.sidecar.Cmd.Process.Pid
+// measureTransfer runs a transfer and returns its speed in MB/s and p's CPU time in seconds per GB.
+func measureTransfer(p *lab.Process, transfer func() (int64, error)) (speed, cost float64, err error) {
+	pid := p.Cmd.Process.Pid
 	before, err := cpuTime(pid)
 	if err != nil {
 		return 0, 0, err
@@ -155,10 +169,10 @@ func (b *bench) measureTransfer(transfer func() (int64, error)) (speed, cost flo
 
 const valueSize = 10_000 // bytes per record in bulk transfers
 
-func produceMB(addr, topic string, mb int64) (int64, error) {
-	cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.DefaultProduceTopic(topic),
+func produceMB(addr, topic string, mb int64, opts ...kgo.Opt) (int64, error) {
+	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(addr), kgo.DefaultProduceTopic(topic),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.ProducerBatchMaxBytes(1_000_000), kgo.MaxBufferedRecords(2000))
+		kgo.ProducerBatchMaxBytes(1_000_000), kgo.MaxBufferedRecords(2000))...)
 	if err != nil {
 		return 0, err
 	}
@@ -179,10 +193,10 @@ func produceMB(addr, topic string, mb int64) (int64, error) {
 	return sent, failed
 }
 
-func consumeMB(addr, topic string, mb int64) (int64, error) {
-	cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.ConsumeTopics(topic),
+func consumeMB(addr, topic string, mb int64, opts ...kgo.Opt) (int64, error) {
+	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(addr), kgo.ConsumeTopics(topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.FetchMaxBytes(8<<20), kgo.FetchMaxPartitionBytes(1<<20))
+		kgo.FetchMaxBytes(8<<20), kgo.FetchMaxPartitionBytes(1<<20))...)
 	if err != nil {
 		return 0, err
 	}

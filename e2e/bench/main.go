@@ -6,8 +6,8 @@
 //	go run ./e2e/bench -against OTHER   compare this build with another sidecar binary
 //
 // The default benchmarks are idle, start, latency, commit, pipeline, transactions and data. The others take minutes
-// and run only with -only: memory, starved, keys, mirrored, copies, groups, readers, consumers and seek. Of these,
-// memory and starved need root, for control groups.
+// and run only with -only: memory, starved, keys, mirrored, copies, groups, readers, consumers, seek and tls. Of
+// these, memory and starved need root, for control groups. With -against, tls includes the other binary.
 package main
 
 import (
@@ -28,6 +28,7 @@ type bench struct {
 	sidecar  *lab.Sidecar
 	duration time.Duration // of each measurement
 	other    string        // path of another build to compare with
+	secured  tlsFiles      // only for the tls benchmark
 }
 
 var parts = []struct {
@@ -51,15 +52,20 @@ var parts = []struct {
 	{"readers", (*bench).readers, true},
 	{"consumers", (*bench).consumers, true},
 	{"seek", (*bench).seek, true},
+	{"tls", (*bench).tls, true},
 	{"against", (*bench).against, true},
 }
 
 func main() {
 	log.SetFlags(0)
-	only := flag.String("only", "", "run only this benchmark: idle, start, latency, commit, pipeline, transactions, data, memory, starved, keys, mirrored, copies, groups, readers, consumers, seek")
+	only := flag.String("only", "", "run only this benchmark: idle, start, latency, commit, pipeline, transactions, data, memory, starved, keys, mirrored, copies, groups, readers, consumers, seek, tls")
 	other := flag.String("against", "", "path of another sidecar binary to compare this build with")
 	duration := flag.Duration("time", 5*time.Second, "how long each measurement lasts")
+	relay := flag.String("relay", "", "run only the minimal relay of the tls benchmark, in front of this broker")
 	flag.Parse()
+	if *relay != "" {
+		log.Fatal(runRelay(*relay))
+	}
 	if *other != "" && *only == "" {
 		*only = "against"
 	}
@@ -76,8 +82,15 @@ func run(only, other string, duration time.Duration) error {
 	if err != nil {
 		return err
 	}
-	k, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Tuned: true, Heap: "1g",
-		Props: map[string]string{"log.segment.bytes": "1073741824"}})
+	config := lab.KafkaConfig{Dir: dir, Tuned: true, Heap: "1g",
+		Props: map[string]string{"log.segment.bytes": "1073741824"}}
+	var secured tlsFiles
+	if only == "tls" {
+		if secured, err = addTLSListener(&config); err != nil {
+			return err
+		}
+	}
+	k, err := lab.StartKafka(config)
 	if err != nil {
 		return err
 	}
@@ -86,13 +99,16 @@ func run(only, other string, duration time.Duration) error {
 	if err != nil {
 		return err
 	}
-	b := &bench{kafka: k, duration: duration, other: other, sidecar: &lab.Sidecar{Upstream: k.Addrs(), Dir: data,
-		Args: []string{"--group-initial-rebalance-delay", "0s"}}}
+	b := &bench{kafka: k, duration: duration, other: other, secured: secured,
+		sidecar: &lab.Sidecar{Upstream: k.Addrs(), Dir: data,
+			Args: []string{"--group-initial-rebalance-delay", "0s"}}}
 	if err := b.sidecar.Up(); err != nil {
 		return err
 	}
 	defer func() { b.sidecar.Kill() }()
-	fmt.Printf("%-44s %14s %14s %16s  %s\n", "", "Kafka", "sidecar", "result", "target")
+	if only != "tls" { // it has its own columns
+		row("", "Kafka", "sidecar", "result", "target")
+	}
 	for _, p := range parts {
 		if only != "" && p.name != only || only == "" && p.long {
 			continue

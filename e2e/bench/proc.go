@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -28,18 +29,18 @@ func statusMB(pid int, name string) (float64, error) {
 	return 0, fmt.Errorf("no %s of process %d", name, pid)
 }
 
-// cpuTime returns the user and system time that a process has used.
-func cpuTime(pid int) (time.Duration, error) {
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, err
+// cpuTime returns the CPU time that a process's threads have used. Unlike /proc/PID/stat, it is exact.
+func cpuTime(pid int) (sum time.Duration, err error) {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
+	for _, path := range threads {
+		var used time.Duration
+		if stat, err := os.ReadFile(path); err == nil { // the thread may have exited
+			_, _ = fmt.Sscan(string(stat), &used)
+		}
+		sum += used
 	}
-	fields := strings.Fields(string(stat)[strings.LastIndexByte(string(stat), ')')+1:])
-	user, err1 := strconv.ParseInt(fields[11], 10, 64)
-	system, err2 := strconv.ParseInt(fields[12], 10, 64)
-	if err1 != nil || err2 != nil {
-		return 0, fmt.Errorf("unreadable stat of process %d", pid)
+	if sum == 0 {
+		return 0, fmt.Errorf("no schedstat of process %d", pid)
 	}
-	const tick = 10 * time.Millisecond // USER_HZ is 100 on every Linux
-	return time.Duration(user+system) * tick, nil
+	return sum, nil
 }

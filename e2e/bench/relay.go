@@ -1,0 +1,109 @@
+package main
+
+import (
+	"bufio"
+	"crypto/tls"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net"
+	"syscall"
+)
+
+const (
+	relayChunk = 256 << 10
+	maxRecord  = 5 + 18<<10
+)
+
+// runRelay runs the minimal TLS relay that is the floor of the tls benchmark. It accepts plain text on loopback, prints
+// its address, and copies frames to and from a broker's TLS listener. Unlike the sidecar, it keeps 1 MiB of buffers
+// per connection, sets no deadlines, and looks at nothing but the size of a frame.
+func runRelay(broker string) error {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return err
+	}
+	fmt.Println(listener.Addr())
+	for {
+		client, err := listener.Accept()
+		if err != nil {
+			return err
+		}
+		conn, err := net.Dial("tcp", broker)
+		if err != nil {
+			return err
+		}
+		disablePacing(client)
+		disablePacing(conn)
+		socket := &bufferedConn{Conn: conn, in: bufio.NewReaderSize(conn, relayChunk), out: conn}
+		secured := tls.Client(socket, &tls.Config{InsecureSkipVerify: true}) // the benchmark's own broker
+		if err := secured.Handshake(); err != nil {
+			return err
+		}
+		out := bufio.NewWriterSize(conn, relayChunk+4096)
+		socket.out = out
+		go copyFrames(secured, client, func(int) {}, out.Flush)
+		go copyFrames(client, secured, lowWaterOf(conn), func() error { return nil })
+	}
+}
+
+type bufferedConn struct {
+	net.Conn
+	in  io.Reader
+	out io.Writer
+}
+
+func (c *bufferedConn) Read(p []byte) (int, error)  { return c.in.Read(p) }
+func (c *bufferedConn) Write(p []byte) (int, error) { return c.out.Write(p) }
+
+// copyFrames copies frames in full chunks until either connection fails. Before each read, it tells
+// expect how many bytes the frame has left.
+func copyFrames(dst, src net.Conn, expect func(left int), flush func() error) {
+	defer func() { _ = dst.Close() }()
+	buf := make([]byte, relayChunk)
+	for {
+		expect(4)
+		have, err := io.ReadFull(src, buf[:4])
+		for left := 4 + int(binary.BigEndian.Uint32(buf)); err == nil && left > 0; have = 0 {
+			chunk := buf[:min(left, len(buf))]
+			for n := 0; err == nil && have < len(chunk); have += n {
+				expect(left - have)
+				n, err = src.Read(chunk[have:])
+			}
+			if err == nil {
+				_, err = dst.Write(chunk)
+			}
+			if err == nil {
+				err = flush()
+			}
+			left -= len(chunk)
+		}
+		if err != nil {
+			return
+		}
+	}
+}
+
+// lowWaterOf returns a function that keeps reads of conn blocked until two chunks have arrived, or all but the frame's
+// last record.
+func lowWaterOf(conn net.Conn) func(left int) {
+	current := 1
+	return func(left int) {
+		if n := max(1, min(left-maxRecord, 2*relayChunk)); n != current {
+			current = n
+			control(conn, func(fd int) { _ = syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_RCVLOWAT, n) })
+		}
+	}
+}
+
+// disablePacing selects Reno, as the sidecar does on loopback.
+func disablePacing(conn net.Conn) {
+	const tcpCongestion = 13 // TCP_CONGESTION on Linux
+	control(conn, func(fd int) { _ = syscall.SetsockoptString(fd, syscall.IPPROTO_TCP, tcpCongestion, "reno") })
+}
+
+func control(conn net.Conn, f func(fd int)) {
+	if raw, err := conn.(*net.TCPConn).SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { f(int(fd)) })
+	}
+}
