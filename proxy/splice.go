@@ -1,8 +1,10 @@
 package proxy
 
 import (
+	"errors"
 	"io"
 	"net"
+	"os"
 	"sync"
 	"time"
 
@@ -10,19 +12,27 @@ import (
 )
 
 const (
-	smallBuffer     = 4 << 10  // per connection; holds the bytes that arrive with a large frame's header
-	largeBuffer     = 64 << 10 // pooled, for larger frames
-	spliceThreshold = 64 << 10 // below this frame size, splice costs more than copying
-	spliceChunk     = 1 << 20  // capacity of Go's splice pipes; each chunk has its own deadline
-	maxSplices      = 32       // concurrent 1 MiB pipes; beyond pipe-user-pages-soft, new pipes are smaller
+	smallBuffer     = 4 << 10    // per connection; holds the bytes that arrive with a large frame's header
+	largeBuffer     = 64 << 10   // pooled, for larger frames
+	bulkBuffer      = 256 << 10  // pooled, for frames that would be spliced but for TLS
+	maxLowWater     = 512 << 10  // most bytes of a frame that collect in a TLS socket before they are read
+	maxTLSRecord    = 5 + 18<<10 // header and ciphertext (RFC 5246, section 6.2.3)
+	spliceThreshold = 64 << 10   // below this frame size, splice costs more than copying
+	spliceChunk     = 1 << 20    // capacity of Go's splice pipes; each chunk has its own deadline
+	maxSplices      = 32         // concurrent bulk buffers and 1 MiB pipes; past pipe-user-pages-soft, pipes shrink
 )
 
-var largeBuffers = sync.Pool{New: func() any { return new([largeBuffer]byte) }}
+var (
+	largeBuffers = sync.Pool{New: func() any { return new([largeBuffer]byte) }}
+	bulkBuffers  = sync.Pool{New: func() any { return new([bulkBuffer]byte) }}
+)
 
-// socketOf returns the TCP connection below TLS and any other wrappers that have a NetConn method. It is for socket
-// options: bytes must go through conn.
+// wrappedConn is a connection on top of another, such as TLS.
+type wrappedConn interface{ NetConn() net.Conn }
+
+// socketOf returns the TCP connection below any wrappers. It is for socket options: bytes must go through conn.
 func socketOf(conn net.Conn) (*net.TCPConn, bool) {
-	if wrapper, ok := conn.(interface{ NetConn() net.Conn }); ok {
+	if wrapper, ok := conn.(wrappedConn); ok {
 		return socketOf(wrapper.NetConn())
 	}
 	tcp, ok := conn.(*net.TCPConn)
@@ -169,19 +179,25 @@ func (m *frameMover) move(dst net.Conn, src *frameReader, n int, t transfer) err
 		m.metrics.Add(tracing.CopiedBytes, int64(have))
 		n -= have
 	}
+	if n == 0 {
+		return nil
+	}
 	to, toTCP := dst.(*net.TCPConn)
 	from, fromTCP := src.conn.(*net.TCPConn)
-	if toTCP && fromTCP && n > 0 {
-		select {
-		case m.splices <- struct{}{}:
-			var err error
-			if n, err = m.splice(to, from, n, t); err != nil {
-				return err
-			}
-		default: // too many splices in progress
+	select {
+	case m.splices <- struct{}{}:
+		if !toTCP || !fromTCP {
+			return m.copyBulk(dst, src.conn, n, t)
 		}
+		var err error
+		if n, err = m.splice(to, from, n, t); err != nil || n == 0 {
+			return err
+		}
+	default: // too many splices in progress
 	}
-	return m.copy(dst, src.conn, n, t)
+	buf := largeBuffers.Get().(*[largeBuffer]byte)
+	defer largeBuffers.Put(buf)
+	return m.copy(dst, src.conn, buf[:], n, t)
 }
 
 // splice transfers up to n bytes and returns how many are left. It stops early if a chunk moves nothing, so that a
@@ -206,15 +222,27 @@ func (m *frameMover) splice(dst, src *net.TCPConn, n int, t transfer) (left int,
 	return 0, nil
 }
 
-func (m *frameMover) copy(dst net.Conn, src net.Conn, n int, t transfer) error {
-	if n == 0 {
-		return nil
-	}
-	buf := largeBuffers.Get().(*[largeBuffer]byte)
-	defer largeBuffers.Put(buf)
+// copyBulk takes the place of splice if either side uses TLS.
+func (m *frameMover) copyBulk(dst, src net.Conn, n int, t transfer) error {
+	defer func() { <-m.splices }()
+	buf := bulkBuffers.Get().(*[bulkBuffer]byte)
+	defer bulkBuffers.Put(buf)
+	return m.copy(dst, src, buf[:], n, t)
+}
+
+func (m *frameMover) copy(dst, src net.Conn, buf []byte, n int, t transfer) error {
+	_, secured := src.(wrappedConn)
+	records := recordReader{conn: src, lowWater: 1}
+	defer records.setLowWater(1)
 	for n > 0 {
 		t.begin()
-		got, err := src.Read(buf[:min(n, largeBuffer)])
+		var got int
+		var err error
+		if chunk := buf[:min(n, len(buf))]; secured {
+			got, err = records.read(chunk, n)
+		} else {
+			got, err = src.Read(chunk)
+		}
 		if got > 0 {
 			if _, err := dst.Write(buf[:got]); err != nil {
 				return err
@@ -230,6 +258,36 @@ func (m *frameMover) copy(dst net.Conn, src net.Conn, n int, t transfer) error {
 		}
 	}
 	return nil
+}
+
+// recordReader reads a large frame from a TLS connection. Java sends one record at a time, and waking up for each costs
+// more than decrypting it, so the socket stays quiet until many have arrived.
+type recordReader struct {
+	conn     net.Conn
+	lowWater int
+}
+
+// read fills p from a frame that has left bytes to go. If the deadline passes while the sender makes progress, it
+// returns what it has, possibly nothing, without an error.
+func (r *recordReader) read(p []byte, left int) (n int, err error) {
+	for n < len(p) && err == nil {
+		// A read blocks only with less than one record buffered above the socket, so this many bytes are sure to come.
+		r.setLowWater(max(1, min(left-n-maxTLSRecord, maxLowWater)))
+		var got int
+		got, err = r.conn.Read(p[n:])
+		n += got
+	}
+	if errors.Is(err, os.ErrDeadlineExceeded) && hasUnread(r.conn) {
+		err = nil
+	}
+	return n, err
+}
+
+func (r *recordReader) setLowWater(n int) {
+	if n != r.lowWater {
+		r.lowWater = n
+		setLowWater(r.conn, n)
+	}
 }
 
 // deadline caches a connection's deadline and updates it only if it moves by more than a quarter of the timeout.

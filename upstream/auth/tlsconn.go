@@ -12,13 +12,26 @@ import (
 
 const (
 	recordBytes = 16 << 10 // the most plaintext in one TLS record
-	// batchBytes is the most ciphertext in one system call: 256 KiB of plaintext and the overhead of its records.
-	batchBytes = 258 << 10
+	// A batch is the ciphertext of one system call: 64 or 256 KiB of plaintext, and the overhead of its records.
+	smallBatch = 65 << 10
+	largeBatch = 258 << 10
 	// closeTimeout limits how long Close waits to send close_notify to a peer that has stopped reading.
 	closeTimeout = 100 * time.Millisecond
 )
 
-var batches = sync.Pool{New: func() any { return new([batchBytes]byte) }}
+var (
+	smallBatches = sync.Pool{New: func() any { return new(make([]byte, smallBatch)) }}
+	largeBatches = sync.Pool{New: func() any { return new(make([]byte, largeBatch)) }}
+)
+
+// batches returns the pool for transfers of n bytes. With two sizes, a caller limits the memory that a stalled peer
+// occupies by limiting its own buffer.
+func batches(n int) *sync.Pool {
+	if n <= smallBatch {
+		return &smallBatches
+	}
+	return &largeBatches
+}
 
 // errDrained stops a read of crypto/tls when no ciphertext is buffered. Like any timeout, it leaves the connection
 // usable.
@@ -104,9 +117,9 @@ func (c *TLSConn) Write(p []byte) (int, error) {
 		return 0, err
 	}
 	last := (len(p) - 1) / recordBytes * recordBytes
-	c.socket.moreFollows.Store(true)
+	c.socket.batching.Store(int64(len(p)))
 	n, err := c.Conn.Write(p[:last])
-	c.socket.moreFollows.Store(false)
+	c.socket.batching.Store(0)
 	if err != nil {
 		return n, err
 	}
@@ -127,12 +140,12 @@ type batchedConn struct {
 
 	readAhead    int  // bytes to ask the socket for; 0 reads without a buffer
 	bufferedOnly bool // return errDrained instead of reading the socket
-	in           *[batchBytes]byte
+	in           *[]byte
 	unread       []byte // part of in
 
-	moreFollows atomic.Bool // Write may leave its bytes in out
-	out         *[batchBytes]byte
-	unsent      int // bytes at the start of out
+	batching atomic.Int64 // size of the write in progress while more records follow, otherwise 0
+	out      *[]byte
+	unsent   int // bytes at the start of out
 }
 
 func (b *batchedConn) Read(p []byte) (n int, err error) {
@@ -143,43 +156,43 @@ func (b *batchedConn) Read(p []byte) (n int, err error) {
 		if b.readAhead <= len(p) {
 			return b.Conn.Read(p)
 		}
-		b.in = batches.Get().(*[batchBytes]byte)
-		n, err = b.Conn.Read(b.in[:min(b.readAhead, batchBytes)])
-		if b.unread = b.in[:n]; n > 0 {
+		b.in = batches(b.readAhead).Get().(*[]byte)
+		n, err = b.Conn.Read((*b.in)[:min(b.readAhead, len(*b.in))])
+		if b.unread = (*b.in)[:n]; n > 0 {
 			err = nil // the next read returns the error again
 		}
 	}
 	n = copy(p, b.unread)
 	if b.unread = b.unread[n:]; len(b.unread) == 0 {
-		batches.Put(b.in)
+		batches(len(*b.in)).Put(b.in)
 		b.in, b.unread = nil, nil
 	}
 	return n, err
 }
 
 func (b *batchedConn) Write(record []byte) (int, error) {
-	if b.unsent+len(record) > batchBytes {
+	if b.out != nil && b.unsent+len(record) > len(*b.out) {
 		if err := b.flush(); err != nil {
 			return 0, err
 		}
 	}
-	more := b.moreFollows.Load()
+	size := int(b.batching.Load())
 	if b.out == nil {
-		if !more {
+		if size == 0 {
 			return b.Conn.Write(record)
 		}
-		b.out = batches.Get().(*[batchBytes]byte)
+		b.out = batches(size).Get().(*[]byte)
 	}
-	b.unsent += copy(b.out[b.unsent:], record)
-	if more {
+	b.unsent += copy((*b.out)[b.unsent:], record)
+	if size > 0 {
 		return len(record), nil
 	}
 	return len(record), b.flush()
 }
 
 func (b *batchedConn) flush() error {
-	_, err := b.Conn.Write(b.out[:b.unsent])
-	batches.Put(b.out)
+	_, err := b.Conn.Write((*b.out)[:b.unsent])
+	batches(len(*b.out)).Put(b.out)
 	b.out, b.unsent = nil, 0
 	return err
 }

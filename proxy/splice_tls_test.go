@@ -1,0 +1,103 @@
+package proxy
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
+)
+
+// tlsOverLoopback returns a sender that writes one record at a time, as Java does, and the sidecar's end.
+func tlsOverLoopback(t *testing.T) (sender *tls.Conn, receiver *auth.TLSConn) {
+	t.Helper()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	public, key, _ := ed25519.GenerateKey(nil)
+	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, key)
+	must(err)
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(err)
+	defer func() { _ = listener.Close() }()
+	near, err := net.Dial("tcp", listener.Addr().String())
+	must(err)
+	far, err := listener.Accept()
+	must(err)
+	t.Cleanup(func() { _, _ = near.Close(), far.Close() })
+	config := &tls.Config{InsecureSkipVerify: true,
+		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
+	sender, receiver = tls.Server(far, config), auth.TLSClient(near, config)
+	go func() { _ = sender.Handshake() }()
+	must(receiver.Handshake())
+	return sender, receiver
+}
+
+// untimed is a transfer that sets no deadlines.
+type untimed struct{}
+
+func (untimed) begin()                       {}
+func (untimed) moved(_ int, err error) error { return err }
+
+// recorder is a connection that keeps what is written to it.
+type recorder struct {
+	net.Conn
+	written bytes.Buffer
+}
+
+func (r *recorder) Write(p []byte) (int, error) { return r.written.Write(p) }
+
+// Nothing follows a frame until it has been moved, so waiting for one byte too many would time out.
+func TestFramesFromTLSAreMovedWithoutWaitingForMore(t *testing.T) {
+	for _, capacity := range []int{0, 1} { // without and with a bulk buffer
+		sender, receiver := tlsOverLoopback(t)
+		_ = receiver.SetReadDeadline(time.Now().Add(time.Minute))
+		mover, in := frameMover{splices: make(chan struct{}, capacity)}, frameReader{conn: receiver}
+		for _, size := range []int{spliceThreshold, 9, bulkBuffer + 1, 9, maxLowWater + maxTLSRecord, 3 << 20, 9} {
+			frame, dst := make([]byte, size), &recorder{}
+			_, _ = rand.Read(frame)
+			go func() { _, _ = sender.Write(frame) }()
+			err := in.fill(8)
+			if err == nil {
+				err = mover.move(dst, &in, size, untimed{})
+			}
+			if err != nil || !bytes.Equal(dst.written.Bytes(), frame) {
+				t.Fatalf("frame of %d bytes was not moved intact: %v", size, err)
+			}
+		}
+		if len(mover.splices) > 0 || in.pooled != nil {
+			t.Error("an idle connection holds a buffer")
+		}
+	}
+}
+
+func TestTLSSenderThatStopsWithinAFrame(t *testing.T) {
+	sender, receiver := tlsOverLoopback(t)
+	records, buf := recordReader{conn: receiver, lowWater: 1}, make([]byte, bulkBuffer)
+	_, _ = sender.Write([]byte("slow"))
+	for got := 0; got < len("slow"); { // too few bytes to end a wait, but they count as progress
+		_ = receiver.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
+		n, _ := records.read(buf, 1<<20)
+		got += n
+	}
+	_ = receiver.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
+	if _, err := records.read(buf, 1<<20); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatalf("got %v from a silent sender, want a timeout", err)
+	}
+	_ = receiver.SetReadDeadline(time.Now().Add(time.Minute))
+	go func() { _ = sender.Close() }()
+	if _, err := records.read(buf, 1<<20); err != io.EOF {
+		t.Fatalf("got %v from a closed sender, want EOF", err)
+	}
+}
