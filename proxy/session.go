@@ -20,6 +20,9 @@ const defaultRequestTimeout = 20 * time.Second
 // maxRebalanceTimeout caps how long a client's rebalance timeout can keep a request queued.
 const maxRebalanceTimeout = 10 * time.Minute
 
+// processStart is part of every session id. It lets the coordinator recognize members whose sidecar has restarted.
+var processStart = time.Now()
+
 // target is the coordinator that is active in term, either local or behind a link. The zero value means none.
 type target struct {
 	term uint64
@@ -82,7 +85,7 @@ func (s *session) init(p *Proxy, listener int32, host string, wake func(), gone 
 	s.proxy, s.wake, s.clientGone = p, wake, gone
 	s.listenerNode = listener
 	s.client.Host = host
-	s.client.Session = core.Session(uuid.New())
+	s.client.Session = core.Session(uuid.New()).WithStart(processStart)
 }
 
 // submit queues a request and sends it if a coordinator is active. frame has no size prefix. The caller ends span.

@@ -188,6 +188,10 @@ func (s *State) joinExisting(c *classicGroup, j *joinRequest) {
 func (s *State) rejoin(c *classicGroup, m *member, j *joinRequest) {
 	m.recordRequest(s)
 	switch {
+	case j.MemberID != "" && s.mayResume(c, m, j):
+		m.resumedAfter = j.client.Session.started()
+		s.resetSession(m)
+		s.respondJoin(j.call, s.joinResponse(c, m, j.Version))
 	case c.state == stable && c.leader == m.id && j.MemberID != "":
 		// The leader may need a rebalance for a change that its metadata does not show, such as new partitions.
 		s.updateMember(c, m, j)
@@ -245,7 +249,7 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 		s.respondJoin(j.call, joinError(j.Version, j.MemberID, errMaxSize))
 		return
 	}
-	if s.replaceRestarted(c, id, j) {
+	if s.replaceRestarted(c, id, j) || s.awaitPredecessor(c, m, j) {
 		return
 	}
 	m.recordRequest(s)
@@ -334,6 +338,7 @@ func (s *State) dropPending(c *classicGroup, id string) bool {
 func (s *State) removeMember(c *classicGroup, m *member) {
 	s.completeParkedJoin(c, m, joinError(m.join.version, "", errUnknownMember))
 	s.completeParkedSync(m, syncError(m.sync.version, errUnknownMember))
+	s.dismissSuccessor(m)
 	s.timers.cancel(&m.sessionTimer)
 	c.remove(m)
 	if m.slot == 0 {

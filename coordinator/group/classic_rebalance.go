@@ -9,7 +9,10 @@ import "time"
 const minJoinPhase = time.Second
 
 // resetSession restarts the member's session timer.
-func (s *State) resetSession(m *member) { s.timers.arm(&m.sessionTimer, s.now, m.sessionTimeout) }
+func (s *State) resetSession(m *member) {
+	s.dismissSuccessor(m)
+	s.timers.arm(&m.sessionTimer, s.now, m.sessionTimeout)
+}
 
 // rebalanceOrComplete starts a rebalance or, during the join phase, completes that phase if every member has joined.
 func (s *State) rebalanceOrComplete(c *classicGroup) {
@@ -33,6 +36,7 @@ func (s *State) prepareRebalance(c *classicGroup) {
 	s.timers.cancel(&c.syncPhase)
 	for _, m := range c.members {
 		m.awaitsSync = false
+		s.dismissSuccessor(m)
 	}
 	initial := c.state == empty
 	c.transition(preparingRebalance, s.now)
@@ -169,7 +173,7 @@ func (p syncPhase) expire(s *State) {
 // and its first join has timed out.
 func (m *member) expire(s *State) {
 	c := m.group
-	if !m.isNew && (m.join.call != 0 || m.sync.call != 0) {
+	if !m.isNew && (m.join.call != 0 || m.sync.call != 0) || s.handOver(c, m) {
 		return
 	}
 	why, timeout := SessionExpired, m.sessionTimeout
@@ -200,6 +204,7 @@ func (c *classicGroup) stop(s *State) {
 	s.timers.cancel(&c.syncPhase)
 	for _, m := range c.members {
 		s.timers.cancel(&m.sessionTimer)
+		s.dismissSuccessor(m)
 	}
 	for _, p := range c.pending {
 		s.timers.cancel(&p.timer)

@@ -31,6 +31,10 @@ func (c *classicGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 		code = errInconsistentProtocol
 	case c.state == preparingRebalance:
 		code = errRebalance
+	case s.changesPartitions(c, req):
+		c.addCause(s, LeaderRejoined, &c.byID[c.leader].identity, 0, nil)
+		s.prepareRebalance(c)
+		code = errRebalance
 	}
 	if code != 0 {
 		s.respond(s.in.Call, syncError(req.Version, code))

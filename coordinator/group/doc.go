@@ -55,6 +55,8 @@
 // failover. Neither are heartbeats, parked requests, pending member ids or timers. Kafka's fifth state, Dead,
 // corresponds to a group that does not exist.
 //
+// A member keeps its place without a rebalance when its consumer (restart.go) or its sidecar (resume.go) restarts.
+//
 // # The consumer protocol
 //
 // This is Kafka's ConsumerGroup (KIP-848). There are no phases; each heartbeat advances its own member:

@@ -125,7 +125,7 @@ func (f *fleet) stop(i int, killed bool) {
 	c.reads = nil
 	switch f.tracef("%s stops, killed: %v", c.conn, killed); {
 	case killed || c.inFlight != nil:
-		f.state.SessionClosed(sessionOf(c.conn))
+		f.state.SessionClosed(f.sessionOf(c.conn))
 	case c.classic:
 		f.deliver(f.step(c.conn, "", parseRequest(f.t, f.topics, "leave v0 member="+c.id), 0))
 	default:

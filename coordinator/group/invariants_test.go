@@ -58,6 +58,7 @@ type simulation struct {
 	mixed   bool // some clients use KIP-848, and all classic ones are consumers
 
 	controlled bool // an operator seeks, pauses and resumes
+	restarts   bool // the clients' sidecar restarts
 }
 
 type sentRequest struct {
@@ -77,6 +78,7 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 	}
 	s := &simulation{world: newWorld(t, cfg), Rand: r, rounds: map[string]string{}, deleted: map[string]int{}}
 	s.runner.world, s.mixed, s.controlled = s.world, seed%3 == 0, seed%4 == 3
+	s.restarts = seed%5 == 2
 	fmt.Fprintf(&s.text, "config initial=%v max-size=%d retention=10m check=1m max-sessions=%d\n----\n\n",
 		cfg.InitialRebalanceDelay, cfg.MaxSize, cfg.MaxSessions)
 	t.Cleanup(func() {
@@ -97,13 +99,17 @@ func (s *simulation) run(steps int) {
 		case n < 6 && s.mixed:
 			conn := fmt.Sprint("c", 1+s.IntN(4))
 			fmt.Fprintf(&s.text, "closed %s\n----\n\n", conn)
-			s.state.SessionClosed(sessionOf(conn))
+			s.state.SessionClosed(s.sessionOf(conn))
 		case n < 9 && s.mixed:
 			topic := s.oneOf("orders:4", "orders:2/2", "-payments", "payments:2", "news:1")
 			fmt.Fprintf(&s.text, "topics %s\n----\n\n", topic)
 			s.runner.topic(topic)
 		case n < 13 && s.controlled:
 			s.command()
+		case n < 25 && s.restarts:
+			s.text.WriteString("tick 1ms\n----\n\nrestart\n----\n\n")
+			s.advance(time.Millisecond, s.observe)
+			s.restarted[""], s.sent = s.now, nil
 		case n < 78:
 			s.request()
 		case n < 90:
@@ -196,7 +202,7 @@ func (s *simulation) retry() {
 		return
 	}
 	last := s.sent[len(s.sent)-1-s.IntN(min(3, len(s.sent)))]
-	known := s.state.sessions.byID[sessionOf(last.conn)] != nil
+	known := s.state.sessions.byID[s.sessionOf(last.conn)] != nil
 	e := s.send(last.conn, last.text, last.ordinal)
 	if last.emitted && known && len(e.Records) > 0 && !strings.HasPrefix(last.text, "join") {
 		s.t.Fatalf("%s was executed twice", last.text)
@@ -206,11 +212,6 @@ func (s *simulation) retry() {
 			s.t.Fatalf("%s succeeded, but its retry got %s", last.text, showResponse(r.Response))
 		}
 	}
-}
-
-func sessionOf(conn string) (id Session) {
-	copy(id[:], conn)
-	return id
 }
 
 // observe records what clients were told, and checks that no generation is issued for two different rounds.

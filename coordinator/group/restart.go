@@ -136,26 +136,36 @@ func (s *State) replaceRestarted(c *classicGroup, id string, j *joinRequest) (an
 	m := &member{identity: identity{id, nil, old.clientID, old.clientHost}, protocols: j.protocols}
 	stableFollower := c.state == stable && c.leader != old.id
 	usesBuiltinAssignor := slices.Contains(builtinAssignors, c.protocolName()) && m.metadata(c.protocolName()) != nil
-	inPlace := stableFollower && usesBuiltinAssignor &&
-		len(id) <= len(old.id) && c.exceededLimit(m, old) == nil && !old.isRevoking()
+	inPlace := stableFollower && usesBuiltinAssignor && c.fitsInPlace(m, old) && !old.isRevoking()
 	if !inPlace {
 		c.addCause(s, MemberRestarted, &old.identity, 0, nil)
 		s.removeMember(c, old)
 		return false
 	}
-	m.rebalanceTimeout, m.sessionTimeout, m.lastPoll = j.rebalanceTimeout, j.sessionTimeout, s.now
-	m.assignment, m.slot = old.assignment, old.slot
+	m.rebalanceTimeout, m.sessionTimeout = j.rebalanceTimeout, j.sessionTimeout
 	if j.MemberID == "" {
 		m.joinRequestID = j.requestID()
 	}
 	s.dropPending(c, id)
+	m.recordRequest(s)
+	s.takePlace(c, old, m, j.call)
+	return true
+}
+
+// fitsInPlace reports whether the group's records have space for m in place of old.
+func (c *classicGroup) fitsInPlace(m, old *member) bool {
+	return len(m.id) <= len(old.id) && c.exceededLimit(m, old) == nil
+}
+
+// takePlace gives m the assignment of old, which it replaces in a Stable group, and responds to its join.
+func (s *State) takePlace(c *classicGroup, old, m *member, join parkedRequest) {
+	m.assignment, m.slot, m.lastPoll = old.assignment, old.slot, s.now
+	s.dismissSuccessor(old)
 	s.timers.cancel(&old.sessionTimer)
 	c.replace(old, m)
 	s.resetSession(m)
-	m.recordRequest(s)
 	s.putRound(c)
 	key, value := c.record()
 	s.put(c.group.partition, key, value)
-	s.respondJoin(j.call, s.joinResponse(c, m, j.Version))
-	return true
+	s.respondJoin(join, s.joinResponse(c, m, join.version))
 }

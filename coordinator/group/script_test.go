@@ -33,6 +33,7 @@ import (
 //	rebalances                                  print the rebalances that ended since the last such directive
 //	refusals                                    print the rejections since the last such directive
 //	closed CONNECTION…                          report that the clients closed these connections
+//	restart [sidecar=NAME]                      make the sidecar of connections CLIENT.ANY@NAME start now
 //	configure G NAME=VALUE…                     override group settings; a name without a value removes its override
 //	seek G orders/0:5… [id=X]                   run a command, and print the group's pauses and seeks
 //	pause, resume G [orders[/0]]… [for=D]       likewise
@@ -106,8 +107,12 @@ func (s *scriptRunner) directive(d *datadriven.TestData) string {
 		s.quiet = true
 	case "closed":
 		for _, a := range d.CmdArgs {
-			s.state.SessionClosed(sessionOf(a.Key))
+			s.state.SessionClosed(s.sessionOf(a.Key))
 		}
+	case "restart":
+		sidecar := ""
+		d.MaybeScanArgs(s.t, "sidecar", &sidecar)
+		s.restarted[sidecar] = s.now
 	case "configure":
 		s.configure(&out, d.CmdArgs)
 	case "import":

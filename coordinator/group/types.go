@@ -19,7 +19,7 @@ const privatePartition int32 = -1
 // maxRecordBytes is the largest key plus value that may be replicated.
 const maxRecordBytes = 900 << 10
 
-// Session is a UUID that identifies a client connection to any sidecar.
+// Session is a UUID that identifies a client connection to any sidecar. See also [Session.WithStart].
 type Session [16]byte
 
 // Client identifies the sender of a request.

@@ -24,6 +24,7 @@ type world struct {
 	topics       topicTable
 	upstreamDown bool
 	term         uint64
+	restarted    map[string]time.Time // by sidecar
 
 	calls    uint64
 	ids      int
@@ -69,6 +70,7 @@ func newWorld(t testing.TB, cfg Config) *world {
 	w := &world{
 		t: t, cfg: cfg, now: time.UnixMilli(1_000_000_000_000), topics: topicTable{},
 		names: map[uint64]string{}, ordinals: map[string]uint64{}, latest: map[string]Record{},
+		restarted: map[string]time.Time{},
 	}
 	w.start = w.now
 	w.topics.add("orders", 3, 1)
@@ -84,6 +86,15 @@ func (w *world) activate() Effects {
 	return w.record(w.state.Activate(w.now, w.term))
 }
 
+// sessionOf returns a connection's session, which changes when its sidecar restarts.
+func (w *world) sessionOf(conn string) (id Session) {
+	copy(id[:], conn)
+	if _, sidecar, _ := strings.Cut(conn, "@"); !w.restarted[sidecar].IsZero() {
+		return id.WithStart(w.restarted[sidecar])
+	}
+	return id
+}
+
 // step sends a request on a connection named CLIENT[.ANY[@SIDECAR]], and labels its response with name. An ordinal of 0
 // means the connection's next one.
 func (w *world) step(conn, name string, req kmsg.Request, ordinal uint64) Effects {
@@ -94,8 +105,7 @@ func (w *world) step(conn, name string, req kmsg.Request, ordinal uint64) Effect
 		w.ordinals[conn]++
 		ordinal = w.ordinals[conn]
 	}
-	c := Client{ID: conn, Host: "/127.0.0.1", Ordinal: ordinal}
-	copy(c.Session[:], conn)
+	c := Client{ID: conn, Host: "/127.0.0.1", Session: w.sessionOf(conn), Ordinal: ordinal}
 	c.ID, _, _ = strings.Cut(conn, ".")
 	_, c.Via, _ = strings.Cut(conn, "@")
 	in := Input{
@@ -203,7 +213,11 @@ func (w *world) checkParked() {
 			if m.join.call != 0 {
 				joins++
 			}
-			for _, call := range []uint64{m.join.call, m.sync.call} {
+			calls := []uint64{m.join.call, m.sync.call}
+			if m.successor != nil {
+				calls = append(calls, m.successor.call.call)
+			}
+			for _, call := range calls {
 				if call != 0 && parked[call] {
 					w.t.Fatalf("call %d is parked twice", call)
 				}

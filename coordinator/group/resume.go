@@ -1,0 +1,144 @@
+package group
+
+import (
+	"encoding/binary"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Several clients rejoin their classic group when their sidecar has restarted, although nothing has changed.
+//
+// Unlike Kafka: that does not rebalance a Stable group.
+//
+//   - A member that still has its id gets its generation and assignment back. A leader computes an assignment as usual.
+//     That is discarded, unless it has other partitions than the current one, which starts a rebalance.
+//   - kafka-go forgets its id, and so looks like a second consumer with the same client id. The old member may still be
+//     reading, so the join waits for that member's session to expire, and then takes its place.
+//
+// The only evidence of a restart is the sidecar's start time, which every Session carries, so it survives a failover.
+// A wrong clock can cause a rebalance or skip a needless one. It cannot give a partition two owners.
+
+// startedUUIDVersion is the UUID version of a Session whose last six bytes are a start time.
+const startedUUIDVersion = 8
+
+// WithStart returns a random session id marked with the time at which its sidecar started.
+func (id Session) WithStart(started time.Time) Session {
+	id[6] = id[6]&0x0f | startedUUIDVersion<<4
+	copy(id[10:], binary.BigEndian.AppendUint64(nil, uint64(started.UnixMilli()))[2:])
+	return id
+}
+
+// started returns when the session's sidecar started, in Unix milliseconds, or 0 if it is too old to report that.
+func (id Session) started() int64 {
+	if id[6]>>4 != startedUUIDVersion {
+		return 0
+	}
+	return int64(binary.BigEndian.Uint64(id[8:]) & (1<<48 - 1))
+}
+
+// successor is a new member whose join waits for the session of an old one to expire.
+type successor struct {
+	*member
+	call parkedRequest
+}
+
+// hasPlainAssignment reports whether a group is Stable, and its assignment consists only of partitions.
+func (c *classicGroup) hasPlainAssignment() bool {
+	return c.state == stable && c.protocolTypeName() == consumerType &&
+		slices.Contains(builtinAssignors, c.protocolName())
+}
+
+// isOlderThanSidecar reports whether the sidecar of the current request started after the group's last state change.
+func (c *classicGroup) isOlderThanSidecar(s *State) bool {
+	return s.in.Client.Session.started() > max(c.stateTimestamp, 0)
+}
+
+// mayResume reports whether a join follows a restart of its sidecar, and asks for nothing that m does not have.
+func (s *State) mayResume(c *classicGroup, m *member, j *joinRequest) bool {
+	started := j.client.Session.started()
+	if !c.isOlderThanSidecar(s) || started == m.resumedAfter ||
+		s.now.Sub(time.UnixMilli(started)).Abs() > m.sessionTimeout {
+		return false
+	}
+	// These are the reasons of Java's enforceRebalance and franz-go's ForceRebalance.
+	reason := stringOrEmpty(j.Reason)
+	forced := strings.Contains(reason, "enforced by user") || strings.Contains(reason, "ForceRebalance")
+	sameSettings := m.sessionTimeout == j.sessionTimeout && m.rebalanceTimeout == j.rebalanceTimeout &&
+		slices.EqualFunc(m.protocols, j.protocols, func(a, b protocol) bool { return a.name == b.name })
+	claimsMore := (&member{protocols: j.protocols, assignment: m.assignment}).isRevoking()
+	return !forced && sameSettings && !claimsMore && c.hasSameSubscription(m, j.protocols) && s.mayKeepPlace(c, m)
+}
+
+// mayKeepPlace reports whether the member's assignment is final, and the group can do without a rebalance.
+func (s *State) mayKeepPlace(c *classicGroup, m *member) bool {
+	return c.hasPlainAssignment() && !m.isRevoking() && !s.controls[c.group.id].isBusy() &&
+		(c.leader != m.id || !c.hasUnknownMetadata())
+}
+
+// changesPartitions reports whether the assignment of a leader that has resumed covers other partitions than the
+// current one, for example because some were added while it was away.
+func (s *State) changesPartitions(c *classicGroup, req *kmsg.SyncGroupRequest) bool {
+	if c.leader != req.MemberID || len(req.GroupAssignment) == 0 || !c.isOlderThanSidecar(s) || !c.hasPlainAssignment() {
+		return false
+	}
+	control, current, proposed := s.controls[c.group.id], map[Partition]bool{}, map[Partition]bool{}
+	add := func(set map[Partition]bool, assignment []byte) {
+		for _, t := range Assignment(assignment) {
+			for _, index := range t.Partitions {
+				if p := (Partition{t.Topic, index}); control == nil || !control.withholds(p) {
+					set[p] = true
+				}
+			}
+		}
+	}
+	for _, m := range c.members {
+		add(current, m.assignment)
+	}
+	for _, a := range req.GroupAssignment {
+		add(proposed, a.MemberAssignment)
+	}
+	return !maps.Equal(current, proposed)
+}
+
+// awaitPredecessor parks the join of the new member m behind one that has been silent since their sidecar restarted,
+// and reports whether there is one. The clients that use KIP-394 keep their ids, so they never wait.
+func (s *State) awaitPredecessor(c *classicGroup, m *member, j *joinRequest) bool {
+	if j.MemberID != "" || j.InstanceID != nil || !c.isOlderThanSidecar(s) {
+		return false
+	}
+	for _, old := range c.members {
+		n := len(old.connections) // 0 if it has not been heard from since the failover
+		silent := n == 0 || old.via == j.client.Via && old.connections[n-1].session.started() != j.client.Session.started()
+		expiresInTime := !old.sessionTimer.at.After(s.now.Add(j.rebalanceTimeout))
+		if silent && expiresInTime && old.successor == nil && s.isSameClient(&old.identity) && s.mayResume(c, old, j) {
+			m.join, m.isNew = parkedRequest{}, false
+			m.recordRequest(s)
+			old.successor = &successor{m, j.call}
+			return true
+		}
+	}
+	return false
+}
+
+// handOver gives the place of an expired member to its successor, and reports whether it could.
+func (s *State) handOver(c *classicGroup, old *member) bool {
+	next := old.successor
+	if next == nil || !s.mayKeepPlace(c, old) || !c.fitsInPlace(next.member, old) {
+		return false
+	}
+	old.successor = nil
+	s.takePlace(c, old, next.member, next.call)
+	return true
+}
+
+// dismissSuccessor tells the member's successor, if it has one, to join again. It then joins as any new member does.
+func (s *State) dismissSuccessor(m *member) {
+	if next := m.successor; next != nil {
+		m.successor = nil
+		s.respondJoin(next.call, joinError(next.call.version, "", errRebalance))
+	}
+}
