@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -159,13 +160,21 @@ func (l *loginLab) startSidecar(t *testing.T, c login, args ...string) *lab.Side
 	return s
 }
 
-// doctor returns the output of doctor for a sidecar's login. Its other checks may fail.
-func (l *loginLab) doctor(t *testing.T, c login) string {
+// awaitDoctor runs doctor until it prints c.want and also, and returns its output. A run may time out under load.
+func (l *loginLab) awaitDoctor(t *testing.T, c login, also string) (out string) {
 	bin, err := lab.Binary()
 	check(t, err)
-	out, _ := lab.Run(2*time.Minute, c.env, bin, "doctor", "--upstream", l.secured, "--upstream-config", c.file(t))
+	check(t, lab.Eventually(time.Minute, func() error {
+		out, _ = lab.Run(time.Minute, c.env, bin, "doctor", "--upstream", l.secured, "--upstream-config", c.file(t))
+		if !strings.Contains(out, c.want) || !strings.Contains(out, also) {
+			return fmt.Errorf("doctor did not print %q and %q:\n%s", c.want, also, out)
+		}
+		return nil
+	}))
 	return out
 }
+
+var loginFailure = regexp.MustCompile(`cannot log in|cannot get credentials|rejected the sidecar's login`)
 
 // checkRenewal produces, consumes and commits for longer than any credentials and sessions last.
 func (l *loginLab) checkRenewal(t *testing.T, c login) {
@@ -181,7 +190,8 @@ func (l *loginLab) checkRenewal(t *testing.T, c login) {
 		check(t, cl.CommitUncommittedOffsets(timeoutCtx(t, time.Minute)))
 	}
 	roundTrip()
-	lost.Store(0) // on a busy machine, the very first login may time out
+	mark := s.Mark() // on a busy machine, the very first login may time out
+	lost.Store(0)
 	if name == "Kerberos" {
 		l.kdc.rekey(t, "app", "app.keytab")
 	}
@@ -189,8 +199,14 @@ func (l *loginLab) checkRenewal(t *testing.T, c login) {
 	for ; time.Since(start) < credentialLifetime+2*time.Second; time.Sleep(100 * time.Millisecond) {
 		roundTrip()
 	}
-	if lost.Load() > 0 {
+	// A session ends a second after the sidecar stops using it, so on a shared machine a stalled broker can close one.
+	if long && lost.Load() > 0 {
 		t.Errorf("the client lost %d connections", lost.Load())
+	}
+	for _, line := range s.Lines()[mark:] {
+		if loginFailure.MatchString(line) {
+			t.Errorf("a login failed: %s", line)
+		}
 	}
 	// Renewals are half a lifetime apart, however many logins and reloads there are.
 	if most := 4 + int(2*time.Since(start)/credentialLifetime); c.issued != nil {
@@ -199,12 +215,7 @@ func (l *loginLab) checkRenewal(t *testing.T, c login) {
 		}
 	}
 	waitCaughtUp(t, newAdmin(t, l.kafka.Addrs()), name, name, time.Minute)
-	check(t, lab.Eventually(time.Minute, func() error {
-		if out := l.doctor(t, c); !strings.Contains(out, c.want) || !strings.Contains(out, "(Kafka 4") {
-			return fmt.Errorf("doctor did not log in, or did not print %q:\n%s", c.want, out)
-		}
-		return nil
-	}))
+	l.awaitDoctor(t, c, "(Kafka 4")
 }
 
 func (l *loginLab) badLogins(t *testing.T) map[string]login {
@@ -247,9 +258,9 @@ func (l *loginLab) badLogins(t *testing.T) map[string]login {
 // checkFailure expects the log and doctor to name the failing party, without a secret, and a client to be refused.
 func (l *loginLab) checkFailure(t *testing.T, c login) {
 	s := l.startSidecar(t, c)
-	out := l.doctor(t, c)
-	if !strings.Contains(out, c.want) || strings.Contains(out, "(Kafka 4") {
-		t.Errorf("doctor logged in, or did not print %q:\n%s", c.want, out)
+	out := l.awaitDoctor(t, c, "checks failed")
+	if strings.Contains(out, "(Kafka 4") {
+		t.Errorf("doctor logged in:\n%s", out)
 	}
 	_, err := s.WaitLine(0, time.Minute, func(line string) bool { return strings.Contains(line, c.want) })
 	check(t, err)

@@ -213,6 +213,7 @@ func (c *Client) Err() error {
 func (c *Client) recordFailure(ctx context.Context, err error) {
 	c.refreshErr.Store(&err)
 	now, reason := time.Now(), causeOf(err)
+	reason.hint = Hint(err) // an issuer that hung at first and then refuses has two causes
 	if c.failingSince.IsZero() {
 		c.failingSince = now
 	}
@@ -223,7 +224,7 @@ func (c *Client) recordFailure(ctx context.Context, err error) {
 	c.loggedAt[reason] = now
 	// Other lines use the key "err". This one was released with "error", which log filters may match.
 	c.log.Warn(reason.message, "upstream", strings.Join(c.seeds, ","), "since", c.failingSince.Format(time.RFC3339),
-		"error", err, "hint", Hint(err))
+		"error", err, "hint", reason.hint)
 	if reason == causeOther && c.config.Identify != nil {
 		go c.diagnose(ctx) // probing can outlast the outage
 	}

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"sync"
@@ -64,9 +65,9 @@ type issuer[T any] struct {
 	value   T
 	lease   *lease // of value; nil before the first success
 	renewAt time.Time
-	started time.Time     // of the last request
-	pending chan struct{} // closed when the running request ends; nil if there is none
-	err     error         // of the last request
+	started time.Time         // of the last request
+	pending chan struct{}     // closed when the running request ends; nil if there is none
+	err     *CredentialsError // of the last request
 }
 
 // setSource records which server fetch is about to ask.
@@ -102,7 +103,7 @@ func (i *issuer[T]) get(ctx context.Context, broker string, patience time.Durati
 		}
 		i.mu.Lock()
 	}
-	failure := &CredentialsError{Source: i.source, Fix: i.fix}
+	failure := &CredentialsError{Source: i.source}
 	switch {
 	case i.lease != nil && !i.lease.expired():
 		return i.value, *i.lease, nil
@@ -110,12 +111,9 @@ func (i *issuer[T]) get(ctx context.Context, broker string, patience time.Durati
 		return value, lease{}, ctx.Err()
 	case i.pending != nil:
 		failure.Problem = fmt.Sprintf("no response within %v", time.Since(i.started).Round(100*time.Millisecond))
-		failure.Fix = "check that it is running, and that no firewall or NetworkPolicy drops packets to it"
+		failure.Fix = noResponseFix
 	case i.err != nil:
-		if known, ok := i.err.(*CredentialsError); ok {
-			return value, lease{}, known
-		}
-		failure.Problem = jwtPattern.ReplaceAllString(i.err.Error(), redacted)
+		failure = i.err
 	default:
 		failure.Problem = fmt.Sprintf("it issued %s that expired at %s", i.what, formatTime(i.lease.expiry))
 		failure.Fix = "check its clock and the local one"
@@ -128,7 +126,13 @@ func (i *issuer[T]) renew(broker string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	next := retryInterval
-	if i.err = err; err == nil {
+	if i.err = nil; err != nil && !errors.As(err, &i.err) {
+		i.err = &CredentialsError{i.source, jwtPattern.ReplaceAllString(err.Error(), redacted), i.fix}
+		if time.Since(i.started) >= issuerTimeout {
+			i.err.Fix = noResponseFix
+		}
+	}
+	if err == nil {
 		i.value, i.lease = value, &lease{i.what, i.source, expiry}
 		if next = max(time.Until(expiry)/2, retryInterval); expiry.IsZero() {
 			next = reloadInterval
@@ -145,7 +149,10 @@ func (i *issuer[T]) check(ctx context.Context, broker string) (lease, error) {
 	return lease, err
 }
 
-const redacted = "[redacted]"
+const (
+	noResponseFix = "check that it is running, and that no firewall or NetworkPolicy drops packets to it"
+	redacted      = "[redacted]"
+)
 
 // jwtPattern matches a JSON Web Token, which a server may quote in an error.
 var jwtPattern = regexp.MustCompile(`eyJ[\w-]*\.[\w-]+\.[\w-]*`)
