@@ -61,7 +61,8 @@ func (k *krb5Conf) read(c *clientConfig, path string, depth int) error {
 	}
 	var section string
 	var blocks []string // the names of the open braces
-	for line := range strings.Lines(strings.NewReplacer("{", "{\n", "}", "\n}\n").Replace(decodeText(text))) {
+	lines := strings.NewReplacer("\r", "\n", "{", "{\n", "}", "\n}\n").Replace(decodeText(text))
+	for line := range strings.Lines(lines) {
 		line = strings.TrimSpace(line[:strings.IndexAny(line+"#", "#;")])
 		key, value, _ := strings.Cut(line, "=")
 		key, value = strings.TrimSpace(key), strings.Trim(value, " \t\"*")

@@ -64,8 +64,7 @@ func keytabOf(t *testing.T, keyType int32) string {
 	return string(file)
 }
 
-// tokenServer responds like Google's local server, with text/plain and a fractional lifetime. Its token describes the
-// request.
+// tokenServer issues a token that describes the request. Its lifetime is fractional, as with Google's local server.
 func tokenServer(t *testing.T) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_ = r.ParseForm()
