@@ -30,7 +30,8 @@ func addTLSListener(config *lab.KafkaConfig) (f tlsFiles, err error) {
 		return f, err
 	}
 	file := func(name string) string { return filepath.Join(config.Dir, name) }
-	f = tlsFiles{fmt.Sprintf("localhost:%d", config.SecurePort), file("tls.crt"), file("tls.key"), file("tls.properties")}
+	f = tlsFiles{cert: file("tls.crt"), key: file("tls.key"), properties: file("tls.properties")}
+	f.addr = fmt.Sprintf("localhost:%d", config.SecurePort)
 	if _, err := lab.Run(time.Minute, nil, "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes",
 		"-subj", "/CN=localhost", "-keyout", f.key, "-out", f.cert); err != nil {
 		return f, err
@@ -93,7 +94,8 @@ func (b *bench) tls() error {
 		for i := range h.cost {
 			fmt.Printf("    %5.2f ms/MB %5.0f MB/s", median(h.cost[i]), median(h.speed[i]))
 		}
-		fmt.Printf("  %d µs, %d µs\n", quantile(h.latencies, 0.5).Microseconds(), quantile(h.latencies, 0.99).Microseconds())
+		fmt.Printf("  %d µs, %d µs\n",
+			quantile(h.latencies, 0.5).Microseconds(), quantile(h.latencies, 0.99).Microseconds())
 	}
 	fmt.Println("target with TLS upstream: ≤ 1.0 ms/MB")
 	return nil

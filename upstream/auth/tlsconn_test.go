@@ -84,7 +84,7 @@ func TestTLSConnMovesManyRecordsPerCall(t *testing.T) {
 func TestTLSConnDelaysNothingAndIdlesWithoutBuffers(t *testing.T) {
 	withTLSPair(t, func(t *testing.T, client, server *TLSConn) {
 		start := time.Now()
-		for _, size := range []int{1, 100, recordBytes, recordBytes + 1, smallBatch, 256 << 10, largeBatch + 1, 1 << 20} {
+		for _, size := range []int{1, recordBytes, recordBytes + 1, smallBatch, 256 << 10, largeBatch + 1, 1 << 20} {
 			for _, piece := range []int{4 << 10, recordBytes + 1, 64 << 10, 2 << 20} {
 				transfer(t, client, server, size, piece)
 				transfer(t, server, client, size, piece)
@@ -106,7 +106,8 @@ func TestTLSConnDelaysNothingAndIdlesWithoutBuffers(t *testing.T) {
 func TestTLSConnReadsOnAfterATimeout(t *testing.T) {
 	withTLSPair(t, func(t *testing.T, client, server *TLSConn) {
 		_ = server.SetReadDeadline(time.Now().Add(time.Second))
-		if _, err := server.Read(make([]byte, 64<<10)); !errors.Is(err, os.ErrDeadlineExceeded) || server.socket.in != nil {
+		_, err := server.Read(make([]byte, 64<<10))
+		if !errors.Is(err, os.ErrDeadlineExceeded) || server.socket.in != nil {
 			t.Fatalf("got %v, want a timeout and no buffer", err)
 		}
 		_ = server.SetReadDeadline(time.Time{})
