@@ -1,7 +1,7 @@
 package replicate
 
-// Encrypted reports whether the peer connections with node are encrypted. known is false until there has been one.
-func (n *Node) Encrypted(node string) (encrypted, known bool) {
+// Encrypted reports whether the open peer connections with node are encrypted, and whether there are any.
+func (n *Node) Encrypted(node string) (encrypted, connected bool) {
 	if n.membership == nil || node == n.ID() {
 		return false, false
 	}

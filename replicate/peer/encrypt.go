@@ -6,9 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"maps"
 	"net"
-	"slices"
 	"sync"
 )
 
@@ -73,42 +71,50 @@ type encryptedConn struct{ *tls.Conn }
 // every message has a length.
 func (c encryptedConn) Close() error { return c.NetConn().Close() }
 
-// Encrypted reports whether connections with node are encrypted. known is false until there has been one.
-func (p *Port) Encrypted(node string) (encrypted, known bool) {
+// link is a kind of connection with one node.
+type link struct {
+	node      string
+	encrypted bool
+}
+
+// Encrypted reports whether the open connections with node are encrypted, and whether there are any.
+func (p *Port) Encrypted(node string) (encrypted, connected bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	encrypted, known = p.encrypted[node]
-	return encrypted, known
+	if p.links[link{node, false}] > 0 {
+		return false, true
+	}
+	connected = p.links[link{node, true}] > 0
+	return connected, connected
 }
 
-// noteEncryption records whether conn, which has completed its handshake with node, is encrypted. That depends only on
-// the two processes, so it holds for all their connections.
-func (p *Port) noteEncryption(node string, conn net.Conn) {
+// countLink returns conn, which has completed its handshake with node, and counts it in p.links until it is closed.
+func (p *Port) countLink(node string, conn net.Conn) net.Conn {
 	_, encrypted := conn.(encryptedConn)
-	p.mu.Lock()
-	previous, known := p.encrypted[node]
-	p.encrypted[node] = encrypted
-	full := len(p.encrypted) > maxPeerConnections
-	p.mu.Unlock()
-	if !encrypted && (previous || !known) && p.auth.token != nil {
-		p.config.Logger.Info("traffic with a peer is not encrypted", "peer", node, "addr", conn.RemoteAddr().String(),
-			"hint", "it runs an earlier version; upgrade it")
+	if !encrypted && p.auth.token != nil {
+		p.logPlaintext.Do(func() {
+			p.config.Logger.Info("traffic with a peer is not encrypted", "peer", node,
+				"hint", "it runs an earlier version; 'offset-sidecar members' lists all such peers")
+		})
 	}
-	if full {
-		p.forgetDeparted()
-	}
-}
-
-// forgetDeparted removes the nodes that are no longer members from p.encrypted.
-func (p *Port) forgetDeparted() {
-	p.mu.Lock()
-	nodes := slices.Collect(maps.Keys(p.encrypted))
-	p.mu.Unlock()
-	for _, node := range nodes {
-		if _, member := p.config.Resolve(node); !member { // takes the caller's locks
-			p.mu.Lock()
-			delete(p.encrypted, node)
-			p.mu.Unlock()
+	key := link{node, encrypted}
+	add := func(n int) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.links[key] += n; p.links[key] == 0 {
+			delete(p.links, key)
 		}
 	}
+	add(1)
+	return &countedConn{conn, sync.OnceFunc(func() { add(-1) })}
+}
+
+type countedConn struct {
+	net.Conn
+	uncount func()
+}
+
+func (c *countedConn) Close() error {
+	c.uncount()
+	return c.Conn.Close()
 }

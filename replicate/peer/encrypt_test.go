@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
@@ -86,12 +85,14 @@ func TestJoinTokenEncryptsUnlessAPeerIsOlder(t *testing.T) {
 			case "listener":
 				withoutTLS(b)
 			}
-			if _, known := a.Encrypted(b.id.Node); known {
-				t.Error("known before any connection")
-			}
 			r, want := startRelay(t, d, b, nil), older == "neither"
-			connect(t, a, b)
-			connect(t, b, a)
+			dialed, _, err := a.Dial(t.Context(), b.id.Node, KindForward)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer dialed.Close()
+			accepted := b.nextConn().conn
+			exchange(t, dialed, accepted)
 			for _, text := range []string{"hello there", "orders"} {
 				if readable := strings.Contains(r.seen.String(), text); readable == want {
 					t.Errorf("%q is readable: %v", text, readable)
@@ -105,6 +106,9 @@ func TestJoinTokenEncryptsUnlessAPeerIsOlder(t *testing.T) {
 				if n := strings.Count(log, "not encrypted"); (n == 0) != want || n > 1 || strings.Contains(log, "WARN") {
 					t.Errorf("log:\n%s", log)
 				}
+			}
+			if _, _ = dialed.Close(), accepted.Close(); len(a.links)+len(b.links) != 0 {
+				t.Errorf("closed connections are counted: %v, %v", a.links, b.links)
 			}
 		})
 	}
@@ -174,16 +178,4 @@ func TestCloseDoesNotWaitForThePeer(t *testing.T) {
 			t.Errorf("the peer read %v", err)
 		}
 	})
-}
-
-func TestEncryptionOfDepartedNodesIsForgotten(t *testing.T) {
-	d := &peertest.Directory{}
-	a, b := openTestPeer(t, d, withToken), openTestPeer(t, d, withToken)
-	connect(t, a, b)
-	for range maxPeerConnections {
-		a.noteEncryption(uuid.NewString(), encryptedConn{})
-	}
-	if _, known := a.Encrypted(b.id.Node); !known || len(a.encrypted) != 1 {
-		t.Errorf("member is known: %v; %d nodes are kept", known, len(a.encrypted))
-	}
 }

@@ -67,12 +67,13 @@ type Port struct {
 	ctx            context.Context
 	cancel         context.CancelFunc
 	workers        sync.WaitGroup // the accept loop and pending handshakes
+	logPlaintext   sync.Once
 
 	mu          sync.Mutex
 	handlers    map[Kind]Handler
 	conns       map[*incomingConn]struct{}
 	handshaking []*incomingConn // connections that hold a slot, oldest first
-	encrypted   map[string]bool // by node; pruned when it exceeds maxPeerConnections
+	links       map[link]int    // open connections, incoming and outgoing
 	closed      bool
 }
 
@@ -96,7 +97,7 @@ const (
 func Open(c Config) (*Port, error) {
 	p := &Port{
 		config: c, handshakeSlots: make(chan struct{}, maxPendingHandshakes),
-		handlers: map[Kind]Handler{}, conns: map[*incomingConn]struct{}{}, encrypted: map[string]bool{},
+		handlers: map[Kind]Handler{}, conns: map[*incomingConn]struct{}{}, links: map[link]int{},
 	}
 	if p.config.Logger == nil {
 		p.config.Logger = slog.New(slog.DiscardHandler)
@@ -264,7 +265,7 @@ func (p *Port) track(conn net.Conn) (*incomingConn, error) {
 
 // incomingConn is an accepted connection.
 type incomingConn struct {
-	net.Conn   // wrapped in TLS after the TLS handshake
+	net.Conn   // raw until the handshake is complete
 	port       *Port
 	raw        net.Conn
 	acceptedAt time.Time
@@ -333,7 +334,6 @@ func (p *Port) serverHandshake(conn *incomingConn) (from Identity, handler Handl
 	if err != nil {
 		return from, nil, err
 	}
-	conn.Conn = s.conn
 	h, err := decodeHello(body)
 	if err != nil {
 		return from, nil, failHandshakef(tracing.PeerRejectedGarbage, "malformed hello")
@@ -349,7 +349,7 @@ func (p *Port) serverHandshake(conn *incomingConn) (from Identity, handler Handl
 	if !stop() {
 		return from, nil, failHandshakef(tracing.PeerRejectedSilent, "handshake timed out")
 	}
-	p.noteEncryption(h.from.Node, s.conn)
+	conn.Conn = p.countLink(h.from.Node, s.conn)
 	return h.from, handler, nil
 }
 
@@ -478,7 +478,7 @@ func (p *Port) connect(ctx context.Context, addr string, to uuid.UUID, kind Kind
 		p.reportDialError(addr, err)
 		return nil, Identity{}, err
 	}
-	return conn, remote, nil
+	return p.countLink(remote.Node, conn), remote, nil
 }
 
 // reportDialError logs a failed handshake with a peer, unless the failure is routine.
@@ -524,7 +524,6 @@ func (p *Port) clientHandshake(ctx context.Context, raw net.Conn, to uuid.UUID, 
 		message := fmt.Sprintf("unsupported peer protocol version %d", resp.version)
 		return nil, Identity{}, &rejectedError{codeVersion, message}
 	}
-	p.noteEncryption(to.String(), s.conn)
 	return s.conn, Identity{Cluster: own.Cluster, ClusterID: resp.clusterID, Node: resp.node.String()}, nil
 }
 

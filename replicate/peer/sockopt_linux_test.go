@@ -18,7 +18,8 @@ func TestPeerSocketOptionsAreSet(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	for side, conn := range map[string]net.Conn{"dialled": conn, "accepted": b.nextConn().conn.(*incomingConn).raw} {
+	dialled := conn.(*countedConn).Conn
+	for side, conn := range map[string]net.Conn{"dialled": dialled, "accepted": b.nextConn().conn.(*incomingConn).raw} {
 		raw, err := conn.(*net.TCPConn).SyscallConn()
 		if err != nil {
 			t.Fatal(err)

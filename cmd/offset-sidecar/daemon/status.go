@@ -249,7 +249,7 @@ func (s *Sidecar) Members() status.Members {
 func (s *Sidecar) trackedMembers() []status.Member {
 	members := status.MembersOf(s.node.TrackedMembers(), s.node.ID())
 	for i, m := range members {
-		if encrypted, known := s.node.Encrypted(m.ID); known {
+		if encrypted, connected := s.node.Encrypted(m.ID); connected {
 			members[i].Encrypted = &encrypted
 		}
 	}

@@ -40,8 +40,8 @@ type Member struct {
 	Gossip        string `json:"gossip"`
 	Peer          string `json:"peer"`
 	Upstream      string `json:"upstream"` // prefix of its upstream cluster id
-	// Encrypted reports whether its peer connections with the queried sidecar are encrypted. It is omitted until there
-	// has been one.
+	// Encrypted reports whether its peer connections with the queried sidecar are encrypted. It is omitted if there
+	// are none.
 	Encrypted *bool `json:"encrypted,omitempty"`
 }
 
