@@ -201,7 +201,7 @@ type ProtocolError uint8
 
 // The kinds of protocol error.
 const (
-	ProtocolErrorTLS       ProtocolError = iota // TLS on a plaintext port
+	ProtocolErrorTLS       ProtocolError = iota // TLS on a plaintext port, or a failed handshake on a TLS port
 	ProtocolErrorHTTP                           // HTTP on a Kafka port
 	ProtocolErrorFrameSize                      // a frame size that is negative or over the limit
 	ProtocolErrorHeader                         // a truncated or invalid request header

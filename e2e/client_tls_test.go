@@ -1,0 +1,91 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+)
+
+// Java and librdkafka use TLS to the sidecar, with its login and with their own. A new certificate applies to new
+// connections, and leaves the others open.
+func TestClientsConnectWithTLS(t *testing.T) {
+	dir, first, second := tempDir(t, "client-tls"), newCertAuthority(t), newCertAuthority(t)
+	file := func(name, content string) string {
+		replaceFile(t, filepath.Join(dir, name), []byte(content))
+		return filepath.Join(dir, name)
+	}
+	first.issue(t, dir, "broker", "localhost")
+	first.issue(t, dir, "sidecar", "localhost")
+	firstCA, secondCA := file("first.ca", string(first.pem)), file("second.ca", string(second.pem))
+	key, err := os.ReadFile(filepath.Join(dir, "broker.key"))
+	check(t, err)
+	cert, err := os.ReadFile(filepath.Join(dir, "broker.crt"))
+	check(t, err)
+	port, err := lab.Ports(1)
+	check(t, err)
+	const module = "org.apache.kafka.common.security.plain.PlainLoginModule required "
+	k, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Heap: "256m", SecurePort: port, Props: map[string]string{
+		"ssl.keystore.type": "PEM", "ssl.keystore.location": file("broker.pem", string(key)+string(cert)),
+		"sasl.enabled.mechanisms":                       "PLAIN",
+		"listener.name.sasl_ssl.plain.sasl.jaas.config": module + `user_sidecar="secret" user_own="secret";`,
+	}})
+	check(t, err)
+	t.Cleanup(k.Stop)
+	topic := createTopic(t, k, "client-tls", 1)
+
+	properties := func(user, ca string) string {
+		text := "security.protocol=SSL\n"
+		if user != "" {
+			text = "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n" +
+				"sasl.jaas.config=" + module + "username=" + user + " password=secret;\n"
+		}
+		return file(user+".properties", text+"ssl.truststore.type=PEM\nssl.truststore.location="+ca+"\n")
+	}
+	s := newSidecar(t, fmt.Sprint("localhost:", port), "--upstream-config", properties("sidecar", firstCA),
+		"--listen-cert", filepath.Join(dir, "sidecar.crt"), "--listen-key", filepath.Join(dir, "sidecar.key"),
+		"--advertise-clients", "localhost")
+	check(t, s.Up())
+	addr := fmt.Sprint("localhost:", s.Port)
+	kcat := func(ca string, args ...string) []string {
+		return slices.Concat([]string{"-b", addr, "-X", "security.protocol=SSL", "-X", "ssl.ca.location=" + ca,
+			"-X", "auto.offset.reset=earliest", "-u", "-f", `got %S\n`}, args, []string{topic})
+	}
+	steady, err := lab.StartProcess("kcat", nil, "kcat", kcat(firstCA, "-G", "steady")...)
+	check(t, err)
+	t.Cleanup(steady.Kill)
+	produceAndWait := func(size int, user, ca string) {
+		t.Helper()
+		kafkaTool(t, strings.Repeat("x", size)+"\n", "org.apache.kafka.tools.ConsoleProducer",
+			"--bootstrap-server", addr, "--topic", topic, "--command-config", properties(user, ca))
+		_, err := steady.WaitLine(0, waitTimeout, func(line string) bool { return line == fmt.Sprint("got ", size) })
+		check(t, err)
+	}
+	produceAndWait(900_000, "", firstCA)
+
+	second.issue(t, dir, "sidecar", "localhost")
+	produceAndWait(5, "own", secondCA)
+	out := kafkaTool(t, "", "org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server", addr,
+		"--command-config", properties("own", secondCA), "--topic", topic, "--group", "java",
+		"--from-beginning", "--max-messages", "2", "--timeout-ms", "30000")
+	if !strings.Contains(out, strings.Repeat("x", 900_000)+"\nxxxxx\n") {
+		t.Errorf("the Java consumer printed %d bytes, ending with %q", len(out), out[max(0, len(out)-500):])
+	}
+	out, err = lab.Run(time.Minute, nil, "kcat", kcat(secondCA, "-G", "own", "-c", "2",
+		"-X", "security.protocol=SASL_SSL", "-X", "sasl.mechanism=PLAIN",
+		"-X", "sasl.username=own", "-X", "sasl.password=secret")...)
+	if err != nil || !strings.Contains(out, "got 900000\ngot 5\n") {
+		t.Errorf("kcat with a login: %v\n%s", err, out)
+	}
+
+	_, _ = lab.Run(time.Minute, nil, "kcat", "-L", "-m", "1", "-b", addr)
+	_, err = s.WaitLine(0, waitTimeout, func(line string) bool { return strings.Contains(line, "plaintext on a TLS port") })
+	check(t, err)
+}
