@@ -108,6 +108,9 @@ func Load(command string, sources []Source) (*Config, error) {
 				break
 			}
 		}
+		if err := s.checkNoSecret(o); err != nil {
+			return nil, err
+		}
 		err := s.set(c, o.Value)
 		if bare := unquoted(o.Value); err != nil && bare != o.Value && s.set(c, bare) == nil {
 			o.Value, err = bare, nil
@@ -151,8 +154,7 @@ func FileSource(path, command string) (Source, error) {
 	}
 	var keys map[string]yaml.Node
 	if err := yaml.Unmarshal(content, &keys); err != nil {
-		oneLine := strings.Join(strings.Fields(err.Error()), " ") // yaml errors span several lines
-		return Source{}, fmt.Errorf("--config %s: %s", path, oneLine)
+		return Source{}, fmt.Errorf("--config %s: %s", path, redactYAMLError(err))
 	}
 	values := map[string]string{}
 	for key, node := range keys {

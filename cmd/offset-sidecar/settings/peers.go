@@ -96,9 +96,9 @@ func (p *PeersConfig) readToken() error {
 	if p.Token != "" {
 		return fmt.Errorf("--join-token and --join-token-file are mutually exclusive")
 	}
-	content, err := os.ReadFile(p.TokenFile)
+	content, err := readSecretFile("--join-token-file", p.TokenFile)
 	if err != nil {
-		return fmt.Errorf("--join-token-file: %w", err)
+		return err
 	}
 	if p.Token = strings.TrimSpace(string(content)); p.Token == "" {
 		return fmt.Errorf("--join-token-file %s is empty", p.TokenFile)
@@ -111,9 +111,9 @@ func (p *PeersConfig) readKeyring() (keys [][]byte, err error) {
 	if p.GossipKeyFile == "" {
 		return nil, nil
 	}
-	content, err := os.ReadFile(p.GossipKeyFile)
+	content, err := readSecretFile("--gossip-key-file", p.GossipKeyFile)
 	if err != nil {
-		return nil, fmt.Errorf("--gossip-key-file: %w", err)
+		return nil, err
 	}
 	for n, line := range strings.Split(string(content), "\n") {
 		if line = strings.TrimSpace(line); line == "" {

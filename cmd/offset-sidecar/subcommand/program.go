@@ -36,7 +36,7 @@ func (p *Program) Run(args []string) int {
 	p.args = truncateAfterHelp(DefaultToRunInContainer(args, p.Lookup))
 	code, err := exit.Code(p.Application().RunContext(context.Background(), p.args))
 	if err != nil {
-		fmt.Fprintln(p.Stderr, "offset-sidecar:", phrase.EscapeLines(err.Error()))
+		fmt.Fprintln(p.Stderr, "offset-sidecar:", phrase.EscapeLines(settings.RedactError(err.Error(), args)))
 	}
 	return code
 }
