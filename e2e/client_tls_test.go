@@ -86,6 +86,7 @@ func TestClientsConnectWithTLS(t *testing.T) {
 	}
 
 	_, _ = lab.Run(time.Minute, nil, "kcat", "-L", "-m", "1", "-b", addr)
-	_, err = s.WaitLine(0, waitTimeout, func(line string) bool { return strings.Contains(line, "plaintext on a TLS port") })
+	_, err = s.WaitLine(0, waitTimeout,
+		func(line string) bool { return strings.Contains(line, "plaintext on a TLS port") })
 	check(t, err)
 }

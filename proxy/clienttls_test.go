@@ -51,7 +51,8 @@ func TestStalledTLSHandshakeDelaysNoOtherClient(t *testing.T) {
 		time.Sleep(time.Minute) // the time limit ends with the handshake
 		good.call(heartbeat("m"))
 		log := s.logs.String()
-		if strings.Count(log, "protocol error") != 1 || !strings.Contains(log, "did not complete the TLS handshake within 10s") {
+		if strings.Count(log, "protocol error") != 1 ||
+			!strings.Contains(log, "did not complete the TLS handshake within 10s") {
 			t.Error(log)
 		}
 		_ = good.Conn.(*tls.Conn).NetConn().Close() // a pipe has no buffer for the close_notify of the proxy
@@ -63,7 +64,9 @@ func TestFailedTLSHandshakeIsExplainedOnce(t *testing.T) {
 	for want, misbehave := range map[string]func(*client, *tls.Config){
 		"": func(c *client, _ *tls.Config) { _ = c.Conn.(*net.TCPConn).CloseWrite() }, // a TCP health check
 		"set security.protocol to SSL or SASL_SSL": func(c *client, _ *tls.Config) { c.send(1, heartbeat("m")) },
-		"metrics are at --http":                    func(c *client, _ *tls.Config) { c.sendBytes([]byte("GET / HTTP/1.1\r\n\r\n")) },
+		"metrics are at --http": func(c *client, _ *tls.Config) {
+			c.sendBytes([]byte("GET / HTTP/1.1\r\n\r\n"))
+		},
 		"must trust the issuer": func(c *client, trusting *tls.Config) {
 			trusting.RootCAs = x509.NewCertPool()
 			_ = tls.Client(c, trusting).Handshake()

@@ -53,7 +53,8 @@ func TestInvalidListenerCertificateIsAUsageError(t *testing.T) {
 	} {
 		code, _, stderr := call(t, nil, append(ephemeral("run", "--upstream", "127.0.0.1:1", "--data-dir", t.TempDir()),
 			"--listen-cert", files[0], "--listen-key", files[1])...)
-		if code != exit.Usage || !strings.Contains(stderr, want) || strings.Contains(stderr, strings.Split(key, "\n")[1]) {
+		if code != exit.Usage || !strings.Contains(stderr, want) ||
+			strings.Contains(stderr, strings.Split(key, "\n")[1]) {
 			t.Errorf("want %q; exit code %d: %s", want, code, stderr)
 		}
 	}

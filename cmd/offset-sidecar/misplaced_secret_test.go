@@ -24,7 +24,8 @@ func TestMisplacedSecretIsNotPrinted(t *testing.T) {
 		yaml("join-token: *" + secret[:20]),
 		yaml(secret),
 	} {
-		code, stdout, stderr := call(t, nil, append([]string{"config", "print", "--upstream", "127.0.0.1:1"}, args...)...)
+		code, stdout, stderr := call(t, nil,
+			append([]string{"config", "print", "--upstream", "127.0.0.1:1"}, args...)...)
 		if code != exit.Usage || strings.Contains(stdout+stderr, secret[:6]) {
 			t.Errorf("%q: exit code %d: %s%s", args, code, stdout, stderr)
 		}
