@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -46,6 +47,8 @@ func TestClientACLs(t *testing.T) {
 	t.Run("real clients", l.testRealClients)
 	t.Run("commands", l.testCommands)
 	t.Run("bad logins", l.testBadLogins)
+	t.Run("transaction", l.testTransaction)
+	t.Run("TLS listener and no login of its own", l.testSidecarWithoutLogin)
 	t.Run("revocation", l.testRevocation)
 }
 
@@ -230,8 +233,9 @@ func (l *aclLab) outcomes(t *testing.T, user, side, addr, listAddr string) (all 
 	app, other := "app"+suffix, "other"+suffix
 	root := loginRaw(t, addr, "root")
 	for _, group := range []string{app, other} {
-		check(t, lab.Eventually(aclTimeout, func() error { return l.commitError(t, root, group) }))
-		root.mustCall(t, commitAll(8, group, l.ids))
+		check(t, lab.Eventually(aclTimeout, func() error {
+			return kerr.ErrorForCode(api.FirstError(root.mustCall(t, commitAll(8, group, l.ids))))
+		}))
 	}
 	for _, topic := range []string{"open", "secret"} {
 		l.awaitAssignment(t, root, app+"-reads-"+topic, []string{topic}, nil)
@@ -244,15 +248,16 @@ func (l *aclLab) outcomes(t *testing.T, user, side, addr, listAddr string) (all 
 		}
 		var lines []string
 		check(t, lab.Eventually(aclTimeout, func() error {
-			lines = one.outcome(conn.mustCall(t, one.req))
+			resp := conn.mustCall(t, one.req)
+			lines = one.outcome(resp)
 			for _, busy := range []*kerr.Error{kerr.CoordinatorLoadInProgress, kerr.CoordinatorNotAvailable} {
-				if strings.Contains(strings.Join(lines, ";")+";", fmt.Sprintf("ErrorCode=%d;", busy.Code)) {
+				if api.HasError(resp, busy.Code) {
 					return fmt.Errorf("%s: %w", one.title(), busy)
 				}
 			}
 			return nil
 		}))
-		lines = slices.DeleteFunc(lines, func(line string) bool { // the other users' groups, and internal topics
+		lines = slices.DeleteFunc(lines, func(line string) bool { // the other users' groups
 			return one.req.Key() == kmsg.ListGroups.Int16() && !strings.Contains(line, suffix+" ")
 		})
 		all = append(all, one.title()+": "+strings.ReplaceAll(strings.Join(lines, "; "), suffix, ""))
@@ -350,38 +355,46 @@ func (l *aclLab) testCommands(t *testing.T) {
 
 func (l *aclLab) testBadLogins(t *testing.T) {
 	const group = "app.logins"
-	for name, login := range map[string]func(*rawConn){
-		"none":           func(*rawConn) {},
-		"wrong password": func(c *rawConn) { _ = c.loginPlain(t, "owner", "guess") },
-		"only a handshake": func(c *rawConn) {
+	type attempt struct {
+		login func(*testing.T, *rawConn)
+		req   kmsg.Request
+	}
+	attempts := map[string]attempt{}
+	for name, login := range map[string]func(*testing.T, *rawConn){
+		"none":           func(*testing.T, *rawConn) {},
+		"wrong password": func(t *testing.T, c *rawConn) { _ = c.loginPlain(t, "owner", "guess") },
+		"only a handshake": func(t *testing.T, c *rawConn) {
 			c.mustCall(t, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
 		},
-		"half of SCRAM": func(c *rawConn) {
+		"half of SCRAM": func(t *testing.T, c *rawConn) {
 			c.mustCall(t, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "SCRAM-SHA-256"})
 			resp := c.mustCall(t, &kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: []byte("n,,n=owner,r=nonce")})
 			check(t, kerr.ErrorForCode(resp.(*kmsg.SASLAuthenticateResponse).ErrorCode))
 		},
-		"half of a second login": func(c *rawConn) {
+		"half of a second login": func(t *testing.T, c *rawConn) {
 			check(t, c.loginPlain(t, "owner", "owner-secret"))
 			c.mustCall(t, &kmsg.DescribeGroupsRequest{Groups: []string{group}})
 			c.mustCall(t, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
 		},
-		"second login as another user": func(c *rawConn) {
+		"second login as another user": func(t *testing.T, c *rawConn) {
 			check(t, c.loginPlain(t, "nobody", "nobody-secret"))
 			_ = c.loginPlain(t, "owner", "owner-secret")
 		},
 	} {
-		for _, req := range []kmsg.Request{
+		for i, req := range []kmsg.Request{
 			commitAll(9, group, l.ids), &kmsg.DescribeGroupsRequest{Groups: []string{group}}, &kmsg.ListGroupsRequest{},
 			&kmsg.FindCoordinatorRequest{CoordinatorKey: group}, &kmsg.DescribeGroupsRequest{}, &kmsg.MetadataRequest{Version: 9},
 		} {
-			c := dialRaw(t, l.follower.Addr())
-			login(c)
-			if resp, err := c.roundTrip(req, aclTimeout); !isNetworkError(err) || os.IsTimeout(err) {
-				t.Errorf("login %q: %s returned %+v, %v", name, kmsg.NameForKey(req.Key()), resp, err)
-			}
+			attempts[fmt.Sprint(name, ", ", kmsg.NameForKey(req.Key()), " ", i)] = attempt{login, req}
 		}
 	}
+	runPhase(t, "rejected", attempts, func(t *testing.T, a attempt) { // in parallel, because Kafka delays each rejection
+		c := dialRaw(t, l.follower.Addr())
+		a.login(t, c)
+		if resp, err := c.roundTrip(a.req, aclTimeout); !isNetworkError(err) || os.IsTimeout(err) {
+			t.Errorf("got %+v, %v", resp, err)
+		}
+	})
 	c := loginRaw(t, l.follower.Addr(), "owner")
 	fetched := c.mustCall(t, &kmsg.OffsetFetchRequest{Version: 7, Group: group}).(*kmsg.OffsetFetchResponse)
 	if len(fetched.Topics) > 0 {
@@ -392,6 +405,47 @@ func (l *aclLab) testBadLogins(t *testing.T) {
 	if log := strings.Join(l.follower.Lines(), "\n"); !strings.Contains(log, "client login failed") || strings.Contains(log, "-secret") {
 		t.Errorf("the log lacks the failures, or has a password:\n%s", log)
 	}
+}
+
+func (l *aclLab) testTransaction(t *testing.T) {
+	createTopic(t, l.kafka, "opened", 1) // the owner's ACL is for the prefix "open"
+	owner := kgo.SASL(plain.Auth{User: "owner", Pass: "owner-secret"}.AsMechanism())
+	session, err := kgo.NewGroupTransactSession(owner, kgo.SeedBrokers(l.follower.Addr()), kgo.ConsumeTopics("open"),
+		kgo.ConsumerGroup("app.copier"), kgo.TransactionalID("app.copier"))
+	check(t, err)
+	defer session.Close()
+	ctx := timeoutCtx(t, 2*aclTimeout)
+	for committed := false; !committed; {
+		fetches := session.PollFetches(ctx)
+		check(t, fetches.Err())
+		check(t, session.Begin())
+		check(t, session.ProduceSync(ctx, &kgo.Record{Topic: "opened"}).FirstErr())
+		committed, err = session.End(ctx, kgo.TryCommit)
+		check(t, err)
+	}
+	waitAnyOffset(t, l.admin, "app.copier")
+}
+
+func (l *aclLab) testSidecarWithoutLogin(t *testing.T) {
+	newCertAuthority(t).issue(t, l.dir, "listener", "localhost")
+	file := func(ext string) string { return filepath.Join(l.dir, "listener."+ext) }
+	s := newSidecar(t, l.brokerAddr(1), "--client-acls", "upstream", "--upstream-offsets", "off", "--advertise-clients", "localhost",
+		"--join-token", "the token of the ACL test", "--listen-cert", file("crt"), "--listen-key", file("key"))
+	check(t, s.Up())
+	as := func(user string, args ...string) []string {
+		path := l.properties(t, user, user+"-secret")
+		text, err := os.ReadFile(path)
+		check(t, err)
+		replaceFile(t, path, []byte(strings.Replace(string(text), "SASL_PLAINTEXT", "SASL_SSL\nssl.ca.location="+file("ca"), 1)))
+		return slices.Concat([]string{"groups", args[0], "--bootstrap", fmt.Sprint("localhost:", s.Port), "--command-config", path}, args[1:])
+	}
+	replaceFile(t, file("csv"), []byte("app.tls,open,0,4\n"))
+	out, err := tryCLI(t, as("viewer", "import", "--execute", file("csv"))...)
+	checkContains(t, fmt.Sprint(out, err), "AUTHORIZATION_FAILED")
+	runCLI(t, as("reader", "import", "--execute", file("csv")))
+	runCLI(t, as("viewer", "export"), "app.tls,open,0,4")
+	out, err = tryCLI(t, "groups", "export", "--bootstrap", s.Addr())
+	checkContains(t, fmt.Sprint(out, err), "requires TLS", "--command-config")
 }
 
 func (l *aclLab) testRevocation(t *testing.T) {

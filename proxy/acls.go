@@ -76,7 +76,9 @@ func (p *topicNames) TopicName(id [16]byte) (string, bool) {
 }
 
 // serveChecked serves as much of a request as the client's ACLs allow. frame has no size prefix.
-func (c *conn) serveChecked(h wire.RequestHeader, r *route, s slot, req kmsg.Request, frame []byte, admitted int) error {
+func (c *conn) serveChecked(
+	h wire.RequestHeader, r *route, s slot, req kmsg.Request, frame []byte, admitted int,
+) error {
 	check := c.newCheck()
 	plan := check.Request(req)
 	if check.Complete() && plan.Unchanged() && r.action == coordinate {

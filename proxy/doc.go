@@ -56,9 +56,10 @@
 // coordinator returns unanswered. A decoded group request takes ten times the memory of its frame, so admission.go
 // limits how many are decoded at a time. Rebalance requests are exempt.
 //
-// Frames of 64 KiB or more are spliced between TCP sockets. Smaller ones are buffered, and ready responses share one
-// write. Large ShareFetch responses are scanned as they stream by, because they end with broker addresses
-// (relayShareFetch). A response to a Produce with acks=0 is discarded (noacks.go).
+// Frames of 64 KiB or more are spliced between TCP sockets, or copied in chunks of 256 KiB if either side uses TLS
+// (splice.go). Smaller ones are buffered, and ready responses share one write. Large ShareFetch responses are scanned
+// as they stream by, because they end with broker addresses (relayShareFetch). A response to a Produce with acks=0 is
+// discarded (noacks.go).
 //
 // An idle writer blocks reading the upstream connection, instead of waiting for the reader's signal, in three cases:
 //

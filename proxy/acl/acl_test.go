@@ -155,6 +155,15 @@ func TestOnlyKnownCodesGrantAPermission(t *testing.T) {
 	}
 }
 
+// The transaction coordinator reports a pending transition before it looks at the producer id.
+func TestBusyTransactionGrantsThePermission(t *testing.T) {
+	p := Permission{kmsg.ACLOperationWrite, txnResource, "id", "g"}
+	resp := &kmsg.AddOffsetsToTxnResponse{ErrorCode: kerr.ConcurrentTransactions.Code}
+	if answers, err := questionsFor([]Permission{p})[0].Answers(resp); !answers[p] {
+		t.Errorf("not granted: %v", err)
+	}
+}
+
 func TestCacheIsLimited(t *testing.T) {
 	var c Cache
 	for i := range 50_000 {

@@ -133,7 +133,7 @@ var (
 		kerr.UnknownMemberID, kerr.GroupIDNotFound, kerr.InvalidGroupID, kerr.NonEmptyGroup)
 	// The group is checked after the transactional id, and separately by the caller.
 	forTransaction = append(slices.Clip(fromCoordinator),
-		kerr.InvalidProducerIDMapping, kerr.GroupAuthorizationFailed)
+		kerr.InvalidProducerIDMapping, kerr.ConcurrentTransactions, kerr.GroupAuthorizationFailed)
 	forTopic = []error{nil, kerr.UnknownTopicOrPartition, kerr.LeaderNotAvailable, kerr.InvalidTopicException}
 )
 
