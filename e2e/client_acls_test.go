@@ -52,6 +52,30 @@ func TestClientACLs(t *testing.T) {
 	t.Run("revocation", l.testRevocation)
 }
 
+// The oldest Kafka answers every kind of question, although it has no group configuration.
+func TestClientACLsOnOldestKafka(t *testing.T) {
+	longOnly(t, "it starts a broker and ZooKeeper")
+	port, err := lab.Ports(1)
+	check(t, err)
+	l := &aclLab{saslPort: port, dir: tempDir(t, "logins")}
+	l.kafka = dedicatedKafka(t, lab.KafkaConfig{Version: lab.Oldest, SASLPort: port, Props: map[string]string{
+		"authorizer.class.name": "kafka.security.authorizer.AclAuthorizer", "super.users": "User:ANONYMOUS;User:root",
+		"sasl.enabled.mechanisms": "PLAIN",
+		"listener.name.sasl_plaintext.plain.sasl.jaas.config": "org.apache.kafka.common.security.plain.PlainLoginModule " +
+			`required user_root="root-secret" user_reader="reader-secret";`,
+	}})
+	l.admin = newAdmin(t, l.kafka.Addrs())
+	seedOffset(t, l.admin, createTopic(t, l.kafka, "open", 1), 0, "first")
+	l.grant(t, "reader", kadm.NewACLs().Groups("app.").Topics("open").Operations(kadm.OpRead))
+	s := newSidecar(t, l.brokerAddr(1), "--client-acls", "upstream", "--join-token", "the token of the ACL test",
+		"--upstream-config", l.properties(t, "root", "root-secret"))
+	check(t, s.Up())
+	c := loginRaw(t, s.Addr(), "reader")
+	check(t, lab.Eventually(aclTimeout, func() error { return l.commitError(t, c, "app.old") }))
+	resp := c.mustCall(t, &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{"app.old", "first"}, IncludeAuthorizedOperations: true})
+	checkContains(t, strings.Join(aclCase{}.outcome(resp), ";"), "/app.old AuthorizedOperations=264", "/first ErrorCode=30")
+}
+
 func startACLLab(t *testing.T) *aclLab {
 	port, err := lab.Ports(2)
 	check(t, err)

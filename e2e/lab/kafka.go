@@ -248,8 +248,10 @@ func (k *Kafka) properties(b *Broker, dir string) []byte {
 	}
 	if sasl := fmt.Sprintf(",SASL_PLAINTEXT://127.0.0.1:%d", k.config.SASLPort+b.ID-1); k.config.SASLPort > 0 {
 		p["listeners"] += sasl
-		p["advertised.listeners"] += sasl
-		p["listener.security.protocol.map"] += ",SASL_PLAINTEXT:SASL_PLAINTEXT"
+		if k.config.Version != Oldest { // with ZooKeeper, the defaults fit
+			p["advertised.listeners"] += sasl
+			p["listener.security.protocol.map"] += ",SASL_PLAINTEXT:SASL_PLAINTEXT"
+		}
 	}
 	maps.Copy(p, k.config.Props)
 	var out bytes.Buffer
