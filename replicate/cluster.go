@@ -105,8 +105,8 @@ type Security struct {
 	ReadKeyring func() ([][]byte, error)
 	// CertFile, KeyFile and CAFile are PEM files that enable mutual TLS. They are reloaded when they change.
 	CertFile, KeyFile, CAFile string
-	// Token is a secret shared by all sidecars in the cluster. It authenticates peer connections but does not encrypt
-	// them.
+	// Token is a secret shared by all sidecars in the cluster. It secures gossip and peer connections without
+	// certificates.
 	Token    string
 	Insecure bool
 }
