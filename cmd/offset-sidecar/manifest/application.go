@@ -109,17 +109,27 @@ var (
 		`([-_.]?(\w*brokers?\w*|bootstrap\w*|servers?|urls?|hosts?|addr\w*|endpoints?|nodes?))?)$`)
 	// brokerHostOrPort matches the names of variables that hold only a broker's host or port.
 	brokerHostOrPort = regexp.MustCompile(`(?i)kafka[-_.]?(?:broker[-_.]?)?(host|port)(?:name)?$`)
-	// tlsProtocolSetting matches a security.protocol with TLS, which the sidecar does not accept from clients.
-	tlsProtocolSetting = regexp.MustCompile(`(?i)(security[-_.]?protocol=)((?:SASL_)?SSL)$`)
+	protocolSetting  = regexp.MustCompile(`(?i)security[-_.]?protocol=(\w+)$`)
 )
 
 // wiring holds the broker addresses to replace and the sidecar address that replaces them.
 type wiring struct {
-	brokers     []string // host:port
-	sidecarAddr string   // host:port
+	brokers     []string          // host:port
+	sidecarAddr string            // host:port
+	protocols   map[string]string // the values of security.protocol that do not work with the sidecar, and those that do
 }
 
-// rewrite replaces broker addresses, or a TLS protocol, in the value of the named variable or flag. It returns the new
+func newWiring(config *settings.Config, sidecarAddr string) *wiring {
+	protocols := map[string]string{"SSL": plaintextProtocol, "SASL_SSL": plaintextProtocol}
+	if config.Proxy.CheckACLs {
+		protocols["SASL_SSL"] = "SASL_PLAINTEXT"
+	} else if config.Upstream.Security.UsesKerberos() { // a client's own ticket would name the sidecar's host
+		protocols["SASL_PLAINTEXT"] = plaintextProtocol
+	}
+	return &wiring{slices.Clone(config.Upstream.Seeds), sidecarAddr, protocols}
+}
+
+// rewrite replaces broker addresses, or a security protocol, in the value of the named variable or flag. It returns the new
 // value and the part that it replaced, which is "" if nothing matched.
 func (r *wiring) rewrite(name, value string) (newValue, replaced string) {
 	host, port, _ := net.SplitHostPort(r.sidecarAddr)
@@ -132,8 +142,10 @@ func (r *wiring) rewrite(name, value string) (newValue, replaced string) {
 		}
 		return host, value
 	}
-	if set := tlsProtocolSetting.FindStringSubmatch(name + "=" + value); set != nil {
-		return strings.TrimSuffix(value, set[2]) + plaintextProtocol, set[2]
+	if set := protocolSetting.FindStringSubmatch(name + "=" + value); set != nil {
+		if protocol, ok := r.protocols[strings.ToUpper(set[1])]; ok {
+			return strings.TrimSuffix(value, set[1]) + protocol, set[1]
+		}
 	}
 	newValue = brokerList.ReplaceAllStringFunc(value, func(found string) string {
 		m := brokerList.FindStringSubmatch(found)

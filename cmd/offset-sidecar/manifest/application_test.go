@@ -1,17 +1,23 @@
 package manifest
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/jcmturner/gokrb5/v8/iana/etypeID"
+	"github.com/jcmturner/gokrb5/v8/keytab"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 )
 
 func TestBrokerAddressesAreFoundInVariablesAndFlags(t *testing.T) {
-	r := &wiring{brokers: []string{"kafka:9092", "10.0.0.1:9092"}, sidecarAddr: "127.0.0.1:19092"}
+	var config settings.Config
+	config.Upstream.Seeds = []string{"kafka:9092", "10.0.0.1:9092"}
+	r := newWiring(&config, "127.0.0.1:19092")
 	for _, c := range []struct{ name, value, want string }{
 		{"KAFKA_BOOTSTRAP_SERVERS", "a:9092, b:9092", "127.0.0.1:19092"},
 		{"spring.kafka.bootstrap-servers", "PLAINTEXT://a:9092", "PLAINTEXT://127.0.0.1:19092"},
@@ -44,6 +50,39 @@ func TestBrokerAddressesAreFoundInVariablesAndFlags(t *testing.T) {
 			t.Errorf("%s=%s: %s (%q)", c.name, c.value, now, was)
 		}
 	}
+}
+
+func TestRewireKeepsALoginOnlyWhereItWorks(t *testing.T) {
+	const plain = "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.username=u\nsasl.password=p\n"
+	kerberos := "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=GSSAPI\nsasl.kerberos.principal=u@EXAMPLE.COM\n" +
+		"sasl.kerberos.keytab=" + cmdtest.File(t, "u.keytab", keytabOf(t, "u", "EXAMPLE.COM"))
+	t.Setenv("KRB5_CONFIG", cmdtest.File(t, "krb5.conf", "[realms]\nEXAMPLE.COM = {\nkdc = 127.0.0.1:1\n}\n"))
+	for _, c := range []struct{ login, acls, before, want string }{
+		{plain, "off", "SASL_PLAINTEXT", "SASL_PLAINTEXT"},
+		{plain, "upstream", "SASL_SSL", "SASL_PLAINTEXT"},
+		{kerberos, "off", "SASL_PLAINTEXT", "PLAINTEXT"},
+	} {
+		file := cmdtest.File(t, "job.yaml", "{apiVersion: batch/v1, kind: Job, metadata: {name: j}, spec: {template: {spec: "+
+			"{containers: [{name: c, image: i, env: [{name: SECURITY_PROTOCOL, value: "+c.before+"}]}]}}}}")
+		code, out, stderr := call(t, nil, "manifest", file, "--full", "--rewire", "--upstream", "kafka:9093",
+			"--client-acls", c.acls, "--upstream-config", cmdtest.File(t, "client.properties", c.login))
+		if code != 0 {
+			t.Fatal(stderr)
+		}
+		if got := variablesOf(objects(t, out)["Job j"], "containers", "c")["SECURITY_PROTOCOL"]; got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}
+
+func keytabOf(t *testing.T, user, realm string) string {
+	keys := keytab.New()
+	err := keys.AddEntry(user, realm, "password", time.Now(), 1, etypeID.AES256_CTS_HMAC_SHA1_96)
+	content, marshalErr := keys.Marshal()
+	if err = errors.Join(err, marshalErr); err != nil {
+		t.Fatal(err)
+	}
+	return string(content)
 }
 
 // variablesOf returns a container's variables that have a literal value.

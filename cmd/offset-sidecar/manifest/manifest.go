@@ -94,7 +94,7 @@ func manifest(c *subcommand.Invocation) error {
 		if err := cmp.Or(w.readFlags(c, config), w.configure(config)); err != nil {
 			return exit.UsageError(err)
 		}
-		found, wired := w.findBrokerRefs(&wiring{slices.Clone(config.Upstream.Seeds), w.ClientAddr}, file.documents)
+		found, wired := w.findBrokerRefs(newWiring(config, w.ClientAddr), file.documents)
 		patch := w.patch()
 		if full {
 			merge(root(w.object), patch)

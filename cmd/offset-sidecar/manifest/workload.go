@@ -197,7 +197,10 @@ func validateInPod(values map[string]string) error {
 	inPod := maps.Clone(values)
 	inPod["gossip"], inPod["peer"] = "192.0.2.1:7946", "192.0.2.1:7947" // any non-loopback address
 	inPod["join-token"] = "placeholder"
-	delete(inPod, "upstream-config") // the path exists only in the pod; the local file has been validated
+	if values["upstream-config"] != "" {
+		delete(inPod, "upstream-config") // the path exists only in the pod; the local file has been validated
+		delete(inPod, "client-acls")     // it needs the login from that file
+	}
 	config, err := settings.Load("run", []settings.Source{settings.MapSource(inPod)})
 	if err != nil {
 		return err
