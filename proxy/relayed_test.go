@@ -127,7 +127,7 @@ func TestLongAddOffsetsToTxn(t *testing.T) {
 	if seen := b.requests(); len(seen) != 1 || !bytes.Equal(seen[0].frame[seen[0].Length:], req.AppendTo(nil)) {
 		t.Fatalf("%d requests went upstream", len(seen))
 	}
-	c.sendBytes(frame(25, 3, 1, make([]byte, 1<<20)))
+	_, _ = c.Write(frame(25, 3, 1, make([]byte, 1<<20))) // the proxy may close before it has read all of this
 	c.closed()
 }
 
