@@ -169,8 +169,8 @@ func hungServer(t *testing.T) string {
 // kdc is MIT's KDC for the realm TEST.
 type kdc struct {
 	*lab.Process
-	addr, dir string
-	env       []string
+	addr, dir, bin string
+	env            []string
 }
 
 func krb5Conf(kdc string) []byte {
@@ -181,15 +181,20 @@ func krb5Conf(kdc string) []byte {
 func startKDC(t *testing.T) *kdc {
 	port, err := lab.Ports(1)
 	check(t, err)
-	k := &kdc{addr: fmt.Sprint("127.0.0.1:", port), dir: tempDir(t, "kdc")}
-	k.env = []string{"KRB5_CONFIG=" + k.dir + "/krb5.conf", "KRB5_KDC_PROFILE=" + k.dir + "/kdc.conf"}
+	paths, err := lab.Setup()
+	check(t, err)
+	libraries := paths.Cache + "/kdc/libraries"
+	k := &kdc{addr: fmt.Sprint("127.0.0.1:", port), dir: tempDir(t, "kdc"), bin: paths.Cache + "/kdc/usr/sbin"}
+	k.env = []string{"KRB5_CONFIG=" + k.dir + "/krb5.conf", "KRB5_KDC_PROFILE=" + k.dir + "/kdc.conf",
+		"LD_LIBRARY_PATH=" + libraries}
 	replaceFile(t, k.dir+"/krb5.conf", krb5Conf(k.addr))
 	replaceFile(t, k.dir+"/kdc.conf", fmt.Appendf(nil, "[logging]\n kdc = STDERR\n[realms]\n TEST = {\n"+
 		"  kdc_listen = %[1]s\n  kdc_tcp_listen = %[1]s\n  database_name = %[2]s/db\n"+
-		"  key_stash_file = %[2]s/stash\n }\n", k.addr, k.dir))
-	_, err = lab.Run(time.Minute, k.env, "/usr/sbin/kdb5_util", "create", "-s", "-P", "master")
+		"  key_stash_file = %[2]s/stash\n }\n[dbmodules]\n db_module_dir = %[3]s/krb5/plugins/kdb\n",
+		k.addr, k.dir, libraries))
+	_, err = lab.Run(time.Minute, k.env, k.bin+"/kdb5_util", "create", "-s", "-P", "master")
 	check(t, err)
-	k.Process, err = lab.StartProcess("kdc", k.env, "/usr/sbin/krb5kdc", "-n")
+	k.Process, err = lab.StartProcess("kdc", k.env, k.bin+"/krb5kdc", "-n")
 	check(t, err)
 	t.Cleanup(k.Kill)
 	_, err = k.WaitLine(0, time.Minute, func(l string) bool { return strings.Contains(l, "commencing operation") })
@@ -199,7 +204,7 @@ func startKDC(t *testing.T) *kdc {
 
 // add creates a principal and returns its keytab.
 func (k *kdc) add(t *testing.T, principal string) string {
-	_, err := lab.Run(time.Minute, k.env, "/usr/sbin/kadmin.local", "addprinc", "-randkey", "+requires_preauth",
+	_, err := lab.Run(time.Minute, k.env, k.bin+"/kadmin.local", "addprinc", "-randkey", "+requires_preauth",
 		"-maxlife", credentialLifetime.String(), principal)
 	check(t, err)
 	return k.rekey(t, principal, strings.ReplaceAll(principal, "/", "-")+".keytab")
@@ -207,7 +212,7 @@ func (k *kdc) add(t *testing.T, principal string) string {
 
 // rekey gives a principal new keys, adds them to a keytab, and returns its path.
 func (k *kdc) rekey(t *testing.T, principal, keytab string) string {
-	_, err := lab.Run(time.Minute, k.env, "/usr/sbin/kadmin.local", "ktadd", "-k", k.dir+"/"+keytab, principal)
+	_, err := lab.Run(time.Minute, k.env, k.bin+"/kadmin.local", "ktadd", "-k", k.dir+"/"+keytab, principal)
 	check(t, err)
 	return k.dir + "/" + keytab
 }
