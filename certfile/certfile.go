@@ -11,7 +11,7 @@ import (
 	"sync"
 )
 
-// File is a PEM file, with the flag that names it in errors.
+// File is a PEM file, with the flag that set it, for error messages.
 type File struct{ Flag, Path string }
 
 func (f File) String() string { return f.Flag + " " + f.Path }
@@ -64,10 +64,10 @@ type Reloader[T any] struct {
 	mu       sync.Mutex
 	value    T
 	versions []os.FileInfo // of the files that value was loaded from
-	warned   bool          // since the last successful load
+	warned   bool          // a failure has been logged since the last successful load
 }
 
-// NewReloader calls load, which reads paths, and returns its error or a Reloader. name describes the value in the log.
+// NewReloader returns a Reloader, or the error of the first call to load, which reads paths. name is used in the log.
 func NewReloader[T any](
 	name string, paths []string, load func() (T, error), logger *slog.Logger,
 ) (*Reloader[T], error) {

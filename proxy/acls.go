@@ -16,12 +16,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// This file carries out the decisions of package acl. The reader makes them all. If it needs a response for that, from
-// the upstream or the coordinator, it pushes a slot whose response the writer hands back instead of sending it to the
-// client, and waits until the queue is empty. Like a broker, it reads no further request meanwhile.
+// This file enforces the decisions of package acl. All checks run on the reader goroutine. When a check needs a
+// response from the upstream or the coordinator, the reader queues a slot and waits until the queue is empty. The
+// writer passes that response to the reader, not to the client. Like a broker, the reader reads no request meanwhile.
 //
-// Questions are only sent when the client sends a request, never by a timer: after its SASL session has expired, one
-// would close a connection on which the client is about to log in again.
+// Questions are only sent when the client sends a request, never by a timer. After the SASL session has expired, a
+// question would make the broker close a connection on which the client is about to log in again.
 
 // questionCorrelation is the correlation id of the proxy's own requests on a client's upstream connection.
 const questionCorrelation = math.MinInt32
@@ -45,7 +45,7 @@ type exchange struct {
 	done     atomic.Bool
 }
 
-// restart forgets all permissions after a step of a login, which may not be the last one.
+// restart discards all permissions. It is called after each step of a login, since any step could be the last.
 func (a *clientACLs) restart() { a.loginStarted, a.cache, a.pending = true, acl.Cache{}, nil }
 
 // collect moves the answers that have arrived to the cache.
@@ -126,7 +126,7 @@ func (c *conn) execute(
 		case refuse:
 			own.frame = wire.AppendResponse(nil, 0, unsupported(req))[4:]
 		default:
-			if api.TraitsOf(req).WritesOffsets && hungUp(c.client) { // it may have committed elsewhere since
+			if api.TraitsOf(req).WritesOffsets && hungUp(c.client) { // it may have sent a newer commit since
 				c.proxy.admission.release(int64(admitted))
 				return nil, net.ErrClosed
 			}
@@ -171,7 +171,7 @@ func (c *conn) checkOffsetsTopic(h wire.RequestHeader, req kmsg.Request) (acl.To
 	}
 }
 
-// complete finds out what a check has had to assume.
+// complete looks up the topic ids and permissions that a check is missing.
 func (c *conn) complete(h wire.RequestHeader, check *acl.Check) error {
 	if ids := check.UnknownTopicIDs(); len(ids) > 0 {
 		_ = c.refreshTopics(nil, ids) // an id that stays unknown is rejected

@@ -16,7 +16,7 @@ import (
 
 const clientHandshakeTimeout = 10 * time.Second
 
-// ListenTLS returns a Config.Listener that serves TLS on the listeners of listen. It calls certificate for each
+// ListenTLS returns a Config.Listener that wraps listen's listeners in TLS. It calls certificate for each
 // handshake.
 func ListenTLS(
 	listen func(network, addr string) (net.Listener, error), certificate func() *tls.Certificate,

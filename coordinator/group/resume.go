@@ -15,7 +15,7 @@ import (
 // Unlike Kafka: that does not rebalance a Stable group.
 //
 //   - A member that still has its id gets its generation and assignment back. A leader computes an assignment as usual.
-//     That is discarded, unless it has other partitions than the current one, which starts a rebalance.
+//     It is discarded. If it covers different partitions than the current one, a rebalance starts.
 //   - kafka-go forgets its id, and so looks like a second consumer with the same client id. The old member may still be
 //     reading, so the join waits for that member's session to expire, and then takes its place.
 //
@@ -32,7 +32,7 @@ func (id Session) WithStart(started time.Time) Session {
 	return id
 }
 
-// started returns when the session's sidecar started, in Unix milliseconds, or 0 if it is too old to report that.
+// started returns when the session's sidecar started, in Unix milliseconds, or 0 if its release predates WithStart.
 func (id Session) started() int64 {
 	if id[6]>>4 != startedUUIDVersion {
 		return 0
@@ -57,14 +57,14 @@ func (c *classicGroup) isOlderThanSidecar(s *State) bool {
 	return s.in.Client.Session.started() > max(c.stateTimestamp, 0)
 }
 
-// mayResume reports whether a join follows a restart of its sidecar, and asks for nothing that m does not have.
+// mayResume reports whether a join follows a restart of its sidecar and changes nothing about m.
 func (s *State) mayResume(c *classicGroup, m *member, j *joinRequest) bool {
 	started := j.client.Session.started()
 	if !c.isOlderThanSidecar(s) || started == m.resumedAfter ||
 		s.now.Sub(time.UnixMilli(started)).Abs() > m.sessionTimeout {
 		return false
 	}
-	// These are the reasons of Java's enforceRebalance and franz-go's ForceRebalance.
+	// Java's enforceRebalance and franz-go's ForceRebalance send these reasons.
 	reason := stringOrEmpty(j.Reason)
 	forced := strings.Contains(reason, "enforced by user") || strings.Contains(reason, "ForceRebalance")
 	sameSettings := m.sessionTimeout == j.sessionTimeout && m.rebalanceTimeout == j.rebalanceTimeout &&
@@ -79,8 +79,8 @@ func (s *State) mayKeepPlace(c *classicGroup, m *member) bool {
 		(c.leader != m.id || !c.hasUnknownMetadata())
 }
 
-// changesPartitions reports whether the assignment of a leader that has resumed covers other partitions than the
-// current one, for example because some were added while it was away.
+// changesPartitions reports whether the assignment of a leader that has resumed covers different partitions than the
+// current one, for example because some were added while it was disconnected.
 func (s *State) changesPartitions(c *classicGroup, req *kmsg.SyncGroupRequest) bool {
 	if c.leader != req.MemberID || len(req.GroupAssignment) == 0 || !c.isOlderThanSidecar(s) || !c.hasPlainAssignment() {
 		return false
@@ -104,8 +104,9 @@ func (s *State) changesPartitions(c *classicGroup, req *kmsg.SyncGroupRequest) b
 	return !maps.Equal(current, proposed)
 }
 
-// awaitPredecessor parks the join of the new member m behind one that has been silent since their sidecar restarted,
-// and reports whether there is one. The clients that use KIP-394 keep their ids, so they never wait.
+// awaitPredecessor looks for a member of the same client that has been silent since the sidecar restarted. If there is
+// one, it parks the join of m until that member expires, and returns true.
+// Clients that use KIP-394 keep their ids, so they never wait.
 func (s *State) awaitPredecessor(c *classicGroup, m *member, j *joinRequest) bool {
 	if j.MemberID != "" || j.InstanceID != nil || !c.isOlderThanSidecar(s) {
 		return false

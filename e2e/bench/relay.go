@@ -15,7 +15,7 @@ const (
 	maxRecord  = 5 + 18<<10
 )
 
-// runRelay runs the minimal TLS relay that is the floor of the tls benchmark. It accepts plain text on loopback, prints
+// runRelay runs the minimal TLS relay that is the tls benchmark's baseline. It accepts plaintext on loopback, prints
 // its address, and copies frames to and from a broker's TLS listener. Unlike the sidecar, it keeps 1 MiB of buffers
 // per connection, sets no deadlines, and looks at nothing but the size of a frame.
 func runRelay(broker string) error {

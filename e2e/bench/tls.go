@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-const tlsMB = 128 // per transfer; short turns expose all hops to the same machine conditions
+const tlsMB = 128 // per transfer; short transfers expose all hops to the same machine load
 
 // tlsFiles is a broker's TLS listener, and the files that are needed to use it.
 type tlsFiles struct {

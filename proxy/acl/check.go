@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// RefreshAfter is the age at which a granted permission is asked for again, while it stays in use.
+	// RefreshAfter is the age at which a granted permission is checked again. It remains valid meanwhile.
 	RefreshAfter = 30 * time.Second
-	// ExpireAfter is the age at which it is no longer used, and so the longest time that a revocation takes.
+	// ExpireAfter is the age at which a granted permission expires, and so the longest that a revocation takes.
 	ExpireAfter = 60 * time.Second
 
 	maxCacheBytes = 1 << 20 // per connection; about 7,000 permissions
@@ -46,7 +46,7 @@ func (p Permission) String() string {
 	return fmt.Sprintf("%v on %v %.200q", p.Operation, p.Resource, p.Name)
 }
 
-// Answers says which permissions the client has.
+// Answers records whether the client has each permission.
 type Answers map[Permission]bool
 
 // Cache holds the permissions that one login was granted. Denials are not kept, so a new ACL applies at once. The zero
@@ -61,7 +61,7 @@ type grant struct {
 	refreshing bool
 }
 
-// Store records the answers to a question that was sent at askedAt. A full cache starts again empty.
+// Store records the answers to a question that was sent at askedAt. A full cache is cleared.
 func (c *Cache) Store(answers Answers, askedAt time.Time) {
 	for p, allowed := range answers {
 		if !allowed {
@@ -78,7 +78,7 @@ func (c *Cache) Store(answers Answers, askedAt time.Time) {
 	}
 }
 
-// Check decides one request and its response.
+// Check authorizes one request and filters its response.
 type Check struct {
 	Cache  *Cache
 	Now    time.Time
@@ -86,16 +86,16 @@ type Check struct {
 		TopicName(id [16]byte) (string, bool)
 	}
 
-	answers    Answers // to this check's own questions; they hold however long it takes
+	answers    Answers // to this check's own questions; unlike cached ones, they do not expire
 	missing    []Permission
 	stale      []Permission
 	unknownIDs [][16]byte
-	denial     Permission // the first one
-	lookedUp   bool       // ids that are still unknown do not exist
+	denial     Permission // the first permission that was denied
+	lookedUp   bool       // the caller has looked up unknownIDs, so ids that are still unknown do not exist
 	consulted  bool       // some permission was needed
 }
 
-// Complete reports whether the last result rests on answers only, without assumptions.
+// Complete reports whether the last result is final: it assumed no permission and met no unknown topic id.
 func (k *Check) Complete() bool { return len(k.missing) == 0 && len(k.unknownIDs) == 0 }
 
 // Denial returns the first permission that the client was found to lack, if any.
@@ -136,7 +136,7 @@ func (k *Check) Learn(answers Answers) {
 // allows reports whether the client has a permission, or true if that is not known yet.
 func (k *Check) allows(p Permission) bool {
 	if p.Operation == 0 || len(p.Name) > math.MaxInt16 || len(p.group) > math.MaxInt16 {
-		return false // no question can express it
+		return false // it cannot be encoded in a request
 	}
 	k.consulted = true
 	if allowed, answered := k.answers[p]; answered {
@@ -185,7 +185,7 @@ func (k *Check) topicError(op kmsg.ACLOperation, name string, id [16]byte) int16
 		switch name, known = k.Topics.TopicName(id); {
 		case known:
 		case k.lookedUp:
-			return errUnknownTopicID // the active sidecar might know it, so it must not get there
+			return errUnknownTopicID // do not forward it unchecked: the active sidecar might know the id
 		default:
 			k.unknownIDs = append(k.unknownIDs, id)
 			return 0
@@ -207,7 +207,8 @@ func (k *Check) allowsTopics(op kmsg.ACLOperation, names []string) bool {
 	return true
 }
 
-// requireLogin makes a request that needs no permission ask for one, because only an answer proves the login.
+// requireLogin checks an arbitrary permission if the request needed none. Only the broker's response proves that the
+// client has logged in.
 func (k *Check) requireLogin() {
 	if !k.consulted {
 		k.allows(onCluster(describe))

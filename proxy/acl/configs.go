@@ -9,10 +9,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The coordinator would forward the resources that are not groups with the sidecar's login. They go upstream with the
-// client's instead.
+// Config resources other than groups go upstream on the client's connection, because the coordinator would forward
+// them with the sidecar's login.
 
-// planConfigs divides a configuration request between the coordinator, the upstream and denials.
+// planConfigs splits a configuration request into a coordinator part, an upstream part and a denied part.
 func (k *Check) planConfigs(request kmsg.Request, op kmsg.ACLOperation) Plan {
 	switch req := request.(type) {
 	case *kmsg.DescribeConfigsRequest:
@@ -23,7 +23,7 @@ func (k *Check) planConfigs(request kmsg.Request, op kmsg.ACLOperation) Plan {
 	return k.planIncrementalAlter(request.(*kmsg.IncrementalAlterConfigsRequest), op)
 }
 
-// planOf returns a plan with those of the three parts that have resources.
+// planOf returns a plan that omits the parts without resources.
 func planOf(ours, theirs kmsg.Request, denied kmsg.Response, nOurs, nTheirs, nDenied int) (plan Plan) {
 	if nOurs > 0 {
 		plan.Allowed = ours
@@ -41,7 +41,7 @@ func (k *Check) planDescribeConfigs(req *kmsg.DescribeConfigsRequest, op kmsg.AC
 	ours, theirs, denied := *req, *req, req.ResponseKind().(*kmsg.DescribeConfigsResponse)
 	ours.Resources, theirs.Resources = nil, nil
 	for i, r := range req.Resources {
-		// Reports are for other sidecars only. One must not be left over when the other resources are taken out.
+		// Only sidecars may request reports. Removing the other resources must not turn this into such a request.
 		isReport := report.IsRequest(&kmsg.DescribeConfigsRequest{Resources: req.Resources[i : i+1]})
 		switch {
 		case !router.IsGroup(r.ResourceType) || isReport:
@@ -85,7 +85,7 @@ func (k *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, o
 		text := message(errGroupDenied)
 		switch {
 		case router.IsCommand(&kmsg.IncrementalAlterConfigsRequest{Resources: req.Resources[i : i+1]}):
-			// The coordinator takes it for a group, whatever its type.
+			// The coordinator treats the resource as a group, whatever its type.
 			code, text = k.commandError(&r, req.ValidateOnly)
 		case !router.IsGroup(r.ResourceType):
 			theirs.Resources = append(theirs.Resources, r)

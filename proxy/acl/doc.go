@@ -1,12 +1,12 @@
-// Package acl decides what a client may do under --client-acls upstream. It has no rules of its own: it applies the
-// upstream cluster's answers in the places where Kafka's KafkaApis applies its authorizer's.
+// Package acl decides what a client may do under --client-acls upstream. It has no rules of its own: it asks the
+// upstream cluster wherever Kafka's KafkaApis would ask its authorizer.
 //
 // Only administrators may list ACLs, and only a group's coordinator reports its authorized operations. But every broker
 // checks ACLs before it looks for the coordinator. So the proxy sends a [Question], a request that changes nothing, on
 // the client's own upstream connection, and the error code tells whether the client has a [Permission].
 //
-// A [Check] decides one request. It assumes the permissions that it does not know yet and collects them, so its result
-// counts only once it has no questions left:
+// A [Check] authorizes one request. It treats unknown permissions as granted and collects questions for them, so its
+// result is valid only when no questions are left:
 //
 //	for {
 //		plan := check.Request(req)
@@ -16,7 +16,7 @@
 //		// send check.Questions(), and pass their answers to check.Learn
 //	}
 //
-// The permission that a request requires is a column of its row in coordinator/api. requests.go and configs.go say
+// The request table in coordinator/api lists the permission that each request requires. requests.go and configs.go say
 // where a denial appears in the response, and responses.go hides what the client may not describe.
 //
 // The package does no I/O and reads no clock. Nothing in it is safe for concurrent use.

@@ -54,7 +54,7 @@ func questionsFor(permissions []Permission) (questions []Question) {
 	return questions
 }
 
-// questionKey returns the API that checks a permission first, and whether it takes a list of resources.
+// questionKey returns the API that is used to test a permission, and whether it takes a list of resources.
 func questionKey(p Permission) (_ kmsg.Key, batched bool) {
 	switch {
 	case p.Resource == txnResource:
@@ -75,7 +75,7 @@ func questionKey(p Permission) (_ kmsg.Key, batched bool) {
 	panic(fmt.Sprint("acl: no question for ", p))
 }
 
-// add adds a permission to the question. Every Kafka from 2.4 on has the versions used.
+// add adds a permission to the question. The request versions used need Kafka 2.4 or later.
 func (q *Question) add(p Permission) {
 	q.permissions = append(q.permissions, p)
 	switch req := q.Request.(type) {
@@ -109,7 +109,7 @@ func (q *Question) add(p Permission) {
 }
 
 // Answers interprets the response to the question. Only a known error code grants a permission. A response that
-// neither grants nor denies each of them is an error, after which the client must be disconnected.
+// leaves any permission undecided is an error, after which the client must be disconnected.
 func (q Question) Answers(response kmsg.Response) (Answers, error) {
 	answers := Answers{}
 	for _, p := range q.permissions {
@@ -180,7 +180,7 @@ func interpret(code, denied int16, granted []error) (bool, error) {
 	}
 }
 
-// interpretConfig is interpret for a group's configuration. A broker without that resource type lets nobody use it.
+// interpretConfig is interpret for a group's configuration. A broker that lacks that resource type counts as a denial.
 func interpretConfig(code int16) (bool, error) {
 	if code == kerr.InvalidRequest.Code {
 		return false, nil

@@ -38,9 +38,9 @@ func (k *Check) plan(request kmsg.Request) Plan {
 	switch req := request.(type) {
 	case *kmsg.FindCoordinatorRequest:
 		if req.CoordinatorType != 0 {
-			return Plan{Allowed: req} // it is rejected
+			return Plan{Allowed: req} // the proxy rejects other coordinator types
 		}
-		k.consulted = k.consulted || req.Version < 4 || len(req.CoordinatorKeys) > 0 // for the response
+		k.consulted = k.consulted || req.Version < 4 || len(req.CoordinatorKeys) > 0 // Response will check the groups
 		return Plan{Allowed: req, Reveals: true}
 	case *kmsg.ListGroupsRequest:
 		return Plan{Allowed: req, Reveals: !k.allows(onCluster(describe))}
@@ -118,7 +118,7 @@ func (k *Check) planTopics(plan *Plan, op kmsg.ACLOperation) {
 	case *kmsg.DeleteShareGroupOffsetsRequest:
 		*plan = k.planDeleteShareOffsets(req, op)
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		plan.Reveals = true // the member may have a pattern, which the coordinator resolves as the sidecar
+		plan.Reveals = true // the member may have a pattern, which is resolved with the sidecar's ACLs
 		if !k.allowsTopics(op, req.SubscribedTopicNames) {
 			*plan = deny(req, errTopicDenied)
 		}
@@ -157,7 +157,7 @@ func topicNames(lists ...[]kmsg.TopicInfo) (names []string) {
 	return names
 }
 
-// without returns the elements that denied does not report, in all itself if that is all of them.
+// without returns the elements for which denied is false. If none is denied, it returns all without copying.
 func without[T any](all []T, denied func(*T) bool) []T {
 	for i := range all {
 		if denied(&all[i]) {
@@ -208,7 +208,7 @@ func (k *Check) planTxnCommit(req *kmsg.TxnOffsetCommitRequest, op kmsg.ACLOpera
 	return plan
 }
 
-// planOffsetDelete keeps a request without topics, because an error for the group takes precedence over theirs.
+// planOffsetDelete passes the request on even if all topics are denied: a group error takes precedence over theirs.
 func (k *Check) planOffsetDelete(req *kmsg.OffsetDeleteRequest, op kmsg.ACLOperation) Plan {
 	denied, rest := req.ResponseKind().(*kmsg.OffsetDeleteResponse), *req
 	rest.Topics = without(req.Topics, func(t *kmsg.OffsetDeleteRequestTopic) bool {
@@ -276,7 +276,7 @@ func message(code int16) *string {
 }
 
 // Merge adds the response to one part of a plan to the response to another, and returns the result. Either may be nil.
-// As in Kafka, an error for a request's only group leaves no room for errors of its topics.
+// As in Kafka, a single-group response with a group error omits the topic errors.
 func Merge(response, part kmsg.Response) kmsg.Response {
 	switch {
 	case response == nil:

@@ -26,8 +26,8 @@ func (k *Check) Response(req kmsg.Request, response kmsg.Response) {
 	case *kmsg.DescribeShareGroupOffsetsResponse:
 		k.hideShareOffsets(req.(*kmsg.DescribeShareGroupOffsetsRequest), resp, need.Topics)
 	case *kmsg.ConsumerGroupHeartbeatResponse:
-		// Unlike Kafka: a pattern matches the topics that the sidecar may describe. The member is not told of the ones
-		// that it may not. The coordinator repeats the assignment, so a new ACL takes effect.
+		// Unlike Kafka: a pattern matches the topics that the sidecar may describe. Those that the member may not
+		// describe are hidden. The coordinator repeats the assignment, so a new ACL takes effect.
 		if a := resp.Assignment; a != nil {
 			a.Topics = slices.DeleteFunc(a.Topics, func(t kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic) bool {
 				return k.topicError(need.Topics, "", t.TopicID) == errTopicDenied

@@ -5,7 +5,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// refused marks a request for which the sidecars only refuse or hide their topic, whoever asks.
+// refused marks a request that needs no ACL, because the sidecars reject it or hide their topic from every client.
 const refused = kmsg.ACLOperationAny
 
 // offsetsTopicOperations is the operation on __consumer_offsets that each request of coordinator/topic requires.
@@ -36,7 +36,7 @@ type TopicAccess struct {
 	deniedOperations int32
 }
 
-// OffsetsTopic checks a request for the sidecars' __consumer_offsets against the ACLs of the upstream's.
+// OffsetsTopic checks a request for the sidecars' __consumer_offsets against the upstream topic's ACLs.
 func (k *Check) OffsetsTopic(req kmsg.Request) (access TopicAccess) {
 	op := offsetsTopicOperations[kmsg.Key(req.Key())]
 	if op == refused {

@@ -10,8 +10,8 @@ import (
 	"sync"
 )
 
-// tlsMarker starts the dialer's nonce to offer TLS, and the listener's nonce to accept it. To a sidecar that predates
-// it, it is as good as any random bytes.
+// tlsMarker starts the dialer's nonce to offer TLS, and the listener's nonce to accept it. Older sidecars treat it as
+// part of the random nonce.
 const tlsMarker = "OSP-TLS1"
 
 // The tls-exporter channel binding of RFC 9266.
@@ -33,7 +33,7 @@ func newNonce(marked bool) []byte {
 func hasMarker(nonce []byte) bool { return bytes.HasPrefix(nonce, []byte(tlsMarker)) }
 
 // tokenTLSConfig returns the configuration of both ends. Its certificate exists only because TLS requires one. Nobody
-// verifies it: the proofs of the join token authenticate the session.
+// verifies it: the HMACs keyed with the join token authenticate the session.
 var tokenTLSConfig = sync.OnceValue(func() *tls.Config {
 	public, private, _ := ed25519.GenerateKey(nil) // the system's random source cannot fail
 	template := new(x509.Certificate)
@@ -71,7 +71,7 @@ type encryptedConn struct{ *tls.Conn }
 // every message has a length.
 func (c encryptedConn) Close() error { return c.NetConn().Close() }
 
-// link is a kind of connection with one node.
+// link is the key under which open connections are counted: a node, and whether they are encrypted.
 type link struct {
 	node      string
 	encrypted bool

@@ -18,7 +18,7 @@ const (
 	issuerWait  = 3 * time.Second
 	renewalWait = 500 * time.Millisecond
 	checkWait   = issuerTimeout - time.Second // for [Config.CheckCredentials]
-	// deadlineMargin lets a login blame the issuer before its caller's deadline blames the broker.
+	// deadlineMargin ends the wait before the caller's deadline, so that the error names the issuer, not the broker.
 	deadlineMargin = 250 * time.Millisecond
 	retryInterval  = time.Second // between the end of a request to an issuer and the next
 )
@@ -56,7 +56,7 @@ func (l lease) String() string {
 // half of their lifetime renews them. If that fails, they stay in use until they expire.
 type issuer[T any] struct {
 	what string // such as "a token"
-	fix  string // for a failed request
+	fix  string // the hint to show when a request fails
 	// fetch must return within a bounded time. Its error must not contain secrets.
 	fetch func(broker string) (value T, expiry time.Time, err error)
 
@@ -77,8 +77,8 @@ func (i *issuer[T]) setSource(source string) {
 	i.source = source
 }
 
-// get returns unexpired credentials, or a *CredentialsError. If it has none, it waits for the server until patience
-// after the request began.
+// get returns unexpired credentials, or a *CredentialsError. If it has none, it waits for the server for at most
+// patience, counted from the start of the request.
 func (i *issuer[T]) get(ctx context.Context, broker string, patience time.Duration) (value T, _ lease, _ error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()

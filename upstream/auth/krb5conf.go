@@ -76,7 +76,7 @@ func (k *krb5Conf) read(c *clientConfig, path string, depth int) error {
 				})
 			}
 			for _, file := range files {
-				_ = k.read(c, file, depth+1) // a file that was copied into a container has lost its includes
+				_ = k.read(c, file, depth+1) // included files are often missing in a container
 			}
 		case strings.HasPrefix(line, "["):
 			section, blocks = strings.Trim(line, "[]*"), nil

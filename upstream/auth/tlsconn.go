@@ -24,8 +24,8 @@ var (
 	largeBatches = sync.Pool{New: func() any { return new(make([]byte, largeBatch)) }}
 )
 
-// batches returns the pool for transfers of n bytes. With two sizes, a caller limits the memory that a stalled peer
-// occupies by limiting its own buffer.
+// batches returns the pool for transfers of n bytes. There are two sizes, so that a caller with a small buffer
+// ties up less memory when its peer stalls.
 func batches(n int) *sync.Pool {
 	if n <= smallBatch {
 		return &smallBatches

@@ -192,5 +192,5 @@ func redact(text string, secrets ...string) string {
 	return text
 }
 
-// disableKeepAlives suits a transport that is used once in a token's lifetime.
+// disableKeepAlives turns off connection reuse, for a transport that is used only once per token.
 func disableKeepAlives(t *http.Transport) { t.DisableKeepAlives = true }

@@ -50,7 +50,7 @@ func Completion(c *Invocation) error {
 	return exit.UsageError(errors.New("name one shell: bash, zsh or fish, as in 'offset-sidecar completion bash'"))
 }
 
-// writeCompletionCases writes a shell case for a command and for each one below it, with the words that may follow.
+// writeCompletionCases writes a shell case with the possible next words for a command and each of its subcommands.
 func writeCompletionCases(w io.Writer, command *cli.Command, path string) {
 	var words []string
 	for _, sub := range command.Subcommands {
