@@ -151,6 +151,11 @@ func TestOAuthTokens(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 			return
 		}
+		if r.URL.Path == "/form" {
+			w.WriteHeader(http.StatusCreated)
+			fmt.Fprint(w, "access_token=of-form&expires_in=60")
+			return
+		}
 		w.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(w, `{"access_token":"of-endpoint","token_type":"bearer","expires_in":60}`)
 	})
@@ -162,7 +167,8 @@ func TestOAuthTokens(t *testing.T) {
 	const jaas = "\nsasl.jaas.config=org.example.Module required clientId=\"app\" clientSecret=\"secret\" scope=\"kafka\""
 	const librdkafka = "\nsasl.oauthbearer.method=oidc\nsasl.oauthbearer.client.id=app\nsasl.oauthbearer.client.secret=secret\nsasl.oauthbearer.scope=kafka\n"
 	for rest, token := range map[string]string{
-		endpoint.URL + jaas + ";": "of-endpoint",
+		endpoint.URL + jaas + ";":           "of-endpoint",
+		endpoint.URL + "/form" + jaas + ";": "of-form",
 		secured.URL + jaas + " ssl.truststore.type=PEM ssl.truststore.location=\"" + ca + "\";": "of-endpoint",
 		endpoint.URL + librdkafka:                            "of-endpoint",
 		secured.URL + librdkafka + "https.ca.location=" + ca: "of-endpoint",

@@ -133,7 +133,7 @@ func (m *mskMechanism) fetch(broker string) (aws.Credentials, time.Time, error) 
 	}
 	keys, err := provider.Retrieve(ctx)
 	if err != nil {
-		return keys, time.Time{}, redactAWSError(err)
+		return keys, time.Time{}, redactAWSError(err, m.options["awsRoleSessionToken"])
 	}
 	if !keys.CanExpire {
 		keys.Expires = time.Time{}
@@ -162,14 +162,14 @@ func (m *mskMechanism) recordSource(stack *middleware.Stack) error {
 
 // redactAWSError removes what the SDK's errors may quote: the output of a credential_process, and the tokens that were
 // sent to a server.
-func redactAWSError(err error) error {
+func redactAWSError(err error, sessionToken string) error {
 	if _, ok := errors.AsType[*processcreds.ProviderError](err); ok {
 		return errors.New("the profile's credential_process failed, or its output is not valid")
 	}
 	if request, ok := errors.AsType[*url.Error](err); ok {
 		return request.Err
 	}
-	secrets := []string{os.Getenv("AWS_CONTAINER_AUTHORIZATION_TOKEN"), os.Getenv("AWS_SESSION_TOKEN")}
+	secrets := []string{sessionToken, os.Getenv("AWS_CONTAINER_AUTHORIZATION_TOKEN"), os.Getenv("AWS_SESSION_TOKEN")}
 	for _, name := range []string{"AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"} {
 		token, _ := os.ReadFile(os.Getenv(name))
 		secrets = append(secrets, strings.TrimSpace(string(token)))

@@ -120,8 +120,8 @@ func (e *tokenEndpoint) fetch(string) (token string, expiry time.Time, err error
 	}
 	requested := time.Now()
 	status, body, err := e.post(form, e.secretInForm)
-	if err == nil && status != http.StatusOK && e.secret != "" {
-		if again, other, err := e.post(form, !e.secretInForm); err == nil && again == http.StatusOK {
+	if err == nil && status/100 != 2 && e.secret != "" {
+		if again, other, err := e.post(form, !e.secretInForm); err == nil && again/100 == 2 {
 			status, body, e.secretInForm = again, other, !e.secretInForm
 		}
 	}
@@ -138,7 +138,9 @@ func (e *tokenEndpoint) fetch(string) (token string, expiry time.Time, err error
 		Error       string      `json:"error"`
 		Description string      `json:"error_description"`
 	}
-	_ = json.Unmarshal(body, &response)
+	if fields, _ := url.ParseQuery(string(body)); json.Unmarshal(body, &response) != nil && fields.Has("access_token") {
+		response.AccessToken, response.ExpiresIn = fields.Get("access_token"), json.Number(fields.Get("expires_in"))
+	}
 	if status/100 != 2 || response.AccessToken == "" {
 		why := redact(cmp.Or(strings.TrimSpace(response.Error+" "+response.Description), "no access_token"),
 			e.secret, e.basicCredentials(), form.Get("client_assertion"), form.Get("assertion"),
