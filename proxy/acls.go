@@ -30,11 +30,20 @@ var errCannotCheck = errors.New("the client's ACLs cannot be checked")
 
 // clientACLs is what is known about the permissions of a connection's client. It belongs to the reader goroutine.
 type clientACLs struct {
-	loginStarted bool      // the upstream has accepted a SaslHandshake
-	loginExpiry  time.Time // set by the writer while the reader is in awaitLogin; zero for never
-	cache        acl.Cache
-	pending      []*exchange // questions whose answers are not in the cache yet, oldest first
+	login       loginState
+	loginExpiry time.Time // set by the writer while the reader is in awaitLogin; zero for never
+	cache       acl.Cache
+	pending     []*exchange // questions whose answers are not in the cache yet, oldest first
 }
+
+// loginState is how far a client's login has come.
+type loginState uint8
+
+const (
+	noLogin      loginState = iota
+	loginStarted            // the upstream has accepted a step of it, which may or may not be the last
+	loginProven             // the upstream has answered a question since
+)
 
 // exchange is a request whose response is for the reader. The writer fills it in, and then sets done.
 type exchange struct {
@@ -45,8 +54,8 @@ type exchange struct {
 	done     atomic.Bool
 }
 
-// restart discards all permissions. It is called after each step of a login, since any step could be the last.
-func (a *clientACLs) restart() { a.loginStarted, a.cache, a.pending = true, acl.Cache{}, nil }
+// reset discards all permissions. It is called after each step of a login, since any step could be the last.
+func (a *clientACLs) reset() { a.login, a.cache, a.pending = loginStarted, acl.Cache{}, nil }
 
 // collect moves the answers that have arrived to the cache.
 func (a *clientACLs) collect() {
@@ -63,6 +72,17 @@ func (c *conn) newCheck() acl.Check {
 		a.cache = acl.Cache{} // so that the broker sees a request, and closes the connection
 	}
 	return acl.Check{Cache: &a.cache, Now: now, Topics: (*topicNames)(c.proxy)}
+}
+
+// proveLogin asks the upstream a question, which it rejects if the client has not finished its login.
+func (c *conn) proveLogin(h wire.RequestHeader) error {
+	check := c.newCheck()
+	check.RequireLogin()
+	err := c.resolveMissing(h, &check)
+	if err == nil {
+		c.acls.login = loginProven
+	}
+	return err
 }
 
 // topicNames resolves topic ids as the coordinator does.
@@ -91,8 +111,13 @@ func (c *conn) serveChecked(
 		admitted = 0
 	}
 	var err error
+	if check.TooLarge() {
+		err = protocolErrorf(tracing.ProtocolErrorFrameSize,
+			"%s request needs over %d permissions, the limit of --client-acls; split it", kmsg.NameForKey(h.APIKey),
+			acl.MaxPermissions)
+	}
 	for err == nil && !check.Complete() {
-		if err = c.complete(h, &check); err == nil {
+		if err = c.resolveMissing(h, &check); err == nil {
 			plan = check.Request(req)
 		}
 	}
@@ -136,7 +161,7 @@ func (c *conn) execute(
 			c.push(withheld)
 			err = c.awaitQueue()
 		}
-		for check.Now = time.Now(); err == nil; err = c.complete(h, check) {
+		for check.Now = time.Now(); err == nil; err = c.resolveMissing(h, check) {
 			if response, err = wire.DecodeResponse(h.APIKey, h.APIVersion, own.frame); err != nil {
 				break
 			}
@@ -165,14 +190,14 @@ func (c *conn) checkOffsetsTopic(h wire.RequestHeader, req kmsg.Request) (acl.To
 		if access := check.OffsetsTopic(req); check.Complete() {
 			return access, c.refresh(h, &check)
 		}
-		if err := c.complete(h, &check); err != nil {
+		if err := c.resolveMissing(h, &check); err != nil {
 			return acl.TopicAccess{}, err
 		}
 	}
 }
 
-// complete looks up the topic ids and permissions that a check is missing.
-func (c *conn) complete(h wire.RequestHeader, check *acl.Check) error {
+// resolveMissing looks up the topic ids and permissions that a check is missing.
+func (c *conn) resolveMissing(h wire.RequestHeader, check *acl.Check) error {
 	if ids := check.UnknownTopicIDs(); len(ids) > 0 {
 		_ = c.refreshTopics(nil, ids) // an id that stays unknown is rejected
 	}
@@ -293,7 +318,7 @@ func (c *conn) cannotCheck(l *upstreamConn, cause error) error {
 		return c.loginFailed("err", acl.ErrNotLoggedIn, "upstream", l.address())
 	}
 	c.proxy.warnings.WarnLimited("acls "+l.address(), 1,
-		"the upstream did not answer an ACL check; closing the client connection",
+		"upstream did not respond to an ACL check; closing the client connection",
 		"upstream", l.address(), "client", c.client.RemoteAddr(), "err", cause,
 		"hint", "the broker is down, or has closed an idle connection or an expired login; the client will reconnect")
 	return errCannotCheck

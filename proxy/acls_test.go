@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
+	"github.com/offset-sidecar/offset-sidecar/proxy/acl"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -22,9 +24,10 @@ import (
 
 // authorizer is a broker's handler that accepts any login, and allows everything on the topic "t".
 type authorizer struct {
-	groupCode atomic.Int32 // the response to a question about a group
-	lifetime  atomic.Int64 // of a login, in milliseconds
-	silent    atomic.Bool
+	groupCode  atomic.Int32 // the response to a question about a group
+	lifetime   atomic.Int64 // of a login, in milliseconds
+	silent     atomic.Bool
+	unfinished atomic.Bool // the login needs another step
 }
 
 func (a *authorizer) handle(r request) []byte {
@@ -39,6 +42,9 @@ func (a *authorizer) handle(r request) []byte {
 		case *kmsg.HeartbeatResponse:
 			resp.ErrorCode = int16(a.groupCode.Load())
 		case *kmsg.MetadataResponse:
+			if a.unfinished.Load() {
+				break
+			}
 			resp.Brokers = []kmsg.MetadataResponseBroker{{NodeID: 1, Host: "127.0.0.1", Port: 9001}}
 			for _, asked := range req.(*kmsg.MetadataRequest).Topics {
 				t := kmsg.MetadataResponseTopic{Topic: asked.Topic, AuthorizedOperations: -1}
@@ -131,6 +137,30 @@ func TestACLsRequireALogin(t *testing.T) {
 	}
 }
 
+func TestACLsReadNoRequestDuringALogin(t *testing.T) {
+	withACLs(t, func(t *testing.T, s *aclSetup) {
+		s.unfinished.Store(true)
+		s.client.login()
+		s.client.sendBytes(frame(int16(kmsg.DeleteGroups), 1, 1, make([]byte, 1<<20))[:100])
+		s.client.closed()
+		synctest.Wait()
+		if log := s.logs.String(); !strings.Contains(log, "has not finished its SASL login") {
+			t.Error(log)
+		}
+	})
+}
+
+func TestACLsLimitThePermissionsOfARequest(t *testing.T) {
+	withACLs(t, func(t *testing.T, s *aclSetup) {
+		s.client.login()
+		req := new(kmsg.DeleteGroupsRequest)
+		for i := range acl.MaxPermissions + 1 {
+			req.Groups = append(req.Groups, strconv.Itoa(i))
+		}
+		s.expectClosed(t, req, "the limit of --client-acls")
+	})
+}
+
 func TestACLsAreCachedAndARevocationTakesEffect(t *testing.T) {
 	denied := kerr.GroupAuthorizationFailed.Code
 	for name, pauses := range map[string][]time.Duration{
@@ -180,7 +210,7 @@ func TestACLsKeepDeniedTopicsFromTheCoordinator(t *testing.T) {
 }
 
 func TestACLsFailClosed(t *testing.T) {
-	const unanswered = "the upstream did not answer an ACL check"
+	const unanswered = "upstream did not respond to an ACL check"
 	for name, c := range map[string]struct {
 		fault func(*aclSetup)
 		want  string

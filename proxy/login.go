@@ -25,19 +25,23 @@ func (c *conn) awaitLogin() error {
 		return net.ErrClosed
 	}
 	if c.acls != nil {
-		c.acls.restart()
+		c.acls.reset()
 	}
 	return nil
 }
 
-// requireLogin returns errLoginFailed if the client must log in before this request. The upstream rejects a login that
-// was started but not finished, when it is asked for the client's permissions.
+// requireLogin returns an error unless the client has logged in, or needs no login for this request. It runs before the
+// request's body is read, so a client without a password costs the sidecar no memory and no lookups.
 func (c *conn) requireLogin(h wire.RequestHeader, total int) error {
-	if c.acls == nil || c.acls.loginStarted {
+	switch {
+	case c.acls == nil || c.acls.login == loginProven:
 		return nil
-	}
-	if total <= maxInspectBytes && (h.APIKey == keyApiVersions || h.APIKey == keySaslHandshake) {
+	case total <= maxInspectBytes && (h.APIKey == keyApiVersions || h.APIKey == keySaslHandshake):
 		return nil
+	case c.acls.login == loginStarted && h.APIKey == keySaslAuthenticate:
+		return nil
+	case c.acls.login == loginStarted:
+		return c.proveLogin(h)
 	}
 	return c.loginFailed("err", "the client sent "+kmsg.NameForKey(h.APIKey)+" without logging in",
 		"hint", "--client-acls upstream requires a SASL login: set security.protocol and sasl.* in the client, "+

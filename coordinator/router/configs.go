@@ -33,7 +33,7 @@ func (rt *Router) serveConfigs(r *queue.Request) {
 			rt.migrate(r, req)
 			return
 		}
-		if namesConfig(req, ControlConfig) {
+		if IsControl(req) {
 			rt.control(r, req)
 			return
 		}

@@ -37,6 +37,9 @@ func ControlRequest(id string, cmd *group.Command, validateOnly bool) *kmsg.Incr
 	return req
 }
 
+// IsControl reports whether req is meant as a [ControlRequest].
+func IsControl(req *kmsg.IncrementalAlterConfigsRequest) bool { return namesConfig(req, ControlConfig) }
+
 var (
 	errUnusedGroup = errors.New("no consumer has used the group through the sidecars recently; start one first")
 	errImporting   = errors.New("the sidecars are comparing the group with the upstream cluster after losing contact")

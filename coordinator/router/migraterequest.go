@@ -12,7 +12,7 @@ const groupResource kmsg.ConfigResourceType = 32
 
 // IsCommand reports whether req is an operator's command to the sidecars rather than a change of configuration.
 func IsCommand(req *kmsg.IncrementalAlterConfigsRequest) bool {
-	return namesConfig(req, HomeConfig) || namesConfig(req, ControlConfig)
+	return namesConfig(req, HomeConfig) || IsControl(req)
 }
 
 func namesConfig(req *kmsg.IncrementalAlterConfigsRequest, name string) bool {

@@ -90,7 +90,7 @@ func TestCommandsRequirePermissions(t *testing.T) {
 		{control(group.SeekAction), []Permission{readGroup, onTopic(read, "t")}},
 	} {
 		name, _ := json.Marshal(c.req)
-		if plan := planFor(c.req, c.needs...); plan.Allowed == nil || !plan.Unchanged() {
+		if plan := planFor(c.req, c.needs...); plan.Allowed == nil || plan.Denied != nil || plan.Upstream != nil {
 			t.Errorf("%s is denied with %v", name, c.needs)
 		}
 		for i, p := range c.needs {
@@ -171,5 +171,37 @@ func TestCacheIsLimited(t *testing.T) {
 	}
 	if n := len(c.grants); n == 0 || n > maxCacheBytes/entryBytes {
 		t.Errorf("the cache has %d entries", n)
+	}
+}
+
+func TestControlResponseHidesTopics(t *testing.T) {
+	partitions := []group.TopicPartitions{{Topic: "open"}, {Topic: "secret"}}
+	described, _ := json.Marshal(group.Description{
+		Offsets: []group.OffsetDescription{{Topic: "open"}, {Topic: "secret"}},
+		Members: []group.MemberDescription{{Topics: []string{"open", "secret"}, Partitions: partitions, Moving: partitions}},
+		Control: &group.Control{
+			Pauses: group.Pauses{{Topic: "open"}, {Topic: "secret"}},
+			Seeks:  []group.Seek{{Target: group.Target{Topic: "open"}}, {Target: group.Target{Topic: "secret"}}},
+		},
+	})
+	req := router.ControlRequest("g", nil, true)
+	if !planFor(req, onGroup(describe, "g")).Reveals {
+		t.Error("the response is not filtered")
+	}
+	k := Check{Cache: new(Cache), Topics: noTopics{}}
+	k.Learn(Answers{onTopic(describe, "open"): true, onTopic(describe, "secret"): false})
+	resp := &kmsg.IncrementalAlterConfigsResponse{
+		Resources: []kmsg.IncrementalAlterConfigsResponseResource{{ErrorMessage: new(string(described))}},
+	}
+	k.Response(req, resp)
+	if got := *resp.Resources[0].ErrorMessage; strings.Contains(got, "secret") || strings.Count(got, `"open"`) != 6 {
+		t.Error(got)
+	}
+}
+
+// A broker would echo another name, so such a group could never be checked, and would break everyone's ListGroups.
+func TestNameThatIsNotUTF8IsDenied(t *testing.T) {
+	if planFor(&kmsg.HeartbeatRequest{Group: "g\xff"}, onGroup(read, "g\xff")).Allowed != nil {
+		t.Error("the request is allowed")
 	}
 }

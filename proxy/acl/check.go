@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"time"
+	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -14,6 +15,10 @@ const (
 	// ExpireAfter is the age at which a granted permission expires, and so the longest that a revocation takes.
 	ExpireAfter = 60 * time.Second
 
+	// MaxPermissions limits how many permissions one request may need the upstream to check.
+	MaxPermissions = 50_000
+
+	maxUnknownIDs = 1000    // topic ids that one request may have looked up; further unknown ones are rejected
 	maxCacheBytes = 1 << 20 // per connection; about 7,000 permissions
 	entryBytes    = 128     // memory of a cache entry without its names
 )
@@ -98,6 +103,9 @@ type Check struct {
 // Complete reports whether the last result is final: it assumed no permission and met no unknown topic id.
 func (k *Check) Complete() bool { return len(k.missing) == 0 && len(k.unknownIDs) == 0 }
 
+// TooLarge reports whether the last result assumed more than MaxPermissions. Such a request must be rejected.
+func (k *Check) TooLarge() bool { return len(k.missing) > MaxPermissions }
+
 // Denial returns the first permission that the client was found to lack, if any.
 func (k *Check) Denial() (Permission, bool) { return k.denial, k.denial.Operation != 0 }
 
@@ -135,8 +143,8 @@ func (k *Check) Learn(answers Answers) {
 
 // allows reports whether the client has a permission, or true if that is not known yet.
 func (k *Check) allows(p Permission) bool {
-	if p.Operation == 0 || len(p.Name) > math.MaxInt16 || len(p.group) > math.MaxInt16 {
-		return false // it cannot be encoded in a request
+	if p.Operation == 0 || !isName(p.Name) || !isName(p.group) {
+		return false
 	}
 	k.consulted = true
 	if allowed, answered := k.answers[p]; answered {
@@ -155,6 +163,9 @@ func (k *Check) allows(p Permission) bool {
 	}
 	return true
 }
+
+// isName reports whether s can be encoded in a question, and would come back unchanged in the response.
+func isName(s string) bool { return len(s) <= math.MaxInt16 && utf8.ValidString(s) }
 
 func onGroup(op kmsg.ACLOperation, id string) Permission {
 	return Permission{Operation: op, Resource: groupResource, Name: id}
@@ -184,7 +195,7 @@ func (k *Check) topicError(op kmsg.ACLOperation, name string, id [16]byte) int16
 		var known bool
 		switch name, known = k.Topics.TopicName(id); {
 		case known:
-		case k.lookedUp:
+		case k.lookedUp, len(k.unknownIDs) == maxUnknownIDs:
 			return errUnknownTopicID // do not forward it unchecked: the active sidecar might know the id
 		default:
 			k.unknownIDs = append(k.unknownIDs, id)
@@ -207,9 +218,9 @@ func (k *Check) allowsTopics(op kmsg.ACLOperation, names []string) bool {
 	return true
 }
 
-// requireLogin checks an arbitrary permission if the request needed none. Only the broker's response proves that the
+// RequireLogin checks an arbitrary permission if the request needed none. Only the broker's response proves that the
 // client has logged in.
-func (k *Check) requireLogin() {
+func (k *Check) RequireLogin() {
 	if !k.consulted {
 		k.allows(onCluster(describe))
 		k.consulted = false

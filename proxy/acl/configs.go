@@ -2,6 +2,7 @@ package acl
 
 import (
 	"encoding/json"
+	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
@@ -101,7 +102,33 @@ func (k *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, o
 			ResourceType: r.ResourceType, ResourceName: r.ResourceName, ErrorCode: code, ErrorMessage: text,
 		})
 	}
-	return planOf(&ours, &theirs, denied, len(ours.Resources), len(theirs.Resources), len(denied.Resources))
+	plan := planOf(&ours, &theirs, denied, len(ours.Resources), len(theirs.Resources), len(denied.Resources))
+	plan.Reveals = router.IsControl(&ours)
+	return plan
+}
+
+// hideInDescription removes the topics that the client may not describe from the response to a [router.ControlRequest].
+func (k *Check) hideInDescription(text string) *string {
+	var d group.Description
+	if json.Unmarshal([]byte(text), &d) != nil {
+		return nil
+	}
+	hidden := func(topic string) bool { return topic != "" && !k.allows(onTopic(describe, topic)) }
+	hiddenPartitions := func(t group.TopicPartitions) bool { return hidden(t.Topic) }
+	d.Causes = nil // they name topics, and no command shows them
+	d.Offsets = slices.DeleteFunc(d.Offsets, func(o group.OffsetDescription) bool { return hidden(o.Topic) })
+	for i := range d.Members {
+		m := &d.Members[i]
+		m.Topics = slices.DeleteFunc(m.Topics, hidden)
+		m.Partitions = slices.DeleteFunc(m.Partitions, hiddenPartitions)
+		m.Moving = slices.DeleteFunc(m.Moving, hiddenPartitions)
+	}
+	if c := d.Control; c != nil {
+		c.Pauses = slices.DeleteFunc(c.Pauses, func(p group.Pause) bool { return hidden(p.Topic) })
+		c.Seeks = slices.DeleteFunc(c.Seeks, func(s group.Seek) bool { return hidden(s.Topic) })
+	}
+	visible, _ := json.Marshal(d)
+	return new(string(visible))
 }
 
 // commandError returns the error code and message for an operator's command. Asking for a group's owner or state needs

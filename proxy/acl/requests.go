@@ -28,7 +28,7 @@ func deny(req kmsg.Request, code int16) Plan { return Plan{Denied: api.ErrorResp
 // Request returns the plan for a request, which it does not change.
 func (k *Check) Request(req kmsg.Request) Plan {
 	plan := k.plan(req)
-	k.requireLogin()
+	k.RequireLogin()
 	return plan
 }
 

@@ -33,6 +33,12 @@ func (k *Check) Response(req kmsg.Request, response kmsg.Response) {
 				return k.topicError(need.Topics, "", t.TopicID) == errTopicDenied
 			})
 		}
+	case *kmsg.IncrementalAlterConfigsResponse:
+		for i := range resp.Resources {
+			if r := &resp.Resources[i]; r.ErrorCode == 0 && r.ErrorMessage != nil {
+				r.ErrorMessage = k.hideInDescription(*r.ErrorMessage)
+			}
+		}
 	case *kmsg.DescribeGroupsResponse:
 		for i := range resp.Groups {
 			g := &resp.Groups[i]

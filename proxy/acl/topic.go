@@ -40,7 +40,7 @@ type TopicAccess struct {
 func (k *Check) OffsetsTopic(req kmsg.Request) (access TopicAccess) {
 	op := offsetsTopicOperations[kmsg.Key(req.Key())]
 	if op == refused {
-		k.requireLogin()
+		k.RequireLogin()
 		return access
 	}
 	access.Denied = !k.allows(onTopic(op, group.OffsetsTopic))
