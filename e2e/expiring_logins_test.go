@@ -180,6 +180,7 @@ var loginFailure = regexp.MustCompile(`cannot log in|cannot get credentials|reje
 func (l *loginLab) checkRenewal(t *testing.T, c login) {
 	name := strings.ReplaceAll(filepath.Base(t.Name()), "_", "-")
 	createTopic(t, l.kafka, name, 1)
+	opened := time.Now()
 	s := l.startSidecar(t, c, "--cluster", strings.ToLower(name), "--mirror-every", "500ms")
 	var lost disconnects
 	cl := newClient(t, s.Addr(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.DefaultProduceTopic(name),
@@ -209,7 +210,7 @@ func (l *loginLab) checkRenewal(t *testing.T, c login) {
 		}
 	}
 	// Renewals are half a lifetime apart, however many logins and reloads there are.
-	if most := 4 + int(2*time.Since(start)/credentialLifetime); c.issued != nil {
+	if most := 4 + int(2*time.Since(opened)/credentialLifetime); c.issued != nil {
 		if n := c.issued(); n < 2 || n > most {
 			t.Errorf("credentials were issued %d times, want 2 to %d", n, most)
 		}
