@@ -116,7 +116,7 @@ func TestJoinTokenEncryptsPeerTrafficAfterAnUpgrade(t *testing.T) {
 					return err
 				}
 			}
-			if strings.Contains(out, "not encrypted") != readable {
+			if strings.Contains(out, "Unencrypted peer connections") != readable {
 				return errors.New(out)
 			}
 			return nil

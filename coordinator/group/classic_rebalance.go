@@ -173,7 +173,7 @@ func (p syncPhase) expire(s *State) {
 // and its first join has timed out.
 func (m *member) expire(s *State) {
 	c := m.group
-	if !m.isNew && (m.join.call != 0 || m.sync.call != 0) || s.handOver(c, m) {
+	if !m.isNew && (m.join.call != 0 || m.sync.call != 0) || s.promoteSuccessor(c, m) {
 		return
 	}
 	why, timeout := SessionExpired, m.sessionTimeout

@@ -125,8 +125,8 @@ func (s *State) awaitPredecessor(c *classicGroup, m *member, j *joinRequest) boo
 	return false
 }
 
-// handOver gives the place of an expired member to its successor, and reports whether it could.
-func (s *State) handOver(c *classicGroup, old *member) bool {
+// promoteSuccessor gives the place of an expired member to its successor, and reports whether it could.
+func (s *State) promoteSuccessor(c *classicGroup, old *member) bool {
 	next := old.successor
 	if next == nil || !s.mayKeepPlace(c, old) || !c.fitsInPlace(next.member, old) {
 		return false

@@ -325,7 +325,7 @@ func (c *Config) validateClientACLs() error {
 	switch p := &c.Peers; {
 	case !c.Proxy.CheckACLs:
 	case p.Token == "" && !p.mutualTLS():
-		return fmt.Errorf("--client-acls upstream needs authenticated peers, also on loopback, because requests to " +
+		return fmt.Errorf("--client-acls upstream needs authenticated peers, even on loopback, because requests to " +
 			"--peer are not checked: set --join-token-file, or --peer-cert, --peer-key and --peer-ca")
 	case c.Mirror.Modes.Any() && !c.Upstream.Security.HasCredentials():
 		return fmt.Errorf("--client-acls upstream needs a login for the sidecar, which imports and mirrors offsets " +

@@ -231,7 +231,7 @@ func WriteMembers(w io.Writer, s *Members) error {
 	}
 	fmt.Fprintln(w, "\n* the sidecar that was queried")
 	if names := unencrypted(s.Members); len(names) > 0 {
-		phrase.Fprintf(w, "Its peer connections are not encrypted with: %s\n", strings.Join(names, ", "))
+		phrase.Fprintf(w, "Unencrypted peer connections: %s\n", strings.Join(names, ", "))
 	}
 	if untracked && len(s.Members) > 1 {
 		fmt.Fprintln(w, "LAG, IN SYNC and LAST CONTACT are unknown because the active sidecar did not respond")
