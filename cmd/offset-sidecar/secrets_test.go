@@ -45,3 +45,10 @@ func TestSharingALoginBeyondLoopbackIsLogged(t *testing.T) {
 		}
 	}
 }
+
+func TestUnknownKeyDoesNotShowItsValue(t *testing.T) {
+	_, _, stderr := call(t, nil, "config", "print", "--config", cmdtest.File(t, "c.yaml", "join-token=hunter2:\n"))
+	if !strings.Contains(stderr, "unknown key") || strings.Contains(stderr, "hunter2") {
+		t.Error(stderr)
+	}
+}

@@ -160,6 +160,9 @@ func FileSource(path, command string) (Source, error) {
 	for key, node := range keys {
 		i := slices.IndexFunc(All, func(s Setting) bool { return s.Name == key && s.AppliesTo(command) })
 		if i < 0 {
+			if name, _, ok := strings.Cut(key, "="); ok { // the rest may be a secret
+				key = name + "=…"
+			}
 			var known []string
 			for _, s := range All {
 				known = append(known, s.Name)
