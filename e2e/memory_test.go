@@ -5,6 +5,7 @@ package e2e
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -40,6 +41,14 @@ func startMemoryLimitedSidecar(t *testing.T, k *lab.Kafka, args ...string) (*lab
 func TestManyOffsetsInLittleMemory(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	name := createTopic(t, k, "little-memory", 1000)
+	// A group's first commit waits for its import. The broker needs several seconds to create 1,000 logs, and loads its
+	// group coordinator only after that.
+	upstream := newAdmin(t, k.Addrs())
+	check(t, lab.Eventually(2*time.Minute, func() error {
+		ends, err := upstream.ListEndOffsets(timeoutCtx(t, 10*time.Second), name)
+		_, fetchErr := upstream.FetchOffsets(timeoutCtx(t, 10*time.Second), name)
+		return errors.Join(err, ends.Error(), fetchErr)
+	}))
 	s, cgroup := startMemoryLimitedSidecar(t, k)
 	openDashboard(t, s)
 	length := 30 * time.Second
