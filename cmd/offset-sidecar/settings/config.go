@@ -183,11 +183,19 @@ func FileSource(path, command string) (Source, error) {
 	}, nil
 }
 
+// standardTags are the YAML tags that a value may have. The parser reads any unquoted text after ! as a tag.
+var standardTags = []string{
+	"!!str", "!!int", "!!float", "!!bool", "!!timestamp", "!!binary", "!!null", "!!seq", "!!map",
+}
+
 // scalar returns a YAML value in its command line form.
 func scalar(node *yaml.Node, list bool) (string, error) {
 	switch {
+	case node.Style&yaml.TaggedStyle != 0 && !slices.Contains(standardTags, node.Tag):
+		return "", fmt.Errorf("starts with !, which YAML reads as a tag; put the value in quotes")
 	case node.Kind == yaml.ScalarNode && node.Tag == "!!null":
-		return "", fmt.Errorf("has no value; remove the key to use the default")
+		return "", fmt.Errorf("has no value; put a value that starts with #, & or ! in quotes, " +
+			"or remove the key to use the default")
 	case node.Kind == yaml.ScalarNode:
 		return node.Value, nil
 	case node.Kind == yaml.SequenceNode && list:
@@ -201,7 +209,7 @@ func scalar(node *yaml.Node, list bool) (string, error) {
 		}
 		return strings.Join(all, ","), nil
 	}
-	return "", fmt.Errorf("must be a single value")
+	return "", fmt.Errorf("must be a single value; put a value that starts with [ or { in quotes")
 }
 
 // MapSource returns a Source that reports values as if they came from flags.
