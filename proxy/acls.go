@@ -20,11 +20,11 @@ import (
 // response from the upstream or the coordinator, the reader queues a slot and waits until the queue is empty. The
 // writer passes that response to the reader, not to the client. Like a broker, the reader reads no request meanwhile.
 //
-// Questions are only sent when the client sends a request, never by a timer. After the SASL session has expired, a
-// question would make the broker close a connection on which the client is about to log in again.
+// Probes are only sent when the client sends a request, never by a timer. After the SASL session has expired, a
+// probe would make the broker close a connection on which the client is about to log in again.
 
-// questionCorrelation is the correlation id of the proxy's own requests on a client's upstream connection.
-const questionCorrelation = math.MinInt32
+// probeCorrelation is the correlation id of the proxy's own requests on a client's upstream connection.
+const probeCorrelation = math.MinInt32
 
 var errCannotCheck = errors.New("the client's ACLs cannot be checked")
 
@@ -33,7 +33,7 @@ type clientACLs struct {
 	login       loginState
 	loginExpiry time.Time // set by the writer while the reader is in awaitLogin; zero for never
 	cache       acl.Cache
-	pending     []*exchange // questions whose answers are not in the cache yet, oldest first
+	pending     []*exchange // probes whose results are not in the cache yet, oldest first
 }
 
 // loginState is how far a client's login has come.
@@ -42,25 +42,25 @@ type loginState uint8
 const (
 	noLogin      loginState = iota
 	loginStarted            // the upstream has accepted a step of it, which may or may not be the last
-	loginProven             // the upstream has answered a question since
+	loginProven             // the upstream has responded to a probe since
 )
 
 // exchange is a request whose response is for the reader. The writer fills it in, and then sets done.
 type exchange struct {
-	question *acl.Question // nil for a part of the client's request
-	askedAt  time.Time
-	frame    []byte // the response without its size prefix, unless this is a question
-	answers  acl.Answers
-	done     atomic.Bool
+	probe   *acl.Probe // nil for a part of the client's request
+	sentAt  time.Time
+	frame   []byte // the response without its size prefix, unless this is a probe
+	results acl.Results
+	done    atomic.Bool
 }
 
 // reset discards all permissions. It is called after each step of a login, since any step could be the last.
 func (a *clientACLs) reset() { a.login, a.cache, a.pending = loginStarted, acl.Cache{}, nil }
 
-// collect moves the answers that have arrived to the cache.
+// collect moves the results that have arrived to the cache.
 func (a *clientACLs) collect() {
 	for len(a.pending) > 0 && a.pending[0].done.Load() {
-		a.cache.Store(a.pending[0].answers, a.pending[0].askedAt)
+		a.cache.Store(a.pending[0].results, a.pending[0].sentAt)
 		a.pending[0], a.pending = nil, a.pending[1:]
 	}
 }
@@ -74,7 +74,7 @@ func (c *conn) newCheck() acl.Check {
 	return acl.Check{Cache: &a.cache, Now: now, Topics: (*topicNames)(c.proxy)}
 }
 
-// proveLogin asks the upstream a question, which it rejects if the client has not finished its login.
+// proveLogin sends the upstream a probe, which it rejects if the client has not finished its login.
 func (c *conn) proveLogin(h wire.RequestHeader) error {
 	check := c.newCheck()
 	check.RequireLogin()
@@ -148,8 +148,6 @@ func (c *conn) execute(
 		case local:
 			found := findGroupCoordinator(req.(*kmsg.FindCoordinatorRequest), c.proxy.table.coordinatorOf)
 			own.frame = wire.AppendResponse(nil, 0, found)[4:]
-		case refuse:
-			own.frame = wire.AppendResponse(nil, 0, unsupported(req))[4:]
 		default:
 			if api.TraitsOf(req).WritesOffsets && hungUp(c.client) { // it may have sent a newer commit since
 				c.proxy.admission.release(int64(admitted))
@@ -165,7 +163,7 @@ func (c *conn) execute(
 			if response, err = wire.DecodeResponse(h.APIKey, h.APIVersion, own.frame); err != nil {
 				break
 			}
-			if plan.Reveals {
+			if plan.FilterResponse {
 				check.Response(req, response)
 			}
 			if check.Complete() {
@@ -174,9 +172,9 @@ func (c *conn) execute(
 		}
 	}
 	if err == nil && plan.Upstream != nil {
-		var theirs kmsg.Response
-		theirs, err = c.roundTripAsClient(h, plan.Upstream)
-		response = acl.Merge(response, theirs)
+		var relayed kmsg.Response
+		relayed, err = c.roundTripAsClient(h, plan.Upstream)
+		response = acl.Merge(response, relayed)
 	}
 	return acl.Merge(response, plan.Denied), err
 }
@@ -186,12 +184,17 @@ func (c *conn) checkOffsetsTopic(h wire.RequestHeader, req kmsg.Request) (acl.To
 	if c.acls == nil {
 		return acl.TopicAccess{}, nil
 	}
+	return runCheck(c, h, req, (*acl.Check).OffsetsTopic)
+}
+
+// runCheck repeats decide until the check is complete, and returns its last result.
+func runCheck[R, T any](c *conn, h wire.RequestHeader, req R, decide func(*acl.Check, R) T) (result T, _ error) {
 	for check := c.newCheck(); ; {
-		if access := check.OffsetsTopic(req); check.Complete() {
-			return access, c.refresh(h, &check)
+		if result = decide(&check, req); check.Complete() {
+			return result, c.refresh(h, &check)
 		}
 		if err := c.resolveMissing(h, &check); err != nil {
-			return acl.TopicAccess{}, err
+			return result, err
 		}
 	}
 }
@@ -201,29 +204,29 @@ func (c *conn) resolveMissing(h wire.RequestHeader, check *acl.Check) error {
 	if ids := check.UnknownTopicIDs(); len(ids) > 0 {
 		_ = c.refreshTopics(nil, ids) // an id that stays unknown is rejected
 	}
-	if err := c.ask(h, check.Questions()); err != nil {
+	if err := c.sendProbes(h, check.Probes()); err != nil {
 		return err
 	}
 	if err := c.awaitQueue(); err != nil {
 		return err
 	}
 	for _, e := range c.acls.pending {
-		check.Learn(e.answers)
+		check.Record(e.results)
 	}
 	c.acls.collect()
 	return nil
 }
 
-// refresh asks again for the permissions that a check has used and that expire soon. It does not wait for the answers.
+// refresh asks again for the permissions that a check has used and that expire soon. It does not wait for the results.
 func (c *conn) refresh(h wire.RequestHeader, check *acl.Check) error {
-	return c.ask(h, check.Refreshes())
+	return c.sendProbes(h, check.Refreshes())
 }
 
-func (c *conn) ask(h wire.RequestHeader, questions []acl.Question) error {
-	for i := range questions {
-		e := &exchange{question: &questions[i], askedAt: time.Now()}
+func (c *conn) sendProbes(h wire.RequestHeader, probes []acl.Probe) error {
+	for i := range probes {
+		e := &exchange{probe: &probes[i], sentAt: time.Now()}
 		c.acls.pending = append(c.acls.pending, e)
-		if err := c.sendAsClient(h, e.question.Request, e); err != nil {
+		if err := c.sendAsClient(h, e.probe.Request, e); err != nil {
 			return err
 		}
 	}
@@ -248,7 +251,7 @@ func (c *conn) sendAsClient(h wire.RequestHeader, req kmsg.Request, e *exchange)
 		return net.ErrClosed
 	}
 	s := slot{
-		kind: slotQuestion, apiKey: req.Key(), version: req.GetVersion(), correlation: questionCorrelation, exchange: e,
+		kind: slotProbe, apiKey: req.Key(), version: req.GetVersion(), correlation: probeCorrelation, exchange: e,
 	}
 	formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID(c.clientOf(h).ID))
 	if err := c.sendToPrimary(s, formatter.AppendRequest(nil, req, s.correlation), false); err != nil {
@@ -265,8 +268,8 @@ func (c *conn) awaitQueue() error {
 	return nil
 }
 
-// receiveAnswer reads the upstream's response to a slotQuestion. It runs on the writer goroutine.
-func (c *conn) receiveAnswer(s *slot) error {
+// receiveProbeResponse reads the upstream's response to a slotProbe. It runs on the writer goroutine.
+func (c *conn) receiveProbeResponse(s *slot) error {
 	l, e := s.upstream, s.exchange
 	defer l.requestDone()
 	size, err := c.awaitResponseHeader(s)
@@ -282,13 +285,13 @@ func (c *conn) receiveAnswer(s *slot) error {
 	if err != nil {
 		return c.cannotCheck(l, err)
 	}
-	if e.question == nil {
+	if e.probe == nil {
 		e.frame = frame[4:]
 		return nil
 	}
 	response, err := wire.DecodeResponse(s.apiKey, s.version, frame[4:])
 	if err == nil {
-		e.answers, err = e.question.Answers(response)
+		e.results, err = e.probe.Interpret(response)
 	}
 	if err != nil {
 		return c.cannotCheck(l, err)
@@ -309,7 +312,7 @@ func (c *conn) withhold(s *slot) error {
 	return nil
 }
 
-// cannotCheck logs why the upstream has not answered a question, and returns the error that disconnects the client.
+// cannotCheck logs why the upstream has not responded to a probe, and returns the error that disconnects the client.
 func (c *conn) cannotCheck(l *upstreamConn, cause error) error {
 	switch {
 	case c.ctx.Err() != nil:

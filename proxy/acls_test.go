@@ -1,6 +1,7 @@
 package proxy_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -24,7 +25,7 @@ import (
 
 // authorizer is a broker's handler that accepts any login, and allows everything on the topic "t".
 type authorizer struct {
-	groupCode  atomic.Int32 // the response to a question about a group
+	groupCode  atomic.Int32 // the response to a probe about a group
 	lifetime   atomic.Int64 // of a login, in milliseconds
 	silent     atomic.Bool
 	unfinished atomic.Bool // the login needs another step
@@ -41,6 +42,8 @@ func (a *authorizer) handle(r request) []byte {
 			resp.SessionLifetimeMillis = a.lifetime.Load()
 		case *kmsg.HeartbeatResponse:
 			resp.ErrorCode = int16(a.groupCode.Load())
+		case *kmsg.AddOffsetsToTxnResponse:
+			resp.ErrorCode = cmp.Or(int16(a.groupCode.Load()), kerr.InvalidProducerIDMapping.Code)
 		case *kmsg.MetadataResponse:
 			if a.unfinished.Load() {
 				break
@@ -102,7 +105,7 @@ func (c *client) login() {
 	c.call(authenticate(2, "secret"))
 }
 
-// commit returns the error code of a commit, after any questions that it causes have been answered.
+// commit returns the error code of a commit, after any probes that it causes have been answered.
 func (s *aclSetup) commit() int16 {
 	defer synctest.Wait()
 	return s.client.call(commitOf(0, 1)).(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
@@ -121,7 +124,7 @@ func (s *aclSetup) expectClosed(t *testing.T, req kmsg.Request, wants ...string)
 	log := s.logs.String()
 	if strings.Count(log, "level=WARN") != 1 ||
 		slices.ContainsFunc(wants, func(want string) bool { return !strings.Contains(log, want) }) {
-		t.Errorf("want one warning with %q:\n%s", wants, log)
+		t.Errorf("want one warning with %probe:\n%s", wants, log)
 	}
 }
 
@@ -206,6 +209,25 @@ func TestACLsKeepDeniedTopicsFromTheCoordinator(t *testing.T) {
 		if got := s.echo.requests()[0].Body.(*kmsg.OffsetCommitRequest).Topics; len(got) != 1 || got[0].Topic != "t" {
 			t.Errorf("the coordinator got %+v", got)
 		}
+	})
+}
+
+func TestACLsKeepAnUnauthorizedTransactionOutOfTheGroupsRejections(t *testing.T) {
+	withACLs(t, func(t *testing.T, s *aclSetup) {
+		s.client.login()
+		expect := func(group string, want *kerr.Error, recorded int32) {
+			t.Helper()
+			resp := s.client.call(&kmsg.AddOffsetsToTxnRequest{TransactionalID: "txn", Group: group})
+			code := resp.(*kmsg.AddOffsetsToTxnResponse).ErrorCode
+			if n := s.echo.rejectedTxns.Load(); code != want.Code || n != recorded {
+				t.Errorf("got code %d and %d recorded rejections, want %s and %d", code, n, want.Message, recorded)
+			}
+		}
+		s.groupCode.Store(int32(kerr.GroupAuthorizationFailed.Code))
+		expect("local-only", kerr.GroupAuthorizationFailed, 0)
+		s.groupCode.Store(0)
+		expect("local-only", kerr.UnsupportedForMessageFormat, 1)
+		expect("g", kerr.InvalidProducerIDMapping, 1) // from the broker
 	})
 }
 

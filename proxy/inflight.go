@@ -24,7 +24,7 @@ const (
 	slotRelayed                     // a broker, through slot.upstream
 	slotVersions                    // the proxy, once the dial has fetched the upstream's versions
 	slotTopic                       // the local offsets topic
-	slotQuestion                    // a broker; the response is for the reader, not the client (acls.go)
+	slotProbe                       // a broker; the response is for the reader, not the client (acls.go)
 	slotWithheld                    // the coordinator; likewise
 )
 

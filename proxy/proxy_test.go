@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,6 +26,8 @@ type echo struct {
 	answer  func(*coordinator.Request) // if nil, respond immediately
 	denied  []string                   // calls of TransactionDenied
 	closed  []group.Session            // calls of Closed
+
+	rejectedTxns atomic.Int32 // calls of AllowsTransactions that a real coordinator would record
 }
 
 func (e *echo) Closed(session group.Session) {
@@ -39,8 +42,13 @@ func (e *echo) gone() []group.Session {
 	return append([]group.Session(nil), e.closed...)
 }
 
-// Transacts allows transactional commits for all groups but one.
-func (e *echo) AllowsTransactions(id string, _ group.Client) bool { return id != "local-only" }
+// AllowsTransactions allows transactional commits for all groups but one.
+func (e *echo) AllowsTransactions(id string, _ group.Client) bool {
+	if id == "local-only" {
+		e.rejectedTxns.Add(1)
+	}
+	return id != "local-only"
+}
 
 func (e *echo) TransactionDenied(id string, by group.Client, transactionalID string, code int16) {
 	e.mu.Lock()

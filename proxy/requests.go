@@ -11,6 +11,7 @@ import (
 	"time"
 
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/proxy/acl"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -140,6 +141,14 @@ func (c *conn) inspect(h wire.RequestHeader, r *route, total int) (*route, error
 			return r, err
 		}
 		q.frame = c.in.buffered()[4:total]
+	}
+	if c.acls != nil && h.APIKey == keyAddOffsetsToTxn {
+		// An unauthorized request is left to the broker to deny. Inspecting it could record a rejection in the group.
+		if req, ok := q.decode().(*kmsg.AddOffsetsToTxnRequest); ok {
+			if allowed, err := runCheck(c, h, req, (*acl.Check).AddOffsetsToTxn); !allowed || err != nil {
+				return r, err
+			}
+		}
 	}
 	return r.refine(c.proxy, q)
 }
@@ -275,7 +284,7 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 	switch {
 	case refused:
 		s.response = c.overloadResponse(req)
-	case c.acls != nil && (r.action == coordinate || r.action == local || h.APIKey == keyAddOffsetsToTxn):
+	case c.acls != nil && (r.action == coordinate || r.action == local):
 		return c.serveChecked(h, r, s, req, frame[4:], admitted)
 	case r.action == coordinate:
 		s.kind, s.call = slotCoordinator, c.submit(h, req, frame[4:], admitted, s.span)

@@ -220,8 +220,8 @@ func (c *conn) respond(s *slot) error {
 	switch s.kind {
 	case slotCoordinator:
 		return c.respondFromCoordinator(s)
-	case slotQuestion:
-		return c.receiveAnswer(s)
+	case slotProbe:
+		return c.receiveProbeResponse(s)
 	case slotWithheld:
 		return c.withhold(s)
 	case slotTopic:

@@ -55,11 +55,11 @@ var softwareName = regexp.MustCompile(`^[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9]
 // apiVersions returns the response to an ApiVersions request of any version. An error means that the request is
 // malformed, and the caller closes the connection as Kafka does.
 func apiVersions(h wire.RequestHeader, frame []byte, info versionInfo) (*kmsg.ApiVersionsResponse, error) {
-	if ours := *routeOf(keyApiVersions).versions; !ours.has(h.APIVersion) {
+	if supported := *routeOf(keyApiVersions).versions; !supported.has(h.APIVersion) {
 		// KIP-511: every client can parse v0, and the range tells it which version to retry with.
 		resp := kmsg.NewPtrApiVersionsResponse()
 		resp.ErrorCode = kerr.UnsupportedVersion.Code
-		resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{apiKeyEntry(keyApiVersions, ours)}
+		resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{apiKeyEntry(keyApiVersions, supported)}
 		return resp, nil
 	}
 	decoded, err := wire.DecodeRequest(h, frame)

@@ -28,15 +28,15 @@ func planFor(req kmsg.Request, granted ...Permission) Plan {
 			return plan
 		}
 		k.UnknownTopicIDs()
-		for _, q := range k.Questions() {
-			for _, p := range q.permissions {
-				k.Learn(Answers{p: slices.Contains(granted, p)})
+		for _, probe := range k.Probes() {
+			for _, p := range probe.permissions {
+				k.Record(Results{p: slices.Contains(granted, p)})
 			}
 		}
 	}
 }
 
-// A request that names no resource must still prove the login, and every permission in the table must have a question.
+// A request that names no resource must still prove the login, and every permission in the table must have a probe.
 func TestEveryRequestAsksSomething(t *testing.T) {
 	for key := range int16(kmsg.MaxKey + 1) {
 		req := kmsg.RequestForKey(key)
@@ -45,8 +45,8 @@ func TestEveryRequestAsksSomething(t *testing.T) {
 		}
 		req.SetVersion(req.MaxVersion())
 		k := Check{Cache: new(Cache), Topics: noTopics{}}
-		if k.Request(req); len(k.Questions()) == 0 {
-			t.Errorf("%s is served without a question", kmsg.NameForKey(key))
+		if k.Request(req); len(k.Probes()) == 0 {
+			t.Errorf("%s is served without a probe", kmsg.NameForKey(key))
 		}
 		if _, single := api.SingleGroup(req); single && planFor(req).Allowed != nil {
 			t.Errorf("%s is served without a permission", kmsg.NameForKey(key))
@@ -115,9 +115,9 @@ func TestClientsGetNoReports(t *testing.T) {
 }
 
 func TestUncheckableNamesAreDenied(t *testing.T) {
-	long := strings.Repeat("g", 1<<16+1) // a question's length field would wrap around to "g"
+	long := strings.Repeat("g", 1<<16+1) // a probe's length field would wrap around to "g"
 	if plan := planFor(&kmsg.HeartbeatRequest{Group: long}, onGroup(read, long)); plan.Allowed != nil {
-		t.Error("a group id that no question can carry is allowed")
+		t.Error("a group id that no probe can carry is allowed")
 	}
 	commit := &kmsg.OffsetCommitRequest{Version: 10, Group: "g", Topics: []kmsg.OffsetCommitRequestTopic{
 		{TopicID: [16]byte{1}, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{}}}}}
@@ -139,18 +139,18 @@ func TestStreamsMemberMustBeAbleToCreateItsTopics(t *testing.T) {
 
 func TestOnlyKnownCodesGrantAPermission(t *testing.T) {
 	p := onGroup(read, "g")
-	q := questionsFor([]Permission{p})[0]
+	probe := probesFor([]Permission{p})[0]
 	for code := int16(-1); code < 200; code++ {
-		answers, err := q.Answers(&kmsg.HeartbeatResponse{ErrorCode: code})
-		if answers[p] != slices.Contains([]int16{0, 14, 15, 16, 24, 25, 68, 69}, code) ||
-			(err == nil) != (answers[p] || code == kerr.GroupAuthorizationFailed.Code) {
-			t.Errorf("code %d: %v, %v", code, answers, err)
+		results, err := probe.Interpret(&kmsg.HeartbeatResponse{ErrorCode: code})
+		if results[p] != slices.Contains([]int16{0, 14, 15, 16, 24, 25, 68, 69}, code) ||
+			(err == nil) != (results[p] || code == kerr.GroupAuthorizationFailed.Code) {
+			t.Errorf("code %d: %v, %v", code, results, err)
 		}
 	}
 	for _, p := range []Permission{onGroup(describe, "g"), onGroup(alterConfigs, "g"), onTopic(read, "t"), onCluster(describe)} {
-		q := questionsFor([]Permission{p})[0]
-		if answers, err := q.Answers(q.Request.ResponseKind()); err == nil {
-			t.Errorf("an empty response gives %v", answers)
+		probe := probesFor([]Permission{p})[0]
+		if results, err := probe.Interpret(probe.Request.ResponseKind()); err == nil {
+			t.Errorf("an empty response gives %v", results)
 		}
 	}
 }
@@ -159,7 +159,7 @@ func TestOnlyKnownCodesGrantAPermission(t *testing.T) {
 func TestBusyTransactionGrantsThePermission(t *testing.T) {
 	p := Permission{kmsg.ACLOperationWrite, txnResource, "id", "g"}
 	resp := &kmsg.AddOffsetsToTxnResponse{ErrorCode: kerr.ConcurrentTransactions.Code}
-	if answers, err := questionsFor([]Permission{p})[0].Answers(resp); !answers[p] {
+	if results, err := probesFor([]Permission{p})[0].Interpret(resp); !results[p] {
 		t.Errorf("not granted: %v", err)
 	}
 }
@@ -167,7 +167,7 @@ func TestBusyTransactionGrantsThePermission(t *testing.T) {
 func TestCacheIsLimited(t *testing.T) {
 	var c Cache
 	for i := range 50_000 {
-		c.Store(Answers{onGroup(read, fmt.Sprint(i)): true}, time.Time{})
+		c.Store(Results{onGroup(read, fmt.Sprint(i)): true}, time.Time{})
 	}
 	if n := len(c.grants); n == 0 || n > maxCacheBytes/entryBytes {
 		t.Errorf("the cache has %d entries", n)
@@ -185,11 +185,11 @@ func TestControlResponseHidesTopics(t *testing.T) {
 		},
 	})
 	req := router.ControlRequest("g", nil, true)
-	if !planFor(req, onGroup(describe, "g")).Reveals {
+	if !planFor(req, onGroup(describe, "g")).FilterResponse {
 		t.Error("the response is not filtered")
 	}
 	k := Check{Cache: new(Cache), Topics: noTopics{}}
-	k.Learn(Answers{onTopic(describe, "open"): true, onTopic(describe, "secret"): false})
+	k.Record(Results{onTopic(describe, "open"): true, onTopic(describe, "secret"): false})
 	resp := &kmsg.IncrementalAlterConfigsResponse{
 		Resources: []kmsg.IncrementalAlterConfigsResponseResource{{ErrorMessage: new(string(described))}},
 	}

@@ -43,7 +43,7 @@ type Permission struct {
 	Operation kmsg.ACLOperation
 	Resource  kmsg.ACLResourceType
 	Name      string
-	group     string // for a transactional id: the group of the request, which the question must name too
+	group     string // for a transactional id: the group of the request, which the probe must name too
 }
 
 // String returns a text such as `READ on GROUP "billing"`.
@@ -51,8 +51,8 @@ func (p Permission) String() string {
 	return fmt.Sprintf("%v on %v %.200q", p.Operation, p.Resource, p.Name)
 }
 
-// Answers records whether the client has each permission.
-type Answers map[Permission]bool
+// Results records whether the client has each permission.
+type Results map[Permission]bool
 
 // Cache holds the permissions that one login was granted. Denials are not kept, so a new ACL applies at once. The zero
 // value is empty.
@@ -62,13 +62,13 @@ type Cache struct {
 }
 
 type grant struct {
-	askedAt    time.Time
+	sentAt     time.Time
 	refreshing bool
 }
 
-// Store records the answers to a question that was sent at askedAt. A full cache is cleared.
-func (c *Cache) Store(answers Answers, askedAt time.Time) {
-	for p, allowed := range answers {
+// Store records the results of a probe that was sent at sentAt. A full cache is cleared.
+func (c *Cache) Store(results Results, sentAt time.Time) {
+	for p, allowed := range results {
 		if !allowed {
 			delete(c.grants, p)
 			continue
@@ -79,7 +79,7 @@ func (c *Cache) Store(answers Answers, askedAt time.Time) {
 				c.grants, c.bytes = map[Permission]grant{}, size
 			}
 		}
-		c.grants[p] = grant{askedAt: askedAt}
+		c.grants[p] = grant{sentAt: sentAt}
 	}
 }
 
@@ -91,7 +91,7 @@ type Check struct {
 		TopicName(id [16]byte) (string, bool)
 	}
 
-	answers    Answers // to this check's own questions; unlike cached ones, they do not expire
+	results    Results // of this check's own probes; unlike cached ones, they do not expire
 	missing    []Permission
 	stale      []Permission
 	unknownIDs [][16]byte
@@ -109,11 +109,11 @@ func (k *Check) TooLarge() bool { return len(k.missing) > MaxPermissions }
 // Denial returns the first permission that the client was found to lack, if any.
 func (k *Check) Denial() (Permission, bool) { return k.denial, k.denial.Operation != 0 }
 
-// Questions returns what the upstream must answer before the check is repeated.
-func (k *Check) Questions() []Question {
+// Probes returns what the upstream must respond to before the check is repeated.
+func (k *Check) Probes() []Probe {
 	missing := k.missing
 	k.missing = nil
-	return questionsFor(missing)
+	return probesFor(missing)
 }
 
 // UnknownTopicIDs returns the ids that the caller must look up before the check is repeated.
@@ -123,21 +123,21 @@ func (k *Check) UnknownTopicIDs() [][16]byte {
 	return ids
 }
 
-// Refreshes returns the questions for permissions that were used and will expire soon. Nothing waits for their
-// answers, which belong in the cache.
-func (k *Check) Refreshes() []Question {
+// Refreshes returns the probes for permissions that were used and will expire soon. Nothing waits for their
+// results, which belong in the cache.
+func (k *Check) Refreshes() []Probe {
 	stale := k.stale
 	k.stale = nil
-	return questionsFor(stale)
+	return probesFor(stale)
 }
 
-// Learn records the answers to one of the check's questions.
-func (k *Check) Learn(answers Answers) {
-	if k.answers == nil {
-		k.answers = Answers{}
+// Record stores the results of one of the check's probes.
+func (k *Check) Record(results Results) {
+	if k.results == nil {
+		k.results = Results{}
 	}
-	for p, allowed := range answers {
-		k.answers[p] = allowed
+	for p, allowed := range results {
+		k.results[p] = allowed
 	}
 }
 
@@ -147,24 +147,24 @@ func (k *Check) allows(p Permission) bool {
 		return false
 	}
 	k.consulted = true
-	if allowed, answered := k.answers[p]; answered {
+	if allowed, known := k.results[p]; known {
 		if !allowed && k.denial.Operation == 0 {
 			k.denial = p
 		}
 		return allowed
 	}
 	g, cached := k.Cache.grants[p]
-	switch age := k.Now.Sub(g.askedAt); {
+	switch age := k.Now.Sub(g.sentAt); {
 	case !cached || age >= ExpireAfter:
 		k.missing = append(k.missing, p)
 	case age >= RefreshAfter && !g.refreshing:
-		k.Cache.grants[p] = grant{askedAt: g.askedAt, refreshing: true}
+		k.Cache.grants[p] = grant{sentAt: g.sentAt, refreshing: true}
 		k.stale = append(k.stale, p)
 	}
 	return true
 }
 
-// isName reports whether s can be encoded in a question, and would come back unchanged in the response.
+// isName reports whether s can be encoded in a probe, and would come back unchanged in the response.
 func isName(s string) bool { return len(s) <= math.MaxInt16 && utf8.ValidString(s) }
 
 func onGroup(op kmsg.ACLOperation, id string) Permission {

@@ -25,30 +25,30 @@ func (k *Check) planConfigs(request kmsg.Request, op kmsg.ACLOperation) Plan {
 }
 
 // planOf returns a plan that omits the parts without resources.
-func planOf(ours, theirs kmsg.Request, denied kmsg.Response, nOurs, nTheirs, nDenied int) (plan Plan) {
-	if nOurs > 0 {
-		plan.Allowed = ours
+func planOf(local, upstream kmsg.Request, denied kmsg.Response, nLocal, nUpstream, nDenied int) (plan Plan) {
+	if nLocal > 0 {
+		plan.Allowed = local
 	}
-	if nTheirs > 0 {
-		plan.Upstream = theirs
+	if nUpstream > 0 {
+		plan.Upstream = upstream
 	}
-	if nDenied > 0 || nOurs+nTheirs == 0 {
+	if nDenied > 0 || nLocal+nUpstream == 0 {
 		plan.Denied = denied
 	}
 	return plan
 }
 
 func (k *Check) planDescribeConfigs(req *kmsg.DescribeConfigsRequest, op kmsg.ACLOperation) Plan {
-	ours, theirs, denied := *req, *req, req.ResponseKind().(*kmsg.DescribeConfigsResponse)
-	ours.Resources, theirs.Resources = nil, nil
+	local, upstream, denied := *req, *req, req.ResponseKind().(*kmsg.DescribeConfigsResponse)
+	local.Resources, upstream.Resources = nil, nil
 	for i, r := range req.Resources {
 		// Only sidecars may request reports. Removing the other resources must not turn this into such a request.
 		isReport := report.IsRequest(&kmsg.DescribeConfigsRequest{Resources: req.Resources[i : i+1]})
 		switch {
 		case !router.IsGroup(r.ResourceType) || isReport:
-			theirs.Resources = append(theirs.Resources, r)
+			upstream.Resources = append(upstream.Resources, r)
 		case k.allows(onGroup(op, r.ResourceName)):
-			ours.Resources = append(ours.Resources, r)
+			local.Resources = append(local.Resources, r)
 		default:
 			denied.Resources = append(denied.Resources, kmsg.DescribeConfigsResponseResource{
 				ResourceType: r.ResourceType, ResourceName: r.ResourceName,
@@ -56,18 +56,18 @@ func (k *Check) planDescribeConfigs(req *kmsg.DescribeConfigsRequest, op kmsg.AC
 			})
 		}
 	}
-	return planOf(&ours, &theirs, denied, len(ours.Resources), len(theirs.Resources), len(denied.Resources))
+	return planOf(&local, &upstream, denied, len(local.Resources), len(upstream.Resources), len(denied.Resources))
 }
 
 func (k *Check) planAlterConfigs(req *kmsg.AlterConfigsRequest, op kmsg.ACLOperation) Plan {
-	ours, theirs, denied := *req, *req, req.ResponseKind().(*kmsg.AlterConfigsResponse)
-	ours.Resources, theirs.Resources = nil, nil
+	local, upstream, denied := *req, *req, req.ResponseKind().(*kmsg.AlterConfigsResponse)
+	local.Resources, upstream.Resources = nil, nil
 	for _, r := range req.Resources {
 		switch {
 		case !router.IsGroup(r.ResourceType):
-			theirs.Resources = append(theirs.Resources, r)
+			upstream.Resources = append(upstream.Resources, r)
 		case k.allows(onGroup(op, r.ResourceName)):
-			ours.Resources = append(ours.Resources, r)
+			local.Resources = append(local.Resources, r)
 		default:
 			denied.Resources = append(denied.Resources, kmsg.AlterConfigsResponseResource{
 				ResourceType: r.ResourceType, ResourceName: r.ResourceName,
@@ -75,12 +75,12 @@ func (k *Check) planAlterConfigs(req *kmsg.AlterConfigsRequest, op kmsg.ACLOpera
 			})
 		}
 	}
-	return planOf(&ours, &theirs, denied, len(ours.Resources), len(theirs.Resources), len(denied.Resources))
+	return planOf(&local, &upstream, denied, len(local.Resources), len(upstream.Resources), len(denied.Resources))
 }
 
 func (k *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, op kmsg.ACLOperation) Plan {
-	ours, theirs, denied := *req, *req, req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
-	ours.Resources, theirs.Resources = nil, nil
+	local, upstream, denied := *req, *req, req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
+	local.Resources, upstream.Resources = nil, nil
 	for i, r := range req.Resources {
 		var code int16
 		text := message(errGroupDenied)
@@ -89,21 +89,21 @@ func (k *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, o
 			// The coordinator treats the resource as a group, whatever its type.
 			code, text = k.commandError(&r, req.ValidateOnly)
 		case !router.IsGroup(r.ResourceType):
-			theirs.Resources = append(theirs.Resources, r)
+			upstream.Resources = append(upstream.Resources, r)
 			continue
 		case !k.allows(onGroup(op, r.ResourceName)):
 			code = errGroupDenied
 		}
 		if code == 0 {
-			ours.Resources = append(ours.Resources, r)
+			local.Resources = append(local.Resources, r)
 			continue
 		}
 		denied.Resources = append(denied.Resources, kmsg.IncrementalAlterConfigsResponseResource{
 			ResourceType: r.ResourceType, ResourceName: r.ResourceName, ErrorCode: code, ErrorMessage: text,
 		})
 	}
-	plan := planOf(&ours, &theirs, denied, len(ours.Resources), len(theirs.Resources), len(denied.Resources))
-	plan.Reveals = router.IsControl(&ours)
+	plan := planOf(&local, &upstream, denied, len(local.Resources), len(upstream.Resources), len(denied.Resources))
+	plan.FilterResponse = router.IsControl(&local)
 	return plan
 }
 

@@ -16,12 +16,12 @@ type Plan struct {
 	Upstream kmsg.Request
 	// Denied is the response to the rest, or nil.
 	Denied kmsg.Response
-	// Reveals is true if the response to Allowed must pass through [Check.Response].
-	Reveals bool
+	// FilterResponse is true if the response to Allowed must pass through [Check.Response].
+	FilterResponse bool
 }
 
 // Unchanged reports whether the request is served as it would be without ACLs.
-func (p Plan) Unchanged() bool { return p.Denied == nil && p.Upstream == nil && !p.Reveals }
+func (p Plan) Unchanged() bool { return p.Denied == nil && p.Upstream == nil && !p.FilterResponse }
 
 func deny(req kmsg.Request, code int16) Plan { return Plan{Denied: api.ErrorResponse(req, code)} }
 
@@ -41,17 +41,11 @@ func (k *Check) plan(request kmsg.Request) Plan {
 			return Plan{Allowed: req} // the proxy rejects other coordinator types
 		}
 		k.consulted = k.consulted || req.Version < 4 || len(req.CoordinatorKeys) > 0 // Response will check the groups
-		return Plan{Allowed: req, Reveals: true}
+		return Plan{Allowed: req, FilterResponse: true}
 	case *kmsg.ListGroupsRequest:
-		return Plan{Allowed: req, Reveals: !k.allows(onCluster(describe))}
+		return Plan{Allowed: req, FilterResponse: !k.allows(onCluster(describe))}
 	case *kmsg.DescribeConfigsRequest, *kmsg.AlterConfigsRequest, *kmsg.IncrementalAlterConfigsRequest:
 		return k.planConfigs(req, need.Group)
-	case *kmsg.AddOffsetsToTxnRequest: // only if the proxy rejects it; otherwise the broker checks it
-		need = api.ACLOf(new(kmsg.TxnOffsetCommitRequest))
-		if code := k.transactionError(need, req.TransactionalID, req.Group); code != 0 {
-			return Plan{Denied: &kmsg.AddOffsetsToTxnResponse{Version: req.Version, ErrorCode: code}}
-		}
-		return Plan{Allowed: req}
 	case *kmsg.TxnOffsetCommitRequest:
 		if code := k.transactionError(need, req.TransactionalID, req.Group); code != 0 {
 			return deny(req, code)
@@ -65,9 +59,14 @@ func (k *Check) plan(request kmsg.Request) Plan {
 		k.planTopics(&plan, need.Topics)
 	}
 	if req, ok := plan.Allowed.(*kmsg.DescribeGroupsRequest); ok {
-		plan.Reveals = req.IncludeAuthorizedOperations
+		plan.FilterResponse = req.IncludeAuthorizedOperations
 	}
 	return plan
+}
+
+// AddOffsetsToTxn reports whether the client may send req. It needs the same permissions as the commit that follows.
+func (k *Check) AddOffsetsToTxn(req *kmsg.AddOffsetsToTxnRequest) bool {
+	return k.transactionError(api.ACLOf(new(kmsg.TxnOffsetCommitRequest)), req.TransactionalID, req.Group) == 0
 }
 
 func (k *Check) transactionError(need api.ACL, transactionalID, group string) int16 {
@@ -118,7 +117,7 @@ func (k *Check) planTopics(plan *Plan, op kmsg.ACLOperation) {
 	case *kmsg.DeleteShareGroupOffsetsRequest:
 		*plan = k.planDeleteShareOffsets(req, op)
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		plan.Reveals = true // the member may have a pattern, which is resolved with the sidecar's ACLs
+		plan.FilterResponse = true // the member may have a pattern, which is resolved with the sidecar's ACLs
 		if !k.allowsTopics(op, req.SubscribedTopicNames) {
 			*plan = deny(req, errTopicDenied)
 		}
@@ -131,7 +130,7 @@ func (k *Check) planTopics(plan *Plan, op kmsg.ACLOperation) {
 			*plan = deny(req, errTopicDenied)
 		}
 	default: // it only reads, and the topics are checked in the response
-		plan.Reveals = true
+		plan.FilterResponse = true
 	}
 }
 
@@ -208,7 +207,7 @@ func (k *Check) planTxnCommit(req *kmsg.TxnOffsetCommitRequest, op kmsg.ACLOpera
 	return plan
 }
 
-// planOffsetDelete passes the request on even if all topics are denied: a group error takes precedence over theirs.
+// planOffsetDelete passes the request on even if all topics are denied: a group error takes precedence.
 func (k *Check) planOffsetDelete(req *kmsg.OffsetDeleteRequest, op kmsg.ACLOperation) Plan {
 	denied, rest := req.ResponseKind().(*kmsg.OffsetDeleteResponse), *req
 	rest.Topics = without(req.Topics, func(t *kmsg.OffsetDeleteRequestTopic) bool {

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxBatch limits the resources in one question.
+// maxBatch limits the resources in one probe.
 const maxBatch = 500
 
 // groupConfig is Kafka's config resource type GROUP.
@@ -22,40 +22,40 @@ var (
 	errUnknownTopicID = kerr.UnknownTopicID.Code
 )
 
-// ErrNotLoggedIn means that the upstream rejected a question because the client has not finished its login.
+// ErrNotLoggedIn means that the upstream rejected a probe because the client has not finished its login.
 var ErrNotLoggedIn = errors.New("the client has not finished its SASL login")
 
-// Question is a request that changes nothing, and whose response shows whether the sender has some permissions.
-type Question struct {
+// Probe is a request that changes nothing, and whose response shows whether the sender has some permissions.
+type Probe struct {
 	Request     kmsg.Request
 	permissions []Permission
 }
 
-// questionsFor returns the questions for a list of permissions, which may have duplicates.
-func questionsFor(permissions []Permission) (questions []Question) {
+// probesFor returns the probes for a list of permissions, which may have duplicates.
+func probesFor(permissions []Permission) (probes []Probe) {
 	if len(permissions) == 0 {
 		return nil
 	}
 	seen := map[Permission]bool{}
-	batches := map[kmsg.Key]int{} // the index of the latest question of each kind
+	batches := map[kmsg.Key]int{} // the index of the latest probe of each kind
 	for _, p := range permissions {
 		if seen[p] {
 			continue
 		}
 		seen[p] = true
-		key, batched := questionKey(p)
+		key, batched := probeKey(p)
 		i, open := batches[key]
-		if !batched || !open || len(questions[i].permissions) == maxBatch {
-			i, questions = len(questions), append(questions, Question{Request: key.Request()})
+		if !batched || !open || len(probes[i].permissions) == maxBatch {
+			i, probes = len(probes), append(probes, Probe{Request: key.Request()})
 			batches[key] = i
 		}
-		questions[i].add(p)
+		probes[i].add(p)
 	}
-	return questions
+	return probes
 }
 
-// questionKey returns the API that is used to test a permission, and whether it takes a list of resources.
-func questionKey(p Permission) (_ kmsg.Key, batched bool) {
+// probeKey returns the API that is used to test a permission, and whether it takes a list of resources.
+func probeKey(p Permission) (_ kmsg.Key, batched bool) {
 	switch {
 	case p.Resource == txnResource:
 		return kmsg.AddOffsetsToTxn, false
@@ -72,13 +72,13 @@ func questionKey(p Permission) (_ kmsg.Key, batched bool) {
 	case p.Operation == alterConfigs:
 		return kmsg.IncrementalAlterConfigs, true
 	}
-	panic(fmt.Sprint("acl: no question for ", p))
+	panic(fmt.Sprint("acl: no probe for ", p))
 }
 
-// add adds a permission to the question. The request versions used need Kafka 2.4 or later.
-func (q *Question) add(p Permission) {
-	q.permissions = append(q.permissions, p)
-	switch req := q.Request.(type) {
+// add adds a permission to the probe. The request versions used need Kafka 2.4 or later.
+func (probe *Probe) add(p Permission) {
+	probe.permissions = append(probe.permissions, p)
+	switch req := probe.Request.(type) {
 	case *kmsg.HeartbeatRequest: // no member has an empty id
 		req.Group, req.Generation = p.Name, -1
 	case *kmsg.OffsetDeleteRequest: // without topics
@@ -108,20 +108,20 @@ func (q *Question) add(p Permission) {
 	}
 }
 
-// Answers interprets the response to the question. Only a known error code grants a permission. A response that
+// Interpret reads the response to the probe. Only a known error code grants a permission. A response that
 // leaves any permission undecided is an error, after which the client must be disconnected.
-func (q Question) Answers(response kmsg.Response) (Answers, error) {
-	answers := Answers{}
-	for _, p := range q.permissions {
-		allowed, err := answer(p, response)
+func (probe Probe) Interpret(response kmsg.Response) (Results, error) {
+	results := Results{}
+	for _, p := range probe.permissions {
+		allowed, err := isGranted(p, response)
 		if errors.Is(err, kerr.IllegalSaslState) {
 			return nil, ErrNotLoggedIn
 		} else if err != nil {
-			return nil, fmt.Errorf("%s request for %v: %w", kmsg.NameForKey(q.Request.Key()), p, err)
+			return nil, fmt.Errorf("%s request for %v: %w", kmsg.NameForKey(probe.Request.Key()), p, err)
 		}
-		answers[p] = allowed
+		results[p] = allowed
 	}
-	return answers, nil
+	return results, nil
 }
 
 var errOmitted = errors.New("the response omits the resource")
@@ -137,7 +137,7 @@ var (
 	forTopic = []error{nil, kerr.UnknownTopicOrPartition, kerr.LeaderNotAvailable, kerr.InvalidTopicException}
 )
 
-func answer(p Permission, response kmsg.Response) (bool, error) {
+func isGranted(p Permission, response kmsg.Response) (bool, error) {
 	switch resp := response.(type) {
 	case *kmsg.HeartbeatResponse:
 		return interpret(resp.ErrorCode, errGroupDenied, forGroup)
