@@ -213,7 +213,7 @@ func (c *Client) Err() error {
 func (c *Client) recordFailure(ctx context.Context, err error) {
 	c.refreshErr.Store(&err)
 	now, reason := time.Now(), causeOf(err)
-	reason.hint = Hint(err) // an issuer that hung at first and then refuses has two causes
+	reason.hint = Hint(err) // a token server that hung at first and then refuses has two causes
 	if c.failingSince.IsZero() {
 		c.failingSince = now
 	}

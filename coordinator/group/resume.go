@@ -52,15 +52,15 @@ func (c *classicGroup) hasPlainAssignment() bool {
 		slices.Contains(builtinAssignors, c.protocolName())
 }
 
-// isOlderThanSidecar reports whether the sidecar of the current request started after the group's last state change.
-func (c *classicGroup) isOlderThanSidecar(s *State) bool {
+// unchangedSinceRestart reports whether the group's state last changed before the request's sidecar started.
+func (c *classicGroup) unchangedSinceRestart(s *State) bool {
 	return s.in.Client.Session.started() > max(c.stateTimestamp, 0)
 }
 
 // mayResume reports whether a join follows a restart of its sidecar and changes nothing about m.
 func (s *State) mayResume(c *classicGroup, m *member, j *joinRequest) bool {
 	started := j.client.Session.started()
-	if !c.isOlderThanSidecar(s) || started == m.resumedAfter ||
+	if !c.unchangedSinceRestart(s) || started == m.resumedAfter ||
 		s.now.Sub(time.UnixMilli(started)).Abs() > m.sessionTimeout {
 		return false
 	}
@@ -82,7 +82,8 @@ func (s *State) mayKeepPlace(c *classicGroup, m *member) bool {
 // changesPartitions reports whether the assignment of a leader that has resumed covers different partitions than the
 // current one, for example because some were added while it was disconnected.
 func (s *State) changesPartitions(c *classicGroup, req *kmsg.SyncGroupRequest) bool {
-	if c.leader != req.MemberID || len(req.GroupAssignment) == 0 || !c.isOlderThanSidecar(s) || !c.hasPlainAssignment() {
+	if c.leader != req.MemberID || len(req.GroupAssignment) == 0 || !c.unchangedSinceRestart(s) ||
+		!c.hasPlainAssignment() {
 		return false
 	}
 	control, current, proposed := s.controls[c.group.id], map[Partition]bool{}, map[Partition]bool{}
@@ -108,7 +109,7 @@ func (s *State) changesPartitions(c *classicGroup, req *kmsg.SyncGroupRequest) b
 // one, it parks the join of m until that member expires, and returns true.
 // Clients that use KIP-394 keep their ids, so they never wait.
 func (s *State) awaitPredecessor(c *classicGroup, m *member, j *joinRequest) bool {
-	if j.MemberID != "" || j.InstanceID != nil || !c.isOlderThanSidecar(s) {
+	if j.MemberID != "" || j.InstanceID != nil || !c.unchangedSinceRestart(s) {
 		return false
 	}
 	for _, old := range c.members {

@@ -22,7 +22,7 @@
 //	properties.go        the syntax of java.util.Properties
 //	providers.go         ${provider:path:key} variables (config.providers)
 //	sasl.go, jaas.go     the SASL mechanism and sasl.jaas.config
-//	issuer.go            caching and renewing credentials that expire
+//	cache.go             caching and renewing credentials that expire
 //	oauth.go             OAUTHBEARER, and the settings of Kafka's, Strimzi's and Azure's handlers
 //	token.go             token files and token endpoints
 //	kerberos.go          GSSAPI with a keytab

@@ -40,7 +40,7 @@ type kerberosMechanism struct {
 	conf        *krb5Conf
 
 	mu      sync.Mutex
-	tickets map[string]*issuer[serviceTicket] // by host
+	tickets map[string]*credentialCache[serviceTicket] // by host
 }
 
 // serviceTicket is a ticket with its session key. It is also the sasl.Session of a login with that ticket.
@@ -61,7 +61,7 @@ func (c *clientConfig) loadKerberos(creds *credentials, jaas map[string]string) 
 	m := &kerberosMechanism{
 		service: cmp.Or(jaas["serviceName"], c.get("sasl.kerberos.service.name"), "kafka"),
 		keytab:  c.resolvePath(path),
-		tickets: map[string]*issuer[serviceTicket]{},
+		tickets: map[string]*credentialCache[serviceTicket]{},
 	}
 	if m.conf, err = c.loadKrb5Conf(); err != nil {
 		return err
@@ -78,7 +78,9 @@ func (c *clientConfig) loadKerberos(creds *credentials, jaas map[string]string) 
 		return err
 	}
 	creds.mechanism, creds.user = m, m.user+"@"+m.realm
-	creds.check = func(ctx context.Context, broker string) (lease, error) { return m.issuer(broker).check(ctx, broker) }
+	creds.check = func(ctx context.Context, broker string) (lease, error) {
+		return m.ticketCache(broker).check(ctx, broker)
+	}
 	creds.rejectionFix = "check that the broker's keytab has the current key of " + m.service + "/HOST, " +
 		"that its sasl.kerberos.principal.to.local.rules cover the principal, and that the clocks agree"
 	return nil
@@ -128,27 +130,27 @@ func recovered(f func() error) (err error) {
 	return f()
 }
 
-// issuer returns the source of tickets for a broker.
-func (m *kerberosMechanism) issuer(broker string) *issuer[serviceTicket] {
+// ticketCache returns the cache of tickets for a broker.
+func (m *kerberosMechanism) ticketCache(broker string) *credentialCache[serviceTicket] {
 	host, _, _ := net.SplitHostPort(strings.ToLower(broker))
 	host = strings.TrimSuffix(host, ".")
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.tickets[host] == nil {
-		i := &issuer[serviceTicket]{
+		cache := &credentialCache[serviceTicket]{
 			what: "a ticket for " + m.service + "/" + host,
 			fix: fmt.Sprintf("check the KDC's address in %s, that the keytab has the current key of %s@%s, "+
 				"that the principal %s/%s exists, and that the clocks agree",
 				m.conf.path, m.user, m.realm, m.service, host),
 		}
-		i.fetch = func(string) (ticket serviceTicket, expiry time.Time, err error) {
+		cache.fetch = func(string) (ticket serviceTicket, expiry time.Time, err error) {
 			err = recovered(func() (err error) {
-				ticket, expiry, err = m.requestTicket(host, i.setSource)
+				ticket, expiry, err = m.requestTicket(host, cache.setSource)
 				return err
 			})
 			return ticket, expiry, err
 		}
-		m.tickets[host] = i
+		m.tickets[host] = cache
 	}
 	return m.tickets[host]
 }
@@ -193,7 +195,7 @@ func (*kerberosMechanism) Name() string { return "GSSAPI" }
 
 // Authenticate returns the initial context token (RFC 4121, section 4.1).
 func (m *kerberosMechanism) Authenticate(ctx context.Context, broker string) (sasl.Session, []byte, error) {
-	t, _, err := m.issuer(broker).get(ctx, broker, issuerWait)
+	t, _, err := m.ticketCache(broker).get(ctx, broker, fetchWait)
 	if err != nil {
 		return nil, nil, err
 	}

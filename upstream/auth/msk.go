@@ -52,7 +52,7 @@ func mskRegion(broker string) string {
 // mskMechanism is AWS_MSK_IAM with credentials from the AWS SDK's default chain.
 type mskMechanism struct {
 	options map[string]string // of sasl.jaas.config
-	issuer  issuer[aws.Credentials]
+	cache   credentialCache[aws.Credentials]
 }
 
 // loadMSK sets up AWS_MSK_IAM. The SDK is not used before the first login.
@@ -64,13 +64,13 @@ func loadMSK(creds *credentials, jaas map[string]string) error {
 		}
 	}
 	m := &mskMechanism{options: jaas}
-	m.issuer = issuer[aws.Credentials]{
+	m.cache = credentialCache[aws.Credentials]{
 		what:  "AWS credentials",
 		fetch: m.fetch,
 		fix: "give the sidecar an IAM role (IRSA, Pod Identity or an instance profile), AWS_PROFILE or " +
 			"AWS_ACCESS_KEY_ID, and check the role's trust policy",
 	}
-	creds.mechanism, creds.check = m, m.issuer.check
+	creds.mechanism, creds.check = m, m.cache.check
 	creds.user = cmp.Or(jaas["awsRoleArn"], "the IAM principal")
 	creds.rejectionFix = "allow the IAM principal kafka-cluster:Connect on the cluster, use the brokers' own names " +
 		"in --upstream, and check the local clock"
@@ -80,7 +80,7 @@ func loadMSK(creds *credentials, jaas map[string]string) error {
 func (*mskMechanism) Name() string { return "AWS_MSK_IAM" }
 
 func (m *mskMechanism) Authenticate(ctx context.Context, broker string) (sasl.Session, []byte, error) {
-	keys, _, err := m.issuer.get(ctx, broker, issuerWait)
+	keys, _, err := m.cache.get(ctx, broker, fetchWait)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -99,10 +99,10 @@ func (m *mskMechanism) Authenticate(ctx context.Context, broker string) (sasl.Se
 // fetch runs the credential chain from scratch, so that it sees changes to ~/.aws. The SDK's own cache is not used,
 // because logins would wait for STS whenever it renews.
 func (m *mskMechanism) fetch(broker string) (aws.Credentials, time.Time, error) {
-	m.issuer.setSource(awsChain)
-	ctx, cancel := context.WithTimeout(context.Background(), 3*issuerTimeout) // a chain may ask several servers
+	m.cache.setSource(awsChain)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*fetchTimeout) // a chain may ask several servers
 	defer cancel()
-	client := awshttp.NewBuildableClient().WithTimeout(issuerTimeout).WithTransportOptions(disableKeepAlives)
+	client := awshttp.NewBuildableClient().WithTimeout(fetchTimeout).WithTransportOptions(disableKeepAlives)
 	options := []func(*config.LoadOptions) error{
 		config.WithSharedConfigProfile(m.options["awsProfileName"]),
 		config.WithRegion(m.options["awsStsRegion"]),
@@ -154,7 +154,7 @@ func (m *mskMechanism) recordSource(stack *middleware.Stack) error {
 			case "GetToken", "GetMetadata":
 				name = "the EC2 instance metadata service"
 			}
-			m.issuer.setSource(name + " at " + request.URL.Host)
+			m.cache.setSource(name + " at " + request.URL.Host)
 		}
 		return next.HandleDeserialize(ctx, in)
 	}), middleware.After)

@@ -57,7 +57,7 @@ func (c *clientConfig) loadOAuth(creds *credentials, jaas map[string]string) (er
 func (oauthMechanism) Name() string { return "OAUTHBEARER" }
 
 func (m oauthMechanism) Authenticate(ctx context.Context, broker string) (sasl.Session, []byte, error) {
-	token, _, err := m.tokens.get(ctx, broker, issuerWait)
+	token, _, err := m.tokens.get(ctx, broker, fetchWait)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -150,7 +150,7 @@ func (c *clientConfig) kafkaTokens(jaas map[string]string) (tokenSource, error) 
 		return nil, errors.New("sasl.oauthbearer.client.credentials.client.id or .secret is missing: " +
 			"set both, or set sasl.oauthbearer.assertion.file")
 	}
-	return e.issuer(), nil
+	return e.newCache(), nil
 }
 
 // strimziTokens follows the oauth.* options of Strimzi's handler. Each may also be an environment variable, such as
@@ -203,7 +203,7 @@ func (c *clientConfig) strimziTokens(jaas map[string]string) (tokenSource, error
 		return nil, errors.New("sasl.jaas.config needs oauth.client.secret, oauth.client.assertion.location " +
 			"or oauth.refresh.token")
 	}
-	return e.issuer(), nil
+	return e.newCache(), nil
 }
 
 // azureTokens exchanges the pod's service account token at Microsoft Entra ID. Its settings are the environment
@@ -227,7 +227,7 @@ func (c *clientConfig) azureTokens(jaas map[string]string) (tokenSource, error) 
 		e.id+"/.default"))
 	e.set("client_assertion_type", jwtAssertionType)
 	e.files["client_assertion"] = &tokenFile{path: os.Getenv("AZURE_FEDERATED_TOKEN_FILE")}
-	return e.issuer(), nil
+	return e.newCache(), nil
 }
 
 // newEndpoint returns the token endpoint that the setting key names, set up for the client credentials grant. The
@@ -257,7 +257,7 @@ func (c *clientConfig) newEndpoint(key, address string, options map[string]strin
 	disableKeepAlives(transport)
 	return &tokenEndpoint{
 		url:    endpoint,
-		client: &http.Client{Timeout: issuerTimeout, Transport: transport},
+		client: &http.Client{Timeout: fetchTimeout, Transport: transport},
 		form:   url.Values{"grant_type": {"client_credentials"}},
 		files:  map[string]*tokenFile{},
 	}, nil

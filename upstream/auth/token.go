@@ -22,9 +22,9 @@ const (
 	maxQuotedBytes        = 300 // of a server's explanation in an error
 )
 
-// A tokenSource supplies OAUTHBEARER tokens. See [issuer.get] for patience.
+// A tokenSource supplies OAUTHBEARER tokens. See [credentialCache.get] for maxWait.
 type tokenSource interface {
-	get(ctx context.Context, broker string, patience time.Duration) (string, lease, error)
+	get(ctx context.Context, broker string, maxWait time.Duration) (string, lease, error)
 }
 
 // fixedToken is a token in the properties file.
@@ -95,8 +95,8 @@ func (e *tokenEndpoint) set(field, value string) {
 	}
 }
 
-func (e *tokenEndpoint) issuer() *issuer[string] {
-	return &issuer[string]{
+func (e *tokenEndpoint) newCache() *credentialCache[string] {
+	return &credentialCache[string]{
 		what:   "a token",
 		source: "the token endpoint " + displayURL(e.url),
 		fix:    "check the endpoint's URL, the client id, its secret or federated credential, and the scope",

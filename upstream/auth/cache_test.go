@@ -14,7 +14,7 @@ import (
 
 // fakeServer issues numbered credentials that last an hour.
 type fakeServer struct {
-	issuer[int32]
+	credentialCache[int32]
 	requests atomic.Int32
 	delay    atomic.Int64
 	down     atomic.Bool
@@ -37,7 +37,7 @@ func newFakeServer() *fakeServer {
 func (s *fakeServer) expect(ctx context.Context, t *testing.T, want string, wait time.Duration) {
 	t.Helper()
 	start := time.Now()
-	value, _, err := s.get(ctx, "broker:9092", issuerWait)
+	value, _, err := s.get(ctx, "broker:9092", fetchWait)
 	got := fmt.Sprint(value)
 	if err != nil {
 		got = err.Error()
@@ -63,12 +63,12 @@ func TestConcurrentLoginsShareCredentialsForHalfTheirLifetime(t *testing.T) {
 	})
 }
 
-func TestCredentialsOutliveTheirIssuerUntilTheyExpire(t *testing.T) {
+func TestCredentialsOutliveTheirServerUntilTheyExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeServer()
 		s.expect(t.Context(), t, "1", 0)
 		s.down.Store(true)
-		s.delay.Store(int64(issuerTimeout))
+		s.delay.Store(int64(fetchTimeout))
 		time.Sleep(45 * time.Minute)
 		s.expect(t.Context(), t, "1", renewalWait)
 		s.expect(t.Context(), t, "1", 0)
@@ -84,7 +84,7 @@ func TestCredentialsOutliveTheirIssuerUntilTheyExpire(t *testing.T) {
 	})
 }
 
-func TestSlowIssuerIsNamedAndItsResponseIsUsedLater(t *testing.T) {
+func TestSlowServerIsNamedAndItsResponseIsUsedLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeServer()
 		s.delay.Store(int64(5 * time.Second))
@@ -101,7 +101,7 @@ func TestSlowIssuerIsNamedAndItsResponseIsUsedLater(t *testing.T) {
 }
 
 func TestCredentialsThatArriveExpiredAreNotUsed(t *testing.T) {
-	i := issuer[string]{fetch: func(string) (string, time.Time, error) { return "old", time.Unix(0, 0), nil }}
+	i := credentialCache[string]{fetch: func(string) (string, time.Time, error) { return "old", time.Unix(0, 0), nil }}
 	if _, _, err := i.get(t.Context(), "", time.Hour); err == nil || !strings.Contains(err.Error(), "expired at 1970") {
 		t.Errorf("got %v, want the time of expiry", err)
 	}

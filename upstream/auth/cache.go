@@ -10,17 +10,17 @@ import (
 )
 
 const (
-	// issuerTimeout bounds one request to a token endpoint or to AWS. The request outlives the login that started it,
-	// so a later login can use a slow issuer's response.
-	issuerTimeout = 10 * time.Second
-	// A login waits for an issuer until issuerWait after the request began, or renewalWait if it has older credentials
+	// fetchTimeout bounds one request to a token endpoint or to AWS. The request outlives the login that started it,
+	// so a later login can use a slow server's response.
+	fetchTimeout = 10 * time.Second
+	// A login waits for a server until fetchWait after the request began, or renewalWait if it has older credentials
 	// to fall back on.
-	issuerWait  = 3 * time.Second
+	fetchWait   = 3 * time.Second
 	renewalWait = 500 * time.Millisecond
-	checkWait   = issuerTimeout - time.Second // for [Config.CheckCredentials]
-	// deadlineMargin ends the wait before the caller's deadline, so that the error names the issuer, not the broker.
+	checkWait   = fetchTimeout - time.Second // for [Config.CheckCredentials]
+	// deadlineMargin ends the wait before the caller's deadline, so that the error names the server, not the broker.
 	deadlineMargin = 250 * time.Millisecond
-	retryInterval  = time.Second // between the end of a request to an issuer and the next
+	retryInterval  = time.Second // between the end of a request to a server and the next
 )
 
 // CredentialsError means that the sidecar has no valid credentials to present to a broker. It matches
@@ -52,9 +52,9 @@ func (l lease) String() string {
 	return text
 }
 
-// An issuer caches the expiring credentials of a server: a token endpoint, AWS or a KDC. The first login in the second
-// half of their lifetime renews them. If that fails, they stay in use until they expire.
-type issuer[T any] struct {
+// A credentialCache holds the expiring credentials from a token endpoint, AWS or a KDC. The first login in
+// the second half of their lifetime renews them. If that fails, they stay in use until they expire.
+type credentialCache[T any] struct {
 	what string // such as "a token"
 	fix  string // the hint to show when a request fails
 	// fetch must return within a bounded time. Its error must not contain secrets.
@@ -71,81 +71,83 @@ type issuer[T any] struct {
 }
 
 // setSource records which server fetch is about to ask.
-func (i *issuer[T]) setSource(source string) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	i.source = source
+func (c *credentialCache[T]) setSource(source string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.source = source
 }
 
 // get returns unexpired credentials, or a *CredentialsError. If it has none, it waits for the server for at most
-// patience, counted from the start of the request.
-func (i *issuer[T]) get(ctx context.Context, broker string, patience time.Duration) (value T, _ lease, _ error) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if i.pending == nil && !time.Now().Before(i.renewAt) {
-		i.pending, i.started = make(chan struct{}), time.Now()
-		go i.renew(broker)
+// maxWait, counted from the start of the request.
+func (c *credentialCache[T]) get(
+	ctx context.Context, broker string, maxWait time.Duration,
+) (value T, _ lease, _ error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.pending == nil && !time.Now().Before(c.renewAt) {
+		c.pending, c.started = make(chan struct{}), time.Now()
+		go c.renew(broker)
 	}
-	if pending := i.pending; pending != nil {
-		if i.lease != nil && !i.lease.expired() {
-			patience = renewalWait
+	if pending := c.pending; pending != nil {
+		if c.lease != nil && !c.lease.expired() {
+			maxWait = renewalWait
 		}
-		until := i.started.Add(patience)
+		until := c.started.Add(maxWait)
 		if deadline, ok := ctx.Deadline(); ok && deadline.Add(-deadlineMargin).Before(until) {
 			until = deadline.Add(-deadlineMargin)
 		}
 		wait, cancel := context.WithDeadline(ctx, until)
 		defer cancel()
-		i.mu.Unlock()
+		c.mu.Unlock()
 		select {
 		case <-pending:
 		case <-wait.Done():
 		}
-		i.mu.Lock()
+		c.mu.Lock()
 	}
-	failure := &CredentialsError{Source: i.source}
+	failure := &CredentialsError{Source: c.source}
 	switch {
-	case i.lease != nil && !i.lease.expired():
-		return i.value, *i.lease, nil
+	case c.lease != nil && !c.lease.expired():
+		return c.value, *c.lease, nil
 	case ctx.Err() != nil:
 		return value, lease{}, ctx.Err()
-	case i.pending != nil:
-		failure.Problem = fmt.Sprintf("no response within %v", time.Since(i.started).Round(100*time.Millisecond))
+	case c.pending != nil:
+		failure.Problem = fmt.Sprintf("no response within %v", time.Since(c.started).Round(100*time.Millisecond))
 		failure.Fix = noResponseFix
-	case i.err != nil:
-		failure = i.err
+	case c.err != nil:
+		failure = c.err
 	default:
-		failure.Problem = fmt.Sprintf("it issued %s that expired at %s", i.what, formatTime(i.lease.expiry))
+		failure.Problem = fmt.Sprintf("it issued %s that expired at %s", c.what, formatTime(c.lease.expiry))
 		failure.Fix = "check its clock and the local one"
 	}
 	return value, lease{}, failure
 }
 
-func (i *issuer[T]) renew(broker string) {
-	value, expiry, err := i.fetch(broker)
-	i.mu.Lock()
-	defer i.mu.Unlock()
+func (c *credentialCache[T]) renew(broker string) {
+	value, expiry, err := c.fetch(broker)
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	next := retryInterval
-	if i.err = nil; err != nil && !errors.As(err, &i.err) {
-		i.err = &CredentialsError{i.source, jwtPattern.ReplaceAllString(err.Error(), redacted), i.fix}
-		if time.Since(i.started) >= issuerTimeout {
-			i.err.Fix = noResponseFix
+	if c.err = nil; err != nil && !errors.As(err, &c.err) {
+		c.err = &CredentialsError{c.source, jwtPattern.ReplaceAllString(err.Error(), redacted), c.fix}
+		if time.Since(c.started) >= fetchTimeout {
+			c.err.Fix = noResponseFix
 		}
 	}
 	if err == nil {
-		i.value, i.lease = value, &lease{i.what, i.source, expiry}
+		c.value, c.lease = value, &lease{c.what, c.source, expiry}
 		if next = max(time.Until(expiry)/2, retryInterval); expiry.IsZero() {
 			next = reloadInterval
 		}
 	}
-	i.renewAt = time.Now().Add(next)
-	close(i.pending)
-	i.pending = nil
+	c.renewAt = time.Now().Add(next)
+	close(c.pending)
+	c.pending = nil
 }
 
 // check is a [credentials.check] that waits for the outcome of the request.
-func (i *issuer[T]) check(ctx context.Context, broker string) (lease, error) {
-	_, lease, err := i.get(ctx, broker, checkWait)
+func (c *credentialCache[T]) check(ctx context.Context, broker string) (lease, error) {
+	_, lease, err := c.get(ctx, broker, checkWait)
 	return lease, err
 }
 
