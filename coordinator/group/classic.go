@@ -135,19 +135,8 @@ func newClassicGroup() *classicGroup {
 	return &classicGroup{stateTimestamp: -1, byID: map[string]*member{}}
 }
 
-func (c *classicGroup) protocolName() string {
-	if c.protocol == nil {
-		return ""
-	}
-	return *c.protocol
-}
-
-func (c *classicGroup) protocolTypeName() string {
-	if c.protocolType == nil {
-		return ""
-	}
-	return *c.protocolType
-}
+func (c *classicGroup) protocolName() string     { return stringOrEmpty(c.protocol) }
+func (c *classicGroup) protocolTypeName() string { return stringOrEmpty(c.protocolType) }
 
 func (c *classicGroup) transition(to classicState, now time.Time) {
 	c.previousState, c.state, c.stateTimestamp = c.state, to, now.UnixMilli()
@@ -177,9 +166,7 @@ func (c *classicGroup) indexMember(m *member, n int) {
 	}
 	for i := range m.protocols {
 		p := &m.protocols[i]
-		if c.protocolCounts[p.name] += n; c.protocolCounts[p.name] == 0 {
-			delete(c.protocolCounts, p.name)
-		}
+		addCount(c.protocolCounts, p.name, n)
 		if n > 0 {
 			p.metadata = c.metadata.intern(p.metadata)
 		} else {
@@ -215,10 +202,7 @@ func (c *classicGroup) indexJoinRequest(o requestID, id string, added bool) {
 type memberSize struct{ nameBytes, largestMetadata, totalMetadata int }
 
 func (m *member) size() (s memberSize) {
-	s.nameBytes = 64 + len(m.id) + len(m.clientID) + len(m.clientHost)
-	if m.instance != nil {
-		s.nameBytes += len(*m.instance)
-	}
+	s.nameBytes = 64 + len(m.id) + len(m.clientID) + len(m.clientHost) + len(stringOrEmpty(m.instance))
 	for _, p := range m.protocols {
 		s.nameBytes += 6 + len(p.name)
 		s.largestMetadata = max(s.largestMetadata, len(p.metadata))
@@ -482,26 +466,14 @@ func (c *classicGroup) subscribesTo(topic string) bool {
 	return c.subscribed[topic]
 }
 
-func (c *classicGroup) staticID(instance string) (string, bool) {
-	m := c.static[instance]
-	if m == nil {
-		return "", false
-	}
-	return m.id, true
-}
-
 // validateMember returns the error code for a request with this member and instance id (ClassicGroup.validateMember).
 func (c *classicGroup) validateMember(id string, instance *string) int16 {
-	if instance != nil {
-		existing, ok := c.staticID(*instance)
-		if !ok {
-			return errUnknownMember
-		}
-		if existing != id {
-			return errFencedInstance
-		}
-	}
-	if c.byID[id] == nil {
+	switch {
+	case instance != nil && c.static[*instance] == nil:
+		return errUnknownMember
+	case instance != nil && c.static[*instance].id != id:
+		return errFencedInstance
+	case c.byID[id] == nil:
 		return errUnknownMember
 	}
 	return 0

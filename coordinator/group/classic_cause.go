@@ -34,20 +34,15 @@ func (m *member) revokedPartitions(protocols []protocol) bool {
 	return false
 }
 
-type ownedPartition struct {
-	topic     string
-	partition int32
-}
-
 // ownedPartitions returns the partitions that a consumer reports as owned in its join. Eager consumers report none.
-func ownedPartitions(protocols []protocol) map[ownedPartition]bool {
-	metadata, owned := kmsg.NewConsumerMemberMetadata(), map[ownedPartition]bool{}
+func ownedPartitions(protocols []protocol) map[Partition]bool {
+	metadata, owned := kmsg.NewConsumerMemberMetadata(), map[Partition]bool{}
 	if len(protocols) == 0 || metadata.ReadFrom(protocols[0].metadata) != nil {
 		return nil
 	}
 	for _, t := range metadata.OwnedPartitions {
 		for _, p := range t.Partitions {
-			owned[ownedPartition{t.Topic, p}] = true
+			owned[Partition{t.Topic, p}] = true
 		}
 	}
 	return owned

@@ -42,8 +42,7 @@ func (s *State) describeGroup(id string, req *kmsg.DescribeGroupsRequest) kmsg.D
 	if g := s.findAndLoad(id); g != nil && g.machine().info().groupType == ClassicType {
 		describe(&d, g.machine())
 	} else if req.Version >= 6 {
-		message := "Group " + id + " not found."
-		d.ErrorCode, d.ErrorMessage = errGroupNotFound, &message
+		d.ErrorCode, d.ErrorMessage = errGroupNotFound, new("Group "+id+" not found.")
 	}
 	if req.Version >= 3 && req.IncludeAuthorizedOperations && d.ErrorCode == 0 {
 		d.AuthorizedOperations = groupOperations
@@ -57,10 +56,7 @@ func describedSize(d *kmsg.DescribeGroupsResponseGroup) int {
 	for i := range d.Members {
 		m := &d.Members[i]
 		n += 32 + len(m.MemberID) + len(m.ClientID) + len(m.ClientHost)
-		n += len(m.ProtocolMetadata) + len(m.MemberAssignment)
-		if m.InstanceID != nil {
-			n += len(*m.InstanceID)
-		}
+		n += len(m.ProtocolMetadata) + len(m.MemberAssignment) + len(stringOrEmpty(m.InstanceID))
 	}
 	return n
 }

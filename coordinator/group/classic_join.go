@@ -110,11 +110,7 @@ func (c *classicGroup) memberOfRetry(j *joinRequest) *member {
 	if j.MemberID != "" || j.client.Ordinal == 0 {
 		return nil
 	}
-	id, ok := c.idByJoinRequest[j.requestID()]
-	if !ok {
-		return nil
-	}
-	return c.byID[id]
+	return c.byID[c.idByJoinRequest[j.requestID()]]
 }
 
 // acceptsMember reports whether the group has capacity for the member (acceptJoiningMember).
@@ -257,8 +253,7 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 		c.newMemberAdded = true // the initial rebalance may be delayed further
 	}
 	if len(c.members) == 0 {
-		t := j.ProtocolType
-		c.protocolType = &t
+		c.protocolType = new(j.ProtocolType)
 	}
 	s.dropPending(c, id)
 	c.add(m)

@@ -1,6 +1,9 @@
 package group
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // minJoinPhase is the minimum extension of a join phase in which no member has rejoined.
 //
@@ -87,7 +90,7 @@ func (p joinPhase) expire(s *State) {
 // generation (completeClassicGroupJoin).
 func (s *State) completeJoin(c *classicGroup) {
 	s.timers.cancel(&c.joinPhase)
-	for _, m := range append([]*member(nil), c.members...) {
+	for _, m := range slices.Clone(c.members) {
 		if m.join.call == 0 && m.instance == nil {
 			c.addCause(s, NotRejoined, &m.identity, m.rebalanceTimeout, nil)
 			s.removeMember(c, m)
@@ -118,8 +121,7 @@ func (s *State) completeJoin(c *classicGroup) {
 		c.endRebalance(s, Emptied)
 		return
 	}
-	chosen := c.selectProtocol()
-	c.protocol = &chosen
+	c.protocol = new(c.selectProtocol())
 	c.subscribed = c.subscribedTopics()
 	c.transition(completingRebalance, s.now)
 	// Unlike Kafka: the round is replicated before the members get their responses, so that the rebalance resumes after
@@ -157,7 +159,7 @@ func (p syncPhase) expire(s *State) {
 		return
 	}
 	late := false
-	for _, m := range append([]*member(nil), c.members...) {
+	for _, m := range slices.Clone(c.members) {
 		if m.awaitsSync {
 			late = true
 			c.addCause(s, NotSynced, &m.identity, c.rebalanceTimeout(), nil)

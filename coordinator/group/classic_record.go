@@ -26,10 +26,7 @@ func (c *classicGroup) selectedMetadataSize() (n int) {
 func (c *classicGroup) baseRecordSize() int {
 	n := 24 + len(c.protocolTypeName()) + len(c.protocolName()) + len(c.leader)
 	for _, m := range c.members {
-		n += 24 + len(m.id) + len(m.clientID) + len(m.clientHost) + len(m.assignment)
-		if m.instance != nil {
-			n += len(*m.instance)
-		}
+		n += 24 + len(m.id) + len(m.clientID) + len(m.clientHost) + len(m.assignment) + len(stringOrEmpty(m.instance))
 	}
 	return n
 }
@@ -38,9 +35,7 @@ func (c *classicGroup) baseRecordSize() int {
 func encodeGroup(c *classicGroup, subscriptions bool) []byte {
 	v := kmsg.GroupMetadataValue{
 		Version: groupVersion, Generation: c.generation, Protocol: c.protocol, CurrentStateTimestamp: c.stateTimestamp,
-	}
-	if c.protocolType != nil {
-		v.ProtocolType = *c.protocolType
+		ProtocolType: c.protocolTypeName(),
 	}
 	if c.leader != "" {
 		v.Leader = &c.leader
@@ -207,10 +202,7 @@ func decodeGroup(value []byte) (*classicGroup, bool) {
 		})
 		c.state = stable
 	}
-	c.leader = ""
-	if v.Leader != nil {
-		c.leader = *v.Leader
-	}
+	c.leader = stringOrEmpty(v.Leader)
 	return c, true
 }
 

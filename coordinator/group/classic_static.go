@@ -65,11 +65,7 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 func (c *classicGroup) replace(old, m *member) {
 	m.group, m.sessionTimer.handler = c, m
 	c.indexMember(old, -1)
-	for i := range c.members {
-		if c.members[i] == old {
-			c.members[i] = m
-		}
-	}
+	c.members[slices.Index(c.members, old)] = m
 	delete(c.byID, old.id)
 	c.byID[m.id] = m
 	if m.instance != nil {

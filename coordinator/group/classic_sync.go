@@ -2,6 +2,7 @@ package group
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -117,12 +118,7 @@ func (s *State) completeParkedSync(m *member, resp *kmsg.SyncGroupResponse) bool
 }
 
 func (c *classicGroup) awaitsSync() bool {
-	for _, m := range c.members {
-		if m.awaitsSync {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(c.members, func(m *member) bool { return m.awaitsSync })
 }
 
 func differs(requested, actual *string) bool {

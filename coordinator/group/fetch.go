@@ -14,10 +14,7 @@ import (
 const maxResponseBytes = 64 << 20
 
 // NewResponseBudget returns a response size budget for all parts of a split request to share.
-func NewResponseBudget() *int {
-	budget := maxResponseBytes
-	return &budget
-}
+func NewResponseBudget() *int { return new(maxResponseBytes) }
 
 func (in *Input) responseBudget() *int {
 	if in.ResponseBudget != nil {
@@ -77,13 +74,7 @@ func (s *State) fetchOffsets(in *Input, req *kmsg.OffsetFetchRequest) {
 		resp.Topics[i].Topic = t.Topic
 		resp.Topics[i].Partitions = make([]kmsg.OffsetFetchResponseTopicPartition, len(t.Partitions))
 		for j, p := range t.Partitions {
-			resp.Topics[i].Partitions[j] = kmsg.OffsetFetchResponseTopicPartition{
-				Partition:   p.Partition,
-				Offset:      p.Offset,
-				LeaderEpoch: p.LeaderEpoch,
-				Metadata:    p.Metadata,
-				ErrorCode:   p.ErrorCode,
-			}
+			resp.Topics[i].Partitions[j] = kmsg.OffsetFetchResponseTopicPartition(p)
 		}
 	}
 	s.respond(in.Call, resp)

@@ -254,7 +254,7 @@ func (f *fleet) assignAsLeader(members []kmsg.JoinGroupResponseMember) (all []km
 	owners := map[int32]int{}
 	for i, m := range members {
 		for p := range maps.Keys(ownedPartitions([]protocol{{metadata: m.ProtocolMetadata}})) {
-			owners[p.partition] = i
+			owners[p.Index] = i
 		}
 	}
 	for i, m := range members {

@@ -69,8 +69,7 @@ func (s *State) deleteGroups(in *Input, req *kmsg.DeleteGroupsRequest) {
 		}
 		d := kmsg.DeleteGroupsResponseGroup{Group: id, ErrorCode: code}
 		if code != 0 && req.Version >= 3 {
-			message := kerr.ErrorForCode(code).Error()
-			d.ErrorMessage = &message
+			d.ErrorMessage = new(kerr.ErrorForCode(code).Error())
 		}
 		resp.Groups = append(resp.Groups, d)
 	}

@@ -65,7 +65,7 @@ func (s *State) SplitLocal(req kmsg.Request, topics Topics) (own, rest kmsg.Requ
 	return nil, req
 }
 
-func (s *State) splitFetch(req *kmsg.OffsetFetchRequest, topics Topics) (own, rest kmsg.Request) {
+func (s *State) splitFetch(req *kmsg.OffsetFetchRequest, topics Topics) (_, _ kmsg.Request) {
 	local, upstream := *req, *req
 	switch whole := fetchAllGroups(req); {
 	case len(whole) > 0:
@@ -80,11 +80,11 @@ func (s *State) splitFetch(req *kmsg.OffsetFetchRequest, topics Topics) (own, re
 	}
 	local.Groups = []kmsg.OffsetFetchRequestGroup{{Group: req.Groups[0].Group, MemberEpoch: -1}}
 	upstream.Groups = slices.Clone(req.Groups)
-	ours, theirs := api.Partition(req.Groups[0].Topics, func(t *kmsg.OffsetFetchRequestGroupTopic) bool {
+	own, rest := api.Partition(req.Groups[0].Topics, func(t *kmsg.OffsetFetchRequestGroupTopic) bool {
 		return s.refersToLocalTopic(t.Topic, t.TopicID, topics)
 	})
-	local.Groups[0].Topics, upstream.Groups[0].Topics = ours, theirs
-	return nonEmptyParts(req, &local, &upstream, len(ours), len(theirs))
+	local.Groups[0].Topics, upstream.Groups[0].Topics = own, rest
+	return nonEmptyParts(req, &local, &upstream, len(own), len(rest))
 }
 
 // localTopicFetch returns an OffsetFetch for the group's offsets in the local topic, or nil if it has none.
@@ -106,11 +106,11 @@ func (s *State) localTopicFetch(version int16, id string, topics Topics) kmsg.Re
 }
 
 // nonEmptyParts returns the two parts of a split request, with nil for a part that has no topics.
-func nonEmptyParts(whole, local, upstream kmsg.Request, ours, theirs int) (own, rest kmsg.Request) {
+func nonEmptyParts(whole, local, upstream kmsg.Request, localTopics, upstreamTopics int) (own, rest kmsg.Request) {
 	switch {
-	case ours == 0:
+	case localTopics == 0:
 		return nil, whole
-	case theirs == 0:
+	case upstreamTopics == 0:
 		return local, nil
 	}
 	return local, upstream

@@ -43,13 +43,6 @@ const (
 	RejectOther           RejectReason = "other"
 )
 
-// RejectReasons lists every reason for a rejection.
-var RejectReasons = []RejectReason{
-	RejectAssignor, RejectGroupFull, RejectSessionTimeout, RejectInstanceID, RejectMetadata, RejectPartition,
-	RejectNonMember, RejectFormerMember, RejectGroupType, RejectUpstreamMembers, RejectMemory, RejectTransactions,
-	RejectOther,
-}
-
 // NewRejection returns a rejection whose explanation is the generic description of the error code.
 func NewRejection(req kmsg.Request, client *Client, code int16, why RejectReason) Rejection {
 	r := Rejection{Client: displayName(client.ID), Host: strings.TrimPrefix(client.Host, "/"), Reason: why}

@@ -116,7 +116,7 @@ func (m *member) isRevoking() bool {
 	owned := ownedPartitions(m.protocols)
 	for _, t := range Assignment(m.assignment) {
 		for _, p := range t.Partitions {
-			delete(owned, ownedPartition{t.Topic, p})
+			delete(owned, Partition{t.Topic, p})
 		}
 	}
 	return len(owned) > 0

@@ -167,7 +167,7 @@ func (c *control) mayOwn(member string, matches func(Partition) bool) bool {
 // isReportedOwned reports whether a join lists a partition that is being released as owned.
 func (c *control) isReportedOwned(protocols []protocol) bool {
 	for p := range ownedPartitions(protocols) {
-		if c.releases(Partition{p.topic, p.partition}) {
+		if c.releases(p) {
 			return true
 		}
 	}

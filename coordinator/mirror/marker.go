@@ -54,8 +54,8 @@ func (m *Mirror) scope() string {
 
 // isOtherScope reports whether a sidecar is known to be in another namespace or Kubernetes cluster.
 func (m *Mirror) isOtherScope(other Identity) bool {
-	theirs, ours := other.Scope(), m.scope()
-	return theirs != "" && ours != "" && theirs != ours && theirs != m.Config.Self.Scope()
+	scope, own := other.Scope(), m.scope()
+	return scope != "" && own != "" && scope != own && scope != m.Config.Self.Scope()
 }
 
 // findMarker reads the group that this cluster uses. After an error, only Group is valid.

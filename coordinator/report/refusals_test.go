@@ -60,11 +60,17 @@ func TestRefusalLoggingIsRateLimited(t *testing.T) {
 }
 
 func TestRefusalsAreCountedByReason(t *testing.T) {
+	reasons := []group.RejectReason{
+		group.RejectAssignor, group.RejectGroupFull, group.RejectSessionTimeout, group.RejectInstanceID,
+		group.RejectMetadata, group.RejectPartition, group.RejectNonMember, group.RejectFormerMember,
+		group.RejectGroupType, group.RejectUpstreamMembers, group.RejectMemory, group.RejectTransactions,
+		group.RejectOther,
+	}
 	m := new(tracing.Metrics)
-	for _, why := range group.RejectReasons {
+	for _, why := range reasons {
 		m.Refused(string(why))
 	}
-	for _, why := range group.RejectReasons {
+	for _, why := range reasons {
 		if n := m.Refusals(string(why)); n != 1 {
 			t.Errorf("%s: %d", why, n)
 		}

@@ -18,10 +18,7 @@ import (
 // groups that they own. All other entries, such as share.* and streams.*, and all other resources go to the upstream.
 
 // IsGroup reports whether t is Kafka's resource type GROUP.
-func IsGroup(t kmsg.ConfigResourceType) bool { return t == groupResource }
-
-// groupSource is Kafka's source DYNAMIC_GROUP_CONFIG.
-const groupSource kmsg.ConfigSource = 8
+func IsGroup(t kmsg.ConfigResourceType) bool { return t == kmsg.ConfigResourceTypeGroupConfig }
 
 // serveConfigs handles a request that describes or alters configurations. Reports do not reach it.
 func (rt *Router) serveConfigs(r *queue.Request) {
@@ -115,7 +112,7 @@ func (rt *Router) addLocalConfig(result *kmsg.DescribeConfigsResponseResource, n
 			Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeInt,
 		}
 		if entry.Overridden {
-			c.Source = groupSource
+			c.Source = kmsg.ConfigSourceGroupConfig
 		}
 		if entry.Boolean {
 			c.ConfigType = kmsg.ConfigTypeBoolean

@@ -31,7 +31,7 @@ func ControlRequest(id string, cmd *group.Command, validateOnly bool) *kmsg.Incr
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.ValidateOnly = validateOnly
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: groupResource, ResourceName: id,
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: id,
 		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: ControlConfig, Value: new(string(value))}},
 	}}
 	return req
@@ -49,7 +49,9 @@ var (
 func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
 	now, resource := time.Now(), &req.Resources[0]
 	id, resp := resource.ResourceName, req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
-	resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{{ResourceType: groupResource, ResourceName: id}}
+	resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{
+		{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: id},
+	}
 	result, reply := &resp.Resources[0], group.Reply{Response: resp, ReadBarrier: true}
 	cmd, err := parseCommand(req)
 	if cmd != nil && err == nil {

@@ -7,9 +7,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// groupResource is Kafka's resource type GROUP.
-const groupResource kmsg.ConfigResourceType = 32
-
 // IsCommand reports whether req is an operator's command to the sidecars rather than a change of configuration.
 func IsCommand(req *kmsg.IncrementalAlterConfigsRequest) bool {
 	return namesConfig(req, HomeConfig) || IsControl(req)
@@ -30,7 +27,7 @@ func HomesRequest(to string, groups []string, validateOnly bool) *kmsg.Increment
 	req.ValidateOnly = validateOnly
 	for _, group := range groups {
 		req.Resources = append(req.Resources, kmsg.IncrementalAlterConfigsRequestResource{
-			ResourceType: groupResource, ResourceName: group,
+			ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group,
 			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: HomeConfig, Value: &to}},
 		})
 	}

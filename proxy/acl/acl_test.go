@@ -105,8 +105,8 @@ func TestCommandsRequirePermissions(t *testing.T) {
 func TestClientsGetNoReports(t *testing.T) {
 	for _, name := range []string{report.ConfigName, report.OneConfigName, report.HistoryConfigName} {
 		req := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{
-			{ResourceType: groupConfig, ResourceName: "g", ConfigNames: []string{name}},
-			{ResourceType: groupConfig, ResourceName: "denied"},
+			{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "g", ConfigNames: []string{name}},
+			{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "denied"},
 		}}
 		if plan := planFor(req, onGroup(describeConfigs, "g")); plan.Allowed != nil {
 			t.Errorf("the coordinator gets %+v", plan.Allowed)

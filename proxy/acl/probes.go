@@ -12,9 +12,6 @@ import (
 // maxBatch limits the resources in one probe.
 const maxBatch = 500
 
-// groupConfig is Kafka's config resource type GROUP.
-const groupConfig kmsg.ConfigResourceType = 32
-
 var (
 	errGroupDenied    = kerr.GroupAuthorizationFailed.Code
 	errTopicDenied    = kerr.TopicAuthorizationFailed.Code
@@ -89,11 +86,12 @@ func (probe *Probe) add(p Permission) {
 		req.Version, req.Groups = 4, append(req.Groups, p.Name)
 	case *kmsg.DescribeConfigsRequest:
 		req.Version, req.Resources = 1, append(req.Resources, kmsg.DescribeConfigsRequestResource{
-			ResourceType: groupConfig, ResourceName: p.Name, ConfigNames: []string{"consumer.session.timeout.ms"},
+			ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: p.Name,
+			ConfigNames: []string{"consumer.session.timeout.ms"},
 		})
 	case *kmsg.IncrementalAlterConfigsRequest:
 		req.ValidateOnly, req.Resources = true, append(req.Resources, kmsg.IncrementalAlterConfigsRequestResource{
-			ResourceType: groupConfig, ResourceName: p.Name,
+			ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: p.Name,
 		})
 	case *kmsg.MetadataRequest:
 		req.Version, req.AllowAutoTopicCreation, req.IncludeTopicAuthorizedOperations = 8, false, true
