@@ -19,11 +19,7 @@ const outagePoll = 250 * time.Millisecond // how often a waiting request checks 
 
 // respondInOutage handles an idempotent request that no broker has responded to.
 func (c *conn) respondInOutage(s *slot, cause error) error {
-	h, err := wire.ParseRequestHeader(s.request[4:])
-	if err != nil {
-		return err
-	}
-	req, err := wire.DecodeRequest(h, s.request[4:])
+	_, req, err := s.decodeRequest()
 	if err != nil {
 		return c.failAfterDelay(cause)
 	}

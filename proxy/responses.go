@@ -549,11 +549,7 @@ func (c *conn) reportTxnDenied(s *slot, frame []byte) {
 	if code != kerr.GroupAuthorizationFailed.Code && code != kerr.TransactionalIDAuthorizationFailed.Code {
 		return
 	}
-	h, err := wire.ParseRequestHeader(s.request[4:])
-	if err != nil {
-		return
-	}
-	if req, err := wire.DecodeRequest(h, s.request[4:]); err == nil {
+	if h, req, err := s.decodeRequest(); err == nil {
 		r := req.(*kmsg.AddOffsetsToTxnRequest)
 		c.proxy.coordinator.TransactionDenied(r.Group, c.clientOf(h), r.TransactionalID, code)
 	}

@@ -133,15 +133,19 @@ func (c *conn) failAfterDelay(cause error) error {
 	return cause
 }
 
+// decodeRequest decodes the request that the slot has kept.
+func (s *slot) decodeRequest() (h wire.RequestHeader, req kmsg.Request, err error) {
+	if h, err = wire.ParseRequestHeader(s.request[4:]); err == nil {
+		req, err = wire.DecodeRequest(h, s.request[4:])
+	}
+	return h, req, err
+}
+
 // respondNotCoordinator responds with NOT_COORDINATOR if a transaction coordinator is unreachable, since another broker
 // will soon take over. Some clients (franz-go) rediscover the coordinator only after that error or a failed connect,
 // and connecting to the proxy always succeeds.
 func (c *conn) respondNotCoordinator(s *slot, cause error) error {
-	h, err := wire.ParseRequestHeader(s.request[4:])
-	if err != nil {
-		return err
-	}
-	req, err := wire.DecodeRequest(h, s.request[4:])
+	_, req, err := s.decodeRequest()
 	if err != nil {
 		return c.failAfterDelay(cause)
 	}
