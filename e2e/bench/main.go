@@ -1,13 +1,13 @@
 // Command bench runs the same load against a real Kafka broker and against a sidecar in front of it, and prints the
 // results next to the project's targets. Ratios come from a single run. Absolute numbers depend on the machine.
 //
-//	go run ./e2e/bench                  the default benchmarks, about three minutes
+//	go run ./e2e/bench                  the default benchmarks, about four minutes
 //	go run ./e2e/bench -only commit     one benchmark
 //	go run ./e2e/bench -against OTHER   compare this build with another sidecar binary
 //
-// The default benchmarks are idle, start, latency, commit, pipeline, transactions and data. The others take minutes
-// and run only with -only: memory, starved, keys, mirrored, copies, groups, readers, consumers, seek and tls. Of
-// these, memory and starved need root, for control groups. With -against, tls includes the other binary.
+// The default benchmarks are idle, start, latency, commit, replicated, pipeline, transactions and data. The others take
+// minutes and run only with -only: memory, starved, keys, mirrored, copies, groups, readers, consumers, seek and tls.
+// Of these, memory and starved need root, for control groups. With -against, tls includes the other binary.
 package main
 
 import (
@@ -40,6 +40,7 @@ var parts = []struct {
 	{"start", (*bench).start, false},
 	{"latency", (*bench).latency, false},
 	{"commit", (*bench).commit, false},
+	{"replicated", (*bench).replicated, false},
 	{"pipeline", (*bench).pipeline, false},
 	{"transactions", (*bench).transactions, false},
 	{"data", (*bench).data, false},
@@ -58,7 +59,11 @@ var parts = []struct {
 
 func main() {
 	log.SetFlags(0)
-	only := flag.String("only", "", "run only this benchmark: idle, start, latency, commit, pipeline, transactions, data, memory, starved, keys, mirrored, copies, groups, readers, consumers, seek, tls")
+	var names []string
+	for _, p := range parts {
+		names = append(names, p.name)
+	}
+	only := flag.String("only", "", "run only this benchmark: "+strings.Join(names, ", "))
 	other := flag.String("against", "", "path of another sidecar binary to compare this build with")
 	duration := flag.Duration("time", 5*time.Second, "how long each measurement lasts")
 	relay := flag.String("relay", "", "run only the minimal relay of the tls benchmark, in front of this broker")
