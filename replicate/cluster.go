@@ -55,6 +55,8 @@ type ClusterConfig struct {
 	Revision string
 	// Spot marks a machine that can be reclaimed at any time. Other nodes are preferred as voters.
 	Spot bool
+	// ClientACLs is true with --client-acls upstream. It is shown in the member list.
+	ClientACLs bool
 	// Forwarded takes ownership of an incoming connection that carries requests forwarded by the node with ID from.
 	Forwarded func(conn net.Conn, from string)
 

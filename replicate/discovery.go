@@ -39,6 +39,9 @@ func (c ClusterConfig) gossipConfig(node, peerAddr string, logger *slog.Logger) 
 	if c.Spot {
 		tags[gossip.TagSpot] = "1"
 	}
+	if c.ClientACLs {
+		tags[gossip.TagClientACLs] = "1"
+	}
 	if c.BootstrapExpect > 0 {
 		tags[gossip.TagExpect] = strconv.Itoa(c.BootstrapExpect)
 	}

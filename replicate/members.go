@@ -44,6 +44,7 @@ type MemberInfo struct {
 	Upstream                                     string    // see upstreamOf
 	Pod                                          string    // "" outside Kubernetes, and for earlier versions
 	OtherSeeds                                   bool      // its --upstream is not known to be the same as ours
+	ClientACLs                                   bool      // it runs with --client-acls upstream
 	Started                                      time.Time // of its process, by its own clock
 }
 
@@ -232,6 +233,7 @@ func (n *Node) Members() []MemberInfo {
 			Started:       time.UnixMicro(g.Started()),
 			Pod:           g.Tags[gossip.TagPod],
 			OtherSeeds:    g.Tags[gossip.TagSeeds] != ownSeeds,
+			ClientACLs:    g.Tags[gossip.TagClientACLs] == "1",
 		}
 		// The configuration is more recent than the tags.
 		if len(configuration.Servers) > 0 || len(pushed) > 0 && !slices.Contains(pushed, g.ID) {

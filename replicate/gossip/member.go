@@ -15,6 +15,7 @@ const (
 	TagMachine       = "machine"  // --machine
 	TagRevision      = "revision" // --revision
 	TagSpot          = "spot"     // "1" if --spot is set
+	TagClientACLs    = "acls"     // "1" with --client-acls upstream
 	TagVersion       = "version"  // program version
 	TagLevel         = "level"    // feature level
 	TagExpect        = "expect"   // --bootstrap-expect

@@ -221,6 +221,8 @@ func (d *doctor) checkSidecar() {
 			"the sidecar at --admin %s belongs to cluster %s, not %s", addr, s.Cluster, d.config.Cluster)
 	case s.ActiveNode == "" && !s.Active:
 		d.fail("sidecar", "see 'offset-sidecar members'", "running: %s", s.Summary)
+	case status.ClientACLsNote(s.Members) != "":
+		d.warn("sidecar", "", "running: %s", s.Summary)
 	default:
 		d.ok("sidecar", "running: %s", s.Summary)
 	}

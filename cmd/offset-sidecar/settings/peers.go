@@ -380,6 +380,7 @@ func (c *Config) ClusterConfig() (*replicate.ClusterConfig, error) {
 		Pod:             p.Pod,
 		UpstreamSeeds:   c.Upstream.Seeds,
 		Version:         c.Version,
+		ClientACLs:      c.Proxy.CheckACLs,
 		Security:        security,
 	}, nil
 }

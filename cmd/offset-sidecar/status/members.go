@@ -40,6 +40,8 @@ type Member struct {
 	Gossip        string `json:"gossip"`
 	Peer          string `json:"peer"`
 	Upstream      string `json:"upstream"` // prefix of its upstream cluster id
+	// ClientACLs is true if it runs with --client-acls upstream.
+	ClientACLs bool `json:"client_acls,omitempty"`
 	// Encrypted reports whether its peer connections with the queried sidecar are encrypted. It is omitted if there
 	// are none.
 	Encrypted *bool `json:"encrypted,omitempty"`
@@ -62,6 +64,7 @@ func MembersOf(infos []replicate.MemberInfo, self string) []Member {
 			Gossip:        m.GossipAddr,
 			Peer:          m.PeerAddr,
 			Upstream:      m.Upstream,
+			ClientACLs:    m.ClientACLs,
 		}
 		s.Active = m.Active && s.alive() // gossip may detect a hung leader before Raft does
 		if m.Tracked {
@@ -166,7 +169,23 @@ func Summarize(members []Member, waiting string, autoRecover bool) string {
 	default:
 		parts = append(parts, "active is "+active)
 	}
-	return strings.Join(parts, ", ") + failoverNote(eligible, voters, len(dead), active != "", autoRecover)
+	return strings.Join(parts, ", ") + failoverNote(eligible, voters, len(dead), active != "", autoRecover) +
+		ClientACLsNote(members)
+}
+
+// ClientACLsNote returns a warning to append to the summary if only some running sidecars check ACLs, or "". The
+// clients of the others can use every group.
+func ClientACLsNote(members []Member) string {
+	var off []string
+	for _, m := range members {
+		if m.alive() && !m.ClientACLs {
+			off = append(off, m.Name())
+		}
+	}
+	if off == nil || !slices.ContainsFunc(members, func(m Member) bool { return m.alive() && m.ClientACLs }) {
+		return ""
+	}
+	return "; --client-acls is off on " + phrase.ShortList(off, ", ") + ": set it on every sidecar"
 }
 
 // failoverNote returns a warning about the cluster's fault tolerance to append to the summary, or "".

@@ -112,3 +112,21 @@ func TestSummaryNamesPodsWhereTheyAreKnown(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestSummaryNamesSidecarsThatLackClientACLs(t *testing.T) {
+	for want, change := range map[string]func(m []replicate.MemberInfo){
+		"; --client-acls is off on bbbbbbbb, cccccccc: set it on every sidecar": func(m []replicate.MemberInfo) {
+			m[0].ClientACLs = true
+		},
+		"active is aaaaaaaa": func(m []replicate.MemberInfo) {
+			m[0].ClientACLs, m[1].ClientACLs, m[2].ClientACLs = true, true, true
+		},
+		"would block group requests": func(m []replicate.MemberInfo) {
+			m[0].ClientACLs, m[1].ClientACLs, m[2].State = true, true, "failed"
+		},
+	} {
+		if got := Summarize(MembersOf(voters(3, change), ""), "", false); !strings.HasSuffix(got, want) {
+			t.Errorf("got %q, want the suffix %q", got, want)
+		}
+	}
+}
