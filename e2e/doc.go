@@ -6,7 +6,7 @@
 //
 // # Environment
 //
-//	E2E_LONG=1    run the long forms (make soak; make faults for the failure tests of sidecar clusters)
+//	E2E_LONG=1    run the long forms (make long; make faults for the failure tests of sidecar clusters)
 //	E2E_DIRECT=1  connect the clients of TestLifecycle and of the transaction tests directly to Kafka;
 //	              whatever still fails is a bug in the test or the client
 //	E2E_BINARY    test this sidecar binary instead of building one
@@ -29,7 +29,7 @@
 //	committed         all records so far are committed
 //	left              it left the group cleanly, after reading a line from stdin
 //
-// "copy BOOTSTRAP FROM TO GROUP ID SIZE [kip848]" copies a topic in transactions of at most SIZE records, which
+// "copy BOOTSTRAP FROM TO GROUP ID SIZE [MODE]" copies a topic in transactions of at most SIZE records, which
 // include the group's offsets. It prints:
 //
 //	copied N          after each committed transaction

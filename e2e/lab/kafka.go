@@ -29,6 +29,7 @@ type KafkaConfig struct {
 	Version    string            // defaults to Newest
 	Brokers    int               // defaults to 1; ids start at 1
 	Listen     netip.AddrPort    // the address of a single broker; defaults to a free port on loopback
+	Namespaces []*Namespace      // one for each broker to run in; they all listen on SecurePort, if it is set
 	Dir        string            // for data and logs
 	Props      map[string]string // extra broker properties
 	ClassPath  string            // added to the brokers' class path
@@ -150,7 +151,23 @@ func (b *Broker) Addr() string {
 	if listen := b.kafka.config.Listen; listen.IsValid() {
 		return listen.String()
 	}
-	return fmt.Sprintf("127.0.0.1:%d", b.Port)
+	return fmt.Sprintf("%s:%d", b.host("127.0.0.1"), b.Port)
+}
+
+// Namespace returns the broker's network namespace, or nil.
+func (b *Broker) Namespace() *Namespace {
+	if all := b.kafka.config.Namespaces; b.ID <= len(all) {
+		return all[b.ID-1]
+	}
+	return nil
+}
+
+// host returns the address of the broker's namespace, or else loopback.
+func (b *Broker) host(loopback string) string {
+	if ns := b.Namespace(); ns != nil {
+		return ns.Host
+	}
+	return loopback
 }
 
 // Addrs returns the cluster's comma-separated bootstrap list.
@@ -196,7 +213,7 @@ func (b *Broker) Start() error {
 		args[slices.Index(args, "-cp")+1] += ":" + k.config.ClassPath
 	}
 	var err error
-	b.Process, err = StartProcess(fmt.Sprintf("kafka-%d", b.ID), nil, "java", args...)
+	b.Process, err = StartCommand(fmt.Sprintf("kafka-%d", b.ID), b.Namespace().command("java", args...))
 	return err
 }
 
@@ -223,13 +240,14 @@ func (k *Kafka) properties(b *Broker, dir string) []byte {
 	} else {
 		var voters []string
 		for id := 1; id <= k.config.Brokers; id++ {
-			voters = append(voters, fmt.Sprintf("%d@127.0.0.1:%d", id, k.base+2*(id-1)+1))
+			voter := k.broker(id)
+			voters = append(voters, fmt.Sprintf("%d@%s:%d", id, voter.host("127.0.0.1"), voter.Port+1))
 		}
 		p["node.id"] = fmt.Sprint(b.ID)
 		p["process.roles"] = "broker"
 		if b.ID <= k.config.Brokers {
 			p["process.roles"] = "broker,controller"
-			p["listeners"] += fmt.Sprintf(",CONTROLLER://127.0.0.1:%d", b.Port+1)
+			p["listeners"] += fmt.Sprintf(",CONTROLLER://%s:%d", b.host("127.0.0.1"), b.Port+1)
 		}
 		p["advertised.listeners"] = "PLAINTEXT://" + b.Addr()
 		p["controller.quorum.voters"] = strings.Join(voters, ",")
@@ -241,7 +259,8 @@ func (k *Kafka) properties(b *Broker, dir string) []byte {
 		p["broker.session.timeout.ms"] = "3000"
 		p["broker.heartbeat.interval.ms"] = "500"
 	}
-	if secured := fmt.Sprintf(",SASL_SSL://localhost:%d", k.config.SecurePort); k.config.SecurePort > 0 {
+	if k.config.SecurePort > 0 {
+		secured := fmt.Sprintf(",SASL_SSL://%s:%d", b.host("localhost"), k.config.SecurePort)
 		p["listeners"] += secured
 		p["advertised.listeners"] += secured
 		p["listener.security.protocol.map"] += ",SASL_SSL:SASL_SSL"

@@ -3,6 +3,7 @@ package lab
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -52,6 +53,8 @@ func NewNetwork(n int) (*Network, error) {
 			fmt.Sprintf("ip -n %s link set lo up", ns.name),
 			fmt.Sprintf("ip netns exec %s nft add table inet cut", ns.name),
 			fmt.Sprintf("ip netns exec %s nft add chain inet cut in { type filter hook input priority 0 ; }", ns.name),
+			fmt.Sprintf("ip netns exec %s nft add set inet cut senders { type ipv4_addr ; }", ns.name),
+			fmt.Sprintf("ip netns exec %s nft add rule inet cut in ip saddr @senders drop", ns.name),
 		)
 	}
 	for _, step := range steps {
@@ -63,6 +66,15 @@ func NewNetwork(n int) (*Network, error) {
 	return nw, nil
 }
 
+// command returns a command that runs a program in the namespace, or on the host if ns is nil. The program replaces
+// ip, so the pid is its own.
+func (ns *Namespace) command(program string, args ...string) *exec.Cmd {
+	if ns == nil {
+		return exec.Command(program, args...)
+	}
+	return exec.Command("ip", append([]string{"netns", "exec", ns.name, program}, args...)...)
+}
+
 func runCommand(line string) error {
 	args := strings.Fields(line)
 	_, err := Run(10*time.Second, nil, args[0], args[1:]...)
@@ -71,7 +83,12 @@ func runCommand(line string) error {
 
 // Drop drops all packets from one namespace to another. The opposite direction is not affected.
 func (nw *Network) Drop(from, to *Namespace) error {
-	return runCommand(fmt.Sprintf("ip netns exec %s nft add rule inet cut in ip saddr %s drop", to.name, from.Host))
+	return runCommand(fmt.Sprintf("ip netns exec %s nft add element inet cut senders { %s }", to.name, from.Host))
+}
+
+// Allow undoes Drop.
+func (nw *Network) Allow(from, to *Namespace) error {
+	return runCommand(fmt.Sprintf("ip netns exec %s nft delete element inet cut senders { %s }", to.name, from.Host))
 }
 
 // Partition cuts the given namespaces off from all others, in both directions.
@@ -95,7 +112,7 @@ func (nw *Network) Partition(isolated ...*Namespace) error {
 // Heal removes all drop rules.
 func (nw *Network) Heal() error {
 	for _, ns := range nw.Namespaces {
-		if err := runCommand("ip netns exec " + ns.name + " nft flush chain inet cut in"); err != nil {
+		if err := runCommand("ip netns exec " + ns.name + " nft flush set inet cut senders"); err != nil {
 			return err
 		}
 	}

@@ -16,8 +16,8 @@ import (
 )
 
 // Relay forwards plain-text Kafka traffic to a broker or a sidecar, and lets a test delay, change or drop it. It
-// replaces the broker addresses in Metadata, FindCoordinator and DescribeCluster responses with listeners of its own,
-// so a client that bootstraps from Addr sends everything through it.
+// replaces the broker addresses in responses with listeners of its own, so a client that bootstraps from Addr sends
+// everything through it.
 type Relay struct {
 	// OnRequest and OnResponse, if set, are called before a frame is forwarded. They run concurrently for different
 	// connections. A hook that blocks delays its connection, and one that returns an error closes it.
@@ -27,8 +27,9 @@ type Relay struct {
 	ctx  context.Context
 	stop context.CancelFunc
 
-	mu    sync.Mutex
-	ports map[string]int32 // the relay's port for each target address
+	mu        sync.Mutex
+	ports     map[string]int32 // the relay's port for each target address
+	listeners []net.Listener
 }
 
 // Exchange is a request and, in OnResponse, its response. Both frames lack the length prefix, and hooks may replace
@@ -39,6 +40,7 @@ type Exchange struct {
 	ClientID string
 	Request  []byte
 	Response []byte
+	Note     any // OnRequest may leave something here for OnResponse
 
 	correlationID int32
 	bodyAt        int // in Request
@@ -57,7 +59,31 @@ func (r *Relay) Start(target string) error {
 func (r *Relay) Addr() string { return r.addr }
 
 // Close closes all listeners and connections.
-func (r *Relay) Close() { r.stop() }
+func (r *Relay) Close() {
+	r.stop()
+	r.Refuse()
+}
+
+// Refuse closes the listeners until Accept is called, so that clients see what they would if the target is down.
+func (r *Relay) Refuse() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, listener := range r.listeners {
+		_ = listener.Close()
+	}
+	r.listeners = nil
+}
+
+// Accept undoes Refuse.
+func (r *Relay) Accept() (err error) {
+	r.Refuse()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for target, port := range r.ports {
+		err = errors.Join(err, r.listen(port, target))
+	}
+	return err
+}
 
 // portFor returns the port that forwards to target, and opens it on first use.
 func (r *Relay) portFor(target string) (int32, error) {
@@ -66,11 +92,23 @@ func (r *Relay) portFor(target string) (int32, error) {
 	if port, ok := r.ports[target]; ok {
 		return port, nil
 	}
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	port, err := Ports(1)
 	if err != nil {
 		return 0, err
 	}
-	context.AfterFunc(r.ctx, func() { _ = listener.Close() })
+	r.ports[target] = int32(port)
+	return int32(port), r.listen(int32(port), target)
+}
+
+func (r *Relay) listen(port int32, target string) error {
+	if r.ctx.Err() != nil {
+		return nil
+	}
+	listener, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
+	if err != nil {
+		return err
+	}
+	r.listeners = append(r.listeners, listener)
 	go func() {
 		for {
 			client, err := listener.Accept()
@@ -80,8 +118,7 @@ func (r *Relay) portFor(target string) (int32, error) {
 			go r.serve(client, target)
 		}
 	}()
-	r.ports[target] = int32(listener.Addr().(*net.TCPAddr).Port)
-	return r.ports[target], nil
+	return nil
 }
 
 func (r *Relay) serve(client net.Conn, target string) {
@@ -146,7 +183,8 @@ func (r *Relay) forwardResponses(server, client net.Conn, pending *sync.Map) err
 }
 
 func (r *Relay) rewriteAddresses(e *Exchange) error {
-	if e.Key != kmsg.Metadata && e.Key != kmsg.FindCoordinator && e.Key != kmsg.DescribeCluster {
+	if e.Key != kmsg.Metadata && e.Key != kmsg.FindCoordinator && e.Key != kmsg.DescribeCluster &&
+		(e.Key != kmsg.Produce || e.Version < 10) { // a sidecar offers no version of Fetch that has addresses
 		return nil
 	}
 	var failed error
@@ -163,6 +201,10 @@ func (r *Relay) rewriteAddresses(e *Exchange) error {
 				rewrite(&resp.Brokers[i].Host, &resp.Brokers[i].Port)
 			}
 		case *kmsg.DescribeClusterResponse:
+			for i := range resp.Brokers {
+				rewrite(&resp.Brokers[i].Host, &resp.Brokers[i].Port)
+			}
+		case *kmsg.ProduceResponse:
 			for i := range resp.Brokers {
 				rewrite(&resp.Brokers[i].Host, &resp.Brokers[i].Port)
 			}

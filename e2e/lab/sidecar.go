@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -136,10 +135,7 @@ func (s *Sidecar) Start() error {
 	if s.Join != "" {
 		args = append(args, "--join", s.Join)
 	}
-	cmd := exec.Command(bin, append(args, s.Args...)...)
-	if s.Namespace != nil {
-		cmd = exec.Command("ip", slices.Concat([]string{"netns", "exec", s.Namespace.name}, cmd.Args)...) // ip execs the sidecar, so the pid is the same
-	}
+	cmd := s.Namespace.command(bin, append(args, s.Args...)...)
 	if s.Command != nil {
 		s.Command(cmd)
 	}
@@ -195,6 +191,16 @@ func (s *Sidecar) Terminate(within time.Duration) (int, error) {
 	return s.Wait(within)
 }
 
+// Admin runs a subcommand against the admin listener, in the sidecar's namespace, and returns its output.
+func (s *Sidecar) Admin(args ...string) (string, error) {
+	bin, err := Binary()
+	if err != nil {
+		return "", err
+	}
+	cmd := s.Namespace.command(bin, append(args, "--admin", s.AdminAddr())...)
+	return Run(10*time.Second, nil, cmd.Args[0], cmd.Args[1:]...)
+}
+
 // getJSON decodes the admin listener's response for path.
 func (s *Sidecar) getJSON(path string, into any) error {
 	addr := s.AdminAddr()
@@ -202,12 +208,7 @@ func (s *Sidecar) getJSON(path string, into any) error {
 		return errors.New("the ready log line has no admin address")
 	}
 	if s.Namespace != nil { // the listener is on the namespace's loopback, so use the CLI there
-		bin, err := Binary()
-		if err != nil {
-			return err
-		}
-		out, err := Run(10*time.Second, nil, "ip", "netns", "exec", s.Namespace.name, bin,
-			strings.TrimPrefix(path, "/"), "--admin", addr, "-o", "json")
+		out, err := s.Admin(strings.TrimPrefix(path, "/"), "-o", "json")
 		if err != nil {
 			return err
 		}

@@ -34,7 +34,7 @@ func main() {
 	case "transact":
 		err = transact(bootstrap, topic, rest[0])
 	case "copy":
-		if err = copyTopic(bootstrap, topic, rest[0], rest[1], rest[2], rest[3], slices.Contains(rest[4:], "kip848")); err != nil {
+		if err = copyTopic(bootstrap, topic, rest[0], rest[1], rest[2], rest[3], strings.Join(rest[4:], "")); err != nil {
 			fmt.Println("fatal", err)
 		}
 	default:
@@ -217,14 +217,17 @@ func transact(bootstrap, topic, group string) error {
 }
 
 // copyTopic follows franz-go's example for transactions. The session decides which errors are fatal.
-func copyTopic(bootstrap, from, to, group, id, size string, kip848 bool) error {
+func copyTopic(bootstrap, from, to, group, id, size, mode string) error {
 	maxRecords, err := strconv.Atoi(size)
 	if err != nil {
 		return err
 	}
 	opts := options(bootstrap)
-	if kip848 {
+	switch mode {
+	case "kip848":
 		opts = append(opts, kgo.ServerSideBalancer())
+	case "eager":
+		opts = append(opts, kgo.Balancers(kgo.RangeBalancer()))
 	}
 	sess, err := kgo.NewGroupTransactSession(append(opts, kgo.TransactionalID(id), kgo.ConsumerGroup(group),
 		kgo.ConsumeTopics(from), kgo.FetchIsolationLevel(kgo.ReadCommitted()),

@@ -6,7 +6,7 @@ import sys
 import threading
 import time
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 
 def say(line):
@@ -69,7 +69,8 @@ def transact(consumer, producer, records, target):
     producer.begin_transaction()
     for r in records:
         producer.produce(target, r.value(), r.key())
-    producer.send_offsets_to_transaction(consumer.position(consumer.assignment()), consumer.consumer_group_metadata())
+    offsets = {r.partition(): TopicPartition(r.topic(), r.partition(), r.offset() + 1) for r in records}
+    producer.send_offsets_to_transaction(list(offsets.values()), consumer.consumer_group_metadata())
     producer.commit_transaction()
 
 
@@ -81,14 +82,25 @@ def rewind(consumer):
 
 
 def copy(bootstrap, source, target, group, transactional_id, size, flavour="eager"):
-    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": transactional_id})
+    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": transactional_id,
+                         "client.id": os.environ.get("E2E_CLIENT_ID", "rdkafka")})
     consumer = Consumer(member(bootstrap, group, flavour))
     leave = threading.Event()
     threading.Thread(target=lambda: (sys.stdin.readline(), leave.set()), daemon=True).start()
     producer.init_transactions()
-    consumer.subscribe([source])
+    records = []
+
+    def forget(_, revoked):  # their next owner reads them again
+        records[:] = [r for r in records if r.partition() not in {tp.partition for tp in revoked}]
+
+    consumer.subscribe([source], on_revoke=forget)
     while not leave.is_set():
-        records = [r for r in consumer.consume(int(size), timeout=0.1) if not r.error()]
+        records.clear()
+        while len(records) < int(size) and (r := consumer.poll(0.02 if records else 0.1)) is not None:
+            if r.error() and r.error().code() == KafkaError._FATAL:
+                raise KafkaException(r.error())
+            if not r.error():
+                records.append(r)
         if not records:
             continue
         try:

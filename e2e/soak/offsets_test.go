@@ -1,0 +1,119 @@
+package soak
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+)
+
+// offsetHistory checks that no acknowledged commit is lost. A fetch must return the offset of some commit, and not of
+// one that an acknowledged commit had replaced before the fetch was sent. A commit without a successful response may
+// take effect at any time.
+type offsetHistory struct {
+	mu         sync.Mutex
+	clock      int // counts events
+	partitions map[groupPartition]*partitionHistory
+}
+
+type groupPartition struct {
+	group     string
+	partition int32
+}
+
+func (p groupPartition) String() string { return fmt.Sprintf("%s/%d", p.group, p.partition) }
+
+type partitionHistory struct {
+	commits map[int64][]*commit // by offset
+	latest  []*commit           // acknowledged and not replaced
+}
+
+// commit has the times of one commit. A time is 0 until it has happened.
+type commit struct {
+	of                           *partitionHistory
+	offset                       int64
+	sent, acknowledged, replaced int
+}
+
+// now returns the time to pass to checkFetch for a fetch that is about to be sent.
+func (h *offsetHistory) now() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.clock++
+	return h.clock
+}
+
+func (h *offsetHistory) partition(p groupPartition) *partitionHistory {
+	if h.partitions == nil {
+		h.partitions = map[groupPartition]*partitionHistory{}
+	}
+	if h.partitions[p] == nil {
+		none := &commit{offset: -1}
+		h.partitions[p] = &partitionHistory{commits: map[int64][]*commit{-1: {none}}, latest: []*commit{none}}
+	}
+	return h.partitions[p]
+}
+
+// send records a commit that is about to be sent.
+func (h *offsetHistory) send(p groupPartition, offset int64) *commit {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.clock++
+	c := &commit{of: h.partition(p), offset: offset, sent: h.clock}
+	c.of.commits[offset] = append(c.of.commits[offset], c)
+	return c
+}
+
+// acknowledge records that c has succeeded.
+func (h *offsetHistory) acknowledge(c *commit) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.clock++
+	c.acknowledged = h.clock
+	for _, older := range c.of.latest {
+		if older.acknowledged < c.sent {
+			older.replaced = h.clock
+		}
+	}
+	c.of.latest = append(slices.DeleteFunc(c.of.latest, func(o *commit) bool { return o.replaced > 0 }), c)
+}
+
+// checkFetch returns an error if a fetch that was sent at the given time must not return offset.
+func (h *offsetHistory) checkFetch(p groupPartition, sent int, offset int64) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	history := h.partition(p)
+	if slices.ContainsFunc(history.commits[offset], func(c *commit) bool { return c.replaced == 0 || c.replaced > sent }) {
+		return nil
+	}
+	return fmt.Errorf("a fetch of %s returned offset %d, but the last acknowledged commit is %d",
+		p, offset, history.latest[len(history.latest)-1].offset)
+}
+
+func TestOffsetHistoryFindsLostCommits(t *testing.T) {
+	var h offsetHistory
+	p := groupPartition{"g", 0}
+	want := func(sent int, allowed ...int64) {
+		t.Helper()
+		for offset := int64(-1); offset < 6; offset++ {
+			if err := h.checkFetch(p, sent, offset); (err == nil) != slices.Contains(allowed, offset) {
+				t.Errorf("offset %d: got %v, want only %v to be allowed", offset, err, allowed)
+			}
+		}
+	}
+	want(h.now(), -1)
+	first, early := h.send(p, 1), h.now()
+	want(early, -1, 1)
+	h.acknowledge(first)
+	want(early, -1, 1)
+	want(h.now(), 1)
+
+	second, third := h.send(p, 2), h.send(p, 3) // concurrent, so either may be the last
+	h.acknowledge(third)
+	h.acknowledge(second)
+	want(h.now(), 2, 3)
+
+	h.send(p, 4) // its response is lost
+	h.acknowledge(h.send(p, 5))
+	want(h.now(), 4, 5)
+}
