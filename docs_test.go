@@ -3,6 +3,7 @@ package offsetsidecar_test
 import (
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -48,6 +49,20 @@ func TestMarkdownLinksResolve(t *testing.T) {
 	}
 	if links < 50 {
 		t.Errorf("found only %d links", links)
+	}
+}
+
+func TestGuaranteesNameExistingTests(t *testing.T) {
+	files := textFiles(t)
+	source := strings.Join(slices.Collect(maps.Values(files)), "\n")
+	names := regexp.MustCompile(`\bTest[A-Z]\w+`).FindAllString(files["docs/guarantees.md"], -1)
+	if len(names) == 0 {
+		t.Fatal("docs/guarantees.md names no test")
+	}
+	for _, name := range names {
+		if !strings.Contains(source, "\nfunc "+name+"(") {
+			t.Errorf("docs/guarantees.md names %s, which does not exist", name)
+		}
 	}
 }
 

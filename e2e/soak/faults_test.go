@@ -34,7 +34,7 @@ type injection struct {
 // be allowed to lose commits.
 var faultLists = [][]fault{
 	{
-		{"kill the active sidecar", func(f *injection) error { return f.killSidecars(f.activeOrOther()) }},
+		{"kill the active sidecar", func(f *injection) error { return f.killSidecars(f.restartableActive()) }},
 		{"kill a majority of the sidecars", func(f *injection) error { return f.killSidecars(f.pods[1:]...) }},
 		{"pause the active sidecar", func(f *injection) error { return f.pause(f.active().Process) }},
 		{"isolate the active sidecar", func(f *injection) error { return f.isolatePods(true, f.active()) }},
@@ -89,13 +89,15 @@ func (f *injection) active() *pod {
 	return f.pods[max(slices.Index(f.cluster.Sidecars, active), 0)]
 }
 
-// activeOrOther is like active, but returns only a pod that may restart.
-func (f *injection) activeOrOther() *pod {
-	other, active := f.somePods(1)[0], f.active()
-	if active == f.pods[0] {
-		return other
+// restartableActive is like active, but never returns the first pod. It pauses that one until another is elected.
+func (f *injection) restartableActive() *pod {
+	if f.active() == f.pods[0] {
+		_ = f.pods[0].Signal(syscall.SIGSTOP)
+		time.Sleep(3 * time.Second)
+		_ = f.pods[0].Signal(syscall.SIGCONT)
+		_ = f.cluster.WaitSettled(5*time.Second, 3) // or else any pod will do
 	}
-	return active
+	return f.pods[max(slices.Index(f.pods, f.active()), 1)]
 }
 
 func (f *injection) killSidecars(pods ...*pod) error {
@@ -107,7 +109,7 @@ func (f *injection) killSidecars(pods ...*pod) error {
 }
 
 func (f *injection) loseSidecar() error {
-	p := f.activeOrOther()
+	p := f.restartableActive()
 	p.Kill()
 	f.wait()
 	return errors.Join(p.Wipe(), f.startSidecars(p))

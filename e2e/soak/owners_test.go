@@ -12,11 +12,18 @@ import (
 const sessionTimeout = 10 * time.Second
 
 // ownerHistory checks that a partition has one owner at a time, according to the consumers' own callbacks. As in
-// Kafka, a member that has not reached the coordinator for a session timeout may still believe that it is an owner.
+// Kafka, a member that has not reached the coordinator for a session timeout may still believe that it is an owner, and
+// so may a KIP-848 member that is about to take a partition but reports that it does not own it.
 type ownerHistory struct {
 	mu       sync.Mutex
 	changes  []ownerChange
 	contacts map[string][]time.Time // by member: when each request that renewed its session was sent
+	assigned map[string][]int32     // by KIP-848 member: its latest assignment
+	denials  []ownerChange          // reports that left out a partition of that assignment
+}
+
+func newOwnerHistory() *ownerHistory {
+	return &ownerHistory{contacts: map[string][]time.Time{}, assigned: map[string][]int32{}}
 }
 
 // ownerChange says that a member gained or lost a partition.
@@ -39,17 +46,32 @@ func (h *ownerHistory) record(c ownerChange) {
 func (h *ownerHistory) contact(member string, sent time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.contacts == nil {
-		h.contacts = map[string][]time.Time{}
-	}
 	h.contacts[member] = append(h.contacts[member], sent)
 }
 
-// expired reports whether the member's session may have expired by the given time.
-func (h *ownerHistory) expired(member string, at time.Time) bool {
-	return member != pausedOwner && !slices.ContainsFunc(h.contacts[member], func(sent time.Time) bool {
-		return !sent.After(at) && at.Sub(sent) < sessionTimeout
-	})
+// assign records the assignment in a KIP-848 response.
+func (h *ownerHistory) assign(member string, partitions []int32) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.assigned[member] = partitions
+}
+
+// report records the partitions that a KIP-848 member claims to own.
+func (h *ownerHistory) report(member string, owned []int32, sent time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, p := range h.assigned[member] {
+		if !slices.Contains(owned, p) {
+			h.denials = append(h.denials, ownerChange{groupPartition{partition: p}, member, false, sent})
+		}
+	}
+}
+
+// excused reports whether the coordinator may have been right to take a partition from the member by the given time.
+func (h *ownerHistory) excused(member string, partition int32, at time.Time) bool {
+	recent := func(t time.Time) bool { return !t.After(at) && at.Sub(t) < sessionTimeout }
+	denied := func(d ownerChange) bool { return d.member == member && d.partition == partition && recent(d.at) }
+	return member != pausedOwner && (!slices.ContainsFunc(h.contacts[member], recent) || slices.ContainsFunc(h.denials, denied))
 }
 
 // check returns an error for each partition that gained a second owner between from and to.
@@ -65,7 +87,8 @@ func (h *ownerHistory) check(from, to time.Time) (errs []error) {
 		}
 		owners[c.groupPartition] = append(others, c.member)
 		for _, other := range others {
-			if !c.at.Before(from) && c.at.Before(to) && !h.expired(other, c.at) && !h.expired(c.member, c.at) {
+			if !c.at.Before(from) && c.at.Before(to) &&
+				!h.excused(other, c.partition, c.at) && !h.excused(c.member, c.partition, c.at) {
 				errs = append(errs, fmt.Errorf("at %s, %s gained %s while %s owned it",
 					c.at.Format(clockFormat), c.member, c.groupPartition, other))
 			}
@@ -81,19 +104,23 @@ func TestOwnerHistoryFindsSecondOwners(t *testing.T) {
 	for name, c := range map[string]struct {
 		second                 string
 		firstLoses, firstHeard int64 // the second owner gains the partition at 100
+		firstReports           []int32
 		want                   int
 	}{
-		"one after the other":            {"b", 99, 98, 0},
-		"both at once":                   {"b", 101, 98, 1},
-		"the first one's session is out": {"b", 101, 90, 0},
-		"owned during a pause":           {pausedOwner, 101, 98, 1},
+		"one after the other":            {"b", 99, 98, []int32{0}, 0},
+		"both at once":                   {"b", 101, 98, []int32{0}, 1},
+		"the first one has denied it":    {"b", 101, 98, nil, 0},
+		"the first one's session is out": {"b", 101, 90, []int32{0}, 0},
+		"owned during a pause":           {pausedOwner, 101, 98, []int32{0}, 1},
 	} {
-		var h ownerHistory
+		h := newOwnerHistory()
 		p := groupPartition{"g", 0}
 		h.record(ownerChange{p, "a", true, at(1)})
 		h.record(ownerChange{p, "a", false, at(c.firstLoses)})
 		h.record(ownerChange{p, c.second, true, at(100)})
 		h.contact("a", at(c.firstHeard))
+		h.assign("a", []int32{0})
+		h.report("a", c.firstReports, at(c.firstHeard))
 		h.contact("a", at(102))
 		h.contact("b", at(99))
 		if errs := h.check(at(0), at(200)); len(errs) != c.want {

@@ -78,13 +78,17 @@ func (s *system) produce(ctx context.Context, cl *kgo.Client) {
 // readOutput reads what the transactional groups have committed. Each writes to the topic of its own name.
 func (s *system) readOutput(ctx context.Context, cl *kgo.Client) {
 	for ctx.Err() == nil {
+		var twice []string
 		cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
 			p, offset := groupPartition{group: r.Topic}, 0
 			if _, err := fmt.Sscanf(string(r.Key), "%d/%d", &p.partition, &offset); err != nil {
 				s.failf("%s has a record with the key %q", r.Topic, r.Key)
 			} else if s.records.add(p, offset) {
-				s.failf("offset %d of %s was copied twice", offset, p)
+				twice = append(twice, fmt.Sprint(p, "/", offset))
 			}
 		})
+		if len(twice) > 0 {
+			s.failf("%d records were copied twice, the first at %s", len(twice), twice[0])
+		}
 	}
 }

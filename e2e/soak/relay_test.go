@@ -87,18 +87,7 @@ func (s *system) observe(client string, c *call, response kmsg.Response) (code i
 	case *kmsg.JoinGroupResponse:
 		return r.ErrorCode, fmt.Sprint(r.MemberID, " in generation ", r.Generation)
 	case *kmsg.ConsumerGroupHeartbeatResponse:
-		q := c.request.(*kmsg.ConsumerGroupHeartbeatRequest)
-		details = fmt.Sprint(q.MemberID, " from epoch ", q.MemberEpoch, " to ", r.MemberEpoch)
-		for _, t := range q.Topics {
-			details += fmt.Sprint(", owns ", t.Partitions)
-		}
-		if r.Assignment != nil {
-			details += ", is assigned"
-			for _, t := range r.Assignment.Topics {
-				details += fmt.Sprint(" ", t.Partitions)
-			}
-		}
-		return renewsSession(r.ErrorCode), details
+		return renewsSession(r.ErrorCode), s.observeHeartbeat(client, c, r)
 	case *kmsg.OffsetCommitResponse:
 		return s.observeCommit(c, r)
 	case *kmsg.OffsetFetchResponse:
@@ -116,6 +105,27 @@ func (s *system) observe(client string, c *call, response kmsg.Response) (code i
 		return r.ErrorCode, ""
 	}
 	return 0, ""
+}
+
+func (s *system) observeHeartbeat(client string, c *call, r *kmsg.ConsumerGroupHeartbeatResponse) string {
+	q := c.request.(*kmsg.ConsumerGroupHeartbeatRequest)
+	details := fmt.Sprint(q.MemberID, " from epoch ", q.MemberEpoch, " to ", r.MemberEpoch)
+	var owned, assigned []int32
+	if q.Topics != nil && q.MemberEpoch > 0 {
+		for _, t := range q.Topics {
+			owned = t.Partitions
+		}
+		s.owners.report(client, owned, c.sent)
+		details += fmt.Sprint(", owns ", owned)
+	}
+	if r.Assignment != nil {
+		for _, t := range r.Assignment.Topics {
+			assigned = t.Partitions
+		}
+		s.owners.assign(client, assigned)
+		details += fmt.Sprint(", is assigned ", assigned)
+	}
+	return details
 }
 
 func (s *system) observeCommit(c *call, r *kmsg.OffsetCommitResponse) (code int16, details string) {

@@ -47,7 +47,7 @@ type system struct {
 
 	records  recordLog
 	offsets  offsetHistory
-	owners   ownerHistory
+	owners   *ownerHistory
 	fetches  atomic.Int64 // offsets checked
 	failures atomic.Int64
 }
@@ -97,7 +97,7 @@ func startSystem(t *testing.T) *system {
 		t.Fatal(err)
 	}
 	s := &system{t: t, log: log.New(file, "", log.Lmicroseconds), upstream: map[string]bool{},
-		records: recordLog{processed: map[groupPartition][]bool{}}}
+		owners: newOwnerHistory(), records: recordLog{processed: map[groupPartition][]bool{}}}
 	t.Log("the log is", file.Name())
 	t.Cleanup(func() {
 		s.background.Wait()

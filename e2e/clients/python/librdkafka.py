@@ -74,16 +74,26 @@ def transact(consumer, producer, records, target):
     producer.commit_transaction()
 
 
+def stable_offsets(consumer, partitions):
+    """Returns the partitions with their committed offsets, once no open transaction includes them."""
+    while partitions:
+        found = consumer.committed([TopicPartition(tp.topic, tp.partition) for tp in partitions], timeout=20)
+        if not any(tp.error for tp in found):
+            return [TopicPartition(tp.topic, tp.partition, OFFSET_BEGINNING if tp.offset < 0 else tp.offset)
+                    for tp in found]
+        time.sleep(0.1)
+    return []
+
+
 def rewind(consumer):
-    for tp in consumer.committed(consumer.assignment(), timeout=10):
-        if tp.offset < 0:
-            tp.offset = OFFSET_BEGINNING
+    for tp in stable_offsets(consumer, consumer.assignment()):
         consumer.seek(tp)
 
 
 def copy(bootstrap, source, target, group, transactional_id, size, flavour="eager"):
     producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": transactional_id,
-                         "client.id": os.environ.get("E2E_CLIENT_ID", "rdkafka")})
+                         "client.id": os.environ.get("E2E_CLIENT_ID", "rdkafka"),
+                         "metadata.recovery.strategy": "none"})  # see docs/reference/compatibility.md#sidecar-restarts
     consumer = Consumer(member(bootstrap, group, flavour))
     leave = threading.Event()
     threading.Thread(target=lambda: (sys.stdin.readline(), leave.set()), daemon=True).start()
@@ -93,7 +103,13 @@ def copy(bootstrap, source, target, group, transactional_id, size, flavour="eage
     def forget(_, revoked):  # their next owner reads them again
         records[:] = [r for r in records if r.partition() not in {tp.partition for tp in revoked}]
 
-    consumer.subscribe([source], on_revoke=forget)
+    # If the assignment changes while librdkafka 2.16 retries UNSTABLE_OFFSET_COMMIT, it applies auto.offset.reset
+    # (rd_kafka_assignment_apply_offsets), whoever the coordinator is. Assigning explicit offsets avoids that.
+    def resume(_, assigned):
+        assign = consumer.assign if flavour == "eager" else consumer.incremental_assign
+        assign(stable_offsets(consumer, assigned))
+
+    consumer.subscribe([source], on_assign=resume, on_revoke=forget)
     while not leave.is_set():
         records.clear()
         while len(records) < int(size) and (r := consumer.poll(0.02 if records else 0.1)) is not None:
