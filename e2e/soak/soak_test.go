@@ -130,7 +130,11 @@ func (s *system) caughtUp() func() error {
 // awaitRecovery waits until all groups have caught up, and returns how long that took.
 func (s *system) awaitRecovery() time.Duration {
 	start, caughtUp := time.Now(), s.caughtUp()
-	if s.check(lab.Eventually(recoveryLimit, caughtUp)) != nil {
+	for caughtUp() != nil && time.Since(start) < recoveryLimit { // lab.Eventually would extend the limit under load
+		time.Sleep(50 * time.Millisecond)
+	}
+	if err := caughtUp(); err != nil {
+		s.failf("no recovery within %s: %v", recoveryLimit, err)
 		s.explain()
 		s.must(lab.Eventually(3*recoveryLimit, caughtUp)) // more rounds are useful only if it is merely slow
 	}
