@@ -22,6 +22,6 @@ func (s *Sidecar) traceGroup(group string, d time.Duration) (string, error) {
 	} else if !s.coordinator.Status().Active {
 		where = "on this sidecar only, because no active sidecar is known"
 	}
-	return fmt.Sprintf("Tracing every request of group %s until %s, %s.\nThis sidecar sends its spans to %s.",
+	return fmt.Sprintf("Tracing every request of group %s until %s, %s. This sidecar sends its spans to %s.",
 		group, until, where, s.tracer.Destination()), nil
 }
