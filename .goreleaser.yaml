@@ -1,4 +1,4 @@
-# 'make release' builds all of this in dist/. The release workflow also publishes it.
+# 'make release' builds the archives in dist/ and the chart in bin/. The release workflow also publishes it.
 version: 2
 project_name: offset-sidecar
 
@@ -15,7 +15,7 @@ builds:
     mod_timestamp: "{{ .CommitTimestamp }}"
 
 archives:
-  - files: [LICENSE, README.md, CHANGELOG.md, docs]
+  - files: [LICENSE, README.md, CHANGELOG.md, ARCHITECTURE.md, CONTRIBUTING.md, SECURITY.md, docs, examples/kubernetes]
 
 checksum:
   name_template: checksums.txt
