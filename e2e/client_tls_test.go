@@ -81,7 +81,8 @@ func TestClientsConnectWithTLS(t *testing.T) {
 	out, err = lab.Run(time.Minute, nil, "kcat", kcat(secondCA, "-G", "own", "-c", "2",
 		"-X", "security.protocol=SASL_SSL", "-X", "sasl.mechanism=PLAIN",
 		"-X", "sasl.username=own", "-X", "sasl.password=secret")...)
-	if err != nil || !strings.Contains(out, "got 900000\ngot 5\n") {
+	got := slices.DeleteFunc(strings.Split(out, "\n"), func(line string) bool { return !strings.HasPrefix(line, "got ") })
+	if err != nil || !slices.Equal(got, []string{"got 900000", "got 5"}) {
 		t.Errorf("kcat with a login: %v\n%s", err, out)
 	}
 
