@@ -124,7 +124,7 @@ func (s *aclSetup) expectClosed(t *testing.T, req kmsg.Request, wants ...string)
 	log := s.logs.String()
 	if strings.Count(log, "level=WARN") != 1 ||
 		slices.ContainsFunc(wants, func(want string) bool { return !strings.Contains(log, want) }) {
-		t.Errorf("want one warning with %probe:\n%s", wants, log)
+		t.Errorf("want one warning with %q:\n%s", wants, log)
 	}
 }
 

@@ -47,7 +47,7 @@ func (c *Config) WhyPrivate(id string) *group.Problem {
 	}
 	return &group.Problem{
 		Cause: fmt.Sprintf("mirroring is disabled for the group (--upstream-offsets %s)", mode),
-		Hint:  fmt.Sprintf("add %s=passthrough to --upstream-offsets", group.Sanitize(id)),
+		Hint:  fmt.Sprintf("add %s=mirror to --upstream-offsets", group.Sanitize(id)),
 	}
 }
 

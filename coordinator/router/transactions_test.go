@@ -201,7 +201,7 @@ func TestWhenTransactionsCannotCommitOffsets(t *testing.T) {
 			if w.AllowsTransactions("g", group.Client{}) {
 				t.Error("it says that it can")
 			}
-			if r := w.Report(); len(r.Advice) != 1 || !strings.Contains(r.Summary, "cannot be committed in transactions: mirroring is disabled") || !strings.Contains(r.Advice[0], "g=passthrough") {
+			if r := w.Report(); len(r.Advice) != 1 || !strings.Contains(r.Summary, "cannot be committed in transactions: mirroring is disabled") || !strings.Contains(r.Advice[0], "g=mirror") {
 				t.Errorf("%s it advises %q", r.Summary, r.Advice)
 			}
 			if said := w.LogOutput.String(); strings.Count(said, "--upstream-offsets "+mode.String()) != 1 {
