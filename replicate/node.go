@@ -36,8 +36,6 @@ type Config struct {
 	Memory int64
 	// Files limits the number of files that the database keeps open. Zero means unlimited.
 	Files int
-	// Quarantine moves a corrupt store into a subdirectory and starts the node empty, instead of failing Open.
-	Quarantine bool
 	// RecordTime, if set, identifies the records whose history is kept and returns their timestamps.
 	RecordTime store.RecordTimeFunc
 	// Acks selects the replicas that a commit waits for.
@@ -135,7 +133,7 @@ func Open(c Config) (*Node, error) {
 // quarantines reports whether a corrupt store is moved aside. A node with peers can start empty and catch up from them,
 // whereas a node without peers would silently lose everything.
 func (c *Config) quarantines() bool {
-	return c.Quarantine || c.Cluster != nil && len(c.Cluster.Join) > 0
+	return c.Cluster != nil && len(c.Cluster.Join) > 0
 }
 
 // openStandalone starts a single-node cluster that no other node can reach.

@@ -30,17 +30,15 @@ type Survivor struct {
 	// NodeID and ClusterID identify the replica. ClusterID is "" if the replica never learned it.
 	NodeID, ClusterID string
 	Epoch             uint64 // number of earlier recoveries of the cluster
-	// LastTerm and LastIndex identify the last entry, committed or not. Applied is the last index in the compacted log.
-	// Later entries are replayed.
-	LastTerm, LastIndex, Applied uint64
+	// LastTerm and LastIndex identify the last entry, committed or not.
+	LastTerm, LastIndex uint64
 	// Newest is when the newest record was written, by the leader's clock, or zero if there are no records. Commits
 	// acknowledged after that time are missing.
 	Newest time.Time
 	// Appended is the same for the newest entry of any kind. It is zero if only a snapshot remains.
 	Appended time.Time
-	// Servers is the latest configuration, and ConfigurationIndex is its log index.
-	Servers            []SurvivorServer
-	ConfigurationIndex uint64
+	// Servers is the latest configuration.
+	Servers []SurvivorServer
 }
 
 // Inspect describes a data directory without changing it. The directory must not be in use.
@@ -101,7 +99,7 @@ func withOfflineStore(dir string, use func(*store.Store) error) error {
 }
 
 func inspectStore(dir string, s *store.Store) (Survivor, error) {
-	found := Survivor{Dir: dir, NodeID: s.ID(), Applied: s.State().Index}
+	found := Survivor{Dir: dir, NodeID: s.ID()}
 	id, err := s.Local().Get(clusterIDKey)
 	if err != nil {
 		return found, err
@@ -120,11 +118,10 @@ func inspectStore(dir string, s *store.Store) (Survivor, error) {
 	if found.Newest, err = s.LastWriteTime(); err != nil {
 		return found, err
 	}
-	c, index, err := s.Membership()
+	c, _, err := s.Membership()
 	if err != nil {
 		return found, err
 	}
-	found.ConfigurationIndex = index
 	for _, server := range c.Servers {
 		isVoter := server.Suffrage == raft.Voter
 		found.Servers = append(found.Servers, SurvivorServer{ID: string(server.ID), Voter: isVoter})

@@ -58,8 +58,7 @@ func TestInspectAndRecoverSurvivor(t *testing.T) {
 		}
 		voters := slices.DeleteFunc(slices.Clone(found.Servers), func(s SurvivorServer) bool { return !s.Voter })
 		if found.ClusterID != lostCluster || found.Epoch != 0 || len(found.Servers) != 4 || len(voters) != 3 || found.Servers[0].ID != found.NodeID ||
-			found.LastTerm < 2 || found.LastIndex < 52 || found.Applied == 0 || found.Newest.Unix() != 1800000000 ||
-			found.ConfigurationIndex != found.LastIndex-1 {
+			found.LastTerm < 2 || found.LastIndex < 52 || found.Newest.Unix() != 1800000000 {
 			t.Fatalf("%+v", found)
 		}
 	}

@@ -279,8 +279,8 @@ func TestMissingJournalFileIsDamage(t *testing.T) {
 
 func TestDamagedJournalIsQuarantinedWithDatabase(t *testing.T) {
 	r := openWith(t, Options{Dir: writeJournal(t, openWithJournal(t, 0), 2, 8), Fsync: true, Quarantine: true})
-	if fresh, err := r.Fresh(); err != nil || !fresh || !r.IsNew() {
-		t.Fatalf("fresh %v, new %v, %v", fresh, r.IsNew(), err)
+	if fresh, err := r.Fresh(); err != nil || !fresh || !r.Quarantined() {
+		t.Fatalf("fresh %v, quarantined %v, %v", fresh, r.Quarantined(), err)
 	}
 	for _, name := range []string{databaseName, filepath.Join(journalName, "1"), filepath.Join(journalName, "2"), watermarkName, FormatName} {
 		if found, _ := filepath.Glob(filepath.Join(r.opt.Dir, quarantinePrefix+"*", name)); len(found) != 1 {

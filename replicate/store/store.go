@@ -46,14 +46,12 @@ func (s *Store) testHook(point string) {
 
 // Store is an open data directory, or its in-memory equivalent.
 type Store struct {
-	opt Options
-	log *slog.Logger
-	db  *badger.DB
-	dir *dataDir // nil for an in-memory store
-	id  string
-	// newID is set if this Open generated id.
-	newID bool
-	idle  atomic.Bool // badger runs without compactors until Wake
+	opt  Options
+	log  *slog.Logger
+	db   *badger.DB
+	dir  *dataDir // nil for an in-memory store
+	id   string
+	idle atomic.Bool // badger runs without compactors until Wake
 	// nearFileLimit is set while a compaction could exceed Options.Files.
 	nearFileLimit atomic.Bool
 	gate          dbGate // tracks the users of db
@@ -245,7 +243,7 @@ func (s *Store) load() error {
 		return err
 	}
 	if id == nil {
-		id, s.newID = []byte(newUUID()), true
+		id = []byte(newUUID())
 		if err := s.local.Put(nodeIDKey, id); err != nil {
 			return fmt.Errorf("write node ID: %w", err)
 		}
@@ -267,9 +265,6 @@ func newUUID() string {
 // ID returns the node ID, a UUID generated with the database. It is never derived from a host or pod name, because a
 // name can return with an empty disk.
 func (s *Store) ID() string { return s.id }
-
-// IsNew reports whether this Open generated the node ID, that is, whether the node has never run before.
-func (s *Store) IsNew() bool { return s.newID }
 
 // RaftLog returns the raft.LogStore.
 func (s *Store) RaftLog() *RaftLog { return &s.raftLog }
