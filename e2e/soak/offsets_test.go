@@ -8,8 +8,8 @@ import (
 )
 
 // offsetHistory checks that no acknowledged commit is lost. A fetch must return the offset of some commit, and not of
-// one that an acknowledged commit had replaced before the fetch was sent. A commit without a successful response may
-// take effect at any time.
+// one that an acknowledged commit had replaced before the fetch was sent. A commit whose outcome is unknown may take
+// effect at any time.
 type offsetHistory struct {
 	mu         sync.Mutex
 	clock      int // counts events
@@ -25,14 +25,14 @@ func (p groupPartition) String() string { return fmt.Sprintf("%s/%d", p.group, p
 
 type partitionHistory struct {
 	commits map[int64][]*commit // by offset
-	latest  []*commit           // acknowledged and not replaced
+	latest  []*commit           // finished and not replaced
 }
 
 // commit has the times of one commit. A time is 0 until it has happened.
 type commit struct {
-	of                           *partitionHistory
-	offset                       int64
-	sent, acknowledged, replaced int
+	of                       *partitionHistory
+	offset                   int64
+	sent, finished, replaced int
 }
 
 // now returns the time to pass to checkFetch for a fetch that is about to be sent.
@@ -69,13 +69,22 @@ func (h *offsetHistory) acknowledge(c *commit) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.clock++
-	c.acknowledged = h.clock
+	c.finished = h.clock
 	for _, older := range c.of.latest {
-		if older.acknowledged < c.sent {
+		if older.finished < c.sent {
 			older.replaced = h.clock
 		}
 	}
 	c.of.latest = append(slices.DeleteFunc(c.of.latest, func(o *commit) bool { return o.replaced > 0 }), c)
+}
+
+// reject records that the coordinator has rejected c. It may have been stored before a failover, but cannot be later.
+func (h *offsetHistory) reject(c *commit) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.clock++
+	c.finished = h.clock
+	c.of.latest = slices.Insert(c.of.latest, 0, c)
 }
 
 // checkFetch returns an error if a fetch that was sent at the given time must not return offset.
@@ -116,4 +125,9 @@ func TestOffsetHistoryFindsLostCommits(t *testing.T) {
 	h.send(p, 4) // its response is lost
 	h.acknowledge(h.send(p, 5))
 	want(h.now(), 4, 5)
+
+	h.reject(h.send(p, 0))
+	want(h.now(), 0, 4, 5)
+	h.acknowledge(h.send(p, 1))
+	want(h.now(), 1, 4)
 }

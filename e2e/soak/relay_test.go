@@ -138,6 +138,8 @@ func (s *system) observeCommit(c *call, r *kmsg.OffsetCommitResponse) (code int1
 			until, sought := s.seeks.Load(groupPartition{name, p.Partition})
 			if p.ErrorCode == 0 && (!sought || c.sent.After(until.(time.Time))) {
 				s.offsets.acknowledge(commit)
+			} else if err := kerr.TypedErrorForCode(p.ErrorCode); err != nil && !err.Retriable {
+				s.offsets.reject(commit)
 			}
 		}
 	}
@@ -146,7 +148,9 @@ func (s *system) observeCommit(c *call, r *kmsg.OffsetCommitResponse) (code int1
 
 func (s *system) observeFetch(c *call, r *kmsg.OffsetFetchResponse) (code int16, details string) {
 	found := func(p groupPartition, offset int64, groupCode, partitionCode int16) {
-		code, details = max(code, partitionCode), details+fmt.Sprint(p, "=", offset, " ")
+		if code = max(code, partitionCode); offset >= 0 {
+			details += fmt.Sprint(p, "=", offset, " ")
+		}
 		transactional := slices.ContainsFunc(groups, func(g group) bool { return g.name == p.group && g.copies })
 		if groupCode == 0 && partitionCode == 0 && !transactional { // readOutput checks those
 			s.fetches.Add(1)
@@ -154,10 +158,20 @@ func (s *system) observeFetch(c *call, r *kmsg.OffsetFetchResponse) (code int16,
 		}
 	}
 	code = r.ErrorCode
+	q, missing := c.request.(*kmsg.OffsetFetchRequest), map[int32]bool{}
+	if q.Group != "" && q.Topics == nil { // asks for all offsets, so a lost one is simply left out
+		for p := range int32(partitions) {
+			missing[p] = true
+		}
+	}
 	for _, t := range r.Topics {
 		for _, p := range t.Partitions {
-			found(groupPartition{c.request.(*kmsg.OffsetFetchRequest).Group, p.Partition}, p.Offset, r.ErrorCode, p.ErrorCode)
+			delete(missing, p.Partition)
+			found(groupPartition{q.Group, p.Partition}, p.Offset, r.ErrorCode, p.ErrorCode)
 		}
+	}
+	for p := range missing {
+		found(groupPartition{q.Group, p}, -1, r.ErrorCode, 0)
 	}
 	for _, g := range r.Groups {
 		code = max(code, g.ErrorCode)

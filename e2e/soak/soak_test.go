@@ -54,6 +54,9 @@ func TestSoak(t *testing.T) {
 		recoveries[len(recoveries)/2], recoveries[len(recoveries)-1])
 	s.logf("checked %d records per group, %d fetched offsets and %d changes of owner",
 		s.records.produced.Load()*partitions, s.fetches.Load(), len(s.owners.changes))
+	if s.fetches.Load() == 0 || len(s.owners.changes) == 0 {
+		s.failf("the checks have seen nothing")
+	}
 }
 
 // nemesis chooses the faults.
