@@ -101,6 +101,21 @@ func (c *control) filterAssignments(s *State, g *classicGroup) {
 	}
 }
 
+// isRevoking reports whether a classic member's last join lists a paused partition as owned. A cooperative member reads
+// on until it has seen its new assignment, and then joins again without the partition.
+func (c *control) isRevoking(member string) bool {
+	g, classic := c.group.machine().(*classicGroup)
+	if !classic {
+		return false
+	}
+	for p := range ownedPartitions(g.byID[member].protocols) {
+		if c.Pauses.Has(p) {
+			return true
+		}
+	}
+	return false
+}
+
 // filterTarget returns a KIP-848 member's target without the withheld partitions. c may be nil.
 func (c *control) filterTarget(n *consumerGroup, target []partitionID) []partitionID {
 	if c == nil {
