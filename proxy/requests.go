@@ -278,6 +278,9 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 		c.proxy.admission.release(int64(admitted))
 		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
 	}
+	if commit, ok := req.(*kmsg.TxnOffsetCommitRequest); ok {
+		c.proxy.expectedCommits.Delete(commit.TransactionalID)
+	}
 	if r.action != refuse {
 		s.span = c.proxy.trace(h, req, c.session.client.Host, nil)
 	}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -517,8 +516,8 @@ func (c *conn) relayRewritten(s *slot, total int) error {
 	if c.proxy.wantsRecords(s) {
 		c.proxy.learnRecords(s, frame[4:])
 	}
-	if s.apiKey == keyAddOffsetsToTxn && c.acls == nil { // otherwise the client lacks the ACL, not the sidecar
-		c.reportTxnDenied(s, frame[4:])
+	if s.apiKey == keyAddOffsetsToTxn {
+		c.observeAddOffsets(s, frame[4:])
 	}
 	rewritten, err := c.proxy.rewrite(s, frame[4:])
 	if errors.Is(err, errNoBrokers) {
@@ -536,23 +535,6 @@ func (c *conn) relayRewritten(s *slot, total int) error {
 func (c *conn) append(frame []byte) {
 	c.out = binary.BigEndian.AppendUint32(c.out, uint32(len(frame)))
 	c.out = append(c.out, frame...)
-}
-
-// reportTxnDenied notifies the coordinator if the upstream denied an AddOffsetsToTxn request for lack of ACLs. Such a
-// client cannot commit offsets at all, and only the coordinator knows how its group is configured.
-func (c *conn) reportTxnDenied(s *slot, frame []byte) {
-	response, err := wire.DecodeResponse(s.apiKey, s.version, frame)
-	if err != nil {
-		return // relay it unchanged
-	}
-	code := response.(*kmsg.AddOffsetsToTxnResponse).ErrorCode
-	if code != kerr.GroupAuthorizationFailed.Code && code != kerr.TransactionalIDAuthorizationFailed.Code {
-		return
-	}
-	if h, req, err := s.decodeRequest(); err == nil {
-		r := req.(*kmsg.AddOffsetsToTxnRequest)
-		c.proxy.coordinator.TransactionDenied(r.Group, c.clientOf(h), r.TransactionalID, code)
-	}
 }
 
 // rewrite replaces the broker addresses in a response with listener addresses, opening listeners for new brokers first.

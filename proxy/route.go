@@ -173,7 +173,7 @@ var routes = map[int16]route{
 	22: toTransaction().withInspect(inspectInitProducerID),                                         // InitProducerId
 	23: toThisBroker(reasonPartition),                                                              // OffsetForLeaderEpoch
 	24: toTransaction(),                                                                            // AddPartitionsToTxn
-	25: toTransaction().decodes(0, 4).withInspect(inspectAddOffsetsToTxn),                          // AddOffsetsToTxn; see reportTxnDenied
+	25: toTransaction().decodes(0, 4).withInspect(inspectAddOffsetsToTxn),                          // AddOffsetsToTxn; see transactions.go
 	26: toTransaction().droppedIfGone(),                                                            // EndTxn
 	27: toThisBroker(reasonPartition),                                                              // WriteTxnMarkers; the admin client aborts transactions with it
 	28: relayed(0, 6).droppedIfGone(),                                                              // TxnOffsetCommit

@@ -92,8 +92,7 @@ def rewind(consumer):
 
 def copy(bootstrap, source, target, group, transactional_id, size, flavour="eager"):
     producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": transactional_id,
-                         "client.id": os.environ.get("E2E_CLIENT_ID", "rdkafka"),
-                         "metadata.recovery.strategy": "none"})  # see docs/reference/compatibility.md#sidecar-restarts
+                         "client.id": os.environ.get("E2E_CLIENT_ID", "rdkafka")})
     consumer = Consumer(member(bootstrap, group, flavour))
     leave = threading.Event()
     threading.Thread(target=lambda: (sys.stdin.readline(), leave.set()), daemon=True).start()
