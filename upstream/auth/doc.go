@@ -29,7 +29,7 @@
 //	krb5conf.go          krb5.conf
 //	msk.go               AWS_MSK_IAM and the AWS SDK
 //	tls.go               ssl.* properties and broker certificate verification
-//	tlsconn.go           TLSConn: many TLS records per system call
+//	tlsconn.go           TLSConn: reads many TLS records per system call
 //	keystore.go          JKS and PKCS12 stores
 //	pem.go, pbes1.go     PEM blocks and encrypted private keys
 package auth

@@ -6,13 +6,12 @@ import (
 	"net"
 	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
 const (
 	recordBytes = 16 << 10 // the most plaintext in one TLS record
-	// A batch is the ciphertext of one system call: 64 or 256 KiB of plaintext, and the overhead of its records.
+	// A batch is the ciphertext of one read: 64 or 256 KiB of plaintext, and the overhead of its records.
 	smallBatch = 65 << 10
 	largeBatch = 258 << 10
 	// closeTimeout limits how long Close waits to send close_notify to a peer that has stopped reading.
@@ -24,7 +23,7 @@ var (
 	largeBatches = sync.Pool{New: func() any { return new(make([]byte, largeBatch)) }}
 )
 
-// batches returns the pool for transfers of n bytes. There are two sizes, so that a caller with a small buffer
+// batches returns the pool for reads of n bytes. There are two sizes, so that a caller with a small buffer
 // ties up less memory when its peer stalls.
 func batches(n int) *sync.Pool {
 	if n <= smallBatch {
@@ -37,26 +36,27 @@ func batches(n int) *sync.Pool {
 // usable.
 var errDrained net.Error = &net.OpError{Op: "read ahead", Err: os.ErrDeadlineExceeded}
 
-// TLSConn is a TLS connection that transfers many records per system call, where a [tls.Conn] makes one call for each.
-// Only reads and writes larger than a record are batched, in pooled buffers. Write sends everything before it returns,
-// and Read returns what has arrived without waiting for more. A connection that waits in a small Read holds no buffer.
+// TLSConn is a TLS connection that reads many records per system call, where a [tls.Conn] makes one call for each. Only
+// reads larger than a record are batched, in pooled buffers. Read returns what has arrived without waiting for more. A
+// connection that waits in a small Read holds no buffer.
+//
+// Writes are not batched: in benchmarks that saved no CPU and lowered produce throughput.
 type TLSConn struct {
 	*tls.Conn
 	socket batchedConn
 
 	readMu  sync.Mutex
 	readErr error // occurred after the bytes that Read last returned
-	writeMu sync.Mutex
 }
 
-// TLSClient is like [tls.Client], but batches records.
+// TLSClient is like [tls.Client], but batches reads.
 func TLSClient(conn net.Conn, config *tls.Config) *TLSConn {
 	c := &TLSConn{socket: batchedConn{Conn: conn}}
 	c.Conn = tls.Client(&c.socket, config)
 	return c
 }
 
-// TLSServer is like [tls.Server], but batches records.
+// TLSServer is like [tls.Server], but batches reads.
 func TLSServer(conn net.Conn, config *tls.Config) *TLSConn {
 	c := &TLSConn{socket: batchedConn{Conn: conn}}
 	c.Conn = tls.Server(&c.socket, config)
@@ -106,27 +106,6 @@ func (c *TLSConn) readRecord(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// Write encrypts p and sends it. The last record flushes the others, so that crypto/tls sees every failure.
-func (c *TLSConn) Write(p []byte) (int, error) {
-	c.writeMu.Lock()
-	defer c.writeMu.Unlock()
-	if len(p) <= recordBytes {
-		return c.Conn.Write(p)
-	}
-	if err := c.Handshake(); err != nil {
-		return 0, err
-	}
-	last := (len(p) - 1) / recordBytes * recordBytes
-	c.socket.batching.Store(int64(len(p)))
-	n, err := c.Conn.Write(p[:last])
-	c.socket.batching.Store(0)
-	if err != nil {
-		return n, err
-	}
-	n, err = c.Conn.Write(p[last:])
-	return last + n, err
-}
-
 // Close closes the connection within closeTimeout. A [tls.Conn] may block for 5s.
 func (c *TLSConn) Close() error {
 	timer := time.AfterFunc(closeTimeout, func() { _ = c.socket.Close() })
@@ -134,7 +113,7 @@ func (c *TLSConn) Close() error {
 	return c.Conn.Close()
 }
 
-// batchedConn buffers the ciphertext below a tls.Conn, which serializes the calls of Read, and those of Write.
+// batchedConn buffers the ciphertext below a tls.Conn, which serializes the calls of Read.
 type batchedConn struct {
 	net.Conn
 
@@ -142,10 +121,6 @@ type batchedConn struct {
 	bufferedOnly bool // return errDrained instead of reading the socket
 	in           *[]byte
 	unread       []byte // part of in
-
-	batching atomic.Int64 // size of the write in progress while more records follow, otherwise 0
-	out      *[]byte
-	unsent   int // bytes at the start of out
 }
 
 func (b *batchedConn) Read(p []byte) (n int, err error) {
@@ -168,31 +143,4 @@ func (b *batchedConn) Read(p []byte) (n int, err error) {
 		b.in, b.unread = nil, nil
 	}
 	return n, err
-}
-
-func (b *batchedConn) Write(record []byte) (int, error) {
-	if b.out != nil && b.unsent+len(record) > len(*b.out) {
-		if err := b.flush(); err != nil {
-			return 0, err
-		}
-	}
-	size := int(b.batching.Load())
-	if b.out == nil {
-		if size == 0 {
-			return b.Conn.Write(record)
-		}
-		b.out = batches(size).Get().(*[]byte)
-	}
-	b.unsent += copy((*b.out)[b.unsent:], record)
-	if size > 0 {
-		return len(record), nil
-	}
-	return len(record), b.flush()
-}
-
-func (b *batchedConn) flush() error {
-	_, err := b.Conn.Write((*b.out)[:b.unsent])
-	batches(len(*b.out)).Put(b.out)
-	b.out, b.unsent = nil, 0
-	return err
 }

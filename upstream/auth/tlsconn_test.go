@@ -15,14 +15,31 @@ import (
 	"time"
 )
 
-// countingConn counts the calls that would be system calls.
-type countingConn struct {
+// socketConn counts the reads that would be system calls. While corked is set it collects writes, as the buffer of
+// a socket would; a net.Pipe has none.
+type socketConn struct {
 	net.Conn
-	reads, writes int
+	reads  int
+	corked *bytes.Buffer
 }
 
-func (c *countingConn) Read(p []byte) (int, error)  { c.reads++; return c.Conn.Read(p) }
-func (c *countingConn) Write(p []byte) (int, error) { c.writes++; return c.Conn.Write(p) }
+func (c *socketConn) Read(p []byte) (int, error) { c.reads++; return c.Conn.Read(p) }
+
+func (c *socketConn) Write(p []byte) (int, error) {
+	if c.corked != nil {
+		return c.corked.Write(p)
+	}
+	return c.Conn.Write(p)
+}
+
+// sendTogether delivers all records that write produces on c at once.
+func sendTogether(c *TLSConn, write func()) {
+	socket, records := c.NetConn().(*socketConn), new(bytes.Buffer)
+	socket.corked = records
+	write()
+	socket.corked = nil
+	go func() { _, _ = records.WriteTo(socket.Conn) }()
+}
 
 // withTLSPair runs f on a fake clock with both ends of a connection, for TLS 1.2 and 1.3.
 func withTLSPair(t *testing.T, f func(t *testing.T, client, server *TLSConn)) {
@@ -37,14 +54,14 @@ func withTLSPair(t *testing.T, f func(t *testing.T, client, server *TLSConn)) {
 				Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
 			near, far := net.Pipe()
 			defer func() { _, _ = near.Close(), far.Close() }()
-			client, server := TLSClient(&countingConn{Conn: near}, config), TLSServer(&countingConn{Conn: far}, config)
+			client, server := TLSClient(&socketConn{Conn: near}, config), TLSServer(&socketConn{Conn: far}, config)
 			go func() { _ = server.Handshake() }()
 			if err := client.Handshake(); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
-			*client.NetConn().(*countingConn) = countingConn{Conn: near}
-			*server.NetConn().(*countingConn) = countingConn{Conn: far}
+			*client.NetConn().(*socketConn) = socketConn{Conn: near}
+			*server.NetConn().(*socketConn) = socketConn{Conn: far}
 			f(t, client, server)
 		})
 	}
@@ -55,11 +72,11 @@ func transfer(t *testing.T, from, to *TLSConn, size, piece int) {
 	t.Helper()
 	sent, buf := make([]byte, size), make([]byte, piece)
 	_, _ = rand.Read(sent)
-	go func() {
+	sendTogether(from, func() {
 		if n, err := from.Write(sent); n != size || err != nil {
 			t.Errorf("wrote %d of %d bytes: %v", n, size, err)
 		}
-	}()
+	})
 	for left := sent; len(left) > 0; {
 		n, err := to.Read(buf)
 		if err != nil || !bytes.HasPrefix(left, buf[:n]) {
@@ -70,12 +87,11 @@ func transfer(t *testing.T, from, to *TLSConn, size, piece int) {
 	synctest.Wait()
 }
 
-func TestTLSConnMovesManyRecordsPerCall(t *testing.T) {
+func TestTLSConnReadsManyRecordsPerCall(t *testing.T) {
 	withTLSPair(t, func(t *testing.T, client, server *TLSConn) {
 		transfer(t, client, server, 64*recordBytes, 256<<10)
-		writes, reads := client.NetConn().(*countingConn).writes, server.NetConn().(*countingConn).reads
-		if writes != 4 || reads > 8 {
-			t.Errorf("64 records took %d writes and %d reads", writes, reads)
+		if reads := server.NetConn().(*socketConn).reads; reads > 8 {
+			t.Errorf("64 records took %d reads", reads)
 		}
 	})
 }
@@ -96,7 +112,7 @@ func TestTLSConnDelaysNothingAndIdlesWithoutBuffers(t *testing.T) {
 		for _, c := range []*TLSConn{client, server} {
 			go func() { _, _ = c.Read(make([]byte, 4<<10)) }()
 			synctest.Wait()
-			if c.socket.in != nil || c.socket.out != nil {
+			if c.socket.in != nil {
 				t.Error("an idle connection holds a buffer")
 			}
 		}
@@ -117,29 +133,17 @@ func TestTLSConnReadsOnAfterATimeout(t *testing.T) {
 
 func TestTLSConnReturnsDataBeforeAnErrorInTheSameBatch(t *testing.T) {
 	withTLSPair(t, func(t *testing.T, client, server *TLSConn) {
-		client.socket.batching.Store(1)
-		_, _ = client.Conn.Write([]byte("last words"))
-		client.socket.batching.Store(0)
-		go func() { _ = client.CloseWrite() }()
+		sendTogether(client, func() {
+			_, _ = client.Write([]byte("last words"))
+			_ = client.CloseWrite()
+			_ = client.SetWriteDeadline(time.Time{}) // CloseWrite sets one
+		})
 		buf := make([]byte, 64<<10)
 		if n, err := server.Read(buf); err != nil || string(buf[:n]) != "last words" {
 			t.Fatalf("got %q, %v", buf[:n], err)
 		}
 		if _, err := server.Read(buf[:1]); err != io.EOF {
 			t.Fatalf("got %v, want EOF", err)
-		}
-	})
-}
-
-func TestTLSConnFailsForGoodAfterAPartialWrite(t *testing.T) {
-	withTLSPair(t, func(t *testing.T, client, _ *TLSConn) {
-		_ = client.SetWriteDeadline(time.Now().Add(time.Second))
-		if _, err := client.Write(make([]byte, 64<<10)); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Fatalf("got %v, want a timeout", err)
-		}
-		_ = client.SetWriteDeadline(time.Time{})
-		if _, err := client.Write([]byte{1}); err == nil || client.socket.out != nil {
-			t.Fatalf("got %v, want an error and no buffer", err)
 		}
 	})
 }
