@@ -12,6 +12,7 @@
 //     which relays them, and are advertised as far as the upstream supports them.
 //   - The consumer protocol is advertised only if it can be served from then on (protocols.go).
 //   - The coordinator is told about members whose process has exited (clients.go, departures.go).
+//   - A librdkafka producer that waits for a coordinator that it has discarded is woken up (transactions.go).
 //   - A client's own SASL login is passed through to its broker. No later request is read until the broker has
 //     responded, and a rejection closes the connection (login.go).
 //   - With Config.CheckACLs, a client must log in, and its requests are checked against its upstream ACLs before the

@@ -124,7 +124,7 @@ type Proxy struct {
 	recordTraces *recordTraces // nil unless RecordLinks is in effect
 	rebind       chan struct{} // capacity 1; a bind has failed and must be retried
 
-	expectedCommits sync.Map // by transactional id: the AddOffsetsToTxn that no TxnOffsetCommit has followed yet
+	expectedCommits sync.Map // by producerKey: the AddOffsetsToTxn that no TxnOffsetCommit has followed yet
 
 	servedCachedList atomic.Bool // some client has gotCachedList set (topiclist.go)
 	lookUpFailed     atomic.Bool // lookUpSubscription has failed, and must not delay further joins during an outage

@@ -279,7 +279,7 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
 	}
 	if commit, ok := req.(*kmsg.TxnOffsetCommitRequest); ok {
-		c.proxy.expectedCommits.Delete(commit.TransactionalID)
+		c.proxy.expectedCommits.Delete(producerKey{commit.TransactionalID, commit.ProducerID})
 	}
 	if r.action != refuse {
 		s.span = c.proxy.trace(h, req, c.session.client.Host, nil)
@@ -369,6 +369,9 @@ func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 	}
 	if r.txn {
 		s.txn, s.request, s.retainedBytes = true, bytes.Clone(c.in.buffered()[:total]), total
+		if h.APIKey == keyEndTxn {
+			c.inTransaction.Store(false)
+		}
 	}
 	if !startsWithTimeout(h.APIKey) {
 		s.maxWait = adminTimeout(h, c.in.buffered()[4:total])

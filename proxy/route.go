@@ -257,6 +257,7 @@ const (
 	keySaslHandshake     = 17
 	keyApiVersions       = 18
 	keyAddOffsetsToTxn   = 25
+	keyEndTxn            = 26
 	keyTxnOffsetCommit   = 28
 	keySaslAuthenticate  = 36
 	keyDeleteGroups      = 42

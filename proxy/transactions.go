@@ -26,6 +26,7 @@ func (c *conn) observeAddOffsets(s *slot, frame []byte) {
 	switch code := response.(*kmsg.AddOffsetsToTxnResponse).ErrorCode; code {
 	case 0:
 		if c.librdkafka.Load() {
+			c.inTransaction.Store(true)
 			c.expectOffsetCommit(req)
 		}
 	case kerr.GroupAuthorizationFailed.Code, kerr.TransactionalIDAuthorizationFailed.Code:
@@ -36,20 +37,31 @@ func (c *conn) observeAddOffsets(s *slot, frame []byte) {
 	}
 }
 
-// expectOffsetCommit closes the connection if it is idle after offsetCommitWait, and no TxnOffsetCommit has followed
-// req on any connection. That wakes a librdkafka producer that would hang.
+// expectOffsetCommit closes the connection if, after offsetCommitWait, it is idle, its transaction is still open, and
+// no TxnOffsetCommit has followed req on any connection. That wakes a librdkafka producer that would hang.
 //
 // Such a producer caches the broker that coordinates its group. Since 2.10 it discards a broker that leaves the
 // metadata, and all brokers if it can reach none, but keeps the cache entry. It then waits for that broker, whatever
 // its timeout, until one of its connections opens or closes (rd_kafka_coord_req_fsm). With Kafka this is rare, because
 // a broker that shuts down responds with NOT_COORDINATOR, which clears the entry. A sidecar keeps responding.
 func (c *conn) expectOffsetCommit(req *kmsg.AddOffsetsToTxnRequest) {
-	c.proxy.expectedCommits.Store(req.TransactionalID, req)
+	producer := producerKey{req.TransactionalID, req.ProducerID}
+	c.proxy.expectedCommits.Store(producer, req)
 	time.AfterFunc(offsetCommitWait, func() {
-		if c.proxy.expectedCommits.CompareAndDelete(req.TransactionalID, req) && c.inflight.len() == 0 && c.ctx.Err() == nil {
-			c.proxy.logger.Info("closing an idle connection so that a librdkafka producer looks up its group's coordinator",
+		switch {
+		case !c.proxy.expectedCommits.CompareAndDelete(producer, req), !c.inTransaction.Load(), c.ctx.Err() != nil:
+		case c.inflight.len() > 0:
+			c.expectOffsetCommit(req)
+		default:
+			c.proxy.logger.Info("closing an idle connection so that a librdkafka producer finds its coordinator again",
 				"group", req.Group, "transactional_id", req.TransactionalID)
 			c.close()
 		}
 	})
+}
+
+// producerKey identifies a transactional producer.
+type producerKey struct {
+	transactionalID string
+	producerID      int64
 }

@@ -13,16 +13,19 @@ import (
 )
 
 func TestOnlyAStalledLibrdkafkaProducerIsDisconnected(t *testing.T) {
+	commitAs := func(id string) kmsg.Request { return &kmsg.TxnOffsetCommitRequest{TransactionalID: id, Group: "g"} }
 	for name, c := range map[string]struct {
 		software   string
-		code       int16  // of AddOffsetsToTxn
-		commitsAs  string // the transactional id of the TxnOffsetCommit that follows
+		code       int16 // of AddOffsetsToTxn
+		next       kmsg.Request
 		wantClosed bool
 	}{
-		"it stalls":                     {"librdkafka", 0, "other", true},
-		"it commits":                    {"librdkafka", 0, "txn", false},
-		"AddOffsetsToTxn has failed":    {"librdkafka", kerr.ConcurrentTransactions.Code, "other", false},
-		"another client takes its time": {"kgo", 0, "other", false},
+		"it stalls":                     {"librdkafka", 0, commitAs("other"), true},
+		"it stalls with a slow request": {"librdkafka", 0, &kmsg.AddPartitionsToTxnRequest{}, true},
+		"it commits":                    {"librdkafka", 0, commitAs("txn"), false},
+		"it aborts":                     {"librdkafka", 0, &kmsg.EndTxnRequest{}, false},
+		"AddOffsetsToTxn has failed":    {"librdkafka", kerr.ConcurrentTransactions.Code, commitAs("other"), false},
+		"another client takes its time": {"kgo", 0, commitAs("other"), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
@@ -31,8 +34,12 @@ func TestOnlyAStalledLibrdkafkaProducerIsDisconnected(t *testing.T) {
 					t.Fatal(err)
 				}
 				broker := &fakeBroker{id: 1, conns: map[net.Conn]struct{}{}}
-				broker.handle.Store(new(decodingHandler(func(kmsg.Request) kmsg.Response {
-					return &kmsg.AddOffsetsToTxnResponse{ErrorCode: c.code}
+				broker.handle.Store(new(decodingHandler(func(req kmsg.Request) kmsg.Response {
+					if kmsg.Key(req.Key()) == kmsg.AddOffsetsToTxn {
+						return &kmsg.AddOffsetsToTxnResponse{ErrorCode: c.code}
+					}
+					time.Sleep(2 * time.Second)
+					return req.ResponseKind()
 				})))
 				broker.accept(ln)
 				defer broker.kill()
@@ -47,7 +54,11 @@ func TestOnlyAStalledLibrdkafkaProducerIsDisconnected(t *testing.T) {
 				txn.call(hello)
 				txn.call(&kmsg.AddOffsetsToTxnRequest{TransactionalID: "txn", Group: "g"})
 				time.Sleep(time.Second)
-				group.call(&kmsg.TxnOffsetCommitRequest{TransactionalID: c.commitsAs, Group: "g"})
+				if kmsg.Key(c.next.Key()) == kmsg.TxnOffsetCommit {
+					group.call(c.next)
+				} else {
+					txn.call(c.next)
+				}
 				if txn.timeout = 5 * time.Second; c.wantClosed {
 					txn.closed()
 				} else {

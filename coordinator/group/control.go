@@ -387,7 +387,7 @@ func (c *control) describe() *Control {
 	d := c.Control
 	d.Seeks = slices.Clone(c.Seeks) // the other lists are only ever replaced or appended to
 	for m := range c.group.machine().eachMember() {
-		if _, holds := c.holders[m.id]; holds || c.mayOwn(m.id, c.withholds) || c.isRevoking(m.id) {
+		if _, holds := c.holders[m.id]; holds || c.mayOwn(m.id, c.withholds) || c.keepsPaused(m.id) {
 			d.Holding = append(d.Holding, m.name())
 		}
 	}

@@ -2,6 +2,7 @@ package group
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -101,19 +102,12 @@ func (c *control) filterAssignments(s *State, g *classicGroup) {
 	}
 }
 
-// isRevoking reports whether a classic member's last join lists a paused partition as owned. A cooperative member reads
-// on until it has seen its new assignment, and then joins again without the partition.
-func (c *control) isRevoking(member string) bool {
+// keepsPaused reports whether a cooperative member's last join lists a paused partition as owned. Such a member keeps
+// reading until it has seen its new assignment, and then joins again without the partition. Others may not rejoin.
+func (c *control) keepsPaused(member string) bool {
 	g, classic := c.group.machine().(*classicGroup)
-	if !classic {
-		return false
-	}
-	for p := range ownedPartitions(g.byID[member].protocols) {
-		if c.Pauses.Has(p) {
-			return true
-		}
-	}
-	return false
+	return classic && strings.Contains(g.protocolName(), "cooperative") &&
+		reportsOwned(g.byID[member].protocols, c.Pauses.Has)
 }
 
 // filterTarget returns a KIP-848 member's target without the withheld partitions. c may be nil.

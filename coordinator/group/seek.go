@@ -127,7 +127,7 @@ func (c *control) startRelease(s *State, afterFailover bool) {
 	case *classicGroup:
 		for _, m := range g.members {
 			known := !unsettled && g.state == stable && !m.awaitsSync
-			if !known || c.mayOwn(m.id, c.releases) || c.isReportedOwned(m.protocols) {
+			if !known || c.mayOwn(m.id, c.releases) || reportsOwned(m.protocols, c.releases) {
 				c.holders[m.id] = holding
 			}
 		}
@@ -164,10 +164,10 @@ func (c *control) mayOwn(member string, matches func(Partition) bool) bool {
 	return false
 }
 
-// isReportedOwned reports whether a join lists a partition that is being released as owned.
-func (c *control) isReportedOwned(protocols []protocol) bool {
+// reportsOwned reports whether a join lists a partition that matches as owned.
+func reportsOwned(protocols []protocol, matches func(Partition) bool) bool {
 	for p := range ownedPartitions(protocols) {
-		if c.releases(p) {
+		if matches(p) {
 			return true
 		}
 	}
@@ -180,7 +180,7 @@ func (c *control) noteJoin(member string, protocols []protocol) {
 		return
 	}
 	switch state, holds := c.holders[member]; {
-	case c.isReportedOwned(protocols):
+	case reportsOwned(protocols, c.releases):
 		c.holders[member] = reporting
 	case state == reporting:
 		delete(c.holders, member)
