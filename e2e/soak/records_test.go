@@ -51,7 +51,7 @@ func (r *recordLog) checkReached(p groupPartition, end int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if offset := slices.Index(r.processed[p], false); offset >= 0 {
-		return fmt.Errorf("%s has skipped offset %d", p, offset)
+		return fmt.Errorf("%s has processed later offsets, but not %d", p, offset)
 	}
 	if len(r.processed[p]) < end {
 		return fmt.Errorf("%s has stopped at offset %d of %d", p, len(r.processed[p]), end)
