@@ -49,5 +49,5 @@
 //
 // Only the Java, librdkafka and franz-go drivers support kip848 (group.protocol=consumer), "gains" and "loses". With
 // kip848, a TOPIC that starts with ^ is a pattern. These drivers read their client id from E2E_CLIENT_ID and the
-// classic session timeout from E2E_SESSION_MS.
+// classic session timeout from E2E_SESSION_MS. The librdkafka copier also reads E2E_TRANSACTION_MS.
 package e2e

@@ -108,7 +108,8 @@ func (s *system) command(m *member) *exec.Cmd {
 		cmd = exec.Command(filepath.Join(s.paths.Cache, "python/bin/python"),
 			append([]string{filepath.Join(s.paths.Root, "e2e/clients/python/librdkafka.py")}, args...)...)
 	}
-	cmd.Env = append(cmd.Environ(), "E2E_CLIENT_ID="+m.name,
+	// If a write fails while librdkafka aborts, it waits for the transaction timeout. That must fit in recoveryLimit.
+	cmd.Env = append(cmd.Environ(), "E2E_CLIENT_ID="+m.name, "E2E_TRANSACTION_MS=20000",
 		fmt.Sprint("E2E_SESSION_MS=", sessionTimeout.Milliseconds()))
 	return cmd
 }

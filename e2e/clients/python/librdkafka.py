@@ -92,6 +92,7 @@ def rewind(consumer):
 
 def copy(bootstrap, source, target, group, transactional_id, size, flavour="eager"):
     producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": transactional_id,
+                         "transaction.timeout.ms": os.environ.get("E2E_TRANSACTION_MS", 60000),
                          "client.id": os.environ.get("E2E_CLIENT_ID", "rdkafka")})
     consumer = Consumer(member(bootstrap, group, flavour))
     leave = threading.Event()
