@@ -286,7 +286,8 @@ func kafkaCopier(t *testing.T, _ string, args ...string) *exec.Cmd {
 
 // Members, the active sidecar and a broker are killed in turn during the copy. No record is lost or duplicated.
 func TestEachRecordIsCopiedOnceUnderKills(t *testing.T) {
-	const perRound = 8_500 // records per group between kills; 102,000 in total in the short form
+	longOnly(t, "TestSoak checks the same with fewer records")
+	const rounds, perRound = 20, 8_500 // perRound is the records per group between kills
 	k := sharedKafka(t, lab.Newest, 3)
 	addr, c := k.Addrs(), &lab.Cluster{}
 	if !direct {
@@ -310,10 +311,6 @@ func TestEachRecordIsCopiedOnceUnderKills(t *testing.T) {
 				return err
 			}))
 		})
-	}
-	rounds := 2
-	if long {
-		rounds = 20
 	}
 	for n := range 3 * rounds {
 		for _, g := range groups {
