@@ -248,27 +248,30 @@ func produce(t *testing.T, addr, topic string, from, to int) {
 // waitCaughtUp waits until the group has committed the end offset of every partition of the topic.
 func waitCaughtUp(t *testing.T, adm *kadm.Client, group, topic string, timeout time.Duration) {
 	t.Helper()
-	check(t, lab.Eventually(timeout, func() error {
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-		defer cancel()
-		ends, err := adm.ListEndOffsets(ctx, topic)
-		if err != nil {
-			return err
+	check(t, lab.Eventually(timeout, func() error { return caughtUp(t, adm, group, topic) }))
+}
+
+// caughtUp returns an error unless a group has committed the end offsets of a topic.
+func caughtUp(t *testing.T, adm *kadm.Client, group, topic string) error {
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	ends, err := adm.ListEndOffsets(ctx, topic)
+	if err != nil {
+		return err
+	}
+	committed, err := adm.FetchOffsets(ctx, group)
+	if err != nil {
+		return err
+	}
+	for p, end := range ends[topic] {
+		if end.Err != nil {
+			return end.Err
 		}
-		committed, err := adm.FetchOffsets(ctx, group)
-		if err != nil {
-			return err
+		if have, ok := committed.Lookup(topic, p); end.Offset > 0 && (!ok || have.At != end.Offset) {
+			return fmt.Errorf("group %s has committed %d of %d in %s/%d", group, have.At, end.Offset, topic, p)
 		}
-		for p, end := range ends[topic] {
-			if end.Err != nil {
-				return end.Err
-			}
-			if have, ok := committed.Lookup(topic, p); end.Offset > 0 && (!ok || have.At != end.Offset) {
-				return fmt.Errorf("group %s has committed %d of %d in %s/%d", group, have.At, end.Offset, topic, p)
-			}
-		}
-		return nil
-	}))
+	}
+	return nil
 }
 
 // runPhase runs f on all cases as parallel subtests, and returns the cases that passed.

@@ -136,16 +136,22 @@ func (g *continuousCopy) during(t *testing.T, action func()) {
 	}
 	feed(300)
 	action()
-	// If its own sidecar was down in the middle of a transaction, franz-go had no broker to ask for the coordinator.
-	// That ends it, as with a Kafka cluster of one broker. Any other fatal error fails the test.
-	lostBroker := func(line string) bool { return strings.HasPrefix(line, "fatal unable to dial") }
-	if m := g.members[0]; slices.ContainsFunc(m.Lines(), lostBroker) {
-		t.Log("restarting the copier, whose only broker address was down during a transaction")
-		m.Kill()
-		check(t, g.start(t, 0))
-	}
 	feed(20)
-	waitCaughtUp(t, newAdmin(t, g.kafka.Addrs()), g.group, g.from, 60*time.Second)
+	// If its own sidecar was down in the middle of a transaction, franz-go had no broker to ask for the coordinator.
+	// That ends it, as with a Kafka cluster of one broker, possibly after the sidecar is back. Any other fatal error
+	// fails the test.
+	lostBroker := func(line string) bool {
+		return strings.HasPrefix(line, "fatal ") && strings.Contains(line, "unable to dial")
+	}
+	adm := newAdmin(t, g.kafka.Addrs())
+	check(t, lab.Eventually(60*time.Second, func() error {
+		if m := g.members[0]; slices.ContainsFunc(m.Lines(), lostBroker) {
+			t.Log("restarting the copier, whose only broker address was down during a transaction")
+			m.Kill()
+			check(t, g.start(t, 0))
+		}
+		return caughtUp(t, adm, g.group, g.from)
+	}))
 }
 
 func (g *continuousCopy) finish(t *testing.T) {
