@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -72,7 +73,8 @@ func runCommitters(addr string, connections int, d time.Duration) ([]time.Durati
 	end := time.Now().Add(d)
 	for i := range connections {
 		wg.Go(func() {
-			latencies, err := committer(addr, fmt.Sprintf("bench-%d-of-%d", i, connections), end)
+			// Each address has its own groups, because Kafka rejects commits to a group that a sidecar has claimed.
+			latencies, err := committer(addr, fmt.Sprintf("%s-%d-of-%d", strings.ReplaceAll(addr, ":", "-"), i, connections), end)
 			mu.Lock()
 			defer mu.Unlock()
 			all = append(all, latencies...)
