@@ -44,7 +44,7 @@ type conn struct {
 	sawConsumers atomic.Bool // the consumer protocol was advertised to it
 	librdkafka   atomic.Bool // identified itself as librdkafka in ApiVersions
 
-	inTransaction atomic.Bool // librdkafka has added offsets to a transaction, and has not sent EndTxn since
+	addedOffsets atomic.Bool // librdkafka has added offsets to a transaction, and has not sent EndTxn since
 
 	// Owned by the writer goroutine.
 	readsOffsetsTopic bool // has fetched from the local offsets topic

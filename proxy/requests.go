@@ -370,7 +370,7 @@ func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 	if r.txn {
 		s.txn, s.request, s.retainedBytes = true, bytes.Clone(c.in.buffered()[:total]), total
 		if h.APIKey == keyEndTxn {
-			c.inTransaction.Store(false)
+			c.addedOffsets.Store(false)
 		}
 	}
 	if !startsWithTimeout(h.APIKey) {

@@ -26,7 +26,7 @@ func (c *conn) observeAddOffsets(s *slot, frame []byte) {
 	switch code := response.(*kmsg.AddOffsetsToTxnResponse).ErrorCode; code {
 	case 0:
 		if c.librdkafka.Load() {
-			c.inTransaction.Store(true)
+			c.addedOffsets.Store(true)
 			c.expectOffsetCommit(req)
 		}
 	case kerr.GroupAuthorizationFailed.Code, kerr.TransactionalIDAuthorizationFailed.Code:
@@ -49,7 +49,7 @@ func (c *conn) expectOffsetCommit(req *kmsg.AddOffsetsToTxnRequest) {
 	c.proxy.expectedCommits.Store(producer, req)
 	time.AfterFunc(offsetCommitWait, func() {
 		switch {
-		case !c.proxy.expectedCommits.CompareAndDelete(producer, req), !c.inTransaction.Load(), c.ctx.Err() != nil:
+		case !c.proxy.expectedCommits.CompareAndDelete(producer, req), !c.addedOffsets.Load(), c.ctx.Err() != nil:
 		case c.inflight.len() > 0:
 			c.expectOffsetCommit(req)
 		default:

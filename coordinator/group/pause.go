@@ -103,7 +103,7 @@ func (c *control) filterAssignments(s *State, g *classicGroup) {
 }
 
 // keepsPaused reports whether a cooperative member's last join lists a paused partition as owned. Such a member keeps
-// reading until it has seen its new assignment, and then joins again without the partition. Others may not rejoin.
+// reading until it has seen its new assignment, and then joins again without the partition. Eager members never do.
 func (c *control) keepsPaused(member string) bool {
 	g, classic := c.group.machine().(*classicGroup)
 	return classic && strings.Contains(g.protocolName(), "cooperative") &&
