@@ -200,8 +200,12 @@ func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision
 		return timeout(r.Body)
 	case as != StreamsProtocol || info.Members > 0 || m.whyOffsetsStayLocal(r.Group) != nil:
 		p := group.Problem{
-			Cause: "the group.id is in use by consumers, or their sessions have not expired yet",
-			Hint:  "stop them and wait until the group is empty, or choose another group.id",
+			Cause: "the group.id belongs to a consumer group",
+			Hint:  "choose another group.id, or stop the consumers and delete their group",
+		}
+		if as == StreamsProtocol && m.whyOffsetsStayLocal(r.Group) == nil { // it can continue an empty group
+			p.Cause = "the group.id is in use by consumers, or their sessions have not expired yet"
+			p.Hint = "stop them and wait until the group is empty, or choose another group.id"
 		}
 		return Decision{Verdict: Reject, Code: kerr.GroupIDNotFound.Code, Reason: group.RejectGroupType, Problem: p}
 	case owner.Transactional() && !m.hasCurrentCopies(m.entryOf(r.Group), m.ticket(r)): // the handover may be cancelled

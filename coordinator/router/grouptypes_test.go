@@ -97,6 +97,27 @@ func TestRequestsForSeveralShareGroups(t *testing.T) {
 	})
 }
 
+// Waiting helps only a streams member, and only if the group's offsets can move upstream.
+func TestHintForTakenGroupID(t *testing.T) {
+	for _, c := range []struct {
+		mode      ownership.Mode
+		heartbeat kmsg.Request
+		hint      string
+	}{
+		{ownership.MirrorOffsets, coordinatortest.StreamsHeartbeat(), "wait until the group is empty"},
+		{ownership.MirrorOffsets, coordinatortest.ShareHeartbeat(), "delete their group"},
+		{ownership.Off, coordinatortest.StreamsHeartbeat(), "delete their group"},
+	} {
+		withSidecar(t, ownership.Modes{Other: c.mode}, func(w *sidecar) {
+			w.ExpectEqual(w.SubmitAndWait(joinOrders(), 5*time.Second), "NONE generation 1")
+			w.ExpectEqual(w.SubmitAndWait(c.heartbeat, time.Second), "GROUP_ID_NOT_FOUND")
+			if logged := w.LogOutput.String(); !strings.Contains(logged, c.hint) {
+				t.Errorf("%T in mode %s: want the hint %q, got:\n%s", c.heartbeat, c.mode, c.hint, logged)
+			}
+		})
+	}
+}
+
 // The member may be restarted in a loop.
 func TestRefusedMemberIsLoggedOnce(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
