@@ -48,15 +48,17 @@ func (c *conn) expectOffsetCommit(req *kmsg.AddOffsetsToTxnRequest) {
 	producer := producerKey{req.TransactionalID, req.ProducerID}
 	c.proxy.expectedCommits.Store(producer, req)
 	time.AfterFunc(offsetCommitWait, func() {
-		switch {
-		case !c.proxy.expectedCommits.CompareAndDelete(producer, req), !c.addedOffsets.Load(), c.ctx.Err() != nil:
-		case c.inflight.len() > 0:
-			c.expectOffsetCommit(req)
-		default:
-			c.proxy.logger.Info("closing an idle connection so that a librdkafka producer finds its coordinator again",
-				"group", req.Group, "transactional_id", req.TransactionalID)
-			c.close()
+		stillExpected := c.proxy.expectedCommits.CompareAndDelete(producer, req)
+		if !stillExpected || !c.addedOffsets.Load() || c.ctx.Err() != nil {
+			return
 		}
+		if c.inflight.len() > 0 {
+			c.expectOffsetCommit(req)
+			return
+		}
+		c.proxy.logger.Info("closing an idle connection so that a librdkafka producer finds its coordinator again",
+			"group", req.Group, "transactional_id", req.TransactionalID)
+		c.close()
 	})
 }
 
