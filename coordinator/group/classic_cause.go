@@ -26,12 +26,7 @@ func (c *classicGroup) rejoinCause(m *member, protocols []protocol) RebalanceRea
 // revokedPartitions reports whether a cooperative consumer has revoked any partitions since its previous join.
 func (m *member) revokedPartitions(protocols []protocol) bool {
 	owned := ownedPartitions(protocols)
-	for p := range ownedPartitions(m.protocols) {
-		if !owned[p] {
-			return true
-		}
-	}
-	return false
+	return reportsOwned(m.protocols, func(p Partition) bool { return !owned[p] })
 }
 
 // ownedPartitions returns the partitions that a consumer reports as owned in its join. Eager consumers report none.

@@ -342,7 +342,7 @@ func (s *State) removeMember(c *classicGroup, m *member) {
 	c.departedSlots = c.departedSlots.with(m.slot - 1)
 	if !c.departedDirty {
 		c.departedDirty = true
-		s.dirtyMachines = append(s.dirtyMachines, c)
+		s.dirtyGroups = append(s.dirtyGroups, c)
 	}
 }
 

@@ -186,7 +186,7 @@ func (s *State) leaveGroup(in *Input, req *kmsg.LeaveGroupRequest) {
 	if req.Version < 3 {
 		resp.ErrorCode, resp.Members = codes[0], nil
 	}
-	s.flushMachines()
+	s.flushGroups()
 	s.recordSession(&in.Client)
 	s.respond(in.Call, resp)
 }

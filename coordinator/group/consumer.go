@@ -147,9 +147,6 @@ func (n *consumerGroup) stop(s *State) {
 	}
 }
 
-// flush does nothing, because a consumer group emits its records with each change.
-func (n *consumerGroup) flush(*State) {}
-
 // sortedMembers returns the members in the order of Kafka's RangeAssignor: static members first, by instance id.
 func (n *consumerGroup) sortedMembers() []*consumerMember {
 	return slices.SortedFunc(maps.Values(n.byID), func(a, b *consumerMember) int {

@@ -227,7 +227,7 @@ func (n *consumerGroup) downgrade(s *State, departing []*consumerMember) *classi
 	}
 	if len(departing) > 0 {
 		s.prepareRebalance(c)
-		s.flushMachines()
+		s.flushGroups()
 	}
 	s.deleteRecords(g, consumerGroupType)
 	return c

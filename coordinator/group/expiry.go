@@ -164,17 +164,12 @@ func (s *State) storeLastUsed(g *group) {
 	if g.lastUsed-g.storedLastUsed() < resolution {
 		return
 	}
-	needed := false
 	for _, p := range g.allOffsets() {
 		if o, ok := decodeOffset(p.value); ok && g.lastUsed-o.committedAt >= resolution {
-			needed = true
-			break
+			value := binary.BigEndian.AppendUint16(nil, uint16(lastUsedVersion))
+			value = binary.BigEndian.AppendUint64(value, uint64(g.lastUsed))
+			s.put(privatePartition, groupKey(keyLastUsed, g.id), value)
+			return
 		}
 	}
-	if !needed {
-		return
-	}
-	value := binary.BigEndian.AppendUint16(nil, uint16(lastUsedVersion))
-	value = binary.BigEndian.AppendUint64(value, uint64(g.lastUsed))
-	s.put(privatePartition, groupKey(keyLastUsed, g.id), value)
 }

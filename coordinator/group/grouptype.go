@@ -34,9 +34,6 @@ type machine interface {
 	describer
 	offsetPolicy
 	memberHandler
-	// flush emits the records that the machine deferred, once for a whole Step or Tick. A machine with deferred records
-	// must add itself to State.dirtyMachines.
-	flush(*State)
 	// stop cancels the timers when the group is deleted or gets another machine.
 	stop(*State)
 }

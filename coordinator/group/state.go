@@ -71,10 +71,10 @@ type State struct {
 	// State of the current Step or Tick.
 	now             time.Time
 	effects         Effects
-	in              Input     // the request of the current Step
-	duplicate       bool      // the request is a retry whose records were already emitted
-	problem         Problem   // why the request was rejected
-	dirtyMachines   []machine // machines with deferred records, each listed once
+	in              Input           // the request of the current Step
+	duplicate       bool            // the request is a retry whose records were already emitted
+	problem         Problem         // why the request was rejected
+	dirtyGroups     []*classicGroup // with deferred records, each listed once
 	changedControls []*control
 }
 

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -82,11 +83,10 @@ func (s *State) begin(now time.Time) {
 	s.now = now
 	s.effects = Effects{}
 	s.duplicate = false
-	s.dirtyMachines = s.dirtyMachines[:0]
 }
 
 func (s *State) finish() Effects {
-	s.flushMachines()
+	s.flushGroups()
 	s.flushControls()
 	eff := s.effects
 	s.effects, s.in = Effects{}, Input{}
@@ -98,12 +98,12 @@ func (s *State) finish() Effects {
 	return eff
 }
 
-// flushMachines emits the records that state machines have deferred.
-func (s *State) flushMachines() {
-	for _, m := range s.dirtyMachines {
-		m.flush(s)
+// flushGroups emits the records that classic groups have deferred.
+func (s *State) flushGroups() {
+	for _, c := range s.dirtyGroups {
+		c.flush(s)
 	}
-	s.dirtyMachines = s.dirtyMachines[:0]
+	s.dirtyGroups = s.dirtyGroups[:0]
 }
 
 // reserveRecords preallocates space for n more records.
@@ -131,11 +131,4 @@ func (s *State) rejectInvalid(call uint64, resp kmsg.Response) {
 	s.effects.Replies = append(s.effects.Replies, Reply{Call: call, Response: resp})
 }
 
-func (s *State) sortedGroups() []string {
-	ids := make([]string, 0, len(s.groups))
-	for id := range s.groups {
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
-	return ids
-}
+func (s *State) sortedGroups() []string { return slices.Sorted(maps.Keys(s.groups)) }
