@@ -245,7 +245,11 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 		s.respondJoin(j.call, joinError(j.Version, j.MemberID, errMaxSize))
 		return
 	}
-	if s.replaceRestarted(c, id, j) || s.awaitPredecessor(c, m, j) {
+	if old := c.findPredecessor(s, j); old != nil {
+		if s.replaceRestarted(c, old, id, j) {
+			return
+		}
+	} else if s.awaitPredecessor(c, m, j) {
 		return
 	}
 	m.recordRequest(s)

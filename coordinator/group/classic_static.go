@@ -36,6 +36,9 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 	s.completeParkedJoin(c, old, fencedJoin)
 	s.completeParkedSync(old, syncError(old.sync.version, errFencedInstance))
 	s.timers.cancel(&old.sessionTimer)
+	if !c.hasSameSubscription(old, j.protocols) { // a leader may rejoin next, to get the rebalance that this needs
+		m.resumedAfter = j.client.Session.started()
+	}
 	leader := c.leader
 	c.replace(old, m)
 	s.resetSession(m)

@@ -127,12 +127,8 @@ func (m *member) isRevoking() bool {
 //
 // Only a follower in a Stable group inherits the assignment directly: a leader must see all subscriptions, a custom
 // assignor may assign more than partitions, and partitions that were being revoked need a rebalance. In those cases the
-// predecessor is removed and the new member joins normally.
-func (s *State) replaceRestarted(c *classicGroup, id string, j *joinRequest) (answered bool) {
-	old := c.findPredecessor(s, j)
-	if old == nil {
-		return false
-	}
+// predecessor is removed, and the caller must start a rebalance by adding the new member.
+func (s *State) replaceRestarted(c *classicGroup, old *member, id string, j *joinRequest) (answered bool) {
 	m := &member{identity: identity{id, nil, old.clientID, old.clientHost}, protocols: j.protocols}
 	stableFollower := c.state == stable && c.leader != old.id
 	usesBuiltinAssignor := slices.Contains(builtinAssignors, c.protocolName()) && m.metadata(c.protocolName()) != nil
