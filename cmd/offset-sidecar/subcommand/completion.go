@@ -31,6 +31,11 @@ _offset_sidecar() {
 complete -o default -F _offset_sidecar offset-sidecar
 `
 
+// zshPrelude lets zsh run bashCompletion, also if the user's profile has not started the completion system.
+const zshPrelude = `(( $+functions[compdef] )) || { autoload -U compinit && compinit -i; }
+autoload -U +X bashcompinit && bashcompinit
+`
+
 // Completion implements 'completion'.
 func Completion(c *Invocation) error {
 	switch shell := strings.Join(c.Args, " "); shell {
@@ -39,7 +44,7 @@ func Completion(c *Invocation) error {
 		fmt.Fprint(c.Stdout, strings.ReplaceAll(script, " -f -l ", " -l ")) // -f would hide file names after a flag
 		return err
 	case "zsh":
-		fmt.Fprintln(c.Stdout, "autoload -U +X bashcompinit && bashcompinit")
+		fmt.Fprint(c.Stdout, zshPrelude)
 		fallthrough
 	case "bash":
 		var cases strings.Builder
