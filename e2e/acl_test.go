@@ -68,11 +68,19 @@ func TestDocumentedRightsAreSufficientACLs(t *testing.T) {
 		}
 	}
 	grantACL(t, k, "--operation", "Write", "--transactional-id", "billing.copier")
+	waitFor(t, func() error {
+		if err := commitInTransaction(t, k.Addrs(), "billing", name, 9); !errors.Is(err, kerr.GroupAuthorizationFailed) {
+			return fmt.Errorf("the ACL is not in effect yet: %w", err)
+		}
+		return nil
+	})
 	for range 2 {
 		if err := commitInTransaction(t, unauthorized.Addr(), "billing", name, 9); !errors.Is(err, kerr.GroupAuthorizationFailed) {
 			t.Errorf("a transactional commit without a group ACL returned %v, want GROUP_AUTHORIZATION_FAILED", err)
 		}
 	}
+	_, err = unauthorized.WaitLine(0, waitTimeout, func(line string) bool { return strings.Contains(line, "to commit in a transaction") })
+	check(t, err)
 	if warnings := groupWarnings(unauthorized, "billing"); len(warnings) != 1 || !strings.Contains(warnings[0], "READ on the group") {
 		t.Errorf("warnings about the group: %q, want one that names the missing ACL", warnings)
 	}
@@ -100,6 +108,7 @@ func TestDocumentedRightsAreSufficientACLs(t *testing.T) {
 	check(t, dialRaw(t, active.Addr()).simpleCommit(prefixed, name, 8))
 	waitOffset(t, upstream, prefixed, name, 8)
 	check(t, commitInTransaction(t, active.Addr(), prefixed, name, 9))
+	waitOffset(t, upstream, prefixed, name, 9) // Kafka writes the transaction's markers after it responds to EndTxn
 	check(t, verifyOffset(t, newAdmin(t, active.Addr()), prefixed, name, 9))
 	for _, s := range with.Sidecars {
 		if warnings := groupWarnings(s, prefixed); len(warnings) > 0 {

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -207,7 +208,7 @@ func TestGroupsWithoutUpstreamACLsAreServedLocally(t *testing.T) {
 		check(t, err)
 		check(t, lab.Eventually(10*time.Second, func() error { return verifyOffset(t, upstream, "forbidden-1", name, 7) }))
 	}
-	t.Cleanup(func() { _, _ = upstream.DeleteACLs(t.Context(), rule()) })
+	t.Cleanup(func() { _, _ = upstream.DeleteACLs(context.Background(), rule()) }) // t.Context() has ended by then
 	check(t, lab.Eventually(10*time.Second, func() error {
 		if err := verifyOffset(t, upstream, "forbidden-1", name, 7); !errors.Is(err, kerr.GroupAuthorizationFailed) {
 			return fmt.Errorf("the ACL is not in effect yet: %w", err)

@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -133,13 +132,10 @@ func TestFullDiskRejectsCommitsAndLosesNothing(t *testing.T) {
 			free := fillDisk(t, dir, true)
 			s.Kill()
 			check(t, s.Start())
-			if code, err := s.Wait(3 * time.Second); err == nil && (code == 0 || !strings.Contains(s.Tail(20), "free some space")) {
-				t.Fatalf("exit status %d:\n%s", code, s.Tail(20))
-			} else if err != nil { // still running, so it must exit cleanly
-				check(t, s.Process.Signal(syscall.SIGTERM))
-				if code, err := s.Wait(30 * time.Second); err != nil || code != 0 {
-					t.Fatalf("exit status %d, %v:\n%s", code, err, s.Tail(20))
-				}
+			if s.Ready(30*time.Second) == nil { // its reserved space was enough
+				terminateCleanly(t, s)
+			} else if code, err := s.Wait(3 * time.Second); code <= 0 || !strings.Contains(s.Tail(20), "free some space") {
+				t.Fatalf("exit status %d, %v:\n%s", code, err, s.Tail(20))
 			}
 			free()
 			check(t, s.Up())

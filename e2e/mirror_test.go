@@ -293,7 +293,7 @@ func TestNewGroupWaitsForUnavailableUpstream(t *testing.T) {
 		}
 		fetched <- err
 	}()
-	for range 20 {
+	for start := time.Now(); time.Since(start) < 400*time.Millisecond; { // well within the fetch's --commit-timeout
 		checkCommitters(t, 5*time.Second, known...)
 	}
 	resumeBroker()
@@ -357,12 +357,7 @@ func TestRecreatedTopicHasNoOffsets(t *testing.T) {
 	upstream := newAdmin(t, k.Addrs())
 	check(t, dialRaw(t, s.Addr()).simpleCommit("recreated", name, 5))
 	waitOffset(t, upstream, "recreated", name, 5)
-	_, err := upstream.DeleteTopic(timeoutCtx(t, 10*time.Second), name)
-	check(t, err)
-	check(t, lab.Eventually(10*time.Second, func() error { // Kafka deletes in the background
-		_, err := upstream.CreateTopic(timeoutCtx(t, 5*time.Second), 1, -1, nil, name)
-		return err
-	}))
+	recreateTopic(t, k, name)
 	check(t, lab.Eventually(10*time.Second, func() error { // kcat exits if the broker does not know the topic yet
 		ends, err := upstream.ListEndOffsets(timeoutCtx(t, 5*time.Second), name)
 		return errors.Join(err, ends.Error())
@@ -370,7 +365,7 @@ func TestRecreatedTopicHasNoOffsets(t *testing.T) {
 	g := &testGroup{client: allClients()["kcat"], addr: s.Addr(), topic: name, group: "recreated", adm: newAdmin(t, s.Addr())}
 	t.Cleanup(g.killMembers)
 	check(t, lab.Eventually(15*time.Second, func() error { return verifyOffset(t, g.adm, "recreated", name, -1) }))
-	check(t, verifyOffset(t, upstream, "recreated", name, -1))
+	waitOffset(t, upstream, "recreated", name, -1) // Kafka removes the offsets in the background
 	g.a = g.join(t)
 	g.produceAndConsume(t, false)
 	waitCaughtUp(t, upstream, "recreated", name, mirrorEvery+mirrorSlack)

@@ -43,13 +43,13 @@ func TestAutoRecoverAfterMajorityLoss(t *testing.T) {
 				return err
 			}
 			defer conn.Close()
-			r := &rawConn{Conn: conn}
-			got, err := r.committed("bereaved", name)
+			got, err := (&rawConn{Conn: conn}).committed("bereaved", name)
 			if err == nil && got != int64(i+1) {
 				t.Errorf("survivor %d has offset %d, want %d", i, got, i+1)
 			}
-			return errors.Join(err, r.simpleCommit("bereaved", name, int64(i+2)))
+			return err
 		}))
+		commitEventually(t, s, "bereaved", name, int64(i+2))
 		if took := time.Since(killedAt); i == 0 && took > 30*time.Second {
 			t.Errorf("commits resumed after %s, want at most 30s", took)
 		} else {

@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"syscall"
 	"testing"
@@ -139,14 +140,16 @@ func TestGroupsResumeAfterTotalLoss(t *testing.T) {
 
 		last := startCommitters(t, g.topic, runningExcept(c, nil)[0])[0]
 		last.mu.Lock()
-		safe, since := last.acked, time.Now()
+		safe := last.acked
 		last.mu.Unlock()
-		check(t, lab.Eventually(10*time.Second, func() error {
-			if time.Since(since) < 2*mirrorEvery { // one interval to mirror it, and one of slack
-				return errors.New("the commit may not be mirrored yet")
+		check(t, lab.Eventually(mirrorEvery+mirrorSlack, func() error {
+			all, err := upstream.FetchOffsets(timeoutCtx(t, 5*time.Second), last.group)
+			if mirrored, _ := all.Lookup(last.topic, 0); err == nil && mirrored.At < safe {
+				err = fmt.Errorf("offset %d is mirrored, want at least %d", mirrored.At, safe)
 			}
-			return nil
+			return err
 		}))
+		waitCaughtUp(t, upstream, g.group, g.topic, mirrorEvery+mirrorSlack)
 		g.a.Kill()
 		destroyCluster(t, c)
 		last.halt()

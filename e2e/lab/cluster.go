@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -179,7 +180,7 @@ func (c *Cluster) WaitSettled(within time.Duration, voters int) error {
 			if s.Process == nil || !s.Alive() {
 				continue
 			}
-			if err := s.checkFollows(id, seen.ClusterID); err != nil {
+			if err := s.checkFollows(id, seen); err != nil {
 				return fmt.Errorf("sidecar %d: %w", i, err)
 			}
 		}
@@ -187,11 +188,19 @@ func (c *Cluster) WaitSettled(within time.Duration, voters int) error {
 	})
 }
 
-// checkFollows returns an error unless s sees the member id as the active sidecar of the given cluster.
-func (s *Sidecar) checkFollows(id, clusterID string) error {
+// checkFollows returns an error unless s sees the member id as the active sidecar of the cluster that id has described,
+// and knows that it is a voter if id says so.
+func (s *Sidecar) checkFollows(id string, described Members) error {
 	m, err := s.Members()
 	if err != nil {
 		return err
+	}
+	clusterID := described.ClusterID
+	for _, o := range m.Members {
+		isItsVoter := func(d Member) bool { return d.ID == o.ID && d.Role == "voter" }
+		if o.Self && o.Role != "voter" && slices.ContainsFunc(described.Members, isItsVoter) {
+			return fmt.Errorf("does not know yet that it is a voter: %s", m.Summary)
+		}
 	}
 	for _, o := range m.Members {
 		if o.ID == id && o.Active && (m.ClusterID == clusterID || m.ClusterID == "") { // a forwarder may not know the id

@@ -78,13 +78,14 @@ func (h *offsetHistory) acknowledge(c *commit) {
 	c.of.latest = append(slices.DeleteFunc(c.of.latest, func(o *commit) bool { return o.replaced > 0 }), c)
 }
 
-// reject records that the coordinator has rejected c. It may have been stored before a failover, but cannot be later.
+// reject records that c got an error. It may still have been stored, just before a failover, so a fetch may return it
+// until a later commit is acknowledged.
 func (h *offsetHistory) reject(c *commit) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.clock++
 	c.finished = h.clock
-	c.of.latest = slices.Insert(c.of.latest, 0, c)
+	c.of.latest = slices.Insert(c.of.latest, 0, c) // checkFetch names the last element as the last acknowledged commit
 }
 
 // checkFetch returns an error if a fetch that was sent at the given time must not return offset.
