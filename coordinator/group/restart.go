@@ -30,9 +30,14 @@ func (s *State) SessionClosed(id Session) {
 
 // connectionHistory tracks the connections that a member has used since activation.
 type connectionHistory struct {
-	via         string // the sidecar, as in Client
+	sender      sender // of the last request; a static member keeps its first identity, but this may change
 	connections []connectionUse
 }
+
+// sender is a client's ID, Host and Via.
+type sender struct{ clientID, host, via string }
+
+func senderOf(c *Client) sender { return sender{c.ID, c.Host, c.Via} }
 
 type connectionUse struct {
 	session Session
@@ -42,7 +47,7 @@ type connectionUse struct {
 // recordRequest records that the member sent the request of the current Step.
 func (p *connectionHistory) recordRequest(s *State) {
 	c := &s.in.Client
-	p.via = c.Via
+	p.sender = senderOf(c)
 	p.connections = slices.DeleteFunc(p.connections, func(use connectionUse) bool { return use.session == c.Session })
 	if len(p.connections) == maxConnections {
 		p.connections = slices.Delete(p.connections, 0, 1)
@@ -54,7 +59,7 @@ func (p *connectionHistory) recordRequest(s *State) {
 // every connection that it used within the given time of its last request. Older connections are ignored, because the
 // sidecar may have closed them, which is not reported.
 func (s *State) hasDisconnected(p *connectionHistory, within time.Duration) bool {
-	if len(p.connections) == 0 || p.via != s.in.Client.Via {
+	if len(p.connections) == 0 || p.sender.via != s.in.Client.Via {
 		return false
 	}
 	last := p.connections[len(p.connections)-1].at

@@ -114,7 +114,8 @@ func (s *State) awaitPredecessor(c *classicGroup, m *member, j *joinRequest) boo
 	}
 	for _, old := range c.members {
 		n := len(old.connections) // 0 if it has not been heard from since the failover
-		silent := n == 0 || old.via == j.client.Via && old.connections[n-1].session.started() != j.client.Session.started()
+		silent := n == 0 ||
+			old.sender.via == j.client.Via && old.connections[n-1].session.started() != j.client.Session.started()
 		expiresInTime := !old.sessionTimer.at.After(s.now.Add(j.rebalanceTimeout))
 		if silent && expiresInTime && old.successor == nil && s.isSameClient(&old.identity) && s.mayResume(c, old, j) {
 			m.join, m.isNew = parkedRequest{}, false

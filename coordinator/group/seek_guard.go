@@ -73,8 +73,11 @@ func (c *control) fetched(s *State, req *kmsg.OffsetFetchRequestGroup, topic str
 func (c *control) possibleSenders(s *State, member string) []string {
 	ids, client := []string{member}, &s.in.Client
 	add := func(who *identity, seen *connectionHistory) {
-		sameSidecar := seen.via == client.Via || len(seen.connections) == 0
-		if member == "" && who.clientID == client.ID && who.clientHost == client.Host && sameSidecar {
+		expected := seen.sender
+		if len(seen.connections) == 0 { // it has not been heard from since the failover
+			expected = sender{who.clientID, who.clientHost, client.Via}
+		}
+		if member == "" && expected == senderOf(client) {
 			ids = append(ids, who.id)
 		}
 	}
@@ -140,7 +143,8 @@ func (c *control) judgeCommit(s *State, seek *Seek, member string, p *kmsg.Offse
 			seek.Phase, seek.Since = Ignored, s.now.UnixMilli()
 		}
 		return seek.Phase == Ignored
-	case seek.Phase == Written && !recent && !c.Pauses.Has(seek.partition()) && !c.isAssigned(seek.partition()):
+	case seek.Phase == Written && !recent && !c.Pauses.Has(seek.partition()) && !c.isAssigned(seek.partition()) &&
+		c.group.machine().info().state == stable.String():
 		seek.Phase = Replaced // by a member that does not subscribe to the topic
 		return true
 	case guarded && !seek.isReader(member):
