@@ -197,7 +197,9 @@ func Assignment(b []byte) []TopicPartitions {
 	all, a := []TopicPartitions{}, kmsg.NewConsumerMemberAssignment()
 	if a.ReadFrom(b) == nil {
 		for _, t := range a.Topics {
-			all = append(all, TopicPartitions{t.Topic, t.Partitions})
+			if len(t.Partitions) > 0 { // kafka-python lists every subscribed topic
+				all = append(all, TopicPartitions{t.Topic, t.Partitions})
+			}
 		}
 	}
 	return all

@@ -300,6 +300,9 @@ func (r *Report) memberNote(m *group.MemberDescription) string {
 			who, assigned, r.formatSessionLeft(m))
 	}
 	text := who + " is assigned " + assigned
+	if r.Type == group.ClassicType && r.ProtocolType != "consumer" { // it is opaque, as for a Connect worker
+		text = who + " has its assignment"
+	}
 	if !m.LastSeen.IsZero() {
 		text += "; last heartbeat " + heard + " ago"
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // reported returns a report on a group of three members that has been stable for five minutes, with the change applied.
@@ -142,7 +143,14 @@ func TestGroupExplanations(t *testing.T) {
 			}
 		}, []string{"c at 10.0.0.1 repeatedly leaves and rejoins"}},
 		"more members than partitions": {func(r *Report, _ time.Time) { r.Members[2].Partitions = nil }, []string{"c at 10.0.0.1 is assigned no partitions", "1 member without partitions"}},
-		"no members":                   {func(r *Report, _ time.Time) { r.State, r.Members = "Empty", nil }, []string{"The group has had no members for 5 minutes"}},
+		"kafka-python lists topics without partitions": {func(r *Report, _ time.Time) {
+			empty := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "t"}}}
+			r.Members[2].Partitions = group.Assignment(empty.AppendTo(nil))
+		}, []string{"c at 10.0.0.1 is assigned no partitions", "1 member without partitions"}},
+		"workers have no partitions": {func(r *Report, _ time.Time) {
+			r.Type, r.ProtocolType, r.Members[2].Partitions = group.ClassicType, "connect", nil
+		}, []string{"healthy", "c at 10.0.0.1 has its assignment"}},
+		"no members": {func(r *Report, _ time.Time) { r.State, r.Members = "Empty", nil }, []string{"The group has had no members for 5 minutes"}},
 		"offsets only": {func(r *Report, _ time.Time) {
 			r.State, r.ProtocolType, r.Members, r.Offsets = "Empty", "", nil, make([]group.OffsetDescription, 2)
 		}, []string{"never had members: its consumers use manual partition assignment. It has committed offsets for 2 partitions"}},
