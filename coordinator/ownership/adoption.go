@@ -36,11 +36,11 @@ func classicMemberOf(req kmsg.Request) string {
 func (m *Machine) noteRelayedMember(id, member string) {
 	e := m.entryOf(id)
 	if e.move.relayed == nil {
-		e.move.relayed = map[string]bool{}
+		e.move.relayed = map[string]time.Time{}
 	}
 	e.move.relayedAt = m.now
 	if len(e.move.relayed) < maxRelayedMembers && len(member) <= maxImportedID {
-		e.move.relayed[member] = true
+		e.move.relayed[member] = m.now
 	}
 	m.advanceAt(e, later(e.move.polledAt.Add(watchInterval), m.now))
 }
@@ -60,9 +60,22 @@ func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 		e.move.allRelayedSince = time.Time{}
 	case e.move.allRelayedSince.IsZero():
 		e.move.allRelayedSince = m.now
-	case m.now.Sub(e.move.allRelayedSince) >= AdoptAfter && m.setOwner(e, Owner{Adopting, DirectMembers}):
+	case m.now.Sub(e.move.allRelayedSince) < AdoptAfter, e.move.hasSilentMember():
+	case m.setOwner(e, Owner{Adopting, DirectMembers}):
 		m.log(slog.LevelInfo, "all members connect through sidecars, adopting the group", e.id)
 	}
+}
+
+// hasSilentMember reports whether some member has not been heard from near the end of AdoptAfter, or since. If it has
+// died, an adoption would leave all partitions unread until its session expires.
+func (mv *migration) hasSilentMember() bool {
+	since := mv.allRelayedSince.Add(AdoptAfter - directMemberGrace)
+	for _, heardAt := range mv.relayed {
+		if heardAt.Before(since) {
+			return true
+		}
+	}
+	return false
 }
 
 // allMembersRelayed reports whether every member of a classic group is known to use a sidecar.
@@ -71,7 +84,7 @@ func (m *Machine) allMembersRelayed(e *entry, g *UpstreamGroup) bool {
 	for _, id := range g.MemberIDs {
 		current[id] = true
 	}
-	maps.DeleteFunc(mv.relayed, func(id string, _ bool) bool { return !current[id] })
+	maps.DeleteFunc(mv.relayed, func(id string, _ time.Time) bool { return !current[id] })
 	all := len(mv.relayed) == len(g.Members)
 	if all {
 		mv.directSince = time.Time{}

@@ -33,10 +33,10 @@ type migration struct {
 	failedAt time.Time
 
 	// For a group with the reason DirectMembers.
-	relayed         map[string]bool // the ids of the members that have come through the sidecars
-	relayedAt       time.Time       // when one last did
-	allRelayedSince time.Time       // since when all members have
-	directSince     time.Time       // since when some member has not
+	relayed         map[string]time.Time // by member id: when it last came through the sidecars
+	relayedAt       time.Time            // the latest of those
+	allRelayedSince time.Time            // since when all members have
+	directSince     time.Time            // since when some member has not
 }
 
 // setOwner records the next phase of a migration. It reports false if the disk is full.
