@@ -161,8 +161,12 @@ func emptyAssignment(req *kmsg.SyncGroupRequest, protocol string) kmsg.Response 
 func (rt *Router) joinSameGeneration(req *kmsg.JoinGroupRequest, from ownership.Phase) *kmsg.JoinGroupResponse {
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
 	known, draining := rt.draining[req.MemberID]
-	if !draining && from == ownership.Returning { // another sidecar has told it to rejoin
+	switch {
+	case draining, from == ownership.Upstream:
+	case from == ownership.Returning: // another sidecar has told it to rejoin
 		known.generation = rt.state().Info(req.Group).Generation
+	default: // it was about to rejoin anyway
+		known.generation = subscriptionWithPartitions(req).Generation
 	}
 	resp.Generation = max(1, known.generation)
 	resp.MemberID, resp.ProtocolType, resp.Protocol = req.MemberID, &req.ProtocolType, &req.Protocols[0].Name
@@ -170,15 +174,19 @@ func (rt *Router) joinSameGeneration(req *kmsg.JoinGroupRequest, from ownership.
 }
 
 // ownsPartitions reports whether a member joins while it owns partitions, as in cooperative rebalancing (KIP-429).
-func ownsPartitions(req *kmsg.JoinGroupRequest) bool {
+func ownsPartitions(req *kmsg.JoinGroupRequest) bool { return subscriptionWithPartitions(req) != nil }
+
+// subscriptionWithPartitions returns a consumer's first subscription that lists owned partitions, or nil. Its
+// generation is -1 before version 2 (KIP-792).
+func subscriptionWithPartitions(req *kmsg.JoinGroupRequest) *kmsg.ConsumerMemberMetadata {
 	if req.ProtocolType != "consumer" {
-		return false
+		return nil
 	}
 	for _, p := range req.Protocols {
 		subscription := kmsg.NewConsumerMemberMetadata()
 		if subscription.ReadFrom(p.Metadata) == nil && len(subscription.OwnedPartitions) > 0 {
-			return true
+			return &subscription
 		}
 	}
-	return false
+	return nil
 }

@@ -512,6 +512,28 @@ func TestEvictedMemberKeepsItsGeneration(t *testing.T) {
 	})
 }
 
+// So does a member whose join is its first request since an adoption began. Only its subscription has the generation.
+func TestMemberKeepsItsGenerationDuringAdoption(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
+		for c.generation < 3 {
+			c.join()
+		}
+		f.requestOwner("here", false)
+		again := joinOrders()
+		again.MemberID = c.memberID
+		owns := kmsg.ConsumerMemberMetadata{
+			Version:         2,
+			Topics:          []string{"orders"},
+			OwnedPartitions: []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: "orders", Partitions: []int32{0}}},
+			Generation:      c.generation,
+		}
+		again.Protocols[0].Metadata = owns.AppendTo(nil)
+		w.ExpectEqual(w.SubmitAndWait(again, time.Second), fmt.Sprintf("NONE generation %d", c.generation))
+	})
+}
+
 // A member that missed the handover may claim partitions with its local generation, which is higher than the
 // upstream's.
 func TestMemberThatMissesMigrationRevokesPartitions(t *testing.T) {
