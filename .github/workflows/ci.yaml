@@ -17,12 +17,13 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: "1.26" # the newest patch release; go.mod names the oldest
+          check-latest: true
       - run: go test ./...
       - run: .ci/lint
 
-  # .ci/run needs root and cgroup v1, which GitHub's own runners lack. Pull requests from forks must not get root on a
-  # self-hosted runner, so they run only the job above.
+  # .ci/run needs root and cgroup v1, which GitHub's own runners lack. Pull requests from forks run only the job above.
+  # A fork can edit this condition, so the repository must also require approval for their runs (CONTRIBUTING.md).
   full:
     if: github.event_name != 'pull_request' || github.event.pull_request.head.repo.full_name == github.repository
     runs-on: [self-hosted, debian-12]
@@ -33,6 +34,7 @@ jobs:
           fetch-depth: 0 # the upgrade tests build earlier releases
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: "1.26" # the newest patch release; go.mod names the oldest
+          check-latest: true
           cache: false # the runner keeps its own
       - run: bash .ci/run

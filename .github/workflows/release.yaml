@@ -22,7 +22,8 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: "1.26" # the newest patch release; go.mod names the oldest
+          check-latest: true
       - uses: azure/setup-helm@v4
       - uses: goreleaser/goreleaser-action@v6
         with:
