@@ -205,7 +205,8 @@ public class Driver {
           producer.beginTransaction();
           for (ConsumerRecord<String, String> r : records) producer.send(new ProducerRecord<>(to, r.key(), r.value()));
           Map<TopicPartition, OffsetAndMetadata> offsets = new HashMap<>();
-          for (TopicPartition tp : consumer.assignment()) offsets.put(tp, new OffsetAndMetadata(consumer.position(tp)));
+          // Not assignment(): with KIP-848, position() blocks on a partition that was revoked before it had one.
+          for (TopicPartition tp : records.partitions()) offsets.put(tp, new OffsetAndMetadata(consumer.position(tp)));
           producer.sendOffsetsToTransaction(offsets, consumer.groupMetadata());
           producer.commitTransaction();
           say("copied " + records.count());
