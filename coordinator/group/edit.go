@@ -281,14 +281,19 @@ func (e Editor) StampCluster(id, from, to string) {
 	})
 }
 
-// SetDeleteHook sets a function that is called before offsets of a group are deleted or expire. whole is true if the
-// group itself is deleted. The hook's records precede the tombstones.
-func (s *State) SetDeleteHook(hook func(now time.Time, e Editor, id string, whole bool)) {
-	s.deleteHook = hook
+// Deletion describes offsets that are about to be deleted.
+type Deletion struct {
+	Group   string
+	Whole   bool // the group itself is deleted
+	Expired bool // the cause is the retention period, not a request
 }
+
+// SetDeleteHook sets a function that is called before offsets of a group are deleted or expire. The hook's records
+// precede the tombstones.
+func (s *State) SetDeleteHook(hook func(time.Time, Editor, Deletion)) { s.deleteHook = hook }
 
 func (s *State) beforeDelete(g *group, whole bool) {
 	if s.deleteHook != nil {
-		s.deleteHook(s.now, Editor{s}, g.id, whole)
+		s.deleteHook(s.now, Editor{s}, Deletion{Group: g.id, Whole: whole, Expired: s.sweep.running})
 	}
 }

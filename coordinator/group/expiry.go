@@ -19,15 +19,20 @@ const lastUsedWritesPerRetention = 8
 
 // sweep is the progress of an incremental scan for expired offsets.
 type sweep struct {
-	groups *Walk    // the remaining groups; nil if no sweep is running
-	batch  []string // the next groups, sorted so that the result hardly depends on map order
+	groups  *Walk    // the remaining groups; nil if no sweep is running
+	batch   []string // the next groups, sorted so that the result hardly depends on map order
+	running bool     // a part of it is running now, so any deletion is an expiry
 	// Where to resume within the first group of the batch.
 	started   bool
 	topic     string
 	partition int32
 }
 
-func (*sweep) expire(s *State) { s.expireOffsets() }
+func (w *sweep) expire(s *State) {
+	w.running = true
+	s.expireOffsets()
+	w.running = false
+}
 
 // next returns the group to check next, without consuming it.
 func (w *sweep) next() (id string, ok bool) {
@@ -123,13 +128,9 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, finished 
 			continue
 		}
 		o, ok := decodeOffset(p.value)
-		from := o.committedAt
-		if base != -1 {
-			from = base
-		}
 		// Unlike Kafka: any use of the group counts, so offsets that are read but rarely committed do not expire.
 		if expired := o.expiresAt != -1 && now >= o.expiresAt ||
-			o.expiresAt == -1 && now-max(from, lastUsed) >= retention; ok && expired {
+			o.expiresAt == -1 && now-max(o.committedAt, base, lastUsed) >= retention; ok && expired {
 			keys = append(keys, appendOffsetKey(nil, g.id, t.name(), p.partition))
 		}
 	}

@@ -138,8 +138,8 @@ func (s *scriptRunner) directive(d *datadriven.TestData) string {
 		took(s.record(s.state.Edit(s.now, func(e Editor) { e.RemoveMembers(d.CmdArgs[0].Key, "others took over") })))
 		s.checkParked()
 	case "delete-hook":
-		s.state.SetDeleteHook(func(_ time.Time, e Editor, id string, whole bool) {
-			e.Put(OwnerRecord, id, fmt.Appendf(nil, "hook: whole=%v, %d items", whole, s.state.ItemCount(id)))
+		s.state.SetDeleteHook(func(_ time.Time, e Editor, d Deletion) {
+			e.Put(OwnerRecord, d.Group, fmt.Appendf(nil, "hook: whole=%v, %d items", d.Whole, s.state.ItemCount(d.Group)))
 		})
 	case "check-member":
 		for line := range strings.SplitSeq(d.Input, "\n") {

@@ -53,7 +53,7 @@ type State struct {
 	eventRecords      map[string][]byte
 	catalog           Catalog
 	snapshots         Snapshots // if nil, topics are identified only by id
-	deleteHook        func(now time.Time, e Editor, id string, whole bool)
+	deleteHook        func(time.Time, Editor, Deletion)
 	keyCount          int // number of keys that have a record
 	bytes             int // approximate memory used by records (size.go)
 

@@ -11,16 +11,19 @@ import (
 
 // beforeDelete is the State's delete hook. The import record outlives the group until the upstream cluster knows of
 // the deletion, so that the offsets are not imported again.
-func (m *Machine) beforeDelete(now time.Time, ed group.Editor, id string, whole bool) {
+func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion) {
 	m.now = now
-	record, at := decodeImport(m.state.Lookup(group.ImportRecord, id)), now.UnixMilli()
+	id, at := d.Group, now.UnixMilli()
+	record, exists := decodeImport(m.state.Lookup(group.ImportRecord, id)), m.state.Info(id).Exists
+	// Without a claim, others may be using the upstream offsets. If they are not, Kafka expires them by itself.
+	unclaimedExpiry := d.Expired && exists && m.isMirrored(id) && (m.entries[id] == nil || !m.entries[id].claim.isHeld())
 	switch {
-	case record.isReleased() || record.state == notImported:
-		if whole {
+	case record.isReleased(), record.state == notImported, unclaimedExpiry && record.state != deleting:
+		if d.Whole {
 			m.forgetImport(ed, id)
 		}
 		return
-	case whole && !m.state.Info(id).Exists: // a sweep of leftover records
+	case d.Whole && !exists: // a sweep of leftover records
 		return
 	case record.state != deleting || record.at < at:
 		m.putImport(ed, id, record.with(deleting, max(at, record.at+1)))
@@ -178,7 +181,7 @@ func (m *Machine) deleteOffsetsBefore(e *entry, topic string, until time.Time) {
 		return o.Topic != topic || o.CommittedAt > until.UnixMilli()
 	})
 	deleteOld := func(ed group.Editor) {
-		m.beforeDelete(m.now, ed, e.id, false)
+		m.beforeDelete(m.now, ed, group.Deletion{Group: e.id})
 		for _, o := range old {
 			ed.DeleteOffset(e.id, o.Partition)
 		}

@@ -58,14 +58,13 @@
 //
 //	State        Invariant                                     Next      When
 //	notImported  upstream has not been read                    imported  a join or commit, then a Read
-//	imported     the local offsets are the newest              deleting  offsets are deleted locally
+//	imported     the local offsets are the newest              deleting  offsets are deleted, or expire under a claim
 //	                                                           stale     the claim lapses, or others are found
 //	                                                           released  ReleaseAll has written them
 //	                                                           idle      unused for IdleAfter, or evicted
 //	partial      likewise, but some topics were not visible    as imported; a fetch in a new topic reads again
 //	deleting     likewise, but upstream may have deleted ones  imported  upstream has deleted them, or has -1
 //	stale        others may have committed higher offsets      imported  a Read; only higher offsets are taken
-//	                                                           released  others have had the group for IdleAfter
 //	released     the upstream offsets are the newest           imported  a Read; missing offsets are deleted
 //	idle         likewise, and kept from expiring              imported  the same, or every RefreshEvery
 //

@@ -250,8 +250,6 @@ func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action
 		}
 	case owner.Phase == Writing && m.lifecycle == running: // it has no offsets
 		return m.nextWriting(e)
-	case record.state == stale && info.Exists && m.isLeftToOthers(e): // or the expiry of its offsets would delete theirs
-		m.release(e, record, released)
 	case e.claim.isHeld() && (info.Exists || m.lifecycle == releasing || m.isDue(e, e.use.at.Add(unusedImportFor))):
 		return leaveAction(e)
 	case !info.Exists && record.state != notImported && m.lifecycle != releasing && m.Mode(e.id) != Passthrough:
@@ -273,17 +271,12 @@ func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool 
 		return true
 	case m.modeOf(e.id) == Off || record.state == notImported && e.obstacle.kind != denied:
 		return false
-	case m.isLeftToOthers(e):
+	case e.isBlocked() && m.now.Sub(e.use.at) >= IdleAfter: // others have it now
 		return false
 	case m.lifecycle == releasing:
 		return record.state == stale || e.sync.isBehind()
 	}
 	return record.state == stale || e.sync.isBehind() || m.state.Info(e.id).InUse
-}
-
-// isLeftToOthers reports whether others have a group upstream, and no client has used it locally for IdleAfter.
-func (m *Machine) isLeftToOthers(e *entry) bool {
-	return e.isBlocked() && m.now.Sub(e.use.at) >= IdleAfter
 }
 
 // forgetImport deletes the records of a group that no longer exists.

@@ -95,10 +95,11 @@ func (in *importer) isForeign(o group.Offset) bool {
 	return o.Offset >= 0 && !in.claimed && (!known || o.Offset > highest)
 }
 
-// outdatesDeletion reports whether others have committed for a group that was deleted before this activation.
+// outdatesDeletion reports whether others have committed for a deleted group. That counts only if the deletion may be
+// old: it is from before this activation, or was not mirrored until a handover.
 func (in *importer) outdatesDeletion(record importRecord) bool {
-	return record.at < in.m.startedAt.UnixMilli() && !in.m.state.Info(in.e.id).Exists &&
-		slices.ContainsFunc(in.result.Offsets, in.isForeign)
+	mayBeOld := record.at < in.m.startedAt.UnixMilli() || in.m.Mode(in.e.id) < MirrorOffsets
+	return mayBeOld && !in.m.state.Info(in.e.id).Exists && slices.ContainsFunc(in.result.Offsets, in.isForeign)
 }
 
 // replaces reports whether an upstream offset replaces the local one.
