@@ -199,14 +199,7 @@ func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision
 	case info.Controlled: // the upstream cluster would not keep it paused
 		return timeout(r.Body)
 	case as != StreamsProtocol || info.Members > 0 || m.whyOffsetsStayLocal(r.Group) != nil:
-		p := group.Problem{
-			Cause: "the group.id belongs to a consumer group",
-			Hint:  "choose another group.id, or stop the consumers and delete their group",
-		}
-		if as == StreamsProtocol && m.whyOffsetsStayLocal(r.Group) == nil { // it can continue an empty group
-			p.Cause = "the group.id is in use by consumers, or their sessions have not expired yet"
-			p.Hint = "stop them and wait until the group is empty, or choose another group.id"
-		}
+		p := m.whyIDIsTaken(r.Group, as)
 		return Decision{Verdict: Reject, Code: kerr.GroupIDNotFound.Code, Reason: group.RejectGroupType, Problem: p}
 	case owner.Transactional() && !m.hasCurrentCopies(m.entryOf(r.Group), m.ticket(r)): // the handover may be cancelled
 		return m.awaitOrTimeout(m.entryOf(r.Group), r)
@@ -303,4 +296,23 @@ func (m *Machine) PinUpstream(now time.Time, id string) bool {
 	m.now = now
 	owner := m.Owner(id)
 	return owner.Phase != Upstream || owner == StoredOwner(m.state, id) || m.setOwner(m.entryOf(id), owner)
+}
+
+// whyIDIsTaken explains why a share or streams member cannot use the id of a local group. Only a streams member can
+// take over the id and the offsets, once the group is empty.
+func (m *Machine) whyIDIsTaken(id string, as Reason) group.Problem {
+	if as != StreamsProtocol {
+		return group.Problem{
+			Cause: "the group.id belongs to a consumer group",
+			Hint:  "choose another group.id, or delete the consumer group if it is no longer needed",
+		}
+	}
+	if p := m.whyOffsetsStayLocal(id); p != nil {
+		p.Cause = "the group's offsets cannot move to the upstream cluster: " + p.Cause
+		return *p
+	}
+	return group.Problem{
+		Cause: "the group.id is in use by consumers, or their sessions have not expired yet",
+		Hint:  "stop them and wait until the group is empty, or choose another group.id",
+	}
 }

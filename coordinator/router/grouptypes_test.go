@@ -105,8 +105,8 @@ func TestHintForTakenGroupID(t *testing.T) {
 		hint      string
 	}{
 		{ownership.MirrorOffsets, coordinatortest.StreamsHeartbeat(), "wait until the group is empty"},
-		{ownership.MirrorOffsets, coordinatortest.ShareHeartbeat(), "delete their group"},
-		{ownership.Off, coordinatortest.StreamsHeartbeat(), "delete their group"},
+		{ownership.MirrorOffsets, coordinatortest.ShareHeartbeat(), "delete the consumer group"},
+		{ownership.Off, coordinatortest.StreamsHeartbeat(), "add g=mirror to --upstream-offsets"},
 	} {
 		withSidecar(t, ownership.Modes{Other: c.mode}, func(w *sidecar) {
 			w.ExpectEqual(w.SubmitAndWait(joinOrders(), 5*time.Second), "NONE generation 1")
