@@ -36,7 +36,8 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 	s.completeParkedJoin(c, old, fencedJoin)
 	s.completeParkedSync(old, syncError(old.sync.version, errFencedInstance))
 	s.timers.cancel(&old.sessionTimer)
-	if !c.hasSameSubscription(old, j.protocols) { // a leader may rejoin next, to get the rebalance that this needs
+	if !c.hasSameSubscription(old, j.protocols) {
+		// franz-go's leader then rejoins to force a rebalance. That join must not be taken for a reconnect.
 		m.resumedAfter = j.client.Session.started()
 	}
 	leader := c.leader

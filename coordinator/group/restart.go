@@ -30,7 +30,7 @@ func (s *State) SessionClosed(id Session) {
 
 // connectionHistory tracks the connections that a member has used since activation.
 type connectionHistory struct {
-	sender      sender // of the last request; a static member keeps its first identity, but this may change
+	sender      sender // of the last request; differs from identity once a static member has restarted elsewhere
 	connections []connectionUse
 }
 

@@ -144,7 +144,7 @@ func (c *control) judgeCommit(s *State, seek *Seek, member string, p *kmsg.Offse
 		}
 		return seek.Phase == Ignored
 	case seek.Phase == Written && !recent && !c.Pauses.Has(seek.partition()) && !c.isAssigned(seek.partition()) &&
-		c.group.machine().info().state == stable.String():
+		c.group.machine().info().state == stable.String(): // during a rebalance, it may be about to get an owner
 		seek.Phase = Replaced // by a member that does not subscribe to the topic
 		return true
 	case guarded && !seek.isReader(member):

@@ -60,14 +60,15 @@ func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 		e.move.allRelayedSince = time.Time{}
 	case e.move.allRelayedSince.IsZero():
 		e.move.allRelayedSince = m.now
-	case m.now.Sub(e.move.allRelayedSince) < AdoptAfter, e.move.hasSilentMember():
-	case m.setOwner(e, Owner{Adopting, DirectMembers}):
-		m.log(slog.LevelInfo, "all members connect through sidecars, adopting the group", e.id)
+	case m.now.Sub(e.move.allRelayedSince) >= AdoptAfter && !e.move.hasSilentMember():
+		if m.setOwner(e, Owner{Adopting, DirectMembers}) {
+			m.log(slog.LevelInfo, "all members connect through sidecars, adopting the group", e.id)
+		}
 	}
 }
 
-// hasSilentMember reports whether some member has not been heard from near the end of AdoptAfter, or since. If it has
-// died, an adoption would leave all partitions unread until its session expires.
+// hasSilentMember reports whether some member's last request predates the final 5 s of the AdoptAfter wait. If it has
+// died, an adoption would leave all partitions unread until its session expires. One that dies later still does that.
 func (mv *migration) hasSilentMember() bool {
 	since := mv.allRelayedSince.Add(AdoptAfter - directMemberGrace)
 	for _, heardAt := range mv.relayed {

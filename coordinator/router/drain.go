@@ -162,10 +162,9 @@ func (rt *Router) joinSameGeneration(req *kmsg.JoinGroupRequest, from ownership.
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
 	known, draining := rt.draining[req.MemberID]
 	switch {
-	case draining, from == ownership.Upstream:
-	case from == ownership.Returning: // another sidecar has told it to rejoin
+	case !draining && from == ownership.Returning: // another sidecar has told it to rejoin
 		known.generation = rt.state().Info(req.Group).Generation
-	default: // it was about to rejoin anyway
+	case !draining && from != ownership.Upstream: // this is its first request since the adoption began
 		known.generation = subscriptionWithPartitions(req).Generation
 	}
 	resp.Generation = max(1, known.generation)
