@@ -229,7 +229,10 @@ func TestInvalidRequestsGetKafkasErrorCodes(t *testing.T) {
 	find.Version, find.CoordinatorType, find.CoordinatorKey = 2, 9, "x"
 	long, longer := strings.Repeat("g", 249), strings.Repeat("g", 32767)
 
-	waitServesGroups(t, k.Addrs(), name, 30*time.Second) // Kafka first has to create __consumer_offsets
+	check(t, lab.Eventually(30*time.Second, func() error { // Kafka first has to create __consumer_offsets
+		group := fmt.Sprint("warm-", time.Now().UnixNano()) // a failed attempt may leave a member that delays the next
+		return exerciseGroup(dialRaw(t, k.Addrs()), group, name)
+	}))
 	// Get a member id of the group "other" from each side.
 	joinOtherGroup := func(addr string) string {
 		resp, err := dialRaw(t, addr).roundTrip(join("other", 10000, 10000), 10*time.Second)
@@ -399,19 +402,10 @@ func TestGroupsAreServedWhileUpstreamIsDown(t *testing.T) {
 	restoreBrokers(t, k)
 	for _, s := range []*lab.Sidecar{s, fresh} {
 		start := time.Now()
-		waitServesGroups(t, s.Addr(), name, 15*time.Second)
+		check(t, lab.Eventually(15*time.Second, func() error { return exerciseGroup(dialRaw(t, s.Addr()), "after", name) }))
 		t.Logf("group requests succeeded %s after the upstream cluster came back", time.Since(start))
 		produce(t, s.Addr(), name, 0, 10)
 	}
-}
-
-// waitServesGroups waits until exerciseGroup succeeds. Each attempt uses a new group, because a failed one may leave a
-// member behind that delays the next.
-func waitServesGroups(t *testing.T, addr, topic string, timeout time.Duration) {
-	t.Helper()
-	check(t, lab.Eventually(timeout, func() error {
-		return exerciseGroup(dialRaw(t, addr), fmt.Sprint("attempt-", time.Now().UnixNano()), topic)
-	}))
 }
 
 // The sidecar logs the address, keeps running and does not reconnect in a tight loop.

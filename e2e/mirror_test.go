@@ -293,7 +293,8 @@ func TestNewGroupWaitsForUnavailableUpstream(t *testing.T) {
 		}
 		fetched <- err
 	}()
-	for start := time.Now(); time.Since(start) < 400*time.Millisecond; { // well within the fetch's --commit-timeout
+	// At most 20 rounds, and fewer on a slow machine, where they would outlast the fetch's --commit-timeout.
+	for n, start := 0, time.Now(); n < 3 || n < 20 && time.Since(start) < 700*time.Millisecond; n++ {
 		checkCommitters(t, 5*time.Second, known...)
 	}
 	resumeBroker()

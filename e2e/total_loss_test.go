@@ -92,7 +92,7 @@ func checkOffsetInRange(t *testing.T, s *lab.Sidecar, cm *committer, lowest int6
 }
 
 // All sidecars and their disks are lost, and new ones start at other addresses. A group resumes without operator
-// action: exactly where it was after SIGTERM, and at most one --mirror-every earlier after a kill.
+// action: exactly where it was after SIGTERM, and from the last mirrored offset after a kill.
 func TestGroupsResumeAfterTotalLoss(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	upstream := newAdmin(t, k.Addrs())

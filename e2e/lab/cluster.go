@@ -188,17 +188,17 @@ func (c *Cluster) WaitSettled(within time.Duration, voters int) error {
 	})
 }
 
-// checkFollows returns an error unless s sees the member id as the active sidecar of the cluster that id has described,
-// and knows that it is a voter if id says so.
-func (s *Sidecar) checkFollows(id string, described Members) error {
+// checkFollows returns an error unless s agrees with the active sidecar, whose id and view are given, on who is active,
+// on the cluster id, and on s being a voter.
+func (s *Sidecar) checkFollows(id string, activeView Members) error {
 	m, err := s.Members()
 	if err != nil {
 		return err
 	}
-	clusterID := described.ClusterID
+	clusterID := activeView.ClusterID
 	for _, o := range m.Members {
 		isItsVoter := func(d Member) bool { return d.ID == o.ID && d.Role == "voter" }
-		if o.Self && o.Role != "voter" && slices.ContainsFunc(described.Members, isItsVoter) {
+		if o.Self && o.Role != "voter" && slices.ContainsFunc(activeView.Members, isItsVoter) {
 			return fmt.Errorf("does not know yet that it is a voter: %s", m.Summary)
 		}
 	}
