@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"os/exec"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -130,4 +132,24 @@ func TestClientsFailFastWhenKIP848IsDisabled(t *testing.T) {
 		check(t, err)
 		checkContains(t, recentOutput(g.a), map[string]string{"java": "Set group.protocol=classic", "librdkafka": "API version not supported"}[c.name])
 	})
+}
+
+// A failover resends a relayed join whose response was lost. Kafka alone would reject a static member's second join with
+// an error that is fatal to clients.
+func TestRelayedStaticJoinCanBeRepeated(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, "--upstream-offsets", "passthrough")
+	topic := createTopic(t, k, "repeated-join", 1)
+	seedOffset(t, newAdmin(t, k.Addrs()), topic, 0, "repeated-join-first") // creates __consumer_offsets
+	join := func(member string) error {
+		req := joiningHeartbeat("repeated-join", member, topic)
+		req.InstanceID = new("pod-0")
+		_, err := sendConsumerHeartbeat(t, s.Addr(), req)
+		return err
+	}
+	waitFor(t, func() error { return join("one") })
+	check(t, join("one"))
+	if err := join("two"); !errors.Is(err, kerr.UnreleasedInstanceID) {
+		t.Errorf("another member with the same instance id got %v, want UNRELEASED_INSTANCE_ID", err)
+	}
 }

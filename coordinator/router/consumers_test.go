@@ -8,10 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -576,5 +578,21 @@ func TestKIP848GroupIsReported(t *testing.T) {
 		explained("Assigning", "It is waiting for")
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("b", 3), time.Second), "NONE epoch 4 [0 1 2]")
 		explained("Stable", "is assigned orders 0-2")
+	})
+}
+
+// The upstream coordinator sends an assignment only once, so a paused sidecar must not fetch it and then drop it.
+func TestHeartbeatIsNotRelayedOnceAnotherSidecarMayBeActive(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Upstream.WithLock(func() { w.Upstream.KIP848 = true })
+		synctest.Wait()
+		w.Log.HoldBarriers = true // no read barrier completes
+		late := w.Session(100).Submit(coordinatortest.ConsumerHeartbeat("one", 0))
+		time.Sleep(500 * time.Millisecond)
+		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		late.Expect(t, coordinator.ErrInactive.Error())
+		if got := w.Upstream.Count("relayed"); got != 0 {
+			t.Errorf("%d requests were relayed", got)
+		}
 	})
 }

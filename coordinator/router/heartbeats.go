@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
@@ -17,6 +18,9 @@ import (
 
 // maxConsumerMembers limits the tracked members. Evicting one only costs it a full heartbeat.
 const maxConsumerMembers = 1 << 14
+
+// staticLeaveEpoch is the epoch with which a static member leaves and keeps its partitions reserved (KIP-848).
+const staticLeaveEpoch = -2
 
 type assignment = kmsg.ConsumerGroupHeartbeatResponseAssignment
 
@@ -82,6 +86,20 @@ func (rt *Router) relayHeartbeat(r *queue.Request, req *kmsg.ConsumerGroupHeartb
 		m.repeatAssignment(req, resp)
 	}
 	rt.relayAs(r, req.Group, relaying{verdict: ownership.Relay, rewrite: rt.rejoinRewrite(req), then: then})
+}
+
+// repeatStaticJoin handles a join that the upstream cluster has rejected with UNRELEASED_INSTANCE_ID, which is fatal to
+// clients. Kafka also does that if the member itself has the instance id, as when a failover resends its join. So the
+// member leaves temporarily, which Kafka refuses to any other, and joins again.
+func repeatStaticJoin(send func(kmsg.Request) (kmsg.Response, error), join *kmsg.ConsumerGroupHeartbeatRequest,
+	rejection kmsg.Response) (kmsg.Response, error) {
+	leave := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+	leave.Version, leave.Group, leave.MemberID = join.Version, join.Group, join.MemberID
+	leave.InstanceID, leave.MemberEpoch = join.InstanceID, staticLeaveEpoch
+	if left, err := send(leave); err != nil || api.FirstError(left) != 0 {
+		return rejection, err
+	}
+	return send(join)
 }
 
 // demandFullHeartbeat fails a heartbeat with a retriable error, after which clients send all fields again.

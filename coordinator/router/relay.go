@@ -97,26 +97,14 @@ func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
 // exchange does the part of relaying that must not block the event loop.
 func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string, how *relaying, out *relayed) {
 	// A write without the placeholder is sent only while no other sidecar can be active. Otherwise that sidecar could
-	// have answered the client's retry, and the write could land in the client's next transaction.
-	unfenced := api.TraitsOf(how.body).WritesOffsets && how.claim == ownership.Claim{}
-	for retried := false; ; {
-		var sendBy time.Time
-		if unfenced {
-			if sendBy, out.err = rt.loop.LeadsUntil(ctx, term); out.err != nil {
-				return
-			}
-		}
-		out.response, out.err = rt.upstream.Relay(ctx, clientID, id, how.body, sendBy)
-		if out.err == nil && !retried && api.HasError(out.response, kerr.NotCoordinator.Code) {
-			retried = true
-			rt.upstream.Forget(id)
-			continue
-		}
-		// If sendBy passed first, as after a pause, nothing was sent. Confirm leadership again.
-		missedSendBy := unfenced && errors.Is(out.err, os.ErrDeadlineExceeded) && ctx.Err() == nil
-		if !missedSendBy {
-			break
-		}
+	// have answered the client's retry, and the write could land in the client's next transaction. A late KIP-848
+	// heartbeat could likewise fetch an assignment that the other sidecar never sees.
+	beat, isHeartbeat := how.body.(*kmsg.ConsumerGroupHeartbeatRequest)
+	unfenced := isHeartbeat || api.TraitsOf(how.body).WritesOffsets && how.claim == ownership.Claim{}
+	send := func(req kmsg.Request) (kmsg.Response, error) { return rt.send(ctx, term, clientID, id, req, unfenced) }
+	out.response, out.err = send(how.body)
+	if isHeartbeat && out.err == nil && api.HasError(out.response, kerr.UnreleasedInstanceID.Code) {
+		out.response, out.err = repeatStaticJoin(send, beat, out.response)
 	}
 	if out.err != nil {
 		return
@@ -130,6 +118,29 @@ func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string
 	if joins, _ := api.Joins(how.body); joins && mayBeClaimed {
 		if g, err := rt.mirror.Describe(ctx, id); err == nil {
 			out.group = &g
+		}
+	}
+}
+
+// send relays one request. If unfenced is true, it does so only while this sidecar is certain to be active.
+func (rt *Router) send(ctx context.Context, term uint64, clientID, id string, req kmsg.Request,
+	unfenced bool) (resp kmsg.Response, err error) {
+	for retried := false; ; {
+		var sendBy time.Time
+		if unfenced {
+			if sendBy, err = rt.loop.LeadsUntil(ctx, term); err != nil {
+				return nil, err
+			}
+		}
+		resp, err = rt.upstream.Relay(ctx, clientID, id, req, sendBy)
+		if err == nil && !retried && api.HasError(resp, kerr.NotCoordinator.Code) {
+			retried = true
+			rt.upstream.Forget(id)
+			continue
+		}
+		// If sendBy passed first, as after a pause, nothing was sent. Confirm leadership again.
+		if missedSendBy := unfenced && errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() == nil; !missedSendBy {
+			return resp, err
 		}
 	}
 }
