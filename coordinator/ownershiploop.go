@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -124,6 +125,7 @@ func (l mirrorLoop) Barrier(term uint64) error { return l.c.changeState(term, ni
 
 func (l mirrorLoop) Commits(id string) ([]group.Commit, error) {
 	history, err := lag.ReadCommitHistory(l.c.log, id)
+	slices.Reverse(history.Commits) // to oldest first
 	return history.Commits, err
 }
 

@@ -89,6 +89,25 @@ func TestRewindAfterCrashIsKept(t *testing.T) {
 	})
 }
 
+// The consumer merely repeats its last commit from before the crash, which is not the first one in the history.
+func TestRepeatedCommitAfterCrashYieldsToOtherClientsOffsets(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		for _, offset := range []int64{1, 500} {
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", offset), time.Second), "NONE")
+			time.Sleep(time.Minute)
+		}
+		w.Crash(time.Hour, func() {
+			w.Upstream.MustRequest(t, commit("orders", 900))
+			w.Upstream.WithLock(func() { w.Upstream.Down = true })
+		})
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), 3*time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
+		time.Sleep(2 * time.Minute)
+		w.ExpectUpstreamOffset(900)
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "900")
+	})
+}
+
 func TestDeletionBeforeCrashKeepsOtherClientsOffsets(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")

@@ -55,6 +55,12 @@ type claim struct {
 
 func (c *claim) isHeld() bool { return c.phase == held }
 
+// hasFreshClaim reports whether a group's claim is held and cannot have lapsed unnoticed, as while a machine sleeps.
+func (m *Machine) hasFreshClaim(id string) bool {
+	e := m.entries[id]
+	return e != nil && e.claim.isHeld() && m.elapsed(e.claim.exclusiveAt) < ClaimSession
+}
+
 // canTakeOver reports whether a Join would replace this activation's own placeholder, at once and without a gap.
 func (c *claim) canTakeOver() bool { return c.leftover && c.joined }
 

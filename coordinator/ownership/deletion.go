@@ -16,7 +16,7 @@ func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion)
 	id, at := d.Group, now.UnixMilli()
 	record, exists := decodeImport(m.state.Lookup(group.ImportRecord, id)), m.state.Info(id).Exists
 	// Without a claim, others may be using the upstream offsets. If they are not, Kafka expires them by itself.
-	unclaimedExpiry := d.Expired && exists && m.isMirrored(id) && (m.entries[id] == nil || !m.entries[id].claim.isHeld())
+	unclaimedExpiry := d.Expired && exists && m.isMirrored(id) && !m.hasFreshClaim(id)
 	switch {
 	case record.isReleased(), record.state == notImported, unclaimedExpiry && record.state != deleting:
 		if d.Whole {
