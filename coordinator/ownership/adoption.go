@@ -68,7 +68,7 @@ func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 }
 
 // hasSilentMember reports whether some member's last request predates the final 5 s of the AdoptAfter wait. If it has
-// died, an adoption would leave all partitions unread until its session expires. One that dies later still does that.
+// died, an adoption would leave all partitions unread until its session expires. A later death goes unnoticed.
 func (mv *migration) hasSilentMember() bool {
 	since := mv.allRelayedSince.Add(AdoptAfter - directMemberGrace)
 	for _, heardAt := range mv.relayed {

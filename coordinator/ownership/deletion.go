@@ -14,16 +14,18 @@ import (
 func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion) {
 	m.now = now
 	id, at := d.Group, now.UnixMilli()
-	record, exists := decodeImport(m.state.Lookup(group.ImportRecord, id)), m.state.Info(id).Exists
+	record, info := decodeImport(m.state.Lookup(group.ImportRecord, id)), m.state.Info(id)
 	// Without a claim, others may be using the upstream offsets. If they are not, Kafka expires them by itself.
-	unclaimedExpiry := d.Expired && exists && m.isMirrored(id) && !m.hasFreshClaim(id)
+	unclaimedExpiry := d.Expired && info.Exists && !info.InUse && m.isMirrored(id) && !m.hasFreshClaim(id)
 	switch {
-	case record.isReleased(), record.state == notImported, unclaimedExpiry && record.state != deleting:
+	case unclaimedExpiry && record.state == deleting: // the earlier deletion keeps its time
+		return
+	case unclaimedExpiry, record.isReleased(), record.state == notImported:
 		if d.Whole {
 			m.forgetImport(ed, id)
 		}
 		return
-	case d.Whole && !exists: // a sweep of leftover records
+	case d.Whole && !info.Exists: // a sweep of leftover records
 		return
 	case record.state != deleting || record.at < at:
 		m.putImport(ed, id, record.with(deleting, max(at, record.at+1)))

@@ -1,6 +1,7 @@
 package ownership
 
 import (
+	"cmp"
 	"log/slog"
 	"time"
 
@@ -308,7 +309,8 @@ func (m *Machine) whyIDIsTaken(id string, as Reason) group.Problem {
 		}
 	}
 	if p := m.whyOffsetsStayLocal(id); p != nil {
-		p.Cause = "the group's offsets cannot move to the upstream cluster: " + p.Cause
+		p.Cause = "the group's offsets cannot migrate to the upstream cluster: " + p.Cause
+		p.Hint = cmp.Or(p.Hint, "choose another group.id")
 		return *p
 	}
 	return group.Problem{
