@@ -195,8 +195,11 @@ func (l routerLoop) LeadsUntil(ctx context.Context, term uint64) (time.Time, err
 			if err == nil && l.c.config.ElectionTimeout > 0 {
 				return began.Add(l.c.config.ElectionTimeout), nil
 			}
-			if err == nil || errors.Is(err, replicate.ErrNotLeader) {
-				return time.Time{}, err
+			if err == nil {
+				return time.Time{}, nil
+			}
+			if errors.Is(err, replicate.ErrNotLeader) {
+				return time.Time{}, ErrInactive
 			}
 		case <-ctx.Done():
 		}

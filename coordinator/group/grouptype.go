@@ -64,8 +64,8 @@ type offsetPolicy interface {
 	subscribesTo(topic string) bool
 	// subscription iterates over the topics that members are known to consume, possibly with duplicates.
 	subscription() iter.Seq[string]
-	// retention returns when the retention period of earlier commits starts, in Unix milliseconds, or -1 if it starts
-	// at each commit. expire is false if no offset may expire in the group's current state.
+	// retention returns the earliest start of an offset's retention period, in Unix milliseconds, or -1 if only its
+	// commit time counts. expire is false if no offset may expire in the group's current state.
 	retention() (from int64, expire bool)
 	// topicName returns the name for a topic id, if the group stores it.
 	topicName(id [16]byte) (string, bool)

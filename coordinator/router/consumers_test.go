@@ -589,8 +589,8 @@ func TestHeartbeatIsNotRelayedOnceAnotherSidecarMayBeActive(t *testing.T) {
 		w.Log.HoldBarriers = true // no read barrier completes
 		late := w.Session(100).Submit(coordinatortest.ConsumerHeartbeat("one", 0))
 		time.Sleep(500 * time.Millisecond)
-		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		late.Expect(t, coordinator.ErrInactive.Error())
+		w.Log.FinishBarrier(replicate.ErrNotLeader)
+		late.Expect(t, coordinator.ErrInactive.Error()) // so the proxy resends it, and the client sees no error
 		if got := w.Upstream.Count("relayed"); got != 0 {
 			t.Errorf("%d requests were relayed", got)
 		}

@@ -89,17 +89,24 @@ func (rt *Router) relayHeartbeat(r *queue.Request, req *kmsg.ConsumerGroupHeartb
 }
 
 // repeatStaticJoin handles a join that the upstream cluster has rejected with UNRELEASED_INSTANCE_ID, which is fatal to
-// clients. Kafka also does that if the member itself has the instance id, as when a failover resends its join. So the
-// member leaves temporarily, which Kafka refuses to any other, and joins again.
+// clients. Kafka returns it even if the instance id belongs to the same member, as when a failover resends the join.
+// So this sends a temporary leave, which succeeds only for that member, and joins again.
 func repeatStaticJoin(send func(kmsg.Request) (kmsg.Response, error), join *kmsg.ConsumerGroupHeartbeatRequest,
 	rejection kmsg.Response) (kmsg.Response, error) {
 	leave := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	leave.Version, leave.Group, leave.MemberID = join.Version, join.Group, join.MemberID
 	leave.InstanceID, leave.MemberEpoch = join.InstanceID, staticLeaveEpoch
-	if left, err := send(leave); err != nil || api.FirstError(left) != 0 {
-		return rejection, err
+	left, err := send(leave)
+	if err != nil {
+		return nil, err
 	}
-	return send(join)
+	switch err := kerr.ErrorForCode(api.FirstError(left)); {
+	case err == nil:
+		return send(join)
+	case kerr.IsRetriable(err):
+		return left, nil
+	}
+	return rejection, nil
 }
 
 // demandFullHeartbeat fails a heartbeat with a retriable error, after which clients send all fields again.

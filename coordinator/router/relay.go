@@ -100,8 +100,10 @@ func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string
 	// have answered the client's retry, and the write could land in the client's next transaction. A late KIP-848
 	// heartbeat could likewise fetch an assignment that the other sidecar never sees.
 	beat, isHeartbeat := how.body.(*kmsg.ConsumerGroupHeartbeatRequest)
-	unfenced := isHeartbeat || api.TraitsOf(how.body).WritesOffsets && how.claim == ownership.Claim{}
-	send := func(req kmsg.Request) (kmsg.Response, error) { return rt.send(ctx, term, clientID, id, req, unfenced) }
+	onlyIfActive := isHeartbeat || api.TraitsOf(how.body).WritesOffsets && how.claim == ownership.Claim{}
+	send := func(req kmsg.Request) (kmsg.Response, error) {
+		return rt.send(ctx, term, clientID, id, req, onlyIfActive)
+	}
 	out.response, out.err = send(how.body)
 	if isHeartbeat && out.err == nil && api.HasError(out.response, kerr.UnreleasedInstanceID.Code) {
 		out.response, out.err = repeatStaticJoin(send, beat, out.response)
@@ -122,12 +124,12 @@ func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string
 	}
 }
 
-// send relays one request. If unfenced is true, it does so only while this sidecar is certain to be active.
+// send relays one request. With onlyIfActive, it first makes sure that no other sidecar can be active.
 func (rt *Router) send(ctx context.Context, term uint64, clientID, id string, req kmsg.Request,
-	unfenced bool) (resp kmsg.Response, err error) {
+	onlyIfActive bool) (resp kmsg.Response, err error) {
 	for retried := false; ; {
 		var sendBy time.Time
-		if unfenced {
+		if onlyIfActive {
 			if sendBy, err = rt.loop.LeadsUntil(ctx, term); err != nil {
 				return nil, err
 			}
@@ -139,7 +141,8 @@ func (rt *Router) send(ctx context.Context, term uint64, clientID, id string, re
 			continue
 		}
 		// If sendBy passed first, as after a pause, nothing was sent. Confirm leadership again.
-		if missedSendBy := unfenced && errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() == nil; !missedSendBy {
+		missedSendBy := onlyIfActive && errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() == nil
+		if !missedSendBy {
 			return resp, err
 		}
 	}
@@ -149,6 +152,9 @@ func (rt *Router) send(ctx context.Context, term uint64, clientID, id string, re
 func (rt *Router) finishRelay(r *queue.Request, id string, how *relaying, out *relayed) {
 	commitsAsMember := how.verdict == ownership.RelayOffsets && api.TraitsOf(r.Body).Commits
 	switch {
+	case errors.Is(out.err, queue.ErrInactive): // the proxy resends it to the next active sidecar
+		r.Done(nil, queue.ErrInactive)
+		return
 	case errors.Is(out.err, kerr.UnsupportedVersion):
 		rt.loop.Fail(r, kerr.UnsupportedVersion.Code)
 		return

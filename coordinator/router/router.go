@@ -34,6 +34,7 @@ type Loop interface {
 	// Term returns the term of the activation, or 0 if it has ended.
 	Term() uint64
 	// LeadsUntil confirms that this sidecar is active in term, and returns until when no other can be.
+	// It returns queue.ErrInactive if the term has ended.
 	LeadsUntil(ctx context.Context, term uint64) (time.Time, error)
 
 	// Step executes a request locally.
