@@ -300,7 +300,7 @@ func (m *Machine) PinUpstream(now time.Time, id string) bool {
 }
 
 // whyIDIsTaken explains why a share or streams member cannot use the id of a local group. Only a streams member can
-// take over the id and the offsets, once the group is empty.
+// keep the id and the offsets, once the group is empty.
 func (m *Machine) whyIDIsTaken(id string, as Reason) group.Problem {
 	if as != StreamsProtocol {
 		return group.Problem{
