@@ -110,7 +110,7 @@ type member struct {
 	join, sync   parkedRequest // requests waiting for a response
 	awaitsSync   bool          // has not synced in this generation
 	sessionTimer timer
-	resumedAfter int64      // the sidecar start for which it has used its one rejoin without a rebalance (resume.go)
+	noResumeFor  int64      // the sidecar start after which its next rejoin must cause a rebalance (resume.go)
 	successor    *successor // waits for this member's session to expire; only in a Stable group
 	connectionHistory
 	consumerActivity

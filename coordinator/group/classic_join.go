@@ -185,7 +185,7 @@ func (s *State) rejoin(c *classicGroup, m *member, j *joinRequest) {
 	m.recordRequest(s)
 	switch {
 	case j.MemberID != "" && s.mayResume(c, m, j):
-		m.resumedAfter = j.client.Session.started()
+		m.noResumeFor = j.client.Session.started()
 		s.resetSession(m)
 		s.respondJoin(j.call, s.joinResponse(c, m, j.Version))
 	case c.state == stable && c.leader == m.id && j.MemberID != "":

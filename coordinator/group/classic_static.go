@@ -38,7 +38,7 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 	s.timers.cancel(&old.sessionTimer)
 	if !c.hasSameSubscription(old, j.protocols) {
 		// franz-go's leader then rejoins to force a rebalance. That join must not be taken for a reconnect.
-		m.resumedAfter = j.client.Session.started()
+		m.noResumeFor = j.client.Session.started()
 	}
 	leader := c.leader
 	c.replace(old, m)

@@ -294,6 +294,6 @@ func (s *State) SetDeleteHook(hook func(time.Time, Editor, Deletion)) { s.delete
 
 func (s *State) beforeDelete(g *group, whole bool) {
 	if s.deleteHook != nil {
-		s.deleteHook(s.now, Editor{s}, Deletion{Group: g.id, Whole: whole, Expired: s.sweep.running})
+		s.deleteHook(s.now, Editor{s}, Deletion{Group: g.id, Whole: whole, Expired: s.sweep.expiring})
 	}
 }

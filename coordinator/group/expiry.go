@@ -19,9 +19,9 @@ const lastUsedWritesPerRetention = 8
 
 // sweep is the progress of an incremental scan for expired offsets.
 type sweep struct {
-	groups  *Walk    // the remaining groups; nil if no sweep is running
-	batch   []string // the next groups, sorted so that the result hardly depends on map order
-	running bool     // a part of it is running now, so any deletion is an expiry
+	groups   *Walk    // the remaining groups; nil if no sweep is running
+	batch    []string // the next groups, sorted so that the result hardly depends on map order
+	expiring bool     // expireOffsets is executing, so any deletion is an expiry
 	// Where to resume within the first group of the batch.
 	started   bool
 	topic     string
@@ -29,9 +29,9 @@ type sweep struct {
 }
 
 func (w *sweep) expire(s *State) {
-	w.running = true
+	w.expiring = true
 	s.expireOffsets()
-	w.running = false
+	w.expiring = false
 }
 
 // next returns the group to check next, without consuming it.
@@ -129,7 +129,7 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, finished 
 		}
 		o, ok := decodeOffset(p.value)
 		// Unlike Kafka: any use of the group counts, so offsets that are read but rarely committed do not expire.
-		// So does a commit or import after the group became empty.
+		// A commit or import after the group became empty also restarts the retention period.
 		if expired := o.expiresAt != -1 && now >= o.expiresAt ||
 			o.expiresAt == -1 && now-max(o.committedAt, base, lastUsed) >= retention; ok && expired {
 			keys = append(keys, appendOffsetKey(nil, g.id, t.name(), p.partition))

@@ -34,7 +34,7 @@ type connectionHistory struct {
 	connections []connectionUse
 }
 
-// sender is a client's ID, Host and Via.
+// sender identifies where a request came from: the client id, the client's host and the sidecar that received it.
 type sender struct{ clientID, host, via string }
 
 func senderOf(c *Client) sender { return sender{c.ID, c.Host, c.Via} }

@@ -60,7 +60,7 @@ func (c *classicGroup) unchangedSinceRestart(s *State) bool {
 // mayResume reports whether a join follows a restart of its sidecar and changes nothing about m.
 func (s *State) mayResume(c *classicGroup, m *member, j *joinRequest) bool {
 	started := j.client.Session.started()
-	if !c.unchangedSinceRestart(s) || started == m.resumedAfter ||
+	if !c.unchangedSinceRestart(s) || started == m.noResumeFor ||
 		s.now.Sub(time.UnixMilli(started)).Abs() > m.sessionTimeout {
 		return false
 	}

@@ -67,8 +67,9 @@ func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 	}
 }
 
-// hasSilentMember reports whether some member's last request predates the final 5 s of the AdoptAfter wait. If it has
-// died, an adoption would leave all partitions unread until its session expires. A later death goes unnoticed.
+// hasSilentMember reports whether some member has sent nothing since directMemberGrace before the adoption became due.
+// That member may be dead, and adopting would leave all partitions unread until its session expires. A member that dies
+// after that point is not detected.
 func (mv *migration) hasSilentMember() bool {
 	since := mv.allRelayedSince.Add(AdoptAfter - directMemberGrace)
 	for _, heardAt := range mv.relayed {

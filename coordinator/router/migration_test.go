@@ -512,7 +512,7 @@ func TestEvictedMemberKeepsItsGeneration(t *testing.T) {
 	})
 }
 
-// So does a member whose join is its first request since an adoption began. Only its subscription has the generation.
+// A member keeps its generation if its first request during an adoption is a join. Its subscription has it (KIP-792).
 func TestMemberKeepsItsGenerationDuringAdoption(t *testing.T) {
 	withSidecar(t, passthrough, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
