@@ -54,6 +54,9 @@ func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 	if join, joins := req.(*kmsg.JoinGroupRequest); joins {
 		return c.join(ctx, join)
 	}
+	if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && len(fetch.Topics) > 0 {
+		req = withDummyTopicIDs(fetch)
+	}
 	response, err := c.groupClients.get().Request(ctx, req)
 	if groups := api.GroupsOf(req); errors.Is(err, errTruncated) && len(groups) > 0 {
 		// kgo returns the same error if it could not decode its own FindCoordinator response.
@@ -62,6 +65,20 @@ func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 		}
 	}
 	return response, err
+}
+
+// withDummyTopicIDs keeps kgo from looking up the ids of a request's topics. Concurrent requests would each download
+// the topics' metadata, although the version in groupVersions has no ids.
+func withDummyTopicIDs(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchRequest {
+	group := kmsg.NewOffsetFetchRequestGroup()
+	group.Group = req.Group
+	for _, t := range req.Topics {
+		group.Topics = append(group.Topics,
+			kmsg.OffsetFetchRequestGroupTopic{Topic: t.Topic, TopicID: [16]byte{1}, Partitions: t.Partitions})
+	}
+	withIDs := *req
+	withIDs.Groups = []kmsg.OffsetFetchRequestGroup{group}
+	return &withIDs
 }
 
 // join sends a JoinGroup on a dedicated connection. Its response can take seconds and would delay other requests.

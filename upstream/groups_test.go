@@ -11,6 +11,32 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+// Concurrent imports would each download the metadata of all the topics that they name.
+func TestOffsetFetchRequestsNoMetadata(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1)
+		var lookups atomic.Int32
+		w.kafka.ControlKey(int16(kmsg.Metadata), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			w.kafka.KeepControl()
+			lookups.Add(int32(len(req.(*kmsg.MetadataRequest).Topics)))
+			return nil, nil, false
+		})
+		req := kmsg.NewPtrOffsetFetchRequest()
+		req.Group, req.Topics = "g", []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0}}}
+		var named []kmsg.OffsetFetchRequestTopic
+		w.kafka.ControlKey(req.Key(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			named = req.(*kmsg.OffsetFetchRequest).Topics
+			return nil, nil, false
+		})
+		if _, err := w.client.Request(w.t.Context(), req); err != nil {
+			w.t.Fatal(err)
+		}
+		if lookups.Load() != 0 || len(named) != 1 || named[0].Topic != "orders" || len(named[0].Partitions) != 1 {
+			w.t.Errorf("%d topics were looked up, and the request named %v", lookups.Load(), named)
+		}
+	})
+}
+
 // The last sidecar to stop can run out of time with thousands of groups left. Looking up all their coordinators would
 // exhaust its memory.
 func TestRequestWithCanceledContextSendsNothing(t *testing.T) {

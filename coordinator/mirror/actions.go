@@ -20,6 +20,12 @@ const (
 	configTimeout  = 2 * time.Second        // a migration does not depend on its group's configuration
 )
 
+// Reading pending offsets takes about 200 bytes for each partition of a group's topics, even if it has few offsets.
+const (
+	largeReadPartitions = 1000
+	maxLargeReads       = 4 // in flight
+)
+
 // execute fills in the result of an action.
 func (m *Mirror) execute(ctx context.Context, a *ownership.Action, r *ownership.Result) (err error) {
 	switch a.Kind {
@@ -136,8 +142,10 @@ func (m *Mirror) isLocalTopic(topic string) bool { return m.localTopic && topic 
 func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result) error {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Group, req.RequireStable = id, true
+	partitions := 0
 	for _, name := range r.Checked {
 		if _, n, known := m.loop.Topics().Topic(name); known && !m.isLocalTopic(name) {
+			partitions += int(n)
 			t := kmsg.OffsetFetchRequestTopic{Topic: name, Partitions: make([]int32, n)}
 			for p := range n {
 				t.Partitions[p] = p
@@ -147,6 +155,14 @@ func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result
 	}
 	if len(req.Topics) == 0 {
 		return nil
+	}
+	if partitions > largeReadPartitions {
+		select {
+		case m.largeReads <- struct{}{}:
+			defer func() { <-m.largeReads }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
 	at := make(map[group.Partition]int, len(r.Offsets))
 	for i, o := range r.Offsets {

@@ -86,6 +86,8 @@ type Mirror struct {
 	hasWork   chan struct{}                // signals that the Machine is tracking groups
 	conflict  atomic.Pointer[NameConflict] // set while another cluster of this name keeps the lease
 
+	largeReads chan struct{} // one token for each large readPending in flight
+
 	mu            sync.Mutex
 	status        ownership.Status
 	actions       map[*ownership.Action]context.CancelFunc // in flight
@@ -103,6 +105,7 @@ func New(config Config, localTopic bool, loop Loop, upstream Upstream, logger *s
 	return &Mirror{
 		Config: config, loop: loop, upstream: upstream, logger: logger, metrics: metrics, localTopic: localTopic,
 		hasWork: make(chan struct{}, 1), actions: map[*ownership.Action]context.CancelFunc{},
+		largeReads: make(chan struct{}, maxLargeReads),
 	}
 }
 
