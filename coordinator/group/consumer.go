@@ -74,7 +74,7 @@ const (
 const (
 	joinEpoch        int32 = 0
 	leaveEpoch       int32 = -1
-	staticLeaveEpoch int32 = -2 // the assignment is kept for the instance id
+	StaticLeaveEpoch int32 = -2 // the assignment is kept for the instance id
 )
 
 // profile is the metadata that a member reports about itself.

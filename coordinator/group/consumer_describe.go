@@ -10,8 +10,8 @@ import (
 
 // Member types in a ConsumerGroupDescribe response (KIP-1099).
 const (
-	classicMemberType  = 0
-	consumerMemberType = 1
+	ClassicMemberType  = 0
+	ConsumerMemberType = 1
 )
 
 func (n *consumerGroup) state() string {
@@ -76,7 +76,7 @@ func (n *consumerGroup) addDetails(s *State, desc *Description) {
 		m.consumerActivity.addTo(d)
 		d.Partitions = namedPartitions(&n.topics, s.catalog, m.assigned, assignedPartition.id)
 		switch {
-		case m.epoch == staticLeaveEpoch:
+		case m.epoch == StaticLeaveEpoch:
 			d.Activity, d.Since = Away, m.changedAt
 		case m.state == unrevokedPartitions:
 			d.Activity, d.Since = Revoking, m.changedAt
@@ -157,12 +157,12 @@ func (n *consumerGroup) describe(s *State, d *kmsg.ConsumerGroupDescribeResponse
 			ClientHost:           m.clientHost,
 			SubscribedTopics:     m.subscription.names,
 			SubscribedTopicRegex: &m.subscription.pattern,
-			MemberType:           consumerMemberType,
+			MemberType:           ConsumerMemberType,
 			Assignment:           described(byTopic(m.owned(), assignedPartition.id)),
 			TargetAssignment:     described(byTopic(m.target, partitionID.id)),
 		}
 		if m.isClassic() {
-			dm.MemberType = classicMemberType
+			dm.MemberType = ClassicMemberType
 		}
 		d.Members = append(d.Members, dm)
 	}

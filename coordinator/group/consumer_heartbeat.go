@@ -89,9 +89,9 @@ func (hb *heartbeatRequest) validate(cfg *ConsumerConfig) *rejection {
 		invalid = "a joining member must send an empty list of owned partitions"
 	case joins && hb.SubscribedTopicNames == nil && hb.SubscribedTopicRegex == nil:
 		invalid = "a joining member must subscribe to topics or a pattern"
-	case hb.MemberEpoch == staticLeaveEpoch && hb.InstanceID == nil:
+	case hb.MemberEpoch == StaticLeaveEpoch && hb.InstanceID == nil:
 		invalid = "a static member must send its instance id when it leaves"
-	case hb.MemberEpoch < staticLeaveEpoch:
+	case hb.MemberEpoch < StaticLeaveEpoch:
 		invalid = fmt.Sprintf("member epoch %d is invalid", hb.MemberEpoch)
 	case tooLong(hb.Group), tooLong(hb.MemberID), tooLong(stringOrEmpty(hb.InstanceID)),
 		tooLong(stringOrEmpty(hb.RackID)), slices.ContainsFunc(hb.SubscribedTopicNames, tooLong):
@@ -164,7 +164,7 @@ func (n *consumerGroup) handleLeave(
 		n.fenceMembers(s, m)
 		return nil
 	}
-	n.setAssignment(s, m, memberAssignment{epoch: staticLeaveEpoch, assigned: m.assignmentForSuccessor()}, m.epoch)
+	n.setAssignment(s, m, memberAssignment{epoch: StaticLeaveEpoch, assigned: m.assignmentForSuccessor()}, m.epoch)
 	return nil
 }
 
@@ -273,7 +273,7 @@ func (n *consumerGroup) senderOf(s *State, hb *heartbeatRequest, id string) (*co
 	}
 	m := n.static[*hb.InstanceID]
 	// Unlike Kafka: a static member that was killed can be replaced without having left.
-	replaceable := m.id == id || m.isClassic() || m.epoch == staticLeaveEpoch ||
+	replaceable := m.id == id || m.isClassic() || m.epoch == StaticLeaveEpoch ||
 		s.hasDisconnected(&m.connectionHistory, n.sessionTimeoutOf(s, m))
 	if !replaceable {
 		return nil, rejectf(errUnreleasedInstance, "the group.instance.id is still in use by %s", m.name()).

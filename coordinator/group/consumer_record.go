@@ -173,7 +173,7 @@ func (s *State) loadConsumer(g *group) {
 
 // isReconciling reports whether a member has yet to reach its target. Static members that have left do not count.
 func (n *consumerGroup) isReconciling(m *consumerMember) bool {
-	return m.epoch != staticLeaveEpoch && !n.isReconciled(m)
+	return m.epoch != StaticLeaveEpoch && !n.isReconciled(m)
 }
 
 // decodeConsumerGroup builds a consumer group from its records.

@@ -71,6 +71,7 @@ type Info struct {
 	Exists           bool
 	InUse            bool // it has members, or clients are joining it
 	ConsumerProtocol bool // some members use KIP-848
+	MixedProtocols   bool // some do, and others use the classic protocol
 	Controlled       bool // it is paused, or a seek has yet to store an offset
 	Members          int
 	Generation       int32
@@ -89,6 +90,7 @@ func (s *State) Info(id string) Info {
 		Exists:           true,
 		InUse:            !info.idle,
 		ConsumerProtocol: isConsumer && len(n.byID) > n.classicMembers,
+		MixedProtocols:   isConsumer && len(n.byID) > n.classicMembers && n.classicMembers > 0,
 		Controlled:       s.controls[id].isPending(),
 		Members:          info.members,
 		Generation:       info.generation,

@@ -166,7 +166,7 @@ func describeAs(ctx context.Context, upstream Upstream, id string,
 	case ownership.StreamsGroup:
 		req = &kmsg.StreamsGroupDescribeRequest{Groups: []string{id}}
 	default:
-		req = &kmsg.ConsumerGroupDescribeRequest{Groups: []string{id}}
+		req = &kmsg.ConsumerGroupDescribeRequest{Version: 1, Groups: []string{id}}
 	}
 	response, err := upstream.Request(ctx, req)
 	if err != nil {
@@ -179,6 +179,7 @@ func describeAs(ctx context.Context, upstream Upstream, id string,
 			code = described.ErrorCode
 			for _, member := range described.Members {
 				g.Members = append(g.Members, member.ClientID+member.ClientHost)
+				g.Mixed = g.Mixed || member.MemberType == group.ClassicMemberType
 			}
 		}
 	case *kmsg.ShareGroupDescribeResponse:

@@ -25,7 +25,7 @@
 // # Owner
 //
 // At most one coordinator assigns partitions: during a migration, neither does. Every member revokes its partitions
-// before the new owner assigns any.
+// before the new owner assigns any. In a group with both protocols, the classic members go first.
 //
 //	Phase      Invariant                                       Next       When
 //	Local      members are in the sidecars                     Returning  handover, or a streams member joins

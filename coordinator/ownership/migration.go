@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
@@ -27,6 +28,7 @@ type migration struct {
 	since    time.Time // when the current phase began, or when this activation first saw it
 	polledAt time.Time
 	awaited  string // the members that it waits for
+	mixed    bool   // they are classic members in a KIP-848 group, or include some
 	logged   bool   // that the wait is long
 
 	failure  error // why the last migration was cancelled
@@ -143,6 +145,20 @@ func (m *Machine) Awaited(id string) string {
 		return e.move.awaited
 	}
 	return ""
+}
+
+// drainsLater reports whether a request is the heartbeat of a KIP-848 member that keeps working until the classic
+// members of its migrating group have left. Otherwise the group would become classic, and its new generation would
+// invalidate their last commits.
+func (m *Machine) drainsLater(r *Request, phase Phase) bool {
+	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); !ok || beat.MemberEpoch <= 0 {
+		return false
+	}
+	if phase == Returning {
+		return m.state.Info(r.Group).MixedProtocols
+	}
+	e := m.entries[r.Group]
+	return phase == Adopting && e != nil && e.move.mixed
 }
 
 // warnIfSlow logs, once, the members that have held up a migration for long.
@@ -304,7 +320,7 @@ func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 // mayContinueAdoption reports whether the upstream members have left. It cancels an adoption that cannot succeed, and
 // an automatic one that a direct consumer would hold up.
 func (m *Machine) mayContinueAdoption(e *entry, owner Owner, g *UpstreamGroup) bool {
-	e.move.awaited = strings.Join(g.Members, ", ")
+	e.move.awaited, e.move.mixed = strings.Join(g.Members, ", "), g.Mixed
 	switch {
 	case g.Type == ShareGroup || g.Type == StreamsGroup:
 		m.adoptionFailed(e, errors.New(g.conflict()))

@@ -109,7 +109,7 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 		return Decision{Verdict: Relay}
 	case phase == Writing, phase == Vacating:
 		return m.WaitForMigration(now, r)
-	case phase != Local && (traits.Heartbeat || traits.Waits):
+	case phase != Local && (traits.Heartbeat || traits.Waits) && !m.drainsLater(r, phase):
 		return Decision{Verdict: Drain}
 	case phase == Claiming && traits.Commits: // the placeholder would make the upstream cluster reject it
 		return m.WaitForMigration(now, r)

@@ -157,6 +157,29 @@ func TestKIP848FleetMigratesToSidecars(t *testing.T) {
 	})
 }
 
+// If the last KIP-848 member left first, the group would become classic and get a new generation.
+func TestClassicMembersOfMixedGroupKeepTheirGeneration(t *testing.T) {
+	for to, modes := range map[string]ownership.Modes{"upstream": coordinatortest.Mirroring, "here": passthrough} {
+		t.Run(to, func(t *testing.T) {
+			withFleetOf(t, consumerKinds[3:], modes, func(f *fleet) {
+				f.start("first", false) // its departure changes the group epoch
+				classic := f.start("classic", false)
+				f.start("last", false)
+				f.expectProgress()
+				classic.disconnected <- struct{}{}
+				f.requestOwner(to, false)
+				time.Sleep(8 * time.Second) // less than its session timeout
+				<-classic.disconnected
+				f.awaitOwner(to, migrationTimeout)
+				f.mu.Lock()
+				f.ExpectEqual(fmt.Sprint(f.illegalGenerations, " times ILLEGAL_GENERATION"), "0 times ILLEGAL_GENERATION")
+				f.mu.Unlock()
+				f.expectProgress()
+			})
+		})
+	}
+}
+
 // The group's consumers may be about to restart without the sidecars.
 func TestInitialOwnerOfEmptyKIP848Group(t *testing.T) {
 	for mode, want := range map[ownership.Mode]string{ownership.MirrorOffsets: "upstream", ownership.Passthrough: "upstream", ownership.ImportOffsets: "here"} {

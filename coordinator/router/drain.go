@@ -165,11 +165,22 @@ func (rt *Router) joinSameGeneration(req *kmsg.JoinGroupRequest, from ownership.
 	case !draining && from == ownership.Returning: // another sidecar has told it to rejoin
 		known.generation = rt.state().Info(req.Group).Generation
 	case !draining && from != ownership.Upstream: // this is its first request since the adoption began
-		known.generation = subscriptionWithPartitions(req).Generation
+		known.generation = max(subscriptionWithPartitions(req).Generation,
+			rt.generations[keyOf(req.Group, req.MemberID)])
 	}
 	resp.Generation = max(1, known.generation)
 	resp.MemberID, resp.ProtocolType, resp.Protocol = req.MemberID, &req.ProtocolType, &req.Protocols[0].Name
 	return resp
+}
+
+// noteGeneration remembers the generation in a relayed request, for a client whose subscription does not have it.
+func (rt *Router) noteGeneration(req kmsg.Request) {
+	switch req := req.(type) {
+	case *kmsg.HeartbeatRequest:
+		putBounded(&rt.generations, keyOf(req.Group, req.MemberID), req.Generation)
+	case *kmsg.SyncGroupRequest:
+		putBounded(&rt.generations, keyOf(req.Group, req.MemberID), req.Generation)
+	}
 }
 
 // ownsPartitions reports whether a member joins while it owns partitions, as in cooperative rebalancing (KIP-429).

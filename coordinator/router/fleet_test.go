@@ -29,6 +29,8 @@ type fleet struct {
 	acknowledged [fleetPartitions]int64 // the newest acknowledged commits
 	members      []*fleetMember
 
+	illegalGenerations int // responses to classic members, which then lose their partitions without a commit
+
 	// dropsResponse reports whether a KIP-848 heartbeat response is lost on its way to the member. It is guarded by mu.
 	dropsResponse func() bool
 
@@ -190,6 +192,11 @@ func (c *fleetMember) join() (assigned []int32, ok bool) {
 
 // handleError handles an error response.
 func (c *fleetMember) handleError(code int16, member string, keepsPartitions bool) {
+	if code == kerr.IllegalGeneration.Code {
+		c.mu.Lock()
+		c.illegalGenerations++
+		c.mu.Unlock()
+	}
 	switch code {
 	case kerr.MemberIDRequired.Code:
 		c.memberID = member

@@ -16,11 +16,8 @@ import (
 // failover, a cancelled migration. So the router repeats a member's last assignment until the member has reported it.
 // When the router does not know that assignment it demands a full heartbeat, which makes the upstream send it again.
 
-// maxConsumerMembers limits the tracked members. Evicting one only costs it a full heartbeat.
-const maxConsumerMembers = 1 << 14
-
-// staticLeaveEpoch is the epoch with which a static member leaves and keeps its partitions reserved (KIP-848).
-const staticLeaveEpoch = -2
+// maxTrackedMembers limits each map of members. Evicting a KIP-848 member only costs it a full heartbeat.
+const maxTrackedMembers = 1 << 14
 
 type assignment = kmsg.ConsumerGroupHeartbeatResponseAssignment
 
@@ -44,17 +41,24 @@ type consumerMember struct {
 
 // trackMember starts tracking a member from scratch.
 func (rt *Router) trackMember(key memberKey) *consumerMember {
-	if rt.members == nil {
-		rt.members = map[memberKey]*consumerMember{}
+	m := &consumerMember{}
+	putBounded(&rt.members, key, m)
+	return m
+}
+
+// putBounded stores a value in a map that may be nil. If the map grows too large, it evicts some other member.
+func putBounded[V any](members *map[memberKey]V, key memberKey, value V) {
+	if *members == nil {
+		*members = map[memberKey]V{}
 	}
-	for victim := range rt.members {
-		if len(rt.members) < maxConsumerMembers {
+	(*members)[key] = value
+	for victim := range *members {
+		if len(*members) <= maxTrackedMembers {
 			break
+		} else if victim != key {
+			delete(*members, victim)
 		}
-		delete(rt.members, victim)
 	}
-	rt.members[key] = &consumerMember{}
-	return rt.members[key]
 }
 
 // relayHeartbeat relays the heartbeat of a group that the upstream cluster owns.
@@ -95,7 +99,7 @@ func repeatStaticJoin(send func(kmsg.Request) (kmsg.Response, error), join *kmsg
 	rejection kmsg.Response) (kmsg.Response, error) {
 	leave := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	leave.Version, leave.Group, leave.MemberID = join.Version, join.Group, join.MemberID
-	leave.InstanceID, leave.MemberEpoch = join.InstanceID, staticLeaveEpoch
+	leave.InstanceID, leave.MemberEpoch = join.InstanceID, group.StaticLeaveEpoch
 	left, err := send(leave)
 	if err != nil {
 		return nil, err

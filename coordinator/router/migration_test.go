@@ -512,26 +512,33 @@ func TestEvictedMemberKeepsItsGeneration(t *testing.T) {
 	})
 }
 
-// A member keeps its generation if its first request during an adoption is a join. Its subscription has it (KIP-792).
+// A member keeps its generation if its first request during an adoption is a join. Its subscription has it from version
+// 2 on (KIP-792), which also holds after a failover.
 func TestMemberKeepsItsGenerationDuringAdoption(t *testing.T) {
-	withSidecar(t, passthrough, func(w *sidecar) {
-		f := &fleet{sidecar: w, kind: classicKinds[0]}
-		c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
-		for c.generation < 3 {
-			c.join()
-		}
-		f.requestOwner("here", false)
-		again := joinOrders()
-		again.MemberID = c.memberID
-		owns := kmsg.ConsumerMemberMetadata{
-			Version:         2,
-			Topics:          []string{"orders"},
-			OwnedPartitions: []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: "orders", Partitions: []int32{0}}},
-			Generation:      c.generation,
-		}
-		again.Protocols[0].Metadata = owns.AppendTo(nil)
-		w.ExpectEqual(w.SubmitAndWait(again, time.Second), fmt.Sprintf("NONE generation %d", c.generation))
-	})
+	for _, version := range []int16{1, 2} {
+		withSidecar(t, passthrough, func(w *sidecar) {
+			f := &fleet{sidecar: w, kind: classicKinds[0]}
+			c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
+			for c.generation < 3 {
+				c.join()
+			}
+			f.requestOwner("here", false)
+			if version == 2 {
+				w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+				w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
+			}
+			again := joinOrders()
+			again.MemberID = c.memberID
+			owns := kmsg.ConsumerMemberMetadata{
+				Version:         version,
+				Topics:          []string{"orders"},
+				OwnedPartitions: []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: "orders", Partitions: []int32{0}}},
+				Generation:      c.generation,
+			}
+			again.Protocols[0].Metadata = owns.AppendTo(nil)
+			w.ExpectEqual(w.SubmitAndWait(again, time.Second), fmt.Sprintf("NONE generation %d", c.generation))
+		})
+	}
 }
 
 // A member that missed the handover may claim partitions with its local generation, which is higher than the

@@ -49,6 +49,7 @@ func (rt *Router) relayForOwner(r *queue.Request, id string) {
 		rt.relayHeartbeat(r, beat)
 		return
 	}
+	rt.noteGeneration(r.Body)
 	rewrite := rt.rejoinRewrite(r.Body)
 	if join, ok := r.Body.(*kmsg.JoinGroupRequest); ok {
 		delete(rt.draining, join.MemberID)

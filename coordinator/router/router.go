@@ -92,6 +92,8 @@ type activation struct {
 	members  map[memberKey]*consumerMember // heartbeats.go
 	commits  map[int64][]*queue.Request    // unanswered transactional commits by producer, oldest first
 
+	generations map[memberKey]int32 // of relayed classic members
+
 	leaves          pendingLeaves       // sent by this activation
 	inheritedLeaves []ownership.Removal // sent by earlier ones
 	inheritedUntil  time.Time           // when those count as lost
