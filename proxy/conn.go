@@ -33,11 +33,13 @@ type conn struct {
 	in                frameReader
 	primary, fallback *upstreamConn
 	registration      registration
-	saslPassthrough   bool        // the client logged in itself, so only primary is authenticated as it
+	saslPassthrough   bool // the client logged in itself, so only primary is authenticated as it
+	sentGroupRequest  bool
 	acls              *clientACLs // nil unless Config.CheckACLs is set; the pointer never changes
 
 	noAckConn atomic.Pointer[upstreamConn] // carried the latest Produce with acks=0
 	shareConn atomic.Pointer[upstreamConn] // carries a share session (KIP-932); if it closes, so must the client
+	loginConn atomic.Pointer[upstreamConn] // likewise, for the client's own login, unless it sends group requests
 
 	gotCachedList atomic.Bool // was served the topic list from the cache
 
@@ -125,16 +127,19 @@ func (c *conn) onExit(goroutine string) {
 }
 
 // primaryUpstream returns the connection to the listener's broker, and dials it if necessary. It returns an error
-// instead of redialing if the client has logged in on the old connection, or if a Produce with acks=0 may have failed
-// on it, which the client can only learn from a disconnect.
+// instead of redialing if the client must be disconnected: it has logged in on the old connection, a Produce may have
+// failed on it, or the broker's address has changed.
 func (c *conn) primaryUpstream() (*upstreamConn, error) {
 	switch l := c.primary; {
 	case l == nil:
 	case l.expired() && !l.failed():
 		c.awaitResponses(l) // on a second connection the next request could overtake them
 	case !l.dead():
+		if l.dialSucceeded.Load() && c.listener.node != anyNode && l.addr != c.proxy.table.addrOf(c.listener.node) {
+			return nil, errUpstreamClosed // another broker may have the old address
+		}
 		return l, nil
-	case c.saslPassthrough || l.noAckMayFail():
+	case c.saslPassthrough || l.noAckMayFail() || l.carriedProduce && l.outstanding.Load() > 0:
 		if !l.dialSucceeded.Load() {
 			return nil, errUpstreamUnreachable
 		}
@@ -174,7 +179,8 @@ func (c *conn) primaryAddrs() []string {
 // otherwise a fallback.
 func (c *conn) anyUpstream() (*upstreamConn, error) {
 	primaryAddr := c.proxy.table.addrOf(c.listener.node)
-	if c.saslPassthrough || !c.isSuspect(c.primary) && !c.proxy.health.suspected(primaryAddr) {
+	healthy := !c.proxy.health.suspected(primaryAddr) && (primaryAddr != "" || !c.isSuspect(c.primary))
+	if c.saslPassthrough || healthy {
 		return c.primaryUpstream()
 	}
 	if c.listener.node == anyNode {

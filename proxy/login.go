@@ -17,6 +17,18 @@ var errLoginFailed = errors.New("the client's login failed")
 
 func isLogin(key int16) bool { return key == keySaslHandshake || key == keySaslAuthenticate }
 
+// startLogin is called before a SaslHandshake is relayed. It replaces the upstream connection if the sidecar has logged
+// in on it, or if the broker has closed it: group requests do not keep it from being idle.
+func (c *conn) startLogin() (err error) {
+	l := c.primary
+	sidecarLogsIn := !c.saslPassthrough && c.proxy.config.Authenticate != nil
+	if sidecarLogsIn || c.acls == nil && l != nil && l.dead() && l.outstanding.Load() == 0 && !l.noAckMayFail() {
+		c.saslPassthrough = true
+		_, err = c.redialPrimary()
+	}
+	return err
+}
+
 // awaitLogin blocks the reader until the upstream has accepted the SASL request just sent. After a rejection the slot
 // is never released, and the connection closes.
 func (c *conn) awaitLogin() error {
@@ -26,6 +38,10 @@ func (c *conn) awaitLogin() error {
 	}
 	if c.acls != nil {
 		c.acls.reset()
+	}
+	if !c.sentGroupRequest {
+		c.loginConn.Store(c.primary)
+		c.inflight.notifyWriter()
 	}
 	return nil
 }

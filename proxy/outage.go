@@ -26,11 +26,30 @@ func (c *conn) respondInOutage(s *slot, cause error) error {
 	cached, state := c.proxy.table.cachedResponse(req)
 	switch state {
 	case cacheHit:
-		return c.respondCached(s, cached)
+		return c.awaitSlowUpstream(s, cached)
 	case cacheMiss:
 		return c.awaitUpstream(s, cached, cause)
 	}
 	return c.failAfterDelay(cause)
+}
+
+// awaitSlowUpstream responds from the cache, unless the broker is merely slow: it has the request, and responds to its
+// probe. Cached partitions have no leader, so they would stop clients that still work.
+func (c *conn) awaitSlowUpstream(s *slot, cached kmsg.Response) error {
+	l, deadline := s.upstream, clockBase.Add(s.pushedAt+c.proxy.config.UpstreamTimeout)
+	for l.awaitsLateResponse() && time.Now().Before(deadline) && c.ctx.Err() == nil {
+		if c.pollLateResponse(l) {
+			l.responsesToDiscard--
+			return c.relay(s)
+		}
+		if c.proxy.health.suspected(l.addr) || c.inflight.hasGroupRequest() {
+			break
+		}
+		if frame, err := c.tryHealthyBrokers(s, ""); err == nil {
+			return c.deliver(s, frame)
+		}
+	}
+	return c.respondCached(s, cached)
 }
 
 // awaitUpstream parks a Metadata request until a broker responds, for at most --upstream-timeout.
@@ -58,9 +77,14 @@ func (c *conn) awaitUpstream(s *slot, partial kmsg.Response, cause error) error 
 	return cause
 }
 
+// awaitsLateResponse reports whether a response that has timed out may still arrive.
+func (l *upstreamConn) awaitsLateResponse() bool {
+	return l.dialSucceeded.Load() && !l.broken.Load() && l.responsesToDiscard > 0
+}
+
 // pollLateResponse waits for up to outagePoll, and reports whether a response that had timed out is now arriving.
 func (c *conn) pollLateResponse(l *upstreamConn) bool {
-	if !l.dialSucceeded.Load() || l.broken.Load() || l.responsesToDiscard == 0 {
+	if !l.awaitsLateResponse() {
 		c.pause(outagePoll)
 		return false
 	}

@@ -188,15 +188,18 @@ func TestCachedTopicsSurviveARestartDuringAnOutage(t *testing.T) {
 }
 
 func TestSlowMetadataResponseIsDelivered(t *testing.T) {
-	inOutage(t, func(t *testing.T, o *outage) {
-		respond := *o.broker.handle.Load()
-		o.broker.handle.Store(new(func(r request) []byte {
-			time.Sleep(12 * time.Second)
-			return respond(r)
-		}))
-		defer time.Sleep(time.Minute) // for the repeated requests
-		if got := o.connect().call(metadataFor("new")).(*kmsg.MetadataResponse).Topics; got[0].Partitions[0].Leader != 1 {
-			t.Errorf("got %+v", got)
-		}
-	})
+	for _, name := range []string{"new", "cached"} {
+		inOutage(t, func(t *testing.T, o *outage) {
+			o.connect().call(metadataFor("cached"))
+			respond := *o.broker.handle.Load()
+			o.broker.handle.Store(new(func(r request) []byte {
+				time.Sleep(12 * time.Second)
+				return respond(r)
+			}))
+			defer time.Sleep(time.Minute) // for the repeated requests
+			if got := o.connect().call(metadataFor(name)).(*kmsg.MetadataResponse).Topics; got[0].Partitions[0].Leader != 1 {
+				t.Errorf("%s: got %+v", name, got)
+			}
+		})
+	}
 }

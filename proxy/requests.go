@@ -307,6 +307,10 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 
 // submit sends a request to the coordinator. frame has no size prefix.
 func (c *conn) submit(h wire.RequestHeader, req kmsg.Request, frame []byte, admitted int, span *tracing.Span) *call {
+	if !c.sentGroupRequest {
+		c.sentGroupRequest = true
+		c.loginConn.Store(nil) // groups work while the broker is down
+	}
 	c.lookUpSubscription(req)
 	c.proxy.reportGone(c.proxy.clients.observe(&c.registration, req))
 	return c.session.submit(req, translateRequest(h, req, frame), h.ClientID, admitted, span)
@@ -376,9 +380,8 @@ func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 	if !startsWithTimeout(h.APIKey) {
 		s.maxWait = adminTimeout(h, c.in.buffered()[4:total])
 	}
-	if h.APIKey == keySaslHandshake && !c.saslPassthrough && c.proxy.config.Authenticate != nil {
-		c.saslPassthrough = true
-		if _, err := c.redialPrimary(); err != nil { // the sidecar has already logged in on the current connection
+	if h.APIKey == keySaslHandshake {
+		if err := c.startLogin(); err != nil {
 			return err
 		}
 	}
@@ -448,7 +451,7 @@ func (c *conn) sendToPrimary(s slot, frame []byte, noAck bool) (err error) {
 	if s.upstream, err = c.primaryUpstream(); err != nil {
 		return err
 	}
-	c.trackShareSession(s.upstream, s.apiKey)
+	c.trackRequest(s.upstream, s.apiKey)
 	return c.send(s, frame, noAck)
 }
 
@@ -506,10 +509,12 @@ func (c *conn) sendNoAck(l *upstreamConn, frame []byte) error {
 	return nil
 }
 
-// trackShareSession records that l carries a share session, which is tied to its connection. It is called before a
-// request is sent to the listener's broker.
-func (c *conn) trackShareSession(l *upstreamConn, key int16) {
-	if key == keyShareFetch || key == keyShareAcknowledge {
+// trackRequest records what ties the client to l. It is called before a request is sent to the listener's broker.
+func (c *conn) trackRequest(l *upstreamConn, key int16) {
+	switch key {
+	case keyProduce:
+		l.carriedProduce = true
+	case keyShareFetch, keyShareAcknowledge:
 		c.shareConn.Store(l)
 	}
 }
@@ -528,7 +533,7 @@ func (c *conn) relayLarge(s slot, total int, noAck bool) error {
 		return err
 	}
 	s.upstream = l
-	c.trackShareSession(l, s.apiKey)
+	c.trackRequest(l, s.apiKey)
 	s.noAckSentBefore = l.noAckSent.Load()
 	if noAck {
 		c.trackNoAck(l, s.version)

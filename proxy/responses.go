@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"net"
@@ -136,12 +137,12 @@ func (c *conn) waitForWork(s *slot, ready <-chan struct{}, until time.Time) erro
 }
 
 // upstreamToWatch returns the upstream connection that the idle writer should read from, or nil. A connection is
-// watched if its close would signal a failed Produce with acks=0 or end a share session. It is also watched if it
+// watched if its close would signal a failed Produce with acks=0, or must disconnect the client. It is also watched if it
 // carried all recent requests, because the next response then wakes the writer without a signal from the reader.
 func (c *conn) upstreamToWatch() *upstreamConn {
 	l := c.noAckConn.Load()
 	if l == nil || !l.noAckMayFail() {
-		l = c.shareConn.Load()
+		l = c.boundUpstream()
 	}
 	if l == nil {
 		if c.upstreamStreak < watchAfterStreak {
@@ -156,10 +157,13 @@ func (c *conn) upstreamToWatch() *upstreamConn {
 	return l
 }
 
+// boundUpstream returns the upstream connection without which the client must be disconnected, or nil.
+func (c *conn) boundUpstream() *upstreamConn { return cmp.Or(c.shareConn.Load(), c.loginConn.Load()) }
+
 // watchUpstream blocks reading from l while no response is outstanding. A slot for any other destination interrupts it.
 func (c *conn) watchUpstream(l *upstreamConn) error {
-	timeout, shares := c.proxy.config.UpstreamTimeout, l == c.shareConn.Load()
-	if c.upstreamStreak < watchAfterStreak && !shares {
+	timeout, bound := c.proxy.config.UpstreamTimeout, l == c.boundUpstream()
+	if c.upstreamStreak < watchAfterStreak && !bound {
 		timeout = noAckRejectWindow
 	}
 	l.readDeadline.setTimeout(timeout)
@@ -193,7 +197,7 @@ func (c *conn) watchUpstream(l *upstreamConn) error {
 	// The broker has closed the connection or sent unsolicited data.
 	l.broken.Store(true)
 	c.upstreamStreak = 0
-	if shares {
+	if bound {
 		return errUpstreamClosed
 	}
 	if err == nil || !l.noAckMayFail() || l.isClosed() {
@@ -242,7 +246,9 @@ func (c *conn) respond(s *slot) error {
 		s.response = response
 	case slotRelayed:
 		err := c.relay(s)
-		s.upstream.requestDone()
+		if err == nil { // otherwise the reader could redial, and send a Produce that overtakes this one
+			s.upstream.requestDone()
+		}
 		return err
 	}
 	c.out = wire.AppendResponse(c.out, s.correlation, s.response)

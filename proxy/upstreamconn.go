@@ -74,8 +74,9 @@ type upstreamConn struct {
 	lastSend       atomic.Int64 // time of the last send progress, in Unix nanoseconds
 
 	// Owned by the reader goroutine.
-	writeDeadline deadline
-	lastUsed      time.Time
+	writeDeadline  deadline
+	lastUsed       time.Time
+	carriedProduce bool
 
 	// Owned by the writer goroutine.
 	in                 frameReader

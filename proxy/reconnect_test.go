@@ -1,0 +1,95 @@
+package proxy_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Clients reconnect when a broker's address changes, but they see only the listener's. The old address may now belong
+// to another broker.
+func TestClientIsDisconnectedWhenItsBrokerMoves(t *testing.T) {
+	old, moved := newBroker(t, 1, echoBody), newBroker(t, 1, echoBody)
+	s := start(t, config(old.addr()), func(s *testProxy) { s.brokers.set(old.broker()) })
+	c := dial(t, s.Addrs()[1])
+	c.sendBytes(frame(2, 0, 1, nil))
+	c.receive()
+	s.brokers.set(moved.broker())
+	until(t, "new connections use the new address", func() bool {
+		fresh := dial(t, s.Addrs()[1])
+		fresh.sendBytes(frame(2, 0, 1, nil))
+		fresh.receive()
+		return len(moved.requests()) > 0
+	})
+	c.sendBytes(frame(2, 0, 2, nil))
+	c.closed()
+}
+
+// With ZooKeeper, only the controller accepts admin requests, so it matters which broker gets them.
+func TestConnectionReturnsToItsRestartedBroker(t *testing.T) {
+	a, _, s := twoBrokers(t)
+	c := dial(t, s.Addrs()[1])
+	c.call(metadata())
+	a.kill()
+	c.call(metadata())
+	before := len(a.requests())
+	a.listen(t, a.addr())
+	until(t, "the broker gets the connection's requests again", func() bool {
+		c.call(metadata())
+		return len(a.requests()) > before
+	})
+}
+
+// The client will resend both requests, so the second must not be written first.
+func TestProduceDoesNotOvertakeOneThatFailed(t *testing.T) {
+	b := newBroker(t, 1, decodingHandler(kmsg.Request.ResponseKind))
+	var failDial atomic.Bool
+	cfg := config(b.addr())
+	cfg.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if failDial.Swap(false) {
+			return nil, errors.New("connection reset")
+		}
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
+	s := start(t, cfg, func(s *testProxy) { s.brokers.set(b.broker()) })
+	c := dial(t, s.Addrs()[1])
+	failDial.Store(true)
+	c.send(1, &kmsg.ProduceRequest{Version: 7, Acks: 1})
+	until(t, "the dial has failed and the probe has succeeded", func() bool { return b.dials.Load() > 0 })
+	c.send(2, &kmsg.ProduceRequest{Version: 7, Acks: 1})
+	c.closed()
+	if n := len(b.requests()); n > 0 {
+		t.Errorf("the broker got %d requests", n)
+	}
+}
+
+// Group requests do not keep the upstream connection alive, so the broker closes it as idle.
+func TestClientLogsInAgainAfterIdleUpstreamConnectionIsClosed(t *testing.T) {
+	b := newBroker(t, 1, checkLogin)
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
+	c := dial(t, s.Addrs()[1])
+	for range 2 {
+		c.call(handshake(1, "PLAIN"))
+		c.call(authenticate(2, "secret"))
+		c.call(heartbeat("m"))
+		b.closeConns()
+		time.Sleep(1100 * time.Millisecond) // longer than idleCheckAfter
+		c.call(heartbeat("m"))
+	}
+}
+
+// The connection cannot be replaced without the client's login. A producer must learn that before its next request.
+func TestLoggedInProducerSeesIdleUpstreamConnectionClose(t *testing.T) {
+	b := newBroker(t, 1, checkLogin)
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
+	c := dial(t, s.Addrs()[1])
+	c.call(handshake(1, "PLAIN"))
+	c.call(authenticate(2, "secret"))
+	b.closeConns()
+	c.closed()
+}
