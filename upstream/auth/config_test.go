@@ -116,7 +116,7 @@ func TestLoginWithJavaAndLibrdkafkaProperties(t *testing.T) {
 		"no providers":               {plain + "sasl.jaas.config=" + module + `username="a" password="${env:OTHER_PASSWORD}";`, "\x00a\x00${env:OTHER_PASSWORD}"},
 		"a delegation token":         {scram + `username="id" password="hmac" tokenauth="true";`, ",tokenauth=true"},
 		"extensions":                 {token + "sasl.mechanism=OAUTHBEARER\nsasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required extension_logicalCluster='lkc-1' extension_pool='p';", "Bearer jwt\x01logicalCluster=lkc-1\x01pool=p\x01\x01"},
-		"librdkafka extensions":      {token + "sasl.mechanisms=OAUTHBEARER\nsasl.oauthbearer.method=oidc\nsasl.oauthbearer.extensions=logicalCluster=lkc-1,pool=a=b", "Bearer jwt\x01logicalCluster=lkc-1\x01pool=a=b\x01\x01"},
+		"librdkafka extensions":      {token + "sasl.mechanisms=OAUTHBEARER\nsasl.oauthbearer.method=OIDC\nsasl.oauthbearer.extensions=logicalCluster=lkc-1,pool=a=b", "Bearer jwt\x01logicalCluster=lkc-1\x01pool=a=b\x01\x01"},
 	} {
 		if sent := login(t, write(t, "client.properties", test.text)); !strings.Contains(sent+"|", test.want) || strings.HasPrefix(test.want, "\x00") && !strings.HasSuffix(sent, test.want) {
 			t.Errorf("%s: the broker received %q, want %q", name, sent, test.want)

@@ -131,7 +131,7 @@ func (c *clientConfig) kafkaTokens(jaas map[string]string) (tokenSource, error) 
 		jaas["clientSecret"])
 	e.set("scope", cmp.Or(c.get("sasl.oauthbearer.scope"), jaas["scope"]))
 	assertion := c.get("sasl.oauthbearer.assertion.file")
-	bearer := c.get("sasl.oauthbearer.grant.type") == jwtBearerGrant ||
+	bearer := strings.EqualFold(c.get("sasl.oauthbearer.grant.type"), jwtBearerGrant) ||
 		simpleName(c.get("sasl.oauthbearer.jwt.retriever.class")) == "JwtBearerJwtRetriever"
 	switch {
 	case e.id != "" && e.secret != "" && !bearer:

@@ -135,7 +135,9 @@ func (c *clientConfig) rejectCustomLogin(mechanism string) error {
 		if strings.HasPrefix(setting.key, "sasl.oauthbearer.") && mechanism != "OAUTHBEARER" {
 			continue
 		}
-		if value := c.get(setting.key); value != "" && !slices.Contains(setting.known, simpleName(value)) {
+		value := c.get(setting.key)
+		matches := func(known string) bool { return strings.EqualFold(known, simpleName(value)) } // as in librdkafka
+		if value != "" && !slices.ContainsFunc(setting.known, matches) {
 			return fmt.Errorf("%s is %s, which is not supported: use %s",
 				setting.key, value, strings.Join(setting.known, " or "))
 		}

@@ -13,9 +13,17 @@ import (
 
 // tlsConfig returns a TLS configuration with the trusted CAs and the client certificates.
 func (c *clientConfig) tlsConfig() (*tls.Config, error) {
+	config, err := c.tlsConfigWith(c.getUntrimmed)
+	if err != nil { // Java trims the passwords, and librdkafka does not
+		return c.tlsConfigWith(func(key string) string { return c.get(key) })
+	}
+	return config, nil
+}
+
+func (c *clientConfig) tlsConfigWith(password func(key string) string) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	trusted := keyStore{certsOnly: true}
-	pw := passwords{store: c.getUntrimmed("ssl.truststore.password")}
+	pw := passwords{store: password("ssl.truststore.password")}
 	configured, err := c.loadStore(&trusted, pw, "ssl.truststore.location", "ssl.ca.location")
 	if err != nil {
 		return nil, err
@@ -35,14 +43,14 @@ func (c *clientConfig) tlsConfig() (*tls.Config, error) {
 			config.RootCAs.AddCert(ca)
 		}
 	}
-	config.Certificates, err = c.clientCertificates()
+	config.Certificates, err = c.clientCertificates(password)
 	return config, err
 }
 
 // clientCertificates returns the client certificates, if any are configured.
-func (c *clientConfig) clientCertificates() ([]tls.Certificate, error) {
+func (c *clientConfig) clientCertificates(password func(key string) string) ([]tls.Certificate, error) {
 	var store keyStore
-	pw := passwords{c.getUntrimmed("ssl.keystore.password"), c.getUntrimmed("ssl.key.password")}
+	pw := passwords{password("ssl.keystore.password"), password("ssl.key.password")}
 	for _, key := range []string{"ssl.keystore.location", "ssl.certificate.location", "ssl.key.location"} {
 		if _, err := c.loadStore(&store, pw, key); err != nil {
 			return nil, err
@@ -88,9 +96,6 @@ func (c *clientConfig) loadStore(s *keyStore, pw passwords, keys ...string) (fou
 			password := "ssl.keystore.password"
 			if s.certsOnly {
 				password = "ssl.truststore.password"
-			}
-			if strings.TrimSpace(pw.store) != pw.store {
-				password += ", which starts or ends with whitespace"
 			}
 			err = fmt.Errorf("%w: check %s", err, password)
 		case errors.Is(err, errFormat):

@@ -186,6 +186,8 @@ func TestAllKeyStoreFormatsAreAccepted(t *testing.T) {
 			"\nssl.key" + password + "ssl.key.password=gr\\u00fcn", "client root"},
 		"PKCS12 declared as JKS": {"ssl.truststore.type=JKS\nssl.truststore.location=" + write(t, "trust", string(trusted)) + "\nssl.trust" + password +
 			"ssl.keystore.location=" + write(t, "own", string(p12)) + "\nssl.key" + password, "client root"},
+		"passwords with trailing spaces": {"ssl.truststore.location=" + write(t, "trust", string(trusted)) + "\nssl.truststore.password=changeit \n" +
+			"ssl.keystore.location=" + write(t, "own", string(p12)) + "\nssl.keystore.password=changeit ", "client root"},
 		"a trust store as key store": {"ssl.truststore.location=" + jks(root, nil) + "\nssl.keystore.location=" + jks(root, nil), ""},
 		"PEM in the file": {"ssl.truststore.certificates=" + continued(root.pem()) + "\nssl.keystore.certificate.chain=" + continued(root.pem()+client.pem()) +
 			"\nssl.keystore.key=" + continued(key), "client root"},
