@@ -52,6 +52,7 @@ func (c *Client) Decide(
 	kafka, err := kgo.NewClient(append(c.opts[:len(c.opts):len(c.opts)],
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(0)}}),
 		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.ProducerBatchCompression(kgo.NoCompression()),
+		kgo.DisableIdempotentWrite(), // it may need an ACL on the cluster, and a duplicate never replaces the original
 	)...)
 	if err != nil {
 		return Decision{}, fmt.Errorf("configure upstream client: %w", err)

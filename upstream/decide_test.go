@@ -189,3 +189,19 @@ func TestDecideFailsWhileUpstreamIsDown(t *testing.T) {
 		}
 	})
 }
+
+// Amazon MSK with IAM, and Kafka before 2.8, require a permission on the cluster for idempotent writes.
+func TestDecideNeedsNoIdempotentWriteACL(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1)
+		w.kafka.ControlKey(int16(kmsg.InitProducerID), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			w.kafka.KeepControl()
+			resp := req.ResponseKind().(*kmsg.InitProducerIDResponse)
+			resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
+			return resp, nil, true
+		})
+		if winner, err := w.decide("me"); winner != "me" || err != nil {
+			t.Errorf("got %s, %v", winner, err)
+		}
+	})
+}
