@@ -379,6 +379,9 @@ func (c *Client) updateBrokers(resp *kmsg.MetadataResponse, requested time.Time)
 		for _, fn := range c.onBrokers {
 			fn(next)
 		}
+		if len(before.Brokers) > 0 { // kgo would keep dialing a coordinator's old address
+			c.groupClients.get().ForceMetadataRefresh()
+		}
 	}
 	c.brokers.Store(&next)
 }

@@ -70,3 +70,31 @@ func TestRequestWithCanceledContextSendsNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestGroupRequestsFollowBrokerToNewAddress(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(2)
+		w.run()
+		fetchAll := func() error {
+			for id := range 20 {
+				if _, err := w.client.Request(w.t.Context(), &kmsg.OffsetFetchRequest{Group: fmt.Sprint("g", id)}); err != nil {
+					return err
+				}
+			}
+			return nil
+		}
+		time.Sleep(time.Second)
+		if err := errors.Join(fetchAll(), w.kafka.RemoveNode(1)); err != nil {
+			w.t.Fatal(err)
+		}
+		if _, _, err := w.kafka.AddNode(1, 9099); err != nil {
+			w.t.Fatal(err)
+		}
+		time.Sleep(2 * time.Minute) // kfake keeps the old connections open, until kgo closes them as idle
+		_ = fetchAll() // a failure prompts a refresh
+		time.Sleep(5 * time.Second)
+		if err := fetchAll(); err != nil {
+			w.t.Error(err)
+		}
+	})
+}
