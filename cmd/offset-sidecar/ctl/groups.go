@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -134,11 +133,14 @@ func groupsExport(c *subcommand.Invocation) error {
 	if c.String("output") == "" {
 		return cmp.Or(writePositions(c.DataOutput(), format, all), skips.err(len(all) > 0))
 	}
+	if len(all) == 0 && len(skips) > 0 { // keep the previous backup
+		return skips.err(false)
+	}
 	var content bytes.Buffer
 	if err := writePositions(&content, format, all); err != nil {
 		return err
 	}
-	if err := os.WriteFile(c.String("output"), content.Bytes(), 0o644); err != nil {
+	if err := writeOutputFile(c.String("output"), content.Bytes()); err != nil {
 		return fmt.Errorf("--output: %w", err)
 	}
 	phrase.Fprintf(c.Stdout, "Exported %s of %s to %s\n",
