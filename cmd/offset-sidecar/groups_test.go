@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -292,4 +293,34 @@ func TestUnmatchedGroupPatternIsReported(t *testing.T) {
 	}
 	expectError(t, nil, exit.Failed, "did you mean orders?",
 		"groups", "import", file, "--group", "ordesr", "--bootstrap", sidecar)
+}
+
+func TestCopiedOffsetsAreRaisedToLogStart(t *testing.T) {
+	upstream, sidecar := startUnmirrored(t)
+	commit(t, upstream, "t", 2, "remote")
+	commit(t, sidecar, "t", 2, "blue")
+	start := kadm.Offsets{}
+	start.AddOffset("t", 0, 6, -1)
+	if _, err := kadm.NewClient(cmdtest.Client(t, upstream)).DeleteRecords(t.Context(), start); err != nil {
+		t.Fatal(err)
+	}
+	env := []string{"OFFSET_SIDECAR_LISTEN=" + sidecar}
+	for group, args := range map[string][]string{
+		"file":   {"groups", "import", "--execute", cmdtest.File(t, "o.csv", "file,t,0,2\nfile,t,1,2\n")},
+		"remote": {"groups", "import", "--execute", "--from", upstream},
+		"green":  {"groups", "clone", "--execute", "blue", "green"},
+	} {
+		expectError(t, env, exit.OK, "t-0: offset 2 is before the start of the log; using 6\n", args...)
+		if _, out, _ := call(t, env, "groups", "export", "--group", group); out != group+",t,0,6\n"+group+",t,1,2\n" {
+			t.Errorf("%v: got %q", args, out)
+		}
+	}
+	var many strings.Builder
+	for i := range 25 {
+		fmt.Fprintf(&many, "g%d,t,0,2\n", i)
+	}
+	_, _, stderr := call(t, env, "groups", "import", cmdtest.File(t, "many.csv", many.String()))
+	if strings.Count(stderr, "; using 6\n") != 20 || !strings.Contains(stderr, "5 more offsets") {
+		t.Errorf("the notices are not limited:\n%s", stderr)
+	}
 }

@@ -24,6 +24,7 @@ import (
 const (
 	maxCommitPartitions    = 1000      // per OffsetCommit request
 	maxCommitMetadataBytes = 256 << 10 // per request, because Kafka stores a commit in one batch
+	maxClampNotices        = 20        // per command
 	listOffsetsTimeout     = 8 * time.Second
 )
 
@@ -43,14 +44,25 @@ func (p *position) differs(committed kadm.OffsetResponses) (now int64, differs b
 	return found.At, found.At != p.Offset || p.Metadata != "" && found.Metadata != p.Metadata
 }
 
+// origin is where the wanted positions come from.
+type origin int
+
+const (
+	fromTarget origin = iota // --to of 'groups seek' or 'groups undo'
+	fromGroup                // another group of the same cluster
+	fromImport               // a file or another cluster, which may have different topics with the same names
+)
+
 // applyPositions commits the wanted positions and verifies them or, without --execute, prints what would change.
-// Failures are added to skips and reported in the error. copied means that the positions come from a file or another
-// cluster, and may refer to different topics with the same names.
+// Failures are added to skips and reported in the error.
 func applyPositions(
-	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, copied bool, skips *skipped,
+	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, from origin, skips *skipped,
 ) error {
-	wanted, err := kafka.dropInvalid(ctx, wanted, copied, skips)
+	wanted, err := kafka.dropInvalid(ctx, wanted, from == fromImport, skips)
 	if err != nil {
+		return err
+	}
+	if err := kafka.clampToLogStart(ctx, wanted, from, c.Stderr); err != nil {
 		return err
 	}
 	if c.Bool("live") {
@@ -214,6 +226,41 @@ func (k *kafkaClient) dropInvalid(
 		}
 		return true
 	}), nil
+}
+
+// clampToLogStart raises offsets below the log start offset to it, and prints notices. An out-of-range offset could
+// make a consumer skip to the end. If a partition's start is unknown, a target is refused and a copied offset is kept.
+func (k *kafkaClient) clampToLogStart(ctx context.Context, all []position, from origin, notices io.Writer) error {
+	names := map[string]bool{}
+	for _, p := range all {
+		names[p.Topic] = true
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	start, err := k.offsetLookup(ctx, (*kadm.Client).ListStartOffsets, slices.Sorted(maps.Keys(names))...)
+	if err != nil {
+		return err
+	}
+	raised := 0
+	for i := range all {
+		p := &all[i]
+		switch first, err := start(p.Topic, p.Partition); {
+		case err != nil && from == fromTarget:
+			p.unavailableErr = err
+		case err == nil && p.Offset < first:
+			if raised++; raised <= maxClampNotices {
+				phrase.Fprintf(notices, "%s: offset %d is before the start of the log; using %d\n",
+					phrase.Partition(p.Topic, p.Partition), p.Offset, first)
+			}
+			p.Offset = first
+		}
+	}
+	if raised > maxClampNotices {
+		phrase.Fprintf(notices, "using the start of the log for %s\n",
+			phrase.Quantity(raised-maxClampNotices, "more offset"))
+	}
+	return nil
 }
 
 // planChanges returns the changes to make, the number of positions that are already correct, and the groups that would

@@ -194,7 +194,7 @@ func groupsImport(c *subcommand.Invocation) error {
 	if err := waitUntilEmpty(ctx, c, kafka, slices.Sorted(maps.Keys(byGroup(wanted)))...); err != nil {
 		return err
 	}
-	return applyPositions(ctx, c, kafka, wanted, true, &skips)
+	return applyPositions(ctx, c, kafka, wanted, fromImport, &skips)
 }
 
 // readImportSource reads the positions to import from --from or from FILE.

@@ -5,10 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"maps"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -77,10 +74,8 @@ func groupsUndo(c *subcommand.Invocation) error {
 		phrase.Fprintf(c.Stderr, "no offset is recorded for that time, leaving unchanged: %s\n",
 			partitionNames(unknown))
 	}
-	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) ([]position, error) {
-		return clampToLogStart(ctx, kafka, wanted, c.Stderr)
-	}
-	return resetGroup(c, history.Group, positions)
+	positions := func(context.Context, *kafkaClient, *skipped) ([]position, error) { return wanted, nil }
+	return resetGroup(c, history.Group, fromTarget, positions)
 }
 
 func partitionNames(all []group.Commit) string {
@@ -114,7 +109,7 @@ func groupsClone(c *subcommand.Invocation) error {
 		}
 		return wanted, nil
 	}
-	return resetGroup(c, c.Args[1], positions)
+	return resetGroup(c, c.Args[1], fromGroup, positions)
 }
 
 // groupsSeek implements 'groups seek'.
@@ -181,9 +176,9 @@ func groupsSeek(c *subcommand.Invocation) error {
 		if len(wanted) == 0 && len(*skips) == 0 {
 			return nil, kafka.notFoundError(ctx, topic, partition, topics[topic])
 		}
-		return clampToLogStart(ctx, kafka, wanted, c.Stderr)
+		return wanted, nil
 	}
-	return resetGroup(c, c.Args[0], positions)
+	return resetGroup(c, c.Args[0], fromTarget, positions)
 }
 
 // notFoundError returns the error for a --topic whose topic or partition does not exist.
@@ -234,35 +229,11 @@ func parseTarget(text string, now time.Time) (t seekTarget, err error) {
 	return seekTarget{timestamp: at, listOffsets: list}, nil
 }
 
-// clampToLogStart raises offsets below the log start offset to it, and prints a notice for each. An out-of-range offset
-// could make a consumer skip to the end.
-func clampToLogStart(ctx context.Context, k *kafkaClient, all []position, notices io.Writer) ([]position, error) {
-	names := map[string]bool{}
-	for _, w := range all {
-		names[w.Topic] = true
-	}
-	if len(names) == 0 {
-		return nil, nil
-	}
-	start, err := k.offsetLookup(ctx, (*kadm.Client).ListStartOffsets, slices.Sorted(maps.Keys(names))...)
-	if err != nil {
-		return nil, err
-	}
-	for i := range all {
-		w, first := &all[i], int64(0)
-		if first, w.unavailableErr = start(w.Topic, w.Partition); w.unavailableErr == nil && w.Offset < first {
-			phrase.Fprintf(notices, "%s: offset %d is before the start of the log; using %d\n",
-				phrase.Partition(w.Topic, w.Partition), w.Offset, first)
-			w.Offset = first
-		}
-	}
-	return all, nil
-}
-
 // resetGroup commits the positions that find returns. It calls find only after waiting for the group to become empty,
 // because members can still commit until then.
 func resetGroup(
-	c *subcommand.Invocation, group string, find func(context.Context, *kafkaClient, *skipped) ([]position, error),
+	c *subcommand.Invocation, group string, from origin,
+	find func(context.Context, *kafkaClient, *skipped) ([]position, error),
 ) error {
 	ctx, kafka, done, err := connectBootstrap(c)
 	if err != nil {
@@ -277,7 +248,7 @@ func resetGroup(
 	if err != nil {
 		return err
 	}
-	return applyPositions(ctx, c, kafka, wanted, false, &skips)
+	return applyPositions(ctx, c, kafka, wanted, from, &skips)
 }
 
 // findGroup returns the listing of the named group, or an error if it does not exist.
