@@ -107,9 +107,13 @@ var (
 	// brokerName matches the names of variables and flags that hold broker addresses.
 	brokerName = regexp.MustCompile(`(?i)(bootstrap[-_.]?servers?|(kafka|redpanda)` +
 		`([-_.]?(\w*brokers?\w*|bootstrap\w*|servers?|urls?|hosts?|addr\w*|endpoints?|nodes?))?)$`)
+	// addressSuffix matches the names that end in a word for an address. brokerName also matches KAFKA_BROKER_PASSWORD.
+	addressSuffix = regexp.MustCompile(`(?i)(kafka|redpanda|bootstrap|` +
+		`(broker|server|host|node|endpoint|ur[il]|addr|address|addresse)s?([-_.]?list)?|servers[-_.]?config)$`)
 	// brokerHostOrPort matches the names of variables that hold only a broker's host or port.
-	brokerHostOrPort = regexp.MustCompile(`(?i)kafka[-_.]?(?:broker[-_.]?)?(host|port)(?:name)?$`)
-	protocolSetting  = regexp.MustCompile(`(?i)security[-_.]?protocol=(\w+)$`)
+	brokerHostOrPort = regexp.MustCompile(`(?i)(?:kafka|redpanda)[-_.]?(?:(?:broker|bootstrap)[-_.]?)?` +
+		`(host|port)(?:name)?$`)
+	protocolSetting = regexp.MustCompile(`(?i)security[-_.]?protocol=(\w+)$`)
 )
 
 // wiring holds the broker addresses to replace and the sidecar address that replaces them.
@@ -132,15 +136,12 @@ func newWiring(config *settings.Config, sidecarAddr string) *wiring {
 // rewrite replaces broker addresses, or a security protocol, in the value of the named variable or flag. It returns the new
 // value and the part that it replaced, which is "" if nothing matched.
 func (r *wiring) rewrite(name, value string) (newValue, replaced string) {
-	host, port, _ := net.SplitHostPort(r.sidecarAddr)
-	if part := brokerHostOrPort.FindStringSubmatch(name); part != nil && value != "" && !strings.Contains(value, ":") {
-		if strings.EqualFold(part[1], "port") {
-			host = port
-		}
-		if value == host || settings.IsLoopback(value) {
+	_, port, _ := net.SplitHostPort(r.sidecarAddr)
+	if brokerHostOrPort.MatchString(name) && value != "" && !strings.Contains(value, ":") {
+		if newValue = r.valueByName(name); value == newValue || settings.IsLoopback(value) {
 			return value, ""
 		}
-		return host, value
+		return newValue, value
 	}
 	if set := protocolSetting.FindStringSubmatch(name + "=" + value); set != nil {
 		if protocol, ok := r.protocols[strings.ToUpper(set[1])]; ok {
@@ -159,6 +160,20 @@ func (r *wiring) rewrite(name, value string) (newValue, replaced string) {
 		return strings.TrimSuffix(found, list) + r.sidecarAddr
 	})
 	return newValue, replaced
+}
+
+// valueByName returns the sidecar's host, port or address if a variable's name calls for one, and otherwise "".
+func (r *wiring) valueByName(name string) string {
+	host, port, _ := net.SplitHostPort(r.sidecarAddr)
+	switch part := brokerHostOrPort.FindStringSubmatch(name); {
+	case part != nil && strings.EqualFold(part[1], "port"):
+		return port
+	case part != nil:
+		return host
+	case brokerName.MatchString(name) && addressSuffix.MatchString(name):
+		return r.sidecarAddr
+	}
+	return ""
 }
 
 // learnBrokers records the addresses in a variable whose name marks them as brokers, so that they are also recognized
@@ -229,9 +244,9 @@ func (w *workload) findBrokerRefs(r *wiring, documents []*yaml.Node) (found []br
 			switch {
 			case !v.resolved && v.name == "":
 				unresolved = v.from
-			case !v.resolved && brokerName.MatchString(v.name):
+			case !v.resolved && r.valueByName(v.name) != "":
 				found = append(found, brokerRef{
-					container: c, variables: []string{v.name}, from: v.from, newValue: r.sidecarAddr,
+					container: c, variables: []string{v.name}, from: v.from, newValue: r.valueByName(v.name),
 				})
 			case replaced != "":
 				found = append(found, brokerRef{

@@ -234,3 +234,30 @@ kind: ConfigMap
 metadata: {name: files}
 data: {application.yml: "spring.kafka.bootstrap-servers: kafka:9092"}
 `
+
+func TestRewireReplacesOnlyAddressesFromExternalSecrets(t *testing.T) {
+	const addr = "127.0.0.1:19092"
+	want := map[string]any{
+		"KAFKA_BROKERS": addr, "KAFKA_BROKER_LIST": addr, "KAFKA_BROKER_ADDRESS": addr, "KAFKA_BOOTSTRAP": addr,
+		"KAFKA_BOOTSTRAP_SERVERS_CONFIG": addr, "KAFKA_URL": addr, "KAFKA_HOSTS": addr, "KAFKA": addr,
+		"KAFKA_HOST": "127.0.0.1", "KAFKA_BOOTSTRAP_HOST": "127.0.0.1", "REDPANDA_HOST": "127.0.0.1",
+		"KAFKA_PORT": "19092", "KAFKA_BROKER_PORT": "19092", "KAFKA_BOOTSTRAP_PORT": "19092",
+		"KAFKA_BROKER_PASSWORD": nil, "KAFKA_BROKER_USERNAME": nil, "KAFKA_BOOTSTRAP_TIMEOUT": nil, "DB_HOST": nil,
+	}
+	env := ""
+	for name := range want {
+		env += "{name: " + name + ", valueFrom: {secretKeyRef: {name: elsewhere, key: k}}},"
+	}
+	file := cmdtest.File(t, "job.yaml", "{apiVersion: batch/v1, kind: Job, metadata: {name: j}, "+
+		"spec: {template: {spec: {containers: [{name: c, image: i, env: ["+env+"]}]}}}}")
+	code, out, stderr := call(t, nil, "manifest", file, "--full", "--rewire", "--upstream", "kafka:9092")
+	if code != 0 {
+		t.Fatal(stderr)
+	}
+	got := variablesOf(objects(t, out)["Job j"], "containers", "c")
+	for name, value := range want {
+		if got[name] != value {
+			t.Errorf("%s: got %#v, want %#v", name, got[name], value)
+		}
+	}
+}
