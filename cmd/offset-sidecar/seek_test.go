@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -101,5 +102,23 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 	code, out, stderr = call(t, env, "groups", "undo", "g", "--to", undoTo, "--execute")
 	if code != exit.Failed || !strings.Contains(stderr, "nothing was done:\n  g in t-0, t-1, t-2, t-3, u-0, u-1: no such partition") {
 		t.Errorf("%d %s%s", code, out, stderr)
+	}
+}
+
+// The commit, the printed time and the deletion are often less than a millisecond apart.
+func TestUndoCommandPrintedByDeleteRestoresGroup(t *testing.T) {
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+	fillTopic(t, kafka.Addrs()[0], "t")
+	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
+	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
+	for i := range int64(20) {
+		commit(t, s.Addr(), "t", i%10, "g")
+		_, out, _ := call(t, env, "groups", "delete", "g", "--execute")
+		_, undo, _ := strings.Cut(out, "'offset-sidecar ")
+		undo, _, _ = strings.Cut(undo, "'")
+		code, _, stderr := call(t, env, strings.Fields(undo)...)
+		if _, got, _ := call(t, env, "groups", "export"); got != fmt.Sprintf("g,t,0,%d\ng,t,1,%[1]d\n", i%10) {
+			t.Fatalf("%s: exit code %d, offsets %q\n%s", undo, code, got, stderr)
+		}
 	}
 }

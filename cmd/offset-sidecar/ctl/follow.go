@@ -70,7 +70,7 @@ func (s *liveSeek) pending() []*partitionSeek {
 
 // start sends the command.
 func (s *liveSeek) start(ctx context.Context, kafka *kafkaClient, deadline time.Time) error {
-	sentAt := time.Now()
+	before := undoPoint()
 	d, err := kafka.execute(ctx, deadline, s.group, &s.cmd)
 	if isRefusal(err) { // perhaps only of a repetition, after the first response was lost
 		now, _ := kafka.validate(ctx, s.group, nil)
@@ -87,12 +87,12 @@ func (s *liveSeek) start(ctx context.Context, kafka *kafkaClient, deadline time.
 	var times []time.Time
 	for _, p := range s.partitions {
 		if p.Phase == group.Releasing || p.Phase == group.Written {
-			times = append(times, time.UnixMilli(p.Since))
+			times = append(times, time.UnixMilli(p.Since-1))
 		} else {
-			times = append(times, sentAt)
+			times = append(times, before)
 		}
 	}
-	s.undoTo = slices.MinFunc(times, time.Time.Compare).Add(-time.Millisecond)
+	s.undoTo = slices.MinFunc(times, time.Time.Compare)
 	return nil
 }
 

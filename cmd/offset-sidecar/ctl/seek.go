@@ -22,6 +22,14 @@ import (
 // millisecondLayout formats a time for 'groups undo' as precisely as the history stores it.
 const millisecondLayout = "2006-01-02T15:04:05.000Z07:00"
 
+// undoPoint returns a time for 'groups undo' that includes every earlier commit and no later change. The history has
+// millisecond precision and undo includes the given millisecond, so undoPoint waits for the next one.
+func undoPoint() time.Time {
+	at := time.Now().Truncate(time.Millisecond)
+	time.Sleep(time.Millisecond)
+	return at
+}
+
 // groupsUndo implements 'groups undo'.
 func groupsUndo(c *subcommand.Invocation) error {
 	if len(c.Args) != 1 || c.String("to") == "" {
@@ -306,7 +314,7 @@ func groupsDelete(c *subcommand.Invocation) error {
 			phrase.Group(name), phrase.Quantity(len(changes), "offset"), dryRunNotice(true))
 		return nil
 	}
-	before := time.Now()
+	before := undoPoint()
 	if _, err := kafka.DeleteGroup(ctx, name); err != nil {
 		return kafka.wrapErr("deleting group "+phrase.Group(name), err)
 	}
