@@ -145,6 +145,9 @@ func readJSON(content []byte, errs *parseErrors) (all []position) {
 	}
 	if _, err := in.Token(); err != nil {
 		errs.add(at(), "the JSON array is not closed")
+	} else if rest := bytes.TrimLeft(content[in.InputOffset():], " \t\r\n"); len(rest) > 0 {
+		errs.add(errs.location(1+bytes.Count(content[:len(content)-len(rest)], []byte("\n"))),
+			"unexpected text after the JSON array; import one array at a time")
 	}
 	return all
 }

@@ -58,3 +58,16 @@ func TestParseErrorsHaveLineNumbers(t *testing.T) {
 		}
 	}
 }
+
+func TestTextAfterJSONArrayIsRejected(t *testing.T) {
+	const array = "[\n" + exampleJSON + "\n]\n"
+	for rest, want := range map[string]string{array: "f:4: ", "\n\nx": "f:6: ", "]": "f:4: "} {
+		_, _, err := readPositions("f", []byte(array+rest), "", "")
+		if err == nil || !strings.HasPrefix(err.Error(), want+"unexpected text after the JSON array") {
+			t.Errorf("%q: %v", rest, err)
+		}
+	}
+	if _, _, err := readPositions("f", []byte(array+" \t\r\n"), "", ""); err != nil {
+		t.Error(err)
+	}
+}
