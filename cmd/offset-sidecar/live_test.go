@@ -228,3 +228,22 @@ func TestPauseAndResume(t *testing.T) {
 	g.expect("resume g --execute", exit.OK, "have their partitions again")
 	g.awaitReads([4]int{20, 19, 20, 20})
 }
+
+func TestResetOfStoppedGroupDiscardsDeferredCommit(t *testing.T) {
+	for _, args := range []string{
+		"seek g --topic t:1 --to 4", "seek g --topic t --to 4", "undo g --to 0s", "clone blue g",
+	} {
+		t.Run(args, func(t *testing.T) {
+			g := startCommittingGroup(t)
+			commit(t, g.sidecar, "t", 4, "blue")
+			file := cmdtest.File(t, "o.json", `[{"group":"g","topic":"t","partition":1,"offset":4,"metadata":"m"}]`)
+			g.expect("import "+file+" --live --execute", exit.OK, "up to a minute")
+			g.consumer.LeaveGroup()
+			g.expect(args, exit.OK)
+			g.expect("describe g --output json", exit.OK, `"deferred": ?10`)
+			g.expect(args+" --execute", exit.OK, "[14] already correct")
+			assertLacks(t, g.expect("describe g --output json", exit.OK), `"deferred"`)
+			g.expect("export --group g --format json", exit.OK, `"partition":1,"offset":4,"metadata":"m"`)
+		})
+	}
+}

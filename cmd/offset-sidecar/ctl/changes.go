@@ -66,21 +66,25 @@ func applyPositions(
 		return err
 	}
 	if c.Bool("live") {
-		return applyLive(ctx, c, kafka, wanted, skips)
+		return applyLive(ctx, c, kafka, wanted, from, skips)
 	}
-	succeeded, err := commitPositions(ctx, c, kafka, wanted, skips)
+	succeeded, err := commitPositions(ctx, c, kafka, wanted, from, skips)
 	return cmp.Or(err, skips.err(succeeded))
 }
 
 // commitPositions is applyPositions for valid positions of groups without members. It reports whether any succeeded.
 func commitPositions(
-	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, skips *skipped,
+	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, from origin, skips *skipped,
 ) (bool, error) {
-	changes, same, newGroups, err := kafka.planChanges(ctx, wanted, skips, c.Stderr, c.Progress("groups compared"))
+	plan, err := kafka.planChanges(ctx, wanted, skips, c.Stderr, c.Progress("groups compared"))
 	if err != nil {
 		return false, err
 	}
-	printNewGroups(ctx, c, kafka, newGroups)
+	printNewGroups(ctx, c, kafka, plan.newGroups)
+	if c.Bool("execute") && from != fromImport {
+		kafka.recommit(ctx, plan.recommits, c.Stderr)
+	}
+	changes, same := plan.changes, plan.same
 	possible := slices.DeleteFunc(slices.Clone(changes), func(c change) bool { return c.inUse })
 	if !c.Bool("execute") || len(possible) == 0 {
 		writeChanges(c.Stdout, changes) // include groups in use: the user may want to stop their consumers
@@ -263,14 +267,22 @@ func (k *kafkaClient) clampToLogStart(ctx context.Context, all []position, from 
 	return nil
 }
 
-// planChanges returns the changes to make, the number of positions that are already correct, and the groups that would
-// be created. Like Kafka, it refuses to change a group that has members.
+// changePlan is the result of comparing the wanted positions with the committed offsets.
+type changePlan struct {
+	changes   []change
+	same      int      // the number of positions that are already correct
+	recommits []change // those of them in listed groups without members, with their committed metadata
+	newGroups []string // the groups that would be created
+}
+
+// planChanges returns what it takes to reach the wanted positions. Like Kafka, it refuses to change a group that has
+// members.
 func (k *kafkaClient) planChanges(
 	ctx context.Context, wanted []position, skips *skipped, notices io.Writer, progress func(done, of int),
-) (changes []change, same int, newGroups []string, err error) {
+) (plan changePlan, err error) {
 	listed, complete, err := k.listGroups(ctx, &skipped{})
 	if err != nil {
-		return nil, 0, nil, err
+		return plan, err
 	}
 	groups, similar := byGroup(wanted), map[string]string{}
 	for name := range listed {
@@ -298,25 +310,29 @@ func (k *kafkaClient) planChanges(
 			phrase.Fprintf(notices,
 				"warning: new group %s differs from existing group %s only in case or Unicode form\n", name, other)
 		default:
-			newGroups = append(newGroups, name)
+			plan.newGroups = append(plan.newGroups, name)
 		}
-		before := len(changes)
+		before := len(plan.changes)
 		for _, p := range groups[name] {
 			switch now, differs := p.differs(committed); {
 			case !differs:
-				same++
+				plan.same++
+				if exists && len(members) == 0 {
+					p.Metadata = committed[p.Topic][p.Partition].Metadata
+					plan.recommits = append(plan.recommits, change{position: p, oldOffset: now})
+				}
 			case p.unavailableErr != nil:
 				skips.addPartition(p, "%v", p.unavailableErr)
 			default:
-				changes = append(changes, change{p, now, len(members) > 0})
+				plan.changes = append(plan.changes, change{p, now, len(members) > 0})
 			}
 		}
-		if len(members) > 0 && len(changes) > before {
+		if len(members) > 0 && len(plan.changes) > before {
 			skips.add(phrase.Group(name), k.inUseError(name, members))
 		}
 		return nil
 	})
-	return changes, same, newGroups, err
+	return plan, err
 }
 
 // foldName normalizes case and Unicode composition, so that names that look alike compare equal.
@@ -360,6 +376,22 @@ func (k *kafkaClient) commit(
 		return failed
 	})
 	return done, err
+}
+
+// recommit commits positions of one group that are already correct, as kafka-consumer-groups does. That discards any
+// commit that a live seek has deferred, which would overwrite them later. A failure is only a warning.
+func (k *kafkaClient) recommit(ctx context.Context, same []change, notices io.Writer) {
+	for len(same) > 0 {
+		var refused error
+		n, err := k.commitBatch(ctx, same[0].Group, same, func(_ position, why error) { refused = why })
+		if err = cmp.Or(err, refused); err != nil {
+			phrase.Fprintf(notices, "warning: could not commit the unchanged offsets again: %v\n", err)
+		}
+		if n == 0 {
+			return
+		}
+		same = same[n:]
+	}
 }
 
 // commitBatch commits as many changes as fit in one request and returns their number. It calls refuse for each
