@@ -109,7 +109,7 @@ var (
 		`([-_.]?(\w*brokers?\w*|bootstrap\w*|servers?|urls?|hosts?|addr\w*|endpoints?|nodes?))?)$`)
 	// addressSuffix matches the names that end in a word for an address. brokerName also matches KAFKA_BROKER_PASSWORD.
 	addressSuffix = regexp.MustCompile(`(?i)(kafka|redpanda|bootstrap|` +
-		`(broker|server|host|node|endpoint|ur[il]|addr|address|addresse)s?([-_.]?list)?|servers[-_.]?config)$`)
+		`(broker|server|host|node|endpoint|ur[il]|addr|address|addresse|connect)s?([-_.]?list)?|servers[-_.]?config)$`)
 	// brokerHostOrPort matches the names of variables that hold only a broker's host or port.
 	brokerHostOrPort = regexp.MustCompile(`(?i)(?:kafka|redpanda)[-_.]?(?:(?:broker|bootstrap)[-_.]?)?` +
 		`(host|port)(?:name)?$`)
@@ -237,17 +237,22 @@ func (w *workload) findBrokerRefs(r *wiring, documents []*yaml.Node) (found []br
 		}
 	}
 	for _, c := range w.containers() {
-		unresolved, before := "", len(found)
-		for _, v := range variables(c, documents) {
+		unresolved, before, all := "", len(found), variables(c, documents)
+		hasPort := slices.ContainsFunc(all, func(v variable) bool {
+			part := brokerHostOrPort.FindStringSubmatch(v.name)
+			return part != nil && strings.EqualFold(part[1], "port")
+		})
+		for _, v := range all {
 			newValue, replaced := r.rewrite(v.name, v.value)
 			wired = wired || r.isSidecar(v.value)
 			switch {
 			case !v.resolved && v.name == "":
 				unresolved = v.from
 			case !v.resolved && r.valueByName(v.name) != "":
-				found = append(found, brokerRef{
-					container: c, variables: []string{v.name}, from: v.from, newValue: r.valueByName(v.name),
-				})
+				if newValue = r.sidecarAddr; hasPort { // otherwise KAFKA_HOST includes the port
+					newValue = r.valueByName(v.name)
+				}
+				found = append(found, brokerRef{container: c, variables: []string{v.name}, from: v.from, newValue: newValue})
 			case replaced != "":
 				found = append(found, brokerRef{
 					container: c, variables: []string{v.name}, oldValue: replaced, from: v.from, newValue: newValue,

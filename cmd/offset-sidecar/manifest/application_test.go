@@ -237,13 +237,19 @@ data: {application.yml: "spring.kafka.bootstrap-servers: kafka:9092"}
 
 func TestRewireReplacesOnlyAddressesFromExternalSecrets(t *testing.T) {
 	const addr = "127.0.0.1:19092"
-	want := map[string]any{
+	expectRewired(t, map[string]any{"KAFKA_HOST": addr}) // there is no variable for the port
+	expectRewired(t, map[string]any{
 		"KAFKA_BROKERS": addr, "KAFKA_BROKER_LIST": addr, "KAFKA_BROKER_ADDRESS": addr, "KAFKA_BOOTSTRAP": addr,
 		"KAFKA_BOOTSTRAP_SERVERS_CONFIG": addr, "KAFKA_URL": addr, "KAFKA_HOSTS": addr, "KAFKA": addr,
 		"KAFKA_HOST": "127.0.0.1", "KAFKA_BOOTSTRAP_HOST": "127.0.0.1", "REDPANDA_HOST": "127.0.0.1",
 		"KAFKA_PORT": "19092", "KAFKA_BROKER_PORT": "19092", "KAFKA_BOOTSTRAP_PORT": "19092",
 		"KAFKA_BROKER_PASSWORD": nil, "KAFKA_BROKER_USERNAME": nil, "KAFKA_BOOTSTRAP_TIMEOUT": nil, "DB_HOST": nil,
-	}
+	})
+}
+
+// expectRewired rewires a container whose variables come from an external Secret. nil means unchanged.
+func expectRewired(t *testing.T, want map[string]any) {
+	t.Helper()
 	env := ""
 	for name := range want {
 		env += "{name: " + name + ", valueFrom: {secretKeyRef: {name: elsewhere, key: k}}},"
