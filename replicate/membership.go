@@ -297,6 +297,7 @@ func (m *membership) ensureReplicaStream() (*raftStream, error) {
 	if err := n.store.Local().Put(removedKey, nil); err != nil {
 		return nil, err
 	}
+	m.status.followOwnCluster()
 	stream := newRaftStream(m.port, string(n.id), func(from string) { m.raftConnClosed(from) })
 	inner := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                  stream,

@@ -50,6 +50,9 @@ type replicaStatus struct {
 // statusService tracks which sidecar is active. Every sidecar keeps a stream to each voter, on which the voter reports
 // immediately when it becomes active or inactive. The highest term wins. The active sidecar is remembered when its
 // stream ends, since any successor will have a higher term.
+//
+// Terms and indexes are comparable only within one cluster. A node that never had a replica has no cluster ID and may
+// outlive its cluster, so it starts from scratch when it follows another one.
 type statusService struct {
 	port      *peer.Port
 	self      string // our node id
@@ -66,9 +69,9 @@ type statusService struct {
 	incoming          map[*statusStream]struct{}
 	localState        message   // the kind and term that we report
 	localStateVersion uint64    // incremented when localState changes
+	clusterID         uuid.UUID // the cluster that activeTerm, activeNode and pushedConfig describe
 	activeTerm        uint64    // highest term known to have had an active sidecar
 	activeNode        string    // the active sidecar in activeTerm; "" if it has stepped down
-	activeClusterID   uuid.UUID // cluster ID of the last active peer
 	activeChanged     chan struct{}
 	pushedConfig      pushedConfiguration
 }
@@ -126,6 +129,7 @@ func (s *statusService) publishActive(active bool, term uint64) {
 	s.localState = message{kind: msgNotActive, term: term}
 	if active {
 		s.localState.kind = msgActive
+		s.setCluster(s.port.Identity().ClusterID)
 	}
 	s.localStateVersion++
 	s.updateActive(s.self, s.localState)
@@ -140,12 +144,52 @@ func (s *statusService) active() (term uint64, node string, changed <-chan struc
 	return s.activeTerm, s.activeNode, s.activeChanged
 }
 
-// activeCluster returns the cluster ID of the last active peer. A node that never had a replica has no cluster ID of
-// its own.
+// activeCluster returns the ID of the cluster that this node follows. A node that never had a replica has no cluster ID
+// of its own.
 func (s *statusService) activeCluster() uuid.UUID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.activeClusterID
+	return s.clusterID
+}
+
+// followOwnCluster discards what is known about any cluster other than this node's. Call it before starting a replica.
+func (s *statusService) followOwnCluster() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.setCluster(s.port.Identity().ClusterID)
+}
+
+// setCluster follows the cluster id, and forgets the active sidecar and the configuration of the previous one.
+func (s *statusService) setCluster(id uuid.UUID) {
+	if id == s.clusterID || id == uuid.Nil {
+		return
+	}
+	close(s.activeChanged)
+	close(s.pushedConfig.changed)
+	s.clusterID, s.activeTerm, s.activeNode, s.activeChanged = id, 0, "", make(chan struct{})
+	s.pushedConfig = pushedConfiguration{changed: make(chan struct{})}
+}
+
+// mayFollow reports whether a node without a cluster ID accepts m. It changes clusters only for an active sidecar, and
+// never returns to a cluster that a recovery has replaced.
+func (s *statusService) mayFollow(from string, m message) bool {
+	if s.clusterID == uuid.Nil || m.clusterID == s.clusterID {
+		return true
+	}
+	if m.kind != msgActive {
+		return false
+	}
+	current, other := s.clusterID.String(), uuid.UUID(m.clusterID).String()
+	if newer := Supersedes(other, current); newer != Supersedes(current, other) {
+		return newer
+	}
+	return from == s.activeNode || !s.activeConnected()
+}
+
+// activeConnected reports whether the active sidecar is this one or has a connected stream.
+func (s *statusService) activeConnected() bool {
+	stream := s.voters[s.activeNode]
+	return s.activeNode == s.self || stream != nil && stream.connected
 }
 
 // updateActive applies a node's report about itself. Reports arrive in order, so msgNotActive from the active node
@@ -175,6 +219,7 @@ func (s *statusService) pushConfiguration(term, index uint64, members []string) 
 		s.log.Error("cannot publish an invalid raft configuration", "members", members)
 		return
 	}
+	s.setCluster(s.port.Identity().ClusterID)
 	s.updateConfiguration(term, index, members)
 	s.wakeWriters()
 }
@@ -268,7 +313,7 @@ func (s *statusService) writeLoop(t *statusStream) {
 			version = s.localStateVersion
 			out = s.localState.append(out, own)
 		}
-		if c := s.pushedConfig; c.term != term || c.index != index {
+		if c := s.pushedConfig; s.clusterID == own.ClusterID && (c.term != term || c.index != index) {
 			term, index = c.term, c.index
 			out = message{kind: msgConfiguration, term: term, index: index, members: c.members}.append(out, own)
 		}
@@ -431,23 +476,28 @@ func (s *statusService) handleMessage(ctx context.Context, remote peer.Identity,
 	if m.kind != msgActive && m.kind != msgNotActive && m.kind != msgConfiguration {
 		return nil
 	}
-	// Either side may have learned its cluster ID since the handshake. The next handshake will then be rejected.
-	if own := s.port.Identity(); m.clusterID != own.ClusterID && m.clusterID != uuid.Nil && own.ClusterID != uuid.Nil {
-		return errOtherCluster
-	}
 	if m.kind == msgActive && m.node != remote.Node {
 		return fmt.Errorf("node %s sent an activation message for node %s", remote.Node, m.node)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	own := uuid.UUID(s.port.Identity().ClusterID) // under mu, so that a late message cannot undo followOwnCluster
 	switch {
 	case ctx.Err() != nil: // no longer a voter
+	case own != uuid.Nil && m.clusterID != uuid.Nil && m.clusterID != own:
+		// Either side may have learned its cluster ID since the handshake. The next handshake will be rejected.
+		return errOtherCluster
+	case m.kind == msgNotActive:
+		s.updateActive(remote.Node, m)
+	case m.clusterID == uuid.Nil: // a forwarder of an earlier version relays a configuration, perhaps of a lost cluster
+	case own == uuid.Nil && !s.mayFollow(remote.Node, m):
+		return errOtherCluster // the voter repeats its state on the next stream, when it may be accepted
 	case m.kind == msgConfiguration:
+		s.setCluster(m.clusterID)
 		s.updateConfiguration(m.term, m.index, m.members)
 	default:
-		if s.updateActive(remote.Node, m); s.activeNode == remote.Node {
-			s.activeClusterID = m.clusterID
-		}
+		s.setCluster(m.clusterID)
+		s.updateActive(remote.Node, m)
 	}
 	return nil
 }

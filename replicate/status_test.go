@@ -412,6 +412,94 @@ func TestVoterOfAnotherClusterIsIgnored(t *testing.T) {
 	})
 }
 
+// inCluster sets the cluster ID of a statusPeer. A sidecar that never had a replica has uuid.Nil.
+func inCluster(cluster uuid.UUID) func(*peer.Config, *peer.Identity) {
+	return func(_ *peer.Config, id *peer.Identity) { id.ClusterID = cluster }
+}
+
+// lead makes p the active sidecar and only member of its cluster, in the order in which a leader announces that.
+func (p *statusPeer) lead(term, index uint64) {
+	p.pushConfiguration(term, index, []string{p.id.Node})
+	synctest.Wait()
+	p.publishActive(true, term)
+}
+
+// wantLeader checks that p knows what leader has announced with lead, once rejected streams have been redialed.
+func (p *statusPeer) wantLeader(leader *statusPeer, term uint64) {
+	p.t.Helper()
+	time.Sleep(2 * backoffMax)
+	p.wantActive(term, leader.id.Node)
+	if _, _, members, _ := p.configuration(); !slices.Equal(members, []string{leader.id.Node}) {
+		p.t.Errorf("configuration is %v, want only %s", members, leader.id.Node)
+	}
+}
+
+func TestForwarderFollowsAnotherClusterOnceItsOwnIsLost(t *testing.T) {
+	inStatusNet(t, func(t *testing.T, n *statusNet) {
+		old, next, f := n.open(), n.open(inCluster(clusterB)), n.open(inCluster(uuid.Nil))
+		defer next.stop()
+		defer f.stop()
+		f.setVoters([]string{old.id.Node, next.id.Node})
+		old.lead(7, 90)
+		f.wantLeader(old, 7)
+		next.lead(2, 1)
+		f.wantLeader(old, 7)
+		old.stop()
+		f.wantLeader(next, 2)
+	})
+}
+
+// Voters that were left behind by a recovery may still be active, or return.
+func TestForwarderPrefersRecoveredCluster(t *testing.T) {
+	inStatusNet(t, func(t *testing.T, n *statusNet) {
+		old, next, f := n.open(), n.open(inCluster(nextClusterID(clusterA))), n.open(inCluster(uuid.Nil))
+		for _, p := range []*statusPeer{old, next, f} {
+			defer p.stop()
+		}
+		f.setVoters([]string{old.id.Node, next.id.Node})
+		old.lead(7, 90)
+		f.wantLeader(old, 7)
+		next.lead(2, 1)
+		f.wantLeader(next, 2)
+		next.publishActive(false, 2)
+		old.lead(8, 91)
+		time.Sleep(time.Minute)
+		f.wantActive(2, "")
+	})
+}
+
+// A forwarder may be added to a new cluster before it has heard from that cluster's active sidecar.
+func TestConfigurationOfLostClusterIsNotRelayed(t *testing.T) {
+	inStatusNet(t, func(t *testing.T, n *statusNet) {
+		var adopted atomic.Bool
+		old, next := n.open(), n.open(inCluster(clusterB))
+		f := n.open(func(c *peer.Config, id *peer.Identity) {
+			c.Identity = func() peer.Identity {
+				now := *id
+				if now.ClusterID = uuid.Nil; adopted.Load() {
+					now.ClusterID = clusterB
+				}
+				return now
+			}
+		})
+		defer next.stop()
+		defer f.stop()
+		f.setVoters([]string{old.id.Node})
+		old.lead(7, 90)
+		f.wantLeader(old, 7)
+		old.stop()
+		next.lead(2, 1)
+		for _, hasID := range []bool{false, true} {
+			adopted.Store(hasID)
+			next.setVoters([]string{f.id.Node})
+			next.wantLeader(next, 2)
+			next.setVoters(nil)
+		}
+		f.setVoters([]string{next.id.Node})
+		f.wantLeader(next, 2)
+	})
+}
+
 // An invalid message closes the stream and has no effect.
 func TestInvalidMessageClosesStream(t *testing.T) {
 	other := peer.Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}

@@ -58,8 +58,7 @@ func (n *Node) HasActive() bool {
 	s := n.membership.status
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stream := s.voters[s.activeNode]
-	return s.activeNode == s.self || stream != nil && stream.connected
+	return s.activeConnected()
 }
 
 // LogAdvanced reports whether the replica's log has grown since the replica started.

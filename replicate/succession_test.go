@@ -155,6 +155,40 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	}
 }
 
+// The replacement never met the lost cluster, so its terms and indexes are lower than those that the survivors know.
+func TestSurvivorsFollowReplacementCluster(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 5, nil)
+	f.awaitRoles(3, 2, 0)
+	lost, holders := f.active().n.Status().ClusterID, f.liveSidecars("")
+	forwarder := f.add(t.TempDir(), nil)
+	client := f.add(t.TempDir(), func(_ int, c *Config) { c.Cluster.RequestedRole = RoleClient })
+	f.await("the active sidecar to be known", func() bool { return forwarder.n.HasActive() && client.n.HasActive() })
+	for _, s := range holders {
+		s.stop()
+	}
+	empty := f.add(t.TempDir(), nil)
+	empty.stop()
+	if err := BootstrapSuccessor(empty.dir, lost, 0); err != nil {
+		t.Fatal(err)
+	}
+	replacement := f.add(empty.dir, nil)
+	f.put("key", "value")
+	for _, s := range []*sidecar{forwarder, client} {
+		f.await("survivor to follow the replacement", func() bool {
+			_, active, _ := s.n.Active()
+			return active == replacement.n.ID() && s.n.LogID() == replacement.n.LogID()
+		})
+	}
+	f.await("forwarder to get a replica", func() bool {
+		return forwarder.n.Status().Role == RoleStandby && forwarder.value("key") == "value"
+	})
+	f.await("configuration of the replacement", func() bool {
+		_, _, members, _ := forwarder.n.membership.status.configuration()
+		return slices.Contains(members, forwarder.n.ID())
+	})
+}
+
 // liveSidecars returns the running sidecars with the given role, or all of them if role is "".
 func (f *fleet) liveSidecars(role string) (found []*sidecar) {
 	for _, s := range f.all {
