@@ -168,6 +168,24 @@ func TestSoleVoterStaysLeaderOnFullDisk(t *testing.T) {
 	}
 }
 
+// A restart needs only the reserve, so a voter with a full disk can still be elected and serve reads.
+func TestVoterRestartsOnFullDisk(t *testing.T) {
+	free, change := smallDisks(1)
+	f := newFleet(t, 1, change)
+	f.put("a", "1")
+	old := f.active()
+	old.stop()
+	f.add(old.dir, func(_ int, c *Config) {
+		change(0, c)
+		free[0].Store(full)
+	})
+	if got := f.active().value("a"); got != "1" {
+		t.Errorf("a = %q after the restart, want 1", got)
+	}
+	free[0].Store(roomy)
+	f.put("a", "2")
+}
+
 // Close does not wait for space. The database keeps running until the process exits, so the directory must not be
 // reopened.
 func TestCloseAbandonsStoreOnFullDisk(t *testing.T) {

@@ -294,7 +294,11 @@ func (m *membership) ensureReplicaStream() (*raftStream, error) {
 	if n.runningReplica.Load() != nil {
 		return m.stream, nil
 	}
-	if err := n.store.Local().Put(removedKey, nil); err != nil {
+	removed, err := n.store.Local().Get(removedKey)
+	if removed != nil { // Put fails on a full disk, which must not prevent a restart
+		err = n.store.Local().Put(removedKey, nil)
+	}
+	if err != nil {
 		return nil, err
 	}
 	m.status.followOwnCluster()
