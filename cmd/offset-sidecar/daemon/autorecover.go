@@ -159,7 +159,7 @@ func (w *recoveryWatcher) run(ctx context.Context) (plan restartPlan, found bool
 	}
 }
 
-// updateSyncState records whether the local replica is in sync. A missing report does not count as being behind,
+// updateSyncState records whether the local replica is in sync. A missing report leaves the last one in effect,
 // because the active sidecar may just have died.
 func (w *recoveryWatcher) updateSyncState(now time.Time) {
 	if now.Sub(w.lastInSync) >= syncCheckInterval {
@@ -169,7 +169,9 @@ func (w *recoveryWatcher) updateSyncState(now time.Time) {
 		} else if known {
 			w.lastInSync = time.Time{}
 		}
-		w.replicaBehind = known && !synced
+		if known {
+			w.replicaBehind = !synced
+		}
 	}
 	w.wasInSync = now.Sub(w.lastInSync) < 3*syncCheckInterval
 }

@@ -43,9 +43,10 @@ type survivor struct {
 	*lostClusterSim
 	id, cluster     string
 	zone, logLength int
-	stale           bool // its replica was not in sync
-	syncUnknown     bool // it has had no report on whether it is in sync
-	stalled         bool // its replica has not grown since startup
+	stale           bool          // its replica was not in sync
+	syncUnknown     bool          // it has had no report on whether it is in sync
+	stalled         bool          // its replica has not grown since startup
+	silentFor       time.Duration // how long the active sidecar does not respond before its loss is noticed
 	hasArbiter      bool
 	noReplicaWait   time.Duration
 	active          bool
@@ -80,7 +81,12 @@ func (sim *lostClusterSim) start(ctx context.Context, v *survivor) {
 			}
 			return mirror.Marker{ClusterID: sim.last, Active: time.Now().Before(sim.lease)}, nil
 		},
-		inSync:        func() (bool, bool) { return v.logLength > 0 && !v.stale && !v.syncUnknown, !v.syncUnknown },
+		inSync: func() (synced, known bool) {
+			sim.mu.Lock()
+			defer sim.mu.Unlock()
+			known = !v.syncUnknown && (v.silentFor == 0 || time.Until(sim.lost) > v.silentFor)
+			return known && v.logLength > 0 && !v.stale, known
+		},
 		replicating:   func() bool { return v.logLength > 0 && !v.stalled },
 		noReplicaWait: v.noReplicaWait,
 		hasArbiter:    v.hasArbiter,
@@ -253,6 +259,24 @@ func TestRecoveryWaitsForCrashedMajority(t *testing.T) {
 			}
 		})
 	}
+}
+
+// An active sidecar whose machine vanishes still looks connected for a few seconds, during which queries time out.
+func TestStaleReplicaWaitsAfterSilentLoss(t *testing.T) {
+	s := &survivor{id: "n", cluster: lostCluster, logLength: 1, stale: true, silentFor: 5 * time.Second}
+	simulateLoss(t, 16*time.Second, []*survivor{s}, func(sim *lostClusterSim) {
+		sim.mu.Lock()
+		sim.lost = time.Now().Add(10 * time.Second)
+		sim.mu.Unlock()
+		for want, wait := range []time.Duration{maxRestartBackoff, time.Minute} {
+			time.Sleep(wait)
+			sim.mu.Lock()
+			if sim.recoveries != want {
+				t.Errorf("got %d recoveries, want %d", sim.recoveries, want)
+			}
+			sim.mu.Unlock()
+		}
+	})
 }
 
 // When all pods are deleted by force, their replacements meet the old sidecars during their last seconds.
