@@ -140,10 +140,8 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	ctx, cancel := context.WithDeadline(context.Background(), until)
 	defer cancel()
 	p.Command.sendSignal(sig)
-	if err := s.Leave(); err != nil {
-		s.logger.Warn("handover to peers did not complete before shutdown", "err", err,
-			"hint", "the peers will detect that this sidecar has stopped")
-	}
+	leaveErr := s.Leave()
+	warnIfHandoverFailed(s.logger, leaveErr)
 	if p.Command.waitOrKill(ctx) {
 		s.logger.Warn("command did not exit within --max-drain and was killed", "max_drain", s.config.MaxDrain)
 		ctx, cancel = context.WithTimeout(context.Background(), time.Second) // for its connections to close
@@ -154,6 +152,11 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	}
 	lingerCtx, cancelLinger := context.WithDeadline(context.Background(), until.Add(maxLinger))
 	defer cancelLinger()
+	if leaveErr == nil { // a sidecar that had no successor may have admitted one during the drain
+		leaveCtx, cancelLeave := context.WithTimeout(lingerCtx, maxLeaveTimeout)
+		defer cancelLeave()
+		warnIfHandoverFailed(s.logger, s.node.Leave(leaveCtx))
+	}
 	s.node.WaitForPeerShutdown(lingerCtx)
 	err := s.Close()
 	if err == nil {
@@ -162,7 +165,14 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	return p.Command.exitError(sig, err)
 }
 
-// maxLinger is how long past --max-drain a sidecar stays up for a peer that is stopping at the same time.
+func warnIfHandoverFailed(logger *slog.Logger, err error) {
+	if err != nil {
+		logger.Warn("handover to peers did not complete before shutdown", "err", err,
+			"hint", "the peers will detect that this sidecar has stopped")
+	}
+}
+
+// maxLinger is how long past --max-drain a sidecar stays up for a peer that has just joined or is stopping too.
 const maxLinger = 4 * time.Second
 
 // DuplicateSignalWindow is the time after a signal in which another one counts as a duplicate. timeout(1) signals the

@@ -2,14 +2,19 @@ package daemon
 
 import (
 	"log/slog"
+	"net"
 	"os"
+	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
 // Even after a preStop hook that times out, shutdown fits in the 30 s grace period of Kubernetes.
@@ -29,6 +34,30 @@ func TestStoppingStaysWithinTheGracePeriod(t *testing.T) {
 			t.Errorf("--max-drain %s, %s after the hook started: %s, want %s", c.maxDrain, c.sinceHook, got, c.want)
 		}
 	}
+}
+
+// The only sidecar has no successor when SIGTERM arrives. Its replacement joins while a client is still connected.
+func TestSidecarHandsOverToPeerThatJoinsDuringDrain(t *testing.T) {
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+	process := serve(t, t.TempDir(), kafka.Addrs())
+	old := process.sidecar(t)
+	client, err := net.Dial("tcp", old.Addr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	cmdtest.Eventually(t, "the client is connected", func() bool { return old.proxy.Clients() == 1 })
+	var stopping sync.WaitGroup
+	stopping.Go(func() { process.stop(t) })
+	cmdtest.Eventually(t, "the sidecar drains", old.draining.Load)
+
+	next := serve(t, t.TempDir(), kafka.Addrs(), old.node.GossipAddr()).sidecar(t)
+	cmdtest.Eventually(t, "the replacement has a replica", func() bool {
+		return next.node.Status().Role != replicate.RoleForwarder
+	})
+	_ = client.Close()
+	stopping.Wait()
+	cmdtest.Eventually(t, "the replacement is active", func() bool { return next.coordinator.Status().Active })
 }
 
 // On a full disk the database waits for space, both at startup and during auto-recovery.

@@ -22,8 +22,8 @@ type testProcess struct {
 	once    sync.Once
 }
 
-// serve runs a sidecar on free ports until it is stopped or the test ends.
-func serve(t *testing.T, dir string, upstreams []string) *testProcess {
+// serve runs a sidecar on free ports until it is stopped or the test ends. join lists gossip addresses of its peers.
+func serve(t *testing.T, dir string, upstreams []string, join ...string) *testProcess {
 	t.Helper()
 	config, err := settings.Load("run", []settings.Source{settings.MapSource(map[string]string{
 		"upstream": strings.Join(upstreams, ","), "data-dir": dir, "cluster": "one", "group-initial-rebalance-delay": "0s",
@@ -32,6 +32,7 @@ func serve(t *testing.T, dir string, upstreams []string) *testProcess {
 	if err != nil {
 		t.Fatal(err)
 	}
+	config.Peers.Join = join
 	s := &testProcess{ready: make(chan *Sidecar, 1), signals: make(chan os.Signal, 1), exited: make(chan error, 1)}
 	p := Process{Signals: s.signals, OnReady: func(now *Sidecar) { s.ready <- now },
 		Exit: func(code int) { t.Errorf("unexpected immediate exit with code %d", code) }}
