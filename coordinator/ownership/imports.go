@@ -267,7 +267,7 @@ func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action
 // needsOffsets reports whether a group that exists but is not current must be imported without waiting for a request.
 func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool {
 	switch {
-	case owner.Phase != Local && m.lifecycle != releasing || e.use.phase == refreshing:
+	case (owner.Phase != Local || e.use.phase == refreshing) && m.lifecycle != releasing:
 		return true
 	case m.modeOf(e.id) == Off || record.state == notImported && e.obstacle.kind != denied:
 		return false
