@@ -114,7 +114,11 @@ func (l *lease) step(ctx context.Context) (err error) {
 	} else {
 		err = l.heartbeat(ctx, l.group, l.claim)
 	}
-	if err == nil && (l.marked.IsZero() || l.lastChange().After(l.marked) && time.Since(l.markedAt) >= markEvery) {
+	interval := ownership.RefreshEvery // so that the marker does not expire
+	if l.lastChange().After(l.marked) {
+		interval = markEvery
+	}
+	if err == nil && (l.marked.IsZero() || time.Since(l.markedAt) >= interval) {
 		err = l.writeMarker(ctx, -1)
 	}
 	if errors.Is(err, kerr.InvalidSessionTimeout) {

@@ -365,6 +365,23 @@ func TestUpstreamShowsWhetherAnySidecarIsActive(t *testing.T) {
 	})
 }
 
+// The marker is rewritten so that it does not expire. With a newer time, an idle replica would seem to be out of date.
+func TestMarkerOfIdleClusterKeepsItsTime(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), 5*time.Second), "NONE")
+		time.Sleep(2 * time.Hour)
+		before, _ := w.Mirror.Marker(t.Context())
+		writes := w.Upstream.Count("OffsetCommit " + w.Mirror.OwnGroup())
+		time.Sleep(ownership.RefreshEvery)
+		if after, err := w.Mirror.Marker(t.Context()); err != nil || after.Changed.IsZero() || !after.Changed.Equal(before.Changed) {
+			t.Errorf("the marker changed from %v to %v (%v)", before.Changed, after.Changed, err)
+		}
+		if n := w.Upstream.Count("OffsetCommit "+w.Mirror.OwnGroup()) - writes; n != 1 {
+			t.Errorf("the marker was written %d times in a day", n)
+		}
+	})
+}
+
 // A sidecar whose cluster has recovered without it leaves the marker unchanged. An unrelated cluster's marker is
 // replaced.
 func TestDeposedSidecarLeavesMarker(t *testing.T) {

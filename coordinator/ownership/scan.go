@@ -147,7 +147,7 @@ func (m *Machine) periodicWork() {
 	m.evictUnused()
 	dormant := m.updateStatus()
 	if !m.now.Before(s.rewriteAt) {
-		s.rewriteAt, m.status.ChangedAt = m.now.Add(RefreshEvery), m.now
+		s.rewriteAt = m.now.Add(RefreshEvery)
 		maps.DeleteFunc(m.topicIDs, func(name string, _ [16]byte) bool { return m.isUnknownTopic(name) })
 		for _, e := range m.entries {
 			m.invalidate(e)
