@@ -52,13 +52,28 @@ func (e *evaluator) skipsUncommitted(t *tracing.GroupTopic) bool {
 		!slices.ContainsFunc(e.previous, func(c partitionProgress) bool { return c.offset < 0 })
 }
 
+// advanceTo drops the entries of e.previous before a partition, and reports whether e.previous[0] is that partition's.
+func (e *evaluator) advanceTo(topic string, partition int32) bool {
+	for ; len(e.previous) > 0; e.previous = e.previous[1:] {
+		if order := e.previous[0].compare(topic, partition); order >= 0 {
+			return order == 0
+		}
+	}
+	return false
+}
+
+// firstUnread returns the committed offset, or the end of the unreadable offsets that are known to follow it.
+func (e *evaluator) firstUnread(o *group.OverviewOffset, log *partitionLog) int64 {
+	if e.advanceTo(o.Topic, o.Partition) && e.previous[0].offset == o.Offset && e.previous[0].emptyUntil < log.end {
+		return max(o.Offset, e.previous[0].emptyUntil)
+	}
+	return o.Offset
+}
+
 // evaluate returns the group's status in a partition whose log offsets are known.
 func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, committed int64,
 	log *partitionLog) tracing.Status {
-	for len(e.previous) > 0 && e.previous[0].compare(t.Name, p.Partition) < 0 {
-		e.previous = e.previous[1:]
-	}
-	known := len(e.previous) > 0 && e.previous[0].compare(t.Name, p.Partition) == 0
+	known := e.advanceTo(t.Name, p.Partition)
 	paused := e.pauses.Has(group.Partition{Topic: t.Name, Index: p.Partition})
 	if p.Offset < 0 && t.Assigned == 0 && !e.ownersUnknown && !paused &&
 		!(e.empty && known && e.previous[0].offset < 0) {
@@ -87,8 +102,10 @@ func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, c
 	if p.Verdict > 0 && c.wasWithheld(s.now, window) {
 		p.Verdict = tracing.VerdictOK
 	}
-	if c.emptyUntil = 0; p.Lag == 0 && log.end > p.Offset {
+	if p.Lag == 0 && log.end > p.Offset {
 		c.emptyUntil = log.end
+	} else if moved || c.emptyUntil >= log.end { // the latter if the log was truncated
+		c.emptyUntil = 0
 	}
 	mayBeFailing := p.Offset >= 0 && s.lagAge >= window.Milliseconds()/commitWindowSize
 	if (c.emptyUntil > 0 || mayBeFailing || !c.isHealthy(s, window)) && e.trackedPartitions < maxTrackedPartitions {

@@ -161,6 +161,30 @@ func TestTransactionMarkerIsNotLag(t *testing.T) {
 	}
 }
 
+// A group that waits before a marker is only behind from the time the next record arrives.
+func TestLagIsNotDatedFromTransactionMarker(t *testing.T) {
+	var w *scanHarness
+	w = newScanHarness(1, Config{Tails: func(_ context.Context, _ string, _ map[int32]int64,
+		yield func(partition int32, after, end int64)) error {
+		yield(0, w.ends[0]-1, w.ends[0]) // the log always ends in a marker
+		return nil
+	}})
+	w.ends[0] = 101
+	for range 360 {
+		w.poll(consumers(1, 100))
+	}
+	for waited := 10; waited <= 120; waited += 10 {
+		if waited%40 == 10 {
+			w.ends[0] += 4
+		}
+		w.poll(consumers(1, 100))
+		want := map[bool]string{true: "moving", false: "stalled"}[waited < 100]
+		if p := w.shown.Groups[0].Topics[0].Partitions[0]; p.Seconds != float64(waited) || w.status() != want {
+			t.Errorf("%ds after a record arrived: %s, %vs behind", waited, w.status(), p.Seconds)
+		}
+	}
+}
+
 // Records that retention has deleted cannot be read.
 func TestDeletedRecordsAreNotLag(t *testing.T) {
 	w := newScanHarness(1, Config{})

@@ -51,8 +51,8 @@ type partitionProgress struct {
 	withheldAt    int64  // when it was last paused or seeking
 	owner         string // id of the last member that had it while records waited at this offset
 	lostOwners    uint8  // such members that have since disappeared
-	// emptyUntil is the log end offset if it is past the committed offset but nothing readable lies between them.
-	// Otherwise it is 0.
+	// emptyUntil is the last log end offset that was past the committed offset with nothing readable between them, or
+	// 0. It is kept until the committed offset moves.
 	emptyUntil int64
 }
 
@@ -144,6 +144,7 @@ func (c partitionProgress) withhold(s observation) partitionProgress {
 	next := partitionProgress{
 		status: tracing.StatusMoving, statusSince: s.now, assigned: s.assigned, assignedSince: s.now, offset: s.offset,
 		movedAt: s.now, commitGap: c.commitGap, baseline: position{s.now, s.offset, s.end}, withheldAt: s.now,
+		emptyUntil: c.emptyUntil,
 	}
 	if s.paused {
 		next.status = tracing.StatusPaused

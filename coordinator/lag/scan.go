@@ -245,7 +245,7 @@ func (r *scan) fillTopic(t *tracing.GroupTopic, e *evaluator, offsets []group.Ov
 		var committed int64
 		if len(offsets) > 0 && (next >= len(logs) || next == int(offsets[0].Partition)) {
 			next = int(offsets[0].Partition)
-			p, committed = r.partitionMetrics(t, e.groupID, &offsets[0]), offsets[0].Committed
+			p, committed = r.partitionMetrics(t, e, &offsets[0]), offsets[0].Committed
 			offsets = offsets[1:]
 		}
 		if p.Owner = -1; next < len(owners) {
@@ -267,7 +267,7 @@ func (r *scan) fillTopic(t *tracing.GroupTopic, e *evaluator, offsets []group.Ov
 }
 
 // partitionMetrics returns a group's lag in one partition and adds it to the topic's totals.
-func (r *scan) partitionMetrics(t *tracing.GroupTopic, id string, o *group.OverviewOffset) tracing.GroupPartition {
+func (r *scan) partitionMetrics(t *tracing.GroupTopic, e *evaluator, o *group.OverviewOffset) tracing.GroupPartition {
 	p := tracing.GroupPartition{Partition: o.Partition, Offset: o.Offset, Lag: -1, Seconds: math.NaN()}
 	t.Offset += o.Offset
 	logs := r.logs[t.Name]
@@ -277,14 +277,14 @@ func (r *scan) partitionMetrics(t *tracing.GroupTopic, id string, o *group.Overv
 	log := &logs[o.Partition]
 	behind := time.Duration(0)
 	if p.Lag = log.lag(o.Offset); p.Lag > 0 {
-		behind = log.ends.age(o.Offset, r.now)
+		behind = log.ends.age(e.firstUnread(o, log), r.now)
 	}
 	p.Seconds = behind.Seconds()
 	t.LagKnown = true
 	t.Lag += p.Lag
 	t.LagMax, t.SecondsMax = max(t.LagMax, p.Lag), max(t.SecondsMax, p.Seconds)
 	if r.config.BurrowStatus {
-		at := groupPartition{id, TopicPartition{t.Name, o.Partition}}
+		at := groupPartition{e.groupID, TopicPartition{t.Name, o.Partition}}
 		seen := r.Poller.commits[at].with(commitSample{o.Committed, o.Offset, p.Lag})
 		r.commits[at] = seen
 		p.Verdict = seen.verdict(p.Lag, behind, commitWindowSize*r.config.Every, r.now)
