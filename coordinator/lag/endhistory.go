@@ -1,6 +1,7 @@
 package lag
 
 import (
+	"math"
 	"slices"
 	"time"
 )
@@ -14,8 +15,8 @@ type endSample struct {
 	end int64
 }
 
-// endHistory is a partition's end offset over time, used to estimate when a record was written. When it is full, every
-// other sample is dropped, so older samples are further apart.
+// endHistory is a partition's end offset over time, used to estimate when a record was written. When it is full, each
+// new sample replaces the least useful one, so those that remain are recent or mark a change in traffic.
 type endHistory []endSample
 
 // add appends a sample. It ignores one that is not newer than the last.
@@ -32,10 +33,31 @@ func (h *endHistory) add(at time.Time, end int64) {
 		(*h)[n-1] = m
 		return
 	case n == maxEndSamples:
-		kept := 0
-		*h = slices.DeleteFunc(*h, func(endSample) bool { kept++; return kept%2 == 0 && kept < maxEndSamples })
+		i := h.leastUseful(m.at)
+		*h = slices.Delete(*h, i, i+1)
 	}
 	*h = append(*h, m)
+}
+
+// leastUseful returns the index of the sample that its neighbors predict best, relative to its age at now. It is never
+// the first or the last.
+func (h endHistory) leastUseful(now int64) int {
+	index, least := 1, math.Inf(1)
+	for i := 1; i < len(h)-1; i++ {
+		if h[i-1].end == h[i+1].end {
+			return i
+		}
+		miss := math.Abs(float64(interpolate(h[i-1], h[i+1], h[i].end)-h[i].at)) / float64(now-h[i].at)
+		if miss < least {
+			index, least = i, miss
+		}
+	}
+	return index
+}
+
+// interpolate estimates when the log ended at offset, from two samples with different ends.
+func interpolate(from, to endSample, offset int64) int64 {
+	return from.at + int64(float64(to.at-from.at)*float64(offset-from.end)/float64(to.end-from.end))
 }
 
 // isIdle reports whether nothing was written between the last two samples.
@@ -67,8 +89,7 @@ func (h endHistory) age(offset int64, now time.Time) time.Duration {
 	}
 	at := h[after].at
 	if after > 0 {
-		from, to := h[after-1], h[after]
-		at = from.at + int64(float64(to.at-from.at)*float64(offset-from.end)/float64(to.end-from.end))
+		at = interpolate(h[after-1], h[after], offset)
 	}
 	return max(0, now.Sub(time.UnixMilli(at)))
 }

@@ -1,6 +1,7 @@
 package lag
 
 import (
+	"math"
 	"testing"
 	"time"
 )
@@ -57,6 +58,44 @@ func TestHistoryIsBoundedAndGoesFarBack(t *testing.T) {
 	h.trimBefore(1000 * (day - 3))
 	if len(h) > 4 || h.age(1000*(day-2), after(10*(day-1))) != 10*time.Second {
 		t.Errorf("after the log was trimmed: %v", h)
+	}
+}
+
+func TestRecordAgeSurvivesChangesInTraffic(t *testing.T) {
+	const hour, day = 360, 24 * 360 // samples, 10s apart
+	for name, test := range map[string]struct {
+		written func(sample int) int64
+		samples int
+		ages    []int
+	}{
+		"a burst after an idle day": {
+			func(i int) int64 { return map[bool]int64{true: 1000}[i >= day] },
+			day + hour/2, []int{1, 6, 60, 120, 170},
+		},
+		"busy days and quiet nights": {
+			func(i int) int64 { return map[bool]int64{true: 1000, false: 10}[i%day >= day/2] + int64(i*i%7) },
+			3*day + 2*hour, []int{1, 6, 60, hour, 3 * hour, 12 * hour, 20 * hour, 2 * day},
+		},
+		"a daily wave": {
+			func(i int) int64 { return int64(1000+900*math.Sin(2*math.Pi*float64(i)/day)) + int64(i*i%101) },
+			7 * day, []int{1, 6, 60, hour, 3 * hour, 12 * hour, day, 3 * day},
+		},
+	} {
+		var h endHistory
+		ends := make([]int64, test.samples+1)
+		for i := 1; i <= test.samples; i++ {
+			ends[i] = ends[i-1] + test.written(i)
+			h.add(after(10*i), ends[i])
+		}
+		if len(h) > maxEndSamples {
+			t.Errorf("%s: %d samples", name, len(h))
+		}
+		for _, ago := range test.ages {
+			want := time.Duration(10*ago) * time.Second
+			if got := h.age(ends[test.samples-ago], after(10*test.samples)); (got - want).Abs() > want/10 {
+				t.Errorf("%s: a record written %v ago is dated %v ago", name, want, got)
+			}
+		}
 	}
 }
 
