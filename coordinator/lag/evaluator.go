@@ -29,6 +29,7 @@ type evaluator struct {
 	owners        map[string][]int32  // see partitionOwners
 	ownersUnknown bool                // the group is rebalancing, or its members are not consumers
 	empty         bool                // the group has no members
+	lagging       bool                // a partition visited so far has unread records after its committed offset
 	members       []group.OverviewMember
 	pauses        group.Pauses
 	seeking       map[TopicPartition]bool
@@ -85,6 +86,7 @@ func (e *evaluator) evaluate(t *tracing.GroupTopic, p *tracing.GroupPartition, c
 	if s.lag, s.lagAge = p.Lag, int64(p.Seconds*1000); p.Offset < 0 {
 		s.lag, s.lagAge = log.lag(log.start), log.ends.age(log.start, e.now).Milliseconds()
 	}
+	e.lagging = e.lagging || p.Lag > 0
 	window := e.stallWindow()
 	c, seen := partitionProgress{}, true
 	if known {
@@ -163,6 +165,9 @@ func (e *evaluator) result(g *tracing.Group) (worst tracing.Status, since time.T
 		if PausesUnknownTopic(e.pauses, topics) {
 			worst = tracing.StatusPaused
 		}
+	}
+	if worst == tracing.StatusIdle && e.lagging { // the lagging partitions have no status yet
+		worst = tracing.StatusUnknown
 	}
 	if worst <= tracing.StatusMoving {
 		return worst, since

@@ -126,6 +126,24 @@ func TestStatusOfUnreadPartitions(t *testing.T) {
 	}
 }
 
+// A partition that is caught up must not hide one with unread records whose status is not decided yet.
+func TestGroupWithUnreadRecordsIsNeverIdle(t *testing.T) {
+	for members, want := range map[int]string{0: "unread", 2: "stalled"} {
+		w := newScanHarness(2, Config{})
+		w.ends[0], w.ends[1] = 100, 9000
+		for range 12 {
+			o := consumers(members, 100, 50)
+			o.Offsets[1].Committed = after(-3600).UnixMilli()
+			if w.poll(o); w.status() != "" && w.status() != want {
+				t.Errorf("%d members, after %ds: %s", members, w.seconds, w.status())
+			}
+		}
+		if w.status() != want {
+			t.Errorf("%d members: %q, not %q", members, w.status(), want)
+		}
+	}
+}
+
 // A transaction marker is not a record, so a group just before one has read everything. The upstream is only asked
 // about it when a group has stopped advancing.
 func TestTransactionMarkerIsNotLag(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 // computeStatus corrects each partition's status for its current lag, then sets the group's status to the worst of
 // them.
 func (r *Report) computeStatus() {
-	worst, seeking := tracing.StatusUnknown, lag.Seeking(r.control().Seeks)
+	worst, lagging, seeking := tracing.StatusUnknown, false, lag.Seeking(r.control().Seeks)
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
 		at := lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}
@@ -37,11 +37,15 @@ func (r *Report) computeStatus() {
 			o.Status = "" // the log end offset is unknown
 		}
 		worst = max(worst, tracing.StatusOf(o.Status))
+		lagging = lagging || o.Offset >= 0 && totalLag(o) > 0
 	}
 	if worst < tracing.StatusPaused && r.isPaused() {
 		r.Status, r.StatusSince = tracing.StatusPaused.String(), r.Control.Pauses[0].Since
 		r.StatusWhy = "the group has no offsets in what is paused"
 		return
+	}
+	if worst == tracing.StatusIdle && lagging { // the lagging partitions have no status yet
+		worst = tracing.StatusUnknown
 	}
 	r.Status, r.StatusSince, r.StatusWhy = worst.String(), time.Time{}, ""
 	if worst == tracing.StatusUnknown {

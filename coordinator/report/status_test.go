@@ -86,6 +86,10 @@ idle: there is nothing left to read`},
 		"has more to read than at the last scan": {1, []group.OffsetDescription{at(0, "idle", 50, 1, 1)}, `
 The group is healthy. It has 1 member and has been stable for 5 minutes.
 moving: the group is consuming and has 1 unread record`},
+		"only the caught-up partition has a status": {1, []group.OffsetDescription{
+			at(0, "idle", 50, 0, 1), at(1, "", 70, 1999, 1)}, `
+The group is healthy. It has 1 member and has been stable for 5 minutes.
+`},
 		"not scanned yet": {1, []group.OffsetDescription{at(0, "", 50, 1, 1)}, `
 The group is healthy. It has 1 member and has been stable for 5 minutes.
 `},
