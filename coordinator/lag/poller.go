@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"math"
 	"regexp"
 	"slices"
 	"time"
@@ -96,6 +97,7 @@ type Poller struct {
 // partitionLog is what the poller knows about one partition's log.
 type partitionLog struct {
 	start, end int64 // -1 if unknown
+	endAt      int64 // when end was fetched, in Unix milliseconds
 	pollCount  int   // number of polls that returned the end offset
 	ends       endHistory
 	emptyTail  struct{ after, end int64 } // while the log ends at end, there is nothing to read from after on
@@ -226,7 +228,7 @@ func (l *Poller) pollLogOffsets(ctx context.Context) error {
 	}
 	now := time.Now()
 	err = cmp.Or(err, l.listOffsets(ctx, all, latest, func(p *partitionLog, listed listedOffset) {
-		p.end = listed.Offset
+		p.end, p.endAt = listed.Offset, now.UnixMilli()
 		p.pollCount++
 		p.ends.add(now, listed.Offset)
 	}))
@@ -239,6 +241,23 @@ func (l *Poller) pollLogOffsets(ctx context.Context) error {
 	}
 	l.pollTails(ctx)
 	return cmp.Or(err, missing)
+}
+
+// oldestEndOffset returns when the oldest known end offset was fetched. If none is known, it returns the time of the
+// last successful poll, which may be zero.
+func (l *Poller) oldestEndOffset() time.Time {
+	oldest := int64(math.MaxInt64)
+	for _, logs := range l.logs {
+		for i := range logs {
+			if logs[i].endAt > 0 {
+				oldest = min(oldest, logs[i].endAt)
+			}
+		}
+	}
+	if oldest == math.MaxInt64 {
+		return l.polledAt
+	}
+	return time.UnixMilli(oldest)
 }
 
 // pollTails checks whether groups just short of a log's end have anything left to read; often only a transaction marker
@@ -268,7 +287,9 @@ func (l *Poller) pollTails(ctx context.Context) {
 
 // backfill seeds the end offset history of newly seen logs, using ListOffsets by timestamp.
 func (l *Poller) backfill(ctx context.Context, newTopics []string) error {
-	err := l.listOffsets(ctx, newTopics, latest, func(p *partitionLog, listed listedOffset) { p.end = listed.Offset })
+	err := l.listOffsets(ctx, newTopics, latest, func(p *partitionLog, listed listedOffset) {
+		p.end, p.endAt = listed.Offset, time.Now().UnixMilli()
+	})
 	now := time.Now()
 	for _, ago := range backfillAges {
 		since := now.Add(-ago)

@@ -4,11 +4,15 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -65,4 +69,31 @@ func TestUnreportedPartitionDoesNotAffectOthers(t *testing.T) {
 	if err := l.listOffsets(t.Context(), []string{"b"}, time.Now().UnixMilli(), func(*partitionLog, listedOffset) {}); err != nil {
 		t.Errorf("a partial response must not be an error: %v", err)
 	}
+}
+
+func TestLogOffsetsAgeIsThatOfTheOldestEndOffset(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestPoller(Config{}, io.Discard)
+		l.logs, l.topics = map[string][]partitionLog{}, map[string]struct{}{"orders": {}}
+		poll := func(when string, silent int32, want int64) {
+			t.Helper()
+			time.Sleep(10 * time.Second)
+			l.upstream = partialUpstream{silent: TopicPartition{"orders", silent}}
+			l.logFailures(l.pollLogOffsets(t.Context()))
+			l.newScan(time.Now()).finish(time.Now())
+			if got := l.metrics.Value(tracing.LogOffsetsAge); got != want {
+				t.Errorf("%s: %ds old, not %ds", when, got, want)
+			}
+		}
+		poll("one end offset was never known", 1, 0)
+		poll("all brokers respond", -1, 0)
+		poll("one broker is down", 1, 10)
+		poll("it is still down", 1, 20)
+		poll("it is back", -1, 0)
+		l.topics["deleted"], l.logs["deleted"] = struct{}{}, slices.Clone(l.logs["orders"])
+		poll("a topic was deleted", -1, 0)
+		poll("the broker is down again", 1, 10)
+		delete(l.topics, "orders")
+		poll("its topic is no longer consumed", 1, 0)
+	})
 }

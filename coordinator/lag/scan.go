@@ -104,8 +104,8 @@ func (r *scan) finish(began time.Time) *tracing.Groups {
 	metrics := r.metrics
 	metrics.Set(tracing.GroupCount, int64(r.groupCount))
 	metrics.Set(tracing.GroupsHidden, int64(r.omittedGroups))
-	if !r.polledAt.IsZero() {
-		metrics.Set(tracing.LogOffsetsAge, int64(r.now.Sub(r.polledAt)/time.Second))
+	if fetched := r.oldestEndOffset(); !fetched.IsZero() {
+		metrics.Set(tracing.LogOffsetsAge, int64(r.now.Sub(fetched)/time.Second))
 	}
 	r.groups.Took = time.Since(began)
 	return &r.groups
