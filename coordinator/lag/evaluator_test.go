@@ -41,7 +41,7 @@ func (w *scanHarness) poll(groups ...group.Overview) {
 		r.add(&groups[i])
 	}
 	w.shown = r.finish(time.Now())
-	w.topics, w.progress, w.tailQueries = r.topics, r.progress, r.tailQueries
+	w.topics, w.commits, w.progress, w.tailQueries = r.topics, r.commits, r.progress, r.tailQueries
 	w.results.progress.Store(&r.progress)
 }
 

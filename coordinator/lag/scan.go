@@ -119,6 +119,9 @@ func isAbandoned(o *group.Overview, now time.Time) bool {
 	}
 	last := int64(0)
 	for i := range o.Offsets {
+		if o.Offsets[i].Committed == 0 { // unknown, so it may be recent
+			return false
+		}
 		last = max(last, o.Offsets[i].Committed)
 	}
 	return now.Sub(time.UnixMilli(last)) >= abandonedAfter
@@ -285,7 +288,8 @@ func (r *scan) partitionMetrics(t *tracing.GroupTopic, e *evaluator, o *group.Ov
 	t.LagMax, t.SecondsMax = max(t.LagMax, p.Lag), max(t.SecondsMax, p.Seconds)
 	if r.config.BurrowStatus {
 		at := groupPartition{e.groupID, TopicPartition{t.Name, o.Partition}}
-		seen := r.Poller.commits[at].with(commitSample{o.Committed, o.Offset, p.Lag})
+		seen := r.Poller.commits[at]
+		seen = seen.with(commitSample{seen.commitTime(o, r.now), o.Offset, p.Lag})
 		r.commits[at] = seen
 		p.Verdict = seen.verdict(p.Lag, behind, commitWindowSize*r.config.Every, r.now)
 	}

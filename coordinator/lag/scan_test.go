@@ -25,9 +25,40 @@ func TestSingleUseGroupsAreOmitted(t *testing.T) {
 		{group.Overview{ID: once, Offsets: offsets, Members: make([]group.OverviewMember, 1)}, 10, false},
 		{group.Overview{ID: "orders", Offsets: offsets}, 10, false},
 		{group.Overview{ID: once}, 0, true},
+		{group.Overview{ID: once, Offsets: []group.OverviewOffset{{Offset: 5}}}, 10, false}, // owned by the upstream
 	} {
 		if got := isAbandoned(&test.overview, after(60*test.minutes)); got != test.want {
 			t.Errorf("%+v after %d minutes: %v", test.overview, test.minutes, got)
+		}
+	}
+}
+
+// The upstream cluster does not report commit times for the groups that it owns.
+func TestBurrowStatusWithoutCommitTimes(t *testing.T) {
+	w := newScanHarness(1, Config{BurrowStatus: true})
+	verdict := func(offset int64) tracing.Verdict {
+		w.ends[0] += 100
+		o := consumers(1, offset)
+		o.Offsets[0].Committed = 0
+		w.poll(o)
+		return w.shown.Groups[0].Topics[0].Partitions[0].Verdict
+	}
+	for range 20 {
+		verdict(w.ends[0])
+	}
+	for i := range int64(15) {
+		if got := verdict(2000 + i); i == 14 && got != tracing.VerdictSlow {
+			t.Errorf("while it commits too slowly: %v", got)
+		}
+	}
+	for i := range int64(15) {
+		if got := verdict(2200 + 101*i); i > 0 && got != tracing.VerdictOK {
+			t.Errorf("while it catches up: %v", got)
+		}
+	}
+	for i := range 10 {
+		if got := verdict(2200 + 101*14); (got == tracing.VerdictStopped) != (i == 9) {
+			t.Errorf("%d scans after its last commit: %v", i+1, got)
 		}
 	}
 }
