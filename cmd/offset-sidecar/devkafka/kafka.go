@@ -68,6 +68,9 @@ func Start(dir string, limit int64, logger *slog.Logger) (*Kafka, error) {
 		return nil, fmt.Errorf("starting the embedded Kafka: %w", err)
 	}
 	cluster.ControlKey(int16(kmsg.CreateTopics), k.createTopics)
+	if dir != "" {
+		cluster.ControlKey(int16(kmsg.Metadata), k.autoCreateTopics)
+	}
 	ctx, stop := context.WithCancel(context.Background())
 	k.stop = stop
 	k.done.Go(func() { k.trimLoop(ctx) })
@@ -270,4 +273,33 @@ func (k *Kafka) createTopics(request kmsg.Request) (kmsg.Response, error, bool) 
 		resp.Topics[i].NumPartitions, resp.Topics[i].ReplicationFactor = -1, -1
 	}
 	return resp, nil, true
+}
+
+// autoCreateTopics creates the topics that a Metadata request would create, and leaves the response to kfake. kfake
+// saves the topics that it auto-creates only on Close, so a crash would lose them and leave their records on disk.
+func (k *Kafka) autoCreateTopics(request kmsg.Request) (kmsg.Response, error, bool) {
+	// A control function retains every connection that it has seen, so replace it each time.
+	k.Cluster.DropControl()
+	k.Cluster.ControlKey(int16(kmsg.Metadata), k.autoCreateTopics)
+	req := request.(*kmsg.MetadataRequest)
+	for _, t := range req.Topics {
+		byName := t.Topic != nil && t.TopicID == [16]byte{}
+		if !req.AllowAutoTopicCreation || !byName || k.Cluster.PartitionInfo(*t.Topic, 0) != nil {
+			continue
+		}
+		if k.Cluster.CreateTopic(*t.Topic, Partitions, nil) != nil {
+			// Only auto-creation accepts a_b beside a.b. Save such a topic before it gets records.
+			k.Cluster.ControlKey(int16(kmsg.Produce), k.saveTopics)
+		}
+	}
+	return nil, nil, false
+}
+
+// saveTopics is a control function that runs once. It makes kfake save all topics, by creating and deleting one.
+func (k *Kafka) saveTopics(kmsg.Request) (kmsg.Response, error, bool) {
+	const scratch = "__offset_sidecar_dev_scratch"
+	k.Cluster.DropControl()
+	_ = k.Cluster.CreateTopic(scratch, 1, nil) // if a crash left it behind, deleting it is enough
+	_ = k.Cluster.DeleteTopic(scratch)
+	return nil, nil, false
 }
