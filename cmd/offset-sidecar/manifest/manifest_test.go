@@ -328,3 +328,14 @@ func TestManifestReportsInvalidInput(t *testing.T) {
 		})
 	}
 }
+
+func TestUserIsToldToCreateASecretThatIsNotPrinted(t *testing.T) {
+	args := []string{"manifest", cmdtest.File(t, "web.yaml", bare), "--upstream", "kafka:9092", "--join-token=s3cret"}
+	for secret, flags := range map[string][]string{"web": nil, "main": {"--full", "--share-sidecars=main"}} {
+		code, out, stderr := call(t, nil, append(args, flags...)...)
+		want := "kubectl create secret generic " + secret + "-sidecars -n shop --from-literal=join-token=TOKEN\n"
+		if code != 0 || !strings.Contains(stderr, want) || strings.Contains(out+stderr, "s3cret") {
+			t.Errorf("%v: exit code %d, want %q and no token in:\n%s", flags, code, want, stderr)
+		}
+	}
+}
