@@ -152,6 +152,7 @@ func readManifest(c *subcommand.Invocation) (*manifestFile, error) {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	file := &manifestFile{crlf: bytes.Contains(content, []byte("\r\n"))}
+	var aliases aliasExpander
 	for d := yaml.NewDecoder(bytes.NewReader(content)); ; {
 		document := new(yaml.Node)
 		switch err := d.Decode(document); {
@@ -166,6 +167,9 @@ func readManifest(c *subcommand.Invocation) (*manifestFile, error) {
 		case err != nil:
 			return nil, fmt.Errorf("%s is neither YAML nor JSON: %s",
 				name, strings.Join(strings.Fields(err.Error()), " "))
+		}
+		if err := aliases.expand(document); err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 		switch object := document.Content[0]; {
 		case object.Kind == yaml.MappingNode:

@@ -79,11 +79,7 @@ func pairs(node *yaml.Node) iter.Seq2[string, *yaml.Node] {
 			return
 		}
 		for i := 0; i < len(node.Content); i += 2 {
-			value := node.Content[i+1]
-			if value.Kind == yaml.AliasNode {
-				value = value.Alias
-			}
-			if !yield(node.Content[i].Value, value) {
+			if !yield(node.Content[i].Value, node.Content[i+1]) {
 				return
 			}
 		}
@@ -91,17 +87,11 @@ func pairs(node *yaml.Node) iter.Seq2[string, *yaml.Node] {
 }
 
 // items returns the elements of the sequence at path.
-func items(node *yaml.Node, path ...string) (all []*yaml.Node) {
+func items(node *yaml.Node, path ...string) []*yaml.Node {
 	if node = nodeAt(node, path...); node == nil || node.Kind != yaml.SequenceNode {
 		return nil
 	}
-	for _, item := range node.Content {
-		if item.Kind == yaml.AliasNode {
-			item = item.Alias
-		}
-		all = append(all, item)
-	}
-	return all
+	return slices.Clone(node.Content)
 }
 
 // listAt returns the sequence under a key of a mapping, and creates it if the key is missing or null.
