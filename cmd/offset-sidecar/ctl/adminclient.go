@@ -109,14 +109,7 @@ func asYAML(body []byte) ([]byte, error) {
 	if err := yaml.Unmarshal(body, &document); err != nil {
 		return nil, err
 	}
-	var clearStyle func(*yaml.Node)
-	clearStyle = func(n *yaml.Node) {
-		n.Style = 0
-		for _, inner := range n.Content {
-			clearStyle(inner)
-		}
-	}
-	clearStyle(&document)
+	settings.UseBlockStyle(&document)
 	return yaml.Marshal(&document)
 }
 

@@ -174,7 +174,7 @@ func readManifest(c *subcommand.Invocation) (*manifestFile, error) {
 		switch object := document.Content[0]; {
 		case object.Kind == yaml.MappingNode:
 			if object.Style&yaml.FlowStyle != 0 { // JSON
-				clearStyle(object)
+				settings.UseBlockStyle(object)
 			}
 			if text(object, "kind") != "List" {
 				file.documents = append(file.documents, document)

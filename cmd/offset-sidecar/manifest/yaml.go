@@ -147,11 +147,3 @@ func merge(object, patch *yaml.Node) {
 		}
 	}
 }
-
-// clearStyle makes a node that was parsed from JSON print as block-style YAML.
-func clearStyle(node *yaml.Node) {
-	node.Style = 0
-	for _, n := range node.Content {
-		clearStyle(n)
-	}
-}

@@ -61,3 +61,16 @@ func TestAliasesThatCannotBeExpandedAreRejected(t *testing.T) {
 		}
 	}
 }
+
+// kubectl reads YAML 1.1, in which these are not strings unless they are quoted.
+func TestJSONStringsStayStrings(t *testing.T) {
+	for _, value := range []string{"on", "Off", "YES", "no", "y", "N", "12:30", "1:02:03.5", "=", "<<", "true", "1"} {
+		out := generate(t, `{"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "j"}, "spec": {"template":
+			{"spec": {"hostPID": yes, "containers": [{"name": "c", "env": [{"name": "V", "value": "`+value+`"}]}]}}}}`)
+		for _, want := range []string{`value: "` + value + "\"\n", "name: V\n", "hostPID: yes\n"} {
+			if !strings.Contains(out, want) {
+				t.Errorf("no %q in the output for %q", want, value)
+			}
+		}
+	}
+}

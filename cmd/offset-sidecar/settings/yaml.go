@@ -158,3 +158,18 @@ func outline(lines []string) []string {
 		walk(&document)
 	}
 }
+
+// yaml11Scalar matches what YAML 1.1 parsers, such as kubectl's, may not read as a string, but the encoder leaves
+// unquoted in a yaml.Node: booleans, the value and merge keys, base 60 numbers and timestamps.
+var yaml11Scalar = regexp.MustCompile(
+	`(?i)^(y|n|yes|no|on|off|=|<<|[-+]?\d[\d_]*(:[0-5]?\d)+(\.[\d_]*)?|\d{4}-\d\d?-\d\d?[t ].*)$`)
+
+// UseBlockStyle makes a node that was parsed from JSON print as block-style YAML, with quotes only where needed.
+func UseBlockStyle(node *yaml.Node) {
+	if !yaml11Scalar.MatchString(node.Value) {
+		node.Style = 0
+	}
+	for _, child := range node.Content {
+		UseBlockStyle(child)
+	}
+}
