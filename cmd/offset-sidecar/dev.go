@@ -15,6 +15,7 @@ import (
 
 // dev implements 'dev': a sidecar in front of an embedded broker.
 func (l *launcher) dev(c *subcommand.Invocation) error {
+	c.CaptureSignals()
 	config, err := c.Config("dev")
 	if err != nil {
 		return err

@@ -18,6 +18,7 @@ type launcher struct{ process daemon.Process }
 
 // run implements 'run'.
 func (l *launcher) run(c *subcommand.Invocation) error {
+	c.CaptureSignals()
 	config, err := c.Config("run")
 	if err != nil {
 		return err

@@ -24,7 +24,6 @@ func main() {
 	subcommand.SetLocalZone(os.LookupEnv)
 	memory := daemon.ApplyMemoryLimit(os.LookupEnv)
 	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	l := &launcher{daemon.Process{Signals: signals, Exit: os.Exit, MemoryLimit: memory, OnOpen: daemon.TuneGC}}
 	p := subcommand.Program{
 		Version:     versionText(),
@@ -34,6 +33,7 @@ func main() {
 		Lookup:      os.LookupEnv,
 		Environ:     os.Environ,
 		Signals:     signals,
+		Notify:      func() { signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT) },
 	}
 	os.Exit(p.Run(os.Args))
 }

@@ -174,13 +174,13 @@ func groupsImport(c *subcommand.Invocation) error {
 	if err := checkLiveFlags(c); err != nil {
 		return err
 	}
-	ctx, stop := c.Interruptible()
-	defer stop()
 	var skips skipped
-	wanted, err := readImportSource(ctx, c, &skips)
+	wanted, err := readImportSource(c, &skips)
 	if err != nil {
 		return err
 	}
+	ctx, stop := c.Interruptible()
+	defer stop()
 	kafka, err := bootstrap(ctx, c)
 	if err != nil {
 		return err
@@ -198,15 +198,18 @@ func groupsImport(c *subcommand.Invocation) error {
 }
 
 // readImportSource reads the positions to import from --from or from FILE.
-func readImportSource(ctx context.Context, c *subcommand.Invocation, skips *skipped) ([]position, error) {
+func readImportSource(c *subcommand.Invocation, skips *skipped) ([]position, error) {
 	patterns := c.StringSlice("group")
 	if from := c.String("from"); from != "" {
+		ctx, stop := c.Interruptible()
+		defer stop()
 		source, err := connectWithFile(ctx, c, "--from", from)
 		if err != nil {
 			return nil, err
 		}
 		defer source.Close()
-		return source.fetchPositions(ctx, patterns, skips, c.Progress("groups read"))
+		all, err := source.fetchPositions(ctx, patterns, skips, c.Progress("groups read"))
+		return all, cmp.Or(err, ctx.Err()) // the caller's context will not see this signal
 	}
 	path, format := c.Args[0], c.String("format")
 	if format == "" && strings.HasSuffix(path, ".json") {

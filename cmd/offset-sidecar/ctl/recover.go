@@ -75,6 +75,7 @@ func Recover(c *subcommand.Invocation) error {
 		}
 		return show(found)
 	}
+	c.CaptureSignals() // a signal must not stop the recovery halfway
 	if err := replicate.Recover(config.DataDir, show); err != nil {
 		return fmt.Errorf("--data-dir: %w", err)
 	}

@@ -26,6 +26,7 @@ type Program struct {
 	Lookup         func(string) (string, bool) // looks up an environment variable
 	Environ        func() []string             // returns the whole environment
 	Signals        <-chan os.Signal
+	Notify         func() // if not nil, starts the delivery to Signals
 
 	args        []string
 	leadingArgs []string // positional arguments that preceded some flags
@@ -113,7 +114,8 @@ func (c *Invocation) Config(command string, afterFlags ...settings.Source) (*set
 	return config, nil
 }
 
-// ReadFile reads path, or stdin if path is "-". It also returns a name to use in messages.
+// ReadFile reads path, or stdin if path is "-". It also returns a name to use in messages. It can block
+// indefinitely, so call it before capturing signals.
 func (c *Invocation) ReadFile(path string) (name string, content []byte, err error) {
 	if path == "-" {
 		content, err = io.ReadAll(c.App.Reader)
@@ -123,8 +125,16 @@ func (c *Invocation) ReadFile(path string) (name string, content []byte, err err
 	return path, content, err
 }
 
-// Interruptible returns a context that is canceled by the first signal.
+// CaptureSignals delivers SIGINT and SIGTERM to Signals from now on. Until it is called, they terminate the process.
+func (c *Invocation) CaptureSignals() {
+	if c.Notify != nil {
+		c.Notify()
+	}
+}
+
+// Interruptible captures signals, and returns a context that is canceled by the first one.
 func (c *Invocation) Interruptible() (context.Context, context.CancelFunc) {
+	c.CaptureSignals()
 	ctx, cancel := context.WithCancel(c.Context.Context)
 	go func() {
 		select {
