@@ -71,10 +71,9 @@ type Info struct {
 	Exists           bool
 	InUse            bool // it has members, or clients are joining it
 	ConsumerProtocol bool // some members use KIP-848
-	MixedProtocols   bool // some do, and others use the classic protocol
+	MixedProtocols   bool // it has both KIP-848 and classic members
 	Controlled       bool // it is paused, or a seek has yet to store an offset
 	Members          int
-	Generation       int32
 	ChangedAt        int64 // Unix milliseconds of the last change in membership; unknown unless positive
 }
 
@@ -93,9 +92,17 @@ func (s *State) Info(id string) Info {
 		MixedProtocols:   isConsumer && len(n.byID) > n.classicMembers && n.classicMembers > 0,
 		Controlled:       s.controls[id].isPending(),
 		Members:          info.members,
-		Generation:       info.generation,
 		ChangedAt:        info.stateTimestamp,
 	}
+}
+
+// GenerationOf returns the generation in which a classic member commits. In a KIP-848 group, that is its own epoch.
+func (s *State) GenerationOf(id, member string) int32 {
+	m := s.groups[id].machine()
+	if n, ok := m.(*consumerGroup); ok && n.byID[member] != nil {
+		return n.byID[member].epoch
+	}
+	return m.info().generation
 }
 
 // GroupTopics returns the topics in which a group has offsets, and those that its members subscribe to. Both lists are

@@ -179,7 +179,7 @@ func describeAs(ctx context.Context, upstream Upstream, id string,
 			code = described.ErrorCode
 			for _, member := range described.Members {
 				g.Members = append(g.Members, member.ClientID+member.ClientHost)
-				g.Mixed = g.Mixed || member.MemberType == group.ClassicMemberType
+				g.HasClassicMembers = g.HasClassicMembers || member.MemberType == group.ClassicMemberType
 			}
 		}
 	case *kmsg.ShareGroupDescribeResponse:

@@ -110,7 +110,8 @@ const (
 type UpstreamGroup struct {
 	Type    GroupType
 	Members []string // the client id and host of each member other than this cluster's placeholder
-	Mixed   bool     // a ConsumerGroup has members with the classic protocol
+
+	HasClassicMembers bool // set only for a ConsumerGroup
 
 	// These are set only for classic groups.
 	MemberIDs    []string // in the order of Members

@@ -28,7 +28,7 @@ type migration struct {
 	since    time.Time // when the current phase began, or when this activation first saw it
 	polledAt time.Time
 	awaited  string // the members that it waits for
-	mixed    bool   // they are classic members in a KIP-848 group, or include some
+	mixed    bool   // the upstream KIP-848 group has classic members
 	logged   bool   // that the wait is long
 
 	failure  error // why the last migration was cancelled
@@ -320,7 +320,7 @@ func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 // mayContinueAdoption reports whether the upstream members have left. It cancels an adoption that cannot succeed, and
 // an automatic one that a direct consumer would hold up.
 func (m *Machine) mayContinueAdoption(e *entry, owner Owner, g *UpstreamGroup) bool {
-	e.move.awaited, e.move.mixed = strings.Join(g.Members, ", "), g.Mixed
+	e.move.awaited, e.move.mixed = strings.Join(g.Members, ", "), g.HasClassicMembers
 	switch {
 	case g.Type == ShareGroup || g.Type == StreamsGroup:
 		m.adoptionFailed(e, errors.New(g.conflict()))

@@ -180,6 +180,28 @@ func TestClassicMembersOfMixedGroupKeepTheirGeneration(t *testing.T) {
 	}
 }
 
+// In a KIP-848 group, a classic member's generation is its own epoch, which may be behind the group's.
+func TestClassicMemberOfMixedGroupRejoinsWithItsOwnEpoch(t *testing.T) {
+	withFleetOf(t, consumerKinds[3:], coordinatortest.Mirroring, func(f *fleet) {
+		leaving := f.start("first", false)
+		classic := f.start("classic", false)
+		f.start("last", false)
+		f.expectProgress()
+		classic.disconnected <- struct{}{}
+		time.Sleep(2 * time.Second)
+		leaving.stop()
+		f.requestOwner("upstream", false)
+		join := joinOrders()
+		join.MemberID = classic.memberID
+		owns := kmsg.ConsumerMemberMetadata{
+			Version: 1, OwnedPartitions: []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: "orders", Partitions: []int32{0}}},
+		}
+		join.Protocols[0].Metadata = owns.AppendTo(nil)
+		f.ExpectEqual(f.SubmitAndWait(join, time.Second), fmt.Sprint("NONE generation ", classic.generation))
+		<-classic.disconnected
+	})
+}
+
 // The group's consumers may be about to restart without the sidecars.
 func TestInitialOwnerOfEmptyKIP848Group(t *testing.T) {
 	for mode, want := range map[ownership.Mode]string{ownership.MirrorOffsets: "upstream", ownership.Passthrough: "upstream", ownership.ImportOffsets: "here"} {

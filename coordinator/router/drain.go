@@ -163,7 +163,7 @@ func (rt *Router) joinSameGeneration(req *kmsg.JoinGroupRequest, from ownership.
 	known, draining := rt.draining[req.MemberID]
 	switch {
 	case !draining && from == ownership.Returning: // another sidecar has told it to rejoin
-		known.generation = rt.state().Info(req.Group).Generation
+		known.generation = rt.state().GenerationOf(req.Group, req.MemberID)
 	case !draining && from != ownership.Upstream: // this is its first request since the adoption began
 		known.generation = max(subscriptionWithPartitions(req).Generation,
 			rt.generations[keyOf(req.Group, req.MemberID)])
