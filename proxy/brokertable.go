@@ -302,6 +302,8 @@ func (t *brokerTable) add(endpoints []wire.Endpoint, updateAddrs, advertising bo
 		if b.listener == nil {
 			t.bindBroker(b, advertising)
 			changed = true
+		} else {
+			b.listener.upstream.Store(new(b.addr))
 		}
 	}
 	return changed
@@ -347,6 +349,7 @@ func (t *brokerTable) listen(b *broker, lns []net.Listener) {
 	p := t.proxy
 	b.advertised = true
 	b.listener = &listener{node: b.id, lns: lns}
+	b.listener.upstream.Store(new(b.addr))
 	t.addLocalAddrs(lns)
 	p.metrics.Add(tracing.BrokerListeners, 1)
 	addr := net.JoinHostPort(p.advertiseHost, strconv.Itoa(b.port))

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"slices"
 	"strconv"
@@ -49,7 +50,7 @@ func encodeVersions(resp *kmsg.ApiVersionsResponse) []byte {
 // to match the others. The caller holds mu.
 func (t *brokerTable) updateCommonVersions() {
 	t.topicIDs, t.commonVersions = false, nil
-	for _, id := range append([]int32{anyNode}, t.currentIDs...) {
+	for _, id := range t.currentIDs {
 		switch resp := t.versions[id]; {
 		case resp == nil:
 		case t.commonVersions == nil:
@@ -58,7 +59,8 @@ func (t *brokerTable) updateCommonVersions() {
 			t.commonVersions = intersectVersions(t.commonVersions, resp)
 		}
 	}
-	if t.commonVersions == nil {
+	// A seed that is not a known broker counts only until one has responded, because it may never be dialed again.
+	if t.commonVersions = cmp.Or(t.commonVersions, t.versions[anyNode]); t.commonVersions == nil {
 		return
 	}
 	for _, k := range t.commonVersions.ApiKeys {

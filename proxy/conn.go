@@ -33,13 +33,13 @@ type conn struct {
 	in                frameReader
 	primary, fallback *upstreamConn
 	registration      registration
-	saslPassthrough   bool // the client logged in itself, so only primary is authenticated as it
-	sentGroupRequest  bool
+	saslPassthrough   bool        // the client logged in itself, so only primary is authenticated as it
+	servedLocally     bool        // has sent a group request, or read the offsets topic
 	acls              *clientACLs // nil unless Config.CheckACLs is set; the pointer never changes
 
 	noAckConn atomic.Pointer[upstreamConn] // carried the latest Produce with acks=0
 	shareConn atomic.Pointer[upstreamConn] // carries a share session (KIP-932); if it closes, so must the client
-	loginConn atomic.Pointer[upstreamConn] // likewise, for the client's own login, unless it sends group requests
+	loginConn atomic.Pointer[upstreamConn] // carries the client's own login; if it closes, so must the client
 
 	gotCachedList atomic.Bool // was served the topic list from the cache
 
@@ -128,14 +128,14 @@ func (c *conn) onExit(goroutine string) {
 
 // primaryUpstream returns the connection to the listener's broker, and dials it if necessary. It returns an error
 // instead of redialing if the client must be disconnected: it has logged in on the old connection, a Produce may have
-// failed on it, or the broker's address has changed.
+// failed on it, or it is still open although the broker's address has changed.
 func (c *conn) primaryUpstream() (*upstreamConn, error) {
 	switch l := c.primary; {
 	case l == nil:
 	case l.expired() && !l.failed():
 		c.awaitResponses(l) // on a second connection the next request could overtake them
 	case !l.dead():
-		if l.dialSucceeded.Load() && c.listener.node != anyNode && l.addr != c.proxy.table.addrOf(c.listener.node) {
+		if addr := c.listener.upstream.Load(); addr != nil && l.dialSucceeded.Load() && l.addr != *addr {
 			return nil, errUpstreamClosed // another broker may have the old address
 		}
 		return l, nil

@@ -21,7 +21,7 @@
 //   - While its broker is down, a listener still serves ApiVersions, group FindCoordinator and all group requests,
 //     and sends requests that any broker can serve to another broker.
 //   - While no broker responds, Metadata comes from a cache, or waits if its topics are not cached. The proxy never
-//     claims that a topic does not exist (outage.go).
+//     claims that a topic does not exist, and it waits for a broker that is only slow (outage.go).
 //
 // The proxy decodes records only to extract trace contexts (recordtraces.go), and never retries a write that a broker
 // may have executed. It knows nothing about raft or the storage engine, and persists small values through a [Store].
@@ -70,7 +70,7 @@
 //   - The connection carries a share session (KIP-932). If it closes, the broker reassigns the session's records, so
 //     the client is disconnected and starts a new session.
 //   - The connection carries the client's own login, so it cannot be replaced. If it closes, the client is disconnected,
-//     unless it has sent group requests.
+//     unless it has sent group requests or read the offsets topic.
 //
 // # Forwarding
 //

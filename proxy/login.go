@@ -18,7 +18,7 @@ var errLoginFailed = errors.New("the client's login failed")
 func isLogin(key int16) bool { return key == keySaslHandshake || key == keySaslAuthenticate }
 
 // startLogin is called before a SaslHandshake is relayed. It replaces the upstream connection if the sidecar has logged
-// in on it, or if the broker has closed it: group requests do not keep it from being idle.
+// in on it, or if the broker has closed it as idle, because group requests never reach the broker.
 func (c *conn) startLogin() (err error) {
 	l := c.primary
 	sidecarLogsIn := !c.saslPassthrough && c.proxy.config.Authenticate != nil
@@ -39,11 +39,20 @@ func (c *conn) awaitLogin() error {
 	if c.acls != nil {
 		c.acls.reset()
 	}
-	if !c.sentGroupRequest {
+	if !c.servedLocally {
 		c.loginConn.Store(c.primary)
 		c.inflight.notifyWriter()
 	}
 	return nil
+}
+
+// markServedLocally keeps a client connected from now on if its broker closes the connection that it logged in on.
+// Group requests and reads of the offsets topic need no broker.
+func (c *conn) markServedLocally() {
+	if !c.servedLocally {
+		c.servedLocally = true
+		c.loginConn.Store(nil)
+	}
 }
 
 // requireLogin returns an error unless the client has logged in, or needs no login for this request. It runs before the

@@ -37,16 +37,18 @@ func (c *conn) respondInOutage(s *slot, cause error) error {
 // probe. Cached partitions have no leader, so they would stop clients that still work.
 func (c *conn) awaitSlowUpstream(s *slot, cached kmsg.Response) error {
 	l, deadline := s.upstream, clockBase.Add(s.pushedAt+c.proxy.config.UpstreamTimeout)
-	for l.awaitsLateResponse() && time.Now().Before(deadline) && c.ctx.Err() == nil {
+	for retried := false; l.awaitsLateResponse() && !c.inflight.hasGroupRequest(); retried = true {
 		if c.pollLateResponse(l) {
 			l.responsesToDiscard--
 			return c.relay(s)
 		}
-		if c.proxy.health.suspected(l.addr) || c.inflight.hasGroupRequest() {
+		if c.proxy.health.suspected(l.addr) || time.Now().After(deadline) {
 			break
 		}
-		if frame, err := c.tryHealthyBrokers(s, ""); err == nil {
-			return c.deliver(s, frame)
+		if !retried { // the connection may be half-open
+			if frame, _, err := c.proxy.roundTrip(c.ctx, []string{l.addr}, s); err == nil {
+				return c.deliver(s, frame)
+			}
 		}
 	}
 	return c.respondCached(s, cached)

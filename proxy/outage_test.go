@@ -191,6 +191,7 @@ func TestSlowMetadataResponseIsDelivered(t *testing.T) {
 	for _, name := range []string{"new", "cached"} {
 		inOutage(t, func(t *testing.T, o *outage) {
 			o.connect().call(metadataFor("cached"))
+			before := len(o.broker.requests())
 			respond := *o.broker.handle.Load()
 			o.broker.handle.Store(new(func(r request) []byte {
 				time.Sleep(12 * time.Second)
@@ -199,6 +200,9 @@ func TestSlowMetadataResponseIsDelivered(t *testing.T) {
 			defer time.Sleep(time.Minute) // for the repeated requests
 			if got := o.connect().call(metadataFor(name)).(*kmsg.MetadataResponse).Topics; got[0].Partitions[0].Leader != 1 {
 				t.Errorf("%s: got %+v", name, got)
+			}
+			if n := len(o.broker.requests()) - before; name == "cached" && n > 2 {
+				t.Errorf("the slow broker got %d copies of the request", n)
 			}
 		})
 	}

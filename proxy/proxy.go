@@ -139,6 +139,8 @@ type listener struct {
 	node         int32
 	lns          []net.Listener
 	dialFailures atomic.Int32 // consecutive failed dials
+
+	upstream atomic.Pointer[string] // the broker's address, readable without a lock; nil for the bootstrap listener
 }
 
 func (l *listener) close() {

@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -92,4 +95,41 @@ func TestLoggedInProducerSeesIdleUpstreamConnectionClose(t *testing.T) {
 	c.call(authenticate(2, "secret"))
 	b.closeConns()
 	c.closed()
+}
+
+// Only the log says why the broker closed the connection.
+func TestRejectedProduceWithoutAcksIsLoggedAfterLogin(t *testing.T) {
+	b := newBroker(t, 1, func(r request) []byte {
+		if r.APIKey == 0 {
+			return []byte{}
+		}
+		return checkLogin(r)
+	})
+	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
+	c := dial(t, s.Addrs()[1])
+	c.call(handshake(1, "PLAIN"))
+	c.call(authenticate(2, "secret"))
+	c.sendBytes(largeProduce(0, 100))
+	c.closed()
+	until(t, "the rejection is logged", func() bool { return strings.Contains(s.logs.String(), "without acks") })
+}
+
+// The first response was stored without a node id, because the brokers were not yet known.
+func TestBootstrapListenerFollowsBrokerUpgrade(t *testing.T) {
+	b := newBroker(t, 1, echoBody)
+	s := start(t, config(b.addr()))
+	for _, newest := range []int16{9, 12} {
+		b.versions.Store(new(func(r request) []byte {
+			keys := []kmsg.ApiVersionsResponseApiKey{{ApiKey: 0, MaxVersion: newest}}
+			return wire.AppendResponse(nil, r.CorrelationID, &kmsg.ApiVersionsResponse{Version: r.APIVersion, ApiKeys: keys})
+		}))
+		until(t, "Produce v"+itoa(int(newest))+" is advertised", func() bool {
+			c := dial(t, s.Addr().String())
+			c.sendBytes(frame(2, 0, 1, nil))
+			c.receive()
+			keys := c.call(&kmsg.ApiVersionsRequest{Version: 2}).(*kmsg.ApiVersionsResponse).ApiKeys
+			return slices.ContainsFunc(keys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == 0 && k.MaxVersion == newest })
+		})
+		s.brokers.set(b.broker())
+	}
 }

@@ -307,10 +307,7 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 
 // submit sends a request to the coordinator. frame has no size prefix.
 func (c *conn) submit(h wire.RequestHeader, req kmsg.Request, frame []byte, admitted int, span *tracing.Span) *call {
-	if !c.sentGroupRequest {
-		c.sentGroupRequest = true
-		c.loginConn.Store(nil) // groups work while the broker is down
-	}
+	c.markServedLocally()
 	c.lookUpSubscription(req)
 	c.proxy.reportGone(c.proxy.clients.observe(&c.registration, req))
 	return c.session.submit(req, translateRequest(h, req, frame), h.ClientID, admitted, span)
@@ -509,7 +506,8 @@ func (c *conn) sendNoAck(l *upstreamConn, frame []byte) error {
 	return nil
 }
 
-// trackRequest records what ties the client to l. It is called before a request is sent to the listener's broker.
+// trackRequest records that l carries a Produce or a share session, which limits when it can be replaced. It is called
+// before a request is sent to the listener's broker.
 func (c *conn) trackRequest(l *upstreamConn, key int16) {
 	switch key {
 	case keyProduce:

@@ -197,14 +197,14 @@ func (c *conn) watchUpstream(l *upstreamConn) error {
 	// The broker has closed the connection or sent unsolicited data.
 	l.broken.Store(true)
 	c.upstreamStreak = 0
-	if bound {
+	switch {
+	case err != nil && l.noAckMayFail() && !l.isClosed():
+		c.close()
+		return c.diagnoseRejection(l, errUpstreamClosed, l.describeLastNoAck())
+	case bound:
 		return errUpstreamClosed
 	}
-	if err == nil || !l.noAckMayFail() || l.isClosed() {
-		return nil
-	}
-	c.close()
-	return c.diagnoseRejection(l, errUpstreamClosed, l.describeLastNoAck())
+	return nil
 }
 
 // shouldWake rechecks the wait condition after writerWaiting is set, so that no wakeup is lost.

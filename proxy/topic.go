@@ -77,6 +77,9 @@ func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 		return true, net.ErrClosed
 	}
 	if s.span = c.proxy.traceData(h); remote == nil {
+		if topic.ReadsLog(s.apiKey) {
+			c.markServedLocally()
+		}
 		c.push(s)
 		return true, nil
 	}
