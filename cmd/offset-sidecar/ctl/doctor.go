@@ -91,8 +91,6 @@ func Doctor(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
-	ctx, stop := c.Interruptible()
-	defer stop()
 	d := &doctor{config: config, Diagnosis: Diagnosis{OK: true}}
 	d.sidecarStatus, d.statusErr = fetchStatus(config.Admin.Admin)
 	s := d.sidecarStatus
@@ -105,6 +103,8 @@ func Doctor(c *subcommand.Invocation) error {
 				"cannot use the running sidecar's settings: %v", err)
 		}
 	}
+	ctx, stop := c.Interruptible()
+	defer stop()
 	d.runChecks(ctx)
 	err = c.Show(output, d.Diagnosis, d.write)
 	if err == nil && !d.OK {
