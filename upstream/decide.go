@@ -52,7 +52,8 @@ func (c *Client) Decide(
 	kafka, err := kgo.NewClient(append(c.opts[:len(c.opts):len(c.opts)],
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(0)}}),
 		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.DisableIdempotentWrite(), // it may need an ACL on the cluster, and a duplicate never replaces the original
+		// Idempotent writes may need an ACL on the cluster. A duplicate only makes the winner wait for a new election.
+		kgo.DisableIdempotentWrite(),
 	)...)
 	if err != nil {
 		return Decision{}, fmt.Errorf("configure upstream client: %w", err)

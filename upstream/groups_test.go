@@ -91,7 +91,7 @@ func TestGroupRequestsFollowBrokerToNewAddress(t *testing.T) {
 			w.t.Fatal(err)
 		}
 		time.Sleep(2 * time.Minute) // kfake keeps the old connections open, until kgo closes them as idle
-		_ = fetchAll() // a failure prompts a refresh
+		_ = fetchAll()              // a failure prompts a refresh
 		time.Sleep(5 * time.Second)
 		if err := fetchAll(); err != nil {
 			w.t.Error(err)

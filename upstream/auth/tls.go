@@ -20,6 +20,7 @@ func (c *clientConfig) tlsConfig() (*tls.Config, error) {
 	return config, nil
 }
 
+// tlsConfigWith is tlsConfig with the given way of reading a password.
 func (c *clientConfig) tlsConfigWith(password func(key string) string) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	trusted := keyStore{certsOnly: true}
