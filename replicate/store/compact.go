@@ -202,7 +202,7 @@ func (c *compactRun) eachBlock(txn *badger.Txn, f func(key, value []byte) error)
 	return nil
 }
 
-// prepare loads the partition's last offset and the newest offset of each key.
+// prepare loads the partition's last offset and the newest offset of each key, and calls lookAhead.
 func (c *compactRun) prepare(txn *badger.Txn) error {
 	value, err := getFrom(txn, appliedKey)
 	if err != nil || value == nil {
@@ -218,7 +218,7 @@ func (c *compactRun) prepare(txn *badger.Txn) error {
 	}
 	c.lastOffset = state.Next[c.partition] - 1
 	c.historyIndex = map[string]int32{}
-	return c.s.eachKey(txn, partitionPrefix(rangeLatest, c.partition), func(item *badger.Item) {
+	err = c.s.eachKey(txn, partitionPrefix(rangeLatest, c.partition), func(item *badger.Item) {
 		_ = item.Value(func(v []byte) error {
 			if st, inLog, err := decodeLatest(item.Key(), v); err == nil {
 				c.historyIndex[string(st.Key)] = int32(len(c.histories))
@@ -228,6 +228,10 @@ func (c *compactRun) prepare(txn *badger.Txn) error {
 			return nil
 		})
 	})
+	if err != nil {
+		return err
+	}
+	return c.lookAhead(txn)
 }
 
 // compactRun is one compaction pass over one partition.
@@ -240,6 +244,9 @@ type compactRun struct {
 	historyIndex   map[string]int32 // index into histories
 	histories      []keyHistory
 	keptBytes      int64
+
+	// One element for each superseded dated record that levelsKeeping has not reached yet, in offset order.
+	isPeak []bool // the key's next record is a rewind
 
 	// The batch of blocks that has been read but not written back.
 	batchKeys         [][]byte // block keys
@@ -295,7 +302,7 @@ func (c *compactRun) keep(r *Stored) (keep, tombstone bool) {
 	case r.Offset >= c.lastOffset:
 		return true, false
 	case p != nil && p.newestOffset > r.Offset:
-		return c.levelsKeeping(r, p) > c.retentionLevel, false
+		return c.levelsKeeping(r, p).has(c.retentionLevel), false
 	case r.Value == nil && p != nil:
 		return !p.expired, p.expired
 	case r.Value == nil:

@@ -1,14 +1,16 @@
 package store
 
 import (
+	"math"
 	"time"
 
 	badger "github.com/dgraph-io/badger/v4"
 )
 
-// RecordTimeFunc selects the records whose history is kept for longer than historyAge. It returns the record's timestamp in Unix
-// milliseconds, which must be the same on every replica, and a digest of its content. A record with the same digest as
-// its kept predecessor is dropped. For other kinds of record, ok is false.
+// RecordTimeFunc selects the records whose history is kept for longer than historyAge. It returns the record's
+// timestamp in Unix milliseconds, which must be the same on every replica, and a digest of its content. A record with
+// the same digest as its kept predecessor is dropped. A lower digest is a rewind: downsampling keeps that record and
+// its predecessor. For other kinds of record, ok is false.
 //
 // It is also called for tombstones, with a nil value. Their timestamp is ignored in favor of their entry's.
 type RecordTimeFunc func(key, value []byte) (timestamp, digest int64, ok bool)
@@ -33,57 +35,116 @@ var retentionLevels = [][]retentionRule{
 	{},
 }
 
-// keyHistory is the state of one key during a compaction pass.
+// maxRewinds limits the rewinds of one key that are exempt from downsampling, so that a key that rewinds all the time
+// does not displace the history of the others. The finest level has no limit. Level n keeps the newest maxRewinds>>n.
+const maxRewinds = 64
+
+// levelSet has bit n set for retentionLevels[n].
+type levelSet uint8
+
+func (s levelSet) has(level int) bool { return s>>level&1 != 0 }
+
+// keyHistory is the state of one key during a compaction pass. There may be millions, so it is kept at 32 bytes.
 type keyHistory struct {
-	newestOffset         int64 // offset of the key's newest record
-	expired              bool  // the newest record is an expired tombstone, so all records go
-	prevKept             bool  // the previous dated record was kept
-	prevTime, prevDigest int64 // its timestamp and digest
+	newestOffset int64    // offset of the key's newest record
+	expired      bool     // the newest record is an expired tombstone, so all records go
+	prevKept     levelSet // the levels that have kept prevDigest since it last changed
+	rewinds      int32    // rewinds that levelsKeeping has not reached yet
+	prevTime     int64    // when the digest last changed
+	prevDigest   int64    // digest of the previous dated record
 }
 
-// levelsKeeping returns how many retention levels, counted from the finest, keep the superseded record r. It updates p,
-// so it must be called in offset order.
-func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels int) {
-	age := c.now.Sub(r.Time)
-	timestamp, digest, dated := int64(0), int64(0), false
+// date returns the timestamp and digest of r, if its history is kept long term.
+func (c *compactRun) date(r *Stored, p *keyHistory) (timestamp, digest int64, dated bool) {
 	if c.s.opt.RecordTime != nil && !p.expired {
 		timestamp, digest, dated = c.s.opt.RecordTime(r.Key, r.Value)
-	}
-	if !dated {
-		if age < historyAge && !p.expired {
-			levels = 1
-		}
-		return levels
 	}
 	if r.Value == nil {
 		timestamp = r.Time.UnixMilli()
 	}
-	if p.prevKept && digest == p.prevDigest {
-		return 0
+	return timestamp, digest, dated
+}
+
+// lookAhead reads the partition to find the successor of each superseded dated record, and counts each key's rewinds.
+func (c *compactRun) lookAhead(txn *badger.Txn) error {
+	if c.s.opt.RecordTime == nil {
+		return nil
 	}
-	age = c.now.Sub(time.UnixMilli(timestamp))
-	for levels < len(retentionLevels) && retains(retentionLevels[levels], age, timestamp, p.prevTime) {
-		levels++
+	waiting := make([]int32, len(c.histories)) // by key: 1 + the index of the record that awaits its successor
+	return c.eachBlock(txn, func(key, value []byte) error {
+		return decodeBlock(key, value, func(r *Stored) bool {
+			at, known := c.historyIndex[string(r.Key)]
+			if !known {
+				return true
+			}
+			p := &c.histories[at]
+			_, digest, dated := c.date(r, p)
+			if i := waiting[at] - 1; i >= 0 && dated {
+				if digest < p.prevDigest {
+					c.isPeak[i] = true
+					p.rewinds++
+				}
+			}
+			if p.newestOffset <= r.Offset {
+				waiting[at], p.prevDigest = 0, 0 // levelsKeeping starts from scratch
+			} else if dated {
+				c.isPeak = append(c.isPeak, false)
+				waiting[at], p.prevDigest = int32(len(c.isPeak)), digest
+			}
+			return true
+		})
+	})
+}
+
+// levelsKeeping returns the retention levels that keep the superseded record r. It updates p and consumes the results
+// of lookAhead, so it must be called once for each superseded record, in offset order.
+func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels levelSet) {
+	timestamp, digest, dated := c.date(r, p)
+	if !dated {
+		if c.now.Sub(r.Time) < historyAge && !p.expired {
+			levels = 1
+		}
+		return levels
 	}
-	p.prevTime, p.prevDigest, p.prevKept = timestamp, digest, levels > c.retentionLevel
+	peak := c.isPeak[0]
+	c.isPeak = c.isPeak[1:]
+	age := c.now.Sub(time.UnixMilli(timestamp))
+	for level, rules := range retentionLevels {
+		limit := int32(maxRewinds >> level)
+		if level == 0 {
+			limit = math.MaxInt32
+		}
+		exempt := peak && p.rewinds <= limit || digest < p.prevDigest && p.rewinds < limit
+		every, ok := intervalAt(rules, age)
+		if ok && (exempt || every == 0 || timestamp/every != p.prevTime/every) {
+			levels |= 1 << level
+		}
+	}
+	if peak {
+		p.rewinds--
+	}
+	if digest != p.prevDigest || p.prevTime == 0 {
+		p.prevTime, p.prevDigest, p.prevKept = timestamp, digest, 0
+	}
+	levels &^= p.prevKept
+	p.prevKept |= levels
 	return levels
 }
 
-// retains reports whether rules keep a record. before is the timestamp of the previous record of the same key.
-func retains(rules []retentionRule, age time.Duration, timestamp, before int64) bool {
+// intervalAt returns the interval in milliseconds of the rule for age, or false if rules keep nothing that old.
+func intervalAt(rules []retentionRule, age time.Duration) (int64, bool) {
 	for _, rule := range rules {
 		if age < rule.maxAge {
-			every := rule.interval.Milliseconds()
-			return every == 0 || timestamp/every != before/every
+			return rule.interval.Milliseconds(), true
 		}
 	}
-	return false
+	return 0, false
 }
 
 // chooseRetention returns the finest retention level whose history fits historyBytes. It reads the whole log, so it is
 // called only when the superseded records exceed that size.
 func (s *Store) chooseRetention(partitions []*partitionSize, now time.Time) (level int, err error) {
-	bytes := make([]int64, len(retentionLevels)+1) // indexed by the result of levelsKeeping
+	bytes := make([]int64, len(retentionLevels))
 	for _, p := range partitions {
 		run := compactRun{s: s, partition: p.partition, now: now}
 		err := s.readOutsideRestore(func(txn *badger.Txn) error {
@@ -93,7 +154,12 @@ func (s *Store) chooseRetention(partitions []*partitionSize, now time.Time) (lev
 			return run.eachBlock(txn, func(key, value []byte) error {
 				return decodeBlock(key, value, func(r *Stored) bool {
 					if p := run.historyOf(r); p != nil && p.newestOffset > r.Offset {
-						bytes[run.levelsKeeping(r, p)] += int64(len(r.Key) + len(r.Value) + 8)
+						levels := run.levelsKeeping(r, p)
+						for n := range bytes {
+							if levels.has(n) {
+								bytes[n] += int64(len(r.Key) + len(r.Value) + 8)
+							}
+						}
 					}
 					return true
 				})
@@ -103,11 +169,8 @@ func (s *Store) chooseRetention(partitions []*partitionSize, now time.Time) (lev
 			return 0, err
 		}
 	}
-	left := int64(0)
-	for level = len(retentionLevels) - 1; level > 0; level-- {
-		if left += bytes[level]; left > historyBytes { // the next finer level is too large
-			break
-		}
+	for bytes[level] > historyBytes { // the coarsest level keeps nothing
+		level++
 	}
 	return level, nil
 }

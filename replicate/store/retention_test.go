@@ -3,6 +3,7 @@ package store
 import (
 	"encoding/binary"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -137,6 +138,86 @@ func TestDeletedKeyKeepsHistoryForOneDay(t *testing.T) {
 		}
 		if n := len(r.read(0, 0)); n != c.want {
 			t.Errorf("%d records are left after %v", n, c.after)
+		}
+	}
+}
+
+// checkHistory applies commits, as seconds since the start and digest, and checks the digests that are left after each
+// of two passes at the given time. A digest of -1 is a tombstone.
+func checkHistory(t *testing.T, commits [][2]int64, after time.Duration, want ...int64) {
+	t.Helper()
+	r := openDated(t)
+	began := time.Now().Truncate(day)
+	r.mustStore(entries(1, 1, uint64(len(commits)), 8))
+	for i, c := range commits {
+		at, index := began.Add(time.Duration(c[0])*time.Second), uint64(i+1)
+		record := datedRecord(0, "k", at, c[1])
+		if c[1] < 0 {
+			record.Value = nil
+		}
+		if err := r.Append(index, 1, 1, index+1, at, []Record{record}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r.flushAll()
+	for pass := range 2 {
+		if err := r.compactAt(began.Add(after)); err != nil {
+			t.Fatal(err)
+		}
+		var got []int64
+		for _, s := range r.read(0, 0) {
+			_, digest, _ := parseDated(s.Key, s.Value)
+			got = append(got, digest)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("pass %d leaves %d of %d, want %d", pass, got, commits, want)
+		}
+	}
+}
+
+// Otherwise undo would restore the offset from before the rewind, and skip records.
+func TestHistoryKeepsRewinds(t *testing.T) {
+	checkHistory(t, [][2]int64{{10, 1000}, {40, 0}, {3000, 100}}, time.Hour, 1000, 0, 100)
+	checkHistory(t, [][2]int64{{10, 1000}, {40, 0}, {50, 5}, {3000, 100}}, 2*day, 1000, 0, 100)
+	checkHistory(t, [][2]int64{{10, 1000}, {40, -1}, {3000, 100}}, time.Hour, 1000, -1, 100)
+}
+
+// Otherwise an import would take the mirrored copy of that offset for another consumer's commit.
+func TestHistoryKeepsPeakBeforeRewind(t *testing.T) {
+	checkHistory(t, [][2]int64{{5, 5000}, {10, 5500}, {15, 6000}, {30, 3}}, time.Hour, 5000, 6000, 3)
+	checkHistory(t, [][2]int64{{5, 5000}, {15, 6000}, {20, 6000}, {30, -1}}, time.Hour, 5000, 6000, -1)
+}
+
+// A client that rewinds all the time must neither exceed the size limit nor displace the history of others.
+func TestConstantRewindsFitSizeLimit(t *testing.T) {
+	for name, digest := range map[string]func(int64) int64{
+		"alternating": func(i int64) int64 { return i % 2 },
+		"random":      func(int64) int64 { return rand.Int64() },
+		"falling":     func(i int64) int64 { return 1e6 - i },
+	} {
+		r := openDated(t)
+		began, key := time.Now().Add(-4*time.Hour).Truncate(time.Hour), fmt.Sprintf("%01000d", 0)
+		for minute := range int64(120) {
+			at := began.Add(time.Duration(minute) * time.Minute)
+			records := []Record{datedRecord(0, "steady", at, minute)}
+			for i := range int64(60) {
+				records = append(records, datedRecord(0, key, at, digest(minute*60+i)))
+			}
+			r.apply(records...)
+			r.flushAll()
+		}
+		if err := r.Compact(); err != nil {
+			t.Fatal(err)
+		}
+		bytes, steady := 0, 0
+		for _, s := range r.read(0, 0) {
+			bytes += len(s.Key) + len(s.Value)
+			if string(s.Key) == "steady" {
+				steady++
+			}
+		}
+		if bytes > historyBytes || steady != 120 {
+			t.Errorf("%s: %d bytes are left, and %d of the other key's 120 records", name, bytes, steady)
 		}
 	}
 }
