@@ -246,7 +246,8 @@ type compactRun struct {
 	keptBytes      int64
 
 	// One element for each superseded dated record that levelsKeeping has not reached yet, in offset order.
-	isPeak []bool // the key's next record is a rewind
+	isPeak       []bool  // the key's next record is a rewind
+	supersededAt []int64 // the next record's timestamp, but at least the record's own
 
 	// The batch of blocks that has been read but not written back.
 	batchKeys         [][]byte // block keys

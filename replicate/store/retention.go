@@ -15,8 +15,8 @@ import (
 // It is also called for tombstones, with a nil value. Their timestamp is ignored in favor of their entry's.
 type RecordTimeFunc func(key, value []byte) (timestamp, digest int64, ok bool)
 
-// retentionRule applies to records younger than maxAge. It keeps the first record in each interval, or all
-// of them if interval is 0.
+// retentionRule applies to records that were superseded less than maxAge ago. It keeps the first record in each
+// interval, and any record that was its key's newest for a whole interval. An interval of 0 keeps all.
 type retentionRule struct{ maxAge, interval time.Duration }
 
 const day = 24 * time.Hour
@@ -78,8 +78,9 @@ func (c *compactRun) lookAhead(txn *badger.Txn) error {
 				return true
 			}
 			p := &c.histories[at]
-			_, digest, dated := c.date(r, p)
+			timestamp, digest, dated := c.date(r, p)
 			if i := waiting[at] - 1; i >= 0 && dated {
+				c.supersededAt[i] = max(c.supersededAt[i], timestamp)
 				if digest < p.prevDigest {
 					c.isPeak[i] = true
 					p.rewinds++
@@ -88,7 +89,7 @@ func (c *compactRun) lookAhead(txn *badger.Txn) error {
 			if p.newestOffset <= r.Offset {
 				waiting[at], p.prevDigest = 0, 0 // levelsKeeping starts from scratch
 			} else if dated {
-				c.isPeak = append(c.isPeak, false)
+				c.isPeak, c.supersededAt = append(c.isPeak, false), append(c.supersededAt, timestamp)
 				waiting[at], p.prevDigest = int32(len(c.isPeak)), digest
 			}
 			return true
@@ -106,9 +107,9 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels levelSet) {
 		}
 		return levels
 	}
-	peak := c.isPeak[0]
-	c.isPeak = c.isPeak[1:]
-	age := c.now.Sub(time.UnixMilli(timestamp))
+	peak, until := c.isPeak[0], c.supersededAt[0]
+	c.isPeak, c.supersededAt = c.isPeak[1:], c.supersededAt[1:]
+	age := c.now.Sub(time.UnixMilli(until))
 	for level, rules := range retentionLevels {
 		limit := int32(maxRewinds >> level)
 		if level == 0 {
@@ -116,7 +117,7 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels levelSet) {
 		}
 		exempt := peak && p.rewinds <= limit || digest < p.prevDigest && p.rewinds < limit
 		every, ok := intervalAt(rules, age)
-		if ok && (exempt || every == 0 || timestamp/every != p.prevTime/every) {
+		if ok && (exempt || until-timestamp >= every || timestamp/every != p.prevTime/every) {
 			levels |= 1 << level
 		}
 	}

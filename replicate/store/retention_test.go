@@ -188,6 +188,16 @@ func TestHistoryKeepsPeakBeforeRewind(t *testing.T) {
 	checkHistory(t, [][2]int64{{5, 5000}, {15, 6000}, {20, 6000}, {30, -1}}, time.Hour, 5000, 6000, -1)
 }
 
+// Otherwise undo could not restore the offsets of a group that had been idle for long.
+func TestHistoryAgeCountsFromSupersession(t *testing.T) {
+	const month = int64(31 * day / time.Second)
+	checkHistory(t, [][2]int64{{10, 5}, {month, 9}}, 31*day+time.Hour, 5, 9)
+	checkHistory(t, [][2]int64{{10, 5}, {month, -1}}, 31*day+time.Hour, 5, -1)
+	checkHistory(t, [][2]int64{{10, 5}, {20, 7}, {month, 9}}, 31*day+time.Hour, 7, 9)
+	checkHistory(t, [][2]int64{{10, 5}, {20, 5}, {month, 9}}, 31*day+time.Hour, 5, 9)
+	checkHistory(t, [][2]int64{{10, 5}, {month, 9}}, 61*day+time.Hour, 9)
+}
+
 // A client that rewinds all the time must neither exceed the size limit nor displace the history of others.
 func TestConstantRewindsFitSizeLimit(t *testing.T) {
 	for name, digest := range map[string]func(int64) int64{
