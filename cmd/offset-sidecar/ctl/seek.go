@@ -327,7 +327,7 @@ func groupsDelete(c *subcommand.Invocation) error {
 	}
 	phrase.Fprintf(c.Stdout, "Deleted group %s.\n"+
 		"If --bootstrap is a sidecar, 'offset-sidecar groups undo --to %s --execute %s' restores it within a day.\n"+
-		"For offsets committed long ago, undo may restore an earlier value or none; "+
+		"Where the history is thinned, undo may restore an earlier value or none; "+
 		"the table above has the exact values.\n",
 		phrase.Group(name), before.Format(millisecondLayout), phrase.GroupArgs(name))
 	return nil
