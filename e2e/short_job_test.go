@@ -1,0 +1,39 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+)
+
+// The sidecar stops while its placeholder's first join waits for the broker's initial rebalance delay. The other tests
+// turn that delay off.
+func TestFinalOffsetOfShortJobIsMirrored(t *testing.T) {
+	k := dedicatedKafka(t, lab.KafkaConfig{Props: map[string]string{"group.initial.rebalance.delay.ms": "3000"}})
+	topic, admin := createTopic(t, k, "short", 1), newAdmin(t, k.Brokers[0].Addr())
+	s := startSidecar(t, k, "--max-drain", "25s")
+	conn := dialRaw(t, s.Addr())
+	// A new Kafka first creates __consumer_offsets.
+	check(t, lab.Eventually(time.Minute, func() error { return conn.simpleCommit("first", topic, 1) }))
+	check(t, conn.simpleCommit("job", topic, 5))
+	check(t, lab.Eventually(time.Minute, func() error {
+		groups, err := admin.DescribeGroups(t.Context(), "job")
+		if err == nil && len(groups["job"].Members) == 0 {
+			err = fmt.Errorf("the placeholder is not joining: %+v", groups["job"])
+		}
+		return err
+	}))
+	check(t, conn.simpleCommit("job", topic, 6))
+	conn.Close()
+	if status, err := s.Terminate(time.Minute); status != 0 || err != nil {
+		t.Fatalf("exit status %d, %v", status, err)
+	}
+	offsets, err := admin.FetchOffsets(t.Context(), "job")
+	if o, _ := offsets.Lookup(topic, 0); o.At != 6 || err != nil {
+		t.Errorf("the upstream offset is %d, want 6 (%v)", o.At, err)
+	}
+}
