@@ -148,7 +148,8 @@ func (l *lease) pauseAfter(err error) time.Duration {
 		}
 		l.denial = nil
 		return l.session / 3
-	case errors.Is(err, errLeaseHeld) && l.Conflict() == nil, l.stopping.Load() && !denied:
+	case errors.Is(err, errLeaseHeld) && l.Conflict() == nil,
+		l.stopping.Load() && !denied && (!responded || time.Since(l.failingAt) < deadline):
 		return leaseRetry / 4 // groups may be waiting
 	case !denied && (!responded || time.Since(l.failingAt) < deadline):
 		l.logger.Debug("failed to renew the upstream lease", "err", err)

@@ -195,7 +195,8 @@ func (m *Mirror) releaseAll(l *lease) bool {
 	start, until := time.Now(), m.Config.Until()
 	m.mu.Lock()
 	for a, cancel := range m.actions {
-		if a.Kind == ownership.Join { // it may take 3 s
+		// A first join takes 3 s. Until it ends, the placeholder cannot be told from that of a rival (isOurs).
+		if a.Kind == ownership.Join && !m.rival {
 			cancel()
 		}
 	}
@@ -228,7 +229,7 @@ func (m *Mirror) releaseAll(l *lease) bool {
 			return true
 		case !stalled && !overdue: // keep waiting
 		case p.Unwritten == 0: // their placeholders expire
-			return false
+			return !l.unreachable.Load()
 		case until.Sub(now) <= ownership.UrgentRetry:
 			m.logger.Warn("could not mirror the final offsets", "groups", p.Unwritten,
 				"hint", "keep the data directory: it has the only copy of these offsets")

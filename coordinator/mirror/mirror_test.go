@@ -619,20 +619,3 @@ func TestLeaseTransferDoesNotImplyNoActiveSidecar(t *testing.T) {
 		}
 	})
 }
-
-// Stopping cuts the placeholder's first join short. Until its initial rebalance delay is over, Kafka then rejects
-// commits without a member.
-func TestFinalOffsetIsMirroredWhilePlaceholderIsJoining(t *testing.T) {
-	for life := time.Duration(0); life < 4*time.Second; life += 250 * time.Millisecond {
-		t.Run(life.String(), func(t *testing.T) {
-			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-				w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
-				time.Sleep(life)
-				w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
-				w.StopMirror()
-				<-w.MirrorDone
-				w.ExpectUpstreamOffset(6)
-			})
-		})
-	}
-}

@@ -172,8 +172,11 @@ func (m *Machine) keepsClaim(e *entry) bool {
 
 // hasGivenUp reports whether the last sidecar has tried to release a group, and further attempts would fail too.
 func (m *Machine) hasGivenUp(e *entry) bool {
-	return m.lifecycle == releasing && !m.wantsImport(e) &&
-		(m.isDenied(e) || e.retry.failures > 0 && (e.obstacle.trouble != "" || e.isBlocked()))
+	if m.lifecycle != releasing || m.wantsImport(e) {
+		return false
+	}
+	rejected := e.sync.rejected != nil || IsRejection(e.retry.err) && m.now.Sub(e.retry.since) >= RejectionTimeout
+	return m.isDenied(e) || e.retry.failures > 0 && (e.obstacle.trouble != "" && rejected || e.isBlocked())
 }
 
 // ReleaseProgress is the state of ReleaseAll.

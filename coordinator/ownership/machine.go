@@ -328,6 +328,10 @@ func (m *Machine) advance(e *entry) {
 		}
 	}
 	if e.action == nil && e.dueAt.IsZero() && e.slot.queuedIn == nil && !m.isNeeded(e) {
+		if m.hasGivenUp(e) && m.isMirrored(e.id) && e.sync.isBehind() {
+			m.log(slog.LevelWarn, "could not mirror the final offsets", e.id,
+				"hint", "keep the data directory: it has the only copy of these offsets")
+		}
 		m.forget(e)
 	}
 	m.timers.update(e)

@@ -109,11 +109,11 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 	case permanent:
 		m.deny(e, err)
 	case m.isCurrent(e.id, record):
-		// After a cancelled join, Kafka rejects commits without a member until its initial rebalance delay ends.
-		mayPass := a.Kind == Write && m.now.Sub(e.retry.since) < RejectionTimeout
+		// After a cancelled join, Kafka rejects these requests until its initial rebalance delay ends.
+		mayBeTransient := (a.Kind == Write || a.Kind == DeleteGroup) && m.now.Sub(e.retry.since) < RejectionTimeout
 		if IsRejection(err) && a.Kind == Write && !isNotMember(err) {
 			m.setTrouble(e, "the upstream cluster rejects the group's offsets: "+err.Error())
-		} else if IsRejection(err) && e.retry.failures > troubleAfter && !mayPass {
+		} else if IsRejection(err) && e.retry.failures > troubleAfter && !mayBeTransient {
 			m.setTrouble(e, "mirroring the group's offsets keeps failing: "+err.Error())
 		}
 	case expired && !(record.state == stale && m.hasNewestOffsets(e.id, record)): // a running group keeps trying
