@@ -46,7 +46,8 @@ type conn struct {
 	sawConsumers atomic.Bool // the consumer protocol was advertised to it
 	librdkafka   atomic.Bool // identified itself as librdkafka in ApiVersions
 
-	addedOffsets atomic.Bool // librdkafka has added offsets to a transaction, and has not sent EndTxn since
+	unusedBy     atomic.Pointer[clientKey] // set while librdkafka has sent nothing but ApiVersions and a login
+	addedOffsets atomic.Bool               // librdkafka has added offsets to a transaction, and has not sent EndTxn since
 
 	// Owned by the writer goroutine.
 	readsOffsetsTopic bool // has fetched from the local offsets topic

@@ -88,6 +88,9 @@ func (c *conn) readRequest() error {
 		sender := c.clientOf(h)
 		c.proxy.clients.opened(&c.registration, clientKey{sender.ID, sender.Host}, time.Now())
 	}
+	if c.unusedBy.Load() != nil && h.APIKey != keyApiVersions && !isLogin(h.APIKey) {
+		c.unusedBy.Store(nil)
+	}
 	r := routeByHeader(h)
 	if r.dropIfGone && hungUp(c.client) {
 		// The request may have sat in the socket while this process was frozen. The client has retried it since, and
@@ -315,7 +318,9 @@ func (c *conn) submit(h wire.RequestHeader, req kmsg.Request, frame []byte, admi
 
 func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) error {
 	if req, ok := (request{RequestHeader: h, frame: frame[4:]}).decode().(*kmsg.ApiVersionsRequest); ok {
-		c.librdkafka.Store(isLibrdkafka(req))
+		if first := !c.librdkafka.Swap(isLibrdkafka(req)); first && isLibrdkafka(req) {
+			c.unusedBy.Store(new(c.registration.key))
+		}
 	}
 	info := c.versionInfo()
 	if info.upstream == nil { // no broker reached yet: respond once the dial has finished or failed

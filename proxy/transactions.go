@@ -9,8 +9,11 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
-// offsetCommitWait is how long a producer has to find its group's coordinator, connect and send TxnOffsetCommit.
-const offsetCommitWait = 2 * time.Second
+const (
+	// offsetCommitWait is how long a producer has to find its group's coordinator, connect and send TxnOffsetCommit.
+	offsetCommitWait    = 2 * time.Second
+	maxOffsetCommitWait = 32 * time.Second // the last interval in expectOffsetCommit
+)
 
 // observeAddOffsets handles the upstream's response to AddOffsetsToTxn, before the client gets it.
 func (c *conn) observeAddOffsets(s *slot, frame []byte) {
@@ -27,7 +30,9 @@ func (c *conn) observeAddOffsets(s *slot, frame []byte) {
 	case 0:
 		if c.librdkafka.Load() {
 			c.addedOffsets.Store(true)
-			c.expectOffsetCommit(req)
+			c.proxy.expectedCommits.Store(producerKey{req.TransactionalID, req.ProducerID}, req)
+			sender := c.clientOf(h)
+			c.expectOffsetCommit(req, clientKey{sender.ID, sender.Host}, offsetCommitWait)
 		}
 	case kerr.GroupAuthorizationFailed.Code, kerr.TransactionalIDAuthorizationFailed.Code:
 		// The client cannot commit offsets at all, and only the coordinator knows how its group is configured.
@@ -37,29 +42,50 @@ func (c *conn) observeAddOffsets(s *slot, frame []byte) {
 	}
 }
 
-// expectOffsetCommit closes the connection if, after offsetCommitWait, it is idle, its transaction is still open, and
+// expectOffsetCommit closes the connection if, after wait, it is idle, its transaction is still open, and
 // no TxnOffsetCommit has followed req on any connection. That wakes a librdkafka producer that would hang.
 //
 // Such a producer caches the broker that coordinates its group. Since 2.10 it discards a broker that leaves the
 // metadata, and all brokers if it can reach none, but keeps the cache entry. It then waits for that broker, whatever
 // its timeout, until one of its connections opens or closes (rd_kafka_coord_req_fsm). With Kafka this is rare, because
 // a broker that shuts down responds with NOT_COORDINATOR, which clears the entry. A sidecar keeps responding.
-func (c *conn) expectOffsetCommit(req *kmsg.AddOffsetsToTxnRequest) {
-	producer := producerKey{req.TransactionalID, req.ProducerID}
-	c.proxy.expectedCommits.Store(producer, req)
-	time.AfterFunc(offsetCommitWait, func() {
-		stillExpected := c.proxy.expectedCommits.CompareAndDelete(producer, req)
-		if !stillExpected || !c.addedOffsets.Load() || c.ctx.Err() != nil {
+//
+// The producer may stall only after this connection has closed. So the check is repeated at growing intervals, and then
+// closes the client's connections that have carried no request yet: one of them has replaced this one.
+func (c *conn) expectOffsetCommit(req *kmsg.AddOffsetsToTxnRequest, client clientKey, wait time.Duration) {
+	p, producer := c.proxy, producerKey{req.TransactionalID, req.ProducerID}
+	time.AfterFunc(wait, func() {
+		expected, _ := p.expectedCommits.Load(producer)
+		if expected != req || !c.addedOffsets.Load() || wait > maxOffsetCommitWait || p.ctx.Err() != nil {
+			p.expectedCommits.CompareAndDelete(producer, req)
 			return
 		}
-		if c.inflight.len() > 0 {
-			c.expectOffsetCommit(req)
+		idle := []*conn{c}
+		if c.ctx.Err() != nil {
+			idle = p.unusedConns(client)
+		} else if c.inflight.len() > 0 {
+			c.expectOffsetCommit(req, client, wait)
 			return
 		}
-		c.proxy.logger.Info("closing an idle connection so that a librdkafka producer finds its coordinator again",
-			"group", req.Group, "transactional_id", req.TransactionalID)
-		c.close()
+		for _, c := range idle {
+			p.logger.Info("closing an idle connection so that a librdkafka producer finds its coordinator again",
+				"group", req.Group, "transactional_id", req.TransactionalID)
+			c.close()
+		}
+		c.expectOffsetCommit(req, client, 2*wait)
 	})
+}
+
+// unusedConns returns a librdkafka client's connections that have sent nothing but ApiVersions and a login.
+func (p *Proxy) unusedConns(client clientKey) (unused []*conn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.conns {
+		if key := c.unusedBy.Load(); key != nil && *key == client {
+			unused = append(unused, c)
+		}
+	}
+	return unused
 }
 
 // producerKey identifies a transactional producer.

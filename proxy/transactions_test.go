@@ -69,3 +69,42 @@ func TestOnlyAStalledLibrdkafkaProducerIsDisconnected(t *testing.T) {
 		})
 	}
 }
+
+// The producer can stall after it has replaced the connection that carried AddOffsetsToTxn.
+func TestStalledLibrdkafkaProducerIsDisconnectedAfterReconnecting(t *testing.T) {
+	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
+		ln, err := network.Listen("tcp", "127.0.0.1:9001")
+		if err != nil {
+			t.Fatal(err)
+		}
+		broker := &fakeBroker{id: 1, conns: map[net.Conn]struct{}{}}
+		broker.handle.Store(new(decodingHandler(kmsg.Request.ResponseKind)))
+		broker.accept(ln)
+		defer broker.kill()
+		s := start(t, config)
+		defer s.stop()
+		hello := &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: "librdkafka", ClientSoftwareVersion: "2"}
+		connect := func() *client {
+			c := dialIn(t, network, config.Listen)
+			c.timeout = 10 * time.Second
+			c.call(hello)
+			return c
+		}
+		first, inUse := connect(), connect()
+		defer inUse.Close()
+		inUse.call(&kmsg.ListOffsetsRequest{})
+		first.call(&kmsg.AddOffsetsToTxnRequest{TransactionalID: "txn", Group: "g"})
+		_ = first.Close()
+		for range 2 { // the first disconnect may come before it stalls
+			connect().closed()
+		}
+		time.Sleep(2 * time.Minute)
+		later := connect()
+		defer later.Close()
+		time.Sleep(2 * time.Minute)
+		later.resetDeadline()
+		inUse.resetDeadline()
+		later.call(hello)
+		inUse.call(hello)
+	})
+}
