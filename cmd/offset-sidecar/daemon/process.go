@@ -152,10 +152,10 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	}
 	lingerCtx, cancelLinger := context.WithDeadline(context.Background(), until.Add(maxLinger))
 	defer cancelLinger()
-	if leaveErr == nil { // a sidecar that had no successor may have admitted one during the drain
+	if leaveErr == nil && s.coordinator.Status().Active { // it had no successor, but may have admitted one since
 		leaveCtx, cancelLeave := context.WithTimeout(lingerCtx, maxLeaveTimeout)
 		defer cancelLeave()
-		warnIfHandoverFailed(s.logger, s.node.Leave(leaveCtx))
+		warnIfHandoverFailed(s.logger, s.Handover(leaveCtx))
 	}
 	s.node.WaitForPeerShutdown(lingerCtx)
 	err := s.Close()
