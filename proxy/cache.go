@@ -59,7 +59,7 @@ func (t *brokerTable) updateCommonVersions() {
 			t.commonVersions = intersectVersions(t.commonVersions, resp)
 		}
 	}
-	// A seed that is not a known broker counts only until one has responded, because it may never be dialed again.
+	// Use the seed's versions only until a known broker has responded: the seed may never be dialed again.
 	if t.commonVersions = cmp.Or(t.commonVersions, t.versions[anyNode]); t.commonVersions == nil {
 		return
 	}

@@ -69,8 +69,8 @@
 //     disconnected too. A close that comes seconds later is an idle timeout, and is hidden from the client.
 //   - The connection carries a share session (KIP-932). If it closes, the broker reassigns the session's records, so
 //     the client is disconnected and starts a new session.
-//   - The connection carries the client's own login, so it cannot be replaced. If it closes, the client is disconnected,
-//     unless it has sent group requests or read the offsets topic.
+//   - The connection carries the client's own login, so it cannot be replaced. If it closes, the client is
+//     disconnected, unless it has sent group requests or read the offsets topic.
 //
 // # Forwarding
 //

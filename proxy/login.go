@@ -18,7 +18,8 @@ var errLoginFailed = errors.New("the client's login failed")
 func isLogin(key int16) bool { return key == keySaslHandshake || key == keySaslAuthenticate }
 
 // startLogin is called before a SaslHandshake is relayed. It replaces the upstream connection if the sidecar has logged
-// in on it, or if the broker has closed it as idle, because group requests never reach the broker.
+// in on it, or if it has closed. A connection that carries only group requests looks idle to the broker, which closes
+// it.
 func (c *conn) startLogin() (err error) {
 	l := c.primary
 	sidecarLogsIn := !c.saslPassthrough && c.proxy.config.Authenticate != nil

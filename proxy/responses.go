@@ -137,8 +137,8 @@ func (c *conn) waitForWork(s *slot, ready <-chan struct{}, until time.Time) erro
 }
 
 // upstreamToWatch returns the upstream connection that the idle writer should read from, or nil. A connection is
-// watched if its close would signal a failed Produce with acks=0, or must disconnect the client. It is also watched if it
-// carried all recent requests, because the next response then wakes the writer without a signal from the reader.
+// watched if its close would signal a failed Produce with acks=0, or end a share session or a login. It is also watched
+// if it carried all recent requests, because the next response then wakes the writer without a signal from the reader.
 func (c *conn) upstreamToWatch() *upstreamConn {
 	l := c.noAckConn.Load()
 	if l == nil || !l.noAckMayFail() {

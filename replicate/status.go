@@ -159,7 +159,8 @@ func (s *statusService) followOwnCluster() {
 	s.setCluster(s.port.Identity().ClusterID)
 }
 
-// setCluster follows the cluster id, and forgets the active sidecar and the configuration of the previous one.
+// setCluster switches to the cluster with the given ID, and forgets the previous cluster's active sidecar and
+// configuration. The caller holds mu.
 func (s *statusService) setCluster(id uuid.UUID) {
 	if id == s.clusterID || id == uuid.Nil {
 		return

@@ -52,7 +52,8 @@ func (c *Client) Decide(
 	kafka, err := kgo.NewClient(append(c.opts[:len(c.opts):len(c.opts)],
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(0)}}),
 		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.ProducerBatchCompression(kgo.NoCompression()),
-		// Idempotent writes may need an ACL on the cluster. A duplicate only makes the winner wait for a new election.
+		// Idempotent writes may need an ACL on the cluster. If a retry appends the proposal twice, the winner sees New
+		// as false and waits for the next election, which is safe.
 		kgo.DisableIdempotentWrite(),
 	)...)
 	if err != nil {

@@ -67,8 +67,9 @@ func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 	return response, err
 }
 
-// withDummyTopicIDs keeps kgo from looking up the ids of a request's topics. Concurrent requests would each download
-// the topics' metadata, although the version in groupVersions has no ids.
+// withDummyTopicIDs keeps kgo from looking up the ids of a request's topics. Otherwise each concurrent request would
+// download the topics' metadata. The dummy ids are never sent, because the OffsetFetch version in groupVersions uses
+// names.
 func withDummyTopicIDs(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchRequest {
 	group := kmsg.NewOffsetFetchRequestGroup()
 	group.Group = req.Group

@@ -63,7 +63,8 @@ func (e *evaluator) advanceTo(topic string, partition int32) bool {
 	return false
 }
 
-// firstUnread returns the committed offset, or the end of the unreadable offsets that are known to follow it.
+// firstUnread returns the committed offset, advanced past any offsets that are known to hold no records, such as
+// transaction markers.
 func (e *evaluator) firstUnread(o *group.OverviewOffset, log *partitionLog) int64 {
 	if e.advanceTo(o.Topic, o.Partition) && e.previous[0].offset == o.Offset && e.previous[0].emptyUntil < log.end {
 		return max(o.Offset, e.previous[0].emptyUntil)

@@ -173,7 +173,7 @@ func (rt *Router) joinSameGeneration(req *kmsg.JoinGroupRequest, from ownership.
 	return resp
 }
 
-// noteGeneration remembers the generation in a relayed request, for a client whose subscription does not have it.
+// noteGeneration remembers the generation in a relayed request. Clients without KIP-792 omit it when they rejoin.
 func (rt *Router) noteGeneration(req kmsg.Request) {
 	switch req := req.(type) {
 	case *kmsg.HeartbeatRequest:

@@ -512,8 +512,8 @@ func TestEvictedMemberKeepsItsGeneration(t *testing.T) {
 	})
 }
 
-// A member keeps its generation if its first request during an adoption is a join. Its subscription has it from version
-// 2 on (KIP-792), which also holds after a failover.
+// A member keeps its generation if its first request during an adoption is a join. With subscription version 1, the
+// router remembers the generation. Version 2 includes it (KIP-792), so it also survives a failover.
 func TestMemberKeepsItsGenerationDuringAdoption(t *testing.T) {
 	for _, version := range []int16{1, 2} {
 		withSidecar(t, passthrough, func(w *sidecar) {

@@ -8,12 +8,12 @@ import (
 )
 
 // RecordTimeFunc selects the records whose history is kept for longer than historyAge. It returns the record's
-// timestamp in Unix milliseconds, which must be the same on every replica, and a digest of its content. A record with
-// the same digest as its kept predecessor is dropped. A lower digest is a rewind: downsampling keeps that record and
-// its predecessor. For other kinds of record, ok is false.
+// timestamp in Unix milliseconds, which must be the same on every replica, and its position, such as a committed
+// offset. A record with the same position as its kept predecessor is dropped. A lower position is a rewind:
+// downsampling keeps that record and its predecessor, up to maxRewinds. For other kinds of record, ok is false.
 //
 // It is also called for tombstones, with a nil value. Their timestamp is ignored in favor of their entry's.
-type RecordTimeFunc func(key, value []byte) (timestamp, digest int64, ok bool)
+type RecordTimeFunc func(key, value []byte) (timestamp, position int64, ok bool)
 
 // retentionRule applies to records that were superseded less than maxAge ago. It keeps the first record in each
 // interval, and any record that was its key's newest for a whole interval. An interval of 0 keeps all.
@@ -48,21 +48,21 @@ func (s levelSet) has(level int) bool { return s>>level&1 != 0 }
 type keyHistory struct {
 	newestOffset int64    // offset of the key's newest record
 	expired      bool     // the newest record is an expired tombstone, so all records go
-	prevKept     levelSet // the levels that have kept prevDigest since it last changed
+	prevKept     levelSet // the levels that have kept prevPosition since it last changed
 	rewinds      int32    // rewinds that levelsKeeping has not reached yet
-	prevTime     int64    // when the digest last changed
-	prevDigest   int64    // digest of the previous dated record
+	prevTime     int64    // when the position last changed
+	prevPosition int64    // position of the previous dated record
 }
 
-// date returns the timestamp and digest of r, if its history is kept long term.
-func (c *compactRun) date(r *Stored, p *keyHistory) (timestamp, digest int64, dated bool) {
+// recordTime returns the timestamp and position of r. dated reports whether its history is kept long term.
+func (c *compactRun) recordTime(r *Stored, p *keyHistory) (timestamp, position int64, dated bool) {
 	if c.s.opt.RecordTime != nil && !p.expired {
-		timestamp, digest, dated = c.s.opt.RecordTime(r.Key, r.Value)
+		timestamp, position, dated = c.s.opt.RecordTime(r.Key, r.Value)
 	}
 	if r.Value == nil {
 		timestamp = r.Time.UnixMilli()
 	}
-	return timestamp, digest, dated
+	return timestamp, position, dated
 }
 
 // lookAhead reads the partition to find the successor of each superseded dated record, and counts each key's rewinds.
@@ -78,19 +78,19 @@ func (c *compactRun) lookAhead(txn *badger.Txn) error {
 				return true
 			}
 			p := &c.histories[at]
-			timestamp, digest, dated := c.date(r, p)
+			timestamp, position, dated := c.recordTime(r, p)
 			if i := waiting[at] - 1; i >= 0 && dated {
 				c.supersededAt[i] = max(c.supersededAt[i], timestamp)
-				if digest < p.prevDigest {
+				if position < p.prevPosition {
 					c.isPeak[i] = true
 					p.rewinds++
 				}
 			}
 			if p.newestOffset <= r.Offset {
-				waiting[at], p.prevDigest = 0, 0 // levelsKeeping starts from scratch
+				waiting[at], p.prevPosition = 0, 0 // levelsKeeping starts from scratch
 			} else if dated {
 				c.isPeak, c.supersededAt = append(c.isPeak, false), append(c.supersededAt, timestamp)
-				waiting[at], p.prevDigest = int32(len(c.isPeak)), digest
+				waiting[at], p.prevPosition = int32(len(c.isPeak)), position
 			}
 			return true
 		})
@@ -100,7 +100,7 @@ func (c *compactRun) lookAhead(txn *badger.Txn) error {
 // levelsKeeping returns the retention levels that keep the superseded record r. It updates p and consumes the results
 // of lookAhead, so it must be called once for each superseded record, in offset order.
 func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels levelSet) {
-	timestamp, digest, dated := c.date(r, p)
+	timestamp, position, dated := c.recordTime(r, p)
 	if !dated {
 		if c.now.Sub(r.Time) < historyAge && !p.expired {
 			levels = 1
@@ -115,7 +115,7 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels levelSet) {
 		if level == 0 {
 			limit = math.MaxInt32
 		}
-		exempt := peak && p.rewinds <= limit || digest < p.prevDigest && p.rewinds < limit
+		exempt := peak && p.rewinds <= limit || position < p.prevPosition && p.rewinds < limit
 		every, ok := intervalAt(rules, age)
 		if ok && (exempt || until-timestamp >= every || timestamp/every != p.prevTime/every) {
 			levels |= 1 << level
@@ -124,8 +124,8 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels levelSet) {
 	if peak {
 		p.rewinds--
 	}
-	if digest != p.prevDigest || p.prevTime == 0 {
-		p.prevTime, p.prevDigest, p.prevKept = timestamp, digest, 0
+	if position != p.prevPosition || p.prevTime == 0 {
+		p.prevTime, p.prevPosition, p.prevKept = timestamp, position, 0
 	}
 	levels &^= p.prevKept
 	p.prevKept |= levels

@@ -182,7 +182,8 @@ func TestHistoryKeepsRewinds(t *testing.T) {
 	checkHistory(t, [][2]int64{{10, 1000}, {40, -1}, {3000, 100}}, time.Hour, 1000, -1, 100)
 }
 
-// Otherwise an import would take the mirrored copy of that offset for another consumer's commit.
+// The offset before a rewind may have been mirrored. Without it, an import would mistake the upstream copy for another
+// consumer's commit, and revert the rewind.
 func TestHistoryKeepsPeakBeforeRewind(t *testing.T) {
 	checkHistory(t, [][2]int64{{5, 5000}, {10, 5500}, {15, 6000}, {30, 3}}, time.Hour, 5000, 6000, 3)
 	checkHistory(t, [][2]int64{{5, 5000}, {15, 6000}, {20, 6000}, {30, -1}}, time.Hour, 5000, 6000, -1)

@@ -233,7 +233,8 @@ func (k *kafkaClient) dropInvalid(
 }
 
 // clampToLogStart raises offsets below the log start offset to it, and prints notices. An out-of-range offset could
-// make a consumer skip to the end. If a partition's start is unknown, a target is refused and a copied offset is kept.
+// make a consumer skip to the end. If the log start offset is unknown, a position from --to is marked unavailable, and
+// a cloned or imported one is left unchanged.
 func (k *kafkaClient) clampToLogStart(ctx context.Context, all []position, from origin, notices io.Writer) error {
 	names := map[string]bool{}
 	for _, p := range all {
@@ -271,7 +272,7 @@ func (k *kafkaClient) clampToLogStart(ctx context.Context, all []position, from 
 type changePlan struct {
 	changes   []change
 	same      int      // the number of positions that are already correct
-	recommits []change // those of them in listed groups without members, with their committed metadata
+	recommits []change // already correct positions of existing groups without members; see recommit
 	newGroups []string // the groups that would be created
 }
 

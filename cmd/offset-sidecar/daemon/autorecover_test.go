@@ -46,7 +46,7 @@ type survivor struct {
 	stale           bool          // its replica was not in sync
 	syncUnknown     bool          // it has had no report on whether it is in sync
 	stalled         bool          // its replica has not grown since startup
-	silentFor       time.Duration // how long the active sidecar does not respond before its loss is noticed
+	silentFor       time.Duration // sync queries time out for this long before the loss is noticed
 	hasArbiter      bool
 	noReplicaWait   time.Duration
 	active          bool

@@ -288,7 +288,8 @@ func (k *Kafka) autoCreateTopics(request kmsg.Request) (kmsg.Response, error, bo
 			continue
 		}
 		if k.Cluster.CreateTopic(*t.Topic, Partitions, nil) != nil {
-			// Only auto-creation accepts a_b beside a.b. Save such a topic before it gets records.
+			// CreateTopic rejects colliding names, such as a_b if a.b exists, but kfake auto-creates them. Save the
+			// topic before the next Produce.
 			k.Cluster.ControlKey(int16(kmsg.Produce), k.saveTopics)
 		}
 	}

@@ -252,7 +252,9 @@ func (w *workload) findBrokerRefs(r *wiring, documents []*yaml.Node) (found []br
 				if newValue = r.sidecarAddr; hasPort { // otherwise KAFKA_HOST includes the port
 					newValue = r.valueByName(v.name)
 				}
-				found = append(found, brokerRef{container: c, variables: []string{v.name}, from: v.from, newValue: newValue})
+				found = append(found, brokerRef{
+					container: c, variables: []string{v.name}, from: v.from, newValue: newValue,
+				})
 			case replaced != "":
 				found = append(found, brokerRef{
 					container: c, variables: []string{v.name}, oldValue: replaced, from: v.from, newValue: newValue,
