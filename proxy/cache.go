@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"slices"
 	"strconv"
@@ -16,6 +15,11 @@ func (t *brokerTable) learnVersions(addr string, resp *kmsg.ApiVersionsResponse)
 	raw := encodeVersions(resp)
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if seed := t.versions[anyNode]; node != anyNode && seed != nil && !bytes.Equal(encodeVersions(seed), raw) {
+		delete(t.versions, anyNode) // it may predate an upgrade, and the seed may never be dialed again
+		t.updateCommonVersions()
+		t.save(versionsKey(anyNode), nil)
+	}
 	if old := t.versions[node]; old != nil && bytes.Equal(encodeVersions(old), raw) {
 		return
 	}
@@ -50,7 +54,7 @@ func encodeVersions(resp *kmsg.ApiVersionsResponse) []byte {
 // to match the others. The caller holds mu.
 func (t *brokerTable) updateCommonVersions() {
 	t.topicIDs, t.commonVersions = false, nil
-	for _, id := range t.currentIDs {
+	for _, id := range append([]int32{anyNode}, t.currentIDs...) {
 		switch resp := t.versions[id]; {
 		case resp == nil:
 		case t.commonVersions == nil:
@@ -59,8 +63,7 @@ func (t *brokerTable) updateCommonVersions() {
 			t.commonVersions = intersectVersions(t.commonVersions, resp)
 		}
 	}
-	// Use the seed's versions only until a known broker has responded: the seed may never be dialed again.
-	if t.commonVersions = cmp.Or(t.commonVersions, t.versions[anyNode]); t.commonVersions == nil {
+	if t.commonVersions == nil {
 		return
 	}
 	for _, k := range t.commonVersions.ApiKeys {

@@ -46,8 +46,7 @@ type conn struct {
 	sawConsumers atomic.Bool // the consumer protocol was advertised to it
 	librdkafka   atomic.Bool // identified itself as librdkafka in ApiVersions
 
-	unusedBy     atomic.Pointer[clientKey] // set while librdkafka has sent nothing but ApiVersions and a login
-	addedOffsets atomic.Bool               // librdkafka has added offsets to a transaction, and has not sent EndTxn since
+	unusedBy atomic.Pointer[clientKey] // the client, until librdkafka sends more than ApiVersions and a login
 
 	// Owned by the writer goroutine.
 	readsOffsetsTopic bool // has fetched from the local offsets topic

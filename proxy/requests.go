@@ -375,8 +375,8 @@ func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 	}
 	if r.txn {
 		s.txn, s.request, s.retainedBytes = true, bytes.Clone(c.in.buffered()[:total]), total
-		if h.APIKey == keyEndTxn {
-			c.addedOffsets.Store(false)
+		if h.APIKey == keyEndTxn && c.librdkafka.Load() {
+			c.observeEndTxn(&s)
 		}
 	}
 	if !startsWithTimeout(h.APIKey) {

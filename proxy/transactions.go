@@ -29,7 +29,6 @@ func (c *conn) observeAddOffsets(s *slot, frame []byte) {
 	switch code := response.(*kmsg.AddOffsetsToTxnResponse).ErrorCode; code {
 	case 0:
 		if c.librdkafka.Load() {
-			c.addedOffsets.Store(true)
 			c.proxy.expectedCommits.Store(producerKey{req.TransactionalID, req.ProducerID}, req)
 			sender := c.clientOf(h)
 			c.expectOffsetCommit(req, clientKey{sender.ID, sender.Host}, offsetCommitWait)
@@ -42,6 +41,14 @@ func (c *conn) observeAddOffsets(s *slot, frame []byte) {
 	}
 }
 
+// observeEndTxn ends the wait for a TxnOffsetCommit. The producer may have added its offsets on another connection.
+func (c *conn) observeEndTxn(s *slot) {
+	if _, request, err := s.decodeRequest(); err == nil {
+		req := request.(*kmsg.EndTxnRequest)
+		c.proxy.expectedCommits.Delete(producerKey{req.TransactionalID, req.ProducerID})
+	}
+}
+
 // expectOffsetCommit closes the connection if, after wait, it is idle, its transaction is still open, and
 // no TxnOffsetCommit has followed req on any connection. That wakes a librdkafka producer that would hang.
 //
@@ -50,13 +57,13 @@ func (c *conn) observeAddOffsets(s *slot, frame []byte) {
 // its timeout, until one of its connections opens or closes (rd_kafka_coord_req_fsm). With Kafka this is rare, because
 // a broker that shuts down responds with NOT_COORDINATOR, which clears the entry. A sidecar keeps responding.
 //
-// The producer may stall only after this connection has closed. So the check is repeated at growing intervals, and then
-// closes the client's connections that have carried no request yet: one of them has replaced this one.
+// The producer can also stall after this connection has closed. The check therefore repeats at growing intervals, and
+// closes the client's unused connections instead: one of them has replaced this one.
 func (c *conn) expectOffsetCommit(req *kmsg.AddOffsetsToTxnRequest, client clientKey, wait time.Duration) {
 	p, producer := c.proxy, producerKey{req.TransactionalID, req.ProducerID}
 	time.AfterFunc(wait, func() {
 		expected, _ := p.expectedCommits.Load(producer)
-		if expected != req || !c.addedOffsets.Load() || wait > maxOffsetCommitWait || p.ctx.Err() != nil {
+		if expected != req || wait > maxOffsetCommitWait || p.ctx.Err() != nil {
 			p.expectedCommits.CompareAndDelete(producer, req)
 			return
 		}
@@ -81,7 +88,7 @@ func (p *Proxy) unusedConns(client clientKey) (unused []*conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for c := range p.conns {
-		if key := c.unusedBy.Load(); key != nil && *key == client {
+		if key := c.unusedBy.Load(); key != nil && *key == client && c.inflight.len() == 0 {
 			unused = append(unused, c)
 		}
 	}

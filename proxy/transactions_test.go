@@ -23,7 +23,7 @@ func TestOnlyAStalledLibrdkafkaProducerIsDisconnected(t *testing.T) {
 		"it stalls":                     {"librdkafka", 0, commitAs("other"), true},
 		"it stalls with a slow request": {"librdkafka", 0, &kmsg.AddPartitionsToTxnRequest{}, true},
 		"it commits":                    {"librdkafka", 0, commitAs("txn"), false},
-		"it aborts":                     {"librdkafka", 0, &kmsg.EndTxnRequest{}, false},
+		"it aborts":                     {"librdkafka", 0, &kmsg.EndTxnRequest{TransactionalID: "txn"}, false},
 		"AddOffsetsToTxn has failed":    {"librdkafka", kerr.ConcurrentTransactions.Code, commitAs("other"), false},
 		"another client takes its time": {"kgo", 0, commitAs("other"), false},
 	} {
