@@ -50,7 +50,7 @@ func (i *invocation) awaitLog(t *testing.T, want string) {
 // Fragments of the messages for each diagnosis, for tests in which that diagnosis would be wrong.
 var (
 	blamesACLs     = []string{"lacks the Read ACL", "missing upstream ACLs", "without upstream ACLs"}
-	blamesOutage   = []string{"broker is unreachable", "is not responding", "upstream unresponsive"}
+	blamesOutage   = []string{"broker is unreachable", "is not responding"}
 	blamesProtocol = []string{"does not speak the Kafka protocol", "not a Kafka broker", "cannot reach a Kafka broker"}
 )
 

@@ -195,7 +195,8 @@ func (m *Mirror) releaseAll(l *lease) bool {
 	start, until := time.Now(), m.Config.Until()
 	m.mu.Lock()
 	for a, cancel := range m.actions {
-		// A first join takes 3 s. Until it ends, the placeholder cannot be told from that of a rival (isOurs).
+		// Cancel joins, which can take 3 s. If another cluster has our name, let them finish: Kafka shows whose
+		// placeholder it is only after the join.
 		if a.Kind == ownership.Join && !m.rival {
 			cancel()
 		}
@@ -229,14 +230,14 @@ func (m *Mirror) releaseAll(l *lease) bool {
 			return true
 		case !stalled && !overdue: // keep waiting
 		case p.Unwritten == 0: // their placeholders expire
-			return !l.unreachable.Load()
+			return p.Unreachable && !l.unreachable.Load() // one coordinator has failed, but not the lease's
 		case until.Sub(now) <= ownership.UrgentRetry:
 			m.logger.Warn("could not mirror the final offsets", "groups", p.Unwritten,
 				"hint", "keep the data directory: it has the only copy of these offsets")
 			return false
 		case !warned:
 			warned = true
-			m.logger.Warn("upstream unresponsive, waiting to mirror the final offsets", "groups", p.Unwritten,
+			m.logger.Warn("waiting to mirror the final offsets", "groups", p.Unwritten,
 				"until", until, "hint", "this is the last sidecar; send a second signal to exit immediately")
 		}
 	}

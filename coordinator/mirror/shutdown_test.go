@@ -8,6 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -94,6 +95,20 @@ func TestLeaseIsReleasedIfAPlaceholderCannotLeave(t *testing.T) {
 		w.stopWithin(25 * time.Second)
 		if last, err := w.Mirror.Marker(t.Context()); err != nil || last.Active || !last.Stopped {
 			t.Errorf("got %+v, %v", last, err)
+		}
+	})
+}
+
+func TestStopDoesNotWaitForGroupThatIsAShareGroupUpstream(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(20 * time.Second)
+		w.Upstream.WithLock(func() { w.Upstream.OtherType.Type = ownership.ShareGroup })
+		w.Failover()
+		time.Sleep(20 * time.Second)
+		start := time.Now()
+		if w.stopWithin(25 * time.Second); time.Since(start) > time.Second {
+			t.Errorf("the stop took %v", time.Since(start))
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package ownership
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -175,7 +176,8 @@ func (m *Machine) hasGivenUp(e *entry) bool {
 	if m.lifecycle != releasing || m.wantsImport(e) {
 		return false
 	}
-	rejected := e.sync.rejected != nil || IsRejection(e.retry.err) && m.now.Sub(e.retry.since) >= RejectionTimeout
+	rejected := e.sync.rejected != nil || errors.Is(e.retry.err, errOthers) ||
+		IsRejection(e.retry.err) && m.now.Sub(e.retry.since) >= RejectionTimeout
 	return m.isDenied(e) || e.retry.failures > 0 && (e.obstacle.trouble != "" && rejected || e.isBlocked())
 }
 

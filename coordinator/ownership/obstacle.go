@@ -109,7 +109,8 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 	case permanent:
 		m.deny(e, err)
 	case m.isCurrent(e.id, record):
-		// After a cancelled join, Kafka rejects these requests until its initial rebalance delay ends.
+		// After a cancelled join, Kafka rejects DeleteGroups and commits without a member until its initial rebalance
+		// delay ends.
 		mayBeTransient := (a.Kind == Write || a.Kind == DeleteGroup) && m.now.Sub(e.retry.since) < RejectionTimeout
 		if IsRejection(err) && a.Kind == Write && !isNotMember(err) {
 			m.setTrouble(e, "the upstream cluster rejects the group's offsets: "+err.Error())
