@@ -37,6 +37,9 @@ func waitClaimed(t *testing.T, upstream *kadm.Client, group, cluster string, s *
 	want := "offset-sidecar/" + cluster + "@" + s.AdminAddr()
 	if err := lab.Eventually(15*time.Second, func() error {
 		ids, err := memberClientIDs(t, upstream, group)
+		for i := range ids {
+			ids[i], _, _ = strings.Cut(ids[i], ";id=") // in the lease, or while another cluster has the same name
+		}
 		if err == nil && !slices.Equal(ids, []string{want}) {
 			err = fmt.Errorf("the upstream group has the members %q, want only %s", ids, want)
 		}

@@ -1,6 +1,7 @@
 package upstream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -87,7 +88,7 @@ func (c *Client) join(ctx context.Context, req *kmsg.JoinGroupRequest) (kmsg.Res
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(req.RebalanceTimeoutMillis)*time.Millisecond+requestTimeout)
 	defer cancel()
 	req.Version = joinVersion
-	return c.requestCoordinator(ctx, c.config.ClientID, req)
+	return c.requestCoordinator(ctx, cmp.Or(api.ClientIDOf(ctx), c.config.ClientID), req)
 }
 
 // requestCoordinator sends a single-group request to that group's coordinator. API versions are negotiated per

@@ -166,7 +166,9 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 	if u.ErrorFor != nil && u.ErrorFor(req) != 0 {
 		return api.ErrorResponse(req, u.ErrorFor(req)), nil
 	}
-	response, err := u.step(ctx, group.Input{Request: req, NewID: uuid.NewString()})
+	response, err := u.step(ctx, group.Input{
+		Request: req, NewID: uuid.NewString(), Client: group.Client{ID: api.ClientIDOf(ctx)},
+	})
 	// A transaction does not undo later commits.
 	if c, ok := req.(*kmsg.OffsetCommitRequest); ok && c.Group == "g" && err == nil {
 		for _, t := range response.(*kmsg.OffsetCommitResponse).Topics {

@@ -27,6 +27,9 @@ func (m *Mirror) Describe(ctx context.Context, id string) (ownership.UpstreamGro
 func (m *Mirror) describe(ctx context.Context, id string, fenced bool) (ownership.UpstreamGroup, error) {
 	inherited := false
 	g, err := describe(ctx, m.upstream, id, m.Config.Self, func(instance, clusterID string, holder Identity) bool {
+		if !fenced { // a placeholder that was taken over keeps its client id
+			clusterID = cmp.Or(clusterID, holder.ClusterID)
+		}
 		ours := instance == m.Instance() && (clusterID != "" || !fenced) && m.isOurs(ctx, clusterID, holder)
 		inherited = ours && clusterID != "" && clusterID != m.Config.ClusterID()
 		return ours
@@ -36,7 +39,7 @@ func (m *Mirror) describe(ctx context.Context, id string, fenced bool) (ownershi
 }
 
 // isOurs reports whether this cluster may replace a placeholder with its name and the given cluster id. The id is ""
-// for an older release, and while the group is rebalancing.
+// for an older release, and while the group is rebalancing unless the client id has it.
 func (m *Mirror) isOurs(ctx context.Context, clusterID string, holder Identity) bool {
 	if own := m.Config.ClusterID(); clusterID == own || replicate.Supersedes(own, clusterID) {
 		return true

@@ -17,6 +17,7 @@ type Identity struct {
 	Namespace  string
 	Kubernetes string // a short hash that identifies the Kubernetes cluster
 	Address    string // where peers reach the sidecar
+	ClusterID  string // only in the JoinGroup of a placeholder; see Mirror.join
 }
 
 // identityField is an optional field of the client id.
@@ -28,6 +29,7 @@ type identityField struct {
 func (i *Identity) fields() []identityField {
 	return []identityField{
 		{"pod", &i.Pod}, {"namespace", &i.Namespace}, {"kubernetes", &i.Kubernetes}, {"address", &i.Address},
+		{"id", &i.ClusterID},
 	}
 }
 

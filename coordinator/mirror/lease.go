@@ -204,12 +204,13 @@ func (l *lease) checkMarker(ctx context.Context) error {
 	l.mu.Lock()
 	l.scoped = l.group != l.OwnGroup()
 	l.mu.Unlock()
-	other := marker.ClusterID != "" && marker.ClusterID != own && !replicate.Supersedes(own, marker.ClusterID)
+	isOther := func(id string) bool { return id != "" && id != own && !replicate.Supersedes(own, id) }
+	holder := cmp.Or(marker.Holder.ClusterID, marker.ClusterID) // it writes the marker only after its join
 	switch {
 	case replicate.Supersedes(marker.ClusterID, own):
 		l.Config.Superseded()
 		return errors.New("the sidecar cluster has recovered without this sidecar")
-	case marker.Active && (other || l.fenced):
+	case marker.Active && (isOther(holder) || l.fenced):
 		if l.rivalAt.IsZero() {
 			l.rivalAt = time.Now()
 		}
@@ -224,7 +225,7 @@ func (l *lease) checkMarker(ctx context.Context) error {
 				"hint", "each group is served only by the cluster that claims it first; "+conflict.Hint)
 		}
 		return errLeaseHeld
-	case other:
+	case isOther(marker.ClusterID):
 		l.setRival(false, marker.ClusterID)
 		level, message := slog.LevelWarn, "previous sidecar cluster was lost, groups resume from its mirrored offsets"
 		if marker.Stopped {

@@ -195,9 +195,7 @@ func (m *Mirror) releaseAll(l *lease) bool {
 	start, until := time.Now(), m.Config.Until()
 	m.mu.Lock()
 	for a, cancel := range m.actions {
-		// Cancel joins, which can take 3 s. If another cluster has our name, let them finish: Kafka shows whose
-		// placeholder it is only after the join.
-		if a.Kind == ownership.Join && !m.rival {
+		if a.Kind == ownership.Join { // it may take 3 s
 			cancel()
 		}
 	}

@@ -3,8 +3,10 @@ package mirror
 import (
 	"context"
 	"encoding/binary"
+	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -43,6 +45,9 @@ func parseSubscription(b []byte) (topics []string, clusterID string) {
 }
 
 // join adds the placeholder to a group, or replaces it. With a member id, it changes its subscription.
+//
+// Until the join ends, Kafka shows only the client id. That gets the cluster id if others need it to tell whose
+// placeholder this is: in the sidecars' own group, and in all groups while another cluster has our name.
 func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
 	session time.Duration) (ownership.Claim, error) {
 	instance, millis := m.Instance(), int32(session/time.Millisecond)
@@ -51,6 +56,13 @@ func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
 	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = millis, millis
 	subscription := Subscription(topics, m.Config.ClusterID())
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: instance, Metadata: subscription}}
+	m.mu.Lock()
+	rival := m.rival
+	m.mu.Unlock()
+	if self := m.Config.Self; rival || strings.HasPrefix(id, m.OwnGroup()) {
+		self.ClusterID = m.Config.ClusterID()
+		ctx = api.WithClientID(ctx, self.ClientID())
+	}
 	joined, err := request[*kmsg.JoinGroupResponse](ctx, m.upstream, join)
 	if err != nil {
 		return ownership.Claim{}, err

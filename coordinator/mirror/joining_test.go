@@ -1,0 +1,83 @@
+package mirror_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Tests of the 3 s in which a placeholder is joining. Kafka then shows its client id, but not its subscription.
+
+const otherClusterID = "6a1f2c3d-90a4-4e5b-8f53-1c7a1b2d3e4f"
+
+// startOtherJoin starts the join of another cluster's placeholder, and returns a function that waits for its result.
+func startOtherJoin(w *sidecar, id, clientID string) (result func() string) {
+	instance, done := w.Mirror.Instance(), make(chan string, 1)
+	join := kmsg.NewPtrJoinGroupRequest()
+	join.Group, join.ProtocolType, join.InstanceID = id, "consumer", &instance
+	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 30000, 30000
+	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: instance, Metadata: mirror.Subscription(nil, otherClusterID)}}
+	go func() {
+		response, _ := w.Upstream.Request(api.WithClientID(w.T.Context(), clientID), join)
+		done <- errorName(api.FirstError(response))
+	}()
+	return func() string { return <-done }
+}
+
+func TestOwnJoiningPlaceholderIsRecognizedDespiteRival(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		placeUnscoped(w, w.Mirror.OwnGroup(), 10*time.Minute, true)
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(time.Second)
+		w.Crash(time.Second, func() {})
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), 6*time.Second), "NONE")
+		time.Sleep(15 * time.Second)
+		w.ExpectUpstreamOffset(6)
+	})
+}
+
+// Two sidecars that have not joined each other start within 3 s, so neither has written a marker yet.
+func TestJoiningPlaceholderOfAnotherClusterIsLeftAlone(t *testing.T) {
+	withID := mirror.Identity{Cluster: "shop", ClusterID: otherClusterID}.ClientID()
+	for name, otherHasLease := range map[string]bool{"it started first": true, "it started second": false} {
+		t.Run(name, func(t *testing.T) {
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				clientID := withID
+				if otherHasLease {
+					defer startOtherJoin(w, w.Mirror.OwnGroup(), withID)()
+					clientID = mirror.Identity{Cluster: "shop"}.ClientID()
+				}
+				result := startOtherJoin(w, "g", clientID)
+				time.Sleep(500 * time.Millisecond)
+				w.ExpectEqual(w.SubmitAndWait(joinOrders(), 6*time.Second), "COORDINATOR_NOT_AVAILABLE generation -1")
+				w.ExpectEqual(result(), "NONE")
+			})
+		})
+	}
+}
+
+// The marker still names the previous cluster.
+func TestOwnJoiningLeaseIsNotARival(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.MustRequest(t, &kmsg.OffsetCommitRequest{
+			Group: w.Mirror.OwnGroup(), Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{
+				Topic:      group.OffsetsTopic,
+				Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: new(otherClusterID)}},
+			}},
+		})
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(500 * time.Millisecond)
+		w.Crash(100*time.Millisecond, func() {})
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), 6*time.Second), "NONE")
+		time.Sleep(15 * time.Second)
+		if logs := w.LogOutput.String(); strings.Contains(logs, "same name") {
+			t.Error(logs)
+		}
+	})
+}
