@@ -46,7 +46,7 @@ type conn struct {
 	sawConsumers atomic.Bool // the consumer protocol was advertised to it
 	librdkafka   atomic.Bool // identified itself as librdkafka in ApiVersions
 
-	unusedBy atomic.Pointer[clientKey] // the client, until librdkafka sends more than ApiVersions and a login
+	unusedBy atomic.Pointer[clientKey] // set while librdkafka has sent only ApiVersions and a login
 
 	// Owned by the writer goroutine.
 	readsOffsetsTopic bool // has fetched from the local offsets topic

@@ -4,7 +4,7 @@ import "context"
 
 type clientIDKey struct{}
 
-// WithClientID returns a context in which the upstream client sends a JoinGroup with this client id instead of its own.
+// WithClientID returns a context in which upstream.Client sends a JoinGroup with this client id instead of its own.
 func WithClientID(ctx context.Context, id string) context.Context {
 	return context.WithValue(ctx, clientIDKey{}, id)
 }

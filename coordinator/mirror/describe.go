@@ -27,7 +27,8 @@ func (m *Mirror) Describe(ctx context.Context, id string) (ownership.UpstreamGro
 func (m *Mirror) describe(ctx context.Context, id string, fenced bool) (ownership.UpstreamGroup, error) {
 	inherited := false
 	g, err := describe(ctx, m.upstream, id, m.Config.Self, func(instance, clusterID string, holder Identity) bool {
-		if !fenced { // a placeholder that was taken over keeps its client id
+		// During a rebalance only the client id has the cluster id. Whoever has fenced us inherits our client id.
+		if !fenced {
 			clusterID = cmp.Or(clusterID, holder.ClusterID)
 		}
 		ours := instance == m.Instance() && (clusterID != "" || !fenced) && m.isOurs(ctx, clusterID, holder)
@@ -38,8 +39,8 @@ func (m *Mirror) describe(ctx context.Context, id string, fenced bool) (ownershi
 	return g, err
 }
 
-// isOurs reports whether this cluster may replace a placeholder with its name and the given cluster id. The id is ""
-// for an older release, and while the group is rebalancing unless the client id has it.
+// isOurs reports whether this cluster may replace a placeholder with its name and the given cluster id. The id is "" if
+// neither the subscription nor the client id shows it.
 func (m *Mirror) isOurs(ctx context.Context, clusterID string, holder Identity) bool {
 	if own := m.Config.ClusterID(); clusterID == own || replicate.Supersedes(own, clusterID) {
 		return true

@@ -81,3 +81,16 @@ func TestOwnJoiningLeaseIsNotARival(t *testing.T) {
 		}
 	})
 }
+
+// A member that replaces another keeps its client id, so only the subscription shows who holds the lease.
+func TestLeaseThatWasTakenOverIsARivals(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		w.Crash(100*time.Millisecond, func() { placeUnscoped(w, w.Mirror.OwnGroup(), time.Minute, true) })
+		time.Sleep(5 * time.Second) // less than its session
+		if lease, err := w.Mirror.Marker(t.Context()); err != nil || lease.Holder.ClusterID != otherClusterID {
+			t.Errorf("the lease is held by %q (%v)", lease.Holder.ClusterID, err)
+		}
+	})
+}

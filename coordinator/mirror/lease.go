@@ -22,8 +22,11 @@ const (
 	leaseDelay    = time.Second     // after an activation without groups
 	leaseRetry    = time.Second
 	leaseHandover = time.Second // is enough for a new active sidecar to replace the placeholder
-	markEvery     = time.Minute // while offsets change, and after the upstream cluster has rejected the group
-	markTries     = 3           // before the marker is written as an offset of another topic
+	// initialRebalanceDelay is how long Kafka makes the first member of an empty group wait, by default.
+	initialRebalanceDelay = 3 * time.Second
+
+	markEvery = time.Minute // while offsets change, and after the upstream cluster has rejected the group
+	markTries = 3           // before the marker is written as an offset of another topic
 
 	leaseHint = "offsets are still mirrored, but the upstream cluster cannot show that these sidecars are running: " +
 		"--auto-recover does nothing, and sidecars that return after being replaced do not notice"
@@ -205,7 +208,11 @@ func (l *lease) checkMarker(ctx context.Context) error {
 	l.scoped = l.group != l.OwnGroup()
 	l.mu.Unlock()
 	isOther := func(id string) bool { return id != "" && id != own && !replicate.Supersedes(own, id) }
-	holder := cmp.Or(marker.Holder.ClusterID, marker.ClusterID) // it writes the marker only after its join
+	// A new holder writes the marker only once it has joined, so the marker may still name its predecessor.
+	holder, expiresWithin := cmp.Or(marker.Holder.ClusterID, marker.ClusterID), leaseSession+leaseHandover
+	if holder != marker.ClusterID {
+		expiresWithin += initialRebalanceDelay
+	}
 	switch {
 	case replicate.Supersedes(marker.ClusterID, own):
 		l.Config.Superseded()
@@ -216,7 +223,7 @@ func (l *lease) checkMarker(ctx context.Context) error {
 		}
 		// The groups that it has claimed are left alone.
 		l.allowWrites()
-		if time.Since(l.rivalAt) <= leaseSession+leaseHandover { // it may yet expire
+		if time.Since(l.rivalAt) <= expiresWithin {
 			return errLeaseHeld
 		}
 		if conflict := l.ConflictWith(marker); l.conflict.Swap(conflict) == nil {

@@ -102,7 +102,11 @@ func (m *Mirror) readMarker(ctx context.Context, id string) (Marker, error) {
 		Stopped: newest.Topic != "" && newest.LeaderEpoch == stoppedEpoch, Changed: time.UnixMilli(newest.Offset),
 	}
 	if marker.Active {
-		marker.Holder = ParseIdentity(described.Members[0].ClientID, described.Members[0].ClientHost)
+		member := described.Members[0]
+		marker.Holder = ParseIdentity(member.ClientID, member.ClientHost)
+		if _, id := parseSubscription(member.ProtocolMetadata); id != "" { // the client id may be inherited
+			marker.Holder.ClusterID = id
+		}
 	}
 	return marker, nil
 }

@@ -175,27 +175,28 @@ func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan st
 	leaseCtx, stopLease := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
 	running.Go(func() { l.run(leaseCtx) })
-	responsive := false
+	releaseLease := false
 	select {
 	case <-ended:
 	case <-ctx.Done():
-		responsive = m.releaseAll(l)
+		releaseLease = m.releaseAll(l)
 	}
 	stopLease()
 	running.Wait()
 	m.conflict.Store(nil)
-	if responsive {
+	if releaseLease {
 		l.release()
 	}
 }
 
 // releaseAll releases all groups. It waits for an unresponsive upstream cluster as long as Config.Until allows: if the
-// disk goes with the sidecar, unwritten offsets are lost. It reports whether the upstream cluster has responded.
+// disk goes with the sidecar, unwritten offsets are lost. It reports whether the lease should be released too.
 func (m *Mirror) releaseAll(l *lease) bool {
 	start, until := time.Now(), m.Config.Until()
 	m.mu.Lock()
 	for a, cancel := range m.actions {
-		if a.Kind == ownership.Join { // it may take 3 s
+		// Do not wait for Kafka's initial rebalance delay, unless the placeholder could then be taken for a rival's.
+		if a.Kind == ownership.Join && !m.rival {
 			cancel()
 		}
 	}
@@ -228,7 +229,7 @@ func (m *Mirror) releaseAll(l *lease) bool {
 			return true
 		case !stalled && !overdue: // keep waiting
 		case p.Unwritten == 0: // their placeholders expire
-			return p.Unreachable && !l.unreachable.Load() // one coordinator has failed, but not the lease's
+			return !l.unreachable.Load() && (p.Unreachable || !stalled) // not if the upstream cluster is silent
 		case until.Sub(now) <= ownership.UrgentRetry:
 			m.logger.Warn("could not mirror the final offsets", "groups", p.Unwritten,
 				"hint", "keep the data directory: it has the only copy of these offsets")

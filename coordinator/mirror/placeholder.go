@@ -46,8 +46,8 @@ func parseSubscription(b []byte) (topics []string, clusterID string) {
 
 // join adds the placeholder to a group, or replaces it. With a member id, it changes its subscription.
 //
-// Until the join ends, Kafka shows only the client id. That gets the cluster id if others need it to tell whose
-// placeholder this is: in the sidecars' own group, and in all groups while another cluster has our name.
+// Kafka hides the subscription until the join ends, so the cluster id is also added to the client id: in the sidecars'
+// own group, and in all groups while another cluster has our name.
 func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
 	session time.Duration) (ownership.Claim, error) {
 	instance, millis := m.Instance(), int32(session/time.Millisecond)

@@ -41,7 +41,7 @@ func is[R kmsg.Request](req kmsg.Request) bool {
 }
 
 // Stopping cuts the placeholder's first join short. Until its initial rebalance delay is over, Kafka then rejects
-// commits without a member, and does not show which sidecar cluster the placeholder belongs to.
+// commits without a member.
 func TestFinalOffsetIsMirroredWhilePlaceholderIsJoining(t *testing.T) {
 	for _, rival := range []bool{false, true} {
 		for life := time.Duration(0); life < 4*time.Second; life += 250 * time.Millisecond {
