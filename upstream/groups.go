@@ -94,13 +94,5 @@ func (c *Client) join(ctx context.Context, req *kmsg.JoinGroupRequest) (kmsg.Res
 // requestCoordinator sends a single-group request to that group's coordinator. API versions are negotiated per
 // connection, because brokers may run different releases.
 func (c *Client) requestCoordinator(ctx context.Context, clientID string, req kmsg.Request) (kmsg.Response, error) {
-	id := api.GroupsOf(req)[0]
-	response, err := c.Relay(ctx, clientID, id, req, time.Time{})
-	if err != nil {
-		return nil, err
-	}
-	if api.HasError(response, kerr.NotCoordinator.Code) {
-		c.relays.forget(id)
-	}
-	return response, nil
+	return c.Relay(ctx, clientID, api.GroupsOf(req)[0], req, time.Time{})
 }

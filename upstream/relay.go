@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -20,7 +21,11 @@ import (
 const (
 	relayIdleTimeout    = 30 * time.Second // how long an unused connection is kept
 	maxIdleRelayConns   = 256
-	coordinatorCacheTTL = 5 * time.Second // how long a group's coordinator is cached
+	coordinatorCacheTTL = 5 * time.Second // how long a group's coordinator is cached after a lookup
+
+	// workingCoordinatorTTL is how long it is cached after a successful response. A needless lookup could reach a
+	// broker that was cut off, which still names itself and serves old offsets.
+	workingCoordinatorTTL = 15 * time.Second
 )
 
 // errSendDeadline means that the send deadline had passed, so the request was not sent.
@@ -64,17 +69,20 @@ func (c *Client) Relay(
 	for {
 		conn, fresh, err := c.relayConnTo(ctx, addr)
 		if err != nil {
-			c.relays.forget(group)
+			c.relays.noteOutcome(group, addr, nil)
 			return nil, err
 		}
 		response, err := c.relayOnConn(ctx, conn, clientID, req, sendBy)
 		if unsent := (*kerr.Error)(nil); err == nil || errors.As(err, &unsent) || errors.Is(err, errSendDeadline) {
 			c.relays.put(conn)
+			if err == nil {
+				c.relays.noteOutcome(group, addr, response)
+			}
 			return response, err
 		}
 		_ = conn.Close()
 		if fresh || ctx.Err() != nil {
-			c.relays.forget(group)
+			c.relays.noteOutcome(group, addr, nil)
 			return nil, c.classifyError(ctx, req, err)
 		}
 		// The broker may have closed the pooled connection while it was idle, so retry on another.
@@ -111,6 +119,9 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 			delete(c.relays.coordinators, id)
 		}
 	}
+	if cached, known := c.relays.coordinators[group]; known { // this lookup was slower, so it may be out of date
+		return cached.addr, nil
+	}
 	if c.relays.coordinators == nil {
 		c.relays.coordinators = map[string]cachedCoordinator{}
 	}
@@ -119,12 +130,27 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 }
 
 // Forget drops a group's cached coordinator. Call it when that broker turns out not to be the coordinator.
-func (c *Client) Forget(group string) { c.relays.forget(group) }
+func (c *Client) Forget(group string) {
+	c.relays.mu.Lock()
+	defer c.relays.mu.Unlock()
+	delete(c.relays.coordinators, group)
+}
 
-func (r *relayPool) forget(group string) {
+// noteOutcome keeps or drops a group's cached coordinator after a request to addr. response is nil if there was none.
+func (r *relayPool) noteOutcome(group, addr string, response kmsg.Response) {
+	code := kerr.CoordinatorNotAvailable.Code
+	if response != nil {
+		code = api.FirstError(response)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.coordinators, group)
+	switch {
+	case r.coordinators[group].addr != addr: // it has changed since
+	case code == 0:
+		r.coordinators[group] = cachedCoordinator{addr, time.Now().Add(workingCoordinatorTTL)}
+	case code == kerr.CoordinatorNotAvailable.Code, code == kerr.NotCoordinator.Code:
+		delete(r.coordinators, group)
+	}
 }
 
 // put returns a healthy connection to the pool, and closes connections that are surplus or have been idle too long.

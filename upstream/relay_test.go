@@ -145,3 +145,37 @@ func TestRelayDoesNotLeakConnectionAfterClose(t *testing.T) {
 		}
 	})
 }
+
+// A broker that was cut off still names itself as the coordinator, and serves old offsets. Like a direct client, the
+// relay stays with a coordinator until that fails.
+func TestRelayKeepsACoordinatorThatWorks(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(1, "orders"))
+		var lookups atomic.Int32
+		w.kafka.ControlKey(int16(kmsg.FindCoordinator), func(kmsg.Request) (kmsg.Response, error, bool) {
+			w.kafka.KeepControl()
+			lookups.Add(1)
+			return nil, nil, false
+		})
+		var code atomic.Int32
+		w.kafka.ControlKey(int16(kmsg.Heartbeat), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			w.kafka.KeepControl()
+			return &kmsg.HeartbeatResponse{Version: req.GetVersion(), ErrorCode: int16(code.Load())}, nil, true
+		})
+		beat := func(times int, wantLookups int32) {
+			w.t.Helper()
+			for range times {
+				if _, err := w.client.Relay(w.t.Context(), "app", "g", &kmsg.HeartbeatRequest{Group: "g"}, time.Time{}); err != nil {
+					w.t.Fatal(err)
+				}
+				time.Sleep(6 * time.Second)
+			}
+			if n := lookups.Load(); n != wantLookups {
+				w.t.Errorf("%d coordinator lookups, want %d", n, wantLookups)
+			}
+		}
+		beat(10, 1)
+		code.Store(int32(kerr.CoordinatorNotAvailable.Code))
+		beat(2, 2)
+	})
+}
