@@ -60,8 +60,6 @@ func (s *steadyUpstream) Request(_ context.Context, req kmsg.Request) (kmsg.Resp
 	return resp, nil
 }
 
-func (s *steadyUpstream) Forget(string) {}
-
 func (s *steadyUpstream) Relay(context.Context, string, string, kmsg.Request, time.Time) (kmsg.Response, error) {
 	return nil, errDown
 }

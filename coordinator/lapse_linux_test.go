@@ -53,7 +53,6 @@ func (unreachable) Request(context.Context, kmsg.Request) (kmsg.Response, error)
 func (unreachable) Relay(context.Context, string, string, kmsg.Request, time.Time) (kmsg.Response, error) {
 	return nil, errUnreachable
 }
-func (unreachable) Forget(string) {}
 
 // BenchmarkUnguarded activates a coordinator after all claims have lapsed. It reports the longest time for which the
 // event loop was blocked, and the total time to mark every group as stale.

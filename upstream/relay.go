@@ -19,13 +19,13 @@ import (
 
 // Limits of the relay connection pool.
 const (
-	relayIdleTimeout    = 30 * time.Second // how long an unused connection is kept
-	maxIdleRelayConns   = 256
-	coordinatorCacheTTL = 5 * time.Second // how long a group's coordinator is cached after a lookup
+	relayIdleTimeout  = 30 * time.Second // how long an unused connection is kept
+	maxIdleRelayConns = 256
 
-	// workingCoordinatorTTL is how long it is cached after a successful response. A needless lookup could reach a
-	// broker that was cut off, which still names itself and serves old offsets.
-	workingCoordinatorTTL = 15 * time.Second
+	// coordinatorCacheTTL is how long a group's coordinator is cached after a lookup or a stored commit. A broker that
+	// was cut off still names itself and serves old offsets. A needless lookup could reach one, and only a stored
+	// commit shows that the cached broker is not one.
+	coordinatorCacheTTL = 15 * time.Second
 )
 
 // errSendDeadline means that the send deadline had passed, so the request was not sent.
@@ -69,20 +69,20 @@ func (c *Client) Relay(
 	for {
 		conn, fresh, err := c.relayConnTo(ctx, addr)
 		if err != nil {
-			c.relays.noteOutcome(group, addr, nil)
+			c.relays.noteOutcome(group, addr, req, nil)
 			return nil, err
 		}
 		response, err := c.relayOnConn(ctx, conn, clientID, req, sendBy)
 		if unsent := (*kerr.Error)(nil); err == nil || errors.As(err, &unsent) || errors.Is(err, errSendDeadline) {
 			c.relays.put(conn)
 			if err == nil {
-				c.relays.noteOutcome(group, addr, response)
+				c.relays.noteOutcome(group, addr, req, response)
 			}
 			return response, err
 		}
 		_ = conn.Close()
 		if fresh || ctx.Err() != nil {
-			c.relays.noteOutcome(group, addr, nil)
+			c.relays.noteOutcome(group, addr, req, nil)
 			return nil, c.classifyError(ctx, req, err)
 		}
 		// The broker may have closed the pooled connection while it was idle, so retry on another.
@@ -119,7 +119,7 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 			delete(c.relays.coordinators, id)
 		}
 	}
-	if cached, known := c.relays.coordinators[group]; known { // this lookup was slower, so it may be out of date
+	if cached, known := c.relays.coordinators[group]; known { // a concurrent lookup finished first
 		return cached.addr, nil
 	}
 	if c.relays.coordinators == nil {
@@ -129,28 +129,36 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	return addr, nil
 }
 
-// Forget drops a group's cached coordinator. Call it when that broker turns out not to be the coordinator.
-func (c *Client) Forget(group string) {
-	c.relays.mu.Lock()
-	defer c.relays.mu.Unlock()
-	delete(c.relays.coordinators, group)
-}
-
-// noteOutcome keeps or drops a group's cached coordinator after a request to addr. response is nil if there was none.
-func (r *relayPool) noteOutcome(group, addr string, response kmsg.Response) {
-	code := kerr.CoordinatorNotAvailable.Code
-	if response != nil {
-		code = api.FirstError(response)
-	}
+// noteOutcome renews or drops a group's cached coordinator after a request to addr. response is nil if there was none.
+func (r *relayPool) noteOutcome(group, addr string, req kmsg.Request, response kmsg.Response) {
+	gone := response == nil || coordinatorGone(response)
+	stored := api.TraitsOf(req).Commits && api.HasError(response, 0)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case r.coordinators[group].addr != addr: // it has changed since
-	case code == 0:
-		r.coordinators[group] = cachedCoordinator{addr, time.Now().Add(workingCoordinatorTTL)}
-	case code == kerr.CoordinatorNotAvailable.Code, code == kerr.NotCoordinator.Code:
+	case gone:
 		delete(r.coordinators, group)
+	case stored:
+		r.coordinators[group] = cachedCoordinator{addr, time.Now().Add(coordinatorCacheTTL)}
 	}
+}
+
+// coordinatorGone reports whether a response tells the client to look up the coordinator again.
+func coordinatorGone(response kmsg.Response) (gone bool) {
+	check := func(code int16) bool {
+		gone = gone || code == kerr.NotCoordinator.Code || code == kerr.CoordinatorNotAvailable.Code
+		return !gone
+	}
+	api.EachError(response, check)
+	if fetch, ok := response.(*kmsg.OffsetFetchResponse); ok { // v1 has only per-partition errors
+		for _, t := range fetch.Topics {
+			for _, p := range t.Partitions {
+				check(p.ErrorCode)
+			}
+		}
+	}
+	return gone
 }
 
 // put returns a healthy connection to the pool, and closes connections that are surplus or have been idle too long.

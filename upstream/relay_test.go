@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -146,36 +147,56 @@ func TestRelayDoesNotLeakConnectionAfterClose(t *testing.T) {
 	})
 }
 
-// A broker that was cut off still names itself as the coordinator, and serves old offsets. Like a direct client, the
-// relay stays with a coordinator until that fails.
-func TestRelayKeepsACoordinatorThatWorks(t *testing.T) {
-	runFixture(t, nil, []string{seed}, func(w *fixture) {
-		w.startCluster(1, kfake.SeedTopics(1, "orders"))
-		var lookups atomic.Int32
-		w.kafka.ControlKey(int16(kmsg.FindCoordinator), func(kmsg.Request) (kmsg.Response, error, bool) {
-			w.kafka.KeepControl()
-			lookups.Add(1)
-			return nil, nil, false
-		})
-		var code atomic.Int32
-		w.kafka.ControlKey(int16(kmsg.Heartbeat), func(req kmsg.Request) (kmsg.Response, error, bool) {
-			w.kafka.KeepControl()
-			return &kmsg.HeartbeatResponse{Version: req.GetVersion(), ErrorCode: int16(code.Load())}, nil, true
-		})
-		beat := func(times int, wantLookups int32) {
-			w.t.Helper()
-			for range times {
-				if _, err := w.client.Relay(w.t.Context(), "app", "g", &kmsg.HeartbeatRequest{Group: "g"}, time.Time{}); err != nil {
-					w.t.Fatal(err)
+// A broker that was cut off still names itself as the coordinator and serves old offsets, but cannot store a commit.
+// So the relay stays with a coordinator that stores commits, and looks up any other again.
+func TestRelayKeepsACoordinatorThatStoresCommits(t *testing.T) {
+	commit := &kmsg.OffsetCommitRequest{Version: 8, Group: "g", Topics: []kmsg.OffsetCommitRequestTopic{
+		{Topic: "orders", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: 0}, {Partition: 1}}},
+	}}
+	fetch := func(version int16) kmsg.Request {
+		topics := []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0}}}
+		return &kmsg.OffsetFetchRequest{Version: version, Group: "g", Topics: topics}
+	}
+	moved := kerr.NotCoordinator.Code
+	movedSecond := api.ErrorResponse(commit, moved).(*kmsg.OffsetCommitResponse)
+	movedSecond.Topics[0].Partitions[0].ErrorCode = kerr.UnknownTopicOrPartition.Code
+	for _, tc := range []struct {
+		name     string
+		req      kmsg.Request
+		response kmsg.Response
+		lookups  int32 // for nine requests, 6 s apart
+	}{
+		{"commits", commit, api.ErrorResponse(commit, 0), 1},
+		{"only fetches", fetch(7), api.ErrorResponse(fetch(7), 0), 3},
+		{"commits time out", commit, api.ErrorResponse(commit, kerr.CoordinatorNotAvailable.Code), 9},
+		{"moved", fetch(7), api.ErrorResponse(fetch(7), moved), 9},
+		{"moved, in OffsetFetch v1", fetch(1), api.ErrorResponse(fetch(1), moved), 9},
+		{"moved, after another error", commit, movedSecond, 9},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			runFixture(t, nil, []string{seed}, func(w *fixture) {
+				w.startCluster(1, kfake.SeedTopics(2, "orders"))
+				var lookups atomic.Int32
+				w.kafka.ControlKey(int16(kmsg.FindCoordinator), func(kmsg.Request) (kmsg.Response, error, bool) {
+					w.kafka.KeepControl()
+					lookups.Add(1)
+					return nil, nil, false
+				})
+				w.kafka.ControlKey(tc.req.Key(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+					w.kafka.KeepControl()
+					tc.response.SetVersion(req.GetVersion())
+					return tc.response, nil, true
+				})
+				for range 9 {
+					if _, err := w.client.Relay(w.t.Context(), "app", "g", tc.req, time.Time{}); err != nil {
+						w.t.Fatal(err)
+					}
+					time.Sleep(6 * time.Second)
 				}
-				time.Sleep(6 * time.Second)
-			}
-			if n := lookups.Load(); n != wantLookups {
-				w.t.Errorf("%d coordinator lookups, want %d", n, wantLookups)
-			}
-		}
-		beat(10, 1)
-		code.Store(int32(kerr.CoordinatorNotAvailable.Code))
-		beat(2, 2)
-	})
+				if n := lookups.Load(); n != tc.lookups {
+					w.t.Errorf("%d coordinator lookups, want %d", n, tc.lookups)
+				}
+			})
+		})
+	}
 }

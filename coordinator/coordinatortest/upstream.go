@@ -264,9 +264,6 @@ func (u *Upstream) Reject(id string, code int16, which func(kmsg.Request) bool) 
 	})
 }
 
-// Forget does nothing: the fake has no connections.
-func (u *Upstream) Forget(string) {}
-
 // step executes the request and waits for its response. The caller holds mu.
 func (u *Upstream) step(ctx context.Context, in group.Input) (kmsg.Response, error) {
 	if txn, ok := in.Request.(*kmsg.TxnOffsetCommitRequest); ok {

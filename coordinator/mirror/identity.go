@@ -17,7 +17,7 @@ type Identity struct {
 	Namespace  string
 	Kubernetes string // a short hash that identifies the Kubernetes cluster
 	Address    string // where peers reach the sidecar
-	ClusterID  string // only in the JoinGroup of a placeholder; see Mirror.join
+	ClusterID  string // only for a placeholder or the lease's holder; see Mirror.join
 }
 
 // identityField is an optional field of the client id.

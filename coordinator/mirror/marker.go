@@ -35,7 +35,7 @@ type Marker struct {
 	ClusterID string    // the sidecar cluster that was last active
 	Active    bool      // a sidecar holds the lease
 	Holder    Identity  // that sidecar, if Active
-	Stopped   bool      // the cluster's last sidecar released all groups and exited
+	Stopped   bool      // the cluster's last sidecar wrote its final offsets and exited
 	Changed   time.Time // when its offsets last changed, by its own clock; up to a minute too early
 
 	topic       string // whose offset is the marker; "" if there is no marker

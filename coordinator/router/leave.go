@@ -113,7 +113,6 @@ func (rt *Router) leaveUpstream(ctx context.Context, clientID string, leave *kms
 			return nil
 		}
 	}
-	rt.upstream.Forget(leave.Group)
 	return err
 }
 

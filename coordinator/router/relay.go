@@ -138,7 +138,6 @@ func (rt *Router) send(ctx context.Context, term uint64, clientID, id string, re
 		resp, err = rt.upstream.Relay(ctx, clientID, id, req, sendBy)
 		if err == nil && !retried && api.HasError(resp, kerr.NotCoordinator.Code) {
 			retried = true
-			rt.upstream.Forget(id)
 			continue
 		}
 		// If sendBy passed first, as after a pause, nothing was sent. Confirm leadership again.

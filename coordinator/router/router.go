@@ -51,10 +51,9 @@ type Loop interface {
 type Upstream interface {
 	mirror.Upstream
 	// Relay sends a client's request to its group's coordinator, and waits as long as ctx allows. A request that is not
-	// sent by sendBy fails with os.ErrDeadlineExceeded. The zero time means no limit.
+	// sent by sendBy fails with os.ErrDeadlineExceeded. The zero time means no limit. After NOT_COORDINATOR, the next
+	// request looks up the coordinator again.
 	Relay(ctx context.Context, clientID, group string, req kmsg.Request, sendBy time.Time) (kmsg.Response, error)
-	// Forget drops the group's cached coordinator.
-	Forget(group string)
 }
 
 // Config configures a Router.
