@@ -214,7 +214,7 @@ func (l *lease) checkMarker(ctx context.Context) error {
 		expiresWithin += initialRebalanceDelay
 	}
 	switch {
-	case replicate.Supersedes(marker.ClusterID, own):
+	case replicate.Supersedes(marker.ClusterID, own): // not holder: two recovered clusters could both give way
 		l.Config.Superseded()
 		return errors.New("the sidecar cluster has recovered without this sidecar")
 	case marker.Active && (isOther(holder) || l.fenced):
