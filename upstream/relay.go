@@ -22,9 +22,9 @@ const (
 	relayIdleTimeout  = 30 * time.Second // how long an unused connection is kept
 	maxIdleRelayConns = 256
 
-	// coordinatorCacheTTL is how long a group's coordinator is cached after a lookup or a stored commit. A broker that
-	// was cut off still names itself and serves old offsets. A needless lookup could reach one, and only a stored
-	// commit shows that the cached broker is not one.
+	// coordinatorCacheTTL is how long a group's coordinator is cached. A broker that is cut off from its cluster still
+	// names itself as the coordinator and serves old offsets, but cannot write. So only a successful commit or
+	// SyncGroup renews the entry.
 	coordinatorCacheTTL = 15 * time.Second
 )
 
@@ -132,7 +132,7 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 // noteOutcome renews or drops a group's cached coordinator after a request to addr. response is nil if there was none.
 func (r *relayPool) noteOutcome(group, addr string, req kmsg.Request, response kmsg.Response) {
 	gone := response == nil || coordinatorGone(response)
-	stored := api.TraitsOf(req).Commits && api.HasError(response, 0)
+	stored := (api.TraitsOf(req).Commits || req.Key() == kmsg.SyncGroup.Int16()) && api.HasError(response, 0)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
@@ -147,7 +147,10 @@ func (r *relayPool) noteOutcome(group, addr string, req kmsg.Request, response k
 // coordinatorGone reports whether a response tells the client to look up the coordinator again.
 func coordinatorGone(response kmsg.Response) (gone bool) {
 	check := func(code int16) bool {
-		gone = gone || code == kerr.NotCoordinator.Code || code == kerr.CoordinatorNotAvailable.Code
+		switch code {
+		case kerr.NotCoordinator.Code, kerr.CoordinatorNotAvailable.Code, kerr.RequestTimedOut.Code:
+			gone = true
+		}
 		return !gone
 	}
 	api.EachError(response, check)

@@ -157,6 +157,7 @@ func TestRelayKeepsACoordinatorThatStoresCommits(t *testing.T) {
 		topics := []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0}}}
 		return &kmsg.OffsetFetchRequest{Version: version, Group: "g", Topics: topics}
 	}
+	rebalance := &kmsg.SyncGroupRequest{Group: "g"}
 	moved := kerr.NotCoordinator.Code
 	movedSecond := api.ErrorResponse(commit, moved).(*kmsg.OffsetCommitResponse)
 	movedSecond.Topics[0].Partitions[0].ErrorCode = kerr.UnknownTopicOrPartition.Code
@@ -167,8 +168,10 @@ func TestRelayKeepsACoordinatorThatStoresCommits(t *testing.T) {
 		lookups  int32 // for nine requests, 6 s apart
 	}{
 		{"commits", commit, api.ErrorResponse(commit, 0), 1},
+		{"rebalances", rebalance, api.ErrorResponse(rebalance, 0), 1},
 		{"only fetches", fetch(7), api.ErrorResponse(fetch(7), 0), 3},
 		{"commits time out", commit, api.ErrorResponse(commit, kerr.CoordinatorNotAvailable.Code), 9},
+		{"request times out", commit, api.ErrorResponse(commit, kerr.RequestTimedOut.Code), 9},
 		{"moved", fetch(7), api.ErrorResponse(fetch(7), moved), 9},
 		{"moved, in OffsetFetch v1", fetch(1), api.ErrorResponse(fetch(1), moved), 9},
 		{"moved, after another error", commit, movedSecond, 9},

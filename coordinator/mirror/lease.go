@@ -214,7 +214,9 @@ func (l *lease) checkMarker(ctx context.Context) error {
 		expiresWithin += initialRebalanceDelay
 	}
 	switch {
-	case replicate.Supersedes(marker.ClusterID, own): // not holder: two recovered clusters could both give way
+	// Use the marker's id, not the holder's: clusters that recovered equally often supersede each other, so both
+	// could step down.
+	case replicate.Supersedes(marker.ClusterID, own):
 		l.Config.Superseded()
 		return errors.New("the sidecar cluster has recovered without this sidecar")
 	case marker.Active && (isOther(holder) || l.fenced):
