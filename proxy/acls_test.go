@@ -268,7 +268,9 @@ func TestACLsServeNoCachedMetadata(t *testing.T) {
 	withACLs(t, func(t *testing.T, s *aclSetup) {
 		s.client.login()
 		s.client.call(metadata())
+		s.client.call(heartbeat("m")) // after a group request, the connection outlives its broker
 		s.broker.kill()
+		time.Sleep(time.Second)
 		s.client.send(1, metadata())
 		s.client.closed()
 	})
