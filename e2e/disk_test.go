@@ -73,9 +73,10 @@ func TestFullDiskRejectsCommitsAndLosesNothing(t *testing.T) {
 			s.Dir = filepath.Join(dir, "data")
 			killOnCleanup(t, s) // before the unmount
 			check(t, s.Up())
+			group := name + "-" + fsType // the previous subtest's killed sidecar may still claim its groups
 			offset := int64(0)
 			commit := func() error {
-				err := dialRaw(t, s.Addr()).simpleCommit("full", name, offset+1)
+				err := dialRaw(t, s.Addr()).simpleCommit(group, name, offset+1)
 				if err == nil {
 					offset++
 				}
@@ -84,7 +85,7 @@ func TestFullDiskRejectsCommitsAndLosesNothing(t *testing.T) {
 			read := func() {
 				t.Helper()
 				check(t, lab.Eventually(20*time.Second, func() error {
-					got, err := dialRaw(t, s.Addr()).committed("full", name)
+					got, err := dialRaw(t, s.Addr()).committed(group, name)
 					if err == nil && got != offset && got != offset+1 { // the last failed commit may have been stored
 						t.Fatalf("committed %d, acknowledged %d", got, offset)
 					}
@@ -101,7 +102,7 @@ func TestFullDiskRejectsCommitsAndLosesNothing(t *testing.T) {
 					case <-stop:
 						return
 					default:
-						if r.simpleCommit("busy", name, i) != nil { // rejected, or the sidecar has restarted
+						if r.simpleCommit(group+"-busy", name, i) != nil { // rejected, or the sidecar has restarted
 							time.Sleep(time.Millisecond)
 						}
 					}
@@ -121,7 +122,7 @@ func TestFullDiskRejectsCommitsAndLosesNothing(t *testing.T) {
 					t.Fatal("the sidecar exited on the full disk")
 				}
 				for range 3 { // offsets can still be fetched
-					if got, err := dialRaw(t, s.Addr()).committed("full", name); err != nil || got != offset && got != offset+1 {
+					if got, err := dialRaw(t, s.Addr()).committed(group, name); err != nil || got != offset && got != offset+1 {
 						t.Fatalf("committed %d on the full disk, acknowledged %d: %v", got, offset, err)
 					}
 				}
