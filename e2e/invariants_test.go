@@ -80,11 +80,14 @@ func (g *generationLog) recordError(err error) {
 
 // protocolMember is a minimal classic member. It joins, gets some of eight partitions and sends heartbeats.
 type protocolMember struct {
-	g     *generationLog
-	group string
-	addr  func() string
-	stop  <-chan struct{}
-	id    string
+	g *generationLog
+	// clientID must be unique. Otherwise a new member counts as a restart of one that has stopped, and takes over its
+	// partitions without a rebalance.
+	clientID string
+	group    string
+	addr     func() string
+	stop     <-chan struct{}
+	id       string
 }
 
 func (m *protocolMember) stopped() bool {
@@ -103,7 +106,7 @@ func (m *protocolMember) run() {
 			time.Sleep(20 * time.Millisecond)
 			continue
 		}
-		err = m.runConn(&rawConn{Conn: c})
+		err = m.runConn(&rawConn{Conn: c, clientID: m.clientID})
 		_ = c.Close()
 		if err != nil && !isNetworkError(err) {
 			m.g.recordError(err)
@@ -210,11 +213,12 @@ func TestGroupInvariantsUnderKills(t *testing.T) {
 	stop := sync.OnceFunc(func() { close(end); running.Wait() })
 	t.Cleanup(stop)
 	for i := range 5 {
-		m := &protocolMember{g: g, group: "invariants", stop: end, addr: c.Sidecars[i%3].Addr}
+		m := &protocolMember{g: g, clientID: fmt.Sprint("member-", i), group: "invariants", stop: end,
+			addr: c.Sidecars[i%3].Addr}
 		running.Go(m.run)
 	}
 	churn := make(chan struct{}) // stops the latest temporary member
-	for range killRounds(5) {
+	for round := range killRounds(5) {
 		check(t, c.WaitSettled(60*time.Second, 3))
 		victim := activeSidecar(t, c)
 		g.mu.Lock()
@@ -222,7 +226,8 @@ func TestGroupInvariantsUnderKills(t *testing.T) {
 		g.mu.Unlock()
 		close(churn)
 		churn = make(chan struct{})
-		guest := &protocolMember{g: g, group: "invariants", stop: churn, addr: runningExcept(c, victim)[0].Addr}
+		guest := &protocolMember{g: g, clientID: fmt.Sprint("guest-", round), group: "invariants", stop: churn,
+			addr: runningExcept(c, victim)[0].Addr}
 		go guest.run() // triggers the rebalance during which the sidecar is killed
 		check(t, lab.Eventually(30*time.Second, func() error {
 			g.mu.Lock()

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -18,7 +19,8 @@ import (
 // rawConn is a Kafka connection without a client library's retries, routing or version negotiation.
 type rawConn struct {
 	net.Conn
-	lastID int32
+	clientID string // "e2e" if empty
+	lastID   int32
 }
 
 func dialRaw(t *testing.T, addr string) *rawConn {
@@ -40,7 +42,8 @@ func (r *rawConn) roundTrip(req kmsg.Request, timeout time.Duration) (kmsg.Respo
 // send writes req. The timeout also applies to reading its response and any earlier ones.
 func (r *rawConn) send(req kmsg.Request, timeout time.Duration) error {
 	r.lastID++
-	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID("e2e")).AppendRequest(nil, req, r.lastID)
+	formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID(cmp.Or(r.clientID, "e2e")))
+	frame := formatter.AppendRequest(nil, req, r.lastID)
 	_ = r.SetDeadline(time.Now().Add(timeout))
 	_, err := r.Write(frame)
 	return err
