@@ -231,12 +231,13 @@ func TestPauseAndResume(t *testing.T) {
 
 func TestResetOfStoppedGroupDiscardsDeferredCommit(t *testing.T) {
 	for _, args := range []string{
-		"seek g --topic t:1 --to 4", "seek g --topic t --to 4", "undo g --to 0s", "clone blue g",
+		"seek g --topic t:1 --to 4", "seek g --topic t --to 4", "undo g --to 0s", "clone blue g", "import FILE",
 	} {
 		t.Run(args, func(t *testing.T) {
 			g := startCommittingGroup(t)
 			commit(t, g.sidecar, "t", 4, "blue")
 			file := cmdtest.File(t, "o.json", `[{"group":"g","topic":"t","partition":1,"offset":4,"metadata":"m"}]`)
+			args := strings.Replace(args, "FILE", file, 1)
 			g.expect("import "+file+" --live --execute", exit.OK, "up to a minute")
 			g.consumer.LeaveGroup()
 			g.expect(args, exit.OK)

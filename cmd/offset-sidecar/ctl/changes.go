@@ -66,23 +66,25 @@ func applyPositions(
 		return err
 	}
 	if c.Bool("live") {
-		return applyLive(ctx, c, kafka, wanted, from, skips)
+		return applyLive(ctx, c, kafka, wanted, skips)
 	}
-	succeeded, err := commitPositions(ctx, c, kafka, wanted, from, skips)
+	succeeded, err := commitPositions(ctx, c, kafka, wanted, skips)
 	return cmp.Or(err, skips.err(succeeded))
 }
 
 // commitPositions is applyPositions for valid positions of groups without members. It reports whether any succeeded.
 func commitPositions(
-	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, from origin, skips *skipped,
+	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, skips *skipped,
 ) (bool, error) {
 	plan, err := kafka.planChanges(ctx, wanted, skips, c.Stderr, c.Progress("groups compared"))
 	if err != nil {
 		return false, err
 	}
 	printNewGroups(ctx, c, kafka, plan.newGroups)
-	if c.Bool("execute") && from != fromImport {
-		kafka.recommit(ctx, plan.recommits, c.Stderr)
+	if c.Bool("execute") {
+		if err := kafka.recommit(ctx, plan.recommits, c.Stderr, c.Progress("unchanged groups committed")); err != nil {
+			return false, err
+		}
 	}
 	changes, same := plan.changes, plan.same
 	possible := slices.DeleteFunc(slices.Clone(changes), func(c change) bool { return c.inUse })
@@ -271,9 +273,9 @@ func (k *kafkaClient) clampToLogStart(ctx context.Context, all []position, from 
 // changePlan is the result of comparing the wanted positions with the committed offsets.
 type changePlan struct {
 	changes   []change
-	same      int      // the number of positions that are already correct
-	recommits []change // already correct positions of existing groups without members; see recommit
-	newGroups []string // the groups that would be created
+	same      int                 // the number of positions that are already correct
+	recommits map[string][]change // already correct positions of existing groups without members; see recommit
+	newGroups []string            // the groups that would be created
 }
 
 // planChanges returns what it takes to reach the wanted positions. Like Kafka, it refuses to change a group that has
@@ -285,6 +287,7 @@ func (k *kafkaClient) planChanges(
 	if err != nil {
 		return plan, err
 	}
+	plan.recommits = map[string][]change{}
 	groups, similar := byGroup(wanted), map[string]string{}
 	for name := range listed {
 		similar[foldName(name)] = name
@@ -320,7 +323,7 @@ func (k *kafkaClient) planChanges(
 				plan.same++
 				if exists && len(members) == 0 {
 					p.Metadata = committed[p.Topic][p.Partition].Metadata
-					plan.recommits = append(plan.recommits, change{position: p, oldOffset: now})
+					plan.recommits[name] = append(plan.recommits[name], change{position: p, oldOffset: now})
 				}
 			case p.unavailableErr != nil:
 				skips.addPartition(p, "%v", p.unavailableErr)
@@ -349,15 +352,10 @@ func (k *kafkaClient) commit(
 	}
 	err = eachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
 		refused := map[string]bool{} // by partition name
-		var failed error
-		for next := groups[name]; len(next) > 0 && failed == nil; {
-			n := 0
-			n, failed = k.commitBatch(ctx, name, next, func(p position, why error) {
-				refused[phrase.Partition(p.Topic, p.Partition)] = true
-				skips.addPartition(p, "%v", why)
-			})
-			next = next[n:]
-		}
+		failed := k.commitGroup(ctx, name, groups[name], func(p position, why error) {
+			refused[phrase.Partition(p.Topic, p.Partition)] = true
+			skips.addPartition(p, "%v", why)
+		})
 		committed, err := k.committedOffsets(ctx, name)
 		if err != nil {
 			return cmp.Or(failed, err)
@@ -379,20 +377,34 @@ func (k *kafkaClient) commit(
 	return done, err
 }
 
-// recommit commits positions of one group that are already correct, as kafka-consumer-groups does. That discards any
-// commit that a live seek has deferred, which would overwrite them later. A failure is only a warning.
-func (k *kafkaClient) recommit(ctx context.Context, same []change, notices io.Writer) {
-	for len(same) > 0 {
-		var refused error
-		n, err := k.commitBatch(ctx, same[0].Group, same, func(_ position, why error) { refused = why })
-		if err = cmp.Or(err, refused); err != nil {
-			phrase.Fprintf(notices, "warning: could not commit the unchanged offsets again: %v\n", err)
-		}
-		if n == 0 {
-			return
-		}
-		same = same[n:]
+// recommit commits positions that are already correct, as kafka-consumer-groups does. That discards any commit that a
+// live seek has deferred, which would overwrite them later. It only warns of failures, and returns an error if ctx is
+// done.
+func (k *kafkaClient) recommit(
+	ctx context.Context, groups map[string][]change, notices io.Writer, progress func(done, of int),
+) error {
+	var failed skipped
+	err := eachGroup(ctx, slices.Sorted(maps.Keys(groups)), &failed, progress, func(name string) error {
+		return k.commitGroup(ctx, name, groups[name], func(p position, why error) { failed.addPartition(p, "%v", why) })
+	})
+	if len(failed) > 0 {
+		fmt.Fprintln(notices, failed.list("warning: could not commit the unchanged offsets again:"))
 	}
+	return err
+}
+
+// commitGroup commits the changes of one group in batches, until a batch fails as a whole.
+func (k *kafkaClient) commitGroup(
+	ctx context.Context, group string, changes []change, refuse func(position, error),
+) error {
+	for len(changes) > 0 {
+		n, err := k.commitBatch(ctx, group, changes, refuse)
+		if err != nil {
+			return err
+		}
+		changes = changes[n:]
+	}
+	return nil
 }
 
 // commitBatch commits as many changes as fit in one request and returns their number. It calls refuse for each

@@ -55,7 +55,7 @@ func checkLiveFlags(c *subcommand.Invocation) error {
 
 // applyLive is applyPositions with --live. The positions must be valid.
 func applyLive(
-	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, from origin, skips *skipped,
+	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, skips *skipped,
 ) error {
 	if len(wanted) == 0 {
 		return skips.err(false)
@@ -80,7 +80,7 @@ func applyLive(
 	})
 	succeeded := false
 	if err == nil && len(unused) > 0 {
-		succeeded, err = commitPositions(ctx, c, kafka, unused, from, skips)
+		succeeded, err = commitPositions(ctx, c, kafka, unused, skips)
 	}
 	switch {
 	case err != nil:
