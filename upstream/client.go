@@ -8,6 +8,7 @@ import (
 	"math"
 	"net"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -375,15 +376,30 @@ func (c *Client) updateBrokers(resp *kmsg.MetadataResponse, requested time.Time)
 	if requested.Before(before.At) {
 		return
 	}
-	if next.ClusterID != before.ClusterID || !slices.EqualFunc(next.Brokers, before.Brokers, equalBrokers) {
+	changed := next.ClusterID != before.ClusterID || !slices.EqualFunc(next.Brokers, before.Brokers, equalBrokers)
+	if changed {
 		for _, fn := range c.onBrokers {
 			fn(next)
 		}
-		if len(before.Brokers) > 0 { // kgo would keep dialing a coordinator's old address
-			c.groupClients.get().ForceMetadataRefresh()
-		}
+		c.groupClients.setSeeds(c.seedsWith(next.Brokers))
+	}
+	// kgo keeps using a coordinator that has a new address or is cut off from its cluster, until its own broker list
+	// shows that. A cut-off broker may answer that refresh, so repeat it while requests fail.
+	if c.groupClients.failed.Swap(false) || changed && len(before.Brokers) > 0 {
+		c.groupClients.get().ForceMetadataRefresh()
 	}
 	c.brokers.Store(&next)
+}
+
+// seedsWith returns the configured seeds and the addresses of the brokers.
+func (c *Client) seedsWith(brokers []Broker) []string {
+	seeds := slices.Clone(c.seeds)
+	for _, b := range brokers {
+		if addr := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))); !slices.Contains(seeds, addr) {
+			seeds = append(seeds, addr)
+		}
+	}
+	return seeds
 }
 
 func equalBrokers(a, b Broker) bool {

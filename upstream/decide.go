@@ -50,6 +50,7 @@ func (c *Client) Decide(
 ) (Decision, error) {
 	// Use a separate client, because this one consumes and must keep retrying until ctx is done.
 	kafka, err := kgo.NewClient(append(c.opts[:len(c.opts):len(c.opts)],
+		kgo.SeedBrokers(c.seedsWith(c.Brokers().Brokers)...),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(0)}}),
 		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.ProducerBatchCompression(kgo.NoCompression()),
 		// Idempotent writes may need an ACL on the cluster. If a retry appends the proposal twice, the winner sees New

@@ -22,8 +22,10 @@ type groupClients struct {
 	opts               []kgo.Opt
 	client             atomic.Pointer[kgo.Client]
 	coordinatorLookups atomic.Int32 // FindCoordinator requests sent by client
+	failed             atomic.Bool  // a request has had no response since the last broker refresh
 
 	mu      sync.Mutex
+	seeds   []string // if set, they replace those in opts
 	retired []*kgo.Client
 	closed  bool
 }
@@ -54,6 +56,7 @@ func (g *groupClients) rotate() error {
 	if err != nil {
 		return err
 	}
+	_ = client.UpdateSeedBrokers(g.seeds...) // see setSeeds
 	g.client.Store(client)
 	g.coordinatorLookups.Store(0)
 	if old != nil {
@@ -61,6 +64,15 @@ func (g *groupClients) rotate() error {
 		time.AfterFunc(drainTimeout, func() { g.closeRetired(old) })
 	}
 	return nil
+}
+
+// setSeeds replaces the seeds of the current client and of later ones. A client learns of the brokers only at its first
+// request, and the configured seeds may be down by then.
+func (g *groupClients) setSeeds(seeds []string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.seeds = seeds
+	_ = g.client.Load().UpdateSeedBrokers(seeds...) // keeps the old seeds if an address is malformed
 }
 
 // closeRetired closes a replaced client, unless close has already done so.

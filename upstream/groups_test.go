@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -95,6 +97,90 @@ func TestGroupRequestsFollowBrokerToNewAddress(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		if err := fetchAll(); err != nil {
 			w.t.Error(err)
+		}
+	})
+}
+
+// A standby sends its first group request when it becomes active. The only broker in --upstream may be down by then.
+func TestGroupRequestsNeedNoSeedOnceBrokersAreKnown(t *testing.T) {
+	var w *fixture
+	var down atomic.Bool
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if down.Load() && addr == seed {
+			return nil, &net.OpError{Op: "dial", Err: errors.New("refused")}
+		}
+		return w.network.DialContext(ctx, network, addr)
+	}
+	runFixture(t, dial, []string{seed}, func(started *fixture) {
+		w = started
+		w.startCluster(3)
+		w.run()
+		time.Sleep(time.Second)
+		down.Store(true)
+		if err := w.kafka.RemoveNode(0); err != nil {
+			w.t.Fatal(err)
+		}
+		time.Sleep(2 * time.Minute)
+		if _, err := w.client.Request(w.t.Context(), &kmsg.OffsetFetchRequest{Group: "g"}); err != nil {
+			w.t.Error(err)
+		}
+	})
+}
+
+// A broker that is cut off from its cluster accepts connections and still lists itself, but cannot store a commit.
+func TestCommitsLeaveACutOffCoordinator(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(2)
+		var cutOff atomic.Bool
+		var staleLists atomic.Int32 // how many more of the group client's refreshes the cut-off broker answers
+		brokers := []kmsg.MetadataResponseBroker{
+			{NodeID: 0, Host: "127.0.0.1", Port: 9092}, {NodeID: 1, Host: "127.0.0.1", Port: 9093},
+		}
+		control := func(key kmsg.Key, respond func(kmsg.Request) kmsg.Response) {
+			w.kafka.ControlKey(key.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+				w.kafka.KeepControl()
+				return respond(req), nil, true
+			})
+		}
+		control(kmsg.Metadata, func(req kmsg.Request) kmsg.Response {
+			response := &kmsg.MetadataResponse{Version: req.GetVersion(), Brokers: brokers}
+			isGroupClient := req.GetVersion() <= 11
+			if cutOff.Load() && (!isGroupClient || staleLists.Add(-1) < 0) {
+				response.Brokers = brokers[:1]
+			}
+			return response
+		})
+		control(kmsg.FindCoordinator, func(req kmsg.Request) kmsg.Response {
+			b := brokers[1]
+			if cutOff.Load() {
+				b = brokers[0]
+			}
+			return &kmsg.FindCoordinatorResponse{Version: req.GetVersion(), NodeID: b.NodeID, Host: b.Host, Port: b.Port}
+		})
+		control(kmsg.OffsetCommit, func(req kmsg.Request) kmsg.Response {
+			if cutOff.Load() && w.kafka.CurrentNode() == 1 {
+				return nil
+			}
+			return api.ErrorResponse(req, 0)
+		})
+		commit := func() error {
+			_, err := w.client.Request(w.t.Context(), &kmsg.OffsetCommitRequest{Group: "g"})
+			return err
+		}
+		w.run()
+		time.Sleep(time.Second)
+		if err := commit(); err != nil {
+			w.t.Fatal(err)
+		}
+		staleLists.Store(2)
+		cutOff.Store(true)
+		if commit() == nil {
+			w.t.Fatal("the cut-off broker stored a commit")
+		}
+		for start := time.Now(); commit() != nil; time.Sleep(time.Second) {
+			if time.Since(start) > time.Minute {
+				w.t.Fatal("commits still go to the cut-off broker")
+			}
 		}
 	})
 }

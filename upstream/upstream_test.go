@@ -729,9 +729,9 @@ func TestDisconnectIsNotMistakenForUnsupportedVersion(t *testing.T) {
 		time.Sleep(time.Second)
 		stopping.Store(true)
 		failed := 0
-		for range 20 {
+		for id := range 20 { // enough groups for each broker to coordinate some
 			req := kmsg.NewPtrConsumerGroupDescribeRequest()
-			req.Groups = []string{"g"}
+			req.Groups = []string{fmt.Sprint("g", id)}
 			if _, err := w.client.Request(context.Background(), req); errors.Is(err, kerr.UnsupportedVersion) {
 				t.Error(err)
 			} else if err != nil {
