@@ -24,7 +24,7 @@ const (
 
 	// coordinatorCacheTTL is how long a group's coordinator is cached. A broker that is cut off from its cluster still
 	// names itself as the coordinator and serves old offsets, but cannot write. So only a successful commit or
-	// SyncGroup renews the entry.
+	// rebalance renews the entry.
 	coordinatorCacheTTL = 15 * time.Second
 )
 
@@ -42,8 +42,9 @@ type relayPool struct {
 
 // cachedCoordinator is the address of a group's coordinator, with its expiry time.
 type cachedCoordinator struct {
-	addr  string
-	until time.Time
+	addr       string
+	until      time.Time
+	generation int32 // of the last successful SyncGroup; a broker responds to further ones from memory
 }
 
 // relayConn is a connection to a broker that carries one request at a time.
@@ -125,22 +126,28 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	if c.relays.coordinators == nil {
 		c.relays.coordinators = map[string]cachedCoordinator{}
 	}
-	c.relays.coordinators[group] = cachedCoordinator{addr, now.Add(coordinatorCacheTTL)}
+	c.relays.coordinators[group] = cachedCoordinator{addr: addr, until: now.Add(coordinatorCacheTTL)}
 	return addr, nil
 }
 
 // noteOutcome renews or drops a group's cached coordinator after a request to addr. response is nil if there was none.
 func (r *relayPool) noteOutcome(group, addr string, req kmsg.Request, response kmsg.Response) {
 	gone := response == nil || coordinatorGone(response)
-	stored := (api.TraitsOf(req).Commits || req.Key() == kmsg.SyncGroup.Int16()) && api.HasError(response, 0)
+	syncGroup, isSync := req.(*kmsg.SyncGroupRequest)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	cached, known := r.coordinators[group] // it may have been evicted while the request waited
+	writes := api.TraitsOf(req).Commits || isSync && syncGroup.Generation != cached.generation
 	switch {
-	case r.coordinators[group].addr != addr: // it has changed since
+	case known && cached.addr != addr: // it has changed since
 	case gone:
 		delete(r.coordinators, group)
-	case stored:
-		r.coordinators[group] = cachedCoordinator{addr, time.Now().Add(coordinatorCacheTTL)}
+	case writes && api.HasError(response, 0):
+		cached.addr, cached.until = addr, time.Now().Add(coordinatorCacheTTL)
+		if isSync {
+			cached.generation = syncGroup.Generation
+		}
+		r.coordinators[group] = cached
 	}
 }
 

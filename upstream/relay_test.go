@@ -157,7 +157,8 @@ func TestRelayKeepsACoordinatorThatStoresCommits(t *testing.T) {
 		topics := []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0}}}
 		return &kmsg.OffsetFetchRequest{Version: version, Group: "g", Topics: topics}
 	}
-	rebalance := &kmsg.SyncGroupRequest{Group: "g"}
+	rebalance := &kmsg.SyncGroupRequest{Group: "g"} // gets a new generation each time
+	rejoin := &kmsg.SyncGroupRequest{Group: "g", Generation: 4}
 	moved := kerr.NotCoordinator.Code
 	movedSecond := api.ErrorResponse(commit, moved).(*kmsg.OffsetCommitResponse)
 	movedSecond.Topics[0].Partitions[0].ErrorCode = kerr.UnknownTopicOrPartition.Code
@@ -169,6 +170,7 @@ func TestRelayKeepsACoordinatorThatStoresCommits(t *testing.T) {
 	}{
 		{"commits", commit, api.ErrorResponse(commit, 0), 1},
 		{"rebalances", rebalance, api.ErrorResponse(rebalance, 0), 1},
+		{"repeats a SyncGroup from memory", rejoin, api.ErrorResponse(rejoin, 0), 3},
 		{"only fetches", fetch(7), api.ErrorResponse(fetch(7), 0), 3},
 		{"commits time out", commit, api.ErrorResponse(commit, kerr.CoordinatorNotAvailable.Code), 9},
 		{"request times out", commit, api.ErrorResponse(commit, kerr.RequestTimedOut.Code), 9},
@@ -191,6 +193,7 @@ func TestRelayKeepsACoordinatorThatStoresCommits(t *testing.T) {
 					return tc.response, nil, true
 				})
 				for range 9 {
+					rebalance.Generation++
 					if _, err := w.client.Relay(w.t.Context(), "app", "g", tc.req, time.Time{}); err != nil {
 						w.t.Fatal(err)
 					}
@@ -202,4 +205,35 @@ func TestRelayKeepsACoordinatorThatStoresCommits(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A SyncGroup can wait for longer than its coordinator is cached. The offset fetch that follows must go to the same
+// broker, even if a lookup for another group has evicted the entry meanwhile.
+func TestRelayKeepsTheCoordinatorOfASlowRebalance(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1)
+		var lookups atomic.Int32
+		w.kafka.ControlKey(int16(kmsg.FindCoordinator), func(kmsg.Request) (kmsg.Response, error, bool) {
+			w.kafka.KeepControl()
+			lookups.Add(1)
+			return nil, nil, false
+		})
+		relay := func(group string, req kmsg.Request) {
+			if _, err := w.client.Relay(w.t.Context(), "app", group, req, time.Time{}); err != nil {
+				w.t.Error(err)
+			}
+		}
+		w.kafka.ControlKey(int16(kmsg.SyncGroup), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			w.kafka.SleepControl(func() {
+				time.Sleep(20 * time.Second)
+				relay("other", &kmsg.OffsetFetchRequest{Version: 7, Group: "other"})
+			})
+			return api.ErrorResponse(req, 0), nil, true
+		})
+		relay("g", &kmsg.SyncGroupRequest{Group: "g", Generation: 1})
+		relay("g", &kmsg.OffsetFetchRequest{Version: 7, Group: "g"})
+		if n := lookups.Load(); n != 2 {
+			w.t.Errorf("%d coordinator lookups, want one for each of the two groups", n)
+		}
+	})
 }
