@@ -81,7 +81,7 @@ func (g *generationLog) recordError(err error) {
 // protocolMember is a minimal classic member. It joins, gets some of eight partitions and sends heartbeats.
 type protocolMember struct {
 	g *generationLog
-	// clientID must be unique. Otherwise a new member counts as a restart of one that has stopped, and takes over its
+	// clientID must be unique. Otherwise a new member counts as a restart of one that has stopped, and gets its
 	// partitions without a rebalance.
 	clientID string
 	group    string

@@ -385,7 +385,8 @@ func (c *Client) updateBrokers(resp *kmsg.MetadataResponse, requested time.Time)
 	}
 	// kgo keeps using a coordinator that has a new address or is cut off from its cluster, until its own broker list
 	// shows that. A cut-off broker may answer that refresh, so repeat it while requests fail.
-	if c.groupClients.failed.Swap(false) || changed && len(before.Brokers) > 0 {
+	requestFailed, knownBrokersChanged := c.groupClients.needsRefresh.Swap(false), changed && len(before.Brokers) > 0
+	if requestFailed || knownBrokersChanged {
 		c.groupClients.get().ForceMetadataRefresh()
 	}
 	c.brokers.Store(&next)

@@ -22,7 +22,7 @@ type groupClients struct {
 	opts               []kgo.Opt
 	client             atomic.Pointer[kgo.Client]
 	coordinatorLookups atomic.Int32 // FindCoordinator requests sent by client
-	failed             atomic.Bool  // a request has had no response since the last broker refresh
+	needsRefresh       atomic.Bool  // a request has had no response since the last broker refresh
 
 	mu      sync.Mutex
 	seeds   []string // if set, they replace those in opts
@@ -56,7 +56,7 @@ func (g *groupClients) rotate() error {
 	if err != nil {
 		return err
 	}
-	_ = client.UpdateSeedBrokers(g.seeds...) // see setSeeds
+	_ = client.UpdateSeedBrokers(g.seeds...) // does nothing until setSeeds has been called
 	g.client.Store(client)
 	g.coordinatorLookups.Store(0)
 	if old != nil {

@@ -42,7 +42,7 @@ func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 		return nil, err // drop kgo's partly decoded response
 	}
 	if kafkaErr := (*kerr.Error)(nil); err != nil && !errors.As(err, &kafkaErr) {
-		c.groupClients.failed.Store(true)
+		c.groupClients.needsRefresh.Store(true)
 		c.RequestRefresh() // so that Err reports the failure soon
 	}
 	return response, err

@@ -102,7 +102,8 @@ func TestGroupRequestsFollowBrokerToNewAddress(t *testing.T) {
 }
 
 // A standby sends its first group request when it becomes active. The only broker in --upstream may be down by then.
-func TestGroupRequestsNeedNoSeedOnceBrokersAreKnown(t *testing.T) {
+// The same goes for an election.
+func TestRequestsNeedNoSeedOnceBrokersAreKnown(t *testing.T) {
 	var w *fixture
 	var down atomic.Bool
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -124,6 +125,9 @@ func TestGroupRequestsNeedNoSeedOnceBrokersAreKnown(t *testing.T) {
 		if _, err := w.client.Request(w.t.Context(), &kmsg.OffsetFetchRequest{Group: "g"}); err != nil {
 			w.t.Error(err)
 		}
+		if winner, err := w.decide("a"); winner != "a" {
+			w.t.Errorf("election: winner %q, error %v", winner, err)
+		}
 	})
 }
 
@@ -144,7 +148,7 @@ func TestCommitsLeaveACutOffCoordinator(t *testing.T) {
 		}
 		control(kmsg.Metadata, func(req kmsg.Request) kmsg.Response {
 			response := &kmsg.MetadataResponse{Version: req.GetVersion(), Brokers: brokers}
-			isGroupClient := req.GetVersion() <= 11
+			isGroupClient := req.GetVersion() <= 11 // only that client is limited to the versions of Kafka 2.8
 			if cutOff.Load() && (!isGroupClient || staleLists.Add(-1) < 0) {
 				response.Brokers = brokers[:1]
 			}
@@ -181,6 +185,9 @@ func TestCommitsLeaveACutOffCoordinator(t *testing.T) {
 			if time.Since(start) > time.Minute {
 				w.t.Fatal("commits still go to the cut-off broker")
 			}
+		}
+		if staleLists.Load() >= 0 {
+			w.t.Error("the group client was never given the stale broker lists")
 		}
 	})
 }
