@@ -47,7 +47,7 @@ type Sidecar struct {
 	Upstream  *Upstream
 	Metrics   *tracing.Metrics
 	Logger    *slog.Logger
-	LogOutput bytes.Buffer // the output of Logger
+	LogOutput logBuffer // the output of Logger
 
 	Mirror      *mirror.Mirror
 	StopMirror  context.CancelFunc
@@ -242,4 +242,22 @@ func (s *Sidecar) ReplayLog(f func(*group.State)) {
 		state.Apply(group.Record(r))
 	}
 	f(state)
+}
+
+// logBuffer holds log output that a test may read while the sidecar runs.
+type logBuffer struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (b *logBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
+}
+
+func (b *logBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
 }

@@ -18,6 +18,7 @@ type Identity struct {
 	Kubernetes string // a short hash that identifies the Kubernetes cluster
 	Address    string // where peers reach the sidecar
 	ClusterID  string // only for a placeholder or the lease's holder; see Mirror.join
+	Session    string // only for the lease's holder, if its session timeout is not the usual one
 }
 
 // identityField is an optional field of the client id.
@@ -29,7 +30,7 @@ type identityField struct {
 func (i *Identity) fields() []identityField {
 	return []identityField{
 		{"pod", &i.Pod}, {"namespace", &i.Namespace}, {"kubernetes", &i.Kubernetes}, {"address", &i.Address},
-		{"id", &i.ClusterID},
+		{"id", &i.ClusterID}, {"session", &i.Session},
 	}
 }
 

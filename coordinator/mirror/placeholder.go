@@ -61,6 +61,9 @@ func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
 	m.mu.Unlock()
 	if self := m.Config.Self; rival || strings.HasPrefix(id, m.OwnGroup()) {
 		self.ClusterID = m.Config.ClusterID()
+		if strings.HasPrefix(id, m.OwnGroup()) && session != leaseSession { // Kafka does not show session timeouts
+			self.Session = session.String()
+		}
 		ctx = api.WithClientID(ctx, self.ClientID())
 	}
 	joined, err := request[*kmsg.JoinGroupResponse](ctx, m.upstream, join)

@@ -2,6 +2,7 @@ package mirror_test
 
 import (
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -97,4 +99,30 @@ func TestCleanStopIsRecordedSoonAfterFailover(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A lease lasts longer if the brokers reject the usual session timeout. Its successor must wait that long before it
+// reports another running cluster.
+func TestLongLeaseOfALostClusterIsNoConflict(t *testing.T) {
+	var replaced atomic.Bool
+	clusterID := func() string {
+		if replaced.Load() {
+			return "6a1f2c3d-90a4-4e5b-8f53-1c7a1b2d3e4f"
+		}
+		return "0f5a3c1e-90a4-4e5b-8f53-1c7a1b2d3e4f"
+	}
+	withConfig(t, coordinatortest.Mirroring, func(c *mirror.Config) { c.ClusterID = clusterID }, func(w *sidecar) {
+		w.Upstream.Reject(w.Mirror.OwnGroup(), kerr.InvalidSessionTimeout.Code, func(req kmsg.Request) bool {
+			join, joins := req.(*kmsg.JoinGroupRequest)
+			return joins && join.SessionTimeoutMillis < 10000
+		})
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(2 * time.Minute)
+		w.Crash(time.Second, func() { replaced.Store(true) })
+		time.Sleep(2 * time.Minute)
+		log := w.LogOutput.String()
+		if strings.Contains(log, "same name") || strings.Count(log, "cluster was lost") != 1 {
+			t.Errorf("want one lost cluster and no conflict in the log:\n%s", log)
+		}
+	})
 }
