@@ -142,26 +142,29 @@ func (m *Mirror) isLocalTopic(topic string) bool { return m.localTopic && topic 
 func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result) error {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Group, req.RequireStable = id, true
+	var counts []int32 // of each topic in req
 	partitions := 0
 	for _, name := range r.Checked {
 		if _, n, known := m.loop.Topics().Topic(name); known && !m.isLocalTopic(name) {
+			req.Topics, counts = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: name}), append(counts, n)
 			partitions += int(n)
-			t := kmsg.OffsetFetchRequestTopic{Topic: name, Partitions: make([]int32, n)}
-			for p := range n {
-				t.Partitions[p] = p
-			}
-			req.Topics = append(req.Topics, t)
 		}
 	}
 	if len(req.Topics) == 0 {
 		return nil
 	}
-	if partitions > largeReadPartitions {
+	if partitions > largeReadPartitions { // list the partitions only afterwards, because many reads may wait here
 		select {
 		case m.largeReads <- struct{}{}:
 			defer func() { <-m.largeReads }()
 		case <-ctx.Done():
 			return ctx.Err()
+		}
+	}
+	for i, n := range counts {
+		req.Topics[i].Partitions = make([]int32, n)
+		for p := range n {
+			req.Topics[i].Partitions[p] = p
 		}
 	}
 	at := make(map[group.Partition]int, len(r.Offsets))
