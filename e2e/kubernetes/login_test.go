@@ -70,6 +70,22 @@ func TestChartGivesTheSidecarItsLogin(t *testing.T) {
 			"mountPath:/var/run/secrets/kubernetes.io/serviceaccount", "value:PLAINTEXT")
 	}))
 
+	for _, c := range []struct{ setting, want string }{ // the protocol must be one that the sidecar accepts
+		{`extraArgs=["--client-acls", "upstream"]`, "SASL_PLAINTEXT"},
+		{`extraArgs=["--client-acls=off", "--listen-cert=/tls/crt", "--listen-key=/tls/key"]`, "SSL"},
+		{`extraEnv=[{"name": "OFFSET_SIDECAR_CLIENT_ACLS", "value": "upstream"}]`, "SASL_PLAINTEXT"},
+	} {
+		a.installChart(append(flags, "--set-json", c.setting)...)
+		check(t, lab.Eventually(time.Minute, func() error {
+			spec, err := a.admit("offset-sidecar/cluster: "+a.name,
+				"{containers: [{name: a, image: i, env: [{name: SECURITY_PROTOCOL, value: SASL_SSL}]}]}")
+			if err != nil {
+				return err
+			}
+			return containsAll(fmt.Sprint(spec.Containers[0]["env"]), "value:"+c.want)
+		}))
+	}
+
 	a.installChart(append(flags, "--set", "anchors.enabled=true,anchors.serviceAccountName=orders",
 		"--set", "anchors.podLabels.identity=use,networkPolicy.defaultDeny=egress,networkPolicy.loginPorts={88}")...)
 	check(t, containsAll(a.kubectl("get", "statefulset,networkpolicy", "-o", "yaml"), "serviceAccountName: orders",

@@ -26,7 +26,8 @@ joinTokenSecret: ""
 rewire:
   enabled: true
   # The upstream addresses are replaced in environment variables, commands and arguments, under any DNS name of their
-  # Service. With upstreamSecret, a security.protocol with SSL or SASL also becomes PLAINTEXT.
+  # Service. With upstreamSecret, a security.protocol with SSL or SASL also becomes what the sidecar expects:
+  # PLAINTEXT, unless you add --client-acls or --listen-cert.
   # More broker addresses to replace:
   addresses: []
   # These variables are replaced whatever their value or source, and added to containers that have envFrom.

@@ -184,9 +184,12 @@ A CEL expression for the new value of a variable or argument. It takes the chart
 {{- define "sidecar.rewire" -}}
 {{- $chart := index . 0 }}{{ $name := index . 1 }}{{ $value := printf "string(%s)" (index . 2) }}
 {{- $address := `(\[[0-9a-fA-F:]+\]|\w[\w.-]*):[0-9]+` }}
+{{- $extra := print $chart.Values.extraArgs $chart.Values.extraEnv }}
+{{- $login := regexMatch `(?i)client.acls\W+(value\W+)?upstream` $extra | ternary "SASL_" "" }}
+{{- $protocol := regexMatch "(?i)listen.cert" $extra | ternary "SSL" "PLAINTEXT" | print $login }}
 {{- if $chart.Values.upstreamSecret -}}
 (string({{ $name }}) + "=" + {{ $value }}).matches(r'(?i:security[-_.]?protocol)=(SASL_PLAINTEXT|(SASL_)?SSL)$') ? {{ $value -}}
-  .replace("SASL_PLAINTEXT", "SSL").replace("SASL_SSL", "SSL").replace("SSL", "PLAINTEXT") : {{ end -}}
+  .replace("SASL_PLAINTEXT", "SSL").replace("SASL_SSL", "SSL").replace("SSL", "{{ $protocol }}") : {{ end -}}
 ({{ $value }}.findAll(r'{{ $address }}(\s*,\s*([A-Z_]+://)?{{ $address }})*')
   {{- "" }}.filter(found, found.findAll(r'{{ $address }}').exists(one, one in {{ include "sidecar.brokers" $chart }}))
   {{- "" }}.map(found, {{ $value }}.replace(found, "127.0.0.1:{{ $chart.Values.ports.listen }}")) + [{{ $value }}])[0]
