@@ -33,7 +33,7 @@ var workloadKinds = map[string]struct {
 
 // podManagedSettings depend on the pod, so 'manifest' does not offer them as flags.
 var podManagedSettings = []string{
-	"data-dir", "gossip", "peer", "advertise", "zone", "machine", "revision", "http", "admin",
+	"data-dir", "gossip", "peer", "advertise", "zone", "machine", "revision", "http", "admin", "listen-cert", "listen-key",
 	"peer-cert", "peer-key", "peer-ca", "gossip-key-file", "namespace", "kubernetes-ca",
 }
 

@@ -309,6 +309,7 @@ func TestManifestReportsInvalidInput(t *testing.T) {
 		"plain text":      {"hello", nil, "line 1 is not a Kubernetes object"},
 		"no upstream":     {bare, []string{}, "--upstream is missing"},
 		"unknown flag":    {bare, []string{"--data-dir", "x"}, "unknown flag --data-dir"},
+		"unmounted file":  {bare, []string{"--listen-cert", "tls.crt"}, "unknown flag --listen-cert"},
 		"wrong value":     {bare, []string{"--upstream", "kafka"}, "HOST:PORT"},
 		"no arbiter":      {bare, []string{"--upstream", "k:1", "--upstream-offsets", "off"}, "--bootstrap-expect"},
 		"client, no join": {bare, []string{"--upstream", "k:1", "--role", "client"}, "--role client needs --join"},
