@@ -152,7 +152,7 @@ func (c *Config) validatePeers() error {
 		return fmt.Errorf("--auto-recover needs --join with the gossip addresses of the other sidecars: " +
 			"a single sidecar cannot lose its quorum")
 	case p.AutoRecover && !c.Mirror.Modes.Any():
-		return fmt.Errorf("--auto-recover needs --upstream-offsets mirror for at least some groups: " +
+		return fmt.Errorf("--auto-recover needs --upstream-offsets mirror or import for at least some groups: " +
 			"otherwise the upstream cluster has no record of whether another sidecar is active")
 	case p.Arbiter && len(p.Join) == 0:
 		return fmt.Errorf("--bootstrap-arbiter needs --join with the gossip addresses of the other sidecars: " +
