@@ -61,9 +61,6 @@ func TestOverloadInLittleMemoryIsSurvived(t *testing.T) {
 					t.Errorf("got the non-retriable error %q", text)
 				}
 			}
-			if load.Groups > 10000 { // verifying every group would take minutes
-				load.Groups = 10000
-			}
 			check(t, lab.Eventually(time.Minute, func() error { return load.Verify(result) }))
 			if status, err := s.Terminate(time.Minute); err != nil || status != 0 {
 				t.Error(errors.Join(err, errors.New("the sidecar did not exit cleanly")))

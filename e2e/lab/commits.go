@@ -140,6 +140,9 @@ func (c *CommitLoad) Verify(result *LoadResult) error {
 	}
 	defer conn.Close()
 	for i := range c.Groups {
+		if result.LastSent[i] == 0 { // the load ended before this group's turn
+			continue
+		}
 		offsets, err := conn.Offsets(c.group(i))
 		if err != nil {
 			return fmt.Errorf("offsets of %s: %w", c.group(i), err)
