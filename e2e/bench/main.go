@@ -6,8 +6,8 @@
 //	go run ./e2e/bench -against OTHER   compare this build with another sidecar binary
 //
 // The default benchmarks are idle, start, latency, commit, replicated, pipeline, transactions and data. The others take
-// minutes and run only with -only: memory, starved, keys, mirrored, copies, groups, readers, consumers, seek and tls.
-// Of these, memory and starved need root, for control groups. With -against, tls includes the other binary.
+// minutes and run only with -only: sizing, memory, starved, keys, mirrored, copies, groups, readers, consumers, seek
+// and tls. Of these, memory and starved need root, for control groups. With -against, tls includes the other binary.
 package main
 
 import (
@@ -44,6 +44,7 @@ var parts = []struct {
 	{"pipeline", (*bench).pipeline, false},
 	{"transactions", (*bench).transactions, false},
 	{"data", (*bench).data, false},
+	{"sizing", (*bench).sizing, true},
 	{"memory", (*bench).memory, true},
 	{"starved", (*bench).starved, true},
 	{"keys", (*bench).keys, true},

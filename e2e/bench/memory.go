@@ -25,13 +25,17 @@ func (b *bench) memory() error {
 		return err
 	}
 	for _, load := range []struct {
-		name string
+		name, mode string
 		lab.CommitLoad
 	}{
-		{"100 groups × 1,000 partitions every 5 s", lab.CommitLoad{Groups: manyGroups, Interval: commitInterval}},
-		{"300 groups × 1,000 partitions, once each", lab.CommitLoad{Groups: 300, GroupsPerConn: 5, Rounds: 1}},
+		{"100 groups × 1,000 partitions every 5 s", "mirror",
+			lab.CommitLoad{Groups: manyGroups, Partitions: manyOffsets, Interval: commitInterval}},
+		{"300 groups × 1,000 partitions, once each", "mirror",
+			lab.CommitLoad{Groups: 300, Partitions: manyOffsets, GroupsPerConn: 5, Rounds: 1}},
+		{"4,096 connections every second, not mirrored", "off",
+			lab.CommitLoad{Groups: 4096, Partitions: 1, Interval: time.Second}},
 	} {
-		if err := b.runWithMemoryLimit(load.name, load.CommitLoad); err != nil {
+		if err := b.runWithMemoryLimit(load.name, load.mode, load.CommitLoad); err != nil {
 			return err
 		}
 	}
@@ -39,7 +43,7 @@ func (b *bench) memory() error {
 }
 
 // runWithMemoryLimit runs a load against a new sidecar with limitMiB of memory, and prints the results.
-func (b *bench) runWithMemoryLimit(name string, load lab.CommitLoad) error {
+func (b *bench) runWithMemoryLimit(name, mode string, load lab.CommitLoad) error {
 	dir, err := lab.TempDir("cramped")
 	if err != nil {
 		return err
@@ -49,13 +53,14 @@ func (b *bench) runWithMemoryLimit(name string, load lab.CommitLoad) error {
 		return err
 	}
 	defer cgroup.Remove()
-	s := &lab.Sidecar{Upstream: b.kafka.Addrs(), Dir: dir, Args: []string{"--cluster", "cramped"}}
+	s := &lab.Sidecar{Upstream: b.kafka.Addrs(), Dir: dir,
+		Args: []string{"--cluster", "cramped", "--upstream-offsets", mode}}
 	cgroup.Confine(s)
 	if err := s.Up(); err != nil {
 		return err
 	}
 	defer func() { s.Kill() }()
-	load.Addr, load.Topic, load.Prefix, load.Partitions = s.Addr(), "wide", "wide", manyOffsets
+	load.Addr, load.Topic, load.Prefix = s.Addr(), "wide", "wide"
 	if err := firstCommit(s, "first"); err != nil {
 		return err
 	}
@@ -91,7 +96,7 @@ func (b *bench) runWithMemoryLimit(name string, load lab.CommitLoad) error {
 	}
 	row("  peak memory with page cache; RSS", "", fmt.Sprintf("%.0f MB", float64(peak)/1e6), fmt.Sprintf("%.0f MB", mb), "")
 	row("  CPU", "", fmt.Sprintf("%.2f cores", used.Seconds()/lasted.Seconds()),
-		fmt.Sprintf("%.0f µs/offset", float64(used.Microseconds())/float64(max(1, result.Commits*manyOffsets))), "")
+		fmt.Sprintf("%.0f µs/offset", float64(used.Microseconds())/float64(max(1, result.Commits*load.Partitions))), "")
 	if err := load.Verify(result); err != nil {
 		row("  offsets", "", "WRONG", err.Error(), "")
 	}
