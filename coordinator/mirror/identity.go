@@ -18,7 +18,9 @@ type Identity struct {
 	Kubernetes string // a short hash that identifies the Kubernetes cluster
 	Address    string // where peers reach the sidecar
 	ClusterID  string // only for a placeholder or the lease's holder; see Mirror.join
-	Session    string // only for the lease's holder, if its session timeout is not the usual one
+
+	// SessionTimeout is that of the lease, such as "30s". Only its holder sets it, and only if it is not leaseSession.
+	SessionTimeout string
 }
 
 // identityField is an optional field of the client id.
@@ -30,7 +32,7 @@ type identityField struct {
 func (i *Identity) fields() []identityField {
 	return []identityField{
 		{"pod", &i.Pod}, {"namespace", &i.Namespace}, {"kubernetes", &i.Kubernetes}, {"address", &i.Address},
-		{"id", &i.ClusterID}, {"session", &i.Session},
+		{"id", &i.ClusterID}, {"session", &i.SessionTimeout},
 	}
 }
 

@@ -55,7 +55,8 @@ type lease struct {
 	markedAt  time.Time
 	failingAt time.Time // since when the upstream cluster has returned error codes
 	denial    error     // the error that was logged
-	loggedID  string    // the previous cluster that was logged
+
+	loggedPredecessor string // the id of the previous cluster, once it has been logged
 }
 
 func newLease(m *Mirror, term uint64) *lease {
@@ -210,9 +211,7 @@ func (l *lease) checkMarker(ctx context.Context) error {
 	l.mu.Unlock()
 	isOther := func(id string) bool { return id != "" && id != own && !replicate.Supersedes(own, id) }
 	// A new holder writes the marker only once it has joined, so the marker may still name its predecessor.
-	holder := cmp.Or(marker.Holder.ClusterID, marker.ClusterID)
-	session, _ := time.ParseDuration(marker.Holder.Session)
-	expiresWithin := max(session, leaseSession) + leaseHandover
+	holder, expiresWithin := cmp.Or(marker.Holder.ClusterID, marker.ClusterID), marker.LeaseSession()+leaseHandover
 	if holder != marker.ClusterID {
 		expiresWithin += initialRebalanceDelay
 	}
@@ -239,10 +238,10 @@ func (l *lease) checkMarker(ctx context.Context) error {
 		return errLeaseHeld
 	case isOther(marker.ClusterID):
 		l.setRival(false, marker.ClusterID)
-		if l.loggedID == marker.ClusterID { // the join has failed, and is being retried
+		if l.loggedPredecessor == marker.ClusterID { // the join has failed, and is being retried
 			break
 		}
-		l.loggedID = marker.ClusterID
+		l.loggedPredecessor = marker.ClusterID
 		level, message := slog.LevelWarn, "previous sidecar cluster was lost, groups resume from its mirrored offsets"
 		if marker.Stopped {
 			level, message = slog.LevelInfo, "previous sidecar cluster was stopped, groups resume from its final offsets"

@@ -42,6 +42,12 @@ type Marker struct {
 	deniedGroup string // the scoped group, if Group is used because the ACLs for it are missing
 }
 
+// LeaseSession returns how long the lease can outlive its holder.
+func (m Marker) LeaseSession() time.Duration {
+	session, _ := time.ParseDuration(m.Holder.SessionTimeout)
+	return max(session, leaseSession)
+}
+
 // OwnGroup returns the id of the sidecars' own upstream group, without the scope.
 func (m *Mirror) OwnGroup() string { return "__offset_sidecar." + m.Config.Cluster }
 

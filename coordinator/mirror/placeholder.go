@@ -62,7 +62,7 @@ func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
 	if self := m.Config.Self; rival || strings.HasPrefix(id, m.OwnGroup()) {
 		self.ClusterID = m.Config.ClusterID()
 		if strings.HasPrefix(id, m.OwnGroup()) && session != leaseSession { // Kafka does not show session timeouts
-			self.Session = session.String()
+			self.SessionTimeout = session.String()
 		}
 		ctx = api.WithClientID(ctx, self.ClientID())
 	}

@@ -36,6 +36,8 @@ import (
 // would have let it bootstrap at once if it had started a moment later.
 const (
 	leaderlessTimeout = 10 * time.Second
+	// leaseMargin is added to the lease's session timeout. A lease that is held for longer has a living holder.
+	leaseMargin = 14 * time.Second
 	// leaseGrace is how long the lease must be free. It lapses briefly after an upstream pause.
 	leaseGrace        = 3 * time.Second
 	startupGrace      = time.Minute      // after a full restart, peers may be slow to come up
@@ -208,7 +210,7 @@ func (w *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duratio
 	}
 	if err == nil && last.Active {
 		w.lastLeaseSeen = time.Now()
-		if leaderlessFor >= 2*leaderlessTimeout { // too long for a dead sidecar's lease: peers are alive and committing
+		if leaderlessFor >= last.LeaseSession()+leaseMargin { // peers are alive and committing
 			w.wasInSync, w.replicaBehind = false, true
 		}
 	}

@@ -31,6 +31,7 @@ type lostClusterSim struct {
 	lost       time.Time // when the active sidecar is lost
 	back       time.Time // when a majority returns with its data, if ever
 	lease      time.Time // when the lost sidecar's upstream lease expires
+	session    string    // that lease's session timeout, if it is not the usual one
 	decided    time.Time
 	survivors  []*survivor
 	recoveries int // number of survivors that bootstrapped a cluster
@@ -79,7 +80,8 @@ func (sim *lostClusterSim) start(ctx context.Context, v *survivor) {
 			if sim.down {
 				return mirror.Marker{}, errors.New("no broker answers")
 			}
-			return mirror.Marker{ClusterID: sim.last, Active: time.Now().Before(sim.lease)}, nil
+			holder := mirror.Identity{SessionTimeout: sim.session}
+			return mirror.Marker{ClusterID: sim.last, Active: time.Now().Before(sim.lease), Holder: holder}, nil
 		},
 		inSync: func() (synced, known bool) {
 			sim.mu.Lock()
@@ -194,6 +196,24 @@ func TestExactlyOneSurvivorRecovers(t *testing.T) {
 					seed, sim.recoveries, s.id, s.logLength, s.restartMode, s.cluster)
 			}
 		}
+	}
+}
+
+// A lease that outlives its holder by 30 s shows living peers only if its session timeout is shorter than that.
+func TestLongLeaseDoesNotMakeASurvivorLookStale(t *testing.T) {
+	for session, want := range map[string]int{"30s": 1, "": 0} {
+		survivors := []*survivor{{id: "a", cluster: lostCluster, logLength: 3}}
+		simulateLoss(t, 32*time.Second, survivors, func(sim *lostClusterSim) {
+			sim.mu.Lock()
+			sim.session = session
+			sim.mu.Unlock()
+			time.Sleep(time.Minute)
+			sim.mu.Lock()
+			defer sim.mu.Unlock()
+			if sim.recoveries != want {
+				t.Errorf("session timeout %q: %d recoveries after a minute, want %d", session, sim.recoveries, want)
+			}
+		})
 	}
 }
 
