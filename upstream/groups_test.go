@@ -187,7 +187,7 @@ func TestCommitsLeaveACutOffCoordinator(t *testing.T) {
 			}
 		}
 		if staleLists.Load() >= 0 {
-			w.t.Error("the group client was never given the stale broker lists")
+			w.t.Error("the group client did not refresh past the stale broker lists")
 		}
 	})
 }

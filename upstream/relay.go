@@ -126,7 +126,7 @@ func (c *Client) coordinatorOf(ctx context.Context, group string) (string, error
 	if c.relays.coordinators == nil {
 		c.relays.coordinators = map[string]cachedCoordinator{}
 	}
-	c.relays.coordinators[group] = cachedCoordinator{addr: addr, until: now.Add(coordinatorCacheTTL)}
+	c.relays.coordinators[group] = cachedCoordinator{addr, now.Add(coordinatorCacheTTL), cached.generation}
 	return addr, nil
 }
 
