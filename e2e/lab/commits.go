@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -131,18 +133,19 @@ func connectionError(err error) error {
 	return nil
 }
 
-// Verify fetches every group's offsets and checks that they are at least the last acknowledged commit and at most the
-// last one sent.
+// maxVerified limits the groups that Verify fetches, which it does one at a time.
+const maxVerified = 10000
+
+// Verify checks that the offsets of each group that the load reached are at least the last acknowledged commit and at
+// most the last one sent. Above maxVerified groups, it checks a random sample.
 func (c *CommitLoad) Verify(result *LoadResult) error {
 	conn, err := Dial(c.Addr)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	for i := range c.Groups {
-		if result.LastSent[i] == 0 { // the load ended before this group's turn
-			continue
-		}
+	reached := slices.DeleteFunc(rand.Perm(c.Groups), func(i int) bool { return result.LastSent[i] == 0 })
+	for _, i := range reached[:min(len(reached), maxVerified)] {
 		offsets, err := conn.Offsets(c.group(i))
 		if err != nil {
 			return fmt.Errorf("offsets of %s: %w", c.group(i), err)
@@ -152,7 +155,8 @@ func (c *CommitLoad) Verify(result *LoadResult) error {
 		}
 		for p, offset := range offsets {
 			if offset != offsets[0] || offset < result.LastAcked[i] || offset > result.LastSent[i] {
-				return fmt.Errorf("%s is at %d in partition %d and at %d in partition 0; last acknowledged %d, last sent %d", c.group(i), offset, p, offsets[0], result.LastAcked[i], result.LastSent[i])
+				return fmt.Errorf("%s is at %d in partition %d and at %d in partition 0; last acknowledged %d, last sent %d",
+					c.group(i), offset, p, offsets[0], result.LastAcked[i], result.LastSent[i])
 			}
 		}
 	}
