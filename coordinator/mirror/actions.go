@@ -142,11 +142,12 @@ func (m *Mirror) isLocalTopic(topic string) bool { return m.localTopic && topic 
 func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result) error {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Group, req.RequireStable = id, true
-	var counts []int32 // of each topic in req
+	var partitionCounts []int32 // of each topic in req
 	partitions := 0
 	for _, name := range r.Checked {
 		if _, n, known := m.loop.Topics().Topic(name); known && !m.isLocalTopic(name) {
-			req.Topics, counts = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: name}), append(counts, n)
+			req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: name})
+			partitionCounts = append(partitionCounts, n)
 			partitions += int(n)
 		}
 	}
@@ -161,7 +162,7 @@ func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result
 			return ctx.Err()
 		}
 	}
-	for i, n := range counts {
+	for i, n := range partitionCounts {
 		req.Topics[i].Partitions = make([]int32, n)
 		for p := range n {
 			req.Topics[i].Partitions[p] = p

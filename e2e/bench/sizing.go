@@ -71,7 +71,8 @@ func (b *bench) steadyCommits(mode string) error {
 	if err != nil {
 		return err
 	}
-	s := &lab.Sidecar{Upstream: b.kafka.Addrs(), Dir: dir, Args: []string{"--cluster", mode, "--upstream-offsets", mode}}
+	s := &lab.Sidecar{Upstream: b.kafka.Addrs(), Dir: dir,
+		Args: []string{"--cluster", mode, "--upstream-offsets", mode}}
 	if err := s.Up(); err != nil {
 		return err
 	}

@@ -73,16 +73,19 @@ func TestChartGivesTheSidecarItsLogin(t *testing.T) {
 	for _, c := range []struct{ setting, want string }{ // the protocol must be one that the sidecar accepts
 		{`extraArgs=["--client-acls", "upstream"]`, "SASL_PLAINTEXT"},
 		{`extraArgs=["--client-acls=off", "--listen-cert=/tls/crt", "--listen-key=/tls/key"]`, "SSL"},
+		{`extraArgs=["--client-acls=upstream", "--listen-cert=/tls/crt", "--listen-key=/tls/key"]`, "SASL_SSL"},
 		{`extraEnv=[{"name": "OFFSET_SIDECAR_CLIENT_ACLS", "value": "upstream"}]`, "SASL_PLAINTEXT"},
 	} {
 		a.installChart(append(flags, "--set-json", c.setting)...)
 		check(t, lab.Eventually(time.Minute, func() error {
 			spec, err := a.admit("offset-sidecar/cluster: "+a.name,
-				"{containers: [{name: a, image: i, env: [{name: SECURITY_PROTOCOL, value: SASL_SSL}]}]}")
+				"{containers: [{name: a, image: i, env: [{name: SECURITY_PROTOCOL, value: SASL_PLAINTEXT}, "+
+					"{name: B_SECURITY_PROTOCOL, value: SASL_SSL}]}]}")
 			if err != nil {
 				return err
 			}
-			return containsAll(fmt.Sprint(spec.Containers[0]["env"]), "value:"+c.want)
+			return containsAll(fmt.Sprint(spec.Containers[0]["env"]), "name:SECURITY_PROTOCOL value:"+c.want,
+				"name:B_SECURITY_PROTOCOL value:"+c.want)
 		}))
 	}
 

@@ -274,7 +274,7 @@ func (k *kafkaClient) clampToLogStart(ctx context.Context, all []position, from 
 type changePlan struct {
 	changes   []change
 	same      int                 // the number of positions that are already correct
-	recommits map[string][]change // by group: already correct positions, if it exists and has no members
+	recommits map[string][]change // already correct positions, for each existing group without members
 	newGroups []string            // the groups that would be created
 }
 

@@ -33,8 +33,8 @@ var workloadKinds = map[string]struct {
 
 // podManagedSettings depend on the pod, so 'manifest' does not offer them as flags.
 var podManagedSettings = []string{
-	"data-dir", "gossip", "peer", "advertise", "zone", "machine", "revision", "http", "admin", "listen-cert", "listen-key",
-	"peer-cert", "peer-key", "peer-ca", "gossip-key-file", "namespace", "kubernetes-ca",
+	"data-dir", "gossip", "peer", "advertise", "zone", "machine", "revision", "http", "admin",
+	"listen-cert", "listen-key", "peer-cert", "peer-key", "peer-ca", "gossip-key-file", "namespace", "kubernetes-ca",
 }
 
 // Command returns the 'manifest' subcommand. It accepts the settings of 'run' except podManagedSettings.

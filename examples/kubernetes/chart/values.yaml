@@ -27,7 +27,7 @@ rewire:
   enabled: true
   # The upstream addresses are replaced in environment variables, commands and arguments, under any DNS name of their
   # Service. With upstreamSecret, a security.protocol with SSL or SASL also becomes what the sidecar expects:
-  # PLAINTEXT, unless you add --client-acls or --listen-cert.
+  # PLAINTEXT, unless extraArgs has --client-acls=upstream or --listen-cert. In all other cases, set it yourself.
   # More broker addresses to replace:
   addresses: []
   # These variables are replaced whatever their value or source, and added to containers that have envFrom.
