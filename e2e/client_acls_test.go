@@ -14,6 +14,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -55,7 +56,7 @@ func TestClientACLs(t *testing.T) {
 // The oldest Kafka answers every kind of question, although it has no group configuration.
 func TestClientACLsOnOldestKafka(t *testing.T) {
 	longOnly(t, "it starts a broker and ZooKeeper")
-	port, err := lab.Ports(1)
+	port, err := loopback.Reserve(1)
 	check(t, err)
 	l := &aclLab{saslPort: port, dir: tempDir(t, "logins")}
 	l.kafka = dedicatedKafka(t, lab.KafkaConfig{Version: lab.Oldest, SASLPort: port, Props: map[string]string{
@@ -77,7 +78,7 @@ func TestClientACLsOnOldestKafka(t *testing.T) {
 }
 
 func startACLLab(t *testing.T) *aclLab {
-	port, err := lab.Ports(2)
+	port, err := loopback.Reserve(2)
 	check(t, err)
 	const module = "org.apache.kafka.common.security."
 	passwords := ""

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 )
 
 // Java and librdkafka use TLS to the sidecar, with its login and with their own. A new certificate applies to new
@@ -29,7 +30,7 @@ func TestClientsConnectWithTLS(t *testing.T) {
 	check(t, err)
 	cert, err := os.ReadFile(filepath.Join(dir, "broker.crt"))
 	check(t, err)
-	port, err := lab.Ports(1)
+	port, err := loopback.Reserve(1)
 	check(t, err)
 	const module = "org.apache.kafka.common.security.plain.PlainLoginModule required "
 	k, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Heap: "256m", SecurePort: port, Props: map[string]string{

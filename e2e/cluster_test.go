@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 )
 
 // commitEventually retries a commit until it succeeds. The sidecar may not have found its peers yet.
@@ -108,7 +109,7 @@ func guideCommands(t *testing.T, k *lab.Kafka) (env []string, commands [][]strin
 	ports := map[string]string{}
 	section = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllStringFunc(section, func(addr string) string {
 		if ports[addr] == "" {
-			base, err := lab.Ports(8) // leave space for the broker listeners
+			base, err := loopback.Reserve(8) // leave space for the broker listeners
 			check(t, err)
 			ports[addr] = fmt.Sprintf("127.0.0.1:%d", base)
 		}

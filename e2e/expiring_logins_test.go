@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -65,9 +66,9 @@ func TestLoginsWithExpiringCredentials(t *testing.T) {
 	if !inOfflineNamespace(t) {
 		return
 	}
-	port, err := lab.Ports(1)
+	port, err := loopback.Reserve(1)
 	check(t, err)
-	plain, err := lab.Ports(2)
+	plain, err := loopback.Reserve(2)
 	check(t, err)
 	l := &loginLab{secured: fmt.Sprint("127.0.0.2:", port),
 		kdc: startKDC(t), cloud: startMockCloud(t), token: projectedToken(t)}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 )
 
 // credentialLifetime is how long the tokens, tickets and AWS credentials of these tests are valid.
@@ -155,7 +156,7 @@ func (m *mockCloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // hungServer returns an address that accepts TCP connections and UDP packets, and never responds.
 func hungServer(t *testing.T) string {
-	port, err := lab.Ports(1)
+	port, err := loopback.Reserve(1)
 	check(t, err)
 	addr := fmt.Sprint("127.0.0.1:", port)
 	tcp, err := net.Listen("tcp", addr)
@@ -179,7 +180,7 @@ func krb5Conf(kdc string) []byte {
 }
 
 func startKDC(t *testing.T) *kdc {
-	port, err := lab.Ports(1)
+	port, err := loopback.Reserve(1)
 	check(t, err)
 	paths, err := lab.Setup()
 	check(t, err)

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"gopkg.in/yaml.v3"
 )
 
@@ -145,7 +146,7 @@ const gracePeriod = 30 * time.Second
 func startPod(t *testing.T, k *lab.Kafka, c container, number int, others []*pod, g *testGroup) *pod {
 	t.Helper()
 	host := fmt.Sprintf("127.0.9.%d", number)
-	port, err := lab.Ports(2)
+	port, err := loopback.Reserve(2)
 	check(t, err)
 	p := &pod{container: c, http: fmt.Sprintf("%s:%d", host, port),
 		admin: fmt.Sprintf("127.0.0.1:%d", port+1), stop: make(chan struct{})}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
@@ -18,7 +19,7 @@ import (
 // missing ACL.
 func TestLoginProblemsAreNamed(t *testing.T) {
 	dir := tempDir(t, "login-problems")
-	port, err := lab.Ports(1)
+	port, err := loopback.Reserve(1)
 	check(t, err)
 	k, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Heap: "256m", SecurePort: port, Props: map[string]string{
 		"listener.security.protocol.map":                "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_PLAINTEXT",

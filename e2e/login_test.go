@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -42,7 +43,7 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 		replaceFile(t, filepath.Join(dir, name+".pem"), all)
 		return filepath.Join(dir, name+".pem")
 	}
-	port, err := lab.Ports(1)
+	port, err := loopback.Reserve(1)
 	check(t, err)
 	const module = "org.apache.kafka.common.security."
 	k, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Heap: "256m", SecurePort: port, Props: map[string]string{

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/wire"
@@ -62,7 +63,7 @@ func twoBrokers(t *testing.T) (a, b *fakeBroker, s *testProxy) {
 			m.ControllerID = 2
 			for _, x := range all {
 				y := kmsg.NewMetadataResponseBroker()
-				y.NodeID, y.Host, y.Port = x.id, "127.0.0.1", x.broker().Port
+				y.NodeID, y.Host, y.Port = x.id, x.broker().Host, x.broker().Port
 				m.Brokers = append(m.Brokers, y)
 			}
 		}
@@ -173,29 +174,14 @@ func TestTopicsThatClientsUseKeepTheirPartitionsWhileUpstreamIsDown(t *testing.T
 	}
 }
 
-// freePorts finds the first of several consecutive free ports.
+// freePorts reserves four consecutive ports and returns the first.
 func freePorts(t testing.TB) string {
 	t.Helper()
-	for {
-		ln, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, port, _ := net.SplitHostPort(ln.Addr().String())
-		_ = ln.Close()
-		free := true
-		for i := range 4 {
-			ln, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", itoa(portOf(":"+port)+i)))
-			if err != nil {
-				free = false
-				break
-			}
-			_ = ln.Close()
-		}
-		if free {
-			return port
-		}
+	port, err := loopback.Reserve(4)
+	if err != nil {
+		t.Fatal(err)
 	}
+	return itoa(port)
 }
 
 // Earlier requests still get their responses.

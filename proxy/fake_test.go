@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/wire"
@@ -49,7 +50,7 @@ func (r request) reply(body []byte) []byte {
 func newBroker(t testing.TB, id int32, handle func(request) []byte) *fakeBroker {
 	t.Helper()
 	b := &fakeBroker{id: id, conns: map[net.Conn]struct{}{}}
-	b.listen(t, "127.0.0.1:0")
+	b.listen(t, loopback.Private())
 	b.handle.Store(&handle)
 	t.Cleanup(b.kill)
 	return b
@@ -84,7 +85,7 @@ func (b *fakeBroker) addr() string { return b.ln.Addr().String() }
 
 func (b *fakeBroker) broker() upstream.Broker {
 	a := b.ln.Addr().(*net.TCPAddr)
-	return upstream.Broker{ID: b.id, Host: "127.0.0.1", Port: int32(a.Port)}
+	return upstream.Broker{ID: b.id, Host: a.IP.String(), Port: int32(a.Port)}
 }
 
 // kill closes the listener and every connection.
@@ -203,7 +204,7 @@ func metadataOf(all ...*fakeBroker) func(request) []byte {
 		if m, ok := resp.(*kmsg.MetadataResponse); ok {
 			for _, b := range all {
 				x := kmsg.NewMetadataResponseBroker()
-				x.NodeID, x.Host, x.Port = b.id, "127.0.0.1", b.broker().Port
+				x.NodeID, x.Host, x.Port = b.id, b.broker().Host, b.broker().Port
 				m.Brokers = append(m.Brokers, x)
 			}
 		}

@@ -231,12 +231,12 @@ func TestShareResponsesAreRewritten(t *testing.T) {
 		switch resp := req.ResponseKind().(type) {
 		case *kmsg.ShareFetchResponse:
 			e := kmsg.NewShareFetchResponseNodeEndpoint()
-			e.NodeID, e.Host, e.Port = 2, "127.0.0.1", second.broker().Port
+			e.NodeID, e.Host, e.Port = 2, second.broker().Host, second.broker().Port
 			resp.NodeEndpoints = append(resp.NodeEndpoints, e)
 			return resp
 		case *kmsg.ShareAcknowledgeResponse:
 			e := kmsg.NewShareAcknowledgeResponseNodeEndpoint()
-			e.NodeID, e.Host, e.Port = 2, "127.0.0.1", second.broker().Port
+			e.NodeID, e.Host, e.Port = 2, second.broker().Host, second.broker().Port
 			resp.NodeEndpoints = append(resp.NodeEndpoints, e)
 			return resp
 		}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
@@ -350,11 +351,7 @@ func TestIdenticalCommandLinesFormOneCluster(t *testing.T) {
 	t.Parallel()
 	var seeds []string
 	for range 3 {
-		// an address on which no other test can take the port before it is rebound
-		l, err := net.Listen("tcp", "127.66.0.1:0")
-		if err != nil {
-			l, err = net.Listen("tcp", "127.0.0.1:0")
-		}
+		l, err := net.Listen("tcp", loopback.Private())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -32,7 +33,8 @@ func startLiveGroup(t *testing.T, options ...kgo.Opt) *liveGroup {
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	dir := t.TempDir()
-	process, s := run(t, dir, kafka.Addrs(), "--upstream-offsets", "off", "--max-drain", "10ms")
+	process, s := run(t, dir, kafka.Addrs(), "--upstream-offsets", "off", "--max-drain", "10ms",
+		"--listen", loopback.Private())
 	g := &liveGroup{t: t, upstream: kafka.Addrs()[0], sidecar: s.Addr()}
 	g.env = []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 	g.restartSidecar = func() {

@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"gopkg.in/yaml.v3"
 )
 
@@ -51,7 +52,7 @@ func TestGossipPortInUseForUDPNamesFlagAndFix(t *testing.T) {
 func occupyUDPOnly(t *testing.T) string {
 	t.Helper()
 	for range 10 {
-		tcp, err := net.Listen("tcp", "127.0.0.1:0")
+		tcp, err := net.Listen("tcp", loopback.Private())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 )
 
 // bench holds the broker and the sidecar that are compared.
@@ -164,7 +165,7 @@ func (b *bench) start() error {
 			return err
 		}
 		s := &lab.Sidecar{Upstream: b.kafka.Addrs(), Dir: dir}
-		if s.Port, err = lab.Ports(8); err != nil {
+		if s.Port, err = loopback.Reserve(8); err != nil {
 			return err
 		}
 		start := time.Now()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -26,7 +27,7 @@ type tlsFiles struct {
 
 // addTLSListener adds a TLS listener with a self-signed certificate to a broker's configuration.
 func addTLSListener(config *lab.KafkaConfig) (f tlsFiles, err error) {
-	if config.SecurePort, err = lab.Ports(1); err != nil {
+	if config.SecurePort, err = loopback.Reserve(1); err != nil {
 		return f, err
 	}
 	file := func(name string) string { return filepath.Join(config.Dir, name) }

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 )
 
 // Cluster is a set of sidecars that act as one coordinator.
@@ -66,7 +68,7 @@ func NewCluster(name, upstream string, n, expect int, args ...string) (*Cluster,
 
 // AssignPeerPorts picks new gossip and peer ports, which the sidecar uses from its next start.
 func (s *Sidecar) AssignPeerPorts() error {
-	port, err := Ports(2)
+	port, err := loopback.Reserve(2)
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -85,7 +86,7 @@ func StartKafka(c KafkaConfig) (*Kafka, error) {
 	} else if c.Heap == "" {
 		c.Heap = "512m"
 	}
-	base, err := Ports(2 * (c.Brokers + spareBrokers))
+	base, err := loopback.Reserve(2 * (c.Brokers + spareBrokers))
 	if err != nil {
 		return nil, err
 	}

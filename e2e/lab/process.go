@@ -9,13 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -249,59 +246,4 @@ func busy() float64 {
 	load := 0.0
 	_, _ = fmt.Sscan(string(text), &load) // 0 where there is no such file
 	return min(max(load/float64(2*runtime.NumCPU()), 1), 4)
-}
-
-// Ports reserves n consecutive free loopback ports and returns the first. They are below the kernel's ephemeral
-// range, where an outgoing connection could take them while a broker restarts.
-//
-// The caller may not listen at once or all the time, so each port is reserved for five minutes, across processes, by
-// the modification time of a file in a shared directory.
-func Ports(n int) (int, error) {
-	const first, last, keep = 21900, 32000, 5 * time.Minute
-	reservations := filepath.Join(os.TempDir(), "offset-sidecar-ports")
-	if err := os.MkdirAll(reservations, 0o700); err != nil {
-		return 0, err
-	}
-	lock, err := os.Open(reservations)
-	if err != nil {
-		return 0, err
-	}
-	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		return 0, err
-	}
-	file := func(port int) string { return filepath.Join(reservations, strconv.Itoa(port)) }
-	for range 1000 {
-		base := first + rand.IntN(last-first-n)
-		taken := false
-		for p := base; p < base+n; p++ {
-			info, err := os.Stat(file(p))
-			taken = taken || err == nil && time.Since(info.ModTime()) < keep
-		}
-		if taken || !portsFree(base, n) {
-			continue
-		}
-		for p := base; p < base+n; p++ {
-			if err := os.WriteFile(file(p), []byte{'\n'}, 0o600); err != nil { // write a byte to update the mtime
-				return 0, err
-			}
-		}
-		return base, nil
-	}
-	return 0, fmt.Errorf("no %d free ports between %d and %d", n, first, last)
-}
-
-func portsFree(base, n int) bool {
-	for p := base; p < base+n; p++ {
-		for _, host := range []string{"127.0.0.1", "[::1]"} {
-			l, err := net.Listen("tcp", fmt.Sprintf("%s:%d", host, p))
-			if errors.Is(err, syscall.EADDRINUSE) {
-				return false
-			}
-			if err == nil {
-				_ = l.Close()
-			}
-		}
-	}
-	return true
 }

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"sync"
 
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -92,7 +93,7 @@ func (r *Relay) portFor(target string) (int32, error) {
 	if port, ok := r.ports[target]; ok {
 		return port, nil
 	}
-	port, err := Ports(1)
+	port, err := loopback.Reserve(1)
 	if err != nil {
 		return 0, err
 	}

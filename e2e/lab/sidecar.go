@@ -15,6 +15,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 )
 
 // Sidecar is one sidecar process. After it has exited, Start restarts it with the same ports and data directory.
@@ -116,7 +118,7 @@ func (s *Sidecar) Start() error {
 		return err
 	}
 	if s.Port == 0 {
-		if s.Port, err = Ports(8); err != nil {
+		if s.Port, err = loopback.Reserve(8); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 )
 
 // Collector is an OpenTelemetry collector. Each output line that starts with "{" is an OTLP message in JSON.
@@ -23,7 +25,7 @@ func StartCollector() (*Collector, error) {
 	if err != nil {
 		return nil, err
 	}
-	port, err := Ports(1)
+	port, err := loopback.Reserve(1)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +64,7 @@ func StartPrometheus(dir, job string, targets []string) (*Prometheus, error) {
 	if err != nil {
 		return nil, err
 	}
-	port, err := Ports(1)
+	port, err := loopback.Reserve(1)
 	if err != nil {
 		return nil, err
 	}

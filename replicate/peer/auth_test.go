@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
@@ -466,7 +467,7 @@ func TestWithoutSecurityOnlyLoopbackPeersAreAccepted(t *testing.T) {
 func TestProbeOfClosedPortNeedsNoHandshake(t *testing.T) {
 	d := &peertest.Directory{}
 	p := openTestPeer(t, d, secured(Security{Token: "correct horse"}))
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := net.Listen("tcp", loopback.Private())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 )
 
 // testProcess runs a sidecar as 'offset-sidecar run' does.
@@ -25,9 +26,10 @@ type testProcess struct {
 // serve runs a sidecar on free ports until it is stopped or the test ends. join lists gossip addresses of its peers.
 func serve(t *testing.T, dir string, upstreams []string, join ...string) *testProcess {
 	t.Helper()
+	addr := loopback.Private() // a restart reopens the ports
 	config, err := settings.Load("run", []settings.Source{settings.MapSource(map[string]string{
 		"upstream": strings.Join(upstreams, ","), "data-dir": dir, "cluster": "one", "group-initial-rebalance-delay": "0s",
-		"listen": "127.0.0.1:0", "http": "127.0.0.1:0", "admin": "127.0.0.1:0", "gossip": "127.0.0.1:0", "peer": "127.0.0.1:0",
+		"listen": addr, "http": addr, "admin": addr, "gossip": addr, "peer": addr,
 	})})
 	if err != nil {
 		t.Fatal(err)
