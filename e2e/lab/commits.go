@@ -137,14 +137,18 @@ func connectionError(err error) error {
 const maxVerified = 10000
 
 // Verify checks that the offsets of each group that the load reached are at least the last acknowledged commit and at
-// most the last one sent. Above maxVerified groups, it checks a random sample.
+// most the last one sent. Above maxVerified groups, it checks a sample, the same one on every call.
 func (c *CommitLoad) Verify(result *LoadResult) error {
 	conn, err := Dial(c.Addr)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	reached := slices.DeleteFunc(rand.Perm(c.Groups), func(i int) bool { return result.LastSent[i] == 0 })
+	shuffled := rand.New(rand.NewPCG(1, 1)).Perm(c.Groups)
+	reached := slices.DeleteFunc(shuffled, func(i int) bool { return result.LastSent[i] == 0 })
+	if len(reached) == 0 {
+		return errors.New("the load sent no commit")
+	}
 	for _, i := range reached[:min(len(reached), maxVerified)] {
 		offsets, err := conn.Offsets(c.group(i))
 		if err != nil {
