@@ -51,7 +51,7 @@ var importRules = map[string]importRule{
 	"wire":        {allow: []string{kmsg, kerr}, deny: []string{"net"}, lowLevel: true},
 	"coordinator": {allow: []string{"coordinator/lag", "coordinator/report", "coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership", "coordinator/router", "replicate", "phrase", "tracing", kmsg, kerr, uuid}, deny: []string{"net"}},
 	"coordinator/coordinatortest": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership",
-		"coordinator/report", "replicate", "tracing", kmsg, kerr, uuid}}, // for tests only, so no rule allows importing it
+		"coordinator/report", "e2e/syncbuf", "replicate", "tracing", kmsg, kerr, uuid}}, // for tests only, so no rule allows importing it
 	"coordinator/api": {allow: []string{kmsg, kerr}, deny: []string{"net", "sync", "time"}, lowLevel: true},
 	"coordinator/group": {allow: []string{"coordinator/api", kmsg, kerr, "github.com/klauspost/compress/s2"}, lowLevel: true,
 		deny: []string{"net", "os", "log", "log/slog", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand", "context"}},

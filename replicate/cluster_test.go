@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
@@ -268,7 +269,7 @@ type fleet struct {
 	*testing.T
 	all     []*sidecar
 	observe func(*sidecar, Event)
-	log     lines // shared by all sidecars; printed if the test fails
+	log     syncbuf.Buffer // shared by all sidecars; printed if the test fails
 }
 
 func newFleet(t *testing.T, n int, change func(i int, c *Config)) *fleet {
@@ -276,7 +277,7 @@ func newFleet(t *testing.T, n int, change func(i int, c *Config)) *fleet {
 	f := &fleet{T: t}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(f.log.buf.String())
+			t.Log(f.log.String())
 		}
 	})
 	for range n {

@@ -11,21 +11,18 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 )
 
 // newWarningFleet returns three voters, and their warnings and errors.
 func newWarningFleet(t *testing.T) (*fleet, func() string) {
-	var warnings lines
+	var warnings syncbuf.Buffer
 	f := newFleet(t, 3, func(_ int, c *Config) {
 		c.Logger = slog.New(slog.NewTextHandler(&warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		c.RaftTimeout = 2 * time.Second // a busy machine must not cause an election
 	})
 	f.awaitRoles(3, 0, 0)
-	return f, func() string {
-		warnings.mu.Lock()
-		defer warnings.mu.Unlock()
-		return warnings.buf.String()
-	}
+	return f, warnings.String
 }
 
 func TestSidecarsThatLeaveCauseNoWarnings(t *testing.T) {
@@ -61,15 +58,13 @@ func TestARestartedVoterWarnsOnlyIfItsPeersStayAway(t *testing.T) {
 	for _, s := range f.all {
 		f.stopped(s, false)
 	}
-	var log lines
+	var log syncbuf.Buffer
 	f.add(f.all[0].config.Dir, func(_ int, c *Config) {
 		c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	})
 	for _, level := range []string{"DEBUG", "ERROR"} {
 		f.await("a failed vote request at level "+level, func() bool {
-			log.mu.Lock()
-			defer log.mu.Unlock()
-			return strings.Contains(log.buf.String(), level+` msg="raft: failed to make requestVote`)
+			return strings.Contains(log.String(), level+` msg="raft: failed to make requestVote`)
 		})
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"os"
@@ -21,28 +22,11 @@ import (
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
-// lines collects a sidecar's log output.
-type lines struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (l *lines) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.buf.Write(b)
-}
-
-func (l *lines) count(text string) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Count(l.buf.String(), text)
-}
-
-func (l *lines) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
+func logTo(w io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(w, nil)) }
 
 func TestRecoverAcceptsSurvivorThatHadLeft(t *testing.T) {
 	t.Parallel()
@@ -71,8 +55,8 @@ func TestRecoverAcceptsSurvivorThatHadLeft(t *testing.T) {
 // Old members of a recovered cluster are rejected and log a hint. Sidecars without a replica join it immediately.
 func TestRecoveredClusterRejectsOldMembers(t *testing.T) {
 	t.Parallel()
-	var logs [6]lines
-	f := newFleet(t, 6, func(i int, c *Config) { c.Logger = logs[i].logger() })
+	var logs [6]syncbuf.Buffer
+	f := newFleet(t, 6, func(i int, c *Config) { c.Logger = logTo(&logs[i]) })
 	f.awaitRoles(3, 2, 1)
 	f.put("key", "value")
 	var survivor, forwarder *sidecar
@@ -107,9 +91,9 @@ func TestRecoveredClusterRejectsOldMembers(t *testing.T) {
 	f.put("another", "value")
 	f.await("forwarder to know who is active", func() bool { _, node, _ := forwarder.n.Active(); return node == s.n.ID() })
 	f.await("forwarder to be added", func() bool { return forwarder.n.Status().Role != RoleForwarder })
-	var log lines
-	again := f.add(old.dir, func(_ int, c *Config) { c.Logger = log.logger() })
-	f.await("hint in the log", func() bool { return log.count(old.dir) > 0 })
+	var log syncbuf.Buffer
+	again := f.add(old.dir, func(_ int, c *Config) { c.Logger = logTo(&log) })
+	f.await("hint in the log", func() bool { return strings.Count(log.String(), old.dir) > 0 })
 	if _, node, _ := again.n.Active(); node != "" {
 		t.Fatalf("the old member believes that %s is active", node)
 	}
@@ -317,13 +301,13 @@ func TestStandbyReplacesLeavingSoleVoter(t *testing.T) {
 func TestClusterMemberStartedStandaloneLogsError(t *testing.T) {
 	t.Parallel()
 	dir, _ := survivorDir(t)
-	var log lines
+	var log syncbuf.Buffer
 	c := testConfig(dir)
-	c.Logger = log.logger()
+	c.Logger = logTo(&log)
 	h := openHarness(t, c)
 	defer h.close()
-	if log.count("was started standalone") != 1 || log.count("voters=3") != 1 {
-		t.Fatal(log.buf.String())
+	if strings.Count(log.String(), "was started standalone") != 1 || strings.Count(log.String(), "voters=3") != 1 {
+		t.Fatal(log.String())
 	}
 }
 

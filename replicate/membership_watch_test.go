@@ -8,10 +8,12 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
@@ -26,11 +28,11 @@ func TestReaddedNodeIgnoresItsOldRemoval(t *testing.T) {
 	for i := range 200 { // more than raft sends at once
 		f.put(fmt.Sprint("key", i), "value")
 	}
-	var log lines
-	again := f.add(back.dir, func(_ int, c *Config) { c.Logger = log.logger() })
+	var log syncbuf.Buffer
+	again := f.add(back.dir, func(_ int, c *Config) { c.Logger = logTo(&log) })
 	f.await("three voters again", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.await("copy", func() bool { return again.value("key199") == "value" })
-	if n := log.count("continuing as a forwarder"); n > 0 {
+	if n := strings.Count(log.String(), "continuing as a forwarder"); n > 0 {
 		t.Fatalf("removed %d times while it was being added", n)
 	}
 }

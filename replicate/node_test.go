@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 )
 
 // harness drives a Node as the coordinator's loop does: one goroutine receives events and proposes entries.
@@ -379,10 +380,10 @@ func TestCloseReturnsWhenDiskHangs(t *testing.T) {
 // The error names the step that actually hangs. Here the disk is fine.
 func TestCloseErrorNamesStuckStep(t *testing.T) {
 	t.Parallel()
-	log := new(lines)
+	var log syncbuf.Buffer
 	f := newFleet(t, 1, func(_ int, c *Config) {
 		c.Cluster.hooks.closeTimeout = 300 * time.Millisecond
-		c.Logger = log.logger()
+		c.Logger = logTo(&log)
 	})
 	n := f.active().n
 	over := make(chan struct{})
@@ -391,8 +392,8 @@ func TestCloseErrorNamesStuckStep(t *testing.T) {
 	if err := n.Close(); !errors.Is(err, ErrCloseHangs) || !strings.Contains(err.Error(), step) {
 		t.Errorf("closed with %v", err)
 	}
-	if log.count(step) != 1 {
-		t.Errorf("logged:\n%s", log.buf.String())
+	if strings.Count(log.String(), step) != 1 {
+		t.Errorf("logged:\n%s", log.String())
 	}
 	close(over)
 	f.await("directory that is free again", func() bool {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -20,13 +21,13 @@ type testPeer struct {
 	config  peer.Config
 	id      peer.Identity
 	metrics *tracing.Metrics
-	log     *peertest.Log
+	log     *syncbuf.Buffer
 }
 
 // openTestPeer opens a peer port in the cluster "orders" and adds it to d.
 func openTestPeer(t *testing.T, d *peertest.Directory, change func(*peer.Config, *peer.Identity)) *testPeer {
 	t.Helper()
-	p := &testPeer{t: t, metrics: new(tracing.Metrics), log: new(peertest.Log)}
+	p := &testPeer{t: t, metrics: new(tracing.Metrics), log: new(syncbuf.Buffer)}
 	p.id = peer.Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
 	p.config = peer.Config{
 		Bind: "127.0.0.1:0", Resolve: d.Resolve, Identity: func() peer.Identity { return p.id },

@@ -49,7 +49,7 @@ func TestSASLMechanismsOverTLS(t *testing.T) {
 				Seeds:    []string{seed},
 				Security: security,
 				Dialer:   w.network.DialContext,
-				Logger:   slog.New(slog.NewTextHandler(w, nil)),
+				Logger:   slog.New(slog.NewTextHandler(&w.log, nil)),
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -76,8 +76,8 @@ func TestSASLMechanismsOverTLS(t *testing.T) {
 					t.Error("an invalid file replaced the previous settings")
 				}
 			}
-			if n := strings.Count(w.logged(), "cannot reload --upstream-config"); n != 1 {
-				t.Errorf("the failed reload was logged %d times, want 1:\n%s", n, w.logged())
+			if n := strings.Count(w.log.String(), "cannot reload --upstream-config"); n != 1 {
+				t.Errorf("the failed reload was logged %d times, want 1:\n%s", n, w.log.String())
 			}
 		})
 	}

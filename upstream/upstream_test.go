@@ -1,7 +1,6 @@
 package upstream_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -32,22 +32,10 @@ type fixture struct {
 	client  *upstream.Client
 	ended   chan struct{}
 	stop    context.CancelFunc
+	log     syncbuf.Buffer
 
 	mu               sync.Mutex
-	log              bytes.Buffer
 	metadataRequests []*kmsg.MetadataRequest
-}
-
-func (w *fixture) Write(p []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.log.Write(p)
-}
-
-func (w *fixture) logged() string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.log.String()
 }
 
 // takeRequests returns the Metadata requests received since its last call.
@@ -69,7 +57,7 @@ func runFixture(t *testing.T, dial func(context.Context, string, string) (net.Co
 		}
 		client, err := upstream.New(upstream.Config{
 			Seeds: seeds, ClientID: "test", Dialer: dial,
-			Logger: slog.New(slog.NewTextHandler(w, nil)),
+			Logger: slog.New(slog.NewTextHandler(&w.log, nil)),
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -164,8 +152,8 @@ func TestBrokerRefreshRequestsNoTopics(t *testing.T) {
 				t.Errorf("topics were requested: %+v", ask)
 			}
 		}
-		if w.logged() != "" {
-			t.Error(w.logged())
+		if w.log.String() != "" {
+			t.Error(w.log.String())
 		}
 	})
 }
@@ -204,8 +192,8 @@ func TestRunWaitsForUpstreamThatIsDownAtStartup(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.run()
 		time.Sleep(time.Minute)
-		if n := strings.Count(w.logged(), "\n"); n != 1 || !strings.Contains(w.logged(), seed) {
-			t.Errorf("%d lines:\n%s", n, w.logged())
+		if n := strings.Count(w.log.String(), "\n"); n != 1 || !strings.Contains(w.log.String(), seed) {
+			t.Errorf("%d lines:\n%s", n, w.log.String())
 		}
 		if got := w.client.Brokers(); len(got.Brokers) != 0 || got.ControllerID != -1 {
 			t.Errorf("%+v", got)
@@ -219,8 +207,8 @@ func TestRunWaitsForUpstreamThatIsDownAtStartup(t *testing.T) {
 			t.Errorf("%v", got)
 		}
 		time.Sleep(time.Minute)
-		if n := strings.Count(w.logged(), "\n"); n != 2 || !strings.Contains(w.logged(), "reachable again") {
-			t.Errorf("%d lines:\n%s", n, w.logged())
+		if n := strings.Count(w.log.String(), "\n"); n != 2 || !strings.Contains(w.log.String(), "reachable again") {
+			t.Errorf("%d lines:\n%s", n, w.log.String())
 		}
 	})
 }
@@ -241,8 +229,8 @@ func TestBrokersStayCachedDuringOutage(t *testing.T) {
 		if _, n, known := w.client.Topic("orders"); !known || n != 2 {
 			t.Error("the topic was forgotten")
 		}
-		if n := strings.Count(w.logged(), "\n"); n < 1 || n > 3 {
-			t.Errorf("%d lines in 10 minutes:\n%s", n, w.logged())
+		if n := strings.Count(w.log.String(), "\n"); n < 1 || n > 3 {
+			t.Errorf("%d lines in 10 minutes:\n%s", n, w.log.String())
 		}
 	})
 }
@@ -265,7 +253,7 @@ func TestOtherSeedsAreTriedIfFirstHangs(t *testing.T) {
 		w.run()
 		time.Sleep(4 * time.Second)
 		if got := ids(w.client.Brokers()); !slices.Equal(got, []int32{0}) {
-			t.Errorf("%v; log: %s", got, w.logged())
+			t.Errorf("%v; log: %s", got, w.log.String())
 		}
 	})
 }
@@ -289,8 +277,8 @@ func TestNonKafkaUpstreamIsLoggedOnce(t *testing.T) {
 			runFixture(t, dial, []string{seed}, func(w *fixture) {
 				w.run()
 				time.Sleep(time.Minute)
-				if n := strings.Count(w.logged(), "\n"); n != 1 || !strings.Contains(w.logged(), seed) {
-					t.Errorf("%d lines:\n%s", n, w.logged())
+				if n := strings.Count(w.log.String(), "\n"); n != 1 || !strings.Contains(w.log.String(), seed) {
+					t.Errorf("%d lines:\n%s", n, w.log.String())
 				}
 			})
 		})

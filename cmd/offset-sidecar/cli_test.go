@@ -17,11 +17,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 )
 
 // invocation is one in-process run of the program.
 type invocation struct {
-	stdout, stderr cmdtest.Output
+	stdout, stderr syncbuf.Buffer
 	signals        chan os.Signal
 	ready          chan *daemon.Sidecar
 	code           chan int

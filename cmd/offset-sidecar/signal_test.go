@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 )
 
 // TestMain lets the test binary act as the program, for tests that need real signals.
@@ -24,7 +25,7 @@ func TestMain(m *testing.M) {
 
 // terminateProcess starts the program as a process, sends it SIGTERM once waitUntilBusy has returned, and returns how
 // it ended.
-func terminateProcess(t *testing.T, waitUntilBusy func(stdin *os.File, stderr *cmdtest.Output), args ...string) string {
+func terminateProcess(t *testing.T, waitUntilBusy func(stdin *os.File, stderr *syncbuf.Buffer), args ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -38,7 +39,7 @@ func terminateProcess(t *testing.T, waitUntilBusy func(stdin *os.File, stderr *c
 		t.Fatal(err)
 	}
 	defer w.Close()
-	var stderr cmdtest.Output
+	var stderr syncbuf.Buffer
 	cmd.Stdin, cmd.Stderr = r, &stderr
 	err = cmd.Start()
 	r.Close()
@@ -56,7 +57,7 @@ func TestSignalStopsACommandThatReadsStdin(t *testing.T) {
 		t.Run(command, func(t *testing.T) {
 			t.Parallel()
 			// The write exceeds the pipe's buffer, so it returns only once the command is reading.
-			fill := func(stdin *os.File, _ *cmdtest.Output) { _, _ = stdin.Write(make([]byte, 2<<20)) }
+			fill := func(stdin *os.File, _ *syncbuf.Buffer) { _, _ = stdin.Write(make([]byte, 2<<20)) }
 			if got := terminateProcess(t, fill, strings.Fields(command)...); got != "signal: terminated" {
 				t.Error(got)
 			}
@@ -73,13 +74,13 @@ func TestSignalStopsACommandThatWaitsForASidecar(t *testing.T) {
 	} {
 		t.Run(command, func(t *testing.T) {
 			t.Parallel()
-			var requests cmdtest.Output
+			var requests syncbuf.Buffer
 			server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 				_, _ = requests.Write([]byte(r.Method))
 				<-r.Context().Done()
 			}))
 			defer server.Close()
-			requested := func(*os.File, *cmdtest.Output) {
+			requested := func(*os.File, *syncbuf.Buffer) {
 				cmdtest.Eventually(t, "a request", func() bool { return requests.String() != "" })
 			}
 			args := append(strings.Fields(command), "--admin", server.Listener.Addr().String())
@@ -91,7 +92,7 @@ func TestSignalStopsACommandThatWaitsForASidecar(t *testing.T) {
 }
 
 func TestSignalStopsASidecarProcessCleanly(t *testing.T) {
-	ready := func(_ *os.File, log *cmdtest.Output) {
+	ready := func(_ *os.File, log *syncbuf.Buffer) {
 		cmdtest.Eventually(t, "ready", func() bool { return strings.Contains(log.String(), `"msg":"ready"`) })
 	}
 	for _, args := range [][]string{standaloneArgs(t), ephemeral("dev")} {

@@ -1,7 +1,6 @@
 package coordinatortest
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"log/slog"
@@ -15,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -47,7 +47,7 @@ type Sidecar struct {
 	Upstream  *Upstream
 	Metrics   *tracing.Metrics
 	Logger    *slog.Logger
-	LogOutput logBuffer // the output of Logger
+	LogOutput syncbuf.Buffer // the output of Logger
 
 	Mirror      *mirror.Mirror
 	StopMirror  context.CancelFunc
@@ -242,22 +242,4 @@ func (s *Sidecar) ReplayLog(f func(*group.State)) {
 		state.Apply(group.Record(r))
 	}
 	f(state)
-}
-
-// logBuffer holds log output that a test may read while the sidecar runs.
-type logBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (b *logBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *logBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
 }

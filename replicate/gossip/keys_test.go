@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 )
 
 // This rotates keys without restarts. At one point the key file is temporarily missing.
@@ -17,7 +17,7 @@ func TestGossipKeysRotateWithoutRestart(t *testing.T) {
 	old, next := []byte("0123456789abcdef"), []byte("fedcba9876543210")
 	var file atomic.Pointer[[][]byte] // nil while the file is missing
 	file.Store(&[][]byte{old})
-	var log peertest.Log
+	var log syncbuf.Buffer
 	logged := func(text string) int { return strings.Count(log.String(), text) }
 	secured := func(keys [][]byte, join ...string) Config {
 		c := testConfig(join...)

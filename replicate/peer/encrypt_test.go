@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
@@ -28,7 +29,7 @@ func withoutTLS(p *testPeer) *testPeer {
 // relay stands between a dialer and a listener, and records the bytes that it copies.
 type relay struct {
 	dialer, listener net.Conn
-	seen             peertest.Log
+	seen             syncbuf.Buffer
 }
 
 // startRelay routes the next dial of to through a relay. It calls start, if set, and then copies bytes both ways.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
@@ -25,7 +26,7 @@ type testPeer struct {
 	t        *testing.T
 	id       Identity
 	metrics  *tracing.Metrics
-	log      *peertest.Log
+	log      *syncbuf.Buffer
 	accepted chan acceptedConn
 }
 
@@ -39,7 +40,7 @@ var clusterA, clusterB = uuid.MustParse("aaaaaaaa-0000-4000-8000-000000000000"),
 // openTestPeer opens a peer port in the cluster "orders" that accepts forwarding connections.
 func openTestPeer(t *testing.T, d *peertest.Directory, change func(*Config, *Identity)) *testPeer {
 	t.Helper()
-	p := &testPeer{t: t, metrics: new(tracing.Metrics), log: new(peertest.Log), accepted: make(chan acceptedConn, 16)}
+	p := &testPeer{t: t, metrics: new(tracing.Metrics), log: new(syncbuf.Buffer), accepted: make(chan acceptedConn, 16)}
 	p.id = Identity{Cluster: "orders", ClusterID: clusterA, Node: uuid.NewString()}
 	c := Config{Bind: "127.0.0.1:0", Resolve: d.Resolve, Metrics: p.metrics, Logger: slog.New(slog.NewTextHandler(p.log, nil))}
 	c.Handlers = map[Kind]Handler{

@@ -1,7 +1,6 @@
 package cmdtest
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"io"
@@ -10,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"sync"
 	"testing"
 	"time"
 
@@ -119,24 +117,6 @@ func CommitAndFetch(t *testing.T, addr, group, topic string, offset int64) {
 	if p := fetched.Groups[0].Topics[0].Partitions[0]; p.ErrorCode != 0 || p.Offset != offset {
 		t.Errorf("fetched %+v, want offset %d", p, offset)
 	}
-}
-
-// Output is a buffer that is safe for concurrent use.
-type Output struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (s *Output) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.Write(p)
-}
-
-func (s *Output) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.String()
 }
 
 // GetJSON decodes the response to a GET request into into, and returns the status code.

@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -28,7 +29,7 @@ func startKafka(t *testing.T) *devkafka.Kafka {
 type testPod struct {
 	*Sidecar
 	t    *testing.T
-	log  cmdtest.Output
+	log  syncbuf.Buffer
 	stop func()
 }
 

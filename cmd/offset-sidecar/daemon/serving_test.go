@@ -9,14 +9,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
+	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 )
 
 // testProcess runs a sidecar as 'offset-sidecar run' does.
 type testProcess struct {
-	log     cmdtest.Output
+	log     syncbuf.Buffer
 	ready   chan *Sidecar // receives the sidecar whenever it becomes ready, including after a restart
 	signals chan os.Signal
 	exited  chan error

@@ -1,7 +1,6 @@
 package peertest
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"net"
@@ -31,24 +30,6 @@ func (d *Directory) Resolve(node string) (string, bool) {
 	defer d.mu.Unlock()
 	addr, known := d.addr[node]
 	return addr, known
-}
-
-// Log is a buffer that is safe for concurrent use.
-type Log struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *Log) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(b)
-}
-
-func (l *Log) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
 }
 
 // Network is an in-memory network for synctest bubbles.
