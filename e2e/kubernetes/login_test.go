@@ -75,6 +75,9 @@ func TestChartGivesTheSidecarItsLogin(t *testing.T) {
 		{`extraArgs=["--client-acls=off", "--listen-cert=/tls/crt", "--listen-key=/tls/key"]`, "SSL"},
 		{`extraArgs=["--client-acls=upstream", "--listen-cert=/tls/crt", "--listen-key=/tls/key"]`, "SASL_SSL"},
 		{`extraEnv=[{"name": "OFFSET_SIDECAR_CLIENT_ACLS", "value": "upstream"}]`, "SASL_PLAINTEXT"},
+		{`extraEnv=[{"name": "OFFSET_SIDECAR_LISTEN_CERT", "value": ""}]`, "PLAINTEXT"},
+		{`extraEnv=[{"name": "OFFSET_SIDECAR_LISTEN_CERT", "valueFrom": {"secretKeyRef": {"name": "s", "key": "k"}}}]`, "SSL"},
+		{`extraArgs=["--client-acls=upstream", "--client-acls=off", "--listen-cert="]`, "PLAINTEXT"},
 	} {
 		a.installChart(append(flags, "--set-json", c.setting)...)
 		check(t, lab.Eventually(time.Minute, func() error {

@@ -26,8 +26,9 @@ joinTokenSecret: ""
 rewire:
   enabled: true
   # The upstream addresses are replaced in environment variables, commands and arguments, under any DNS name of their
-  # Service. With upstreamSecret, a security.protocol with SSL or SASL also becomes what the sidecar expects:
-  # PLAINTEXT, unless extraArgs has --client-acls=upstream or --listen-cert. In all other cases, set it yourself.
+  # Service. With upstreamSecret, the sidecar logs in for the application, so a security.protocol there that uses SSL
+  # or SASL is replaced too. The new protocol uses SSL if extraArgs or extraEnv sets --listen-cert, and SASL if they set
+  # --client-acls to the literal value upstream. With neither, it is PLAINTEXT.
   # More broker addresses to replace:
   addresses: []
   # These variables are replaced whatever their value or source, and added to containers that have envFrom.

@@ -178,15 +178,32 @@ volumeMounts:
 {{- end }}
 
 {{/*
+The value that extraArgs or extraEnv gives a setting, or "unknown" if it comes from valueFrom. It takes the chart's
+context and the setting's name. As in the sidecar, flags override variables, and the last one wins.
+*/}}
+{{- define "sidecar.setting" -}}
+{{- $values := (index . 0).Values }}{{ $flag := print "--" (index . 1) }}{{ $found := "" }}{{ $previous := "" }}
+{{- $variable := index . 1 | replace "-" "_" | upper | print "OFFSET_SIDECAR_" }}
+{{- range $values.extraEnv }}
+  {{- if eq .name $variable }}{{ $found = hasKey . "valueFrom" | ternary "unknown" (default "" .value) }}{{ end }}
+{{- end }}
+{{- range toStrings $values.extraArgs }}
+  {{- if eq $previous $flag }}{{ $found = . }}{{ end }}
+  {{- if hasPrefix (print $flag "=") . }}{{ $found = trimPrefix (print $flag "=") . }}{{ end }}
+  {{- $previous = . }}
+{{- end }}
+{{- $found }}
+{{- end }}
+
+{{/*
 A CEL expression for the new value of a variable or argument. It takes the chart's context, and expressions for the name
 (or the preceding flag) and the value. It replaces a whole list of addresses if one of them is a broker's.
 */}}
 {{- define "sidecar.rewire" -}}
 {{- $chart := index . 0 }}{{ $name := index . 1 }}{{ $value := printf "string(%s)" (index . 2) }}
 {{- $address := `(\[[0-9a-fA-F:]+\]|\w[\w.-]*):[0-9]+` }}
-{{- $extra := print $chart.Values.extraArgs $chart.Values.extraEnv }}
-{{- $login := regexMatch `(?i)client.acls\W+(value\W+)?upstream` $extra | ternary "SASL_" "" }}
-{{- $protocol := regexMatch "(?i)listen.cert" $extra | ternary "SSL" "PLAINTEXT" | print $login }}
+{{- $login := include "sidecar.setting" (list $chart "client-acls") | eq "upstream" | ternary "SASL_" "" }}
+{{- $protocol := include "sidecar.setting" (list $chart "listen-cert") | empty | ternary "PLAINTEXT" "SSL" | print $login }}
 {{- if $chart.Values.upstreamSecret -}}
 (string({{ $name }}) + "=" + {{ $value }}).matches(r'(?i:security[-_.]?protocol)=(SASL_PLAINTEXT|(SASL_)?SSL)$') ? {{ $value -}}
   .replace("SASL_PLAINTEXT", "SSL").replace("SASL_SSL", "SSL").replace("SSL", "{{ $protocol }}") : {{ end -}}
