@@ -42,9 +42,11 @@ type relayPool struct {
 
 // cachedCoordinator is the address of a group's coordinator, with its expiry time.
 type cachedCoordinator struct {
-	addr       string
-	until      time.Time
-	generation int32 // of the last successful SyncGroup; a broker responds to further ones from memory
+	addr  string
+	until time.Time
+	// generation is that of the group's last successful SyncGroup. Only the first SyncGroup of a generation writes to
+	// the broker's log, so only that one proves that the broker is still the coordinator.
+	generation int32
 }
 
 // relayConn is a connection to a broker that carries one request at a time.

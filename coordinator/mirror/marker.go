@@ -42,7 +42,8 @@ type Marker struct {
 	deniedGroup string // the scoped group, if Group is used because the ACLs for it are missing
 }
 
-// LeaseSession returns how long the lease can outlive its holder.
+// LeaseSession returns how long the lease can outlive its holder: the session timeout that the holder announced,
+// but at least the default, which also applies if it announced none or an invalid one.
 func (m Marker) LeaseSession() time.Duration {
 	session, _ := time.ParseDuration(m.Holder.SessionTimeout)
 	return max(session, leaseSession)

@@ -59,9 +59,10 @@ func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
 	m.mu.Lock()
 	rival := m.rival
 	m.mu.Unlock()
-	if self := m.Config.Self; rival || strings.HasPrefix(id, m.OwnGroup()) {
+	isLease := strings.HasPrefix(id, m.OwnGroup())
+	if self := m.Config.Self; rival || isLease {
 		self.ClusterID = m.Config.ClusterID()
-		if strings.HasPrefix(id, m.OwnGroup()) && session != leaseSession { // Kafka does not show session timeouts
+		if isLease && session != leaseSession { // Kafka does not show session timeouts
 			self.SessionTimeout = session.String()
 		}
 		ctx = api.WithClientID(ctx, self.ClientID())

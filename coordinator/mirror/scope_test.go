@@ -55,7 +55,7 @@ func placeUnscoped(w *sidecar, id string, session time.Duration, withID bool) {
 	w.ExpectEqual(errorName(w.Upstream.MustRequest(w.T, sync).(*kmsg.SyncGroupResponse).ErrorCode), "NONE")
 }
 
-// A cluster without a scope has claimed a group. Its claim is taken over if it was killed, as before an upgrade, and
+// A cluster without a scope has claimed a group. Its claim is replaced if it was killed, as before an upgrade, and
 // respected if it is running, as in another namespace.
 func TestClaimOfUnscopedCluster(t *testing.T) {
 	scoped := func(c *mirror.Config) { c.Scope = func() string { return "default" } }

@@ -199,7 +199,8 @@ func TestExactlyOneSurvivorRecovers(t *testing.T) {
 	}
 }
 
-// A lease that outlives its holder by 30 s shows living peers only if its session timeout is shorter than that.
+// The lease stays visible for 32 s after the quorum is lost. With a session timeout of 30 s, a dead holder explains
+// that, so the survivor recovers. With the default of 6 s, peers must have been alive, so it waits for them.
 func TestLongLeaseDoesNotMakeASurvivorLookStale(t *testing.T) {
 	for session, want := range map[string]int{"30s": 1, "": 0} {
 		survivors := []*survivor{{id: "a", cluster: lostCluster, logLength: 3}}
