@@ -51,8 +51,8 @@ var Binary = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	bin := filepath.Join(dir, "offset-sidecar")
-	cmd := exec.Command("go", "build", "-o", bin, "./cmd/offset-sidecar")
-	cmd.Dir = paths.Root
+	cmd := exec.Command("go", "build", "-trimpath", "-o", bin, "./cmd/offset-sidecar")
+	cmd.Dir, cmd.Env = paths.Root, append(os.Environ(), "CGO_ENABLED=0") // as in a release
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building the sidecar: %w\n%s", err, out)
 	}

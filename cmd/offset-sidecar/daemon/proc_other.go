@@ -6,3 +6,7 @@ func releaseExecutablePages() {}
 
 // openFileLimit assumes that there is no limit on this platform.
 func openFileLimit() int { return 1 << 30 }
+
+func raiseTimerSlack() {}
+
+func withKernelTimerSlack(start func() error) error { return start() }
