@@ -18,11 +18,11 @@ const maxEntryRequests = 1024
 // Clients whose commits an entry has just acknowledged tend to send the next one either immediately or much later.
 // Without a short wait for them, the clients split into two alternating batches with an entry each, and an entry costs
 // as much as ten commits. So once lingerMinRequests requests are involved, the next entry stays open until that many
-// have arrived, for at most half the previous entry's replication time and at most maxLinger. Smaller batches gain
-// nothing. With 64 connections this measured 20% more commits per second and 20% less CPU per commit.
+// have arrived, for at most twice the previous entry's replication time and at most maxLinger. Smaller batches gain
+// nothing. A shorter wait ends before 64 clients on two cores have all returned, and costs a fifth of the commit rate.
 const (
 	lingerMinRequests = 8
-	maxLinger         = time.Millisecond
+	maxLinger         = 4 * time.Millisecond
 )
 
 // activation is the state of one raft term in which this sidecar's coordinator serves requests.
@@ -175,7 +175,7 @@ func (a *activation) startLinger(e *entry, now time.Time) {
 	if a.lingerTarget = e.requests + waiting; a.lingerTarget < lingerMinRequests {
 		a.lingerTarget = 0
 	}
-	a.lingerUntil = now.Add(min(now.Sub(e.takenAt)/2, maxLinger))
+	a.lingerUntil = now.Add(min(2*now.Sub(e.takenAt), maxLinger))
 }
 
 // lingering reports whether the only entry, not yet taken, is still being kept open. Once false, it stays false.

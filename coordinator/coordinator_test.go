@@ -150,7 +150,11 @@ func TestEntryLingersForManyClients(t *testing.T) {
 
 		send(1)
 		half = round() // no client commits again
-		time.Sleep(time.Millisecond/2 + time.Microsecond)
+		time.Sleep(2*time.Millisecond - time.Microsecond)
+		if _, ok := h.Take(); ok {
+			t.Fatal("the entry was offered before twice the replication time had passed")
+		}
+		time.Sleep(2 * time.Microsecond)
 		if e := h.MustTake(); len(e.Records) > half {
 			t.Errorf("the entry has %d records, want those of one half", len(e.Records))
 		}
