@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -202,5 +203,29 @@ func TestWaitForSlotContinuesInUrgentQueue(t *testing.T) {
 	m.acquireSlot(e)
 	if since, silent := m.silentSince(e); !silent || !since.Equal(queuedAt) || e.slot.queuedIn != &m.urgent {
 		t.Errorf("silent is %v since %v, want true since %v in the urgent queue", silent, since, queuedAt)
+	}
+}
+
+// After a long sleep, local offsets may expire before the Machine has noticed that its claim has lapsed.
+func TestExpiryAfterSleepKeepsUpstreamOffsets(t *testing.T) {
+	s := newScript(t, MirrorOffsets)
+	s.send("c1 commit orders/0:10", true)
+	s.advance(6 * time.Second)
+	if !s.machine.hasFreshClaim(scriptGroup) {
+		t.Fatal("the group is not claimed")
+	}
+	s.now = s.now.Add(200 * time.Hour)
+	s.upstream.command([]string{"commit", "orders/0:50"})
+	s.apply(s.state.Tick(s.now))
+	if s.state.Info(scriptGroup).Exists {
+		t.Fatal("the group has not expired")
+	}
+	if s.machine.importOf(scriptGroup).state == deleting {
+		t.Error("the group is marked for deletion upstream")
+	}
+	s.advance(time.Minute)
+	s.printState()
+	if got := s.lines[len(s.lines)-2].text; !strings.HasSuffix(got, "offsets [orders/0:50]") {
+		t.Errorf("want the direct consumer's offset, got %s", got)
 	}
 }
