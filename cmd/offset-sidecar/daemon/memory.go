@@ -29,12 +29,12 @@ const (
 	gcCostlyCores          = 0.02
 )
 
-// tuneGC trades collector time for a smaller resident set, unless GOGC or GOMEMLIMIT is set. This is cheap because the
+// TuneGC trades collector time for a smaller resident set, unless GOGC or GOMEMLIMIT is set. This is cheap because the
 // live heap is a few MB and bulk data is spliced or pooled.
 //
 // Call it only after the sidecar is open. Badger's first 10 MB memtable is not resident until it is written, unless it
 // reuses memory from an earlier collection, which Go must zero.
-func tuneGC() {
+func TuneGC() {
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetGCPercent(gcPercentBusy)
 		go tuneGCLoop()

@@ -24,17 +24,12 @@ type Process struct {
 	Command     *Command       // the child process; may be nil
 }
 
-// TuneRuntime adjusts the whole process for running a sidecar. Use it as Process.OnOpen.
-func TuneRuntime() {
-	tuneGC()
-	raiseTimerSlack()
-}
-
 // Serve runs a sidecar until the child command exits or a signal or shutdown request arrives, and then drains it. A
 // second signal exits immediately.
 func (p *Process) Serve(config *settings.Config, logger *slog.Logger) error {
 	tracing.LogTo(logger)
 	config.Memory = p.MemoryLimit
+	raiseTimerSlack()
 	s, err := p.openInterruptibly(config, logger, func() (*Sidecar, error) { return Open(config, logger) })
 	if err != nil {
 		return err
