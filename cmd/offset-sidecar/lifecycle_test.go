@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 )
 
 func TestWaitReturnsWhenTheSidecarIsReady(t *testing.T) {
@@ -35,7 +36,7 @@ func TestWaitReturnsWhenTheSidecarIsReady(t *testing.T) {
 
 // While a client is connected, the sidecar keeps serving it and shutdown waits.
 func TestShutdownReturnsWhenTheSidecarHasStopped(t *testing.T) {
-	i := start(t, nil, standaloneArgs(t)...)
+	i := start(t, nil, append(standaloneArgs(t), "--admin", loopback.Private())...)
 	s := i.sidecar(t)
 	conn, err := net.Dial("tcp", s.Addr())
 	if err != nil {

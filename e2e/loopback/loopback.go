@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// Private returns an address with port 0 on a random one of 16 million loopback hosts, so the port that the kernel
-// picks is not in demand. Systems other than Linux have only 127.0.0.1.
+// Private returns an address with port 0 on a random one of 16 million loopback hosts, so no other test is likely
+// to be given the same address. Systems other than Linux have only 127.0.0.1.
 func Private() string {
 	if runtime.GOOS != "linux" {
 		return "127.0.0.1:0"
@@ -27,13 +27,13 @@ func Private() string {
 }
 
 // Reserve reserves n consecutive free ports on 127.0.0.1 and returns the first. They are below the kernel's
-// ephemeral range, where an outgoing connection could take them while a broker restarts.
+// ephemeral range, so no outgoing connection or listener on port 0 can take them.
 //
 // The caller may not listen at once or all the time, so each port is reserved for five minutes, across processes, by
-// the modification time of a file in a shared directory.
+// the modification time of a file in a directory for this user.
 func Reserve(n int) (int, error) {
 	const first, last, keep = 21900, 32000, 5 * time.Minute
-	reservations := filepath.Join(os.TempDir(), "offset-sidecar-ports")
+	reservations := filepath.Join(os.TempDir(), fmt.Sprint("offset-sidecar-ports-", os.Getuid()))
 	if err := os.MkdirAll(reservations, 0o700); err != nil {
 		return 0, err
 	}

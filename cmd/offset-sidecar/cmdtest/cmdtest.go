@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -22,7 +23,7 @@ import (
 // Kafka starts an embedded broker that stops when the test ends.
 func Kafka(t *testing.T, dir string, limit int64) *devkafka.Kafka {
 	t.Helper()
-	k, err := devkafka.Start(dir, limit, slog.New(slog.DiscardHandler))
+	k, err := devkafka.Start(loopback.Private(), dir, limit, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

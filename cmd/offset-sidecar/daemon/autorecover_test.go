@@ -199,8 +199,8 @@ func TestExactlyOneSurvivorRecovers(t *testing.T) {
 	}
 }
 
-// The lease stays visible for 32 s after the quorum is lost. With a session timeout of 30 s, a dead holder explains
-// that, so the survivor recovers. With the default of 6 s, peers must have been alive, so it waits for them.
+// The lease is still held 32 s after the quorum is lost. A 30 s session may outlive a dead holder that long, so the
+// survivor recovers. The default session of 6 s must have been renewed by a live peer, so the survivor waits.
 func TestLongLeaseDoesNotMakeASurvivorLookStale(t *testing.T) {
 	for session, want := range map[string]int{"30s": 1, "": 0} {
 		survivors := []*survivor{{id: "a", cluster: lostCluster, logLength: 3}}

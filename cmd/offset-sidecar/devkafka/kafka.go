@@ -42,8 +42,8 @@ type Kafka struct {
 	closeOnce     sync.Once
 }
 
-// Start starts one broker on a free loopback port, which keeps its data in dir, or in memory if dir is empty.
-func Start(dir string, limit int64, logger *slog.Logger) (*Kafka, error) {
+// Start starts one broker on addr, which keeps its data in dir, or in memory if dir is empty.
+func Start(addr, dir string, limit int64, logger *slog.Logger) (*Kafka, error) {
 	k := &Kafka{logger: logger, dataLimit: limit, trimNeeded: make(chan struct{}, 1)}
 	options := []kfake.Opt{
 		kfake.NumBrokers(1),
@@ -52,7 +52,7 @@ func Start(dir string, limit int64, logger *slog.Logger) (*Kafka, error) {
 		kfake.DefaultNumPartitions(Partitions),
 		kfake.MaxVersions(kafkaVersions()),
 		kfake.BrokerConfigs(map[string]string{"log.segment.bytes": fmt.Sprint(segmentBytes)}),
-		kfake.ListenFn(k.listen),
+		kfake.ListenFn(func(_, _ string) (net.Listener, error) { return k.listen(addr) }),
 	}
 	if dir != "" {
 		options = append(options, kfake.DataDir(dir))
@@ -190,8 +190,8 @@ func (k *Kafka) measureUsage(ctx context.Context) (partitions []partitionUsage, 
 	return partitions, total, nil
 }
 
-func (k *Kafka) listen(network, addr string) (net.Listener, error) {
-	l, err := net.Listen(network, addr)
+func (k *Kafka) listen(addr string) (net.Listener, error) {
+	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, err
 	}

@@ -1,2 +1,2 @@
-// Package peertest has test doubles for code that uses the peer port: a network, an address directory and a log.
+// Package peertest has test doubles for code that uses the peer port: a network and an address directory.
 package peertest
