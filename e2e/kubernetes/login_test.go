@@ -78,6 +78,7 @@ func TestChartGivesTheSidecarItsLogin(t *testing.T) {
 		{`extraEnv=[{"name": "OFFSET_SIDECAR_LISTEN_CERT", "value": ""}]`, "PLAINTEXT"},
 		{`extraEnv=[{"name": "OFFSET_SIDECAR_LISTEN_CERT", "valueFrom": {"secretKeyRef": {"name": "s", "key": "k"}}}]`, "SSL"},
 		{`extraArgs=["--client-acls=upstream", "--client-acls=off", "--listen-cert="]`, "PLAINTEXT"},
+		{`extraArgs=["-client-acls='upstream'"]`, "SASL_PLAINTEXT"},
 	} {
 		a.installChart(append(flags, "--set-json", c.setting)...)
 		check(t, lab.Eventually(time.Minute, func() error {

@@ -26,9 +26,10 @@ joinTokenSecret: ""
 rewire:
   enabled: true
   # The upstream addresses are replaced in environment variables, commands and arguments, under any DNS name of their
-  # Service. With upstreamSecret, the sidecar logs in for the application, so a security.protocol there that uses SSL
-  # or SASL is replaced too. The new protocol uses SSL if extraArgs or extraEnv sets --listen-cert, and SASL if they set
-  # --client-acls to the literal value upstream. With neither, it is PLAINTEXT.
+  # Service. With upstreamSecret, the sidecar logs in for the application, so a security.protocol in those places is
+  # replaced too if it uses SSL or SASL. The new protocol uses SSL if extraArgs or extraEnv sets --listen-cert, and SASL
+  # if they set --client-acls=upstream. With neither, it is PLAINTEXT. Set the protocol yourself if these settings come
+  # from --config, or if --client-acls comes from valueFrom.
   # More broker addresses to replace:
   addresses: []
   # These variables are replaced whatever their value or source, and added to containers that have envFrom.

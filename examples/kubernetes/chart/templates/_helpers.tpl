@@ -185,14 +185,15 @@ context and the setting's name. As in the sidecar, flags override variables, and
 {{- $values := (index . 0).Values }}{{ $flag := print "--" (index . 1) }}{{ $found := "" }}{{ $previous := "" }}
 {{- $variable := index . 1 | replace "-" "_" | upper | print "OFFSET_SIDECAR_" }}
 {{- range $values.extraEnv }}
-  {{- if eq .name $variable }}{{ $found = hasKey . "valueFrom" | ternary "unknown" (default "" .value) }}{{ end }}
+  {{- if eq .name $variable }}{{ $found = empty .valueFrom | ternary (default "" .value) "unknown" }}{{ end }}
 {{- end }}
 {{- range toStrings $values.extraArgs }}
   {{- if eq $previous $flag }}{{ $found = . }}{{ end }}
-  {{- if hasPrefix (print $flag "=") . }}{{ $found = trimPrefix (print $flag "=") . }}{{ end }}
-  {{- $previous = . }}
+  {{- $arg := regexReplaceAll "^--?" . "--" }}
+  {{- if hasPrefix (print $flag "=") $arg }}{{ $found = trimPrefix (print $flag "=") $arg }}{{ end }}
+  {{- $previous = $arg }}
 {{- end }}
-{{- $found }}
+{{- toString $found | trimAll `"'` }}
 {{- end }}
 
 {{/*
