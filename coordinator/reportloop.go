@@ -91,7 +91,7 @@ func (c *Coordinator) newReport(id string) *report.Report {
 	r := &report.Report{Now: time.Now(), Home: c.groupOwner(id).String(), Reason: c.ownerReason(id),
 		Refusals: c.Refusals(id), Awaits: c.ownership.Awaited(id),
 		Mode: c.ownership.Mode(id).String(), Conflict: c.ownership.Conflict(time.Now(), id),
-		ActiveSince: c.activation.startedAt, Rebalances: c.rebalances.Of(id)}
+		ActiveSince: c.activation.startedAt, Rebalances: c.rebalances.Of(id), Released: c.ownership.IsReleased(id)}
 	r.PendingPartitions = map[string][]int32{}
 	for p := range c.ownership.PendingOffsets(r.Now, id) {
 		r.PendingPartitions[p.Topic] = append(r.PendingPartitions[p.Topic], p.Index)

@@ -33,7 +33,7 @@ func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 	if err := ctx.Err(); err != nil { // kgo would still look up the coordinator, in goroutines that outlive the call
 		return nil, err
 	}
-	response, err := c.send(ctx, req)
+	response, err := c.sendUntilDone(ctx, req)
 	err = c.classifyError(ctx, req, err)
 	if errors.Is(err, api.ErrUndecodable) {
 		if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && fetch.Topics == nil && len(fetch.Groups) == 0 {
@@ -46,6 +46,34 @@ func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 		c.RequestRefresh() // so that Err reports the failure soon
 	}
 	return response, err
+}
+
+// cancelGrace is how long kgo gets to return the partial results of a cancelled request.
+const cancelGrace = 200 * time.Millisecond
+
+// sendUntilDone is like send, but returns soon after ctx is done. kgo ignores ctx while it waits for a new connection
+// to a broker that hangs.
+func (c *Client) sendUntilDone(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	type result struct {
+		response kmsg.Response
+		err      error
+	}
+	done := make(chan result, 1)
+	go func() {
+		response, err := c.send(ctx, req)
+		done <- result{response, err}
+	}()
+	select {
+	case r := <-done:
+		return r.response, r.err
+	case <-ctx.Done():
+	}
+	select {
+	case r := <-done:
+		return r.response, r.err
+	case <-time.After(cancelGrace):
+		return nil, ctx.Err()
+	}
 }
 
 func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {

@@ -490,6 +490,32 @@ func TestRefreshGivesUpAfterTwoSeconds(t *testing.T) {
 	})
 }
 
+// Reports on groups have a deadline, which must also hold while new connections get no response.
+func TestRequestToHangingBrokerEndsWithItsContext(t *testing.T) {
+	var w *fixture
+	var muted atomic.Bool
+	dial := func(ctx context.Context, network, host string) (net.Conn, error) {
+		conn, err := w.network.DialContext(ctx, network, host)
+		return mutingConn{conn, &muted}, err
+	}
+	runFixture(t, dial, []string{seed}, func(world *fixture) {
+		w = world
+		w.startCluster(1)
+		w.run()
+		time.Sleep(time.Second)
+		for i := range 5 {
+			muted.Store(i > 0)
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			start := time.Now()
+			_, err := w.client.Request(ctx, &kmsg.DescribeGroupsRequest{Groups: []string{"g"}})
+			cancel()
+			if took := time.Since(start); (err != nil) != muted.Load() || took > 1500*time.Millisecond {
+				t.Errorf("request %d ended after %v: %v", i, took, err)
+			}
+		}
+	})
+}
+
 // Two of three brokers first hang and then refuse connections. Requests still succeed quickly.
 func TestOneLiveBrokerIsEnough(t *testing.T) {
 	var w *fixture

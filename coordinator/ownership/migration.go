@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -77,7 +78,10 @@ func (m *Machine) Plan(now time.Time, id string, toSidecars bool) (Phase, error)
 	case m.isReserved(id):
 		return 0, errReservedGroup
 	case phase == Local && m.isDenied(e):
-		return 0, errCannotRead(e)
+		m.recheckDenial(e, FirstRetry)
+		return 0, fmt.Errorf("%w; if that is fixed now, repeat the command", errCannotRead(e))
+	case phase == Local && e != nil && e.obstacle.kind == otherSidecars && now.Sub(e.obstacle.last) < ClaimSession:
+		return 0, errors.New("the group is claimed by other sidecars: " + strings.Join(e.obstacle.group.Members, ", "))
 	case toSidecars && phase == Vacating:
 		return 0, errors.New("the group is migrating to the upstream cluster; adopt it once that has finished")
 	case toSidecars && phase == Upstream:
@@ -345,6 +349,9 @@ func (m *Machine) cancelAdoption(e *entry) {
 }
 
 func (m *Machine) adoptionFailed(e *entry, err error) {
+	if errors.Is(err, kerr.GroupAuthorizationFailed) {
+		err = fmt.Errorf("the sidecars need the Read and Describe ACLs on the group: %w", err)
+	}
 	m.log(slog.LevelError, "adoption failed, the group stays upstream", e.id, "err", err)
 	if IsDenied(err) { // the placeholder cannot have joined, and could not leave
 		e.claim.leftover = false

@@ -80,6 +80,19 @@ func (m *Machine) isDenied(e *entry) bool {
 	return e != nil && e.obstacle.kind == denied && m.now.Sub(e.obstacle.last) < DeniedFor
 }
 
+// recheckDenial tries a denied group again now, unless the last denial is less than minAge old. The entry may be nil.
+func (m *Machine) recheckDenial(e *entry, minAge time.Duration) {
+	if m.isDenied(e) && m.now.Sub(e.obstacle.last) >= minAge {
+		e.obstacle.last = time.Time{}
+		m.advanceSoon(e)
+	}
+}
+
+// lacksACL reports whether the group is denied because of a missing ACL. The entry may be nil.
+func (m *Machine) lacksACL(e *entry) bool {
+	return m.isDenied(e) && errors.Is(e.obstacle.err, kerr.GroupAuthorizationFailed)
+}
+
 // hasFailedFor reports whether the upstream cluster has been rejecting the group's actions for at least d.
 func (m *Machine) hasFailedFor(e *entry, d time.Duration) bool {
 	o := &e.obstacle
@@ -152,7 +165,7 @@ func (m *Machine) deny(e *entry, err error) {
 	case IsDenied(err):
 		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
 			"hint", "grant READ and DESCRIBE on the group; until then its offsets are neither imported nor mirrored, "+
-				"as with --upstream-offsets off")
+				"as with --upstream-offsets off; the sidecars check again when a consumer starts, and every 10 minutes")
 	default:
 		m.log(slog.LevelError, "serving the group without its upstream offsets", e.id,
 			"err", err, "asked_again_in", DeniedFor.String(),

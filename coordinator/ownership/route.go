@@ -125,6 +125,10 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	if fetches && owner.Transactional() {
 		return m.routeUpstreamOffsets(r, record)
 	}
+	// Commits do not recheck: their consumer has already started without the upstream offsets.
+	if starts := fetches || intentOf(r.Body).joins(); starts && r.Wait.Since.IsZero() && m.lacksACL(e) {
+		m.recheckDenial(e, MaxRetryInUse)
+	}
 	if e != nil && e.obstacle.competes() && isMemberHeartbeat(r.Body) && m.readsUpstreamTopics(r.Group) {
 		// The members are normally removed by now, but that takes a record, and the disk may be full.
 		return Decision{Verdict: Reject, Code: kerr.UnknownMemberID.Code, NotMember: true}

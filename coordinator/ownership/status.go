@@ -198,6 +198,9 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	return c
 }
 
+// IsReleased reports whether the sidecars have released a group, so that its local offsets may be outdated.
+func (m *Machine) IsReleased(id string) bool { return m.importOf(id).isReleased() }
+
 // AnyTopic returns an upstream topic, other than the given one, in which some group has offsets, or "".
 func (m *Machine) AnyTopic(except string) string {
 	for id := range m.entries {

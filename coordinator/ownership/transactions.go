@@ -97,7 +97,11 @@ func (m *Machine) routeTransaction(r *Request, owner Owner) Decision {
 			Hint: "commit those outside the transaction",
 		})
 	case !owner.Phase.IsUpstream() && !owner.Transactional() && m.whyOffsetsStayLocal(r.Group) != nil:
-		return RejectTransaction(NoTransactions, *m.whyOffsetsStayLocal(r.Group))
+		code := NoTransactions
+		if m.cfg.WhyPrivate(r.Group) == nil && m.lacksACL(m.entries[r.Group]) {
+			code = kerr.GroupAuthorizationFailed.Code // as on Kafka; the producer can abort and try again
+		}
+		return RejectTransaction(code, *m.whyOffsetsStayLocal(r.Group))
 	case m.relaysTransactions(r.Group, owner):
 		return Decision{Verdict: Relay}
 	case owner.Phase != Local && owner.Phase != Returning, owner.Reason.upstreamOnly():
@@ -147,8 +151,8 @@ func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool
 func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision {
 	e, commits := m.entryOf(r.Group), api.TraitsOf(r.Body).Commits
 	current := m.isCurrent(e.id, record) || m.wasJustImported(e)
-	if m.isDenied(e) && r.Wait.Since.IsZero() && m.now.Sub(e.obstacle.last) >= FirstRetry {
-		e.obstacle.last = time.Time{} // the group cannot do without the upstream cluster, so try again
+	if r.Wait.Since.IsZero() {
+		m.recheckDenial(e, FirstRetry) // the group cannot do without the upstream cluster
 	}
 	switch {
 	case m.isDenied(e) && IsDenied(e.obstacle.err):

@@ -87,6 +87,9 @@ func (r *Report) stateSummary(healthy bool) string {
 		return "The group has no members or offsets in the sidecars." // it may exist: a rejected join creates a group
 	case !r.Known:
 		return "There is no such group: no client has joined it or committed offsets for it through a sidecar."
+	case r.State != "Stable" && r.Released && r.committedCount() > 0:
+		return r.emptySummary() + " The sidecars have released the group, so those offsets may have been changed or " +
+			"deleted upstream since. They are imported again when a consumer starts."
 	case r.State != "Stable":
 		return r.emptySummary()
 	}

@@ -136,7 +136,7 @@ func (r *Report) checkMirroring(p *problems) {
 	} else if r.Denied {
 		add := p.add("The group's offsets are not mirrored, because the sidecar lacks an upstream ACL.")
 		add("the sidecar lacks the Read ACL on this group in the upstream cluster, so the group's offsets are stored " +
-			"only in the sidecars: grant the ACL to have them mirrored")
+			"only in the sidecars: grant Read and Describe, and mirroring starts within 10 minutes")
 	}
 }
 

@@ -51,6 +51,8 @@ type Report struct {
 	// Mode is the group's --upstream-offsets mode.
 	Mode string `json:"upstream_offsets"`
 	ownership.Conflict
+	// Released is set if the sidecars have released the group, so that Offsets may be older than the upstream's.
+	Released bool `json:"released,omitempty"`
 
 	// MissingTopics are the group's committed or subscribed topics that do not exist upstream or are hidden by ACLs.
 	MissingTopics []string `json:"missing_topics,omitempty"`
@@ -127,6 +129,8 @@ type Topics interface {
 func (r *Report) Complete(ctx context.Context, upstream Upstream, topics Topics, results *lag.Results,
 	metrics *tracing.Metrics) {
 	r.Decode()
+	ctx, cancel := context.WithTimeout(ctx, upstreamReportTimeout)
+	defer cancel()
 	if upstream != nil && (r.Home == ownership.Upstream.String() || len(r.PendingPartitions) > 0 ||
 		r.Reason == ReasonTransactions) {
 		r.addUpstreamDetails(ctx, upstream)

@@ -30,8 +30,6 @@ const upstreamReportTimeout = 3 * time.Second
 // addUpstreamDetails adds what the upstream cluster knows about a group that it owns, or about a local group that may
 // have pending offsets there. Failures are noted in the report.
 func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
-	ctx, cancel := context.WithTimeout(ctx, upstreamReportTimeout)
-	defer cancel()
 	if r.Home != ownership.Upstream.String() {
 		if r.Reason == ReasonTransactions {
 			r.PendingPartitions = r.partitionsInUse()

@@ -18,7 +18,7 @@ import (
 // "upstream". Each response, also to a mere validation, reports the group's [Ownership].
 const HomeConfig = "offset-sidecar.home"
 
-// probeTimeout limits the check that the upstream cluster responds before a handover.
+// probeTimeout limits the check that the upstream cluster responds before a migration.
 const probeTimeout = 3 * time.Second
 
 var errNoConsumerProtocol = &group.Problem{
@@ -26,13 +26,16 @@ var errNoConsumerProtocol = &group.Problem{
 	Hint:  "set group.protocol=classic on them",
 }
 
-// migrate starts migrations, or reports on them. A handover stops the group's members, so the upstream cluster must
-// first show that it responds. A dry run only checks that it supports the group's protocol.
+// migrate starts migrations, or reports on them. A migration stops the group's members, so the upstream cluster must
+// first show that it responds. The dry run of a handover only checks that it supports the group's protocol.
 func (rt *Router) migrate(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
 	probed, consumerProtocol := "", false
 	for i := range req.Resources {
 		id := req.Resources[i].ResourceName
 		to, err := plan(time.Now(), rt.loop.Machine(), &req.Resources[i])
+		if err == nil && rt.startsAdoption(id, to) && !req.ValidateOnly && probed == "" {
+			probed = id
+		}
 		if err != nil || to != ownership.Returning || consumerProtocol {
 			continue
 		}
@@ -48,6 +51,10 @@ func (rt *Router) migrate(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 	var err error
 	rt.sessions.RunAsync(r, func(ctx context.Context) { err = rt.probe(ctx, probed, consumerProtocol) },
 		func() { rt.startMigrations(r, req, err) })
+}
+
+func (rt *Router) startsAdoption(id string, to ownership.Phase) bool {
+	return to == ownership.Adopting && rt.phaseOf(id) == ownership.Upstream
 }
 
 // probe returns an error if the upstream cluster does not respond, or lacks KIP-848 where that is needed.
@@ -82,6 +89,8 @@ func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterCo
 			to, err := plan(now, m, resource)
 			if err == nil && to == ownership.Returning {
 				err = rt.checkHandover(id, probeErr)
+			} else if err == nil && rt.startsAdoption(id, to) && probeErr != nil {
+				err = fmt.Errorf("the upstream cluster is not responding, so the group stays there: %w", probeErr)
 			}
 			switch phase := m.Owner(id).Phase; {
 			case err != nil:

@@ -418,6 +418,11 @@ func TestUnresponsiveUpstreamStopsNoGroup(t *testing.T) {
 		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		f.migrate("upstream")
 		w.ExpectUpstreamOffset(6)
+
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
+		w.ExpectEqual(f.requestOwner("here", false), "INVALID_REQUEST the upstream cluster is not responding, so the group stays there: connection refused")
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
+		f.migrate("here")
 	})
 }
 

@@ -213,7 +213,7 @@ func TestWhenTransactionsCannotCommitOffsets(t *testing.T) {
 		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return true })
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 		for range 3 {
-			w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, 0, 8), time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, 0, 8), time.Second), "GROUP_AUTHORIZATION_FAILED")
 		}
 		if said := w.LogOutput.String(); strings.Count(said, "cannot read the group in the upstream cluster") != 1 {
 			t.Errorf("the log says:\n%s", said)
@@ -484,7 +484,7 @@ func TestGroupDeniedUpstreamContinuesLocally(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 		time.Sleep(500 * time.Millisecond) // the claim is being made, so the next commit cannot be written
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
-		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, 0, 8), 5*time.Second), "UNSUPPORTED_FOR_MESSAGE_FORMAT")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, 0, 8), 5*time.Second), "GROUP_AUTHORIZATION_FAILED")
 		w.ExpectEqual(w.SubmitAndWait(joinOrders(), 5*time.Second), "NONE generation 1")
 	})
 }

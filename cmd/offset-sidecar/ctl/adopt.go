@@ -50,6 +50,7 @@ type AdoptionStatus struct {
 	Suggestion       string `json:"-"` // "did you mean" hint for that case
 
 	upstreamAddrs  string
+	notServed      bool // a sidecar is running, and does not know the group or refuses to adopt it
 	describeDenied bool // the group's Describe ACL is missing, so its offsets cannot be read
 }
 
@@ -175,7 +176,8 @@ func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarCli
 			return sidecarClient.wrapErr("listing groups", err)
 		}
 		names = append(names, listed.Groups()...)
-		if _, known := listed[s.Group]; known { // do not trigger an import of an unknown group
+		_, known := listed[s.Group]
+		if known { // do not trigger an import of an unknown group
 			if sidecar, err = sidecarClient.committedOffsets(ctx, s.Group); err != nil {
 				return err
 			}
@@ -186,6 +188,7 @@ func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarCli
 			return err
 		}
 		s.Owner, s.Transactional = owners[s.Group], sidecarClient.isTransactional(ctx, s.Group)
+		s.notServed = !known || err != nil
 	}
 	s.Suggestion = phrase.DidYouMean(s.Group, names)
 	s.compare(upstream, sidecar)
@@ -266,6 +269,9 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 	upstream, local, differing := s.countOffsets()
 	claimants, members := claimingClusters(s.Members), phrase.Quantity(len(s.Members), "member")
 	switch {
+	case s.isClaimedByOthers():
+		return false, fmt.Sprintf("no: sidecar cluster %s has claimed the group, and these sidecars do not serve it; "+
+			"connect its consumers to that cluster, or stop that cluster first", claimants[0])
 	case len(claimants) > 0 && len(claimants) == len(s.Members):
 		return true, fmt.Sprintf("yes: sidecar cluster %s has already claimed the group", claimants[0])
 	case s.Group == "" && upstream > 0 && differing > 0:
@@ -319,6 +325,11 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 		text += "; because of missing ACLs, new commits will not be mirrored upstream"
 	}
 	return true, text
+}
+
+// isClaimedByOthers reports whether sidecars other than the running ones have claimed the group.
+func (s *AdoptionStatus) isClaimedByOthers() bool {
+	return s.notServed && len(claimingClusters(s.Members)) > 0
 }
 
 // countOffsets returns the number of partitions that have an upstream offset, that have an offset in the sidecars, and

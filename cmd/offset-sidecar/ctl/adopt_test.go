@@ -41,6 +41,8 @@ func TestAdoptionVerdict(t *testing.T) {
 		{AdoptionStatus{ProtocolDisabled: true, Members: []member{{ClientID: "a"}}}, ownership.Passthrough, true, "each with group.protocol=classic"},
 		{AdoptionStatus{Members: []member{{ClientID: "offset-sidecar/orders@127.0.0.1:19091"}}}, ownership.MirrorOffsets,
 			true, "cluster orders has already claimed the group"},
+		{AdoptionStatus{notServed: true, Members: []member{{ClientID: "offset-sidecar/orders@127.0.0.1:19091"}}},
+			ownership.MirrorOffsets, false, "cluster orders has claimed the group, and these sidecars do not serve it"},
 		{AdoptionStatus{Protocol: "consumer", Members: []member{{ClientID: "a"}}}, ownership.MirrorOffsets, true,
 			"one at a time while the group keeps running"},
 		{AdoptionStatus{Protocol: "consumer", Members: []member{{ClientID: "a"}}}, ownership.ImportOffsets, false, "Stop all consumers"},

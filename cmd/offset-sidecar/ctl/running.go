@@ -101,19 +101,23 @@ func checkUpstreamGroup(
 	return checkAdoption(ctx, config, sidecarClient, group)
 }
 
-// describeUnusedGroup returns a notice about a group that the sidecars have never served.
+// describeUnusedGroup returns a notice about a group that is not among the known ones. It returns an error instead if
+// the group is to be adopted, but other sidecars have claimed it.
 func describeUnusedGroup(
-	ctx context.Context, c *subcommand.Invocation, sidecarClient *kafkaClient, group string,
-) string {
-	notice := "group " + group + " has not been used through a sidecar yet"
+	ctx context.Context, c *subcommand.Invocation, sidecarClient *kafkaClient, group string, known []string,
+) (string, error) {
+	notice, suggestion := "group "+group+" has not been used through a sidecar yet", phrase.DidYouMean(group, known)
 	if c.Command.Name != "adopt" {
-		return notice
+		return notice + suggestion, nil
 	}
-	status, err := checkUpstreamGroup(ctx, c, sidecarClient, group)
-	if err != nil {
-		return notice + "; cannot check it upstream: " + err.Error()
+	switch status, err := checkUpstreamGroup(ctx, c, sidecarClient, group); {
+	case err != nil: // the list of known groups may then be incomplete too
+		return "cannot check group " + group + " upstream: " + err.Error(), nil
+	case status.isClaimedByOthers():
+		return "", fmt.Errorf("group %s: %s", phrase.Group(group), strings.TrimPrefix(status.Verdict, "no: "))
+	default:
+		return notice + ". Ready to migrate? " + status.Verdict + suggestion, nil
 	}
-	return notice + ". Ready to migrate? " + status.Verdict
 }
 
 // printNewGroups lists the groups that would be created. For a single group it also suggests a similar existing name.

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
@@ -77,6 +78,7 @@ func ownershipHint(c *settings.Config, err error) string {
 // localhost inside a container.
 func (s *Sidecar) dialer() func(ctx context.Context, network, addr string) (net.Conn, error) {
 	dialer := new(net.Dialer)
+	var connected atomic.Bool // once it has, the address is right
 	warnOnce := sync.OnceFunc(func() {
 		s.logger.Warn("--upstream is on localhost, which inside a container is the container itself",
 			"hint", "use the name of the Kafka container or service (kafka:9092), or host.docker.internal "+
@@ -85,7 +87,10 @@ func (s *Sidecar) dialer() func(ctx context.Context, network, addr string) (net.
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dialer.DialContext(ctx, network, addr)
 		host, _, _ := net.SplitHostPort(addr)
-		if errors.Is(err, syscall.ECONNREFUSED) && settings.IsLoopback(host) && inContainer() {
+		if err == nil {
+			connected.Store(true)
+		}
+		if errors.Is(err, syscall.ECONNREFUSED) && !connected.Load() && settings.IsLoopback(host) && inContainer() {
 			warnOnce()
 		}
 		return conn, err
