@@ -1,4 +1,5 @@
-# 'make release' builds the archives in dist/ and the chart in bin/. The release workflow also publishes it.
+# 'make release' builds the release in dist/. The release workflow also publishes it. The chart is packaged in bin/,
+# because GoReleaser needs dist/ to be empty after the hook.
 version: 2
 project_name: offset-sidecar
 
@@ -15,7 +16,7 @@ builds:
     mod_timestamp: "{{ .CommitTimestamp }}"
 
 archives:
-  - files: [LICENSE, README.md, CHANGELOG.md, ARCHITECTURE.md, CONTRIBUTING.md, SECURITY.md, docs, examples/kubernetes]
+  - files: [LICENSE, README.md, CHANGELOG.md, ARCHITECTURE.md, CONTRIBUTING.md, SECURITY.md, docs, examples]
 
 checksum:
   name_template: checksums.txt

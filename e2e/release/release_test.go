@@ -86,7 +86,7 @@ func TestUnpackedArchiveServesAConsumerGroup(t *testing.T) {
 	run(t, source, "make", "release")
 
 	archive := filepath.Join(source, "dist", "offset-sidecar_1.2.3_"+platform+".tar.gz")
-	chart := filepath.Join(source, "bin", "offset-sidecar-1.2.3.tgz")
+	chart := filepath.Join(source, "dist", "offset-sidecar-1.2.3.tgz")
 	checksums := string(must(os.ReadFile(filepath.Join(source, "dist", "checksums.txt")))(t))
 	for _, file := range []string{archive, chart} {
 		line := fmt.Sprintf("%x  %s\n", sha256.Sum256(must(os.ReadFile(file))(t)), filepath.Base(file))
