@@ -128,7 +128,7 @@ func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record impo
 	if m.isCurrent(id, record) && !e.isBlocked() && !fetchesNewTopic {
 		return false
 	}
-	if m.isDenied(e) || m.wasJustImported(e) {
+	if m.isDenied(e) && (wanted == toCommit || !m.isRechecking(e)) || m.wasJustImported(e) {
 		return false
 	}
 	return id != "" && len(id) <= maxImportedID && m.modeOf(id) != Off && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
@@ -268,6 +268,8 @@ func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action
 func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool {
 	switch {
 	case (owner.Phase != Local || e.use.phase == refreshing) && m.lifecycle != releasing:
+		return true
+	case m.isRechecking(e):
 		return true
 	case m.modeOf(e.id) == Off || record.state == notImported && e.obstacle.kind != denied:
 		return false

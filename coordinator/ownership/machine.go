@@ -371,7 +371,7 @@ func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
 	if m.isDenied(e) && (m.state.Info(e.id).Exists || record.state == deleting) {
 		m.revisitAt(e, e.obstacle.last.Add(DeniedFor))
 	}
-	if m.isDenied(e) || !m.mayRetry(e) {
+	if m.isDenied(e) && !m.isRechecking(e) || !m.mayRetry(e) {
 		return nil
 	}
 	if !m.isCurrent(e.id, record) || m.wantsImport(e) {

@@ -96,9 +96,10 @@ func (in *importer) isForeign(o group.Offset) bool {
 }
 
 // outdatesDeletion reports whether others have committed for a deleted group. That counts only if the deletion may be
-// old: it predates this activation, or the group's mode may have delayed it until a handover.
+// old: it predates this activation, the group was denied, or its mode may have delayed it until a handover.
 func (in *importer) outdatesDeletion(record importRecord) bool {
-	mayBeOld := record.at < in.m.startedAt.UnixMilli() || in.m.Mode(in.e.id) < MirrorOffsets
+	mayBeOld := record.at < in.m.startedAt.UnixMilli() || in.e.obstacle.kind == denied ||
+		in.m.Mode(in.e.id) < MirrorOffsets
 	return mayBeOld && !in.m.state.Info(in.e.id).Exists && slices.ContainsFunc(in.result.Offsets, in.isForeign)
 }
 

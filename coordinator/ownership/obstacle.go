@@ -22,9 +22,11 @@ const (
 	LoadTimeout           = 10 * time.Minute // if the coordinator is loading or moving
 	NoOffsetsTopicTimeout = 30 * time.Second // likewise, if there is no __consumer_offsets to load
 
-	DeniedFor   = 10 * time.Minute // until a group that was given up is tried again
-	ErrorGap    = time.Minute      // a longer pause between attempts restarts the timeouts above
-	forgetAfter = time.Hour        // without a request, until an obstacle is no longer reported
+	DeniedFor    = 10 * time.Minute // until a group that was given up is tried again
+	recheckEvery = 5 * time.Second  // at most, if a consumer or an operator asks for it before then
+	recheckWait  = 2 * time.Second  // for the result of that
+	ErrorGap     = time.Minute      // a longer pause between attempts restarts the timeouts above
+	forgetAfter  = time.Hour        // without a request, until an obstacle is no longer reported
 	// A consumer exits when it is refused because of the group's type, so that is reported for a shorter time.
 	forgetTypeAfter = 5 * time.Minute
 	troubleAfter    = 4 // failures in a row
@@ -55,6 +57,7 @@ type obstacle struct {
 	group       *UpstreamGroup // for the kinds that block
 	since, last time.Time      // when it was first and last seen
 	askedAt     time.Time      // when a client last asked for the group
+	recheckAt   time.Time      // when RecheckDenial last started a check
 	reported    bool           // it was logged, and is shown in the status
 
 	// trouble is why the offsets of a local group do not reach the upstream cluster. It is independent of kind.
@@ -80,12 +83,20 @@ func (m *Machine) isDenied(e *entry) bool {
 	return e != nil && e.obstacle.kind == denied && m.now.Sub(e.obstacle.last) < DeniedFor
 }
 
-// recheckDenial tries a denied group again now, unless the last denial is less than minAge old. The entry may be nil.
-func (m *Machine) recheckDenial(e *entry, minAge time.Duration) {
-	if m.isDenied(e) && m.now.Sub(e.obstacle.last) >= minAge {
-		e.obstacle.last = time.Time{}
+// RecheckDenial reads a denied group again, in case the cause has been fixed. The denial stands unless that succeeds.
+// It does nothing if the group was tried recently.
+func (m *Machine) RecheckDenial(now time.Time, id string) {
+	m.now = now
+	e := m.entries[id]
+	if m.isDenied(e) && !m.failedRecently(e) && now.Sub(later(e.obstacle.last, e.obstacle.recheckAt)) >= recheckEvery {
+		e.obstacle.recheckAt = now
 		m.advanceSoon(e)
 	}
+}
+
+// isRechecking reports whether a denied group waits for the result of RecheckDenial.
+func (m *Machine) isRechecking(e *entry) bool {
+	return m.isDenied(e) && e.obstacle.recheckAt.After(e.obstacle.last) && m.now.Sub(e.obstacle.recheckAt) < recheckWait
 }
 
 // lacksACL reports whether the group is denied because of a missing ACL. The entry may be nil.
@@ -119,6 +130,8 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 		if phase >= Adopting && (permanent || expired && IsRejection(err)) {
 			m.adoptionFailed(e, err)
 		}
+	case permanent && o.kind == denied && IsCoordinatorMoving(err): // this says nothing new about the cause
+		m.deny(e, o.err)
 	case permanent:
 		m.deny(e, err)
 	case m.isCurrent(e.id, record):
@@ -150,7 +163,7 @@ func (m *Machine) deny(e *entry, err error) {
 	o := &e.obstacle
 	logged := o.kind == denied && IsDenied(o.err) == IsDenied(err) && NeedsLogin(o.err) == NeedsLogin(err)
 	o.set(denied, m.now)
-	o.err, o.trouble, e.retry = err, "", retry{}
+	o.err, o.trouble, o.recheckAt, e.retry = err, "", time.Time{}, retry{}
 	m.loseClaim(e)
 	e.sync.changedAt = time.Time{}
 	if e.sync.noTransactionYet && m.Owner(e.id) == (Owner{Local, Transactions}) { // it can still be served locally
@@ -186,6 +199,7 @@ func (m *Machine) accessRestored(e *entry) {
 func (m *Machine) clearObstacle(e *entry, ignored error) {
 	switch o := &e.obstacle; {
 	case o.kind == denied && IsDenied(o.err): // a Read needs only the DESCRIBE ACL
+		o.last = time.Time{} // try the requests that need READ
 	case o.kind == rejecting && ignored != nil: // the next Read must tolerate it too
 		if !o.reported {
 			m.log(slog.LevelWarn, "importing the group's offsets despite an upstream error", e.id, "err", ignored)

@@ -119,15 +119,21 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 	return m.routeLocal(r, owner)
 }
 
+// startsConsuming reports whether a request is a join, or a consumer's fetch. Lag tools usually name no topics.
+func (m *Machine) startsConsuming(req kmsg.Request) bool {
+	wanted := intentOf(req)
+	return wanted.joins() ||
+		wanted == toFetch && len(group.TopicsOf(req, m.cfg.Topics))+len(group.UnnamedTopics(req, m.cfg.Topics)) > 0
+}
+
 func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	e, record := m.entries[r.Group], m.importOf(r.Group)
 	fetch, fetches := r.Body.(*kmsg.OffsetFetchRequest)
 	if fetches && owner.Transactional() {
 		return m.routeUpstreamOffsets(r, record)
 	}
-	// Commits do not recheck: their consumer has already started without the upstream offsets.
-	if starts := fetches || intentOf(r.Body).joins(); starts && r.Wait.Since.IsZero() && m.lacksACL(e) {
-		m.recheckDenial(e, MaxRetryInUse)
+	if m.lacksACL(e) && r.Wait.Since.IsZero() && m.startsConsuming(r.Body) {
+		m.RecheckDenial(m.now, r.Group) // so that it starts from the upstream offsets if the ACL has been granted
 	}
 	if e != nil && e.obstacle.competes() && isMemberHeartbeat(r.Body) && m.readsUpstreamTopics(r.Group) {
 		// The members are normally removed by now, but that takes a record, and the disk may be full.

@@ -73,7 +73,7 @@ func (m *Machine) whyOffsetsStayLocal(id string) *group.Problem {
 	return &group.Problem{Cause: err.Error()}
 }
 
-// RejectTransaction returns the decision for a transactional commit that can never succeed.
+// RejectTransaction returns the decision for a transactional commit that cannot be relayed.
 func RejectTransaction(code int16, p group.Problem) Decision {
 	p.Cause = "its offsets cannot be committed in transactions: " + p.Cause
 	return Decision{Verdict: Reject, Code: code, Reason: group.RejectTransactions, Problem: p}
@@ -151,8 +151,8 @@ func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool
 func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision {
 	e, commits := m.entryOf(r.Group), api.TraitsOf(r.Body).Commits
 	current := m.isCurrent(e.id, record) || m.wasJustImported(e)
-	if r.Wait.Since.IsZero() {
-		m.recheckDenial(e, FirstRetry) // the group cannot do without the upstream cluster
+	if m.isDenied(e) && r.Wait.Since.IsZero() && m.now.Sub(e.obstacle.last) >= FirstRetry {
+		e.obstacle.last = time.Time{} // the group cannot do without the upstream cluster, so try again
 	}
 	switch {
 	case m.isDenied(e) && IsDenied(e.obstacle.err):

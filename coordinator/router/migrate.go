@@ -94,6 +94,7 @@ func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterCo
 			}
 			switch phase := m.Owner(id).Phase; {
 			case err != nil:
+				m.RecheckDenial(now, id) // for the operator's next attempt
 			case !req.ValidateOnly:
 				err = m.Migrate(now, id, to, r.Client.ID)
 			case to != phase && (phase == ownership.Local || phase == ownership.Upstream):

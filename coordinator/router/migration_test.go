@@ -3,6 +3,7 @@ package router_test
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -423,6 +424,25 @@ func TestUnresponsiveUpstreamStopsNoGroup(t *testing.T) {
 		w.ExpectEqual(f.requestOwner("here", false), "INVALID_REQUEST the upstream cluster is not responding, so the group stays there: connection refused")
 		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		f.migrate("here")
+	})
+}
+
+func TestHandoverNeedsTheGroupACL(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		var granted atomic.Bool
+		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return !granted.Load() })
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		for _, grant := range []bool{false, false, true} { // the last attempt notices the grant
+			time.Sleep(10 * time.Second)
+			granted.Store(grant)
+			if got := f.requestOwner("upstream", false); !strings.Contains(got, "repeat the command") {
+				t.Fatalf("got %q, want a refusal", got)
+			}
+		}
+		time.Sleep(time.Second)
+		f.migrate("upstream")
+		w.ExpectUpstreamOffset(5)
 	})
 }
 

@@ -50,8 +50,9 @@ type AdoptionStatus struct {
 	Suggestion       string `json:"-"` // "did you mean" hint for that case
 
 	upstreamAddrs  string
-	notServed      bool // a sidecar is running, and does not know the group or refuses to adopt it
-	describeDenied bool // the group's Describe ACL is missing, so its offsets cannot be read
+	notServed      bool  // a sidecar is running, and does not know the group
+	refusal        error // why that sidecar would not adopt it
+	describeDenied bool  // the group's Describe ACL is missing, so its offsets cannot be read
 }
 
 // PositionStatus compares a partition's committed offset upstream and in the sidecars. Null means no offset.
@@ -188,7 +189,7 @@ func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarCli
 			return err
 		}
 		s.Owner, s.Transactional = owners[s.Group], sidecarClient.isTransactional(ctx, s.Group)
-		s.notServed = !known || err != nil
+		s.notServed, s.refusal = !known, err
 	}
 	s.Suggestion = phrase.DidYouMean(s.Group, names)
 	s.compare(upstream, sidecar)
@@ -269,7 +270,9 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 	upstream, local, differing := s.countOffsets()
 	claimants, members := claimingClusters(s.Members), phrase.Quantity(len(s.Members), "member")
 	switch {
-	case s.isClaimedByOthers():
+	case len(claimants) > 0 && s.refusal != nil:
+		return false, "no: " + s.refusal.Error()
+	case len(claimants) > 0 && s.notServed:
 		return false, fmt.Sprintf("no: sidecar cluster %s has claimed the group, and these sidecars do not serve it; "+
 			"connect its consumers to that cluster, or stop that cluster first", claimants[0])
 	case len(claimants) > 0 && len(claimants) == len(s.Members):
@@ -325,11 +328,6 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 		text += "; because of missing ACLs, new commits will not be mirrored upstream"
 	}
 	return true, text
-}
-
-// isClaimedByOthers reports whether sidecars other than the running ones have claimed the group.
-func (s *AdoptionStatus) isClaimedByOthers() bool {
-	return s.notServed && len(claimingClusters(s.Members)) > 0
 }
 
 // countOffsets returns the number of partitions that have an upstream offset, that have an offset in the sidecars, and

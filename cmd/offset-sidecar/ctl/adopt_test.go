@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"cmp"
+	"errors"
 	"strings"
 	"testing"
 
@@ -43,6 +44,8 @@ func TestAdoptionVerdict(t *testing.T) {
 			true, "cluster orders has already claimed the group"},
 		{AdoptionStatus{notServed: true, Members: []member{{ClientID: "offset-sidecar/orders@127.0.0.1:19091"}}},
 			ownership.MirrorOffsets, false, "cluster orders has claimed the group, and these sidecars do not serve it"},
+		{AdoptionStatus{refusal: errors.New("it is claimed"), Members: []member{{ClientID: "offset-sidecar/orders"}}},
+			ownership.MirrorOffsets, false, "no: it is claimed"},
 		{AdoptionStatus{Protocol: "consumer", Members: []member{{ClientID: "a"}}}, ownership.MirrorOffsets, true,
 			"one at a time while the group keeps running"},
 		{AdoptionStatus{Protocol: "consumer", Members: []member{{ClientID: "a"}}}, ownership.ImportOffsets, false, "Stop all consumers"},

@@ -75,19 +75,10 @@ func migrate(to string) func(*subcommand.Invocation) error {
 		}
 		if known, err := kafka.ListGroups(ctx); err == nil {
 			for _, group := range groups {
-				if _, exists := known[group]; exists {
-					continue
-				}
-				if notice, err := describeUnusedGroup(ctx, c, kafka, group, known.Groups()); err == nil {
-					phrase.Fprintf(c.Stderr, "%s\n", notice)
-				} else {
-					refused = errors.Join(refused, err)
-					delete(owners, group)
+				if _, exists := known[group]; !exists {
+					phrase.Fprintf(c.Stderr, "%s\n", describeUnusedGroup(ctx, c, kafka, group, known.Groups()))
 				}
 			}
-		}
-		if groups = acceptedGroups(groups, owners); len(groups) == 0 {
-			return refused
 		}
 		origin, originName := ownerUpstream, "the upstream cluster"
 		if to == ownerUpstream {

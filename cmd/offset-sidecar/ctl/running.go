@@ -101,23 +101,19 @@ func checkUpstreamGroup(
 	return checkAdoption(ctx, config, sidecarClient, group)
 }
 
-// describeUnusedGroup returns a notice about a group that is not among the known ones. It returns an error instead if
-// the group is to be adopted, but other sidecars have claimed it.
+// describeUnusedGroup returns a notice about a group that is not among the known ones.
 func describeUnusedGroup(
 	ctx context.Context, c *subcommand.Invocation, sidecarClient *kafkaClient, group string, known []string,
-) (string, error) {
+) string {
 	notice, suggestion := "group "+group+" has not been used through a sidecar yet", phrase.DidYouMean(group, known)
 	if c.Command.Name != "adopt" {
-		return notice + suggestion, nil
+		return notice + suggestion
 	}
-	switch status, err := checkUpstreamGroup(ctx, c, sidecarClient, group); {
-	case err != nil: // the list of known groups may then be incomplete too
-		return "cannot check group " + group + " upstream: " + err.Error(), nil
-	case status.isClaimedByOthers():
-		return "", fmt.Errorf("group %s: %s", phrase.Group(group), strings.TrimPrefix(status.Verdict, "no: "))
-	default:
-		return notice + ". Ready to migrate? " + status.Verdict + suggestion, nil
+	status, err := checkUpstreamGroup(ctx, c, sidecarClient, group)
+	if err != nil { // it may well have been used: during an outage, known lacks the relayed groups
+		return "cannot check group " + group + " upstream: " + err.Error()
 	}
+	return notice + ". Ready to migrate? " + status.Verdict + suggestion
 }
 
 // printNewGroups lists the groups that would be created. For a single group it also suggests a similar existing name.

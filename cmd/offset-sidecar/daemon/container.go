@@ -78,7 +78,7 @@ func ownershipHint(c *settings.Config, err error) string {
 // localhost inside a container.
 func (s *Sidecar) dialer() func(ctx context.Context, network, addr string) (net.Conn, error) {
 	dialer := new(net.Dialer)
-	var connected atomic.Bool // once it has, the address is right
+	var connected atomic.Bool // a successful dial shows that the address is right
 	warnOnce := sync.OnceFunc(func() {
 		s.logger.Warn("--upstream is on localhost, which inside a container is the container itself",
 			"hint", "use the name of the Kafka container or service (kafka:9092), or host.docker.internal "+
