@@ -162,6 +162,9 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 		}
 	}
 	until := m.waitUntil(r)
+	if m.isRechecking(e) {
+		until = earlier(until, e.obstacle.recheckAt.Add(recheckWait))
+	}
 	if since, silent := m.silentSince(e); newest && !e.isBlocked() {
 		if silent && m.now.Sub(since) >= silentAfter {
 			if !m.state.Info(e.id).InUse { // groups with members are retried often anyway

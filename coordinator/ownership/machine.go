@@ -368,7 +368,7 @@ func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
 		return m.checkAction(e, nil, true)
 	}
 	record := m.importOf(e.id)
-	if m.isDenied(e) && (m.state.Info(e.id).Exists || record.state == deleting) {
+	if m.isDenied(e) && m.state.Info(e.id).Exists {
 		m.revisitAt(e, e.obstacle.last.Add(DeniedFor))
 	}
 	if m.isDenied(e) && !m.isRechecking(e) || !m.mayRetry(e) {

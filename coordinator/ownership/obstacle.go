@@ -23,8 +23,8 @@ const (
 	NoOffsetsTopicTimeout = 30 * time.Second // likewise, if there is no __consumer_offsets to load
 
 	DeniedFor    = 10 * time.Minute // until a group that was given up is tried again
-	recheckEvery = 5 * time.Second  // at most, if a consumer or an operator asks for it before then
-	recheckWait  = 2 * time.Second  // for the result of that
+	recheckEvery = 5 * time.Second  // minimum interval between early retries of such a group
+	recheckWait  = 2 * time.Second  // how long joins and fetches wait for an early retry
 	ErrorGap     = time.Minute      // a longer pause between attempts restarts the timeouts above
 	forgetAfter  = time.Hour        // without a request, until an obstacle is no longer reported
 	// A consumer exits when it is refused because of the group's type, so that is reported for a shorter time.
@@ -130,7 +130,7 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 		if phase >= Adopting && (permanent || expired && IsRejection(err)) {
 			m.adoptionFailed(e, err)
 		}
-	case permanent && o.kind == denied && IsCoordinatorMoving(err): // this says nothing new about the cause
+	case permanent && o.kind == denied && IsCoordinatorMoving(err): // keep the original error
 		m.deny(e, o.err)
 	case permanent:
 		m.deny(e, err)
@@ -199,7 +199,7 @@ func (m *Machine) accessRestored(e *entry) {
 func (m *Machine) clearObstacle(e *entry, ignored error) {
 	switch o := &e.obstacle; {
 	case o.kind == denied && IsDenied(o.err): // a Read needs only the DESCRIBE ACL
-		o.last = time.Time{} // try the requests that need READ
+		o.last = time.Time{} // expire the denial, so that a Join or Write tests the READ ACL
 	case o.kind == rejecting && ignored != nil: // the next Read must tolerate it too
 		if !o.reported {
 			m.log(slog.LevelWarn, "importing the group's offsets despite an upstream error", e.id, "err", ignored)

@@ -119,7 +119,8 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 	return m.routeLocal(r, owner)
 }
 
-// startsConsuming reports whether a request is a join, or a consumer's fetch. Lag tools usually name no topics.
+// startsConsuming reports whether a request is a join, or a consumer's fetch. Fetches that name no topics, as
+// from lag monitors, do not count.
 func (m *Machine) startsConsuming(req kmsg.Request) bool {
 	wanted := intentOf(req)
 	return wanted.joins() ||

@@ -110,7 +110,7 @@ func describeUnusedGroup(
 		return notice + suggestion
 	}
 	status, err := checkUpstreamGroup(ctx, c, sidecarClient, group)
-	if err != nil { // it may well have been used: during an outage, known lacks the relayed groups
+	if err != nil { // it may well have been used: during an outage, the list omits groups that upstream owns
 		return "cannot check group " + group + " upstream: " + err.Error()
 	}
 	return notice + ". Ready to migrate? " + status.Verdict + suggestion
