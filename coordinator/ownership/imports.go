@@ -56,7 +56,7 @@ type demand struct {
 	importedAt   time.Time
 	readSequence uint64    // when the last successful Read ended
 	upstreamType GroupType // according to that Read
-	servedFetch  bool      // a fetch got the local offsets because the upstream cluster did not respond
+	servedFetch  bool      // a fetch got the local offsets because the upstream ones could not be read
 	needsHistory bool      // the next Read must include the commit history
 }
 

@@ -146,6 +146,9 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	if fetches && m.needsPendingCheck(e, r.Group, fetch, record) {
 		return m.routePendingCheck(r)
 	}
+	if fetches && m.isDenied(e) && !m.isCurrent(r.Group, record) && m.startsConsuming(r.Body) {
+		e.demand.servedFetch = true
+	}
 	if intentOf(r.Body).joins() && (e == nil || !e.claim.isHeld()) {
 		m.track(r.Group) // Observe does not see a join until it completes
 	}

@@ -99,9 +99,11 @@ func (m *Machine) routeTransaction(r *Request, owner Owner) Decision {
 	case !owner.Phase.IsUpstream() && !owner.Transactional() && m.whyOffsetsStayLocal(r.Group) != nil:
 		code := NoTransactions
 		if m.cfg.WhyPrivate(r.Group) == nil && m.lacksACL(m.entries[r.Group]) {
-			// As on Kafka, the producer can abort. There is no recheck until its consumer fetches offsets again,
-			// because it started without the upstream ones.
-			code = kerr.GroupAuthorizationFailed.Code
+			code = kerr.GroupAuthorizationFailed.Code // as on Kafka, the producer can abort and try again
+			// An import can remove a member that started from the wrong offsets, but not a consumer that uses assign().
+			if req.MemberID != "" {
+				m.RecheckDenial(m.now, r.Group)
+			}
 		}
 		return RejectTransaction(code, *m.whyOffsetsStayLocal(r.Group))
 	case m.relaysTransactions(r.Group, owner):
