@@ -102,7 +102,6 @@ func (s *Sidecar) RunTest(c Coordinator, m *mirror.Mirror, test func()) {
 	time.Sleep(CommitTimeout + time.Second) // pending imports end with the requests that wait for them
 	cancel()
 	all.Wait()
-	time.Sleep(hangTime) // hanging requests ignore their context
 }
 
 // Session returns a new session with the given id.

@@ -109,8 +109,8 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 		defer func() { time.Sleep(delay(req)) }()
 	}
 	if hangs != nil && hangs(req) {
-		time.Sleep(hangTime)
-		return nil, ErrDown
+		sleep(ctx, hangTime)
+		return nil, cmp.Or(ctx.Err(), ErrDown)
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -9,6 +9,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
+// promptDeletion is how long a deletion normally takes to reach the upstream cluster, at most.
+const promptDeletion = 5 * time.Second
+
 // beforeDelete is the State's delete hook. The import record outlives the group until the upstream cluster knows of
 // the deletion, so that the offsets are not imported again.
 func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion) {
@@ -36,6 +39,13 @@ func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion)
 		m.markBehind(e)
 		m.advanceSoon(e)
 	}
+}
+
+// isLateDeletion reports whether the group has a pending deletion that was held up: by an outage, a restart, a missing
+// ACL, or a mode that delays it until a handover. Unlike a prompt one, it must spare what others have committed.
+func (m *Machine) isLateDeletion(e *entry, record importRecord) bool {
+	old := record.at < later(m.startedAt, m.now.Add(-promptDeletion)).UnixMilli()
+	return record.state == deleting && (old || e.obstacle.kind == denied || m.Mode(e.id) < MirrorOffsets)
 }
 
 // nextDeletion returns the action that deletes upstream what was deleted locally. Those offsets are already -1 there.

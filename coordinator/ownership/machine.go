@@ -368,7 +368,8 @@ func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
 		return m.checkAction(e, nil, true)
 	}
 	record := m.importOf(e.id)
-	if m.isDenied(e) && m.state.Info(e.id).Exists {
+	recentlyDeleted := record.state == deleting && m.now.Sub(time.UnixMilli(record.at)) < forgetAfter
+	if m.isDenied(e) && (m.state.Info(e.id).Exists || recentlyDeleted) {
 		m.revisitAt(e, e.obstacle.last.Add(DeniedFor))
 	}
 	if m.isDenied(e) && !m.isRechecking(e) || !m.mayRetry(e) {

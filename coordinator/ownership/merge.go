@@ -23,7 +23,8 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	if e.demand.needsHistory {
 		return false
 	}
-	if record.state == deleting && mirrored && in.outdatesDeletion(record) {
+	in.lateDeletion = mirrored && m.isLateDeletion(e, record)
+	if !m.state.Info(e.id).Exists && slices.ContainsFunc(r.Offsets, in.survivesDeletion) { // the group is theirs now
 		return m.endDeletion(e)
 	}
 	full := !current || requested // otherwise the Read is only a comparison, and the import record stays
@@ -57,6 +58,8 @@ type importer struct {
 	claimed   bool         // the placeholder has kept others out
 	lostClaim bool         // the record is current, but the group was found without a claim
 
+	lateDeletion bool // others may have committed since the sidecars deleted offsets
+
 	highest map[group.Partition]int64 // the highest offset in the commit history
 	before  map[group.Partition]int64 // the last offset in it before record.at
 	changed int32                     // local offsets that were added, changed or deleted
@@ -83,9 +86,12 @@ func (in *importer) needsHistory() bool {
 func (in *importer) isForeign(o group.Offset) bool {
 	if in.highest == nil {
 		in.highest, in.before = map[group.Partition]int64{}, map[group.Partition]int64{}
+		denial := &in.e.obstacle
 		for _, c := range in.result.History {
 			p := group.Partition{Topic: c.Topic, Index: c.Partition}
-			in.highest[p] = max(in.highest[p], c.Offset)
+			if neverWritten := in.lateDeletion && denial.kind == denied && c.At.After(denial.since); !neverWritten {
+				in.highest[p] = max(in.highest[p], c.Offset)
+			}
 			if c.Offset >= 0 && c.At.UnixMilli() < in.record.at {
 				in.before[p] = c.Offset
 			}
@@ -95,13 +101,8 @@ func (in *importer) isForeign(o group.Offset) bool {
 	return o.Offset >= 0 && !in.claimed && (!known || o.Offset > highest)
 }
 
-// outdatesDeletion reports whether others have committed for a deleted group. That counts only if the deletion may be
-// old: it predates this activation, the group was denied, or its mode may have delayed it until a handover.
-func (in *importer) outdatesDeletion(record importRecord) bool {
-	mayBeOld := record.at < in.m.startedAt.UnixMilli() || in.e.obstacle.kind == denied ||
-		in.m.Mode(in.e.id) < MirrorOffsets
-	return mayBeOld && !in.m.state.Info(in.e.id).Exists && slices.ContainsFunc(in.result.Offsets, in.isForeign)
-}
+// survivesDeletion reports whether others may have committed an upstream offset after its local one was deleted.
+func (in *importer) survivesDeletion(o group.Offset) bool { return in.lateDeletion && in.isForeign(o) }
 
 // replaces reports whether an upstream offset replaces the local one.
 func (in *importer) replaces(o, local group.Offset) bool {
@@ -142,7 +143,8 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 	ed.StampCluster(id, string(in.record.cluster), cluster)
 	for _, o := range in.result.Offsets {
 		local, ok := in.local(o.Partition)
-		if o.Offset >= 0 && (!ok && in.record.state != deleting || ok && in.replaces(o, local)) && ed.Import(id, o) {
+		isNew := !ok && (in.record.state != deleting || in.survivesDeletion(o))
+		if o.Offset >= 0 && (isNew || ok && in.replaces(o, local)) && ed.Import(id, o) {
 			in.changed++
 			moved = moved || !ok || local.Offset != o.Offset
 		}
@@ -157,7 +159,7 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 	}
 	// The copies of a transactional group also differ because of its own transactions. After a lapse, those look like
 	// others' commits, so its members are removed in either case.
-	usedByOthers := in.record.isReleased() || in.record.state == stale ||
+	usedByOthers := in.record.isReleased() || in.record.state == stale || in.lateDeletion ||
 		in.lostClaim && m.now.Sub(in.e.sync.transactedAt) >= m.cfg.MirrorEvery+2*slowJoin
 	if moved && (usedByOthers && !in.claimed || in.e.demand.servedFetch) {
 		m.removeMembers(ed, id, "its upstream offsets changed while it was not claimed")

@@ -78,6 +78,7 @@ func (m *Machine) Plan(now time.Time, id string, toSidecars bool) (Phase, error)
 	case m.isReserved(id):
 		return 0, errReservedGroup
 	case phase == Local && m.isDenied(e):
+		m.recheckDenial(e) // for the operator's next attempt
 		return 0, fmt.Errorf("%w; if that is fixed, repeat the command in a few seconds", errCannotRead(e))
 	case phase == Local && e != nil && e.obstacle.kind == otherSidecars && now.Sub(e.obstacle.last) < ClaimSession:
 		return 0, errors.New("the group is claimed by other sidecars: " + strings.Join(e.obstacle.group.Members, ", "))

@@ -57,7 +57,7 @@ type obstacle struct {
 	group       *UpstreamGroup // for the kinds that block
 	since, last time.Time      // when it was first and last seen
 	askedAt     time.Time      // when a client last asked for the group
-	recheckAt   time.Time      // when RecheckDenial last started a check
+	recheckAt   time.Time      // when a recheck of the denial began; zero once it has failed
 	reported    bool           // it was logged, and is shown in the status
 
 	// trouble is why the offsets of a local group do not reach the upstream cluster. It is independent of kind.
@@ -83,20 +83,18 @@ func (m *Machine) isDenied(e *entry) bool {
 	return e != nil && e.obstacle.kind == denied && m.now.Sub(e.obstacle.last) < DeniedFor
 }
 
-// RecheckDenial reads a denied group again, in case the cause has been fixed. The denial stands unless that succeeds.
-// It does nothing if the group was tried recently.
-func (m *Machine) RecheckDenial(now time.Time, id string) {
-	m.now = now
-	e := m.entries[id]
-	if m.isDenied(e) && !m.failedRecently(e) && now.Sub(later(e.obstacle.last, e.obstacle.recheckAt)) >= recheckEvery {
-		e.obstacle.recheckAt = now
+// recheckDenial reads a denied group again, in case the cause has been fixed. The denial stands unless that succeeds.
+// It does nothing if the group was tried recently. The entry may be nil.
+func (m *Machine) recheckDenial(e *entry) {
+	if m.isDenied(e) && !m.failedRecently(e) && m.now.Sub(later(e.obstacle.last, e.obstacle.recheckAt)) >= recheckEvery {
+		e.obstacle.recheckAt = m.now
 		m.advanceSoon(e)
 	}
 }
 
-// isRechecking reports whether a denied group waits for the result of RecheckDenial.
+// isRechecking reports whether a denied group waits for the result of recheckDenial.
 func (m *Machine) isRechecking(e *entry) bool {
-	return m.isDenied(e) && e.obstacle.recheckAt.After(e.obstacle.last) && m.now.Sub(e.obstacle.recheckAt) < recheckWait
+	return m.isDenied(e) && m.now.Sub(e.obstacle.recheckAt) < recheckWait
 }
 
 // lacksACL reports whether the group is denied because of a missing ACL. The entry may be nil.
@@ -178,7 +176,8 @@ func (m *Machine) deny(e *entry, err error) {
 	case IsDenied(err):
 		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
 			"hint", "grant READ and DESCRIBE on the group; until then its offsets are neither imported nor mirrored, "+
-				"as with --upstream-offsets off; the sidecars check again when a consumer starts, and every 10 minutes")
+				"as with --upstream-offsets off; the sidecars check again when a consumer starts",
+			"asked_again_in", DeniedFor.String())
 	default:
 		m.log(slog.LevelError, "serving the group without its upstream offsets", e.id,
 			"err", err, "asked_again_in", DeniedFor.String(),

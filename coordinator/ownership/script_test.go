@@ -175,7 +175,6 @@ func (s *script) directive(d *datadriven.TestData) {
 		}
 		if err != nil {
 			s.printf("error: %v", err)
-			s.machine.RecheckDenial(s.now, scriptGroup)
 		}
 		s.advance(0)
 	case "configure":

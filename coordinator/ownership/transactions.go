@@ -102,7 +102,7 @@ func (m *Machine) routeTransaction(r *Request, owner Owner) Decision {
 			code = kerr.GroupAuthorizationFailed.Code // as on Kafka, the producer can abort and try again
 			// An import can remove a member that started from the wrong offsets, but not a consumer that uses assign().
 			if req.MemberID != "" {
-				m.RecheckDenial(m.now, r.Group)
+				m.recheckDenial(m.entries[r.Group])
 			}
 		}
 		return RejectTransaction(code, *m.whyOffsetsStayLocal(r.Group))

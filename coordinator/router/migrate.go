@@ -59,25 +59,21 @@ func (rt *Router) startsAdoption(id string, to ownership.Phase) bool {
 
 // probe returns an error if the upstream cluster does not respond, or lacks KIP-848 where that is needed.
 func (rt *Router) probe(ctx context.Context, id string, consumerProtocol bool) error {
-	done := make(chan error, 1)
-	go func() { // a request may outlast its context
-		_, err := mirror.DescribeClassic(ctx, rt.upstream, id)
-		if err == nil && consumerProtocol {
-			if err = rt.mirror.CheckConsumerProtocol(ctx, id); errors.Is(err, kerr.UnsupportedVersion) {
-				err = errNoConsumerProtocol
-			}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	_, err := mirror.DescribeClassic(ctx, rt.upstream, id)
+	if err == nil && consumerProtocol {
+		if err = rt.mirror.CheckConsumerProtocol(ctx, id); errors.Is(err, kerr.UnsupportedVersion) {
+			return errNoConsumerProtocol
 		}
-		done <- err
-	}()
-	select {
-	case err := <-done:
-		if ownership.IsRejection(err) {
-			return nil
-		}
-		return err
-	case <-time.After(probeTimeout):
+	}
+	switch {
+	case err == nil, ownership.IsRejection(err):
+		return nil
+	case ctx.Err() != nil:
 		return fmt.Errorf("no response within %v", probeTimeout)
 	}
+	return err
 }
 
 func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest, probeErr error) {
@@ -94,7 +90,6 @@ func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterCo
 			}
 			switch phase := m.Owner(id).Phase; {
 			case err != nil:
-				m.RecheckDenial(now, id) // for the operator's next attempt
 			case !req.ValidateOnly:
 				err = m.Migrate(now, id, to, r.Client.ID)
 			case to != phase && (phase == ownership.Local || phase == ownership.Upstream):
