@@ -5,7 +5,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null)
 
 # -s -w drops the debug information, which is a quarter of the binary.
 build: ; CGO_ENABLED=0 go build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o bin/offset-sidecar ./cmd/offset-sidecar
-# Builds the archives in dist/ and the Helm chart in bin/, and publishes nothing. Needs goreleaser and helm.
+# Builds the archives and the Helm chart in dist/, and publishes nothing. Needs goreleaser and helm.
 release:
 	rm -f bin/offset-sidecar-*.tgz
 	goreleaser release --clean $(if $(shell git tag --points-at HEAD),--skip=publish,--snapshot)
