@@ -9,7 +9,10 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // Commands take the upstream address from the running sidecar, and report what exists upstream.
@@ -90,4 +93,48 @@ func TestExplainReportsUnreachableUpstream(t *testing.T) {
 	cmdtest.Eventually(t, "explain reports the outage", func() bool {
 		return strings.HasPrefix(explained(), "invoices: "+unreachable)
 	})
+}
+
+// hangOn makes Kafka accept requests of these kinds without responding, until the test ends.
+func hangOn(t *testing.T, kafka *kfake.Cluster, keys ...kmsg.Key) {
+	for _, key := range keys {
+		kafka.ControlKey(key.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			kafka.KeepControl()
+			kafka.SleepControl(func() { <-t.Context().Done() })
+			return nil, nil, false
+		})
+	}
+}
+
+func TestExplainReportsHangingPartitionLeader(t *testing.T) {
+	kafka := fakeKafka(t, kfake.SeedTopics(2, "kept", "deleted"))
+	_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "off")
+	commit(t, s.Addr(), "kept", 0, "orders")
+	commit(t, s.Addr(), "deleted", 0, "invoices")
+	if _, err := kadm.NewClient(cmdtest.Client(t, kafka.ListenAddrs()[0])).DeleteTopic(t.Context(), "deleted"); err != nil {
+		t.Fatal(err)
+	}
+	env := []string{"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
+	if code, out, stderr := call(t, env, "groups", "explain", "invoices"); code != 0 || strings.Contains(out, "The upstream cluster") {
+		t.Errorf("a deleted topic is not an outage: %d %s%s", code, out, stderr)
+	}
+	hangOn(t, kafka, kmsg.ListOffsets)
+	if _, out, stderr := call(t, env, "groups", "explain", "orders"); !strings.HasPrefix(out, "orders: The upstream cluster ") {
+		t.Error(out, stderr)
+	}
+}
+
+func TestAdoptSkipsItsChecksWhenUpstreamHangs(t *testing.T) {
+	kafka := fakeKafka(t, kfake.SeedTopics(2, "kept"))
+	_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "passthrough")
+	commit(t, s.Addr(), "kept", 0, "orders")
+	hangOn(t, kafka, kmsg.DescribeGroups)
+	kafka.ControlKey(kmsg.ListGroups.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+		t.Error("adopt listed the groups, which would wait for another timeout")
+		return nil, nil, false
+	})
+	code, out, stderr := call(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "adopt", "orders", "--execute")
+	if code != exit.Failed || !strings.Contains(stderr, "group orders: the upstream cluster is not responding") {
+		t.Errorf("%d %s%s", code, out, stderr)
+	}
 }

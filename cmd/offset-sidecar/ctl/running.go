@@ -3,6 +3,7 @@ package ctl
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -73,6 +74,11 @@ func eligibleGroups(c *subcommand.Invocation) (eligible []string, err error) {
 		return nil, err
 	}
 	defer done()
+	if c.Bool("execute") {
+		if err := sidecarClient.checkUpstreamResponds(ctx, c.Args); err != nil {
+			return nil, err
+		}
+	}
 	listed, complete, err := sidecarClient.listGroups(ctx, &skipped{})
 	if err != nil {
 		return nil, err
@@ -88,6 +94,23 @@ func eligibleGroups(c *subcommand.Invocation) (eligible []string, err error) {
 		eligible = append(eligible, group)
 	}
 	return eligible, nil
+}
+
+// checkUpstreamResponds returns an error if the first of the groups that the upstream cluster owns cannot be described
+// in time. The sidecar would refuse to adopt it too, but only after each of the other checks had timed out.
+func (k *kafkaClient) checkUpstreamResponds(ctx context.Context, groups []string) error {
+	owners, _ := k.requestOwners(ctx, ownerSidecars, groups, true) // migrate reports the errors
+	i := slices.IndexFunc(groups, func(group string) bool { return owners[group] == ownerUpstream })
+	if i < 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	if _, err := k.DescribeGroups(ctx, groups[i]); err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fmt.Errorf("%s: group %s: the upstream cluster is not responding, so the group stays there: "+
+			"no response within %v", k.label, phrase.Group(groups[i]), connectTimeout)
+	}
+	return nil
 }
 
 // checkUpstreamGroup runs the adoption check against the configured or discovered upstream cluster.

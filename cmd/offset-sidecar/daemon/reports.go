@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -133,9 +132,12 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 		return nil, s.unknownGroupError(ctx, id, r.ActiveSince)
 	}
 	r.AddUncommittedPartitions()
-	s.addEndOffsets(ctx, r)
+	timedOut := s.addEndOffsets(ctx, r)
 	r.Sidecars = s.Members().Summary
-	r.Outage = upstreamNote(s.upstream.Err())
+	if r.Outage = upstreamNote(s.upstream.Err()); r.Outage == "" && timedOut {
+		r.Outage = "The upstream cluster did not return the end offsets of some partitions in time. " +
+			"Their lag is unknown, and the group may receive no records from them."
+	}
 	r.AddPods(podNamer(s.node.Members()))
 	r.Explain()
 	for i, advice := range r.Advice {
@@ -215,7 +217,8 @@ func (s *Sidecar) fetchReport(ctx context.Context, config, id string, into any) 
 }
 
 // addEndOffsets adds the end offset and lag of each partition for which the upstream cluster responds.
-func (s *Sidecar) addEndOffsets(ctx context.Context, r *report.Report) {
+// It reports whether some are missing because the request timed out.
+func (s *Sidecar) addEndOffsets(ctx context.Context, r *report.Report) (timedOut bool) {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.ReplicaID = -1
 	for _, o := range r.Offsets { // sorted by topic
@@ -228,11 +231,12 @@ func (s *Sidecar) addEndOffsets(ctx context.Context, r *report.Report) {
 		t.Partitions = append(t.Partitions, p)
 	}
 	if len(req.Topics) == 0 {
-		return
+		return false
 	}
-	ends := s.listEndOffsets(ctx, req)
+	ends := map[string]int64{}
+	s.listEndOffsets(ctx, req, ends)
 	if len(ends) < len(r.Offsets) { // a hanging broker may have been asked first and blocked the other responses
-		maps.Copy(ends, s.listEndOffsets(ctx, req))
+		timedOut = s.listEndOffsets(ctx, req, ends) && len(ends) < len(r.Offsets)
 	}
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
@@ -249,13 +253,13 @@ func (s *Sidecar) addEndOffsets(ctx context.Context, r *report.Report) {
 			}
 		}
 	}
+	return timedOut
 }
 
-// listEndOffsets returns the end offsets that could be listed, keyed by partition name.
-func (s *Sidecar) listEndOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest) map[string]int64 {
+// listEndOffsets adds the end offsets that could be listed to ends, by partition name. It reports whether it timed out.
+func (s *Sidecar) listEndOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest, ends map[string]int64) bool {
 	ctx, cancel := context.WithTimeout(ctx, endOffsetsTimeout)
 	defer cancel()
-	ends := map[string]int64{}
 	response, _ := s.topicUpstream.Request(ctx, req) // keep partial results if one broker fails or a topic is deleted
 	if listed, _ := response.(*kmsg.ListOffsetsResponse); listed != nil {
 		for _, t := range listed.Topics {
@@ -266,7 +270,7 @@ func (s *Sidecar) listEndOffsets(ctx context.Context, req *kmsg.ListOffsetsReque
 			}
 		}
 	}
-	return ends
+	return ctx.Err() != nil
 }
 
 // reconcileTimeLag makes the time lag from the last periodic measurement consistent with the current offset lag.
