@@ -9,8 +9,10 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// promptDeletion is how long a deletion normally takes to reach the upstream cluster, at most.
-const promptDeletion = 5 * time.Second
+const (
+	promptDeletion  = 5 * time.Second  // a pending deletion that is older counts as late
+	completeHistory = 10 * time.Minute // compaction normally keeps every commit for this long
+)
 
 // beforeDelete is the State's delete hook. The import record outlives the group until the upstream cluster knows of
 // the deletion, so that the offsets are not imported again.

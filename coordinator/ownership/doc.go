@@ -64,7 +64,8 @@
 //	                                                           released  ReleaseAll has written them
 //	                                                           idle      unused for IdleAfter, or evicted
 //	partial      likewise, but some topics were not visible    as imported; a fetch in a new topic reads again
-//	deleting     likewise, but upstream may have deleted ones  imported  upstream has deleted them, or has -1
+//	deleting     likewise, but upstream may have deleted ones  imported  upstream has deleted them, or has -1; or the
+//	                                                                     deletion is late and others have committed
 //	stale        others may have committed higher offsets      imported  a Read; only higher offsets are taken
 //	released     the upstream offsets are the newest           imported  a Read; missing offsets are deleted
 //	idle         likewise, and kept from expiring              imported  the same, or every RefreshEvery

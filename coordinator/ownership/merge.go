@@ -24,7 +24,9 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 		return false
 	}
 	in.lateDeletion = mirrored && m.isLateDeletion(e, record)
-	if !m.state.Info(e.id).Exists && slices.ContainsFunc(r.Offsets, in.survivesDeletion) { // the group is theirs now
+	if !m.state.Info(e.id).Exists && slices.ContainsFunc(r.Offsets, in.survivesDeletion) {
+		m.log(slog.LevelWarn, "group was not deleted upstream because other consumers have committed to it", e.id,
+			"hint", "to delete it anyway, run kafka-consumer-groups.sh --delete against the upstream cluster")
 		return m.endDeletion(e)
 	}
 	full := !current || requested // otherwise the Read is only a comparison, and the import record stays
@@ -85,20 +87,28 @@ func (in *importer) needsHistory() bool {
 // so only an offset above all of them qualifies.
 func (in *importer) isForeign(o group.Offset) bool {
 	if in.highest == nil {
-		in.highest, in.before = map[group.Partition]int64{}, map[group.Partition]int64{}
-		denial := &in.e.obstacle
-		for _, c := range in.result.History {
-			p := group.Partition{Topic: c.Topic, Index: c.Partition}
-			if neverWritten := in.lateDeletion && denial.kind == denied && c.At.After(denial.since); !neverWritten {
-				in.highest[p] = max(in.highest[p], c.Offset)
-			}
-			if c.Offset >= 0 && c.At.UnixMilli() < in.record.at {
-				in.before[p] = c.Offset
-			}
-		}
+		in.scanHistory()
 	}
 	highest, known := in.highest[o.Partition]
 	return o.Offset >= 0 && !in.claimed && (!known || o.Offset > highest)
+}
+
+// scanHistory sets highest and before. For a late deletion, highest leaves out the commits that a denial kept from
+// being mirrored. Once compaction may have dropped the last mirrored commit, the first of those stands in for it.
+func (in *importer) scanHistory() {
+	in.highest, in.before = map[group.Partition]int64{}, map[group.Partition]int64{}
+	denial, skipsRest := &in.e.obstacle, map[group.Partition]bool{}
+	complete := in.m.now.Sub(denial.since) < completeHistory
+	for _, c := range in.result.History {
+		p := group.Partition{Topic: c.Topic, Index: c.Partition}
+		unmirrored := in.lateDeletion && denial.kind == denied && c.At.After(denial.since) && !c.Imported
+		if !unmirrored || !complete && !skipsRest[p] {
+			in.highest[p], skipsRest[p] = max(in.highest[p], c.Offset), unmirrored
+		}
+		if c.Offset >= 0 && c.At.UnixMilli() < in.record.at {
+			in.before[p] = c.Offset
+		}
+	}
 }
 
 // survivesDeletion reports whether others may have committed an upstream offset after its local one was deleted.

@@ -57,7 +57,7 @@ type obstacle struct {
 	group       *UpstreamGroup // for the kinds that block
 	since, last time.Time      // when it was first and last seen
 	askedAt     time.Time      // when a client last asked for the group
-	recheckAt   time.Time      // when a recheck of the denial began; zero once it has failed
+	recheckAt   time.Time      // when the last recheck of the denial began; zero once it is denied again
 	reported    bool           // it was logged, and is shown in the status
 
 	// trouble is why the offsets of a local group do not reach the upstream cluster. It is independent of kind.

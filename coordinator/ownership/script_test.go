@@ -25,6 +25,7 @@ import (
 //	pause D                      advance the clock while the process is stopped
 //	finish [ERROR]               deliver the results of held actions and relayed commits, or this error instead
 //	failover [after=D]           activate another replica, after a time without an active sidecar
+//	compact offset=N             drop the commits of that offset from the commit history
 //	release-all                  stop the last sidecar cleanly
 //	handover, adopt              start a migration
 //	configure NAME=VALUE         set the group's local configuration
@@ -159,6 +160,10 @@ func (s *script) directive(d *datadriven.TestData) {
 			}
 		}
 		s.advance(0)
+	case "compact":
+		var offset int64
+		d.ScanArgs(s.t, "offset", &offset)
+		s.upstream.history = slices.DeleteFunc(s.upstream.history, func(c group.Commit) bool { return c.Offset == offset })
 	case "failover":
 		after := "0s"
 		d.MaybeScanArgs(s.t, "after", &after)
@@ -316,7 +321,7 @@ func (s *script) store(records []group.Record) {
 			if o, ok := one.Offset(scriptGroup, p, scriptTopics{}); ok {
 				s.printf("+ offset %s", showScriptOffsets([]group.Offset{o}))
 				s.upstream.history = append(s.upstream.history,
-					group.Commit{Topic: p.Topic, Partition: p.Index, Offset: o.Offset, At: s.now})
+					group.Commit{Topic: p.Topic, Partition: p.Index, Offset: o.Offset, At: s.now, Imported: o.Imported})
 			} else {
 				s.printf("+ offset %s/%d deleted", p.Topic, p.Index)
 			}

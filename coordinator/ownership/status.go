@@ -69,7 +69,7 @@ func (m *Machine) updateStatus() (dormant int) {
 		switch o := &e.obstacle; {
 		case o.blocks() && o.reported:
 			h.Blocked++
-		case o.kind == denied && o.last.IsZero() && !m.isUsed(e.id): // it was read, and nothing is left to write
+		case o.kind == denied && o.last.IsZero() && !m.isUsed(e.id): // a Read succeeded, and no Write will follow
 		case o.kind == denied && NeedsLogin(o.err):
 			h.NoLogin++
 		case o.kind == denied && IsDenied(o.err):

@@ -135,9 +135,8 @@ func (r *Report) checkMirroring(p *problems) {
 			"set --upstream-config to a client properties file with a login")
 	} else if r.Denied {
 		add := p.add("The group's offsets are not mirrored, because the sidecar lacks an upstream ACL.")
-		add("the sidecar lacks the Read ACL on this group in the upstream cluster or is denied Describe, so the group's " +
-			"offsets are stored only in the sidecars: allow both, and mirroring resumes when a consumer starts or " +
-			"within 10 minutes")
+		add("the sidecar lacks the Read ACL or the Describe ACL on this group in the upstream cluster, so its offsets " +
+			"are stored only in the sidecars: grant both; mirroring resumes when a consumer starts, or within 10 minutes")
 	}
 }
 

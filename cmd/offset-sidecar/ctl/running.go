@@ -96,8 +96,8 @@ func eligibleGroups(c *subcommand.Invocation) (eligible []string, err error) {
 	return eligible, nil
 }
 
-// checkUpstreamResponds returns an error if the first of the groups that the upstream cluster owns cannot be described
-// in time. The sidecar would refuse to adopt it too, but only after each of the other checks had timed out.
+// checkUpstreamResponds describes the first upstream-owned group, and returns an error if that times out. Without it,
+// adopt would wait for several timeouts before it fails.
 func (k *kafkaClient) checkUpstreamResponds(ctx context.Context, groups []string) error {
 	owners, _ := k.requestOwners(ctx, ownerSidecars, groups, true) // migrate reports the errors
 	i := slices.IndexFunc(groups, func(group string) bool { return owners[group] == ownerUpstream })
@@ -107,7 +107,7 @@ func (k *kafkaClient) checkUpstreamResponds(ctx context.Context, groups []string
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	if _, err := k.DescribeGroups(ctx, groups[i]); err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fmt.Errorf("%s: group %s: the upstream cluster is not responding, so the group stays there: "+
+		return fmt.Errorf("%s: group %s: the upstream cluster is not responding, so no group was adopted: "+
 			"no response within %v", k.label, phrase.Group(groups[i]), connectTimeout)
 	}
 	return nil
