@@ -8,12 +8,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // memberClientIDs returns the client ids of a group's members.
@@ -123,6 +125,45 @@ func TestDirectConsumerOfClaimedGroupIsRefused(t *testing.T) {
 	g.addr, g.adm = k.Addrs(), upstream
 	g.a = g.join(t)
 	g.produceAndConsume(t, false)
+}
+
+// A direct consumer that retries without a pause, as Spring's does, stays out while the claim moves to another sidecar.
+func TestFailoverKeepsDirectConsumersOut(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	c := startCluster(t, k, 3, 3)
+	upstream, topic, group := newAdmin(t, k.Addrs()), createTopic(t, k, "kept-out", 1), "kept-out"
+	check(t, dialRaw(t, activeSidecar(t, c).Addr()).simpleCommit(group, topic, 1))
+	waitClaimed(t, upstream, group, c.Name, activeSidecar(t, c))
+
+	join := kmsg.NewPtrJoinGroupRequest()
+	join.Version, join.Group, join.ProtocolType = 3, group, "consumer" // later versions first ask for a member id
+	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 30_000, 30_000
+	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
+	direct := dialRaw(t, k.Addrs())
+	ctx, stop := context.WithCancel(t.Context())
+	var joins sync.WaitGroup
+	defer joins.Wait()
+	defer stop()
+	joins.Go(func() {
+		for ctx.Err() == nil {
+			response, err := direct.roundTrip(join, 20*time.Second)
+			if err == nil {
+				err = kerr.ErrorForCode(response.(*kmsg.JoinGroupResponse).ErrorCode)
+			}
+			if !errors.Is(err, kerr.InconsistentGroupProtocol) {
+				t.Errorf("a direct join returned %v, want INCONSISTENT_GROUP_PROTOCOL", err)
+				return
+			}
+		}
+	})
+
+	first := activeSidecar(t, c)
+	first.Kill()
+	waitClaimed(t, upstream, group, c.Name, activeSidecar(t, c))
+	check(t, first.Up())
+	check(t, c.WaitSettled(time.Minute, 3))
+	terminateCleanly(t, activeSidecar(t, c))
+	waitClaimed(t, upstream, group, c.Name, activeSidecar(t, c))
 }
 
 // A clean exit writes all offsets upstream, however long --mirror-every is.

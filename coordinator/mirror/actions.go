@@ -39,7 +39,11 @@ func (m *Mirror) execute(ctx context.Context, a *ownership.Action, r *ownership.
 	case ownership.Check:
 		err = m.check(ctx, a, r)
 	case ownership.Join:
-		r.Claim, err = m.join(ctx, a.Group, a.Claim.MemberID, a.Topics, ownership.ClaimSession)
+		if a.Replace {
+			r.Claim, err = m.replace(ctx, a.Group, a.Topics)
+		} else {
+			r.Claim, err = m.join(ctx, a.Group, a.Claim.MemberID, a.Topics, ownership.ClaimSession)
+		}
 	case ownership.Write:
 		r.Codes, err = m.commit(ctx, a.Group, a.Claim, a.Offsets)
 	case ownership.Leave:

@@ -94,12 +94,13 @@ func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 				name = self.describe(holder)
 			}
 			topics, clusterID := parseSubscription(member.ProtocolMetadata)
-			if isOurs(*member.InstanceID, clusterID, holder) {
-				g.Holder, g.Subscription = cmp.Or(name, "1 member"), topics
+			instance, isBridge := strings.CutSuffix(*member.InstanceID, bridgeSuffix)
+			if isOurs(instance, clusterID, holder) {
+				g.Holder, g.Subscription, g.HalfReplaced = cmp.Or(name, "1 member"), topics, g.HalfReplaced || isBridge
 				continue
 			}
 			g.OtherClaims++
-			g.OtherCluster = strings.TrimPrefix(*member.InstanceID, placeholderPrefix)
+			g.OtherCluster = strings.TrimPrefix(instance, placeholderPrefix)
 		}
 		g.Members, g.MemberIDs = append(g.Members, name), append(g.MemberIDs, member.MemberID)
 	}

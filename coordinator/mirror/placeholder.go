@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -16,13 +17,21 @@ import (
 // A consumer that joined a group upstream would get the same partitions as the members in the sidecars. So the upstream
 // group has one member, the placeholder, with a protocol that no client offers. Kafka itself then rejects other members
 // (INCONSISTENT_GROUP_PROTOCOL, or GROUP_ID_NOT_FOUND with KIP-848) and their commits. The placeholder is a static
-// member (KIP-345), so the next active sidecar can replace it at once, which fences the previous one.
+// member (KIP-345), so the next active sidecar can take it over at once, which fences the previous one.
 
 // placeholderPrefix starts the group.instance.id of every placeholder.
 const placeholderPrefix = "offset-sidecar."
 
+// bridgeSuffix ends the group.instance.id of the bridge: a second placeholder that keeps the group from being empty
+// while the first is replaced.
+const bridgeSuffix = "+bridge"
+
+const protocolType = "consumer"
+
 // Instance returns the placeholder's group.instance.id, which is also the name of its protocol.
 func (m *Mirror) Instance() string { return placeholderPrefix + m.Config.Cluster }
+
+func (m *Mirror) bridge() string { return m.Instance() + bridgeSuffix }
 
 // Subscription returns the placeholder's join metadata. Its user data is the id of its sidecar cluster.
 //
@@ -44,18 +53,89 @@ func parseSubscription(b []byte) (topics []string, clusterID string) {
 	return s.Topics, string(s.UserData)
 }
 
-// join adds the placeholder to a group, or replaces it. With a member id, it changes its subscription.
+// join adds the placeholder to a group, or takes it over. With a member id, it changes its subscription.
+func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
+	session time.Duration) (ownership.Claim, error) {
+	joined, err := m.joinAs(ctx, id, m.Instance(), member, topics, session)
+	if err != nil {
+		return ownership.Claim{}, err
+	}
+	return m.sync(ctx, id, joined)
+}
+
+// replace swaps the placeholder for one with this sidecar's client id. Kafka keeps the old client id in a takeover
+// (ClassicGroup.replaceStaticMember), and lets anyone join between a leave and a join.
+func (m *Mirror) replace(ctx context.Context, id string, topics []string) (ownership.Claim, error) {
+	if _, err := m.swap(ctx, id, topics, m.Instance(), m.bridge()); err != nil {
+		return ownership.Claim{}, err
+	}
+	joined, err := m.swap(ctx, id, topics, m.bridge(), m.Instance())
+	if err != nil {
+		return ownership.Claim{}, err
+	}
+	return m.sync(ctx, id, joined)
+}
+
+// swap adds the static member next, and then removes prev. The join does not return until prev has left, so only a
+// description of the group shows that it has arrived.
+func (m *Mirror) swap(ctx context.Context, id string, topics []string,
+	prev, next string) (*kmsg.JoinGroupResponse, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	joining, endJoin := context.WithCancel(ctx)
+	var joined *kmsg.JoinGroupResponse
+	var join sync.WaitGroup
+	join.Go(func() {
+		defer endJoin()
+		var err error
+		if joined, err = m.joinAs(ctx, id, next, "", topics, ownership.ClaimSession); err != nil {
+			cancel(err)
+		}
+	})
+	for wait := time.Millisecond; ; wait = min(2*wait, time.Second) {
+		ended := !sleep(joining, wait)
+		members, err := m.staticMembers(ctx, id)
+		if err == nil && !ended && members[next] == "" {
+			continue
+		}
+		if members[prev] != "" { // by member id, so that a late request cannot remove its successor
+			err = m.remove(ctx, id, kmsg.LeaveGroupRequestMember{MemberID: members[prev], InstanceID: &prev})
+		}
+		if err != nil {
+			cancel(err)
+		}
+		join.Wait()
+		return joined, context.Cause(ctx)
+	}
+}
+
+// staticMembers returns the member ids of a group's static members, by instance id.
+func (m *Mirror) staticMembers(ctx context.Context, id string) (map[string]string, error) {
+	described, err := DescribeClassic(ctx, m.upstream, id)
+	if err != nil {
+		return nil, err
+	}
+	members := map[string]string{}
+	for _, member := range described.Members {
+		if member.InstanceID != nil {
+			members[*member.InstanceID] = member.MemberID
+		}
+	}
+	return members, nil
+}
+
+// joinAs sends the JoinGroup request of the placeholder or the bridge.
 //
 // Kafka hides the subscription until the join ends, so the cluster id is also added to the client id: in the sidecars'
 // own group, and in all groups while another cluster has our name.
-func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
-	session time.Duration) (ownership.Claim, error) {
-	instance, millis := m.Instance(), int32(session/time.Millisecond)
+func (m *Mirror) joinAs(ctx context.Context, id, instance, member string, topics []string,
+	session time.Duration) (*kmsg.JoinGroupResponse, error) {
+	millis := int32(session / time.Millisecond)
 	join := kmsg.NewPtrJoinGroupRequest()
-	join.Group, join.MemberID, join.InstanceID, join.ProtocolType = id, member, &instance, "consumer"
+	join.Group, join.MemberID, join.InstanceID, join.ProtocolType = id, member, &instance, protocolType
 	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = millis, millis
 	subscription := Subscription(topics, m.Config.ClusterID())
-	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: instance, Metadata: subscription}}
+	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: m.Instance(), Metadata: subscription}}
 	m.mu.Lock()
 	rival := m.rival
 	m.mu.Unlock()
@@ -67,19 +147,21 @@ func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
 		}
 		ctx = api.WithClientID(ctx, self.ClientID())
 	}
-	joined, err := request[*kmsg.JoinGroupResponse](ctx, m.upstream, join)
-	if err != nil {
-		return ownership.Claim{}, err
-	}
+	return request[*kmsg.JoinGroupResponse](ctx, m.upstream, join)
+}
+
+// sync completes the placeholder's join with an empty assignment.
+func (m *Mirror) sync(ctx context.Context, id string, joined *kmsg.JoinGroupResponse) (ownership.Claim, error) {
+	instance := m.Instance()
 	sync := kmsg.NewPtrSyncGroupRequest()
 	sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = id, joined.MemberID, joined.Generation, &instance
-	sync.ProtocolType, sync.Protocol = &join.ProtocolType, &instance
+	sync.ProtocolType, sync.Protocol = new(protocolType), &instance
 	if joined.LeaderID == joined.MemberID {
 		sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{
 			MemberID: joined.MemberID, MemberAssignment: (&kmsg.ConsumerMemberAssignment{}).AppendTo(nil),
 		}}
 	}
-	if _, err = request[*kmsg.SyncGroupResponse](ctx, m.upstream, sync); err != nil {
+	if _, err := request[*kmsg.SyncGroupResponse](ctx, m.upstream, sync); err != nil {
 		return ownership.Claim{}, err
 	}
 	return ownership.Claim{MemberID: joined.MemberID, Generation: joined.Generation}, nil
@@ -92,11 +174,19 @@ func (m *Mirror) heartbeat(ctx context.Context, id string, c ownership.Claim) er
 	return err
 }
 
-// leave removes the placeholder, by its instance id alone if c is zero. It may be gone already.
+// leave removes the placeholder. If c is zero, it removes it and the bridge by their instance ids.
 func (m *Mirror) leave(ctx context.Context, id string, c ownership.Claim) error {
+	members := []kmsg.LeaveGroupRequestMember{{MemberID: c.MemberID, InstanceID: new(m.Instance())}}
+	if c == (ownership.Claim{}) && !strings.HasPrefix(id, m.OwnGroup()) {
+		members = append(members, kmsg.LeaveGroupRequestMember{InstanceID: new(m.bridge())})
+	}
+	return m.remove(ctx, id, members...)
+}
+
+// remove removes members from a group. They may be gone already.
+func (m *Mirror) remove(ctx context.Context, id string, members ...kmsg.LeaveGroupRequestMember) error {
 	req := kmsg.NewPtrLeaveGroupRequest()
-	req.Group, req.MemberID = id, c.MemberID
-	req.Members = []kmsg.LeaveGroupRequestMember{{MemberID: c.MemberID, InstanceID: new(m.Instance())}}
+	req.Group, req.MemberID, req.Members = id, members[0].MemberID, members
 	response, err := m.upstream.Request(ctx, req)
 	if err != nil {
 		return err

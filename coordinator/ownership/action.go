@@ -20,7 +20,7 @@ const (
 	Read                            // Describe, then get its offsets unless others are in it
 	ReadPending                     // get its offsets, and which of them are in open transactions
 	Check                           // refresh topic metadata, read back offsets and send a heartbeat, as requested
-	Join                            // add the placeholder, take it over, or change its subscription
+	Join                            // add, replace or take over the placeholder, or change its subscription
 	Write                           // commit offsets
 	Leave                           // remove the placeholder
 	DeleteOffsets                   // delete offsets
@@ -56,6 +56,10 @@ type Action struct {
 	Offsets    []group.Offset     // to commit; -1 stands for none
 	Partitions []group.Partition  // to delete, or to read back
 	Config     map[string]*string // the entries that are set
+
+	// Replace makes a Join swap the leftover placeholder for a new one, without leaving the group empty in between.
+	// A placeholder that is only taken over keeps its client id, which names the previous active sidecar.
+	Replace bool
 
 	// Options of Read.
 	Lenient          bool // ignore error codes other than those of the plain OffsetFetch
@@ -120,6 +124,7 @@ type UpstreamGroup struct {
 	Stable       bool     // the group has the protocol type "consumer" and is not rebalancing
 	Holder       string   // the client id and host of this cluster's placeholder; "" if it is not in the group
 	Inherited    bool     // a lost cluster of this name left that placeholder, so it has not kept that cluster out
+	HalfReplaced bool     // a replacement was interrupted, and has left its temporary member in the group
 	Subscription []string // that placeholder's topics, if the group is Stable
 }
 

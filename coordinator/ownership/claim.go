@@ -38,6 +38,7 @@ type claim struct {
 	// accepts commits from no one until it is replaced or removed.
 	leftover    bool
 	joined      bool      // this activation has had the claim before, so a leftover placeholder has its client id
+	mustReplace bool      // a takeover would not remove all of the leftover; see UpstreamGroup.HalfReplaced
 	joinedLate  bool      // others may have come and gone between the last Read and the Join
 	fenced      bool      // someone else took the placeholder over, and may still have it
 	topics      []string  // the placeholder's subscription
@@ -61,7 +62,7 @@ func (m *Machine) hasFreshClaim(id string) bool {
 	return e != nil && e.claim.isHeld() && m.elapsed(e.claim.exclusiveAt) < ClaimSession
 }
 
-// canTakeOver reports whether a Join would replace this activation's own placeholder, at once and without a gap.
+// canTakeOver reports whether the leftover placeholder is this activation's own, so that a Join returns at once.
 func (c *claim) canTakeOver() bool { return c.leftover && c.joined }
 
 // claimBudget limits the number of claims. Groups without members may use three quarters of it.
@@ -152,13 +153,9 @@ func (m *Machine) grantQueued(e *entry) {
 }
 
 // nextClaim returns the action that makes the claim or updates its subscription, if one is needed.
-func (m *Machine) nextClaim(e *entry, owner Owner) *Action {
-	switch c := &e.claim; {
-	case c.phase == granted && c.leftover && !c.joined && owner == Owner{}:
-		// A placeholder that is taken over keeps its client id, from which the CLI finds the active sidecar. Replacing
-		// it takes 3 s, which only plain local groups can afford.
-		return &Action{Kind: Leave}
-	case c.phase == granted, c.phase == held && m.lifecycle == running && !slices.Equal(c.topics, m.subscription(e)):
+func (m *Machine) nextClaim(e *entry) *Action {
+	c := &e.claim
+	if c.phase == granted || c.isHeld() && m.lifecycle == running && !slices.Equal(c.topics, m.subscription(e)) {
 		return m.joinAction(e)
 	}
 	return nil
@@ -166,8 +163,12 @@ func (m *Machine) nextClaim(e *entry, owner Owner) *Action {
 
 func leaveAction(e *entry) *Action { return &Action{Kind: Leave, Claim: e.claim.Claim} }
 
+// joinAction replaces an earlier activation's placeholder. A takeover needs fewer requests, so it is used for groups
+// with an owner record, whose transactions or migration wait for the claim.
 func (m *Machine) joinAction(e *entry) *Action {
-	return &Action{Kind: Join, Claim: e.claim.Claim, Topics: m.subscription(e)}
+	c := &e.claim
+	replace := c.leftover && (c.mustReplace || !c.joined && m.Owner(e.id) == Owner{})
+	return &Action{Kind: Join, Claim: c.Claim, Topics: m.subscription(e), Replace: replace}
 }
 
 // subscription returns the topics that the placeholder should subscribe to. Kafka neither expires nor deletes their
@@ -184,7 +185,7 @@ func (m *Machine) subscription(e *entry) []string {
 }
 
 func (m *Machine) finishJoin(e *entry, a *Action, c Claim) {
-	if !e.claim.leftover { // Kafka ignores the subscription of a member that only takes over another's place
+	if !e.claim.leftover || a.Replace { // Kafka ignores the subscription of a member that only takes over another's place
 		e.claim.topics = a.Topics
 	}
 	m.setClaimPhase(e, held)

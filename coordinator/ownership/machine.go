@@ -386,7 +386,7 @@ func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
 	if a, busy := m.nextSync(e, owner, record); busy {
 		return a
 	}
-	if a := m.nextClaim(e, owner); a != nil {
+	if a := m.nextClaim(e); a != nil {
 		return a
 	}
 	switch {

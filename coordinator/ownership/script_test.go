@@ -432,6 +432,9 @@ func showScriptAction(a *Action) string {
 	text := a.Kind.String()
 	switch a.Kind {
 	case Join:
+		if a.Replace {
+			text = "replace"
+		}
 		text += fmt.Sprint(" ", a.Topics)
 	case Write:
 		text += " " + strings.ReplaceAll(showScriptOffsets(a.Offsets), "*", "")

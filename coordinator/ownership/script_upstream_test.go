@@ -227,7 +227,7 @@ func (u *scriptUpstream) join(a *Action) (r *Result, takes time.Duration) {
 	if u.isEmpty() {
 		takes = 3 * time.Second // group.initial.rebalance.delay.ms
 	}
-	if u.isEmpty() || a.Claim != (Claim{}) { // a takeover changes neither
+	if u.isEmpty() || a.Claim != (Claim{}) || a.Replace { // a takeover changes neither
 		u.claim.Generation++
 		u.subscription = a.Topics
 	}

@@ -14,6 +14,7 @@ import (
 
 var (
 	simInstance      = "placeholder"
+	simBridge        = "bridge"
 	errSimNoResponse = errors.New("no response")
 )
 
@@ -278,22 +279,61 @@ func (c *simSidecar) send(client string, req kmsg.Request, done func(kmsg.Respon
 // execute carries out an action as package mirror does.
 func (c *simSidecar) execute(a *ownership.Action) {
 	r := &ownership.Result{}
+	finished := false // a replacement has two requests in flight
 	finish := func() {
+		finished = true
 		c.logf("  result %v: %v %v %+v %v pending %v", a.Kind, r.Err, r.Claim, r.Group, r.Offsets, r.Pending)
 		c.then(0, func() { c.machine.Finish(c.now, a, r) })
 	}
 	send := func(req kmsg.Request, next func(kmsg.Response)) {
 		c.send("sidecar", req, func(resp kmsg.Response) {
-			if resp == nil {
+			switch {
+			case finished:
+			case resp == nil:
 				r.Err = errSimNoResponse
 				finish()
-			} else {
+			default:
 				next(resp)
 			}
 		})
 	}
 	last := func(resp kmsg.Response) { r.Err = kerr.ErrorForCode(api.FirstError(resp)); finish() }
 	ignore := func(kmsg.Response) { finish() }
+	join := func(instance string, next func(*kmsg.JoinGroupResponse)) {
+		send(simJoin(a.Claim.MemberID, &instance, simInstance, a.Topics, ownership.ClaimSession), func(j kmsg.Response) {
+			if joined := j.(*kmsg.JoinGroupResponse); joined.ErrorCode != 0 {
+				last(j)
+			} else {
+				next(joined)
+			}
+		})
+	}
+	swap := func(prev, instance string, next func(*kmsg.JoinGroupResponse)) {
+		var joined *kmsg.JoinGroupResponse
+		var poll func()
+		removed := false
+		proceed := func() {
+			if joined != nil && removed {
+				next(joined)
+			}
+		}
+		join(instance, func(j *kmsg.JoinGroupResponse) { joined = j; proceed() })
+		poll = func() {
+			ended := joined != nil
+			send(simDescribe, func(resp kmsg.Response) {
+				switch members := simStaticMembers(resp); {
+				case members[instance] == "" && !ended:
+					poll()
+				case members[prev] == "":
+					removed = true
+					proceed()
+				default:
+					send(simLeave(members[prev], &prev), func(kmsg.Response) { removed = true; proceed() })
+				}
+			})
+		}
+		poll()
+	}
 	readOffsets := func(withPending bool) {
 		send(&kmsg.OffsetFetchRequest{Version: 7, Group: simGroup}, func(resp kmsg.Response) {
 			simNoteOffsets(resp, r)
@@ -329,15 +369,15 @@ func (c *simSidecar) execute(a *ownership.Action) {
 			send(simBeat(a.Claim, &simInstance), last)
 		}
 	case ownership.Join:
-		join := simJoin(a.Claim.MemberID, &simInstance, simInstance, a.Topics, ownership.ClaimSession)
-		send(join, func(j kmsg.Response) {
-			if joined := j.(*kmsg.JoinGroupResponse); joined.ErrorCode != 0 {
-				last(j)
-			} else {
-				r.Claim = ownership.Claim{MemberID: joined.MemberID, Generation: joined.Generation}
-				send(simSync(joined, &simInstance, 0), last)
-			}
-		})
+		sync := func(joined *kmsg.JoinGroupResponse) {
+			r.Claim = ownership.Claim{MemberID: joined.MemberID, Generation: joined.Generation}
+			send(simSync(joined, &simInstance, 0), last)
+		}
+		if a.Replace {
+			swap(simInstance, simBridge, func(*kmsg.JoinGroupResponse) { swap(simBridge, simInstance, sync) })
+		} else {
+			join(simInstance, sync)
+		}
 	case ownership.Write:
 		as, instance := simSender(a.Claim)
 		send(simCommit(as, instance, a.Offsets), func(resp kmsg.Response) {
@@ -348,7 +388,11 @@ func (c *simSidecar) execute(a *ownership.Action) {
 			finish()
 		})
 	case ownership.Leave:
-		send(simLeave(a.Claim.MemberID, &simInstance), ignore)
+		leave := simLeave(a.Claim.MemberID, &simInstance).(*kmsg.LeaveGroupRequest)
+		if a.Claim.MemberID == "" {
+			leave.Members = append(leave.Members, kmsg.LeaveGroupRequestMember{InstanceID: &simBridge})
+		}
+		send(leave, ignore)
 	case ownership.DeleteOffsets:
 		send(simDelete(a.Partitions), ignore)
 	case ownership.DeleteGroup:
@@ -390,8 +434,20 @@ func simDescribed(resp kmsg.Response) (g ownership.UpstreamGroup) {
 		var subscription kmsg.ConsumerMemberMetadata
 		_ = subscription.ReadFrom(m.ProtocolMetadata) // there is none during a rebalance
 		g.Holder, g.Subscription = m.ClientID, subscription.Topics
+		g.HalfReplaced = g.HalfReplaced || *m.InstanceID == simBridge
 	}
 	return g
+}
+
+// simStaticMembers returns the member ids in a description, by instance id.
+func simStaticMembers(resp kmsg.Response) map[string]string {
+	members := map[string]string{}
+	for _, m := range resp.(*kmsg.DescribeGroupsResponse).Groups[0].Members {
+		if m.InstanceID != nil {
+			members[*m.InstanceID] = m.MemberID
+		}
+	}
+	return members
 }
 
 func simNoteOffsets(resp kmsg.Response, r *ownership.Result) {

@@ -181,8 +181,10 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 			a = m.readAction(e, record)
 		}
 	case e.claim.phase == granted &&
-		(owner != Owner{} || e.claim.canTakeOver() || s.batch == nil && !s.wroteAt.Before(e.claim.since)):
+		(owner != Owner{} || e.claim.leftover || s.batch == nil && !s.wroteAt.Before(e.claim.since)):
 		return nil, false // the claim comes first: to fence late writes, or because a busy group always has changes
+	case e.claim.phase == queued && e.claim.leftover && !m.atClaimLimit(e.claim.inUse):
+		m.revisitAt(e, m.now.Add(FirstRetry)) // a write would remove the placeholder, and let others in
 	case s.batch != nil, len(s.changes) > 0 && writeDue():
 		if m.acquireSlot(e) {
 			if a = m.nextWrite(e, owner); a == nil {
