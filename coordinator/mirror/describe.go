@@ -39,7 +39,7 @@ func (m *Mirror) describe(ctx context.Context, id string, fenced bool) (ownershi
 	return g, err
 }
 
-// isOurs reports whether this cluster may replace a placeholder with its name and the given cluster id. The id is "" if
+// isOurs reports whether this cluster may take over a placeholder with its name and the given cluster id. The id is "" if
 // neither the subscription nor the client id shows it.
 func (m *Mirror) isOurs(ctx context.Context, clusterID string, holder Identity) bool {
 	if own := m.Config.ClusterID(); clusterID == own || replicate.Supersedes(own, clusterID) {
@@ -90,13 +90,14 @@ func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 		name := member.ClientID + member.ClientHost
 		if member.InstanceID != nil && strings.HasPrefix(*member.InstanceID, placeholderPrefix) {
 			holder := ParseIdentity(member.ClientID, member.ClientHost)
+			holder.ClusterID = cmp.Or(holder.ClusterID, bridgeClusterID(described))
 			if holder.Pod != "" || holder.Namespace != "" {
 				name = self.describe(holder)
 			}
 			topics, clusterID := parseSubscription(member.ProtocolMetadata)
 			instance, isBridge := strings.CutSuffix(*member.InstanceID, bridgeSuffix)
 			if isOurs(instance, clusterID, holder) {
-				g.Holder, g.Subscription, g.HalfReplaced = cmp.Or(name, "1 member"), topics, g.HalfReplaced || isBridge
+				g.Holder, g.Subscription, g.HasBridge = cmp.Or(name, "1 member"), topics, g.HasBridge || isBridge
 				continue
 			}
 			g.OtherClaims++
@@ -105,6 +106,17 @@ func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 		g.Members, g.MemberIDs = append(g.Members, name), append(g.MemberIDs, member.MemberID)
 	}
 	return g, nil
+}
+
+// bridgeClusterID returns the cluster id in the client id of a group's bridge, or "". A bridge starts a rebalance,
+// which hides the cluster id in the subscription of the placeholder that it replaces.
+func bridgeClusterID(g kmsg.DescribeGroupsResponseGroup) string {
+	for _, member := range g.Members {
+		if member.InstanceID != nil && strings.HasSuffix(*member.InstanceID, bridgeSuffix) {
+			return ParseIdentity(member.ClientID, member.ClientHost).ClusterID
+		}
+	}
+	return ""
 }
 
 // DescribeClassic describes a classic group. The state of any other group is "Dead".

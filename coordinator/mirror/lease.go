@@ -47,7 +47,7 @@ type lease struct {
 
 	claim     ownership.Claim
 	session   time.Duration
-	fenced    bool      // another sidecar has replaced the placeholder
+	fenced    bool      // another sidecar has taken the placeholder over
 	rivalAt   time.Time // when another cluster was first seen holding the lease
 	topic     string    // the topic whose offset is the marker
 	unknown   int       // how often the upstream cluster did not know that topic

@@ -63,8 +63,8 @@ func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
 	return m.sync(ctx, id, joined)
 }
 
-// replace swaps the placeholder for one with this sidecar's client id. Kafka keeps the old client id in a takeover
-// (ClassicGroup.replaceStaticMember), and lets anyone join between a leave and a join.
+// replace exchanges the placeholder for one with this sidecar's client id. A takeover would keep the old client id
+// (ClassicGroup.replaceStaticMember), and leaving first would let a direct consumer in.
 func (m *Mirror) replace(ctx context.Context, id string, topics []string) (ownership.Claim, error) {
 	if _, err := m.swap(ctx, id, topics, m.Instance(), m.bridge()); err != nil {
 		return ownership.Claim{}, err
@@ -76,8 +76,8 @@ func (m *Mirror) replace(ctx context.Context, id string, topics []string) (owner
 	return m.sync(ctx, id, joined)
 }
 
-// swap adds the static member next, and then removes prev. The join does not return until prev has left, so only a
-// description of the group shows that it has arrived.
+// swap adds the static member next, and then removes prev. Kafka delays next's JoinGroup response until prev has left,
+// so swap polls DescribeGroups to see when next is a member.
 func (m *Mirror) swap(ctx context.Context, id string, topics []string,
 	prev, next string) (*kmsg.JoinGroupResponse, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -95,17 +95,16 @@ func (m *Mirror) swap(ctx context.Context, id string, topics []string,
 	for wait := time.Millisecond; ; wait = min(2*wait, time.Second) {
 		ended := !sleep(joining, wait)
 		members, err := m.staticMembers(ctx, id)
-		if err == nil && !ended && members[next] == "" {
-			continue
-		}
-		if members[prev] != "" { // by member id, so that a late request cannot remove its successor
+		if members[next] != "" && members[prev] != "" { // by member id, so that a late request cannot remove its successor
 			err = m.remove(ctx, id, kmsg.LeaveGroupRequestMember{MemberID: members[prev], InstanceID: &prev})
 		}
 		if err != nil {
 			cancel(err)
 		}
-		join.Wait()
-		return joined, context.Cause(ctx)
+		if ended || err != nil {
+			join.Wait()
+			return joined, context.Cause(ctx)
+		}
 	}
 }
 

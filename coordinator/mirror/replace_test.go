@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -93,6 +94,43 @@ func TestGroupsKeepTheirClaimsWhileWaitingToReplaceThem(t *testing.T) {
 				t.Fatalf("group g%d: %v, %v", i, offsets, err)
 			}
 		}
+	})
+}
+
+// Only the bridge's client id shows whose placeholder it replaces.
+func TestInterruptedReplacementIsRecognizedDespiteRival(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		var lost atomic.Bool
+		w.Crash(7*time.Second, func() {
+			placeUnscoped(w, w.Mirror.OwnGroup(), 10*time.Minute, true)
+			w.Upstream.WithLock(func() {
+				w.Upstream.Hangs = func(req kmsg.Request) bool {
+					return req.Key() == kmsg.LeaveGroup.Int16() && api.GroupsOf(req)[0] == "g" && !lost.Swap(true)
+				}
+			})
+		})
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), 6*time.Second), "NONE")
+		time.Sleep(12 * time.Second)
+		if !lost.Load() {
+			t.Error("the replacement was not interrupted")
+		}
+		w.ExpectUpstreamOffset(6)
+	})
+}
+
+func TestPlaceholderIsTakenOverIfTheBridgeIsRejected(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		w.Upstream.Reject("g", kerr.GroupMaxSizeReached.Code, func(req kmsg.Request) bool {
+			join, ok := req.(*kmsg.JoinGroupRequest)
+			return ok && *join.InstanceID != w.Mirror.Instance()
+		})
+		startFailover(w)
+		time.Sleep(45 * time.Second)
+		w.ExpectEqual(w.Upstream.Members(t), w.Mirror.Instance())
 	})
 }
 

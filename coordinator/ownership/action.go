@@ -57,8 +57,8 @@ type Action struct {
 	Partitions []group.Partition  // to delete, or to read back
 	Config     map[string]*string // the entries that are set
 
-	// Replace makes a Join swap the leftover placeholder for a new one, without leaving the group empty in between.
-	// A placeholder that is only taken over keeps its client id, which names the previous active sidecar.
+	// Replace makes a Join exchange the leftover placeholder for a new one. A placeholder that is only taken over keeps
+	// its client id, which names the previous active sidecar. A second member, the bridge, keeps others out meanwhile.
 	Replace bool
 
 	// Options of Read.
@@ -124,7 +124,7 @@ type UpstreamGroup struct {
 	Stable       bool     // the group has the protocol type "consumer" and is not rebalancing
 	Holder       string   // the client id and host of this cluster's placeholder; "" if it is not in the group
 	Inherited    bool     // a lost cluster of this name left that placeholder, so it has not kept that cluster out
-	HalfReplaced bool     // a replacement was interrupted, and has left its temporary member in the group
+	HasBridge    bool     // a replacement was interrupted, and has left its bridge in the group
 	Subscription []string // that placeholder's topics, if the group is Stable
 }
 

@@ -35,10 +35,10 @@ type claim struct {
 	phase claimPhase
 	Claim // set only while held
 	// leftover means that a placeholder of this cluster may be in the group although the claim is not held. Kafka
-	// accepts commits from no one until it is replaced or removed.
+	// accepts commits from no one until it is taken over, replaced or removed.
 	leftover    bool
 	joined      bool      // this activation has had the claim before, so a leftover placeholder has its client id
-	mustReplace bool      // a takeover would not remove all of the leftover; see UpstreamGroup.HalfReplaced
+	hasBridge   bool      // the bridge is still in the group, and a takeover would leave it there
 	joinedLate  bool      // others may have come and gone between the last Read and the Join
 	fenced      bool      // someone else took the placeholder over, and may still have it
 	topics      []string  // the placeholder's subscription
@@ -163,11 +163,11 @@ func (m *Machine) nextClaim(e *entry) *Action {
 
 func leaveAction(e *entry) *Action { return &Action{Kind: Leave, Claim: e.claim.Claim} }
 
-// joinAction replaces an earlier activation's placeholder. A takeover needs fewer requests, so it is used for groups
-// with an owner record, whose transactions or migration wait for the claim.
+// joinAction returns the Join for a group. It replaces a placeholder that an earlier activation left, or one with a
+// bridge. The faster takeover is used if a transaction or a migration waits, or if the last Join was rejected.
 func (m *Machine) joinAction(e *entry) *Action {
 	c := &e.claim
-	replace := c.leftover && (c.mustReplace || !c.joined && m.Owner(e.id) == Owner{})
+	replace := c.leftover && (c.hasBridge || !c.joined && c.err == nil && m.Owner(e.id) == Owner{})
 	return &Action{Kind: Join, Claim: c.Claim, Topics: m.subscription(e), Replace: replace}
 }
 
@@ -272,6 +272,18 @@ func (m *Machine) checkLapse(e *entry) {
 		e.action.waitingSince = m.now
 	}
 	m.lapse(e)
+}
+
+// checkClaim is checkLapse for a group that the scan may not have reached. It returns the group's entry, or nil.
+func (m *Machine) checkClaim(id string) *entry {
+	e := m.entries[id]
+	if e == nil && !m.scan.complete && m.elapsed(m.startedAt) >= ClaimSession && m.importOf(id).isImported() {
+		e = m.track(id)
+	}
+	if e != nil {
+		m.checkLapse(e)
+	}
+	return e
 }
 
 // elapsed returns the time since then by whichever clock has advanced more. The monotonic clock stops while the machine

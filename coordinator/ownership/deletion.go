@@ -11,7 +11,7 @@ import (
 
 const (
 	promptDeletion  = 5 * time.Second  // a pending deletion that is older counts as late
-	completeHistory = 10 * time.Minute // compaction normally keeps every commit for this long
+	completeHistory = 10 * time.Minute // compaction normally keeps every commit this long (store.historyAge)
 )
 
 // beforeDelete is the State's delete hook. The import record outlives the group until the upstream cluster knows of
@@ -107,6 +107,16 @@ func (m *Machine) endDeletion(e *entry) bool {
 			m.mirrorSucceeded(e)
 		}
 	})
+}
+
+// abandonDeletion is endDeletion for a deleted group that other consumers have used upstream since.
+func (m *Machine) abandonDeletion(e *entry) bool {
+	ended := m.endDeletion(e)
+	if ended {
+		m.log(slog.LevelWarn, "group was not deleted upstream because other consumers have used it", e.id,
+			"hint", "to delete it anyway, run kafka-consumer-groups.sh --delete against the upstream cluster")
+	}
+	return ended
 }
 
 // Kafka deletes a topic's offsets together with the topic. Where there are no topic ids, an offset that disappears

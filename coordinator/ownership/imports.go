@@ -365,5 +365,5 @@ func (m *Machine) noteClaim(e *entry, r *Result) {
 	if e.claim.leftover = g.Holder != "" && !e.claim.isHeld(); e.claim.leftover {
 		e.claim.topics, e.claim.exclusiveAt = g.Subscription, m.now
 	}
-	e.claim.fenced, e.claim.mustReplace = e.claim.fenced && g.OtherClaims > 0, g.HalfReplaced
+	e.claim.fenced, e.claim.hasBridge = e.claim.fenced && g.OtherClaims > 0, g.HasBridge
 }

@@ -260,11 +260,12 @@ func (m *Machine) finish(e *entry, a *Action, r *Result) {
 	if a.Kind == Join {
 		m.noteLateJoin(e, a, r.Err)
 	}
-	if r.Err != nil {
+	paused := a.Kind != Describe && m.elapsed(a.startedAt) >= ClaimSession // the placeholder's session has expired
+	if r.Err != nil && !(paused && isNotMember(r.Err)) {
 		m.actionFailed(e, a, r)
 		return
 	}
-	if a.Kind != Describe && m.elapsed(a.startedAt) >= ClaimSession { // the process was paused
+	if paused {
 		m.lapse(e)
 		return
 	}
@@ -298,7 +299,7 @@ func (m *Machine) actionFailed(e *entry, a *Action, r *Result) {
 	}
 	switch {
 	case a.Kind == Join, a.Kind == Write, a.Kind == Check && IsRejection(r.Err):
-		m.loseClaim(e) // the request may still arrive; replacing the placeholder fences it
+		m.loseClaim(e) // the request may still arrive; the next Join fences it
 	case a.Kind == Check:
 		e.claim.heartbeatAt = m.now.Add(heartbeatRetry)
 	case a.Kind == DeleteGroup, a.Kind == DeleteOffsets:
@@ -418,6 +419,9 @@ func (m *Machine) entryOf(id string) *entry {
 	if e == nil {
 		e = &entry{id: id, heapIndex: -1}
 		e.claim.exclusiveAt, e.use.at, e.move.since = m.startedAt, m.now, m.now
+		// Until a Read shows otherwise, the previous active sidecar's placeholder is relied on, and may lapse.
+		e.claim.leftover = !m.scan.complete && m.importOf(id).isImported() && m.isMirrored(id) &&
+			!m.Owner(id).Phase.IsUpstream()
 		m.entries[id] = e
 		m.advanceSoon(e)
 	}

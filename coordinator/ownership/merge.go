@@ -25,9 +25,7 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	}
 	in.lateDeletion = mirrored && m.isLateDeletion(e, record)
 	if !m.state.Info(e.id).Exists && slices.ContainsFunc(r.Offsets, in.survivesDeletion) {
-		m.log(slog.LevelWarn, "group was not deleted upstream because other consumers have committed to it", e.id,
-			"hint", "to delete it anyway, run kafka-consumer-groups.sh --delete against the upstream cluster")
-		return m.endDeletion(e)
+		return m.abandonDeletion(e)
 	}
 	full := !current || requested // otherwise the Read is only a comparison, and the import record stays
 	if (full || in.lostClaim) && !m.editOrRetry(e, func(ed group.Editor) { in.run(ed, a.cluster, full) }) {
@@ -94,7 +92,8 @@ func (in *importer) isForeign(o group.Offset) bool {
 }
 
 // scanHistory sets highest and before. For a late deletion, highest leaves out the commits that a denial kept from
-// being mirrored. Once compaction may have dropped the last mirrored commit, the first of those stands in for it.
+// being mirrored. If the denial is older than completeHistory, compaction may have removed the last mirrored commit,
+// so the first unmirrored one is used as its upper bound.
 func (in *importer) scanHistory() {
 	in.highest, in.before = map[group.Partition]int64{}, map[group.Partition]int64{}
 	denial, skipsRest := &in.e.obstacle, map[group.Partition]bool{}

@@ -259,7 +259,7 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	delete(m.failing, e)
 	e.demand.readSequence, e.demand.importedAt = m.nextSequence(), time.Time{}
 	if record.state == deleting && !info.Exists {
-		m.endDeletion(e) // its offsets are theirs now
+		m.abandonDeletion(e)
 		current = false
 	} else if current && (len(g.Members) == 0 || g.Type == ShareGroup) { // they read no partition for this group
 		e.demand.importedAt = m.now

@@ -65,16 +65,14 @@ func timeout(req kmsg.Request) Decision { return Decision{Verdict: Reject, Code:
 // IsLocal reports whether Route would serve a request's part for one group at once.
 func (m *Machine) IsLocal(now time.Time, id string, req kmsg.Request) bool {
 	m.now = now
-	owner, e := m.Owner(id), m.entries[id]
+	owner := m.Owner(id)
 	if owner.Phase != Local || api.TraitsOf(req).UpstreamOnly() {
 		return false
 	}
 	if !m.cfg.Enabled() {
 		return true
 	}
-	if e != nil {
-		m.checkLapse(e)
-	}
+	e := m.checkClaim(id)
 	record := m.importOf(id)
 	fetch, fetches := req.(*kmsg.OffsetFetchRequest)
 	return !m.needsImport(e, id, req, record) &&
@@ -85,9 +83,7 @@ func (m *Machine) IsLocal(now time.Time, id string, req kmsg.Request) bool {
 func (m *Machine) Route(now time.Time, r *Request) Decision {
 	m.now = now
 	owner := m.Owner(r.Group)
-	if e := m.entries[r.Group]; e != nil {
-		m.checkLapse(e)
-	}
+	m.checkClaim(r.Group)
 	switch api.TraitsOf(r.Body).Strategy {
 	case api.Transaction:
 		return m.routeTransaction(r, owner)

@@ -434,7 +434,7 @@ func simDescribed(resp kmsg.Response) (g ownership.UpstreamGroup) {
 		var subscription kmsg.ConsumerMemberMetadata
 		_ = subscription.ReadFrom(m.ProtocolMetadata) // there is none during a rebalance
 		g.Holder, g.Subscription = m.ClientID, subscription.Topics
-		g.HalfReplaced = g.HalfReplaced || *m.InstanceID == simBridge
+		g.HasBridge = g.HasBridge || *m.InstanceID == simBridge
 	}
 	return g
 }

@@ -22,8 +22,8 @@ import (
 //  2. Fetches are relayed. The local copies are only for reports, and never decide an outcome.
 //  3. Plain commits and deletions are local, as always. A fetch or a transactional commit waits until those that
 //     preceded it are upstream. Once written, they become copies and are never written again.
-//  4. The commit is sent as the placeholder. After a failover or a lost response the placeholder is replaced before the
-//     next one is sent, so a request that is still in flight cannot join the producer's next transaction.
+//  4. The commit is sent as the placeholder. After a failover or a lost response the placeholder gets a new member
+//     id before the next one is sent, so a request still in flight cannot join the producer's next transaction.
 //
 // Kafka makes the first member of an empty group wait for 3 s. To spare the first transaction that wait, a commit is
 // sent without a member while the placeholder is joining an empty group, or cannot join it. Rule 4 does not cover it.

@@ -435,7 +435,7 @@ func (d *doctor) checkUpstreamMembers(ctx context.Context) {
 		}
 		members, err := d.kafka.members(ctx, listed[name])
 		claims := claimingClusters(members)
-		for _, cluster := range claims {
+		for _, cluster := range slices.Compact(claims) { // a group has two placeholders during a failover
 			_, namespace, _ := strings.Cut(members[0].ClientID, ";namespace=")
 			if namespace, _, _ = strings.Cut(namespace, ";"); namespace != "" && d.config.Namespace != "" &&
 				namespace != d.config.Namespace {
