@@ -131,7 +131,7 @@ func TestDirectConsumerOfClaimedGroupIsRefused(t *testing.T) {
 func TestFailoverKeepsDirectConsumersOut(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	c := startCluster(t, k, 3, 3)
-	upstream, topic, group := newAdmin(t, k.Addrs()), createTopic(t, k, "kept-out", 1), "kept-out"
+	upstream, topic, group := newAdmin(t, k.Addrs()), createTopic(t, k, c.Name, 1), c.Name
 	check(t, dialRaw(t, activeSidecar(t, c).Addr()).simpleCommit(group, topic, 1))
 	waitClaimed(t, upstream, group, c.Name, activeSidecar(t, c))
 

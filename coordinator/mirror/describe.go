@@ -108,8 +108,8 @@ func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 	return g, nil
 }
 
-// bridgeClusterID returns the cluster id in the client id of a group's bridge, or "". A bridge starts a rebalance,
-// which hides the cluster id in the subscription of the placeholder that it replaces.
+// bridgeClusterID returns the cluster id in the client id of a group's bridge, or "". While a bridge joins, the
+// group rebalances and DescribeGroups omits subscriptions, so nothing else shows which cluster owns the placeholder.
 func bridgeClusterID(g kmsg.DescribeGroupsResponseGroup) string {
 	for _, member := range g.Members {
 		if member.InstanceID != nil && strings.HasSuffix(*member.InstanceID, bridgeSuffix) {

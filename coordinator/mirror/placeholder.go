@@ -97,6 +97,7 @@ func (m *Mirror) swap(ctx context.Context, id string, topics []string,
 		members, err := m.staticMembers(ctx, id)
 		if members[next] != "" && members[prev] != "" { // by member id, so that a late request cannot remove its successor
 			err = m.remove(ctx, id, kmsg.LeaveGroupRequestMember{MemberID: members[prev], InstanceID: &prev})
+			ended = ended || err == nil && !sleep(joining, time.Second)
 		}
 		if err != nil {
 			cancel(err)

@@ -134,6 +134,29 @@ func TestPlaceholderIsTakenOverIfTheBridgeIsRejected(t *testing.T) {
 	})
 }
 
+// After the first failed attempt to reach the upstream cluster, no commit waits for another.
+func TestFailoverDuringOutageDoesNotKeepDelayingCommits(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
+		startFailover(w)
+		delayed := 0
+		for offset := range int64(60) {
+			start := time.Now()
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 6+offset), 5*time.Second), "NONE")
+			if time.Since(start) > 100*time.Millisecond {
+				delayed++
+			}
+			time.Sleep(3 * time.Second)
+		}
+		if delayed > 1 {
+			t.Errorf("%d commits were delayed", delayed)
+		}
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
+	})
+}
+
 func TestBridgeThatJoinsLateIsRemoved(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")

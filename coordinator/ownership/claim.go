@@ -14,10 +14,11 @@ const (
 	ClaimSession     = 30 * time.Second // the placeholder's session timeout
 	DefaultMaxClaims = 4096             // each takes a heartbeat every 10 s
 
-	heartbeatRetry = 2 * time.Second
-	slowJoin       = 5 * time.Second // from a Read to the end of the Join; others may have used the group after that
-	maxJoining     = 128             // each Join takes a connection, for 3 s if the group is empty
-	readFreshFor   = time.Second     // how old a Read may be when the claim is made or released
+	heartbeatInterval = ClaimSession / 3
+	heartbeatRetry    = 2 * time.Second
+	slowJoin          = 5 * time.Second // from a Read to the end of the Join; others may have used the group after that
+	maxJoining        = 128             // each Join takes a connection, for 3 s if the group is empty
+	readFreshFor      = time.Second     // how old a Read may be when the claim is made or released
 )
 
 // claimPhase is how far a group's claim has come.
@@ -163,8 +164,8 @@ func (m *Machine) nextClaim(e *entry) *Action {
 
 func leaveAction(e *entry) *Action { return &Action{Kind: Leave, Claim: e.claim.Claim} }
 
-// joinAction returns the Join for a group. It replaces a placeholder that an earlier activation left, or one with a
-// bridge. The faster takeover is used if a transaction or a migration waits, or if the last Join was rejected.
+// joinAction returns the Join for a group. It replaces the placeholder if a bridge remains. It also replaces a previous
+// active sidecar's, unless the group is transactional or migrating or the last Join was rejected: a takeover is faster.
 func (m *Machine) joinAction(e *entry) *Action {
 	c := &e.claim
 	replace := c.leftover && (c.hasBridge || !c.joined && c.err == nil && m.Owner(e.id) == Owner{})
@@ -200,7 +201,7 @@ func (m *Machine) finishJoin(e *entry, a *Action, c Claim) {
 // confirmClaim notes that the upstream cluster has accepted a request from the placeholder.
 func (m *Machine) confirmClaim(e *entry, a *Action) {
 	if e.claim.isHeld() {
-		e.claim.exclusiveAt, e.claim.heartbeatAt = a.startedAt, m.now.Add(ClaimSession/3)
+		e.claim.exclusiveAt, e.claim.heartbeatAt = a.startedAt, m.now.Add(heartbeatInterval)
 	}
 }
 
@@ -274,11 +275,18 @@ func (m *Machine) checkLapse(e *entry) {
 	m.lapse(e)
 }
 
-// checkClaim is checkLapse for a group that the scan may not have reached. It returns the group's entry, or nil.
+// hasInheritedClaim reports whether a group without an entry presumably has the previous active sidecar's placeholder.
+func (m *Machine) hasInheritedClaim(id string) bool {
+	return !m.scan.complete && m.importOf(id).isImported() && m.isMirrored(id) && !m.Owner(id).Phase.IsUpstream()
+}
+
+// checkClaim marks a group stale if its placeholder's session may have expired. If the group has members, that includes
+// one that the scan has not reached. It returns the group's entry, or nil.
 func (m *Machine) checkClaim(id string) *entry {
 	e := m.entries[id]
-	if e == nil && !m.scan.complete && m.elapsed(m.startedAt) >= ClaimSession && m.importOf(id).isImported() {
-		e = m.track(id)
+	if e == nil && m.hasInheritedClaim(id) && m.elapsed(m.startedAt) >= ClaimSession-heartbeatInterval &&
+		m.state.Info(id).InUse {
+		e = m.entryOf(id)
 	}
 	if e != nil {
 		m.checkLapse(e)

@@ -261,7 +261,7 @@ func (m *Machine) finish(e *entry, a *Action, r *Result) {
 		m.noteLateJoin(e, a, r.Err)
 	}
 	paused := a.Kind != Describe && m.elapsed(a.startedAt) >= ClaimSession // the placeholder's session has expired
-	if r.Err != nil && !(paused && isNotMember(r.Err)) {
+	if r.Err != nil && !(paused && a.Claim == Claim{} && isNotMember(r.Err)) {
 		m.actionFailed(e, a, r)
 		return
 	}
@@ -419,9 +419,9 @@ func (m *Machine) entryOf(id string) *entry {
 	if e == nil {
 		e = &entry{id: id, heapIndex: -1}
 		e.claim.exclusiveAt, e.use.at, e.move.since = m.startedAt, m.now, m.now
-		// Until a Read shows otherwise, the previous active sidecar's placeholder is relied on, and may lapse.
-		e.claim.leftover = !m.scan.complete && m.importOf(id).isImported() && m.isMirrored(id) &&
-			!m.Owner(id).Phase.IsUpstream()
+		if m.hasInheritedClaim(id) { // so that checkLapse notices if it expires before the first Read
+			e.claim.leftover, e.claim.exclusiveAt = true, m.startedAt.Add(-heartbeatInterval)
+		}
 		m.entries[id] = e
 		m.advanceSoon(e)
 	}

@@ -91,9 +91,9 @@ func (in *importer) isForeign(o group.Offset) bool {
 	return o.Offset >= 0 && !in.claimed && (!known || o.Offset > highest)
 }
 
-// scanHistory sets highest and before. For a late deletion, highest leaves out the commits that a denial kept from
-// being mirrored. If the denial is older than completeHistory, compaction may have removed the last mirrored commit,
-// so the first unmirrored one is used as its upper bound.
+// scanHistory sets highest and before. For a late deletion, highest leaves out the commits that were made while
+// upstream access was denied. If that began over completeHistory ago, compaction may have removed the last mirrored
+// commit, so the first one after it is taken as the highest offset that the sidecars may have written.
 func (in *importer) scanHistory() {
 	in.highest, in.before = map[group.Partition]int64{}, map[group.Partition]int64{}
 	denial, skipsRest := &in.e.obstacle, map[group.Partition]bool{}
