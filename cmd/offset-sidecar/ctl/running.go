@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
@@ -96,6 +97,9 @@ func eligibleGroups(c *subcommand.Invocation) (eligible []string, err error) {
 	return eligible, nil
 }
 
+// upstreamProbeTimeout is below the default --commit-timeout, after which the sidecar responds with an error code.
+const upstreamProbeTimeout = 3 * time.Second
+
 // checkUpstreamResponds describes the first upstream-owned group, and returns an error if that times out. Without it,
 // adopt would wait for several timeouts before it fails.
 func (k *kafkaClient) checkUpstreamResponds(ctx context.Context, groups []string) error {
@@ -104,11 +108,11 @@ func (k *kafkaClient) checkUpstreamResponds(ctx context.Context, groups []string
 	if i < 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, upstreamProbeTimeout)
 	defer cancel()
 	if _, err := k.DescribeGroups(ctx, groups[i]); err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fmt.Errorf("%s: group %s: the upstream cluster is not responding, so no group was adopted: "+
-			"no response within %v", k.label, phrase.Group(groups[i]), connectTimeout)
+			"no response within %v", k.label, phrase.Group(groups[i]), upstreamProbeTimeout)
 	}
 	return nil
 }
