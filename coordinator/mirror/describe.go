@@ -27,7 +27,7 @@ func (m *Mirror) Describe(ctx context.Context, id string) (ownership.UpstreamGro
 func (m *Mirror) describe(ctx context.Context, id string, fenced bool) (ownership.UpstreamGroup, error) {
 	inherited := false
 	g, err := describe(ctx, m.upstream, id, m.Config.Self, func(instance, clusterID string, holder Identity) bool {
-		// During a rebalance only the client id has the cluster id. Whoever has fenced us inherits our client id.
+		// During a rebalance only the client id has the cluster id. A member that fences us inherits our client id.
 		if !fenced {
 			clusterID = cmp.Or(clusterID, holder.ClusterID)
 		}
@@ -39,7 +39,7 @@ func (m *Mirror) describe(ctx context.Context, id string, fenced bool) (ownershi
 	return g, err
 }
 
-// isOurs reports whether this cluster may take over a placeholder with its name and the given cluster id. The id is "" if
+// isOurs reports whether this cluster owns a placeholder with its name and the given cluster id. The id is "" if
 // neither the subscription nor the client id shows it.
 func (m *Mirror) isOurs(ctx context.Context, clusterID string, holder Identity) bool {
 	if own := m.Config.ClusterID(); clusterID == own || replicate.Supersedes(own, clusterID) {

@@ -174,7 +174,7 @@ func (m *Mirror) heartbeat(ctx context.Context, id string, c ownership.Claim) er
 	return err
 }
 
-// leave removes the placeholder. If c is zero, it removes it and the bridge by their instance ids.
+// leave removes the placeholder. If c is zero, the placeholder and the bridge are removed by instance id.
 func (m *Mirror) leave(ctx context.Context, id string, c ownership.Claim) error {
 	members := []kmsg.LeaveGroupRequestMember{{MemberID: c.MemberID, InstanceID: new(m.Instance())}}
 	if c == (ownership.Claim{}) && !strings.HasPrefix(id, m.OwnGroup()) {

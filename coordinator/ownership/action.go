@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// ActionKind says what an Action does in the upstream cluster.
+// ActionKind identifies what an Action does in the upstream cluster.
 type ActionKind uint8
 
 // The kinds of action.
@@ -20,7 +20,7 @@ const (
 	Read                            // Describe, then get its offsets unless others are in it
 	ReadPending                     // get its offsets, and which of them are in open transactions
 	Check                           // refresh topic metadata, read back offsets and send a heartbeat, as requested
-	Join                            // add, replace or take over the placeholder, or change its subscription
+	Join                            // add the placeholder, fence or replace an old one, or change its subscription
 	Write                           // commit offsets
 	Leave                           // remove the placeholder
 	DeleteOffsets                   // delete offsets
@@ -57,8 +57,8 @@ type Action struct {
 	Partitions []group.Partition  // to delete, or to read back
 	Config     map[string]*string // the entries that are set
 
-	// Replace makes a Join exchange the leftover placeholder for a new one. A placeholder that is only taken over keeps
-	// its client id, which names the previous active sidecar. A second member, the bridge, keeps others out meanwhile.
+	// Replace makes a Join exchange the leftover placeholder for a new one. A plain Join fences it but keeps its
+	// client id, which names the previous active sidecar. A second member, the bridge, keeps others out meanwhile.
 	Replace bool
 
 	// Options of Read.

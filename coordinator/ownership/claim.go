@@ -36,7 +36,7 @@ type claim struct {
 	phase claimPhase
 	Claim // set only while held
 	// leftover means that a placeholder of this cluster may be in the group although the claim is not held. Kafka
-	// accepts commits from no one until it is taken over, replaced or removed.
+	// accepts commits from no one until it is fenced, replaced or removed.
 	leftover    bool
 	joined      bool      // this activation has had the claim before, so a leftover placeholder has its client id
 	hasBridge   bool      // the bridge is still in the group, and a takeover would leave it there
@@ -164,8 +164,9 @@ func (m *Machine) nextClaim(e *entry) *Action {
 
 func leaveAction(e *entry) *Action { return &Action{Kind: Leave, Claim: e.claim.Claim} }
 
-// joinAction returns the Join for a group. It replaces the placeholder if a bridge remains. It also replaces a previous
-// active sidecar's, unless the group is transactional or migrating or the last Join was rejected: a takeover is faster.
+// joinAction returns the Join for a group. A placeholder left by the previous active sidecar is replaced. It is only
+// fenced, which is faster, if the group is transactional or migrating or the last Join was rejected. A leftover bridge
+// always forces a replacement.
 func (m *Machine) joinAction(e *entry) *Action {
 	c := &e.claim
 	replace := c.leftover && (c.hasBridge || !c.joined && c.err == nil && m.Owner(e.id) == Owner{})
@@ -186,7 +187,7 @@ func (m *Machine) subscription(e *entry) []string {
 }
 
 func (m *Machine) finishJoin(e *entry, a *Action, c Claim) {
-	if !e.claim.leftover || a.Replace { // Kafka ignores the subscription of a member that only takes over another's place
+	if !e.claim.leftover || a.Replace { // Kafka ignores the subscription of a static member that only fences another
 		e.claim.topics = a.Topics
 	}
 	m.setClaimPhase(e, held)
@@ -215,7 +216,7 @@ func (m *Machine) finishLeave(e *entry) {
 	}
 }
 
-// loseClaim gives up the placeholder's member id. The group is read again before anything is written.
+// loseClaim discards the placeholder's member id. The group is read again before anything is written.
 func (m *Machine) loseClaim(e *entry) {
 	e.claim.leftover = true
 	m.setClaimPhase(e, unclaimed)
@@ -254,7 +255,7 @@ func (m *Machine) claimRejected(e *entry, err error) {
 	m.lapse(e)
 }
 
-// checkLapse gives up a claim whose session may have expired. That includes a leftover placeholder, and a granted claim
+// checkLapse abandons a claim whose session may have expired. That includes a leftover placeholder, and a granted claim
 // that has not been made in time. It runs before each action and each request.
 func (m *Machine) checkLapse(e *entry) {
 	c := &e.claim
@@ -280,8 +281,8 @@ func (m *Machine) hasInheritedClaim(id string) bool {
 	return !m.scan.complete && m.importOf(id).isImported() && m.isMirrored(id) && !m.Owner(id).Phase.IsUpstream()
 }
 
-// checkClaim marks a group stale if its placeholder's session may have expired. If the group has members, that includes
-// one that the scan has not reached. It returns the group's entry, or nil.
+// checkClaim marks a group stale if its placeholder's session may have expired, and returns the group's entry or nil.
+// It also checks a group with members that the startup scan has not reached yet.
 func (m *Machine) checkClaim(id string) *entry {
 	e := m.entries[id]
 	if e == nil && m.hasInheritedClaim(id) && m.elapsed(m.startedAt) >= ClaimSession-heartbeatInterval &&

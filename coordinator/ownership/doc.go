@@ -88,7 +88,7 @@
 // A group with an owner record skips the queue, as does an idle one that is being refreshed.
 //
 // A request that got no response may still arrive. So the claim is given up after one, and nothing more is written
-// until the leftover placeholder has been taken over (by a join with the same instance id), exchanged for a new member
+// until the leftover placeholder has been fenced (by a join with the same instance id), exchanged for a new member
 // (see [Action].Replace) or removed. A leftover or granted claim lapses like a held one.
 //
 // A Read that finds the placeholder shows that others were kept out, with two exceptions: it joined long after the

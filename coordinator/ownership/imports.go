@@ -118,7 +118,7 @@ func (m *Machine) lastCommit(id string) (at int64) {
 // needsImport reports whether a request cannot be served locally until its group has been read upstream.
 func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record importRecord) bool {
 	wanted := intentOf(req)
-	if wanted == noIntent { // a member's heartbeat must not tell it to continue if others have taken over
+	if wanted == noIntent { // a member's heartbeat must not succeed if others have its partitions
 		traits := api.TraitsOf(req)
 		outdated := record.state == stale || record.isReleased() && m.lifecycle != releasing
 		return outdated && (traits.Heartbeat || traits.Waits) && m.state.Info(id).Members > 0 &&

@@ -29,7 +29,7 @@ type WaitState struct {
 	VacantAt time.Time // when the upstream group was last seen without other members, as of relaying it
 }
 
-// Verdict says who serves a request.
+// Verdict identifies who serves a request.
 type Verdict uint8
 
 // The verdicts.

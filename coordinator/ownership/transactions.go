@@ -17,7 +17,7 @@ import (
 // therefore live upstream, while its members stay in the sidecars. Four rules keep delivery exactly once:
 //
 //  1. The member is checked before its commit is relayed, and again, under a read barrier, before it is told that the
-//     commit succeeded. A producer cannot commit its transaction without that. So whoever gets the partition later
+//     commit succeeded. A producer cannot commit its transaction without that. So the partition's next owner
 //     fetches after the offset has become pending upstream, and waits for the outcome.
 //  2. Fetches are relayed. The local copies are only for reports, and never decide an outcome.
 //  3. Plain commits and deletions are local, as always. A fetch or a transactional commit waits until those that

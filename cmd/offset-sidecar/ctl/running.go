@@ -97,7 +97,8 @@ func eligibleGroups(c *subcommand.Invocation) (eligible []string, err error) {
 	return eligible, nil
 }
 
-// upstreamProbeTimeout is below the default --commit-timeout, after which the sidecar responds with an error code.
+// upstreamProbeTimeout must be below the default --commit-timeout. Otherwise the sidecar would return an error code
+// before the probe times out.
 const upstreamProbeTimeout = 3 * time.Second
 
 // checkUpstreamResponds describes the first upstream-owned group, and returns an error if that times out. Without it,
