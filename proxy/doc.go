@@ -13,6 +13,7 @@
 //   - The consumer protocol is advertised only if it can be served from then on (protocols.go).
 //   - The coordinator is told about members whose process has exited (clients.go, departures.go).
 //   - A librdkafka producer that waits for a coordinator that it has discarded is woken up (transactions.go).
+//   - After the process was suspended, Fetch responses wait until consumers have had time to heartbeat (suspend.go).
 //   - A client's own SASL login is passed through to its broker. No later request is read until the broker has
 //     responded, and a rejection closes the connection (login.go).
 //   - With Config.CheckACLs, a client must log in, and its requests are checked against its upstream ACLs before the
@@ -93,7 +94,7 @@
 //	per remote active sidecar     maintainLink, which also reads the link
 //	per link                      write, closeIfSilent
 //	per peer connection           ServePeer, which reads, and write
-//	per proxy                     saveTableLoop, maintainListeners, resumeSessions, followActive
+//	per proxy                     saveTableLoop, maintainListeners, resumeSessions, followActive, watchForSuspension
 //
 // Shutdown stops them all.
 package proxy

@@ -121,6 +121,7 @@ type Proxy struct {
 	mover        frameMover
 	admission    admission
 	clients      clientRegistry
+	suspension   suspendDetector
 	recordTraces *recordTraces // nil unless RecordLinks is in effect
 	rebind       chan struct{} // capacity 1; a bind has failed and must be retried
 
@@ -211,6 +212,7 @@ func (p *Proxy) Start() error {
 	go p.saveTableLoop()
 	go p.maintainListeners()
 	go p.resumeSessions()
+	p.running.Go(p.watchForSuspension)
 	if p.peers != nil {
 		p.running.Add(1)
 		go p.forwarder.followActive()

@@ -309,6 +309,11 @@ func (c *conn) relay(s *slot) error {
 		return c.handleNoResponse(s, err)
 	}
 	l.noAckConfirmed.Store(s.noAckSentBefore)
+	if s.apiKey == keyFetch {
+		if err := c.delayFetchOnResume(s); err != nil {
+			return err
+		}
+	}
 	total := 4 + size
 	switch {
 	case s.apiKey == keyShareFetch && total >= spliceThreshold:
