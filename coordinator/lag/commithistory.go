@@ -9,10 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
-// maxHistory limits the number of commits in one CommitHistory.
-const maxHistory = 100_000
-
-// CommitHistory lists the commits of a group that are still in the log.
+// CommitHistory lists the commits of a group that are still in the log, downsampled if there are too many.
 type CommitHistory struct {
 	Group   string         `json:"group"`
 	Now     time.Time      `json:"now"`
@@ -29,6 +26,10 @@ type Log interface {
 // ReadCommitHistory reads a group's commits from the replicated log. It is safe to call from any goroutine.
 func ReadCommitHistory(log Log, id string) (*CommitHistory, error) {
 	p := &CommitHistory{Group: id, Now: time.Now(), Commits: []group.Commit{}}
+	fit := func() {
+		kept, dropped := shrink(p.Commits)
+		p.Commits, p.More = kept, p.More+dropped
+	}
 	err := log.Read(group.PartitionOf(id), 0, func(r replicate.StoredRecord) bool {
 		commit, ok := group.ReadCommit(id, group.Record(r.Record))
 		if !ok {
@@ -38,14 +39,12 @@ func ReadCommitHistory(log Log, id string) (*CommitHistory, error) {
 			commit.At = r.Time
 		}
 		if len(p.Commits) == 2*maxHistory {
-			p.Commits, p.More = slices.Delete(p.Commits, 0, maxHistory), p.More+maxHistory
+			fit()
 		}
 		p.Commits = append(p.Commits, commit)
 		return true
 	})
-	if left := len(p.Commits) - maxHistory; left > 0 {
-		p.Commits, p.More = p.Commits[left:], p.More+left
-	}
+	fit()
 	slices.Reverse(p.Commits)
 	next := map[TopicPartition]time.Time{}
 	for i := range p.Commits {

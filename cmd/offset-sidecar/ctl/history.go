@@ -41,6 +41,7 @@ func groupsHistory(c *subcommand.Invocation) error {
 		query.Set("since", since.Format(time.RFC3339))
 	}
 	var history lag.CommitHistory
+	defer warnIfTruncated(c, &history)
 	return showHistory(c, query, &history, func(w io.Writer) error {
 		if !since.IsZero() {
 			// On stderr, because scripts may parse the table.
@@ -57,6 +58,14 @@ func groupsHistory(c *subcommand.Invocation) error {
 			_ = w.Write([]string{history.Group, committed, o.Topic, partition, csvInt(&o.Offset)})
 		}
 	})
+}
+
+// warnIfTruncated prints a warning if the sidecar has left the oldest commits out of a history.
+func warnIfTruncated(c *subcommand.Invocation, history *lag.CommitHistory) {
+	if history.More > 0 {
+		phrase.Fprintf(c.Stderr, "warning: the group's history is too large; ignoring its oldest %s\n",
+			phrase.Quantity(history.More, "commit"))
+	}
 }
 
 func showHistory(

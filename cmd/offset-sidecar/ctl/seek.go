@@ -55,6 +55,7 @@ func groupsUndo(c *subcommand.Invocation) error {
 	if err := resp.decode(&history); err != nil {
 		return err
 	}
+	warnIfTruncated(c, &history)
 	history.Filter(topic, partition, time.Time{})
 	known, unknown := history.AsOf(then)
 	var wanted []position

@@ -1,0 +1,67 @@
+package lag
+
+import (
+	"bytes"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+// Between compactions, the log can hold more commits of a busy group than fit into a CommitHistory. Dropping the oldest
+// would hide days of history behind the last few minutes, so they are downsampled first, much as compaction will do.
+const (
+	maxHistory   = 100_000 // commits in one CommitHistory
+	exactHistory = 10_000  // the newest ones, which are never downsampled
+)
+
+var downsampleIntervals = []time.Duration{
+	100 * time.Millisecond, time.Second, 15 * time.Second, time.Minute, 5 * time.Minute, 30 * time.Minute,
+}
+
+// shrink reduces commits, which are in log order, to at most maxHistory. If downsampling is not enough, it also drops
+// the oldest ones and returns their number.
+func shrink(commits []group.Commit) (kept []group.Commit, dropped int) {
+	for _, interval := range downsampleIntervals {
+		if len(commits) <= maxHistory {
+			break
+		}
+		older := len(commits) - exactHistory
+		commits = append(downsample(commits[:older], interval), commits[older:]...)
+	}
+	dropped = max(0, len(commits)-maxHistory)
+	return slices.Delete(commits, 0, dropped), dropped
+}
+
+// downsample removes, in place, each commit whose neighbors in its partition are at most interval apart. It keeps both
+// sides of every rewind, deletion and change of topic id, so that an undo never skips a record.
+func downsample(commits []group.Commit, interval time.Duration) []group.Commit {
+	type tail struct{ kept, last int } // indexes of a partition's two latest remaining commits; equal if it has one
+	tails, removed := map[TopicPartition]tail{}, make([]bool, len(commits))
+	for i := range commits {
+		next := &commits[i]
+		p := TopicPartition{next.Topic, next.Partition}
+		t, seen := tails[p]
+		switch kept, last := &commits[t.kept], &commits[t.last]; {
+		case !seen:
+			t.kept = i
+		case kept != last && advances(kept, last) && advances(last, next) && next.At.Sub(kept.At) <= interval:
+			removed[t.last] = true
+		default:
+			t.kept = t.last
+		}
+		tails[p] = tail{t.kept, i}
+	}
+	remaining := commits[:0]
+	for i, c := range commits {
+		if !removed[i] {
+			remaining = append(remaining, c)
+		}
+	}
+	return remaining
+}
+
+// advances reports whether commit b is ordinary progress from commit a.
+func advances(a, b *group.Commit) bool {
+	return a.Offset >= 0 && b.Offset >= a.Offset && a.Imported == b.Imported && bytes.Equal(a.TopicID, b.TopicID)
+}
