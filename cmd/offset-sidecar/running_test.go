@@ -124,7 +124,7 @@ func TestExplainReportsHangingPartitionLeader(t *testing.T) {
 	}
 }
 
-func TestAdoptSkipsItsChecksWhenUpstreamHangs(t *testing.T) {
+func TestAdoptFailsFastWhenUpstreamHangs(t *testing.T) {
 	kafka := fakeKafka(t, kfake.SeedTopics(2, "kept"))
 	_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "passthrough")
 	commit(t, s.Addr(), "kept", 0, "orders")
@@ -133,8 +133,8 @@ func TestAdoptSkipsItsChecksWhenUpstreamHangs(t *testing.T) {
 		t.Error("adopt listed the groups, which would wait for another timeout")
 		return nil, nil, false
 	})
-	code, out, stderr := call(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "adopt", "orders", "--execute")
-	if code != exit.Failed || !strings.Contains(stderr, "group orders: the upstream cluster is not responding") {
-		t.Errorf("%d %s%s", code, out, stderr)
-	}
+	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}
+	const want = "group orders: the upstream cluster is not responding"
+	expectError(t, env, exit.Failed, want, "adopt", "orders")
+	expectError(t, env, exit.Failed, want, "adopt", "orders", "--execute")
 }

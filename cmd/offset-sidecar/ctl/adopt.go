@@ -283,6 +283,9 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 		return true, "yes: the migration is already in progress: " + describeOwner(s.Owner)
 	case s.Protocol == "share" || s.Protocol == "streams":
 		return false, "no: " + upstreamOnlyReason(s.Protocol)
+	case len(s.Members) > 0 && len(s.MissingACLs) > 0 && mode >= ownership.MirrorOffsets:
+		return false, fmt.Sprintf("no: the sidecars lack the ACLs %s, so they cannot relay the requests of its %s; "+
+			"grant those first", strings.Join(s.MissingACLs, " and "), members)
 	case s.Transactional:
 		return true, "yes, but there is no need: the upstream cluster owns the group because it commits offsets in " +
 			"transactions, and its members can switch to the sidecars one at a time. " + transactionalWarning
@@ -295,7 +298,7 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 		return true, fmt.Sprintf("yes: its %s can switch to the sidecars one at a time "+
 			"while the group keeps running%s; then run 'offset-sidecar adopt --execute %s'",
 			members, protocol, phrase.GroupArgs(s.Group))
-	case len(s.Members) > 0 && mode == ownership.MirrorOffsets && !s.describeDenied:
+	case len(s.Members) > 0 && mode == ownership.MirrorOffsets:
 		return true, fmt.Sprintf("yes: its %s can switch to the sidecars one at a time while the group keeps running; "+
 			"the sidecars adopt it once all have", members)
 	case len(s.Members) > 0:

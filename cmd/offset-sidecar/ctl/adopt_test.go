@@ -56,6 +56,10 @@ func TestAdoptionVerdict(t *testing.T) {
 		{AdoptionStatus{Owner: "upstream", Transactional: true, Members: []member{{ClientID: "a"}}},
 			ownership.MirrorOffsets, true, "its next transaction migrates it back"},
 		{AdoptionStatus{MissingACLs: []string{"to describe the group"}, describeDenied: true}, ownership.MirrorOffsets, false, "need the Describe ACL"},
+		{AdoptionStatus{MissingACLs: []string{"to read the group"}, Members: []member{{ClientID: "a"}}},
+			ownership.MirrorOffsets, false, "lack the ACLs to read the group"},
+		{AdoptionStatus{MissingACLs: []string{"to read the topic t"}, Members: []member{{ClientID: "a"}}},
+			ownership.Passthrough, false, "lack the ACLs to read the topic t"},
 		{AdoptionStatus{MissingACLs: []string{"to read the group"}, Positions: []PositionStatus{{Upstream: &five}}},
 			ownership.MirrorOffsets, true, "will not be mirrored"},
 	} {

@@ -92,8 +92,7 @@ func migrate(to string) func(*subcommand.Invocation) error {
 				finished = finished && owners[group] == to
 				if reported[group] != owners[group] {
 					if owners[group] == origin && reported[group] != "" && c.Bool("execute") {
-						return fmt.Errorf("group %s: the migration was canceled, "+
-							"or the group commits offsets in transactions; it is owned by %s again",
+						return fmt.Errorf("group %s: the migration was canceled; the group is owned by %s again",
 							phrase.Group(group), originName)
 					}
 					reported[group] = owners[group]
@@ -233,7 +232,8 @@ func upstreamOnlyReason(groupType string) string {
 		"its members can still connect through a sidecar"
 }
 
-// transactionalWarning describes the effect of adopting a transactional group.
+// transactionalWarning describes the effect of adopting a transactional group in release f95a1aa. Later sidecars keep
+// such a group, and never report it as transactional.
 const transactionalWarning = "If it is adopted, its next transaction migrates it back to the upstream cluster; " +
 	"each migration causes a rebalance and aborts any open transaction"
 

@@ -75,10 +75,8 @@ func eligibleGroups(c *subcommand.Invocation) (eligible []string, err error) {
 		return nil, err
 	}
 	defer done()
-	if c.Bool("execute") {
-		if err := sidecarClient.checkUpstreamResponds(ctx, c.Args); err != nil {
-			return nil, err
-		}
+	if err := sidecarClient.checkUpstreamResponds(ctx, c.Args); err != nil {
+		return nil, err
 	}
 	listed, complete, err := sidecarClient.listGroups(ctx, &skipped{})
 	if err != nil {
@@ -112,7 +110,7 @@ func (k *kafkaClient) checkUpstreamResponds(ctx context.Context, groups []string
 	ctx, cancel := context.WithTimeout(ctx, upstreamProbeTimeout)
 	defer cancel()
 	if _, err := k.DescribeGroups(ctx, groups[i]); err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fmt.Errorf("%s: group %s: the upstream cluster is not responding, so no group was adopted: "+
+		return fmt.Errorf("%s: group %s: the upstream cluster is not responding, so no group can be adopted: "+
 			"no response within %v", k.label, phrase.Group(groups[i]), upstreamProbeTimeout)
 	}
 	return nil
