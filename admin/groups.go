@@ -248,6 +248,9 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 	if r.Type == group.ConsumerType {
 		phrase.Fprintf(w, "type        %s\n", describeConsumerType(r.Members))
 	}
+	if r.Released && r.Home == ownership.Local.String() {
+		phrase.Fprintf(w, "released    the offsets below may have changed upstream; its next use imports them again\n")
+	}
 	if len(r.MissingTopics) > 0 {
 		phrase.Fprintf(w, "no topic    %s\n", strings.Join(r.MissingTopics, ", "))
 	}

@@ -68,6 +68,16 @@ func TestGroupsAreServedAsTextOrJSON(t *testing.T) {
 	}
 }
 
+func TestReleasedGroupWarnsAboutItsOffsets(t *testing.T) {
+	for _, released := range []bool{false, true} {
+		var text strings.Builder
+		err := admin.WriteGroup(&text, &report.Report{Known: true, Home: "here", Released: released})
+		if err != nil || strings.Contains(text.String(), "may have changed upstream") != released {
+			t.Errorf("released %v: %v\n%s", released, err, &text)
+		}
+	}
+}
+
 func TestMixedProtocolGroupShowsClassicMemberCount(t *testing.T) {
 	r := &report.Report{Known: true, Home: "here", Rebalances: []group.Rebalance{
 		{Type: group.ClassicType, Generation: 3, Outcome: group.Assigned}, {Type: group.ConsumerType, Generation: 4, Outcome: group.Assigned},

@@ -12,7 +12,7 @@ import (
 
 // TimeHelp describes the accepted time formats, for help and error messages.
 const TimeHelp = "14:05 (most recent), yesterday 14:05, 2h30m ago, 2026-01-31T14:05 (local time), " +
-	"2026-01-31T14:05:00+01:00, or a Unix timestamp in seconds or milliseconds"
+	"2026-01-31T14:05:00+01:00, or @1769864700 (Unix time in seconds or milliseconds)"
 
 // Accepted layouts: with a zone offset, in local time, and as a time of day.
 var (

@@ -168,7 +168,7 @@ var ownerReasonText = map[string]string{
 	ReasonPassthrough: "--upstream-offsets passthrough applies to it",
 	ReasonTransactions: "it committed offsets in transactions (exactly-once) without members in the sidecars, " +
 		"or under an older release",
-	ReasonMembers: "it had members there when the first one connected through a sidecar",
+	ReasonMembers: "it had members that bypass the sidecars when a consumer joined or rejoined through one",
 	ReasonShare:   "it is a share group, which the sidecars cannot coordinate",
 	ReasonStreams: "it is a streams group, which the sidecars cannot coordinate",
 	ReasonConsumer: "it used group.protocol=consumer upstream, and migrating it automatically would break any " +
@@ -193,7 +193,7 @@ func (r *Report) upstreamSummary() string {
 		text += " The sidecars adopt a group of consumers once all its members connect through them."
 	} else if r.Reason != ReasonShare && r.Reason != ReasonStreams {
 		command := "offset-sidecar adopt " + phrase.ShellQuote(r.Group) + " --execute"
-		text += " To migrate it to the sidecars, run '" + command + "'."
+		text += " To migrate it to the sidecars, run '" + command + "' once all its members connect through them."
 	}
 	return text
 }

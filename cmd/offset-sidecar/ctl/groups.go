@@ -69,7 +69,7 @@ func Groups(p *subcommand.Program) *cli.Command {
 			groupsUndo, topicFlag, to("`TIME` to restore: "+phrase.TimeHelp),
 			subcommand.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, liveFlags())),
 		withPartialSuccessHelp(p.NewCommand("seek GROUP",
-			"reset a group's offsets in a topic (dry run without --execute)",
+			"reset a group's offsets in the given --topic (dry run without --execute)",
 			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest, latest, +N or -N from the current offset, "+
 				"or the first record at or after a time: "+phrase.TimeHelp), BootstrapFlag, ExecuteFlag, liveFlags())),
 		p.NewCommand("pause GROUP",
