@@ -161,10 +161,15 @@ func (s *Sidecar) ExpectUpstreamOffset(want int64) {
 
 // Failover starts a new activation and gives it time to compare its offsets with the upstream.
 func (s *Sidecar) Failover() {
+	s.StartFailover()
+	time.Sleep(10 * time.Second)
+}
+
+// StartFailover is like Failover, but returns at once.
+func (s *Sidecar) StartFailover() {
 	term := s.coordinator.Term()
 	s.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: term})
 	s.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: term + 1})
-	time.Sleep(10 * time.Second)
 }
 
 // Crash kills all sidecars, waits for down, calls between, and restarts them with their data.

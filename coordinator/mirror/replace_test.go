@@ -10,7 +10,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
-	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -34,13 +33,6 @@ func expectNeverEmpty(w *sidecar, hangs func(id string) bool) {
 	})
 }
 
-// startFailover is like Failover, but returns at once.
-func startFailover(w *sidecar) {
-	term := w.Term()
-	w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: term})
-	w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: term + 1})
-}
-
 func removeHook(w *sidecar) { w.Upstream.WithLock(func() { w.Upstream.Hangs = nil }) }
 
 // Each of the requests after a failover is lost in turn. The sidecar then retries, or fails over again.
@@ -54,10 +46,10 @@ func TestInterruptedReplacementKeepsTheClaim(t *testing.T) {
 					var requests atomic.Int32
 					expectNeverEmpty(w, func(string) bool { return requests.Add(1) == lost+1 })
 					defer removeHook(w)
-					startFailover(w)
+					w.StartFailover()
 					w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), 6*time.Second), "NONE")
 					if time.Sleep(3 * time.Second); failsOver {
-						startFailover(w)
+						w.StartFailover()
 					}
 					time.Sleep(20 * time.Second)
 					if requests.Load() <= lost {
@@ -85,7 +77,7 @@ func TestGroupsKeepTheirClaimsWhileWaitingToReplaceThem(t *testing.T) {
 		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"JoinGroup": 3 * time.Second} })
 		expectNeverEmpty(w, func(string) bool { return false })
 		defer removeHook(w)
-		startFailover(w)
+		w.StartFailover()
 		commitAll(6)
 		time.Sleep(25 * time.Second)
 		for i := range 100 {
@@ -128,7 +120,7 @@ func TestPlaceholderIsTakenOverIfTheBridgeIsRejected(t *testing.T) {
 			join, ok := req.(*kmsg.JoinGroupRequest)
 			return ok && *join.InstanceID != w.Mirror.Instance()
 		})
-		startFailover(w)
+		w.StartFailover()
 		time.Sleep(45 * time.Second)
 		w.ExpectEqual(w.Upstream.Members(t), w.Mirror.Instance())
 	})
@@ -140,7 +132,7 @@ func TestFailoverDuringOutageDoesNotKeepDelayingCommits(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
 		w.Upstream.WithLock(func() { w.Upstream.Down = true })
-		startFailover(w)
+		w.StartFailover()
 		delayed := 0
 		for offset := range int64(60) {
 			start := time.Now()
@@ -182,7 +174,7 @@ func TestCleanStopRemovesTheBridge(t *testing.T) {
 				return req.Key() == kmsg.LeaveGroup.Int16() && slices.Contains(api.GroupsOf(req), "g")
 			}
 		})
-		startFailover(w)
+		w.StartFailover()
 		time.Sleep(3 * time.Second)
 		removeHook(w)
 		if members := w.Upstream.Members(t); !strings.Contains(members, "+bridge") {

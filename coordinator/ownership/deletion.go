@@ -22,6 +22,7 @@ func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion)
 	record, info := decodeImport(m.state.Lookup(group.ImportRecord, id)), m.state.Info(id)
 	// Without a claim, others may be using the upstream offsets. If they are not, Kafka expires them by itself.
 	unclaimedExpiry := d.Expired && info.Exists && !info.InUse && m.isMirrored(id) && !m.hasFreshClaim(id)
+	overdue := record.state == deleting && record.at < at-promptDeletion.Milliseconds()
 	switch {
 	case unclaimedExpiry && record.state == deleting: // the earlier deletion keeps its time
 		return
@@ -32,6 +33,8 @@ func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion)
 		return
 	case d.Whole && !info.Exists: // a sweep of leftover records
 		return
+	case overdue && !d.Whole && !m.isDenied(m.entries[id]): // a denial makes every deletion late anyway
+		m.putImport(ed, id, record.with(deleting, record.at+1)) // the earlier deletion must still count as late
 	case record.state != deleting || record.at < at:
 		m.putImport(ed, id, record.with(deleting, max(at, record.at+1)))
 	}

@@ -68,6 +68,7 @@
 //	                                                                     deletion is late and others have committed
 //	stale        others may have committed higher offsets      imported  a Read; only higher offsets are taken
 //	released     the upstream offsets are the newest           imported  a Read; missing offsets are deleted
+//	                                                           (deleted) a new activation finds no upstream group
 //	idle         likewise, and kept from expiring              imported  the same, or every RefreshEvery
 //
 // If a Read shows that others have used the group, its local members are removed, so that they rejoin and fetch the

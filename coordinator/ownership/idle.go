@@ -2,6 +2,7 @@ package ownership
 
 import (
 	"errors"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -27,6 +28,7 @@ const (
 	evicting                     // a group with members needs its claim
 	refreshing                   // it was idle, and the placeholder joins it to keep its offsets from expiring
 	usedByOthers                 // the refresh found commits by others, who keep the offsets from expiring
+	verifying                    // it was released before this activation, and may have been deleted upstream
 )
 
 type usage struct {
@@ -103,6 +105,24 @@ func (m *Machine) release(e *entry, record importRecord, state importState) {
 		e.demand.importedAt, e.pending, e.use.phase = time.Time{}, pending{action: e.pending.action}, inUse
 	}
 	m.advanceAt(e, m.now)
+}
+
+// finishVerifying deletes a released group that the upstream cluster no longer has, so that it is no longer listed. The
+// group stays if it has been used since, or has state that only the sidecars keep.
+func (m *Machine) finishVerifying(e *entry, a *Action, r *Result) {
+	if r.Err != nil && !IsRejection(r.Err) {
+		m.fail(e, a, r.Err)
+		return
+	}
+	m.succeed(e)
+	e.use.phase = inUse
+	record, info := m.importOf(e.id), m.state.Info(e.id)
+	deleted := r.Err == nil && r.Group.Type == NoGroup && a.cluster != "" && a.cluster == string(record.cluster)
+	unused := record.isReleased() && !info.InUse && !m.committedSince(e.id, record.at) && !m.isAwaited(e)
+	hasLocalState := info.Controlled || m.hasLocalTopicOffset(e.id) || m.Owner(e.id).Phase != Local
+	if deleted && unused && !hasLocalState && m.forgetGroup(e.id) {
+		m.log(slog.LevelInfo, "deleted a released group that no longer exists upstream", e.id)
+	}
 }
 
 // evictUnused releases the least recently used groups if groups with members are waiting for claims.
@@ -198,7 +218,7 @@ func (m *Machine) Releasing() ReleaseProgress {
 	for _, e := range m.entries {
 		nothingToRelease := !m.isUsed(e.id) || m.isDenied(e) || m.Owner(e.id).Phase.IsUpstream() ||
 			(m.importOf(e.id).isReleased() || m.keepsClaim(e)) && !e.sync.isBehind()
-		if nothingToRelease && e.action == nil && e.claim.phase == unclaimed {
+		if nothingToRelease && (e.action == nil || e.isRunning(Describe)) && e.claim.phase == unclaimed {
 			continue
 		}
 		p.Groups++

@@ -261,6 +261,8 @@ func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action
 		} else if m.wasJustImported(e) {
 			m.revisitAt(e, m.now.Add(changeDelay+m.now.Sub(e.demand.importedAt))) // a first join has no record yet
 		}
+	case e.use.phase == verifying && m.lifecycle == running:
+		return m.nextDescribe(e, 0)
 	default:
 		m.skipChanges(e)
 	}

@@ -260,15 +260,21 @@ func (m *Machine) finish(e *entry, a *Action, r *Result) {
 	if a.Kind == Join {
 		m.noteLateJoin(e, a, r.Err)
 	}
-	paused := a.Kind != Describe && m.elapsed(a.startedAt) >= ClaimSession // the placeholder's session has expired
-	if r.Err != nil && !(paused && a.Claim == Claim{} && isNotMember(r.Err)) {
-		m.actionFailed(e, a, r)
-		return
-	}
-	if paused {
+	sessionExpired := a.Kind != Describe && m.elapsed(a.startedAt) >= ClaimSession
+	lostNewMember := a.Claim == Claim{} && isNotMember(r.Err) // as when a pause separates JoinGroup and SyncGroup
+	switch {
+	case a.Kind == Describe && e.use.phase == verifying:
+		m.finishVerifying(e, a, r)
+	case sessionExpired && (r.Err == nil || lostNewMember):
 		m.lapse(e)
-		return
+	case r.Err != nil:
+		m.actionFailed(e, a, r)
+	default:
+		m.actionSucceeded(e, a, r)
 	}
+}
+
+func (m *Machine) actionSucceeded(e *entry, a *Action, r *Result) {
 	switch a.Kind {
 	case Describe:
 		m.finishDescribe(e, &r.Group)
@@ -524,6 +530,16 @@ func (m *Machine) isUsed(id string) bool {
 // isLocalTopic reports whether the sidecars serve a topic themselves, so that its offsets mean nothing upstream.
 func (m *Machine) isLocalTopic(topic string) bool {
 	return m.cfg.LocalOffsetsTopic && topic == group.OffsetsTopic
+}
+
+// hasLocalTopicOffset reports whether a group has committed an offset in the local offsets topic.
+func (m *Machine) hasLocalTopicOffset(id string) bool {
+	for i := range int32(group.LogPartitions) {
+		if _, found := m.state.Offset(id, group.Partition{Topic: group.OffsetsTopic, Index: i}, m.cfg.Topics); found {
+			return true
+		}
+	}
+	return false
 }
 
 func (m *Machine) isUnknownTopic(name string) bool {

@@ -91,23 +91,31 @@ func (in *importer) isForeign(o group.Offset) bool {
 	return o.Offset >= 0 && !in.claimed && (!known || o.Offset > highest)
 }
 
-// scanHistory sets highest and before. For a late deletion, highest leaves out the commits that were made while
-// upstream access was denied. If that began over completeHistory ago, compaction may have removed the last mirrored
-// commit, so the first one after it is taken as the highest offset that the sidecars may have written.
+// scanHistory sets highest and before. highest leaves out commits that cannot have been mirrored.
+//
+// After completeHistory, compaction may have removed a partition's last mirrored commit. The first unmirrored one then
+// counts in its place.
 func (in *importer) scanHistory() {
 	in.highest, in.before = map[group.Partition]int64{}, map[group.Partition]int64{}
-	denial, skipsRest := &in.e.obstacle, map[group.Partition]bool{}
-	complete := in.m.now.Sub(denial.since) < completeHistory
+	mayBeCompacted := in.m.now.Sub(in.e.obstacle.since) >= completeHistory
+	previousUnmirrored := map[group.Partition]bool{}
 	for _, c := range in.result.History {
 		p := group.Partition{Topic: c.Topic, Index: c.Partition}
-		unmirrored := in.lateDeletion && denial.kind == denied && c.At.After(denial.since) && !c.Imported
-		if !unmirrored || !complete && !skipsRest[p] {
-			in.highest[p], skipsRest[p] = max(in.highest[p], c.Offset), unmirrored
+		unmirrored := in.wasNeverMirrored(c)
+		if !unmirrored || mayBeCompacted && !previousUnmirrored[p] {
+			in.highest[p] = max(in.highest[p], c.Offset)
 		}
+		previousUnmirrored[p] = unmirrored
 		if c.Offset >= 0 && c.At.UnixMilli() < in.record.at {
 			in.before[p] = c.Offset
 		}
 	}
+}
+
+// wasNeverMirrored reports whether a commit was made during the denial of access that has delayed a deletion.
+func (in *importer) wasNeverMirrored(c group.Commit) bool {
+	denial := &in.e.obstacle
+	return in.lateDeletion && denial.kind == denied && c.At.After(denial.since) && !c.Imported
 }
 
 // survivesDeletion reports whether others may have committed an upstream offset after its local one was deleted.

@@ -22,6 +22,7 @@ const (
 	pollInterval    = 200 * time.Millisecond // while an adoption waits for upstream members
 	slowMigration   = 15 * time.Second       // after which the log names the members that it waits for
 	failureShownFor = time.Minute            // by Failure, unless another attempt would fail too
+	justAdoptedFor  = 5 * time.Second        // for the members of an adopted group to rejoin
 )
 
 // migration is the state of a group's migration that is not replicated.
@@ -32,8 +33,9 @@ type migration struct {
 	mixed    bool   // the upstream KIP-848 group has classic members
 	logged   bool   // that the wait is long
 
-	failure  error // why the last migration was cancelled
-	failedAt time.Time
+	failure   error // why the last migration was cancelled
+	failedAt  time.Time
+	adoptedAt time.Time
 
 	// For a group with the reason DirectMembers.
 	relayed         map[string]time.Time // by member id: when it last came through the sidecars
@@ -137,6 +139,12 @@ func (m *Machine) Failure(now time.Time, id string) error {
 		return nil
 	}
 	return e.move.failure
+}
+
+// WasJustAdopted reports whether a group was adopted so recently that its members may still be rejoining.
+func (m *Machine) WasJustAdopted(now time.Time, id string) bool {
+	e := m.entries[id]
+	return e != nil && now.Sub(e.move.adoptedAt) < justAdoptedFor
 }
 
 // Awaited names the members that a group's migration waits for.
@@ -400,7 +408,7 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 		return
 	}
 	m.enterPhase(e, next)
-	e.move, e.retry, e.obstacle, e.demand.importedAt = migration{}, retry{}, obstacle{}, m.now
+	e.move, e.retry, e.obstacle, e.demand.importedAt = migration{adoptedAt: m.now}, retry{}, obstacle{}, m.now
 	e.use.touch(m.now)
 	e.sync.phase, e.sync.readAt = known, m.now
 	m.notePending(e, r)
@@ -433,9 +441,9 @@ func (m *Machine) adoptConfig(ed group.Editor, e *entry, r *Result) {
 	}
 }
 
-// forgetGroup deletes what is left of a group that the upstream cluster owned and has deleted.
-func (m *Machine) forgetGroup(id string) {
-	m.edit(func(ed group.Editor) {
+// forgetGroup deletes what is left of a group that was deleted upstream. It reports false if the disk is full.
+func (m *Machine) forgetGroup(id string) bool {
+	return m.edit(func(ed group.Editor) {
 		ed.DeleteGroup(id)
 		ed.Put(group.ImportRecord, id, nil)
 		ed.Put(group.OwnerRecord, id, nil)

@@ -285,8 +285,7 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 	case strategy == api.AsStreams && code == 0:
 		m.recordUpstream(r.Group, StreamsProtocol)
 	case r.Body.Key() == int16(kmsg.DeleteGroups) && (code == 0 || code == kerr.GroupIDNotFound.Code):
-		_, hasLocalTopic := m.state.Offset(r.Group, group.Partition{Topic: group.OffsetsTopic}, m.cfg.Topics)
-		if owner.Phase.IsUpstream() && (owner.Reason != Requested || hasLocalTopic) {
+		if owner.Phase.IsUpstream() && (owner.Reason != Requested || m.hasLocalTopicOffset(r.Group)) {
 			m.forgetGroup(r.Group)
 		}
 	}

@@ -33,6 +33,7 @@ type scan struct {
 	reimported map[string]bool // groups to which it no longer applies
 
 	backlog               []string    // unused groups that have yet to be compared and released
+	released              []string    // groups that may have been deleted upstream while no sidecar ran
 	idle                  []idleGroup // oldest first
 	periodicAt, rewriteAt time.Time
 }
@@ -128,7 +129,11 @@ func (m *Machine) scanGroup(id string) (weight int) {
 		m.track(id)
 	case record.state == idle && !m.committedSince(id, record.at):
 		m.scan.idle = append(m.scan.idle, idleGroup{id, record.at})
-	case record.isReleased() && usedAt.UnixMilli() <= record.at, !record.isFrom(m.cfg.UpstreamID()):
+	case !record.isFrom(m.cfg.UpstreamID()):
+	case record.isReleased() && usedAt.UnixMilli() <= record.at:
+		if m.Mode(id) == MirrorOffsets {
+			m.scan.released = append(m.scan.released, id)
+		}
 	case m.now.Sub(usedAt) < IdleAfter:
 		if e := m.track(id); e != nil {
 			e.use.at = usedAt
@@ -163,6 +168,12 @@ func (m *Machine) periodicWork() {
 		}
 	}
 	room = min(room, maxJoining/4-m.claims.inPhase[granted])
+	for ; room > 0 && len(s.released) > 0 && m.lifecycle == running && len(m.failing) == 0; s.released = s.released[1:] {
+		if id := s.released[0]; m.importOf(id).isReleased() && m.track(id) != nil {
+			m.entries[id].use = usage{m.now.Add(-IdleAfter), verifying}
+			room--
+		}
+	}
 	for ; room > 0 && len(s.idle) > 0 && m.lifecycle == running && s.complete; s.idle = s.idle[1:] {
 		g := s.idle[0]
 		if m.now.Sub(time.UnixMilli(g.since)) < RefreshEvery {
