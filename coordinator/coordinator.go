@@ -312,7 +312,8 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 	}
 	c.calls[call] = r
 	if joins, _ := api.Joins(r.Body); joins {
-		in.NewID = uuid.NewString()
+		id, _ := api.SingleGroup(r.Body)
+		in.NewID, in.JustAdopted = uuid.NewString(), c.ownership.WasJustAdopted(now, id)
 	}
 	err := c.catchPanic(func() {
 		if c.diskIsFull(now) && c.state.MayWrite(&in) {

@@ -14,6 +14,7 @@ type joinRequest struct {
 	call             parkedRequest
 	client           *Client
 	newID            string
+	justAdopted      bool
 	protocols        []protocol
 	rebalanceTimeout time.Duration
 	sessionTimeout   time.Duration
@@ -26,6 +27,7 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 		call:             parkedRequest{in.Call, req.Version, s.now},
 		client:           &in.Client,
 		newID:            in.NewID,
+		justAdopted:      in.JustAdopted,
 	}
 	j.sessionTimeout = duration(req.SessionTimeoutMillis)
 	j.rebalanceTimeout = duration(req.RebalanceTimeoutMillis)
@@ -266,6 +268,9 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 	s.timers.arm(&m.sessionTimer, s.now, newMemberJoinTimeout)
 	c.addCause(s, Joined, &m.identity, 0, j.Reason)
 	s.rebalanceOrComplete(c)
+	if j.justAdopted {
+		s.shortenInitialDelay(c)
+	}
 }
 
 const (

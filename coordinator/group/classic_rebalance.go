@@ -59,6 +59,18 @@ func (s *State) prepareRebalance(c *classicGroup) {
 	s.timers.arm(&c.joinPhase, s.now, c.rebalanceTimeout())
 }
 
+// adoptedJoinDelay is how long an adopted group waits after each join. Its members are already trying to join, so this
+// only has to cover their retry backoff.
+const adoptedJoinDelay = time.Second
+
+// shortenInitialDelay makes the initial rebalance delay end adoptedJoinDelay from now, unless it is shorter than that.
+func (s *State) shortenInitialDelay(c *classicGroup) {
+	if c.inInitialDelay && s.cfg.InitialRebalanceDelay > adoptedJoinDelay {
+		c.remainingDelay = 0
+		s.timers.arm(&c.joinPhase, s.now, adoptedJoinDelay)
+	}
+}
+
 // maybeCompleteJoin ends the join phase if every member has joined. An initial rebalance always waits out its delay.
 func (s *State) maybeCompleteJoin(c *classicGroup) {
 	if c.state == preparingRebalance && c.previousState != empty && c.allJoined() {

@@ -50,6 +50,8 @@ type Input struct {
 	Topics  Topics
 	// AcceptUnknownTopics accepts unverified topics. It is set while the upstream cluster is unavailable.
 	AcceptUnknownTopics bool
+	// JustAdopted is set for a join if the group has just migrated from the upstream cluster.
+	JustAdopted bool
 	// ResponseBudget is the remaining response size that the parts of a split request share, or nil if the request is
 	// not split.
 	ResponseBudget *int

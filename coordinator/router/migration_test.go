@@ -2,6 +2,7 @@ package router_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
@@ -46,6 +48,48 @@ func TestMigrationResumesAfterFailover(t *testing.T) {
 				f.expectProgress()
 			}
 		})
+	}
+}
+
+// The members of an adopted group are already waiting, so the whole initial rebalance delay would only prolong their
+// pause. It applies again once the group has been empty.
+func TestAdoptionShortensInitialRebalanceDelay(t *testing.T) {
+	for delay, want := range map[time.Duration]time.Duration{0: 0, 3 * time.Second: time.Second} {
+		for _, kind := range classicKinds {
+			configure := func(c *group.Config, _ *mirror.Config) { c.InitialRebalanceDelay = delay }
+			withConfig(t, passthrough, configure, func(w *sidecar) {
+				f := &fleet{sidecar: w, kind: kind}
+				members := []*fleetMember{f.start("a", false), f.start("b", false), f.start("c", false)}
+				f.expectProgress()
+				f.migrate("here")
+				if got := f.timeUntilAssigned(); got != want {
+					t.Errorf("%s, delay %v: assigned %v after the adoption, want %v", kind.name, delay, got, want)
+				}
+				f.expectProgress()
+				if n := len(w.Report().Rebalances); delay > 0 && n != 1 {
+					t.Errorf("%s: %d rebalances, want 1", kind.name, n)
+				}
+				for _, c := range members {
+					c.stop()
+				}
+				defer f.start("d", false).stop()
+				if got := f.timeUntilAssigned(); got != delay {
+					t.Errorf("%s: a later member waited %v, want %v", kind.name, got, delay)
+				}
+			})
+		}
+	}
+}
+
+// timeUntilAssigned waits up to a minute for every partition to have an owner. It rounds the time to seconds.
+func (f *fleet) timeUntilAssigned() time.Duration {
+	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		f.mu.Lock()
+		assigned := !slices.Contains(f.owners[:], "")
+		f.mu.Unlock()
+		if assigned || time.Since(start) >= time.Minute {
+			return time.Since(start).Round(time.Second)
+		}
 	}
 }
 
