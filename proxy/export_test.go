@@ -6,5 +6,5 @@ import "time"
 func (p *Proxy) SimulateSuspension(d time.Duration) {
 	p.suspension.mu.Lock()
 	defer p.suspension.mu.Unlock()
-	p.suspension.runningAt = time.Now().Add(-d)
+	p.suspension.observedAt = time.Now().Add(-d)
 }

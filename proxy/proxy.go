@@ -359,7 +359,12 @@ func isNetworkError(err error) bool {
 
 func (p *Proxy) serve(l *listener, client net.Conn) {
 	p.mu.Lock()
-	if len(p.conns) >= p.config.MaxConnections || p.ctx.Err() != nil {
+	if p.ctx.Err() != nil { // shutting down
+		p.mu.Unlock()
+		_ = client.Close()
+		return
+	}
+	if len(p.conns) >= p.config.MaxConnections {
 		p.mu.Unlock()
 		p.metrics.Add(tracing.ConnectionsRefused, 1)
 		p.warnings.Warn("rejected a client: too many connections", "limit", p.config.MaxConnections,

@@ -9,15 +9,15 @@ import (
 // from its next heartbeat, and would meanwhile process records that they have already read. So after a suspension,
 // Fetch responses wait for a moment.
 const (
-	suspendedAfter       = 20 * time.Second // the shortest suspension in which a claim can lapse
+	minSuspension        = 20 * time.Second // the shortest suspension in which a claim can lapse
 	suspendCheckInterval = 5 * time.Second
 	fetchDelayOnResume   = 4 * time.Second // the clients' default heartbeat interval, plus time for the response
 )
 
 // suspendDetector notices when the process has not run for a long time. It is safe for concurrent use.
 type suspendDetector struct {
-	mu                   sync.Mutex
-	runningAt, resumedAt time.Time
+	mu                    sync.Mutex
+	observedAt, resumedAt time.Time
 }
 
 // observe records that the process is running. It returns when the last suspension ended, or the zero time.
@@ -25,11 +25,11 @@ func (d *suspendDetector) observe() (resumedAt time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
-	gap := max(now.Sub(d.runningAt), now.Round(0).Sub(d.runningAt)) // the monotonic clock stops while a machine sleeps
-	if !d.runningAt.IsZero() && gap >= suspendedAfter {
+	gap := max(now.Sub(d.observedAt), now.Round(0).Sub(d.observedAt)) // the monotonic clock stops while a machine sleeps
+	if !d.observedAt.IsZero() && gap >= minSuspension {
 		d.resumedAt = now
 	}
-	d.runningAt = now
+	d.observedAt = now
 	return d.resumedAt
 }
 
