@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -53,6 +54,7 @@ type AdoptionStatus struct {
 	notServed      bool  // a sidecar is running, and does not know the group
 	refusal        error // why that sidecar would not adopt it
 	describeDenied bool  // the group's Describe ACL is missing, so its offsets cannot be read
+	relayDenied    bool  // the Read ACL is missing on the group, or on a topic that its members subscribe to
 }
 
 // PositionStatus compares a partition's committed offset upstream and in the sidecars. Null means no offset.
@@ -193,10 +195,7 @@ func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarCli
 	}
 	s.Suggestion = phrase.DidYouMean(s.Group, names)
 	s.compare(upstream, sidecar)
-	for topic := range upstream {
-		topics = append(topics, topic)
-	}
-	return s.checkTopicACLs(ctx, upstreamClient, topics)
+	return s.checkTopicACLs(ctx, upstreamClient, topics, upstream.Partitions().Topics())
 }
 
 // checkGroupACLs records missing ACLs on the group, and returns the topics that its members subscribe to.
@@ -215,20 +214,23 @@ func (s *AdoptionStatus) checkGroupACLs(ctx context.Context, upstreamClient *kaf
 		s.Protocol = "consumer"
 	}
 	if lacksRead(group.AuthorizedOperations) {
-		s.MissingACLs = append(s.MissingACLs, "to read the group")
+		s.MissingACLs, s.relayDenied = append(s.MissingACLs, "to read the group"), true
 	}
 	return group.JoinTopics(), nil
 }
 
 // checkTopicACLs records the topics that lack a Read ACL.
-func (s *AdoptionStatus) checkTopicACLs(ctx context.Context, upstreamClient *kafkaClient, topics []string) error {
-	found, err := upstreamClient.describeTopics(kadm.WithAuthorizedOps(ctx), topics)
+func (s *AdoptionStatus) checkTopicACLs(
+	ctx context.Context, upstreamClient *kafkaClient, subscribed, committed []string,
+) error {
+	found, err := upstreamClient.describeTopics(kadm.WithAuthorizedOps(ctx), slices.Concat(subscribed, committed))
 	if err != nil {
 		return err
 	}
 	for _, topic := range found.Sorted() {
 		if errors.Is(topic.Err, kerr.TopicAuthorizationFailed) || lacksRead(topic.AuthorizedOperations) {
 			s.MissingACLs = append(s.MissingACLs, "to read the topic "+topic.Topic)
+			s.relayDenied = s.relayDenied || slices.Contains(subscribed, topic.Topic)
 		}
 	}
 	return nil
@@ -257,7 +259,8 @@ func (s *AdoptionStatus) setVerdict(mode ownership.Mode) {
 	if s.Owner == ownership.Upstream.String() {
 		mode = ownership.Passthrough
 	} else if s.Owner != "" && mode == ownership.Passthrough {
-		mode = ownership.MirrorOffsets
+		// The group was adopted, although the sidecars do not list it until it has members or offsets.
+		mode, s.notServed = ownership.MirrorOffsets, false
 	}
 	s.OK, s.Verdict = s.verdict(mode)
 	if s.OK && s.ProtocolDisabled && len(s.Members) == 0 {
@@ -283,9 +286,9 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 		return true, "yes: the migration is already in progress: " + describeOwner(s.Owner)
 	case s.Protocol == "share" || s.Protocol == "streams":
 		return false, "no: " + upstreamOnlyReason(s.Protocol)
-	case len(s.Members) > 0 && len(s.MissingACLs) > 0 && mode >= ownership.MirrorOffsets:
-		return false, fmt.Sprintf("no: the sidecars lack the ACLs %s, so they cannot relay the requests of its %s; "+
-			"grant those first", strings.Join(s.MissingACLs, " and "), members)
+	case len(s.Members) > 0 && s.relayDenied && mode >= ownership.MirrorOffsets:
+		return false, fmt.Sprintf("no: the sidecars need permission %s before they can relay the requests of its %s",
+			strings.Join(s.MissingACLs, " and "), members)
 	case s.Transactional:
 		return true, "yes, but there is no need: the upstream cluster owns the group because it commits offsets in " +
 			"transactions, and its members can switch to the sidecars one at a time. " + transactionalWarning
@@ -366,6 +369,10 @@ func (s *AdoptionStatus) write(w io.Writer) error {
 	case unknownVersion: // it hides some of the upstream's APIs
 		sidecar = "running"
 	}
+	members := cmp.Or(formatMembers(s.Members), "none")
+	if s.describeDenied {
+		members = "unknown"
+	}
 	phrase.Fprintf(w, `%s: %s
 
 upstream          %s
@@ -373,7 +380,7 @@ sidecar           %s
 upstream members  %s
 missing ACLs      %s
 `, phrase.Group(s.Group), s.Verdict, productName(s.Upstream), sidecar,
-		cmp.Or(formatMembers(s.Members), "none"), cmp.Or(strings.Join(s.MissingACLs, ", "), "none"))
+		members, cmp.Or(strings.Join(s.MissingACLs, ", "), "none"))
 	if len(s.Positions) == 0 {
 		return nil
 	}

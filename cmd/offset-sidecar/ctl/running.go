@@ -99,11 +99,11 @@ func eligibleGroups(c *subcommand.Invocation) (eligible []string, err error) {
 // before the probe times out.
 const upstreamProbeTimeout = 3 * time.Second
 
-// checkUpstreamResponds describes the first upstream-owned group, and returns an error if that times out. Without it,
-// adopt would wait for several timeouts before it fails.
+// checkUpstreamResponds describes the first group that is upstream or migrating, and returns an error if that times
+// out. Without it, adopt would wait for several timeouts before it fails.
 func (k *kafkaClient) checkUpstreamResponds(ctx context.Context, groups []string) error {
 	owners, _ := k.requestOwners(ctx, ownerSidecars, groups, true) // migrate reports the errors
-	i := slices.IndexFunc(groups, func(group string) bool { return owners[group] == ownerUpstream })
+	i := slices.IndexFunc(groups, func(group string) bool { return owners[group] != "" && owners[group] != ownerSidecars })
 	if i < 0 {
 		return nil
 	}
