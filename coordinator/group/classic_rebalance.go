@@ -63,7 +63,8 @@ func (s *State) prepareRebalance(c *classicGroup) {
 // only has to cover their retry backoff.
 const adoptedJoinDelay = time.Second
 
-// shortenInitialDelay makes the initial rebalance delay end adoptedJoinDelay from now, unless it is shorter than that.
+// shortenInitialDelay makes the initial rebalance delay end adoptedJoinDelay from now. It does nothing if the
+// configured delay is no longer than that.
 func (s *State) shortenInitialDelay(c *classicGroup) {
 	if c.inInitialDelay && s.cfg.InitialRebalanceDelay > adoptedJoinDelay {
 		c.remainingDelay = 0

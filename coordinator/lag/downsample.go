@@ -11,8 +11,8 @@ import (
 // Between compactions, the log can hold more commits of a busy group than fit into a CommitHistory. Dropping the oldest
 // would hide days of history behind the last few minutes, so they are downsampled first, much as compaction will do.
 const (
-	maxHistory   = 100_000 // commits in one CommitHistory
-	exactHistory = 10_000  // the newest ones, which are never downsampled
+	maxHistory = 100_000 // commits in one CommitHistory
+	keepNewest = 10_000  // commits that are never downsampled
 )
 
 var downsampleIntervals = []time.Duration{
@@ -26,7 +26,7 @@ func shrink(commits []group.Commit) (kept []group.Commit, dropped int) {
 		if len(commits) <= maxHistory {
 			break
 		}
-		older := len(commits) - exactHistory
+		older := len(commits) - keepNewest
 		commits = append(downsample(commits[:older], interval), commits[older:]...)
 	}
 	dropped = max(0, len(commits)-maxHistory)

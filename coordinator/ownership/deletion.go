@@ -12,6 +12,7 @@ import (
 const (
 	promptDeletion  = 5 * time.Second  // a pending deletion that is older counts as late
 	completeHistory = 10 * time.Minute // compaction normally keeps every commit this long (store.historyAge)
+	largeHistory    = 10_000           // a history with more commits may be downsampled at any age (lag.keepNewest)
 )
 
 // beforeDelete is the State's delete hook. The import record outlives the group until the upstream cluster knows of
@@ -34,7 +35,8 @@ func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion)
 	case d.Whole && !info.Exists: // a sweep of leftover records
 		return
 	case overdue && !d.Whole && !m.isDenied(m.entries[id]): // a denial makes every deletion late anyway
-		m.putImport(ed, id, record.with(deleting, record.at+1)) // the earlier deletion must still count as late
+		// Keep the old time, so that the earlier deletion stays late. Adding 1 ms forces a new comparison.
+		m.putImport(ed, id, record.with(deleting, record.at+1))
 	case record.state != deleting || record.at < at:
 		m.putImport(ed, id, record.with(deleting, max(at, record.at+1)))
 	}

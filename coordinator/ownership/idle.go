@@ -24,11 +24,11 @@ const (
 type usePhase uint8
 
 const (
-	inUse        usePhase = iota // it is released after IdleAfter
-	evicting                     // a group with members needs its claim
-	refreshing                   // it was idle, and the placeholder joins it to keep its offsets from expiring
-	usedByOthers                 // the refresh found commits by others, who keep the offsets from expiring
-	verifying                    // it was released before this activation, and may have been deleted upstream
+	inUse             usePhase = iota // it is released after IdleAfter
+	evicting                          // a group with members needs its claim
+	refreshing                        // it was idle, and the placeholder joins it to keep its offsets from expiring
+	usedByOthers                      // the refresh found commits by others, who keep the offsets from expiring
+	checkingExistence                 // it was released before this activation, and may have been deleted upstream
 )
 
 type usage struct {
@@ -107,9 +107,9 @@ func (m *Machine) release(e *entry, record importRecord, state importState) {
 	m.advanceAt(e, m.now)
 }
 
-// finishVerifying deletes a released group that the upstream cluster no longer has, so that it is no longer listed. The
+// finishExistenceCheck deletes a released group that the upstream cluster no longer has. The
 // group stays if it has been used since, or has state that only the sidecars keep.
-func (m *Machine) finishVerifying(e *entry, a *Action, r *Result) {
+func (m *Machine) finishExistenceCheck(e *entry, a *Action, r *Result) {
 	if r.Err != nil && !IsRejection(r.Err) {
 		m.fail(e, a, r.Err)
 		return

@@ -261,7 +261,7 @@ func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action
 		} else if m.wasJustImported(e) {
 			m.revisitAt(e, m.now.Add(changeDelay+m.now.Sub(e.demand.importedAt))) // a first join has no record yet
 		}
-	case e.use.phase == verifying && m.lifecycle == running:
+	case e.use.phase == checkingExistence && m.lifecycle == running:
 		return m.nextDescribe(e, 0)
 	default:
 		m.skipChanges(e)

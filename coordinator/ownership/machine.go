@@ -261,11 +261,11 @@ func (m *Machine) finish(e *entry, a *Action, r *Result) {
 		m.noteLateJoin(e, a, r.Err)
 	}
 	sessionExpired := a.Kind != Describe && m.elapsed(a.startedAt) >= ClaimSession
-	lostNewMember := a.Claim == Claim{} && isNotMember(r.Err) // as when a pause separates JoinGroup and SyncGroup
+	expiredDuringJoin := a.Claim == Claim{} && isNotMember(r.Err) // suspended between JoinGroup and SyncGroup
 	switch {
-	case a.Kind == Describe && e.use.phase == verifying:
-		m.finishVerifying(e, a, r)
-	case sessionExpired && (r.Err == nil || lostNewMember):
+	case a.Kind == Describe && e.use.phase == checkingExistence:
+		m.finishExistenceCheck(e, a, r)
+	case sessionExpired && (r.Err == nil || expiredDuringJoin):
 		m.lapse(e)
 	case r.Err != nil:
 		m.actionFailed(e, a, r)

@@ -170,7 +170,7 @@ func (m *Machine) periodicWork() {
 	room = min(room, maxJoining/4-m.claims.inPhase[granted])
 	for ; room > 0 && len(s.released) > 0 && m.lifecycle == running && len(m.failing) == 0; s.released = s.released[1:] {
 		if id := s.released[0]; m.importOf(id).isReleased() && m.track(id) != nil {
-			m.entries[id].use = usage{m.now.Add(-IdleAfter), verifying}
+			m.entries[id].use = usage{m.now.Add(-IdleAfter), checkingExistence}
 			room--
 		}
 	}
