@@ -249,7 +249,7 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 		phrase.Fprintf(w, "type        %s\n", describeConsumerType(r.Members))
 	}
 	if r.Released && r.Home == ownership.Local.String() {
-		phrase.Fprintf(w, "released    the offsets below may have changed upstream; its next use imports them again\n")
+		phrase.Fprintf(w, "released    the offsets below may have changed upstream; the next join or commit imports them\n")
 	}
 	if len(r.MissingTopics) > 0 {
 		phrase.Fprintf(w, "no topic    %s\n", strings.Join(r.MissingTopics, ", "))

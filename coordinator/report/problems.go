@@ -136,7 +136,8 @@ func (r *Report) checkMirroring(p *problems) {
 	} else if r.Denied {
 		add := p.add("The group's offsets are not mirrored, because the sidecar lacks an upstream ACL.")
 		add("the sidecar lacks the Read ACL or the Describe ACL on this group in the upstream cluster, so its offsets " +
-			"are stored only in the sidecars: grant both; mirroring resumes when a consumer starts, or within 10 minutes")
+			"are stored only in the sidecars: grant both; mirroring resumes when a consumer starts, or within 10 minutes; " +
+			"until then, consumers may start from auto.offset.reset, and those that bypass the sidecars are not kept out")
 	}
 }
 
