@@ -189,6 +189,10 @@ func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan st
 	}
 }
 
+// joinGrace is how long a stopping sidecar waits for a JoinGroup in flight. Otherwise the request could arrive after
+// the group was found empty, and leave a placeholder behind until its session expires.
+const joinGrace = 250 * time.Millisecond
+
 // releaseAll releases all groups. It waits for an unresponsive upstream cluster as long as Config.Until allows: if the
 // disk goes with the sidecar, unwritten offsets are lost. It reports whether the lease should be released too.
 func (m *Mirror) releaseAll(l *lease) bool {
@@ -197,7 +201,7 @@ func (m *Mirror) releaseAll(l *lease) bool {
 	for a, cancel := range m.actions {
 		// Do not wait for Kafka's initial rebalance delay, unless the placeholder could then be taken for a rival's.
 		if a.Kind == ownership.Join && !m.rival {
-			cancel()
+			time.AfterFunc(joinGrace, cancel)
 		}
 	}
 	m.mu.Unlock()
