@@ -80,16 +80,16 @@ func (g *pausedGroup) resume(t *testing.T) {
 	}
 }
 
-// checkResumedAt checks that the member read nothing below offset once it had been assigned partitions again. The
-// long form also checks the time before that, which depends on a heartbeat arriving while the proxy delays fetches.
+// checkResumedAt checks that the member read nothing below offset once it had been assigned partitions again. Before
+// that it may, as with plain Kafka, deliver what it fetches until its next heartbeat.
 func (g *pausedGroup) checkResumedAt(t *testing.T, offset int64) {
 	t.Helper()
 	rejoined := false
 	for _, line := range g.a.Lines()[g.mark:] {
 		var p position
 		rejoined = rejoined || strings.HasPrefix(line, "gains ")
-		if n, _ := fmt.Sscanf(line, "got %d %d", &p.partition, &p.offset); n == 2 && (rejoined || long) && p.offset < offset {
-			t.Fatalf("after the pause, the member read offset %d of partition %d, want %d or later",
+		if n, _ := fmt.Sscanf(line, "got %d %d", &p.partition, &p.offset); n == 2 && rejoined && p.offset < offset {
+			t.Fatalf("after rejoining, the member read offset %d of partition %d, want %d or later",
 				p.offset, p.partition, offset)
 		}
 	}
