@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// While a pod, VM or laptop is suspended, others may take over its consumer's partitions. The consumer learns that only
+// While a pod, VM or laptop is suspended, its consumer's partitions may go to others. The consumer learns that only
 // from its next heartbeat, and would meanwhile process records that they have already read. So after a suspension,
 // Fetch responses wait for a moment.
 const (
-	minSuspension        = 20 * time.Second // the shortest suspension in which a claim can lapse
+	minSuspension        = 20 * time.Second // ownership.ClaimSession, less the placeholder's heartbeat interval
 	suspendCheckInterval = 5 * time.Second
 	fetchDelayOnResume   = 4 * time.Second // the clients' default heartbeat interval, plus time for the response
 )

@@ -39,7 +39,7 @@ type claim struct {
 	// accepts commits from no one until it is fenced, replaced or removed.
 	leftover    bool
 	joined      bool      // this activation has had the claim before, so a leftover placeholder has its client id
-	hasBridge   bool      // the bridge is still in the group, and a takeover would leave it there
+	hasBridge   bool      // the bridge is still in the group, and fencing the placeholder would leave it there
 	joinedLate  bool      // others may have come and gone between the last Read and the Join
 	fenced      bool      // someone else took the placeholder over, and may still have it
 	topics      []string  // the placeholder's subscription
