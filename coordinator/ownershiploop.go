@@ -123,10 +123,10 @@ func (l mirrorLoop) Call(term uint64, f func(now time.Time, m *ownership.Machine
 
 func (l mirrorLoop) Barrier(term uint64) error { return l.c.changeState(term, nil) }
 
-func (l mirrorLoop) Commits(id string) ([]group.Commit, error) {
+func (l mirrorLoop) Commits(id string) (commits []group.Commit, downsampled bool, err error) {
 	history, err := lag.ReadCommitHistory(l.c.log, id)
 	slices.Reverse(history.Commits) // to oldest first
-	return history.Commits, err
+	return history.Commits, history.Downsampled, err
 }
 
 func (l mirrorLoop) Topics() group.Topics { return l.c.topics }

@@ -91,7 +91,7 @@ func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Res
 		r.Config, r.ConfigErr = m.readConfig(ctx, a.Group)
 	}
 	if a.WithHistory {
-		r.History, err = m.loop.Commits(a.Group)
+		r.History, r.HistoryDownsampled, err = m.loop.Commits(a.Group)
 	}
 	return err
 }

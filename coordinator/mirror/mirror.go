@@ -38,8 +38,8 @@ type Loop interface {
 	Call(term uint64, f func(now time.Time, m *ownership.Machine)) bool
 	// Barrier waits until all earlier records are replicated and a read barrier has passed.
 	Barrier(term uint64) error
-	// Commits returns the commits of a group that the log still has, oldest first.
-	Commits(id string) ([]group.Commit, error)
+	// Commits returns the commits of a group that the log still has, oldest first, or a sample if there are too many.
+	Commits(id string) (commits []group.Commit, downsampled bool, err error)
 	// Topics returns the cache of upstream topics, and Refresh updates some of them.
 	Topics() group.Topics
 	Refresh(ctx context.Context, names []string, ids [][16]byte) error

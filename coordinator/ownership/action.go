@@ -93,6 +93,7 @@ type Result struct {
 	Claim   Claim                     // after a Join
 	Codes   map[group.Partition]int16 // the error codes of a Write, except 0
 
+	HistoryDownsampled bool // History omits some commits because there were too many
 	NotDeleted         bool // a DeleteGroup lacked the DELETE ACL
 	NoConsumerProtocol bool // see Action.ProbeProtocol
 	NoOffsetsTopic     bool // see Action.ProbeOffsetTopic

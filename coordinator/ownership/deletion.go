@@ -12,7 +12,6 @@ import (
 const (
 	promptDeletion  = 5 * time.Second  // a pending deletion that is older counts as late
 	completeHistory = 10 * time.Minute // compaction normally keeps every commit this long (store.historyAge)
-	largeHistory    = 10_000           // a history with more commits may be downsampled at any age (lag.keepNewest)
 )
 
 // beforeDelete is the State's delete hook. The import record outlives the group until the upstream cluster knows of

@@ -93,11 +93,11 @@ func (in *importer) isForeign(o group.Offset) bool {
 
 // scanHistory sets highest and before. highest leaves out commits that cannot have been mirrored.
 //
-// After a long denial or in a large history, a partition's last mirrored commit may be missing. The next commit then
+// After a long denial or in a downsampled history, a partition's last mirrored commit may be missing. The next commit then
 // serves as an upper bound.
 func (in *importer) scanHistory() {
 	in.highest, in.before = map[group.Partition]int64{}, map[group.Partition]int64{}
-	mayBeCompacted := in.m.now.Sub(in.e.obstacle.since) >= completeHistory || len(in.result.History) > largeHistory
+	mayBeCompacted := in.m.now.Sub(in.e.obstacle.since) >= completeHistory || in.result.HistoryDownsampled
 	previousUnmirrored := map[group.Partition]bool{}
 	for _, c := range in.result.History {
 		p := group.Partition{Topic: c.Topic, Index: c.Partition}

@@ -26,6 +26,8 @@ import (
 //	finish [ERROR]               deliver the results of held actions and relayed commits, or this error instead
 //	failover [after=D]           activate another replica, after a time without an active sidecar
 //	compact offset=N             drop the commits of that offset from the commit history
+//	downsample offset=N          likewise, and report that in the results
+//	history commits=N            add that many commits in another topic to it
 //	release-all                  stop the last sidecar cleanly
 //	handover, adopt              start a migration
 //	configure NAME=VALUE         set the group's local configuration
@@ -160,7 +162,12 @@ func (s *script) directive(d *datadriven.TestData) {
 			}
 		}
 		s.advance(0)
-	case "compact":
+	case "history":
+		var n int
+		d.ScanArgs(s.t, "commits", &n)
+		s.upstream.history = append(s.upstream.history, slices.Repeat([]group.Commit{{Topic: "other", At: s.now}}, n)...)
+	case "compact", "downsample":
+		s.upstream.downsampled = d.Cmd == "downsample"
 		var offset int64
 		d.ScanArgs(s.t, "offset", &offset)
 		s.upstream.history = slices.DeleteFunc(s.upstream.history, func(c group.Commit) bool { return c.Offset == offset })

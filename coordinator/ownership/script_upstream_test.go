@@ -24,6 +24,7 @@ type scriptUpstream struct {
 	offsets, pending map[group.Partition]int64
 	config           map[string]*string
 	history          []group.Commit // of the sidecars, which a Read can ask for
+	downsampled      bool           // the history omits commits
 
 	claim        Claim
 	subscription []string
@@ -245,7 +246,7 @@ func (u *scriptUpstream) read(a *Action, r *Result, withPending bool) {
 		r.Config = u.config
 	}
 	if a.WithHistory {
-		r.History = u.history
+		r.History, r.HistoryDownsampled = u.history, u.downsampled
 	}
 	if !withPending {
 		return
