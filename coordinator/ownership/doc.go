@@ -11,7 +11,7 @@
 //	Observe             records that package group has applied
 //	Finish              the Result of an Action
 //	Tick                the time that Deadline returned has come
-//	Plan, Migrate       an operator's adopt or handover
+//	Plan, Migrate       an operator's adopt or handover, after AwaitRecheck
 //	Start               upstream shows that no newer cluster has replaced this one; until then only imports run
 //	Flush, ReleaseAll   write all changes now; the last sidecar is stopping
 //
@@ -55,7 +55,7 @@
 // The import state says whose offsets are newer. A join or commit waits until the group is imported, partial or
 // deleting. It goes ahead without that if the upstream cluster rejects the import permanently, or does not respond
 // while the local offsets are the newest known. A denied group is tried again after DeniedFor, or sooner if a consumer
-// starts or an operator migrates it.
+// starts, a member commits in a transaction, or an operator migrates it.
 //
 //	State        Invariant                                     Next      When
 //	notImported  upstream has not been read                    imported  a join or commit, then a Read

@@ -70,7 +70,8 @@ func (m *Machine) enterPhase(e *entry, owner Owner) {
 	m.advanceAt(e, m.now)
 }
 
-// Plan returns the phase in which a migration to the sidecars, or away from them, starts or continues.
+// Plan returns the phase in which a migration to the sidecars, or away from them, starts or continues. Call
+// AwaitRecheck first, or it may refuse a group because of an ACL that has since been granted.
 func (m *Machine) Plan(now time.Time, id string, toSidecars bool) (Phase, error) {
 	m.now = now
 	phase, e := m.Owner(id).Phase, m.entries[id]
@@ -80,8 +81,7 @@ func (m *Machine) Plan(now time.Time, id string, toSidecars bool) (Phase, error)
 	case m.isReserved(id):
 		return 0, errReservedGroup
 	case phase == Local && m.isDenied(e):
-		m.recheckDenial(e) // for the operator's next attempt
-		return 0, fmt.Errorf("%w; if that is fixed, repeat the command in a few seconds", errCannotRead(e))
+		return 0, errCannotRead(e)
 	case phase == Local && e != nil && e.obstacle.kind == otherSidecars && now.Sub(e.obstacle.last) < ClaimSession:
 		return 0, errors.New("the group is claimed by other sidecars: " + strings.Join(e.obstacle.group.Members, ", "))
 	case toSidecars && phase == Vacating:

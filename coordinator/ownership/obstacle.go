@@ -23,8 +23,8 @@ const (
 	NoOffsetsTopicTimeout = 30 * time.Second // likewise, if there is no __consumer_offsets to load
 
 	DeniedFor    = 10 * time.Minute // until a group that was given up is tried again
-	recheckEvery = 5 * time.Second  // minimum interval between early retries of such a group
-	recheckWait  = 2 * time.Second  // how long joins and fetches wait for an early retry
+	recheckEvery = 5 * time.Second  // minimum interval between early retries for consumers that start
+	recheckWait  = 2 * time.Second  // how long requests wait for an early retry
 	ErrorGap     = time.Minute      // a longer pause between attempts restarts the timeouts above
 	forgetAfter  = time.Hour        // without a request, until an obstacle is no longer reported
 	// A consumer exits when it is refused because of the group's type, so that is reported for a shorter time.
@@ -84,12 +84,34 @@ func (m *Machine) isDenied(e *entry) bool {
 }
 
 // recheckDenial reads a denied group again, in case the cause has been fixed. The denial stands unless that succeeds.
-// It does nothing if the group was tried recently. The entry may be nil.
-func (m *Machine) recheckDenial(e *entry) {
-	if m.isDenied(e) && !m.failedRecently(e) && m.now.Sub(later(e.obstacle.last, e.obstacle.recheckAt)) >= recheckEvery {
-		e.obstacle.recheckAt = m.now
+// It does nothing if the denial is younger than minAge, or the last recheck got no response.
+func (m *Machine) recheckDenial(e *entry, minAge time.Duration) {
+	o := &e.obstacle
+	if m.isDenied(e) && !m.failedRecently(e) && m.now.Sub(o.last) >= minAge && m.now.Sub(o.recheckAt) >= recheckEvery {
+		o.recheckAt = m.now
 		m.advanceSoon(e)
 	}
+}
+
+// AwaitRecheck is for a request that fails if its group is denied. It tries the group again, and returns Wait until
+// the upstream cluster has accepted or rejected a request that needs the Read ACL, for at most recheckWait. Otherwise
+// it returns Serve.
+func (m *Machine) AwaitRecheck(now time.Time, r *Request) Decision {
+	m.now = now
+	e := m.entries[r.Group]
+	// A successful Read ends isDenied, but needs only the Describe ACL. A request that has waited for it waits on.
+	if !m.isDenied(e) && (e == nil || e.obstacle.kind != denied || r.Wait.Since.IsZero()) {
+		return Decision{Verdict: Serve}
+	}
+	m.recheckDenial(e, FirstRetry)
+	until := e.obstacle.recheckAt.Add(recheckWait)
+	if !now.Before(until) || !now.Before(m.waitUntil(r)) {
+		return Decision{Verdict: Serve}
+	}
+	if !m.isAwaited(e) {
+		e.demand.intent = noIntent // of a request that no longer waits
+	}
+	return m.await(e, r, until)
 }
 
 // isRechecking reports whether a denied group waits for the result of recheckDenial.

@@ -130,7 +130,7 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 		return m.routeUpstreamOffsets(r, record)
 	}
 	if m.lacksACL(e) && r.Wait.Since.IsZero() && m.startsConsuming(r.Body) {
-		m.recheckDenial(e) // so that it starts from the upstream offsets if the ACL has been granted
+		m.recheckDenial(e, recheckEvery) // so that it starts from the upstream offsets if the ACL has been granted
 	}
 	if e != nil && e.obstacle.competes() && isMemberHeartbeat(r.Body) && m.readsUpstreamTopics(r.Group) {
 		// The members are normally removed by now, but that takes a record, and the disk may be full.

@@ -87,6 +87,12 @@ func (m *Machine) relaysTransactions(id string, owner Owner) bool {
 func (m *Machine) routeTransaction(r *Request, owner Owner) Decision {
 	req := r.Body.(*kmsg.TxnOffsetCommitRequest)
 	isLocal := func(t kmsg.TxnOffsetCommitRequestTopic) bool { return m.isLocalTopic(m.topicName(t.Topic, t.TopicID)) }
+	// An import can remove a member that started from the wrong offsets, but not a consumer that uses assign().
+	if owner == (Owner{}) && req.MemberID != "" && m.cfg.WhyPrivate(r.Group) == nil {
+		if d := m.AwaitRecheck(m.now, r); d.Verdict == Wait {
+			return d
+		}
+	}
 	switch {
 	case r.Group == "":
 		return Decision{Verdict: Reject, Code: kerr.InvalidGroupID.Code}
@@ -100,10 +106,6 @@ func (m *Machine) routeTransaction(r *Request, owner Owner) Decision {
 		code := NoTransactions
 		if m.cfg.WhyPrivate(r.Group) == nil && m.lacksACL(m.entries[r.Group]) {
 			code = kerr.GroupAuthorizationFailed.Code // as on Kafka, the producer can abort and try again
-			// An import can remove a member that started from the wrong offsets, but not a consumer that uses assign().
-			if req.MemberID != "" {
-				m.recheckDenial(m.entries[r.Group])
-			}
 		}
 		return RejectTransaction(code, *m.whyOffsetsStayLocal(r.Group))
 	case m.relaysTransactions(r.Group, owner):

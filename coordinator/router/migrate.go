@@ -29,6 +29,9 @@ var errNoConsumerProtocol = &group.Problem{
 // migrate starts migrations, or reports on them. A migration stops the group's members, so the upstream cluster must
 // first show that it responds. The dry run of a handover only checks that it supports the group's protocol.
 func (rt *Router) migrate(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
+	if rt.awaitRechecks(r, req) {
+		return
+	}
 	probed, consumerProtocol := "", false
 	for i := range req.Resources {
 		id := req.Resources[i].ResourceName
@@ -51,6 +54,28 @@ func (rt *Router) migrate(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 	var err error
 	rt.sessions.RunAsync(r, func(ctx context.Context) { err = rt.probe(ctx, probed, consumerProtocol) },
 		func() { rt.startMigrations(r, req, err) })
+}
+
+// awaitRechecks parks a migration request while the sidecars check whether a missing ACL has been granted. It reports
+// false if the caller must serve the request now.
+func (rt *Router) awaitRechecks(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) bool {
+	awaited, until := "", time.Time{}
+	active := rt.loop.Update(func(now time.Time, m *ownership.Machine) {
+		for _, resource := range req.Resources {
+			if d := m.AwaitRecheck(now, rt.requestFor(r, resource.ResourceName)); d.Verdict == ownership.Wait {
+				awaited, until = resource.ResourceName, d.Until
+			}
+		}
+	})
+	switch {
+	case !active:
+		r.Done(nil, queue.ErrInactive)
+	case awaited != "":
+		rt.sessions.Park(r, awaited, until)
+	default:
+		return false
+	}
+	return true
 }
 
 func (rt *Router) startsAdoption(id string, to ownership.Phase) bool {

@@ -477,16 +477,34 @@ func TestHandoverNeedsTheGroupACL(t *testing.T) {
 		var granted atomic.Bool
 		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return !granted.Load() })
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
-		for _, grant := range []bool{false, false, true} { // the last attempt notices the grant
+		for range 2 {
 			time.Sleep(10 * time.Second)
-			granted.Store(grant)
-			if got := f.requestOwner("upstream", false); !strings.Contains(got, "repeat the command") {
+			if got := f.requestOwner("upstream", false); !strings.Contains(got, "GROUP_AUTHORIZATION_FAILED") {
 				t.Fatalf("got %q, want a refusal", got)
 			}
 		}
 		time.Sleep(time.Second)
-		f.migrate("upstream")
+		granted.Store(true)
+		f.migrate("upstream") // the first attempt after the grant
 		w.ExpectUpstreamOffset(5)
+	})
+}
+
+// The sidecars can read such a group, but only their join shows that they cannot write its offsets.
+func TestHandoverWithOnlyTheDescribeACLDoesNotStart(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"JoinGroup": time.Second / 2} })
+		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(req kmsg.Request) bool {
+			return req.Key() == int16(kmsg.JoinGroup) || req.Key() == int16(kmsg.OffsetCommit)
+		})
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		for range 2 {
+			time.Sleep(10 * time.Second)
+			if got := f.requestOwner("upstream", false); !strings.Contains(got, "GROUP_AUTHORIZATION_FAILED") {
+				t.Fatalf("got %q, want a refusal", got)
+			}
+		}
 	})
 }
 
