@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -86,4 +87,27 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 			t.Error(stderr)
 		}
 	}
+}
+
+func TestExplainNamesMembersThatBypassTheSidecars(t *testing.T) {
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+	fillTopic(t, kafka.Addrs()[0], "t")
+	_, s := run(t, t.TempDir(), kafka.Addrs())
+	join := func(addr, id string) {
+		consumer := cmdtest.Client(t, addr, kgo.ConsumerGroup("orders"), kgo.ConsumeTopics("t"), kgo.ClientID(id),
+			kgo.HeartbeatInterval(100*time.Millisecond), kgo.FetchMaxWait(50*time.Millisecond))
+		cmdtest.Eventually(t, id+" joins", func() bool {
+			_, generation := consumer.GroupMetadata()
+			return generation > 0
+		})
+	}
+	join(kafka.Addrs()[0], "old")
+	join(s.Addr(), "new")
+	explain := []string{"groups", "explain", "orders", "--admin", s.Status().Admin}
+	out := awaitOutput(t, "Still bypassing the sidecars: old at 127.0.0.1", explain...)
+	if !regexp.MustCompile(`old at \S+ \(bypasses the sidecars\)`).MatchString(out) ||
+		!regexp.MustCompile(`new at \S+ is assigned`).MatchString(out) {
+		t.Error("only the direct member must be marked")
+	}
+	awaitOutput(t, `"direct_members": [`, append(explain, "-o", "json")...)
 }

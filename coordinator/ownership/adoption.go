@@ -3,6 +3,7 @@ package ownership
 import (
 	"log/slog"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -43,6 +44,15 @@ func (m *Machine) noteRelayedMember(id, member string) {
 		e.move.relayed[member] = m.now
 	}
 	m.advanceAt(e, later(e.move.polledAt.Add(watchInterval), m.now))
+}
+
+// RelayedMembers returns the ids of the members that have come through a sidecar since the activation began. It only
+// knows those of a classic group with the reason DirectMembers.
+func (m *Machine) RelayedMembers(id string) []string {
+	if e := m.entries[id]; e != nil {
+		return slices.Collect(maps.Keys(e.move.relayed))
+	}
+	return nil
 }
 
 // mayAdopt reports whether a group with the reason DirectMembers is a candidate for automatic adoption.

@@ -189,6 +189,12 @@ func (r *Report) upstreamSummary() string {
 	case r.State != "":
 		text += fmt.Sprintf(" Its upstream state is %s, with %s.", r.State, phrase.Quantity(len(r.Members), "member"))
 	}
+	if len(r.DirectMembers) > 0 {
+		text += " Still bypassing the sidecars: " + memberNames(r.DirectMembers) + "."
+		if r.State != "Stable" { // a static member's JoinGroup has no member id
+			text += " Until the rebalance ends, that may include members that are joining through a sidecar."
+		}
+	}
 	if r.Reason == ReasonMembers {
 		text += " The sidecars adopt a group of consumers once all its members connect through them."
 	} else if r.Reason != ReasonShare && r.Reason != ReasonStreams {
@@ -271,6 +277,9 @@ func (r *Report) memberNote(m *group.MemberDescription) string {
 	}
 	if r.Type == group.ConsumerType && m.Type == group.ClassicType {
 		who += " (classic protocol)"
+	}
+	if slices.ContainsFunc(r.DirectMembers, func(direct group.MemberName) bool { return direct.ID == m.ID }) {
+		who += " (bypasses the sidecars)"
 	}
 	since, heard, assigned := r.formatSince(m.Since), r.formatSince(m.LastSeen), formatAssignment(m.Partitions)
 	switch m.Activity {

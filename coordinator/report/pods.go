@@ -15,7 +15,7 @@ func (r *Report) AddPods(podAt PodNamer) {
 	for i := range r.Members {
 		r.Members[i].Pod = podAt(r.Members[i].Host, r.Now)
 	}
-	for _, names := range [][]group.MemberName{r.control().Holding, r.control().Removed} {
+	for _, names := range [][]group.MemberName{r.control().Holding, r.control().Removed, r.DirectMembers} {
 		for i := range names {
 			names[i].Pod = podAt(names[i].Host, r.Now)
 		}

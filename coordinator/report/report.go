@@ -48,6 +48,10 @@ type Report struct {
 	Outage string `json:"-"`
 	// PendingPartitions are the partitions of a local group that Complete checks for pending offsets.
 	PendingPartitions map[string][]int32 `json:"-"`
+	// DirectMembers are the members that still bypass the sidecars, if the reason is ReasonMembers. Complete finds them
+	// among the upstream members, given the ids of those that have come through a sidecar.
+	DirectMembers  []group.MemberName `json:"direct_members,omitempty"`
+	RelayedMembers []string           `json:"-"`
 	// Mode is the group's --upstream-offsets mode.
 	Mode string `json:"upstream_offsets"`
 	ownership.Conflict

@@ -27,6 +27,9 @@ type Upstream interface {
 // upstreamReportTimeout limits all upstream requests for one report. Clients wait 5s for the report.
 const upstreamReportTimeout = 3 * time.Second
 
+// firstHeartbeatWithin is how long a newly active sidecar needs to hear from the members whose requests it relays.
+const firstHeartbeatWithin = 5 * time.Second
+
 // addUpstreamDetails adds what the upstream cluster knows about a group that it owns, or about a local group that may
 // have pending offsets there. Failures are noted in the report.
 func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
@@ -68,6 +71,7 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 		for _, m := range found.Members {
 			r.addMember(m.MemberID, m.ClientID, m.ClientHost, m.InstanceID, group.Assignment(m.MemberAssignment))
 		}
+		r.findDirectMembers()
 		return nil
 	}
 	otherTypes := []func(context.Context, Upstream) error{r.describeShare, r.describeStreams, r.describeConsumer}
@@ -81,6 +85,19 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 		}
 	}
 	return nil
+}
+
+// findDirectMembers sets r.DirectMembers.
+func (r *Report) findDirectMembers() {
+	if r.Reason != ReasonMembers || r.Now.Sub(r.ActiveSince) < firstHeartbeatWithin {
+		return
+	}
+	slices.Sort(r.RelayedMembers)
+	for _, m := range r.Members {
+		if _, relayed := slices.BinarySearch(r.RelayedMembers, m.ID); !relayed {
+			r.DirectMembers = append(r.DirectMembers, m.MemberName)
+		}
+	}
 }
 
 func (r *Report) addMember(id, client, host string, instance *string, partitions []group.TopicPartitions) {
