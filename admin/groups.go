@@ -18,6 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // groupsTimeout limits a query to the active sidecar.
@@ -163,7 +164,8 @@ func FormatTime(t time.Time) string {
 // WriteExplanation writes the prose part of a report: the summary, advice and recent events.
 func WriteExplanation(w io.Writer, r *report.Report) {
 	phrase.Fprintf(w, "%s: %s\n", phrase.Group(r.Group), r.Summary)
-	if r.Status != "" {
+	// The status is based on recent commits alone, so a good one could contradict the summary.
+	if r.Status != "" && (!r.Impaired || tracing.StatusOf(r.Status) > tracing.StatusMoving) {
 		phrase.Fprintf(w, "%s: %s.\n", r.Status, r.StatusWhy)
 	}
 	section := func(title string, lines []string) {

@@ -245,3 +245,29 @@ func TestGroupListNamesUnmirroredGroups(t *testing.T) {
 		t.Errorf("the list does not match %s:\n%s", want, &text)
 	}
 }
+
+func TestExplanationDoesNotCallAnImpairedGroupMoving(t *testing.T) {
+	now := time.Now()
+	rejected := report.Refusal{At: now, Count: 1, Rejection: group.Rejection{Reason: group.RejectTransactions}}
+	for name, test := range map[string]struct {
+		change func(*report.Report)
+		moving bool
+	}{
+		"healthy":    {func(*report.Report) {}, true},
+		"unmirrored": {func(r *report.Report) { r.Denied = true }, true},
+		"rejected":   {func(r *report.Report) { r.Refusals = []report.Refusal{rejected} }, false},
+		"conflict":   {func(r *report.Report) { r.Occupied = true }, false},
+		"migrating":  {func(r *report.Report) { r.Home = "adopting" }, false},
+		"unassigned": {func(r *report.Report) { r.Members[0].Activity = group.Unsynced }, false},
+	} {
+		r := &report.Report{Now: now, Known: true, Home: "here"}
+		r.State, r.Members = "Stable", []group.MemberDescription{{Activity: group.Consuming}}
+		r.Offsets = []group.OffsetDescription{{Topic: "t", Offset: 7, Lag: new(int64(2)), Status: "moving"}}
+		test.change(r)
+		r.Explain()
+		var text strings.Builder
+		if admin.WriteExplanation(&text, r); strings.Contains(text.String(), "\nmoving: ") != test.moving {
+			t.Errorf("%s:\n%s", name, &text)
+		}
+	}
+}

@@ -18,6 +18,7 @@ type Explanation struct {
 	Notes      []string `json:"notes"`                       // what each member is doing or waiting for
 	Committers []string `json:"committers"`                  // members that commit, most active first
 	Advice     []string `json:"advice"`                      // suggested fixes, in the order of the problems
+	Impaired   bool     `json:"impaired,omitempty"`          // a problem may keep the group from consuming
 	Open       []string `json:"open_transactions,omitempty"` // partitions with pending offsets, and their transactions
 }
 
@@ -31,8 +32,8 @@ func (r *Report) Explain() {
 	r.computeStatus()
 	r.pruneMissing()
 	r.Explanation = Explanation{Notes: []string{}, Committers: []string{}, Advice: []string{}}
-	problems := r.findProblems()
-	r.Summary = r.summarize(problems)
+	problems, impaired := r.findProblems()
+	r.Summary, r.Impaired = r.summarize(problems), impaired
 	for _, p := range problems {
 		r.Advice = append(r.Advice, p.advice...)
 	}

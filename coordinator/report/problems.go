@@ -33,14 +33,17 @@ func (p *problems) add(summary string) adviceFunc {
 	}
 }
 
-// findProblems runs all checks. Their order is the order of severity.
-func (r *Report) findProblems() (p problems) {
+// findProblems runs all checks. Their order is the order of severity. impaired reports whether a problem may keep the
+// group from consuming.
+func (r *Report) findProblems() (p problems, impaired bool) {
 	// The whole group may be unable to consume.
 	r.checkConflict(&p)
 	if r.Outage != "" {
 		p.add(r.Outage)
 	}
 	r.checkMigration(&p)
+	r.checkTransactionalAccess(&p)
+	r.checkRefusals(&p, r.blocksTransactions)
 	// Some partitions are not being consumed, or not fast enough.
 	r.checkTransactions(&p)
 	r.checkSeeks(&p)
@@ -49,8 +52,9 @@ func (r *Report) findProblems() (p problems) {
 	r.checkMembers(&p)
 	r.checkStatus(&p)
 	r.checkOutOfRange(&p)
-	r.checkRefusals(&p)
+	r.checkRefusals(&p, func(f Refusal) bool { return !r.blocksTransactions(f) })
 	r.checkPauses(&p)
+	impaired = len(p) > 0
 	// The group is consuming, but needs attention.
 	r.checkMirroring(&p)
 	if r.UpstreamError != "" {
@@ -59,7 +63,7 @@ func (r *Report) findProblems() (p problems) {
 	r.checkPastRebalances(&p)
 	r.checkMissingTopics(&p)
 	r.checkUnassignedMembers(&p)
-	return p
+	return p, impaired
 }
 
 // isLocal reports whether the sidecars own the group and it is not migrating.
@@ -122,11 +126,28 @@ func (r *Report) checkMigration(p *problems) {
 	}
 }
 
+// checkTransactionalAccess reports a group whose offsets live upstream, where the sidecars are denied access to them.
+func (r *Report) checkTransactionalAccess(p *problems) {
+	if r.Reason != ReasonTransactions || !r.Denied {
+		return
+	}
+	add := p.add("The group's transactional commits and offset fetches are rejected, because its offsets are in the " +
+		"upstream cluster, which denies the sidecar access.")
+	if r.NoLogin {
+		add("set --upstream-config to a client properties file with a login")
+	} else {
+		add("the sidecar lacks the Read ACL or the Describe ACL on this group in the upstream cluster: grant both")
+	}
+}
+
 // checkMirroring reports offsets that do not reach the upstream cluster.
 func (r *Report) checkMirroring(p *problems) {
 	if r.Trouble != "" && r.conflictSummary() == "" {
 		add := p.add("The group's offsets are not in sync with the upstream cluster.")
 		add("%s", r.Trouble)
+	}
+	if r.Reason == ReasonTransactions { // see checkTransactionalAccess
+		return
 	}
 	if r.NoLogin {
 		add := p.add("The group's offsets are not mirrored, because the sidecar has no upstream login.")

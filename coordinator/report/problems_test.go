@@ -27,6 +27,15 @@ var problemCases = []problemCase{
 			r.Home, r.Awaits = "adopting", "2 members"
 		}
 	}},
+	{"transactional group without login", "The group's transactional commits and offset fetches are rejected",
+		func(r *Report, _ time.Time) { r.Reason, r.Denied, r.NoLogin = ReasonTransactions, true, true }},
+	{"transactional group without ACL", "The group's transactional commits and offset fetches are rejected",
+		func(r *Report, _ time.Time) { r.Reason, r.Denied = ReasonTransactions, true }},
+	{"rejected transaction", "A request from producer at", func(r *Report, now time.Time) {
+		f := refusedAt(now, group.RejectTransactions)
+		f.Client = "producer"
+		r.Refusals = append(r.Refusals, f)
+	}},
 	{"hanging transaction", "A hanging transaction", func(r *Report, now time.Time) {
 		r.PendingOffsets = &PendingOffsets{
 			Partitions:   []group.TopicPartitions{{Topic: "t", Partitions: []int32{0}}},
@@ -55,11 +64,13 @@ var problemCases = []problemCase{
 		r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: "v", Offset: 9, End: &end})
 	}},
 	{"rejection", "A request from d at 10.0.0.4 was rejected", func(r *Report, now time.Time) {
-		r.Refusals = []Refusal{refusedAt(now, group.RejectAssignor)}
+		r.Refusals = append(r.Refusals, refusedAt(now, group.RejectAssignor))
 	}},
 	{"trouble", "The group's offsets are not in sync", func(r *Report, _ time.Time) { r.Trouble = "it timed out" }},
 	{"no login", "The group's offsets are not mirrored, because the sidecar has no", func(r *Report, _ time.Time) {
-		r.Denied, r.NoLogin = true, true
+		if !r.Denied { // a denial has only one cause
+			r.Denied, r.NoLogin = true, true
+		}
 	}},
 	{"denied", "The group's offsets are not mirrored, because the sidecar lacks", func(r *Report, _ time.Time) {
 		r.Denied = true

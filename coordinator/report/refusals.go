@@ -149,16 +149,16 @@ func (r *Report) AddRefusals(more []Refusal) {
 	slices.SortStableFunc(r.Refusals, byTime)
 }
 
-// checkRefusals reports the most recently rejected client, with one hint per reason. It ignores old refusals, and those
-// that a conflict already explains.
-func (r *Report) checkRefusals(p *problems) {
+// checkRefusals reports the most recent of the selected refusals, with one hint per reason. It ignores old refusals,
+// and those that a conflict already explains.
+func (r *Report) checkRefusals(p *problems, selected func(Refusal) bool) {
 	var add adviceFunc
 	explained := map[group.RejectReason]bool{}
 	if r.conflictSummary() != "" {
 		explained[group.RejectUpstreamMembers], explained[group.RejectGroupType] = r.Occupied, r.Refused != ""
 	}
 	for _, f := range slices.Backward(r.Refusals) {
-		if explained[f.Reason] || !f.needsAttention(r.Now) {
+		if explained[f.Reason] || !f.needsAttention(r.Now) || !selected(f) {
 			continue
 		}
 		if add == nil {
@@ -171,9 +171,18 @@ func (r *Report) checkRefusals(p *problems) {
 	}
 }
 
+// blocksTransactions reports whether f is a recent rejection of a transactional commit, with no commit since.
+func (r *Report) blocksTransactions(f Refusal) bool {
+	return f.Reason == group.RejectTransactions && f.needsAttention(r.Now) &&
+		!slices.ContainsFunc(r.Offsets, func(o group.OffsetDescription) bool { return o.Committed.After(f.At) })
+}
+
 // hasRejectedCommit reports whether the partition's member has had a commit rejected since its last successful one. The
 // refusal's hint is then the relevant advice.
 func (r *Report) hasRejectedCommit(o *group.OffsetDescription) bool {
+	if slices.ContainsFunc(r.Refusals, r.blocksTransactions) { // the producer may have another client id
+		return true
+	}
 	owner, commits := r.ownerOf(o), api.TraitsOf(kmsg.NewPtrOffsetCommitRequest()).Intent
 	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
 		return f.Asked == commits && f.Client == owner.Client && f.Host == owner.Host && f.At.After(o.Committed) &&

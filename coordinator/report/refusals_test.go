@@ -156,3 +156,20 @@ func TestRefusedCommitsAreExplained(t *testing.T) {
 		}
 	}
 }
+
+// Rejected transactions explain a stalled partition, unless the group has committed since.
+func TestRejectedTransactionsPrecedeTheirSymptoms(t *testing.T) {
+	for committedAgo, isCause := range map[time.Duration]bool{6 * time.Minute: true, 4 * time.Minute: false} {
+		got := reported(func(r *Report, now time.Time) {
+			at := now.Add(-committedAgo)
+			r.Offsets = []group.OffsetDescription{
+				{Topic: "t", Offset: 7, Status: "stalled", StatusSince: at, Committed: at},
+			}
+			r.Refusals = []Refusal{refusedAt(now.Add(-5*time.Minute), group.RejectTransactions)}
+		})
+		if strings.HasPrefix(got, "A request from d") != isCause || strings.Contains(got, "skip it") == isCause ||
+			!strings.Contains(got, "the hint") {
+			t.Errorf("committed %v ago: %s", committedAgo, got)
+		}
+	}
+}
