@@ -75,17 +75,17 @@ func TestAdoptHonorsOutputFormat(t *testing.T) {
 	}
 }
 
-func TestTransactionalGroupStaysInTheSidecars(t *testing.T) {
-	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
-	fillTopic(t, kafka.Addrs()[0], "t")
-	_, s := run(t, t.TempDir(), kafka.Addrs())
-	client, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(s.Addr()), kgo.ConsumerGroup("copiers"),
-		kgo.ConsumeTopics("t"), kgo.TransactionalID("copier"),
-		kgo.FetchMaxWait(50*time.Millisecond), kgo.HeartbeatInterval(100*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+// commitInTransaction starts a member of a group, and commits its offsets in a transaction.
+func commitInTransaction(t *testing.T, addr, topic, group string) {
+	t.Helper()
+	client, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(addr), kgo.ConsumerGroup(group),
+		kgo.ConsumeTopics(topic), kgo.TransactionalID("copier"),
+		kgo.FetchMaxWait(50*time.Millisecond), kgo.HeartbeatInterval(100*time.Millisecond),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer client.Close()
+	t.Cleanup(client.Close)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	for committed := false; !committed; {
@@ -99,6 +99,13 @@ func TestTransactionalGroupStaysInTheSidecars(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+func TestTransactionalGroupStaysInTheSidecars(t *testing.T) {
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+	fillTopic(t, kafka.Addrs()[0], "t")
+	_, s := run(t, t.TempDir(), kafka.Addrs())
+	commitInTransaction(t, s.Addr(), "t", "copiers")
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
 	for _, c := range []struct {
 		args []string

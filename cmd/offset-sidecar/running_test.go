@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -137,4 +138,44 @@ func TestAdoptFailsFastWhenUpstreamHangs(t *testing.T) {
 	const want = "group orders: the upstream cluster is not responding"
 	expectError(t, env, exit.Failed, want, "adopt", "orders")
 	expectError(t, env, exit.Failed, want, "adopt", "orders", "--execute")
+}
+
+func TestAdoptOfMigratingGroupFailsFastWhenUpstreamHangs(t *testing.T) {
+	kafka := fakeKafka(t)
+	_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "passthrough")
+	direct := cmdtest.Client(t, kafka.ListenAddrs()[0], kgo.ConsumerGroup("orders"), kgo.ConsumeTopics("t"))
+	cmdtest.Eventually(t, "a direct member joins, for which the migration will wait", func() bool {
+		_, generation := direct.GroupMetadata()
+		return generation > 0
+	})
+	adopt := router.HomesRequest("here", []string{"orders"}, false)
+	if _, err := adopt.RequestWith(t.Context(), cmdtest.Client(t, s.Addr())); err != nil {
+		t.Fatal(err)
+	}
+	awaitOutput(t, "orders: migrating to the sidecars", "adopt", "orders", "--bootstrap", s.Addr())
+	hangOn(t, kafka, kmsg.DescribeGroups)
+	expectError(t, nil, exit.Failed, "group orders: the upstream cluster is not responding",
+		"adopt", "orders", "--bootstrap", s.Addr())
+}
+
+// Once there is a transactional group, a sidecar passes every ListGroups request on to the upstream cluster.
+func TestAdoptOfLocalGroupDoesNotWaitForUpstream(t *testing.T) {
+	kafka := fakeKafka(t, kfake.SeedTopics(4, "input"))
+	fillTopic(t, kafka.ListenAddrs()[0], "input")
+	_, s := run(t, t.TempDir(), kafka.ListenAddrs())
+	commitInTransaction(t, s.Addr(), "input", "copiers")
+	modern := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("modern"), kgo.ConsumeTopics("input"),
+		kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer())
+	if err := modern.PollFetches(t.Context()).Err(); err != nil {
+		t.Fatal(err)
+	}
+	kafka.ControlKey(kmsg.ListGroups.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+		t.Error("adopt listed the upstream groups, which waits for every broker")
+		return nil, nil, false
+	})
+	code, out, stderr := call(t, nil, "adopt", "copiers", "modern", "--bootstrap", s.Addr())
+	const want = "copiers: owned by the sidecars\nmodern: owned by the sidecars\n"
+	if code != exit.OK || !strings.HasPrefix(out, want) || stderr != "" {
+		t.Errorf("%d %s%s", code, out, stderr)
+	}
 }

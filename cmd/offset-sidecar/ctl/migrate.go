@@ -16,6 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
@@ -73,7 +74,7 @@ func migrate(to string) func(*subcommand.Invocation) error {
 		for _, warning := range warnings {
 			phrase.Fprintf(c.Stderr, "%s\n", warning)
 		}
-		if known, err := kafka.ListGroups(ctx); err == nil {
+		if known, complete, _ := kafka.listForMigration(ctx, groups); complete {
 			for _, group := range groups {
 				if _, exists := known[group]; !exists {
 					phrase.Fprintf(c.Stderr, "%s\n", describeUnusedGroup(ctx, c, kafka, group, known.Groups()))
@@ -208,7 +209,7 @@ func acceptedGroups(groups []string, owners map[string]string) []string {
 // checkAdoptable returns the groups that can be adopted, a warning for each transactional one, and an error for the
 // share and streams groups, which must stay upstream.
 func (k *kafkaClient) checkAdoptable(ctx context.Context, groups []string) (adoptable, warnings []string, err error) {
-	listed, _, listErr := k.listGroups(ctx, &skipped{})
+	listed, _, listErr := k.listForMigration(ctx, groups)
 	if listErr != nil {
 		return groups, nil, nil // the next request will report the error
 	}
@@ -224,6 +225,33 @@ func (k *kafkaClient) checkAdoptable(ctx context.Context, groups []string) (adop
 		}
 	}
 	return adoptable, warnings, err
+}
+
+// listForMigration is like listGroups, but lists only the given groups if they all exist in the sidecars. A full list
+// includes the upstream cluster's groups, so it waits for a broker that hangs.
+func (k *kafkaClient) listForMigration(
+	ctx context.Context, groups []string,
+) (listed kadm.ListedGroups, complete bool, err error) {
+	owners, _ := k.requestOwners(ctx, ownerSidecars, groups, true) // migrate reports the errors
+	listed = kadm.ListedGroups{}
+	for _, id := range groups {
+		if owners[id] != ownerSidecars || !k.groupExists(ctx, id) {
+			return k.listGroups(ctx, &skipped{})
+		}
+		listed[id] = kadm.ListedGroup{Group: id}
+	}
+	return listed, true, nil
+}
+
+// groupExists reports whether a classic or KIP-848 group exists. It reports false on any error.
+func (k *kafkaClient) groupExists(ctx context.Context, id string) bool {
+	classic, _ := k.DescribeGroups(ctx, id)
+	if g, ok := classic[id]; ok && g.Err == nil && g.State != report.DeadState {
+		return true
+	}
+	kip848, _ := k.DescribeConsumerGroups(ctx, id)
+	g, ok := kip848[id]
+	return ok && g.Err == nil
 }
 
 // upstreamOnlyReason explains why a group of the given type, share or streams, cannot be adopted.

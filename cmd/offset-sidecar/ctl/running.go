@@ -78,7 +78,7 @@ func eligibleGroups(c *subcommand.Invocation) (eligible []string, err error) {
 	if err := sidecarClient.checkUpstreamResponds(ctx, c.Args); err != nil {
 		return nil, err
 	}
-	listed, complete, err := sidecarClient.listGroups(ctx, &skipped{})
+	listed, complete, err := sidecarClient.listForMigration(ctx, c.Args)
 	if err != nil {
 		return nil, err
 	}
