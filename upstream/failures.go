@@ -208,6 +208,13 @@ func (c *Client) Err() error {
 	return *err
 }
 
+// Unreachable reports whether the last broker refresh failed because no broker accepted a connection or responded. The
+// Client logs that itself.
+func (c *Client) Unreachable() bool {
+	reason := causeOf(c.Err())
+	return reason == causeUnreachable || reason == causeTimeout
+}
+
 // recordFailure records a failed broker refresh. During one outage it logs each cause at most once per
 // failureLogInterval.
 func (c *Client) recordFailure(ctx context.Context, err error) {

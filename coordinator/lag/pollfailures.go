@@ -76,6 +76,9 @@ func (l *Poller) logFailures(err error) {
 		}
 		return
 	}
+	if l.config.Outage != nil && l.config.Outage() {
+		return
+	}
 	if l.failureLogged && !slices.ContainsFunc(names, func(name string) bool { return !s.logged[name] }) {
 		return
 	}

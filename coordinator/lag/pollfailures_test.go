@@ -97,3 +97,18 @@ func TestLogOffsetsAgeIsThatOfTheOldestEndOffset(t *testing.T) {
 		poll("its topic is no longer consumed", 1, 0)
 	})
 }
+
+func TestFailureIsLoggedOnlyIfItOutlastsAnOutage(t *testing.T) {
+	var log bytes.Buffer
+	outage := true
+	l := &Poller{logger: slog.New(slog.NewTextHandler(&log, nil)), config: Config{Outage: func() bool { return outage }}}
+	l.logFailures(io.EOF)
+	if log.Len() > 0 {
+		t.Errorf("during the outage: %s", &log)
+	}
+	outage = false
+	l.logFailures(io.EOF)
+	if strings.Count(log.String(), "cannot fetch upstream log offsets") != 1 {
+		t.Errorf("after the outage: %s", &log)
+	}
+}
