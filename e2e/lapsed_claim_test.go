@@ -41,15 +41,21 @@ func pauseUntilClaimExpires(t *testing.T, k *lab.Kafka, c client, name string) *
 	g.interrupt(t, g.a, syscall.SIGSTOP)
 	check(t, s.Signal(syscall.SIGSTOP))
 	g.mark = g.a.Mark()
+	waitClaimExpired(t, g.adm, name)
+	return g
+}
+
+// waitClaimExpired waits until the group and the sidecar cluster of this name have no members upstream.
+func waitClaimExpired(t *testing.T, adm *kadm.Client, name string) {
+	t.Helper()
 	check(t, lab.Eventually(claimSession+10*time.Second, func() error {
 		for _, group := range []string{name, "__offset_sidecar." + name} {
-			if ids, err := memberClientIDs(t, g.adm, group); err != nil || len(ids) > 0 {
+			if ids, err := memberClientIDs(t, adm, group); err != nil || len(ids) > 0 {
 				return errors.Join(err, fmt.Errorf("group %s still has the members %q", group, ids))
 			}
 		}
 		return nil
 	}))
-	return g
 }
 
 // takeOver starts another consumer, g.b, and lets it read one batch.
@@ -204,6 +210,27 @@ func TestLapsedClaim(t *testing.T) {
 			if now := memberIdentity(t, g.a); now != g.identity {
 				t.Errorf("the member changed from %s to %s", g.identity, now)
 			}
+		},
+		"only its own transaction": func(t *testing.T) {
+			const records = 40
+			g := newCopyGroup(t, k, franzGo.withMode(kip848), "", "lapsed-transaction")
+			// The long interval keeps the sidecar from reading the transaction's outcome before the pause.
+			s := startSidecar(t, k, append([]string{"--cluster", g.group, "--mirror-every", "1m"}, longSessionFlags...)...)
+			g.addr = s.Addr()
+			member, adm := g.join(t, "10"), newAdmin(t, k.Addrs())
+			waitClaimed(t, adm, g.group, g.group, s)
+			produce(t, k.Addrs(), g.from, 0, records)
+			waitCopiedCleanly(t, member, records)
+			before := checkOwner(t, s, g.group, "here", "transactions")
+			check(t, errors.Join(member.Signal(syscall.SIGSTOP), s.Signal(syscall.SIGSTOP)))
+			waitClaimExpired(t, adm, g.group)
+			check(t, errors.Join(s.Signal(syscall.SIGCONT), member.Signal(syscall.SIGCONT)))
+			produce(t, k.Addrs(), g.from, records, 2*records)
+			waitCopiedCleanly(t, member, 2*records)
+			if after := checkOwner(t, s, g.group, "here", "transactions"); after != before {
+				t.Errorf("the group has rebalanced from generation %d to %d", before.Generation, after.Generation)
+			}
+			checkExactlyOnce(t, k.Addrs(), g.to, 2*records)
 		},
 		"other sidecar takes over": func(t *testing.T) {
 			g := pauseUntilClaimExpires(t, k, franzGo, "lapsed-namesake")

@@ -187,6 +187,10 @@ func (m *Machine) subscription(e *entry) []string {
 }
 
 func (m *Machine) finishJoin(e *entry, a *Action, c Claim) {
+	if !m.verifyOutcomes(e, c.Generation) {
+		m.loseClaim(e)
+		return
+	}
 	if !e.claim.leftover || a.Replace { // Kafka ignores the subscription of a static member that only fences another
 		e.claim.topics = a.Topics
 	}
@@ -226,6 +230,7 @@ func (m *Machine) loseClaim(e *entry) {
 
 // joinRejected handles an error code that is unlikely to pass soon. Offsets are written without a claim meanwhile.
 func (m *Machine) joinRejected(e *entry, err error) {
+	m.verifyOutcomes(e, 0)
 	wait := MaxRetry
 	if e.claim.err == nil { // a consumer may have been faster, which the next Read shows
 		wait = FirstRetry

@@ -105,6 +105,7 @@ type entry struct {
 	retry    retry     // retry.go
 	demand   demand    // imports.go
 	pending  pending   // pending.go
+	outcomes outcomes  // outcome.go
 	move     migration // migration.go
 	use      usage     // idle.go
 

@@ -153,17 +153,19 @@ func sameOffset(local, upstream group.Offset) bool {
 	return local.Offset == upstream.Offset && (local.Metadata == upstream.Metadata || upstream.Metadata == "")
 }
 
-// run imports the offsets. If they show that others have used the group, its members are removed, because they would
-// continue from their old positions.
+// run imports the offsets.
 func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
-	m, id, moved := in.m, in.e.id, false
+	m, id := in.m, in.e.id
+	var moved []group.Offset
 	ed.StampCluster(id, string(in.record.cluster), cluster)
 	for _, o := range in.result.Offsets {
 		local, ok := in.local(o.Partition)
 		isNew := !ok && (in.record.state != deleting || in.survivesDeletion(o))
 		if o.Offset >= 0 && (isNew || ok && in.replaces(o, local)) && ed.Import(id, o) {
 			in.changed++
-			moved = moved || !ok || local.Offset != o.Offset
+			if !ok || local.Offset != o.Offset {
+				moved = append(moved, o)
+			}
 		}
 	}
 	if in.record.isReleased() && in.record.isFrom(cluster) && m.isMirrored(id) {
@@ -174,12 +176,8 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 			}
 		}
 	}
-	// The copies of a transactional group also differ because of its own transactions. After a lapse, those look like
-	// others' commits, so its members are removed in either case.
-	usedByOthers := in.record.isReleased() || in.record.state == stale || in.lateDeletion ||
-		in.lostClaim && m.now.Sub(in.e.sync.transactedAt) >= m.cfg.MirrorEvery+2*slowJoin
-	if moved && (usedByOthers && !in.claimed || in.e.demand.servedFetch) {
-		m.removeMembers(ed, id, "its upstream offsets changed while it was not claimed")
+	if len(moved) > 0 {
+		in.resetMembers(ed, moved)
 	}
 	if !updateRecord || in.record.state == deleting && in.record.isFrom(cluster) {
 		return
@@ -191,6 +189,24 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 		next.state = partial
 	}
 	m.putImport(ed, id, next)
+}
+
+const changedWhileUnclaimed = "its upstream offsets changed while it was not claimed"
+
+// resetMembers removes the members if others may have moved these offsets, or the members started without them. They
+// would otherwise continue from their old positions.
+func (in *importer) resetMembers(ed group.Editor, moved []group.Offset) {
+	m, e := in.m, in.e
+	// Without a lapse, a change soon after a transaction is its outcome.
+	unprotected := !in.claimed && (in.record.isReleased() || in.record.state == stale || in.lateDeletion ||
+		in.lostClaim && m.now.Sub(e.sync.transactedAt) >= m.cfg.MirrorEvery+2*slowJoin)
+	foreign := in.lateDeletion || slices.ContainsFunc(moved, func(o group.Offset) bool { return !e.mayBeOwn(o) })
+	switch {
+	case e.demand.servedFetch, unprotected && foreign:
+		m.removeMembers(ed, e.id, changedWhileUnclaimed)
+	case unprotected:
+		e.outcomes.unverified = true
+	}
 }
 
 // removeMembers makes a group's local members rejoin, and so fetch their offsets again.

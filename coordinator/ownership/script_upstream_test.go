@@ -27,6 +27,7 @@ type scriptUpstream struct {
 	downsampled      bool           // the history omits commits
 
 	claim        Claim
+	generation   int32 // it increases when the placeholder or another member joins or leaves
 	subscription []string
 	heardAt      time.Time
 	placeholders int
@@ -65,8 +66,10 @@ func (u *scriptUpstream) command(words []string) {
 	switch verb {
 	case "join":
 		u.members = append(u.members, args[0])
+		u.generation++
 	case "leave":
 		u.remove(args[0])
+		u.generation++
 	case "commit":
 		scriptPut(u.offsets, u.s.offsets(args))
 	case "txn":
@@ -91,7 +94,7 @@ func (u *scriptUpstream) command(words []string) {
 		name, value, _ := strings.Cut(args[0], "=")
 		u.config = map[string]*string{name: &value}
 	case "evict":
-		u.claim = Claim{}
+		u.removePlaceholder()
 	case "fail":
 		for _, kind := range args[1:] {
 			u.failures[kind] = u.s.errorNamed(args[0])
@@ -116,7 +119,14 @@ func (u *scriptUpstream) remove(member string) {
 
 func (u *scriptUpstream) expire() {
 	if u.s.now.Sub(u.heardAt) >= ClaimSession {
+		u.removePlaceholder()
+	}
+}
+
+func (u *scriptUpstream) removePlaceholder() {
+	if u.claim != (Claim{}) {
 		u.claim = Claim{}
+		u.generation++
 	}
 }
 
@@ -204,7 +214,7 @@ func (u *scriptUpstream) execute(a *Action) (*Result, time.Duration) {
 		scriptPut(u.offsets, a.Offsets)
 	case Leave:
 		if a.Claim == (Claim{}) || a.Claim.MemberID == u.claim.MemberID {
-			u.claim = Claim{}
+			u.removePlaceholder()
 		}
 	case DeleteOffsets:
 		for _, p := range a.Partitions {
@@ -229,8 +239,8 @@ func (u *scriptUpstream) join(a *Action) (r *Result, takes time.Duration) {
 		takes = 3 * time.Second // group.initial.rebalance.delay.ms
 	}
 	if u.isEmpty() || a.Claim != (Claim{}) || a.Replace { // a takeover changes neither
-		u.claim.Generation++
-		u.subscription = a.Topics
+		u.generation++
+		u.claim.Generation, u.subscription = u.generation, a.Topics
 	}
 	if a.Claim == (Claim{}) {
 		u.placeholders++

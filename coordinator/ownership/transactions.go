@@ -210,7 +210,7 @@ func (m *Machine) mayCommit(e *entry) bool {
 	switch c := &e.claim; {
 	case c.isHeld():
 		return !e.isRunning(Join) && !e.isRunning(Leave)
-	case c.leftover:
+	case c.leftover, e.outcomes.unverified:
 		return false
 	case m.now.Sub(e.sync.vacantAt) < unclaimedCommitsFor:
 		return true
@@ -288,10 +288,12 @@ func (m *Machine) noteTransaction(e *entry, req *kmsg.TxnOffsetCommitRequest, re
 		m.advanceAt(e, e.sync.copyAt)
 	}
 	e.sync.transactedAt = m.now
-	return m.edit(func(ed group.Editor) {
+	recorded := m.edit(func(ed group.Editor) {
 		for _, o := range missing {
 			ed.Import(e.id, o)
 		}
 		ed.Touch(e.id, req.MemberID)
-	}) || len(missing) == 0
+	})
+	m.noteSent(e, req)
+	return recorded || len(missing) == 0
 }
