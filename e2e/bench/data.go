@@ -18,7 +18,7 @@ const (
 )
 
 func (b *bench) createTopic(name string, partitions int32) error {
-	cl, err := kgo.NewClient(kgo.SeedBrokers(b.kafka.Addrs()))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(b.kafka.Brokers[0].Addr()))
 	if err != nil {
 		return err
 	}
