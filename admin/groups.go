@@ -164,7 +164,7 @@ func FormatTime(t time.Time) string {
 // WriteExplanation writes the prose part of a report: the summary, advice and recent events.
 func WriteExplanation(w io.Writer, r *report.Report) {
 	phrase.Fprintf(w, "%s: %s\n", phrase.Group(r.Group), r.Summary)
-	// The status is based on recent commits alone, so a good one could contradict the summary.
+	// Omit moving and idle if the group is impaired: they reflect only recent commits, and would contradict the summary.
 	if r.Status != "" && (!r.Impaired || tracing.StatusOf(r.Status) > tracing.StatusMoving) {
 		phrase.Fprintf(w, "%s: %s.\n", r.Status, r.StatusWhy)
 	}

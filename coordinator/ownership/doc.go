@@ -112,7 +112,7 @@
 //	migration.go     handover and adoption
 //	adoption.go      automatic adoption
 //	transactions.go  groups whose offsets live upstream
-//	outcome.go       telling their transactions from others' commits after a lapse
+//	lapsecheck.go    after a lapse, whether a group's own transaction changed its offsets
 //	obstacle.go      upstream errors, and other users of a group
 //	scan.go          the walk through all groups at activation, and periodic work
 //	schedule.go      timers, and limits on concurrent actions

@@ -355,6 +355,7 @@ func (m *Machine) noteClaim(e *entry, r *Result) {
 		if e.claim.isHeld() {
 			g.Holder = e.claim.MemberID
 		} else { // a join could end the members of a KIP-848 group
+			m.checkGeneration(e, 0)
 			m.setClaimPhase(e, unclaimed)
 			e.claim.leftover, e.claim.err, e.claim.retryAt = false, r.DescribeErr, m.now.Add(MaxRetry)
 		}

@@ -99,15 +99,15 @@ type entry struct {
 	id     string
 	action *Action // in flight; nil if there is none
 
-	claim    claim     // claim.go
-	sync     syncState // sync.go
-	obstacle obstacle  // obstacle.go
-	retry    retry     // retry.go
-	demand   demand    // imports.go
-	pending  pending   // pending.go
-	outcomes outcomes  // outcome.go
-	move     migration // migration.go
-	use      usage     // idle.go
+	claim    claim      // claim.go
+	sync     syncState  // sync.go
+	obstacle obstacle   // obstacle.go
+	retry    retry      // retry.go
+	demand   demand     // imports.go
+	pending  pending    // pending.go
+	lapse    lapseCheck // lapsecheck.go
+	move     migration  // migration.go
+	use      usage      // idle.go
 
 	dueAt     time.Time // when to advance it again; zero if only an event can
 	heapIndex int       // in timers; -1 if it has no timer

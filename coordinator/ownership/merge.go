@@ -156,7 +156,7 @@ func sameOffset(local, upstream group.Offset) bool {
 // run imports the offsets.
 func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 	m, id := in.m, in.e.id
-	var moved []group.Offset
+	var changed []group.Offset
 	ed.StampCluster(id, string(in.record.cluster), cluster)
 	for _, o := range in.result.Offsets {
 		local, ok := in.local(o.Partition)
@@ -164,7 +164,7 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 		if o.Offset >= 0 && (isNew || ok && in.replaces(o, local)) && ed.Import(id, o) {
 			in.changed++
 			if !ok || local.Offset != o.Offset {
-				moved = append(moved, o)
+				changed = append(changed, o)
 			}
 		}
 	}
@@ -176,8 +176,8 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 			}
 		}
 	}
-	if len(moved) > 0 {
-		in.resetMembers(ed, moved)
+	if len(changed) > 0 {
+		in.removeOutdatedMembers(ed, changed)
 	}
 	if !updateRecord || in.record.state == deleting && in.record.isFrom(cluster) {
 		return
@@ -193,24 +193,28 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 
 const changedWhileUnclaimed = "its upstream offsets changed while it was not claimed"
 
-// resetMembers removes the members if others may have moved these offsets, or the members started without them. They
-// would otherwise continue from their old positions.
-func (in *importer) resetMembers(ed group.Editor, moved []group.Offset) {
+// removeOutdatedMembers removes the members if others may have changed these offsets, or the members started without
+// them. They would otherwise continue from their old positions.
+func (in *importer) removeOutdatedMembers(ed group.Editor, changed []group.Offset) {
 	m, e := in.m, in.e
-	// Without a lapse, a change soon after a transaction is its outcome.
+	// If the claim has not lapsed, an offset that changes soon after a transactional commit comes from that transaction.
 	unprotected := !in.claimed && (in.record.isReleased() || in.record.state == stale || in.lateDeletion ||
 		in.lostClaim && m.now.Sub(e.sync.transactedAt) >= m.cfg.MirrorEvery+2*slowJoin)
-	foreign := in.lateDeletion || slices.ContainsFunc(moved, func(o group.Offset) bool { return !e.mayBeOwn(o) })
+	foreign := in.lateDeletion || !m.Owner(e.id).Transactional() ||
+		slices.ContainsFunc(changed, func(o group.Offset) bool { return !e.matchesOwnTransaction(o) })
 	switch {
 	case e.demand.servedFetch, unprotected && foreign:
 		m.removeMembers(ed, e.id, changedWhileUnclaimed)
 	case unprotected:
-		e.outcomes.unverified = true
+		m.putOwner(ed, e.id, m.Owner(e.id), e.lapse.generation)
 	}
 }
 
 // removeMembers makes a group's local members rejoin, and so fetch their offsets again.
 func (m *Machine) removeMembers(ed group.Editor, id, why string) {
+	if m.generationBeforeLapse(id) != 0 { // the members that rejoin need no check
+		m.putOwner(ed, id, m.Owner(id), 0)
+	}
 	if n := m.state.Info(id).Members; n > 0 {
 		m.log(slog.LevelWarn, "removing the group's members so that they rejoin", id, "members", n, "why", why)
 		ed.RemoveMembers(id, why)

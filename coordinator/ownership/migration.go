@@ -46,7 +46,7 @@ type migration struct {
 
 // setOwner records the next phase of a migration. It reports false if the disk is full.
 func (m *Machine) setOwner(e *entry, owner Owner) bool {
-	if !m.editOrRetry(e, func(ed group.Editor) { ed.Put(group.OwnerRecord, e.id, owner.Encode()) }) {
+	if !m.editOrRetry(e, func(ed group.Editor) { m.putOwner(ed, e.id, owner, m.generationBeforeLapse(e.id)) }) {
 		return false
 	}
 	m.enterPhase(e, owner)

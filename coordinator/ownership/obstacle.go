@@ -23,7 +23,7 @@ const (
 	NoOffsetsTopicTimeout = 30 * time.Second // likewise, if there is no __consumer_offsets to load
 
 	DeniedFor    = 10 * time.Minute // until a group that was given up is tried again
-	recheckEvery = 5 * time.Second  // minimum interval between early retries for consumers that start
+	recheckEvery = 5 * time.Second  // minimum interval between early retries, unless a request fails without one
 	recheckWait  = 2 * time.Second  // how long requests wait for an early retry
 	ErrorGap     = time.Minute      // a longer pause between attempts restarts the timeouts above
 	forgetAfter  = time.Hour        // without a request, until an obstacle is no longer reported
@@ -93,13 +93,13 @@ func (m *Machine) recheckDenial(e *entry, minAge time.Duration) {
 	}
 }
 
-// AwaitRecheck is for a request that fails if its group is denied. It tries the group again, and returns Wait until
-// the upstream cluster has accepted or rejected a request that needs the Read ACL, for at most recheckWait. Otherwise
-// it returns Serve.
+// AwaitRecheck retries a denied group, in case its ACL has been granted. It returns Wait until the result is known, for
+// at most recheckWait, and Serve otherwise. Serve does not mean that access was restored.
 func (m *Machine) AwaitRecheck(now time.Time, r *Request) Decision {
 	m.now = now
 	e := m.entries[r.Group]
-	// A successful Read ends isDenied, but needs only the Describe ACL. A request that has waited for it waits on.
+	// A Read needs only the Describe ACL, so its success does not prove that the Read ACL was granted. A request that is
+	// already waiting continues to wait for a Join or Write.
 	if !m.isDenied(e) && (e == nil || e.obstacle.kind != denied || r.Wait.Since.IsZero()) {
 		return Decision{Verdict: Serve}
 	}
@@ -109,7 +109,10 @@ func (m *Machine) AwaitRecheck(now time.Time, r *Request) Decision {
 		return Decision{Verdict: Serve}
 	}
 	if !m.isAwaited(e) {
-		e.demand.intent = noIntent // of a request that no longer waits
+		e.demand.intent = noIntent // left by an earlier request
+	}
+	if m.isDenied(e) && !m.state.Info(e.id).Exists { // such a group is read only for a request
+		e.demand.intent = max(e.demand.intent, toFetch)
 	}
 	return m.await(e, r, until)
 }

@@ -103,6 +103,23 @@ func (o Owner) Encode() []byte {
 	return value
 }
 
+// putOwner writes a group's owner record. Unless generation is 0, a transactional group's record ends with it.
+func (m *Machine) putOwner(ed group.Editor, id string, o Owner, generation int32) {
+	value := o.Encode()
+	if o.Transactional() && generation != 0 {
+		value = binary.BigEndian.AppendUint32(value, uint32(generation))
+	}
+	ed.Put(group.OwnerRecord, id, value)
+}
+
+// generationBeforeLapse returns the generation in a group's owner record, or 0. See lapsecheck.go.
+func (m *Machine) generationBeforeLapse(id string) int32 {
+	if fields, ok := fieldsOf(m.state.Lookup(group.OwnerRecord, id), 8); ok {
+		return int32(binary.BigEndian.Uint32(fields[4:]))
+	}
+	return 0
+}
+
 // importState says how a group's local offsets relate to its upstream offsets.
 type importState uint8
 

@@ -94,11 +94,12 @@ func TestOwnerRecordEncodingIsStable(t *testing.T) {
 		t.Errorf("a plain local group has the record %x", value)
 	}
 	for value, want := range map[string]Owner{
-		"0001 0004 0006": {Upstream, Transactions}, // an earlier release has finished the handover and kept the reason
-		"0001":           {Phase: Upstream},
-		"0001 0000":      {Phase: Upstream},
-		"0001 0007":      {Phase: Upstream},
-		"0002 0001":      {Phase: Upstream},
+		"0001 0004 0006":          {Upstream, Transactions}, // an earlier release has finished the handover and kept the reason
+		"0001 0003 0006 00000007": {Local, Transactions},    // with the generation before a lapse
+		"0001":                    {Phase: Upstream},
+		"0001 0000":               {Phase: Upstream},
+		"0001 0007":               {Phase: Upstream},
+		"0002 0001":               {Phase: Upstream},
 	} {
 		s := group.NewState(group.DefaultConfig())
 		if putRecord(s, group.OwnerRecord, "g", unhex(t, value)); StoredOwner(s, "g") != want {

@@ -233,7 +233,7 @@ func (m *Machine) compare(e *entry, a *Action, r *Result) bool {
 	if transactional && (len(r.Pending) > 0 || m.lifecycle != releasing && !s.transactedAt.Before(a.startedAt)) {
 		s.copyAt = m.now.Add(m.cfg.MirrorEvery)
 	} else {
-		e.outcomes.sent = nil
+		e.lapse.sent = nil
 	}
 	if a.sequence < s.invalidatedAt {
 		return true

@@ -87,7 +87,8 @@ func (m *Machine) relaysTransactions(id string, owner Owner) bool {
 func (m *Machine) routeTransaction(r *Request, owner Owner) Decision {
 	req := r.Body.(*kmsg.TxnOffsetCommitRequest)
 	isLocal := func(t kmsg.TxnOffsetCommitRequestTopic) bool { return m.isLocalTopic(m.topicName(t.Topic, t.TopicID)) }
-	// An import can remove a member that started from the wrong offsets, but not a consumer that uses assign().
+	// Recheck only for members. If the import changes the offsets, a member can be forced to rejoin, but a consumer
+	// that uses assign() cannot.
 	if owner == (Owner{}) && req.MemberID != "" && m.cfg.WhyPrivate(r.Group) == nil {
 		if d := m.AwaitRecheck(m.now, r); d.Verdict == Wait {
 			return d
@@ -210,7 +211,7 @@ func (m *Machine) mayCommit(e *entry) bool {
 	switch c := &e.claim; {
 	case c.isHeld():
 		return !e.isRunning(Join) && !e.isRunning(Leave)
-	case c.leftover, e.outcomes.unverified:
+	case c.leftover, m.generationBeforeLapse(e.id) != 0:
 		return false
 	case m.now.Sub(e.sync.vacantAt) < unclaimedCommitsFor:
 		return true
@@ -288,12 +289,13 @@ func (m *Machine) noteTransaction(e *entry, req *kmsg.TxnOffsetCommitRequest, re
 		m.advanceAt(e, e.sync.copyAt)
 	}
 	e.sync.transactedAt = m.now
-	recorded := m.edit(func(ed group.Editor) {
+	if api.FirstError(resp) == 0 {
+		m.noteSentOffsets(e, req)
+	}
+	return m.edit(func(ed group.Editor) {
 		for _, o := range missing {
 			ed.Import(e.id, o)
 		}
 		ed.Touch(e.id, req.MemberID)
-	})
-	m.noteSent(e, req)
-	return recorded || len(missing) == 0
+	}) || len(missing) == 0
 }

@@ -193,7 +193,7 @@ func (r *Report) upstreamSummary() string {
 	if len(r.DirectMembers) > 0 {
 		text += " Still bypassing the sidecars: " + memberNames(r.DirectMembers) + "."
 		if r.State != "Stable" { // a static member's JoinGroup has no member id
-			text += " Until the rebalance ends, that may include members that are joining through a sidecar."
+			text += " The group is rebalancing, so this list may include members that are joining through a sidecar."
 		}
 	}
 	if r.Reason == ReasonMembers {

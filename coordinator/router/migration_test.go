@@ -490,6 +490,18 @@ func TestHandoverNeedsTheGroupACL(t *testing.T) {
 	})
 }
 
+func TestMigrationNoticesGrantForGroupThatWasOnlyFetched(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		var granted atomic.Bool
+		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return !granted.Load() })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
+		time.Sleep(10 * time.Second)
+		granted.Store(true)
+		w.ExpectEqual(f.requestOwner("upstream", false), "upstream")
+	})
+}
+
 // The sidecars can read such a group, but only their join shows that they cannot write its offsets.
 func TestHandoverWithOnlyTheDescribeACLDoesNotStart(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {

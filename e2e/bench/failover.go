@@ -15,7 +15,7 @@ import (
 const failoverTrials = 5
 
 // failover measures the time from killing a group's coordinator to the next successful commit: with three Kafka
-// brokers that have the default timeouts, and with three sidecars.
+// brokers that have the default timeouts, and with three sidecars, for a client of one that survives.
 func (b *bench) failover() error {
 	direct, err := kafkaFailovers()
 	if err != nil {
@@ -102,8 +102,8 @@ func (b *bench) sidecarFailovers() ([]time.Duration, error) {
 	return pauses, nil
 }
 
-// commitPause commits, calls kill, and returns how long it takes from then until another commit succeeds. The client
-// retries every 10 ms, so that its backoff does not count.
+// commitPause commits, calls kill, and returns how long it takes from then until another commit succeeds. It retries
+// every 10 to 20 ms, so that a client's backoff does not count.
 func commitPause(bootstrap string, kill func(*kadm.Client) error) (time.Duration, error) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(bootstrap, ",")...),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))

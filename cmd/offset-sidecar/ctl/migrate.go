@@ -227,8 +227,8 @@ func (k *kafkaClient) checkAdoptable(ctx context.Context, groups []string) (adop
 	return adoptable, warnings, err
 }
 
-// listForMigration is like listGroups, but lists only the given groups if they all exist in the sidecars. A full list
-// includes the upstream cluster's groups, so it waits for a broker that hangs.
+// listForMigration returns just the given groups if they all exist in the sidecars, and otherwise calls listGroups. It
+// avoids the full list because that blocks while a broker hangs.
 func (k *kafkaClient) listForMigration(
 	ctx context.Context, groups []string,
 ) (listed kadm.ListedGroups, complete bool, err error) {

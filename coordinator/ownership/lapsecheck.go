@@ -1,0 +1,69 @@
+package ownership
+
+import (
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// If a group's upstream offsets changed while its claim had lapsed, its members are removed. But the offsets of a busy
+// transactional group always change, because its last transaction ends after the last Read. Its members stay if
+//
+//  1. each changed offset is one that they have sent in a transaction, and
+//  2. the placeholder's new generation shows that no other consumer has joined the group. The first condition is not
+//     enough: that transaction may have been aborted, and another consumer may have stopped at the same offset.
+//
+// Transactional commits wait for the Join that checks the second condition. The owner record has the old generation
+// until then, so that a failover cannot skip the check. It cannot detect a commit from a client that did not join.
+
+// generationsPerLapse is how far Kafka's generation advances when the placeholder expires and then joins again.
+const generationsPerLapse = 2
+
+// lapseCheck is what a transactional group must remember for those conditions.
+type lapseCheck struct {
+	// sent has the last two offsets that members sent for each partition, newest first, until their outcome is read.
+	// Two are needed because the newest may be pending or aborted.
+	sent       map[group.Partition][2]int64
+	generation int32 // the placeholder's, as of its last Join; 0 if it is unknown
+}
+
+// noteSentOffsets remembers the offsets of a transactional commit that the upstream cluster has accepted.
+func (m *Machine) noteSentOffsets(e *entry, req *kmsg.TxnOffsetCommitRequest) {
+	if e.lapse.sent == nil {
+		e.lapse.sent = map[group.Partition][2]int64{}
+	}
+	for _, t := range req.Topics {
+		name := m.topicName(t.Topic, t.TopicID)
+		for _, p := range t.Partitions {
+			partition := group.Partition{Topic: name, Index: p.Partition}
+			if last, seen := e.lapse.sent[partition]; !seen {
+				e.lapse.sent[partition] = [2]int64{p.Offset, p.Offset}
+			} else if last[0] != p.Offset {
+				e.lapse.sent[partition] = [2]int64{p.Offset, last[0]}
+			}
+		}
+	}
+}
+
+// matchesOwnTransaction reports whether a member has sent an upstream offset in a transaction, and a Join that can check
+// the generation is still to come.
+func (e *entry) matchesOwnTransaction(o group.Offset) bool {
+	sent, ok := e.lapse.sent[o.Partition]
+	return ok && (sent[0] == o.Offset || sent[1] == o.Offset) && e.lapse.generation > 0 && !e.claim.isHeld()
+}
+
+// checkGeneration is called with the placeholder's generation after a Join, or with 0 if it cannot join. If members were
+// kept after a lapse and others may have joined, it removes them. It reports false if the disk is full.
+func (m *Machine) checkGeneration(e *entry, generation int32) bool {
+	before := m.generationBeforeLapse(e.id)
+	if before != 0 && !m.editOrRetry(e, func(ed group.Editor) {
+		if generation == before+generationsPerLapse {
+			m.putOwner(ed, e.id, m.Owner(e.id), 0)
+		} else {
+			m.removeMembers(ed, e.id, changedWhileUnclaimed)
+		}
+	}) {
+		return false
+	}
+	e.lapse.generation = generation
+	return true
+}
