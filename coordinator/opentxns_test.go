@@ -108,7 +108,7 @@ func TestOpenTransactionOfLocalGroupIsExplained(t *testing.T) {
 	})
 }
 
-// report.List are answered in time, whatever the upstream does.
+// A report is returned promptly even if the upstream cluster is down or slow.
 func TestReportDoesNotWaitForUpstream(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		epoch := int16(0)

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// cachedOrders is the topic orders at the upstream, and the upstream client's copy, which only Refresh updates.
+// cachedOrders holds the upstream topic "orders" and the upstream client's cached copy, which only Refresh updates.
 type cachedOrders struct {
 	mu      sync.Mutex
 	actual  *api.TopicSnapshot // nil if deleted

@@ -32,7 +32,7 @@ func TestRecreatedTopicIsDetectedBeforeItsOffsets(t *testing.T) {
 	withMirror(t, ownership.Modes{Other: ownership.Off}, func(w *mirrored) {
 		orders := w.Topics
 		w.useTopics(&cachedTopics{onlyOrders: orders})
-		fetched := fetch() // without a join, as consumers do that choose their partitions
+		fetched := fetch() // without a join, like a consumer with manually assigned partitions
 		w.ExpectEqual(w.SubmitAndWait(fetched, time.Second), "-1")
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 20), time.Second), "NONE")
 		orders.Recreations.Add(1)

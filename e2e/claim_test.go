@@ -40,7 +40,8 @@ func waitClaimed(t *testing.T, upstream *kadm.Client, group, cluster string, s *
 	if err := lab.Eventually(15*time.Second, func() error {
 		ids, err := memberClientIDs(t, upstream, group)
 		for i := range ids {
-			ids[i], _, _ = strings.Cut(ids[i], ";id=") // in the lease, or while another cluster has the same name
+			// The client id has an ";id=" suffix in the lease group, or while another cluster has the same name.
+			ids[i], _, _ = strings.Cut(ids[i], ";id=")
 		}
 		if err == nil && !slices.Equal(ids, []string{want}) {
 			err = fmt.Errorf("the upstream group has the members %q, want only %s", ids, want)

@@ -207,7 +207,8 @@ func (c aclCase) outcome(resp kmsg.Response) []string {
 		}
 		for i := range v.NumField() {
 			switch name, f := v.Type().Field(i).Name, v.Field(i); {
-			case name == "Partitions" && strings.HasSuffix(path, "/__consumer_offsets") && !c.onlyDenials: // ours has 50
+			case name == "Partitions" && strings.HasSuffix(path, "/__consumer_offsets") && !c.onlyDenials:
+				// Skip them: the sidecar's __consumer_offsets has 50 partitions, which may differ from Kafka's.
 			case f.Kind() == reflect.Slice && f.Type().Elem().Kind() == reflect.Struct:
 				for j := range f.Len() {
 					walk(path, f.Index(j))

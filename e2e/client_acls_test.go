@@ -53,7 +53,7 @@ func TestClientACLs(t *testing.T) {
 	t.Run("revocation", l.testRevocation)
 }
 
-// The oldest Kafka answers every kind of question, although it has no group configuration.
+// The oldest Kafka version responds to every kind of ACL probe, although it does not support group configuration.
 func TestClientACLsOnOldestKafka(t *testing.T) {
 	longOnly(t, "it starts a broker and ZooKeeper")
 	port, err := loopback.Reserve(1)

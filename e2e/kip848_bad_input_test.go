@@ -39,7 +39,7 @@ func joiningHeartbeat(group, member string, topics ...string) *consumerHeartbeat
 // consumer, which must not be disturbed. The Java client reports an invalid pattern to its user.
 func TestInvalidConsumerHeartbeatsGetKafkasErrorCodes(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
-	s := startSidecar(t, k, "--upstream-offsets", "off") // Kafka is asked for the same groups
+	s := startSidecar(t, k, "--upstream-offsets", "off") // the test uses the same groups upstream
 	g := newTrackedGroup(t, k, kip848Clients()["franz-go"], s.Addr(), "mistaken")
 	g.a = g.join(t)
 

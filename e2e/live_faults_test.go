@@ -16,7 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// waitPhase waits until a seek in a partition, requested after a time, has reached one of the phases.
+// waitPhase waits until a seek of partition p that was requested at or after the given time is in one of the phases.
 func (g *liveGroup) waitPhase(t *testing.T, p int, after time.Time, phases ...group.SeekPhase) {
 	t.Helper()
 	cl := newClient(t, g.addr)
@@ -82,8 +82,9 @@ func TestSeekAndPauseSurviveFailures(t *testing.T) {
 	})
 }
 
-// Of two seeks in one partition the newer one wins, and only its command succeeds unless both were followed. A seek
-// in another partition is not disturbed, nor are they by a member that dies and one that joins.
+// When two seeks target the same partition, the newer one wins. The older command succeeds only if the group also read
+// from its offset. A seek of another partition is unaffected, and the seeks complete even though one member dies and
+// another joins.
 func TestConcurrentLiveSeeks(t *testing.T) {
 	k := parallelKafka(t)
 	s := startSidecar(t, k)
@@ -108,7 +109,8 @@ func TestConcurrentLiveSeeks(t *testing.T) {
 	g.finish(t, members...)
 }
 
-// What cannot follow a seek or pause is refused with the reason, and reads on from where it was.
+// A seek or pause that cannot be applied is rejected with the reason, and the group keeps reading from its current
+// position.
 func TestLiveSeekRefusals(t *testing.T) {
 	k := parallelKafka(t)
 	s := startSidecar(t, k)
@@ -168,7 +170,8 @@ func TestLiveSeekFailsIfTopicIsDeleted(t *testing.T) {
 	}
 }
 
-// While any voter runs an older release, the commands are refused, whichever sidecar is asked or is active.
+// While any voter runs an older release, seek and pause are rejected, regardless of which sidecar receives the request
+// and which one is active.
 func TestLiveSeekNeedsUpgradedVoters(t *testing.T) {
 	k := parallelKafka(t)
 	c := releasedCluster(t, k, releaseWithKIP848)

@@ -26,8 +26,9 @@ const (
 	noLimit      = math.MaxInt64
 )
 
-// liveGroup is a group of workers whose topic has the same name and gets records all the time. Its checks rest on the
-// records that the workers have printed. A lag monitor polls its offsets in the sidecars and upstream.
+// liveGroup is a group of workers that read a topic of the same name, to which records are produced continuously. Its
+// checks use the records that the workers have printed. Lag monitors poll the group's offsets in the sidecars and
+// upstream.
 type liveGroup struct {
 	name, addr string
 	producer   *kgo.Client
@@ -144,7 +145,7 @@ type read struct {
 	worker int
 }
 
-// reads returns what the workers have read from a partition since a time, in the order of time.
+// reads returns the records that the workers have read from partition p since the given time, oldest read first.
 func (g *liveGroup) reads(p int, since time.Time) (all []read) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -162,7 +163,7 @@ func (g *liveGroup) reads(p int, since time.Time) (all []read) {
 	return all
 }
 
-// waitFor is like lab.Eventually, but asks less often, because reads is slow.
+// waitFor is like lab.Eventually, but polls less often, because liveGroup.reads is slow.
 func waitFor(t *testing.T, ask func() error) {
 	t.Helper()
 	check(t, lab.Eventually(liveTimeout, func() error {
@@ -201,7 +202,8 @@ func (g *liveGroup) checkUnread(t *testing.T, p int, since time.Time, from, to i
 	}
 }
 
-// waitFlowing waits until the partitions have been read for another two seconds' worth of records, without a gap.
+// waitFlowing waits until each partition has been read, without gaps, to two seconds' worth of records past its current
+// end.
 func (g *liveGroup) waitFlowing(t *testing.T, ps ...int) {
 	t.Helper()
 	var ends [partitions]int64
@@ -225,7 +227,7 @@ func (g *liveGroup) waitCommitted(t *testing.T) (ends [partitions]int64) {
 	return ends
 }
 
-// finish checks that no record was skipped by mistake, and that the given workers still run.
+// finish checks that no record was skipped unintentionally, and that the given workers are still running.
 func (g *liveGroup) finish(t *testing.T, workers ...*lab.Process) {
 	t.Helper()
 	g.waitFlowing(t, 0, 1, 2, 3)
@@ -355,8 +357,8 @@ func (m *offsetMonitor) since(p int, since time.Time) []offsetSample {
 	return slices.DeleteFunc(slices.Clone(m.samples[p]), func(s offsetSample) bool { return s.asked.Before(since) })
 }
 
-// waitWithin waits until the offset has been between low and high since a time, checks that it has stayed there, and
-// returns the latest one.
+// waitWithin waits for a sample, taken since the given time, in which the partition's offset is between low and high.
+// It checks that all later samples are in that range too, and returns the latest offset.
 func (m *offsetMonitor) waitWithin(t *testing.T, p int, since time.Time, low, high int64) int64 {
 	t.Helper()
 	var samples []offsetSample
@@ -376,7 +378,7 @@ func (m *offsetMonitor) waitWithin(t *testing.T, p int, since time.Time, low, hi
 	return samples[len(samples)-1].offset
 }
 
-// jumps describes where the offset fell or rose steeply, and the latest one.
+// jumps formats the samples in which the offset decreased or grew by more than 100, and the latest sample.
 func (m *offsetMonitor) jumps(p int) string {
 	text, samples := "committed "+m.where+":", m.since(p, time.Time{})
 	for i, s := range samples {

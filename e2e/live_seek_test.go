@@ -173,7 +173,7 @@ func TestKafkaStreamsFollowsSeekAndWholePause(t *testing.T) {
 	if long {
 		pause = 6 * time.Minute // longer than max.poll.interval.ms and task.timeout.ms
 	}
-	time.Sleep(pause / 2) // a fenced member reads on until its next heartbeat
+	time.Sleep(pause / 2) // a fenced member keeps reading until its next heartbeat
 	paused, requests := time.Now(), requestCount(t, s)
 	time.Sleep(pause / 2)
 	for p := range partitions {
@@ -281,7 +281,7 @@ func byName(names []string) map[string]string {
 	return all
 }
 
-// A pause ends by itself, and a file of offsets is imported into a running group.
+// A pause with --until ends automatically, and a file of offsets can be imported into a running group.
 func TestTimedPauseAndLiveImport(t *testing.T) {
 	k := parallelKafka(t)
 	s := startSidecar(t, k)

@@ -70,9 +70,9 @@ func sharedKafka(t *testing.T, version string, brokers int) *lab.Kafka {
 
 var parallelSetup sync.Mutex
 
-// parallelKafka makes the test run beside the others that call it, after all sequential tests, and returns the cluster
-// that they share. Unlike in sharedKafka, a broker that is short of CPU neither closes connections nor is fenced.
-// With E2E_LONG the tests are too heavy to run at once.
+// parallelKafka marks the test as parallel, so that it runs after all sequential tests, and returns the cluster that
+// the parallel tests share. Unlike sharedKafka's brokers, its broker does not close connections or get fenced when it
+// is starved of CPU. With E2E_LONG the tests run sequentially, because they are too heavy to run at once.
 func parallelKafka(t *testing.T) *lab.Kafka {
 	t.Helper()
 	if !long {

@@ -230,7 +230,8 @@ func (g *trackedGroup) describe(t *testing.T, wantType string) (ids []string, ep
 	return ids, described.Epoch, err
 }
 
-// checkNoRebalance checks that the group still consumes and has not rebalanced since waitStable returned before.
+// checkNoRebalance checks that the group still consumes and has not rebalanced. The argument before is the summary from
+// an earlier call to waitStable.
 func (g *trackedGroup) checkNoRebalance(t *testing.T, before, wantType string, members ...*member) {
 	t.Helper()
 	g.produceAndConsume(t, false)

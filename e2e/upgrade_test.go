@@ -127,7 +127,8 @@ func startContinuousCopy(t *testing.T, k *lab.Kafka, c *lab.Cluster, name string
 	return g
 }
 
-// during gives the member records to copy while action runs and afterwards, and waits until it has copied them.
+// during produces records before and after it runs action, so that the member has work throughout, and waits until the
+// member has copied them.
 func (g *continuousCopy) during(t *testing.T, action func()) {
 	t.Helper()
 	feed := func(records int) {
@@ -137,9 +138,9 @@ func (g *continuousCopy) during(t *testing.T, action func()) {
 	feed(300)
 	action()
 	feed(20)
-	// If its own sidecar was down in the middle of a transaction, franz-go had no broker to ask for the coordinator.
-	// That ends it, as with a Kafka cluster of one broker, possibly after the sidecar is back. Any other fatal error
-	// fails the test.
+	// If the member's sidecar was down in the middle of a transaction, franz-go had no broker for the coordinator
+	// lookup. That is fatal to the member, as it would be with a single-broker Kafka cluster, and the error may appear
+	// after the sidecar is back. Any other fatal error fails the test.
 	lostBroker := func(line string) bool {
 		return strings.HasPrefix(line, "fatal ") && strings.Contains(line, "unable to dial")
 	}

@@ -225,7 +225,7 @@ func TestRejoinDelayDoubles(t *testing.T) {
 		s.sleep(time.Millisecond)
 	}
 	s.enter("b")
-	s.sleep(maxRejoinDelay) // a long time in sync does
+	s.sleep(maxRejoinDelay) // staying in sync for this long resets the delay
 	s.connClosed("b", s.term, s.now)
 	s.sleep(minRejoinDelay)
 	s.enter("b")

@@ -189,7 +189,7 @@ func (c *client) commit(name string, partitions int32, offset int64) (time.Durat
 	return 0, errors.New("not committed within 30 s")
 }
 
-// slowest commits continuously during and shortly after happens, and returns the longest commit latency.
+// slowest calls happens and commits continuously until shortly after it returns. It returns the longest latency.
 func (ks *coordinatorCluster) slowest(happens func()) (slowest time.Duration) {
 	ks.Helper()
 	over := make(chan struct{})

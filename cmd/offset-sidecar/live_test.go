@@ -68,7 +68,8 @@ func (g *liveGroup) awaitReads(want [4]int) {
 	})
 }
 
-// expect runs a 'groups' subcommand, checks its exit code and that its output matches each pattern, and returns that.
+// expect runs a 'groups' subcommand, checks its exit code and that its output matches each pattern, and returns the
+// output.
 func (g *liveGroup) expect(args string, wantCode int, patterns ...string) string {
 	g.t.Helper()
 	return g.expectExit(g.start(args), args, wantCode, patterns...)

@@ -39,7 +39,7 @@ type seekingFleet struct {
 	commands int
 }
 
-// positions is where a consumer reads, and where it did in the partitions that it has lost.
+// positions holds a consumer's current position in each partition, and its last position in those that it has lost.
 type positions struct {
 	current, stale map[int32]int64
 	lostAt         map[int32]time.Time

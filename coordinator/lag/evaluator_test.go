@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// scanHarness scans, every 10s from noon, groups that read the topic "t". The test writes to that topic's logs.
+// scanHarness scans groups that read the topic "t", every 10s starting at noon. The test writes to that topic's logs.
 type scanHarness struct {
 	*Poller
 	seconds int

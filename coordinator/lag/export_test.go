@@ -5,7 +5,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// These serve report_test.go, which is in package lag_test because package report imports this one.
+// These are exported for report_test.go, which is in package lag_test because package report imports this one.
 var (
 	NewScanHarness = newScanHarness
 	Consumers      = consumers

@@ -305,8 +305,8 @@ func TestMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
 	}
 }
 
-// The next active sidecar cannot learn the outcome of its predecessor's LeaveGroup, so it waits as long as that may take.
-// A LeaveGroup that was answered, or has timed out, delays nobody after a later failover.
+// The next active sidecar cannot learn the outcome of its predecessor's LeaveGroup, so it waits for as long as that
+// request may be in flight. A LeaveGroup that got a response or timed out delays no member after a later failover.
 func TestPendingLeaveGroupSurvivesFailover(t *testing.T) {
 	for _, test := range []struct {
 		name         string
@@ -342,7 +342,7 @@ func TestPendingLeaveGroupSurvivesFailover(t *testing.T) {
 					f.ExpectEqual(join("m"), "COORDINATOR_NOT_AVAILABLE")
 				}
 				expectJoin("other")
-				time.Sleep(500 * time.Millisecond) // a heartbeat is queued for a second, which now includes the 45th
+				time.Sleep(500 * time.Millisecond) // the next heartbeat's 1 s in the queue now spans the 45 s mark
 				expectJoin("m")
 
 				f.failover(0)
@@ -495,7 +495,7 @@ func TestRelayedMemberGetsAssignmentAgainAfterFailover(t *testing.T) {
 		f.requestOwner("upstream", false)
 		w.Failover()
 
-		// It is still revoking, so the upstream believes that all is well.
+		// The member is still revoking its partitions, so the upstream coordinator sees no change.
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShortHeartbeat("a", 2), time.Second), "NOT_COORDINATOR")
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 2, 0, 1, 2), time.Second), "NONE epoch 2 [0 1 2]")
 		revoked := coordinatortest.ShortHeartbeat("a", 2)

@@ -363,7 +363,8 @@ func TestDeletionKeepsOffsetsCommittedByTransaction(t *testing.T) {
 			}
 			c := &fleetMember{fleet: f, session: w.Session(100)}
 			join := joinOrders()
-			join.Protocols[0].Metadata = (&kmsg.ConsumerMemberMetadata{Topics: []string{"payments"}}).AppendTo(nil) // else its offsets could not be deleted
+			// Subscribe to another topic, because the offsets of a subscribed topic cannot be deleted.
+			join.Protocols[0].Metadata = (&kmsg.ConsumerMemberMetadata{Topics: []string{"payments"}}).AppendTo(nil)
 			joined := c.send(join).(*kmsg.JoinGroupResponse)
 			c.send(&kmsg.SyncGroupRequest{Version: 3, Group: "g", MemberID: joined.MemberID, Generation: joined.Generation})
 			w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
@@ -427,7 +428,8 @@ func TestCommitIsNotRelayedOnceAnotherSidecarMayBeActive(t *testing.T) {
 	})
 }
 
-// Kafka accepts no offsets of a group without an id in transactions (GroupCoordinatorService.commitTransactionalOffsets).
+// Kafka rejects transactional offset commits with an empty group id
+// (GroupCoordinatorService.commitTransactionalOffsets).
 func TestTransactionWithoutGroupIsRefused(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		nobody := coordinatortest.TxnCommit(1, 0, 8)
@@ -439,7 +441,7 @@ func TestTransactionWithoutGroupIsRefused(t *testing.T) {
 func TestBogusGroupNamesLeaveNoState(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		for i := range 10 {
-			made := coordinatortest.TxnCommit(1, 7, 8) // nor is there such a producer
+			made := coordinatortest.TxnCommit(1, 7, 8) // the producer does not exist either
 			made.Group = fmt.Sprint("group-", i)
 			w.ExpectEqual(w.SubmitAndWait(made, time.Second), "INVALID_PRODUCER_EPOCH")
 		}

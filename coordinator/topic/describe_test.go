@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// librdkafka and sarama take a topic without partitions for one that does not exist.
+// librdkafka and sarama treat a topic without partitions as nonexistent.
 func TestTopicHasLeaderlessPartitionsBeforeTheClusterIsKnown(t *testing.T) {
 	s := newSidecar(t)
 	s.cluster = 0

@@ -37,7 +37,7 @@ type app struct {
 	logs      podLogs
 	stop      func() // deletes the application before the test ends
 
-	checkedReports, checkedLines int // how many of each earlier steps have checked
+	checkedReports, checkedLines int // number of reports and log lines that earlier steps have checked
 }
 
 // newApp creates an application without a workload. When the test ends it is deleted, and described if the test failed.

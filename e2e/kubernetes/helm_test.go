@@ -19,7 +19,7 @@ func (a *app) installChart(flags ...string) {
 	a.t.Helper()
 	a.helm(append([]string{"upgrade", "--install", a.name, examples + "/chart",
 		"--set", "upstream=" + upstream, "--set", "image=" + current.image}, flags...)...)
-	a.t.Cleanup(func() { a.helm("uninstall", a.name, "--ignore-not-found") }) // its policies are in no namespace
+	a.t.Cleanup(func() { a.helm("uninstall", a.name, "--ignore-not-found") }) // its policies are cluster-scoped
 }
 
 // addLabel adds the label that injects the sidecar to the Deployment, and waits for the rollout.

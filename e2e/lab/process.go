@@ -224,8 +224,8 @@ func Run(within time.Duration, env []string, program string, args ...string) (st
 	return out, nil
 }
 
-// Eventually asks until the answer is nil; at the deadline it returns the last error. On a machine with more to do than its cores
-// can, the deadline is later.
+// Eventually calls ask until it returns nil. If that does not happen within the timeout, Eventually returns an error
+// that wraps the last one. On an overloaded machine, the timeout is multiplied by the factor that busy returns.
 func Eventually(within time.Duration, ask func() error) error {
 	began := time.Now()
 	for {
@@ -240,10 +240,11 @@ func Eventually(within time.Duration, ask func() error) error {
 	}
 }
 
-// busy is how many times longer than usual things take: 1 up to two runnable threads a core, at most 4.
+// busy estimates how many times slower than usual the machine is, from its one-minute load average. It returns 1 for up
+// to two runnable threads per core, and grows in proportion to the load up to a maximum of 4.
 func busy() float64 {
 	text, _ := os.ReadFile("/proc/loadavg")
 	load := 0.0
-	_, _ = fmt.Sscan(string(text), &load) // 0 where there is no such file
+	_, _ = fmt.Sscan(string(text), &load) // load stays 0 on systems without /proc/loadavg
 	return min(max(load/float64(2*runtime.NumCPU()), 1), 4)
 }

@@ -19,8 +19,8 @@ const (
 	scriptTimeout = 90 * time.Second
 	// parkedAfter is how long a response may take before it counts as parked.
 	parkedAfter = 400 * time.Millisecond
-	// retries is how often a script that differs runs again, with three times parkedAfter: a pause of the machine or
-	// of the broker looks like a parked response.
+	// retries is the maximum number of times that a script is rerun after a difference or an error. Reruns triple
+	// parkedAfter, because a pause of the machine or the broker looks like a parked response.
 	retries = 2
 	// maxShown limits the differences printed per script. Later ones are usually a consequence of the first.
 	maxShown = 12

@@ -66,7 +66,7 @@ func (a *consumerGenerator) step(m *member) {
 		a.join(m)
 	case n < 43:
 		a.leave(m)
-	case n < 46: // as after it was fenced
+	case n < 46: // rejoin, as a fenced member would
 		a.join(m)
 	case n < 54:
 		a.heartbeat(m, pick(a, fields{"SubscribedTopicNames": a.names()}, fields{"SubscribedTopicNames": a.names()},
@@ -77,7 +77,9 @@ func (a *consumerGenerator) step(m *member) {
 }
 
 func (a *consumerGenerator) join(m *member) {
-	if m.state == inside && m.instance != "" { // a second process, which is rejected; only Kafka also rejects the same member id
+	// A second process joins with the same instance id and is rejected. It uses a different member id, because Kafka
+	// also rejects a join with the same one, and the sidecar does not.
+	if m.state == inside && m.instance != "" {
 		a.line("next v1 group=%s member=twin instance=%s epoch=0 rebalance=600000 names=orders owned=", m.group, m.instance)
 		return
 	}
@@ -97,7 +99,7 @@ func (a *consumerGenerator) heartbeat(m *member, f fields) {
 	if m.instance != "" {
 		f["InstanceID"] = m.instance
 	}
-	text, _ := json.Marshal(f) // of strings, numbers and lists
+	text, _ := json.Marshal(f) // cannot fail: f holds only strings, numbers and lists
 	a.line("raw ConsumerGroupHeartbeat v%d %s -> %s=MemberEpoch", a.IntN(2), text, m.epoch)
 }
 
@@ -106,7 +108,7 @@ func (a *consumerGenerator) leave(m *member) {
 	case m.instance != "" && n < 2:
 		m.state = away
 		a.line("next v1 %s epoch=-2", m.who())
-	case n == 3: // by an operator
+	case n == 3: // an operator removes the member
 		m.state = outside
 		a.line("leave v5 %s", m.who())
 	default:

@@ -30,8 +30,8 @@ type injection struct {
 	duration time.Duration
 }
 
-// A round takes at most one fault from each list. So it never wipes a disk while the quorum is in doubt, which would
-// be allowed to lose commits.
+// A round takes at most one fault from each list. It therefore never wipes a disk while another sidecar fault threatens
+// the quorum, a combination in which the sidecars are allowed to lose commits.
 var faultLists = [][]fault{
 	{
 		{"kill the active sidecar", func(f *injection) error { return f.killSidecars(f.restartableActive()) }},

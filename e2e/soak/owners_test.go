@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// sessionTimeout is that of every member whose partitions are checked.
+// sessionTimeout is the session timeout of every member whose partitions are checked.
 const sessionTimeout = 10 * time.Second
 
 // ownerHistory checks that a partition has one owner at a time, according to the consumers' own callbacks. As in
@@ -26,7 +26,7 @@ func newOwnerHistory() *ownerHistory {
 	return &ownerHistory{contacts: map[string][]time.Time{}, assigned: map[string][]int32{}}
 }
 
-// ownerChange says that a member gained or lost a partition.
+// ownerChange records that a member gained or lost a partition.
 type ownerChange struct {
 	groupPartition
 	member string

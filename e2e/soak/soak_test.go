@@ -90,7 +90,8 @@ func (n *nemesis) round() {
 	}
 }
 
-// draw returns a function that injects the list's next fault after a short delay, or in one of four rounds none.
+// draw returns a function that injects the list's next fault after a short delay. With probability 1/4, it returns a
+// function that does nothing.
 func (n *nemesis) draw(i int, list []fault) func() {
 	if n.rand.IntN(4) == 0 {
 		return func() {}

@@ -240,8 +240,8 @@ func copyTopic(bootstrap, from, to, group, id, size, mode string) error {
 	}
 	ctx, leave := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	go readCommands(sess.Client(), leave)
-	// Abort a transaction that the previous process left open. kgo would do so only at the first record, which that
-	// transaction holds up until it times out.
+	// Abort any transaction that the previous process left open. kgo would do so only at the first record, but the open
+	// transaction blocks that record until it times out.
 	for ctx.Err() == nil {
 		if _, _, err = sess.Client().ProducerID(ctx); err == nil {
 			break
