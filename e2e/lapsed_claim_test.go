@@ -217,7 +217,12 @@ func TestLapsedClaim(t *testing.T) {
 			// The long interval keeps the sidecar from reading the transaction's outcome before the pause.
 			s := startSidecar(t, k, append([]string{"--cluster", g.group, "--mirror-every", "1m"}, longSessionFlags...)...)
 			g.addr = s.Addr()
-			member, adm := g.join(t, "10"), newAdmin(t, k.Addrs())
+			adm, start := newAdmin(t, k.Addrs()), kadm.Offsets{}
+			for p := range int32(partitions) {
+				start.AddOffset(g.from, p, 0, -1)
+			}
+			check(t, adm.CommitAllOffsets(timeoutCtx(t, waitTimeout), g.group, start))
+			member := g.join(t, "10")
 			waitClaimed(t, adm, g.group, g.group, s)
 			produce(t, k.Addrs(), g.from, 0, records)
 			waitCopiedCleanly(t, member, records)

@@ -1,6 +1,8 @@
 package ownership
 
 import (
+	"slices"
+
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -8,7 +10,7 @@ import (
 // If a group's upstream offsets changed while its claim had lapsed, its members are removed. But the offsets of a busy
 // transactional group always change, because its last transaction ends after the last Read. Its members stay if
 //
-//  1. each changed offset is one that they have sent in a transaction, and
+//  1. each changed or pending offset may be one that they have sent in a transaction, and
 //  2. the placeholder's new generation shows that no other consumer has joined the group. The first condition is not
 //     enough: that transaction may have been aborted, and another consumer may have stopped at the same offset.
 //
@@ -44,11 +46,33 @@ func (m *Machine) noteSentOffsets(e *entry, req *kmsg.TxnOffsetCommitRequest) {
 	}
 }
 
-// matchesOwnTransaction reports whether a member has sent an upstream offset in a transaction, and a Join that can check
-// the generation is still to come.
-func (e *entry) matchesOwnTransaction(o group.Offset) bool {
-	sent, ok := e.lapse.sent[o.Partition]
-	return ok && (sent[0] == o.Offset || sent[1] == o.Offset) && e.lapse.generation > 0 && !e.claim.isHeld()
+// offsetChange is what a Read shows about a group's upstream offsets. Higher values take precedence.
+type offsetChange uint8
+
+const (
+	unchanged     offsetChange = iota
+	ownChange                  // the members' own transactions can explain the change
+	foreignChange              // they cannot
+)
+
+// classify returns who may have changed an offset. A partition's first offset never counts as the members' own: Kafka
+// deletes an empty group without offsets, and its generation then starts again.
+func (c *lapseCheck) classify(local, upstream group.Offset) offsetChange {
+	if sent, ok := c.sent[upstream.Partition]; ok && local.Offset >= 0 && slices.Contains(sent[:], upstream.Offset) {
+		return ownChange
+	}
+	return foreignChange
+}
+
+// classifyPending is like classify for the partitions whose offsets an open transaction is about to change.
+func (c *lapseCheck) classifyPending(pending []group.Partition) (change offsetChange) {
+	for _, p := range pending {
+		if _, ok := c.sent[p]; !ok {
+			return foreignChange
+		}
+		change = ownChange
+	}
+	return change
 }
 
 // checkGeneration is called with the placeholder's generation after a Join, or with 0 if it cannot join. If members were

@@ -156,15 +156,17 @@ func sameOffset(local, upstream group.Offset) bool {
 // run imports the offsets.
 func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 	m, id := in.m, in.e.id
-	var changed []group.Offset
+	change := unchanged
 	ed.StampCluster(id, string(in.record.cluster), cluster)
 	for _, o := range in.result.Offsets {
 		local, ok := in.local(o.Partition)
 		isNew := !ok && (in.record.state != deleting || in.survivesDeletion(o))
 		if o.Offset >= 0 && (isNew || ok && in.replaces(o, local)) && ed.Import(id, o) {
 			in.changed++
-			if !ok || local.Offset != o.Offset {
-				changed = append(changed, o)
+			if !ok {
+				change = foreignChange
+			} else if local.Offset != o.Offset {
+				change = max(change, in.e.lapse.classify(local, o))
 			}
 		}
 	}
@@ -176,9 +178,7 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 			}
 		}
 	}
-	if len(changed) > 0 {
-		in.removeOutdatedMembers(ed, changed)
-	}
+	in.removeOutdatedMembers(ed, change)
 	if !updateRecord || in.record.state == deleting && in.record.isFrom(cluster) {
 		return
 	}
@@ -193,19 +193,23 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 
 const changedWhileUnclaimed = "its upstream offsets changed while it was not claimed"
 
-// removeOutdatedMembers removes the members if others may have changed these offsets, or the members started without
+// removeOutdatedMembers removes the members if others may have changed the offsets, or the members started without
 // them. They would otherwise continue from their old positions.
-func (in *importer) removeOutdatedMembers(ed group.Editor, changed []group.Offset) {
+func (in *importer) removeOutdatedMembers(ed group.Editor, change offsetChange) {
 	m, e := in.m, in.e
+	lapsed := in.record.isReleased() || in.record.state == stale
 	// If the claim has not lapsed, an offset that changes soon after a transactional commit comes from that transaction.
-	unprotected := !in.claimed && (in.record.isReleased() || in.record.state == stale || in.lateDeletion ||
+	unprotected := !in.claimed && (lapsed || in.lateDeletion ||
 		in.lostClaim && m.now.Sub(e.sync.transactedAt) >= m.cfg.MirrorEvery+2*slowJoin)
-	foreign := in.lateDeletion || !m.Owner(e.id).Transactional() ||
-		slices.ContainsFunc(changed, func(o group.Offset) bool { return !e.matchesOwnTransaction(o) })
+	startedWithout, transactional := change != unchanged && e.demand.servedFetch, m.Owner(e.id).Transactional()
+	if transactional && lapsed { // only once, because later Reads may find the same transaction
+		change = max(change, e.lapse.classifyPending(in.result.Pending))
+	}
+	canCheck := transactional && !in.lateDeletion && e.lapse.generation > 0 && !e.claim.isHeld()
 	switch {
-	case e.demand.servedFetch, unprotected && foreign:
+	case startedWithout, unprotected && (change == foreignChange || change == ownChange && !canCheck):
 		m.removeMembers(ed, e.id, changedWhileUnclaimed)
-	case unprotected:
+	case unprotected && change == ownChange:
 		m.putOwner(ed, e.id, m.Owner(e.id), e.lapse.generation)
 	}
 }
