@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -177,5 +178,38 @@ func TestAdoptOfLocalGroupDoesNotWaitForUpstream(t *testing.T) {
 	const want = "copiers: owned by the sidecars\nmodern: owned by the sidecars\n"
 	if code != exit.OK || !strings.HasPrefix(out, want) || stderr != "" {
 		t.Errorf("%d %s%s", code, out, stderr)
+	}
+}
+
+// Listing groups waits for every broker, so one that hangs would delay the migration of another broker's group.
+func TestMigrationListsGroupsOnlyToFindAnUnknownOne(t *testing.T) {
+	kafka := fakeKafka(t, kfake.SeedTopics(2, "kept"))
+	_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "passthrough")
+	commit(t, s.Addr(), "kept", 0, "orders")
+	var lists atomic.Int32
+	kafka.ControlKey(kmsg.ListGroups.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+		if kafka.CurrentNode() == 0 {
+			lists.Add(1)
+		}
+		return nil, nil, false
+	})
+	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
+	for _, test := range []struct {
+		command, group string
+		lists          int32
+	}{
+		{"adopt", "orders", 0},
+		{"handover", "orders", 0},
+		{"handover", "unknown", 1},
+		{"adopt", "unknown", 3}, // once more through the sidecar and once upstream, as in 'adopt --check'
+	} {
+		lists.Store(0)
+		code, out, stderr := call(t, env, test.command, test.group)
+		if code != exit.OK || !strings.HasPrefix(out, test.group+": owned by the upstream cluster\n") {
+			t.Errorf("%s %s: %d %s%s", test.command, test.group, code, out, stderr)
+		}
+		if got := lists.Load(); got != test.lists {
+			t.Errorf("%s %s listed the groups %d times, want %d", test.command, test.group, got, test.lists)
+		}
 	}
 }

@@ -75,10 +75,8 @@ var CheckFlag = []cli.Flag{&cli.StringFlag{
 // group.
 func Adopt(c *subcommand.Invocation) error {
 	group := c.String("check")
-	if !c.IsSet("check") && len(c.Args) > 0 {
-		return adoptEligible(c)
-	} else if !c.IsSet("check") {
-		return migrate(ownerSidecars)(c) // reports the missing argument
+	if !c.IsSet("check") {
+		return migrate(c, ownerSidecars)
 	}
 	if c.Bool("execute") || len(c.Args) > 0 {
 		return exit.UsageError(fmt.Errorf("--check cannot be combined with --execute or other groups; "+

@@ -154,7 +154,7 @@ func handover(c *subcommand.Invocation) error {
 		return exit.UsageError(errors.New(
 			"--admin cannot be used with GROUP; set --bootstrap to the --listen address of any sidecar in the cluster"))
 	case len(c.Args) > 0:
-		return migrate(ownerUpstream)(c)
+		return migrate(c, ownerUpstream)
 	case c.Bool("execute") || c.IsSet("bootstrap"):
 		return usageError(c, "--execute and --bootstrap require a GROUP to migrate to the upstream cluster; "+
 			"omit them to transfer this sidecar's role to its peers")

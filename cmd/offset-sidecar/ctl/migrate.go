@@ -13,10 +13,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
@@ -39,101 +37,110 @@ const kafkaUnknownResourceType = "resource type"
 var errEmptyGroupID = errors.New(`group "": the empty group id cannot be migrated because consumers cannot join it; ` +
 	"to copy its offsets, see 'offset-sidecar groups import --help'")
 
-// migrate returns a subcommand that migrates groups to ownerSidecars or ownerUpstream and waits for the result. It
-// works through any sidecar of the cluster.
-func migrate(to string) func(*subcommand.Invocation) error {
-	return func(c *subcommand.Invocation) error {
-		if len(c.Args) == 0 {
-			return usageError(c, "expected at least one GROUP argument")
-		}
-		var refused error // refusals do not stop the other groups
-		groups := slices.DeleteFunc(slices.Clone(c.Args), func(group string) bool { return group == "" })
-		if len(groups) < len(c.Args) {
-			refused = errEmptyGroupID
-		}
-		if len(groups) == 0 {
-			return refused
-		}
-		ctx, kafka, done, err := connectBootstrap(c)
-		if err != nil {
-			return err
-		}
-		defer done()
-		var warnings []string
-		if to == ownerSidecars {
-			var upstreamOnly error
-			groups, warnings, upstreamOnly = kafka.checkAdoptable(ctx, groups)
-			if refused = errors.Join(refused, upstreamOnly); len(groups) == 0 {
-				return refused
-			}
-		}
-		owners, err := kafka.requestOwners(ctx, to, groups, !c.Bool("execute"))
-		if refused, groups = errors.Join(refused, err), acceptedGroups(groups, owners); len(groups) == 0 {
-			return refused
-		}
-		for _, warning := range warnings {
-			phrase.Fprintf(c.Stderr, "%s\n", warning)
-		}
-		if known, complete, _ := kafka.listForMigration(ctx, groups); complete {
-			for _, group := range groups {
-				if _, exists := known[group]; !exists {
-					phrase.Fprintf(c.Stderr, "%s\n", describeUnusedGroup(ctx, c, kafka, group, known.Groups()))
-				}
-			}
-		}
-		origin, originName := ownerUpstream, "the upstream cluster"
-		if to == ownerUpstream {
-			origin, originName = ownerSidecars, "the sidecars"
-		}
-		out := newMigrationOutput(c)
-		reported, started, hinted := map[string]string{}, time.Now(), false
-		for {
-			finished := true
-			for _, group := range slices.Sorted(slices.Values(groups)) {
-				finished = finished && owners[group] == to
-				if reported[group] != owners[group] {
-					if owners[group] == origin && reported[group] != "" && c.Bool("execute") {
-						return fmt.Errorf("group %s: the migration was canceled; the group is owned by %s again",
-							phrase.Group(group), originName)
-					}
-					reported[group] = owners[group]
-					phrase.Fprintf(out.progress, "%s: %s\n", group, describeOwner(owners[group]))
-				}
-			}
-			switch {
-			case !c.Bool("execute"):
-				phrase.Fprintf(out.progress, "%s\n", dryRunNotice(!finished))
-				return cmp.Or(out.finish(groups, owners), exit.PartialError(refused))
-			case finished:
-				return cmp.Or(out.finish(groups, owners), exit.PartialError(refused))
-			}
-			if !hinted && time.Since(started) >= slowMigrationAfter && to == ownerSidecars {
-				hinted = true
-				pending := slices.DeleteFunc(slices.Clone(groups), func(id string) bool { return owners[id] == to })
-				phrase.Fprintf(c.Stderr,
-					"Consumers that use the sidecars get no partitions until the migration finishes. "+
-						"Stop the members that it waits for, or reconnect them through a sidecar. "+
-						"To cancel, run 'offset-sidecar handover --execute %s'.\n", phrase.GroupArgs(pending...))
-			}
-			select {
-			case <-ctx.Done():
-				return errors.New("interrupted; the migration continues in the background")
-			case <-time.After(migrationPollInterval):
-			}
-			switch next, err := kafka.requestOwners(ctx, to, groups, true); {
-			case err == nil:
-				owners = next
-			case errors.Is(err, kerr.InvalidRequest):
-				// A precondition failed during the migration, so the group keeps its owner.
-				refused, groups, owners = errors.Join(refused, err), acceptedGroups(groups, next), next
-				if len(groups) == 0 {
-					return refused
-				}
-			case ctx.Err() == nil: // transient: the migration continues without us
-				phrase.Fprintf(c.Stderr, "%v; retrying while the migration continues\n", err)
-			}
+// migrate migrates the groups in the arguments to ownerSidecars or ownerUpstream, and waits for the result. It works
+// through any sidecar of the cluster.
+func migrate(c *subcommand.Invocation, to string) error {
+	if len(c.Args) == 0 {
+		return usageError(c, "expected at least one GROUP argument")
+	}
+	m := &migration{c: c, to: to}
+	m.groups = slices.DeleteFunc(slices.Clone(c.Args), func(id string) bool { return id == "" })
+	if len(m.groups) < len(c.Args) {
+		m.refused = errEmptyGroupID
+	}
+	if len(m.groups) == 0 {
+		return m.refused
+	}
+	ctx, kafka, done, err := connectBootstrap(c)
+	if err != nil {
+		return err
+	}
+	defer done()
+	m.kafka = kafka
+	notices, err := m.preflight(ctx)
+	if err != nil {
+		return err
+	}
+	if len(m.groups) > 0 {
+		m.update(kafka.requestOwners(ctx, to, m.groups, !c.Bool("execute")))
+	}
+	for _, id := range m.groups {
+		if notices[id] != "" {
+			phrase.Fprintf(c.Stderr, "%s\n", notices[id])
 		}
 	}
+	return m.follow(ctx)
+}
+
+// migration is a run of 'adopt' or 'handover'.
+type migration struct {
+	c       *subcommand.Invocation
+	kafka   *kafkaClient
+	to      string            // ownerSidecars or ownerUpstream
+	groups  []string          // those that have not been refused
+	owners  map[string]string // each one's owner or migration state
+	refused error             // why the others were; that does not stop these
+}
+
+// update applies a result of requestOwners, which omits the groups that it refuses.
+func (m *migration) update(owners map[string]string, refused error) {
+	m.owners, m.refused = owners, errors.Join(m.refused, refused)
+	m.groups = slices.DeleteFunc(m.groups, func(id string) bool {
+		_, accepted := owners[id]
+		return !accepted
+	})
+}
+
+// follow prints the groups' states as they change, until all have their new owner. A dry run prints them once.
+func (m *migration) follow(ctx context.Context) error {
+	if len(m.groups) == 0 {
+		return m.refused
+	}
+	origin, originName := ownerUpstream, "the upstream cluster"
+	if m.to == ownerUpstream {
+		origin, originName = ownerSidecars, "the sidecars"
+	}
+	out := newMigrationOutput(m.c)
+	reported, started, hinted := map[string]string{}, time.Now(), false
+	for len(m.groups) > 0 {
+		for _, id := range slices.Sorted(slices.Values(m.groups)) {
+			if reported[id] == m.owners[id] {
+				continue
+			}
+			if m.owners[id] == origin && reported[id] != "" {
+				return fmt.Errorf("group %s: the migration was canceled; the group is owned by %s again",
+					phrase.Group(id), originName)
+			}
+			reported[id] = m.owners[id]
+			phrase.Fprintf(out.progress, "%s: %s\n", id, describeOwner(m.owners[id]))
+		}
+		pending := slices.DeleteFunc(slices.Clone(m.groups), func(id string) bool { return m.owners[id] == m.to })
+		if !m.c.Bool("execute") {
+			phrase.Fprintf(out.progress, "%s\n", dryRunNotice(len(pending) > 0))
+		}
+		if !m.c.Bool("execute") || len(pending) == 0 {
+			return cmp.Or(out.finish(m.groups, m.owners), exit.PartialError(m.refused))
+		}
+		if !hinted && time.Since(started) >= slowMigrationAfter && m.to == ownerSidecars {
+			hinted = true
+			phrase.Fprintf(m.c.Stderr,
+				"Consumers that use the sidecars get no partitions until the migration finishes. "+
+					"Stop the members that it waits for, or reconnect them through a sidecar. "+
+					"To cancel, run 'offset-sidecar handover --execute %s'.\n", phrase.GroupArgs(pending...))
+		}
+		select {
+		case <-ctx.Done():
+			return errors.New("interrupted; the migration continues in the background")
+		case <-time.After(migrationPollInterval):
+		}
+		switch owners, err := m.kafka.requestOwners(ctx, m.to, m.groups, true); {
+		case err == nil, errors.Is(err, kerr.InvalidRequest): // if a precondition has failed, the group keeps its owner
+			m.update(owners, err)
+		case ctx.Err() == nil:
+			phrase.Fprintf(m.c.Stderr, "%v; retrying while the migration continues\n", err)
+		}
+	}
+	return m.refused
 }
 
 // GroupOwner is an element of the JSON output of 'adopt'. The keys mean the same as in a group's report.
@@ -196,79 +203,6 @@ func describeOwner(state string) string {
 		text += ", waiting for " + o.WaitsFor
 	}
 	return text
-}
-
-// acceptedGroups returns the groups that have an entry in owners. Refused groups have none.
-func acceptedGroups(groups []string, owners map[string]string) []string {
-	return slices.DeleteFunc(slices.Clone(groups), func(group string) bool {
-		_, exists := owners[group]
-		return !exists
-	})
-}
-
-// checkAdoptable returns the groups that can be adopted, a warning for each transactional one, and an error for the
-// share and streams groups, which must stay upstream.
-func (k *kafkaClient) checkAdoptable(ctx context.Context, groups []string) (adoptable, warnings []string, err error) {
-	listed, _, listErr := k.listForMigration(ctx, groups)
-	if listErr != nil {
-		return groups, nil, nil // the next request will report the error
-	}
-	for _, id := range groups {
-		if kind := listed[id].ProtocolType; kind == report.ReasonShare || kind == report.ReasonStreams {
-			err = errors.Join(err, fmt.Errorf("group %s: %s", phrase.Group(id), upstreamOnlyReason(kind)))
-			continue
-		}
-		adoptable = append(adoptable, id)
-		if k.isTransactional(ctx, id) {
-			warnings = append(warnings,
-				fmt.Sprintf("warning: group %s commits offsets in transactions. %s.", id, transactionalWarning))
-		}
-	}
-	return adoptable, warnings, err
-}
-
-// listForMigration returns just the given groups if they all exist in the sidecars, and otherwise calls listGroups. It
-// avoids the full list because that blocks while a broker hangs.
-func (k *kafkaClient) listForMigration(
-	ctx context.Context, groups []string,
-) (listed kadm.ListedGroups, complete bool, err error) {
-	owners, _ := k.requestOwners(ctx, ownerSidecars, groups, true) // migrate reports the errors
-	listed = kadm.ListedGroups{}
-	for _, id := range groups {
-		if owners[id] != ownerSidecars || !k.groupExists(ctx, id) {
-			return k.listGroups(ctx, &skipped{})
-		}
-		listed[id] = kadm.ListedGroup{Group: id}
-	}
-	return listed, true, nil
-}
-
-// groupExists reports whether a classic or KIP-848 group exists. It reports false on any error.
-func (k *kafkaClient) groupExists(ctx context.Context, id string) bool {
-	classic, _ := k.DescribeGroups(ctx, id)
-	if g, ok := classic[id]; ok && g.Err == nil && g.State != report.DeadState {
-		return true
-	}
-	kip848, _ := k.DescribeConsumerGroups(ctx, id)
-	g, ok := kip848[id]
-	return ok && g.Err == nil
-}
-
-// upstreamOnlyReason explains why a group of the given type, share or streams, cannot be adopted.
-func upstreamOnlyReason(groupType string) string {
-	return "only the upstream cluster can coordinate a " + groupType + " group; " +
-		"its members can still connect through a sidecar"
-}
-
-// transactionalWarning describes the effect of adopting a transactional group in release f95a1aa. Later sidecars keep
-// such a group, and never report it as transactional.
-const transactionalWarning = "If it is adopted, its next transaction migrates it back to the upstream cluster; " +
-	"each migration causes a rebalance and aborts any open transaction"
-
-// isTransactional reports whether the upstream cluster owns the group because it commits offsets in transactions.
-func (k *kafkaClient) isTransactional(ctx context.Context, id string) bool {
-	resp, err := router.HomesRequest(ownerSidecars, []string{id}, true).RequestWith(ctx, k.raw)
-	return err == nil && len(resp.Resources) == 1 && router.ParseOwnership(resp.Resources[0].ErrorMessage).Transactional
 }
 
 // isKafkaRejection reports whether the error of a migration request comes from a Kafka broker rather than a sidecar.
