@@ -54,9 +54,9 @@ func (unreachable) Relay(context.Context, string, string, kmsg.Request, time.Tim
 	return nil, errUnreachable
 }
 
-// BenchmarkUnguarded activates a coordinator after all claims have lapsed. It reports the longest time for which the
-// event loop was blocked, and the total time to mark every group as stale.
-func BenchmarkUnguarded(b *testing.B) {
+// BenchmarkActivateAfterLapse activates a coordinator after all claims have lapsed. It reports the longest time for
+// which the event loop was blocked, and the total time to mark every group as stale.
+func BenchmarkActivateAfterLapse(b *testing.B) {
 	const groups = 300_000
 	for b.Loop() {
 		log := &abandoned{instantLog{events: make(chan replicate.Event, 16), entries: make(chan replicate.Entry)}, groups}

@@ -14,9 +14,10 @@ const (
 	// AdoptAfter is how long all members of a group must have come through the sidecars before it is adopted. It spans
 	// the gaps in a rolling update, and the restart of a direct consumer.
 	AdoptAfter = 15 * time.Second
+	// DirectMemberGrace is how long it may take until a member's next heartbeat shows that it uses a sidecar.
+	DirectMemberGrace = 5 * time.Second
 
 	watchInterval     = 3 * time.Second // while a relayed group waits to be adopted
-	directMemberGrace = 5 * time.Second // for a member's next heartbeat to show that it uses a sidecar
 	maxRelayedMembers = 1 << 14
 )
 
@@ -77,11 +78,11 @@ func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 	}
 }
 
-// hasSilentMember reports whether some member has sent nothing since directMemberGrace before the adoption became due.
+// hasSilentMember reports whether some member has sent nothing since DirectMemberGrace before the adoption became due.
 // That member may be dead, and adopting would leave all partitions unread until its session expires. A member that dies
 // after that point is not detected.
 func (mv *migration) hasSilentMember() bool {
-	since := mv.allRelayedSince.Add(AdoptAfter - directMemberGrace)
+	since := mv.allRelayedSince.Add(AdoptAfter - DirectMemberGrace)
 	for _, heardAt := range mv.relayed {
 		if heardAt.Before(since) {
 			return true
@@ -108,5 +109,5 @@ func (m *Machine) allMembersRelayed(e *entry, g *UpstreamGroup) bool {
 
 // hasDirectMember reports whether some member has had time to come through a sidecar, and has not.
 func (m *Machine) hasDirectMember(e *entry, g *UpstreamGroup) bool {
-	return !m.allMembersRelayed(e, g) && m.now.Sub(e.move.directSince) >= directMemberGrace
+	return !m.allMembersRelayed(e, g) && m.now.Sub(e.move.directSince) >= DirectMemberGrace
 }

@@ -187,7 +187,7 @@ func (m *Machine) subscription(e *entry) []string {
 }
 
 func (m *Machine) finishJoin(e *entry, a *Action, c Claim) {
-	if !m.checkGeneration(e, c.Generation) {
+	if !m.finishLapseCheck(e, c.Generation) {
 		m.loseClaim(e)
 		return
 	}
@@ -230,7 +230,7 @@ func (m *Machine) loseClaim(e *entry) {
 
 // joinRejected handles an error code that is unlikely to pass soon. Offsets are written without a claim meanwhile.
 func (m *Machine) joinRejected(e *entry, err error) {
-	m.checkGeneration(e, 0)
+	m.failLapseCheck(e)
 	wait := MaxRetry
 	if e.claim.err == nil { // a consumer may have been faster, which the next Read shows
 		wait = FirstRetry

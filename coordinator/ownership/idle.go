@@ -93,7 +93,7 @@ func (m *Machine) release(e *entry, record importRecord, state importState) {
 	if !m.editOrRetry(e, func(ed group.Editor) {
 		m.putImport(ed, e.id, record.with(state, at))
 		if m.lifecycle != releasing && m.Owner(e.id) == (Owner{Local, Transactions}) {
-			ed.Put(group.OwnerRecord, e.id, nil)
+			putOwner(ed, e.id, Owner{})
 		}
 	}) {
 		return

@@ -290,7 +290,7 @@ func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool 
 func (m *Machine) forgetImport(ed group.Editor, id string) {
 	ed.Put(group.ImportRecord, id, nil)
 	if StoredOwner(m.state, id).Phase == Local {
-		ed.Put(group.OwnerRecord, id, nil)
+		putOwner(ed, id, Owner{})
 	}
 }
 
@@ -355,7 +355,7 @@ func (m *Machine) noteClaim(e *entry, r *Result) {
 		if e.claim.isHeld() {
 			g.Holder = e.claim.MemberID
 		} else { // a join could end the members of a KIP-848 group
-			m.checkGeneration(e, 0)
+			m.failLapseCheck(e)
 			m.setClaimPhase(e, unclaimed)
 			e.claim.leftover, e.claim.err, e.claim.retryAt = false, r.DescribeErr, m.now.Add(MaxRetry)
 		}

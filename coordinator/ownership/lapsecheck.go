@@ -75,13 +75,18 @@ func (c *lapseCheck) classifyPending(pending []group.Partition) (change offsetCh
 	return change
 }
 
-// checkGeneration is called with the placeholder's generation after a Join, or with 0 if it cannot join. If members were
-// kept after a lapse and others may have joined, it removes them. It reports false if the disk is full.
-func (m *Machine) checkGeneration(e *entry, generation int32) bool {
+// startLapseCheck keeps a group's members for now, and records the generation that the next Join is compared with.
+func (m *Machine) startLapseCheck(ed group.Editor, e *entry) {
+	putOwnerWithGeneration(ed, e.id, m.Owner(e.id), e.lapse.generation)
+}
+
+// finishLapseCheck notes the placeholder's generation after a Join. If members were kept after a lapse and others may
+// have joined, it removes them. It reports false if the disk is full.
+func (m *Machine) finishLapseCheck(e *entry, generation int32) bool {
 	before := m.generationBeforeLapse(e.id)
 	if before != 0 && !m.editOrRetry(e, func(ed group.Editor) {
 		if generation == before+generationsPerLapse {
-			m.putOwner(ed, e.id, m.Owner(e.id), 0)
+			putOwner(ed, e.id, m.Owner(e.id))
 		} else {
 			m.removeMembers(ed, e.id, changedWhileUnclaimed)
 		}
@@ -91,3 +96,6 @@ func (m *Machine) checkGeneration(e *entry, generation int32) bool {
 	e.lapse.generation = generation
 	return true
 }
+
+// failLapseCheck removes the members that were kept after a lapse, because the placeholder cannot join.
+func (m *Machine) failLapseCheck(e *entry) { m.finishLapseCheck(e, 0) }

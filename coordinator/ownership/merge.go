@@ -93,8 +93,8 @@ func (in *importer) isForeign(o group.Offset) bool {
 
 // scanHistory sets highest and before. highest leaves out commits that cannot have been mirrored.
 //
-// After a long denial or in a downsampled history, a partition's last mirrored commit may be missing. The next commit then
-// serves as an upper bound.
+// After a long denial or in a downsampled history, a partition's last mirrored commit may be missing. The next commit
+// then serves as an upper bound.
 func (in *importer) scanHistory() {
 	in.highest, in.before = map[group.Partition]int64{}, map[group.Partition]int64{}
 	mayBeCompacted := in.m.now.Sub(in.e.obstacle.since) >= completeHistory || in.result.HistoryDownsampled
@@ -193,31 +193,47 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 
 const changedWhileUnclaimed = "its upstream offsets changed while it was not claimed"
 
-// removeOutdatedMembers removes the members if others may have changed the offsets, or the members started without
-// them. They would otherwise continue from their old positions.
+// removeOutdatedMembers removes the members if their positions may not match the imported offsets. They would otherwise
+// continue from those positions.
 func (in *importer) removeOutdatedMembers(ed group.Editor, change offsetChange) {
 	m, e := in.m, in.e
-	lapsed := in.record.isReleased() || in.record.state == stale
-	// If the claim has not lapsed, an offset that changes soon after a transactional commit comes from that transaction.
-	unprotected := !in.claimed && (lapsed || in.lateDeletion ||
-		in.lostClaim && m.now.Sub(e.sync.transactedAt) >= m.cfg.MirrorEvery+2*slowJoin)
-	startedWithout, transactional := change != unchanged && e.demand.servedFetch, m.Owner(e.id).Transactional()
-	if transactional && lapsed { // only once, because later Reads may find the same transaction
+	if change != unchanged && e.demand.servedFetch { // they fetched their offsets before this import
+		m.removeMembers(ed, e.id, changedWhileUnclaimed)
+		return
+	}
+	if !in.othersCouldCommit() {
+		return
+	}
+	transactional := m.Owner(e.id).Transactional()
+	if transactional && in.followsLapse() { // only once, because later Reads may find the same transaction
 		change = max(change, e.lapse.classifyPending(in.result.Pending))
 	}
-	canCheck := transactional && !in.lateDeletion && e.lapse.generation > 0 && !e.claim.isHeld()
+	canCheckGeneration := transactional && !in.lateDeletion && e.lapse.generation > 0 && !e.claim.isHeld()
 	switch {
-	case startedWithout, unprotected && (change == foreignChange || change == ownChange && !canCheck):
+	case change == ownChange && canCheckGeneration:
+		m.startLapseCheck(ed, e)
+	case change != unchanged:
 		m.removeMembers(ed, e.id, changedWhileUnclaimed)
-	case unprotected && change == ownChange:
-		m.putOwner(ed, e.id, m.Owner(e.id), e.lapse.generation)
 	}
+}
+
+// followsLapse reports whether this is the first import since the claim lapsed or was released.
+func (in *importer) followsLapse() bool { return in.record.isReleased() || in.record.state == stale }
+
+// othersCouldCommit reports whether a changed upstream offset may come from a direct consumer.
+func (in *importer) othersCouldCommit() bool {
+	if in.claimed {
+		return false
+	}
+	// Without a lapse, an offset that changes soon after a transactional commit comes from that transaction.
+	justTransacted := in.m.now.Sub(in.e.sync.transactedAt) < in.m.cfg.MirrorEvery+2*slowJoin
+	return in.followsLapse() || in.lateDeletion || in.lostClaim && !justTransacted
 }
 
 // removeMembers makes a group's local members rejoin, and so fetch their offsets again.
 func (m *Machine) removeMembers(ed group.Editor, id, why string) {
 	if m.generationBeforeLapse(id) != 0 { // the members that rejoin need no check
-		m.putOwner(ed, id, m.Owner(id), 0)
+		putOwner(ed, id, m.Owner(id))
 	}
 	if n := m.state.Info(id).Members; n > 0 {
 		m.log(slog.LevelWarn, "removing the group's members so that they rejoin", id, "members", n, "why", why)

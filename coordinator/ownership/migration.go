@@ -46,7 +46,8 @@ type migration struct {
 
 // setOwner records the next phase of a migration. It reports false if the disk is full.
 func (m *Machine) setOwner(e *entry, owner Owner) bool {
-	if !m.editOrRetry(e, func(ed group.Editor) { m.putOwner(ed, e.id, owner, m.generationBeforeLapse(e.id)) }) {
+	generation := m.generationBeforeLapse(e.id)
+	if !m.editOrRetry(e, func(ed group.Editor) { putOwnerWithGeneration(ed, e.id, owner, generation) }) {
 		return false
 	}
 	m.enterPhase(e, owner)
@@ -403,7 +404,7 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 	if !m.editOrRetry(e, func(ed group.Editor) {
 		m.adoptConfig(ed, e, r)
 		m.replaceOffsets(ed, e.id, a.cluster, r.Offsets)
-		ed.Put(group.OwnerRecord, e.id, next.Encode())
+		putOwner(ed, e.id, next)
 	}) {
 		return
 	}
@@ -415,7 +416,7 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 	m.log(slog.LevelInfo, "group migrated to the sidecars", e.id, "offsets", len(r.Offsets))
 }
 
-// replaceOffsets gives an adopted group exactly its upstream offsets. Its local ones are from before the handover.
+// replaceOffsets replaces an adopted group's local offsets, which predate the handover, with its upstream offsets.
 func (m *Machine) replaceOffsets(ed group.Editor, id, cluster string, offsets []group.Offset) {
 	for _, o := range slices.Collect(m.state.Offsets(id, m.cfg.Topics)) {
 		ed.DeleteOffset(id, o.Partition)
@@ -446,6 +447,6 @@ func (m *Machine) forgetGroup(id string) bool {
 	return m.edit(func(ed group.Editor) {
 		ed.DeleteGroup(id)
 		ed.Put(group.ImportRecord, id, nil)
-		ed.Put(group.OwnerRecord, id, nil)
+		putOwner(ed, id, Owner{})
 	})
 }

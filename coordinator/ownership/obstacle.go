@@ -23,7 +23,7 @@ const (
 	NoOffsetsTopicTimeout = 30 * time.Second // likewise, if there is no __consumer_offsets to load
 
 	DeniedFor    = 10 * time.Minute // until a group that was given up is tried again
-	recheckEvery = 5 * time.Second  // minimum interval between early retries, unless a request fails without one
+	recheckEvery = 5 * time.Second  // minimum interval between early retries of such a group
 	recheckWait  = 2 * time.Second  // how long requests wait for an early retry
 	ErrorGap     = time.Minute      // a longer pause between attempts restarts the timeouts above
 	forgetAfter  = time.Hour        // without a request, until an obstacle is no longer reported
@@ -190,7 +190,7 @@ func (m *Machine) deny(e *entry, err error) {
 	m.loseClaim(e)
 	e.sync.changedAt = time.Time{}
 	if e.sync.noTransactionYet && m.Owner(e.id) == (Owner{Local, Transactions}) { // it can still be served locally
-		m.edit(func(ed group.Editor) { ed.Put(group.OwnerRecord, e.id, nil) })
+		m.edit(func(ed group.Editor) { putOwner(ed, e.id, Owner{}) })
 	}
 	switch {
 	case logged:

@@ -103,8 +103,11 @@ func (o Owner) Encode() []byte {
 	return value
 }
 
-// putOwner writes a group's owner record. Unless generation is 0, a transactional group's record ends with it.
-func (m *Machine) putOwner(ed group.Editor, id string, o Owner, generation int32) {
+// putOwner writes a group's owner record, or deletes it if o is the zero value.
+func putOwner(ed group.Editor, id string, o Owner) { ed.Put(group.OwnerRecord, id, o.Encode()) }
+
+// putOwnerWithGeneration is like putOwner, but a transactional group's record ends with the generation, unless it is 0.
+func putOwnerWithGeneration(ed group.Editor, id string, o Owner, generation int32) {
 	value := o.Encode()
 	if o.Transactional() && generation != 0 {
 		value = binary.BigEndian.AppendUint32(value, uint32(generation))
@@ -120,7 +123,7 @@ func (m *Machine) generationBeforeLapse(id string) int32 {
 	return 0
 }
 
-// importState says how a group's local offsets relate to its upstream offsets.
+// importState describes how a group's local offsets relate to its upstream offsets.
 type importState uint8
 
 const (

@@ -73,7 +73,7 @@ func (m *Machine) acquireSlot(e *entry) bool {
 	return false
 }
 
-// admit gives the entry a slot in the pool if there is room.
+// admit assigns the entry a slot in the pool, and reports false if the pool is full.
 func (m *Machine) admit(p *pool, e *entry) bool {
 	offsets := 0
 	if p == &m.urgent {
@@ -145,7 +145,7 @@ func (m *Machine) releaseSlot(e *entry) {
 	}
 }
 
-// dispatch gives free slots and claims to the entries that wait for them.
+// dispatch assigns free slots and claims to the entries that wait for them.
 func (m *Machine) dispatch() {
 	m.pacing.dueAt = time.Time{}
 	m.grantClaims()

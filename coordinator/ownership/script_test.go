@@ -27,7 +27,7 @@ import (
 //	failover [after=D]           activate another replica, after a time without an active sidecar
 //	compact offset=N             drop the commits of that offset from the commit history
 //	downsample offset=N          likewise, and report that in the results
-//	history commits=N            add that many commits in another topic to it
+//	history commits=N            add that many commits in another topic to the commit history
 //	release-all                  stop the last sidecar cleanly
 //	handover, adopt              start a migration
 //	configure NAME=VALUE         set the group's local configuration

@@ -137,7 +137,7 @@ func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool
 	upToDate := m.isMirrored(e.id) && e.sync.phase == known && !e.sync.isBehind()
 	owner.Reason = Transactions
 	m.advanceSoon(e)
-	if !m.edit(func(ed group.Editor) { ed.Put(group.OwnerRecord, e.id, owner.Encode()) }) {
+	if !m.edit(func(ed group.Editor) { putOwner(ed, e.id, owner) }) {
 		return false
 	}
 	e.sync.noTransactionYet = true

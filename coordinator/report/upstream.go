@@ -27,9 +27,6 @@ type Upstream interface {
 // upstreamReportTimeout limits all upstream requests for one report. Clients wait 5s for the report.
 const upstreamReportTimeout = 3 * time.Second
 
-// firstHeartbeatWithin is how long a newly active sidecar needs to hear from the members whose requests it relays.
-const firstHeartbeatWithin = 5 * time.Second
-
 // addUpstreamDetails adds what the upstream cluster knows about a group that it owns, or about a local group that may
 // have pending offsets there. Failures are noted in the report.
 func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
@@ -89,7 +86,7 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 
 // findDirectMembers sets r.DirectMembers.
 func (r *Report) findDirectMembers() {
-	if r.Reason != ReasonMembers || r.Now.Sub(r.ActiveSince) < firstHeartbeatWithin {
+	if r.Reason != ReasonMembers || r.Now.Sub(r.ActiveSince) < ownership.DirectMemberGrace {
 		return
 	}
 	slices.Sort(r.RelayedMembers)
