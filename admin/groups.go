@@ -18,7 +18,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // groupsTimeout limits a query to the active sidecar.
@@ -164,8 +163,7 @@ func FormatTime(t time.Time) string {
 // WriteExplanation writes the prose part of a report: the summary, advice and recent events.
 func WriteExplanation(w io.Writer, r *report.Report) {
 	phrase.Fprintf(w, "%s: %s\n", phrase.Group(r.Group), r.Summary)
-	// Omit moving and idle if the group is impaired: they reflect only recent commits, and would contradict the summary.
-	if r.Status != "" && (!r.Impaired || tracing.StatusOf(r.Status) > tracing.StatusMoving) {
+	if r.Status != "" && !r.StatusOutdated {
 		phrase.Fprintf(w, "%s: %s.\n", r.Status, r.StatusWhy)
 	}
 	section := func(title string, lines []string) {

@@ -14,7 +14,7 @@ const swatch = i => el('i', { className: i == null ? 'unassigned' : 'colour' + i
 // groupSummary renders the summary, status and advice of a group's report.
 export function groupSummary(g) {
   const out = [el('p', {}, g.summary)] // first, because the status covers only the partitions' progress
-  if (g.status && !(g.impaired && ['idle', 'moving'].includes(g.status))) {
+  if (g.status && !g.status_outdated) {
     out.push(el('p', { className: 'health' },
       badge(g.status), ' ', g.status_since ? time(g.status_since, true) : '', g.status_why && ' · ' + g.status_why))
   }

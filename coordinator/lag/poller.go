@@ -41,8 +41,8 @@ type Config struct {
 	// Tails finds the last readable offsets in a topic's partitions (see upstream.Client). It may be nil.
 	Tails func(ctx context.Context, topic string, from map[int32]int64,
 		yield func(partition int32, after, end int64)) error
-	// Outage reports whether the upstream cluster is unreachable, which is logged elsewhere. It may be nil.
-	Outage func() bool
+	// Unreachable reports whether the upstream cluster is unreachable, which is logged elsewhere. It may be nil.
+	Unreachable func() bool
 }
 
 // Loop is the poller's view of the coordinator's event loop.

@@ -76,7 +76,7 @@ func (l *Poller) logFailures(err error) {
 		}
 		return
 	}
-	if l.config.Outage != nil && l.config.Outage() {
+	if l.config.Unreachable != nil && l.config.Unreachable() {
 		return
 	}
 	if l.failureLogged && !slices.ContainsFunc(names, func(name string) bool { return !s.logged[name] }) {

@@ -101,7 +101,7 @@ func TestLogOffsetsAgeIsThatOfTheOldestEndOffset(t *testing.T) {
 func TestFailureIsLoggedOnlyIfItOutlastsAnOutage(t *testing.T) {
 	var log bytes.Buffer
 	outage := true
-	l := &Poller{logger: slog.New(slog.NewTextHandler(&log, nil)), config: Config{Outage: func() bool { return outage }}}
+	l := &Poller{logger: slog.New(slog.NewTextHandler(&log, nil)), config: Config{Unreachable: func() bool { return outage }}}
 	l.logFailures(io.EOF)
 	if log.Len() > 0 {
 		t.Errorf("during the outage: %s", &log)

@@ -10,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // Explanation is the human-readable part of a [Report].
@@ -18,8 +19,11 @@ type Explanation struct {
 	Notes      []string `json:"notes"`                       // what each member is doing or waiting for
 	Committers []string `json:"committers"`                  // members that commit, most active first
 	Advice     []string `json:"advice"`                      // suggested fixes, in the order of the problems
-	Impaired   bool     `json:"impaired,omitempty"`          // a problem may keep the group from consuming
 	Open       []string `json:"open_transactions,omitempty"` // partitions with pending offsets, and their transactions
+
+	// StatusOutdated is set if the status is moving or idle although a problem may keep the group from consuming. The
+	// status reflects only recent commits, so it should not be shown beside that problem.
+	StatusOutdated bool `json:"status_outdated,omitempty"`
 }
 
 const (
@@ -33,7 +37,9 @@ func (r *Report) Explain() {
 	r.pruneMissing()
 	r.Explanation = Explanation{Notes: []string{}, Committers: []string{}, Advice: []string{}}
 	problems, impaired := r.findProblems()
-	r.Summary, r.Impaired = r.summarize(problems), impaired
+	r.Summary = r.summarize(problems)
+	status := tracing.StatusOf(r.Status)
+	r.StatusOutdated = impaired && (status == tracing.StatusMoving || status == tracing.StatusIdle)
 	for _, p := range problems {
 		r.Advice = append(r.Advice, p.advice...)
 	}

@@ -126,6 +126,12 @@ func (r *Report) checkMigration(p *problems) {
 	}
 }
 
+// The causes of denied upstream access, and their fixes.
+const (
+	loginFix   = "set --upstream-config to a client properties file with a login"
+	missingACL = "the sidecar lacks the Read ACL or the Describe ACL on this group in the upstream cluster"
+)
+
 // checkTransactionalAccess reports a group whose offsets live upstream, where the sidecars are denied access to them.
 func (r *Report) checkTransactionalAccess(p *problems) {
 	if r.Reason != ReasonTransactions || !r.Denied {
@@ -134,9 +140,9 @@ func (r *Report) checkTransactionalAccess(p *problems) {
 	add := p.add("The group's transactional commits and offset fetches are rejected, because its offsets are in the " +
 		"upstream cluster, which denies the sidecar access.")
 	if r.NoLogin {
-		add("set --upstream-config to a client properties file with a login")
+		add(loginFix)
 	} else {
-		add("the sidecar lacks the Read ACL or the Describe ACL on this group in the upstream cluster: grant both")
+		add(missingACL + ": grant both")
 	}
 }
 
@@ -152,13 +158,12 @@ func (r *Report) checkMirroring(p *problems) {
 	if r.NoLogin {
 		add := p.add("The group's offsets are not mirrored, because the sidecar has no upstream login.")
 		add("the upstream cluster requires a login and the sidecar has none, so " +
-			"the group ignores its existing offsets and its commits are not mirrored: " +
-			"set --upstream-config to a client properties file with a login")
+			"the group ignores its existing offsets and its commits are not mirrored: " + loginFix)
 	} else if r.Denied {
 		add := p.add("The group's offsets are not mirrored, because the sidecar lacks an upstream ACL.")
-		add("the sidecar lacks the Read ACL or the Describe ACL on this group in the upstream cluster, so its offsets " +
-			"are stored only in the sidecars: grant both; mirroring resumes when a consumer starts, or within 10 minutes; " +
-			"until then, consumers may start from auto.offset.reset, and those that bypass the sidecars are not kept out")
+		add(missingACL + ", so its offsets are stored only in the sidecars: grant both; " +
+			"mirroring resumes when a consumer starts, or within 10 minutes; until then, " +
+			"consumers may start from auto.offset.reset, and those that bypass the sidecars are not kept out")
 	}
 }
 

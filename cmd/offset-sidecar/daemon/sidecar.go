@@ -349,7 +349,7 @@ func (s *Sidecar) openProxy() error {
 // openLag starts measuring consumer lag.
 func (s *Sidecar) openLag() error {
 	config := s.config.Lag
-	config.Node, config.Outage = s.proxy.Node, s.upstream.Unreachable
+	config.Node, config.Unreachable = s.proxy.Node, s.upstream.Unreachable
 	config.Tails, config.BurrowStatus = s.topicUpstream.Tails, tracing.NeedsVerdicts(s.config.MetricFamilies)
 	s.start(coordinator.NewLag(s.coordinator, config, s.topicUpstream).Run)
 	return nil
