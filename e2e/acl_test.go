@@ -22,8 +22,8 @@ import (
 
 // With --upstream-offsets off, sidecars need no group ACLs. With the ACLs in docs/guides/security.md, they can
 // import, mirror, bootstrap through the upstream cluster and recover automatically.
-func TestDocumentedRightsAreSufficientACLs(t *testing.T) {
-	k, err := lab.StartKafka(lab.KafkaConfig{Dir: tempDir(t, "rights"), Heap: "256m", Props: map[string]string{
+func TestDocumentedACLsAreSufficient(t *testing.T) {
+	k, err := lab.StartKafka(lab.KafkaConfig{Dir: tempDir(t, "acls"), Heap: "256m", Props: map[string]string{
 		"authorizer.class.name":          "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"allow.everyone.if.no.acl.found": "true"}})
 	check(t, err)
@@ -38,7 +38,7 @@ func TestDocumentedRightsAreSufficientACLs(t *testing.T) {
 	// An ACL for one user locks out all others. The broker is anonymous, like the sidecars and this test.
 	for _, rule := range []*kadm.ACLBuilder{
 		kadm.NewACLs().Topics(name).Operations(kadm.OpRead).Allow("User:ANONYMOUS").AllowHosts(),
-		kadm.NewACLs().Topics("*").Groups("*").TransactionalIDs("*").Operations(kadm.OpAll).Allow("User:somebody").AllowHosts(),
+		kadm.NewACLs().Topics("*").Groups("*").TransactionalIDs("*").Operations(kadm.OpAll).Allow("User:other").AllowHosts(),
 		kadm.NewACLs().Clusters().Operations(kadm.OpClusterAction, kadm.OpAlter,
 			kadm.OpDescribe).Allow("User:ANONYMOUS").AllowHosts(),
 	} {

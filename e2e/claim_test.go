@@ -234,14 +234,14 @@ func TestGroupWithUpstreamMembersIsNotServed(t *testing.T) {
 // mirrors the groups that it may use, even without ACLs for its own control group.
 func TestGroupsWithoutUpstreamACLsAreServedLocally(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
-	name := createTopic(t, k, "no-rights", 1)
+	name := createTopic(t, k, "no-acls", 1)
 	upstream := newAdmin(t, k.Addrs())
 	seedOffset(t, upstream, name, 7, "forbidden-1", "forbidden-2")
 	// A resource without ACLs is open to everyone. An ACL for another user locks out our clients, which are all
 	// anonymous.
 	rule := func() *kadm.ACLBuilder {
 		return kadm.NewACLs().Groups("forbidden-",
-			"__offset_sidecar.").ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpAll).Allow("User:somebody").AllowHosts()
+			"__offset_sidecar.").ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpAll).Allow("User:other").AllowHosts()
 	}
 	created, err := upstream.CreateACLs(timeoutCtx(t, 10*time.Second), rule())
 	check(t, err)

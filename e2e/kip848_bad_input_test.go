@@ -105,7 +105,7 @@ func TestInvalidConsumerHeartbeatsGetKafkasErrorCodes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for who, addr := range map[string]string{"Kafka": k.Addrs(), "the sidecar": s.Addr()} {
-				req := joiningHeartbeat(g.group, "stranger", g.topic)
+				req := joiningHeartbeat(g.group, "new-member", g.topic)
 				c.mutate(req, epochs[addr])
 				if _, got := sendConsumerHeartbeat(t, addr, req); got != c.want {
 					t.Errorf("%s returned %v, want %v", who, got, c.want)

@@ -67,7 +67,7 @@ func TestAdminPagesDoNotShowTheJoinToken(t *testing.T) {
 func TestUnauthenticatedPeersAreRejected(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	c := startCluster(t, k, 3, 3, peerAuthFlags(t, "right")...)
-	name := createTopic(t, k, "strangers", 1)
+	name := createTopic(t, k, "unauthenticated", 1)
 	all := startCommitters(t, name, c.Sidecars...)
 	leader := activeSidecar(t, c)
 	before, err := leader.Members()
@@ -182,7 +182,7 @@ func TestPeerCertificatesAreVerifiedAndReloaded(t *testing.T) {
 	checkOffsetEverywhere(t, c, "certificates", name, 1)
 
 	untrusted := newSidecar(t, k.Addrs(), append([]string{"--cluster", c.Name},
-		newCertAuthority(t).issue(t, dir, "stranger", "node."+c.Name)...)...)
+		newCertAuthority(t).issue(t, dir, "untrusted", "node."+c.Name)...)...)
 	untrusted.Join = c.Sidecars[0].Gossip
 	check(t, untrusted.Up())
 	leader := activeSidecar(t, c)

@@ -39,7 +39,7 @@ type ClusterConfig struct {
 	// Voters are spread across values of Zone and Machine. Version is shown in the member list.
 	Zone, Machine, Version string
 	Security               Security
-	// Scope tells clusters with the same Name apart in the upstream cluster. See Node.Scope.
+	// Scope distinguishes clusters with the same Name in the upstream cluster. See Node.Scope.
 	Scope string
 	// Pod is the name of the Kubernetes pod, if known. It is shown in the member list.
 	Pod string

@@ -138,7 +138,7 @@ func (s *State) promoteSuccessor(c *classicGroup, old *member) bool {
 	return true
 }
 
-// dismissSuccessor tells the member's successor, if it has one, to join again. It then joins as any new member does.
+// dismissSuccessor makes the member's successor, if it has one, join again as an ordinary new member.
 func (s *State) dismissSuccessor(m *member) {
 	if next := m.successor; next != nil {
 		m.successor = nil

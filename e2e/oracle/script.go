@@ -46,7 +46,7 @@ func (st *step) verb() string {
 	return st.request.name
 }
 
-// binding gives a name to a field of a response.
+// binding names a field of a response.
 type binding struct{ name, path string }
 
 // condition is what "until" waits for: a field that equals, or does not equal, a value.

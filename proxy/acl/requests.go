@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Plan says how to serve a request.
+// Plan describes how to serve a request.
 type Plan struct {
 	// Allowed is the part for the sidecars to execute: the request itself, a reduced copy, or nil.
 	Allowed kmsg.Request

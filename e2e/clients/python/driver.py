@@ -39,8 +39,8 @@ def consume(bootstrap, topic, group, flavour):
     leave = threading.Event()
     threading.Thread(target=lambda: (sys.stdin.readline(), leave.set()), daemon=True).start()
     while not leave.is_set():
-        # A join that a change of metadata began must end within one poll: kafka-python 3.0.12 forgets it otherwise,
-        # whoever the coordinator is.
+        # A join caused by a metadata change must finish within one poll. Otherwise kafka-python 3.0.12 forgets it,
+        # with or without a sidecar.
         try:
             batches = consumer.poll(timeout_ms=1000)
         except KafkaConnectionError:  # it looked for new brokers while nobody listened there, and gives that on

@@ -104,7 +104,7 @@ def copy(bootstrap, source, target, group, transactional_id, size, flavour="eage
         records[:] = [r for r in records if r.partition() not in {tp.partition for tp in revoked}]
 
     # If the assignment changes while librdkafka 2.16 retries UNSTABLE_OFFSET_COMMIT, it applies auto.offset.reset
-    # (rd_kafka_assignment_apply_offsets), whoever the coordinator is. Assigning explicit offsets avoids that.
+    # (rd_kafka_assignment_apply_offsets), with or without a sidecar. Assigning explicit offsets avoids that.
     def resume(_, assigned):
         assign = consumer.assign if flavour == "eager" else consumer.incremental_assign
         assign(stable_offsets(consumer, assigned))
