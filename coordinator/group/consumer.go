@@ -43,6 +43,7 @@ type consumerGroup struct {
 	epoch           int32 // bumped when members, subscriptions or topics change
 	assignmentEpoch int32 // the epoch for which the target assignment was computed
 	stateTimestamp  int64 // Unix milliseconds at which the last rebalance started or ended
+	removalEpoch    int32 // the epoch at which RemoveMembers last emptied the group; not replicated
 
 	byID            map[string]*consumerMember
 	static          map[string]*consumerMember // by instance id

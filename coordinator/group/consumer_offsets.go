@@ -66,8 +66,11 @@ func (n *consumerGroup) committed(s *State, id string) {
 }
 
 // validateFetch follows ConsumerGroup.validateOffsetFetch.
+//
+// Unlike Kafka: a member that RemoveMembers has removed may still fetch. An application whose transaction was rejected
+// calls committed() to rewind, and the Java client throws the error instead of rejoining.
 func (n *consumerGroup) validateFetch(id *string, epoch int32) int16 {
-	if id == nil && epoch < 0 {
+	if id == nil && epoch < 0 || epoch > 0 && epoch <= n.removalEpoch {
 		return 0
 	}
 	switch m := n.byID[stringOrEmpty(id)]; {

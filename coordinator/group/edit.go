@@ -262,9 +262,13 @@ func (e Editor) RemoveMembers(id, reason string) {
 			MemberID: member.id, InstanceID: member.instance, Reason: &reason,
 		})
 	}
-	if len(leaving) > 0 {
-		m.leave(e.s, leaving)
+	if len(leaving) == 0 {
+		return
 	}
+	if n, ok := m.(*consumerGroup); ok {
+		n.removalEpoch = n.epoch
+	}
+	m.leave(e.s, leaving)
 }
 
 // Touch records a use of the group that the upstream cluster served, which keeps its offsets from expiring. If member
