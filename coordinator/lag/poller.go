@@ -163,6 +163,7 @@ func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
 		case <-next.C:
 		}
 		began := time.Now()
+		l.failures.beganInOutage = l.isUnreachable()
 		err := l.pollLogOffsets(ctx)
 		l.results.missingTopics.Store(l.failures.missingTopics())
 		l.logFailures(err)

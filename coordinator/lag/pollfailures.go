@@ -23,6 +23,8 @@ var errNoTopic = errors.New("the topic does not exist upstream, or ACLs hide it 
 type pollFailures struct {
 	byTopic map[string]error // errors of the current poll
 	logged  map[string]bool  // topics logged since the last fully successful poll
+
+	beganInOutage bool // the current poll may time out although the upstream cluster is back
 }
 
 func (s *pollFailures) add(topic string, err error) error {
@@ -76,7 +78,7 @@ func (l *Poller) logFailures(err error) {
 		}
 		return
 	}
-	if l.config.Unreachable != nil && l.config.Unreachable() {
+	if s.beganInOutage || l.isUnreachable() {
 		return
 	}
 	if l.failureLogged && !slices.ContainsFunc(names, func(name string) bool { return !s.logged[name] }) {
@@ -98,6 +100,8 @@ func (l *Poller) logFailures(err error) {
 	}
 	logger.Warn("cannot fetch upstream log offsets; lag is stale or missing", "topics", text, "err", err)
 }
+
+func (l *Poller) isUnreachable() bool { return l.config.Unreachable != nil && l.config.Unreachable() }
 
 // missingTopics is the set of topics that do not exist upstream or are hidden by ACLs.
 type missingTopics map[string]bool

@@ -106,7 +106,11 @@ func TestFailureIsLoggedOnlyIfItOutlastsAnOutage(t *testing.T) {
 	if log.Len() > 0 {
 		t.Errorf("during the outage: %s", &log)
 	}
-	outage = false
+	outage, l.failures.beganInOutage = false, true
+	if l.logFailures(io.EOF); log.Len() > 0 {
+		t.Errorf("for a poll that began during the outage: %s", &log)
+	}
+	l.failures.beganInOutage = false
 	l.logFailures(io.EOF)
 	if strings.Count(log.String(), "cannot fetch upstream log offsets") != 1 {
 		t.Errorf("after the outage: %s", &log)
