@@ -176,11 +176,19 @@ func (m *Machine) drainsLater(r *Request, phase Phase) bool {
 
 // warnIfSlow logs, once, the members that have held up a migration for long.
 func (m *Machine) warnIfSlow(e *entry) {
-	if awaited := m.Awaited(e.id); awaited != "" && !e.move.logged && m.isDue(e, e.move.since.Add(slowMigration)) {
-		e.move.logged = true
-		m.log(slog.LevelWarn, "migration is waiting for members to rejoin through a sidecar", e.id, "members", awaited,
-			"hint", "stop the members that bypass the sidecars, or connect them to one")
+	awaited := m.Awaited(e.id)
+	if awaited == "" || e.move.logged || !m.isDue(e, e.move.since.Add(slowMigration)) {
+		return
 	}
+	e.move.logged = true
+	if m.Owner(e.id).Phase == Returning {
+		m.log(slog.LevelWarn, "handover is waiting for members to give up their partitions", e.id, "members", awaited,
+			"hint", "members do that when they poll; stop any that are stuck, or cancel the handover with "+
+				"'offset-sidecar adopt --execute GROUP'")
+		return
+	}
+	m.log(slog.LevelWarn, "migration is waiting for members to rejoin through a sidecar", e.id, "members", awaited,
+		"hint", "stop the members that bypass the sidecars, or connect them to one")
 }
 
 // advanceHandover moves a group in the phase Returning or Writing on, or back. It returns the new owner.
