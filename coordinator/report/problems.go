@@ -130,6 +130,7 @@ func (r *Report) checkMigration(p *problems) {
 const (
 	loginFix   = "set --upstream-config to a client properties file with a login"
 	missingACL = "the sidecar lacks the Read ACL or the Describe ACL on this group in the upstream cluster"
+	aclFix     = "grant Read, and do not deny Describe"
 )
 
 // checkTransactionalAccess reports a group whose offsets live upstream, where the sidecars are denied access to them.
@@ -142,7 +143,7 @@ func (r *Report) checkTransactionalAccess(p *problems) {
 	if r.NoLogin {
 		add(loginFix)
 	} else {
-		add(missingACL + ": grant both")
+		add(missingACL + ": " + aclFix)
 	}
 }
 
@@ -161,8 +162,8 @@ func (r *Report) checkMirroring(p *problems) {
 			"the group ignores its existing offsets and its commits are not mirrored: " + loginFix)
 	} else if r.Denied {
 		add := p.add("The group's offsets are not mirrored, because the sidecar lacks an upstream ACL.")
-		add(missingACL + ", so its offsets are stored only in the sidecars: grant both; " +
-			"mirroring resumes when a consumer starts, or within 10 minutes; until then, " +
+		add(missingACL + ", so its offsets are stored only in the sidecars: " + aclFix +
+			"; mirroring resumes when a consumer starts, or within 10 minutes; until then, " +
 			"consumers may start from auto.offset.reset, and those that bypass the sidecars are not kept out")
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -158,7 +159,7 @@ func (r *Report) checkRefusals(p *problems, selected func(Refusal) bool) {
 		explained[group.RejectUpstreamMembers], explained[group.RejectGroupType] = r.Occupied, r.Refused != ""
 	}
 	for _, f := range slices.Backward(r.Refusals) {
-		if explained[f.Reason] || !f.needsAttention(r.Now) || !selected(f) {
+		if explained[f.Reason] || !f.needsAttention(r.Now) || !selected(f) || r.wasGrantedSince(f) {
 			continue
 		}
 		if add == nil {
@@ -175,6 +176,13 @@ func (r *Report) checkRefusals(p *problems, selected func(Refusal) bool) {
 func (r *Report) blocksTransactions(f Refusal) bool {
 	return f.Reason == group.RejectTransactions && f.needsAttention(r.Now) &&
 		!slices.ContainsFunc(r.Offsets, func(o group.OffsetDescription) bool { return o.Committed.After(f.At) })
+}
+
+// wasGrantedSince reports whether f rejected a transaction for a missing group ACL, and the group's transactions have
+// succeeded since.
+func (r *Report) wasGrantedSince(f Refusal) bool {
+	return f.Reason == group.RejectTransactions && f.Error == kerr.GroupAuthorizationFailed.Message &&
+		r.Reason == ReasonTransactions && !r.Denied && !r.blocksTransactions(f)
 }
 
 // hasRejectedCommit reports whether the partition's member has had a commit rejected since its last successful one. The

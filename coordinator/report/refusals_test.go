@@ -173,3 +173,24 @@ func TestRejectedTransactionsPrecedeTheirSymptoms(t *testing.T) {
 		}
 	}
 }
+
+func TestGrantedGroupACLIsNoLongerAdvised(t *testing.T) {
+	for name, test := range map[string]struct {
+		code            string
+		denied, advised bool
+	}{
+		"granted":            {"GROUP_AUTHORIZATION_FAILED", false, false},
+		"revoked again":      {"GROUP_AUTHORIZATION_FAILED", true, true},
+		"another producer's": {"TRANSACTIONAL_ID_AUTHORIZATION_FAILED", false, true},
+	} {
+		got := reported(func(r *Report, now time.Time) {
+			f := refusedAt(now.Add(-5*time.Minute), group.RejectTransactions)
+			f.Error = test.code
+			r.Reason, r.Denied, r.Refusals = ReasonTransactions, test.denied, []Refusal{f}
+			r.Offsets = []group.OffsetDescription{{Topic: "t", Offset: 7, Committed: now}}
+		})
+		if strings.Contains(got, "the hint") != test.advised {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}
