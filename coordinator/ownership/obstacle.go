@@ -58,6 +58,7 @@ type obstacle struct {
 	since, last time.Time      // when it was first and last seen
 	askedAt     time.Time      // when a client last asked for the group
 	recheckAt   time.Time      // when the last recheck of the denial began; zero once it is denied again
+	deniedAt    uint64         // the sequence number of the last denial
 	reported    bool           // it was logged, and is shown in the status
 
 	// trouble is why the offsets of a local group do not reach the upstream cluster. It is independent of kind.
@@ -93,8 +94,9 @@ func (m *Machine) recheckDenial(e *entry, minAge time.Duration) {
 	}
 }
 
-// AwaitRecheck retries a denied group, in case its ACL has been granted. It returns Wait until the result is known, for
-// at most recheckWait, and Serve otherwise. Serve does not mean that access was restored.
+// AwaitRecheck retries a group that was denied before the request arrived, in case its ACL has been granted since. It
+// returns Wait until the result is known, for at most recheckWait, and Serve otherwise. Serve does not mean that access
+// was restored.
 func (m *Machine) AwaitRecheck(now time.Time, r *Request) Decision {
 	m.now = now
 	e := m.entries[r.Group]
@@ -103,7 +105,9 @@ func (m *Machine) AwaitRecheck(now time.Time, r *Request) Decision {
 	if !m.isDenied(e) && (e == nil || e.obstacle.kind != denied || r.Wait.Since.IsZero()) {
 		return Decision{Verdict: Serve}
 	}
-	m.recheckDenial(e, FirstRetry)
+	if e.obstacle.deniedAt < m.ticket(r) {
+		m.recheckDenial(e, 0)
+	}
 	until := e.obstacle.recheckAt.Add(recheckWait)
 	if !now.Before(until) || !now.Before(m.waitUntil(r)) {
 		return Decision{Verdict: Serve}
@@ -187,6 +191,7 @@ func (m *Machine) deny(e *entry, err error) {
 	logged := o.kind == denied && IsDenied(o.err) == IsDenied(err) && NeedsLogin(o.err) == NeedsLogin(err)
 	o.set(denied, m.now)
 	o.err, o.trouble, o.recheckAt, e.retry = err, "", time.Time{}, retry{}
+	o.deniedAt = m.nextSequence()
 	m.loseClaim(e)
 	e.sync.changedAt = time.Time{}
 	if e.sync.noTransactionYet && m.Owner(e.id) == (Owner{Local, Transactions}) { // it can still be served locally
@@ -200,8 +205,8 @@ func (m *Machine) deny(e *entry, err error) {
 			"err", err, "hint", loginHint)
 	case IsDenied(err):
 		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
-			"hint", "grant READ and DESCRIBE on the group; until then its offsets are neither imported nor mirrored, "+
-				"as with --upstream-offsets off; the sidecars check again when a consumer starts",
+			"hint", "grant READ on the group, and do not deny DESCRIBE; until then its offsets are neither imported "+
+				"nor mirrored, as with --upstream-offsets off; the sidecars check again when a consumer starts",
 			"asked_again_in", DeniedFor.String())
 	default:
 		m.log(slog.LevelError, "serving the group without its upstream offsets", e.id,

@@ -158,7 +158,7 @@ func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool
 func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision {
 	e, commits := m.entryOf(r.Group), api.TraitsOf(r.Body).Commits
 	current := m.isCurrent(e.id, record) || m.wasJustImported(e)
-	if m.isDenied(e) && r.Wait.Since.IsZero() && m.now.Sub(e.obstacle.last) >= FirstRetry {
+	if m.isDenied(e) && e.obstacle.deniedAt < m.ticket(r) {
 		e.obstacle.last = time.Time{} // the group cannot do without the upstream cluster, so try again
 	}
 	switch {

@@ -483,9 +483,8 @@ func TestHandoverNeedsTheGroupACL(t *testing.T) {
 				t.Fatalf("got %q, want a refusal", got)
 			}
 		}
-		time.Sleep(time.Second)
 		granted.Store(true)
-		f.migrate("upstream") // the first attempt after the grant
+		f.migrate("upstream") // the first attempt after the grant, right after a refusal
 		w.ExpectUpstreamOffset(5)
 	})
 }
