@@ -31,6 +31,7 @@ type importRule struct {
 const (
 	kmsg  = "github.com/twmb/franz-go/pkg/kmsg"
 	kerr  = "github.com/twmb/franz-go/pkg/kerr"
+	kbin  = "github.com/twmb/franz-go/pkg/kbin"
 	kgo   = "github.com/twmb/franz-go/pkg/kgo"
 	kvers = "github.com/twmb/franz-go/pkg/kversion"
 	kadm  = "github.com/twmb/franz-go/pkg/kadm"
@@ -56,7 +57,7 @@ var importRules = map[string]importRule{
 	"coordinator/group": {allow: []string{"coordinator/api", kmsg, kerr, "github.com/klauspost/compress/s2"}, lowLevel: true,
 		deny: []string{"net", "os", "log", "log/slog", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand", "context"}},
 	// It uses log/slog only for levels, and context only for its errors.
-	"coordinator/ownership": {allow: []string{"coordinator/api", "coordinator/group", "phrase", kmsg, kerr}, lowLevel: true,
+	"coordinator/ownership": {allow: []string{"coordinator/api", "coordinator/group", "phrase", kmsg, kerr, kbin}, lowLevel: true,
 		deny: []string{"net", "os", "log", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand"}},
 	"coordinator/queue": {allow: []string{"coordinator/group", "coordinator/ownership", "tracing", kmsg}, deny: []string{"net", "sync"}},
 	"coordinator/router": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership", "replicate", "phrase", "tracing", kmsg, kerr, uuid},
@@ -74,7 +75,7 @@ var importRules = map[string]importRule{
 	"replicate/store/decode":   {deny: []string{"net", "os"}, lowLevel: true},
 	"replicate/store":          {allow: []string{"github.com/dgraph-io/badger/v4", "replicate/store/badgerdb", "replicate/store/decode", raft}, deny: []string{"net"}, lowLevel: true},
 	"replicate/store/badgerdb": {allow: []string{"github.com/dgraph-io/badger/v4", "github.com/dgraph-io/ristretto/v2", "replicate/store/decode", sys}, deny: []string{"net"}, lowLevel: true},
-	"upstream":                 {allow: []string{"wire", "coordinator/api", "upstream/auth", "tracing", kgo, kvers, kadm, kmsg, kerr, "github.com/twmb/franz-go/pkg/kbin"}},
+	"upstream":                 {allow: []string{"wire", "coordinator/api", "upstream/auth", "tracing", kgo, kvers, kadm, kmsg, kerr, kbin}},
 	"upstream/auth": {allow: []string{"wire", kgo, kmsg, kerr, "github.com/twmb/franz-go/pkg/sasl",
 		"github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go", "github.com/jcmturner/gokrb5/v8",
 		"github.com/pavlo-v-chernykh/keystore-go", "software.sslmate.com/src/go-pkcs12", "github.com/youmark/pkcs8"}},

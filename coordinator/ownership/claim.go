@@ -295,6 +295,7 @@ func (m *Machine) checkClaim(id string) *entry {
 		e = m.entryOf(id)
 	}
 	if e != nil {
+		m.saveLapseCheck(e)
 		m.checkLapse(e)
 	}
 	return e

@@ -16,9 +16,16 @@ import (
 //
 // Transactional commits wait for the Join that checks the second condition. The owner record has the old generation
 // until then, so that a failover cannot skip the check. It cannot detect a commit from a client that did not join.
+//
+// Replicating the sent offsets would cost a record per transaction, so they are saved only during an upstream outage. A
+// new activation that finds none takes every change for another client's.
 
-// generationsPerLapse is how far Kafka's generation advances when the placeholder expires and then joins again.
-const generationsPerLapse = 2
+const (
+	// generationsPerLapse is how far Kafka's generation advances when the placeholder expires and then joins again.
+	generationsPerLapse = 2
+
+	maxSavedPartitions = 4096 // keeps the owner record at about 1 MiB, even with the longest topic names
+)
 
 // lapseCheck is what a transactional group must remember for those conditions.
 type lapseCheck struct {
@@ -30,6 +37,7 @@ type lapseCheck struct {
 
 // noteSentOffsets remembers the offsets of a transactional commit that the upstream cluster has accepted.
 func (m *Machine) noteSentOffsets(e *entry, req *kmsg.TxnOffsetCommitRequest) {
+	m.discardSavedLapseCheck(e)
 	if e.lapse.sent == nil {
 		e.lapse.sent = map[group.Partition][2]int64{}
 	}
@@ -43,6 +51,31 @@ func (m *Machine) noteSentOffsets(e *entry, req *kmsg.TxnOffsetCommitRequest) {
 				e.lapse.sent[partition] = [2]int64{p.Offset, last[0]}
 			}
 		}
+	}
+}
+
+// saveLapseCheck replicates a group's lapseCheck if the upstream cluster has stopped responding, so that it survives a
+// failover during the outage.
+func (m *Machine) saveLapseCheck(e *entry) {
+	if n := len(e.lapse.sent); n == 0 || n > maxSavedPartitions || hasSavedLapseCheck(m.state, e.id) {
+		return
+	}
+	if since, silent := m.silentSince(e); silent && m.now.Sub(since) >= silentAfter {
+		m.putLapseCheck(e, e.lapse)
+	}
+}
+
+// discardSavedLapseCheck is called when the upstream cluster responds again, which outdates the saved copy.
+func (m *Machine) discardSavedLapseCheck(e *entry) {
+	if hasSavedLapseCheck(m.state, e.id) {
+		m.putLapseCheck(e, lapseCheck{})
+	}
+}
+
+// putLapseCheck ignores a full disk: a missing or outdated copy only makes it more likely that the members are removed.
+func (m *Machine) putLapseCheck(e *entry, c lapseCheck) {
+	if owner := m.Owner(e.id); owner.Transactional() {
+		m.edit(func(ed group.Editor) { putOwnerWithCheck(ed, e.id, owner, m.generationBeforeLapse(e.id), c) })
 	}
 }
 
@@ -77,7 +110,7 @@ func (c *lapseCheck) classifyPending(pending []group.Partition) (change offsetCh
 
 // startLapseCheck keeps a group's members for now, and records the generation that the next Join is compared with.
 func (m *Machine) startLapseCheck(ed group.Editor, e *entry) {
-	putOwnerWithGeneration(ed, e.id, m.Owner(e.id), e.lapse.generation)
+	putOwnerWithCheck(ed, e.id, m.Owner(e.id), e.lapse.generation, lapseCheck{})
 }
 
 // finishLapseCheck notes the placeholder's generation after a Join. If members were kept after a lapse and others may

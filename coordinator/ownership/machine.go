@@ -424,7 +424,7 @@ func (m *Machine) nextSequence() uint64 {
 func (m *Machine) entryOf(id string) *entry {
 	e := m.entries[id]
 	if e == nil {
-		e = &entry{id: id, heapIndex: -1}
+		e = &entry{id: id, heapIndex: -1, lapse: savedLapseCheck(m.state, id)}
 		e.claim.exclusiveAt, e.use.at, e.move.since = m.startedAt, m.now, m.now
 		if m.hasInheritedClaim(id) { // so that checkLapse notices if it expires before the first Read
 			e.claim.leftover, e.claim.exclusiveAt = true, m.startedAt.Add(-heartbeatInterval)

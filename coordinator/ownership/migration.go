@@ -47,7 +47,7 @@ type migration struct {
 // setOwner records the next phase of a migration. It reports false if the disk is full.
 func (m *Machine) setOwner(e *entry, owner Owner) bool {
 	generation := m.generationBeforeLapse(e.id)
-	if !m.editOrRetry(e, func(ed group.Editor) { putOwnerWithGeneration(ed, e.id, owner, generation) }) {
+	if !m.editOrRetry(e, func(ed group.Editor) { putOwnerWithCheck(ed, e.id, owner, generation, lapseCheck{}) }) {
 		return false
 	}
 	m.enterPhase(e, owner)

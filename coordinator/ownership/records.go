@@ -3,8 +3,11 @@ package ownership
 import (
 	"bytes"
 	"encoding/binary"
+	"maps"
+	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // This file defines the replicated state. See docs/internals/formats.md for the layouts.
@@ -106,11 +109,19 @@ func (o Owner) Encode() []byte {
 // putOwner writes a group's owner record, or deletes it if o is the zero value.
 func putOwner(ed group.Editor, id string, o Owner) { ed.Put(group.OwnerRecord, id, o.Encode()) }
 
-// putOwnerWithGeneration is like putOwner, but a transactional group's record ends with the generation, unless it is 0.
-func putOwnerWithGeneration(ed group.Editor, id string, o Owner, generation int32) {
+// putOwnerWithCheck is like putOwner, but appends the fields of the lapse check to a transactional group's record:
+// the generation before the lapse, and c. It omits those that are not in use.
+func putOwnerWithCheck(ed group.Editor, id string, o Owner, beforeLapse int32, c lapseCheck) {
 	value := o.Encode()
-	if o.Transactional() && generation != 0 {
-		value = binary.BigEndian.AppendUint32(value, uint32(generation))
+	if o.Transactional() && (beforeLapse != 0 || len(c.sent) > 0) {
+		value = kbin.AppendInt32(value, beforeLapse)
+	}
+	if o.Transactional() && len(c.sent) > 0 {
+		value = kbin.AppendArrayLen(kbin.AppendInt32(value, c.generation), len(c.sent))
+		for _, p := range slices.SortedFunc(maps.Keys(c.sent), comparePartitions) {
+			value = kbin.AppendInt32(kbin.AppendString(value, p.Topic), p.Index)
+			value = kbin.AppendInt64(kbin.AppendInt64(value, c.sent[p][0]), c.sent[p][1])
+		}
 	}
 	ed.Put(group.OwnerRecord, id, value)
 }
@@ -121,6 +132,29 @@ func (m *Machine) generationBeforeLapse(id string) int32 {
 		return int32(binary.BigEndian.Uint32(fields[4:]))
 	}
 	return 0
+}
+
+func hasSavedLapseCheck(s *group.State, id string) bool {
+	_, ok := fieldsOf(s.Lookup(group.OwnerRecord, id), 16)
+	return ok
+}
+
+// savedLapseCheck returns the lapseCheck in a group's owner record, or the zero value.
+func savedLapseCheck(s *group.State, id string) lapseCheck {
+	fields, ok := fieldsOf(s.Lookup(group.OwnerRecord, id), 16)
+	if !ok {
+		return lapseCheck{}
+	}
+	r := kbin.Reader{Src: fields[8:]}
+	c := lapseCheck{generation: r.Int32(), sent: map[group.Partition][2]int64{}}
+	for range r.ArrayLen() {
+		p := group.Partition{Topic: r.String(), Index: r.Int32()}
+		c.sent[p] = [2]int64{r.Int64(), r.Int64()}
+	}
+	if !r.Ok() {
+		return lapseCheck{}
+	}
+	return c
 }
 
 // importState describes how a group's local offsets relate to its upstream offsets.

@@ -2,6 +2,7 @@ package ownership
 
 import (
 	"encoding/hex"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -104,6 +105,27 @@ func TestOwnerRecordEncodingIsStable(t *testing.T) {
 		s := group.NewState(group.DefaultConfig())
 		if putRecord(s, group.OwnerRecord, "g", unhex(t, value)); StoredOwner(s, "g") != want {
 			t.Errorf("%s decodes to %v, want %v", value, StoredOwner(s, "g"), want)
+		}
+	}
+}
+
+func TestSavedLapseCheckEncodingIsStable(t *testing.T) {
+	const value = "0001 0003 0006 00000000 00000007 00000002" +
+		"0001 61 00000001 0000000000000009 0000000000000008 0001 62 00000000 0000000000000005 0000000000000005"
+	want := lapseCheck{generation: 7, sent: map[group.Partition][2]int64{
+		{Topic: "b", Index: 0}: {5, 5}, {Topic: "a", Index: 1}: {9, 8},
+	}}
+	s, owner := group.NewState(group.DefaultConfig()), Owner{Local, Transactions}
+	put := s.Edit(scriptEpoch, func(e group.Editor) { putOwnerWithCheck(e, "g", owner, 0, want) })
+	expectRecord(t, put.Records, "03ee 0001 67", value)
+	got := savedLapseCheck(s, "g")
+	if got.generation != want.generation || !maps.Equal(got.sent, want.sent) || StoredOwner(s, "g") != owner {
+		t.Errorf("it decodes to %v and %v", StoredOwner(s, "g"), got)
+	}
+	for whole, n := unhex(t, value), 0; n < len(whole); n++ {
+		putRecord(s, group.OwnerRecord, "g", whole[:n])
+		if got := savedLapseCheck(s, "g"); got.generation != 0 || len(got.sent) > 0 {
+			t.Errorf("its first %d bytes decode to %v", n, got)
 		}
 	}
 }

@@ -229,6 +229,7 @@ func (m *Machine) compare(e *entry, a *Action, r *Result) bool {
 			return false
 		}
 	}
+	m.discardSavedLapseCheck(e)
 	s.readAt, s.vacantAt, s.copyAt = m.now, a.startedAt, time.Time{}
 	if transactional && (len(r.Pending) > 0 || m.lifecycle != releasing && !s.transactedAt.Before(a.startedAt)) {
 		s.copyAt = m.now.Add(m.cfg.MirrorEvery)
