@@ -130,8 +130,8 @@ func (r *Report) progressSummary() string {
 func (r *Report) emptySummary() string {
 	partitions := phrase.Quantity(r.committedCount(), "partition")
 	if r.ProtocolType == "" && len(r.Rebalances) == 0 {
-		return "The group has never had members: its consumers use manual partition assignment. " +
-			"It has committed offsets for " + partitions + "."
+		return "No member has joined the group through these sidecars: its offsets were imported, " +
+			"or its consumers use manual partition assignment. It has committed offsets for " + partitions + "."
 	}
 	text := "The group has no members"
 	if !r.Since.IsZero() {

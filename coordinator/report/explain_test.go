@@ -156,7 +156,7 @@ func TestGroupExplanations(t *testing.T) {
 		"no members": {func(r *Report, _ time.Time) { r.State, r.Members = "Empty", nil }, []string{"The group has had no members for 5 minutes"}},
 		"offsets only": {func(r *Report, _ time.Time) {
 			r.State, r.ProtocolType, r.Members, r.Offsets = "Empty", "", nil, make([]group.OffsetDescription, 2)
-		}, []string{"never had members: its consumers use manual partition assignment. It has committed offsets for 2 partitions"}},
+		}, []string{"No member has joined the group through these sidecars: its offsets were imported, or its consumers use manual partition assignment. It has committed offsets for 2 partitions"}},
 		"members at the upstream":   {func(r *Report, _ time.Time) { r.Occupied, r.Known, r.Members = true, false, nil }, []string{"members that bypass the sidecars", "adopt --check orders"}},
 		"claimed by other sidecars": {func(r *Report, _ time.Time) { r.Occupied, r.Held, r.Home = true, true, "upstream" }, []string{"were killed and lost their data, in which case their claim expires 30s after they stopped"}},
 		"owned upstream":            {func(r *Report, _ time.Time) { r.Home = "upstream" }, []string{"owned by the upstream cluster"}},
