@@ -2,6 +2,10 @@ package api
 
 import "context"
 
+// CommandClientID is the client id of offset-sidecar's own commands. Unlike applications, they need to know whether the
+// sidecars themselves have a group, so their DescribeGroups requests are not relayed for an unused one.
+const CommandClientID = "offset-sidecar-cli"
+
 type clientIDKey struct{}
 
 // WithClientID returns a context in which upstream.Client sends a JoinGroup with this client id instead of its own.

@@ -518,6 +518,9 @@ func (u *Upstream) Relay(ctx context.Context, client, _ string, req kmsg.Request
 	if u.Down {
 		return nil, ErrDown
 	}
+	if code := u.ErrorCodes["relayed"]; code != 0 {
+		return api.ErrorResponse(req, code), nil
+	}
 	switch req.(type) {
 	case *kmsg.ShareGroupDescribeRequest, *kmsg.StreamsGroupDescribeRequest:
 		return u.describeOtherType(req)

@@ -131,7 +131,11 @@ func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record impo
 	if m.isDenied(e) && (wanted == toCommit || !m.isRechecking(e)) || m.wasJustImported(e) {
 		return false
 	}
-	return id != "" && len(id) <= maxImportedID && m.modeOf(id) != Off && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
+	return m.mayImport(id) && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
+}
+
+func (m *Machine) mayImport(id string) bool {
+	return id != "" && len(id) <= maxImportedID && m.modeOf(id) != Off
 }
 
 // lacksTopic reports whether a request names a topic in which the group has no local offsets.

@@ -41,10 +41,11 @@ const (
 	Drain                       // a member's request during a migration: make it revoke its partitions and leave
 	Wait                        // route it again when its group is woken, or at Until
 	Reject                      // respond with Code
+	TryUpstream                 // a DescribeGroups request: relay it, but serve it if that fails
 )
 
 func (v Verdict) String() string {
-	return [...]string{"serve", "relay", "relay-once", "relay-offsets", "drain", "wait", "reject"}[v]
+	return [...]string{"serve", "relay", "relay-once", "relay-offsets", "drain", "wait", "reject", "try-upstream"}[v]
 }
 
 // Decision is the result of Route.
@@ -75,7 +76,7 @@ func (m *Machine) IsLocal(now time.Time, id string, req kmsg.Request) bool {
 	e := m.checkClaim(id)
 	record := m.importOf(id)
 	fetch, fetches := req.(*kmsg.OffsetFetchRequest)
-	return !m.needsImport(e, id, req, record) &&
+	return !m.needsImport(e, id, req, record) && !m.describesUnusedGroup(id, req, record) &&
 		!(fetches && (owner.Transactional() || m.needsPendingCheck(e, id, fetch, record)))
 }
 
@@ -139,6 +140,9 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	if m.needsImport(e, r.Group, r.Body, record) {
 		return m.routeImport(r, record)
 	}
+	if m.describesUnusedGroup(r.Group, r.Body, record) && r.ClientID != api.CommandClientID {
+		return Decision{Verdict: TryUpstream}
+	}
 	if fetches && m.needsPendingCheck(e, r.Group, fetch, record) {
 		return m.routePendingCheck(r)
 	}
@@ -149,6 +153,14 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 		m.track(r.Group) // Observe does not see a join until it completes
 	}
 	return Decision{Verdict: Serve}
+}
+
+// describesUnusedGroup reports whether a request describes a group whose offset fetches are relayed, because it has not
+// been imported. If it exists upstream, it must not appear to be missing: its consumers may have used sidecars that have
+// lost their data.
+func (m *Machine) describesUnusedGroup(id string, req kmsg.Request, record importRecord) bool {
+	return req.Key() == int16(kmsg.DescribeGroups) && record.state == notImported && !m.state.Info(id).Exists &&
+		m.mayImport(id)
 }
 
 func isMemberHeartbeat(req kmsg.Request) bool {

@@ -18,7 +18,7 @@ import (
 // "upstream". Each response, also to a mere validation, reports the group's [Ownership].
 const HomeConfig = "offset-sidecar.home"
 
-// probeTimeout limits the check that the upstream cluster responds before a migration.
+// probeTimeout limits describing a group upstream, before a migration or for describeUnused.
 const probeTimeout = 3 * time.Second
 
 var errNoConsumerProtocol = &group.Problem{

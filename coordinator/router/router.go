@@ -173,6 +173,8 @@ func (rt *Router) carryOut(r *queue.Request, id string, d ownership.Decision) (s
 		rt.relayForOwner(r, id)
 	case ownership.RelayOnce:
 		rt.relayAs(r, id, relaying{verdict: d.Verdict})
+	case ownership.TryUpstream:
+		return rt.describeUnused(r, id)
 	case ownership.RelayOffsets:
 		rt.relayOffsets(r, id, d.Claim)
 	case ownership.Drain:

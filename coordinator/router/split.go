@@ -73,14 +73,22 @@ func splitRequest(r *queue.Request, groups [][]string) (parts []*queue.Request) 
 	return parts
 }
 
-// restoreOrder lists the groups of an OffsetFetch response as the request does. Kafka keeps the order only for these.
+// restoreOrder lists the groups of an OffsetFetch or DescribeGroups response as the request does, so that splitting
+// the request makes no difference.
 func restoreOrder(req kmsg.Request, response kmsg.Response) {
-	if resp, ok := response.(*kmsg.OffsetFetchResponse); ok {
-		at := map[string]int{}
+	at := map[string]int{}
+	switch resp := response.(type) {
+	case *kmsg.OffsetFetchResponse:
 		for i, g := range req.(*kmsg.OffsetFetchRequest).Groups {
 			at[g.Group] = i
 		}
 		byRequest := func(a, b kmsg.OffsetFetchResponseGroup) int { return at[a.Group] - at[b.Group] }
+		slices.SortStableFunc(resp.Groups, byRequest)
+	case *kmsg.DescribeGroupsResponse:
+		for i, id := range req.(*kmsg.DescribeGroupsRequest).Groups {
+			at[id] = i
+		}
+		byRequest := func(a, b kmsg.DescribeGroupsResponseGroup) int { return at[a.Group] - at[b.Group] }
 		slices.SortStableFunc(resp.Groups, byRequest)
 	}
 }

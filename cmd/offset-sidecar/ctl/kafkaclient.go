@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/identify"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -72,7 +73,7 @@ func connect(ctx context.Context, flag, addrs string, security *auth.Config) (*k
 	dialer := &net.Dialer{Timeout: connectTimeout}
 	client, err := kgo.NewClient(append(security.Opts(dialer.DialContext),
 		kgo.SeedBrokers(seeds...), kgo.MaxVersions(byName),
-		kgo.ClientID("offset-sidecar-cli"), kgo.SoftwareNameAndVersion("offset-sidecar", "1"),
+		kgo.ClientID(api.CommandClientID), kgo.SoftwareNameAndVersion("offset-sidecar", "1"),
 		kgo.RetryTimeout(retryTimeout), kgo.DisableClientMetrics())...)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", flag, err)
