@@ -188,9 +188,7 @@ func TestMigrationListsGroupsOnlyToFindAnUnknownOne(t *testing.T) {
 	commit(t, s.Addr(), "kept", 0, "orders")
 	var lists atomic.Int32
 	kafka.ControlKey(kmsg.ListGroups.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
-		if kafka.CurrentNode() == 0 {
-			lists.Add(1)
-		}
+		lists.Add(1)
 		return nil, nil, false
 	})
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}

@@ -57,12 +57,17 @@ func migrate(c *subcommand.Invocation, to string) error {
 	}
 	defer done()
 	m.kafka = kafka
-	notices, err := m.preflight(ctx)
-	if err != nil {
-		return err
+	var notices map[string]string
+	if to == ownerSidecars {
+		if notices, err = m.checkAdoptable(ctx); err != nil {
+			return err
+		}
 	}
 	if len(m.groups) > 0 {
 		m.update(kafka.requestOwners(ctx, to, m.groups, !c.Bool("execute")))
+	}
+	if to == ownerUpstream { // only now, so that a hanging broker cannot delay cancelling an adoption
+		notices = m.findUnusedGroups(ctx)
 	}
 	for _, id := range m.groups {
 		if notices[id] != "" {
@@ -79,7 +84,7 @@ type migration struct {
 	to      string            // ownerSidecars or ownerUpstream
 	groups  []string          // those that have not been refused
 	owners  map[string]string // each one's owner or migration state
-	refused error             // why the others were; that does not stop these
+	refused error             // why groups were refused; the remaining ones still migrate
 }
 
 // update applies a result of requestOwners, which omits the groups that it refuses.

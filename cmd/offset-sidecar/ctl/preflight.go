@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
@@ -16,86 +17,49 @@ import (
 // before the probe times out.
 const upstreamProbeTimeout = 3 * time.Second
 
-// preflight runs the checks before a migration, and drops the groups that cannot be adopted. It returns notices by
-// group, to be printed if the sidecars accept the group.
-func (m *migration) preflight(ctx context.Context) (notices map[string]string, err error) {
-	listed, complete, err := m.findGroups(ctx)
-	if err != nil && m.to == ownerSidecars { // a handover does not depend on the list
+// checkAdoptable runs the checks before an adoption, and drops the groups that fail them. It returns notices by group,
+// to be printed if the sidecars accept the group.
+func (m *migration) checkAdoptable(ctx context.Context) (notices map[string]string, err error) {
+	owners, _ := m.kafka.requestOwners(ctx, ownerSidecars, m.groups, true) // the migration itself reports the errors
+	if err := m.kafka.checkUpstreamResponds(ctx, m.groups, owners); err != nil {
 		return nil, err
 	}
-	notices = map[string]string{}
-	var accepted []string
-	for _, id := range m.groups {
-		if m.to == ownerSidecars {
-			var refused error
-			if notices[id], refused = m.checkAdoptable(ctx, id, listed, complete); refused != nil {
-				m.refused = errors.Join(m.refused, refused)
-				continue
-			}
-		} else if _, known := listed[id]; !known && complete {
-			notices[id] = unusedNotice(id) + phrase.DidYouMean(id, listed.Groups())
-		}
-		accepted = append(accepted, id)
+	listed, complete, err := m.kafka.findGroups(ctx, m.groups, owners)
+	if err != nil {
+		return nil, err
 	}
-	m.groups = accepted
+	notices, failed := map[string]string{}, false
+	m.groups = slices.DeleteFunc(m.groups, func(id string) bool {
+		group, known := listed[id]
+		if kind := group.ProtocolType; kind == report.ReasonShare || kind == report.ReasonStreams {
+			m.refused = errors.Join(m.refused, fmt.Errorf("group %s: %s", phrase.Group(id), upstreamOnlyReason(kind)))
+			return true
+		}
+		if !known {
+			notice, ok := m.checkUnusedGroup(ctx, id, listed, complete)
+			if !ok {
+				phrase.Fprintf(m.c.Stderr, "%s: %s\n", id, notice) // at once, because the migration may take long
+				failed = true
+				return true
+			}
+			notices[id] = notice
+		}
+		if m.kafka.isTransactional(ctx, id) {
+			notices[id] = fmt.Sprintf("warning: group %s commits offsets in transactions. %s.", id, transactionalWarning)
+		}
+		return false
+	})
+	if failed {
+		m.refused = errors.Join(m.refused, errCheckFailed)
+	}
 	return notices, nil
 }
 
-func unusedNotice(id string) string {
-	return "group " + id + " has not been used through a sidecar yet"
-}
-
-// findGroups returns just the migration's groups if they all exist, and otherwise calls listGroups. It avoids the full
-// list because that waits for every broker.
-func (m *migration) findGroups(ctx context.Context) (listed kadm.ListedGroups, complete bool, err error) {
-	owners, _ := m.kafka.requestOwners(ctx, m.to, m.groups, true) // the migration itself reports the errors
-	listed, missing := kadm.ListedGroups{}, false
-	for _, id := range m.groups {
-		if owners[id] == "" || missing && owners[id] == ownerSidecars { // a probe would show nothing new
-			missing = true
-			continue
-		}
-		exists, timedOut := m.kafka.probeGroup(ctx, id)
-		if timedOut && owners[id] != ownerSidecars {
-			return nil, false, fmt.Errorf("%s: group %s: the upstream cluster is not responding, so no group can be "+
-				"adopted: no response within %v", m.kafka.label, phrase.Group(id), upstreamProbeTimeout)
-		}
-		listed[id], missing = kadm.ListedGroup{Group: id}, missing || !exists
-	}
-	if missing {
-		return m.kafka.listGroups(ctx, &skipped{})
-	}
-	return listed, true, nil
-}
-
-// probeGroup reports whether a classic or KIP-848 group exists. exists is false on any error.
-func (k *kafkaClient) probeGroup(ctx context.Context, id string) (exists, timedOut bool) {
-	ctx, cancel := context.WithTimeout(ctx, upstreamProbeTimeout)
-	defer cancel()
-	classic, _ := k.DescribeGroups(ctx, id)
-	if g, ok := classic[id]; ok && g.Err == nil && g.State != report.DeadState {
-		return true, false
-	}
-	kip848, _ := k.DescribeConsumerGroups(ctx, id)
-	if g, ok := kip848[id]; ok && g.Err == nil {
-		return true, false
-	}
-	return false, errors.Is(ctx.Err(), context.DeadlineExceeded)
-}
-
-// checkAdoptable returns an error for a share or streams group, and for one that the sidecars have never served and
-// that fails 'adopt --check' because of its members or its name. Otherwise it returns a notice, or "".
-func (m *migration) checkAdoptable(
+// checkUnusedGroup runs 'adopt --check' on a group that the sidecars do not list, and returns a notice or "". ok is
+// false if the check fails because the group has upstream members or does not exist.
+func (m *migration) checkUnusedGroup(
 	ctx context.Context, id string, listed kadm.ListedGroups, complete bool,
-) (notice string, refused error) {
-	switch group, known := listed[id]; {
-	case group.ProtocolType == report.ReasonShare, group.ProtocolType == report.ReasonStreams:
-		return "", fmt.Errorf("group %s: %s", phrase.Group(id), upstreamOnlyReason(group.ProtocolType))
-	case known && m.kafka.isTransactional(ctx, id):
-		return fmt.Sprintf("warning: group %s commits offsets in transactions. %s.", id, transactionalWarning), nil
-	case known:
-		return "", nil
-	}
+) (notice string, ok bool) {
 	var status *AdoptionStatus
 	config, err := configWithUpstream(m.c)
 	if err == nil {
@@ -103,13 +67,73 @@ func (m *migration) checkAdoptable(
 	}
 	switch {
 	case err != nil: // it may well have been used: during an outage, the list omits groups that upstream owns
-		return "cannot check group " + id + " upstream: " + err.Error(), nil
+		return "cannot check group " + id + " upstream: " + err.Error(), true
 	case !status.OK && (len(status.Members) > 0 || status.NotFound && complete):
-		return "", fmt.Errorf("%s: %s", phrase.Group(id), phrase.Escape(status.Verdict))
+		return status.Verdict, false
 	case !complete:
-		return "", nil
+		return "", true
 	}
-	return unusedNotice(id) + ". Ready to migrate? " + status.Verdict + phrase.DidYouMean(id, listed.Groups()), nil
+	return unusedNotice(id) + ". Ready to migrate? " + status.Verdict + phrase.DidYouMean(id, listed.Groups()), true
+}
+
+// findUnusedGroups returns a notice for each group of a handover that the sidecars do not know.
+func (m *migration) findUnusedGroups(ctx context.Context) (notices map[string]string) {
+	notices = map[string]string{}
+	listed, complete, _ := m.kafka.findGroups(ctx, m.groups, m.owners) // on error, there is just no notice
+	for _, id := range m.groups {
+		if _, known := listed[id]; !known && complete {
+			notices[id] = unusedNotice(id) + phrase.DidYouMean(id, listed.Groups())
+		}
+	}
+	return notices
+}
+
+func unusedNotice(id string) string {
+	return "group " + id + " has not been used through a sidecar yet"
+}
+
+// checkUpstreamResponds describes the first group that is upstream or migrating, and returns an error if that times
+// out. Without it, adopt would wait for several timeouts before it fails.
+func (k *kafkaClient) checkUpstreamResponds(ctx context.Context, groups []string, owners map[string]string) error {
+	i := slices.IndexFunc(groups, func(id string) bool { return owners[id] != "" && owners[id] != ownerSidecars })
+	if i < 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, upstreamProbeTimeout)
+	defer cancel()
+	if _, err := k.DescribeGroups(ctx, groups[i]); err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fmt.Errorf("%s: group %s: the upstream cluster is not responding, so no group can be adopted: "+
+			"no response within %v", k.label, phrase.Group(groups[i]), upstreamProbeTimeout)
+	}
+	return nil
+}
+
+// findGroups returns just the given groups if they all have an owner and exist, and otherwise calls listGroups. It
+// avoids the full list because that waits for every broker.
+func (k *kafkaClient) findGroups(
+	ctx context.Context, groups []string, owners map[string]string,
+) (listed kadm.ListedGroups, complete bool, err error) {
+	listed = kadm.ListedGroups{}
+	for _, id := range groups {
+		if owners[id] == "" || !k.groupExists(ctx, id) {
+			return k.listGroups(ctx, &skipped{})
+		}
+		listed[id] = kadm.ListedGroup{Group: id}
+	}
+	return listed, true, nil
+}
+
+// groupExists reports whether a classic or KIP-848 group exists. It reports false on any error.
+func (k *kafkaClient) groupExists(ctx context.Context, id string) bool {
+	ctx, cancel := context.WithTimeout(ctx, upstreamProbeTimeout)
+	defer cancel()
+	classic, _ := k.DescribeGroups(ctx, id)
+	if g, ok := classic[id]; ok && g.Err == nil && g.State != report.DeadState {
+		return true
+	}
+	kip848, _ := k.DescribeConsumerGroups(ctx, id)
+	g, ok := kip848[id]
+	return ok && g.Err == nil
 }
 
 // upstreamOnlyReason explains why a group of the given type, share or streams, cannot be adopted.
