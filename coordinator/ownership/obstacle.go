@@ -23,7 +23,7 @@ const (
 	NoOffsetsTopicTimeout = 30 * time.Second // likewise, if there is no __consumer_offsets to load
 
 	DeniedFor    = 10 * time.Minute // until a group that was given up is tried again
-	recheckEvery = 5 * time.Second  // minimum interval between early retries of such a group
+	recheckEvery = 5 * time.Second  // minimum interval between retries that a starting consumer triggers
 	recheckWait  = 2 * time.Second  // how long requests wait for an early retry
 	ErrorGap     = time.Minute      // a longer pause between attempts restarts the timeouts above
 	forgetAfter  = time.Hour        // without a request, until an obstacle is no longer reported

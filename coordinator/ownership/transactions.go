@@ -158,8 +158,10 @@ func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool
 func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision {
 	e, commits := m.entryOf(r.Group), api.TraitsOf(r.Body).Commits
 	current := m.isCurrent(e.id, record) || m.wasJustImported(e)
-	if m.isDenied(e) && e.obstacle.deniedAt < m.ticket(r) {
-		e.obstacle.last = time.Time{} // the group cannot do without the upstream cluster, so try again
+	// Only transactions that lack an ACL are exempt from the pause between retries, because clients repeat the others.
+	if o := &e.obstacle; m.isDenied(e) && o.deniedAt < m.ticket(r) &&
+		(commits && IsDenied(o.err) || m.now.Sub(o.last) >= FirstRetry) {
+		o.last = time.Time{} // the group cannot do without the upstream cluster, so try again
 	}
 	switch {
 	case m.isDenied(e) && IsDenied(e.obstacle.err):
