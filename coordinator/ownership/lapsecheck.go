@@ -17,14 +17,14 @@ import (
 // Transactional commits wait for the Join that checks the second condition. The owner record has the old generation
 // until then, so that a failover cannot skip the check. It cannot detect a commit from a client that did not join.
 //
-// Replicating the sent offsets would cost a record per transaction, so they are saved only during an upstream outage. A
-// new activation that finds none takes every change for another client's.
+// Replicating the sent offsets would cost a record per transaction, so they are saved only during an upstream outage.
+// If a new active sidecar finds no saved offsets, it treats every change as another client's.
 
 const (
 	// generationsPerLapse is how far Kafka's generation advances when the placeholder expires and then joins again.
 	generationsPerLapse = 2
 
-	maxSavedPartitions = 4096 // keeps the owner record at about 1 MiB, even with the longest topic names
+	maxSavedPartitions = 3000 // keeps the owner record below replicate.MaxRecordBytes, even with the longest topic names
 )
 
 // lapseCheck is what a transactional group must remember for those conditions.
@@ -60,7 +60,7 @@ func (m *Machine) saveLapseCheck(e *entry) {
 	if n := len(e.lapse.sent); n == 0 || n > maxSavedPartitions || hasSavedLapseCheck(m.state, e.id) {
 		return
 	}
-	if since, silent := m.silentSince(e); silent && m.now.Sub(since) >= silentAfter {
+	if since, silent := m.silentSince(e); silent && m.now.Sub(later(since, e.sync.transactedAt)) >= silentAfter {
 		m.putLapseCheck(e, e.lapse)
 	}
 }
@@ -72,7 +72,8 @@ func (m *Machine) discardSavedLapseCheck(e *entry) {
 	}
 }
 
-// putLapseCheck ignores a full disk: a missing or outdated copy only makes it more likely that the members are removed.
+// putLapseCheck ignores a full disk: without a current copy the members are normally removed, and the generation is
+// checked in any case.
 func (m *Machine) putLapseCheck(e *entry, c lapseCheck) {
 	if owner := m.Owner(e.id); owner.Transactional() {
 		m.edit(func(ed group.Editor) { putOwnerWithCheck(ed, e.id, owner, m.generationBeforeLapse(e.id), c) })
@@ -130,5 +131,6 @@ func (m *Machine) finishLapseCheck(e *entry, generation int32) bool {
 	return true
 }
 
-// failLapseCheck removes the members that were kept after a lapse, because the placeholder cannot join.
+// failLapseCheck removes the members that were kept after a lapse, because the placeholder cannot join. No
+// generation is 0, so the check cannot pass.
 func (m *Machine) failLapseCheck(e *entry) { m.finishLapseCheck(e, 0) }

@@ -109,8 +109,8 @@ func (o Owner) Encode() []byte {
 // putOwner writes a group's owner record, or deletes it if o is the zero value.
 func putOwner(ed group.Editor, id string, o Owner) { ed.Put(group.OwnerRecord, id, o.Encode()) }
 
-// putOwnerWithCheck is like putOwner, but appends the fields of the lapse check to a transactional group's record:
-// the generation before the lapse, and c. It omits those that are not in use.
+// putOwnerWithCheck is like putOwner, but ends a transactional group's record with the generation before the lapse and
+// the sent offsets in c, if there are any.
 func putOwnerWithCheck(ed group.Editor, id string, o Owner, beforeLapse int32, c lapseCheck) {
 	value := o.Encode()
 	if o.Transactional() && (beforeLapse != 0 || len(c.sent) > 0) {
@@ -126,26 +126,32 @@ func putOwnerWithCheck(ed group.Editor, id string, o Owner, beforeLapse int32, c
 	ed.Put(group.OwnerRecord, id, value)
 }
 
+// Positions of the optional fields of an owner record, after its version, phase and reason.
+const (
+	beforeLapseAt = 4
+	lapseCheckAt  = 8
+)
+
 // generationBeforeLapse returns the generation in a group's owner record, or 0. See lapsecheck.go.
 func (m *Machine) generationBeforeLapse(id string) int32 {
-	if fields, ok := fieldsOf(m.state.Lookup(group.OwnerRecord, id), 8); ok {
-		return int32(binary.BigEndian.Uint32(fields[4:]))
+	if fields, ok := fieldsOf(m.state.Lookup(group.OwnerRecord, id), lapseCheckAt); ok {
+		return int32(binary.BigEndian.Uint32(fields[beforeLapseAt:]))
 	}
 	return 0
 }
 
 func hasSavedLapseCheck(s *group.State, id string) bool {
-	_, ok := fieldsOf(s.Lookup(group.OwnerRecord, id), 16)
+	_, ok := fieldsOf(s.Lookup(group.OwnerRecord, id), lapseCheckAt+1)
 	return ok
 }
 
 // savedLapseCheck returns the lapseCheck in a group's owner record, or the zero value.
 func savedLapseCheck(s *group.State, id string) lapseCheck {
-	fields, ok := fieldsOf(s.Lookup(group.OwnerRecord, id), 16)
+	fields, ok := fieldsOf(s.Lookup(group.OwnerRecord, id), lapseCheckAt+1)
 	if !ok {
 		return lapseCheck{}
 	}
-	r := kbin.Reader{Src: fields[8:]}
+	r := kbin.Reader{Src: fields[lapseCheckAt:]}
 	c := lapseCheck{generation: r.Int32(), sent: map[group.Partition][2]int64{}}
 	for range r.ArrayLen() {
 		p := group.Partition{Topic: r.String(), Index: r.Int32()}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
 // The bytes in this file are those of earlier releases, which share a cluster with this one during an upgrade.
@@ -127,6 +128,19 @@ func TestSavedLapseCheckEncodingIsStable(t *testing.T) {
 		if got := savedLapseCheck(s, "g"); got.generation != 0 || len(got.sent) > 0 {
 			t.Errorf("its first %d bytes decode to %v", n, got)
 		}
+	}
+}
+
+func TestLargestSavedLapseCheckFitsInARecord(t *testing.T) {
+	c, topic := lapseCheck{sent: map[group.Partition][2]int64{}}, strings.Repeat("t", 249)
+	for i := range int32(maxSavedPartitions) {
+		c.sent[group.Partition{Topic: topic, Index: i}] = [2]int64{}
+	}
+	r := group.NewState(group.DefaultConfig()).Edit(scriptEpoch, func(e group.Editor) {
+		putOwnerWithCheck(e, strings.Repeat("g", maxImportedID), Owner{Local, Transactions}, 1, c)
+	}).Records[0]
+	if size := len(r.Key) + len(r.Value); size > replicate.MaxRecordBytes {
+		t.Errorf("the record has %d bytes, more than %d", size, replicate.MaxRecordBytes)
 	}
 }
 
