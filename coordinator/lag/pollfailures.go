@@ -24,7 +24,7 @@ type pollFailures struct {
 	byTopic map[string]error // errors of the current poll
 	logged  map[string]bool  // topics logged since the last fully successful poll
 
-	beganInOutage bool // the current poll may time out although the upstream cluster is back
+	beganInOutage bool // the current poll began while the upstream cluster was unreachable
 }
 
 func (s *pollFailures) add(topic string, err error) error {

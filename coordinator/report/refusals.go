@@ -178,8 +178,8 @@ func (r *Report) blocksTransactions(f Refusal) bool {
 		!slices.ContainsFunc(r.Offsets, func(o group.OffsetDescription) bool { return o.Committed.After(f.At) })
 }
 
-// wasGrantedSince reports whether f rejected a transaction for a missing group ACL, and the group's transactions have
-// succeeded since.
+// wasGrantedSince reports whether f rejected a transaction for a missing group ACL, and the group has since got
+// access and committed an offset.
 func (r *Report) wasGrantedSince(f Refusal) bool {
 	return f.Reason == group.RejectTransactions && f.Error == kerr.GroupAuthorizationFailed.Message &&
 		r.Reason == ReasonTransactions && !r.Denied && !r.blocksTransactions(f)
