@@ -88,7 +88,7 @@ func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 	g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable" && described.ProtocolType == "consumer"
 	for _, member := range described.Members {
 		name := member.ClientID + member.ClientHost
-		if IsPlaceholder(member) {
+		if member.InstanceID != nil && strings.HasPrefix(*member.InstanceID, placeholderPrefix) {
 			holder := ParseIdentity(member.ClientID, member.ClientHost)
 			holder.ClusterID = cmp.Or(holder.ClusterID, bridgeClusterID(described))
 			if holder.Pod != "" || holder.Namespace != "" {
@@ -106,11 +106,6 @@ func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 		g.Members, g.MemberIDs = append(g.Members, name), append(g.MemberIDs, member.MemberID)
 	}
 	return g, nil
-}
-
-// IsPlaceholder reports whether a member is the placeholder or bridge of any sidecar cluster.
-func IsPlaceholder(member kmsg.DescribeGroupsResponseGroupMember) bool {
-	return member.InstanceID != nil && strings.HasPrefix(*member.InstanceID, placeholderPrefix)
 }
 
 // bridgeClusterID returns the cluster id in the client id of a group's bridge, or "". While a bridge joins, the

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,13 +51,13 @@ func (m *migration) checkAdoptable(ctx context.Context) (notices map[string]stri
 		return false
 	})
 	if failed {
-		m.refused = errors.Join(m.refused, errCheckFailed)
+		m.refused = cmp.Or(m.refused, errCheckFailed)
 	}
 	return notices, nil
 }
 
 // checkUnusedGroup runs 'adopt --check' on a group that the sidecars do not list, and returns a notice or "". ok is
-// false if the check fails because the group has upstream members or does not exist.
+// false if the check fails because the group has upstream members, or is missing from a complete list.
 func (m *migration) checkUnusedGroup(
 	ctx context.Context, id string, listed kadm.ListedGroups, complete bool,
 ) (notice string, ok bool) {
