@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // defaultMirrorInterval is the default of --mirror-every.
@@ -32,6 +34,21 @@ var upstreamVariants = []struct {
 
 // shortMatrix lists the variants that CI runs. Each takes about a minute.
 var shortMatrix = []string{"2.8.2", "3.7.2", "newest", "Redpanda stand-in"}
+
+// checkUnusedGroupsAreDescribed checks that a new sidecar describes an empty upstream group, and reports a missing one
+// as the request's version requires (KIP-1043), even if the upstream cluster lacks that version.
+func checkUnusedGroupsAreDescribed(t *testing.T, s *lab.Sidecar, empty string) {
+	t.Helper()
+	for version, missing := range map[int16]int16{3: 0, 6: kerr.GroupIDNotFound.Code} {
+		req := &kmsg.DescribeGroupsRequest{Version: version, Groups: []string{"missing", empty}}
+		resp, err := dialRaw(t, s.Addr()).roundTrip(req, waitTimeout)
+		check(t, err)
+		g := resp.(*kmsg.DescribeGroupsResponse).Groups
+		if len(g) != 2 || g[0].State != "Dead" || g[0].ErrorCode != missing || g[1].State != "Empty" || g[1].ErrorCode != 0 {
+			t.Errorf("DescribeGroups v%d returned %+v", version, g)
+		}
+	}
+}
 
 // With default settings, a group that ran directly against Kafka resumes behind a sidecar, which claims it and
 // mirrors its offsets. The sidecar is killed, then replaced by one with an empty disk, then stopped for good, and the
@@ -61,6 +78,7 @@ func TestEveryKafkaVersion(t *testing.T) {
 				g.a.leave(t)
 			})
 			s := startSidecar(t, k)
+			checkUnusedGroupsAreDescribed(t, s, "comes-java")
 			local := newAdmin(t, s.Addr())
 			groups = runPhase(t, "behind a sidecar", groups, func(t *testing.T, g *testGroup) {
 				g.addr, g.adm = s.Addr(), local

@@ -89,3 +89,6 @@ func (i Identity) describe(other Identity) string {
 	}
 	return other.String()
 }
+
+// IsPlaceholder reports whether a client id is that of any sidecar cluster's placeholder or bridge.
+func IsPlaceholder(clientID string) bool { return strings.HasPrefix(clientID, clientIDPrefix) }

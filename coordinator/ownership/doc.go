@@ -6,7 +6,7 @@
 //
 // The coordinator's event loop calls [Machine.Activate] when its sidecar becomes active, and then reports events:
 //
-//	Route               a client's request; returns a Decision: serve, relay, drain, wait or reject
+//	Route               a client's request; returns a Decision: serve, relay, try upstream, drain, wait or reject
 //	Relayed, Committed  the upstream cluster's response to a relayed request
 //	Observe             records that package group has applied
 //	Finish              the Result of an Action

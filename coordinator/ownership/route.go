@@ -63,7 +63,8 @@ type Decision struct {
 
 func timeout(req kmsg.Request) Decision { return Decision{Verdict: Reject, Code: api.TimeoutCode(req)} }
 
-// IsLocal reports whether Route would serve a request's part for one group at once.
+// IsLocal reports whether Route would serve a request's part for one group at once. It does not know the client
+// id, so it may report false for a command's request that Route then serves.
 func (m *Machine) IsLocal(now time.Time, id string, req kmsg.Request) bool {
 	m.now = now
 	owner := m.Owner(id)
@@ -155,9 +156,8 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	return Decision{Verdict: Serve}
 }
 
-// describesUnusedGroup reports whether a request describes a group whose offset fetches are relayed, because it has not
-// been imported. If it exists upstream, it must not appear to be missing: its consumers may have used sidecars that have
-// lost their data.
+// describesUnusedGroup reports whether req is a DescribeGroups request for a group that the sidecars have not imported.
+// The upstream cluster must describe it: the sidecars may have lost their data while its consumers kept running.
 func (m *Machine) describesUnusedGroup(id string, req kmsg.Request, record importRecord) bool {
 	return req.Key() == int16(kmsg.DescribeGroups) && record.state == notImported && !m.state.Info(id).Exists &&
 		m.mayImport(id)

@@ -2,6 +2,7 @@ package router_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -30,17 +31,17 @@ func (w *sidecar) describe(clientID string, ids ...string) (text string) {
 // An application can outlive its sidecar's data directory. Iceberg's sink then describes its group before it rejoins,
 // and fails if the group does not exist.
 func TestUnusedGroupIsDescribedUpstream(t *testing.T) {
-	for instance, want := range map[string]string{
+	for member, want := range map[string]string{
 		"":                    "[g Empty 0]",
-		"offset-sidecar.lost": "[g Empty 0]",
+		"offset-sidecar/lost": "[g Empty 0]",
 		"direct":              "[g CompletingRebalance 1]",
 	} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			w.Upstream.SetOffset(0, 10)
-			if instance != "" {
+			if member != "" {
 				join := coordinatortest.JoinOrders()
-				join.Version, join.InstanceID, join.RebalanceTimeoutMillis = 5, &instance, 60_000
-				if _, err := w.Upstream.Relay(t.Context(), "other", "g", join, time.Time{}); err != nil {
+				join.Version, join.InstanceID, join.RebalanceTimeoutMillis = 5, new("static"), 60_000
+				if _, err := w.Upstream.Relay(t.Context(), member, "g", join, time.Time{}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -67,6 +68,19 @@ func TestUnusedGroupIsDeadUnlessUpstreamDescribesIt(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLargeDescriptionWaitsOnlyOnceForUpstream(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed": time.Hour} })
+		var ids []string
+		for i := range 500 {
+			ids = append(ids, fmt.Sprint("group-", i))
+		}
+		if got := w.describe("app", ids...); strings.Count(got, " Dead 0]") != len(ids) {
+			t.Error(got)
+		}
+	})
 }
 
 func TestDeletedGroupIsNotDescribedUpstream(t *testing.T) {

@@ -1,7 +1,7 @@
 // Package router decides for each request whether the coordinator executes it, and serves it if not.
 //
-// [Router.Route] asks the ownership.Machine for a verdict: serve, relay, drain, wait or reject. A request that waits is
-// parked in queue.Sessions, which submits it again when its group is woken or its time is up.
+// [Router.Route] asks the ownership.Machine for a verdict: serve, relay, try upstream, drain, wait or reject. A request
+// that waits is parked in queue.Sessions, which submits it again when its group is woken or its time is up.
 //
 //	router.go        Route
 //	split.go         a request for several groups is split if they get different verdicts

@@ -18,7 +18,7 @@ import (
 // "upstream". Each response, also to a mere validation, reports the group's [Ownership].
 const HomeConfig = "offset-sidecar.home"
 
-// probeTimeout limits describing a group upstream, before a migration or for describeUnused.
+// probeTimeout limits how long the router waits for the upstream cluster to describe a group.
 const probeTimeout = 3 * time.Second
 
 var errNoConsumerProtocol = &group.Problem{
