@@ -191,8 +191,8 @@ func (c *chaos) by(id raft.ServerID) *sidecar {
 	return nil
 }
 
-// healthy reports whether the latest configuration has all its voters and standbys, and all are running and responding.
-// One of them can then be lost safely, since none is about to be demoted.
+// healthy reports whether the latest configuration is committed and has all its voters and standbys, and all are running
+// and responding. One of them can then be lost safely, since none is about to be demoted.
 func (c *chaos) healthy() bool {
 	for _, s := range c.liveSidecars() {
 		if r := s.n.runningReplica.Load(); s.active() && r != nil && c.healthyBy(s, r) {
@@ -208,6 +208,9 @@ func (c *chaos) healthyBy(s *sidecar, r *replica) bool {
 	}
 	progress, voters := s.n.membership.progress(), 0
 	servers := r.transport.configuration().Servers
+	if _, committed := s.n.membership.committedConfiguration(); !slices.Equal(servers, committed.Servers) {
+		return false // the previous configuration, which may have only two voters, still applies to the others
+	}
 	for _, server := range servers {
 		other := c.by(server.ID)
 		if other == nil || other != s && time.Since(progress[string(server.ID)].lastContact) > contactTimeout/2 {

@@ -324,7 +324,8 @@ func (f *fleet) await(what string, ok func() bool) {
 		if time.Now().After(deadline) {
 			for _, s := range f.all {
 				if !s.ended() {
-					f.Logf("%s: %+v", s.n.ID(), s.n.Status())
+					latest, index, _ := s.n.store.Membership()
+					f.Logf("%s: %+v; configuration at index %d: %v", s.n.ID(), s.n.Status(), index, latest.Servers)
 				} else if err := s.n.Err(); err != nil {
 					f.Logf("%s has ended: %v", s.n.ID(), err)
 				}
