@@ -357,3 +357,51 @@ func TestAFalseAlarmIsSafe(t *testing.T) {
 		t.Logf("20 false alarms cost %v", time.Since(start))
 	})
 }
+
+// The leader and the promoted server commit the promotion without the third voter, which then must vote for a server
+// that is a standby in its own configuration, or is missing from it.
+func TestVoterThatMissedPromotionElectsPromotedServer(t *testing.T) {
+	for _, known := range []bool{true, false} {
+		for _, killed := range []bool{true, false} { // only a leader that falls silent is replaced after a pre-vote
+			bubble(t, 2, 1, func(c *cluster) {
+				old, lagging, promoted := c.members[0], c.members[1], c.members[2]
+				if !known {
+					c.change(old.raft.RemoveServer(promoted.id, 0, 0))
+				}
+				c.net.partition(true, old, lagging)
+				c.change(old.raft.AddVoter(promoted.id, raft.ServerAddress(promoted.id), 0, 0))
+				if killed {
+					c.kill(old)
+				} else {
+					c.net.partition(true, old, promoted)
+				}
+				if leader := c.another(old); leader != promoted {
+					c.Fatalf("%s leads without the committed promotion", leader.id)
+				}
+				c.apply(promoted)
+			})
+		}
+	}
+}
+
+func TestRemovedVoterWithOldLogCannotDisturbLeader(t *testing.T) {
+	bubble(t, 3, 0, func(c *cluster) {
+		leader, other, removed := c.members[0], c.members[1], c.members[2]
+		term := leader.term()
+		c.net.set(c.net.cut, true, link{leader.id, removed.id})
+		c.change(leader.raft.RemoveServer(removed.id, 0, 0))
+		removed.t.campaign(removed.id)
+		time.Sleep(10 * time.Second)
+		if !leader.leads() || leader.term() != term || other.term() != term {
+			c.Errorf("from term %d to %d and %d", term, leader.term(), other.term())
+		}
+	})
+}
+
+// change waits until a configuration change is committed.
+func (c *cluster) change(f raft.IndexFuture) {
+	c.Helper()
+	if err := f.Error(); err != nil {
+		c.Fatalf("changing the configuration: %v", err)
+	}
+}

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"net"
@@ -21,6 +22,7 @@ const raftProtocol = raft.ProtocolVersionMax
 //   - It observes responses to learn each replica's match index (insyncSet) and to confirm leadership (readBarriers).
 //   - It sends nothing while the local log write is stuck (watchedLog).
 //   - It can inject RPCs into the local raft instance (campaign).
+//   - It lets raft vote for a server whose promotion it has missed (candidateID).
 //   - It disables the heartbeat fast path.
 type transport struct {
 	raft.Transport
@@ -441,6 +443,13 @@ func (t *transport) relayRPCs() {
 			switch request := rpc.Command.(type) {
 			case *raft.RequestVoteRequest:
 				rpc.RespChan = t.watchVoteResponse(request, rpc.RespChan)
+				vote := *request
+				vote.ID = t.candidateID(vote.ID, vote.LastLogTerm, vote.LastLogIndex)
+				rpc.Command = &vote
+			case *raft.RequestPreVoteRequest:
+				vote := *request
+				vote.ID = t.candidateID(vote.ID, vote.LastLogTerm, vote.LastLogIndex)
+				rpc.Command = &vote
 			case *raft.TimeoutNowRequest:
 				if t.loading() {
 					rpc.Respond(&raft.TimeoutNowResponse{}, errLoading)
@@ -456,6 +465,27 @@ func (t *transport) relayRPCs() {
 			return
 		}
 	}
+}
+
+// candidateID returns the ID under which raft should see a vote request.
+//
+// hashicorp/raft refuses a candidate that is not a voter in the local configuration. If the leader fails before this
+// node has received that candidate's promotion, neither can win, although they form a majority. Raft's algorithm has no
+// such check (Ongaro's thesis, section 4.1). So a candidate with a newer log gets the ID of a voter. Raft uses the ID
+// only for that check, and records its vote by the candidate's address.
+func (t *transport) candidateID(id []byte, lastTerm, lastIndex uint64) []byte {
+	r, configuration := t.raft.Load(), t.configuration()
+	if r == nil || roleIn(configuration, raft.ServerID(id)) == RoleVoter {
+		return id
+	}
+	if index, term := lastEntry(r); cmp.Or(cmp.Compare(lastTerm, term), cmp.Compare(lastIndex, index)) > 0 {
+		for _, s := range configuration.Servers {
+			if s.Suffrage == raft.Voter {
+				return []byte(s.ID)
+			}
+		}
+	}
+	return id
 }
 
 // watchVoteResponse returns a channel that forwards raft's response to a vote request, and calls onVoteRefused if the
