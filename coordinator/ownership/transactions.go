@@ -158,8 +158,8 @@ func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool
 func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision {
 	e, commits := m.entryOf(r.Group), api.TraitsOf(r.Body).Commits
 	current := m.isCurrent(e.id, record) || m.wasJustImported(e)
-	// Retry at most once per FirstRetry, because clients repeat fetches and retriable errors at once. A commit that
-	// lacked an ACL always triggers a retry.
+	// Retry at most once per FirstRetry, because clients repeat fetches and retriable errors at once. If the group was
+	// denied for a missing ACL, every new commit checks again.
 	if o := &e.obstacle; m.isDenied(e) && o.deniedAt < m.ticket(r) &&
 		(commits && IsDenied(o.err) || m.now.Sub(o.last) >= FirstRetry) {
 		o.last = time.Time{} // the group cannot do without the upstream cluster, so try again
