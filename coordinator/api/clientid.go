@@ -3,8 +3,12 @@ package api
 import "context"
 
 // CommandClientID is the client id of offset-sidecar's own commands. Unlike applications, they need to know whether the
-// sidecars themselves have a group, so their DescribeGroups requests are not relayed for an unused one.
+// sidecars themselves have a group, so their DescribeGroups requests are not relayed for an unimported one.
 const CommandClientID = "offset-sidecar-cli"
+
+// SidecarClientIDPrefix starts the client id of a sidecar's upstream client, "offset-sidecar/CLUSTER@ADMIN", and so that
+// of every placeholder member. Released sidecars send it, so it must not change.
+const SidecarClientIDPrefix = "offset-sidecar/"
 
 type clientIDKey struct{}
 

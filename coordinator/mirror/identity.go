@@ -3,10 +3,9 @@ package mirror
 import (
 	"cmp"
 	"strings"
-)
 
-// clientIDPrefix starts the client id of a sidecar's upstream client.
-const clientIDPrefix = "offset-sidecar/"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+)
 
 // Identity is what the upstream cluster shows of a sidecar. It is encoded in the sidecar's client id, which Kafka
 // reports for every group member, even during a rebalance. Unknown fields are "".
@@ -38,7 +37,7 @@ func (i *Identity) fields() []identityField {
 
 // ClientID returns "offset-sidecar/CLUSTER@ADMIN", followed by ";key=value" for each other field that is known.
 func (i Identity) ClientID() string {
-	id := clientIDPrefix + i.Cluster + "@" + i.Admin
+	id := api.SidecarClientIDPrefix + i.Cluster + "@" + i.Admin
 	for _, f := range i.fields() {
 		if *f.value != "" {
 			id += ";" + f.key + "=" + *f.value
@@ -51,7 +50,7 @@ func (i Identity) ClientID() string {
 // gateway. It is used if the client id has no address.
 func ParseIdentity(clientID, host string) Identity {
 	i := Identity{Address: strings.TrimPrefix(host, "/")}
-	rest, ok := strings.CutPrefix(clientID, clientIDPrefix)
+	rest, ok := strings.CutPrefix(clientID, api.SidecarClientIDPrefix)
 	if !ok {
 		return i
 	}
@@ -89,6 +88,3 @@ func (i Identity) describe(other Identity) string {
 	}
 	return other.String()
 }
-
-// IsPlaceholder reports whether a client id is that of any sidecar cluster's placeholder or bridge.
-func IsPlaceholder(clientID string) bool { return strings.HasPrefix(clientID, clientIDPrefix) }

@@ -77,7 +77,7 @@ func (m *Machine) IsLocal(now time.Time, id string, req kmsg.Request) bool {
 	e := m.checkClaim(id)
 	record := m.importOf(id)
 	fetch, fetches := req.(*kmsg.OffsetFetchRequest)
-	return !m.needsImport(e, id, req, record) && !m.describesUnusedGroup(id, req, record) &&
+	return !m.needsImport(e, id, req, record) && !m.describesUnimported(id, req, record) &&
 		!(fetches && (owner.Transactional() || m.needsPendingCheck(e, id, fetch, record)))
 }
 
@@ -141,7 +141,7 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	if m.needsImport(e, r.Group, r.Body, record) {
 		return m.routeImport(r, record)
 	}
-	if m.describesUnusedGroup(r.Group, r.Body, record) && r.ClientID != api.CommandClientID {
+	if m.describesUnimported(r.Group, r.Body, record) && r.ClientID != api.CommandClientID {
 		return Decision{Verdict: TryUpstream}
 	}
 	if fetches && m.needsPendingCheck(e, r.Group, fetch, record) {
@@ -156,9 +156,9 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	return Decision{Verdict: Serve}
 }
 
-// describesUnusedGroup reports whether req is a DescribeGroups request for a group that the sidecars have not imported.
+// describesUnimported reports whether req is a DescribeGroups request for a group that the sidecars have not imported.
 // The upstream cluster must describe it: the sidecars may have lost their data while its consumers kept running.
-func (m *Machine) describesUnusedGroup(id string, req kmsg.Request, record importRecord) bool {
+func (m *Machine) describesUnimported(id string, req kmsg.Request, record importRecord) bool {
 	return req.Key() == int16(kmsg.DescribeGroups) && record.state == notImported && !m.state.Info(id).Exists &&
 		m.mayImport(id)
 }

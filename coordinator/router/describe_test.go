@@ -13,12 +13,16 @@ import (
 )
 
 // describe returns the state and member count of each group.
-func (w *sidecar) describe(clientID string, ids ...string) (text string) {
+func (w *sidecar) describe(clientID string, ids ...string) string {
+	return w.describeWithin(4*time.Second, clientID, ids...)
+}
+
+func (w *sidecar) describeWithin(within time.Duration, clientID string, ids ...string) (text string) {
 	w.LastSession++
 	session := w.Session(w.LastSession)
 	session.Client.ID = clientID
 	result := session.Submit(&kmsg.DescribeGroupsRequest{Version: 5, Groups: ids})
-	time.Sleep(4 * time.Second)
+	time.Sleep(within)
 	if result.Parked() {
 		return "no response"
 	}
@@ -30,7 +34,7 @@ func (w *sidecar) describe(clientID string, ids ...string) (text string) {
 
 // An application can outlive its sidecar's data directory. Iceberg's sink then describes its group before it rejoins,
 // and fails if the group does not exist.
-func TestUnusedGroupIsDescribedUpstream(t *testing.T) {
+func TestUnimportedGroupIsDescribedUpstream(t *testing.T) {
 	for member, want := range map[string]string{
 		"":                    "[g Empty 0]",
 		"offset-sidecar/lost": "[g Empty 0]",
@@ -52,7 +56,7 @@ func TestUnusedGroupIsDescribedUpstream(t *testing.T) {
 	}
 }
 
-func TestUnusedGroupIsDeadUnlessUpstreamDescribesIt(t *testing.T) {
+func TestUnimportedGroupIsDeadUnlessUpstreamDescribesIt(t *testing.T) {
 	for name, fault := range map[string]func(*coordinatortest.Upstream){
 		"down":  func(u *coordinatortest.Upstream) { u.Down = true },
 		"hangs": func(u *coordinatortest.Upstream) { u.RequestDelay = map[string]time.Duration{"relayed": time.Hour} },
@@ -70,13 +74,28 @@ func TestUnusedGroupIsDeadUnlessUpstreamDescribesIt(t *testing.T) {
 	}
 }
 
+func manyGroups() (ids []string) {
+	for i := range 500 {
+		ids = append(ids, fmt.Sprint("group-", i))
+	}
+	return ids
+}
+
+func TestLargeDescriptionIsRelayedToTheEnd(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.SetOffset(0, 10)
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed": time.Second} })
+		got := w.describeWithin(time.Minute, "app", append(manyGroups(), "g")...)
+		if !strings.HasSuffix(got, "[g Empty 0]") {
+			t.Error(got)
+		}
+	})
+}
+
 func TestLargeDescriptionWaitsOnlyOnceForUpstream(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed": time.Hour} })
-		var ids []string
-		for i := range 500 {
-			ids = append(ids, fmt.Sprint("group-", i))
-		}
+		ids := manyGroups()
 		if got := w.describe("app", ids...); strings.Count(got, " Dead 0]") != len(ids) {
 			t.Error(got)
 		}

@@ -93,6 +93,8 @@ type activation struct {
 
 	generations map[memberKey]int32 // of relayed classic members
 
+	describeTimedOutAt time.Time // when describeUnimported last got no response in time
+
 	leaves          pendingLeaves       // sent by this activation
 	inheritedLeaves []ownership.Removal // sent by earlier ones
 	inheritedUntil  time.Time           // when those count as lost
@@ -174,7 +176,7 @@ func (rt *Router) carryOut(r *queue.Request, id string, d ownership.Decision) (s
 	case ownership.RelayOnce:
 		rt.relayAs(r, id, relaying{verdict: d.Verdict})
 	case ownership.TryUpstream:
-		return rt.describeUnused(r, id)
+		return rt.describeUnimported(r, id)
 	case ownership.RelayOffsets:
 		rt.relayOffsets(r, id, d.Claim)
 	case ownership.Drain:

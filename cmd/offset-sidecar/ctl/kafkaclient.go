@@ -169,14 +169,10 @@ type member struct {
 	heartbeatNote string // suffix for messages; set by memberLiveness
 }
 
-// placeholderClientIDPrefix starts the client id of a sidecar's upstream client, "offset-sidecar/CLUSTER@ADMIN".
-// Released sidecars send it, so it must not change.
-const placeholderClientIDPrefix = "offset-sidecar/"
-
 // claimingClusters returns the sidecar cluster name of each placeholder member in members.
 func claimingClusters(members []member) (clusters []string) {
 	for _, m := range members {
-		if name, ok := strings.CutPrefix(m.ClientID, placeholderClientIDPrefix); ok {
+		if name, ok := strings.CutPrefix(m.ClientID, api.SidecarClientIDPrefix); ok {
 			cluster, _, _ := strings.Cut(name, "@")
 			clusters = append(clusters, cluster)
 		}
