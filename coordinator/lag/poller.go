@@ -163,7 +163,6 @@ func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
 		case <-next.C:
 		}
 		began := time.Now()
-		l.failures.beganInOutage = l.isUnreachable()
 		err := l.pollLogOffsets(ctx)
 		l.results.missingTopics.Store(l.failures.missingTopics())
 		l.logFailures(err)
@@ -208,6 +207,7 @@ func (r *scan) scanGroups(ctx context.Context) bool {
 func (l *Poller) pollLogOffsets(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
+	l.failures.beganInOutage = l.isUnreachable()
 	named := l.topics
 	for name := range l.logs {
 		if _, used := named[name]; !used {

@@ -100,19 +100,20 @@ func TestLogOffsetsAgeIsThatOfTheOldestEndOffset(t *testing.T) {
 
 func TestFailureIsLoggedOnlyIfItOutlastsAnOutage(t *testing.T) {
 	var log bytes.Buffer
-	outage := true
-	l := &Poller{logger: slog.New(slog.NewTextHandler(&log, nil)), config: Config{Unreachable: func() bool { return outage }}}
-	l.logFailures(io.EOF)
-	if log.Len() > 0 {
-		t.Errorf("during the outage: %s", &log)
-	}
-	outage, l.failures.beganInOutage = false, true
-	if l.logFailures(io.EOF); log.Len() > 0 {
-		t.Errorf("for a poll that began during the outage: %s", &log)
-	}
-	l.failures.beganInOutage = false
-	l.logFailures(io.EOF)
-	if strings.Count(log.String(), "cannot fetch upstream log offsets") != 1 {
-		t.Errorf("after the outage: %s", &log)
+	var outage bool
+	l := newTestPoller(Config{Unreachable: func() bool { return outage }}, &log)
+	l.upstream = partialUpstream{silent: TopicPartition{"orders", 1}}
+	l.logs, l.topics = map[string][]partitionLog{}, map[string]struct{}{"orders": {}}
+	for _, poll := range []struct {
+		outageAtStart, outageAtEnd bool
+		warnings                   int
+	}{{false, true, 0}, {true, true, 0}, {true, false, 0}, {false, false, 1}} {
+		outage = poll.outageAtStart
+		err := l.pollLogOffsets(t.Context())
+		outage = poll.outageAtEnd
+		l.logFailures(err)
+		if strings.Count(log.String(), "cannot fetch upstream log offsets") != poll.warnings {
+			t.Errorf("%+v: %s", poll, &log)
+		}
 	}
 }
