@@ -148,6 +148,7 @@ var causeFormats = map[RebalanceReason]string{
 // String returns a human-readable description of the cause.
 func (c Cause) String() string {
 	var names []string
+	count := map[string]int{} // members often share a client id and a host
 	for _, m := range c.Members {
 		name := m.String()
 		if m.Reason != "" && c.Why != Joined { // the reasons of new members do not matter
@@ -155,9 +156,16 @@ func (c Cause) String() string {
 		} else if m.PollInterval > 0 {
 			name += fmt.Sprintf(" (probably exceeded max.poll.interval.ms of %v)", duration(m.PollInterval))
 		}
-		names = append(names, name)
+		if count[name]++; count[name] == 1 {
+			names = append(names, name)
+		}
 	}
-	if more := c.Count - len(names); more > 0 {
+	for i, name := range names {
+		if count[name] > 1 {
+			names[i] = fmt.Sprintf("%d members named %s", count[name], name)
+		}
+	}
+	if more := c.Count - len(c.Members); more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
 	who := cmp.Or(strings.Join(names, ", "), "all members")
