@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -54,6 +55,32 @@ func TestAdoptCheckHasNoSideEffects(t *testing.T) {
 	expectError(t, nil, exit.Usage, "--check cannot be combined with --execute",
 		"adopt", "--check", "idle", "--execute", "--upstream", upstream)
 	expectError(t, nil, exit.Usage, "--upstream HOST:PORT is missing", "adopt", "--check", "idle")
+}
+
+func TestAdoptNamesRefusedGroupsAndMigratesTheRest(t *testing.T) {
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+	fillTopic(t, kafka.Addrs()[0], "t")
+	commit(t, kafka.Addrs()[0], "t", 5, "orders")
+	queue := cmdtest.Client(t, kafka.Addrs()[0], kgo.ShareGroup("queue"), kgo.ConsumeTopics("t"))
+	go queue.PollFetches(t.Context())
+	cmdtest.Eventually(t, "the share group", func() bool {
+		groups, _ := kadm.NewClient(queue).ListGroups(t.Context())
+		return groups["queue"].ProtocolType == "share"
+	})
+	_, s := run(t, t.TempDir(), kafka.Addrs())
+	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
+	code, out, stderr := call(t, env, "adopt", "ordesr", "queue", "orders", "--execute")
+	if code != exit.Partial || out != "orders: owned by the sidecars\n" {
+		t.Errorf("%d %s%s", code, out, stderr)
+	}
+	for _, want := range []string{
+		"did you mean orders?", "group ordesr is not ready to be migrated",
+		"only the upstream cluster can coordinate a share group", "group queue is not ready to be migrated",
+	} {
+		if !strings.Contains(stderr, want) {
+			t.Errorf("no %q in\n%s", want, stderr)
+		}
+	}
 }
 
 func TestAdoptHonorsOutputFormat(t *testing.T) {

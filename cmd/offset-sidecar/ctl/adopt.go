@@ -282,7 +282,7 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 		return false, "no: offsets of the empty group id are not imported automatically; " + s.importHint()
 	case router.ParseOwnership(&s.Owner).Home == ownership.Adopting.String():
 		return true, "yes: the migration is already in progress: " + describeOwner(s.Owner)
-	case s.Protocol == "share" || s.Protocol == "streams":
+	case isUpstreamOnly(s.Protocol):
 		return false, "no: " + upstreamOnlyReason(s.Protocol)
 	case len(s.Members) > 0 && s.relayDenied && mode >= ownership.MirrorOffsets:
 		return false, fmt.Sprintf("no: the sidecars need permission %s before they can relay the requests of its %s",

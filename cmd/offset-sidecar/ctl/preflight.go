@@ -1,7 +1,6 @@
 package ctl
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,10 +28,10 @@ func (m *migration) checkAdoptable(ctx context.Context) (notices map[string]stri
 	if err != nil {
 		return nil, err
 	}
-	notices, failed := map[string]string{}, false
+	notices = map[string]string{}
 	m.groups = slices.DeleteFunc(m.groups, func(id string) bool {
 		group, known := listed[id]
-		if kind := group.ProtocolType; kind == report.ReasonShare || kind == report.ReasonStreams {
+		if kind := group.ProtocolType; isUpstreamOnly(kind) {
 			m.refused = errors.Join(m.refused, fmt.Errorf("group %s: %s", phrase.Group(id), upstreamOnlyReason(kind)))
 			return true
 		}
@@ -40,7 +39,7 @@ func (m *migration) checkAdoptable(ctx context.Context) (notices map[string]stri
 			notice, ok := m.checkUnusedGroup(ctx, id, listed, complete)
 			if !ok {
 				phrase.Fprintf(m.c.Stderr, "%s: %s\n", id, notice) // at once, because the migration may take long
-				failed = true
+				m.refused = errors.Join(m.refused, fmt.Errorf("group %s is not ready to be migrated", phrase.Group(id)))
 				return true
 			}
 			notices[id] = notice
@@ -50,14 +49,11 @@ func (m *migration) checkAdoptable(ctx context.Context) (notices map[string]stri
 		}
 		return false
 	})
-	if failed {
-		m.refused = cmp.Or(m.refused, errCheckFailed)
-	}
 	return notices, nil
 }
 
 // checkUnusedGroup runs 'adopt --check' on a group that the sidecars do not list, and returns a notice or "". ok is
-// false if the check fails because the group has upstream members, or is missing from a complete list.
+// false if the check fails because of the group's upstream members or type, or because a complete list lacks it.
 func (m *migration) checkUnusedGroup(
 	ctx context.Context, id string, listed kadm.ListedGroups, complete bool,
 ) (notice string, ok bool) {
@@ -69,7 +65,7 @@ func (m *migration) checkUnusedGroup(
 	switch {
 	case err != nil: // it may well have been used: during an outage, the list omits groups that upstream owns
 		return "cannot check group " + id + " upstream: " + err.Error(), true
-	case !status.OK && (len(status.Members) > 0 || status.NotFound && complete):
+	case !status.OK && (len(status.Members) > 0 || isUpstreamOnly(status.Protocol) || status.NotFound && complete):
 		return status.Verdict, false
 	case !complete:
 		return "", true
@@ -135,6 +131,11 @@ func (k *kafkaClient) groupExists(ctx context.Context, id string) bool {
 	kip848, _ := k.DescribeConsumerGroups(ctx, id)
 	g, ok := kip848[id]
 	return ok && g.Err == nil
+}
+
+// isUpstreamOnly reports whether only the upstream cluster can coordinate groups of a type.
+func isUpstreamOnly(groupType string) bool {
+	return groupType == report.ReasonShare || groupType == report.ReasonStreams
 }
 
 // upstreamOnlyReason explains why a group of the given type, share or streams, cannot be adopted.
