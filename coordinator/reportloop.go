@@ -89,7 +89,7 @@ func (c *Coordinator) serveReport(r *Request) {
 // newReport collects the event loop's data on a group. The caller must then call Complete on the result, off the loop.
 func (c *Coordinator) newReport(id string) *report.Report {
 	r := &report.Report{Now: time.Now(), Home: c.groupOwner(id).String(), Reason: c.ownerReason(id),
-		Refusals: c.Refusals(id), Awaits: c.ownership.Awaited(id),
+		Refusals: c.Refusals(id), Awaits: c.ownership.Awaited(time.Now(), id),
 		Mode: c.ownership.Mode(id).String(), Conflict: c.ownership.Conflict(time.Now(), id),
 		ActiveSince: c.activation.startedAt, Rebalances: c.rebalances.Of(id), Released: c.ownership.IsReleased(id)}
 	r.RelayedMembers = c.ownership.RelayedMembers(id)

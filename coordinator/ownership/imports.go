@@ -219,7 +219,7 @@ func (m *Machine) silentSince(e *entry) (time.Time, bool) {
 	switch {
 	case m.failedRecently(e):
 		return e.retry.since, true
-	case e.action != nil && e.action.Kind != Join:
+	case e.action != nil && (e.action.Kind != Join || e.claim.isHeld()): // Kafka delays a group's first join
 		return e.action.waitingSince, true
 	case e.slot.queuedIn != nil && m.isStalled(e.slot.queuedIn):
 		return e.slot.since, true

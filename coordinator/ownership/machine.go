@@ -328,6 +328,7 @@ func (m *Machine) actionFailed(e *entry, a *Action, r *Result) {
 func (m *Machine) advance(e *entry) {
 	e.dueAt = time.Time{}
 	m.checkLapse(e)
+	m.checkHandoverTimeout(e)
 	if e.action == nil {
 		if a := m.next(e); a != nil {
 			e.action = m.start(e, a)

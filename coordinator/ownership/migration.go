@@ -20,6 +20,7 @@ const (
 	HandoverTimeout = 10 * time.Second
 
 	pollInterval    = 200 * time.Millisecond // while an adoption waits for upstream members
+	hungAfter       = 3 * time.Second        // without a response, until a migration counts as waiting for upstream
 	slowMigration   = 15 * time.Second       // after which the log names the members that it waits for
 	failureShownFor = time.Minute            // by Failure, unless another attempt would fail too
 	justAdoptedFor  = 5 * time.Second        // for the members of an adopted group to rejoin
@@ -27,7 +28,7 @@ const (
 
 // migration is the state of a group's migration that is not replicated.
 type migration struct {
-	since    time.Time // when the current phase began, or when this activation first saw it
+	since    time.Time // when the current phase began, this activation first saw it, or an adoption's outage ended
 	polledAt time.Time
 	awaited  string // the members that it waits for
 	mixed    bool   // the upstream KIP-848 group has classic members
@@ -148,16 +149,30 @@ func (m *Machine) WasJustAdopted(now time.Time, id string) bool {
 	return e != nil && now.Sub(e.move.adoptedAt) < justAdoptedFor
 }
 
-// Awaited names the members that a group's migration waits for.
-func (m *Machine) Awaited(id string) string {
-	if m.Owner(id).Phase == Returning {
+// AwaitsUpstream is what Awaited returns during an upstream outage.
+const AwaitsUpstream = "the upstream cluster to respond"
+
+// Awaited names what a group's migration waits for: members, AwaitsUpstream, or nothing.
+func (m *Machine) Awaited(now time.Time, id string) string {
+	m.now = now
+	switch e, phase := m.entries[id], m.Owner(id).Phase; {
+	case phase == Returning:
 		if n := m.state.Info(id).Members; n > 0 {
 			return phrase.Quantity(n, "member")
 		}
-	} else if e := m.entries[id]; e != nil {
+	case e == nil, phase == Local, phase == Upstream:
+	case m.isUpstreamHung(e):
+		return AwaitsUpstream
+	default:
 		return e.move.awaited
 	}
 	return ""
+}
+
+// isUpstreamHung reports whether the entry's actions have been failing or outstanding for hungAfter.
+func (m *Machine) isUpstreamHung(e *entry) bool {
+	since, silent := m.silentSince(e)
+	return silent && m.now.Sub(since) >= hungAfter
 }
 
 // drainsLater reports whether a request is the heartbeat of a KIP-848 member that keeps working until the classic
@@ -176,8 +191,8 @@ func (m *Machine) drainsLater(r *Request, phase Phase) bool {
 
 // warnIfSlow logs, once, the members that have held up a migration for long.
 func (m *Machine) warnIfSlow(e *entry) {
-	awaited := m.Awaited(e.id)
-	if awaited == "" || e.move.logged || !m.isDue(e, e.move.since.Add(slowMigration)) {
+	awaited := m.Awaited(m.now, e.id)
+	if awaited == "" || awaited == AwaitsUpstream || e.move.logged || !m.isDue(e, e.move.since.Add(slowMigration)) {
 		return
 	}
 	e.move.logged = true
@@ -202,10 +217,25 @@ func (m *Machine) advanceHandover(e *entry, owner Owner) Owner {
 		m.revisitAt(e, m.now.Add(slowMigration)) // keeps the entry
 	case owner.Phase == Returning:
 		m.setOwner(e, Owner{Writing, owner.Reason})
-	case m.isDue(e, e.move.since.Add(HandoverTimeout)) && e.retry.err != nil:
-		m.cancelHandover(e, fmt.Errorf("the handover failed: %s", cmp.Or(e.obstacle.trouble, e.retry.err.Error())))
 	}
 	return m.Owner(e.id)
+}
+
+// checkHandoverTimeout cancels a handover that has been in the phase Writing for HandoverTimeout, unless it is making
+// progress. It does not wait for the action in flight.
+func (m *Machine) checkHandoverTimeout(e *entry) {
+	if m.Owner(e.id).Phase != Writing || m.lifecycle == releasing || !m.isDue(e, e.move.since.Add(HandoverTimeout)) {
+		return
+	}
+	why := "no response"
+	if e.retry.err != nil {
+		why = cmp.Or(e.obstacle.trouble, e.retry.err.Error())
+	} else if !m.isUpstreamHung(e) {
+		m.revisitAt(e, m.now.Add(UrgentRetry))
+		return
+	}
+	m.cancelHandover(e, fmt.Errorf("the handover was cancelled because the upstream cluster did not accept the "+
+		"offsets within %v: %s", HandoverTimeout, why))
 }
 
 func (m *Machine) cancelHandover(e *entry, why error) {
@@ -315,9 +345,13 @@ func (m *Machine) nextDescribe(e *entry, interval time.Duration) *Action {
 
 func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 	m.succeed(e)
+	afterOutage := m.now.Sub(e.move.polledAt) >= hungAfter
 	e.move.polledAt = m.now
 	switch owner := m.Owner(e.id); {
 	case owner.Phase == Adopting:
+		if afterOutage { // the members could not leave meanwhile
+			e.move.since = m.now
+		}
 		if g.Holder != "" { // a placeholder from an earlier claim counts as a member until it expires
 			g.Members, g.MemberIDs = append(g.Members, g.Holder), append(g.MemberIDs, "")
 		}

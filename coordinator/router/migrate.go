@@ -123,7 +123,7 @@ func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterCo
 			result := kmsg.IncrementalAlterConfigsResponseResource{
 				ResourceType: resource.ResourceType,
 				ResourceName: id,
-				ErrorMessage: new(Ownership{Home: m.Owner(id).Phase.String(), WaitsFor: m.Awaited(id)}.String()),
+				ErrorMessage: new(Ownership{Home: m.Owner(id).Phase.String(), WaitsFor: m.Awaited(now, id)}.String()),
 			}
 			if err != nil {
 				result.ErrorCode, result.ErrorMessage = kerr.InvalidRequest.Code, new(err.Error())

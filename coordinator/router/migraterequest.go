@@ -37,7 +37,7 @@ func HomesRequest(to string, groups []string, validateOnly bool) *kmsg.Increment
 // Ownership is a group's state in the response to a HomesRequest, whose ErrorMessage carries it as text.
 type Ownership struct {
 	Home          string // the name of a [ownership.Phase]
-	WaitsFor      string // the members that its migration waits for, if any
+	WaitsFor      string // what its migration waits for, if anything
 	Transactional bool   // only from older releases: if it were adopted, its next transaction would migrate it back
 }
 

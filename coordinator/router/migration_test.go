@@ -438,7 +438,7 @@ func TestRefusedHandOverIsCanceled(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			refuses(w.Upstream)
 			time.Sleep(2 * ownership.HandoverTimeout)
-			if why := f.requestOwner("upstream", true); !strings.HasPrefix(why, "INVALID_REQUEST the handover failed: ") || !strings.Contains(why, how) {
+			if why := f.requestOwner("upstream", true); !strings.HasPrefix(why, "INVALID_REQUEST the handover was cancelled because ") || !strings.Contains(why, how) {
 				t.Errorf("it says %q, not %q", why, how)
 			}
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")

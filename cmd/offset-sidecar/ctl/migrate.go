@@ -96,6 +96,12 @@ func (m *migration) update(owners map[string]string, refused error) {
 	})
 }
 
+// waitsForMembers reports whether a group's migration is held up by members, rather than by the upstream cluster.
+func (m *migration) waitsForMembers(id string) bool {
+	awaited := router.ParseOwnership(new(m.owners[id])).WaitsFor
+	return awaited != "" && awaited != ownership.AwaitsUpstream
+}
+
 // follow prints the groups' states as they change, until all have their new owner. A dry run prints them once.
 func (m *migration) follow(ctx context.Context) error {
 	if len(m.groups) == 0 {
@@ -106,7 +112,7 @@ func (m *migration) follow(ctx context.Context) error {
 		origin, originName = ownerSidecars, "the sidecars"
 	}
 	out := newMigrationOutput(m.c)
-	reported, started, hinted := map[string]string{}, time.Now(), false
+	reported, heldUpSince, hinted := map[string]string{}, time.Now(), false
 	for len(m.groups) > 0 {
 		for _, id := range slices.Sorted(slices.Values(m.groups)) {
 			if reported[id] == m.owners[id] {
@@ -126,7 +132,9 @@ func (m *migration) follow(ctx context.Context) error {
 		if !m.c.Bool("execute") || len(pending) == 0 {
 			return cmp.Or(out.finish(m.groups, m.owners), exit.PartialError(m.refused))
 		}
-		if !hinted && time.Since(started) >= slowMigrationAfter && m.to == ownerSidecars {
+		if !slices.ContainsFunc(pending, m.waitsForMembers) {
+			heldUpSince = time.Now()
+		} else if !hinted && time.Since(heldUpSince) >= slowMigrationAfter && m.to == ownerSidecars {
 			hinted = true
 			phrase.Fprintf(m.c.Stderr,
 				"Consumers that use the sidecars get no partitions until the migration finishes. "+
