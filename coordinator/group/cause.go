@@ -41,6 +41,9 @@ const (
 	SeekOrPause        RebalanceReason = "seek_or_pause"    // an operator ran a seek, pause or resume
 )
 
+// MigrationReason is the MemberName.Reason of a member that the sidecars removed to migrate its group.
+const MigrationReason = "the group is migrating"
+
 // MemberName identifies a member.
 type MemberName struct {
 	ID       string `json:"member"`

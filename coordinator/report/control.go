@@ -49,12 +49,12 @@ func (r *Report) followsLiveSeeks() bool {
 	return r.isLocal() && r.Reason != ReasonTransactions && r.ProtocolType == "consumer"
 }
 
-// removedByOperator reports whether a member left because a seek or pause removed it.
+// removedByOperator reports whether a member left because a seek, pause or migration removed it.
 func (r *Report) removedByOperator(c *group.Cause, m *group.MemberName) bool {
 	isRemoved := func(other group.MemberName) bool { return other.ID == m.ID }
 	atOnce := func(e group.Event) bool { return e.At.Equal(c.At.Truncate(time.Millisecond)) } // Kafka Streams
-	return c.Why == group.Left &&
-		(slices.ContainsFunc(r.control().Removed, isRemoved) || slices.ContainsFunc(r.Events, atOnce))
+	return c.Why == group.Left && (m.Reason == group.MigrationReason ||
+		slices.ContainsFunc(r.control().Removed, isRemoved) || slices.ContainsFunc(r.Events, atOnce))
 }
 
 // checkPauses reports what is paused, and how to resume it.

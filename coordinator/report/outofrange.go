@@ -69,7 +69,8 @@ func (r *Report) notStartedSummary() string {
 		if o.Offset < 0 && o.Status == "" && owner != nil && o.End != nil && *o.End > 0 && *o.End <= o.NothingUntil &&
 			r.Now.Sub(r.Since) > lag.MinStallWindow && !r.hasRejectedCommit(o) {
 			return fmt.Sprintf("No offset has been committed for %s yet: if %s started at the end of the log "+
-				"(auto.offset.reset=latest), it is waiting for the next record.", partitionName(o), owner)
+				"(auto.offset.reset=latest), it is waiting for the next record. Otherwise check its log, "+
+				"for example for a missing Read ACL on the topic.", partitionName(o), owner)
 		}
 	}
 	return ""

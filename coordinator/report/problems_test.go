@@ -167,3 +167,19 @@ func TestProblemPrecedesGroupState(t *testing.T) {
 		}
 	}
 }
+
+func TestMembersAreNotBlamedForMigrations(t *testing.T) {
+	for reason, blamed := range map[string]bool{group.MigrationReason: false, "the consumer is being closed": true} {
+		got := reported(func(r *Report, now time.Time) {
+			for range repeatThreshold {
+				r.Rebalances = append(r.Rebalances, group.Rebalance{Ended: now, Causes: []group.Cause{
+					{Why: group.Left, Count: 1, Members: []group.MemberName{{Client: "a", Reason: reason}}},
+					{Why: group.Joined, Count: 1, Members: []group.MemberName{{Client: "a"}}},
+				}})
+			}
+		})
+		if strings.Contains(got, "repeatedly leaves and rejoins") != blamed {
+			t.Errorf("%s: %s", reason, got)
+		}
+	}
+}

@@ -151,12 +151,14 @@ func (r *Report) AddRefusals(more []Refusal) {
 }
 
 // checkRefusals reports the most recent of the selected refusals, with one hint per reason. It ignores old refusals,
-// and those that a conflict already explains.
+// and those of a conflict that is reported separately or has ended.
 func (r *Report) checkRefusals(p *problems, selected func(Refusal) bool) {
 	var add adviceFunc
 	explained := map[group.RejectReason]bool{}
 	if r.conflictSummary() != "" {
 		explained[group.RejectUpstreamMembers], explained[group.RejectGroupType] = r.Occupied, r.Refused != ""
+	} else if len(r.Members) > 0 {
+		explained[group.RejectUpstreamMembers] = true
 	}
 	for _, f := range slices.Backward(r.Refusals) {
 		if explained[f.Reason] || !f.needsAttention(r.Now) || !selected(f) || r.wasGrantedSince(f) {

@@ -194,3 +194,17 @@ func TestGrantedGroupACLIsNoLongerAdvised(t *testing.T) {
 		}
 	}
 }
+
+func TestConflictIsNoLongerReportedOnceTheGroupIsServed(t *testing.T) {
+	for _, served := range []bool{false, true} {
+		got := reported(func(r *Report, now time.Time) {
+			r.Refusals = []Refusal{refusedAt(now.Add(-2*time.Minute), group.RejectUpstreamMembers)}
+			if !served {
+				r.State, r.Members = "Empty", nil
+			}
+		})
+		if strings.HasPrefix(got, "The group is healthy") != served || strings.Contains(got, "the hint") == served {
+			t.Errorf("served %v: %s", served, got)
+		}
+	}
+}

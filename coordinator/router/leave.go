@@ -57,7 +57,7 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 	leave := kmsg.NewPtrLeaveGroupRequest()
 	leave.Version, leave.Group, leave.MemberID = 3, id, member
 	leave.Members = []kmsg.LeaveGroupRequestMember{
-		{MemberID: member, InstanceID: instance, Reason: new("the group is migrating")},
+		{MemberID: member, InstanceID: instance, Reason: new(group.MigrationReason)},
 	}
 	if from == ownership.Returning {
 		rt.executeFor(r, leave, func(_ kmsg.Response, err error) { done(err) })
