@@ -110,7 +110,7 @@ func TestFailedHandoverIsReported(t *testing.T) {
 		}
 	}
 	code, out, stderr := call(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "handover", "orders", "--execute")
-	if code != exit.Failed || !strings.Contains(stderr, "orders: the upstream cluster rejects some of the group's offsets: the sidecars lack the READ ACL on their topics\n") {
+	if code != exit.Failed || !strings.Contains(stderr, "orders: the upstream cluster rejects some of the group's offsets: the sidecars lack the topic READ ACL on t\n") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 	code, out, stderr = call(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "handover", "orders", "billing", "--execute")

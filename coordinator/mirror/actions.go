@@ -49,7 +49,7 @@ func (m *Mirror) execute(ctx context.Context, a *ownership.Action, r *ownership.
 	case ownership.Leave:
 		err = m.leave(ctx, a.Group, a.Claim)
 	case ownership.DeleteOffsets:
-		err = m.deleteOffsets(ctx, a)
+		err = m.deleteOffsets(ctx, a, r)
 	case ownership.DeleteGroup:
 		err = m.deleteGroup(ctx, a.Group, r)
 	case ownership.WriteConfig:
@@ -274,7 +274,7 @@ func (m *Mirror) check(ctx context.Context, a *ownership.Action, r *ownership.Re
 
 // deleteOffsets ignores a rejection, because the offsets are already -1. Kafka 2.3 lacks the request, and it needs the
 // DELETE ACL.
-func (m *Mirror) deleteOffsets(ctx context.Context, a *ownership.Action) error {
+func (m *Mirror) deleteOffsets(ctx context.Context, a *ownership.Action, r *ownership.Result) error {
 	req := kmsg.NewPtrOffsetDeleteRequest()
 	req.Group = a.Group
 	for _, p := range a.Partitions {
@@ -286,7 +286,8 @@ func (m *Mirror) deleteOffsets(ctx context.Context, a *ownership.Action) error {
 	}
 	_, err := request[*kmsg.OffsetDeleteResponse](ctx, m.upstream, req)
 	if ownership.IsRejection(err) {
-		m.logger.Debug("deleted offsets remain upstream as -1", "group", a.Group, "err", err)
+		r.NotDeleted = errors.Is(err, kerr.GroupAuthorizationFailed)
+		m.logger.Debug("failed to delete upstream offsets", "group", a.Group, "err", err)
 		return nil
 	}
 	return err

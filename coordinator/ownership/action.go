@@ -94,7 +94,7 @@ type Result struct {
 	Codes   map[group.Partition]int16 // the error codes of a Write, except 0
 
 	HistoryDownsampled bool // History omits some commits because there were too many
-	NotDeleted         bool // a DeleteGroup lacked the DELETE ACL
+	NotDeleted         bool // a DeleteOffsets or DeleteGroup lacked the DELETE ACL
 	NoConsumerProtocol bool // see Action.ProbeProtocol
 	NoOffsetsTopic     bool // see Action.ProbeOffsetTopic
 }

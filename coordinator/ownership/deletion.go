@@ -76,11 +76,16 @@ func (m *Machine) nextDeletion(e *entry) *Action {
 	return &Action{Kind: DeleteOffsets, Partitions: s.toDelete}
 }
 
-// finishDeleteGroup can do without the DELETE ACL if all offsets are -1, because the group then expires by itself.
-func (m *Machine) finishDeleteGroup(e *entry, r *Result) {
-	if r.NotDeleted && e.sync.rejected != nil {
+// finishDelete handles the result of DeleteOffsets or DeleteGroup. It can do without the DELETE ACL if all offsets are
+// -1, because they then expire by themselves.
+func (m *Machine) finishDelete(e *entry, a *Action, r *Result) {
+	if r.NotDeleted && a.Kind == DeleteGroup && e.sync.rejected != nil {
 		m.retryRejected(e)
 		return
+	}
+	if r.NotDeleted {
+		m.log(slog.LevelInfo, "deleted offsets remain upstream as -1", e.id,
+			"hint", "to delete them upstream too, grant the sidecars DELETE on the group")
 	}
 	m.finishDeletion(e)
 }

@@ -289,10 +289,8 @@ func (m *Machine) actionSucceeded(e *entry, a *Action, r *Result) {
 		m.finishWrite(e, a, r)
 	case Leave:
 		m.finishLeave(e)
-	case DeleteOffsets:
-		m.finishDeletion(e)
-	case DeleteGroup:
-		m.finishDeleteGroup(e, r)
+	case DeleteOffsets, DeleteGroup:
+		m.finishDelete(e, a, r)
 	case WriteConfig:
 		m.finishWriteConfig(e, r.ConfigErr)
 	}

@@ -137,7 +137,7 @@ func (m *Machine) Migrate(now time.Time, id string, to Phase, client string) err
 // Failure returns why the group's last migration was cancelled, or nil if it was not or that was long ago.
 func (m *Machine) Failure(now time.Time, id string) error {
 	e := m.entries[id]
-	if e == nil || now.Sub(e.move.failedAt) >= failureShownFor && !errors.Is(e.move.failure, errTopicDenied) {
+	if e == nil || now.Sub(e.move.failedAt) >= failureShownFor && !isTopicDenied(e.move.failure) {
 		return nil
 	}
 	return e.move.failure

@@ -258,7 +258,7 @@ func (m *Machine) setTrouble(e *entry, trouble string) {
 // offsetsRejected handles a batch of which the upstream cluster has rejected some offsets.
 func (m *Machine) offsetsRejected(e *entry) {
 	err := e.sync.rejected
-	if errors.Is(err, errTopicDenied) && m.Owner(e.id).Phase == Writing {
+	if isTopicDenied(err) && m.Owner(e.id).Phase == Writing {
 		m.cancelHandover(e, err)
 	}
 	if m.state.Info(e.id).Exists { // otherwise they go with the group
@@ -271,7 +271,7 @@ func (m *Machine) retryRejected(e *entry) {
 	m.fail(e, &Action{Kind: Write, startedAt: m.now}, err)
 	delete(m.failing, e)
 	m.invalidate(e)
-	if errors.Is(err, errTopicDenied) {
+	if isTopicDenied(err) {
 		m.setTrouble(e, err.Error())
 	} else if e.retry.failures > troubleAfter {
 		m.setTrouble(e, "mirroring the group's offsets keeps failing: "+err.Error())

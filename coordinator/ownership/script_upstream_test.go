@@ -192,7 +192,7 @@ func (u *scriptUpstream) execute(a *Action) (*Result, time.Duration) {
 			r.Codes[o.Partition] = code.Code
 		}
 		return r, 0
-	case a.Kind == DeleteGroup && IsDenied(r.Err):
+	case (a.Kind == DeleteGroup || a.Kind == DeleteOffsets) && IsDenied(r.Err):
 		return &Result{NotDeleted: true}, 0
 	case (a.Kind == DeleteOffsets || a.Kind == Leave) && IsRejection(r.Err):
 		return &Result{}, 0 // package mirror ignores it

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
@@ -22,8 +23,15 @@ const (
 	FlushTimeout      = time.Second
 )
 
-var errTopicDenied = errors.New("the upstream cluster rejects some of the group's offsets: " +
-	"the sidecars lack the READ ACL on their topics")
+// deniedTopics is the error for offsets that were rejected for lack of an ACL. It lists their topics, sorted.
+type deniedTopics []string
+
+func (topics deniedTopics) Error() string {
+	return "the upstream cluster rejects some of the group's offsets: the sidecars lack the topic READ ACL on " +
+		phrase.ShortList(topics, ", ")
+}
+
+func isTopicDenied(err error) bool { return errors.As(err, new(deniedTopics)) }
 
 // syncPhase is what is known about a group's upstream offsets.
 type syncPhase uint8
@@ -385,7 +393,10 @@ func (m *Machine) finishWrite(e *entry, a *Action, r *Result) {
 			written = append(written, o)
 			m.noteWitness(e, o, a.startedAt)
 		case code == kerr.TopicAuthorizationFailed.Code:
-			s.rejected = errTopicDenied
+			topics, _ := errors.AsType[deniedTopics](s.rejected)
+			if i, found := slices.BinarySearch(topics, o.Topic); !found {
+				s.rejected = slices.Insert(slices.Clone(topics), i, o.Topic)
+			}
 		case code == kerr.UnknownTopicOrPartition.Code:
 			_, partitions, exists := m.cfg.Topics.Topic(o.Topic)
 			if exists && o.Index < partitions && s.rejected == nil {

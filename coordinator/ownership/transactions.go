@@ -1,7 +1,6 @@
 package ownership
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -65,8 +64,8 @@ func (m *Machine) whyOffsetsStayLocal(id string) *group.Problem {
 		return nil
 	case m.isDenied(e):
 		err = errCannotRead(e)
-	case errors.Is(e.move.failure, errTopicDenied) && m.now.Sub(e.move.failedAt) < DeniedFor:
-		err = errTopicDenied
+	case isTopicDenied(e.move.failure) && m.now.Sub(e.move.failedAt) < DeniedFor:
+		err = e.move.failure
 	default:
 		return nil
 	}

@@ -672,7 +672,7 @@ func TestOffsetsRejectedUpstreamStayLocal(t *testing.T) {
 		"hand-over": func(f *fleet) {
 			f.requestOwner("upstream", false)
 			time.Sleep(20 * time.Second)
-			f.ExpectEqual(f.requestOwner("upstream", true), "INVALID_REQUEST "+"the upstream cluster rejects some of the group's offsets: the sidecars lack the READ ACL on their topics")
+			f.ExpectEqual(f.requestOwner("upstream", true), "INVALID_REQUEST "+"the upstream cluster rejects some of the group's offsets: the sidecars lack the topic READ ACL on orders")
 			f.ExpectEqual(fmt.Sprint(f.Metrics.Value(tracing.GroupsDenied)), "0") // mirroring continues
 			time.Sleep(2 * time.Minute)
 			f.Restart(func() {})
