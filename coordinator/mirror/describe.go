@@ -98,6 +98,9 @@ func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 			instance, isBridge := strings.CutSuffix(*member.InstanceID, bridgeSuffix)
 			if isOurs(instance, clusterID, holder) {
 				g.Holder, g.Subscription, g.HasBridge = cmp.Or(name, "1 member"), topics, g.HasBridge || isBridge
+				if !isBridge {
+					g.HolderID = member.MemberID
+				}
 				continue
 			}
 			g.OtherClaims++

@@ -124,6 +124,7 @@ type UpstreamGroup struct {
 	OtherCluster string   // the name of one of those clusters
 	Stable       bool     // the group has the protocol type "consumer" and is not rebalancing
 	Holder       string   // the client id and host of this cluster's placeholder; "" if it is not in the group
+	HolderID     string   // that placeholder's member id
 	Inherited    bool     // a lost cluster of this name left that placeholder, so it has not kept that cluster out
 	HasBridge    bool     // a replacement was interrupted, and has left its bridge in the group
 	Subscription []string // that placeholder's topics, if the group is Stable

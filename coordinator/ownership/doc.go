@@ -17,8 +17,8 @@
 //
 // After each event, [Machine.Drain] returns the [Output]: records to replicate, actions to start, groups whose waiting
 // requests must be routed again, and log messages. Package router carries out the decisions, and package mirror the
-// actions. A group has one action in flight at a time, apart from ReadPending. The next one is derived from its state
-// (Machine.next), so a new activation continues from the records alone.
+// actions. A group has one action in flight at a time, apart from ReadPending and an early write. The next one is
+// derived from its state (Machine.next), so a new activation continues from the records alone.
 //
 // A group's state has three parts. Its owner and its import state are replicated. Its claim is not.
 //
@@ -112,6 +112,7 @@
 //	migration.go     handover and adoption
 //	adoption.go      automatic adoption
 //	transactions.go  groups whose offsets live upstream
+//	earlywrite.go    writing such a group's plain commits while its placeholder joins
 //	lapsecheck.go    after a lapse, whether a group's own transaction changed its offsets
 //	obstacle.go      upstream errors, and other users of a group
 //	scan.go          the walk through all groups at activation, and periodic work

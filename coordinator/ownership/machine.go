@@ -101,6 +101,7 @@ type entry struct {
 
 	claim    claim      // claim.go
 	sync     syncState  // sync.go
+	early    earlyWrite // earlywrite.go
 	obstacle obstacle   // obstacle.go
 	retry    retry      // retry.go
 	demand   demand     // imports.go
@@ -245,10 +246,13 @@ func (m *Machine) Finish(now time.Time, a *Action, r *Result) {
 	case e.pending.action == a:
 		m.finishReadPending(e, r)
 		return
+	case e.early.action == a:
+		m.finishEarlyAction(e, a, r)
+		return
 	case e.action != a:
 		return
 	}
-	e.action = nil
+	e.action, e.early = nil, earlyWrite{}
 	m.finish(e, a, r)
 	if m.isAwaited(e) {
 		m.wake(e.id)
@@ -333,6 +337,8 @@ func (m *Machine) advance(e *entry) {
 		} else {
 			m.releaseSlot(e)
 		}
+	} else {
+		m.advanceEarlyWrite(e)
 	}
 	if e.action == nil && e.dueAt.IsZero() && e.slot.queuedIn == nil && !m.isNeeded(e) {
 		if m.hasGivenUp(e) && m.isMirrored(e.id) && e.sync.isBehind() {

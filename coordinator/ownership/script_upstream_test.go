@@ -30,6 +30,7 @@ type scriptUpstream struct {
 	generation   int32 // it increases when the placeholder or another member joins or leaves
 	subscription []string
 	heardAt      time.Time
+	joinEndsAt   time.Time // until then, the previous generation applies
 	placeholders int
 
 	failures map[string]error // by kind of action, "relay" or "all"
@@ -147,6 +148,8 @@ func (u *scriptUpstream) authenticate(as Claim) *kerr.Error {
 		return kerr.UnknownMemberID
 	case u.claim.MemberID != as.MemberID:
 		return kerr.FencedInstanceID
+	case u.s.now.Before(u.joinEndsAt) && as.Generation == u.generation-1:
+		return nil
 	case u.claim != as:
 		return kerr.IllegalGeneration
 	}
@@ -166,7 +169,7 @@ func (u *scriptUpstream) describe() UpstreamGroup {
 		}
 	}
 	if u.claim != (Claim{}) {
-		g.Holder, g.Subscription = u.claim.MemberID, u.subscription
+		g.Holder, g.HolderID, g.Subscription = u.claim.MemberID, u.claim.MemberID, u.subscription
 	}
 	return g
 }
@@ -246,7 +249,7 @@ func (u *scriptUpstream) join(a *Action) (r *Result, takes time.Duration) {
 		u.placeholders++
 		u.claim.MemberID = fmt.Sprint("p", u.placeholders)
 	}
-	u.kind, u.heardAt = ClassicGroup, u.s.now.Add(takes)
+	u.kind, u.heardAt, u.joinEndsAt = ClassicGroup, u.s.now.Add(takes), u.s.now.Add(takes)
 	return &Result{Claim: u.claim}, takes
 }
 

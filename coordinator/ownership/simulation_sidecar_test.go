@@ -383,7 +383,9 @@ func (c *simSidecar) execute(a *ownership.Action) {
 		send(simCommit(as, instance, a.Offsets), func(resp kmsg.Response) {
 			r.Codes = map[group.Partition]int16{}
 			for _, p := range resp.(*kmsg.OffsetCommitResponse).Topics[0].Partitions {
-				r.Codes[c.partition(int(p.Partition))] = p.ErrorCode
+				if p.ErrorCode != 0 {
+					r.Codes[c.partition(int(p.Partition))] = p.ErrorCode
+				}
 			}
 			finish()
 		})
@@ -423,6 +425,7 @@ var simDescribe = &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{simGr
 
 func simDescribed(resp kmsg.Response) (g ownership.UpstreamGroup) {
 	described := resp.(*kmsg.DescribeGroupsResponse).Groups[0]
+	g.HolderID = simStaticMembers(resp)[simInstance]
 	if described.State != "Dead" {
 		g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable"
 	}

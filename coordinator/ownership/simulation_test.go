@@ -457,16 +457,30 @@ func (c *simConsumer) fetch() {
 			c.retry(code, func() { c.heartbeat(c.fetch) })
 			return
 		}
+		var missing []group.Offset
 		for _, t := range r.(*kmsg.OffsetFetchResponse).Topics {
 			for _, p := range t.Partitions {
 				c.positions[p.Partition] = max(p.Offset, 0)
+				if p.Offset < 0 {
+					missing = append(missing, group.Offset{Partition: c.partition(int(p.Partition))})
+				}
 				if next := c.next[p.Partition]; p.Offset > next {
 					c.fatalf("%s skips from %d to %d in partition %d", c.name, next, p.Offset, p.Partition)
 				}
 			}
 		}
 		c.logf("%s starts at %v", c.name, c.positions)
-		c.poll()
+		if c.producer == nil || len(missing) == 0 || c.chance(50) {
+			c.poll()
+			return
+		}
+		c.send(simCommit(c.member, nil, missing), func(code int16, _ kmsg.Response) { // as Spring Kafka does
+			if code != 0 {
+				c.retry(code, func() { c.heartbeat(c.fetch) })
+			} else {
+				c.poll()
+			}
+		})
 	})
 }
 

@@ -1,0 +1,59 @@
+package ownership
+
+// While the placeholder waits out an empty group's initial rebalance delay, Kafka rejects plain commits that name no
+// member. A transaction that follows a plain commit would have to wait for the Join, and Spring Kafka starts that way.
+//
+// But Kafka accepts commits from the joining placeholder. A Describe shows its member id, and a new group's generation
+// is 0. In an older group the write fails, and the transaction waits. A write that is still in flight when the Join ends
+// needs no attention, because the next generation or the next placeholder fences it.
+
+// earlyWrite is the state of writing a transactional group's offsets during a Join. It ends with that Join.
+type earlyWrite struct {
+	action   *Action // in flight, beside the Join
+	memberID string  // the placeholder's; "" until it has been described
+	failed   bool
+}
+
+// advanceEarlyWrite starts the next action of an early write, if a request waits for one.
+func (m *Machine) advanceEarlyWrite(e *entry) {
+	w, s := &e.early, &e.sync
+	joinsEmptyGroup := e.isRunning(Join) && e.claim.phase == granted && !e.claim.leftover
+	hasChanges := s.phase == known && len(s.changes)+len(s.batch) > 0
+	if !joinsEmptyGroup || !hasChanges || w.action != nil || w.failed || !m.isAwaited(e) {
+		return
+	}
+	owner := m.Owner(e.id)
+	if !owner.Transactional() {
+		return
+	}
+	if w.memberID == "" {
+		w.action = m.start(e, &Action{Kind: Describe})
+		return
+	}
+	a := m.nextWrite(e, owner)
+	if a == nil {
+		m.finishBatch(e)
+		m.wake(e.id)
+		return
+	}
+	if a.Kind == Write { // its read barrier proves that no later active sidecar had joined when the group was described
+		a.Claim = Claim{MemberID: w.memberID}
+	}
+	w.action = m.start(e, a)
+}
+
+// finishEarlyAction handles the result of an early write's action. Errors are left to the write that follows the Join.
+func (m *Machine) finishEarlyAction(e *entry, a *Action, r *Result) {
+	w := &e.early
+	w.action = nil
+	switch {
+	case r.Err != nil, len(r.Codes) > 0, a.Kind == Describe && r.Group.HolderID == "":
+		w.failed = true
+	case a.Kind == Describe:
+		w.memberID = r.Group.HolderID
+	case a.Kind == Write:
+		m.finishWrite(e, a, r)
+		m.wake(e.id)
+	}
+	m.advanceEarlyWrite(e)
+}
