@@ -49,6 +49,7 @@ type slot struct {
 	retainedBytes   int    // memory retained until the response is written
 	request         []byte // the whole frame, if any broker can serve it or txn is set
 	span            *tracing.Span
+	turn            *txnTurn // set for a transactional Produce or a TxnOffsetCommit
 }
 
 // slotChunk is the ring's unit of allocation. There may be thousands of clients, most with few outstanding requests.
@@ -167,6 +168,7 @@ func (q *inflight) pop() {
 	chunk, index := q.at(head)
 	s := &(*chunk)[index]
 	s.span.End()
+	s.turn.end()
 	if s.retainedBytes > 0 {
 		q.retainedBytes.Add(-int64(s.retainedBytes))
 	}

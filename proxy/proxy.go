@@ -121,6 +121,7 @@ type Proxy struct {
 	mover        frameMover
 	admission    admission
 	clients      clientRegistry
+	txnTurns     txnTurns
 	suspension   suspendDetector
 	recordTraces *recordTraces // nil unless RecordLinks is in effect
 	rebind       chan struct{} // capacity 1; a bind has failed and must be retried

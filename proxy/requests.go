@@ -266,6 +266,7 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 		r = &hiddenProtocol
 		c.logHiddenProtocol(h.APIKey)
 	}
+	s.turn = c.awaitTxnTurn(h, frame[4+h.Length:])
 	admitted, refused := 0, false
 	if r.action == coordinate && !r.rebalance {
 		ok, err := c.admit(len(frame))
@@ -356,6 +357,9 @@ func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 	noAck, err := c.readWait(h, total, &s)
 	if err != nil {
 		return err
+	}
+	if have := c.in.buffered(); h.APIKey == keyProduce && !noAck { // readWait has read past the transactional id
+		s.turn = c.awaitTxnTurn(h, have[4+h.Length:min(len(have), total)])
 	}
 	if s.span = c.proxy.traceData(h); noAck {
 		s.span.End()

@@ -108,3 +108,62 @@ func TestStalledLibrdkafkaProducerIsDisconnectedAfterReconnecting(t *testing.T) 
 		inUse.call(hello)
 	})
 }
+
+// A broker that gets both at once fails the earlier one with NETWORK_EXCEPTION, which a Java producer logs.
+func TestProduceAndOffsetCommitOfOneTransactionDoNotOverlap(t *testing.T) {
+	const slow, stuck = 100 * time.Millisecond, 5 * time.Second
+	produce := func(id *string) kmsg.Request {
+		return &kmsg.ProduceRequest{Version: 11, TransactionID: id, Acks: -1, TimeoutMillis: 30_000}
+	}
+	commit := func(version int16, id string) kmsg.Request {
+		return &kmsg.TxnOffsetCommitRequest{Version: version, TransactionalID: id, Group: "g"}
+	}
+	for name, c := range map[string]struct {
+		first, second kmsg.Request
+		takes, want   time.Duration // each request; from the start of the first to that of the second
+	}{
+		"a commit follows a produce": {produce(new("txn")), commit(3, "txn"), slow, slow},
+		"a produce follows a commit": {commit(2, "txn"), produce(new("txn")), slow, slow},
+		"the first request is stuck": {produce(new("txn")), commit(3, "txn"), stuck, 500 * time.Millisecond},
+		"two produces":               {produce(new("txn")), produce(new("txn")), slow, 0},
+		"another producer":           {produce(new("other")), commit(3, "txn"), slow, 0},
+		"no transaction":             {produce(nil), commit(3, ""), slow, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
+				ln, err := network.Listen("tcp", "127.0.0.1:9001")
+				if err != nil {
+					t.Fatal(err)
+				}
+				started := make(chan time.Time, 2)
+				serve := func(req kmsg.Request) kmsg.Response {
+					if req.Key() == c.first.Key() || req.Key() == c.second.Key() {
+						started <- time.Now()
+						time.Sleep(c.takes)
+					}
+					return req.ResponseKind()
+				}
+				broker := &fakeBroker{id: 1, conns: map[net.Conn]struct{}{}}
+				broker.handle.Store(new(decodingHandler(serve)))
+				broker.accept(ln)
+				defer broker.kill()
+				s := start(t, config)
+				defer s.stop()
+				s.echo.answer = func(r *coordinator.Request) { go func() { r.Done(serve(r.Body), nil) }() }
+
+				first, second := dialIn(t, network, config.Listen), dialIn(t, network, config.Listen)
+				defer first.Close()
+				defer second.Close()
+				first.timeout, second.timeout = time.Minute, time.Minute
+				first.send(1, c.first)
+				begin := <-started
+				second.send(1, c.second)
+				if got := (<-started).Sub(begin); got != c.want {
+					t.Errorf("the second request started after %v, want %v", got, c.want)
+				}
+				first.receive()
+				second.receive()
+			})
+		})
+	}
+}

@@ -80,6 +80,16 @@ func ProduceAcks(version int16, body []byte) (acks int16, timeout int32, err err
 	return acks, timeout, r.err
 }
 
+// TransactionalID returns the transactional id from a prefix of a Produce or TxnOffsetCommit request body. It returns nil
+// for other requests, and if the id is null or cannot be read.
+func TransactionalID(key, version int16, body []byte) []byte {
+	if k := kmsg.Key(key); k != kmsg.TxnOffsetCommit && (k != kmsg.Produce || version < 3) {
+		return nil
+	}
+	r := reader{b: body, flexible: flexible(key, version)}
+	return r.string(true)
+}
+
 // FetchWait returns the maximum wait in milliseconds from a prefix of a Fetch request body.
 func FetchWait(version int16, body []byte) (int32, error) {
 	r := reader{b: body}
