@@ -171,8 +171,9 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 		}
 	}
 	if in.record.isReleased() && in.record.isFrom(cluster) && m.isMirrored(id) {
+		uncommitted := in.result.onlyPending()
 		for _, o := range slices.Collect(m.state.Offsets(id, m.cfg.Topics)) {
-			if in.result.Absent[o.Partition] && o.CommittedAt <= in.record.at {
+			if (in.result.Absent[o.Partition] || uncommitted[o.Partition]) && o.CommittedAt <= in.record.at {
 				ed.DeleteOffset(id, o.Partition)
 				in.changed++
 			}
