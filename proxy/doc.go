@@ -13,7 +13,7 @@
 //   - The consumer protocol is advertised only if it can be served from then on (protocols.go).
 //   - The coordinator is told about members whose process has exited (clients.go, departures.go).
 //   - A librdkafka producer that waits for a coordinator that it has discarded is woken up (transactions.go).
-//   - A producer's Produce and TxnOffsetCommit requests do not overlap, as on one connection to Kafka (txnturns.go).
+//   - A producer's Produce and TxnOffsetCommit requests wait up to 500 ms for each other (txnturns.go).
 //   - After the process was suspended, Fetch responses wait until consumers have had time to heartbeat (suspend.go).
 //   - A client's own SASL login is passed through to its broker. No later request is read until the broker has
 //     responded, and a rejection closes the connection (login.go).

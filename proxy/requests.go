@@ -266,7 +266,10 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 		r = &hiddenProtocol
 		c.logHiddenProtocol(h.APIKey)
 	}
-	s.turn = c.awaitTxnTurn(h, frame[4+h.Length:])
+	if s.turn = c.awaitTxnTurn(h, frame[4+h.Length:]); s.turn != nil && hungUp(c.client) {
+		s.turn.end()
+		return net.ErrClosed // as in readRequest, since the process may have been frozen during the wait
+	}
 	admitted, refused := 0, false
 	if r.action == coordinate && !r.rebalance {
 		ok, err := c.admit(len(frame))

@@ -10,8 +10,9 @@ import (
 
 // A broker asks the transaction coordinator about a producer's Produce and TxnOffsetCommit requests. If a second request
 // arrives meanwhile, it takes that for a retry and fails the first with NETWORK_EXCEPTION (AddPartitionsToTxnManager).
-// On Kafka the two share a connection, so they never overlap. The sidecars relay TxnOffsetCommit on another connection,
-// so they make each kind of request wait for the other.
+// A Produce then gets NOT_ENOUGH_REPLICAS. On Kafka, two that go to the same broker share a connection, and never overlap.
+// The sidecars relay TxnOffsetCommit on another connection, to a broker that the proxy does not know. So they make each
+// kind of request wait for the other.
 
 // maxTurn limits how long a request delays others. A broker normally has its answer long before that.
 const maxTurn = 500 * time.Millisecond
@@ -20,13 +21,19 @@ const maxTurn = 500 * time.Millisecond
 // ready to use. It is safe for concurrent use.
 type txnTurns struct {
 	mu   sync.Mutex
-	byID map[string][]*txnTurn // by transactional id, oldest first
+	open map[txnSender][]*txnTurn // oldest first
+}
+
+// txnSender identifies a producer. It includes the client, so that naming another's transactional id does not delay it.
+type txnSender struct {
+	client          clientKey
+	transactionalID string
 }
 
 // txnTurn is one such request.
 type txnTurn struct {
 	turns  *txnTurns
-	id     string
+	sender txnSender
 	apiKey int16
 	ended  chan struct{}
 	expiry *time.Timer
@@ -39,7 +46,7 @@ func (c *conn) awaitTxnTurn(h wire.RequestHeader, body []byte) *txnTurn {
 	if len(id) == 0 {
 		return nil
 	}
-	turn, earlier := c.proxy.txnTurns.add(string(id), h.APIKey)
+	turn, earlier := c.proxy.txnTurns.add(txnSender{c.registration.key, string(id)}, h.APIKey)
 	for _, other := range earlier {
 		if other.apiKey != turn.apiKey {
 			<-other.ended
@@ -49,16 +56,16 @@ func (c *conn) awaitTxnTurn(h wire.RequestHeader, body []byte) *txnTurn {
 }
 
 // add starts a turn, and also returns those that have not ended yet.
-func (t *txnTurns) add(id string, apiKey int16) (turn *txnTurn, earlier []*txnTurn) {
+func (t *txnTurns) add(sender txnSender, apiKey int16) (turn *txnTurn, earlier []*txnTurn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.byID == nil {
-		t.byID = map[string][]*txnTurn{}
+	if t.open == nil {
+		t.open = map[txnSender][]*txnTurn{}
 	}
-	turn = &txnTurn{turns: t, id: id, apiKey: apiKey, ended: make(chan struct{})}
+	turn = &txnTurn{turns: t, sender: sender, apiKey: apiKey, ended: make(chan struct{})}
 	turn.expiry = time.AfterFunc(maxTurn, turn.end)
-	earlier = slices.Clone(t.byID[id])
-	t.byID[id] = append(t.byID[id], turn)
+	earlier = slices.Clone(t.open[sender])
+	t.open[sender] = append(t.open[sender], turn)
 	return turn, earlier
 }
 
@@ -70,14 +77,14 @@ func (turn *txnTurn) end() {
 	t := turn.turns
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	turns := t.byID[turn.id]
+	turns := t.open[turn.sender]
 	i := slices.Index(turns, turn)
 	if i < 0 {
 		return
 	}
 	turn.expiry.Stop()
 	close(turn.ended)
-	if t.byID[turn.id] = slices.Delete(turns, i, i+1); len(turns) == 1 {
-		delete(t.byID, turn.id)
+	if t.open[turn.sender] = slices.Delete(turns, i, i+1); len(turns) == 1 {
+		delete(t.open, turn.sender)
 	}
 }
