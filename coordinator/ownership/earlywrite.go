@@ -1,5 +1,7 @@
 package ownership
 
+import "time"
+
 // While the placeholder waits out an empty group's initial rebalance delay, Kafka rejects plain commits that name no
 // member. A transaction that follows a plain commit would have to wait for the Join, and Spring Kafka starts that way.
 //
@@ -7,10 +9,14 @@ package ownership
 // is 0. In an older group the write fails, and the transaction waits. A write that is still in flight when the Join ends
 // needs no attention, because the next generation or the next placeholder fences it.
 
+// earlyDescribeInterval is the pause after a Describe that did not show the placeholder yet.
+const earlyDescribeInterval = 100 * time.Millisecond
+
 // earlyWrite is the state of writing a transactional group's offsets during a Join. It ends with that Join.
 type earlyWrite struct {
-	action   *Action // in flight, beside the Join
-	memberID string  // the placeholder's; "" until it has been described
+	action   *Action   // in flight, beside the Join
+	memberID string    // the placeholder's; "" until it has been described
+	retryAt  time.Time // of a Describe that overtook the Join
 	failed   bool
 }
 
@@ -23,7 +29,7 @@ func (m *Machine) advanceEarlyWrite(e *entry) {
 		return
 	}
 	owner := m.Owner(e.id)
-	if !owner.Transactional() {
+	if !owner.Transactional() || !m.isDue(e, w.retryAt) {
 		return
 	}
 	if w.memberID == "" {
@@ -36,8 +42,9 @@ func (m *Machine) advanceEarlyWrite(e *entry) {
 		m.wake(e.id)
 		return
 	}
-	if a.Kind == Write { // its read barrier proves that no later active sidecar had joined when the group was described
-		a.Claim = Claim{MemberID: w.memberID}
+	if a.Kind == Write {
+		// The member cannot be a successor's placeholder: a Write starts only if this sidecar is still active.
+		a.Claim = Claim{MemberID: w.memberID, Generation: 0}
 	}
 	w.action = m.start(e, a)
 }
@@ -47,13 +54,15 @@ func (m *Machine) finishEarlyAction(e *entry, a *Action, r *Result) {
 	w := &e.early
 	w.action = nil
 	switch {
-	case r.Err != nil, len(r.Codes) > 0, a.Kind == Describe && r.Group.HolderID == "":
+	case r.Err != nil, len(r.Codes) > 0:
 		w.failed = true
+	case a.Kind == Describe && r.Group.HolderID == "":
+		w.retryAt = m.now.Add(earlyDescribeInterval)
 	case a.Kind == Describe:
 		w.memberID = r.Group.HolderID
 	case a.Kind == Write:
 		m.finishWrite(e, a, r)
 		m.wake(e.id)
 	}
-	m.advanceEarlyWrite(e)
+	m.advance(e)
 }

@@ -169,6 +169,9 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	if m.isRechecking(e) {
 		until = earlier(until, e.obstacle.recheckAt.Add(recheckWait))
 	}
+	if wanted == toJoinConsumer && e.obstacle.competes() { // a removed member still uses its heartbeat timeout
+		until = earlier(until, r.Wait.Since.Add(maxHeartbeatWait))
+	}
 	if since, silent := m.silentSince(e); newest && !e.isBlocked() {
 		if silent && m.now.Sub(since) >= silentAfter {
 			if !m.state.Info(e.id).InUse { // groups with members are retried often anyway
@@ -219,7 +222,7 @@ func (m *Machine) silentSince(e *entry) (time.Time, bool) {
 	switch {
 	case m.failedRecently(e):
 		return e.retry.since, true
-	case e.action != nil && (e.action.Kind != Join || e.claim.isHeld()): // Kafka delays a group's first join
+	case e.action != nil && e.action.Kind != Join:
 		return e.action.waitingSince, true
 	case e.slot.queuedIn != nil && m.isStalled(e.slot.queuedIn):
 		return e.slot.since, true

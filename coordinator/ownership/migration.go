@@ -149,7 +149,7 @@ func (m *Machine) WasJustAdopted(now time.Time, id string) bool {
 	return e != nil && now.Sub(e.move.adoptedAt) < justAdoptedFor
 }
 
-// AwaitsUpstream is what Awaited returns during an upstream outage.
+// AwaitsUpstream is what Awaited returns during an upstream outage. It is a wire constant: the CLI compares it.
 const AwaitsUpstream = "the upstream cluster to respond"
 
 // Awaited names what a group's migration waits for: members, AwaitsUpstream, or nothing.
@@ -169,10 +169,15 @@ func (m *Machine) Awaited(now time.Time, id string) string {
 	return ""
 }
 
-// isUpstreamHung reports whether the entry's actions have been failing or outstanding for hungAfter.
+// isUpstreamHung reports whether the entry's own actions have had no response for hungAfter.
 func (m *Machine) isUpstreamHung(e *entry) bool {
-	since, silent := m.silentSince(e)
-	return silent && m.now.Sub(since) >= hungAfter
+	switch {
+	case m.failing[e] && m.failedRecently(e):
+		return m.now.Sub(e.retry.since) >= hungAfter
+	case e.isRunning(Join) && !e.claim.isHeld(): // the brokers' initial rebalance delay may be above the default
+		return m.now.Sub(e.action.waitingSince) >= HandoverTimeout
+	}
+	return e.action != nil && m.now.Sub(e.action.waitingSince) >= hungAfter
 }
 
 // drainsLater reports whether a request is the heartbeat of a KIP-848 member that keeps working until the classic
@@ -430,6 +435,7 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 	if owner.Phase != Claiming {
 		return
 	}
+	delete(m.failing, e)
 	m.noteClaim(e, r)
 	if !m.mayContinueAdoption(e, owner, &r.Group) {
 		e.move.polledAt = m.now

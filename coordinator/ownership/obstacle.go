@@ -371,7 +371,11 @@ func (o *obstacle) rejection(req kmsg.Request) Decision {
 		p.Cause = "the group is claimed by other sidecars: " + who
 		p.Hint = o.group.shareHint()
 	}
-	return Decision{Verdict: Reject, Code: api.TimeoutCode(req), Reason: group.RejectUpstreamMembers, Problem: p}
+	code := api.TimeoutCode(req)
+	if req.Key() == int16(kmsg.ConsumerGroupHeartbeat) {
+		code = kerr.CoordinatorNotAvailable.Code // see WaitForMigration
+	}
+	return Decision{Verdict: Reject, Code: code, Reason: group.RejectUpstreamMembers, Problem: p}
 }
 
 // rejectOtherType returns Kafka's error for a consumer whose group is of another type upstream.

@@ -285,13 +285,23 @@ func (s *script) drain() {
 // start executes an action upstream, and schedules its result.
 func (s *script) start(a *Action) {
 	slices.SortFunc(a.Offsets, func(a, b group.Offset) int { return comparePartitions(a.Partition, b.Partition) })
-	result, takes := s.upstream.execute(a)
-	at := s.now.Add(takes)
+	var result *Result
+	var at time.Time
+	if s.upstream.takeHold("request " + a.Kind.String()) {
+		s.printf("> %s: delayed", showScriptAction(a))
+	} else {
+		var takes time.Duration
+		result, takes = s.upstream.execute(a)
+		at = s.now.Add(takes)
+	}
 	if s.upstream.takeHold(a.Kind.String()) {
 		at = time.Time{}
 		s.printf("> %s: held", showScriptAction(a))
 	}
 	s.inFlight = append(s.inFlight, scriptResult{at, func(instead error) {
+		if result == nil {
+			result, _ = s.upstream.execute(a)
+		}
 		if instead != nil {
 			result = &Result{Err: instead}
 		}

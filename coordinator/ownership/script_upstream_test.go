@@ -55,6 +55,7 @@ func newScriptUpstream(s *script) *scriptUpstream {
 //	configure NAME=VALUE
 //	evict                            remove the placeholder
 //	fail ERROR KIND…                 fail these actions; the error "timeout" is the lack of a response
+//	delay KIND                       execute the next such action only at "finish"
 //	recover                          stop failing
 //	hold KIND                        execute the next such action or "txn", but keep its result until "finish"
 func (u *scriptUpstream) command(words []string) {
@@ -102,6 +103,8 @@ func (u *scriptUpstream) command(words []string) {
 		}
 	case "recover":
 		clear(u.failures)
+	case "delay":
+		u.holds["request "+args[0]] = true
 	case "hold":
 		u.holds[args[0]] = true
 	default:

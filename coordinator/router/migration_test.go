@@ -471,6 +471,25 @@ func TestUnresponsiveUpstreamStopsNoGroup(t *testing.T) {
 	})
 }
 
+func TestAdoptionReportsWhatItWaitsFor(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		f.migrate("upstream")
+		join := coordinatortest.JoinOrders()
+		join.Version, join.InstanceID, join.RebalanceTimeoutMillis = 5, new("static"), 60_000
+		if _, err := w.Upstream.Relay(t.Context(), "direct", "g", join, time.Time{}); err != nil {
+			t.Fatal(err)
+		}
+		f.requestOwner("here", false)
+		for _, down := range []bool{false, true, false} {
+			w.Upstream.WithLock(func() { w.Upstream.Down = down })
+			time.Sleep(3500 * time.Millisecond)
+			want := map[bool]string{false: "direct", true: ownership.AwaitsUpstream}[down]
+			w.ExpectEqual(f.requestOwner("here", true), "adopting, waits for "+want)
+		}
+	})
+}
+
 func TestHandoverNeedsTheGroupACL(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
