@@ -120,14 +120,16 @@ func TestProduceAndOffsetCommitOfOneTransactionDoNotOverlap(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		first, second kmsg.Request
+		secondClient  string        // the first is "raw"
 		takes, want   time.Duration // each request; from the start of the first to that of the second
 	}{
-		"a commit follows a produce": {produce(new("txn")), commit(3, "txn"), slow, slow},
-		"a produce follows a commit": {commit(2, "txn"), produce(new("txn")), slow, slow},
-		"the first request is stuck": {produce(new("txn")), commit(3, "txn"), stuck, 500 * time.Millisecond},
-		"two produces":               {produce(new("txn")), produce(new("txn")), slow, 0},
-		"another producer":           {produce(new("other")), commit(3, "txn"), slow, 0},
-		"no transaction":             {produce(nil), commit(3, ""), slow, 0},
+		"a commit follows a produce": {produce(new("txn")), commit(3, "txn"), "raw", slow, slow},
+		"a produce follows a commit": {commit(2, "txn"), produce(new("txn")), "raw", slow, slow},
+		"the first request is stuck": {produce(new("txn")), commit(3, "txn"), "raw", stuck, 500 * time.Millisecond},
+		"two produces":               {produce(new("txn")), produce(new("txn")), "raw", slow, 0},
+		"another producer":           {produce(new("other")), commit(3, "txn"), "raw", slow, 0},
+		"another client":             {produce(new("txn")), commit(3, "txn"), "other", slow, 0},
+		"no transaction":             {produce(nil), commit(3, ""), "raw", slow, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
@@ -157,7 +159,7 @@ func TestProduceAndOffsetCommitOfOneTransactionDoNotOverlap(t *testing.T) {
 				first.timeout, second.timeout = time.Minute, time.Minute
 				first.send(1, c.first)
 				begin := <-started
-				second.send(1, c.second)
+				second.sendBytes(kmsg.NewRequestFormatter(kmsg.FormatterClientID(c.secondClient)).AppendRequest(nil, c.second, 1))
 				if got := (<-started).Sub(begin); got != c.want {
 					t.Errorf("the second request started after %v, want %v", got, c.want)
 				}

@@ -10,9 +10,9 @@ import (
 
 // A broker asks the transaction coordinator about a producer's Produce and TxnOffsetCommit requests. If a second request
 // arrives meanwhile, it takes that for a retry and fails the first with NETWORK_EXCEPTION (AddPartitionsToTxnManager).
-// A Produce then gets NOT_ENOUGH_REPLICAS. On Kafka, two that go to the same broker share a connection, and never overlap.
-// The sidecars relay TxnOffsetCommit on another connection, to a broker that the proxy does not know. So they make each
-// kind of request wait for the other.
+// A Produce then gets NOT_ENOUGH_REPLICAS. Without sidecars, a producer sends both on one connection per broker, so they
+// never overlap. The sidecars relay TxnOffsetCommit on another connection, to a broker that the proxy does not know. So
+// they make each kind of request wait for the other.
 
 // maxTurn limits how long a request delays others. A broker normally has its answer long before that.
 const maxTurn = 500 * time.Millisecond
