@@ -43,7 +43,7 @@ func (m *Machine) advanceEarlyWrite(e *entry) {
 		return
 	}
 	if a.Kind == Write {
-		// The member cannot be a successor's placeholder: a Write starts only if this sidecar is still active.
+		// After a failover, Describe may show the next active sidecar's placeholder. The read barrier then stops this Write.
 		a.Claim = Claim{MemberID: w.memberID, Generation: 0}
 	}
 	w.action = m.start(e, a)
@@ -65,4 +65,12 @@ func (m *Machine) finishEarlyAction(e *entry, a *Action, r *Result) {
 		m.wake(e.id)
 	}
 	m.advance(e)
+}
+
+// endEarlyWrite abandons the early write, if there is one. What is left of its batch has its topics checked again.
+func (e *entry) endEarlyWrite() {
+	if e.early.memberID != "" {
+		e.sync.batchChecked = false
+	}
+	e.early = earlyWrite{}
 }

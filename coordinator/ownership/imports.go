@@ -169,7 +169,7 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	if m.isRechecking(e) {
 		until = earlier(until, e.obstacle.recheckAt.Add(recheckWait))
 	}
-	if wanted == toJoinConsumer && e.obstacle.competes() { // a removed member still uses its heartbeat timeout
+	if wanted == toJoinConsumer && e.obstacle.competes() { // librdkafka times out a rejoin after one heartbeat interval
 		until = earlier(until, r.Wait.Since.Add(maxHeartbeatWait))
 	}
 	if since, silent := m.silentSince(e); newest && !e.isBlocked() {

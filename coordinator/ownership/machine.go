@@ -252,7 +252,8 @@ func (m *Machine) Finish(now time.Time, a *Action, r *Result) {
 	case e.action != a:
 		return
 	}
-	e.action, e.early = nil, earlyWrite{}
+	e.action = nil
+	e.endEarlyWrite()
 	m.finish(e, a, r)
 	if m.isAwaited(e) {
 		m.wake(e.id)

@@ -173,7 +173,9 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 	if in.record.isReleased() && in.record.isFrom(cluster) && m.isMirrored(id) {
 		uncommitted := in.result.onlyPending()
 		for _, o := range slices.Collect(m.state.Offsets(id, m.cfg.Topics)) {
-			if (in.result.Absent[o.Partition] || uncommitted[o.Partition]) && o.CommittedAt <= in.record.at {
+			// An offset of -1 stands for the group's own open transaction, and must stay; see noteTransaction.
+			deleted := in.result.Absent[o.Partition] || uncommitted[o.Partition] && o.Offset >= 0
+			if deleted && o.CommittedAt <= in.record.at {
 				ed.DeleteOffset(id, o.Partition)
 				in.changed++
 			}

@@ -155,21 +155,20 @@ const AwaitsUpstream = "the upstream cluster to respond"
 // Awaited names what a group's migration waits for: members, AwaitsUpstream, or nothing.
 func (m *Machine) Awaited(now time.Time, id string) string {
 	m.now = now
-	switch e, phase := m.entries[id], m.Owner(id).Phase; {
-	case phase == Returning:
-		if n := m.state.Info(id).Members; n > 0 {
-			return phrase.Quantity(n, "member")
-		}
+	e := m.entries[id]
+	switch phase := m.Owner(id).Phase; {
+	case phase == Returning && m.state.Info(id).Members > 0:
+		return phrase.Quantity(m.state.Info(id).Members, "member")
 	case e == nil, phase == Local, phase == Upstream:
+		return ""
 	case m.isUpstreamHung(e):
 		return AwaitsUpstream
-	default:
-		return e.move.awaited
 	}
-	return ""
+	return e.move.awaited
 }
 
-// isUpstreamHung reports whether the entry's own actions have had no response for hungAfter.
+// isUpstreamHung reports whether the entry's own actions have had no response for hungAfter, or a first Join for
+// HandoverTimeout.
 func (m *Machine) isUpstreamHung(e *entry) bool {
 	switch {
 	case m.failing[e] && m.failedRecently(e):
@@ -226,10 +225,12 @@ func (m *Machine) advanceHandover(e *entry, owner Owner) Owner {
 	return m.Owner(e.id)
 }
 
-// checkHandoverTimeout cancels a handover that has been in the phase Writing for HandoverTimeout, unless it is making
-// progress. It does not wait for the action in flight.
+// checkHandoverTimeout cancels a handover whose members have left, if the upstream cluster has held it up until
+// HandoverTimeout after its phase began. It does not wait for the action in flight.
 func (m *Machine) checkHandoverTimeout(e *entry) {
-	if m.Owner(e.id).Phase != Writing || m.lifecycle == releasing || !m.isDue(e, e.move.since.Add(HandoverTimeout)) {
+	phase := m.Owner(e.id).Phase
+	waits := phase == Writing || phase == Returning && e.action != nil && m.state.Info(e.id).Members == 0
+	if !waits || m.lifecycle == releasing || !m.isDue(e, e.move.since.Add(HandoverTimeout)) {
 		return
 	}
 	why := "no response"

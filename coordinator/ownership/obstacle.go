@@ -373,7 +373,7 @@ func (o *obstacle) rejection(req kmsg.Request) Decision {
 	}
 	code := api.TimeoutCode(req)
 	if req.Key() == int16(kmsg.ConsumerGroupHeartbeat) {
-		code = kerr.CoordinatorNotAvailable.Code // see WaitForMigration
+		code = kerr.CoordinatorNotAvailable.Code // librdkafka retries the usual code within the same timeout
 	}
 	return Decision{Verdict: Reject, Code: code, Reason: group.RejectUpstreamMembers, Problem: p}
 }

@@ -484,7 +484,7 @@ func TestAdoptionReportsWhatItWaitsFor(t *testing.T) {
 		for _, down := range []bool{false, true, false} {
 			w.Upstream.WithLock(func() { w.Upstream.Down = down })
 			time.Sleep(3500 * time.Millisecond)
-			want := map[bool]string{false: "direct", true: ownership.AwaitsUpstream}[down]
+			want := map[bool]string{false: "direct/10.0.0.1", true: ownership.AwaitsUpstream}[down]
 			w.ExpectEqual(f.requestOwner("here", true), "adopting, waits for "+want)
 		}
 	})
