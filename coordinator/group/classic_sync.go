@@ -48,6 +48,7 @@ func (c *classicGroup) sync(s *State, req *kmsg.SyncGroupRequest) {
 		s.timers.cancel(&c.syncPhase)
 	}
 	if c.state == stable {
+		s.resetSession(m) // Unlike Kafka 4, but like Kafka 3. Clients count their session from this response.
 		s.controls[req.Group].noteSync(m.id)
 		s.respond(s.in.Call, syncResponse(c, m, req.Version))
 		return
