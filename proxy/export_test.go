@@ -8,3 +8,28 @@ func (p *Proxy) SimulateSuspension(d time.Duration) {
 	defer p.suspension.mu.Unlock()
 	p.suspension.observedAt = time.Now().Add(-d)
 }
+
+// StartEndlessProduce makes a producer on loopback appear to have a Produce request in flight until end is called.
+// delaysAnother reports whether a later request waits for it.
+func (p *Proxy) StartEndlessProduce(clientID, transactionalID string) (delaysAnother func() bool, end func()) {
+	turns, sender := &p.txnTurns, txnSender{clientKey{clientID, "/127.0.0.1"}, transactionalID}
+	turn, _ := turns.add(sender, keyProduce)
+	turn.expiry.Stop()
+	return func() bool {
+		turns.mu.Lock()
+		defer turns.mu.Unlock()
+		return len(turns.open[sender]) > 1
+	}, turn.end
+}
+
+// AllClientsHungUp reports whether every client has closed or half-closed its connection.
+func (p *Proxy) AllClientsHungUp() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.conns {
+		if !hungUp(c.client) {
+			return false
+		}
+	}
+	return true
+}

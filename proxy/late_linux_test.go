@@ -45,3 +45,22 @@ func TestTransactionRequestsOfDisconnectedClientAreDropped(t *testing.T) {
 		t.Errorf("the upstream got %d requests", len(seen))
 	}
 }
+
+func TestOffsetCommitIsDroppedIfClientDisconnectsWhileItWaitsForProduce(t *testing.T) {
+	s := start(t, config(newBroker(t, 1, echoBody).addr()))
+	delaysAnother, endProduce := s.StartEndlessProduce("raw", "txn")
+	c := dial(t, s.Addr().String())
+	c.send(1, &kmsg.TxnOffsetCommitRequest{Version: 3, TransactionalID: "txn", Group: "g"})
+	until(t, "the commit waits", delaysAnother)
+	if err := c.Conn.(*net.TCPConn).CloseWrite(); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the proxy's end has the FIN", s.AllClientsHungUp)
+	endProduce()
+	if _, err := io.Copy(io.Discard, c.Conn); err != nil { // until the proxy closes it
+		t.Fatal(err)
+	}
+	if seen := s.echo.requests(); len(seen) != 0 {
+		t.Errorf("the coordinator got %d requests", len(seen))
+	}
+}
