@@ -251,7 +251,7 @@ func (m *Machine) cancelHandover(e *entry, why error) {
 	}
 	if m.setOwner(e, next) {
 		e.move.failure, e.move.failedAt = why, m.now
-		m.log(slog.LevelError, "handover cancelled, the group stays in the sidecars", e.id, "err", why)
+		m.log(slog.LevelError, "handover failed, the group stays in the sidecars", e.id, "err", why)
 	}
 }
 
