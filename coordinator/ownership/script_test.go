@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
@@ -25,6 +26,7 @@ import (
 //	pause D                      advance the clock while the process is stopped
 //	finish [ERROR]               deliver the results of held actions and relayed commits, or this error instead
 //	failover [after=D]           activate another replica, after a time without an active sidecar
+//	outdate-topics               make the topics' metadata too old for a write, until the next failover
 //	compact offset=N             drop the commits of that offset from the commit history
 //	downsample offset=N          likewise, and report that in the results
 //	history commits=N            add that many commits in another topic to the commit history
@@ -176,6 +178,8 @@ func (s *script) directive(d *datadriven.TestData) {
 		d.MaybeScanArgs(s.t, "after", &after)
 		s.now = s.now.Add(s.duration(after))
 		s.activate(s.duration(after) >= ClaimSession)
+	case "outdate-topics":
+		s.state.UseSnapshots(outdatedSnapshots{})
 	case "release-all":
 		s.machine.ReleaseAll(s.now)
 		s.advance(time.Second)
@@ -305,7 +309,7 @@ func (s *script) start(a *Action) {
 		if instead != nil {
 			result = &Result{Err: instead}
 		}
-		if a.Kind != Check || result.Err != nil {
+		if a.Kind != Check || len(a.Topics) > 0 || result.Err != nil {
 			s.printf("> %s: %s", showScriptAction(a), showScriptResult(a, result))
 		}
 		s.machine.Finish(s.now, a, result)
@@ -453,6 +457,10 @@ func showScriptAction(a *Action) string {
 			text = "replace"
 		}
 		text += fmt.Sprint(" ", a.Topics)
+	case Check:
+		if len(a.Topics) > 0 {
+			text += fmt.Sprint(" ", a.Topics)
+		}
 	case Write:
 		text += " " + strings.ReplaceAll(showScriptOffsets(a.Offsets), "*", "")
 	case DeleteOffsets:
@@ -476,7 +484,7 @@ func showScriptResult(a *Action, r *Result) string {
 		return "not deleted"
 	case a.Kind == Join:
 		return r.Claim.MemberID
-	case a.Kind > Check:
+	case a.Kind >= Check:
 		return "ok"
 	case len(g.Members) > 0 || a.Kind == Describe:
 		return fmt.Sprintf("members %v", g.Members)
@@ -509,3 +517,8 @@ func (scriptTopics) TopicName(id [16]byte) (string, bool) {
 }
 
 func (scriptTopics) Fresh(string, time.Duration) bool { return true }
+
+type outdatedSnapshots struct{}
+
+func (outdatedSnapshots) Snapshot(string) *api.TopicSnapshot { return &api.TopicSnapshot{} }
+func (outdatedSnapshots) ClusterHash() uint32                { return 0 }
