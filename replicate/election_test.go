@@ -384,6 +384,29 @@ func TestVoterThatMissedPromotionElectsPromotedServer(t *testing.T) {
 	}
 }
 
+// The old configuration needs three of four votes. If only the demoted voter had its demotion, it would neither campaign
+// nor vote for the others, whose logs are shorter.
+func TestLeaderIsReplacedAfterUncommittedDemotion(t *testing.T) {
+	for _, remove := range []bool{false, true} {
+		bubble(t, 4, 0, func(c *cluster) {
+			old, demoted := c.members[0], c.members[1]
+			c.apply(old)
+			time.Sleep(time.Second) // all logs are equal
+			c.net.partition(true, old, c.members[2])
+			c.net.partition(true, old, c.members[3])
+			change := old.raft.DemoteVoter
+			if remove {
+				change = old.raft.RemoveServer
+			}
+			if change(demoted.id, 0, 0).Error() == nil {
+				c.Fatal("the change was committed without a majority")
+			}
+			c.kill(old)
+			c.apply(c.another(old))
+		})
+	}
+}
+
 func TestRemovedVoterWithOldLogCannotDisturbLeader(t *testing.T) {
 	bubble(t, 3, 0, func(c *cluster) {
 		leader, other, removed := c.members[0], c.members[1], c.members[2]

@@ -75,6 +75,9 @@ func (p *pipeline) AppendEntries(
 		p.transport.transferOnHungWrite()
 		return nil, errHung
 	}
+	if err := p.transport.awaitDemotionCommit(p.id, args); err != nil {
+		return nil, err
+	}
 	c := &pipelineCall{start: time.Now(), args: args, resp: resp, complete: make(chan struct{})}
 	p.sendLock <- struct{}{}
 	defer func() { <-p.sendLock }()

@@ -1,7 +1,6 @@
 package replicate
 
 import (
-	"cmp"
 	"errors"
 	"io"
 	"net"
@@ -22,7 +21,7 @@ const raftProtocol = raft.ProtocolVersionMax
 //   - It observes responses to learn each replica's match index (insyncSet) and to confirm leadership (readBarriers).
 //   - It sends nothing while the local log write is stuck (watchedLog).
 //   - It can inject RPCs into the local raft instance (campaign).
-//   - It lets raft vote for a server whose promotion it has missed (candidateID).
+//   - It keeps elections possible during a change of voters (voterchange.go).
 //   - It disables the heartbeat fast path.
 type transport struct {
 	raft.Transport
@@ -251,6 +250,9 @@ func (t *transport) AppendEntries(
 		t.transferOnHungWrite()
 		return errHung
 	}
+	if err := t.awaitDemotionCommit(id, args); err != nil {
+		return err
+	}
 	s := t.beginRequest(id, args)
 	err := t.withFaults(id, func() error { return t.Transport.AppendEntries(id, target, args, resp) })
 	t.handleResult(id, s, resp, err)
@@ -465,27 +467,6 @@ func (t *transport) relayRPCs() {
 			return
 		}
 	}
-}
-
-// candidateID returns the ID under which raft should see a vote request.
-//
-// hashicorp/raft refuses a candidate that is not a voter in the local configuration. If the leader fails before this
-// node has received that candidate's promotion, neither can win, although they form a majority. Raft's algorithm has no
-// such check (Ongaro's thesis, section 4.1). So a candidate with a newer log gets the ID of a voter. Raft uses the ID
-// only for that check, and records its vote by the candidate's address.
-func (t *transport) candidateID(id []byte, lastTerm, lastIndex uint64) []byte {
-	r, configuration := t.raft.Load(), t.configuration()
-	if r == nil || roleIn(configuration, raft.ServerID(id)) == RoleVoter {
-		return id
-	}
-	if index, term := lastEntry(r); cmp.Or(cmp.Compare(lastTerm, term), cmp.Compare(lastIndex, index)) > 0 {
-		for _, s := range configuration.Servers {
-			if s.Suffrage == raft.Voter {
-				return []byte(s.ID)
-			}
-		}
-	}
-	return id
 }
 
 // watchVoteResponse returns a channel that forwards raft's response to a vote request, and calls onVoteRefused if the
