@@ -13,8 +13,8 @@ func (p *Proxy) SimulateSuspension(d time.Duration) {
 // delaysAnother reports whether a later request waits for it.
 func (p *Proxy) StartEndlessProduce(clientID, transactionalID string) (delaysAnother func() bool, end func()) {
 	turns, sender := &p.txnTurns, txnSender{clientKey{clientID, "/127.0.0.1"}, transactionalID}
+	turns.limit = time.Hour
 	turn, _ := turns.add(sender, keyProduce)
-	turn.expiry.Stop()
 	return func() bool {
 		turns.mu.Lock()
 		defer turns.mu.Unlock()

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"time"
@@ -20,8 +21,9 @@ const maxTurn = 500 * time.Millisecond
 // txnTurns tracks the unanswered Produce and TxnOffsetCommit requests of transactional producers. The zero value is
 // ready to use. It is safe for concurrent use.
 type txnTurns struct {
-	mu   sync.Mutex
-	open map[txnSender][]*txnTurn // oldest first
+	mu    sync.Mutex
+	open  map[txnSender][]*txnTurn // oldest first
+	limit time.Duration            // replaces maxTurn in tests
 }
 
 // txnSender identifies a producer. It includes the client, so that naming another's transactional id does not delay it.
@@ -63,7 +65,7 @@ func (t *txnTurns) add(sender txnSender, apiKey int16) (turn *txnTurn, earlier [
 		t.open = map[txnSender][]*txnTurn{}
 	}
 	turn = &txnTurn{turns: t, sender: sender, apiKey: apiKey, ended: make(chan struct{})}
-	turn.expiry = time.AfterFunc(maxTurn, turn.end)
+	turn.expiry = time.AfterFunc(cmp.Or(t.limit, maxTurn), turn.end)
 	earlier = slices.Clone(t.open[sender])
 	t.open[sender] = append(t.open[sender], turn)
 	return turn, earlier
