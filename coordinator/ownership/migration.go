@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// HandoverTimeout limits the phase Writing, during which nobody can commit.
+	// HandoverTimeout limits a handover from when its last member has left until the offsets are upstream.
 	HandoverTimeout = 10 * time.Second
 
 	pollInterval    = 200 * time.Millisecond // while an adoption waits for upstream members
@@ -28,11 +28,12 @@ const (
 
 // migration is the state of a group's migration that is not replicated.
 type migration struct {
-	since    time.Time // when the current phase began, this activation first saw it, or an adoption's outage ended
-	polledAt time.Time
-	awaited  string // the members that it waits for
-	mixed    bool   // the upstream KIP-848 group has classic members
-	logged   bool   // that the wait is long
+	since     time.Time // when the current phase began, this activation first saw it, or an adoption's outage ended
+	drainedAt time.Time // when a handover's last member left; zero before that
+	polledAt  time.Time
+	awaited   string // the members that it waits for
+	mixed     bool   // the upstream KIP-848 group has classic members
+	logged    bool   // that the wait is long
 
 	failure   error // why the last migration was cancelled
 	failedAt  time.Time
@@ -58,6 +59,9 @@ func (m *Machine) setOwner(e *entry, owner Owner) bool {
 func (m *Machine) enterPhase(e *entry, owner Owner) {
 	mv := &e.move
 	mv.since, mv.polledAt, mv.awaited, mv.logged, mv.allRelayedSince = m.now, time.Time{}, "", false, time.Time{}
+	if owner.Phase != Writing {
+		mv.drainedAt = time.Time{}
+	}
 	if owner.Phase != Returning {
 		m.invalidate(e)
 	}
@@ -225,12 +229,15 @@ func (m *Machine) advanceHandover(e *entry, owner Owner) Owner {
 	return m.Owner(e.id)
 }
 
-// checkHandoverTimeout cancels a handover whose members have left, if the upstream cluster has held it up until
-// HandoverTimeout after its phase began. It does not wait for the action in flight.
+// checkHandoverTimeout cancels a handover if the upstream cluster still holds it up HandoverTimeout after its last
+// member left. It does not wait for the action in flight.
 func (m *Machine) checkHandoverTimeout(e *entry) {
 	phase := m.Owner(e.id).Phase
-	waits := phase == Writing || phase == Returning && e.action != nil && m.state.Info(e.id).Members == 0
-	if !waits || m.lifecycle == releasing || !m.isDue(e, e.move.since.Add(HandoverTimeout)) {
+	if drained := phase == Writing || phase == Returning && m.state.Info(e.id).Members == 0; !drained {
+		return
+	}
+	e.move.drainedAt = earlier(e.move.drainedAt, m.now)
+	if m.lifecycle == releasing || !m.isDue(e, e.move.drainedAt.Add(HandoverTimeout)) {
 		return
 	}
 	why := "no response"

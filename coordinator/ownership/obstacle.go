@@ -373,7 +373,8 @@ func (o *obstacle) rejection(req kmsg.Request) Decision {
 	}
 	code := api.TimeoutCode(req)
 	if req.Key() == int16(kmsg.ConsumerGroupHeartbeat) {
-		code = kerr.CoordinatorNotAvailable.Code // librdkafka retries the usual code within the same timeout
+		// After COORDINATOR_LOAD_IN_PROGRESS, librdkafka's retries share one request timeout, and it logs each expiry.
+		code = kerr.CoordinatorNotAvailable.Code
 	}
 	return Decision{Verdict: Reject, Code: code, Reason: group.RejectUpstreamMembers, Problem: p}
 }
