@@ -407,6 +407,18 @@ func TestLeaderIsReplacedAfterUncommittedDemotion(t *testing.T) {
 	}
 }
 
+// The new leader needs the lagging server to commit anything, so that server must get the entries that it has missed.
+func TestVoterThatWasDemotedAndPromotedCatchesUp(t *testing.T) {
+	bubble(t, 4, 0, func(c *cluster) {
+		old, lagging := c.members[0], c.members[1]
+		c.net.partition(true, old, lagging)
+		c.change(old.raft.DemoteVoter(lagging.id, 0, 0))
+		c.change(old.raft.AddVoter(lagging.id, raft.ServerAddress(lagging.id), 0, 0))
+		c.kill(old)
+		c.apply(c.another(old))
+	})
+}
+
 func TestRemovedVoterWithOldLogCannotDisturbLeader(t *testing.T) {
 	bubble(t, 3, 0, func(c *cluster) {
 		leader, other, removed := c.members[0], c.members[1], c.members[2]

@@ -107,11 +107,11 @@ func slogLevel(level hclog.Level) slog.Level {
 	return slog.LevelDebug
 }
 
-// isClosedConnError reports whether arg is the error of a locally closed connection, which occurs in every graceful
-// shutdown.
-func isClosedConnError(arg any) bool {
+// isRoutineError reports whether arg is the error of a locally closed connection, which occurs in every graceful
+// shutdown, or of a request that the transport has postponed.
+func isRoutineError(arg any) bool {
 	err, _ := arg.(error)
-	return errors.Is(err, net.ErrClosed)
+	return errors.Is(err, net.ErrClosed) || errors.Is(err, errDemotionUncommitted)
 }
 
 func isConnReset(arg any) bool {
@@ -125,7 +125,7 @@ func isRoutine(msg string, args []any) bool {
 	if msg == "failed to decode incoming command" && slices.ContainsFunc(args, isConnReset) {
 		return true
 	}
-	return slices.Contains(routineRaftWarnings, msg) || slices.ContainsFunc(args, isClosedConnError)
+	return slices.Contains(routineRaftWarnings, msg) || slices.ContainsFunc(args, isRoutineError)
 }
 
 // isExpected reports whether a raft warning or error is caused by a sidecar that starts, or leaves on purpose.

@@ -75,7 +75,7 @@ func (p *pipeline) AppendEntries(
 		p.transport.transferOnHungWrite()
 		return nil, errHung
 	}
-	if err := p.transport.awaitDemotionCommit(p.id, args); err != nil {
+	if err := p.transport.checkDemotion(p.id, args); err != nil {
 		return nil, err
 	}
 	c := &pipelineCall{start: time.Now(), args: args, resp: resp, complete: make(chan struct{})}

@@ -38,7 +38,8 @@ type transport struct {
 	loading func() bool
 	peers   sync.Map // raft.ServerID → *peerState
 
-	pipelines sync.Map // set of open *pipeline
+	pipelines sync.Map                 // set of open *pipeline
+	demotion  atomic.Pointer[demotion] // the latest configuration entry, if it demotes a voter
 
 	onVoteRefused atomic.Pointer[func(*raft.RequestVoteRequest)] // called when the local raft refuses a vote
 	consumer      chan raft.RPC
@@ -122,7 +123,11 @@ func (t *transport) spawn(f func()) {
 // watchLog wraps the log store so that the transport learns of appends, configuration changes and stuck writes. Call it
 // before starting raft, and give raft the result.
 func (t *transport) watchLog(log raft.LogStore) raft.LogStore {
-	t.log = &watchedLog{LogStore: log, insync: t.insync, beforeWrite: t.sendAhead, tracer: t.tracer, clockBase: time.Now()}
+	t.log = &watchedLog{LogStore: log, insync: t.insync, tracer: t.tracer, clockBase: time.Now()}
+	t.log.beforeWrite = func(previous raft.Log, entries []*raft.Log) {
+		t.sendAhead(previous, entries)
+		t.trackDemotion(entries)
+	}
 	return t.log
 }
 
@@ -250,7 +255,7 @@ func (t *transport) AppendEntries(
 		t.transferOnHungWrite()
 		return errHung
 	}
-	if err := t.awaitDemotionCommit(id, args); err != nil {
+	if err := t.checkDemotion(id, args); err != nil {
 		return err
 	}
 	s := t.beginRequest(id, args)

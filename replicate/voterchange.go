@@ -2,16 +2,13 @@ package replicate
 
 import (
 	"cmp"
-	"time"
+	"errors"
 
 	"github.com/hashicorp/raft"
 )
 
 // With hashicorp/raft, a majority can be unable to elect a leader if the old one fails during a change of voters. This
 // file has the transport's two workarounds.
-
-// commitPollInterval is how often awaitDemotionCommit checks the commit index. Raft offers no notification.
-const commitPollInterval = 2 * time.Millisecond
 
 // candidateID returns the ID under which raft should see a vote request.
 //
@@ -34,24 +31,45 @@ func (t *transport) candidateID(id []byte, lastTerm, lastIndex uint64) []byte {
 	return id
 }
 
-// awaitDemotionCommit delays a request that would demote or remove its recipient until that change is committed, which
-// does not need the recipient. It returns an error if this node stops leading first.
+// demotion is a configuration entry that demotes or removes a voter.
+type demotion struct {
+	voter raft.ServerID
+	index uint64
+}
+
+// errDemotionUncommitted makes raft try again later.
+var errDemotionUncommitted = errors.New("the recipient's demotion is not committed yet")
+
+// trackDemotion is called before entries are written to the local log, when raft still has the previous configuration.
+func (t *transport) trackDemotion(entries []*raft.Log) {
+	for _, e := range entries {
+		if e.Type != raft.LogConfiguration {
+			continue
+		}
+		var latest *demotion
+		next := raft.DecodeConfiguration(e.Data)
+		for _, s := range t.configuration().Servers {
+			if s.Suffrage == raft.Voter && roleIn(next, s.ID) != RoleVoter {
+				latest = &demotion{s.ID, e.Index}
+			}
+		}
+		t.demotion.Store(latest)
+	}
+}
+
+// checkDemotion rejects a request that would give a voter its own demotion before that is committed. The commit does
+// not need that voter. After a later configuration it might, so only the latest one is checked.
 //
 // In hashicorp/raft, a server stops campaigning as soon as it has its demotion, although the others may still need its
 // vote (Ongaro's thesis, section 4.2.2). If only that server had the entry, it would refuse them for their shorter logs.
-func (t *transport) awaitDemotionCommit(to raft.ServerID, args *raft.AppendEntriesRequest) error {
+func (t *transport) checkDemotion(to raft.ServerID, args *raft.AppendEntriesRequest) error {
+	d := t.demotion.Load()
+	if d == nil || d.voter != to || d.index <= args.LeaderCommitIndex {
+		return nil
+	}
 	for _, e := range args.Entries {
-		if e.Type != raft.LogConfiguration || roleIn(raft.DecodeConfiguration(e.Data), to) == RoleVoter {
-			continue
-		}
-		// A new leader does not know yet what is committed, and needs the recipient if it was promoted since.
-		if e.Term != args.Term && roleIn(t.configuration(), to) == RoleVoter {
-			continue
-		}
-		for r := t.raft.Load(); r != nil && r.CommitIndex() < e.Index; time.Sleep(commitPollInterval) {
-			if term, leading := t.leadership(); !leading || term != args.Term {
-				return raft.ErrLeadershipLost
-			}
+		if e.Index == d.index && e.Type == raft.LogConfiguration { // otherwise a later leader has overwritten it
+			return errDemotionUncommitted
 		}
 	}
 	return nil
