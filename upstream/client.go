@@ -161,8 +161,14 @@ func New(c Config) (*Client, error) {
 		decodeFailures: map[int16]decodeFailure{},
 		loggedAt:       map[cause]time.Time{},
 	}
+	dialListed := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if err := client.groupClients.checkDial(addr); err != nil {
+			return nil, err
+		}
+		return client.dial(ctx, network, addr)
+	}
 	client.groupClients.opts = append(slices.Clone(opts),
-		kgo.MaxVersions(groupVersions()), kgo.WithHooks(&client.groupClients))
+		kgo.Dialer(dialListed), kgo.MaxVersions(groupVersions()), kgo.WithHooks(&client.groupClients))
 	if err := client.groupClients.rotate(); err != nil {
 		return nil, fmt.Errorf("configure upstream client: %w", err)
 	}
@@ -382,6 +388,7 @@ func (c *Client) updateBrokers(resp *kmsg.MetadataResponse, requested time.Time)
 			fn(next)
 		}
 		c.groupClients.setSeeds(c.seedsWith(next.Brokers))
+		c.groupClients.setDeparted(addrsOf(before.Brokers), addrsOf(next.Brokers))
 	}
 	// kgo keeps using a coordinator that has a new address or is cut off from its cluster, until its own broker list
 	// shows that. A cut-off broker may answer that refresh, so repeat it while requests fail.
@@ -395,12 +402,19 @@ func (c *Client) updateBrokers(resp *kmsg.MetadataResponse, requested time.Time)
 // seedsWith returns the configured seeds and the addresses of the brokers.
 func (c *Client) seedsWith(brokers []Broker) []string {
 	seeds := slices.Clone(c.seeds)
-	for _, b := range brokers {
-		if addr := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))); !slices.Contains(seeds, addr) {
+	for _, addr := range addrsOf(brokers) {
+		if !slices.Contains(seeds, addr) {
 			seeds = append(seeds, addr)
 		}
 	}
 	return seeds
+}
+
+func addrsOf(brokers []Broker) (addrs []string) {
+	for _, b := range brokers {
+		addrs = append(addrs, net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))))
+	}
+	return addrs
 }
 
 func equalBrokers(a, b Broker) bool {

@@ -1,6 +1,8 @@
 package upstream
 
 import (
+	"fmt"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,6 +25,7 @@ type groupClients struct {
 	client             atomic.Pointer[kgo.Client]
 	coordinatorLookups atomic.Int32 // FindCoordinator requests sent by client
 	needsRefresh       atomic.Bool  // a request has had no response since the last broker refresh
+	departed           atomic.Pointer[departedBrokers]
 
 	mu      sync.Mutex
 	seeds   []string // if set, they replace those in opts
@@ -73,6 +76,30 @@ func (g *groupClients) setSeeds(seeds []string) {
 	defer g.mu.Unlock()
 	g.seeds = seeds
 	_ = g.client.Load().UpdateSeedBrokers(seeds...) // keeps the old seeds if an address is malformed
+}
+
+// departedBrokers are the addresses that the last change removed from the broker list.
+type departedBrokers struct {
+	addrs []string
+	at    time.Time
+}
+
+// refuseDepartedFor is long enough for kgo to update its own broker list, and shorter than a broker's restart.
+const refuseDepartedFor = 10 * time.Second
+
+// setDeparted is called when the broker list changes.
+func (g *groupClients) setDeparted(before, after []string) {
+	gone := slices.DeleteFunc(before, func(addr string) bool { return slices.Contains(after, addr) })
+	g.departed.Store(&departedBrokers{gone, time.Now()})
+}
+
+// checkDial fails for a broker that has just left its cluster. If that broker is frozen, kgo would wait for a new
+// connection once for each queued request, including the Metadata request that would show that the broker is gone.
+func (g *groupClients) checkDial(addr string) error {
+	if d := g.departed.Load(); d != nil && time.Since(d.at) < refuseDepartedFor && slices.Contains(d.addrs, addr) {
+		return &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("broker %s has left the upstream cluster", addr)}
+	}
+	return nil
 }
 
 // closeRetired closes a replaced client, unless close has already done so.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -188,6 +189,109 @@ func TestCommitsLeaveACutOffCoordinator(t *testing.T) {
 		}
 		if staleLists.Load() >= 0 {
 			w.t.Error("the group client did not refresh past the stale broker lists")
+		}
+	})
+}
+
+// freezableConn discards what is written to it while its broker is frozen, so no response comes.
+type freezableConn struct {
+	net.Conn
+	frozen *atomic.Bool
+}
+
+func (c freezableConn) Write(b []byte) (int, error) {
+	if c.frozen.Load() {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
+}
+
+// A frozen broker accepts connections but never responds. Its cluster replaces it after broker.session.timeout.ms.
+func TestGroupRequestsLeaveAFrozenCoordinator(t *testing.T) {
+	const groups, sessionTimeout = 50, 9 * time.Second
+	for range 20 { // kgo picks brokers at random
+		var w *fixture
+		var frozen, replaced atomic.Bool
+		dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := w.network.DialContext(ctx, network, addr)
+			if err == nil && addr == "127.0.0.1:9093" {
+				conn = freezableConn{conn, &frozen}
+			}
+			return conn, err
+		}
+		runFixture(t, dial, []string{seed, "127.0.0.1:9093"}, func(started *fixture) {
+			w = started
+			w.startCluster(3)
+			brokers := []kmsg.MetadataResponseBroker{
+				{NodeID: 0, Host: "127.0.0.1", Port: 9092}, {NodeID: 2, Host: "127.0.0.1", Port: 9094},
+				{NodeID: 1, Host: "127.0.0.1", Port: 9093},
+			}
+			control := func(key kmsg.Key, respond func(version int16, live []kmsg.MetadataResponseBroker) kmsg.Response) {
+				w.kafka.ControlKey(key.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+					w.kafka.KeepControl()
+					if replaced.Load() {
+						return respond(req.GetVersion(), brokers[:2]), nil, true
+					}
+					return respond(req.GetVersion(), brokers), nil, true
+				})
+			}
+			control(kmsg.Metadata, func(version int16, live []kmsg.MetadataResponseBroker) kmsg.Response {
+				return &kmsg.MetadataResponse{Version: version, Brokers: live}
+			})
+			control(kmsg.FindCoordinator, func(version int16, live []kmsg.MetadataResponseBroker) kmsg.Response {
+				b := live[len(live)-1]
+				return &kmsg.FindCoordinatorResponse{Version: version, NodeID: b.NodeID, Host: b.Host, Port: b.Port}
+			})
+			control(kmsg.DescribeGroups, func(version int16, _ []kmsg.MetadataResponseBroker) kmsg.Response {
+				return &kmsg.DescribeGroupsResponse{Version: version}
+			})
+			describeAll := func() {
+				var all sync.WaitGroup
+				for id := range groups {
+					all.Go(func() {
+						ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Minute)
+						defer cancel()
+						for ; ctx.Err() == nil; time.Sleep(250 * time.Millisecond) {
+							req := &kmsg.DescribeGroupsRequest{Groups: []string{fmt.Sprint("g", id)}}
+							if _, err := w.client.Request(ctx, req); err == nil {
+								return
+							}
+						}
+					})
+				}
+				all.Wait()
+			}
+			w.run()
+			time.Sleep(time.Second)
+			describeAll()
+
+			frozen.Store(true)
+			time.AfterFunc(sessionTimeout, func() { replaced.Store(true) })
+			start := time.Now()
+			describeAll()
+			if took := time.Since(start) - sessionTimeout; took > 10*time.Second {
+				w.t.Errorf("the last request succeeded %v after the coordinator was replaced", took)
+			}
+		})
+	}
+}
+
+func TestGroupRequestsReachABrokerThatHasReturned(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(2)
+		w.run()
+		time.Sleep(time.Second)
+		if err := w.kafka.RemoveNode(1); err != nil {
+			w.t.Fatal(err)
+		}
+		time.Sleep(2 * time.Minute)
+		if _, _, err := w.kafka.AddNode(1, 9093); err != nil {
+			w.t.Fatal(err)
+		}
+		for id := range 20 {
+			if _, err := w.client.Request(w.t.Context(), &kmsg.OffsetFetchRequest{Group: fmt.Sprint("g", id)}); err != nil {
+				w.t.Fatal(err)
+			}
 		}
 	})
 }
