@@ -179,6 +179,8 @@ func TestCommitsLeaveACutOffCoordinator(t *testing.T) {
 		}
 		staleLists.Store(2)
 		cutOff.Store(true)
+		w.client.RequestRefresh()
+		time.Sleep(15 * time.Second) // until it is dialed again, so that only a refresh can help
 		if commit() == nil {
 			w.t.Fatal("the cut-off broker stored a commit")
 		}
