@@ -710,3 +710,61 @@ func TestOffsetsRejectedUpstreamStayLocal(t *testing.T) {
 		})
 	}
 }
+
+// Kafka's rebalances wait for every member id that it has issued, until that join's session timeout.
+func TestJoinAbandonedDuringHandoverDelaysTheGroupOnlyBriefly(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		joinDuringHandover(w)
+		start := time.Now()
+		first := w.Upstream.JoinDirectly(t, "")
+		go w.Upstream.JoinDirectly(t, "")
+		synctest.Wait()
+		if rejoined := w.Upstream.JoinDirectly(t, first.MemberID); len(rejoined.Members) != 2 {
+			t.Errorf("the group has %d members", len(rejoined.Members))
+		}
+		if took := time.Since(start); took > 6*time.Second {
+			t.Errorf("the second rebalance ended after %v", took)
+		}
+	})
+}
+
+func TestJoinDuringHandoverSurvivesAHighMinimumSessionTimeout(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		config := group.DefaultConfig()
+		config.Catalog, config.MinSessionTimeout = coordinatortest.Catalog{}, 30*time.Second
+		w.Upstream.WithLock(func() {
+			w.Upstream.State = group.NewState(config)
+			w.Upstream.State.Activate(time.Now(), 1)
+		})
+		if got := joinDuringHandover(w).String(); !strings.HasPrefix(got, "MEMBER_ID_REQUIRED") {
+			t.Errorf("the join got %s", got)
+		}
+	})
+}
+
+// joinDuringHandover sends a new member's first join while a handover is ending, and waits for both.
+func joinDuringHandover(w *sidecar) *coordinatortest.Result {
+	f := &fleet{sidecar: w}
+	w.Session(1).Submit(commit("orders", 1))
+	time.Sleep(10 * time.Second)
+	w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"LeaveGroup": time.Second} })
+	f.requestOwner("upstream", false)
+	join := joinOrders()
+	join.Version, join.SessionTimeoutMillis = 5, 45_000
+	call := w.Session(2).Submit(join)
+	f.awaitOwner("upstream", time.Minute)
+	synctest.Wait()
+	return call
+}
+
+// If a failover discarded this response, the join would be sent again, and Kafka would wait for the first member id.
+func TestRelayedMemberIDNeedsNoReadBarrier(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Log.HoldBarriers = true
+		join := joinOrders()
+		join.Version = 5
+		if got := w.SubmitAndWait(join, time.Second); !strings.HasPrefix(got, "MEMBER_ID_REQUIRED") {
+			t.Errorf("the join got %s", got)
+		}
+	})
+}

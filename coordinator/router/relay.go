@@ -33,6 +33,7 @@ type relaying struct {
 	claim   ownership.Claim            // the member that body names
 	rewrite func(kmsg.Response)        // may modify the response; it runs off the event loop
 	then    func(kmsg.Response, error) // runs on the event loop, whatever the outcome, before the client gets it
+	waited  bool                       // the request has waited for its group; set by relayAs
 }
 
 // relayed is the outcome of relaying a request.
@@ -73,9 +74,10 @@ func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
 	rt.relayed++
 	rt.metrics.Add(tracing.RelayedRequests, 1)
 	term, timeout := rt.loop.Term(), rt.config.RequestTimeout
+	how.waited = !r.Wait.Since.IsZero()
 	if api.TraitsOf(r.Body).Waits {
 		timeout = relayJoinTimeout
-	} else if !r.Wait.Since.IsZero() { // the timeout covers the earlier wait too
+	} else if how.waited { // the timeout covers the earlier wait too
 		timeout -= time.Since(r.Wait.Since)
 	}
 	out := relayed{response: r.Body.ResponseKind()}
@@ -105,7 +107,11 @@ func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string
 	send := func(req kmsg.Request) (kmsg.Response, error) {
 		return rt.send(ctx, term, clientID, id, req, onlyIfActive)
 	}
-	out.response, out.err = send(how.body)
+	if how.waited && asksForMemberID(how.body) {
+		out.response, out.err = requestBriefMemberID(send, how.body.(*kmsg.JoinGroupRequest))
+	} else {
+		out.response, out.err = send(how.body)
+	}
 	if isHeartbeat && out.err == nil && api.HasError(out.response, kerr.UnreleasedInstanceID.Code) {
 		out.response, out.err = repeatStaticJoin(send, beat, out.response)
 	}
@@ -190,6 +196,10 @@ func (rt *Router) finishRelay(r *queue.Request, id string, how *relaying, out *r
 	rt.recordUpstreamRejection(r, out.response)
 	if out.local != nil {
 		rt.executeLocalPart(r, out.local, out.response)
+		return
+	}
+	if asksForMemberID(r.Body) && api.HasError(out.response, kerr.MemberIDRequired.Code) {
+		r.Done(out.response, nil) // an id grants nothing, and Kafka would wait for it if a failover discarded this
 		return
 	}
 	traits := api.TraitsOf(r.Body)
