@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -208,6 +209,26 @@ func TestMigrationListsGroupsOnlyToFindAnUnknownOne(t *testing.T) {
 		}
 		if got := lists.Load(); got != test.lists {
 			t.Errorf("%s %s listed the groups %d times, want %d", test.command, test.group, got, test.lists)
+		}
+	}
+}
+
+func TestGroupsListOmitsAnUpstreamGroupOnlyIfItWasDeleted(t *testing.T) {
+	kafka := fakeKafka(t, kfake.SeedTopics(2, "kept"))
+	_, s := run(t, t.TempDir(), kafka.ListenAddrs())
+	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}
+	var code atomic.Int32
+	kafka.ControlKey(kmsg.ListGroups.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		kafka.KeepControl()
+		return &kmsg.ListGroupsResponse{Version: req.GetVersion(), ErrorCode: int16(code.Load())}, nil, true
+	})
+	if status, out, stderr := call(t, env, "handover", "--execute", "orders"); status != exit.OK {
+		t.Fatalf("%d %s%s", status, out, stderr)
+	}
+	for listCode, want := range map[int16]bool{0: false, kerr.CoordinatorLoadInProgress.Code: true} {
+		code.Store(int32(listCode))
+		if _, out, stderr := call(t, env, "groups", "list"); strings.Contains(out, "orders") != want {
+			t.Errorf("upstream error code %d: %s%s", listCode, out, stderr)
 		}
 	}
 }

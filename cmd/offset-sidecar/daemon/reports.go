@@ -12,6 +12,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
@@ -29,6 +30,9 @@ const maxOwnerLookups = 1000
 
 // endOffsetsTimeout limits each of the two attempts to list end offsets. An admin request times out after 5 s.
 const endOffsetsTimeout = 1500 * time.Millisecond
+
+// listGroupsTimeout limits the check for groups that were deleted upstream.
+const listGroupsTimeout = time.Second
 
 // noCoordinatorError returns the error for a missing or unresponsive coordinator, with the cluster summary as
 // explanation.
@@ -90,11 +94,28 @@ func (s *Sidecar) addUpstreamGroups(ctx context.Context, all *report.List) (adde
 			}
 		}
 	}
-	// A group whose state is still unknown no longer exists.
-	all.Groups = slices.DeleteFunc(all.Groups, func(g report.GroupSummary) bool {
-		return g.State == report.UnknownState
-	})
+	s.dropDeletedGroups(ctx, all)
 	return added
+}
+
+// dropDeletedGroups removes the upstream groups that no longer exist. The coordinator has not listed them, but it also
+// omits those of a broker that did not respond.
+func (s *Sidecar) dropDeletedGroups(ctx context.Context, all *report.List) {
+	isUnlisted := func(g report.GroupSummary) bool { return g.State == report.UnknownState }
+	if !slices.ContainsFunc(all.Groups, isUnlisted) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, listGroupsTimeout)
+	defer cancel()
+	response, err := s.upstream.Request(ctx, kmsg.NewPtrListGroupsRequest())
+	if err != nil || api.FirstError(response) != 0 {
+		return
+	}
+	exists := map[string]bool{}
+	for _, g := range response.(*kmsg.ListGroupsResponse).Groups {
+		exists[g.Group] = true
+	}
+	all.Groups = slices.DeleteFunc(all.Groups, func(g report.GroupSummary) bool { return isUnlisted(g) && !exists[g.Group] })
 }
 
 // addMigrationStates sets the owner or migration state of the named groups. On error it changes nothing.
