@@ -429,8 +429,8 @@ func (p *Proxy) connect(ctx context.Context, addr string, login bool) (r dialRes
 		step = "ApiVersions request to"
 		r.versions, err = negotiateVersions(conn)
 	}
-	if !stop() && err == nil {
-		err = ctx.Err()
+	if !stop() && (err == nil || errors.Is(err, net.ErrClosed)) {
+		err = fmt.Errorf("no response: %w", ctx.Err())
 	}
 	if err != nil {
 		_ = conn.Close()
