@@ -72,7 +72,7 @@ func (l *Poller) logFailures(err error) {
 	}
 	names := slices.Sorted(maps.Keys(failed))
 	if len(names) == 0 && err == nil {
-		if l.failureLogged {
+		if l.failureLogged && !l.isUnreachable() { // a poll without topics succeeds even in an outage
 			l.failureLogged, s.logged = false, nil
 			logger.Info("upstream log offsets are available again")
 		}

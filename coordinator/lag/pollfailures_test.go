@@ -98,6 +98,19 @@ func TestLogOffsetsAgeIsThatOfTheOldestEndOffset(t *testing.T) {
 	})
 }
 
+func TestRecoveryIsNotLoggedDuringAnOutage(t *testing.T) {
+	var log bytes.Buffer
+	var outage bool
+	l := newTestPoller(Config{Unreachable: func() bool { return outage }}, &log)
+	l.logFailures(io.EOF)
+	for _, outage = range []bool{true, false} {
+		l.logFailures(l.pollLogOffsets(t.Context())) // no topic is in use
+		if strings.Contains(log.String(), "available again") == outage {
+			t.Errorf("outage %v:\n%s", outage, &log)
+		}
+	}
+}
+
 func TestFailureIsLoggedOnlyIfItOutlastsAnOutage(t *testing.T) {
 	var log bytes.Buffer
 	var outage bool
