@@ -211,7 +211,8 @@ func (m *Machine) warnIfSlow(e *entry) {
 		return
 	}
 	m.log(slog.LevelWarn, "migration is waiting for members to rejoin through a sidecar", e.id, "members", awaited,
-		"hint", "stop the members that bypass the sidecars, or connect them to one")
+		"hint", "if they bypass the sidecars, stop them or connect them to one; "+
+			"a member that is gone counts until its session expires")
 }
 
 // advanceHandover moves a group in the phase Returning or Writing on, or back. It returns the new owner.

@@ -150,7 +150,11 @@ func (r *Report) migrationSummary() string {
 		target = "the sidecars"
 	}
 	text := fmt.Sprintf("The group is migrating to %s (step: %s)", target, r.Home)
-	if why := ownerReasonText[r.Reason]; why != "" && !adopting && r.Reason != ReasonTransactions {
+	why := ownerReasonText[r.Reason]
+	if r.Reason == ReasonHandover && r.Home != ownership.Vacating.String() { // a failed adoption skips the earlier steps
+		why = "an operator ran 'offset-sidecar handover'"
+	}
+	if why != "" && !adopting && r.Reason != ReasonTransactions {
 		text += " because " + why
 	}
 	if text += "."; r.Awaits != "" {
