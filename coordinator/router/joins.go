@@ -1,7 +1,8 @@
 package router
 
 import (
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"time"
+
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -11,10 +12,11 @@ import (
 // its sender meanwhile, so it is relayed with a short timeout. The member's second join sets its real one.
 //
 // Other joins keep their timeout, because a Java consumer may send the second join only when the application next
-// polls. If that is too late after a wait, it starts again.
-
-// briefSessionMillis is the default of the brokers' group.min.session.timeout.ms.
-const briefSessionMillis = 6000
+// polls. If the short timeout has passed by then, it gets UNKNOWN_MEMBER_ID and rejoins, this time without waiting.
+const (
+	abandonedAfter     = 100 * time.Millisecond // of waiting
+	briefSessionMillis = 6000                   // the default of the brokers' group.min.session.timeout.ms
+)
 
 // asksForMemberID reports whether req is a JoinGroup to which Kafka responds with MEMBER_ID_REQUIRED.
 func asksForMemberID(req kmsg.Request) bool {
@@ -34,10 +36,11 @@ func requestBriefMemberID(send func(kmsg.Request) (kmsg.Response, error),
 	switch joined := response.(*kmsg.JoinGroupResponse); joined.ErrorCode {
 	case kerr.InvalidSessionTimeout.Code:
 		return send(join)
-	case 0: // a broker without KIP-394 has added the member, which must join again to set its timeout
-		again := api.ErrorResponse(join, kerr.MemberIDRequired.Code).(*kmsg.JoinGroupResponse)
-		again.MemberID = joined.MemberID
-		return again, nil
+	case 0: // a broker without KIP-394 has added the member, with the wrong timeout
+		if _, err := send(&kmsg.LeaveGroupRequest{Group: join.Group, MemberID: joined.MemberID}); err != nil {
+			return nil, err
+		}
+		return send(join)
 	}
 	return response, nil
 }

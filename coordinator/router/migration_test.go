@@ -713,19 +713,21 @@ func TestOffsetsRejectedUpstreamStayLocal(t *testing.T) {
 
 // Kafka's rebalances wait for every member id that it has issued, until that join's session timeout.
 func TestJoinAbandonedDuringHandoverDelaysTheGroupOnlyBriefly(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		joinDuringHandover(w)
-		start := time.Now()
-		first := w.Upstream.JoinDirectly(t, "")
-		go w.Upstream.JoinDirectly(t, "")
-		synctest.Wait()
-		if rejoined := w.Upstream.JoinDirectly(t, first.MemberID); len(rejoined.Members) != 2 {
-			t.Errorf("the group has %d members", len(rejoined.Members))
-		}
-		if took := time.Since(start); took > 6*time.Second {
-			t.Errorf("the second rebalance ended after %v", took)
-		}
-	})
+	for name, earlier := range map[string][]kmsg.Request{"alone": nil, "behind a commit": {commit("orders", 2)}} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			joinDuringHandover(w, earlier...)
+			start := time.Now()
+			first := w.Upstream.JoinDirectly(t, "")
+			go w.Upstream.JoinDirectly(t, "")
+			synctest.Wait()
+			if rejoined := w.Upstream.JoinDirectly(t, first.MemberID); len(rejoined.Members) != 2 {
+				t.Errorf("%s: the group has %d members", name, len(rejoined.Members))
+			}
+			if took := time.Since(start); took > 6*time.Second {
+				t.Errorf("%s: the second rebalance ended after %v", name, took)
+			}
+		})
+	}
 }
 
 func TestJoinDuringHandoverSurvivesAHighMinimumSessionTimeout(t *testing.T) {
@@ -742,8 +744,9 @@ func TestJoinDuringHandoverSurvivesAHighMinimumSessionTimeout(t *testing.T) {
 	})
 }
 
-// joinDuringHandover sends a new member's first join while a handover is ending, and waits for both.
-func joinDuringHandover(w *sidecar) *coordinatortest.Result {
+// joinDuringHandover sends a new member's first join while a handover is ending, after the earlier requests on the same
+// connection. It waits for the handover.
+func joinDuringHandover(w *sidecar, earlier ...kmsg.Request) *coordinatortest.Result {
 	f := &fleet{sidecar: w}
 	w.Session(1).Submit(commit("orders", 1))
 	time.Sleep(10 * time.Second)
@@ -751,7 +754,11 @@ func joinDuringHandover(w *sidecar) *coordinatortest.Result {
 	f.requestOwner("upstream", false)
 	join := joinOrders()
 	join.Version, join.SessionTimeoutMillis = 5, 45_000
-	call := w.Session(2).Submit(join)
+	session := w.Session(2)
+	for _, req := range earlier {
+		session.Submit(req)
+	}
+	call := session.Submit(join)
 	f.awaitOwner("upstream", time.Minute)
 	synctest.Wait()
 	return call

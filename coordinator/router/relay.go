@@ -28,12 +28,12 @@ var errTooManyRelayed = errors.New("too many relayed requests")
 
 // relaying describes how a request is relayed. Only verdict is required.
 type relaying struct {
-	verdict ownership.Verdict
-	body    kmsg.Request               // sent in place of the request
-	claim   ownership.Claim            // the member that body names
-	rewrite func(kmsg.Response)        // may modify the response; it runs off the event loop
-	then    func(kmsg.Response, error) // runs on the event loop, whatever the outcome, before the client gets it
-	waited  bool                       // the request has waited for its group; set by relayAs
+	verdict        ownership.Verdict
+	body           kmsg.Request               // sent in place of the request
+	claim          ownership.Claim            // the member that body names
+	rewrite        func(kmsg.Response)        // may modify the response; it runs off the event loop
+	then           func(kmsg.Response, error) // runs on the event loop, whatever the outcome, before the client gets it
+	mayBeAbandoned bool                       // set by relayAs; see joins.go
 }
 
 // relayed is the outcome of relaying a request.
@@ -74,10 +74,10 @@ func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
 	rt.relayed++
 	rt.metrics.Add(tracing.RelayedRequests, 1)
 	term, timeout := rt.loop.Term(), rt.config.RequestTimeout
-	how.waited = !r.Wait.Since.IsZero()
+	how.mayBeAbandoned = asksForMemberID(r.Body) && r.HasWaited(abandonedAfter)
 	if api.TraitsOf(r.Body).Waits {
 		timeout = relayJoinTimeout
-	} else if how.waited { // the timeout covers the earlier wait too
+	} else if !r.Wait.Since.IsZero() { // the timeout covers the earlier wait too
 		timeout -= time.Since(r.Wait.Since)
 	}
 	out := relayed{response: r.Body.ResponseKind()}
@@ -107,7 +107,7 @@ func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string
 	send := func(req kmsg.Request) (kmsg.Response, error) {
 		return rt.send(ctx, term, clientID, id, req, onlyIfActive)
 	}
-	if how.waited && asksForMemberID(how.body) {
+	if how.mayBeAbandoned {
 		out.response, out.err = requestBriefMemberID(send, how.body.(*kmsg.JoinGroupRequest))
 	} else {
 		out.response, out.err = send(how.body)
