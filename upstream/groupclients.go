@@ -2,6 +2,7 @@ package upstream
 
 import (
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -25,12 +26,12 @@ type groupClients struct {
 	client             atomic.Pointer[kgo.Client]
 	coordinatorLookups atomic.Int32 // FindCoordinator requests sent by client
 	needsRefresh       atomic.Bool  // a request has had no response since the last broker refresh
-	departed           atomic.Pointer[departedBrokers]
 
-	mu      sync.Mutex
-	seeds   []string // if set, they replace those in opts
-	retired []*kgo.Client
-	closed  bool
+	mu       sync.Mutex
+	seeds    []string             // if set, they replace those in opts
+	departed map[string]time.Time // when each address was removed from the broker list
+	retired  []*kgo.Client
+	closed   bool
 }
 
 // OnBrokerWrite implements kgo.HookBrokerWrite. It counts coordinator lookups.
@@ -78,25 +79,30 @@ func (g *groupClients) setSeeds(seeds []string) {
 	_ = g.client.Load().UpdateSeedBrokers(seeds...) // keeps the old seeds if an address is malformed
 }
 
-// departedBrokers are the addresses that the last change removed from the broker list.
-type departedBrokers struct {
-	addrs []string
-	at    time.Time
-}
-
 // refuseDepartedFor is long enough for kgo to update its own broker list, and shorter than a broker's restart.
 const refuseDepartedFor = 10 * time.Second
 
 // setDeparted is called when the broker list changes.
 func (g *groupClients) setDeparted(before, after []string) {
-	gone := slices.DeleteFunc(before, func(addr string) bool { return slices.Contains(after, addr) })
-	g.departed.Store(&departedBrokers{gone, time.Now()})
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.departed == nil {
+		g.departed = map[string]time.Time{}
+	}
+	for _, addr := range before {
+		g.departed[addr] = time.Now()
+	}
+	maps.DeleteFunc(g.departed, func(addr string, at time.Time) bool {
+		return slices.Contains(after, addr) || time.Since(at) >= refuseDepartedFor
+	})
 }
 
 // checkDial fails for a broker that has just left its cluster. If that broker is frozen, kgo would wait for a new
 // connection once for each queued request, including the Metadata request that would show that the broker is gone.
 func (g *groupClients) checkDial(addr string) error {
-	if d := g.departed.Load(); d != nil && time.Since(d.at) < refuseDepartedFor && slices.Contains(d.addrs, addr) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if at, departed := g.departed[addr]; departed && time.Since(at) < refuseDepartedFor {
 		return &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("broker %s has left the upstream cluster", addr)}
 	}
 	return nil

@@ -180,7 +180,7 @@ func TestCommitsLeaveACutOffCoordinator(t *testing.T) {
 		staleLists.Store(2)
 		cutOff.Store(true)
 		w.client.RequestRefresh()
-		time.Sleep(15 * time.Second) // until it is dialed again, so that only a refresh can help
+		time.Sleep(15 * time.Second) // past refuseDepartedFor, so that only a refresh can help
 		if commit() == nil {
 			w.t.Fatal("the cut-off broker stored a commit")
 		}
@@ -286,10 +286,13 @@ func TestGroupRequestsReachABrokerThatHasReturned(t *testing.T) {
 		if err := w.kafka.RemoveNode(1); err != nil {
 			w.t.Fatal(err)
 		}
-		time.Sleep(2 * time.Minute)
+		w.client.RequestRefresh()
+		time.Sleep(time.Second)
 		if _, _, err := w.kafka.AddNode(1, 9093); err != nil {
 			w.t.Fatal(err)
 		}
+		w.client.RequestRefresh()
+		time.Sleep(time.Second)
 		for id := range 20 {
 			if _, err := w.client.Request(w.t.Context(), &kmsg.OffsetFetchRequest{Group: fmt.Sprint("g", id)}); err != nil {
 				w.t.Fatal(err)
