@@ -37,7 +37,8 @@ type demotion struct {
 	index uint64
 }
 
-// errDemotionUncommitted makes raft try again later.
+// errDemotionUncommitted makes raft try again with the next entry, or within 100 ms. It does not retry a removed voter,
+// which learns of its removal from pushConfiguration.
 var errDemotionUncommitted = errors.New("the recipient's demotion is not committed yet")
 
 // trackDemotion is called before entries are written to the local log, when raft still has the previous configuration.

@@ -227,8 +227,14 @@ func TestGroupsListOmitsAnUpstreamGroupOnlyIfItWasDeleted(t *testing.T) {
 	}
 	for listCode, want := range map[int16]bool{0: false, kerr.CoordinatorLoadInProgress.Code: true} {
 		code.Store(int32(listCode))
-		if _, out, stderr := call(t, env, "groups", "list"); strings.Contains(out, "orders") != want {
-			t.Errorf("upstream error code %d: %s%s", listCode, out, stderr)
+		for deadline := time.Now().Add(20 * time.Second); ; { // a slow upstream listing also keeps the group
+			_, out, stderr := call(t, env, "groups", "list")
+			if strings.Contains(out, "orders") == want {
+				break
+			}
+			if want || time.Now().After(deadline) {
+				t.Fatalf("upstream error code %d: %s%s", listCode, out, stderr)
+			}
 		}
 	}
 }
