@@ -12,7 +12,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
@@ -108,7 +107,7 @@ func (s *Sidecar) dropDeletedGroups(ctx context.Context, all *report.List) {
 	ctx, cancel := context.WithTimeout(ctx, listGroupsTimeout)
 	defer cancel()
 	response, err := s.upstream.Request(ctx, kmsg.NewPtrListGroupsRequest())
-	if err != nil || api.FirstError(response) != 0 {
+	if err != nil || response.(*kmsg.ListGroupsResponse).ErrorCode != 0 {
 		return
 	}
 	exists := map[string]bool{}
