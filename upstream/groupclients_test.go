@@ -1,6 +1,7 @@
 package upstream
 
 import (
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -48,5 +49,26 @@ func TestGroupClientIsReplacedAfterManyLookups(t *testing.T) {
 		if g.close(); closed.Load() != 3 {
 			t.Errorf("after close: %d clients are closed, want 3", closed.Load())
 		}
+	})
+}
+
+func TestDialsAreRefusedForEachDepartedBroker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var g groupClients
+		expectRefused := func(want ...string) {
+			t.Helper()
+			got := slices.DeleteFunc([]string{"a", "b", "c"}, func(addr string) bool { return g.checkDial(addr) == nil })
+			if !slices.Equal(got, want) {
+				t.Errorf("dials to %v are refused, want %v", got, want)
+			}
+		}
+		g.setDeparted([]string{"a", "b", "c"}, []string{"b", "c"})
+		time.Sleep(refuseDepartedFor / 2)
+		g.setDeparted([]string{"b", "c"}, []string{"c"})
+		expectRefused("a", "b")
+		time.Sleep(refuseDepartedFor / 2)
+		expectRefused("b")
+		g.setDeparted([]string{"c"}, []string{"b", "c"})
+		expectRefused()
 	})
 }

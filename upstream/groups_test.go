@@ -195,19 +195,6 @@ func TestCommitsLeaveACutOffCoordinator(t *testing.T) {
 	})
 }
 
-// freezableConn discards what is written to it while its broker is frozen, so no response comes.
-type freezableConn struct {
-	net.Conn
-	frozen *atomic.Bool
-}
-
-func (c freezableConn) Write(b []byte) (int, error) {
-	if c.frozen.Load() {
-		return len(b), nil
-	}
-	return c.Conn.Write(b)
-}
-
 // A frozen broker accepts connections but never responds. Its cluster replaces it after broker.session.timeout.ms.
 func TestGroupRequestsLeaveAFrozenCoordinator(t *testing.T) {
 	const groups, sessionTimeout = 50, 9 * time.Second
@@ -217,7 +204,7 @@ func TestGroupRequestsLeaveAFrozenCoordinator(t *testing.T) {
 		dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := w.network.DialContext(ctx, network, addr)
 			if err == nil && addr == "127.0.0.1:9093" {
-				conn = freezableConn{conn, &frozen}
+				conn = mutingConn{conn, &frozen}
 			}
 			return conn, err
 		}

@@ -225,16 +225,12 @@ func TestGroupsListOmitsAnUpstreamGroupOnlyIfItWasDeleted(t *testing.T) {
 	if status, out, stderr := call(t, env, "handover", "--execute", "orders"); status != exit.OK {
 		t.Fatalf("%d %s%s", status, out, stderr)
 	}
-	for listCode, want := range map[int16]bool{0: false, kerr.CoordinatorLoadInProgress.Code: true} {
-		code.Store(int32(listCode))
-		for deadline := time.Now().Add(20 * time.Second); ; { // a slow upstream listing also keeps the group
-			_, out, stderr := call(t, env, "groups", "list")
-			if strings.Contains(out, "orders") == want {
-				break
-			}
-			if want || time.Now().After(deadline) {
-				t.Fatalf("upstream error code %d: %s%s", listCode, out, stderr)
-			}
-		}
+	cmdtest.Eventually(t, "the deleted group to be omitted", func() bool { // a slow upstream listing keeps it
+		status, out, _ := call(t, env, "groups", "list")
+		return status == exit.OK && !strings.Contains(out, "orders")
+	})
+	code.Store(int32(kerr.CoordinatorLoadInProgress.Code))
+	if _, out, stderr := call(t, env, "groups", "list"); !strings.Contains(out, "orders") {
+		t.Errorf("the group is omitted although the upstream listing failed: %s%s", out, stderr)
 	}
 }
