@@ -7,15 +7,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A new classic member's first JoinGroup only gets it a member id (KIP-394). Kafka's rebalances then wait for that
-// member until the join's session timeout. A join that has waited in the sidecars, as during a handover, may have lost
-// its sender meanwhile, so it is relayed with a short timeout. The member's second join sets its real one.
+// A new classic member's first JoinGroup only gets it a member id (KIP-394). Kafka then holds up every rebalance until
+// the member joins with that id, or the first join's session timeout passes. If a join has waited in the sidecars, as
+// during a handover, its client may have disconnected meanwhile. So it is relayed with a short session timeout, and the
+// member's second join sets the real one.
 //
-// Other joins keep their timeout, because a Java consumer may send the second join only when the application next
-// polls. If the short timeout has passed by then, it gets UNKNOWN_MEMBER_ID and rejoins, this time without waiting.
+// A Java consumer may send its second join only when the application next polls. If that is too late, it gets
+// UNKNOWN_MEMBER_ID and starts again. Its new join has not waited, so it keeps its timeout.
 const (
-	abandonedAfter     = 100 * time.Millisecond // of waiting
-	briefSessionMillis = 6000                   // the default of the brokers' group.min.session.timeout.ms
+	minWaitToShortenJoin = 100 * time.Millisecond
+	shortSessionMillis   = 6000 // the default of the brokers' group.min.session.timeout.ms
 )
 
 // asksForMemberID reports whether req is a JoinGroup to which Kafka responds with MEMBER_ID_REQUIRED.
@@ -24,12 +25,13 @@ func asksForMemberID(req kmsg.Request) bool {
 	return ok && join.Version >= 4 && join.MemberID == "" && join.InstanceID == nil
 }
 
-// requestBriefMemberID sends such a join with a short session timeout, if the upstream cluster allows that.
-func requestBriefMemberID(send func(kmsg.Request) (kmsg.Response, error),
+// joinWithShortSession sends such a join with a short session timeout. If the upstream cluster rejects that timeout, it
+// sends the original join. If it adds the member at once, joinWithShortSession first removes it again.
+func joinWithShortSession(send func(kmsg.Request) (kmsg.Response, error),
 	join *kmsg.JoinGroupRequest) (kmsg.Response, error) {
-	brief := *join
-	brief.SessionTimeoutMillis = min(join.SessionTimeoutMillis, briefSessionMillis)
-	response, err := send(&brief)
+	short := *join
+	short.SessionTimeoutMillis = min(join.SessionTimeoutMillis, shortSessionMillis)
+	response, err := send(&short)
 	if err != nil {
 		return nil, err
 	}

@@ -20,7 +20,7 @@ func TestMemberKeepsItsSessionTimeoutOnABrokerWithoutKIP394(t *testing.T) {
 		sessions[id] = req.(*kmsg.JoinGroupRequest).SessionTimeoutMillis
 		return &kmsg.JoinGroupResponse{MemberID: id}, nil
 	}
-	response, err := requestBriefMemberID(send, &kmsg.JoinGroupRequest{Version: 5, SessionTimeoutMillis: 45_000})
+	response, err := joinWithShortSession(send, &kmsg.JoinGroupRequest{Version: 5, SessionTimeoutMillis: 45_000})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -33,7 +33,7 @@ type relaying struct {
 	claim          ownership.Claim            // the member that body names
 	rewrite        func(kmsg.Response)        // may modify the response; it runs off the event loop
 	then           func(kmsg.Response, error) // runs on the event loop, whatever the outcome, before the client gets it
-	mayBeAbandoned bool                       // set by relayAs; see joins.go
+	mayBeAbandoned bool                       // set by relayAs for a first JoinGroup whose client may be gone
 }
 
 // relayed is the outcome of relaying a request.
@@ -74,7 +74,7 @@ func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
 	rt.relayed++
 	rt.metrics.Add(tracing.RelayedRequests, 1)
 	term, timeout := rt.loop.Term(), rt.config.RequestTimeout
-	how.mayBeAbandoned = asksForMemberID(r.Body) && r.HasWaited(abandonedAfter)
+	how.mayBeAbandoned = asksForMemberID(r.Body) && r.HasWaited(minWaitToShortenJoin)
 	if api.TraitsOf(r.Body).Waits {
 		timeout = relayJoinTimeout
 	} else if !r.Wait.Since.IsZero() { // the timeout covers the earlier wait too
@@ -108,7 +108,7 @@ func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string
 		return rt.send(ctx, term, clientID, id, req, onlyIfActive)
 	}
 	if how.mayBeAbandoned {
-		out.response, out.err = requestBriefMemberID(send, how.body.(*kmsg.JoinGroupRequest))
+		out.response, out.err = joinWithShortSession(send, how.body.(*kmsg.JoinGroupRequest))
 	} else {
 		out.response, out.err = send(how.body)
 	}
