@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -252,16 +253,23 @@ func fieldsOf(value []byte, n int) (fields []byte, ok bool) {
 // request is in flight, so that the next active sidecar knows that the request may still arrive.
 type Removal [32]byte
 
-// Removals returns the removals that are recorded.
-func Removals(s *group.State) (all []Removal) {
+// Removals returns the recorded removals, and how long sidecars have waited for each since they inherited it.
+func Removals(s *group.State) map[Removal]time.Duration {
+	all := map[Removal]time.Duration{}
 	for name := range s.Names(group.RemovalRecord) {
-		all = append(all, Removal([]byte(name)))
+		var millis uint32
+		if fields, ok := fieldsOf(s.Lookup(group.RemovalRecord, name), 4); ok {
+			millis = binary.BigEndian.Uint32(fields)
+		}
+		all[Removal([]byte(name))] = time.Duration(millis) * time.Millisecond
 	}
 	return all
 }
 
-// Record stores the removal.
-func (r Removal) Record(e group.Editor) { e.Put(group.RemovalRecord, string(r[:]), newValue()) }
+// Record stores the removal. waited is a duration rather than a time, because the sidecars' clocks may differ.
+func (r Removal) Record(e group.Editor, waited time.Duration) {
+	e.Put(group.RemovalRecord, string(r[:]), binary.BigEndian.AppendUint32(newValue(), uint32(waited.Milliseconds())))
+}
 
 // Delete deletes the record of the removal.
 func (r Removal) Delete(e group.Editor) { e.Put(group.RemovalRecord, string(r[:]), nil) }

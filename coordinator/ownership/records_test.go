@@ -157,9 +157,14 @@ func TestLapseRecordEncodingIsStable(t *testing.T) {
 func TestRemovalRecordEncodingIsStable(t *testing.T) {
 	s, r := group.NewState(group.DefaultConfig()), Removal{1, 31: 2}
 	key := "03f6 01" + strings.Repeat("00", 30) + "02"
-	expectRecord(t, s.Edit(scriptEpoch, r.Record).Records, key, "0001")
-	if got := Removals(s); !slices.Equal(got, []Removal{r}) {
+	record := func(ed group.Editor) { r.Record(ed, 5*time.Second) }
+	expectRecord(t, s.Edit(scriptEpoch, record).Records, key, "0001 00001388")
+	if got := Removals(s); len(got) != 1 || got[r] != 5*time.Second {
 		t.Errorf("removals are %x", got)
+	}
+	s.Edit(scriptEpoch, func(ed group.Editor) { ed.Put(group.RemovalRecord, string(r[:]), []byte{0, 1}) })
+	if waited, ok := Removals(s)[r]; !ok || waited != 0 {
+		t.Errorf("a record without fields is read as %v, %v", waited, ok)
 	}
 	if expectRecord(t, s.Edit(scriptEpoch, r.Delete).Records, key, ""); len(Removals(s)) > 0 {
 		t.Errorf("removals are still %x", Removals(s))

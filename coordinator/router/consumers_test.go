@@ -353,6 +353,34 @@ func TestPendingLeaveGroupSurvivesFailover(t *testing.T) {
 	}
 }
 
+// A rolling update of the sidecars causes one failover after another.
+func TestFurtherFailoversDoNotRestartTheWaitForALeaveGroup(t *testing.T) {
+	join := func(member string) *kmsg.ConsumerGroupHeartbeatRequest {
+		return coordinatortest.ConsumerHeartbeat(member, 0)
+	}
+	withAdoption(t, time.Hour, []*kmsg.ConsumerGroupHeartbeatRequest{join("early"), join("late")}, func(f *fleet) {
+		for _, member := range []string{"early", "late"} {
+			f.SubmitAndWait(coordinatortest.ConsumerHeartbeat(member, -1), time.Second)
+			f.failover(0)
+			time.Sleep(21 * time.Second)
+		}
+		f.requestOwner("upstream", false)
+		f.failover(0)
+		for _, next := range []struct {
+			member string
+			wait   int // seconds: 45, less the whole periods of 5 s that earlier sidecars have waited
+		}{{"early", 5}, {"late", 20}} {
+			for range next.wait - 1 {
+				f.ExpectEqual(f.SubmitAndWait(join(next.member), time.Second), "COORDINATOR_NOT_AVAILABLE")
+			}
+			time.Sleep(time.Second)
+			if got := f.SubmitAndWait(join(next.member), time.Second); !strings.HasPrefix(got, "NONE") {
+				t.Errorf("the join of %s got %s", next.member, got)
+			}
+		}
+	})
+}
+
 // withAdoption runs test during an adoption that the upstream member "blocker" keeps from finishing. The members that
 // send the given heartbeats have joined upstream too, and every LeaveGroup takes leaveDelay to arrive.
 func withAdoption(t *testing.T, leaveDelay time.Duration, joins []*kmsg.ConsumerGroupHeartbeatRequest, test func(*fleet)) {

@@ -20,7 +20,8 @@ import (
 // upstream has responded to its LeaveGroup.
 //
 // A LeaveGroup can outlive its sender, so it is recorded before it is sent (ownership.Removal). The next active sidecar
-// cannot learn its outcome, and keeps the member out of the upstream group for leaveTimeout.
+// cannot learn its outcome, and keeps the member out of the upstream group for leaveTimeout. It records how long it has
+// waited, so that a further failover does not restart the wait.
 //
 // Kafka cannot fence a LeaveGroup, so two cases remain: a request that is more than 30 s late (leaveTimeout minus
 // leaveSendWindow), and one whose connection broke but which arrives after its retry was answered.
@@ -28,7 +29,7 @@ const (
 	leaveTimeout    = 45 * time.Second // after which a LeaveGroup counts as lost; Kafka's default session timeout
 	leaveSendWindow = 15 * time.Second // the part of leaveTimeout in which it may be sent
 	leaveBackoff    = 250 * time.Millisecond
-	deleteBackoff   = 5 * time.Second
+	recordInterval  = 5 * time.Second // between updates of the records, or attempts at one
 )
 
 // pendingLeaves holds LeaveGroup requests whose outcome is unknown. Each context ends when its request has been
@@ -79,7 +80,7 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 	}
 	record := func(ed group.Editor) {
 		for _, removal := range removals {
-			removal.Record(ed)
+			removal.Record(ed, 0)
 		}
 	}
 	go func() {
@@ -100,7 +101,7 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 		}
 		finish()
 		rt.loop.Wake(leave.Group)
-		rt.deleteFinishedRemovals(active, term)
+		rt.updateRemovals(active, term)
 	}()
 }
 
@@ -118,36 +119,40 @@ func (rt *Router) leaveUpstream(ctx context.Context, clientID string, leave *kms
 
 // inheritLeaves starts an activation with the LeaveGroup requests that earlier ones may have left in flight.
 func (rt *Router) inheritLeaves() {
-	rt.leaves, rt.inheritedLeaves = pendingLeaves{}, ownership.Removals(rt.state())
+	rt.leaves, rt.inheritedLeaves = pendingLeaves{}, map[ownership.Removal]time.Time{}
+	for r, waited := range ownership.Removals(rt.state()) {
+		rt.inheritedLeaves[r] = time.Now().Add(leaveTimeout - waited)
+	}
 	if len(rt.inheritedLeaves) == 0 {
 		return
 	}
 	active, term := rt.sessions.Context(), rt.loop.Term()
-	rt.inheritedUntil = time.Now().Add(leaveTimeout)
 	go func() {
-		sleep(active, leaveTimeout)
-		rt.deleteFinishedRemovals(active, term)
+		for range leaveTimeout / recordInterval {
+			sleep(active, recordInterval)
+			rt.updateRemovals(active, term)
+		}
 	}()
 }
 
-// inherits reports whether a LeaveGroup from an earlier activation may still reach the upstream.
-func (rt *Router) inherits(r ownership.Removal) bool {
-	return time.Now().Before(rt.inheritedUntil) && slices.Contains(rt.inheritedLeaves, r)
-}
-
-// deleteFinishedRemovals retries until it succeeds or the activation ends, because a leftover record would hold back a
-// healthy member after the next failover. It must not be called on the event loop.
-func (rt *Router) deleteFinishedRemovals(active context.Context, term uint64) {
-	deleteRecords := func(ed group.Editor) {
+// updateRemovals deletes the records of finished removals, and updates those of inherited ones. It retries until it
+// succeeds or the activation ends, because a leftover record would hold back a healthy member after the next failover.
+// It must not be called on the event loop.
+func (rt *Router) updateRemovals(active context.Context, term uint64) {
+	update := func(ed group.Editor) {
 		maps.DeleteFunc(rt.leaves, func(r ownership.Removal, _ context.Context) bool { return !rt.leaves.has(r) })
-		for _, r := range ownership.Removals(rt.state()) {
-			if !rt.leaves.has(r) && !rt.inherits(r) {
+		for r := range ownership.Removals(rt.state()) {
+			switch left := time.Until(rt.inheritedLeaves[r]); {
+			case rt.leaves.has(r):
+			case left > 0:
+				r.Record(ed, leaveTimeout-left)
+			default:
 				r.Delete(ed)
 			}
 		}
 	}
-	for active.Err() == nil && rt.loop.Change(term, deleteRecords) != nil {
-		sleep(active, deleteBackoff)
+	for active.Err() == nil && rt.loop.Change(term, update) != nil {
+		sleep(active, recordInterval)
 	}
 }
 
@@ -176,7 +181,7 @@ func (rt *Router) isLeaving(body kmsg.Request, id string) bool {
 		checkInherited = checkInherited && !ownsPartitions(req)
 	}
 	return slices.ContainsFunc(removals, func(r ownership.Removal) bool {
-		return rt.leaves.has(r) || checkInherited && rt.inherits(r)
+		return rt.leaves.has(r) || checkInherited && time.Now().Before(rt.inheritedLeaves[r])
 	})
 }
 
@@ -188,8 +193,10 @@ func (rt *Router) waitForLeave(r *queue.Request, id string) {
 		return
 	}
 	d := rt.loop.Machine().WaitForMigration(time.Now(), rt.requestFor(r, id))
-	if at := rt.inheritedUntil; at.After(time.Now()) && at.Before(d.Until) { // they do not name a group to wake
-		d.Until = at
+	for _, at := range rt.inheritedLeaves { // they do not name a group to wake
+		if at.After(time.Now()) && at.Before(d.Until) {
+			d.Until = at
+		}
 	}
 	rt.carryOut(r, id, d)
 }

@@ -95,9 +95,8 @@ type activation struct {
 
 	describeTimedOutAt time.Time // when describeUnimported last got no response in time
 
-	leaves          pendingLeaves       // sent by this activation
-	inheritedLeaves []ownership.Removal // sent by earlier ones
-	inheritedUntil  time.Time           // when those count as lost
+	leaves          pendingLeaves                   // sent by this activation
+	inheritedLeaves map[ownership.Removal]time.Time // sent by earlier ones, and when each counts as lost
 }
 
 // New returns a Router.
