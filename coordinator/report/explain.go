@@ -200,6 +200,10 @@ func (r *Report) upstreamSummary() string {
 	case r.State != "":
 		text += fmt.Sprintf(" Its upstream state is %s, with %s.", r.State, phrase.Quantity(len(r.Members), "member"))
 	}
+	if r.State == "PreparingRebalance" {
+		text += " Kafka is waiting for clients to join. One that has died, even if it had only requested a member id " +
+			"and is not listed, holds up the rebalance until its session timeout."
+	}
 	if len(r.DirectMembers) > 0 {
 		text += " Still bypassing the sidecars: " + memberNames(r.DirectMembers) + "."
 		if r.State != "Stable" { // a static member's JoinGroup has no member id

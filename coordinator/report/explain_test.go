@@ -160,7 +160,13 @@ func TestGroupExplanations(t *testing.T) {
 		"members at the upstream":   {func(r *Report, _ time.Time) { r.Occupied, r.Known, r.Members = true, false, nil }, []string{"members that bypass the sidecars", "adopt --check orders"}},
 		"claimed by other sidecars": {func(r *Report, _ time.Time) { r.Occupied, r.Held, r.Home = true, true, "upstream" }, []string{"were killed and lost their data, in which case their claim expires 30s after they stopped"}},
 		"owned upstream":            {func(r *Report, _ time.Time) { r.Home = "upstream" }, []string{"owned by the upstream cluster"}},
-		"migrating":                 {func(r *Report, _ time.Time) { r.Home, r.Awaits = "adopting", "2 members" }, []string{"migrating to the sidecars (step: adopting). The migration is waiting for 2 members."}},
+		"rebalancing upstream": {func(r *Report, _ time.Time) { r.Home, r.State = "upstream", "PreparingRebalance" },
+			[]string{"even if it had only requested a member id"}},
+		"being handed over": {func(r *Report, _ time.Time) { r.Home, r.Reason = "writing", ReasonHandover },
+			[]string{"(step: writing) because an operator ran 'offset-sidecar handover'."}},
+		"leaving after a handover or a failed adoption": {func(r *Report, _ time.Time) { r.Home, r.Reason = "vacating", ReasonHandover },
+			[]string{"(step: vacating) because an operator ran 'offset-sidecar handover', or an 'adopt' failed."}},
+		"migrating": {func(r *Report, _ time.Time) { r.Home, r.Awaits = "adopting", "2 members" }, []string{"migrating to the sidecars (step: adopting). The migration is waiting for 2 members."}},
 	} {
 		got := reported(c.change)
 		for _, want := range c.want {

@@ -106,8 +106,10 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 			overview, _ := s.Overview(id, loop.Topics())
 			entry.pauses = overview.Pauses
 		}
-		if history := rebalances.byGroup[id]; len(history) > 0 {
-			entry.LastRebalance = history[len(history)-1].Ended
+		if history := rebalances.byGroup[id]; exists && len(history) > 0 {
+			if b := lastRebalance(history, s.GenerationOf(id, ""), all.ActiveSince); b != nil {
+				entry.LastRebalance = b.Ended
+			}
 		}
 		all.Groups = append(all.Groups, entry)
 	}, func() {

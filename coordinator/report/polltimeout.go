@@ -32,9 +32,9 @@ func CheckPollTimeoutGuess(r *group.Rebalance, lastScan *tracing.Groups) {
 
 // finalRebalance returns the rebalance that emptied the group, or nil if the group has members or none is remembered.
 func (r *Report) finalRebalance() *group.Rebalance {
-	if n := len(r.Rebalances); len(r.Members) == 0 && n > 0 && r.Rebalances[n-1].Outcome == group.Emptied &&
-		len(r.Rebalances[n-1].Causes) > 0 {
-		return &r.Rebalances[n-1]
+	last := lastRebalance(r.Rebalances, r.Generation, r.ActiveSince)
+	if last != nil && len(r.Members) == 0 && last.Outcome == group.Emptied && len(last.Causes) > 0 {
+		return last
 	}
 	return nil
 }

@@ -39,3 +39,12 @@ func (h *RebalanceHistory) Of(id string) []group.Rebalance { return slices.Clone
 
 // Latest returns the most recent rebalances across all groups, newest last.
 func (h *RebalanceHistory) Latest() []group.Rebalance { return slices.Clone(h.latest) }
+
+// lastRebalance returns the newest rebalance in a group's history, or nil if there is none or another sidecar has run a
+// later one. generation is the group's current one.
+func lastRebalance(history []group.Rebalance, generation int32, activeSince time.Time) *group.Rebalance {
+	if n := len(history); n > 0 && (history[n-1].Generation == generation || !history[n-1].Ended.Before(activeSince)) {
+		return &history[n-1]
+	}
+	return nil
+}
