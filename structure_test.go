@@ -54,7 +54,7 @@ var importRules = map[string]importRule{
 	"coordinator/coordinatortest": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership",
 		"coordinator/report", "e2e/syncbuf", "replicate", "tracing", kmsg, kerr, uuid}}, // for tests only, so no rule allows importing it
 	"coordinator/api": {allow: []string{kmsg, kerr}, deny: []string{"net", "sync", "time"}, lowLevel: true},
-	"coordinator/group": {allow: []string{"coordinator/api", kmsg, kerr, "github.com/klauspost/compress/s2"}, lowLevel: true,
+	"coordinator/group": {allow: []string{"coordinator/api", kmsg, kerr, kbin, "github.com/klauspost/compress/s2"}, lowLevel: true,
 		deny: []string{"net", "os", "log", "log/slog", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand", "context"}},
 	// It uses log/slog only for levels, and context only for its errors.
 	"coordinator/ownership": {allow: []string{"coordinator/api", "coordinator/group", "phrase", kmsg, kerr, kbin}, lowLevel: true,

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -156,7 +157,6 @@ func (c *classicGroup) add(m *member) {
 	c.members = append(c.members, m)
 	c.byID[m.id] = m
 	c.indexMember(m, 1)
-	c.removePending(m.id)
 }
 
 // indexMember updates the group's counters and indexes when a member is added (n = 1) or removed (n = -1).
@@ -177,9 +177,7 @@ func (c *classicGroup) indexMember(m *member, n int) {
 	c.size.nameBytes += n * size.nameBytes
 	c.size.largestMetadata += n * size.largestMetadata
 	c.size.totalMetadata += n * size.totalMetadata
-	if m.joinRequestID.ordinal != 0 {
-		c.indexJoinRequest(m.joinRequestID, m.id, n > 0)
-	}
+	c.indexJoinRequest(m.joinRequestID, m.id, n > 0)
 	if m.join.call != 0 {
 		c.awaitingJoin += n
 	}
@@ -187,6 +185,7 @@ func (c *classicGroup) indexMember(m *member, n int) {
 
 func (c *classicGroup) indexJoinRequest(o requestID, id string, added bool) {
 	switch {
+	case o.ordinal == 0:
 	case added && c.idByJoinRequest == nil:
 		c.idByJoinRequest = map[requestID]string{o: id}
 	case added:
@@ -244,19 +243,7 @@ func (s *State) addPending(c *classicGroup, p *pendingMember) {
 		c.pending = map[string]*pendingMember{}
 	}
 	c.pending[p.id] = p
-	if p.joinRequestID.ordinal != 0 {
-		c.indexJoinRequest(p.joinRequestID, p.id, true)
-	}
-}
-
-func (c *classicGroup) removePending(id string) *pendingMember {
-	p := c.pending[id]
-	if p == nil {
-		return nil
-	}
-	delete(c.pending, id)
-	c.indexJoinRequest(p.joinRequestID, id, false)
-	return p
+	c.indexJoinRequest(p.joinRequestID, p.id, true)
 }
 
 // assignSlots numbers the members in the order in which the generation's records list them.
@@ -439,13 +426,13 @@ func (c *classicGroup) subscribedTopics() map[string]bool {
 // parseSubscription returns the topics in a consumer's metadata. It reads only the prefix that is common to all
 // versions of ConsumerProtocolSubscription: the topics and the user data.
 func parseSubscription(metadata []byte) (topics []string, ok bool) {
-	r := reader{b: metadata}
-	r.int16()
-	for n := r.int32(); n > 0 && !r.bad; n-- {
-		topics = append(topics, r.string())
+	r := kbin.Reader{Src: metadata}
+	r.Int16()
+	for n := r.Int32(); n > 0 && r.Ok(); n-- {
+		topics = append(topics, string(shortBytes(&r)))
 	}
-	r.bytes()
-	return topics, !r.bad
+	r.NullableBytes()
+	return topics, r.Ok()
 }
 
 // joinTopics returns the topics that a JoinGroup request subscribes to, possibly with duplicates.

@@ -2,6 +2,8 @@ package group
 
 import (
 	"iter"
+	"maps"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -120,8 +122,8 @@ func (c *classicGroup) addDetails(_ *State, d *Description) {
 	for i, m := range c.members {
 		c.addMemberDetails(m, &d.Members[i])
 	}
-	for _, p := range c.pending {
-		d.Pending = append(d.Pending, Pending{p.id, p.timer.at})
+	for _, id := range slices.Sorted(maps.Keys(c.pending)) {
+		d.Pending = append(d.Pending, Pending{id, c.pending[id].timer.at})
 	}
 }
 

@@ -328,10 +328,12 @@ func (s *State) completeParkedJoin(c *classicGroup, m *member, resp *kmsg.JoinGr
 
 // dropPending removes a pending member id and its timer, and reports whether the id was pending.
 func (s *State) dropPending(c *classicGroup, id string) bool {
-	p := c.removePending(id)
+	p := c.pending[id]
 	if p == nil {
 		return false
 	}
+	delete(c.pending, id)
+	c.indexJoinRequest(p.joinRequestID, id, false)
 	s.timers.cancel(&p.timer)
 	return true
 }

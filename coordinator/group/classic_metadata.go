@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 
 	"github.com/klauspost/compress/s2"
+	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // metadataPool deduplicates the metadata of a group's members. For consumers this is the subscription, which is mostly
@@ -84,13 +85,13 @@ func packMetadata(c *classicGroup) []byte {
 				if number = numbers[&p.metadata[0]]; number == 0 {
 					number = uint64(len(numbers) + 1)
 					numbers[&p.metadata[0]] = number
-					values = appendBytes(values, p.metadata)
+					values = kbin.AppendBytes(values, p.metadata)
 				}
 			}
 			indexes = binary.AppendUvarint(indexes, number)
 		}
 	}
-	plain := binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(values)+len(indexes)), uint32(len(numbers)))
+	plain := kbin.AppendInt32(make([]byte, 0, 4+len(values)+len(indexes)), int32(len(numbers)))
 	return s2.Encode(nil, append(append(plain, values...), indexes...))
 }
 
@@ -103,14 +104,14 @@ func unpackMetadata(members []*member, packed []byte) {
 	if err != nil {
 		return
 	}
-	r := reader{b: plain}
+	r := kbin.Reader{Src: plain}
 	values := [][]byte{nil}
-	for n := r.int32(); n > 0 && !r.bad; n-- {
-		values = append(values, bytes.Clone(r.bytes()))
+	for n := r.Int32(); n > 0 && r.Ok(); n-- {
+		values = append(values, bytes.Clone(r.NullableBytes()))
 	}
 	for _, m := range members {
 		for i := range m.protocols {
-			if number := r.uvarint(); number < len(values) && !r.bad {
+			if number := int(r.Uvarint()); number < len(values) && r.Ok() {
 				m.protocols[i].metadata = values[number]
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -142,23 +143,23 @@ func TestPreviousReleaseCanReadLargeGroups(t *testing.T) {
 	leader := a.joinAll(10)
 	a.assign(leader, 2)
 	g := a.s.groups["g"]
-	r := reader{b: g.record(keyRound)}
-	if r.int16() != 1 || r.int32() != leader.Generation || *r.nullable() != "consumer" || *r.nullable() != "range" || r.string() != leader.LeaderID {
+	r := kbin.Reader{Src: g.record(keyRound)}
+	if r.Int16() != 1 || r.Int32() != leader.Generation || *r.NullableString() != "consumer" || *r.NullableString() != "range" || r.String() != leader.LeaderID {
 		t.Fatal("the round record has an unexpected header")
 	}
-	r.int64()
-	if n := r.int32(); n != 1000 {
+	r.Int64()
+	if n := r.Int32(); n != 1000 {
 		t.Fatalf("%d members", n)
 	}
 	for i := range 1000 {
-		if id := r.string(); id != a.ids[i] {
+		if id := r.String(); id != a.ids[i] {
 			t.Fatalf("member %d is %q", i, id)
 		}
-		r.nullable()
-		r.string()
-		r.string()
-		r.take(4 + 4 + 16 + 8)
-		if n := r.int32(); n != 2 || r.string() != "range" || len(r.bytes()) != 0 || r.string() != "cooperative-sticky" || len(r.bytes()) != 0 {
+		r.NullableString()
+		shortBytes(&r)
+		shortBytes(&r)
+		r.Span(4 + 4 + 16 + 8)
+		if n := r.Int32(); n != 2 || r.String() != "range" || len(r.NullableBytes()) != 0 || r.String() != "cooperative-sticky" || len(r.NullableBytes()) != 0 {
 			t.Fatalf("member %d has %d protocols", i, n)
 		}
 	}

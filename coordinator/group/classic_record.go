@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -75,33 +76,33 @@ func encodeRound(c *classicGroup) []byte {
 	if size > maxRoundBytes {
 		size, chosenOnly, packSeparately = c.size.nameBytes, false, true
 	}
-	dst := binary.BigEndian.AppendUint16(make([]byte, 0, size+128), uint16(roundVersion))
-	dst = binary.BigEndian.AppendUint32(dst, uint32(c.generation))
-	dst = appendNullable(dst, c.protocolType)
-	dst = appendNullable(dst, c.protocol)
-	dst = appendString(dst, c.leader)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(c.stateTimestamp))
-	dst = binary.BigEndian.AppendUint32(dst, uint32(len(c.members)))
+	dst := kbin.AppendInt16(make([]byte, 0, size+128), roundVersion)
+	dst = kbin.AppendInt32(dst, c.generation)
+	dst = kbin.AppendNullableString(dst, c.protocolType)
+	dst = kbin.AppendNullableString(dst, c.protocol)
+	dst = kbin.AppendString(dst, c.leader)
+	dst = kbin.AppendInt64(dst, c.stateTimestamp)
+	dst = kbin.AppendInt32(dst, int32(len(c.members)))
 	for _, m := range c.members {
-		dst = appendString(dst, m.id)
-		dst = appendNullable(dst, m.instance)
-		dst = appendString(dst, m.clientID)
-		dst = appendString(dst, m.clientHost)
-		dst = binary.BigEndian.AppendUint32(dst, uint32(millis(m.rebalanceTimeout)))
-		dst = binary.BigEndian.AppendUint32(dst, uint32(millis(m.sessionTimeout)))
+		dst = kbin.AppendString(dst, m.id)
+		dst = kbin.AppendNullableString(dst, m.instance)
+		dst = kbin.AppendString(dst, m.clientID)
+		dst = kbin.AppendString(dst, m.clientHost)
+		dst = kbin.AppendInt32(dst, millis(m.rebalanceTimeout))
+		dst = kbin.AppendInt32(dst, millis(m.sessionTimeout))
 		dst = append(dst, m.joinRequestID.session[:]...)
 		dst = binary.BigEndian.AppendUint64(dst, m.joinRequestID.ordinal)
 		protocols := m.protocols
 		if chosenOnly {
 			protocols = []protocol{{c.protocolName(), m.metadata(c.protocolName())}}
 		}
-		dst = binary.BigEndian.AppendUint32(dst, uint32(len(protocols)))
+		dst = kbin.AppendInt32(dst, int32(len(protocols)))
 		for _, p := range protocols {
-			dst = appendString(dst, p.name)
+			dst = kbin.AppendString(dst, p.name)
 			if packSeparately {
 				p.metadata = nil
 			}
-			dst = appendBytes(dst, p.metadata)
+			dst = kbin.AppendBytes(dst, p.metadata)
 		}
 	}
 	if packSeparately {
@@ -116,52 +117,51 @@ func encodeRound(c *classicGroup) []byte {
 
 // decodeRound returns the group as it was at the end of the join phase: in CompletingRebalance, awaiting every sync.
 func decodeRound(value []byte) (c *classicGroup, ok bool) {
-	r := reader{b: value}
-	if r.int16() != roundVersion {
+	r := kbin.Reader{Src: value}
+	if r.Int16() != roundVersion {
 		return nil, false
 	}
 	c = newClassicGroup()
 	c.state = completingRebalance
-	c.generation = r.int32()
-	c.protocolType, c.protocol = r.nullable(), r.nullable()
-	leader := r.string()
-	c.stateTimestamp = r.int64()
+	c.generation = r.Int32()
+	c.protocolType, c.protocol = r.NullableString(), r.NullableString()
+	leader := r.String()
+	c.stateTimestamp = r.Int64()
 	var members []*member
-	for n := r.int32(); n > 0 && !r.bad; n-- {
-		m := &member{identity: identity{r.string(), r.nullable(), r.string(), r.string()}}
-		m.rebalanceTimeout, m.sessionTimeout = duration(r.int32()), duration(r.int32())
-		copy(m.joinRequestID.session[:], r.take(len(m.joinRequestID.session)))
-		m.joinRequestID.ordinal = uint64(r.int64())
-		for n := r.int32(); n > 0 && !r.bad; n-- {
-			m.protocols = append(m.protocols, protocol{r.string(), append([]byte(nil), r.bytes()...)})
+	for n := r.Int32(); n > 0 && r.Ok(); n-- {
+		m := &member{identity: identity{r.String(), r.NullableString(), r.String(), r.String()}}
+		m.rebalanceTimeout, m.sessionTimeout = duration(r.Int32()), duration(r.Int32())
+		m.joinRequestID = requestID{r.Uuid(), uint64(r.Int64())}
+		for n := r.Int32(); n > 0 && r.Ok(); n-- {
+			m.protocols = append(m.protocols, protocol{r.String(), append([]byte(nil), r.NullableBytes()...)})
 		}
-		if !r.bad {
+		if r.Ok() {
 			m.awaitsSync = true
 			members = append(members, m)
 		}
 	}
-	if len(r.b) > 0 {
-		unpackMetadata(members, r.b)
+	if len(r.Src) > 0 {
+		unpackMetadata(members, r.Src)
 	}
 	for _, m := range members {
 		c.add(m)
 	}
 	c.leader = leader
-	return c, !r.bad
+	return c, r.Ok()
 }
 
 // encodeDeparted returns the record of the members that have left the current generation.
 func encodeDeparted(c *classicGroup) []byte {
-	dst := binary.BigEndian.AppendUint16(make([]byte, 0, 10+len(c.departedSlots)), uint16(departedVersion))
-	dst = binary.BigEndian.AppendUint32(dst, uint32(c.generation))
-	return appendBytes(dst, c.departedSlots)
+	dst := kbin.AppendInt16(make([]byte, 0, 10+len(c.departedSlots)), departedVersion)
+	dst = kbin.AppendInt32(dst, c.generation)
+	return kbin.AppendBytes(dst, c.departedSlots)
 }
 
 func decodeDeparted(value []byte) (generation int32, departed bitmap, ok bool) {
-	r := reader{b: value}
-	version := r.int16()
-	generation, departed = r.int32(), r.bytes()
-	return generation, departed, !r.bad && version == departedVersion
+	r := kbin.Reader{Src: value}
+	version := r.Int16()
+	generation, departed = r.Int32(), r.NullableBytes()
+	return generation, departed, r.Ok() && version == departedVersion
 }
 
 // bitmap is a set of small integers. The lowest bit of the first byte stands for 0.
@@ -232,25 +232,17 @@ func (s *State) loadClassic(g *group) {
 
 // decodeClassicGroup builds a classic group from its records.
 func decodeClassicGroup(g *group) *classicGroup {
-	c, ok := (*classicGroup)(nil), false
-	if meta := g.record(keyGroup); meta != nil {
-		c, ok = decodeGroup(meta)
-	}
-	if round := g.record(keyRound); round != nil {
-		if r, readable := decodeRound(round); readable {
-			switch {
-			case !ok || r.generation > c.generation:
-				if ok {
-					r.copyAssignments(c)
-				}
-				c, ok = r, true
-			case r.generation == c.generation && c.state == stable:
-				c.mergeRound(r)
-			}
-		}
-	}
+	c, ok := decodeGroup(g.record(keyGroup))
 	if !ok {
 		c = newClassicGroup()
+	}
+	switch r, readable := decodeRound(g.record(keyRound)); {
+	case !readable:
+	case !ok || r.generation > c.generation:
+		r.copyAssignments(c)
+		c = r
+	case r.generation == c.generation && c.state == stable:
+		c.mergeRound(r)
 	}
 	c.assignSlots()
 	c.removeDeparted(g.record(keyDeparted))

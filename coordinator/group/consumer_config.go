@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // ConsumerConfig holds the limits and timeouts of the consumer protocol, named after Kafka's group.consumer.* settings.
@@ -46,7 +48,7 @@ type groupConfig struct {
 
 func (s *State) configOf(id string) groupConfig {
 	c := groupConfig{s.cfg.Consumer.SessionTimeout, 0, -1}
-	if value := s.configs[id]; value != nil {
+	if value := s.table(ConfigRecord)[id]; value != nil {
 		c.apply(decodeConfig(value))
 	}
 	return c
@@ -74,7 +76,8 @@ type ConfigEntry struct {
 
 // Config returns the per-group settings that the sidecars store. As in Kafka, the group does not have to exist.
 func (s *State) Config(id string) []ConfigEntry {
-	overrides, ms := decodeConfig(s.configs[id]), func(d time.Duration) string { return strconv.Itoa(int(millis(d))) }
+	overrides := decodeConfig(s.table(ConfigRecord)[id])
+	ms := func(d time.Duration) string { return strconv.Itoa(int(millis(d))) }
 	entries := []ConfigEntry{
 		{Name: configAssignment, Value: "0"},
 		{Name: configOffload, Value: "false", Boolean: true},
@@ -97,7 +100,7 @@ func (s *State) MergeConfig(id string, changes map[string]*string, replace bool)
 	}
 	values := map[string]string{}
 	if !replace {
-		values = decodeConfig(s.configs[id])
+		values = decodeConfig(s.table(ConfigRecord)[id])
 	}
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
 		if delete(values, name); changes[name] == nil {
@@ -146,10 +149,11 @@ func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
 // Configure stores a group's overrides, which the caller must have validated.
 func (e Editor) Configure(id string, values map[string]string) {
 	var value []byte
-	if len(values) > 0 || e.s.configs[id] != nil { // an empty record shows a handover that entries were deleted
-		value = appendInt32(newConsumerValue(64), int32(len(values)))
+	// An empty record tells a handover that entries were deleted.
+	if len(values) > 0 || e.s.table(ConfigRecord)[id] != nil {
+		value = kbin.AppendInt32(newConsumerValue(64), int32(len(values)))
 		for _, name := range slices.Sorted(maps.Keys(values)) {
-			value = appendString(appendString(value, name), values[name])
+			value = kbin.AppendString(kbin.AppendString(value, name), values[name])
 		}
 	}
 	e.Put(ConfigRecord, id, value)
@@ -157,9 +161,9 @@ func (e Editor) Configure(id string, values map[string]string) {
 
 func decodeConfig(value []byte) map[string]string {
 	r, values := newConsumerReader(value), map[string]string{}
-	for n := r.int32(); n > 0 && !r.bad; n-- {
-		name := r.string()
-		values[name] = r.string()
+	for n := r.Int32(); n > 0 && r.Ok(); n-- {
+		name := r.String()
+		values[name] = r.String()
 	}
 	return values
 }

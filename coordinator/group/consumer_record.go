@@ -4,37 +4,38 @@ import (
 	"cmp"
 	"encoding/binary"
 	"maps"
+	"math"
 	"slices"
+
+	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // consumerVersion is the value version of all five consumer group record types (docs/internals/formats.md).
 const consumerVersion int16 = 1
 
 func newConsumerValue(size int) []byte {
-	return binary.BigEndian.AppendUint16(make([]byte, 0, 2+size), uint16(consumerVersion))
+	return kbin.AppendInt16(make([]byte, 0, 2+size), consumerVersion)
 }
 
-// newConsumerReader returns a reader positioned after a value's version. The reader is bad if the version is unknown.
-func newConsumerReader(value []byte) reader {
-	r := reader{b: value}
-	if r.int16() != consumerVersion {
-		return reader{bad: true}
+// newConsumerReader returns a reader positioned after a value's version. It is empty if the version is unknown.
+func newConsumerReader(value []byte) kbin.Reader {
+	r := kbin.Reader{Src: value}
+	if r.Int16() != consumerVersion {
+		return kbin.Reader{}
 	}
 	return r
 }
 
-func appendInt32(dst []byte, n int32) []byte { return binary.BigEndian.AppendUint32(dst, uint32(n)) }
-
 func (n *consumerGroup) encodeEpochs() []byte {
-	dst := appendInt32(newConsumerValue(16), n.epoch)
-	dst = appendInt32(dst, n.assignmentEpoch)
-	return binary.BigEndian.AppendUint64(dst, uint64(n.stateTimestamp))
+	dst := kbin.AppendInt32(newConsumerValue(16), n.epoch)
+	dst = kbin.AppendInt32(dst, n.assignmentEpoch)
+	return kbin.AppendInt64(dst, n.stateTimestamp)
 }
 
 func (sub *consumerSubscription) encode() []byte {
-	dst := appendInt32(appendBytes(nil, []byte(sub.pattern)), int32(len(sub.names)))
+	dst := kbin.AppendInt32(kbin.AppendBytes(nil, []byte(sub.pattern)), int32(len(sub.names)))
 	for _, name := range sub.names {
-		dst = appendString(dst, name)
+		dst = kbin.AppendString(dst, name)
 	}
 	return dst
 }
@@ -50,31 +51,31 @@ func (p *profile) size() int {
 }
 
 func (p *profile) encodeProfile() []byte {
-	dst := appendNullable(newConsumerValue(p.size()), p.instance)
-	dst = appendString(appendString(dst, p.clientID), p.clientHost)
-	dst = appendString(appendNullable(dst, p.rack), p.assignor)
-	dst = appendInt32(appendInt32(dst, millis(p.rebalanceTimeout)), millis(p.sessionTimeout))
-	dst = appendInt32(append(dst, p.subscription.key...), int32(len(p.protocols)))
+	dst := kbin.AppendNullableString(newConsumerValue(p.size()), p.instance)
+	dst = kbin.AppendString(kbin.AppendString(dst, p.clientID), p.clientHost)
+	dst = kbin.AppendString(kbin.AppendNullableString(dst, p.rack), p.assignor)
+	dst = kbin.AppendInt32(kbin.AppendInt32(dst, millis(p.rebalanceTimeout)), millis(p.sessionTimeout))
+	dst = kbin.AppendInt32(append(dst, p.subscription.key...), int32(len(p.protocols)))
 	for _, protocol := range p.protocols {
-		dst = appendBytes(appendString(dst, protocol.name), protocol.metadata)
+		dst = kbin.AppendBytes(kbin.AppendString(dst, protocol.name), protocol.metadata)
 	}
 	return dst
 }
 
 func decodeProfile(id string, value []byte) (p profile, ok bool) {
 	r := newConsumerReader(value)
-	p.identity = identity{id, r.nullable(), r.string(), r.string()}
-	p.rack, p.assignor = r.nullable(), r.string()
-	p.rebalanceTimeout, p.sessionTimeout = duration(r.int32()), duration(r.int32())
-	pattern, names := string(r.bytes()), []string(nil)
-	for n := r.int32(); n > 0 && !r.bad; n-- {
-		names = append(names, r.string())
+	p.identity = identity{id, r.NullableString(), r.String(), r.String()}
+	p.rack, p.assignor = r.NullableString(), r.String()
+	p.rebalanceTimeout, p.sessionTimeout = duration(r.Int32()), duration(r.Int32())
+	pattern, names := string(r.NullableBytes()), []string(nil)
+	for n := r.Int32(); n > 0 && r.Ok(); n-- {
+		names = append(names, r.String())
 	}
 	p.subscription = newSubscription(names, pattern)
-	for n := r.int32(); n > 0 && !r.bad; n-- {
-		p.protocols = append(p.protocols, protocol{r.string(), r.bytes()})
+	for n := r.Int32(); n > 0 && r.Ok(); n-- {
+		p.protocols = append(p.protocols, protocol{r.String(), r.NullableBytes()})
 	}
-	return p, !r.bad
+	return p, r.Ok()
 }
 
 // appendPartitions encodes a sorted partition list, grouped by topic. each appends the fields that follow a partition's
@@ -91,19 +92,17 @@ func appendPartitions[T any](dst []byte, list []T, id func(T) partitionID, each 
 	return append(dst, 0)
 }
 
-// partitions decodes a list that appendPartitions wrote. each reads the fields that follow a partition's index.
-func (r *reader) partitions(each func(partitionID)) {
-	for n := r.uvarint(); n > 0; n = r.uvarint() {
-		var p partitionID
-		for copy(p.topic[:], r.take(len(p.topic))); n > 0 && !r.bad; n-- {
-			p.index = int32(r.uvarint())
-			each(p)
+// readPartitions decodes a list that appendPartitions wrote. each reads the fields that follow a partition's index.
+func readPartitions(r *kbin.Reader, each func(partitionID)) {
+	for n := r.Uvarint(); n > 0; n = r.Uvarint() {
+		for topic := r.Uuid(); n > 0 && r.Ok(); n-- {
+			each(partitionID{topic, int32(min(r.Uvarint(), math.MaxInt32))})
 		}
 	}
 }
 
 func (m *consumerMember) encodeOwned() []byte {
-	dst := append(appendInt32(appendInt32(newConsumerValue(64), m.epoch), m.previousEpoch), byte(m.state))
+	dst := append(kbin.AppendInt32(kbin.AppendInt32(newConsumerValue(64), m.epoch), m.previousEpoch), byte(m.state))
 	dst = binary.BigEndian.AppendUint64(append(dst, m.lastChangeRequest.session[:]...), m.lastChangeRequest.ordinal)
 	since := func(dst []byte, p assignedPartition) []byte {
 		return binary.AppendUvarint(dst, uint64(p.assignedEpoch))
@@ -114,15 +113,12 @@ func (m *consumerMember) encodeOwned() []byte {
 
 func (m *consumerMember) decodeOwned(value []byte) bool {
 	r := newConsumerReader(value)
-	m.epoch, m.previousEpoch = r.int32(), r.int32()
-	if b := r.take(1); b != nil {
-		m.state = min(memberState(b[0]), unreleasedPartitions)
-	}
-	copy(m.lastChangeRequest.session[:], r.take(len(m.lastChangeRequest.session)))
-	m.lastChangeRequest.ordinal = uint64(r.int64())
-	r.partitions(func(p partitionID) { m.assigned = append(m.assigned, assignedPartition{p, int32(r.uvarint())}) })
-	r.partitions(func(p partitionID) { m.revoking = append(m.revoking, assignedPartition{p, int32(r.uvarint())}) })
-	return !r.bad
+	m.epoch, m.previousEpoch = r.Int32(), r.Int32()
+	m.state = min(memberState(r.Int8()), unreleasedPartitions)
+	m.lastChangeRequest = requestID{r.Uuid(), uint64(r.Int64())}
+	readPartitions(&r, func(p partitionID) { m.assigned = append(m.assigned, assignedPartition{p, int32(r.Uvarint())}) })
+	readPartitions(&r, func(p partitionID) { m.revoking = append(m.revoking, assignedPartition{p, int32(r.Uvarint())}) })
+	return r.Ok()
 }
 
 func encodeTarget(target []partitionID) []byte {
@@ -132,7 +128,7 @@ func encodeTarget(target []partitionID) []byte {
 
 func decodeTarget(value []byte) (target []partitionID) {
 	r := newConsumerReader(value)
-	r.partitions(func(p partitionID) { target = append(target, p) })
+	readPartitions(&r, func(p partitionID) { target = append(target, p) })
 	return target
 }
 
@@ -142,8 +138,8 @@ func (t *groupTopic) encode() []byte {
 		return nil
 	}
 	dst := append(newConsumerValue(24+8*len(t.patternHashes)), t.id[:]...)
-	dst = appendInt32(dst, t.partitions)
-	dst = appendInt32(dst, int32(len(t.patternHashes)))
+	dst = kbin.AppendInt32(dst, t.partitions)
+	dst = kbin.AppendInt32(dst, int32(len(t.patternHashes)))
 	for _, hash := range t.patternHashes {
 		dst = binary.BigEndian.AppendUint64(dst, hash)
 	}
@@ -151,13 +147,12 @@ func (t *groupTopic) encode() []byte {
 }
 
 func decodeTopic(name string, value []byte) (*groupTopic, bool) {
-	r, t := newConsumerReader(value), &groupTopic{name: name}
-	copy(t.id[:], r.take(len(t.id)))
-	t.partitions = r.int32()
-	for n := r.int32(); n > 0 && !r.bad; n-- {
-		t.patternHashes = append(t.patternHashes, uint64(r.int64()))
+	r := newConsumerReader(value)
+	t := &groupTopic{name: name, id: r.Uuid(), partitions: r.Int32()}
+	for n := r.Int32(); n > 0 && r.Ok(); n-- {
+		t.patternHashes = append(t.patternHashes, uint64(r.Int64()))
 	}
-	return t, !r.bad && t.partitions > 0
+	return t, r.Ok() && t.partitions > 0
 }
 
 // loadConsumer implements groupType.load.
@@ -179,8 +174,8 @@ func (n *consumerGroup) isReconciling(m *consumerMember) bool {
 // decodeConsumerGroup builds a consumer group from its records.
 func decodeConsumerGroup(g *group) *consumerGroup {
 	n := newConsumerGroup(firstEpoch)
-	if r := newConsumerReader(g.record(keyEpochs)); len(r.b) >= 16 {
-		n.epoch, n.assignmentEpoch, n.stateTimestamp = r.int32(), r.int32(), r.int64()
+	if r := newConsumerReader(g.record(keyEpochs)); len(r.Src) >= 16 {
+		n.epoch, n.assignmentEpoch, n.stateTimestamp = r.Int32(), r.Int32(), r.Int64()
 	}
 	values := g.records.perMember
 	byName := func(a, b memberKey) int { return cmp.Compare(a.member, b.member) }

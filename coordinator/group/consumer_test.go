@@ -136,7 +136,7 @@ func showConsumerRecord(k *recordKey, value []byte) string {
 	case value == nil:
 		return name + " tombstone"
 	case k.keyType == keyEpochs:
-		return fmt.Sprintf("%s %d assigned %d", name, r.int32(), r.int32())
+		return fmt.Sprintf("%s %d assigned %d", name, r.Int32(), r.Int32())
 	case k.keyType == keyMember:
 		m.profile, _ = decodeProfile("", value)
 		return name + " " + showProfile(&m.profile)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -225,13 +226,13 @@ func (c *control) start(s *State) {
 
 // loadControls builds the controls from their records. It runs after the groups are loaded.
 func (s *State) loadControls() {
-	for _, id := range slices.Sorted(maps.Keys(s.controlRecords)) {
+	for _, id := range slices.Sorted(maps.Keys(s.table(ControlRecord))) {
 		c := &control{group: s.findAndLoad(id)}
 		if c.group == nil { // an older version has deleted it
 			s.deleteControl(id)
 			continue
 		}
-		decodeJSON(s.controlRecords[id], &c.Control)
+		decodeJSON(s.table(ControlRecord)[id], &c.Control)
 		c.start(s)
 		c.dropOldSeeks(s)
 		if c.isReleasing() {
@@ -408,7 +409,7 @@ func encodeJSON(v any) []byte {
 
 // decodeJSON leaves v empty if the value is from a newer version.
 func decodeJSON(value []byte, v any) {
-	if r := (reader{b: value}); r.int16() == controlVersion {
-		_ = json.Unmarshal(r.b, v)
+	if r := (kbin.Reader{Src: value}); r.Int16() == controlVersion {
+		_ = json.Unmarshal(r.Src, v)
 	}
 }

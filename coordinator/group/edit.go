@@ -50,21 +50,8 @@ func (s *State) Lookup(kind RecordKind, name string) []byte {
 // Names iterates over the records of a kind other than ImportRecord, in no particular order.
 func (s *State) Names(kind RecordKind) iter.Seq[string] { return maps.Keys(s.table(kind)) }
 
-func (s *State) table(kind RecordKind) map[string][]byte {
-	switch kind {
-	case OwnerRecord:
-		return s.ownerRecords
-	case ConfigRecord:
-		return s.configs
-	case ControlRecord:
-		return s.controlRecords
-	case EventsRecord:
-		return s.eventRecords
-	case LapseRecord:
-		return s.lapseRecords
-	}
-	return s.removalRecords
-}
+// table returns the records of a kind other than ImportRecord, by name.
+func (s *State) table(kind RecordKind) map[string][]byte { return s.tables[kind-OwnerRecord] }
 
 // Info is the basic state of a group.
 type Info struct {

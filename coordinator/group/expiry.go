@@ -1,10 +1,11 @@
 package group
 
 import (
-	"encoding/binary"
 	"math"
 	"slices"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // A sweep yields to requests after emitting maxSweepRecords records, or checking maxSweepChecks groups and offsets.
@@ -152,11 +153,11 @@ func (s *State) lastUsedResolution() time.Duration {
 }
 
 func (g *group) storedLastUsed() int64 {
-	r := reader{b: g.lastUsedValue}
-	if r.int16() != lastUsedVersion {
+	r := kbin.Reader{Src: g.lastUsedValue}
+	if r.Int16() != lastUsedVersion {
 		return 0
 	}
-	return r.int64()
+	return r.Int64()
 }
 
 // storeLastUsed stores the group's last-used time if it has advanced by lastUsedResolution, and some offset depends on
@@ -168,8 +169,8 @@ func (s *State) storeLastUsed(g *group) {
 	}
 	for _, p := range g.allOffsets() {
 		if o, ok := decodeOffset(p.value); ok && g.lastUsed-o.committedAt >= resolution {
-			value := binary.BigEndian.AppendUint16(nil, uint16(lastUsedVersion))
-			value = binary.BigEndian.AppendUint64(value, uint64(g.lastUsed))
+			value := kbin.AppendInt16(nil, lastUsedVersion)
+			value = kbin.AppendInt64(value, g.lastUsed)
 			s.put(privatePartition, groupKey(keyLastUsed, g.id), value)
 			return
 		}

@@ -1,6 +1,10 @@
 package group
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+)
 
 // OffsetsTopic is the topic in which Kafka stores groups and offsets.
 const OffsetsTopic = "__consumer_offsets"
@@ -9,7 +13,7 @@ const OffsetsTopic = "__consumer_offsets"
 // milliseconds, or -1 if it has none. Offsets are converted to version 3, or to version 1 if they have an expiry time,
 // because version 4 carries private tags and Burrow misreads it.
 func AppendPublic(dst, key, value []byte) (_ []byte, timestamp int64) {
-	if k := (reader{b: key}); k.int16() == keyGroup {
+	if k := (kbin.Reader{Src: key}); k.Int16() == keyGroup {
 		return append(dst, value...), stateTime(value)
 	}
 	c, ok := decodeOffset(value)
@@ -32,13 +36,13 @@ func AppendPublic(dst, key, value []byte) (_ []byte, timestamp int64) {
 
 // stateTime reads the state timestamp of a GroupMetadataValue.
 func stateTime(value []byte) int64 {
-	r := reader{b: value}
-	version := r.int16()
-	r.shortBytes() // protocol type
-	r.int32()      // generation
-	r.shortBytes() // protocol
-	r.shortBytes() // leader
-	if since := r.int64(); !r.bad && version == groupVersion {
+	r := kbin.Reader{Src: value}
+	version := r.Int16()
+	shortBytes(&r) // protocol type
+	r.Int32()      // generation
+	shortBytes(&r) // protocol
+	shortBytes(&r) // leader
+	if since := r.Int64(); r.Ok() && version == groupVersion {
 		return since
 	}
 	return -1

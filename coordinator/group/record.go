@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // Record key types. Those below 1000 are Kafka's, from __consumer_offsets. The others are private and are stored in
@@ -55,39 +56,22 @@ const (
 // maxStringBytes is the longest string a non-flexible Kafka field can hold.
 const maxStringBytes = math.MaxInt16
 
-func appendString(dst []byte, s string) []byte {
-	dst = binary.BigEndian.AppendUint16(dst, uint16(len(s)))
-	return append(dst, s...)
-}
-
-func appendNullable(dst []byte, s *string) []byte {
-	if s == nil {
-		return binary.BigEndian.AppendUint16(dst, math.MaxUint16)
-	}
-	return appendString(dst, *s)
-}
-
-func appendBytes(dst, b []byte) []byte {
-	dst = binary.BigEndian.AppendUint32(dst, uint32(len(b)))
-	return append(dst, b...)
-}
-
 func appendOffsetKey(dst []byte, group, topic string, partition int32) []byte {
-	dst = binary.BigEndian.AppendUint16(dst, uint16(keyOffset))
-	dst = appendString(dst, group)
-	dst = appendString(dst, topic)
-	return binary.BigEndian.AppendUint32(dst, uint32(partition))
+	dst = kbin.AppendInt16(dst, keyOffset)
+	dst = kbin.AppendString(dst, group)
+	dst = kbin.AppendString(dst, topic)
+	return kbin.AppendInt32(dst, partition)
 }
 
 // groupKey returns the key of a per-group record.
 func groupKey(kind int16, group string) []byte {
 	dst := make([]byte, 0, 4+len(group))
-	dst = binary.BigEndian.AppendUint16(dst, uint16(kind))
-	return appendString(dst, group)
+	dst = kbin.AppendInt16(dst, kind)
+	return kbin.AppendString(dst, group)
 }
 
 func appendSessionKey(dst []byte, id Session) []byte {
-	dst = binary.BigEndian.AppendUint16(dst, uint16(keySession))
+	dst = kbin.AppendInt16(dst, keySession)
 	return append(dst, id[:]...)
 }
 
@@ -104,90 +88,31 @@ type recordKey struct {
 // parseKey decodes a key. It returns false for an unknown type or an unexpected length. A newer version may have
 // written such a key, so callers ignore it rather than fail (KIP-915).
 func parseKey(key []byte) (k recordKey, ok bool) {
-	r := reader{b: key}
-	k.keyType = r.int16()
+	r := kbin.Reader{Src: key}
+	k.keyType = r.Int16()
 	switch k.keyType {
 	case keyOffset:
-		k.group, k.topic, k.partition = r.shortBytes(), r.shortBytes(), r.int32()
+		k.group, k.topic, k.partition = shortBytes(&r), shortBytes(&r), r.Int32()
 	case keyLastUsed, keyImported, keyOwner, keyConfig, keyControl, keyEvents:
-		k.group = r.shortBytes()
+		k.group = shortBytes(&r)
 	case keySession:
-		copy(k.session[:], r.take(len(k.session)))
+		k.session = r.Uuid()
 	case keyRemoval:
-		k.group = r.take(32)
+		k.group = r.Span(32)
 	case keyLapse: // a singleton, with no further fields
 	default:
 		if k.recordType = recordTypes[k.keyType]; k.recordType == nil {
 			return k, false
 		}
-		if k.group = r.shortBytes(); k.recordType.perMember {
-			k.member = r.shortBytes()
+		if k.group = shortBytes(&r); k.recordType.perMember {
+			k.member = shortBytes(&r)
 		}
 	}
-	return k, !r.bad && len(r.b) == 0
+	return k, r.Ok() && len(r.Src) == 0
 }
 
-// reader decodes big-endian fields. After a short read, bad is set and all further reads return zero values.
-type reader struct {
-	b   []byte
-	bad bool
-}
-
-func (r *reader) take(n int) []byte {
-	if n < 0 || n > len(r.b) {
-		r.b, r.bad = nil, true
-		return nil
-	}
-	b := r.b[:n:n]
-	r.b = r.b[n:]
-	return b
-}
-
-func (r *reader) int16() int16 {
-	if b := r.take(2); b != nil {
-		return int16(binary.BigEndian.Uint16(b))
-	}
-	return 0
-}
-
-func (r *reader) int32() int32 {
-	if b := r.take(4); b != nil {
-		return int32(binary.BigEndian.Uint32(b))
-	}
-	return 0
-}
-
-func (r *reader) int64() int64 {
-	if b := r.take(8); b != nil {
-		return int64(binary.BigEndian.Uint64(b))
-	}
-	return 0
-}
-
-func (r *reader) uvarint() int {
-	n, size := binary.Uvarint(r.b)
-	if size <= 0 || n > math.MaxInt32 {
-		r.b, r.bad = nil, true
-		return 0
-	}
-	r.b = r.b[size:]
-	return int(n)
-}
-
-// shortBytes reads a field with an int16 length, and bytes one with an int32 length. Both treat null as empty.
-func (r *reader) shortBytes() []byte { return r.take(max(0, int(r.int16()))) }
-func (r *reader) bytes() []byte      { return r.take(max(0, int(r.int32()))) }
-
-func (r *reader) string() string { return string(r.shortBytes()) }
-
-func (r *reader) nullable() *string {
-	n := r.int16()
-	if n < 0 {
-		return nil
-	}
-	s := string(r.take(int(n)))
-	return &s
-}
+// shortBytes reads a field with an int16 length without copying it. Unlike Reader.String, it treats null as empty.
+func shortBytes(r *kbin.Reader) []byte { return r.Span(max(0, int(r.Int16()))) }
 
 // committedOffset is a decoded OffsetCommitValue. metadata points into the value.
 type committedOffset struct {
@@ -216,12 +141,12 @@ func (c *committedOffset) encode() []byte {
 	if c.idConfirmedAt != 0 {
 		tags++
 		t = append(binary.AppendUvarint(t, tagConfirmed), 8)
-		t = binary.BigEndian.AppendUint64(t, uint64(c.idConfirmedAt))
+		t = kbin.AppendInt64(t, c.idConfirmedAt)
 	}
 	if c.expiresAt != -1 {
 		tags++
 		t = append(binary.AppendUvarint(t, tagExpires), 8)
-		t = binary.BigEndian.AppendUint64(t, uint64(c.expiresAt))
+		t = kbin.AppendInt64(t, c.expiresAt)
 	}
 	if c.imported {
 		tags++
@@ -235,18 +160,18 @@ func (c *committedOffset) encode() []byte {
 	if c.hasFirstRecord {
 		tags++
 		t = append(binary.AppendUvarint(t, tagFirst), 16)
-		t = binary.BigEndian.AppendUint64(t, uint64(c.firstRecord.Offset))
-		t = binary.BigEndian.AppendUint64(t, uint64(c.firstRecord.Timestamp))
+		t = kbin.AppendInt64(t, c.firstRecord.Offset)
+		t = kbin.AppendInt64(t, c.firstRecord.Timestamp)
 	}
 	var length [binary.MaxVarintLen32]byte
 	l := binary.AppendUvarint(length[:0], uint64(len(c.metadata))+1) // a compact string
 	dst := make([]byte, 0, 2+8+4+len(l)+len(c.metadata)+8+1+len(t))
-	dst = binary.BigEndian.AppendUint16(dst, uint16(offsetVersion))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(c.offset))
-	dst = binary.BigEndian.AppendUint32(dst, uint32(c.leaderEpoch))
+	dst = kbin.AppendInt16(dst, offsetVersion)
+	dst = kbin.AppendInt64(dst, c.offset)
+	dst = kbin.AppendInt32(dst, c.leaderEpoch)
 	dst = append(dst, l...)
 	dst = append(dst, c.metadata...)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(c.committedAt))
+	dst = kbin.AppendInt64(dst, c.committedAt)
 	dst = append(dst, tags)
 	return append(dst, t...)
 }
@@ -254,42 +179,42 @@ func (c *committedOffset) encode() []byte {
 // decodeOffset decodes an OffsetCommitValue of any version that Kafka has written. It returns false if the value is
 // malformed.
 func decodeOffset(value []byte) (c committedOffset, ok bool) {
-	r := reader{b: value}
-	version := r.int16()
+	r := kbin.Reader{Src: value}
+	version := r.Int16()
 	c.leaderEpoch, c.expiresAt = -1, -1
-	c.offset = r.int64()
+	c.offset = r.Int64()
 	if version >= 3 {
-		c.leaderEpoch = r.int32()
+		c.leaderEpoch = r.Int32()
 	}
 	if version >= offsetVersion {
-		c.metadata = r.take(max(0, r.uvarint()-1))
+		c.metadata = r.CompactNullableBytes()
 	} else {
-		c.metadata = r.shortBytes()
+		c.metadata = shortBytes(&r)
 	}
-	c.committedAt = r.int64()
+	c.committedAt = r.Int64()
 	if version == 1 {
-		c.expiresAt = r.int64()
+		c.expiresAt = r.Int64()
 	}
 	if version >= offsetVersion {
-		for n := r.uvarint(); n > 0 && !r.bad; n-- {
-			tag := r.uvarint()
-			v := reader{b: r.take(r.uvarint())}
+		for n := r.Uvarint(); n > 0 && r.Ok(); n-- {
+			tag := r.Uvarint()
+			v := kbin.Reader{Src: r.Span(int(r.Uvarint()))}
 			switch tag {
 			case tagTopicID:
-				copy(c.topicID[:], v.b)
+				copy(c.topicID[:], v.Src)
 			case tagConfirmed:
-				c.idConfirmedAt = v.int64()
+				c.idConfirmedAt = v.Int64()
 			case tagExpires:
-				c.expiresAt = v.int64()
+				c.expiresAt = v.Int64()
 			case tagImported:
 				c.imported = true
 			case tagCluster:
-				c.clusterHash = uint32(v.int32())
+				c.clusterHash = uint32(v.Int32())
 			case tagFirst:
-				c.firstRecord = api.FirstRecord{Offset: v.int64(), Timestamp: v.int64()}
-				c.hasFirstRecord = !v.bad
+				c.firstRecord = api.FirstRecord{Offset: v.Int64(), Timestamp: v.Int64()}
+				c.hasFirstRecord = v.Ok()
 			}
 		}
 	}
-	return c, !r.bad && version >= 0
+	return c, r.Ok() && version >= 0
 }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"slices"
+
+	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // recordType describes one of the record types that a groupType stores.
@@ -123,7 +125,7 @@ func (s *State) putGroupRecord(g *group, key int16, value []byte) {
 
 // putMemberRecord emits a per-member record.
 func (s *State) putMemberRecord(g *group, key int16, member string, value []byte) {
-	s.put(g.partitionOf(key), appendString(groupKey(key, g.id), member), value)
+	s.put(g.partitionOf(key), kbin.AppendString(groupKey(key, g.id), member), value)
 }
 
 // putIfChanged is like putMemberRecord, but does nothing if the record already has this value.

@@ -1,16 +1,20 @@
 package group
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/binary"
+	"maps"
 	"slices"
+
+	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // Each client connection is a session, and its requests are numbered by ordinals. A session's record lists the requests
 // that emitted records, and is written in the same append as those records. A request that is retried after a failover
 // is therefore executed only once (as in RIFL and Raft client sessions).
 
-// sessionEntry holds the latest record value of one session. Entries form a list from the least to the most recently
-// written.
+// sessionEntry holds the latest record value of one session.
 type sessionEntry struct {
 	id         Session
 	value      []byte
@@ -20,9 +24,9 @@ type sessionEntry struct {
 // sessionTable indexes sessions by id and orders them by when they were written. Live traffic keeps that order, but
 // records can be applied in any order, in which case unsorted is set.
 type sessionTable struct {
-	byID        map[Session]*sessionEntry
-	first, last *sessionEntry
-	unsorted    bool
+	byID     map[Session]*sessionEntry
+	ring     sessionEntry // not a session: next is the least recently written one, and prev the most recently
+	unsorted bool
 }
 
 // sessionState is a session's decoded value.
@@ -42,12 +46,12 @@ func (v sessionState) encode() []byte {
 }
 
 func decodeSession(value []byte) (v sessionState) {
-	r := reader{b: value}
-	if r.int16() != sessionVersion {
+	r := kbin.Reader{Src: value}
+	if r.Int16() != sessionVersion {
 		return v
 	}
-	v.highestOrdinal, v.doneMask = uint64(r.int64()), uint64(r.int64())
-	v.term, v.seq = uint64(r.int64()), uint64(r.int64())
+	v.highestOrdinal, v.doneMask = uint64(r.Int64()), uint64(r.Int64())
+	v.term, v.seq = uint64(r.Int64()), uint64(r.Int64())
 	return v
 }
 
@@ -71,81 +75,46 @@ func (v sessionState) with(ordinal uint64) sessionState {
 	return v
 }
 
-func (v sessionState) before(o sessionState) bool {
-	return v.term < o.term || v.term == o.term && v.seq < o.seq
+// compareSessions orders sessions by when they were written.
+func compareSessions(a, b *sessionEntry) int {
+	va, vb := decodeSession(a.value), decodeSession(b.value)
+	return cmp.Or(cmp.Compare(va.term, vb.term), cmp.Compare(va.seq, vb.seq), bytes.Compare(a.id[:], b.id[:]))
 }
 
 // swap sets the session's value and returns the previous one.
 func (t *sessionTable) swap(id Session, value []byte) (previous []byte) {
 	e := t.byID[id]
 	if e == nil {
-		if value == nil {
-			return nil
-		}
 		e = &sessionEntry{id: id}
 		t.byID[id] = e
 	} else {
-		previous = e.value
-		t.unlink(e)
+		e.prev.next, e.next.prev = e.next, e.prev
 	}
-	if value == nil {
+	if previous, e.value = e.value, value; value == nil {
 		delete(t.byID, id)
 		return previous
 	}
-	e.value = value
-	if t.last != nil && !t.unsorted && decodeSession(value).before(decodeSession(t.last.value)) {
-		t.unsorted = true
-	}
-	t.link(e)
+	t.unsorted = t.unsorted || compareSessions(e, t.ring.prev) < 0
+	t.pushBack(e)
 	return previous
 }
 
-func (t *sessionTable) link(e *sessionEntry) {
-	e.prev, e.next = t.last, nil
-	if t.last == nil {
-		t.first = e
-	} else {
-		t.last.next = e
-	}
-	t.last = e
-}
+func (t *sessionTable) clearRing() { t.ring.prev, t.ring.next, t.unsorted = &t.ring, &t.ring, false }
 
-func (t *sessionTable) unlink(e *sessionEntry) {
-	if e.prev == nil {
-		t.first = e.next
-	} else {
-		e.prev.next = e.next
-	}
-	if e.next == nil {
-		t.last = e.prev
-	} else {
-		e.next.prev = e.prev
-	}
+func (t *sessionTable) pushBack(e *sessionEntry) {
+	e.prev, e.next = t.ring.prev, &t.ring
+	e.prev.next, t.ring.prev = e, e
 }
 
 // oldest returns the least recently written session. The table must not be empty.
 func (t *sessionTable) oldest() *sessionEntry {
 	if t.unsorted {
-		all := make([]*sessionEntry, 0, len(t.byID))
-		for e := t.first; e != nil; e = e.next {
-			all = append(all, e)
-		}
-		slices.SortStableFunc(all, func(a, b *sessionEntry) int {
-			va, vb := decodeSession(a.value), decodeSession(b.value)
-			switch {
-			case va.before(vb):
-				return -1
-			case vb.before(va):
-				return 1
-			}
-			return slices.Compare(a.id[:], b.id[:])
-		})
-		t.first, t.last, t.unsorted = nil, nil, false
-		for _, e := range all {
-			t.link(e)
+		t.clearRing()
+		for _, e := range slices.SortedFunc(maps.Values(t.byID), compareSessions) {
+			t.pushBack(e)
 		}
 	}
-	return t.first
+	return t.ring.next
 }
 
 // checkDuplicate looks up a request in its session's record. The first result is true if the request has already

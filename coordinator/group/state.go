@@ -44,13 +44,8 @@ type State struct {
 	cfg               Config
 	groups            map[string]*group
 	sessions          sessionTable
-	groupsWithRecords map[string]bool   // groups that have type-specific records, unlike the many simple groups
-	ownerRecords      map[string][]byte // these three are opaque (RecordKind)
-	lapseRecords      map[string][]byte
-	removalRecords    map[string][]byte
-	configs           map[string][]byte // records of per-group config overrides
-	controlRecords    map[string][]byte // pauses and seeks (control.go)
-	eventRecords      map[string][]byte
+	groupsWithRecords map[string]bool                             // groups that have type-specific records, unlike the many simple groups
+	tables            [keyEvents - keyOwner + 1]map[string][]byte // see table
 	catalog           Catalog
 	snapshots         Snapshots // if nil, topics are identified only by id
 	deleteHook        func(time.Time, Editor, Deletion)
@@ -85,14 +80,12 @@ func NewState(cfg Config) *State {
 		groups:            map[string]*group{},
 		groupsWithRecords: map[string]bool{},
 		sessions:          sessionTable{byID: map[Session]*sessionEntry{}},
-		ownerRecords:      map[string][]byte{},
-		configs:           map[string][]byte{},
-		controlRecords:    map[string][]byte{},
-		eventRecords:      map[string][]byte{},
-		lapseRecords:      map[string][]byte{},
-		removalRecords:    map[string][]byte{},
 		catalog:           cmp.Or(cfg.Catalog, Catalog(noCatalog{})),
 	}
+	for i := range s.tables {
+		s.tables[i] = map[string][]byte{}
+	}
+	s.sessions.clearRing()
 	s.sweepTimer.handler = &s.sweep
 	return s
 }
@@ -106,7 +99,7 @@ func (s *State) Activate(now time.Time, term uint64) Effects {
 	}
 	s.begin(now)
 	s.active, s.term = true, term
-	for e := s.sessions.first; e != nil; e = e.next {
+	for _, e := range s.sessions.byID {
 		if v := decodeSession(e.value); v.term == term {
 			s.seq = max(s.seq, v.seq)
 		}
@@ -150,8 +143,8 @@ func (s *State) findAndLoad(id string) *group {
 	return g
 }
 
-// findAndTouch is like find, but also marks the group as used. Monitoring requests, such as those of lag exporters,
-// must use find so that they do not keep offsets from expiring.
+// findAndTouch is like findAndLoad, but also marks the group as used. Monitoring requests, such as those of lag exporters,
+// must use findAndLoad so that they do not keep offsets from expiring.
 func (s *State) findAndTouch(id string) *group {
 	g := s.findAndLoad(id)
 	if g != nil {

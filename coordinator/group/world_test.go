@@ -179,7 +179,7 @@ func (w *world) check() {
 	if w.state.Size().Keys != keys {
 		w.t.Fatalf("%d keys have a record, and %d are counted", keys, w.state.Size().Keys)
 	}
-	clear(rebuilt.controlRecords) // or an unfinished seek would start another rebalance
+	clear(rebuilt.table(ControlRecord)) // or an unfinished seek would start another rebalance
 	rebuilt.Activate(w.now, 0)
 	for id, g := range w.state.groups {
 		if n, is := g.machine().(*consumerGroup); is {
@@ -318,8 +318,8 @@ func classicIn(g *group) *classicGroup {
 // dumpDurableState formats everything that a State derives from its records.
 func dumpDurableState(s *State) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "controls %s %s\n", s.controlRecords, s.eventRecords)
-	fmt.Fprintf(&b, "opaque %x %x %x\nconfigs %x\n", s.ownerRecords, s.lapseRecords, s.removalRecords, s.configs)
+	fmt.Fprintf(&b, "controls %s %s\n", s.table(ControlRecord), s.table(EventsRecord))
+	fmt.Fprintf(&b, "opaque %x %x %x\nconfigs %x\n", s.table(OwnerRecord), s.table(LapseRecord), s.table(RemovalRecord), s.table(ConfigRecord))
 	for _, id := range s.sortedGroups() {
 		g := s.groups[id]
 		if g.records == nil && g.lastUsedValue == nil && g.importRecord == nil && g.offsets.empty() {
@@ -343,7 +343,7 @@ func dumpDurableState(s *State) string {
 		}
 	}
 	var sessions []string
-	for e := s.sessions.first; e != nil; e = e.next {
+	for e := s.sessions.ring.next; e != &s.sessions.ring; e = e.next {
 		sessions = append(sessions, hex.EncodeToString(e.id[:])+" "+hex.EncodeToString(e.value))
 	}
 	slices.Sort(sessions)
