@@ -1,6 +1,7 @@
 package ownership
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -27,7 +28,7 @@ type pending struct {
 	offsets map[group.Partition]int64
 	since   time.Time       // when they were first seen
 	ended   bool            // the last check found none; Kafka shows that a moment before the outcome
-	settled map[string]bool // topics without pending offsets
+	settled map[string]bool // by checked topic: whether it has no pending offsets
 
 	action    *Action // a ReadPending; it runs beside the entry's other actions, which may take seconds
 	checkedAt time.Time
@@ -68,6 +69,7 @@ func (m *Machine) notePending(e *entry, r *Result) {
 	if p.settled == nil {
 		p.settled = map[string]bool{}
 	}
+	maps.DeleteFunc(p.settled, func(_ string, settled bool) bool { return !settled }) // r may not cover them
 	for _, topic := range r.Checked {
 		p.settled[topic] = !slices.ContainsFunc(r.Pending, func(p group.Partition) bool { return p.Topic == topic })
 	}
@@ -91,16 +93,20 @@ func (m *Machine) needsPendingCheck(e *entry, id string, req *kmsg.OffsetFetchRe
 			return false
 		}
 	}
-	if p.offsets != nil {
-		return m.now.Sub(p.checkedAt) >= PendingRecheck
-	}
+	return p.offsets != nil && m.now.Sub(p.checkedAt) >= PendingRecheck || m.fetchesUnchecked(p.settled, id, req, record)
+}
+
+// fetchesUnchecked reports whether a fetch asks for an offset that an upstream transaction could replace, in a topic
+// that is not a key of checked.
+func (m *Machine) fetchesUnchecked(checked map[string]bool, id string, req *kmsg.OffsetFetchRequest,
+	record importRecord) bool {
 	if !m.isRecentImport(record) || m.modeOf(id) == Off {
 		return false
 	}
 	topics, all := fetchedTopics(req, id)
 	if all {
 		for o := range m.state.Offsets(id, m.cfg.Topics) {
-			if o.Imported && !p.settled[o.Topic] {
+			if _, ok := checked[o.Topic]; o.Imported && !ok {
 				return true
 			}
 		}
@@ -114,7 +120,8 @@ func (m *Machine) needsPendingCheck(e *entry, id string, req *kmsg.OffsetFetchRe
 				name = string(t.TopicID[:])
 			}
 		}
-		return !p.settled[name] && !m.isLocalTopic(name) && slices.ContainsFunc(t.Partitions, func(index int32) bool {
+		_, ok := checked[name]
+		return !ok && !m.isLocalTopic(name) && slices.ContainsFunc(t.Partitions, func(index int32) bool {
 			o, committed := m.state.Offset(id, group.Partition{Topic: name, Index: index}, m.cfg.Topics)
 			return !committed || o.Imported
 		})
@@ -143,14 +150,15 @@ func fetchedTopics(req *kmsg.OffsetFetchRequest, id string) (topics []kmsg.Offse
 }
 
 // routePendingCheck decides on a fetch for which needsPendingCheck is true.
-func (m *Machine) routePendingCheck(r *Request) Decision {
+func (m *Machine) routePendingCheck(r *Request, req *kmsg.OffsetFetchRequest, record importRecord) Decision {
 	e := m.entryOf(r.Group)
 	p, until := &e.pending, m.waitUntil(r)
 	m.advanceSoon(e)
-	if r.Wait.Ticket != 0 && p.sequence > r.Wait.Ticket {
+	if r.Wait.Ticket != 0 && p.sequence > r.Wait.Ticket && !m.fetchesUnchecked(p.settled, e.id, req, record) {
 		return Decision{Verdict: Serve}
 	}
-	if m.state.Info(r.Group).Exists && m.now.Sub(r.Wait.Since) >= silentAfter && m.rechecks < maxUrgent {
+	silent := !r.Wait.CheckingSince.IsZero() && m.now.Sub(later(r.Wait.CheckingSince, p.checkedAt)) >= silentAfter
+	if silent && m.state.Info(r.Group).Exists && m.rechecks < maxUrgent {
 		p.retryAt = m.now.Add(PendingRetry)
 		return Decision{Verdict: Serve}
 	}
@@ -165,6 +173,9 @@ func (m *Machine) routePendingCheck(r *Request) Decision {
 			TopicIDs: group.UnnamedTopics(r.Body, m.cfg.Topics),
 		})
 		m.rechecks++
+	}
+	if p.action != nil {
+		r.Wait.CheckingSince = earlier(r.Wait.CheckingSince, m.now)
 	}
 	m.ticket(r)
 	return Decision{Verdict: Wait, Until: earlier(until, m.now.Add(UrgentRetry))}

@@ -27,6 +27,8 @@ type WaitState struct {
 	Since    time.Time // zero if it has not
 	Ticket   uint64    // its place among commits and actions
 	VacantAt time.Time // when the upstream group was last seen without other members, as of relaying it
+
+	CheckingSince time.Time // when it began to wait for a ReadPending in flight
 }
 
 // Verdict identifies who serves a request.
@@ -145,7 +147,7 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 		return Decision{Verdict: TryUpstream}
 	}
 	if fetches && m.needsPendingCheck(e, r.Group, fetch, record) {
-		return m.routePendingCheck(r)
+		return m.routePendingCheck(r, fetch, record)
 	}
 	if fetches && m.isDenied(e) && !m.isCurrent(r.Group, record) && m.startsConsuming(r.Body) {
 		e.demand.servedFetch = true
