@@ -108,8 +108,12 @@ func (m *Machine) endDeletion(e *entry) bool {
 	m.wake(e.id)
 	return m.editOrRetry(e, func(ed group.Editor) {
 		if record := m.importOf(e.id); m.state.Info(e.id).Exists {
+			state := imported
+			if m.wantsUnknownTopic(e) {
+				state = partial
+			}
 			// Backdating it keeps a deleted offset from being taken for the outcome of a transaction.
-			m.putImport(ed, e.id, record.with(imported, record.at-PendingWindow.Milliseconds()))
+			m.putImport(ed, e.id, record.with(state, record.at-PendingWindow.Milliseconds()))
 		} else {
 			m.forgetImport(ed, e.id)
 			m.skipChanges(e)

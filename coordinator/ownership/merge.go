@@ -186,12 +186,16 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 		return
 	}
 	next := importRecord{state: imported, at: m.now.UnixMilli(), count: in.changed, cluster: []byte(cluster)}
-	_, subscribed := m.state.GroupTopics(id)
-	if in.record.state == partial && string(in.record.cluster) == cluster ||
-		slices.ContainsFunc(append(subscribed, in.e.demand.topics...), m.isUnknownTopic) {
+	if in.record.state == partial && string(in.record.cluster) == cluster || m.wantsUnknownTopic(in.e) {
 		next.state = partial
 	}
 	m.putImport(ed, id, next)
+}
+
+// wantsUnknownTopic reports whether a group's clients have asked for a topic that the sidecars cannot see.
+func (m *Machine) wantsUnknownTopic(e *entry) bool {
+	_, subscribed := m.state.GroupTopics(e.id)
+	return slices.ContainsFunc(append(subscribed, e.demand.topics...), m.isUnknownTopic)
 }
 
 const changedWhileUnclaimed = "its upstream offsets changed while it was not claimed"
