@@ -1,6 +1,9 @@
 package ownership
 
-import "slices"
+import (
+	"slices"
+	"unicode/utf8"
+)
 
 // Mode is a value of --upstream-offsets: what the sidecars do with a group's upstream offsets.
 type Mode uint8
@@ -54,10 +57,12 @@ func Matches(pattern, text string) bool {
 		case p < len(pattern) && pattern[p] == '*':
 			star, from = p, t
 			p++
-		case p < len(pattern) && (pattern[p] == '?' || pattern[p] == text[t]):
+		case p < len(pattern) && pattern[p] == '?':
+			p, t = p+1, afterCharacter(text, t)
+		case p < len(pattern) && pattern[p] == text[t]:
 			p, t = p+1, t+1
 		case star >= 0:
-			from++
+			from = afterCharacter(text, from)
 			p, t = star+1, from
 		default:
 			return false
@@ -67,4 +72,9 @@ func Matches(pattern, text string) bool {
 		p++
 	}
 	return p == len(pattern)
+}
+
+func afterCharacter(text string, at int) int {
+	_, size := utf8.DecodeRuneInString(text[at:])
+	return at + size
 }
