@@ -1,6 +1,7 @@
 package ownership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -123,12 +124,7 @@ func (e *entry) isRunning(kind ActionKind) bool { return e.action != nil && e.ac
 
 // New returns an inactive Machine for the groups in state.
 func New(cfg Config, state *group.State) *Machine {
-	if cfg.MaxClaims == 0 {
-		cfg.MaxClaims = DefaultMaxClaims
-	}
-	if cfg.MaxBacklog == 0 {
-		cfg.MaxBacklog = DefaultMaxBacklog
-	}
+	cfg.MaxClaims, cfg.MaxBacklog = cmp.Or(cfg.MaxClaims, DefaultMaxClaims), cmp.Or(cfg.MaxBacklog, DefaultMaxBacklog)
 	m := &Machine{cfg: cfg, state: state}
 	state.SetDeleteHook(m.beforeDelete)
 	return m
@@ -330,6 +326,7 @@ func (m *Machine) actionFailed(e *entry, a *Action, r *Result) {
 // do from the state alone, so calling it too often does no harm.
 func (m *Machine) advance(e *entry) {
 	e.dueAt = time.Time{}
+	m.timers.update(e)
 	m.checkLapse(e)
 	m.checkHandoverTimeout(e)
 	if e.action == nil {
@@ -348,7 +345,6 @@ func (m *Machine) advance(e *entry) {
 		}
 		m.forget(e)
 	}
-	m.timers.update(e)
 }
 
 // next returns the action that is due for an entry, or nil. It may change the group's records.

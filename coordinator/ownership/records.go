@@ -127,32 +127,28 @@ func putOwnerWithCheck(ed group.Editor, id string, o Owner, beforeLapse int32, c
 	ed.Put(group.OwnerRecord, id, value)
 }
 
-// Positions of the optional fields of an owner record, after its version, phase and reason.
-const (
-	beforeLapseAt = 4
-	lapseCheckAt  = 8
-)
+// lapseFields returns a reader of the optional fields that follow the phase and reason in a group's owner record.
+func lapseFields(s *group.State, id string) kbin.Reader {
+	if fields, ok := fieldsOf(s.Lookup(group.OwnerRecord, id), 4); ok {
+		return kbin.Reader{Src: fields[4:]}
+	}
+	return kbin.Reader{}
+}
 
 // generationBeforeLapse returns the generation in a group's owner record, or 0. See lapsecheck.go.
 func (m *Machine) generationBeforeLapse(id string) int32 {
-	if fields, ok := fieldsOf(m.state.Lookup(group.OwnerRecord, id), lapseCheckAt); ok {
-		return int32(binary.BigEndian.Uint32(fields[beforeLapseAt:]))
-	}
-	return 0
+	r := lapseFields(m.state, id)
+	return r.Int32()
 }
 
-func hasSavedLapseCheck(s *group.State, id string) bool {
-	_, ok := fieldsOf(s.Lookup(group.OwnerRecord, id), lapseCheckAt+1)
-	return ok
-}
+func hasSavedLapseCheck(s *group.State, id string) bool { return len(lapseFields(s, id).Src) > 4 }
 
 // savedLapseCheck returns the lapseCheck in a group's owner record, or the zero value.
 func savedLapseCheck(s *group.State, id string) lapseCheck {
-	fields, ok := fieldsOf(s.Lookup(group.OwnerRecord, id), lapseCheckAt+1)
-	if !ok {
+	r := lapseFields(s, id)
+	if r.Int32(); len(r.Src) == 0 { // skip the generation before the lapse
 		return lapseCheck{}
 	}
-	r := kbin.Reader{Src: fields[lapseCheckAt:]}
 	c := lapseCheck{generation: r.Int32(), sent: map[group.Partition][2]int64{}}
 	for range r.ArrayLen() {
 		p := group.Partition{Topic: r.String(), Index: r.Int32()}

@@ -170,11 +170,10 @@ func (m *Machine) isDue(e *entry, at time.Time) bool {
 	return !at.After(m.now)
 }
 
-// revisitAt makes sure that the entry is advanced again by a future time. Unlike advanceAt, it is for use within
-// advance, which updates the timer at its end.
+// revisitAt is like advanceAt, but ignores a time that has already come.
 func (m *Machine) revisitAt(e *entry, at time.Time) {
 	if at.After(m.now) {
-		e.dueAt = earlier(e.dueAt, at)
+		m.advanceAt(e, at)
 	}
 }
 

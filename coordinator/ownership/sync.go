@@ -343,9 +343,6 @@ func (m *Machine) nextWrite(e *entry, owner Owner) *Action {
 		}
 	}
 	a, size := &Action{Kind: Write, Claim: e.claim.Claim}, 0
-	if s.writeBytes == 0 {
-		s.writeBytes = maxWriteBytes
-	}
 	for p, c := range s.batch {
 		o, exists := m.state.Offset(e.id, p, m.cfg.Topics)
 		switch usable := exists && !o.Replaced; {
@@ -358,7 +355,7 @@ func (m *Machine) nextWrite(e *entry, owner Owner) *Action {
 			o.Metadata = ""
 		}
 		size += writeSize(e.id, o)
-		if len(a.Offsets) == maxWriteOffsets || len(a.Offsets) > 0 && size > s.writeBytes {
+		if len(a.Offsets) == maxWriteOffsets || len(a.Offsets) > 0 && size > cmp.Or(s.writeBytes, maxWriteBytes) {
 			break
 		}
 		m.watchTopic(p.Topic)
