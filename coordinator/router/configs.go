@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -163,6 +164,9 @@ func (rt *Router) alterConfigs(r *queue.Request, alterations []*alteration, remo
 			rt.loop.Fail(r, api.TimeoutCode(r.Body))
 			return
 		}
+		if rt.repeatAfterMigration(r, alterations) {
+			return
+		}
 		for _, a := range alterations {
 			if a.forwarded {
 				a.setUpstreamResult(response, err)
@@ -178,6 +182,23 @@ func (rt *Router) alterConfigs(r *queue.Request, alterations []*alteration, remo
 		}
 		rt.loop.Confirm(now, r, group.Reply{Response: alterResponse(r.Body, alterations), ReadBarrier: true})
 	})
+}
+
+// repeatAfterMigration routes r again, and reports true, if a migration could lose one of its changes. That is so if the
+// group's configuration is being copied to its new owner, or has been since r was split.
+func (rt *Router) repeatAfterMigration(r *queue.Request, alterations []*alteration) bool {
+	for _, a := range alterations {
+		switch phase := rt.phaseOf(a.name); {
+		case !IsGroup(a.kind):
+		case phase == ownership.Writing, phase == ownership.Claiming:
+			rt.wait(r, a.name)
+			return true
+		case phase.IsUpstream() != (a.changes == nil):
+			rt.sessions.Park(r, a.name, time.Now())
+			return true
+		}
+	}
+	return false
 }
 
 // takeLocalEntries adds the entries of a resource that the sidecars store to a, and returns those for the upstream.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -156,4 +157,36 @@ func TestGroupConfigSurvivesFailover(t *testing.T) {
 		w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		w.ExpectEqual(w.describeConfigs("g"), coordinatortest.SessionConfig+"=50000")
 	})
+}
+
+// The change may arrive at any step of the migration, and its part for the upstream cluster may take a while.
+func TestGroupConfigChangeDuringMigrationIsKept(t *testing.T) {
+	const before, after = coordinatortest.SessionConfig + "=50000", coordinatortest.SessionConfig + "=55000"
+	for to, modes := range map[string]ownership.Modes{"upstream": coordinatortest.Mirroring, "here": passthrough} {
+		for _, change := range []string{"g " + after, "g " + after + " " + coordinatortest.ShareConfig + "=earliest"} {
+			for at := time.Duration(0); at < 4*time.Second; at += 150 * time.Millisecond {
+				withSidecar(t, modes, func(w *sidecar) {
+					w.Upstream.WithLock(func() { w.Upstream.KIP848, w.Upstream.GroupConfigs = true, map[string]string{} })
+					w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
+					w.ExpectEqual(w.alterConfigs(coordinatortest.AlterConfigs("g "+before)), "NONE")
+					time.Sleep(10 * time.Second)
+					w.Upstream.WithLock(func() {
+						w.Upstream.ResponseDelay = func(req kmsg.Request) time.Duration {
+							return map[kmsg.Key]time.Duration{
+								kmsg.DescribeConfigs: 400 * time.Millisecond, kmsg.IncrementalAlterConfigs: 500 * time.Millisecond,
+							}[kmsg.Key(req.Key())]
+						}
+					})
+					f := &fleet{sidecar: w}
+					f.requestOwner(to, false)
+					time.Sleep(at)
+					w.ExpectEqual(w.alterConfigs(coordinatortest.AlterConfigs(change)), "NONE")
+					f.awaitOwner(to, migrationTimeout)
+					if got := w.describeConfigs("g"); !strings.Contains(got, after) {
+						t.Errorf("%q was set %v into the migration to %s, and the group has %q", change, at, to, got)
+					}
+				})
+			}
+		}
+	}
 }
