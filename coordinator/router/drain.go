@@ -19,23 +19,24 @@ func (rt *Router) drain(r *queue.Request, id string, from ownership.Phase) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		rt.drainConsumer(r, req, from)
 	case *kmsg.HeartbeatRequest:
-		rt.trackDraining(req.MemberID, drainingMember{generation: req.Generation})
+		putBounded(&rt.draining, keyOf(id, req.MemberID), drainingMember{generation: req.Generation})
 		rt.askOwner(r, id, from, demandRejoin)
 	case *kmsg.SyncGroupRequest:
 		// Only a member that rejoined with partitions gets an empty assignment: it rejoins after revoking them.
 		// Any other would stay idle if the migration were cancelled and the next active sidecar did not know of it.
-		member := rt.draining[req.MemberID]
-		if rt.trackDraining(req.MemberID, drainingMember{generation: req.Generation}); !member.revokes {
+		key := keyOf(id, req.MemberID)
+		member := rt.draining[key]
+		if putBounded(&rt.draining, key, drainingMember{generation: req.Generation}); !member.revokes {
 			rt.loop.Fail(r, kerr.RebalanceInProgress.Code)
 			break
 		}
-		r.Done(emptyAssignment(req, member.protocol), nil)
+		r.Done(emptyAssignment(req, member.isStreams), nil)
 	case *kmsg.JoinGroupRequest:
 		switch {
 		case req.MemberID != "" && ownsPartitions(req):
 			joined := rt.joinSameGeneration(req, from)
-			rt.trackDraining(req.MemberID, drainingMember{
-				generation: joined.Generation, revokes: true, protocol: *joined.Protocol,
+			putBounded(&rt.draining, keyOf(id, req.MemberID), drainingMember{
+				generation: joined.Generation, revokes: true, isStreams: *joined.Protocol == "stream",
 			})
 			r.Done(joined, nil)
 		case req.MemberID != "" && req.InstanceID == nil: // it waits as a new member
@@ -65,12 +66,12 @@ func (rt *Router) drain(r *queue.Request, id string, from ownership.Phase) {
 func (rt *Router) undoDrain(r *queue.Request, id string) (serve bool) {
 	switch req := r.Body.(type) {
 	case *kmsg.HeartbeatRequest:
-		if _, draining := rt.draining[req.MemberID]; draining {
+		if rt.isDraining(id, req.MemberID) {
 			rt.askOwner(r, id, ownership.Returning, demandRejoin)
 			return false
 		}
 	case *kmsg.JoinGroupRequest:
-		delete(rt.draining, req.MemberID)
+		delete(rt.draining, keyOf(id, req.MemberID))
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		if len(rt.members) > 0 {
 			delete(rt.members, keyOf(id, req.MemberID))
@@ -96,33 +97,18 @@ func (rt *Router) askOwner(r *queue.Request, id string, from ownership.Phase, re
 
 // drainingMember is a classic member that was told to rejoin, for a migration.
 type drainingMember struct {
-	generation int32  // the last one that it knows
-	revokes    bool   // it has rejoined with partitions, which its SyncGroup must revoke
-	protocol   string // of that join
+	generation int32 // the last one that it knows
+	revokes    bool  // it has rejoined with partitions, which its SyncGroup must revoke
+	isStreams  bool  // that join was from Kafka Streams
 }
 
-func (rt *Router) trackDraining(member string, m drainingMember) {
-	if rt.draining == nil {
-		rt.draining = map[string]drainingMember{}
+// isDraining reports whether a classic member was told to rejoin, and has not. It is on the path of every heartbeat.
+func (rt *Router) isDraining(id, member string) bool {
+	if len(rt.draining) == 0 {
+		return false
 	}
-	rt.draining[member] = m
-}
-
-// rejoinRewrite returns the response rewrite for a member that missed a migration, or whose migration was cancelled.
-// The latter may own less than its coordinator believes, so every heartbeat tells it to rejoin until it has.
-func (rt *Router) rejoinRewrite(req kmsg.Request) func(kmsg.Response) {
-	if beat, ok := req.(*kmsg.HeartbeatRequest); ok {
-		if _, draining := rt.draining[beat.MemberID]; draining {
-			return demandRejoin
-		}
-	}
-	if beat, ok := req.(*kmsg.ConsumerGroupHeartbeatRequest); ok && beat.MemberEpoch > 0 {
-		return rejoinIfGroupMissing
-	}
-	if join, ok := req.(*kmsg.JoinGroupRequest); ok && join.MemberID != "" && ownsPartitions(join) {
-		return rt.revokeIfUnknown(join)
-	}
-	return func(kmsg.Response) {}
+	_, draining := rt.draining[keyOf(id, member)]
+	return draining
 }
 
 // revokeIfUnknown returns a rewrite for the join of a member that still owns partitions and may have missed a
@@ -145,9 +131,9 @@ func demandRejoin(response kmsg.Response) {
 }
 
 // emptyAssignment returns a SyncGroup response that assigns no partitions.
-func emptyAssignment(req *kmsg.SyncGroupRequest, protocol string) kmsg.Response {
+func emptyAssignment(req *kmsg.SyncGroupRequest, isStreams bool) kmsg.Response {
 	var assignment kmsg.ConsumerMemberAssignment
-	if protocol == "stream" { // Kafka Streams requires an AssignmentInfo: version 1, no active tasks, no standby tasks
+	if isStreams { // Kafka Streams requires an AssignmentInfo: version 1, no active tasks, no standby tasks
 		assignment.UserData = []byte{0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0}
 	}
 	resp := req.ResponseKind().(*kmsg.SyncGroupResponse)
@@ -160,7 +146,7 @@ func emptyAssignment(req *kmsg.SyncGroupRequest, protocol string) kmsg.Response 
 // member keeps its generation, so its commits remain valid until then.
 func (rt *Router) joinSameGeneration(req *kmsg.JoinGroupRequest, from ownership.Phase) *kmsg.JoinGroupResponse {
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
-	known, draining := rt.draining[req.MemberID]
+	known, draining := rt.draining[keyOf(req.Group, req.MemberID)]
 	switch {
 	case !draining && from == ownership.Returning: // another sidecar has told it to rejoin
 		known.generation = rt.state().GenerationOf(req.Group, req.MemberID)
@@ -171,16 +157,6 @@ func (rt *Router) joinSameGeneration(req *kmsg.JoinGroupRequest, from ownership.
 	resp.Generation = max(1, known.generation)
 	resp.MemberID, resp.ProtocolType, resp.Protocol = req.MemberID, &req.ProtocolType, &req.Protocols[0].Name
 	return resp
-}
-
-// noteGeneration remembers the generation in a relayed request. Clients without KIP-792 omit it when they rejoin.
-func (rt *Router) noteGeneration(req kmsg.Request) {
-	switch req := req.(type) {
-	case *kmsg.HeartbeatRequest:
-		putBounded(&rt.generations, keyOf(req.Group, req.MemberID), req.Generation)
-	case *kmsg.SyncGroupRequest:
-		putBounded(&rt.generations, keyOf(req.Group, req.MemberID), req.Generation)
-	}
 }
 
 // ownsPartitions reports whether a member joins while it owns partitions, as in cooperative rebalancing (KIP-429).

@@ -89,7 +89,11 @@ func (rt *Router) relayHeartbeat(r *queue.Request, req *kmsg.ConsumerGroupHeartb
 		}
 		m.repeatAssignment(req, resp)
 	}
-	rt.relayAs(r, req.Group, relaying{verdict: ownership.Relay, rewrite: rt.rejoinRewrite(req), then: then})
+	how := relaying{verdict: ownership.Relay, then: then}
+	if req.MemberEpoch > 0 {
+		how.rewrite = rejoinIfGroupMissing
+	}
+	rt.relayAs(r, req.Group, how)
 }
 
 // repeatStaticJoin handles a join that the upstream cluster has rejected with UNRELEASED_INSTANCE_ID, which is fatal to

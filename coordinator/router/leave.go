@@ -54,7 +54,7 @@ func removalsOf(groupID, member string, instance *string) (removals []ownership.
 // member may be told so: when the local removal is replicated, or as soon as the upstream's has started.
 func (rt *Router) removeMember(r *queue.Request, id, member string, instance *string, from ownership.Phase,
 	done func(error)) {
-	delete(rt.draining, member)
+	delete(rt.draining, keyOf(id, member))
 	leave := kmsg.NewPtrLeaveGroupRequest()
 	leave.Version, leave.Group, leave.MemberID = 3, id, member
 	leave.Members = []kmsg.LeaveGroupRequestMember{

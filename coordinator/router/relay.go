@@ -46,16 +46,25 @@ type relayed struct {
 
 // relayForOwner relays a request for a group that the upstream cluster owns.
 func (rt *Router) relayForOwner(r *queue.Request, id string) {
-	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok {
-		rt.relayHeartbeat(r, beat)
+	how := relaying{verdict: ownership.Relay}
+	switch req := r.Body.(type) {
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		rt.relayHeartbeat(r, req)
 		return
+	case *kmsg.HeartbeatRequest:
+		putBounded(&rt.generations, keyOf(id, req.MemberID), req.Generation)
+		if rt.isDraining(id, req.MemberID) { // its migration was cancelled, and it may own less than Kafka believes
+			how.rewrite = demandRejoin
+		}
+	case *kmsg.SyncGroupRequest:
+		putBounded(&rt.generations, keyOf(id, req.MemberID), req.Generation)
+	case *kmsg.JoinGroupRequest:
+		if req.MemberID != "" && ownsPartitions(req) {
+			how.rewrite = rt.revokeIfUnknown(req)
+		}
+		delete(rt.draining, keyOf(id, req.MemberID))
 	}
-	rt.noteGeneration(r.Body)
-	rewrite := rt.rejoinRewrite(r.Body)
-	if join, ok := r.Body.(*kmsg.JoinGroupRequest); ok {
-		delete(rt.draining, join.MemberID)
-	}
-	rt.relayAs(r, id, relaying{verdict: ownership.Relay, rewrite: rewrite})
+	rt.relayAs(r, id, how)
 }
 
 // relayAs sends r to the upstream coordinator of a group and responds with the result. As in Kafka, the session's later

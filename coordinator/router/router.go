@@ -87,11 +87,11 @@ type Router struct {
 // activation is the part of a Router that ends with an activation.
 type activation struct {
 	relayed  int                           // requests in flight to the upstream cluster
-	draining map[string]drainingMember     // by member id
+	draining map[memberKey]drainingMember  // drain.go
 	members  map[memberKey]*consumerMember // heartbeats.go
 	commits  map[int64][]*queue.Request    // unanswered transactional commits by producer, oldest first
 
-	generations map[memberKey]int32 // of relayed classic members
+	generations map[memberKey]int32 // of relayed classic members; clients without KIP-792 omit it when they rejoin
 
 	describeTimedOutAt time.Time // when describeUnimported last got no response in time
 

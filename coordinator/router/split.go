@@ -21,13 +21,7 @@ func (rt *Router) split(r *queue.Request, local, others []string) {
 	if len(local) > 0 {
 		groups = append(groups, local)
 	}
-	seen := map[string]bool{}
-	for _, id := range others {
-		if !seen[id] {
-			seen[id] = true
-			groups = append(groups, []string{id})
-		}
-	}
+	groups = slices.AppendSeq(groups, slices.Chunk(others, 1))
 	for i, part := range splitRequest(r, groups) {
 		if i > 0 || len(local) == 0 {
 			part.Client.Ordinal = 0 // only the local part is deduplicated, or this one would look like a repeat
