@@ -246,9 +246,11 @@ func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
 			Groups: []kmsg.ShareGroupDescribeResponseGroup{{GroupID: id, ErrorCode: code}},
 		}, nil
 	default:
-		return &kmsg.StreamsGroupDescribeResponse{
-			Groups: []kmsg.StreamsGroupDescribeResponseGroup{{Group: id, ErrorCode: code}},
-		}, nil
+		g := kmsg.StreamsGroupDescribeResponseGroup{Group: id, ErrorCode: code}
+		for _, name := range names {
+			g.Members = append(g.Members, kmsg.StreamsGroupDescribeResponseGroupMember{ClientID: name})
+		}
+		return &kmsg.StreamsGroupDescribeResponse{Groups: []kmsg.StreamsGroupDescribeResponseGroup{g}}, nil
 	}
 }
 
@@ -294,6 +296,11 @@ func (u *Upstream) heartbeatOtherType(req kmsg.Request) kmsg.Response {
 		as = ownership.ShareGroup
 	case *kmsg.StreamsGroupHeartbeatRequest:
 		as = ownership.StreamsGroup
+	case *kmsg.JoinGroupRequest: // Kafka turns an empty streams group into a classic one
+		if r.Group == "g" && u.OtherType.Type == ownership.StreamsGroup && len(u.OtherType.Members) == 0 {
+			u.OtherType = ownership.UpstreamGroup{}
+		}
+		return nil
 	case *kmsg.DeleteGroupsRequest:
 		if u.OtherType.Type != ownership.NoGroup {
 			u.OtherType = ownership.UpstreamGroup{}

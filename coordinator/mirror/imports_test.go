@@ -109,6 +109,16 @@ func (w *sidecar) joinWithHiddenTopic() (hide func(yes bool)) {
 	return hide
 }
 
+// Its consumer gives up, so the group is left without members or offsets, and is swept.
+func TestHiddenTopicKeepsItsOffsetsIfTheGroupIsSwept(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		hide := w.joinWithHiddenTopic()
+		time.Sleep(time.Hour)
+		hide(false)
+		w.ExpectUpstreamOffset(7)
+	})
+}
+
 // Kafka omits topics that the sidecars may not describe. Their offsets are imported once the ACL is granted.
 func TestHiddenTopicIsImportedLater(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {

@@ -149,6 +149,12 @@ func (g *UpstreamGroup) ExcludesClassic() bool {
 	return g.Type == ShareGroup || g.Type == StreamsGroup || g.Type == ConsumerGroup && len(g.Members) > 0
 }
 
+// isEmptyStreamsGroup reports whether Kafka would make the group a classic one if a classic member joined it. Only a
+// client's own join may do that, never the placeholder.
+func (g *UpstreamGroup) isEmptyStreamsGroup() bool {
+	return g.Type == StreamsGroup && len(g.Members) == 0
+}
+
 // conflict describes a group for which ExcludesClassic is true.
 func (g *UpstreamGroup) conflict() string {
 	if g.Type != ConsumerGroup {

@@ -16,7 +16,7 @@ const (
 
 	heartbeatInterval = ClaimSession / 3
 	heartbeatRetry    = 2 * time.Second
-	slowJoin          = 5 * time.Second // from a Read to the end of the Join; others may have used the group after that
+	slowJoin          = 5 * time.Second // from sending a Read to the end of the Join; others may have come and gone
 	maxJoining        = 128             // each Join takes a connection, for 3 s if the group is empty
 	readFreshFor      = time.Second     // how old a Read may be when the claim is made or released
 )
@@ -118,7 +118,7 @@ func (m *Machine) requestClaim(e *entry, owner Owner) {
 // grant lets the placeholder join. Others may have used the group while it waited, so it is read again.
 func (m *Machine) grant(e *entry) {
 	m.setClaimPhase(e, granted)
-	if !e.isRunning(Read) && m.now.Sub(e.sync.readAt) > readFreshFor {
+	if !e.isRunning(Read) && m.now.Sub(e.sync.vacantAt) > readFreshFor {
 		m.invalidate(e)
 	}
 }
@@ -313,10 +313,14 @@ func (m *Machine) noteLateJoin(e *entry, a *Action, err error) {
 		return
 	}
 	_, responded := ErrorDeadline(err)
-	late := err != nil && !responded || m.now.Sub(e.sync.readAt) > slowJoin // a lost request may still arrive
+	late := err != nil && !responded || m.now.Sub(e.sync.vacantAt) > slowJoin // a lost request may still arrive
 	if late || err != nil {
 		e.claim.joinedLate = e.claim.joinedLate || late
 		m.invalidate(e)
+	}
+	// The record outlasts a failover. For a transactional group it would mean more: see importOffsets.
+	if record := m.importOf(e.id); late && err == nil && record.isImported() && !m.Owner(e.id).Transactional() {
+		m.markStale(e, record)
 	}
 }
 

@@ -19,14 +19,19 @@ const (
 func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion) {
 	m.now = now
 	id, at := d.Group, now.UnixMilli()
-	record, info := decodeImport(m.state.Lookup(group.ImportRecord, id)), m.state.Info(id)
+	record, info, mirrored := m.importOf(id), m.state.Info(id), m.isMirrored(id)
 	// Without a claim, others may be using the upstream offsets. If they are not, Kafka expires them by itself.
-	unclaimedExpiry := d.Expired && info.Exists && !info.InUse && m.isMirrored(id) && !m.hasFreshClaim(id)
+	unclaimedExpiry := d.Expired && info.Exists && !info.InUse && mirrored && !m.hasFreshClaim(id)
+	// A group that had no offsets is swept, or one whose offsets have nothing to do with the upstream cluster expires.
+	nothingToDelete := d.Expired && info.Exists && record.isImported() &&
+		(d.Whole || !mirrored && record.state == imported && record.count == 0)
+	// A request for a released group has it imported first, unless access is denied.
+	leftToUpstream := record.isReleased() && (d.Expired || !m.isDenied(m.entries[id]))
 	overdue := record.state == deleting && record.at < at-promptDeletion.Milliseconds()
 	switch {
 	case unclaimedExpiry && record.state == deleting: // the earlier deletion keeps its time
 		return
-	case unclaimedExpiry, record.isReleased(), record.state == notImported:
+	case unclaimedExpiry, nothingToDelete, leftToUpstream, record.state == notImported:
 		if d.Whole {
 			m.forgetImport(ed, id)
 		}
@@ -36,10 +41,12 @@ func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion)
 	case overdue && !d.Whole && !m.isDenied(m.entries[id]): // a denial makes every deletion late anyway
 		// Keep the old time, so that the earlier deletion stays late. Adding 1 ms forces a new comparison.
 		m.putImport(ed, id, record.with(deleting, record.at+1))
+	case record.state == stale: // others may have committed since the lapse, so it counts as late
+		m.putImport(ed, id, record.with(deleting, at-promptDeletion.Milliseconds()-1))
 	case record.state != deleting || record.at < at:
 		m.putImport(ed, id, record.with(deleting, max(at, record.at+1)))
 	}
-	if m.lifecycle != inactive && m.isMirrored(id) && !m.Owner(id).Phase.IsUpstream() {
+	if m.lifecycle != inactive && mirrored && !m.Owner(id).Phase.IsUpstream() {
 		e := m.entryOf(id)
 		m.invalidate(e)
 		m.markBehind(e)

@@ -35,14 +35,15 @@
 //	Vacating   upstream has the offsets; requests wait         Upstream   the placeholder has left
 //	Upstream   requests are relayed                            Adopting   adopt, or AdoptAfter (DirectMembers)
 //	Adopting   upstream members are drained, and may commit    Claiming   none are left
-//	Claiming   the placeholder joins; commits wait             Local      the offsets are read under the claim
+//	Claiming   the placeholder joins; offset writes wait       Local      the offsets are read under the claim
 //
 // A handover that fails or is cancelled in Returning or Writing goes back to Local. An adoption goes back to Upstream,
 // through Vacating if the placeholder may have joined.
 //
 //	Reason                           Set when                                    Returns to the sidecars
 //	Requested                        an operator hands the group over            by adopt
-//	DirectMembers                    a join finds classic members upstream       automatically
+//	DirectMembers                    a join finds classic members upstream,      automatically
+//	                                 or an empty streams group
 //	ConsumerProtocol                 a join finds a KIP-848 group upstream       by adopt
 //	Transactions                     its first request is a TxnOffsetCommit      by adopt
 //	ShareProtocol, StreamsProtocol   upstream accepts such a member              once the group is deleted
@@ -63,11 +64,13 @@
 //	                                                           stale     the claim lapses, or others are found
 //	                                                           released  ReleaseAll has written them
 //	                                                           idle      unused for IdleAfter, or evicted
-//	partial      likewise, but some topics were not visible    as imported; a fetch in a new topic reads again
+//	partial      likewise, but some topics were not visible    as imported; a fetch in a new topic, or a deletion, reads
+//	                                                           again
 //	deleting     likewise, but upstream may have deleted ones  imported  upstream has deleted them, or has -1; or the
 //	                                                                     deletion is late and others have committed
 //	stale        others may have committed higher offsets      imported  a Read; only higher offsets are taken
 //	released     the upstream offsets are the newest           imported  a Read; missing offsets are deleted
+//	                                                           idle      a consumer fetches them
 //	                                                           (deleted) a new activation finds no upstream group
 //	idle         likewise, and kept from expiring              imported  the same, or every RefreshEvery
 //

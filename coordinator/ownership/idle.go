@@ -107,6 +107,17 @@ func (m *Machine) release(e *entry, record importRecord, state importState) {
 	m.advanceAt(e, m.now)
 }
 
+// keepFromExpiring notes that a consumer has fetched the offsets of a released group, which makes it idle.
+func (m *Machine) keepFromExpiring(id string, record importRecord) {
+	m.edit(func(ed group.Editor) {
+		ed.Touch(id, "")
+		if record.state == released && m.isMirrored(id) && record.isFrom(m.cfg.UpstreamID()) {
+			m.putImport(ed, id, record.with(idle, record.at))
+			m.scan.idle = append(m.scan.idle, idleGroup{id, record.at})
+		}
+	})
+}
+
 // finishExistenceCheck deletes a released group that the upstream cluster no longer has. The
 // group stays if it has been used since, or has state that only the sidecars keep.
 func (m *Machine) finishExistenceCheck(e *entry, a *Action, r *Result) {
@@ -133,9 +144,11 @@ func (m *Machine) evictUnused() {
 	var unused []*entry
 	needed := len(m.claims.inUse)
 	for _, e := range m.entries {
-		if e.use.phase == evicting && e.claim.isHeld() {
+		switch {
+		case !e.claim.isHeld() || e.sync.rejected != nil: // it has no claim, or must keep it
+		case e.use.phase == evicting:
 			needed--
-		} else if e.claim.isHeld() && m.now.Sub(e.use.at) >= evictAfter && !m.state.Info(e.id).InUse {
+		case m.now.Sub(e.use.at) >= evictAfter && !m.state.Info(e.id).InUse:
 			unused = append(unused, e)
 		}
 	}

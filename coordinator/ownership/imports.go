@@ -124,8 +124,10 @@ func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record impo
 		return outdated && (traits.Heartbeat || traits.Waits) && m.state.Info(id).Members > 0 &&
 			!m.isDenied(e) && m.modeOf(id) != Off
 	}
-	fetchesNewTopic := record.state == partial && wanted == toFetch && m.lacksTopic(id, req)
-	if m.isCurrent(id, record) && !e.isBlocked() && !fetchesNewTopic {
+	// A deletion removes every upstream offset that has no local one, including those in topics that have become visible.
+	mayMissTopic := record.state == partial &&
+		(wanted == toFetch && m.lacksTopic(id, req) || req.Key() == int16(kmsg.OffsetDelete))
+	if m.isCurrent(id, record) && !e.isBlocked() && !mayMissTopic {
 		return false
 	}
 	if m.isDenied(e) && (wanted == toCommit || !m.isRechecking(e)) || m.wasJustImported(e) {
@@ -152,10 +154,10 @@ func (m *Machine) lacksTopic(id string, req kmsg.Request) bool {
 func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	wanted, newest := intentOf(r.Body), m.hasNewestOffsets(r.Group, record)
 	topics, topicIDs := group.TopicsOf(r.Body, m.cfg.Topics), group.UnnamedTopics(r.Body, m.cfg.Topics)
+	if wanted == toFetch && record.isReleased() && !newest && len(topics)+len(topicIDs) > 0 {
+		m.keepFromExpiring(r.Group, record)
+	}
 	if wanted == toFetch && record.state == idle && !newest {
-		if len(topics)+len(topicIDs) > 0 {
-			m.edit(func(ed group.Editor) { ed.Touch(r.Group, "") })
-		}
 		return Decision{Verdict: RelayOnce}
 	}
 	e := m.entryOf(r.Group)
@@ -283,14 +285,23 @@ func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool 
 		return true
 	case m.isRechecking(e):
 		return true
-	case m.modeOf(e.id) == Off || record.state == notImported && e.obstacle.kind != denied:
+	case !m.mayImport(e.id):
 		return false
 	case e.isBlocked() && m.now.Sub(e.use.at) >= IdleAfter: // others have it now
 		return false
+	case record.state == notImported && e.obstacle.kind != denied: // it was denied before a failover
+		return m.lifecycle != releasing && m.isConsuming(e.id)
 	case m.lifecycle == releasing:
 		return record.state == stale || e.sync.isBehind()
 	}
-	return record.state == stale || e.sync.isBehind() || m.state.Info(e.id).InUse
+	committedWhileDenied := e.obstacle.kind == denied && m.committedSince(e.id, record.at)
+	return record.state == stale || e.sync.isBehind() || m.state.Info(e.id).InUse || committedWhileDenied
+}
+
+// isConsuming reports whether a group has local members that subscribe to upstream topics.
+func (m *Machine) isConsuming(id string) bool {
+	_, subscribed := m.state.GroupTopics(id)
+	return len(subscribed) > 0
 }
 
 // forgetImport deletes the records of a group that no longer exists.

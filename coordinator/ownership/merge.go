@@ -62,7 +62,7 @@ type importer struct {
 
 	highest map[group.Partition]int64 // the highest offset in the commit history
 	before  map[group.Partition]int64 // the last offset in it before record.at
-	changed int32                     // local offsets that were added, changed or deleted
+	changed int32                     // local offsets that were added or changed
 }
 
 func (in *importer) local(p group.Partition) (group.Offset, bool) {
@@ -109,6 +109,9 @@ func (in *importer) scanHistory() {
 		if c.Offset >= 0 && c.At.UnixMilli() < in.record.at {
 			in.before[p] = c.Offset
 		}
+	}
+	for p, sent := range in.e.lapse.sent { // the history lacks the outcome of the last transactions
+		in.highest[p] = max(in.highest[p], sent[0], sent[1])
 	}
 }
 
@@ -177,7 +180,6 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 			deleted := in.result.Absent[o.Partition] || uncommitted[o.Partition] && o.Offset >= 0
 			if deleted && o.CommittedAt <= in.record.at {
 				ed.DeleteOffset(id, o.Partition)
-				in.changed++
 			}
 		}
 	}
@@ -212,7 +214,8 @@ func (in *importer) removeOutdatedMembers(ed group.Editor, change offsetChange) 
 		return
 	}
 	transactional := m.Owner(e.id).Transactional()
-	if transactional && in.followsLapse() { // only once, because later Reads may find the same transaction
+	// Only the first Read since a lapse or a failover counts, because later ones may find the same transaction.
+	if in.followsLapse() || e.demand.readSequence <= e.claim.lapsedAt {
 		change = max(change, e.lapse.classifyPending(in.result.Pending))
 	}
 	canCheckGeneration := transactional && !in.lateDeletion && e.lapse.generation > 0 && !e.claim.isHeld()

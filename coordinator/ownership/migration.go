@@ -327,6 +327,8 @@ func (m *Machine) mayRelay(id string) bool {
 func (m *Machine) relayFromNowOn(e *entry, reason Reason, g *UpstreamGroup) {
 	switch {
 	case !m.setOwner(e, Owner{Upstream, reason}):
+	case g.Type == StreamsGroup:
+		m.log(slog.LevelInfo, "a classic consumer joins an empty streams group, relaying its requests", e.id)
 	case reason == DirectMembers:
 		e.move.failure = nil
 		m.log(slog.LevelInfo, "group has members upstream, relaying its requests", e.id,
@@ -501,6 +503,9 @@ func (m *Machine) adoptConfig(ed group.Editor, e *entry, r *Result) {
 
 // forgetGroup deletes what is left of a group that was deleted upstream. It reports false if the disk is full.
 func (m *Machine) forgetGroup(id string) bool {
+	if e := m.entries[id]; e != nil {
+		e.claim.lapsedAt = m.nextSequence() // a Read in flight may still return its offsets
+	}
 	return m.edit(func(ed group.Editor) {
 		ed.DeleteGroup(id)
 		ed.Put(group.ImportRecord, id, nil)

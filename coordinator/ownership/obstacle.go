@@ -143,7 +143,9 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 	deadline, responded := ErrorDeadline(err)
 	permanent := IsDenied(err) || errors.Is(err, kerr.TopicAuthorizationFailed) && a.Kind != Read ||
 		o.kind == denied && responded && a.Kind == Read
-	if !permanent && o.kind != denied && (!o.blocks() || responded) {
+	// A group with local offsets would be served as soon as it is unblocked, although the others may still have it.
+	staysBlocked := o.blocks() && (!responded || m.hasNewestOffsets(e.id, m.importOf(e.id)))
+	if !permanent && o.kind != denied && !staysBlocked {
 		if responded {
 			o.set(rejecting, m.now)
 		} else {
@@ -282,6 +284,10 @@ func (m *Machine) retryRejected(e *entry) {
 func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	g, record := &r.Group, m.importOf(e.id)
 	current, info := m.isCurrent(e.id, record), m.state.Info(e.id)
+	if g.Type == StreamsGroup && m.Owner(e.id) == (Owner{Writing, StreamsProtocol}) { // it has switched without us
+		m.setOwner(e, Owner{Upstream, StreamsProtocol})
+		return
+	}
 	m.setClaimPhase(e, unclaimed)
 	m.skipChanges(e)
 	m.invalidate(e)
@@ -302,6 +308,10 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	if record.state == idle && e.use.phase == refreshing { // they keep its offsets from expiring
 		m.release(e, record, released)
 	} else if current {
+		if record.state == deleting && m.isMirrored(e.id) {
+			m.log(slog.LevelWarn, "offsets were not deleted upstream because other consumers are in the group", e.id,
+				"hint", "delete them again once those consumers have left or connect through sidecars")
+		}
 		m.markStale(e, record)
 	}
 	kind := otherMembers
@@ -317,7 +327,7 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	switch relay := joins && m.mayRelay(e.id); {
 	case relay && (g.Type == ConsumerGroup || becomesConsumerGroup):
 		m.relayFromNowOn(e, ConsumerProtocol, g)
-	case relay && kind == otherMembers && e.demand.intent == toJoinClassic:
+	case relay && e.demand.intent == toJoinClassic && (kind == otherMembers || g.isEmptyStreamsGroup()):
 		m.relayFromNowOn(e, DirectMembers, g)
 	case current && kind == otherType:
 		m.setTrouble(e, g.conflict()+"; mirroring is paused until that changes")
@@ -329,8 +339,7 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 
 // readsUpstreamTopics is false for a group that has only ever consumed the local offsets topic.
 func (m *Machine) readsUpstreamTopics(id string) bool {
-	_, subscribed := m.state.GroupTopics(id)
-	return len(subscribed) > 0 || m.state.Lookup(group.ImportRecord, id) != nil
+	return m.isConsuming(id) || m.state.Lookup(group.ImportRecord, id) != nil
 }
 
 var errOthers = errors.New("the group has other members in the upstream cluster")

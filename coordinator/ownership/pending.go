@@ -79,8 +79,11 @@ func (m *Machine) notePending(e *entry, r *Result) {
 // offset that counts meanwhile. The caller must not modify the result.
 func (m *Machine) PendingOffsets(now time.Time, id string) map[group.Partition]int64 {
 	e := m.entries[id]
-	if e == nil || now.Sub(e.pending.since) >= PendingWindow || m.Owner(id) != (Owner{}) {
+	if e == nil || now.Sub(e.pending.since) >= PendingWindow {
 		return nil // an upstream cluster may never show how the transaction ends
+	}
+	if owner := m.Owner(id); owner.Transactional() || owner.Phase.IsUpstream() {
+		return nil
 	}
 	return e.pending.offsets
 }

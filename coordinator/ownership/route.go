@@ -111,7 +111,7 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 		return m.WaitForMigration(now, r)
 	case phase != Local && (traits.Heartbeat || traits.Waits) && !m.drainsLater(r, phase):
 		return Decision{Verdict: Drain}
-	case phase == Claiming && traits.Commits: // the placeholder would make the upstream cluster reject it
+	case phase == Claiming && traits.WritesOffsets: // the placeholder would block it, or the import would miss it
 		return m.WaitForMigration(now, r)
 	case phase.IsUpstream():
 		return Decision{Verdict: Relay}
@@ -259,6 +259,8 @@ func (m *Machine) routeAfterDescribe(r *Request) Decision {
 		return m.awaitOrTimeout(e, r)
 	case g == nil || !g.ExcludesClassic(): // its record could not be deleted
 		return timeout(r.Body)
+	case wanted == toJoinClassic && g.isEmptyStreamsGroup() && m.Mode(e.id) >= MirrorOffsets:
+		m.relayFromNowOn(e, DirectMembers, g)
 	case wanted.joins():
 		return m.rejectOtherType(e, wanted == toJoinClassic, g)
 	}
@@ -271,12 +273,15 @@ func (m *Machine) routeAfterDescribe(r *Request) Decision {
 func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Response, g *UpstreamGroup) Decision {
 	m.now = now
 	owner, code := m.Owner(r.Group), api.FirstError(resp)
-	strategy, joins := api.TraitsOf(r.Body).Strategy, intentOf(r.Body).joins()
+	traits, joins := api.TraitsOf(r.Body), intentOf(r.Body).joins()
+	strategy := traits.Strategy
+	deletedGroup := r.Body.Key() == int16(kmsg.DeleteGroups) && (code == 0 || code == kerr.GroupIDNotFound.Code)
 	switch {
 	case strategy == api.Transaction && !m.relaysTransactions(r.Group, owner) && !m.entries[r.Group].isBlocked(),
 		strategy != api.Transaction && v == Relay && owner.Phase == Local,
+		v == Relay && owner.Phase == Claiming && traits.WritesOffsets && !deletedGroup,
 		joins && code != 0 && owner.Phase != Upstream:
-		return Decision{Verdict: Wait, Until: now} // the group was imported or adopted meanwhile
+		return Decision{Verdict: Wait, Until: now} // the group was imported or adopted meanwhile, or is about to be
 	case joins && g != nil && (g.OtherClaims > 0 || g.Holder != ""):
 		if g.Holder != "" {
 			g.Members = append(g.Members, g.Holder)
@@ -298,7 +303,7 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 		m.recordUpstream(r.Group, ShareProtocol)
 	case strategy == api.AsStreams && code == 0:
 		m.recordUpstream(r.Group, StreamsProtocol)
-	case r.Body.Key() == int16(kmsg.DeleteGroups) && (code == 0 || code == kerr.GroupIDNotFound.Code):
+	case deletedGroup:
 		if owner.Phase.IsUpstream() && (owner.Reason != Requested || m.hasLocalTopicOffset(r.Group)) {
 			m.forgetGroup(r.Group)
 		}

@@ -25,7 +25,8 @@ import (
 //     id before the next one is sent, so a request still in flight cannot join the producer's next transaction.
 //
 // Kafka makes the first member of an empty group wait for 3 s. To spare the first transaction that wait, a commit is
-// sent without a member while the placeholder is joining an empty group, or cannot join it. Rule 4 does not cover it.
+// sent without a member while the placeholder is joining an empty group, or cannot join it. Rule 4 does not cover it,
+// nor a commit that package upstream sends again because a pooled connection broke, as a producer would.
 
 // unclaimedCommitsFor is how long after the group was seen empty a commit may be sent without a claim. A direct
 // consumer that joins just then gets no partitions for 3 s.
@@ -194,13 +195,10 @@ func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision
 // isFlushed reports whether the upstream cluster has all commits and deletions from before the given sequence number.
 // Offsets that it rejects for good do not count.
 func (m *Machine) isFlushed(e *entry, sequence uint64) bool {
-	if m.importOf(e.id).state == deleting {
-		return false
-	}
-	s := &e.sync
-	written := s.phase == known && !e.hasChangesBefore(sequence)
+	s, deletes := &e.sync, m.importOf(e.id).state == deleting
+	written := s.phase == known && !e.hasChangesBefore(sequence) && !deletes
 	rejected := s.rejected != nil && s.batch == nil && s.batchSequence > sequence
-	return written || rejected || !m.state.Info(e.id).Exists
+	return written || rejected || !m.state.Info(e.id).Exists && !deletes
 }
 
 // hasCurrentCopies is like isFlushed, but also requires the outcome of all transactions to be known locally.

@@ -77,6 +77,30 @@ func TestStreamsApplicationChangesProtocol(t *testing.T) {
 	})
 }
 
+func TestStreamsApplicationSwitchesBackToTheClassicProtocol(t *testing.T) {
+	withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
+		f.ExpectEqual(f.SubmitAndWait(coordinatortest.StreamsHeartbeat(), time.Second), "NONE") // the fake keeps no member
+		f.start("a", false)
+		f.expectProgress()
+		f.awaitOwner("here", time.Minute)
+		f.expectProgress()
+	})
+}
+
+// It changed its protocol on direct connections, while the sidecars were stopped.
+func TestStreamsApplicationReturnsToSidecarsThatHaveItsOldOffsets(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		w.Restart(func() {
+			w.Upstream.MustRequest(t, commit("orders", 9))
+			w.Upstream.WithLock(func() { w.Upstream.OtherType.Type = ownership.StreamsGroup })
+		})
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 10*time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "9")
+	})
+}
+
 func TestRequestsForSeveralShareGroups(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ShareHeartbeat(), time.Second), "NONE")
