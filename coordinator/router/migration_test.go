@@ -775,3 +775,39 @@ func TestRelayedMemberIDNeedsNoReadBarrier(t *testing.T) {
 		}
 	})
 }
+
+// The placeholder of sidecars that lost their data makes Kafka refuse a relayed join, with an error that is fatal.
+func TestPlaceholdersRefusalNeverReachesARelayedConsumer(t *testing.T) {
+	for name, describe := range map[string]func(u *coordinatortest.Upstream){
+		"it expires before the group is described": func(u *coordinatortest.Upstream) {
+			u.WithLock(func() { u.RequestDelay = map[string]time.Duration{"DescribeGroups": 4 * time.Second} })
+		},
+		"the group cannot be described": func(u *coordinatortest.Upstream) {
+			u.Reject("g", kerr.NotCoordinator.Code, func(req kmsg.Request) bool { return req.Key() == kmsg.DescribeGroups.Int16() })
+		},
+	} {
+		withSidecar(t, passthrough, func(w *sidecar) {
+			(&fleet{sidecar: w}).migrate("here")
+			w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+			w.Log.Deliver(replicate.Event{Kind: replicate.Reset})
+			w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
+			time.Sleep(27 * time.Second)
+			describe(w.Upstream)
+			if got := w.SubmitAndWait(joinOrders(), 15*time.Second); !strings.HasPrefix(got, "NONE") && !strings.HasPrefix(got, "COORDINATOR_NOT_AVAILABLE") {
+				t.Errorf("%s: the join got %s", name, got)
+			}
+		})
+	}
+}
+
+// The adoption's placeholder overtakes the commit, so Kafka rejects it.
+func TestSlowCommitSucceedsAfterAnAdoption(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed OffsetCommit": time.Second} })
+		slow := w.Session(100).Submit(commit("orders", 7))
+		synctest.Wait()
+		(&fleet{sidecar: w}).migrate("here")
+		slow.Expect(t, "NONE")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
+	})
+}

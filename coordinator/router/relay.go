@@ -124,20 +124,27 @@ func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string
 	if isHeartbeat && out.err == nil && api.HasError(out.response, kerr.UnreleasedInstanceID.Code) {
 		out.response, out.err = repeatStaticJoin(send, beat, out.response)
 	}
-	if out.err != nil {
-		return
-	}
-	if how.rewrite != nil {
-		how.rewrite(out.response)
-	}
-	// A placeholder makes classic and KIP-848 joins fail with these errors.
-	code := api.FirstError(out.response)
-	mayBeClaimed := code == kerr.InconsistentGroupProtocol.Code || code == kerr.GroupIDNotFound.Code
-	if joins, _ := api.Joins(how.body); joins && mayBeClaimed {
-		if g, err := rt.mirror.Describe(ctx, id); err == nil {
+	if joins, _ := api.Joins(how.body); joins && out.err == nil && mayBeClaimed(out.response) {
+		g, err := rt.mirror.Describe(ctx, id)
+		switch {
+		case err == nil && g.Holder == "" && g.OtherClaims == 0: // a placeholder may just have expired
+			out.response, out.err = send(how.body)
+		case err == nil:
 			out.group = &g
+		case !ownership.IsRejection(err):
+			out.err = err
 		}
 	}
+	if how.rewrite != nil && out.err == nil {
+		how.rewrite(out.response)
+	}
+}
+
+// mayBeClaimed reports whether a classic or KIP-848 join has failed with the error that a placeholder causes. Clients
+// treat both errors as fatal.
+func mayBeClaimed(response kmsg.Response) bool {
+	code := api.FirstError(response)
+	return code == kerr.InconsistentGroupProtocol.Code || code == kerr.GroupIDNotFound.Code
 }
 
 // send relays one request. With onlyIfActive, it first makes sure that no other sidecar can be active.
