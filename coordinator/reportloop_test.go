@@ -13,21 +13,22 @@ import (
 // A sidecar that becomes active again still has the rebalances that it ran earlier, but not those of other sidecars.
 func TestEarlierRebalanceIsNotReportedAsTheLastOne(t *testing.T) {
 	withMirror(t, ownership.Modes{}, func(w *mirrored) {
-		expectLastIsKnown := func(want bool) {
+		expectLast := func(want time.Time, knowsCause bool) {
 			t.Helper()
-			if at := w.ReportAll().Groups[0].LastRebalance; at.IsZero() == want {
-				t.Errorf("the last rebalance is listed as %v", at)
+			if at := w.ReportAll().Groups[0].LastRebalance; !at.Equal(want) {
+				t.Errorf("the last rebalance is listed as %v, want %v", at, want)
 			}
-			if summary := w.Report().Summary; strings.Contains(summary, "left") != want {
+			if summary := w.Report().Summary; strings.Contains(summary, "left") != knowsCause {
 				t.Errorf("the summary is: %s", summary)
 			}
 		}
 		w.SubmitAndWait(commit("orders", 7), time.Second)
 		w.SubmitAndWait(consumerBeat("a", 0), time.Second)
 		w.SubmitAndWait(consumerBeat("a", -1), time.Second)
+		leftAt := time.Now()
 		time.Sleep(time.Second)
 		w.Failover()
-		expectLastIsKnown(true)
+		expectLast(leftAt, true)
 
 		term := w.Term()
 		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: term})
@@ -43,6 +44,6 @@ func TestEarlierRebalanceIsNotReportedAsTheLastOne(t *testing.T) {
 		})
 		w.Log.Applied(elsewhere)
 		w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: term + 2})
-		expectLastIsKnown(false)
+		expectLast(time.Now(), false)
 	})
 }

@@ -106,10 +106,8 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 			overview, _ := s.Overview(id, loop.Topics())
 			entry.pauses = overview.Pauses
 		}
-		if history := rebalances.byGroup[id]; exists && len(history) > 0 {
-			if b := lastRebalance(history, s.GenerationOf(id, ""), all.ActiveSince); b != nil {
-				entry.LastRebalance = b.Ended
-			}
+		if exists {
+			entry.LastRebalance = lastRebalanceAt(s, &sum, rebalances.byGroup[id], all.ActiveSince)
 		}
 		all.Groups = append(all.Groups, entry)
 	}, func() {
@@ -137,6 +135,18 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 	}
 	explainRebalances(all.Rebalances)
 	return true
+}
+
+// lastRebalanceAt returns when a group's last rebalance ended, or the zero time if that is unknown.
+func lastRebalanceAt(s *group.State, g *group.Summary, history []group.Rebalance, activeSince time.Time) time.Time {
+	if b := lastRebalance(history, s.GenerationOf(g.Group, ""), activeSince); b != nil {
+		return b.Ended
+	}
+	settled := g.State == "Stable" || g.State == "Empty" && g.Type != "" // another sidecar has run it
+	if at := s.Info(g.Group).ChangedAt; settled && at > 0 {
+		return time.UnixMilli(at)
+	}
+	return time.Time{}
 }
 
 func whyUnmirrored(c ownership.Conflict) string {
