@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
@@ -69,6 +70,8 @@ func (res *Result) String() string {
 		return ErrorName(r.ErrorCode)
 	case *kmsg.StreamsGroupHeartbeatResponse:
 		return ErrorName(r.ErrorCode)
+	case *kmsg.OffsetDeleteResponse:
+		return ErrorName(api.FirstError(r))
 	case *kmsg.DeleteGroupsResponse:
 		return ErrorName(r.Groups[0].ErrorCode)
 	}

@@ -39,13 +39,16 @@ func DefaultConfig() Config {
 	}
 }
 
+// recordTables holds the records that the State stores by name, indexed by their RecordKind minus OwnerRecord.
+type recordTables [keyEvents - keyOwner + 1]map[string][]byte
+
 // State holds all groups and their offsets. It is not safe for concurrent use.
 type State struct {
 	cfg               Config
 	groups            map[string]*group
 	sessions          sessionTable
-	groupsWithRecords map[string]bool                             // groups that have type-specific records, unlike the many simple groups
-	tables            [keyEvents - keyOwner + 1]map[string][]byte // see table
+	groupsWithRecords map[string]bool // groups that have type-specific records, unlike the many simple groups
+	tables            recordTables
 	catalog           Catalog
 	snapshots         Snapshots // if nil, topics are identified only by id
 	deleteHook        func(time.Time, Editor, Deletion)
@@ -143,8 +146,8 @@ func (s *State) findAndLoad(id string) *group {
 	return g
 }
 
-// findAndTouch is like findAndLoad, but also marks the group as used. Monitoring requests, such as those of lag exporters,
-// must use findAndLoad so that they do not keep offsets from expiring.
+// findAndTouch is like findAndLoad, but also marks the group as used. Monitoring requests, such as those of lag
+// exporters, must use findAndLoad so that they do not keep offsets from expiring.
 func (s *State) findAndTouch(id string) *group {
 	g := s.findAndLoad(id)
 	if g != nil {

@@ -55,6 +55,7 @@ func TestGroupOfAnotherTypeIsJoinedOnlyIfKafkaAllows(t *testing.T) {
 	}{
 		{coordinatortest.Importing, ownership.UpstreamGroup{Type: ownership.ConsumerGroup, Members: nil}, "NONE generation 1"},
 		{coordinatortest.Importing, ownership.UpstreamGroup{Type: ownership.ConsumerGroup, Members: []string{"a"}}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+		{coordinatortest.Importing, ownership.UpstreamGroup{Type: ownership.StreamsGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
 		{coordinatortest.Mirroring, ownership.UpstreamGroup{Type: ownership.ShareGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
 		{coordinatortest.Mirroring, ownership.UpstreamGroup{Type: ownership.StreamsGroup, Members: []string{"a"}}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
 	} {

@@ -192,19 +192,6 @@ func TestIdleGroupOffsetsDoNotExpireUpstream(t *testing.T) {
 	})
 }
 
-func TestFetchedGroupDoesNotExpireAfterACleanStop(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
-		time.Sleep(10 * time.Second)
-		w.Restart(func() {})
-		for range 9 {
-			time.Sleep(24 * time.Hour)
-			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "500")
-		}
-		w.ExpectEqual(fmt.Sprint(w.isIdle("g")), "true")
-	})
-}
-
 // The oldest claim cannot be released, because the upstream cluster rejects that group's offsets.
 func TestGroupWithMembersGetsAClaimThatCanBeReleased(t *testing.T) {
 	withConfig(t, coordinatortest.Mirroring, maxClaims(4), func(w *sidecar) {

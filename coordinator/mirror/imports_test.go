@@ -130,6 +130,79 @@ func TestHiddenTopicIsImportedLater(t *testing.T) {
 	})
 }
 
+// A consumer with a pattern cannot name a topic that it does not see.
+func TestHiddenTopicIsImportedAtItsFirstFetch(t *testing.T) {
+	deleteOther := &kmsg.OffsetDeleteRequest{Group: "g", Topics: []kmsg.OffsetDeleteRequestTopic{
+		{Topic: "other", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}}},
+	}}
+	for _, deletes := range []string{"never", "while it is hidden", "once it is visible"} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Topics.ExtraTopics = map[string]bool{"other": true, "third": true}
+			w.Upstream.MustRequest(t, commit("orders", 7))
+			hide := func(yes bool, step string) {
+				w.Topics.Deleted.Store(yes)
+				w.Upstream.WithLock(func() { w.Upstream.HideTopics = yes })
+				if w.SubmitAndWait(commit("third", 1), time.Second); step == deletes {
+					w.SubmitAndWait(commit("other", 1), time.Second)
+					w.ExpectEqual(w.SubmitAndWait(deleteOther, time.Second), "NONE")
+				}
+				time.Sleep(90 * time.Minute)
+			}
+			hide(true, "while it is hidden")
+			hide(false, "once it is visible")
+			w.ExpectEqual(deletes+": "+w.SubmitAndWait(fetch(), time.Second), deletes+": 7")
+			w.ExpectUpstreamOffset(7)
+		})
+	}
+}
+
+func TestFetchOfAnUnnamedTopicIsNotCheckedOverAndOver(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"OffsetFetch": 10 * time.Millisecond} })
+		unnamed := fetch().(*kmsg.OffsetFetchRequest)
+		unnamed.Groups[0].Topics[0].Topic = ""
+		w.ExpectEqual(w.SubmitAndWait(unnamed, time.Second), "-1")
+	})
+}
+
+// The old cluster is gone, so the claims have lapsed. Translated offsets may be higher or lower than the old ones.
+func TestOffsetsInANewClusterApplyAfterALapse(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.CommitWide("g", 2, 500), time.Second), "NONE")
+		time.Sleep(time.Minute)
+		w.Crash(time.Hour, func() {
+			w.replaceUpstream("two")
+			w.Upstream.MustRequest(t, coordinatortest.CommitWide("g", 2, 700))
+			w.Upstream.MustRequest(t, commit("orders", 30))
+		})
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "30")
+		time.Sleep(time.Minute)
+		w.ExpectUpstreamOffset(30)
+	})
+}
+
+// More groups than can be checked at a time fetch from a topic in which they have no offsets.
+func TestFetchesAreServedWhileTheUpstreamHangs(t *testing.T) {
+	withSidecar(t, coordinatortest.Importing, func(w *sidecar) {
+		w.Topics.ExtraTopics = map[string]bool{"other": true}
+		w.commitAll("g", 100, 5)
+		time.Sleep(time.Minute)
+		w.Upstream.WithLock(func() { w.Upstream.Hangs = func(kmsg.Request) bool { return true } })
+		var fetches []*coordinatortest.Result
+		for i := range 100 {
+			req := fetch().(*kmsg.OffsetFetchRequest)
+			req.Groups[0].Group, req.Groups[0].Topics[0].Topic = fmt.Sprint("g", i), "other"
+			fetches = append(fetches, w.Session(byte(150+i)).Submit(req))
+		}
+		time.Sleep(2 * time.Second)
+		for _, f := range fetches {
+			f.Expect(t, "-1")
+		}
+	})
+}
+
 // One group has members that bypass the sidecars. A request for many groups still returns the others.
 func TestRefusedGroupDoesNotDelayOthers(t *testing.T) {
 	withSidecar(t, coordinatortest.Importing, func(w *sidecar) {

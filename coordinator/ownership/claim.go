@@ -318,7 +318,8 @@ func (m *Machine) noteLateJoin(e *entry, a *Action, err error) {
 		e.claim.joinedLate = e.claim.joinedLate || late
 		m.invalidate(e)
 	}
-	// The record outlasts a failover. For a transactional group it would mean more: see importOffsets.
+	// Mark it stale, so that the next active sidecar reads it again too. Not for a transactional group, whose own
+	// commits would then look like another client's.
 	if record := m.importOf(e.id); late && err == nil && record.isImported() && !m.Owner(e.id).Transactional() {
 		m.markStale(e, record)
 	}

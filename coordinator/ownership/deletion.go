@@ -11,6 +11,7 @@ import (
 
 const (
 	promptDeletion  = 5 * time.Second  // a pending deletion that is older counts as late
+	lateDeletionAge = 10 * time.Minute // to backdate one by; each further offset adds 1 ms to its time
 	completeHistory = 10 * time.Minute // compaction normally keeps every commit this long (store.historyAge)
 )
 
@@ -22,10 +23,9 @@ func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion)
 	record, info, mirrored := m.importOf(id), m.state.Info(id), m.isMirrored(id)
 	// Without a claim, others may be using the upstream offsets. If they are not, Kafka expires them by itself.
 	unclaimedExpiry := d.Expired && info.Exists && !info.InUse && mirrored && !m.hasFreshClaim(id)
-	// A group that had no offsets is swept, or one whose offsets have nothing to do with the upstream cluster expires.
-	nothingToDelete := d.Expired && info.Exists && record.isImported() &&
-		(d.Whole || !mirrored && record.state == imported && record.count == 0)
-	// A request for a released group has it imported first, unless access is denied.
+	// The upstream offsets stay if the sweep removes a group without offsets, or an unmirrored group that imported none.
+	nothingToDelete := d.Expired && info.Exists && record.isImported() && (d.Whole || !mirrored && record.count == 0)
+	// A released group is imported before a deletion. It is still released here on expiry, or if access is denied.
 	leftToUpstream := record.isReleased() && (d.Expired || !m.isDenied(m.entries[id]))
 	overdue := record.state == deleting && record.at < at-promptDeletion.Milliseconds()
 	switch {
@@ -42,7 +42,7 @@ func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion)
 		// Keep the old time, so that the earlier deletion stays late. Adding 1 ms forces a new comparison.
 		m.putImport(ed, id, record.with(deleting, record.at+1))
 	case record.state == stale: // others may have committed since the lapse, so it counts as late
-		m.putImport(ed, id, record.with(deleting, at-promptDeletion.Milliseconds()-1))
+		m.putImport(ed, id, record.with(deleting, at-lateDeletionAge.Milliseconds()))
 	case record.state != deleting || record.at < at:
 		m.putImport(ed, id, record.with(deleting, max(at, record.at+1)))
 	}
@@ -112,15 +112,12 @@ func (m *Machine) finishDeletion(e *entry) {
 // endDeletion ends the state deleting. It reports false if the disk is full.
 func (m *Machine) endDeletion(e *entry) bool {
 	e.sync.deletedAt, e.demand.importedAt = 0, time.Time{}
+	e.pending.action = nil // it may return the deleted offsets
 	m.wake(e.id)
 	return m.editOrRetry(e, func(ed group.Editor) {
 		if record := m.importOf(e.id); m.state.Info(e.id).Exists {
-			state := imported
-			if m.wantsUnknownTopic(e) {
-				state = partial
-			}
-			// Backdating it keeps a deleted offset from being taken for the outcome of a transaction.
-			m.putImport(ed, e.id, record.with(state, record.at-PendingWindow.Milliseconds()))
+			// Backdating it keeps an older release from taking a deleted offset for the outcome of a transaction.
+			m.putImport(ed, e.id, record.with(imported, record.at-PendingWindow.Milliseconds()))
 		} else {
 			m.forgetImport(ed, e.id)
 			m.skipChanges(e)

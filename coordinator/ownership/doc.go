@@ -53,10 +53,10 @@
 //
 // # Import state
 //
-// The import state says whose offsets are newer. A join or commit waits until the group is imported, partial or
-// deleting. It goes ahead without that if the upstream cluster rejects the import permanently, or does not respond
-// while the local offsets are the newest known. A denied group is tried again after DeniedFor, or sooner if a consumer
-// starts, a member commits in a transaction, or an operator migrates it.
+// The import state says whose offsets are newer. A join or commit waits until the group is imported or deleting.
+// It goes ahead without that if the upstream cluster rejects the import permanently, or does not respond while the
+// local offsets are the newest known. A denied group is tried again after DeniedFor, or sooner if a consumer starts, a
+// member commits in a transaction, or an operator migrates it.
 //
 //	State        Invariant                                     Next      When
 //	notImported  upstream has not been read                    imported  a join or commit, then a Read
@@ -64,13 +64,10 @@
 //	                                                           stale     the claim lapses, or others are found
 //	                                                           released  ReleaseAll has written them
 //	                                                           idle      unused for IdleAfter, or evicted
-//	partial      likewise, but some topics were not visible    as imported; a fetch in a new topic, or a deletion, reads
-//	                                                           again
 //	deleting     likewise, but upstream may have deleted ones  imported  upstream has deleted them, or has -1; or the
 //	                                                                     deletion is late and others have committed
 //	stale        others may have committed higher offsets      imported  a Read; only higher offsets are taken
 //	released     the upstream offsets are the newest           imported  a Read; missing offsets are deleted
-//	                                                           idle      a consumer fetches them
 //	                                                           (deleted) a new activation finds no upstream group
 //	idle         likewise, and kept from expiring              imported  the same, or every RefreshEvery
 //
@@ -107,7 +104,7 @@
 //	mode.go          --upstream-offsets
 //	imports.go       when a group is read, and what its requests do meanwhile
 //	merge.go         merging upstream offsets into local ones
-//	pending.go       imported offsets that are in open transactions
+//	pending.go       offsets that an import has missed: in open transactions, or in topics it could not see
 //	sync.go          comparing offsets, and writing them upstream
 //	deletion.go      deleted offsets, groups and topics
 //	claim.go         claims and their budget

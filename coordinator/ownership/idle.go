@@ -59,7 +59,6 @@ func (m *Machine) isUnusedImport(e *entry, info group.Info) bool {
 // nextIdle releases a group that is up to date upstream and no longer used.
 func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
 	info, s := m.state.Info(e.id), &e.sync
-	inTransaction := !s.copyAt.IsZero() || e.pending.offsets != nil && m.now.Before(e.pending.keepUntil())
 	switch {
 	case info.InUse:
 		e.use.touch(m.now)
@@ -68,7 +67,7 @@ func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
 			return leaveAction(e)
 		}
 	case !info.Exists, !m.isUnused(e), !m.isDue(e, e.demand.until):
-	case !m.mayRelease(e, record) || len(s.changes) > 0 || inTransaction:
+	case !m.mayRelease(e, record) || len(s.changes) > 0 || m.isInTransaction(e):
 		m.revisitAt(e, m.now.Add(MaxRetry))
 	case m.now.Sub(s.readAt) > readFreshFor:
 		m.invalidate(e)
@@ -79,6 +78,11 @@ func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
 		m.release(e, record, idle)
 	}
 	return nil
+}
+
+// isInTransaction reports whether the outcome of a transaction has yet to be read.
+func (m *Machine) isInTransaction(e *entry) bool {
+	return !e.sync.copyAt.IsZero() || e.pending.offsets != nil && m.now.Before(e.pending.keepUntil())
 }
 
 // mayRelease reports whether the upstream cluster is known to have all of a group's offsets. At its next use, one that
@@ -105,17 +109,6 @@ func (m *Machine) release(e *entry, record importRecord, state importState) {
 		e.demand.importedAt, e.pending, e.use.phase = time.Time{}, pending{action: e.pending.action}, inUse
 	}
 	m.advanceAt(e, m.now)
-}
-
-// keepFromExpiring notes that a consumer has fetched the offsets of a released group, which makes it idle.
-func (m *Machine) keepFromExpiring(id string, record importRecord) {
-	m.edit(func(ed group.Editor) {
-		ed.Touch(id, "")
-		if record.state == released && m.isMirrored(id) && record.isFrom(m.cfg.UpstreamID()) {
-			m.putImport(ed, id, record.with(idle, record.at))
-			m.scan.idle = append(m.scan.idle, idleGroup{id, record.at})
-		}
-	})
 }
 
 // finishExistenceCheck deletes a released group that the upstream cluster no longer has. The
@@ -145,7 +138,8 @@ func (m *Machine) evictUnused() {
 	needed := len(m.claims.inUse)
 	for _, e := range m.entries {
 		switch {
-		case !e.claim.isHeld() || e.sync.rejected != nil: // it has no claim, or must keep it
+		case !e.claim.isHeld():
+		case m.isMirrored(e.id) && (!m.mayRelease(e, m.importOf(e.id)) || m.isInTransaction(e)): // it keeps its claim
 		case e.use.phase == evicting:
 			needed--
 		case m.now.Sub(e.use.at) >= evictAfter && !m.state.Info(e.id).InUse:

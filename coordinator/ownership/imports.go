@@ -2,7 +2,6 @@ package ownership
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -124,10 +123,9 @@ func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record impo
 		return outdated && (traits.Heartbeat || traits.Waits) && m.state.Info(id).Members > 0 &&
 			!m.isDenied(e) && m.modeOf(id) != Off
 	}
-	// A deletion removes every upstream offset that has no local one, including those in topics that have become visible.
-	mayMissTopic := record.state == partial &&
-		(wanted == toFetch && m.lacksTopic(id, req) || req.Key() == int16(kmsg.OffsetDelete))
-	if m.isCurrent(id, record) && !e.isBlocked() && !mayMissTopic {
+	// Mirroring a deletion removes every upstream offset that has no local one, so the missing ones are imported first.
+	deletes := req.Key() == int16(kmsg.OffsetDelete) && record.isImported() && m.isMirrored(id)
+	if m.isCurrent(id, record) && !e.isBlocked() && !deletes {
 		return false
 	}
 	if m.isDenied(e) && (wanted == toCommit || !m.isRechecking(e)) || m.wasJustImported(e) {
@@ -140,30 +138,24 @@ func (m *Machine) mayImport(id string) bool {
 	return id != "" && len(id) <= maxImportedID && m.modeOf(id) != Off
 }
 
-// lacksTopic reports whether a request names a topic in which the group has no local offsets.
-func (m *Machine) lacksTopic(id string, req kmsg.Request) bool {
-	committed, _ := m.state.GroupTopics(id)
-	return slices.ContainsFunc(group.TopicsOf(req, m.cfg.Topics), func(topic string) bool {
-		_, found := slices.BinarySearch(committed, topic)
-		return !found
-	})
-}
-
 // routeImport decides on a request for which needsImport is true. Without the upstream offsets, a client would skip
 // or repeat records, so the request waits and then gets an error that clients retry.
 func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	wanted, newest := intentOf(r.Body), m.hasNewestOffsets(r.Group, record)
 	topics, topicIDs := group.TopicsOf(r.Body, m.cfg.Topics), group.UnnamedTopics(r.Body, m.cfg.Topics)
-	if wanted == toFetch && record.isReleased() && !newest && len(topics)+len(topicIDs) > 0 {
-		m.keepFromExpiring(r.Group, record)
-	}
 	if wanted == toFetch && record.state == idle && !newest {
+		if len(topics)+len(topicIDs) > 0 {
+			m.edit(func(ed group.Editor) { ed.Touch(r.Group, "") })
+		}
 		return Decision{Verdict: RelayOnce}
 	}
 	e := m.entryOf(r.Group)
 	e.obstacle.askedAt = m.now
-	if r.Wait.Ticket != 0 && e.demand.readSequence > r.Wait.Ticket && !m.Owner(e.id).Transactional() {
+	if r.Wait.Ticket != 0 && e.demand.readSequence > r.Wait.Ticket && !m.isTransacting(e.id) {
 		if d, decided := m.routeAfterRead(e, wanted, newest); decided {
+			if e.demand.intent == wanted { // other requests that still need a Read ask for it again
+				e.demand.intent = noIntent
+			}
 			return d
 		}
 	}
@@ -205,17 +197,18 @@ func (m *Machine) routeAfterRead(e *entry, wanted intent, newest bool) (Decision
 		return Decision{Verdict: Serve}, true
 	case kind == otherType && wanted.joins():
 		return m.rejectOtherType(e, wanted == toJoinClassic, e.obstacle.group), true
-	case kind == otherType, kind == otherMembers && !wanted.joins() && m.isMirrored(e.id):
+	case kind == otherType && (wanted == toFetch || m.isMirrored(e.id) || e.obstacle.group.Type != ConsumerGroup),
+		kind == otherMembers && !wanted.joins() && m.isMirrored(e.id):
 		return Decision{Verdict: RelayOnce}, true
-	case !e.isBlocked() && !newest && servesUpstream(wanted, e.demand.upstreamType):
+	case !e.isBlocked() && !newest && m.servesUpstream(e.id, wanted, e.demand.upstreamType):
 		return Decision{Verdict: RelayOnce}, true
 	}
 	return Decision{}, false
 }
 
 // servesUpstream reports whether a request for a group that the sidecars do not use is left to the upstream cluster.
-func servesUpstream(wanted intent, upstream GroupType) bool {
-	return wanted == toFetch || wanted == toCommit && upstream == ConsumerGroup
+func (m *Machine) servesUpstream(id string, wanted intent, upstream GroupType) bool {
+	return wanted == toFetch || wanted == toCommit && upstream == ConsumerGroup && m.isMirrored(id)
 }
 
 // silentSince returns since when attempts to reach the upstream cluster have been failing or outstanding. If there are
@@ -289,7 +282,7 @@ func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool 
 		return false
 	case e.isBlocked() && m.now.Sub(e.use.at) >= IdleAfter: // others have it now
 		return false
-	case record.state == notImported && e.obstacle.kind != denied: // it was denied before a failover
+	case record.state == notImported && e.obstacle.kind != denied: // access was denied earlier, or its mode was off
 		return m.lifecycle != releasing && m.isConsuming(e.id)
 	case m.lifecycle == releasing:
 		return record.state == stale || e.sync.isBehind()
@@ -354,7 +347,7 @@ func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 	switch {
 	case wanted.joins() && r.Group.Type == ConsumerGroup && !newest && m.mayRelay(e.id):
 		m.relayFromNowOn(e, ConsumerProtocol, &r.Group)
-	case !newest && servesUpstream(wanted, r.Group.Type) && !owner.Transactional() &&
+	case !newest && m.servesUpstream(e.id, wanted, r.Group.Type) && !owner.Transactional() &&
 		!(m.state.Info(e.id).Exists && m.needsOffsets(e, owner, record)): // the request is relayed without an import
 	case !m.importOffsets(e, a, r, record, wanted != noIntent):
 		return

@@ -86,6 +86,7 @@ type activation struct {
 	pacing             pacing
 	claims             claimBudget         // claim.go
 	rechecks           int                 // ReadPending actions in flight
+	recheckedAt        time.Time           // when the last one succeeded
 	changedOffsets     int                 // the size of all entries' changes
 	failing            map[*entry]bool     // entries whose last action did not reach the group's coordinator
 	topicIDs           map[string][16]byte // of the topics with mirrored offsets

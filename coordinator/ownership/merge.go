@@ -1,8 +1,10 @@
 package ownership
 
 import (
+	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
@@ -34,10 +36,12 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	if requested && e.demand.intent > toFetch {
 		e.use.touch(m.now)
 	}
+	if full || in.lostClaim && len(r.Pending) > 0 {
+		m.notePending(e, r)
+	}
 	if full {
 		m.status.Imports++
 		e.demand.importedAt = m.now
-		m.notePending(e, r)
 		if e.use.phase == refreshing && in.changed > 0 {
 			e.use.phase = usedByOthers
 		}
@@ -132,12 +136,14 @@ func (in *importer) replaces(o, local group.Offset) bool {
 		!in.m.Owner(in.e.id).Transactional()
 	replaced := local.Replaced || local.TopicID != o.TopicID && local.TopicID != [16]byte{} && o.TopicID != [16]byte{}
 	switch {
+	case replaced && !in.record.isFrom(in.m.cfg.UpstreamID()):
+		return true
 	case in.record.isReleased():
 		return replaced || local.CommittedAt <= in.record.at && (!same || awaitsOutcome)
 	case !in.mayBeOvertaken():
 		return replaced && in.record.state != deleting
 	case replaced:
-		return !in.lostClaim && (in.result.History == nil || in.isForeign(o))
+		return !in.lostClaim
 	case local.Imported:
 		return !same
 	case local.CommittedAt < in.record.at:
@@ -161,6 +167,9 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 	m, id := in.m, in.e.id
 	change := unchanged
 	ed.StampCluster(id, string(in.record.cluster), cluster)
+	if in.record.state == notImported && m.isMirrored(id) {
+		in.warnOfOverwrite()
+	}
 	for _, o := range in.result.Offsets {
 		local, ok := in.local(o.Partition)
 		isNew := !ok && (in.record.state != deleting || in.survivesDeletion(o))
@@ -187,18 +196,26 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 	if !updateRecord || in.record.state == deleting && in.record.isFrom(cluster) {
 		return
 	}
-	next := importRecord{state: imported, at: m.now.UnixMilli(), count: in.changed, cluster: []byte(cluster)}
-	if in.record.state == partial && string(in.record.cluster) == cluster || m.wantsUnknownTopic(in.e) {
-		next.state = partial
-	}
-	m.putImport(ed, id, next)
+	m.putImport(ed, id, importRecord{state: imported, at: m.now.UnixMilli(), count: in.changed, cluster: []byte(cluster)})
 }
 
-// wantsUnknownTopic reports whether a group's clients have asked for a topic that the sidecars cannot see.
-func (m *Machine) wantsUnknownTopic(e *entry) bool {
-	_, subscribed := m.state.GroupTopics(e.id)
-	return slices.ContainsFunc(append(subscribed, e.demand.topics...), m.isUnknownTopic)
+// warnOfOverwrite logs the upstream offsets that commits from before the group's first import are about to replace.
+func (in *importer) warnOfOverwrite() {
+	var lost []string
+	for _, o := range in.result.Offsets {
+		if local, ok := in.local(o.Partition); ok && o.Offset >= 0 && o.Offset != local.Offset && !in.replaces(o, local) {
+			lost = append(lost, fmt.Sprintf("%s-%d=%d", o.Topic, o.Index, o.Offset))
+		}
+	}
+	if len(lost) > 0 {
+		in.m.log(slog.LevelWarn, "local offsets will overwrite the group's upstream offsets", in.e.id,
+			"partitions", len(lost), "upstream_offsets", strings.Join(lost[:min(len(lost), maxLoggedOffsets)], " "),
+			"hint", "they were committed in off mode or without the group's ACLs; "+
+				"if that was an experiment, reset the group to the logged offsets")
+	}
 }
+
+const maxLoggedOffsets = 1000
 
 const changedWhileUnclaimed = "its upstream offsets changed while it was not claimed"
 
@@ -216,7 +233,7 @@ func (in *importer) removeOutdatedMembers(ed group.Editor, change offsetChange) 
 	transactional := m.Owner(e.id).Transactional()
 	// Only the first Read since a lapse or a failover counts, because later ones may find the same transaction.
 	if in.followsLapse() || e.demand.readSequence <= e.claim.lapsedAt {
-		change = max(change, e.lapse.classifyPending(in.result.Pending))
+		change = max(change, e.lapse.classifyPending(in.newlyPending()))
 	}
 	canCheckGeneration := transactional && !in.lateDeletion && e.lapse.generation > 0 && !e.claim.isHeld()
 	switch {
@@ -225,6 +242,15 @@ func (in *importer) removeOutdatedMembers(ed group.Editor, change offsetChange) 
 	case change != unchanged:
 		m.removeMembers(ed, e.id, changedWhileUnclaimed)
 	}
+}
+
+// newlyPending returns the partitions with a pending offset, except those that are already withheld from fetches.
+func (in *importer) newlyPending() []group.Partition {
+	withheld := in.m.PendingOffsets(in.m.now, in.e.id)
+	return slices.DeleteFunc(slices.Clone(in.result.Pending), func(p group.Partition) bool {
+		_, known := withheld[p]
+		return known
+	})
 }
 
 // followsLapse reports whether this is the first import since the claim lapsed or was released.

@@ -328,7 +328,7 @@ func (m *Machine) relayFromNowOn(e *entry, reason Reason, g *UpstreamGroup) {
 	switch {
 	case !m.setOwner(e, Owner{Upstream, reason}):
 	case g.Type == StreamsGroup:
-		m.log(slog.LevelInfo, "a classic consumer joins an empty streams group, relaying its requests", e.id)
+		m.log(slog.LevelInfo, "classic consumer is joining an empty streams group, relaying its requests", e.id)
 	case reason == DirectMembers:
 		e.move.failure = nil
 		m.log(slog.LevelInfo, "group has members upstream, relaying its requests", e.id,

@@ -284,8 +284,8 @@ func (m *Machine) retryRejected(e *entry) {
 func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	g, record := &r.Group, m.importOf(e.id)
 	current, info := m.isCurrent(e.id, record), m.state.Info(e.id)
-	if g.Type == StreamsGroup && m.Owner(e.id) == (Owner{Writing, StreamsProtocol}) { // it has switched without us
-		m.setOwner(e, Owner{Upstream, StreamsProtocol})
+	if g.Type == StreamsGroup && m.Owner(e.id) == (Owner{Writing, StreamsProtocol}) {
+		m.setOwner(e, Owner{Upstream, StreamsProtocol}) // it became a streams group on direct connections
 		return
 	}
 	m.setClaimPhase(e, unclaimed)

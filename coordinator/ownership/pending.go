@@ -12,6 +12,9 @@ import (
 // A group may be imported while a direct producer has offsets for it in an open transaction. Its members join all the
 // same. Until the outcome is known, a fetch of those offsets gets Kafka's response: UNSTABLE_OFFSET_COMMIT, or the
 // earlier offset if the client accepts that. The outcome then replaces the local copy.
+//
+// The same check finds the offsets in a topic that the import could not see, for lack of an ACL. So it is also made,
+// long after the import, when a topic without local offsets is first fetched.
 const (
 	// PendingWindow is how long after an import such a transaction may end. Kafka's transaction.max.timeout.ms is 15
 	// minutes, and some raise it.
@@ -26,9 +29,10 @@ const (
 type pending struct {
 	// offsets are the partitions with a pending offset, and the offset that counts meanwhile.
 	offsets map[group.Partition]int64
-	since   time.Time       // when they were first seen
-	ended   bool            // the last check found none; Kafka shows that a moment before the outcome
-	settled map[string]bool // by checked topic: whether it has no pending offsets
+	since   time.Time // when they were first seen
+	ended   bool      // the last check found none; Kafka shows that a moment before the outcome
+	// checked has the topics that were asked about. It is false for those that were pending or unknown.
+	checked map[string]bool
 
 	action    *Action // a ReadPending; it runs beside the entry's other actions, which may take seconds
 	checkedAt time.Time
@@ -66,12 +70,13 @@ func (m *Machine) notePending(e *entry, r *Result) {
 			p.offsets[o.Partition] = o.Offset
 		}
 	}
-	if p.settled == nil {
-		p.settled = map[string]bool{}
+	if p.checked == nil {
+		p.checked = map[string]bool{}
 	}
-	maps.DeleteFunc(p.settled, func(_ string, settled bool) bool { return !settled }) // r may not cover them
+	maps.DeleteFunc(p.checked, func(_ string, final bool) bool { return !final }) // they must be checked again
 	for _, topic := range r.Checked {
-		p.settled[topic] = !slices.ContainsFunc(r.Pending, func(p group.Partition) bool { return p.Topic == topic })
+		isPending := slices.ContainsFunc(r.Pending, func(p group.Partition) bool { return p.Topic == topic })
+		p.checked[topic] = !isPending && !m.isUnknownTopic(topic)
 	}
 }
 
@@ -96,44 +101,45 @@ func (m *Machine) needsPendingCheck(e *entry, id string, req *kmsg.OffsetFetchRe
 			return false
 		}
 	}
-	return p.offsets != nil && m.now.Sub(p.checkedAt) >= PendingRecheck || m.fetchesUnchecked(p.settled, id, req, record)
+	return p.offsets != nil && m.now.Sub(p.checkedAt) >= PendingRecheck || m.fetchesUnchecked(&p, id, req, record)
 }
 
-// fetchesUnchecked reports whether a fetch asks for an offset that an upstream transaction could replace, in a topic
-// that is not a key of checked.
-func (m *Machine) fetchesUnchecked(checked map[string]bool, id string, req *kmsg.OffsetFetchRequest,
-	record importRecord) bool {
-	if !m.isRecentImport(record) || m.modeOf(id) == Off {
+// fetchesUnchecked reports whether a fetch names a topic that has to be checked upstream, and has not been.
+func (m *Machine) fetchesUnchecked(p *pending, id string, req *kmsg.OffsetFetchRequest, record importRecord) bool {
+	if !record.isImported() || m.modeOf(id) == Off {
 		return false
 	}
+	isChecked := func(topic string) bool {
+		final, asked := p.checked[topic]
+		return final || asked && m.now.Sub(p.checkedAt) < ImportValidFor || m.isLocalTopic(topic)
+	}
+	recent := m.now.Sub(time.UnixMilli(record.at)) <= PendingWindow // a transaction from before the import may still end
 	topics, all := fetchedTopics(req, id)
-	if all {
+	if all && recent {
 		for o := range m.state.Offsets(id, m.cfg.Topics) {
-			if _, ok := checked[o.Topic]; o.Imported && !ok {
+			if o.Imported && !isChecked(o.Topic) {
 				return true
 			}
 		}
 	}
 	return slices.ContainsFunc(topics, func(t kmsg.OffsetFetchRequestGroupTopic) bool {
-		name := t.Topic
-		if name == "" {
-			var known bool
-			name, known = m.cfg.Topics.TopicName(t.TopicID)
-			if !known {
-				name = string(t.TopicID[:])
-			}
+		name := m.topicName(t.Topic, t.TopicID)
+		if name == "" && t.TopicID != [16]byte{} {
+			name = string(t.TopicID[:])
 		}
-		_, ok := checked[name]
-		return !ok && !m.isLocalTopic(name) && slices.ContainsFunc(t.Partitions, func(index int32) bool {
+		if name == "" || isChecked(name) {
+			return false
+		}
+		mayChange := false
+		for _, index := range t.Partitions {
 			o, committed := m.state.Offset(id, group.Partition{Topic: name, Index: index}, m.cfg.Topics)
-			return !committed || o.Imported
-		})
+			if committed && !recent {
+				return false
+			}
+			mayChange = mayChange || !committed || o.Imported
+		}
+		return mayChange
 	})
-}
-
-// isRecentImport reports whether a transaction from before the import may still end, and nothing was deleted since.
-func (m *Machine) isRecentImport(r importRecord) bool {
-	return r.isImported() && m.now.Sub(time.UnixMilli(r.at)) <= PendingWindow
 }
 
 // fetchedTopics returns the topics that a fetch names for a group, or reports that it asks for all.
@@ -157,11 +163,15 @@ func (m *Machine) routePendingCheck(r *Request, req *kmsg.OffsetFetchRequest, re
 	e := m.entryOf(r.Group)
 	p, until := &e.pending, m.waitUntil(r)
 	m.advanceSoon(e)
-	if r.Wait.Ticket != 0 && p.sequence > r.Wait.Ticket && !m.fetchesUnchecked(p.settled, e.id, req, record) {
+	if r.Wait.Ticket != 0 && p.sequence > r.Wait.Ticket && !m.fetchesUnchecked(p, e.id, req, record) {
 		return Decision{Verdict: Serve}
 	}
-	silent := !r.Wait.CheckingSince.IsZero() && m.now.Sub(later(r.Wait.CheckingSince, p.checkedAt)) >= silentAfter
-	if silent && m.state.Info(r.Group).Exists && m.rechecks < maxUrgent {
+	respondedAt := p.checkedAt
+	if p.action == nil { // it may be waiting for other groups' checks
+		respondedAt = m.recheckedAt
+	}
+	r.Wait.SilentSince = later(earlier(r.Wait.SilentSince, m.now), respondedAt)
+	if m.now.Sub(r.Wait.SilentSince) >= silentAfter && m.state.Info(r.Group).Exists {
 		p.retryAt = m.now.Add(PendingRetry)
 		return Decision{Verdict: Serve}
 	}
@@ -176,9 +186,6 @@ func (m *Machine) routePendingCheck(r *Request, req *kmsg.OffsetFetchRequest, re
 			TopicIDs: group.UnnamedTopics(r.Body, m.cfg.Topics),
 		})
 		m.rechecks++
-	}
-	if p.action != nil {
-		r.Wait.CheckingSince = earlier(r.Wait.CheckingSince, m.now)
 	}
 	m.ticket(r)
 	return Decision{Verdict: Wait, Until: earlier(until, m.now.Add(UrgentRetry))}
@@ -197,8 +204,8 @@ func (m *Machine) finishReadPending(e *entry, r *Result) {
 	importOutcomes := func(ed group.Editor) {
 		for _, o := range r.Offsets {
 			local, ok := m.state.Offset(e.id, o.Partition, m.cfg.Topics)
-			// Without a local offset, the upstream one may be left over from a deletion.
-			if o.Offset >= 0 && (!ok && m.isRecentImport(record) || ok && local.Imported && !sameOffset(local, o)) {
+			// In the state deleting, an upstream offset without a local one may have been deleted.
+			if o.Offset >= 0 && (!ok && record.isImported() || ok && local.Imported && !sameOffset(local, o)) {
 				ed.Import(e.id, o)
 			}
 		}
@@ -207,6 +214,6 @@ func (m *Machine) finishReadPending(e *entry, r *Result) {
 		return // the request tries again
 	}
 	m.notePending(e, r)
-	e.pending.sequence = m.nextSequence()
+	e.pending.sequence, m.recheckedAt = m.nextSequence(), m.now
 	m.wake(e.id)
 }

@@ -166,15 +166,15 @@ type importState uint8
 const (
 	notImported importState = iota // there is no record
 	imported                       // the local offsets are the newest
-	partial                        // likewise, but some topics were not visible, and may have offsets upstream
 	deleting                       // likewise, but the upstream cluster may not know of a deletion yet
 	stale                          // the claim has lapsed: others may have committed higher offsets
 	released                       // the last sidecar gave up the claim: the upstream offsets are the newest
 	idle                           // like released, for an unused group whose upstream offsets are kept from expiring
 )
 
-// storedStates are the values that a record has in place of the number of imported offsets.
-var storedStates = [...]int32{released: -1, idle: -1, deleting: -2, partial: -3, stale: -4}
+// storedStates are the values that a record has in place of the number of imported offsets. Older releases also wrote
+// -3, which is read as imported.
+var storedStates = [...]int32{released: -1, idle: -1, deleting: -2, stale: -4}
 
 // idleSuffix follows the cluster id of an idle group. A release that does not know it sees a released group.
 const idleSuffix = "\x00"
@@ -187,7 +187,7 @@ type importRecord struct {
 	cluster []byte // the upstream cluster id; empty if it was unknown
 }
 
-func (r importRecord) isImported() bool { return r.state == imported || r.state == partial }
+func (r importRecord) isImported() bool { return r.state == imported }
 func (r importRecord) isReleased() bool { return r.state == released || r.state == idle }
 
 // isFrom reports whether the offsets were imported from this cluster, as far as is known.
@@ -209,7 +209,7 @@ func decodeImport(value []byte) importRecord {
 	cluster, isIdle := bytes.CutSuffix(fields[12:], []byte(idleSuffix))
 	count := int32(binary.BigEndian.Uint32(fields[8:]))
 	r.cluster, r.count = cluster, max(count, 0)
-	for state := partial; count < 0 && state <= released; state++ {
+	for state := deleting; count < 0 && state <= released; state++ {
 		if storedStates[state] == count {
 			r.state = state
 		}

@@ -45,7 +45,6 @@ func TestImportRecordEncodingIsStable(t *testing.T) {
 		"0001 0000000000000009 ffffffff 6b 00": {state: idle, at: 9, cluster: k},
 		"0001 0000000000000009 ffffffff 00":    {state: idle, at: 9},
 		"0001 0000000000000009 fffffffe 6b":    {state: deleting, at: 9, cluster: k},
-		"0001 0000000000000009 fffffffd 6b":    {state: partial, at: 9, cluster: k},
 		"0001 0000000000000009 fffffffc 6b":    {state: stale, at: 9, cluster: k},
 	} {
 		s := group.NewState(group.DefaultConfig())
@@ -61,6 +60,7 @@ func TestImportRecordEncodingIsStable(t *testing.T) {
 		"0001 0000000000000009 0000":     notImported,
 		"0002 0000000000000009 00000000": notImported,
 		"0001 0000000000000009 fffffff0": imported, // a state of a newer release
+		"0001 0000000000000009 fffffffd": imported, // of older releases: some topics were not visible
 	} {
 		if got := decodeImport(unhex(t, value)).state; got != want {
 			t.Errorf("%q has state %d, want %d", value, got, want)

@@ -28,7 +28,7 @@ type WaitState struct {
 	Ticket   uint64    // its place among commits and actions
 	VacantAt time.Time // when the upstream group was last seen without other members, as of relaying it
 
-	CheckingSince time.Time // when it began to wait for a ReadPending in flight
+	SilentSince time.Time // since when it has waited for a ReadPending without any response from upstream
 }
 
 // Verdict identifies who serves a request.
@@ -146,6 +146,9 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	if m.describesUnimported(r.Group, r.Body, record) && r.ClientID != api.CommandClientID {
 		return Decision{Verdict: TryUpstream}
 	}
+	if r.Body.Key() == int16(kmsg.LeaveGroup) && !m.isUsed(r.Group) && m.isMirrored(r.Group) && m.mayImport(r.Group) {
+		return Decision{Verdict: RelayOnce} // an administrator removes a member that DescribeGroups has shown
+	}
 	if fetches && m.needsPendingCheck(e, r.Group, fetch, record) {
 		return m.routePendingCheck(r, fetch, record)
 	}
@@ -226,8 +229,8 @@ func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision
 	case as != StreamsProtocol || info.Members > 0 || m.whyOffsetsStayLocal(r.Group) != nil:
 		p := m.whyIDIsTaken(r.Group, as)
 		return Decision{Verdict: Reject, Code: kerr.GroupIDNotFound.Code, Reason: group.RejectGroupType, Problem: p}
-	case owner.Transactional() && !m.hasCurrentCopies(m.entryOf(r.Group), m.ticket(r)): // the handover may be cancelled
-		return m.awaitOrTimeout(m.entryOf(r.Group), r)
+	case m.isTransacting(r.Group) && !m.hasCurrentCopies(m.entryOf(r.Group), m.ticket(r)):
+		return m.awaitOrTimeout(m.entryOf(r.Group), r) // the handover may be cancelled
 	case m.setOwner(m.entryOf(r.Group), Owner{Returning, as}): // an application continues with the new protocol
 		m.log(slog.LevelInfo, "migrating group to the upstream cluster", r.Group, "client", r.ClientID,
 			"why", "it is becoming a streams group, which only the upstream cluster can serve")

@@ -120,8 +120,8 @@ func (m *Machine) markSomeStale(ed group.Editor) {
 // scanGroup finds out whether a group needs work.
 func (m *Machine) scanGroup(id string) (weight int) {
 	record, info := m.importOf(id), m.state.Info(id)
-	if record.state == notImported && info.InUse && m.mayImport(id) && m.isConsuming(id) { // it was denied
-		m.entryOf(id)
+	if record.state == notImported && info.InUse && m.mayImport(id) && m.isConsuming(id) {
+		m.entryOf(id) // access was denied, or its mode was off
 	}
 	if record.state == notImported || m.entries[id] != nil && record.state != idle {
 		return 0

@@ -25,7 +25,7 @@ import (
 //	tick D [heartbeats=(c1,c2)]  advance the clock; those clients send heartbeats, which are shown if they fail
 //	pause D                      advance the clock while the process is stopped
 //	finish [ERROR]               deliver the results of held actions and relayed commits, or this error instead
-//	failover [after=D]           activate another replica, after a time without an active sidecar
+//	failover [after=D] [mode=M]  activate another replica, after a time without an active sidecar
 //	outdate-topics               make the topics' metadata too old for a write, until the next failover
 //	compact offset=N             drop the commits of that offset from the commit history
 //	downsample offset=N          likewise, and report that in the results
@@ -174,6 +174,9 @@ func (s *script) directive(d *datadriven.TestData) {
 		d.ScanArgs(s.t, "offset", &offset)
 		s.upstream.history = slices.DeleteFunc(s.upstream.history, func(c group.Commit) bool { return c.Offset == offset })
 	case "failover":
+		if d.HasArg("mode") {
+			s.mode = scriptMode(s.t, d)
+		}
 		after := "0s"
 		d.MaybeScanArgs(s.t, "after", &after)
 		s.now = s.now.Add(s.duration(after))
@@ -427,7 +430,7 @@ func (s *script) offsets(args []string) (all []group.Offset) {
 }
 
 var scriptImportStates = [...]string{
-	notImported: "none", imported: "imported", partial: "partial", deleting: "deleting", stale: "stale",
+	notImported: "none", imported: "imported", deleting: "deleting", stale: "stale",
 	released: "released", idle: "idle",
 }
 

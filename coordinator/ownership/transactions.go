@@ -79,6 +79,15 @@ func RejectTransaction(code int16, p group.Problem) Decision {
 	return Decision{Verdict: Reject, Code: code, Reason: group.RejectTransactions, Problem: p}
 }
 
+// isTransacting reports whether a group is transactional, unless it was released at a clean stop and not used since.
+func (m *Machine) isTransacting(id string) bool {
+	if !m.Owner(id).Transactional() {
+		return false
+	}
+	record := m.importOf(id)
+	return !record.isReleased() || m.state.Info(id).InUse || m.hasNewestOffsets(id, record)
+}
+
 // relaysTransactions reports whether a transactional commit is relayed as it is.
 func (m *Machine) relaysTransactions(id string, owner Owner) bool {
 	return owner.Phase == Upstream || owner.Phase == Adopting || owner.Phase == Local && !m.isUsed(id)
@@ -196,9 +205,12 @@ func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision
 // Offsets that it rejects for good do not count.
 func (m *Machine) isFlushed(e *entry, sequence uint64) bool {
 	s, deletes := &e.sync, m.importOf(e.id).state == deleting
+	if !m.state.Info(e.id).Exists {
+		return !deletes
+	}
 	written := s.phase == known && !e.hasChangesBefore(sequence) && !deletes
 	rejected := s.rejected != nil && s.batch == nil && s.batchSequence > sequence
-	return written || rejected || !m.state.Info(e.id).Exists && !deletes
+	return written || rejected
 }
 
 // hasCurrentCopies is like isFlushed, but also requires the outcome of all transactions to be known locally.

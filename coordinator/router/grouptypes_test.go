@@ -77,6 +77,23 @@ func TestStreamsApplicationChangesProtocol(t *testing.T) {
 	})
 }
 
+func TestExactlyOnceApplicationChangesProtocolAfterACleanStop(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		var epoch int16
+		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 9), 5*time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
+		time.Sleep(20 * time.Second)
+		w.Restart(func() {})
+		w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 10*time.Second) // it times out while the placeholder joins
+		time.Sleep(3 * time.Second)
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 10*time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "9")
+	})
+}
+
 func TestStreamsApplicationSwitchesBackToTheClassicProtocol(t *testing.T) {
 	withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
 		f.ExpectEqual(f.SubmitAndWait(coordinatortest.StreamsHeartbeat(), time.Second), "NONE") // the fake keeps no member
