@@ -201,8 +201,8 @@ func (r *Report) upstreamSummary() string {
 		text += fmt.Sprintf(" Its upstream state is %s, with %s.", r.State, phrase.Quantity(len(r.Members), "member"))
 	}
 	if r.State == "PreparingRebalance" {
-		text += " Kafka is waiting for clients to join. One that has died, even if it had only requested a member id " +
-			"and is not listed, holds up the rebalance until its session timeout."
+		text += " Kafka is waiting for members to rejoin. A client that died while joining may not be listed, " +
+			"but delays the rebalance until its session times out."
 	}
 	if len(r.DirectMembers) > 0 {
 		text += " Still bypassing the sidecars: " + memberNames(r.DirectMembers) + "."

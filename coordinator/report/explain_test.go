@@ -161,7 +161,7 @@ func TestGroupExplanations(t *testing.T) {
 		"claimed by other sidecars": {func(r *Report, _ time.Time) { r.Occupied, r.Held, r.Home = true, true, "upstream" }, []string{"were killed and lost their data, in which case their claim expires 30s after they stopped"}},
 		"owned upstream":            {func(r *Report, _ time.Time) { r.Home = "upstream" }, []string{"owned by the upstream cluster"}},
 		"rebalancing upstream": {func(r *Report, _ time.Time) { r.Home, r.State = "upstream", "PreparingRebalance" },
-			[]string{"even if it had only requested a member id"}},
+			[]string{"A client that died while joining may not be listed"}},
 		"being handed over": {func(r *Report, _ time.Time) { r.Home, r.Reason = "writing", ReasonHandover },
 			[]string{"(step: writing) because an operator ran 'offset-sidecar handover'."}},
 		"leaving after a handover or a failed adoption": {func(r *Report, _ time.Time) { r.Home, r.Reason = "vacating", ReasonHandover },

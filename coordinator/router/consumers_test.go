@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -378,6 +379,30 @@ func TestFurtherFailoversDoNotRestartTheWaitForALeaveGroup(t *testing.T) {
 				t.Errorf("the join of %s got %s", next.member, got)
 			}
 		}
+	})
+}
+
+// The member could not join upstream until that LeaveGroup counts as lost, and its partitions would go unread.
+func TestHandoverIsRefusedWhileAMemberCouldNotRejoinUpstream(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		f, join := &fleet{sidecar: w}, joinOrders()
+		join.Version, join.InstanceID, join.SessionTimeoutMillis = 5, new("pod-0"), 300_000
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed LeaveGroup": time.Hour} })
+		f.requestOwner("here", false)
+		w.Session(100).Submit(join)
+		synctest.Wait()
+		f.failover(0)
+		f.awaitOwner("here", migrationTimeout)
+		w.ExpectEqual(w.SubmitAndWait(join, 5*time.Second), "NONE generation 1")
+
+		handOver := func() kmsg.IncrementalAlterConfigsResponseResource {
+			return w.send(router.HomesRequest("upstream", []string{"g"}, false)).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
+		}
+		if got := handOver(); got.ErrorCode == 0 || !strings.Contains(*got.ErrorMessage, "static member pod-0") {
+			t.Fatalf("the handover got %s: %s", errorName(got.ErrorCode), *got.ErrorMessage)
+		}
+		time.Sleep(45 * time.Second)
+		w.ExpectEqual(errorName(handOver().ErrorCode), "NONE")
 	})
 }
 

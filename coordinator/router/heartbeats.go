@@ -16,7 +16,8 @@ import (
 // failover, a cancelled migration. So the router repeats a member's last assignment until the member has reported it.
 // When the router does not know that assignment it demands a full heartbeat, which makes the upstream send it again.
 
-// maxTrackedMembers limits each map of members. Evicting a KIP-848 member only costs it a full heartbeat.
+// maxTrackedMembers limits each map of members. Evicting a KIP-848 member only costs it a full heartbeat. An evicted
+// classic member is not told to rejoin if its migration is cancelled.
 const maxTrackedMembers = 1 << 14
 
 type assignment = kmsg.ConsumerGroupHeartbeatResponseAssignment

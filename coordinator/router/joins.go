@@ -1,23 +1,20 @@
 package router
 
 import (
-	"time"
-
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // A new classic member's first JoinGroup only gets it a member id (KIP-394). Kafka then holds up every rebalance until
 // the member joins with that id, or the first join's session timeout passes. If a join has waited in the sidecars, as
-// during a handover, its client may have disconnected meanwhile. So it is relayed with a short session timeout, and the
-// member's second join sets the real one.
+// during a handover, its client may have disconnected meanwhile, or a failover may lose the response. So it is relayed
+// with a short session timeout, and the member's second join sets the real one.
 //
 // A Java consumer may send its second join only when the application next polls. If that is too late, it gets
 // UNKNOWN_MEMBER_ID and starts again. Its new join has not waited, so it keeps its timeout.
-const (
-	minWaitToShortenJoin = 100 * time.Millisecond
-	shortSessionMillis   = 6000 // the default of the brokers' group.min.session.timeout.ms
-)
+
+// shortSessionMillis is the default of the brokers' group.min.session.timeout.ms.
+const shortSessionMillis = 6000
 
 // asksForMemberID reports whether req is a JoinGroup to which Kafka responds with MEMBER_ID_REQUIRED.
 func asksForMemberID(req kmsg.Request) bool {

@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -145,7 +146,7 @@ func (rt *Router) updateRemovals(active context.Context, term uint64) {
 			switch left := time.Until(rt.inheritedLeaves[r]); {
 			case rt.leaves.has(r):
 			case left > 0:
-				r.Record(ed, leaveTimeout-left)
+				r.Record(ed, (leaveTimeout - left).Truncate(recordInterval))
 			default:
 				r.Delete(ed)
 			}
@@ -183,6 +184,24 @@ func (rt *Router) isLeaving(body kmsg.Request, id string) bool {
 	return slices.ContainsFunc(removals, func(r ownership.Removal) bool {
 		return rt.leaves.has(r) || checkInherited && time.Now().Before(rt.inheritedLeaves[r])
 	})
+}
+
+// checkInheritedLeaves returns an error if a member of a local group would have to wait before it could join upstream.
+func (rt *Router) checkInheritedLeaves(id string) error {
+	if len(rt.inheritedLeaves) == 0 || rt.phaseOf(id) != ownership.Local {
+		return nil
+	}
+	described, _ := rt.state().Describe(id, rt.config.Topics)
+	for _, m := range described.Members {
+		for _, r := range removalsOf(id, m.ID, &m.Instance) {
+			if left := time.Until(rt.inheritedLeaves[r]); left > 0 {
+				return fmt.Errorf("%s could not join the upstream group yet, because a LeaveGroup request from "+
+					"before the last failover may still remove it; try again in %v",
+					m.MemberName, left.Round(time.Second))
+			}
+		}
+	}
+	return nil
 }
 
 // waitForLeave handles a request for which isLeaving is true. A KIP-848 member that still has an epoch is fenced first,

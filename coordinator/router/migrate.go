@@ -138,11 +138,11 @@ func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterCo
 	rt.loop.Confirm(time.Now(), r, group.Reply{Response: resp, ReadBarrier: true})
 }
 
-// checkHandover returns an error if the result of the probe rules out handing a group over.
+// checkHandover returns an error if a group cannot be handed over now.
 func (rt *Router) checkHandover(id string, probeErr error) error {
 	switch {
 	case probeErr == nil:
-		return nil
+		return rt.checkInheritedLeaves(id)
 	case !errors.Is(probeErr, errNoConsumerProtocol):
 		return fmt.Errorf("the upstream cluster is not responding, so the group stays in the sidecars: %w", probeErr)
 	case rt.state().Info(id).ConsumerProtocol:

@@ -713,9 +713,13 @@ func TestOffsetsRejectedUpstreamStayLocal(t *testing.T) {
 
 // Kafka's rebalances wait for every member id that it has issued, until that join's session timeout.
 func TestJoinAbandonedDuringHandoverDelaysTheGroupOnlyBriefly(t *testing.T) {
-	for name, earlier := range map[string][]kmsg.Request{"alone": nil, "behind a commit": {commit("orders", 2)}} {
+	for name, join := range map[string]func(w *sidecar){
+		"alone":           func(w *sidecar) { joinDuringHandover(w, time.Second) },
+		"behind a commit": func(w *sidecar) { joinDuringHandover(w, time.Second, commit("orders", 2)) },
+		"at the very end": func(w *sidecar) { joinDuringHandover(w, time.Millisecond) },
+	} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-			joinDuringHandover(w, earlier...)
+			join(w)
 			start := time.Now()
 			first := w.Upstream.JoinDirectly(t, "")
 			go w.Upstream.JoinDirectly(t, "")
@@ -738,7 +742,7 @@ func TestJoinDuringHandoverSurvivesAHighMinimumSessionTimeout(t *testing.T) {
 			w.Upstream.State = group.NewState(config)
 			w.Upstream.State.Activate(time.Now(), 1)
 		})
-		if got := joinDuringHandover(w).String(); !strings.HasPrefix(got, "MEMBER_ID_REQUIRED") {
+		if got := joinDuringHandover(w, time.Second).String(); !strings.HasPrefix(got, "MEMBER_ID_REQUIRED") {
 			t.Errorf("the join got %s", got)
 		}
 	})
@@ -746,11 +750,11 @@ func TestJoinDuringHandoverSurvivesAHighMinimumSessionTimeout(t *testing.T) {
 
 // joinDuringHandover sends a new member's first join while a handover is ending, after the earlier requests on the same
 // connection. It waits for the handover.
-func joinDuringHandover(w *sidecar, earlier ...kmsg.Request) *coordinatortest.Result {
+func joinDuringHandover(w *sidecar, handoverTakes time.Duration, earlier ...kmsg.Request) *coordinatortest.Result {
 	f := &fleet{sidecar: w}
 	w.Session(1).Submit(commit("orders", 1))
 	time.Sleep(10 * time.Second)
-	w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"LeaveGroup": time.Second} })
+	w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"LeaveGroup": handoverTakes} })
 	f.requestOwner("upstream", false)
 	join := joinOrders()
 	join.Version, join.SessionTimeoutMillis = 5, 45_000
@@ -777,12 +781,12 @@ func TestRelayedMemberIDNeedsNoReadBarrier(t *testing.T) {
 }
 
 // The placeholder of sidecars that lost their data makes Kafka refuse a relayed join, with an error that is fatal.
-func TestPlaceholdersRefusalNeverReachesARelayedConsumer(t *testing.T) {
-	for name, describe := range map[string]func(u *coordinatortest.Upstream){
-		"it expires before the group is described": func(u *coordinatortest.Upstream) {
+func TestRelayedJoinGetsNoFatalErrorFromAPlaceholder(t *testing.T) {
+	for want, describe := range map[string]func(u *coordinatortest.Upstream){
+		"NONE": func(u *coordinatortest.Upstream) { // it expires before the group is described
 			u.WithLock(func() { u.RequestDelay = map[string]time.Duration{"DescribeGroups": 4 * time.Second} })
 		},
-		"the group cannot be described": func(u *coordinatortest.Upstream) {
+		"COORDINATOR_NOT_AVAILABLE": func(u *coordinatortest.Upstream) { // the group cannot be described
 			u.Reject("g", kerr.NotCoordinator.Code, func(req kmsg.Request) bool { return req.Key() == kmsg.DescribeGroups.Int16() })
 		},
 	} {
@@ -793,8 +797,8 @@ func TestPlaceholdersRefusalNeverReachesARelayedConsumer(t *testing.T) {
 			w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 			time.Sleep(27 * time.Second)
 			describe(w.Upstream)
-			if got := w.SubmitAndWait(joinOrders(), 15*time.Second); !strings.HasPrefix(got, "NONE") && !strings.HasPrefix(got, "COORDINATOR_NOT_AVAILABLE") {
-				t.Errorf("%s: the join got %s", name, got)
+			if got := w.SubmitAndWait(joinOrders(), 15*time.Second); !strings.HasPrefix(got, want) {
+				t.Errorf("the join got %s, want %s", got, want)
 			}
 		})
 	}

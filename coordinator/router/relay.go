@@ -83,7 +83,7 @@ func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
 	rt.relayed++
 	rt.metrics.Add(tracing.RelayedRequests, 1)
 	term, timeout := rt.loop.Term(), rt.config.RequestTimeout
-	how.mayBeAbandoned = asksForMemberID(r.Body) && r.HasWaited(minWaitToShortenJoin)
+	how.mayBeAbandoned = asksForMemberID(r.Body) && r.HasWaited()
 	if api.TraitsOf(r.Body).Waits {
 		timeout = relayJoinTimeout
 	} else if !r.Wait.Since.IsZero() { // the timeout covers the earlier wait too
@@ -116,19 +116,21 @@ func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string
 	send := func(req kmsg.Request) (kmsg.Response, error) {
 		return rt.send(ctx, term, clientID, id, req, onlyIfActive)
 	}
-	if how.mayBeAbandoned {
-		out.response, out.err = joinWithShortSession(send, how.body.(*kmsg.JoinGroupRequest))
-	} else {
-		out.response, out.err = send(how.body)
+	attempt := func() (resp kmsg.Response, err error) {
+		if how.mayBeAbandoned {
+			return joinWithShortSession(send, how.body.(*kmsg.JoinGroupRequest))
+		}
+		if resp, err = send(how.body); isHeartbeat && err == nil && api.HasError(resp, kerr.UnreleasedInstanceID.Code) {
+			return repeatStaticJoin(send, beat, resp)
+		}
+		return resp, err
 	}
-	if isHeartbeat && out.err == nil && api.HasError(out.response, kerr.UnreleasedInstanceID.Code) {
-		out.response, out.err = repeatStaticJoin(send, beat, out.response)
-	}
+	out.response, out.err = attempt()
 	if joins, _ := api.Joins(how.body); joins && out.err == nil && mayBeClaimed(out.response) {
 		g, err := rt.mirror.Describe(ctx, id)
 		switch {
 		case err == nil && g.Holder == "" && g.OtherClaims == 0: // a placeholder may just have expired
-			out.response, out.err = send(how.body)
+			out.response, out.err = attempt()
 		case err == nil:
 			out.group = &g
 		case !ownership.IsRejection(err):
