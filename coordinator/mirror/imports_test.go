@@ -8,6 +8,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -130,7 +131,7 @@ func TestHiddenTopicIsImportedLater(t *testing.T) {
 	})
 }
 
-// A consumer with a pattern cannot name a topic that it does not see.
+// No client names the topic while it is hidden. Its offset also survives the deletion of another topic's.
 func TestHiddenTopicIsImportedAtItsFirstFetch(t *testing.T) {
 	deleteOther := &kmsg.OffsetDeleteRequest{Group: "g", Topics: []kmsg.OffsetDeleteRequestTopic{
 		{Topic: "other", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}}},
@@ -156,14 +157,14 @@ func TestHiddenTopicIsImportedAtItsFirstFetch(t *testing.T) {
 	}
 }
 
-func TestFetchOfAnUnnamedTopicIsNotCheckedOverAndOver(t *testing.T) {
+func TestFetchOfAnEmptyTopicNameIsNotCheckedOverAndOver(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
 		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"OffsetFetch": 10 * time.Millisecond} })
-		unnamed := fetch().(*kmsg.OffsetFetchRequest)
-		unnamed.Groups[0].Topics[0].Topic = ""
-		w.ExpectEqual(w.SubmitAndWait(unnamed, time.Second), "-1")
+		empty := fetch().(*kmsg.OffsetFetchRequest)
+		empty.Groups[0].Topics[0].Topic = ""
+		w.ExpectEqual(w.SubmitAndWait(empty, time.Second), "-1")
 	})
 }
 
@@ -180,6 +181,30 @@ func TestOffsetsInANewClusterApplyAfterALapse(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "30")
 		time.Sleep(time.Minute)
 		w.ExpectUpstreamOffset(30)
+		second := fetch().(*kmsg.OffsetFetchRequest)
+		second.Groups[0].Topics[0].Partitions = []int32{1}
+		w.ExpectEqual(w.SubmitAndWait(second, time.Second), "700")
+	})
+}
+
+// The checks of other groups succeed meanwhile.
+func TestFetchIsServedWhileOnlyItsCoordinatorIsDown(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Topics.ExtraTopics = map[string]bool{"other": true}
+		fetchOther := func(id string) kmsg.Request {
+			req := fetch().(*kmsg.OffsetFetchRequest)
+			req.Groups[0].Group, req.Groups[0].Topics[0].Topic = id, "other"
+			return req
+		}
+		w.commitAll("g", 5, 5)
+		time.Sleep(90 * time.Minute)
+		w.Upstream.Reject("g0", kerr.CoordinatorNotAvailable.Code, func(kmsg.Request) bool { return true })
+		waiting := w.Session(100).Submit(fetchOther("g0"))
+		for i := 1; i < 5; i++ {
+			time.Sleep(400 * time.Millisecond)
+			w.ExpectEqual(w.SubmitAndWait(fetchOther(fmt.Sprint("g", i)), time.Second), "-1")
+		}
+		waiting.Expect(t, "-1")
 	})
 }
 

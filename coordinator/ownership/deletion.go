@@ -11,8 +11,10 @@ import (
 
 const (
 	promptDeletion  = 5 * time.Second  // a pending deletion that is older counts as late
-	lateDeletionAge = 10 * time.Minute // to backdate one by; each further offset adds 1 ms to its time
 	completeHistory = 10 * time.Minute // compaction normally keeps every commit this long (store.historyAge)
+
+	// A deletion after a lapse is backdated this far, so that it stays late although each deleted offset adds 1 ms.
+	lateDeletionAge = 10 * time.Minute
 )
 
 // beforeDelete is the State's delete hook. The import record outlives the group until the upstream cluster knows of

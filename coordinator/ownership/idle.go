@@ -67,7 +67,7 @@ func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
 			return leaveAction(e)
 		}
 	case !info.Exists, !m.isUnused(e), !m.isDue(e, e.demand.until):
-	case !m.mayRelease(e, record) || len(s.changes) > 0 || m.isInTransaction(e):
+	case !m.mayRelease(e, record) || len(s.changes) > 0 || m.awaitsOutcome(e):
 		m.revisitAt(e, m.now.Add(MaxRetry))
 	case m.now.Sub(s.readAt) > readFreshFor:
 		m.invalidate(e)
@@ -80,8 +80,8 @@ func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
 	return nil
 }
 
-// isInTransaction reports whether the outcome of a transaction has yet to be read.
-func (m *Machine) isInTransaction(e *entry) bool {
+// awaitsOutcome reports whether the outcome of a transaction has yet to be read.
+func (m *Machine) awaitsOutcome(e *entry) bool {
 	return !e.sync.copyAt.IsZero() || e.pending.offsets != nil && m.now.Before(e.pending.keepUntil())
 }
 
@@ -139,7 +139,7 @@ func (m *Machine) evictUnused() {
 	for _, e := range m.entries {
 		switch {
 		case !e.claim.isHeld():
-		case m.isMirrored(e.id) && (!m.mayRelease(e, m.importOf(e.id)) || m.isInTransaction(e)): // it keeps its claim
+		case m.isMirrored(e.id) && (!m.mayRelease(e, m.importOf(e.id)) || m.awaitsOutcome(e)): // it keeps its claim
 		case e.use.phase == evicting:
 			needed--
 		case m.now.Sub(e.use.at) >= evictAfter && !m.state.Info(e.id).InUse:

@@ -123,8 +123,8 @@ func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record impo
 		return outdated && (traits.Heartbeat || traits.Waits) && m.state.Info(id).Members > 0 &&
 			!m.isDenied(e) && m.modeOf(id) != Off
 	}
-	// Mirroring a deletion removes every upstream offset that has no local one, so the missing ones are imported first.
-	deletes := req.Key() == int16(kmsg.OffsetDelete) && record.isImported() && m.isMirrored(id)
+	// After a deletion, every upstream offset without a local one counts as deleted. So those are imported first.
+	deletes := req.Key() == int16(kmsg.OffsetDelete) && record.isImported()
 	if m.isCurrent(id, record) && !e.isBlocked() && !deletes {
 		return false
 	}
@@ -151,9 +151,9 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	}
 	e := m.entryOf(r.Group)
 	e.obstacle.askedAt = m.now
-	if r.Wait.Ticket != 0 && e.demand.readSequence > r.Wait.Ticket && !m.isTransacting(e.id) {
+	if r.Wait.Ticket != 0 && e.demand.readSequence > r.Wait.Ticket && !m.isActiveTransactional(e.id) {
 		if d, decided := m.routeAfterRead(e, wanted, newest); decided {
-			if e.demand.intent == wanted { // other requests that still need a Read ask for it again
+			if e.isBlocked() && e.demand.intent == wanted { // other requests that still need a Read ask for it again
 				e.demand.intent = noIntent
 			}
 			return d

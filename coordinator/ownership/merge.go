@@ -210,8 +210,8 @@ func (in *importer) warnOfOverwrite() {
 	if len(lost) > 0 {
 		in.m.log(slog.LevelWarn, "local offsets will overwrite the group's upstream offsets", in.e.id,
 			"partitions", len(lost), "upstream_offsets", strings.Join(lost[:min(len(lost), maxLoggedOffsets)], " "),
-			"hint", "they were committed in off mode or without the group's ACLs; "+
-				"if that was an experiment, reset the group to the logged offsets")
+			"hint", "the local offsets were committed in off mode or while the group's ACLs were missing; "+
+				"to discard them, reset the group to upstream_offsets")
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 // same. Until the outcome is known, a fetch of those offsets gets Kafka's response: UNSTABLE_OFFSET_COMMIT, or the
 // earlier offset if the client accepts that. The outcome then replaces the local copy.
 //
-// The same check finds the offsets in a topic that the import could not see, for lack of an ACL. So it is also made,
-// long after the import, when a topic without local offsets is first fetched.
+// The same check finds the offsets in a topic that the import could not see, for lack of an ACL. So while a group is
+// in use, it is also made when a fetch first names a topic and none of the requested partitions has a local offset.
 const (
 	// PendingWindow is how long after an import such a transaction may end. Kafka's transaction.max.timeout.ms is 15
 	// minutes, and some raise it.
@@ -31,7 +31,8 @@ type pending struct {
 	offsets map[group.Partition]int64
 	since   time.Time // when they were first seen
 	ended   bool      // the last check found none; Kafka shows that a moment before the outcome
-	// checked has the topics that were asked about. It is false for those that were pending or unknown.
+	// checked maps each topic that was checked to whether the result is final. It is not if the topic was unknown or
+	// had pending offsets.
 	checked map[string]bool
 
 	action    *Action // a ReadPending; it runs beside the entry's other actions, which may take seconds
@@ -93,7 +94,8 @@ func (m *Machine) PendingOffsets(now time.Time, id string) map[group.Partition]i
 	return e.pending.offsets
 }
 
-// needsPendingCheck reports whether a fetch might miss the outcome of an upstream transaction.
+// needsPendingCheck reports whether a fetch might miss an upstream offset: a transaction's outcome, or one in a topic
+// that the import could not see.
 func (m *Machine) needsPendingCheck(e *entry, id string, req *kmsg.OffsetFetchRequest, record importRecord) bool {
 	var p pending
 	if e != nil {
@@ -106,14 +108,15 @@ func (m *Machine) needsPendingCheck(e *entry, id string, req *kmsg.OffsetFetchRe
 
 // fetchesUnchecked reports whether a fetch names a topic that has to be checked upstream, and has not been.
 func (m *Machine) fetchesUnchecked(p *pending, id string, req *kmsg.OffsetFetchRequest, record importRecord) bool {
-	if !record.isImported() || m.modeOf(id) == Off {
+	recent := m.now.Sub(time.UnixMilli(record.at)) <= PendingWindow // a transaction from before the import may still end
+	// A check makes an unused group count as used, so a lag monitor must not cause one.
+	if !record.isImported() || m.modeOf(id) == Off || !recent && !m.hasFreshClaim(id) && !m.state.Info(id).InUse {
 		return false
 	}
 	isChecked := func(topic string) bool {
 		final, asked := p.checked[topic]
 		return final || asked && m.now.Sub(p.checkedAt) < ImportValidFor || m.isLocalTopic(topic)
 	}
-	recent := m.now.Sub(time.UnixMilli(record.at)) <= PendingWindow // a transaction from before the import may still end
 	topics, all := fetchedTopics(req, id)
 	if all && recent {
 		for o := range m.state.Offsets(id, m.cfg.Topics) {
@@ -167,7 +170,7 @@ func (m *Machine) routePendingCheck(r *Request, req *kmsg.OffsetFetchRequest, re
 		return Decision{Verdict: Serve}
 	}
 	respondedAt := p.checkedAt
-	if p.action == nil { // it may be waiting for other groups' checks
+	if p.action == nil && m.rechecks >= maxUrgent { // it waits for other groups' checks
 		respondedAt = m.recheckedAt
 	}
 	r.Wait.SilentSince = later(earlier(r.Wait.SilentSince, m.now), respondedAt)

@@ -214,6 +214,9 @@ func decodeImport(value []byte) importRecord {
 			r.state = state
 		}
 	}
+	if count < 0 && r.state == imported { // the number is unknown, and 0 would mean that there were none
+		r.count = 1
+	}
 	if r.state == released && isIdle {
 		r.state = idle
 	}

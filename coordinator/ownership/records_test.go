@@ -55,12 +55,15 @@ func TestImportRecordEncodingIsStable(t *testing.T) {
 			t.Errorf("%s decodes to %+v, want %+v", value, got, want)
 		}
 	}
+	// Older releases wrote this if some topics were not visible. They may have imported offsets in others.
+	if got := decodeImport(unhex(t, "0001 0000000000000009 fffffffd")); got.state != imported || got.count == 0 {
+		t.Errorf("the state -3 decodes to %+v", got)
+	}
 	for value, want := range map[string]importState{
 		"":                               notImported,
 		"0001 0000000000000009 0000":     notImported,
 		"0002 0000000000000009 00000000": notImported,
 		"0001 0000000000000009 fffffff0": imported, // a state of a newer release
-		"0001 0000000000000009 fffffffd": imported, // of older releases: some topics were not visible
 	} {
 		if got := decodeImport(unhex(t, value)).state; got != want {
 			t.Errorf("%q has state %d, want %d", value, got, want)

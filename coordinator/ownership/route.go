@@ -229,7 +229,7 @@ func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision
 	case as != StreamsProtocol || info.Members > 0 || m.whyOffsetsStayLocal(r.Group) != nil:
 		p := m.whyIDIsTaken(r.Group, as)
 		return Decision{Verdict: Reject, Code: kerr.GroupIDNotFound.Code, Reason: group.RejectGroupType, Problem: p}
-	case m.isTransacting(r.Group) && !m.hasCurrentCopies(m.entryOf(r.Group), m.ticket(r)):
+	case m.isActiveTransactional(r.Group) && !m.hasCurrentCopies(m.entryOf(r.Group), m.ticket(r)):
 		return m.awaitOrTimeout(m.entryOf(r.Group), r) // the handover may be cancelled
 	case m.setOwner(m.entryOf(r.Group), Owner{Returning, as}): // an application continues with the new protocol
 		m.log(slog.LevelInfo, "migrating group to the upstream cluster", r.Group, "client", r.ClientID,

@@ -79,8 +79,9 @@ func RejectTransaction(code int16, p group.Problem) Decision {
 	return Decision{Verdict: Reject, Code: code, Reason: group.RejectTransactions, Problem: p}
 }
 
-// isTransacting reports whether a group is transactional, unless it was released at a clean stop and not used since.
-func (m *Machine) isTransacting(id string) bool {
+// isActiveTransactional reports whether a group is transactional, unless it was released at a clean stop and has not
+// been used since.
+func (m *Machine) isActiveTransactional(id string) bool {
 	if !m.Owner(id).Transactional() {
 		return false
 	}

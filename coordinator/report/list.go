@@ -142,7 +142,8 @@ func lastRebalanceAt(s *group.State, g *group.Summary, history []group.Rebalance
 	if b := lastRebalance(history, s.GenerationOf(g.Group, ""), activeSince); b != nil {
 		return b.Ended
 	}
-	settled := g.State == "Stable" || g.State == "Empty" && g.Type != "" // another sidecar has run it
+	// If no rebalance is in progress, the last change of state has ended one.
+	settled := g.State == "Stable" || g.State == "Empty" && g.Type != ""
 	if at := s.Info(g.Group).ChangedAt; settled && at > 0 {
 		return time.UnixMilli(at)
 	}

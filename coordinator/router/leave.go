@@ -145,7 +145,7 @@ func (rt *Router) updateRemovals(active context.Context, term uint64) {
 		for r := range ownership.Removals(rt.state()) {
 			switch left := time.Until(rt.inheritedLeaves[r]); {
 			case rt.leaves.has(r):
-			case left > 0:
+			case left > 0: // rounded, so that most calls change no record
 				r.Record(ed, (leaveTimeout - left).Truncate(recordInterval))
 			default:
 				r.Delete(ed)

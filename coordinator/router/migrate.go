@@ -142,13 +142,12 @@ func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterCo
 func (rt *Router) checkHandover(id string, probeErr error) error {
 	switch {
 	case probeErr == nil:
-		return rt.checkInheritedLeaves(id)
 	case !errors.Is(probeErr, errNoConsumerProtocol):
 		return fmt.Errorf("the upstream cluster is not responding, so the group stays in the sidecars: %w", probeErr)
 	case rt.state().Info(id).ConsumerProtocol:
 		return probeErr
 	}
-	return nil
+	return rt.checkInheritedLeaves(id)
 }
 
 // plan returns the phase that one resource of a migration request leads to.
