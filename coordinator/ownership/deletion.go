@@ -13,7 +13,8 @@ const (
 	promptDeletion  = 5 * time.Second  // a pending deletion that is older counts as late
 	completeHistory = 10 * time.Minute // compaction normally keeps every commit this long (store.historyAge)
 
-	// A deletion after a lapse is backdated this far, so that it stays late although each deleted offset adds 1 ms.
+	// lateDeletionAge backdates a deletion after a lapse, so that it counts as late. It is large because each further
+	// deleted offset advances the record's time by 1 ms.
 	lateDeletionAge = 10 * time.Minute
 )
 
@@ -25,9 +26,10 @@ func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion)
 	record, info, mirrored := m.importOf(id), m.state.Info(id), m.isMirrored(id)
 	// Without a claim, others may be using the upstream offsets. If they are not, Kafka expires them by itself.
 	unclaimedExpiry := d.Expired && info.Exists && !info.InUse && mirrored && !m.hasFreshClaim(id)
-	// The upstream offsets stay if the sweep removes a group without offsets, or an unmirrored group that imported none.
+	// The upstream offsets stay if the sweep removes a group without offsets, or an unmirrored group that found none.
 	nothingToDelete := d.Expired && info.Exists && record.isImported() && (d.Whole || !mirrored && record.count == 0)
-	// A released group is imported before a deletion. It is still released here on expiry, or if access is denied.
+	// A released group's offsets expire upstream by themselves. A requested deletion normally imports the group first.
+	// If access is denied it cannot, so the deletion must be recorded.
 	leftToUpstream := record.isReleased() && (d.Expired || !m.isDenied(m.entries[id]))
 	overdue := record.state == deleting && record.at < at-promptDeletion.Milliseconds()
 	switch {

@@ -61,7 +61,7 @@
 //	State        Invariant                                     Next      When
 //	notImported  upstream has not been read                    imported  a join or commit, then a Read
 //	imported     the local offsets are the newest              deleting  offsets are deleted or expire (beforeDelete)
-//	                                                           stale     the claim lapses, or others are found
+//	                                                           stale     the claim lapses or is late, or others are found
 //	                                                           released  ReleaseAll has written them
 //	                                                           idle      unused for IdleAfter, or evicted
 //	deleting     likewise, but upstream may have deleted ones  imported  upstream has deleted them, or has -1; or the

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// ImportValidFor is how long an import serves requests although the group does not exist yet, or lacks topics.
+	// ImportValidFor is how long a read is reused: for a group that does not exist yet, an OffsetDelete, or a topic that
+	// was unknown or had pending offsets.
 	ImportValidFor = 5 * time.Second
 
 	silentAfter     = time.Second       // a group with local offsets is then served without the upstream ones
@@ -124,7 +125,8 @@ func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record impo
 			!m.isDenied(e) && m.modeOf(id) != Off
 	}
 	// After a deletion, every upstream offset without a local one counts as deleted. So those are imported first.
-	deletes := req.Key() == int16(kmsg.OffsetDelete) && record.isImported()
+	deletes := req.Key() == int16(kmsg.OffsetDelete) && record.isImported() &&
+		(m.isMirrored(id) || m.hasFreshClaim(id))
 	if m.isCurrent(id, record) && !e.isBlocked() && !deletes {
 		return false
 	}
@@ -167,6 +169,9 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 		until = earlier(until, r.Wait.Since.Add(maxHeartbeatWait))
 	}
 	if since, silent := m.silentSince(e); newest && !e.isBlocked() {
+		if m.isCurrent(e.id, record) { // an OffsetDelete, which must not wait for a Join either
+			since, silent = earlier(since, r.Wait.Since), true
+		}
 		if silent && m.now.Sub(since) >= silentAfter {
 			if !m.state.Info(e.id).InUse { // groups with members are retried often anyway
 				e.retry.failures = min(e.retry.failures, 1)

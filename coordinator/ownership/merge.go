@@ -196,7 +196,8 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 	if !updateRecord || in.record.state == deleting && in.record.isFrom(cluster) {
 		return
 	}
-	m.putImport(ed, id, importRecord{state: imported, at: m.now.UnixMilli(), count: in.changed, cluster: []byte(cluster)})
+	found := max(in.record.count, int32(len(in.result.Offsets)))
+	m.putImport(ed, id, importRecord{state: imported, at: m.now.UnixMilli(), count: found, cluster: []byte(cluster)})
 }
 
 // warnOfOverwrite logs the upstream offsets that commits from before the group's first import are about to replace.

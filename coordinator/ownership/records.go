@@ -183,7 +183,7 @@ const idleSuffix = "\x00"
 type importRecord struct {
 	state   importState
 	at      int64  // Unix milliseconds of the change to this state
-	count   int32  // how many offsets were imported; only in the state imported
+	count   int32  // how many offsets were found upstream; only in the state imported
 	cluster []byte // the upstream cluster id; empty if it was unknown
 }
 
