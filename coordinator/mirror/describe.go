@@ -55,7 +55,7 @@ func (m *Mirror) isOurs(ctx context.Context, clusterID string, holder Identity) 
 		case !checked && time.Since(start) < leaseCheckWait && sleep(ctx, progressInterval):
 		case lost && clusterID != "":
 			return true
-		case m.isOtherScope(holder):
+		case m.isOtherScope(holder), clusterID == "" && holder.Scope() != "" && m.scope()+m.Config.Self.Scope() == "":
 			return false
 		case clusterID == "" && (rival || !scoped || holder.Scope() != ""):
 			return !rival

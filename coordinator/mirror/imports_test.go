@@ -284,6 +284,13 @@ func TestSuccessorsMarkerIsNotOverwritten(t *testing.T) {
 		if last, err := w.Mirror.Marker(t.Context()); err != nil || last.ClusterID != successor || !w.Superseded.Load() {
 			t.Errorf("the upstream knows of %v (%v), not of %s; told: %v", last, err, successor, w.Superseded.Load())
 		}
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
+		time.Sleep(time.Minute)
+		w.stopWithin(25 * time.Second)
+		w.ExpectUpstreamOffset(5)
+		if last, err := w.Mirror.Marker(t.Context()); err != nil || last.ClusterID != successor {
+			t.Errorf("after the shutdown, the marker is %v (%v)", last, err)
+		}
 	})
 }
 

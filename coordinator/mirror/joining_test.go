@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -60,6 +61,49 @@ func TestJoiningPlaceholderOfAnotherClusterIsLeftAlone(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The two clusters have different leases, so neither knows of the other.
+func TestJoiningPlaceholderFromANamespaceIsLeftAlone(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		result := startOtherJoin(w, "g", mirror.Identity{Cluster: "shop", Pod: "shop-0", Namespace: "prod"}.ClientID())
+		time.Sleep(500 * time.Millisecond)
+		w.ExpectEqual(w.SubmitAndWait(joinOrders(), 6*time.Second), "COORDINATOR_NOT_AVAILABLE generation -1")
+		w.ExpectEqual(result(), "NONE")
+	})
+}
+
+// Its active sidecar changes, or is slow, so its lease is free for a moment.
+func TestRunningRivalKeepsItsClaimsDuringAGapInItsLease(t *testing.T) {
+	for _, gap := range []time.Duration{1100 * time.Millisecond, 4 * time.Second} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			own := w.Mirror.OwnGroup()
+			placeUnscoped(w, own, 10*time.Minute, true)
+			placeUnscoped(w, "g", 10*time.Minute, true)
+			time.Sleep(10 * time.Second)
+			w.Upstream.MustRequest(t, &kmsg.LeaveGroupRequest{
+				Group: own, Members: []kmsg.LeaveGroupRequestMember{{InstanceID: new(w.Mirror.Instance())}},
+			})
+			time.Sleep(gap)
+			defer startOtherJoin(w, own, mirror.Identity{Cluster: "shop", ClusterID: otherClusterID}.ClientID())()
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
+		})
+	}
+}
+
+// The lease has expired by then, and Kafka's error for that is not a lasting one.
+func TestLeaseIsRenewedAfterItsCoordinatorWasUnavailable(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(20 * time.Second)
+		w.Upstream.WithLock(func() { w.Upstream.Down, w.Upstream.DownError = true, kerr.CoordinatorNotAvailable })
+		time.Sleep(15 * time.Second)
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
+		time.Sleep(10 * time.Second)
+		if lease, err := w.Mirror.Marker(t.Context()); err != nil || !lease.Active {
+			t.Errorf("the lease is %+v (%v)", lease, err)
+		}
+	})
 }
 
 // The marker still names the previous cluster.

@@ -53,8 +53,9 @@ type lease struct {
 	unknown   int       // how often the upstream cluster did not know that topic
 	marked    time.Time // the marker's value, if this activation has written it
 	markedAt  time.Time
-	failingAt time.Time // since when the upstream cluster has returned error codes
-	denial    error     // the error that was logged
+	failingAt time.Time     // since when the upstream cluster has returned error codes with this deadline
+	deadline  time.Duration // see ownership.ErrorDeadline
+	denial    error         // the error that was logged
 
 	loggedPredecessor string // the id of the previous cluster, once it has been logged
 }
@@ -142,8 +143,8 @@ func (l *lease) pauseAfter(err error) time.Duration {
 	l.unreachable.Store(err != nil && !ownership.IsRejection(err) && !errors.Is(err, errLeaseHeld))
 	if !responded {
 		l.failingAt = time.Time{}
-	} else if l.failingAt.IsZero() {
-		l.failingAt = time.Now()
+	} else if l.failingAt.IsZero() || deadline != l.deadline {
+		l.failingAt, l.deadline = time.Now(), deadline
 	}
 	denied := ownership.IsDenied(err) || errors.Is(err, kerr.TopicAuthorizationFailed)
 	switch {
@@ -174,7 +175,7 @@ func (l *lease) pauseAfter(err error) time.Duration {
 	return markEvery
 }
 
-// allowWrites starts the Machine, once per activation.
+// allowWrites starts the Machine, unless it has been started.
 func (l *lease) allowWrites() {
 	l.setRival(!l.rivalAt.IsZero(), "")
 	if !l.mayWrite.Swap(true) && !l.stopping.Load() {
@@ -195,7 +196,11 @@ func (l *lease) setRival(rival bool, predecessor string) {
 // checkMarker returns nil if this sidecar may take the lease. It logs a warning if another cluster of this name
 // is running, or was lost.
 func (l *lease) checkMarker(ctx context.Context) error {
-	marker, err := l.findMarker(ctx)
+	read, rivalWasRunning := l.findMarker, l.Conflict() != nil
+	if rivalWasRunning {
+		read = func(ctx context.Context) (Marker, error) { return confirmed(ctx, l.findMarker) }
+	}
+	marker, err := read(ctx)
 	if marker.deniedGroup != "" && l.group == "" {
 		l.logger.Info("missing upstream ACLs for the namespace's own group, using the shared one",
 			"group", marker.deniedGroup, "using", marker.Group,
@@ -219,6 +224,9 @@ func (l *lease) checkMarker(ctx context.Context) error {
 	// Use the marker's id, not the holder's: clusters that recovered equally often supersede each other, so both
 	// could step down.
 	case replicate.Supersedes(marker.ClusterID, own):
+		if l.mayWrite.Swap(false) {
+			l.loop.Call(l.term, func(_ time.Time, m *ownership.Machine) { m.Suspend() })
+		}
 		l.Config.Superseded()
 		return errors.New("the sidecar cluster has recovered without this sidecar")
 	case marker.Active && (isOther(holder) || l.fenced):
@@ -237,7 +245,9 @@ func (l *lease) checkMarker(ctx context.Context) error {
 		}
 		return errLeaseHeld
 	case isOther(marker.ClusterID):
-		l.setRival(false, marker.ClusterID)
+		if !rivalWasRunning || marker.Stopped { // otherwise it may only be slow, so its claims must expire first
+			l.setRival(false, marker.ClusterID)
+		}
 		if l.loggedPredecessor == marker.ClusterID { // the join has failed, and is being retried
 			break
 		}
@@ -296,6 +306,8 @@ func (l *lease) release() {
 	}
 	if l.claim.MemberID != "" {
 		_ = l.writeMarker(ctx, stoppedEpoch)
+	} else if l.checkMarker(ctx) != nil { // leaving by instance id could remove another cluster's member
+		return
 	}
 	err := l.leave(ctx, l.group, l.claim)
 	if err != nil || l.claim.MemberID != "" || l.Status().ChangedAt.IsZero() && !l.Config.Peers {

@@ -13,6 +13,7 @@
 //	Tick                the time that Deadline returned has come
 //	Plan, Migrate       an operator's adopt or handover, after AwaitRecheck
 //	Start               upstream shows that no newer cluster has replaced this one; until then only imports run
+//	Suspend             one has after all
 //	Flush, ReleaseAll   write all changes now; the last sidecar is stopping
 //
 // After each event, [Machine.Drain] returns the [Output]: records to replicate, actions to start, groups whose waiting

@@ -156,6 +156,13 @@ func (m *Machine) Start(now time.Time) {
 	}
 }
 
+// Suspend undoes Start, because a newer sidecar cluster has replaced this one.
+func (m *Machine) Suspend() {
+	if m.lifecycle == running {
+		m.lifecycle = starting
+	}
+}
+
 // Deactivate drops all state that is not replicated. The results of actions in flight must be discarded.
 func (m *Machine) Deactivate() { m.activation, m.out = activation{}, Output{} }
 
