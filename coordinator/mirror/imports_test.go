@@ -286,7 +286,10 @@ func TestSuccessorsMarkerIsNotOverwritten(t *testing.T) {
 		}
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 		time.Sleep(time.Minute)
-		w.stopWithin(25 * time.Second)
+		began := time.Now()
+		if w.stopWithin(25 * time.Second); time.Since(began) > time.Second {
+			t.Errorf("the shutdown waited %v for writes that cannot happen", time.Since(began))
+		}
 		w.ExpectUpstreamOffset(5)
 		if last, err := w.Mirror.Marker(t.Context()); err != nil || last.ClusterID != successor {
 			t.Errorf("after the shutdown, the marker is %v (%v)", last, err)

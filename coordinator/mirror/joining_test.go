@@ -73,7 +73,7 @@ func TestJoiningPlaceholderFromANamespaceIsLeftAlone(t *testing.T) {
 	})
 }
 
-// Its active sidecar changes, or is slow, so its lease is free for a moment.
+// Its active sidecar changes, or the group's coordinator does, so its lease is free for a moment.
 func TestRunningRivalKeepsItsClaimsDuringAGapInItsLease(t *testing.T) {
 	for _, gap := range []time.Duration{1100 * time.Millisecond, 4 * time.Second} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
@@ -84,7 +84,9 @@ func TestRunningRivalKeepsItsClaimsDuringAGapInItsLease(t *testing.T) {
 			w.Upstream.MustRequest(t, &kmsg.LeaveGroupRequest{
 				Group: own, Members: []kmsg.LeaveGroupRequestMember{{InstanceID: new(w.Mirror.Instance())}},
 			})
+			w.Upstream.Reject(own, kerr.NotCoordinator.Code, func(req kmsg.Request) bool { return req.Key() == kmsg.JoinGroup.Int16() })
 			time.Sleep(gap)
+			w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil })
 			defer startOtherJoin(w, own, mirror.Identity{Cluster: "shop", ClusterID: otherClusterID}.ClientID())()
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
 		})

@@ -44,6 +44,7 @@ type lease struct {
 	mayWrite    atomic.Bool // it is known that no newer cluster has replaced this one, or it cannot be known
 	stopping    atomic.Bool // the last sidecar is releasing its groups
 	unreachable atomic.Bool // the last attempt got no response
+	superseded  atomic.Bool // a newer cluster has replaced this one
 
 	claim     ownership.Claim
 	session   time.Duration
@@ -53,8 +54,8 @@ type lease struct {
 	unknown   int       // how often the upstream cluster did not know that topic
 	marked    time.Time // the marker's value, if this activation has written it
 	markedAt  time.Time
-	failingAt time.Time     // since when the upstream cluster has returned error codes with this deadline
-	deadline  time.Duration // see ownership.ErrorDeadline
+	failingAt time.Time     // since when the upstream cluster has returned errors of the same class
+	deadline  time.Duration // how long that class may last; see ownership.ErrorDeadline
 	denial    error         // the error that was logged
 
 	loggedPredecessor string // the id of the previous cluster, once it has been logged
@@ -178,6 +179,7 @@ func (l *lease) pauseAfter(err error) time.Duration {
 // allowWrites starts the Machine, unless it has been started.
 func (l *lease) allowWrites() {
 	l.setRival(!l.rivalAt.IsZero(), "")
+	l.superseded.Store(false)
 	if !l.mayWrite.Swap(true) && !l.stopping.Load() {
 		l.loop.Call(l.term, func(now time.Time, m *ownership.Machine) { m.Start(now) })
 	}
@@ -224,7 +226,7 @@ func (l *lease) checkMarker(ctx context.Context) error {
 	// Use the marker's id, not the holder's: clusters that recovered equally often supersede each other, so both
 	// could step down.
 	case replicate.Supersedes(marker.ClusterID, own):
-		if l.mayWrite.Swap(false) {
+		if l.superseded.Store(true); l.mayWrite.Swap(false) {
 			l.loop.Call(l.term, func(_ time.Time, m *ownership.Machine) { m.Suspend() })
 		}
 		l.Config.Superseded()
@@ -245,11 +247,12 @@ func (l *lease) checkMarker(ctx context.Context) error {
 		}
 		return errLeaseHeld
 	case isOther(marker.ClusterID):
-		if !rivalWasRunning || marker.Stopped { // otherwise it may only be slow, so its claims must expire first
-			l.setRival(false, marker.ClusterID)
-		}
 		if l.loggedPredecessor == marker.ClusterID { // the join has failed, and is being retried
 			break
+		}
+		// A rival that was just running may only be slow, so its claims are left to expire.
+		if !rivalWasRunning || marker.Stopped {
+			l.setRival(false, marker.ClusterID)
 		}
 		l.loggedPredecessor = marker.ClusterID
 		level, message := slog.LevelWarn, "previous sidecar cluster was lost, groups resume from its mirrored offsets"

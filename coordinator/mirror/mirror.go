@@ -218,8 +218,8 @@ func (m *Mirror) releaseAll(l *lease) bool {
 			}
 			p = machine.Releasing()
 		})
-		if !active {
-			return false // the next active sidecar continues
+		if !active || l.superseded.Load() {
+			return false // the next active sidecar continues, or a newer cluster has
 		}
 		now := time.Now()
 		if p.Groups != before.Groups {

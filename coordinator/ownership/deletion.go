@@ -26,7 +26,8 @@ func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion)
 	record, info, mirrored := m.importOf(id), m.state.Info(id), m.isMirrored(id)
 	// Without a claim, others may be using the upstream offsets. If they are not, Kafka expires them by itself.
 	unclaimedExpiry := d.Expired && info.Exists && !info.InUse && mirrored && !m.hasFreshClaim(id)
-	// The upstream offsets stay if the sweep removes a group without offsets, or an unmirrored group that found none.
+	// The upstream offsets stay if the sweep removes a group without offsets, or an unmirrored group whose imports
+	// found no upstream offsets.
 	nothingToDelete := d.Expired && info.Exists && record.isImported() && (d.Whole || !mirrored && record.count == 0)
 	// A released group's offsets expire upstream by themselves. A requested deletion normally imports the group first.
 	// If access is denied it cannot, so the deletion must be recorded.

@@ -13,7 +13,7 @@
 //	Tick                the time that Deadline returned has come
 //	Plan, Migrate       an operator's adopt or handover, after AwaitRecheck
 //	Start               upstream shows that no newer cluster has replaced this one; until then only imports run
-//	Suspend             one has after all
+//	Suspend             a newer cluster has replaced this one; undoes Start
 //	Flush, ReleaseAll   write all changes now; the last sidecar is stopping
 //
 // After each event, [Machine.Drain] returns the [Output]: records to replicate, actions to start, groups whose waiting
@@ -62,7 +62,7 @@
 //	State        Invariant                                     Next      When
 //	notImported  upstream has not been read                    imported  a join or commit, then a Read
 //	imported     the local offsets are the newest              deleting  offsets are deleted or expire (beforeDelete)
-//	                                                           stale     the claim lapses or is late, or others are found
+//	                                                           stale     a lapse, a late Join, or others are found
 //	                                                           released  ReleaseAll has written them
 //	                                                           idle      unused for IdleAfter, or evicted
 //	deleting     likewise, but upstream may have deleted ones  imported  upstream has deleted them, or has -1; or the

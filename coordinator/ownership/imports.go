@@ -169,7 +169,8 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 		until = earlier(until, r.Wait.Since.Add(maxHeartbeatWait))
 	}
 	if since, silent := m.silentSince(e); newest && !e.isBlocked() {
-		if m.isCurrent(e.id, record) { // an OffsetDelete, which must not wait for a Join either
+		// Only an OffsetDelete gets here with a current group. It waits at most silentAfter, even behind a Join.
+		if m.isCurrent(e.id, record) {
 			since, silent = earlier(since, r.Wait.Since), true
 		}
 		if silent && m.now.Sub(since) >= silentAfter {

@@ -156,7 +156,8 @@ func (m *Machine) Start(now time.Time) {
 	}
 }
 
-// Suspend undoes Start, because a newer sidecar cluster has replaced this one.
+// Suspend undoes Start, because a newer sidecar cluster has replaced this one. Imports continue, and so do the
+// heartbeats of held claims.
 func (m *Machine) Suspend() {
 	if m.lifecycle == running {
 		m.lifecycle = starting

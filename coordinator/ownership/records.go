@@ -172,8 +172,8 @@ const (
 	idle                           // like released, for an unused group whose upstream offsets are kept from expiring
 )
 
-// storedStates are the values that a record has in place of the number of imported offsets. Older releases also wrote
-// -3, which is read as imported.
+// storedStates are the values that a record has in place of the number of offsets found upstream. Older releases also
+// wrote -3, which is read as imported.
 var storedStates = [...]int32{released: -1, idle: -1, deleting: -2, stale: -4}
 
 // idleSuffix follows the cluster id of an idle group. A release that does not know it sees a released group.
