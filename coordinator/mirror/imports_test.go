@@ -286,6 +286,11 @@ func TestSuccessorsMarkerIsNotOverwritten(t *testing.T) {
 		}
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
 		time.Sleep(time.Minute)
+		// It stays superseded while it may not read the marker.
+		w.Upstream.Reject(w.Mirror.OwnGroup(), kerr.GroupAuthorizationFailed.Code, func(kmsg.Request) bool { return true })
+		time.Sleep(time.Minute)
+		w.ExpectUpstreamOffset(5)
+		w.Upstream.WithLock(func() { w.Upstream.ErrorFor = nil })
 		began := time.Now()
 		if w.stopWithin(25 * time.Second); time.Since(began) > time.Second {
 			t.Errorf("the shutdown waited %v for writes that cannot happen", time.Since(began))

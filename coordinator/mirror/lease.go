@@ -34,6 +34,15 @@ const (
 
 var errLeaseHeld = errors.New("other sidecars hold the lease")
 
+// standing is whether a newer cluster has replaced this one.
+type standing int32
+
+const (
+	unchecked  standing = iota
+	current             // none has, or it cannot be known; only this standing allows writes upstream
+	superseded          // until the marker shows otherwise
+)
+
 // lease keeps the sidecars' own group during one activation.
 type lease struct {
 	*Mirror
@@ -41,10 +50,9 @@ type lease struct {
 	startedAt time.Time
 	group     string // the id of the sidecars' own group, once checkMarker has run
 
-	mayWrite    atomic.Bool // it is known that no newer cluster has replaced this one, or it cannot be known
-	stopping    atomic.Bool // the last sidecar is releasing its groups
-	unreachable atomic.Bool // the last attempt got no response
-	superseded  atomic.Bool // a newer cluster has replaced this one
+	standing    atomic.Int32 // a value of type standing
+	stopping    atomic.Bool  // the last sidecar is releasing its groups
+	unreachable atomic.Bool  // the last attempt got no response
 
 	claim     ownership.Claim
 	session   time.Duration
@@ -57,9 +65,12 @@ type lease struct {
 	failingAt time.Time     // since when the upstream cluster has returned errors of the same class
 	deadline  time.Duration // how long that class may last; see ownership.ErrorDeadline
 	denial    error         // the error that was logged
-
-	loggedPredecessor string // the id of the previous cluster, once it has been logged
+	previous  Marker        // the last marker of another cluster that was found without a lease
 }
+
+func (l *lease) is(s standing) bool { return standing(l.standing.Load()) == s }
+
+func (l *lease) setStanding(s standing) (old standing) { return standing(l.standing.Swap(int32(s))) }
 
 func newLease(m *Mirror, term uint64) *lease {
 	m.mu.Lock()
@@ -169,18 +180,19 @@ func (l *lease) pauseAfter(err error) time.Duration {
 	default:
 		l.logger.Warn("upstream rejects the sidecars' own group", "group", l.group, "err", err, "hint", leaseHint)
 	}
-	// Without the marker no other cluster can have replaced this one automatically. After 'recover', abandoned sidecars
-	// might return with their data, and then only the claims keep the two apart.
 	l.denial = err
-	l.allowWrites()
+	// Without the marker no other cluster can replace this one automatically. After 'recover', abandoned sidecars might
+	// return with their data, and then only the claims keep the two apart.
+	if !l.is(superseded) {
+		l.allowWrites()
+	}
 	return markEvery
 }
 
 // allowWrites starts the Machine, unless it has been started.
 func (l *lease) allowWrites() {
 	l.setRival(!l.rivalAt.IsZero(), "")
-	l.superseded.Store(false)
-	if !l.mayWrite.Swap(true) && !l.stopping.Load() {
+	if l.setStanding(current) != current && !l.stopping.Load() {
 		l.loop.Call(l.term, func(now time.Time, m *ownership.Machine) { m.Start(now) })
 	}
 }
@@ -226,7 +238,7 @@ func (l *lease) checkMarker(ctx context.Context) error {
 	// Use the marker's id, not the holder's: clusters that recovered equally often supersede each other, so both
 	// could step down.
 	case replicate.Supersedes(marker.ClusterID, own):
-		if l.superseded.Store(true); l.mayWrite.Swap(false) {
+		if l.setStanding(superseded) == current {
 			l.loop.Call(l.term, func(_ time.Time, m *ownership.Machine) { m.Suspend() })
 		}
 		l.Config.Superseded()
@@ -247,14 +259,14 @@ func (l *lease) checkMarker(ctx context.Context) error {
 		}
 		return errLeaseHeld
 	case isOther(marker.ClusterID):
-		if l.loggedPredecessor == marker.ClusterID { // the join has failed, and is being retried
+		if l.previous.ClusterID == marker.ClusterID && l.previous.Stopped == marker.Stopped { // a join is being retried
 			break
 		}
 		// A rival that was just running may only be slow, so its claims are left to expire.
 		if !rivalWasRunning || marker.Stopped {
 			l.setRival(false, marker.ClusterID)
 		}
-		l.loggedPredecessor = marker.ClusterID
+		l.previous = marker
 		level, message := slog.LevelWarn, "previous sidecar cluster was lost, groups resume from its mirrored offsets"
 		if marker.Stopped {
 			level, message = slog.LevelInfo, "previous sidecar cluster was stopped, groups resume from its final offsets"
@@ -301,10 +313,10 @@ func (l *lease) release() {
 	ctx, cancel := context.WithTimeout(context.Background(), releaseStall)
 	defer cancel()
 	// When all sidecars stop at once, the last one may have only just become active. The lease is then its peer's.
-	if !l.mayWrite.Load() && l.Config.Peers && !l.unreachable.Load() && l.checkMarker(ctx) == nil {
+	if !l.is(current) && l.Config.Peers && !l.unreachable.Load() && l.checkMarker(ctx) == nil {
 		l.allowWrites()
 	}
-	if !l.mayWrite.Load() || l.denial != nil || !l.rivalAt.IsZero() {
+	if !l.is(current) || l.denial != nil || !l.rivalAt.IsZero() {
 		return
 	}
 	if l.claim.MemberID != "" {

@@ -212,14 +212,14 @@ func (m *Mirror) releaseAll(l *lease) bool {
 	for ; ; time.Sleep(progressInterval) {
 		before := p
 		active := m.loop.Call(l.term, func(now time.Time, machine *ownership.Machine) {
-			if !started && l.mayWrite.Load() {
+			if !started && l.is(current) {
 				started = true
 				machine.ReleaseAll(now)
 			}
 			p = machine.Releasing()
 		})
-		if !active || l.superseded.Load() {
-			return false // the next active sidecar continues, or a newer cluster has
+		if !active || l.is(superseded) {
+			return false // another sidecar is in charge of the groups
 		}
 		now := time.Now()
 		if p.Groups != before.Groups {
