@@ -105,8 +105,9 @@ func (m *Machine) release(e *entry, record importRecord, state importState) {
 	if state == idle {
 		m.scan.idle = append(m.scan.idle, idleGroup{e.id, at})
 	}
+	e.demand.importedAt = time.Time{}
 	if m.lifecycle != releasing {
-		e.demand.importedAt, e.pending, e.use.phase = time.Time{}, pending{action: e.pending.action}, inUse
+		e.pending, e.use.phase = pending{action: e.pending.action}, inUse
 	}
 	m.advanceAt(e, m.now)
 }
@@ -186,7 +187,8 @@ func (m *Machine) nextRelease(e *entry, record importRecord) *Action {
 		return leaveAction(e)
 	}
 	upToDate := e.sync.phase == known && !e.sync.isBehind() && m.isCurrent(e.id, record)
-	if upToDate && m.isMirrored(e.id) && m.mayRelease(e, record) {
+	// The delay lets the request that has caused an import be served first.
+	if upToDate && m.isMirrored(e.id) && m.mayRelease(e, record) && m.isDue(e, e.demand.importedAt.Add(changeDelay)) {
 		m.release(e, record, released)
 	}
 	return nil
