@@ -46,7 +46,7 @@ type claim struct {
 	since       time.Time // when the phase began
 	exclusiveAt time.Time // when it was last certain that no one else had the group
 	heartbeatAt time.Time
-	lapsedAt    uint64 // the sequence number of the last lapse
+	readsAfter  uint64 // a Read with a lower sequence number predates a lapse or the deletion of the group
 	inUse       bool   // while queued: it is in the queue of groups with members
 
 	err          error     // why the upstream cluster rejected the last join
@@ -329,7 +329,7 @@ func (m *Machine) noteLateJoin(e *entry, a *Action, err error) {
 // deletion is pending or the disk is full.
 func (m *Machine) lapse(e *entry) {
 	m.loseClaim(e)
-	e.demand.importedAt, e.claim.exclusiveAt, e.claim.lapsedAt = time.Time{}, m.now, m.nextSequence()
+	e.demand.importedAt, e.claim.exclusiveAt, e.claim.readsAfter = time.Time{}, m.now, m.nextSequence()
 	if record := m.importOf(e.id); record.isImported() {
 		m.markStale(e, record)
 	}

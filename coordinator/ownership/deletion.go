@@ -13,8 +13,9 @@ const (
 	promptDeletion  = 5 * time.Second  // a pending deletion that is older counts as late
 	completeHistory = 10 * time.Minute // compaction normally keeps every commit this long (store.historyAge)
 
-	// lateDeletionAge backdates a deletion after a lapse, so that it counts as late. It is large because each further
-	// deleted offset advances the record's time by 1 ms.
+	// The import record has no flag for a late deletion: its time is all that isLateDeletion can go by. So a deletion
+	// that is late from the start is recorded as lateDeletionAge old. That is far more than promptDeletion, because each
+	// further deleted offset advances the time by 1 ms.
 	lateDeletionAge = 10 * time.Minute
 )
 
@@ -26,9 +27,9 @@ func (m *Machine) beforeDelete(now time.Time, ed group.Editor, d group.Deletion)
 	record, info, mirrored := m.importOf(id), m.state.Info(id), m.isMirrored(id)
 	// Without a claim, others may be using the upstream offsets. If they are not, Kafka expires them by itself.
 	unclaimedExpiry := d.Expired && info.Exists && !info.InUse && mirrored && !m.hasFreshClaim(id)
-	// The upstream offsets stay if the sweep removes a group without offsets, or an unmirrored group whose imports
-	// found no upstream offsets.
-	nothingToDelete := d.Expired && info.Exists && record.isImported() && (d.Whole || !mirrored && record.count == 0)
+	// When a whole group expires, it has no offsets left. An unmirrored group has upstream offsets only if an import
+	// found some.
+	nothingToDelete := d.Expired && info.Exists && record.isImported() && (d.Whole || !mirrored && record.found == 0)
 	// A released group's offsets expire upstream by themselves. A requested deletion normally imports the group first.
 	// If access is denied it cannot, so the deletion must be recorded.
 	leftToUpstream := record.isReleased() && (d.Expired || !m.isDenied(m.entries[id]))

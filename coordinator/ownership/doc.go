@@ -65,8 +65,8 @@
 //	                                                           stale     a lapse, a late Join, or others are found
 //	                                                           released  ReleaseAll has written them
 //	                                                           idle      unused for IdleAfter, or evicted
-//	deleting     likewise, but upstream may have deleted ones  imported  upstream has deleted them, or has -1; or the
-//	                                                                     deletion is late and others have committed
+//	deleting     likewise, but the deleted offsets may still   imported  upstream has deleted them, or has -1
+//	             exist upstream                                imported  others committed them while the deletion waited
 //	stale        others may have committed higher offsets      imported  a Read; only higher offsets are taken
 //	released     the upstream offsets are the newest           imported  a Read; missing offsets are deleted
 //	                                                           (deleted) a new activation finds no upstream group

@@ -333,7 +333,7 @@ func (m *Machine) readAction(e *entry, record importRecord) *Action {
 func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 	owner := m.Owner(e.id)
 	switch {
-	case a.sequence < e.claim.lapsedAt: // others may have used the group since
+	case a.sequence < e.claim.readsAfter:
 		return
 	case owner.Phase.IsUpstream():
 		m.finishAdoptionRead(e, a, r)

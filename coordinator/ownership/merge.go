@@ -196,8 +196,8 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 	if !updateRecord || in.record.state == deleting && in.record.isFrom(cluster) {
 		return
 	}
-	found := max(in.record.count, int32(len(in.result.Offsets)))
-	m.putImport(ed, id, importRecord{state: imported, at: m.now.UnixMilli(), count: found, cluster: []byte(cluster)})
+	found := max(in.record.found, int32(len(in.result.Offsets)))
+	m.putImport(ed, id, importRecord{state: imported, at: m.now.UnixMilli(), found: found, cluster: []byte(cluster)})
 }
 
 // warnOfOverwrite logs the upstream offsets that commits from before the group's first import are about to replace.
@@ -233,7 +233,7 @@ func (in *importer) removeOutdatedMembers(ed group.Editor, change offsetChange) 
 	}
 	transactional := m.Owner(e.id).Transactional()
 	// Only the first Read since a lapse or a failover counts, because later ones may find the same transaction.
-	if in.followsLapse() || e.demand.readSequence <= e.claim.lapsedAt {
+	if in.followsLapse() || e.demand.readSequence <= e.claim.readsAfter {
 		change = max(change, e.lapse.classifyPending(in.newlyPending()))
 	}
 	canCheckGeneration := transactional && !in.lateDeletion && e.lapse.generation > 0 && !e.claim.isHeld()

@@ -483,7 +483,7 @@ func (m *Machine) replaceOffsets(ed group.Editor, id, cluster string, offsets []
 	record := importRecord{state: imported, at: m.now.UnixMilli(), cluster: []byte(cluster)}
 	for _, o := range offsets {
 		if o.Offset >= 0 && ed.Import(id, o) {
-			record.count++
+			record.found++
 		}
 	}
 	m.putImport(ed, id, record)
@@ -504,7 +504,7 @@ func (m *Machine) adoptConfig(ed group.Editor, e *entry, r *Result) {
 // forgetGroup deletes what is left of a group that was deleted upstream. It reports false if the disk is full.
 func (m *Machine) forgetGroup(id string) bool {
 	if e := m.entries[id]; e != nil {
-		e.claim.lapsedAt = m.nextSequence() // a Read in flight may still return its offsets
+		e.claim.readsAfter = m.nextSequence() // a Read in flight may still return its offsets
 	}
 	return m.edit(func(ed group.Editor) {
 		ed.DeleteGroup(id)

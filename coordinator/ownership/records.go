@@ -16,6 +16,9 @@ import (
 // recordVersion starts the value of each record.
 const recordVersion = 1
 
+// ownerSize is the size of the phase and the reason in an owner record.
+const ownerSize = 2 + 2
+
 // Phase is a group's owner, or the current step of its migration.
 type Phase int16
 
@@ -78,7 +81,7 @@ func StoredOwner(s *group.State, id string) Owner {
 		return Owner{Phase: Upstream}
 	}
 	o := Owner{Phase: Phase(binary.BigEndian.Uint16(fields))}
-	if len(fields) >= 4 {
+	if len(fields) >= ownerSize {
 		o.Reason = Reason(binary.BigEndian.Uint16(fields[2:]))
 	}
 	switch {
@@ -129,8 +132,8 @@ func putOwnerWithCheck(ed group.Editor, id string, o Owner, beforeLapse int32, c
 
 // lapseFields returns a reader of the optional fields that follow the phase and reason in a group's owner record.
 func lapseFields(s *group.State, id string) kbin.Reader {
-	if fields, ok := fieldsOf(s.Lookup(group.OwnerRecord, id), 4); ok {
-		return kbin.Reader{Src: fields[4:]}
+	if fields, ok := fieldsOf(s.Lookup(group.OwnerRecord, id), ownerSize); ok {
+		return kbin.Reader{Src: fields[ownerSize:]}
 	}
 	return kbin.Reader{}
 }
@@ -141,7 +144,11 @@ func (m *Machine) generationBeforeLapse(id string) int32 {
 	return r.Int32()
 }
 
-func hasSavedLapseCheck(s *group.State, id string) bool { return len(lapseFields(s, id).Src) > 4 }
+func hasSavedLapseCheck(s *group.State, id string) bool {
+	r := lapseFields(s, id)
+	r.Int32() // the generation before the lapse
+	return len(r.Src) > 0
+}
 
 // savedLapseCheck returns the lapseCheck in a group's owner record, or the zero value.
 func savedLapseCheck(s *group.State, id string) lapseCheck {
@@ -183,7 +190,7 @@ const idleSuffix = "\x00"
 type importRecord struct {
 	state   importState
 	at      int64  // Unix milliseconds of the change to this state
-	count   int32  // how many offsets were found upstream; only in the state imported
+	found   int32  // the most offsets that an import has found upstream; only in the state imported
 	cluster []byte // the upstream cluster id; empty if it was unknown
 }
 
@@ -208,14 +215,14 @@ func decodeImport(value []byte) importRecord {
 	r := importRecord{state: imported, at: int64(binary.BigEndian.Uint64(fields))}
 	cluster, isIdle := bytes.CutSuffix(fields[12:], []byte(idleSuffix))
 	count := int32(binary.BigEndian.Uint32(fields[8:]))
-	r.cluster, r.count = cluster, max(count, 0)
+	r.cluster, r.found = cluster, max(count, 0)
 	for state := deleting; count < 0 && state <= released; state++ {
 		if storedStates[state] == count {
 			r.state = state
 		}
 	}
 	if count < 0 && r.state == imported { // the number is unknown, and 0 would mean that there were none
-		r.count = 1
+		r.found = 1
 	}
 	if r.state == released && isIdle {
 		r.state = idle
@@ -228,10 +235,10 @@ func (r importRecord) encode() []byte {
 		return nil
 	}
 	if r.state != imported {
-		r.count = storedStates[r.state]
+		r.found = storedStates[r.state]
 	}
 	value := binary.BigEndian.AppendUint64(newValue(), uint64(r.at))
-	value = append(binary.BigEndian.AppendUint32(value, uint32(r.count)), r.cluster...)
+	value = append(binary.BigEndian.AppendUint32(value, uint32(r.found)), r.cluster...)
 	if r.state == idle {
 		value = append(value, idleSuffix...)
 	}

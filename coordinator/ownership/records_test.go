@@ -40,7 +40,7 @@ func TestImportRecordEncodingIsStable(t *testing.T) {
 	k := []byte("k")
 	for value, want := range map[string]importRecord{
 		"0001 0000000000000009 00000000":       {state: imported, at: 9},
-		"0001 0000000000000009 00000002 6b":    {state: imported, at: 9, count: 2, cluster: k},
+		"0001 0000000000000009 00000002 6b":    {state: imported, at: 9, found: 2, cluster: k},
 		"0001 0000000000000009 ffffffff 6b":    {state: released, at: 9, cluster: k},
 		"0001 0000000000000009 ffffffff 6b 00": {state: idle, at: 9, cluster: k},
 		"0001 0000000000000009 ffffffff 00":    {state: idle, at: 9},
@@ -50,13 +50,13 @@ func TestImportRecordEncodingIsStable(t *testing.T) {
 		s := group.NewState(group.DefaultConfig())
 		expectRecord(t, putRecord(s, group.ImportRecord, "g", want.encode()), "03ed 0001 67", value)
 		got := decodeImport(unhex(t, value))
-		if got.state != want.state || got.at != want.at || got.count != want.count ||
+		if got.state != want.state || got.at != want.at || got.found != want.found ||
 			!slices.Equal(got.cluster, want.cluster) {
 			t.Errorf("%s decodes to %+v, want %+v", value, got, want)
 		}
 	}
 	// Older releases wrote this if some topics were not visible. They may have imported offsets in others.
-	if got := decodeImport(unhex(t, "0001 0000000000000009 fffffffd")); got.state != imported || got.count == 0 {
+	if got := decodeImport(unhex(t, "0001 0000000000000009 fffffffd")); got.state != imported || got.found == 0 {
 		t.Errorf("the state -3 decodes to %+v", got)
 	}
 	for value, want := range map[string]importState{

@@ -6,7 +6,7 @@ import (
 )
 
 // Clients choose the member ids, and a member that dies is never removed from these maps.
-func TestMapsOfMembersAreBounded(t *testing.T) {
+func TestPutBoundedEvictsAnotherMember(t *testing.T) {
 	var members map[memberKey]int
 	for i := range 2 * maxTrackedMembers {
 		key := keyOf("g", strconv.Itoa(i))
