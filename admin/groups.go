@@ -251,6 +251,9 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 	if r.Released && r.Home == ownership.Local.String() {
 		phrase.Fprintf(w, "released    the offsets below may have changed upstream; the next join or commit imports them\n")
 	}
+	if r.UpstreamError != "" {
+		phrase.Fprintf(w, "upstream    %s\n", r.UpstreamError)
+	}
 	if len(r.MissingTopics) > 0 {
 		phrase.Fprintf(w, "no topic    %s\n", strings.Join(r.MissingTopics, ", "))
 	}

@@ -41,7 +41,7 @@ func (m *Mirror) Status() ownership.Status {
 func (m *Mirror) isBehind() bool { return m.Status().Lag >= m.Config.Every+time.Second }
 
 func hasProblems(s ownership.Status) bool {
-	return s.Blocked+s.Troubled+s.Waiting+s.Kept+s.Denied+s.NoLogin > 0
+	return s.Blocked+s.Troubled+s.Waiting+s.Kept+s.Denied+s.NoLogin+s.Unprotected > 0
 }
 
 // Degraded reports whether Summary names a problem that an operator should look at.

@@ -52,7 +52,7 @@ type claim struct {
 	err          error     // why the upstream cluster rejected the last join
 	retryAt      time.Time // when to try again after that
 	missingSince time.Time // since when the group has had members but no claim
-	unprotected  bool      // that is reported
+	unprotected  string    // why, once that is reported
 }
 
 func (c *claim) isHeld() bool { return c.phase == held }

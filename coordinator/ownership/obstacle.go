@@ -32,11 +32,16 @@ const (
 	troubleAfter    = 4 // failures in a row
 )
 
-const (
-	waitingHint = "a group that is new to the sidecars waits for the import; run 'offset-sidecar doctor', " +
+const loginHint = "set --upstream-config to a client properties file with a login"
+
+// waitingHint returns the advice for a group whose requests wait for an import.
+func (m *Machine) waitingHint(id string) string {
+	if m.Owner(id).Transactional() {
+		return "a group that commits in transactions needs the upstream coordinator; run 'offset-sidecar doctor'"
+	}
+	return "a group that is new to the sidecars waits for the import; run 'offset-sidecar doctor', " +
 		"or set --upstream-offsets off to ignore upstream offsets"
-	loginHint = "set --upstream-config to a client properties file with a login"
-)
+}
 
 // obstacleKind is what keeps the sidecars from using a group in the upstream cluster.
 type obstacleKind uint8
@@ -177,7 +182,8 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 	case o.kind < denied && !o.reported && m.now.Sub(o.since) >= RejectionTimeout/2 && m.wantsImport(e):
 		o.reported = true
 		if !responded {
-			m.log(slog.LevelWarn, "cannot import the group's offsets, retrying", e.id, "err", err, "hint", waitingHint)
+			m.log(slog.LevelWarn, "cannot import the group's offsets, retrying", e.id,
+				"err", err, "hint", m.waitingHint(e.id))
 			return
 		}
 		m.log(slog.LevelWarn, "upstream error delays the group's import", e.id,

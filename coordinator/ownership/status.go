@@ -7,10 +7,13 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/phrase"
 )
 
 const (
 	unprotectedAfter = 15 * time.Second // with members and without a claim; making one takes 3 s
+	unwrittenAfter   = 15 * time.Second // after a write was due, until that is the group's Trouble
 	MaxLoggedGroups  = 20               // that are unprotected because of the claim limit
 	maxListedGroups  = 100              // in the status
 
@@ -58,7 +61,7 @@ func (m *Machine) Status() Status {
 // IsUnprotected reports whether a group has members but no claim.
 func (m *Machine) IsUnprotected(id string) bool {
 	e := m.entries[id]
-	return e != nil && e.claim.unprotected
+	return e != nil && e.claim.unprotected != ""
 }
 
 // updateStatus updates the Health. It returns how many groups are unused and about to be released.
@@ -87,9 +90,8 @@ func (m *Machine) updateStatus() (dormant int) {
 		if e.sync.isBehind() {
 			h.Lag = max(h.Lag, m.now.Sub(e.sync.changedAt))
 		}
-		why := m.whyUnprotected(e)
-		if e.claim.unprotected = why != ""; e.claim.unprotected {
-			unprotected = append(unprotected, Unprotected{e.id, why})
+		if e.claim.unprotected = m.whyUnprotected(e); e.claim.unprotected != "" {
+			unprotected = append(unprotected, Unprotected{e.id, e.claim.unprotected})
 		}
 	}
 	slices.SortFunc(unprotected, func(a, b Unprotected) int { return cmp.Compare(a.Group, b.Group) })
@@ -167,6 +169,13 @@ type Conflict struct {
 	HeldHint string `json:"held_hint,omitempty"` // the fix
 	Refused  string `json:"refused"`             // why classic consumers cannot join it; empty if they can
 	Trouble  string `json:"trouble"`             // why its offsets do not reach the upstream cluster, if they should
+
+	Waiting     bool      `json:"waiting,omitempty"`     // its requests fail because its upstream offsets cannot be read
+	Unprotected string    `json:"unprotected,omitempty"` // why it has members but no claim
+	UsedBy      string    `json:"used_by,omitempty"`     // its members upstream that bypass the sidecars
+	SeenAt      time.Time `json:"seen_at,omitzero"`      // when those members, or the other sidecars, were last seen
+
+	MigrationError string `json:"migration_error,omitempty"` // why its last migration failed, if that was recent
 }
 
 // Conflict returns the conflict of a group, or the zero value.
@@ -176,24 +185,40 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	if e == nil {
 		return Conflict{}
 	}
-	o := &e.obstacle
-	c := Conflict{Occupied: o.blocks() && o.reported, Trouble: o.trouble}
-	switch {
+	o, owner := &e.obstacle, m.Owner(id)
+	c := Conflict{Occupied: o.blocks() && o.reported, Trouble: o.trouble, Unprotected: e.claim.unprotected}
+	if e.move.failure != nil && now.Sub(e.move.failedAt) < DeniedFor {
+		c.MigrationError = e.move.failure.Error()
+	}
+	if o.competes() {
+		c.SeenAt = o.last
+	}
+	if o.kind == otherMembers || o.kind == otherType && o.group.Type == ConsumerGroup {
+		c.UsedBy = phrase.ShortList(o.group.Members, ", ")
+	}
+	switch unwritten := now.Sub(e.sync.changedAt); {
 	case m.isDenied(e) && IsDenied(o.err):
 		c.Denied, c.NoLogin = true, NeedsLogin(o.err)
+	case m.isDenied(e) && owner.Transactional():
+		c.Waiting, c.Trouble = true, "the upstream cluster does not return the group's offsets: "+o.err.Error()
 	case m.isDenied(e):
 		c.Trouble = "the upstream cluster does not return the group's offsets, " +
 			"so they are kept only in the sidecars: " + o.err.Error()
-	case m.isWaiting(e) && c.Trouble == "":
-		c.Trouble = fmt.Sprintf("the group's offsets cannot be imported from the upstream cluster (%v): %s",
-			o.err, waitingHint)
-	case !c.Occupied:
-	case o.kind == otherSidecars:
+	case m.isWaiting(e):
+		c.Waiting = true
+		c.Trouble = cmp.Or(c.Trouble, fmt.Sprintf("the group's offsets cannot be imported from the upstream cluster "+
+			"(%v): %s", o.err, m.waitingHint(id)))
+	case c.Occupied && o.kind == otherSidecars:
 		c.Held, c.HeldBy, c.HeldHint = true, strings.Join(o.group.Members, ", "), o.group.shareHint()
-	case o.kind == otherType:
-		c.Refused = o.group.conflict()
-		if o.group.Type != ConsumerGroup { // its members are not the obstacle
-			c.Occupied, c.Trouble = false, c.Refused+", which consumers cannot join: choose another group.id"
+	case c.Occupied && o.kind == otherType:
+		c.Refused, c.Occupied = o.group.conflict(), o.group.Type == ConsumerGroup // else members are not the obstacle
+		if !c.Occupied && owner.Phase == Local {
+			c.Trouble = c.Refused + ", which consumers cannot join: choose another group.id"
+		}
+	case c.Trouble == "" && e.sync.isBehind() && unwritten >= m.cfg.MirrorEvery+unwrittenAfter:
+		c.Trouble = fmt.Sprintf("its commits have not been mirrored for %v", unwritten.Round(time.Second))
+		if e.retry.err != nil {
+			c.Trouble += ": " + e.retry.err.Error()
 		}
 	}
 	return c

@@ -110,7 +110,7 @@ func (r *Report) stateSummary(healthy bool) string {
 
 // progressSummary describes the rebalance that the sidecars are running, or returns "" if there is none.
 func (r *Report) progressSummary() string {
-	if r.isUpstream() {
+	if r.describesUpstream() {
 		return ""
 	}
 	switch r.State {
@@ -210,7 +210,8 @@ func (r *Report) upstreamSummary() string {
 			text += " The group is rebalancing, so this list may include members that are joining through a sidecar."
 		}
 	}
-	if r.Reason == ReasonMembers {
+	consumers := r.ProtocolType == "" || r.ProtocolType == "consumer"
+	if r.Reason == ReasonMembers && consumers && r.Mode == ownership.MirrorOffsets.String() {
 		text += " The sidecars adopt a group of consumers once all its members connect through them."
 	} else if r.Reason != ReasonShare && r.Reason != ReasonStreams {
 		command := "offset-sidecar adopt " + phrase.ShellQuote(r.Group) + " --execute"

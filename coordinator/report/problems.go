@@ -38,6 +38,10 @@ func (p *problems) add(summary string) adviceFunc {
 func (r *Report) findProblems() (p problems, impaired bool) {
 	// The whole group may be unable to consume.
 	r.checkConflict(&p)
+	if r.DiskFull {
+		p.add("The active sidecar's disk is full, so commits and joins fail.")(
+			"free some space in its data directory: 'offset-sidecar members' shows which sidecar is active")
+	}
 	if r.Outage != "" {
 		p.add(r.Outage)
 	}
@@ -50,13 +54,18 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 	r.checkFailures(&p)
 	r.checkRebalance(&p)
 	r.checkMembers(&p)
-	r.checkStatus(&p)
-	r.checkOutOfRange(&p)
+	if r.UsedBy == "" && !r.Held { // otherwise the offsets in the report are not the group's position
+		r.checkStatus(&p)
+		r.checkOutOfRange(&p)
+	}
 	r.checkRefusals(&p, func(f Refusal) bool { return !r.blocksTransactions(f) })
 	r.checkPauses(&p)
 	impaired = len(p) > 0
 	// The group is consuming, but needs attention.
 	r.checkMirroring(&p)
+	if r.MigrationError != "" {
+		p.add("The group's last migration failed: " + strings.TrimSuffix(r.MigrationError, ".") + ".")
+	}
 	if r.UpstreamError != "" {
 		p.add("The group's upstream state could not be fetched: " + r.UpstreamError + ".")
 	}
@@ -72,6 +81,12 @@ func (r *Report) isLocal() bool { return r.Home == ownership.Local.String() }
 // isUpstream reports whether the upstream cluster owns the group and it is not migrating.
 func (r *Report) isUpstream() bool { return r.Home == ownership.Upstream.String() }
 
+// describesUpstream reports whether the group's members and offsets are upstream, as they also are during an adoption
+// and at the end of a handover.
+func (r *Report) describesUpstream() bool {
+	return r.isUpstream() || r.Home == ownership.Adopting.String() || r.Home == ownership.Vacating.String()
+}
+
 // conflictSummary returns why the sidecars do not serve the group, or "" if they serve or relay it.
 func (r *Report) conflictSummary() string {
 	switch {
@@ -86,7 +101,10 @@ func (r *Report) conflictSummary() string {
 	case r.Occupied:
 		return "The group has members that bypass the sidecars and connect directly to the upstream cluster. The " +
 			"sidecars will not serve it until they leave, because two consumers could get the same partition."
-	case !r.Known && r.Trouble != "":
+	case r.UsedBy != "":
+		return "The group's consumers connect directly to the upstream cluster, so the offsets in the sidecars may " +
+			"be outdated."
+	case r.Waiting:
 		return "The sidecars cannot serve this group yet."
 	}
 	return ""
@@ -97,6 +115,12 @@ func (r *Report) checkConflict(p *problems) {
 	summary := r.conflictSummary()
 	if summary == "" {
 		return
+	}
+	if r.UsedBy != "" {
+		summary += " Its upstream members are " + r.UsedBy + "."
+	}
+	if !r.SeenAt.IsZero() && r.ago(r.SeenAt) >= ownership.ClaimSession {
+		summary += " That was " + r.formatSince(r.SeenAt) + " ago; the sidecars check again when a client uses the group."
 	}
 	add := p.add(summary)
 	r.adviseOnDirectMembers(add)
@@ -152,6 +176,13 @@ func (r *Report) checkMirroring(p *problems) {
 	if r.Trouble != "" && r.conflictSummary() == "" {
 		add := p.add("The group's offsets are not in sync with the upstream cluster.")
 		add("%s", r.Trouble)
+	}
+	if r.Unprotected != "" && !r.Denied && r.conflictSummary() == "" {
+		add := p.add("The group is not claimed upstream, so a consumer that bypasses the sidecars could read the " +
+			"same partitions.")
+		if r.Trouble == "" {
+			add("%s", r.Unprotected)
+		}
 	}
 	if r.Reason == ReasonTransactions { // see checkTransactionalAccess
 		return

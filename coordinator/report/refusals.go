@@ -190,6 +190,9 @@ func (r *Report) wasGrantedSince(f Refusal) bool {
 // hasRejectedCommit reports whether the partition's member has had a commit rejected since its last successful one. The
 // refusal's hint is then the relevant advice.
 func (r *Report) hasRejectedCommit(o *group.OffsetDescription) bool {
+	if r.DiskFull {
+		return true
+	}
 	if slices.ContainsFunc(r.Refusals, r.blocksTransactions) { // the producer may have another client id
 		return true
 	}

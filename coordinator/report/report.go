@@ -55,6 +55,8 @@ type Report struct {
 	// Mode is the group's --upstream-offsets mode.
 	Mode string `json:"upstream_offsets"`
 	ownership.Conflict
+	// DiskFull is set if the active sidecar rejects writes for lack of space.
+	DiskFull bool `json:"disk_full,omitempty"`
 	// Released is set if the sidecars have released the group, so that Offsets may be older than the upstream's.
 	Released bool `json:"released,omitempty"`
 
@@ -135,8 +137,7 @@ func (r *Report) Complete(ctx context.Context, upstream Upstream, topics Topics,
 	r.Decode()
 	ctx, cancel := context.WithTimeout(ctx, upstreamReportTimeout)
 	defer cancel()
-	if upstream != nil && (r.Home == ownership.Upstream.String() || len(r.PendingPartitions) > 0 ||
-		r.Reason == ReasonTransactions) {
+	if upstream != nil && (r.describesUpstream() || len(r.PendingPartitions) > 0 || r.Reason == ReasonTransactions) {
 		r.addUpstreamDetails(ctx, upstream)
 	}
 	r.addMissingSubscriptions(ctx, topics)

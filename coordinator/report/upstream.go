@@ -30,7 +30,7 @@ const upstreamReportTimeout = 3 * time.Second
 // addUpstreamDetails adds what the upstream cluster knows about a group that it owns, or about a local group that may
 // have pending offsets there. Failures are noted in the report.
 func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
-	if r.Home != ownership.Upstream.String() {
+	if !r.describesUpstream() {
 		if r.Reason == ReasonTransactions {
 			r.PendingPartitions = r.partitionsInUse()
 		}
@@ -54,15 +54,14 @@ func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
 
 // describeUpstream replaces the local description of the group, which predates its migration, with the upstream's.
 func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error {
-	id := r.Group
-	found, err := mirror.DescribeClassic(ctx, upstream, id)
+	r.Description = group.Description{
+		Group: r.Group, State: UnknownState, Members: []group.MemberDescription{}, Offsets: []group.OffsetDescription{},
+	}
+	found, err := mirror.DescribeClassic(ctx, upstream, r.Group)
 	if err != nil {
 		return err
 	}
-	r.Description = group.Description{
-		Group: id, State: found.State, Members: []group.MemberDescription{}, Offsets: []group.OffsetDescription{},
-	}
-	r.Known = found.State != DeadState
+	r.State, r.Known = found.State, found.State != DeadState
 	if r.Known {
 		r.Type, r.ProtocolType, r.Protocol = group.ClassicType, found.ProtocolType, found.Protocol
 		for _, m := range found.Members {

@@ -86,6 +86,7 @@ func (s *Sidecar) addUpstreamGroups(ctx context.Context, all *report.List) (adde
 			if ownedUpstream || !ownedLocally && local.State != g.GroupState {
 				local.Summary, local.LastRebalance = entry.Summary, time.Time{}
 			}
+		case all.More > 0 && at == len(all.Groups): // it may be one of the omitted groups
 		case !strings.HasPrefix(g.Group, settings.InternalGroupPrefix):
 			all.Groups = slices.Insert(all.Groups, at, entry)
 			if entry.Reason == report.ReasonPassthrough {
@@ -147,7 +148,7 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 		// Refusals are also recorded by a producer's own sidecar, and by a formerly active one.
 		r.AddRefusals(s.coordinator.Refusals(id))
 	}
-	hasProblem := r.Occupied || r.Refused != "" || r.Trouble != "" || len(r.Refusals) > 0
+	hasProblem := r.Occupied || r.Denied || r.Refused != "" || r.Trouble != "" || len(r.Refusals) > 0
 	if !r.Known && !hasProblem && r.Home == ownership.Local.String() {
 		return nil, s.unknownGroupError(ctx, id, r.ActiveSince)
 	}
@@ -160,6 +161,7 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 	}
 	r.AddPods(podNamer(s.node.Members()))
 	r.Explain()
+	r.Summary = s.withAddressFlags(r.Summary)
 	for i, advice := range r.Advice {
 		r.Advice[i] = s.withAddressFlags(advice)
 	}

@@ -1,0 +1,136 @@
+package router_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// expectExplanation checks the summary and advice for group g. A phrase that starts with "!" must not be in them.
+func (w *sidecar) expectExplanation(phrases ...string) {
+	w.T.Helper()
+	r := w.Report()
+	text := r.Summary + "\n" + strings.Join(r.Advice, "\n")
+	for _, phrase := range phrases {
+		if phrase, absent := strings.CutPrefix(phrase, "!"); strings.Contains(text, phrase) == absent {
+			w.T.Errorf("contains %q: %v\n%s", phrase, absent, text)
+		}
+	}
+}
+
+func anyRequest(kmsg.Request) bool { return true }
+
+func withOneKind(t *testing.T, modes ownership.Modes, test func(f *fleet)) {
+	withFleetOf(t, classicKinds[:1], modes, test)
+}
+
+func TestExplainNamesUnwrittenOffsetsAndALostClaim(t *testing.T) {
+	withOneKind(t, coordinatortest.Mirroring, func(f *fleet) {
+		f.start("a", false)
+		f.expectProgress()
+		f.expectExplanation("!not in sync", "!not claimed")
+		f.Upstream.Reject("g", kerr.CoordinatorNotAvailable.Code, anyRequest)
+		time.Sleep(2 * time.Minute)
+		f.expectExplanation("!is healthy", "not in sync", "is not claimed", "COORDINATOR_NOT_AVAILABLE")
+		f.Upstream.WithLock(func() { f.Upstream.ErrorFor = nil })
+		time.Sleep(time.Minute)
+		f.expectExplanation("!not in sync", "!not claimed")
+	})
+}
+
+func TestExplainNamesAFullDisk(t *testing.T) {
+	withOneKind(t, coordinatortest.Mirroring, func(f *fleet) {
+		f.start("a", false)
+		f.expectProgress()
+		f.Log.DiskFull.Store(true)
+		time.Sleep(time.Second)
+		f.expectExplanation("!is healthy", "disk is full")
+		f.Log.DiskFull.Store(false)
+		time.Sleep(5 * time.Second)
+	})
+}
+
+func TestReportOmitsOffsetsFromBeforeAHandover(t *testing.T) {
+	withOneKind(t, coordinatortest.Mirroring, func(f *fleet) {
+		f.ExpectEqual(f.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		f.migrate("upstream")
+		f.Upstream.MustRequest(t, commit("orders", 90))
+		f.Upstream.JoinDirectly(t, "")
+		f.Upstream.Reject("g", kerr.UnknownServerError.Code, anyRequest)
+		if r := f.Report(); len(r.Offsets) > 0 || r.UpstreamError == "" {
+			t.Errorf("without the upstream cluster: offsets %v, error %q", r.Offsets, r.UpstreamError)
+		}
+		f.Upstream.WithLock(func() { f.Upstream.ErrorFor = nil })
+		f.requestOwner("here", false)
+		if r := f.Report(); r.Home != "adopting" || len(r.Offsets) != 1 || r.Offsets[0].Offset != 90 {
+			t.Errorf("during an adoption: %s, offsets %v", r.Home, r.Offsets)
+		}
+	})
+}
+
+func TestExplainNamesAFailedAdoption(t *testing.T) {
+	withOneKind(t, coordinatortest.Mirroring, func(f *fleet) {
+		direct := f.start("direct", true)
+		time.Sleep(5 * time.Second)
+		f.start("a", false)
+		f.expectProgress()
+		f.Upstream.Reject("g", kerr.InvalidSessionTimeout.Code, func(req kmsg.Request) bool {
+			join, joins := req.(*kmsg.JoinGroupRequest)
+			return joins && join.InstanceID != nil && *join.InstanceID == f.Mirror.Instance()
+		})
+		direct.stop()
+		time.Sleep(3 * time.Minute)
+		f.expectExplanation("last migration failed", "INVALID_SESSION_TIMEOUT")
+	})
+}
+
+func TestExplainPromisesNoAdoptionInPassthroughMode(t *testing.T) {
+	withSidecar(t, ownership.Modes{Other: ownership.Passthrough}, func(w *sidecar) {
+		r := w.Report()
+		r.Reason = "members"
+		if r.Explain(); strings.Contains(r.Summary, "The sidecars adopt") || !strings.Contains(r.Summary, "adopt g --execute") {
+			t.Error(r.Summary)
+		}
+	})
+}
+
+func TestExplainNamesConsumersThatMovedToDirectConnections(t *testing.T) {
+	withOneKind(t, coordinatortest.Mirroring, func(f *fleet) {
+		f.ExpectEqual(f.SubmitAndWait(commit("orders", 0), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		f.Crash(time.Minute, func() { f.start("direct", true); time.Sleep(5 * time.Second) })
+		time.Sleep(5 * time.Second)
+		f.expectExplanation("connect directly to the upstream cluster", "direct")
+	})
+}
+
+func TestExplainSaysThatATransactionalGroupIsNotServed(t *testing.T) {
+	withOneKind(t, coordinatortest.Mirroring, func(f *fleet) {
+		f.transactional = true
+		a := f.start("a", false)
+		f.expectProgress()
+		a.stop()
+		f.Upstream.Reject("g", kerr.CoordinatorNotAvailable.Code, anyRequest)
+		for range 15 {
+			f.SubmitAndWait(fetch(), 6*time.Second)
+			time.Sleep(5 * time.Second)
+		}
+		f.expectExplanation("cannot serve this group", "!--upstream-offsets off")
+	})
+}
+
+func TestExplainDoesNotSayThatAServedGroupWaits(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.Reject("g", kerr.UnknownServerError.Code, anyRequest)
+		for range 4 {
+			w.SubmitAndWait(fetch(), 6*time.Second)
+		}
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
+		w.expectExplanation("!cannot serve", "UNKNOWN_SERVER_ERROR")
+	})
+}
