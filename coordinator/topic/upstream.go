@@ -100,11 +100,18 @@ func (o overlay) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 	return own, err
 }
 
-// Relay forwards a request, and removes the upstream's __consumer_offsets from OffsetFetch responses.
+// Relay forwards a request. It translates this topic's ID in KIP-848 heartbeats, and removes the upstream's
+// __consumer_offsets from OffsetFetch responses.
 func (o overlay) Relay(
 	ctx context.Context, clientID, group string, req kmsg.Request, deadline time.Time,
 ) (kmsg.Response, error) {
+	if beat, ok := req.(*kmsg.ConsumerGroupHeartbeatRequest); ok {
+		req = o.withUpstreamID(ctx, beat)
+	}
 	response, err := o.Upstream.Relay(ctx, clientID, group, req, deadline)
+	if beat, ok := response.(*kmsg.ConsumerGroupHeartbeatResponse); ok && err == nil && beat.Assignment != nil {
+		o.useLocalID(ctx, beat.Assignment.Topics)
+	}
 	fetched, ok := response.(*kmsg.OffsetFetchResponse)
 	if !ok || err != nil {
 		return response, err
@@ -114,7 +121,13 @@ func (o overlay) Relay(
 	})
 	for i := range fetched.Groups {
 		g := &fetched.Groups[i]
-		o.learnNames(ctx, g.Topics)
+		var unnamed [][16]byte
+		for _, t := range g.Topics {
+			if t.Topic == "" {
+				unnamed = append(unnamed, t.TopicID)
+			}
+		}
+		o.learnNames(ctx, unnamed)
 		g.Topics = slices.DeleteFunc(g.Topics, func(t kmsg.OffsetFetchResponseGroupTopic) bool {
 			name, _ := o.Upstream.TopicName(t.TopicID)
 			return t.Topic == Name || name == Name
@@ -123,17 +136,46 @@ func (o overlay) Relay(
 	return fetched, nil
 }
 
-// learnNames looks up the names of topics that are only known by ID.
-func (o overlay) learnNames(ctx context.Context, topics []kmsg.OffsetFetchResponseGroupTopic) {
+// withUpstreamID returns the heartbeat, or a copy in which the upstream's ID replaces that of this topic.
+func (o overlay) withUpstreamID(ctx context.Context, beat *kmsg.ConsumerGroupHeartbeatRequest) kmsg.Request {
+	isLocal := func(t kmsg.ConsumerGroupHeartbeatRequestTopic) bool { return t.TopicID == o.local.ID() }
+	i := slices.IndexFunc(beat.Topics, isLocal)
+	if i < 0 {
+		return beat
+	}
+	if _, _, known := o.Upstream.Topic(Name); !known {
+		o.awaitRefresh(ctx, []string{Name}, nil)
+	}
+	changed := *beat
+	changed.Topics = slices.Clone(beat.Topics)
+	changed.Topics[i].TopicID, _, _ = o.Upstream.Topic(Name)
+	return &changed
+}
+
+// useLocalID replaces the ID of the upstream's __consumer_offsets in an assignment.
+func (o overlay) useLocalID(ctx context.Context, topics []kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic) {
 	var ids [][16]byte
 	for _, t := range topics {
-		if _, known := o.Upstream.TopicName(t.TopicID); t.Topic == "" && !known {
-			ids = append(ids, t.TopicID)
+		ids = append(ids, t.TopicID)
+	}
+	o.learnNames(ctx, ids)
+	for i := range topics {
+		if name, _ := o.Upstream.TopicName(topics[i].TopicID); name == Name {
+			topics[i].TopicID = o.local.ID()
 		}
 	}
+}
+
+// learnNames looks up the topics whose names are unknown. It modifies ids.
+func (o overlay) learnNames(ctx context.Context, ids [][16]byte) {
+	ids = slices.DeleteFunc(ids, func(id [16]byte) bool { _, known := o.Upstream.TopicName(id); return known })
 	if len(ids) > 0 {
-		ctx, answered := context.WithCancel(ctx)
-		o.Upstream.Refresh(nil, ids, func(error) { answered() })
-		<-ctx.Done()
+		o.awaitRefresh(ctx, nil, ids)
 	}
+}
+
+func (o overlay) awaitRefresh(ctx context.Context, names []string, ids [][16]byte) {
+	ctx, answered := context.WithCancel(ctx)
+	o.Upstream.Refresh(names, ids, func(error) { answered() })
+	<-ctx.Done()
 }
