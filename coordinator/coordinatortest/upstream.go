@@ -444,9 +444,12 @@ func sleep(ctx context.Context, d time.Duration) bool {
 // configure rejects the value "wrong". It also rejects group resources unless the fake upstream supports group configs.
 func (u *Upstream) configure(req kmsg.Request) kmsg.Response {
 	set := func(resource string, values map[string]*string, only bool) int16 {
-		for _, value := range values {
+		for name, value := range values {
 			if u.GroupConfigs == nil || value != nil && *value == "wrong" {
 				return kerr.InvalidRequest.Code
+			}
+			if name == HeartbeatConfig && value != nil && *value == "500" { // below the brokers' minimum
+				return kerr.InvalidConfig.Code
 			}
 		}
 		for name, value := range values {
@@ -523,7 +526,7 @@ func (u *Upstream) Relay(ctx context.Context, client, _ string, req kmsg.Request
 	defer u.mu.Unlock()
 	u.Requests["relayed"]++
 	if u.Down {
-		return nil, ErrDown
+		return nil, cmp.Or(u.DownError, ErrDown)
 	}
 	if code := u.ErrorCodes["relayed"]; code != 0 {
 		return api.ErrorResponse(req, code), nil

@@ -119,6 +119,14 @@ func (s *State) MergeConfig(id string, changes map[string]*string, replace bool)
 	return values, nil
 }
 
+// ConfigOrder returns the names of a group's settings in an order in which they can be applied one at a time: the
+// session timeout comes before the heartbeat interval, which must be less.
+func ConfigOrder(config map[string]*string) []string {
+	names := slices.Sorted(maps.Keys(config))
+	slices.Reverse(names)
+	return names
+}
+
 // normalize validates a setting and returns its value in canonical form.
 func (cfg *ConsumerConfig) normalize(name, value string) (string, error) {
 	minValue, maxValue, flags := time.Duration(0), maxAssignmentInterval, ""

@@ -332,25 +332,38 @@ func (m *Mirror) readConfig(ctx context.Context, id string) (map[string]*string,
 // writeConfig sets a group's consumer.* entries, and deletes the others. It names only entries that are set on either
 // side, because an older cluster rejects those that it does not know.
 func (m *Mirror) writeConfig(ctx context.Context, a *ownership.Action) error {
-	type change = kmsg.IncrementalAlterConfigsRequestResourceConfig
-	var changes []change
+	var changes []configChange
 	before, _ := m.readConfig(ctx, a.Group) // without the ACL for that, nothing is deleted
 	for name := range before {
 		if a.Config[name] == nil {
-			changes = append(changes, change{Name: name, Op: kmsg.IncrementalAlterConfigOpDelete})
+			changes = append(changes, configChange{Name: name, Op: kmsg.IncrementalAlterConfigOpDelete})
 		}
 	}
-	for name, value := range a.Config {
-		changes = append(changes, change{Name: name, Value: value})
+	for _, name := range group.ConfigOrder(a.Config) {
+		changes = append(changes, configChange{Name: name, Value: a.Config[name]})
 	}
 	if len(changes) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, configTimeout)
 	defer cancel()
+	err := m.alterConfig(ctx, a.Group, changes)
+	if len(changes) == 1 || !errors.Is(err, kerr.InvalidConfig) {
+		return err
+	}
+	var skipped []error // one value that is out of range must not cost the others
+	for i := range changes {
+		skipped = append(skipped, m.alterConfig(ctx, a.Group, changes[i:i+1]))
+	}
+	return errors.Join(skipped...)
+}
+
+type configChange = kmsg.IncrementalAlterConfigsRequestResourceConfig
+
+func (m *Mirror) alterConfig(ctx context.Context, id string, changes []configChange) error {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{
-		{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: a.Group, Configs: changes},
+		{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: id, Configs: changes},
 	}
 	response, err := m.upstream.Request(ctx, req)
 	if err != nil {

@@ -288,7 +288,8 @@ func (m *Machine) finishWriteConfig(e *entry, rejected error) {
 	}
 	if rejected != nil {
 		m.log(slog.LevelWarn, "cannot copy the group's configuration to the upstream cluster", e.id, "err", rejected,
-			"hint", "grant ALTER_CONFIGS on the group, or set its consumer.* entries with kafka-configs.sh")
+			"hint", "set the missing consumer.* entries with kafka-configs.sh; "+
+				"copying them needs ALTER_CONFIGS on the group, and values that the brokers allow")
 	} else {
 		m.edit(func(ed group.Editor) { ed.Put(group.ConfigRecord, e.id, nil) })
 	}
@@ -490,13 +491,20 @@ func (m *Machine) replaceOffsets(ed group.Editor, id, cluster string, offsets []
 }
 
 func (m *Machine) adoptConfig(ed group.Editor, e *entry, r *Result) {
-	values, err := m.state.MergeConfig(e.id, r.Config, false)
-	if err == nil {
+	accepted, skipped := map[string]*string{}, []error{r.ConfigErr}
+	for _, name := range group.ConfigOrder(r.Config) {
+		accepted[name] = r.Config[name]
+		if _, err := m.state.MergeConfig(e.id, accepted, false); err != nil {
+			delete(accepted, name)
+			skipped = append(skipped, err)
+		}
+	}
+	if values, err := m.state.MergeConfig(e.id, accepted, false); err == nil {
 		ed.Configure(e.id, values)
 	}
-	if err = cmp.Or(err, r.ConfigErr); err != nil {
+	if err := errors.Join(skipped...); err != nil {
 		m.log(slog.LevelWarn, "cannot copy the group's configuration from the upstream cluster", e.id, "err", err,
-			"hint", "set its consumer.* entries again through a sidecar; "+
+			"hint", "set the missing consumer.* entries again through a sidecar; "+
 				"reading them needs DESCRIBE_CONFIGS on the group")
 	}
 }

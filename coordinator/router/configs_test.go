@@ -190,3 +190,25 @@ func TestGroupConfigChangeDuringMigrationIsKept(t *testing.T) {
 		}
 	}
 }
+
+func TestMigrationSkipsOnlyTheConfigThatIsOutOfRange(t *testing.T) {
+	const session, heartbeat = coordinatortest.SessionConfig, coordinatortest.HeartbeatConfig
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.WithLock(func() { w.Upstream.KIP848, w.Upstream.GroupConfigs = true, map[string]string{} })
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
+		w.ExpectEqual(w.alterConfigs(coordinatortest.AlterConfigs("g "+session+"=50000 "+heartbeat+"=500")), "NONE")
+		(&fleet{sidecar: w}).migrate("upstream")
+		w.ExpectEqual(w.describeConfigs("g"), session+"=50000")
+	})
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Upstream.WithLock(func() {
+			w.Upstream.KIP848 = true
+			w.Upstream.GroupConfigs = map[string]string{"g " + session: "900000", "g " + heartbeat: "6000"}
+		})
+		(&fleet{sidecar: w}).migrate("here")
+		w.ExpectEqual(w.describeConfigs("g"), heartbeat+"=6000")
+		if logged := w.LogOutput.String(); !strings.Contains(logged, session) {
+			t.Errorf("the log does not name the skipped entry:\n%s", logged)
+		}
+	})
+}
