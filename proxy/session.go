@@ -219,6 +219,11 @@ func (s *session) finishAttempt(c *call, result outcome, returned bool) {
 		return
 	}
 	s.targetInactive = true
+	// The next coordinator repeats a consumer group's assignment, but cannot know that of a share or streams group.
+	if api.TraitsOf(c.request).UpstreamOnly() && api.IsIncrementalHeartbeat(c.request) {
+		s.complete(c, outcome{response: api.ErrorResponse(c.request, api.TimeoutCode(c.request))})
+		return
+	}
 	s.releaseAdmission(c)
 	if c.deadlineOnlyIfQueued { // time spent at the coordinator does not count
 		c.deadline = time.Now().Add(c.timeout)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
@@ -241,4 +242,26 @@ func TestJoinWhoseActivationEndsIsAnsweredByItsDeadline(t *testing.T) {
 		}
 		s.stop()
 	})
+}
+
+// The upstream cluster may have executed it, and would not send the new assignment twice.
+func TestUnansweredShareOrStreamsHeartbeatIsNotResent(t *testing.T) {
+	for _, beat := range []kmsg.Request{
+		&kmsg.ShareGroupHeartbeatRequest{Version: 1, GroupID: "g", MemberID: "m", MemberEpoch: 3},
+		&kmsg.StreamsGroupHeartbeatRequest{Group: "g", MemberID: "m", MemberEpoch: 3},
+	} {
+		p := &park{}
+		s := alone(t, func(s *testProxy) { s.echo.answer = p.keep })
+		c := dial(t, s.Addrs()[1])
+		go func() {
+			for p.len() == 0 && t.Context().Err() == nil {
+				time.Sleep(time.Millisecond)
+			}
+			s.echo.set(true, 2)
+			p.take()[0].Done(nil, coordinator.ErrInactive)
+		}()
+		if code := api.FirstError(c.call(beat)); code != api.TimeoutCode(beat) || p.len() > 0 {
+			t.Errorf("%T got error %d, and was resent %d times", beat, code, p.len())
+		}
+	}
 }

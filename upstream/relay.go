@@ -84,7 +84,7 @@ func (c *Client) Relay(
 			return response, err
 		}
 		_ = conn.Close()
-		if fresh || ctx.Err() != nil {
+		if fresh || ctx.Err() != nil || api.IsIncrementalHeartbeat(req) {
 			c.relays.noteOutcome(group, addr, req, nil)
 			return nil, c.classifyError(ctx, req, err)
 		}

@@ -237,3 +237,30 @@ func TestRelayKeepsTheCoordinatorOfASlowRebalance(t *testing.T) {
 		}
 	})
 }
+
+// The broker may have executed it, and would not send the new assignment twice.
+func TestRelayDoesNotResendAnIncrementalHeartbeat(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1)
+		w.run()
+		for epoch, want := range map[int32]int{0: 2, 1: 1} { // a join may be resent
+			w.relay(&kmsg.HeartbeatRequest{Group: "g"}, 4) // leaves a connection in the pool
+			var received atomic.Int32
+			w.kafka.ControlKey(kmsg.ConsumerGroupHeartbeat.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+				if w.kafka.KeepControl(); received.Add(1) == 1 {
+					return nil, net.ErrClosed, true
+				}
+				w.kafka.DropControl()
+				return req.ResponseKind(), nil, true
+			})
+			beat := &kmsg.ConsumerGroupHeartbeatRequest{Group: "g", MemberID: "m", MemberEpoch: epoch}
+			_, err := w.client.Relay(w.t.Context(), "client", "g", beat, time.Time{})
+			if got := int(received.Load()); got != want || (err == nil) != (want == 2) {
+				t.Errorf("epoch %d: sent %d times, with the error %v", epoch, got, err)
+			}
+			if want == 1 {
+				w.relay(beat, 0) // ends the control
+			}
+		}
+	})
+}

@@ -173,6 +173,20 @@ func ResponseTraits(resp kmsg.Response) Traits {
 // Joins reports whether a request may join its client to a group, and whether the client is a new member.
 func Joins(req kmsg.Request) (joins, isNew bool) { return rowFor(req.Key()).joins(req) }
 
+// IsIncrementalHeartbeat reports whether req is a heartbeat from a current member of a consumer, share or streams
+// group. Kafka sends a new assignment only once, so resending req would hide the loss of a response from the client.
+func IsIncrementalHeartbeat(req kmsg.Request) bool {
+	switch req := req.(type) {
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		return req.MemberEpoch > 0
+	case *kmsg.ShareGroupHeartbeatRequest:
+		return req.MemberEpoch > 0
+	case *kmsg.StreamsGroupHeartbeatRequest:
+		return req.MemberEpoch > 0
+	}
+	return false
+}
+
 // GroupsOf returns the distinct groups that a request refers to.
 func GroupsOf(req kmsg.Request) []string {
 	r := rowFor(req.Key())

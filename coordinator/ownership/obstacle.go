@@ -32,7 +32,8 @@ const (
 	troubleAfter    = 4 // failures in a row
 )
 
-const loginHint = "set --upstream-config to a client properties file with a login"
+// LoginHint is the fix for an error for which NeedsLogin is true.
+const LoginHint = "set --upstream-config to a client properties file with a login"
 
 // waitingHint returns the advice for a group whose requests wait for an import.
 func (m *Machine) waitingHint(id string) string {
@@ -210,7 +211,7 @@ func (m *Machine) deny(e *entry, err error) {
 	case NeedsLogin(err):
 		m.log(slog.LevelWarn,
 			"upstream requires a login and the sidecar has none: the group ignores its existing offsets", e.id,
-			"err", err, "hint", loginHint)
+			"err", err, "hint", LoginHint)
 	case IsDenied(err):
 		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
 			"hint", "grant READ on the group, and do not deny DESCRIBE; until then its offsets are neither imported "+

@@ -67,7 +67,7 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 		p.add("The group's last migration failed: " + strings.TrimSuffix(r.MigrationError, ".") + ".")
 	}
 	if r.UpstreamError != "" {
-		p.add("The group's upstream state could not be fetched: " + r.UpstreamError + ".")
+		p.add("The group's upstream state could not be fetched: " + strings.TrimSuffix(r.UpstreamError, ".") + ".")
 	}
 	r.checkPastRebalances(&p)
 	r.checkMissingTopics(&p)
@@ -152,7 +152,6 @@ func (r *Report) checkMigration(p *problems) {
 
 // The causes of denied upstream access, and their fixes.
 const (
-	loginFix   = "set --upstream-config to a client properties file with a login"
 	missingACL = "the sidecar lacks the Read ACL or the Describe ACL on this group in the upstream cluster"
 	aclFix     = "grant Read, and do not deny Describe"
 )
@@ -165,7 +164,7 @@ func (r *Report) checkTransactionalAccess(p *problems) {
 	add := p.add("The group's transactional commits and offset fetches are rejected, because its offsets are in the " +
 		"upstream cluster, which denies the sidecar access.")
 	if r.NoLogin {
-		add(loginFix)
+		add(ownership.LoginHint)
 	} else {
 		add(missingACL + ": " + aclFix)
 	}
@@ -190,7 +189,7 @@ func (r *Report) checkMirroring(p *problems) {
 	if r.NoLogin {
 		add := p.add("The group's offsets are not mirrored, because the sidecar has no upstream login.")
 		add("the upstream cluster requires a login and the sidecar has none, so " +
-			"the group ignores its existing offsets and its commits are not mirrored: " + loginFix)
+			"the group ignores its existing offsets and its commits are not mirrored: " + ownership.LoginHint)
 	} else if r.Denied {
 		add := p.add("The group's offsets are not mirrored, because the sidecar lacks an upstream ACL.")
 		add(missingACL + ", so its offsets are stored only in the sidecars: " + aclFix +

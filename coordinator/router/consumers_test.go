@@ -694,3 +694,13 @@ func TestHeartbeatIsNotRelayedOnceAnotherSidecarMayBeActive(t *testing.T) {
 		}
 	})
 }
+
+// The old coordinator may have replicated the change, and the new one would not send the assignment again.
+func TestIncrementalHeartbeatIsNotRepeatedAtANewCoordinator(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Upstream.WithLock(func() { w.Upstream.KIP848, w.Upstream.ErrorCodes["relayed"] = true, kerr.NotCoordinator.Code })
+		before := w.Upstream.Count("relayed")
+		w.send(&kmsg.ShareGroupHeartbeatRequest{Version: 1, GroupID: "g", MemberID: "m", MemberEpoch: 3})
+		w.ExpectEqual(fmt.Sprint(w.Upstream.Count("relayed")-before), "1")
+	})
+}

@@ -134,3 +134,16 @@ func TestExplainDoesNotSayThatAServedGroupWaits(t *testing.T) {
 		w.expectExplanation("!cannot serve", "UNKNOWN_SERVER_ERROR")
 	})
 }
+
+func TestMissingACLOfARelayedGroupIsLoggedOnce(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Upstream.WithLock(func() { w.Upstream.Down, w.Upstream.DownError = true, kerr.GroupAuthorizationFailed })
+		for range 3 {
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "COORDINATOR_NOT_AVAILABLE")
+		}
+		if logged := w.LogOutput.String(); strings.Count(logged, "grant READ on the group") != 1 {
+			t.Errorf("the log says:\n%s", logged)
+		}
+		w.expectExplanation("grant READ on the group")
+	})
+}

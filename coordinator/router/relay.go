@@ -24,6 +24,8 @@ const (
 	relayJoinTimeout = 10 * time.Minute // for a JoinGroup or SyncGroup, which wait for other members
 )
 
+const missingACL = "the sidecars' principal lacks an ACL in the upstream cluster"
+
 var errTooManyRelayed = errors.New("too many relayed requests")
 
 // relaying describes how a request is relayed. Only verdict is required.
@@ -160,7 +162,7 @@ func (rt *Router) send(ctx context.Context, term uint64, clientID, id string, re
 			}
 		}
 		resp, err = rt.upstream.Relay(ctx, clientID, id, req, sendBy)
-		if err == nil && !retried && api.HasError(resp, kerr.NotCoordinator.Code) {
+		if err == nil && !retried && api.HasError(resp, kerr.NotCoordinator.Code) && !api.IsIncrementalHeartbeat(req) {
 			retried = true
 			continue
 		}
@@ -184,6 +186,7 @@ func (rt *Router) finishRelay(r *queue.Request, id string, how *relaying, out *r
 		return
 	case out.err != nil:
 		rt.logger.Debug("failed to relay request", "group", id, "err", out.err)
+		rt.recordDenial(r, out.err)
 		out.response = nil
 		if !commitsAsMember {
 			rt.loop.Fail(r, api.TimeoutCode(r.Body))
@@ -237,6 +240,19 @@ func (rt *Router) recordUpstreamRejection(r *queue.Request, response kmsg.Respon
 		rejection.Why = "the upstream cluster reports: " + rejection.Why
 		rt.loop.Refused(rejection)
 	}
+}
+
+// recordDenial records why a request could not be relayed, if the sidecar lacks an ACL or a login.
+func (rt *Router) recordDenial(r *queue.Request, err error) {
+	if !ownership.IsDenied(err) || api.TraitsOf(r.Body).Intent == "" {
+		return
+	}
+	p := group.Problem{Cause: missingACL, Hint: "grant READ on the group"}
+	if ownership.NeedsLogin(err) {
+		p = group.Problem{Cause: "the sidecar cannot log in to the upstream cluster", Hint: ownership.LoginHint}
+	}
+	rt.recordRejection(r.Body, &r.Client,
+		ownership.Decision{Code: api.TimeoutCode(r.Body), Reason: group.RejectOther, Problem: p})
 }
 
 // executeLocalPart executes the part of a relayed request that covers the sidecars' own topic, and responds with the

@@ -101,7 +101,7 @@ func (rt *Router) TransactionDenied(id string, by group.Client, transactionalID 
 		return
 	}
 	rt.recordRejection(&kmsg.TxnOffsetCommitRequest{Group: id}, &by, ownership.RejectTransaction(code, group.Problem{
-		Cause: "the sidecars' principal lacks an ACL in the upstream cluster",
+		Cause: missingACL,
 		Hint:  "grant " + acl,
 	}))
 }
