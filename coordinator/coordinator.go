@@ -286,6 +286,7 @@ func (c *Coordinator) handleRequest(r *Request) {
 		r.Done(nil, ErrInactive)
 		return
 	}
+	c.router.Arrived(r)
 	c.sessions.Submit(r)
 }
 

@@ -188,9 +188,17 @@ func (s *session) sendQueued() {
 	for _, c := range batch {
 		client.Ordinal = c.ordinal
 		s.proxy.submit(&coordinator.Request{
-			Body: c.request, Client: client, Term: to.term, Span: c.span, Done: c.onResponse,
+			Body: c.request, Client: client, Term: to.term, Deadline: c.fixedDeadline(), Span: c.span, Done: c.onResponse,
 		})
 	}
+}
+
+// fixedDeadline returns the call's deadline, or zero if it applies only while the call is queued.
+func (c *call) fixedDeadline() time.Time {
+	if c.deadlineOnlyIfQueued {
+		return time.Time{}
+	}
+	return c.deadline
 }
 
 // onResponse receives the local coordinator's response. It runs on the coordinator's loop.

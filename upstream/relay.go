@@ -271,11 +271,11 @@ func (c *Client) relayOnConn(
 func (r *relayConn) roundTrip(
 	ctx context.Context, clientID string, req kmsg.Request, sendBy time.Time,
 ) (kmsg.Response, error) {
-	stop := context.AfterFunc(ctx, func() { _ = r.SetDeadline(time.Unix(1, 0)) })
-	defer stop()
-	if !sendBy.IsZero() && !time.Now().Before(sendBy) {
+	if ctx.Err() != nil || !sendBy.IsZero() && !time.Now().Before(sendBy) {
 		return nil, errSendDeadline
 	}
+	stop := context.AfterFunc(ctx, func() { _ = r.SetDeadline(time.Unix(1, 0)) })
+	defer stop()
 	response, err := wire.RoundTrip(r, clientID, req, maxResponseBytes)
 	if err != nil {
 		return nil, err

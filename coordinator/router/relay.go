@@ -75,22 +75,18 @@ func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
 	if how.body == nil {
 		how.body = r.Body
 	}
-	if rt.relayed >= maxRelayed {
+	timeout, err := rt.relayTimeout(r)
+	if err != nil {
 		if how.then != nil {
-			how.then(nil, errTooManyRelayed)
+			how.then(nil, err)
 		}
 		rt.loop.Fail(r, api.TimeoutCode(r.Body))
 		return
 	}
 	rt.relayed++
 	rt.metrics.Add(tracing.RelayedRequests, 1)
-	term, timeout := rt.loop.Term(), rt.config.RequestTimeout
+	term := rt.loop.Term()
 	how.mayBeAbandoned = asksForMemberID(r.Body) && r.HasWaited()
-	if api.TraitsOf(r.Body).Waits {
-		timeout = relayJoinTimeout
-	} else if !r.Wait.Since.IsZero() { // the timeout covers the earlier wait too
-		timeout -= time.Since(r.Wait.Since)
-	}
 	out := relayed{response: r.Body.ResponseKind()}
 	out.local, how.body = rt.state().SplitLocal(how.body, rt.config.Topics)
 	rt.sessions.RunAsync(r, func(ctx context.Context) {
@@ -106,6 +102,26 @@ func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
 		}
 		rt.finishRelay(r, id, &how, &out)
 	})
+}
+
+// relayTimeout returns how long relaying r may take, or an error if it must not start.
+func (rt *Router) relayTimeout(r *queue.Request) (time.Duration, error) {
+	timeout, traits := rt.config.RequestTimeout, api.TraitsOf(r.Body)
+	if traits.Waits {
+		timeout = relayJoinTimeout
+	} else if !r.Wait.Since.IsZero() { // the timeout covers the earlier wait too
+		timeout -= time.Since(r.Wait.Since)
+	}
+	if traits.WritesOffsets && !r.Deadline.IsZero() {
+		timeout = min(timeout, time.Until(r.Deadline))
+	}
+	switch {
+	case rt.relayed >= maxRelayed:
+		return 0, errTooManyRelayed
+	case timeout <= 0:
+		return 0, context.DeadlineExceeded
+	}
+	return timeout, nil
 }
 
 // exchange does the part of relaying that must not block the event loop.

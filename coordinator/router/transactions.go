@@ -28,7 +28,13 @@ func (rt *Router) relayOffsets(r *queue.Request, id string, claim ownership.Clai
 			commit.Version = max(commit.Version, minTxnMemberVersion)
 		}
 		how.body, how.claim = &commit, claim
-		how.rewrite = func(resp kmsg.Response) { resp.SetVersion(req.Version) }
+		how.rewrite = func(resp kmsg.Response) {
+			if req.Version < 2 && api.HasError(resp, kerr.CoordinatorLoadInProgress.Code) { // as Kafka does: KAFKA-7296
+				failed := api.ErrorResponse(req, kerr.CoordinatorNotAvailable.Code).(*kmsg.TxnOffsetCommitResponse)
+				*resp.(*kmsg.TxnOffsetCommitResponse) = *failed
+			}
+			resp.SetVersion(req.Version)
+		}
 	case *kmsg.OffsetFetchRequest:
 		fetch := *req
 		fetch.Groups = slices.Clone(req.Groups)
@@ -49,15 +55,17 @@ func (rt *Router) relayOffsets(r *queue.Request, id string, claim ownership.Clai
 // isProducersOldest reports whether a transactional commit is its producer's oldest unanswered one. A client whose
 // sidecar has stopped sends it again through another, and the original must not arrive in its next transaction.
 func (rt *Router) isProducersOldest(r *queue.Request) bool {
-	producer := r.Body.(*kmsg.TxnOffsetCommitRequest).ProducerID
-	if !slices.Contains(rt.commits[producer], r) {
-		rt.trackCommit(r, producer)
-	}
-	return rt.commits[producer][0] == r
+	return slices.Index(rt.commits[r.Body.(*kmsg.TxnOffsetCommitRequest).ProducerID], r) <= 0
 }
 
-// trackCommit lists r among its producer's commits until it is answered, and then wakes the next one.
-func (rt *Router) trackCommit(r *queue.Request, producer int64) {
+// Arrived must be called for each request before it can wait behind its session. It lists a transactional commit among
+// those of its producer until it is answered, and then wakes the next one.
+func (rt *Router) Arrived(r *queue.Request) {
+	req, ok := r.Body.(*kmsg.TxnOffsetCommitRequest)
+	if !ok {
+		return
+	}
+	producer := req.ProducerID
 	if rt.commits == nil {
 		rt.commits = map[int64][]*queue.Request{}
 	}

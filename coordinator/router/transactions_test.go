@@ -660,3 +660,59 @@ func TestFirstTransactionAfterPlainCommitDoesNotWaitForClaim(t *testing.T) {
 		})
 	}
 }
+
+// The proxy's deadline started while the commit was still waiting for an active sidecar.
+func TestCommitIsNotRelayedAfterTheProxyHasFailedIt(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		epoch := int16(0)
+		w.Upstream.WithLock(func() {
+			epoch = w.Upstream.Txns.Begin(1)
+			w.Upstream.RequestDelay = map[string]time.Duration{"OffsetCommit": 3 * time.Second}
+		})
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 7), time.Second), "NONE")
+		late := &coordinatortest.Result{} // it waits for the earlier commit
+		w.Submit(&coordinator.Request{Body: coordinatortest.TxnCommit(1, epoch, 8), Client: w.Session(100).Client,
+			Term: w.Term(), Deadline: time.Now().Add(time.Second), Done: late.Done})
+		time.Sleep(6 * time.Second)
+		late.Expect(t, "COORDINATOR_NOT_AVAILABLE")
+		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
+	})
+}
+
+// The original waits behind another request of its connection, which the client has given up.
+func TestRetriedCommitDoesNotOvertakeTheOriginal(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		epoch := int16(0)
+		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 2), time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed OffsetFetch": 2 * time.Second} })
+		abandoned := w.Session(100)
+		abandoned.Submit(fetch())
+		original := abandoned.Submit(coordinatortest.TxnCommit(1, epoch, 3))
+		retry := w.Session(101).Submit(coordinatortest.TxnCommit(1, epoch, 3))
+		time.Sleep(time.Second)
+		retry.Expect(t, "parked")
+		time.Sleep(2 * time.Second)
+		original.Expect(t, "NONE")
+		retry.Expect(t, "NONE")
+	})
+}
+
+// Java producers up to 2.0 exit on COORDINATOR_LOAD_IN_PROGRESS, so Kafka does not send it to them (KAFKA-7296).
+func TestOldProducerIsNotToldThatTheCoordinatorIsLoading(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["relayed"] = kerr.CoordinatorLoadInProgress.Code })
+		for version, want := range map[int16]string{1: "COORDINATOR_NOT_AVAILABLE", 2: "COORDINATOR_LOAD_IN_PROGRESS"} {
+			req := coordinatortest.TxnCommit(1, 0, 2)
+			req.Version = version
+			w.ExpectEqual(w.SubmitAndWait(req, time.Second), want)
+		}
+	})
+}
