@@ -35,6 +35,7 @@
 //	Writing    requests wait                                   Vacating   the offsets are written under a claim
 //	Vacating   upstream has the offsets; requests wait         Upstream   the placeholder has left
 //	Upstream   requests are relayed                            Adopting   adopt, or AdoptAfter (DirectMembers)
+//	                                                           Vacating   a denied adoption's placeholder blocks a join
 //	Adopting   upstream members are drained, and may commit    Claiming   none are left
 //	Claiming   the placeholder joins; offset writes wait       Local      the offsets are read under the claim
 //
@@ -56,8 +57,8 @@
 //
 // The import state says whose offsets are newer. A join or commit waits until the group is imported or deleting.
 // It goes ahead without that if the upstream cluster rejects the import permanently, or does not respond while the
-// local offsets are the newest known. A denied group is tried again after DeniedFor, or sooner if a consumer starts, a
-// member commits in a transaction, or an operator migrates it.
+// local offsets are the newest known. A denied group is tried again after DeniedFor, or sooner if it has members, a
+// consumer starts, or an operator migrates it. A group that others were last seen using is never denied.
 //
 //	State        Invariant                                     Next      When
 //	notImported  upstream has not been read                    imported  a join or commit, then a Read

@@ -210,6 +210,15 @@ func (m *Machine) hasGivenUp(e *entry) bool {
 	return m.isDenied(e) || e.retry.failures > 0 && (e.obstacle.trouble != "" && rejected || e.isBlocked())
 }
 
+// hasUnwrittenOffsets reports whether some of a group's commits may not be upstream. Those of a denied group are not
+// tracked, so it goes by their time.
+func (m *Machine) hasUnwrittenOffsets(e *entry) bool {
+	if m.isDenied(e) {
+		return m.committedSince(e.id, e.obstacle.since.Add(-m.cfg.MirrorEvery).UnixMilli())
+	}
+	return e.sync.isBehind() || e.sync.rejected != nil
+}
+
 // ReleaseProgress is the state of ReleaseAll.
 type ReleaseProgress struct {
 	Groups      int  // that are still being released

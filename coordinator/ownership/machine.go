@@ -348,7 +348,7 @@ func (m *Machine) advance(e *entry) {
 		m.advanceEarlyWrite(e)
 	}
 	if e.action == nil && e.dueAt.IsZero() && e.slot.queuedIn == nil && !m.isNeeded(e) {
-		if m.hasGivenUp(e) && m.isMirrored(e.id) && e.sync.isBehind() {
+		if m.hasGivenUp(e) && m.isMirrored(e.id) && m.hasUnwrittenOffsets(e) {
 			m.log(slog.LevelWarn, "could not mirror the final offsets", e.id,
 				"hint", "keep the data directory: it has the only copy of these offsets")
 		}
@@ -389,7 +389,7 @@ func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
 	record := m.importOf(e.id)
 	recentlyDeleted := record.state == deleting && m.now.Sub(time.UnixMilli(record.at)) < forgetAfter
 	if m.isDenied(e) && (m.state.Info(e.id).Exists || recentlyDeleted) {
-		m.revisitAt(e, e.obstacle.last.Add(DeniedFor))
+		m.scheduleRecheck(e)
 	}
 	if m.isDenied(e) && !m.isRechecking(e) || !m.mayRetry(e) {
 		return nil

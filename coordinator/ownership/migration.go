@@ -38,6 +38,8 @@ type migration struct {
 	failure   error // why the last migration was cancelled
 	failedAt  time.Time
 	adoptedAt time.Time
+	// abandonedAt is when a denied adoption gave up on a placeholder that may have joined.
+	abandonedAt time.Time
 
 	// For a group with the reason DirectMembers.
 	relayed         map[string]time.Time // by member id: when it last came through the sidecars
@@ -421,11 +423,22 @@ func (m *Machine) adoptionFailed(e *entry, err error) {
 		err = fmt.Errorf("the sidecars need the Read and Describe ACLs on the group: %w", err)
 	}
 	m.log(slog.LevelError, "adoption failed, the group stays upstream", e.id, "err", err)
-	if IsDenied(err) { // the placeholder cannot have joined, and could not leave
-		e.claim.leftover = false
+	if IsDenied(err) && e.claim.leftover { // it could not leave now
+		e.claim.leftover, e.move.abandonedAt = false, m.now
 	}
 	m.cancelAdoption(e)
 	e.move.failure, e.move.failedAt = err, m.now
+}
+
+// removeAbandonedPlaceholder is called when a placeholder has blocked a relayed join. It reports whether that is the one
+// from a denied adoption, which then leaves. Any other may belong to running sidecars of an older release.
+func (m *Machine) removeAbandonedPlaceholder(id string, g *UpstreamGroup) bool {
+	e := m.entries[id]
+	if e == nil || g.Holder == "" || m.now.Sub(e.move.abandonedAt) >= ClaimSession {
+		return false
+	}
+	e.move.abandonedAt = time.Time{}
+	return m.setOwner(e, Owner{Vacating, m.Owner(id).Reason})
 }
 
 // nextClaiming is next for a group in the phase Claiming. Once the placeholder is in it, Kafka rejects all other joins

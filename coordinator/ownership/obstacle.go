@@ -59,7 +59,7 @@ const (
 
 type obstacle struct {
 	kind        obstacleKind
-	err         error          // for unreachable, rejecting and denied
+	err         error          // the last error; for a kind that blocks, why that cannot be checked
 	group       *UpstreamGroup // for the kinds that block
 	since, last time.Time      // when it was first and last seen
 	askedAt     time.Time      // when a client last asked for the group
@@ -76,6 +76,15 @@ func (o *obstacle) blocks() bool { return o.kind >= otherMembers }
 
 // competes reports whether others read the group's partitions.
 func (o *obstacle) competes() bool { return o.kind == otherMembers || o.kind == otherSidecars }
+
+// endsMembership reports whether req must fail at once, so that its sender gives up its partitions. A commit that waited
+// would hold up the heartbeat behind it. If the others are direct consumers, it is relayed, and Kafka decides.
+func (o *obstacle) endsMembership(req kmsg.Request) bool {
+	if commit, ok := req.(*kmsg.OffsetCommitRequest); ok {
+		return o.kind == otherSidecars && commit.MemberID != ""
+	}
+	return o.competes() && isMemberHeartbeat(req)
+}
 
 func (o *obstacle) set(kind obstacleKind, now time.Time) {
 	if o.kind != kind || kind < denied && now.Sub(o.last) > ErrorGap {
@@ -97,6 +106,16 @@ func (m *Machine) recheckDenial(e *entry, minAge time.Duration) {
 	if m.isDenied(e) && !m.failedRecently(e) && m.now.Sub(o.last) >= minAge && m.now.Sub(o.recheckAt) >= recheckEvery {
 		o.recheckAt = m.now
 		m.advanceSoon(e)
+	}
+}
+
+// scheduleRecheck retries a denied group after DeniedFor. While it has members and lacks an ACL, it is retried sooner,
+// at doubling intervals, so that a short gap in its ACLs does not let the claim expire.
+func (m *Machine) scheduleRecheck(e *entry) {
+	o := &e.obstacle
+	m.revisitAt(e, o.last.Add(DeniedFor))
+	if m.lacksACL(e) && m.state.Info(e.id).InUse && m.isDue(e, o.last.Add(max(recheckEvery, o.last.Sub(o.since)))) {
+		m.recheckDenial(e, 0)
 	}
 }
 
@@ -165,6 +184,12 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 		if phase >= Adopting && (permanent || expired && IsRejection(err)) {
 			m.adoptionFailed(e, err)
 		}
+	case permanent && o.competes(): // serving it could give their partitions a second reader
+		if o.err == nil {
+			m.log(slog.LevelWarn, "cannot check whether the group's other members have left", e.id, "err", err,
+				"hint", "grant READ on the group; until then the sidecars do not serve it")
+		}
+		o.err = err
 	case permanent && o.kind == denied && IsCoordinatorMoving(err): // keep the original error
 		m.deny(e, o.err)
 	case permanent:
@@ -215,8 +240,7 @@ func (m *Machine) deny(e *entry, err error) {
 	case IsDenied(err):
 		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
 			"hint", "grant READ on the group, and do not deny DESCRIBE; until then its offsets are neither imported "+
-				"nor mirrored, as with --upstream-offsets off; the sidecars check again when a consumer starts",
-			"asked_again_in", DeniedFor.String())
+				"nor mirrored, as with --upstream-offsets off; the sidecars keep checking")
 	default:
 		m.log(slog.LevelError, "serving the group without its upstream offsets", e.id,
 			"err", err, "asked_again_in", DeniedFor.String(),

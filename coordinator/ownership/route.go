@@ -136,7 +136,7 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	if m.lacksACL(e) && r.Wait.Since.IsZero() && m.startsConsuming(r.Body) {
 		m.recheckDenial(e, recheckEvery) // so that it starts from the upstream offsets if the ACL has been granted
 	}
-	if e != nil && e.obstacle.competes() && isMemberHeartbeat(r.Body) && m.readsUpstreamTopics(r.Group) {
+	if e != nil && e.obstacle.endsMembership(r.Body) && m.readsUpstreamTopics(r.Group) {
 		// The members are normally removed by now, but that takes a record, and the disk may be full.
 		return Decision{Verdict: Reject, Code: kerr.UnknownMemberID.Code, NotMember: true}
 	}
@@ -285,6 +285,8 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 		v == Relay && owner.Phase == Claiming && traits.WritesOffsets && !deletedGroup,
 		joins && code != 0 && owner.Phase != Upstream:
 		return Decision{Verdict: Wait, Until: now} // the group was imported or adopted meanwhile, or is about to be
+	case joins && g != nil && m.removeAbandonedPlaceholder(r.Group, g):
+		return m.routeAgain(r)
 	case joins && g != nil && (g.OtherClaims > 0 || g.Holder != ""):
 		if g.Holder != "" {
 			g.Members = append(g.Members, g.Holder)

@@ -175,6 +175,7 @@ type Conflict struct {
 	UsedBy      string    `json:"used_by,omitempty"`     // its members upstream that bypass the sidecars
 	SeenAt      time.Time `json:"seen_at,omitzero"`      // when those members, or the other sidecars, were last seen
 
+	Deleting       bool   `json:"deleting,omitempty"`        // it is deleted, but not yet upstream
 	MigrationError string `json:"migration_error,omitempty"` // why its last migration failed, if that was recent
 }
 
@@ -190,6 +191,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	if e.move.failure != nil && now.Sub(e.move.failedAt) < DeniedFor {
 		c.MigrationError = e.move.failure.Error()
 	}
+	c.Deleting = m.importOf(id).state == deleting && m.isMirrored(id) && !m.state.Info(id).Exists
 	if o.competes() {
 		c.SeenAt = o.last
 	}

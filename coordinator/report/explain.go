@@ -90,6 +90,8 @@ func (r *Report) stateSummary(healthy bool) string {
 		return r.upstreamSummary()
 	case !r.isLocal() || r.progressSummary() != "":
 		return ""
+	case r.Deleting:
+		return "The group has been deleted in the sidecars, but not yet in the upstream cluster."
 	case len(r.Refusals) > 0 && (!r.Known || r.ProtocolType == "" && len(r.Offsets) == 0 && len(r.Rebalances) == 0):
 		return "The group has no members or offsets in the sidecars." // it may exist: a rejected join creates a group
 	case !r.Known:

@@ -64,7 +64,11 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 	// The group is consuming, but needs attention.
 	r.checkMirroring(&p)
 	if r.MigrationError != "" {
-		p.add("The group's last migration failed: " + strings.TrimSuffix(r.MigrationError, ".") + ".")
+		add := p.add("The group's last migration failed: " + strings.TrimSuffix(r.MigrationError, ".") + ".")
+		if r.Reason == ReasonMembers {
+			add("the sidecars try again every %.0f minutes; to try now, run 'offset-sidecar adopt %s --execute'",
+				ownership.DeniedFor.Minutes(), phrase.ShellQuote(r.Group))
+		}
 	}
 	if r.UpstreamError != "" {
 		p.add("The group's upstream state could not be fetched: " + strings.TrimSuffix(r.UpstreamError, ".") + ".")

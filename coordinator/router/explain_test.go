@@ -147,3 +147,13 @@ func TestMissingACLOfARelayedGroupIsLoggedOnce(t *testing.T) {
 		w.expectExplanation("grant READ on the group")
 	})
 }
+
+func TestExplainNamesAPendingDeletion(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
+		w.send(&kmsg.DeleteGroupsRequest{Groups: []string{"g"}})
+		w.expectExplanation("not yet in the upstream cluster", "!no such group")
+	})
+}

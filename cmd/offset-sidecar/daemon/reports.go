@@ -148,7 +148,7 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 		// Refusals are also recorded by a producer's own sidecar, and by a formerly active one.
 		r.AddRefusals(s.coordinator.Refusals(id))
 	}
-	hasProblem := r.Occupied || r.Denied || r.Refused != "" || r.Trouble != "" || len(r.Refusals) > 0
+	hasProblem := r.Occupied || r.Denied || r.Deleting || r.Refused != "" || r.Trouble != "" || len(r.Refusals) > 0
 	if !r.Known && !hasProblem && r.Home == ownership.Local.String() {
 		return nil, s.unknownGroupError(ctx, id, r.ActiveSince)
 	}
