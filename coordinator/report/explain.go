@@ -181,7 +181,8 @@ var ownerReasonText = map[string]string{
 	ReasonPassthrough: "--upstream-offsets passthrough applies to it",
 	ReasonTransactions: "it committed offsets in transactions (exactly-once) without members in the sidecars, " +
 		"or under an older release",
-	ReasonMembers: "other members were connected directly to Kafka when a consumer joined through a sidecar",
+	ReasonMembers: "other members were connected directly to Kafka when a consumer joined through a sidecar, " +
+		"or it was a streams group until then",
 	ReasonShare:   "it is a share group, which the sidecars cannot coordinate",
 	ReasonStreams: "it is a streams group, which the sidecars cannot coordinate",
 	ReasonConsumer: "it used group.protocol=consumer upstream, and migrating it automatically would break any " +
@@ -258,8 +259,10 @@ func (r *Report) reconcilingSummary() string {
 			waits = append(waits, "for "+phrase.ShortList(names, ", ")+" "+wait.words)
 		}
 	}
-	text := "It is waiting " + cmp.Or(strings.Join(waits, ", and "), "for the members' next heartbeats") +
-		". Partitions that are not being reassigned are still consumed."
+	text := "It is waiting " + cmp.Or(strings.Join(waits, ", and "), "for the members' next heartbeats") + "."
+	if r.isLocal() { // a handover revokes them all
+		text += " Partitions that are not being reassigned are still consumed."
+	}
 	if r.Began.IsZero() {
 		return "The group's assignment is incomplete. " + text
 	}

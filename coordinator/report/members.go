@@ -146,6 +146,9 @@ func (r *Report) checkPastRebalances(p *problems) {
 // stuckOffsetsHint names the offsets that have not advanced since then. One of those records may be crashing the
 // consumer.
 func (r *Report) stuckOffsetsHint(then time.Time) string {
+	if r.describesUpstream() { // Kafka does not report when an offset was committed
+		return ""
+	}
 	var at []string
 	for i := range r.Offsets {
 		if o := &r.Offsets[i]; o.Offset >= 0 && totalLag(o) > 0 && !o.Committed.After(then) && r.pauseOf(o) == nil {

@@ -183,3 +183,15 @@ func TestMembersAreNotBlamedForMigrations(t *testing.T) {
 		}
 	}
 }
+
+func TestUpstreamOffsetWithoutACommitTimeIsNotCalledStuck(t *testing.T) {
+	for home, stuck := range map[string]bool{"here": true, "upstream": false} {
+		got := reported(func(r *Report, now time.Time) {
+			withRebalances("f", group.SessionExpired, 2)(r, now)
+			r.Home, r.Offsets = home, []group.OffsetDescription{{Topic: "t", Offset: 7, Lag: new(int64(3))}}
+		})
+		if strings.Contains(got, "that record may be causing") != stuck {
+			t.Errorf("%s: %s", home, got)
+		}
+	}
+}
