@@ -177,6 +177,8 @@ func (m *Machine) Awaited(now time.Time, id string) string {
 // HandoverTimeout.
 func (m *Machine) isUpstreamHung(e *entry) bool {
 	switch {
+	case m.lifecycle == starting: // a migration's actions wait until the upstream cluster has responded once
+		return m.now.Sub(m.startedAt) >= hungAfter
 	case m.failing[e] && m.failedRecently(e):
 		return m.now.Sub(e.retry.since) >= hungAfter
 	case e.isRunning(Join) && !e.claim.isHeld(): // the brokers' initial rebalance delay may be above the default

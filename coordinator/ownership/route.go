@@ -3,6 +3,7 @@ package ownership
 import (
 	"cmp"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -226,6 +227,8 @@ func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision
 	case owner.Phase != Local:
 	case info.Controlled: // the upstream cluster would not keep it paused
 		return timeout(r.Body)
+	case as == StreamsProtocol && info.Members > 0 && !m.hasHeardFromMember(r.Group):
+		return timeout(r.Body) // on Kafka, their sessions might have expired while no sidecar was running
 	case as != StreamsProtocol || info.Members > 0 || m.whyOffsetsStayLocal(r.Group) != nil:
 		p := m.whyIDIsTaken(r.Group, as)
 		return Decision{Verdict: Reject, Code: kerr.GroupIDNotFound.Code, Reason: group.RejectGroupType, Problem: p}
@@ -236,6 +239,14 @@ func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision
 			"why", "it is becoming a streams group, which only the upstream cluster can serve")
 	}
 	return m.WaitForMigration(m.now, r)
+}
+
+// hasHeardFromMember reports whether any of a group's members has renewed its session in this activation.
+func (m *Machine) hasHeardFromMember(id string) bool {
+	described, _ := m.state.Describe(id, m.cfg.Topics)
+	return slices.ContainsFunc(described.Members, func(member group.MemberDescription) bool {
+		return member.LastSeen.IsZero() || member.LastSeen.After(m.startedAt) // zero: it is waiting for a response
+	})
 }
 
 func (m *Machine) awaitOrTimeout(e *entry, r *Request) Decision {
@@ -285,9 +296,9 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 		v == Relay && owner.Phase == Claiming && traits.WritesOffsets && !deletedGroup,
 		joins && code != 0 && owner.Phase != Upstream:
 		return Decision{Verdict: Wait, Until: now} // the group was imported or adopted meanwhile, or is about to be
-	case joins && g != nil && m.removeAbandonedPlaceholder(r.Group, g):
+	case g != nil && m.removeAbandonedPlaceholder(r.Group, g):
 		return m.routeAgain(r)
-	case joins && g != nil && (g.OtherClaims > 0 || g.Holder != ""):
+	case g != nil && (g.OtherClaims > 0 || g.Holder != ""):
 		if g.Holder != "" {
 			g.Members = append(g.Members, g.Holder)
 		}

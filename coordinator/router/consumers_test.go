@@ -243,7 +243,7 @@ func TestKIP848MigrationResumesAfterFailover(t *testing.T) {
 			}
 			f.expectProgress()
 			for _, to := range []string{"here", "upstream"} {
-				f.requestOwner(to, false)
+				f.startMigration(to)
 				time.Sleep(at)
 				f.failover(at / 5)
 				f.awaitOwner(to, migrationTimeout)

@@ -415,10 +415,20 @@ func (f *fleet) requestOwner(to string, validate bool) string {
 	return strings.TrimSpace(fmt.Sprint(strings.TrimPrefix(errorName(r.ErrorCode), "NONE"), " ", *r.ErrorMessage))
 }
 
+// startMigration requests a migration. A failover that coincides with an adoption's LeaveGroup makes the sidecars
+// refuse a handover for a while, so it then tries once more, at the time that they name.
+func (f *fleet) startMigration(to string) {
+	if _, left, refused := strings.Cut(f.requestOwner(to, false), "try again in "); refused {
+		wait, _ := time.ParseDuration(left)
+		time.Sleep(wait + time.Second)
+		f.requestOwner(to, false)
+	}
+}
+
 // migrate starts a migration and waits for it to finish.
 func (f *fleet) migrate(to string) {
 	f.T.Helper()
-	f.requestOwner(to, false)
+	f.startMigration(to)
 	f.awaitOwner(to, time.Minute)
 }
 
@@ -426,7 +436,7 @@ func (f *fleet) awaitOwner(to string, within time.Duration) {
 	f.T.Helper()
 	for end := time.Now().Add(within); f.requestOwner(to, true) != to; time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(end) {
-			f.T.Fatalf("the migration has not finished: %s", f.requestOwner(to, true))
+			f.T.Fatalf("the migration has not finished: %s\n%s", f.requestOwner(to, true), f.LogOutput.String())
 		}
 	}
 }

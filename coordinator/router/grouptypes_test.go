@@ -8,6 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -150,6 +151,7 @@ func TestHintForTakenGroupID(t *testing.T) {
 		{ownership.Off, coordinatortest.StreamsHeartbeat(), "add g=mirror to --upstream-offsets"},
 	} {
 		withSidecar(t, ownership.Modes{Other: c.mode}, func(w *sidecar) {
+			time.Sleep(time.Second) // a member that joins at the instant of the activation looks like a restored one
 			w.ExpectEqual(w.SubmitAndWait(joinOrders(), 5*time.Second), "NONE generation 1")
 			w.ExpectEqual(w.SubmitAndWait(c.heartbeat, time.Second), "GROUP_ID_NOT_FOUND")
 			if logged := w.LogOutput.String(); !strings.Contains(logged, c.hint) {
@@ -169,5 +171,37 @@ func TestRefusedMemberIsLoggedOnce(t *testing.T) {
 		if logged := w.LogOutput.String(); strings.Count(logged, "client request rejected") != 1 {
 			t.Errorf("the log says:\n%s", logged)
 		}
+	})
+}
+
+// The classic members' sessions would have expired on Kafka, but start again with the sidecar.
+func TestStreamsApplicationChangesProtocolWhileItsSidecarRestarts(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		f := &fleet{sidecar: w}
+		c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
+		for _, ok := c.join(); !ok; _, ok = c.join() {
+		}
+		f.failover(time.Minute)
+		time.Sleep(time.Second)
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
+		time.Sleep(time.Minute)
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 5*time.Second), "NONE")
+	})
+}
+
+// Its earlier sidecar was killed and lost its data.
+func TestStreamsApplicationWaitsForALeftoverPlaceholder(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		instance := w.Mirror.Instance()
+		join := kmsg.NewPtrJoinGroupRequest()
+		join.Group, join.ProtocolType, join.InstanceID = "g", "consumer", &instance
+		join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 30000, 30000
+		join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: instance, Metadata: mirror.Subscription(nil, "")}}
+		w.Upstream.MustRequest(t, join)
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 5*time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
+		w.expectExplanation("Other sidecars have claimed")
+		time.Sleep(time.Minute)
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 5*time.Second), "NONE")
+		w.expectExplanation("!Other sidecars have claimed this")
 	})
 }

@@ -36,7 +36,7 @@ func TestMigrationResumesAfterFailover(t *testing.T) {
 			f.start("b", false)
 			f.expectProgress()
 			for i, to := range []string{"here", "upstream", "here"} {
-				f.requestOwner(to, false)
+				f.startMigration(to)
 				time.Sleep(at)
 				f.failover(at / 5)
 				if i == 2 {
@@ -813,5 +813,21 @@ func TestSlowCommitSucceedsAfterAnAdoption(t *testing.T) {
 		(&fleet{sidecar: w}).migrate("here")
 		slow.Expect(t, "NONE")
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
+	})
+}
+
+func TestHandoverIsCancelledAfterAFailoverDuringAnOutage(t *testing.T) {
+	withOneKind(t, coordinatortest.Mirroring, func(f *fleet) {
+		f.start("a", false)
+		f.expectProgress()
+		f.requestOwner("upstream", false)
+		f.Upstream.WithLock(func() { f.Upstream.Down = true })
+		time.Sleep(5 * time.Second)
+		f.ExpectEqual(f.Report().Home, "writing")
+		f.failover(0)
+		time.Sleep(ownership.HandoverTimeout + 2*time.Second)
+		f.ExpectEqual(f.Report().Home, "here")
+		f.expectProgress()
+		f.Upstream.WithLock(func() { f.Upstream.Down = false })
 	})
 }

@@ -144,7 +144,7 @@ func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string
 		return resp, err
 	}
 	out.response, out.err = attempt()
-	if joins, _ := api.Joins(how.body); joins && out.err == nil && mayBeClaimed(out.response) {
+	if out.err == nil && mayBeClaimed(how.body, out.response) {
 		g, err := rt.mirror.Describe(ctx, id)
 		switch {
 		case err == nil && g.Holder == "" && g.OtherClaims == 0: // a placeholder may just have expired
@@ -160,11 +160,15 @@ func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string
 	}
 }
 
-// mayBeClaimed reports whether a classic or KIP-848 join has failed with the error that a placeholder causes. Clients
-// treat both errors as fatal.
-func mayBeClaimed(response kmsg.Response) bool {
+// mayBeClaimed reports whether a classic, KIP-848 or streams join has failed with the error that a placeholder causes.
+// Clients treat those errors as fatal.
+func mayBeClaimed(req kmsg.Request, response kmsg.Response) bool {
+	joins, _ := api.Joins(req)
+	if beat, ok := req.(*kmsg.StreamsGroupHeartbeatRequest); ok {
+		joins = beat.MemberEpoch == 0
+	}
 	code := api.FirstError(response)
-	return code == kerr.InconsistentGroupProtocol.Code || code == kerr.GroupIDNotFound.Code
+	return joins && (code == kerr.InconsistentGroupProtocol.Code || code == kerr.GroupIDNotFound.Code)
 }
 
 // send relays one request. With onlyIfActive, it first makes sure that no other sidecar can be active.
