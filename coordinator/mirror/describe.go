@@ -88,7 +88,7 @@ func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 	g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable" && described.ProtocolType == "consumer"
 	for _, member := range described.Members {
 		name := member.ClientID + member.ClientHost
-		if member.InstanceID != nil && strings.HasPrefix(*member.InstanceID, placeholderPrefix) {
+		if IsPlaceholder(member.InstanceID) {
 			holder := ParseIdentity(member.ClientID, member.ClientHost)
 			holder.ClusterID = cmp.Or(holder.ClusterID, bridgeClusterID(described))
 			if holder.Pod != "" || holder.Namespace != "" {

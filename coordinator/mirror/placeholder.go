@@ -31,6 +31,11 @@ const protocolType = "consumer"
 // Instance returns the placeholder's group.instance.id, which is also the name of its protocol.
 func (m *Mirror) Instance() string { return placeholderPrefix + m.Config.Cluster }
 
+// IsPlaceholder reports whether a member's instance id, which may be nil, is that of some cluster's placeholder.
+func IsPlaceholder(instance *string) bool {
+	return instance != nil && strings.HasPrefix(*instance, placeholderPrefix)
+}
+
 func (m *Mirror) bridge() string { return m.Instance() + bridgeSuffix }
 
 // Subscription returns the placeholder's join metadata. Its user data is the id of its sidecar cluster.

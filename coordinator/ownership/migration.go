@@ -506,15 +506,20 @@ func (m *Machine) replaceOffsets(ed group.Editor, id, cluster string, offsets []
 }
 
 func (m *Machine) adoptConfig(ed group.Editor, e *entry, r *Result) {
-	accepted, skipped := map[string]*string{}, []error{r.ConfigErr}
-	for _, name := range group.ConfigOrder(r.Config) {
-		accepted[name] = r.Config[name]
-		if _, err := m.state.MergeConfig(e.id, accepted, false); err != nil {
-			delete(accepted, name)
-			skipped = append(skipped, err)
+	skipped := []error{r.ConfigErr}
+	values, err := m.state.MergeConfig(e.id, r.Config, false)
+	if err != nil { // one value that is out of range must not cost the others
+		accepted := map[string]*string{}
+		for _, name := range group.ConfigOrder(r.Config) {
+			accepted[name] = r.Config[name]
+			if _, err := m.state.MergeConfig(e.id, accepted, false); err != nil {
+				delete(accepted, name)
+				skipped = append(skipped, err)
+			}
 		}
+		values, err = m.state.MergeConfig(e.id, accepted, false)
 	}
-	if values, err := m.state.MergeConfig(e.id, accepted, false); err == nil {
+	if err == nil {
 		ed.Configure(e.id, values)
 	}
 	if err := errors.Join(skipped...); err != nil {

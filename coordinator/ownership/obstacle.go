@@ -77,6 +77,11 @@ func (o *obstacle) blocks() bool { return o.kind >= otherMembers }
 // competes reports whether others read the group's partitions.
 func (o *obstacle) competes() bool { return o.kind == otherMembers || o.kind == otherSidecars }
 
+// hasReaders is like competes, but includes direct KIP-848 consumers, whose group a classic consumer cannot join.
+func (o *obstacle) hasReaders() bool {
+	return o.competes() || o.kind == otherType && o.group.Type == ConsumerGroup && len(o.group.Members) > 0
+}
+
 // endsMembership reports whether req must fail at once, so that its sender gives up its partitions. A commit that waited
 // would hold up the heartbeat behind it. If the others are direct consumers, it is relayed, and Kafka decides.
 func (o *obstacle) endsMembership(req kmsg.Request) bool {
@@ -116,6 +121,7 @@ func (m *Machine) scheduleRecheck(e *entry) {
 	m.revisitAt(e, o.last.Add(DeniedFor))
 	if m.lacksACL(e) && m.state.Info(e.id).InUse && m.isDue(e, o.last.Add(max(recheckEvery, o.last.Sub(o.since)))) {
 		m.recheckDenial(e, 0)
+		m.revisitAt(e, m.now.Add(recheckEvery)) // in case it gets no response
 	}
 }
 
@@ -168,8 +174,8 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 	deadline, responded := ErrorDeadline(err)
 	permanent := IsDenied(err) || errors.Is(err, kerr.TopicAuthorizationFailed) && a.Kind != Read ||
 		o.kind == denied && responded && a.Kind == Read
-	// A group with local offsets would be served as soon as it is unblocked, although the others may still have it.
-	staysBlocked := o.blocks() && (!responded || m.hasNewestOffsets(e.id, m.importOf(e.id)))
+	// An error does not show that the others have gone.
+	staysBlocked := o.hasReaders() || o.blocks() && (!responded || m.hasNewestOffsets(e.id, m.importOf(e.id)))
 	if !permanent && o.kind != denied && !staysBlocked {
 		if responded {
 			o.set(rejecting, m.now)
@@ -184,7 +190,7 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 		if phase >= Adopting && (permanent || expired && IsRejection(err)) {
 			m.adoptionFailed(e, err)
 		}
-	case permanent && o.competes(): // serving it could give their partitions a second reader
+	case permanent && o.hasReaders(): // serving it could give their partitions a second reader
 		if o.err == nil {
 			m.log(slog.LevelWarn, "cannot check whether the group's other members have left", e.id, "err", err,
 				"hint", "grant READ on the group; until then the sidecars do not serve it")
@@ -352,7 +358,7 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 		kind = otherSidecars
 	}
 	e.obstacle.set(kind, m.now)
-	e.obstacle.group = g
+	e.obstacle.group, e.obstacle.err = g, nil
 	joins := m.wantsImport(e) && e.demand.intent.joins()
 	becomesConsumerGroup := kind == otherMembers && e.demand.intent == toJoinConsumer && !r.NoConsumerProtocol
 	switch relay := joins && m.mayRelay(e.id); {

@@ -235,6 +235,7 @@ func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision
 	case m.isActiveTransactional(r.Group) && !m.hasCurrentCopies(m.entryOf(r.Group), m.ticket(r)):
 		return m.awaitOrTimeout(m.entryOf(r.Group), r) // the handover may be cancelled
 	case m.setOwner(m.entryOf(r.Group), Owner{Returning, as}): // an application continues with the new protocol
+		m.entryOf(r.Group).move.failure = nil
 		m.log(slog.LevelInfo, "migrating group to the upstream cluster", r.Group, "client", r.ClientID,
 			"why", "it is becoming a streams group, which only the upstream cluster can serve")
 	}
@@ -302,6 +303,9 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 		if g.Holder != "" {
 			g.Members = append(g.Members, g.Holder)
 		}
+		if owner.Phase == Local && !m.mayImport(r.Group) { // no Read would ever clear the obstacle
+			return (&obstacle{kind: otherSidecars, group: g}).rejection(r.Body)
+		}
 		e := m.entryOf(r.Group)
 		e.obstacle.set(otherSidecars, now)
 		e.obstacle.group, e.obstacle.askedAt = g, now
@@ -309,22 +313,28 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 		m.advanceSoon(e)
 		return e.obstacle.rejection(r.Body)
 	case joins && code == 0:
-		if e := m.entries[r.Group]; e != nil && e.obstacle.kind == otherSidecars {
-			m.clearObstacle(e, nil)
-			m.advanceSoon(e)
-		}
+		m.relayedJoinSucceeded(r.Group)
 	case strategy == api.Transaction && code == 0 && owner.Phase == Local && !m.isUsed(r.Group):
 		m.recordUpstream(r.Group, Transactions)
 	case strategy == api.AsShare && code == 0:
 		m.recordUpstream(r.Group, ShareProtocol)
 	case strategy == api.AsStreams && code == 0:
 		m.recordUpstream(r.Group, StreamsProtocol)
+		m.relayedJoinSucceeded(r.Group)
 	case deletedGroup:
 		if owner.Phase.IsUpstream() && (owner.Reason != Requested || m.hasLocalTopicOffset(r.Group)) {
 			m.forgetGroup(r.Group)
 		}
 	}
 	return Decision{Verdict: Serve}
+}
+
+// relayedJoinSucceeded notes that no placeholder is in the group any more.
+func (m *Machine) relayedJoinSucceeded(id string) {
+	if e := m.entries[id]; e != nil && e.obstacle.kind == otherSidecars {
+		m.clearObstacle(e, nil)
+		m.advanceSoon(e)
+	}
 }
 
 // recordUpstream records that the upstream cluster owns a group, once it has accepted a request that only it can

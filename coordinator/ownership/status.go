@@ -192,11 +192,13 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 		c.MigrationError = e.move.failure.Error()
 	}
 	c.Deleting = m.importOf(id).state == deleting && m.isMirrored(id) && !m.state.Info(id).Exists
-	if o.competes() {
-		c.SeenAt = o.last
-	}
-	if o.kind == otherMembers || o.kind == otherType && o.group.Type == ConsumerGroup {
-		c.UsedBy = phrase.ShortList(o.group.Members, ", ")
+	if o.hasReaders() {
+		if c.SeenAt = o.last; o.kind != otherSidecars {
+			c.UsedBy = phrase.ShortList(o.group.Members, ", ")
+		}
+		if o.err != nil {
+			c.Trouble = fmt.Sprintf("the sidecars cannot check whether they have left (%v): grant READ on the group", o.err)
+		}
 	}
 	switch unwritten := now.Sub(e.sync.changedAt); {
 	case m.isDenied(e) && IsDenied(o.err):
@@ -207,7 +209,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 		c.Trouble = "the upstream cluster does not return the group's offsets, " +
 			"so they are kept only in the sidecars: " + o.err.Error()
 	case m.isWaiting(e):
-		c.Waiting = true
+		c.Waiting = owner.Transactional() || !m.hasNewestOffsets(id, m.importOf(id))
 		c.Trouble = cmp.Or(c.Trouble, fmt.Sprintf("the group's offsets cannot be imported from the upstream cluster "+
 			"(%v): %s", o.err, m.waitingHint(id)))
 	case c.Occupied && o.kind == otherSidecars:

@@ -55,7 +55,7 @@ type Report struct {
 	// Mode is the group's --upstream-offsets mode.
 	Mode string `json:"upstream_offsets"`
 	ownership.Conflict
-	// DiskFull is set if the active sidecar rejects writes for lack of space.
+	// DiskFull is set if the active sidecar rejects the group's writes for lack of space.
 	DiskFull bool `json:"disk_full,omitempty"`
 	// Released is set if the sidecars have released the group, so that Offsets may be older than the upstream's.
 	Released bool `json:"released,omitempty"`

@@ -65,7 +65,9 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 	if r.Known {
 		r.Type, r.ProtocolType, r.Protocol = group.ClassicType, found.ProtocolType, found.Protocol
 		for _, m := range found.Members {
-			r.addMember(m.MemberID, m.ClientID, m.ClientHost, m.InstanceID, group.Assignment(m.MemberAssignment))
+			if r.isUpstream() || !mirror.IsPlaceholder(m.InstanceID) { // in a migration, it is the sidecars' own
+				r.addMember(m.MemberID, m.ClientID, m.ClientHost, m.InstanceID, group.Assignment(m.MemberAssignment))
+			}
 		}
 		r.findDirectMembers()
 		return nil

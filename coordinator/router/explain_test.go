@@ -157,3 +157,37 @@ func TestExplainNamesAPendingDeletion(t *testing.T) {
 		w.expectExplanation("not yet in the upstream cluster", "!no such group")
 	})
 }
+
+func TestExplainNamesTheACLThatKeepsAGroupBlocked(t *testing.T) {
+	withSidecar(t, coordinatortest.Importing, func(w *sidecar) {
+		w.Upstream.JoinDirectly(t, "")
+		w.SubmitAndWait(joinOrders(), 6*time.Second)
+		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, anyRequest)
+		w.SubmitAndWait(joinOrders(), 6*time.Second)
+		w.expectExplanation("cannot check whether they have left", "GROUP_AUTHORIZATION_FAILED")
+	})
+}
+
+func TestExplainDoesNotSayThatAGroupWaitsForAnOutage(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
+		for pause := 30 * time.Second; pause < 2*time.Minute; pause += 7 * time.Second {
+			time.Sleep(pause)
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), 2*time.Second), "NONE")
+			w.expectExplanation("!cannot serve")
+		}
+	})
+}
+
+func TestReportOmitsThePlaceholderOfAnAdoption(t *testing.T) {
+	withOneKind(t, passthrough, func(f *fleet) {
+		f.requestOwner("here", false)
+		time.Sleep(time.Second)
+		if r := f.Report(); r.Home != "adopting" || r.State != "PreparingRebalance" || len(r.Members) > 0 {
+			t.Errorf("%s, %s, members %v", r.Home, r.State, r.Members)
+		}
+		f.awaitOwner("here", time.Minute)
+	})
+}

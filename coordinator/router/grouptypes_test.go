@@ -189,15 +189,30 @@ func TestStreamsApplicationChangesProtocolWhileItsSidecarRestarts(t *testing.T) 
 	})
 }
 
+// leavePlaceholder puts the placeholder of a killed sidecar into the upstream group.
+func (w *sidecar) leavePlaceholder() {
+	instance := w.Mirror.Instance()
+	join := kmsg.NewPtrJoinGroupRequest()
+	join.Group, join.ProtocolType, join.InstanceID = "g", "consumer", &instance
+	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 30000, 30000
+	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: instance, Metadata: mirror.Subscription(nil, "")}}
+	w.Upstream.MustRequest(w.T, join)
+}
+
+func TestRefusedStreamsMemberDoesNotBlockAPrivateGroup(t *testing.T) {
+	withOneKind(t, ownership.Modes{Other: ownership.Off}, func(f *fleet) {
+		f.leavePlaceholder()
+		f.ExpectEqual(f.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 5*time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
+		f.start("a", false)
+		f.expectProgress()
+		f.expectExplanation("!Other sidecars have claimed this")
+	})
+}
+
 // Its earlier sidecar was killed and lost its data.
 func TestStreamsApplicationWaitsForALeftoverPlaceholder(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		instance := w.Mirror.Instance()
-		join := kmsg.NewPtrJoinGroupRequest()
-		join.Group, join.ProtocolType, join.InstanceID = "g", "consumer", &instance
-		join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 30000, 30000
-		join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: instance, Metadata: mirror.Subscription(nil, "")}}
-		w.Upstream.MustRequest(t, join)
+		w.leavePlaceholder()
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 5*time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
 		w.expectExplanation("Other sidecars have claimed")
 		time.Sleep(time.Minute)
