@@ -294,7 +294,8 @@ func (m *Machine) finishWriteConfig(e *entry, rejected error) {
 		m.log(slog.LevelWarn, "cannot copy the group's configuration to the upstream cluster", e.id, "err", rejected,
 			"hint", "set the missing consumer.* entries with kafka-configs.sh; "+
 				"copying them needs ALTER_CONFIGS on the group, and values that the brokers allow")
-	} else {
+	}
+	if rejected == nil || errors.Is(rejected, kerr.InvalidConfig) { // otherwise it applies again after an adoption
 		m.edit(func(ed group.Editor) { ed.Put(group.ConfigRecord, e.id, nil) })
 	}
 	m.startVacating(e)

@@ -228,7 +228,9 @@ func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision
 	case info.Controlled: // the upstream cluster would not keep it paused
 		return timeout(r.Body)
 	case as == StreamsProtocol && info.Members > 0 && !m.hasHeardFromMember(r.Group):
-		return timeout(r.Body) // on Kafka, their sessions might have expired while no sidecar was running
+		d := timeout(r.Body) // on Kafka, their sessions might have expired while no sidecar was running
+		d.Reason, d.Problem = group.RejectGroupType, m.whyIDIsTaken(r.Group, as)
+		return d
 	case as != StreamsProtocol || info.Members > 0 || m.whyOffsetsStayLocal(r.Group) != nil:
 		p := m.whyIDIsTaken(r.Group, as)
 		return Decision{Verdict: Reject, Code: kerr.GroupIDNotFound.Code, Reason: group.RejectGroupType, Problem: p}

@@ -192,7 +192,11 @@ var ownerReasonText = map[string]string{
 // upstreamSummary returns the summary of a group owned by the upstream cluster.
 func (r *Report) upstreamSummary() string {
 	text := "The group is owned by the upstream cluster"
-	if why := ownerReasonText[r.Reason]; why != "" {
+	reason := r.Reason
+	if reason == ReasonHandover && r.Mode == ownership.Passthrough.String() { // see ownership.Machine.PinUpstream
+		reason = ReasonPassthrough
+	}
+	if why := ownerReasonText[reason]; why != "" {
 		text += " because " + why
 	}
 	text += ". The sidecars relay its requests."

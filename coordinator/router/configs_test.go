@@ -199,6 +199,9 @@ func TestMigrationSkipsOnlyTheConfigThatIsOutOfRange(t *testing.T) {
 		w.ExpectEqual(w.alterConfigs(coordinatortest.AlterConfigs("g "+session+"=50000 "+heartbeat+"=500")), "NONE")
 		(&fleet{sidecar: w}).migrate("upstream")
 		w.ExpectEqual(w.describeConfigs("g"), session+"=50000")
+		w.Upstream.WithLock(func() { clear(w.Upstream.GroupConfigs) })
+		(&fleet{sidecar: w}).migrate("here")
+		w.ExpectEqual(w.describeConfigs("g"), "")
 	})
 	withSidecar(t, passthrough, func(w *sidecar) {
 		w.Upstream.WithLock(func() {

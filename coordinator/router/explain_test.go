@@ -99,6 +99,16 @@ func TestExplainPromisesNoAdoptionInPassthroughMode(t *testing.T) {
 	})
 }
 
+func TestExplainBlamesNoOperatorForAPassthroughGroup(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		r := w.Report()
+		r.Reason = "handover" // as after a commit in the local offsets topic
+		if r.Explain(); !strings.Contains(r.Summary, "because --upstream-offsets passthrough") {
+			t.Error(r.Summary)
+		}
+	})
+}
+
 func TestExplainNamesConsumersThatMovedToDirectConnections(t *testing.T) {
 	withOneKind(t, coordinatortest.Mirroring, func(f *fleet) {
 		f.ExpectEqual(f.SubmitAndWait(commit("orders", 0), time.Second), "NONE")

@@ -80,7 +80,7 @@ func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
 		if how.then != nil {
 			how.then(nil, err)
 		}
-		rt.loop.Fail(r, api.TimeoutCode(r.Body))
+		rt.fail(r, api.TimeoutCode(r.Body))
 		return
 	}
 	rt.relayed++
@@ -164,11 +164,11 @@ func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string
 // Clients treat those errors as fatal.
 func mayBeClaimed(req kmsg.Request, response kmsg.Response) bool {
 	joins, _ := api.Joins(req)
-	if beat, ok := req.(*kmsg.StreamsGroupHeartbeatRequest); ok {
-		joins = beat.MemberEpoch == 0
+	if !joins && !isStreamsJoin(req) {
+		return false
 	}
 	code := api.FirstError(response)
-	return joins && (code == kerr.InconsistentGroupProtocol.Code || code == kerr.GroupIDNotFound.Code)
+	return code == kerr.InconsistentGroupProtocol.Code || code == kerr.GroupIDNotFound.Code
 }
 
 // send relays one request. With onlyIfActive, it first makes sure that no other sidecar can be active.
@@ -209,7 +209,7 @@ func (rt *Router) finishRelay(r *queue.Request, id string, how *relaying, out *r
 		rt.recordDenial(r, out.err)
 		out.response = nil
 		if !commitsAsMember {
-			rt.loop.Fail(r, api.TimeoutCode(r.Body))
+			rt.fail(r, api.TimeoutCode(r.Body))
 			return
 		}
 	}
