@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -158,6 +159,19 @@ type sidecar struct {
 	log   *replica
 	ln    net.Listener // its peer port
 	peers *fakePeers
+
+	lastDeadline atomic.Pointer[time.Time] // of the requests submitted to coord
+}
+
+// deadlineRecorder sets its sidecar's lastDeadline.
+type deadlineRecorder struct {
+	*coordinator.Coordinator
+	s *sidecar
+}
+
+func (d deadlineRecorder) Submit(r *coordinator.Request) {
+	d.s.lastDeadline.Store(new(r.Deadline))
+	d.Coordinator.Submit(r)
 }
 
 // cluster is a set of sidecars that forward to the leader.
@@ -321,7 +335,7 @@ func startCluster(t testing.TB, n int, change ...func(*proxy.Config)) *cluster {
 		for _, f := range change {
 			f(&conf2)
 		}
-		s.testProxy = start(t, conf2, func(x *testProxy) { x.peers, x.coordinator = s.peers, s.coord })
+		s.testProxy = start(t, conf2, func(x *testProxy) { x.peers, x.coordinator = s.peers, deadlineRecorder{s.coord, s} })
 	}
 	for _, s := range c.all {
 		running.Go(func() { _ = s.coord.Run(ctx) })

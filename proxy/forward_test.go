@@ -640,3 +640,21 @@ func commitAll(all *sync.WaitGroup, cl *client, partition int32, n int32) {
 		}
 	})
 }
+
+// Time that a commit spends waiting for an active sidecar counts against it, whether or not it is then forwarded.
+func TestCoordinatorLearnsACommitsDeadline(t *testing.T) {
+	const timeout, wait = 20 * time.Second, 300 * time.Millisecond
+	for leader := range 2 {
+		c := startCluster(t, 2)
+		cl, sentAt := c.all[0].client(), time.Now()
+		cl.send(1, commitOf(3, 41))
+		c.all[0].untilWaiting(1)
+		time.Sleep(wait)
+		c.lead(c.all[leader])
+		cl.committedAs(1, 0)
+		deadline := *c.all[leader].lastDeadline.Load()
+		if deadline.Before(sentAt.Add(timeout-time.Millisecond)) || deadline.After(time.Now().Add(timeout-wait)) {
+			t.Errorf("sidecar %d: the deadline is %v after the commit was sent, want %v", leader, deadline.Sub(sentAt), timeout)
+		}
+	}
+}

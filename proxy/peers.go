@@ -372,9 +372,9 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 		}
 		c.respond(resp)
 	}
-	submitted := &coordinator.Request{Body: req, Client: client, Term: st.term, Span: resp.span, Done: done}
-	if !r.rebalance {
-		submitted.Deadline = time.Now().Add(time.Duration(m.Deadline) * time.Millisecond)
+	submitted := &coordinator.Request{
+		Body: req, Client: client, Term: st.term, Span: resp.span, Done: done,
+		Deadline: time.Now().Add(time.Duration(m.Deadline) * time.Millisecond),
 	}
 	c.submitMu.Lock()
 	defer c.submitMu.Unlock()

@@ -193,7 +193,7 @@ func (s *session) sendQueued() {
 	}
 }
 
-// fixedDeadline returns the call's deadline, or zero if it applies only while the call is queued.
+// fixedDeadline returns the call's deadline, or zero if that can change. It does not need the session's lock.
 func (c *call) fixedDeadline() time.Time {
 	if c.deadlineOnlyIfQueued {
 		return time.Time{}
@@ -227,7 +227,7 @@ func (s *session) finishAttempt(c *call, result outcome, returned bool) {
 		return
 	}
 	s.targetInactive = true
-	// The next coordinator repeats a consumer group's assignment, but cannot know that of a share or streams group.
+	// The next active sidecar repeats a KIP-848 assignment, but does not track those of share or streams groups.
 	if api.TraitsOf(c.request).UpstreamOnly() && api.IsIncrementalHeartbeat(c.request) {
 		s.complete(c, outcome{response: api.ErrorResponse(c.request, api.TimeoutCode(c.request))})
 		return

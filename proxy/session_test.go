@@ -265,14 +265,3 @@ func TestUnansweredShareOrStreamsHeartbeatIsNotResent(t *testing.T) {
 		}
 	}
 }
-
-// Time that a commit spends waiting for an active sidecar counts against it.
-func TestCoordinatorLearnsACommitsDeadline(t *testing.T) {
-	s := alone(t)
-	before := time.Now()
-	dial(t, s.Addrs()[1]).call(versioned(&kmsg.TxnOffsetCommitRequest{Group: "g"}, 3))
-	timeout := config("").CommitTimeout
-	if got := s.echo.requests()[0].Deadline; got.Before(before.Add(timeout)) || got.After(time.Now().Add(timeout)) {
-		t.Errorf("the deadline is %v after the request was sent, want %v", got.Sub(before), timeout)
-	}
-}

@@ -236,7 +236,7 @@ func ErrorResponse(req kmsg.Request, code int16) kmsg.Response {
 // (GroupCoordinatorService.fetchOffsets).
 //
 // Members of consumer, share and streams groups would retry that error immediately, so they get
-// COORDINATOR_LOAD_IN_PROGRESS, which makes them back off.
+// COORDINATOR_LOAD_IN_PROGRESS, which makes them back off. For one exception, see router.streamsJoinBackoff.
 func TimeoutCode(req kmsg.Request) int16 { return rowFor(req.Key()).timeoutCode }
 
 // EachError calls yield for every error code in a response, including zeros, until yield returns false. resp may be

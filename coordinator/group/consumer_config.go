@@ -123,7 +123,9 @@ func (s *State) MergeConfig(id string, changes map[string]*string, replace bool)
 // session timeout comes before the heartbeat interval, which must be less.
 func ConfigOrder(config map[string]*string) []string {
 	names := slices.Sorted(maps.Keys(config))
-	slices.Reverse(names)
+	if i := slices.Index(names, configSession); i > 0 {
+		names[0], names[i] = names[i], names[0]
+	}
 	return names
 }
 

@@ -353,7 +353,10 @@ func (m *Mirror) writeConfig(ctx context.Context, a *ownership.Action) error {
 	}
 	var skipped []error // one value that is out of range must not cost the others
 	for i := range changes {
-		skipped = append(skipped, m.alterConfig(ctx, a.Group, changes[i:i+1]))
+		if err = m.alterConfig(ctx, a.Group, changes[i:i+1]); err != nil && !errors.Is(err, kerr.InvalidConfig) {
+			return err
+		}
+		skipped = append(skipped, err)
 	}
 	return errors.Join(skipped...)
 }

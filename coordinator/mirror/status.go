@@ -40,6 +40,7 @@ func (m *Mirror) Status() ownership.Status {
 
 func (m *Mirror) isBehind() bool { return m.Status().Lag >= m.Config.Every+time.Second }
 
+// hasProblems reports whether doctor should warn. Released versions do so only if the Summary has summaryDegraded.
 func hasProblems(s ownership.Status) bool {
 	return s.Blocked+s.Troubled+s.Waiting+s.Kept+s.Denied+s.NoLogin+s.Unprotected > 0
 }

@@ -165,7 +165,7 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	if m.isRechecking(e) {
 		until = earlier(until, e.obstacle.recheckAt.Add(recheckWait))
 	}
-	if wanted == toJoinConsumer && e.obstacle.competes() { // librdkafka times out a rejoin after one heartbeat interval
+	if wanted == toJoinConsumer && e.obstacle.hasClassicReaders() { // librdkafka times out a rejoin after one heartbeat interval
 		until = earlier(until, r.Wait.Since.Add(maxHeartbeatWait))
 	}
 	if since, silent := m.silentSince(e); newest && !e.isBlocked() {
@@ -235,8 +235,8 @@ func (m *Machine) importTimedOut(e *entry, r *Request, wanted intent) Decision {
 	switch {
 	case wanted == noIntent:
 		return Decision{Verdict: Serve}
-	case e.obstacle.competes():
-		return e.obstacle.rejection(r.Body)
+	case e.obstacle.hasClassicReaders():
+		return rejectForOthers(e.obstacle.kind, e.obstacle.group, r.Body)
 	}
 	return timeout(r.Body)
 }

@@ -174,7 +174,7 @@ func (m *Machine) Awaited(now time.Time, id string) string {
 }
 
 // isUpstreamHung reports whether the entry's own actions have had no response for hungAfter, or a first Join for
-// HandoverTimeout.
+// HandoverTimeout. It is also true if Start has been awaited for hungAfter, or Suspend has undone it.
 func (m *Machine) isUpstreamHung(e *entry) bool {
 	switch {
 	case m.lifecycle == starting: // a migration's actions wait until the upstream cluster has responded once
@@ -295,7 +295,8 @@ func (m *Machine) finishWriteConfig(e *entry, rejected error) {
 			"hint", "set the missing consumer.* entries with kafka-configs.sh; "+
 				"copying them needs ALTER_CONFIGS on the group, and values that the brokers allow")
 	}
-	if rejected == nil || errors.Is(rejected, kerr.InvalidConfig) { // otherwise it applies again after an adoption
+	// Keep the settings if the copy has failed for another reason, so that an adoption restores them.
+	if rejected == nil || errors.Is(rejected, kerr.InvalidConfig) {
 		m.edit(func(ed group.Editor) { ed.Put(group.ConfigRecord, e.id, nil) })
 	}
 	m.startVacating(e)
@@ -426,7 +427,7 @@ func (m *Machine) adoptionFailed(e *entry, err error) {
 		err = fmt.Errorf("the sidecars need the Read and Describe ACLs on the group: %w", err)
 	}
 	m.log(slog.LevelError, "adoption failed, the group stays upstream", e.id, "err", err)
-	if IsDenied(err) && e.claim.leftover { // it could not leave now
+	if IsDenied(err) && e.claim.leftover { // without the ACL, the placeholder cannot be removed
 		e.claim.leftover, e.move.abandonedAt = false, m.now
 	}
 	m.cancelAdoption(e)

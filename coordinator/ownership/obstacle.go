@@ -35,6 +35,17 @@ const (
 // LoginHint is the fix for an error for which NeedsLogin is true.
 const LoginHint = "set --upstream-config to a client properties file with a login"
 
+// FixFor returns the advice for a lasting upstream error in a request about a group.
+func FixFor(err error) string {
+	switch {
+	case NeedsLogin(err):
+		return LoginHint
+	case IsDenied(err):
+		return "grant READ on the group"
+	}
+	return "run 'offset-sidecar doctor'"
+}
+
 // waitingHint returns the advice for a group whose requests wait for an import.
 func (m *Machine) waitingHint(id string) string {
 	if m.Owner(id).Transactional() {
@@ -59,7 +70,7 @@ const (
 
 type obstacle struct {
 	kind        obstacleKind
-	err         error          // the last error; for a kind that blocks, why that cannot be checked
+	err         error          // the last error; if others have the group, what prevents checking whether they have left
 	group       *UpstreamGroup // for the kinds that block
 	since, last time.Time      // when it was first and last seen
 	askedAt     time.Time      // when a client last asked for the group
@@ -74,12 +85,12 @@ type obstacle struct {
 // blocks reports whether others have the group, so that the sidecars must not serve it.
 func (o *obstacle) blocks() bool { return o.kind >= otherMembers }
 
-// competes reports whether others read the group's partitions.
-func (o *obstacle) competes() bool { return o.kind == otherMembers || o.kind == otherSidecars }
+// hasClassicReaders reports whether others read the group's partitions, and it is a classic group upstream.
+func (o *obstacle) hasClassicReaders() bool { return o.kind == otherMembers || o.kind == otherSidecars }
 
-// hasReaders is like competes, but includes direct KIP-848 consumers, whose group a classic consumer cannot join.
+// hasReaders reports whether others read the group's partitions, with either protocol.
 func (o *obstacle) hasReaders() bool {
-	return o.competes() || o.kind == otherType && o.group.Type == ConsumerGroup && len(o.group.Members) > 0
+	return o.hasClassicReaders() || o.kind == otherType && o.group.Type == ConsumerGroup && len(o.group.Members) > 0
 }
 
 // endsMembership reports whether req must fail at once, so that its sender gives up its partitions. A commit that waited
@@ -88,7 +99,7 @@ func (o *obstacle) endsMembership(req kmsg.Request) bool {
 	if commit, ok := req.(*kmsg.OffsetCommitRequest); ok {
 		return o.kind == otherSidecars && commit.MemberID != ""
 	}
-	return o.competes() && isMemberHeartbeat(req)
+	return o.hasClassicReaders() && isMemberHeartbeat(req)
 }
 
 func (o *obstacle) set(kind obstacleKind, now time.Time) {
@@ -190,10 +201,11 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 		if phase >= Adopting && (permanent || expired && IsRejection(err)) {
 			m.adoptionFailed(e, err)
 		}
-	case permanent && o.hasReaders(): // serving it could give their partitions a second reader
+	case o.hasReaders() && (permanent || IsRejection(err) && !IsCoordinatorMoving(err)):
+		// Serving it could give their partitions a second reader.
 		if o.err == nil {
 			m.log(slog.LevelWarn, "cannot check whether the group's other members have left", e.id, "err", err,
-				"hint", "grant READ on the group; until then the sidecars do not serve it")
+				"hint", FixFor(err)+"; until then the sidecars do not serve the group")
 		}
 		o.err = err
 	case permanent && o.kind == denied && IsCoordinatorMoving(err): // keep the original error
@@ -406,16 +418,16 @@ func (g *UpstreamGroup) shareHint() string {
 		"were killed, their claim expires after %v", cmp.Or(g.OtherCluster, "NAME"), ClaimSession)
 }
 
-// rejection returns the retriable error for a request whose group others have.
-func (o *obstacle) rejection(req kmsg.Request) Decision {
-	who := phrase.ShortList(o.group.Members, ", ")
+// rejectForOthers returns the retriable error for a request whose group has other members, or other sidecars.
+func rejectForOthers(kind obstacleKind, g *UpstreamGroup, req kmsg.Request) Decision {
+	who := phrase.ShortList(g.Members, ", ")
 	p := group.Problem{
 		Cause: "the group has members that bypass the sidecars and connect directly to the upstream cluster: " + who,
 		Hint:  "stop them, or connect them to a sidecar",
 	}
-	if o.kind == otherSidecars {
+	if kind == otherSidecars {
 		p.Cause = "the group is claimed by other sidecars: " + who
-		p.Hint = o.group.shareHint()
+		p.Hint = g.shareHint()
 	}
 	code := api.TimeoutCode(req)
 	if req.Key() == int16(kmsg.ConsumerGroupHeartbeat) {

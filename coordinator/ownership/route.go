@@ -229,7 +229,10 @@ func (m *Machine) routeUpstreamOnly(r *Request, owner Owner, as Reason) Decision
 		return timeout(r.Body)
 	case as == StreamsProtocol && info.Members > 0 && !m.hasHeardFromMember(r.Group):
 		d := timeout(r.Body) // on Kafka, their sessions might have expired while no sidecar was running
-		d.Reason, d.Problem = group.RejectGroupType, m.whyIDIsTaken(r.Group, as)
+		d.Reason, d.Problem = group.RejectGroupType, group.Problem{
+			Cause: "the group.id was in use by consumers, whose sessions have not expired yet",
+			Hint:  "if they have stopped, no action is needed: it joins after their session.timeout.ms",
+		}
 		return d
 	case as != StreamsProtocol || info.Members > 0 || m.whyOffsetsStayLocal(r.Group) != nil:
 		p := m.whyIDIsTaken(r.Group, as)
@@ -306,14 +309,14 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 			g.Members = append(g.Members, g.Holder)
 		}
 		if owner.Phase == Local && !m.mayImport(r.Group) { // no Read would ever clear the obstacle
-			return (&obstacle{kind: otherSidecars, group: g}).rejection(r.Body)
+			return rejectForOthers(otherSidecars, g, r.Body)
 		}
 		e := m.entryOf(r.Group)
 		e.obstacle.set(otherSidecars, now)
 		e.obstacle.group, e.obstacle.askedAt = g, now
 		m.reportOthers(e)
 		m.advanceSoon(e)
-		return e.obstacle.rejection(r.Body)
+		return rejectForOthers(otherSidecars, g, r.Body)
 	case joins && code == 0:
 		m.relayedJoinSucceeded(r.Group)
 	case strategy == api.Transaction && code == 0 && owner.Phase == Local && !m.isUsed(r.Group):

@@ -13,7 +13,7 @@ import (
 
 const (
 	unprotectedAfter = 15 * time.Second // with members and without a claim; making one takes 3 s
-	unwrittenAfter   = 15 * time.Second // after a write was due, until that is the group's Trouble
+	unwrittenAfter   = 15 * time.Second // how long a write may be overdue before Conflict reports it
 	MaxLoggedGroups  = 20               // that are unprotected because of the claim limit
 	maxListedGroups  = 100              // in the status
 
@@ -197,7 +197,8 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 			c.UsedBy = phrase.ShortList(o.group.Members, ", ")
 		}
 		if o.err != nil {
-			c.Trouble = fmt.Sprintf("the sidecars cannot check whether they have left (%v): grant READ on the group", o.err)
+			c.Trouble = fmt.Sprintf("the sidecars cannot check whether the group's other members have left (%v): %s",
+				o.err, FixFor(o.err))
 		}
 	}
 	switch unwritten := now.Sub(e.sync.changedAt); {

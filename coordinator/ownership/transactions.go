@@ -185,7 +185,7 @@ func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision
 		if e.obstacle.kind != otherSidecars {
 			return Decision{Verdict: RelayOnce}
 		}
-		return e.obstacle.rejection(r.Body)
+		return rejectForOthers(e.obstacle.kind, e.obstacle.group, r.Body)
 	case !current:
 		e.demand.intent = max(e.demand.intent, toCommit)
 		return m.awaitOrTimeout(e, r)

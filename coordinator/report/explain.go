@@ -182,7 +182,7 @@ var ownerReasonText = map[string]string{
 	ReasonTransactions: "it committed offsets in transactions (exactly-once) without members in the sidecars, " +
 		"or under an older release",
 	ReasonMembers: "other members were connected directly to Kafka when a consumer joined through a sidecar, " +
-		"or it was a streams group until then",
+		"or a classic consumer joined it when it was an empty streams group",
 	ReasonShare:   "it is a share group, which the sidecars cannot coordinate",
 	ReasonStreams: "it is a streams group, which the sidecars cannot coordinate",
 	ReasonConsumer: "it used group.protocol=consumer upstream, and migrating it automatically would break any " +

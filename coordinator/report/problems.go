@@ -124,7 +124,8 @@ func (r *Report) checkConflict(p *problems) {
 		summary += " Its upstream members are " + r.UsedBy + "."
 	}
 	if !r.SeenAt.IsZero() && r.ago(r.SeenAt) >= ownership.ClaimSession {
-		summary += " That was " + r.formatSince(r.SeenAt) + " ago; the sidecars check again when a client uses the group."
+		summary += " They were last seen upstream " + r.formatSince(r.SeenAt) +
+			" ago; the sidecars check again when a client uses the group."
 	}
 	add := p.add(summary)
 	r.adviseOnDirectMembers(add)

@@ -161,7 +161,7 @@ func (r *Report) checkRefusals(p *problems, selected func(Refusal) bool) {
 		explained[group.RejectUpstreamMembers] = true
 	}
 	for _, f := range slices.Backward(r.Refusals) {
-		if explained[f.Reason] || !f.needsAttention(r.Now) || !selected(f) || r.wasGrantedSince(f) {
+		if explained[f.Reason] || !f.needsAttention(r.Now) || !selected(f) || r.wasGrantedSince(f) || r.hasSwitchedSince(f) {
 			continue
 		}
 		if add == nil {
@@ -185,6 +185,12 @@ func (r *Report) blocksTransactions(f Refusal) bool {
 func (r *Report) wasGrantedSince(f Refusal) bool {
 	return f.Reason == group.RejectTransactions && f.Error == kerr.GroupAuthorizationFailed.Message &&
 		r.Reason == ReasonTransactions && !r.Denied && !r.blocksTransactions(f)
+}
+
+// hasSwitchedSince reports whether f made a streams member wait for a group that has since become a streams group.
+func (r *Report) hasSwitchedSince(f Refusal) bool {
+	return r.Reason == ReasonStreams && f.Reason != group.RejectOther &&
+		f.Asked == api.TraitsOf(kmsg.NewPtrStreamsGroupHeartbeatRequest()).Intent
 }
 
 // hasRejectedCommit reports whether the partition's member has had a commit rejected since its last successful one. The

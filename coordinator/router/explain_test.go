@@ -115,7 +115,7 @@ func TestExplainNamesConsumersThatMovedToDirectConnections(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		f.Crash(time.Minute, func() { f.start("direct", true); time.Sleep(5 * time.Second) })
 		time.Sleep(5 * time.Second)
-		f.expectExplanation("connect directly to the upstream cluster", "direct")
+		f.expectExplanation("connect directly to the upstream cluster", "Its upstream members are direct/")
 	})
 }
 
@@ -174,7 +174,7 @@ func TestExplainNamesTheACLThatKeepsAGroupBlocked(t *testing.T) {
 		w.SubmitAndWait(joinOrders(), 6*time.Second)
 		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, anyRequest)
 		w.SubmitAndWait(joinOrders(), 6*time.Second)
-		w.expectExplanation("cannot check whether they have left", "GROUP_AUTHORIZATION_FAILED")
+		w.expectExplanation("other members have left", "GROUP_AUTHORIZATION_FAILED")
 	})
 }
 

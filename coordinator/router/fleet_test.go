@@ -428,7 +428,7 @@ func (f *fleet) startMigration(to string) {
 // migrate starts a migration and waits for it to finish.
 func (f *fleet) migrate(to string) {
 	f.T.Helper()
-	f.startMigration(to)
+	f.requestOwner(to, false)
 	f.awaitOwner(to, time.Minute)
 }
 

@@ -191,6 +191,7 @@ func TestStreamsApplicationChangesProtocolWhileItsSidecarRestarts(t *testing.T) 
 		w.expectExplanation("!is healthy", "sessions have not expired yet")
 		time.Sleep(time.Minute)
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 5*time.Second), "NONE")
+		w.expectExplanation("!was rejected")
 	})
 }
 

@@ -267,9 +267,9 @@ func (rt *Router) recordDenial(r *queue.Request, err error) {
 	if !ownership.IsDenied(err) || api.TraitsOf(r.Body).Intent == "" {
 		return
 	}
-	p := group.Problem{Cause: missingACL, Hint: "grant READ on the group"}
+	p := group.Problem{Cause: missingACL, Hint: ownership.FixFor(err)}
 	if ownership.NeedsLogin(err) {
-		p = group.Problem{Cause: "the sidecar cannot log in to the upstream cluster", Hint: ownership.LoginHint}
+		p.Cause = "the sidecar cannot log in to the upstream cluster"
 	}
 	rt.recordRejection(r.Body, &r.Client,
 		ownership.Decision{Code: api.TimeoutCode(r.Body), Reason: group.RejectOther, Problem: p})

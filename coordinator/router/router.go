@@ -213,7 +213,7 @@ func (rt *Router) reject(r *queue.Request, d ownership.Decision) {
 // once, about a thousand times a second.
 const streamsJoinBackoff = 500 * time.Millisecond
 
-// fail responds to r with an error.
+// fail responds to r with an error, after streamsJoinBackoff if it is a retriable one for a streams join.
 func (rt *Router) fail(r *queue.Request, code int16) {
 	if !isStreamsJoin(r.Body) || code != api.TimeoutCode(r.Body) {
 		rt.loop.Fail(r, code)

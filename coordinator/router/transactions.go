@@ -58,8 +58,8 @@ func (rt *Router) isProducersOldest(r *queue.Request) bool {
 	return slices.Index(rt.commits[r.Body.(*kmsg.TxnOffsetCommitRequest).ProducerID], r) <= 0
 }
 
-// Arrived must be called for each request before it can wait behind its session. It lists a transactional commit among
-// those of its producer until it is answered, and then wakes the next one.
+// Arrived records the order in which each producer's transactional commits arrive. When one is answered, it wakes the
+// next. Call it for every request, before Sessions.Submit.
 func (rt *Router) Arrived(r *queue.Request) {
 	req, ok := r.Body.(*kmsg.TxnOffsetCommitRequest)
 	if !ok {
