@@ -29,6 +29,16 @@ func (w *fixture) relay(req kmsg.Request, version int16) kmsg.Response {
 	return response
 }
 
+// runUntilReady starts the client and waits for its first list of brokers. That list replaces the connections to the
+// seeds, which fails a request in flight.
+func (w *fixture) runUntilReady() {
+	w.t.Helper()
+	w.run()
+	if _, err := w.refresh([]string{"orders"}); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
 // Clients use the versions that the sidecar advertises, even if the upstream is older.
 func TestRelayDowngradesForOlderUpstream(t *testing.T) {
 	for name, versions := range map[string]*kversion.Versions{"2.8": kversion.V2_8_0(), "newest": kversion.Stable()} {
@@ -78,7 +88,7 @@ func TestRelayDowngradesForOlderUpstream(t *testing.T) {
 func TestPendingJoinDoesNotBlockOtherRequests(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(3)
-		w.run()
+		w.runUntilReady()
 		join := func(member string) *kmsg.JoinGroupResponse {
 			req := kmsg.NewPtrJoinGroupRequest()
 			req.Group, req.ProtocolType, req.MemberID = "g", "consumer", member
@@ -242,7 +252,7 @@ func TestRelayKeepsTheCoordinatorOfASlowRebalance(t *testing.T) {
 func TestRelayDoesNotResendAnIncrementalHeartbeat(t *testing.T) {
 	runFixture(t, nil, []string{seed}, func(w *fixture) {
 		w.startCluster(1)
-		w.run()
+		w.runUntilReady()
 		for epoch, want := range map[int32]int{0: 2, 1: 1} { // a join may be resent
 			w.relay(&kmsg.HeartbeatRequest{Group: "g"}, 4) // leaves a connection in the pool
 			var received atomic.Int32
