@@ -177,7 +177,7 @@ func (r *Report) committedCount() (n int) {
 
 // ownerReasonText explains each reason why the upstream cluster may own a group. The text follows "because".
 var ownerReasonText = map[string]string{
-	ReasonHandover:    "an operator ran 'offset-sidecar handover', or an 'adopt' failed",
+	ReasonHandover:    "an operator ran 'offset-sidecar handover', an 'adopt' failed, or an older release could not serve it",
 	ReasonPassthrough: "--upstream-offsets passthrough applies to it",
 	ReasonTransactions: "it committed offsets in transactions (exactly-once) without members in the sidecars, " +
 		"or under an older release",
