@@ -58,8 +58,8 @@
 // The import state says whose offsets are newer. A join or commit waits until the group is imported or deleting.
 // It goes ahead without that if the upstream cluster rejects the import permanently, or does not respond while the
 // local offsets are the newest known. A denied group is tried again after DeniedFor, or sooner if it has members, a
-// consumer starts, a member commits in a transaction, or an operator migrates it. A group that this activation last saw
-// others reading is never denied.
+// consumer starts, a member commits in a transaction, or an operator migrates it. A group is not denied while the Machine
+// remembers others reading it (see keepUntil).
 //
 //	State        Invariant                                     Next      When
 //	notImported  upstream has not been read                    imported  a join or commit, then a Read

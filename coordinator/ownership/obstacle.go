@@ -23,7 +23,7 @@ const (
 	NoOffsetsTopicTimeout = 30 * time.Second // likewise, if there is no __consumer_offsets to load
 
 	DeniedFor    = 10 * time.Minute // until a group that was given up is tried again
-	recheckEvery = 5 * time.Second  // minimum interval between retries that a starting consumer triggers
+	recheckEvery = 5 * time.Second  // minimum interval between early retries of a denied group
 	recheckWait  = 2 * time.Second  // how long requests wait for an early retry
 	ErrorGap     = time.Minute      // a longer pause between attempts restarts the timeouts above
 	forgetAfter  = time.Hour        // without a request, until an obstacle is no longer reported
@@ -35,13 +35,13 @@ const (
 // LoginHint is the fix for an error for which NeedsLogin is true.
 const LoginHint = "set --upstream-config to a client properties file with a login"
 
-// FixFor returns the advice for a lasting upstream error in a request about a group.
-func FixFor(err error) string {
+// HintFor returns the advice for a lasting upstream error in a request about a group.
+func HintFor(err error) string {
 	switch {
 	case NeedsLogin(err):
 		return LoginHint
 	case IsDenied(err):
-		return "grant READ on the group"
+		return "grant READ on the group, and do not deny DESCRIBE"
 	}
 	return "run 'offset-sidecar doctor'"
 }
@@ -201,13 +201,13 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 		if phase >= Adopting && (permanent || expired && IsRejection(err)) {
 			m.adoptionFailed(e, err)
 		}
-	case o.hasReaders() && (permanent || IsRejection(err) && !IsCoordinatorMoving(err)):
+	case o.hasReaders() && (permanent || responded && m.now.Sub(later(o.last, e.retry.since)) >= RejectionTimeout/2):
 		// Serving it could give their partitions a second reader.
 		if o.err == nil {
 			m.log(slog.LevelWarn, "cannot check whether the group's other members have left", e.id, "err", err,
-				"hint", FixFor(err)+"; until then the sidecars do not serve the group")
+				"hint", HintFor(err)+"; until then the sidecars do not serve the group")
 		}
-		o.err = err
+		o.err, o.reported = err, true
 	case permanent && o.kind == denied && IsCoordinatorMoving(err): // keep the original error
 		m.deny(e, o.err)
 	case permanent:
@@ -257,7 +257,7 @@ func (m *Machine) deny(e *entry, err error) {
 			"err", err, "hint", LoginHint)
 	case IsDenied(err):
 		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
-			"hint", "grant READ on the group, and do not deny DESCRIBE; until then its offsets are neither imported "+
+			"hint", HintFor(err)+"; until then its offsets are neither imported "+
 				"nor mirrored, as with --upstream-offsets off; the sidecars keep checking")
 	default:
 		m.log(slog.LevelError, "serving the group without its upstream offsets", e.id,

@@ -198,7 +198,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 		}
 		if o.err != nil {
 			c.Trouble = fmt.Sprintf("the sidecars cannot check whether the group's other members have left (%v): %s",
-				o.err, FixFor(o.err))
+				o.err, HintFor(o.err))
 		}
 	}
 	switch unwritten := now.Sub(e.sync.changedAt); {
@@ -209,8 +209,11 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	case m.isDenied(e):
 		c.Trouble = "the upstream cluster does not return the group's offsets, " +
 			"so they are kept only in the sidecars: " + o.err.Error()
+	case m.isWaiting(e) && !owner.Transactional() && m.hasNewestOffsets(id, m.importOf(id)):
+		c.Trouble = cmp.Or(c.Trouble,
+			fmt.Sprintf("the upstream cluster cannot be read (%v); the sidecars keep serving the group", o.err))
 	case m.isWaiting(e):
-		c.Waiting = owner.Transactional() || !m.hasNewestOffsets(id, m.importOf(id))
+		c.Waiting = true
 		c.Trouble = cmp.Or(c.Trouble, fmt.Sprintf("the group's offsets cannot be imported from the upstream cluster "+
 			"(%v): %s", o.err, m.waitingHint(id)))
 	case c.Occupied && o.kind == otherSidecars:

@@ -177,12 +177,11 @@ func (r *Report) committedCount() (n int) {
 
 // ownerReasonText explains each reason why the upstream cluster may own a group. The text follows "because".
 var ownerReasonText = map[string]string{
-	ReasonHandover:    "an operator ran 'offset-sidecar handover', an 'adopt' failed, or an older release could not serve it",
+	ReasonHandover:    "it was handed over, or an 'adopt' failed",
 	ReasonPassthrough: "--upstream-offsets passthrough applies to it",
 	ReasonTransactions: "it committed offsets in transactions (exactly-once) without members in the sidecars, " +
 		"or under an older release",
-	ReasonMembers: "other members were connected directly to Kafka when a consumer joined through a sidecar, " +
-		"or a classic consumer joined it when it was an empty streams group",
+	ReasonMembers: "it was in use upstream when a consumer joined through a sidecar",
 	ReasonShare:   "it is a share group, which the sidecars cannot coordinate",
 	ReasonStreams: "it is a streams group, which the sidecars cannot coordinate",
 	ReasonConsumer: "it used group.protocol=consumer upstream, and migrating it automatically would break any " +

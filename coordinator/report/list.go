@@ -166,7 +166,8 @@ func (all *List) addRefused(recent map[string]Refusal, owners map[string]string)
 	full := len(all.Groups) == lag.MaxReportedGroups
 	for i := range all.Groups {
 		if f, refused := recent[all.Groups[i].Group]; refused {
-			if last := all.Groups[i].Refused; last == nil || last.At.Before(f.At) {
+			last := all.Groups[i].Refused
+			if (last == nil || last.At.Before(f.At)) && !f.isFinishedWait(all.Groups[i].Reason) {
 				all.Groups[i].Refused = &f
 			}
 			delete(recent, f.Group)

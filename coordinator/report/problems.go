@@ -198,7 +198,7 @@ func (r *Report) checkMirroring(p *problems) {
 	} else if r.Denied {
 		add := p.add("The group's offsets are not mirrored, because the sidecar lacks an upstream ACL.")
 		add(missingACL + ", so its offsets are stored only in the sidecars: " + aclFix +
-			"; mirroring resumes when a consumer starts, or within 10 minutes; until then, " +
+			"; mirroring resumes within 10 minutes, or sooner while the group has members; until then, " +
 			"consumers may start from auto.offset.reset, and those that bypass the sidecars are not kept out")
 	}
 }

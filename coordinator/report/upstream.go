@@ -64,8 +64,9 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 	r.State, r.Known = found.State, found.State != DeadState
 	if r.Known {
 		r.Type, r.ProtocolType, r.Protocol = group.ClassicType, found.ProtocolType, found.Protocol
+		migrating := r.describesUpstream() && !r.isUpstream()
 		for _, m := range found.Members {
-			if r.isUpstream() || !mirror.IsPlaceholder(m.InstanceID) { // in a migration, it is the sidecars' own
+			if !migrating || !mirror.IsPlaceholder(m.InstanceID) { // Awaits names another cluster's placeholder
 				r.addMember(m.MemberID, m.ClientID, m.ClientHost, m.InstanceID, group.Assignment(m.MemberAssignment))
 			}
 		}

@@ -186,8 +186,9 @@ func TestExplainDoesNotSayThatAGroupWaitsForAnOutage(t *testing.T) {
 		for pause := 30 * time.Second; pause < 2*time.Minute; pause += 7 * time.Second {
 			time.Sleep(pause)
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), 2*time.Second), "NONE")
-			w.expectExplanation("!cannot serve")
+			w.expectExplanation("!cannot serve", "!new to the sidecars")
 		}
+		w.expectExplanation("not in sync")
 	})
 }
 

@@ -192,6 +192,9 @@ func TestStreamsApplicationChangesProtocolWhileItsSidecarRestarts(t *testing.T) 
 		time.Sleep(time.Minute)
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 5*time.Second), "NONE")
 		w.expectExplanation("!was rejected")
+		if listed := w.ReportAll().Groups[0]; listed.Refused != nil {
+			t.Errorf("it is listed as refused: %v", listed.Refused)
+		}
 	})
 }
 

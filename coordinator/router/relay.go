@@ -267,7 +267,7 @@ func (rt *Router) recordDenial(r *queue.Request, err error) {
 	if !ownership.IsDenied(err) || api.TraitsOf(r.Body).Intent == "" {
 		return
 	}
-	p := group.Problem{Cause: missingACL, Hint: ownership.FixFor(err)}
+	p := group.Problem{Cause: missingACL, Hint: ownership.HintFor(err)}
 	if ownership.NeedsLogin(err) {
 		p.Cause = "the sidecar cannot log in to the upstream cluster"
 	}
