@@ -76,6 +76,7 @@ type Machine struct {
 // activation is the state that lasts while this sidecar is active.
 type activation struct {
 	lifecycle lifecycle
+	suspended bool // lifecycle is starting because of Suspend
 	startedAt time.Time
 	sequence  uint64 // orders requests, commits and actions
 	entries   map[string]*entry
@@ -151,7 +152,7 @@ func (m *Machine) Activate(now time.Time, lapsed bool) {
 func (m *Machine) Start(now time.Time) {
 	m.now = now
 	if m.lifecycle == starting {
-		m.lifecycle = running
+		m.lifecycle, m.suspended = running, false
 		m.advanceAll()
 	}
 }
@@ -160,7 +161,7 @@ func (m *Machine) Start(now time.Time) {
 // heartbeats of held claims.
 func (m *Machine) Suspend() {
 	if m.lifecycle == running {
-		m.lifecycle = starting
+		m.lifecycle, m.suspended = starting, true
 	}
 }
 

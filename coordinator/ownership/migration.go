@@ -246,8 +246,8 @@ func (m *Machine) checkHandoverTimeout(e *entry) {
 		return
 	}
 	why := "no response"
-	if m.lifecycle == starting {
-		why += ", or a newer sidecar cluster has replaced this one"
+	if m.suspended {
+		why = "a newer sidecar cluster has replaced this one"
 	}
 	if e.retry.err != nil {
 		why = cmp.Or(e.obstacle.trouble, e.retry.err.Error())

@@ -85,6 +85,9 @@ type obstacle struct {
 // blocks reports whether others have the group, so that the sidecars must not serve it.
 func (o *obstacle) blocks() bool { return o.kind >= otherMembers }
 
+// rejectsClients reports whether a group that others have counts as blocked. Otherwise its requests are only relayed.
+func (o *obstacle) rejectsClients() bool { return o.blocks() && (o.reported || o.err != nil) }
+
 // hasClassicReaders reports whether others read the group's partitions, and it is a classic group upstream.
 func (o *obstacle) hasClassicReaders() bool { return o.kind == otherMembers || o.kind == otherSidecars }
 
@@ -196,18 +199,19 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 		o.err = err
 	}
 	expired := o.kind == rejecting && (m.now.Sub(o.since) >= deadline || r.NoOffsetsTopic)
+	failingFor := m.now.Sub(later(o.last, e.retry.since)) // a Read that finds others counts as a failure too
 	switch phase, record := m.Owner(e.id).Phase, m.importOf(e.id); {
 	case phase.IsUpstream():
 		if phase >= Adopting && (permanent || expired && IsRejection(err)) {
 			m.adoptionFailed(e, err)
 		}
-	case o.hasReaders() && (permanent || responded && m.now.Sub(later(o.last, e.retry.since)) >= RejectionTimeout/2):
-		// Serving it could give their partitions a second reader.
+	case o.hasReaders() && (permanent || responded && failingFor >= RejectionTimeout/2):
+		// The group stays blocked, because serving it could give their partitions a second reader.
 		if o.err == nil {
 			m.log(slog.LevelWarn, "cannot check whether the group's other members have left", e.id, "err", err,
 				"hint", HintFor(err)+"; until then the sidecars do not serve the group")
 		}
-		o.err, o.reported = err, true
+		o.err = err
 	case permanent && o.kind == denied && IsCoordinatorMoving(err): // keep the original error
 		m.deny(e, o.err)
 	case permanent:
@@ -463,7 +467,7 @@ func (m *Machine) keepUntil(e *entry) time.Time {
 	at := later(later(e.demand.until, e.demand.importedAt.Add(ImportValidFor)), e.pending.keepUntil())
 	at = later(at, later(e.move.failedAt.Add(DeniedFor), e.move.relayedAt.Add(ClaimSession)))
 	switch o := &e.obstacle; {
-	case o.kind == noObstacle, o.blocks() && !o.reported:
+	case o.kind == noObstacle, o.blocks() && !o.rejectsClients():
 	case o.kind < denied:
 		at = later(at, o.last.Add(ErrorGap))
 	case o.kind == otherType:

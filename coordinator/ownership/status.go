@@ -70,7 +70,7 @@ func (m *Machine) updateStatus() (dormant int) {
 	var unprotected []Unprotected
 	for _, e := range m.entries {
 		switch o := &e.obstacle; {
-		case o.blocks() && o.reported:
+		case o.rejectsClients():
 			h.Blocked++
 		case o.kind == denied && o.last.IsZero() && !m.isUsed(e.id): // a Read succeeded, and no Write will follow
 		case o.kind == denied && NeedsLogin(o.err):
@@ -79,6 +79,10 @@ func (m *Machine) updateStatus() (dormant int) {
 			h.Denied++
 		case o.kind == denied:
 			h.Kept++
+		case m.isWaiting(e) && m.isServedWithoutImport(e.id):
+			if o.trouble == "" { // otherwise it is counted below
+				h.Troubled++
+			}
 		case m.isWaiting(e):
 			h.Waiting++
 		}
@@ -105,6 +109,11 @@ func (m *Machine) updateStatus() (dormant int) {
 func (m *Machine) isWaiting(e *entry) bool {
 	o := &e.obstacle
 	return o.kind < denied && o.reported && o.err != nil && m.now.Sub(o.last) < ErrorGap
+}
+
+// isServedWithoutImport reports whether a group's requests go ahead while its import is failing.
+func (m *Machine) isServedWithoutImport(id string) bool {
+	return !m.Owner(id).Transactional() && m.hasNewestOffsets(id, m.importOf(id))
 }
 
 // whyUnprotected returns why a group with members has no claim, or "" if it needs none or is about to get it.
@@ -187,7 +196,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 		return Conflict{}
 	}
 	o, owner := &e.obstacle, m.Owner(id)
-	c := Conflict{Occupied: o.blocks() && o.reported, Trouble: o.trouble, Unprotected: e.claim.unprotected}
+	c := Conflict{Occupied: o.rejectsClients(), Trouble: o.trouble, Unprotected: e.claim.unprotected}
 	if e.move.failure != nil && now.Sub(e.move.failedAt) < DeniedFor {
 		c.MigrationError = e.move.failure.Error()
 	}
@@ -209,7 +218,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	case m.isDenied(e):
 		c.Trouble = "the upstream cluster does not return the group's offsets, " +
 			"so they are kept only in the sidecars: " + o.err.Error()
-	case m.isWaiting(e) && !owner.Transactional() && m.hasNewestOffsets(id, m.importOf(id)):
+	case m.isWaiting(e) && m.isServedWithoutImport(id):
 		c.Trouble = cmp.Or(c.Trouble,
 			fmt.Sprintf("the upstream cluster cannot be read (%v); the sidecars keep serving the group", o.err))
 	case m.isWaiting(e):

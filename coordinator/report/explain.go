@@ -177,11 +177,11 @@ func (r *Report) committedCount() (n int) {
 
 // ownerReasonText explains each reason why the upstream cluster may own a group. The text follows "because".
 var ownerReasonText = map[string]string{
-	ReasonHandover:    "it was handed over, or an 'adopt' failed",
+	ReasonHandover:    "it was handed over (by an operator or an older release), or an 'adopt' failed",
 	ReasonPassthrough: "--upstream-offsets passthrough applies to it",
 	ReasonTransactions: "it committed offsets in transactions (exactly-once) without members in the sidecars, " +
 		"or under an older release",
-	ReasonMembers: "it was in use upstream when a consumer joined through a sidecar",
+	ReasonMembers: "it had members upstream, or was a streams group, when a consumer joined through a sidecar",
 	ReasonShare:   "it is a share group, which the sidecars cannot coordinate",
 	ReasonStreams: "it is a streams group, which the sidecars cannot coordinate",
 	ReasonConsumer: "it used group.protocol=consumer upstream, and migrating it automatically would break any " +

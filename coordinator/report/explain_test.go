@@ -165,7 +165,7 @@ func TestGroupExplanations(t *testing.T) {
 		"being handed over": {func(r *Report, _ time.Time) { r.Home, r.Reason = "writing", ReasonHandover },
 			[]string{"(step: writing) because an operator ran 'offset-sidecar handover'."}},
 		"leaving after a handover or a failed adoption": {func(r *Report, _ time.Time) { r.Home, r.Reason = "vacating", ReasonHandover },
-			[]string{"(step: vacating) because it was handed over, or an 'adopt' failed."}},
+			[]string{"(step: vacating) because it was handed over (by an operator or an older release), or an 'adopt' failed."}},
 		"migrating": {func(r *Report, _ time.Time) { r.Home, r.Awaits = "adopting", "2 members" }, []string{"migrating to the sidecars (step: adopting). The migration is waiting for 2 members."}},
 	} {
 		got := reported(c.change)

@@ -167,7 +167,7 @@ func (all *List) addRefused(recent map[string]Refusal, owners map[string]string)
 	for i := range all.Groups {
 		if f, refused := recent[all.Groups[i].Group]; refused {
 			last := all.Groups[i].Refused
-			if (last == nil || last.At.Before(f.At)) && !f.isFinishedWait(all.Groups[i].Reason) {
+			if (last == nil || last.At.Before(f.At)) && !f.predatesSwitchToStreams(all.Groups[i].Reason) {
 				all.Groups[i].Refused = &f
 			}
 			delete(recent, f.Group)

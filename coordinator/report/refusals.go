@@ -161,7 +161,7 @@ func (r *Report) checkRefusals(p *problems, selected func(Refusal) bool) {
 		explained[group.RejectUpstreamMembers] = true
 	}
 	for _, f := range slices.Backward(r.Refusals) {
-		if explained[f.Reason] || !f.needsAttention(r.Now) || !selected(f) || r.wasGrantedSince(f) || f.isFinishedWait(r.Reason) {
+		if explained[f.Reason] || !f.needsAttention(r.Now) || !selected(f) || r.wasGrantedSince(f) || f.predatesSwitchToStreams(r.Reason) {
 			continue
 		}
 		if add == nil {
@@ -187,9 +187,9 @@ func (r *Report) wasGrantedSince(f Refusal) bool {
 		r.Reason == ReasonTransactions && !r.Denied && !r.blocksTransactions(f)
 }
 
-// isFinishedWait reports whether f made a streams member wait for a group whose owner reason now shows that it has
+// predatesSwitchToStreams reports whether f made a streams member wait for a group whose owner reason now shows that it has
 // become a streams group.
-func (f *Refusal) isFinishedWait(ownerReason string) bool {
+func (f *Refusal) predatesSwitchToStreams(ownerReason string) bool {
 	return ownerReason == ReasonStreams && f.Reason != group.RejectOther &&
 		f.Asked == api.TraitsOf(kmsg.NewPtrStreamsGroupHeartbeatRequest()).Intent
 }

@@ -66,7 +66,8 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 		r.Type, r.ProtocolType, r.Protocol = group.ClassicType, found.ProtocolType, found.Protocol
 		migrating := r.describesUpstream() && !r.isUpstream()
 		for _, m := range found.Members {
-			if !migrating || !mirror.IsPlaceholder(m.InstanceID) { // Awaits names another cluster's placeholder
+			// During a migration, placeholders are not listed as members. r.Awaits names another cluster's.
+			if !migrating || !mirror.IsPlaceholder(m.InstanceID) {
 				r.addMember(m.MemberID, m.ClientID, m.ClientHost, m.InstanceID, group.Assignment(m.MemberAssignment))
 			}
 		}

@@ -187,6 +187,9 @@ func TestExplainDoesNotSayThatAGroupWaitsForAnOutage(t *testing.T) {
 			time.Sleep(pause)
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), 2*time.Second), "NONE")
 			w.expectExplanation("!cannot serve", "!new to the sidecars")
+			if status := w.Mirror.Status(); status.Waiting > 0 {
+				t.Errorf("the status counts it as waiting: %+v", status.Health)
+			}
 		}
 		w.expectExplanation("not in sync")
 	})
