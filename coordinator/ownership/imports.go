@@ -204,7 +204,7 @@ func (m *Machine) routeAfterRead(e *entry, wanted intent, newest bool) (Decision
 	case kind == otherType && wanted.joins():
 		return m.rejectOtherType(e, wanted == toJoinClassic, e.obstacle.group), true
 	case kind == otherType && (wanted == toFetch || m.isMirrored(e.id) || e.obstacle.group.Type != ConsumerGroup),
-		(kind == otherMembers && !wanted.joins() || kind == otherSidecars && wanted == toFetch) && m.isMirrored(e.id):
+		kind == otherMembers && !wanted.joins() && m.isMirrored(e.id):
 		return Decision{Verdict: RelayOnce}, true
 	case !e.isBlocked() && !newest && m.servesUpstream(e.id, wanted, e.demand.upstreamType):
 		return Decision{Verdict: RelayOnce}, true
