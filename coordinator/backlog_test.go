@@ -82,7 +82,7 @@ func TestPostponedCommitsTimeOut(t *testing.T) {
 		late := s.Submit(commit("orders", 6))
 		time.Sleep(time.Millisecond)
 		waits.Expect(t, "COORDINATOR_NOT_AVAILABLE")
-		fetched.Expect(t, "NOT_COORDINATOR")
+		fetched.Expect(t, "COORDINATOR_LOAD_IN_PROGRESS")
 		late.Expect(t, "parked")
 		c.endNow(t)
 		late.Expect(t, ErrInactive.Error())
@@ -107,7 +107,7 @@ func TestTimeoutsDoNotAddUpWithinSession(t *testing.T) {
 			a.Expect(t, "COORDINATOR_NOT_AVAILABLE")
 		}
 		time.Sleep(5 * time.Second) // it waits for the entries already in the log
-		asked.Expect(t, "NOT_COORDINATOR")
+		asked.Expect(t, "COORDINATOR_LOAD_IN_PROGRESS")
 	})
 }
 

@@ -93,7 +93,7 @@ func TestRepliesTimeOutWhileBarriersFail(t *testing.T) {
 		}
 		fetched.Expect(t, "parked")
 		time.Sleep(barrierRetryDelay)
-		fetched.Expect(t, "NOT_COORDINATOR")
+		fetched.Expect(t, "COORDINATOR_LOAD_IN_PROGRESS")
 		beat.Expect(t, "COORDINATOR_NOT_AVAILABLE")
 		h.FinishBarrier(errors.New("no majority answers"))
 		time.Sleep(time.Minute)

@@ -280,7 +280,7 @@ func TestCommitTimeoutIsRetriable(t *testing.T) {
 		committed.Expect(t, "parked")
 		time.Sleep(time.Millisecond)
 		committed.Expect(t, "COORDINATOR_NOT_AVAILABLE")
-		fetched.Expect(t, "NOT_COORDINATOR")
+		fetched.Expect(t, "COORDINATOR_LOAD_IN_PROGRESS")
 		h.Applied(e) // too late: the client has already had a timeout and gets no second response
 		committed.Expect(t, "COORDINATOR_NOT_AVAILABLE")
 		s.Submit(fetch()).Expect(t, "5")

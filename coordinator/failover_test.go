@@ -251,7 +251,7 @@ func TestTimedOutRequestsExposeNoState(t *testing.T) {
 		a.mustAppend()
 		fetched := reader.Send(fetch())
 		time.Sleep(5 * time.Second)
-		fetched.Expect(t, "NOT_COORDINATOR")
+		fetched.Expect(t, "COORDINATOR_LOAD_IN_PROGRESS")
 		l.failover(l.replicas[1], 0)
 		l.isCommitted("5")
 	})

@@ -23,8 +23,8 @@ import (
 // copiers returns the client libraries that can commit offsets in transactions, by name.
 func copiers() map[string]client {
 	all := map[string]client{
-		"librdkafka": {name: "librdkafka", command: pythonCopier("librdkafka.py")},
-		"aiokafka":   {name: "aiokafka", command: pythonCopier("aio.py")},
+		"librdkafka": {name: "librdkafka", command: pythonScript("librdkafka.py")},
+		"aiokafka":   {name: "aiokafka", command: pythonScript("aio.py")},
 		"quix":       {name: "quix", command: quixCopier},
 		"spring":     {name: "spring", command: springDriver("SpringCopier")},
 		"java-2.4": {name: "java-2.4", command: func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
@@ -38,7 +38,7 @@ func copiers() map[string]client {
 	return all
 }
 
-func pythonCopier(file string) func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+func pythonScript(file string) func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 	return func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 		p := labPaths(t)
 		return exec.Command(filepath.Join(p.Cache, "python/bin/python"),
@@ -48,7 +48,7 @@ func pythonCopier(file string) func(t *testing.T, subcommand string, args ...str
 
 // quixCopier runs Quix Streams, which needs its own version of confluent-kafka.
 func quixCopier(t *testing.T, subcommand string, args ...string) *exec.Cmd {
-	cmd := pythonCopier("quix.py")(t, subcommand, args...)
+	cmd := pythonScript("quix.py")(t, subcommand, args...)
 	cmd.Env = append(cmd.Environ(), "PYTHONPATH="+filepath.Join(labPaths(t).Cache, "quix"))
 	return cmd
 }

@@ -75,7 +75,7 @@ func TestExplainNamesConsumerThatStopsPolling(t *testing.T) {
 	s := startSidecar(t, k, "--lag-every", "1s")
 	name := createTopic(t, k, "hung", 1)
 	produce(t, s.Addr(), name, 0, 100)
-	hung, err := lab.StartCommand("hung", pythonCopier("librdkafka.py")(t, "hang", s.Addr(), name, name))
+	hung, err := lab.StartCommand("hung", pythonScript("librdkafka.py")(t, "hang", s.Addr(), name, name))
 	check(t, err)
 	t.Cleanup(hung.Kill)
 	waitExplained(t, s, name, time.Minute, "hangs at 127.0.0.1 (probably exceeded max.poll.interval.ms of 15s) left",

@@ -399,7 +399,7 @@ type worker struct {
 // allWorkers returns every client with every mode and kind of commit that it supports, by name.
 func allWorkers() map[string]worker {
 	python := func(library string) client {
-		return client{name: library, command: pythonCopier("worker.py"), env: []string{"E2E_LIBRARY=" + library}}
+		return client{name: library, command: pythonScript("worker.py"), env: []string{"E2E_LIBRARY=" + library}}
 	}
 	all := map[string]worker{
 		"spring-eager-batch": {client{name: "spring", command: springDriver("SpringWorker")}, "batch"},

@@ -304,6 +304,10 @@ func TestNewGroupWaitsForUnavailableUpstream(t *testing.T) {
 	g.addr, g.adm = s.Addr(), newAdmin(t, s.Addr())
 	g.a = g.join(t)
 	runPhase(t, "upstream is paused", rejections(name, "held-*"), func(t *testing.T, r rejection) { r.expect(t, s) })
+	out, err := pythonScript("list_offsets.py")(t, s.Addr(), "held-fetch").Output()
+	if got := strings.TrimSpace(string(out)); err != nil || got != "COORDINATOR_LOAD_IN_PROGRESS" {
+		t.Errorf("librdkafka's admin client printed %q (%v), want COORDINATOR_LOAD_IN_PROGRESS", got, err)
+	}
 	checkCommitters(t, 5*time.Second, known...)
 	resumeBroker()
 	g.produceAndConsume(t, false)
@@ -331,7 +335,7 @@ func rejections(topic, group string) map[string]rejection {
 	return map[string]rejection{
 		"fetch": {fetch, func(r kmsg.Response) int16 {
 			return r.(*kmsg.OffsetFetchResponse).ErrorCode
-		}, kerr.NotCoordinator},
+		}, kerr.CoordinatorLoadInProgress},
 		"join": {join, func(r kmsg.Response) int16 {
 			return r.(*kmsg.JoinGroupResponse).ErrorCode
 		}, kerr.CoordinatorNotAvailable},

@@ -63,7 +63,7 @@ func TestFirstKIP848ConsumerWithoutTopicIDsGetsPartitionsOrAnError(t *testing.T)
 		subscription string
 		want         *regexp.Regexp
 	}
-	librdkafka := client{name: "librdkafka", command: pythonCopier("librdkafka.py")}
+	librdkafka := client{name: "librdkafka", command: pythonScript("librdkafka.py")}
 	runPhase(t, "joins", map[string]consumer{
 		"franz-go":           {allClients()["franz-go"], name, regexp.MustCompile(`^got `)},
 		"java":               {allClients()["java"], name, unsupported},

@@ -37,7 +37,7 @@ var (
 func kip848Clients() map[string]client {
 	return map[string]client{
 		"java":       {name: "java", mode: kip848, command: javaDriver},
-		"librdkafka": {name: "librdkafka", mode: kip848, command: pythonCopier("librdkafka.py")},
+		"librdkafka": {name: "librdkafka", mode: kip848, command: pythonScript("librdkafka.py")},
 		"franz-go":   {name: "franz-go", mode: kip848, command: franzDriver},
 	}
 }

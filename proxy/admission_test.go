@@ -130,7 +130,7 @@ func TestForwardedCommitsAreBounded(t *testing.T) {
 	received = a.metrics.Value(tracing.PeerRequests)
 	member.send(2, commitOf(0, 2))
 	until(t, "a commit reaches the coordinator", func() bool { return a.metrics.Value(tracing.PeerRequests) > received })
-	if r := client.client().call(fetchOf(0)).(*kmsg.OffsetFetchResponse); r.ErrorCode != kerr.NotCoordinator.Code {
+	if r := client.client().call(fetchOf(0)).(*kmsg.OffsetFetchResponse); r.ErrorCode != kerr.CoordinatorLoadInProgress.Code {
 		t.Errorf("a fetch over the admission limit: error %d", r.ErrorCode)
 	}
 	c.locked(func() { c.blocked = false })

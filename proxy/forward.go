@@ -553,6 +553,8 @@ func (s *session) receive(st *stream, m *wire.PeerMessage) error {
 		code := m.Error
 		if peerTooOld(m) {
 			code = kerr.CoordinatorLoadInProgress.Code
+		} else if code == kerr.CoordinatorNotAvailable.Code { // the peer has not decoded the request
+			code = api.TimeoutCode(c.request)
 		}
 		result.response = api.ErrorResponse(c.request, code)
 	}

@@ -231,13 +231,20 @@ func ErrorResponse(req kmsg.Request, code int16) kmsg.Response {
 	return resp
 }
 
-// TimeoutCode returns the error code for a request whose records could not be replicated in time. As in Kafka, that is
-// COORDINATOR_NOT_AVAILABLE, except that OffsetFetch gets NOT_COORDINATOR because older clients mishandle the former
-// (GroupCoordinatorService.fetchOffsets).
+// TimeoutCode returns the error code for a request that timed out: normally COORDINATOR_NOT_AVAILABLE, as in Kafka.
+//
+// Unlike Kafka: OffsetFetch gets COORDINATOR_LOAD_IN_PROGRESS, because after NOT_COORDINATOR librdkafka's consumer never
+// starts the partitions and its admin client crashes (rd_kafka_handle_OffsetFetch). Fetches before v7 that name their
+// topics get NOT_COORDINATOR, for older clients (GroupCoordinatorService.fetchOffsets).
 //
 // Members of consumer, share and streams groups would retry that error immediately, so they get
-// COORDINATOR_LOAD_IN_PROGRESS, which makes them back off. For one exception, see router.streamsJoinBackoff.
-func TimeoutCode(req kmsg.Request) int16 { return rowFor(req.Key()).timeoutCode }
+// COORDINATOR_LOAD_IN_PROGRESS, which makes them back off. For one exception, see proxy.joinBackoff.
+func TimeoutCode(req kmsg.Request) int16 {
+	if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && (fetch.Version >= 7 || fetch.Version >= 2 && fetch.Topics == nil) {
+		return kerr.CoordinatorLoadInProgress.Code
+	}
+	return rowFor(req.Key()).timeoutCode
+}
 
 // EachError calls yield for every error code in a response, including zeros, until yield returns false. resp may be
 // nil.

@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -173,4 +174,22 @@ func TestBatchesKeepRequestOrder(t *testing.T) {
 			t.Errorf("the batches have groups %v", got)
 		}
 	})
+}
+
+// librdkafka does not survive NOT_COORDINATOR or COORDINATOR_NOT_AVAILABLE for an offset fetch.
+func TestOffsetFetchTimeoutCodeDependsOnVersionAndTopics(t *testing.T) {
+	topics := []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0}}}
+	for name, c := range map[string]struct {
+		fetch kmsg.OffsetFetchRequest
+		want  *kerr.Error
+	}{
+		"v5, all topics": {kmsg.OffsetFetchRequest{Version: 5}, kerr.CoordinatorLoadInProgress},
+		"v6":             {kmsg.OffsetFetchRequest{Version: 6, Topics: topics}, kerr.NotCoordinator},
+		"v7":             {kmsg.OffsetFetchRequest{Version: 7, Topics: topics}, kerr.CoordinatorLoadInProgress},
+		"v9":             {kmsg.OffsetFetchRequest{Version: 9, RequireStable: true}, kerr.CoordinatorLoadInProgress},
+	} {
+		if got := kerr.TypedErrorForCode(TimeoutCode(&c.fetch)); got != c.want {
+			t.Errorf("%s: %s, want %s", name, got.Message, c.want.Message)
+		}
+	}
 }

@@ -250,10 +250,10 @@ func TestRefusedGroupDoesNotDelayOthers(t *testing.T) {
 		for _, g := range whole.Response.(*kmsg.OffsetFetchResponse).Groups {
 			got[g.Group] = fmt.Sprint(errorName(g.ErrorCode), " ", len(g.Topics))
 		}
-		if want := map[string]string{"g": "NOT_COORDINATOR 0", "other0": "NONE 1", "other1": "NONE 1"}; fmt.Sprint(got) != fmt.Sprint(want) {
+		if want := map[string]string{"g": "COORDINATOR_LOAD_IN_PROGRESS 0", "other0": "NONE 1", "other1": "NONE 1"}; fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
-		behind.Expect(t, "NOT_COORDINATOR")
+		behind.Expect(t, "COORDINATOR_LOAD_IN_PROGRESS")
 	})
 }
 
@@ -306,7 +306,7 @@ func TestImportWaitsWhileUpstreamIsStarting(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 7))
 		w.Upstream.WithLock(func() { w.Upstream.Starting = true })
-		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "NOT_COORDINATOR")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
 		w.Upstream.WithLock(func() { w.Upstream.Starting = false })
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
 	})

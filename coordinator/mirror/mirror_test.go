@@ -43,7 +43,7 @@ func TestFetchNeverReportsNoOffsetWhileUpstreamIsDown(t *testing.T) {
 		w.Upstream.MustRequest(t, commit("orders", 7))
 		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		w.ExpectEqual(w.SubmitAndWait(fetch(), 4*time.Second), "parked")
-		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "NOT_COORDINATOR")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 8), 6*time.Second), "COORDINATOR_NOT_AVAILABLE")
 		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
@@ -144,7 +144,7 @@ func TestFetchAloneDoesNotClaimGroup(t *testing.T) {
 func TestGroupWithUpstreamMembersIsNotServed(t *testing.T) {
 	withSidecar(t, coordinatortest.Importing, func(w *sidecar) {
 		member := w.Upstream.JoinDirectly(t, "").MemberID
-		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "NOT_COORDINATOR")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "parked")
 		for active, want := range []int64{1, 0} { // if another sidecar is active, that one reports it
 			if n := w.Metrics.Value(tracing.GroupsRefused); n != want {
@@ -515,7 +515,7 @@ func TestCommitsMadeWhileNoSidecarRanAreImported(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		w.ExpectUpstreamOffset(900)
 		w.Restart(func() { w.Upstream.WithLock(func() { w.Upstream.Down = true }) })
-		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "NOT_COORDINATOR") // a direct consumer may have committed, so 900 may be stale
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "COORDINATOR_LOAD_IN_PROGRESS") // a direct consumer may have committed, so 900 may be stale
 		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "900")
 	})

@@ -162,7 +162,7 @@ func expectSameOffsets(t *testing.T, w *sidecar, last int64) {
 	time.Sleep(time.Minute)
 	w.ExpectUpstreamOffset(4)
 	w.Upstream.WithLock(func() { w.Upstream.Down = true })
-	w.ExpectEqual(w.SubmitAndWait(fetch(), time.Minute), "NOT_COORDINATOR") // never the old one
+	w.ExpectEqual(w.SubmitAndWait(fetch(), time.Minute), "COORDINATOR_LOAD_IN_PROGRESS") // never the old one
 	w.Upstream.WithLock(func() { w.Upstream.Down = false })
 
 	both := fetch().(*kmsg.OffsetFetchRequest)

@@ -339,7 +339,7 @@ func (k *kafkaClient) committedOffsets(ctx context.Context, group string) (kadm.
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		return kadm.OffsetResponses{}, nil
 	}
-	if errors.Is(err, kerr.NotCoordinator) {
+	if errors.Is(err, kerr.CoordinatorLoadInProgress) || errors.Is(err, kerr.NotCoordinator) { // older sidecars use the latter
 		return nil, withUpstreamMembersHint(k.wrapErr("fetching offsets of group "+phrase.Group(group), err), group)
 	}
 	if err != nil {

@@ -484,7 +484,7 @@ func TestSurvivorRestartsOnSameAddresses(t *testing.T) {
 		defer cancel()
 		adm := kadm.NewClient(cmdtest.Client(t, s.Addr()))
 		offsets, err := adm.FetchOffsets(ctx, "readers")
-		for errors.Is(err, kerr.CoordinatorNotAvailable) || errors.Is(err, kerr.NotCoordinator) { // until it is active
+		for errors.Is(err, kerr.CoordinatorNotAvailable) || errors.Is(err, kerr.CoordinatorLoadInProgress) { // until it is active
 			offsets, err = adm.FetchOffsets(ctx, "readers")
 		}
 		if o, ok := offsets.Lookup("numbers", 0); err != nil || !ok || o.At != 3 {
