@@ -45,6 +45,8 @@ type ClusterConfig struct {
 	Pod string
 	// UpstreamSeeds is the value of --upstream. Peers only learn whether theirs is the same.
 	UpstreamSeeds []string
+	// Upstream, if set, lets a leader that cannot reach the upstream cluster transfer leadership to a voter that can.
+	Upstream Upstream
 	// Level is the feature level. It increases with each release that adds a coordinator feature which older releases
 	// cannot serve.
 	Level int
@@ -94,7 +96,8 @@ type testHooks struct {
 	closeTimeout    time.Duration                                   // overrides the closeTimeout constant
 	diskSpace       func(dir string) (free, total int64, err error) // reports disk space
 
-	transferWait time.Duration // overrides the transferWait constant
+	transferWait        time.Duration // overrides the transferWait constant
+	cutOffCheckInterval time.Duration // overrides the cutOffCheckInterval constant
 }
 
 // Security configures authentication for gossip and the peer port. With none configured, only loopback peers are

@@ -41,6 +41,7 @@
 //	transport.go         wraps raft's transport for insync.go, readbarrier.go and fast elections (election.go)
 //	voterchange.go       keeps elections possible during a change of voters
 //	transfer.go          leadership transfer
+//	cutoff.go            leadership transfer if the leader cannot reach the upstream cluster and a voter can
 //	status.go            streams that announce the active sidecar
 //
 // A node's raft ID and raft address are both its UUID, which is kept in the store. The network address comes from

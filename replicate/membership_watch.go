@@ -351,6 +351,7 @@ func (m *membership) info(asker peer.Identity) nodeInfo {
 		info.LastIndex, info.LastTerm = lastEntry(r.raft)
 		_, id := r.raft.LeaderWithID()
 		info.Leader = string(id)
+		info.ReachesUpstream = m.config.Upstream != nil && asker.Node == info.Leader && m.config.Upstream.CheckReachable()
 	} else if !info.HasState && m.bootstrap != nil {
 		bootstrapNode := ""
 		if asker.ClusterID != uuid.Nil {

@@ -39,7 +39,7 @@ type replica struct {
 	sendEvent       func(Event) bool // emits an event; returns false if the node is closing
 	entries         <-chan Entry
 	onLeadership    func(r *replica, term uint64) // called with the term on activation, 0 on deactivation; may be nil
-	hasSpace        func(node string) bool        // asks a voter whether it has free disk space
+	membership      *membership                   // nil on a standalone node
 
 	inFlight      chan pendingEntry
 	inFlightSlots chan struct{} // semaphore: one slot per entry in flight
@@ -47,11 +47,11 @@ type replica struct {
 	// pendingCount is the number of entries in flight.
 	pendingCount atomic.Int32
 
-	startIndex          uint64        // last log index when the replica started
-	failedTerm          atomic.Uint64 // latest term in which an entry failed
-	resignTerm          atomic.Uint64 // latest term passed to resign
-	resignSignal        chan struct{} // signaled when resignTerm changes
-	diskTransferRunning atomic.Bool   // transferOnFullDisk is running
+	startIndex      uint64        // last log index when the replica started
+	failedTerm      atomic.Uint64 // latest term in which an entry failed
+	resignTerm      atomic.Uint64 // latest term passed to resign
+	resignSignal    chan struct{} // signaled when resignTerm changes
+	transferRunning atomic.Bool   // a transfer started by transferIfUnfit is running
 
 	transferWait time.Duration // set by tests to override the transferWait constant
 
@@ -75,7 +75,7 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	}
 	r.fsm = &fsm{store: n.store, sendEvent: n.send, fatal: func(err error) { go n.fatal(err) }}
 	if m != nil {
-		r.fsm.onConfiguration, r.onLeadership, r.hasSpace = m.onConfiguration, m.onLeadership, m.peerHasSpace
+		r.fsm.onConfiguration, r.onLeadership, r.membership = m.onConfiguration, m.onLeadership, m
 	}
 	r.fsm.loadPosition()
 	r.fsm.notifyConfiguration()
@@ -213,8 +213,8 @@ func (r *replica) leadershipLoop() {
 				go r.stepDown(term) // a transfer can be slow, and blocks forever if a disk hangs
 			}
 		case <-retry.C: // retry, in case a barrier failed while we were still leader
-			if active != 0 && r.hasSpace != nil && r.store.Full() && r.diskTransferRunning.CompareAndSwap(false, true) {
-				go r.transferOnFullDisk(active) // may block, like stepDown
+			if active != 0 && r.membership != nil {
+				r.transferIfUnfit(active)
 			}
 		case <-r.stop:
 			if active != 0 {

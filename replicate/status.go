@@ -35,6 +35,8 @@ type nodeInfo struct {
 	Expect    int       `json:"expect"` // --bootstrap-expect
 	Version   string    `json:"version"`
 	HasSpace  bool      `json:"room"` // it has enough disk space to lead; false from versions without this field
+	// ReachesUpstream is set only in a response to the leader.
+	ReachesUpstream bool `json:"reaches_upstream,omitempty"`
 
 	Replicas []replicaStatus `json:"replicas,omitempty"` // set only by the leader; includes the leader
 }

@@ -98,10 +98,26 @@ func (r *replica) stepDown(term uint64) {
 	}
 }
 
+// transferIfUnfit looks for a better leader if this one's disk is full or it cannot reach the upstream cluster. It does
+// so in the background, because a transfer may block.
+func (r *replica) transferIfUnfit(term uint64) {
+	full := r.store.Full()
+	if !full && !r.membership.isCutOff() || !r.transferRunning.CompareAndSwap(false, true) {
+		return
+	}
+	go func() {
+		defer r.transferRunning.Store(false)
+		if full {
+			r.transferOnFullDisk(term)
+		} else {
+			r.membership.transferIfCutOff(r, term)
+		}
+	}()
+}
+
 // transferOnFullDisk transfers leadership to a voter with free disk space, if a majority of the voters has space.
 func (r *replica) transferOnFullDisk(term uint64) {
-	defer r.diskTransferRunning.Store(false)
-	if to, found := pickTransfereeWithSpace(r.transport.transferees(), r.hasSpace); found {
+	if to, found := pickTransfereeWithSpace(r.transport.transferees(), r.membership.peerHasSpace); found {
 		r.log.Warn("disk space is low; transferring leadership", "term", term, "node", to)
 		if err := r.transferLeadership(term, to); err != nil {
 			r.log.Warn("leadership transfer failed", "term", term, "err", err)

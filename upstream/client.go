@@ -92,6 +92,8 @@ type Client struct {
 	roundRobin      atomic.Uint32
 	refreshErr      atomic.Pointer[error]     // error of the last broker refresh; nil if it succeeded
 	diagnosis       atomic.Pointer[Diagnosis] // explains the current failure; may be nil
+	inOutage        atomic.Bool
+	outageEndedAt   atomic.Pointer[time.Time] // never nil
 	topics          topicCache
 	refreshQueue    refreshQueue
 	watches         watches
@@ -173,6 +175,7 @@ func New(c Config) (*Client, error) {
 		return nil, fmt.Errorf("configure upstream client: %w", err)
 	}
 	client.brokers.Store(&Brokers{ControllerID: -1})
+	client.outageEndedAt.Store(new(time.Time))
 	client.metadataVersion.Store(-1)
 	client.lastResponder.Store(noBroker)
 	return client, nil

@@ -208,6 +208,23 @@ func (c *Client) Err() error {
 	return *err
 }
 
+// IsCutOff reports whether requests are failing, other than at the login, and no broker has responded in the last few
+// seconds.
+func (c *Client) IsCutOff() bool {
+	err := c.Err()
+	return err != nil && !IsLoginFailure(err) && time.Since(c.Brokers().At) >= requestTimeout
+}
+
+// CheckReachable reports whether a broker has responded in the last few seconds. Unless requests are failing, it also
+// starts a refresh, so the result is true soon if the caller keeps asking and the brokers respond. It never blocks.
+func (c *Client) CheckReachable() bool {
+	if c.Err() != nil {
+		return false
+	}
+	c.RequestRefresh()
+	return time.Since(c.Brokers().At) < requestTimeout
+}
+
 // Unreachable reports whether the last broker refresh failed because no broker accepted a connection or responded. The
 // Client logs that itself.
 func (c *Client) Unreachable() bool {
@@ -215,11 +232,29 @@ func (c *Client) Unreachable() bool {
 	return reason == causeUnreachable || reason == causeTimeout
 }
 
+// LastOutage returns when the connections to all brokers were last failing: the current time during an outage, or the
+// zero time if there has been none. Login failures do not count.
+func (c *Client) LastOutage() time.Time {
+	if c.inOutage.Load() {
+		return time.Now()
+	}
+	return *c.outageEndedAt.Load()
+}
+
+// recordOutage records whether the last broker refresh found an outage.
+func (c *Client) recordOutage(down bool) {
+	if !down && c.inOutage.Load() {
+		c.outageEndedAt.Store(new(time.Now()))
+	}
+	c.inOutage.Store(down)
+}
+
 // recordFailure records a failed broker refresh. During one outage it logs each cause at most once per
 // failureLogInterval.
 func (c *Client) recordFailure(ctx context.Context, err error) {
 	c.refreshErr.Store(&err)
 	now, reason := time.Now(), causeOf(err)
+	c.recordOutage(reason == causeUnreachable || reason == causeTimeout || reason == causeOther)
 	reason.hint = Hint(err) // a token server that hung at first and then refuses has two causes
 	if c.failingSince.IsZero() {
 		c.failingSince = now
@@ -257,6 +292,7 @@ func (c *Client) diagnose(ctx context.Context) {
 func (c *Client) recordSuccess() {
 	c.refreshErr.Store(nil)
 	c.diagnosis.Store(nil)
+	c.recordOutage(false)
 	if !c.failingSince.IsZero() {
 		c.log.Info("upstream is reachable again", "upstream", strings.Join(c.seeds, ","),
 			"after", time.Since(c.failingSince).Round(time.Millisecond))

@@ -201,10 +201,21 @@ func TestRunWaitsForUpstreamThatIsDownAtStartup(t *testing.T) {
 		if took, err := w.refresh([]string{"orders"}); err == nil || took > 2*time.Second {
 			t.Errorf("refreshed after %v: %v", took, err)
 		}
+		if at := w.client.LastOutage(); !at.Equal(time.Now()) || !w.client.IsCutOff() || w.client.CheckReachable() {
+			t.Errorf("the outage is not reported as ongoing: %v", at)
+		}
 		w.startCluster(1)
 		time.Sleep(7 * time.Second)
 		if got := ids(w.client.Brokers()); !slices.Equal(got, []int32{0}) {
 			t.Errorf("%v", got)
+		}
+		if ago := time.Since(w.client.LastOutage()); ago <= 0 || ago > 7*time.Second || w.client.IsCutOff() {
+			t.Errorf("the outage is reported to have ended %v ago", ago)
+		}
+		time.Sleep(15 * time.Second)
+		beforeRefresh := w.client.CheckReachable()
+		if time.Sleep(time.Second); beforeRefresh || !w.client.CheckReachable() {
+			t.Errorf("CheckReachable returned %v and then %v, want false and then true", beforeRefresh, w.client.CheckReachable())
 		}
 		time.Sleep(time.Minute)
 		if n := strings.Count(w.log.String(), "\n"); n != 2 || !strings.Contains(w.log.String(), "reachable again") {

@@ -17,7 +17,7 @@ func (s *Sidecar) clusterConfig() (*replicate.ClusterConfig, error) {
 	if cluster == nil || err != nil {
 		return nil, err
 	}
-	cluster.Level, cluster.Scope = currentLevel, s.identity.Scope()
+	cluster.Level, cluster.Scope, cluster.Upstream = currentLevel, s.identity.Scope(), s.upstream
 	p := &s.config.Peers
 	peersOptional := len(p.Join) == 0 && !s.config.IsSet("gossip") && !s.config.IsSet("peer")
 	// Try the ports before replicate binds them. memberlist flattens bind errors to text, which hides their cause.
