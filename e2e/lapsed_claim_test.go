@@ -202,6 +202,29 @@ func TestLapsedClaim(t *testing.T) {
 		"other consumer stays":           otherStays(franzGo, "lapsed-stays"),
 		"other consumer stays, long session": otherStays(franzGo.withMode("cooperative", longClassicSessionEnv),
 			"lapsed-stays-long"),
+		"cut off from the upstream cluster": func(t *testing.T) {
+			const name = "lapsed-cut-off"
+			addr, cut := startLink(t, k)
+			s := newSidecar(t, addr, append([]string{"--cluster", name}, fastMirrorFlags...)...)
+			check(t, s.Up())
+			g := &pausedGroup{trackedGroup: newTrackedGroup(t, k, franzGo, k.Addrs(), name), kafka: k, sidecar: s}
+			g.a = g.joinAs(t, franzGo, s.Addr())
+			g.produceAndConsume(t, false)
+			waitClaimed(t, g.adm, name, name, s)
+			heal := cut()
+			g.interrupt(t, g.a, 0) // it keeps its partitions while it cannot read them
+			g.mark = g.a.Mark()
+			waitClaimExpired(t, g.adm, name)
+			g.takeOver(t, k.Addrs())
+			g.b.leave(t)
+			heal()
+			g.waitLostPartitions(t)
+			g.a.waitOwns(t, g.topic, partitions)
+			g.checkNextBatchIsReadOnce(t)
+			if n := len(g.received()); n != g.produced {
+				t.Errorf("%d records were delivered %d times", g.produced, n)
+			}
+		},
 		"no other consumer": func(t *testing.T) {
 			g := pauseUntilClaimExpires(t, k, franzGo.withMode("eager", longClassicSessionEnv), "lapsed-alone")
 			g.resume(t)

@@ -51,6 +51,9 @@ type Config struct {
 	Tracer          *tracing.Tracer // nil disables tracing
 	RecordLinks     bool            // link commit spans to the traces of fetched records; requires Tracer
 	CheckACLs       bool            // clients must log in, and have only their own upstream permissions (acls.go)
+	// LastOutage returns when the upstream cluster was last unreachable (upstream.Client.LastOutage). If it is nil,
+	// Fetch responses are not delayed after an outage.
+	LastOutage func() time.Time
 	// ConsumerProtocol reports whether KIP-848 may currently be served. If it is nil, the protocol is never served.
 	ConsumerProtocol func() bool
 	Logger           *slog.Logger

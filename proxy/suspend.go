@@ -5,32 +5,47 @@ import (
 	"time"
 )
 
-// While a pod, VM or laptop is suspended, its consumer's partitions may go to others. The consumer learns that only
-// from its next heartbeat, and would meanwhile process records that they have already read. So after a suspension,
-// Fetch responses wait for a moment.
+// While a pod, VM or laptop is suspended, or cut off from the upstream cluster, its consumer's partitions may go to
+// others. The consumer learns that only from its next heartbeat, and would meanwhile process records that they have
+// already read. So afterward, Fetch responses wait for a moment.
 const (
-	minSuspension        = 20 * time.Second // ownership.ClaimSession, less the placeholder's heartbeat interval
-	suspendCheckInterval = 5 * time.Second
-	fetchDelayOnResume   = 4 * time.Second // the clients' default heartbeat interval, plus time for the response
+	minSuspension         = 20 * time.Second // ownership.ClaimSession, less the placeholder's heartbeat interval
+	suspendCheckInterval  = 5 * time.Second
+	fetchDelayOnResume    = 4 * time.Second // the clients' default heartbeat interval, plus time for the response
+	fetchDelayAfterOutage = 5 * time.Second // likewise, plus time for the coordinator to notice that the outage is over
 )
 
-// suspendDetector notices when the process has not run for a long time. It is safe for concurrent use.
+// suspendDetector notices when the process has not run, or an outage has stopped all fetches, for a long time. It is
+// safe for concurrent use.
 type suspendDetector struct {
-	mu                    sync.Mutex
-	observedAt, resumedAt time.Time
+	mu         sync.Mutex
+	observedAt time.Time
+	fetchedAt  time.Time // when the last Fetch response arrived
+	delayUntil time.Time
 }
 
-// observe records that the process is running. It returns when the last suspension ended, or the zero time.
-func (d *suspendDetector) observe() (resumedAt time.Time) {
+// observe records that the process is running. It returns until when Fetch responses must wait.
+func (d *suspendDetector) observe() (until time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
 	gap := max(now.Sub(d.observedAt), now.Round(0).Sub(d.observedAt)) // the monotonic clock stops while a machine sleeps
 	if !d.observedAt.IsZero() && gap >= minSuspension {
-		d.resumedAt = now
+		d.delayUntil = now.Add(fetchDelayOnResume)
 	}
 	d.observedAt = now
-	return d.resumedAt
+	return d.delayUntil
+}
+
+// observeFetch records that a Fetch response has arrived. lastOutage is the result of Config.LastOutage.
+func (d *suspendDetector) observeFetch(lastOutage time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	until := lastOutage.Add(fetchDelayAfterOutage)
+	if until.After(d.delayUntil) && !d.fetchedAt.IsZero() && lastOutage.Sub(d.fetchedAt) >= minSuspension {
+		d.delayUntil = until
+	}
+	d.fetchedAt = time.Now()
 }
 
 // watchForSuspension keeps an idle process from looking suspended, until the proxy stops.
@@ -45,10 +60,13 @@ func (p *Proxy) watchForSuspension() {
 	}
 }
 
-// delayFetchOnResume blocks until the last suspension has been over for fetchDelayOnResume.
+// delayFetchOnResume blocks until the delay after the last suspension or outage has passed.
 func (c *conn) delayFetchOnResume(s *slot) error {
-	until := c.proxy.suspension.observe().Add(fetchDelayOnResume)
-	for time.Now().Before(until) {
+	p := c.proxy
+	if p.config.LastOutage != nil {
+		p.suspension.observeFetch(p.config.LastOutage())
+	}
+	for until := p.suspension.observe(); time.Now().Before(until); {
 		if err := c.waitForWork(s, nil, until); err != nil {
 			return err
 		}

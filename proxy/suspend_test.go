@@ -1,6 +1,7 @@
 package proxy_test
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -39,5 +40,46 @@ func TestOnlyFetchesWaitAfterLongSuspension(t *testing.T) {
 		expectDelay("a produce", &kmsg.ProduceRequest{Version: 9, Acks: 1}, 0)
 		expectDelay("a fetch after a long suspension", fetch, 4*time.Second)
 		expectDelay("the next fetch", fetch, 0)
+	})
+}
+
+func TestFetchesWaitOnceAfterALongOutage(t *testing.T) {
+	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
+		kafka, err := kfake.NewCluster(kfake.Ports(9001), kfake.ListenFn(network.Listen))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer kafka.Close()
+		var lastOutage atomic.Value
+		config.LastOutage = func() time.Time { return lastOutage.Load().(func() time.Time)() }
+		s := start(t, config, func(s *testProxy) { s.brokers.set(upstream.Broker{Host: "127.0.0.1", Port: 9001}) })
+		defer s.stop()
+		client, fetch := dialIn(t, network, s.Addrs()[0]), versioned(kmsg.NewPtrFetchRequest(), 11)
+		defer client.Close()
+		const ongoing = 0
+		for _, c := range []struct {
+			name                           string
+			withoutFetches, endedAgo, want time.Duration
+		}{
+			{"an outage before the first fetch", time.Minute, time.Second, 0},
+			{"an outage before the last fetch", time.Minute, time.Hour, 0},
+			{"a short outage", 19 * time.Second, ongoing, 0},
+			{"a long outage some time ago", time.Minute, 10 * time.Second, 0},
+			{"a long outage that has just ended", 30 * time.Second, time.Second, 4 * time.Second},
+			{"a long outage that is not known to have ended", 20 * time.Second, ongoing, 5 * time.Second},
+		} {
+			time.Sleep(c.withoutFetches)
+			if endedAt := time.Now().Add(-c.endedAgo); c.endedAgo == ongoing {
+				lastOutage.Store(time.Now)
+			} else {
+				lastOutage.Store(func() time.Time { return endedAt })
+			}
+			for _, want := range []time.Duration{c.want, 0} {
+				began := time.Now()
+				if client.call(fetch); time.Since(began) != want {
+					t.Errorf("%s: a fetch took %v, want %v", c.name, time.Since(began), want)
+				}
+			}
+		}
 	})
 }

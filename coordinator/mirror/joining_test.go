@@ -140,3 +140,21 @@ func TestLeaseThatWasTakenOverIsARivals(t *testing.T) {
 		}
 	})
 }
+
+// The members keep their partitions until this check, so it must not wait for their group's backoff.
+func TestLapsedGroupIsCheckedSoonAfterAnOutage(t *testing.T) {
+	for outage := 40 * time.Second; outage < 45*time.Second; outage += time.Second {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.joinWithHiddenTopic()(false)
+			time.Sleep(10 * time.Second)
+			w.Upstream.WithLock(func() { w.Upstream.Down = true })
+			time.Sleep(outage)
+			imports := w.Mirror.Status().Imports
+			w.Upstream.WithLock(func() { w.Upstream.Down = false })
+			time.Sleep(2100 * time.Millisecond)
+			if w.Mirror.Status().Imports == imports {
+				t.Errorf("the group was not read within 2 s of an outage of %v", outage)
+			}
+		})
+	}
+}

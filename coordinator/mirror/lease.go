@@ -152,7 +152,10 @@ func (l *lease) step(ctx context.Context) (err error) {
 // pauseAfter logs a lasting error of a step, and returns the time until the next one.
 func (l *lease) pauseAfter(err error) time.Duration {
 	deadline, responded := ownership.ErrorDeadline(err)
-	l.unreachable.Store(err != nil && !ownership.IsRejection(err) && !errors.Is(err, errLeaseHeld))
+	unreachable := err != nil && !ownership.IsRejection(err) && !errors.Is(err, errLeaseHeld)
+	if l.unreachable.Swap(unreachable) && !unreachable {
+		l.loop.Call(l.term, func(now time.Time, m *ownership.Machine) { m.RetryNow(now) })
+	}
 	if !responded {
 		l.failingAt = time.Time{}
 	} else if l.failingAt.IsZero() || deadline != l.deadline {

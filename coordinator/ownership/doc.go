@@ -14,6 +14,7 @@
 //	Plan, Migrate       an operator's adopt or handover, after AwaitRecheck
 //	Start               upstream shows that no newer cluster has replaced this one; until then only imports run
 //	Suspend             a newer cluster has replaced this one; undoes Start
+//	RetryNow            the upstream cluster responds again
 //	Flush, ReleaseAll   write all changes now; the last sidecar is stopping
 //
 // After each event, [Machine.Drain] returns the [Output]: records to replicate, actions to start, groups whose waiting

@@ -45,12 +45,18 @@ func (m *Machine) failedRecently(e *entry) bool {
 // succeed ends an entry's backoff. If the upstream cluster was unreachable, the other groups need not wait either.
 func (m *Machine) succeed(e *entry) {
 	e.retry = retry{}
-	if !m.failing[e] {
-		return
+	if m.failing[e] {
+		m.RetryNow(m.now)
 	}
-	for other := range m.failing {
-		other.retry.failures = min(other.retry.failures, 1)
-		m.advanceSoon(other)
+}
+
+// RetryNow is called when the upstream cluster responds again. It shortens the backoff of the groups that could not
+// reach it.
+func (m *Machine) RetryNow(now time.Time) {
+	m.now = now
+	for e := range m.failing {
+		e.retry.failures = min(e.retry.failures, 1)
+		m.advanceSoon(e)
 	}
 	clear(m.failing)
 }

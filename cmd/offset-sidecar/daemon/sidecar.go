@@ -305,11 +305,16 @@ func (s *Sidecar) openProxy() error {
 	if !security.UsesSASL() {
 		login = nil // clients with their own credentials then use the existing connections
 	}
+	var lastOutage func() time.Time
+	if s.mirror != nil {
+		lastOutage = s.upstream.LastOutage
+	}
 	s.proxy = proxy.New(proxy.Config{
 		Node:             s.node.ID(),
 		Host:             host,
 		Topic:            s.offsetsTopic,
 		ConsumerProtocol: s.offersConsumerProtocol,
+		LastOutage:       lastOutage,
 		Listen:           c.Listen,
 		Listener:         listener,
 		AdvertiseHost:    c.AdvertiseHost,
