@@ -14,7 +14,9 @@
 //   - The coordinator is told about members whose process has exited (clients.go, departures.go).
 //   - A librdkafka producer that waits for a coordinator that it has discarded is woken up (transactions.go).
 //   - A producer's Produce and TxnOffsetCommit requests wait up to 500 ms for each other (txnturns.go).
-//   - After the process was suspended, Fetch responses wait until consumers have had time to heartbeat (suspend.go).
+//   - After a suspension or a long upstream outage, Fetch responses wait until consumers have had time to heartbeat
+//     (suspend.go).
+//   - A retriable error for a joining heartbeat is delayed, because Java clients do not back off (joinbackoff.go).
 //   - A client's own SASL login is passed through to its broker. No later request is read until the broker has
 //     responded, and a rejection closes the connection (login.go).
 //   - With Config.CheckACLs, a client must log in, and its requests are checked against its upstream ACLs before the

@@ -258,8 +258,9 @@ func (c *conn) respond(s *slot) error {
 // respondFromCoordinator waits for the coordinator's response. A peer's frame is relayed unchanged unless it needs
 // translating or filtering.
 func (c *conn) respondFromCoordinator(s *slot) error {
-	for {
-		result, until, err := s.call.result(time.Now())
+	began := time.Now()
+	for now := began; ; now = time.Now() {
+		result, until, err := s.call.result(now)
 		if result.empty() {
 			if err == nil {
 				err = c.waitForWork(s, nil, until)
@@ -268,6 +269,9 @@ func (c *conn) respondFromCoordinator(s *slot) error {
 				return err
 			}
 			continue
+		}
+		if err := c.delayRejectedJoin(s, result, began); err != nil {
+			return err
 		}
 		result, err = translateResponse(s, result)
 		if result.response == nil && s.apiKey == keyListGroups && c.listener.node != anyNode {

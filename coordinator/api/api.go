@@ -175,16 +175,22 @@ func Joins(req kmsg.Request) (joins, isNew bool) { return rowFor(req.Key()).join
 
 // IsIncrementalHeartbeat reports whether req is a heartbeat from a current member of a consumer, share or streams
 // group. Kafka sends a new assignment only once, so resending req would hide the loss of a response from the client.
-func IsIncrementalHeartbeat(req kmsg.Request) bool {
+func IsIncrementalHeartbeat(req kmsg.Request) bool { return heartbeatEpoch(req) > 0 }
+
+// IsJoinHeartbeat reports whether req is a heartbeat that joins a consumer, share or streams group.
+func IsJoinHeartbeat(req kmsg.Request) bool { return heartbeatEpoch(req) == 0 }
+
+// heartbeatEpoch returns the member epoch in such a heartbeat, or -1 for any other request.
+func heartbeatEpoch(req kmsg.Request) int32 {
 	switch req := req.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		return req.MemberEpoch > 0
+		return req.MemberEpoch
 	case *kmsg.ShareGroupHeartbeatRequest:
-		return req.MemberEpoch > 0
+		return req.MemberEpoch
 	case *kmsg.StreamsGroupHeartbeatRequest:
-		return req.MemberEpoch > 0
+		return req.MemberEpoch
 	}
-	return false
+	return -1
 }
 
 // GroupsOf returns the distinct groups that a request refers to.

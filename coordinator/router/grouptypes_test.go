@@ -183,11 +183,7 @@ func TestStreamsApplicationChangesProtocolWhileItsSidecarRestarts(t *testing.T) 
 		}
 		f.failover(time.Minute)
 		time.Sleep(time.Second)
-		refused := w.Session(101).Submit(coordinatortest.StreamsHeartbeat())
-		time.Sleep(100 * time.Millisecond)
-		refused.Expect(t, "parked") // the client would retry at once
-		time.Sleep(time.Second)
-		refused.Expect(t, "COORDINATOR_LOAD_IN_PROGRESS")
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
 		w.expectExplanation("!is healthy", "sessions have not expired yet")
 		time.Sleep(time.Minute)
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 5*time.Second), "NONE")

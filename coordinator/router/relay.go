@@ -80,7 +80,7 @@ func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
 		if how.then != nil {
 			how.then(nil, err)
 		}
-		rt.fail(r, api.TimeoutCode(r.Body))
+		rt.loop.Fail(r, api.TimeoutCode(r.Body))
 		return
 	}
 	rt.relayed++
@@ -209,7 +209,7 @@ func (rt *Router) finishRelay(r *queue.Request, id string, how *relaying, out *r
 		rt.recordDenial(r, out.err)
 		out.response = nil
 		if !commitsAsMember {
-			rt.fail(r, api.TimeoutCode(r.Body))
+			rt.loop.Fail(r, api.TimeoutCode(r.Body))
 			return
 		}
 	}

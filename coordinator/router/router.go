@@ -199,7 +199,7 @@ func (rt *Router) reject(r *queue.Request, d ownership.Decision) {
 		rt.recordRejection(r.Body, &r.Client, d)
 	}
 	if !d.NotMember {
-		rt.fail(r, d.Code)
+		rt.loop.Fail(r, d.Code)
 		return
 	}
 	response := api.ErrorResponse(r.Body, d.Code)
@@ -207,19 +207,6 @@ func (rt *Router) reject(r *queue.Request, d ownership.Decision) {
 		rt.loop.Refused(rejection)
 	}
 	rt.loop.Confirm(time.Now(), r, group.Reply{Response: response, ReadBarrier: true})
-}
-
-// streamsJoinBackoff delays a retriable error for a streams member's first heartbeat. Kafka Streams 4.4 resends it at
-// once, about a thousand times a second.
-const streamsJoinBackoff = 500 * time.Millisecond
-
-// fail responds to r with an error, after streamsJoinBackoff if it is a retriable one for a streams join.
-func (rt *Router) fail(r *queue.Request, code int16) {
-	if !isStreamsJoin(r.Body) || code != api.TimeoutCode(r.Body) {
-		rt.loop.Fail(r, code)
-		return
-	}
-	rt.sessions.RunAsync(r, func(ctx context.Context) { sleep(ctx, streamsJoinBackoff) }, func() { rt.loop.Fail(r, code) })
 }
 
 func isStreamsJoin(req kmsg.Request) bool {

@@ -1,0 +1,37 @@
+package proxy
+
+import (
+	"net"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// joinBackoff is the minimum delay before a joining KIP-848, share or streams member gets
+// COORDINATOR_LOAD_IN_PROGRESS. Java clients resend that heartbeat at once, about a thousand times a second.
+const joinBackoff = 250 * time.Millisecond
+
+// delayRejectedJoin blocks until joinBackoff has passed since began, if result is such an error.
+func (c *conn) delayRejectedJoin(s *slot, result outcome, began time.Time) error {
+	if !api.IsJoinHeartbeat(s.call.request) {
+		return nil
+	}
+	response := result.response
+	if response == nil {
+		response, _ = wire.DecodeResponse(s.apiKey, s.call.request.GetVersion(), result.frame) // else relay it as it is
+	}
+	if !api.HasError(response, kerr.CoordinatorLoadInProgress.Code) {
+		return nil
+	}
+	if err := c.flush(); err != nil {
+		return err
+	}
+	select {
+	case <-time.After(time.Until(began.Add(joinBackoff))):
+		return nil
+	case <-c.ctx.Done():
+		return net.ErrClosed
+	}
+}
