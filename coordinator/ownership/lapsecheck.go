@@ -29,15 +29,15 @@ const (
 
 // lapseCheck is what a transactional group must remember for those conditions.
 type lapseCheck struct {
-	// sent has the last two offsets that members sent for each partition, newest first, until their outcome is read.
-	// Two are needed because the newest may be pending or aborted.
+	// sent has the last two accepted offsets for each partition, newest first, until their outcome is read.
+	// Two are needed because the newest may be pending or aborted. -1 stands for none.
 	sent       map[group.Partition][2]int64
 	generation int32 // the placeholder's, as of its last Join; 0 if it is unknown
 }
 
-// noteSentOffsets remembers the offsets of a transactional commit that the upstream cluster has accepted.
-func (m *Machine) noteSentOffsets(e *entry, req *kmsg.TxnOffsetCommitRequest) {
-	m.discardSavedLapseCheck(e)
+// noteSentOffsets records a transactional commit. If accepted is false, the commit got no response, and only its
+// partitions are recorded: its offsets may be pending, but the producer cannot commit that transaction.
+func (m *Machine) noteSentOffsets(e *entry, req *kmsg.TxnOffsetCommitRequest, accepted bool) {
 	if e.lapse.sent == nil {
 		e.lapse.sent = map[group.Partition][2]int64{}
 	}
@@ -45,11 +45,14 @@ func (m *Machine) noteSentOffsets(e *entry, req *kmsg.TxnOffsetCommitRequest) {
 		name := m.topicName(t.Topic, t.TopicID)
 		for _, p := range t.Partitions {
 			partition := group.Partition{Topic: name, Index: p.Partition}
-			if last, seen := e.lapse.sent[partition]; !seen {
-				e.lapse.sent[partition] = [2]int64{p.Offset, p.Offset}
-			} else if last[0] != p.Offset {
-				e.lapse.sent[partition] = [2]int64{p.Offset, last[0]}
+			last, seen := e.lapse.sent[partition]
+			if !seen {
+				last = [2]int64{-1, -1}
 			}
+			if accepted && last[0] != p.Offset {
+				last = [2]int64{p.Offset, last[0]}
+			}
+			e.lapse.sent[partition] = last
 		}
 	}
 }

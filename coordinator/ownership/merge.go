@@ -115,7 +115,9 @@ func (in *importer) scanHistory() {
 		}
 	}
 	for p, sent := range in.e.lapse.sent { // the history lacks the outcome of the last transactions
-		in.highest[p] = max(in.highest[p], sent[0], sent[1])
+		if sent[0] >= 0 {
+			in.highest[p] = max(in.highest[p], sent[0], sent[1])
+		}
 	}
 }
 

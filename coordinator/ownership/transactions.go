@@ -248,6 +248,7 @@ func (m *Machine) Committed(now time.Time, r *Request, as Claim, resp *kmsg.TxnO
 		e.sync.noTransactionYet = false
 	}
 	if resp == nil {
+		m.noteSentOffsets(e, req, false)
 		if as.MemberID != "" && as.MemberID == e.claim.MemberID {
 			m.loseClaim(e)
 			m.advanceSoon(e)
@@ -303,7 +304,8 @@ func (m *Machine) noteTransaction(e *entry, req *kmsg.TxnOffsetCommitRequest, re
 	}
 	e.sync.transactedAt = m.now
 	if api.FirstError(resp) == 0 {
-		m.noteSentOffsets(e, req)
+		m.discardSavedLapseCheck(e)
+		m.noteSentOffsets(e, req, true)
 	}
 	return m.edit(func(ed group.Editor) {
 		for _, o := range missing {
