@@ -302,7 +302,7 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 	now := time.Now()
 	c.lastCall++
 	call := c.lastCall
-	c.router.WithholdPending(now, r)
+	c.router.WithholdUnknown(now, r)
 	in := group.Input{
 		Call:                call,
 		Request:             r.Body,

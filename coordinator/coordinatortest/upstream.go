@@ -187,12 +187,14 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 
 // withhold hides unstable offsets and topics that may not be described, as Kafka does.
 func (u *Upstream) withhold(req *kmsg.OffsetFetchRequest, f *kmsg.OffsetFetchResponse) {
-	if u.HideTopics {
+	if u.HideTopics && req.Topics == nil {
 		f.Topics = nil
 	}
 	for i := range f.Topics {
 		for j := range f.Topics[i].Partitions {
-			if p := &f.Topics[i].Partitions[j]; req.RequireStable && req.Group == "g" && u.Pending[p.Partition] {
+			if p := &f.Topics[i].Partitions[j]; u.HideTopics && f.Topics[i].Topic == "orders" {
+				p.Offset, p.ErrorCode = -1, kerr.TopicAuthorizationFailed.Code
+			} else if req.RequireStable && req.Group == "g" && u.Pending[p.Partition] {
 				p.Offset, p.ErrorCode = -1, kerr.UnstableOffsetCommit.Code
 			}
 		}

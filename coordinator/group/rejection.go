@@ -156,7 +156,7 @@ func (s *State) explain(r *Rejection, in *Input, response kmsg.Response) {
 		r.Hint = "commit less metadata, or raise --offset-metadata-max-bytes"
 	case r.Reason == RejectPartition && commit != nil:
 		r.Why = "the upstream cluster has no " + firstRejectedPartition(commit, response)
-		r.Hint = "check the topic name, and whether the topic was deleted"
+		r.Hint = "check the topic name, whether the topic was deleted, and that the sidecar has the Read ACL on it"
 	case r.Reason == RejectNonMember:
 		r.Why = fmt.Sprintf("the client is not a member of the group, which has active members (%d)", m.info().members)
 		r.Hint = "to reset offsets, use 'offset-sidecar groups seek --live' or stop the group's consumers first; " +

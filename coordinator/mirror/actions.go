@@ -130,7 +130,10 @@ func (m *Mirror) readOffsets(ctx context.Context, a *ownership.Action, r *owners
 			r.Checked = append(r.Checked, name)
 		}
 		r.Checked = slices.Compact(slices.Sorted(slices.Values(r.Checked)))
-		if err = m.readPending(ctx, a.Group, r); tolerates(a, err) {
+		if err = m.readPending(ctx, a.Group, r); err == nil {
+			err = m.findHiddenTopics(ctx, a.Group, names, r)
+		}
+		if tolerates(a, err) {
 			r.PendingErr, err = err, nil
 		}
 	}
@@ -181,6 +184,8 @@ func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result
 		switch i, listed := at[o.Partition]; {
 		case code == kerr.UnstableOffsetCommit.Code:
 			r.Pending = append(r.Pending, o.Partition)
+		case code == kerr.TopicAuthorizationFailed.Code && o.Index == 0:
+			r.Hidden = append(r.Hidden, o.Topic)
 		case code != 0:
 		case o.Offset < 0:
 			r.Absent[o.Partition] = !listed || r.Offsets[i].Offset < 0
@@ -190,6 +195,32 @@ func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result
 			r.Offsets = append(r.Offsets, o)
 		}
 	})
+}
+
+// findHiddenTopics adds to r.Hidden the topics that are unknown because the sidecars may not describe them. Kafka omits
+// such a topic from a fetch of all offsets, and returns an error only if it is named.
+func (m *Mirror) findHiddenTopics(ctx context.Context, id string, names []string, r *ownership.Result) error {
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Group = id
+	for _, name := range names {
+		if _, _, known := m.loop.Topics().Topic(name); !known && name != "" {
+			req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: name, Partitions: []int32{0}})
+		}
+	}
+	if len(req.Topics) == 0 {
+		return nil
+	}
+	err := fetch(ctx, m.upstream, req, func(o group.Offset, code int16) {
+		// If the ACL was granted after r.Offsets was fetched, this offset is missing there. The next check imports it.
+		justGranted := o.Offset >= 0 && !slices.ContainsFunc(r.Offsets, func(l group.Offset) bool { return l.Topic == o.Topic })
+		if code == kerr.TopicAuthorizationFailed.Code || justGranted {
+			r.Hidden = append(r.Hidden, o.Topic)
+		}
+	})
+	if ownership.IsRejection(err) { // other brokers may reject the whole request if a topic does not exist
+		return nil
+	}
+	return err
 }
 
 // FetchOffsets returns all offsets that a group has committed upstream, without those pending in a transaction.

@@ -2,7 +2,9 @@ package mirror_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
@@ -128,6 +130,41 @@ func TestHiddenTopicIsImportedLater(t *testing.T) {
 		hide(false)
 		w.expectOffsetSurvives(7)
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
+	})
+}
+
+// A consumer that got no offset would start from auto.offset.reset once the ACL is granted.
+func TestFetchInHiddenTopicGetsTopicAuthorizationFailed(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		hide := w.joinWithHiddenTopic()
+		fetchOnce := func() string {
+			call := w.Session(100).Submit(fetch())
+			time.Sleep(1500 * time.Millisecond)
+			synctest.Wait()
+			p := call.Response.(*kmsg.OffsetFetchResponse).Groups[0].Topics[0].Partitions[0]
+			return fmt.Sprint(p.Offset, " ", coordinatortest.ErrorName(p.ErrorCode))
+		}
+		for range 3 {
+			w.ExpectEqual(fetchOnce(), "-1 TOPIC_AUTHORIZATION_FAILED")
+			time.Sleep(3 * time.Second)
+		}
+		if logs := w.LogOutput.String(); strings.Count(logs, "missing upstream ACLs for a topic") != 1 {
+			t.Errorf("the log says:\n%s", logs)
+		}
+		w.Upstream.WithLock(func() { w.Upstream.Down = true })
+		for range 2 { // the ACL may have been granted
+			time.Sleep(6 * time.Second)
+			w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
+		}
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
+		hide(false)
+		for range 60 {
+			if got := fetchOnce(); got != "-1 TOPIC_AUTHORIZATION_FAILED" {
+				w.ExpectEqual(got, "7 NONE")
+				return
+			}
+		}
+		t.Error("the fetch still fails after the ACL was granted")
 	})
 }
 

@@ -1,6 +1,7 @@
 package ownership
 
 import (
+	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -15,6 +16,7 @@ import (
 //
 // The same check finds the offsets in a topic that the import could not see, for lack of an ACL. So while a group is
 // in use, it is also made when a fetch first names a topic and none of the requested partitions has a local offset.
+// While the ACL is missing, those partitions get TOPIC_AUTHORIZATION_FAILED, as from Kafka, instead of no offset.
 const (
 	// PendingWindow is how long after an import such a transaction may end. Kafka's transaction.max.timeout.ms is 15
 	// minutes, and some raise it.
@@ -23,6 +25,8 @@ const (
 	PendingRecheck = 100 * time.Millisecond
 	// PendingRetry is the pause after the upstream cluster did not respond to one.
 	PendingRetry = time.Minute
+
+	maxHiddenTopics = 100 // that one check passes on to the next
 )
 
 // pending tracks a local group's offsets in upstream transactions.
@@ -34,6 +38,7 @@ type pending struct {
 	// checked maps each topic that was checked to whether the result is final. It is not if the topic was unknown or
 	// had pending offsets.
 	checked map[string]bool
+	hidden  []string // the topics that the last check could not see, for lack of an ACL
 
 	action    *Action // a ReadPending; it runs beside the entry's other actions, which may take seconds
 	checkedAt time.Time
@@ -51,7 +56,13 @@ func (p *pending) keepUntil() time.Time {
 // notePending records the pending offsets that a read has found.
 func (m *Machine) notePending(e *entry, r *Result) {
 	p := &e.pending
-	p.checkedAt = m.now
+	for _, topic := range r.Hidden {
+		if !slices.Contains(p.hidden, topic) {
+			m.log(slog.LevelWarn, "missing upstream ACLs for a topic of the group", e.id, "topic", topic,
+				"hint", "grant READ on the topic; until then its offsets cannot be imported or committed")
+		}
+	}
+	p.checkedAt, p.hidden = m.now, r.Hidden
 	if p.offsets != nil && len(r.Pending) == 0 && !p.ended {
 		p.ended = true
 		return
@@ -77,7 +88,7 @@ func (m *Machine) notePending(e *entry, r *Result) {
 	maps.DeleteFunc(p.checked, func(_ string, final bool) bool { return !final }) // they must be checked again
 	for _, topic := range r.Checked {
 		isPending := slices.ContainsFunc(r.Pending, func(p group.Partition) bool { return p.Topic == topic })
-		p.checked[topic] = !isPending && !m.isUnknownTopic(topic)
+		p.checked[topic] = !isPending && !m.isUnknownTopic(topic) && !slices.Contains(r.Hidden, topic)
 	}
 }
 
@@ -94,12 +105,21 @@ func (m *Machine) PendingOffsets(now time.Time, id string) map[group.Partition]i
 	return e.pending.offsets
 }
 
+// HiddenTopics returns the topics in which a local group may have upstream offsets that the sidecars may not read. The
+// caller must not modify the result.
+func (m *Machine) HiddenTopics(now time.Time, id string) []string {
+	if e := m.entries[id]; e != nil && now.Sub(e.pending.checkedAt) < 2*ImportValidFor { // with a margin for the time since Route
+		return e.pending.hidden
+	}
+	return nil
+}
+
 // needsPendingCheck reports whether a fetch might miss an upstream offset: a transaction's outcome, or one in a topic
 // that the import could not see.
 func (m *Machine) needsPendingCheck(e *entry, id string, req *kmsg.OffsetFetchRequest, record importRecord) bool {
 	var p pending
 	if e != nil {
-		if p = e.pending; m.isDenied(e) || m.now.Before(p.retryAt) {
+		if p = e.pending; m.isDenied(e) || m.now.Before(p.retryAt) && !m.fetchesHidden(&p, id, req) {
 			return false
 		}
 	}
@@ -145,6 +165,15 @@ func (m *Machine) fetchesUnchecked(p *pending, id string, req *kmsg.OffsetFetchR
 	})
 }
 
+// fetchesHidden reports whether a fetch names a topic that was hidden at the last check. Such a fetch is never served
+// without a check, because neither an error nor "no offset" may be true any more.
+func (m *Machine) fetchesHidden(p *pending, id string, req *kmsg.OffsetFetchRequest) bool {
+	topics, _ := fetchedTopics(req, id)
+	return slices.ContainsFunc(topics, func(t kmsg.OffsetFetchRequestGroupTopic) bool {
+		return slices.Contains(p.hidden, m.topicName(t.Topic, t.TopicID))
+	})
+}
+
 // fetchedTopics returns the topics that a fetch names for a group, or reports that it asks for all.
 func fetchedTopics(req *kmsg.OffsetFetchRequest, id string) (topics []kmsg.OffsetFetchRequestGroupTopic, all bool) {
 	if req.Version < 8 {
@@ -174,7 +203,7 @@ func (m *Machine) routePendingCheck(r *Request, req *kmsg.OffsetFetchRequest, re
 		respondedAt = m.recheckedAt
 	}
 	r.Wait.SilentSince = later(earlier(r.Wait.SilentSince, m.now), respondedAt)
-	if m.now.Sub(r.Wait.SilentSince) >= silentAfter && m.state.Info(r.Group).Exists {
+	if m.now.Sub(r.Wait.SilentSince) >= silentAfter && m.state.Info(r.Group).Exists && !m.fetchesHidden(p, e.id, req) {
 		p.retryAt = m.now.Add(PendingRetry)
 		return Decision{Verdict: Serve}
 	}
@@ -185,7 +214,7 @@ func (m *Machine) routePendingCheck(r *Request, req *kmsg.OffsetFetchRequest, re
 		committed, _ := m.state.GroupTopics(e.id)
 		p.action = m.start(e, &Action{
 			Kind:     ReadPending,
-			Topics:   append(committed, group.TopicsOf(r.Body, m.cfg.Topics)...),
+			Topics:   slices.Concat(committed, p.hidden[:min(len(p.hidden), maxHiddenTopics)], group.TopicsOf(r.Body, m.cfg.Topics)),
 			TopicIDs: group.UnnamedTopics(r.Body, m.cfg.Topics),
 		})
 		m.rechecks++

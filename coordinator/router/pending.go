@@ -1,6 +1,7 @@
 package router
 
 import (
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -10,46 +11,65 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// WithholdPending is called just before a request is executed locally. If it is a fetch for stable offsets, its
-// response gets UNSTABLE_OFFSET_COMMIT for those that an open upstream transaction is about to replace.
-func (rt *Router) WithholdPending(now time.Time, r *queue.Request) {
+// unknownOffsets describes the offsets of a group that only the upstream cluster knows.
+type unknownOffsets struct {
+	pending map[group.Partition]int64 // see Machine.PendingOffsets
+	hidden  []string                  // see Machine.HiddenTopics
+}
+
+// errorFor returns the error code that replaces a local offset, or 0. A pending offset that has changed since it was
+// listed is a later commit, and stays.
+func (u unknownOffsets) errorFor(p group.Partition, offset int64) int16 {
+	if earlier, ok := u.pending[p]; ok && earlier == offset {
+		return kerr.UnstableOffsetCommit.Code
+	}
+	if offset < 0 && slices.Contains(u.hidden, p.Topic) {
+		return kerr.TopicAuthorizationFailed.Code
+	}
+	return 0
+}
+
+// WithholdUnknown is called just before a request is executed locally. If it is a fetch, its response gets Kafka's
+// error for the offsets that the sidecars may not read upstream. A fetch for stable offsets also gets
+// UNSTABLE_OFFSET_COMMIT for those that an open upstream transaction is about to replace.
+func (rt *Router) WithholdUnknown(now time.Time, r *queue.Request) {
 	fetch, ok := r.Body.(*kmsg.OffsetFetchRequest)
-	if !ok || !fetch.RequireStable {
+	if !ok {
 		return
 	}
-	var pending map[string]map[group.Partition]int64
+	var unknown map[string]unknownOffsets
 	for _, id := range api.GroupsOf(fetch) {
-		if offsets := rt.loop.Machine().PendingOffsets(now, id); offsets != nil {
-			if pending == nil {
-				pending = map[string]map[group.Partition]int64{}
-			}
-			pending[id] = offsets
+		u := unknownOffsets{hidden: rt.loop.Machine().HiddenTopics(now, id)}
+		if fetch.RequireStable {
+			u.pending = rt.loop.Machine().PendingOffsets(now, id)
 		}
+		if u.pending == nil && u.hidden == nil {
+			continue
+		}
+		if unknown == nil {
+			unknown = map[string]unknownOffsets{}
+		}
+		unknown[id] = u
 	}
-	if pending == nil {
+	if unknown == nil {
 		return
 	}
 	done := r.Done
 	r.Done = func(response kmsg.Response, err error) {
 		if resp, ok := response.(*kmsg.OffsetFetchResponse); ok {
-			rt.withhold(resp, fetch.Group, pending)
+			rt.withhold(resp, fetch.Group, unknown)
 		}
 		done(response, err)
 	}
 }
 
-// withhold replaces the offsets that are listed in pending with an error. One that has changed since it was listed is
-// a later commit, and stays. only is the group of a response in the single-group format.
-func (rt *Router) withhold(resp *kmsg.OffsetFetchResponse, only string, pending map[string]map[group.Partition]int64) {
-	isPending := func(id, topic string, partition int32, offset int64) bool {
-		earlier, ok := pending[id][group.Partition{Topic: topic, Index: partition}]
-		return ok && earlier == offset
-	}
-	unstable := kerr.UnstableOffsetCommit.Code
+// withhold replaces the unknown offsets in resp with errors. only is the group of a response in the single-group format.
+func (rt *Router) withhold(resp *kmsg.OffsetFetchResponse, only string, unknown map[string]unknownOffsets) {
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
-			if p := &t.Partitions[i]; isPending(only, t.Topic, p.Partition, p.Offset) {
-				p.Offset, p.LeaderEpoch, p.Metadata, p.ErrorCode = -1, -1, new(string), unstable
+			p := &t.Partitions[i]
+			if code := unknown[only].errorFor(group.Partition{Topic: t.Topic, Index: p.Partition}, p.Offset); code != 0 {
+				p.Offset, p.LeaderEpoch, p.Metadata, p.ErrorCode = -1, -1, new(string), code
 			}
 		}
 	}
@@ -59,8 +79,9 @@ func (rt *Router) withhold(resp *kmsg.OffsetFetchResponse, only string, pending 
 				t.Topic, _ = rt.config.Topics.TopicName(t.TopicID)
 			}
 			for i := range t.Partitions {
-				if p := &t.Partitions[i]; isPending(g.Group, t.Topic, p.Partition, p.Offset) {
-					p.Offset, p.LeaderEpoch, p.Metadata, p.ErrorCode = -1, -1, new(string), unstable
+				p := &t.Partitions[i]
+				if code := unknown[g.Group].errorFor(group.Partition{Topic: t.Topic, Index: p.Partition}, p.Offset); code != 0 {
+					p.Offset, p.LeaderEpoch, p.Metadata, p.ErrorCode = -1, -1, new(string), code
 				}
 			}
 		}
