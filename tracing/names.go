@@ -41,7 +41,7 @@ const (
 	PeerDialsFailed                     // replicate: failed or rejected peer connection attempts
 	MirrorLag                           // coordinator: age of the oldest change not yet mirrored
 	MirroredOffsets                     // coordinator: offsets written to the upstream
-	MirrorConflicts                     // coordinator: groups not mirrored because they have upstream members
+	MirrorConflicts                     // coordinator: groups whose offsets the upstream cluster does not accept
 	GroupsDenied                        // coordinator: groups for which the sidecar lacks upstream ACLs
 	GroupsRefused                       // coordinator: groups not served because they have upstream members
 	ImportedGroups                      // coordinator: groups whose offsets were imported
@@ -115,7 +115,7 @@ var series = [seriesCount]struct {
 	PeerDialsFailed:       {"offset_sidecar_peer_dials_failed_total", counter, "Connection attempts to other sidecars that failed or were rejected."},
 	MirrorLag:             {"offset_sidecar_mirror_lag_seconds", durationGauge, "Age of the oldest commit not yet mirrored to the upstream cluster."},
 	MirroredOffsets:       {"offset_sidecar_mirrored_offsets_total", counter, "Offsets mirrored to the upstream cluster."},
-	MirrorConflicts:       {"offset_sidecar_mirror_conflicts", gauge, "Groups whose offsets cannot be mirrored because the group has members in the upstream cluster."},
+	MirrorConflicts:       {"offset_sidecar_mirror_conflicts", gauge, "Groups whose offsets cannot be mirrored because the upstream cluster rejects them, or others use the group there."},
 	GroupsDenied:          {"offset_sidecar_groups_denied", gauge, "Groups whose upstream offsets are inaccessible because the sidecar lacks ACLs."},
 	GroupsRefused:         {"offset_sidecar_groups_refused", gauge, "Groups not served because they have members in the upstream cluster."},
 	ImportedGroups:        {"offset_sidecar_imported_groups_total", counter, "Groups whose offsets were imported from the upstream cluster."},

@@ -241,7 +241,7 @@ func (l *lease) checkMarker(ctx context.Context) error {
 	// Use the marker's id, not the holder's: clusters that recovered equally often supersede each other, so both
 	// could step down.
 	case replicate.Supersedes(marker.ClusterID, own):
-		if l.setStanding(superseded) == current {
+		if l.setStanding(superseded) != superseded {
 			l.loop.Call(l.term, func(_ time.Time, m *ownership.Machine) { m.Suspend() })
 		}
 		l.Config.Superseded()

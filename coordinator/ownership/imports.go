@@ -254,7 +254,7 @@ func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action
 	}
 	switch info := m.state.Info(e.id); {
 	case m.wantsImport(e), info.Exists && m.needsOffsets(e, owner, record):
-		if m.lifecycle == starting && !m.wantsImport(e) && !m.failing[e] { // requests do not wait while retries keep failing
+		if m.lifecycle.awaitsStart() && !m.wantsImport(e) && !m.failing[e] { // requests do not wait while retries keep failing
 			m.revisitAt(e, m.now.Add(FirstRetry))
 		} else if m.acquireSlot(e) {
 			return m.readAction(e, record)

@@ -58,11 +58,14 @@ type Log struct {
 type lifecycle uint8
 
 const (
-	inactive lifecycle = iota
-	starting           // only imports run, until Start is called
+	inactive  lifecycle = iota
+	starting            // only imports run, until Start is called
+	suspended           // likewise, because a newer sidecar cluster has replaced this one
 	running
 	releasing // the last sidecar is releasing all groups
 )
+
+func (l lifecycle) awaitsStart() bool { return l == starting || l == suspended }
 
 // Machine decides who owns each group, and what must be done upstream for it. It is not safe for concurrent use.
 type Machine struct {
@@ -76,7 +79,6 @@ type Machine struct {
 // activation is the state that lasts while this sidecar is active.
 type activation struct {
 	lifecycle lifecycle
-	suspended bool // lifecycle is starting because of Suspend
 	startedAt time.Time
 	sequence  uint64 // orders requests, commits and actions
 	entries   map[string]*entry
@@ -151,17 +153,17 @@ func (m *Machine) Activate(now time.Time, lapsed bool) {
 // Start allows actions other than imports. Call it once it is certain that no newer sidecar cluster replaces this one.
 func (m *Machine) Start(now time.Time) {
 	m.now = now
-	if m.lifecycle == starting {
-		m.lifecycle, m.suspended = running, false
+	if m.lifecycle.awaitsStart() {
+		m.lifecycle = running
 		m.advanceAll()
 	}
 }
 
-// Suspend undoes Start, because a newer sidecar cluster has replaced this one. Imports continue, and so do the
-// heartbeats of held claims.
+// Suspend is called when a newer sidecar cluster has replaced this one. Until the next Start, only imports and the
+// heartbeats of held claims continue.
 func (m *Machine) Suspend() {
-	if m.lifecycle == running {
-		m.lifecycle, m.suspended = starting, true
+	if m.lifecycle == starting || m.lifecycle == running {
+		m.lifecycle = suspended
 	}
 }
 
@@ -361,7 +363,7 @@ func (m *Machine) advance(e *entry) {
 func (m *Machine) next(e *entry) *Action {
 	owner := m.Owner(e.id)
 	switch migrates := owner.Phase.IsUpstream() && owner.Phase != Upstream; {
-	case migrates && m.lifecycle == starting:
+	case migrates && m.lifecycle.awaitsStart():
 		m.revisitAt(e, m.now.Add(FirstRetry))
 		return nil
 	case migrates && m.lifecycle == releasing, m.hasGivenUp(e):
@@ -398,7 +400,7 @@ func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
 	if !m.isCurrent(e.id, record) || m.wantsImport(e) {
 		return m.nextImport(e, owner, record)
 	}
-	if m.lifecycle == starting {
+	if m.lifecycle.awaitsStart() {
 		m.revisitAt(e, m.now.Add(FirstRetry))
 		return nil
 	}

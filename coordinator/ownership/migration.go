@@ -174,10 +174,10 @@ func (m *Machine) Awaited(now time.Time, id string) string {
 }
 
 // isUpstreamHung reports whether the entry's own actions have had no response for hungAfter, or a first Join for
-// HandoverTimeout. It is also true if Start has been awaited for hungAfter, or Suspend has undone it.
+// HandoverTimeout. It is also true if the Machine is waiting for Start and was activated at least hungAfter ago.
 func (m *Machine) isUpstreamHung(e *entry) bool {
 	switch {
-	case m.lifecycle == starting: // a migration's actions wait until the upstream cluster has responded once
+	case m.lifecycle.awaitsStart(): // a migration's actions wait until the upstream cluster has responded once
 		return m.now.Sub(m.startedAt) >= hungAfter
 	case m.failing[e] && m.failedRecently(e):
 		return m.now.Sub(e.retry.since) >= hungAfter
@@ -246,7 +246,7 @@ func (m *Machine) checkHandoverTimeout(e *entry) {
 		return
 	}
 	why := "no response"
-	if m.suspended {
+	if m.lifecycle == suspended {
 		why = "a newer sidecar cluster has replaced this one"
 	}
 	if e.retry.err != nil {
@@ -346,6 +346,7 @@ func (m *Machine) relayFromNowOn(e *entry, reason Reason, g *UpstreamGroup) {
 			"hint", "the sidecars adopt the group once all its members connect through them")
 	default: // a placeholder would make Java consumers that still bypass the sidecars exit
 		m.log(slog.LevelInfo, "group uses the consumer protocol upstream and stays there", e.id,
+			"members", phrase.ShortList(g.Members, ", "),
 			"hint", "once all its members connect through sidecars, migrate it with 'offset-sidecar adopt'")
 	}
 }

@@ -46,10 +46,13 @@ func HintFor(err error) string {
 	return "run 'offset-sidecar doctor'"
 }
 
-// waitingHint returns the advice for a group whose requests wait for an import.
+// waitingHint returns the advice for a group whose import keeps failing.
 func (m *Machine) waitingHint(id string) string {
 	if m.Owner(id).Transactional() {
 		return "a group that commits in transactions needs the upstream coordinator; run 'offset-sidecar doctor'"
+	}
+	if m.canServeFromLocalOffsets(id) {
+		return "the sidecars keep serving the group from its local offsets; run 'offset-sidecar doctor'"
 	}
 	return "a group that is new to the sidecars waits for the import; run 'offset-sidecar doctor', " +
 		"or set --upstream-offsets off to ignore upstream offsets"
@@ -85,8 +88,9 @@ type obstacle struct {
 // blocks reports whether others have the group, so that the sidecars must not serve it.
 func (o *obstacle) blocks() bool { return o.kind >= otherMembers }
 
-// rejectsClients reports whether a group that others have counts as blocked. Otherwise its requests are only relayed.
-func (o *obstacle) rejectsClients() bool { return o.blocks() && (o.reported || o.err != nil) }
+// isReportedAsBlocked reports whether others have the group, and it counts as blocked in the status. It does not if its
+// requests have only been relayed.
+func (o *obstacle) isReportedAsBlocked() bool { return o.blocks() && (o.reported || o.err != nil) }
 
 // hasClassicReaders reports whether others read the group's partitions, and it is a classic group upstream.
 func (o *obstacle) hasClassicReaders() bool { return o.kind == otherMembers || o.kind == otherSidecars }
@@ -119,10 +123,8 @@ func (m *Machine) isDenied(e *entry) bool {
 }
 
 // recheckDenial reads a denied group again, in case the cause has been fixed. The denial stands unless that succeeds.
-// It does nothing if the denial is younger than minAge, or the last recheck got no response.
-func (m *Machine) recheckDenial(e *entry, minAge time.Duration) {
-	o := &e.obstacle
-	if m.isDenied(e) && !m.failedRecently(e) && m.now.Sub(o.last) >= minAge && m.now.Sub(o.recheckAt) >= recheckEvery {
+func (m *Machine) recheckDenial(e *entry) {
+	if o := &e.obstacle; m.isDenied(e) && m.now.Sub(o.recheckAt) >= recheckEvery {
 		o.recheckAt = m.now
 		m.advanceSoon(e)
 	}
@@ -134,7 +136,7 @@ func (m *Machine) scheduleRecheck(e *entry) {
 	o := &e.obstacle
 	m.revisitAt(e, o.last.Add(DeniedFor))
 	if m.lacksACL(e) && m.state.Info(e.id).InUse && m.isDue(e, o.last.Add(max(recheckEvery, o.last.Sub(o.since)))) {
-		m.recheckDenial(e, 0)
+		m.recheckDenial(e)
 		m.revisitAt(e, m.now.Add(recheckEvery)) // in case it gets no response
 	}
 }
@@ -150,8 +152,8 @@ func (m *Machine) AwaitRecheck(now time.Time, r *Request) Decision {
 	if !m.isDenied(e) && (e == nil || e.obstacle.kind != denied || r.Wait.Since.IsZero()) {
 		return Decision{Verdict: Serve}
 	}
-	if e.obstacle.deniedAt < m.ticket(r) {
-		m.recheckDenial(e, 0)
+	if e.obstacle.deniedAt < m.ticket(r) && !m.failedRecently(e) {
+		m.recheckDenial(e)
 	}
 	until := e.obstacle.recheckAt.Add(recheckWait)
 	if !now.Before(until) || !now.Before(m.waitUntil(r)) {
@@ -291,7 +293,7 @@ func (m *Machine) clearObstacle(e *entry, ignored error) {
 		o.err, o.last, o.reported = nil, m.now, true
 	default:
 		m.accessRestored(e)
-		if o.blocks() && o.reported {
+		if o.isReportedAsBlocked() {
 			m.log(slog.LevelInfo, "upstream members have left the group", e.id)
 		}
 		o.set(noObstacle, m.now)
@@ -467,7 +469,7 @@ func (m *Machine) keepUntil(e *entry) time.Time {
 	at := later(later(e.demand.until, e.demand.importedAt.Add(ImportValidFor)), e.pending.keepUntil())
 	at = later(at, later(e.move.failedAt.Add(DeniedFor), e.move.relayedAt.Add(ClaimSession)))
 	switch o := &e.obstacle; {
-	case o.kind == noObstacle, o.blocks() && !o.rejectsClients():
+	case o.kind == noObstacle, o.blocks() && !o.isReportedAsBlocked():
 	case o.kind < denied:
 		at = later(at, o.last.Add(ErrorGap))
 	case o.kind == otherType:

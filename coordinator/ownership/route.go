@@ -134,8 +134,9 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	if fetches && owner.Transactional() {
 		return m.routeUpstreamOffsets(r, record)
 	}
-	if m.lacksACL(e) && r.Wait.Since.IsZero() && m.startsConsuming(r.Body) {
-		m.recheckDenial(e, recheckEvery) // so that it starts from the upstream offsets if the ACL has been granted
+	if m.lacksACL(e) && r.Wait.Since.IsZero() && m.startsConsuming(r.Body) &&
+		!m.failedRecently(e) && m.now.Sub(e.obstacle.last) >= recheckEvery {
+		m.recheckDenial(e) // so that it starts from the upstream offsets if the ACL has been granted
 	}
 	if e != nil && e.obstacle.endsMembership(r.Body) && m.readsUpstreamTopics(r.Group) {
 		// The members are normally removed by now, but that takes a record, and the disk may be full.

@@ -164,7 +164,7 @@ func (m *Machine) periodicWork() {
 		m.advanceAll()
 	}
 	room := m.cfg.MaxBacklog - dormant
-	for ; room > 0 && len(s.backlog) > 0 && m.lifecycle != starting; s.backlog = s.backlog[1:] {
+	for ; room > 0 && len(s.backlog) > 0 && !m.lifecycle.awaitsStart(); s.backlog = s.backlog[1:] {
 		if id := s.backlog[0]; m.entries[id] == nil && m.track(id) != nil {
 			m.entries[id].use.at = m.now.Add(-IdleAfter)
 			room--

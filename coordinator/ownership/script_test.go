@@ -391,9 +391,10 @@ func (s *script) printState() {
 	m.updateStatus()
 	status := m.Status()
 	text := fmt.Sprintf("status: tracked %d", status.Tracked)
-	names := []string{"claimed", "blocked", "troubled", "waiting", "kept", "denied", "unprotected"}
+	names := []string{"claimed", "blocked", "troubled", "waiting", "served locally", "kept", "denied", "unprotected"}
 	for i, n := range []int{
-		status.Claimed, status.Blocked, status.Troubled, status.Waiting, status.Kept, status.Denied, status.Unprotected,
+		status.Claimed, status.Blocked, status.Troubled, status.Waiting, status.ServedLocally, status.Kept, status.Denied,
+		status.Unprotected,
 	} {
 		if n != 0 {
 			text += fmt.Sprintf(", %s %d", names[i], n)

@@ -34,13 +34,14 @@ type Status struct {
 
 // Health counts the groups that need attention. It is updated once a second.
 type Health struct {
-	Blocked     int // not served because others have them upstream
-	Troubled    int // whose offsets do not reach the upstream cluster
-	Waiting     int // for an import that keeps failing
-	Kept        int // served without their upstream offsets because of an error
-	Denied      int // likewise, for lack of ACLs
-	NoLogin     int // likewise, for lack of a login
-	Unprotected int // with members but no claim
+	Blocked       int // not served because others have them upstream
+	Troubled      int // whose offsets do not reach the upstream cluster
+	Waiting       int // for an import that keeps failing
+	ServedLocally int // served from their local offsets while their import keeps failing
+	Kept          int // served without their upstream offsets because of an error
+	Denied        int // likewise, for lack of ACLs
+	NoLogin       int // likewise, for lack of a login
+	Unprotected   int // with members but no claim
 
 	Lag             time.Duration // the age of the oldest unwritten change
 	SomeUnprotected []Unprotected // the first by name; must not be modified
@@ -70,7 +71,7 @@ func (m *Machine) updateStatus() (dormant int) {
 	var unprotected []Unprotected
 	for _, e := range m.entries {
 		switch o := &e.obstacle; {
-		case o.rejectsClients():
+		case o.isReportedAsBlocked():
 			h.Blocked++
 		case o.kind == denied && o.last.IsZero() && !m.isUsed(e.id): // a Read succeeded, and no Write will follow
 		case o.kind == denied && NeedsLogin(o.err):
@@ -79,10 +80,8 @@ func (m *Machine) updateStatus() (dormant int) {
 			h.Denied++
 		case o.kind == denied:
 			h.Kept++
-		case m.isWaiting(e) && m.isServedWithoutImport(e.id):
-			if o.trouble == "" { // otherwise it is counted below
-				h.Troubled++
-			}
+		case m.isWaiting(e) && m.canServeFromLocalOffsets(e.id):
+			h.ServedLocally++
 		case m.isWaiting(e):
 			h.Waiting++
 		}
@@ -111,8 +110,8 @@ func (m *Machine) isWaiting(e *entry) bool {
 	return o.kind < denied && o.reported && o.err != nil && m.now.Sub(o.last) < ErrorGap
 }
 
-// isServedWithoutImport reports whether a group's requests go ahead while its import is failing.
-func (m *Machine) isServedWithoutImport(id string) bool {
+// canServeFromLocalOffsets reports whether a group's requests go ahead while its import is failing.
+func (m *Machine) canServeFromLocalOffsets(id string) bool {
 	return !m.Owner(id).Transactional() && m.hasNewestOffsets(id, m.importOf(id))
 }
 
@@ -196,7 +195,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 		return Conflict{}
 	}
 	o, owner := &e.obstacle, m.Owner(id)
-	c := Conflict{Occupied: o.rejectsClients(), Trouble: o.trouble, Unprotected: e.claim.unprotected}
+	c := Conflict{Occupied: o.isReportedAsBlocked(), Trouble: o.trouble, Unprotected: e.claim.unprotected}
 	if e.move.failure != nil && now.Sub(e.move.failedAt) < DeniedFor {
 		c.MigrationError = e.move.failure.Error()
 	}
@@ -218,7 +217,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	case m.isDenied(e):
 		c.Trouble = "the upstream cluster does not return the group's offsets, " +
 			"so they are kept only in the sidecars: " + o.err.Error()
-	case m.isWaiting(e) && m.isServedWithoutImport(id):
+	case m.isWaiting(e) && m.canServeFromLocalOffsets(id):
 		c.Trouble = cmp.Or(c.Trouble,
 			fmt.Sprintf("the upstream cluster cannot be read (%v); the sidecars keep serving the group", o.err))
 	case m.isWaiting(e):

@@ -23,7 +23,7 @@ import (
 // __consumer_offsets, so some of the Transactions may be theirs.
 type PendingOffsets struct {
 	Partitions    []group.TopicPartitions `json:"partitions"`
-	Log           int32                   `json:"offsets_partition"` // the group's partition of __consumer_offsets
+	Log           int32                   `json:"offsets_partition"` // the group's partition of __consumer_offsets, or -1
 	Transactions  []Transaction           `json:"transactions"`      // all that are open there, oldest first
 	FailedLookups string                  `json:"unheard,omitempty"` // what the upstream did not return
 }
@@ -87,15 +87,18 @@ func (r *Report) addPendingOffsets(ctx context.Context, upstream Upstream, parti
 	if err != nil || len(pending) == 0 {
 		return err
 	}
-	r.PendingOffsets = &PendingOffsets{Partitions: pending, Transactions: []Transaction{}}
-	r.PendingOffsets.findTransactions(ctx, upstream, r.Group)
-	return nil
+	r.PendingOffsets = &PendingOffsets{Partitions: pending, Transactions: []Transaction{}, Log: -1}
+	n, err := offsetsPartitions(ctx, upstream)
+	if err == nil {
+		r.PendingOffsets.Log = group.PartitionIn(r.Group, n)
+		r.PendingOffsets.findTransactions(ctx, upstream)
+	}
+	return err
 }
 
 // findTransactions looks for the transactions that may hold the offsets. The transaction coordinators know their IDs.
 // The partition leader knows which are really open, even if a coordinator has lost track of one.
-func (u *PendingOffsets) findTransactions(ctx context.Context, upstream Upstream, id string) {
-	u.Log = group.PartitionIn(id, offsetsPartitions(ctx, upstream))
+func (u *PendingOffsets) findTransactions(ctx context.Context, upstream Upstream) {
 	var named, open []Transaction
 	var namesErr, producersErr error
 	var wg sync.WaitGroup
@@ -127,17 +130,19 @@ func (u *PendingOffsets) findTransactions(ctx context.Context, upstream Upstream
 }
 
 // offsetsPartitions returns the partition count of the upstream's __consumer_offsets.
-func offsetsPartitions(ctx context.Context, upstream Upstream) int32 {
+func offsetsPartitions(ctx context.Context, upstream Upstream) (int32, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	topic, name := kmsg.NewMetadataRequestTopic(), group.OffsetsTopic
 	topic.Topic = &name
 	req.Topics = append(req.Topics, topic)
-	if response, err := upstream.Request(ctx, req); err == nil {
-		for _, t := range response.(*kmsg.MetadataResponse).Topics {
-			return cmp.Or(int32(len(t.Partitions)), defaultOffsetsPartitions)
-		}
+	response, err := upstream.Request(ctx, req)
+	if err != nil {
+		return 0, err
 	}
-	return defaultOffsetsPartitions
+	for _, t := range response.(*kmsg.MetadataResponse).Topics {
+		return cmp.Or(int32(len(t.Partitions)), defaultOffsetsPartitions), nil
+	}
+	return defaultOffsetsPartitions, nil
 }
 
 // describeOpenTxns asks the transaction coordinators for the open transactions in a partition of __consumer_offsets. It

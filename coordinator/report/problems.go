@@ -150,8 +150,15 @@ func (r *Report) adviseOnDirectMembers(add adviceFunc) {
 
 // checkMigration reports an unfinished migration, during which members may have no partitions.
 func (r *Report) checkMigration(p *problems) {
-	if !r.isLocal() && !r.isUpstream() {
-		r.adviseOnDirectMembers(p.add(r.migrationSummary()))
+	if r.isLocal() || r.isUpstream() {
+		return
+	}
+	add := p.add(r.migrationSummary())
+	r.adviseOnDirectMembers(add)
+	if r.Home == ownership.Adopting.String() && r.Awaits != "" && r.Awaits != ownership.AwaitsUpstream {
+		add("members that have left the upstream group read nothing until the remaining members leave it too; "+
+			"stop any that connect directly, or connect them to a sidecar; "+
+			"to cancel, run 'offset-sidecar handover %s --execute'", phrase.ShellQuote(r.Group))
 	}
 }
 

@@ -117,9 +117,15 @@ func (h *RefusalHistory) recent(now time.Time) map[string]Refusal {
 }
 
 // needsAttention reports whether an operator should act on the refusal. A member that lost its place simply rejoins, so
-// that only counts if it repeats.
+// that only counts if it repeats. A retriable error counts for only a minute: clients retry, so it would recur if its
+// cause persisted.
 func (f *Refusal) needsAttention(now time.Time) bool {
-	return now.Sub(f.At) < recentWindow && (f.Reason != group.RejectFormerMember || f.Count >= repeatThreshold)
+	window := recentWindow
+	switch f.Error {
+	case kerr.CoordinatorNotAvailable.Message, kerr.CoordinatorLoadInProgress.Message, kerr.NotCoordinator.Message:
+		window = time.Minute
+	}
+	return now.Sub(f.At) < window && (f.Reason != group.RejectFormerMember || f.Count >= repeatThreshold)
 }
 
 // Latest returns the most recent refusals across all groups, newest last.

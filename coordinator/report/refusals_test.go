@@ -208,3 +208,23 @@ func TestConflictIsNoLongerReportedOnceTheGroupIsServed(t *testing.T) {
 		}
 	}
 }
+
+// Clients repeat a request that got a retriable error, so one that has not recurred was fixed.
+func TestRetriableRefusalNeedsAttentionForOneMinute(t *testing.T) {
+	at := time.Unix(1000, 0)
+	for _, c := range []struct {
+		err  string
+		age  time.Duration
+		want bool
+	}{
+		{"COORDINATOR_NOT_AVAILABLE", 50 * time.Second, true},
+		{"COORDINATOR_NOT_AVAILABLE", 2 * time.Minute, false},
+		{"COORDINATOR_LOAD_IN_PROGRESS", 2 * time.Minute, false},
+		{"INCONSISTENT_GROUP_PROTOCOL", 9 * time.Minute, true},
+	} {
+		f := Refusal{Rejection: group.Rejection{Error: c.err, Reason: group.RejectOther}, At: at}
+		if got := f.needsAttention(at.Add(c.age)); got != c.want {
+			t.Errorf("%s after %v: needs attention: %v", c.err, c.age, got)
+		}
+	}
+}

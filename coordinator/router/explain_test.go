@@ -7,6 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -187,11 +188,27 @@ func TestExplainDoesNotSayThatAGroupWaitsForAnOutage(t *testing.T) {
 			time.Sleep(pause)
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), 2*time.Second), "NONE")
 			w.expectExplanation("!cannot serve", "!new to the sidecars")
-			if status := w.Mirror.Status(); status.Waiting > 0 {
-				t.Errorf("the status counts it as waiting: %+v", status.Health)
+			if status := w.Mirror.Status(); status.Waiting > 0 || w.Metrics.Value(tracing.MirrorConflicts) > 0 {
+				t.Errorf("the status counts it as waiting or as a conflict: %+v", status.Health)
 			}
 		}
+		if summary := w.Mirror.Summary(); !strings.Contains(summary, "1 group served while the upstream cluster cannot be read") {
+			t.Errorf("the summary is %q", summary)
+		}
 		w.expectExplanation("not in sync")
+	})
+}
+
+func TestExplainSuggestsFixWhenDirectConsumerBlocksAdoption(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		join := coordinatortest.JoinOrders()
+		join.Version, join.InstanceID = 5, new("static")
+		if _, err := w.Upstream.Relay(t.Context(), "direct", "g", join, time.Time{}); err != nil {
+			t.Fatal(err)
+		}
+		(&fleet{sidecar: w}).requestOwner("here", false)
+		time.Sleep(2 * time.Second)
+		w.expectExplanation("waiting for direct/10.0.0.1", "stop any that connect directly", "handover g --execute")
 	})
 }
 

@@ -831,3 +831,22 @@ func TestHandoverIsCancelledAfterAFailoverDuringAnOutage(t *testing.T) {
 		f.Upstream.WithLock(func() { f.Upstream.Down = false })
 	})
 }
+
+func TestHandoverOfAReplacedClusterNamesTheCause(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(10 * time.Second)
+		w.Crash(time.Minute, func() {
+			successor := "0f5a3c1e-90a4-8001-8f53-1c7a1b2d3e4f"
+			w.Upstream.MustRequest(t, &kmsg.OffsetCommitRequest{
+				Group: w.Mirror.OwnGroup(), Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{
+					Topic:      group.OffsetsTopic,
+					Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1, Metadata: &successor}},
+				}},
+			})
+		})
+		(&fleet{sidecar: w, kind: classicKinds[0]}).requestOwner("upstream", false)
+		time.Sleep(15 * time.Second)
+		w.expectExplanation("a newer sidecar cluster has replaced this one")
+	})
+}

@@ -255,6 +255,7 @@ func (rt *Router) finishRelay(r *queue.Request, id string, how *relaying, out *r
 func (rt *Router) recordUpstreamRejection(r *queue.Request, response kmsg.Response) {
 	if txn, ok := r.Body.(*kmsg.TxnOffsetCommitRequest); ok {
 		rt.TransactionDenied(txn.Group, r.Client, txn.TransactionalID, api.FirstError(response))
+		rt.recordDeniedTopic(txn.Group, r.Client, response.(*kmsg.TxnOffsetCommitResponse))
 	}
 	if rejection, rejected := group.RejectionOf(r.Body, &r.Client, response); rejected {
 		rejection.Why = "the upstream cluster reports: " + rejection.Why

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -97,17 +98,31 @@ func (rt *Router) AllowsTransactions(id string, by group.Client) bool {
 // TransactionDenied records the missing ACL, if that is why the upstream cluster has rejected a transaction's offsets.
 // It is safe for concurrent use.
 func (rt *Router) TransactionDenied(id string, by group.Client, transactionalID string, code int16) {
-	var acl string
 	switch code {
 	case kerr.GroupAuthorizationFailed.Code:
-		acl = "READ on the group"
+		rt.recordMissingACL(id, by, code, "READ on the group")
 	case kerr.TransactionalIDAuthorizationFailed.Code:
-		acl = "WRITE on the transactional id " + group.Sanitize(transactionalID)
-	case kerr.TopicAuthorizationFailed.Code:
-		acl = "READ on its topics"
-	default:
+		rt.recordMissingACL(id, by, code, "WRITE on the transactional id "+group.Sanitize(transactionalID))
+	}
+}
+
+// recordDeniedTopic records the first topic of a transactional commit for which the sidecars lack an ACL, if any.
+func (rt *Router) recordDeniedTopic(id string, by group.Client, resp *kmsg.TxnOffsetCommitResponse) {
+	code := kerr.TopicAuthorizationFailed.Code
+	for _, t := range resp.Topics {
+		if len(t.Partitions) == 0 || t.Partitions[0].ErrorCode != code {
+			continue
+		}
+		acl := "READ on its topics"
+		if name, _ := rt.config.Topics.TopicName(t.TopicID); cmp.Or(t.Topic, name) != "" {
+			acl = "READ on the topic " + group.Sanitize(cmp.Or(t.Topic, name))
+		}
+		rt.recordMissingACL(id, by, code, acl)
 		return
 	}
+}
+
+func (rt *Router) recordMissingACL(id string, by group.Client, code int16, acl string) {
 	rt.recordRejection(&kmsg.TxnOffsetCommitRequest{Group: id}, &by, ownership.RejectTransaction(code, group.Problem{
 		Cause: missingACL,
 		Hint:  "grant " + acl,

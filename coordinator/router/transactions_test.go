@@ -587,6 +587,14 @@ func TestDirectProgressSurvivesImmediateMigration(t *testing.T) {
 	}
 }
 
+func TestMissingTopicACLOfATransactionNamesTheTopic(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["relayed"] = kerr.TopicAuthorizationFailed.Code })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, 0, 8), 5*time.Second), "TOPIC_AUTHORIZATION_FAILED")
+		w.expectExplanation("grant READ on the topic orders")
+	})
+}
+
 func TestTransactionalIDIsSafeToDisplay(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.TransactionDenied("g", group.Client{}, "a\x1b[2Jb", kerr.TransactionalIDAuthorizationFailed.Code)

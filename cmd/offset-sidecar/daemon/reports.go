@@ -72,8 +72,17 @@ func (s *Sidecar) addUpstreamGroups(ctx context.Context, all *report.List) (adde
 	if err != nil {
 		return nil
 	}
+	added = mergeListedGroups(all, response.(*kmsg.ListGroupsResponse).Groups)
+	s.dropDeletedGroups(ctx, all)
+	return added
+}
+
+// mergeListedGroups merges the coordinator's list of local and upstream groups into all. It returns the added groups
+// that could be migrating.
+func mergeListedGroups(all *report.List, listed []kmsg.ListGroupsResponseGroup) (added []string) {
 	reasonByType := map[string]string{"share": report.ReasonShare, "streams": report.ReasonStreams}
-	for _, g := range response.(*kmsg.ListGroupsResponse).Groups {
+	omitted := 0
+	for _, g := range listed {
 		entry := report.GroupSummary{
 			Summary: group.Summary{Group: g.Group, State: g.GroupState, Type: g.ProtocolType, Members: -1, Offsets: -1},
 			Home:    ownership.Upstream.String(),
@@ -86,15 +95,17 @@ func (s *Sidecar) addUpstreamGroups(ctx context.Context, all *report.List) (adde
 			if ownedUpstream || !ownedLocally && local.State != g.GroupState {
 				local.Summary, local.LastRebalance = entry.Summary, time.Time{}
 			}
-		case all.More > 0 && at == len(all.Groups): // it may be one of the omitted groups
-		case !strings.HasPrefix(g.Group, settings.InternalGroupPrefix):
+		case strings.HasPrefix(g.Group, settings.InternalGroupPrefix):
+		case all.More > 0 && at == len(all.Groups): // it may be a local group that was omitted
+			omitted++
+		default:
 			all.Groups = slices.Insert(all.Groups, at, entry)
 			if entry.Reason == report.ReasonPassthrough {
 				added = append(added, g.Group)
 			}
 		}
 	}
-	s.dropDeletedGroups(ctx, all)
+	all.More = max(all.More, omitted)
 	return added
 }
 
