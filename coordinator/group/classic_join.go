@@ -13,8 +13,6 @@ type joinRequest struct {
 	*kmsg.JoinGroupRequest
 	call             parkedRequest
 	client           *Client
-	newID            string
-	justAdopted      bool
 	protocols        []protocol
 	rebalanceTimeout time.Duration
 	sessionTimeout   time.Duration
@@ -26,8 +24,6 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 		JoinGroupRequest: req,
 		call:             parkedRequest{in.Call, req.Version, s.now},
 		client:           &in.Client,
-		newID:            in.NewID,
-		justAdopted:      in.JustAdopted,
 	}
 	j.sessionTimeout = duration(req.SessionTimeoutMillis)
 	j.rebalanceTimeout = duration(req.RebalanceTimeoutMillis)
@@ -45,14 +41,14 @@ func (s *State) joinGroup(in *Input, req *kmsg.JoinGroupRequest) {
 		s.rejectInvalid(in.Call, joinError(req.Version, req.MemberID, errInvalidRequest))
 		return
 	case s.controls[req.Group].refusesJoin(j):
-		s.respondJoin(j.call, joinError(req.Version, req.MemberID, errLoading))
+		s.failJoin(j.call, req.MemberID, errLoading)
 		return
 	}
 	g := s.findAndTouch(req.Group)
 	isNew := g == nil
 	if isNew {
 		if req.MemberID != "" {
-			s.respondJoin(j.call, joinError(req.Version, req.MemberID, errUnknownMember))
+			s.failJoin(j.call, req.MemberID, errUnknownMember)
 			return
 		}
 		g = s.addGroup(req.Group)
@@ -76,8 +72,7 @@ func (c *classicGroup) join(s *State, j *joinRequest) {
 			s.removeMember(c, m)
 		}
 		s.dropPending(c, j.MemberID)
-		s.problem = *limitGroupSize
-		s.respondJoin(j.call, joinError(j.Version, "", errMaxSize))
+		s.rejectOverLimit(j, "", limitGroupSize)
 	case j.MemberID == "":
 		s.joinNew(c, j)
 	default:
@@ -131,53 +126,42 @@ func (s *State) acceptsMember(c *classicGroup, id string) bool {
 
 // joinNew handles a join without a member id.
 func (s *State) joinNew(c *classicGroup, j *joinRequest) {
-	if !c.supports(j.ProtocolType, j.protocols) {
-		s.respondJoin(j.call, joinError(j.Version, "", errInconsistentProtocol))
-		return
-	}
-	if j.InstanceID != nil {
-		if old := c.static[*j.InstanceID]; old != nil {
-			s.replaceStatic(c, old, j)
-		} else {
-			s.addMember(c, *j.InstanceID+"-"+j.newID, j)
+	switch {
+	case !c.supports(j.ProtocolType, j.protocols):
+		s.failJoin(j.call, "", errInconsistentProtocol)
+	case j.InstanceID != nil && c.static[*j.InstanceID] != nil:
+		s.replaceStatic(c, c.static[*j.InstanceID], j)
+	case j.InstanceID != nil:
+		s.addMember(c, *j.InstanceID+"-"+s.in.NewID, j)
+	case j.Version < 4:
+		s.addMember(c, j.client.ID+"-"+s.in.NewID, j)
+	default:
+		// KIP-394: issue the member id first, so that a client that abandons its join leaves no member behind.
+		p := c.pending[c.idByJoinRequest[j.requestID()]]
+		if p == nil {
+			p = &pendingMember{group: c, id: j.client.ID + "-" + s.in.NewID, joinRequestID: j.requestID()}
+			p.timer.handler = p
+			s.addPending(c, p)
+			s.timers.arm(&p.timer, s.now, j.sessionTimeout)
 		}
-		return
+		s.failJoin(j.call, p.id, errMemberIDRequired)
 	}
-	if j.Version < 4 {
-		s.addMember(c, j.client.ID+"-"+j.newID, j)
-		return
-	}
-	// KIP-394: issue the member id first, so that a client that abandons its join leaves no member behind.
-	if p := c.pending[c.idByJoinRequest[j.requestID()]]; p != nil {
-		s.respondJoin(j.call, joinError(j.Version, p.id, errMemberIDRequired))
-		return
-	}
-	p := &pendingMember{group: c, id: j.client.ID + "-" + j.newID, joinRequestID: j.requestID()}
-	p.timer.handler = p
-	s.addPending(c, p)
-	s.timers.arm(&p.timer, s.now, j.sessionTimeout)
-	s.respondJoin(j.call, joinError(j.Version, p.id, errMemberIDRequired))
 }
 
 // joinExisting handles a join with a member id.
 func (s *State) joinExisting(c *classicGroup, j *joinRequest) {
-	reject := func(code int16) { s.respondJoin(j.call, joinError(j.Version, j.MemberID, code)) }
-	switch {
+	switch code := c.validateMember(j.MemberID, j.InstanceID); {
 	case !c.supports(j.ProtocolType, j.protocols):
-		reject(errInconsistentProtocol)
+		s.failJoin(j.call, j.MemberID, errInconsistentProtocol)
+	case c.pending[j.MemberID] != nil && j.InstanceID != nil:
+		// The id was issued to a dynamic member, and stays pending. Kafka throws IllegalStateException here
+		// (GroupMetadataManager.classicGroupJoinExistingMember).
+		s.failJoin(j.call, "", errServer)
 	case c.pending[j.MemberID] != nil:
-		if j.InstanceID != nil {
-			// The id was issued to a dynamic member, and stays pending. Kafka throws IllegalStateException here
-			// (GroupMetadataManager.classicGroupJoinExistingMember).
-			s.respondJoin(j.call, joinError(j.Version, "", errServer))
-			return
-		}
 		s.addMember(c, j.MemberID, j)
+	case code != 0:
+		s.failJoin(j.call, j.MemberID, code)
 	default:
-		if code := c.validateMember(j.MemberID, j.InstanceID); code != 0 {
-			reject(code)
-			return
-		}
 		s.rejoin(c, c.byID[j.MemberID], j)
 	}
 }
@@ -189,7 +173,7 @@ func (s *State) rejoin(c *classicGroup, m *member, j *joinRequest) {
 	case j.MemberID != "" && s.mayResume(c, m, j):
 		m.noResumeFor = j.client.Session.started()
 		s.resetSession(m)
-		s.respondJoin(j.call, s.joinResponse(c, m, j.Version))
+		s.respond(s.in.Call, s.joinResponse(c, m, j.Version))
 	case c.state == stable && c.leader == m.id && j.MemberID != "":
 		// The leader may need a rebalance for a change that its metadata does not show, such as new partitions.
 		s.updateMember(c, m, j)
@@ -199,7 +183,7 @@ func (s *State) rejoin(c *classicGroup, m *member, j *joinRequest) {
 		s.respondToReplacement(c, m, "")
 	case (c.state == completingRebalance || c.state == stable) && m.matches(j.protocols):
 		// The member missed its last join response, or nothing has changed.
-		s.respondJoin(j.call, s.joinResponse(c, m, j.Version))
+		s.respond(s.in.Call, s.joinResponse(c, m, j.Version))
 	default:
 		s.updateMember(c, m, j)
 	}
@@ -209,8 +193,7 @@ func (s *State) rejoin(c *classicGroup, m *member, j *joinRequest) {
 func (s *State) updateMember(c *classicGroup, m *member, j *joinRequest) {
 	changed := &member{identity: m.identity, protocols: j.protocols}
 	if limit := c.exceededLimit(changed, m); limit != nil {
-		s.problem = *limit
-		s.respondJoin(j.call, joinError(j.Version, j.MemberID, errMaxSize))
+		s.rejectOverLimit(j, j.MemberID, limit)
 		return
 	}
 	if c.state != preparingRebalance {
@@ -239,12 +222,11 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 		m.joinRequestID = j.requestID()
 	}
 	if len(id) > maxStringBytes {
-		s.respondJoin(j.call, joinError(j.Version, j.MemberID, errServer))
+		s.failJoin(j.call, j.MemberID, errServer)
 		return
 	}
 	if limit := c.exceededLimit(m, nil); limit != nil {
-		s.problem = *limit
-		s.respondJoin(j.call, joinError(j.Version, j.MemberID, errMaxSize))
+		s.rejectOverLimit(j, j.MemberID, limit)
 		return
 	}
 	if old := c.findPredecessor(s, j); old != nil {
@@ -268,7 +250,7 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 	s.timers.arm(&m.sessionTimer, s.now, newMemberJoinTimeout)
 	c.addCause(s, Joined, &m.identity, 0, j.Reason)
 	s.rebalanceOrComplete(c)
-	if j.justAdopted {
+	if s.in.JustAdopted {
 		s.shortenInitialDelay(c)
 	}
 }
@@ -311,8 +293,15 @@ func (c *classicGroup) joinMembers() []kmsg.JoinGroupResponseMember {
 	return members
 }
 
-func (s *State) respondJoin(call parkedRequest, resp *kmsg.JoinGroupResponse) {
-	s.respond(call.call, resp)
+// failJoin responds to a join with an error.
+func (s *State) failJoin(join parkedRequest, memberID string, code int16) {
+	s.respond(join.call, joinError(join.version, memberID, code))
+}
+
+// rejectOverLimit responds to a join that would exceed one of the group's limits.
+func (s *State) rejectOverLimit(j *joinRequest, memberID string, limit *Problem) {
+	s.problem = *limit
+	s.failJoin(j.call, memberID, errMaxSize)
 }
 
 // completeParkedJoin responds to the member's parked join, if it has one.
@@ -321,7 +310,7 @@ func (s *State) completeParkedJoin(c *classicGroup, m *member, resp *kmsg.JoinGr
 		return
 	}
 	resp.Version = m.join.version
-	s.respondJoin(m.join, resp)
+	s.respond(m.join.call, resp)
 	m.join = parkedRequest{}
 	c.awaitingJoin--
 }

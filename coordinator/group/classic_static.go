@@ -9,7 +9,7 @@ import (
 // replaceStatic handles a static member that rejoins without a member id. It gets a new id and keeps its assignment
 // (KIP-345; GroupMetadataManager.updateStaticMemberThenRebalanceOrCompleteJoin).
 func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
-	id := *j.InstanceID + "-" + j.newID
+	id := *j.InstanceID + "-" + s.in.NewID
 	m := &member{
 		identity:         identity{id, old.instance, old.clientID, old.clientHost},
 		rebalanceTimeout: old.rebalanceTimeout,
@@ -27,8 +27,7 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 		limit = limitAssignment
 	}
 	if limit != nil {
-		s.problem = *limit
-		s.respondJoin(j.call, joinError(j.Version, "", errMaxSize))
+		s.rejectOverLimit(j, "", limit)
 		return
 	}
 	// Any client that still uses the old id is fenced at once.

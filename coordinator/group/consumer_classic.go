@@ -19,15 +19,14 @@ func (n *consumerGroup) join(s *State, j *joinRequest) {
 	}
 	id := j.MemberID
 	if id == "" {
-		id = kafkaUUID(j.newID)
+		id = kafkaUUID(s.in.NewID)
 	}
-	reject := func(code int16) { s.respondJoin(j.call, joinError(j.Version, "", code)) }
 	switch {
 	case !n.supports(j):
-		reject(errInconsistentProtocol)
+		s.failJoin(j.call, "", errInconsistentProtocol)
 		return
 	case j.MemberID == "" && j.InstanceID == nil && j.Version >= 4:
-		s.respondJoin(j.call, joinError(j.Version, id, errMemberIDRequired))
+		s.failJoin(j.call, id, errMemberIDRequired)
 		return
 	}
 	m, metadata := n.memberOfRetry(j.MemberID, j.client), kmsg.NewConsumerMemberMetadata()
@@ -40,12 +39,12 @@ func (n *consumerGroup) join(s *State, j *joinRequest) {
 		m = n.static[*j.InstanceID]
 	default:
 		if m, rej = n.findMember(id, j.InstanceID); rej != nil {
-			reject(rej.code)
+			s.failJoin(j.call, "", rej.code)
 			return
 		}
 	}
 	if len(id) > maxStringBytes || metadata.ReadFrom(j.protocols[0].metadata) != nil {
-		reject(errServer)
+		s.failJoin(j.call, "", errServer)
 		return
 	}
 	who := identity{id, j.InstanceID, j.client.ID, j.client.Host}
@@ -54,8 +53,7 @@ func (n *consumerGroup) join(s *State, j *joinRequest) {
 		m = n.findPredecessor(s, &p)
 	}
 	if rej := n.checkLimits(s, m, &p); rej != nil {
-		s.problem = rej.Problem
-		reject(errMaxSize)
+		s.rejectOverLimit(j, "", &rej.Problem)
 		return
 	}
 	n.applyClassicJoin(s, j, m, p, &metadata)
@@ -88,7 +86,7 @@ func (n *consumerGroup) applyClassicJoin(
 		}
 		resp.Protocol = n.downgrade(s, departing).protocol
 	}
-	s.respondJoin(j.call, resp)
+	s.respond(s.in.Call, resp)
 }
 
 // supports follows ConsumerGroup.supportsClassicProtocols.

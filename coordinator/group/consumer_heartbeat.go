@@ -25,7 +25,6 @@ const (
 type heartbeatRequest struct {
 	*kmsg.ConsumerGroupHeartbeatRequest
 	client *Client
-	newID  string
 }
 
 // rejection is an error code with an explanation, which is both sent to the client and logged.
@@ -46,7 +45,7 @@ func (r *rejection) withHint(text string) *rejection {
 
 // consumerHeartbeat handles ConsumerGroupHeartbeat (GroupMetadataManager.consumerGroupHeartbeat).
 func (s *State) consumerHeartbeat(in *Input, req *kmsg.ConsumerGroupHeartbeatRequest) {
-	hb, resp := &heartbeatRequest{req, &in.Client, in.NewID}, req.ResponseKind().(*kmsg.ConsumerGroupHeartbeatResponse)
+	hb, resp := &heartbeatRequest{req, &in.Client}, req.ResponseKind().(*kmsg.ConsumerGroupHeartbeatResponse)
 	rej := hb.validate(&s.cfg.Consumer)
 	if rej != nil {
 		resp.ErrorCode, resp.ErrorMessage, s.problem = rej.code, new(rej.Error()), rej.Problem
@@ -185,7 +184,7 @@ func (n *consumerGroup) handleHeartbeat(
 	}
 	id := hb.MemberID
 	if id == "" {
-		id = kafkaUUID(hb.newID)
+		id = kafkaUUID(s.in.NewID)
 	}
 	m, rej := n.senderOf(s, hb, id)
 	if rej != nil {
@@ -446,7 +445,7 @@ func (n *consumerGroup) heartbeatInterval(s *State) time.Duration {
 func (n *consumerGroup) mayWrite(in *Input) bool {
 	switch req := in.Request.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		m, hb := n.byID[req.MemberID], &heartbeatRequest{ConsumerGroupHeartbeatRequest: req, client: &in.Client}
+		m, hb := n.byID[req.MemberID], &heartbeatRequest{req, &in.Client}
 		if req.MemberEpoch <= 0 {
 			return true
 		}

@@ -168,5 +168,5 @@ func (s *State) takePlace(c *classicGroup, old, m *member, join parkedRequest) {
 	s.putRound(c)
 	key, value := c.record()
 	s.put(c.group.partition, key, value)
-	s.respondJoin(join, s.joinResponse(c, m, join.version))
+	s.respond(join.call, s.joinResponse(c, m, join.version))
 }

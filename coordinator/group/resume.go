@@ -142,6 +142,6 @@ func (s *State) promoteSuccessor(c *classicGroup, old *member) bool {
 func (s *State) dismissSuccessor(m *member) {
 	if next := m.successor; next != nil {
 		m.successor = nil
-		s.respondJoin(next.call, joinError(next.call.version, "", errRebalance))
+		s.failJoin(next.call, "", errRebalance)
 	}
 }
