@@ -216,7 +216,6 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 	m := &member{
 		identity:         identity{id, j.InstanceID, j.client.ID, j.client.Host},
 		rebalanceTimeout: j.rebalanceTimeout, sessionTimeout: j.sessionTimeout, protocols: j.protocols,
-		join: j.call, isNew: true,
 	}
 	if j.MemberID == "" {
 		m.joinRequestID = j.requestID()
@@ -230,12 +229,13 @@ func (s *State) addMember(c *classicGroup, id string, j *joinRequest) {
 		return
 	}
 	if old := c.findPredecessor(s, j); old != nil {
-		if s.replaceRestarted(c, old, id, j) {
+		if s.replaceRestarted(c, old, m, j.call) {
 			return
 		}
 	} else if s.awaitPredecessor(c, m, j) {
 		return
 	}
+	m.join, m.isNew = j.call, true
 	m.recordRequest(s)
 	if c.state == preparingRebalance && c.previousState == empty {
 		c.newMemberAdded = true // the initial rebalance may be delayed further

@@ -133,8 +133,7 @@ func (m *member) isRevoking() bool {
 // Only a follower in a Stable group inherits the assignment directly: a leader must see all subscriptions, a custom
 // assignor may assign more than partitions, and partitions that were being revoked need a rebalance. In those cases the
 // predecessor is removed, and the caller must start a rebalance by adding the new member.
-func (s *State) replaceRestarted(c *classicGroup, old *member, id string, j *joinRequest) (answered bool) {
-	m := &member{identity: identity{id, nil, old.clientID, old.clientHost}, protocols: j.protocols}
+func (s *State) replaceRestarted(c *classicGroup, old, m *member, join parkedRequest) (answered bool) {
 	stableFollower := c.state == stable && c.leader != old.id
 	usesBuiltinAssignor := slices.Contains(builtinAssignors, c.protocolName()) && m.metadata(c.protocolName()) != nil
 	inPlace := stableFollower && usesBuiltinAssignor && c.fitsInPlace(m, old) && !old.isRevoking()
@@ -143,13 +142,9 @@ func (s *State) replaceRestarted(c *classicGroup, old *member, id string, j *joi
 		s.removeMember(c, old)
 		return false
 	}
-	m.rebalanceTimeout, m.sessionTimeout = j.rebalanceTimeout, j.sessionTimeout
-	if j.MemberID == "" {
-		m.joinRequestID = j.requestID()
-	}
-	s.dropPending(c, id)
+	s.dropPending(c, m.id)
 	m.recordRequest(s)
-	s.takePlace(c, old, m, j.call)
+	s.takePlace(c, old, m, join)
 	return true
 }
 

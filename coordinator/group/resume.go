@@ -118,7 +118,6 @@ func (s *State) awaitPredecessor(c *classicGroup, m *member, j *joinRequest) boo
 			old.sender.via == j.client.Via && old.connections[n-1].session.started() != j.client.Session.started()
 		expiresInTime := !old.sessionTimer.at.After(s.now.Add(j.rebalanceTimeout))
 		if silent && expiresInTime && old.successor == nil && s.isSameClient(&old.identity) && s.mayResume(c, old, j) {
-			m.join, m.isNew = parkedRequest{}, false
 			m.recordRequest(s)
 			old.successor = &successor{m, j.call}
 			return true
