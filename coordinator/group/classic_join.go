@@ -315,6 +315,12 @@ func (s *State) completeParkedJoin(c *classicGroup, m *member, resp *kmsg.JoinGr
 	c.awaitingJoin--
 }
 
+// failParked responds to the member's parked join and sync, if any, with an error. The join response names memberID.
+func (s *State) failParked(c *classicGroup, m *member, memberID string, code int16) {
+	s.completeParkedJoin(c, m, joinError(m.join.version, memberID, code))
+	s.completeParkedSync(m, syncError(m.sync.version, code))
+}
+
 // dropPending removes a pending member id and its timer, and reports whether the id was pending.
 func (s *State) dropPending(c *classicGroup, id string) bool {
 	p := c.pending[id]
@@ -331,8 +337,7 @@ func (s *State) dropPending(c *classicGroup, id string) bool {
 //
 // Unlike Kafka: this includes a parked sync, to which Kafka never responds.
 func (s *State) removeMember(c *classicGroup, m *member) {
-	s.completeParkedJoin(c, m, joinError(m.join.version, "", errUnknownMember))
-	s.completeParkedSync(m, syncError(m.sync.version, errUnknownMember))
+	s.failParked(c, m, "", errUnknownMember)
 	s.dismissSuccessor(m)
 	s.timers.cancel(&m.sessionTimer)
 	c.remove(m)

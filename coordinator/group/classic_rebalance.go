@@ -29,12 +29,7 @@ func (s *State) rebalanceOrComplete(c *classicGroup) {
 // prepareRebalance starts the join phase.
 func (s *State) prepareRebalance(c *classicGroup) {
 	if c.state == completingRebalance {
-		for _, m := range c.members {
-			m.assignment = nil
-			if s.completeParkedSync(m, syncError(m.sync.version, errRebalance)) {
-				s.resetSession(m)
-			}
-		}
+		s.discardAssignments(c, errRebalance)
 	}
 	s.timers.cancel(&c.syncPhase)
 	for _, m := range c.members {
@@ -120,15 +115,11 @@ func (s *State) completeJoin(c *classicGroup) {
 	s.recordJoinPhaseEnd(c)
 	c.inInitialDelay, c.newMemberAdded = false, false
 	c.departedSlots = nil
-	for _, m := range c.members {
-		m.awaitsSync = false
-	}
 	if len(c.members) == 0 {
 		c.protocol, c.leader = nil, ""
 		c.subscribed = c.subscribedTopics()
 		c.transition(empty, s.now)
-		key, value := c.record()
-		s.put(c.group.partition, key, value)
+		s.putGroupRecord(c.group, keyGroup, c.encode())
 		s.deleteRecord(c.group, keyRound)
 		s.deleteRecord(c.group, keyDeparted)
 		c.endRebalance(s, Emptied)

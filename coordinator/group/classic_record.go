@@ -8,11 +8,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// record returns the group's key and current GroupMetadataValue. Subscriptions are omitted if they would make the
-// record too large; they are then only in the round record.
-func (c *classicGroup) record() (key, value []byte) {
-	key = groupKey(keyGroup, c.group.id)
-	return key, encodeGroup(c, len(key)+c.baseRecordSize()+c.selectedMetadataSize() <= maxRecordBytes)
+// encode returns the group's current GroupMetadataValue. Subscriptions are omitted if they would make the record too
+// large; they are then only in the round record.
+func (c *classicGroup) encode() []byte {
+	return encodeGroup(c, groupKeySize(c.group.id)+c.baseRecordSize()+c.selectedMetadataSize() <= maxRecordBytes)
 }
 
 // selectedMetadataSize returns the total size of the members' metadata for the selected protocol.

@@ -31,9 +31,7 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 		return
 	}
 	// Any client that still uses the old id is fenced at once.
-	fencedJoin := joinError(old.join.version, old.id, errFencedInstance)
-	s.completeParkedJoin(c, old, fencedJoin)
-	s.completeParkedSync(old, syncError(old.sync.version, errFencedInstance))
+	s.failParked(c, old, old.id, errFencedInstance)
 	s.timers.cancel(&old.sessionTimer)
 	if !c.hasSameSubscription(old, j.protocols) {
 		// franz-go's leader then rejoins to force a rebalance. That join must not be taken for a reconnect.
@@ -52,8 +50,7 @@ func (s *State) replaceStatic(c *classicGroup, old *member, j *joinRequest) {
 			return
 		}
 		s.putRound(c)
-		key, value := c.record()
-		s.put(c.group.partition, key, value)
+		s.putGroupRecord(c.group, keyGroup, c.encode())
 		s.respondToReplacement(c, m, leader)
 	case completingRebalance:
 		// The leader may have assigned partitions to the old id already.

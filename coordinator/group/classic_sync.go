@@ -74,14 +74,9 @@ func (s *State) applyAssignment(c *classicGroup, assignments []kmsg.SyncGroupReq
 	control := s.controls[c.group.id]
 	control.filterAssignments(s, c)
 	c.stateTimestamp = s.now.UnixMilli()
-	key, value := c.record()
-	if len(key)+len(value) > maxRecordBytes {
-		for _, m := range c.members {
-			m.assignment = nil
-			if s.completeParkedSync(m, syncError(m.sync.version, errMaxSize)) {
-				s.resetSession(m)
-			}
-		}
+	value := c.encode()
+	if groupKeySize(c.group.id)+len(value) > maxRecordBytes {
+		s.discardAssignments(c, errMaxSize)
 		s.problem = *limitAssignment
 		c.addCause(s, AssignmentTooLarge, &c.byID[c.leader].identity, 0, nil)
 		s.prepareRebalance(c)
@@ -89,11 +84,21 @@ func (s *State) applyAssignment(c *classicGroup, assignments []kmsg.SyncGroupReq
 	}
 	c.transition(stable, s.now)
 	c.endRebalance(s, Assigned)
-	s.put(c.group.partition, key, value)
+	s.putGroupRecord(c.group, keyGroup, value)
 	for _, m := range c.members {
 		if s.completeParkedSync(m, syncResponse(c, m, m.sync.version)) {
 			s.resetSession(m)
 			control.noteSync(m.id)
+		}
+	}
+}
+
+// discardAssignments clears the members' assignments, and fails their parked syncs.
+func (s *State) discardAssignments(c *classicGroup, code int16) {
+	for _, m := range c.members {
+		m.assignment = nil
+		if s.completeParkedSync(m, syncError(m.sync.version, code)) {
+			s.resetSession(m)
 		}
 	}
 }
@@ -199,12 +204,8 @@ func (c *classicGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) (
 		code := s.removeLeaving(c, l)
 		codes, left = append(codes, code), left || code == 0
 	}
-	switch {
-	case !left:
-	case c.state == stable || c.state == completingRebalance:
-		s.prepareRebalance(c)
-	case c.state == preparingRebalance:
-		s.maybeCompleteJoin(c)
+	if left && c.state != empty { // an Empty group has only pending members to lose
+		s.rebalanceOrComplete(c)
 	}
 	return codes
 }

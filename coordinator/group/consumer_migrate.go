@@ -130,8 +130,7 @@ func (n *consumerGroup) install(s *State, id string) {
 	if g.runtime != nil {
 		c := g.runtime.impl.(*classicGroup)
 		for _, m := range c.members {
-			s.completeParkedJoin(c, m, joinError(m.join.version, m.id, errRebalance))
-			s.completeParkedSync(m, syncError(m.sync.version, errRebalance))
+			s.failParked(c, m, m.id, errRebalance)
 		}
 		c.stop(s)
 		c.interruptRebalance(s)
@@ -171,7 +170,7 @@ func (n *consumerGroup) mayDowngrade(s *State, departing []*consumerMember) bool
 		return false
 	}
 	c := n.asClassic(departing)
-	fitsInRecords := c.size.nameBytes <= maxRoundBytes && len(n.group.id)+c.baseRecordSize()+4 <= maxRecordBytes
+	fitsInRecords := c.size.nameBytes <= maxRoundBytes && groupKeySize(n.group.id)+c.baseRecordSize() <= maxRecordBytes
 	return fitsInRecords && c.size.largestMetadata <= maxLeaderMetadataBytes
 }
 
@@ -216,8 +215,7 @@ func (n *consumerGroup) downgrade(s *State, departing []*consumerMember) *classi
 	c.stateTimestamp = s.now.UnixMilli()
 	c.causes, c.rebalance, n.causes = n.causes, n.rebalance, nil
 	c.interruptRebalance(s)
-	key, value := c.record()
-	s.put(g.partition, key, value)
+	s.putGroupRecord(g, keyGroup, c.encode())
 	s.putRound(c)
 	for _, m := range departing {
 		s.removeMember(c, c.byID[m.id])

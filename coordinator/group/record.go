@@ -65,10 +65,12 @@ func appendOffsetKey(dst []byte, group, topic string, partition int32) []byte {
 
 // groupKey returns the key of a per-group record.
 func groupKey(kind int16, group string) []byte {
-	dst := make([]byte, 0, 4+len(group))
+	dst := make([]byte, 0, groupKeySize(group))
 	dst = kbin.AppendInt16(dst, kind)
 	return kbin.AppendString(dst, group)
 }
+
+func groupKeySize(group string) int { return 4 + len(group) }
 
 func appendSessionKey(dst []byte, id Session) []byte {
 	dst = kbin.AppendInt16(dst, keySession)

@@ -161,7 +161,6 @@ func (s *State) takePlace(c *classicGroup, old, m *member, join parkedRequest) {
 	c.replace(old, m)
 	s.resetSession(m)
 	s.putRound(c)
-	key, value := c.record()
-	s.put(c.group.partition, key, value)
+	s.putGroupRecord(c.group, keyGroup, c.encode())
 	s.respond(join.call, s.joinResponse(c, m, join.version))
 }
