@@ -218,6 +218,13 @@ func (b *machineBase) addCause(
 	return &cause.Members[len(cause.Members)-1]
 }
 
+// addLeaveCause records that a member has left, and whether that is because it exceeded its poll interval.
+func (b *machineBase) addLeaveCause(s *State, who *identity, a *consumerActivity, poll time.Duration, reason *string) {
+	if name := b.addCause(s, Left, who, 0, reason); name != nil && a.exceededPollInterval(s.now, poll, name.Reason) {
+		name.PollInterval = millis(poll)
+	}
+}
+
 func (i *identity) name() MemberName {
 	name := MemberName{ID: i.id, Client: i.clientID, Host: strings.TrimPrefix(i.clientHost, "/")}
 	if i.instance != nil {

@@ -226,10 +226,7 @@ func (s *State) removeLeaving(c *classicGroup, l kmsg.LeaveGroupRequestMember) i
 			return code
 		}
 	}
-	name := c.addCause(s, Left, &m.identity, 0, l.Reason)
-	if name != nil && m.exceededPollInterval(s.now, m.rebalanceTimeout, name.Reason) {
-		name.PollInterval = millis(m.rebalanceTimeout)
-	}
+	c.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, l.Reason)
 	s.removeMember(c, m)
 	return 0
 }

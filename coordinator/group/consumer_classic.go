@@ -209,7 +209,7 @@ func (n *consumerGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) 
 			continue
 		}
 		if codes = append(codes, 0); !seen[m] {
-			n.addLeaveCause(s, m, l.Reason)
+			n.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, l.Reason)
 			departing, seen[m] = append(departing, m), true
 		}
 	}

@@ -159,19 +159,12 @@ func (n *consumerGroup) handleLeave(
 	}
 	resp.MemberID, resp.MemberEpoch = &hb.MemberID, hb.MemberEpoch
 	if hb.MemberEpoch == leaveEpoch {
-		n.addLeaveCause(s, m, nil)
+		n.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, nil)
 		n.fenceMembers(s, m)
 		return nil
 	}
 	n.setAssignment(s, m, memberAssignment{epoch: StaticLeaveEpoch, assigned: m.assignmentForSuccessor()}, m.epoch)
 	return nil
-}
-
-func (n *consumerGroup) addLeaveCause(s *State, m *consumerMember, reason *string) {
-	name := n.addCause(s, Left, &m.identity, 0, reason)
-	if name != nil && m.exceededPollInterval(s.now, m.rebalanceTimeout, name.Reason) {
-		name.PollInterval = millis(m.rebalanceTimeout)
-	}
 }
 
 // handleHeartbeat handles a regular or joining heartbeat. It changes nothing until all checks have passed.

@@ -127,12 +127,8 @@ func (gt *groupTopics) computeMatches(names map[string][]string, unresolved map[
 func (n *consumerGroup) reportExcessTopics(s *State) {
 	members := n.sortedMembers()
 	usesPattern := func(m *consumerMember) bool { return m.subscription.pattern != "" }
-	name := members[slices.IndexFunc(members, usesPattern)].name()
-	s.effects.Rejections = append(s.effects.Rejections, Rejection{
-		Group: n.group.id, Client: displayName(name.Client), Host: name.Host,
-		Asked: "to subscribe with a pattern", Error: "NONE", Reason: RejectGroupFull,
-		Why: fmt.Sprintf("the group's patterns match more than %d topics, and the rest are not consumed",
-			maxGroupTopics),
-		Hint: "split the topics into several groups",
+	n.reportUnassigned(s, members[slices.IndexFunc(members, usesPattern)], "to subscribe with a pattern", Problem{
+		fmt.Sprintf("the group's patterns match more than %d topics, and the rest are not consumed", maxGroupTopics),
+		"split the topics into several groups",
 	})
 }

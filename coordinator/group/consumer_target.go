@@ -69,7 +69,11 @@ func (n *consumerGroup) assignIfDue(s *State, immediately bool) {
 	}
 	for i, m := range members {
 		if size[i] > maxTargetBytes {
-			n.reportExcessPartitions(s, m, len(targets[i]))
+			n.reportUnassigned(s, m, "to get its assignment", Problem{
+				fmt.Sprintf("only %d of the member's partitions fit in a record, and the rest are not consumed",
+					len(targets[i])),
+				"start more members, or split the topics into several groups",
+			})
 		}
 		if !slices.Equal(m.target, targets[i]) {
 			m.target = slices.Clip(targets[i])
@@ -164,15 +168,12 @@ func (n *consumerGroup) assignorName(cfg *ConsumerConfig) string {
 	return best
 }
 
-// reportExcessPartitions reports that part of a member's share does not fit in its record and is left unassigned.
-func (n *consumerGroup) reportExcessPartitions(s *State, m *consumerMember, assigned int) {
+// reportUnassigned reports that a limit leaves some of a member's partitions unassigned, although no request fails.
+func (n *consumerGroup) reportUnassigned(s *State, m *consumerMember, asked string, p Problem) {
 	name := m.name()
 	s.effects.Rejections = append(s.effects.Rejections, Rejection{
 		Group: n.group.id, Client: displayName(name.Client), Host: name.Host,
-		Asked: "to get its assignment", Error: "NONE", Reason: RejectGroupFull,
-		Why: fmt.Sprintf("only %d of the member's partitions fit in a record, and the rest are not consumed",
-			assigned),
-		Hint: "start more members, or split the topics into several groups",
+		Asked: asked, Error: "NONE", Reason: RejectGroupFull, Why: p.Cause, Hint: p.Hint,
 	})
 }
 
