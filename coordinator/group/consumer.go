@@ -222,9 +222,6 @@ func (n *consumerGroup) isReconciled(m *consumerMember) bool {
 
 // setProfile replaces and stores a member's profile.
 func (n *consumerGroup) setProfile(s *State, m *consumerMember, p profile) {
-	if shared := n.subscriptions[p.subscription.key]; shared != nil {
-		p.subscription = shared
-	}
 	kept := n.refSubscription(p.subscription, 1) // so that topics in both subscriptions never appear unused
 	n.indexProfile(m, -1)
 	m.profile = p

@@ -106,8 +106,5 @@ func (n *consumerGroup) retention() (from int64, expire bool) {
 
 // topicName resolves the id of a subscribed topic, even while the upstream cluster is unavailable.
 func (n *consumerGroup) topicName(id [16]byte) (string, bool) {
-	if t := n.topics.byID[id]; t != nil {
-		return t.name, true
-	}
-	return "", false
+	return n.topics.nameOf(noCatalog{}, id)
 }

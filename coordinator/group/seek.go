@@ -272,7 +272,7 @@ func (c *control) write(s *State, released func(Partition) bool) {
 		if o, ok := c.stored(s, seek); ok && o.offset != seek.Offset && seek.Deferred == 0 {
 			seek.From = o.offset
 		}
-		c.store(s, seek, seek.Offset, seek.Metadata)
+		s.storeOffset(c.group.id, seek.partition(), seek.incarnation(s), seek.Offset, seek.Metadata)
 		seek.Phase, seek.Since, seek.Deferred = Written, s.now.UnixMilli(), 0
 		c.Reassign = c.Reassign || !c.Pauses.Has(seek.partition())
 		written = append(written, seek)
@@ -300,12 +300,13 @@ func (c *control) stored(s *State, seek *Seek) (committedOffset, bool) {
 	return o, ok && !seek.incarnation(s).replaces(&o, seek.Partition)
 }
 
-// store commits an offset without a leader epoch, which would make a consumer check its log for truncation.
-func (c *control) store(s *State, seek *Seek, offset int64, metadata string) {
+// storeOffset commits an offset that the sidecars have chosen. It has no leader epoch, which would make a consumer
+// check its log for truncation.
+func (s *State) storeOffset(id string, p Partition, topic incarnation, offset int64, metadata string) {
 	o := committedOffset{offset: offset, leaderEpoch: -1, metadata: []byte(metadata), expiresAt: -1}
 	o.committedAt, o.idConfirmedAt = s.now.UnixMilli(), s.now.UnixMilli()
-	seek.incarnation(s).stamp(&o, seek.Partition)
-	s.put(c.group.partition, appendOffsetKey(nil, c.group.id, seek.Topic, seek.Partition), o.encode())
+	topic.stamp(&o, p.Index)
+	s.put(s.partitionOf(id), appendOffsetKey(nil, id, p.Topic, p.Index), o.encode())
 }
 
 // removeLateMembers removes the members that have kept a seek waiting for its deadline. In a classic group the deadline

@@ -181,7 +181,7 @@ func (c *control) endGuards(s *State) {
 			continue
 		}
 		if o, ok := c.stored(s, seek); ok && !o.imported && o.offset < seek.Deferred {
-			c.store(s, seek, seek.Deferred, seek.deferredMetadata)
+			s.storeOffset(c.group.id, seek.partition(), seek.incarnation(s), seek.Deferred, seek.deferredMetadata)
 		}
 		seek.Deferred = 0
 		c.markChanged(s)

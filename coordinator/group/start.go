@@ -8,10 +8,7 @@ func (e Editor) StartAt(id string, p Partition, offset int64, topics Topics) int
 	if c, ok := decodeOffset(s.Record(key)); ok && c.offset >= 0 && !topic.replaces(&c, p.Index) {
 		return c.offset
 	}
-	now := s.now.UnixMilli()
-	c := committedOffset{offset: offset, leaderEpoch: -1, committedAt: now, idConfirmedAt: now, expiresAt: -1}
-	topic.stamp(&c, p.Index)
-	s.put(s.partitionOf(id), key, c.encode())
+	s.storeOffset(id, p, topic, offset, "")
 	return offset
 }
 
