@@ -3,6 +3,7 @@ package group
 import (
 	"iter"
 	"slices"
+	"sort"
 )
 
 // maxChunk bounds the number of elements that an insertion or removal has to move.
@@ -36,17 +37,8 @@ func (l *sortedList[T]) search(compare func(*T) int) (p position, found bool) {
 		}
 	}
 	list := *l.chunk(p.chunk)
-	low, high := 0, len(list)
-	for low < high {
-		middle := int(uint(low+high) / 2)
-		if compare(&list[middle]) < 0 {
-			low = middle + 1
-		} else {
-			high = middle
-		}
-	}
-	p.index = low
-	return p, low < len(list) && compare(&list[low]) == 0
+	p.index, found = sort.Find(len(list), func(i int) int { return -compare(&list[i]) })
+	return p, found
 }
 
 // at returns the element at p. The pointer is valid until the list changes.

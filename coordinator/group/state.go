@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 	"time"
-	"unicode/utf8"
+	"unicode/utf16"
 )
 
 // LogPartitions is the number of partitions of __consumer_offsets.
@@ -187,13 +187,10 @@ func PartitionIn(group string, partitions int32) int32 {
 // javaHash implements java.lang.String.hashCode, which hashes UTF-16 code units.
 func javaHash(s string) int32 {
 	var h int32
+	var units [2]uint16
 	for _, r := range s {
-		if r >= 1<<16 {
-			r -= 1 << 16
-			h = 31*h + (0xd800 + r>>10)
-			h = 31*h + (0xdc00 + r&0x3ff)
-		} else {
-			h = 31*h + r
+		for _, unit := range utf16.AppendRune(units[:0], r) {
+			h = 31*h + int32(unit)
 		}
 	}
 	return h
@@ -204,11 +201,9 @@ func utf16Longer(s string, limit int) bool {
 	if len(s) <= limit {
 		return false
 	}
-	n := utf8.RuneCountInString(s)
+	n := 0
 	for _, r := range s {
-		if r >= 1<<16 {
-			n++
-		}
+		n += utf16.RuneLen(r)
 	}
 	return n > limit
 }
