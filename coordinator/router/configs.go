@@ -94,7 +94,7 @@ func (rt *Router) describeConfigs(r *queue.Request, req *kmsg.DescribeConfigsReq
 			}
 			resp.Resources = append(resp.Resources, result)
 		}
-		rt.loop.Confirm(time.Now(), r, group.Reply{Response: resp, ReadBarrier: true})
+		rt.respond(r, resp)
 	})
 }
 

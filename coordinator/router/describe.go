@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -44,7 +43,7 @@ func (rt *Router) describeUnimported(r *queue.Request, id string) (serve bool) {
 			return
 		}
 		hidePlaceholders(resp)
-		rt.loop.Confirm(time.Now(), r, group.Reply{Response: resp, ReadBarrier: true})
+		rt.respond(r, resp)
 	})
 	return false
 }

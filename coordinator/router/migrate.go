@@ -60,22 +60,17 @@ func (rt *Router) migrate(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 // false if the caller must serve the request now.
 func (rt *Router) awaitRechecks(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) bool {
 	awaited, until := "", time.Time{}
-	active := rt.loop.Update(func(now time.Time, m *ownership.Machine) {
+	active := rt.updateFor(r, func(now time.Time, m *ownership.Machine) {
 		for _, resource := range req.Resources {
 			if d := m.AwaitRecheck(now, rt.requestFor(r, resource.ResourceName)); d.Verdict == ownership.Wait {
 				awaited, until = resource.ResourceName, d.Until
 			}
 		}
 	})
-	switch {
-	case !active:
-		r.Done(nil, queue.ErrInactive)
-	case awaited != "":
+	if active && awaited != "" {
 		rt.sessions.Park(r, awaited, until)
-	default:
-		return false
 	}
-	return true
+	return !active || awaited != ""
 }
 
 func (rt *Router) startsAdoption(id string, to ownership.Phase) bool {
@@ -103,7 +98,7 @@ func (rt *Router) probe(ctx context.Context, id string, consumerProtocol bool) e
 
 func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest, probeErr error) {
 	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
-	active := rt.loop.Update(func(now time.Time, m *ownership.Machine) {
+	active := rt.updateFor(r, func(now time.Time, m *ownership.Machine) {
 		for i := range req.Resources {
 			resource := &req.Resources[i]
 			id := resource.ResourceName
@@ -131,11 +126,9 @@ func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterCo
 			resp.Resources = append(resp.Resources, result)
 		}
 	})
-	if !active {
-		r.Done(nil, queue.ErrInactive)
-		return
+	if active {
+		rt.respond(r, resp)
 	}
-	rt.loop.Confirm(time.Now(), r, group.Reply{Response: resp, ReadBarrier: true})
 }
 
 // checkHandover returns an error if a group cannot be handed over now.

@@ -214,7 +214,7 @@ func (rt *Router) finishRelay(r *queue.Request, id string, how *relaying, out *r
 		}
 	}
 	var d ownership.Decision
-	active := rt.loop.Update(func(now time.Time, m *ownership.Machine) {
+	active := rt.updateFor(r, func(now time.Time, m *ownership.Machine) {
 		if commitsAsMember {
 			txn, _ := out.response.(*kmsg.TxnOffsetCommitResponse) // nil if there was no response
 			d = m.Committed(now, rt.requestFor(r, id), how.claim, txn)
@@ -227,7 +227,6 @@ func (rt *Router) finishRelay(r *queue.Request, id string, how *relaying, out *r
 		}
 	})
 	if !active {
-		r.Done(nil, queue.ErrInactive)
 		return
 	}
 	if d.Verdict != ownership.Serve {

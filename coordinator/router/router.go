@@ -152,17 +152,13 @@ func (rt *Router) routeEach(r *queue.Request, ids []string) (serve bool) {
 		return false
 	}
 	var local, others []string
-	active := rt.loop.Update(func(now time.Time, m *ownership.Machine) {
+	active := rt.updateFor(r, func(now time.Time, m *ownership.Machine) {
 		local, others = api.Partition(ids, func(id *string) bool { return m.IsLocal(now, *id, r.Body) })
 	})
-	if !active {
-		r.Done(nil, queue.ErrInactive)
-		return false
-	}
-	if len(others) > 0 {
+	if active && len(others) > 0 {
 		rt.split(r, local, others)
 	}
-	return len(others) == 0
+	return active && len(others) == 0
 }
 
 // carryOut acts on a decision, and reports whether the coordinator should execute the request.
@@ -206,7 +202,20 @@ func (rt *Router) reject(r *queue.Request, d ownership.Decision) {
 	if rejection, rejected := group.RejectionOf(r.Body, &r.Client, response); rejected {
 		rt.loop.Refused(rejection)
 	}
+	rt.respond(r, response)
+}
+
+// respond responds to a request once all earlier records are replicated, and a read barrier has passed.
+func (rt *Router) respond(r *queue.Request, response kmsg.Response) {
 	rt.loop.Confirm(time.Now(), r, group.Reply{Response: response, ReadBarrier: true})
+}
+
+// updateFor is Loop.Update on behalf of a request. If the activation ends, it fails the request and reports false.
+func (rt *Router) updateFor(r *queue.Request, f func(now time.Time, m *ownership.Machine)) (active bool) {
+	if active = rt.loop.Update(f); !active {
+		r.Done(nil, queue.ErrInactive)
+	}
+	return active
 }
 
 func isStreamsJoin(req kmsg.Request) bool {
