@@ -285,15 +285,14 @@ func (a *alteration) setUpstreamResult(response kmsg.Response, err error) {
 func alterResponse(req kmsg.Request, alterations []*alteration) kmsg.Response {
 	response := req.ResponseKind()
 	for _, a := range alterations {
+		result := kmsg.AlterConfigsResponseResource{
+			ResourceType: a.kind, ResourceName: a.name, ErrorCode: a.code, ErrorMessage: a.message,
+		}
 		switch resp := response.(type) {
 		case *kmsg.IncrementalAlterConfigsResponse:
-			resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{
-				ResourceType: a.kind, ResourceName: a.name, ErrorCode: a.code, ErrorMessage: a.message,
-			})
+			resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource(result))
 		case *kmsg.AlterConfigsResponse:
-			resp.Resources = append(resp.Resources, kmsg.AlterConfigsResponseResource{
-				ResourceType: a.kind, ResourceName: a.name, ErrorCode: a.code, ErrorMessage: a.message,
-			})
+			resp.Resources = append(resp.Resources, result)
 		}
 	}
 	return response

@@ -28,13 +28,7 @@ const ControlConfig = "offset-sidecar.control"
 // from the upstream cluster, to which older releases forward the request.
 func ControlRequest(id string, cmd *group.Command, validateOnly bool) *kmsg.IncrementalAlterConfigsRequest {
 	value, _ := json.Marshal(cmd)
-	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
-	req.ValidateOnly = validateOnly
-	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: id,
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: ControlConfig, Value: new(string(value))}},
-	}}
-	return req
+	return commandRequest(ControlConfig, string(value), []string{id}, validateOnly)
 }
 
 // IsControl reports whether req is meant as a [ControlRequest].

@@ -23,12 +23,17 @@ func namesConfig(req *kmsg.IncrementalAlterConfigsRequest, name string) bool {
 // HomesRequest returns a request that migrates groups to "here" or "upstream". With validateOnly, it only reports their
 // [Ownership].
 func HomesRequest(to string, groups []string, validateOnly bool) *kmsg.IncrementalAlterConfigsRequest {
+	return commandRequest(HomeConfig, to, groups, validateOnly)
+}
+
+// commandRequest returns a request that sets one configuration for each of the groups.
+func commandRequest(name, value string, groups []string, validateOnly bool) *kmsg.IncrementalAlterConfigsRequest {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.ValidateOnly = validateOnly
 	for _, group := range groups {
 		req.Resources = append(req.Resources, kmsg.IncrementalAlterConfigsRequestResource{
 			ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group,
-			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: HomeConfig, Value: &to}},
+			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}},
 		})
 	}
 	return req

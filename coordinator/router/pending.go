@@ -17,16 +17,18 @@ type unknownOffsets struct {
 	hidden  []string                  // see Machine.HiddenTopics
 }
 
-// errorFor returns the error code that replaces a local offset, or 0. A pending offset that has changed since it was
-// listed is a later commit, and stays.
-func (u unknownOffsets) errorFor(p group.Partition, offset int64) int16 {
-	if earlier, ok := u.pending[p]; ok && earlier == offset {
-		return kerr.UnstableOffsetCommit.Code
+// withhold replaces a local offset with an error if the real one is unknown. A pending offset that has changed since it
+// was listed is a later commit, and stays.
+func (u unknownOffsets) withhold(topic string, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
+	switch earlier, pending := u.pending[group.Partition{Topic: topic, Index: p.Partition}]; {
+	case pending && earlier == p.Offset:
+		p.ErrorCode = kerr.UnstableOffsetCommit.Code
+	case p.Offset < 0 && slices.Contains(u.hidden, topic):
+		p.ErrorCode = kerr.TopicAuthorizationFailed.Code
+	default:
+		return
 	}
-	if offset < 0 && slices.Contains(u.hidden, p.Topic) {
-		return kerr.TopicAuthorizationFailed.Code
-	}
-	return 0
+	p.Offset, p.LeaderEpoch, p.Metadata = -1, -1, new(string)
 }
 
 // WithholdUnknown is called just before a request is executed locally. If it is a fetch, its response gets Kafka's
@@ -67,10 +69,7 @@ func (rt *Router) WithholdUnknown(now time.Time, r *queue.Request) {
 func (rt *Router) withhold(resp *kmsg.OffsetFetchResponse, only string, unknown map[string]unknownOffsets) {
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
-			p := &t.Partitions[i]
-			if code := unknown[only].errorFor(group.Partition{Topic: t.Topic, Index: p.Partition}, p.Offset); code != 0 {
-				p.Offset, p.LeaderEpoch, p.Metadata, p.ErrorCode = -1, -1, new(string), code
-			}
+			unknown[only].withhold(t.Topic, (*kmsg.OffsetFetchResponseGroupTopicPartition)(&t.Partitions[i]))
 		}
 	}
 	for _, g := range resp.Groups {
@@ -79,10 +78,7 @@ func (rt *Router) withhold(resp *kmsg.OffsetFetchResponse, only string, unknown 
 				t.Topic, _ = rt.config.Topics.TopicName(t.TopicID)
 			}
 			for i := range t.Partitions {
-				p := &t.Partitions[i]
-				if code := unknown[g.Group].errorFor(group.Partition{Topic: t.Topic, Index: p.Partition}, p.Offset); code != 0 {
-					p.Offset, p.LeaderEpoch, p.Metadata, p.ErrorCode = -1, -1, new(string), code
-				}
+				unknown[g.Group].withhold(t.Topic, &t.Partitions[i])
 			}
 		}
 	}
