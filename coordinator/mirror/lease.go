@@ -162,6 +162,7 @@ func (l *lease) pauseAfter(err error) time.Duration {
 		l.failingAt, l.deadline = time.Now(), deadline
 	}
 	denied := ownership.IsDenied(err) || errors.Is(err, kerr.TopicAuthorizationFailed)
+	transient := !denied && (!responded || time.Since(l.failingAt) < deadline)
 	switch {
 	case err == nil:
 		if l.denial != nil {
@@ -169,10 +170,9 @@ func (l *lease) pauseAfter(err error) time.Duration {
 		}
 		l.denial = nil
 		return l.session / 3
-	case errors.Is(err, errLeaseHeld) && l.Conflict() == nil,
-		l.stopping.Load() && !denied && (!responded || time.Since(l.failingAt) < deadline):
+	case errors.Is(err, errLeaseHeld) && l.Conflict() == nil, transient && l.stopping.Load():
 		return leaseRetry / 4 // groups may be waiting
-	case !denied && (!responded || time.Since(l.failingAt) < deadline):
+	case transient:
 		l.logger.Debug("failed to renew the upstream lease", "err", err)
 		return leaseRetry
 	case l.denial != nil && ownership.IsDenied(l.denial) == ownership.IsDenied(err), ownership.NeedsLogin(err):
