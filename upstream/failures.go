@@ -208,11 +208,17 @@ func (c *Client) Err() error {
 	return *err
 }
 
-// IsCutOff reports whether requests are failing, other than at the login, and no broker has responded in the last few
-// seconds.
+// isOutage reports whether err means that no broker responds. A failed login or an undecodable response does not.
+func isOutage(err error) bool {
+	return err != nil && !IsLoginFailure(err) && !errors.Is(err, api.ErrUndecodable)
+}
+
+// Unreachable reports whether the last refresh failed because no broker responded. The Client logs that itself.
+func (c *Client) Unreachable() bool { return isOutage(c.Err()) }
+
+// IsCutOff is like Unreachable, but also requires that no broker has responded in the last few seconds.
 func (c *Client) IsCutOff() bool {
-	err := c.Err()
-	return err != nil && !IsLoginFailure(err) && time.Since(c.Brokers().At) >= requestTimeout
+	return c.Unreachable() && time.Since(c.Brokers().At) >= requestTimeout
 }
 
 // CheckReachable reports whether a broker has responded in the last few seconds. Unless requests are failing, it also
@@ -223,13 +229,6 @@ func (c *Client) CheckReachable() bool {
 	}
 	c.RequestRefresh()
 	return time.Since(c.Brokers().At) < requestTimeout
-}
-
-// Unreachable reports whether the last broker refresh failed because no broker accepted a connection or responded. The
-// Client logs that itself.
-func (c *Client) Unreachable() bool {
-	reason := causeOf(c.Err())
-	return reason == causeUnreachable || reason == causeTimeout
 }
 
 // LastOutage returns when the connections to all brokers were last failing: the current time during an outage, or the
@@ -254,7 +253,7 @@ func (c *Client) recordOutage(down bool) {
 func (c *Client) recordFailure(ctx context.Context, err error) {
 	c.refreshErr.Store(&err)
 	now, reason := time.Now(), causeOf(err)
-	c.recordOutage(reason == causeUnreachable || reason == causeTimeout || reason == causeOther)
+	c.recordOutage(isOutage(err))
 	reason.hint = Hint(err) // a token server that hung at first and then refuses has two causes
 	if c.failingSince.IsZero() {
 		c.failingSince = now
