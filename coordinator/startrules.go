@@ -116,31 +116,20 @@ func retryResponse(
 // matchStartRules returns the partitions that have no offset, each with the first rule that matches it.
 func (c *Coordinator) matchStartRules(req *kmsg.OffsetFetchRequest,
 	resp *kmsg.OffsetFetchResponse) (starts []startPartition) {
-	add := func(id, topic string, partition int32, offset *int64, code int16) {
-		if *offset != -1 || code != 0 || topic == "" {
+	api.EachFetched(resp, func(t api.FetchedTopic, p *api.FetchedPartition) {
+		if t.Name == "" {
+			t.Name, _ = c.topics.TopicName(t.ID)
+		}
+		if p.Offset != -1 || t.GroupCode != 0 || p.ErrorCode != 0 || t.Name == "" {
 			return
 		}
-		matches := func(r StartRule) bool { return ownership.Matches(r.Group, id) && ownership.Matches(r.Topic, topic) }
+		id := cmp.Or(t.Group, req.Group)
+		matches := func(r StartRule) bool { return ownership.Matches(r.Group, id) && ownership.Matches(r.Topic, t.Name) }
 		if i := slices.IndexFunc(c.config.Starts, matches); i >= 0 {
 			starts = append(starts, startPartition{&c.config.Starts[i], id,
-				lag.TopicPartition{Topic: topic, Partition: partition}, offset})
+				lag.TopicPartition{Topic: t.Name, Partition: p.Partition}, &p.Offset})
 		}
-	}
-	for _, t := range resp.Topics {
-		for i, p := range t.Partitions {
-			add(req.Group, t.Topic, p.Partition, &t.Partitions[i].Offset, cmp.Or(resp.ErrorCode, p.ErrorCode))
-		}
-	}
-	for _, g := range resp.Groups {
-		for _, t := range g.Topics {
-			if t.Topic == "" {
-				t.Topic, _ = c.topics.TopicName(t.TopicID)
-			}
-			for i, p := range t.Partitions {
-				add(g.Group, t.Topic, p.Partition, &t.Partitions[i].Offset, cmp.Or(g.ErrorCode, p.ErrorCode))
-			}
-		}
-	}
+	})
 	return starts
 }
 

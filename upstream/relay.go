@@ -164,11 +164,7 @@ func coordinatorGone(response kmsg.Response) (gone bool) {
 	}
 	api.EachError(response, check)
 	if fetch, ok := response.(*kmsg.OffsetFetchResponse); ok { // v1 has only per-partition errors
-		for _, t := range fetch.Topics {
-			for _, p := range t.Partitions {
-				check(p.ErrorCode)
-			}
-		}
+		api.EachFetched(fetch, func(_ api.FetchedTopic, p *api.FetchedPartition) { check(p.ErrorCode) })
 	}
 	return gone
 }

@@ -243,7 +243,7 @@ func ErrorResponse(req kmsg.Request, code int16) kmsg.Response {
 // starts the partitions and its admin client crashes (rd_kafka_handle_OffsetFetch). Fetches before v7 that name their
 // topics get NOT_COORDINATOR, for older clients (GroupCoordinatorService.fetchOffsets).
 //
-// Members of consumer, share and streams groups would retry that error immediately, so they get
+// Members of consumer, share and streams groups would retry COORDINATOR_NOT_AVAILABLE immediately, so they get
 // COORDINATOR_LOAD_IN_PROGRESS, which makes them back off. For one exception, see proxy.joinBackoff.
 func TimeoutCode(req kmsg.Request) int16 {
 	if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && (fetch.Version >= 7 || fetch.Version >= 2 && fetch.Topics == nil) {
@@ -294,6 +294,33 @@ func NextBatch(req kmsg.Request, from int, fits Fits) (batch kmsg.Request, next 
 
 // Merge merges the response to part of a request into the response to the whole request.
 func Merge(whole, part kmsg.Response) { rowFor(whole.Key()).merge(whole, part) }
+
+// FetchedTopic is a topic in an OffsetFetch response.
+type FetchedTopic struct {
+	Group     string   // "" before v8, which has only the request's group
+	Name      string   // "" from v10
+	ID        [16]byte // zero before v10
+	GroupCode int16    // the group's error code
+}
+
+// FetchedPartition is a partition in an OffsetFetch response of any version.
+type FetchedPartition = kmsg.OffsetFetchResponseGroupTopicPartition
+
+// EachFetched calls visit for every partition in a response. visit may modify the partition.
+func EachFetched(resp *kmsg.OffsetFetchResponse, visit func(FetchedTopic, *FetchedPartition)) {
+	for _, t := range resp.Topics {
+		for i := range t.Partitions {
+			visit(FetchedTopic{Name: t.Topic, GroupCode: resp.ErrorCode}, (*FetchedPartition)(&t.Partitions[i]))
+		}
+	}
+	for _, g := range resp.Groups {
+		for _, t := range g.Topics {
+			for i := range t.Partitions {
+				visit(FetchedTopic{g.Group, t.Topic, t.TopicID, g.ErrorCode}, &t.Partitions[i])
+			}
+		}
+	}
+}
 
 // NoOffsets returns the response to an OffsetFetch for groups that have no offsets.
 func NoOffsets(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchResponse {
