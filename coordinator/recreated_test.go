@@ -57,6 +57,8 @@ func (o *cachedOrders) Topic(name string) ([16]byte, int32, bool) {
 
 func (o *cachedOrders) TopicName([16]byte) (string, bool) { return "", false }
 
+func (o *cachedOrders) IsHidden(string, [16]byte) bool { return false }
+
 func (o *cachedOrders) Fresh(name string, within time.Duration) bool {
 	s := o.Snapshot(name)
 	return s == nil || time.Since(time.UnixMilli(s.Time)) < within

@@ -130,6 +130,43 @@ func TestDocumentedACLsAreSufficient(t *testing.T) {
 	}
 }
 
+// A topic that may not be described gets the same errors through a sidecar as from Kafka, and keeps its offsets.
+func TestHiddenTopicFailsAsOnKafka(t *testing.T) {
+	k := sharedKafka(t, lab.Newest, 1)
+	name, upstream := createTopic(t, k, "hidden", 1), newAdmin(t, k.Addrs())
+	seedOffset(t, upstream, name, 7, name)
+	rule := func() *kadm.ACLBuilder {
+		return kadm.NewACLs().Topics(name).ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpAll).
+			Deny("User:ANONYMOUS").DenyHosts()
+	}
+	_, err := upstream.CreateACLs(timeoutCtx(t, 10*time.Second), rule())
+	check(t, err)
+	denied := func(addr string) error {
+		if err := dialRaw(t, addr).simpleCommit(name, name, 8); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+			return fmt.Errorf("a commit through %s returned %v, want TOPIC_AUTHORIZATION_FAILED", addr, err)
+		}
+		return nil
+	}
+	waitFor(t, func() error {
+		topics, err := upstream.ListTopics(timeoutCtx(t, 5*time.Second), name)
+		if !errors.Is(err, kerr.TopicAuthorizationFailed) && !errors.Is(topics[name].Err, kerr.TopicAuthorizationFailed) {
+			return fmt.Errorf("the ACL is not in effect yet: %w", err)
+		}
+		return nil
+	})
+	s := startSidecar(t, k)
+	check(t, denied(k.Addrs()))
+	check(t, denied(s.Addr()))
+	_, err = s.WaitLine(0, waitTimeout, func(line string) bool { return strings.Contains(line, "ACLs hide partition "+name) })
+	check(t, err)
+
+	_, err = upstream.DeleteACLs(timeoutCtx(t, 10*time.Second), rule())
+	check(t, err)
+	local := newAdmin(t, s.Addr())
+	waitFor(t, func() error { return verifyOffset(t, local, name, name, 7) }) // after ownership.ImportValidFor
+	check(t, dialRaw(t, s.Addr()).simpleCommit(name, name, 8))
+}
+
 // grantACL adds an upstream ACL for the anonymous user, which the sidecars use.
 func grantACL(t *testing.T, k *lab.Kafka, aclArgs ...string) {
 	t.Helper()

@@ -95,6 +95,8 @@ func (p *topicNames) TopicName(id [16]byte) (string, bool) {
 	return p.upstream.TopicName(id)
 }
 
+func (p *topicNames) IsHidden(name string, id [16]byte) bool { return p.upstream.IsHidden(name, id) }
+
 // serveChecked serves as much of a request as the client's ACLs allow. frame has no size prefix.
 func (c *conn) serveChecked(
 	h wire.RequestHeader, r *route, s slot, req kmsg.Request, frame []byte, admitted int,

@@ -304,6 +304,7 @@ type anyTopic struct{}
 func (anyTopic) Topic(string) ([16]byte, int32, bool)               { return [16]byte{1}, 100, true }
 func (anyTopic) TopicName([16]byte) (string, bool)                  { return "", false }
 func (anyTopic) Fresh(string, time.Duration) bool                   { return true }
+func (anyTopic) IsHidden(string, [16]byte) bool                     { return false }
 func (anyTopic) Refresh(_ []string, _ [][16]byte, done func(error)) { done(nil) }
 
 // startCluster starts sidecars named "a", "b" and so on, without a leader.

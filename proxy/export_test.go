@@ -4,9 +4,9 @@ import "time"
 
 // SimulateSuspension makes the proxy believe that it has not run for d.
 func (p *Proxy) SimulateSuspension(d time.Duration) {
-	p.suspension.mu.Lock()
-	defer p.suspension.mu.Unlock()
-	p.suspension.observedAt = time.Now().Add(-d)
+	p.gaps.mu.Lock()
+	defer p.gaps.mu.Unlock()
+	p.gaps.observedAt = time.Now().Add(-d)
 }
 
 // StartEndlessProduce makes a producer on loopback appear to have a Produce request in flight until end is called.

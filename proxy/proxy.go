@@ -92,6 +92,7 @@ type Upstream interface {
 	RequestRefresh()
 	Topic(name string) (id [16]byte, partitions int32, known bool)
 	TopicName(id [16]byte) (string, bool)
+	IsHidden(name string, id [16]byte) bool
 	TopicNames() []string
 	LacksTopicIDs() bool
 	Refresh(names []string, ids [][16]byte, done func(error))
@@ -125,7 +126,7 @@ type Proxy struct {
 	admission    admission
 	clients      clientRegistry
 	txnTurns     txnTurns
-	suspension   suspendDetector
+	gaps         gapDetector
 	recordTraces *recordTraces // nil unless RecordLinks is in effect
 	rebind       chan struct{} // capacity 1; a bind has failed and must be retried
 

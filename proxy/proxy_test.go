@@ -143,6 +143,8 @@ func (b *brokers) set(all ...upstream.Broker) {
 func (b *brokers) RequestRefresh()      {}
 func (b *brokers) TopicNames() []string { return nil }
 
+func (b *brokers) IsHidden(string, [16]byte) bool { return false }
+
 func (b *brokers) TopicName(id [16]byte) (string, bool) { return b.names[id], b.names[id] != "" }
 
 func (b *brokers) Topic(name string) (id [16]byte, partitions int32, known bool) {

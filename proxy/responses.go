@@ -314,7 +314,7 @@ func (c *conn) relay(s *slot) error {
 	}
 	l.noAckConfirmed.Store(s.noAckSentBefore)
 	if s.apiKey == keyFetch {
-		if err := c.delayFetchOnResume(s); err != nil {
+		if err := c.delayFetchAfterGap(s); err != nil {
 			return err
 		}
 	}

@@ -15,9 +15,9 @@ const (
 	fetchDelayAfterOutage = 5 * time.Second // likewise, plus time for the coordinator to notice that the outage is over
 )
 
-// suspendDetector notices when the process has not run, or an outage has stopped all fetches, for a long time. It is
+// gapDetector notices a long gap in consuming: the process has not run, or an outage has stopped all fetches. It is
 // safe for concurrent use.
-type suspendDetector struct {
+type gapDetector struct {
 	mu         sync.Mutex
 	observedAt time.Time
 	fetchedAt  time.Time // when the last Fetch response arrived
@@ -25,7 +25,7 @@ type suspendDetector struct {
 }
 
 // observe records that the process is running. It returns until when Fetch responses must wait.
-func (d *suspendDetector) observe() (until time.Time) {
+func (d *gapDetector) observe() (until time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
@@ -38,7 +38,7 @@ func (d *suspendDetector) observe() (until time.Time) {
 }
 
 // observeFetch records that a Fetch response has arrived. lastOutage is the result of Config.LastOutage.
-func (d *suspendDetector) observeFetch(lastOutage time.Time) {
+func (d *gapDetector) observeFetch(lastOutage time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	until := lastOutage.Add(fetchDelayAfterOutage)
@@ -51,7 +51,7 @@ func (d *suspendDetector) observeFetch(lastOutage time.Time) {
 // watchForSuspension keeps an idle process from looking suspended, until the proxy stops.
 func (p *Proxy) watchForSuspension() {
 	for tick := time.Tick(suspendCheckInterval); ; {
-		p.suspension.observe()
+		p.gaps.observe()
 		select {
 		case <-tick:
 		case <-p.ctx.Done():
@@ -60,13 +60,13 @@ func (p *Proxy) watchForSuspension() {
 	}
 }
 
-// delayFetchOnResume blocks until the delay after the last suspension or outage has passed.
-func (c *conn) delayFetchOnResume(s *slot) error {
+// delayFetchAfterGap blocks until the delay after the last suspension or outage has passed.
+func (c *conn) delayFetchAfterGap(s *slot) error {
 	p := c.proxy
 	if p.config.LastOutage != nil {
-		p.suspension.observeFetch(p.config.LastOutage())
+		p.gaps.observeFetch(p.config.LastOutage())
 	}
-	for until := p.suspension.observe(); time.Now().Before(until); {
+	for until := p.gaps.observe(); time.Now().Before(until); {
 		if err := c.waitForWork(s, nil, until); err != nil {
 			return err
 		}

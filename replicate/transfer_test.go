@@ -36,6 +36,7 @@ type anyTopic struct{}
 func (anyTopic) Topic(string) ([16]byte, int32, bool)               { return [16]byte{1}, 1000, true }
 func (anyTopic) TopicName([16]byte) (string, bool)                  { return "", false }
 func (anyTopic) Fresh(string, time.Duration) bool                   { return true }
+func (anyTopic) IsHidden(string, [16]byte) bool                     { return false }
 func (anyTopic) Refresh(_ []string, _ [][16]byte, done func(error)) { done(nil) }
 
 // lossyConn drops TimeoutNow requests on demand.

@@ -208,12 +208,13 @@ func (c *Client) Err() error {
 	return *err
 }
 
-// isOutage reports whether err means that no broker responds. A failed login or an undecodable response does not.
+// isOutage reports whether the error of a refresh counts as an outage. All do, except a failed login and an undecodable
+// response.
 func isOutage(err error) bool {
 	return err != nil && !IsLoginFailure(err) && !errors.Is(err, api.ErrUndecodable)
 }
 
-// Unreachable reports whether the last refresh failed because no broker responded. The Client logs that itself.
+// Unreachable reports whether the last refresh failed because of an outage. The Client logs that itself.
 func (c *Client) Unreachable() bool { return isOutage(c.Err()) }
 
 // IsCutOff is like Unreachable, but also requires that no broker has responded in the last few seconds.

@@ -1,6 +1,7 @@
 package upstream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -45,8 +46,17 @@ type topicCache struct {
 	mu     sync.RWMutex
 	byName map[string]*topic
 	byID   map[[16]byte]*topic
+	// The topics that the sidecar may not describe. When hidden is full it becomes hiddenEarlier, so at least the last
+	// maxTopics/2 results are kept.
+	hidden, hiddenEarlier map[topicKey]bool
 
 	lacksIDs atomic.Bool // the most recently stored topic had no id
+}
+
+// topicKey is the name or the id of a topic. The other field is zero.
+type topicKey struct {
+	name string
+	id   [16]byte
 }
 
 // get returns a topic and marks it as used. It returns nil if the topic is unknown.
@@ -116,6 +126,15 @@ func (c *Client) TopicName(id [16]byte) (string, bool) {
 	return t.name, true
 }
 
+// IsHidden reports whether the last lookup of a topic, by its name or its id, failed for lack of an ACL. The topic may
+// not exist. Pass a zero value for the other argument.
+func (c *Client) IsHidden(name string, id [16]byte) bool {
+	c.topics.mu.RLock()
+	defer c.topics.mu.RUnlock()
+	key := topicKey{name, id}
+	return c.topics.hidden[key] || c.topics.hiddenEarlier[key]
+}
+
 // TopicNames returns the names of all cached topics.
 func (c *Client) TopicNames() []string {
 	c.topics.mu.RLock()
@@ -163,6 +182,8 @@ func (t *topicCache) put(
 		t.evictOldest(maxTopics / 16)
 	}
 	t.byName[name] = fresh
+	t.setHidden(topicKey{name: name}, false)
+	t.setHidden(topicKey{id: id}, false)
 	if id != ([16]byte{}) {
 		if other := t.byID[id]; other != nil && other.name != name {
 			delete(t.byName, other.name)
@@ -198,20 +219,27 @@ func (t *topicCache) drop(topic *topic) {
 	}
 }
 
-func (t *topicCache) removeName(name string) {
+// remove drops a topic that the upstream did not return, and records whether ACLs hide it.
+func (t *topicCache) remove(key topicKey, hidden bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if topic := t.byName[name]; topic != nil {
+	if topic := cmp.Or(t.byName[key.name], t.byID[key.id]); topic != nil {
 		t.drop(topic)
 	}
+	t.setHidden(key, hidden)
 }
 
-func (t *topicCache) removeID(id [16]byte) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if topic := t.byID[id]; topic != nil {
-		t.drop(topic)
+// setHidden records whether ACLs hide a topic. t.mu must be held.
+func (t *topicCache) setHidden(key topicKey, hidden bool) {
+	if !hidden {
+		delete(t.hidden, key)
+		delete(t.hiddenEarlier, key)
+		return
 	}
+	if t.hidden == nil || len(t.hidden) >= maxTopics/2 {
+		t.hidden, t.hiddenEarlier = map[topicKey]bool{}, t.hidden
+	}
+	t.hidden[key] = true
 }
 
 // evictUnused removes the topics that have not been used for unusedTopicTTL and returns the names of the rest.
@@ -367,8 +395,14 @@ func (c *Client) fetchTopics(ctx context.Context, names []string, ids [][16]byte
 	if version < minVersionTopicIDs {
 		ids = nil // clients of such a cluster cannot know any ids
 	}
-	if version < minVersionNoAutoCreate && len(names) > 0 || version < minVersionLookupByID && len(ids) > 0 {
+	if version < minVersionNoAutoCreate && len(names) > 0 {
 		return c.fetchAllTopics(ctx, names, ids)
+	}
+	if version < minVersionLookupByID && len(ids) > 0 { // not the names, because a listing omits hidden topics
+		if err := c.fetchAllTopics(ctx, nil, ids); err != nil {
+			return err
+		}
+		ids = nil
 	}
 	for len(names)+len(ids) > 0 {
 		someNames, someIDs := names[:min(len(names), maxTopicsPerRequest)], ids[:min(len(ids), maxTopicsPerRequest)]
@@ -434,11 +468,11 @@ func (c *Client) fetchAllTopics(ctx context.Context, names []string, ids [][16]b
 		return wanted
 	})
 	for name := range byName {
-		c.topics.removeName(name)
+		c.topics.remove(topicKey{name: name}, false)
 		c.watches.recordExistence(name, false)
 	}
 	for id := range byID {
-		c.topics.removeID(id)
+		c.topics.remove(topicKey{id: id}, false)
 	}
 	return nil
 }
@@ -477,11 +511,12 @@ func (c *Client) handleTopicError(t *kmsg.MetadataResponseTopic) {
 	switch t.ErrorCode {
 	case kerr.UnknownTopicOrPartition.Code, kerr.InvalidTopicException.Code,
 		kerr.UnknownTopicID.Code, kerr.TopicAuthorizationFailed.Code:
+		hidden := t.ErrorCode == kerr.TopicAuthorizationFailed.Code
 		if t.Topic != nil {
-			c.topics.removeName(*t.Topic)
+			c.topics.remove(topicKey{name: *t.Topic}, hidden)
 			c.watches.recordExistence(*t.Topic, false)
 		} else {
-			c.topics.removeID(t.TopicID)
+			c.topics.remove(topicKey{id: t.TopicID}, hidden)
 		}
 	default: // the error says nothing about whether the topic exists, so keep the cached entry
 		if t.Topic != nil {

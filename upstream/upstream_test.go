@@ -291,6 +291,11 @@ func TestNonKafkaUpstreamIsLoggedOnce(t *testing.T) {
 				if n := strings.Count(w.log.String(), "\n"); n != 1 || !strings.Contains(w.log.String(), seed) {
 					t.Errorf("%d lines:\n%s", n, w.log.String())
 				}
+				outage := what != "short" // which is an undecodable response
+				got := []bool{w.client.Unreachable(), w.client.IsCutOff(), w.client.LastOutage().Equal(time.Now())}
+				if slices.Contains(got, !outage) {
+					t.Errorf("unreachable, cut off, in an outage: %v, want %v (%v)", got, outage, w.client.Err())
+				}
 			})
 		})
 	}
@@ -588,6 +593,37 @@ func TestTopicErrorKeepsCachedMetadata(t *testing.T) {
 		}
 		if _, _, known := w.client.Topic("orders"); !known {
 			t.Error("the topic was evicted after an error that does not mean it is gone")
+		}
+	})
+}
+
+func TestDeniedTopicIsHiddenUntilItIsReturnedOrUnknown(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(3, "orders"))
+		w.run()
+		w.refresh([]string{"orders"})
+		id, _, _ := w.client.Topic("orders")
+		var denied atomic.Bool
+		w.kafka.ControlKey(3, func(req kmsg.Request) (kmsg.Response, error, bool) {
+			w.kafka.KeepControl()
+			resp := req.ResponseKind().(*kmsg.MetadataResponse)
+			resp.Brokers = []kmsg.MetadataResponseBroker{{Host: "127.0.0.1", Port: 9092}}
+			for _, t := range req.(*kmsg.MetadataRequest).Topics {
+				resp.Topics = append(resp.Topics, kmsg.MetadataResponseTopic{
+					Topic: t.Topic, TopicID: t.TopicID, ErrorCode: kerr.TopicAuthorizationFailed.Code})
+			}
+			return resp, nil, denied.Load() && len(resp.Topics) > 0
+		})
+		for _, want := range []bool{true, false} {
+			denied.Store(want)
+			if _, err := w.refresh([]string{"orders", "missing"}, id); err != nil {
+				t.Fatal(err)
+			}
+			_, _, known := w.client.Topic("orders")
+			got := []bool{!known, w.client.IsHidden("orders", [16]byte{}), w.client.IsHidden("", id), w.client.IsHidden("missing", [16]byte{})}
+			if slices.Contains(got, !want) {
+				t.Errorf("denied: %v; unknown, and hidden by name, by id and if missing: %v", want, got)
+			}
 		}
 	})
 }

@@ -11,6 +11,7 @@ type Topics struct {
 	OnRefresh          func(done func(error)) // nil completes immediately
 	Recreations        atomic.Int32           // how many times orders was recreated
 	Deleted            atomic.Bool            // orders is deleted
+	Hidden             atomic.Bool            // ACLs hide orders
 	partitionsPerTopic atomic.Int32           // if not 0, every topic exists, with this many partitions
 }
 
@@ -18,7 +19,7 @@ func (t *Topics) Topic(name string) ([16]byte, int32, bool) {
 	if n := t.partitionsPerTopic.Load(); n > 0 {
 		return [16]byte{15: 1}, n, true
 	}
-	if name == "orders" && !t.Deleted.Load() || t.ExtraTopics[name] {
+	if name == "orders" && !t.Deleted.Load() && !t.Hidden.Load() || t.ExtraTopics[name] {
 		return [16]byte{1, byte(t.Recreations.Load())}, 3, true
 	}
 	return [16]byte{}, 0, false
@@ -32,6 +33,8 @@ func (t *Topics) TopicName([16]byte) (string, bool) {
 }
 
 func (t *Topics) Fresh(string, time.Duration) bool { return true }
+
+func (t *Topics) IsHidden(name string, _ [16]byte) bool { return name == "orders" && t.Hidden.Load() }
 
 func (t *Topics) Refresh(_ []string, _ [][16]byte, done func(error)) {
 	if t.OnRefresh == nil {
@@ -67,3 +70,5 @@ func (anyTopic) Topic(string) ([16]byte, int32, bool) { return [16]byte{}, 9, tr
 func (anyTopic) TopicName([16]byte) (string, bool) { return "", false }
 
 func (anyTopic) Fresh(string, time.Duration) bool { return true }
+
+func (anyTopic) IsHidden(string, [16]byte) bool { return false }

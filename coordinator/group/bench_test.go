@@ -15,6 +15,7 @@ type benchTopics struct{}
 func (benchTopics) Topic(string) ([16]byte, int32, bool) { return [16]byte{1}, 1 << 20, true }
 func (benchTopics) TopicName(id [16]byte) (string, bool) { return "orders", true }
 func (benchTopics) Fresh(string, time.Duration) bool     { return true }
+func (benchTopics) IsHidden(string, [16]byte) bool       { return false }
 func benchCommit(group string, partition int32) kmsg.Request {
 	return commitOf(group, "orders", partition)
 }

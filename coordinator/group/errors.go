@@ -26,6 +26,7 @@ var (
 	errNotAvailable         = kerr.CoordinatorNotAvailable.Code
 	errNotCoordinator       = kerr.NotCoordinator.Code
 	errUnknownTopicID       = kerr.UnknownTopicID.Code
+	errTopicDenied          = kerr.TopicAuthorizationFailed.Code
 	errLoading              = kerr.CoordinatorLoadInProgress.Code
 	errFencedEpoch          = kerr.FencedMemberEpoch.Code
 	errStaleEpoch           = kerr.StaleMemberEpoch.Code

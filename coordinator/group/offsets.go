@@ -28,6 +28,8 @@ func (in *Input) topicByName(name string) (t resolvedTopic) {
 		}
 	case in.AcceptUnknownTopics && name != "" && len(name) <= maxTopicNameLength:
 		t.partitions = -1
+	case in.Topics.IsHidden(name, [16]byte{}):
+		t.errorCode = errTopicDenied
 	default:
 		t.errorCode = errUnknownPartition
 	}
@@ -56,9 +58,13 @@ func (in *Input) topicByID(g *group, id [16]byte) (t resolvedTopic) {
 			return resolvedTopic{name: name, id: id, partitions: -1}
 		}
 	}
-	t.errorCode = errUnknownTopicID
-	if in.AcceptUnknownTopics { // only the upstream can say that a topic does not exist
+	switch {
+	case in.AcceptUnknownTopics: // only the upstream can say that a topic does not exist
 		t.errorCode = errLoading
+	case in.Topics.IsHidden("", id):
+		t.errorCode = errTopicDenied
+	default:
+		t.errorCode = errUnknownTopicID
 	}
 	return t
 }
@@ -300,7 +306,7 @@ func (s *State) deleteOffsets(in *Input, req *kmsg.OffsetDeleteRequest) {
 					s.deleteOffset(g, key)
 				}
 			}
-			rejected = rejected || code == errUnknownPartition
+			rejected = rejected || code == errUnknownPartition || code == errTopicDenied
 			rt.Partitions = append(rt.Partitions, kmsg.OffsetDeleteResponseTopicPartition{
 				Partition: p.Partition,
 				ErrorCode: code,

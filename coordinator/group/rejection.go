@@ -33,7 +33,7 @@ const (
 	RejectSessionTimeout  RejectReason = "session_timeout" // the session timeout is out of range
 	RejectInstanceID      RejectReason = "instance_id"     // another process uses the same group.instance.id
 	RejectMetadata        RejectReason = "metadata"        // an offset's metadata is too long
-	RejectPartition       RejectReason = "partition"       // there is no such topic or partition
+	RejectPartition       RejectReason = "partition"       // there is no such topic or partition, or ACLs hide it
 	RejectNonMember       RejectReason = "not_a_member"    // a commit from outside a group that has members
 	RejectFormerMember    RejectReason = "lost_place"      // a commit from a former member
 	RejectGroupType       RejectReason = "other_kind"      // the id belongs to a group of another type
@@ -154,9 +154,12 @@ func (s *State) explain(r *Rejection, in *Input, response kmsg.Response) {
 		r.Why = fmt.Sprintf("the offset metadata for %s is longer than %d characters",
 			firstRejectedPartition(commit, response), s.cfg.OffsetMetadataMaxSize)
 		r.Hint = "commit less metadata, or raise --offset-metadata-max-bytes"
+	case code == errTopicDenied && commit != nil: // in a relayed response, the code may instead mean that Read is missing
+		r.Reason, r.Why = RejectPartition, "ACLs hide "+firstRejectedPartition(commit, response)+" from the sidecars"
+		r.Hint = "grant the sidecars' user the Read ACL on the topic, and do not deny Describe"
 	case r.Reason == RejectPartition && commit != nil:
 		r.Why = "the upstream cluster has no " + firstRejectedPartition(commit, response)
-		r.Hint = "check the topic name, whether the topic was deleted, and that the sidecar has the Read ACL on it"
+		r.Hint = "check the topic name, and whether the topic was deleted"
 	case r.Reason == RejectNonMember:
 		r.Why = fmt.Sprintf("the client is not a member of the group, which has active members (%d)", m.info().members)
 		r.Hint = "to reset offsets, use 'offset-sidecar groups seek --live' or stop the group's consumers first; " +

@@ -24,6 +24,7 @@ import (
 //	tick D                                      advance the clock by D and fire the timers that are due
 //	failover [undo=N]                           undo the last N Steps and Ticks, and activate another replica
 //	topics orders:3/2                           give the topic 3 partitions and its second id; "-name" deletes it
+//	topics !orders                              make ACLs hide the topic
 //	blind                                       make the upstream cluster unavailable
 //	rearm, deadline                             call State.Rearm or State.Deadline
 //	import G [orders/0:5]…                      import these upstream offsets for the group
@@ -220,6 +221,12 @@ func (s *scriptRunner) config(d *datadriven.TestData) Config {
 func (s *scriptRunner) topic(arg string) {
 	if name, gone := strings.CutPrefix(arg, "-"); gone {
 		delete(s.topics, name)
+		return
+	}
+	if name, hidden := strings.CutPrefix(arg, "!"); hidden {
+		topic := s.topics[name]
+		topic.hidden = true
+		s.topics[name] = topic
 		return
 	}
 	name, rest, _ := strings.Cut(arg, ":")

@@ -37,6 +37,8 @@ type Topics interface {
 	Topic(name string) (id [16]byte, partitions int32, known bool)
 	// TopicName returns the name of the topic with this id.
 	TopicName(id [16]byte) (name string, known bool)
+	// IsHidden reports whether a topic is unknown because the sidecars may not describe it. Either name or id is set.
+	IsHidden(name string, id [16]byte) bool
 	// Fresh reports whether a topic's metadata is within the given age, or is as recent as it can be.
 	Fresh(name string, within time.Duration) bool
 }

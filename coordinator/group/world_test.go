@@ -36,19 +36,33 @@ type world struct {
 	rejected []Rejection
 }
 
-type topicTable map[string]struct {
+type topicTable map[string]testTopic
+
+type testTopic struct {
 	id         [16]byte
 	partitions int32
+	hidden     bool
 }
 
 func (t topicTable) Topic(name string) ([16]byte, int32, bool) {
-	e, ok := t[name]
-	return e.id, e.partitions, ok
+	if e, ok := t[name]; ok && !e.hidden {
+		return e.id, e.partitions, true
+	}
+	return [16]byte{}, 0, false
+}
+
+func (t topicTable) IsHidden(name string, id [16]byte) bool {
+	for n, e := range t {
+		if e.hidden && (n == name || e.id == id) {
+			return true
+		}
+	}
+	return false
 }
 
 func (t topicTable) TopicName(id [16]byte) (string, bool) {
 	for name, e := range t {
-		if e.id == id {
+		if e.id == id && !e.hidden {
 			return name, true
 		}
 	}
@@ -60,10 +74,7 @@ func (t topicTable) Fresh(string, time.Duration) bool { return true }
 func (t topicTable) add(name string, partitions int32, generation byte) {
 	id := [16]byte{15: generation}
 	copy(id[:15], name)
-	t[name] = struct {
-		id         [16]byte
-		partitions int32
-	}{id, partitions}
+	t[name] = testTopic{id: id, partitions: partitions}
 }
 
 func newWorld(t testing.TB, cfg Config) *world {

@@ -130,10 +130,7 @@ func (m *Mirror) readOffsets(ctx context.Context, a *ownership.Action, r *owners
 			r.Checked = append(r.Checked, name)
 		}
 		r.Checked = slices.Compact(slices.Sorted(slices.Values(r.Checked)))
-		if err = m.readPending(ctx, a.Group, r); err == nil {
-			err = m.findHiddenTopics(ctx, a.Group, names, r)
-		}
-		if tolerates(a, err) {
+		if err = m.readPending(ctx, a.Group, r); tolerates(a, err) {
 			r.PendingErr, err = err, nil
 		}
 	}
@@ -145,14 +142,20 @@ func (m *Mirror) readOffsets(ctx context.Context, a *ownership.Action, r *owners
 
 func (m *Mirror) isLocalTopic(topic string) bool { return m.localTopic && topic == group.OffsetsTopic }
 
-// readPending asks for the stable offset of each partition in r.Checked.
+// readPending asks for the stable offset of each partition in r.Checked, and finds the hidden topics among them. Kafka
+// omits those from a fetch of all offsets.
 func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result) error {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Group, req.RequireStable = id, true
 	var partitionCounts []int32 // of each topic in req
 	partitions := 0
 	for _, name := range r.Checked {
-		if _, n, known := m.loop.Topics().Topic(name); known && !m.isLocalTopic(name) {
+		if m.isLocalTopic(name) {
+			continue
+		}
+		if m.loop.Topics().IsHidden(name, [16]byte{}) { // first, so that a topic that becomes visible is not skipped
+			r.Hidden = append(r.Hidden, name)
+		} else if _, n, known := m.loop.Topics().Topic(name); known {
 			req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: name})
 			partitionCounts = append(partitionCounts, n)
 			partitions += int(n)
@@ -184,7 +187,7 @@ func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result
 		switch i, listed := at[o.Partition]; {
 		case code == kerr.UnstableOffsetCommit.Code:
 			r.Pending = append(r.Pending, o.Partition)
-		case code == kerr.TopicAuthorizationFailed.Code && o.Index == 0:
+		case code == kerr.TopicAuthorizationFailed.Code && o.Index == 0: // every partition has this code
 			r.Hidden = append(r.Hidden, o.Topic)
 		case code != 0:
 		case o.Offset < 0:
@@ -195,32 +198,6 @@ func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result
 			r.Offsets = append(r.Offsets, o)
 		}
 	})
-}
-
-// findHiddenTopics adds to r.Hidden the topics that are unknown because the sidecars may not describe them. Kafka omits
-// such a topic from a fetch of all offsets, and returns an error only if it is named.
-func (m *Mirror) findHiddenTopics(ctx context.Context, id string, names []string, r *ownership.Result) error {
-	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Group = id
-	for _, name := range names {
-		if _, _, known := m.loop.Topics().Topic(name); !known && name != "" {
-			req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: name, Partitions: []int32{0}})
-		}
-	}
-	if len(req.Topics) == 0 {
-		return nil
-	}
-	err := fetch(ctx, m.upstream, req, func(o group.Offset, code int16) {
-		// If the ACL was granted after r.Offsets was fetched, this offset is missing there. The next check imports it.
-		justGranted := o.Offset >= 0 && !slices.ContainsFunc(r.Offsets, func(l group.Offset) bool { return l.Topic == o.Topic })
-		if code == kerr.TopicAuthorizationFailed.Code || justGranted {
-			r.Hidden = append(r.Hidden, o.Topic)
-		}
-	})
-	if ownership.IsRejection(err) { // other brokers may reject the whole request if a topic does not exist
-		return nil
-	}
-	return err
 }
 
 // FetchOffsets returns all offsets that a group has committed upstream, without those pending in a transaction.
@@ -404,7 +381,8 @@ func (m *Mirror) alterConfig(ctx context.Context, id string, changes []configCha
 		return err
 	}
 	for _, result := range response.(*kmsg.IncrementalAlterConfigsResponse).Resources {
-		if err = kerr.ErrorForCode(result.ErrorCode); err != nil && result.ErrorMessage != nil {
+		err = kerr.ErrorForCode(result.ErrorCode)
+		if err != nil && !ownership.IsDenied(err) && result.ErrorMessage != nil { // a denial's message only repeats the code
 			err = fmt.Errorf("%w: %s", err, *result.ErrorMessage)
 		}
 	}

@@ -101,7 +101,7 @@ func (w *sidecar) joinWithHiddenTopic() (hide func(yes bool)) {
 	w.Upstream.MustRequest(w.T, commit("orders", 7))
 	orders := w.Topics
 	hide = func(yes bool) {
-		orders.Deleted.Store(yes)
+		orders.Hidden.Store(yes)
 		w.Upstream.WithLock(func() { w.Upstream.HideTopics = yes })
 	}
 	hide(true)
@@ -133,19 +133,30 @@ func TestHiddenTopicIsImportedLater(t *testing.T) {
 	})
 }
 
+// fetchWithError returns the offset and the error of the first partition in the response to req.
+func (w *sidecar) fetchWithError(req kmsg.Request) string {
+	call := w.Session(100).Submit(req)
+	time.Sleep(1500 * time.Millisecond)
+	synctest.Wait()
+	p := call.Response.(*kmsg.OffsetFetchResponse).Groups[0].Topics[0].Partitions[0]
+	return fmt.Sprint(p.Offset, " ", coordinatortest.ErrorName(p.ErrorCode))
+}
+
+// importWithHiddenTopic imports a group without members while ACLs hide the topic orders.
+func (w *sidecar) importWithHiddenTopic() {
+	w.Topics.Hidden.Store(true)
+	w.Topics.ExtraTopics = map[string]bool{"other": true}
+	w.Upstream.WithLock(func() { w.Upstream.HideTopics = true })
+	w.ExpectEqual(w.SubmitAndWait(commit("other", 1), time.Second), "NONE")
+}
+
 // A consumer that got no offset would start from auto.offset.reset once the ACL is granted.
 func TestFetchInHiddenTopicGetsTopicAuthorizationFailed(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		hide := w.joinWithHiddenTopic()
-		fetchOnce := func() string {
-			call := w.Session(100).Submit(fetch())
-			time.Sleep(1500 * time.Millisecond)
-			synctest.Wait()
-			p := call.Response.(*kmsg.OffsetFetchResponse).Groups[0].Topics[0].Partitions[0]
-			return fmt.Sprint(p.Offset, " ", coordinatortest.ErrorName(p.ErrorCode))
-		}
+		w.Upstream.MustRequest(t, commit("orders", 7))
+		w.importWithHiddenTopic()
 		for range 3 {
-			w.ExpectEqual(fetchOnce(), "-1 TOPIC_AUTHORIZATION_FAILED")
+			w.ExpectEqual(w.fetchWithError(fetch()), "-1 TOPIC_AUTHORIZATION_FAILED")
 			time.Sleep(3 * time.Second)
 		}
 		if logs := w.LogOutput.String(); strings.Count(logs, "missing upstream ACLs for a topic") != 1 {
@@ -156,15 +167,49 @@ func TestFetchInHiddenTopicGetsTopicAuthorizationFailed(t *testing.T) {
 			time.Sleep(6 * time.Second)
 			w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
 		}
-		w.Upstream.WithLock(func() { w.Upstream.Down = false })
-		hide(false)
+		w.Upstream.WithLock(func() { w.Upstream.Down, w.Upstream.HideTopics = false, false })
+		w.Topics.Hidden.Store(false)
 		for range 60 {
-			if got := fetchOnce(); got != "-1 TOPIC_AUTHORIZATION_FAILED" {
+			if got := w.fetchWithError(fetch()); got != "-1 TOPIC_AUTHORIZATION_FAILED" {
 				w.ExpectEqual(got, "7 NONE")
 				return
 			}
 		}
 		t.Error("the fetch still fails after the ACL was granted")
+	})
+}
+
+func TestMembersFetchInHiddenTopicIsRetriable(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		hide := w.joinWithHiddenTopic()
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
+		hide(false)
+		time.Sleep(ownership.ImportValidFor)
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
+	})
+}
+
+// The group coordinator applies the grant after the group's offsets were fetched, and the metadata shows it later
+// still. Partition 0 has no offset, so a check of that partition alone would find neither an error nor an offset.
+func TestTopicThatBecomesVisibleDuringAnImportKeepsItsOffsets(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		second, fetchSecond := commit("orders", 7).(*kmsg.OffsetCommitRequest), fetch().(*kmsg.OffsetFetchRequest)
+		second.Topics[0].Partitions[0].Partition, fetchSecond.Groups[0].Topics[0].Partitions = 1, []int32{1}
+		w.Upstream.MustRequest(t, second)
+		w.importWithHiddenTopic()
+		w.Upstream.WithLock(func() {
+			w.Upstream.ResponseDelay = func(req kmsg.Request) time.Duration {
+				if req.Key() == int16(kmsg.OffsetFetch) {
+					return 100 * time.Millisecond
+				}
+				return 0
+			}
+		})
+		time.AfterFunc(50*time.Millisecond, func() { w.Upstream.WithLock(func() { w.Upstream.HideTopics = false }) })
+		w.ExpectEqual(w.fetchWithError(fetchSecond), "-1 TOPIC_AUTHORIZATION_FAILED")
+		w.Topics.Hidden.Store(false)
+		time.Sleep(ownership.ImportValidFor)
+		w.ExpectEqual(w.fetchWithError(fetchSecond), "7 NONE")
 	})
 }
 
@@ -178,7 +223,7 @@ func TestHiddenTopicIsImportedAtItsFirstFetch(t *testing.T) {
 			w.Topics.ExtraTopics = map[string]bool{"other": true, "third": true}
 			w.Upstream.MustRequest(t, commit("orders", 7))
 			hide := func(yes bool, step string) {
-				w.Topics.Deleted.Store(yes)
+				w.Topics.Hidden.Store(yes)
 				w.Upstream.WithLock(func() { w.Upstream.HideTopics = yes })
 				if w.SubmitAndWait(commit("third", 1), time.Second); step == deletes {
 					w.SubmitAndWait(commit("other", 1), time.Second)

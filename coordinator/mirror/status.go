@@ -42,7 +42,7 @@ func (m *Mirror) isBehind() bool { return m.Status().Lag >= m.Config.Every+time.
 
 // hasProblems reports whether doctor should warn. Released versions do so only if the Summary has summaryDegraded.
 func hasProblems(s ownership.Status) bool {
-	return s.Blocked+s.Troubled+s.Waiting+s.ServedLocally+s.Kept+s.Denied+s.NoLogin+s.Unprotected > 0
+	return s.Blocked+s.Troubled+s.Waiting+s.ServedWithoutImport+s.Kept+s.Denied+s.NoLogin+s.Unprotected > 0
 }
 
 // Degraded reports whether Summary names a problem that an operator should look at.
@@ -73,7 +73,7 @@ func (m *Mirror) Summary() string {
 		{s.Blocked, "blocked by upstream members"},
 		{s.Troubled, "whose offsets cannot be mirrored"},
 		{s.Waiting, "waiting for an offset import that keeps failing"},
-		{s.ServedLocally, "served while the upstream cluster cannot be read"},
+		{s.ServedWithoutImport, "served while the upstream cluster cannot be read"},
 		{s.Kept, "kept local because of an upstream error"},
 		{s.Denied, "without upstream ACLs"},
 		{s.NoLogin, "ignoring existing offsets because the sidecar has no login"},

@@ -86,7 +86,7 @@ type Result struct {
 	Group   UpstreamGroup
 	Offsets []group.Offset
 	Checked []string                  // the topics, or ids of unknown ones, for which Pending is complete
-	Hidden  []string                  // topics in Checked whose offsets could not be read for lack of an ACL
+	Hidden  []string                  // topics in Checked that the sidecars may not describe, so Offsets may lack theirs
 	Pending []group.Partition         // whose newest offset is in an open transaction
 	Absent  map[group.Partition]bool  // that certainly have no offset
 	History []group.Commit            // oldest first

@@ -16,7 +16,7 @@ import (
 //
 // The same check finds the offsets in a topic that the import could not see, for lack of an ACL. So while a group is
 // in use, it is also made when a fetch first names a topic and none of the requested partitions has a local offset.
-// While the ACL is missing, those partitions get TOPIC_AUTHORIZATION_FAILED, as from Kafka, instead of no offset.
+// While the ACL is missing, those partitions get an error instead of no offset (router.WithholdUnknown).
 const (
 	// PendingWindow is how long after an import such a transaction may end. Kafka's transaction.max.timeout.ms is 15
 	// minutes, and some raise it.
@@ -166,7 +166,7 @@ func (m *Machine) fetchesUnchecked(p *pending, id string, req *kmsg.OffsetFetchR
 }
 
 // fetchesHidden reports whether a fetch names a topic that was hidden at the last check. Such a fetch is never served
-// without a check, because neither an error nor "no offset" may be true any more.
+// without a check, because the ACL may have been granted since.
 func (m *Machine) fetchesHidden(p *pending, id string, req *kmsg.OffsetFetchRequest) bool {
 	topics, _ := fetchedTopics(req, id)
 	return slices.ContainsFunc(topics, func(t kmsg.OffsetFetchRequestGroupTopic) bool {

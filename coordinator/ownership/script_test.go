@@ -393,7 +393,7 @@ func (s *script) printState() {
 	text := fmt.Sprintf("status: tracked %d", status.Tracked)
 	names := []string{"claimed", "blocked", "troubled", "waiting", "served locally", "kept", "denied", "unprotected"}
 	for i, n := range []int{
-		status.Claimed, status.Blocked, status.Troubled, status.Waiting, status.ServedLocally, status.Kept, status.Denied,
+		status.Claimed, status.Blocked, status.Troubled, status.Waiting, status.ServedWithoutImport, status.Kept, status.Denied,
 		status.Unprotected,
 	} {
 		if n != 0 {
@@ -521,6 +521,8 @@ func (scriptTopics) TopicName(id [16]byte) (string, bool) {
 }
 
 func (scriptTopics) Fresh(string, time.Duration) bool { return true }
+
+func (scriptTopics) IsHidden(string, [16]byte) bool { return false }
 
 type outdatedSnapshots struct{}
 

@@ -21,6 +21,7 @@ func (simTopics) Topic(name string) ([16]byte, int32, bool) {
 }
 func (simTopics) TopicName(id [16]byte) (string, bool) { return simTopic, id == [16]byte{1} }
 func (simTopics) Fresh(string, time.Duration) bool     { return true }
+func (simTopics) IsHidden(string, [16]byte) bool       { return false }
 
 // simCoordinator is a group.State with the callers that wait for its responses.
 type simCoordinator struct {

@@ -34,14 +34,14 @@ type Status struct {
 
 // Health counts the groups that need attention. It is updated once a second.
 type Health struct {
-	Blocked       int // not served because others have them upstream
-	Troubled      int // whose offsets do not reach the upstream cluster
-	Waiting       int // for an import that keeps failing
-	ServedLocally int // served from their local offsets while their import keeps failing
-	Kept          int // served without their upstream offsets because of an error
-	Denied        int // likewise, for lack of ACLs
-	NoLogin       int // likewise, for lack of a login
-	Unprotected   int // with members but no claim
+	Blocked             int // not served because others have them upstream
+	Troubled            int // whose offsets do not reach the upstream cluster
+	Waiting             int // for an import that keeps failing
+	ServedWithoutImport int // likewise, but served from their local offsets meanwhile
+	Kept                int // served without their upstream offsets because of an error
+	Denied              int // likewise, for lack of ACLs
+	NoLogin             int // likewise, for lack of a login
+	Unprotected         int // with members but no claim
 
 	Lag             time.Duration // the age of the oldest unwritten change
 	SomeUnprotected []Unprotected // the first by name; must not be modified
@@ -81,7 +81,7 @@ func (m *Machine) updateStatus() (dormant int) {
 		case o.kind == denied:
 			h.Kept++
 		case m.isWaiting(e) && m.canServeFromLocalOffsets(e.id):
-			h.ServedLocally++
+			h.ServedWithoutImport++
 		case m.isWaiting(e):
 			h.Waiting++
 		}
@@ -210,7 +210,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 		}
 	}
 	switch unwritten := now.Sub(e.sync.changedAt); {
-	case m.isDenied(e) && IsDenied(o.err):
+	case o.kind == denied && IsDenied(o.err) && (m.isDenied(e) || m.state.Info(id).InUse): // also during a retry
 		c.Denied, c.NoLogin = true, NeedsLogin(o.err)
 	case m.isDenied(e) && owner.Transactional():
 		c.Waiting, c.Trouble = true, "the upstream cluster does not return the group's offsets: "+o.err.Error()

@@ -21,30 +21,32 @@ func (r *Report) addMissing(missing map[string]bool) {
 	r.MissingTopics = slices.Compact(r.MissingTopics)
 }
 
-// addMissingSubscriptions adds the missing topics that members subscribe to. Only topics with no assigned partition are
-// checked.
+// addMissingSubscriptions adds the missing topics that members subscribe to. It looks up only those that are not
+// cached or have no assigned partition.
 func (r *Report) addMissingSubscriptions(ctx context.Context, topics Topics) {
 	if r.State != "Stable" {
 		return
 	}
-	unassigned := map[string]bool{}
+	isKnown := func(topic string) bool {
+		_, _, known := topics.Topics().Topic(topic)
+		return known
+	}
+	toLookUp := map[string]bool{}
 	for _, m := range r.Members {
 		for _, topic := range m.Topics {
-			unassigned[topic] = true
+			toLookUp[topic] = true
 		}
 	}
 	for _, m := range r.Members {
 		for _, t := range m.Partitions {
-			delete(unassigned, t.Topic)
+			if isKnown(t.Topic) {
+				delete(toLookUp, t.Topic)
+			}
 		}
 	}
-	if len(unassigned) == 0 || topics.RefreshTopics(ctx, slices.Collect(maps.Keys(unassigned))) != nil {
-		return
-	}
-	for topic := range unassigned {
-		if _, _, known := topics.Topics().Topic(topic); !known {
-			r.MissingTopics = append(r.MissingTopics, topic)
-		}
+	names := slices.Collect(maps.Keys(toLookUp))
+	if len(names) > 0 && topics.RefreshTopics(ctx, names) == nil {
+		r.MissingTopics = append(r.MissingTopics, slices.DeleteFunc(names, isKnown)...)
 	}
 }
 

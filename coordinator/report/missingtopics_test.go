@@ -78,6 +78,19 @@ func TestNonexistentSubscribedTopicIsMissing(t *testing.T) {
 	}
 }
 
+// A consumer with its own login is assigned a topic that ACLs hide from the sidecars, so its offset fetches fail.
+func TestAssignedTopicWithoutMetadataIsMissing(t *testing.T) {
+	var r *Report
+	reported(func(of *Report, _ time.Time) {
+		r = of
+		r.Members[2].Topics, r.Members[2].Partitions[0].Topic = []string{"secret"}, "secret"
+		r.addMissingSubscriptions(t.Context(), ordersTopic{})
+	})
+	if !strings.HasPrefix(r.Summary, "Topic secret does not exist upstream, or ACLs hide it") {
+		t.Error(r.Summary)
+	}
+}
+
 // ordersTopic is the metadata of an upstream with one topic, "orders".
 type ordersTopic struct{ refreshErr error }
 
@@ -88,3 +101,4 @@ func (ordersTopic) Topic(name string) ([16]byte, int32, bool) {
 }
 func (ordersTopic) TopicName([16]byte) (string, bool) { return "", false }
 func (ordersTopic) Fresh(string, time.Duration) bool  { return true }
+func (ordersTopic) IsHidden(string, [16]byte) bool    { return false }

@@ -9,7 +9,7 @@
 //	joins.go         a relayed join that may have lost its sender must not stall the group
 //	describe.go      descriptions of groups that have not been imported
 //	transactions.go  fetches and transactional commits of groups whose offsets live upstream
-//	pending.go       offsets in open upstream transactions are withheld from local fetches
+//	pending.go       errors in place of offsets that are in open upstream transactions, or that ACLs hide
 //	migrate.go       an operator's requests to migrate groups
 //	control.go       an operator's requests to seek, pause and resume
 //	drain.go         classic members leave the old coordinator of a migrating group

@@ -179,6 +179,24 @@ func TestExplainNamesTheACLThatKeepsAGroupBlocked(t *testing.T) {
 	})
 }
 
+// The Describe ACL is granted, so each retry reads the group, and then takes a while to fail at the join or write.
+func TestExplainNamesAMissingACLWhileItIsRechecked(t *testing.T) {
+	withOneKind(t, coordinatortest.Mirroring, func(f *fleet) {
+		f.Upstream.WithLock(func() {
+			f.Upstream.RequestDelay = map[string]time.Duration{"JoinGroup": 2 * time.Second, "OffsetCommit": 2 * time.Second}
+		})
+		f.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(req kmsg.Request) bool {
+			return req.Key() == int16(kmsg.JoinGroup) || req.Key() == int16(kmsg.OffsetCommit)
+		})
+		f.start("a", false)
+		f.expectProgress()
+		for range 30 {
+			time.Sleep(time.Second)
+			f.expectExplanation("lacks an upstream ACL")
+		}
+	})
+}
+
 func TestExplainDoesNotSayThatAGroupWaitsForAnOutage(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
@@ -191,6 +209,9 @@ func TestExplainDoesNotSayThatAGroupWaitsForAnOutage(t *testing.T) {
 			if status := w.Mirror.Status(); status.Waiting > 0 || w.Metrics.Value(tracing.MirrorConflicts) > 0 {
 				t.Errorf("the status counts it as waiting or as a conflict: %+v", status.Health)
 			}
+		}
+		if log := w.LogOutput.String(); !strings.Contains(log, "keep serving the group from its local offsets") {
+			t.Errorf("the log says:\n%s", log)
 		}
 		if summary := w.Mirror.Summary(); !strings.Contains(summary, "1 group served while the upstream cluster cannot be read") {
 			t.Errorf("the summary is %q", summary)

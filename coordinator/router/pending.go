@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -19,7 +20,7 @@ type unknownOffsets struct {
 
 // withhold replaces a local offset with an error if the real one is unknown. A pending offset that has changed since it
 // was listed is a later commit, and stays.
-func (u unknownOffsets) withhold(topic string, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
+func (u unknownOffsets) withhold(topic string, p *api.FetchedPartition) {
 	switch earlier, pending := u.pending[group.Partition{Topic: topic, Index: p.Partition}]; {
 	case pending && earlier == p.Offset:
 		p.ErrorCode = kerr.UnstableOffsetCommit.Code
@@ -59,27 +60,44 @@ func (rt *Router) WithholdUnknown(now time.Time, r *queue.Request) {
 	done := r.Done
 	r.Done = func(response kmsg.Response, err error) {
 		if resp, ok := response.(*kmsg.OffsetFetchResponse); ok {
-			rt.withhold(resp, fetch.Group, unknown)
+			api.EachFetched(resp, func(t api.FetchedTopic, p *api.FetchedPartition) {
+				if t.Name == "" {
+					t.Name, _ = rt.config.Topics.TopicName(t.ID)
+				}
+				unknown[cmp.Or(t.Group, fetch.Group)].withhold(t.Name, p)
+			})
 		}
 		done(response, err)
 	}
 }
 
-// withhold replaces the unknown offsets in resp with errors. only is the group of a response in the single-group format.
-func (rt *Router) withhold(resp *kmsg.OffsetFetchResponse, only string, unknown map[string]unknownOffsets) {
-	for _, t := range resp.Topics {
-		for i := range t.Partitions {
-			unknown[only].withhold(t.Topic, (*kmsg.OffsetFetchResponseGroupTopicPartition)(&t.Partitions[i]))
-		}
+// makeDenialRetriable makes a member's fetch fail with a retriable error if the sidecars lack an ACL for it. A fetch
+// counts as a member's if it names its topics and the group has local members.
+//
+// Unlike Kafka: librdkafka never repeats a fetch after an authorization error, so it would not start those partitions
+// even after the ACL is granted.
+func (rt *Router) makeDenialRetriable(r *queue.Request) {
+	id, single := api.SingleGroup(r.Body)
+	namesTopics := false
+	api.EachTopic(r.Body, func(api.Topic) { namesTopics = true })
+	if !single || !namesTopics || rt.state().Info(id).Members == 0 {
+		return
 	}
-	for _, g := range resp.Groups {
-		for _, t := range g.Topics {
-			if t.Topic == "" {
-				t.Topic, _ = rt.config.Topics.TopicName(t.TopicID)
-			}
-			for i := range t.Partitions {
-				unknown[g.Group].withhold(t.Topic, &t.Partitions[i])
-			}
+	done := r.Done
+	r.Done = func(response kmsg.Response, err error) {
+		if resp, ok := response.(*kmsg.OffsetFetchResponse); ok && isDenial(resp) {
+			response = api.ErrorResponse(r.Body, api.TimeoutCode(r.Body))
 		}
+		done(response, err)
 	}
+}
+
+// isDenial reports whether a response has an authorization error for its group or any partition.
+func isDenial(resp *kmsg.OffsetFetchResponse) bool {
+	denied := api.HasError(resp, kerr.GroupAuthorizationFailed.Code)
+	api.EachFetched(resp, func(_ api.FetchedTopic, p *api.FetchedPartition) { // v1 has only these codes
+		denied = denied || p.ErrorCode == kerr.GroupAuthorizationFailed.Code ||
+			p.ErrorCode == kerr.TopicAuthorizationFailed.Code
+	})
+	return denied
 }

@@ -113,6 +113,16 @@ func (rt *Router) Activate() { rt.inheritLeaves() }
 // Deactivate drops the state of an activation.
 func (rt *Router) Deactivate() { rt.activation = activation{} }
 
+// Arrived must be called once for every request, before Sessions.Submit.
+func (rt *Router) Arrived(r *queue.Request) {
+	switch req := r.Body.(type) {
+	case *kmsg.TxnOffsetCommitRequest:
+		rt.orderCommit(r, req)
+	case *kmsg.OffsetFetchRequest:
+		rt.makeDenialRetriable(r)
+	}
+}
+
 // Route reports whether the coordinator should execute a request now. If not, the Router has responded to it, or the
 // request is waiting.
 func (rt *Router) Route(r *queue.Request) (serve bool) {

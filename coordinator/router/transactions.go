@@ -59,13 +59,9 @@ func (rt *Router) isProducersOldest(r *queue.Request) bool {
 	return slices.Index(rt.commits[r.Body.(*kmsg.TxnOffsetCommitRequest).ProducerID], r) <= 0
 }
 
-// Arrived records the order in which each producer's transactional commits arrive. When one is answered, it wakes the
-// next. Call it for every request, before Sessions.Submit.
-func (rt *Router) Arrived(r *queue.Request) {
-	req, ok := r.Body.(*kmsg.TxnOffsetCommitRequest)
-	if !ok {
-		return
-	}
+// orderCommit records the order in which each producer's transactional commits arrive. When one is answered, it wakes
+// the next.
+func (rt *Router) orderCommit(r *queue.Request, req *kmsg.TxnOffsetCommitRequest) {
 	producer := req.ProducerID
 	if rt.commits == nil {
 		rt.commits = map[int64][]*queue.Request{}

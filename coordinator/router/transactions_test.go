@@ -491,6 +491,31 @@ func TestGroupDeniedUpstreamContinuesLocally(t *testing.T) {
 	})
 }
 
+// librdkafka never repeats a fetch after an authorization error, so the member would read nothing even after the grant.
+func TestMembersFetchIsRetriableWhileTheGroupACLIsMissing(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(joinOrders(), 5*time.Second), "NONE generation 1")
+		epoch := int16(0)
+		w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 8), 5*time.Second), "NONE")
+		w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
+		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, anyRequest)
+		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes = map[string]int16{"relayed": kerr.GroupAuthorizationFailed.Code} })
+		all := fetch().(*kmsg.OffsetFetchRequest)
+		all.Groups[0].Topics = nil
+		for range 2 { // before and after the sidecar has noticed
+			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
+			w.ExpectEqual(w.SubmitAndWait(all, time.Second), "GROUP_AUTHORIZATION_FAILED") // a tool's
+			time.Sleep(2 * time.Second)
+			w.Failover()
+			time.Sleep(2 * time.Second)
+		}
+		w.Upstream.WithLock(func() { w.Upstream.ErrorFor, w.Upstream.ErrorCodes = nil, nil })
+		time.Sleep(time.Second)
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 5*time.Second), "8")
+	})
+}
+
 // A commit that reaches the upstream just after the group's offsets were imported would be lost.
 func TestCommitDuringMigrationIsRetried(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {

@@ -19,7 +19,10 @@ import (
 
 type noTopics struct{}
 
-func (noTopics) TopicName([16]byte) (string, bool) { return "", false }
+func (noTopics) TopicName([16]byte) (string, bool)   { return "", false }
+func (noTopics) IsHidden(_ string, id [16]byte) bool { return id == hiddenID }
+
+var hiddenID = [16]byte{2}
 
 // planFor returns the plan for a client that has exactly these permissions.
 func planFor(req kmsg.Request, granted ...Permission) Plan {
@@ -123,6 +126,10 @@ func TestUncheckableNamesAreDenied(t *testing.T) {
 		{TopicID: [16]byte{1}, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{}}}}}
 	if plan := planFor(commit, onGroup(read, "g")); plan.Allowed != nil || api.FirstError(plan.Denied) != errUnknownTopicID {
 		t.Errorf("a commit for an unknown topic id has the plan %+v", plan)
+	}
+	commit.Topics[0].TopicID = hiddenID
+	if plan := planFor(commit, onGroup(read, "g")); plan.Allowed != nil || api.FirstError(plan.Denied) != errTopicDenied {
+		t.Errorf("a commit for a hidden topic id has the plan %+v", plan)
 	}
 }
 

@@ -89,6 +89,7 @@ type Check struct {
 	Now    time.Time
 	Topics interface {
 		TopicName(id [16]byte) (string, bool)
+		IsHidden(name string, id [16]byte) bool
 	}
 
 	results    Results // of this check's own probes; unlike cached ones, they do not expire
@@ -195,6 +196,8 @@ func (k *Check) topicError(op kmsg.ACLOperation, name string, id [16]byte) int16
 		var known bool
 		switch name, known = k.Topics.TopicName(id); {
 		case known:
+		case k.lookedUp && k.Topics.IsHidden("", id): // from the sidecar, so the coordinator would reject it too
+			return errTopicDenied
 		case k.lookedUp, len(k.unknownIDs) == maxUnknownIDs:
 			return errUnknownTopicID // do not forward it unchecked: the active sidecar might know the id
 		default:
