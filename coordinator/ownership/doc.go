@@ -52,7 +52,8 @@
 //	ShareProtocol, StreamsProtocol   upstream accepts such a member              once the group is deleted
 //
 // A Local group gets the reason Transactions at its first transactional commit. Its members stay in the sidecars, but
-// its offsets live upstream until it is released for being unused. transactions.go has the rules.
+// its offsets live upstream until it is released for being unused. New members wait while those cannot be fetched.
+// transactions.go has the rules.
 //
 // # Import state
 //

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// ImportValidFor is how long a read is reused: for a group that does not exist yet, an OffsetDelete, or a topic that
-	// was unknown or had pending offsets.
+	// ImportValidFor is how long a read is reused: for a group that does not exist yet, an OffsetDelete, a new member
+	// of a transactional group, or a topic that was unknown or had pending offsets.
 	ImportValidFor = 5 * time.Second
 
 	silentAfter     = time.Second       // a group with local offsets is then served without the upstream ones
@@ -127,7 +127,7 @@ func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record impo
 	// After a deletion, every upstream offset without a local one counts as deleted. So those are imported first.
 	deletes := req.Key() == int16(kmsg.OffsetDelete) && record.isImported() &&
 		(m.isMirrored(id) || m.hasFreshClaim(id))
-	if m.isCurrent(id, record) && !e.isBlocked() && !deletes {
+	if m.isCurrent(id, record) && !e.isBlocked() && !deletes && !m.addsTransactionalMember(id, req) {
 		return false
 	}
 	if m.isDenied(e) && (wanted == toCommit || !m.isRechecking(e)) || m.wasJustImported(e) {
@@ -168,7 +168,7 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	if wanted == toJoinConsumer && e.obstacle.hasClassicReaders() { // librdkafka times out a rejoin after one heartbeat interval
 		until = earlier(until, r.Wait.Since.Add(maxHeartbeatWait))
 	}
-	if since, silent := m.silentSince(e); newest && !e.isBlocked() {
+	if since, silent := m.silentSince(e); newest && !e.isBlocked() && !m.addsTransactionalMember(e.id, r.Body) {
 		// Only an OffsetDelete gets here with a current group. It waits at most silentAfter, even behind a Join.
 		if m.isCurrent(e.id, record) {
 			since, silent = earlier(since, r.Wait.Since), true

@@ -134,6 +134,11 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	if fetches && owner.Transactional() {
 		return m.routeUpstreamOffsets(r, record)
 	}
+	if m.addsTransactionalMember(r.Group, r.Body) {
+		if m.retryDenied(e, r); m.isDenied(e) {
+			return m.awaitOrTimeout(e, r)
+		}
+	}
 	if m.lacksACL(e) && r.Wait.Since.IsZero() && m.startsConsuming(r.Body) &&
 		!m.failedRecently(e) && m.now.Sub(e.obstacle.last) >= recheckEvery {
 		m.recheckDenial(e) // so that it starts from the upstream offsets if the ACL has been granted

@@ -168,12 +168,7 @@ func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool
 func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision {
 	e, commits := m.entryOf(r.Group), api.TraitsOf(r.Body).Commits
 	current := m.isCurrent(e.id, record) || m.wasJustImported(e)
-	// Retry at most once per FirstRetry, because clients repeat fetches and retriable errors at once. If the group was
-	// denied for a missing ACL, every new commit checks again.
-	if o := &e.obstacle; m.isDenied(e) && o.deniedAt < m.ticket(r) &&
-		(commits && IsDenied(o.err) || m.now.Sub(o.last) >= FirstRetry) {
-		o.last = time.Time{} // the group cannot do without the upstream cluster, so try again
-	}
+	m.retryDenied(e, r)
 	switch {
 	case m.isDenied(e) && IsDenied(e.obstacle.err):
 		return Decision{Verdict: Reject, Code: kerr.GroupAuthorizationFailed.Code}
@@ -200,6 +195,26 @@ func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision
 	}
 	r.Wait.VacantAt = e.sync.vacantAt
 	return Decision{Verdict: RelayOffsets, Claim: e.claim.Claim}
+}
+
+// retryDenied ends the denial of a transactional group, which cannot do without the upstream cluster, so that it is
+// read again. It does so at most once per FirstRetry, because clients repeat requests at once. If the group was denied
+// for a missing ACL, every new commit checks again.
+func (m *Machine) retryDenied(e *entry, r *Request) {
+	if !m.isDenied(e) || e.obstacle.deniedAt >= m.ticket(r) {
+		return
+	}
+	if o := &e.obstacle; api.TraitsOf(r.Body).Commits && IsDenied(o.err) || m.now.Sub(o.last) >= FirstRetry {
+		o.last = time.Time{}
+	}
+}
+
+// addsTransactionalMember reports whether req is a join, without a member id or epoch, for a transactional group. It
+// waits for a recent Read, which shows that offsets can be fetched: librdkafka 2.16 hangs if it must give up some
+// partitions while its fetch is failing.
+func (m *Machine) addsTransactionalMember(id string, req kmsg.Request) bool {
+	_, isNew := api.Joins(req)
+	return isNew && m.Owner(id).Transactional()
 }
 
 // isFlushed reports whether the upstream cluster has all commits and deletions from before the given sequence number.
