@@ -3,6 +3,7 @@ package ownership
 import (
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"time"
 
@@ -168,6 +169,7 @@ func (m *Machine) ReleaseAll(now time.Time) {
 		}
 	}
 	clear(m.failing)
+	m.scan.backlog = slices.AppendSeq(m.scan.backlog, maps.Keys(m.scan.untracked))
 	m.advanceAll()
 	if m.cfg.Enabled() {
 		m.scan.dueAt = now

@@ -469,6 +469,9 @@ func (m *Machine) isNeeded(e *entry) bool {
 }
 
 func (m *Machine) forget(e *entry) {
+	if e.isBlocked() && m.isMirrored(e.id) && m.importOf(e.id).state == stale {
+		m.scan.untracked[e.id] = true
+	}
 	m.skipChanges(e)
 	delete(m.failing, e)
 	delete(m.entries, e.id)

@@ -32,9 +32,10 @@ type scan struct {
 	lapsedAt   int64           // Unix milliseconds in the lapse record; 0 if there is none
 	reimported map[string]bool // groups to which it no longer applies
 
-	backlog               []string    // unused groups that have yet to be compared and released
-	released              []string    // groups that may have been deleted upstream while no sidecar ran
-	idle                  []idleGroup // oldest first
+	backlog               []string        // unused groups that have yet to be compared and released
+	released              []string        // groups that may have been deleted upstream while no sidecar ran
+	idle                  []idleGroup     // oldest first
+	untracked             map[string]bool // stale groups that others had when their entries were dropped; for ReleaseAll
 	periodicAt, rewriteAt time.Time
 }
 
@@ -48,7 +49,7 @@ func (m *Machine) startScan(lapsed bool) {
 		value := binary.BigEndian.AppendUint64(newValue(), uint64(m.now.UnixMilli()))
 		m.emit(m.state.Edit(m.now, func(ed group.Editor) { ed.Put(group.LapseRecord, "", value) }))
 	}
-	m.scan = scan{dueAt: m.now, rewriteAt: m.now.Add(scanDelay + RefreshEvery)}
+	m.scan = scan{dueAt: m.now, rewriteAt: m.now.Add(scanDelay + RefreshEvery), untracked: map[string]bool{}}
 	if fields, ok := fieldsOf(m.state.Lookup(group.LapseRecord, ""), 8); ok {
 		m.scan.lapsedAt, m.scan.reimported = int64(binary.BigEndian.Uint64(fields)), map[string]bool{}
 	}
