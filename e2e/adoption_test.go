@@ -5,6 +5,7 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -244,5 +245,33 @@ func TestGroupConfigMigratesWithGroup(t *testing.T) {
 		waitSessionTimeout(t, step.from, name, step.value) // Kafka applies it asynchronously
 		runCLI(t, []string{step.subcommand, name, "--execute", "--bootstrap", s.Addr()})
 		waitSessionTimeout(t, step.to, name, step.value)
+	}
+}
+
+// A value that the new owner does not allow is skipped. The migration succeeds, and the command says what is missing.
+func TestMigrationWarnsOfConfigThatItCannotCopy(t *testing.T) {
+	const name = "misconfigured"
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, "--upstream-offsets", "passthrough",
+		"--group-consumer-min-session-timeout", "10s", "--group-consumer-max-session-timeout", "50s")
+	seedOffset(t, newAdmin(t, k.Addrs()), createTopic(t, k, name, 1), 7, name)
+	local, upstream := newClient(t, s.Addr()), newClient(t, k.Addrs())
+	for _, step := range []struct {
+		subcommand string
+		from       *kgo.Client
+		value      string
+		warning    string
+	}{
+		{"adopt", upstream, "55000", "cannot copy the group's configuration from the upstream cluster"},
+		{"handover", local, "10000", "cannot copy the group's configuration to the upstream cluster"},
+		{"adopt", upstream, "48000", ""},
+	} {
+		setSessionTimeout(t, step.from, name, step.value)
+		waitSessionTimeout(t, step.from, name, step.value)
+		out, err := tryCLI(t, step.subcommand, name, "--execute", "--bootstrap", s.Addr())
+		check(t, err)
+		if checkContains(t, out, step.warning); strings.Contains(out, "warning") != (step.warning != "") {
+			t.Errorf("%s with the value %s printed:\n%s", step.subcommand, step.value, out)
+		}
 	}
 }

@@ -38,6 +38,9 @@ type migration struct {
 	failure   error // why the last migration was cancelled
 	failedAt  time.Time
 	adoptedAt time.Time
+	// configWarning says why the last migration did not copy all of the group's configuration, and how to fix that.
+	configWarning  string
+	configWarnedAt time.Time
 	// abandonedAt is when a denied adoption gave up on a placeholder that may have joined.
 	abandonedAt time.Time
 
@@ -132,7 +135,7 @@ func (m *Machine) Migrate(now time.Time, id string, to Phase, client string) err
 	if !m.setOwner(e, next) {
 		return errDiskFull
 	}
-	e.move.failure = nil
+	e.move.failure, e.move.configWarning = nil, ""
 	if to != from.Phase {
 		m.log(slog.LevelInfo, "group migration started", id,
 			"from", from.Phase.String(), "to", to.String(), "client", client)
@@ -147,6 +150,20 @@ func (m *Machine) Failure(now time.Time, id string) error {
 		return nil
 	}
 	return e.move.failure
+}
+
+// ConfigWarning returns why a recent migration did not copy all of the group's configuration, or "".
+func (m *Machine) ConfigWarning(now time.Time, id string) string {
+	if e := m.entries[id]; e != nil && now.Sub(e.move.configWarnedAt) < DeniedFor {
+		return e.move.configWarning
+	}
+	return ""
+}
+
+// warnOfConfig logs that a migration did not copy all of the group's configuration, and sets its ConfigWarning.
+func (m *Machine) warnOfConfig(e *entry, message string, err error, hint string) {
+	m.log(slog.LevelWarn, message, e.id, "err", err, "hint", hint)
+	e.move.configWarning, e.move.configWarnedAt = fmt.Sprintf("%s (%v); %s", message, err, hint), m.now
 }
 
 // WasJustAdopted reports whether a group was adopted so recently that its members may still be rejoining.
@@ -294,8 +311,8 @@ func (m *Machine) finishWriteConfig(e *entry, rejected error) {
 		return
 	}
 	if rejected != nil {
-		m.log(slog.LevelWarn, "cannot copy the group's configuration to the upstream cluster", e.id, "err", rejected,
-			"hint", "set the missing consumer.* entries with kafka-configs.sh; "+
+		m.warnOfConfig(e, "cannot copy the group's configuration to the upstream cluster", rejected,
+			"set the missing consumer.* entries with kafka-configs.sh; "+
 				"copying them needs ALTER_CONFIGS on the group, and values that the brokers allow")
 	}
 	// Keep the settings if the copy has failed for another reason, so that an adoption restores them.
@@ -482,8 +499,9 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 	if owner.Reason == Transactions {
 		next.Reason = Transactions
 	}
+	var configErr error
 	if !m.editOrRetry(e, func(ed group.Editor) {
-		m.adoptConfig(ed, e, r)
+		configErr = errors.Join(r.ConfigErr, m.adoptConfig(ed, e.id, r.Config))
 		m.replaceOffsets(ed, e.id, a.cluster, r.Offsets)
 		putOwner(ed, e.id, next)
 	}) {
@@ -491,6 +509,13 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 	}
 	m.enterPhase(e, next)
 	e.move, e.retry, e.obstacle, e.demand.importedAt = migration{adoptedAt: m.now}, retry{}, obstacle{}, m.now
+	if configErr != nil {
+		hint := "set the missing consumer.* entries again through a sidecar"
+		if IsDenied(configErr) {
+			hint += "; reading them needs DESCRIBE_CONFIGS on the group"
+		}
+		m.warnOfConfig(e, "cannot copy the group's configuration from the upstream cluster", configErr, hint)
+	}
 	e.use.touch(m.now)
 	e.sync.phase, e.sync.readAt = known, m.now
 	m.notePending(e, r)
@@ -511,28 +536,25 @@ func (m *Machine) replaceOffsets(ed group.Editor, id, cluster string, offsets []
 	m.putImport(ed, id, record)
 }
 
-func (m *Machine) adoptConfig(ed group.Editor, e *entry, r *Result) {
-	skipped := []error{r.ConfigErr}
-	values, err := m.state.MergeConfig(e.id, r.Config, false)
+// adoptConfig applies a group's upstream configuration. It returns the errors of the entries that it had to skip.
+func (m *Machine) adoptConfig(ed group.Editor, id string, config map[string]*string) error {
+	var skipped []error
+	values, err := m.state.MergeConfig(id, config, false)
 	if err != nil { // one value that is out of range must not cost the others
 		accepted := map[string]*string{}
-		for _, name := range group.ConfigOrder(r.Config) {
-			accepted[name] = r.Config[name]
-			if _, err := m.state.MergeConfig(e.id, accepted, false); err != nil {
+		for _, name := range group.ConfigOrder(config) {
+			accepted[name] = config[name]
+			if _, err := m.state.MergeConfig(id, accepted, false); err != nil {
 				delete(accepted, name)
 				skipped = append(skipped, err)
 			}
 		}
-		values, err = m.state.MergeConfig(e.id, accepted, false)
+		values, err = m.state.MergeConfig(id, accepted, false)
 	}
 	if err == nil {
-		ed.Configure(e.id, values)
+		ed.Configure(id, values)
 	}
-	if err := errors.Join(skipped...); err != nil {
-		m.log(slog.LevelWarn, "cannot copy the group's configuration from the upstream cluster", e.id, "err", err,
-			"hint", "set the missing consumer.* entries again through a sidecar; "+
-				"reading them needs DESCRIBE_CONFIGS on the group")
-	}
+	return errors.Join(skipped...)
 }
 
 // forgetGroup deletes what is left of a group that was deleted upstream. It reports false if the disk is full.

@@ -467,7 +467,7 @@ func (m *Machine) keepUntil(e *entry) time.Time {
 		return e.demand.until
 	}
 	at := later(later(e.demand.until, e.demand.importedAt.Add(ImportValidFor)), e.pending.keepUntil())
-	at = later(at, later(e.move.failedAt.Add(DeniedFor), e.move.relayedAt.Add(ClaimSession)))
+	at = later(at, later(later(e.move.failedAt, e.move.configWarnedAt).Add(DeniedFor), e.move.relayedAt.Add(ClaimSession)))
 	switch o := &e.obstacle; {
 	case o.kind == noObstacle, o.blocks() && !o.isReportedAsBlocked():
 	case o.kind < denied:

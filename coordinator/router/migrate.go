@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -18,6 +19,10 @@ import (
 // "upstream". Each response, also to a mere validation, reports the group's [Ownership].
 const HomeConfig = "offset-sidecar.home"
 
+// WarningQuery is a further value of HomeConfig, which changes nothing. The response reports
+// [ownership.Machine.ConfigWarning] instead. Older releases reject it.
+const WarningQuery = "warning"
+
 // probeTimeout limits how long the router waits for the upstream cluster to describe a group.
 const probeTimeout = 3 * time.Second
 
@@ -29,6 +34,10 @@ var errNoConsumerProtocol = &group.Problem{
 // migrate starts migrations, or reports on them. A migration stops the group's members, so the upstream cluster must
 // first show that it responds. The dry run of a handover only checks that it supports the group's protocol.
 func (rt *Router) migrate(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
+	if isWarningQuery(req) {
+		rt.reportWarnings(r, req)
+		return
+	}
 	if rt.awaitRechecks(r, req) {
 		return
 	}
@@ -54,6 +63,26 @@ func (rt *Router) migrate(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 	var err error
 	rt.sessions.RunAsync(r, func(ctx context.Context) { err = rt.probe(ctx, probed, consumerProtocol) },
 		func() { rt.startMigrations(r, req, err) })
+}
+
+// isWarningQuery reports whether req sets only WarningQuery.
+func isWarningQuery(req *kmsg.IncrementalAlterConfigsRequest) bool {
+	return !slices.ContainsFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
+		return len(r.Configs) != 1 || r.Configs[0].Name != HomeConfig || r.Configs[0].Value == nil ||
+			*r.Configs[0].Value != WarningQuery
+	})
+}
+
+func (rt *Router) reportWarnings(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
+	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
+	for _, resource := range req.Resources {
+		resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{
+			ResourceType: resource.ResourceType,
+			ResourceName: resource.ResourceName,
+			ErrorMessage: new(rt.loop.Machine().ConfigWarning(time.Now(), resource.ResourceName)),
+		})
+	}
+	rt.respond(r, resp)
 }
 
 // awaitRechecks parks a migration request while the sidecars check whether a missing ACL has been granted. It reports

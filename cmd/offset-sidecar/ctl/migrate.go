@@ -128,6 +128,8 @@ func (m *migration) follow(ctx context.Context) error {
 		pending := slices.DeleteFunc(slices.Clone(m.groups), func(id string) bool { return m.owners[id] == m.to })
 		if !m.c.Bool("execute") {
 			phrase.Fprintf(out.progress, "%s\n", dryRunNotice(len(pending) > 0))
+		} else if len(pending) == 0 {
+			m.printWarnings(ctx)
 		}
 		if !m.c.Bool("execute") || len(pending) == 0 {
 			return cmp.Or(out.finish(m.groups, m.owners), exit.PartialError(m.refused))
@@ -154,6 +156,20 @@ func (m *migration) follow(ctx context.Context) error {
 		}
 	}
 	return m.refused
+}
+
+// printWarnings names the groups whose last migration did not copy all of their configuration. It ignores errors, which
+// older sidecars return.
+func (m *migration) printWarnings(ctx context.Context) {
+	resp, err := router.HomesRequest(router.WarningQuery, m.groups, true).RequestWith(ctx, m.kafka.raw)
+	if err != nil {
+		return
+	}
+	for _, r := range resp.Resources {
+		if r.ErrorCode == 0 && r.ErrorMessage != nil && *r.ErrorMessage != "" {
+			phrase.Fprintf(m.c.Stderr, "warning: group %s: %s\n", phrase.Group(r.ResourceName), *r.ErrorMessage)
+		}
+	}
 }
 
 // GroupOwner is an element of the JSON output of 'adopt'. The keys mean the same as in a group's report.
