@@ -326,8 +326,12 @@ func (r *Report) memberNote(m *group.MemberDescription) string {
 		return fmt.Sprintf("%s is assigned %s and will learn of the rebalance from its next heartbeat "+
 			"(the last was %s ago)", who, assigned, heard)
 	case group.Revoking:
+		revoked := formatAssignment(m.Moving)
+		if len(m.Moving) == 0 { // only the topic's id is known
+			revoked = "the partitions of a deleted or hidden topic"
+		}
 		return fmt.Sprintf("%s was asked %s ago to revoke %s and keeps %s; last heartbeat %s ago",
-			who, since, formatAssignment(m.Moving), assigned, heard)
+			who, since, revoked, assigned, heard)
 	case group.Expecting:
 		return fmt.Sprintf("%s is assigned %s and has been waiting %s for other members to revoke %s",
 			who, assigned, since, formatAssignment(m.Moving))

@@ -87,6 +87,10 @@ func TestGroupExplanations(t *testing.T) {
 			r.Refusals = []Refusal{refusedAt(now.Add(-time.Minute), group.RejectAssignor)}
 		},
 			[]string{"A request from d at 10.0.0.4 was rejected 7 times, most recently 60 seconds ago: why.", "\nd at 10.0.0.4 was rejected (AN_ERROR): the hint"}},
+		"a member revokes a topic without a name": {func(r *Report, now time.Time) {
+			r.Type, r.State, r.Leader = group.ConsumerType, "Reconciling", ""
+			r.Members[2].Activity, r.Members[2].Since = group.Revoking, now.Add(-2*time.Second)
+		}, []string{"c at 10.0.0.1 was asked 2 seconds ago to revoke the partitions of a deleted or hidden topic"}},
 		"a member is gone": {func(r *Report, now time.Time) {
 			joining(r, now)
 			r.Members[2].LastSeen = now.Add(-15 * time.Second)

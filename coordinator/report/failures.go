@@ -8,6 +8,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // A record that makes its consumer crash or hang shows as an offset that does not advance while members come and go.
@@ -53,7 +54,7 @@ func (r *Report) failingPartitions() (failing []*group.OffsetDescription, worst 
 			continue
 		}
 		s, known := stuck[at]
-		if !known || s.Offset != o.Offset {
+		if !known || s.Offset != o.Offset || r.lackedACLSince(s.Since) {
 			continue
 		}
 		isLastOwner := func(m group.MemberDescription) bool { return m.ID == s.Owner }
@@ -69,6 +70,14 @@ func (r *Report) failingPartitions() (failing []*group.OffsetDescription, worst 
 		}
 	}
 	return failing, worst
+}
+
+// lackedACLSince reports whether a missing ACL may explain why consumers have failed after then.
+func (r *Report) lackedACLSince(then time.Time) bool {
+	return slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
+		return f.At.After(then) && slices.Contains([]string{kerr.GroupAuthorizationFailed.Message,
+			kerr.TopicAuthorizationFailed.Message, kerr.TransactionalIDAuthorizationFailed.Message}, f.Error)
+	})
 }
 
 // maySubscribeTo reports false if the group has members and none of them subscribes to the topic.

@@ -43,6 +43,9 @@ func TestSkippingIsSuggestedWhenConsumersKeepFailing(t *testing.T) {
 		"it has moved":  notSuggested(func(r *Report) { r.Offsets[0].Offset++ }, restarted, restarted),
 		"transactions":  notSuggested(func(r *Report) { r.Reason = ReasonTransactions }, restarted, restarted),
 		"upstream":      notSuggested(func(r *Report) { r.Home = "upstream" }, restarted, restarted),
+		"missing ACL": notSuggested(func(r *Report) {
+			r.Refusals = []Refusal{{Rejection: group.Rejection{Error: "GROUP_AUTHORIZATION_FAILED"}, At: r.Now}}
+		}, restarted, restarted),
 		"seeks removed the members": {withCauses(func(r *Report) {
 			for _, b := range r.Rebalances {
 				r.Events = append(r.Events, group.Event{At: b.Ended})

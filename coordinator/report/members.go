@@ -19,6 +19,14 @@ func (r *Report) delaysRebalance(m *group.MemberDescription) bool {
 		r.ago(m.Since) >= slowPollThreshold && (m.Activity == group.Awaited || !r.missedHeartbeat(m))
 }
 
+// retriesCommit reports whether a member keeps committing to a missing partition. Java consumers do that instead of
+// rejoining.
+func (r *Report) retriesCommit(m *group.MemberDescription) bool {
+	return slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
+		return f.Reason == group.RejectPartition && f.isCommitOf(m, r.Now.Add(-slowPollThreshold))
+	})
+}
+
 // checkRebalance reports a rebalance in progress, and the members that delay it.
 func (r *Report) checkRebalance(p *problems) {
 	summary := r.progressSummary()
@@ -27,7 +35,7 @@ func (r *Report) checkRebalance(p *problems) {
 	}
 	add := p.add(summary)
 	for i := range r.Members {
-		if m := &r.Members[i]; r.delaysRebalance(m) {
+		if m := &r.Members[i]; r.delaysRebalance(m) && !r.retriesCommit(m) {
 			add("%s polls too rarely and is delaying the rebalance: lower its max.poll.records so that it polls "+
 				"sooner, or its max.poll.interval.ms (now %v) to limit the delay", m, millis(m.RebalanceTimeout))
 		}

@@ -19,6 +19,13 @@ import (
 // maxRefusals is the number of refusals kept per group, and reported across all groups.
 const maxRefusals = 10
 
+// coordinatorErrorWindow replaces recentWindow for a refusal that says that the coordinator is unavailable. Clients
+// retry those, so it would recur if its cause persisted.
+const coordinatorErrorWindow = time.Minute
+
+// lateCommitMargin is how long after a refusal the offsets of an earlier transaction may still appear in a report.
+const lateCommitMargin = time.Minute
+
 // Limits on logging refusals.
 const (
 	RefusalLogInterval = 10 * time.Minute // between log lines for the same group and reason
@@ -117,13 +124,12 @@ func (h *RefusalHistory) recent(now time.Time) map[string]Refusal {
 }
 
 // needsAttention reports whether an operator should act on the refusal. A member that lost its place simply rejoins, so
-// that only counts if it repeats. A retriable error counts for only a minute: clients retry, so it would recur if its
-// cause persisted.
+// that only counts if it repeats.
 func (f *Refusal) needsAttention(now time.Time) bool {
 	window := recentWindow
 	switch f.Error {
 	case kerr.CoordinatorNotAvailable.Message, kerr.CoordinatorLoadInProgress.Message, kerr.NotCoordinator.Message:
-		window = time.Minute
+		window = coordinatorErrorWindow
 	}
 	return now.Sub(f.At) < window && (f.Reason != group.RejectFormerMember || f.Count >= repeatThreshold)
 }
@@ -182,15 +188,35 @@ func (r *Report) checkRefusals(p *problems, selected func(Refusal) bool) {
 
 // blocksTransactions reports whether f is a recent rejection of a transactional commit, with no commit since.
 func (r *Report) blocksTransactions(f Refusal) bool {
-	return f.Reason == group.RejectTransactions && f.needsAttention(r.Now) &&
-		!slices.ContainsFunc(r.Offsets, func(o group.OffsetDescription) bool { return o.Committed.After(f.At) })
+	return f.Reason == group.RejectTransactions && f.needsAttention(r.Now) && len(r.topicsCommittedSince(f.At)) == 0
 }
 
-// wasGrantedSince reports whether f rejected a transaction for a missing group ACL, and the group has since got
-// access and committed an offset.
+func (r *Report) topicsCommittedSince(then time.Time) map[string]bool {
+	topics := map[string]bool{}
+	for i := range r.Offsets {
+		if r.Offsets[i].Committed.After(then) {
+			topics[r.Offsets[i].Topic] = true
+		}
+	}
+	return topics
+}
+
+// wasGrantedSince reports whether f was due to a missing ACL that later commits show to be granted. They show nothing
+// about a transactional id, which may be another producer's.
 func (r *Report) wasGrantedSince(f Refusal) bool {
-	return f.Reason == group.RejectTransactions && f.Error == kerr.GroupAuthorizationFailed.Message &&
-		r.Reason == ReasonTransactions && !r.Denied && !r.blocksTransactions(f)
+	switch f.Error {
+	case kerr.GroupAuthorizationFailed.Message:
+		return r.Reason == ReasonTransactions && !r.Denied && len(r.topicsCommittedSince(f.At)) > 0
+	case kerr.TopicAuthorizationFailed.Message: // f does not record the topic
+		committed := r.topicsCommittedSince(f.At.Add(lateCommitMargin))
+		for _, m := range r.Members {
+			if slices.ContainsFunc(m.Partitions, func(t group.TopicPartitions) bool { return !committed[t.Topic] }) {
+				return false
+			}
+		}
+		return len(r.Members) > 0 && len(committed) > 0
+	}
+	return false
 }
 
 // predatesSwitchToStreams reports whether f made a streams member wait for a group whose owner reason now shows that it has
@@ -209,11 +235,16 @@ func (r *Report) hasRejectedCommit(o *group.OffsetDescription) bool {
 	if slices.ContainsFunc(r.Refusals, r.blocksTransactions) { // the producer may have another client id
 		return true
 	}
-	owner, commits := r.ownerOf(o), api.TraitsOf(kmsg.NewPtrOffsetCommitRequest()).Intent
+	owner := r.ownerOf(o)
 	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
-		return f.Asked == commits && f.Client == owner.Client && f.Host == owner.Host && f.At.After(o.Committed) &&
-			f.needsAttention(r.Now)
+		return f.isCommitOf(owner, o.Committed) && f.needsAttention(r.Now)
 	})
+}
+
+// isCommitOf reports whether f rejected a member's commit after the given time.
+func (f *Refusal) isCommitOf(m *group.MemberDescription, after time.Time) bool {
+	commits := api.TraitsOf(kmsg.NewPtrOffsetCommitRequest()).Intent
+	return f.Asked == commits && f.Client == m.Client && f.Host == m.Host && f.At.After(after)
 }
 
 // Who returns the client's ID and host for display.

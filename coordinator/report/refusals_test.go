@@ -177,17 +177,40 @@ func TestRejectedTransactionsPrecedeTheirSymptoms(t *testing.T) {
 func TestGrantedGroupACLIsNoLongerAdvised(t *testing.T) {
 	for name, test := range map[string]struct {
 		code            string
+		reason          group.RejectReason
 		denied, advised bool
 	}{
-		"granted":            {"GROUP_AUTHORIZATION_FAILED", false, false},
-		"revoked again":      {"GROUP_AUTHORIZATION_FAILED", true, true},
-		"another producer's": {"TRANSACTIONAL_ID_AUTHORIZATION_FAILED", false, true},
+		"granted":            {"GROUP_AUTHORIZATION_FAILED", group.RejectTransactions, false, false},
+		"a fetch's":          {"GROUP_AUTHORIZATION_FAILED", group.RejectOther, false, false},
+		"revoked again":      {"GROUP_AUTHORIZATION_FAILED", group.RejectTransactions, true, true},
+		"another producer's": {"TRANSACTIONAL_ID_AUTHORIZATION_FAILED", group.RejectTransactions, false, true},
 	} {
 		got := reported(func(r *Report, now time.Time) {
-			f := refusedAt(now.Add(-5*time.Minute), group.RejectTransactions)
+			f := refusedAt(now.Add(-5*time.Minute), test.reason)
 			f.Error = test.code
 			r.Reason, r.Denied, r.Refusals = ReasonTransactions, test.denied, []Refusal{f}
 			r.Offsets = []group.OffsetDescription{{Topic: "t", Offset: 7, Committed: now}}
+		})
+		if strings.Contains(got, "the hint") != test.advised {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}
+
+func TestTopicACLIsAdvisedUntilEveryAssignedTopicHasALaterCommit(t *testing.T) {
+	for name, test := range map[string]struct {
+		topic   string
+		after   time.Duration
+		advised bool
+	}{
+		"granted":                  {"t", 2 * time.Minute, false},
+		"another topic":            {"unassigned", 2 * time.Minute, true},
+		"the previous transaction": {"t", 5 * time.Second, true},
+	} {
+		got := reported(func(r *Report, now time.Time) {
+			f := refusedAt(now.Add(-test.after), group.RejectTransactions)
+			f.Error = "TOPIC_AUTHORIZATION_FAILED"
+			r.Refusals, r.Offsets = []Refusal{f}, []group.OffsetDescription{{Topic: test.topic, Offset: 7, Committed: now}}
 		})
 		if strings.Contains(got, "the hint") != test.advised {
 			t.Errorf("%s: %s", name, got)
@@ -225,6 +248,24 @@ func TestRetriableRefusalNeedsAttentionForOneMinute(t *testing.T) {
 		f := Refusal{Rejection: group.Rejection{Error: c.err, Reason: group.RejectOther}, At: at}
 		if got := f.needsAttention(at.Add(c.age)); got != c.want {
 			t.Errorf("%s after %v: needs attention: %v", c.err, c.age, got)
+		}
+	}
+}
+
+// Java consumers retry their commit before they rejoin, which does not succeed if the topic was deleted.
+func TestMemberThatRetriesARejectedCommitIsNotBlamedForSlowPolling(t *testing.T) {
+	for client, blamed := range map[string]bool{"c": false, "other": true} {
+		var r *Report
+		reported(func(of *Report, now time.Time) {
+			r = of
+			r.State, r.Began = "PreparingRebalance", now.Add(-time.Minute)
+			r.Members[2].Activity, r.Members[2].Since = group.Awaited, r.Began
+			refusal := refusedAt(now, group.RejectPartition)
+			refusal.Client, refusal.Host, refusal.Asked = client, r.Members[2].Host, "to commit"
+			r.Refusals = []Refusal{refusal}
+		})
+		if advice := strings.Join(r.Advice, "\n"); strings.Contains(advice, "polls too rarely") != blamed {
+			t.Errorf("a commit of %s was rejected: %s", client, advice)
 		}
 	}
 }
