@@ -108,6 +108,25 @@ func TestOpenTransactionOfLocalGroupIsExplained(t *testing.T) {
 	})
 }
 
+// A guess at the number of partitions in __consumer_offsets could name another group's transactions.
+func TestOpenTransactionsAreNotNamedIfTheOffsetsPartitionIsUnknown(t *testing.T) {
+	withMirror(t, always, func(w *mirrored) {
+		w.Upstream.MustRequest(t, commit("orders", 1))
+		w.Upstream.WithLock(func() {
+			w.Upstream.Pending = map[int32]bool{0: true}
+			w.Upstream.Txns.Describe = txnResponses(time.Now(), true, true, "Ongoing")
+		})
+		w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1")
+		w.Upstream.WithLock(func() {
+			w.Upstream.Hangs = func(req kmsg.Request) bool { return req.Key() == int16(kmsg.Metadata) }
+		})
+		r := w.Report()
+		if p := r.PendingOffsets; p == nil || p.Log != -1 || len(p.Transactions) > 0 || r.UpstreamError == "" {
+			t.Errorf("pending offsets %+v, error %q", p, r.UpstreamError)
+		}
+	})
+}
+
 // A report is returned promptly even if the upstream cluster is down or slow.
 func TestReportDoesNotWaitForUpstream(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {

@@ -167,12 +167,16 @@ func TestATransactionWhoseCoordinatorIsDown(t *testing.T) {
 	}
 }
 
-// older is an active sidecar whose version does not accept the requests forwarded to it.
-type older struct{ t *testing.T }
+// refusingPeer is an active sidecar that refuses the requests forwarded to it.
+type refusingPeer struct {
+	t      *testing.T
+	err    *kerr.Error
+	reason string
+}
 
-func (older) Active() (uint64, string, <-chan struct{}) { return 1, "older", nil }
+func (refusingPeer) Active() (uint64, string, <-chan struct{}) { return 1, "peer", nil }
 
-func (o older) Dial(context.Context, string) (net.Conn, error) {
+func (o refusingPeer) Dial(context.Context, string) (net.Conn, error) {
 	ours, remote := net.Pipe()
 	go func() {
 		for refused := map[uint32]bool{}; ; {
@@ -191,7 +195,7 @@ func (o older) Dial(context.Context, string) (net.Conn, error) {
 			a := wire.PeerMessage{Kind: wire.PeerResponse, Stream: m.Stream, Ordinal: m.Ordinal, Term: 1, Code: wire.PeerStreamEnd}
 			if !refused[m.Stream] {
 				refused[m.Stream] = true
-				a.Code, a.Error, a.Frame = wire.PeerRefused, kerr.UnknownServerError.Code, []byte("ShareGroupHeartbeat version 1 is not for the coordinator")
+				a.Code, a.Error, a.Frame = wire.PeerRefused, o.err.Code, []byte(o.reason)
 			}
 			if _, err := remote.Write(wire.AppendPeer(nil, &a)); err != nil {
 				return
@@ -201,8 +205,19 @@ func (o older) Dial(context.Context, string) (net.Conn, error) {
 	return ours, nil
 }
 
+// librdkafka would not retry an offset fetch after the peer's own error code.
+func TestOffsetFetchThatAnOverloadedPeerRefusesIsRetriable(t *testing.T) {
+	overloaded := refusingPeer{t, kerr.CoordinatorNotAvailable, "too many pending requests from this peer"}
+	s := start(t, config("127.0.0.1:1"), func(s *testProxy) { s.echo, s.peers = newEcho(false), overloaded })
+	resp := dial(t, s.Addr().String()).call(fetchOf(0)).(*kmsg.OffsetFetchResponse)
+	if resp.ErrorCode != kerr.CoordinatorLoadInProgress.Code {
+		t.Errorf("got %v, want COORDINATOR_LOAD_IN_PROGRESS", kerr.ErrorForCode(resp.ErrorCode))
+	}
+}
+
 func TestClientsRetryIfActiveSidecarIsTooOld(t *testing.T) {
-	s := start(t, config("127.0.0.1:1"), func(s *testProxy) { s.echo, s.peers = newEcho(false), older{t} })
+	older := refusingPeer{t, kerr.UnknownServerError, "ShareGroupHeartbeat version 1 is not for the coordinator"}
+	s := start(t, config("127.0.0.1:1"), func(s *testProxy) { s.echo, s.peers = newEcho(false), older })
 	c := dial(t, s.Addr().String())
 	for _, req := range relayed() {
 		if text := fmt.Sprintf("%+v", c.call(req)); !strings.Contains(text, fmt.Sprintf("ErrorCode:%d ", kerr.CoordinatorLoadInProgress.Code)) {

@@ -78,9 +78,9 @@ func TestVoterWithAnotherUpstreamDoesNotReplaceALeaderThatIsCutOff(t *testing.T)
 		}
 	})
 	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	leader := f.active().n.membership
-	f.await("the voter with the same seeds", func() bool { return leader.canReplaceCutOffLeader(f.all[1].n.id) })
-	if leader.canReplaceCutOffLeader(f.all[2].n.id) {
+	first := f.all[0].n.membership // the check is the same whether or not it leads
+	f.await("the voter with the same seeds", func() bool { return first.canReplaceCutOffLeader(f.all[1].n.id) })
+	if first.canReplaceCutOffLeader(f.all[2].n.id) {
 		t.Error("the staging sidecar could become active")
 	}
 }
