@@ -16,7 +16,8 @@
 //   - A producer's Produce and TxnOffsetCommit requests wait up to 500 ms for each other (txnturns.go).
 //   - After a suspension or a long upstream outage, Fetch responses wait until consumers have had time to heartbeat
 //     (suspend.go).
-//   - A retriable error for a joining heartbeat is delayed, because Java clients do not back off (joinbackoff.go).
+//   - COORDINATOR_LOAD_IN_PROGRESS for a joining heartbeat is delayed, because Java clients do not back off
+//     (joinbackoff.go).
 //   - A client's own SASL login is passed through to its broker. No later request is read until the broker has
 //     responded, and a rejection closes the connection (login.go).
 //   - With Config.CheckACLs, a client must log in, and its requests are checked against its upstream ACLs before the

@@ -416,7 +416,7 @@ func (o outgoing) append(out []byte) []byte {
 }
 
 // closeIfSilent closes the link if the peer stays silent too long while requests are outstanding. That happens if its
-// host vanishes, or its process is frozen and no other sidecar takes over. The requests are then requeued and get a
+// host vanishes, or its process is frozen and no other sidecar becomes active. The requests are then requeued and get a
 // deadline again.
 func (l *link) closeIfSilent() {
 	defer l.forwarder.proxy.running.Done()

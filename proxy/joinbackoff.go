@@ -28,7 +28,7 @@ func (c *conn) delayRejectedJoin(s *slot, result outcome, began time.Time) error
 	if err := c.flush(); err != nil {
 		return err
 	}
-	select {
+	select { // not waitForWork, which returns at once for a request that has its response
 	case <-time.After(time.Until(began.Add(joinBackoff))):
 		return nil
 	case <-c.ctx.Done():

@@ -39,7 +39,7 @@ const (
 
 	inactiveWarnInterval = 5 * time.Second // between warnings that no coordinator is active
 
-	// Bounds on the time for peers to take over, regardless of --max-drain. A takeover is slow on overloaded machines,
+	// Bounds on the time for peers to replace this sidecar, regardless of --max-drain. That is slow on overloaded machines,
 	// and if every sidecar with a replica exited first, the remaining ones would have no data.
 	minLeaveTimeout = 3 * time.Second
 	maxLeaveTimeout = 25 * time.Second
