@@ -52,8 +52,7 @@
 //	ShareProtocol, StreamsProtocol   upstream accepts such a member              once the group is deleted
 //
 // A Local group gets the reason Transactions at its first transactional commit. Its members stay in the sidecars, but
-// its offsets live upstream until it is released for being unused. New members wait while those cannot be fetched.
-// transactions.go has the rules.
+// its offsets live upstream until it is released for being unused. transactions.go has the rules.
 //
 // # Import state
 //
@@ -61,7 +60,7 @@
 // It goes ahead without that if the upstream cluster rejects the import permanently, or does not respond while the
 // local offsets are the newest known. A denied group is tried again after DeniedFor, or sooner if it has members, a
 // consumer starts, a member commits in a transaction, or an operator migrates it. A group is not denied while the Machine
-// remembers others reading it (see keepUntil).
+// remembers others reading it (see keepUntil). A new member of a transactional group always waits for a recent Read.
 //
 //	State        Invariant                                     Next      When
 //	notImported  upstream has not been read                    imported  a join or commit, then a Read

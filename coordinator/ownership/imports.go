@@ -127,7 +127,8 @@ func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record impo
 	// After a deletion, every upstream offset without a local one counts as deleted. So those are imported first.
 	deletes := req.Key() == int16(kmsg.OffsetDelete) && record.isImported() &&
 		(m.isMirrored(id) || m.hasFreshClaim(id))
-	if m.isCurrent(id, record) && !e.isBlocked() && !deletes && !m.addsTransactionalMember(id, req) {
+	awaitsRead := m.addsTransactionalMember(id, req) && (e == nil || m.now.Sub(e.sync.readAt) >= ImportValidFor)
+	if m.isCurrent(id, record) && !e.isBlocked() && !deletes && !awaitsRead {
 		return false
 	}
 	if m.isDenied(e) && (wanted == toCommit || !m.isRechecking(e)) || m.wasJustImported(e) {
@@ -286,7 +287,7 @@ func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool 
 		return true
 	case !m.mayImport(e.id):
 		return false
-	case e.isBlocked() && m.now.Sub(e.use.at) >= IdleAfter: // others have it now
+	case e.isBlocked() && m.now.Sub(e.use.at) >= IdleAfter && m.lifecycle != releasing: // others have it now
 		return false
 	case record.state == notImported && e.obstacle.kind != denied: // access was denied earlier, or its mode was off
 		return m.lifecycle != releasing && m.isConsuming(e.id)

@@ -444,6 +444,7 @@ func (m *Machine) entryOf(id string) *entry {
 			e.claim.leftover, e.claim.exclusiveAt = true, m.startedAt.Add(-heartbeatInterval)
 		}
 		m.entries[id] = e
+		delete(m.scan.untracked, id)
 		m.advanceSoon(e)
 	}
 	return e

@@ -29,7 +29,8 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	if !m.state.Info(e.id).Exists && slices.ContainsFunc(r.Offsets, in.survivesDeletion) {
 		return m.abandonDeletion(e)
 	}
-	full := !current || requested // otherwise the Read is only a comparison, and the import record stays
+	onlyAdmitsMember := e.demand.intent.joins() && !e.isBlocked() && m.Owner(e.id).Transactional()
+	full := !current || requested && !onlyAdmitsMember // otherwise it is only a comparison, and the import record stays
 	if (full || in.lostClaim) && !m.editOrRetry(e, func(ed group.Editor) { in.run(ed, a.cluster, full) }) {
 		return false
 	}

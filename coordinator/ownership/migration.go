@@ -38,7 +38,7 @@ type migration struct {
 	failure   error // why the last migration was cancelled
 	failedAt  time.Time
 	adoptedAt time.Time
-	// configWarning says why the last migration did not copy all of the group's configuration, and how to fix that.
+	// configWarning is why the last migration did not copy all of the group's configuration, and how to fix that.
 	configWarning  string
 	configWarnedAt time.Time
 	// abandonedAt is when a denied adoption gave up on a placeholder that may have joined.
