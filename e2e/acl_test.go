@@ -133,7 +133,7 @@ func TestDocumentedACLsAreSufficient(t *testing.T) {
 // A topic that may not be described gets the same errors through a sidecar as from Kafka, and keeps its offsets.
 func TestHiddenTopicFailsAsOnKafka(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
-	name, upstream := createTopic(t, k, "hidden", 1), newAdmin(t, k.Addrs())
+	name, upstream := createTopic(t, k, "describe-denied", 1), newAdmin(t, k.Addrs())
 	seedOffset(t, upstream, name, 7, name)
 	rule := func() *kadm.ACLBuilder {
 		return kadm.NewACLs().Topics(name).ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpAll).
