@@ -120,7 +120,8 @@ func (k *kafkaClient) checkControl(ctx context.Context, id, what string) error {
 	case !errors.Is(err, errNoControl):
 		return err
 	}
-	if owners, _ := k.requestOwners(ctx, ownerSidecars, []string{id}, true); len(owners) > 0 {
+	owners, refused := k.requestOwners(ctx, ownerSidecars, []string{id}, true)
+	if len(owners) > 0 || errors.Is(refused, kerr.InvalidRequest) { // only a sidecar refuses a migration
 		return fmt.Errorf("the sidecars at %s run an older version, which does not support %s; "+
 			"upgrade all of them first ('offset-sidecar members' lists the versions)", k.label, what)
 	}

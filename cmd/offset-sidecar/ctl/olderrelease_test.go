@@ -1,0 +1,38 @@
+package ctl
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Release f95a1aa refuses even a dry run of adopt for a group that it could not read upstream.
+func TestOlderSidecarThatRefusesAMigrationIsNotMistakenForKafka(t *testing.T) {
+	older, err := kfake.NewCluster(kfake.NumBrokers(1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer older.Close()
+	older.ControlKey(int16(kmsg.IncrementalAlterConfigs), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		older.KeepControl()
+		result := kmsg.IncrementalAlterConfigsResponseResource{ResourceName: "g", ErrorCode: kerr.InvalidConfig.Code}
+		if req.(*kmsg.IncrementalAlterConfigsRequest).Resources[0].Configs[0].Name == router.HomeConfig {
+			result.ErrorCode, result.ErrorMessage = kerr.InvalidRequest.Code, new("no answer from upstream")
+		}
+		resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
+		resp.Resources = append(resp.Resources, result)
+		return resp, nil, true
+	})
+	k, err := connect(t.Context(), "--bootstrap", older.ListenAddrs()[0], nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer k.Close()
+	if err := k.checkControl(t.Context(), "g", "--live"); err == nil || !strings.Contains(err.Error(), "upgrade all of them") {
+		t.Errorf("got %v, want the advice to upgrade", err)
+	}
+}
