@@ -60,7 +60,7 @@
 // It goes ahead without that if the upstream cluster rejects the import permanently, or does not respond while the
 // local offsets are the newest known. A denied group is tried again after DeniedFor, or sooner if it has members, a
 // consumer starts, a member commits in a transaction, or an operator migrates it. A group is not denied while the Machine
-// remembers others reading it (see keepUntil). A new member of a transactional group always waits for a recent Read.
+// remembers others reading it (see keepUntil). A new member of a transactional group also waits for a recent Read.
 //
 //	State        Invariant                                     Next      When
 //	notImported  upstream has not been read                    imported  a join or commit, then a Read

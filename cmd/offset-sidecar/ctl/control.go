@@ -125,6 +125,9 @@ func (k *kafkaClient) checkControl(ctx context.Context, id, what string) error {
 		return fmt.Errorf("the sidecars at %s run an older version, which does not support %s; "+
 			"upgrade all of them first ('offset-sidecar members' lists the versions)", k.label, what)
 	}
+	if refused != nil && !errors.Is(refused, errKafkaBroker) {
+		return refused
+	}
 	return fmt.Errorf("%s is a Kafka broker, and %s needs a sidecar; set --bootstrap to a sidecar's --listen address",
 		k.label, what)
 }

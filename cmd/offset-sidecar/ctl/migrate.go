@@ -33,6 +33,8 @@ const (
 // It has no error code of its own: a sidecar also uses INVALID_REQUEST to refuse a migration.
 const kafkaUnknownResourceType = "resource type"
 
+var errKafkaBroker = errors.New("a Kafka broker, not a sidecar")
+
 // errEmptyGroupID rejects the migration of the group "". Kafka lets clients commit to that group but not join it.
 var errEmptyGroupID = errors.New(`group "": the empty group id cannot be migrated because consumers cannot join it; ` +
 	"to copy its offsets, see 'offset-sidecar groups import --help'")
@@ -267,8 +269,7 @@ func (k *kafkaClient) requestOwners(
 		}
 		if err := kerr.ErrorForCode(r.ErrorCode); err != nil {
 			if isKafkaRejection(err, text) {
-				return nil, fmt.Errorf("%s is a Kafka broker, not a sidecar; "+
-					"set --bootstrap to a sidecar's --listen address", k.label)
+				return nil, fmt.Errorf("%s is %w; set --bootstrap to a sidecar's --listen address", k.label, errKafkaBroker)
 			}
 			refused = errors.Join(refused, k.wrapErr("group "+r.ResourceName, sidecarError{phrase.Escape(text), err}))
 			continue

@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
@@ -12,6 +13,7 @@ import (
 
 // Release f95a1aa refuses even a dry run of adopt for a group that it could not read upstream.
 func TestOlderSidecarThatRefusesAMigrationIsNotMistakenForKafka(t *testing.T) {
+	var code atomic.Int32
 	older, err := kfake.NewCluster(kfake.NumBrokers(1))
 	if err != nil {
 		t.Fatal(err)
@@ -21,7 +23,7 @@ func TestOlderSidecarThatRefusesAMigrationIsNotMistakenForKafka(t *testing.T) {
 		older.KeepControl()
 		result := kmsg.IncrementalAlterConfigsResponseResource{ResourceName: "g", ErrorCode: kerr.InvalidConfig.Code}
 		if req.(*kmsg.IncrementalAlterConfigsRequest).Resources[0].Configs[0].Name == router.HomeConfig {
-			result.ErrorCode, result.ErrorMessage = kerr.InvalidRequest.Code, new("no answer from upstream")
+			result.ErrorCode, result.ErrorMessage = int16(code.Load()), new("no answer from upstream")
 		}
 		resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
 		resp.Resources = append(resp.Resources, result)
@@ -32,7 +34,12 @@ func TestOlderSidecarThatRefusesAMigrationIsNotMistakenForKafka(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer k.Close()
-	if err := k.checkControl(t.Context(), "g", "--live"); err == nil || !strings.Contains(err.Error(), "upgrade all of them") {
-		t.Errorf("got %v, want the advice to upgrade", err)
+	for refusal, want := range map[*kerr.Error]string{
+		kerr.InvalidRequest: "upgrade all of them", kerr.UnknownServerError: "no answer from upstream",
+	} {
+		code.Store(int32(refusal.Code))
+		if err := k.checkControl(t.Context(), "g", "--live"); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("after %s: got %v, want %q", refusal.Message, err, want)
+		}
 	}
 }
