@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
@@ -19,7 +20,9 @@ type Log struct {
 	Stored       []replicate.Record   // returned by Latest
 	HoldBarriers bool                 // read barriers wait for FinishBarrier
 	DiskFull     atomic.Bool
-	FailAppends  atomic.Bool // a Sidecar fails every entry
+	FailAppends  atomic.Bool  // a Sidecar fails every entry
+	AppendDelay  atomic.Int64 // how long a Sidecar takes to replicate an entry, as a time.Duration
+	ReplicaLags  atomic.Bool  // an in-sync replica does not store a Sidecar's entries
 	events       chan replicate.Event
 
 	Mutex          sync.Mutex         // guards the fields below
@@ -187,14 +190,19 @@ func (l *Log) replicateAll(ctx context.Context) {
 	for {
 		select {
 		case e := <-l.Offered:
+			time.Sleep(time.Duration(l.AppendDelay.Load()))
 			event := replicate.Event{Term: e.Term, Sequence: e.Sequence}
 			if l.FailAppends.Load() {
 				event.Kind, event.Err = replicate.Failed, errors.New("entry was not replicated")
 			} else {
 				l.addToHistory(e.Records)
-				event.Kind, event.Records, event.Stored = replicate.Applied, e.Records, true
+				event.Kind, event.Records = replicate.Applied, e.Records
+				event.Index, event.Stored = e.Sequence, !l.ReplicaLags.Load()
 			}
-			l.events <- event
+			select {
+			case l.events <- event:
+			case <-ctx.Done():
+			}
 		case <-ctx.Done():
 			return
 		}

@@ -72,6 +72,8 @@ func (res *Result) String() string {
 		return ErrorName(r.ErrorCode)
 	case *kmsg.OffsetDeleteResponse:
 		return ErrorName(api.FirstError(r))
+	case *kmsg.IncrementalAlterConfigsResponse:
+		return ErrorName(r.Resources[0].ErrorCode)
 	case *kmsg.DeleteGroupsResponse:
 		return ErrorName(r.Groups[0].ErrorCode)
 	}
