@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -19,7 +20,7 @@ const (
 
 	progressInterval = 10 * time.Millisecond // between checks on a flush or the final release
 	releaseTimeout   = 5 * time.Second       // for the final release, unless Config.Until allows more
-	releaseStall     = 3 * time.Second       // without progress, after which the upstream counts as unresponsive
+	releaseStall     = 3 * time.Second       // without progress, after which the upstream or the log is unresponsive
 )
 
 // Upstream is the upstream cluster (upstream.Client).
@@ -173,19 +174,43 @@ func (m *Mirror) Run(ctx context.Context) {
 func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan struct{}) {
 	l := newLease(m, term)
 	leaseCtx, stopLease := context.WithCancel(context.WithoutCancel(ctx))
-	var running sync.WaitGroup
+	var running, confirming sync.WaitGroup
+	defer confirming.Wait()
 	running.Go(func() { l.run(leaseCtx) })
 	releaseLease := false
 	select {
 	case <-ended:
 	case <-ctx.Done():
 		releaseLease = m.releaseAll(l)
+		confirming.Go(func() { m.confirmRelease(l) })
 	}
 	stopLease()
 	running.Wait()
 	m.conflict.Store(nil)
 	if releaseLease {
 		l.release()
+	}
+}
+
+// confirmRelease waits up to releaseStall for the records that release the groups to be replicated, and warns if a
+// group may be left without one. The next start treats such a group as it would after a crash.
+func (m *Mirror) confirmRelease(l *lease) {
+	var p ownership.ReleaseProgress
+	m.loop.Call(l.term, func(_ time.Time, machine *ownership.Machine) { p = machine.Releasing() })
+	replicated := make(chan error, 1)
+	go func() { replicated <- m.loop.Barrier(l.term) }() // it returns when the event loop stops, at the latest
+	var err error
+	select {
+	case err = <-replicated:
+	case <-time.After(releaseStall):
+		err = fmt.Errorf("the log was not written within %v", releaseStall)
+	}
+	if err == nil && p.Groups > 0 {
+		err = fmt.Errorf("gave up on %d of the groups", p.Groups)
+	}
+	if err != nil && !l.is(superseded) && !m.Config.PeerIsActive() {
+		m.logger.Warn("some groups may not have been released", "err", err,
+			"hint", "reset or delete groups through a running sidecar; the next start may undo changes made directly in Kafka")
 	}
 }
 
@@ -219,7 +244,7 @@ func (m *Mirror) releaseAll(l *lease) bool {
 			p = machine.Releasing()
 		})
 		if !active || l.is(superseded) {
-			return false // another sidecar is in charge of the groups
+			return false // the groups are no longer this sidecar's to release
 		}
 		now := time.Now()
 		if p.Groups != before.Groups {

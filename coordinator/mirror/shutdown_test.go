@@ -112,3 +112,74 @@ func TestStopDoesNotWaitForGroupThatIsAShareGroupUpstream(t *testing.T) {
 		}
 	})
 }
+
+// If the release were not stored, the next start would take the stop for a crash and restore the deleted offset.
+func TestStopWaitsUntilReleaseIsStored(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(20 * time.Second)
+		w.Log.AppendDelay.Store(int64(time.Second))
+		w.Restart(func() {
+			w.Log.AppendDelay.Store(0)
+			w.Upstream.DeleteOffset()
+		})
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
+	})
+}
+
+func TestStopDoesNotWaitLongForStalledDisk(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(20 * time.Second)
+		w.Log.AppendDelay.Store(int64(2 * coordinatortest.CommitTimeout))
+		start := time.Now()
+		if w.stopWithin(0); time.Since(start) >= coordinatortest.CommitTimeout {
+			t.Errorf("the stop took %v", time.Since(start))
+		}
+	})
+}
+
+func TestStopWarnsIfAGroupIsNotReleased(t *testing.T) {
+	for name, fault := range map[string]func(w *sidecar){
+		"no fault":      func(*sidecar) {},
+		"stalled disk":  func(w *sidecar) { w.Log.AppendDelay.Store(int64(2 * coordinatortest.CommitTimeout)) },
+		"full disk":     func(w *sidecar) { w.Log.DiskFull.Store(true) },
+		"failed append": func(w *sidecar) { w.Log.FailAppends.Store(true) },
+		"outage":        func(w *sidecar) { w.Upstream.WithLock(func() { w.Upstream.Down = true }) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+				time.Sleep(20 * time.Second)
+				fault(w)
+				time.Sleep(time.Second) // free space is polled
+				w.stopWithin(25 * time.Second)
+				warned := strings.Contains(w.LogOutput.String(), "some groups may not have been released")
+				if warned != (name != "no fault") {
+					t.Errorf("warned: %v; the log:\n%s", warned, &w.LogOutput)
+				}
+			})
+		})
+	}
+}
+
+func TestGroupIsReleasedIfAnotherGroupsCoordinatorIsDown(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		other := commit("orders", 5).(*kmsg.OffsetCommitRequest)
+		other.Group = "other"
+		w.ExpectEqual(w.SubmitAndWait(other, time.Second), "NONE")
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(20 * time.Second)
+		w.failFor(time.Hour, "other", kerr.CoordinatorNotAvailable.Code, is[kmsg.Request])
+		w.Upstream.WithLock(func() {
+			w.Upstream.ResponseDelay = func(req kmsg.Request) time.Duration {
+				if leave, ok := req.(*kmsg.LeaveGroupRequest); ok && leave.Group == "g" {
+					return time.Second
+				}
+				return 0
+			}
+		})
+		w.Restart(w.Upstream.DeleteOffset)
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
+	})
+}

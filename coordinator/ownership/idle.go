@@ -3,7 +3,6 @@ package ownership
 import (
 	"errors"
 	"log/slog"
-	"maps"
 	"slices"
 	"time"
 
@@ -28,7 +27,7 @@ const (
 	inUse             usePhase = iota // it is released after IdleAfter
 	evicting                          // a group with members needs its claim
 	refreshing                        // it was idle, and the placeholder joins it to keep its offsets from expiring
-	usedByOthers                      // the refresh found commits by others, who keep the offsets from expiring
+	usedByOthers                      // direct consumers or other sidecars use it, and keep its upstream offsets current
 	checkingExistence                 // it was released before this activation, and may have been deleted upstream
 )
 
@@ -169,7 +168,11 @@ func (m *Machine) ReleaseAll(now time.Time) {
 		}
 	}
 	clear(m.failing)
-	m.scan.backlog = slices.AppendSeq(m.scan.backlog, maps.Keys(m.scan.untracked))
+	for id := range m.scan.untracked {
+		if e := m.track(id); e != nil {
+			e.use.phase = usedByOthers
+		}
+	}
 	m.advanceAll()
 	if m.cfg.Enabled() {
 		m.scan.dueAt = now
@@ -225,26 +228,32 @@ func (m *Machine) hasUnwrittenOffsets(e *entry) bool {
 type ReleaseProgress struct {
 	Groups      int  // that are still being released
 	Unwritten   int  // those of them whose offsets may not be upstream
-	Unreachable bool // some got no response
+	Unreachable bool // each of them, apart from the backlog, has failed to reach its upstream coordinator
 }
 
 // Releasing returns the state of ReleaseAll. Before that is called, it describes what it would have to do.
 func (m *Machine) Releasing() ReleaseProgress {
-	p := ReleaseProgress{Unwritten: len(m.scan.backlog), Unreachable: len(m.failing) > 0}
+	p := ReleaseProgress{Unwritten: len(m.scan.backlog)}
 	if !m.scan.complete && m.cfg.Enabled() && m.state.Size().Groups > 0 {
 		p.Unwritten++
 	}
 	p.Groups = p.Unwritten
+	tracked, failing := 0, 0
 	for _, e := range m.entries {
 		nothingToRelease := !m.isUsed(e.id) || m.isDenied(e) || m.Owner(e.id).Phase.IsUpstream() ||
 			(m.importOf(e.id).isReleased() || m.keepsClaim(e)) && !e.sync.isBehind()
 		if nothingToRelease && (e.action == nil || e.isRunning(Describe)) && e.claim.phase == unclaimed {
 			continue
 		}
-		p.Groups++
-		if m.isMirrored(e.id) && (e.sync.isBehind() || e.sync.phase != known) {
+		tracked++
+		if m.failing[e] {
+			failing++
+		}
+		if m.isMirrored(e.id) && (e.sync.isBehind() || e.sync.phase != known && e.use.phase != usedByOthers) {
 			p.Unwritten++
 		}
 	}
+	p.Groups += tracked
+	p.Unreachable = failing > 0 && failing == tracked
 	return p
 }
