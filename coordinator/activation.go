@@ -40,8 +40,8 @@ type activation struct {
 	// wait.
 	lingerTarget int
 	lingerUntil  time.Time
-	// awaitingStore holds, in order, the replicated entries whose replies still wait for an in-sync replica to store
-	// them. These entries can no longer be undone.
+	// awaitingStore holds, in order, the replicated entries that an in-sync replica has yet to store, with the replies
+	// that wait for that. These entries can no longer be undone.
 	awaitingStore []*entry
 	storedIndex   uint64 // raft index up to which every in-sync replica has stored this term's entries
 	staleSequence uint64 // the entry that marks the groups as stale, until it is replicated; otherwise 0
@@ -286,7 +286,7 @@ func (c *Coordinator) releaseReplies(e *entry, event replicate.Event) {
 			c.conditionMet(parked)
 		}
 	}
-	if len(waiting) > 0 {
+	if !stored { // even if no reply waits yet; see group.Reply.AcksEarlier
 		a.awaitingStore = append(a.awaitingStore, &entry{index: event.Index, replies: waiting})
 	}
 }

@@ -385,7 +385,7 @@ func (c *Coordinator) queueEffects(now time.Time, call uint64, effects group.Eff
 		}
 	}
 	for _, reply := range effects.Replies {
-		c.park(now, &parkedReply{reply: reply, needsReplicas: len(effects.Records) > 0 || reply.Duplicate})
+		c.park(now, &parkedReply{reply: reply, needsReplicas: len(effects.Records) > 0 || reply.AcksEarlier})
 	}
 }
 

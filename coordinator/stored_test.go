@@ -1,10 +1,14 @@
 package coordinator
 
 import (
+	"math"
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestCommitIsAnsweredOnceEveryInSyncReplicaStoresIt(t *testing.T) {
@@ -109,4 +113,38 @@ func TestDeactivationRequeuesRequestsWaitingForReplicas(t *testing.T) {
 			t.Errorf("the resent commit was appended: %d records", len(e.Records))
 		}
 	})
+}
+
+func TestHandoverIsAnsweredOnceEveryInSyncReplicaStoresIt(t *testing.T) {
+	withMirror(t, always, func(w *mirrored) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		w.Log.ReplicaLags.Store(true)
+		started := w.Session(100).Submit(router.HomesRequest("upstream", []string{"g"}, false))
+		time.Sleep(time.Second)
+		started.Expect(t, "parked")
+		w.Log.StoredUpTo(1, math.MaxUint64)
+		started.Expect(t, "NONE")
+	})
+}
+
+func TestOperatorsChangeIsAnsweredOnceEveryInSyncReplicaStoresIt(t *testing.T) {
+	pause := &group.Command{ID: "1", Action: group.PauseAction, Targets: []group.Target{{Topic: "orders"}}}
+	for name, req := range map[string]kmsg.Request{
+		"configuration": altering("g " + sessionConfig + "=50000"),
+		"pause":         router.ControlRequest("g", pause, false),
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
+				s := newSession(c, 1)
+				s.Submit(commit("orders", 5))
+				h.Applied(h.MustTake())
+				time.Sleep(time.Hour) // a group cannot be paused right after a commit from a non-member
+				changed := s.Submit(req)
+				h.Replicated(h.MustTake(), 10)
+				changed.Expect(t, "parked")
+				h.StoredUpTo(1, 10)
+				changed.Expect(t, "NONE")
+			})
+		})
+	}
 }

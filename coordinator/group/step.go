@@ -123,7 +123,7 @@ func (s *State) put(partition int32, key, value []byte) {
 // respond emits a response that is valid only while this coordinator is still the active one.
 func (s *State) respond(call uint64, resp kmsg.Response) {
 	s.effects.Replies = append(s.effects.Replies,
-		Reply{Call: call, Response: resp, ReadBarrier: true, Duplicate: s.duplicate})
+		Reply{Call: call, Response: resp, ReadBarrier: true, AcksEarlier: s.duplicate})
 }
 
 // rejectInvalid emits the response to a request that is invalid in any state, and so needs no read barrier.

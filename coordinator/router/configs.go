@@ -180,7 +180,8 @@ func (rt *Router) alterConfigs(r *queue.Request, alterations []*alteration, remo
 				return
 			}
 		}
-		rt.loop.Confirm(now, r, group.Reply{Response: alterResponse(r.Body, alterations), ReadBarrier: true})
+		resp := alterResponse(r.Body, alterations)
+		rt.loop.Confirm(now, r, group.Reply{Response: resp, ReadBarrier: true, AcksEarlier: !validateOnly})
 	})
 }
 

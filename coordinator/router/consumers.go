@@ -19,20 +19,21 @@ func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbe
 	key := keyOf(req.Group, req.MemberID)
 	switch m := rt.members[key]; {
 	case req.MemberEpoch < 0: // it is leaving; even a static member is removed
-		rt.removeConsumer(r, req, from)
-		r.Done(&kmsg.ConsumerGroupHeartbeatResponse{
-			Version: req.Version, MemberID: &req.MemberID, MemberEpoch: req.MemberEpoch,
-		}, nil)
+		rt.removeConsumer(r, req, from, func() {
+			r.Done(&kmsg.ConsumerGroupHeartbeatResponse{
+				Version: req.Version, MemberID: &req.MemberID, MemberEpoch: req.MemberEpoch,
+			}, nil)
+		})
 	case req.MemberEpoch == 0:
 		if firstAttempt := r.Wait.Since.IsZero(); firstAttempt {
-			rt.removeConsumer(r, req, from)
+			rt.removeConsumer(r, req, from, nil)
 		}
 		rt.wait(r, req.Group)
 	case m == nil || !m.draining:
 		rt.trackMember(key).draining = true
 		rt.askOwner(r, req.Group, from, assignNothing)
 	case req.Topics != nil && !reportsPartitions(req):
-		rt.removeConsumer(r, req, from)
+		rt.removeConsumer(r, req, from, nil)
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
 	case req.Topics == nil && m.delivery.DemandReport(time.Now()):
 		// A member that had no partitions has nothing to acknowledge, so it would never report.
@@ -45,14 +46,15 @@ func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbe
 	}
 }
 
-// removeConsumer removes the sender of a heartbeat from its group's old coordinator.
-func (rt *Router) removeConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from ownership.Phase) {
+// removeConsumer is removeMember for the sender of a heartbeat.
+func (rt *Router) removeConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from ownership.Phase,
+	respond func()) {
 	delete(rt.members, keyOf(req.Group, req.MemberID))
 	member := req.MemberID
 	if req.MemberEpoch == 0 && req.InstanceID != nil {
 		member = "" // match by instance id only: a restarted process has a new member id
 	}
-	rt.removeMember(r, req.Group, member, req.InstanceID, from, func(error) {})
+	rt.removeMember(r, req.Group, member, req.InstanceID, from, respond)
 }
 
 func reportsPartitions(req *kmsg.ConsumerGroupHeartbeatRequest) bool {

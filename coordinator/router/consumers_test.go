@@ -442,6 +442,26 @@ func TestLeaveGroupIsSentOnlyAfterItIsRecorded(t *testing.T) {
 	})
 }
 
+// Otherwise a failover could restore the member, and the handover would wait for its session to expire.
+func TestLeaveDuringHandoverIsAnsweredOnceReplicated(t *testing.T) {
+	for delay, want := range map[time.Duration]string{
+		time.Second: "NONE",
+		coordinatortest.CommitTimeout + time.Second: "COORDINATOR_LOAD_IN_PROGRESS",
+	} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Upstream.WithLock(func() { w.Upstream.KIP848 = true })
+			w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), time.Second)
+			(&fleet{sidecar: w}).requestOwner("upstream", false)
+			w.Log.AppendDelay.Store(int64(delay))
+			left := w.Session(100).Submit(coordinatortest.ConsumerHeartbeat("m", -1))
+			left.Expect(t, "parked")
+			w.Log.AppendDelay.Store(0)
+			time.Sleep(2 * delay)
+			left.Expect(t, want)
+		})
+	}
+}
+
 // A heartbeat may omit an instance id that has not changed, so a static member can be removed by its member id alone.
 func TestStaticMemberRemovedByMemberIDMustWait(t *testing.T) {
 	join := coordinatortest.ConsumerHeartbeat("m", 0)

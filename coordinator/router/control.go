@@ -61,6 +61,7 @@ func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 			return
 		}
 		if err == nil && !req.ValidateOnly {
+			reply.AcksEarlier = true
 			rt.logger.Info("operator command accepted", "group", id, "action", cmd.Action, "targets", len(cmd.Targets),
 				"client", r.Client.ID, "host", r.Client.Host)
 		}

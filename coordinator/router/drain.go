@@ -40,21 +40,15 @@ func (rt *Router) drain(r *queue.Request, id string, from ownership.Phase) {
 			})
 			r.Done(joined, nil)
 		case req.MemberID != "" && req.InstanceID == nil: // it waits as a new member
-			rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(error) {})
+			rt.removeMember(r, id, req.MemberID, req.InstanceID, from, nil)
 			fresh := *req
 			fresh.MemberID, r.Body = "", &fresh
 			rt.wait(r, id)
 		case req.MemberID != "": // a static member would be fenced if it came back after its replacement
-			rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(err error) {
-				if err != nil { // it is still a member
-					r.Done(nil, err)
-					return
-				}
-				rt.loop.Fail(r, kerr.UnknownMemberID.Code)
-			})
+			rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func() { rt.loop.Fail(r, kerr.UnknownMemberID.Code) })
 		default:
 			if req.InstanceID != nil && r.Wait.Since.IsZero() { // it was restarted: its old member is gone
-				rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func(error) {})
+				rt.removeMember(r, id, req.MemberID, req.InstanceID, from, nil)
 			}
 			rt.wait(r, id)
 		}

@@ -51,10 +51,10 @@ func removalsOf(groupID, member string, instance *string) (removals []ownership.
 	return removals
 }
 
-// removeMember removes a member that owns no partitions from its group's old coordinator. It calls done once the
-// member may be told so: when the local removal is replicated, or as soon as the upstream's has started.
+// removeMember removes a member that owns no partitions from its group's old coordinator. Unless respond is nil, it also
+// finishes r: it calls respond when the local removal is replicated or the upstream's has started, and otherwise fails r.
 func (rt *Router) removeMember(r *queue.Request, id, member string, instance *string, from ownership.Phase,
-	done func(error)) {
+	respond func()) {
 	delete(rt.draining, keyOf(id, member))
 	leave := kmsg.NewPtrLeaveGroupRequest()
 	leave.Version, leave.Group, leave.MemberID = 3, id, member
@@ -62,13 +62,25 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 		{MemberID: member, InstanceID: instance, Reason: new(group.MigrationReason)},
 	}
 	if from == ownership.Returning {
-		rt.executeFor(r, leave, func(_ kmsg.Response, err error) { done(err) })
+		rt.executeFor(r, leave, func(response kmsg.Response, err error) {
+			switch {
+			case respond == nil:
+			case err != nil:
+				r.Done(nil, err)
+			case api.FirstError(response) == api.TimeoutCode(leave):
+				rt.loop.Fail(r, api.TimeoutCode(r.Body))
+			default:
+				respond()
+			}
+		})
 		return
 	}
 	if removals := removalsOf(id, member, instance); len(removals) > 0 {
 		rt.startLeave(r.Client.ID, leave, removals)
 	}
-	done(nil)
+	if respond != nil {
+		respond()
+	}
 }
 
 // startLeave records a LeaveGroup and then sends it, in the background. If it cannot be sent in time, the member's

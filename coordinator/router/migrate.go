@@ -156,7 +156,7 @@ func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterCo
 		}
 	})
 	if active {
-		rt.respond(r, resp)
+		rt.loop.Confirm(time.Now(), r, group.Reply{Response: resp, ReadBarrier: true, AcksEarlier: !req.ValidateOnly})
 	}
 }
 

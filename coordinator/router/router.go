@@ -40,6 +40,7 @@ type Loop interface {
 	// Step executes a request locally.
 	Step(r *queue.Request)
 	// Confirm responds to a request once all earlier records are replicated, and the reply's read barrier has passed.
+	// With reply.AcksEarlier, it also waits until every in-sync replica has stored them.
 	Confirm(now time.Time, r *queue.Request, reply group.Reply)
 	// Fail responds to a whole request with an error.
 	Fail(r *queue.Request, code int16)
