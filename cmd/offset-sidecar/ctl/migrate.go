@@ -258,7 +258,9 @@ func (k *kafkaClient) requestOwners(
 	ctx context.Context, to string, groups []string, queryOnly bool,
 ) (owners map[string]string, refused error) {
 	resp, err := router.HomesRequest(to, groups, queryOnly).RequestWith(ctx, k.raw)
-	if err != nil {
+	if err != nil && queryOnly {
+		return nil, k.wrapErr("looking up the owners of groups", err)
+	} else if err != nil {
 		return nil, k.wrapErr("migrating groups", err)
 	}
 	owners = map[string]string{}
