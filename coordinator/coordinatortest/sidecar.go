@@ -39,7 +39,8 @@ func GroupConfig() group.Config {
 	return config
 }
 
-// Sidecar runs a coordinator and its mirror against an Upstream, on a log that replicates every entry immediately.
+// Sidecar runs a coordinator and its mirror against an Upstream, on a log that by default replicates every entry
+// immediately.
 type Sidecar struct {
 	T         *testing.T
 	Log       *Log

@@ -182,7 +182,7 @@ func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan st
 	case <-ended:
 	case <-ctx.Done():
 		releaseLease = m.releaseAll(l)
-		confirming.Go(func() { m.confirmRelease(l) })
+		confirming.Go(func() { m.confirmRelease(l) }) // during l.release, so that their timeouts do not add up
 	}
 	stopLease()
 	running.Wait()
@@ -192,8 +192,8 @@ func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan st
 	}
 }
 
-// confirmRelease waits up to releaseStall for the records that release the groups to be replicated, and warns if a
-// group may be left without one. The next start treats such a group as it would after a crash.
+// confirmRelease waits up to releaseStall for the records that release the groups to be replicated. It warns if that
+// fails, or if releaseAll gave up: the next start treats a group without such a record as it would after a crash.
 func (m *Mirror) confirmRelease(l *lease) {
 	var p ownership.ReleaseProgress
 	m.loop.Call(l.term, func(_ time.Time, machine *ownership.Machine) { p = machine.Releasing() })
@@ -203,10 +203,10 @@ func (m *Mirror) confirmRelease(l *lease) {
 	select {
 	case err = <-replicated:
 	case <-time.After(releaseStall):
-		err = fmt.Errorf("the log was not written within %v", releaseStall)
+		err = fmt.Errorf("the release was not replicated within %v", releaseStall)
 	}
 	if err == nil && p.Groups > 0 {
-		err = fmt.Errorf("gave up on %d of the groups", p.Groups)
+		err = fmt.Errorf("timed out releasing %d of the groups", p.Groups)
 	}
 	if err != nil && !l.is(superseded) && !m.Config.PeerIsActive() {
 		m.logger.Warn("some groups may not have been released", "err", err,
@@ -252,7 +252,7 @@ func (m *Mirror) releaseAll(l *lease) bool {
 		}
 		unreachable := p.Unreachable || !started && l.unreachable.Load()
 		stalled := unreachable || now.Sub(progressAt) >= releaseStall && p.Unwritten == 0
-		overdue := now.Sub(start) >= releaseTimeout
+		overdue := now.Sub(start) >= releaseTimeout && (p.Unwritten > 0 || !now.Before(until))
 		switch {
 		case p.Groups == 0:
 			return true

@@ -35,6 +35,18 @@ func (w *sidecar) failFor(d time.Duration, id string, code int16, matches func(k
 	})
 }
 
+// delayLeaves delays the response to each group's LeaveGroup requests.
+func (w *sidecar) delayLeaves(delays map[string]time.Duration) {
+	w.Upstream.WithLock(func() {
+		w.Upstream.ResponseDelay = func(req kmsg.Request) time.Duration {
+			if leave, ok := req.(*kmsg.LeaveGroupRequest); ok {
+				return delays[leave.Group]
+			}
+			return 0
+		}
+	})
+}
+
 func is[R kmsg.Request](req kmsg.Request) bool {
 	_, ok := req.(R)
 	return ok
@@ -171,14 +183,23 @@ func TestGroupIsReleasedIfAnotherGroupsCoordinatorIsDown(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
 		w.failFor(time.Hour, "other", kerr.CoordinatorNotAvailable.Code, is[kmsg.Request])
-		w.Upstream.WithLock(func() {
-			w.Upstream.ResponseDelay = func(req kmsg.Request) time.Duration {
-				if leave, ok := req.(*kmsg.LeaveGroupRequest); ok && leave.Group == "g" {
-					return time.Second
-				}
-				return 0
-			}
-		})
+		w.delayLeaves(map[string]time.Duration{"g": time.Second})
+		w.Restart(w.Upstream.DeleteOffset)
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
+	})
+}
+
+func TestStopKeepsReleasingGroupsWhileItMakesProgress(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		leaveTakes := map[string]time.Duration{"a": 2 * time.Second, "b": 4 * time.Second, "g": 6 * time.Second}
+		for id := range leaveTakes {
+			req := commit("orders", 5).(*kmsg.OffsetCommitRequest)
+			req.Group = id
+			w.ExpectEqual(w.SubmitAndWait(req, time.Second), "NONE")
+		}
+		time.Sleep(20 * time.Second)
+		w.delayLeaves(leaveTakes)
+		w.ShutdownDeadline = time.Now().Add(25 * time.Second)
 		w.Restart(w.Upstream.DeleteOffset)
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 	})

@@ -228,7 +228,7 @@ func (m *Machine) hasUnwrittenOffsets(e *entry) bool {
 type ReleaseProgress struct {
 	Groups      int  // that are still being released
 	Unwritten   int  // those of them whose offsets may not be upstream
-	Unreachable bool // each of them, apart from the backlog, has failed to reach its upstream coordinator
+	Unreachable bool // every group being worked on has failed to reach its upstream coordinator
 }
 
 // Releasing returns the state of ReleaseAll. Before that is called, it describes what it would have to do.
