@@ -148,3 +148,17 @@ func TestOperatorsChangeIsAnsweredOnceEveryInSyncReplicaStoresIt(t *testing.T) {
 		})
 	}
 }
+
+// The router may ask for the reply only after the entry that it acknowledges has been replicated.
+func TestLateAcknowledgementWaitsForReplicas(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
+		c.onLoop(func() {
+			routerLoop{c}.Edit(time.Now(), func(ed group.Editor) { ed.Put(group.OwnerRecord, "other", []byte{0}) })
+		})
+		h.Replicated(h.MustTake(), 10)
+		changed := newSession(c, 1).Submit(altering("g " + sessionConfig)) // it is not set, so this writes no record
+		changed.Expect(t, "parked")
+		h.StoredUpTo(1, 10)
+		changed.Expect(t, "NONE")
+	})
+}

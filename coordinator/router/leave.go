@@ -63,11 +63,11 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 	}
 	if from == ownership.Returning {
 		rt.executeFor(r, leave, func(response kmsg.Response, err error) {
-			switch {
+			switch code := api.FirstError(response); {
 			case respond == nil:
 			case err != nil:
 				r.Done(nil, err)
-			case api.FirstError(response) == api.TimeoutCode(leave):
+			case code == api.TimeoutCode(leave), code == kerr.UnknownServerError.Code: // it may still be a member
 				rt.loop.Fail(r, api.TimeoutCode(r.Body))
 			default:
 				respond()
