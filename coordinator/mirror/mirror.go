@@ -182,7 +182,7 @@ func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan st
 	case <-ended:
 	case <-ctx.Done():
 		releaseLease = m.releaseAll(l)
-		confirming.Go(func() { m.confirmRelease(l) }) // during l.release, so that their timeouts do not add up
+		confirming.Go(func() { m.confirmRelease(l) }) // concurrently with l.release, so the two timeouts overlap
 	}
 	stopLease()
 	running.Wait()
