@@ -39,7 +39,7 @@
 //	scope.go             the name under which the members agree to be known upstream
 //	roles.go             the leader's choice of voters and standbys (raft-autopilot)
 //	transport.go         wraps raft's transport for insync.go, readbarrier.go and fast elections (election.go)
-//	voterchange.go       keeps elections possible during a change of voters
+//	voterchange.go       keeps commits and elections possible during a change of voters
 //	transfer.go          leadership transfer
 //	cutoff.go            leadership transfer if the leader cannot reach the upstream cluster and a voter can
 //	status.go            streams that announce the active sidecar

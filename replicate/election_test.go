@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/go-metrics"
 	"github.com/hashicorp/raft"
 )
 
@@ -369,7 +371,7 @@ func TestVoterThatMissedPromotionElectsPromotedServer(t *testing.T) {
 					c.change(old.raft.RemoveServer(promoted.id, 0, 0))
 				}
 				c.net.partition(true, old, lagging)
-				c.change(old.raft.AddVoter(promoted.id, raft.ServerAddress(promoted.id), 0, 0))
+				c.change(promotingRaft{old.raft}.AddVoter(promoted.id, raft.ServerAddress(promoted.id), 0, 0))
 				if killed {
 					c.kill(old)
 				} else {
@@ -381,6 +383,39 @@ func TestVoterThatMissedPromotionElectsPromotedServer(t *testing.T) {
 				c.apply(promoted)
 			})
 		}
+	}
+}
+
+// slowDispatch is a metrics sink that delays the leader after it has started to replicate an entry.
+type slowDispatch struct {
+	metrics.BlackholeSink
+	delayed atomic.Bool
+}
+
+func (s *slowDispatch) AddSampleWithLabels(key []string, _ float32, _ []metrics.Label) {
+	if slices.Contains(key, "dispatchLog") {
+		s.delayed.Store(true)
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// The promoted server acknowledges its promotion before the leader counts it as a voter, and the other voter is gone.
+func TestPromotionIsCommittedInIdleCluster(t *testing.T) {
+	config, sink := &metrics.Config{FilterDefault: true}, &slowDispatch{}
+	if _, err := metrics.NewGlobal(config, sink); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _, _ = metrics.NewGlobal(config, &metrics.BlackholeSink{}) })
+	bubble(t, 2, 1, func(c *cluster) {
+		leader, gone, promoted := c.members[0], c.members[1], c.members[2]
+		index := c.apply(leader)
+		c.await("the standby catches up", func() bool { return promoted.log.last() == index })
+		c.net.partition(true, leader, gone)
+		promotingRaft{leader.raft}.AddVoter(promoted.id, raft.ServerAddress(promoted.id), 0, 0)
+		c.await("the promotion is committed", func() bool { return leader.raft.CommitIndex() > index })
+	})
+	if !sink.delayed.Load() {
+		t.Error("raft no longer reports the dispatchLog metric, so the leader was not delayed")
 	}
 }
 
@@ -413,7 +448,7 @@ func TestVoterThatWasDemotedAndPromotedCatchesUp(t *testing.T) {
 		old, lagging := c.members[0], c.members[1]
 		c.net.partition(true, old, lagging)
 		c.change(old.raft.DemoteVoter(lagging.id, 0, 0))
-		c.change(old.raft.AddVoter(lagging.id, raft.ServerAddress(lagging.id), 0, 0))
+		c.change(promotingRaft{old.raft}.AddVoter(lagging.id, raft.ServerAddress(lagging.id), 0, 0))
 		c.kill(old)
 		c.apply(c.another(old))
 	})

@@ -360,7 +360,7 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 			<-previousDone
 		}
 		newRoleManager(roleManagerConfig{
-			node: string(m.node.id), maxVoters: m.config.MaxVoters, raft: rolesRaft{r.raft, r, term, m.isStaying},
+			node: string(m.node.id), maxVoters: m.config.MaxVoters, raft: rolesRaft{promotingRaft{r.raft}, r, term, m.isStaying},
 			configuration: m.committedConfiguration, members: m.gossip.Members, membersChanged: m.gossip.Changed,
 			progress: m.progress, verifyPeer: m.verifyPeer, log: m.node.log, timing: timing,
 		}).reconcileRoles(ctx)

@@ -104,7 +104,7 @@ func (k *roleCluster) start(id string) {
 // lead runs a roleManager while n is the leader.
 func (k *roleCluster) lead(ctx context.Context, n *roleClusterNode) {
 	r := newRoleManager(roleManagerConfig{
-		node: n.id, maxVoters: 3, raft: n.raft, configuration: n.configured, members: k.members,
+		node: n.id, maxVoters: 3, raft: promotingRaft{n.raft}, configuration: n.configured, members: k.members,
 		membersChanged: func() <-chan struct{} {
 			k.mu.Lock()
 			defer k.mu.Unlock()

@@ -148,7 +148,7 @@ func pickTransfereeWithSpace(
 
 // rolesRaft is the raft instance as used by roleManager in one term. It substitutes our own leadership transfer.
 type rolesRaft struct {
-	*raft.Raft
+	promotingRaft
 	replica   *replica
 	term      uint64
 	isStaying func(node string) bool // reports whether node is running and not leaving

@@ -3,12 +3,29 @@ package replicate
 import (
 	"cmp"
 	"errors"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
 
-// With hashicorp/raft, a majority can be unable to elect a leader if the old one fails during a change of voters. This
-// file has the transport's two workarounds.
+// This file works around faults in hashicorp/raft during a change of voters: a promotion can stay uncommitted, and a
+// majority can be unable to elect a leader if the old one fails.
+
+// promotingRaft is a raft instance that commits promotions even if nothing else is written.
+type promotingRaft struct{ *raft.Raft }
+
+// AddVoter promotes a server, and then appends an empty entry (raft's Barrier) and waits for it.
+//
+// hashicorp/raft starts to replicate a promotion before it counts the new voter (appendConfigurationEntry), so it ignores
+// an acknowledgement that arrives in between. If the quorum needs that voter, the promotion stays uncommitted until the
+// next entry.
+func (r promotingRaft) AddVoter(
+	id raft.ServerID, address raft.ServerAddress, prevIndex uint64, timeout time.Duration,
+) raft.IndexFuture {
+	promotion := r.Raft.AddVoter(id, address, prevIndex, timeout)
+	_ = r.Barrier(timeout).Error() // the promotion reports its own outcome
+	return promotion
+}
 
 // candidateID returns the ID under which raft should see a vote request.
 //
