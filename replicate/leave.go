@@ -23,6 +23,8 @@ type leaver struct {
 const (
 	leavePoll        = 10 * time.Millisecond
 	peerStopTimeouts = 3 // election timeouts without an active sidecar
+	// refuteWindow is how long a node that gossip has declared failed is given to refute that.
+	refuteWindow = 5 * time.Second
 	// departureWindow is how long a departure explains lost connections. It covers Kubernetes' default grace period.
 	departureWindow = 30 * time.Second
 	// arrivalWindow is how long a start explains failed connections. Raft retries, so lasting failures are logged later.
@@ -94,10 +96,12 @@ func (m *membership) arriving(node string) bool {
 }
 
 // hasReplacement reports whether another node that can hold a replica is staying. If all nodes leave at once, the
-// configuration is left unchanged.
+// configuration is left unchanged. A node that has only just been declared failed counts: it may merely be slow, and
+// would be left without a quorum.
 func (l leaver) hasReplacement() bool {
 	for _, m := range l.members() {
-		if m.ID != l.node && m.State == gossip.Alive && m.Tags[gossip.TagRequestedRole] != RoleClient {
+		mayBeSlow := m.State == gossip.Failed && m.Tags[gossip.TagLeaving] == "" && time.Since(m.Since) < refuteWindow
+		if m.ID != l.node && (m.State == gossip.Alive || mayBeSlow) && m.Tags[gossip.TagRequestedRole] != RoleClient {
 			return true
 		}
 	}

@@ -304,12 +304,16 @@ func (v *roleView) retainedVoters() int {
 
 // planLeaderExit handles a leader that is leaving. It transfers leadership, first promoting another voter if there is
 // none. If the transfers fail, the leader demotes itself, and the others hold an election after their timeout.
+//
+// It does so only if the others can win that election without its vote. A late transferee may start a new term when only
+// the leader has the demotion. The leader then neither campaigns nor votes for the others, whose logs are shorter.
 func (v *roleView) planLeaderExit() roleChange {
 	if self, _ := v.find(v.self); !v.leaving(self) {
 		return roleChange{}
 	}
 	if transferees := v.filter(voter, v.staying); len(transferees) > 0 {
-		if v.failedTransfers >= maxTransferAttempts && v.hasQuorumAfter(demote, v.self) {
+		others := v.filter(voter, func(n *roleNode) bool { return n.id != v.self && n.inContact })
+		if v.failedTransfers >= maxTransferAttempts && len(others) > len(v.filter(voter, nil))/2 {
 			return roleChange{kind: demote, id: v.self, why: "leader is leaving and leadership transfers failed"}
 		}
 		if v.now.Before(v.nextTransfer) {

@@ -495,46 +495,75 @@ func (k *roleCluster) other() string {
 	return strings.Join(others, " ")
 }
 
-// Each failed transfer blocks commits briefly, and the leaving node may be one of only two voters.
+// Each failed transfer blocks commits briefly.
 func TestLeavingLeaderDemotesItselfAfterFailedTransfers(t *testing.T) {
+	withRoleCluster(t, func(k *roleCluster) {
+		for _, id := range []string{"a", "b", "c"} {
+			k.start(id)
+		}
+		k.await(20*time.Second, "a b c |")
+		refusing := k.refused("a", maxTransferAttempts+1, raft.ErrLeadershipTransferInProgress)
+		for startTime := time.Now(); k.inConfiguration("a"); time.Sleep(50 * time.Millisecond) {
+			if time.Since(startTime) > 5*time.Second {
+				t.Fatal("a is still in the configuration")
+			}
+		}
+		if len(refusing.asked) != maxTransferAttempts {
+			t.Errorf("%d attempts", len(refusing.asked))
+		}
+	})
+}
+
+// Without the leader's vote, the remaining voter would not be a majority.
+func TestLeavingLeaderNeededForQuorumRetriesTransfer(t *testing.T) {
 	for _, all := range [][]string{{"a", "b"}, {"a", "b", "c"}} {
 		withRoleCluster(t, func(k *roleCluster) {
 			for _, id := range all {
 				k.start(id)
 			}
 			k.await(20*time.Second, map[int]string{2: "a | b", 3: "a b c |"}[len(all)])
-			refusing := k.refused("a", maxTransferAttempts+1, raft.ErrLeadershipTransferInProgress)
-			for startTime := time.Now(); k.inConfiguration("a"); time.Sleep(50 * time.Millisecond) {
-				if time.Since(startTime) > 5*time.Second {
-					t.Fatal("a is still in the configuration")
+			if len(all) == 3 {
+				k.crash("c")
+			}
+			const failures = 5
+			refusing := k.refused("a", failures, raft.ErrLeadershipTransferInProgress)
+			for startTime := time.Now(); k.leader() == "a"; time.Sleep(50 * time.Millisecond) {
+				if time.Since(startTime) > 20*time.Second {
+					t.Fatalf("a still leads after %d attempts", len(refusing.asked))
 				}
 			}
-			if len(refusing.asked) != maxTransferAttempts {
-				t.Errorf("%d attempts", len(refusing.asked))
+			if len(refusing.asked) != failures+1 {
+				t.Errorf("%d attempts with the nodes %v", len(refusing.asked), all)
+			}
+			for i := 1; i < len(refusing.asked); i++ {
+				if pause, least := refusing.asked[i].Sub(refusing.asked[i-1]), defaultRoleTiming.transferBackoff<<(i-1); pause < least {
+					t.Errorf("attempt %d comes %v after the one before", i+1, pause)
+				}
 			}
 		})
 	}
 }
 
-// Without the leader's vote, the remaining voter would not be a majority.
-func TestLeavingLeaderNeededForQuorumRetriesTransfer(t *testing.T) {
+// Gossip declares a slow node failed until that node refutes it.
+func TestLeavingLeaderWaitsForStandbyThatGossipBrieflyReportsFailed(t *testing.T) {
 	withRoleCluster(t, func(k *roleCluster) {
-		for _, id := range []string{"a", "b", "c"} {
-			k.start(id)
-		}
-		k.await(20*time.Second, "a b c |")
-		k.crash("c")
-		refusing := k.refused("a", 5, raft.ErrLeadershipTransferInProgress)
-		for startTime := time.Now(); k.leader() == "a"; time.Sleep(50 * time.Millisecond) {
-			if time.Since(startTime) > 20*time.Second {
-				t.Fatalf("a still leads after %d attempts", len(refusing.asked))
-			}
-		}
-		for i := 1; i < len(refusing.asked); i++ {
-			if pause, least := refusing.asked[i].Sub(refusing.asked[i-1]), defaultRoleTiming.transferBackoff<<(i-1); pause < least {
-				t.Errorf("attempt %d comes %v after the one before", i+1, pause)
-			}
-		}
+		k.start("a")
+		k.start("b")
+		k.await(20*time.Second, "a | b")
+		k.gossip("b", gossip.Failed)
+		time.AfterFunc(2*time.Second, func() { k.gossip("b", gossip.Alive) })
+		k.leave("a")
+		k.await(5*time.Second, "b |")
+	})
+}
+
+func TestLeavingLeaderStopsWaitingForCrashedStandby(t *testing.T) {
+	withRoleCluster(t, func(k *roleCluster) {
+		k.start("a")
+		k.start("b")
+		k.await(20*time.Second, "a | b")
+		k.crash("b")
+		k.leave("a")
 	})
 }
 
