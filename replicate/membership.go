@@ -354,7 +354,7 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 	if m.config.hooks.roleTiming != nil {
 		timing = *m.config.hooks.roleTiming
 	}
-	go func() {
+	r.workers.Go(func() { // raft must keep running until a pending change has its result
 		defer close(done)
 		if previousDone != nil {
 			<-previousDone
@@ -364,7 +364,7 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 			configuration: m.committedConfiguration, members: m.gossip.Members, membersChanged: m.gossip.Changed,
 			progress: m.progress, verifyPeer: m.verifyPeer, log: m.node.log, timing: timing,
 		}).reconcileRoles(ctx)
-	}()
+	})
 }
 
 // leave gets this node removed from the raft configuration. A node without a replica only sets the leaving tag, so that
@@ -478,12 +478,5 @@ func (m *membership) close(setStep func(step string)) error {
 	}
 	setStep("gossip and raft configuration watchers")
 	m.workers.Wait()
-	m.mu.Lock()
-	reconciled := m.reconcileDone
-	m.mu.Unlock()
-	if reconciled != nil {
-		setStep("the role manager")
-		<-reconciled
-	}
 	return err
 }

@@ -377,6 +377,24 @@ func TestCloseReturnsWhenDiskHangs(t *testing.T) {
 	}
 }
 
+// Raft never reports the result of a change that is still on its way to the fsm when raft shuts down.
+func TestCloseDuringRoleChange(t *testing.T) {
+	t.Parallel()
+	for range 4 { // at shutdown, raft chooses at random whether to apply one more entry
+		f := newFleet(t, 1, nil)
+		leader := f.active()
+		r, resume := leader.n.runningReplica.Load(), make(chan struct{})
+		r.fsm.sendEvent = func(Event) bool { <-resume; return true }
+		r.raft.Apply(new(Entry).encode(), 0) // blocks the fsm; no worker of the replica waits for this entry
+		f.add(t.TempDir(), nil)
+		f.await("standby's addition to be committed", func() bool {
+			return len(r.transport.configuration().Servers) == 2 && r.raft.AppliedIndex() == r.raft.LastIndex()
+		})
+		time.AfterFunc(200*time.Millisecond, func() { close(resume) })
+		leader.stop()
+	}
+}
+
 // The error names the step that actually hangs. Here the disk is fine.
 func TestCloseErrorNamesStuckStep(t *testing.T) {
 	t.Parallel()
