@@ -2,7 +2,6 @@ package replicate
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -16,8 +15,8 @@ import (
 type leaver struct {
 	node            string
 	members         func() []gossip.Member
-	announce        func() error // sets the leaving tag
-	inConfiguration func() bool  // as far as this node knows
+	announce        func()      // sets the leaving tag
+	inConfiguration func() bool // as far as this node knows
 }
 
 const (
@@ -37,15 +36,14 @@ func (l leaver) leave(ctx context.Context) error {
 	if !l.inConfiguration() || !l.hasReplacement() {
 		return nil
 	}
-	announceErr := l.announce() // the tag is set even if this times out
+	l.announce()
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
 	for l.inConfiguration() && l.hasReplacement() {
 		select {
 		case <-poll.C:
 		case <-ctx.Done():
-			return fmt.Errorf("leave the cluster: no raft leader has removed this sidecar: %w",
-				errors.Join(context.Cause(ctx), announceErr))
+			return fmt.Errorf("leave the cluster: no raft leader has removed this sidecar: %w", context.Cause(ctx))
 		}
 	}
 	return nil

@@ -371,25 +371,24 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 // it is not made a standby. It leaves gossip in close, so that its exit is not seen as a failure.
 func (m *membership) leave(ctx context.Context) error {
 	if m.node.runningReplica.Load() == nil {
-		m.mu.Lock()
-		m.leaving = true
-		m.mu.Unlock()
-		m.tagsChanged()
+		m.announceLeaving()
 		return nil
 	}
 	return leaver{
-		node: string(m.node.id), members: m.gossip.Members,
-		announce: func() error {
-			m.mu.Lock()
-			m.leaving = true
-			m.mu.Unlock()
-			return m.gossip.SetTags(m.tags())
-		},
+		node: string(m.node.id), members: m.gossip.Members, announce: m.announceLeaving,
 		inConfiguration: func() bool {
 			_, c := m.committedConfiguration()
 			return m.node.runningReplica.Load() != nil && roleIn(c, m.node.id) != ""
 		},
 	}.leave(ctx)
+}
+
+// announceLeaving sets the leaving tag.
+func (m *membership) announceLeaving() {
+	m.mu.Lock()
+	m.leaving = true
+	m.mu.Unlock()
+	m.tagsChanged()
 }
 
 // raftConnClosed is called when a peer closes an incoming raft connection.

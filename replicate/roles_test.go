@@ -220,7 +220,7 @@ func (k *roleCluster) leave(id string) {
 	defer cancel()
 	err := leaver{
 		node: id, members: k.members,
-		announce:        func() error { k.gossip(id, gossip.Leaving); return nil },
+		announce:        func() { k.gossip(id, gossip.Leaving) },
 		inConfiguration: func() bool { return k.inConfiguration(id) },
 	}.leave(ctx)
 	if err != nil {
