@@ -57,7 +57,7 @@ type Leadership interface {
 	// replica was still the leader in term after the call, so everything read before the call was current.
 	// replicate.ErrNotLeader means that the term is over. Any other error can be retried.
 	ReadBarrier(term uint64, done func(error))
-	// Resign gives up the leadership of term, unless that term is already over.
+	// Resign steps down as the leader of term, unless that term is already over.
 	Resign(term uint64)
 	// Full reports whether the disk is too full to append an entry safely.
 	Full() bool

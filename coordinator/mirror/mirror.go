@@ -70,7 +70,7 @@ type Config struct {
 	PeerIsActive func() bool
 	// Superseded is called, perhaps more than once, when another cluster has replaced this one.
 	Superseded func()
-	// Until returns how long the last sidecar may wait for an unresponsive upstream cluster when it stops.
+	// Until returns the time by which the last sidecar must have released its groups when it stops.
 	Until func() time.Time
 }
 
@@ -206,7 +206,7 @@ func (m *Mirror) confirmRelease(l *lease) {
 		err = fmt.Errorf("the release was not replicated within %v", releaseStall)
 	}
 	if err == nil && p.Groups > 0 {
-		err = fmt.Errorf("timed out releasing %d of the groups", p.Groups)
+		err = fmt.Errorf("could not release %d of the groups", p.Groups)
 	}
 	if err != nil && !l.is(superseded) && !m.Config.PeerIsActive() {
 		m.logger.Warn("some groups may not have been released", "err", err,
@@ -218,8 +218,8 @@ func (m *Mirror) confirmRelease(l *lease) {
 // the group was found empty, and leave a placeholder behind until its session expires.
 const joinGrace = 250 * time.Millisecond
 
-// releaseAll releases all groups. It waits for an unresponsive upstream cluster as long as Config.Until allows: if the
-// disk goes with the sidecar, unwritten offsets are lost. It reports whether the lease should be released too.
+// releaseAll releases all groups, and reports whether the lease should be released too. It continues until Config.Until
+// while it makes progress, or while offsets are unwritten: those are lost if the disk goes with the sidecar.
 func (m *Mirror) releaseAll(l *lease) bool {
 	start, until := time.Now(), m.Config.Until()
 	m.mu.Lock()

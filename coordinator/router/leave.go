@@ -51,8 +51,9 @@ func removalsOf(groupID, member string, instance *string) (removals []ownership.
 	return removals
 }
 
-// removeMember removes a member that owns no partitions from its group's old coordinator. Unless respond is nil, it also
-// finishes r: it calls respond when the local removal is replicated or the upstream's has started, and otherwise fails r.
+// removeMember removes a member that owns no partitions from its group's old coordinator. If respond is not nil,
+// removeMember calls it once the local removal is replicated or the upstream removal has started. If the removal fails,
+// it fails r instead.
 func (rt *Router) removeMember(r *queue.Request, id, member string, instance *string, from ownership.Phase,
 	respond func()) {
 	delete(rt.draining, keyOf(id, member))
