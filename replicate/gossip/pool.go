@@ -372,8 +372,7 @@ func (g *Pool) SetTags(tags map[string]string) error {
 	g.noteClusterID(tags)
 	g.sentTags = nil // until these are known to be sent, treat any tags as a change
 	result := make(chan error, 1)
-	// SetTags blocks for up to BroadcastTimeout, even after memberlist is shut down.
-	go func() { result <- g.serf.SetTags(all) }()
+	go func() { result <- g.broadcastTags(all) }()
 	select {
 	case err := <-result:
 		if err != nil {
@@ -384,6 +383,18 @@ func (g *Pool) SetTags(tags map[string]string) error {
 	}
 	g.sentTags = all
 	return nil
+}
+
+// broadcastTags gives serf the tags until it has accepted them: memberlist drops an update that races with refuting a
+// suspicion (UpdateNode). Each attempt blocks for up to BroadcastTimeout, even after memberlist is shut down.
+func (g *Pool) broadcastTags(tags map[string]string) error {
+	for {
+		err := g.serf.SetTags(tags)
+		tooLarge := err != nil && encodedSize(tags) > memberlist.MetaMaxSize
+		if tooLarge || g.serf.State() != serf.SerfAlive || maps.Equal(g.serf.LocalMember().Tags, tags) {
+			return err
+		}
+	}
 }
 
 func (g *Pool) closed() bool {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"io"
 	"log/slog"
@@ -470,5 +471,40 @@ func TestAFailedJoinIsClassified(t *testing.T) {
 		if got := g.LastJoin(); got.Outcome != want {
 			t.Errorf("%s: got %v, want outcome %d", seed, got, want)
 		}
+	}
+}
+
+// suspicion returns the packet with which a peer reports that g has missed a probe: memberlist's label header, the type
+// suspectMsg, and a MessagePack map.
+func suspicion(g *Pool, incarnation uint32) []byte {
+	b := append([]byte{244, byte(len(g.config.Cluster))}, g.config.Cluster...)
+	b = binary.BigEndian.AppendUint32(append(b, "\x03\x82\xabIncarnation\xce"...), incarnation)
+	return append(append(b, 0xa4, 'N', 'o', 'd', 'e', 0xa0|byte(len(g.serfName))), g.serfName...)
+}
+
+// A slow node is suspected often, and refutes each suspicion.
+func TestTagsAreSetWhileRefutingSuspicions(t *testing.T) {
+	g := start(t, withoutProbes(), "a")
+	conn, err := net.Dial("udp", g.Addr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	for i := range uint32(1000) {
+		if _, err := conn.Write(suspicion(g, 100*(i+1))); err != nil {
+			t.Fatal(err)
+		}
+		for j := range 10 {
+			want := fmt.Sprint(j)
+			if err := g.SetTags(map[string]string{TagRole: want}); err != nil {
+				t.Fatal(err)
+			}
+			if got := g.serf.LocalMember().Tags[TagRole]; got != want {
+				t.Fatalf("after %d suspicions, the tag is %q instead of %q", i+1, got, want)
+			}
+		}
+	}
+	if g.serf.Memberlist().GetHealthScore() == 0 {
+		t.Error("no suspicion was refuted")
 	}
 }
