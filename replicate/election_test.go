@@ -468,6 +468,42 @@ func TestRemovedVoterWithOldLogCannotDisturbLeader(t *testing.T) {
 	})
 }
 
+// TimeoutNow reaches a slow voter when its election timeout has already passed, and then the leader fails. The third
+// voter has the longer log, so it needs the slow voter's vote.
+func TestLateTimeoutNowDoesNotBlockElections(t *testing.T) {
+	bubble(t, 3, 0, func(c *cluster) {
+		old, slow, third := c.members[0], c.members[1], c.members[2]
+		c.net.partition(true, slow, old, third)
+		c.apply(old)
+		c.await("a pre-vote", func() bool { return slow.raft.State() == raft.Candidate })
+		slow.t.campaign(slow.id)
+		heartbeat := &raft.AppendEntriesRequest{RPCHeader: old.t.header(), Term: old.term()}
+		slow.t.consumer <- raft.RPC{Command: heartbeat, RespChan: make(chan raft.RPCResponse, 1)}
+		c.net.partition(true, old, third)
+		c.net.partition(false, slow, third)
+		c.apply(c.another(old))
+	})
+}
+
+// TimeoutNow reaches a former voter after its demotion, and only that server has the leader's last entry. As the leader,
+// it would not manage roles.
+func TestStandbyDoesNotWinElection(t *testing.T) {
+	bubble(t, 3, 1, func(c *cluster) {
+		old, standby := c.members[0], c.members[3]
+		c.net.partition(true, old, c.members[1], c.members[2])
+		index := old.raft.LastIndex() + 1
+		old.raft.Apply([]byte("entry"), 0)
+		c.await("the standby has the entry", func() bool { return standby.log.last() == index })
+		c.net.partition(true, old, standby)
+		standby.t.campaign(standby.id)
+		leader := c.another(old)
+		if leader == standby {
+			c.Fatal("the standby is the leader")
+		}
+		c.await("the standby follows", func() bool { return standby.raft.State() == raft.Follower })
+	})
+}
+
 // change waits until a configuration change is committed.
 func (c *cluster) change(f raft.IndexFuture) {
 	c.Helper()

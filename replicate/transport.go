@@ -368,10 +368,14 @@ func (t *transport) retryOnStaleConn(id raft.ServerID, call func() error) (err e
 	return err
 }
 
-// RequestVote implements raft.Transport.
+// RequestVote implements raft.Transport. A node that is not a voter sends none: raft obeys a late TimeoutNow even after
+// a demotion, and a leader without a vote would not manage roles.
 func (t *transport) RequestVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
+	if roleIn(t.configuration(), t.id) != RoleVoter {
+		return raft.ErrNotVoter
+	}
 	return t.retryOnStaleConn(id, func() error { return t.Transport.RequestVote(id, target, args, resp) })
 }
 
@@ -454,6 +458,7 @@ func (t *transport) relayRPCs() {
 				vote.ID = t.candidateID(vote.ID, vote.LastLogTerm, vote.LastLogIndex)
 				rpc.Command = &vote
 			case *raft.RequestPreVoteRequest:
+				t.clearCandidateLeader()
 				vote := *request
 				vote.ID = t.candidateID(vote.ID, vote.LastLogTerm, vote.LastLogIndex)
 				rpc.Command = &vote
@@ -471,6 +476,14 @@ func (t *transport) relayRPCs() {
 		case <-t.stop:
 			return
 		}
+	}
+}
+
+// clearCandidateLeader makes a candidate forget its leader. If TimeoutNow reaches raft during a pre-vote, it stays a
+// candidate when the leader's next request arrives. It then never times that leader out, and refuses all pre-votes.
+func (t *transport) clearCandidateLeader() {
+	if r := t.raft.Load(); r != nil && r.State() == raft.Candidate && r.Leader() != "" {
+		t.campaign(t.id) // on a candidate, this starts no election
 	}
 }
 
