@@ -33,7 +33,7 @@ const (
 // leave blocks until the node has been removed or no node remains that could replace it. If ctx is done first, the
 // cluster is one voter short until the others detect the exit.
 func (l leaver) leave(ctx context.Context) error {
-	if !l.inConfiguration() || !l.hasReplacement() {
+	if l.inConfiguration() && !l.hasReplacement() {
 		return nil
 	}
 	l.announce()

@@ -370,25 +370,20 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 // leave gets this node removed from the raft configuration. A node without a replica only sets the leaving tag, so that
 // it is not made a standby. It leaves gossip in close, so that its exit is not seen as a failure.
 func (m *membership) leave(ctx context.Context) error {
-	if m.node.runningReplica.Load() == nil {
-		m.announceLeaving()
-		return nil
-	}
 	return leaver{
-		node: string(m.node.id), members: m.gossip.Members, announce: m.announceLeaving,
+		node: string(m.node.id), members: m.gossip.Members,
+		announce: func() {
+			m.mu.Lock()
+			m.leaving = true
+			m.mu.Unlock()
+			m.tagsChanged()
+		},
 		inConfiguration: func() bool {
-			_, c := m.committedConfiguration()
-			return m.node.runningReplica.Load() != nil && roleIn(c, m.node.id) != ""
+			r := m.node.runningReplica.Load()
+			_, applied := m.committedConfiguration() // lags behind raft's while this node is loading
+			return r != nil && (roleIn(applied, m.node.id) != "" || roleIn(r.transport.configuration(), m.node.id) != "")
 		},
 	}.leave(ctx)
-}
-
-// announceLeaving sets the leaving tag.
-func (m *membership) announceLeaving() {
-	m.mu.Lock()
-	m.leaving = true
-	m.mu.Unlock()
-	m.tagsChanged()
 }
 
 // raftConnClosed is called when a peer closes an incoming raft connection.

@@ -3,7 +3,9 @@ package replicate
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -296,6 +298,31 @@ func TestStandbyReplacesLeavingSoleVoter(t *testing.T) {
 		t.Fatalf("key is %q", got)
 	}
 	f.await("cluster of one", func() bool { return len(f.configuration()) == 1 && f.configuration()[last.n.ID()] == RoleVoter })
+}
+
+// A standby that is still loading has not applied its own addition, but the leader may already promote it.
+func TestLoadingStandbyLeavesConfiguration(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1, nil)
+	for i := range 2 * cap(f.active().n.events) {
+		f.put(fmt.Sprint("key", i), "value")
+	}
+	load := make(chan struct{})
+	defer close(load)
+	f.observe = func(*sidecar, Event) { <-load }
+	n := f.add(t.TempDir(), nil).n
+	f.await("standby to receive its addition", func() bool {
+		r := n.runningReplica.Load()
+		return r != nil && roleIn(r.transport.configuration(), n.id) == RoleStandby
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := n.Leave(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if role := f.configuration()[n.ID()]; role != "" {
+		t.Errorf("it is still a %s", role)
+	}
 }
 
 func TestClusterMemberStartedStandaloneLogsError(t *testing.T) {
