@@ -96,6 +96,7 @@ var defaultRoleTiming = roleTiming{
 const (
 	maxStandbys         = 2
 	maxTransferAttempts = 2           // for an optional leadership transfer; each attempt blocks commits
+	maxBackoffDoublings = 3           // of transferBackoff, so that a leaving leader keeps trying until it exits
 	maxTrailingLogs     = 250         // a standby this far behind may still become a voter
 	contactTimeout      = time.Second // autopilot's default of 200 ms is too tight under a CPU quota
 )

@@ -184,7 +184,7 @@ func (r *roleManager) apply(kind changeKind, id string) error {
 	}
 	if err := future.Error(); err != nil {
 		if kind == transferLeadership {
-			r.nextTransfer = time.Now().Add(r.timing.transferBackoff << r.failedTransfers)
+			r.nextTransfer = time.Now().Add(r.timing.transferBackoff << min(r.failedTransfers, maxBackoffDoublings))
 			// Not counted as a failure: the transferee will finish loading, and until then no node is a better leader.
 			if !errors.Is(err, errLoading) {
 				r.failedTransfers++

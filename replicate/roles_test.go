@@ -536,7 +536,8 @@ func TestLeavingLeaderNeededForQuorumRetriesTransfer(t *testing.T) {
 				t.Errorf("%d attempts with the nodes %v", len(refusing.asked), all)
 			}
 			for i := 1; i < len(refusing.asked); i++ {
-				if pause, least := refusing.asked[i].Sub(refusing.asked[i-1]), defaultRoleTiming.transferBackoff<<(i-1); pause < least {
+				want := defaultRoleTiming.transferBackoff << min(i-1, maxBackoffDoublings)
+				if pause := refusing.asked[i].Sub(refusing.asked[i-1]); pause < want || pause > want+time.Second {
 					t.Errorf("attempt %d comes %v after the one before", i+1, pause)
 				}
 			}
