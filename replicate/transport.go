@@ -373,7 +373,7 @@ func (t *transport) retryOnStaleConn(id raft.ServerID, call func() error) (err e
 func (t *transport) RequestVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
-	if roleIn(t.configuration(), t.id) != RoleVoter {
+	if c := t.configuration(); len(c.Servers) > 0 && roleIn(c, t.id) != RoleVoter {
 		return raft.ErrNotVoter
 	}
 	return t.retryOnStaleConn(id, func() error { return t.Transport.RequestVote(id, target, args, resp) })
