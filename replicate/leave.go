@@ -15,6 +15,7 @@ import (
 type leaver struct {
 	node            string
 	members         func() []gossip.Member
+	progress        func() map[string]peerProgress
 	announce        func()      // sets the leaving tag
 	inConfiguration func() bool // as far as this node knows
 }
@@ -30,8 +31,33 @@ const (
 	arrivalWindow = 10 * time.Second
 )
 
+// leaver returns the leaver of this node. The node leaves gossip later, in close, so that its exit is not seen as a
+// failure.
+func (m *membership) leaver() leaver {
+	return leaver{
+		node: string(m.node.id), members: m.gossip.Members, progress: m.progress,
+		announce: func() {
+			m.mu.Lock()
+			m.leaving = true
+			m.mu.Unlock()
+			m.tagsChanged()
+		},
+		inConfiguration: func() bool {
+			r := m.node.runningReplica.Load()
+			if r == nil {
+				return false
+			}
+			// A new replica may not have received its addition yet, and a loading one has not applied it.
+			_, applied := m.committedConfiguration()
+			return roleIn(applied, r.id) != "" || roleIn(r.transport.configuration(), r.id) != "" ||
+				m.lastIndexAsMember() == 0
+		},
+	}
+}
+
 // leave blocks until the node has been removed or no node remains that could replace it. If ctx is done first, the
-// cluster is one voter short until the others detect the exit.
+// cluster is one voter short until the others detect the exit. A node outside the configuration only sets the leaving
+// tag, so that it is not made a standby.
 func (l leaver) leave(ctx context.Context) error {
 	if l.inConfiguration() && !l.hasReplacement() {
 		return nil
@@ -54,7 +80,7 @@ func (l leaver) leave(ctx context.Context) error {
 // node becomes active, or when ctx is done.
 func (n *Node) WaitForPeerShutdown(ctx context.Context) {
 	m := n.membership
-	if m == nil || n.Status().Role != RoleVoter || (leaver{node: n.ID(), members: m.gossip.Members}).hasReplacement() {
+	if m == nil || n.Status().Role != RoleVoter || m.leaver().hasReplacement() {
 		return
 	}
 	poll := time.NewTicker(leavePoll)
@@ -94,11 +120,12 @@ func (m *membership) arriving(node string) bool {
 }
 
 // hasReplacement reports whether another node that can hold a replica is staying. If all nodes leave at once, the
-// configuration is left unchanged. A node that has only just been declared failed counts: it may merely be slow, and
-// would be left without a quorum.
+// configuration is left unchanged. A node that gossip has declared failed counts until refuteWindow after that, and
+// after its last raft response: it may merely be slow, and would be left without a quorum.
 func (l leaver) hasReplacement() bool {
 	for _, m := range l.members() {
-		mayBeSlow := m.State == gossip.Failed && m.Tags[gossip.TagLeaving] == "" && time.Since(m.Since) < refuteWindow
+		mayBeSlow := m.State == gossip.Failed && m.Tags[gossip.TagLeaving] == "" &&
+			min(time.Since(m.Since), time.Since(l.progress()[m.ID].lastContact)) < refuteWindow
 		if m.ID != l.node && (m.State == gossip.Alive || mayBeSlow) && m.Tags[gossip.TagRequestedRole] != RoleClient {
 			return true
 		}

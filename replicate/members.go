@@ -99,13 +99,13 @@ func (n *Node) Dial(ctx context.Context, node string) (net.Conn, error) {
 }
 
 // Leave removes this node from the raft configuration before it exits, transferring its leadership and, if possible,
-// its vote. The node keeps forwarding requests. Leave does nothing on a standalone node or when all nodes leave at
-// once.
+// its vote. The node keeps forwarding requests. If no other node is staying, Leave returns without changing the
+// configuration, but it waits a few seconds for a node that gossip has just declared failed.
 func (n *Node) Leave(ctx context.Context) error {
 	if n.membership == nil {
 		return nil
 	}
-	return n.membership.leave(ctx)
+	return n.membership.leaver().leave(ctx)
 }
 
 // GossipAddr returns the advertised gossip address, or "" on a standalone node.

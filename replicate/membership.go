@@ -367,25 +367,6 @@ func (m *membership) onLeadership(r *replica, term uint64) {
 	})
 }
 
-// leave gets this node removed from the raft configuration. A node without a replica only sets the leaving tag, so that
-// it is not made a standby. It leaves gossip in close, so that its exit is not seen as a failure.
-func (m *membership) leave(ctx context.Context) error {
-	return leaver{
-		node: string(m.node.id), members: m.gossip.Members,
-		announce: func() {
-			m.mu.Lock()
-			m.leaving = true
-			m.mu.Unlock()
-			m.tagsChanged()
-		},
-		inConfiguration: func() bool {
-			r := m.node.runningReplica.Load()
-			_, applied := m.committedConfiguration() // lags behind raft's while this node is loading
-			return r != nil && (roleIn(applied, m.node.id) != "" || roleIn(r.transport.configuration(), m.node.id) != "")
-		},
-	}.leave(ctx)
-}
-
 // raftConnClosed is called when a peer closes an incoming raft connection.
 func (m *membership) raftConnClosed(from string) {
 	if r := m.node.runningReplica.Load(); r != nil {

@@ -300,29 +300,48 @@ func TestStandbyReplacesLeavingSoleVoter(t *testing.T) {
 	f.await("cluster of one", func() bool { return len(f.configuration()) == 1 && f.configuration()[last.n.ID()] == RoleVoter })
 }
 
-// A standby that is still loading has not applied its own addition, but the leader may already promote it.
-func TestLoadingStandbyLeavesConfiguration(t *testing.T) {
+// The leader may promote a standby that has not yet applied its own addition, or has not even stored it.
+func TestNewStandbyIsRemovedBeforeItExits(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 1, nil)
-	for i := range 2 * cap(f.active().n.events) {
-		f.put(fmt.Sprint("key", i), "value")
+	for _, stored := range []bool{true, false} {
+		t.Run(fmt.Sprint("stored=", stored), func(t *testing.T) {
+			f := newFleet(t, 1, nil)
+			for i := range 2 * cap(f.active().n.events) {
+				f.put(fmt.Sprint("key", i), "value")
+			}
+			resume := make(chan struct{})
+			defer close(resume)
+			f.observe = func(*sidecar, Event) { <-resume } // blocks the fsm
+			n := f.add(t.TempDir(), func(_ int, c *Config) {
+				if !stored {
+					c.Cluster.hooks.wrapLogStore = func(inner raft.LogStore) raft.LogStore { return blockedLog{inner, resume} }
+				}
+			}).n
+			f.await("standby", func() bool {
+				r := n.runningReplica.Load()
+				return r != nil && f.configuration()[n.ID()] == RoleStandby && (!stored || roleIn(r.transport.configuration(), n.id) != "")
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			if err := n.Leave(ctx); err != nil {
+				t.Fatal(err)
+			}
+			if logged, _, err := f.active().n.store.Membership(); err != nil || roleIn(logged, n.id) != "" {
+				t.Errorf("Leave returned while the leader's configuration was %v (%v)", logged, err)
+			}
+		})
 	}
-	load := make(chan struct{})
-	defer close(load)
-	f.observe = func(*sidecar, Event) { <-load }
-	n := f.add(t.TempDir(), nil).n
-	f.await("standby to receive its addition", func() bool {
-		r := n.runningReplica.Load()
-		return r != nil && roleIn(r.transport.configuration(), n.id) == RoleStandby
-	})
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if err := n.Leave(ctx); err != nil {
-		t.Fatal(err)
-	}
-	if role := f.configuration()[n.ID()]; role != "" {
-		t.Errorf("it is still a %s", role)
-	}
+}
+
+// blockedLog blocks writes until resume is closed.
+type blockedLog struct {
+	raft.LogStore
+	resume <-chan struct{}
+}
+
+func (l blockedLog) StoreLogs(entries []*raft.Log) error {
+	<-l.resume
+	return l.LogStore.StoreLogs(entries)
 }
 
 func TestClusterMemberStartedStandaloneLogsError(t *testing.T) {

@@ -306,8 +306,9 @@ func (v *roleView) retainedVoters() int {
 // planLeaderExit handles a leader that is leaving. It transfers leadership, first promoting another voter if there is
 // none. If the transfers fail, the leader demotes itself, and the others hold an election after their timeout.
 //
-// It does so only if the others can win that election without its vote. A late transferee may start a new term when only
-// the leader has the demotion. The leader then neither campaigns nor votes for the others, whose logs are shorter.
+// The leader demotes itself only if the others form a majority without it. Otherwise a late transferee could start a new
+// term while the demotion is only in the leader's log. The leader could then not campaign, and would refuse to vote for
+// shorter logs.
 func (v *roleView) planLeaderExit() roleChange {
 	if self, _ := v.find(v.self); !v.leaving(self) {
 		return roleChange{}

@@ -36,6 +36,7 @@ type roleClusterNode struct {
 	up        bool
 	mute      bool // it does not respond on its peer port
 	asked     int  // number of verification attempts
+	silent    bool // the leader sees no raft responses from it
 	late      bool // it responds to raft too slowly for a voter
 	cancel    context.CancelFunc
 
@@ -152,7 +153,7 @@ func (k *roleCluster) progress() map[string]peerProgress {
 	defer k.mu.Unlock()
 	all := map[string]peerProgress{}
 	for id, n := range k.nodes {
-		if n.up {
+		if n.up && !n.silent {
 			p := peerProgress{match: n.raft.LastIndex(), lastContact: time.Now(), steadyFor: time.Hour}
 			if n.late {
 				p.steadyFor = 0
@@ -219,7 +220,7 @@ func (k *roleCluster) leave(id string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	err := leaver{
-		node: id, members: k.members,
+		node: id, members: k.members, progress: k.progress,
 		announce:        func() { k.gossip(id, gossip.Leaving) },
 		inConfiguration: func() bool { return k.inConfiguration(id) },
 	}.leave(ctx)
@@ -546,16 +547,33 @@ func TestLeavingLeaderNeededForQuorumRetriesTransfer(t *testing.T) {
 }
 
 // Gossip declares a slow node failed until that node refutes it.
-func TestLeavingLeaderWaitsForStandbyThatGossipBrieflyReportsFailed(t *testing.T) {
-	withRoleCluster(t, func(k *roleCluster) {
-		k.start("a")
-		k.start("b")
-		k.await(20*time.Second, "a | b")
-		k.gossip("b", gossip.Failed)
-		time.AfterFunc(2*time.Second, func() { k.gossip("b", gossip.Alive) })
-		k.leave("a")
-		k.await(5*time.Second, "b |")
-	})
+func TestLeavingLeaderWaitsForStandbyThatGossipReportsFailed(t *testing.T) {
+	for _, inContact := range []bool{false, true} {
+		withRoleCluster(t, func(k *roleCluster) {
+			k.start("a")
+			k.start("b")
+			k.await(20*time.Second, "a | b")
+			k.gossip("b", gossip.Failed)
+			wait := refuteWindow + time.Second
+			if !inContact {
+				wait = refuteWindow / 2
+				k.silence("b", true)
+			}
+			time.AfterFunc(wait, func() {
+				k.silence("b", false)
+				k.gossip("b", gossip.Alive)
+			})
+			k.leave("a")
+			k.await(5*time.Second, "b |")
+		})
+	}
+}
+
+// silence sets whether a node is out of raft contact.
+func (k *roleCluster) silence(id string, silent bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.nodes[id].silent = silent
 }
 
 func TestLeavingLeaderStopsWaitingForCrashedStandby(t *testing.T) {

@@ -479,8 +479,9 @@ func (t *transport) relayRPCs() {
 	}
 }
 
-// clearCandidateLeader makes a candidate forget its leader. If TimeoutNow reaches raft during a pre-vote, it stays a
-// candidate when the leader's next request arrives. It then never times that leader out, and refuses all pre-votes.
+// clearCandidateLeader makes a candidate forget its leader. If TimeoutNow reaches raft during a pre-vote, the node
+// stays a candidate when the leader's next request arrives. A candidate never times its leader out, and refuses all
+// pre-votes while it has one.
 func (t *transport) clearCandidateLeader() {
 	if r := t.raft.Load(); r != nil && r.State() == raft.Candidate && r.Leader() != "" {
 		t.campaign(t.id) // on a candidate, this starts no election

@@ -385,8 +385,8 @@ func (g *Pool) SetTags(tags map[string]string) error {
 	return nil
 }
 
-// broadcastTags gives serf the tags until it has accepted them: memberlist drops an update that races with refuting a
-// suspicion (UpdateNode). Each attempt blocks for up to BroadcastTimeout, even after memberlist is shut down.
+// broadcastTags calls serf's SetTags until the local member has the tags: memberlist drops an update that races with
+// refuting a suspicion (UpdateNode). Each call blocks for up to BroadcastTimeout, even after memberlist is shut down.
 func (g *Pool) broadcastTags(tags map[string]string) error {
 	for {
 		err := g.serf.SetTags(tags)
