@@ -42,16 +42,8 @@ func (m *membership) leaver() leaver {
 			m.mu.Unlock()
 			m.tagsChanged()
 		},
-		inConfiguration: func() bool {
-			r := m.node.runningReplica.Load()
-			if r == nil {
-				return false
-			}
-			// A new replica may not have received its addition yet, and a loading one has not applied it.
-			_, applied := m.committedConfiguration()
-			return roleIn(applied, r.id) != "" || roleIn(r.transport.configuration(), r.id) != "" ||
-				m.lastIndexAsMember() == 0
-		},
+		// The local configuration can lag behind the leader's, so wait until followConfiguration stops the replica.
+		inConfiguration: func() bool { return m.node.runningReplica.Load() != nil },
 	}
 }
 
@@ -59,13 +51,13 @@ func (m *membership) leaver() leaver {
 // cluster is one voter short until the others detect the exit. A node outside the configuration only sets the leaving
 // tag, so that it is not made a standby.
 func (l leaver) leave(ctx context.Context) error {
-	if l.inConfiguration() && !l.hasReplacement() {
+	if l.inConfiguration() && !l.hasReplacement(refuteWindow) {
 		return nil
 	}
 	l.announce()
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
-	for l.inConfiguration() && l.hasReplacement() {
+	for l.inConfiguration() && l.hasReplacement(refuteWindow) {
 		select {
 		case <-poll.C:
 		case <-ctx.Done():
@@ -80,7 +72,7 @@ func (l leaver) leave(ctx context.Context) error {
 // node becomes active, or when ctx is done.
 func (n *Node) WaitForPeerShutdown(ctx context.Context) {
 	m := n.membership
-	if m == nil || n.Status().Role != RoleVoter || m.leaver().hasReplacement() {
+	if m == nil || n.Status().Role != RoleVoter || m.leaver().hasReplacement(0) {
 		return
 	}
 	poll := time.NewTicker(leavePoll)
@@ -120,12 +112,12 @@ func (m *membership) arriving(node string) bool {
 }
 
 // hasReplacement reports whether another node that can hold a replica is staying. If all nodes leave at once, the
-// configuration is left unchanged. A node that gossip has declared failed counts until refuteWindow after that, and
-// after its last raft response: it may merely be slow, and would be left without a quorum.
-func (l leaver) hasReplacement() bool {
+// configuration is left unchanged. A failed node still counts if gossip declared it failed, or it responded to raft,
+// within the last grace: it may merely be slow, and would be left without a quorum.
+func (l leaver) hasReplacement(grace time.Duration) bool {
 	for _, m := range l.members() {
 		mayBeSlow := m.State == gossip.Failed && m.Tags[gossip.TagLeaving] == "" &&
-			min(time.Since(m.Since), time.Since(l.progress()[m.ID].lastContact)) < refuteWindow
+			min(time.Since(m.Since), time.Since(l.progress()[m.ID].lastContact)) < grace
 		if m.ID != l.node && (m.State == gossip.Alive || mayBeSlow) && m.Tags[gossip.TagRequestedRole] != RoleClient {
 			return true
 		}

@@ -100,7 +100,7 @@ func (n *Node) Dial(ctx context.Context, node string) (net.Conn, error) {
 
 // Leave removes this node from the raft configuration before it exits, transferring its leadership and, if possible,
 // its vote. The node keeps forwarding requests. If no other node is staying, Leave returns without changing the
-// configuration, but it waits a few seconds for a node that gossip has just declared failed.
+// configuration. A node that gossip has declared failed counts as staying until it has been silent for a few seconds.
 func (n *Node) Leave(ctx context.Context) error {
 	if n.membership == nil {
 		return nil

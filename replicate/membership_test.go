@@ -314,6 +314,7 @@ func TestNewStandbyIsRemovedBeforeItExits(t *testing.T) {
 			f.observe = func(*sidecar, Event) { <-resume } // blocks the fsm
 			n := f.add(t.TempDir(), func(_ int, c *Config) {
 				if !stored {
+					c.RaftTimeout = 2 * time.Second // lengthens the grace period in which it must learn of its addition
 					c.Cluster.hooks.wrapLogStore = func(inner raft.LogStore) raft.LogStore { return blockedLog{inner, resume} }
 				}
 			}).n

@@ -52,8 +52,8 @@ func removalsOf(groupID, member string, instance *string) (removals []ownership.
 }
 
 // removeMember removes a member that owns no partitions from its group's old coordinator. If respond is not nil,
-// removeMember calls it once the local removal is replicated or the upstream removal has started. If the removal fails,
-// it fails r instead.
+// removeMember calls it once the local removal is replicated or the upstream removal has started. If the local removal
+// fails, it fails r instead.
 func (rt *Router) removeMember(r *queue.Request, id, member string, instance *string, from ownership.Phase,
 	respond func()) {
 	delete(rt.draining, keyOf(id, member))
