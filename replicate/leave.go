@@ -13,11 +13,11 @@ import (
 // leaving nodes one at a time, replaces them if it can, and transfers leadership first if it is leaving itself. See
 // roleView.plan.
 type leaver struct {
-	node            string
-	members         func() []gossip.Member
-	progress        func() map[string]peerProgress
-	announce        func()      // sets the leaving tag
-	inConfiguration func() bool // as far as this node knows
+	node       string
+	members    func() []gossip.Member
+	progress   func() map[string]peerProgress
+	announce   func()      // sets the leaving tag
+	hasReplica func() bool // false once this node has learned of its removal
 }
 
 const (
@@ -43,21 +43,22 @@ func (m *membership) leaver() leaver {
 			m.tagsChanged()
 		},
 		// The local configuration can lag behind the leader's, so wait until followConfiguration stops the replica.
-		inConfiguration: func() bool { return m.node.runningReplica.Load() != nil },
+		hasReplica: func() bool { return m.node.runningReplica.Load() != nil },
 	}
 }
 
 // leave blocks until the node has been removed or no node remains that could replace it. If ctx is done first, the
 // cluster is one voter short until the others detect the exit. A node outside the configuration only sets the leaving
-// tag, so that it is not made a standby.
+// tag, so that it is not made a standby. The last replica to stop does not set it, so that the others hand over to it
+// and it can serve its own clients until they disconnect.
 func (l leaver) leave(ctx context.Context) error {
-	if l.inConfiguration() && !l.hasReplacement(refuteWindow) {
+	if l.hasReplica() && !l.hasReplacement(refuteWindow) {
 		return nil
 	}
 	l.announce()
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
-	for l.inConfiguration() && l.hasReplacement(refuteWindow) {
+	for l.hasReplica() && l.hasReplacement(refuteWindow) {
 		select {
 		case <-poll.C:
 		case <-ctx.Done():
@@ -67,18 +68,19 @@ func (l leaver) leave(ctx context.Context) error {
 	return nil
 }
 
-// WaitForPeerShutdown keeps a voter available when all replicas are stopping at once, so that active sidecars can shut
-// down cleanly one after another. It returns when no sidecar has been active for a few election timeouts, when this
-// node becomes active, or when ctx is done.
+// WaitForPeerShutdown keeps this replica available while all others are stopping too. The active sidecar needs it for a
+// quorum, and may be promoting it. WaitForPeerShutdown returns when this node becomes active or is removed, when no
+// sidecar has been active for a few election timeouts, or when ctx is done. It also returns as soon as a running peer
+// is staying; the caller should then call Leave again.
 func (n *Node) WaitForPeerShutdown(ctx context.Context) {
-	m := n.membership
-	if m == nil || n.Status().Role != RoleVoter || m.leaver().hasReplacement(0) {
+	if n.membership == nil {
 		return
 	}
+	l := n.membership.leaver()
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
 	for lastActive := time.Now(); time.Since(lastActive) < peerStopTimeouts*n.config.RaftTimeout; {
-		if _, active, _ := n.Active(); active == n.ID() {
+		if _, active, _ := n.Active(); active == n.ID() || !l.hasReplica() || l.hasReplacement(0) {
 			return
 		}
 		if n.HasActive() {
@@ -113,7 +115,7 @@ func (m *membership) arriving(node string) bool {
 
 // hasReplacement reports whether another node that can hold a replica is staying. If all nodes leave at once, the
 // configuration is left unchanged. A failed node still counts if gossip declared it failed, or it responded to raft,
-// within the last grace: it may merely be slow, and would be left without a quorum.
+// less than grace ago: it may merely be slow, and would be left without a quorum. With no grace, only running nodes count.
 func (l leaver) hasReplacement(grace time.Duration) bool {
 	for _, m := range l.members() {
 		mayBeSlow := m.State == gossip.Failed && m.Tags[gossip.TagLeaving] == "" &&

@@ -312,10 +312,11 @@ func TestNewStandbyIsRemovedBeforeItExits(t *testing.T) {
 			resume := make(chan struct{})
 			defer close(resume)
 			f.observe = func(*sidecar, Event) { <-resume } // blocks the fsm
+			hung := &chaosDisk{hung: resume}
 			n := f.add(t.TempDir(), func(_ int, c *Config) {
 				if !stored {
 					c.RaftTimeout = 2 * time.Second // lengthens the grace period in which it must learn of its addition
-					c.Cluster.hooks.wrapLogStore = func(inner raft.LogStore) raft.LogStore { return blockedLog{inner, resume} }
+					c.Cluster.hooks.wrapLogStore = func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, hung} }
 				}
 			}).n
 			f.await("standby", func() bool {
@@ -334,15 +335,56 @@ func TestNewStandbyIsRemovedBeforeItExits(t *testing.T) {
 	}
 }
 
-// blockedLog blocks writes until resume is closed.
-type blockedLog struct {
-	raft.LogStore
-	resume <-chan struct{}
+// The standby is the last to stop, so it does not announce that, and the leaving voter promotes it. If it exited at once,
+// the voter would be left without a quorum.
+func TestLastStandbyBecomesActiveBeforeItExits(t *testing.T) {
+	t.Parallel()
+	mute := make([]muted, 2)
+	f := newFleet(t, 2, func(i int, c *Config) {
+		c.Cluster.hooks.faults = &mute[i]
+		c.RaftTimeout = 2 * time.Second // lengthens the wait for an active sidecar
+	})
+	f.awaitRoles(1, 1, 0)
+	at := slices.Index(f.all, f.active())
+	voter, standby := f.all[at].n, f.all[1-at].n
+	mute[at].Store(true) // delays the promotion
+	voter.membership.leaver().announce()
+	f.await("voter's announcement", func() bool { return !standby.membership.isStaying(voter.ID()) })
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := standby.Leave(ctx); err != nil {
+		t.Fatal(err)
+	}
+	time.AfterFunc(100*time.Millisecond, func() { mute[at].Store(false) })
+	standby.WaitForPeerShutdown(ctx)
+	if _, active, _ := standby.Active(); active != standby.ID() {
+		t.Errorf("the standby would exit while %q is active", active)
+	}
 }
 
-func (l blockedLog) StoreLogs(entries []*raft.Log) error {
-	<-l.resume
-	return l.LogStore.StoreLogs(entries)
+// A sidecar that waits for a stopping peer must hand over to a newcomer, like that peer.
+func TestWaitForPeerShutdownReturnsWhenNewcomerJoins(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1, func(_ int, c *Config) { c.RaftTimeout = 2 * time.Second })
+	leader, load := f.active().n, make(chan struct{})
+	defer close(load)
+	f.observe = func(*sidecar, Event) { <-load } // the other nodes never finish loading, so the leader stays active
+	waiting := f.add(t.TempDir(), func(_ int, c *Config) { c.RaftTimeout = 2 * time.Second }).n
+	f.await("standby", func() bool { return waiting.runningReplica.Load() != nil && waiting.HasActive() })
+	leader.membership.leaver().announce()
+	f.await("leader's announcement", func() bool { return !waiting.membership.isStaying(leader.ID()) })
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	members := make(chan int)
+	go func() {
+		waiting.WaitForPeerShutdown(ctx)
+		members <- len(waiting.membership.gossip.Members())
+	}()
+	time.Sleep(10 * leavePoll) // lets the wait begin; the result must be the same if it has not
+	f.add(t.TempDir(), nil)
+	if n := <-members; n != 3 || ctx.Err() != nil {
+		t.Errorf("the wait ended with %d members and context error %v, want 3 and none", n, ctx.Err())
+	}
 }
 
 func TestClusterMemberStartedStandaloneLogsError(t *testing.T) {

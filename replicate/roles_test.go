@@ -221,8 +221,8 @@ func (k *roleCluster) leave(id string) {
 	defer cancel()
 	err := leaver{
 		node: id, members: k.members, progress: k.progress,
-		announce:        func() { k.gossip(id, gossip.Leaving) },
-		inConfiguration: func() bool { return k.inConfiguration(id) },
+		announce:   func() { k.gossip(id, gossip.Leaving) },
+		hasReplica: func() bool { return k.inConfiguration(id) },
 	}.leave(ctx)
 	if err != nil {
 		k.t.Error(id, err)

@@ -153,12 +153,12 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	}
 	lingerCtx, cancelLinger := context.WithDeadline(context.Background(), until.Add(maxLinger))
 	defer cancelLinger()
-	if leaveErr == nil && s.coordinator.Status().Active { // it had no successor, but may have admitted one since
+	s.node.WaitForPeerShutdown(lingerCtx)
+	if leaveErr == nil { // if it had no successor, one may have joined since
 		leaveCtx, cancelLeave := context.WithTimeout(lingerCtx, maxLeaveTimeout)
 		defer cancelLeave()
 		warnIfHandoverFailed(s.logger, s.Handover(leaveCtx))
 	}
-	s.node.WaitForPeerShutdown(lingerCtx)
 	err := s.Close()
 	if err == nil {
 		s.logger.Info("stopped")
