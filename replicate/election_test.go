@@ -479,6 +479,7 @@ func TestLateTimeoutNowDoesNotBlockElections(t *testing.T) {
 		slow.t.campaign(slow.id)
 		heartbeat := &raft.AppendEntriesRequest{RPCHeader: old.t.header(), Term: old.term()}
 		slow.t.consumer <- raft.RPC{Command: heartbeat, RespChan: make(chan raft.RPCResponse, 1)}
+		c.await("a candidate with a leader", func() bool { return slow.raft.State() == raft.Candidate && slow.raft.Leader() != "" })
 		c.net.partition(true, old, third)
 		c.net.partition(false, slow, third)
 		c.apply(c.another(old))

@@ -377,10 +377,11 @@ func TestCloseReturnsWhenDiskHangs(t *testing.T) {
 	}
 }
 
-// Raft never reports the result of a change that is still on its way to the fsm when raft shuts down.
+// Raft never reports the result of a change that is still on its way to the fsm when raft shuts down. Close must not wait
+// for that result. Raft drops the change only in some runs, so the test has several rounds.
 func TestCloseDuringRoleChange(t *testing.T) {
 	t.Parallel()
-	for range 4 { // at shutdown, raft chooses at random whether to apply one more entry
+	for range 4 {
 		f := newFleet(t, 1, nil)
 		leader := f.active()
 		r, resume := leader.n.runningReplica.Load(), make(chan struct{})
@@ -391,7 +392,7 @@ func TestCloseDuringRoleChange(t *testing.T) {
 			return len(r.transport.configuration().Servers) == 2 && r.raft.AppliedIndex() == r.raft.LastIndex()
 		})
 		time.AfterFunc(200*time.Millisecond, func() { close(resume) })
-		leader.stop()
+		leader.stop() // fails the test if Close times out
 	}
 }
 

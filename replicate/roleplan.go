@@ -306,9 +306,9 @@ func (v *roleView) retainedVoters() int {
 // planLeaderExit handles a leader that is leaving. It transfers leadership, first promoting another voter if there is
 // none. If the transfers fail, the leader demotes itself, and the others hold an election after their timeout.
 //
-// The leader demotes itself only if the others form a majority without it. Otherwise a late transferee could start a new
-// term while the demotion is only in the leader's log. The leader could then not campaign, and would refuse to vote for
-// shorter logs.
+// The leader demotes itself only if the other responsive voters are a majority of all current voters. Otherwise a voter
+// that receives TimeoutNow late could start a new term while the demotion is only in the leader's log. The leader could
+// then not campaign, and would refuse to vote for shorter logs.
 func (v *roleView) planLeaderExit() roleChange {
 	if self, _ := v.find(v.self); !v.leaving(self) {
 		return roleChange{}
@@ -329,7 +329,7 @@ func (v *roleView) planLeaderExit() roleChange {
 	return v.planStandbys()
 }
 
-// pickTransferee returns the voter that can take over soonest, preferring those with the leader's upstream cluster.
+// pickTransferee returns the voter that can become leader soonest, preferring those with the leader's upstream cluster.
 func (v *roleView) pickTransferee(transferees []*roleNode) string {
 	self, _ := v.find(v.self)
 	return slices.MaxFunc(transferees, func(a, b *roleNode) int {

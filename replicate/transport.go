@@ -484,7 +484,7 @@ func (t *transport) relayRPCs() {
 // pre-votes while it has one.
 func (t *transport) clearCandidateLeader() {
 	if r := t.raft.Load(); r != nil && r.State() == raft.Candidate && r.Leader() != "" {
-		t.campaign(t.id) // on a candidate, this starts no election
+		t.campaign(t.id) // raft's TimeoutNow handler clears the leader; on a candidate, it starts no election
 	}
 }
 

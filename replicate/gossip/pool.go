@@ -385,8 +385,9 @@ func (g *Pool) SetTags(tags map[string]string) error {
 	return nil
 }
 
-// broadcastTags calls serf's SetTags until the local member has the tags: memberlist drops an update that races with
-// refuting a suspicion (UpdateNode). Each call blocks for up to BroadcastTimeout, even after memberlist is shut down.
+// broadcastTags calls serf's SetTags until the local member has the tags or serf has stopped: memberlist drops an update
+// that races with refuting a suspicion (UpdateNode). Each call blocks for up to BroadcastTimeout, even after memberlist
+// is shut down.
 func (g *Pool) broadcastTags(tags map[string]string) error {
 	for {
 		err := g.serf.SetTags(tags)
@@ -394,6 +395,7 @@ func (g *Pool) broadcastTags(tags map[string]string) error {
 		if tooLarge || g.serf.State() != serf.SerfAlive || maps.Equal(g.serf.LocalMember().Tags, tags) {
 			return err
 		}
+		time.Sleep(time.Millisecond)
 	}
 }
 

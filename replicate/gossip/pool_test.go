@@ -482,7 +482,8 @@ func suspicion(g *Pool, incarnation uint32) []byte {
 	return append(append(b, 0xa4, 'N', 'o', 'd', 'e', 0xa0|byte(len(g.serfName))), g.serfName...)
 }
 
-// A slow node is suspected often, and refutes each suspicion.
+// A slow node is suspected often, and refutes each suspicion. This is a stress test: memberlist has no hook that could
+// force a refutation into the middle of an update.
 func TestTagsAreSetWhileRefutingSuspicions(t *testing.T) {
 	g := start(t, withoutProbes(), "a")
 	conn, err := net.Dial("udp", g.Addr())
