@@ -71,14 +71,13 @@ func build() error {
 	if err != nil {
 		return err
 	}
-	const static = "CGO_ENABLED=0"
-	_, err = lab.Run(15*time.Minute, []string{static}, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", dir,
+	_, err = lab.Run(15*time.Minute, []string{"CGO_ENABLED=0"}, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", dir,
 		"../../cmd/offset-sidecar", "./counter")
 	if err != nil {
 		return err
 	}
 	if !testing.Short() {
-		binary, err := lab.BuildCommit(release, static)
+		binary, err := lab.BuildCommit(release)
 		if err != nil {
 			return err
 		}

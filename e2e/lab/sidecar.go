@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -50,18 +51,22 @@ var Binary = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	bin := filepath.Join(dir, "offset-sidecar")
-	cmd := exec.Command("go", "build", "-trimpath", "-o", bin, "./cmd/offset-sidecar")
-	cmd.Dir, cmd.Env = paths.Root, append(os.Environ(), "CGO_ENABLED=0") // as in a release
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building the sidecar: %w\n%s", err, out)
-	}
-	return bin, nil
+	binary := filepath.Join(dir, "offset-sidecar")
+	return binary, build(paths.Root, binary)
 })
 
-// BuildCommit builds the sidecar from a commit of this repository, with env added to the compiler's environment, and
-// returns the binary's path.
-func BuildCommit(commit string, env ...string) (string, error) {
+// build compiles the sidecar as a release does. With -trimpath, the build cache also serves copies of the source in
+// other directories.
+func build(source, binary string, flags ...string) error {
+	args := slices.Concat([]string{"-C", source, "build", "-trimpath", "-o", binary}, flags, []string{"./cmd/offset-sidecar"})
+	if _, err := Run(15*time.Minute, []string{"CGO_ENABLED=0"}, "go", args...); err != nil {
+		return fmt.Errorf("building the sidecar: %w", err)
+	}
+	return nil
+}
+
+// BuildCommit builds the sidecar from a commit of this repository, and returns the binary's path.
+func BuildCommit(commit string) (string, error) {
 	paths, err := Setup()
 	if err != nil {
 		return "", err
@@ -78,9 +83,7 @@ func BuildCommit(commit string, env ...string) (string, error) {
 	if _, err := Run(time.Minute, nil, "tar", "-C", source, "-xf", archive); err != nil {
 		return "", err
 	}
-	_, err = Run(10*time.Minute, env, "go", "-C", source, "build", "-buildvcs=false", "-o", binary,
-		"./cmd/offset-sidecar")
-	return binary, err
+	return binary, build(source, binary, "-buildvcs=false")
 }
 
 var tempRoot = sync.OnceValues(func() (string, error) {
