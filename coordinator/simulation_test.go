@@ -42,6 +42,8 @@ func TestFailoversKeepGuarantees(t *testing.T) {
 	seeds, steps := 100, 4000
 	if os.Getenv("E2E_LONG") != "" {
 		seeds, steps = 2000, 5000
+	} else if testing.Short() {
+		seeds = 20
 	}
 	t.Cleanup(func() { uuid.SetRand(nil) })
 	for seed := range uint64(seeds) {

@@ -158,17 +158,11 @@ func TestOldSaramaCommitsToUpstreamOwnedGroup(t *testing.T) {
 	}
 }
 
-// TestLifecycle on the oldest Kafka version, with three clients in the short form. kcat skips the broker kill: it
-// exits on an unknown topic, which a ZooKeeper-based broker reports for every topic while it starts.
+// TestLifecycle on the oldest Kafka version. kcat skips the broker kill: it exits on an unknown topic, which a
+// ZooKeeper-based broker reports for every topic while it starts.
 func TestLifecycleOnOldKafka(t *testing.T) {
-	k := sharedKafka(t, lab.Oldest, 1)
-	selected := allClients()
-	if !long {
-		maps.DeleteFunc(selected, func(name string, _ client) bool {
-			return name != "franz-go" && name != "kcat" && name != "sarama"
-		})
-	}
-	runLifecycle(t, k, selected, "kcat")
+	longOnly(t, "it takes over a minute; TestEveryKafkaVersion is a shorter test of this version")
+	runLifecycle(t, sharedKafka(t, lab.Oldest, 1), allClients(), "kcat")
 }
 
 // runLifecycle runs all phases. The clients named in skipBrokerKill drop out before the broker is killed.

@@ -26,6 +26,8 @@ func TestLocalAndUpstreamOffsetsConverge(t *testing.T) {
 		from, to = seed, seed+1
 	} else if n, err := strconv.ParseUint(os.Getenv("MIRROR_SEEDS"), 10, 64); err == nil {
 		to = n
+	} else if testing.Short() {
+		to = 6
 	}
 	for seed := from; seed < to; seed++ {
 		var log []string
