@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -49,8 +50,8 @@ func (m *membership) leaver() leaver {
 
 // leave blocks until the node has been removed or no node remains that could replace it. If ctx is done first, the
 // cluster is one voter short until the others detect the exit. A node outside the configuration only sets the leaving
-// tag, so that it is not made a standby. The last replica to stop does not set it, so that the others hand over to it
-// and it can serve its own clients until they disconnect.
+// tag, so that it is not made a standby. A replica whose peers are all leaving already does not set it, so that they
+// hand over to it and it can serve its own clients until they disconnect.
 func (l leaver) leave(ctx context.Context) error {
 	if l.hasReplica() && !l.hasReplacement(refuteWindow) {
 		return nil
@@ -68,30 +69,36 @@ func (l leaver) leave(ctx context.Context) error {
 	return nil
 }
 
-// WaitForPeerShutdown keeps this replica available while all others are stopping too. The active sidecar needs it for a
-// quorum, and may be promoting it. WaitForPeerShutdown returns when this node becomes active or is removed, when no
-// sidecar has been active for a few election timeouts, or when ctx is done. It also returns as soon as a running peer
-// is staying; the caller should then call Leave again.
-func (n *Node) WaitForPeerShutdown(ctx context.Context) {
+// WaitForPeerShutdown keeps this replica available while all others are stopping too: the active sidecar needs the voters
+// for its quorum, and may be promoting a standby. It gives up when this node is removed, when no sidecar has been active
+// for a few election timeouts, or when ctx is done.
+//
+// It returns true if the caller should call Leave again: either this node is active, or another is and a peer is staying.
+func (n *Node) WaitForPeerShutdown(ctx context.Context) (leaveAgain bool) {
 	if n.membership == nil {
-		return
+		return false
 	}
 	l := n.membership.leaver()
+	wait := cmp.Or(n.membership.config.hooks.peerStopWait, peerStopTimeouts*n.config.RaftTimeout)
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
-	for lastActive := time.Now(); time.Since(lastActive) < peerStopTimeouts*n.config.RaftTimeout; {
-		if _, active, _ := n.Active(); active == n.ID() || !l.hasReplica() || l.hasReplacement(0) {
-			return
+	for lastActive := time.Now(); l.hasReplica() && time.Since(lastActive) < wait; {
+		if _, active, _ := n.Active(); active == n.ID() {
+			return true
 		}
 		if n.HasActive() {
+			if l.hasReplacement(0) {
+				return true
+			}
 			lastActive = time.Now()
 		}
 		select {
 		case <-poll.C:
 		case <-ctx.Done():
-			return
+			return false
 		}
 	}
+	return false
 }
 
 // departing reports whether node or this node has recently announced that it leaves, so that a lost connection between

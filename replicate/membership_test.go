@@ -195,7 +195,7 @@ func TestClosedNodesLeakNothing(t *testing.T) {
 	}
 }
 
-// When all stop at once, none waits for another, and all data is present after a restart.
+// When all stop at once, Leave returns on each, and all data is present after a restart.
 func TestAllLeaveAtOnceAndComeBack(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
@@ -335,55 +335,74 @@ func TestNewStandbyIsRemovedBeforeItExits(t *testing.T) {
 	}
 }
 
-// The standby is the last to stop, so it does not announce that, and the leaving voter promotes it. If it exited at once,
-// the voter would be left without a quorum.
-func TestLastStandbyBecomesActiveBeforeItExits(t *testing.T) {
-	t.Parallel()
-	mute := make([]muted, 2)
-	f := newFleet(t, 2, func(i int, c *Config) {
-		c.Cluster.hooks.faults = &mute[i]
-		c.RaftTimeout = 2 * time.Second // lengthens the wait for an active sidecar
+// newStoppingPair returns a voter that has announced that it leaves, and its standby, which knows that. The voter changes
+// no roles until resume is called. Neither gossip nor WaitForPeerShutdown gives up on a slow node.
+func newStoppingPair(t *testing.T) (f *fleet, standby *Node, resume func()) {
+	timing := *fastHooks.gossipTiming
+	timing.Probe = time.Hour
+	f = newFleet(t, 2, func(_ int, c *Config) {
+		c.Cluster.hooks.gossipTiming, c.Cluster.hooks.peerStopWait = &timing, time.Hour
 	})
 	f.awaitRoles(1, 1, 0)
 	at := slices.Index(f.all, f.active())
 	voter, standby := f.all[at].n, f.all[1-at].n
-	mute[at].Store(true) // delays the promotion
+	r := voter.runningReplica.Load()
+	term, _ := r.leadership()
+	voter.membership.onLeadership(r, 0)
 	voter.membership.leaver().announce()
 	f.await("voter's announcement", func() bool { return !standby.membership.isStaying(voter.ID()) })
+	return f, standby, func() { voter.membership.onLeadership(r, term) }
+}
+
+// The standby starts to stop after the voter, so it does not announce that, and the voter promotes it. If it exited at
+// once, the voter would be left without a quorum.
+func TestLastStandbyBecomesActiveBeforeItExits(t *testing.T) {
+	t.Parallel()
+	_, standby, resume := newStoppingPair(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := standby.Leave(ctx); err != nil {
 		t.Fatal(err)
 	}
-	time.AfterFunc(100*time.Millisecond, func() { mute[at].Store(false) })
+	defer time.AfterFunc(10*leavePoll, resume).Stop()
 	standby.WaitForPeerShutdown(ctx)
 	if _, active, _ := standby.Active(); active != standby.ID() {
 		t.Errorf("the standby would exit while %q is active", active)
 	}
 }
 
-// A sidecar that waits for a stopping peer must hand over to a newcomer, like that peer.
-func TestWaitForPeerShutdownReturnsWhenNewcomerJoins(t *testing.T) {
+func TestWaitForPeerShutdownAsksToLeaveWhenNewcomerJoins(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 1, func(_ int, c *Config) { c.RaftTimeout = 2 * time.Second })
-	leader, load := f.active().n, make(chan struct{})
-	defer close(load)
-	f.observe = func(*sidecar, Event) { <-load } // the other nodes never finish loading, so the leader stays active
-	waiting := f.add(t.TempDir(), func(_ int, c *Config) { c.RaftTimeout = 2 * time.Second }).n
-	f.await("standby", func() bool { return waiting.runningReplica.Load() != nil && waiting.HasActive() })
-	leader.membership.leaver().announce()
-	f.await("leader's announcement", func() bool { return !waiting.membership.isStaying(leader.ID()) })
+	f, standby, _ := newStoppingPair(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	members := make(chan int)
-	go func() {
-		waiting.WaitForPeerShutdown(ctx)
-		members <- len(waiting.membership.gossip.Members())
-	}()
-	time.Sleep(10 * leavePoll) // lets the wait begin; the result must be the same if it has not
+	var waiting sync.WaitGroup
+	waiting.Go(func() {
+		leaveAgain := standby.WaitForPeerShutdown(ctx)
+		if members := len(standby.membership.gossip.Members()); !leaveAgain || members != 3 {
+			t.Errorf("WaitForPeerShutdown returned %v with %d members, want true with 3", leaveAgain, members)
+		}
+	})
 	f.add(t.TempDir(), nil)
-	if n := <-members; n != 3 || ctx.Err() != nil {
-		t.Errorf("the wait ended with %d members and context error %v, want 3 and none", n, ctx.Err())
+	waiting.Wait()
+}
+
+// No leader could remove the replica, so another Leave would block until its timeout.
+func TestWaitForPeerShutdownIgnoresNewcomerWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 2, nil)
+	f.awaitRoles(1, 1, 0)
+	at := slices.Index(f.all, f.active())
+	standby := f.all[1-at].n
+	f.stopped(f.all[at], false)
+	newcomer := f.add(t.TempDir(), nil).n
+	f.await("newcomer, and no active sidecar", func() bool {
+		return standby.membership.isStaying(newcomer.ID()) && !standby.HasActive()
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if leaveAgain := standby.WaitForPeerShutdown(ctx); leaveAgain || ctx.Err() != nil {
+		t.Errorf("WaitForPeerShutdown returned %v with context error %v, want false and none", leaveAgain, ctx.Err())
 	}
 }
 

@@ -153,8 +153,7 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	}
 	lingerCtx, cancelLinger := context.WithDeadline(context.Background(), until.Add(maxLinger))
 	defer cancelLinger()
-	s.node.WaitForPeerShutdown(lingerCtx)
-	if leaveErr == nil { // if it had no successor, one may have joined since
+	if leaveAgain := s.node.WaitForPeerShutdown(lingerCtx); leaveAgain && leaveErr == nil { // a successor may have joined
 		leaveCtx, cancelLeave := context.WithTimeout(lingerCtx, maxLeaveTimeout)
 		defer cancelLeave()
 		warnIfHandoverFailed(s.logger, s.Handover(leaveCtx))
