@@ -161,7 +161,7 @@ func TestOldSaramaCommitsToUpstreamOwnedGroup(t *testing.T) {
 // TestLifecycle on the oldest Kafka version. kcat skips the broker kill: it exits on an unknown topic, which a
 // ZooKeeper-based broker reports for every topic while it starts.
 func TestLifecycleOnOldKafka(t *testing.T) {
-	longOnly(t, "it takes over a minute; TestEveryKafkaVersion is a shorter test of this version")
+	longOnly(t, "it takes a minute; TestEveryKafkaVersion is a shorter test of this version")
 	runLifecycle(t, sharedKafka(t, lab.Oldest, 1), allClients(), "kcat")
 }
 

@@ -5,6 +5,7 @@ package e2e
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -167,8 +168,8 @@ func TestFleetGrowsAndShrinksWithoutErrors(t *testing.T) {
 	checkSteadyGroups(t, groups)
 }
 
-// All sidecars get SIGTERM together, as when a Deployment is deleted. None waits to hand over to a peer that is also
-// stopping. After a restart they have every acknowledged offset.
+// All sidecars get SIGTERM together, as when a Deployment is deleted. All exit cleanly, although none has a successor.
+// After a restart they have every acknowledged offset.
 func TestAllSidecarsAskedToStopAtOnceLoseNothing(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	c := startCluster(t, k, 5, 3, "--max-drain", "500ms")
@@ -188,6 +189,40 @@ func TestAllSidecarsAskedToStopAtOnceLoseNothing(t *testing.T) {
 	}
 	resetCommitters(t, all...)
 	checkAckedCommits(t, c, all...)
+}
+
+// All sidecars get SIGTERM within moments of each other, in a random order. Whichever is active last mirrors the offsets
+// and releases the group.
+func TestSidecarsAskedToStopInAnyOrderReleaseTheirGroups(t *testing.T) {
+	longOnly(t, "it needs many rounds to hit a role change")
+	k := sharedKafka(t, lab.Newest, 1)
+	topic, upstream := createTopic(t, k, "any-order", 1), newAdmin(t, k.Addrs())
+	layouts := []struct{ sidecars, voters int }{{2, 1}, {2, 1}, {3, 3}, {6, 3}}
+	for round, layout := range slices.Repeat(layouts, 10) {
+		t.Run(fmt.Sprint(layout.sidecars, " sidecars"), func(t *testing.T) {
+			c := newCluster(t, k.Addrs(), layout.sidecars, "--mirror-every", "1h", "--max-drain", "10s")
+			check(t, c.Up(layout.voters))
+			group, conn := fmt.Sprint("any-order-", round), dialRaw(t, c.Sidecars[0].Addr())
+			waitFor(t, func() error { return conn.simpleCommit(group, topic, 1) })
+			waitClaimed(t, upstream, group, c.Name, activeSidecar(t, c))
+			time.Sleep(rand.N(3 * time.Second)) // right after a role change, gossip announces a stop more slowly
+			check(t, conn.simpleCommit(group, topic, 2))
+			check(t, conn.Close()) // no client keeps a sidecar running
+			for _, i := range rand.Perm(layout.sidecars) {
+				check(t, c.Sidecars[i].Signal(syscall.SIGTERM))
+				time.Sleep(rand.N(250 * time.Millisecond))
+			}
+			for i, s := range c.Sidecars {
+				if code, err := s.Wait(30 * time.Second); err != nil || code != 0 {
+					t.Errorf("sidecar %d: exit status %d, %v", i, code, err)
+				}
+			}
+			if ids, err := memberClientIDs(t, upstream, group); err != nil || len(ids) > 0 {
+				t.Errorf("the upstream group still has the members %q (%v)", ids, err)
+			}
+			check(t, verifyOffset(t, upstream, group, topic, 2))
+		})
+	}
 }
 
 // In a cluster of two, losing the standby goes unnoticed. Without the voter, group requests get a retriable error

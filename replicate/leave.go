@@ -69,12 +69,12 @@ func (l leaver) leave(ctx context.Context) error {
 	return nil
 }
 
-// WaitForPeerShutdown keeps this replica available while all others are stopping too: the active sidecar needs the voters
-// for its quorum, and may be promoting a standby. It gives up when this node is removed, when no sidecar has been active
-// for a few election timeouts, or when ctx is done.
+// WaitForPeerShutdown keeps this replica available after Leave found no replacement for it: the active sidecar needs the
+// voters for its quorum, and may be promoting a standby. If a replacement appears, it asks to be removed after all.
 //
-// It returns true if the caller should call Leave again: either this node is active, or another is and a peer is staying.
-func (n *Node) WaitForPeerShutdown(ctx context.Context) (leaveAgain bool) {
+// It returns when this node is active or has been removed, when no sidecar has been active for a few election timeouts,
+// or when ctx is done. It reports whether this node is active.
+func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 	if n.membership == nil {
 		return false
 	}
@@ -83,14 +83,14 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (leaveAgain bool) {
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
 	for lastActive := time.Now(); l.hasReplica() && time.Since(lastActive) < wait; {
-		if _, active, _ := n.Active(); active == n.ID() {
+		if _, node, _ := n.Active(); node == n.ID() {
 			return true
 		}
 		if n.HasActive() {
-			if l.hasReplacement(0) {
-				return true
-			}
 			lastActive = time.Now()
+		}
+		if l.hasReplacement(0) {
+			l.announce()
 		}
 		select {
 		case <-poll.C:

@@ -335,20 +335,27 @@ func TestNewStandbyIsRemovedBeforeItExits(t *testing.T) {
 	}
 }
 
-// newStoppingPair returns a voter that has announced that it leaves, and its standby, which knows that. The voter changes
-// no roles until resume is called. Neither gossip nor WaitForPeerShutdown gives up on a slow node.
-func newStoppingPair(t *testing.T) (f *fleet, standby *Node, resume func()) {
+// patient keeps gossip and WaitForPeerShutdown from giving up on a slow node.
+func patient(_ int, c *Config) {
 	timing := *fastHooks.gossipTiming
 	timing.Probe = time.Hour
-	f = newFleet(t, 2, func(_ int, c *Config) {
-		c.Cluster.hooks.gossipTiming, c.Cluster.hooks.peerStopWait = &timing, time.Hour
-	})
+	c.Cluster.hooks.gossipTiming, c.Cluster.hooks.peerStopWait = &timing, time.Hour
+}
+
+// newStoppingPair returns a fleet of two and its standby, which knows that the voter is leaving. The voter changes no
+// roles until resume is called.
+func newStoppingPair(t *testing.T) (f *fleet, standby *Node, resume func()) {
+	f = newFleet(t, 2, patient)
 	f.awaitRoles(1, 1, 0)
 	at := slices.Index(f.all, f.active())
 	voter, standby := f.all[at].n, f.all[1-at].n
 	r := voter.runningReplica.Load()
 	term, _ := r.leadership()
 	voter.membership.onLeadership(r, 0)
+	voter.membership.mu.Lock()
+	paused := voter.membership.reconcileDone
+	voter.membership.mu.Unlock()
+	<-paused
 	voter.membership.leaver().announce()
 	f.await("voter's announcement", func() bool { return !standby.membership.isStaying(voter.ID()) })
 	return f, standby, func() { voter.membership.onLeadership(r, term) }
@@ -365,30 +372,34 @@ func TestLastStandbyBecomesActiveBeforeItExits(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer time.AfterFunc(10*leavePoll, resume).Stop()
-	standby.WaitForPeerShutdown(ctx)
-	if _, active, _ := standby.Active(); active != standby.ID() {
-		t.Errorf("the standby would exit while %q is active", active)
+	if !standby.WaitForPeerShutdown(ctx) {
+		t.Error("the standby would exit before it is active")
 	}
 }
 
-func TestWaitForPeerShutdownAsksToLeaveWhenNewcomerJoins(t *testing.T) {
+// The standby found no replacement in Leave. A newcomer joins later, and must get the data instead of the standby.
+func TestWaitForPeerShutdownMakesWayForNewcomer(t *testing.T) {
 	t.Parallel()
-	f, standby, _ := newStoppingPair(t)
+	f, standby, resume := newStoppingPair(t)
+	f.put("key", "value")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	var waiting sync.WaitGroup
-	waiting.Go(func() {
-		leaveAgain := standby.WaitForPeerShutdown(ctx)
-		if members := len(standby.membership.gossip.Members()); !leaveAgain || members != 3 {
-			t.Errorf("WaitForPeerShutdown returned %v with %d members, want true with 3", leaveAgain, members)
-		}
-	})
-	f.add(t.TempDir(), nil)
-	waiting.Wait()
+	if err := standby.Leave(ctx); err != nil {
+		t.Fatal(err)
+	}
+	voter, newcomer := f.active().n, f.add(t.TempDir(), patient)
+	active := make(chan bool, 1)
+	go func() { active <- standby.WaitForPeerShutdown(ctx) }()
+	f.await("standby's announcement", func() bool { return !voter.membership.isStaying(standby.ID()) })
+	resume()
+	if <-active || ctx.Err() != nil {
+		t.Errorf("the standby was not removed (%v)", ctx.Err())
+	}
+	f.await("newcomer to be active", func() bool { return newcomer.active() && newcomer.value("key") == "value" })
 }
 
-// No leader could remove the replica, so another Leave would block until its timeout.
-func TestWaitForPeerShutdownIgnoresNewcomerWithoutQuorum(t *testing.T) {
+// A newcomer could replace the replica, but no leader can remove it.
+func TestWaitForPeerShutdownGivesUpWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2, nil)
 	f.awaitRoles(1, 1, 0)
@@ -401,8 +412,8 @@ func TestWaitForPeerShutdownIgnoresNewcomerWithoutQuorum(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if leaveAgain := standby.WaitForPeerShutdown(ctx); leaveAgain || ctx.Err() != nil {
-		t.Errorf("WaitForPeerShutdown returned %v with context error %v, want false and none", leaveAgain, ctx.Err())
+	if active := standby.WaitForPeerShutdown(ctx); active || ctx.Err() != nil {
+		t.Errorf("WaitForPeerShutdown returned %v with context error %v, want false and none", active, ctx.Err())
 	}
 }
 

@@ -130,7 +130,8 @@ func (p *Process) logReady(s *Sidecar) {
 }
 
 // drain sends sig to the child, waits for it to exit, and keeps serving until the clients disconnect, all within
-// --max-drain. A second signal exits immediately: clients see an error, but no acknowledged commit is lost.
+// --max-drain. If no peer could replace this sidecar, it may stay up for maxLinger more. A second signal exits
+// immediately: clients see an error, but no acknowledged commit is lost.
 func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	s.logger.Info("shutting down, draining clients",
 		"why", reason, "clients", s.proxy.Clients(), "max_drain", s.config.MaxDrain)
@@ -153,7 +154,7 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	}
 	lingerCtx, cancelLinger := context.WithDeadline(context.Background(), until.Add(maxLinger))
 	defer cancelLinger()
-	if leaveAgain := s.node.WaitForPeerShutdown(lingerCtx); leaveAgain && leaveErr == nil { // a successor may have joined
+	if leaveErr == nil && s.node.WaitForPeerShutdown(lingerCtx) { // it is active, and a successor may have joined
 		leaveCtx, cancelLeave := context.WithTimeout(lingerCtx, maxLeaveTimeout)
 		defer cancelLeave()
 		warnIfHandoverFailed(s.logger, s.Handover(leaveCtx))
