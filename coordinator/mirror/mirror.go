@@ -146,12 +146,19 @@ func (m *Mirror) Start(ctx context.Context, term uint64, a *ownership.Action) {
 // Run keeps the lease whenever the coordinator is active, until ctx is done. If it is still active then, no sidecar
 // succeeds it, so Run writes the last offsets and releases all groups.
 func (m *Mirror) Run(ctx context.Context) {
-	for peerWasActive := false; ctx.Err() == nil; {
+	for peerWasActive := false; ; {
+		stopping := ctx.Err() != nil // read first, so that an activation just before the stop is not missed
 		term, changed := m.loop.Activation()
 		if term != 0 {
 			m.runActivation(ctx, term, changed)
+			if ctx.Err() != nil {
+				return
+			}
 			peerWasActive = false
 			continue
+		}
+		if stopping {
+			return
 		}
 		peerIsActive, wait := m.Config.PeerIsActive(), peerSettledAfter
 		if peerIsActive && peerWasActive {

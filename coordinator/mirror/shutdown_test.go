@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -202,5 +204,23 @@ func TestStopKeepsReleasingGroupsWhileItMakesProgress(t *testing.T) {
 		w.ShutdownDeadline = time.Now().Add(25 * time.Second)
 		w.Restart(w.Upstream.DeleteOffset)
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
+	})
+}
+
+// The last of several stopping sidecars may be stopped as soon as it is active, before Run has noticed the activation.
+func TestStopRightAfterActivationReleasesGroups(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE")
+		time.Sleep(time.Minute)
+		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		w.StopMirror()
+		<-w.MirrorDone
+		w.ExpectEqual(w.Upstream.Members(t), w.Mirror.Instance())
+
+		w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
+		stopped, stop := context.WithCancel(w.T.Context())
+		stop()
+		w.Mirror.Run(stopped)
+		w.ExpectEqual(w.Upstream.Members(t), "")
 	})
 }
