@@ -197,7 +197,7 @@ func TestSidecarsAskedToStopInAnyOrderReleaseTheirGroups(t *testing.T) {
 	longOnly(t, "it needs many rounds to hit a role change")
 	k := sharedKafka(t, lab.Newest, 1)
 	topic, upstream := createTopic(t, k, "any-order", 1), newAdmin(t, k.Addrs())
-	layouts := []struct{ sidecars, voters int }{{2, 1}, {2, 1}, {3, 3}, {6, 3}}
+	layouts := []struct{ sidecars, voters int }{{2, 1}, {3, 3}, {4, 3}, {6, 3}}
 	for round, layout := range slices.Repeat(layouts, 10) {
 		t.Run(fmt.Sprint(layout.sidecars, " sidecars"), func(t *testing.T) {
 			c := newCluster(t, k.Addrs(), layout.sidecars, "--mirror-every", "1h", "--max-drain", "10s")
@@ -209,7 +209,7 @@ func TestSidecarsAskedToStopInAnyOrderReleaseTheirGroups(t *testing.T) {
 			check(t, conn.simpleCommit(group, topic, 2))
 			check(t, conn.Close()) // no client keeps a sidecar running
 			for _, i := range rand.Perm(layout.sidecars) {
-				check(t, c.Sidecars[i].Signal(syscall.SIGTERM))
+				check(t, c.Sidecars[i].Signal(syscall.SIGTERM)) // on failure, the sidecars' logs show the order and the times
 				time.Sleep(rand.N(250 * time.Millisecond))
 			}
 			for i, s := range c.Sidecars {

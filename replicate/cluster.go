@@ -97,7 +97,7 @@ type testHooks struct {
 	diskSpace       func(dir string) (free, total int64, err error) // reports disk space
 
 	transferWait        time.Duration // overrides the transferWait constant
-	peerStopWait        time.Duration // overrides the wait that peerStopTimeouts defines
+	peerStopWait        time.Duration // overrides how long WaitForPeerShutdown waits without an active sidecar
 	cutOffCheckInterval time.Duration // overrides the cutOffCheckInterval constant
 }
 

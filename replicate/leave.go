@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
@@ -50,8 +51,8 @@ func (m *membership) leaver() leaver {
 
 // leave blocks until the node has been removed or no node remains that could replace it. If ctx is done first, the
 // cluster is one voter short until the others detect the exit. A node outside the configuration only sets the leaving
-// tag, so that it is not made a standby. A replica whose peers are all leaving already does not set it, so that they
-// hand over to it and it can serve its own clients until they disconnect.
+// tag, so that it is not made a standby. If all its peers are already leaving, a replica does not set the tag. They then
+// hand over to it, and it serves its clients until they disconnect.
 func (l leaver) leave(ctx context.Context) error {
 	if l.hasReplica() && !l.hasReplacement(refuteWindow) {
 		return nil
@@ -73,17 +74,23 @@ func (l leaver) leave(ctx context.Context) error {
 // voters for its quorum, and may be promoting a standby. If a replacement appears, it asks to be removed after all.
 //
 // It returns when this node is active or has been removed, when no sidecar has been active for a few election timeouts,
-// or when ctx is done. It reports whether this node is active.
+// or when ctx is done. It reports whether this node is active. Before it returns, it sets the leaving tag if a peer may be
+// waiting for this node to replace it, so call it only while shutting down.
 func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 	if n.membership == nil {
 		return false
 	}
 	l := n.membership.leaver()
+	defer func() {
+		if n.membership.hasLeavingReplica() {
+			l.announce()
+		}
+	}()
 	wait := cmp.Or(n.membership.config.hooks.peerStopWait, peerStopTimeouts*n.config.RaftTimeout)
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
 	for lastActive := time.Now(); l.hasReplica() && time.Since(lastActive) < wait; {
-		if _, node, _ := n.Active(); node == n.ID() {
+		if _, node, _ := n.Active(); node == n.ID() && n.keepsLeadership() {
 			return true
 		}
 		if n.HasActive() {
@@ -99,6 +106,24 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 		}
 	}
 	return false
+}
+
+// keepsLeadership reports whether this node is the leader and is not transferring leadership.
+func (n *Node) keepsLeadership() bool {
+	r := n.runningReplica.Load()
+	if r == nil || r.transferring.Load() {
+		return false
+	}
+	_, leading := r.leadership()
+	return leading
+}
+
+// hasLeavingReplica reports whether a node in the committed configuration has announced that it leaves and still runs.
+func (m *membership) hasLeavingReplica() bool {
+	_, c := m.committedConfiguration()
+	return slices.ContainsFunc(m.gossip.Members(), func(member gossip.Member) bool {
+		return member.State == gossip.Leaving && roleIn(c, raft.ServerID(member.ID)) != ""
+	})
 }
 
 // departing reports whether node or this node has recently announced that it leaves, so that a lost connection between

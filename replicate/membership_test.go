@@ -335,8 +335,8 @@ func TestNewStandbyIsRemovedBeforeItExits(t *testing.T) {
 	}
 }
 
-// patient keeps gossip and WaitForPeerShutdown from giving up on a slow node.
-func patient(_ int, c *Config) {
+// withoutFailureTimeouts keeps gossip and WaitForPeerShutdown from giving up on a slow node.
+func withoutFailureTimeouts(_ int, c *Config) {
 	timing := *fastHooks.gossipTiming
 	timing.Probe = time.Hour
 	c.Cluster.hooks.gossipTiming, c.Cluster.hooks.peerStopWait = &timing, time.Hour
@@ -345,7 +345,7 @@ func patient(_ int, c *Config) {
 // newStoppingPair returns a fleet of two and its standby, which knows that the voter is leaving. The voter changes no
 // roles until resume is called.
 func newStoppingPair(t *testing.T) (f *fleet, standby *Node, resume func()) {
-	f = newFleet(t, 2, patient)
+	f = newFleet(t, 2, withoutFailureTimeouts)
 	f.awaitRoles(1, 1, 0)
 	at := slices.Index(f.all, f.active())
 	voter, standby := f.all[at].n, f.all[1-at].n
@@ -387,7 +387,7 @@ func TestWaitForPeerShutdownMakesWayForNewcomer(t *testing.T) {
 	if err := standby.Leave(ctx); err != nil {
 		t.Fatal(err)
 	}
-	voter, newcomer := f.active().n, f.add(t.TempDir(), patient)
+	voter, newcomer := f.active().n, f.add(t.TempDir(), withoutFailureTimeouts)
 	active := make(chan bool, 1)
 	go func() { active <- standby.WaitForPeerShutdown(ctx) }()
 	f.await("standby's announcement", func() bool { return !voter.membership.isStaying(standby.ID()) })
@@ -396,6 +396,44 @@ func TestWaitForPeerShutdownMakesWayForNewcomer(t *testing.T) {
 		t.Errorf("the standby was not removed (%v)", ctx.Err())
 	}
 	f.await("newcomer to be active", func() bool { return newcomer.active() && newcomer.value("key") == "value" })
+}
+
+// The voter waits in Leave for the standby to replace it. Gossip would take many seconds to notice the standby's exit.
+func TestLeaveReturnsWhenLastReplacementExits(t *testing.T) {
+	t.Parallel()
+	f, standby, _ := newStoppingPair(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	if err := standby.Leave(ctx); err != nil {
+		t.Fatal(err)
+	}
+	expired, expire := context.WithCancel(ctx)
+	expire()
+	standby.WaitForPeerShutdown(expired)
+	voter := f.active()
+	f.all[1-slices.Index(f.all, voter)].stop()
+	if err := voter.n.Leave(ctx); err != nil {
+		t.Error(err)
+	}
+}
+
+// The transferee may depose the leader at any moment, and then needs its vote.
+func TestWaitForPeerShutdownWaitsForLeadershipTransfer(t *testing.T) {
+	t.Parallel()
+	n := newFleet(t, 1, withoutFailureTimeouts).active().n
+	r := n.runningReplica.Load()
+	term, _ := r.leadership()
+	result := make(chan error, 1)
+	go func() { result <- r.transferLeadership(term, "never catches up") }()
+	for !r.transferring.Load() && len(result) == 0 {
+		time.Sleep(time.Millisecond)
+	}
+	if active := n.WaitForPeerShutdown(t.Context()); !active || r.transferring.Load() {
+		t.Errorf("WaitForPeerShutdown returned %v, want true once the transfer has failed", active)
+	}
+	if err := <-result; !errors.Is(err, errTransferIncomplete) {
+		t.Errorf("the transfer returned %v", err)
+	}
 }
 
 // A newcomer could replace the replica, but no leader can remove it.

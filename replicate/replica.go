@@ -47,11 +47,12 @@ type replica struct {
 	// pendingCount is the number of entries in flight.
 	pendingCount atomic.Int32
 
-	startIndex      uint64        // last log index when the replica started
-	failedTerm      atomic.Uint64 // latest term in which an entry failed
-	resignTerm      atomic.Uint64 // latest term passed to resign
-	resignSignal    chan struct{} // signaled when resignTerm changes
-	transferRunning atomic.Bool   // a transfer started by transferIfUnfit is running
+	startIndex          uint64        // last log index when the replica started
+	failedTerm          atomic.Uint64 // latest term in which an entry failed
+	resignTerm          atomic.Uint64 // latest term passed to resign
+	resignSignal        chan struct{} // signaled when resignTerm changes
+	transferringIfUnfit atomic.Bool   // set while the goroutine of transferIfUnfit runs
+	transferring        atomic.Bool   // set during transferLeadership
 
 	transferWait time.Duration // set by tests to override the transferWait constant
 

@@ -46,6 +46,8 @@ func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) erro
 		return errClosing
 	}
 	defer func() { <-r.proposeLock }()
+	r.transferring.Store(true)
+	defer r.transferring.Store(false)
 	deadline := time.Now().Add(r.electionTimeout)
 	waitUntil := func(ok func() bool) error {
 		for !ok() {
@@ -102,11 +104,11 @@ func (r *replica) stepDown(term uint64) {
 // so in the background, because a transfer may block.
 func (r *replica) transferIfUnfit(term uint64) {
 	full := r.store.Full()
-	if !full && !r.membership.isCutOff() || !r.transferRunning.CompareAndSwap(false, true) {
+	if !full && !r.membership.isCutOff() || !r.transferringIfUnfit.CompareAndSwap(false, true) {
 		return
 	}
 	go func() {
-		defer r.transferRunning.Store(false)
+		defer r.transferringIfUnfit.Store(false)
 		if full {
 			r.transferOnFullDisk(term)
 		} else {

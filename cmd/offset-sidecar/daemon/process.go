@@ -154,10 +154,11 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	}
 	lingerCtx, cancelLinger := context.WithDeadline(context.Background(), until.Add(maxLinger))
 	defer cancelLinger()
-	if leaveErr == nil && s.node.WaitForPeerShutdown(lingerCtx) { // it is active, and a successor may have joined
+	if active := s.node.WaitForPeerShutdown(lingerCtx); active && leaveErr == nil { // a successor may have joined
 		leaveCtx, cancelLeave := context.WithTimeout(lingerCtx, maxLeaveTimeout)
 		defer cancelLeave()
 		warnIfHandoverFailed(s.logger, s.Handover(leaveCtx))
+		s.node.WaitForPeerShutdown(lingerCtx) // the successor may be stopping too
 	}
 	err := s.Close()
 	if err == nil {
