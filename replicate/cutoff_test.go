@@ -63,7 +63,7 @@ func TestLeadershipIsNotTransferredWhenAllNodesAreCutOff(t *testing.T) {
 	views[1].down.Store(false)
 	views[2].down.Store(false)
 	r := nodes[0].n.runningReplica.Load()
-	f.await("the end of the checks", func() bool { return !views[0].IsCutOff() && !r.transferringIfUnfit.Load() })
+	f.await("the end of the checks", func() bool { return !views[0].IsCutOff() && !r.fitnessCheckRunning.Load() })
 	if f.put("a", "2"); f.active() != nodes[0] {
 		t.Error("leadership was transferred")
 	}

@@ -70,7 +70,7 @@ func (l leaver) leave(ctx context.Context) error {
 	return nil
 }
 
-// WaitForPeerShutdown keeps this replica available after Leave found no replacement for it: the active sidecar needs the
+// WaitForPeerShutdown keeps this replica available if Leave did not get it removed: the active sidecar needs the
 // voters for its quorum, and may be promoting a standby. If a replacement appears, it asks to be removed after all.
 //
 // It returns when this node is active or has been removed, when no sidecar has been active for a few election timeouts,
@@ -83,7 +83,7 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 	l := n.membership.leaver()
 	defer func() {
 		if n.membership.hasLeavingReplica() {
-			l.announce()
+			l.announce() // also makes close leave gossip, in case the tag is not sent in time
 		}
 	}()
 	wait := cmp.Or(n.membership.config.hooks.peerStopWait, peerStopTimeouts*n.config.RaftTimeout)

@@ -428,7 +428,9 @@ func TestWaitForPeerShutdownWaitsForLeadershipTransfer(t *testing.T) {
 	for !r.transferring.Load() && len(result) == 0 {
 		time.Sleep(time.Millisecond)
 	}
-	if active := n.WaitForPeerShutdown(t.Context()); !active || r.transferring.Load() {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if active := n.WaitForPeerShutdown(ctx); !active || r.transferring.Load() {
 		t.Errorf("WaitForPeerShutdown returned %v, want true once the transfer has failed", active)
 	}
 	if err := <-result; !errors.Is(err, errTransferIncomplete) {

@@ -51,7 +51,7 @@ type replica struct {
 	failedTerm          atomic.Uint64 // latest term in which an entry failed
 	resignTerm          atomic.Uint64 // latest term passed to resign
 	resignSignal        chan struct{} // signaled when resignTerm changes
-	transferringIfUnfit atomic.Bool   // set while the goroutine of transferIfUnfit runs
+	fitnessCheckRunning atomic.Bool   // set while the goroutine of transferIfUnfit runs
 	transferring        atomic.Bool   // set during transferLeadership
 
 	transferWait time.Duration // set by tests to override the transferWait constant

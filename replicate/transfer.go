@@ -104,11 +104,11 @@ func (r *replica) stepDown(term uint64) {
 // so in the background, because a transfer may block.
 func (r *replica) transferIfUnfit(term uint64) {
 	full := r.store.Full()
-	if !full && !r.membership.isCutOff() || !r.transferringIfUnfit.CompareAndSwap(false, true) {
+	if !full && !r.membership.isCutOff() || !r.fitnessCheckRunning.CompareAndSwap(false, true) {
 		return
 	}
 	go func() {
-		defer r.transferringIfUnfit.Store(false)
+		defer r.fitnessCheckRunning.Store(false)
 		if full {
 			r.transferOnFullDisk(term)
 		} else {

@@ -151,7 +151,7 @@ func (m *Mirror) Run(ctx context.Context) {
 		term, changed := m.loop.Activation()
 		if term != 0 {
 			m.runActivation(ctx, term, changed)
-			if ctx.Err() != nil {
+			if latest, _ := m.loop.Activation(); latest == term && ctx.Err() != nil {
 				return
 			}
 			peerWasActive = false

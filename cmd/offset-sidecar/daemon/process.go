@@ -130,7 +130,7 @@ func (p *Process) logReady(s *Sidecar) {
 }
 
 // drain sends sig to the child, waits for it to exit, and keeps serving until the clients disconnect, all within
-// --max-drain. If no peer could replace this sidecar, it may stay up for maxLinger more. A second signal exits
+// --max-drain. If no peer has replaced this sidecar, it may stay up for maxLinger more. A second signal exits
 // immediately: clients see an error, but no acknowledged commit is lost.
 func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	s.logger.Info("shutting down, draining clients",
