@@ -361,6 +361,17 @@ func newStoppingPair(t *testing.T) (f *fleet, standby *Node, resume func()) {
 	return f, standby, func() { voter.membership.onLeadership(r, term) }
 }
 
+// waitObserver is a context that calls onWait whenever its user is about to block.
+type waitObserver struct {
+	context.Context
+	onWait func()
+}
+
+func (c waitObserver) Done() <-chan struct{} {
+	c.onWait()
+	return c.Context.Done()
+}
+
 // The standby starts to stop after the voter, so it does not announce that, and the voter promotes it. If it exited at
 // once, the voter would be left without a quorum.
 func TestLastStandbyBecomesActiveBeforeItExits(t *testing.T) {
@@ -371,8 +382,7 @@ func TestLastStandbyBecomesActiveBeforeItExits(t *testing.T) {
 	if err := standby.Leave(ctx); err != nil {
 		t.Fatal(err)
 	}
-	defer time.AfterFunc(10*leavePoll, resume).Stop()
-	if !standby.WaitForPeerShutdown(ctx) {
+	if !standby.WaitForPeerShutdown(waitObserver{ctx, sync.OnceFunc(resume)}) {
 		t.Error("the standby would exit before it is active")
 	}
 }
@@ -420,22 +430,26 @@ func TestLeaveReturnsWhenLastReplacementExits(t *testing.T) {
 // The transferee may depose the leader at any moment, and then needs its vote.
 func TestWaitForPeerShutdownWaitsForLeadershipTransfer(t *testing.T) {
 	t.Parallel()
-	n := newFleet(t, 1, withoutFailureTimeouts).active().n
+	f := newFleet(t, 1, withoutFailureTimeouts)
+	n := f.active().n
 	r := n.runningReplica.Load()
 	term, _ := r.leadership()
-	result := make(chan error, 1)
-	go func() { result <- r.transferLeadership(term, "never catches up") }()
-	for !r.transferring.Load() && len(result) == 0 {
-		time.Sleep(time.Millisecond)
-	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if active := n.WaitForPeerShutdown(ctx); !active || r.transferring.Load() {
-		t.Errorf("WaitForPeerShutdown returned %v, want true once the transfer has failed", active)
-	}
-	if err := <-result; !errors.Is(err, errTransferIncomplete) {
-		t.Errorf("the transfer returned %v", err)
-	}
+	f.await("a wait during a transfer", func() (waited bool) { // after a stall, the transfer may already be over
+		result := make(chan error, 1)
+		go func() { result <- r.transferLeadership(term, "never catches up") }()
+		for !r.transferring.Load() && len(result) == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		if active := n.WaitForPeerShutdown(waitObserver{ctx, func() { waited = true }}); !active || r.transferring.Load() {
+			t.Fatalf("WaitForPeerShutdown returned %v, want true once the transfer has failed", active)
+		}
+		if err := <-result; !errors.Is(err, errTransferIncomplete) {
+			t.Fatalf("the transfer returned %v", err)
+		}
+		return waited
+	})
 }
 
 // A newcomer could replace the replica, but no leader can remove it.
