@@ -71,7 +71,7 @@ func (l leaver) leave(ctx context.Context) error {
 }
 
 // WaitForPeerShutdown keeps this replica available if Leave did not get it removed: the active sidecar needs the
-// voters for its quorum, and may be promoting a standby. If a replacement appears, it asks to be removed after all.
+// voters for its quorum, and may be promoting a standby. If a replacement appears, this node asks to be removed.
 //
 // It returns when this node is active or has been removed, when no sidecar has been active for a few election timeouts,
 // or when ctx is done. It reports whether this node is active. Before it returns, it sets the leaving tag if a peer may be
@@ -90,13 +90,13 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
 	for lastActive := time.Now(); l.hasReplica() && time.Since(lastActive) < wait; {
-		if _, node, _ := n.Active(); node == n.ID() && n.keepsLeadership() {
+		if term, node, _ := n.Active(); node == n.ID() && n.keepsLeadership(term) {
 			return true
 		}
 		if n.HasActive() {
 			lastActive = time.Now()
 		}
-		if l.hasReplacement(0) {
+		if l.hasReplacement(0) { // announcing cannot be undone, so a failed node that may be merely slow is not enough
 			l.announce()
 		}
 		select {
@@ -108,17 +108,14 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 	return false
 }
 
-// keepsLeadership reports whether this node is the leader and is not transferring leadership.
-func (n *Node) keepsLeadership() bool {
+// keepsLeadership reports whether this node is the leader in term and is not transferring leadership.
+func (n *Node) keepsLeadership(term uint64) bool {
 	r := n.runningReplica.Load()
-	if r == nil || r.transferring.Load() {
-		return false
-	}
-	_, leading := r.leadership()
-	return leading
+	return r != nil && !r.transferring.Load() && r.isLeaderIn(term)
 }
 
-// hasLeavingReplica reports whether a node in the committed configuration has announced that it leaves and still runs.
+// hasLeavingReplica reports whether any node in the committed configuration, including this one, has announced that it
+// leaves and is still running.
 func (m *membership) hasLeavingReplica() bool {
 	_, c := m.committedConfiguration()
 	return slices.ContainsFunc(m.gossip.Members(), func(member gossip.Member) bool {

@@ -72,6 +72,9 @@ type Config struct {
 	Superseded func()
 	// Until returns the time by which the last sidecar must have released its groups when it stops.
 	Until func() time.Time
+	// WaitForElection is called during a stop. If this sidecar was the last and has lost its leadership, it blocks until
+	// the sidecar is active again, or the new active sidecar no longer needs it for its quorum.
+	WaitForElection func()
 }
 
 // Mirror carries out the actions of an ownership.Machine.
@@ -146,19 +149,14 @@ func (m *Mirror) Start(ctx context.Context, term uint64, a *ownership.Action) {
 // Run keeps the lease whenever the coordinator is active, until ctx is done. If it is still active then, no sidecar
 // succeeds it, so Run writes the last offsets and releases all groups.
 func (m *Mirror) Run(ctx context.Context) {
-	for peerWasActive := false; ; {
-		stopping := ctx.Err() != nil // read first, so that an activation just before the stop is not missed
+	var lastTerm uint64
+	var releaseErr error
+	for peerWasActive := false; ctx.Err() == nil; {
 		term, changed := m.loop.Activation()
 		if term != 0 {
-			m.runActivation(ctx, term, changed)
-			if latest, _ := m.loop.Activation(); latest == term && ctx.Err() != nil {
-				return
-			}
+			lastTerm, releaseErr = term, m.runActivation(ctx, term, changed)
 			peerWasActive = false
 			continue
-		}
-		if stopping {
-			return
 		}
 		peerIsActive, wait := m.Config.PeerIsActive(), peerSettledAfter
 		if peerIsActive && peerWasActive {
@@ -176,20 +174,33 @@ func (m *Mirror) Run(ctx context.Context) {
 			peerWasActive = peerWasActive && time.Since(checkedAt) < 2*peerCheckInterval
 		}
 	}
+	for { // an election may have ended just before the stop, or have interrupted the release
+		m.Config.WaitForElection()
+		term, changed := m.loop.Activation()
+		if term == 0 || term == lastTerm {
+			break
+		}
+		lastTerm, releaseErr = term, m.runActivation(ctx, term, changed)
+	}
+	if releaseErr != nil && !m.Config.PeerIsActive() {
+		m.logger.Warn("some groups may not have been released", "err", releaseErr,
+			"hint", "reset or delete groups through a running sidecar; the next start may undo changes made directly in Kafka")
+	}
 }
 
-func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan struct{}) {
+// runActivation keeps the lease until the term has ended. If ctx is done first, it releases all groups, and returns an
+// error if that may have failed.
+func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan struct{}) (releaseErr error) {
 	l := newLease(m, term)
 	leaseCtx, stopLease := context.WithCancel(context.WithoutCancel(ctx))
 	var running, confirming sync.WaitGroup
-	defer confirming.Wait()
 	running.Go(func() { l.run(leaseCtx) })
 	releaseLease := false
 	select {
 	case <-ended:
 	case <-ctx.Done():
 		releaseLease = m.releaseAll(l)
-		confirming.Go(func() { m.confirmRelease(l) }) // concurrently with l.release, so the two timeouts overlap
+		confirming.Go(func() { releaseErr = m.confirmRelease(l) }) // concurrently with l.release, so the timeouts overlap
 	}
 	stopLease()
 	running.Wait()
@@ -197,11 +208,13 @@ func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan st
 	if releaseLease {
 		l.release()
 	}
+	confirming.Wait()
+	return releaseErr
 }
 
-// confirmRelease waits up to releaseStall for the records that release the groups to be replicated. It warns if that
-// fails, or if releaseAll gave up: the next start treats a group without such a record as it would after a crash.
-func (m *Mirror) confirmRelease(l *lease) {
+// confirmRelease waits up to releaseStall for the records that release the groups to be replicated. It returns an error
+// if that fails, or if releaseAll gave up: the next start treats a group without such a record as it would after a crash.
+func (m *Mirror) confirmRelease(l *lease) error {
 	var p ownership.ReleaseProgress
 	m.loop.Call(l.term, func(_ time.Time, machine *ownership.Machine) { p = machine.Releasing() })
 	replicated := make(chan error, 1)
@@ -212,13 +225,13 @@ func (m *Mirror) confirmRelease(l *lease) {
 	case <-time.After(releaseStall):
 		err = fmt.Errorf("the release was not replicated within %v", releaseStall)
 	}
+	if l.is(superseded) {
+		return nil // the groups are no longer this cluster's to release
+	}
 	if err == nil && p.Groups > 0 {
 		err = fmt.Errorf("could not release %d of the groups", p.Groups)
 	}
-	if err != nil && !l.is(superseded) && !m.Config.PeerIsActive() {
-		m.logger.Warn("some groups may not have been released", "err", err,
-			"hint", "reset or delete groups through a running sidecar; the next start may undo changes made directly in Kafka")
-	}
+	return err
 }
 
 // joinGrace is how long a stopping sidecar waits for a JoinGroup in flight. Otherwise the request could arrive after

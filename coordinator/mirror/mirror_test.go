@@ -208,7 +208,8 @@ func TestGroupWithoutUpstreamACLsIsPrivate(t *testing.T) {
 func TestStandbyThatHasSeenAnActivePeerAssumesNoLapse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var peerIsActive atomic.Bool
-		m := mirror.New(mirror.Config{PeerIsActive: peerIsActive.Load}, false, standbyLoop{}, nil, nil, nil)
+		config := mirror.Config{PeerIsActive: peerIsActive.Load, WaitForElection: func() {}}
+		m := mirror.New(config, false, standbyLoop{}, nil, nil, nil)
 		go m.Run(t.Context())
 		time.Sleep(500 * time.Millisecond)
 		if !m.MayHaveLapsed(time.Now()) {

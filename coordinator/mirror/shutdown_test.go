@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -222,5 +223,25 @@ func TestStopRightAfterActivationReleasesGroups(t *testing.T) {
 		stop()
 		w.Mirror.Run(stopped)
 		w.ExpectEqual(w.Upstream.Members(t), "")
+	})
+}
+
+func TestReleaseResumesAfterAnElection(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE")
+		time.Sleep(time.Minute)
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 4), time.Second), "NONE")
+		w.failFor(time.Second, "g", kerr.CoordinatorLoadInProgress.Code, is[*kmsg.OffsetCommitRequest])
+		time.AfterFunc(time.Second/2, func() { w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1}) })
+		w.Election = sync.OnceFunc(func() {
+			time.Sleep(100 * time.Millisecond)
+			w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
+		})
+		w.stopWithin(25 * time.Second)
+		w.ExpectUpstreamOffset(4)
+		w.ExpectEqual(w.Upstream.Members(t), "")
+		if log := w.LogOutput.String(); strings.Contains(log, "may not have been released") {
+			t.Errorf("unexpected warning:\n%s", log)
+		}
 	})
 }

@@ -152,14 +152,16 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	if err := s.Drain(ctx); err != nil {
 		s.logger.Warn("--max-drain expired, closing client connections", "max_drain", s.config.MaxDrain, "err", err)
 	}
-	lingerCtx, cancelLinger := context.WithDeadline(context.Background(), until.Add(maxLinger))
-	defer cancelLinger()
-	if active := s.node.WaitForPeerShutdown(lingerCtx); active && leaveErr == nil { // a successor may have joined
-		leaveCtx, cancelLeave := context.WithTimeout(lingerCtx, maxLeaveTimeout)
+	active := s.waitForPeers()
+	// A successor may have joined during the drain. If the first handover timed out, a second would only delay the release
+	// of the groups.
+	if active && leaveErr == nil {
+		leaveCtx, cancelLeave := context.WithTimeout(context.Background(), min(time.Until(s.lingerDeadline()), maxLeaveTimeout))
 		defer cancelLeave()
 		warnIfHandoverFailed(s.logger, s.Handover(leaveCtx))
-		s.node.WaitForPeerShutdown(lingerCtx) // the successor may be stopping too
+		active = s.waitForPeers() // the successor may be stopping too
 	}
+	s.stopsLast.Store(active)
 	err := s.Close()
 	if err == nil {
 		s.logger.Info("stopped")

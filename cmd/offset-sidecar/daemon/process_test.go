@@ -1,10 +1,12 @@
 package daemon
 
 import (
+	"errors"
 	"log/slog"
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -15,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // Even after a preStop hook that times out, shutdown fits in the 30 s grace period of Kubernetes.
@@ -58,6 +61,37 @@ func TestSidecarHandsOverToPeerThatJoinsDuringDrain(t *testing.T) {
 	_ = client.Close()
 	stopping.Wait()
 	cmdtest.Eventually(t, "the replacement is active", func() bool { return next.coordinator.Status().Active })
+}
+
+// A peer that gets a leadership transfer late starts an election, perhaps while the leader is releasing its groups.
+func TestElectionDuringStopLeavesNoGroupClaimed(t *testing.T) {
+	kafka := startKafka(t)
+	cmdtest.Produce(t, kafka.Addrs()[0], "orders", 0, 2)
+	process := serve(t, t.TempDir(), kafka.Addrs())
+	s := process.sidecar(t)
+	upstream := cmdtest.Client(t, kafka.Addrs()[0])
+	claimed := func() bool {
+		described, err := (&kmsg.DescribeGroupsRequest{Groups: []string{"billing"}}).RequestWith(t.Context(), upstream)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return len(described.Groups[0].Members) > 0
+	}
+	cmdtest.CommitAndFetch(t, s.Addr(), "billing", "orders", 1)
+	cmdtest.Eventually(t, "the group is claimed", claimed)
+
+	var interrupted atomic.Bool
+	kafka.Cluster.ControlKey(kmsg.LeaveGroup.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+		interrupted.Store(true)
+		status := s.coordinator.Status()
+		s.node.Resign(status.Term)
+		<-status.Changed
+		return nil, errors.New("the request is lost"), true
+	})
+	process.stop(t)
+	if !interrupted.Load() || claimed() {
+		t.Errorf("interrupted: %v, still claimed: %v\n%s", interrupted.Load(), claimed(), process.log.String())
+	}
 }
 
 // On a full disk the database waits for space, both at startup and during auto-recovery.

@@ -76,6 +76,7 @@ type Sidecar struct {
 	closeOnce      sync.Once
 	openedAt       time.Time
 	draining       atomic.Bool
+	stopsLast      atomic.Bool  // it was still active when its drain ended
 	joined         atomic.Bool  // it has been part of its cluster
 	lastHandover   atomic.Int64 // time of the last handover request, in Unix nanoseconds
 	drainDeadline  atomic.Int64 // end of --max-drain, in Unix nanoseconds
@@ -234,6 +235,11 @@ func (s *Sidecar) openCoordinator() error {
 		}
 		mirror.Superseded = s.onSuperseded
 		mirror.Until = func() time.Time { return time.Unix(0, s.drainDeadline.Load()) }
+		mirror.WaitForElection = func() {
+			if s.stopsLast.Load() {
+				s.waitForPeers()
+			}
+		}
 		s.mirror = coordinator.NewMirror(s.coordinator, mirror, s.topicUpstream)
 	}
 	s.start(s.runCoordinator)
@@ -246,12 +252,12 @@ func (s *Sidecar) openCoordinator() error {
 		case <-ctx.Done():
 		}
 	})
-	if s.mirror != nil {
-		s.start(s.mirror.Run) // started last, so that it stops before the coordinator
-	}
 	if s.hasPeers {
 		s.start(s.announceActive)
 		s.start(s.watchPeerUpstreams)
+	}
+	if s.mirror != nil {
+		s.start(s.mirror.Run) // started after what it depends on, so that it stops first
 	}
 	// A client has no data to recover from.
 	if s.config.Peers.AutoRecover && s.config.Peers.Role != replicate.RoleClient {
@@ -507,6 +513,18 @@ func (s *Sidecar) handover(ctx context.Context) (string, error) {
 func (s *Sidecar) Drain(ctx context.Context) error {
 	s.draining.Store(true)
 	return s.proxy.Shutdown(ctx)
+}
+
+// waitForPeers keeps the replica available to peers that are stopping too, for up to maxLinger past --max-drain. It
+// reports whether this sidecar is active.
+func (s *Sidecar) waitForPeers() (active bool) {
+	ctx, cancel := context.WithDeadline(context.Background(), s.lingerDeadline())
+	defer cancel()
+	return s.node.WaitForPeerShutdown(ctx)
+}
+
+func (s *Sidecar) lingerDeadline() time.Time {
+	return time.Unix(0, s.drainDeadline.Load()).Add(maxLinger)
 }
 
 // Close stops the sidecar and disconnects any clients. Acknowledged commits are on disk even if it returns an error.
