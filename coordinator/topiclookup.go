@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -40,7 +41,9 @@ func (c *Coordinator) lookUpTopics(r *Request) bool {
 		len(names)+len(ids) == 0 {
 		return false // after a panic, step will hit it again and handle it
 	}
-	optional, timeout, slowUntil := onlyStale || unreachable, refreshTimeout, &c.refreshSlowUntil
+	// librdkafka times out a KIP-848 heartbeat after one interval, and the group polls for its topics anyway.
+	optional := onlyStale || unreachable || api.TraitsOf(r.Body).Heartbeat
+	timeout, slowUntil := refreshTimeout, &c.refreshSlowUntil
 	if isOffsetFetch(r) && slices.ContainsFunc(names, c.lacksID) {
 		timeout, slowUntil = noIDRefreshTimeout, &c.noIDRefreshSlowUntil
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 )
@@ -24,6 +25,18 @@ func TestHangingUpstreamBarelyAffectsClients(t *testing.T) {
 		if took := time.Since(began); took > 2*refreshTimeout {
 			t.Errorf("it took %v", took)
 		}
+	})
+}
+
+// librdkafka gives up on a heartbeat after one interval. It then looks for its coordinator on a connection that is stuck
+// behind a fetch, and loses its membership.
+func TestHangingUpstreamDoesNotTimeOutKIP848Join(t *testing.T) {
+	withMirror(t, ownership.Modes{Other: ownership.Off}, func(w *mirrored) {
+		topics := &cachedTopics{onlyOrders: w.Topics, id: [16]byte{1}, at: time.Now()}
+		w.useTopics(topics)
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
+		topics.hangs = true
+		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 0), 2*refreshTimeout), "NONE epoch 2 [0 1 2]")
 	})
 }
 
