@@ -93,6 +93,21 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 		"handover", "orders", "--bootstrap", kafka.Addrs()[0])
 }
 
+// Kafka does not list a group that the client may not describe, so the group may well be in use.
+func TestAdoptDoesNotCallAHiddenGroupUnused(t *testing.T) {
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+	kafka.Cluster.ControlKey(int16(kmsg.DescribeGroups), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		kafka.Cluster.KeepControl()
+		return api.ErrorResponse(req, kerr.GroupAuthorizationFailed.Code), nil, api.GroupsOf(req)[0] == "orders"
+	})
+	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "passthrough")
+	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_UPSTREAM=" + kafka.Addrs()[0]}
+	code, out, stderr := call(t, env, "adopt", "orders", "--execute")
+	if code != exit.Failed || strings.Contains(stderr, "has not been used") || !strings.Contains(stderr, "Describe ACL") {
+		t.Errorf("%d %s%s", code, out, stderr)
+	}
+}
+
 // If the upstream cluster rejects the offsets, the sidecars keep the group and the command reports why.
 func TestFailedHandoverIsReported(t *testing.T) {
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)

@@ -32,8 +32,8 @@ type Traits struct {
 	Fetches       bool // fetches offsets
 	Waits         bool // the response may wait for other members
 	Heartbeat     bool // is a heartbeat
-	// Intent describes what the client is trying to do, as an infinitive ("to commit"), for rejection reports. It is ""
-	// if rejections are not reported.
+	// Intent describes what the client is trying to do, as an infinitive ("to commit"), for rejection reports. If it is
+	// "", errors in the request's responses are not reported.
 	Intent string
 }
 

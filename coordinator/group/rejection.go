@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -46,7 +47,7 @@ const (
 // NewRejection returns a rejection whose explanation is the generic description of the error code.
 func NewRejection(req kmsg.Request, client *Client, code int16, why RejectReason) Rejection {
 	r := Rejection{Client: displayName(client.ID), Host: strings.TrimPrefix(client.Host, "/"), Reason: why}
-	r.Asked = api.TraitsOf(req).Intent
+	r.Asked = cmp.Or(api.TraitsOf(req).Intent, "to send "+kmsg.NameForKey(req.Key()))
 	if ids := api.GroupsOf(req); len(ids) > 0 {
 		r.Group = ids[0]
 	}

@@ -421,7 +421,7 @@ func (g *UpstreamGroup) shareHint() string {
 	return fmt.Sprintf("workloads that share a group, such as a canary and its main workload, must share one sidecar "+
 		"cluster: use 'offset-sidecar manifest --share-sidecars %[1]s', the label offset-sidecar/cluster: %[1]s with "+
 		"Helm, or the same --cluster, --join and join token; otherwise choose another group.id. If those sidecars "+
-		"were killed, their claim expires after %v", cmp.Or(g.OtherCluster, "NAME"), ClaimSession)
+		"were killed, their claim expires within %v", cmp.Or(g.OtherCluster, "NAME"), ClaimSession)
 }
 
 // rejectForOthers returns the retriable error for a request whose group has other members, or other sidecars.

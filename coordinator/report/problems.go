@@ -97,7 +97,7 @@ func (r *Report) conflictSummary() string {
 	case r.Held:
 		return fmt.Sprintf("Other sidecars have claimed this group in the upstream cluster. Either they belong to "+
 			"another sidecar cluster, or they were killed and lost their data, in which case their claim expires "+
-			"%v after they stopped.", ownership.ClaimSession)
+			"at most %v after they stopped.", ownership.ClaimSession)
 	case !r.isLocal():
 		return ""
 	case r.Refused != "":
@@ -192,7 +192,7 @@ func (r *Report) checkMirroring(p *problems) {
 		add := p.add("The group is not claimed upstream, so a consumer that bypasses the sidecars could read the " +
 			"same partitions.")
 		if r.Trouble == "" {
-			add("%s", r.Unprotected)
+			add("fix what prevents the claim: %s", r.Unprotected)
 		}
 	}
 	if r.Reason == ReasonTransactions { // see checkTransactionalAccess

@@ -8,6 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestRefusalHistoryIsBounded(t *testing.T) {
@@ -43,6 +44,14 @@ func TestRefusalString(t *testing.T) {
 		if got := f.String(); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestRefusalNamesAnAdminRequest(t *testing.T) {
+	rejection := group.NewRejection(kmsg.NewPtrDeleteGroupsRequest(), &group.Client{ID: "d"}, 0, group.RejectOther)
+	f := Refusal{Rejection: rejection, Count: 1}
+	if got, want := f.String(), "d tried to send DeleteGroups and was rejected once"; !strings.HasPrefix(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

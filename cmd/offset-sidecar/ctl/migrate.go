@@ -142,7 +142,8 @@ func (m *migration) follow(ctx context.Context) error {
 			hinted = true
 			phrase.Fprintf(m.c.Stderr,
 				"Consumers that use the sidecars get no partitions until the migration finishes. "+
-					"Stop the members that it waits for, or reconnect them through a sidecar. "+
+					"Stop any member that connects directly, or reconnect it through a sidecar. "+
+					"'offset-sidecar groups explain' shows other causes, such as a missing ACL. "+
 					"To cancel, run 'offset-sidecar handover --execute %s'.\n", phrase.GroupArgs(pending...))
 		}
 		select {

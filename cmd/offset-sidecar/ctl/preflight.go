@@ -67,7 +67,7 @@ func (m *migration) checkUnusedGroup(
 		return "cannot check group " + id + " upstream: " + err.Error(), true
 	case !status.OK && (len(status.Members) > 0 || isUpstreamOnly(status.Protocol) || status.NotFound && complete):
 		return status.Verdict, false
-	case !complete:
+	case !complete || status.describeDenied: // the list may omit it
 		return "", true
 	}
 	return unusedNotice(id) + ". Ready to migrate? " + status.Verdict + phrase.DidYouMean(id, listed.Groups()), true

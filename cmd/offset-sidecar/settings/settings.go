@@ -153,7 +153,7 @@ var All = []Setting{
 		Usage: "with --join, bootstrap a new cluster once N empty sidecars have found each other and no existing " +
 			"cluster; 0 only joins",
 		set: func(c *Config, v string) error { return parseInt(&c.Peers.BootstrapExpect, v, 0, 1000) }},
-	{Name: "bootstrap-arbiter", Arg: "upstream", excludedFrom: []string{"dev"},
+	{Name: "bootstrap-arbiter", Common: true, Arg: "upstream", excludedFrom: []string{"dev"},
 		Usage: "with --join, use a topic in the upstream cluster to elect the sidecar that bootstraps a new cluster",
 		set: func(c *Config, v string) error {
 			if c.Peers.Arbiter = v != ""; !c.Peers.Arbiter {
