@@ -62,14 +62,13 @@ func BenchmarkActivateAfterLapse(b *testing.B) {
 		log := &abandoned{instantLog{events: make(chan replicate.Event, 16), entries: make(chan replicate.Entry)}, groups}
 		c := New(Config{Group: group.DefaultConfig(), CommitTimeout: 5 * time.Second}, log, &onlyOrders{}, slog.New(slog.DiscardHandler), new(tracing.Metrics))
 		m := NewMirror(c, mirror.Config{
-			Modes:           ownership.Modes{Other: ownership.MirrorOffsets},
-			Every:           time.Hour,
-			Cluster:         "shop",
-			PeerIsActive:    func() bool { return true },
-			Until:           func() time.Time { return time.Time{} },
-			WaitForElection: func() {},
-			ClusterID:       func() string { return "cluster" },
-			KafkaID:         func() string { return "" },
+			Modes:        ownership.Modes{Other: ownership.MirrorOffsets},
+			Every:        time.Hour,
+			Cluster:      "shop",
+			PeerIsActive: func() bool { return true },
+			Until:        func() time.Time { return time.Time{} },
+			ClusterID:    func() string { return "cluster" },
+			KafkaID:      func() string { return "" },
 		}, unreachable{})
 		ctx, cancel := context.WithCancel(b.Context())
 		var running sync.WaitGroup

@@ -96,7 +96,7 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 		if n.HasActive() {
 			lastActive = time.Now()
 		}
-		if l.hasReplacement(0) { // announcing cannot be undone, so a failed node that may be merely slow is not enough
+		if l.hasReplacement(0) { // count only running nodes: the leaving tag cannot be withdrawn
 			l.announce()
 		}
 		select {

@@ -436,7 +436,7 @@ func TestWaitForPeerShutdownWaitsForLeadershipTransfer(t *testing.T) {
 	term, _ := r.leadership()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	f.await("a wait during a transfer", func() (waited bool) { // after a stall, the transfer may already be over
+	f.await("wait during a transfer", func() (waited bool) { // after a stall, the transfer may already be over
 		result := make(chan error, 1)
 		go func() { result <- r.transferLeadership(term, "never catches up") }()
 		for !r.transferring.Load() && len(result) == 0 {

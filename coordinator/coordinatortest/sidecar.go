@@ -60,7 +60,6 @@ type Sidecar struct {
 	ShutdownDeadline time.Time              // how long a stopping mirror may wait for the upstream
 	PeerActiveOnce   atomic.Bool            // the next check finds another sidecar active
 	Superseded       atomic.Bool
-	Election         func() // runs whenever a stopping mirror waits for an election
 
 	coordinator Coordinator
 }
@@ -69,7 +68,6 @@ type Sidecar struct {
 func NewSidecar(t *testing.T) *Sidecar {
 	s := &Sidecar{T: t, Log: NewLog(t), Topics: &Topics{}, Upstream: newUpstream(), Metrics: new(tracing.Metrics)}
 	s.Logger = slog.New(slog.NewTextHandler(&s.LogOutput, nil))
-	s.Election = func() {}
 	s.UpstreamID.Store(new("one"))
 	return s
 }
@@ -77,15 +75,14 @@ func NewSidecar(t *testing.T) *Sidecar {
 // MirrorConfig returns the mirror's config, for the sidecar cluster "shop".
 func (s *Sidecar) MirrorConfig(modes ownership.Modes) mirror.Config {
 	return mirror.Config{
-		Modes:           modes,
-		Every:           5 * time.Second,
-		Cluster:         "shop",
-		ClusterID:       func() string { return "0f5a3c1e-90a4-4e5b-8f53-1c7a1b2d3e4f" },
-		KafkaID:         func() string { return *s.UpstreamID.Load() },
-		PeerIsActive:    func() bool { return s.PeerActiveOnce.CompareAndSwap(true, false) },
-		Superseded:      func() { s.Superseded.Store(true) },
-		Until:           func() time.Time { return s.ShutdownDeadline },
-		WaitForElection: func() { s.Election() },
+		Modes:        modes,
+		Every:        5 * time.Second,
+		Cluster:      "shop",
+		ClusterID:    func() string { return "0f5a3c1e-90a4-4e5b-8f53-1c7a1b2d3e4f" },
+		KafkaID:      func() string { return *s.UpstreamID.Load() },
+		PeerIsActive: func() bool { return s.PeerActiveOnce.CompareAndSwap(true, false) },
+		Superseded:   func() { s.Superseded.Store(true) },
+		Until:        func() time.Time { return s.ShutdownDeadline },
 	}
 }
 

@@ -21,6 +21,8 @@ const (
 	progressInterval = 10 * time.Millisecond // between checks on a flush or the final release
 	releaseTimeout   = 5 * time.Second       // for the final release, unless Config.Until allows more
 	releaseStall     = 3 * time.Second       // without progress, after which the upstream or the log is unresponsive
+
+	maxReleaseRetries = 2 // of the final release, after elections
 )
 
 // Upstream is the upstream cluster (upstream.Client).
@@ -72,9 +74,10 @@ type Config struct {
 	Superseded func()
 	// Until returns the time by which the last sidecar must have released its groups when it stops.
 	Until func() time.Time
-	// WaitForElection is called during a stop. If this sidecar was the last and has lost its leadership, it blocks until
-	// the sidecar is active again, or the new active sidecar no longer needs it for its quorum.
-	WaitForElection func()
+	// WaitForElection, if set, is called during a stop. If an election has interrupted the release of the groups, it blocks
+	// until this sidecar is active again, or the winner no longer needs it for its quorum. It returns the latest term in
+	// which any sidecar has been active.
+	WaitForElection func() (latestTerm uint64)
 }
 
 // Mirror carries out the actions of an ownership.Machine.
@@ -147,14 +150,15 @@ func (m *Mirror) Start(ctx context.Context, term uint64, a *ownership.Action) {
 }
 
 // Run keeps the lease whenever the coordinator is active, until ctx is done. If it is still active then, no sidecar
-// succeeds it, so Run writes the last offsets and releases all groups.
+// succeeds it, so Run writes the last offsets and releases all groups. If an election interrupts that, Run waits for
+// the outcome, and resumes if this sidecar has won.
 func (m *Mirror) Run(ctx context.Context) {
-	var lastTerm uint64
+	var ownTerm uint64 // of this sidecar's latest activation
 	var releaseErr error
 	for peerWasActive := false; ctx.Err() == nil; {
 		term, changed := m.loop.Activation()
 		if term != 0 {
-			lastTerm, releaseErr = term, m.runActivation(ctx, term, changed)
+			ownTerm, releaseErr = term, m.runActivation(ctx, term, changed)
 			peerWasActive = false
 			continue
 		}
@@ -174,15 +178,18 @@ func (m *Mirror) Run(ctx context.Context) {
 			peerWasActive = peerWasActive && time.Since(checkedAt) < 2*peerCheckInterval
 		}
 	}
-	for { // an election may have ended just before the stop, or have interrupted the release
-		m.Config.WaitForElection()
+	var latestTerm uint64
+	for range maxReleaseRetries { // an election may also have ended just before the stop
+		if m.Config.WaitForElection != nil {
+			latestTerm = m.Config.WaitForElection()
+		}
 		term, changed := m.loop.Activation()
-		if term == 0 || term == lastTerm {
+		if term == 0 || term == ownTerm {
 			break
 		}
-		lastTerm, releaseErr = term, m.runActivation(ctx, term, changed)
+		ownTerm, releaseErr = term, m.runActivation(ctx, term, changed)
 	}
-	if releaseErr != nil && !m.Config.PeerIsActive() {
+	if peerTookOver := latestTerm > ownTerm; releaseErr != nil && !peerTookOver {
 		m.logger.Warn("some groups may not have been released", "err", releaseErr,
 			"hint", "reset or delete groups through a running sidecar; the next start may undo changes made directly in Kafka")
 	}
@@ -199,6 +206,8 @@ func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan st
 	select {
 	case <-ended:
 	case <-ctx.Done():
+	}
+	if ctx.Err() != nil {
 		releaseLease = m.releaseAll(l)
 		confirming.Go(func() { releaseErr = m.confirmRelease(l) }) // concurrently with l.release, so the timeouts overlap
 	}

@@ -208,8 +208,7 @@ func TestGroupWithoutUpstreamACLsIsPrivate(t *testing.T) {
 func TestStandbyThatHasSeenAnActivePeerAssumesNoLapse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var peerIsActive atomic.Bool
-		config := mirror.Config{PeerIsActive: peerIsActive.Load, WaitForElection: func() {}}
-		m := mirror.New(config, false, standbyLoop{}, nil, nil, nil)
+		m := mirror.New(mirror.Config{PeerIsActive: peerIsActive.Load}, false, standbyLoop{}, nil, nil, nil)
 		go m.Run(t.Context())
 		time.Sleep(500 * time.Millisecond)
 		if !m.MayHaveLapsed(time.Now()) {

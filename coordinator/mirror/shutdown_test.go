@@ -226,22 +226,36 @@ func TestStopRightAfterActivationReleasesGroups(t *testing.T) {
 	})
 }
 
+// stopDuringElection stops the mirror, and ends term 1 before the final offset, 4, has been written. outcome runs once,
+// when the mirror waits for the election. Some sidecar is active in term 2.
+func (w *sidecar) stopDuringElection(outcome func()) {
+	w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE")
+	time.Sleep(time.Minute)
+	w.ExpectEqual(w.SubmitAndWait(commit("orders", 4), time.Second), "NONE")
+	w.failFor(time.Second, "g", kerr.CoordinatorLoadInProgress.Code, is[*kmsg.OffsetCommitRequest])
+	time.AfterFunc(time.Second/2, func() { w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1}) })
+	w.Mirror.Config.WaitForElection = sync.OnceValue(func() uint64 {
+		time.Sleep(100 * time.Millisecond)
+		outcome()
+		return 2
+	})
+	w.stopWithin(25 * time.Second)
+	if log := w.LogOutput.String(); strings.Contains(log, "may not have been released") {
+		w.T.Errorf("unexpected warning:\n%s", log)
+	}
+}
+
 func TestReleaseResumesAfterAnElection(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE")
-		time.Sleep(time.Minute)
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 4), time.Second), "NONE")
-		w.failFor(time.Second, "g", kerr.CoordinatorLoadInProgress.Code, is[*kmsg.OffsetCommitRequest])
-		time.AfterFunc(time.Second/2, func() { w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1}) })
-		w.Election = sync.OnceFunc(func() {
-			time.Sleep(100 * time.Millisecond)
-			w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
-		})
-		w.stopWithin(25 * time.Second)
+		w.stopDuringElection(func() { w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2}) })
 		w.ExpectUpstreamOffset(4)
 		w.ExpectEqual(w.Upstream.Members(t), "")
-		if log := w.LogOutput.String(); strings.Contains(log, "may not have been released") {
-			t.Errorf("unexpected warning:\n%s", log)
-		}
+	})
+}
+
+func TestReleaseIsLeftToThePeerThatWinsAnElection(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.stopDuringElection(func() {})
+		w.ExpectUpstreamOffset(3)
 	})
 }

@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -65,10 +67,24 @@ func TestSidecarHandsOverToPeerThatJoinsDuringDrain(t *testing.T) {
 
 // A peer that gets a leadership transfer late starts an election, perhaps while the leader is releasing its groups.
 func TestElectionDuringStopLeavesNoGroupClaimed(t *testing.T) {
+	t.Run("one sidecar", func(t *testing.T) { testElectionDuringStop(t, 1) })
+	t.Run("three sidecars", func(t *testing.T) { testElectionDuringStop(t, 3) })
+}
+
+func testElectionDuringStop(t *testing.T, size int) {
 	kafka := startKafka(t)
 	cmdtest.Produce(t, kafka.Addrs()[0], "orders", 0, 2)
-	process := serve(t, t.TempDir(), kafka.Addrs())
-	s := process.sidecar(t)
+	var processes []*testProcess
+	var sidecars []*Sidecar
+	var join []string
+	for range size {
+		p := serve(t, t.TempDir(), kafka.Addrs(), join...)
+		processes, sidecars = append(processes, p), append(sidecars, p.sidecar(t))
+		join = []string{sidecars[0].node.GossipAddr()}
+	}
+	cmdtest.Eventually(t, "all are voters", func() bool {
+		return !slices.ContainsFunc(sidecars, func(s *Sidecar) bool { return s.node.Status().Role != replicate.RoleVoter })
+	})
 	upstream := cmdtest.Client(t, kafka.Addrs()[0])
 	claimed := func() bool {
 		described, err := (&kmsg.DescribeGroupsRequest{Groups: []string{"billing"}}).RequestWith(t.Context(), upstream)
@@ -77,20 +93,33 @@ func TestElectionDuringStopLeavesNoGroupClaimed(t *testing.T) {
 		}
 		return len(described.Groups[0].Members) > 0
 	}
-	cmdtest.CommitAndFetch(t, s.Addr(), "billing", "orders", 1)
+	cmdtest.CommitAndFetch(t, sidecars[0].Addr(), "billing", "orders", 1)
 	cmdtest.Eventually(t, "the group is claimed", claimed)
 
 	var interrupted atomic.Bool
-	kafka.Cluster.ControlKey(kmsg.LeaveGroup.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
-		interrupted.Store(true)
-		status := s.coordinator.Status()
-		s.node.Resign(status.Term)
-		<-status.Changed
+	kafka.Cluster.ControlKey(kmsg.LeaveGroup.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		if req.(*kmsg.LeaveGroupRequest).Group != "billing" {
+			return nil, nil, false
+		}
+		for _, s := range sidecars {
+			if status := s.coordinator.Status(); status.Active && !interrupted.Swap(true) {
+				s.node.Resign(status.Term)
+				<-status.Changed
+			}
+		}
 		return nil, errors.New("the request is lost"), true
 	})
-	process.stop(t)
-	if !interrupted.Load() || claimed() {
-		t.Errorf("interrupted: %v, still claimed: %v\n%s", interrupted.Load(), claimed(), process.log.String())
+	var stopping sync.WaitGroup
+	for _, p := range processes {
+		stopping.Go(func() { p.stop(t) })
+	}
+	stopping.Wait()
+	var logs string
+	for _, p := range processes {
+		logs += p.log.String() + "\n"
+	}
+	if !interrupted.Load() || claimed() || strings.Contains(logs, "may not have been released") {
+		t.Errorf("interrupted: %v, still claimed: %v\n%s", interrupted.Load(), claimed(), logs)
 	}
 }
 

@@ -76,7 +76,7 @@ type Sidecar struct {
 	closeOnce      sync.Once
 	openedAt       time.Time
 	draining       atomic.Bool
-	stopsLast      atomic.Bool  // it was still active when its drain ended
+	stopsLast      atomic.Bool  // what waitForPeers reported at the end of the drain
 	joined         atomic.Bool  // it has been part of its cluster
 	lastHandover   atomic.Int64 // time of the last handover request, in Unix nanoseconds
 	drainDeadline  atomic.Int64 // end of --max-drain, in Unix nanoseconds
@@ -235,10 +235,12 @@ func (s *Sidecar) openCoordinator() error {
 		}
 		mirror.Superseded = s.onSuperseded
 		mirror.Until = func() time.Time { return time.Unix(0, s.drainDeadline.Load()) }
-		mirror.WaitForElection = func() {
+		mirror.WaitForElection = func() uint64 {
 			if s.stopsLast.Load() {
 				s.waitForPeers()
 			}
+			term, _, _ := s.node.Active()
+			return term
 		}
 		s.mirror = coordinator.NewMirror(s.coordinator, mirror, s.topicUpstream)
 	}
@@ -516,7 +518,8 @@ func (s *Sidecar) Drain(ctx context.Context) error {
 }
 
 // waitForPeers keeps the replica available to peers that are stopping too, for up to maxLinger past --max-drain. It
-// reports whether this sidecar is active.
+// reports whether this sidecar is active, which makes it the last of its cluster to stop. If --gossip is off, it
+// returns false at once.
 func (s *Sidecar) waitForPeers() (active bool) {
 	ctx, cancel := context.WithDeadline(context.Background(), s.lingerDeadline())
 	defer cancel()
