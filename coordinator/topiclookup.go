@@ -41,10 +41,13 @@ func (c *Coordinator) lookUpTopics(r *Request) bool {
 		len(names)+len(ids) == 0 {
 		return false // after a panic, step will hit it again and handle it
 	}
-	// librdkafka times out a KIP-848 heartbeat after one interval, and the group polls for its topics anyway.
-	optional := onlyStale || unreachable || api.TraitsOf(r.Body).Heartbeat
-	timeout, slowUntil := refreshTimeout, &c.refreshSlowUntil
-	if isOffsetFetch(r) && slices.ContainsFunc(names, c.lacksID) {
+	optional, timeout, slowUntil := onlyStale || unreachable, refreshTimeout, &c.refreshSlowUntil
+	switch {
+	case api.TraitsOf(r.Body).Heartbeat:
+		// librdkafka times out a KIP-848 heartbeat after one interval, and the group polls for its topics anyway. A slow
+		// lookup must not make other requests skip theirs.
+		optional, slowUntil = true, new(time.Time)
+	case isOffsetFetch(r) && slices.ContainsFunc(names, c.lacksID):
 		timeout, slowUntil = noIDRefreshTimeout, &c.noIDRefreshSlowUntil
 	}
 	if optional && time.Now().Before(*slowUntil) {
@@ -52,7 +55,7 @@ func (c *Coordinator) lookUpTopics(r *Request) bool {
 	}
 	resume := c.sessions.Await(r)
 	finish := func(err error) { resume(func() { c.handleRefreshed(r, err, slowUntil) }) }
-	var slow *time.Timer // with cached metadata to fall back on, do not wait long
+	var slow *time.Timer // do not wait long for a lookup that the request can do without
 	if optional {
 		slow = time.AfterFunc(timeout, func() { finish(errSlow) })
 	}
