@@ -94,7 +94,7 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 }
 
 // Kafka does not list a group that the client may not describe, so the group may well be in use.
-func TestAdoptDoesNotCallAHiddenGroupUnused(t *testing.T) {
+func TestMigrationsDoNotCallAHiddenGroupUnused(t *testing.T) {
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	kafka.Cluster.ControlKey(int16(kmsg.DescribeGroups), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		kafka.Cluster.KeepControl()
@@ -102,9 +102,11 @@ func TestAdoptDoesNotCallAHiddenGroupUnused(t *testing.T) {
 	})
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "passthrough")
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_UPSTREAM=" + kafka.Addrs()[0]}
-	code, out, stderr := call(t, env, "adopt", "orders", "--execute")
-	if code != exit.Failed || strings.Contains(stderr, "has not been used") || !strings.Contains(stderr, "Describe ACL") {
-		t.Errorf("%d %s%s", code, out, stderr)
+	for command, want := range map[string]string{"adopt": "Describe ACL", "handover": ""} {
+		code, out, stderr := call(t, env, command, "orders")
+		if code != exit.OK || strings.Contains(stderr, "has not been used") || !strings.Contains(stderr, want) {
+			t.Errorf("%s: %d %s%s", command, code, out, stderr)
+		}
 	}
 }
 

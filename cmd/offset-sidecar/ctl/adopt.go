@@ -329,8 +329,8 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 	}
 	text = "yes: consumers will resume from their committed offsets in " + phrase.Quantity(upstream, "partition")
 	if len(s.MissingACLs) > 0 {
-		text += "; because of missing ACLs, new commits will not be mirrored upstream, and direct consumers may not be " +
-			"kept out"
+		text += "; because of missing ACLs, new commits will not be mirrored upstream, and direct consumers may " +
+			"be able to join the group"
 	}
 	return true, text
 }

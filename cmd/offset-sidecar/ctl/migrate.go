@@ -143,7 +143,7 @@ func (m *migration) follow(ctx context.Context) error {
 			phrase.Fprintf(m.c.Stderr,
 				"Consumers that use the sidecars get no partitions until the migration finishes. "+
 					"Stop any member that connects directly, or reconnect it through a sidecar. "+
-					"'offset-sidecar groups explain' shows other causes, such as a missing ACL. "+
+					"'offset-sidecar groups explain GROUP' shows other causes, such as a missing ACL. "+
 					"To cancel, run 'offset-sidecar handover --execute %s'.\n", phrase.GroupArgs(pending...))
 		}
 		select {

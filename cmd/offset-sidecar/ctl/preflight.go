@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // upstreamProbeTimeout must be below the default --commit-timeout. Otherwise the sidecar would return an error code
@@ -67,7 +68,9 @@ func (m *migration) checkUnusedGroup(
 		return "cannot check group " + id + " upstream: " + err.Error(), true
 	case !status.OK && (len(status.Members) > 0 || isUpstreamOnly(status.Protocol) || status.NotFound && complete):
 		return status.Verdict, false
-	case !complete || status.describeDenied: // the list may omit it
+	case status.describeDenied: // the list omits it even if it has been used
+		return id + ": " + status.Verdict, true
+	case !complete:
 		return "", true
 	}
 	return unusedNotice(id) + ". Ready to migrate? " + status.Verdict + phrase.DidYouMean(id, listed.Groups()), true
@@ -78,7 +81,7 @@ func (m *migration) findUnusedGroups(ctx context.Context) (notices map[string]st
 	notices = map[string]string{}
 	listed, complete, _ := m.kafka.findGroups(ctx, m.groups, m.owners) // on error, there is just no notice
 	for _, id := range m.groups {
-		if _, known := listed[id]; !known && complete {
+		if _, known := listed[id]; !known && complete && !m.kafka.isHidden(ctx, id) {
 			notices[id] = unusedNotice(id) + phrase.DidYouMean(id, listed.Groups())
 		}
 	}
@@ -131,6 +134,14 @@ func (k *kafkaClient) groupExists(ctx context.Context, id string) bool {
 	kip848, _ := k.DescribeConsumerGroups(ctx, id)
 	g, ok := kip848[id]
 	return ok && g.Err == nil
+}
+
+// isHidden reports whether ACLs keep a group out of the list of groups.
+func (k *kafkaClient) isHidden(ctx context.Context, id string) bool {
+	ctx, cancel := context.WithTimeout(ctx, upstreamProbeTimeout)
+	defer cancel()
+	_, err := k.DescribeGroups(ctx, id)
+	return errors.Is(err, kerr.GroupAuthorizationFailed)
 }
 
 // isUpstreamOnly reports whether only the upstream cluster can coordinate groups of a type.
