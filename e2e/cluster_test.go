@@ -257,6 +257,7 @@ func TestRecoverRestoresClusterFromOneSurvivor(t *testing.T) {
 // With --bootstrap-arbiter upstream, exactly one of three sidecars bootstraps the cluster and the others join it.
 // After all three lose their disks, their replacements do the same and resume from the mirrored offsets.
 func TestUpstreamArbiterBootstrapsOneCluster(t *testing.T) {
+	longOnly(t, "it takes half a minute")
 	k := sharedKafka(t, lab.Newest, 1)
 	c := newNamedCluster(t, "arbiter", k.Addrs(), 3, 0, "--bootstrap-arbiter", "upstream", "--mirror-every", "100ms")
 	check(t, c.Up(3))

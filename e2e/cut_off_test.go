@@ -32,6 +32,7 @@ func startLink(t *testing.T, k *lab.Kafka) (addr string, cut func() (heal func()
 
 // Only the active sidecar loses the upstream cluster. The clients of the others must not depend on it.
 func TestActiveSidecarThatIsCutOffFromUpstreamIsReplaced(t *testing.T) {
+	longOnly(t, "it takes half a minute")
 	k := sharedKafka(t, lab.Newest, 1)
 	c := newCluster(t, k.Addrs(), 3, fastMirrorFlags...)
 	cuts := map[*lab.Sidecar]func() func(){}

@@ -17,6 +17,7 @@ import (
 // One consumer stalls after ten records, one never commits, one has left, and one has read everything up to a
 // transaction marker. Each group gets the matching status and reason.
 func TestGroupStatusExplainsLag(t *testing.T) {
+	longOnly(t, "it takes a minute")
 	k := sharedKafka(t, lab.Newest, 1)
 	s := startSidecar(t, k, "--lag-every", "1s")
 	ctx := timeoutCtx(t, 2*time.Minute)

@@ -204,6 +204,7 @@ func (m *protocolMember) join(r *rawConn) (int32, error) {
 // The active sidecar is killed repeatedly in the middle of a rebalance. No generation is issued twice, and no
 // partition has two owners within a generation.
 func TestGroupInvariantsUnderKills(t *testing.T) {
+	longOnly(t, "it takes half a minute")
 	k := sharedKafka(t, lab.Newest, 1)
 	c := startCluster(t, k, 3, 3)
 	g := &generationLog{leaders: map[int32]string{}, members: map[int32]string{},

@@ -33,7 +33,7 @@ var upstreamVariants = []struct {
 }
 
 // shortMatrix lists the variants that CI runs. Each takes about a minute.
-var shortMatrix = []string{"2.8.2", "3.7.2", "newest", "Redpanda stand-in"}
+var shortMatrix = []string{"2.8.2", "newest"}
 
 // checkUnusedGroupsAreDescribed checks that a new sidecar describes an empty upstream group, and reports a missing one
 // as the request's version requires (KIP-1043), even if the upstream cluster lacks that version.

@@ -74,6 +74,7 @@ func TestKIP848MemberCopiesExactlyOnce(t *testing.T) {
 // The sidecar needs only topic ids from the upstream cluster to serve KIP-848. The group cannot be handed over to
 // such a cluster.
 func TestKIP848LifecycleOnOldKafka(t *testing.T) {
+	longOnly(t, "it takes half a minute")
 	k := sharedKafka(t, lab.Oldest, 1)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	runPhase(t, "old", newTrackedGroups(t, k, kip848Clients(), s.Addr(), "consumer-life-old"), func(t *testing.T, g *trackedGroup) {

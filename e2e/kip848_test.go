@@ -83,6 +83,7 @@ func TestKIP848GroupSurvivesLossOfAnySidecar(t *testing.T) {
 // Three classic members, one per library, are replaced one by one with KIP-848 members, and then back. The group
 // becomes classic again only when the last KIP-848 member leaves.
 func TestGroupSwitchesProtocolWhileConsuming(t *testing.T) {
+	longOnly(t, "it takes half a minute")
 	k := sharedKafka(t, lab.Newest, 1)
 	s := startSidecar(t, k, longSessionFlags...)
 	all := map[string]*trackedGroup{}

@@ -93,6 +93,7 @@ func (a *rawMember) heartbeat() error {
 // A thousand members that subscribe to a hundred topics form a group through three sidecars, rebalance while they own
 // partitions, and are still members after the active sidecar is killed.
 func TestThousandMembersWithHundredTopicsSurviveFailover(t *testing.T) {
+	longOnly(t, "it takes half a minute")
 	const members = 1000
 	k := sharedKafka(t, lab.Newest, 1)
 	c := startCluster(t, k, 3, 3, "--group-initial-rebalance-delay", "10s")

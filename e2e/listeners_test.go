@@ -273,6 +273,7 @@ func TestDeadBrokersListenerReportsNewLeader(t *testing.T) {
 // After kill -9 and a restart with an empty data directory, the listeners have the same ports, so running consumers
 // and producers continue.
 func TestListenerPortsSurviveDataLoss(t *testing.T) {
+	longOnly(t, "it takes half a minute")
 	k := sharedKafka(t, lab.Newest, 3)
 	s := startSidecar(t, k)
 	name := createTopic(t, k, "ports", partitions)

@@ -86,6 +86,7 @@ func TestSeekAndPauseSurviveFailures(t *testing.T) {
 // from its offset. A seek of another partition is unaffected, and the seeks complete even though one member dies and
 // another joins.
 func TestConcurrentLiveSeeks(t *testing.T) {
+	longOnly(t, "it takes half a minute")
 	k := parallelKafka(t)
 	s := startSidecar(t, k)
 	g, w := newLiveGroup(t, k, s.Addr(), "live-concurrent"), allWorkers()["sarama-eager-batch"]
@@ -173,6 +174,7 @@ func TestLiveSeekFailsIfTopicIsDeleted(t *testing.T) {
 // While any voter runs an older release, seek and pause are rejected, regardless of which sidecar receives the request
 // and which one is active.
 func TestLiveSeekNeedsUpgradedVoters(t *testing.T) {
+	longOnly(t, "it takes a minute")
 	k := parallelKafka(t)
 	c := releasedCluster(t, k, releaseWithKIP848)
 	g, w := newLiveGroup(t, k, bootstrapAddrs(c), "live-upgraded"), allWorkers()["franz-go-kip848-batch"]

@@ -283,6 +283,7 @@ func byName(names []string) map[string]string {
 
 // A pause with --until ends automatically, and a file of offsets can be imported into a running group.
 func TestTimedPauseAndLiveImport(t *testing.T) {
+	longOnly(t, "it takes a minute")
 	k := parallelKafka(t)
 	s := startSidecar(t, k)
 	g, w := newLiveGroup(t, k, s.Addr(), "live-timed"), allWorkers()["franz-go-kip848-batch"]

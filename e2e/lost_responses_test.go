@@ -195,6 +195,7 @@ func TestEveryLostGroupResponseIsSurvived(t *testing.T) {
 // TestLibrdkafkaGetsEveryAssignmentThatItMissed delays the first response with each new assignment until librdkafka
 // has given up on it. No member is fenced, so a join moves one partition and a leave moves it back.
 func TestLibrdkafkaGetsEveryAssignmentThatItMissed(t *testing.T) {
+	longOnly(t, "it takes half a minute")
 	k := sharedKafka(t, lab.Newest, 1)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	g := newLossyGroup(t, newTrackedGroup(t, k, kip848Clients()["librdkafka"], s.Addr(), "missed-assignments"), s, false)

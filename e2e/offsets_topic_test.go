@@ -139,6 +139,7 @@ func forceCompaction(t *testing.T, c *lab.Cluster, topicName string) {
 // Each reader starts both at 0 and in the middle of a compacted log, and continues across a compaction and a
 // failover, while 1,000 offsets per second are committed.
 func TestReadersFollowOffsetsTopic(t *testing.T) {
+	longOnly(t, "it takes a minute")
 	k := sharedKafka(t, lab.Newest, 1)
 	topicName := createTopic(t, k, "read-log", 100)
 	c := startCluster(t, k, 3, 3, "--upstream-offsets", "off")

@@ -82,6 +82,7 @@ func (p *tap) relay(t *testing.T, addr string) {
 // With a join token alone, offsets can be read on the path only while a sidecar runs an earlier release. Gossip never
 // can.
 func TestJoinTokenEncryptsPeerTrafficAfterAnUpgrade(t *testing.T) {
+	longOnly(t, "it takes a minute")
 	const group = "a-readable-group-name"
 	k := sharedKafka(t, lab.Newest, 1)
 	binary := buildCommit(t, releaseWithKIP848)

@@ -151,6 +151,7 @@ func TestCommitRightAfterRecreationIsKept(t *testing.T) {
 // A Redpanda cluster that replaces its initial placeholder id is still the same cluster. One whose id only shares a
 // prefix is not.
 func TestRedpandaClusterIDChangesAreToldApart(t *testing.T) {
+	longOnly(t, "it takes half a minute")
 	k := sharedKafka(t, lab.Newest, 1)
 	r := startRedpanda(t, k)
 	r.SetClusterID(lab.InitializingRedpanda)

@@ -101,6 +101,7 @@ func TestStaticMembersSurviveClosedIdleConnections(t *testing.T) {
 // Sarama uses one connection for fetches and group requests. The broker behind it, which the client believes to be
 // the coordinator, is killed and restarted.
 func TestStaticMembersSurviveLossOfTheirBroker(t *testing.T) {
+	longOnly(t, "it takes a minute")
 	k := sharedKafka(t, lab.Newest, 3)
 	s := startSidecar(t, k)
 	g := startStaticGroup(t, k, s, "sarama")

@@ -32,6 +32,7 @@ type application interface {
 // Kafka Streams applications, with both rebalance protocols, and a share group run through three sidecars while the
 // active one is killed. All counts are correct, and Kafka's own tools show the groups.
 func TestStreamsAndShareGroupsSurviveFailover(t *testing.T) {
+	longOnly(t, "it takes a minute")
 	const records = 300
 	k := sharedKafka(t, lab.Newest, 1)
 	addr, kill := k.Addrs(), func() {}

@@ -34,6 +34,7 @@ func TestKafkasOwnToolsWork(t *testing.T) {
 
 // The same tools work against the embedded broker of 'offset-sidecar dev'.
 func TestKafkasOwnToolsWorkInDevMode(t *testing.T) {
+	longOnly(t, "it takes half a minute")
 	s := newSidecar(t, "")
 	s.Subcommand, s.Args = "dev", nil
 	check(t, s.Up())

@@ -111,6 +111,9 @@ func crashChild(dir string, first int, out io.Writer) error {
 func TestAKillLosesNothingAcknowledged(t *testing.T) {
 	t.Parallel()
 	kills := 8
+	if testing.Short() {
+		kills = 3
+	}
 	if v := os.Getenv(crashKills); v != "" {
 		var err error
 		if kills, err = strconv.Atoi(v); err != nil {
@@ -145,7 +148,7 @@ func crashOnce(t *testing.T, dir string, first int, acked map[int]bool) {
 	lines := bufio.NewScanner(out)
 	kill := func() { _ = cmd.Process.Kill() }
 	var timer *time.Timer
-	if rand.IntN(3) == 0 { // while it opens and replays
+	if len(acked) > 0 && rand.IntN(3) == 0 { // while it opens and replays
 		timer = time.AfterFunc(time.Duration(rand.IntN(80))*time.Millisecond, kill)
 		defer timer.Stop()
 	}

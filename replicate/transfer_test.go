@@ -257,6 +257,8 @@ func TestFailedHandOverOnlyDelaysCommits(t *testing.T) {
 	keys, rounds := 20_000, 1
 	if os.Getenv("E2E_LONG") != "" {
 		keys, rounds = 1_000_000, 5
+	} else if testing.Short() {
+		keys = 1000
 	}
 	lost := new(atomic.Int64)
 	ks := startCoordinatorCluster(t, lost)
