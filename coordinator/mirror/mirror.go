@@ -75,8 +75,8 @@ type Config struct {
 	// Until returns the time by which the last sidecar must have released its groups when it stops.
 	Until func() time.Time
 	// WaitForElection, if set, is called during a stop. If an election has interrupted the release of the groups, it blocks
-	// until this sidecar is active again, or the winner no longer needs it for its quorum. It returns the latest term in
-	// which any sidecar has been active.
+	// until this sidecar is active again, the winner no longer needs it for its quorum, or time runs out. It returns the
+	// latest term in which any sidecar has been active.
 	WaitForElection func() (latestTerm uint64)
 }
 
@@ -178,13 +178,15 @@ func (m *Mirror) Run(ctx context.Context) {
 			peerWasActive = peerWasActive && time.Since(checkedAt) < 2*peerCheckInterval
 		}
 	}
+	// Release the groups in any term that runActivation has not handled yet.
 	var latestTerm uint64
-	for range maxReleaseRetries { // an election may also have ended just before the stop
+	for retries := 0; ; retries++ {
 		if m.Config.WaitForElection != nil {
 			latestTerm = m.Config.WaitForElection()
 		}
 		term, changed := m.loop.Activation()
-		if term == 0 || term == ownTerm {
+		if term == 0 || term == ownTerm || retries == maxReleaseRetries {
+			ownTerm = max(ownTerm, term) // an unhandled term is not a peer's
 			break
 		}
 		ownTerm, releaseErr = term, m.runActivation(ctx, term, changed)

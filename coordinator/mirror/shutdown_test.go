@@ -226,36 +226,61 @@ func TestStopRightAfterActivationReleasesGroups(t *testing.T) {
 	})
 }
 
-// stopDuringElection stops the mirror, and ends term 1 before the final offset, 4, has been written. outcome runs once,
-// when the mirror waits for the election. Some sidecar is active in term 2.
-func (w *sidecar) stopDuringElection(outcome func()) {
+// stopDuringElection stops the mirror, and ends term 1 before the final offset, 4, has been written. Upstream rejects
+// commits during outage. It reports whether the mirror warned that groups may not have been released.
+func (w *sidecar) stopDuringElection(outage time.Duration, waitForElection func() uint64) (warned bool) {
 	w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE")
 	time.Sleep(time.Minute)
 	w.ExpectEqual(w.SubmitAndWait(commit("orders", 4), time.Second), "NONE")
-	w.failFor(time.Second, "g", kerr.CoordinatorLoadInProgress.Code, is[*kmsg.OffsetCommitRequest])
-	time.AfterFunc(time.Second/2, func() { w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1}) })
-	w.Mirror.Config.WaitForElection = sync.OnceValue(func() uint64 {
-		time.Sleep(100 * time.Millisecond)
-		outcome()
-		return 2
-	})
+	w.failFor(outage, "g", kerr.CoordinatorLoadInProgress.Code, is[*kmsg.OffsetCommitRequest])
+	w.endTermSoon(1)
+	w.Mirror.Config.WaitForElection = waitForElection
 	w.stopWithin(25 * time.Second)
-	if log := w.LogOutput.String(); strings.Contains(log, "may not have been released") {
-		w.T.Errorf("unexpected warning:\n%s", log)
-	}
+	return strings.Contains(w.LogOutput.String(), "may not have been released")
+}
+
+func (w *sidecar) endTermSoon(term uint64) {
+	time.AfterFunc(time.Second/2, func() { w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: term}) })
+}
+
+func (w *sidecar) winElection(term uint64) uint64 {
+	time.Sleep(100 * time.Millisecond)
+	w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: term})
+	return term
 }
 
 func TestReleaseResumesAfterAnElection(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.stopDuringElection(func() { w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2}) })
+		if w.stopDuringElection(time.Second, sync.OnceValue(func() uint64 { return w.winElection(2) })) {
+			t.Errorf("unexpected warning:\n%s", w.LogOutput.String())
+		}
 		w.ExpectUpstreamOffset(4)
 		w.ExpectEqual(w.Upstream.Members(t), "")
 	})
 }
 
-func TestReleaseIsLeftToThePeerThatWinsAnElection(t *testing.T) {
+func TestInterruptedReleaseWarnsUnlessAPeerTakesOver(t *testing.T) {
+	for latestTerm, want := range map[uint64]bool{1: true, 2: false} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			if warned := w.stopDuringElection(time.Second, func() uint64 { return latestTerm }); warned != want {
+				t.Errorf("latest term %d: warned = %v, want %v", latestTerm, warned, want)
+			}
+			w.ExpectUpstreamOffset(3)
+		})
+	}
+}
+
+func TestReleaseGivesUpAfterRepeatedElections(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.stopDuringElection(func() {})
-		w.ExpectUpstreamOffset(3)
+		term := uint64(1)
+		warned := w.stopDuringElection(time.Hour, func() uint64 {
+			if term++; term < 4 {
+				defer w.endTermSoon(term)
+			}
+			return w.winElection(term)
+		})
+		if !warned || term != 4 {
+			t.Errorf("warned = %v in term %d, want a warning in term 4", warned, term)
+		}
 	})
 }

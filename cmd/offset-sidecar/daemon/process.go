@@ -156,7 +156,8 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	// A successor may have joined during the drain. If the first handover timed out, a second would only delay the release
 	// of the groups.
 	if active && leaveErr == nil {
-		leaveCtx, cancelLeave := context.WithTimeout(context.Background(), min(time.Until(s.lingerDeadline()), maxLeaveTimeout))
+		timeout := min(time.Until(s.lingerDeadline()), maxLeaveTimeout)
+		leaveCtx, cancelLeave := context.WithTimeout(context.Background(), timeout)
 		defer cancelLeave()
 		warnIfHandoverFailed(s.logger, s.Handover(leaveCtx))
 		active = s.waitForPeers() // the successor may be stopping too

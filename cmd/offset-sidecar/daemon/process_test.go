@@ -98,16 +98,18 @@ func testElectionDuringStop(t *testing.T, size int) {
 
 	var interrupted atomic.Bool
 	kafka.Cluster.ControlKey(kmsg.LeaveGroup.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
-		if req.(*kmsg.LeaveGroupRequest).Group != "billing" {
-			return nil, nil, false
-		}
 		for _, s := range sidecars {
-			if status := s.coordinator.Status(); status.Active && !interrupted.Swap(true) {
+			if status := s.coordinator.Status(); status.Active && req.(*kmsg.LeaveGroupRequest).Group == "billing" {
+				interrupted.Store(true)
 				s.node.Resign(status.Term)
-				<-status.Changed
+				select {
+				case <-status.Changed:
+				case <-t.Context().Done():
+				}
+				return nil, errors.New("the request is lost"), true // only once
 			}
 		}
-		return nil, errors.New("the request is lost"), true
+		return nil, nil, false
 	})
 	var stopping sync.WaitGroup
 	for _, p := range processes {

@@ -76,7 +76,7 @@ type Sidecar struct {
 	closeOnce      sync.Once
 	openedAt       time.Time
 	draining       atomic.Bool
-	stopsLast      atomic.Bool  // what waitForPeers reported at the end of the drain
+	stopsLast      atomic.Bool  // it was still active after the drain; never set with --gossip off
 	joined         atomic.Bool  // it has been part of its cluster
 	lastHandover   atomic.Int64 // time of the last handover request, in Unix nanoseconds
 	drainDeadline  atomic.Int64 // end of --max-drain, in Unix nanoseconds
