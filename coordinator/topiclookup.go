@@ -44,8 +44,8 @@ func (c *Coordinator) lookUpTopics(r *Request) bool {
 	optional, timeout, slowUntil := onlyStale || unreachable, refreshTimeout, &c.refreshSlowUntil
 	switch {
 	case api.TraitsOf(r.Body).Heartbeat:
-		// librdkafka times out a KIP-848 heartbeat after one interval, and the group polls for its topics anyway. A slow
-		// lookup must not make other requests skip theirs.
+		// librdkafka times out a KIP-848 join after one heartbeat interval, and the group polls for its topics anyway.
+		// The backoff is discarded, so that a slow lookup does not make other requests skip theirs.
 		optional, slowUntil = true, new(time.Time)
 	case isOffsetFetch(r) && slices.ContainsFunc(names, c.lacksID):
 		timeout, slowUntil = noIDRefreshTimeout, &c.noIDRefreshSlowUntil

@@ -37,6 +37,11 @@ func TestHangingUpstreamDoesNotTimeOutKIP848Join(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
 		topics.hangs = true
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 0), 2*refreshTimeout), "NONE epoch 2 [0 1 2]")
+
+		// The slow lookup does not make a later request skip its own.
+		topics.hangs = false
+		w.Topics.Recreations.Add(1)
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 	})
 }
 

@@ -6,7 +6,8 @@
 //
 // # Environment
 //
-//	E2E_LONG=1    run the long forms (make long; make faults for the failure tests of sidecar clusters)
+//	E2E_LONG=1    also run the slowest tests, and the long forms of the others (make long; make faults for the
+//	              failure tests of sidecar clusters)
 //	E2E_DIRECT=1  connect the clients of TestLifecycle and of the transaction tests directly to Kafka;
 //	              whatever still fails is a bug in the test or the client
 //	E2E_BINARY    test this sidecar binary instead of building one; build it with CGO_ENABLED=0

@@ -102,9 +102,9 @@ func TestMigrationsDoNotCallAHiddenGroupUnused(t *testing.T) {
 	})
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "passthrough")
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_UPSTREAM=" + kafka.Addrs()[0]}
-	for command, want := range map[string]string{"adopt": "Describe ACL", "handover": ""} {
+	for _, command := range []string{"adopt", "handover"} {
 		code, out, stderr := call(t, env, command, "orders")
-		if code != exit.OK || strings.Contains(stderr, "has not been used") || !strings.Contains(stderr, want) {
+		if code != exit.OK || strings.Contains(stderr, "has not been used") || !strings.Contains(stderr, "Describe ACL") {
 			t.Errorf("%s: %d %s%s", command, code, out, stderr)
 		}
 	}

@@ -283,8 +283,8 @@ var rows = map[int16]*row{
 			return q.MemberEpoch == 0, q.MemberEpoch == 0
 		},
 		group: func(q *kmsg.ConsumerGroupHeartbeatRequest) string { return q.Group },
-		// Only a join waits for topic metadata. A member that changes its subscription gets the new topics a moment
-		// later.
+		// Only a join waits, briefly, for topic metadata. A member that changes its subscription gets the new topics a
+		// moment later.
 		nextTopic: func(q *kmsg.ConsumerGroupHeartbeatRequest, at cursor) (t Topic, next cursor, more bool) {
 			if q.MemberEpoch != 0 || at.outer == len(q.SubscribedTopicNames) {
 				return t, at, false

@@ -163,7 +163,7 @@ func TestGroupExplanations(t *testing.T) {
 		}, []string{"No member has joined the group through these sidecars: its offsets were imported, or its consumers use manual partition assignment. It has committed offsets for 2 partitions"}},
 		"members at the upstream":   {func(r *Report, _ time.Time) { r.Occupied, r.Known, r.Members = true, false, nil }, []string{"members that bypass the sidecars", "adopt --check orders"}},
 		"claimed by other sidecars": {func(r *Report, _ time.Time) { r.Occupied, r.Held, r.Home = true, true, "upstream" }, []string{"were killed and lost their data, in which case their claim expires at most 30s after they stopped"}},
-		"not claimed":               {func(r *Report, _ time.Time) { r.Unprotected = "i/o timeout" }, []string{"the group has no claim: i/o timeout"}},
+		"not claimed":               {func(r *Report, _ time.Time) { r.Unprotected = "i/o timeout" }, []string{"why it is not claimed: i/o timeout"}},
 		"owned upstream":            {func(r *Report, _ time.Time) { r.Home = "upstream" }, []string{"owned by the upstream cluster"}},
 		"rebalancing upstream": {func(r *Report, _ time.Time) { r.Home, r.State = "upstream", "PreparingRebalance" },
 			[]string{"A client that died while joining may not be listed"}},

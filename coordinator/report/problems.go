@@ -192,7 +192,7 @@ func (r *Report) checkMirroring(p *problems) {
 		add := p.add("The group is not claimed upstream, so a consumer that bypasses the sidecars could read the " +
 			"same partitions.")
 		if r.Trouble == "" {
-			add("the group has no claim: %s", r.Unprotected)
+			add("why it is not claimed: %s", r.Unprotected)
 		}
 	}
 	if r.Reason == ReasonTransactions { // see checkTransactionalAccess

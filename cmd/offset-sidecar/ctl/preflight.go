@@ -69,7 +69,7 @@ func (m *migration) checkUnusedGroup(
 	case !status.OK && (len(status.Members) > 0 || isUpstreamOnly(status.Protocol) || status.NotFound && complete):
 		return status.Verdict, false
 	case status.describeDenied: // the list omits it even if it has been used
-		return id + ": " + status.Verdict, true
+		return hiddenNotice(id), true
 	case !complete:
 		return "", true
 	}
@@ -81,7 +81,11 @@ func (m *migration) findUnusedGroups(ctx context.Context) (notices map[string]st
 	notices = map[string]string{}
 	listed, complete, _ := m.kafka.findGroups(ctx, m.groups, m.owners) // on error, there is just no notice
 	for _, id := range m.groups {
-		if _, known := listed[id]; !known && complete && !m.kafka.isHidden(ctx, id) {
+		switch _, known := listed[id]; {
+		case known || !complete:
+		case m.kafka.isHidden(ctx, id):
+			notices[id] = hiddenNotice(id)
+		default:
 			notices[id] = unusedNotice(id) + phrase.DidYouMean(id, listed.Groups())
 		}
 	}
@@ -90,6 +94,10 @@ func (m *migration) findUnusedGroups(ctx context.Context) (notices map[string]st
 
 func unusedNotice(id string) string {
 	return "group " + id + " has not been used through a sidecar yet"
+}
+
+func hiddenNotice(id string) string {
+	return "warning: cannot check group " + id + " without the Describe ACL on it; the sidecars need that ACL too"
 }
 
 // checkUpstreamResponds describes the first group that is upstream or migrating, and returns an error if that times
