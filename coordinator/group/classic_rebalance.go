@@ -41,7 +41,7 @@ func (s *State) prepareRebalance(c *classicGroup) {
 	c.beginRebalance(s)
 	if initial {
 		// Wait for more members, so that a new group does not rebalance once for each of them (KIP-134).
-		c.inInitialDelay, c.delay = true, s.cfg.InitialRebalanceDelay
+		c.inInitialDelay, c.delay = true, max(s.cfg.InitialRebalanceDelay, c.assignAfter.Sub(s.now))
 		c.remainingDelay = max(0, c.rebalanceTimeout()-c.delay)
 		s.timers.arm(&c.joinPhase, s.now, c.delay)
 		return

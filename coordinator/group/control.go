@@ -22,6 +22,9 @@ const (
 	DefaultSeekDeadline = 15 * time.Second
 
 	streamsProtocol = "stream" // Kafka Streams' assignor
+	// streamsRejoinWait is how long a Kafka Streams group assigns no partitions after a command has removed its members.
+	// Each keeps reading until its next heartbeat, by default within 3 s.
+	streamsRejoinWait = 4 * time.Second
 
 	outsideCommitWindow = 30 * time.Second   // how long a non-member's commit suggests that assign() is in use
 	maxSeekBytes        = maxRecordBytes / 2 // for a new command; the record grows as its seeks progress
@@ -117,6 +120,7 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	}
 	if isStreams(g.machine()) && cmd.Action != ResumeAction {
 		// Streams exits if its partitions differ from the tasks in its user data, whose format is private.
+		g.machine().(*classicGroup).assignAfter = s.now.Add(streamsRejoinWait)
 		e.RemoveMembers(id, fmt.Sprintf("an operator's %s removes the members of a Kafka Streams group", cmd.Action))
 	}
 	if cmd.Action == SeekAction {
