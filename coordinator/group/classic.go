@@ -81,7 +81,6 @@ type classicGroup struct {
 	joinPhase             timer
 	syncPhase             timer
 	inInitialDelay        bool          // joinPhase is timing the initial rebalance delay
-	assignAfter           time.Time     // earliest end of the initial delay; see streamsRejoinWait
 	delay, remainingDelay time.Duration // the current initial delay, and how much more is allowed
 }
 

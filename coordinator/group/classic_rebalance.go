@@ -41,7 +41,7 @@ func (s *State) prepareRebalance(c *classicGroup) {
 	c.beginRebalance(s)
 	if initial {
 		// Wait for more members, so that a new group does not rebalance once for each of them (KIP-134).
-		c.inInitialDelay, c.delay = true, max(s.cfg.InitialRebalanceDelay, c.assignAfter.Sub(s.now))
+		c.inInitialDelay, c.delay = true, s.cfg.InitialRebalanceDelay
 		c.remainingDelay = max(0, c.rebalanceTimeout()-c.delay)
 		s.timers.arm(&c.joinPhase, s.now, c.delay)
 		return
@@ -104,7 +104,12 @@ func (s *State) completeJoin(c *classicGroup) {
 			s.removeMember(c, m)
 		}
 	}
-	s.controls[c.group.id].endJoinPhase(s, c)
+	control := s.controls[c.group.id]
+	if wait := control.assignmentDelay(s); wait > 0 && len(c.members) > 0 {
+		s.timers.arm(&c.joinPhase, s.now, wait)
+		return
+	}
+	control.endJoinPhase(s, c)
 	if !c.electLeader() && len(c.members) > 0 {
 		// No member has rejoined. Keep waiting, and let session timeouts remove the dead ones.
 		c.inInitialDelay = false

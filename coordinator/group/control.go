@@ -77,6 +77,8 @@ type Control struct {
 	Reassign       bool         `json:"reassign,omitempty"`
 	DeadlineMillis int32        `json:"deadline_ms,omitempty"` // of the last seek
 	Removed        []MemberName `json:"removed,omitempty"`     // members that missed that deadline
+	// AssignAfter is the earliest time at which the group assigns partitions again, or zero. See streamsRejoinWait.
+	AssignAfter time.Time `json:"assign_after,omitzero"`
 	// Holding lists the members that may still be reading a withheld partition. Only a Description has it.
 	Holding []MemberName `json:"holding,omitempty"`
 }
@@ -120,8 +122,8 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	}
 	if isStreams(g.machine()) && cmd.Action != ResumeAction {
 		// Streams exits if its partitions differ from the tasks in its user data, whose format is private.
-		g.machine().(*classicGroup).assignAfter = s.now.Add(streamsRejoinWait)
 		e.RemoveMembers(id, fmt.Sprintf("an operator's %s removes the members of a Kafka Streams group", cmd.Action))
+		c.AssignAfter = s.now.Add(streamsRejoinWait)
 	}
 	if cmd.Action == SeekAction {
 		c.DeadlineMillis, c.Removed = cmd.DeadlineMillis, nil
@@ -242,6 +244,9 @@ func (s *State) loadControls() {
 		if c.isReleasing() {
 			c.startRelease(s, true)
 		}
+		if !c.AssignAfter.IsZero() { // the removed members had no coordinator during the failover
+			c.AssignAfter = s.now.Add(streamsRejoinWait)
+		}
 		c.expire(s)
 	}
 }
@@ -266,6 +271,14 @@ func (c *control) seekIn(p Partition) *Seek {
 
 // withholds reports whether a partition must not be assigned.
 func (c *control) withholds(p Partition) bool { return c.releases(p) || c.Pauses.Has(p) }
+
+// assignmentDelay returns how much longer a classic group must stay in its join phase, or 0. c may be nil.
+func (c *control) assignmentDelay(s *State) time.Duration {
+	if c == nil || !c.AssignAfter.After(s.now) {
+		return 0
+	}
+	return c.AssignAfter.Sub(s.now)
+}
 
 // isBusy reports whether the control waits for members. c may be nil.
 func (c *control) isBusy() bool { return c != nil && (c.Reassign || c.isReleasing()) }
@@ -323,6 +336,10 @@ func (c *control) expire(s *State) {
 		c.Pauses, c.Reassign = pauses, true
 		c.markChanged(s)
 	}
+	if !c.AssignAfter.IsZero() && c.assignmentDelay(s) == 0 {
+		c.AssignAfter = time.Time{}
+		c.markChanged(s)
+	}
 	if c.unsaved {
 		c.markChanged(s)
 	}
@@ -335,7 +352,7 @@ func (c *control) expire(s *State) {
 
 func (c *control) arm(s *State) {
 	wait := idleControlTick
-	if c.isBusy() || c.unsaved {
+	if c.isBusy() || c.unsaved || !c.AssignAfter.IsZero() {
 		wait = busyControlTick
 	}
 	for _, p := range c.Pauses {
@@ -372,7 +389,7 @@ func (s *State) flushControls() {
 	for _, c := range s.changedControls {
 		switch c.changed, c.unsaved = false, false; {
 		case s.controls[c.group.id] != c: // its group was deleted
-		case len(c.Pauses)+len(c.Seeks) == 0 && !c.Reassign:
+		case len(c.Pauses)+len(c.Seeks) == 0 && !c.Reassign && c.AssignAfter.IsZero():
 			s.timers.cancel(&c.timer)
 			delete(s.controls, c.group.id)
 			Editor{s}.Put(ControlRecord, c.group.id, nil)
