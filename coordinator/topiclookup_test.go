@@ -10,13 +10,19 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 )
 
+// hangTopicLookups commits an offset, which caches the topic's metadata, and then makes further lookups hang.
+func (w *mirrored) hangTopicLookups() *cachedTopics {
+	topics := &cachedTopics{onlyOrders: w.Topics, id: [16]byte{1}, at: time.Now()}
+	w.useTopics(topics)
+	w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
+	topics.hangs = true
+	return topics
+}
+
 // A new connection waits briefly, once. Existing connections do not wait.
 func TestHangingUpstreamBarelyAffectsClients(t *testing.T) {
 	withMirror(t, ownership.Modes{Other: ownership.Off}, func(w *mirrored) {
-		topics := &cachedTopics{onlyOrders: w.Topics, id: [16]byte{1}, at: time.Now()}
-		w.useTopics(topics)
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
-		topics.hangs = true
+		w.hangTopicLookups()
 		began := time.Now()
 		for offset := int64(2); offset < 10; offset++ {
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", offset), 5*time.Second), "NONE")
@@ -28,14 +34,11 @@ func TestHangingUpstreamBarelyAffectsClients(t *testing.T) {
 	})
 }
 
-// librdkafka gives up on a heartbeat after one interval. It then looks for its coordinator on a connection that is stuck
+// librdkafka gives up on a heartbeat after one interval. It then sends FindCoordinator on a connection that is stuck
 // behind a fetch, and loses its membership.
 func TestHangingUpstreamDoesNotTimeOutKIP848Join(t *testing.T) {
 	withMirror(t, ownership.Modes{Other: ownership.Off}, func(w *mirrored) {
-		topics := &cachedTopics{onlyOrders: w.Topics, id: [16]byte{1}, at: time.Now()}
-		w.useTopics(topics)
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
-		topics.hangs = true
+		topics := w.hangTopicLookups()
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 0), 2*refreshTimeout), "NONE epoch 2 [0 1 2]")
 
 		// The slow lookup does not make a later request skip its own.

@@ -104,7 +104,8 @@ func TestMigrationsDoNotCallAHiddenGroupUnused(t *testing.T) {
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_UPSTREAM=" + kafka.Addrs()[0]}
 	for _, command := range []string{"adopt", "handover"} {
 		code, out, stderr := call(t, env, command, "orders")
-		if code != exit.OK || strings.Contains(stderr, "has not been used") || !strings.Contains(stderr, "Describe ACL") {
+		warned := strings.Contains(stderr, "warning: cannot check group") && strings.Contains(stderr, "Describe ACL")
+		if code != exit.OK || strings.Contains(stderr, "has not been used") || !warned {
 			t.Errorf("%s: %d %s%s", command, code, out, stderr)
 		}
 	}

@@ -106,7 +106,7 @@ func testElectionDuringStop(t *testing.T, size int) {
 				case <-status.Changed:
 				case <-t.Context().Done():
 				}
-				return nil, errors.New("the request is lost"), true // only once
+				return nil, errors.New("the request is lost"), true // kfake now drops this function
 			}
 		}
 		return nil, nil, false
