@@ -4,6 +4,8 @@ on:
   pull_request:
   push:
     branches: [main]
+  schedule:
+    - cron: "17 3 * * 0"
   workflow_call:
 
 permissions:
@@ -38,3 +40,19 @@ jobs:
           check-latest: true
           cache: false # the runner keeps its own
       - run: bash .ci/run
+
+  # The slowest tests, which .ci/run leaves out.
+  long:
+    if: github.event_name == 'schedule'
+    runs-on: [self-hosted, debian-12]
+    timeout-minutes: 200
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache: false
+      - run: make long
