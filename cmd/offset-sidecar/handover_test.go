@@ -105,7 +105,7 @@ func TestMigrationsDoNotCallAHiddenGroupUnused(t *testing.T) {
 	for _, command := range []string{"adopt", "handover"} {
 		code, out, stderr := call(t, env, command, "orders")
 		warned := strings.Contains(stderr, "warning: cannot check group") && strings.Contains(stderr, "Describe ACL")
-		if code != exit.OK || strings.Contains(stderr, "has not been used") || !warned {
+		if code != exit.OK || strings.Contains(stderr, "no record of group") || !warned {
 			t.Errorf("%s: %d %s%s", command, code, out, stderr)
 		}
 	}

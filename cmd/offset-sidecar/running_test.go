@@ -41,10 +41,10 @@ func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 	for args, want := range map[string]string{
 		"adopt --check orders":                    "orders: yes: consumers will resume from their committed offsets in 2 partitions",
 		"adopt --check busy":                      "busy: yes: its 1 member can switch to the sidecars one at a time",
-		"adopt orders":                            "group orders has not been used through a sidecar yet. Ready to migrate? yes: consumers will resume from their committed offsets",
+		"adopt orders":                            "the sidecars have no record of group orders. Ready to migrate? yes: consumers will resume from their committed offsets",
 		"adopt busy":                              "Ready to migrate? yes: its 1 member can switch to the sidecars one at a time",
 		"adopt --check ordesr":                    "ordesr: no: the upstream cluster has no such group; did you mean orders?",
-		"groups explain busy":                     `group "busy" has not been used through a sidecar yet; in the upstream cluster it is a classic group with 1 member, worker-7`,
+		"groups explain busy":                     `the sidecars have no record of group "busy"; in the upstream cluster it is a classic group with 1 member, worker-7`,
 		"groups describe busy":                    check + "busy' to see whether it can be migrated",
 		"groups explain a;b":                      check + "'a;b'' to look for it in the upstream cluster",
 		"groups seek invocies --topic t --to 1":   "New group: invocies does not exist at --bootstrap " + s.Addr() + "; did you mean invoices?",

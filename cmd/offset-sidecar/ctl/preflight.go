@@ -93,7 +93,7 @@ func (m *migration) findUnusedGroups(ctx context.Context) (notices map[string]st
 }
 
 func unusedNotice(id string) string {
-	return "group " + id + " has not been used through a sidecar yet"
+	return "the sidecars have no record of group " + id
 }
 
 func hiddenNotice(id string) string {

@@ -182,7 +182,7 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 // unknownGroupError explains why the sidecars, active since activeSince, have nothing to report on a group.
 func (s *Sidecar) unknownGroupError(ctx context.Context, id string, activeSince time.Time) error {
 	check := s.withAddressFlags(fmt.Sprintf("'offset-sidecar adopt --check %s'", phrase.ShellQuote(id)))
-	unused := fmt.Sprintf("group %q has not been used through a sidecar yet", id)
+	unused := fmt.Sprintf("the sidecars have no record of group %q", id)
 	if state := s.coordinator.DescribeUpstreamGroup(ctx, id); state != "" {
 		return noGroupDataError(fmt.Sprintf("%s; in the upstream cluster it is %s. "+
 			"Run %s to see whether it can be migrated", unused, state, check))
