@@ -29,6 +29,8 @@ type Explanation struct {
 const (
 	repeatThreshold = 3 // this many recent rebalances or refusals indicate a problem
 	recentWindow    = 10 * time.Minute
+
+	usualHeartbeatGap = 5 * time.Second // classic clients send a heartbeat every 3 s by default
 )
 
 // Explain fills in the Explanation.
@@ -153,10 +155,15 @@ func (r *Report) migrationSummary() string {
 	}
 	text := fmt.Sprintf("The group is migrating to %s (step: %s)", target, r.Home)
 	why := ownerReasonText[r.Reason]
-	if r.Reason == ReasonHandover && r.Home != ownership.Vacating.String() { // a failed adoption skips the earlier steps
+	switch {
+	case adopting, r.Reason == ReasonTransactions:
+		why = ""
+	case r.Reason == ReasonHandover && r.Home == ownership.Vacating.String(): // a failed adoption ends with this step too
+		why = ""
+	case r.Reason == ReasonHandover:
 		why = "an operator ran 'offset-sidecar handover'"
 	}
-	if why != "" && !adopting && r.Reason != ReasonTransactions {
+	if why != "" {
 		text += " because " + why
 	}
 	if text += "."; r.Awaits != "" {
@@ -317,6 +324,9 @@ func (r *Report) memberNote(m *group.MemberDescription) string {
 		text := fmt.Sprintf("%s has been holding up the rebalance for %s", who, since)
 		if m.LastSeen.After(r.Began) {
 			return text + ": it still sends heartbeats, so it is probably processing the records of its last poll"
+		}
+		if r.Now.Sub(m.LastSeen) < usualHeartbeatGap {
+			return fmt.Sprintf("%s will learn of the rebalance from its next heartbeat (the last was %s ago)", who, heard)
 		}
 		return fmt.Sprintf("%s and may be down: its last heartbeat was %s ago, and its session expires in %s",
 			text, heard, r.formatSessionLeft(m))

@@ -95,6 +95,10 @@ func TestGroupExplanations(t *testing.T) {
 			r.Type, r.State, r.Leader = group.ConsumerType, "Reconciling", ""
 			r.Members[2].Activity, r.Members[2].Since = group.Revoking, now.Add(-2*time.Second)
 		}, []string{"c at 10.0.0.1 was asked 2 seconds ago to revoke the partitions of a deleted or hidden topic"}},
+		"a member's heartbeat is not due yet": {func(r *Report, now time.Time) {
+			joining(r, now)
+			r.Began, r.Members[2].LastSeen = now, now.Add(-2*time.Second)
+		}, []string{"c at 10.0.0.1 will learn of the rebalance from its next heartbeat (the last was 2 seconds ago)"}},
 		"a member is gone": {func(r *Report, now time.Time) {
 			joining(r, now)
 			r.Members[2].LastSeen = now.Add(-15 * time.Second)
@@ -174,7 +178,9 @@ func TestGroupExplanations(t *testing.T) {
 		"being handed over": {func(r *Report, _ time.Time) { r.Home, r.Reason = "writing", ReasonHandover },
 			[]string{"(step: writing) because an operator ran 'offset-sidecar handover'."}},
 		"leaving after a handover or a failed adoption": {func(r *Report, _ time.Time) { r.Home, r.Reason = "vacating", ReasonHandover },
-			[]string{"(step: vacating) because it was handed over (by an operator or an older release), or an 'adopt' failed."}},
+			[]string{"(step: vacating)."}},
+		"a handover has failed": {func(r *Report, _ time.Time) { r.MigrationError = "no response" },
+			[]string{"last migration failed: no response.", "to try again, run 'offset-sidecar handover orders --execute'"}},
 		"migrating": {func(r *Report, _ time.Time) { r.Home, r.Awaits = "adopting", "2 members" }, []string{"migrating to the sidecars (step: adopting). The migration is waiting for 2 members."}},
 	} {
 		got := reported(c.change)

@@ -46,6 +46,11 @@ func TestSkippingIsSuggestedWhenConsumersKeepFailing(t *testing.T) {
 		"missing ACL": notSuggested(func(r *Report) {
 			r.Refusals = []Refusal{{Rejection: group.Rejection{Error: "GROUP_AUTHORIZATION_FAILED"}, At: r.Now}}
 		}, restarted, restarted),
+		"stalled after a denied fetch": {func(r *Report, now time.Time) {
+			r.Offsets[0].Status, r.Offsets[0].StatusSince = "stalled", now.Add(-time.Minute)
+			denial := group.Rejection{Error: "GROUP_AUTHORIZATION_FAILED"}
+			r.Refusals = []Refusal{{Rejection: denial, At: now.Add(-2 * time.Minute)}}
+		}, "stalled", []string{"restart any consumer that does not resume"}, []string{"groups seek"}},
 		"seeks removed the members": {withCauses(func(r *Report) {
 			for _, b := range r.Rebalances {
 				r.Events = append(r.Events, group.Event{At: b.Ended})

@@ -68,6 +68,8 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 		if r.Reason == ReasonMembers {
 			add("the sidecars try again every %.0f minutes; to try now, run 'offset-sidecar adopt %s --execute'",
 				ownership.DeniedFor.Minutes(), phrase.ShellQuote(r.Group))
+		} else if r.isLocal() {
+			add("to try again, run 'offset-sidecar handover %s --execute'", phrase.ShellQuote(r.Group))
 		}
 	}
 	if r.UpstreamError != "" {

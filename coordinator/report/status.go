@@ -187,7 +187,11 @@ func (r *Report) checkStatus(p *problems) {
 func (r *Report) adviseOnStatus(add adviceFunc) {
 	stalled := r.partitionsWithStatus(tracing.StatusStalled)
 	failing, _ := r.failingPartitions() // checkFailures has advice for them
-	if len(stalled) > 0 && !r.hasRejectedCommit(stalled[0]) {
+	switch {
+	case len(stalled) == 0 || r.hasRejectedCommit(stalled[0]):
+	case r.lackedACLSince(stalled[0].Committed) && r.lackedACLSince(r.Now.Add(-recentWindow)):
+		add("a request was recently rejected for a missing ACL: grant it, and restart any consumer that does not resume")
+	default:
 		r.adviseOnStalled(stalled[0], add)
 		if len(failing) == 0 {
 			r.adviseOnSkipping(stalled, add)

@@ -47,7 +47,9 @@ func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
 	default:
 		err = r.fetchUpstreamOffsets(ctx, upstream)
 	}
-	if err != nil {
+	if errors.Is(err, kerr.GroupAuthorizationFailed) {
+		r.UpstreamError = fmt.Sprintf("%s (%v)", missingACL, err)
+	} else if err != nil {
 		r.UpstreamError = err.Error()
 	}
 }
