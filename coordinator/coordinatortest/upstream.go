@@ -42,6 +42,7 @@ type Upstream struct {
 	DownError      error                    // returned while Down; the default is ErrDown
 	Starting       bool                     // restarted, and has no topic metadata from the ZooKeeper controller yet
 	NoOffsetsTopic bool                     // __consumer_offsets does not exist and cannot be created
+	LacksRead      bool                     // describe responses do not list Read among the authorized operations
 	HideTopics     bool                     // the client may not describe any topic
 	DropJoins      int                      // this many JoinGroup requests for g lose their connection
 	LoseResponse   string                   // requests that are executed, but whose response is lost
@@ -169,6 +170,9 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 	response, err := u.step(ctx, group.Input{
 		Request: req, NewID: uuid.NewString(), Client: group.Client{ID: api.ClientIDOf(ctx)},
 	})
+	if u.LacksRead {
+		omitRead(response)
+	}
 	// A transaction does not undo later commits.
 	if c, ok := req.(*kmsg.OffsetCommitRequest); ok && c.Group == "g" && err == nil {
 		for _, t := range response.(*kmsg.OffsetCommitResponse).Topics {
@@ -183,6 +187,15 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 		return nil, ErrDown
 	}
 	return response, err
+}
+
+func omitRead(response kmsg.Response) {
+	switch r := response.(type) {
+	case *kmsg.DescribeGroupsResponse:
+		r.Groups[0].AuthorizedOperations &^= 1 << kmsg.ACLOperationRead
+	case *kmsg.ConsumerGroupDescribeResponse:
+		r.Groups[0].AuthorizedOperations &^= 1 << kmsg.ACLOperationRead
+	}
 }
 
 // withhold hides unstable offsets and topics that may not be described, as Kafka does.

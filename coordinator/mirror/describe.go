@@ -78,7 +78,7 @@ func DescribeGroup(ctx context.Context, upstream Upstream, id string) (ownership
 
 func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 	isOurs func(instance, clusterID string, holder Identity) bool) (g ownership.UpstreamGroup, err error) {
-	described, err := DescribeClassic(ctx, upstream, id)
+	described, err := describeClassic(ctx, upstream, id, true)
 	if err != nil {
 		return g, err
 	}
@@ -86,6 +86,7 @@ func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 		return describeOtherTypes(ctx, upstream, id)
 	}
 	g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable" && described.ProtocolType == "consumer"
+	g.ReadDenied = lacksRead(described.AuthorizedOperations)
 	for _, member := range described.Members {
 		name := member.ClientID + member.ClientHost
 		if IsPlaceholder(member.InstanceID) {
@@ -145,6 +146,11 @@ func describeClassic(ctx context.Context, upstream Upstream, id string,
 	return g, kerr.ErrorForCode(g.ErrorCode)
 }
 
+// lacksRead reports whether a broker has listed the authorized operations on a group, and Read is not among them.
+func lacksRead(operations int32) bool {
+	return operations > 0 && operations&(1<<kmsg.ACLOperationRead) == 0
+}
+
 // describeOtherTypes looks for a group that is not classic. A cluster that does not know a type has no such groups.
 func describeOtherTypes(ctx context.Context, upstream Upstream, id string) (ownership.UpstreamGroup, error) {
 	var found [3]ownership.UpstreamGroup
@@ -186,7 +192,7 @@ func describeAs(ctx context.Context, upstream Upstream, id string,
 	case ownership.StreamsGroup:
 		req = &kmsg.StreamsGroupDescribeRequest{Groups: []string{id}}
 	default:
-		req = &kmsg.ConsumerGroupDescribeRequest{Version: 1, Groups: []string{id}}
+		req = &kmsg.ConsumerGroupDescribeRequest{Version: 1, Groups: []string{id}, IncludeAuthorizedOperations: true}
 	}
 	response, err := upstream.Request(ctx, req)
 	if err != nil {
@@ -196,7 +202,7 @@ func describeAs(ctx context.Context, upstream Upstream, id string,
 	switch r := response.(type) {
 	case *kmsg.ConsumerGroupDescribeResponse:
 		for _, described := range r.Groups {
-			code = described.ErrorCode
+			code, g.ReadDenied = described.ErrorCode, lacksRead(described.AuthorizedOperations)
 			for _, member := range described.Members {
 				g.Members = append(g.Members, member.ClientID+member.ClientHost)
 				g.HasClassicMembers = g.HasClassicMembers || member.MemberType == group.ClassicMemberType

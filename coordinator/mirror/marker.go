@@ -10,7 +10,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // The sidecars have an upstream group of their own. Its member is the active sidecar, which thereby holds the lease.
@@ -92,7 +91,7 @@ func (m *Mirror) readMarker(ctx context.Context, id string) (Marker, error) {
 	}
 	// A scoped group may be covered by a Describe ACL on all groups, but not by the Read ACL that the lease needs.
 	described, err := describeClassic(ctx, m.upstream, id, id != m.OwnGroup())
-	if allowed := described.AuthorizedOperations; allowed > 0 && allowed&(1<<kmsg.ACLOperationRead) == 0 {
+	if lacksRead(described.AuthorizedOperations) {
 		err = kerr.GroupAuthorizationFailed
 	}
 	if err != nil {

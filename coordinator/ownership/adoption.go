@@ -56,6 +56,20 @@ func (m *Machine) RelayedMembers(id string) []string {
 	return nil
 }
 
+// awaitsAdoption reports whether the upstream group is polled for an adoption that is under way or may start by itself.
+func (o Owner) awaitsAdoption() bool {
+	return o.Phase == Adopting || o == Owner{Upstream, DirectMembers}
+}
+
+// postponeAdoption is called when the sidecars are denied access to a group that they would adopt automatically.
+func (m *Machine) postponeAdoption(e *entry, err error) {
+	if !e.move.logged {
+		m.log(slog.LevelWarn, "upstream denies access to the group, adoption postponed", e.id,
+			"err", err, "hint", HintFor(err))
+	}
+	e.move.allRelayedSince, e.move.logged = time.Time{}, true
+}
+
 // mayAdopt reports whether a group with the reason DirectMembers is a candidate for automatic adoption.
 func (m *Machine) mayAdopt(e *entry) bool {
 	if m.lifecycle != running || m.Mode(e.id) != MirrorOffsets || m.now.Sub(e.move.relayedAt) >= ClaimSession {
@@ -66,6 +80,7 @@ func (m *Machine) mayAdopt(e *entry) bool {
 
 // watchMembers starts an automatic adoption once all members have come through the sidecars for AdoptAfter.
 func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
+	e.move.logged = false
 	switch {
 	case !m.allMembersRelayed(e, g) || !g.Stable:
 		e.move.allRelayedSince = time.Time{}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // changeDelay is how long changes to a group are collected before the Machine acts on them.
@@ -279,6 +280,8 @@ func (m *Machine) finish(e *entry, a *Action, r *Result) {
 	switch {
 	case a.Kind == Describe && e.use.phase == checkingExistence:
 		m.finishExistenceCheck(e, a, r)
+	case a.Kind == Describe && r.Group.ReadDenied && m.Owner(e.id).awaitsAdoption():
+		m.actionFailed(e, a, &Result{Err: kerr.GroupAuthorizationFailed}) // its members could not be removed
 	case sessionExpired && (r.Err == nil || expiredDuringJoin):
 		m.lapse(e)
 	case r.Err != nil:

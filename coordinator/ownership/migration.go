@@ -33,7 +33,7 @@ type migration struct {
 	polledAt  time.Time
 	awaited   string // the members that it waits for
 	mixed     bool   // the upstream KIP-848 group has classic members
-	logged    bool   // that the wait is long
+	logged    bool   // what holds it up
 
 	failure   error // why the last migration was cancelled
 	failedAt  time.Time
@@ -338,7 +338,9 @@ func (m *Machine) nextVacating(e *entry) *Action {
 }
 
 func (m *Machine) finishHandover(e *entry) {
-	if m.setOwner(e, Owner{Upstream, m.Owner(e.id).Reason}) {
+	reason := m.Owner(e.id).Reason
+	wasAdoption := e.move.failure != nil || reason == DirectMembers // it has failed or was postponed
+	if m.setOwner(e, Owner{Upstream, reason}) && !wasAdoption {
 		m.log(slog.LevelInfo, "group migrated to the upstream cluster", e.id)
 	}
 }

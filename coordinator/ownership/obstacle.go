@@ -206,6 +206,8 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 	case phase.IsUpstream():
 		if phase >= Adopting && (permanent || expired && IsRejection(err)) {
 			m.adoptionFailed(e, err)
+		} else if permanent && m.Owner(e.id).awaitsAdoption() {
+			m.postponeAdoption(e, err)
 		}
 	case o.hasReaders() && (permanent || responded && failingFor >= RejectionTimeout/2):
 		// The group stays blocked, because serving it could give their partitions a second reader.

@@ -35,6 +35,8 @@ type scriptUpstream struct {
 
 	failures map[string]error // by kind of action, "relay" or "all"
 	holds    map[string]bool
+
+	readDenied bool
 }
 
 func newScriptUpstream(s *script) *scriptUpstream {
@@ -56,6 +58,7 @@ func newScriptUpstream(s *script) *scriptUpstream {
 //	evict                            remove the placeholder
 //	fail ERROR KIND…                 fail these actions; the error "timeout" is the lack of a response
 //	delay KIND                       execute the next such action only at "finish"
+//	deny-read                        report that the Read ACL on the group is missing
 //	recover                          stop failing
 //	hold KIND                        execute the next such action or "txn", but keep its result until "finish"
 func (u *scriptUpstream) command(words []string) {
@@ -103,6 +106,9 @@ func (u *scriptUpstream) command(words []string) {
 		}
 	case "recover":
 		clear(u.failures)
+		u.readDenied = false
+	case "deny-read":
+		u.readDenied = true
 	case "delay":
 		u.holds["request "+args[0]] = true
 	case "hold":
@@ -165,6 +171,7 @@ func (u *scriptUpstream) describe() UpstreamGroup {
 	if g.Type == NoGroup && (!u.isEmpty() || len(u.offsets) > 0) {
 		g.Type = ClassicGroup
 	}
+	g.ReadDenied = u.readDenied
 	g.Stable = g.Type == ClassicGroup && !u.isEmpty()
 	for _, name := range u.members {
 		if strings.HasPrefix(name, "sidecar") {
