@@ -64,10 +64,16 @@ func RejectionOf(req kmsg.Request, client *Client, response kmsg.Response) (r Re
 		return r, false
 	}
 	code := api.FirstError(response)
-	if why := rejectReason(req, code); why != "" {
-		return NewRejection(req, client, code, why), true
+	why := rejectReason(req, code)
+	if why == "" {
+		return r, false
 	}
-	return r, false
+	r = NewRejection(req, client, code, why)
+	if commit, ok := req.(*kmsg.OffsetCommitRequest); ok && code == errTopicDenied {
+		r.Why = "not authorized to access " + firstRejectedPartition(commit, response)
+		r.Hint = "grant the sidecars' user the Read ACL on the topic, and do not deny Describe"
+	}
+	return r, true
 }
 
 // rejectReason classifies the error code of a request. It returns "" if the error is a normal part of the protocol.
@@ -157,7 +163,6 @@ func (s *State) explain(r *Rejection, in *Input, response kmsg.Response) {
 		r.Hint = "commit less metadata, or raise --offset-metadata-max-bytes"
 	case code == errTopicDenied && commit != nil: // in a relayed response, the code may instead mean that Read is missing
 		r.Reason, r.Why = RejectPartition, "ACLs hide "+firstRejectedPartition(commit, response)+" from the sidecars"
-		r.Hint = "grant the sidecars' user the Read ACL on the topic, and do not deny Describe"
 	case r.Reason == RejectPartition && commit != nil:
 		r.Why = "the upstream cluster has no " + firstRejectedPartition(commit, response)
 		r.Hint = "check the topic name, and whether the topic was deleted"

@@ -583,6 +583,41 @@ func TestAdoptionThatCannotFinishIsCanceled(t *testing.T) {
 	}
 }
 
+// Without the Read ACL the members cannot be removed, so the adoption would wait until their sessions expire.
+func TestAdoptionFailsAtOnceWithoutTheReadACL(t *testing.T) {
+	withFleetOf(t, []clientKind{classicKinds[0], consumerKinds[0]}, passthrough, func(f *fleet) {
+		f.start("direct", true)
+		f.start("a", false)
+		f.expectProgress()
+		f.requestOwner("here", false)
+		time.Sleep(time.Second)
+		f.Upstream.WithLock(func() { f.Upstream.LacksRead = true })
+		time.Sleep(time.Second)
+		f.ExpectEqual(f.requestOwner("upstream", true), "upstream")
+		f.expectExplanation("need the Read and Describe ACLs", "!connect directly")
+	})
+}
+
+// librdkafka would not repeat the fetch, and so would read nothing even after the ACL is granted.
+func TestRelayedFetchIsRetriableWhileTheGroupACLIsMissing(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes = map[string]int16{"relayed": kerr.GroupAuthorizationFailed.Code} })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
+		w.expectExplanation("grant READ on the group")
+		all := fetch().(*kmsg.OffsetFetchRequest)
+		all.Groups[0].Topics = nil
+		w.ExpectEqual(w.SubmitAndWait(all, time.Second), "GROUP_AUTHORIZATION_FAILED") // a tool's
+	})
+}
+
+func TestRelayedCommitNamesTheDeniedTopic(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes = map[string]int16{"relayed": kerr.TopicAuthorizationFailed.Code} })
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "TOPIC_AUTHORIZATION_FAILED")
+		w.expectExplanation("partition orders-0", "Read ACL on the topic")
+	})
+}
+
 func TestTransientErrorsDoNotCancelAdoption(t *testing.T) {
 	withFleet(t, passthrough, func(f *fleet) {
 		f.start("a", false)

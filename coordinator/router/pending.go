@@ -72,7 +72,8 @@ func (rt *Router) WithholdUnknown(now time.Time, r *queue.Request) {
 }
 
 // makeDenialRetriable makes a member's fetch fail with a retriable error if the sidecars lack an ACL for it. A fetch
-// counts as a member's if it names its topics and the group has local members.
+// counts as a member's if it names its topics and the group has local members. The members of a relayed group are not
+// known, so only the lack of its group ACL counts, which already makes most of its requests fail with such an error.
 //
 // Unlike Kafka: librdkafka never repeats a fetch after an authorization error, so it would not start those partitions
 // even after the ACL is granted.
@@ -80,24 +81,32 @@ func (rt *Router) makeDenialRetriable(r *queue.Request) {
 	id, single := api.SingleGroup(r.Body)
 	namesTopics := false
 	api.EachTopic(r.Body, func(api.Topic) { namesTopics = true })
-	if !single || !namesTopics || rt.state().Info(id).Members == 0 {
+	if !single || !namesTopics {
+		return
+	}
+	var denials []int16
+	switch {
+	case rt.state().Info(id).Members > 0:
+		denials = []int16{kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code}
+	case rt.upstream != nil && rt.phaseOf(id).IsUpstream():
+		denials = []int16{kerr.GroupAuthorizationFailed.Code}
+	default:
 		return
 	}
 	done := r.Done
 	r.Done = func(response kmsg.Response, err error) {
-		if resp, ok := response.(*kmsg.OffsetFetchResponse); ok && isDenial(resp) {
+		if resp, ok := response.(*kmsg.OffsetFetchResponse); ok && hasAnyError(resp, denials) {
 			response = api.ErrorResponse(r.Body, api.TimeoutCode(r.Body))
 		}
 		done(response, err)
 	}
 }
 
-// isDenial reports whether a response has an authorization error for its group or any partition.
-func isDenial(resp *kmsg.OffsetFetchResponse) bool {
-	denied := api.HasError(resp, kerr.GroupAuthorizationFailed.Code)
-	api.EachFetched(resp, func(_ api.FetchedTopic, p *api.FetchedPartition) { // v1 has only these codes
-		denied = denied || p.ErrorCode == kerr.GroupAuthorizationFailed.Code ||
-			p.ErrorCode == kerr.TopicAuthorizationFailed.Code
+// hasAnyError reports whether a response has one of the error codes for its group or any partition.
+func hasAnyError(resp *kmsg.OffsetFetchResponse, codes []int16) bool {
+	found := slices.Contains(codes, api.FirstError(resp))
+	api.EachFetched(resp, func(_ api.FetchedTopic, p *api.FetchedPartition) {
+		found = found || slices.Contains(codes, p.ErrorCode)
 	})
-	return denied
+	return found
 }

@@ -258,6 +258,9 @@ func (rt *Router) recordUpstreamRejection(r *queue.Request, response kmsg.Respon
 	}
 	if rejection, rejected := group.RejectionOf(r.Body, &r.Client, response); rejected {
 		rejection.Why = "the upstream cluster reports: " + rejection.Why
+		if api.HasError(response, kerr.GroupAuthorizationFailed.Code) {
+			rejection.Hint = ownership.HintFor(kerr.GroupAuthorizationFailed)
+		}
 		rt.loop.Refused(rejection)
 	}
 }
