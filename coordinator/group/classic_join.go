@@ -142,11 +142,26 @@ func (s *State) joinNew(c *classicGroup, j *joinRequest) {
 			p = &pendingMember{group: c, id: j.client.ID + "-" + s.in.NewID, joinRequestID: j.requestID()}
 			p.timer.handler = p
 			s.addPending(c, p)
-			s.timers.arm(&p.timer, s.now, j.sessionTimeout)
+			s.timers.arm(&p.timer, s.now, s.pendingTimeout(j))
 		}
 		s.failJoin(j.call, p.id, errMemberIDRequired)
 	}
 }
+
+// pendingTimeout returns how long rebalances wait for a client to join with the member id that it is being issued.
+//
+// Unlike Kafka: if the sidecars have delayed the join, its client may have closed meanwhile, so the id expires early. A
+// client that uses it too late gets UNKNOWN_MEMBER_ID and asks for another.
+func (s *State) pendingTimeout(j *joinRequest) time.Duration {
+	if s.in.JustAdopted || s.in.Waited >= time.Second {
+		return min(j.sessionTimeout, DelayedJoinTimeout)
+	}
+	return j.sessionTimeout
+}
+
+// DelayedJoinTimeout is how long the member id of a delayed join stays pending. It is the default of the brokers'
+// group.min.session.timeout.ms, so that it can be relayed as a session timeout.
+const DelayedJoinTimeout = 6 * time.Second
 
 // joinExisting handles a join with a member id.
 func (s *State) joinExisting(c *classicGroup, j *joinRequest) {

@@ -54,6 +54,8 @@ type Input struct {
 	AcceptUnknownTopics bool
 	// JustAdopted is set for a join if the group has just migrated from the upstream cluster.
 	JustAdopted bool
+	// Waited is how long a join has waited in the sidecars, for example for its group's import.
+	Waited time.Duration
 	// ResponseBudget is the remaining response size that the parts of a split request share, or nil if the request is
 	// not split.
 	ResponseBudget *int

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -13,9 +14,6 @@ import (
 // A Java consumer may send its second join only when the application next polls. If that is too late, it gets
 // UNKNOWN_MEMBER_ID and starts again. Its new join has not waited, so it keeps its timeout.
 
-// shortSessionMillis is the default of the brokers' group.min.session.timeout.ms.
-const shortSessionMillis = 6000
-
 // asksForMemberID reports whether req is a JoinGroup to which Kafka responds with MEMBER_ID_REQUIRED.
 func asksForMemberID(req kmsg.Request) bool {
 	join, ok := req.(*kmsg.JoinGroupRequest)
@@ -27,7 +25,7 @@ func asksForMemberID(req kmsg.Request) bool {
 func joinWithShortSession(send func(kmsg.Request) (kmsg.Response, error),
 	join *kmsg.JoinGroupRequest) (kmsg.Response, error) {
 	short := *join
-	short.SessionTimeoutMillis = min(join.SessionTimeoutMillis, shortSessionMillis)
+	short.SessionTimeoutMillis = min(join.SessionTimeoutMillis, int32(group.DelayedJoinTimeout.Milliseconds()))
 	response, err := send(&short)
 	if err != nil {
 		return nil, err

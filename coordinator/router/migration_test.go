@@ -769,6 +769,40 @@ func TestJoinAbandonedDuringHandoverDelaysTheGroupOnlyBriefly(t *testing.T) {
 	}
 }
 
+// The sidecars' rebalances wait for such an id too. A join that has hardly waited keeps Kafka's timeout.
+func TestMemberIDOfADelayedJoinExpiresEarly(t *testing.T) {
+	for name, test := range map[string]struct {
+		modes   ownership.Modes
+		delay   time.Duration // of DescribeGroups
+		pending int
+	}{
+		"adoption":     {passthrough, time.Second / 10, 0},
+		"slow import":  {coordinatortest.Mirroring, 2 * time.Second, 0},
+		"quick import": {coordinatortest.Mirroring, time.Second / 10, 1},
+	} {
+		withSidecar(t, test.modes, func(w *sidecar) {
+			w.Upstream.MustRequest(t, commit("orders", 1))
+			w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"DescribeGroups": test.delay} })
+			if name == "adoption" {
+				(&fleet{sidecar: w}).requestOwner("here", false)
+			}
+			join := joinOrders()
+			join.Version, join.SessionTimeoutMillis = 5, 45_000
+			if got := w.SubmitAndWait(join, 5*time.Second); !strings.HasPrefix(got, "MEMBER_ID_REQUIRED") {
+				t.Errorf("%s: the join got %s", name, got)
+			}
+			time.Sleep(5 * time.Second)
+			if n := len(w.Report().Pending); n != 1 {
+				t.Errorf("%s: %d member ids are pending after 5 s, want 1", name, n)
+			}
+			time.Sleep(2 * time.Second)
+			if n := len(w.Report().Pending); n != test.pending {
+				t.Errorf("%s: %d member ids are pending after 7 s, want %d", name, n, test.pending)
+			}
+		})
+	}
+}
+
 func TestJoinDuringHandoverSurvivesAHighMinimumSessionTimeout(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		config := group.DefaultConfig()
