@@ -29,6 +29,11 @@ func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbe
 			rt.removeConsumer(r, req, from, nil)
 		}
 		rt.wait(r, req.Group)
+	case m == nil && req.Topics == nil && from != ownership.Returning:
+		// The previous active sidecar may have relayed it too, and upstream accepts the previous epoch only together
+		// with the member's partitions.
+		rt.trackMember(key)
+		rt.demandFullHeartbeat(r)
 	case m == nil || !m.draining:
 		rt.trackMember(key).draining = true
 		rt.askOwner(r, req.Group, from, assignNothing)

@@ -462,6 +462,39 @@ func TestLeaveDuringHandoverIsAnsweredOnceReplicated(t *testing.T) {
 	}
 }
 
+// A member that has left does not come back, so the adoption would wait for its session to expire.
+func TestLeaveDuringAdoptionSurvivesFailover(t *testing.T) {
+	joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
+	withAdoption(t, 100*time.Millisecond, joins, func(f *fleet) {
+		leave := coordinatortest.ShortHeartbeat("m", -1)
+		left := f.Session(100).Submit(leave)
+		left.Expect(t, "parked")
+		f.failover(0)
+		left.Expect(t, coordinator.ErrInactive.Error()) // so the proxy resends it
+		f.ExpectEqual(f.SubmitAndWait(leave, time.Second), "NONE")
+		f.ExpectEqual(fmt.Sprint(len(f.Report().Members)), "1")
+	})
+}
+
+func TestLeaveDuringAdoptionDoesNotWaitForAHangingUpstream(t *testing.T) {
+	joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
+	withAdoption(t, time.Hour, joins, func(f *fleet) {
+		f.ExpectEqual(f.SubmitAndWait(coordinatortest.ShortHeartbeat("m", -1), time.Second), "NONE")
+	})
+}
+
+// The previous active sidecar may have relayed the heartbeat already. If that has changed the member's epoch, Kafka
+// accepts the old one only together with the member's partitions, and the member could not commit before it revokes.
+func TestResentHeartbeatDoesNotFenceMemberDuringAdoption(t *testing.T) {
+	joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
+	withAdoption(t, 0, joins, func(f *fleet) {
+		f.failover(0)
+		synctest.Wait()
+		f.ExpectEqual(f.SubmitAndWait(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NOT_COORDINATOR")
+		f.ExpectEqual(f.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 2, 0, 1, 2), time.Second), "NONE epoch 2 []")
+	})
+}
+
 // A heartbeat may omit an instance id that has not changed, so a static member can be removed by its member id alone.
 func TestStaticMemberRemovedByMemberIDMustWait(t *testing.T) {
 	join := coordinatortest.ConsumerHeartbeat("m", 0)

@@ -30,7 +30,8 @@ const (
 	leaveTimeout    = 45 * time.Second // after which a LeaveGroup counts as lost; Kafka's default session timeout
 	leaveSendWindow = 15 * time.Second // the part of leaveTimeout in which it may be sent
 	leaveBackoff    = 250 * time.Millisecond
-	recordInterval  = 5 * time.Second // between updates of the records, or attempts at one
+	maxLeaveWait    = 500 * time.Millisecond // for the upstream's response, before the member gets its own
+	recordInterval  = 5 * time.Second        // between updates of the records, or attempts at one
 )
 
 // pendingLeaves holds LeaveGroup requests whose outcome is unknown. Each context ends when its request has been
@@ -52,8 +53,8 @@ func removalsOf(groupID, member string, instance *string) (removals []ownership.
 }
 
 // removeMember removes a member that owns no partitions from its group's old coordinator. If respond is not nil,
-// removeMember calls it once the local removal is replicated or the upstream removal has started. If the local removal
-// fails, it fails r instead.
+// removeMember calls it once the local removal is replicated, or as startLeave describes. Until then a failover makes
+// the proxy resend r. If the local removal fails, removeMember fails r instead.
 func (rt *Router) removeMember(r *queue.Request, id, member string, instance *string, from ownership.Phase,
 	respond func()) {
 	delete(rt.draining, keyOf(id, member))
@@ -76,17 +77,19 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 		})
 		return
 	}
-	if removals := removalsOf(id, member, instance); len(removals) > 0 {
-		rt.startLeave(r.Client.ID, leave, removals)
-	}
+	done := func() {}
 	if respond != nil {
-		respond()
+		resume := rt.sessions.Await(r)
+		done = func() { resume(respond) }
 	}
+	rt.startLeave(r.Client.ID, leave, removalsOf(id, member, instance), done)
 }
 
 // startLeave records a LeaveGroup and then sends it, in the background. If it cannot be sent in time, the member's
-// session expires instead.
-func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, removals []ownership.Removal) {
+// session expires instead. startLeave calls done from another goroutine, at least once: when the upstream has responded,
+// maxLeaveWait after the request was sent, or when it gives up.
+func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, removals []ownership.Removal,
+	done func()) {
 	term, active, sendBy := rt.loop.Term(), rt.sessions.Context(), time.Now().Add(leaveSendWindow)
 	ctx, finish := context.WithTimeout(active, leaveTimeout)
 	for _, removal := range removals {
@@ -98,11 +101,13 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 		}
 	}
 	go func() {
-		answered := false
+		answered := len(removals) == 0 // the request names no member
 		for !answered && time.Now().Before(sendBy) && ctx.Err() == nil {
 			err := rt.loop.Change(term, record)
 			if err == nil {
+				slow := time.AfterFunc(maxLeaveWait, done)
 				err = rt.leaveUpstream(ctx, clientID, leave, sendBy)
+				slow.Stop()
 			}
 			if answered = err == nil; !answered {
 				rt.logger.Debug("failed to remove member from upstream group",
@@ -110,7 +115,7 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 				sleep(ctx, leaveBackoff)
 			}
 		}
-		if !answered {
+		if done(); !answered {
 			<-ctx.Done()
 		}
 		finish()
