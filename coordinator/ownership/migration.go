@@ -428,7 +428,8 @@ func (m *Machine) mayContinueAdoption(e *entry, owner Owner, g *UpstreamGroup) b
 	case len(g.Members) == 0:
 		return true
 	case owner.Reason == DirectMembers && m.hasDirectMember(e, g):
-		m.log(slog.LevelInfo, "a member bypasses the sidecars, adoption postponed", e.id, "members", e.move.awaited)
+		m.log(slog.LevelInfo, "a member has not come through a sidecar, adoption postponed", e.id,
+			"members", e.move.awaited, "hint", "it connects directly, or has died and its session has not expired yet")
 		m.cancelAdoption(e)
 	default:
 		e.obstacle.set(noObstacle, m.now)

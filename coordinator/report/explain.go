@@ -218,7 +218,8 @@ func (r *Report) upstreamSummary() string {
 			"but delays the rebalance until its session times out."
 	}
 	if len(r.DirectMembers) > 0 {
-		text += " Still bypassing the sidecars: " + memberNames(r.DirectMembers) + "."
+		text += " Still bypassing the sidecars: " + memberNames(r.DirectMembers) +
+			". A member that has died may be listed until its session expires."
 		if r.State != "Stable" { // a static member's JoinGroup has no member id
 			text += " The group is rebalancing, so this list may include members that are joining through a sidecar."
 		}
