@@ -315,9 +315,7 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 	if joins, _ := api.Joins(r.Body); joins {
 		id, _ := api.SingleGroup(r.Body)
 		in.NewID, in.JustAdopted = uuid.NewString(), c.ownership.WasJustAdopted(now, id)
-		if !r.Wait.Since.IsZero() {
-			in.Waited = now.Sub(r.Wait.Since)
-		}
+		in.Waited = r.Waited(now)
 	}
 	err := c.catchPanic(func() {
 		if c.diskIsFull(now) && c.state.MayWrite(&in) {

@@ -120,7 +120,8 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	if repeated < 0 {
 		s.addEvent(id, events, cmd)
 	}
-	if isStreams(g.machine()) && cmd.Action != ResumeAction {
+	maybeRemoved := repeated >= 0 && g.machine().info().empty // by the first attempt at this command
+	if (isStreams(g.machine()) || maybeRemoved) && cmd.Action != ResumeAction {
 		// Streams exits if its partitions differ from the tasks in its user data, whose format is private.
 		e.RemoveMembers(id, fmt.Sprintf("an operator's %s removes the members of a Kafka Streams group", cmd.Action))
 		c.AssignAfter = s.now.Add(streamsRejoinWait)
@@ -283,9 +284,10 @@ func (c *control) assignmentDelay(s *State) time.Duration {
 // isBusy reports whether the control waits for members. c may be nil.
 func (c *control) isBusy() bool { return c != nil && (c.Reassign || c.isReleasing()) }
 
-// isPending reports whether there is a pause, an unwritten seek or a deferred commit. c may be nil.
+// isPending reports whether there is a pause, an unwritten seek, a deferred commit, or a wait for removed
+// members. c may be nil.
 func (c *control) isPending() bool {
-	return c != nil && (len(c.Pauses) > 0 ||
+	return c != nil && (len(c.Pauses) > 0 || !c.AssignAfter.IsZero() ||
 		slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Phase == Releasing || seek.Deferred != 0 }))
 }
 

@@ -59,7 +59,7 @@ type Info struct {
 	InUse            bool // it has members, or clients are joining it
 	ConsumerProtocol bool // some members use KIP-848
 	MixedProtocols   bool // it has both KIP-848 and classic members
-	Controlled       bool // it is paused, or a seek has yet to store an offset
+	Controlled       bool // it is paused, or a seek has yet to store an offset or waits for removed members
 	Members          int
 	ChangedAt        int64 // Unix milliseconds of the last change in membership; unknown unless positive
 }

@@ -29,6 +29,28 @@ func TestSeeksAreFollowedDespiteFaults(t *testing.T) {
 	}
 }
 
+// The wait for removed members also applies if a failover has lost the control record, and it delays a handover.
+func TestRepeatedSeekWaitsForRemovedStreamsMembers(t *testing.T) {
+	s := &scriptRunner{world: newWorld(t, scriptConfig()), sent: map[string][]sent{}}
+	s.line("c1 join v3 protocols=stream:sub(orders)")
+	s.advance(0, func(Effects) {})
+	_, args, _ := datadriven.ParseLine("seek g orders/0:40 id=once")
+	e, _ := s.run("seek", args)
+	s.log[len(s.log)-1].Previous = e.Previous[len(e.Previous)-1:]
+	if s.failover(1, nil); s.state.controls["g"] != nil || s.state.Info("g").Members > 0 {
+		t.Fatal("the failover should keep the removal and lose the control record")
+	}
+	if _, err := s.run("seek", args); err != nil {
+		t.Fatal(err)
+	}
+	if wait := s.state.controls["g"].assignmentDelay(s.state); wait != streamsRejoinWait || !s.state.Info("g").Controlled {
+		t.Errorf("the group waits %v, and is controlled: %v", wait, s.state.Info("g").Controlled)
+	}
+	if s.advance(streamsRejoinWait, func(Effects) {}); s.state.Info("g").Controlled {
+		t.Error("the group is still controlled after the wait")
+	}
+}
+
 // seekStride separates the targets of seeks, so that any offset shows which seek it continues from.
 const seekStride = 10_000
 
