@@ -33,7 +33,7 @@ type migration struct {
 	polledAt  time.Time
 	awaited   string // the members that it waits for
 	mixed     bool   // the upstream KIP-848 group has classic members
-	logged    bool   // what holds it up
+	logged    bool   // a warning about the delay has been logged
 
 	failure   error // why the last migration was cancelled
 	failedAt  time.Time
@@ -564,6 +564,7 @@ func (m *Machine) adoptConfig(ed group.Editor, id string, config map[string]*str
 func (m *Machine) forgetGroup(id string) bool {
 	if e := m.entries[id]; e != nil {
 		e.claim.readsAfter = m.nextSequence() // a Read in flight may still return its offsets
+		e.move.failure = nil
 	}
 	return m.edit(func(ed group.Editor) {
 		ed.DeleteGroup(id)

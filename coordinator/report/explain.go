@@ -97,7 +97,7 @@ func (r *Report) stateSummary(healthy bool) string {
 	case len(r.Refusals) > 0 && (!r.Known || r.ProtocolType == "" && len(r.Offsets) == 0 && len(r.Rebalances) == 0):
 		return "The group has no members or offsets in the sidecars." // it may exist: a rejected join creates a group
 	case !r.Known:
-		return "There is no such group: no client has joined it or committed offsets for it through a sidecar."
+		return "There is no such group in the sidecars: they have no record of a member or a commit."
 	case r.State != "Stable" && r.Released && r.committedCount() > 0:
 		return r.emptySummary() + " The sidecars have released the group, so those offsets may have been changed or " +
 			"deleted upstream since. They are imported again when a consumer starts."

@@ -8,7 +8,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
-	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // A record that makes its consumer crash or hang shows as an offset that does not advance while members come and go.
@@ -74,10 +73,7 @@ func (r *Report) failingPartitions() (failing []*group.OffsetDescription, worst 
 
 // lackedACLSince reports whether a missing ACL may explain why consumers have failed after then.
 func (r *Report) lackedACLSince(then time.Time) bool {
-	return slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
-		return f.At.After(then) && slices.Contains([]string{kerr.GroupAuthorizationFailed.Message,
-			kerr.TopicAuthorizationFailed.Message, kerr.TransactionalIDAuthorizationFailed.Message}, f.Error)
-	})
+	return slices.ContainsFunc(r.Refusals, func(f Refusal) bool { return f.At.After(then) && f.isDenial() })
 }
 
 // maySubscribeTo reports false if the group has members and none of them subscribes to the topic.

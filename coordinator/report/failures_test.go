@@ -21,6 +21,14 @@ func withCauses(change func(*Report), reasons ...group.RebalanceReason) func(*Re
 	}
 }
 
+func stalledAfterDenial(client string) func(*Report, time.Time) {
+	return func(r *Report, now time.Time) {
+		r.Offsets[0].Status, r.Offsets[0].StatusSince = "stalled", now.Add(-time.Minute)
+		denial := group.Rejection{Client: client, Host: r.Members[0].Host, Error: "GROUP_AUTHORIZATION_FAILED"}
+		r.Refusals = []Refusal{{Rejection: denial, At: now.Add(-2 * time.Minute)}}
+	}
+}
+
 func TestSkippingIsSuggestedWhenConsumersKeepFailing(t *testing.T) {
 	const left, joined, restarted = group.Left, group.Joined, group.MemberRestarted
 	skip := []string{"'offset-sidecar groups seek orders --topic t:0 --to +1 --live --execute'", "a later record"}
@@ -46,11 +54,8 @@ func TestSkippingIsSuggestedWhenConsumersKeepFailing(t *testing.T) {
 		"missing ACL": notSuggested(func(r *Report) {
 			r.Refusals = []Refusal{{Rejection: group.Rejection{Error: "GROUP_AUTHORIZATION_FAILED"}, At: r.Now}}
 		}, restarted, restarted),
-		"stalled after a denied fetch": {func(r *Report, now time.Time) {
-			r.Offsets[0].Status, r.Offsets[0].StatusSince = "stalled", now.Add(-time.Minute)
-			denial := group.Rejection{Error: "GROUP_AUTHORIZATION_FAILED"}
-			r.Refusals = []Refusal{{Rejection: denial, At: now.Add(-2 * time.Minute)}}
-		}, "stalled", []string{"restart any consumer that does not resume"}, []string{"groups seek"}},
+		"its member was denied":     {stalledAfterDenial("a"), "stalled", []string{"restart the consumer"}, skip},
+		"another client was denied": {stalledAfterDenial("tool"), "stalled", skip, []string{"restart the consumer"}},
 		"seeks removed the members": {withCauses(func(r *Report) {
 			for _, b := range r.Rebalances {
 				r.Events = append(r.Events, group.Event{At: b.Ended})

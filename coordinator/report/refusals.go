@@ -241,6 +241,22 @@ func (r *Report) hasRejectedCommit(o *group.OffsetDescription) bool {
 	})
 }
 
+// ownerWasDenied reports whether a missing ACL has failed a request of the partition's member, recently and since its
+// last commit.
+func (r *Report) ownerWasDenied(o *group.OffsetDescription) bool {
+	owner := r.ownerOf(o)
+	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
+		return f.isDenial() && f.Client == owner.Client && f.Host == owner.Host && f.At.After(o.Committed) &&
+			f.needsAttention(r.Now)
+	})
+}
+
+// isDenial reports whether f is due to a missing ACL.
+func (f *Refusal) isDenial() bool {
+	return slices.Contains([]string{kerr.GroupAuthorizationFailed.Message, kerr.TopicAuthorizationFailed.Message,
+		kerr.TransactionalIDAuthorizationFailed.Message}, f.Error)
+}
+
 // isCommitOf reports whether f rejected a member's commit after the given time.
 func (f *Refusal) isCommitOf(m *group.MemberDescription, after time.Time) bool {
 	commits := api.TraitsOf(kmsg.NewPtrOffsetCommitRequest()).Intent

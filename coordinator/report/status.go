@@ -189,8 +189,9 @@ func (r *Report) adviseOnStatus(add adviceFunc) {
 	failing, _ := r.failingPartitions() // checkFailures has advice for them
 	switch {
 	case len(stalled) == 0 || r.hasRejectedCommit(stalled[0]):
-	case r.lackedACLSince(stalled[0].Committed) && r.lackedACLSince(r.Now.Add(-recentWindow)):
-		add("a request was recently rejected for a missing ACL: grant it, and restart any consumer that does not resume")
+	case r.ownerWasDenied(stalled[0]):
+		add("%s was recently rejected for a missing ACL: grant the ACL if you have not, "+
+			"and restart the consumer if it does not resume", r.ownerOf(stalled[0]).String())
 	default:
 		r.adviseOnStalled(stalled[0], add)
 		if len(failing) == 0 {
