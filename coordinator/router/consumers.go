@@ -29,14 +29,17 @@ func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbe
 			rt.removeConsumer(r, req, from, nil)
 		}
 		rt.wait(r, req.Group)
-	case m == nil && req.Topics == nil && from != ownership.Returning:
-		// The previous active sidecar may have relayed it too, and upstream accepts the previous epoch only together
-		// with the member's partitions.
-		rt.trackMember(key)
+	case req.Topics == nil && from != ownership.Returning && (m == nil || m.epoch != req.MemberEpoch):
+		// It may have missed a response, and upstream accepts the previous epoch only together with its partitions.
+		if m == nil {
+			m = rt.trackMember(key)
+		}
+		m.epoch = req.MemberEpoch // demand it only once
 		rt.demandFullHeartbeat(r)
 	case m == nil || !m.draining:
-		rt.trackMember(key).draining = true
-		rt.askOwner(r, req.Group, from, assignNothing)
+		m = rt.trackMember(key)
+		m.draining = true
+		rt.askToRevoke(r, req.Group, m, from)
 	case req.Topics != nil && !reportsPartitions(req):
 		rt.removeConsumer(r, req, from, nil)
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
@@ -47,8 +50,22 @@ func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbe
 		if req.Topics != nil {
 			m.delivery.Reported(false)
 		}
-		rt.askOwner(r, req.Group, from, assignNothing)
+		rt.askToRevoke(r, req.Group, m, from)
 	}
+}
+
+// askToRevoke has the old coordinator handle a member's heartbeat, and responds with an empty assignment.
+func (rt *Router) askToRevoke(r *queue.Request, id string, m *consumerMember, from ownership.Phase) {
+	if from == ownership.Returning {
+		rt.askOwner(r, id, from, assignNothing)
+		return
+	}
+	noteEpoch := func(response kmsg.Response, err error) {
+		if beat, ok := response.(*kmsg.ConsumerGroupHeartbeatResponse); ok && err == nil && beat.ErrorCode == 0 {
+			m.epoch = beat.MemberEpoch
+		}
+	}
+	rt.relayAs(r, id, relaying{verdict: ownership.Relay, rewrite: assignNothing, then: noteEpoch})
 }
 
 // removeConsumer is removeMember for the sender of a heartbeat.

@@ -476,23 +476,43 @@ func TestLeaveDuringAdoptionSurvivesFailover(t *testing.T) {
 	})
 }
 
-func TestLeaveDuringAdoptionDoesNotWaitForAHangingUpstream(t *testing.T) {
-	joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
-	withAdoption(t, time.Hour, joins, func(f *fleet) {
-		f.ExpectEqual(f.SubmitAndWait(coordinatortest.ShortHeartbeat("m", -1), time.Second), "NONE")
-	})
+func TestLeaveDuringAdoptionIsAnsweredDespiteFaults(t *testing.T) {
+	for name, fault := range map[string]func(*fleet){
+		"upstream hangs":   func(*fleet) {},
+		"upstream is down": func(f *fleet) { f.Upstream.WithLock(func() { f.Upstream.RequestDelay, f.Upstream.Down = nil, true }) },
+		"disk is full":     func(f *fleet) { f.Log.DiskFull.Store(true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
+			withAdoption(t, time.Hour, joins, func(f *fleet) {
+				fault(f)
+				time.Sleep(5 * time.Second) // free space is polled
+				f.ExpectEqual(f.SubmitAndWait(coordinatortest.ShortHeartbeat("m", -1), time.Second), "NONE")
+			})
+		})
+	}
 }
 
-// The previous active sidecar may have relayed the heartbeat already. If that has changed the member's epoch, Kafka
-// accepts the old one only together with the member's partitions, and the member could not commit before it revokes.
+// Kafka accepts a member's previous epoch only together with its partitions. A fenced member could not commit.
 func TestResentHeartbeatDoesNotFenceMemberDuringAdoption(t *testing.T) {
-	joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
-	withAdoption(t, 0, joins, func(f *fleet) {
-		f.failover(0)
-		synctest.Wait()
-		f.ExpectEqual(f.SubmitAndWait(coordinatortest.ShortHeartbeat("m", 2), time.Second), "NOT_COORDINATOR")
-		f.ExpectEqual(f.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 2, 0, 1, 2), time.Second), "NONE epoch 2 []")
-	})
+	for _, failover := range []bool{false, true} {
+		joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
+		withAdoption(t, 0, joins, func(f *fleet) {
+			short, full := coordinatortest.ShortHeartbeat("m", 4), coordinatortest.ConsumerHeartbeat("m", 4, 0, 1, 2)
+			f.Upstream.MustRequest(t, coordinatortest.ShortHeartbeat("blocker", -1))
+			f.ExpectEqual(f.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 2, 0, 1, 2), time.Second), "NONE epoch 4 []")
+			f.ExpectEqual(f.SubmitAndWait(full, time.Second), "NONE epoch 4 []")
+			f.Upstream.MustRequest(t, coordinatortest.ConsumerHeartbeat("other", 0))
+			f.Upstream.MustRequest(t, coordinatortest.ShortHeartbeat("other", -1))
+			f.ExpectEqual(f.SubmitAndWait(short, time.Second), "NONE epoch 6 []") // this response is lost
+			if failover {
+				f.failover(0)
+				synctest.Wait()
+			}
+			f.ExpectEqual(f.SubmitAndWait(short, time.Second), "NOT_COORDINATOR")
+			f.ExpectEqual(f.SubmitAndWait(full, time.Second), "NONE epoch 6 []")
+		})
+	}
 }
 
 // A heartbeat may omit an instance id that has not changed, so a static member can be removed by its member id alone.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -86,8 +87,8 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 }
 
 // startLeave records a LeaveGroup and then sends it, in the background. If it cannot be sent in time, the member's
-// session expires instead. startLeave calls done from another goroutine, at least once: when the upstream has responded,
-// maxLeaveWait after the request was sent, or when it gives up.
+// session expires instead. startLeave calls done from another goroutine, possibly twice: when the upstream has
+// responded, and maxLeaveWait after the first attempt to record the request has ended.
 func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, removals []ownership.Removal,
 	done func()) {
 	term, active, sendBy := rt.loop.Term(), rt.sessions.Context(), time.Now().Add(leaveSendWindow)
@@ -102,12 +103,11 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 	}
 	go func() {
 		answered := len(removals) == 0 // the request names no member
+		doneSoon := sync.OnceFunc(func() { time.AfterFunc(maxLeaveWait, done) })
 		for !answered && time.Now().Before(sendBy) && ctx.Err() == nil {
 			err := rt.loop.Change(term, record)
-			if err == nil {
-				slow := time.AfterFunc(maxLeaveWait, done)
+			if doneSoon(); err == nil {
 				err = rt.leaveUpstream(ctx, clientID, leave, sendBy)
-				slow.Stop()
 			}
 			if answered = err == nil; !answered {
 				rt.logger.Debug("failed to remove member from upstream group",

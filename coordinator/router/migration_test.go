@@ -603,10 +603,34 @@ func TestRelayedFetchIsRetriableWhileTheGroupACLIsMissing(t *testing.T) {
 	withSidecar(t, passthrough, func(w *sidecar) {
 		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes = map[string]int16{"relayed": kerr.GroupAuthorizationFailed.Code} })
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
-		w.expectExplanation("grant READ on the group")
+		w.expectExplanation("grant the sidecars' user the Read ACL on the group")
 		all := fetch().(*kmsg.OffsetFetchRequest)
 		all.Groups[0].Topics = nil
 		w.ExpectEqual(w.SubmitAndWait(all, time.Second), "GROUP_AUTHORIZATION_FAILED") // a tool's
+		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["DescribeGroups"] = kerr.GroupAuthorizationFailed.Code })
+		w.expectExplanation("lacks the Read ACL or the Describe ACL")
+		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["relayed"] = kerr.TopicAuthorizationFailed.Code })
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "TOPIC_AUTHORIZATION_FAILED")
+	})
+}
+
+func TestDeletingAGroupForgetsItsFailedAdoption(t *testing.T) {
+	withOneKind(t, coordinatortest.Mirroring, func(f *fleet) {
+		direct := f.start("direct", true)
+		f.expectProgress()
+		relayed := f.start("a", false)
+		f.expectProgress()
+		direct.stop()
+		f.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(req kmsg.Request) bool {
+			join, ok := req.(*kmsg.JoinGroupRequest)
+			return ok && join.InstanceID != nil
+		})
+		time.Sleep(time.Minute)
+		f.expectExplanation("last migration failed")
+		f.Upstream.WithLock(func() { f.Upstream.ErrorFor = nil })
+		relayed.stop()
+		f.ExpectEqual(f.SubmitAndWait(coordinatortest.DeleteGroup(), time.Second), "NONE")
+		f.expectExplanation("!last migration failed")
 	})
 }
 

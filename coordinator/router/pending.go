@@ -72,8 +72,8 @@ func (rt *Router) WithholdUnknown(now time.Time, r *queue.Request) {
 }
 
 // makeDenialRetriable makes a member's fetch fail with a retriable error if the sidecars lack an ACL for it. A fetch
-// counts as a member's if it names its topics and the group has local members. The members of a relayed group are not
-// known, so only the lack of its group ACL counts, which already makes most of its requests fail with such an error.
+// counts as a member's if it names its topics and the group has local members. The sidecars do not know a relayed group's
+// members, so there this applies to every fetch that names its topics, but only if the missing ACL is on the group.
 //
 // Unlike Kafka: librdkafka never repeats a fetch after an authorization error, so it would not start those partitions
 // even after the ACL is granted.

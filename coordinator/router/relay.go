@@ -259,7 +259,7 @@ func (rt *Router) recordUpstreamRejection(r *queue.Request, response kmsg.Respon
 	if rejection, rejected := group.RejectionOf(r.Body, &r.Client, response); rejected {
 		rejection.Why = "the upstream cluster reports: " + rejection.Why
 		if api.HasError(response, kerr.GroupAuthorizationFailed.Code) {
-			rejection.Hint = ownership.HintFor(kerr.GroupAuthorizationFailed)
+			rejection.Hint = "grant the sidecars' user the Read ACL on the group, and do not deny Describe"
 		}
 		rt.loop.Refused(rejection)
 	}
