@@ -34,7 +34,7 @@ func TestHangingUpstreamBarelyAffectsClients(t *testing.T) {
 	})
 }
 
-// librdkafka gives up on a heartbeat after one interval. It then sends FindCoordinator on a connection that is stuck
+// librdkafka times out a heartbeat after one interval. It then sends FindCoordinator on a connection that is stuck
 // behind a fetch, and loses its membership.
 func TestHangingUpstreamDoesNotTimeOutKIP848Join(t *testing.T) {
 	withMirror(t, ownership.Modes{Other: ownership.Off}, func(w *mirrored) {

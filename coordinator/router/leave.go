@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -103,10 +102,12 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 	}
 	go func() {
 		answered := len(removals) == 0 // the request names no member
-		doneSoon := sync.OnceFunc(func() { time.AfterFunc(maxLeaveWait, done) })
-		for !answered && time.Now().Before(sendBy) && ctx.Err() == nil {
+		for first := true; !answered && time.Now().Before(sendBy) && ctx.Err() == nil; first = false {
 			err := rt.loop.Change(term, record)
-			if doneSoon(); err == nil {
+			if first {
+				time.AfterFunc(maxLeaveWait, done)
+			}
+			if err == nil {
 				err = rt.leaveUpstream(ctx, clientID, leave, sendBy)
 			}
 			if answered = err == nil; !answered {
