@@ -793,7 +793,46 @@ func TestJoinAbandonedDuringHandoverDelaysTheGroupOnlyBriefly(t *testing.T) {
 	}
 }
 
-// The sidecars' rebalances wait for such an id too. A join that has hardly waited keeps Kafka's timeout.
+// If the client did not get its member id, nothing would remove that id, and Kafka would wait for it.
+func TestJoinRelayedJustBeforeAdoptionDoesNotDelayIt(t *testing.T) {
+	withOneKind(t, passthrough, func(f *fleet) {
+		f.start("a", false)
+		f.expectProgress()
+		f.Upstream.WithLock(func() { f.Upstream.RequestDelay = map[string]time.Duration{"relayed JoinGroup": time.Second / 10} })
+		join := joinOrders()
+		join.Version, join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 5, 45_000, 300_000
+		join.Protocols[0].Name = f.kind.name
+		first := f.Session(100).Submit(join)
+		synctest.Wait()
+		f.requestOwner("here", false)
+		time.Sleep(200 * time.Millisecond)
+		if got := first.String(); !strings.HasPrefix(got, "MEMBER_ID_REQUIRED") {
+			t.Errorf("the join got %s", got)
+			return
+		}
+		second := *join
+		second.MemberID = first.Response.(*kmsg.JoinGroupResponse).MemberID
+		f.Session(101).Submit(&second)
+		f.awaitOwner("here", 10*time.Second)
+	})
+}
+
+// A static member repeats its join if its connection closes, and Kafka then fences the first one.
+func TestRepeatedStaticJoinIsNotReportedAsADuplicate(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["relayed"] = kerr.FencedInstanceID.Code })
+		for _, member := range []string{"", "m"} {
+			join := joinOrders()
+			join.Version, join.MemberID, join.InstanceID = 5, member, new("pod-0")
+			w.SubmitAndWait(join, time.Second)
+			if logged := strings.Contains(w.LogOutput.String(), "FENCED_INSTANCE_ID"); logged != (member != "") {
+				t.Errorf("member %q: logged: %v", member, logged)
+			}
+		}
+	})
+}
+
+// The sidecars' rebalances wait for an unused member id too. A join that has hardly waited keeps Kafka's timeout.
 func TestMemberIDOfADelayedJoinExpiresEarly(t *testing.T) {
 	for name, test := range map[string]struct {
 		modes   ownership.Modes

@@ -256,6 +256,10 @@ func (rt *Router) recordUpstreamRejection(r *queue.Request, response kmsg.Respon
 		rt.TransactionDenied(txn.Group, r.Client, txn.TransactionalID, api.FirstError(response))
 		rt.recordDeniedTopic(txn.Group, r.Client, response.(*kmsg.TxnOffsetCommitResponse))
 	}
+	join, _ := r.Body.(*kmsg.JoinGroupRequest)
+	if join != nil && join.MemberID == "" && api.HasError(response, kerr.FencedInstanceID.Code) {
+		return // normally its own retry has replaced it, after its connection closed
+	}
 	if rejection, rejected := group.RejectionOf(r.Body, &r.Client, response); rejected {
 		rejection.Why = "the upstream cluster reports: " + rejection.Why
 		if api.HasError(response, kerr.GroupAuthorizationFailed.Code) {
