@@ -237,8 +237,8 @@ func (r *Report) upstreamSummary() string {
 // joiningSummary returns the summary of a classic group that is waiting for its members to join.
 func (r *Report) joiningSummary() string {
 	if until := r.control().AssignAfter; until.After(r.Now) {
-		return fmt.Sprintf("A seek or pause has removed the group's Kafka Streams members. The group assigns no "+
-			"partitions until %s, so that they have time to stop reading.", r.formatDeadline(until))
+		return fmt.Sprintf("After a seek or pause, the group assigns no partitions until %s, so that any Kafka "+
+			"Streams members that were removed have time to stop reading.", r.formatDeadline(until))
 	}
 	if r.Initial {
 		return fmt.Sprintf("The group is waiting until %s for more members to join, so that it does not rebalance "+

@@ -80,7 +80,7 @@ func TestGroupExplanations(t *testing.T) {
 		"Kafka Streams waits after a seek": {func(r *Report, now time.Time) {
 			joining(r, now)
 			r.Initial, r.Control = true, &group.Control{AssignAfter: now.Add(3 * time.Second)}
-		}, []string{"A seek or pause has removed the group's Kafka Streams members", "(3 seconds from now)"}},
+		}, []string{"After a seek or pause, the group assigns no partitions until", "(3 seconds from now)"}},
 		"a member is slow": {joining, []string{
 			"has been rebalancing for 12 seconds because b at 10.0.0.1 joined. 2 of 3 members joined so far. It is waiting for c at 10.0.0.1 until 15:08:05Z (4 minutes from now) at the latest",
 			"a at 10.0.0.1 (leader) joined 10 seconds ago and is waiting for the other members",

@@ -21,10 +21,11 @@ func withCauses(change func(*Report), reasons ...group.RebalanceReason) func(*Re
 	}
 }
 
-func stalledAfterDenial(client string) func(*Report, time.Time) {
+func stalledAfterDenial(client, host, owner string) func(*Report, time.Time) {
 	return func(r *Report, now time.Time) {
 		r.Offsets[0].Status, r.Offsets[0].StatusSince = "stalled", now.Add(-time.Minute)
-		denial := group.Rejection{Client: client, Host: r.Members[0].Host, Error: "GROUP_AUTHORIZATION_FAILED"}
+		r.Home = owner
+		denial := group.Rejection{Client: client, Host: host, Error: "GROUP_AUTHORIZATION_FAILED"}
 		r.Refusals = []Refusal{{Rejection: denial, At: now.Add(-2 * time.Minute)}}
 	}
 }
@@ -32,6 +33,7 @@ func stalledAfterDenial(client string) func(*Report, time.Time) {
 func TestSkippingIsSuggestedWhenConsumersKeepFailing(t *testing.T) {
 	const left, joined, restarted = group.Left, group.Joined, group.MemberRestarted
 	skip := []string{"'offset-sidecar groups seek orders --topic t:0 --to +1 --live --execute'", "a later record"}
+	restart := []string{"restart the consumer"}
 	suggested := func(change func(*Report), reasons ...group.RebalanceReason) explanationCase {
 		return explanationCase{withCauses(change, reasons...), "moving", skip, []string{"is healthy"}}
 	}
@@ -54,8 +56,10 @@ func TestSkippingIsSuggestedWhenConsumersKeepFailing(t *testing.T) {
 		"missing ACL": notSuggested(func(r *Report) {
 			r.Refusals = []Refusal{{Rejection: group.Rejection{Error: "GROUP_AUTHORIZATION_FAILED"}, At: r.Now}}
 		}, restarted, restarted),
-		"its member was denied":     {stalledAfterDenial("a"), "stalled", []string{"restart the consumer"}, skip},
-		"another client was denied": {stalledAfterDenial("tool"), "stalled", skip, []string{"restart the consumer"}},
+		"its member was denied":       {stalledAfterDenial("a", "10.0.0.1", "here"), "stalled", restart, skip},
+		"another client was denied":   {stalledAfterDenial("tool", "10.0.0.1", "here"), "stalled", skip, restart},
+		"another host was denied":     {stalledAfterDenial("a", "10.0.0.9", "here"), "stalled", skip, restart},
+		"a relayed member was denied": {stalledAfterDenial("a", "10.0.0.9", "upstream"), "stalled", restart, nil},
 		"seeks removed the members": {withCauses(func(r *Report) {
 			for _, b := range r.Rebalances {
 				r.Events = append(r.Events, group.Event{At: b.Ended})

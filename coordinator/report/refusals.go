@@ -237,7 +237,7 @@ func (r *Report) hasRejectedCommit(o *group.OffsetDescription) bool {
 	}
 	owner := r.ownerOf(o)
 	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
-		return f.isCommitOf(owner, o.Committed) && f.needsAttention(r.Now)
+		return r.isCommitOf(&f, owner, o.Committed) && f.needsAttention(r.Now)
 	})
 }
 
@@ -246,8 +246,7 @@ func (r *Report) hasRejectedCommit(o *group.OffsetDescription) bool {
 func (r *Report) ownerWasDenied(o *group.OffsetDescription) bool {
 	owner := r.ownerOf(o)
 	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
-		return f.isDenial() && f.Client == owner.Client && f.Host == owner.Host && f.At.After(o.Committed) &&
-			f.needsAttention(r.Now)
+		return f.isDenial() && r.isFrom(&f, owner) && f.At.After(o.Committed) && f.needsAttention(r.Now)
 	})
 }
 
@@ -257,10 +256,16 @@ func (f *Refusal) isDenial() bool {
 		kerr.TransactionalIDAuthorizationFailed.Message}, f.Error)
 }
 
+// isFrom reports whether f may have rejected a request of m. The upstream cluster lists a relayed member with the active
+// sidecar's host, not its own.
+func (r *Report) isFrom(f *Refusal, m *group.MemberDescription) bool {
+	return f.Client == m.Client && (f.Host == m.Host || r.describesUpstream())
+}
+
 // isCommitOf reports whether f rejected a member's commit after the given time.
-func (f *Refusal) isCommitOf(m *group.MemberDescription, after time.Time) bool {
+func (r *Report) isCommitOf(f *Refusal, m *group.MemberDescription, after time.Time) bool {
 	commits := api.TraitsOf(kmsg.NewPtrOffsetCommitRequest()).Intent
-	return f.Asked == commits && f.Client == m.Client && f.Host == m.Host && f.At.After(after)
+	return f.Asked == commits && r.isFrom(f, m) && f.At.After(after)
 }
 
 // Who returns the client's ID and host for display.
