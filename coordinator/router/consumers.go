@@ -60,6 +60,7 @@ func (rt *Router) askToRevoke(r *queue.Request, id string, m *consumerMember, fr
 		rt.askOwner(r, id, from, assignNothing)
 		return
 	}
+	m.epoch = 0 // unknown until the upstream has responded
 	noteEpoch := func(response kmsg.Response, err error) {
 		if beat, ok := response.(*kmsg.ConsumerGroupHeartbeatResponse); ok && err == nil && beat.ErrorCode == 0 {
 			m.epoch = beat.MemberEpoch

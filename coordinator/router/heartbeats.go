@@ -33,7 +33,7 @@ func keyOf(groupID, memberID string) memberKey {
 type consumerMember struct {
 	draining   bool        // it was told to revoke everything, for a migration
 	assignment *assignment // the last one from the upstream; nil if unknown
-	epoch      int32       // from the last response
+	epoch      int32       // from the last response, or the last heartbeat that was told to send all fields
 	delivery   group.Delivery
 
 	inFlight   int  // relayed heartbeats without a response

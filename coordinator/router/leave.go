@@ -30,7 +30,7 @@ const (
 	leaveTimeout    = 45 * time.Second // after which a LeaveGroup counts as lost; Kafka's default session timeout
 	leaveSendWindow = 15 * time.Second // the part of leaveTimeout in which it may be sent
 	leaveBackoff    = 250 * time.Millisecond
-	maxLeaveWait    = 500 * time.Millisecond // for the upstream's response, before the member gets its own
+	maxLeaveWait    = 500 * time.Millisecond // how long a leaving member's response waits for our LeaveGroup
 	recordInterval  = 5 * time.Second        // between updates of the records, or attempts at one
 )
 
@@ -86,8 +86,8 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 }
 
 // startLeave records a LeaveGroup and then sends it, in the background. If it cannot be sent in time, the member's
-// session expires instead. startLeave calls done from another goroutine, possibly twice: when the upstream has
-// responded, and maxLeaveWait after the first attempt to record the request has ended.
+// session expires instead. startLeave calls done from another goroutine, up to twice: maxLeaveWait after the first
+// attempt to record the request, and when the upstream has responded or it stops trying.
 func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, removals []ownership.Removal,
 	done func()) {
 	term, active, sendBy := rt.loop.Term(), rt.sessions.Context(), time.Now().Add(leaveSendWindow)

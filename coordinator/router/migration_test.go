@@ -817,19 +817,21 @@ func TestJoinRelayedJustBeforeAdoptionDoesNotDelayIt(t *testing.T) {
 	})
 }
 
-// A static member repeats its join if its connection closes, and Kafka then fences the first one.
-func TestRepeatedStaticJoinIsNotReportedAsADuplicate(t *testing.T) {
-	withSidecar(t, passthrough, func(w *sidecar) {
-		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["relayed"] = kerr.FencedInstanceID.Code })
-		for _, member := range []string{"", "m"} {
+// A static member repeats its join if its connection closes, and Kafka then fences the first one. The sidecars cannot
+// distinguish that from a duplicate instance id.
+func TestFencedFirstJoinIsReportedAsPossiblyHarmless(t *testing.T) {
+	for member, harmless := range map[string]bool{"": true, "m": false} {
+		withSidecar(t, passthrough, func(w *sidecar) {
+			w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["relayed"] = kerr.FencedInstanceID.Code })
 			join := joinOrders()
 			join.Version, join.MemberID, join.InstanceID = 5, member, new("pod-0")
 			w.SubmitAndWait(join, time.Second)
-			if logged := strings.Contains(w.LogOutput.String(), "FENCED_INSTANCE_ID"); logged != (member != "") {
-				t.Errorf("member %q: logged: %v", member, logged)
+			logged := w.LogOutput.String()
+			if !strings.Contains(logged, "FENCED_INSTANCE_ID") || strings.Contains(logged, "harmless") != harmless {
+				t.Errorf("member %q: the log says:\n%s", member, logged)
 			}
-		}
-	})
+		})
+	}
 }
 
 // The sidecars' rebalances wait for an unused member id too. A join that has hardly waited keeps Kafka's timeout.
@@ -840,14 +842,21 @@ func TestMemberIDOfADelayedJoinExpiresEarly(t *testing.T) {
 		pending int
 	}{
 		"adoption":     {passthrough, time.Second / 10, 0},
+		"just adopted": {passthrough, 0, 0},
+		"queued":       {coordinatortest.Mirroring, 2 * time.Second, 0},
 		"slow import":  {coordinatortest.Mirroring, 2 * time.Second, 0},
 		"quick import": {coordinatortest.Mirroring, time.Second / 10, 1},
 	} {
 		withSidecar(t, test.modes, func(w *sidecar) {
 			w.Upstream.MustRequest(t, commit("orders", 1))
 			w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"DescribeGroups": test.delay} })
-			if name == "adoption" {
-				(&fleet{sidecar: w}).requestOwner("here", false)
+			switch f := (&fleet{sidecar: w}); name {
+			case "adoption":
+				f.requestOwner("here", false)
+			case "just adopted":
+				f.migrate("here")
+			case "queued": // on the connection that SubmitAndWait uses next
+				w.Session(w.LastSession + 1).Submit(commit("orders", 2))
 			}
 			join := joinOrders()
 			join.Version, join.SessionTimeoutMillis = 5, 45_000

@@ -256,14 +256,14 @@ func (rt *Router) recordUpstreamRejection(r *queue.Request, response kmsg.Respon
 		rt.TransactionDenied(txn.Group, r.Client, txn.TransactionalID, api.FirstError(response))
 		rt.recordDeniedTopic(txn.Group, r.Client, response.(*kmsg.TxnOffsetCommitResponse))
 	}
-	join, _ := r.Body.(*kmsg.JoinGroupRequest)
-	if join != nil && join.MemberID == "" && api.HasError(response, kerr.FencedInstanceID.Code) {
-		return // normally its own retry has replaced it, after its connection closed
-	}
 	if rejection, rejected := group.RejectionOf(r.Body, &r.Client, response); rejected {
 		rejection.Why = "the upstream cluster reports: " + rejection.Why
-		if api.HasError(response, kerr.GroupAuthorizationFailed.Code) {
+		switch join, _ := r.Body.(*kmsg.JoinGroupRequest); {
+		case api.HasError(response, kerr.GroupAuthorizationFailed.Code):
 			rejection.Hint = "grant the sidecars' user the Read ACL on the group, and do not deny Describe"
+		case rejection.Reason == group.RejectInstanceID && join != nil && join.MemberID == "":
+			rejection.Hint = "this is harmless if the client has only repeated its join after losing its connection; " +
+				"otherwise give each process a unique group.instance.id"
 		}
 		rt.loop.Refused(rejection)
 	}
