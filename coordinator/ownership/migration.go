@@ -96,7 +96,7 @@ func (m *Machine) Plan(now time.Time, id string, toSidecars bool) (Phase, error)
 	case phase == Local && e != nil && e.obstacle.kind == otherSidecars && now.Sub(e.obstacle.last) < ClaimSession:
 		return 0, errors.New("the group is claimed by other sidecars: " + strings.Join(e.obstacle.group.Members, ", "))
 	case toSidecars && phase == Vacating:
-		return 0, errors.New("the group is migrating to the upstream cluster, which cancels any adoption; " +
+		return 0, errors.New("the group is in the last step of a handover or of a cancelled adoption; " +
 			"adopt it once that has finished")
 	case toSidecars && phase == Upstream:
 		return Adopting, nil
