@@ -521,6 +521,23 @@ func TestResentHeartbeatDoesNotFenceMemberDuringAdoption(t *testing.T) {
 	}
 }
 
+func TestHeartbeatLostJustBeforeAdoptionDoesNotFenceMember(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		w.Upstream.WithLock(func() { w.Upstream.KIP848 = true })
+		short, full := coordinatortest.ShortHeartbeat("m", 2), coordinatortest.ConsumerHeartbeat("m", 2, 0, 1, 2)
+		w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), time.Second)
+		w.ExpectEqual(w.SubmitAndWait(full, time.Second), "NONE epoch 2 [0 1 2]")
+		w.Upstream.MustRequest(t, coordinatortest.ConsumerHeartbeat("other", 0))
+		w.Upstream.MustRequest(t, coordinatortest.ShortHeartbeat("other", -1))
+		w.Upstream.WithLock(func() { w.Upstream.LoseResponse = "ConsumerGroupHeartbeat" })
+		w.ExpectEqual(w.SubmitAndWait(short, time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
+		w.Upstream.WithLock(func() { w.Upstream.LoseResponse = "" })
+		(&fleet{sidecar: w}).requestOwner("here", false)
+		w.ExpectEqual(w.SubmitAndWait(short, time.Second), "NOT_COORDINATOR")
+		w.ExpectEqual(w.SubmitAndWait(full, time.Second), "NONE epoch 4 []")
+	})
+}
+
 // A heartbeat may omit an instance id that has not changed, so a static member can be removed by its member id alone.
 func TestStaticMemberRemovedByMemberIDMustWait(t *testing.T) {
 	join := coordinatortest.ConsumerHeartbeat("m", 0)

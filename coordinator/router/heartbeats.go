@@ -78,6 +78,7 @@ func (rt *Router) relayHeartbeat(r *queue.Request, req *kmsg.ConsumerGroupHeartb
 		rt.demandFullHeartbeat(r)
 		return
 	}
+	m.epoch = 0 // unknown until the upstream has responded
 	m.inFlight++
 	m.overlapped = m.overlapped || m.inFlight > 1
 	then := func(response kmsg.Response, err error) {
