@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -57,6 +58,7 @@ func (c *Coordinator) serveReport(r *Request) {
 		case one != nil:
 			one.Events = group.DecodeEvents(events)
 			one.Complete(activeCtx, c.upstream, reportLoop{c}, &c.lagResults, c.metrics)
+			c.correctHosts(one)
 			value = one
 		case all != nil:
 			if !c.fillReportList(activeCtx, all) { // the activation has ended
@@ -101,6 +103,18 @@ func (c *Coordinator) newReport(id string) *report.Report {
 	r.Description, r.Known = c.state.Describe(id, c.topics)
 	r.Group = id
 	return r
+}
+
+// correctHosts gives relayed members their own hosts in place of a sidecar's. It must not run on the event loop.
+func (c *Coordinator) correctHosts(r *report.Report) {
+	if r.Home == ownership.Local.String() {
+		return
+	}
+	c.onLoop(func() {
+		for i, m := range r.Members {
+			r.Members[i].Host = cmp.Or(c.router.HostOf(r.Group, m.ID), m.Host)
+		}
+	})
 }
 
 // ownerReason returns why the upstream cluster owns a group (see report.OwnerReason).

@@ -59,7 +59,9 @@ func TestSkippingIsSuggestedWhenConsumersKeepFailing(t *testing.T) {
 		"its member was denied":       {stalledAfterDenial("a", "10.0.0.1", "here"), "stalled", restart, skip},
 		"another client was denied":   {stalledAfterDenial("tool", "10.0.0.1", "here"), "stalled", skip, restart},
 		"another host was denied":     {stalledAfterDenial("a", "10.0.0.9", "here"), "stalled", skip, restart},
-		"a relayed member was denied": {stalledAfterDenial("a", "10.0.0.9", "upstream"), "stalled", restart, nil},
+		"a relayed member was denied": {stalledAfterDenial("a", "10.0.0.1", "upstream"), "stalled", restart, nil},
+		"another relayed host was denied": {stalledAfterDenial("a", "10.0.0.9", "upstream"), "stalled",
+			[]string{"check the log of a at 10.0.0.1"}, restart},
 		"seeks removed the members": {withCauses(func(r *Report) {
 			for _, b := range r.Rebalances {
 				r.Events = append(r.Events, group.Event{At: b.Ended})

@@ -23,7 +23,7 @@ func (r *Report) delaysRebalance(m *group.MemberDescription) bool {
 // rejoining.
 func (r *Report) retriesCommit(m *group.MemberDescription) bool {
 	return slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
-		return f.Reason == group.RejectPartition && r.isCommitOf(&f, m, r.Now.Add(-slowPollThreshold))
+		return f.Reason == group.RejectPartition && f.isCommitOf(m, r.Now.Add(-slowPollThreshold))
 	})
 }
 

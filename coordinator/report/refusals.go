@@ -237,16 +237,16 @@ func (r *Report) hasRejectedCommit(o *group.OffsetDescription) bool {
 	}
 	owner := r.ownerOf(o)
 	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
-		return r.isCommitOf(&f, owner, o.Committed) && f.needsAttention(r.Now)
+		return f.isCommitOf(owner, o.Committed) && f.needsAttention(r.Now)
 	})
 }
 
 // ownerWasDenied reports whether a missing ACL has failed a request of the partition's member, recently and since its
-// last commit.
+// last commit. Kafka does not report when a relayed member committed, so there any recent denial counts.
 func (r *Report) ownerWasDenied(o *group.OffsetDescription) bool {
 	owner := r.ownerOf(o)
 	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
-		return f.isDenial() && r.isFrom(&f, owner) && f.At.After(o.Committed) && f.needsAttention(r.Now)
+		return f.isDenial() && f.isFrom(owner) && f.At.After(o.Committed) && f.needsAttention(r.Now)
 	})
 }
 
@@ -256,16 +256,15 @@ func (f *Refusal) isDenial() bool {
 		kerr.TransactionalIDAuthorizationFailed.Message}, f.Error)
 }
 
-// isFrom reports whether f may have rejected a request of m. The upstream cluster lists a relayed member with the active
-// sidecar's host, not its own.
-func (r *Report) isFrom(f *Refusal, m *group.MemberDescription) bool {
-	return f.Client == m.Client && (f.Host == m.Host || r.describesUpstream())
+// isFrom reports whether f may have rejected a request of m.
+func (f *Refusal) isFrom(m *group.MemberDescription) bool {
+	return f.Client == m.Client && f.Host == m.Host
 }
 
 // isCommitOf reports whether f rejected a member's commit after the given time.
-func (r *Report) isCommitOf(f *Refusal, m *group.MemberDescription, after time.Time) bool {
+func (f *Refusal) isCommitOf(m *group.MemberDescription, after time.Time) bool {
 	commits := api.TraitsOf(kmsg.NewPtrOffsetCommitRequest()).Intent
-	return f.Asked == commits && r.isFrom(f, m) && f.At.After(after)
+	return f.Asked == commits && f.isFrom(m) && f.At.After(after)
 }
 
 // Who returns the client's ID and host for display.

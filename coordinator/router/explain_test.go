@@ -1,6 +1,7 @@
 package router_test
 
 import (
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -28,6 +29,26 @@ func anyRequest(kmsg.Request) bool { return true }
 
 func withOneKind(t *testing.T, modes ownership.Modes, test func(f *fleet)) {
 	withFleetOf(t, classicKinds[:1], modes, test)
+}
+
+// Kafka knows only the active sidecar's address. With that, advice about a member would name the wrong pod.
+func TestReportShowsTheHostOfARelayedMember(t *testing.T) {
+	withFleetOf(t, []clientKind{classicKinds[0], consumerKinds[0]}, passthrough, func(f *fleet) {
+		f.start("direct", true)
+		f.start("relayed", false)
+		f.expectProgress()
+		for _, when := range []string{"before", "after"} {
+			hosts := map[string]string{}
+			for _, m := range f.Report().Members {
+				hosts[m.Client] = m.Host
+			}
+			if want := (map[string]string{"direct": "10.0.0.1", "relayed": "127.0.0.1"}); !maps.Equal(hosts, want) {
+				f.T.Errorf("%s a failover, the hosts are %v, want %v", when, hosts, want)
+			}
+			f.failover(0)
+			f.expectProgress()
+		}
+	})
 }
 
 func TestExplainNamesUnwrittenOffsetsAndALostClaim(t *testing.T) {

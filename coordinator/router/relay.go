@@ -75,6 +75,7 @@ func (rt *Router) relayAs(r *queue.Request, id string, how relaying) {
 	if how.body == nil {
 		how.body = r.Body
 	}
+	rt.noteHost(r, id)
 	timeout, err := rt.relayTimeout(r)
 	if err != nil {
 		if how.then != nil {

@@ -92,7 +92,8 @@ type activation struct {
 	members  map[memberKey]*consumerMember // heartbeats.go
 	commits  map[int64][]*queue.Request    // unanswered transactional commits by producer, oldest first
 
-	generations map[memberKey]int32 // of relayed classic members; clients without KIP-792 omit it when they rejoin
+	generations map[memberKey]int32  // of relayed classic members; clients without KIP-792 omit it when they rejoin
+	hosts       map[memberKey]string // hosts.go
 
 	describeTimedOutAt time.Time // when describeUnimported last got no response in time
 
