@@ -117,9 +117,10 @@ func (m *Machine) Plan(now time.Time, id string, toSidecars bool) (Phase, error)
 
 var errReservedGroup = errors.New("the group is reserved for the sidecars' own use")
 
+const cannotRead = "the sidecars cannot read the group in the upstream cluster"
+
 func errCannotRead(e *entry) error {
-	return fmt.Errorf("the sidecars cannot read the group in the upstream cluster (%w); %s",
-		e.obstacle.err, HintFor(e.obstacle.err))
+	return fmt.Errorf("%s (%w); %s", cannotRead, e.obstacle.err, HintFor(e.obstacle.err))
 }
 
 // Migrate moves a group to a phase that Plan has returned, at an operator's request.

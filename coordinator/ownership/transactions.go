@@ -64,7 +64,7 @@ func (m *Machine) whyOffsetsStayLocal(id string) *group.Problem {
 	case e == nil:
 		return nil
 	case m.isDenied(e):
-		err = errCannotRead(e)
+		return &group.Problem{Cause: fmt.Sprintf("%s (%v)", cannotRead, e.obstacle.err), Hint: HintFor(e.obstacle.err)}
 	case isTopicDenied(e.move.failure) && m.now.Sub(e.move.failedAt) < DeniedFor:
 		err = e.move.failure
 	default:
