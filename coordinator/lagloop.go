@@ -11,7 +11,8 @@ import (
 
 // NewLag returns a lag poller for the groups of c.
 func NewLag(c *Coordinator, config lag.Config, upstream Upstream) *lag.Poller {
-	return lag.NewPoller(config, lagLoop{reportLoop{c}, upstream}, upstream, &c.lagResults, c.logger, c.metrics)
+	loop := lagLoop{reportLoop{c}, hostCorrector{upstream, c}}
+	return lag.NewPoller(config, loop, upstream, &c.lagResults, c.logger, c.metrics)
 }
 
 // lagLoop adapts the Coordinator to the interface that package lag needs.

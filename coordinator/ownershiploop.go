@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // The event loop drives the ownership.Machine as it drives group.State. The router asks it about each request, and the
@@ -27,6 +28,7 @@ func (c *Coordinator) RelayTo(u Upstream) {
 // NewMirror connects c to the upstream coordinator. It must be called before Run.
 func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.Mirror {
 	localTopic := c.config.Group.LocalOffsetsTopic
+	upstream = hostCorrector{upstream, c}
 	c.upstream, c.mirror = upstream, mirror.New(config, localTopic, mirrorLoop{c}, upstream, c.logger, c.metrics)
 	c.ownershipConfig = ownership.Config{
 		Modes:             config.Modes,
@@ -54,6 +56,23 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.
 	})
 	c.resetState()
 	return c.mirror
+}
+
+// hostCorrector is an Upstream whose descriptions of groups show relayed members with their own hosts.
+type hostCorrector struct {
+	Upstream
+	c *Coordinator
+}
+
+func (u hostCorrector) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	response, err := u.Upstream.Request(ctx, req)
+	if err != nil {
+		return response, err
+	}
+	if hosts := router.HostsIn(response); len(hosts) > 0 {
+		u.c.onLoop(func() { u.c.router.CorrectHosts(hosts) })
+	}
+	return response, nil
 }
 
 // AllowsTransactions reports whether a client may commit a group's offsets in transactions. It is safe for concurrent

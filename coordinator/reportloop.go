@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -58,7 +57,6 @@ func (c *Coordinator) serveReport(r *Request) {
 		case one != nil:
 			one.Events = group.DecodeEvents(events)
 			one.Complete(activeCtx, c.upstream, reportLoop{c}, &c.lagResults, c.metrics)
-			c.correctHosts(one)
 			value = one
 		case all != nil:
 			if !c.fillReportList(activeCtx, all) { // the activation has ended
@@ -103,18 +101,6 @@ func (c *Coordinator) newReport(id string) *report.Report {
 	r.Description, r.Known = c.state.Describe(id, c.topics)
 	r.Group = id
 	return r
-}
-
-// correctHosts gives relayed members their own hosts in place of a sidecar's. It must not run on the event loop.
-func (c *Coordinator) correctHosts(r *report.Report) {
-	if r.Home == ownership.Local.String() {
-		return
-	}
-	c.onLoop(func() {
-		for i, m := range r.Members {
-			r.Members[i].Host = cmp.Or(c.router.HostOf(r.Group, m.ID), m.Host)
-		}
-	})
 }
 
 // ownerReason returns why the upstream cluster owns a group (see report.OwnerReason).

@@ -306,7 +306,8 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 	case strategy == api.Transaction && !m.relaysTransactions(r.Group, owner) && !m.entries[r.Group].isBlocked(),
 		strategy != api.Transaction && v == Relay && owner.Phase == Local,
 		v == Relay && owner.Phase == Claiming && traits.WritesOffsets && !deletedGroup,
-		// A client must get its new member id. Kafka waits for that id until the router removes it, at the client's next join.
+		// A client must get its new member id. Kafka waits for that member, and the router can remove it from the
+		// upstream group only when the client joins with the id.
 		joins && code != 0 && code != kerr.MemberIDRequired.Code && owner.Phase != Upstream:
 		return Decision{Verdict: Wait, Until: now} // the group was imported or adopted meanwhile, or is about to be
 	case g != nil && m.removeAbandonedPlaceholder(r.Group, g):

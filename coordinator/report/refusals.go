@@ -242,7 +242,7 @@ func (r *Report) hasRejectedCommit(o *group.OffsetDescription) bool {
 }
 
 // ownerWasDenied reports whether a missing ACL has failed a request of the partition's member, recently and since its
-// last commit. Kafka does not report when a relayed member committed, so there any recent denial counts.
+// last commit. Kafka does not report when a relayed member committed, so for such a member any recent denial counts.
 func (r *Report) ownerWasDenied(o *group.OffsetDescription) bool {
 	owner := r.ownerOf(o)
 	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refusal) bool {

@@ -43,6 +43,7 @@ func (rt *Router) describeUnimported(r *queue.Request, id string) (serve bool) {
 			return
 		}
 		hidePlaceholders(resp)
+		rt.CorrectHosts(HostsIn(resp))
 		rt.respond(r, resp)
 	})
 	return false

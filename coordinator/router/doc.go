@@ -6,7 +6,7 @@
 //	router.go        Route
 //	split.go         a request for several groups is split if they get different verdicts
 //	relay.go         requests that the upstream coordinator serves
-//	hosts.go         where relayed members run, for reports
+//	hosts.go         descriptions of relayed members show their own hosts
 //	joins.go         a relayed join that may have lost its sender must not stall the group
 //	describe.go      descriptions of groups that have not been imported
 //	transactions.go  fetches and transactional commits of groups whose offsets live upstream

@@ -51,6 +51,31 @@ func TestReportShowsTheHostOfARelayedMember(t *testing.T) {
 	})
 }
 
+// The member has only joined, and has sent neither SyncGroup nor a heartbeat.
+func TestToolsAndAdoptionShowTheHostOfARelayedMember(t *testing.T) {
+	withSidecar(t, passthrough, func(w *sidecar) {
+		ask := func(req kmsg.Request) kmsg.Response {
+			w.LastSession++
+			result := w.Session(w.LastSession).Submit(req)
+			time.Sleep(4 * time.Second)
+			return result.Response
+		}
+		join := coordinatortest.JoinOrders()
+		join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = 60_000, 60_000
+		join.MemberID = ask(join).(*kmsg.JoinGroupResponse).MemberID
+		w.ExpectEqual(w.SubmitAndWait(join, 5*time.Second), "NONE generation 1")
+
+		described := ask(&kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{"g"}})
+		member := described.(*kmsg.DescribeGroupsResponse).Groups[0].Members[0]
+		w.ExpectEqual(member.ClientHost, "/127.0.0.1")
+
+		f := &fleet{sidecar: w, kind: classicKinds[0]}
+		f.requestOwner("here", false)
+		time.Sleep(time.Second)
+		w.ExpectEqual(f.requestOwner("here", true), "adopting, waits for "+member.ClientID+"/127.0.0.1")
+	})
+}
+
 func TestExplainNamesUnwrittenOffsetsAndALostClaim(t *testing.T) {
 	withOneKind(t, coordinatortest.Mirroring, func(f *fleet) {
 		f.start("a", false)

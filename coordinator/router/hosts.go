@@ -1,16 +1,18 @@
 package router
 
 import (
-	"strings"
+	"cmp"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// noteHost remembers where the sender of a relayed heartbeat or SyncGroup request runs.
+// noteHost remembers where the member that sent a relayed request runs.
 func (rt *Router) noteHost(r *queue.Request, id string) {
 	var member string
 	switch req := r.Body.(type) {
+	case *kmsg.JoinGroupRequest:
+		member = req.MemberID
 	case *kmsg.SyncGroupRequest:
 		member = req.MemberID
 	case *kmsg.HeartbeatRequest:
@@ -27,8 +29,50 @@ func (rt *Router) noteHost(r *queue.Request, id string) {
 	}
 }
 
-// HostOf returns the host of a relayed member, or "" if this activation has not relayed its heartbeats. The upstream
-// cluster lists such a member with the host of the sidecar that relayed its join.
-func (rt *Router) HostOf(id, member string) string {
-	return strings.TrimPrefix(rt.hosts[keyOf(id, member)], "/")
+// MemberHosts points to the host of each member in the upstream cluster's description of groups.
+type MemberHosts map[memberKey]*string
+
+// HostsIn returns the hosts in a response. It is empty unless the response describes groups with members.
+func HostsIn(response kmsg.Response) (hosts MemberHosts) {
+	add := func(id, member string, host *string) {
+		if hosts == nil {
+			hosts = MemberHosts{}
+		}
+		hosts[keyOf(id, member)] = host
+	}
+	switch resp := response.(type) {
+	case *kmsg.DescribeGroupsResponse:
+		for _, g := range resp.Groups {
+			for i, m := range g.Members {
+				add(g.Group, m.MemberID, &g.Members[i].ClientHost)
+			}
+		}
+	case *kmsg.ConsumerGroupDescribeResponse:
+		for _, g := range resp.Groups {
+			for i, m := range g.Members {
+				add(g.Group, m.MemberID, &g.Members[i].ClientHost)
+			}
+		}
+	case *kmsg.ShareGroupDescribeResponse:
+		for _, g := range resp.Groups {
+			for i, m := range g.Members {
+				add(g.GroupID, m.MemberID, &g.Members[i].ClientHost)
+			}
+		}
+	case *kmsg.StreamsGroupDescribeResponse:
+		for _, g := range resp.Groups {
+			for i, m := range g.Members {
+				add(g.Group, m.MemberID, &g.Members[i].ClientHost)
+			}
+		}
+	}
+	return hosts
+}
+
+// CorrectHosts gives the members that this activation has relayed their own hosts. The upstream cluster lists them
+// with the host of the sidecar that relayed their join.
+func (rt *Router) CorrectHosts(hosts MemberHosts) {
+	for member, host := range hosts {
+		*host = cmp.Or(rt.hosts[member], *host)
+	}
 }

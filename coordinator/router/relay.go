@@ -235,6 +235,7 @@ func (rt *Router) finishRelay(r *queue.Request, id string, how *relaying, out *r
 		return
 	}
 	rt.recordUpstreamRejection(r, out.response)
+	rt.CorrectHosts(HostsIn(out.response))
 	if out.local != nil {
 		rt.executeLocalPart(r, out.local, out.response)
 		return
