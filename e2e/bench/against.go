@@ -40,7 +40,7 @@ func (b *bench) compare(sidecars int) error {
 	var both [2]*candidate
 	for i, binary := range []string{b.other, ""} {
 		c, err := lab.NewCluster(fmt.Sprintf("against-%d-%d", sidecars, i), b.kafka.Addrs(), sidecars,
-			sidecars, "--upstream-offsets", "off")
+			sidecars, "--upstream-offsets", b.mode)
 		if err != nil {
 			return err
 		}

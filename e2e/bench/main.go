@@ -30,6 +30,7 @@ type bench struct {
 	sidecar  *lab.Sidecar
 	duration time.Duration // of each measurement
 	other    string        // path of another build to compare with
+	mode     string        // --upstream-offsets of both builds in that comparison
 	secured  tlsFiles      // only for the tls benchmark
 }
 
@@ -69,6 +70,7 @@ func main() {
 	}
 	only := flag.String("only", "", "run only this benchmark: "+strings.Join(names, ", "))
 	other := flag.String("against", "", "path of another sidecar binary to compare this build with")
+	mode := flag.String("upstream-offsets", "off", "mode in which -against compares commits")
 	duration := flag.Duration("time", 5*time.Second, "how long each measurement lasts")
 	relay := flag.String("relay", "", "run only the minimal relay of the tls benchmark, in front of this broker")
 	flag.Parse()
@@ -78,7 +80,7 @@ func main() {
 	if *other != "" && *only == "" {
 		*only = "against"
 	}
-	err := run(*only, *other, *duration)
+	err := run(*only, *other, *mode, *duration)
 	lab.Cleanup()
 	if err != nil {
 		log.Println("bench:", err)
@@ -86,7 +88,7 @@ func main() {
 	}
 }
 
-func run(only, other string, duration time.Duration) error {
+func run(only, other, mode string, duration time.Duration) error {
 	dir, err := lab.TempDir("kafka")
 	if err != nil {
 		return err
@@ -108,7 +110,7 @@ func run(only, other string, duration time.Duration) error {
 	if err != nil {
 		return err
 	}
-	b := &bench{kafka: k, duration: duration, other: other, secured: secured,
+	b := &bench{kafka: k, duration: duration, other: other, mode: mode, secured: secured,
 		sidecar: &lab.Sidecar{Upstream: k.Addrs(), Dir: data,
 			Args: []string{"--group-initial-rebalance-delay", "0s"}}}
 	if err := b.sidecar.Up(); err != nil {
