@@ -14,12 +14,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// startAdopt runs 'adopt' in the background.
-func startAdopt(t *testing.T, group string, s *lab.Sidecar) {
+// startMigration runs 'adopt' or 'handover' in the background.
+func startMigration(t *testing.T, command, group string, s *lab.Sidecar) {
 	t.Helper()
 	binary, err := lab.Binary()
 	check(t, err)
-	startBackground(t, "adopt", exec.Command(binary, "adopt", group, "--execute", "--bootstrap", s.Addr()))
+	startBackground(t, command, exec.Command(binary, command, group, "--execute", "--bootstrap", s.Addr()))
 }
 
 func await(t *testing.T, what string, happened <-chan struct{}) {
@@ -78,7 +78,7 @@ func testLateLeaveGroup(t *testing.T, name string, failover bool) {
 	g := newTrackedGroup(t, k, kip848Clients()["librdkafka"], k.Addrs(), name)
 	g.a, g.b = g.join(t), g.joinAs(t, g.client.withMode(kip848, "E2E_CLIENT_ID=relayed"), s.Addr())
 	g.waitStable(t, "consumer", g.a, g.b)
-	startAdopt(t, g.group, s)
+	startMigration(t, "adopt", g.group, s)
 	await(t, "the sidecar sends a LeaveGroup", sent)
 	runCLI(t, []string{"handover", g.group, "--execute", "--bootstrap", s.Addr()})
 	if failover {
@@ -124,7 +124,7 @@ func TestCancelledAdoptThenFailoverLeavesNoMemberIdle(t *testing.T) {
 	g.a = g.joinAs(t, g.client, relay.Addr())
 	g.waitStable(t, "consumer", g.a)
 	blocking.Store(true)
-	startAdopt(t, g.group, follower)
+	startMigration(t, "adopt", g.group, follower)
 	await(t, "the member revokes its partitions", revoked)
 	runCLI(t, []string{"handover", g.group, "--execute", "--bootstrap", follower.Addr()})
 	active.Kill()

@@ -18,10 +18,6 @@ func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
 	s := startSidecar(t, k)
 	name := createTopic(t, k, "explained", partitions)
 	produce(t, s.Addr(), name, 0, 10)
-	explained := func(timeout time.Duration, wants ...string) {
-		t.Helper()
-		waitExplained(t, s, name, timeout, wants...)
-	}
 	slow := newClient(t, s.Addr(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name),
 		kgo.ClientID("slow"), kgo.Balancers(kgo.RangeBalancer()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.HeartbeatInterval(500*time.Millisecond),
@@ -31,7 +27,8 @@ func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
 	}
 	killed := allClients()["sarama"].consume(t, s.Addr(), name, name) // its session timeout is 6s
 	t.Cleanup(killed.Kill)
-	explained(20*time.Second, "because sarama at 127.0.0.1 joined. 1 of 2 members joined so far. It is waiting for slow at 127.0.0.1",
+	waitProblemExplained(t, s, name, 20*time.Second,
+		"because sarama at 127.0.0.1 joined. 1 of 2 members joined so far. It is waiting for slow at 127.0.0.1",
 		"slow at 127.0.0.1 (leader) has been holding up the rebalance",
 		"it still sends heartbeats, so it is probably processing", "slow at 127.0.0.1 polls too rarely")
 	slow.AllowRebalance()
@@ -42,7 +39,8 @@ func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
 		return nil
 	}))
 	killed.Kill()
-	explained(30*time.Second, "sarama at 127.0.0.1 sent no heartbeat for 6s", "The group is healthy. It has 1 member")
+	waitExplained(t, s, name, 30*time.Second,
+		"sarama at 127.0.0.1 sent no heartbeat for 6s", "The group is healthy. It has 1 member")
 
 	binary, err := lab.Binary()
 	check(t, err)
@@ -53,13 +51,13 @@ func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
 	}
 }
 
-// waitExplained waits until the output of 'groups explain' contains all of wants.
-func waitExplained(t *testing.T, s *lab.Sidecar, name string, timeout time.Duration, wants ...string) {
+// waitExplained waits until the output of 'groups explain' contains all of wants, and returns it.
+func waitExplained(t *testing.T, s *lab.Sidecar, name string, timeout time.Duration, wants ...string) (out string) {
 	t.Helper()
 	binary, err := lab.Binary()
 	check(t, err)
 	check(t, lab.Eventually(timeout, func() error {
-		out, err := lab.Run(10*time.Second, nil, binary, "groups", "explain", name, "--admin", s.AdminAddr())
+		out, err = lab.Run(10*time.Second, nil, binary, "groups", "explain", name, "--admin", s.AdminAddr())
 		for _, want := range wants {
 			if err == nil && !strings.Contains(out, want) {
 				err = fmt.Errorf("missing %q in:\n%s", want, out)
@@ -67,6 +65,15 @@ func waitExplained(t *testing.T, s *lab.Sidecar, name string, timeout time.Durat
 		}
 		return err
 	}))
+	return out
+}
+
+// waitProblemExplained is like waitExplained, and checks that the output does not call the group healthy.
+func waitProblemExplained(t *testing.T, s *lab.Sidecar, name string, timeout time.Duration, wants ...string) {
+	t.Helper()
+	if out := waitExplained(t, s, name, timeout, wants...); strings.Contains(out, "is healthy") {
+		t.Errorf("the group is called healthy:\n%s", out)
+	}
 }
 
 // librdkafka leaves the group after max.poll.interval.ms without giving a reason.

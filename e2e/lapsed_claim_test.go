@@ -310,6 +310,7 @@ func TestUnjoinedSidecarDoesNotStealClaim(t *testing.T) {
 	second := startSidecar(t, k, flags...)
 	g.b = g.joinAs(t, g.client, second.Addr())
 	expectClaimedBy(t, second, first, g.group, g.topic)
+	waitProblemExplained(t, second, name, waitTimeout, "Other sidecars have claimed this group")
 	g.produceAndConsume(t, false)
 	waitClaimed(t, g.adm, name, name, first)
 	if after := memberIdentity(t, g.a); after != before {

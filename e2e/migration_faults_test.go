@@ -1,0 +1,173 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// outage is a relay that can cut a sidecar off from the upstream cluster.
+type outage struct {
+	lab.Relay
+	trigger atomic.Pointer[func(*lab.Exchange) bool]
+	down    atomic.Bool
+	began   chan struct{}
+}
+
+func newOutage(t *testing.T, k *lab.Kafka) *outage {
+	t.Helper()
+	o := &outage{began: make(chan struct{})}
+	o.OnRequest = func(e *lab.Exchange) error {
+		if trigger := o.trigger.Load(); trigger != nil && (*trigger)(e) && o.trigger.CompareAndSwap(trigger, nil) {
+			o.down.Store(true)
+			close(o.began)
+		}
+		if o.down.Load() {
+			return errors.New("the upstream cluster is down")
+		}
+		return nil
+	}
+	check(t, o.Start(k.Addrs()))
+	t.Cleanup(o.Close)
+	return o
+}
+
+// beginAt makes the outage begin with the first request that trigger accepts.
+func (o *outage) beginAt(trigger func(*lab.Exchange) bool) { o.trigger.Store(&trigger) }
+
+// isMigrating reports whether a sidecar has started a migration. It allows a second for the log line to arrive.
+func isMigrating(s *lab.Sidecar) bool {
+	started := func(line string) bool { return strings.Contains(line, "group migration started") }
+	_, err := s.WaitLine(0, time.Second, started)
+	return err == nil
+}
+
+// The upstream cluster fails in each phase of a migration that needs it, and 'groups explain' says so. Afterwards the
+// migration finishes or has been cancelled, no record is skipped, and no partition has had two owners.
+func TestUpstreamOutageInEachMigrationPhase(t *testing.T) {
+	type phase struct {
+		command   string   // starts the migration; empty if there is none
+		begins    kmsg.Key // the outage begins with this request
+		explained string
+		owner     string // at the end
+	}
+	waitingIn := func(step string) string {
+		return "(step: " + step + "). The migration is waiting for the upstream cluster to respond"
+	}
+	k := sharedKafka(t, lab.Newest, 1)
+	runPhase(t, "outage", map[string]phase{
+		"relayed":  {"", kmsg.Heartbeat, "The upstream cluster is not responding", "upstream"},
+		"adopting": {"adopt", kmsg.LeaveGroup, waitingIn("adopting"), "here"},
+		"claiming": {"adopt", kmsg.JoinGroup, waitingIn("adopting"), "here"}, // reports show both phases as one step
+		"writing":  {"handover", kmsg.OffsetCommit, "last migration failed", "here"},
+		"vacating": {"handover", kmsg.LeaveGroup, waitingIn("vacating"), "upstream"},
+	}, func(t *testing.T, p phase) {
+		name := "outage-" + path.Base(t.Name())
+		o := newOutage(t, k)
+		mode := "passthrough"
+		if p.command == "handover" {
+			mode = "mirror"
+		}
+		s := newSidecar(t, o.Addr(), "--cluster", path.Base(t.Name()), "--upstream-offsets", mode)
+		check(t, s.Up())
+		// As on plain Kafka, a member whose session expired in the outage could overlap with its successor.
+		client := allClients()["franz-go"].withMode("eager", longClassicSessionEnv)
+		g := startRollingGroup(t, k, client, s.Addr(), name)
+		g.connectTo(t, s.Addr())
+		g.produceDuring(t, k, func() {
+			g.waitStable(t, "classic", g.a, g.b)
+			o.beginAt(func(e *lab.Exchange) bool {
+				return e.Key == p.begins && bytes.Contains(e.Request, []byte(name)) && (p.command == "" || isMigrating(s))
+			})
+			if p.command != "" {
+				startMigration(t, p.command, name, s)
+			}
+			await(t, "the outage begins", o.began)
+			waitProblemExplained(t, s, name, waitTimeout, p.explained)
+			o.down.Store(false)
+			waitOwner(t, s, name, p.owner, "")
+			g.waitStable(t, "classic", g.a, g.b)
+		})
+	})
+}
+
+// denyRead denies everyone the Read ACL on a group until grant is called. Describe stays allowed.
+func denyRead(t *testing.T, k *lab.Kafka, group string) (grant func()) {
+	t.Helper()
+	upstream, cl := newAdmin(t, k.Addrs()), newClient(t, k.Addrs())
+	rule := func() *kadm.ACLBuilder {
+		return kadm.NewACLs().Groups(group).ResourcePatternType(kadm.ACLPatternLiteral)
+	}
+	deny := func() *kadm.ACLBuilder { return rule().Operations(kadm.OpRead).Deny("User:ANONYMOUS").DenyHosts() }
+	// A resource is open to everyone only while it has no ACLs.
+	for _, acl := range []*kadm.ACLBuilder{rule().Operations(kadm.OpAll).Allow("User:ANONYMOUS").AllowHosts(), deny()} {
+		_, err := upstream.CreateACLs(timeoutCtx(t, 10*time.Second), acl)
+		check(t, err)
+	}
+	waitDenied := func(want bool) {
+		waitFor(t, func() error {
+			req := &kmsg.HeartbeatRequest{Group: group, MemberID: "nobody"}
+			resp, err := req.RequestWith(timeoutCtx(t, 5*time.Second), cl)
+			if err == nil && (resp.ErrorCode == kerr.GroupAuthorizationFailed.Code) != want {
+				err = fmt.Errorf("a heartbeat returns %w", kerr.ErrorForCode(resp.ErrorCode))
+			}
+			return err
+		})
+	}
+	waitDenied(true)
+	return func() {
+		_, err := upstream.DeleteACLs(timeoutCtx(t, 10*time.Second), deny())
+		check(t, err)
+		waitDenied(false)
+	}
+}
+
+// A migration that lacks the Read ACL on its group fails, names the ACL and leaves the group where it was. The same
+// command succeeds once the ACL is granted.
+func TestMigrationWithoutReadACLFailsAndCanBeRepeated(t *testing.T) {
+	type migration struct {
+		command, mode, from, to, fix string
+		explained                    []string
+	}
+	k := sharedKafka(t, lab.Newest, 1)
+	runPhase(t, "denied", map[string]migration{
+		"adopt": {"adopt", "passthrough", "upstream", "here", "need the Read and Describe ACLs",
+			[]string{"last migration failed", "ACL"}},
+		// The handover is refused instead of cancelled if the sidecar has already seen a denial.
+		"handover": {"handover", "mirror", "here", "upstream", "grant READ on the group", []string{"ACL"}},
+	}, func(t *testing.T, m migration) {
+		name := "denied-" + m.command
+		s := startSidecar(t, k, "--cluster", "without-read-"+m.mode, "--upstream-offsets", m.mode)
+		g := startRollingGroup(t, k, allClients()["franz-go"], s.Addr(), name)
+		g.connectTo(t, s.Addr())
+		g.produceDuring(t, k, func() {
+			g.waitStable(t, "classic", g.a, g.b)
+			grant := denyRead(t, k, name)
+			args := []string{m.command, name, "--execute", "--bootstrap", s.Addr()}
+			out, err := tryCLI(t, args...)
+			if err == nil {
+				t.Fatalf("%s succeeded:\n%s", m.command, out)
+			}
+			checkContains(t, out, m.fix)
+			waitOwner(t, s, name, m.from, "")
+			waitProblemExplained(t, s, name, waitTimeout, m.explained...)
+
+			grant()
+			runCLI(t, args)
+			waitOwner(t, s, name, m.to, "")
+			g.waitStable(t, "classic", g.a, g.b)
+		})
+	})
+}
