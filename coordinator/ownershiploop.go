@@ -28,7 +28,9 @@ func (c *Coordinator) RelayTo(u Upstream) {
 // NewMirror connects c to the upstream coordinator. It must be called before Run.
 func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.Mirror {
 	localTopic := c.config.Group.LocalOffsetsTopic
-	upstream = hostCorrector{upstream, c}
+	if upstream != nil {
+		upstream = hostCorrector{upstream, c}
+	}
 	c.upstream, c.mirror = upstream, mirror.New(config, localTopic, mirrorLoop{c}, upstream, c.logger, c.metrics)
 	c.ownershipConfig = ownership.Config{
 		Modes:             config.Modes,
@@ -66,7 +68,7 @@ type hostCorrector struct {
 
 func (u hostCorrector) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	response, err := u.Upstream.Request(ctx, req)
-	if err != nil {
+	if err != nil || !u.c.Status().Active { // an inactive loop knows no hosts, and may be busy loading its state
 		return response, err
 	}
 	if hosts := router.HostsIn(response); len(hosts) > 0 {

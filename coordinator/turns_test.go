@@ -36,6 +36,17 @@ func withManyGroups(t *testing.T, n int, test func(c *Coordinator, h *manualLog,
 	})
 }
 
+func TestShareGroupsCanBeListedWithoutAnUpstreamCluster(t *testing.T) {
+	withManyGroups(t, 1, func(c *Coordinator, h *manualLog, _ []string) {
+		result := newSession(c, 1).Submit(&kmsg.ListGroupsRequest{Version: 5, TypesFilter: []string{"share"}})
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if resp, ok := result.Response.(*kmsg.ListGroupsResponse); !ok || resp.ErrorCode != 0 || len(resp.Groups) != 0 {
+			t.Errorf("got %v, want an empty list", result)
+		}
+	})
+}
+
 func commitTo(id string, offset int64) kmsg.Request {
 	req := commit("orders", offset).(*kmsg.OffsetCommitRequest)
 	req.Group = id

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
@@ -58,6 +59,7 @@ func TestToolsAndAdoptionShowTheHostOfARelayedMember(t *testing.T) {
 			w.LastSession++
 			result := w.Session(w.LastSession).Submit(req)
 			time.Sleep(4 * time.Second)
+			synctest.Wait()
 			return result.Response
 		}
 		join := coordinatortest.JoinOrders()

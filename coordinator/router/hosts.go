@@ -69,7 +69,7 @@ func HostsIn(response kmsg.Response) (hosts MemberHosts) {
 	return hosts
 }
 
-// CorrectHosts gives the members that this activation has relayed their own hosts. The upstream cluster lists them
+// CorrectHosts sets the host of each member that this activation has relayed. The upstream cluster lists such members
 // with the host of the sidecar that relayed their join.
 func (rt *Router) CorrectHosts(hosts MemberHosts) {
 	for member, host := range hosts {
