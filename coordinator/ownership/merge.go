@@ -74,15 +74,22 @@ func (in *importer) local(p group.Partition) (group.Offset, bool) {
 	return in.m.state.Offset(in.e.id, p, in.m.cfg.Topics)
 }
 
-// mayBeOvertaken reports whether others may have committed although the sidecars never released the group.
-func (in *importer) mayBeOvertaken() bool { return in.record.state == stale || in.lostClaim }
+// mayBeOvertaken reports whether others may have committed in a partition that the sidecars have kept using: after a
+// lapse, or after a release if they served the group without an import, as when an ACL is missing.
+func (in *importer) mayBeOvertaken(local group.Offset) bool {
+	if in.record.isReleased() {
+		return !local.Imported && local.CommittedAt > in.record.at && in.m.isMirrored(in.e.id)
+	}
+	return in.record.state == stale || in.lostClaim
+}
 
 // needsHistory reports whether an upstream offset is ahead of ours. It may be progress by others, or our own commit
 // from before a rewind or a deletion.
 func (in *importer) needsHistory() bool {
-	return in.mayBeOvertaken() && !in.claimed && slices.ContainsFunc(in.result.Offsets, func(o group.Offset) bool {
+	return !in.claimed && slices.ContainsFunc(in.result.Offsets, func(o group.Offset) bool {
 		local, ok := in.local(o.Partition)
-		return o.Offset >= 0 && (!ok && in.record.state == deleting || ok && !local.Imported && o.Offset > local.Offset)
+		ahead := !ok && in.record.state == deleting || ok && !local.Imported && o.Offset > local.Offset
+		return o.Offset >= 0 && ahead && in.mayBeOvertaken(local)
 	})
 }
 
@@ -141,9 +148,9 @@ func (in *importer) replaces(o, local group.Offset) bool {
 	switch {
 	case replaced && !in.record.isFrom(in.m.cfg.UpstreamID()):
 		return true
-	case in.record.isReleased():
+	case in.record.isReleased() && !in.mayBeOvertaken(local):
 		return replaced || local.CommittedAt <= in.record.at && (!same || awaitsOutcome)
-	case !in.mayBeOvertaken():
+	case !in.mayBeOvertaken(local):
 		return replaced && in.record.state != deleting
 	case replaced:
 		return !in.lostClaim
