@@ -216,7 +216,7 @@ func (m *Machine) finishLeave(e *entry) {
 		m.setClaimPhase(e, unclaimed)
 	}
 	if m.Owner(e.id).Phase == Vacating {
-		m.finishHandover(e)
+		m.finishVacating(e)
 	}
 }
 

@@ -340,11 +340,10 @@ func (m *Machine) nextVacating(e *entry) *Action {
 	return nil
 }
 
-func (m *Machine) finishHandover(e *entry) {
-	reason := m.Owner(e.id).Reason
-	wasAdoption := e.move.failure != nil || reason == DirectMembers // it has failed or was postponed
-	if m.setOwner(e, Owner{Upstream, reason}) && !wasAdoption {
-		m.log(slog.LevelInfo, "group migrated to the upstream cluster", e.id)
+// finishVacating ends a handover or a cancelled adoption. The owner record does not say which it was.
+func (m *Machine) finishVacating(e *entry) {
+	if m.setOwner(e, Owner{Upstream, m.Owner(e.id).Reason}) {
+		m.log(slog.LevelInfo, "claim released, the upstream cluster owns the group", e.id)
 	}
 }
 
