@@ -130,10 +130,14 @@ func (c *Client) classifyError(ctx context.Context, req kmsg.Request, err error)
 			c.security.Rejected()
 			return fmt.Errorf("%w: %v", ErrLoginRejected, err)
 		}
-	case (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) && c.requiresSASL(ctx):
+	case isClosedByPeer(err) && c.requiresSASL(ctx):
 		return ErrLoginRequired
 	}
 	return err
+}
+
+func isClosedByPeer(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // requiresSASL reports whether the upstream expects a SASL login. It distinguishes a broker that closes unauthenticated

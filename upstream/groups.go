@@ -8,6 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 )
@@ -89,7 +90,7 @@ func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 	if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && len(fetch.Topics) > 0 {
 		req = withDummyTopicIDs(fetch)
 	}
-	response, err := c.groupClients.get().Request(ctx, req)
+	response, err := c.sendPooled(ctx, req)
 	if groups := api.GroupsOf(req); errors.Is(err, errTruncated) && len(groups) > 0 {
 		// kgo returns the same error if it could not decode its own FindCoordinator response.
 		if _, lookupErr := c.coordinatorOf(ctx, groups[0]); errors.Is(lookupErr, api.ErrUndecodable) {
@@ -98,6 +99,22 @@ func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 	}
 	return response, err
 }
+
+// sendPooled sends req with kgo, and again if a broker had closed the pooled connection. kgo does that itself, except
+// in the coordinator lookup of a request that can name several groups. Every broker's connection may have been closed.
+func (c *Client) sendPooled(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	until := time.Now().Add(resendWindow)
+	for retries := len(c.Brokers().Brokers) + len(c.seeds); ; retries-- {
+		response, err := c.groupClients.get().Request(ctx, req)
+		_, newConnection := errors.AsType[*kgo.ErrFirstReadEOF](err)
+		if !isClosedByPeer(err) || newConnection || retries == 0 || time.Now().After(until) || ctx.Err() != nil {
+			return response, err
+		}
+	}
+}
+
+// resendWindow limits sendPooled. It is shorter than kgo's own retries take, so that those are not repeated.
+const resendWindow = time.Second
 
 // withDummyTopicIDs keeps kgo from looking up the ids of a request's topics. Otherwise each concurrent request would
 // download the topics' metadata. The dummy ids are never sent, because the OffsetFetch version in groupVersions uses

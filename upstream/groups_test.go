@@ -287,3 +287,44 @@ func TestGroupRequestsReachABrokerThatHasReturned(t *testing.T) {
 		}
 	})
 }
+
+// Brokers close connections when they restart, and when the connections are idle. That is not an outage.
+func TestCoordinatorLookupSurvivesClosedConnections(t *testing.T) {
+	const brokers = 3
+	for _, req := range []kmsg.Request{
+		&kmsg.DescribeGroupsRequest{Groups: []string{"g"}},
+		&kmsg.OffsetFetchRequest{Group: "g"},
+		&kmsg.DeleteGroupsRequest{Groups: []string{"g"}},
+		&kmsg.HeartbeatRequest{Group: "g"},
+	} {
+		t.Run(kmsg.NameForKey(req.Key()), func(t *testing.T) {
+			runFixture(t, nil, []string{seed}, func(w *fixture) {
+				w.startCluster(brokers)
+				w.run()
+				time.Sleep(time.Second)
+				describe := func(id string) error {
+					_, err := w.client.Request(w.t.Context(), &kmsg.DescribeGroupsRequest{Groups: []string{id}})
+					return err
+				}
+				for i := range 10 * brokers { // opens a connection to each
+					if err := describe(fmt.Sprint(i)); err != nil {
+						w.t.Fatal(err)
+					}
+				}
+				var toClose atomic.Int32
+				w.kafka.ControlKey(int16(kmsg.FindCoordinator), func(kmsg.Request) (kmsg.Response, error, bool) {
+					w.kafka.KeepControl()
+					return nil, net.ErrClosed, toClose.Add(-1) >= 0
+				})
+				toClose.Store(1)
+				if _, err := w.client.Request(w.t.Context(), req); err != nil {
+					w.t.Errorf("after a closed connection: %v", err)
+				}
+				toClose.Store(100)
+				if describe("other") == nil {
+					w.t.Error("a request was repeated 100 times")
+				}
+			})
+		})
+	}
+}
