@@ -22,6 +22,6 @@ kubernetes-bench: ; go test -tags kubernetes -short -run '^$$' -bench . -benchti
 compose: ; e2e/compose/run
 # An hour of faults, with a new seed each time. To repeat a run: make soak SOAK_SEED=N SOAK_TIME=10m
 soak:  ; e2e/setup && SOAK_SEED=$(or $(SOAK_SEED),$(shell date +%s)) SOAK_TIME=$(or $(SOAK_TIME),1h) go test -tags e2e -count 1 -timeout 0 -v ./e2e/soak
-long:  ; e2e/setup && E2E_LONG=1 go test -tags e2e -count 1 -timeout 3h -v -skip TestSoak ./e2e/...
+long:  ; e2e/setup && E2E_LONG=1 go test -tags e2e -count 1 -timeout 3h -v -skip TestSoak ./e2e/... && E2E_LONG=1 go test -count 1 -timeout 1h -run Simulation ./coordinator/ownership
 faults: ; e2e/setup && STORE_FILLS=20 go test -tags e2e -count 1 -run FullDisk ./replicate/store && E2E_LONG=1 go test -count 1 -p 1 -timeout 1h -run 'Chaos|HandOver|Hundred|FailoversKeep' ./replicate ./coordinator ./coordinator/mirror ./coordinator/router && E2E_LONG=1 go test -tags e2e -count 1 -timeout 3h -v -run 'Killed|Stopped|AskedToStop|Rolling|Rollout|History|Kills|Partitions|Addresses|Wiped|NothingAck|Clocks|Fleet' ./e2e
 bench: ; go run ./e2e/bench $(BENCH)

@@ -12,20 +12,22 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-var (
-	simInstance      = "placeholder"
-	simBridge        = "bridge"
-	errSimNoResponse = errors.New("no response")
-)
+var errSimNoResponse = errors.New("no response")
 
-// simSidecar is whichever sidecar is active. It stands in for the event loop and the packages router and mirror.
+// simSidecar is the active sidecar of a cluster. It stands in for the event loop and the packages router and mirror.
 type simSidecar struct {
 	*simulation
 	simCoordinator
+	name, bridge      string             // the instance ids of its placeholders
 	machine           *ownership.Machine // nil while none is active
 	term              uint64
 	serving, released bool
-	pausedFor         time.Duration // the last time
+
+	cutUntil, pausedUntil time.Time
+	pausedFor             time.Duration // the last time
+	deniedUntil           time.Time     // it lacks the Read ACL until then
+	describeDenied        bool          // and the Describe ACL too
+	recheckedBy           time.Time     // it must have noticed by then that they are back
 
 	log        [][]group.Record
 	replicated int
@@ -41,6 +43,17 @@ type simRequest struct {
 	ownership.Request
 	done  func(kmsg.Response)
 	parks int // how often it was parked or resumed; odd while it is parked
+}
+
+func (s *simulation) startCluster(name string) *simSidecar {
+	c := &simSidecar{simulation: s, name: name, bridge: name + "+bridge"}
+	s.clusters = append(s.clusters, c)
+	c.activate(true)
+	return c
+}
+
+func (c *simSidecar) logf(format string, args ...any) {
+	c.simulation.logf("%-5s "+format, append([]any{c.name}, args...)...)
 }
 
 func (c *simSidecar) activate(lapsed bool) {
@@ -68,15 +81,55 @@ func (c *simSidecar) disconnect() {
 	}
 }
 
-// stop ends the activation, and loses some of the records that were not replicated. The next one starts after d.
-func (c *simSidecar) stop(d time.Duration, lapsed bool) {
+// deactivate ends the activation, and loses some of the records that were not replicated.
+func (c *simSidecar) deactivate() {
 	c.disconnect()
 	c.replicated += c.IntN(len(c.log) - c.replicated + 1)
 	c.machine, c.term, c.log = nil, c.term+1, c.log[:c.replicated]
+}
+
+// stop ends the activation. The next one starts after d.
+func (c *simSidecar) stop(d time.Duration, lapsed bool) {
+	c.deactivate()
 	c.at(c.disturb(d), func() { c.activate(lapsed) })
 }
 
 func (c *simSidecar) isRunning() bool { return c.serving && !c.during(c.pausedUntil) }
+
+func (c *simSidecar) cutOff() {
+	c.cutUntil = c.disturb(c.upTo(time.Minute))
+	c.logf("FAULT cut off until %v", c.cutUntil)
+}
+
+// revokeACLs removes the sidecar's ACLs on the group for a while. It checks them again at doubling intervals.
+func (c *simSidecar) revokeACLs() {
+	if !c.during(c.recheckedBy) {
+		d := c.upTo(50 * time.Second)
+		c.deniedUntil, c.describeDenied, c.recheckedBy = c.now.Add(d), c.chance(50), c.disturb(2*d+simTimeout)
+		c.logf("FAULT no Read ACL until %v, Describe denied: %v", c.deniedUntil, c.describeDenied)
+	}
+}
+
+// noteWarning allows the documented effects of missing ACLs, but only once the sidecar has logged them.
+func (c *simSidecar) noteWarning(message string) {
+	switch message {
+	case "missing upstream ACLs for the group": // it is served from local offsets, which a tool may have rewound upstream
+		for p := range simPartitions {
+			if local := c.offset(c.state, p); local > c.next[p] {
+				c.next[p], c.overwritten = local, true
+			}
+		}
+	case "local offsets will overwrite the group's upstream offsets": // it was used before its first import
+		c.rewound, c.overwritten = true, true
+	case "adoption failed, the group stays upstream":
+		c.adoptionFailed = true
+	}
+}
+
+func (c *simSidecar) isDenied(req kmsg.Request) bool {
+	describes := req.Key() == int16(kmsg.DescribeGroups) || req.Key() == int16(kmsg.OffsetFetch)
+	return c.during(c.deniedUntil) && (c.describeDenied || !describes)
+}
 
 func (c *simSidecar) failOver() {
 	if c.isRunning() {
@@ -100,16 +153,25 @@ func (c *simSidecar) mayLoseDisk() {
 	}
 }
 
-// restart stops the last sidecar cleanly.
 func (c *simSidecar) restart() {
 	if !c.isRunning() {
 		return
 	}
 	c.logf("FAULT clean restart")
+	c.shutDown(func() {
+		d := c.upTo(time.Minute)
+		c.after(c.upTo(d+1), c.runTool)
+		c.stop(d, true)
+		c.mayLoseDisk()
+	})
+}
+
+// shutDown releases the group as the last sidecar does, and then calls exit.
+func (c *simSidecar) shutDown(exit func()) {
 	c.disconnect()
 	c.machine.ReleaseAll(c.now)
 	var wait func()
-	until := c.now.Add(simTimeout)
+	until, denied := c.now.Add(simTimeout), c.during(c.deniedUntil)
 	wait = func() {
 		done := c.machine.Releasing().Groups == 0
 		if !done && c.during(until) {
@@ -117,11 +179,9 @@ func (c *simSidecar) restart() {
 			return
 		}
 		c.logf("stopping, released: %v", done)
-		c.released, c.replicated = done && !c.upstream.state.Info(simGroup).InUse, len(c.log)
-		d := c.upTo(time.Minute)
-		c.after(c.upTo(d+1), c.runTool)
-		c.stop(d, true)
-		c.mayLoseDisk()
+		c.released = done && !c.upstream.state.Info(simGroup).InUse && !denied && !c.during(c.deniedUntil)
+		c.replicated = len(c.log)
+		exit()
 	}
 	c.then(0, wait)
 }
@@ -136,7 +196,7 @@ func (c *simSidecar) pause() {
 	c.logf("FAULT paused until %v", c.pausedUntil)
 	c.then(d, func() { c.state.Rearm(c.now) })
 	for _, consumer := range c.consumers {
-		if !consumer.direct {
+		if consumer.via == c {
 			consumer.beatAt = consumer.beatAt.Add(d)
 		}
 	}
@@ -208,6 +268,9 @@ func (c *simSidecar) drain() {
 	c.append(out.Effects)
 	for _, l := range out.Logs {
 		c.logf("  log: %s %v", l.Message, l.Fields[2:])
+		if !c.deniedUntil.IsZero() {
+			c.noteWarning(l.Message)
+		}
 	}
 	for _, r := range c.requests {
 		if len(out.Wake) > 0 && r.parks%2 == 1 {
@@ -225,7 +288,7 @@ func (c *simSidecar) drain() {
 			c.after(c.upTo(50*time.Millisecond), c.injectFault) // in the middle of a change
 		}
 		if a.Kind == ownership.Join && c.during(c.lossyUntil) && c.chance(50) {
-			c.startConsumer(true) // which may be faster
+			c.startConsumer(nil) // which may be faster
 		}
 		if a.Kind.Mutates() {
 			c.barrier(func() { c.execute(a) })
@@ -268,6 +331,10 @@ func (c *simSidecar) send(client string, req kmsg.Request, done func(kmsg.Respon
 				end(0, nil)
 				return
 			}
+			if c.isDenied(req) {
+				end(c.latency(), api.ErrorResponse(req, kerr.GroupAuthorizationFailed.Code))
+				return
+			}
 			c.upstream.handle(client, req, func(resp kmsg.Response) {
 				d, _ := delay()
 				end(d, resp)
@@ -286,11 +353,14 @@ func (c *simSidecar) execute(a *ownership.Action) {
 		c.then(0, func() { c.machine.Finish(c.now, a, r) })
 	}
 	send := func(req kmsg.Request, next func(kmsg.Response)) {
-		c.send("sidecar", req, func(resp kmsg.Response) {
+		c.send(c.name, req, func(resp kmsg.Response) {
 			switch {
 			case finished:
 			case resp == nil:
 				r.Err = errSimNoResponse
+				finish()
+			case api.HasError(resp, kerr.GroupAuthorizationFailed.Code) && (a.Kind == ownership.Join || !a.Kind.Mutates()):
+				r.Err = kerr.GroupAuthorizationFailed
 				finish()
 			default:
 				next(resp)
@@ -300,7 +370,7 @@ func (c *simSidecar) execute(a *ownership.Action) {
 	last := func(resp kmsg.Response) { r.Err = kerr.ErrorForCode(api.FirstError(resp)); finish() }
 	ignore := func(kmsg.Response) { finish() }
 	join := func(instance string, next func(*kmsg.JoinGroupResponse)) {
-		send(simJoin(a.Claim.MemberID, &instance, simInstance, a.Topics, ownership.ClaimSession), func(j kmsg.Response) {
+		send(simJoin(a.Claim.MemberID, &instance, c.name, a.Topics, ownership.ClaimSession), func(j kmsg.Response) {
 			if joined := j.(*kmsg.JoinGroupResponse); joined.ErrorCode != 0 {
 				last(j)
 			} else {
@@ -351,7 +421,7 @@ func (c *simSidecar) execute(a *ownership.Action) {
 	switch a.Kind {
 	case ownership.Describe, ownership.Read:
 		send(simDescribe, func(resp kmsg.Response) {
-			if r.Group = simDescribed(resp); a.Kind == ownership.Describe || len(r.Group.Members) > 0 {
+			if r.Group = c.described(resp); a.Kind == ownership.Describe || len(r.Group.Members) > 0 {
 				finish()
 				return
 			}
@@ -366,20 +436,20 @@ func (c *simSidecar) execute(a *ownership.Action) {
 		if a.Claim.MemberID == "" {
 			finish()
 		} else {
-			send(simBeat(a.Claim, &simInstance), last)
+			send(simBeat(a.Claim, &c.name), last)
 		}
 	case ownership.Join:
 		sync := func(joined *kmsg.JoinGroupResponse) {
 			r.Claim = ownership.Claim{MemberID: joined.MemberID, Generation: joined.Generation}
-			send(simSync(joined, &simInstance, 0), last)
+			send(simSync(joined, &c.name, 0), last)
 		}
 		if a.Replace {
-			swap(simInstance, simBridge, func(*kmsg.JoinGroupResponse) { swap(simBridge, simInstance, sync) })
+			swap(c.name, c.bridge, func(*kmsg.JoinGroupResponse) { swap(c.bridge, c.name, sync) })
 		} else {
-			join(simInstance, sync)
+			join(c.name, sync)
 		}
 	case ownership.Write:
-		as, instance := simSender(a.Claim)
+		as, instance := c.sender(a.Claim)
 		send(simCommit(as, instance, a.Offsets), func(resp kmsg.Response) {
 			r.Codes = map[group.Partition]int16{}
 			for _, p := range resp.(*kmsg.OffsetCommitResponse).Topics[0].Partitions {
@@ -390,9 +460,9 @@ func (c *simSidecar) execute(a *ownership.Action) {
 			finish()
 		})
 	case ownership.Leave:
-		leave := simLeave(a.Claim.MemberID, &simInstance).(*kmsg.LeaveGroupRequest)
+		leave := simLeave(a.Claim.MemberID, &c.name).(*kmsg.LeaveGroupRequest)
 		if a.Claim.MemberID == "" {
-			leave.Members = append(leave.Members, kmsg.LeaveGroupRequestMember{InstanceID: &simBridge})
+			leave.Members = append(leave.Members, kmsg.LeaveGroupRequestMember{InstanceID: &c.bridge})
 		}
 		send(leave, ignore)
 	case ownership.DeleteOffsets:
@@ -413,31 +483,35 @@ func (c *simSidecar) history() (commits []group.Commit) {
 	return commits
 }
 
-// simSender returns the member that a commit names.
-func simSender(claim ownership.Claim) (ownership.Claim, *string) {
+// sender returns the member that a commit names.
+func (c *simSidecar) sender(claim ownership.Claim) (ownership.Claim, *string) {
 	if claim.MemberID == "" {
 		return ownership.Claim{Generation: -1}, nil
 	}
-	return claim, &simInstance
+	return claim, &c.name
 }
 
 var simDescribe = &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{simGroup}}
 
-func simDescribed(resp kmsg.Response) (g ownership.UpstreamGroup) {
+func (c *simSidecar) described(resp kmsg.Response) (g ownership.UpstreamGroup) {
 	described := resp.(*kmsg.DescribeGroupsResponse).Groups[0]
-	g.HolderID = simStaticMembers(resp)[simInstance]
+	g.HolderID = simStaticMembers(resp)[c.name]
 	if described.State != "Dead" {
 		g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable"
+		g.ReadDenied = c.during(c.deniedUntil)
 	}
 	for _, m := range described.Members {
-		if m.InstanceID == nil {
+		if m.ClientID != c.name {
 			g.Members, g.MemberIDs = append(g.Members, m.ClientID), append(g.MemberIDs, m.MemberID)
+			if m.InstanceID != nil {
+				g.OtherClaims++
+			}
 			continue
 		}
 		var subscription kmsg.ConsumerMemberMetadata
 		_ = subscription.ReadFrom(m.ProtocolMetadata) // there is none during a rebalance
 		g.Holder, g.Subscription = m.ClientID, subscription.Topics
-		g.HasBridge = g.HasBridge || *m.InstanceID == simBridge
+		g.HasBridge = g.HasBridge || *m.InstanceID == c.bridge
 	}
 	return g
 }
@@ -561,7 +635,7 @@ func (c *simSidecar) relay(r *simRequest, d ownership.Decision) {
 	txn, asMember := body.(*kmsg.TxnOffsetCommitRequest)
 	if asMember = asMember && d.Verdict == ownership.RelayOffsets; asMember {
 		commit := *txn
-		as, instance := simSender(d.Claim)
+		as, instance := c.sender(d.Claim)
 		commit.MemberID, commit.Generation, commit.InstanceID, body = as.MemberID, as.Generation, instance, &commit
 	}
 	c.send(r.ClientID, body, func(resp kmsg.Response) {
@@ -579,10 +653,10 @@ func (c *simSidecar) relay(r *simRequest, d ownership.Decision) {
 		case resp == nil:
 			c.finish(r, nil)
 		case api.FirstError(resp) == kerr.InconsistentGroupProtocol.Code:
-			c.send("sidecar", simDescribe, func(described kmsg.Response) {
+			c.send(c.name, simDescribe, func(described kmsg.Response) {
 				var g *ownership.UpstreamGroup
-				if described != nil {
-					g = new(simDescribed(described))
+				if described != nil && api.FirstError(described) == 0 {
+					g = new(c.described(described))
 				}
 				then(c.machine.Relayed(c.now, &r.Request, d.Verdict, resp, g))
 			})

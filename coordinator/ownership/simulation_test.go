@@ -42,18 +42,35 @@ const (
 //
 // After the faults, every migration ends and every partition is read to its end. Once the group is deleted, nothing
 // is left of it. A failure prints a trace of events. The subtest's name is the seed; E2E_LONG adds more.
-func TestSimulation(t *testing.T) {
-	seeds := 300
+func TestSimulation(t *testing.T) { simulate(t, 300, func(*simulation) []func() { return nil }) }
+
+// TestSimulationWithMissingACLs is TestSimulation with gaps in the sidecar's ACLs on the group. See noteWarning for the
+// exceptions to the invariants.
+func TestSimulationWithMissingACLs(t *testing.T) {
+	simulate(t, 100, func(s *simulation) []func() { return []func(){s.sidecar.revokeACLs} })
+}
+
+// TestSimulationWithTwoClusters is TestSimulation with a second sidecar cluster, whose consumers use the same group.
+func TestSimulationWithTwoClusters(t *testing.T) {
+	simulate(t, 100, func(s *simulation) []func() {
+		rival := s.startCluster("rival")
+		start := func() { s.startConsumer(rival) }
+		s.after(s.upTo(time.Millisecond<<s.IntN(16)), start) // often before the first claim
+		return append(s.someOf(rival.cutOff, rival.failOver, rival.crash), rival.restart, start, start)
+	})
+}
+
+func simulate(t *testing.T, seeds uint64, moreFaults func(*simulation) []func()) {
 	if os.Getenv("E2E_LONG") != "" {
 		seeds = 10000
 	}
-	for seed := range uint64(seeds) {
+	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			s := &simulation{t: t, Rand: rand.New(rand.NewPCG(seed, 1)), now: time.Unix(1e9, 0), end: 1 << 40}
 			s.start, s.transactional = s.now, []int{0, 100, 100, 50}[s.IntN(4)]
-			s.upstream, s.sidecar = simNewUpstream(s), &simSidecar{simulation: s}
-			s.sidecar.activate(true)
-			s.injectFaults(5 * time.Minute)
+			s.upstream = simNewUpstream(s)
+			s.sidecar = s.startCluster("main")
+			s.injectFaults(5*time.Minute, moreFaults(s))
 			s.settle()
 			s.deleteGroup()
 		})
@@ -70,18 +87,21 @@ type simulation struct {
 	faults     []func() // nil once they have stopped
 
 	upstream      *simUpstream
-	sidecar       *simSidecar
+	clusters      []*simSidecar
+	sidecar       *simSidecar // the first cluster, which alone remains after the faults
 	consumers     []*simConsumer
 	transactional int // the percentage of consumers that use transactions
 
 	// When each kind of fault ends, and when the last effect of any does.
-	lossyUntil, cutUntil, downUntil, pausedUntil, disturbedUntil time.Time
+	lossyUntil, downUntil, disturbedUntil time.Time
 
-	end         int64                // of every partition
-	highest     [simPartitions]int64 // the offset after the last record that was ever processed
-	next        [simPartitions]int64 // like highest, but a tool can rewind it
-	rewound     bool                 // one has, so others' commits may look like old ones of the sidecar
-	sharedSince [simPartitions]time.Time
+	end            int64                // of every partition
+	highest        [simPartitions]int64 // the offset after the last record that was ever processed
+	next           [simPartitions]int64 // like highest, but a tool can rewind it
+	rewound        bool                 // one has, so others' commits may look like old ones of the sidecar
+	overwritten    bool                 // a missing ACL has made local offsets take precedence over newer upstream ones
+	adoptionFailed bool                 // an automatic adoption is then retried only after DeniedFor
+	sharedSince    [simPartitions]time.Time
 }
 
 type simEvent struct {
@@ -133,9 +153,11 @@ func (s *simulation) run(d time.Duration) {
 			})
 		}
 		consider(s.upstream.state.Deadline(), simLater(s.now, s.downUntil), s.upstream.tick)
-		if c := s.sidecar; c.machine != nil {
-			consider(c.state.Deadline(), simLater(s.now, s.pausedUntil), c.tickState)
-			consider(c.machine.Deadline(), simLater(s.now, s.pausedUntil), c.tickMachine)
+		for _, c := range s.clusters {
+			if c.machine != nil {
+				consider(c.state.Deadline(), simLater(s.now, c.pausedUntil), c.tickState)
+				consider(c.machine.Deadline(), simLater(s.now, c.pausedUntil), c.tickMachine)
+			}
 		}
 		if next.at.After(s.now) {
 			s.now, instant = next.at, 0
@@ -171,11 +193,13 @@ func (s *simulation) checkOwners() {
 
 // checkOffsets is called whenever offsets may have changed.
 func (s *simulation) checkOffsets() {
-	for p := range simPartitions {
-		local, upstream := s.offset(s.sidecar.state, p), s.offset(s.upstream.state, p)
-		if max(local, upstream) > s.highest[p] {
-			s.fatalf("partition %d was processed up to %d, but is at %d locally and %d upstream",
-				p, s.highest[p], local, upstream)
+	for _, c := range s.clusters {
+		for p := range simPartitions {
+			local, upstream := s.offset(c.state, p), s.offset(s.upstream.state, p)
+			if max(local, upstream) > s.highest[p] {
+				s.fatalf("partition %d was processed up to %d, but is at %d in %s and %d upstream",
+					p, s.highest[p], local, c.name, upstream)
+			}
 		}
 	}
 }
@@ -187,26 +211,34 @@ func (s *simulation) offset(state *group.State, p int) int64 {
 	return -1
 }
 
-// injectFaults uses a random subset of the faults, so that the rarer ones also get to meet.
-func (s *simulation) injectFaults(d time.Duration) {
+// someOf returns a random subset of the faults, so that the rarer ones also get to meet.
+func (s *simulation) someOf(faults ...func()) []func() {
+	return slices.DeleteFunc(faults, func(func()) bool { return s.chance(45) })
+}
+
+func (s *simulation) injectFaults(d time.Duration, more []func()) {
 	c := s.sidecar
-	s.faults = slices.DeleteFunc([]func(){
+	s.faults = s.someOf(
 		func() { s.lossyUntil = s.now.Add(s.upTo(30 * time.Second)); s.logf("FAULT lossy network") },
-		func() { s.cutUntil = s.disturb(s.upTo(time.Minute)); s.logf("FAULT cut off until %v", s.cutUntil) },
-		func() { s.startConsumer(true) },
-		func() { s.startConsumer(true) },
+		c.cutOff,
+		func() { s.startConsumer(nil) },
+		func() { s.startConsumer(nil) },
 		s.upstream.outage, c.pause, c.failOver, c.crash, c.restart, c.migrate, s.runTool,
-	}, func(func()) bool { return s.chance(45) })
-	s.faults = append(s.faults, func() { s.startConsumer(false) })
-	s.startConsumer(s.chance(20))
+	)
+	s.faults = append(append(s.faults, more...), func() { s.startConsumer(c) })
+	if s.chance(20) {
+		s.startConsumer(nil)
+	} else {
+		s.startConsumer(c)
+	}
 	for s.now.Sub(s.start) < d {
 		s.run(s.upTo([]time.Duration{100 * time.Millisecond, 5 * time.Second, 25 * time.Second}[s.IntN(3)]))
 		s.injectFault()
 		if s.chance(30) {
 			s.injectFault()
 		}
-		if !slices.ContainsFunc(s.consumers, func(c *simConsumer) bool { return !c.direct }) && s.chance(50) {
-			s.startConsumer(false)
+		if !slices.ContainsFunc(s.consumers, func(c *simConsumer) bool { return c.via == s.sidecar }) && s.chance(50) {
+			s.startConsumer(c)
 		}
 	}
 	s.faults = nil
@@ -219,13 +251,14 @@ func (s *simulation) injectFault() {
 	before := s.disturbedUntil
 	s.faults[s.IntN(len(s.faults))]()
 	if s.disturbedUntil.Sub(simLater(before, s.now)) > 20*time.Second && s.chance(50) {
-		s.at(s.disturbedUntil.Add(-s.upTo(20*time.Second)), func() { s.startConsumer(true) }) // as the claim lapses
+		s.at(s.disturbedUntil.Add(-s.upTo(20*time.Second)), func() { s.startConsumer(nil) }) // as the claim lapses
 	}
 }
 
 // runTool rewinds or deletes the upstream offsets. That is binding only if the sidecars have released the group.
 func (s *simulation) runTool() {
-	binding := s.sidecar.released && len(s.upstream.open) == 0 && s.sidecar.inFlight == 0 &&
+	binding := len(s.upstream.open) == 0 &&
+		!slices.ContainsFunc(s.clusters, func(c *simSidecar) bool { return !c.released || c.inFlight > 0 }) &&
 		!slices.ContainsFunc(s.consumers, func(c *simConsumer) bool { return len(c.owned) > 0 })
 	if !binding && s.transactional == 100 || s.during(s.downUntil) {
 		return
@@ -258,13 +291,19 @@ func (s *simulation) runTool() {
 func (s *simulation) settle() {
 	s.logf("the faults stop")
 	for _, c := range slices.Clone(s.consumers) {
-		if c.direct {
+		if c.via != s.sidecar {
 			c.stop()
 		}
 	}
 	s.run(2 * time.Minute) // by then the other consumers have ended too
-	s.newConsumer(false).join()
+	for _, c := range s.clusters[1:] {
+		c.shutDown(c.deactivate)
+	}
+	s.newConsumer(s.sidecar).join()
 	s.run(time.Minute)
+	if s.adoptionFailed {
+		s.run(ownership.DeniedFor)
+	}
 	s.end = slices.Max(s.highest[:]) + 10
 	s.consumers[0].batch = s.end
 	s.run(5 * time.Second)
@@ -334,10 +373,11 @@ func (s *simulation) fatalf(format string, args ...any) {
 // simConsumer is an eager member of a classic group. It has one request in flight at a time.
 type simConsumer struct {
 	*simulation
-	name            string
-	direct, stopped bool
-	producer        *simProducer // nil unless it uses transactions
-	batch           int64
+	name     string
+	via      *simSidecar // nil if it connects directly
+	stopped  bool
+	producer *simProducer // nil unless it uses transactions
+	batch    int64
 
 	member    ownership.Claim
 	owned     []int32
@@ -345,11 +385,11 @@ type simConsumer struct {
 	beatAt    time.Time // when it sent the last request that confirmed its membership
 }
 
-func (s *simulation) newConsumer(direct bool) *simConsumer {
+func (s *simulation) newConsumer(via *simSidecar) *simConsumer {
 	s.ids++
-	c := &simConsumer{simulation: s, name: fmt.Sprint("local", s.ids), direct: direct, batch: 3}
-	if direct {
-		c.name = fmt.Sprint("direct", s.ids)
+	c := &simConsumer{simulation: s, name: fmt.Sprint("direct", s.ids), via: via, batch: 3}
+	if via != nil {
+		c.name = fmt.Sprint(via.name, s.ids)
 	}
 	if s.chance(s.transactional) {
 		c.producer = s.upstream.newProducer()
@@ -358,11 +398,11 @@ func (s *simulation) newConsumer(direct bool) *simConsumer {
 	return c
 }
 
-func (s *simulation) startConsumer(direct bool) {
+func (s *simulation) startConsumer(via *simSidecar) {
 	if len(s.consumers) < 4 && s.faults != nil {
-		c := s.newConsumer(direct)
+		c := s.newConsumer(via)
 		c.then(0, c.join)
-		s.after(s.upTo(map[bool]time.Duration{false: 2 * time.Minute, true: 40 * time.Second}[direct]), c.stop)
+		s.after(s.upTo(map[bool]time.Duration{false: 2 * time.Minute, true: 40 * time.Second}[via == nil]), c.stop)
 	}
 }
 
@@ -378,8 +418,7 @@ func (c *simConsumer) stop() {
 
 // isConnected reports whether the consumer can reach the brokers.
 func (c *simConsumer) isConnected() bool {
-	sidecarWorks := c.sidecar.serving && !c.during(c.cutUntil) && !c.during(c.pausedUntil)
-	return !c.during(c.downUntil) && (c.direct || sidecarWorks)
+	return !c.during(c.downUntil) && (c.via == nil || c.via.isRunning() && !c.during(c.via.cutUntil))
 }
 
 func (c *simConsumer) mayRead() bool { return c.isConnected() && c.now.Sub(c.beatAt) < simSession }
@@ -387,8 +426,8 @@ func (c *simConsumer) mayRead() bool { return c.isConnected() && c.now.Sub(c.bea
 // then continues after d. A consumer is paused together with its sidecar.
 func (c *simConsumer) then(d time.Duration, do func()) {
 	c.after(d, func() {
-		if !c.direct && c.during(c.pausedUntil) {
-			c.then(c.pausedUntil.Sub(c.now), do)
+		if c.via != nil && c.during(c.via.pausedUntil) {
+			c.then(c.via.pausedUntil.Sub(c.now), do)
 		} else if !c.stopped {
 			do()
 		}
@@ -403,8 +442,8 @@ func (c *simConsumer) send(req kmsg.Request, done func(code int16, resp kmsg.Res
 		}
 		c.then(c.latency(), func() { done(api.FirstError(resp), resp) })
 	}
-	if !c.direct {
-		c.sidecar.handle(c.name, req, respond)
+	if c.via != nil {
+		c.via.handle(c.name, req, respond)
 	} else if c.isConnected() {
 		c.upstream.handle(c.name, req, respond)
 	} else {
@@ -502,14 +541,18 @@ func (c *simConsumer) heartbeat(next func()) {
 // checkFirstHeartbeat fails if a consumer is told to continue after a long pause in which others took its partitions.
 // That is allowed only if requests to the upstream cluster have been failing.
 func (c *simConsumer) checkFirstHeartbeat(sentAt time.Time) {
-	slowUntil := simLater(c.lossyUntil, simLater(c.cutUntil, c.downUntil)).Add(2 * simTimeout)
-	if c.direct || c.pausedUntil.Sub(slowUntil) < c.sidecar.pausedFor || c.sidecar.pausedFor < ownership.ClaimSession ||
-		sentAt.Before(c.pausedUntil) || sentAt.Sub(c.pausedUntil) > simHeartbeat/2 {
+	via := c.via
+	if via == nil {
+		return
+	}
+	failingUntil := slices.MaxFunc([]time.Time{c.lossyUntil, c.downUntil, via.cutUntil, via.recheckedBy}, time.Time.Compare)
+	if via.pausedUntil.Sub(failingUntil) < via.pausedFor+2*simTimeout || via.pausedFor < ownership.ClaimSession ||
+		sentAt.Before(via.pausedUntil) || sentAt.Sub(via.pausedUntil) > simHeartbeat/2 {
 		return
 	}
 	for _, other := range c.consumers {
 		shares := slices.ContainsFunc(other.owned, func(p int32) bool { return slices.Contains(c.owned, p) })
-		if other.direct && other.mayRead() && shares && c.upstream.state.Info(simGroup).Members > 0 {
+		if other.via != via && other.mayRead() && shares && c.upstream.state.Info(simGroup).Members > 0 {
 			c.fatalf("%s continues after the pause, although %s owns %v", c.name, other.name, other.owned)
 		}
 	}
@@ -555,7 +598,7 @@ func (c *simConsumer) poll() {
 func (c *simConsumer) process(offsets []group.Offset) {
 	for _, o := range offsets {
 		p := o.Index
-		if c.transactional == 100 && c.positions[p] != c.next[p] {
+		if c.transactional == 100 && !c.overwritten && c.positions[p] != c.next[p] {
 			c.fatalf("%s outputs partition %d from %d, but the output ends at %d", c.name, p, c.positions[p], c.next[p])
 		}
 		c.positions[p], c.next[p], c.highest[p] = o.Offset, max(c.next[p], o.Offset), max(c.highest[p], o.Offset)

@@ -97,7 +97,7 @@ func (u *simUpstream) handle(client string, req kmsg.Request, respond func(kmsg.
 		if commit, ok := req.(*kmsg.OffsetCommitRequest); ok && api.FirstError(resp) == 0 {
 			for _, p := range commit.Topics[0].Partitions {
 				u.supersede(p.Partition)
-				if client != "sidecar" {
+				if !slices.ContainsFunc(u.clusters, func(c *simSidecar) bool { return c.name == client }) {
 					u.floor[p.Partition] = p.Offset
 				} else if p.Offset < u.floor[p.Partition] && !u.rewound && p.Offset >= 0 {
 					u.fatalf("the sidecar rewinds partition %d from %d to %d",
