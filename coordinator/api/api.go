@@ -180,6 +180,25 @@ func IsIncrementalHeartbeat(req kmsg.Request) bool { return heartbeatEpoch(req) 
 // IsJoinHeartbeat reports whether req is a heartbeat that joins a consumer, share or streams group.
 func IsJoinHeartbeat(req kmsg.Request) bool { return heartbeatEpoch(req) == 0 }
 
+// MemberOf returns the member id in a join, sync or heartbeat of any group type, or "" for any other request.
+func MemberOf(req kmsg.Request) string {
+	switch req := req.(type) {
+	case *kmsg.JoinGroupRequest:
+		return req.MemberID
+	case *kmsg.SyncGroupRequest:
+		return req.MemberID
+	case *kmsg.HeartbeatRequest:
+		return req.MemberID
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		return req.MemberID
+	case *kmsg.ShareGroupHeartbeatRequest:
+		return req.MemberID
+	case *kmsg.StreamsGroupHeartbeatRequest:
+		return req.MemberID
+	}
+	return ""
+}
+
 // heartbeatEpoch returns the member epoch in such a heartbeat, or -1 for any other request.
 func heartbeatEpoch(req kmsg.Request) int32 {
 	switch req := req.(type) {

@@ -5,8 +5,6 @@ import (
 	"maps"
 	"slices"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // A group with the reason DirectMembers is adopted without an operator once all its members use the sidecars.
@@ -20,19 +18,6 @@ const (
 	watchInterval     = 3 * time.Second // while a relayed group waits to be adopted
 	maxRelayedMembers = 1 << 14
 )
-
-// classicMemberOf returns the sender of a request that only a current member of a classic group sends.
-func classicMemberOf(req kmsg.Request) string {
-	switch req := req.(type) {
-	case *kmsg.HeartbeatRequest:
-		return req.MemberID
-	case *kmsg.SyncGroupRequest:
-		return req.MemberID
-	case *kmsg.JoinGroupRequest:
-		return req.MemberID
-	}
-	return ""
-}
 
 // noteRelayedMember records that a member of a group with the reason DirectMembers uses a sidecar.
 func (m *Machine) noteRelayedMember(id, member string) {

@@ -99,7 +99,7 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 	case api.Relay:
 		return Decision{Verdict: RelayOnce}
 	}
-	if member := classicMemberOf(r.Body); owner.Reason == DirectMembers && member != "" {
+	if member := api.MemberOf(r.Body); owner.Reason == DirectMembers && member != "" {
 		m.noteRelayedMember(r.Group, member)
 	}
 	traits := api.TraitsOf(r.Body)

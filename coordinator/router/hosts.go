@@ -3,28 +3,14 @@ package router
 import (
 	"cmp"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // noteHost remembers where the member that sent a relayed request runs.
 func (rt *Router) noteHost(r *queue.Request, id string) {
-	var member string
-	switch req := r.Body.(type) {
-	case *kmsg.JoinGroupRequest:
-		member = req.MemberID
-	case *kmsg.SyncGroupRequest:
-		member = req.MemberID
-	case *kmsg.HeartbeatRequest:
-		member = req.MemberID
-	case *kmsg.ConsumerGroupHeartbeatRequest:
-		member = req.MemberID
-	case *kmsg.ShareGroupHeartbeatRequest:
-		member = req.MemberID
-	case *kmsg.StreamsGroupHeartbeatRequest:
-		member = req.MemberID
-	}
-	if member != "" {
+	if member := api.MemberOf(r.Body); member != "" {
 		putBounded(&rt.hosts, keyOf(id, member), r.Client.Host)
 	}
 }
