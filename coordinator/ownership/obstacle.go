@@ -35,13 +35,16 @@ const (
 // LoginHint is the fix for an error for which NeedsLogin is true.
 const LoginHint = "set --upstream-config to a client properties file with a login"
 
+// ACLHint is the fix for GROUP_AUTHORIZATION_FAILED from the upstream cluster.
+const ACLHint = "grant the sidecars' user the Read ACL on the group, and do not deny Describe"
+
 // HintFor returns the advice for a lasting upstream error in a request about a group.
 func HintFor(err error) string {
 	switch {
 	case NeedsLogin(err):
 		return LoginHint
 	case IsDenied(err):
-		return "grant READ on the group, and do not deny DESCRIBE"
+		return ACLHint
 	}
 	return "run 'offset-sidecar doctor'"
 }

@@ -164,11 +164,7 @@ func (r *Report) checkMigration(p *problems) {
 	}
 }
 
-// The causes of denied upstream access, and their fixes.
-const (
-	missingACL = "the sidecar lacks the Read ACL or the Describe ACL on this group in the upstream cluster"
-	aclFix     = "grant Read, and do not deny Describe"
-)
+const missingACL = "the sidecar lacks the Read ACL or the Describe ACL on this group in the upstream cluster"
 
 // checkTransactionalAccess reports a group whose offsets live upstream, where the sidecars are denied access to them.
 func (r *Report) checkTransactionalAccess(p *problems) {
@@ -180,7 +176,7 @@ func (r *Report) checkTransactionalAccess(p *problems) {
 	if r.NoLogin {
 		add(ownership.LoginHint)
 	} else {
-		add(missingACL + ": " + aclFix)
+		add(missingACL + ": " + ownership.ACLHint)
 	}
 }
 
@@ -206,7 +202,7 @@ func (r *Report) checkMirroring(p *problems) {
 			"the group ignores its existing offsets and its commits are not mirrored: " + ownership.LoginHint)
 	} else if r.Denied {
 		add := p.add("The group's offsets are not mirrored, because the sidecar lacks an upstream ACL.")
-		add(missingACL + ", so its offsets are stored only in the sidecars: " + aclFix +
+		add(missingACL + ", so its offsets are stored only in the sidecars: " + ownership.ACLHint +
 			"; mirroring resumes within 10 minutes, or sooner while the group has members; until then, " +
 			"consumers may start from auto.offset.reset, and those that bypass the sidecars are not kept out")
 	}

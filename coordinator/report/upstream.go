@@ -48,7 +48,7 @@ func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
 		err = r.fetchUpstreamOffsets(ctx, upstream)
 	}
 	if errors.Is(err, kerr.GroupAuthorizationFailed) {
-		r.UpstreamError = fmt.Sprintf("%s (%v)", missingACL, err)
+		r.UpstreamError = fmt.Sprintf("%s (%v); %s", missingACL, err, ownership.ACLHint)
 	} else if err != nil {
 		r.UpstreamError = err.Error()
 	}

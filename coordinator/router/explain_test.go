@@ -200,10 +200,10 @@ func TestMissingACLOfARelayedGroupIsLoggedOnce(t *testing.T) {
 		for range 3 {
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "COORDINATOR_NOT_AVAILABLE")
 		}
-		if logged := w.LogOutput.String(); strings.Count(logged, "grant READ on the group") != 1 {
+		if logged := w.LogOutput.String(); strings.Count(logged, ownership.ACLHint) != 1 {
 			t.Errorf("the log says:\n%s", logged)
 		}
-		w.expectExplanation("grant READ on the group")
+		w.expectExplanation(ownership.ACLHint)
 	})
 }
 

@@ -262,7 +262,7 @@ func (rt *Router) recordUpstreamRejection(r *queue.Request, response kmsg.Respon
 		rejection.Why = "the upstream cluster reports: " + rejection.Why
 		switch join, _ := r.Body.(*kmsg.JoinGroupRequest); {
 		case api.HasError(response, kerr.GroupAuthorizationFailed.Code):
-			rejection.Hint = "grant the sidecars' user the Read ACL on the group, and do not deny Describe"
+			rejection.Hint = ownership.ACLHint
 		case rejection.Reason == group.RejectInstanceID && join != nil && join.MemberID == "":
 			rejection.Hint = "this is harmless if the client has only repeated its join after losing its connection; " +
 				"otherwise give each process a unique group.instance.id"
