@@ -82,7 +82,7 @@ func (g *pausedGroup) resume(t *testing.T) {
 	resp, err := r.receive(commit, r.lastID)
 	check(t, err)
 	if g.b != nil && commitError(resp) == nil {
-		t.Error("the sidecar accepted a commit from the paused member, although another consumer has taken over")
+		t.Error("the sidecar accepted a commit from the paused member, although another consumer owns its partitions")
 	}
 }
 
@@ -260,7 +260,7 @@ func TestLapsedClaim(t *testing.T) {
 			}
 			checkExactlyOnce(t, k.Addrs(), g.to, 2*records)
 		},
-		"other sidecar takes over": func(t *testing.T) {
+		"other sidecar claims the group": func(t *testing.T) {
 			g := pauseUntilClaimExpires(t, k, franzGo, "lapsed-namesake")
 			other := startSidecar(t, k, append([]string{"--cluster", g.group}, fastMirrorFlags...)...)
 			g.takeOver(t, other.Addr())
@@ -322,4 +322,33 @@ func TestUnjoinedSidecarDoesNotStealClaim(t *testing.T) {
 	g.b.waitOwns(t, g.topic, partitions)
 	g.produceAndConsume(t, false)
 	waitClaimed(t, g.adm, name, name, second)
+}
+
+// Others advance a released group. Its sidecar then starts without ACLs, so a member continues from the old offset.
+// Once they are granted, the member's commits do not rewind the upstream offset.
+func TestCommitsWithoutACLsDoNotRewindReleasedGroup(t *testing.T) {
+	const name, released, advanced = "released-denied", batchSize / 2, 2 * batchSize
+	k := sharedKafka(t, lab.Newest, 1)
+	s := startSidecar(t, k, append([]string{"--cluster", name}, fastMirrorFlags...)...)
+	topic := createTopic(t, k, name, 1)
+	local, upstream := newAdmin(t, s.Addr()), newAdmin(t, k.Addrs())
+	seedOffset(t, local, topic, released, name)
+	local.Close()
+	terminateCleanly(t, s)
+	produce(t, k.Addrs(), topic, 0, batchSize) // no more, so that the member stays behind the upstream offset
+	seedOffset(t, upstream, topic, advanced, name)
+
+	grant := denyGroup(t, k, name, kadm.OpAll)
+	check(t, s.Up())
+	local = newAdmin(t, s.Addr())
+	g := &testGroup{client: allClients()["franz-go"], addr: s.Addr(), topic: topic, group: name}
+	t.Cleanup(g.killMembers)
+	g.join(t)
+	waitFor(t, func() error { return verifyOffset(t, local, name, topic, batchSize) })
+	g.killMembers()
+
+	grant()
+	waitFor(t, func() error { return verifyOffset(t, local, name, topic, advanced) })
+	waitClaimed(t, upstream, name, name, s)
+	check(t, verifyOffset(t, upstream, name, topic, advanced))
 }

@@ -7,14 +7,15 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -47,11 +48,18 @@ func newOutage(t *testing.T, k *lab.Kafka) *outage {
 // beginAt makes the outage begin with the first request that trigger accepts.
 func (o *outage) beginAt(trigger func(*lab.Exchange) bool) { o.trigger.Store(&trigger) }
 
-// isMigrating reports whether a sidecar has started a migration. It allows a second for the log line to arrive.
-func isMigrating(s *lab.Sidecar) bool {
-	started := func(line string) bool { return strings.Contains(line, "group migration started") }
-	_, err := s.WaitLine(0, time.Second, started)
-	return err == nil
+// isMigrating reports whether a group is between owners. It uses the dry run of an adoption, which needs no upstream
+// request.
+func isMigrating(t *testing.T, cl *kgo.Client, group string) bool {
+	t.Helper()
+	req := router.HomesRequest("here", []string{group}, true)
+	resp, err := req.RequestWith(timeoutCtx(t, waitTimeout), cl.SeedBrokers()[0])
+	if err != nil {
+		t.Errorf("ask for the owner of %s: %v", group, err)
+		return false
+	}
+	home := router.ParseOwnership(resp.Resources[0].ErrorMessage).Home // an error message in the phase vacating
+	return home != "here" && home != "upstream"
 }
 
 // The upstream cluster fails in each phase of a migration that needs it, and 'groups explain' says so. Afterwards the
@@ -88,8 +96,10 @@ func TestUpstreamOutageInEachMigrationPhase(t *testing.T) {
 		g.connectTo(t, s.Addr())
 		g.produceDuring(t, k, func() {
 			g.waitStable(t, "classic", g.a, g.b)
+			cl := newClient(t, s.Addr())
 			o.beginAt(func(e *lab.Exchange) bool {
-				return e.Key == p.begins && bytes.Contains(e.Request, []byte(name)) && (p.command == "" || isMigrating(s))
+				return e.Key == p.begins && bytes.Contains(e.Request, []byte(name)) &&
+					(p.command == "" || isMigrating(t, cl, name))
 			})
 			if p.command != "" {
 				startMigration(t, p.command, name, s)
@@ -103,34 +113,37 @@ func TestUpstreamOutageInEachMigrationPhase(t *testing.T) {
 	})
 }
 
-// denyRead denies everyone the Read ACL on a group until grant is called. Describe stays allowed.
-func denyRead(t *testing.T, k *lab.Kafka, group string) (grant func()) {
+// denyGroup denies everyone an operation on a group until grant is called. op is kadm.OpRead or kadm.OpAll.
+func denyGroup(t *testing.T, k *lab.Kafka, group string, op kadm.ACLOperation) (grant func()) {
 	t.Helper()
 	upstream, cl := newAdmin(t, k.Addrs()), newClient(t, k.Addrs())
 	rule := func() *kadm.ACLBuilder {
 		return kadm.NewACLs().Groups(group).ResourcePatternType(kadm.ACLPatternLiteral)
 	}
-	deny := func() *kadm.ACLBuilder { return rule().Operations(kadm.OpRead).Deny("User:ANONYMOUS").DenyHosts() }
+	deny := func() *kadm.ACLBuilder { return rule().Operations(op).Deny("User:ANONYMOUS").DenyHosts() }
 	// A resource is open to everyone only while it has no ACLs.
 	for _, acl := range []*kadm.ACLBuilder{rule().Operations(kadm.OpAll).Allow("User:ANONYMOUS").AllowHosts(), deny()} {
 		_, err := upstream.CreateACLs(timeoutCtx(t, 10*time.Second), acl)
 		check(t, err)
 	}
-	waitDenied := func(want bool) {
+	waitHeartbeat := func(want error) {
 		waitFor(t, func() error {
 			req := &kmsg.HeartbeatRequest{Group: group, MemberID: "nobody"}
 			resp, err := req.RequestWith(timeoutCtx(t, 5*time.Second), cl)
-			if err == nil && (resp.ErrorCode == kerr.GroupAuthorizationFailed.Code) != want {
-				err = fmt.Errorf("a heartbeat returns %w", kerr.ErrorForCode(resp.ErrorCode))
+			if err == nil { // without Describe, the coordinator lookup fails first
+				err = kerr.ErrorForCode(resp.ErrorCode)
 			}
-			return err
+			if !errors.Is(err, want) {
+				return fmt.Errorf("a heartbeat returns %w", err)
+			}
+			return nil
 		})
 	}
-	waitDenied(true)
+	waitHeartbeat(kerr.GroupAuthorizationFailed)
 	return func() {
 		_, err := upstream.DeleteACLs(timeoutCtx(t, 10*time.Second), deny())
 		check(t, err)
-		waitDenied(false)
+		waitHeartbeat(kerr.UnknownMemberID)
 	}
 }
 
@@ -146,7 +159,8 @@ func TestMigrationWithoutReadACLFailsAndCanBeRepeated(t *testing.T) {
 		"adopt": {"adopt", "passthrough", "upstream", "here", "need the Read and Describe ACLs",
 			[]string{"last migration failed", "ACL"}},
 		// The handover is refused instead of cancelled if the sidecar has already seen a denial.
-		"handover": {"handover", "mirror", "here", "upstream", "grant READ on the group", []string{"ACL"}},
+		"handover": {"handover", "mirror", "here", "upstream", "the Read ACL on the group",
+			[]string{"offsets are not mirrored", "the Read ACL on the group"}},
 	}, func(t *testing.T, m migration) {
 		name := "denied-" + m.command
 		s := startSidecar(t, k, "--cluster", "without-read-"+m.mode, "--upstream-offsets", m.mode)
@@ -154,7 +168,7 @@ func TestMigrationWithoutReadACLFailsAndCanBeRepeated(t *testing.T) {
 		g.connectTo(t, s.Addr())
 		g.produceDuring(t, k, func() {
 			g.waitStable(t, "classic", g.a, g.b)
-			grant := denyRead(t, k, name)
+			grant := denyGroup(t, k, name, kadm.OpRead)
 			args := []string{m.command, name, "--execute", "--bootstrap", s.Addr()}
 			out, err := tryCLI(t, args...)
 			if err == nil {
