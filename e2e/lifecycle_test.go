@@ -158,11 +158,12 @@ func TestOldSaramaCommitsToUpstreamOwnedGroup(t *testing.T) {
 	}
 }
 
-// TestLifecycle on the oldest Kafka version. kcat skips the broker kill: it exits on an unknown topic, which a
-// ZooKeeper-based broker reports for every topic while it starts.
+// TestLifecycle on the oldest Kafka version. Two clients skip the broker kill, which they also fail without a sidecar.
+// kcat exits on an unknown topic, which a ZooKeeper-based broker reports for every topic while it starts. kafka-python
+// 3.0.12 often stops sending heartbeats.
 func TestLifecycleOnOldKafka(t *testing.T) {
 	longOnly(t, "it takes a minute; TestEveryKafkaVersion is a shorter test of this version")
-	runLifecycle(t, sharedKafka(t, lab.Oldest, 1), allClients(), "kcat")
+	runLifecycle(t, sharedKafka(t, lab.Oldest, 1), allClients(), "kcat", "kafka-python")
 }
 
 // runLifecycle runs all phases. The clients named in skipBrokerKill drop out before the broker is killed.
