@@ -75,6 +75,8 @@
 //	                                                           (deleted) a new activation finds no upstream group
 //	idle         likewise, and kept from expiring              imported  the same, or every RefreshEvery
 //
+// A released or idle group can get commits while it is denied. Those partitions are then merged as if it were stale.
+//
 // If a Read shows that others have used the group, its local members are removed, so that they rejoin and fetch the
 // new offsets. The same applies if the Read changes an offset after a fetch was served without it. A Read that began
 // before a lapse is discarded, and so is any result but a Describe's that took ClaimSession or longer.
