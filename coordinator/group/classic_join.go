@@ -153,11 +153,14 @@ func (s *State) joinNew(c *classicGroup, j *joinRequest) {
 // Unlike Kafka: if the sidecars have delayed the join, its client may have closed meanwhile, so the id expires early. A
 // client that uses it too late gets UNKNOWN_MEMBER_ID and asks for another.
 func (s *State) pendingTimeout(j *joinRequest) time.Duration {
-	if s.in.JustAdopted || s.in.Waited >= time.Second {
+	if s.in.JustAdopted || s.in.Waited >= joinDelayedAfter {
 		return min(j.sessionTimeout, DelayedJoinTimeout)
 	}
 	return j.sessionTimeout
 }
+
+// joinDelayedAfter is how long a join must have waited to count as delayed. An ordinary import takes less.
+const joinDelayedAfter = time.Second
 
 // DelayedJoinTimeout is how long the member id of a delayed join stays pending. It is the default of the brokers'
 // group.min.session.timeout.ms, so that it can be relayed as a session timeout.

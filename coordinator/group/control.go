@@ -120,7 +120,9 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	if repeated < 0 {
 		s.addEvent(id, events, cmd)
 	}
-	maybeRemoved := repeated >= 0 && g.machine().info().empty // by the first attempt at this command
+	// The first attempt may have removed Streams members that are still reading. An empty group no longer shows its
+	// assignor, so any such group waits.
+	maybeRemoved := repeated >= 0 && g.machine().info().empty
 	if (isStreams(g.machine()) || maybeRemoved) && cmd.Action != ResumeAction {
 		// Streams exits if its partitions differ from the tasks in its user data, whose format is private.
 		e.RemoveMembers(id, fmt.Sprintf("an operator's %s removes the members of a Kafka Streams group", cmd.Action))

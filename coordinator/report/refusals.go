@@ -241,9 +241,9 @@ func (r *Report) hasRejectedCommit(o *group.OffsetDescription) bool {
 	})
 }
 
-// ownerWasDenied reports whether a missing ACL has failed a request of the partition's member, recently and since its
+// memberLackedACL reports whether a missing ACL has failed a request of the partition's member, recently and since its
 // last commit. Kafka does not report when a relayed member committed, so for such a member any recent denial counts.
-func (r *Report) ownerWasDenied(o *group.OffsetDescription) bool {
+func (r *Report) memberLackedACL(o *group.OffsetDescription) bool {
 	owner := r.ownerOf(o)
 	return owner != nil && slices.ContainsFunc(r.Refusals, func(f Refusal) bool {
 		return f.isDenial() && f.isFrom(owner) && f.At.After(o.Committed) && f.needsAttention(r.Now)

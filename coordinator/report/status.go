@@ -189,7 +189,7 @@ func (r *Report) adviseOnStatus(add adviceFunc) {
 	failing, _ := r.failingPartitions() // checkFailures has advice for them
 	switch {
 	case len(stalled) == 0 || r.hasRejectedCommit(stalled[0]):
-	case r.ownerWasDenied(stalled[0]):
+	case r.memberLackedACL(stalled[0]):
 		add("%s was recently rejected for a missing ACL: grant the ACL if you have not, "+
 			"and restart the consumer if it does not resume", r.ownerOf(stalled[0]).String())
 	default:

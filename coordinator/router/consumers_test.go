@@ -496,27 +496,29 @@ func TestLeaveDuringAdoptionIsAnsweredDespiteFaults(t *testing.T) {
 // Kafka accepts a member's previous epoch only together with its partitions. A fenced member could not commit.
 func TestResentHeartbeatDoesNotFenceMemberDuringAdoption(t *testing.T) {
 	for _, lostBy := range []string{"client", "failover", "upstream"} {
-		joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
-		withAdoption(t, 0, joins, func(f *fleet) {
-			short, full := coordinatortest.ShortHeartbeat("m", 4), coordinatortest.ConsumerHeartbeat("m", 4, 0, 1, 2)
-			f.Upstream.MustRequest(t, coordinatortest.ShortHeartbeat("blocker", -1))
-			f.ExpectEqual(f.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 2, 0, 1, 2), time.Second), "NONE epoch 4 []")
-			f.ExpectEqual(f.SubmitAndWait(full, time.Second), "NONE epoch 4 []")
-			f.Upstream.MustRequest(t, coordinatortest.ConsumerHeartbeat("other", 0))
-			f.Upstream.MustRequest(t, coordinatortest.ShortHeartbeat("other", -1))
-			want := "NONE epoch 6 []"
-			if lostBy == "upstream" {
-				f.Upstream.WithLock(func() { f.Upstream.LoseResponse = "ConsumerGroupHeartbeat" })
-				want = "COORDINATOR_LOAD_IN_PROGRESS"
-			}
-			f.ExpectEqual(f.SubmitAndWait(short, time.Second), want)
-			f.Upstream.WithLock(func() { f.Upstream.LoseResponse = "" })
-			if lostBy == "failover" {
-				f.failover(0)
-				synctest.Wait()
-			}
-			f.ExpectEqual(f.SubmitAndWait(short, time.Second), "NOT_COORDINATOR")
-			f.ExpectEqual(f.SubmitAndWait(full, time.Second), "NONE epoch 6 []")
+		t.Run("lost by "+lostBy, func(t *testing.T) {
+			joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
+			withAdoption(t, 0, joins, func(f *fleet) {
+				short, full := coordinatortest.ShortHeartbeat("m", 4), coordinatortest.ConsumerHeartbeat("m", 4, 0, 1, 2)
+				f.Upstream.MustRequest(t, coordinatortest.ShortHeartbeat("blocker", -1))
+				f.ExpectEqual(f.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 2, 0, 1, 2), time.Second), "NONE epoch 4 []")
+				f.ExpectEqual(f.SubmitAndWait(full, time.Second), "NONE epoch 4 []")
+				f.Upstream.MustRequest(t, coordinatortest.ConsumerHeartbeat("other", 0))
+				f.Upstream.MustRequest(t, coordinatortest.ShortHeartbeat("other", -1))
+				want := "NONE epoch 6 []"
+				if lostBy == "upstream" {
+					f.Upstream.WithLock(func() { f.Upstream.LoseResponse = "ConsumerGroupHeartbeat" })
+					want = "COORDINATOR_LOAD_IN_PROGRESS"
+				}
+				f.ExpectEqual(f.SubmitAndWait(short, time.Second), want)
+				f.Upstream.WithLock(func() { f.Upstream.LoseResponse = "" })
+				if lostBy == "failover" {
+					f.failover(0)
+					synctest.Wait()
+				}
+				f.ExpectEqual(f.SubmitAndWait(short, time.Second), "NOT_COORDINATOR")
+				f.ExpectEqual(f.SubmitAndWait(full, time.Second), "NONE epoch 6 []")
+			})
 		})
 	}
 }

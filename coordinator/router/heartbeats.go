@@ -33,8 +33,10 @@ func keyOf(groupID, memberID string) memberKey {
 type consumerMember struct {
 	draining   bool        // it was told to revoke everything, for a migration
 	assignment *assignment // the last one from the upstream; nil if unknown
-	epoch      int32       // from the last response, or the last heartbeat that was told to send all fields
 	delivery   group.Delivery
+	// epoch is the one expected in its next heartbeat, or 0 if that is unknown. A member with another epoch may have
+	// missed a response, and is asked for a full heartbeat.
+	epoch int32
 
 	inFlight   int  // relayed heartbeats without a response
 	overlapped bool // several were in flight, so their order at the upstream is unknown

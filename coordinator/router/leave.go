@@ -86,8 +86,10 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 }
 
 // startLeave records a LeaveGroup and then sends it, in the background. If it cannot be sent in time, the member's
-// session expires instead. startLeave calls done from another goroutine, up to twice: maxLeaveWait after the first
-// attempt to record the request, and when the upstream has responded or it stops trying.
+// session expires instead.
+//
+// done is called once the upstream has responded or startLeave has given up. So that a client need not wait that long,
+// it is also called after maxLeaveWait. It must be safe to call twice, from any goroutine.
 func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, removals []ownership.Removal,
 	done func()) {
 	term, active, sendBy := rt.loop.Term(), rt.sessions.Context(), time.Now().Add(leaveSendWindow)

@@ -836,28 +836,25 @@ func TestFencedFirstJoinIsReportedAsPossiblyHarmless(t *testing.T) {
 
 // The sidecars' rebalances wait for an unused member id too. A join that has hardly waited keeps Kafka's timeout.
 func TestMemberIDOfADelayedJoinExpiresEarly(t *testing.T) {
+	commitFirst := func(f *fleet) { // on the connection that SubmitAndWait uses next
+		f.Session(f.LastSession + 1).Submit(commit("orders", 2))
+	}
 	for name, test := range map[string]struct {
 		modes   ownership.Modes
 		delay   time.Duration // of DescribeGroups
+		before  func(*fleet)
 		pending int
 	}{
-		"adoption":     {passthrough, time.Second / 10, 0},
-		"just adopted": {passthrough, 0, 0},
-		"queued":       {coordinatortest.Mirroring, 2 * time.Second, 0},
-		"slow import":  {coordinatortest.Mirroring, 2 * time.Second, 0},
-		"quick import": {coordinatortest.Mirroring, time.Second / 10, 1},
+		"adoption":     {passthrough, time.Second / 10, func(f *fleet) { f.requestOwner("here", false) }, 0},
+		"just adopted": {passthrough, 0, func(f *fleet) { f.migrate("here") }, 0},
+		"queued":       {coordinatortest.Mirroring, 2 * time.Second, commitFirst, 0},
+		"slow import":  {coordinatortest.Mirroring, 2 * time.Second, func(*fleet) {}, 0},
+		"quick import": {coordinatortest.Mirroring, time.Second / 10, func(*fleet) {}, 1},
 	} {
 		withSidecar(t, test.modes, func(w *sidecar) {
 			w.Upstream.MustRequest(t, commit("orders", 1))
 			w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"DescribeGroups": test.delay} })
-			switch f := (&fleet{sidecar: w}); name {
-			case "adoption":
-				f.requestOwner("here", false)
-			case "just adopted":
-				f.migrate("here")
-			case "queued": // on the connection that SubmitAndWait uses next
-				w.Session(w.LastSession + 1).Submit(commit("orders", 2))
-			}
+			test.before(&fleet{sidecar: w})
 			join := joinOrders()
 			join.Version, join.SessionTimeoutMillis = 5, 45_000
 			if got := w.SubmitAndWait(join, 5*time.Second); !strings.HasPrefix(got, "MEMBER_ID_REQUIRED") {
