@@ -67,6 +67,7 @@ type importer struct {
 
 	highest map[group.Partition]int64 // the highest offset in the commit history
 	before  map[group.Partition]int64 // the last offset in it before record.at
+	rewound map[group.Partition]bool  // for each partition in it: whether a later commit is below that offset
 	changed int32                     // local offsets that were added or changed
 }
 
@@ -74,9 +75,9 @@ func (in *importer) local(p group.Partition) (group.Offset, bool) {
 	return in.m.state.Offset(in.e.id, p, in.m.cfg.Topics)
 }
 
-// mayBeOvertaken reports whether others may have committed in a partition that the sidecars have kept using: after a
-// lapse, or after a release if they served the group without an import, as when an ACL is missing.
-func (in *importer) mayBeOvertaken(local group.Offset) bool {
+// mayConflict reports whether both the sidecars and other consumers may have committed to a partition: after a lapse, or
+// while a released group was served without an import.
+func (in *importer) mayConflict(local group.Offset) bool {
 	if in.record.isReleased() {
 		return !local.Imported && local.CommittedAt > in.record.at && in.m.isMirrored(in.e.id)
 	}
@@ -89,7 +90,7 @@ func (in *importer) needsHistory() bool {
 	return !in.claimed && slices.ContainsFunc(in.result.Offsets, func(o group.Offset) bool {
 		local, ok := in.local(o.Partition)
 		ahead := !ok && in.record.state == deleting || ok && !local.Imported && o.Offset > local.Offset
-		return o.Offset >= 0 && ahead && in.mayBeOvertaken(local)
+		return o.Offset >= 0 && ahead && in.mayConflict(local)
 	})
 }
 
@@ -103,12 +104,13 @@ func (in *importer) isForeign(o group.Offset) bool {
 	return o.Offset >= 0 && !in.claimed && (!known || o.Offset > highest)
 }
 
-// scanHistory sets highest and before. highest leaves out commits that cannot have been mirrored.
+// scanHistory sets highest, before and rewound. highest leaves out commits that cannot have been mirrored.
 //
 // After a long denial or in a downsampled history, a partition's last mirrored commit may be missing. The next commit
 // then serves as an upper bound.
 func (in *importer) scanHistory() {
 	in.highest, in.before = map[group.Partition]int64{}, map[group.Partition]int64{}
+	in.rewound = map[group.Partition]bool{}
 	mayBeCompacted := in.m.now.Sub(in.e.obstacle.since) >= completeHistory || in.result.HistoryDownsampled
 	previousUnmirrored := map[group.Partition]bool{}
 	for _, c := range in.result.History {
@@ -121,6 +123,7 @@ func (in *importer) scanHistory() {
 		if c.Offset >= 0 && c.At.UnixMilli() < in.record.at {
 			in.before[p] = c.Offset
 		}
+		in.rewound[p] = in.rewound[p] || c.Offset >= 0 && c.Offset < in.before[p]
 	}
 	for p, sent := range in.e.lapse.sent { // the history lacks the outcome of the last transactions
 		if sent[0] >= 0 {
@@ -148,9 +151,9 @@ func (in *importer) replaces(o, local group.Offset) bool {
 	switch {
 	case replaced && !in.record.isFrom(in.m.cfg.UpstreamID()):
 		return true
-	case in.record.isReleased() && !in.mayBeOvertaken(local):
+	case in.record.isReleased() && !in.mayConflict(local):
 		return replaced || local.CommittedAt <= in.record.at && (!same || awaitsOutcome)
-	case !in.mayBeOvertaken(local):
+	case !in.mayConflict(local):
 		return replaced && in.record.state != deleting
 	case replaced:
 		return !in.lostClaim
@@ -159,12 +162,19 @@ func (in *importer) replaces(o, local group.Offset) bool {
 	case local.CommittedAt < in.record.at:
 		return awaitsOutcome || o.Offset > local.Offset && in.isForeign(o)
 	}
-	// A commit since the lapse wins if it may be a rewind, but not if a member merely continued from its old position.
-	foreign := o.Offset > local.Offset && in.isForeign(o)
-	before, known := in.before[o.Partition]
+	return o.Offset > local.Offset && in.isForeign(o) && in.onlyContinued(local)
+}
+
+// onlyContinued reports whether a partition's commits since the lapse or release merely continue from its old position.
+// If not, they may be a deliberate rewind, which an upstream offset must not undo. Call isForeign first.
+func (in *importer) onlyContinued(local group.Offset) bool {
+	if rewound, hasHistory := in.rewound[local.Partition]; rewound || !hasHistory {
+		return false
+	}
+	before, known := in.before[local.Partition]
 	info := in.m.state.Info(in.e.id)
 	byMember := info.Members > 0 || local.CommittedAt <= info.ChangedAt
-	return foreign && (known && before == local.Offset || byMember && before <= local.Offset)
+	return known && before == local.Offset || byMember && before <= local.Offset
 }
 
 // sameOffset reports whether an upstream offset equals a local one. The metadata may have been too long for upstream.

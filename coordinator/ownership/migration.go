@@ -343,7 +343,7 @@ func (m *Machine) nextVacating(e *entry) *Action {
 // finishVacating ends a handover or a cancelled adoption. The owner record does not say which it was.
 func (m *Machine) finishVacating(e *entry) {
 	if m.setOwner(e, Owner{Upstream, m.Owner(e.id).Reason}) {
-		m.log(slog.LevelInfo, "claim released, the upstream cluster owns the group", e.id)
+		m.log(slog.LevelInfo, "group is owned by the upstream cluster", e.id)
 	}
 }
 
