@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -58,8 +60,9 @@ func isMigrating(t *testing.T, cl *kgo.Client, group string) bool {
 		t.Errorf("ask for the owner of %s: %v", group, err)
 		return false
 	}
-	home := router.ParseOwnership(resp.Resources[0].ErrorMessage).Home // an error message in the phase vacating
-	return home != "here" && home != "upstream"
+	home := router.ParseOwnership(resp.Resources[0].ErrorMessage).Home
+	vacating := strings.Contains(home, "last step of a handover") // that phase refuses an adoption
+	return vacating || slices.Contains([]string{"returning", "writing", "adopting"}, home)
 }
 
 // The upstream cluster fails in each phase of a migration that needs it, and 'groups explain' says so. Afterwards the

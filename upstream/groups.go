@@ -101,7 +101,8 @@ func (c *Client) send(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 }
 
 // sendPooled sends req with kgo, and again if a broker had closed the pooled connection. kgo does that itself, except
-// in the coordinator lookup of a request that can name several groups. Every broker's connection may have been closed.
+// in the coordinator lookup of a request that can name several groups.
+// It allows one retry per broker and seed, because each may have a closed connection.
 func (c *Client) sendPooled(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	until := time.Now().Add(resendWindow)
 	for retries := len(c.Brokers().Brokers) + len(c.seeds); ; retries-- {
@@ -113,7 +114,8 @@ func (c *Client) sendPooled(ctx context.Context, req kmsg.Request) (kmsg.Respons
 	}
 }
 
-// resendWindow limits sendPooled. It is shorter than kgo's own retries take, so that those are not repeated.
+// resendWindow is how long sendPooled retries. kgo's requestRetries take longer, so a request that exhausts them is not
+// sent again.
 const resendWindow = time.Second
 
 // withDummyTopicIDs keeps kgo from looking up the ids of a request's topics. Otherwise each concurrent request would

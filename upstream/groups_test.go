@@ -316,9 +316,9 @@ func TestCoordinatorLookupSurvivesClosedConnections(t *testing.T) {
 					w.kafka.KeepControl()
 					return nil, net.ErrClosed, toClose.Add(-1) >= 0
 				})
-				toClose.Store(1)
-				if _, err := w.client.Request(w.t.Context(), req); err != nil {
-					w.t.Errorf("after a closed connection: %v", err)
+				toClose.Store(2)
+				if _, err := w.client.Request(w.t.Context(), req); err != nil || toClose.Load() >= 0 {
+					w.t.Errorf("the request returned %v with %d connections left to close", err, toClose.Load())
 				}
 				toClose.Store(100)
 				if describe("other") == nil {

@@ -120,8 +120,8 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	if repeated < 0 {
 		s.addEvent(id, events, cmd)
 	}
-	// The first attempt may have removed Streams members that are still reading. An empty group no longer shows its
-	// assignor, so any such group waits.
+	// An earlier attempt may have removed Streams members that are still reading. An empty group does not show whether
+	// it used Streams, so assume that it did.
 	maybeRemoved := repeated >= 0 && g.machine().info().empty
 	if (isStreams(g.machine()) || maybeRemoved) && cmd.Action != ResumeAction {
 		// Streams exits if its partitions differ from the tasks in its user data, whose format is private.

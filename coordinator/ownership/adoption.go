@@ -33,7 +33,7 @@ func (m *Machine) noteRelayedMember(id, member string) {
 }
 
 // RelayedMembers returns the ids of the members that have come through a sidecar since the activation began. It only
-// knows those of a classic group with the reason DirectMembers.
+// knows those of a group with the reason DirectMembers.
 func (m *Machine) RelayedMembers(id string) []string {
 	if e := m.entries[id]; e != nil {
 		return slices.Collect(maps.Keys(e.move.relayed))

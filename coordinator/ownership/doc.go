@@ -75,7 +75,8 @@
 //	                                                           (deleted) a new activation finds no upstream group
 //	idle         likewise, and kept from expiring              imported  the same, or every RefreshEvery
 //
-// A released or idle group can get commits while it is denied. Those partitions are then merged as if it were stale.
+// While upstream denies access, a released or idle group still accepts commits. The next import merges those partitions
+// by the rule for stale groups.
 //
 // If a Read shows that others have used the group, its local members are removed, so that they rejoin and fetch the
 // new offsets. The same applies if the Read changes an offset after a fetch was served without it. A Read that began

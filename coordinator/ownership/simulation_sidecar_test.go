@@ -27,7 +27,7 @@ type simSidecar struct {
 	pausedFor             time.Duration // the last time
 	deniedUntil           time.Time     // it lacks the Read ACL until then
 	describeDenied        bool          // and the Describe ACL too
-	recheckedBy           time.Time     // it must have noticed by then that they are back
+	recheckedBy           time.Time     // the deadline for noticing that the ACLs are restored
 
 	log        [][]group.Record
 	replicated int

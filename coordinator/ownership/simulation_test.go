@@ -211,7 +211,7 @@ func (s *simulation) offset(state *group.State, p int) int64 {
 	return -1
 }
 
-// someOf returns a random subset of the faults, so that the rarer ones also get to meet.
+// someOf returns a random subset of the faults, so that rare faults also occur together.
 func (s *simulation) someOf(faults ...func()) []func() {
 	return slices.DeleteFunc(faults, func(func()) bool { return s.chance(45) })
 }
