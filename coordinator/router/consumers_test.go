@@ -554,9 +554,10 @@ func TestStaticMemberRemovedByMemberIDMustWait(t *testing.T) {
 	})
 }
 
-// A request that is sent late would still be in flight when its member is released.
-func TestLeaveGroupIsNotSentAfterTheSendWindow(t *testing.T) {
-	for outage, wantSent := range map[time.Duration]int{10 * time.Second: 1, 30 * time.Second: 0} {
+// A LeaveGroup is retried through an outage. The retries end early enough that none can still be in flight when its member
+// may rejoin.
+func TestLeaveGroupIsRetriedForALimitedTime(t *testing.T) {
+	for outage, wantSent := range map[time.Duration]int{10 * time.Second: 1, 30 * time.Second: 1, 2 * time.Minute: 1, 330 * time.Second: 0} {
 		joins := []*kmsg.ConsumerGroupHeartbeatRequest{coordinatortest.ConsumerHeartbeat("m", 0)}
 		withAdoption(t, 0, joins, func(f *fleet) {
 			f.Upstream.WithLock(func() { f.Upstream.Down = true })

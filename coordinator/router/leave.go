@@ -29,6 +29,7 @@ import (
 const (
 	leaveTimeout    = 45 * time.Second // after which a LeaveGroup counts as lost; Kafka's default session timeout
 	leaveSendWindow = 15 * time.Second // the part of leaveTimeout in which it may be sent
+	maxLeaveOutage  = 5 * time.Minute  // how long both keep restarting while the upstream cluster is down
 	leaveBackoff    = 250 * time.Millisecond
 	maxLeaveWait    = 500 * time.Millisecond // how long a leaving member's response waits for our LeaveGroup
 	recordInterval  = 5 * time.Second        // between updates of the records, or attempts at one
@@ -92,8 +93,9 @@ func (rt *Router) removeMember(r *queue.Request, id, member string, instance *st
 // it is also called after maxLeaveWait. It must be safe to call twice, from any goroutine.
 func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, removals []ownership.Removal,
 	done func()) {
-	term, active, sendBy := rt.loop.Term(), rt.sessions.Context(), time.Now().Add(leaveSendWindow)
-	ctx, finish := context.WithTimeout(active, leaveTimeout)
+	term, active, began := rt.loop.Term(), rt.sessions.Context(), time.Now()
+	ctx, finish := context.WithCancel(active)
+	sendBy, lost := began.Add(leaveSendWindow), time.AfterFunc(leaveTimeout, finish)
 	for _, removal := range removals {
 		rt.leaves[removal] = ctx
 	}
@@ -103,6 +105,7 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 		}
 	}
 	go func() {
+		defer lost.Stop()
 		answered := len(removals) == 0 // the request names no member
 		for first := true; !answered && time.Now().Before(sendBy) && ctx.Err() == nil; first = false {
 			err := rt.loop.Change(term, record)
@@ -111,6 +114,10 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 			}
 			if err == nil {
 				err = rt.leaveUpstream(ctx, clientID, leave, sendBy)
+				if err != nil && !ownership.IsRejection(err) && time.Since(began) < maxLeaveOutage {
+					sendBy = time.Now().Add(leaveSendWindow) // the member could not rejoin meanwhile anyway
+					lost.Reset(leaveTimeout)
+				}
 			}
 			if answered = err == nil; !answered {
 				rt.logger.Debug("failed to remove member from upstream group",
