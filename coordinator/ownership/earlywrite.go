@@ -20,12 +20,12 @@ type earlyWrite struct {
 	failed   bool
 }
 
-// advanceEarlyWrite starts the next action of an early write, if a request waits for one.
+// advanceEarlyWrite starts the next action of an early write, if a request waits for one. Its Describe also runs if
+// there is nothing to write, because mayCommit needs it.
 func (m *Machine) advanceEarlyWrite(e *entry) {
 	w, s := &e.early, &e.sync
 	joinsEmptyGroup := e.isRunning(Join) && e.claim.phase == granted && !e.claim.leftover
-	hasChanges := s.phase == known && len(s.changes)+len(s.batch) > 0
-	if !joinsEmptyGroup || !hasChanges || w.action != nil || w.failed || !m.isAwaited(e) {
+	if !joinsEmptyGroup || w.action != nil || w.failed || !m.isAwaited(e) {
 		return
 	}
 	owner := m.Owner(e.id)
@@ -34,6 +34,9 @@ func (m *Machine) advanceEarlyWrite(e *entry) {
 	}
 	if w.memberID == "" {
 		w.action = m.start(e, &Action{Kind: Describe})
+		return
+	}
+	if s.phase != known || len(s.changes)+len(s.batch) == 0 {
 		return
 	}
 	a := m.nextWrite(e, owner)
@@ -60,6 +63,7 @@ func (m *Machine) finishEarlyAction(e *entry, a *Action, r *Result) {
 		w.retryAt = m.now.Add(earlyDescribeInterval)
 	case a.Kind == Describe:
 		w.memberID = r.Group.HolderID
+		m.wake(e.id)
 	case a.Kind == Write:
 		m.finishWrite(e, a, r)
 		m.wake(e.id)

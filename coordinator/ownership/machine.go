@@ -350,9 +350,8 @@ func (m *Machine) advance(e *entry) {
 		} else {
 			m.releaseSlot(e)
 		}
-	} else {
-		m.advanceEarlyWrite(e)
 	}
+	m.advanceEarlyWrite(e)
 	if e.action == nil && e.dueAt.IsZero() && e.slot.queuedIn == nil && !m.isNeeded(e) {
 		if m.hasGivenUp(e) && m.isMirrored(e.id) && m.hasUnwrittenOffsets(e) {
 			m.log(slog.LevelWarn, "could not mirror the final offsets", e.id,

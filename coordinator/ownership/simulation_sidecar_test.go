@@ -171,7 +171,7 @@ func (c *simSidecar) shutDown(exit func()) {
 	c.disconnect()
 	c.machine.ReleaseAll(c.now)
 	var wait func()
-	until, denied := c.now.Add(simTimeout), c.during(c.deniedUntil)
+	began, until := c.now, c.now.Add(simTimeout)
 	wait = func() {
 		done := c.machine.Releasing().Groups == 0
 		if !done && c.during(until) {
@@ -179,7 +179,8 @@ func (c *simSidecar) shutDown(exit func()) {
 			return
 		}
 		c.logf("stopping, released: %v", done)
-		c.released = done && !c.upstream.state.Info(simGroup).InUse && !denied && !c.during(c.deniedUntil)
+		hadAccess := !slices.ContainsFunc([]time.Time{c.cutUntil, c.downUntil, c.deniedUntil}, began.Before)
+		c.released = done && hadAccess && !c.upstream.state.Info(simGroup).InUse
 		c.replicated = len(c.log)
 		exit()
 	}
