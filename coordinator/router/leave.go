@@ -29,8 +29,9 @@ import (
 const (
 	leaveTimeout    = 45 * time.Second // after which a LeaveGroup counts as lost; Kafka's default session timeout
 	leaveSendWindow = 15 * time.Second // the part of leaveTimeout in which it may be sent
-	maxLeaveOutage  = 5 * time.Minute  // how long both keep restarting while the upstream cluster is down
+	maxLeaveOutage  = 5 * time.Minute  // until then, an attempt that cannot reach the coordinator restarts both
 	leaveBackoff    = 250 * time.Millisecond
+	maxLeaveBackoff = 2 * time.Second
 	maxLeaveWait    = 500 * time.Millisecond // how long a leaving member's response waits for our LeaveGroup
 	recordInterval  = 5 * time.Second        // between updates of the records, or attempts at one
 )
@@ -115,14 +116,14 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 			if err == nil {
 				err = rt.leaveUpstream(ctx, clientID, leave, sendBy)
 				if err != nil && !ownership.IsRejection(err) && time.Since(began) < maxLeaveOutage {
-					sendBy = time.Now().Add(leaveSendWindow) // the member could not rejoin meanwhile anyway
+					sendBy = time.Now().Add(leaveSendWindow) // isLeaving keeps the member from rejoining meanwhile
 					lost.Reset(leaveTimeout)
 				}
 			}
 			if answered = err == nil; !answered {
 				rt.logger.Debug("failed to remove member from upstream group",
 					"group", leave.Group, "member", leave.MemberID, "err", err)
-				sleep(ctx, leaveBackoff)
+				sleep(ctx, min(leaveBackoff+time.Since(began)/30, maxLeaveBackoff))
 			}
 		}
 		if done(); !answered {
