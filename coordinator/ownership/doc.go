@@ -75,8 +75,8 @@
 //	                                                           (deleted) a new activation finds no upstream group
 //	idle         likewise, and kept from expiring              imported  the same, or every RefreshEvery
 //
-// While upstream denies access, a released or idle group still accepts commits. The next import merges those partitions
-// by the rule for stale groups.
+// While upstream denies access, a released or idle group still accepts commits. For the partitions that get one,
+// the next import takes only higher upstream offsets, and keeps rewinds.
 //
 // If a Read shows that others have used the group, its local members are removed, so that they rejoin and fetch the
 // new offsets. The same applies if the Read changes an offset after a fetch was served without it. A Read that began
@@ -119,7 +119,7 @@
 //	migration.go     handover and adoption
 //	adoption.go      automatic adoption
 //	transactions.go  groups whose offsets live upstream
-//	earlywrite.go    writing such a group's plain commits while its placeholder joins
+//	earlywrite.go    finding a joining placeholder's member id, and writing plain commits with it
 //	lapsecheck.go    after a lapse, whether a group's own transaction changed its offsets
 //	obstacle.go      upstream errors, and other users of a group
 //	scan.go          the walk through all groups at activation, and periodic work

@@ -9,10 +9,13 @@ import "time"
 // is 0. In an older group the write fails, and the transaction waits. A write that is still in flight when the Join ends
 // needs no attention, because the next generation or the next placeholder fences it.
 
-// earlyDescribeInterval is the pause after a Describe that did not show the placeholder yet.
-const earlyDescribeInterval = 100 * time.Millisecond
+// The pause after a Describe that did not show the placeholder yet grows between these limits.
+const (
+	minDescribePause = 10 * time.Millisecond
+	maxDescribePause = 100 * time.Millisecond
+)
 
-// earlyWrite is the state of writing a transactional group's offsets during a Join. It ends with that Join.
+// earlyWrite tracks the Describe and the writes that run during a transactional group's Join. It ends with that Join.
 type earlyWrite struct {
 	action   *Action   // in flight, beside the Join
 	memberID string    // the placeholder's; "" until it has been described
@@ -60,7 +63,7 @@ func (m *Machine) finishEarlyAction(e *entry, a *Action, r *Result) {
 	case r.Err != nil, len(r.Codes) > 0:
 		w.failed = true
 	case a.Kind == Describe && r.Group.HolderID == "":
-		w.retryAt = m.now.Add(earlyDescribeInterval)
+		w.retryAt = m.now.Add(min(max(minDescribePause, m.now.Sub(e.action.startedAt)), maxDescribePause))
 	case a.Kind == Describe:
 		w.memberID = r.Group.HolderID
 		m.wake(e.id)

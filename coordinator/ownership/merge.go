@@ -67,7 +67,7 @@ type importer struct {
 
 	highest map[group.Partition]int64 // the highest offset in the commit history
 	before  map[group.Partition]int64 // the last offset in it before record.at
-	rewound map[group.Partition]bool  // for each partition in it: whether a later commit is below that offset
+	rewound map[group.Partition]bool  // for each partition in it: whether a commit since record.at is below before[p]
 	changed int32                     // local offsets that were added or changed
 }
 
@@ -166,7 +166,7 @@ func (in *importer) replaces(o, local group.Offset) bool {
 }
 
 // onlyContinued reports whether a partition's commits since the lapse or release merely continue from its old position.
-// If not, they may be a deliberate rewind, which an upstream offset must not undo. Call isForeign first.
+// If not, they may be a deliberate rewind, which an upstream offset must not undo. It needs scanHistory.
 func (in *importer) onlyContinued(local group.Offset) bool {
 	if rewound, hasHistory := in.rewound[local.Partition]; rewound || !hasHistory {
 		return false

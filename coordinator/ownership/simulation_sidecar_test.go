@@ -113,14 +113,15 @@ func (c *simSidecar) revokeACLs() {
 // noteWarning allows the documented effects of missing ACLs, but only once the sidecar has logged them.
 func (c *simSidecar) noteWarning(message string) {
 	switch message {
+	case "local offsets will overwrite the group's upstream offsets": // it was used before its first import
+		c.rewound, c.overwritten = true, true
+		fallthrough
 	case "missing upstream ACLs for the group": // it is served from local offsets, which a tool may have rewound upstream
 		for p := range simPartitions {
 			if local := c.offset(c.state, p); local > c.next[p] {
 				c.next[p], c.overwritten = local, true
 			}
 		}
-	case "local offsets will overwrite the group's upstream offsets": // it was used before its first import
-		c.rewound, c.overwritten = true, true
 	case "adoption failed, the group stays upstream":
 		c.adoptionFailed = true
 	}

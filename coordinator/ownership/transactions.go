@@ -25,9 +25,9 @@ import (
 //     id before the next one is sent, so a request still in flight cannot join the producer's next transaction.
 //
 // Kafka makes the first member of an empty group wait for 3 s. To spare the first transaction that wait, a commit is
-// sent without a member as soon as a Describe shows the joining placeholder, which already keeps others out (see
-// earlywrite.go). It is also sent that way if the placeholder cannot join. Rule 4 does not cover such a commit, nor one
-// that package upstream sends again because a pooled connection broke, as a producer would.
+// sent without a member as soon as a Describe shows the joining placeholder, which already keeps others from joining
+// (see earlywrite.go). It is also sent that way if the placeholder cannot join. Rule 4 does not cover such a commit,
+// nor one that package upstream sends again because a pooled connection broke, as a producer would.
 
 // unclaimedCommitsFor is how long after the group was seen empty a commit may be sent without a claim. A direct
 // consumer that joins just then gets no partitions for 3 s.
@@ -242,7 +242,7 @@ func (m *Machine) mayCommit(e *entry) bool {
 		return !e.isRunning(Join) && !e.isRunning(Leave)
 	case c.leftover, m.generationBeforeLapse(e.id) != 0:
 		return false
-	case e.early.memberID == "" && m.expectsClaim(e): // another sidecar cluster may get it instead
+	case e.early.memberID == "" && m.expectsClaim(e): // another sidecar cluster may claim the group first
 		return false
 	case m.now.Sub(e.sync.vacantAt) < unclaimedCommitsFor:
 		return true
@@ -254,7 +254,7 @@ func (m *Machine) mayCommit(e *entry) bool {
 
 // expectsClaim reports whether a transactional group's placeholder is joining, or is about to.
 func (m *Machine) expectsClaim(e *entry) bool {
-	return e.claim.err == nil && m.lifecycle != releasing && m.state.Info(e.id).Exists
+	return e.claim.phase == granted || e.claim.err == nil && m.lifecycle != releasing && m.state.Info(e.id).Exists
 }
 
 // Committed reports the outcome of a transactional commit with the verdict RelayOffsets. resp is nil if there was no
