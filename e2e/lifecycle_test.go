@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -229,16 +230,30 @@ func runLifecycle(t *testing.T, k *lab.Kafka, clients map[string]client, skipBro
 	})
 	maps.DeleteFunc(groups, func(name string, _ *testGroup) bool { return slices.Contains(skipBrokerKill, name) })
 	k.Brokers[0].Kill()
-	restoreBrokers(t, k)
+	restoreTopics(t, k, groups)
 	groups = runPhase(t, "the broker is killed", groups, func(t *testing.T, g *testGroup) { g.produceAndConsume(t, true) })
 	if long {
 		check(t, k.Brokers[0].Signal(syscall.SIGTERM))
 		_, err := k.Brokers[0].Wait(60 * time.Second)
 		check(t, err)
-		restoreBrokers(t, k)
+		restoreTopics(t, k, groups)
 		groups = runPhase(t, "the broker is restarted", groups, func(t *testing.T, g *testGroup) {
 			g.produceAndConsume(t, false)
 		})
 	}
 	runPhase(t, "all leave", groups, func(t *testing.T, g *testGroup) { g.a.leave(t) })
+}
+
+// restoreTopics restarts the brokers, and waits until they serve the groups' topics. A ZooKeeper-based broker reports
+// them as unknown at first, which fails a new producer.
+func restoreTopics(t *testing.T, k *lab.Kafka, groups map[string]*testGroup) {
+	t.Helper()
+	restoreBrokers(t, k)
+	upstream := newAdmin(t, k.Addrs())
+	for _, g := range groups {
+		waitFor(t, func() error {
+			ends, err := upstream.ListEndOffsets(timeoutCtx(t, 5*time.Second), g.topic)
+			return errors.Join(err, ends.Error())
+		})
+	}
 }
