@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
 	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
 )
 
@@ -20,16 +22,30 @@ func newWarningFleet(t *testing.T) (*fleet, func() string) {
 	f := newFleet(t, 3, func(_ int, c *Config) {
 		c.Logger = slog.New(slog.NewTextHandler(&warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		c.RaftTimeout = 2 * time.Second // a busy machine must not cause an election
+		reservePorts(t, c)
 	})
 	f.awaitRoles(3, 0, 0)
 	return f, warnings.String
+}
+
+// reservePorts keeps other tests from causing warnings: their fleets still dial the ports of crashed peers.
+func reservePorts(t *testing.T, c *Config) {
+	t.Helper()
+	port, err := loopback.Reserve(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Cluster.Gossip, c.Cluster.Peer = fmt.Sprint("127.0.0.1:", port), fmt.Sprint("127.0.0.1:", port+1)
 }
 
 func TestSidecarsThatLeaveCauseNoWarnings(t *testing.T) {
 	t.Parallel()
 	f, warnings := newWarningFleet(t)
 	f.stopped(f.active(), true)
-	f.add(t.TempDir(), func(_ int, c *Config) { c.Logger, c.RaftTimeout = f.all[0].config.Logger, 2*time.Second })
+	f.add(t.TempDir(), func(_ int, c *Config) {
+		c.Logger, c.RaftTimeout = f.all[0].config.Logger, 2*time.Second
+		reservePorts(t, c)
+	})
 	f.awaitRoles(3, 0, 0)
 	f.put("k", "v")
 	var stopping sync.WaitGroup
