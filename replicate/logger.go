@@ -26,6 +26,7 @@ const raftLogRepeatInterval = time.Minute
 var routineRaftWarnings = []string{
 	"appendEntries rejected, sending older logs",
 	"failed to get previous log",
+	"clearing log suffix", // the previous leader had appended entries that were never committed
 	"peer has newer term, stopping replication",
 	"skipping application of old log", // the leader has committed entries that this replica has yet to receive
 	// A new replica has yet to receive the configuration that includes it.
