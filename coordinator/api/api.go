@@ -271,6 +271,16 @@ func TimeoutCode(req kmsg.Request) int16 {
 	return rowFor(req.Key()).timeoutCode
 }
 
+// WaitCode is TimeoutCode for a request that has waited for the upstream cluster, which may take minutes. JoinGroup then
+// gets NOT_COORDINATOR, the only error that all clients retry silently: sarama up to 1.60 returns
+// COORDINATOR_NOT_AVAILABLE to the application, and librdkafka reports COORDINATOR_LOAD_IN_PROGRESS.
+func WaitCode(req kmsg.Request) int16 {
+	if req.Key() == int16(kmsg.JoinGroup) {
+		return kerr.NotCoordinator.Code
+	}
+	return TimeoutCode(req)
+}
+
 // EachError calls yield for every error code in a response, including zeros, until yield returns false. resp may be
 // nil.
 func EachError(resp kmsg.Response, yield func(code int16) bool) {

@@ -38,17 +38,18 @@ type Upstream struct {
 	Pending      map[int32]bool          // partitions of orders whose offset is part of an open transaction
 
 	// Faults. Requests are identified by name, such as "JoinGroup".
-	Down           bool                     // every request fails
-	DownError      error                    // returned while Down; the default is ErrDown
-	Starting       bool                     // restarted, and has no topic metadata from the ZooKeeper controller yet
-	NoOffsetsTopic bool                     // __consumer_offsets does not exist and cannot be created
-	LacksRead      bool                     // describe responses do not list Read among the authorized operations
-	HideTopics     bool                     // the client may not describe any topic
-	DropJoins      int                      // this many JoinGroup requests for g lose their connection
-	LoseResponse   string                   // requests that are executed, but whose response is lost
-	MaxMetadata    int                      // limit on the metadata bytes in one commit; 0 for none
-	ErrorCodes     map[string]int16         // group-level error codes
-	RequestDelay   map[string]time.Duration // time before a request arrives
+	Down              bool                     // every request fails
+	DownError         error                    // returned while Down; the default is ErrDown
+	Starting          bool                     // restarted, and has no topic metadata from the ZooKeeper controller yet
+	NoOffsetsTopic    bool                     // __consumer_offsets does not exist and cannot be created
+	HidesOffsetsTopic bool                     // it exists, but not in Metadata responses
+	LacksRead         bool                     // describe responses do not list Read among the authorized operations
+	HideTopics        bool                     // the client may not describe any topic
+	DropJoins         int                      // this many JoinGroup requests for g lose their connection
+	LoseResponse      string                   // requests that are executed, but whose response is lost
+	MaxMetadata       int                      // limit on the metadata bytes in one commit; 0 for none
+	ErrorCodes        map[string]int16         // group-level error codes
+	RequestDelay      map[string]time.Duration // time before a request arrives
 
 	ErrorFor      func(kmsg.Request) (code int16)  // returns a group-level error code, or 0
 	Hangs         func(kmsg.Request) bool          // selects requests that time out
@@ -128,6 +129,9 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 	if described, err := u.describeOtherType(req); described != nil || err != nil {
 		return described, err
 	}
+	if q, ok := req.(*kmsg.DescribeConfigsRequest); ok && q.Resources[0].ResourceType == kmsg.ConfigResourceTypeBroker {
+		return u.describeBroker(), nil
+	}
 	if api.TraitsOf(req).Strategy == api.Config {
 		return u.configure(req), nil
 	}
@@ -136,7 +140,7 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 		resp.Brokers = make([]kmsg.MetadataResponseBroker, 1)
 		topic := kmsg.NewMetadataResponseTopic()
 		topic.Topic = meta.Topics[0].Topic
-		if u.NoOffsetsTopic || u.Starting {
+		if u.NoOffsetsTopic || u.HidesOffsetsTopic || u.Starting {
 			topic.ErrorCode = kerr.UnknownTopicOrPartition.Code
 		}
 		resp.Topics = append(resp.Topics, topic)
@@ -628,4 +632,15 @@ func (u *Upstream) DeleteOffset() {
 			ed.DeleteOffset("g", o.Partition)
 		}
 	})
+}
+
+// describeBroker returns the configuration of the only broker.
+func (u *Upstream) describeBroker() kmsg.Response {
+	replicas := "1"
+	if u.NoOffsetsTopic {
+		replicas = "3"
+	}
+	return &kmsg.DescribeConfigsResponse{Resources: []kmsg.DescribeConfigsResponseResource{{
+		Configs: []kmsg.DescribeConfigsResponseResourceConfig{{Name: "offsets.topic.replication.factor", Value: &replicas}},
+	}}}
 }

@@ -33,7 +33,8 @@ func (m *Mirror) execute(ctx context.Context, a *ownership.Action, r *ownership.
 		r.Group, err = m.Describe(ctx, a.Group)
 	case ownership.Read:
 		err = m.read(ctx, a, r)
-		r.NoOffsetsTopic = err != nil && a.ProbeOffsetTopic && m.lacksOffsetsTopic(ctx)
+		r.NoOffsetsTopic = a.ProbeOffsetTopic && errors.Is(err, kerr.CoordinatorNotAvailable) &&
+			m.cannotCreateOffsetsTopic(ctx)
 	case ownership.ReadPending:
 		err = m.readOffsets(ctx, a, r, true)
 	case ownership.Check:

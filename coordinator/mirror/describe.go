@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -236,15 +237,47 @@ func describeAs(ctx context.Context, upstream Upstream, id string,
 	return g, nil
 }
 
-// lacksOffsetsTopic reports whether the upstream cluster has no __consumer_offsets, or hides it. Kafka cannot create it
-// with fewer brokers than its replication factor, and then has no group coordinator.
+// lacksOffsetsTopic reports whether the upstream cluster has no __consumer_offsets, or hides it as managed services do.
 func (m *Mirror) lacksOffsetsTopic(ctx context.Context) bool {
+	_, missing := m.lookUpOffsetsTopic(ctx)
+	return missing
+}
+
+// cannotCreateOffsetsTopic reports whether the upstream cluster certainly has no offsets: it lacks __consumer_offsets,
+// and has fewer brokers than that topic needs.
+func (m *Mirror) cannotCreateOffsetsTopic(ctx context.Context) bool {
+	brokers, missing := m.lookUpOffsetsTopic(ctx)
+	return missing && len(brokers) > 0 && len(brokers) < m.offsetsReplicas(ctx, brokers[0].NodeID)
+}
+
+func (m *Mirror) lookUpOffsetsTopic(ctx context.Context) (brokers []kmsg.MetadataResponseBroker, missing bool) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: new(group.OffsetsTopic)}}
 	response, err := m.upstream.Request(ctx, req)
 	if err != nil {
-		return false
+		return nil, false
 	}
-	topics := response.(*kmsg.MetadataResponse).Topics
-	return len(topics) == 1 && topics[0].ErrorCode == kerr.UnknownTopicOrPartition.Code
+	resp := response.(*kmsg.MetadataResponse)
+	return resp.Brokers, len(resp.Topics) == 1 && resp.Topics[0].ErrorCode == kerr.UnknownTopicOrPartition.Code
+}
+
+// offsetsReplicas returns a broker's offsets.topic.replication.factor, or 0 if it cannot be read.
+func (m *Mirror) offsetsReplicas(ctx context.Context, broker int32) (replicas int) {
+	const name = "offsets.topic.replication.factor"
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	req.Resources = []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: strconv.Itoa(int(broker)), ConfigNames: []string{name}},
+	}
+	response, err := m.upstream.Request(ctx, req)
+	if err != nil {
+		return 0
+	}
+	for _, resource := range response.(*kmsg.DescribeConfigsResponse).Resources {
+		for _, c := range resource.Configs {
+			if c.Name == name && c.Value != nil {
+				replicas, _ = strconv.Atoi(*c.Value)
+			}
+		}
+	}
+	return replicas
 }

@@ -101,11 +101,12 @@ func TestGroupThatChangedTypeIsNotClaimed(t *testing.T) {
 	})
 }
 
-// Even if the upstream keeps returning an error for a group or some of its offsets, the group is eventually served. The
-// log, the status and the group's report name the error.
-func TestGroupIsServedWhateverUpstreamResponds(t *testing.T) {
+// Whatever error the upstream cluster keeps returning, a group never starts without its offsets. The log and the status
+// name the error. The group starts as soon as its offsets can be read.
+func TestGroupKeepsItsOffsetsWhateverUpstreamResponds(t *testing.T) {
 	for code := int16(-1); code < 200; code++ {
-		if code == 0 {
+		// GROUP_ID_NOT_FOUND is how some clusters say that there are no offsets.
+		if code == 0 || code == kerr.GroupIDNotFound.Code || ownership.IsDenied(kerr.ErrorForCode(code)) {
 			continue
 		}
 		for what, says := range map[string]func(e *coordinatortest.Upstream){
@@ -116,28 +117,52 @@ func TestGroupIsServedWhateverUpstreamResponds(t *testing.T) {
 			"offsets": func(e *coordinatortest.Upstream) { e.ErrorCodes["OffsetFetch"] = code },
 		} {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+				want := "-1"
+				if what != "another kind" { // other types are looked for only if there is no classic group
+					w.Upstream.MustRequest(t, commit("orders", 40))
+					want = "40"
+				}
 				w.Upstream.WithLock(func() { says(w.Upstream) })
-				began, got := time.Now(), ""
-				for got != "NONE generation 1" && time.Since(began) < time.Hour {
+				limit, moving := 2*ownership.RejectionTimeout, ownership.IsCoordinatorMoving(kerr.ErrorForCode(code))
+				if moving {
+					limit += ownership.LoadTimeout
+				}
+				began, got := time.Now(), "NOT_COORDINATOR generation -1" // every client library retries this one
+				for got == "NOT_COORDINATOR generation -1" && time.Since(began) < limit {
 					got = w.SubmitAndWait(joinOrders(), 6*time.Second)
-					time.Sleep(100 * time.Millisecond)
 				}
-				took, limit := time.Since(began), ownership.RejectionTimeout+2*coordinatortest.CommitTimeout
-				if ownership.IsCoordinatorMoving(kerr.ErrorForCode(code)) {
-					limit = ownership.LoadTimeout + 2*coordinatortest.CommitTimeout
-				}
-				if took > limit {
-					t.Errorf("%s: error %d: served after %v with %s", what, code, took, got)
-				}
-				if logged := w.LogOutput.String(); took > time.Second && !strings.Contains(logged, errorName(code)) && !strings.Contains(logged, fmt.Sprint(code)) {
+				if logged := w.LogOutput.String(); time.Since(began) > time.Second && !strings.Contains(logged, errorName(code)) && !strings.Contains(logged, fmt.Sprint(code)) {
 					t.Errorf("%s: error %d is not in the log:\n%s", what, code, logged)
 				}
-				time.Sleep(2 * time.Second) // the status is updated once a second
-				if status := w.OffsetsUpstream(); what == "offsets" && code != kerr.GroupIDNotFound.Code && !ownership.IsDenied(kerr.ErrorForCode(code)) && !strings.Contains(status, "1 group kept local") {
-					t.Errorf("%s: error %d: the status is %q", what, code, status)
+				if what == "offsets" || moving {
+					if status := w.OffsetsUpstream(); !strings.Contains(status, "1 group waiting") {
+						t.Errorf("%s: error %d: the join got %s, and the status is %q", what, code, got, status)
+					}
+					w.Upstream.WithLock(func() { clear(w.Upstream.ErrorCodes); w.Upstream.DescribeError = nil })
+					got = w.SubmitAndWait(joinOrders(), 6*time.Second)
+				}
+				if offset := w.SubmitAndWait(fetch(), 6*time.Second); got != "NONE generation 1" || offset != want {
+					t.Errorf("%s: error %d: the join got %s, and the fetch %s", what, code, got, offset)
 				}
 			})
 		}
+	}
+}
+
+// A cluster that hides __consumer_offsets has offsets all the same, however long its coordinator is away.
+func TestHiddenOffsetsTopicIsNotTakenForNoOffsets(t *testing.T) {
+	for _, code := range []*kerr.Error{kerr.CoordinatorLoadInProgress, kerr.CoordinatorNotAvailable} {
+		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			w.Upstream.MustRequest(t, commit("orders", 40))
+			w.Upstream.WithLock(func() { w.Upstream.HidesOffsetsTopic, w.Upstream.ErrorCodes["DescribeGroups"] = true, code.Code })
+			for began := time.Now(); time.Since(began) < 2*ownership.LoadTimeout; {
+				if got := w.SubmitAndWait(commit("orders", 110), 6*time.Second); got != "COORDINATOR_NOT_AVAILABLE" {
+					t.Fatalf("%s: a commit got %s after %v", code.Message, got, time.Since(began))
+				}
+			}
+			w.Upstream.WithLock(func() { clear(w.Upstream.ErrorCodes) })
+			w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "40")
+		})
 	}
 }
 
@@ -312,7 +337,7 @@ func TestPersistentErrorIsLoggedOnce(t *testing.T) {
 			w.SubmitAndWait(commit("orders", 5), 6*time.Second)
 			time.Sleep(ownership.ErrorGap)
 		}
-		if logged := strings.Count(w.LogOutput.String(), `upstream error delays the group's import`); logged > 2 { // includes the marker group
+		if logged := strings.Count(w.LogOutput.String(), `cannot import the group's offsets`); logged > 2 { // includes the marker group
 			t.Errorf("the log says it %d times", logged)
 		}
 	})

@@ -68,7 +68,7 @@ type Action struct {
 	WithHistory      bool // add the group's local commit history
 	WithConfig       bool // add the group's consumer.* configuration
 	ProbeProtocol    bool // if the group has members, find out whether the cluster supports KIP-848
-	ProbeOffsetTopic bool // after an error, find out whether the cluster has __consumer_offsets
+	ProbeOffsetTopic bool // if there is no coordinator, find out whether __consumer_offsets cannot be created
 
 	startedAt    time.Time
 	waitingSince time.Time // startedAt, or the end of a later pause

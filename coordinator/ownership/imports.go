@@ -2,6 +2,7 @@ package ownership
 
 import (
 	"cmp"
+	"iter"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -169,7 +170,8 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	if wanted == toJoinConsumer && e.obstacle.hasClassicReaders() { // librdkafka times out a rejoin after one heartbeat interval
 		until = earlier(until, r.Wait.Since.Add(maxHeartbeatWait))
 	}
-	if since, silent := m.silentSince(e); newest && !e.isBlocked() && !m.addsTransactionalMember(e.id, r.Body) {
+	mayGoAhead := newest && !e.isBlocked() && !m.addsTransactionalMember(e.id, r.Body) && !m.startsWithoutOffset(r)
+	if since, silent := m.silentSince(e); mayGoAhead {
 		// Only an OffsetDelete gets here with a current group. It waits at most silentAfter, even behind a Join.
 		if m.isCurrent(e.id, record) {
 			since, silent = earlier(since, r.Wait.Since), true
@@ -195,6 +197,42 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 		e.demand.intent, e.demand.topics, e.demand.topicIDs = max(wanted, toFetch), topics, topicIDs
 	}
 	return m.await(e, r, until)
+}
+
+// startsWithoutOffset reports whether a request starts a group without live members on a partition that has no local
+// offset. Others may have committed one upstream while the group was not claimed.
+func (m *Machine) startsWithoutOffset(r *Request) bool {
+	for p := range m.partitionsOf(r) {
+		if o, ok := m.state.Offset(r.Group, p, m.cfg.Topics); (!ok || o.Offset < 0) && !m.isLocalTopic(p.Topic) {
+			return !m.hasHeardFromMember(r.Group)
+		}
+	}
+	return false
+}
+
+// partitionsOf iterates over the partitions that a fetch names or a join subscribes to. An unknown topic has one.
+func (m *Machine) partitionsOf(r *Request) iter.Seq[group.Partition] {
+	return func(yield func(group.Partition) bool) {
+		if fetch, ok := r.Body.(*kmsg.OffsetFetchRequest); ok {
+			topics, _ := fetchedTopics(fetch, r.Group)
+			for _, t := range topics {
+				for _, i := range t.Partitions {
+					if !yield(group.Partition{Topic: m.topicName(t.Topic, t.TopicID), Index: i}) {
+						return
+					}
+				}
+			}
+			return
+		}
+		for _, topic := range group.TopicsOf(r.Body, m.cfg.Topics) {
+			_, partitions, _ := m.cfg.Topics.Topic(topic)
+			for i := range max(partitions, 1) {
+				if !yield(group.Partition{Topic: topic, Index: i}) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // routeAfterRead decides on a request whose group was read while it waited, and was not imported.

@@ -15,14 +15,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// An import that keeps failing with an error code is given up after one of these times, and the group is served
-// without its upstream offsets. One that gets no response is never given up, because there may be offsets.
+// An import is retried until it succeeds. A group is served without one only if the upstream cluster denies access to
+// it, or has been unable to create __consumer_offsets for NoOffsetsTopicTimeout.
 const (
-	RejectionTimeout      = 10 * time.Second
-	LoadTimeout           = 10 * time.Minute // if the coordinator is loading or moving
-	NoOffsetsTopicTimeout = 30 * time.Second // likewise, if there is no __consumer_offsets to load
+	RejectionTimeout      = 10 * time.Second // until an error code counts as permanent; see ErrorDeadline
+	LoadTimeout           = 10 * time.Minute // likewise, if the coordinator is loading or moving
+	NoOffsetsTopicTimeout = 30 * time.Second // a broker that is starting may not know all topics and brokers yet
 
-	DeniedFor    = 10 * time.Minute // until a group that was given up is tried again
+	DeniedFor    = 10 * time.Minute // until a denied group is tried again
 	recheckEvery = 5 * time.Second  // minimum interval between early retries of a denied group
 	recheckWait  = 2 * time.Second  // how long requests wait for an early retry
 	ErrorGap     = time.Minute      // a longer pause between attempts restarts the timeouts above
@@ -37,6 +37,9 @@ const LoginHint = "set --upstream-config to a client properties file with a logi
 
 // ACLHint is the fix for GROUP_AUTHORIZATION_FAILED from the upstream cluster.
 const ACLHint = "grant the sidecars' user the Read ACL on the group, and do not deny Describe"
+
+const noOffsetsTopicHint = "the upstream cluster cannot create __consumer_offsets, so offsets are not mirrored: " +
+	"add brokers, or lower their offsets.topic.replication.factor"
 
 // HintFor returns the advice for a lasting upstream error in a request about a group.
 func HintFor(err error) string {
@@ -57,7 +60,7 @@ func (m *Machine) waitingHint(id string) string {
 	if m.canServeFromLocalOffsets(id) {
 		return "the sidecars keep serving the group from its local offsets; run 'offset-sidecar doctor'"
 	}
-	return "a group that is new to the sidecars waits for the import; run 'offset-sidecar doctor', " +
+	return "the group's clients wait, so that they skip no records; run 'offset-sidecar doctor', " +
 		"or set --upstream-offsets off to ignore upstream offsets"
 }
 
@@ -68,7 +71,7 @@ const (
 	noObstacle    obstacleKind = iota
 	unreachable                // requests for it get no response
 	rejecting                  // they get an error code, which may pass
-	denied                     // the error is permanent, so the group is served without its upstream offsets
+	denied                     // access is denied, or upstream has no offsets topic; see isDenied
 	otherMembers               // it has consumers that bypass the sidecars
 	otherSidecars              // another sidecar cluster has claimed it
 	otherType                  // classic consumers cannot join it
@@ -190,7 +193,7 @@ func (m *Machine) hasFailedFor(e *entry, d time.Duration) bool {
 // classifyFailure decides what a failed action means for its group.
 func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 	o, err := &e.obstacle, r.Err
-	deadline, responded := ErrorDeadline(err)
+	_, responded := ErrorDeadline(err)
 	permanent := IsDenied(err) || errors.Is(err, kerr.TopicAuthorizationFailed) && a.Kind != Read ||
 		o.kind == denied && responded && a.Kind == Read
 	// An error does not show that the others have gone.
@@ -203,11 +206,11 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 		}
 		o.err = err
 	}
-	expired := o.kind == rejecting && (m.now.Sub(o.since) >= deadline || r.NoOffsetsTopic)
+	rejectedForGood := o.kind == rejecting && IsRejection(err) && m.now.Sub(o.since) >= RejectionTimeout
 	failingFor := m.now.Sub(later(o.last, e.retry.since)) // a Read that finds others counts as a failure too
 	switch phase, record := m.Owner(e.id).Phase, m.importOf(e.id); {
 	case phase.IsUpstream():
-		if phase >= Adopting && (permanent || expired && IsRejection(err)) {
+		if phase >= Adopting && (permanent || rejectedForGood) {
 			m.adoptionFailed(e, err)
 		} else if permanent && m.Owner(e.id).awaitsAdoption() {
 			m.postponeAdoption(e, err)
@@ -232,19 +235,11 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 		} else if IsRejection(err) && e.retry.failures > troubleAfter && !mayBeTransient {
 			m.setTrouble(e, "mirroring the group's offsets keeps failing: "+err.Error())
 		}
-	case expired && !(record.state == stale && m.hasNewestOffsets(e.id, record)): // a running group keeps trying
+	case r.NoOffsetsTopic && o.kind == rejecting:
 		m.deny(e, err)
 	case o.kind < denied && !o.reported && m.now.Sub(o.since) >= RejectionTimeout/2 && m.wantsImport(e):
 		o.reported = true
-		if !responded {
-			m.log(slog.LevelWarn, "cannot import the group's offsets, retrying", e.id,
-				"err", err, "hint", m.waitingHint(e.id))
-			return
-		}
-		m.log(slog.LevelWarn, "upstream error delays the group's import", e.id,
-			"err", err, "at_most_until", o.since.Add(deadline).Format(time.RFC3339),
-			"hint", "the group's requests are rejected until the error clears or the deadline passes, "+
-				"so that its consumers do not repeat or skip records")
+		m.log(slog.LevelWarn, "cannot import the group's offsets, retrying", e.id, "err", err, "hint", m.waitingHint(e.id))
 	}
 }
 
@@ -272,9 +267,7 @@ func (m *Machine) deny(e *entry, err error) {
 				"nor mirrored, as with --upstream-offsets off; the sidecars keep checking")
 	default:
 		m.log(slog.LevelError, "serving the group without its upstream offsets", e.id,
-			"err", err, "asked_again_in", DeniedFor.String(),
-			"hint", "its offsets are neither imported nor mirrored, as with --upstream-offsets off; "+
-				"partitions with no offset in the sidecars start at auto.offset.reset")
+			"err", err, "asked_again_in", DeniedFor.String(), "hint", noOffsetsTopicHint)
 	}
 }
 

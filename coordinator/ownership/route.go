@@ -64,7 +64,7 @@ type Decision struct {
 	Problem   group.Problem
 }
 
-func timeout(req kmsg.Request) Decision { return Decision{Verdict: Reject, Code: api.TimeoutCode(req)} }
+func timeout(req kmsg.Request) Decision { return Decision{Verdict: Reject, Code: api.WaitCode(req)} }
 
 // IsLocal reports whether Route would serve a request's part for one group at once. It does not know the client
 // id, so it may report false for a command's request that Route then serves.
@@ -139,9 +139,9 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 			return m.awaitOrTimeout(e, r)
 		}
 	}
-	if m.lacksACL(e) && r.Wait.Since.IsZero() && m.startsConsuming(r.Body) &&
+	if m.isDenied(e) && !NeedsLogin(e.obstacle.err) && r.Wait.Since.IsZero() && m.startsConsuming(r.Body) &&
 		!m.failedRecently(e) && m.now.Sub(e.obstacle.last) >= recheckEvery {
-		m.recheckDenial(e) // so that it starts from the upstream offsets if the ACL has been granted
+		m.recheckDenial(e) // so that it starts from the upstream offsets if the cause has been fixed
 	}
 	if e != nil && e.obstacle.endsMembership(r.Body) && m.readsUpstreamTopics(r.Group) {
 		// The members are normally removed by now, but that takes a record, and the disk may be full.

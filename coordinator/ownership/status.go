@@ -38,7 +38,7 @@ type Health struct {
 	Troubled            int // whose offsets do not reach the upstream cluster
 	Waiting             int // for an import that keeps failing
 	ServedWithoutImport int // likewise, but served from their local offsets meanwhile
-	Kept                int // served without their upstream offsets because of an error
+	Kept                int // served without upstream offsets because there is no __consumer_offsets
 	Denied              int // likewise, for lack of ACLs
 	NoLogin             int // likewise, for lack of a login
 	Unprotected         int // with members but no claim
@@ -215,8 +215,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	case m.isDenied(e) && owner.Transactional():
 		c.Waiting, c.Trouble = true, "the upstream cluster does not return the group's offsets: "+o.err.Error()
 	case m.isDenied(e):
-		c.Trouble = "the upstream cluster does not return the group's offsets, " +
-			"so they are kept only in the sidecars: " + o.err.Error()
+		c.Trouble = fmt.Sprintf("%s (%v)", noOffsetsTopicHint, o.err)
 	case m.isWaiting(e) && m.canServeFromLocalOffsets(id):
 		c.Trouble = cmp.Or(c.Trouble,
 			fmt.Sprintf("the upstream cluster cannot be read (%v); the sidecars keep serving the group", o.err))
