@@ -17,7 +17,8 @@ import (
 // Some applications use a new group id on every start, so the client is replaced after maxCoordinatorLookups lookups.
 const (
 	maxCoordinatorLookups = 1 << 13
-	drainTimeout          = time.Minute // time for a replaced client to finish its requests
+	drainTimeout          = time.Minute      // time for a replaced client to finish its requests
+	renewEvery            = 10 * time.Second // at most; some brokers limit logins
 )
 
 // groupClients holds the kgo client for group requests, and replaced clients that may still have requests in flight.
@@ -27,11 +28,12 @@ type groupClients struct {
 	coordinatorLookups atomic.Int32 // FindCoordinator requests sent by client
 	needsRefresh       atomic.Bool  // a request has had no response since the last broker refresh
 
-	mu       sync.Mutex
-	seeds    []string             // if set, they replace those in opts
-	departed map[string]time.Time // when each address was removed from the broker list
-	retired  []*kgo.Client
-	closed   bool
+	mu        sync.Mutex
+	seeds     []string             // if set, they replace those in opts
+	departed  map[string]time.Time // when each address was removed from the broker list
+	retired   []*kgo.Client
+	renewedAt time.Time
+	closed    bool
 }
 
 // OnBrokerWrite implements kgo.HookBrokerWrite. It counts coordinator lookups.
@@ -68,6 +70,18 @@ func (g *groupClients) rotate() error {
 		time.AfterFunc(drainTimeout, func() { g.closeRetired(old) })
 	}
 	return nil
+}
+
+// renew replaces the client, so that later requests use new logins. It reports false if it has just done so.
+func (g *groupClients) renew() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if time.Since(g.renewedAt) < renewEvery {
+		return false
+	}
+	g.renewedAt = time.Now()
+	g.coordinatorLookups.Store(maxCoordinatorLookups) // get rotates it
+	return true
 }
 
 // setSeeds replaces the seeds of the current client and of later ones. A client learns of the brokers only at its first

@@ -37,6 +37,14 @@ func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 		return nil, err
 	}
 	response, err := c.sendUntilDone(ctx, req)
+	if errors.Is(err, kerr.GroupAuthorizationFailed) || api.HasError(response, kerr.GroupAuthorizationFailed.Code) {
+		// Amazon MSK also says this on a connection whose credentials have expired. A denial lets a group start without
+		// its offsets, so it counts only if a recent login gets it too.
+		if c.security.UsesSASL() && c.groupClients.renew() {
+			c.relays.closeIdle()
+		}
+		response, err = c.sendUntilDone(ctx, req)
+	}
 	err = c.classifyError(ctx, req, err)
 	if errors.Is(err, api.ErrUndecodable) {
 		if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && fetch.Topics == nil && len(fetch.Groups) == 0 {

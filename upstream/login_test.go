@@ -4,15 +4,19 @@ import (
 	"encoding/pem"
 	"fmt"
 	"log/slog"
+	"math"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -81,4 +85,49 @@ func TestSASLMechanismsOverTLS(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Amazon MSK reports expired credentials as a missing ACL, until the client logs in again.
+func TestDenialCountsOnlyAfterANewLogin(t *testing.T) {
+	security, err := auth.Load(write(t, "client.properties",
+		"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=app\nsasl.password=secret\n"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.EnableSASL(), kfake.Superuser("PLAIN", "app", "secret"))
+		client, err := upstream.New(upstream.Config{
+			Seeds: []string{seed}, Security: security, Dialer: w.network.DialContext, Logger: slog.New(slog.DiscardHandler),
+		})
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		defer client.Close()
+		var logins, deniedUpTo atomic.Int32
+		w.kafka.ControlKey(int16(kmsg.SASLHandshake), func(kmsg.Request) (kmsg.Response, error, bool) {
+			w.kafka.KeepControl()
+			logins.Add(1)
+			return nil, nil, false
+		})
+		w.kafka.ControlKey(int16(kmsg.DescribeGroups), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			w.kafka.KeepControl()
+			return api.ErrorResponse(req, kerr.GroupAuthorizationFailed.Code), nil, logins.Load() <= deniedUpTo.Load()
+		})
+		isDenied := func() bool {
+			response, err := client.Request(w.t.Context(), &kmsg.DescribeGroupsRequest{Groups: []string{"g"}})
+			if err != nil {
+				w.t.Fatal(err)
+			}
+			return api.HasError(response, kerr.GroupAuthorizationFailed.Code)
+		}
+		isDenied()
+		time.Sleep(time.Second)
+		if deniedUpTo.Store(logins.Load()); isDenied() {
+			w.t.Error("an expired login was taken for a missing ACL")
+		}
+		before := logins.Load()
+		if deniedUpTo.Store(math.MaxInt32); !isDenied() || !isDenied() || logins.Load() != before {
+			w.t.Errorf("a missing ACL was not reported, or took %d more logins", logins.Load()-before)
+		}
+	})
 }

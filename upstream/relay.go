@@ -202,11 +202,18 @@ func (r *relayPool) get(addr string) *relayConn {
 
 func (r *relayPool) close() {
 	r.mu.Lock()
+	r.closed = true
+	r.mu.Unlock()
+	r.closeIdle()
+}
+
+func (r *relayPool) closeIdle() {
+	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, conn := range r.idle {
 		_ = conn.Close()
 	}
-	r.idle, r.closed = nil, true
+	r.idle = nil
 }
 
 // relayConnTo returns a connection to addr for the caller's exclusive use. fresh reports whether it was newly dialed.
