@@ -48,7 +48,7 @@ func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	s.respond(w, r, history, err, func(w io.Writer) { _ = WriteHistory(w, history) })
 }
 
-// WriteHistory writes a group's commits as a table, and its seeks, pauses and resumes as another.
+// WriteHistory writes a group's commits as a table, and its events as another.
 func WriteHistory(w io.Writer, history *lag.CommitHistory) error {
 	if err := writeCommits(w, history); err != nil || len(history.Events) == 0 {
 		return err
@@ -61,7 +61,7 @@ func WriteHistory(w io.Writer, history *lag.CommitHistory) error {
 	return t.Flush()
 }
 
-// describeEvent returns what a seek, pause or resume applied to.
+// describeEvent returns what an event applied to.
 func describeEvent(e *group.Event) string {
 	var parts []string
 	for _, t := range e.Targets {

@@ -35,6 +35,7 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.
 	c.ownershipConfig = ownership.Config{
 		Modes:             config.Modes,
 		Transactions:      config.Transactions,
+		RequireImport:     config.RequireImport,
 		MirrorEvery:       config.Every,
 		RequestTimeout:    c.config.CommitTimeout,
 		ReservedGroup:     c.mirror.OwnGroup(),
@@ -88,6 +89,9 @@ func (c *Coordinator) AllowsTransactions(id string, by group.Client) bool {
 func (c *Coordinator) TransactionDenied(id string, by group.Client, transactionalID string, code int16) {
 	c.router.TransactionDenied(id, by, transactionalID, code)
 }
+
+// Refused records a request that the proxy has rejected. It is safe for concurrent use.
+func (c *Coordinator) Refused(r group.Rejection) { c.recordRejection(r) }
 
 // updateOwnership calls f and carries out the Machine's output. It reports whether the activation survived.
 func (c *Coordinator) updateOwnership(f func(now time.Time, m *ownership.Machine)) bool {

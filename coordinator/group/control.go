@@ -42,6 +42,9 @@ const (
 	SeekAction   Action = "seek"
 	PauseAction  Action = "pause"
 	ResumeAction Action = "resume"
+
+	// OverwriteAction is only found in events: local commits have replaced upstream offsets. See [Editor.Overwrite].
+	OverwriteAction Action = "overwrite"
 )
 
 // Target names what a Command applies to. For a pause or resume, an empty Topic means all topics, and the Partition

@@ -84,7 +84,9 @@ func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 		return g, err
 	}
 	if described.State == "Dead" {
-		return describeOtherTypes(ctx, upstream, id)
+		g, err = describeOtherTypes(ctx, upstream, id)
+		g.ReadDenied = g.ReadDenied || g.Type == ownership.NoGroup && lacksRead(described.AuthorizedOperations)
+		return g, err
 	}
 	g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable" && described.ProtocolType == "consumer"
 	g.ReadDenied = lacksRead(described.AuthorizedOperations)

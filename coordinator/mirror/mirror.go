@@ -53,7 +53,8 @@ type Config struct {
 	Modes        ownership.Modes
 	Every        time.Duration // between writes of a group's offsets
 	Transactions bool          // allow transactional commits in every mode
-	// MaxClaims and MaxBacklog are those of [ownership.Config].
+	// RequireImport, MaxClaims and MaxBacklog are those of [ownership.Config].
+	RequireImport         bool
 	MaxClaims, MaxBacklog int
 
 	// Cluster is the name of the sidecar cluster.

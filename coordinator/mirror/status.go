@@ -76,7 +76,7 @@ func (m *Mirror) Summary() string {
 		{s.ServedWithoutImport, "served while the upstream cluster cannot be read"},
 		{s.Kept, "kept local because of an upstream error"},
 		{s.Denied, "without upstream ACLs"},
-		{s.NoLogin, "ignoring existing offsets because the sidecar has no login"},
+		{s.NoLogin, "without a login (set --upstream-config)"},
 		{s.Unprotected, "with members but no claim"},
 	} {
 		if count.groups > 0 {

@@ -132,7 +132,7 @@ type UpstreamGroup struct {
 	Members []string // the client id and host of each member other than this cluster's placeholder
 
 	HasClassicMembers bool // set only for a ConsumerGroup
-	ReadDenied        bool // the sidecars may describe it, but lack the READ ACL; set only for groups of consumers
+	ReadDenied        bool // the sidecars may describe it, but lack the READ ACL; not set for share and streams groups
 
 	// These are set only for classic groups.
 	MemberIDs    []string // in the order of Members

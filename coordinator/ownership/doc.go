@@ -57,8 +57,8 @@
 // # Import state
 //
 // The import state says whose offsets are newer. A join or commit waits until the group is imported or deleting.
-// It goes ahead without that if the upstream cluster rejects the import permanently, or does not respond while the
-// local offsets are the newest known. A denied group is tried again after DeniedFor, or sooner if it has members, a
+// It goes ahead without that only if the upstream cluster denies access (but see Config.RequireImport), certainly has
+// no offsets, or cannot be read while the local offsets are the newest known. A denied group is tried again after DeniedFor, or sooner if it has members, a
 // consumer starts, a member commits in a transaction, or an operator migrates it. A group is not denied while the Machine
 // remembers others reading it (see keepUntil). A new member of a transactional group also waits for a recent Read.
 //
@@ -111,6 +111,7 @@
 //	mode.go          --upstream-offsets
 //	imports.go       when a group is read, and what its requests do meanwhile
 //	merge.go         merging upstream offsets into local ones
+//	overwrite.go     saving upstream offsets that local ones replace
 //	pending.go       offsets that an import has missed: in open transactions, or in topics it could not see
 //	sync.go          comparing offsets, and writing them upstream
 //	deletion.go      deleted offsets, groups and topics

@@ -142,6 +142,26 @@ func (m *Machine) mayImport(id string) bool {
 	return id != "" && len(id) <= maxImportedID && m.modeOf(id) != Off
 }
 
+// requiresImport reports whether a denial of access keeps a group from being served. See Config.RequireImport.
+func (m *Machine) requiresImport(id string) bool {
+	if !m.cfg.RequireImport || !m.mayImport(id) || m.isCurrent(id, m.importOf(id)) {
+		return false
+	}
+	committed, _ := m.state.GroupTopics(id)
+	return len(committed) == 0
+}
+
+// isRefused reports whether a request must fail because its group is denied and requires an import.
+func (m *Machine) isRefused(e *entry, req kmsg.Request) bool {
+	return m.lacksACL(e) && intentOf(req) != noIntent && m.requiresImport(e.id) &&
+		!m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
+}
+
+var importRequired = group.Problem{
+	Cause: "the upstream cluster denies the sidecars access to the group, and --require-import is set",
+	Hint:  ACLHint,
+}
+
 // routeImport decides on a request for which needsImport is true. Without the upstream offsets, a client would skip
 // or repeat records, so the request waits and then gets an error that clients retry.
 func (m *Machine) routeImport(r *Request, record importRecord) Decision {

@@ -20,6 +20,8 @@ type Config struct {
 	Modes Modes
 	// Transactions allows transactional commits in every mode.
 	Transactions bool
+	// RequireImport rejects the clients of a denied group that has no local offsets, instead of serving them.
+	RequireImport bool
 	// MirrorEvery is the interval between writes of a group's offsets.
 	MirrorEvery time.Duration
 	// RequestTimeout limits how long a request waits.
@@ -282,6 +284,8 @@ func (m *Machine) finish(e *entry, a *Action, r *Result) {
 		m.finishExistenceCheck(e, a, r)
 	case a.Kind == Describe && r.Group.ReadDenied && m.Owner(e.id).awaitsAdoption():
 		m.actionFailed(e, a, &Result{Err: kerr.GroupAuthorizationFailed}) // its members could not be removed
+	case a.Kind == Read && r.Group.ReadDenied && e.demand.intent > toFetch && m.requiresImport(e.id):
+		m.actionFailed(e, a, &Result{Err: kerr.GroupAuthorizationFailed}) // the Read itself needed only the Describe ACL
 	case sessionExpired && (r.Err == nil || expiredDuringJoin):
 		m.lapse(e)
 	case r.Err != nil:

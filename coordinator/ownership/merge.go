@@ -1,10 +1,8 @@
 package ownership
 
 import (
-	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
@@ -31,6 +29,9 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	}
 	onlyAdmitsMember := e.demand.intent.joins() && !e.isBlocked() && m.Owner(e.id).Transactional()
 	full := !current || requested && !onlyAdmitsMember // otherwise it is only a comparison, and the import record stays
+	if !in.saveOverwritten() {
+		return false
+	}
 	if (full || in.lostClaim) && !m.editOrRetry(e, func(ed group.Editor) { in.run(ed, a.cluster, full) }) {
 		return false
 	}
@@ -84,13 +85,14 @@ func (in *importer) mayConflict(local group.Offset) bool {
 	return in.record.state == stale || in.lostClaim
 }
 
-// needsHistory reports whether an upstream offset is ahead of ours. It may be progress by others, or our own commit
-// from before a rewind or a deletion.
+// needsHistory reports whether an upstream offset that differs from ours may come from others. It may also be our own
+// earlier commit.
 func (in *importer) needsHistory() bool {
 	return !in.claimed && slices.ContainsFunc(in.result.Offsets, func(o group.Offset) bool {
 		local, ok := in.local(o.Partition)
 		ahead := !ok && in.record.state == deleting || ok && !local.Imported && o.Offset > local.Offset
-		return o.Offset >= 0 && ahead && in.mayConflict(local)
+		_, overwrites := in.overwrites(o)
+		return o.Offset >= 0 && ahead && in.mayConflict(local) || overwrites && !in.isFirstWrite()
 	})
 }
 
@@ -187,9 +189,6 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 	m, id := in.m, in.e.id
 	change := unchanged
 	ed.StampCluster(id, string(in.record.cluster), cluster)
-	if in.record.state == notImported && m.isMirrored(id) {
-		in.warnOfOverwrite()
-	}
 	for _, o := range in.result.Offsets {
 		local, ok := in.local(o.Partition)
 		isNew := !ok && (in.record.state != deleting || in.survivesDeletion(o))
@@ -219,24 +218,6 @@ func (in *importer) run(ed group.Editor, cluster string, updateRecord bool) {
 	found := max(in.record.found, int32(len(in.result.Offsets)))
 	m.putImport(ed, id, importRecord{state: imported, at: m.now.UnixMilli(), found: found, cluster: []byte(cluster)})
 }
-
-// warnOfOverwrite logs the upstream offsets that commits from before the group's first import are about to replace.
-func (in *importer) warnOfOverwrite() {
-	var lost []string
-	for _, o := range in.result.Offsets {
-		if local, ok := in.local(o.Partition); ok && o.Offset >= 0 && o.Offset != local.Offset && !in.replaces(o, local) {
-			lost = append(lost, fmt.Sprintf("%s-%d=%d", o.Topic, o.Index, o.Offset))
-		}
-	}
-	if len(lost) > 0 {
-		in.m.log(slog.LevelWarn, "local offsets will overwrite the group's upstream offsets", in.e.id,
-			"partitions", len(lost), "upstream_offsets", strings.Join(lost[:min(len(lost), maxLoggedOffsets)], " "),
-			"hint", "the local offsets were committed in off mode or while the group's ACLs were missing; "+
-				"to discard them, reset the group to upstream_offsets")
-	}
-}
-
-const maxLoggedOffsets = 1000
 
 const changedWhileUnclaimed = "its upstream offsets changed while it was not claimed"
 

@@ -243,7 +243,7 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 	}
 }
 
-// deny serves a group without its upstream offsets for a while.
+// deny stops using a group upstream for a while. It is served without its upstream offsets, unless it requires them.
 func (m *Machine) deny(e *entry, err error) {
 	o := &e.obstacle
 	logged := o.kind == denied && IsDenied(o.err) == IsDenied(err) && NeedsLogin(o.err) == NeedsLogin(err)
@@ -259,12 +259,15 @@ func (m *Machine) deny(e *entry, err error) {
 	case logged:
 	case NeedsLogin(err):
 		m.log(slog.LevelWarn,
-			"upstream requires a login and the sidecar has none: the group ignores its existing offsets", e.id,
+			"upstream requires a login and the sidecar has none: the group's offsets are neither imported nor mirrored", e.id,
 			"err", err, "hint", LoginHint)
+	case IsDenied(err) && m.requiresImport(e.id):
+		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
+			"hint", ACLHint+"; until then its clients get GROUP_AUTHORIZATION_FAILED, because --require-import is set")
 	case IsDenied(err):
 		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
 			"hint", HintFor(err)+"; until then its offsets are neither imported "+
-				"nor mirrored, as with --upstream-offsets off; the sidecars keep checking")
+				"nor mirrored, so its consumers can skip records; --require-import prevents that")
 	default:
 		m.log(slog.LevelError, "serving the group without its upstream offsets", e.id,
 			"err", err, "asked_again_in", DeniedFor.String(), "hint", noOffsetsTopicHint)

@@ -80,7 +80,7 @@ func (m *Machine) IsLocal(now time.Time, id string, req kmsg.Request) bool {
 	e := m.checkClaim(id)
 	record := m.importOf(id)
 	fetch, fetches := req.(*kmsg.OffsetFetchRequest)
-	return !m.needsImport(e, id, req, record) && !m.describesUnimported(id, req, record) &&
+	return !m.isRefused(e, req) && !m.needsImport(e, id, req, record) && !m.describesUnimported(id, req, record) &&
 		!(fetches && (owner.Transactional() || m.needsPendingCheck(e, id, fetch, record)))
 }
 
@@ -137,6 +137,14 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	if m.addsTransactionalMember(r.Group, r.Body) {
 		if m.retryDenied(e, r); m.isDenied(e) {
 			return m.awaitOrTimeout(e, r)
+		}
+	}
+	if m.isRefused(e, r.Body) {
+		if m.retryDenied(e, r); m.isDenied(e) {
+			e.obstacle.askedAt = m.now
+			return Decision{
+				Verdict: Reject, Code: kerr.GroupAuthorizationFailed.Code, Reason: group.RejectOther, Problem: importRequired,
+			}
 		}
 	}
 	if m.isDenied(e) && !NeedsLogin(e.obstacle.err) && r.Wait.Since.IsZero() && m.startsConsuming(r.Body) &&

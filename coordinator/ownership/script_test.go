@@ -19,7 +19,7 @@ import (
 // TestScripts runs the scripts in testdata against a Machine, its State and a model of one upstream group, "g". The
 // directives are:
 //
-//	reset [mode=import]          start from scratch
+//	reset [mode=import]          start from scratch; the argument require-import sets that option
 //	step                         send one request per line (see scriptClient.request)
 //	upstream                     act on the upstream cluster, one command per line (see scriptUpstream.command)
 //	tick D [heartbeats=(c1,c2)]  advance the clock; those clients send heartbeats, which are shown if they fail
@@ -45,6 +45,8 @@ func TestScripts(t *testing.T) {
 			s.t, s.lines = t, nil
 			if d.Cmd == "reset" {
 				s = newScript(t, scriptMode(t, d))
+				s.requireImport = d.HasArg("require-import")
+				s.machine.cfg.RequireImport = s.requireImport
 			} else {
 				s.directive(d)
 			}
@@ -90,6 +92,8 @@ type script struct {
 	records  map[string]group.Record // the latest for each key
 	upstream *scriptUpstream
 
+	requireImport bool
+
 	clients  map[string]*scriptClient
 	calls    []*scriptCall // indexed by group.Input.Call - 1
 	waiting  []*scriptCall
@@ -128,10 +132,11 @@ func (s *script) activate(lapsed bool) {
 	}
 	s.machine = New(Config{
 		Modes: Modes{Other: s.mode}, MirrorEvery: 5 * time.Second, RequestTimeout: 5 * time.Second,
-		Topics:     scriptTopics{},
-		UpstreamID: func() string { return "kafka" },
-		DiskFull:   func() bool { return false },
-		LogBusy:    func() bool { return false },
+		RequireImport: s.requireImport,
+		Topics:        scriptTopics{},
+		UpstreamID:    func() string { return "kafka" },
+		DiskFull:      func() bool { return false },
+		LogBusy:       func() bool { return false },
 	}, s.state)
 	s.term++
 	s.apply(s.state.Activate(s.now, s.term))
@@ -269,7 +274,7 @@ func (s *script) drain() {
 	for _, l := range out.Logs {
 		text := l.Level.String() + " " + l.Message
 		for field := range slices.Chunk(l.Fields, 2) {
-			if field[0] != "group" && field[0] != "hint" && field[0] != "at_most_until" {
+			if field[0] != "group" && field[0] != "hint" {
 				value, _, _ := strings.Cut(fmt.Sprint(field[1]), ": ") // without kerr's description
 				text += fmt.Sprintf(" %s=%q", field[0], value)
 			}
@@ -337,6 +342,12 @@ func (s *script) store(records []group.Record) {
 			s.printf("+ import %s", scriptImportStates[decodeImport(r.Value).state])
 		case kind == group.OwnerRecord:
 			s.printf("+ owner %s", showScriptOwner(StoredOwner(one, scriptGroup)))
+		case kind == group.EventsRecord && r.Value != nil:
+			events := group.DecodeEvents(r.Value)
+			e := events[len(events)-1]
+			for _, m := range e.Moves {
+				s.printf("+ %s %s/%d: %d to %d, maybe own: %v", e.Action, m.Topic, m.Partition, m.From, m.To, e.MaybeOwn)
+			}
 		case kind == group.LapseRecord:
 			s.printf("+ lapse %v", r.Value != nil)
 		case kind == 1: // Kafka's OffsetCommitKey

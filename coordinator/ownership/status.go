@@ -212,6 +212,9 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	switch unwritten := now.Sub(e.sync.changedAt); {
 	case o.kind == denied && IsDenied(o.err) && (m.isDenied(e) || m.state.Info(id).InUse): // also during a retry
 		c.Denied, c.NoLogin = true, NeedsLogin(o.err)
+		if !c.NoLogin && m.requiresImport(id) {
+			c.Waiting, c.Trouble = true, importRequired.Error()
+		}
 	case m.isDenied(e) && owner.Transactional():
 		c.Waiting, c.Trouble = true, "the upstream cluster does not return the group's offsets: "+o.err.Error()
 	case m.isDenied(e):

@@ -198,7 +198,7 @@ func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision
 	return Decision{Verdict: RelayOffsets, Claim: e.claim.Claim}
 }
 
-// retryDenied ends the denial of a transactional group, which cannot do without the upstream cluster, so that it is
+// retryDenied ends the denial of a group that cannot do without the upstream cluster, so that it is
 // read again. It does so at most once per FirstRetry, because clients repeat requests at once. If the group was denied
 // for a missing ACL, every new commit checks again.
 func (m *Machine) retryDenied(e *entry, r *Request) {

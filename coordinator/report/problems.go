@@ -62,6 +62,7 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 	r.checkPauses(&p)
 	impaired = len(p) > 0
 	// The group is consuming, but needs attention.
+	r.checkOverwrite(&p)
 	r.checkMirroring(&p)
 	if r.MigrationError != "" {
 		add := p.add("The group's last migration failed: " + strings.TrimSuffix(r.MigrationError, ".") + ".")
@@ -193,13 +194,13 @@ func (r *Report) checkMirroring(p *problems) {
 			add("why it is not claimed: %s", r.Unprotected)
 		}
 	}
-	if r.Reason == ReasonTransactions { // see checkTransactionalAccess
+	if r.Reason == ReasonTransactions || r.Waiting { // see checkTransactionalAccess and checkConflict
 		return
 	}
 	if r.NoLogin {
 		add := p.add("The group's offsets are not mirrored, because the sidecar has no upstream login.")
 		add("the upstream cluster requires a login and the sidecar has none, so " +
-			"the group ignores its existing offsets and its commits are not mirrored: " + ownership.LoginHint)
+			"the group's offsets are neither imported nor mirrored: " + ownership.LoginHint)
 	} else if r.Denied {
 		add := p.add("The group's offsets are not mirrored, because the sidecar lacks an upstream ACL.")
 		add(missingACL + ", so its offsets are stored only in the sidecars: " + ownership.ACLHint +

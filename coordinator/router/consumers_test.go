@@ -625,7 +625,7 @@ func TestStaticMemberRejoinsOnlyAfterItsLeaveGroupArrives(t *testing.T) {
 		f.requestOwner("upstream", false)
 		time.Sleep(6 * time.Second)
 		synctest.Wait()
-		if code := restarted.Response.(*kmsg.JoinGroupResponse).ErrorCode; code != kerr.CoordinatorNotAvailable.Code {
+		if code := restarted.Response.(*kmsg.JoinGroupResponse).ErrorCode; code != kerr.NotCoordinator.Code {
 			t.Errorf("before the LeaveGroup has arrived, the join gets %s", errorName(code))
 		}
 		if got := w.SubmitAndWait(join, 10*time.Second); !strings.HasPrefix(got, "NONE") {

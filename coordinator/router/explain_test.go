@@ -185,12 +185,12 @@ func TestExplainSaysThatATransactionalGroupIsNotServed(t *testing.T) {
 
 func TestExplainDoesNotSayThatAServedGroupWaits(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.Reject("g", kerr.UnknownServerError.Code, anyRequest)
-		for range 4 {
+		w.Upstream.WithLock(func() { w.Upstream.NoOffsetsTopic = true })
+		for range 8 {
 			w.SubmitAndWait(fetch(), 6*time.Second)
 		}
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
-		w.expectExplanation("!cannot serve", "UNKNOWN_SERVER_ERROR")
+		w.expectExplanation("!cannot serve", "offsets.topic.replication.factor")
 	})
 }
 

@@ -267,6 +267,10 @@ var All = []Setting{
 			"import only imports them; off ignores them; passthrough leaves groups upstream until 'adopt'. " +
 			"A pattern sets the mode of matching groups: test-*=off",
 		set: func(c *Config, v string) error { return parseOffsetModes(&c.Mirror.Modes, v) }},
+	{Name: "require-import", Default: "false", IsBool: true, excludedFrom: []string{"dev"},
+		Usage: "if the upstream cluster denies access to a group that has no offsets in the sidecars, fail its clients " +
+			"with GROUP_AUTHORIZATION_FAILED; otherwise they start from auto.offset.reset and can skip records",
+		set: func(c *Config, v string) error { return parseBool(&c.Mirror.RequireImport, v) }},
 	{Name: "mirror-every", Default: "5s", Arg: "TIME", excludedFrom: []string{"dev"},
 		Usage: "target delay for writing committed offsets to the upstream cluster",
 		set: func(c *Config, v string) error {

@@ -1,0 +1,43 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/phrase"
+)
+
+// checkOverwrite reports upstream offsets that the sidecars have recently replaced, unless a seek has followed.
+func (r *Report) checkOverwrite(p *problems) {
+	for _, e := range slices.Backward(r.Events) {
+		if e.Action == group.SeekAction || r.Now.Sub(e.At) >= group.OverwriteShownFor {
+			return
+		}
+		if e.Action != group.OverwriteAction || e.MaybeOwn || !slices.ContainsFunc(e.Moves, r.differsFrom) {
+			continue
+		}
+		var moves []string
+		for _, m := range e.Moves {
+			moves = append(moves, fmt.Sprintf("%s from %d to %d", phrase.Partition(m.Topic, m.Partition), m.From, m.To))
+		}
+		flags := "--to " + lag.BeforeSeek(&e).UTC().Format("2006-01-02T15:04:05.000Z")
+		if len(r.Members) > 0 && r.followsLiveSeeks() {
+			flags += " --live"
+		}
+		if !slices.ContainsFunc(e.Moves, func(m group.Move) bool { return m.From > m.To }) { // it skips nothing
+			flags += " --execute"
+		}
+		p.add(fmt.Sprintf("The sidecars replaced upstream offsets that they have no record of writing, %s ago: %s.",
+			r.formatSince(e.At), phrase.ShortList(moves, ", ")))(
+			"to restore the upstream offsets, run 'offset-sidecar groups undo %s %s'", flags, phrase.GroupArgs(r.Group))
+	}
+}
+
+// differsFrom reports whether the group's offset is not the one that a move has replaced.
+func (r *Report) differsFrom(m group.Move) bool {
+	return !slices.ContainsFunc(r.Offsets, func(o group.OffsetDescription) bool {
+		return o.Topic == m.Topic && o.Partition == m.Partition && o.Offset == m.From
+	})
+}
