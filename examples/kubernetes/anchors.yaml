@@ -39,6 +39,7 @@ spec:
             - --bootstrap-expect=3 # used only when the cluster first starts
             - --role=anchor
             - --http=:19090
+            - --require-import
           ports: [{name: sidecar-metrics, containerPort: 19090}]
           env:
             - name: POD_NAME
@@ -116,6 +117,7 @@ spec:
             - --join=orders-sidecars
             - --role=client
             - --http=:19090
+            - --require-import
           ports: [{name: sidecar-metrics, containerPort: 19090}]
           env:
             - name: POD_NAME

@@ -39,6 +39,7 @@ spec:
             - --join=orders-sidecars
             - --bootstrap-expect=3 # used only when the cluster first starts
             - --http=:19090
+            - --require-import
           ports: [{name: sidecar-metrics, containerPort: 19090}]
           env:
             - name: POD_NAME

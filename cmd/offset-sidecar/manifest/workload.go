@@ -115,6 +115,9 @@ func (w *workload) configure(config *settings.Config) error {
 	if w.StoresData = config.Peers.Role != replicate.RoleClient; w.StoresData {
 		values["data-dir"] = "/data"
 	}
+	if config.Mirror.Modes.Any() && !config.IsSet("require-import") {
+		values["require-import"] = "true"
+	}
 	for _, addr := range config.Peers.Join {
 		if host, _, _ := net.SplitHostPort(addr); settings.IsLoopback(host) {
 			return fmt.Errorf("--join %s (%s) is a loopback address, which in a pod is the pod itself: "+

@@ -40,6 +40,10 @@ rewire:
 # ready before then: scale a running workload to zero first, and give a StatefulSet podManagementPolicy: Parallel.
 bootstrapExpect: 0
 
+# If Kafka denies the sidecars access to a group that has no offsets in the sidecars, its clients get
+# GROUP_AUTHORIZATION_FAILED. With false, they start from auto.offset.reset, which can skip records.
+requireImport: true
+
 # More flags and variables for sidecars and anchors. See docs/reference/configuration.md.
 extraArgs: [] # [--mirror-every=1s]
 extraEnv: [] # [{name: PASSWORD, valueFrom: {secretKeyRef: {name: kafka, key: password}}}]

@@ -33,6 +33,7 @@ spec:
             - --bootstrap-arbiter=upstream # elects one pod to bootstrap the cluster
             - --auto-recover
             - --http=:19090
+            - --require-import
           ports: [{name: sidecar-metrics, containerPort: 19090}]
           env:
             - name: POD_NAME

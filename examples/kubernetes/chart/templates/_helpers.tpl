@@ -61,6 +61,10 @@ args:
   {{- end }}
   {{- end }}
   - --http=:{{ $ports.http }}
+  {{- $overridden := regexMatch "--require-import|REQUIRE_IMPORT|--upstream-offsets[= ]off[] ]" (toString (list .Values.extraArgs .Values.extraEnv)) }}
+  {{- if and (ne (toString .Values.requireImport) "false") (not $overridden) }}
+  - --require-import
+  {{- end }}
   {{- range .Values.extraArgs }}
   - {{ quote . }}
   {{- end }}
