@@ -53,7 +53,7 @@ func TestLoginProblemsAreNamed(t *testing.T) {
 	check(t, client.ProduceSync(timeoutCtx(t, 30*time.Second), &kgo.Record{Topic: name}).FirstErr())
 	check(t, client.PollRecords(timeoutCtx(t, 30*time.Second), 1).Err())
 	check(t, client.CommitUncommittedOffsets(timeoutCtx(t, 30*time.Second)))
-	expect(without, "groups ignore their existing offsets")
+	expect(without, "groups with existing offsets are not served")
 	client.Close()
 
 	config := filepath.Join(dir, "client.properties")

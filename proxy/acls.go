@@ -323,7 +323,7 @@ func (c *conn) cannotCheck(l *upstreamConn, cause error) error {
 		return c.loginFailed("err", acl.ErrNotLoggedIn, "upstream", l.address())
 	}
 	c.proxy.warnings.WarnLimited("acls "+l.address(), 1,
-		"upstream did not respond to an ACL check; closing the client connection",
+		"upstream did not respond to a check of a client; closing the client connection",
 		"upstream", l.address(), "client", c.client.RemoteAddr(), "err", cause,
 		"hint", "the broker is down, or has closed an idle connection or an expired login; the client will reconnect")
 	return errCannotCheck

@@ -232,7 +232,7 @@ func TestACLsKeepAnUnauthorizedTransactionOutOfTheGroupsRejections(t *testing.T)
 }
 
 func TestACLsFailClosed(t *testing.T) {
-	const unanswered = "upstream did not respond to an ACL check"
+	const unanswered = "upstream did not respond to a check of a client"
 	for name, c := range map[string]struct {
 		fault func(*aclSetup)
 		want  string

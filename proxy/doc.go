@@ -20,6 +20,8 @@
 //     (joinbackoff.go).
 //   - A client's own SASL login is passed through to its broker. No later request is read until the broker has
 //     responded, and a rejection closes the connection (login.go).
+//   - If only the client has a login, its groups are looked up over its own connection, and those that are in use
+//     upstream are not served (nologin.go).
 //   - With Config.CheckACLs, a client must log in, and its requests are checked against its upstream ACLs before the
 //     coordinator or the offsets topic sees them (acls.go). It has one upstream connection, and ends with it: the next
 //     two guarantees do not apply.

@@ -51,6 +51,10 @@ type Config struct {
 	Tracer          *tracing.Tracer // nil disables tracing
 	RecordLinks     bool            // link commit spans to the traces of fetched records; requires Tracer
 	CheckACLs       bool            // clients must log in, and have only their own upstream permissions (acls.go)
+	// Imports reports whether a group must start from its upstream offsets (nologin.go). If it is nil, none must.
+	Imports func(group string) bool
+	// RequireImport refuses such a group even if the upstream cluster denies access to it.
+	RequireImport bool
 	// LastOutage returns when the upstream cluster was last unreachable (upstream.Client.LastOutage). If it is nil,
 	// Fetch responses are not delayed after an outage.
 	LastOutage func() time.Time
@@ -74,6 +78,8 @@ type Coordinator interface {
 	AllowsTransactions(id string, by core.Client) bool
 	// TransactionDenied notifies the coordinator that the upstream rejected the client's AddOffsetsToTxn with code.
 	TransactionDenied(id string, by core.Client, transactionalID string, code int16)
+	// Refused records a request that the proxy has rejected, for the log and reports.
+	Refused(core.Rejection)
 }
 
 // Peers provides access to the other sidecars (replicate.Node).

@@ -291,9 +291,21 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 	if r.action != refuse {
 		s.span = c.proxy.trace(h, req, c.session.client.Host, nil)
 	}
-	switch {
-	case refused:
+	if refused {
 		s.response = c.overloadResponse(req)
+	} else if ids := c.uncheckedGroups(req); len(ids) > 0 && r.action == coordinate {
+		c.proxy.admission.release(int64(admitted)) // a slow broker must not hold up the other clients
+		admitted = 0
+		s.response, err = c.checkGroups(h, req, ids)
+	} else if r.action == local && c.checksGroups() {
+		s.response, err = c.findUpstreamCoordinator(h, req.(*kmsg.FindCoordinatorRequest))
+	}
+	switch {
+	case err != nil:
+		s.span.Fail("connection_closed")
+		s.span.End()
+		return err
+	case s.response != nil:
 	case c.acls != nil && (r.action == coordinate || r.action == local):
 		return c.serveChecked(h, r, s, req, frame[4:], admitted)
 	case r.action == coordinate:

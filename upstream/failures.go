@@ -42,10 +42,10 @@ type cause struct{ message, hint string }
 
 var (
 	causeLoginRequired = cause{
-		"upstream requires a login and the sidecar has none: groups ignore their existing offsets",
+		"upstream requires a login and the sidecar has none: groups with existing offsets are not served",
 		"set --upstream-config to a client properties file with a login; " +
-			"until then groups start at auto.offset.reset unless they have committed through the sidecars, " +
-			"offsets are not mirrored, and group.protocol=consumer is unavailable",
+			"until then offsets are neither imported nor mirrored, " +
+			"and group.protocol=consumer is unavailable",
 	}
 	causeLoginRejected = cause{
 		"upstream rejected the sidecar's login, retrying",

@@ -71,10 +71,10 @@ func TestMissingLoginIsNamedWithItsConsequence(t *testing.T) {
 	if err := client.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	i.awaitLog(t, "has none: the group ignores its existing offsets")
-	i.awaitLog(t, "has none: groups ignore their existing offsets")
-	status := awaitOutput(t, "groups ignore their existing offsets", "status", "--admin", s.Status().Admin)
-	explain := awaitOutput(t, "the group ignores its existing offsets", "groups", "explain", "g", "--admin", s.Status().Admin)
+	i.awaitLog(t, "has none: the group's offsets are neither imported nor mirrored")
+	i.awaitLog(t, "has none: groups with existing offsets are not served")
+	status := awaitOutput(t, "groups with existing offsets are not served", "status", "--admin", s.Status().Admin)
+	explain := awaitOutput(t, "the group's offsets are neither imported nor mirrored", "groups", "explain", "g", "--admin", s.Status().Admin)
 	assertLacks(t, i.stderr.String()+status+explain, slices.Concat(blamesACLs, blamesOutage, blamesProtocol)...)
 	assertLacks(t, i.stderr.String()+status+explain, "up to date")
 	client.Close()

@@ -17,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
@@ -314,8 +315,10 @@ func (s *Sidecar) openProxy() error {
 		login = nil // clients with their own credentials then use the existing connections
 	}
 	var lastOutage func() time.Time
+	var imports func(group string) bool
 	if s.mirror != nil {
 		lastOutage = s.upstream.LastOutage
+		imports = func(group string) bool { return s.config.Mirror.Modes.Of(group) != ownership.Off }
 	}
 	s.proxy = proxy.New(proxy.Config{
 		Node:             s.node.ID(),
@@ -330,6 +333,8 @@ func (s *Sidecar) openProxy() error {
 		Dial:             security.Dialer(new(net.Dialer).DialContext),
 		Authenticate:     login,
 		CheckACLs:        c.CheckACLs,
+		Imports:          imports,
+		RequireImport:    s.config.Mirror.RequireImport,
 		MaxFrame:         int32(c.MaxFrame),
 		MaxGroupFrame:    maxGroupFrame,
 		MaxDecoded:       s.config.Memory / decodeMemoryDivisor,
