@@ -3,33 +3,46 @@
 package e2e
 
 import (
+	"errors"
+	"sync/atomic"
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Tansu 0.6.0 responds to an OffsetFetch for all topics with one byte too few. A new group cannot be imported from such
-// a broker, but it must not hang, and the sidecar must say what is wrong.
-func TestNewGroupReadsDespiteUndecodableOffsetFetch(t *testing.T) {
+// A group cannot be imported from a broker whose OffsetFetch responses are a byte short, so it waits, and the sidecar
+// says what is wrong. Tansu 0.6.0 has that fault only in a fetch of all topics, which the sidecar can do without.
+func TestGroupWaitsWhileOffsetFetchIsUndecodable(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	const name = "undecodable"
+	var likeTansu atomic.Bool
 	relay := &lab.Relay{OnResponse: func(e *lab.Exchange) error {
-		if e.Key == kmsg.OffsetFetch {
+		if e.Key != kmsg.OffsetFetch {
+			return nil
+		}
+		req, err := e.DecodeRequest()
+		if req.(*kmsg.OffsetFetchRequest).Topics == nil || !likeTansu.Load() {
 			e.Response = e.Response[:len(e.Response)-1]
 		}
-		return nil
+		return err
 	}}
 	check(t, relay.Start(k.Addrs()))
 	t.Cleanup(relay.Close)
 	s := newSidecar(t, relay.Addr(), "--upstream-offsets", "import")
 	check(t, s.Up())
 	produce(t, k.Addrs(), createTopic(t, k, name, 1), 0, 10)
+	seedOffset(t, newAdmin(t, k.Addrs()), name, 4, name)
 
-	consumeRange(t, s.Addr(), name, 0, 10)
+	if err := dialRaw(t, s.Addr()).simpleCommit(name, name, 10); !errors.Is(err, kerr.CoordinatorNotAvailable) {
+		t.Errorf("a commit returned %v, want COORDINATOR_NOT_AVAILABLE", err)
+	}
 	checkContains(t, s.Tail(100), "cannot decode upstream response")
 	status, _ := tryCLI(t, "status", "--admin", s.AdminAddr())
 	checkContains(t, status, "decode", "OffsetFetch")
+	likeTansu.Store(true)
+	consumeRange(t, s.Addr(), name, 4, 10)
 }
 
 func TestDoctorRecognizesRedpanda(t *testing.T) {
