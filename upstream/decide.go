@@ -2,13 +2,10 @@ package upstream
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -22,6 +19,9 @@ const noteHeader = "sidecar"
 type Proposal struct {
 	Value string
 	Note  string // describes the proposer to the others; may be ""
+	// Check, if set, is called just before the proposal is appended, and its error ends the call. expired reports
+	// whether the topic once had records but has lost them all, so that the previous winner is unknown.
+	Check func(expired bool) error
 }
 
 // Decision is the result of [Client.Decide].
@@ -43,6 +43,8 @@ type Decision struct {
 // time to start and to become visible upstream. Once it has expired, another caller may be about to replace the winner,
 // so a winner that calls Decide again may lose.
 //
+// If retention has deleted records after all, the first remaining one counts as the first.
+//
 // Decide needs the Describe, Read and Write ACLs on the topic, and Create on first use. After an error the outcome is
 // unknown.
 func (c *Client) Decide(
@@ -51,7 +53,7 @@ func (c *Client) Decide(
 	// Use a separate client, because this one consumes and must keep retrying until ctx is done.
 	kafka, err := kgo.NewClient(append(c.opts[:len(c.opts):len(c.opts)],
 		kgo.SeedBrokers(c.seedsWith(c.Brokers().Brokers)...),
-		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(0)}}),
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}),
 		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.ProducerBatchCompression(kgo.NoCompression()),
 		// Idempotent writes may need an ACL on the cluster. If a retry appends the proposal twice, the winner sees New
 		// as false and waits for the next election, which is safe.
@@ -71,33 +73,36 @@ func (c *Client) Decide(
 func decide(
 	ctx context.Context, kafka *kgo.Client, topic string, proposal Proposal, lease time.Duration, replace bool,
 ) (Decision, error) {
-	end, err := prepareDecisionTopic(ctx, kafka, topic)
+	start, end, err := prepareDecisionTopic(ctx, kafka, topic)
 	if err != nil {
 		return Decision{}, err
-	}
-	var newest *kgo.Record
-	if end > 0 {
-		if newest, err = readDecisions(ctx, kafka, nil, end-1); err != nil {
-			return Decision{}, err
-		}
-		if !replace && string(newest.Value) != proposal.Value {
-			return decisionOf(newest, false), nil
-		}
 	}
 	proposed := &kgo.Record{Topic: topic, Value: []byte(proposal.Value), Headers: []kgo.RecordHeader{
 		{Key: leaseHeader, Value: strconv.AppendInt(nil, lease.Milliseconds(), 10)},
 		{Key: noteHeader, Value: []byte(proposal.Note)},
 	}}
-	if newest != nil {
-		proposed.Key = strconv.AppendInt(nil, newest.Offset, 10)
+	e := election{decisions: map[string]bool{}}
+	if end > start {
+		if err := e.readThrough(ctx, kafka, end-1); err != nil {
+			return Decision{}, err
+		}
+		if !replace && string(e.winner.Value) != proposal.Value {
+			return decisionOf(e.winner, false), nil
+		}
+		proposed.Key = []byte(keyToReplace(e.winner))
+	}
+	if proposal.Check != nil {
+		if err := proposal.Check(start > 0 && start == end); err != nil {
+			return Decision{}, err
+		}
 	}
 	if err := kafka.ProduceSync(ctx, proposed).FirstErr(); err != nil {
 		return Decision{}, err
 	}
-	if newest, err = readDecisions(ctx, kafka, newest, proposed.Offset); err != nil {
+	if err := e.readThrough(ctx, kafka, proposed.Offset); err != nil {
 		return Decision{}, err
 	}
-	return decisionOf(newest, newest.Offset == proposed.Offset), nil
+	return decisionOf(e.winner, e.winner.Offset == proposed.Offset && !e.winner.Timestamp.Before(e.disputedUntil)), nil
 }
 
 func decisionOf(winner *kgo.Record, isNew bool) Decision {
@@ -110,63 +115,40 @@ func decisionOf(winner *kgo.Record, isNew bool) Decision {
 	return d
 }
 
-// prepareDecisionTopic creates the topic if needed, checks that it is usable, and returns its end offset.
-func prepareDecisionTopic(ctx context.Context, kafka *kgo.Client, topic string) (end int64, err error) {
-	admin := kadm.NewClient(kafka)
-	if err := createDecisionTopic(ctx, admin, topic); err != nil {
-		return 0, err
-	}
-	var starts, ends kadm.ListedOffsets
-	for { // a new topic takes a moment to reach all brokers
-		if starts, err = admin.ListStartOffsets(ctx, topic); err == nil {
-			err = starts.Error()
-		}
-		if err == nil {
-			if ends, err = admin.ListEndOffsets(ctx, topic); err == nil {
-				err = ends.Error()
-			}
-		}
-		if err == nil {
-			break
-		}
-		if !kerr.IsRetriable(err) || !sleepContext(ctx, initialBackoff) {
-			return 0, err
-		}
-	}
-	if len(ends[topic]) != 1 {
-		return 0, fmt.Errorf("the topic has %d partitions but must have exactly one", len(ends[topic]))
-	}
-	if start, _ := starts.Lookup(topic, 0); start.Offset > 0 {
-		return 0, errors.New("the first record has been deleted, so the election's winner is unknown: " +
-			"if no sidecar of this cluster still has data, delete the topic to hold a new election")
-	}
-	last, _ := ends.Lookup(topic, 0)
-	return last.Offset, nil
+// election is the outcome of the records that have been read.
+type election struct {
+	winner    *kgo.Record     // nil before the first record
+	decisions map[string]bool // the keyToReplace of every winner so far
+	// disputedUntil is the latest lease expiry of a record whose key names none of the decisions. Its proposer may have
+	// read from another start offset, and so have won in its own view.
+	disputedUntil time.Time
 }
 
-// readDecisions consumes through offset last and returns the decision in force at that point. newest is the decision in
-// force after the records already consumed, or nil.
-func readDecisions(ctx context.Context, kafka *kgo.Client, newest *kgo.Record, last int64) (*kgo.Record, error) {
+// keyToReplace returns the key of a proposal that is to replace decision.
+func keyToReplace(decision *kgo.Record) string { return strconv.FormatInt(decision.Offset, 10) }
+
+func (e *election) add(record *kgo.Record) {
+	switch key := string(record.Key); {
+	case e.winner == nil, key == keyToReplace(e.winner) && !record.Timestamp.Before(leaseExpiry(e.winner)):
+		e.winner, e.decisions[keyToReplace(record)] = record, true
+	case !e.decisions[key] && leaseExpiry(record).After(e.disputedUntil):
+		e.disputedUntil = leaseExpiry(record)
+	}
+}
+
+// readThrough consumes the records up to and including offset last.
+func (e *election) readThrough(ctx context.Context, kafka *kgo.Client, last int64) error {
 	for {
-		fetches := kafka.PollRecords(ctx, 1)
-		if err := fetches.Err0(); err != nil {
-			return nil, err
-		}
+		pollCtx, cancel := context.WithTimeout(ctx, 3*requestTimeout) // retention may have deleted the rest by now
+		fetches := kafka.PollRecords(pollCtx, 1)
+		cancel()
 		for _, record := range fetches.Records() {
-			switch {
-			case newest == nil && record.Offset != 0:
-				return nil, fmt.Errorf("the first record is missing: the topic starts at offset %d", record.Offset)
-			case newest == nil,
-				string(record.Key) == strconv.FormatInt(newest.Offset, 10) &&
-					!record.Timestamp.Before(leaseExpiry(newest)):
-				newest = record
-			}
-			if record.Offset >= last {
-				return newest, nil
+			if e.add(record); record.Offset >= last {
+				return nil
 			}
 		}
 		if err := fetches.Err(); err != nil {
-			return nil, err
+			return err
 		}
 	}
 }
@@ -178,43 +160,6 @@ func leaseExpiry(decision *kgo.Record) time.Time {
 		}
 	}
 	return decision.Timestamp
-}
-
-// createDecisionTopic creates the topic if it does not exist. Compaction and retention are off, because they would
-// change the outcome. Timestamps come from the broker, so that the writers' clocks do not matter. With three or more
-// brokers, min.insync.replicas=2 keeps an isolated broker from deciding alone.
-func createDecisionTopic(ctx context.Context, admin *kadm.Client, topic string) error {
-	config := map[string]*string{}
-	for key, value := range map[string]string{
-		"cleanup.policy":         "delete",
-		"retention.ms":           "-1",
-		"retention.bytes":        "-1",
-		"message.timestamp.type": "LogAppendTime",
-	} {
-		config[key] = &value
-	}
-	majority := "2"
-	config["min.insync.replicas"] = &majority
-	created, err := admin.CreateTopic(ctx, 1, 3, config, topic)
-	if err == nil {
-		err = created.Err
-	}
-	if errors.Is(err, kerr.InvalidReplicationFactor) { // fewer than three brokers
-		delete(config, "min.insync.replicas")
-		if created, err = admin.CreateTopic(ctx, 1, -1, config, topic); err == nil {
-			err = created.Err
-		}
-	}
-	if err == nil || errors.Is(err, kerr.TopicAlreadyExists) {
-		return nil
-	}
-	// Without the Create ACL we can still use an existing topic.
-	topics, listErr := admin.ListTopics(ctx, topic)
-	if listErr == nil && topics.Error() == nil && len(topics[topic].Partitions) > 0 {
-		return nil
-	}
-	return fmt.Errorf("create the topic (one partition, retention.ms and retention.bytes -1, not compacted, "+
-		"message.timestamp.type LogAppendTime): %w", err)
 }
 
 // sleepContext waits for the given time. It returns false if ctx is done first.

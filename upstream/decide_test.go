@@ -2,8 +2,10 @@ package upstream_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -136,25 +138,38 @@ func TestDecideRejectsMultiPartitionTopic(t *testing.T) {
 	})
 }
 
-// The decision must not change after retention has deleted its record.
-func TestDecideFailsIfFirstRecordWasDeleted(t *testing.T) {
-	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
-		w.startCluster(1)
-		if _, err := w.decide("first"); err != nil {
-			t.Fatal(err)
-		}
-		w.kafka.ControlKey(int16(kmsg.ListOffsets), func(req kmsg.Request) (kmsg.Response, error, bool) {
-			w.kafka.KeepControl()
-			resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
-			p := kmsg.NewListOffsetsResponseTopicPartition()
-			p.Offset = 1
-			resp.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: "elections", Partitions: []kmsg.ListOffsetsResponseTopicPartition{p}}}
-			return resp, nil, true
+// Retention may delete any number of records, also between two callers' reads. Two proposals never win within a lease,
+// and one wins afterwards.
+func TestDeletedRecordsNeverYieldTwoWinners(t *testing.T) {
+	for deleted := range int64(4) {
+		runFixture(t, nil, []string{seed}, func(w *fixture) {
+			w.startCluster(1)
+			wins := func(who string) bool {
+				d, err := w.client.Decide(context.Background(), "elections", upstream.Proposal{Value: who}, decisionLease, true)
+				if err != nil {
+					t.Fatal(err)
+				}
+				return d.New
+			}
+			wins("first")
+			wins("loser")
+			wins("another loser")
+			time.Sleep(decisionLease)
+			if !wins("second") {
+				t.Fatal("the first winner was not replaced")
+			}
+			if err := w.kafka.DeleteRecords("elections", 0, deleted); err != nil {
+				t.Fatal(err)
+			}
+			if wins("third") {
+				t.Errorf("%d records deleted: two winners within a lease", deleted)
+			}
+			time.Sleep(decisionLease)
+			if !wins("fourth") {
+				t.Errorf("%d records deleted: no winner after the lease", deleted)
+			}
 		})
-		if winner, err := w.decide("second"); err == nil || !strings.Contains(err.Error(), "has been deleted") {
-			t.Errorf("%s %v", winner, err)
-		}
-	})
+	}
 }
 
 // Without the Create ACL, an existing topic is used. If there is none, the error explains how to create it.
@@ -204,4 +219,58 @@ func TestDecideNeedsNoIdempotentWriteACL(t *testing.T) {
 			t.Errorf("got %s, %v", winner, err)
 		}
 	})
+}
+
+// rejectTopics makes the broker reject the topics for which code returns an error code.
+func (w *fixture) rejectTopics(code func(kmsg.CreateTopicsRequestTopic) int16) {
+	w.kafka.ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		w.kafka.KeepControl()
+		topic, resp := req.(*kmsg.CreateTopicsRequest).Topics[0], req.ResponseKind().(*kmsg.CreateTopicsResponse)
+		resp.Topics = []kmsg.CreateTopicsResponseTopic{
+			{Topic: topic.Topic, ErrorCode: code(topic), ErrorMessage: new("the broker's reason")},
+		}
+		if resp.Topics[0].ErrorCode == 0 {
+			return nil, nil, false
+		}
+		return resp, nil, true
+	})
+}
+
+// Amazon MSK Serverless rejects min.insync.replicas, and a policy may also prescribe the replication factor.
+func TestDecideDropsReplicationSettingsThatAreRejected(t *testing.T) {
+	for _, rejection := range []*kerr.Error{kerr.InvalidConfig, kerr.PolicyViolation} {
+		for _, onlyFactor := range []int16{3, -1} {
+			runFixture(t, nil, []string{seed}, func(w *fixture) {
+				w.startCluster(3)
+				w.rejectTopics(func(topic kmsg.CreateTopicsRequestTopic) int16 {
+					isMinISR := func(c kmsg.CreateTopicsRequestTopicConfig) bool { return c.Name == "min.insync.replicas" }
+					if topic.ReplicationFactor != onlyFactor || slices.ContainsFunc(topic.Configs, isMinISR) {
+						return rejection.Code
+					}
+					return 0
+				})
+				if winner, err := w.decide("me"); winner != "me" || err != nil {
+					t.Errorf("%s, replication factor %d: got %q, %v", rejection.Message, onlyFactor, winner, err)
+				}
+			})
+		}
+	}
+}
+
+func TestRejectedTopicErrorHasBrokerMessageAndFix(t *testing.T) {
+	for rejection, fix := range map[*kerr.Error]string{
+		kerr.PolicyViolation:          "create it yourself",
+		kerr.TopicAuthorizationFailed: "grant Create, Read and Write",
+		kerr.InvalidTopicException:    "--bootstrap-expect", // Event Hubs rejects a leading underscore
+	} {
+		runFixture(t, nil, []string{seed}, func(w *fixture) {
+			w.startCluster(1)
+			w.rejectTopics(func(kmsg.CreateTopicsRequestTopic) int16 { return rejection.Code })
+			_, err := w.decide("me")
+			if !errors.Is(err, rejection) || strings.Count(err.Error(), "the broker's reason") != 1 ||
+				!strings.Contains(err.Error(), fix) {
+				t.Errorf("%s: got %v, want the broker's reason and %q", rejection.Message, err, fix)
+			}
+		})
+	}
 }

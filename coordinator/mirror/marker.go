@@ -10,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // The sidecars have an upstream group of their own. Its member is the active sidecar, which thereby holds the lease.
@@ -26,7 +27,10 @@ import (
 const stoppedEpoch = 0
 
 // ErrNoMarker is returned if the sidecars' own group has no marker.
-var ErrNoMarker = errors.New("no sidecar of this cluster has ever written to the upstream cluster")
+var ErrNoMarker = errors.New("no sidecar of this cluster has written to the upstream cluster, or its marker has expired")
+
+// ErrLeaseDenied is returned if ACLs keep the sidecars from holding the lease.
+var ErrLeaseDenied = errors.New("the sidecar's login lacks the ACLs for the lease")
 
 // Marker is the state of the sidecars' own upstream group: the marker and the lease.
 type Marker struct {
@@ -130,6 +134,45 @@ func (m *Mirror) Marker(ctx context.Context) (Marker, error) {
 		err = ErrNoMarker
 	}
 	return marker, err
+}
+
+// Lease is like Marker, but a missing marker is no error, because Kafka's offset retention deletes it. Sidecars without
+// the ACLs for the marker do not keep their lease either, so in that case it returns [ErrLeaseDenied].
+func (m *Mirror) Lease(ctx context.Context) (Marker, error) {
+	marker, err := m.findMarker(ctx)
+	if ownership.IsDenied(err) && !ownership.NeedsLogin(err) {
+		err = leaseDenied(marker.Group)
+	} else if err == nil && marker.topic == "" && !marker.Active {
+		err = CheckLeaseACLs(ctx, m.upstream, marker.Group)
+	}
+	return marker, err
+}
+
+// CheckLeaseACLs returns [ErrLeaseDenied], with the fix, if the login may not hold the lease and write the marker in
+// the group id. It changes nothing.
+func CheckLeaseACLs(ctx context.Context, upstream Upstream, id string) error {
+	described, err := describeClassic(ctx, upstream, id, true)
+	if errors.Is(err, kerr.GroupAuthorizationFailed) || lacksRead(described.AuthorizedOperations) {
+		return leaseDenied(id)
+	} else if err != nil {
+		return err
+	}
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics, req.IncludeTopicAuthorizedOperations = []kmsg.MetadataRequestTopic{{Topic: new(group.OffsetsTopic)}}, true
+	response, err := upstream.Request(ctx, req)
+	if err != nil {
+		return err
+	}
+	for _, t := range response.(*kmsg.MetadataResponse).Topics {
+		if t.ErrorCode == kerr.TopicAuthorizationFailed.Code || t.ErrorCode == 0 && lacksRead(t.AuthorizedOperations) {
+			return leaseDenied(id)
+		}
+	}
+	return nil
+}
+
+func leaseDenied(id string) error {
+	return fmt.Errorf("%w; grant Read on the group %s and on the topic %s", ErrLeaseDenied, id, group.OffsetsTopic)
 }
 
 // UnscopedLease reads the unscoped group. Active is false if its holder is known to have another scope.

@@ -23,6 +23,9 @@ const (
 	// winnerAddressTTL is how long after an election the losers join the winner at the address in its proposal. This
 	// bypasses DNS, which may cache an empty answer for --join that long. Later, another pod may have the address.
 	winnerAddressTTL = 30 * time.Second
+	// unmarkedGrace is how long the lease must be free if there is no marker. The winner may be the first to use a
+	// group in the upstream cluster, which then has to create __consumer_offsets.
+	unmarkedGrace = 5 * time.Second
 )
 
 // scope returns the suffix of the cluster's upstream group and topic. See [mirror.Identity.Scope].
@@ -36,8 +39,8 @@ func (s *Sidecar) scope() string {
 // unscopedTopic returns the upstream topic that records which sidecar bootstraps or recovers a cluster without a scope.
 func (s *Sidecar) unscopedTopic() string { return settings.InternalGroupPrefix + s.config.Cluster }
 
-// arbitrate implements replicate.Arbiter. It holds a new election only if the previous winner is missing and the
-// upstream cluster confirms that no sidecar is active.
+// arbitrate implements replicate.Arbiter. A sidecar stands for election only while no sidecar holds the lease, and
+// only if the previous winner, if any, is missing.
 func (s *Sidecar) arbitrate(ctx context.Context, proposal, missing string) (winner string, err error) {
 	select {
 	case <-s.serving: // s.node and s.mirror are set by then
@@ -52,15 +55,21 @@ func (s *Sidecar) arbitrate(ctx context.Context, proposal, missing string) (winn
 		}
 	}
 	if missing != "" {
-		if s.mirror == nil {
-			return missing, nil
-		}
-		if err := s.checkNoneActive(ctx, topic, missing); err != nil {
+		if err := s.checkNoneActive(ctx); err != nil {
 			return "", err
 		}
 	}
-	started := time.Now()
-	decision, err := s.decide(ctx, topic, bootstrapElectionTTL, missing != "")
+	var started time.Time
+	decision, err := s.decide(ctx, topic, bootstrapElectionTTL, missing != "", func(expired bool) error {
+		defer func() { started = time.Now() }()
+		switch {
+		case missing != "": // checked above
+			return nil
+		case expired:
+			return s.checkNoneActive(ctx)
+		}
+		return s.checkNoneKnownActive(ctx)
+	})
 	switch other := mirror.ParseIdentity(decision.Note, ""); {
 	case err != nil:
 	case decision.Winner == proposal && (!decision.New || time.Since(started) > bootstrapElectionTTL*2/3):
@@ -72,15 +81,15 @@ func (s *Sidecar) arbitrate(ctx context.Context, proposal, missing string) (winn
 }
 
 // decide proposes this sidecar in an election topic. If that is a scoped topic which the sidecar may not create or use,
-// it uses the unscoped one.
-func (s *Sidecar) decide(ctx context.Context, topic string, ttl time.Duration, replace bool) (upstream.Decision, error) {
+// it uses the unscoped one. check is [upstream.Proposal.Check].
+func (s *Sidecar) decide(
+	ctx context.Context, topic string, ttl time.Duration, replace bool, check func(expired bool) error,
+) (upstream.Decision, error) {
 	self := s.identity
 	self.Address = s.node.GossipAddr()
-	proposal := upstream.Proposal{Value: s.node.ID(), Note: self.ClientID()}
+	proposal := upstream.Proposal{Value: s.node.ID(), Note: self.ClientID(), Check: check}
 	decision, err := s.upstream.Decide(ctx, topic, proposal, ttl, replace)
-	denied := errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.ClusterAuthorizationFailed) ||
-		errors.Is(err, kerr.PolicyViolation)
-	if denied && topic != s.unscopedTopic() {
+	if upstream.IsTopicRefused(err) && topic != s.unscopedTopic() {
 		s.logger.Debug("cannot use the namespace's election topic, using the shared one", "err", err)
 		return s.upstream.Decide(ctx, s.unscopedTopic(), proposal, ttl, replace)
 	}
@@ -116,18 +125,48 @@ func (s *Sidecar) checkUnscopedCluster(ctx context.Context) error {
 	return fmt.Errorf("the check for an active sidecar failed: %w", err)
 }
 
-// checkNoneActive returns an error unless the upstream cluster shows that no sidecar is active. missing is the node id
-// of the previous election's winner, which cannot be reached.
-func (s *Sidecar) checkNoneActive(ctx context.Context, topic, missing string) error {
+// checkNoneActive returns a replicate.WaitReason unless the upstream cluster shows that no sidecar is active. It is for
+// a cluster that was bootstrapped before, by a sidecar that cannot be found.
+func (s *Sidecar) checkNoneActive(ctx context.Context) error {
+	const unknown = "the sidecar that bootstrapped the cluster cannot be found, and may still be running: "
+	if s.mirror == nil {
+		return replicate.WaitReason(unknown + "with --upstream-offsets off, the upstream cluster cannot show that; " +
+			"if all sidecars are lost, use --bootstrap-expect instead of --bootstrap-arbiter")
+	}
 	last, err := s.mirror.ConfirmedMarker(ctx)
+	unmarked := errors.Is(err, mirror.ErrNoMarker) && !last.Active
+	switch {
+	case unmarked && s.scope() != "" && s.foundAllPeers():
+		return nil // a Kubernetes Service lists all running pods
+	case unmarked:
+		select {
+		case <-time.After(unmarkedGrace):
+		case <-ctx.Done():
+		}
+		fallthrough
+	case ownership.IsDenied(err): // for an error that names the ACLs
+		last, err = s.mirror.Lease(ctx)
+	}
 	switch {
 	case last.Active:
 		return replicate.WaitReason(s.mirror.ConflictWith(last).Error())
-	case err == nil:
-		return nil
-	case errors.Is(err, mirror.ErrNoMarker) && s.scope() != "" && s.foundAllPeers():
-		return nil // the winner stopped before it wrote a marker, or had no scope and shared the topic
+	case err != nil:
+		return replicate.WaitReason(unknown + err.Error())
 	}
-	return fmt.Errorf("sidecar %s bootstrapped the cluster but is unreachable, and the check for an active sidecar "+
-		"failed: %w; if all sidecars are permanently lost, delete the upstream topic %s", missing, err, topic)
+	return nil
+}
+
+// checkNoneKnownActive returns a replicate.WaitReason if a sidecar holds the lease although the topic names no other
+// winner: it was deleted, or the cluster bootstrapped without it. A first start needs neither a group coordinator nor
+// group ACLs, so a lease that cannot be read is no obstacle.
+func (s *Sidecar) checkNoneKnownActive(ctx context.Context) error {
+	if s.mirror == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
+	defer cancel()
+	if last, _ := s.mirror.Marker(ctx); last.Active {
+		return replicate.WaitReason(s.mirror.ConflictWith(last).Error())
+	}
+	return nil
 }

@@ -76,7 +76,8 @@ type recoveryWatcher struct {
 	replicating   func() bool     // whether the local replica has followed the log since startup
 	otherReplicas func() []string // ids of the peers that have a replica
 
-	// readMarker reads the state that the last active sidecar recorded in the upstream cluster.
+	// readMarker reads the state that the last active sidecar recorded in the upstream cluster. Its ClusterID is ""
+	// if there is no marker.
 	readMarker func(ctx context.Context) (mirror.Marker, error)
 	// pickSuccessor returns the survivor that should recover the cluster.
 	pickSuccessor func(ctx context.Context, skipSilentPeers bool) replicate.Successor
@@ -222,7 +223,10 @@ func (w *recoveryWatcher) decide(ctx context.Context, leaderlessFor time.Duratio
 	case last.Active:
 		return plan, fmt.Errorf("another sidecar is active according to the upstream cluster, but is unreachable: %v",
 			last.Holder)
-	case own != "" && last.ClusterID != own && !replicate.Supersedes(own, last.ClusterID):
+	// A marker expires while all sidecars are stopped. A cluster that has just run without one may not have had a lease.
+	case last.ClusterID == "" && (own == "" || w.activeFor > 0):
+		return plan, fmt.Errorf("cannot check the upstream cluster for an active sidecar: %w", mirror.ErrNoMarker)
+	case own != "" && cmp.Or(last.ClusterID, own) != own && !replicate.Supersedes(own, last.ClusterID):
 		return plan, fmt.Errorf("the last active sidecar belonged to a different sidecar cluster (%s); "+
 			"if that cluster has replaced this one, empty the data directory", last.ClusterID)
 	}
@@ -270,14 +274,14 @@ func (s *Sidecar) runAutoRecover(ctx context.Context) {
 		anyActive:     s.node.HasActive,
 		selfActive:    func() bool { return s.coordinator.Status().Active },
 		clusterID:     func() string { return s.node.Status().ClusterID },
-		readMarker:    s.mirror.Marker,
+		readMarker:    s.mirror.Lease,
 		pickSuccessor: s.node.ChooseSuccessor,
 		elect: func(ctx context.Context) (bool, error) {
-			last, err := s.mirror.Marker(ctx) // the topic has the name of the group that the cluster uses
+			last, err := s.mirror.Lease(ctx) // the topic has the name of the group that the cluster uses
 			if err != nil {
 				return false, err
 			}
-			decision, err := s.decide(ctx, last.Group, electionTTL, true)
+			decision, err := s.decide(ctx, last.Group, electionTTL, true, nil)
 			return decision.New, err
 		},
 		inSync:        s.inSync,

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -128,7 +129,7 @@ func (sim *lostClusterSim) start(ctx context.Context, v *survivor) {
 				v.active, v.cluster, v.logLength = false, "", 0
 			} else {
 				sim.recoveries++
-				v.active, v.cluster = true, successorID(sim.last, sim.recoveries)
+				v.active, v.cluster = true, successorID(cmp.Or(sim.last, v.cluster), sim.recoveries)
 				sim.last, sim.lease = v.cluster, time.Now().Add(time.Hour)
 			}
 			sim.mu.Unlock()
@@ -509,5 +510,29 @@ func TestNoReplicaWaitDependsOnMirroring(t *testing.T) {
 		if got := noReplicaWait(&mirror.Config{Modes: c.modes, Every: c.every}); got != c.want {
 			t.Errorf("%+v every %v: %v, want %v", c.modes, c.every, got, c.want)
 		}
+	}
+}
+
+// After a long scale to zero, the marker has expired and only a minority may return with its data.
+func TestMissingMarkerAllowsRecoveryOnlyAfterFullRestart(t *testing.T) {
+	for name, c := range map[string]struct {
+		survivor
+		activeFor time.Duration
+		want      string
+	}{
+		"restarted with a replica": {survivor{cluster: lostCluster, logLength: 1, stalled: true}, 0, recoverFromReplica},
+		"never in a cluster":       {survivor{}, 0, ""},
+		"cut off while running":    {survivor{cluster: lostCluster, logLength: 1}, time.Minute, ""},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			sim := &lostClusterSim{lost: time.Now().Add(c.activeFor)}
+			sim.start(ctx, &c.survivor)
+			time.Sleep(time.Hour)
+			cancel()
+			if sim.running.Wait(); c.restartMode != c.want {
+				t.Errorf("%s: restarted in mode %q, want %q", name, c.restartMode, c.want)
+			}
+		})
 	}
 }
