@@ -6,6 +6,10 @@ import "context"
 // sidecars themselves have a group, so their DescribeGroups requests are not relayed for an unimported one.
 const CommandClientID = "offset-sidecar-cli"
 
+// StoredOffsetsClientID is the client id of 'groups export' during an upstream outage. Its fetches get the offsets that
+// the sidecars have stored, without a check for newer ones upstream. Older sidecars treat it like any other.
+const StoredOffsetsClientID = "offset-sidecar-cli-stored"
+
 // SidecarClientIDPrefix starts the client id of a sidecar's upstream client, "offset-sidecar/CLUSTER@ADMIN", and so that
 // of every placeholder member. Released sidecars send it, so it must not change.
 const SidecarClientIDPrefix = "offset-sidecar/"

@@ -89,6 +89,12 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 	m.now = now
 	owner := m.Owner(r.Group)
 	m.checkClaim(r.Group)
+	if r.ClientID == api.StoredOffsetsClientID && r.Body.Key() == int16(kmsg.OffsetFetch) {
+		if owner.Phase.IsUpstream() || owner.Transactional() { // its offsets are upstream; clients do not retry this code
+			return Decision{Verdict: Reject, Code: kerr.OperationNotAttempted.Code}
+		}
+		return Decision{Verdict: Serve}
+	}
 	switch api.TraitsOf(r.Body).Strategy {
 	case api.Transaction:
 		return m.routeTransaction(r, owner)

@@ -445,8 +445,8 @@ func (k *kafkaClient) commitBatch(
 
 // withUpstreamMembersHint adds the likely cause to a coordinator error, which must end in a full stop as kerr's do.
 func withUpstreamMembersHint(err error, group string) error {
-	return fmt.Errorf("%w A sidecar returns this error while the group has members upstream; "+
-		"check with 'offset-sidecar adopt --check %s'", err, phrase.ShellQuote(group))
+	return fmt.Errorf("%w A sidecar returns this error while the upstream cluster is unreachable or the group has "+
+		"members upstream; check with 'offset-sidecar adopt --check %s'", err, phrase.ShellQuote(group))
 }
 
 func writeChanges(w io.Writer, changes []change) {

@@ -9,16 +9,20 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 )
 
@@ -113,11 +117,7 @@ func groupsExport(c *subcommand.Invocation) error {
 	}
 	defer done()
 	var skips skipped
-	all, err := kafka.fetchPositions(ctx, c.StringSlice("group"), &skips, c.Progress("groups read"))
-	if err == nil {
-		// A sidecar keeps the offsets of a deleted topic for a while.
-		all, err = kafka.dropMissingPartitions(ctx, all, &skips)
-	}
+	all, err := kafka.exportPositions(ctx, c, &skips)
 	if err != nil {
 		return err
 	}
@@ -146,6 +146,50 @@ func groupsExport(c *subcommand.Invocation) error {
 	phrase.Fprintf(c.Stdout, "Exported %s of %s to %s\n",
 		phrase.Quantity(len(all), "offset"), phrase.Quantity(len(byGroup(all)), "group"), c.String("output"))
 	return skips.err(len(all) > 0)
+}
+
+// exportPositions returns the positions that 'groups export' writes. During an upstream outage, those are the ones that
+// the sidecars have stored.
+func (k *kafkaClient) exportPositions(
+	ctx context.Context, c *subcommand.Invocation, skips *skipped,
+) ([]position, error) {
+	patterns, progress := c.StringSlice("group"), c.Progress("groups read")
+	if k.reachesBroker(ctx) || ctx.Err() != nil {
+		all, err := k.fetchPositions(ctx, patterns, skips, progress)
+		if err != nil {
+			return nil, err
+		}
+		return k.dropMissingPartitions(ctx, all, skips) // a sidecar keeps the offsets of a deleted topic for a while
+	}
+	fmt.Fprintln(c.Stderr, "warning: the upstream cluster is unreachable, so these are the offsets that the sidecars "+
+		"have stored; groups whose offsets are kept upstream, and changes made directly in Kafka, are missing")
+	client, err := kgo.NewClient(append(k.raw.Opts(), kgo.ClientID(api.StoredOffsetsClientID))...)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	stored := &kafkaClient{Client: kadm.NewClient(client), raw: client, label: k.label}
+	return stored.fetchPositions(ctx, patterns, skips, progress)
+}
+
+// reachesBroker reports whether a request that a sidecar always forwards gets a response.
+func (k *kafkaClient) reachesBroker(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // connect has already opened a connection
+	defer cancel()
+	seeds := k.raw.SeedBrokers()
+	responded := make(chan bool, len(seeds))
+	for _, seed := range seeds {
+		go func() {
+			_, err := seed.Request(ctx, kmsg.NewPtrListOffsetsRequest())
+			responded <- err == nil
+		}()
+	}
+	for range seeds {
+		if <-responded {
+			return true
+		}
+	}
+	return false
 }
 
 // formatOf returns --format, or else the format that the file name implies.
@@ -338,6 +382,9 @@ func (k *kafkaClient) committedOffsets(ctx context.Context, group string) (kadm.
 	}
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		return kadm.OffsetResponses{}, nil
+	}
+	if errors.Is(err, kerr.OperationNotAttempted) { // see api.StoredOffsetsClientID
+		return nil, errors.New("its offsets are in the upstream cluster, which is unreachable")
 	}
 	if errors.Is(err, kerr.CoordinatorLoadInProgress) || errors.Is(err, kerr.NotCoordinator) { // older sidecars use the latter
 		return nil, withUpstreamMembersHint(k.wrapErr("fetching offsets of group "+phrase.Group(group), err), group)

@@ -69,7 +69,8 @@ func connect(ctx context.Context, flag, addrs string, security *auth.Config) (*k
 	}
 	byName := kversion.Stable() // later versions use topic ids, and cannot name a deleted topic's offsets
 	byName.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 9)
-	byName.SetMaxKeyVersion(int16(kmsg.OffsetFetch), 9)
+	// From version 8, kgo also requests metadata after every fetch, which waits during an upstream outage.
+	byName.SetMaxKeyVersion(int16(kmsg.OffsetFetch), 7)
 	dialer := &net.Dialer{Timeout: connectTimeout}
 	client, err := kgo.NewClient(append(security.Opts(dialer.DialContext),
 		kgo.SeedBrokers(seeds...), kgo.MaxVersions(byName),

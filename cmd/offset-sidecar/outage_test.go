@@ -1,0 +1,130 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// blackHole is a listener whose connections drop all input once dropping is set.
+type blackHole struct {
+	net.Listener
+	dropping atomic.Bool
+}
+
+func (l *blackHole) listen(network, addr string) (_ net.Listener, err error) {
+	l.Listener, err = net.Listen(network, addr)
+	return l, err
+}
+
+func (l *blackHole) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	return blackHoleConn{conn, l}, err
+}
+
+type blackHoleConn struct {
+	net.Conn
+	hole *blackHole
+}
+
+func (c blackHoleConn) Read(p []byte) (int, error) {
+	for {
+		if n, err := c.Conn.Read(p); err != nil || !c.hole.dropping.Load() {
+			return n, err
+		}
+	}
+}
+
+// The commands that only show what the sidecars know work without the upstream cluster. Those that check it fail.
+func TestReadOnlyCommandsWorkDuringOutage(t *testing.T) {
+	for _, outage := range []string{"refused", "black hole"} {
+		t.Run(outage, func(t *testing.T) {
+			t.Parallel()
+			hole, dir := &blackHole{}, t.TempDir()
+			kafka := fakeKafka(t, kfake.SeedTopics(2, "a", "b"), kfake.ListenFn(hole.listen))
+			// call allows 30 s, so the export fails if each group waits for a second.
+			var used []string
+			exported := ""
+			for i := range 70 {
+				used = append(used, fmt.Sprintf("g%02d", i))
+				exported += strings.ReplaceAll("G,a,0,5\nG,a,1,5\nG,b,0,7\nG,b,1,7\n", "G", used[i])
+			}
+			exported += "released,a,0,3\nreleased,a,1,3\n"
+			i, s := run(t, dir, kafka.ListenAddrs(), "--max-drain", "2s")
+			commit(t, s.Addr(), "a", 3, "released")
+			i.stop(t)
+			_, s = run(t, dir, kafka.ListenAddrs(), "--max-drain", "100ms")
+			commit(t, kafka.ListenAddrs()[0], "a", 5, used...) // imported offsets are checked upstream before a fetch
+			commit(t, s.Addr(), "b", 7, used...)
+			if hole.dropping.Store(true); outage == "refused" {
+				kafka.Close()
+			}
+
+			type result struct {
+				code int
+				text string
+			}
+			commands := map[string]result{
+				"groups export":               {0, exported},
+				"groups export --format json": {0, `{"group":"released","topic":"a","partition":1,"offset":3,`},
+				"status":                      {0, "active is this sidecar"},
+				"members":                     {0, "alive"},
+				"wait":                        {0, ""},
+				"groups list":                 {0, "released"},
+				"groups undo g00 --to 1ms":    {0, "Nothing was changed"},
+				"groups delete g00":           {0, "4 offsets would be deleted"},
+			}
+			for _, group := range []string{"g00", "released"} {
+				commands["groups describe "+group] = result{0, "OFFSET"}
+				commands["groups explain "+group] = result{0, group + ": "}
+				commands["groups history "+group] = result{0, "COMMITTED"}
+				commands["adopt "+group] = result{0, "Nothing was changed"}
+				commands["handover "+group] = result{0, "Nothing was changed"}
+			}
+			if outage == "refused" { // TestDoctorIdentifiesNonKafkaServers waits for the probes of a silent server
+				commands["doctor"] = result{exit.Failed, "connection refused"}
+				commands["adopt --check g00"] = result{exit.Failed, "connection refused"}
+			}
+			env := []string{
+				"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin, "OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_HTTP=" + s.Status().HTTP,
+			}
+			running := map[string]*invocation{}
+			for command := range commands {
+				running[command] = start(t, env, strings.Fields(command)...)
+			}
+			for command, i := range running {
+				code, want := i.wait(t), commands[command]
+				if text := i.stdout.String() + i.stderr.String(); code != want.code || !strings.Contains(text, want.text) {
+					t.Errorf("%s: exit code %d, want %d and %.80q:\n%s", command, code, want.code, want.text, text)
+				}
+			}
+			if notice := running["groups export"].stderr.String(); !strings.Contains(notice, "upstream cluster is unreachable") {
+				t.Errorf("the export does not say that it may be out of date: %q", notice)
+			}
+		})
+	}
+}
+
+// The sidecars' copy of such a group is out of date, so an export must not contain it.
+func TestStoredOffsetsExcludeGroupsThatUpstreamOwns(t *testing.T) {
+	_, s := run(t, t.TempDir(), fakeKafka(t, kfake.SeedTopics(2, "a")).ListenAddrs())
+	commit(t, s.Addr(), "a", 3, "g")
+	if code, _, stderr := call(t, nil, "handover", "g", "--execute", "--bootstrap", s.Addr()); code != 0 {
+		t.Fatal(stderr)
+	}
+	stored := kadm.NewClient(cmdtest.Client(t, s.Addr(), kgo.ClientID(api.StoredOffsetsClientID)))
+	if offsets, err := stored.FetchOffsets(t.Context(), "g"); !errors.Is(err, kerr.OperationNotAttempted) {
+		t.Errorf("got %v, %v", offsets, err)
+	}
+}
