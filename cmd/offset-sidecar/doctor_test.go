@@ -13,7 +13,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
 // runDoctor runs 'doctor' against upstream, using free ports.
@@ -112,5 +117,98 @@ func TestDoctorQuotesNamesForTheShell(t *testing.T) {
 	_, d, text := runDoctor(t, kafka.Addrs()[0])
 	if !slices.ContainsFunc(d.Findings, func(f ctl.Finding) bool { return strings.Contains(f.Fix, "'offset-sidecar adopt --check 'two words''") }) {
 		t.Error(text)
+	}
+}
+
+// restrictedKafka returns the doctor's arguments for a broker on which the sidecar's login has only the given ACLs.
+// The group "orders.billing" has offsets.
+func restrictedKafka(t *testing.T, acls ...kfake.ACL) (kafka *kfake.Cluster, login []string) {
+	kafka = fakeKafka(t, kfake.EnableSASL(), kfake.EnableACLs(), kfake.SeedTopics(1, "__consumer_offsets"),
+		kfake.Superuser("PLAIN", "admin", "secret"), kfake.User("PLAIN", "app", "secret", acls...))
+	admin := cmdtest.Client(t, kafka.ListenAddrs()[0], kgo.SASL(plain.Auth{User: "admin", Pass: "secret"}.AsMechanism()))
+	offsets := kadm.Offsets{"t": {0: {Topic: "t", At: 1, LeaderEpoch: -1}}}
+	if err := kadm.NewClient(admin).CommitAllOffsets(t.Context(), "orders.billing", offsets); err != nil {
+		t.Fatal(err)
+	}
+	return kafka, []string{"--upstream-config", cmdtest.File(t, "client.properties",
+		"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=app\nsasl.password=secret\n")}
+}
+
+func TestDoctorFailsForMissingACLs(t *testing.T) {
+	allow := func(resource kmsg.ACLResourceType, name string, operations ...kmsg.ACLOperation) (acls []kfake.ACL) {
+		pattern := kmsg.ACLResourcePatternTypeLiteral
+		if prefix, ok := strings.CutSuffix(name, "*"); ok {
+			name, pattern = prefix, kmsg.ACLResourcePatternTypePrefixed
+		}
+		for _, operation := range operations {
+			acls = append(acls, kfake.ACL{Resource: resource, Name: name, Pattern: pattern, Operation: operation, Allow: true})
+		}
+		return acls
+	}
+	const (
+		group, topic        = kmsg.ACLResourceTypeGroup, kmsg.ACLResourceTypeTopic
+		create, read, write = kmsg.ACLOperationCreate, kmsg.ACLOperationRead, kmsg.ACLOperationWrite
+	)
+	groups, marker := allow(group, "orders*", read), allow(topic, "__consumer_offsets", read)
+	lease, elections := allow(group, "__offset_sidecar.shop*", read), allow(topic, "__offset_sidecar.shop*", create, read, write)
+	const arbiter = "--namespace default --join 127.0.0.1:1 --bootstrap-arbiter upstream"
+	for name, c := range map[string]struct {
+		acls       [][]kfake.ACL
+		args, want string // the checks that fail
+	}{
+		"documented":          {[][]kfake.ACL{groups, lease, marker, elections}, arbiter, ""},
+		"only its groups":     {[][]kfake.ACL{groups}, "", ""},
+		"no ACLs":             {nil, "", "groups"},
+		"no ACLs needed":      {nil, "--upstream-offsets off", ""},
+		"only the lease":      {[][]kfake.ACL{lease, marker, elections}, arbiter, "groups"},
+		"only Describe":       {[][]kfake.ACL{allow(group, "orders*", kmsg.ACLOperationDescribe)}, "", "groups"},
+		"another group":       {[][]kfake.ACL{groups}, "--group orders.new --group payments", "groups"},
+		"a new group":         {[][]kfake.ACL{allow(group, "new", read)}, "--group new", ""},
+		"a private group":     {[][]kfake.ACL{groups}, "--group payments --upstream-offsets payments=off", ""},
+		"no topic":            {[][]kfake.ACL{groups, lease, marker}, arbiter, "arbiter"},
+		"no Create":           {[][]kfake.ACL{groups, lease, marker, allow(topic, "__offset*", read, write)}, arbiter, "arbiter"},
+		"no lease":            {[][]kfake.ACL{groups, marker, elections}, arbiter, "lease"},
+		"no marker":           {[][]kfake.ACL{groups, lease, elections}, arbiter, "lease"},
+		"arbiter, unmirrored": {[][]kfake.ACL{elections}, arbiter + " --upstream-offsets off", "lease"},
+		"unscoped names": {[][]kfake.ACL{
+			groups, marker, allow(group, "__offset_sidecar.shop", read), allow(topic, "__offset_sidecar.shop", create, read, write),
+		}, arbiter, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			kafka, login := restrictedKafka(t, slices.Concat(c.acls...)...)
+			code, d, text := runDoctor(t, kafka.ListenAddrs()[0],
+				slices.Concat(login, strings.Fields("--cluster shop --join-token secret "+c.args))...)
+			var failed []string
+			for _, f := range d.Findings {
+				if f.Result == "fail" || f.Result == "warn" && slices.Contains([]string{"groups", "arbiter", "lease"}, f.Check) {
+					failed = append(failed, f.Check)
+				}
+			}
+			if strings.Join(failed, " ") != c.want || (code == exit.Failed) != (c.want != "") {
+				t.Errorf("exit code %d, problems in %q, want %q: %s", code, failed, c.want, text)
+			}
+			if kafka.PartitionInfo("__offset_sidecar.shop.default", 0) != nil || kafka.PartitionInfo("__offset_sidecar.shop", 0) != nil {
+				t.Error("doctor created the topic")
+			}
+		})
+	}
+}
+
+func TestDoctorShowsWhyBrokerRejectsArbiterTopic(t *testing.T) {
+	kafka := fakeKafka(t)
+	kafka.ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		kafka.KeepControl()
+		create, resp := req.(*kmsg.CreateTopicsRequest), req.ResponseKind().(*kmsg.CreateTopicsResponse)
+		if !create.ValidateOnly {
+			t.Error("doctor tried to create the topic")
+		}
+		resp.Topics = []kmsg.CreateTopicsResponseTopic{
+			{Topic: create.Topics[0].Topic, ErrorCode: kerr.PolicyViolation.Code, ErrorMessage: new("open a ticket")},
+		}
+		return resp, nil, true
+	})
+	code, _, text := runDoctor(t, kafka.ListenAddrs()[0], "--join", cmdtest.ClosedAddr, "--bootstrap-arbiter", "upstream")
+	if code != exit.Failed || !strings.Contains(text, "open a ticket") {
+		t.Errorf("%d %s", code, text)
 	}
 }

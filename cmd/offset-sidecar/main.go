@@ -60,7 +60,7 @@ func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
 		ctl.Groups(p),
 		p.NewCommand("doctor",
 			"check the settings and environment of a sidecar, running or not; exits with 0 if it finds no problem",
-			ctl.Doctor, subcommand.Flags("run"), subcommand.OutputFlag),
+			ctl.Doctor, subcommand.Flags("run"), ctl.DoctorFlags, subcommand.OutputFlag),
 		p.NewCommand("adopt GROUP…",
 			"migrate groups to the sidecars without stopping their consumers; without --execute, show their owners",
 			ctl.Adopt, ctl.CheckFlag, ctl.ExecuteFlag, ctl.BootstrapFlag, subcommand.OutputFlag,

@@ -29,7 +29,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -59,6 +58,7 @@ type Diagnosis struct {
 // doctor checks the prerequisites of a sidecar with a given configuration, whether or not it is running.
 type doctor struct {
 	config        *settings.Config
+	groups        []string        // --group
 	sidecarStatus *status.Sidecar // of the sidecar at --admin, nil if there is none
 	kafka         *kafkaClient    // nil if the upstream cluster is unreachable
 
@@ -91,7 +91,7 @@ func Doctor(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
-	d := &doctor{config: config, Diagnosis: Diagnosis{OK: true}}
+	d := &doctor{config: config, groups: c.StringSlice("group"), Diagnosis: Diagnosis{OK: true}}
 	d.sidecarStatus, d.statusErr = fetchStatus(config.Admin.Admin)
 	s := d.sidecarStatus
 	if s != nil && c.String("config") == "" && (!config.IsSet("cluster") || config.Cluster == s.Cluster) {
@@ -147,6 +147,7 @@ func (d *doctor) runChecks(ctx context.Context) {
 		d.checkBrokers(ctx)
 		d.checkTopics(ctx)
 		d.checkGroups(ctx)
+		d.checkElections(ctx)
 		d.checkClock(ctx)
 	}
 	d.checkDisk()
@@ -287,7 +288,7 @@ func (d *doctor) checkUpstream(ctx context.Context) {
 		slices.Sort(sasl)
 		d.fail("upstream", "set --upstream-config to a client properties file with credentials",
 			"%s requires SASL authentication (%s), and the sidecar has no credentials: "+
-				"groups ignore their existing offsets",
+				"groups that have offsets or members upstream are not served",
 			reachable[0], strings.Join(slices.Compact(sasl), ", "))
 		return
 	}
@@ -383,49 +384,10 @@ func (d *doctor) checkTopicIDs(topics kadm.TopicDetails) {
 	}
 }
 
-// checkGroups checks the prerequisites of --upstream-offsets: group ACLs, and no direct consumers in the groups.
-func (d *doctor) checkGroups(ctx context.Context) {
-	if !d.config.Mirror.Modes.Any() {
-		d.ok("groups", "no group ACLs are needed (--upstream-offsets off)")
-		return
-	}
-	own := settings.InternalGroupPrefix + d.config.Cluster
-	described, err := d.kafka.DescribeGroups(kadm.WithAuthorizedOps(ctx), own)
-	if errors.Is(err, kerr.GroupAuthorizationFailed) || errors.Is(described[own].Err, kerr.GroupAuthorizationFailed) ||
-		err == nil && lacksRead(described[own].AuthorizedOperations) {
-		fix := "grant Read on it and on the application's groups (kafka-acls.sh --add --allow-principal User:NAME " +
-			"--operation Read --resource-pattern-type prefixed --group PREFIX; without a login NAME is ANONYMOUS), " +
-			"or set --upstream-offsets off"
-		d.warn("groups", fix, "the sidecar has no Read ACL on its own group %s; "+
-			"application groups without that ACL ignore their existing offsets", own)
-		return
-	}
-	if err = cmp.Or(err, described[own].Err); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		fix := "check the broker's log"
-		if ownership.IsCoordinatorMoving(err) {
-			fix = "if the broker has just started, wait a minute; otherwise check its log: " +
-				"offsets.topic.replication.factor may exceed the number of brokers"
-		}
-		d.warn("groups", fix,
-			"the upstream group coordinator is unavailable, so new groups wait for their offsets to be imported: %v",
-			d.kafka.wrapErr("describing group "+own, err))
-		return
-	}
-	d.checkUpstreamMembers(ctx)
-}
-
 // checkUpstreamMembers looks for upstream groups that have direct consumers or are claimed by a sidecar cluster.
-func (d *doctor) checkUpstreamMembers(ctx context.Context) {
-	var failedBrokers skipped
-	listed, _, err := d.kafka.listGroups(ctx, &failedBrokers)
-	if err != nil {
-		d.warn("groups", "", "%v", err)
-	}
-	for _, broker := range failedBrokers {
-		d.warn("groups", "", "cannot list %s: %s", broker.what, broker.why)
-	}
+func (d *doctor) checkUpstreamMembers(ctx context.Context, listed kadm.ListedGroups, relayed map[string]bool) {
 	var used []string
-	claimants, relayed := map[string]int{}, d.relayedGroups()
+	claimants := map[string]int{}
 	for _, name := range listed.Groups() {
 		mode := d.config.Mirror.Modes.Of(name)
 		if g := listed[name]; strings.HasPrefix(name, settings.InternalGroupPrefix) ||
@@ -462,15 +424,15 @@ func (d *doctor) checkUpstreamMembers(ctx context.Context) {
 			"the sidecars cannot own groups that have consumers connected directly to the upstream cluster: %s",
 			phrase.ShortList(used, " and "))
 	} else if len(claimants) == 0 {
-		d.ok("groups", "group ACLs are sufficient, and no group has direct consumers upstream")
+		d.ok("groups", "no visible group has direct consumers upstream")
 	}
 }
 
-// relayedGroups returns the groups that the running sidecar relays upstream. Their upstream members may be connected
-// through a sidecar.
-func (d *doctor) relayedGroups() map[string]bool {
+// runningGroups returns the running sidecar's groups, and whether it relays each of them upstream. A relayed group's
+// upstream members may be connected through a sidecar.
+func (d *doctor) runningGroups() map[string]bool {
 	relayed := map[string]bool{}
-	if d.sidecarStatus == nil {
+	if d.sidecarStatus == nil || d.sidecarStatus.Cluster != d.config.Cluster {
 		return relayed
 	}
 	var all report.List
