@@ -17,6 +17,7 @@ import (
 const (
 	releaseClassicOnly = "9e45027" // the last commit without the consumer protocol
 	releaseWithKIP848  = "f95a1aa"
+	releaseLatest      = "440e1a71"
 )
 
 // TestRollingUpgradeFromClassicOnlyRelease checks that clients are offered the consumer protocol only after the last
@@ -51,26 +52,37 @@ func TestRollingUpgradeFromClassicOnlyRelease(t *testing.T) {
 	g.produceAndConsume(t, false)
 }
 
-// TestRollingUpgradeFromKIP848Release upgrades a cluster while a group of each protocol reads. In every mix of versions
-// each record is read once, a new member can join and leave, and every sidecar serves commits. A transactional group,
-// which the old release migrates upstream, stays there and copies each record once.
+// That release migrates a transactional group upstream, where it stays.
 func TestRollingUpgradeFromKIP848Release(t *testing.T) {
+	checkRollingUpgrade(t, releaseWithKIP848, "upstream")
+}
+
+func TestRollingUpgradeFromLatestRelease(t *testing.T) {
+	longOnly(t, "it builds that release, and takes a minute")
+	checkRollingUpgrade(t, releaseLatest, "here")
+}
+
+// checkRollingUpgrade upgrades a cluster, on the same data directories, while a group of each protocol reads. In every
+// mix of versions each record is read once, a new member can join and leave, and every sidecar serves commits. A
+// transactional group keeps its owner and copies each record once.
+func checkRollingUpgrade(t *testing.T, release, transactionalOwner string) {
 	k := sharedKafka(t, lab.Newest, 1)
-	c := releasedCluster(t, k, releaseWithKIP848)
+	c := releasedCluster(t, k, release)
+	name := func(suffix string) string { return "upgraded-" + release + "-" + suffix }
 	driver := kip848Clients()["franz-go"]
 	groups := map[string]*trackedGroup{
 		"classic": newTrackedGroup(t, k, driver.withMode("cooperative", longClassicSessionEnv),
-			bootstrapAddrs(c), "upgraded-classic"),
-		"consumer": newTrackedGroup(t, k, driver, bootstrapAddrs(c), "upgraded-consumer"),
+			bootstrapAddrs(c), name("classic")),
+		"consumer": newTrackedGroup(t, k, driver, bootstrapAddrs(c), name("consumer")),
 	}
 	for groupType, g := range groups {
 		g.a = g.join(t)
 		g.waitStable(t, groupType, g.a)
 		g.produceAndConsume(t, false)
 	}
-	commits, offset := createTopic(t, k, "upgraded-commits", 1), int64(0)
-	copier := startContinuousCopy(t, k, c, "upgraded-copy")
-	checkOwner(t, c.Sidecars[0], copier.group, "upstream", "transactions")
+	commits, offset := createTopic(t, k, name("commits"), 1), int64(0)
+	copier := startContinuousCopy(t, k, c, name("copy"))
+	checkOwner(t, c.Sidecars[0], copier.group, transactionalOwner, "transactions")
 	for _, s := range c.Sidecars {
 		before := groups["consumer"].waitStable(t, "consumer", groups["consumer"].a)
 		copier.during(t, func() { upgrade(t, c, s) })
@@ -84,14 +96,14 @@ func TestRollingUpgradeFromKIP848Release(t *testing.T) {
 		}
 		for _, through := range c.Sidecars {
 			if offset > 0 {
-				checkOffsetEverywhere(t, c, "upgraded-commits", commits, offset)
+				checkOffsetEverywhere(t, c, name("commits"), commits, offset)
 			}
 			offset++
-			commitEventually(t, through, "upgraded-commits", commits, offset)
+			commitEventually(t, through, name("commits"), commits, offset)
 		}
 	}
-	checkOffsetEverywhere(t, c, "upgraded-commits", commits, offset)
-	checkOwner(t, c.Sidecars[0], copier.group, "upstream", "transactions")
+	checkOffsetEverywhere(t, c, name("commits"), commits, offset)
+	checkOwner(t, c.Sidecars[0], copier.group, transactionalOwner, "transactions")
 	copier.finish(t)
 }
 
