@@ -29,7 +29,7 @@ import (
 //     other node until the announcer withdraws. The members therefore know about the cluster even if the bootstrap
 //     node is lost, and two clusters can form only if 2N or more nodes start at once.
 //   - --bootstrap-arbiter: the node whose proposal reaches the arbiter first. The arbiter remembers the winner, and
-//     decides again only if the winner is missing and nothing is left of its cluster.
+//     decides again only if the winner is missing and no sidecar of its cluster is active.
 //   - --join alone: the node never bootstraps.
 type bootstrapper struct {
 	node          string

@@ -17,5 +17,7 @@
 // Looking up a topic never creates it. Topics are requested only when needed. All topics are listed only while a group
 // subscribes to a pattern, or as a fallback for brokers that cannot handle a narrower request.
 //
+// [Client.Decide] holds an election in an upstream topic, and is the only function that creates one.
+//
 // The TLS and SASL settings come from package [auth].
 package upstream
