@@ -3,6 +3,7 @@ package daemon
 import (
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -94,6 +95,9 @@ func TestOneSidecarBootstrapsAfterEverythingExpired(t *testing.T) {
 	for _, name := range []string{"a", "b", "c"} { // they cannot find each other
 		pods = append(pods, startPod(t, kafka, name, cmdtest.ClosedAddr))
 	}
+	cmdtest.Eventually(t, "one is active", func() bool {
+		return slices.ContainsFunc(pods, func(p *testPod) bool { return p.Status().Active })
+	})
 	cmdtest.Eventually(t, "one is active and the others wait for it", func() bool {
 		active, waiting := 0, 0
 		for _, p := range pods {
