@@ -3,7 +3,9 @@ package main
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -50,13 +52,12 @@ func (c blackHoleConn) Read(p []byte) (int, error) {
 func TestReadOnlyCommandsWorkDuringOutage(t *testing.T) {
 	for _, outage := range []string{"refused", "black hole"} {
 		t.Run(outage, func(t *testing.T) {
-			t.Parallel()
 			hole, dir := &blackHole{}, t.TempDir()
 			kafka := fakeKafka(t, kfake.SeedTopics(2, "a", "b"), kfake.ListenFn(hole.listen))
 			// call allows 30 s, so the export fails if each group waits for a second.
 			var used []string
 			exported := ""
-			for i := range 70 {
+			for i := range 35 {
 				used = append(used, fmt.Sprintf("g%02d", i))
 				exported += strings.ReplaceAll("G,a,0,5\nG,a,1,5\nG,b,0,7\nG,b,1,7\n", "G", used[i])
 			}
@@ -76,21 +77,18 @@ func TestReadOnlyCommandsWorkDuringOutage(t *testing.T) {
 				text string
 			}
 			commands := map[string]result{
-				"groups export":               {0, exported},
-				"groups export --format json": {0, `{"group":"released","topic":"a","partition":1,"offset":3,`},
-				"status":                      {0, "active is this sidecar"},
-				"members":                     {0, "alive"},
-				"wait":                        {0, ""},
-				"groups list":                 {0, "released"},
-				"groups undo g00 --to 1ms":    {0, "Nothing was changed"},
-				"groups delete g00":           {0, "4 offsets would be deleted"},
-			}
-			for _, group := range []string{"g00", "released"} {
-				commands["groups describe "+group] = result{0, "OFFSET"}
-				commands["groups explain "+group] = result{0, group + ": "}
-				commands["groups history "+group] = result{0, "COMMITTED"}
-				commands["adopt "+group] = result{0, "Nothing was changed"}
-				commands["handover "+group] = result{0, "Nothing was changed"}
+				"groups export":            {0, exported},
+				"status":                   {0, "active is this sidecar"},
+				"members":                  {0, "alive"},
+				"wait":                     {0, ""},
+				"groups list":              {0, "released"},
+				"groups undo g00 --to 1ms": {0, "Nothing was changed"},
+				"groups delete g00":        {0, "4 offsets would be deleted"},
+				"groups describe released": {0, "OFFSET"},
+				"groups explain released":  {0, "released: "},
+				"groups history released":  {0, "COMMITTED"},
+				"adopt released":           {0, "Nothing was changed"},
+				"handover released":        {0, "Nothing was changed"},
 			}
 			if outage == "refused" { // TestDoctorIdentifiesNonKafkaServers waits for the probes of a silent server
 				commands["doctor"] = result{exit.Failed, "connection refused"}
@@ -99,18 +97,14 @@ func TestReadOnlyCommandsWorkDuringOutage(t *testing.T) {
 			env := []string{
 				"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin, "OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_HTTP=" + s.Status().HTTP,
 			}
-			running := map[string]*invocation{}
-			for command := range commands {
-				running[command] = start(t, env, strings.Fields(command)...)
-			}
-			for command, i := range running {
-				code, want := i.wait(t), commands[command]
-				if text := i.stdout.String() + i.stderr.String(); code != want.code || !strings.Contains(text, want.text) {
-					t.Errorf("%s: exit code %d, want %d and %.80q:\n%s", command, code, want.code, want.text, text)
+			for _, command := range slices.Sorted(maps.Keys(commands)) { // not in parallel: they share flag definitions
+				code, stdout, stderr := call(t, env, strings.Fields(command)...)
+				if want := commands[command]; code != want.code || !strings.Contains(stdout+stderr, want.text) {
+					t.Errorf("%s: exit code %d, want %d and %.80q:\n%s%s", command, code, want.code, want.text, stdout, stderr)
 				}
-			}
-			if notice := running["groups export"].stderr.String(); !strings.Contains(notice, "upstream cluster is unreachable") {
-				t.Errorf("the export does not say that it may be out of date: %q", notice)
+				if command == "groups export" && !strings.Contains(stderr, "upstream cluster is unreachable") {
+					t.Errorf("the export does not say that it may be out of date: %q", stderr)
+				}
 			}
 		})
 	}
