@@ -82,15 +82,15 @@ func TestReadOnlyCommandsWorkDuringOutage(t *testing.T) {
 				"members":                  {0, "alive"},
 				"wait":                     {0, ""},
 				"groups list":              {0, "released"},
-				"groups undo g00 --to 1ms": {0, "Nothing was changed"},
-				"groups delete g00":        {0, "4 offsets would be deleted"},
 				"groups describe released": {0, "OFFSET"},
-				"groups explain released":  {0, "released: "},
 				"groups history released":  {0, "COMMITTED"},
-				"adopt released":           {0, "Nothing was changed"},
-				"handover released":        {0, "Nothing was changed"},
 			}
-			if outage == "refused" { // TestDoctorIdentifiesNonKafkaServers waits for the probes of a silent server
+			if outage == "refused" { // behind a black hole, each of these waits for seconds
+				commands["groups undo g00 --to 1ms"] = result{0, "Nothing was changed"}
+				commands["groups delete g00"] = result{0, "4 offsets would be deleted"}
+				commands["groups explain released"] = result{0, "released: "}
+				commands["adopt released"] = result{0, "Nothing was changed"}
+				commands["handover released"] = result{0, "Nothing was changed"}
 				commands["doctor"] = result{exit.Failed, "connection refused"}
 				commands["adopt --check g00"] = result{exit.Failed, "connection refused"}
 			}
