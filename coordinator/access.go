@@ -12,19 +12,19 @@ import (
 
 var errNotReplicated = errors.New("the change was not replicated")
 
-// onLoop runs f on the event loop and waits for it. It reports false if the loop has stopped.
-func (c *Coordinator) onLoop(f func()) bool {
+// onLoop runs f on the event loop and waits for it. It reports false if the loop has stopped or f has panicked.
+func (c *Coordinator) onLoop(f func()) (returned bool) {
 	done := make(chan struct{})
 	select {
-	case c.tasks <- func() { defer close(done); f() }:
+	case c.tasks <- func() { defer close(done); f(); returned = true }:
 		<-done
-		return true
+		return returned
 	case <-c.stopped:
 		return false
 	}
 }
 
-// readState runs f, which must not modify the state, on the event loop. It reports false if the loop has stopped.
+// readState is onLoop for a function that reads the state and must not modify it.
 func (c *Coordinator) readState(f func(*group.State)) bool { return c.onLoop(func() { f(c.state) }) }
 
 // changeState runs f, unless it is nil, on the event loop and waits until its records are replicated and a read
@@ -39,20 +39,14 @@ func (c *Coordinator) changeState(term uint64, f func(now time.Time, s *group.St
 			return
 		}
 		parked := &parkedReply{reply: group.Reply{ReadBarrier: true}, callback: func(err error) { done <- err }}
-		err := c.catchPanic(func() {
-			if f != nil {
-				effects := f(now, c.state)
-				c.ownership.Observe(now, effects.Records)
-				c.queueEffects(now, 0, effects)
-				parked.needsReplicas = len(effects.Records) > 0
-			}
-			c.park(now, parked)
-			c.startBarrier(now)
-		})
-		if err != nil {
-			parked.notify(errNotReplicated)
-			c.abortAndRebuild(err)
+		if f != nil {
+			effects := f(now, c.state)
+			c.ownership.Observe(now, effects.Records)
+			c.queueEffects(now, 0, effects)
+			parked.needsReplicas = len(effects.Records) > 0
 		}
+		c.park(now, parked)
+		c.startBarrier(now)
 	})
 	if !ran {
 		return errNotReplicated
@@ -66,15 +60,6 @@ func (c *Coordinator) post(f func()) {
 	case c.tasks <- f:
 	case <-c.stopped:
 	}
-}
-
-// emitRecords queues the records that f produces outside any request. It reports whether the activation survived.
-func (c *Coordinator) emitRecords(now time.Time, f func() group.Effects) bool {
-	err := c.catchPanic(func() { c.applyEffects(now, 0, f()) })
-	if err != nil {
-		c.abortAndRebuild(err)
-	}
-	return err == nil
 }
 
 // confirmAndReply sends a reply that no Step produced. The reply waits for replication and read barriers like any

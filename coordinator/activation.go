@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"errors"
+	"math"
 	"slices"
 	"time"
 
@@ -24,6 +25,9 @@ const (
 	lingerMinRequests = 8
 	maxLinger         = 4 * time.Millisecond
 )
+
+// staleUnknown is the staleSequence of an activation that has not yet checked whether the claims have lapsed.
+const staleUnknown = math.MaxUint64
 
 // activation is the state of one raft term in which this sidecar's coordinator serves requests.
 type activation struct {
@@ -212,7 +216,7 @@ func (c *Coordinator) handleEvent(event replicate.Event) error {
 			c.endActivation("an append to the log failed")
 		}
 	case replicate.Active:
-		c.activate(event.Term)
+		return c.activate(event.Term)
 	case replicate.Inactive:
 		if a := c.activation; a != nil && a.term == event.Term {
 			c.deactivate("leadership ended")
@@ -264,10 +268,11 @@ func (c *Coordinator) handleApplied(event replicate.Event) {
 		c.logger.Error("unexpected log entry applied while active", "term", event.Term, "sequence", event.Sequence)
 		c.endActivation("the coordinator's state diverged from the log")
 	}
+	if c.discarded {
+		return
+	}
 	for _, r := range event.Records {
-		if err := c.catchPanic(func() { c.state.Apply(group.Record(r)) }); err != nil {
-			c.logger.Error("cannot apply a log record", "index", event.Index, "err", err)
-		}
+		c.state.Apply(group.Record(r))
 	}
 }
 
@@ -305,27 +310,28 @@ func (c *Coordinator) handleStored(index uint64) {
 	}
 }
 
-func (c *Coordinator) activate(term uint64) {
-	if c.activation != nil {
-		c.deactivate("a newer term started")
+func (c *Coordinator) activate(term uint64) error {
+	c.deactivate("a newer term started")
+	a := &activation{term: term, startedAt: time.Now(), staleSequence: staleUnknown}
+	c.activation = a // first, so that a panic below resigns from the term
+	if c.discarded {
+		if err := c.rebuild(); err != nil {
+			return err
+		}
 	}
 	now := time.Now()
-	c.activation = &activation{term: term, startedAt: now}
 	c.watchdogAt = now.Add(watchdogInterval)
 	c.diskFull, c.diskCheckedAt = false, time.Time{} // discard the previous activation's result
-	if !c.emitRecords(now, func() group.Effects { return c.state.Activate(now, term) }) {
-		return
-	}
+	c.applyEffects(now, 0, c.state.Activate(now, term))
 	c.router.Activate()
 	lapsed := c.mirror.MayHaveLapsed(now)
-	if !c.updateOwnership(func(now time.Time, m *ownership.Machine) { m.Activate(now, lapsed) }) {
-		return
-	}
-	if lapsed {
-		c.activation.staleSequence = c.activation.sequence
+	c.updateOwnership(func(now time.Time, m *ownership.Machine) { m.Activate(now, lapsed) })
+	if a.staleSequence = 0; lapsed {
+		a.staleSequence = a.sequence
 	}
 	c.logger.Info("coordinator is active", "term", term)
 	c.publishStatus(true, term)
+	return nil
 }
 
 // endActivation ends the activation while this sidecar may still be the raft leader, and resigns so that the term is
@@ -337,9 +343,9 @@ func (c *Coordinator) endActivation(why string) {
 	if now.Sub(a.startedAt) > resignResetAfter {
 		c.resignDelay = 0
 	}
-	c.deactivate(why)
-	c.resignTerm, c.resignAt = a.term, now.Add(c.resignDelay)
+	c.resignTerm, c.resignAt = a.term, now.Add(c.resignDelay) // first, in case deactivate panics
 	c.resignDelay = min(max(2*c.resignDelay, minResignDelay), maxResignDelay)
+	c.deactivate(why)
 	c.resignIfDue(now)
 }
 
@@ -368,10 +374,7 @@ func (c *Coordinator) deactivate(why string) {
 	c.mirror.Publish(ownership.Status{})
 	c.logger.Info("coordinator is inactive", "term", a.term, "why", why, "unanswered", len(c.calls))
 	c.requeueAll(a) // before undo, which is slow with many groups: another sidecar may already be active
-	if err := c.catchPanic(func() { c.undo(a) }); err != nil {
-		c.logger.Error("cannot undo unreplicated records; rebuilding the state from the store", "err", err)
-		c.fatalErr = c.rebuild()
-	}
+	c.undo(a)
 }
 
 // guardedAt returns until when an activation has kept its claims. Just after a pause, that is when the pause began.
@@ -398,6 +401,7 @@ func (c *Coordinator) undo(a *activation) {
 }
 
 func (c *Coordinator) requeueAll(a *activation) {
+	defer c.sessions.RequeueAll() // also after a panic: it stops the activation's goroutines
 	for _, parked := range a.parked {
 		parked.notify(ErrInactive)
 	}
@@ -406,7 +410,6 @@ func (c *Coordinator) requeueAll(a *activation) {
 	for _, r := range calls {
 		r.Done(nil, ErrInactive)
 	}
-	c.sessions.RequeueAll()
 }
 
 // startBarrier starts one read barrier for all waiting replies. If one is already in progress they wait for the next,

@@ -40,10 +40,8 @@ func (c *Coordinator) postpone(r *Request) bool {
 	if c.activation == nil || !c.backlogFull() && (c.postponed.Len() == 0 || c.runningPostponed) {
 		return false
 	}
-	writes := false
-	check := func() { writes = c.state.MayWrite(&group.Input{Request: r.Body, Client: r.Client}) }
-	if c.catchPanic(check) != nil || !writes {
-		return false // after a panic, step will hit it again and handle it
+	if !c.state.MayWrite(&group.Input{Request: r.Body, Client: r.Client}) {
+		return false
 	}
 	c.postponed.Wait(r)
 	c.ownership.CommitsWait(time.Now())
@@ -77,9 +75,8 @@ func (c *Coordinator) rejectIfNoMemory(r *Request) bool {
 	if c.activation == nil || !c.stateMemoryFull() {
 		return false
 	}
-	grows := false
-	check := func() { grows = c.state.MayGrow(&group.Input{Request: r.Body, Client: r.Client, Topics: c.topics}) }
-	if c.catchPanic(check) != nil || !grows || c.groupOwner(api.GroupsOf(r.Body)[0]) != ownership.Local {
+	grows := c.state.MayGrow(&group.Input{Request: r.Body, Client: r.Client, Topics: c.topics})
+	if !grows || c.groupOwner(api.GroupsOf(r.Body)[0]) != ownership.Local {
 		return false
 	}
 	c.metrics.Add(tracing.MemoryRefusals, 1)

@@ -3,9 +3,7 @@ package coordinator
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"runtime/debug"
 	"sync/atomic"
 	"time"
 
@@ -15,12 +13,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -98,6 +96,7 @@ type Coordinator struct {
 	refusals   report.RefusalHistory // recently rejected clients
 	lagResults lag.Results           // published by the lag poller
 
+	unanswered  unansweredRequests
 	inputs      chan *Request
 	barrierDone chan barrierResult
 	tasks       chan func()
@@ -124,7 +123,7 @@ type Coordinator struct {
 	diskFull             bool      // while set, no request that may write is executed
 	diskCheckedAt        time.Time // when the disk was last checked
 	diskFullAt           time.Time // when it was last found full
-	fatalErr             error     // set if the state cannot be rebuilt; stops the loop
+	discarded            bool      // the state was dropped after a panic, and ignores the log until it is rebuilt
 
 	resignTerm  uint64    // term to resign from, or 0
 	resignAt    time.Time // when to do so
@@ -152,6 +151,7 @@ func New(config Config, log interface {
 	c := &Coordinator{
 		config: config, log: log, leadership: log, topics: topics, logger: logger, metrics: metrics,
 		warnings:    tracing.Warnings{Logger: logger},
+		unanswered:  unansweredRequests{done: map[*Request]func(kmsg.Response, error){}},
 		inputs:      make(chan *Request, inputQueueSize),
 		barrierDone: make(chan barrierResult, 1),
 		tasks:       make(chan func()),
@@ -168,6 +168,7 @@ func New(config Config, log interface {
 // Submit queues a request, blocking while the input queue is full. A session's requests must be submitted in order.
 // r.Done is always called.
 func (c *Coordinator) Submit(r *Request) {
+	c.unanswered.add(r)
 	if fetch, ok := r.Body.(*kmsg.OffsetFetchRequest); ok && len(c.config.Starts) > 0 {
 		c.applyStartRules(r, fetch)
 	}
@@ -224,10 +225,20 @@ func (c *Coordinator) publishStatus(active bool, term uint64) {
 }
 
 // Run runs the event loop. It returns nil when ctx is done, or an error if the log closes or cannot be read.
-func (c *Coordinator) Run(ctx context.Context) error {
+func (c *Coordinator) Run(ctx context.Context) (err error) {
 	c.timer = time.NewTimer(time.Hour)
 	c.timer.Stop()
 	defer c.stop()
+	for {
+		cause := panics.Catch(func() { err = c.loop(ctx) })
+		if cause == nil {
+			return err
+		}
+		c.restart(cause)
+	}
+}
+
+func (c *Coordinator) loop(ctx context.Context) error {
 	events := c.log.Events()
 	for {
 		entries, next := c.nextEntry()
@@ -254,16 +265,15 @@ func (c *Coordinator) Run(ctx context.Context) error {
 		case <-c.timer.C:
 			c.handleTimer()
 		}
-		if c.fatalErr != nil {
-			return c.fatalErr
-		}
 	}
 }
 
 // stop requeues all unanswered requests when the loop exits.
 func (c *Coordinator) stop() {
 	c.timer.Stop()
-	c.deactivate("the sidecar is stopping")
+	if cause := panics.Catch(func() { c.deactivate("the sidecar is stopping") }); cause != nil {
+		c.restart(cause)
+	}
 	close(c.stopped)
 	c.requeueInputs()
 }
@@ -286,7 +296,7 @@ func (c *Coordinator) handleRequest(r *Request) {
 		r.Done(nil, ErrInactive)
 		return
 	}
-	c.router.Arrived(r)
+	c.sessions.OnBehalfOf(r, c.router.Arrived)
 	c.sessions.Submit(r)
 }
 
@@ -317,29 +327,20 @@ func (c *Coordinator) step(r *Request, acceptUnknownTopics bool) {
 		in.NewID, in.JustAdopted = uuid.NewString(), c.ownership.WasJustAdopted(now, id)
 		in.Waited = r.Waited(now)
 	}
-	err := c.catchPanic(func() {
-		if c.diskIsFull(now) && c.state.MayWrite(&in) {
-			c.failRetriable(call)
-			return
-		}
-		c.metrics.Add(tracing.GroupRequests, 1)
-		if r.Span.Traced() {
-			c.traceStep(r, now)
-		}
-		effects := c.state.Step(now, in)
-		c.applyEffects(now, call, effects)
-		c.verifyCommits(now)
-		if len(effects.Records) > 0 && r.Span.Traced() {
-			c.traceRecords(r.Span)
-		}
-	})
-	if err == nil {
+	if c.diskIsFull(now) && c.state.MayWrite(&in) {
+		c.failRetriable(call)
 		return
 	}
-	// Do not requeue a request that caused a panic: it would break the next activation too.
-	delete(c.calls, call)
-	c.abortAndRebuild(err)
-	c.fail(r, kerr.UnknownServerError.Code)
+	c.metrics.Add(tracing.GroupRequests, 1)
+	if r.Span.Traced() {
+		c.traceStep(r, now)
+	}
+	effects := c.state.Step(now, in)
+	c.applyEffects(now, call, effects)
+	c.verifyCommits(now)
+	if len(effects.Records) > 0 && r.Span.Traced() {
+		c.traceRecords(r.Span)
+	}
 }
 
 // diskIsFull reports whether the disk has no space for more records. A failed append ends the term and delays readers,
@@ -505,7 +506,7 @@ func (c *Coordinator) handleTimer() {
 	if deadline.IsZero() || deadline.After(now) {
 		return
 	}
-	c.emitRecords(now, func() group.Effects { return c.state.Tick(now) })
+	c.applyEffects(now, 0, c.state.Tick(now))
 }
 
 // expireParked fails the replies that have waited for the commit timeout. Their records may still be replicated later;
@@ -530,49 +531,4 @@ func (c *Coordinator) failRetriable(call uint64) {
 func (c *Coordinator) fail(r *Request, code int16) {
 	c.metrics.Error(code)
 	r.Done(api.ErrorResponse(r.Body, code), nil)
-}
-
-// catchPanic runs f and converts a panic into an error, so that a broken invariant in package group deactivates the
-// coordinator without stopping data traffic.
-func (c *Coordinator) catchPanic(f func()) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("broken invariant: %v\n%s", p, debug.Stack())
-		}
-	}()
-	f()
-	return nil
-}
-
-// abortAndRebuild ends the activation after a broken invariant and rebuilds the state from the log.
-func (c *Coordinator) abortAndRebuild(cause error) {
-	c.logger.Error("internal error; restarting the coordinator from the store", "err", cause)
-	if a := c.activation; a != nil {
-		a.inflight = nil // the state is too broken to undo
-		c.endActivation("internal error")
-	}
-	c.fatalErr = c.rebuild()
-}
-
-// resetState replaces the state with an empty one.
-func (c *Coordinator) resetState() {
-	s := group.NewState(c.config.Group)
-	c.state, c.ownership = s, ownership.New(c.ownershipConfig, s)
-	if snapshots, ok := c.topics.(group.Snapshots); ok {
-		s.UseSnapshots(snapshots)
-	}
-}
-
-// rebuild reloads the state from the newest record of each key. The log may deliver some of those records again later;
-// they arrive in order, so the result is the same.
-func (c *Coordinator) rebuild() error {
-	c.resetState() // drop the old one first: there may not be memory for both
-	err := c.log.Latest(func(r replicate.Record) error {
-		c.state.Apply(group.Record(r))
-		return nil
-	})
-	if err != nil {
-		return fmt.Errorf("read the compacted log: %w", err)
-	}
-	return nil
 }

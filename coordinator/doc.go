@@ -21,6 +21,14 @@
 // includes requests that were only waiting for in-sync replicas: their records remain, and the next activation responds
 // from the session's record. An activation is never resumed within the same term (Leadership.Resign).
 //
+// # Panics
+//
+// Run recovers every panic of the event loop, and the goroutines of the router and the mirror pass theirs to it. The
+// request being served fails with UNKNOWN_SERVER_ERROR, the activation ends and the state is discarded (restart.go).
+// The next activation first loads the state from the store. If that panics too, it resigns from its term, with backoff.
+// A panic in a goroutine that serves a report, a --start lookup, the lag poller or the offsets topic fails only that
+// work. Every goroutine that does more than pass on a result must use package panics.
+//
 // # Admission
 //
 // The table in package api says how each request type is served, and admission.go decides whether a request runs now.

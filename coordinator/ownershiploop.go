@@ -12,7 +12,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -93,20 +92,15 @@ func (c *Coordinator) TransactionDenied(id string, by group.Client, transactiona
 // Refused records a request that the proxy has rejected. It is safe for concurrent use.
 func (c *Coordinator) Refused(r group.Rejection) { c.recordRejection(r) }
 
-// updateOwnership calls f and carries out the Machine's output. It reports whether the activation survived.
+// updateOwnership calls f and carries out the Machine's output. It reports false if there is no activation.
 func (c *Coordinator) updateOwnership(f func(now time.Time, m *ownership.Machine)) bool {
 	if c.activation == nil {
 		return false
 	}
 	now := time.Now()
-	err := c.catchPanic(func() {
-		f(now, c.ownership)
-		c.drainOwnership(now)
-	})
-	if err != nil {
-		c.abortAndRebuild(err)
-	}
-	return err == nil
+	f(now, c.ownership)
+	c.drainOwnership(now)
+	return true
 }
 
 func (c *Coordinator) drainOwnership(now time.Time) {
@@ -146,6 +140,8 @@ func (l mirrorLoop) Call(term uint64, f func(now time.Time, m *ownership.Machine
 	return ok
 }
 
+func (l mirrorLoop) Abort(cause error) { l.c.abort(cause) }
+
 func (l mirrorLoop) Barrier(term uint64) error { return l.c.changeState(term, nil) }
 
 func (l mirrorLoop) Commits(id string) (commits []group.Commit, downsampled bool, err error) {
@@ -171,7 +167,8 @@ func (l routerLoop) Fail(r *Request, code int16)   { l.c.fail(r, code) }
 func (l routerLoop) Refused(r group.Rejection)     { l.c.recordRejection(r) }
 
 func (l routerLoop) Edit(now time.Time, f func(group.Editor)) bool {
-	return l.c.emitRecords(now, func() group.Effects { return l.c.state.Edit(now, f) })
+	l.c.applyEffects(now, 0, l.c.state.Edit(now, f))
+	return true
 }
 
 func (l routerLoop) Update(f func(now time.Time, m *ownership.Machine)) bool {
@@ -179,17 +176,11 @@ func (l routerLoop) Update(f func(now time.Time, m *ownership.Machine)) bool {
 }
 
 // Route is on the path of every request, so it skips the work of an Update if there is no output.
-func (l routerLoop) Route(r *ownership.Request) (d ownership.Decision) {
+func (l routerLoop) Route(r *ownership.Request) ownership.Decision {
 	c, now := l.c, time.Now()
-	err := c.catchPanic(func() {
-		d = c.ownership.Route(now, r)
-		if c.ownership.HasOutput() || d.Verdict != ownership.Serve {
-			c.drainOwnership(now)
-		}
-	})
-	if err != nil { // requeuing the request would break the next activation too
-		c.abortAndRebuild(err)
-		return ownership.Decision{Verdict: ownership.Reject, Code: kerr.UnknownServerError.Code}
+	d := c.ownership.Route(now, r)
+	if c.ownership.HasOutput() || d.Verdict != ownership.Serve {
+		c.drainOwnership(now)
 	}
 	return d
 }
@@ -201,6 +192,8 @@ func (l routerLoop) Confirm(now time.Time, r *Request, reply group.Reply) {
 func (l routerLoop) Change(term uint64, f func(group.Editor)) error {
 	return l.c.changeState(term, func(now time.Time, s *group.State) group.Effects { return s.Edit(now, f) })
 }
+
+func (l routerLoop) Abort(cause error) { l.c.abort(cause) }
 
 func (l routerLoop) Wake(id string) { l.c.post(func() { l.c.sessions.Wake(id) }) }
 

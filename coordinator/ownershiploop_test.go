@@ -57,9 +57,9 @@ func TestAbandonedMigration(t *testing.T) {
 func TestBrokenInvariantEndsOnlyTheActivation(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.onLoop(func() { *w.state = group.State{} })
-		late := newSession(w.Coordinator, 100).Submit(shareBeat())
+		cause := newSession(w.Coordinator, 100).Submit(shareBeat())
 		time.Sleep(time.Second)
-		late.Expect(t, ErrInactive.Error())
+		cause.Expect(t, "UNKNOWN_SERVER_ERROR")
 		w.Log.Deliver(replicate.Event{Kind: replicate.Active, Term: 2})
 		w.ExpectEqual(w.SubmitAndWait(shareBeat(), time.Second), "NONE")
 	})

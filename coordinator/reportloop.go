@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -50,6 +51,7 @@ func (c *Coordinator) serveReport(r *Request) {
 		one = c.newReport(resource.ResourceName)
 	}
 	go func() { // the rest is too slow for the event loop
+		defer panics.Recover(c.failOnPanic(r))
 		var value any
 		var err error
 		resource := &req.Resources[0]

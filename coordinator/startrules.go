@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/offset-sidecar/offset-sidecar/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -55,6 +56,7 @@ func (c *Coordinator) applyStartRules(r *Request, req *kmsg.OffsetFetchRequest) 
 			return
 		}
 		go func() {
+			defer panics.Recover(c.failOnPanic(r))
 			ctx, cancel := context.WithTimeout(context.Background(), c.config.CommitTimeout)
 			defer cancel()
 			_ = refreshTopics(ctx, c.topics, nil, unresolved) // on failure, such a topic has local offsets or an error

@@ -34,12 +34,9 @@ func (c *Coordinator) lookUpTopics(r *Request) bool {
 	} else if unreachable {
 		return false
 	}
-	var names []string
-	var ids [][16]byte
-	onlyStale := false
-	if c.catchPanic(func() { names, ids, onlyStale = c.state.UnknownTopics(r.Body, r.Client, topics) }) != nil ||
-		len(names)+len(ids) == 0 {
-		return false // after a panic, step will hit it again and handle it
+	names, ids, onlyStale := c.state.UnknownTopics(r.Body, r.Client, topics)
+	if len(names)+len(ids) == 0 {
+		return false
 	}
 	optional, timeout, slowUntil := onlyStale || unreachable, refreshTimeout, &c.refreshSlowUntil
 	switch {

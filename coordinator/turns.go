@@ -37,25 +37,20 @@ const (
 func (c *Coordinator) runInTurns(ctx context.Context, visit func(*group.State) (more bool), afterTurn func()) bool {
 	var state *group.State
 	for more := true; more; {
-		broken := false
+		replaced := false
 		turn := func(s *group.State) {
 			if state == nil {
 				state = s
 			}
-			if broken = s != state; broken {
+			if replaced = s != state; replaced {
 				return
 			}
 			start := time.Now()
-			err := c.catchPanic(func() {
-				for n := 0; more && n < maxTurnGroups && time.Since(start) < maxTurnTime; n++ {
-					more = visit(s)
-				}
-			})
-			if broken = err != nil; broken {
-				c.abortAndRebuild(err)
+			for n := 0; more && n < maxTurnGroups && time.Since(start) < maxTurnTime; n++ {
+				more = visit(s)
 			}
 		}
-		if !c.readState(turn) || broken || ctx.Err() != nil {
+		if !c.readState(turn) || replaced || ctx.Err() != nil {
 			return false
 		}
 		if afterTurn(); more {
@@ -150,7 +145,7 @@ func (c *Coordinator) serveInPieces(r *Request) bool {
 	if budget == nil {
 		budget = group.NewResponseBudget()
 	}
-	c.sessions.RunAsync(r, func(context.Context) {
+	c.sessions.RunAsync(r, func(ctx context.Context) {
 		limit := maxPieceWeight / 2
 		for from, more := 0, true; more; more = from > 0 {
 			piece := *r
@@ -178,7 +173,11 @@ func (c *Coordinator) serveInPieces(r *Request) bool {
 			} else if took < targetPieceTime/4 {
 				limit = min(2*limit, maxPieceWeight)
 			}
-			response := <-done
+			var response kmsg.Response
+			select {
+			case response = <-done:
+			case <-ctx.Done(): // a panic may have lost the piece
+			}
 			if response == nil {
 				return // the activation ended and requeued the request
 			}

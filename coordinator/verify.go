@@ -55,8 +55,6 @@ func (c *Coordinator) finishVerifying(names []string, err error) {
 // applySnapshots verifies, and corrects if necessary, the commits for which the cached topic metadata is sufficient.
 func (c *Coordinator) applySnapshots(now time.Time, refreshed []string) {
 	if c.activation != nil && c.state.Size().Unverified > 0 && !c.diskIsFull(now) {
-		c.emitRecords(now, func() group.Effects {
-			return c.state.Edit(now, func(e group.Editor) { e.Verify(refreshed) })
-		})
+		c.applyEffects(now, 0, c.state.Edit(now, func(e group.Editor) { e.Verify(refreshed) }))
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 )
 
 // Limits on a lag history. The upstream does an index search per partition and sample, so more partitions mean fewer
@@ -165,7 +166,7 @@ func (h *History) FindLag(ctx context.Context, upstream Upstream) {
 	starts, _ := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return earliest })
 	ends, err := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return latest })
 	if h.setError(err); len(ends) > 0 {
-		var all sync.WaitGroup
+		var all panics.WaitGroup
 		sem := make(chan struct{}, maxConcurrentLookups)
 		for i := range h.Moments {
 			sem <- struct{}{}

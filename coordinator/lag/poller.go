@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -21,6 +22,7 @@ const (
 	scanPauseFactor    = 20               // minimum pause between scans, as a multiple of a scan's duration
 	pollTimeout        = 15 * time.Second // for all upstream requests of one poll
 	listOffsetsTimeout = 2 * time.Second  // for one request; a hung broker delays the other results this long
+	panicDelay         = time.Minute      // before the poller starts again after a panic
 	abandonedAfter     = 10 * time.Minute // time without members or commits before a randomly named group is hidden
 )
 
@@ -126,12 +128,17 @@ func (l *Poller) Run(ctx context.Context) {
 	}
 	for {
 		active, changed := l.loop.Active()
+		var retry <-chan time.Time
 		if active {
-			l.runWhileActive(ctx, changed)
+			if cause := panics.Catch(func() { l.runWhileActive(ctx, changed) }); cause != nil {
+				l.logger.Error("internal error; restarting the lag poller", "in", panicDelay, "err", cause)
+				retry = time.After(panicDelay)
+			}
 		}
 		select {
 		case <-ctx.Done():
 			return
+		case <-retry:
 		case <-changed:
 		}
 	}

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -158,7 +158,7 @@ func lacksRead(operations int32) bool {
 func describeOtherTypes(ctx context.Context, upstream Upstream, id string) (ownership.UpstreamGroup, error) {
 	var found [3]ownership.UpstreamGroup
 	var errs [3]error
-	var requests sync.WaitGroup
+	var requests panics.WaitGroup
 	for i, t := range []ownership.GroupType{ownership.ConsumerGroup, ownership.ShareGroup, ownership.StreamsGroup} {
 		requests.Go(func() {
 			if found[i], errs[i] = describeAs(ctx, upstream, id, t); errors.Is(errs[i], kerr.UnsupportedVersion) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -41,6 +42,8 @@ type Loop interface {
 	Call(term uint64, f func(now time.Time, m *ownership.Machine)) bool
 	// Barrier waits until all earlier records are replicated and a read barrier has passed.
 	Barrier(term uint64) error
+	// Abort restarts the coordinator after another goroutine has panicked.
+	Abort(cause error)
 	// Commits returns the commits of a group that the log still has, oldest first, or a sample if there are too many.
 	Commits(id string) (commits []group.Commit, downsampled bool, err error)
 	// Topics returns the cache of upstream topics, and Refresh updates some of them.
@@ -132,6 +135,7 @@ func (m *Mirror) Start(ctx context.Context, term uint64, a *ownership.Action) {
 	m.actions[a] = cancel
 	m.mu.Unlock()
 	go func() {
+		defer panics.Recover(m.loop.Abort)
 		defer cancel()
 		r := &ownership.Result{}
 		if a.Kind.Mutates() {
@@ -201,10 +205,15 @@ func (m *Mirror) Run(ctx context.Context) {
 // runActivation keeps the lease until the term has ended. If ctx is done first, it releases all groups, and returns an
 // error if that may have failed.
 func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan struct{}) (releaseErr error) {
+	defer panics.Recover(m.loop.Abort)
 	l := newLease(m, term)
 	leaseCtx, stopLease := context.WithCancel(context.WithoutCancel(ctx))
-	var running, confirming sync.WaitGroup
-	running.Go(func() { l.run(leaseCtx) })
+	defer stopLease()
+	var running, confirming panics.WaitGroup
+	running.Go(func() {
+		defer panics.Recover(m.loop.Abort)
+		l.run(leaseCtx)
+	})
 	releaseLease := false
 	select {
 	case <-ended:

@@ -4,12 +4,12 @@ import (
 	"context"
 	"encoding/binary"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -89,7 +89,7 @@ func (m *Mirror) swap(ctx context.Context, id string, topics []string,
 	defer cancel(nil)
 	joining, endJoin := context.WithCancel(ctx)
 	var joined *kmsg.JoinGroupResponse
-	var join sync.WaitGroup
+	var join panics.WaitGroup
 	join.Go(func() {
 		defer endJoin()
 		var err error

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -14,6 +15,7 @@ type Sessions struct {
 	handle    func(*Request)
 	bySession map[group.Session]*waitingSession
 	queues    []*Queue
+	current   *Request // see OnBehalfOf
 
 	parked  []waiter // sorted by deadline
 	woken   []waiter // parked sessions that the next Expire resumes
@@ -44,13 +46,27 @@ func (s *Sessions) Len() int { return len(s.bySession) }
 func (s *Sessions) Submit(r *Request) {
 	w := s.bySession[r.Client.Session]
 	if w == nil {
-		s.handle(r)
+		s.OnBehalfOf(r, s.handle)
 		return
 	}
 	if r.queuedAt.IsZero() {
 		r.queuedAt = time.Now()
 	}
 	w.later = append(w.later, r)
+}
+
+// OnBehalfOf calls f with r. If f panics, Interrupted returns r. Handlers and continuations are called this way.
+func (s *Sessions) OnBehalfOf(r *Request, f func(*Request)) {
+	outer := s.current
+	s.current = r
+	f(r)
+	s.current = outer
+}
+
+// Interrupted returns, once, the request that was being served when the event loop panicked, or nil.
+func (s *Sessions) Interrupted() (r *Request) {
+	r, s.current = s.current, nil
+	return r
 }
 
 // open marks r's session as waiting. It must not be waiting already.
@@ -67,7 +83,7 @@ func (s *Sessions) resume(w *waitingSession, then func(*Request)) {
 		return
 	}
 	delete(s.bySession, w.id)
-	then(w.first)
+	s.OnBehalfOf(w.first, then)
 
 	later := w.later
 	w.first, w.later = nil, nil
@@ -81,7 +97,7 @@ func (s *Sessions) resume(w *waitingSession, then func(*Request)) {
 			return
 		}
 		later[i] = nil
-		s.handle(r)
+		s.OnBehalfOf(r, s.handle)
 	}
 }
 
@@ -95,11 +111,15 @@ func (s *Sessions) Await(r *Request) (resume func(then func())) {
 	}
 }
 
-// RunAsync makes r wait while work runs in a new goroutine, and afterwards calls then on the event loop.
+// RunAsync makes r wait while work runs in a new goroutine, and afterwards calls then on the event loop. If work
+// panics, the event loop does.
 func (s *Sessions) RunAsync(r *Request, work func(context.Context), then func()) {
 	resume, ctx := s.Await(r), s.Context()
 	go func() {
-		work(ctx)
+		if cause := panics.Catch(func() { work(ctx) }); cause != nil {
+			s.onLoop(func() { s.OnBehalfOf(r, func(*Request) { panic(cause) }) })
+			return
+		}
 		resume(then)
 	}()
 }

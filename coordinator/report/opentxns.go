@@ -7,10 +7,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -101,7 +101,7 @@ func (r *Report) addPendingOffsets(ctx context.Context, upstream Upstream, parti
 func (u *PendingOffsets) findTransactions(ctx context.Context, upstream Upstream) {
 	var named, open []Transaction
 	var namesErr, producersErr error
-	var wg sync.WaitGroup
+	var wg panics.WaitGroup
 	wg.Go(func() { named, namesErr = describeOpenTxns(ctx, upstream, u.Log) })
 	wg.Go(func() { open, producersErr = describeActiveProducers(ctx, upstream, u.Log) })
 	wg.Wait()

@@ -10,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -106,6 +107,7 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 		}
 	}
 	go func() {
+		defer panics.Recover(rt.loop.Abort)
 		defer lost.Stop()
 		answered := len(removals) == 0 // the request names no member
 		for first := true; !answered && time.Now().Before(sendBy) && ctx.Err() == nil; first = false {
@@ -158,6 +160,7 @@ func (rt *Router) inheritLeaves() {
 	}
 	active, term := rt.sessions.Context(), rt.loop.Term()
 	go func() {
+		defer panics.Recover(rt.loop.Abort)
 		for range leaveTimeout / recordInterval {
 			sleep(active, recordInterval)
 			rt.updateRemovals(active, term)

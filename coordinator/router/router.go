@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Loop is the coordinator's event loop. Other goroutines may call only Change, Wake, LeadsUntil and Refused.
+// Loop is the coordinator's event loop. Other goroutines may call only Change, Wake, Abort, LeadsUntil and Refused.
 type Loop interface {
 	// State and Machine are for reading. Edit and Update change them.
 	State() *group.State
@@ -29,6 +29,8 @@ type Loop interface {
 	Change(term uint64, f func(group.Editor)) error
 	// Wake is queue.Sessions.Wake for other goroutines.
 	Wake(group string)
+	// Abort restarts the coordinator after another goroutine has panicked.
+	Abort(cause error)
 	// DiskIsFull reports whether nothing may be recorded now.
 	DiskIsFull(now time.Time) bool
 	// Term returns the term of the activation, or 0 if it has ended.

@@ -7,7 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 const (
@@ -27,8 +29,9 @@ const (
 // head caches the newest records and wakes the readers that wait for them. It includes superseded records, which the
 // store drops when it flushes.
 type head struct {
-	log     Log
-	readers *atomic.Int64
+	log      Log
+	readers  *atomic.Int64
+	warnings *tracing.Warnings
 
 	followMu        sync.Mutex // held while calling Follow, which must not be called under mu
 	following       bool
@@ -89,6 +92,11 @@ func (h *head) stopIfUnused() {
 	h.log.Follow(nil)
 	h.publishMu.Lock()
 	defer h.publishMu.Unlock()
+	h.clear()
+}
+
+// clear empties the cache, so that readers use the store. The caller must hold publishMu.
+func (h *head) clear() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.partitions, h.evictionOrder, h.bytes, h.encoder = [Partitions]partitionHead{}, nil, 0, encoder{}
@@ -116,6 +124,10 @@ func (h *head) feed(r replicate.StoredRecord) {
 func (h *head) publish(urgent bool) {
 	h.publishMu.Lock()
 	defer h.publishMu.Unlock()
+	defer panics.Recover(func(cause error) {
+		h.clear() // it may have a gap
+		h.warnings.Warn("internal error; clearing the cache of "+Name, "err", cause)
+	})
 	fresh, ok := h.takeUnpublished(urgent)
 	if !ok {
 		return

@@ -72,6 +72,7 @@ func New(log Log, active Active, logger *slog.Logger, metrics *tracing.Metrics) 
 		storeSem: make(chan struct{}, 1),
 	}
 	t.head.log, t.head.readers, t.head.changed = log, &t.activeFetches, make(chan struct{})
+	t.head.warnings = &t.warnings
 	t.id.Store(&derivedID{})
 	return t
 }

@@ -399,3 +399,16 @@ func TestTopicIDFollowsCluster(t *testing.T) {
 		t.Error("the topic has an id before the cluster is known")
 	}
 }
+
+func TestPanicWhileCachingLosesNoRecord(t *testing.T) {
+	inBubble(t, func(_ *testing.T, s *sidecar) {
+		s.commit(1)
+		s.expectFetch(from(0), "[0] to 1 after 0s")
+		s.head.readers = nil // publish panics after it has taken the records
+		s.commit(2)
+		synctest.Wait()
+		s.head.readers = &s.activeFetches
+		s.commit(3)
+		s.expectFetch(from(0), "[0 1 2] to 3 after 0s")
+	})
+}
