@@ -212,3 +212,41 @@ func TestNameThatIsNotUTF8IsDenied(t *testing.T) {
 		t.Error("the request is allowed")
 	}
 }
+
+func TestGroupSettingsNeedABrokerThatHasThem(t *testing.T) {
+	described := func(code int16, configs int) kmsg.Response {
+		return &kmsg.DescribeConfigsResponse{Resources: []kmsg.DescribeConfigsResponseResource{
+			{ResourceName: "g", ErrorCode: code, Configs: make([]kmsg.DescribeConfigsResponseResourceConfig, configs)},
+		}}
+	}
+	altered := func(code int16) kmsg.Response {
+		return &kmsg.IncrementalAlterConfigsResponse{
+			Resources: []kmsg.IncrementalAlterConfigsResponseResource{{ResourceName: "g", ErrorCode: code}},
+		}
+	}
+	for name, test := range map[string]struct {
+		op       kmsg.ACLOperation
+		response kmsg.Response
+		want     string
+	}{
+		"Kafka 4 describes":        {describeConfigs, described(0, 1), "granted"},
+		"Kafka 4 alters":           {alterConfigs, altered(0), "granted"},
+		"Kafka 4 denies":           {describeConfigs, described(errGroupDenied, 0), "denied"},
+		"Kafka 3":                  {alterConfigs, altered(kerr.InvalidRequest.Code), "denied"},
+		"Redpanda checks nothing":  {describeConfigs, described(0, 0), "denied"},
+		"Redpanda, a user":         {alterConfigs, altered(kerr.ClusterAuthorizationFailed.Code), "denied"},
+		"Redpanda, an admin":       {alterConfigs, altered(kerr.InvalidConfig.Code), "denied"},
+		"the controller times out": {alterConfigs, altered(kerr.RequestTimedOut.Code), "undecided"},
+		"no login":                 {describeConfigs, described(kerr.IllegalSaslState.Code, 0), "undecided"},
+	} {
+		p, got := onGroup(test.op, "g"), "denied"
+		if results, err := probesFor([]Permission{p})[0].Interpret(test.response); err != nil {
+			got = "undecided"
+		} else if results[p] {
+			got = "granted"
+		}
+		if got != test.want {
+			t.Errorf("%s: %s, want %s", name, got, test.want)
+		}
+	}
+}

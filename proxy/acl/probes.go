@@ -152,7 +152,9 @@ func isGranted(p Permission, response kmsg.Response) (bool, error) {
 	case *kmsg.DescribeConfigsResponse:
 		for _, r := range resp.Resources {
 			if r.ResourceName == p.Name {
-				return interpretConfig(r.ErrorCode)
+				// Redpanda skips an unknown resource type without checking any ACL, and reports success.
+				granted, err := interpretConfig(r.ErrorCode)
+				return granted && len(r.Configs) > 0, err
 			}
 		}
 	case *kmsg.IncrementalAlterConfigsResponse:
@@ -178,12 +180,13 @@ func interpret(code, denied int16, granted []error) (bool, error) {
 	}
 }
 
-// interpretConfig is interpret for a group's configuration. A broker that lacks that resource type counts as a denial.
+// interpretConfig is interpret for a group's configuration. Brokers that lack that resource type return various errors,
+// so every permanent one counts as a denial.
 func interpretConfig(code int16) (bool, error) {
-	if code == kerr.InvalidRequest.Code {
-		return false, nil
+	if err := kerr.ErrorForCode(code); kerr.IsRetriable(err) || errors.Is(err, kerr.IllegalSaslState) {
+		return false, err
 	}
-	return interpret(code, errGroupDenied, []error{nil})
+	return code == 0, nil
 }
 
 func interpretMetadata(p Permission, resp *kmsg.MetadataResponse) (bool, error) {
