@@ -274,6 +274,9 @@ func (c *Client) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg
 	req.AllowAutoTopicCreation = false
 	requested := time.Now()
 	resp, err := c.hedgedMetadata(ctx, req)
+	if errors.Is(err, context.DeadlineExceeded) && c.security.ThrottledSince(requested) {
+		return nil, auth.ErrThrottled // backing off has used up the time
+	}
 	if err != nil {
 		return nil, c.classifyError(ctx, req, err)
 	}

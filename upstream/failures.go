@@ -52,6 +52,10 @@ var (
 		"correct the credentials or sasl.mechanism in the --upstream-config file, or run 'offset-sidecar doctor'; " +
 			"new groups wait until then",
 	}
+	causeThrottled = cause{
+		"upstream is throttling logins, retrying",
+		"the credentials are not at fault; if this persists, start fewer clients at once or use larger brokers",
+	}
 	causeNoToken = cause{
 		"cannot get credentials for the upstream login, retrying",
 		"run 'offset-sidecar doctor'",
@@ -82,6 +86,8 @@ func causeOf(err error) cause {
 		return causeLoginRequired
 	case errors.Is(err, ErrLoginRejected):
 		return causeLoginRejected
+	case errors.Is(err, auth.ErrThrottled):
+		return causeThrottled
 	case errors.Is(err, auth.ErrNoCredentials):
 		return causeNoToken
 	case errors.Is(err, api.ErrUndecodable):
@@ -113,9 +119,11 @@ func IsLoginRejection(err error) bool {
 		errors.Is(err, kerr.IllegalSaslState)
 }
 
-// IsLoginFailure reports whether err means that the sidecar has no valid credentials, or that they were rejected.
+// IsLoginFailure reports whether err means that the sidecar has no valid credentials, or that its login was rejected or
+// throttled.
 func IsLoginFailure(err error) bool {
-	return errors.Is(err, auth.ErrNoCredentials) || errors.Is(err, ErrLoginRejected) || IsLoginRejection(err)
+	return errors.Is(err, auth.ErrNoCredentials) || errors.Is(err, auth.ErrThrottled) ||
+		errors.Is(err, ErrLoginRejected) || IsLoginRejection(err)
 }
 
 // classifyError turns the error of one of our own requests into the error that names its cause.
@@ -126,7 +134,7 @@ func (c *Client) classifyError(ctx context.Context, req kmsg.Request, err error)
 		errors.Is(err, wire.ErrShort), errors.Is(err, wire.ErrMalformed):
 		return c.recordDecodeFailure(req, err)
 	case c.security.UsesSASL():
-		if IsLoginRejection(err) {
+		if err = auth.Classify(err); IsLoginRejection(err) {
 			c.security.Rejected()
 			return fmt.Errorf("%w: %v", ErrLoginRejected, err)
 		}

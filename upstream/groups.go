@@ -29,7 +29,7 @@ func groupVersions() *kversion.Versions {
 
 // Request sends req to the appropriate broker: group and offset requests go to the group's coordinator. The response
 // may contain Kafka error codes. If there is no usable response, the error is [ErrLoginRequired], [ErrLoginRejected],
-// [api.ErrUndecodable], UNSUPPORTED_VERSION if the upstream lacks the API, or a network error.
+// [auth.ErrThrottled], [api.ErrUndecodable], UNSUPPORTED_VERSION if the upstream lacks the API, or a network error.
 //
 // The caller must not modify req afterwards, because it may still be in use if ctx is done.
 func (c *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {

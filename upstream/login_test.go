@@ -2,6 +2,7 @@ package upstream_test
 
 import (
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math"
@@ -128,6 +129,54 @@ func TestDenialCountsOnlyAfterANewLogin(t *testing.T) {
 		before := logins.Load()
 		if deniedUpTo.Store(math.MaxInt32); !isDenied() || !isDenied() || logins.Load() != before {
 			w.t.Errorf("a missing ACL was not reported, or took %d more logins", logins.Load()-before)
+		}
+	})
+}
+
+// Amazon MSK limits the rate of logins, and reports that with the error code of a wrong password.
+func TestThrottledLoginBacksOff(t *testing.T) {
+	file := write(t, "client.properties",
+		"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=app\nsasl.password=secret\n")
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.EnableSASL(), kfake.Superuser("PLAIN", "app", "secret"))
+		var throttled atomic.Int32
+		until := time.Now().Add(20 * time.Second)
+		w.kafka.ControlKey(int16(kmsg.SASLAuthenticate), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			if w.kafka.KeepControl(); time.Now().After(until) {
+				return nil, nil, false
+			}
+			throttled.Add(1)
+			resp := req.ResponseKind().(*kmsg.SASLAuthenticateResponse)
+			resp.ErrorCode, resp.ErrorMessage = kerr.SaslAuthenticationFailed.Code, new("[446c81dc]: Too many connects")
+			return resp, nil, true
+		})
+		security, err := auth.Load(file)
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		w.client, err = upstream.New(upstream.Config{
+			Seeds: []string{seed}, Security: security, Dialer: w.network.DialContext,
+			Logger: slog.New(slog.NewTextHandler(&w.log, nil)),
+		})
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		defer w.client.Close()
+		w.run()
+		time.Sleep(time.Until(until))
+		if n := throttled.Load(); n > 21 {
+			w.t.Errorf("%d logins in 20s", n)
+		}
+		err = w.client.Err()
+		if errors.Is(err, kerr.SaslAuthenticationFailed) || errors.Is(err, upstream.ErrLoginRejected) ||
+			w.client.Unreachable() || !strings.Contains(upstream.Hint(err), "credentials are not at fault") {
+			w.t.Errorf("got %v, with the hint %q", err, upstream.Hint(err))
+		}
+		if log := w.log.String(); strings.Count(log, "level=WARN") != 1 || !strings.Contains(log, "throttling logins") {
+			w.t.Errorf("want one warning:\n%s", log)
+		}
+		if time.Sleep(10 * time.Second); w.client.Err() != nil {
+			w.t.Error(w.client.Err())
 		}
 	})
 }

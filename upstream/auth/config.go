@@ -51,6 +51,8 @@ type Config struct {
 	reloadFailed bool // the last reload failed, and that has been logged
 	rejected     bool // a broker has rejected creds, so the next reload discards their tokens and tickets
 	creds        *credentials
+
+	throttledAt map[string]time.Time // by broker address; see throttle.go
 }
 
 // credentials are the result of reading the properties file once.
@@ -79,7 +81,10 @@ func Load(path string) (*Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return &Config{path: path, log: slog.New(slog.DiscardHandler), loadedAt: time.Now(), creds: creds}, nil
+	return &Config{
+		path: path, log: slog.New(slog.DiscardHandler), loadedAt: time.Now(), creds: creds,
+		throttledAt: map[string]time.Time{},
+	}, nil
 }
 
 // SetLogger sets the logger for failed reloads, which are not logged by default. Call it before c is shared.
@@ -205,14 +210,18 @@ func (c *Config) Rejected() {
 
 // Authenticate performs the SASL login on a new connection, if one is configured. It returns when the session expires
 // (KIP-368), or the zero time if it does not. The error matches kerr.SaslAuthenticationFailed if the credentials are
-// rejected, kerr.UnsupportedSaslMechanism if the broker does not offer the mechanism, and [ErrNoCredentials] if there
-// are none to present.
+// rejected, kerr.UnsupportedSaslMechanism if the broker does not offer the mechanism, [ErrNoCredentials] if there are
+// none to present, and [ErrThrottled] if the broker gets too many logins.
 func (c *Config) Authenticate(ctx context.Context, conn net.Conn, addr string) (until time.Time, err error) {
 	if !c.UsesSASL() {
 		return until, nil
 	}
+	if err := c.awaitBackoff(ctx, addr); err != nil {
+		return until, err
+	}
 	defer func() {
-		if errors.Is(err, kerr.SaslAuthenticationFailed) {
+		c.noteThrottling(addr, err)
+		if err = Classify(err); errors.Is(err, kerr.SaslAuthenticationFailed) {
 			c.Rejected()
 		}
 	}()
@@ -282,7 +291,7 @@ const maxSessionLifetime = 365 * 24 * time.Hour // keeps a broker's value from o
 func (c *Config) Opts(next DialFunc) []kgo.Opt {
 	opts := []kgo.Opt{kgo.Dialer(c.Dialer(next))}
 	if c.UsesSASL() {
-		opts = append(opts, kgo.SASL(currentMechanism{c}))
+		opts = append(opts, kgo.SASL(currentMechanism{c}), kgo.WithHooks(currentMechanism{c}))
 	}
 	return opts
 }
@@ -293,6 +302,9 @@ type currentMechanism struct{ *Config }
 func (l currentMechanism) Name() string { return l.current().mechanism.Name() }
 
 func (l currentMechanism) Authenticate(ctx context.Context, host string) (sasl.Session, []byte, error) {
+	if err := l.awaitBackoff(ctx, host); err != nil {
+		return nil, nil, err
+	}
 	session, write, err := l.current().mechanism.Authenticate(ctx, host)
 	if err != nil && !errors.Is(err, ErrNoCredentials) { // a local failure: nothing has been sent to the broker yet
 		err = fmt.Errorf("%w: %w", ErrNoCredentials, err)

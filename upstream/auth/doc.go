@@ -13,7 +13,8 @@
 //
 // Load uses no network. Tokens, tickets and AWS credentials are requested by the first login that needs them, and are
 // renewed halfway through their lifetime. If there are none, the login fails with a [CredentialsError] that names the
-// server or file at fault.
+// server or file at fault. After a broker has throttled a login ([ErrThrottled]), they stay in use, and further logins
+// to that broker wait for a second or two.
 //
 // # Files
 //
@@ -23,6 +24,7 @@
 //	providers.go         ${provider:path:key} variables (config.providers)
 //	sasl.go, jaas.go     the SASL mechanism and sasl.jaas.config
 //	cache.go             caching and renewing credentials that expire
+//	throttle.go          backing off from a broker that limits the rate of logins
 //	oauth.go             OAUTHBEARER, and the settings of Kafka's, Strimzi's and Azure's handlers
 //	token.go             token files and token endpoints
 //	kerberos.go          GSSAPI with a keytab

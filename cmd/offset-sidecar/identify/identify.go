@@ -106,7 +106,7 @@ func loginFailure(err error, security *auth.Config) Identity {
 		Fix:         "check the --upstream-config file and the broker's log",
 	}
 	switch timeout := net.Error(nil); {
-	case errors.Is(err, auth.ErrNoCredentials):
+	case errors.Is(err, auth.ErrNoCredentials), errors.Is(err, auth.ErrThrottled):
 		id.Fix = upstream.Hint(err)
 	case errors.Is(err, kerr.SaslAuthenticationFailed) && security.RejectionFix() != "":
 		id.Problem, id.Fix = "the broker rejected the login: "+err.Error(), security.RejectionFix()
