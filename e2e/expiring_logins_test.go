@@ -231,6 +231,7 @@ func (l *loginLab) badLogins(t *testing.T) map[string]login {
 	stale := l.kdc.add(t, "stale")
 	l.kdc.rekey(t, "stale", "current.keytab")
 	process := file("aws-config", []byte("[profile broken]\ncredential_process = echo hush-output\n"))
+	profile := file("aws-credentials", []byte("[wrong]\naws_access_key_id=user\naws_secret_access_key=hush-guessed\n"))
 	iam := iamProperties + ";"
 	return map[string]login{
 		"hung STS": {properties: iam, env: append(l.irsa("r", l.token), "AWS_ENDPOINT_URL_STS=http://"+hung),
@@ -242,6 +243,9 @@ func (l *loginLab) badLogins(t *testing.T) map[string]login {
 		"bad process": {properties: iamProperties + `awsProfileName="broken";`,
 			env: []string{"AWS_CONFIG_FILE=" + process}, want: "credential_process failed"},
 		"wrong AWS key": {properties: iam, env: append(staticAWSKeys("user"), "AWS_SECRET_ACCESS_KEY=hush-guessed"),
+			want: "Access denied"},
+		"profile overrides role": {properties: iamProperties + `awsProfileName="wrong" awsRoleArn="arn:aws:iam::1:role/r";`,
+			env:  []string{"AWS_SHARED_CREDENTIALS_FILE=" + profile, "AWS_ENDPOINT_URL_STS=http://" + hung},
 			want: "Access denied"},
 		"hung KDC": {properties: kerberosProperties(stale, "stale"),
 			env: []string{"KRB5_CONFIG=" + file("krb5.conf", krb5Conf(hung))}, want: "the KDC of TEST at " + hung},

@@ -22,6 +22,7 @@ import (
 	"github.com/jcmturner/gokrb5/v8/keytab"
 	"github.com/jcmturner/gokrb5/v8/messages"
 	"github.com/jcmturner/gokrb5/v8/types"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/sasl"
 )
 
@@ -225,6 +226,9 @@ func (m *kerberosMechanism) Authenticate(ctx context.Context, broker string) (sa
 // Challenge verifies the broker's offer of security layers, which proves that it could read the ticket, and chooses
 // none (RFC 4752, section 3.1).
 func (t serviceTicket) Challenge(challenge []byte) (done bool, write []byte, err error) {
+	if len(challenge) == 0 {
+		return false, nil, emptyChallengeError{}
+	}
 	var offer gssapi.WrapToken
 	if recovered(func() error { return offer.Unmarshal(challenge, true) }) != nil {
 		return false, nil, errors.New("the broker's GSSAPI response is malformed")
@@ -239,3 +243,13 @@ func (t serviceTicket) Challenge(challenge []byte) (done bool, write []byte, err
 	write, err = choice.Marshal()
 	return true, write, err
 }
+
+// emptyChallengeError reports Redpanda's form of the exchange: an empty challenge, and then an encrypted offer, which
+// gokrb5 cannot unwrap. It matches kerr.UnsupportedSaslMechanism.
+type emptyChallengeError struct{}
+
+func (emptyChallengeError) Error() string {
+	return "the broker sent an empty GSSAPI challenge, as Redpanda does, and the sidecar does not support that form " +
+		"of Kerberos: use SCRAM, OAUTHBEARER or a client certificate"
+}
+func (emptyChallengeError) Unwrap() error { return kerr.UnsupportedSaslMechanism }

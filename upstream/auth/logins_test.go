@@ -75,7 +75,12 @@ func tokenServer(t *testing.T) string {
 				secret+r.Header.Get("Authorization")+r.PostForm.Encode())
 			return
 		}
-		fmt.Fprintf(w, `{"access_token":%q,"expires_in":3599.5}`, r.URL.Path+"|"+id+":"+secret+"|"+r.PostForm.Encode())
+		if r.URL.Path == "/id" {
+			fmt.Fprint(w, `{"id_token":"identity"}`)
+			return
+		}
+		fmt.Fprintf(w, `{"id_token":"unused","access_token":%q,"expires_in":3599.5}`,
+			r.URL.Path+"|"+id+":"+secret+"|"+r.PostForm.Encode())
 	}))
 	t.Cleanup(server.Close)
 	return server.URL
@@ -126,6 +131,8 @@ func TestMechanismIsInferred(t *testing.T) {
 		{oauthBearer + "sasl.login.callback.handler.class=" + handler + "sasl.client.callback.handler.class=" + handler +
 			`sasl.jaas.config=x.OAuthBearerLoginModule required awsProfileName="p" awsDebugCreds=true;`, "AWS_MSK_IAM"},
 		{msk, "AWS_MSK_IAM"},
+		{msk + `sasl.jaas.config=M required awsAddDefaultProviders="false" awsShouldUseFips="true" ` +
+			`awsMskRegionProvider="x.Route53RegionProvider?host=region.test";`, "AWS_MSK_IAM"},
 		{msk + "sasl.oauthbearer.token.endpoint.url=file:///token", "OAUTHBEARER"},
 		{saslPlaintext + "sasl.kerberos.principal=orders\nsasl.kerberos.keytab=" + keys, "GSSAPI"},
 	} {
@@ -155,6 +162,7 @@ func TestUnusableLoginsAreRejectedAtStartup(t *testing.T) {
 		{azure, "AZURE_FEDERATED_TOKEN_FILE: label the pod"},
 		{strimzi + ";", "oauth.token.endpoint.uri"},
 		{strimzi + `oauth.token.endpoint.uri="https://a.test" oauth.client.id="a";`, "needs oauth.client.secret"},
+		{endpoint + "localhost.example.com:14293", "must start with https://"},
 		{endpoint + "https://user:xyzzy@a b/", "not a valid URL"},
 		{endpoint + "https://a.test\nsasl.oauthbearer.assertion.private.key.file=k", "private.key.file is not supported"},
 	} {
@@ -169,7 +177,7 @@ func TestTokenRequests(t *testing.T) {
 	url, file := tokenServer(t), write(t, "token", "pod\n")
 	for name, value := range map[string]string{"AZURE_AUTHORITY_HOST": url + "/", "AZURE_TENANT_ID": "tenant",
 		"AZURE_CLIENT_ID": "app", "AZURE_FEDERATED_TOKEN_FILE": file, "AZURE_TOKEN_REQUEST_SCOPE": "",
-		"OAUTH_CLIENT_ID": "app"} {
+		"OAUTH_CLIENT_ID": "app", "oauth.sasl.extension.zone": "z"} {
 		t.Setenv(name, value)
 	}
 	kafka := oauthBearer + "sasl.oauthbearer.client.id=app\nsasl.oauthbearer.token.endpoint.url=" + url
@@ -182,6 +190,12 @@ func TestTokenRequests(t *testing.T) {
 		{kafka + "/form-only\nsasl.oauthbearer.client.secret=s",
 			"/form-only|:|client_id=app&client_secret=s&grant_type=client_credentials"},
 		{fromFile, "/" + assertion},
+		{fromFile + "sasl.oauthbearer.client.secret=stale", "/" + assertion},
+		{kafka + "/id\nsasl.oauthbearer.client.secret=s", "identity"},
+		{strings.Replace(kafka, "http://", "", 1) + "\nsasl.oauthbearer.client.secret=s",
+			"/|app:s|grant_type=client_credentials"},
+		{endpoint + `oauth.client.id="stale" oauth.client.secret="s" oauth.sasl.extension.zone="stale";`,
+			"/|app:s|grant_type=client_credentials\x01zone=z"},
 		{fromFile + "sasl.oauthbearer.grant.type=urn:ietf:params:oauth:grant-type:jwt-bearer", bearer},
 		{fromFile + "sasl.oauthbearer.jwt.retriever.class=org.apache.kafka.JwtBearerJwtRetriever", bearer},
 		{azure, "/tenant/oauth2/v2.0/token" + assertion + "&scope=app%2F.default"},

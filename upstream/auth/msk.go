@@ -31,12 +31,16 @@ import (
 
 const awsChain = "the AWS credential chain"
 
-// mskOptions are the options of AWS's IAMLoginModule that are accepted. The last three do not affect who logs in, and
-// are ignored.
+// mskOptions are the options of AWS's IAMLoginModule that are accepted.
 var mskOptions = []string{
 	"awsProfileName", "awsRoleArn", "awsRoleSessionName", "awsRoleExternalId", "awsStsRegion",
 	"awsRoleAccessKeyId", "awsRoleSecretAccessKey", "awsRoleSessionToken",
+
+	// The rest are ignored.
 	"awsDebugCreds", "awsMaxRetries", "awsMaxBackOffTimeMs",
+	"awsAddDefaultProviders", // a profile or role that fails is an error, never a reason to use another principal
+	"awsShouldUseFips",       // in Java, it only lets AWS_USE_FIPS_ENDPOINT apply, which it always does in the Go SDK
+	"awsMskRegionProvider",   // a Java class, for brokers without a region in their name; AWS_REGION serves for those
 }
 
 var mskBroker = regexp.MustCompile(`\.kafka[a-z-]*\.([a-z0-9-]+)\.amazonaws\.com`)
@@ -62,6 +66,9 @@ func loadMSK(creds *credentials, jaas map[string]string) error {
 			return fmt.Errorf("sasl.jaas.config: the option %s is not supported for IAM: use %s",
 				name, strings.Join(mskOptions, ", "))
 		}
+	}
+	if jaas["awsProfileName"] != "" { // as in Java, where the profile comes first in the chain
+		maps.DeleteFunc(jaas, func(name, _ string) bool { return strings.HasPrefix(name, "awsRole") })
 	}
 	m := &mskMechanism{options: jaas}
 	m.cache = credentialCache[aws.Credentials]{

@@ -88,7 +88,7 @@ func (c *clientConfig) extensions(jaas map[string]string) (map[string]string, er
 		if name, ok := strings.CutPrefix(option, "extension_"); ok {
 			found[name] = value
 		} else if name, ok := strings.CutPrefix(option, "oauth.sasl.extension."); ok {
-			found[name] = value
+			found[name], _ = strimziOption(jaas, option)
 		}
 	}
 	if list := c.get("sasl.oauthbearer.extensions"); list != "" {
@@ -106,6 +106,10 @@ func (c *clientConfig) extensions(jaas map[string]string) (map[string]string, er
 	return found, nil
 }
 
+// bareLoopback matches a local URL without a scheme, as in Google's examples. librdkafka would use HTTP for any host,
+// and so send the secret over the network unencrypted.
+var bareLoopback = regexp.MustCompile(`^(localhost|127\.0\.0\.1|\[::1\])(:\d+)?(/|$)`)
+
 // kafkaTokens follows the sasl.oauthbearer.* properties of the Java client and librdkafka: a token file or client
 // credentials (KIP-768), the jwt-bearer grant (KIP-1139), or a client assertion (KIP-1258).
 func (c *clientConfig) kafkaTokens(jaas map[string]string) (tokenSource, error) {
@@ -121,7 +125,11 @@ func (c *clientConfig) kafkaTokens(jaas map[string]string) (tokenSource, error) 
 		c.recordPath(file.Path)
 		return &tokenFile{path: file.Path}, nil
 	}
-	e, err := c.newEndpoint(endpointKey, c.get(endpointKey), jaas)
+	address := c.get(endpointKey)
+	if bareLoopback.MatchString(address) {
+		address = "http://" + address
+	}
+	e, err := c.newEndpoint(endpointKey, address, jaas)
 	if err != nil {
 		return nil, err
 	}
@@ -134,15 +142,15 @@ func (c *clientConfig) kafkaTokens(jaas map[string]string) (tokenSource, error) 
 	bearer := strings.EqualFold(c.get("sasl.oauthbearer.grant.type"), jwtBearerGrant) ||
 		simpleName(c.get("sasl.oauthbearer.jwt.retriever.class")) == "JwtBearerJwtRetriever"
 	switch {
-	case e.id != "" && e.secret != "" && !bearer:
 	case assertion != "" && bearer:
 		e.id, e.secret = "", ""
 		e.set("grant_type", jwtBearerGrant)
 		e.files["assertion"] = &tokenFile{path: c.resolvePath(assertion)}
-	case assertion != "":
+	case assertion != "": // as in Kafka, it overrides a secret
 		e.secret = ""
 		e.set("client_assertion_type", jwtAssertionType)
 		e.files["client_assertion"] = &tokenFile{path: c.resolvePath(assertion)}
+	case e.id != "" && e.secret != "" && !bearer:
 	case bearer || c.get("sasl.oauthbearer.assertion.private.key.file") != "":
 		return nil, errors.New("sasl.oauthbearer.assertion.file is missing: " +
 			"signing assertions with sasl.oauthbearer.assertion.private.key.file is not supported")
@@ -153,11 +161,23 @@ func (c *clientConfig) kafkaTokens(jaas map[string]string) (tokenSource, error) 
 	return e.newCache(), nil
 }
 
-// strimziTokens follows the oauth.* options of Strimzi's handler. Each may also be an environment variable, such as
-// OAUTH_CLIENT_ID.
+// strimziOption looks up an option in Strimzi's order: the environment variable OAUTH_CLIENT_ID, the environment
+// variable oauth.client.id, and then sasl.jaas.config.
+func strimziOption(jaas map[string]string, key string) (value string, set bool) {
+	for _, name := range []string{strings.ToUpper(strings.ReplaceAll(key, ".", "_")), key} {
+		if value, set = os.LookupEnv(name); set {
+			return value, true
+		}
+	}
+	value, set = jaas[key]
+	return value, set
+}
+
+// strimziTokens follows the oauth.* options of Strimzi's handler.
 func (c *clientConfig) strimziTokens(jaas map[string]string) (tokenSource, error) {
 	option := func(name string) string {
-		return cmp.Or(jaas["oauth."+name], os.Getenv("OAUTH_"+strings.ToUpper(strings.ReplaceAll(name, ".", "_"))))
+		value, _ := strimziOption(jaas, "oauth."+name)
+		return value
 	}
 	if path := option("access.token.location"); path != "" {
 		return &tokenFile{path: c.resolvePath(path)}, nil
@@ -170,7 +190,7 @@ func (c *clientConfig) strimziTokens(jaas map[string]string) (tokenSource, error
 	for _, name := range []string{"ssl.truststore.location", "ssl.truststore.certificates", "ssl.truststore.password"} {
 		tlsOptions[name] = option(name)
 	}
-	if algorithm, set := jaas["oauth.ssl.endpoint.identification.algorithm"]; set {
+	if algorithm, set := strimziOption(jaas, "oauth.ssl.endpoint.identification.algorithm"); set {
 		tlsOptions["ssl.endpoint.identification.algorithm"] = algorithm
 	}
 	e, err := c.newEndpoint("oauth.token.endpoint.uri", option("token.endpoint.uri"), tlsOptions)

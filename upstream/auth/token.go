@@ -134,6 +134,7 @@ func (e *tokenEndpoint) fetch(string) (token string, expiry time.Time, err error
 	// Like Kafka's clients, ignore the content type and allow a fractional lifetime.
 	var response struct {
 		AccessToken string      `json:"access_token"`
+		IDToken     string      `json:"id_token"`
 		ExpiresIn   json.Number `json:"expires_in"`
 		Error       string      `json:"error"`
 		Description string      `json:"error_description"`
@@ -141,6 +142,7 @@ func (e *tokenEndpoint) fetch(string) (token string, expiry time.Time, err error
 	if fields, _ := url.ParseQuery(string(body)); json.Unmarshal(body, &response) != nil && fields.Has("access_token") {
 		response.AccessToken, response.ExpiresIn = fields.Get("access_token"), json.Number(fields.Get("expires_in"))
 	}
+	response.AccessToken = cmp.Or(response.AccessToken, response.IDToken) // as in Kafka
 	if status/100 != 2 || response.AccessToken == "" {
 		why := redact(cmp.Or(strings.TrimSpace(response.Error+" "+response.Description), "no access_token"),
 			e.secret, e.basicCredentials(), form.Get("client_assertion"), form.Get("assertion"),
