@@ -231,7 +231,9 @@ func (l *loginLab) badLogins(t *testing.T) map[string]login {
 	stale := l.kdc.add(t, "stale")
 	l.kdc.rekey(t, "stale", "current.keytab")
 	process := file("aws-config", []byte("[profile broken]\ncredential_process = echo hush-output\n"))
-	profile := file("aws-credentials", []byte("[wrong]\naws_access_key_id=user\naws_secret_access_key=hush-guessed\n"))
+	id, _, token, _ := awsCredentials("user", time.Hour)
+	profile := file("aws-credentials", []byte("[wrong]\naws_access_key_id="+id+
+		"\naws_secret_access_key=hush-guessed\naws_session_token="+token+"\n"))
 	iam := iamProperties + ";"
 	return map[string]login{
 		"hung STS": {properties: iam, env: append(l.irsa("r", l.token), "AWS_ENDPOINT_URL_STS=http://"+hung),
