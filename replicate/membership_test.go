@@ -563,3 +563,29 @@ func TestOpenReportsWhichPortIsInUse(t *testing.T) {
 		}
 	}
 }
+
+// Otherwise two voters that cannot load their state would pass the leadership back and forth.
+func TestResigningLeaderSkipsLoadingVoter(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3, nil)
+	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	f.put("key", "value")
+	leader := f.active()
+	r := leader.n.runningReplica.Load()
+	f.await("voters in sync", func() bool {
+		_, infos := r.transport.insync.replicaInfos()
+		return !slices.ContainsFunc(infos, func(i replicaInfo) bool { return i.Match < r.raft.LastIndex() })
+	})
+	transferees := r.transport.transferees()
+	for _, s := range f.all {
+		if s.n.ID() == string(transferees[0]) {
+			f.await("a failed load", func() bool { return s.n.Latest(func(Record) error { return errClosing }) != nil })
+		}
+	}
+	f.await("the other voter to lead", func() bool {
+		if term, leading := r.leadership(); leading {
+			leader.n.Resign(term)
+		}
+		return f.active().n.ID() == string(transferees[1])
+	})
+}

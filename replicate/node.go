@@ -68,6 +68,7 @@ type Node struct {
 	standaloneID   uuid.UUID               // cluster ID of a standalone node
 
 	resetsSent, resetsLoaded atomic.Uint64 // Reset events sent so far, and as of the start of the last successful Latest
+	latestUnfinished         atomic.Bool   // the last Latest is running, has failed or has panicked
 
 	started   chan struct{} // closed when Open has finished
 	stop      chan struct{}
@@ -187,16 +188,20 @@ func (n *Node) Entries() chan<- Entry { return n.entries }
 // records whose Applied event has not been delivered yet.
 func (n *Node) Latest(yield func(Record) error) error {
 	resets := n.resetsSent.Load()
+	n.latestUnfinished.Store(true)
 	err := n.store.Latest(yield)
 	if err == nil {
 		n.resetsLoaded.Store(resets)
+		n.latestUnfinished.Store(false)
 	}
 	return err
 }
 
-// loading reports whether the receiver of events has yet to finish Latest after the last Reset. With many records this
-// takes seconds, during which the node could win an election but not serve requests.
-func (n *Node) loading() bool { return n.resetsLoaded.Load() < n.resetsSent.Load() }
+// loading reports whether the receiver of events has yet to finish Latest, after the last Reset or after a call that
+// failed. With many records this takes seconds, during which the node could win an election but not serve requests.
+func (n *Node) loading() bool {
+	return n.resetsLoaded.Load() < n.resetsSent.Load() || n.latestUnfinished.Load()
+}
 
 // Read calls yield with a partition's records, starting at offset. See store.Store.Read.
 func (n *Node) Read(partition int32, offset int64, yield func(StoredRecord) bool) error {

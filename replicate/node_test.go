@@ -195,6 +195,19 @@ func TestReadyWithin300Milliseconds(t *testing.T) {
 	}
 }
 
+func TestNodeIsLoadingUntilLatestHasSucceeded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := openHarness(t, testConfig(""))
+		h.active()
+		h.commit(record(0, "a", "1"))
+		for _, err := range []error{nil, errClosing, nil} {
+			if _ = h.n.Latest(func(Record) error { return err }); h.n.loading() != (err != nil) {
+				t.Errorf("loading is %t after the result %v", h.n.loading(), err)
+			}
+		}
+	})
+}
+
 func TestResignForcesANewTerm(t *testing.T) { synctest.Test(t, testResignForcesANewTerm) }
 
 func testResignForcesANewTerm(t *testing.T) {

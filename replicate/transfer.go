@@ -87,12 +87,17 @@ func (r *replica) transferLeadership(term uint64, transferee raft.ServerID) erro
 	return err
 }
 
-// stepDown transfers leadership to the most up-to-date voter or, failing that, campaigns to force a new term. With a
-// full disk it only forces the new term: transferOnFullDisk finds out whether another voter has space.
+// stepDown transfers leadership to the most up-to-date voter that is not loading or, failing that, campaigns to force a
+// new term. With a full disk it only forces the new term: transferOnFullDisk finds out whether another voter has space.
 func (r *replica) stepDown(term uint64) {
-	if transferees := r.transport.transferees(); len(transferees) > 0 && !r.store.Full() {
-		err := r.transferLeadership(term, transferees[0])
-		r.log.Debug("leadership transfer finished", "term", term, "err", err)
+	if !r.store.Full() {
+		for _, transferee := range r.transport.transferees() {
+			err := r.transferLeadership(term, transferee)
+			r.log.Debug("leadership transfer finished", "term", term, "err", err)
+			if !errors.Is(err, errLoading) {
+				break
+			}
+		}
 	}
 	if r.isLeaderIn(term) {
 		r.log.Debug("forcing a new term", "term", term)
