@@ -166,9 +166,8 @@ func (l routerLoop) Step(r *Request)               { l.c.step(r, l.c.upstreamUnr
 func (l routerLoop) Fail(r *Request, code int16)   { l.c.fail(r, code) }
 func (l routerLoop) Refused(r group.Rejection)     { l.c.recordRejection(r) }
 
-func (l routerLoop) Edit(now time.Time, f func(group.Editor)) bool {
+func (l routerLoop) Edit(now time.Time, f func(group.Editor)) {
 	l.c.applyEffects(now, 0, l.c.state.Edit(now, f))
-	return true
 }
 
 func (l routerLoop) Update(f func(now time.Time, m *ownership.Machine)) bool {

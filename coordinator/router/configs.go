@@ -175,10 +175,7 @@ func (rt *Router) alterConfigs(r *queue.Request, alterations []*alteration, remo
 			if values == nil || validateOnly {
 				continue
 			}
-			if !rt.loop.Edit(now, func(ed group.Editor) { ed.Configure(a.name, values) }) {
-				r.Done(nil, queue.ErrInactive)
-				return
-			}
+			rt.loop.Edit(now, func(ed group.Editor) { ed.Configure(a.name, values) })
 		}
 		resp := alterResponse(r.Body, alterations)
 		rt.loop.Confirm(now, r, group.Reply{Response: resp, ReadBarrier: true, AcksEarlier: !validateOnly})

@@ -56,10 +56,7 @@ func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 			rt.loop.Fail(r, api.TimeoutCode(req))
 			return
 		}
-		if !rt.loop.Edit(now, func(ed group.Editor) { err = ed.Run(id, cmd, rt.config.Topics, req.ValidateOnly) }) {
-			r.Done(nil, queue.ErrInactive)
-			return
-		}
+		rt.loop.Edit(now, func(ed group.Editor) { err = ed.Run(id, cmd, rt.config.Topics, req.ValidateOnly) })
 		if err == nil && !req.ValidateOnly {
 			reply.AcksEarlier = true
 			rt.logger.Info("operator command accepted", "group", id, "action", cmd.Action, "targets", len(cmd.Targets),

@@ -19,8 +19,8 @@ type Loop interface {
 	// State and Machine are for reading. Edit and Update change them.
 	State() *group.State
 	Machine() *ownership.Machine
-	// Edit changes the State. It reports whether the activation continues.
-	Edit(now time.Time, f func(group.Editor)) bool
+	// Edit changes the State.
+	Edit(now time.Time, f func(group.Editor))
 	// Update calls f and carries out the Machine's output. It reports whether the activation continues.
 	Update(f func(now time.Time, m *ownership.Machine)) bool
 	// Route is like Update for a call to the Machine's Route.
