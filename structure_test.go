@@ -48,7 +48,7 @@ const (
 var importRules = map[string]importRule{
 	"admin":       {allow: []string{"coordinator/lag", "coordinator/report", "coordinator", "coordinator/group", "coordinator/ownership", "replicate", "tracing", "phrase"}},
 	"proxy/acl":   {allow: []string{"coordinator/api", "coordinator/group", "coordinator/report", "coordinator/router", kmsg, kerr}, deny: []string{"net", "os", "sync", "context"}},
-	"proxy":       {allow: []string{"proxy/acl", "coordinator/report", "wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/router", "coordinator/topic", "upstream", "upstream/auth", "tracing", kmsg, kerr, uuid, sys}},
+	"proxy":       {allow: []string{"proxy/acl", "coordinator/report", "wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/router", "coordinator/mirror", "coordinator/ownership", "coordinator/topic", "upstream", "upstream/auth", "tracing", kmsg, kerr, uuid, sys}},
 	"wire":        {allow: []string{kmsg, kerr}, deny: []string{"net"}, lowLevel: true},
 	"coordinator": {allow: []string{"coordinator/panics", "coordinator/lag", "coordinator/report", "coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership", "coordinator/router", "replicate", "phrase", "tracing", kmsg, kerr, uuid}, deny: []string{"net"}},
 	"coordinator/coordinatortest": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership",
