@@ -184,7 +184,7 @@ func TestOffsetsAreImportedWhenFetchOfAllTopicsIsUndecodable(t *testing.T) {
 	})
 }
 
-func TestUndecodableResponseDoesNotBlockNewGroups(t *testing.T) {
+func TestUndecodableResponseBlocksNewGroupsOnlyIfItHidesTheirOffsets(t *testing.T) {
 	for _, broken := range []kmsg.Key{kmsg.FindCoordinator, kmsg.DescribeGroups, kmsg.ConsumerGroupDescribe,
 		kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.OffsetCommit} {
 		var upstream truncator
@@ -193,9 +193,13 @@ func TestUndecodableResponseDoesNotBlockNewGroups(t *testing.T) {
 		rule := func(key kmsg.Key, _ []byte) bool { return key == broken }
 		upstream.rule.Store(&rule)
 		i, s := run(t, t.TempDir(), addrs, "--mirror-every", "100ms", "--max-drain", "100ms")
-		// The groups of all cases start now, so that their waits of 10 s overlap.
+		// The groups of all cases start now, so that their waits of 5 s overlap.
 		client := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"))
 		defer t.Run(broken.Name(), func(t *testing.T) {
+			if broken == kmsg.FindCoordinator || broken == kmsg.OffsetFetch {
+				awaitOutput(t, "cannot serve this group yet", "groups", "explain", "g", "--admin", s.Status().Admin)
+				upstream.rule.Store(nil)
+			}
 			awaitOutput(t, "Stable", "groups", "describe", "g", "--admin", s.Status().Admin)
 			if err := client.PollRecords(t.Context(), 1).Err(); err != nil {
 				t.Fatal(err)
