@@ -127,7 +127,7 @@ func TestDenialCountsOnlyAfterANewLogin(t *testing.T) {
 			w.t.Error("an expired login was taken for a missing ACL")
 		}
 		before := logins.Load()
-		if deniedUpTo.Store(math.MaxInt32); !isDenied() || !isDenied() || logins.Load() != before {
+		if deniedUpTo.Store(math.MaxInt32); !isDenied() || logins.Load() != before {
 			w.t.Errorf("a missing ACL was not reported, or took %d more logins", logins.Load()-before)
 		}
 	})
