@@ -303,7 +303,9 @@ func TestNewGroupWaitsForUnavailableUpstream(t *testing.T) {
 	check(t, signalBroker(syscall.SIGSTOP))
 	g.addr, g.adm = s.Addr(), newAdmin(t, s.Addr())
 	g.a = g.join(t)
-	runPhase(t, "upstream is paused", rejections(name, "held-*"), func(t *testing.T, r rejection) { r.expect(t, s) })
+	waiting := rejections(name, "held-*")
+	waiting["join"] = rejection{waiting["join"].request, waiting["join"].code, kerr.NotCoordinator} // see api.WaitCode
+	runPhase(t, "upstream is paused", waiting, func(t *testing.T, r rejection) { r.expect(t, s) })
 	out, err := pythonScript("list_offsets.py")(t, s.Addr(), "held-fetch").Output()
 	if got := strings.TrimSpace(string(out)); err != nil || got != "COORDINATOR_LOAD_IN_PROGRESS" {
 		t.Errorf("librdkafka's admin client printed %q (%v), want COORDINATOR_LOAD_IN_PROGRESS", got, err)
