@@ -38,8 +38,14 @@ const LoginHint = "set --upstream-config to a client properties file with a logi
 // ACLHint is the fix for GROUP_AUTHORIZATION_FAILED from the upstream cluster.
 const ACLHint = "grant the sidecars' user the Read ACL on the group, and do not deny Describe"
 
-const noOffsetsTopicHint = "the upstream cluster cannot create __consumer_offsets, so offsets are not mirrored: " +
-	"add brokers, or lower their offsets.topic.replication.factor"
+// unmirroredHint returns the advice for a group that is denied, with an error for which IsDenied is false.
+func unmirroredHint(err error) string {
+	if errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return "offsets are not mirrored: grant the sidecars' user the Read ACL on the group's topics"
+	}
+	return "the upstream cluster cannot create __consumer_offsets, so offsets are not mirrored: " +
+		"add brokers, or lower their offsets.topic.replication.factor"
+}
 
 // HintFor returns the advice for a lasting upstream error in a request about a group.
 func HintFor(err error) string {
@@ -222,7 +228,7 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 				"hint", HintFor(err)+"; until then the sidecars do not serve the group")
 		}
 		o.err = err
-	case permanent && o.kind == denied && IsCoordinatorMoving(err): // keep the original error
+	case permanent && o.kind == denied && a.Kind == Read && !IsDenied(err): // only a successful Read ends a denial
 		m.deny(e, o.err)
 	case permanent:
 		m.deny(e, err)
@@ -270,7 +276,7 @@ func (m *Machine) deny(e *entry, err error) {
 				"nor mirrored, so its consumers can skip records; --require-import prevents that")
 	default:
 		m.log(slog.LevelError, "serving the group without its upstream offsets", e.id,
-			"err", err, "asked_again_in", DeniedFor.String(), "hint", noOffsetsTopicHint)
+			"err", err, "asked_again_in", DeniedFor.String(), "hint", unmirroredHint(err))
 	}
 }
 

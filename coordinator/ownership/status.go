@@ -218,7 +218,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	case m.isDenied(e) && owner.Transactional():
 		c.Waiting, c.Trouble = true, "the upstream cluster does not return the group's offsets: "+o.err.Error()
 	case m.isDenied(e):
-		c.Trouble = fmt.Sprintf("%s (%v)", noOffsetsTopicHint, o.err)
+		c.Trouble = fmt.Sprintf("%s (%v)", unmirroredHint(o.err), o.err)
 	case m.isWaiting(e) && m.canServeFromLocalOffsets(id):
 		c.Trouble = cmp.Or(c.Trouble,
 			fmt.Sprintf("the upstream cluster cannot be read (%v); the sidecars keep serving the group", o.err))
