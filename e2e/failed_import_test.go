@@ -22,7 +22,7 @@ import (
 
 // The cluster hides __consumer_offsets, and its coordinator loads for 50 s. Each library waits, and resumes at 40.
 func TestClientsWaitForASlowImport(t *testing.T) {
-	longOnly(t, "it takes over a minute")
+	longOnly(t, "it takes more than a minute")
 	k := sharedKafka(t, lab.Newest, 1)
 	name := createTopic(t, k, "slow-import", 1)
 	produce(t, k.Addrs(), name, 0, 100)
