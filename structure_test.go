@@ -46,32 +46,32 @@ const (
 )
 
 var importRules = map[string]importRule{
-	"admin":       {allow: []string{"coordinator/lag", "coordinator/report", "coordinator", "coordinator/group", "coordinator/ownership", "replicate", "tracing", "phrase"}},
+	"admin":       {allow: []string{"coordinator/lag", "coordinator/report", "coordinator", "coordinator/group", "coordinator/ownership", "replicate", "tracing", "internal/phrase"}},
 	"proxy/acl":   {allow: []string{"coordinator/api", "coordinator/group", "coordinator/report", "coordinator/router", kmsg, kerr}, deny: []string{"net", "os", "sync", "context"}},
 	"proxy":       {allow: []string{"proxy/acl", "coordinator/report", "wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/router", "coordinator/mirror", "coordinator/ownership", "coordinator/topic", "upstream", "upstream/auth", "tracing", kmsg, kerr, uuid, sys}},
 	"wire":        {allow: []string{kmsg, kerr}, deny: []string{"net"}, lowLevel: true},
-	"coordinator": {allow: []string{"coordinator/panics", "coordinator/lag", "coordinator/report", "coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership", "coordinator/router", "replicate", "phrase", "tracing", kmsg, kerr, uuid}, deny: []string{"net"}},
+	"coordinator": {allow: []string{"coordinator/panics", "coordinator/lag", "coordinator/report", "coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership", "coordinator/router", "replicate", "internal/phrase", "tracing", kmsg, kerr, uuid}, deny: []string{"net"}},
 	"coordinator/coordinatortest": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership",
-		"coordinator/report", "e2e/syncbuf", "replicate", "tracing", kmsg, kerr, uuid}}, // for tests only, so no rule allows importing it
+		"coordinator/report", "internal/syncbuf", "replicate", "tracing", kmsg, kerr, uuid}}, // for tests only, so no rule allows importing it
 	"coordinator/api": {allow: []string{kmsg, kerr}, deny: []string{"net", "sync", "time"}, lowLevel: true},
 	"coordinator/group": {allow: []string{"coordinator/api", kmsg, kerr, kbin, "github.com/klauspost/compress/s2"}, lowLevel: true,
 		deny: []string{"net", "os", "log", "log/slog", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand", "context"}},
 	// It uses log/slog only for levels, and context only for its errors.
-	"coordinator/ownership": {allow: []string{"coordinator/api", "coordinator/group", "phrase", kmsg, kerr, kbin}, lowLevel: true,
+	"coordinator/ownership": {allow: []string{"coordinator/api", "coordinator/group", "internal/phrase", kmsg, kerr, kbin}, lowLevel: true,
 		deny: []string{"net", "os", "log", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand"}},
 	"coordinator/panics": {},
 	"coordinator/queue":  {allow: []string{"coordinator/panics", "coordinator/group", "coordinator/ownership", "tracing", kmsg}, deny: []string{"net", "sync"}},
-	"coordinator/router": {allow: []string{"coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership", "replicate", "phrase", "tracing", kmsg, kerr, uuid},
+	"coordinator/router": {allow: []string{"coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/mirror", "coordinator/ownership", "replicate", "internal/phrase", "tracing", kmsg, kerr, uuid},
 		deny: []string{"net", "sync"}},
 	"coordinator/lag": {allow: []string{"coordinator/panics", "coordinator/group", "replicate", "tracing", kmsg, kerr}, deny: []string{"net"}},
-	"coordinator/report": {allow: []string{"coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/lag", "coordinator/mirror", "coordinator/ownership", "phrase", "tracing", kmsg, kerr},
+	"coordinator/report": {allow: []string{"coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/lag", "coordinator/mirror", "coordinator/ownership", "internal/phrase", "tracing", kmsg, kerr},
 		deny: []string{"net"}},
 	"coordinator/topic": {allow: []string{"coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/router", "replicate", "tracing", kmsg, kerr}, deny: []string{"net"}},
-	"coordinator/mirror": {allow: []string{"coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/ownership", "replicate", "phrase", "tracing", kmsg, kerr},
+	"coordinator/mirror": {allow: []string{"coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/ownership", "replicate", "internal/phrase", "tracing", kmsg, kerr},
 		deny: []string{"net"}},
 	"replicate":                {allow: []string{"replicate/gossip", "replicate/peer", "replicate/store", "replicate/store/decode", "tracing", raft, "github.com/klauspost/compress", "github.com/hashicorp/raft-autopilot", hclog, uuid}},
 	"replicate/gossip":         {allow: []string{"github.com/hashicorp/serf", "github.com/hashicorp/memberlist"}},
-	"replicate/peer":           {allow: []string{"certfile", "tracing", uuid, sys}},
+	"replicate/peer":           {allow: []string{"internal/certfile", "tracing", uuid, sys}},
 	"replicate/peer/peertest":  {}, // for tests only, so no rule allows importing it
 	"replicate/store/decode":   {deny: []string{"net", "os"}, lowLevel: true},
 	"replicate/store":          {allow: []string{"github.com/dgraph-io/badger/v4", "replicate/store/badgerdb", "replicate/store/decode", raft}, deny: []string{"net"}, lowLevel: true},
@@ -80,24 +80,26 @@ var importRules = map[string]importRule{
 	"upstream/auth": {allow: []string{"wire", kgo, kmsg, kerr, "github.com/twmb/franz-go/pkg/sasl",
 		"github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go", "github.com/jcmturner/gokrb5/v8",
 		"github.com/pavlo-v-chernykh/keystore-go", "software.sslmate.com/src/go-pkcs12", "github.com/youmark/pkcs8"}},
-	"certfile": {},
-	"phrase":   {deny: []string{"net", "os"}, lowLevel: true},
-	"tracing":  {allow: []string{"go.opentelemetry.io/otel", "github.com/prometheus", "github.com/go-logr/logr"}},
+	"internal/certfile": {},
+	"internal/loopback": {},
+	"internal/syncbuf":  {},
+	"internal/phrase":   {deny: []string{"net", "os"}, lowLevel: true},
+	"tracing":           {allow: []string{"go.opentelemetry.io/otel", "github.com/prometheus", "github.com/go-logr/logr"}},
 
 	program: {allow: []string{program + "/ctl", program + "/daemon", program + "/devkafka", program + "/manifest", program + "/subcommand", program + "/settings", program + "/exit", cli, kerr}},
-	program + "/daemon": {allow: []string{"certfile", "coordinator/lag", "coordinator/report", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
+	program + "/daemon": {allow: []string{"internal/certfile", "coordinator/lag", "coordinator/report", program + "/identify", program + "/status", program + "/settings", "internal/phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/ownership", "coordinator/router", "coordinator/topic", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
-	program + "/ctl": {allow: []string{"coordinator/lag", "coordinator/report", program + "/subcommand", program + "/identify", program + "/status", program + "/settings", "phrase", program + "/exit",
+	program + "/ctl": {allow: []string{"coordinator/lag", "coordinator/report", program + "/subcommand", program + "/identify", program + "/status", program + "/settings", "internal/phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/api", "coordinator/group", "coordinator/mirror", "coordinator/ownership", "coordinator/router", "replicate", "replicate/store", "upstream", "upstream/auth", kgo, kvers, kadm, kmsg, kerr,
 		"github.com/hashicorp/memberlist", "golang.org/x/text", cli, yaml}},
 	program + "/manifest":   {allow: []string{program + "/subcommand", program + "/settings", program + "/exit", "replicate", cli, yaml}, deny: []string{"net/http"}},
 	program + "/devkafka":   {allow: []string{"github.com/twmb/franz-go/pkg/kfake", kgo, kvers, kmsg}},
-	program + "/subcommand": {allow: []string{program + "/settings", "phrase", program + "/exit", "coordinator", "replicate", cli}, deny: []string{"net", "net/http"}},
+	program + "/subcommand": {allow: []string{program + "/settings", "internal/phrase", program + "/exit", "coordinator", "replicate", cli}, deny: []string{"net", "net/http"}},
 	program + "/identify":   {allow: []string{"admin", "upstream", "upstream/auth", "wire", kmsg, kerr}},
-	program + "/status":     {allow: []string{"phrase", "coordinator", "coordinator/ownership", "replicate"}, deny: []string{"net", "net/http"}},
-	program + "/settings":   {allow: []string{"certfile", "coordinator/lag", "phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/ownership", "replicate", "upstream/auth", "tracing", yaml}, deny: []string{"net/http"}},
+	program + "/status":     {allow: []string{"internal/phrase", "coordinator", "coordinator/ownership", "replicate"}, deny: []string{"net", "net/http"}},
+	program + "/settings":   {allow: []string{"internal/certfile", "coordinator/lag", "internal/phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/ownership", "replicate", "upstream/auth", "tracing", yaml}, deny: []string{"net/http"}},
 	program + "/exit":       {deny: []string{"os"}, lowLevel: true},
-	program + "/cmdtest":    {allow: []string{program + "/devkafka", "e2e/loopback", kgo, kvers, kmsg, kerr}}, // for tests only, so no rule allows importing it
+	program + "/cmdtest":    {allow: []string{program + "/devkafka", "internal/loopback", kgo, kvers, kmsg, kerr}}, // for tests only, so no rule allows importing it
 }
 
 // lowLevelForbidden lists what a low-level package must not depend on, directly or transitively.
@@ -217,7 +219,7 @@ func TestNoCatchAllPackages(t *testing.T) {
 	for path := range listPackages(t) {
 		name, ours := strings.CutPrefix(path, module+"/")
 		for _, part := range strings.Split(name, "/") {
-			if ours && slices.Contains([]string{"internal", "pkg", "util", "utils", "common", "helpers"}, part) {
+			if ours && slices.Contains([]string{"pkg", "util", "utils", "common", "helpers"}, part) {
 				t.Errorf("%s is a catch-all package: name it for its one job", name)
 			}
 		}

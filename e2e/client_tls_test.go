@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
-	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 )
 
 // Java and librdkafka use TLS to the sidecar, with its login and with their own. A new certificate applies to new

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
-	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 )
 
 // commitEventually retries a commit until it succeeds. The sidecar may not have found its peers yet.

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
-	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 )
 
 // credentialLifetime is how long the tokens, tickets and AWS credentials of these tests are valid.

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
-	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 )
 
 // newWarningFleet returns three voters, and their warnings and errors.

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )

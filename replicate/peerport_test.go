@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"

@@ -15,7 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"

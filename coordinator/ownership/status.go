@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // slowPollThreshold is the time within which a healthy member normally rejoins: one poll and one heartbeat.

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // addMissing adds the missing topics in which the group has committed offsets.

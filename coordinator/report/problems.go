@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // problem is something that keeps a group from being healthy.

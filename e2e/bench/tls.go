@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
-	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 )
 
 // Cluster is a set of sidecars that act as one coordinator.

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )

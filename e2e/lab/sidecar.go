@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 )
 
 // Sidecar is one sidecar process. After it has exited, Start restarts it with the same ports and data directory.

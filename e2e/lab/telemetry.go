@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 )
 
 // Collector is an OpenTelemetry collector. Each output line that starts with "{" is an OTLP message in JSON.

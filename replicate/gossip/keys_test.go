@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 )
 
 // This rotates keys without restarts. At one point the key file is temporarily missing.

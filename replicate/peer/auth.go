@@ -16,7 +16,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/offset-sidecar/offset-sidecar/certfile"
+	"github.com/offset-sidecar/offset-sidecar/internal/certfile"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 

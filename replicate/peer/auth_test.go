@@ -24,7 +24,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
-	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
-	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // A time printed in a table is valid input.

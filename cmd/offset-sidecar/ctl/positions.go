@@ -11,7 +11,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // maxParseErrors is the number of errors to list for one file.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/urfave/cli/v2"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
-	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // The functions in this file fill in missing flags and group details by querying the running sidecar.

@@ -15,7 +15,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"golang.org/x/text/encoding"
 	unicodes "golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"

@@ -3,7 +3,7 @@ package daemon
 import (
 	"net"
 
-	"github.com/offset-sidecar/offset-sidecar/certfile"
+	"github.com/offset-sidecar/offset-sidecar/internal/certfile"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 )
 

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/e2e/loopback"
-	"github.com/offset-sidecar/offset-sidecar/e2e/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 )
 
 // testProcess runs a sidecar as 'offset-sidecar run' does.

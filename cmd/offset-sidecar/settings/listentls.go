@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/certfile"
+	"github.com/offset-sidecar/offset-sidecar/internal/certfile"
 )
 
 // issuerClockSkew is how far in the future a certificate may become valid: the issuer's clock may be ahead of ours.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
-	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 // startRulePattern matches GROUP/TOPIC=POSITION. A group name may contain any character, but a topic name has no / or

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/urfave/cli/v2"
 )
 

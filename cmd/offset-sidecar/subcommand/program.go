@@ -11,7 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/urfave/cli/v2"
 )

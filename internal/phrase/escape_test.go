@@ -6,7 +6,7 @@ import (
 	"testing"
 	"unicode"
 
-	"github.com/offset-sidecar/offset-sidecar/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
 func TestEscape(t *testing.T) {
