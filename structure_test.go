@@ -83,6 +83,7 @@ var importRules = map[string]importRule{
 	"internal/certfile": {},
 	"internal/loopback": {},
 	"internal/syncbuf":  {},
+	"internal/wait":     {},
 	"internal/phrase":   {deny: []string{"net", "os"}, lowLevel: true},
 	"tracing":           {allow: []string{"go.opentelemetry.io/otel", "github.com/prometheus", "github.com/go-logr/logr"}},
 
