@@ -10,9 +10,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -43,18 +43,18 @@ func TestDocumentedACLsAreSufficient(t *testing.T) {
 		kadm.NewACLs().Clusters().Operations(kadm.OpClusterAction, kadm.OpAlter,
 			kadm.OpDescribe).Allow("User:ANONYMOUS").AllowHosts(),
 	} {
-		created, err := upstream.CreateACLs(timeoutCtx(t, 10*time.Second), rule.ResourcePatternType(kadm.ACLPatternLiteral))
+		created, err := upstream.CreateACLs(waitContext(t), rule.ResourcePatternType(kadm.ACLPatternLiteral))
 		check(t, err)
 		for _, c := range created {
 			check(t, c.Err)
 		}
 	}
-	check(t, lab.Eventually(10*time.Second, func() error {
+	wait.NoError(t, func() error {
 		if err := verifyOffset(t, upstream, "billing", name, 7); !errors.Is(err, kerr.GroupAuthorizationFailed) {
 			return fmt.Errorf("the ACLs are not in effect yet: %w", err)
 		}
 		return nil
-	}))
+	})
 
 	without := newNamedCluster(t, "without", k.Addrs(), 2, 2, "--upstream-offsets", "off")
 	check(t, without.Up(1))
@@ -69,7 +69,7 @@ func TestDocumentedACLsAreSufficient(t *testing.T) {
 		}
 	}
 	grantACL(t, k, "--operation", "Write", "--transactional-id", "billing.copier")
-	waitFor(t, func() error {
+	wait.NoError(t, func() error {
 		if err := commitInTransaction(t, k.Addrs(), "billing", name, 9); !errors.Is(err, kerr.GroupAuthorizationFailed) {
 			return fmt.Errorf("the ACL is not in effect yet: %w", err)
 		}
@@ -80,7 +80,7 @@ func TestDocumentedACLsAreSufficient(t *testing.T) {
 			t.Errorf("a transactional commit without a group ACL returned %v, want GROUP_AUTHORIZATION_FAILED", err)
 		}
 	}
-	_, err = unauthorized.WaitLine(0, waitTimeout, func(line string) bool { return strings.Contains(line, "to commit in a transaction") })
+	_, err = unauthorized.WaitLine(0, func(line string) bool { return strings.Contains(line, "to commit in a transaction") })
 	check(t, err)
 	if warnings := groupWarnings(unauthorized, "billing"); len(warnings) != 1 || !strings.Contains(warnings[0], "READ on the group") {
 		t.Errorf("warnings about the group: %q, want one that names the missing ACL", warnings)
@@ -118,7 +118,7 @@ func TestDocumentedACLsAreSufficient(t *testing.T) {
 	}
 	waitAnyOffset(t, upstream, "__offset_sidecar.orders") // without it the survivor cannot tell who was active
 	active.Kill()
-	check(t, with.WaitSettled(90*time.Second, 1))
+	check(t, with.WaitSettled(1))
 	with.Kill()
 
 	// The prefix covers every namespace. With ACLs on the literal name, the sidecars use that name.
@@ -141,7 +141,7 @@ func TestHiddenTopicFailsAsOnKafka(t *testing.T) {
 		return kadm.NewACLs().Topics(name).ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpAll).
 			Deny("User:ANONYMOUS").DenyHosts()
 	}
-	_, err := upstream.CreateACLs(timeoutCtx(t, 10*time.Second), rule())
+	_, err := upstream.CreateACLs(waitContext(t), rule())
 	check(t, err)
 	denied := func(addr string) error {
 		if err := dialRaw(t, addr).simpleCommit(name, name, 8); !errors.Is(err, kerr.TopicAuthorizationFailed) {
@@ -149,8 +149,8 @@ func TestHiddenTopicFailsAsOnKafka(t *testing.T) {
 		}
 		return nil
 	}
-	waitFor(t, func() error {
-		topics, err := upstream.ListTopics(timeoutCtx(t, 5*time.Second), name)
+	wait.NoError(t, func() error {
+		topics, err := upstream.ListTopics(waitContext(t), name)
 		if !errors.Is(err, kerr.TopicAuthorizationFailed) && !errors.Is(topics[name].Err, kerr.TopicAuthorizationFailed) {
 			return fmt.Errorf("the ACL is not in effect yet: %w", err)
 		}
@@ -159,13 +159,13 @@ func TestHiddenTopicFailsAsOnKafka(t *testing.T) {
 	s := startSidecar(t, k)
 	check(t, denied(k.Addrs()))
 	check(t, denied(s.Addr()))
-	_, err = s.WaitLine(0, waitTimeout, func(line string) bool { return strings.Contains(line, "ACLs hide partition "+name) })
+	_, err = s.WaitLine(0, func(line string) bool { return strings.Contains(line, "ACLs hide partition "+name) })
 	check(t, err)
 
-	_, err = upstream.DeleteACLs(timeoutCtx(t, 10*time.Second), rule())
+	_, err = upstream.DeleteACLs(waitContext(t), rule())
 	check(t, err)
 	local := newAdmin(t, s.Addr())
-	waitFor(t, func() error { return verifyOffset(t, local, name, name, 7) }) // after ownership.ImportValidFor
+	wait.NoError(t, func() error { return verifyOffset(t, local, name, name, 7) }) // after ownership.ImportValidFor
 	check(t, dialRaw(t, s.Addr()).simpleCommit(name, name, 8))
 }
 
@@ -180,7 +180,7 @@ func grantACL(t *testing.T, k *lab.Kafka, aclArgs ...string) {
 func commitInTransaction(t *testing.T, addr, group, topic string, offset int64) error {
 	t.Helper()
 	cl, id := newClient(t, addr, kgo.MaxVersions(kversion.V2_8_0())), group+".copier"
-	ctx := timeoutCtx(t, 20*time.Second)
+	ctx := waitContext(t)
 	initReq := kmsg.NewPtrInitProducerIDRequest()
 	initReq.TransactionalID, initReq.TransactionTimeoutMillis = &id, 10_000
 	producer, err := initReq.RequestWith(ctx, cl)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -38,16 +39,10 @@ func verifyOwner(t *testing.T, s *lab.Sidecar, group, home, reason string) error
 	return nil
 }
 
-// waitOwner waits until verifyOwner succeeds. It polls slowly, because each attempt starts a process.
+// waitOwner waits until verifyOwner succeeds.
 func waitOwner(t *testing.T, s *lab.Sidecar, group, home, reason string) {
 	t.Helper()
-	check(t, lab.Eventually(adoptionDelay+waitTimeout, func() error {
-		err := verifyOwner(t, s, group, home, reason)
-		if err != nil {
-			time.Sleep(500 * time.Millisecond)
-		}
-		return err
-	}))
+	wait.NoError(t, func() error { return verifyOwner(t, s, group, home, reason) })
 }
 
 // rollingGroup is a group of two members, g.a and g.b, that are replaced one at a time.
@@ -64,7 +59,7 @@ func startRollingGroup(t *testing.T, k *lab.Kafka, c client, addr, name string) 
 		g.groupType = "consumer"
 	}
 	g.a, g.b = g.joinAs(t, c, addr), g.joinAs(t, c, addr)
-	g.waitAssigned(t, waitTimeout, g.a, g.b)
+	g.waitAssigned(t, g.a, g.b)
 	return g
 }
 
@@ -193,7 +188,7 @@ func setSessionTimeout(t *testing.T, cl *kgo.Client, group, value string) {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig,
 		ResourceName: group, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{config}}}
-	resp, err := req.RequestWith(timeoutCtx(t, 10*time.Second), cl)
+	resp, err := req.RequestWith(waitContext(t), cl)
 	check(t, err)
 	check(t, kerr.ErrorForCode(resp.Resources[0].ErrorCode))
 }
@@ -201,11 +196,11 @@ func setSessionTimeout(t *testing.T, cl *kgo.Client, group, value string) {
 // waitSessionTimeout waits until the group's own consumer.session.timeout.ms is want. Empty means that it has none.
 func waitSessionTimeout(t *testing.T, cl *kgo.Client, group, want string) {
 	t.Helper()
-	check(t, lab.Eventually(10*time.Second, func() error {
+	wait.NoError(t, func() error {
 		req := kmsg.NewPtrDescribeConfigsRequest()
 		req.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig,
 			ResourceName: group}}
-		resp, err := req.RequestWith(timeoutCtx(t, 5*time.Second), cl)
+		resp, err := req.RequestWith(waitContext(t), cl)
 		if err != nil {
 			return err
 		}
@@ -219,7 +214,7 @@ func waitSessionTimeout(t *testing.T, cl *kgo.Client, group, want string) {
 			return fmt.Errorf("%s is %q, want %q", sessionTimeoutConfig, got, want)
 		}
 		return kerr.ErrorForCode(resp.Resources[0].ErrorCode)
-	}))
+	})
 }
 
 // A group's consumer.* configuration follows it in both directions. An entry that was deleted does not come back.

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -37,7 +38,7 @@ func newBystander(t *testing.T, k *lab.Kafka, s *lab.Sidecar) *bystander {
 		topic: createTopic(t, k, name, partitions), group: name, adm: newAdmin(t, s.Addr())}
 	t.Cleanup(g.killMembers)
 	g.a = g.join(t)
-	g.waitAssigned(t, 30*time.Second, g.a)
+	g.waitAssigned(t, g.a)
 	g.produceAndConsume(t, false)
 	return &bystander{testGroup: g, assignmentCount: countAssignments(g.a)}
 }
@@ -129,7 +130,7 @@ func TestMalformedRequestClosesOnlyItsConnection(t *testing.T) {
 	t.Run("tls", func(t *testing.T) {
 		mark := s.Mark()
 		d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}, NetDialer: &net.Dialer{Timeout: 5 * time.Second}}
-		if _, err := d.DialContext(timeoutCtx(t, 10*time.Second), "tcp", s.Addr()); err == nil {
+		if _, err := d.DialContext(waitContext(t), "tcp", s.Addr()); err == nil {
 			t.Error("a TLS handshake on the plaintext port succeeded")
 		}
 		expectOneWarning(t, s, mark, "TLS")
@@ -166,7 +167,7 @@ func TestRejectedProduceWithoutAcksClosesConnection(t *testing.T) {
 // or error.
 func expectOneWarning(t *testing.T, s *lab.Sidecar, mark int, words ...string) {
 	t.Helper()
-	_, err := s.WaitLine(mark, 5*time.Second, func(line string) bool {
+	_, err := s.WaitLine(mark, func(line string) bool {
 		for _, w := range words {
 			if !strings.Contains(line, w) {
 				return false
@@ -229,13 +230,13 @@ func TestInvalidRequestsGetKafkasErrorCodes(t *testing.T) {
 	find.Version, find.CoordinatorType, find.CoordinatorKey = 2, 9, "x"
 	long, longer := strings.Repeat("g", 249), strings.Repeat("g", 32767)
 
-	check(t, lab.Eventually(30*time.Second, func() error { // Kafka first has to create __consumer_offsets
+	wait.NoError(t, func() error { // Kafka first has to create __consumer_offsets
 		group := fmt.Sprint("warm-", time.Now().UnixNano()) // a failed attempt may leave a member that delays the next
 		return exerciseGroup(dialRaw(t, k.Addrs()), group, name)
-	}))
+	})
 	// Get a member id of the group "other" from each side.
 	joinOtherGroup := func(addr string) string {
-		resp, err := dialRaw(t, addr).roundTrip(join("other", 10000, 10000), 10*time.Second)
+		resp, err := dialRaw(t, addr).roundTrip(join("other", 10000, 10000), wait.Timeout)
 		check(t, err)
 		return resp.(*kmsg.JoinGroupResponse).MemberID
 	}
@@ -269,8 +270,8 @@ func TestInvalidRequestsGetKafkasErrorCodes(t *testing.T) {
 		{"an unknown coordinator type", func(string) kmsg.Request { return find }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			want, wantErr := dialRaw(t, k.Brokers[0].Addr()).roundTrip(c.req(theirs), 10*time.Second)
-			got, gotErr := dialRaw(t, s.Addr()).roundTrip(c.req(ours), 10*time.Second)
+			want, wantErr := dialRaw(t, k.Brokers[0].Addr()).roundTrip(c.req(theirs), wait.Timeout)
+			got, gotErr := dialRaw(t, s.Addr()).roundTrip(c.req(ours), wait.Timeout)
 			if errors.Is(wantErr, io.EOF) && errors.Is(gotErr, io.EOF) {
 				return
 			}
@@ -334,7 +335,7 @@ func errorCodes(v reflect.Value) string {
 func expectStartupFailure(t *testing.T, s *lab.Sidecar, words ...string) {
 	t.Helper()
 	check(t, s.Start())
-	code, err := s.Wait(20 * time.Second)
+	code, err := s.Wait()
 	check(t, err)
 	if code == 0 {
 		t.Error("the sidecar exited with status 0, want a failure")
@@ -402,7 +403,7 @@ func TestGroupsAreServedWhileUpstreamIsDown(t *testing.T) {
 	restoreBrokers(t, k)
 	for _, s := range []*lab.Sidecar{s, fresh} {
 		start := time.Now()
-		check(t, lab.Eventually(15*time.Second, func() error { return exerciseGroup(dialRaw(t, s.Addr()), "after", name) }))
+		wait.NoError(t, func() error { return exerciseGroup(dialRaw(t, s.Addr()), "after", name) })
 		t.Logf("group requests succeeded %s after the upstream cluster came back", time.Since(start))
 		produce(t, s.Addr(), name, 0, 10)
 	}
@@ -438,7 +439,7 @@ func TestNonKafkaUpstreamIsLoggedAndTolerated(t *testing.T) {
 			}()
 			s := newSidecar(t, other.Addr().String())
 			check(t, s.Up())
-			if _, err = s.WaitLine(0, 20*time.Second, func(line string) bool {
+			if _, err = s.WaitLine(0, func(line string) bool {
 				return strings.Contains(line, other.Addr().String()) && strings.Contains(line, c.word) && strings.Contains(line, "WARN")
 			}); err != nil {
 				t.Error(err)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -26,7 +27,7 @@ func await(t *testing.T, what string, happened <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-happened:
-	case <-time.After(waitTimeout):
+	case <-time.After(wait.Timeout):
 		t.Fatalf("timed out waiting until %s", what)
 	}
 }
@@ -83,19 +84,19 @@ func testLateLeaveGroup(t *testing.T, name string, failover bool) {
 	runCLI(t, []string{"handover", g.group, "--execute", "--bootstrap", s.Addr()})
 	if failover {
 		active.Kill()
-		check(t, c.WaitSettled(waitTimeout, 2))
+		check(t, c.WaitSettled(2))
 	}
 	close(cancelled)
 	await(t, "the LeaveGroup arrives", arrived)
 	if owned := g.b.ownedPartitions(); len(owned) > 0 {
 		t.Errorf("the member still owns %v when it is removed", owned)
 	}
-	check(t, lab.Eventually(time.Minute, func() error {
+	wait.NoError(t, func() error {
 		if len(g.b.ownedPartitions()) == 0 {
 			return errors.New("the removed member has not rejoined")
 		}
 		return nil
-	}))
+	})
 	g.waitStable(t, "consumer", g.a, g.b)
 	g.produceAndConsume(t, false)
 }
@@ -128,7 +129,7 @@ func TestCancelledAdoptThenFailoverLeavesNoMemberIdle(t *testing.T) {
 	await(t, "the member revokes its partitions", revoked)
 	runCLI(t, []string{"handover", g.group, "--execute", "--bootstrap", follower.Addr()})
 	active.Kill()
-	check(t, c.WaitSettled(waitTimeout, 2))
+	check(t, c.WaitSettled(2))
 	blocking.Store(false)
 	g.waitStable(t, "consumer", g.a)
 	g.produceAndConsume(t, false)

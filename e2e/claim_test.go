@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -21,7 +22,7 @@ import (
 // memberClientIDs returns the client ids of a group's members.
 func memberClientIDs(t *testing.T, upstream *kadm.Client, group string) ([]string, error) {
 	t.Helper()
-	groups, err := upstream.DescribeGroups(timeoutCtx(t, 5*time.Second), group)
+	groups, err := upstream.DescribeGroups(waitContext(t), group)
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +38,7 @@ func memberClientIDs(t *testing.T, upstream *kadm.Client, group string) ([]strin
 func waitClaimed(t *testing.T, upstream *kadm.Client, group, cluster string, s *lab.Sidecar) {
 	t.Helper()
 	want := "offset-sidecar/" + cluster + "@" + s.AdminAddr()
-	if err := lab.Eventually(15*time.Second, func() error {
+	if err := wait.Until(func() error {
 		ids, err := memberClientIDs(t, upstream, group)
 		for i := range ids {
 			// The client id has an ";id=" suffix in the lease group, or while another cluster has the same name.
@@ -67,7 +68,7 @@ func directConsumers() map[string]client {
 // expectRefused waits until Kafka has refused the consumer, and checks that it got no partitions and no records.
 func (m *member) expectRefused(t *testing.T) {
 	t.Helper()
-	_, err := m.WaitLine(0, 30*time.Second, func(line string) bool {
+	_, err := m.WaitLine(0, func(line string) bool {
 		line = strings.ToLower(strings.NewReplacer("_", "", " ", "").Replace(line))
 		return strings.Contains(line, "inconsistentgroupprotocol") || strings.Contains(line, "groupidnotfound")
 	})
@@ -106,7 +107,7 @@ func TestDirectConsumerOfClaimedGroupIsRefused(t *testing.T) {
 		t.Errorf("a direct commit returned %v, want UNKNOWN_MEMBER_ID", err)
 	}
 	g.produceAndConsume(t, false)
-	waitCaughtUp(t, upstream, g.group, g.topic, mirrorEvery+mirrorSlack)
+	waitCaughtUp(t, upstream, g.group, g.topic)
 	out := kafkaTool(t, "", groupsTool, "--bootstrap-server", k.Addrs(), "--describe", "--group", g.group)
 	if strings.Count(out, g.topic+" ") != partitions {
 		t.Errorf("kafka-consumer-groups does not list every partition of the claimed group:\n%s", out)
@@ -117,7 +118,7 @@ func TestDirectConsumerOfClaimedGroupIsRefused(t *testing.T) {
 
 	g.a.leave(t)
 	g.adm.Close()
-	if code, err := s.Terminate(20 * time.Second); err != nil || code != 0 {
+	if code, err := s.Terminate(); err != nil || code != 0 {
 		t.Errorf("exit status %d (%v)", code, err)
 	}
 	if ids, err := memberClientIDs(t, upstream, g.group); err != nil || len(ids) > 0 {
@@ -147,7 +148,7 @@ func TestFailoverKeepsDirectConsumersOut(t *testing.T) {
 	defer stop()
 	joins.Go(func() {
 		for ctx.Err() == nil {
-			response, err := direct.roundTrip(join, 20*time.Second)
+			response, err := direct.roundTrip(join, wait.Timeout)
 			if err == nil {
 				err = kerr.ErrorForCode(response.(*kmsg.JoinGroupResponse).ErrorCode)
 			}
@@ -162,7 +163,7 @@ func TestFailoverKeepsDirectConsumersOut(t *testing.T) {
 	first.Kill()
 	waitClaimed(t, upstream, group, c.Name, activeSidecar(t, c))
 	check(t, first.Up())
-	check(t, c.WaitSettled(time.Minute, 3))
+	check(t, c.WaitSettled(3))
 	terminateCleanly(t, activeSidecar(t, c))
 	waitClaimed(t, upstream, group, c.Name, activeSidecar(t, c))
 }
@@ -180,7 +181,7 @@ func TestCleanExitMirrorsAllOffsets(t *testing.T) {
 	}
 	start := time.Now()
 	check(t, r.Close())
-	code, err := s.Terminate(10 * time.Second)
+	code, err := s.Terminate()
 	check(t, err)
 	if code != 0 {
 		t.Errorf("exit status %d", code)
@@ -212,7 +213,7 @@ func TestGroupWithUpstreamMembersIsNotServed(t *testing.T) {
 	runPhase(t, "taken", groups, func(t *testing.T, g *testGroup) {
 		g.adm = newAdmin(t, g.addr)
 		g.a = g.join(t)
-		g.waitAssigned(t, 30*time.Second, g.a)
+		g.waitAssigned(t, g.a)
 		g.produceAndConsume(t, false)
 		for _, r := range rejections(g.topic, g.group) {
 			r.expect(t, s)
@@ -225,7 +226,7 @@ func TestGroupWithUpstreamMembersIsNotServed(t *testing.T) {
 		g.members = append(g.members, waiting)
 		g.a.leave(t)
 		g.addr, g.adm = s.Addr(), newAdmin(t, s.Addr())
-		g.waitAssigned(t, 30*time.Second, waiting)
+		g.waitAssigned(t, waiting)
 		g.produceAndConsume(t, false)
 	})
 }
@@ -243,23 +244,23 @@ func TestGroupsWithoutUpstreamACLsAreServedLocally(t *testing.T) {
 		return kadm.NewACLs().Groups("forbidden-",
 			"__offset_sidecar.").ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpAll).Allow("User:other").AllowHosts()
 	}
-	created, err := upstream.CreateACLs(timeoutCtx(t, 10*time.Second), rule())
+	created, err := upstream.CreateACLs(waitContext(t), rule())
 	check(t, err)
 	for _, acl := range created {
 		check(t, acl.Err)
 	}
 	allow := func() {
-		_, err := upstream.DeleteACLs(timeoutCtx(t, 10*time.Second), rule())
+		_, err := upstream.DeleteACLs(waitContext(t), rule())
 		check(t, err)
-		check(t, lab.Eventually(10*time.Second, func() error { return verifyOffset(t, upstream, "forbidden-1", name, 7) }))
+		wait.NoError(t, func() error { return verifyOffset(t, upstream, "forbidden-1", name, 7) })
 	}
 	t.Cleanup(func() { _, _ = upstream.DeleteACLs(context.Background(), rule()) }) // t.Context() has ended by then
-	check(t, lab.Eventually(10*time.Second, func() error {
+	wait.NoError(t, func() error {
 		if err := verifyOffset(t, upstream, "forbidden-1", name, 7); !errors.Is(err, kerr.GroupAuthorizationFailed) {
 			return fmt.Errorf("the ACL is not in effect yet: %w", err)
 		}
 		return nil
-	}))
+	})
 
 	s := startSidecar(t, k, fastMirrorFlags...)
 	local, r := newAdmin(t, s.Addr()), dialRaw(t, s.Addr())

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -22,8 +22,6 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
-
-const aclTimeout = time.Minute
 
 // aclUsers are the users whose requests are compared. The sidecars are a super user, so that nothing but their own
 // checks can deny a request.
@@ -72,7 +70,7 @@ func TestClientACLsOnOldestKafka(t *testing.T) {
 		"--upstream-config", l.properties(t, "root", "root-secret"))
 	check(t, s.Up())
 	c := loginRaw(t, s.Addr(), "reader")
-	check(t, lab.Eventually(aclTimeout, func() error { return l.commitError(t, c, "app.old") }))
+	wait.NoError(t, func() error { return l.commitError(t, c, "app.old") })
 	resp := c.mustCall(t, &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{"app.old", "first"}, IncludeAuthorizedOperations: true})
 	checkContains(t, strings.Join(aclCase{}.outcome(resp), ";"), "/app.old AuthorizedOperations=264", "/first ErrorCode=30")
 }
@@ -102,7 +100,7 @@ func startACLLab(t *testing.T) *aclLab {
 		"group.consumer.max.session.timeout.ms":                       "600000",
 	}})
 	l.admin = newAdmin(t, l.kafka.Addrs())
-	ctx := timeoutCtx(t, 2*aclTimeout)
+	ctx := waitContext(t)
 	_, err = l.admin.AlterUserSCRAMs(ctx, nil,
 		[]kadm.UpsertSCRAM{{User: "owner", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "owner-secret"}})
 	check(t, err)
@@ -127,10 +125,10 @@ func startACLLab(t *testing.T) *aclLab {
 	l.grant(t, "leaver", acls().Groups("app.").Topics("open").Operations(kadm.OpRead))
 	for broker := 1; broker <= 2; broker++ { // brokers apply ACLs in order
 		c := loginRaw(t, l.brokerAddr(broker), "leaver")
-		check(t, lab.Eventually(aclTimeout, func() error {
+		wait.NoError(t, func() error {
 			resp := c.mustCall(t, &kmsg.MetadataRequest{Version: 9, Topics: []kmsg.MetadataRequestTopic{{Topic: new("open")}}})
 			return kerr.ErrorForCode(resp.(*kmsg.MetadataResponse).Topics[0].ErrorCode)
-		}))
+		})
 	}
 
 	cluster := newNamedCluster(t, "acls", l.brokerAddr(1), 2, 2, "--client-acls", "upstream",
@@ -141,7 +139,7 @@ func startACLLab(t *testing.T) *aclLab {
 	check(t, err)
 	l.follower = cluster.Sidecars[1-slices.Index(cluster.Sidecars, l.active)]
 	for _, s := range cluster.Sidecars { // until it has its broker ports, and offers KIP-848
-		check(t, lab.Eventually(aclTimeout, func() error {
+		wait.NoError(t, func() error {
 			c := loginRaw(t, s.Addr(), "root")
 			defer c.Close()
 			c.mustCall(t, &kmsg.MetadataRequest{Version: 9})
@@ -150,7 +148,7 @@ func startACLLab(t *testing.T) *aclLab {
 				return fmt.Errorf("error code %d", code)
 			}
 			return nil
-		}))
+		})
 	}
 	return l
 }
@@ -164,7 +162,7 @@ func (l *aclLab) grant(t *testing.T, user string, rule *kadm.ACLBuilder) {
 	if user == "auditor" {
 		pattern = kadm.ACLPatternLiteral // the cluster has no prefix
 	}
-	created, err := l.admin.CreateACLs(timeoutCtx(t, aclTimeout), rule.Allow("User:"+user).AllowHosts().ResourcePatternType(pattern))
+	created, err := l.admin.CreateACLs(waitContext(t), rule.Allow("User:"+user).AllowHosts().ResourcePatternType(pattern))
 	check(t, err)
 	for _, c := range created {
 		check(t, c.Err)
@@ -182,7 +180,7 @@ func (l *aclLab) properties(t *testing.T, user, password string) string {
 
 func (r *rawConn) mustCall(t *testing.T, req kmsg.Request) kmsg.Response {
 	t.Helper()
-	resp, err := r.roundTrip(req, aclTimeout)
+	resp, err := r.roundTrip(req, wait.Timeout)
 	if err != nil {
 		t.Fatalf("%s v%d: %v", kmsg.NameForKey(req.Key()), req.GetVersion(), err)
 	}
@@ -217,7 +215,7 @@ func (l *aclLab) awaitAssignment(t *testing.T, c *rawConn, group string, topics 
 	t.Helper()
 	req := &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: group, MemberID: "m", RebalanceTimeoutMillis: 10_000,
 		SubscribedTopicNames: topics, SubscribedTopicRegex: pattern, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{}}
-	check(t, lab.Eventually(aclTimeout, func() error {
+	wait.NoError(t, func() error {
 		resp := c.mustCall(t, req).(*kmsg.ConsumerGroupHeartbeatResponse)
 		if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
 			return err
@@ -230,7 +228,7 @@ func (l *aclLab) awaitAssignment(t *testing.T, c *rawConn, group string, topics 
 			names = append(names, aclTopics[i])
 		}
 		return nil
-	}))
+	})
 	slices.Sort(names)
 	return names
 }
@@ -258,9 +256,9 @@ func (l *aclLab) outcomes(t *testing.T, user, side, addr, listAddr string) (all 
 	app, other := "app"+suffix, "other"+suffix
 	root := loginRaw(t, addr, "root")
 	for _, group := range []string{app, other} {
-		check(t, lab.Eventually(aclTimeout, func() error {
+		wait.NoError(t, func() error {
 			return kerr.ErrorForCode(api.FirstError(root.mustCall(t, commitAll(8, group, l.ids))))
-		}))
+		})
 	}
 	for _, topic := range []string{"open", "secret"} {
 		l.awaitAssignment(t, root, app+"-reads-"+topic, []string{topic}, nil)
@@ -272,7 +270,7 @@ func (l *aclLab) outcomes(t *testing.T, user, side, addr, listAddr string) (all 
 			conn = loginRaw(t, listAddr, user)
 		}
 		var lines []string
-		check(t, lab.Eventually(aclTimeout, func() error {
+		wait.NoError(t, func() error {
 			resp := conn.mustCall(t, one.req)
 			lines = one.outcome(resp)
 			for _, busy := range []*kerr.Error{kerr.CoordinatorLoadInProgress, kerr.CoordinatorNotAvailable} {
@@ -281,7 +279,7 @@ func (l *aclLab) outcomes(t *testing.T, user, side, addr, listAddr string) (all 
 				}
 			}
 			return nil
-		}))
+		})
 		lines = slices.DeleteFunc(lines, func(line string) bool { // the other users' groups
 			return one.req.Key() == kmsg.ListGroups.Int16() && !strings.Contains(line, suffix+" ")
 		})
@@ -306,7 +304,7 @@ func (l *aclLab) testPatterns(t *testing.T) {
 
 func (l *aclLab) testRealClients(t *testing.T) {
 	consume := func(client, user, group string) string {
-		ctx := timeoutCtx(t, 2*aclTimeout)
+		ctx := waitContext(t)
 		cmd := exec.CommandContext(ctx, "kcat", "-b", l.follower.Addr(), "-G", group, "-c", "10", "-X", "auto.offset.reset=earliest",
 			"-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanism=PLAIN", "-X", "sasl.username="+user,
 			"-X", "sasl.password="+user+"-secret", "open")
@@ -330,15 +328,15 @@ func (l *aclLab) testRealClients(t *testing.T) {
 
 	// franz-go reads __consumer_offsets by topic id, and logs in with SCRAM.
 	owner := kgo.SASL(scram.Auth{User: "owner", Pass: "owner-secret"}.AsSha256Mechanism())
-	check(t, newClient(t, l.follower.Addr(), owner, kgo.ConsumeTopics("__consumer_offsets")).PollFetches(timeoutCtx(t, aclTimeout)).Err())
+	check(t, newClient(t, l.follower.Addr(), owner, kgo.ConsumeTopics("__consumer_offsets")).PollFetches(waitContext(t)).Err())
 	viewer := kgo.SASL(plain.Auth{User: "viewer", Pass: "viewer-secret"}.AsMechanism())
-	fetches := newClient(t, l.follower.Addr(), viewer, kgo.ConsumeTopics("__consumer_offsets")).PollFetches(timeoutCtx(t, aclTimeout))
+	fetches := newClient(t, l.follower.Addr(), viewer, kgo.ConsumeTopics("__consumer_offsets")).PollFetches(waitContext(t))
 	checkContains(t, fmt.Sprint(fetches.Err()), "TOPIC_AUTHORIZATION_FAILED")
 }
 
 func (l *aclLab) testCommands(t *testing.T) {
 	const group = "app.commands"
-	check(t, lab.Eventually(aclTimeout, func() error { return l.commitError(t, loginRaw(t, l.follower.Addr(), "reader"), group) }))
+	wait.NoError(t, func() error { return l.commitError(t, loginRaw(t, l.follower.Addr(), "reader"), group) })
 	as := func(user, command string) []string {
 		words := strings.Fields(command)
 		at := slices.IndexFunc(words, func(w string) bool { return strings.HasPrefix(w, "--") })
@@ -416,7 +414,7 @@ func (l *aclLab) testBadLogins(t *testing.T) {
 	runPhase(t, "rejected", attempts, func(t *testing.T, a attempt) { // in parallel, because Kafka delays each rejection
 		c := dialRaw(t, l.follower.Addr())
 		a.login(t, c)
-		if resp, err := c.roundTrip(a.req, aclTimeout); !isNetworkError(err) || os.IsTimeout(err) {
+		if resp, err := c.roundTrip(a.req, wait.Timeout); !isNetworkError(err) || os.IsTimeout(err) {
 			t.Errorf("got %+v, %v", resp, err)
 		}
 	})
@@ -426,7 +424,7 @@ func (l *aclLab) testBadLogins(t *testing.T) {
 		t.Errorf("offsets were committed: %+v", fetched.Topics)
 	}
 	check(t, c.loginPlain(t, "owner", "owner-secret"))
-	check(t, lab.Eventually(aclTimeout, func() error { return l.commitError(t, c, group) }))
+	wait.NoError(t, func() error { return l.commitError(t, c, group) })
 	if log := strings.Join(l.follower.Lines(), "\n"); !strings.Contains(log, "client login failed") || strings.Contains(log, "-secret") {
 		t.Errorf("the log lacks the failures, or has a password:\n%s", log)
 	}
@@ -439,7 +437,7 @@ func (l *aclLab) testTransaction(t *testing.T) {
 		kgo.ConsumerGroup("app.copier"), kgo.TransactionalID("app.copier"))
 	check(t, err)
 	defer session.Close()
-	ctx := timeoutCtx(t, 2*aclTimeout)
+	ctx := waitContext(t)
 	for committed := false; !committed; {
 		fetches := session.PollFetches(ctx)
 		check(t, fetches.Err())
@@ -476,14 +474,14 @@ func (l *aclLab) testSidecarWithoutLogin(t *testing.T) {
 func (l *aclLab) testRevocation(t *testing.T) {
 	longOnly(t, "it waits for 30s; package proxy tests the same with a fake clock")
 	c := loginRaw(t, l.follower.Addr(), "leaver")
-	check(t, lab.Eventually(aclTimeout, func() error { return l.commitError(t, c, "app.leaver") }))
-	_, err := l.admin.DeleteACLs(timeoutCtx(t, aclTimeout), kadm.NewACLs().Groups("app.").Operations(kadm.OpRead).
+	wait.NoError(t, func() error { return l.commitError(t, c, "app.leaver") })
+	_, err := l.admin.DeleteACLs(waitContext(t), kadm.NewACLs().Groups("app.").Operations(kadm.OpRead).
 		Allow("User:leaver").AllowHosts().ResourcePatternType(kadm.ACLPatternPrefixed))
 	check(t, err)
-	check(t, lab.Eventually(time.Minute, func() error {
+	wait.NoError(t, func() error {
 		if err := l.commitError(t, c, "app.leaver"); err != kerr.GroupAuthorizationFailed {
 			return fmt.Errorf("a commit returned %v", err)
 		}
 		return nil
-	}))
+	})
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -21,7 +20,7 @@ func TestClientMetricsReachTheBroker(t *testing.T) {
 		for _, addr := range []string{s.Addr(), s.BrokerAddr(1)} {
 			req := kmsg.NewPtrApiVersionsRequest()
 			req.ClientSoftwareName, req.ClientSoftwareVersion = "test", "1"
-			resp, err := req.RequestWith(timeoutCtx(t, 10*time.Second), newClient(t, addr))
+			resp, err := req.RequestWith(waitContext(t), newClient(t, addr))
 			check(t, err)
 			for _, key := range resp.ApiKeys {
 				if key.ApiKey == getTelemetrySubscriptions || key.ApiKey == pushTelemetry {
@@ -48,7 +47,7 @@ func TestClientMetricsReachTheBroker(t *testing.T) {
 			kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: kmsg.StringPtr(value)})
 	}
 	subscribe.Resources = append(subscribe.Resources, resource)
-	altered, err := subscribe.RequestWith(timeoutCtx(t, 20*time.Second), newClient(t, k.Addrs()))
+	altered, err := subscribe.RequestWith(waitContext(t), newClient(t, k.Addrs()))
 	check(t, err)
 	if r := altered.Resources[0]; r.ErrorCode != 0 {
 		t.Fatalf("subscribing: %d %v", r.ErrorCode, r.ErrorMessage)
@@ -63,7 +62,7 @@ func TestClientMetricsReachTheBroker(t *testing.T) {
 	g.a = g.join(t)
 	waitPushed := func(what string) {
 		t.Helper()
-		_, err := k.Brokers[0].WaitLine(0, 30*time.Second, func(line string) bool {
+		_, err := k.Brokers[0].WaitLine(0, func(line string) bool {
 			return strings.HasPrefix(line, "telemetry from ") && strings.HasSuffix(line, what+": org.apache.kafka.consumer")
 		})
 		check(t, err)

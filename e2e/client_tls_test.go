@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
@@ -66,7 +65,7 @@ func TestClientsConnectWithTLS(t *testing.T) {
 		t.Helper()
 		kafkaTool(t, strings.Repeat("x", size)+"\n", "org.apache.kafka.tools.ConsoleProducer",
 			"--bootstrap-server", addr, "--topic", topic, "--command-config", properties(user, ca))
-		_, err := steady.WaitLine(0, waitTimeout, func(line string) bool { return line == fmt.Sprint("got ", size) })
+		_, err := steady.WaitLine(0, func(line string) bool { return line == fmt.Sprint("got ", size) })
 		check(t, err)
 	}
 	produceAndWait(900_000, "", firstCA)
@@ -79,7 +78,7 @@ func TestClientsConnectWithTLS(t *testing.T) {
 	if !strings.Contains(out, strings.Repeat("x", 900_000)+"\nxxxxx\n") {
 		t.Errorf("the Java consumer printed %d bytes, ending with %q", len(out), out[max(0, len(out)-500):])
 	}
-	out, err = lab.Run(time.Minute, nil, "kcat", kcat(secondCA, "-G", "own", "-c", "2",
+	out, err = lab.Run(nil, "kcat", kcat(secondCA, "-G", "own", "-c", "2",
 		"-X", "security.protocol=SASL_SSL", "-X", "sasl.mechanism=PLAIN",
 		"-X", "sasl.username=own", "-X", "sasl.password=secret")...)
 	got := slices.DeleteFunc(strings.Split(out, "\n"), func(line string) bool { return !strings.HasPrefix(line, "got ") })
@@ -87,8 +86,8 @@ func TestClientsConnectWithTLS(t *testing.T) {
 		t.Errorf("kcat with a login: %v\n%s", err, out)
 	}
 
-	_, _ = lab.Run(time.Minute, nil, "kcat", "-L", "-m", "1", "-b", addr)
-	_, err = s.WaitLine(0, waitTimeout,
+	_, _ = lab.Run(nil, "kcat", "-L", "-m", "1", "-b", addr)
+	_, err = s.WaitLine(0,
 		func(line string) bool { return strings.Contains(line, "plaintext on a TLS port") })
 	check(t, err)
 }

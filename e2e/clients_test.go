@@ -13,7 +13,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
@@ -178,7 +177,7 @@ func (c client) produce(t *testing.T, addr, topic string, from, to int) {
 	t.Helper()
 	p, err := lab.StartCommand(c.name+" producer", c.command(t, "produce", addr, topic, strconv.Itoa(from), strconv.Itoa(to)))
 	check(t, err)
-	code, err := p.Wait(60 * time.Second)
+	code, err := p.Wait()
 	check(t, err)
 	if want := fmt.Sprintf("produced %d", to-from); code != 0 || !slices.Contains(p.Lines(), want) {
 		t.Fatalf("producer exited with status %d, want 0 and the line %q:\n%s", code, want, p.Tail(30))
@@ -236,7 +235,7 @@ func (m *member) leave(t *testing.T) {
 	} else {
 		check(t, m.WriteLine("leave"))
 	}
-	code, err := m.Wait(20 * time.Second)
+	code, err := m.Wait()
 	check(t, err)
 	if code != 0 {
 		t.Fatalf("member exited with status %d after being asked to leave:\n%s", code, m.Tail(30))

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
@@ -67,7 +66,7 @@ func TestClocksAnHourApartDoNoHarm(t *testing.T) {
 	g.resumeOn(t, k, c)
 	before := memberIdentity(t, g.a)
 	for range 4 { // so that each gets to be active
-		check(t, c.WaitSettled(30*time.Second, 3))
+		check(t, c.WaitSettled(3))
 		victim := activeSidecar(t, c)
 		victim.Kill()
 		activeSidecar(t, c)
@@ -80,7 +79,7 @@ func TestClocksAnHourApartDoNoHarm(t *testing.T) {
 	for _, fast := range []int{2, 1} {
 		g.a.leave(t)
 		g.adm.Close()
-		waitCaughtUp(t, newAdmin(t, k.Addrs()), g.group, g.topic, mirrorEvery+mirrorSlack)
+		waitCaughtUp(t, newAdmin(t, k.Addrs()), g.group, g.topic)
 		destroyCluster(t, c)
 		c = startFleet(fast)
 		g.resumeOn(t, k, c)

@@ -16,12 +16,13 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // commitEventually retries a commit until it succeeds. The sidecar may not have found its peers yet.
 func commitEventually(t *testing.T, s *lab.Sidecar, group, topic string, offset int64) {
 	t.Helper()
-	check(t, lab.Eventually(30*time.Second, func() error { return dialRaw(t, s.Addr()).simpleCommit(group, topic, offset) }))
+	wait.NoError(t, func() error { return dialRaw(t, s.Addr()).simpleCommit(group, topic, offset) })
 }
 
 // checkOffsetEverywhere checks that every running sidecar returns the given committed offset.
@@ -66,12 +67,12 @@ func TestThreeSidecarsFromTheGuideFormCluster(t *testing.T) {
 		return ""
 	}
 	for _, p := range started {
-		_, err := p.WaitLine(0, 20*time.Second, func(l string) bool { return strings.Contains(l, `"msg":"ready"`) })
+		_, err := p.WaitLine(0, func(l string) bool { return strings.Contains(l, `"msg":"ready"`) })
 		check(t, err)
 	}
-	check(t, lab.Eventually(60*time.Second, func() error { // check as an operator would
+	wait.NoError(t, func() error { // check as an operator would
 		for i := range commands {
-			out, err := lab.Run(10*time.Second, nil, bin, "status", "--admin", flag(i, "--admin"))
+			out, err := lab.Run(nil, bin, "status", "--admin", flag(i, "--admin"))
 			if err != nil {
 				return err
 			}
@@ -80,8 +81,8 @@ func TestThreeSidecarsFromTheGuideFormCluster(t *testing.T) {
 			}
 		}
 		return nil
-	}))
-	out, err := lab.Run(10*time.Second, nil, bin, "members", "--admin", flag(0, "--admin"))
+	})
+	out, err := lab.Run(nil, bin, "members", "--admin", flag(0, "--admin"))
 	check(t, err)
 	if strings.Count(out, "voter ") < 3 {
 		t.Errorf("members:\n%s", out)
@@ -156,7 +157,7 @@ func TestSidecarsKeepIdentityWhenAddressesChange(t *testing.T) {
 	last.Kill()
 	check(t, last.AssignPeerPorts())
 	check(t, last.Up())
-	check(t, c.WaitSettled(60*time.Second, 3))
+	check(t, c.WaitSettled(3))
 	checkOffsetEverywhere(t, c, "addresses", name, 3)
 }
 
@@ -171,14 +172,14 @@ func TestWipedSidecarRejoinsAsNewVoter(t *testing.T) {
 	commitEventually(t, runningExcept(c, nil)[0], "wiped", name, 2)
 	check(t, victim.Wipe())
 	check(t, victim.Up())
-	check(t, lab.Eventually(120*time.Second, func() error { // its former identity must be removed first
+	wait.NoError(t, func() error { // its former identity must be removed first
 		m, err := victim.Members()
 		if err == nil && !slices.ContainsFunc(m.Members, func(o lab.Member) bool { return o.Self && o.Role == "voter" }) {
 			err = errors.New(m.Summary)
 		}
 		return err
-	}))
-	check(t, c.WaitSettled(60*time.Second, 3))
+	})
+	check(t, c.WaitSettled(3))
 	checkOffsetEverywhere(t, c, "wiped", name, 2)
 	// It must have its own replica, so that it forms a majority with one other sidecar.
 	rest := runningExcept(c, victim)
@@ -194,7 +195,7 @@ func TestTwoSidecarsReportNoFailover(t *testing.T) {
 	third := c.Sidecars[2]
 	c.Sidecars = c.Sidecars[:2]
 	check(t, c.Up(1))
-	check(t, lab.Eventually(60*time.Second, func() error {
+	wait.NoError(t, func() error {
 		m, err := activeSidecar(t, c).Members()
 		for _, want := range []string{"1 voter", "1 standby", "two sidecars have no failover"} {
 			if err == nil && !strings.Contains(m.Summary, want) {
@@ -202,17 +203,17 @@ func TestTwoSidecarsReportNoFailover(t *testing.T) {
 			}
 		}
 		return err
-	}))
+	})
 	name := createTopic(t, k, "grows", 1)
 	commitEventually(t, c.Sidecars[0], "grows", name, 1)
 	c.Sidecars = append(c.Sidecars, third)
 	check(t, third.Up())
-	check(t, c.WaitSettled(60*time.Second, 3))
+	check(t, c.WaitSettled(3))
 	checkOffsetEverywhere(t, c, "grows", name, 1)
 	// Two of them leave on SIGTERM, and the last continues alone.
 	for len(c.Sidecars) > 1 {
 		leaver := c.Sidecars[0]
-		code, err := leaver.Terminate(30 * time.Second)
+		code, err := leaver.Terminate()
 		check(t, err)
 		if code != 0 {
 			t.Errorf("exit status %d", code)
@@ -220,7 +221,7 @@ func TestTwoSidecarsReportNoFailover(t *testing.T) {
 		c.Sidecars = c.Sidecars[1:]
 		commitEventually(t, c.Sidecars[0], "grows", name, int64(10-len(c.Sidecars)))
 	}
-	check(t, c.WaitSettled(60*time.Second, 1))
+	check(t, c.WaitSettled(1))
 	checkOffsetEverywhere(t, c, "grows", name, 9)
 }
 
@@ -236,12 +237,12 @@ func TestRecoverRestoresClusterFromOneSurvivor(t *testing.T) {
 	last := c.Sidecars[2]
 	bin, err := lab.Binary()
 	check(t, err)
-	out, err := lab.Run(20*time.Second, nil, bin, "recover", "--data-dir", last.Dir)
+	out, err := lab.Run(nil, bin, "recover", "--data-dir", last.Dir)
 	check(t, err)
 	if !strings.Contains(out, "commits acknowledged after") || !strings.Contains(out, "Nothing was changed") {
 		t.Errorf("%s", out)
 	}
-	_, err = lab.Run(20*time.Second, nil, bin, "recover", "--data-dir", last.Dir, "--execute")
+	_, err = lab.Run(nil, bin, "recover", "--data-dir", last.Dir, "--execute")
 	check(t, err)
 	for _, s := range c.Sidecars[:2] {
 		check(t, s.Wipe())
@@ -250,7 +251,7 @@ func TestRecoverRestoresClusterFromOneSurvivor(t *testing.T) {
 	commitEventually(t, last, "recover", name, 2)
 	check(t, c.Sidecars[0].Up())
 	check(t, c.Sidecars[1].Up())
-	check(t, c.WaitSettled(120*time.Second, 3))
+	check(t, c.WaitSettled(3))
 	checkOffsetEverywhere(t, c, "recover", name, 2)
 }
 
@@ -274,7 +275,7 @@ func TestUpstreamArbiterBootstrapsOneCluster(t *testing.T) {
 			check(t, s.Signal(syscall.SIGTERM))
 		}
 		for _, s := range c.Sidecars {
-			_, err := s.Wait(20 * time.Second)
+			_, err := s.Wait()
 			check(t, err)
 		}
 	}
@@ -288,13 +289,13 @@ func TestUpstreamArbiterBootstrapsOneCluster(t *testing.T) {
 			check(t, s.Up())
 		}
 		start = time.Now()
-		check(t, lab.Eventually(30*time.Second, func() error {
+		wait.NoError(t, func() error {
 			got, err := dialRaw(t, c.Sidecars[0].Addr()).committed("arbiter", name)
 			if err == nil && got != 1 {
 				t.Errorf("a new sidecar returned offset %d, want 1", got)
 			}
 			return err
-		}))
+		})
 		checkOffsetEverywhere(t, c, "arbiter", name, 1)
 		t.Logf("%s: the offsets were available %s after the last start", all.how, time.Since(start))
 	}

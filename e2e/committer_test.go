@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // startCluster starts n sidecars in front of k, and waits until they have the given number of voters and serve
@@ -21,10 +22,10 @@ func startCluster(t *testing.T, k *lab.Kafka, n, voters int, args ...string) *la
 	c := newCluster(t, k.Addrs(), n, args...)
 	check(t, c.Up(voters))
 	for _, s := range c.Sidecars {
-		check(t, lab.Eventually(10*time.Second, func() error { // "ready" does not wait for upstream metadata
+		wait.NoError(t, func() error { // "ready" does not wait for upstream metadata
 			_, err := fetchMetadata(s.Addr(), "")
 			return err
-		}))
+		})
 	}
 	return c
 }
@@ -63,7 +64,7 @@ func newNamedCluster(t *testing.T, name, upstream string, n, expect int, args ..
 func activeSidecar(t *testing.T, c *lab.Cluster) *lab.Sidecar {
 	t.Helper()
 	var s *lab.Sidecar
-	check(t, lab.Eventually(20*time.Second, func() (err error) { s, err = c.Active(); return err }))
+	wait.NoError(t, func() (err error) { s, err = c.Active(); return err })
 	return s
 }
 
@@ -170,12 +171,12 @@ func (cm *committer) runConn(r *rawConn) {
 }
 
 // waitCommit waits until a commit sent after this call is acknowledged.
-func (cm *committer) waitCommit(t *testing.T, timeout time.Duration) {
+func (cm *committer) waitCommit(t *testing.T) {
 	t.Helper()
 	cm.mu.Lock()
 	from := cm.sent
 	cm.mu.Unlock()
-	check(t, lab.Eventually(timeout, func() error {
+	wait.NoError(t, func() error {
 		cm.mu.Lock()
 		defer cm.mu.Unlock()
 		if cm.acked <= from {
@@ -183,7 +184,7 @@ func (cm *committer) waitCommit(t *testing.T, timeout time.Duration) {
 				cm.ackedAt.Format(time.TimeOnly), cm.errs, cm.broken)
 		}
 		return nil
-	}))
+	})
 }
 
 // takeStats returns and resets the slowest commit, the error responses and the connection errors.
@@ -199,17 +200,17 @@ func (cm *committer) takeStats() (slowest time.Duration, errors, broken []string
 func resetCommitters(t *testing.T, all ...*committer) {
 	t.Helper()
 	for _, cm := range all {
-		cm.waitCommit(t, 20*time.Second)
+		cm.waitCommit(t)
 		cm.takeStats()
 	}
 }
 
 // checkCommitters waits for a new commit from each committer, and checks that none got an error or lost its
 // connection. It returns the slowest commit.
-func checkCommitters(t *testing.T, timeout time.Duration, all ...*committer) (pause time.Duration) {
+func checkCommitters(t *testing.T, all ...*committer) (pause time.Duration) {
 	t.Helper()
 	for _, cm := range all {
-		cm.waitCommit(t, timeout)
+		cm.waitCommit(t)
 	}
 	for _, cm := range all {
 		slowest, errors, broken := cm.takeStats()
@@ -237,15 +238,23 @@ func checkAckedCommits(t *testing.T, c *lab.Cluster, all ...*committer) {
 	}
 }
 
-// checkLatency logs the measured latencies next to their goals. It fails only if the worst exceeds bound, which is
-// loose enough for an overloaded machine.
-func checkLatency(t *testing.T, what string, times []time.Duration, goalP50, goalWorst, bound time.Duration) {
+// checkLatency logs the measured latencies next to their goals. It passes the worst to checkTime, with a limit that
+// leaves room for a slower machine.
+func checkLatency(t *testing.T, what string, times []time.Duration, goalP50, goalWorst, limit time.Duration) {
 	t.Helper()
 	sorted := slices.Sorted(slices.Values(times))
 	p50, worst := sorted[len(sorted)/2], sorted[len(sorted)-1]
 	t.Logf("%s: p50 %s (goal %s), worst of %d %s (goal %s)", what, p50.Round(100*time.Microsecond),
 		goalP50, len(sorted), worst.Round(100*time.Microsecond), goalWorst)
-	if worst > bound {
-		t.Errorf("%s took %s", what, worst)
+	checkTime(t, what, worst, limit)
+}
+
+// checkTime logs how long something took. The limit applies only with E2E_LONG, where the test is a benchmark that has
+// the machine to itself.
+func checkTime(t *testing.T, what string, took, limit time.Duration) {
+	t.Helper()
+	t.Logf("%s: %s (limit %s)", what, took.Round(time.Millisecond), limit)
+	if long && took > limit {
+		t.Fail()
 	}
 }

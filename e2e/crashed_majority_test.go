@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // The only surviving sidecar has a stale replica. The two with the newest commits restart after 90 seconds, as under
@@ -31,16 +31,16 @@ func TestAutoRecoverWaitsForCrashedMajority(t *testing.T) {
 		s.Kill()
 	}
 	check(t, stale.Up())
-	check(t, lab.Eventually(150*time.Second, func() error { // logged once a minute
+	wait.NoError(t, func() error { // logged once a minute
 		if n := strings.Count(strings.Join(stale.Lines(), "\n"), "newer offsets; waiting until"); n < 2 {
 			return fmt.Errorf("the sidecar logged %d times that it is waiting for its peers, want 2", n)
 		}
 		return nil
-	}))
+	})
 	for _, s := range majority {
 		check(t, s.Up())
 	}
-	check(t, c.WaitSettled(60*time.Second, 3))
+	check(t, c.WaitSettled(3))
 	checkOffsetEverywhere(t, c, "crashed", name, 2)
 	for _, line := range stale.Lines() {
 		if strings.Contains(line, "recovering from the local replica") || strings.Contains(line, "recovering from the upstream offsets") {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // startLink returns an address for k whose traffic stalls from a call of cut until a call of heal.
@@ -52,14 +53,14 @@ func TestActiveSidecarThatIsCutOffFromUpstreamIsReplaced(t *testing.T) {
 
 	cuts[old]()
 	var active *lab.Sidecar
-	check(t, lab.Eventually(waitTimeout, func() (err error) {
+	wait.NoError(t, func() (err error) {
 		if active, err = c.Active(); active == old {
 			return errors.New("the sidecar that is cut off is still active")
 		}
 		return err
-	}))
+	})
 	g.produceAndConsume(t, false)
-	waitCaughtUp(t, upstream, g.group, g.topic, waitTimeout)
+	waitCaughtUp(t, upstream, g.group, g.topic)
 	waitClaimed(t, upstream, g.group, c.Name, active)
 	if after := memberIdentity(t, g.a); after != before {
 		t.Errorf("the member changed from %s to %s", before, after)

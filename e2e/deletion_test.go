@@ -8,9 +8,9 @@ import (
 	"maps"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -18,7 +18,7 @@ import (
 // deleteOffset deletes a group's offset for partition 0 of a topic.
 func deleteOffset(t *testing.T, adm *kadm.Client, group, topic string) error {
 	t.Helper()
-	deleted, err := adm.DeleteOffsets(timeoutCtx(t, 10*time.Second), group, kadm.TopicsSet{topic: {0: {}}})
+	deleted, err := adm.DeleteOffsets(waitContext(t), group, kadm.TopicsSet{topic: {0: {}}})
 	return errors.Join(err, deleted.Error())
 }
 
@@ -26,8 +26,8 @@ func deleteOffset(t *testing.T, adm *kadm.Client, group, topic string) error {
 // verifyOffset, a stored offset of -1 counts, because lag tools show it.
 func waitListedTopics(t *testing.T, adm *kadm.Client, group string, want ...string) {
 	t.Helper()
-	check(t, lab.Eventually(10*time.Second, func() error {
-		all, err := adm.FetchOffsets(timeoutCtx(t, 5*time.Second), group)
+	wait.NoError(t, func() error {
+		all, err := adm.FetchOffsets(waitContext(t), group)
 		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 			return err
 		}
@@ -35,7 +35,7 @@ func waitListedTopics(t *testing.T, adm *kadm.Client, group string, want ...stri
 			return fmt.Errorf("group %s has offsets for %q, want %q", group, got, want)
 		}
 		return nil
-	}))
+	})
 }
 
 // forNewestAndOldestKafka runs test against both versions in parallel.
@@ -61,7 +61,7 @@ func TestUpstreamDeletionSurvivesSidecarRestart(t *testing.T) {
 		local.Close()
 		terminateCleanly(t, s)
 
-		_, err := upstream.DeleteGroup(timeoutCtx(t, 10*time.Second), wholeGroup)
+		_, err := upstream.DeleteGroup(waitContext(t), wholeGroup)
 		check(t, err)
 		check(t, deleteOffset(t, upstream, oneOffset, topic))
 		check(t, deleteOffset(t, upstream, lastOffset, topic))
@@ -99,7 +99,7 @@ func TestDeletedOffsetsAreRemovedUpstream(t *testing.T) {
 		check(t, verifyOffset(t, upstream, group, second, 7))
 		waitClaimed(t, upstream, group, "default", s)
 
-		_, err := local.DeleteGroup(timeoutCtx(t, 10*time.Second), group)
+		_, err := local.DeleteGroup(waitContext(t), group)
 		check(t, err)
 		waitListedTopics(t, upstream, group)
 	})
@@ -111,16 +111,16 @@ func TestDeletedOffsetIsOverwrittenWithoutDeleteACL(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
 	upstream := newAdmin(t, k.Addrs())
 	createTopic(t, k, name, 1)
-	created, err := upstream.CreateACLs(timeoutCtx(t, 10*time.Second), kadm.NewACLs().Groups(name).
+	created, err := upstream.CreateACLs(waitContext(t), kadm.NewACLs().Groups(name).
 		ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpRead).Allow("User:ANONYMOUS").AllowHosts())
 	check(t, err)
 	check(t, created[0].Err)
-	check(t, lab.Eventually(10*time.Second, func() error {
+	wait.NoError(t, func() error {
 		if err := deleteOffset(t, upstream, name, name); !errors.Is(err, kerr.GroupAuthorizationFailed) {
 			return fmt.Errorf("the ACL is not in effect yet: %w", err)
 		}
 		return nil
-	}))
+	})
 	s := startSidecar(t, k, fastMirrorFlags...)
 	local := newAdmin(t, s.Addr())
 	seedOffset(t, local, name, 7, name)
@@ -148,12 +148,12 @@ func TestUpstreamProtectsOffsetsOfSubscribedTopics(t *testing.T) {
 			g.members = append(g.members, g.b)
 			g.b.waitOwns(t, later, 1)
 			for _, topic := range []string{later, g.topic} {
-				check(t, lab.Eventually(15*time.Second, func() error {
+				wait.NoError(t, func() error {
 					if err := deleteOffset(t, upstream, g.group, topic); !errors.Is(err, kerr.GroupSubscribedToTopic) {
 						return errors.Join(err, fmt.Errorf("no GROUP_SUBSCRIBED_TO_TOPIC for %s", topic))
 					}
 					return nil
-				}))
+				})
 			}
 			waitClaimed(t, upstream, g.group, "default", s)
 		})

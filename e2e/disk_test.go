@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // mountFilesystem mounts a 192 MiB tmpfs, or ext4 on a loop device, and returns the mount point. It needs root.
@@ -84,15 +85,15 @@ func TestFullDiskRejectsCommitsAndLosesNothing(t *testing.T) {
 			}
 			read := func() {
 				t.Helper()
-				check(t, lab.Eventually(20*time.Second, func() error {
+				wait.NoError(t, func() error {
 					got, err := dialRaw(t, s.Addr()).committed(group, name)
 					if err == nil && got != offset && got != offset+1 { // the last failed commit may have been stored
 						t.Fatalf("committed %d, acknowledged %d", got, offset)
 					}
 					return err
-				}))
+				})
 			}
-			check(t, lab.Eventually(20*time.Second, commit))
+			wait.NoError(t, commit)
 			stop := make(chan struct{}) // a background load keeps the store writing
 			defer close(stop)
 			r := dialRaw(t, s.Addr())
@@ -110,14 +111,14 @@ func TestFullDiskRejectsCommitsAndLosesNothing(t *testing.T) {
 			}()
 			for round := range 2 {
 				free := fillDisk(t, dir, round%2 == 1)
-				check(t, lab.Eventually(20*time.Second, func() error {
+				wait.NoError(t, func() error {
 					if err := commit(); err == nil {
 						return fmt.Errorf("commits still succeed")
 					} else if !strings.Contains(err.Error(), "COORDINATOR_NOT_AVAILABLE") && !strings.Contains(err.Error(), "NOT_COORDINATOR") {
 						t.Fatal(err)
 					}
 					return nil
-				}))
+				})
 				if !s.Alive() {
 					t.Fatal("the sidecar exited on the full disk")
 				}
@@ -127,20 +128,20 @@ func TestFullDiskRejectsCommitsAndLosesNothing(t *testing.T) {
 					}
 				}
 				free()
-				check(t, lab.Eventually(20*time.Second, commit))
+				wait.NoError(t, commit)
 				read()
 			}
 			free := fillDisk(t, dir, true)
 			s.Kill()
 			check(t, s.Start())
-			if s.Ready(30*time.Second) == nil { // its reserved space was enough
+			if s.Ready() == nil { // its reserved space was enough
 				terminateCleanly(t, s)
-			} else if code, err := s.Wait(3 * time.Second); code <= 0 || !strings.Contains(s.Tail(20), "free some space") {
+			} else if code, err := s.Wait(); code <= 0 || !strings.Contains(s.Tail(20), "free some space") {
 				t.Fatalf("exit status %d, %v:\n%s", code, err, s.Tail(20))
 			}
 			free()
 			check(t, s.Up())
-			check(t, lab.Eventually(20*time.Second, commit))
+			wait.NoError(t, commit)
 			read()
 		})
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -123,7 +124,7 @@ func (g *copyGroup) leave(t *testing.T) {
 		check(t, m.WriteLine("leave"))
 	}
 	for _, m := range g.members {
-		code, err := m.Wait(20 * time.Second)
+		code, err := m.Wait()
 		check(t, err)
 		if code != 0 || slices.ContainsFunc(m.Lines(), func(l string) bool { return strings.HasPrefix(l, "fatal ") }) {
 			t.Errorf("%s: exit status %d", m.Name, code)
@@ -147,7 +148,7 @@ func copiedCount(m *lab.Process) (n int) {
 func waitCopiedCleanly(t *testing.T, m *lab.Process, n int) {
 	t.Helper()
 	var complaints []string
-	check(t, lab.Eventually(60*time.Second, func() error {
+	wait.NoError(t, func() error {
 		complaints = slices.DeleteFunc(m.Lines(), func(line string) bool {
 			return !complaint.MatchString(line) || brokerRetry.MatchString(line)
 		})
@@ -155,7 +156,7 @@ func waitCopiedCleanly(t *testing.T, m *lab.Process, n int) {
 			return fmt.Errorf("%s copied %d records, want %d", m.Name, copied, n)
 		}
 		return nil
-	}))
+	})
 	if len(complaints) > 0 {
 		t.Fatalf("%s reported errors:\n%s", m.Name, strings.Join(complaints[:min(len(complaints), 5)], "\n"))
 	}
@@ -250,12 +251,12 @@ func TestClientsCopyExactlyOnce(t *testing.T) {
 		produce(t, k.Addrs(), g.from, 0, records)
 		first := g.join(t, "50")
 		waitCopiedCleanly(t, first, records)
-		waitCaughtUp(t, adm, g.group, g.from, 60*time.Second)
+		waitCaughtUp(t, adm, g.group, g.from)
 
 		second := g.join(t, "50")
 		produce(t, k.Addrs(), g.from, records, records+records/2)
-		check(t, lab.Eventually(60*time.Second, func() error {
-			groups, err := adm.DescribeGroups(timeoutCtx(t, 5*time.Second), g.group)
+		wait.NoError(t, func() error {
+			groups, err := adm.DescribeGroups(waitContext(t), g.group)
 			if err == nil {
 				err = groups.Error()
 			}
@@ -263,9 +264,9 @@ func TestClientsCopyExactlyOnce(t *testing.T) {
 				err = fmt.Errorf("the group is %s with %d members", d.State, len(d.Members))
 			}
 			return err
-		}))
+		})
 		produce(t, k.Addrs(), g.from, records+records/2, 2*records)
-		waitCaughtUp(t, adm, g.group, g.from, 60*time.Second)
+		waitCaughtUp(t, adm, g.group, g.from)
 		g.leave(t)
 		checkExactlyOnce(t, k.Addrs(), g.to, 2*records)
 		if copiedCount(first) == records || copiedCount(second) == 0 {
@@ -302,14 +303,14 @@ func TestEachRecordIsCopiedOnceUnderKills(t *testing.T) {
 	waitCopied := func(what string, n int) {
 		t.Helper()
 		groups = runPhase(t, what, groups, func(t *testing.T, g *copyGroup) {
-			check(t, lab.Eventually(90*time.Second, func() error {
+			wait.NoError(t, func() error {
 				now, err := committedTotal(t, adm, g)
 				if now < int64(n) {
 					g.restartExited(t)
 					err = errors.Join(err, fmt.Errorf("%d of %d records are copied", now, n))
 				}
 				return err
-			}))
+			})
 		})
 	}
 	for n := range 3 * rounds {

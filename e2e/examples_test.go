@@ -15,9 +15,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
@@ -99,7 +99,7 @@ func (r *chatRoom) talk(t *testing.T, message string, names ...string) {
 	for _, name := range names {
 		check(t, r.present[name].WriteLine(message))
 		r.messages = append(r.messages, name+": "+message)
-		check(t, lab.Eventually(60*time.Second, func() error { return r.checkHeard() }))
+		wait.NoError(t, func() error { return r.checkHeard() })
 	}
 }
 
@@ -129,7 +129,7 @@ func TestChatRoomExampleDeliversMissedMessages(t *testing.T) {
 	proxied, dev := startExampleTargets(t)
 	leave := func(t *testing.T, c *chatter) {
 		check(t, c.CloseStdin())
-		code, err := c.Wait(30 * time.Second)
+		code, err := c.Wait()
 		check(t, err)
 		if code != 0 {
 			t.Errorf("exit status %d:\n%s", code, c.Tail(30))
@@ -159,7 +159,7 @@ func runChat(t *testing.T, addr string, end func(*testing.T, *chatter)) {
 	for _, half := range [][]string{{"go", "node", "rust"}, {"java", "python", "python-ng"}} {
 		left := len(r.messages)
 		for _, name := range half {
-			waitCaughtUp(t, newAdmin(t, addr), "chat-"+name, "chat-room", 20*time.Second)
+			waitCaughtUp(t, newAdmin(t, addr), "chat-"+name, "chat-room")
 			end(t, r.present[name])
 			delete(r.present, name)
 		}
@@ -237,7 +237,7 @@ func (m stockMarket) produce(t *testing.T, p prices, from, to int) {
 	text := strings.Join(append(p.lines[:1:1], p.lines[from+1:to+1]...), "\n") + "\n"
 	check(t, os.WriteFile(file, []byte(text), 0o644))
 	producer := m.start(t, "produce", file)
-	code, err := producer.Wait(60 * time.Second)
+	code, err := producer.Wait()
 	check(t, err)
 	if want := fmt.Sprint("sent up to offset ", to-1); code != 0 || !slices.Contains(producer.Lines(), want) {
 		t.Fatalf("producer exited with status %d, want 0 and the line %q:\n%s", code, want, producer.Tail(30))
@@ -247,7 +247,7 @@ func (m stockMarket) produce(t *testing.T, p prices, from, to int) {
 // waitPrinted waits until the consumer has printed exactly these months and its group has committed the offset next.
 func waitPrinted(t *testing.T, consumer *lab.Process, adm *kadm.Client, months []month, next int) {
 	t.Helper()
-	check(t, lab.Eventually(60*time.Second, func() error {
+	wait.NoError(t, func() error {
 		lines := slices.DeleteFunc(consumer.Lines(), func(line string) bool { return !strings.Contains(line, " from offset ") })
 		var want []string
 		for _, m := range months {
@@ -264,7 +264,7 @@ func waitPrinted(t *testing.T, consumer *lab.Process, adm *kadm.Client, months [
 			return errors.New("the next month is not committed yet")
 		}
 		return nil
-	}))
+	})
 }
 
 // A consumer that aggregates months is stopped in the middle of one, and its successor is killed. Each month is
@@ -313,7 +313,7 @@ func runStockMarket(t *testing.T, one, other stockMarket) {
 func terminateProcess(t *testing.T, p *lab.Process) {
 	t.Helper()
 	check(t, p.Signal(syscall.SIGTERM))
-	code, err := p.Wait(20 * time.Second)
+	code, err := p.Wait()
 	check(t, err)
 	if code != 0 {
 		t.Errorf("exit status %d after SIGTERM:\n%s", code, p.Tail(30))

@@ -16,6 +16,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -111,7 +112,7 @@ func (l *loginLab) checkVerifierWithJavaClient(t *testing.T) {
 	args := paths.Java(lab.Newest, "128m", "org.apache.kafka.tools.TopicCommand", "--bootstrap-server", l.secured,
 		"--command-config", login{properties: iamProperties + ";"}.file(t), "--list")
 	args[slices.Index(args, "-cp")+1] += ":" + paths.Cache + "/iam/*"
-	out, err := lab.Run(2*time.Minute, staticAWSKeys("java"), "java", args...)
+	out, err := lab.Run(staticAWSKeys("java"), "java", args...)
 	if check(t, err); !slices.Contains(strings.Fields(out), topic) {
 		t.Fatalf("AWS's client did not list the topic:\n%s", out)
 	}
@@ -157,7 +158,7 @@ func (l *loginLab) startSidecar(t *testing.T, c login, args ...string) *lab.Side
 	s := newSidecar(t, l.secured, append(args, "--upstream-config", c.file(t))...)
 	s.Command = func(cmd *exec.Cmd) { cmd.Env = append(os.Environ(), c.env...) }
 	check(t, s.Start())
-	check(t, s.Ready(time.Minute))
+	check(t, s.Ready())
 	return s
 }
 
@@ -165,13 +166,13 @@ func (l *loginLab) startSidecar(t *testing.T, c login, args ...string) *lab.Side
 func (l *loginLab) awaitDoctor(t *testing.T, c login, also string) (out string) {
 	bin, err := lab.Binary()
 	check(t, err)
-	check(t, lab.Eventually(time.Minute, func() error {
-		out, _ = lab.Run(time.Minute, c.env, bin, "doctor", "--upstream", l.secured, "--upstream-config", c.file(t))
+	wait.NoError(t, func() error {
+		out, _ = lab.Run(c.env, bin, "doctor", "--upstream", l.secured, "--upstream-config", c.file(t))
 		if !strings.Contains(out, c.want) || !strings.Contains(out, also) {
 			return fmt.Errorf("doctor did not print %q and %q:\n%s", c.want, also, out)
 		}
 		return nil
-	}))
+	})
 	return out
 }
 
@@ -187,9 +188,9 @@ func (l *loginLab) checkRenewal(t *testing.T, c login) {
 	cl := newClient(t, s.Addr(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.DefaultProduceTopic(name),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(500*time.Millisecond), kgo.WithHooks(&lost))
 	roundTrip := func() {
-		check(t, cl.ProduceSync(timeoutCtx(t, time.Minute), kgo.StringRecord("v")).FirstErr())
-		check(t, cl.PollFetches(timeoutCtx(t, time.Minute)).Err())
-		check(t, cl.CommitUncommittedOffsets(timeoutCtx(t, time.Minute)))
+		check(t, cl.ProduceSync(waitContext(t), kgo.StringRecord("v")).FirstErr())
+		check(t, cl.PollFetches(waitContext(t)).Err())
+		check(t, cl.CommitUncommittedOffsets(waitContext(t)))
 	}
 	roundTrip()
 	mark := s.Mark() // on a busy machine, the very first login may time out
@@ -216,7 +217,7 @@ func (l *loginLab) checkRenewal(t *testing.T, c login) {
 			t.Errorf("credentials were issued %d times, want 2 to %d", n, most)
 		}
 	}
-	waitCaughtUp(t, newAdmin(t, l.kafka.Addrs()), name, name, time.Minute)
+	waitCaughtUp(t, newAdmin(t, l.kafka.Addrs()), name, name)
 	l.awaitDoctor(t, c, "(Kafka 4")
 }
 
@@ -270,7 +271,7 @@ func (l *loginLab) checkFailure(t *testing.T, c login) {
 	if strings.Contains(out, "(Kafka 4") {
 		t.Errorf("doctor logged in:\n%s", out)
 	}
-	_, err := s.WaitLine(0, time.Minute, func(line string) bool { return strings.Contains(line, c.want) })
+	_, err := s.WaitLine(0, func(line string) bool { return strings.Contains(line, c.want) })
 	check(t, err)
 	record := &kgo.Record{Topic: "listed"}
 	if newClient(t, s.Addr()).ProduceSync(timeoutCtx(t, time.Second), record).FirstErr() == nil {

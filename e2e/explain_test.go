@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -22,29 +23,29 @@ func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
 		kgo.ClientID("slow"), kgo.Balancers(kgo.RangeBalancer()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.HeartbeatInterval(500*time.Millisecond),
 		kgo.BlockRebalanceOnPoll())
-	for fetches := slow.PollFetches(timeoutCtx(t, 20*time.Second)); fetches.Empty(); fetches = slow.PollFetches(timeoutCtx(t, 20*time.Second)) {
+	for fetches := slow.PollFetches(waitContext(t)); fetches.Empty(); fetches = slow.PollFetches(waitContext(t)) {
 		slow.AllowRebalance()
 	}
 	killed := allClients()["sarama"].consume(t, s.Addr(), name, name) // its session timeout is 6s
 	t.Cleanup(killed.Kill)
-	waitProblemExplained(t, s, name, 20*time.Second,
+	waitProblemExplained(t, s, name,
 		"because sarama at 127.0.0.1 joined. 1 of 2 members joined so far. It is waiting for slow at 127.0.0.1",
 		"slow at 127.0.0.1 (leader) has been holding up the rebalance",
 		"it still sends heartbeats, so it is probably processing", "slow at 127.0.0.1 polls too rarely")
 	slow.AllowRebalance()
-	check(t, lab.Eventually(20*time.Second, func() error {
+	wait.NoError(t, func() error {
 		if len(killed.assignment()) == 0 {
 			return fmt.Errorf("the new member has no partitions yet: %s", killed.Tail(5))
 		}
 		return nil
-	}))
+	})
 	killed.Kill()
-	waitExplained(t, s, name, 30*time.Second,
+	waitExplained(t, s, name,
 		"sarama at 127.0.0.1 sent no heartbeat for 6s", "The group is healthy. It has 1 member")
 
 	binary, err := lab.Binary()
 	check(t, err)
-	out, err := lab.Run(30*time.Second, nil, binary, "doctor", "--upstream", k.Addrs(), "--admin", s.AdminAddr(),
+	out, err := lab.Run(nil, binary, "doctor", "--upstream", k.Addrs(), "--admin", s.AdminAddr(),
 		"--listen", s.Addr(), "--http", "off", "--gossip", "127.0.0.1:0", "--peer", "127.0.0.1:0", "--data-dir", s.Dir)
 	if err != nil || !strings.Contains(out, "of the upstream cluster's clock") {
 		t.Errorf("%v\n%s", err, out)
@@ -52,26 +53,26 @@ func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
 }
 
 // waitExplained waits until the output of 'groups explain' contains all of wants, and returns it.
-func waitExplained(t *testing.T, s *lab.Sidecar, name string, timeout time.Duration, wants ...string) (out string) {
+func waitExplained(t *testing.T, s *lab.Sidecar, name string, wants ...string) (out string) {
 	t.Helper()
 	binary, err := lab.Binary()
 	check(t, err)
-	check(t, lab.Eventually(timeout, func() error {
-		out, err = lab.Run(10*time.Second, nil, binary, "groups", "explain", name, "--admin", s.AdminAddr())
+	wait.NoError(t, func() error {
+		out, err = lab.Run(nil, binary, "groups", "explain", name, "--admin", s.AdminAddr())
 		for _, want := range wants {
 			if err == nil && !strings.Contains(out, want) {
 				err = fmt.Errorf("missing %q in:\n%s", want, out)
 			}
 		}
 		return err
-	}))
+	})
 	return out
 }
 
 // waitProblemExplained is like waitExplained, and checks that the output does not call the group healthy.
-func waitProblemExplained(t *testing.T, s *lab.Sidecar, name string, timeout time.Duration, wants ...string) {
+func waitProblemExplained(t *testing.T, s *lab.Sidecar, name string, wants ...string) {
 	t.Helper()
-	if out := waitExplained(t, s, name, timeout, wants...); strings.Contains(out, "is healthy") {
+	if out := waitExplained(t, s, name, wants...); strings.Contains(out, "is healthy") {
 		t.Errorf("the group is called healthy:\n%s", out)
 	}
 }
@@ -85,6 +86,6 @@ func TestExplainNamesConsumerThatStopsPolling(t *testing.T) {
 	hung, err := lab.StartCommand("hung", pythonScript("librdkafka.py")(t, "hang", s.Addr(), name, name))
 	check(t, err)
 	t.Cleanup(hung.Kill)
-	waitExplained(t, s, name, time.Minute, "hangs at 127.0.0.1 (probably exceeded max.poll.interval.ms of 15s) left",
+	waitExplained(t, s, name, "hangs at 127.0.0.1 (probably exceeded max.poll.interval.ms of 15s) left",
 		"hangs at 127.0.0.1 exceeded its max.poll.interval.ms (now 15s)")
 }

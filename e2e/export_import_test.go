@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -27,13 +26,13 @@ func TestExportedOffsetsInteroperateWithKafkasTool(t *testing.T) {
 		offsets := kadm.Offsets{}
 		offsets.AddOffset(topic, 0, int64(3+i), -1)
 		offsets.AddOffset(topic, 1, int64(7+i), -1)
-		check(t, local.CommitAllOffsets(timeoutCtx(t, 10*time.Second), group, offsets))
+		check(t, local.CommitAllOffsets(waitContext(t), group, offsets))
 	}
 	runGroups := func(args ...string) string {
 		t.Helper()
 		binary, err := lab.Binary()
 		check(t, err)
-		out, err := lab.Run(time.Minute, nil, binary, append([]string{"groups"}, args...)...)
+		out, err := lab.Run(nil, binary, append([]string{"groups"}, args...)...)
 		if err != nil {
 			t.Fatalf("%v: %v\n%s", args, err, out)
 		}
@@ -41,7 +40,7 @@ func TestExportedOffsetsInteroperateWithKafkasTool(t *testing.T) {
 	}
 	checkOffsets := func(adm *kadm.Client, group string, first, second int64) {
 		t.Helper()
-		got, err := adm.FetchOffsets(timeoutCtx(t, 10*time.Second), group)
+		got, err := adm.FetchOffsets(waitContext(t), group)
 		check(t, err)
 		if got[topic][0].At != first || got[topic][1].At != second {
 			t.Errorf("group %s is at %+v, want %d and %d", group, got[topic], first, second)
@@ -73,7 +72,7 @@ func TestNewSidecarsResumeFromImportedBackup(t *testing.T) {
 	produce(t, k.Addrs(), name, 0, 40)
 	old := startSidecar(t, k, "--cluster", "backup")
 	check(t, dialRaw(t, old.Addr()).simpleCommit("backup", name, 30))
-	code, err := old.Terminate(20 * time.Second)
+	code, err := old.Terminate()
 	check(t, err)
 	if code != 0 {
 		t.Fatalf("the sidecar exited with status %d", code)
@@ -81,7 +80,7 @@ func TestNewSidecarsResumeFromImportedBackup(t *testing.T) {
 
 	binary, err := lab.Binary()
 	check(t, err)
-	cmd := exec.CommandContext(timeoutCtx(t, time.Minute), binary, "groups", "import",
+	cmd := exec.CommandContext(waitContext(t), binary, "groups", "import",
 		"-", "--bootstrap", k.Addrs(), "--execute")
 	cmd.Stdin = strings.NewReader("backup," + name + ",0,12\n")
 	if out, err := cmd.CombinedOutput(); err != nil {

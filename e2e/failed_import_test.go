@@ -13,6 +13,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -49,7 +50,7 @@ func TestClientsWaitForASlowImport(t *testing.T) {
 	time.Sleep(50 * time.Second)
 	loaded.Store(true)
 	for _, m := range members {
-		waitFor(t, func() error {
+		wait.NoError(t, func() error {
 			if got := m.received(); len(got) != 60 || got[0].offset != 40 {
 				return fmt.Errorf("%s has read %v, want 40 to 99:\n%s", m.client.name, got, m.Tail(10))
 			}
@@ -81,7 +82,7 @@ func TestDeniedGroupFailsOrLeavesATrace(t *testing.T) {
 		return kadm.NewACLs().Groups(name).ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpAll).
 			Deny("User:ANONYMOUS").DenyHosts()
 	}
-	_, err := upstream.CreateACLs(timeoutCtx(t, 10*time.Second), rule())
+	_, err := upstream.CreateACLs(waitContext(t), rule())
 	check(t, err)
 	isDenied := func(err error) error {
 		if !errors.Is(err, kerr.GroupAuthorizationFailed) {
@@ -89,18 +90,18 @@ func TestDeniedGroupFailsOrLeavesATrace(t *testing.T) {
 		}
 		return nil
 	}
-	waitFor(t, func() error { return isDenied(verifyOffset(t, upstream, name, name, 40)) })
+	wait.NoError(t, func() error { return isDenied(verifyOffset(t, upstream, name, name, 40)) })
 
 	strict, lenient := startSidecar(t, k, "--require-import", "--cluster", "strict"), startSidecar(t, k, fastMirrorFlags...)
 	consumer := newClient(t, strict.Addr(), kgo.ConsumerGroup(required), kgo.ConsumeTopics(name))
-	check(t, isDenied(consumer.PollRecords(timeoutCtx(t, 30*time.Second), 1).Err()))
+	check(t, isDenied(consumer.PollRecords(waitContext(t), 1).Err()))
 	explain, _ := tryCLI(t, "groups", "explain", required, "--admin", strict.AdminAddr())
 	checkContains(t, explain, "--require-import", "Read ACL")
 	check(t, dialRaw(t, lenient.Addr()).simpleCommit(name, name, 110))
 
-	_, err = upstream.DeleteACLs(timeoutCtx(t, 10*time.Second), rule())
+	_, err = upstream.DeleteACLs(waitContext(t), rule())
 	check(t, err)
-	waitFor(t, func() error {
+	wait.NoError(t, func() error {
 		if got := consumer.PollRecords(timeoutCtx(t, time.Second), 1).Records(); len(got) == 0 {
 			return errors.New("the consumer has not resumed")
 		} else if got[0].Offset != 40 {
@@ -108,7 +109,7 @@ func TestDeniedGroupFailsOrLeavesATrace(t *testing.T) {
 		}
 		return nil
 	})
-	waitFor(t, func() error { // a consumer's fetch makes the sidecar check its ACLs again
+	wait.NoError(t, func() error { // a consumer's fetch makes the sidecar check its ACLs again
 		_, _ = dialRaw(t, lenient.Addr()).committed(name, name)
 		return verifyOffset(t, upstream, name, name, 110)
 	})
@@ -145,9 +146,9 @@ func TestSidecarWithoutLoginRefusesGroupsWithOffsets(t *testing.T) {
 	for i := range 4 {
 		used := fmt.Sprint("used-", i)
 		seedOffset(t, newAdmin(t, k.Addrs()), name, 40, used)
-		check(t, consume(fmt.Sprint("new-", i)).PollRecords(timeoutCtx(t, 30*time.Second), 1).Err())
+		check(t, consume(fmt.Sprint("new-", i)).PollRecords(waitContext(t), 1).Err())
 		refused := consume(used)
-		waitFor(t, func() error {
+		wait.NoError(t, func() error {
 			explain, _ := tryCLI(t, "groups", "explain", used, "--admin", s.AdminAddr())
 			if !strings.Contains(explain, "has offsets in the upstream cluster") || !strings.Contains(explain, "--upstream-config") {
 				return fmt.Errorf("the refusal is not explained:\n%s", explain)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // killRounds returns how many times a test repeats its fault: short by default, and 50 in the long form.
@@ -44,7 +45,7 @@ func startSteadyGroups(t *testing.T, k *lab.Kafka, hosts []*lab.Sidecar, drivers
 		l.b = l.join(t)
 	}
 	for _, g := range all {
-		g.waitAssigned(t, 60*time.Second, g.a, g.b)
+		g.waitAssigned(t, g.a, g.b)
 		g.addr = k.Addrs()
 		g.produceAndConsume(t, false)
 		g.before = g.snapshot(t)
@@ -56,18 +57,18 @@ func startSteadyGroups(t *testing.T, k *lab.Kafka, hosts []*lab.Sidecar, drivers
 // returns as hosts. A host can never become active, so a test that stops the active sidecar never stops a host.
 func startClusterWithClientHosts(t *testing.T, k *lab.Kafka) (c *lab.Cluster, hosts []*lab.Sidecar) {
 	t.Helper()
-	c = startCluster(t, k, 5, 3)
+	c = startCluster(t, k, 5, 3, longSessionFlags...)
 	for range 2 {
 		s := &lab.Sidecar{Upstream: k.Addrs(), Join: c.Sidecars[0].Join,
 			Args: []string{"--cluster", c.Name, "--role", "client"}}
 		c.Sidecars, hosts = append(c.Sidecars, s), append(hosts, s)
 		check(t, s.Up())
-		check(t, lab.Eventually(10*time.Second, func() error { // a sidecar is ready before it has reached the upstream
+		wait.NoError(t, func() error { // a sidecar is ready before it has reached the upstream
 			_, err := fetchMetadata(s.Addr(), "")
 			return err
-		}))
+		})
 	}
-	check(t, c.WaitSettled(60*time.Second, 3))
+	check(t, c.WaitSettled(3))
 	return c, hosts
 }
 
@@ -100,7 +101,7 @@ func bootstrapAddrs(c *lab.Cluster) string {
 // generation if the driver prints it.
 func (g *steadyGroup) snapshot(t *testing.T) string {
 	t.Helper()
-	groups, err := g.adm.DescribeGroups(timeoutCtx(t, 20*time.Second), g.group)
+	groups, err := g.adm.DescribeGroups(waitContext(t), g.group)
 	check(t, err)
 	check(t, groups.Error())
 	var ids []string
@@ -147,15 +148,15 @@ func TestTheActiveSidecarIsKilledWithoutRebalance(t *testing.T) {
 	all := startCommitters(t, name, c.Sidecars...)
 	var pauses []time.Duration
 	for range killRounds(5) {
-		check(t, c.WaitSettled(60*time.Second, 3))
+		check(t, c.WaitSettled(3))
 		victim := activeSidecar(t, c)
 		survivors := slices.DeleteFunc(slices.Clone(all), func(cm *committer) bool { return cm.sidecar == victim })
 		resetCommitters(t, all...)
 		victim.Kill()
-		pauses = append(pauses, checkCommitters(t, 20*time.Second, survivors...))
+		pauses = append(pauses, checkCommitters(t, survivors...))
 		check(t, victim.Up())
 	}
-	check(t, c.WaitSettled(60*time.Second, 3))
+	check(t, c.WaitSettled(3))
 	checkLatency(t, "pause when the active sidecar is killed", pauses, 100*time.Millisecond,
 		300*time.Millisecond, 5*time.Second)
 	checkAckedCommits(t, c, all...)
@@ -172,18 +173,18 @@ func TestTheActiveSidecarIsStoppedAndReplaced(t *testing.T) {
 	h, nextKeys, stop := startHistoryClients(t, name, 2, c.Sidecars...)
 	var pauses []time.Duration
 	for range killRounds(3) {
-		check(t, c.WaitSettled(60*time.Second, 3))
+		check(t, c.WaitSettled(3))
 		victim := activeSidecar(t, c)
 		survivors := slices.DeleteFunc(slices.Clone(all), func(cm *committer) bool { return cm.sidecar == victim })
 		resetCommitters(t, all...)
 		check(t, victim.Signal(syscall.SIGSTOP))
-		pauses = append(pauses, checkCommitters(t, 20*time.Second, survivors...))
-		h.waitForCalls(t, 50, 20*time.Second)
+		pauses = append(pauses, checkCommitters(t, survivors...))
+		h.waitForCalls(t, 50)
 		check(t, victim.Signal(syscall.SIGCONT))
 		for _, cm := range all {
-			cm.waitCommit(t, 20*time.Second) // the resumed sidecar's clients continue too
+			cm.waitCommit(t) // the resumed sidecar's clients continue too
 		}
-		checkCommitters(t, 10*time.Second, survivors...)
+		checkCommitters(t, survivors...)
 		nextKeys()
 	}
 	stop()
@@ -201,19 +202,19 @@ func TestKilledFollowerBarelyDelaysCommits(t *testing.T) {
 	all := startCommitters(t, createTopic(t, k, "killed-follower", 1), c.Sidecars...)
 	var pauses []time.Duration
 	for n := range killRounds(4) {
-		check(t, c.WaitSettled(60*time.Second, 3))
+		check(t, c.WaitSettled(3))
 		leader := activeSidecar(t, c)
 		victim := runningExcept(c, leader)[n%2]
 		survivors := slices.DeleteFunc(slices.Clone(all), func(cm *committer) bool { return cm.sidecar == victim })
 		resetCommitters(t, all...)
 		victim.Kill()
-		pauses = append(pauses, checkCommitters(t, 20*time.Second, survivors...))
+		pauses = append(pauses, checkCommitters(t, survivors...))
 		if now := activeSidecar(t, c); now != leader {
 			t.Errorf("killing a follower changed the active sidecar")
 		}
 		check(t, victim.Up())
 	}
-	check(t, c.WaitSettled(60*time.Second, 3))
+	check(t, c.WaitSettled(3))
 	checkLatency(t, "slowest commit when a follower is killed", pauses, 100*time.Millisecond,
 		100*time.Millisecond, 3*time.Second)
 	checkAckedCommits(t, c, all...)
@@ -228,12 +229,12 @@ func TestTheActiveSidecarIsAskedToStopAndHandsOver(t *testing.T) {
 	all := startCommitters(t, createTopic(t, k, "asked-to-stop", 1), c.Sidecars...)
 	var pauses []time.Duration
 	for range killRounds(2) {
-		check(t, c.WaitSettled(60*time.Second, 3))
+		check(t, c.WaitSettled(3))
 		victim := activeSidecar(t, c)
 		pauses = append(pauses, terminateUnderLoad(t, all, victim))
 		check(t, victim.Up())
 	}
-	check(t, c.WaitSettled(60*time.Second, 3))
+	check(t, c.WaitSettled(3))
 	checkLatency(t, "slowest commit when the active sidecar hands over", pauses, 200*time.Millisecond,
 		200*time.Millisecond, 3*time.Second)
 	checkAckedCommits(t, c, all...)
@@ -245,7 +246,7 @@ func TestTheActiveSidecarIsAskedToStopAndHandsOver(t *testing.T) {
 func terminateUnderLoad(t *testing.T, all []*committer, victim *lab.Sidecar) time.Duration {
 	t.Helper()
 	resetCommitters(t, all...)
-	code, err := victim.Terminate(20 * time.Second)
+	code, err := victim.Terminate()
 	check(t, err)
 	if code != 0 {
 		t.Errorf("exit status %d", code)
@@ -258,7 +259,7 @@ func terminateUnderLoad(t *testing.T, all []*committer, victim *lab.Sidecar) tim
 			t.Errorf("clients of the terminating sidecar got errors: %v", errors)
 		}
 	}
-	return checkCommitters(t, 20*time.Second, survivors...)
+	return checkCommitters(t, survivors...)
 }
 
 // All sidecars are restarted in turn under load, with no rebalance, no error and no long pause.
@@ -272,7 +273,7 @@ func TestRollingRestartCausesNoRebalance(t *testing.T) {
 	h, nextKeys, stop := startHistoryClients(t, name, 1, c.Sidecars...)
 	var pauses []time.Duration
 	restart := func(s *lab.Sidecar) {
-		check(t, c.WaitSettled(60*time.Second, 3))
+		check(t, c.WaitSettled(3))
 		pauses = append(pauses, terminateUnderLoad(t, all, s))
 		check(t, s.Up())
 	}
@@ -292,7 +293,7 @@ func TestRollingRestartCausesNoRebalance(t *testing.T) {
 	for _, s := range hosts { // their own clients rejoin and resume from their offsets
 		restart(s)
 	}
-	check(t, c.WaitSettled(60*time.Second, 3))
+	check(t, c.WaitSettled(3))
 	for _, g := range groups {
 		g.produceAndConsume(t, false)
 	}
@@ -308,8 +309,8 @@ func TestHistoryIsLinearizableUnderKills(t *testing.T) {
 	c := startCluster(t, k, 3, 3)
 	h, nextKeys, stop := startHistoryClients(t, createTopic(t, k, "history", 1), 3, c.Sidecars...)
 	for n := range killRounds(4) {
-		check(t, c.WaitSettled(60*time.Second, 3))
-		h.waitForCalls(t, 200, 30*time.Second)
+		check(t, c.WaitSettled(3))
+		h.waitForCalls(t, 200)
 		victim := activeSidecar(t, c)
 		if n%4 == 3 {
 			victim = runningExcept(c, victim)[0]
@@ -317,19 +318,19 @@ func TestHistoryIsLinearizableUnderKills(t *testing.T) {
 		switch n % 3 {
 		case 0, 1:
 			victim.Kill()
-			h.waitForCalls(t, 50, 30*time.Second)
+			h.waitForCalls(t, 50)
 			check(t, victim.Up())
 		case 2:
 			check(t, victim.Signal(syscall.SIGSTOP))
-			h.waitForCalls(t, 50, 30*time.Second)
+			h.waitForCalls(t, 50)
 			check(t, victim.Signal(syscall.SIGCONT))
 		}
 		if n%4 == 3 {
 			nextKeys()
 		}
 	}
-	check(t, c.WaitSettled(60*time.Second, 3))
-	h.waitForCalls(t, 200, 30*time.Second)
+	check(t, c.WaitSettled(3))
+	h.waitForCalls(t, 200)
 	stop()
 	h.checkLinearizable(t)
 	for what, times := range h.errors {

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -20,7 +20,7 @@ func TestGroupStatusExplainsLag(t *testing.T) {
 	longOnly(t, "it takes a minute")
 	k := sharedKafka(t, lab.Newest, 1)
 	s := startSidecar(t, k, "--lag-every", "1s")
-	ctx := timeoutCtx(t, 2*time.Minute)
+	ctx := waitContext(t)
 	consumeTen := func(name string, commit int) *kgo.Client {
 		c := newClient(t, s.Addr(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.ClientID("reader"),
 			kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
@@ -53,12 +53,12 @@ func TestGroupStatusExplainsLag(t *testing.T) {
 	check(t, err)
 	waitStatus := func(name, reason string) {
 		t.Helper()
-		check(t, lab.Eventually(time.Minute, func() error {
+		wait.NoError(t, func() error {
 			var r report.Report
 			if name == "uncommitted" { // a consumer at the end has nothing to commit until a record arrives
 				produce(t, s.Addr(), name, 100, 101)
 			}
-			out, err := lab.Run(10*time.Second, nil, binary, "groups", "describe", name,
+			out, err := lab.Run(nil, binary, "groups", "describe", name,
 				"--admin", s.AdminAddr(), "-o", "json")
 			if err == nil {
 				err = json.Unmarshal([]byte(out), &r)
@@ -67,20 +67,20 @@ func TestGroupStatusExplainsLag(t *testing.T) {
 				err = fmt.Errorf("%s is %q: %s\n%s", name, r.Status, r.StatusWhy, out)
 			}
 			return err
-		}))
+		})
 	}
 	waitStatus("stalled", "stalled-0 has been stuck at offset 10 for ")
 	waitStatus("uncommitted", "but no offset was ever committed")
 	waitStatus("unread", "90 unread records in 1 partition, but it has no members")
 	waitStatus("idle", "there is nothing left to read")
 
-	_, err = lab.Run(20*time.Second, nil, binary, "handover", "unread", "--execute", "--bootstrap", s.Addr())
+	_, err = lab.Run(nil, binary, "handover", "unread", "--execute", "--bootstrap", s.Addr())
 	check(t, err)
-	check(t, lab.Eventually(time.Minute, func() error {
-		out, err := lab.Run(10*time.Second, nil, binary, "groups", "list", "--admin", s.AdminAddr(), "-o", "csv")
+	wait.NoError(t, func() error {
+		out, err := lab.Run(nil, binary, "groups", "list", "--admin", s.AdminAddr(), "-o", "csv")
 		if want := "\nunread,Empty,"; err == nil && (!strings.Contains(out, want) || !strings.Contains(out, ",90,upstream,unread")) {
 			err = fmt.Errorf("unexpected status of the upstream-owned group:\n%s", out)
 		}
 		return err
-	}))
+	})
 }

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -22,7 +22,7 @@ import (
 // listed.
 func groupTypeOf(t *testing.T, cl *kgo.Client, id string) string {
 	t.Helper()
-	for _, shard := range cl.RequestSharded(timeoutCtx(t, 10*time.Second), kmsg.NewPtrListGroupsRequest()) {
+	for _, shard := range cl.RequestSharded(waitContext(t), kmsg.NewPtrListGroupsRequest()) {
 		check(t, shard.Err)
 		for _, g := range shard.Resp.(*kmsg.ListGroupsResponse).Groups {
 			if g.Group == id {
@@ -87,13 +87,13 @@ func TestClientThatOnlyLooksAtGroupLeavesItsTypeUnchanged(t *testing.T) {
 func nonConsumerGroups(topic string) map[string]func(t *testing.T, cl *kgo.Client, id string) {
 	ask := func(t *testing.T, cl *kgo.Client, req kmsg.Request, code func(kmsg.Response) int16) {
 		t.Helper()
-		check(t, lab.Eventually(20*time.Second, func() error { // the coordinator may have to create its topic first
-			resp, err := cl.Broker(1).Request(timeoutCtx(t, 10*time.Second), req) // the only broker, so no coordinator lookup is needed
+		wait.NoError(t, func() error { // the coordinator may have to create its topic first
+			resp, err := cl.Broker(1).Request(waitContext(t), req) // the only broker, so no coordinator lookup is needed
 			if err != nil {
 				return err
 			}
 			return kerr.ErrorForCode(code(resp))
-		}))
+		})
 	}
 	const member = "AAAAAAAAAAAAAAAAAAAAAQ"
 	return map[string]func(t *testing.T, cl *kgo.Client, id string){
@@ -153,7 +153,7 @@ func TestClassicConsumerCannotJoinGroupOfAnotherType(t *testing.T) {
 		g.a.leave(t)
 		g.waitStable(t, "classic", g.b)
 		g.produceAndConsume(t, false)
-		waitExplained(t, s, g.group, waitTimeout, "it used group.protocol=consumer upstream")
+		waitExplained(t, s, g.group, "it used group.protocol=consumer upstream")
 	})
 }
 
@@ -166,16 +166,16 @@ func openTransaction(t *testing.T, k *lab.Kafka, group, topic string, offset int
 	ask := func(req kmsg.Request, code func(kmsg.Response) int16) kmsg.Response {
 		t.Helper()
 		var resp kmsg.Response
-		check(t, lab.Eventually(20*time.Second, func() (err error) { // the coordinator may have to create its topic first
-			if resp, err = cl.Request(timeoutCtx(t, 10*time.Second), req); err == nil {
+		wait.NoError(t, func() (err error) { // the coordinator may have to create its topic first
+			if resp, err = cl.Request(waitContext(t), req); err == nil {
 				err = kerr.ErrorForCode(code(resp))
 			}
 			return err
-		}))
+		})
 		return resp
 	}
 	init := kmsg.NewPtrInitProducerIDRequest()
-	init.TransactionalID, init.TransactionTimeoutMillis = &id, 120_000
+	init.TransactionalID, init.TransactionTimeoutMillis = &id, int32(longSession.Milliseconds())
 	producer := ask(init, func(r kmsg.Response) int16 {
 		return r.(*kmsg.InitProducerIDResponse).ErrorCode
 	}).(*kmsg.InitProducerIDResponse)
@@ -231,7 +231,7 @@ func TestImportWaitsForOpenTransaction(t *testing.T) {
 		t.Cleanup(c.consumer.Kill)
 	}
 	for _, c := range cases {
-		if err := lab.Eventually(15*time.Second, func() error {
+		if err := wait.Until(func() error {
 			if len(c.consumer.assignment()) != 2 {
 				return errors.New("the consumer has no assignment while the transaction is open")
 			}
@@ -250,7 +250,7 @@ func TestImportWaitsForOpenTransaction(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			var read []int64
-			err := lab.Eventually(20*time.Second, func() error {
+			err := wait.Until(func() error {
 				read = nil
 				for _, p := range c.consumer.received() {
 					if p.partition == 0 {
@@ -282,10 +282,10 @@ func TestLargeOffsetMetadataIsMirrored(t *testing.T) {
 		for p := from; p < from+perRequest; p++ {
 			offsets.Add(kadm.Offset{Topic: name, Partition: p, At: int64(p) + 1, LeaderEpoch: -1, Metadata: metadata(p)})
 		}
-		check(t, local.CommitAllOffsets(timeoutCtx(t, 20*time.Second), name, offsets))
+		check(t, local.CommitAllOffsets(waitContext(t), name, offsets))
 	}
-	check(t, lab.Eventually(20*time.Second, func() error {
-		all, err := upstream.FetchOffsets(timeoutCtx(t, 10*time.Second), name)
+	wait.NoError(t, func() error {
+		all, err := upstream.FetchOffsets(waitContext(t), name)
 		if err != nil {
 			return err
 		}
@@ -299,7 +299,7 @@ func TestLargeOffsetMetadataIsMirrored(t *testing.T) {
 			return fmt.Errorf("%d of %d offsets have arrived with their metadata", arrived, total)
 		}
 		return nil
-	}))
+	})
 	if warnings := groupWarnings(s, name); len(warnings) > 0 {
 		t.Errorf("unexpected warnings: %q", warnings)
 	}

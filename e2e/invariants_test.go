@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -163,7 +164,7 @@ func (m *protocolMember) join(r *rawConn) (int32, error) {
 	protocol := kmsg.NewJoinGroupRequestProtocol()
 	protocol.Name = "range"
 	req.Protocols = append(req.Protocols, protocol)
-	response, err := r.roundTrip(req, 30*time.Second)
+	response, err := r.roundTrip(req, wait.Timeout)
 	if err != nil {
 		return 0, err
 	}
@@ -189,7 +190,7 @@ func (m *protocolMember) join(r *rawConn) (int32, error) {
 			sync.GroupAssignment = append(sync.GroupAssignment, a)
 		}
 	}
-	response, err = r.roundTrip(sync, 30*time.Second)
+	response, err = r.roundTrip(sync, wait.Timeout)
 	if err != nil {
 		return 0, err
 	}
@@ -220,7 +221,7 @@ func TestGroupInvariantsUnderKills(t *testing.T) {
 	}
 	churn := make(chan struct{}) // stops the latest temporary member
 	for round := range killRounds(5) {
-		check(t, c.WaitSettled(60*time.Second, 3))
+		check(t, c.WaitSettled(3))
 		victim := activeSidecar(t, c)
 		g.mu.Lock()
 		from := g.rounds
@@ -230,23 +231,23 @@ func TestGroupInvariantsUnderKills(t *testing.T) {
 		guest := &protocolMember{g: g, clientID: fmt.Sprint("guest-", round), group: "invariants", stop: churn,
 			addr: runningExcept(c, victim)[0].Addr}
 		go guest.run() // triggers the rebalance during which the sidecar is killed
-		check(t, lab.Eventually(30*time.Second, func() error {
+		wait.NoError(t, func() error {
 			g.mu.Lock()
 			defer g.mu.Unlock()
 			if g.rounds == from {
 				return errors.New("no rebalance has started")
 			}
 			return nil
-		}))
+		})
 		victim.Kill()
 		check(t, victim.Up())
-		check(t, lab.Eventually(40*time.Second, func() error {
-			groups, err := newAdmin(t, bootstrapAddrs(c)).DescribeGroups(timeoutCtx(t, 10*time.Second), "invariants")
+		wait.NoError(t, func() error {
+			groups, err := newAdmin(t, bootstrapAddrs(c)).DescribeGroups(waitContext(t), "invariants")
 			if err == nil && groups["invariants"].State != "Stable" {
 				err = fmt.Errorf("the group is %s", groups["invariants"].State)
 			}
 			return err
-		}))
+		})
 	}
 	close(churn)
 	stop()

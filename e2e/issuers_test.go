@@ -28,7 +28,7 @@ const credentialLifetime = 14 * time.Second
 func inOfflineNamespace(t *testing.T) bool {
 	t.Helper()
 	if os.Getenv("E2E_OFFLINE") != "" {
-		routes, err := lab.Run(time.Minute, nil, "ip", "route", "show")
+		routes, err := lab.Run(nil, "ip", "route", "show")
 		if check(t, err); routes != "" {
 			t.Fatalf("the namespace has routes:\n%s", routes)
 		}
@@ -46,7 +46,7 @@ func inOfflineNamespace(t *testing.T) bool {
 	}
 	env := []string{"E2E_OFFLINE=1", "E2E_BINARY=" + bin, "AWS_EC2_METADATA_DISABLED=true",
 		"AWS_CONFIG_FILE=" + os.DevNull, "AWS_SHARED_CREDENTIALS_FILE=" + os.DevNull}
-	out, err := lab.Run(10*time.Minute, env, "unshare", "--net", "sh", "-c", `ip link set lo up && exec "$@"`, "sh",
+	out, err := lab.RunSlow(env, "unshare", "--net", "sh", "-c", `ip link set lo up && exec "$@"`, "sh",
 		os.Args[0], "-test.v", "-test.run", "^"+t.Name()+"$")
 	if t.Log(strings.ReplaceAll("\n"+out, "\n", "\n| ")); err != nil {
 		t.Error("the test failed in its network namespace")
@@ -193,19 +193,19 @@ func startKDC(t *testing.T) *kdc {
 		"  kdc_listen = %[1]s\n  kdc_tcp_listen = %[1]s\n  database_name = %[2]s/db\n"+
 		"  key_stash_file = %[2]s/stash\n }\n[dbmodules]\n db_module_dir = %[3]s/krb5/plugins/kdb\n",
 		k.addr, k.dir, libraries))
-	_, err = lab.Run(time.Minute, k.env, k.bin+"/kdb5_util", "create", "-s", "-P", "master")
+	_, err = lab.Run(k.env, k.bin+"/kdb5_util", "create", "-s", "-P", "master")
 	check(t, err)
 	k.Process, err = lab.StartProcess("kdc", k.env, k.bin+"/krb5kdc", "-n")
 	check(t, err)
 	t.Cleanup(k.Kill)
-	_, err = k.WaitLine(0, time.Minute, func(l string) bool { return strings.Contains(l, "commencing operation") })
+	_, err = k.WaitLine(0, func(l string) bool { return strings.Contains(l, "commencing operation") })
 	check(t, err)
 	return k
 }
 
 // add creates a principal and returns its keytab.
 func (k *kdc) add(t *testing.T, principal string) string {
-	_, err := lab.Run(time.Minute, k.env, k.bin+"/kadmin.local", "addprinc", "-randkey", "+requires_preauth",
+	_, err := lab.Run(k.env, k.bin+"/kadmin.local", "addprinc", "-randkey", "+requires_preauth",
 		"-maxlife", credentialLifetime.String(), principal)
 	check(t, err)
 	return k.rekey(t, principal, strings.ReplaceAll(principal, "/", "-")+".keytab")
@@ -213,7 +213,7 @@ func (k *kdc) add(t *testing.T, principal string) string {
 
 // rekey gives a principal new keys, adds them to a keytab, and returns its path.
 func (k *kdc) rekey(t *testing.T, principal, keytab string) string {
-	_, err := lab.Run(time.Minute, k.env, k.bin+"/kadmin.local", "ktadd", "-k", k.dir+"/"+keytab, principal)
+	_, err := lab.Run(k.env, k.bin+"/kadmin.local", "ktadd", "-k", k.dir+"/"+keytab, principal)
 	check(t, err)
 	return k.dir + "/" + keytab
 }

@@ -6,15 +6,12 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-// defaultMirrorInterval is the default of --mirror-every.
-const defaultMirrorInterval = 5 * time.Second
 
 // upstreamVariants are the Kafka versions and configurations to test against. They differ in their group coordinator
 // and in how they describe groups.
@@ -32,7 +29,7 @@ var upstreamVariants = []struct {
 	{"Redpanda stand-in", lab.KafkaConfig{Redpanda: true}},
 }
 
-// shortMatrix lists the variants that CI runs. Each takes about a minute.
+// shortMatrix lists the variants that run without E2E_LONG. Each takes about a minute.
 var shortMatrix = []string{"2.8.2", "newest"}
 
 // checkUnusedGroupsAreDescribed checks that a new sidecar describes an empty upstream group, and reports a missing one
@@ -41,7 +38,7 @@ func checkUnusedGroupsAreDescribed(t *testing.T, s *lab.Sidecar, empty string) {
 	t.Helper()
 	for version, missing := range map[int16]int16{3: 0, 6: kerr.GroupIDNotFound.Code} {
 		req := &kmsg.DescribeGroupsRequest{Version: version, Groups: []string{"missing", empty}}
-		resp, err := dialRaw(t, s.Addr()).roundTrip(req, waitTimeout)
+		resp, err := dialRaw(t, s.Addr()).roundTrip(req, wait.Timeout)
 		check(t, err)
 		g := resp.(*kmsg.DescribeGroupsResponse).Groups
 		if len(g) != 2 || g[0].State != "Dead" || g[0].ErrorCode != missing || g[1].State != "Empty" || g[1].ErrorCode != 0 {
@@ -84,7 +81,7 @@ func TestEveryKafkaVersion(t *testing.T) {
 				g.addr, g.adm = s.Addr(), local
 				resume(t, g)
 				waitClaimed(t, upstream, g.group, "default", s)
-				waitCaughtUp(t, upstream, g.group, g.topic, defaultMirrorInterval+mirrorSlack)
+				waitCaughtUp(t, upstream, g.group, g.topic)
 				bypassing := allClients()["franz-go"].consume(t, k.Addrs(), g.topic, g.group) // one client is enough: only the broker varies here
 				defer bypassing.Kill()
 				bypassing.expectRefused(t)
@@ -93,7 +90,7 @@ func TestEveryKafkaVersion(t *testing.T) {
 				g := newCopyGroup(t, k, c, s.Addr(), "copied-by-"+c.name)
 				produce(t, k.Addrs(), g.from, 0, 100)
 				g.join(t, "20")
-				waitCaughtUp(t, local, g.group, g.from, 30*time.Second)
+				waitCaughtUp(t, local, g.group, g.from)
 				g.leave(t)
 				checkExactlyOnce(t, k.Addrs(), g.to, 100)
 			})
@@ -107,13 +104,13 @@ func TestEveryKafkaVersion(t *testing.T) {
 			check(t, s.Wipe())
 			check(t, s.Up())
 			groups = runPhase(t, "the sidecar's disk is wiped", groups, func(t *testing.T, g *testGroup) {
-				check(t, lab.Eventually(20*time.Second, func() error { // records read before the member rejoins would be read twice
-					groups, err := local.DescribeGroups(timeoutCtx(t, 5*time.Second), g.group)
+				wait.NoError(t, func() error { // records read before the member rejoins would be read twice
+					groups, err := local.DescribeGroups(waitContext(t), g.group)
 					if err == nil && groups[g.group].State != "Stable" {
 						err = fmt.Errorf("the group is %s", groups[g.group].State)
 					}
 					return err
-				}))
+				})
 				g.produceAndConsume(t, false)
 				waitClaimed(t, upstream, g.group, "default", s)
 				g.a.leave(t)
@@ -124,7 +121,7 @@ func TestEveryKafkaVersion(t *testing.T) {
 					t.Errorf("after the sidecar exited, the upstream group still has the members %q (%v)", ids, err)
 				}
 				g.addr, g.adm = k.Addrs(), upstream
-				waitCaughtUp(t, g.adm, g.group, g.topic, 0)
+				check(t, caughtUp(t, g.adm, g.group, g.topic))
 				resume(t, g)
 				g.a.leave(t)
 			})
@@ -135,7 +132,7 @@ func TestEveryKafkaVersion(t *testing.T) {
 // terminateCleanly sends SIGTERM and checks that the sidecar exits with status 0.
 func terminateCleanly(t *testing.T, s *lab.Sidecar) {
 	t.Helper()
-	if code, err := s.Terminate(20 * time.Second); err != nil || code != 0 {
+	if code, err := s.Terminate(); err != nil || code != 0 {
 		t.Errorf("exit status %d (%v)", code, err)
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -22,7 +22,7 @@ func sendConsumerHeartbeat(t *testing.T, addr string, req *consumerHeartbeat) (e
 	t.Helper()
 	r := dialRaw(t, addr)
 	defer r.Close()
-	resp, err := r.roundTrip(req, waitTimeout)
+	resp, err := r.roundTrip(req, wait.Timeout)
 	check(t, err)
 	response := resp.(*kmsg.ConsumerGroupHeartbeatResponse)
 	return response.MemberEpoch, kerr.ErrorForCode(response.ErrorCode)
@@ -46,18 +46,18 @@ func TestInvalidConsumerHeartbeatsGetKafkasErrorCodes(t *testing.T) {
 	const own, connect = "mistaken-own", "mistaken-connect"
 	epochs := map[string]int32{} // of member "one" in the group own, by address
 	for _, addr := range []string{k.Addrs(), s.Addr()} {
-		check(t, lab.Eventually(waitTimeout, func() (err error) { // Kafka first has to create __consumer_offsets
-			_, _ = newAdmin(t, addr).FetchOffsets(timeoutCtx(t, waitTimeout), own)
+		wait.NoError(t, func() (err error) { // Kafka first has to create __consumer_offsets
+			_, _ = newAdmin(t, addr).FetchOffsets(waitContext(t), own)
 			if epochs[addr], err = sendConsumerHeartbeat(t, addr, joiningHeartbeat(own, "one", g.topic)); err == nil && epochs[addr] < 2 {
 				err = errors.New("the member has no assignment yet")
 			}
 			return err
-		}))
+		})
 		join := kmsg.NewPtrJoinGroupRequest()
 		join.Version, join.Group, join.ProtocolType = 3, connect, "connect"
 		join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = int32(longSession.Milliseconds()), int32(longSession.Milliseconds())
 		join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "sessioned", Metadata: []byte("worker")}}
-		_, err := dialRaw(t, addr).roundTrip(join, waitTimeout)
+		_, err := dialRaw(t, addr).roundTrip(join, wait.Timeout)
 		check(t, err)
 		_, err = sendConsumerHeartbeat(t, addr, joiningHeartbeat(g.group, "passer-by", "no-such-topic")) // creates the group in Kafka too
 		check(t, err)
@@ -114,7 +114,7 @@ func TestInvalidConsumerHeartbeatsGetKafkasErrorCodes(t *testing.T) {
 		})
 	}
 	java := startBackground(t, "java", javaDriver(t, "consume", s.Addr(), "^orders-(", g.group, kip848)) // the other clients parse the pattern themselves
-	_, err := java.WaitLine(0, waitTimeout, func(line string) bool { return strings.Contains(line, "not a valid RE2 regular expression") })
+	_, err := java.WaitLine(0, func(line string) bool { return strings.Contains(line, "not a valid RE2 regular expression") })
 	check(t, err)
 	g.checkNoRebalance(t, before, "consumer", g.a)
 }
@@ -137,13 +137,13 @@ func TestPatternSubscriptionToTenThousandTopics(t *testing.T) {
 	}
 	adm := newAdmin(t, s.Addr())
 	for chunk := range slices.Chunk(names, 500) {
-		created, err := adm.CreateTopics(timeoutCtx(t, 2*time.Minute), 1, 1, nil, chunk...)
+		created, err := adm.CreateTopics(waitContext(t), 1, 1, nil, chunk...)
 		check(t, errors.Join(err, created.Error()))
 	}
 	otherGroup := startCommitters(t, names[0], s)
 	m := kip848Clients()["franz-go"].consume(t, s.Addr(), "^wide-.*", "wide")
 	defer m.Kill()
-	check(t, lab.Eventually(3*waitTimeout, func() error {
+	wait.NoError(t, func() error {
 		if !m.Alive() {
 			t.Fatalf("the consumer exited:\n%s", m.Tail(5))
 		}
@@ -151,6 +151,6 @@ func TestPatternSubscriptionToTenThousandTopics(t *testing.T) {
 			return fmt.Errorf("the consumer owns %d partitions", n)
 		}
 		return nil
-	}))
-	t.Logf("the other group's slowest commit: %s", checkCommitters(t, waitTimeout, otherGroup...))
+	})
+	t.Logf("the other group's slowest commit: %s", checkCommitters(t, otherGroup...))
 }

@@ -12,17 +12,18 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // waitOwns waits until the member owns n partitions of a topic.
 func (m *member) waitOwns(t *testing.T, topic string, n int) {
 	t.Helper()
-	check(t, lab.Eventually(waitTimeout, func() error {
+	wait.NoError(t, func() error {
 		if owned := slices.DeleteFunc(m.ownedPartitions(), func(p string) bool { return !strings.HasPrefix(p, topic+"/") }); len(owned) != n {
 			return fmt.Errorf("%s owns %v, want %d partitions of %s", m.Name, owned, n, topic)
 		}
 		return nil
-	}))
+	})
 }
 
 // A topic that matches the pattern is created, gets more partitions and is deleted.
@@ -34,10 +35,10 @@ func TestPatternSubscriptionTracksTopicChanges(t *testing.T) {
 		g.waitStable(t, "consumer", g.a)
 		later := createTopic(t, k, g.topic+"-later", 1)
 		g.a.waitOwns(t, later, 1)
-		grown, err := g.adm.UpdatePartitions(timeoutCtx(t, waitTimeout), 3, later)
+		grown, err := g.adm.UpdatePartitions(waitContext(t), 3, later)
 		check(t, errors.Join(err, grown.Error()))
 		g.a.waitOwns(t, later, 3)
-		_, err = g.adm.DeleteTopic(timeoutCtx(t, waitTimeout), later)
+		_, err = g.adm.DeleteTopic(waitContext(t), later)
 		check(t, err)
 		g.a.waitOwns(t, later, 0)
 		g.produceAndConsume(t, false)

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -20,7 +20,7 @@ import (
 // and handed back. No member exits and no record is skipped.
 func TestKIP848GroupMigratesWhileConsuming(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
-	s := startSidecar(t, k, fastMirrorFlags...)
+	s := startSidecar(t, k, slices.Concat(fastMirrorFlags, longSessionFlags)...)
 	upstream := newAdmin(t, k.Addrs())
 	runPhase(t, "migrate", newTrackedGroups(t, k, kip848Clients(), k.Addrs(), "consumer-moves"), func(t *testing.T, g *trackedGroup) {
 		g.a = g.join(t)
@@ -33,7 +33,7 @@ func TestKIP848GroupMigratesWhileConsuming(t *testing.T) {
 			binary, err := lab.Binary()
 			check(t, err)
 			adopt := startBackground(t, "adopt", exec.Command(binary, "adopt", g.group, "--execute", "--bootstrap", s.Addr()))
-			_, err = adopt.WaitLine(0, waitTimeout, func(line string) bool { return strings.Contains(line, "waiting for") })
+			_, err = adopt.WaitLine(0, func(line string) bool { return strings.Contains(line, "waiting for") })
 			check(t, err)
 			g.a.leave(t) // the last direct consumer
 			g.a = g.joinAs(t, kip848Clients()["franz-go"], s.Addr())
@@ -42,7 +42,7 @@ func TestKIP848GroupMigratesWhileConsuming(t *testing.T) {
 			g.waitStable(t, "consumer", g.a, g.b)
 		})
 		waitClaimed(t, upstream, g.group, "default", s)
-		waitCaughtUp(t, upstream, g.group, g.topic, waitTimeout)
+		waitCaughtUp(t, upstream, g.group, g.topic)
 
 		g.produceDuring(t, k, func() {
 			runCLI(t, []string{"handover", g.group, "--execute", "--bootstrap", s.Addr()})
@@ -61,7 +61,7 @@ func TestKIP848MemberCopiesExactlyOnce(t *testing.T) {
 		g := newCopyGroup(t, k, c, s.Addr(), "consumer-copy-"+c.name)
 		produce(t, k.Addrs(), g.from, 0, records)
 		waitCopiedCleanly(t, g.join(t, "50"), records)
-		waitCaughtUp(t, newAdmin(t, s.Addr()), g.group, g.from, 60*time.Second)
+		waitCaughtUp(t, newAdmin(t, s.Addr()), g.group, g.from)
 		checkOwner(t, s, g.group, "here", "transactions")
 		if typ := groupTypeOf(t, newClient(t, s.Addr()), g.group); typ != "consumer" {
 			t.Errorf("the group has type %q, want consumer", typ)
@@ -76,13 +76,13 @@ func TestKIP848MemberCopiesExactlyOnce(t *testing.T) {
 func TestKIP848LifecycleOnOldKafka(t *testing.T) {
 	longOnly(t, "it takes half a minute")
 	k := sharedKafka(t, lab.Oldest, 1)
-	s := startSidecar(t, k, fastMirrorFlags...)
+	s := startSidecar(t, k, slices.Concat(fastMirrorFlags, longSessionFlags)...)
 	runPhase(t, "old", newTrackedGroups(t, k, kip848Clients(), s.Addr(), "consumer-life-old"), func(t *testing.T, g *trackedGroup) {
 		// With a pattern, clients request metadata by topic id, which this Kafka version does not support.
 		g.a, g.b = g.joinByPattern(t, g.addr), g.joinAs(t, kip848Clients()["franz-go"], g.addr)
 		before := g.waitStable(t, "consumer", g.a, g.b)
 		g.produceAndConsume(t, false)
-		waitCaughtUp(t, newAdmin(t, k.Addrs()), g.group, g.topic, waitTimeout)
+		waitCaughtUp(t, newAdmin(t, k.Addrs()), g.group, g.topic)
 		for _, execute := range []string{"--execute=false", "--execute"} {
 			out, err := tryCLI(t, "handover", g.group, execute, "--bootstrap", s.Addr())
 			if err == nil {
@@ -99,7 +99,7 @@ func advertisesKIP848(t *testing.T, s *lab.Sidecar) (bool, error) {
 	t.Helper()
 	r := dialRaw(t, s.Addr())
 	defer r.Close()
-	resp, err := r.roundTrip(kmsg.NewPtrApiVersionsRequest(), 10*time.Second)
+	resp, err := r.roundTrip(kmsg.NewPtrApiVersionsRequest(), wait.Timeout)
 	if err != nil {
 		return false, err
 	}
@@ -129,7 +129,7 @@ func TestClientsFailFastWhenKIP848IsDisabled(t *testing.T) {
 			g.produceAndConsume(t, false)
 			return
 		}
-		_, err := g.a.Wait(waitTimeout)
+		_, err := g.a.Wait()
 		check(t, err)
 		checkContains(t, recentOutput(g.a), map[string]string{"java": "Set group.protocol=classic", "librdkafka": "API version not supported"}[c.name])
 	})
@@ -148,7 +148,7 @@ func TestRelayedStaticJoinCanBeRepeated(t *testing.T) {
 		_, err := sendConsumerHeartbeat(t, s.Addr(), req)
 		return err
 	}
-	waitFor(t, func() error { return join("one") })
+	wait.NoError(t, func() error { return join("one") })
 	check(t, join("one"))
 	if err := join("two"); !errors.Is(err, kerr.UnreleasedInstanceID) {
 		t.Errorf("another member with the same instance id got %v, want UNRELEASED_INSTANCE_ID", err)

@@ -76,7 +76,7 @@ func TestKIP848GroupSurvivesLossOfAnySidecar(t *testing.T) {
 		victim.Kill()
 		g.checkNoRebalance(t, before, "consumer", g.a, g.b)
 		check(t, victim.Up())
-		check(t, c.WaitSettled(waitTimeout, 3))
+		check(t, c.WaitSettled(3))
 	}
 }
 
@@ -130,7 +130,7 @@ func TestFailoverDuringRebalanceFencesNoMember(t *testing.T) {
 		g.waitStable(t, "consumer", g.a)
 	})
 	for round := range rounds {
-		check(t, c.WaitSettled(60*time.Second, 3))
+		check(t, c.WaitSettled(3))
 		victim := activeSidecar(t, c)
 		for _, g := range all {
 			if round%2 == 0 {

@@ -20,6 +20,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"gopkg.in/yaml.v3"
 )
 
@@ -27,7 +28,7 @@ import (
 func validateManifests(t *testing.T, files ...string) error {
 	t.Helper()
 	cache := labPaths(t).Cache
-	_, err := lab.Run(60*time.Second, []string{"PYTHONPATH=" + filepath.Join(cache, "kubernetes")}, filepath.Join(cache, "kubernetes/bin/kubernetes-validate"),
+	_, err := lab.Run([]string{"PYTHONPATH=" + filepath.Join(cache, "kubernetes")}, filepath.Join(cache, "kubernetes/bin/kubernetes-validate"),
 		append([]string{"--strict"}, files...)...)
 	return err
 }
@@ -60,7 +61,7 @@ func TestManifestsMatchKubernetesSchemas(t *testing.T) {
 		version, kind, _ := strings.Cut(kind, " ")
 		file := save(kind+".in", fmt.Sprintf("apiVersion: %s\nkind: %s\nmetadata: {name: a}\nspec: {%s}\n",
 			version, kind, spec))
-		out, err := exec.CommandContext(timeoutCtx(t, 10*time.Second), bin, "manifest", file,
+		out, err := exec.CommandContext(waitContext(t), bin, "manifest", file,
 			"--full", "--rewire", "--upstream", "kafka:9092", "--join-token", "secret",
 			"--network-policy", "--disruption-budget", "--spread").Output()
 		check(t, err)
@@ -176,12 +177,12 @@ func startPod(t *testing.T, k *lab.Kafka, c container, number int, others []*pod
 	bin, err := lab.Binary()
 	check(t, err)
 	hook := strings.Replace(strings.Join(c.Lifecycle.PostStart.Exec.Command[1:], " "), "127.0.0.1:19090", p.http, 1)
-	_, err = lab.Run(2*time.Minute, nil, bin, strings.Fields(hook)...)
+	_, err = lab.Run(nil, bin, strings.Fields(hook)...)
 	check(t, err)
 	g.addr = p.sidecar.Addr()
 	p.app = g.join(t)
 	p.probed.Go(func() { p.probeLiveness(t) })
-	check(t, lab.Eventually(20*time.Second, func() error { return c.ReadinessProbe.get(p.http) }))
+	wait.NoError(t, func() error { return c.ReadinessProbe.get(p.http) })
 	return p
 }
 
@@ -224,21 +225,21 @@ func (p *pod) terminate(t *testing.T) {
 	hook.Go(func() {
 		bin, err := lab.Binary()
 		if command := p.Lifecycle.PreStop.Exec.Command; err == nil {
-			_, err = lab.Run(gracePeriod, p.env(0), strings.Replace(command[0], "/offset-sidecar", bin, 1), command[1:]...)
+			_, err = lab.Run(p.env(0), strings.Replace(command[0], "/offset-sidecar", bin, 1), command[1:]...)
 		}
 		if err != nil {
 			t.Errorf("preStop: %v", err)
 		}
 	})
 	check(t, p.app.Signal(syscall.SIGTERM))
-	if code, err := p.app.Wait(gracePeriod); err != nil || code != 0 {
+	if code, err := p.app.Wait(); err != nil || code != 0 {
 		t.Errorf("the application exited with status %d, %v:\n%s", code, err, p.app.Tail(30))
 	}
 	hook.Wait()
-	if code, err := p.sidecar.Terminate(gracePeriod - time.Since(start)); err != nil || code != 0 {
+	if code, err := p.sidecar.Terminate(); err != nil || code != 0 {
 		t.Errorf("the sidecar exited with status %d, %v", code, err)
 	}
-	t.Logf("the pod terminated in %s", time.Since(start).Round(10*time.Millisecond))
+	checkTime(t, "terminating the pod", time.Since(start), gracePeriod)
 }
 
 // Three pods of the example Deployment are replaced one by one, as in a rollout, while records are produced. Each
@@ -258,7 +259,7 @@ func TestKubernetesDeploymentIsReplacedWithoutErrors(t *testing.T) {
 		}
 		return all
 	}
-	g.waitAssigned(t, 30*time.Second, owners()...)
+	g.waitAssigned(t, owners()...)
 	for number := 4; number <= 6; number++ { // maxSurge: 1
 		produce(t, k.Addrs(), g.topic, g.produced, g.produced+batchSize)
 		g.produced += batchSize
@@ -266,7 +267,7 @@ func TestKubernetesDeploymentIsReplacedWithoutErrors(t *testing.T) {
 		pods[0].terminate(t)
 		pods = pods[1:]
 	}
-	g.waitAssigned(t, 30*time.Second, owners()...)
+	g.waitAssigned(t, owners()...)
 	g.adm = newAdmin(t, pods[0].sidecar.Addr())
 	g.produceAndConsume(t, false)
 	for _, m := range g.members {
@@ -276,12 +277,12 @@ func TestKubernetesDeploymentIsReplacedWithoutErrors(t *testing.T) {
 			}
 		}
 	}
-	check(t, pods[0].sidecar.Ready(time.Second)) // reads the admin address from the log
-	check(t, lab.Eventually(10*time.Second, func() error {
+	check(t, pods[0].sidecar.Ready()) // reads the admin address from the log
+	wait.NoError(t, func() error {
 		m, err := pods[0].sidecar.Members()
 		if err == nil && !strings.HasPrefix(m.Summary, "3 voters") {
 			err = errors.New(m.Summary)
 		}
 		return err
-	}))
+	})
 }

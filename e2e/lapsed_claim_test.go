@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -48,14 +49,14 @@ func pauseUntilClaimExpires(t *testing.T, k *lab.Kafka, c client, name string) *
 // waitClaimExpired waits until the group and the sidecar cluster of this name have no members upstream.
 func waitClaimExpired(t *testing.T, adm *kadm.Client, name string) {
 	t.Helper()
-	check(t, lab.Eventually(claimSession+10*time.Second, func() error {
+	wait.NoError(t, func() error {
 		for _, group := range []string{name, "__offset_sidecar." + name} {
 			if ids, err := memberClientIDs(t, adm, group); err != nil || len(ids) > 0 {
 				return errors.Join(err, fmt.Errorf("group %s still has the members %q", group, ids))
 			}
 		}
 		return nil
-	}))
+	})
 }
 
 // takeOver starts another consumer, g.b, and lets it read one batch.
@@ -76,7 +77,7 @@ func (g *pausedGroup) resume(t *testing.T) {
 	check(t, err)
 	commit.Topics[0].Partitions[0].Metadata = &g.identity // differs from the last commit, so it has to be mirrored
 	r := dialRaw(t, g.sidecar.Addr())
-	check(t, r.send(commit, waitTimeout))
+	check(t, r.send(commit, wait.Timeout))
 	check(t, g.sidecar.Signal(syscall.SIGCONT))
 	check(t, g.a.Signal(syscall.SIGCONT))
 	resp, err := r.receive(commit, r.lastID)
@@ -104,7 +105,7 @@ func (g *pausedGroup) checkResumedAt(t *testing.T, offset int64) {
 // waitLostPartitions waits until the member has noticed that it was removed from the group.
 func (g *pausedGroup) waitLostPartitions(t *testing.T) {
 	t.Helper()
-	_, err := g.a.WaitLine(g.mark, waitTimeout, func(line string) bool { return line == "assigned" })
+	_, err := g.a.WaitLine(g.mark, func(line string) bool { return line == "assigned" })
 	check(t, err)
 }
 
@@ -124,7 +125,7 @@ func (g *pausedGroup) checkNextBatchIsReadOnce(t *testing.T) {
 // watchOffsets fails the test if one of the group's committed offsets decreases before the test ends.
 func watchOffsets(t *testing.T, adm *kadm.Client, group string) {
 	t.Helper()
-	last, err := adm.FetchOffsets(timeoutCtx(t, 10*time.Second), group)
+	last, err := adm.FetchOffsets(waitContext(t), group)
 	check(t, err)
 	var watching sync.WaitGroup
 	t.Cleanup(watching.Wait)
@@ -148,7 +149,7 @@ func watchOffsets(t *testing.T, adm *kadm.Client, group string) {
 func expectClaimedBy(t *testing.T, s, holder *lab.Sidecar, group, topic string) {
 	t.Helper()
 	for name, r := range rejections(topic, group) {
-		resp, err := dialRaw(t, s.Addr()).roundTrip(r.request, waitTimeout)
+		resp, err := dialRaw(t, s.Addr()).roundTrip(r.request, wait.Timeout)
 		check(t, err)
 		if err := kerr.ErrorForCode(r.code(resp)); !kerr.IsRetriable(err) {
 			t.Fatalf("a %s returned %v, want a retriable error", name, err)
@@ -244,7 +245,7 @@ func TestLapsedClaim(t *testing.T) {
 			for p := range int32(partitions) {
 				start.AddOffset(g.from, p, 0, -1)
 			}
-			check(t, adm.CommitAllOffsets(timeoutCtx(t, waitTimeout), g.group, start))
+			check(t, adm.CommitAllOffsets(waitContext(t), g.group, start))
 			member := g.join(t, "10")
 			waitClaimed(t, adm, g.group, g.group, s)
 			produce(t, k.Addrs(), g.from, 0, records)
@@ -287,11 +288,11 @@ func TestGroupWorksWhileClaimLapsesInOutage(t *testing.T) {
 	before := g.waitStable(t, "classic", g.a)
 	k.Brokers[0].Kill()
 	for end := time.Now().Add(claimSession + 10*time.Second); time.Now().Before(end); {
-		checkCommitters(t, 5*time.Second, committers...)
+		checkCommitters(t, committers...)
 	}
 	restoreBrokers(t, k)
 	g.checkNoRebalance(t, before, "classic", g.a)
-	waitCaughtUp(t, newAdmin(t, k.Addrs()), g.group, g.topic, waitTimeout)
+	waitCaughtUp(t, newAdmin(t, k.Addrs()), g.group, g.topic)
 }
 
 // A second sidecar has the same --cluster name but has not joined the first. It serves the group only after the first
@@ -310,7 +311,7 @@ func TestUnjoinedSidecarDoesNotStealClaim(t *testing.T) {
 	second := startSidecar(t, k, flags...)
 	g.b = g.joinAs(t, g.client, second.Addr())
 	expectClaimedBy(t, second, first, g.group, g.topic)
-	waitProblemExplained(t, second, name, waitTimeout, "Other sidecars have claimed this group")
+	waitProblemExplained(t, second, name, "Other sidecars have claimed this group")
 	g.produceAndConsume(t, false)
 	waitClaimed(t, g.adm, name, name, first)
 	if after := memberIdentity(t, g.a); after != before {
@@ -344,11 +345,11 @@ func TestCommitsWithoutACLsDoNotRewindReleasedGroup(t *testing.T) {
 	g := &testGroup{client: allClients()["franz-go"], addr: s.Addr(), topic: topic, group: name}
 	t.Cleanup(g.killMembers)
 	g.join(t)
-	waitFor(t, func() error { return verifyOffset(t, local, name, topic, batchSize) })
+	wait.NoError(t, func() error { return verifyOffset(t, local, name, topic, batchSize) })
 	g.killMembers()
 
 	grant()
-	waitFor(t, func() error { return verifyOffset(t, local, name, topic, advanced) })
+	wait.NoError(t, func() error { return verifyOffset(t, local, name, topic, advanced) })
 	waitClaimed(t, upstream, name, name, s)
 	check(t, verifyOffset(t, upstream, name, topic, advanced))
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -83,7 +84,7 @@ func (a *rawMember) syncGroup() error {
 func (a *rawMember) heartbeat() error {
 	req := kmsg.NewPtrHeartbeatRequest()
 	req.Version, req.Group, req.MemberID, req.Generation = 3, a.group, a.id, a.generation
-	resp, err := a.roundTrip(req, 20*time.Second)
+	resp, err := a.roundTrip(req, wait.Timeout)
 	if err != nil {
 		return err
 	}

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // A librdkafka producer keeps committing offsets after its sidecar restarts, which makes it discard its group's
@@ -23,18 +23,18 @@ func TestLibrdkafkaProducerFindsItsCoordinatorAgain(t *testing.T) {
 		t.Helper()
 		produce(t, k.Addrs(), g.from, written, written+perStep)
 		written += perStep
-		check(t, lab.Eventually(30*time.Second, func() error {
+		wait.NoError(t, func() error {
 			if n := copiedCount(member); n < written {
 				return fmt.Errorf("%s, %d of %d records are copied", when, n, written)
 			}
 			return nil
-		}))
+		})
 	}
 	copyMore("at first")
 
 	mark := member.Mark()
 	s.Kill()
-	_, err := member.WaitLine(mark, waitTimeout, func(line string) bool {
+	_, err := member.WaitLine(mark, func(line string) bool {
 		return strings.Contains(line, "#producer") && strings.Contains(line, "Connection refused")
 	})
 	check(t, err)

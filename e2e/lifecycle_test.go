@@ -8,11 +8,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
@@ -57,12 +58,12 @@ func (g *testGroup) waitConsumed(t *testing.T) {
 			}
 		}
 	}()
-	check(t, lab.Eventually(40*time.Second, func() error {
+	wait.NoError(t, func() error {
 		if n := len(g.received()); n < g.produced {
 			return fmt.Errorf("%d of %d records read", n, g.produced)
 		}
 		return nil
-	}))
+	})
 	next := map[int]int64{}
 	for _, p := range g.received() {
 		if p.offset != next[p.partition] {
@@ -70,7 +71,7 @@ func (g *testGroup) waitConsumed(t *testing.T) {
 		}
 		next[p.partition]++
 	}
-	waitCaughtUp(t, g.adm, g.group, g.topic, 20*time.Second)
+	waitCaughtUp(t, g.adm, g.group, g.topic)
 }
 
 // received returns the records that all members have printed, sorted.
@@ -94,9 +95,9 @@ func (g *testGroup) join(t *testing.T) *member {
 }
 
 // waitAssigned waits until these members own all partitions between them, and each owns at least one.
-func (g *testGroup) waitAssigned(t *testing.T, timeout time.Duration, members ...*member) {
+func (g *testGroup) waitAssigned(t *testing.T, members ...*member) {
 	t.Helper()
-	err := lab.Eventually(timeout, func() error {
+	err := wait.Until(func() error {
 		seen := map[string]bool{}
 		for _, m := range members {
 			owned := m.assignment()
@@ -185,25 +186,30 @@ func runLifecycle(t *testing.T, k *lab.Kafka, clients map[string]client, skipBro
 
 	groups = runPhase(t, "one member reads", groups, func(t *testing.T, g *testGroup) {
 		g.a = g.join(t)
-		g.waitAssigned(t, 30*time.Second, g.a)
+		g.waitAssigned(t, g.a)
 		g.produceAndConsume(t, true)
 	})
 	groups = runPhase(t, "a second joins", groups, func(t *testing.T, g *testGroup) {
 		g.b = g.join(t)
-		g.waitAssigned(t, 30*time.Second, g.a, g.b)
+		g.waitAssigned(t, g.a, g.b)
 		g.produceAndConsume(t, false)
 	})
 	groups = runPhase(t, "the second leaves", groups, func(t *testing.T, g *testGroup) {
 		g.b.leave(t)
-		g.waitAssigned(t, 5*time.Second, g.a) // less than the session timeout
+		g.waitAssigned(t, g.a)
+		if s != nil {
+			if out := waitExplained(t, s, g.group); strings.Contains(out, "sent no heartbeat") {
+				t.Errorf("the member's session expired, so it did not leave:\n%s", out)
+			}
+		}
 		g.produceAndConsume(t, false)
 	})
 	groups = runPhase(t, "another is killed", groups, func(t *testing.T, g *testGroup) {
 		g.b = g.join(t)
-		g.waitAssigned(t, 30*time.Second, g.a, g.b)
+		g.waitAssigned(t, g.a, g.b)
 		g.produceAndConsume(t, false)
 		g.b.Kill()
-		g.waitAssigned(t, 30*time.Second, g.a)
+		g.waitAssigned(t, g.a)
 		g.produceAndConsume(t, false)
 	})
 	if s != nil {
@@ -212,7 +218,7 @@ func runLifecycle(t *testing.T, k *lab.Kafka, clients map[string]client, skipBro
 		groups = runPhase(t, "the sidecar is killed", groups, func(t *testing.T, g *testGroup) {
 			g.produceAndConsume(t, true)
 		})
-		_, err := s.Terminate(20 * time.Second)
+		_, err := s.Terminate()
 		check(t, err)
 		check(t, s.Up())
 		groups = runPhase(t, "the sidecar is restarted", groups, func(t *testing.T, g *testGroup) {
@@ -224,7 +230,7 @@ func runLifecycle(t *testing.T, k *lab.Kafka, clients map[string]client, skipBro
 		produce(t, g.addr, g.topic, g.produced, g.produced+batchSize) // while no member is running
 		g.produced += batchSize
 		g.a = g.join(t)
-		g.waitAssigned(t, 30*time.Second, g.a)
+		g.waitAssigned(t, g.a)
 		g.waitConsumed(t)
 		g.produceAndConsume(t, false)
 	})
@@ -234,7 +240,7 @@ func runLifecycle(t *testing.T, k *lab.Kafka, clients map[string]client, skipBro
 	groups = runPhase(t, "the broker is killed", groups, func(t *testing.T, g *testGroup) { g.produceAndConsume(t, true) })
 	if long {
 		check(t, k.Brokers[0].Signal(syscall.SIGTERM))
-		_, err := k.Brokers[0].Wait(60 * time.Second)
+		_, err := k.Brokers[0].Wait()
 		check(t, err)
 		restoreTopics(t, k, groups)
 		groups = runPhase(t, "the broker is restarted", groups, func(t *testing.T, g *testGroup) {
@@ -251,8 +257,8 @@ func restoreTopics(t *testing.T, k *lab.Kafka, groups map[string]*testGroup) {
 	restoreBrokers(t, k)
 	upstream := newAdmin(t, k.Addrs())
 	for _, g := range groups {
-		waitFor(t, func() error {
-			ends, err := upstream.ListEndOffsets(timeoutCtx(t, 5*time.Second), g.topic)
+		wait.NoError(t, func() error {
+			ends, err := upstream.ListEndOffsets(waitContext(t), g.topic)
 			return errors.Join(err, ends.Error())
 		})
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // startHistoryClients starts n clients per sidecar that commit and fetch until stop is called. A client whose sidecar
@@ -46,7 +47,7 @@ func startHistoryClients(t *testing.T, topic string, n int, sidecars ...*lab.Sid
 }
 
 // waitForCalls waits until n more calls have succeeded, which shows that the clients have recovered.
-func (h *history) waitForCalls(t *testing.T, n int, timeout time.Duration) {
+func (h *history) waitForCalls(t *testing.T, n int) {
 	t.Helper()
 	count := func() (all int) {
 		h.mu.Lock()
@@ -57,12 +58,12 @@ func (h *history) waitForCalls(t *testing.T, n int, timeout time.Duration) {
 		return all
 	}
 	from := count()
-	check(t, lab.Eventually(timeout, func() error {
+	wait.NoError(t, func() error {
 		if now := count(); now < from+n {
 			return fmt.Errorf("%d calls succeeded, want %d", now-from, n)
 		}
 		return nil
-	}))
+	})
 }
 
 // Commits and fetches are linearizable while a single sidecar is killed and restarted.
@@ -71,12 +72,12 @@ func TestHistoryOfOneSidecarIsLinearizable(t *testing.T) {
 	s := startSidecar(t, k)
 	h, _, stop := startHistoryClients(t, createTopic(t, k, "history-one", 1), 4, s)
 	for range 4 {
-		h.waitForCalls(t, 300, 20*time.Second)
+		h.waitForCalls(t, 300)
 		time.Sleep(time.Duration(rand.IntN(50)) * time.Millisecond) // kill at a random moment
 		s.Kill()
 		check(t, s.Up())
 	}
-	h.waitForCalls(t, 300, 20*time.Second)
+	h.waitForCalls(t, 300)
 	stop()
 	h.checkLinearizable(t)
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -50,7 +51,7 @@ func precreateGroups(t *testing.T, s *lab.Sidecar, addrs map[string]string, topi
 	r := dialRaw(t, s.Addr())
 	for _, state := range states {
 		for _, addr := range addrs {
-			check(t, lab.Eventually(30*time.Second, func() error { return r.simpleCommit(groupFor(state, addr), topic, 1) }))
+			wait.NoError(t, func() error { return r.simpleCommit(groupFor(state, addr), topic, 1) })
 		}
 	}
 }
@@ -69,13 +70,13 @@ func restartSidecar(t *testing.T, s *lab.Sidecar, addrs map[string]string) {
 	s.Kill()
 	check(t, s.Up())
 	for _, addr := range addrs {
-		check(t, lab.Eventually(10*time.Second, func() error {
+		wait.NoError(t, func() error {
 			c, err := net.DialTimeout("tcp", addr, time.Second)
 			if err == nil {
 				_ = c.Close()
 			}
 			return err
-		}))
+		})
 	}
 }
 
@@ -85,12 +86,12 @@ func TestEveryListenerServesGroupRequests(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 3)
 	s := startSidecar(t, k)
 	name := createTopic(t, k, "listeners", 3)
-	check(t, lab.Eventually(10*time.Second, func() error {
+	wait.NoError(t, func() error {
 		if n := len(listenerAddrs(t, s)); n != 4 {
 			return fmt.Errorf("got %d listeners, want 4", n)
 		}
 		return nil
-	}))
+	})
 	addrs := listenerAddrs(t, s)
 	if got := addrs["broker-1"]; got != s.BrokerAddr(1) {
 		t.Errorf("broker 1 is advertised at %s, want %s", got, s.BrokerAddr(1))
@@ -125,11 +126,11 @@ func TestEveryListenerServesGroupRequests(t *testing.T) {
 		_, err := idle[which].metadata("") // opens an upstream connection, which the broker will close
 		check(t, err)
 	}
-	wait := 7 * time.Second // the brokers close idle connections after 5s
+	idleFor := 7 * time.Second // the brokers close idle connections after 5s
 	if long {
-		wait = time.Minute
+		idleFor = time.Minute
 	}
-	time.Sleep(wait)
+	time.Sleep(idleFor)
 	runPhase(t, "the connections were idle", idle, func(t *testing.T, r *rawConn) {
 		check(t, exerciseGroup(r, "group of "+r.RemoteAddr().String(), name))
 		_, err := r.metadata(name)
@@ -202,10 +203,10 @@ func TestDeadBrokersListenerReportsNewLeader(t *testing.T) {
 	for _, how := range []string{"killed", "stopped"} {
 		t.Run(how, func(t *testing.T) {
 			restoreBrokers(t, k)
-			check(t, lab.Eventually(30*time.Second, func() error { // also waits for the preferred leaders to be in sync again
+			wait.NoError(t, func() error { // also waits for the preferred leaders to be in sync again
 				_, err := partitionLeader(t, k, name, 0)
 				return err
-			}))
+			})
 			old, err := partitionLeader(t, k, name, 0)
 			check(t, err)
 			addr := listenerAddrs(t, s)[fmt.Sprintf("broker-%d", old)]
@@ -232,7 +233,7 @@ func TestDeadBrokersListenerReportsNewLeader(t *testing.T) {
 					t.Errorf("producing: %v", err)
 				}
 			})
-			check(t, lab.Eventually(30*time.Second, func() error {
+			wait.NoError(t, func() error {
 				now, err := partitionLeader(t, k, name, 0)
 				if err != nil {
 					return err
@@ -241,9 +242,9 @@ func TestDeadBrokersListenerReportsNewLeader(t *testing.T) {
 					return fmt.Errorf("the leader is %d", now)
 				}
 				return nil
-			}))
+			})
 			elected := time.Now()
-			check(t, lab.Eventually(3*time.Second, func() error {
+			wait.NoError(t, func() error {
 				meta, err := fetchMetadata(addr, name)
 				if err != nil {
 					return err
@@ -252,19 +253,19 @@ func TestDeadBrokersListenerReportsNewLeader(t *testing.T) {
 					return errors.New("the listener still reports the old leader")
 				}
 				return nil
-			}))
-			t.Logf("the listener reported the new leader %s after its election", time.Since(elected))
-			timeout := 3 * time.Second
+			})
+			checkTime(t, "reporting the new leader", time.Since(elected), 3*time.Second)
+			limit := 3 * time.Second
 			if how == "stopped" {
-				timeout = 15 * time.Second // the record may be stuck at the paused broker until a timeout
+				limit = 15 * time.Second // the record may be stuck at the paused broker until a timeout
 			}
-			check(t, lab.Eventually(time.Until(elected.Add(timeout)), func() error {
+			wait.NoError(t, func() error {
 				if acked.Load() == 0 {
 					return errors.New("the record is not yet written")
 				}
 				return nil
-			}))
-			t.Logf("the record was written %s after the election", time.Unix(0, acked.Load()).Sub(elected))
+			})
+			checkTime(t, "writing to the new leader", time.Unix(0, acked.Load()).Sub(elected), limit)
 		})
 	}
 	restoreBrokers(t, k)
@@ -282,31 +283,31 @@ func TestListenerPortsSurviveDataLoss(t *testing.T) {
 	g := &testGroup{client: allClients()["franz-go"], addr: s.Addr(), topic: name, group: "ports", adm: newAdmin(t, s.Addr())}
 	defer g.killMembers()
 	m := g.join(t)
-	g.waitAssigned(t, 20*time.Second, m)
+	g.waitAssigned(t, m)
 	g.produceAndConsume(t, false)
 	producer := newClient(t, s.Addr(), kgo.DefaultProduceTopic(name))
-	check(t, producer.ProduceSync(timeoutCtx(t, 10*time.Second), kgo.StringRecord("before")).FirstErr())
+	check(t, producer.ProduceSync(waitContext(t), kgo.StringRecord("before")).FirstErr())
 
 	s.Kill()
 	check(t, os.RemoveAll(s.Dir))
 	check(t, os.MkdirAll(s.Dir, 0o755))
 	check(t, s.Up())
-	check(t, producer.ProduceSync(timeoutCtx(t, 20*time.Second), kgo.StringRecord("after")).FirstErr())
-	check(t, lab.Eventually(10*time.Second, func() error {
+	check(t, producer.ProduceSync(waitContext(t), kgo.StringRecord("after")).FirstErr())
+	wait.NoError(t, func() error {
 		if after := listenerAddrs(t, s); fmt.Sprint(after) != fmt.Sprint(before) {
 			return fmt.Errorf("listeners were %v, are %v", before, after)
 		}
 		return nil
-	}))
+	})
 	n := len(m.received())
 	produce(t, s.Addr(), name, 1000, 1100)
-	check(t, lab.Eventually(30*time.Second, func() error {
+	wait.NoError(t, func() error {
 		if got := len(m.received()); got < n+100 {
 			return fmt.Errorf("the running consumer received %d more records, want 100", got-n)
 		}
 		return nil
-	}))
-	waitCaughtUp(t, g.adm, "ports", name, 20*time.Second)
+	})
+	waitCaughtUp(t, g.adm, "ports", name)
 }
 
 // When a broker joins the upstream cluster, its listener is open before the first response that advertises it.
@@ -346,7 +347,7 @@ func TestNewBrokerHasListenerBeforeItIsAdvertised(t *testing.T) {
 	added, err := k.Add()
 	check(t, err)
 	defer func() { check(t, k.Remove(added)) }()
-	time.AfterFunc(20*time.Second, func() { close(deadline) })
+	time.AfterFunc(wait.Timeout, func() { close(deadline) })
 	check(t, <-result)
 	if advertised[int32(added.Port)] {
 		t.Error("the response advertised the broker's own port")

@@ -13,14 +13,14 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
-	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // waitPhase waits until a seek of partition p that was requested at or after the given time is in one of the phases.
 func (g *liveGroup) waitPhase(t *testing.T, p int, after time.Time, phases ...group.SeekPhase) {
 	t.Helper()
 	cl := newClient(t, g.addr)
-	check(t, lab.Eventually(liveTimeout, func() error {
+	wait.NoError(t, func() error {
 		resp, err := router.ControlRequest(g.name, nil, false).RequestWith(t.Context(), cl)
 		if err != nil || resp.Resources[0].ErrorCode != 0 {
 			return errors.Join(err, errors.New("the group's state is not available"))
@@ -33,7 +33,7 @@ func (g *liveGroup) waitPhase(t *testing.T, p int, after time.Time, phases ...gr
 			return fmt.Errorf("the seeks are %+v", state.Control.Seeks)
 		}
 		return nil
-	}))
+	})
 }
 
 var seekPhases = []group.SeekPhase{group.Releasing, group.Written, group.Fetched, group.Committed}
@@ -51,7 +51,7 @@ func TestSeekAndPauseSurviveFailures(t *testing.T) {
 		g, w := newLiveGroup(t, k, bootstrapAddrs(c), "failing-"+name), allWorkers()[name]
 		members := g.start(t, w, w)
 		failOver := func() {
-			check(t, c.WaitSettled(liveTimeout, 3))
+			check(t, c.WaitSettled(3))
 			bounceActive(t, c)
 		}
 		restartAll := func() {
@@ -189,7 +189,7 @@ func TestLiveSeekNeedsUpgradedVoters(t *testing.T) {
 	}
 	g.waitFlowing(t, 0, 1, 2, 3)
 	g.checkUnread(t, 1, began, 0, 10)
-	waitFor(t, func() error { // until gossip has spread the last sidecar's version
+	wait.NoError(t, func() error { // until gossip has spread the last sidecar's version
 		if out, code := g.try(t, "seek", g.seekFlags(1, 1)...); code != 0 && strings.Contains(out, "upgrade") {
 			return errors.New(out)
 		} else if code != 0 {

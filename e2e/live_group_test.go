@@ -15,12 +15,12 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 const (
-	liveTimeout  = 90 * time.Second
 	liveInterval = 250 * time.Millisecond // between two records in a partition, and between two polls of the offsets
 	liveBacklog  = 20_000                 // records; more than a worker reads during a test
 	noLimit      = math.MaxInt64
@@ -134,7 +134,7 @@ func (g *liveGroup) start(t *testing.T, workers ...worker) (started []*lab.Proce
 // waitReading waits until a worker reads another record.
 func waitReading(t *testing.T, p *lab.Process) {
 	t.Helper()
-	_, err := p.WaitLine(p.Mark(), 2*liveTimeout, func(line string) bool { return strings.HasPrefix(line, "read ") })
+	_, err := p.WaitLine(p.Mark(), func(line string) bool { return strings.HasPrefix(line, "read ") })
 	check(t, err)
 }
 
@@ -163,22 +163,10 @@ func (g *liveGroup) reads(p int, since time.Time) (all []read) {
 	return all
 }
 
-// waitFor is like lab.Eventually, but polls less often, because liveGroup.reads is slow.
-func waitFor(t *testing.T, ask func() error) {
-	t.Helper()
-	check(t, lab.Eventually(liveTimeout, func() error {
-		err := ask()
-		if err != nil {
-			time.Sleep(liveInterval)
-		}
-		return err
-	}))
-}
-
 // waitRead waits until the offsets from to to-1 have been read since a time, except those that a seek has skipped.
 func (g *liveGroup) waitRead(t *testing.T, p int, since time.Time, from, to int64) {
 	t.Helper()
-	waitFor(t, func() error {
+	wait.NoError(t, func() error {
 		seen := map[int64]bool{}
 		for _, r := range g.reads(p, since) {
 			seen[r.offset] = true
@@ -264,7 +252,7 @@ func (g *liveGroup) background(t *testing.T, subcommand string, flags ...string)
 
 func waitCommand(t *testing.T, p *lab.Process) (string, int) {
 	t.Helper()
-	code, err := p.Wait(5 * time.Minute)
+	code, err := p.Wait()
 	check(t, err)
 	t.Logf("%s %s exited with status %d", clock(time.Now()), p.Name, code)
 	return strings.Join(p.Lines(), "\n"), code
@@ -363,7 +351,7 @@ func (m *offsetMonitor) waitWithin(t *testing.T, p int, since time.Time, low, hi
 	t.Helper()
 	var samples []offsetSample
 	within := func(s offsetSample) bool { return low <= s.offset && s.offset <= high }
-	waitFor(t, func() error {
+	wait.NoError(t, func() error {
 		if samples = m.since(p, since); !slices.ContainsFunc(samples, within) {
 			return fmt.Errorf("the offset of partition %d %s is not between %d and %d", p, m.where, low, high)
 		}

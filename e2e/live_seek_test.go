@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // shortLiveMatrix has a client for each way to lose a seek: keeping the position (cooperative, kafka-python), stale
@@ -142,7 +143,7 @@ func (g *liveGroup) pauseAndSeek(t *testing.T, p int, meanwhile func()) {
 func waitMembers(t *testing.T, g *liveGroup, n int) {
 	t.Helper()
 	adm := newAdmin(t, g.addr)
-	waitFor(t, func() error {
+	wait.NoError(t, func() error {
 		classic, err := adm.DescribeGroups(t.Context(), g.name)
 		state, members := classic[g.name].State, len(classic[g.name].Members)
 		if modern, _ := adm.DescribeConsumerGroups(t.Context(), g.name); len(modern[g.name].Members) > 0 {
@@ -221,14 +222,14 @@ func TestLiveSeekSkipsPoisonRecord(t *testing.T) {
 				}
 			})
 		}
-		waitFor(t, func() error {
+		wait.NoError(t, func() error {
 			if n := len(g.reads(3, poison.at)); failure != "hang" && n < 3 {
 				return fmt.Errorf("the poison record was read %d times", n)
 			}
 			return nil
 		})
 		if failure == "crash" {
-			waitExplained(t, s, g.name, 2*liveTimeout, g.name+":3 --to +1 --live")
+			waitExplained(t, s, g.name, g.name+":3 --to +1 --live")
 		}
 		g.run(t, "seek", g.seekFlags(3, "+1")...)
 		done := time.Now()

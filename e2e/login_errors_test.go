@@ -7,10 +7,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
@@ -33,9 +33,9 @@ func TestLoginProblemsAreNamed(t *testing.T) {
 	check(t, err)
 	expect := func(s *lab.Sidecar, want string) {
 		t.Helper()
-		check(t, lab.Eventually(30*time.Second, func() error {
-			status, _ := lab.Run(time.Minute, nil, bin, "status", "--admin", s.AdminAddr())
-			explain, _ := lab.Run(time.Minute, nil, bin, "groups", "explain", "billing", "--admin", s.AdminAddr())
+		wait.NoError(t, func() error {
+			status, _ := lab.Run(nil, bin, "status", "--admin", s.AdminAddr())
+			explain, _ := lab.Run(nil, bin, "groups", "explain", "billing", "--admin", s.AdminAddr())
 			for _, text := range []string{strings.Join(s.Lines(), "\n"), status, explain} {
 				if !strings.Contains(text, want) || strings.Contains(text, "upstream ACLs") || strings.Contains(text, "not a Kafka broker") ||
 					strings.Contains(text, "upstream ACLs") || strings.Contains(text, "lacks the Read ACL") {
@@ -43,16 +43,16 @@ func TestLoginProblemsAreNamed(t *testing.T) {
 				}
 			}
 			return nil
-		}))
+		})
 	}
 
 	without := newSidecar(t, upstream)
 	check(t, without.Up())
 	client := newClient(t, without.Addr(), kgo.SASL(plain.Auth{User: "app", Pass: "secret"}.AsMechanism()),
 		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics(name), kgo.ServerSideBalancer()) // which must fall back to the classic protocol
-	check(t, client.ProduceSync(timeoutCtx(t, 30*time.Second), &kgo.Record{Topic: name}).FirstErr())
-	check(t, client.PollRecords(timeoutCtx(t, 30*time.Second), 1).Err())
-	check(t, client.CommitUncommittedOffsets(timeoutCtx(t, 30*time.Second)))
+	check(t, client.ProduceSync(waitContext(t), &kgo.Record{Topic: name}).FirstErr())
+	check(t, client.PollRecords(waitContext(t), 1).Err())
+	check(t, client.CommitUncommittedOffsets(waitContext(t)))
 	expect(without, "groups with existing offsets are not served")
 	client.Close()
 

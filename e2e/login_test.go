@@ -14,6 +14,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -58,7 +59,7 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 	}})
 	check(t, err)
 	t.Cleanup(k.Stop)
-	_, err = newAdmin(t, k.Addrs()).AlterUserSCRAMs(timeoutCtx(t, 20*time.Second), nil,
+	_, err = newAdmin(t, k.Addrs()).AlterUserSCRAMs(waitContext(t), nil,
 		[]kadm.UpsertSCRAM{{User: "app", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "app-secret"}})
 	check(t, err)
 	name := createTopic(t, k, "secured", 3)
@@ -76,42 +77,42 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerLinger(0))
 	produced, read := 0, 0
 	for start := time.Now(); time.Since(start) < 7*time.Second; produced++ { // long enough for three reauthentications
-		check(t, cl.ProduceSync(timeoutCtx(t, 20*time.Second),
+		check(t, cl.ProduceSync(waitContext(t),
 			&kgo.Record{Topic: name, Value: fmt.Append(nil, produced)}).FirstErr())
 		if produced%10 == 0 {
-			fetches := cl.PollFetches(timeoutCtx(t, 20*time.Second))
+			fetches := cl.PollFetches(waitContext(t))
 			check(t, fetches.Err())
 			read += fetches.NumRecords()
 		}
 	}
 	for read < produced {
-		fetches := cl.PollFetches(timeoutCtx(t, 20*time.Second))
+		fetches := cl.PollFetches(waitContext(t))
 		check(t, fetches.Err())
 		read += fetches.NumRecords()
 	}
-	check(t, cl.CommitUncommittedOffsets(timeoutCtx(t, 20*time.Second)))
+	check(t, cl.CommitUncommittedOffsets(waitContext(t)))
 	if t.Logf("%d records", produced); lost.Load() > 0 {
 		t.Errorf("the client lost %d connections", lost.Load())
 	}
-	check(t, lab.Eventually(20*time.Second, func() error {
-		offsets, err := newAdmin(t, k.Addrs()).FetchOffsets(timeoutCtx(t, 5*time.Second), "secured")
+	wait.NoError(t, func() error {
+		offsets, err := newAdmin(t, k.Addrs()).FetchOffsets(waitContext(t), "secured")
 		total := int64(0)
 		offsets.Each(func(o kadm.OffsetResponse) { total += o.At })
 		if err == nil && total != int64(produced) {
 			err = fmt.Errorf("%d of %d records are committed upstream", total, produced)
 		}
 		return err
-	}))
+	})
 
 	own := newClient(t, s.Addr(), kgo.SASL(plain.Auth{User: "own", Pass: "own-secret"}.AsMechanism()))
-	check(t, own.ProduceSync(timeoutCtx(t, 20*time.Second), &kgo.Record{Topic: name, Value: []byte("mine")}).FirstErr())
+	check(t, own.ProduceSync(waitContext(t), &kgo.Record{Topic: name, Value: []byte("mine")}).FirstErr())
 	wrongPassword := newClient(t, s.Addr(), kgo.SASL(plain.Auth{User: "own", Pass: "guessed"}.AsMechanism()))
 	if err := wrongPassword.Ping(timeoutCtx(t, 5*time.Second)); err == nil || !strings.Contains(err.Error(), "SASL") {
 		t.Errorf("a wrong password returned %v, want a SASL error", err)
 	}
 
 	// Debian's kcat has librdkafka 2.0, which logs in only if SaslHandshake v0 is advertised.
-	out, err := lab.Run(time.Minute, nil, "kcat", "-b", s.Addr(), "-G", "kcat-login", "-c", "1",
+	out, err := lab.Run(nil, "kcat", "-b", s.Addr(), "-G", "kcat-login", "-c", "1",
 		"-f", `got %s\n`, "-X", "auto.offset.reset=earliest",
 		"-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanism=PLAIN",
 		"-X", "sasl.username=own", "-X", "sasl.password=own-secret", name)
@@ -120,7 +121,7 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 	}
 
 	rejected := dialRaw(t, s.Addr())
-	_, err = rejected.roundTrip(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"}, 20*time.Second)
+	_, err = rejected.roundTrip(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"}, wait.Timeout)
 	check(t, err)
 	response, err := rejected.roundTrip(&kmsg.SASLAuthenticateRequest{Version: 1,
 		SASLAuthBytes: []byte("\x00own\x00guessed")}, 20*time.Second)
@@ -137,7 +138,7 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 		text, err := os.ReadFile(config)
 		check(t, err)
 		replaceFile(t, config+"."+secret, []byte(strings.ReplaceAll(string(text), "app-secret", secret)))
-		out, _ := lab.Run(time.Minute, nil, bin, "doctor", "--upstream", upstream, "--upstream-config", config+"."+secret)
+		out, _ := lab.Run(nil, bin, "doctor", "--upstream", upstream, "--upstream-config", config+"."+secret)
 		if !strings.Contains(out, want) {
 			t.Errorf("the output of doctor does not contain %q:\n%s", want, out)
 		}
@@ -145,7 +146,7 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 
 	// Kafka's own tool and the sidecar must both accept Java keystores and the quirks of real properties files.
 	run := func(program string, args ...string) {
-		out, err := lab.Run(time.Minute, nil, program, args...)
+		out, err := lab.Run(nil, program, args...)
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", program, err, out)
 		}
@@ -177,7 +178,7 @@ func TestUpstreamWithTLSAndSASL(t *testing.T) {
 		if out := kafkaTool(t, "", "org.apache.kafka.tools.TopicCommand", "--bootstrap-server", upstream, "--command-config", file(name), "--list"); !strings.Contains(out, "secured") {
 			t.Errorf("%s: kafka-topics did not list the topic:\n%s", name, out)
 		}
-		if out, _ := lab.Run(time.Minute, nil, bin, "doctor", "--upstream", upstream, "--upstream-config", file(name)); !strings.Contains(out, "(Kafka 4") {
+		if out, _ := lab.Run(nil, bin, "doctor", "--upstream", upstream, "--upstream-config", file(name)); !strings.Contains(out, "(Kafka 4") {
 			t.Errorf("%s: doctor did not reach the broker:\n%s", name, out)
 		}
 	}

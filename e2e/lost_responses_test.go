@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -158,7 +159,7 @@ func (g *lossyGroup) checkEveryPartitionIsRead(t *testing.T) {
 // form tries one fault per client, and one k per change.
 func TestEveryLostGroupResponseIsSurvived(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
-	s := startSidecar(t, k, fastMirrorFlags...)
+	s := startSidecar(t, k, slices.Concat(fastMirrorFlags, longSessionFlags)...)
 	all := map[string]client{}
 	for name, c := range kip848Clients() {
 		classic := map[string]string{"java": "cooperative", "librdkafka": "eager", "franz-go": "cooperative"}[name]
@@ -197,7 +198,7 @@ func TestEveryLostGroupResponseIsSurvived(t *testing.T) {
 func TestLibrdkafkaGetsEveryAssignmentThatItMissed(t *testing.T) {
 	longOnly(t, "it takes half a minute")
 	k := sharedKafka(t, lab.Newest, 1)
-	s := startSidecar(t, k, fastMirrorFlags...)
+	s := startSidecar(t, k, slices.Concat(fastMirrorFlags, longSessionFlags)...)
 	g := newLossyGroup(t, newTrackedGroup(t, k, kip848Clients()["librdkafka"], s.Addr(), "missed-assignments"), s, false)
 	selects := newAssignments()
 	for _, change := range g.changes(t) {
@@ -217,7 +218,7 @@ func TestLibrdkafkaGetsEveryAssignmentThatItMissed(t *testing.T) {
 // partitions.
 func TestGroupWithIdleLibrdkafkaMemberMigrates(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
-	s := startSidecar(t, k, fastMirrorFlags...)
+	s := startSidecar(t, k, slices.Concat(fastMirrorFlags, longSessionFlags)...)
 	name := createTopic(t, k, "idle-member", 1)
 	g := &testGroup{addr: s.Addr(), topic: name, group: name, adm: newAdmin(t, s.Addr())}
 	t.Cleanup(g.killMembers)
@@ -226,12 +227,12 @@ func TestGroupWithIdleLibrdkafkaMemberMigrates(t *testing.T) {
 		for _, instance := range []string{"b", "a"} {
 			g.client = kip848Clients()["librdkafka"].withMode(kip848+":"+instance, "E2E_ASSIGNOR=range")
 			m := g.join(t)
-			check(t, lab.Eventually(waitTimeout, func() error {
+			wait.NoError(t, func() error {
 				if len(m.ownedPartitions()) == 0 {
 					return fmt.Errorf("member %s does not have the partition:\n%s", instance, m.Tail(20))
 				}
 				return nil
-			}))
+			})
 			g.a, g.b = m, g.a
 		}
 		runCLI(t, []string{subcommand, name, "--execute", "--bootstrap", s.Addr()})
@@ -243,7 +244,7 @@ func TestGroupWithIdleLibrdkafkaMemberMigrates(t *testing.T) {
 		leave := kmsg.NewPtrLeaveGroupRequest() // static members do not leave on close
 		leave.Group = name
 		leave.Members = []kmsg.LeaveGroupRequestMember{{InstanceID: new("a")}, {InstanceID: new("b")}}
-		_, err := leave.RequestWith(timeoutCtx(t, waitTimeout), newClient(t, s.Addr()))
+		_, err := leave.RequestWith(waitContext(t), newClient(t, s.Addr()))
 		check(t, err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -123,7 +124,7 @@ func logBrokersOnFailure(t *testing.T, k *lab.Kafka) {
 // restoreBrokers restarts the brokers that have exited.
 func restoreBrokers(t *testing.T, k *lab.Kafka) {
 	t.Helper()
-	check(t, k.Restore(90*time.Second))
+	check(t, k.Restore())
 }
 
 // tempDir returns a new directory. Unlike t.TempDir it outlives the test, as the shared clusters do.
@@ -139,13 +140,13 @@ func startSidecar(t *testing.T, k *lab.Kafka, args ...string) *lab.Sidecar {
 	t.Helper()
 	s := newSidecar(t, k.Addrs(), args...)
 	check(t, s.Up())
-	check(t, lab.Eventually(10*time.Second, func() error { // "ready" does not wait for upstream metadata
+	wait.NoError(t, func() error { // "ready" does not wait for upstream metadata
 		meta, err := fetchMetadata(s.Addr(), "")
 		if err == nil && len(meta.Brokers) != len(k.Brokers) {
 			err = fmt.Errorf("the sidecar lists %d brokers", len(meta.Brokers))
 		}
 		return err
-	}))
+	})
 	return s
 }
 
@@ -175,9 +176,11 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// timeoutCtx returns a context that expires after d or when the test ends.
+// waitContext returns a context that ends after wait.Timeout, or with the test.
+func waitContext(t *testing.T) context.Context { return timeoutCtx(t, wait.Timeout) }
+
+// timeoutCtx returns a context for one attempt that may well fail. It ends after d, or with the test.
 func timeoutCtx(t *testing.T, d time.Duration) context.Context {
-	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	t.Cleanup(cancel)
 	return ctx
@@ -202,9 +205,9 @@ func newAdmin(t *testing.T, addr string, opts ...kgo.Opt) *kadm.Client {
 func createTopic(t *testing.T, k *lab.Kafka, name string, partitions int32) string {
 	t.Helper()
 	adm := newAdmin(t, k.Addrs())
-	_, err := adm.CreateTopic(timeoutCtx(t, 30*time.Second), partitions, -1, nil, name)
+	_, err := adm.CreateTopic(waitContext(t), partitions, -1, nil, name)
 	check(t, err)
-	check(t, lab.Eventually(20*time.Second, func() error {
+	wait.NoError(t, func() error {
 		for _, b := range k.Brokers {
 			if !b.Alive() {
 				continue
@@ -213,7 +216,7 @@ func createTopic(t *testing.T, k *lab.Kafka, name string, partitions int32) stri
 			if err != nil {
 				return err
 			}
-			topics, err := kadm.NewClient(cl).ListTopics(timeoutCtx(t, 5*time.Second), name)
+			topics, err := kadm.NewClient(cl).ListTopics(waitContext(t), name)
 			cl.Close()
 			if err != nil {
 				return err
@@ -228,7 +231,7 @@ func createTopic(t *testing.T, k *lab.Kafka, name string, partitions int32) stri
 			}
 		}
 		return nil
-	}))
+	})
 	return name
 }
 
@@ -241,14 +244,14 @@ func produce(t *testing.T, addr, topic string, from, to int) {
 	for i := from; i < to; i++ {
 		rs = append(rs, &kgo.Record{Topic: topic, Key: fmt.Appendf(nil, "k%d", i), Value: fmt.Appendf(nil, "v%d", i)})
 	}
-	check(t, cl.ProduceSync(timeoutCtx(t, 30*time.Second), rs...).FirstErr())
+	check(t, cl.ProduceSync(waitContext(t), rs...).FirstErr())
 	cl.Close()
 }
 
 // waitCaughtUp waits until the group has committed the end offset of every partition of the topic.
-func waitCaughtUp(t *testing.T, adm *kadm.Client, group, topic string, timeout time.Duration) {
+func waitCaughtUp(t *testing.T, adm *kadm.Client, group, topic string) {
 	t.Helper()
-	check(t, lab.Eventually(timeout, func() error { return caughtUp(t, adm, group, topic) }))
+	wait.NoError(t, func() error { return caughtUp(t, adm, group, topic) })
 }
 
 // caughtUp returns an error unless a group has committed the end offsets of a topic.

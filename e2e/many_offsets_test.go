@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -37,7 +38,7 @@ func TestTheActiveSidecarIsKilledOrAskedToStopWithManyOffsets(t *testing.T) {
 	for range rounds {
 		killed = append(killed, measureFailover(t, c, all, func(victim *lab.Sidecar) { victim.Kill() }))
 		stopped = append(stopped, measureFailover(t, c, all, func(victim *lab.Sidecar) {
-			code, err := victim.Terminate(20 * time.Second)
+			code, err := victim.Terminate()
 			if check(t, err); code != 0 {
 				t.Errorf("exit status %d", code)
 			}
@@ -56,11 +57,11 @@ func TestTheActiveSidecarIsKilledOrAskedToStopWithManyOffsets(t *testing.T) {
 // measureFailover stops and restarts the active sidecar, and returns the slowest commit at the others.
 func measureFailover(t *testing.T, c *lab.Cluster, all []*committer, stop func(*lab.Sidecar)) time.Duration {
 	t.Helper()
-	check(t, c.WaitSettled(60*time.Second, 3))
+	check(t, c.WaitSettled(3))
 	for _, s := range c.Sidecars {
 		waitLoaded(t, s)
 	}
-	check(t, c.WaitSettled(60*time.Second, 3))
+	check(t, c.WaitSettled(3))
 	victim := activeSidecar(t, c)
 	for i, s := range c.Sidecars {
 		t.Logf("sidecar %d, active %v: %d MB, %s of CPU time", i, s == victim, residentMB(t, s), cpuTime(t, s))
@@ -68,7 +69,7 @@ func measureFailover(t *testing.T, c *lab.Cluster, all []*committer, stop func(*
 	resetCommitters(t, all...)
 	stop(victim)
 	survivors := slices.DeleteFunc(slices.Clone(all), func(cm *committer) bool { return cm.sidecar == victim })
-	pause := checkCommitters(t, 20*time.Second, survivors...)
+	pause := checkCommitters(t, survivors...)
 	start := time.Now()
 	check(t, victim.Up())
 	t.Logf("restarted in %s", time.Since(start).Round(time.Millisecond))
@@ -119,7 +120,7 @@ func commitGroupsFrom(todo <-chan int, addr, topic string, partitions int) error
 			next.Partition = int32(p + 1)
 			req.Topics[0].Partitions = append(req.Topics[0].Partitions, next)
 		}
-		resp, err := r.roundTrip(req, 10*time.Second)
+		resp, err := r.roundTrip(req, wait.Timeout)
 		if err != nil {
 			return err
 		}
@@ -135,13 +136,13 @@ func commitGroupsFrom(todo <-chan int, addr, topic string, partitions int) error
 // waitLoaded waits until a sidecar has finished loading its state from the store.
 func waitLoaded(t *testing.T, s *lab.Sidecar) {
 	t.Helper()
-	check(t, lab.Eventually(60*time.Second, func() error {
+	wait.NoError(t, func() error {
 		stacks, err := s.Stacks()
 		if err == nil && strings.Contains(stacks, "(*Coordinator).rebuild") {
 			err = errors.New("the sidecar is still loading its state")
 		}
 		return err
-	}))
+	})
 }
 
 // residentMB returns a sidecar's resident memory.

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // memoryLimit is the sidecar's limit in the example manifests.
@@ -44,11 +45,11 @@ func TestManyOffsetsInLittleMemory(t *testing.T) {
 	// A group's first commit waits for its import. The broker needs several seconds to create 1,000 logs, and loads its
 	// group coordinator only after that.
 	upstream := newAdmin(t, k.Addrs())
-	check(t, lab.Eventually(2*time.Minute, func() error {
-		ends, err := upstream.ListEndOffsets(timeoutCtx(t, 10*time.Second), name)
-		_, fetchErr := upstream.FetchOffsets(timeoutCtx(t, 10*time.Second), name)
+	wait.NoError(t, func() error {
+		ends, err := upstream.ListEndOffsets(waitContext(t), name)
+		_, fetchErr := upstream.FetchOffsets(waitContext(t), name)
 		return errors.Join(err, ends.Error(), fetchErr)
-	}))
+	})
 	s, cgroup := startMemoryLimitedSidecar(t, k)
 	openDashboard(t, s)
 	length := 30 * time.Second
@@ -65,7 +66,7 @@ func TestManyOffsetsInLittleMemory(t *testing.T) {
 		t.Errorf("%d commits, and %d failed: %v", result.Commits, result.Failures(), result.Failed)
 	}
 	check(t, load.Verify(result))
-	if status, err := s.Terminate(30 * time.Second); err != nil || status != 0 {
+	if status, err := s.Terminate(); err != nil || status != 0 {
 		t.Fatalf("after SIGTERM: status %d, %v", status, err)
 	}
 	check(t, s.Up())

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -55,7 +55,7 @@ func (o *outage) beginAt(trigger func(*lab.Exchange) bool) { o.trigger.Store(&tr
 func isMigrating(t *testing.T, cl *kgo.Client, group string) bool {
 	t.Helper()
 	req := router.HomesRequest("here", []string{group}, true)
-	resp, err := req.RequestWith(timeoutCtx(t, waitTimeout), cl.SeedBrokers()[0])
+	resp, err := req.RequestWith(waitContext(t), cl.SeedBrokers()[0])
 	if err != nil {
 		t.Errorf("ask for the owner of %s: %v", group, err)
 		return false
@@ -108,7 +108,7 @@ func TestUpstreamOutageInEachMigrationPhase(t *testing.T) {
 				startMigration(t, p.command, name, s)
 			}
 			await(t, "the outage begins", o.began)
-			waitProblemExplained(t, s, name, waitTimeout, p.explained)
+			waitProblemExplained(t, s, name, p.explained)
 			o.down.Store(false)
 			waitOwner(t, s, name, p.owner, "")
 			g.waitStable(t, "classic", g.a, g.b)
@@ -126,13 +126,13 @@ func denyGroup(t *testing.T, k *lab.Kafka, group string, op kadm.ACLOperation) (
 	deny := func() *kadm.ACLBuilder { return rule().Operations(op).Deny("User:ANONYMOUS").DenyHosts() }
 	// A resource is open to everyone only while it has no ACLs.
 	for _, acl := range []*kadm.ACLBuilder{rule().Operations(kadm.OpAll).Allow("User:ANONYMOUS").AllowHosts(), deny()} {
-		_, err := upstream.CreateACLs(timeoutCtx(t, 10*time.Second), acl)
+		_, err := upstream.CreateACLs(waitContext(t), acl)
 		check(t, err)
 	}
 	waitHeartbeat := func(want error) {
-		waitFor(t, func() error {
+		wait.NoError(t, func() error {
 			req := &kmsg.HeartbeatRequest{Group: group, MemberID: "nobody"}
-			resp, err := req.RequestWith(timeoutCtx(t, 5*time.Second), cl)
+			resp, err := req.RequestWith(waitContext(t), cl)
 			if err == nil { // without Describe, the coordinator lookup fails first
 				err = kerr.ErrorForCode(resp.ErrorCode)
 			}
@@ -144,7 +144,7 @@ func denyGroup(t *testing.T, k *lab.Kafka, group string, op kadm.ACLOperation) (
 	}
 	waitHeartbeat(kerr.GroupAuthorizationFailed)
 	return func() {
-		_, err := upstream.DeleteACLs(timeoutCtx(t, 10*time.Second), deny())
+		_, err := upstream.DeleteACLs(waitContext(t), deny())
 		check(t, err)
 		waitHeartbeat(kerr.UnknownMemberID)
 	}
@@ -179,7 +179,7 @@ func TestMigrationWithoutReadACLFailsAndCanBeRepeated(t *testing.T) {
 			}
 			checkContains(t, out, m.fix)
 			waitOwner(t, s, name, m.from, "")
-			waitProblemExplained(t, s, name, waitTimeout, m.explained...)
+			waitProblemExplained(t, s, name, m.explained...)
 
 			grant()
 			runCLI(t, args)

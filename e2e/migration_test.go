@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -78,7 +79,7 @@ func (g *migratingGroup) stopWatching(t *testing.T) {
 // waitConsumedAtLeastOnce waits until each record was read at least once and all are committed.
 func (g *testGroup) waitConsumedAtLeastOnce(t *testing.T) {
 	t.Helper()
-	if err := lab.Eventually(40*time.Second, func() error {
+	if err := wait.Until(func() error {
 		next, twice := map[int]int64{}, 0
 		for _, p := range g.received() {
 			switch expected := next[p.partition]; {
@@ -105,7 +106,7 @@ func (g *testGroup) waitConsumedAtLeastOnce(t *testing.T) {
 		}
 		t.Fatal(err)
 	}
-	waitCaughtUp(t, g.adm, g.group, g.topic, 20*time.Second)
+	waitCaughtUp(t, g.adm, g.group, g.topic)
 }
 
 // Direct consumers are switched to three sidecars one by one. Their groups are adopted, and then handed back while
@@ -131,7 +132,7 @@ func TestFleetMigratesWithoutDowntime(t *testing.T) {
 		binary, err := lab.Binary()
 		check(t, err)
 		start := time.Now()
-		out, err := lab.Run(time.Minute, nil, binary,
+		out, err := lab.Run(nil, binary,
 			slices.Concat([]string{name}, groups,
 				[]string{"--execute", "--bootstrap", runningExcept(c, victim)[0].Addr()})...)
 		if t.Logf("%s, %.1f s:\n%s", name, time.Since(start).Seconds(), out); err != nil {
@@ -146,18 +147,18 @@ func TestFleetMigratesWithoutDowntime(t *testing.T) {
 			g.client.mode = "kip848" // Kafka can convert such a group member by member
 		}
 		g.a = g.join(t)
-		g.waitAssigned(t, 30*time.Second, g.a)
+		g.waitAssigned(t, g.a)
 		g.client.mode = ownMode
 		g.b = joinVia(g, 0)
-		g.waitAssigned(t, 30*time.Second, g.a, g.b)
+		g.waitAssigned(t, g.a, g.b)
 		g.produceAndConsume(t, false)
 	})
 	migrating = runPhase(t, "both members behind the sidecars", migrating, func(t *testing.T, g *migratingGroup) {
 		g.a.leave(t)
 		g.a = joinVia(g, 1)
-		g.waitAssigned(t, 30*time.Second, g.a, g.b)
+		g.waitAssigned(t, g.a, g.b)
 		g.produceAndConsume(t, false)
-		listed, err := newAdmin(t, g.addr).ListGroups(timeoutCtx(t, 10*time.Second))
+		listed, err := newAdmin(t, g.addr).ListGroups(waitContext(t))
 		if err != nil || listed[g.group].State != "Stable" {
 			t.Errorf("a sidecar lists the group as %+v (%v)", listed[g.group], err)
 		}
@@ -167,7 +168,7 @@ func TestFleetMigratesWithoutDowntime(t *testing.T) {
 	}
 	migrate("adopt")
 	migrating = runPhase(t, "adopted", migrating, func(t *testing.T, g *migratingGroup) {
-		g.waitAssigned(t, 30*time.Second, g.a, g.b)
+		g.waitAssigned(t, g.a, g.b)
 		g.stopWatching(t)
 	})
 	for _, g := range migrating {
@@ -180,12 +181,12 @@ func TestFleetMigratesWithoutDowntime(t *testing.T) {
 	killing.Wait()
 	check(t, victim.Up())
 	runPhase(t, "handed over", migrating, func(t *testing.T, g *migratingGroup) {
-		g.waitAssigned(t, 30*time.Second, g.a, g.b)
+		g.waitAssigned(t, g.a, g.b)
 		g.stopWatching(t)
 		g.a.leave(t)
 		g.addr = k.Addrs()
 		g.a = g.join(t) // direct again
-		g.waitAssigned(t, 30*time.Second, g.a, g.b)
+		g.waitAssigned(t, g.a, g.b)
 		g.watch(t, k)
 		g.stopWatching(t)
 	})

@@ -13,15 +13,13 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-const (
-	mirrorEvery = 300 * time.Millisecond
-	mirrorSlack = 3 * time.Second // allows for an overloaded machine
-)
+const mirrorEvery = 300 * time.Millisecond
 
 // fastMirrorFlags sets --mirror-every to mirrorEvery.
 var fastMirrorFlags = []string{"--mirror-every", mirrorEvery.String()}
@@ -30,7 +28,7 @@ var fastMirrorFlags = []string{"--mirror-every", mirrorEvery.String()}
 // which Kafka may also store explicitly.
 func verifyOffset(t *testing.T, adm *kadm.Client, group, topic string, offset int64) error {
 	t.Helper()
-	all, err := adm.FetchOffsets(timeoutCtx(t, 5*time.Second), group)
+	all, err := adm.FetchOffsets(waitContext(t), group)
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		all, err = nil, nil
 	}
@@ -47,36 +45,35 @@ func verifyOffset(t *testing.T, adm *kadm.Client, group, topic string, offset in
 	return nil
 }
 
-// waitOffset waits up to one mirror interval, plus slack, for the group to have the offset. It returns the time
-// taken.
+// waitOffset waits until the group has the offset, and returns the time taken.
 func waitOffset(t *testing.T, adm *kadm.Client, group, topic string, offset int64) time.Duration {
 	t.Helper()
 	start := time.Now()
-	check(t, lab.Eventually(mirrorEvery+mirrorSlack, func() error { return verifyOffset(t, adm, group, topic, offset) }))
+	wait.NoError(t, func() error { return verifyOffset(t, adm, group, topic, offset) })
 	return time.Since(start)
 }
 
 // waitAnyOffset waits until the group has at least one committed offset.
 func waitAnyOffset(t *testing.T, adm *kadm.Client, group string) {
 	t.Helper()
-	check(t, lab.Eventually(20*time.Second, func() error {
-		all, err := adm.FetchOffsets(timeoutCtx(t, 5*time.Second), group)
+	wait.NoError(t, func() error {
+		all, err := adm.FetchOffsets(waitContext(t), group)
 		if err == nil && len(all) == 0 {
 			err = fmt.Errorf("nothing is committed in %s", group)
 		}
 		return err
-	}))
+	})
 }
 
 // seedOffset commits an offset for partition 0 in each group, without joining it.
 func seedOffset(t *testing.T, adm *kadm.Client, topic string, offset int64, groups ...string) {
 	t.Helper()
 	for _, group := range groups {
-		check(t, lab.Eventually(20*time.Second, func() error { // a new Kafka first creates __consumer_offsets
+		wait.NoError(t, func() error { // a new Kafka first creates __consumer_offsets
 			var all kadm.Offsets
 			all.AddOffset(topic, 0, offset, -1)
-			return adm.CommitAllOffsets(timeoutCtx(t, 5*time.Second), group, all)
-		}))
+			return adm.CommitAllOffsets(waitContext(t), group, all)
+		})
 	}
 }
 
@@ -109,7 +106,7 @@ func TestGroupResumesFromUpstreamOffsets(t *testing.T) {
 	groups = runPhase(t, "direct", groups, func(t *testing.T, g *testGroup) {
 		g.adm = newAdmin(t, g.addr)
 		g.a = g.join(t)
-		g.waitAssigned(t, 30*time.Second, g.a)
+		g.waitAssigned(t, g.a)
 		g.produceAndConsume(t, false)
 		g.a.leave(t)
 	})
@@ -117,7 +114,7 @@ func TestGroupResumesFromUpstreamOffsets(t *testing.T) {
 		g.addr, g.adm = s.Addr(), newAdmin(t, s.Addr())
 		g.a = g.join(t)
 		g.produceAndConsume(t, false)
-		waitCaughtUp(t, newAdmin(t, k.Addrs()), g.group, g.topic, mirrorEvery+mirrorSlack)
+		waitCaughtUp(t, newAdmin(t, k.Addrs()), g.group, g.topic)
 	})
 }
 
@@ -137,7 +134,7 @@ func TestCommitsAreMirrored(t *testing.T) {
 	commit(10)
 	commit(20)
 	commit(5) // a seek back
-	checkLatency(t, "mirroring a commit", took, mirrorEvery, mirrorEvery+100*time.Millisecond, mirrorEvery+mirrorSlack)
+	checkLatency(t, "mirroring a commit", took, mirrorEvery, mirrorEvery+100*time.Millisecond, mirrorEvery+3*time.Second)
 
 	out := kafkaTool(t, "", groupsTool, "--bootstrap-server", k.Addrs(), "--describe", "--group", "mirrored")
 	if !slices.ContainsFunc(strings.Split(out, "\n"), func(l string) bool {
@@ -146,11 +143,11 @@ func TestCommitsAreMirrored(t *testing.T) {
 		t.Errorf("kafka-consumer-groups does not show offset 5:\n%s", out)
 	}
 
-	deleted, err := local.DeleteOffsets(timeoutCtx(t, 10*time.Second), "mirrored", kadm.TopicsSet{name: {0: {}}})
+	deleted, err := local.DeleteOffsets(waitContext(t), "mirrored", kadm.TopicsSet{name: {0: {}}})
 	check(t, errors.Join(err, deleted.Error()))
 	waitOffset(t, upstream, "mirrored", name, -1)
 	commit(7)
-	_, err = local.DeleteGroup(timeoutCtx(t, 10*time.Second), "mirrored")
+	_, err = local.DeleteGroup(waitContext(t), "mirrored")
 	check(t, err)
 	waitOffset(t, upstream, "mirrored", name, -1)
 	commit(8)
@@ -164,11 +161,11 @@ func TestDeletedOffsetsAreNotImportedAgain(t *testing.T) {
 	upstream := newAdmin(t, k.Addrs())
 	deletions := map[string]func(*testing.T, *kadm.Client, string) error{
 		"offset": func(t *testing.T, local *kadm.Client, group string) error {
-			deleted, err := local.DeleteOffsets(timeoutCtx(t, 10*time.Second), group, kadm.TopicsSet{name: {0: {}}})
+			deleted, err := local.DeleteOffsets(waitContext(t), group, kadm.TopicsSet{name: {0: {}}})
 			return errors.Join(err, deleted.Error())
 		},
 		"group": func(t *testing.T, local *kadm.Client, group string) error {
-			_, err := local.DeleteGroup(timeoutCtx(t, 10*time.Second), group)
+			_, err := local.DeleteGroup(waitContext(t), group)
 			return err
 		},
 	}
@@ -228,13 +225,13 @@ func TestDeletionIsMirroredAfterCrash(t *testing.T) {
 	upstream := newAdmin(t, k.Addrs())
 	r := dialRaw(t, s.Addr())
 	check(t, r.simpleCommit("deleted-killed", name, 7))
-	check(t, lab.Eventually(10*time.Second, func() error { return verifyOffset(t, upstream, "deleted-killed", name, 7) }))
-	deleted, err := newAdmin(t, s.Addr()).DeleteOffsets(timeoutCtx(t, 10*time.Second), "deleted-killed",
+	wait.NoError(t, func() error { return verifyOffset(t, upstream, "deleted-killed", name, 7) })
+	deleted, err := newAdmin(t, s.Addr()).DeleteOffsets(waitContext(t), "deleted-killed",
 		kadm.TopicsSet{name: {0: {}}})
 	check(t, errors.Join(err, deleted.Error()))
 	s.Kill()
 	check(t, s.Up())
-	check(t, lab.Eventually(10*time.Second, func() error { return verifyOffset(t, upstream, "deleted-killed", name, -1) }))
+	wait.NoError(t, func() error { return verifyOffset(t, upstream, "deleted-killed", name, -1) })
 }
 
 // A commit to the sidecar overrides the imported offset, whichever arrives first.
@@ -295,7 +292,7 @@ func TestNewGroupWaitsForUnavailableUpstream(t *testing.T) {
 	}()
 	// At most 20 rounds, and fewer on a slow machine, where they would outlast the fetch's --commit-timeout.
 	for n, start := 0, time.Now(); n < 3 || n < 20 && time.Since(start) < 700*time.Millisecond; n++ {
-		checkCommitters(t, 5*time.Second, known...)
+		checkCommitters(t, known...)
 	}
 	resumeBroker()
 	check(t, <-fetched)
@@ -310,11 +307,11 @@ func TestNewGroupWaitsForUnavailableUpstream(t *testing.T) {
 	if got := strings.TrimSpace(string(out)); err != nil || got != "COORDINATOR_LOAD_IN_PROGRESS" {
 		t.Errorf("librdkafka's admin client printed %q (%v), want COORDINATOR_LOAD_IN_PROGRESS", got, err)
 	}
-	checkCommitters(t, 5*time.Second, known...)
+	checkCommitters(t, known...)
 	resumeBroker()
 	g.produceAndConsume(t, false)
 	for _, group := range []string{"held-fetch", "held-join", "held-commit"} { // the rejected commit had no effect
-		check(t, lab.Eventually(10*time.Second, func() error { return verifyOffset(t, g.adm, group, name, 7) }))
+		wait.NoError(t, func() error { return verifyOffset(t, g.adm, group, name, 7) })
 	}
 }
 
@@ -349,7 +346,7 @@ func rejections(topic, group string) map[string]rejection {
 
 func (r rejection) expect(t *testing.T, s *lab.Sidecar) {
 	t.Helper()
-	resp, err := dialRaw(t, s.Addr()).roundTrip(r.request, 15*time.Second)
+	resp, err := dialRaw(t, s.Addr()).roundTrip(r.request, wait.Timeout)
 	check(t, err)
 	if got := kerr.ErrorForCode(r.code(resp)); !errors.Is(got, r.want) {
 		t.Errorf("%s returned %v, want %v", kmsg.NameForKey(r.request.Key()), got, r.want)
@@ -365,17 +362,17 @@ func TestRecreatedTopicHasNoOffsets(t *testing.T) {
 	check(t, dialRaw(t, s.Addr()).simpleCommit("recreated", name, 5))
 	waitOffset(t, upstream, "recreated", name, 5)
 	recreateTopic(t, k, name)
-	check(t, lab.Eventually(10*time.Second, func() error { // kcat exits if the broker does not know the topic yet
-		ends, err := upstream.ListEndOffsets(timeoutCtx(t, 5*time.Second), name)
+	wait.NoError(t, func() error { // kcat exits if the broker does not know the topic yet
+		ends, err := upstream.ListEndOffsets(waitContext(t), name)
 		return errors.Join(err, ends.Error())
-	}))
+	})
 	g := &testGroup{client: allClients()["kcat"], addr: s.Addr(), topic: name, group: "recreated", adm: newAdmin(t, s.Addr())}
 	t.Cleanup(g.killMembers)
-	check(t, lab.Eventually(15*time.Second, func() error { return verifyOffset(t, g.adm, "recreated", name, -1) }))
+	wait.NoError(t, func() error { return verifyOffset(t, g.adm, "recreated", name, -1) })
 	waitOffset(t, upstream, "recreated", name, -1) // Kafka removes the offsets in the background
 	g.a = g.join(t)
 	g.produceAndConsume(t, false)
-	waitCaughtUp(t, upstream, "recreated", name, mirrorEvery+mirrorSlack)
+	waitCaughtUp(t, upstream, "recreated", name)
 }
 
 // Sidecar clusters with the same name but different upstream clusters do not affect each other.

@@ -101,7 +101,7 @@ func TestNetworkPartitionsKeepMajorityAvailable(t *testing.T) {
 			continue
 		}
 		t.Run(pc.name, func(t *testing.T) {
-			check(t, c.WaitSettled(60*time.Second, 3))
+			check(t, c.WaitSettled(3))
 			leader := activeSidecar(t, c)
 			resetCommitters(t, all...)
 			isolated, err := pc.apply(leader)
@@ -112,17 +112,17 @@ func TestNetworkPartitionsKeepMajorityAvailable(t *testing.T) {
 					return cm.sidecar == leader || cm.sidecar == runningExcept(c, leader)[0]
 				})
 			}
-			pause := checkCommitters(t, 30*time.Second, reachable...)
+			pause := checkCommitters(t, reachable...)
 			t.Logf("the slowest commit at the others took %s", pause)
 			if isolated != nil {
 				checkServesNoReads(t, isolated, all[0].group, topic)
 			}
-			h.waitForCalls(t, 50, 30*time.Second)
+			h.waitForCalls(t, 50)
 			check(t, network.Heal())
 			for _, cm := range all {
-				cm.waitCommit(t, 30*time.Second)
+				cm.waitCommit(t)
 			}
-			check(t, c.WaitSettled(60*time.Second, 3))
+			check(t, c.WaitSettled(3))
 			if now := activeSidecar(t, c); pc.leaderUnchanged && now != leader {
 				t.Error("the active sidecar changed when the isolated follower came back")
 			}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"gopkg.in/yaml.v3"
 )
@@ -57,7 +58,7 @@ func TestMetricsAndTracesCoverFailover(t *testing.T) {
 	orders := createTopic(t, k, "watched", 4)
 	traced := &kgo.Record{Topic: orders, Value: []byte("traced"),
 		Headers: []kgo.RecordHeader{{Key: "traceparent", Value: []byte("00-" + clientTrace + "-00f067aa0ba902b7-01")}}}
-	check(t, newClient(t, follower.Addr()).ProduceSync(timeoutCtx(t, 20*time.Second), traced).FirstErr())
+	check(t, newClient(t, follower.Addr()).ProduceSync(waitContext(t), traced).FirstErr())
 	reader := newClient(t, follower.Addr(), kgo.ConsumerGroup("watched"), kgo.ConsumeTopics(orders),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.AutoCommitInterval(100*time.Millisecond))
@@ -65,14 +66,14 @@ func TestMetricsAndTracesCoverFailover(t *testing.T) {
 		for !reader.PollFetches(t.Context()).IsClientClosed() && t.Context().Err() == nil {
 		}
 	}()
-	waitCaughtUp(t, newAdmin(t, follower.Addr()), "watched", orders, 30*time.Second)
-	check(t, lab.Eventually(30*time.Second, func() error { return checkQueries(prometheus, grafanaQueries(t)) }))
-	check(t, lab.Eventually(20*time.Second, func() error { return checkQueries(prometheus, alertMetrics(t)) }))
+	waitCaughtUp(t, newAdmin(t, follower.Addr()), "watched", orders)
+	wait.NoError(t, func() error { return checkQueries(prometheus, grafanaQueries(t)) })
+	wait.NoError(t, func() error { return checkQueries(prometheus, alertMetrics(t)) })
 
 	before.Kill()
 	produce(t, follower.Addr(), orders, 100, 200)
-	waitCaughtUp(t, newAdmin(t, follower.Addr()), "watched", orders, 30*time.Second)
-	check(t, lab.Eventually(30*time.Second, func() error {
+	waitCaughtUp(t, newAdmin(t, follower.Addr()), "watched", orders)
+	wait.NoError(t, func() error {
 		return errors.Join(
 			checkQueries(prometheus, grafanaQueries(t)),
 			// The alert's condition, and the first rows of the dashboard.
@@ -82,8 +83,8 @@ func TestMetricsAndTracesCoverFailover(t *testing.T) {
 				`sum(offset_sidecar_group_lag_sum{group="watched"}) == 0`,
 				fmt.Sprintf(`up{instance="%s"} == 0`, before.HTTPAddr()),
 			}))
-	}))
-	check(t, lab.Eventually(20*time.Second, func() error { return checkCollected(collector) }))
+	})
+	wait.NoError(t, func() error { return checkCollected(collector) })
 }
 
 // checkQueries returns an error for each query that has no value.

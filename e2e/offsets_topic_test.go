@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -50,13 +51,8 @@ func consoleConsumer(t *testing.T, addr string, args ...string) *lab.Process {
 // awaitLine waits until p has printed a line that matches pattern.
 func awaitLine(t *testing.T, p *lab.Process, pattern string) {
 	t.Helper()
-	re := regexp.MustCompile(pattern)
-	check(t, lab.Eventually(time.Minute, func() error {
-		if !slices.ContainsFunc(p.Lines(), re.MatchString) {
-			return fmt.Errorf("%s printed no line that matches %s", p.Name, pattern)
-		}
-		return nil
-	}))
+	_, err := p.WaitLine(0, regexp.MustCompile(pattern).MatchString)
+	check(t, err)
 }
 
 // logReader returns the offsets that watchedGroup has committed for partition 0, as read from __consumer_offsets so
@@ -127,12 +123,12 @@ func forceCompaction(t *testing.T, c *lab.Cluster, topicName string) {
 	filler := lab.CommitLoad{Addr: c.Sidecars[0].Addr(), Topic: topicName, Prefix: strings.Repeat("f", 1000),
 		Groups: 6, GroupsPerConn: 6, Partitions: 100, Rounds: 1, Interval: 150 * time.Millisecond}
 	for i, s := range c.Sidecars {
-		check(t, lab.Eventually(time.Minute, func() error {
+		wait.NoError(t, func() error {
 			if passes(s) > before[i] {
 				return nil
 			}
 			return fmt.Errorf("no compaction; failed commits: %v", filler.Run(t.Context(), time.Now().UnixMilli()).Failed)
-		}))
+		})
 	}
 }
 
@@ -165,12 +161,12 @@ func TestReadersFollowOffsetsTopic(t *testing.T) {
 		t.Helper()
 		for _, set := range readers {
 			for name, read := range set {
-				check(t, lab.Eventually(90*time.Second, func() error {
+				wait.NoError(t, func() error {
 					if got := read(); len(got) == 0 || got[len(got)-1] < commit {
 						return fmt.Errorf("%s has read %d commits, but not yet offset %d", name, len(got), commit)
 					}
 					return nil
-				}))
+				})
 			}
 		}
 	}
@@ -246,13 +242,13 @@ func TestReadersThatNeverReadDoNoHarm(t *testing.T) {
 	result := load.Run(t.Context(), 1)
 	check(t, load.Verify(result))
 	read := franzLogReader(t, s.Addr(), 0)
-	check(t, lab.Eventually(time.Minute, func() error {
+	wait.NoError(t, func() error {
 		waiting, err := s.Metric("offset_sidecar_offsets_topic_fetches")
 		if got := read(); !slices.Contains(got, 2) || waiting > 1 {
 			return fmt.Errorf("a well-behaved reader got %v, and %v fetches are still pending", got, waiting)
 		}
 		return err
-	}))
+	})
 	if checkSurvived(t, s, cgroup, result); result.Failures() > 0 {
 		t.Errorf("commits failed: %v", result.Failed)
 	}

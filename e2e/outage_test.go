@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -43,9 +44,9 @@ func TestClientsStartedDuringUpstreamHangWaitForIt(t *testing.T) {
 	_, err := builtDrivers() // not during the outage
 	check(t, err)
 	known := createTopic(t, k, "hang-known", 1)
-	check(t, lab.Eventually(30*time.Second, func() error {
+	wait.NoError(t, func() error {
 		return dialRaw(t, s.Addr()).simpleCommit("hang-known", known, 1)
-	}))
+	})
 
 	check(t, k.Brokers[0].Signal(syscall.SIGSTOP))
 	defer func() { _ = k.Brokers[0].Signal(syscall.SIGCONT) }()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
@@ -43,7 +44,7 @@ func TestOverloadInLittleMemoryIsSurvived(t *testing.T) {
 		t.Run(loadName, func(t *testing.T) {
 			s, cgroup := startMemoryLimitedSidecar(t, k, "--cluster", fmt.Sprintf("load-%d-%d", load.Groups, load.Partitions))
 			openDashboard(t, s)
-			check(t, lab.Eventually(time.Minute, func() error { return dialRaw(t, s.Addr()).simpleCommit("first", name, 1) })) // a new Kafka first creates __consumer_offsets
+			wait.NoError(t, func() error { return dialRaw(t, s.Addr()).simpleCommit("first", name, 1) }) // a new Kafka first creates __consumer_offsets
 			ctx, cancel := context.WithTimeout(t.Context(), load.duration)
 			defer cancel()
 			load.Addr, load.Topic, load.Prefix = s.Addr(), name, strings.ReplaceAll(t.Name(), "/", "-")
@@ -61,8 +62,8 @@ func TestOverloadInLittleMemoryIsSurvived(t *testing.T) {
 					t.Errorf("got the non-retriable error %q", text)
 				}
 			}
-			check(t, lab.Eventually(time.Minute, func() error { return load.Verify(result) }))
-			if status, err := s.Terminate(time.Minute); err != nil || status != 0 {
+			wait.NoError(t, func() error { return load.Verify(result) })
+			if status, err := s.Terminate(); err != nil || status != 0 {
 				t.Error(errors.Join(err, errors.New("the sidecar did not exit cleanly")))
 			}
 		})

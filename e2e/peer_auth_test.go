@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // peerAuthFlags returns the flags for a join token and a gossip key derived from it.
@@ -111,7 +112,7 @@ func TestUnauthenticatedPeersAreRejected(t *testing.T) {
 	if now := activeSidecar(t, c); now != leader {
 		t.Error("unauthenticated peers changed the active sidecar")
 	}
-	checkCommitters(t, 10*time.Second, all...)
+	checkCommitters(t, all...)
 	checkAckedCommits(t, c, all...)
 }
 
@@ -186,13 +187,13 @@ func TestPeerCertificatesAreVerifiedAndReloaded(t *testing.T) {
 	untrusted.Join = c.Sidecars[0].Gossip
 	check(t, untrusted.Up())
 	leader := activeSidecar(t, c)
-	check(t, lab.Eventually(30*time.Second, func() error {
+	wait.NoError(t, func() error {
 		refused, err := leader.Metric("offset_sidecar_peers_refused_total")
 		if err == nil && refused == 0 {
 			err = errors.New("no refused peer was counted")
 		}
 		return err
-	}))
+	})
 	if offset, err := dialRaw(t, untrusted.Addr()).committed("certificates", name); err == nil {
 		t.Errorf("a sidecar with an untrusted certificate returned offset %d", offset)
 	}

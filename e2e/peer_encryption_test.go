@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // tapHost is the address that tapped sidecars advertise. They listen on the same ports of 127.0.0.1.
@@ -109,10 +110,10 @@ func TestJoinTokenEncryptsPeerTrafficAfterAnUpgrade(t *testing.T) {
 		if seen := peers.take(); len(seen) == 0 || bytes.Contains(seen, []byte(group)) != readable {
 			t.Errorf("the group's name must be readable: %v; recorded %d bytes", readable, len(seen))
 		}
-		check(t, lab.Eventually(waitTimeout, func() error {
+		wait.NoError(t, func() error {
 			var out string
 			for _, s := range c.Sidecars[1:] { // one of them is active, or connected to the active one
-				members, err := lab.Run(waitTimeout, nil, bin, "members", "--admin", s.AdminAddr())
+				members, err := lab.Run(nil, bin, "members", "--admin", s.AdminAddr())
 				if out += members; err != nil {
 					return err
 				}
@@ -121,7 +122,7 @@ func TestJoinTokenEncryptsPeerTrafficAfterAnUpgrade(t *testing.T) {
 				return errors.New(out)
 			}
 			return nil
-		}))
+		})
 	}
 	expect(true)
 	checkNoHandshakeWarnings(t, old.Process, c.Sidecars[1].Process, c.Sidecars[2].Process)

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"regexp"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -36,17 +36,17 @@ func TestNoRecordIsLostIfUpstreamRespondsToAcksZero(t *testing.T) {
 	for _, size := range []int{10, 70_000} { // one size is copied, the other spliced
 		name := createTopic(t, k, fmt.Sprint("acks-zero-", size), 1)
 		script := fmt.Sprintf(`seq -f %%0%d.0f %d | kcat -P -b "$0" -t "$1" -X acks=0 -X batch.num.messages=1`, size, records)
-		if out, err := lab.Run(time.Minute, nil, "sh", "-c", script, s.Addr(), name); err != nil {
+		if out, err := lab.Run(nil, "sh", "-c", script, s.Addr(), name); err != nil {
 			t.Fatalf("kcat: %v\n%s", err, out)
 		}
 		adm := newAdmin(t, k.Addrs())
-		check(t, lab.Eventually(20*time.Second, func() error {
-			ends, err := adm.ListEndOffsets(timeoutCtx(t, 5*time.Second), name)
+		wait.NoError(t, func() error {
+			ends, err := adm.ListEndOffsets(waitContext(t), name)
 			if end := ends[name][0].Offset; err == nil && end != records {
 				err = fmt.Errorf("%d of %d records of %d bytes arrived", end, records, size)
 			}
 			return err
-		}))
+		})
 	}
 }
 
@@ -73,7 +73,7 @@ func TestFirstKIP848ConsumerWithoutTopicIDsGetsPartitionsOrAnError(t *testing.T)
 		c.mode = kip848
 		m := c.consume(t, startSidecar(t, k).Addr(), c.subscription, t.Name())
 		defer m.Kill()
-		if _, err := m.WaitLine(0, 40*time.Second, c.want.MatchString); err != nil {
+		if _, err := m.WaitLine(0, c.want.MatchString); err != nil {
 			t.Errorf("no line matches %s: %v\n%s", c.want, err, m.Tail(20))
 		}
 	})

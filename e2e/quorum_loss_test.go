@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // Two of three voters are killed, leaving a voter and a standby. With --auto-recover, group requests resume within
@@ -37,7 +38,7 @@ func TestAutoRecoverAfterMajorityLoss(t *testing.T) {
 	killedAt := time.Now()
 	survivors := runningExcept(c, nil)
 	for i, s := range survivors {
-		check(t, lab.Eventually(40*time.Second, func() error {
+		wait.NoError(t, func() error {
 			conn, err := net.DialTimeout("tcp", s.Addr(), time.Second)
 			if err != nil { // the sidecar is reopening
 				return err
@@ -48,18 +49,16 @@ func TestAutoRecoverAfterMajorityLoss(t *testing.T) {
 				t.Errorf("survivor %d has offset %d, want %d", i, got, i+1)
 			}
 			return err
-		}))
+		})
 		commitEventually(t, s, "bereaved", name, int64(i+2))
-		if took := time.Since(killedAt); i == 0 && took > 30*time.Second {
-			t.Errorf("commits resumed after %s, want at most 30s", took)
-		} else {
-			t.Logf("survivor %d accepted commits %s after the kill", i, took)
+		if i == 0 {
+			checkTime(t, "resuming commits", time.Since(killedAt), 30*time.Second)
 		}
 	}
 	if long { // the lost voters return with their data, as a majority of the old cluster
 		check(t, first.Up())
 		check(t, other.Up())
-		check(t, c.WaitSettled(60*time.Second, 3))
+		check(t, c.WaitSettled(3))
 		checkOffsetEverywhere(t, c, "bereaved", name, 3)
 	}
 	log := ""
@@ -83,10 +82,10 @@ func TestAutoRecoverAfterLosingAllReplicas(t *testing.T) {
 	name := createTopic(t, k, "forlorn", 1)
 	commitEventually(t, c.Sidecars[0], "forlorn", name, 7)
 	upstream := newAdmin(t, k.Addrs())
-	check(t, lab.Eventually(20*time.Second, func() error { return verifyOffset(t, upstream, "forlorn", name, 7) }))
+	wait.NoError(t, func() error { return verifyOffset(t, upstream, "forlorn", name, 7) })
 	waitClaimed(t, upstream, "__offset_sidecar.forlorn", c.Name, activeSidecar(t, c))
 	var last *lab.Sidecar
-	check(t, lab.Eventually(20*time.Second, func() error {
+	wait.NoError(t, func() error {
 		roles := map[string]int{}
 		for _, s := range c.Sidecars {
 			current := selfRole(t, s)
@@ -98,12 +97,12 @@ func TestAutoRecoverAfterLosingAllReplicas(t *testing.T) {
 			return fmt.Errorf("the roles are %v, want one forwarder", roles)
 		}
 		return nil
-	}))
+	})
 	for _, s := range runningExcept(c, last) {
 		s.Kill()
 	}
 	killedAt := time.Now()
-	check(t, lab.Eventually(60*time.Second, func() error {
+	wait.NoError(t, func() error {
 		conn, err := net.DialTimeout("tcp", last.Addr(), time.Second)
 		if err != nil { // the sidecar is reopening
 			return err
@@ -114,12 +113,8 @@ func TestAutoRecoverAfterLosingAllReplicas(t *testing.T) {
 			t.Errorf("the last sidecar has offset %d, want 7", got)
 		}
 		return err
-	}))
-	if took := time.Since(killedAt); took > 30*time.Second {
-		t.Errorf("the group resumed after %s, want at most 30s", took)
-	} else {
-		t.Logf("the group resumed after %s", took)
-	}
+	})
+	checkTime(t, "resuming the group", time.Since(killedAt), 30*time.Second)
 }
 
 // An isolated sidecar learns from the upstream cluster that another is still active, so it does not recover alone.
@@ -131,7 +126,7 @@ func TestAutoRecoverWaitsInIsolatedMinority(t *testing.T) {
 	check(t, err)
 	t.Cleanup(network.Remove)
 	bridge := network.Namespaces[0].Host[:strings.LastIndex(network.Namespaces[0].Host, ".")] + ".254"
-	seedOffset(t, newAdmin(t, k.Addrs()), createTopic(t, k, "cut-off-before", 1), 1, "cut-off-before") // creates __consumer_offsets
+	seedOffset(t, newAdmin(t, k.Addrs()), createTopic(t, k, "isolated-before", 1), 1, "isolated-before") // creates __consumer_offsets
 	front := newSidecar(t, k.Addrs(), "--cluster", "front")
 	front.Host = bridge
 	check(t, front.Up())
@@ -142,29 +137,29 @@ func TestAutoRecoverWaitsInIsolatedMinority(t *testing.T) {
 	}
 	c.SetJoinAddrs()
 	check(t, c.Up(3))
-	name := createTopic(t, k, "cut-off", 1)
-	commitEventually(t, c.Sidecars[0], "cut-off", name, 1)
+	name := createTopic(t, k, "isolated", 1)
+	commitEventually(t, c.Sidecars[0], "isolated", name, 1)
 	upstream := newAdmin(t, front.Addr())
-	check(t, lab.Eventually(20*time.Second, func() error {
+	wait.NoError(t, func() error {
 		ids, err := memberClientIDs(t, upstream, "__offset_sidecar."+c.Name)
 		if err == nil && len(ids) != 1 {
 			err = fmt.Errorf("the lease is held by %q", ids)
 		}
 		return err
-	}))
+	})
 	isolated := runningExcept(c, activeSidecar(t, c))[0]
 	since := time.Now()
 	check(t, network.Partition(isolated.Namespace))
-	_, err = isolated.WaitLine(0, 40*time.Second, func(line string) bool { return strings.Contains(line, "another sidecar is active") })
+	_, err = isolated.WaitLine(0, func(line string) bool { return strings.Contains(line, "another sidecar is active") })
 	check(t, err)
-	check(t, lab.Eventually(30*time.Second, func() error {
+	wait.NoError(t, func() error {
 		if time.Since(since) < 20*time.Second {
 			return errors.New("the isolated sidecar may still decide to recover")
 		}
-		return dialRaw(t, runningExcept(c, isolated)[0].Addr()).simpleCommit("cut-off", name, 2)
-	}))
+		return dialRaw(t, runningExcept(c, isolated)[0].Addr()).simpleCommit("isolated", name, 2)
+	})
 	check(t, network.Heal())
-	check(t, c.WaitSettled(60*time.Second, 3))
+	check(t, c.WaitSettled(3))
 	for _, line := range isolated.Lines() {
 		if strings.Contains(line, "recovering from the local replica") || strings.Contains(line, "rejoining with an empty log") {
 			t.Error(line)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -29,19 +30,19 @@ func startRedpanda(t *testing.T, k *lab.Kafka) *lab.Redpanda {
 func recreateTopic(t *testing.T, k *lab.Kafka, name string) {
 	t.Helper()
 	adm := newAdmin(t, k.Addrs())
-	_, err := adm.DeleteTopic(timeoutCtx(t, 30*time.Second), name)
+	_, err := adm.DeleteTopic(waitContext(t), name)
 	check(t, err)
 	var created kadm.CreateTopicResponse
-	check(t, lab.Eventually(30*time.Second, func() (err error) {
-		created, err = adm.CreateTopic(timeoutCtx(t, 10*time.Second), 1, -1, nil, name)
+	wait.NoError(t, func() (err error) {
+		created, err = adm.CreateTopic(waitContext(t), 1, -1, nil, name)
 		return err
-	}))
+	})
 	// The controller responds before the broker has applied the change, and a producer fails if it sees the old topic id.
 	cl := newClient(t, k.Addrs())
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
-	check(t, lab.Eventually(30*time.Second, func() error {
-		resp, err := req.RequestWith(timeoutCtx(t, 10*time.Second), cl.SeedBrokers()[0])
+	wait.NoError(t, func() error {
+		resp, err := req.RequestWith(waitContext(t), cl.SeedBrokers()[0])
 		if err != nil {
 			return err
 		}
@@ -49,7 +50,7 @@ func recreateTopic(t *testing.T, k *lab.Kafka, name string) {
 			return fmt.Errorf("the broker does not have the new topic yet (error code %d)", got.ErrorCode)
 		}
 		return nil
-	}))
+	})
 }
 
 // consumeRange joins the group with the same name as the topic, checks that it reads exactly the offsets from to
@@ -58,7 +59,7 @@ func consumeRange(t *testing.T, addr, name string, from, to int64) {
 	t.Helper()
 	cl := newClient(t, addr, kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.DisableAutoCommit(),
 		kgo.FetchMaxWait(100*time.Millisecond))
-	ctx := timeoutCtx(t, 60*time.Second)
+	ctx := waitContext(t)
 	for next := from; next < to; {
 		fetches := cl.PollFetches(ctx)
 		check(t, ctx.Err())
@@ -116,12 +117,12 @@ func recreateInEachMode(t *testing.T, k *lab.Kafka, upstream string) {
 		// The new offsets are valid, also after a restart and after the first records are gone.
 		terminateCleanly(t, s)
 		adm := newAdmin(t, k.Addrs())
-		ends, err := adm.ListEndOffsets(timeoutCtx(t, 10*time.Second), name)
+		ends, err := adm.ListEndOffsets(waitContext(t), name)
 		check(t, err)
 		produce(t, k.Addrs(), name, 150, 160)
 		check(t, s.Up())
 		consumeRange(t, s.Addr(), name, 150, 160)
-		_, err = adm.DeleteRecords(timeoutCtx(t, 10*time.Second), ends.Offsets())
+		_, err = adm.DeleteRecords(waitContext(t), ends.Offsets())
 		check(t, err)
 		produce(t, k.Addrs(), name, 160, 170)
 		consumeRange(t, s.Addr(), name, 160, 170)
@@ -138,7 +139,7 @@ func TestCommitRightAfterRecreationIsKept(t *testing.T) {
 		produce(t, k.Addrs(), name, 0, 100)
 		conn := dialRaw(t, s.Addr())
 		for offset := int64(95); offset <= 100; offset++ { // only a connection's first commits wait for the upstream
-			check(t, lab.Eventually(20*time.Second, func() error { return conn.simpleCommit(name, name, offset) }))
+			wait.NoError(t, func() error { return conn.simpleCommit(name, name, offset) })
 		}
 		waitOffset(t, newAdmin(t, k.Addrs()), name, name, 100)
 		recreateTopic(t, k, name)
@@ -175,12 +176,12 @@ func TestRedpandaClusterIDChangesAreToldApart(t *testing.T) {
 	r.SetClusterID(lab.OtherRedpandaID)
 	produce(t, k.Addrs(), name, 0, 150)
 	consumeRange(t, s.Addr(), name, 0, 150)
-	check(t, lab.Eventually(10*time.Second, func() error {
+	wait.NoError(t, func() error {
 		if !warned() {
 			return errors.New("the other cluster was not logged")
 		}
 		return nil
-	}))
+	})
 }
 
 // The broker loses its disk and comes back with another cluster id, as after a "docker compose down" that keeps only
@@ -234,24 +235,18 @@ func TestRunningConsumerSeesRecreatedTopic(t *testing.T) {
 	name := createTopic(t, k, "running-consumer", 1)
 	m := allClients()["java"].consume(t, s.Addr(), name, name)
 	defer m.Kill()
-	waitFor := func(what string, done func() bool) {
-		t.Helper()
-		if err := lab.Eventually(20*time.Second, func() error {
-			if !done() {
-				return errors.New(what)
-			}
-			return nil
-		}); err != nil {
-			t.Fatalf("%v:\n%s", err, m.Tail(10))
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(m.Tail(10))
 		}
-	}
+	})
 	produce(t, k.Addrs(), name, 0, 100)
-	waitCaughtUp(t, adm, name, name, 40*time.Second)
+	waitCaughtUp(t, adm, name, name)
 
-	_, err := newAdmin(t, k.Addrs()).DeleteTopic(timeoutCtx(t, 30*time.Second), name)
+	_, err := newAdmin(t, k.Addrs()).DeleteTopic(waitContext(t), name)
 	check(t, err)
-	waitFor("the member keeps its partition", func() bool { return len(m.assignment()) == 0 })
+	wait.For(t, "the member to lose its partition", func() bool { return len(m.assignment()) == 0 })
 	produce(t, k.Addrs(), createTopic(t, k, name, 1), 0, 150)
-	waitFor("the member has not read 250 records", func() bool { return len(m.received()) == 250 })
-	waitCaughtUp(t, adm, name, name, 40*time.Second)
+	wait.For(t, "the member to read 250 records", func() bool { return len(m.received()) == 250 })
+	waitCaughtUp(t, adm, name, name)
 }

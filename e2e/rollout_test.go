@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
@@ -74,7 +75,7 @@ func (d *deployment) grow(t *testing.T, size int, revision string) {
 		d.Sidecars, fresh = append(d.Sidecars, s), append(fresh, s)
 	}
 	for _, s := range fresh {
-		check(t, s.Ready(60*time.Second))
+		check(t, s.Ready())
 	}
 }
 
@@ -84,7 +85,7 @@ func (d *deployment) terminatePods(t *testing.T, pods []*lab.Sidecar) {
 	var wg sync.WaitGroup
 	for _, s := range pods {
 		wg.Go(func() {
-			if code, err := s.Terminate(40 * time.Second); err != nil || code != 0 {
+			if code, err := s.Terminate(); err != nil || code != 0 {
 				t.Errorf("exit status %d, %v:\n%s", code, err, s.Tail(30))
 			}
 		})
@@ -102,7 +103,7 @@ func TestRolloutReplacesEveryPodWithoutErrors(t *testing.T) {
 	}
 	k := sharedKafka(t, lab.Newest, 1)
 	d := newDeployment(t, k, size)
-	check(t, d.WaitSettled(60*time.Second, 3))
+	check(t, d.WaitSettled(3))
 	groups := startSteadyGroups(t, k, d.observers.Sidecars, "franz-go")
 	name := createTopic(t, k, "rollout", 1)
 	all := startCommitters(t, name, d.observers.Sidecars...)
@@ -112,7 +113,7 @@ func TestRolloutReplacesEveryPodWithoutErrors(t *testing.T) {
 		own := startCommitters(t, name, wave[0])[0] // an application that stops together with its pod
 		var leaving sync.WaitGroup
 		leaving.Go(func() { d.terminatePods(t, wave) })
-		own.waitCommit(t, 20*time.Second)
+		own.waitCommit(t)
 		own.halt()
 		if _, errors, broken := own.takeStats(); len(errors)+len(broken) > 0 {
 			t.Errorf("an application in a terminating pod got errors: %v %v", errors, broken)
@@ -121,7 +122,7 @@ func TestRolloutReplacesEveryPodWithoutErrors(t *testing.T) {
 		d.grow(t, size, "2")
 	}
 	took := time.Since(start)
-	checkCommitters(t, 20*time.Second, all...)
+	checkCommitters(t, all...)
 	var times []time.Duration
 	for _, cm := range all {
 		cm.halt()
@@ -131,7 +132,7 @@ func TestRolloutReplacesEveryPodWithoutErrors(t *testing.T) {
 	t.Logf("%d sidecars replaced in %s (goal 1m0s); of %d commits p99 %s (goal 100ms)", size,
 		took.Round(100*time.Millisecond), len(times), times[len(times)*99/100])
 	checkLatency(t, "commits in a rollout", times, 100*time.Millisecond, time.Second, 5*time.Second)
-	check(t, d.WaitSettled(60*time.Second, 3))
+	check(t, d.WaitSettled(3))
 	checkAckedCommits(t, d.Cluster, all...)
 	checkSteadyGroups(t, groups)
 }
@@ -142,7 +143,7 @@ func TestFleetGrowsAndShrinksWithoutErrors(t *testing.T) {
 	longOnly(t, "it starts a hundred processes")
 	k := sharedKafka(t, lab.Newest, 1)
 	d := newDeployment(t, k, 3)
-	check(t, d.WaitSettled(60*time.Second, 3))
+	check(t, d.WaitSettled(3))
 	groups := startSteadyGroups(t, k, d.observers.Sidecars, "franz-go")
 	all := startCommitters(t, createTopic(t, k, "autoscaled", 1), d.observers.Sidecars...)
 	start := time.Now()
@@ -150,20 +151,20 @@ func TestFleetGrowsAndShrinksWithoutErrors(t *testing.T) {
 		d.grow(t, size, "1")
 	}
 	t.Logf("scaled from 3 to 100 in %s", time.Since(start).Round(time.Second))
-	checkCommitters(t, 20*time.Second, all...)
+	checkCommitters(t, all...)
 	start = time.Now()
 	for len(d.Sidecars) > 3 { // oldest first, including voters
 		d.terminatePods(t, slices.Clone(d.Sidecars[:min(16, len(d.Sidecars)-3)]))
 	}
 	t.Logf("scaled back in %s", time.Since(start).Round(time.Second))
-	checkCommitters(t, 20*time.Second, all...)
+	checkCommitters(t, all...)
 	var times []time.Duration
 	for _, cm := range all {
 		cm.halt()
 		times = append(times, cm.latencies...)
 	}
 	checkLatency(t, "commits while scaling", times, 100*time.Millisecond, time.Second, 5*time.Second)
-	check(t, d.WaitSettled(60*time.Second, 3))
+	check(t, d.WaitSettled(3))
 	checkAckedCommits(t, d.Cluster, all...)
 	checkSteadyGroups(t, groups)
 }
@@ -180,7 +181,7 @@ func TestAllSidecarsAskedToStopAtOnceLoseNothing(t *testing.T) {
 			check(t, s.Signal(syscall.SIGTERM))
 		}
 		for i, s := range c.Sidecars {
-			if code, err := s.Wait(20 * time.Second); err != nil || code != 0 {
+			if code, err := s.Wait(); err != nil || code != 0 {
 				t.Errorf("sidecar %d: exit status %d, %v", i, code, err)
 			}
 		}
@@ -203,7 +204,7 @@ func TestSidecarsAskedToStopInAnyOrderReleaseTheirGroups(t *testing.T) {
 			c := newCluster(t, k.Addrs(), layout.sidecars, "--mirror-every", "1h", "--max-drain", "10s")
 			check(t, c.Up(layout.voters))
 			group, conn := fmt.Sprint("any-order-", round), dialRaw(t, c.Sidecars[0].Addr())
-			waitFor(t, func() error { return conn.simpleCommit(group, topic, 1) })
+			wait.NoError(t, func() error { return conn.simpleCommit(group, topic, 1) })
 			waitClaimed(t, upstream, group, c.Name, activeSidecar(t, c))
 			time.Sleep(rand.N(3 * time.Second)) // right after a role change, gossip announces a stop more slowly
 			check(t, conn.simpleCommit(group, topic, 2))
@@ -213,7 +214,7 @@ func TestSidecarsAskedToStopInAnyOrderReleaseTheirGroups(t *testing.T) {
 				time.Sleep(rand.N(250 * time.Millisecond))
 			}
 			for i, s := range c.Sidecars {
-				if code, err := s.Wait(30 * time.Second); err != nil || code != 0 {
+				if code, err := s.Wait(); err != nil || code != 0 {
 					t.Errorf("sidecar %d: exit status %d, %v", i, code, err)
 				}
 			}
@@ -238,14 +239,14 @@ func TestTwoSidecarsLoseNoCommitWhenOneFails(t *testing.T) {
 	resetCommitters(t, atVoter)
 	other.Kill()
 	checkLatency(t, "slowest commit when the standby is lost",
-		[]time.Duration{checkCommitters(t, 20*time.Second, atVoter)}, 100*time.Millisecond,
+		[]time.Duration{checkCommitters(t, atVoter)}, 100*time.Millisecond,
 		100*time.Millisecond, 3*time.Second)
 	check(t, other.Up())
-	check(t, c.WaitSettled(60*time.Second, 1))
+	check(t, c.WaitSettled(1))
 	resetCommitters(t, atOther)
 
 	voter.Kill()
-	check(t, lab.Eventually(20*time.Second, func() error {
+	wait.NoError(t, func() error {
 		err := dialRaw(t, other.Addr()).simpleCommit("lost", name, 1)
 		if err == nil {
 			t.Fatal("a commit was acknowledged without the voter")
@@ -254,10 +255,10 @@ func TestTwoSidecarsLoseNoCommitWhenOneFails(t *testing.T) {
 			return nil
 		}
 		return err
-	}))
+	})
 	produce(t, other.Addr(), name, 0, 10)
 	check(t, voter.Up())
-	check(t, c.WaitSettled(60*time.Second, 1))
+	check(t, c.WaitSettled(1))
 	resetCommitters(t, atVoter, atOther)
 	checkAckedCommits(t, c, atVoter, atOther)
 }

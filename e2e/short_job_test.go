@@ -5,9 +5,9 @@ package e2e
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // The sidecar stops while its placeholder's first join waits for the broker's initial rebalance delay. The other tests
@@ -18,18 +18,18 @@ func TestFinalOffsetOfShortJobIsMirrored(t *testing.T) {
 	s := startSidecar(t, k, "--max-drain", "25s")
 	conn := dialRaw(t, s.Addr())
 	// A new Kafka first creates __consumer_offsets.
-	check(t, lab.Eventually(time.Minute, func() error { return conn.simpleCommit("first", topic, 1) }))
+	wait.NoError(t, func() error { return conn.simpleCommit("first", topic, 1) })
 	check(t, conn.simpleCommit("job", topic, 5))
-	check(t, lab.Eventually(time.Minute, func() error {
+	wait.NoError(t, func() error {
 		groups, err := admin.DescribeGroups(t.Context(), "job")
 		if err == nil && len(groups["job"].Members) == 0 {
 			err = fmt.Errorf("the placeholder is not joining: %+v", groups["job"])
 		}
 		return err
-	}))
+	})
 	check(t, conn.simpleCommit("job", topic, 6))
 	conn.Close()
-	if status, err := s.Terminate(time.Minute); status != 0 || err != nil {
+	if status, err := s.Terminate(); status != 0 || err != nil {
 		t.Fatalf("exit status %d, %v", status, err)
 	}
 	offsets, err := admin.FetchOffsets(t.Context(), "job")

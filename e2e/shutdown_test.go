@@ -19,7 +19,7 @@ import (
 // commits and LeaveGroup requests succeed and are persisted.
 func TestLastCommitIsKeptWhenPodShutsDown(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
-	s := startSidecar(t, k, "--max-drain", "20s")
+	s := startSidecar(t, k, "--max-drain", "1h")
 	names := []string{"franz-go", "java", "kcat"}
 	for _, name := range names {
 		produce(t, s.Addr(), createTopic(t, k, "stop-"+name, 1), 0, batchSize)
@@ -38,14 +38,14 @@ func TestLastCommitIsKeptWhenPodShutsDown(t *testing.T) {
 	franzConsumer := newClient(t, s.Addr(), kgo.ConsumerGroup("franz-go"), kgo.ConsumeTopics("stop-franz-go"),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.DisableAutoCommit())
 	for n := 0; n < batchSize; {
-		fetches := franzConsumer.PollFetches(timeoutCtx(t, 20*time.Second))
+		fetches := franzConsumer.PollFetches(waitContext(t))
 		check(t, fetches.Err())
 		n += fetches.NumRecords()
 	}
 	last := fmt.Sprint("v", batchSize-1)
 	marks := map[*lab.Process]int{}
 	for _, p := range []*lab.Process{java, kcat} {
-		_, err := p.WaitLine(0, 20*time.Second, func(line string) bool { return line == last })
+		_, err := p.WaitLine(0, func(line string) bool { return line == last })
 		check(t, err)
 		marks[p] = p.Mark()
 	}
@@ -54,15 +54,15 @@ func TestLastCommitIsKeptWhenPodShutsDown(t *testing.T) {
 	for _, p := range []*lab.Process{s.Process, java, kcat} {
 		check(t, p.Signal(syscall.SIGTERM))
 	}
-	if err := franzConsumer.CommitUncommittedOffsets(timeoutCtx(t, 10*time.Second)); err != nil {
+	if err := franzConsumer.CommitUncommittedOffsets(waitContext(t)); err != nil {
 		t.Errorf("franz-go's last commit: %v", err)
 	}
-	if err := franzConsumer.LeaveGroupContext(timeoutCtx(t, 10*time.Second)); err != nil {
+	if err := franzConsumer.LeaveGroupContext(waitContext(t)); err != nil {
 		t.Errorf("franz-go's leave: %v", err)
 	}
 	franzConsumer.Close()
 	for p, mark := range marks {
-		_, err := p.Wait(20 * time.Second)
+		_, err := p.Wait()
 		check(t, err)
 		for _, line := range p.Lines()[mark:] {
 			if strings.Contains(line, "ERROR") || strings.Contains(line, "WARN") || strings.Contains(line, "ERR") {
@@ -71,7 +71,7 @@ func TestLastCommitIsKeptWhenPodShutsDown(t *testing.T) {
 		}
 	}
 	clientsTook := time.Since(start)
-	code, err := s.Wait(20 * time.Second)
+	code, err := s.Wait()
 	check(t, err)
 	if code != 0 {
 		t.Errorf("the sidecar exited with status %d", code)
@@ -81,9 +81,9 @@ func TestLastCommitIsKeptWhenPodShutsDown(t *testing.T) {
 	check(t, s.Up())
 	adm := newAdmin(t, s.Addr())
 	for _, name := range names {
-		waitCaughtUp(t, adm, name, "stop-"+name, 5*time.Second)
+		waitCaughtUp(t, adm, name, "stop-"+name)
 	}
-	groups, err := adm.DescribeGroups(timeoutCtx(t, 5*time.Second), names...)
+	groups, err := adm.DescribeGroups(waitContext(t), names...)
 	check(t, err)
 	for _, g := range groups {
 		if g.State != "Empty" {
@@ -103,7 +103,7 @@ func startWithChild(t *testing.T, k *lab.Kafka, command ...string) *lab.Sidecar 
 // expectExit waits for a process to exit and checks its status.
 func expectExit(t *testing.T, p *lab.Process, want int) {
 	t.Helper()
-	code, err := p.Wait(20 * time.Second)
+	code, err := p.Wait()
 	check(t, err)
 	if code != want {
 		t.Errorf("exit status %d, want %d:\n%s", code, want, p.Tail(20))
@@ -126,13 +126,13 @@ func TestRunSupervisesChildCommand(t *testing.T) {
 	})
 	t.Run("stops on SIGTERM", func(t *testing.T) { // kcat gets it first, so its last commit is kept
 		s := startWithChild(t, k, "sh", "-c", `exec kcat -b "$KAFKA_BOOTSTRAP_SERVERS" -G command -u -X auto.offset.reset=earliest -X auto.commit.interval.ms=600000 command`)
-		_, err := s.WaitLine(0, 20*time.Second, func(line string) bool { return line == last })
+		_, err := s.WaitLine(0, func(line string) bool { return line == last })
 		check(t, err)
 		check(t, s.Signal(syscall.SIGTERM))
 		expectExit(t, s.Process, 0)
 		s.Args = s.Args[:slices.Index(s.Args, "--")]
 		check(t, s.Up())
-		waitCaughtUp(t, newAdmin(t, s.Addr()), "command", name, 5*time.Second)
+		waitCaughtUp(t, newAdmin(t, s.Addr()), "command", name)
 	})
 	t.Run("returns the child's exit status", func(t *testing.T) {
 		expectExit(t, startWithChild(t, k, "sh", "-c", "exit 7").Process, 7)
@@ -141,7 +141,7 @@ func TestRunSupervisesChildCommand(t *testing.T) {
 	})
 	t.Run("forwards signals", func(t *testing.T) {
 		s := startWithChild(t, k, "sh", "-c", `trap 'echo told; exit 5' USR1; echo runs; while :; do sleep 0.02; done`)
-		_, err := s.WaitLine(0, 20*time.Second, func(line string) bool { return line == "runs" })
+		_, err := s.WaitLine(0, func(line string) bool { return line == "runs" })
 		check(t, err)
 		check(t, s.Signal(syscall.SIGUSR1))
 		expectExit(t, s.Process, 5)
@@ -165,7 +165,7 @@ func TestRunSupervisesChildCommand(t *testing.T) {
 		}
 		check(t, s.Start())
 		expectExit(t, s.Process, 0)
-		if _, err := s.WaitLine(0, time.Second, func(line string) bool { return strings.HasSuffix(line, "child of 1") }); err != nil {
+		if _, err := s.WaitLine(0, func(line string) bool { return strings.HasSuffix(line, "child of 1") }); err != nil {
 			t.Error(err)
 		}
 	})

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // The sidecar of a follower, and then that of the leader, is killed and stays down until the franz-go members have
@@ -44,16 +45,16 @@ func TestMemberKeepsItsPartitionsWhenItsSidecarRestarts(t *testing.T) {
 	restart := func(i int, meanwhile func(*trackedGroup)) {
 		sidecars[i].Kill()
 		for _, g := range groups {
-			check(t, lab.Eventually(waitTimeout, func() error {
+			wait.NoError(t, func() error {
 				if owned := g.members[i].ownedPartitions(); g.client.name == "franz-go" && len(owned) > 0 {
 					return fmt.Errorf("%s: the member still owns %v", g.group, owned)
 				}
 				return nil
-			}))
+			})
 			meanwhile(g)
 		}
 		check(t, sidecars[i].Up())
-		check(t, c.WaitSettled(waitTimeout, 3))
+		check(t, c.WaitSettled(3))
 	}
 	for _, i := range []int{1, 0} {
 		state := func(t *testing.T, g *trackedGroup) string {
@@ -79,17 +80,17 @@ func TestMemberKeepsItsPartitionsWhenItsSidecarRestarts(t *testing.T) {
 	}
 
 	restart(0, func(g *trackedGroup) {
-		resp, err := newAdmin(t, k.Addrs()).CreatePartitions(timeoutCtx(t, waitTimeout), 1, g.topic)
+		resp, err := newAdmin(t, k.Addrs()).CreatePartitions(waitContext(t), 1, g.topic)
 		check(t, err)
 		check(t, resp.Error())
 	})
 	for _, g := range groups {
-		check(t, lab.Eventually(waitTimeout, func() error {
+		wait.NoError(t, func() error {
 			owned := slices.Concat(g.members[0].ownedPartitions(), g.members[1].ownedPartitions())
 			if len(owned) != partitions+1 {
 				return fmt.Errorf("%s: the members own %v", g.group, owned)
 			}
 			return nil
-		}))
+		})
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -77,7 +78,7 @@ func TestNothingAcknowledgedIsLost(t *testing.T) {
 	if long {
 		times = 500
 	}
-	check(t, lab.Eventually(10*time.Second, func() error { return dialRaw(t, s.Addr()).simpleCommit("ready", name, 0) }))
+	wait.NoError(t, func() error { return dialRaw(t, s.Addr()).simpleCommit("ready", name, 0) })
 	for n := range times {
 		done := make(chan struct{}, clients)
 		for i := range clients {
@@ -119,25 +120,25 @@ func TestNothingAcknowledgedIsLost(t *testing.T) {
 // After SIGTERM a consumer can still read, commit and leave. The sidecar exits when its last client disconnects.
 func TestSidecarServesClientsWhileDraining(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
-	s := startSidecar(t, k, "--max-drain", "20s")
+	s := startSidecar(t, k, "--max-drain", "1h")
 	g := &testGroup{client: allClients()["franz-go"], addr: s.Addr(), topic: createTopic(t, k, "drain", partitions),
 		group: "drain", adm: newAdmin(t, k.Addrs())}
 	defer g.killMembers()
 	g.a = g.join(t)
-	g.waitAssigned(t, 30*time.Second, g.a)
+	g.waitAssigned(t, g.a)
 	check(t, s.Signal(syscall.SIGTERM))
 	produce(t, k.Addrs(), g.topic, 0, batchSize)
-	check(t, lab.Eventually(10*time.Second, func() error {
+	wait.NoError(t, func() error {
 		if got := len(g.a.received()); got != batchSize {
 			return fmt.Errorf("%d records read while draining", got)
 		}
 		return nil
-	}))
-	_, err := g.a.WaitLine(0, 10*time.Second, func(line string) bool { return line == "committed" })
+	})
+	_, err := g.a.WaitLine(0, func(line string) bool { return line == "committed" })
 	check(t, err)
 	g.a.leave(t)
 	leftAt := time.Now()
-	code, err := s.Wait(10 * time.Second)
+	code, err := s.Wait()
 	check(t, err)
 	if code != 0 {
 		t.Errorf("exit status %d", code)
@@ -145,8 +146,8 @@ func TestSidecarServesClientsWhileDraining(t *testing.T) {
 	t.Logf("the sidecar exited %s after its last client left", time.Since(leftAt))
 	check(t, s.Up())
 	g.adm = newAdmin(t, s.Addr())
-	waitCaughtUp(t, g.adm, g.group, g.topic, 5*time.Second)
-	if groups, err := g.adm.DescribeGroups(timeoutCtx(t, 5*time.Second), g.group); err != nil || groups[g.group].State != "Empty" {
+	waitCaughtUp(t, g.adm, g.group, g.topic)
+	if groups, err := g.adm.DescribeGroups(waitContext(t), g.group); err != nil || groups[g.group].State != "Empty" {
 		t.Errorf("after the restart the group is %+v (%v)", groups[g.group], err)
 	}
 }
@@ -154,25 +155,24 @@ func TestSidecarServesClientsWhileDraining(t *testing.T) {
 // Without clients, the sidecar exits on the first SIGTERM. With clients, it exits on a second signal.
 func TestSignalsStopTheSidecar(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 1)
-	s := startSidecar(t, k)
-	code, err := s.Terminate(3 * time.Second)
+	s := startSidecar(t, k, "--max-drain", "1h")
+	code, err := s.Terminate()
 	check(t, err)
 	if code != 0 {
 		t.Errorf("exit status %d without clients", code)
 	}
-	s.Args = append(s.Args, "--max-drain", "25s")
 	check(t, s.Up())
 	_, err = dialRaw(t, s.Addr()).metadata("")
 	check(t, err)
 	mark := s.Mark()
 	check(t, s.Signal(syscall.SIGTERM))
-	_, err = s.WaitLine(mark, 5*time.Second, func(line string) bool { return len(line) > 0 })
+	_, err = s.WaitLine(mark, func(line string) bool { return len(line) > 0 })
 	check(t, err)
-	check(t, lab.Eventually(5*time.Second, func() error { // an immediate second signal is ignored as a duplicate
+	wait.NoError(t, func() error { // an immediate second signal is ignored as a duplicate
 		_ = s.Signal(syscall.SIGINT)
 		if s.Alive() {
 			return errors.New("the sidecar is still running after a second signal")
 		}
 		return nil
-	}))
+	})
 }

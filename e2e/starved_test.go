@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // machineStall is the shortest stall that the CPU quota cannot explain. The quota throttles a process for one or two
@@ -49,9 +50,9 @@ func TestStarvedSidecarsKeepTheirLeader(t *testing.T) {
 			t.Fatal(report)
 		}
 		t.Log(report)
-		check(t, c.WaitSettled(60*time.Second, 3))
+		check(t, c.WaitSettled(3))
 	}
-	pause := checkCommitters(t, 20*time.Second, all...)
+	pause := checkCommitters(t, all...)
 	t.Logf("slowest commit: %s", pause)
 	checkAckedCommits(t, c, all...)
 	checkSteadyGroups(t, groups)
@@ -63,7 +64,7 @@ func watchTerm(t *testing.T, leader *lab.Sidecar, length time.Duration) (before,
 	t.Helper()
 	term := func() uint64 {
 		var m lab.Members
-		check(t, lab.Eventually(20*time.Second, func() (err error) { m, err = leader.Members(); return err }))
+		wait.NoError(t, func() (err error) { m, err = leader.Members(); return err })
 		return m.Term
 	}
 	ctx, cancel := context.WithCancel(t.Context())

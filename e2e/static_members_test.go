@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
@@ -18,7 +19,7 @@ func memberIdentity(t *testing.T, m *member) string {
 	t.Helper()
 	mark := m.Mark()
 	check(t, m.WriteLine("show"))
-	line, err := m.WaitLine(mark, 5*time.Second, func(l string) bool { return strings.HasPrefix(l, "member ") })
+	line, err := m.WaitLine(mark, func(l string) bool { return strings.HasPrefix(l, "member ") })
 	check(t, err)
 	return line
 }
@@ -43,10 +44,10 @@ func startStaticGroup(t *testing.T, k *lab.Kafka, s *lab.Sidecar, driver string)
 	t.Cleanup(g.killMembers)
 	g.client.mode = "static:one"
 	g.a = g.join(t)
-	g.waitAssigned(t, 30*time.Second, g.a)
+	g.waitAssigned(t, g.a)
 	g.client.mode = "static:two"
 	g.b = g.join(t)
-	g.waitAssigned(t, 30*time.Second, g.a, g.b)
+	g.waitAssigned(t, g.a, g.b)
 	g.produceAndConsume(t, false)
 	return g
 }
@@ -73,7 +74,7 @@ func (g *testGroup) checkMembershipUnchanged(t *testing.T, action func()) {
 
 func staticMemberIDs(t *testing.T, adm *kadm.Client, group string) string {
 	t.Helper()
-	groups, err := adm.DescribeGroups(timeoutCtx(t, 10*time.Second), group)
+	groups, err := adm.DescribeGroups(waitContext(t), group)
 	check(t, err)
 	check(t, groups.Error())
 	var all []string
@@ -91,11 +92,11 @@ func staticMemberIDs(t *testing.T, adm *kadm.Client, group string) string {
 func TestStaticMembersSurviveClosedIdleConnections(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 3)
 	g := startStaticGroup(t, k, startSidecar(t, k), "franz-go")
-	wait := 5 * time.Second
+	idleFor := 5 * time.Second
 	if long {
-		wait = 2 * time.Minute
+		idleFor = 2 * time.Minute
 	}
-	g.checkMembershipUnchanged(t, func() { time.Sleep(wait) })
+	g.checkMembershipUnchanged(t, func() { time.Sleep(idleFor) })
 }
 
 // Sarama uses one connection for fetches and group requests. The broker behind it, which the client believes to be
@@ -105,19 +106,19 @@ func TestStaticMembersSurviveLossOfTheirBroker(t *testing.T) {
 	k := sharedKafka(t, lab.Newest, 3)
 	s := startSidecar(t, k)
 	g := startStaticGroup(t, k, s, "sarama")
-	coordinators := g.adm.FindGroupCoordinators(timeoutCtx(t, 10*time.Second), g.group)
+	coordinators := g.adm.FindGroupCoordinators(waitContext(t), g.group)
 	check(t, coordinators.Error())
 	victim := k.Brokers[coordinators[g.group].NodeID-1]
 	g.checkMembershipUnchanged(t, func() {
 		victim.Kill()
-		check(t, lab.Eventually(30*time.Second, func() error {
+		wait.NoError(t, func() error {
 			for p := range int32(partitions) {
 				if now, err := partitionLeader(t, k, g.topic, p); err != nil || now < 0 || now == int32(victim.ID) {
 					return fmt.Errorf("partition %d is led by %d (%v)", p, now, err)
 				}
 			}
 			return nil
-		}))
+		})
 		g.produceAndConsume(t, false)
 		restoreBrokers(t, k)
 	})
@@ -138,7 +139,7 @@ func TestStaticMembersSurviveSidecarRestarts(t *testing.T) {
 			check(t, s.Up())
 			g.produceAndConsume(t, false)
 		}
-		_, err := s.Terminate(20 * time.Second)
+		_, err := s.Terminate()
 		check(t, err)
 		check(t, s.Up())
 	})

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // atLeastOnceApp is a Kafka Streams application that uses the classic protocol and no transactions.
@@ -33,7 +34,7 @@ func (a *atLeastOnceApp) start(t *testing.T, addr string) {
 	source := filepath.Join(labPaths(t).Root, "e2e/testdata/AtLeastOnceCount.java")
 	p := startJava(t, a.id, source, addr, a.id, a.output, a.id, tempDir(t, a.id))
 	a.instances = append(a.instances, p)
-	_, err := p.WaitLine(0, 2*waitTimeout, func(line string) bool { return line == "state RUNNING" })
+	_, err := p.WaitLine(0, func(line string) bool { return line == "state RUNNING" })
 	check(t, err)
 }
 
@@ -49,7 +50,7 @@ func (a *atLeastOnceApp) process(t *testing.T, addr string) {
 	t.Helper()
 	produce(t, a.kafka.Addrs(), a.id, a.produced, a.produced+batchSize)
 	a.produced += batchSize
-	check(t, lab.Eventually(waitTimeout, func() error {
+	wait.NoError(t, func() error {
 		for _, p := range a.instances {
 			if !p.Alive() {
 				t.Fatal("a stream thread died")
@@ -64,8 +65,8 @@ func (a *atLeastOnceApp) process(t *testing.T, addr string) {
 			return fmt.Errorf("%d of %d values are counted", len(counted), a.produced)
 		}
 		return nil
-	}))
-	waitCaughtUp(t, newAdmin(t, addr), a.id, a.id, waitTimeout)
+	})
+	waitCaughtUp(t, newAdmin(t, addr), a.id, a.id)
 }
 
 // Streams decodes the user data of every assignment, including the empty one that revokes its partitions during a

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -92,7 +93,7 @@ func startJava(t *testing.T, name string, args ...string) *lab.Process {
 func leaveCleanly(t *testing.T, p *lab.Process) {
 	t.Helper()
 	check(t, p.WriteLine("leave"))
-	code, err := p.Wait(30 * time.Second)
+	code, err := p.Wait()
 	check(t, err)
 	if code != 0 {
 		t.Errorf("%s: exit status %d", p.Name, code)
@@ -122,13 +123,13 @@ func (c *wordCountApp) feed(t *testing.T, addr string, from, to int) {
 	for i := from; i < to; i++ {
 		cl.Produce(t.Context(), kgo.StringRecord(fmt.Sprint("each ", i%10)), nil)
 	}
-	check(t, cl.Flush(timeoutCtx(t, 30*time.Second)))
+	check(t, cl.Flush(waitContext(t)))
 }
 
 // waitProcessed checks that each count of a word is written once, in order.
 func (c *wordCountApp) waitProcessed(t *testing.T, n int) {
 	t.Helper()
-	check(t, lab.Eventually(60*time.Second, func() error {
+	wait.NoError(t, func() error {
 		if !c.program.Alive() {
 			return errors.New("the program exited")
 		}
@@ -137,7 +138,7 @@ func (c *wordCountApp) waitProcessed(t *testing.T, n int) {
 			return fmt.Errorf("%d of %d counts are written", len(c.counts.records), 2*n)
 		}
 		return nil
-	}))
+	})
 	last := map[string]int{}
 	for _, r := range c.counts.records {
 		word := string(r.Key)
@@ -170,7 +171,7 @@ func startShareGroup(t *testing.T, k *lab.Kafka, addr string) *shareGroupApp {
 		ResourceName: "sharing",
 		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset",
 			Value: &earliest}}}}
-	resp, err := newClient(t, addr).Request(timeoutCtx(t, 20*time.Second), req)
+	resp, err := newClient(t, addr).Request(waitContext(t), req)
 	check(t, err)
 	check(t, kerr.ErrorForCode(resp.(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode))
 	for i := range 2 {
@@ -186,7 +187,7 @@ func (s *shareGroupApp) feed(t *testing.T, addr string, from, to int) {
 // waitProcessed allows duplicates: a share group redelivers a record if the acknowledgement is lost.
 func (s *shareGroupApp) waitProcessed(t *testing.T, n int) {
 	t.Helper()
-	check(t, lab.Eventually(60*time.Second, func() error {
+	wait.NoError(t, func() error {
 		keys := map[string]bool{}
 		for _, m := range s.members {
 			for _, line := range m.Lines() {
@@ -199,7 +200,7 @@ func (s *shareGroupApp) waitProcessed(t *testing.T, n int) {
 			return fmt.Errorf("%d of %d records are acknowledged", len(keys), n)
 		}
 		return nil
-	}))
+	})
 }
 
 func (s *shareGroupApp) stop(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
@@ -14,7 +13,7 @@ import (
 // kafkaTool runs one of Kafka's command-line tools and returns its output.
 func kafkaTool(t *testing.T, stdin, class string, args ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(timeoutCtx(t, time.Minute), "java",
+	cmd := exec.CommandContext(waitContext(t), "java",
 		labPaths(t).Java(lab.Newest, "96m", append([]string{class}, args...)...)...)
 	cmd.Stdin = strings.NewReader(stdin)
 	out, err := cmd.CombinedOutput()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // maxRecoveryTime is how soon a group must be served after the last replacement sidecar has started.
@@ -37,7 +38,7 @@ func startAll(t *testing.T, c *lab.Cluster) {
 		check(t, s.Start())
 	}
 	for _, s := range c.Sidecars {
-		check(t, s.Ready(15*time.Second))
+		check(t, s.Ready())
 	}
 }
 
@@ -53,7 +54,7 @@ func destroyCluster(t *testing.T, c *lab.Cluster) {
 // waitPreviousClusterLogged waits until a sidecar logs that a cluster of its name was "stopped" or "lost".
 func waitPreviousClusterLogged(t *testing.T, c *lab.Cluster, how string) {
 	t.Helper()
-	check(t, lab.Eventually(maxRecoveryTime, func() error {
+	wait.NoError(t, func() error {
 		for _, s := range c.Sidecars {
 			for _, line := range s.Lines() {
 				if strings.Contains(line, "previous sidecar cluster was "+how) && strings.Contains(line, c.Name) {
@@ -62,7 +63,7 @@ func waitPreviousClusterLogged(t *testing.T, c *lab.Cluster, how string) {
 			}
 		}
 		return errors.New("no sidecar logged that a cluster of this name existed before")
-	}))
+	})
 }
 
 // resumeOn starts a consumer at the last sidecar of c, produces a batch, and checks that every record is read once
@@ -75,11 +76,7 @@ func (g *testGroup) resumeOn(t *testing.T, k *lab.Kafka, c *lab.Cluster) {
 	produce(t, k.Addrs(), g.topic, g.produced, g.produced+batchSize)
 	g.produced += batchSize
 	g.waitConsumed(t)
-	took := time.Since(start)
-	t.Logf("the group was served %s after the last start", took)
-	if took > maxRecoveryTime {
-		t.Errorf("recovery took longer than %s", maxRecoveryTime)
-	}
+	checkTime(t, "serving the group", time.Since(start), maxRecoveryTime)
 }
 
 // checkOffsetInRange checks that the offset of p's group is between lowest and the last one sent.
@@ -102,7 +99,7 @@ func TestGroupsResumeAfterTotalLoss(t *testing.T) {
 		g := &testGroup{client: allClients()["franz-go"], topic: createTopic(t, k, group, partitions), group: group}
 		t.Cleanup(g.killMembers)
 		g.resumeOn(t, k, c)
-		check(t, c.WaitSettled(30*time.Second, 3))
+		check(t, c.WaitSettled(3))
 		return g
 	}
 	parent := t // the cluster of one subtest is used by the next
@@ -116,7 +113,7 @@ func TestGroupsResumeAfterTotalLoss(t *testing.T) {
 			check(t, s.Signal(syscall.SIGTERM))
 		}
 		for i, s := range c.Sidecars {
-			if code, err := s.Wait(20 * time.Second); err != nil || code != 0 {
+			if code, err := s.Wait(); err != nil || code != 0 {
 				t.Errorf("sidecar %d: exit status %d (%v)", i, code, err)
 			}
 		}
@@ -142,14 +139,14 @@ func TestGroupsResumeAfterTotalLoss(t *testing.T) {
 		last.mu.Lock()
 		safe := last.acked
 		last.mu.Unlock()
-		check(t, lab.Eventually(mirrorEvery+mirrorSlack, func() error {
-			all, err := upstream.FetchOffsets(timeoutCtx(t, 5*time.Second), last.group)
+		wait.NoError(t, func() error {
+			all, err := upstream.FetchOffsets(waitContext(t), last.group)
 			if mirrored, _ := all.Lookup(last.topic, 0); err == nil && mirrored.At < safe {
 				err = fmt.Errorf("offset %d is mirrored, want at least %d", mirrored.At, safe)
 			}
 			return err
-		}))
-		waitCaughtUp(t, upstream, g.group, g.topic, mirrorEvery+mirrorSlack)
+		})
+		waitCaughtUp(t, upstream, g.group, g.topic)
 		g.a.Kill()
 		destroyCluster(t, c)
 		last.halt()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -22,9 +23,8 @@ import (
 const (
 	kip848 = "kip848" // the driver mode for group.protocol=consumer
 
-	waitTimeout = 40 * time.Second
 	// longSession is a session timeout that outlasts every test. A group that makes progress did not wait for it.
-	longSession = 5 * time.Minute
+	longSession = 10 * time.Minute
 )
 
 var (
@@ -174,7 +174,7 @@ func (g *trackedGroup) checkSingleOwnership(t *testing.T) {
 // partitions spread evenly. It returns a summary that any rebalance would change.
 func (g *trackedGroup) waitStable(t *testing.T, wantType string, members ...*member) (state string) {
 	t.Helper()
-	check(t, lab.Eventually(waitTimeout, func() error {
+	wait.NoError(t, func() error {
 		var all []string
 		for _, m := range members {
 			owned := m.ownedPartitions()
@@ -198,7 +198,7 @@ func (g *trackedGroup) waitStable(t *testing.T, wantType string, members ...*mem
 			state += fmt.Sprint(" ", len(m.ownershipChanges()))
 		}
 		return err
-	}))
+	})
 	return state
 }
 
@@ -207,7 +207,7 @@ func (g *trackedGroup) waitStable(t *testing.T, wantType string, members ...*mem
 func (g *trackedGroup) describe(t *testing.T, wantType string) (ids []string, epoch int32, err error) {
 	req := kmsg.NewPtrConsumerGroupDescribeRequest()
 	req.Groups = []string{g.group}
-	resp, err := req.RequestWith(timeoutCtx(t, 10*time.Second), g.cl)
+	resp, err := req.RequestWith(waitContext(t), g.cl)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -217,7 +217,7 @@ func (g *trackedGroup) describe(t *testing.T, wantType string) (ids []string, ep
 		ids = append(ids, m.MemberID)
 	}
 	if err = kerr.ErrorForCode(described.ErrorCode); err == kerr.GroupIDNotFound {
-		groups, describeErr := g.adm.DescribeGroups(timeoutCtx(t, 10*time.Second), g.group)
+		groups, describeErr := g.adm.DescribeGroups(waitContext(t), g.group)
 		state, gotType, err = groups[g.group].State, "classic", describeErr
 		for _, m := range groups[g.group].Members {
 			ids = append(ids, m.MemberID)
@@ -285,7 +285,7 @@ func tryCLI(t *testing.T, args ...string) (string, error) {
 	t.Helper()
 	binary, err := lab.Binary()
 	check(t, err)
-	return lab.Run(2*time.Minute, nil, binary, args...)
+	return lab.Run(nil, binary, args...)
 }
 
 // checkContains checks that out contains all of wants, treating any run of whitespace as one space.

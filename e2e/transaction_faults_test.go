@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -242,14 +243,14 @@ func (l *txnLab) newGroup(t *testing.T, name string) *txnGroup {
 // join joins the group, or starts its next generation.
 func (g *txnGroup) join(t *testing.T) {
 	t.Helper()
-	check(t, lab.Eventually(waitTimeout, func() error {
+	wait.NoError(t, func() error {
 		g.member.rawConn = dialRaw(t, g.addr(t))
 		defer g.member.Close()
 		if err := g.member.joinGroup([]string{g.name}, 0); err != nil {
 			return err
 		}
 		return g.member.syncGroup()
-	}))
+	})
 }
 
 func (g *txnGroup) commitPlain(t *testing.T, offset int64) {
@@ -276,7 +277,7 @@ func (g *txnGroup) loseCommit(t *testing.T, req kmsg.Request, hook *relayHook) (
 		}
 	})
 	conn := dialRaw(t, g.addr(t))
-	check(t, conn.send(req, waitTimeout))
+	check(t, conn.send(req, wait.Timeout))
 	answered := make(chan error, 1)
 	go func() {
 		resp, err := conn.receive(req, conn.lastID)
@@ -294,7 +295,7 @@ func (g *txnGroup) loseCommit(t *testing.T, req kmsg.Request, hook *relayHook) (
 		g.join(t) // Kafka fences the lost request only at a rebalance
 	} else {
 		bounceActive(t, g.cluster)
-		check(t, g.cluster.WaitSettled(waitTimeout, 3))
+		check(t, g.cluster.WaitSettled(3))
 	}
 	return relayed
 }
@@ -337,12 +338,12 @@ func (g *txnGroup) stableOffset(t *testing.T, addr, group string) int64 {
 
 func (g *txnGroup) waitUpstream(t *testing.T, group string, want int64) {
 	t.Helper()
-	check(t, lab.Eventually(waitTimeout, func() error {
+	wait.NoError(t, func() error {
 		if got := g.stableOffset(t, g.kafka.Addrs(), group); got != want {
 			return fmt.Errorf("the upstream offset of %s is %d, want %d", group, got, want)
 		}
 		return nil
-	}))
+	})
 }
 
 // checkOffset checks the first stable offset that a consumer gets, and waits until the upstream cluster agrees.
@@ -379,7 +380,7 @@ func (g *txnGroup) newProducer(t *testing.T) *txnProducer {
 	_, err := callTxn(t, g.kafka.Addrs(), find)
 	check(t, err)
 	resp, err := callTxn(t, g.kafka.Addrs(),
-		&kmsg.InitProducerIDRequest{Version: 2, TransactionalID: &id, TransactionTimeoutMillis: 120_000})
+		&kmsg.InitProducerIDRequest{Version: 2, TransactionalID: &id, TransactionTimeoutMillis: int32(longSession.Milliseconds())})
 	check(t, err)
 	producer := resp.(*kmsg.InitProducerIDResponse)
 	return &txnProducer{group: g, transactionID: id, id: producer.ProducerID, epoch: producer.ProducerEpoch}
@@ -431,7 +432,7 @@ func (p *txnProducer) transact(t *testing.T, offset int64, commit bool) {
 // a retriable error, unless that is listed in final.
 func callTxn(t *testing.T, addr string, req kmsg.Request, final ...error) (resp kmsg.Response, err error) {
 	t.Helper()
-	check(t, lab.Eventually(waitTimeout, func() error {
+	wait.NoError(t, func() error {
 		conn := dialRaw(t, addr)
 		defer conn.Close()
 		if resp, err = conn.roundTrip(req, commitTimeout); err != nil {
@@ -442,7 +443,7 @@ func callTxn(t *testing.T, addr string, req kmsg.Request, final ...error) (resp 
 			return fmt.Errorf("%s: %w", kmsg.NameForKey(req.Key()), err)
 		}
 		return nil
-	}))
+	})
 	return resp, err
 }
 

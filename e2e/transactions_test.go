@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
@@ -54,11 +53,11 @@ func TestFirstTransactionSucceedsInDevMode(t *testing.T) {
 	s.Subcommand, s.Args = "dev", nil
 	check(t, s.Up())
 	g, adm := copyGroupFor(t, copiers()["librdkafka"], s.Addr(), "originals", "copies"), newAdmin(t, s.Addr())
-	created, err := adm.CreateTopics(timeoutCtx(t, waitTimeout), partitions, 1, nil, g.from, g.to)
+	created, err := adm.CreateTopics(waitContext(t), partitions, 1, nil, g.from, g.to)
 	check(t, errors.Join(err, created.Error()))
 	produce(t, s.Addr(), g.from, 0, records)
 	waitCopiedCleanly(t, g.join(t, "10"), records)
-	waitCaughtUp(t, adm, g.group, g.from, waitTimeout)
+	waitCaughtUp(t, adm, g.group, g.from)
 	checkOwner(t, s, g.group, "here", "transactions")
 	g.leave(t)
 	checkExactlyOnce(t, s.Addr(), g.to, records)
@@ -101,7 +100,7 @@ func TestTransactionalCommitFailsFastWithoutUpstreamOffsets(t *testing.T) {
 		p, err := lab.StartCommand(name, client.command(t, "transact", s.Addr(), createTopic(t, k, group, 1), group))
 		check(t, err)
 		t.Cleanup(p.Kill)
-		code, err := p.Wait(60 * time.Second)
+		code, err := p.Wait()
 		check(t, err)
 		lines, got := p.Lines(), 0
 		for _, line := range lines {

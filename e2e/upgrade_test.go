@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // Released commits that a cluster can be upgraded from.
@@ -38,13 +38,13 @@ func TestRollingUpgradeFromClassicOnlyRelease(t *testing.T) {
 		}
 	}
 	for _, s := range c.Sidecars {
-		check(t, lab.Eventually(waitTimeout, func() error {
+		wait.NoError(t, func() error {
 			advertised, err := advertisesKIP848(t, s)
 			if err == nil && !advertised {
 				err = errors.New("the consumer protocol is still hidden")
 			}
 			return err
-		}))
+		})
 	}
 	g.connectTo(t, bootstrapAddrs(c)) // a client asks for the API versions only once
 	g.b = g.joinAs(t, kip848Clients()["java"], g.addr)
@@ -157,14 +157,14 @@ func (g *continuousCopy) during(t *testing.T, action func()) {
 		return strings.HasPrefix(line, "fatal ") && strings.Contains(line, "unable to dial")
 	}
 	adm := newAdmin(t, g.kafka.Addrs())
-	check(t, lab.Eventually(60*time.Second, func() error {
+	wait.NoError(t, func() error {
 		if m := g.members[0]; slices.ContainsFunc(m.Lines(), lostBroker) {
 			t.Log("restarting the copier, whose only broker address was down during a transaction")
 			m.Kill()
 			check(t, g.start(t, 0))
 		}
 		return caughtUp(t, adm, g.group, g.from)
-	}))
+	})
 }
 
 func (g *continuousCopy) finish(t *testing.T) {
@@ -197,7 +197,7 @@ func restartWith(t *testing.T, c *lab.Cluster, s *lab.Sidecar, command func(*exe
 	terminateCleanly(t, s)
 	s.Command = command
 	check(t, s.Up())
-	check(t, c.WaitSettled(60*time.Second, 3))
+	check(t, c.WaitSettled(3))
 }
 
 // builtCommits caches the results of buildCommit.

@@ -19,8 +19,6 @@ const (
 	smallMembers, smallPartitions = 10, 30
 	largeMembers, largePartitions = 1000, 1000
 	wideMembers, widePartitions   = 100, 5000
-
-	rebalanceTimeout = 2 * time.Minute
 )
 
 // consumers measures how long KIP-848 groups take to assign every partition, and how long a consumer's restart takes.
@@ -139,7 +137,7 @@ func (s *ownership) timeRebalance(members, partitions int, change func() error) 
 	if err := change(); err != nil {
 		return 0, err
 	}
-	err := lab.Eventually(rebalanceTimeout, func() error {
+	return timeUntil(start, func() error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		even, all := 0, 0
@@ -153,7 +151,6 @@ func (s *ownership) timeRebalance(members, partitions int, change func() error) 
 		}
 		return nil
 	})
-	return time.Since(start), err
 }
 
 // consumer is a franz-go client that can simulate a crash: its connections close and it sends nothing more.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -58,7 +59,7 @@ func kafkaFailovers() ([]time.Duration, error) {
 			return coordinator.Err
 		})
 		if err == nil {
-			err = k.Restore(time.Minute)
+			err = k.Restore()
 		}
 		if err != nil {
 			return nil, err
@@ -92,7 +93,7 @@ func (b *bench) sidecarFailovers() ([]time.Duration, error) {
 		}
 		pause, err := commitPause(other.Addr(), func(*kadm.Client) error { active.Kill(); return nil })
 		if err == nil {
-			err = errors.Join(active.Up(), cluster.WaitSettled(time.Minute, 3))
+			err = errors.Join(active.Up(), cluster.WaitSettled(3))
 		}
 		if err != nil {
 			return nil, err
@@ -115,7 +116,7 @@ func commitPause(bootstrap string, kill func(*kadm.Client) error) (time.Duration
 	var offsets kadm.Offsets
 	offsets.AddOffset("failover", 0, 0, -1)
 	commit := func() error { return admin.CommitAllOffsets(context.Background(), "failover", offsets) }
-	if err := lab.Eventually(time.Minute, commit); err != nil {
+	if err := wait.Until(commit); err != nil {
 		return 0, err
 	}
 	time.Sleep(5 * time.Second) // for a restarted replica to be in sync
@@ -123,6 +124,5 @@ func commitPause(bootstrap string, kill func(*kadm.Client) error) (time.Duration
 	if err := kill(admin); err != nil {
 		return 0, err
 	}
-	err = lab.Eventually(time.Minute, commit)
-	return time.Since(start), err
+	return timeUntil(start, commit)
 }

@@ -22,6 +22,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // bench holds the broker and the sidecar that are compared.
@@ -187,3 +188,12 @@ func (b *bench) start() error {
 func mbs(bytes int64, d time.Duration) float64 { return float64(bytes) / 1e6 / d.Seconds() }
 
 func percent(x float64) string { return strings.TrimSpace(fmt.Sprintf("%.1f %%", 100*x)) }
+
+// timeUntil measures the time from start until done returns nil, to within 20 ms. wait.Until is too coarse for that.
+func timeUntil(start time.Time, done func() error) (time.Duration, error) {
+	for ; ; time.Sleep(20 * time.Millisecond) {
+		if err := done(); err == nil || time.Since(start) > wait.Timeout {
+			return time.Since(start), err
+		}
+	}
+}

@@ -101,7 +101,7 @@ func (b *bench) runWithMemoryLimit(name, mode string, load lab.CommitLoad) error
 		row("  offsets", "", "WRONG", err.Error(), "")
 	}
 	start = time.Now()
-	if _, err := s.Terminate(time.Minute); err != nil {
+	if _, err := s.Terminate(); err != nil {
 		row("  SIGTERM", "", "no exit", err.Error(), "")
 		return nil
 	}
@@ -161,7 +161,7 @@ func (b *bench) keys() error {
 		row("  RSS; time to commit them all", "", fmt.Sprintf("%.0f MB", mb), took.Round(10*time.Millisecond).String(), "")
 	}
 	row("  CPU ratio, 1M to 10,000 offsets", "", "", fmt.Sprintf("× %.2f", cost[1]/cost[0]), "≤ 1.5")
-	if status, err := s.Terminate(time.Minute); err != nil || status != 0 {
+	if status, err := s.Terminate(); err != nil || status != 0 {
 		return errors.Join(err, fmt.Errorf("the sidecar exited with status %d", status))
 	}
 	var starts []time.Duration
@@ -177,7 +177,7 @@ func (b *bench) keys() error {
 		if err := s.Signal(syscall.SIGKILL); err != nil {
 			return err
 		}
-		_, _ = s.Wait(time.Minute)
+		_, _ = s.Wait()
 	}
 	mb, err := residentMB(s.Cmd.Process.Pid)
 	if err != nil {

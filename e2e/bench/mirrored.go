@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // memoryReleaseDelay is how long a sidecar takes to return memory to the OS after a load.
@@ -44,7 +45,7 @@ func (b *bench) mirrorMillion(build string, command func(*exec.Cmd)) error {
 	start := time.Now()
 	result := load.Run(context.Background(), 0)
 	load.Addr = b.kafka.Addrs()
-	if err := lab.Eventually(5*time.Minute, func() error { time.Sleep(b.duration); return load.Verify(result) }); err != nil {
+	if err := wait.Until(func() error { time.Sleep(b.duration); return load.Verify(result) }); err != nil {
 		return fmt.Errorf("verify the mirrored offsets: %w", err)
 	}
 	row(build+" build: commit and mirror 1M offsets", "", time.Since(start).Round(time.Second).String(),
@@ -62,7 +63,7 @@ func (b *bench) mirrorMillion(build string, command func(*exec.Cmd)) error {
 
 // firstCommit waits until a commit succeeds. A new Kafka first has to create __consumer_offsets.
 func firstCommit(s *lab.Sidecar, prefix string) error {
-	return lab.Eventually(time.Minute, func() error {
+	return wait.Until(func() error {
 		first := lab.CommitLoad{Addr: s.Addr(), Topic: "wide", Prefix: prefix, Groups: 1, Partitions: 1, Rounds: 1}
 		if result := first.Run(context.Background(), 0); result.Failures() > 0 {
 			return fmt.Errorf("the first commit: %v", result.Failed)

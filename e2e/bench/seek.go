@@ -68,7 +68,7 @@ func (b *bench) measureSeeks(name string, opts []kgo.Opt) (took seekTimes, err e
 	run := func(subcommand string, flags ...string) error {
 		args := []string{"groups", subcommand, name, "--topic", name + ":0", "--bootstrap", b.sidecar.Addr(),
 			"--execute"}
-		_, err := lab.Run(3*time.Minute, nil, binary, append(args, flags...)...)
+		_, err := lab.Run(nil, binary, append(args, flags...)...)
 		return err
 	}
 	measure := func(isFirst func(offset int64) bool, subcommand string, flags ...string) (time.Duration, error) {

@@ -33,11 +33,11 @@ func addTLSListener(config *lab.KafkaConfig) (f tlsFiles, err error) {
 	file := func(name string) string { return filepath.Join(config.Dir, name) }
 	f = tlsFiles{cert: file("tls.crt"), key: file("tls.key"), properties: file("tls.properties")}
 	f.addr = fmt.Sprintf("localhost:%d", config.SecurePort)
-	if _, err := lab.Run(time.Minute, nil, "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes",
+	if _, err := lab.Run(nil, "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes",
 		"-subj", "/CN=localhost", "-keyout", f.key, "-out", f.cert); err != nil {
 		return f, err
 	}
-	if _, err := lab.Run(time.Minute, nil, "openssl", "pkcs12", "-export", "-in", f.cert, "-inkey", f.key,
+	if _, err := lab.Run(nil, "openssl", "pkcs12", "-export", "-in", f.cert, "-inkey", f.key,
 		"-passout", "pass:changeit", "-out", file("tls.p12")); err != nil {
 		return f, err
 	}
@@ -113,7 +113,7 @@ func (b *bench) startHops() (hops []*hop, err error) {
 		return nil, err
 	}
 	hops = append(hops, relay)
-	if relay.addr, err = relay.WaitLine(0, time.Minute, func(string) bool { return true }); err != nil {
+	if relay.addr, err = relay.WaitLine(0, func(string) bool { return true }); err != nil {
 		return hops, err
 	}
 	relay.opts = []kgo.Opt{kgo.Dialer(func(ctx context.Context, network, _ string) (net.Conn, error) {
@@ -148,7 +148,7 @@ func (b *bench) startHops() (hops []*hop, err error) {
 			return hops, err
 		}
 		hops = append(hops, &hop{name: c.name, Process: s.Process, addr: s.Addr(), opts: c.opts})
-		if err := s.Ready(time.Minute); err != nil {
+		if err := s.Ready(); err != nil {
 			return hops, err
 		}
 	}

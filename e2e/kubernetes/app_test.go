@@ -18,12 +18,12 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 const (
-	waitTimeout  = 3 * time.Minute
 	pollInterval = 200 * time.Millisecond
 )
 
@@ -50,7 +50,7 @@ func newApp(t testing.TB) *app {
 	check(t, err)
 	t.Cleanup(client.Close)
 	for topic, n := range map[string]int32{name: partitions, name + "-reports": 1} {
-		a.wait(func() error {
+		wait.NoError(a.t, func() error {
 			_, err := kadm.NewClient(client).CreateTopic(t.Context(), n, 1, nil, topic)
 			return err
 		})
@@ -98,7 +98,7 @@ func join(lines []logLine) string {
 
 // try runs a program and returns its stdout. The error includes its stderr.
 func (a *app) try(stdin, program string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*waitTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*wait.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
 	var stderr bytes.Buffer
@@ -128,23 +128,11 @@ func (a *app) apply(yaml string) {
 	a.run(yaml, "kubectl", "-n", a.namespace, "apply", "-f", "-")
 }
 
-// wait waits until the condition returns nil.
-func (a *app) wait(condition func() error) {
-	a.t.Helper()
-	check(a.t, lab.Eventually(waitTimeout, func() error {
-		err := condition()
-		if err != nil {
-			time.Sleep(pollInterval)
-		}
-		return err
-	}))
-}
-
 // pods returns the unfinished pods that run the application, sorted by name.
 func (a *app) pods() []pod {
 	a.t.Helper()
 	var list struct{ Items []pod }
-	a.wait(func() error { return get("/api/v1/namespaces/"+a.namespace+"/pods", &list) })
+	wait.NoError(a.t, func() error { return get("/api/v1/namespaces/"+a.namespace+"/pods", &list) })
 	return slices.DeleteFunc(list.Items, func(p pod) bool {
 		return p.brokers() == "" || p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed"
 	})
@@ -159,7 +147,7 @@ func (a *app) sidecarCommand(p pod, args ...string) (string, error) {
 // waitForVoters waits until the sidecars are one cluster with three voters.
 func (a *app) waitForVoters() {
 	a.t.Helper()
-	a.wait(func() error {
+	wait.NoError(a.t, func() error {
 		status, err := a.sidecarCommand(a.pods()[0], "status")
 		if err == nil && !strings.Contains(status, "3 voters, in sync") {
 			err = errors.New(status)
@@ -171,7 +159,7 @@ func (a *app) waitForVoters() {
 // members returns the sidecar cluster as a pod's sidecar sees it.
 func (a *app) members(p pod) (view lab.Members) {
 	a.t.Helper()
-	a.wait(func() error {
+	wait.NoError(a.t, func() error {
 		out, err := a.sidecarCommand(p, "members", "--output", "json")
 		return errors.Join(err, json.Unmarshal([]byte(out), &view))
 	})
@@ -181,7 +169,7 @@ func (a *app) members(p pod) (view lab.Members) {
 // activePod returns the pod whose sidecar is the coordinator.
 func (a *app) activePod() (active pod) {
 	a.t.Helper()
-	a.wait(func() error {
+	wait.NoError(a.t, func() error {
 		for _, active = range a.pods() {
 			if slices.ContainsFunc(a.members(active).Members, func(m lab.Member) bool { return m.Self && m.Active }) {
 				return nil
@@ -203,7 +191,7 @@ func (a *app) killActiveSidecar() {
 	a.t.Helper()
 	victim := a.activePod()
 	a.signal(victim, "offset-sidecar", "KILL")
-	a.wait(func() error {
+	wait.NoError(a.t, func() error {
 		for _, p := range a.pods() {
 			if p.Metadata.Name == victim.Metadata.Name &&
 				p.container("offset-sidecar").RestartCount > victim.container("offset-sidecar").RestartCount {
@@ -217,7 +205,7 @@ func (a *app) killActiveSidecar() {
 // waitForRollout waits until a workload, given as KIND/NAME, has replaced its pods.
 func (a *app) waitForRollout(workload string) {
 	a.t.Helper()
-	a.kubectl("rollout", "status", workload, "--timeout", (2*waitTimeout - time.Minute).String())
+	a.kubectl("rollout", "status", workload, "--timeout", (2*wait.Timeout - time.Minute).String())
 }
 
 // rollOut applies a file that contains the application's Deployment, and waits for the rollout.

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // BenchmarkDeployment compares a Deployment of three pods with and without sidecars, and reports medians in seconds:
@@ -62,7 +64,7 @@ func measure(b *testing.B, variant string) map[string]time.Duration {
 	timeToFirstRecord := func(action func()) (d time.Duration) {
 		start := time.Now()
 		action()
-		a.wait(func() error {
+		wait.NoError(a.t, func() error {
 			for _, r := range a.records.since(0) {
 				if d = r.time.Sub(start); d > 0 {
 					return nil

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // exampleApp matches the image and arguments of the examples' application, and captures its indentation and brokers.
@@ -55,7 +57,7 @@ func TestStatefulSetAndRecoverExamples(t *testing.T) {
 		for _, pod := range []string{inspect, strings.Replace(inspect, "recover,", "recover, --execute,", 1)} {
 			a.apply(pod)
 			a.kubectl("wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/recover-"+survivor,
-				"--timeout", waitTimeout.String())
+				"--timeout", wait.Timeout.String())
 			a.kubectl("delete", "pod", "recover-"+survivor)
 		}
 		for _, pod := range []string{a.name + "-0", a.name + "-1", a.name + "-2"} {

@@ -11,9 +11,8 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // addIdentity is an admission webhook that, like those of EKS and Azure, adds a variable to every init container.
@@ -59,7 +58,7 @@ func TestChartGivesTheSidecarItsLogin(t *testing.T) {
 		"--set-json", `extraVolumeMounts=[{"name": "token", "mountPath": "/token"}]`}
 	a.installChart(flags...)
 	a.kubectl("label", "namespace", a.namespace, "pod-security.kubernetes.io/enforce-")
-	check(t, lab.Eventually(time.Minute, func() error { // until the API server has loaded the policy and the webhook
+	wait.NoError(t, func() error { // until the API server has loaded the policy and the webhook
 		spec, err := a.admit("identity: use, offset-sidecar/cluster: "+a.name,
 			"{containers: [{name: a, image: i, env: [{name: SECURITY_PROTOCOL, value: SASL_PLAINTEXT}]}]}")
 		if err != nil {
@@ -68,7 +67,7 @@ func TestChartGivesTheSidecarItsLogin(t *testing.T) {
 		return containsAll(fmt.Sprint(spec.InitContainers, spec.Volumes, spec.Containers[0]["env"]),
 			"name:IDENTITY", "mountPath:/kafka", "mountPath:/token", "expirationSeconds:3600",
 			"mountPath:/var/run/secrets/kubernetes.io/serviceaccount", "value:PLAINTEXT")
-	}))
+	})
 
 	for _, c := range []struct{ setting, want string }{ // the protocol must be one that the sidecar accepts
 		{`extraArgs=["--client-acls", "upstream"]`, "SASL_PLAINTEXT"},
@@ -81,7 +80,7 @@ func TestChartGivesTheSidecarItsLogin(t *testing.T) {
 		{`extraArgs=["-client-acls='upstream'"]`, "SASL_PLAINTEXT"},
 	} {
 		a.installChart(append(flags, "--set-json", c.setting)...)
-		check(t, lab.Eventually(time.Minute, func() error {
+		wait.NoError(t, func() error {
 			spec, err := a.admit("offset-sidecar/cluster: "+a.name,
 				"{containers: [{name: a, image: i, env: [{name: SECURITY_PROTOCOL, value: SASL_PLAINTEXT}, "+
 					"{name: B_SECURITY_PROTOCOL, value: SASL_SSL}]}]}")
@@ -90,7 +89,7 @@ func TestChartGivesTheSidecarItsLogin(t *testing.T) {
 			}
 			return containsAll(fmt.Sprint(spec.Containers[0]["env"]), "name:SECURITY_PROTOCOL value:"+c.want,
 				"name:B_SECURITY_PROTOCOL value:"+c.want)
-		}))
+		})
 	}
 
 	a.installChart(append(flags, "--set", "anchors.enabled=true,anchors.serviceAccountName=orders",

@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
@@ -71,7 +70,7 @@ func build() error {
 	if err != nil {
 		return err
 	}
-	_, err = lab.Run(15*time.Minute, []string{"CGO_ENABLED=0"}, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", dir,
+	_, err = lab.RunSlow([]string{"CGO_ENABLED=0"}, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", dir,
 		"../../cmd/offset-sidecar", "./counter")
 	if err != nil {
 		return err
@@ -115,8 +114,8 @@ func startCluster() (stop func(), err error) {
 			log.Printf("stop the cluster in %s: %v", dir, err)
 		}
 	}
-	if _, err := lab.Run(10*time.Minute, nil, "./kube", "start"); err != nil {
-		logs, _ := lab.Run(time.Minute, nil, "bash", "-c", `tail -n 20 "$KUBE_DIR"/log/*`)
+	if _, err := lab.RunSlow(nil, "./kube", "start"); err != nil {
+		logs, _ := lab.Run(nil, "bash", "-c", `tail -n 20 "$KUBE_DIR"/log/*`)
 		stop()
 		return nil, fmt.Errorf("%w\n%s", err, logs)
 	}
@@ -155,9 +154,9 @@ func startKafka() (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = lab.Run(time.Minute, nil, "./kube", "service", "kafka", "9092")
+	_, err = lab.Run(nil, "./kube", "service", "kafka", "9092")
 	return func() {
-		_, _ = lab.Run(time.Minute, nil, "kubectl", "delete", "service/kafka", "endpointslice/kafka")
+		_, _ = lab.Run(nil, "kubectl", "delete", "service/kafka", "endpointslice/kafka")
 		kafka.Stop()
 	}, err
 }
@@ -180,7 +179,7 @@ func (p *program) load(file, entryPoint string) error {
 	if err != nil {
 		return err
 	}
-	_, err = lab.Run(5*time.Minute, nil, "./kube", "image", p.image, root, fmt.Sprintf(`{"User": "65532:65532",
+	_, err = lab.RunSlow(nil, "./kube", "image", p.image, root, fmt.Sprintf(`{"User": "65532:65532",
 		"Entrypoint": [%q], "Env": ["PATH=/", "XDG_STATE_HOME=/data", "CONTAINER_OF=offset-sidecar"]}`, entryPoint))
 	return err
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // settle waits until exactly n pods exist, all are ready, and between them they read new records from all partitions.
@@ -15,7 +17,7 @@ import (
 func (a *app) settle(n int) (mark int) {
 	a.t.Helper()
 	mark = a.records.produced()
-	a.wait(func() error {
+	wait.NoError(a.t, func() error {
 		pods := a.pods()
 		if len(pods) != n {
 			return fmt.Errorf("there are %d pods, want %d", len(pods), n)

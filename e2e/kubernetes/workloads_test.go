@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 func TestRolloutAndScaling(t *testing.T) {
@@ -53,13 +55,13 @@ func TestEvictionRespectsBudget(t *testing.T) {
 	pods := a.pods()
 	a.orderly("evict every pod", 3, func() {
 		a.kubectl("create", "quota", "no-replacement", "--hard=pods=0")
-		a.wait(func() error { return evict(pods[0]) })
+		wait.NoError(a.t, func() error { return evict(pods[0]) })
 		if err := evict(pods[1]); err == nil || !strings.Contains(err.Error(), "disruption budget") {
 			t.Fatalf("evicting a second pod returned %v, want a violation of the budget", err)
 		}
 		a.kubectl("delete", "quota", "no-replacement")
 		for _, p := range pods[1:] {
-			a.wait(func() error { return evict(p) })
+			wait.NoError(a.t, func() error { return evict(p) })
 		}
 	})
 }
@@ -72,7 +74,7 @@ func (a *app) jobSpec(args ...string) string {
 
 func (a *app) waitForJob(name string) {
 	a.t.Helper()
-	a.kubectl("wait", "job/"+name, "--for=condition=Complete", "--timeout", waitTimeout.String())
+	a.kubectl("wait", "job/"+name, "--for=condition=Complete", "--timeout", wait.Timeout.String())
 }
 
 // A Job completes although it has a sidecar, and its next run resumes where it stopped.
@@ -86,7 +88,7 @@ func TestJobCompletesAndResumes(t *testing.T) {
 			mark := a.records.produced()
 			a.apply(job)
 			a.waitForJob(a.name)
-			a.wait(func() error { _, err := a.records.readers(mark); return err })
+			wait.NoError(a.t, func() error { _, err := a.records.readers(mark); return err })
 			a.kubectl("delete", "job", a.name)
 		})
 	}
@@ -169,7 +171,7 @@ func TestDefaultDenyNeedsNetworkPolicy(t *testing.T) {
 	a.orderly("install one pod", 1, func() { a.rollOut(a.manifest(current, a.deploymentOf(a.name, "app: "+a.name, 1))) })
 	first := a.pods()[0].Metadata.Name
 	a.setReplicas(3)
-	a.wait(func() error {
+	wait.NoError(a.t, func() error {
 		for _, p := range a.pods() {
 			if p.container("offset-sidecar").ContainerID == "" {
 				return fmt.Errorf("the sidecar of %s has not started", p.Metadata.Name)
@@ -204,7 +206,7 @@ func TestLiveUndoRewindsRunningDeployment(t *testing.T) {
 	a.settle(3) // the counter commits before it polls again
 	a.settle(3)
 	then, last := time.Now(), a.records.produced()
-	a.wait(func() error {
+	wait.NoError(a.t, func() error {
 		_, err := a.records.readers(last + 25*partitions)
 		return err
 	})

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // Cluster is a set of sidecars that act as one coordinator.
@@ -104,11 +104,11 @@ func (c *Cluster) Up(voters int) error {
 		}
 	}
 	for _, s := range c.Sidecars {
-		if err := s.Ready(30 * time.Second); err != nil {
+		if err := s.Ready(); err != nil {
 			return err
 		}
 	}
-	return c.WaitSettled(60*time.Second, voters)
+	return c.WaitSettled(voters)
 }
 
 // Kill kills all running sidecars.
@@ -153,41 +153,43 @@ func (s *Sidecar) Members() (m Members, err error) {
 // WaitSettled waits until one sidecar is active, all running sidecars agree on it, and the given number of voters are
 // alive and nearly caught up. It does not wait for the in-sync set, which can exclude a sidecar for longer after
 // repeated kills.
-func (c *Cluster) WaitSettled(within time.Duration, voters int) error {
-	return Eventually(within, func() error {
-		active, err := c.Active()
-		if err != nil {
-			return err
+func (c *Cluster) WaitSettled(voters int) error {
+	return wait.Until(func() error { return c.checkSettled(voters) })
+}
+
+func (c *Cluster) checkSettled(voters int) error {
+	active, err := c.Active()
+	if err != nil {
+		return err
+	}
+	seen, err := active.Members()
+	if err != nil {
+		return err
+	}
+	id, have := "", 0
+	for _, m := range seen.Members {
+		if m.Self {
+			id = m.ID
 		}
-		seen, err := active.Members()
-		if err != nil {
-			return err
+		if m.Role == "voter" && m.State == "alive" {
+			have++
 		}
-		id, have := "", 0
-		for _, m := range seen.Members {
-			if m.Self {
-				id = m.ID
-			}
-			if m.Role == "voter" && m.State == "alive" {
-				have++
-			}
-			if m.State == "alive" && m.Role == "voter" && !m.Self && (m.Lag == nil || *m.Lag > 100) {
-				return fmt.Errorf("%s has not caught up: %s", m.ID, seen.Summary)
-			}
+		if m.State == "alive" && m.Role == "voter" && !m.Self && (m.Lag == nil || *m.Lag > 100) {
+			return fmt.Errorf("%s has not caught up: %s", m.ID, seen.Summary)
 		}
-		if have != voters {
-			return fmt.Errorf("%d voters are alive, want %d: %s", have, voters, seen.Summary)
+	}
+	if have != voters {
+		return fmt.Errorf("%d voters are alive, want %d: %s", have, voters, seen.Summary)
+	}
+	for i, s := range c.Sidecars {
+		if s.Process == nil || !s.Alive() {
+			continue
 		}
-		for i, s := range c.Sidecars {
-			if s.Process == nil || !s.Alive() {
-				continue
-			}
-			if err := s.checkFollows(id, seen); err != nil {
-				return fmt.Errorf("sidecar %d: %w", i, err)
-			}
+		if err := s.checkFollows(id, seen); err != nil {
+			return fmt.Errorf("sidecar %d: %w", i, err)
 		}
-		return nil
-	})
+	}
+	return nil
 }
 
 // checkFollows returns an error unless s agrees with the active sidecar, whose id and view are given, on who is active,

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -76,7 +77,7 @@ func StartKafka(c KafkaConfig) (*Kafka, error) {
 		c.Version = Newest
 	}
 	if c.Version != Newest && c.Version != Oldest { // Setup has installed these two
-		if _, err := Run(10*time.Minute, nil, "bash", filepath.Join(paths.Root, "e2e", "setup"), "kafka", c.Version); err != nil {
+		if _, err := RunSlow(nil, "bash", filepath.Join(paths.Root, "e2e", "setup"), "kafka", c.Version); err != nil {
 			return nil, err
 		}
 	}
@@ -107,7 +108,7 @@ func StartKafka(c KafkaConfig) (*Kafka, error) {
 			return nil, err
 		}
 	}
-	if err := k.Ready(90 * time.Second); err != nil {
+	if err := k.Ready(); err != nil {
 		err = fmt.Errorf("starting Kafka: %w\n%s", err, k.Brokers[0].Tail(40))
 		k.Stop()
 		return nil, err
@@ -127,7 +128,7 @@ func (k *Kafka) Recreate(clusterID string) error {
 		return err
 	}
 	k.clusterID = clusterID
-	return k.Restore(90 * time.Second)
+	return k.Restore()
 }
 
 func (k *Kafka) broker(id int) *Broker {
@@ -144,7 +145,7 @@ func (k *Kafka) Add() (*Broker, error) {
 	if err := b.Start(); err != nil {
 		return nil, err
 	}
-	return b, k.Ready(60 * time.Second)
+	return b, k.Ready()
 }
 
 // Addr returns the broker's address.
@@ -202,7 +203,7 @@ func (b *Broker) Start() error {
 		if b.ID > k.config.Brokers { // an added broker is not a controller
 			args = append(args, "--no-initial-controllers")
 		}
-		if _, err := Run(time.Minute, nil, "java", args...); err != nil {
+		if _, err := Run(nil, "java", args...); err != nil {
 			return err
 		}
 	}
@@ -298,28 +299,28 @@ func (k *Kafka) startZooKeeper() error {
 }
 
 // Ready waits until every broker responds and lists all brokers in its metadata.
-func (k *Kafka) Ready(within time.Duration) error {
-	return Eventually(within, func() error {
-		for _, b := range k.Brokers {
-			if !b.Alive() {
-				return fmt.Errorf("broker %d has exited", b.ID)
-			}
-			n, err := countBrokers(b.Addr())
-			if err != nil {
-				return err
-			}
-			if n != len(k.Brokers) {
-				return fmt.Errorf("broker %d lists %d brokers, want %d", b.ID, n, len(k.Brokers))
-			}
+func (k *Kafka) Ready() error { return wait.Until(k.checkReady) }
+
+func (k *Kafka) checkReady() error {
+	for _, b := range k.Brokers {
+		if !b.Alive() {
+			return fmt.Errorf("broker %d has exited", b.ID)
 		}
-		return nil
-	})
+		n, err := countBrokers(b.Addr())
+		if err != nil {
+			return err
+		}
+		if n != len(k.Brokers) {
+			return fmt.Errorf("broker %d lists %d brokers, want %d", b.ID, n, len(k.Brokers))
+		}
+	}
+	return nil
 }
 
 // Restore restarts the brokers that have exited and waits as Ready does. It keeps restarting them, because a broker
 // exits if its previous ephemeral node is still in ZooKeeper.
-func (k *Kafka) Restore(within time.Duration) error {
-	return Eventually(within, func() error {
+func (k *Kafka) Restore() error {
+	return wait.Until(func() error {
 		for _, b := range k.Brokers {
 			if b.Alive() {
 				continue
@@ -328,7 +329,7 @@ func (k *Kafka) Restore(within time.Duration) error {
 				return err
 			}
 		}
-		return k.Ready(time.Second)
+		return k.checkReady()
 	})
 }
 
@@ -376,5 +377,5 @@ func (k *Kafka) Stop() {
 func (k *Kafka) Remove(b *Broker) error {
 	b.Kill()
 	k.Brokers = slices.DeleteFunc(k.Brokers, func(o *Broker) bool { return o == b })
-	return k.Ready(60 * time.Second)
+	return k.Ready()
 }

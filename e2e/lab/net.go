@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
-	"time"
 )
 
 // Network is a bridge that connects network namespaces. Packets between namespaces can be dropped, while the host
@@ -77,7 +76,7 @@ func (ns *Namespace) command(program string, args ...string) *exec.Cmd {
 
 func runCommand(line string) error {
 	args := strings.Fields(line)
-	_, err := Run(10*time.Second, nil, args[0], args[1:]...)
+	_, err := Run(nil, args[0], args[1:]...)
 	return err
 }
 

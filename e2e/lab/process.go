@@ -1,6 +1,6 @@
 // Package lab starts and stops what the end-to-end tests and benchmarks need: Kafka brokers, sidecars and clients. It
-// returns errors instead of taking a testing.T, so that both can use it. Every wait is for a condition and has a
-// deadline.
+// returns errors instead of taking a testing.T, so that both can use it. Every wait is for a condition and ends after
+// wait.Timeout.
 package lab
 
 import (
@@ -17,6 +17,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // Process is a child process whose output is recorded line by line.
@@ -126,8 +128,19 @@ func (p *Process) Mark() int {
 }
 
 // WaitLine waits for a matching line at or after mark and returns it.
-func (p *Process) WaitLine(mark int, within time.Duration, match func(string) bool) (string, error) {
-	deadline := time.After(within)
+func (p *Process) WaitLine(mark int, match func(string) bool) (string, error) {
+	return p.scan(mark, time.After(wait.Timeout), match)
+}
+
+// Follow calls handle for every line, and returns when the child has exited.
+func (p *Process) Follow(handle func(line string)) {
+	_, _ = p.scan(0, nil, func(line string) bool {
+		handle(line)
+		return false
+	})
+}
+
+func (p *Process) scan(mark int, deadline <-chan time.Time, match func(string) bool) (string, error) {
 	for i := mark; ; {
 		p.mu.Lock()
 		lines, changed, exited := p.lines, p.changed, p.exited
@@ -143,7 +156,7 @@ func (p *Process) WaitLine(mark int, within time.Duration, match func(string) bo
 		select {
 		case <-changed:
 		case <-deadline:
-			return "", fmt.Errorf("%s did not print the expected line within %s:\n%s", p.Name, within, p.Tail(30))
+			return "", fmt.Errorf("%s did not print the expected line within %s:\n%s", p.Name, wait.Timeout, p.Tail(30))
 		}
 	}
 }
@@ -187,7 +200,9 @@ func (p *Process) Kill() {
 }
 
 // Wait waits for the child to exit and returns its exit status.
-func (p *Process) Wait(within time.Duration) (int, error) {
+func (p *Process) Wait() (int, error) { return p.waitExit(wait.Timeout) }
+
+func (p *Process) waitExit(within time.Duration) (int, error) {
 	select {
 	case <-p.done:
 	case <-time.After(within):
@@ -206,13 +221,22 @@ func (p *Process) Wait(within time.Duration) (int, error) {
 }
 
 // Run runs a program to completion and returns its combined stdout and stderr.
-func Run(within time.Duration, env []string, program string, args ...string) (string, error) {
+func Run(env []string, program string, args ...string) (string, error) {
+	return run(wait.Timeout, env, program, args)
+}
+
+// RunSlow is like Run for builds and installations, which can take longer than wait.Timeout.
+func RunSlow(env []string, program string, args ...string) (string, error) {
+	return run(20*time.Minute, env, program, args)
+}
+
+func run(within time.Duration, env []string, program string, args []string) (string, error) {
 	p, err := StartProcess(filepath.Base(program), env, program, args...)
 	if err != nil {
 		return "", err
 	}
 	_ = p.CloseStdin()
-	code, err := p.Wait(within)
+	code, err := p.waitExit(within)
 	if err != nil {
 		p.Kill()
 		return "", err
@@ -222,29 +246,4 @@ func Run(within time.Duration, env []string, program string, args ...string) (st
 		return out, fmt.Errorf("%s %s: exit status %d:\n%s", program, strings.Join(args, " "), code, p.Tail(40))
 	}
 	return out, nil
-}
-
-// Eventually calls ask until it returns nil. If that does not happen within the timeout, Eventually returns an error
-// that wraps the last one. On an overloaded machine, the timeout is multiplied by the factor that busy returns.
-func Eventually(within time.Duration, ask func() error) error {
-	began := time.Now()
-	for {
-		err := ask()
-		if err == nil {
-			return nil
-		}
-		if took := time.Since(began); took > within && took > time.Duration(busy()*float64(within)) {
-			return fmt.Errorf("not within %s: %w", took.Round(time.Second), err)
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
-}
-
-// busy estimates how many times slower than usual the machine is, from its one-minute load average. It returns 1 for up
-// to two runnable threads per core, and grows in proportion to the load up to a maximum of 4.
-func busy() float64 {
-	text, _ := os.ReadFile("/proc/loadavg")
-	load := 0.0
-	_, _ = fmt.Sscan(string(text), &load) // load stays 0 on systems without /proc/loadavg
-	return min(max(load/float64(2*runtime.NumCPU()), 1), 4)
 }

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"time"
 )
 
 // Paths locates the source tree and the installed tools.
@@ -22,7 +21,7 @@ var Setup = sync.OnceValues(func() (Paths, error) {
 		return Paths{}, fmt.Errorf("finding the module: %w", err)
 	}
 	p := Paths{Root: strings.TrimSpace(string(root))}
-	out, err := Run(10*time.Minute, nil, "bash", filepath.Join(p.Root, "e2e", "setup"))
+	out, err := RunSlow(nil, "bash", filepath.Join(p.Root, "e2e", "setup"))
 	if err != nil {
 		return Paths{}, err
 	}
@@ -37,7 +36,7 @@ var Rust = sync.OnceValue(func() error {
 	if err != nil {
 		return err
 	}
-	_, err = Run(10*time.Minute, nil, "bash", filepath.Join(p.Root, "e2e", "setup"), "rust")
+	_, err = RunSlow(nil, "bash", filepath.Join(p.Root, "e2e", "setup"), "rust")
 	return err
 })
 
@@ -47,7 +46,7 @@ var KubernetesTools = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	out, err := Run(10*time.Minute, nil, "bash", filepath.Join(p.Root, "e2e", "setup"), "kubernetes")
+	out, err := RunSlow(nil, "bash", filepath.Join(p.Root, "e2e", "setup"), "kubernetes")
 	return out[strings.LastIndex(out, "\n")+1:], err
 })
 

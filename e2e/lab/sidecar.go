@@ -59,7 +59,7 @@ var Binary = sync.OnceValues(func() (string, error) {
 // other directories.
 func build(source, binary string, flags ...string) error {
 	args := slices.Concat([]string{"-C", source, "build", "-trimpath", "-o", binary}, flags, []string{"./cmd/offset-sidecar"})
-	if _, err := Run(15*time.Minute, []string{"CGO_ENABLED=0"}, "go", args...); err != nil {
+	if _, err := RunSlow([]string{"CGO_ENABLED=0"}, "go", args...); err != nil {
 		return fmt.Errorf("building the sidecar: %w", err)
 	}
 	return nil
@@ -76,11 +76,11 @@ func BuildCommit(commit string) (string, error) {
 		return "", err
 	}
 	archive, binary := filepath.Join(source, "source.tar"), filepath.Join(source, "offset-sidecar")
-	if _, err := Run(time.Minute, nil, "git", "-C", paths.Root, "archive", "-o", archive, commit); err != nil {
+	if _, err := Run(nil, "git", "-C", paths.Root, "archive", "-o", archive, commit); err != nil {
 		return "", fmt.Errorf("commit %s must be in the git history; in a shallow clone run 'git fetch --unshallow': %w",
 			commit, err)
 	}
-	if _, err := Run(time.Minute, nil, "tar", "-C", source, "-xf", archive); err != nil {
+	if _, err := Run(nil, "tar", "-C", source, "-xf", archive); err != nil {
 		return "", err
 	}
 	return binary, build(source, binary, "-buildvcs=false")
@@ -154,12 +154,12 @@ func (s *Sidecar) Up() error {
 	if err := s.Start(); err != nil {
 		return err
 	}
-	return s.Ready(15 * time.Second)
+	return s.Ready()
 }
 
 // Ready waits for the "ready" log line and records the addresses in it.
-func (s *Sidecar) Ready(within time.Duration) error {
-	_, err := s.WaitLine(0, within, func(line string) bool {
+func (s *Sidecar) Ready() error {
+	_, err := s.WaitLine(0, func(line string) bool {
 		var entry map[string]any
 		if json.Unmarshal([]byte(line), &entry) != nil || entry["msg"] != "ready" {
 			return false
@@ -189,11 +189,11 @@ func (s *Sidecar) HTTPAddr() string {
 }
 
 // Terminate sends SIGTERM, waits for the process to exit and returns its exit status.
-func (s *Sidecar) Terminate(within time.Duration) (int, error) {
+func (s *Sidecar) Terminate() (int, error) {
 	if err := s.Signal(syscall.SIGTERM); err != nil {
 		return -1, err
 	}
-	return s.Wait(within)
+	return s.Wait()
 }
 
 // Admin runs a subcommand against the admin listener, in the sidecar's namespace, and returns its output.
@@ -203,7 +203,7 @@ func (s *Sidecar) Admin(args ...string) (string, error) {
 		return "", err
 	}
 	cmd := s.Namespace.command(bin, append(args, "--admin", s.AdminAddr())...)
-	return Run(10*time.Second, nil, cmd.Args[0], cmd.Args[1:]...)
+	return Run(nil, cmd.Args[0], cmd.Args[1:]...)
 }
 
 // getJSON decodes the admin listener's response for path.

@@ -36,7 +36,7 @@ func StartCollector() (*Collector, error) {
 	if c.Process, err = StartProcess("collector", nil, filepath.Join(paths.Cache, "collector", "collector"), "--config", config); err != nil {
 		return nil, err
 	}
-	_, err = c.WaitLine(0, 20*time.Second, func(line string) bool { return strings.Contains(line, "Everything is ready") })
+	_, err = c.WaitLine(0, func(line string) bool { return strings.Contains(line, "Everything is ready") })
 	if err != nil {
 		c.Kill()
 	}
@@ -55,7 +55,7 @@ func Promtool(args ...string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return Run(time.Minute, nil, filepath.Join(paths.Cache, "prometheus", "usr", "bin", "promtool"), args...)
+	return Run(nil, filepath.Join(paths.Cache, "prometheus", "usr", "bin", "promtool"), args...)
 }
 
 // StartPrometheus starts a server that scrapes the targets twice a second under the given job name.

@@ -13,7 +13,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
@@ -110,8 +109,8 @@ func TestUnpackedArchiveServesAConsumerGroup(t *testing.T) {
 	must(0, s.Up())(t)
 	defer s.Kill()
 	for _, record := range []string{"first", "second"} { // the second run resumes from the first one's commit
-		must(lab.Run(time.Minute, nil, "bash", "-c", "echo "+record+" | kcat -P -t orders -b "+s.Addr()))(t)
-		got := must(lab.Run(time.Minute, nil,
+		must(lab.Run(nil, "bash", "-c", "echo "+record+" | kcat -P -t orders -b "+s.Addr()))(t)
+		got := must(lab.Run(nil,
 			"kcat", "-q", "-e", "-b", s.Addr(), "-X", "auto.offset.reset=earliest", "-G", "billing", "orders"))(t)
 		if got != record {
 			t.Errorf("the group read %q, want %q", got, record)

@@ -95,7 +95,7 @@ func (f *injection) restartableActive() *pod {
 		_ = f.pods[0].Signal(syscall.SIGSTOP)
 		time.Sleep(3 * time.Second)
 		_ = f.pods[0].Signal(syscall.SIGCONT)
-		_ = f.cluster.WaitSettled(5*time.Second, 3) // or else any pod will do
+		time.Sleep(time.Second) // for it to learn that it was replaced; if it was not, any pod will do
 	}
 	return f.pods[max(slices.Index(f.pods, f.active()), 1)]
 }
@@ -182,7 +182,7 @@ func (f *injection) killBroker() error {
 		return err
 	}
 	f.follow(b.Name, b.Process, func(string) {})
-	return f.kafka.Ready(2 * time.Minute)
+	return f.kafka.Ready()
 }
 
 // eachVictim calls inject for one member of each group, at the same time and with the member locked.

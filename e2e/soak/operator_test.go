@@ -34,7 +34,7 @@ func (f *injection) run(args ...string) error {
 	for n := rand.IntN(podCount); f.t.Context().Err() == nil; n++ {
 		p := f.pods[n%podCount]
 		f.log.Printf("operator: %v through %s", args, p.name)
-		out, err := lab.Run(3*time.Minute, nil, binary, append(args, "--execute", "--bootstrap", p.Addr())...)
+		out, err := lab.Run(nil, binary, append(args, "--execute", "--bootstrap", p.Addr())...)
 		f.log.Printf("operator: failed=%t\n%s", err != nil, out)
 		if err == nil {
 			return nil

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -85,10 +84,9 @@ func (s *system) follow(name string, p *lab.Process, handle func(line string)) c
 	done := make(chan struct{})
 	s.background.Go(func() {
 		defer close(done)
-		_, _ = p.WaitLine(0, math.MaxInt64, func(line string) bool { // returns when the process exits
+		p.Follow(func(line string) {
 			s.log.Print(name, ": ", line)
 			handle(line)
-			return false
 		})
 		s.log.Print(name, ": ", p.Cmd.ProcessState)
 	})
@@ -185,7 +183,7 @@ func (s *system) withoutPods(pods []*pod, meanwhile func()) error {
 	stopping.Wait()
 	for _, p := range pods {
 		stopping.Go(func() {
-			if code, err := p.Terminate(30 * time.Second); err != nil || code != 0 {
+			if code, err := p.Terminate(); err != nil || code != 0 {
 				s.failf("%s: exit status %d after SIGTERM: %v", p.name, code, err)
 				p.Kill()
 			}
@@ -212,7 +210,7 @@ func (s *system) startSidecars(pods ...*pod) error {
 		}
 	}
 	for _, p := range pods {
-		if err := p.Ready(time.Minute); err != nil {
+		if err := p.Ready(); err != nil {
 			return err
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // recoveryLimit is how soon after the last fault every partition must have been read up to the present.
@@ -30,8 +30,8 @@ func TestSoak(t *testing.T) {
 	}
 	s := startSystem(t)
 	s.logf("SOAK_SEED=%d SOAK_TIME=%s", seed, length)
-	s.must(lab.Eventually(2*time.Minute, s.caughtUp()))
-	s.must(s.cluster.WaitSettled(time.Minute, 3))
+	s.must(wait.Until(s.caughtUp()))
+	s.must(s.cluster.WaitSettled(3))
 
 	n := nemesis{system: s, rand: rand.New(rand.NewPCG(seed, 0)), longest: length / 10, decks: map[int][]fault{}}
 	usage := [][]resources{s.measure()}
@@ -43,7 +43,7 @@ func TestSoak(t *testing.T) {
 		s.logf("round %d", len(recoveries)+1)
 		n.round()
 		recoveries = append(recoveries, s.awaitRecovery())
-		s.must(s.cluster.WaitSettled(2*time.Minute, 3))
+		s.must(s.cluster.WaitSettled(3))
 		until := time.Now().Add(-time.Second) // the consumers' last lines may still be on their way
 		s.check(errors.Join(s.owners.check(checked, until)...))
 		checked, usage = until, append(usage, s.measure())
@@ -134,14 +134,16 @@ func (s *system) caughtUp() func() error {
 // awaitRecovery waits until all groups have caught up, and returns how long that took.
 func (s *system) awaitRecovery() time.Duration {
 	start, caughtUp := time.Now(), s.caughtUp()
-	for caughtUp() != nil && time.Since(start) < recoveryLimit { // lab.Eventually would extend the limit under load
-		time.Sleep(50 * time.Millisecond)
-	}
-	if err := caughtUp(); err != nil {
-		s.failf("no recovery within %s: %v", recoveryLimit, err)
-		s.explain()
-		s.must(lab.Eventually(3*recoveryLimit, caughtUp)) // more rounds are useful only if it is merely slow
-	}
+	late := false
+	s.must(wait.Until(func() error { // more rounds are useful if it is merely slow
+		err := caughtUp()
+		if err != nil && !late && time.Since(start) > recoveryLimit {
+			late = true
+			s.failf("no recovery within %s: %v", recoveryLimit, err)
+			s.explain()
+		}
+		return err
+	}))
 	took := time.Since(start).Round(100 * time.Millisecond)
 	s.logf("recovered in %s", took)
 	return took
@@ -165,7 +167,7 @@ func (s *system) measure() []resources {
 	all := make([]resources, len(s.pods))
 	for i, p := range s.pods {
 		for j, name := range leakMetrics {
-			s.must(lab.Eventually(10*time.Second, func() (err error) {
+			s.must(wait.Until(func() (err error) {
 				all[i][j], err = p.Metric(name)
 				return err
 			}))

@@ -111,7 +111,7 @@ func startSystem(t *testing.T) *system {
 	dir, err := lab.TempDir("soak")
 	s.must(err)
 	s.franzDriver = filepath.Join(dir, "franz")
-	_, err = lab.Run(10*time.Minute, nil, "go", "-C", s.paths.Root, "build", "-o", s.franzDriver, "./e2e/clients/franz")
+	_, err = lab.RunSlow(nil, "go", "-C", s.paths.Root, "build", "-o", s.franzDriver, "./e2e/clients/franz")
 	s.must(err)
 	s.network, err = lab.NewNetwork(podCount + brokerCount)
 	s.must(err)
@@ -130,7 +130,7 @@ func (s *system) startKafka(dir string) (flags []string) {
 		names, addrs = append(names, "IP:"+ns.Host), append(addrs, fmt.Sprint(ns.Host, ":", tlsPort))
 	}
 	key, cert, properties := filepath.Join(dir, "tls.key"), filepath.Join(dir, "tls.crt"), filepath.Join(dir, "properties")
-	_, err := lab.Run(time.Minute, nil, "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
+	_, err := lab.Run(nil, "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
 		"-nodes", "-subj", "/CN=kafka", "-addext", "subjectAltName="+strings.Join(names, ","), "-keyout", key, "-out", cert)
 	s.must(err)
 	s.must(os.WriteFile(properties, []byte("security.protocol=SSL\nssl.ca.location="+cert+"\n"), 0o600))

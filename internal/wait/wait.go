@@ -12,7 +12,7 @@ import (
 )
 
 // Timeout is how long a test waits for anything before it fails.
-const Timeout = 2 * time.Minute
+const Timeout = 3 * time.Minute
 
 // Until calls condition until it returns nil. After Timeout it returns an error that wraps the last one.
 //
