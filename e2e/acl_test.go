@@ -23,6 +23,7 @@ import (
 // With --upstream-offsets off, sidecars need no group ACLs. With the ACLs in docs/guides/security.md, they can
 // import, mirror, bootstrap through the upstream cluster and recover automatically.
 func TestDocumentedACLsAreSufficient(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes two minutes")
 	k, err := lab.StartKafka(lab.KafkaConfig{Dir: tempDir(t, "acls"), Heap: "256m", Props: map[string]string{
 		"authorizer.class.name":          "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -133,8 +134,9 @@ func TestDocumentedACLsAreSufficient(t *testing.T) {
 
 // A topic that may not be described gets the same errors through a sidecar as from Kafka, and keeps its offsets.
 func TestHiddenTopicFailsAsOnKafka(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes half a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	name, upstream := createTopic(t, k, "describe-denied", 1), newAdmin(t, k.Addrs())
 	seedOffset(t, upstream, name, 7, name)
 	rule := func() *kadm.ACLBuilder {

@@ -89,7 +89,8 @@ func (g *rollingGroup) checkNotAdopted(t *testing.T, s *lab.Sidecar, reason stri
 // once, no record is skipped and no partition has two owners. The cases run in parallel because each waits for
 // adoptionDelay.
 func TestRollingUpdateToSidecars(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3)
 	one, two := c.Sidecars[0], c.Sidecars[1]
 	franzGo := allClients()["franz-go"]
@@ -219,8 +220,9 @@ func waitSessionTimeout(t *testing.T, cl *kgo.Client, group, want string) {
 
 // A group's consumer.* configuration follows it in both directions. An entry that was deleted does not come back.
 func TestGroupConfigMigratesWithGroup(t *testing.T) {
+	t.Parallel()
 	const name = "configured"
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--upstream-offsets", "passthrough")
 	seedOffset(t, newAdmin(t, k.Addrs()), createTopic(t, k, name, 1), 7, name)
 	local, upstream := newClient(t, s.Addr()), newClient(t, k.Addrs())
@@ -245,8 +247,9 @@ func TestGroupConfigMigratesWithGroup(t *testing.T) {
 
 // A value that the new owner does not allow is skipped. The migration succeeds, and the command says what is missing.
 func TestMigrationWarnsOfConfigThatItCannotCopy(t *testing.T) {
+	t.Parallel()
 	const name = "misconfigured"
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--upstream-offsets", "passthrough",
 		"--group-consumer-min-session-timeout", "10s", "--group-consumer-max-session-timeout", "50s")
 	seedOffset(t, newAdmin(t, k.Addrs()), createTopic(t, k, name, 1), 7, name)

@@ -72,8 +72,9 @@ func bareHeader(size, key, version int16) []byte {
 
 // Each malformed request closes its own connection and logs one warning that names the problem.
 func TestMalformedRequestClosesOnlyItsConnection(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
-	s := startSidecar(t, k, "--cluster", "malformed") // or it would warn about the previous test's killed sidecar
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
+	s := startSidecar(t, k)
 	witness := newBystander(t, k, s)
 	random := make([]byte, 4096)
 	for i := range random {
@@ -140,7 +141,8 @@ func TestMalformedRequestClosesOnlyItsConnection(t *testing.T) {
 
 // Like Kafka, the sidecar closes the connection immediately.
 func TestRejectedProduceWithoutAcksClosesConnection(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k)
 	produce := kmsg.NewPtrProduceRequest()
 	produce.Version, produce.Acks, produce.TimeoutMillis = 8, 0, 1000
@@ -193,7 +195,8 @@ func expectOneWarning(t *testing.T, s *lab.Sidecar, mark int, words ...string) {
 // The same invalid requests go to Kafka and to the sidecar. Both must return the same error codes, or both must close
 // the connection.
 func TestInvalidRequestsGetKafkasErrorCodes(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--upstream-offsets", "off") // the test uses the same groups upstream
 	witness := newBystander(t, k, s)
 	name := createTopic(t, k, "mistakes", 1)
@@ -349,6 +352,7 @@ func expectStartupFailure(t *testing.T, s *lab.Sidecar, words ...string) {
 
 // The error names the directory or the address.
 func TestUnusableDataDirOrPortFailsStartup(t *testing.T) {
+	t.Parallel()
 	t.Run("read-only", func(t *testing.T) {
 		s := newSidecar(t, "127.0.0.1:1")
 		if os.Geteuid() == 0 { // root can write anywhere, so run as nobody
@@ -386,7 +390,8 @@ func TestUnusableDataDirOrPortFailsStartup(t *testing.T) {
 
 // A sidecar keeps serving its groups when the upstream cluster goes down, and can start without it.
 func TestGroupsAreServedWhileUpstreamIsDown(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := ownKafka(t, lab.Newest)
 	name := createTopic(t, k, "down", 1)
 	s := startSidecar(t, k)
 	check(t, exerciseGroup(dialRaw(t, s.Addr()), "before", name))
@@ -411,50 +416,49 @@ func TestGroupsAreServedWhileUpstreamIsDown(t *testing.T) {
 
 // The sidecar logs the address, keeps running and does not reconnect in a tight loop.
 func TestNonKafkaUpstreamIsLoggedAndTolerated(t *testing.T) {
-	for _, c := range []struct{ name, response, word string }{
-		{"http", "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n", "HTTP"},
-		{"silence", "", "upstream"},
-		{"noise", "\xff\xfe\xfd\xfc\xfb\xfa", "Kafka"},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			other, err := net.Listen("tcp", "127.0.0.1:0")
-			check(t, err)
-			defer func() { _ = other.Close() }()
-			var connections atomic.Int64
-			go func() {
-				for {
-					conn, err := other.Accept()
-					if err != nil {
-						return
-					}
-					connections.Add(1)
-					go func() {
-						_, _ = conn.Read(make([]byte, 1))
-						_, _ = io.WriteString(conn, c.response)
-						_, _ = io.Copy(io.Discard, conn)
-						_ = conn.Close()
-					}()
+	t.Parallel()
+	type server struct{ response, word string }
+	runPhase(t, "responds with", map[string]server{
+		"http":    {"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n", "HTTP"},
+		"silence": {"", "upstream"},
+		"noise":   {"\xff\xfe\xfd\xfc\xfb\xfa", "Kafka"},
+	}, func(t *testing.T, c server) {
+		other, err := net.Listen("tcp", "127.0.0.1:0")
+		check(t, err)
+		defer func() { _ = other.Close() }()
+		var connections atomic.Int64
+		go func() {
+			for {
+				conn, err := other.Accept()
+				if err != nil {
+					return
 				}
-			}()
-			s := newSidecar(t, other.Addr().String())
-			check(t, s.Up())
-			if _, err = s.WaitLine(0, func(line string) bool {
-				return strings.Contains(line, other.Addr().String()) && strings.Contains(line, c.word) && strings.Contains(line, "WARN")
-			}); err != nil {
-				t.Error(err)
+				connections.Add(1)
+				go func() {
+					_, _ = conn.Read(make([]byte, 1))
+					_, _ = io.WriteString(conn, c.response)
+					_, _ = io.Copy(io.Discard, conn)
+					_ = conn.Close()
+				}()
 			}
-			for range 3 {
-				if _, err := fetchMetadata(s.Addr(), ""); err == nil {
-					t.Error("Metadata succeeded without an upstream cluster")
-				}
+		}()
+		s := newSidecar(t, other.Addr().String())
+		check(t, s.Up())
+		if _, err = s.WaitLine(0, func(line string) bool {
+			return strings.Contains(line, other.Addr().String()) && strings.Contains(line, c.word) && strings.Contains(line, "WARN")
+		}); err != nil {
+			t.Error(err)
+		}
+		for range 3 {
+			if _, err := fetchMetadata(s.Addr(), ""); err == nil {
+				t.Error("Metadata succeeded without an upstream cluster")
 			}
-			if n := connections.Load(); n > 100 {
-				t.Errorf("the sidecar connected %d times, want at most 100", n)
-			}
-			if !s.Alive() {
-				t.Error("the sidecar exited")
-			}
-		})
-	}
+		}
+		if n := connections.Load(); n > 100 {
+			t.Errorf("the sidecar connected %d times, want at most 100", n)
+		}
+		if !s.Alive() {
+			t.Error("the sidecar exited")
+		}
+	})
 }

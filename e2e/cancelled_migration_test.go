@@ -48,6 +48,7 @@ func passthroughCluster(t *testing.T, upstream string) (c *lab.Cluster, active, 
 // The sidecar removes a member upstream for 'adopt', which is then cancelled. The LeaveGroup takes longer than the
 // commit timeout to arrive, and its sender may be dead by then.
 func TestLateLeaveGroupDoesNotGivePartitionTwoOwners(t *testing.T) {
+	t.Parallel()
 	t.Run("same active sidecar", func(t *testing.T) { testLateLeaveGroup(t, "late-leave", false) })
 	if long { // the member waits for 45 s
 		t.Run("after a failover", func(t *testing.T) { testLateLeaveGroup(t, "late-leave-failover", true) })
@@ -55,7 +56,7 @@ func TestLateLeaveGroupDoesNotGivePartitionTwoOwners(t *testing.T) {
 }
 
 func testLateLeaveGroup(t *testing.T, name string, failover bool) {
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	sent, cancelled, arrived := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	var first sync.Once
 	relay := &lab.Relay{OnRequest: func(e *lab.Exchange) error {
@@ -104,7 +105,8 @@ func testLateLeaveGroup(t *testing.T, name string, failover bool) {
 // A member revokes its partitions for 'adopt'. Before it has reported that, the migration is cancelled and the active
 // sidecar dies. The upstream coordinator still believes that the member owns them.
 func TestCancelledAdoptThenFailoverLeavesNoMemberIdle(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c, active, follower := passthroughCluster(t, k.Addrs())
 	var blocking atomic.Bool
 	revoked := make(chan struct{})

@@ -82,7 +82,8 @@ func (m *member) expectRefused(t *testing.T) {
 // that others are reading. Read-only tools keep working and the group is not disturbed. After the last sidecar has
 // exited, a direct consumer can resume from the group's offsets.
 func TestDirectConsumerOfClaimedGroupIsRefused(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, append([]string{"--cluster", "claims"}, fastMirrorFlags...)...)
 	upstream := newAdmin(t, k.Addrs())
 	g := &testGroup{client: allClients()["franz-go"], addr: s.Addr(),
@@ -131,7 +132,8 @@ func TestDirectConsumerOfClaimedGroupIsRefused(t *testing.T) {
 
 // A direct consumer that retries without a pause, as Spring's does, stays out while the claim moves to another sidecar.
 func TestFailoverKeepsDirectConsumersOut(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3)
 	upstream, topic, group := newAdmin(t, k.Addrs()), createTopic(t, k, c.Name, 1), c.Name
 	check(t, dialRaw(t, activeSidecar(t, c).Addr()).simpleCommit(group, topic, 1))
@@ -170,7 +172,8 @@ func TestFailoverKeepsDirectConsumersOut(t *testing.T) {
 
 // A clean exit writes all offsets upstream, however long --mirror-every is.
 func TestCleanExitMirrorsAllOffsets(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--mirror-every", "1h")
 	name := createTopic(t, k, "clean-exit", 1)
 	r := dialRaw(t, s.Addr())
@@ -198,7 +201,8 @@ func TestCleanExitMirrorsAllOffsets(t *testing.T) {
 // In import mode, the sidecar assigns none of a group's partitions while it has members upstream, and logs one
 // warning. Once those members have left, a waiting consumer resumes from their offsets.
 func TestGroupWithUpstreamMembersIsNotServed(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--upstream-offsets", "import", "--commit-timeout", "1s")
 	all := directConsumers()
 	delete(all, "java-kip848") // its group has a different type
@@ -234,7 +238,8 @@ func TestGroupWithUpstreamMembersIsNotServed(t *testing.T) {
 // A sidecar without ACLs for a group serves it as with --upstream-offsets off, and warns once per group. It still
 // mirrors the groups that it may use, even without ACLs for its own control group.
 func TestGroupsWithoutUpstreamACLsAreServedLocally(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	name := createTopic(t, k, "no-acls", 1)
 	upstream := newAdmin(t, k.Addrs())
 	seedOffset(t, upstream, name, 7, "forbidden-1", "forbidden-2")
@@ -242,7 +247,7 @@ func TestGroupsWithoutUpstreamACLsAreServedLocally(t *testing.T) {
 	// anonymous.
 	rule := func() *kadm.ACLBuilder {
 		return kadm.NewACLs().Groups("forbidden-",
-			"__offset_sidecar.").ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpAll).Allow("User:other").AllowHosts()
+			"__offset_sidecar."+clusterName(t)).ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpAll).Allow("User:other").AllowHosts()
 	}
 	created, err := upstream.CreateACLs(waitContext(t), rule())
 	check(t, err)
@@ -274,7 +279,7 @@ func TestGroupsWithoutUpstreamACLsAreServedLocally(t *testing.T) {
 	}
 	check(t, r.simpleCommit("allowed", name, 1))
 	waitOffset(t, upstream, "allowed", name, 1) // the other groups would have been mirrored by now
-	for _, group := range []string{"forbidden-1", "forbidden-2", "__offset_sidecar.default"} {
+	for _, group := range []string{"forbidden-1", "forbidden-2", "__offset_sidecar." + clusterName(t)} {
 		if warnings := groupWarnings(s, group); len(warnings) != 1 || !strings.Contains(warnings[0], "missing upstream ACLs") {
 			t.Errorf("warnings %q about group %s, want one about missing ACLs", warnings, group)
 		}

@@ -40,6 +40,7 @@ type aclLab struct {
 
 // With --client-acls upstream, a client may do what Kafka would let it do.
 func TestClientACLs(t *testing.T) {
+	t.Parallel()
 	l := startACLLab(t)
 	t.Run("requests get Kafka's errors", l.compareRequests)
 	t.Run("patterns", l.testPatterns)
@@ -53,6 +54,7 @@ func TestClientACLs(t *testing.T) {
 
 // The oldest Kafka version responds to every kind of ACL probe, although it does not support group configuration.
 func TestClientACLsOnOldestKafka(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it starts a broker and ZooKeeper")
 	port, err := loopback.Reserve(1)
 	check(t, err)

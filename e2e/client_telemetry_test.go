@@ -16,6 +16,7 @@ const getTelemetrySubscriptions, pushTelemetry = 71, 72
 // A Java client's KIP-714 metrics reach the broker's plugin, including the final push on close. Without a plugin,
 // neither telemetry request is advertised.
 func TestClientMetricsReachTheBroker(t *testing.T) {
+	t.Parallel()
 	advertised := func(s *lab.Sidecar) (keys []int16) {
 		for _, addr := range []string{s.Addr(), s.BrokerAddr(1)} {
 			req := kmsg.NewPtrApiVersionsRequest()
@@ -30,7 +31,7 @@ func TestClientMetricsReachTheBroker(t *testing.T) {
 		}
 		return keys
 	}
-	if keys := advertised(startSidecar(t, sharedKafka(t, lab.Newest, 1))); len(keys) > 0 {
+	if keys := advertised(startSidecar(t, sharedKafka(t, lab.Newest))); len(keys) > 0 {
 		t.Errorf("the broker has no telemetry plugin, but API keys %v are advertised", keys)
 	}
 

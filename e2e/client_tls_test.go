@@ -17,6 +17,7 @@ import (
 // Java and librdkafka use TLS to the sidecar, with its login and with their own. A new certificate applies to new
 // connections, and leaves the others open.
 func TestClientsConnectWithTLS(t *testing.T) {
+	t.Parallel()
 	dir, first, second := tempDir(t, "client-tls"), newCertAuthority(t), newCertAuthority(t)
 	file := func(name, content string) string {
 		replaceFile(t, filepath.Join(dir, name), []byte(content))

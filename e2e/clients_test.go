@@ -48,11 +48,19 @@ func allClients() map[string]client {
 	return all
 }
 
+// labPaths locates the source tree and the installed tools.
 func labPaths(t *testing.T) lab.Paths {
 	t.Helper()
 	p, err := lab.Setup()
 	check(t, err)
 	return p
+}
+
+// install installs one of the optional parts that e2e/setup lists.
+func install(t *testing.T, part string) {
+	t.Helper()
+	_, err := lab.Install(part)
+	check(t, err)
 }
 
 // builtDrivers builds the two Go drivers and the chat-room example once, and returns their directory.

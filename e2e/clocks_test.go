@@ -49,11 +49,12 @@ func buildWithFastClock(t *testing.T) string {
 // One of three sidecars has a clock that is an hour ahead. Whichever is active, no member is removed and nothing
 // expires. A replacement cluster imports the newest offsets, whichever sidecar wrote them.
 func TestClocksAnHourApartDoNoHarm(t *testing.T) {
+	t.Parallel()
 	if os.Getenv("E2E_AHEAD") == "" {
 		longOnly(t, "it rebuilds the Go standard library")
 	}
 	binary := buildWithFastClock(t)
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	startFleet := func(fast int) *lab.Cluster {
 		c := newFleet(t, k, "clocks")
 		c.Sidecars[fast].Command = func(cmd *exec.Cmd) { cmd.Path = binary }

@@ -38,7 +38,8 @@ func checkOffsetEverywhere(t *testing.T, c *lab.Cluster, group, topic string, of
 
 // The commands in docs/guides/clustering.md form one cluster. Only the ports and the upstream address are changed.
 func TestThreeSidecarsFromTheGuideFormCluster(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	env, commands := guideCommands(t, k)
 	if len(commands) != 3 {
 		t.Fatalf("the guide starts %d sidecars, want 3", len(commands))
@@ -132,7 +133,8 @@ func guideCommands(t *testing.T, k *lab.Kafka) (env []string, commands [][]strin
 
 // The sidecars restart with new addresses, and then with each other's addresses.
 func TestSidecarsKeepIdentityWhenAddressesChange(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3)
 	name := createTopic(t, k, "addresses", 1)
 	commitEventually(t, c.Sidecars[0], "addresses", name, 1)
@@ -163,7 +165,8 @@ func TestSidecarsKeepIdentityWhenAddressesChange(t *testing.T) {
 
 // A sidecar that restarts with an empty data directory joins as a new member and replaces its former self as a voter.
 func TestWipedSidecarRejoinsAsNewVoter(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3)
 	name := createTopic(t, k, "wiped", 1)
 	commitEventually(t, c.Sidecars[0], "wiped", name, 1)
@@ -190,7 +193,8 @@ func TestWipedSidecarRejoinsAsNewVoter(t *testing.T) {
 
 // Two sidecars report that they have no failover. Adding a third gives three voters.
 func TestTwoSidecarsReportNoFailover(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := newNamedCluster(t, "grows", k.Addrs(), 3, 2)
 	third := c.Sidecars[2]
 	c.Sidecars = c.Sidecars[:2]
@@ -228,7 +232,8 @@ func TestTwoSidecarsReportNoFailover(t *testing.T) {
 // Two of three sidecars are lost for good. 'recover' reports which commits may be missing, the survivor continues
 // alone, and new sidecars join it.
 func TestRecoverRestoresClusterFromOneSurvivor(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3)
 	name := createTopic(t, k, "recover", 1)
 	commitEventually(t, c.Sidecars[0], "recover", name, 1)
@@ -258,8 +263,9 @@ func TestRecoverRestoresClusterFromOneSurvivor(t *testing.T) {
 // With --bootstrap-arbiter upstream, exactly one of three sidecars bootstraps the cluster and the others join it.
 // After all three lose their disks, their replacements do the same and resume from the mirrored offsets.
 func TestUpstreamArbiterBootstrapsOneCluster(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes half a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	c := newNamedCluster(t, "arbiter", k.Addrs(), 3, 0, "--bootstrap-arbiter", "upstream", "--mirror-every", "100ms")
 	check(t, c.Up(3))
 	name := createTopic(t, k, "arbiter", 1)

@@ -13,7 +13,8 @@ import (
 // time out. The first member connects to the active sidecar and leads the classic group; the second connects to
 // another sidecar. A third consumer with the same client id replaces neither.
 func TestRestartedConsumerTakesOverItsOwnMembership(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3, longSessionFlags...)
 	leader := activeSidecar(t, c)
 	follower := runningExcept(c, leader)[0]

@@ -14,8 +14,9 @@ import (
 // The only surviving sidecar has a stale replica. The two with the newest commits restart after 90 seconds, as under
 // a kubelet's crash backoff. --auto-recover must wait for them and lose none of their commits.
 func TestAutoRecoverWaitsForCrashedMajority(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes two minutes")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	c := newNamedCluster(t, "crashed", k.Addrs(), 3, 3, "--auto-recover", "--mirror-every", "1h")
 	check(t, c.Up(3))
 	name := createTopic(t, k, "crashed", 1)

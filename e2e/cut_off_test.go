@@ -33,8 +33,9 @@ func startLink(t *testing.T, k *lab.Kafka) (addr string, cut func() (heal func()
 
 // Only the active sidecar loses the upstream cluster. The clients of the others must not depend on it.
 func TestActiveSidecarThatIsCutOffFromUpstreamIsReplaced(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes half a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	c := newCluster(t, k.Addrs(), 3, fastMirrorFlags...)
 	cuts := map[*lab.Sidecar]func() func(){}
 	for _, s := range c.Sidecars {

@@ -42,14 +42,15 @@ func waitListedTopics(t *testing.T, adm *kadm.Client, group string, want ...stri
 func forNewestAndOldestKafka(t *testing.T, test func(*testing.T, *lab.Kafka)) {
 	t.Helper()
 	runPhase(t, "kafka", map[string]*lab.Kafka{
-		lab.Newest: sharedKafka(t, lab.Newest, 1),
-		lab.Oldest: sharedKafka(t, lab.Oldest, 1),
+		lab.Newest: sharedKafka(t, lab.Newest),
+		lab.Oldest: sharedKafka(t, lab.Oldest),
 	}, test)
 }
 
 // Groups and offsets that are deleted upstream while the sidecar is stopped stay deleted, so a consumer starts from
 // the beginning. The other offsets are kept.
 func TestUpstreamDeletionSurvivesSidecarRestart(t *testing.T) {
+	t.Parallel()
 	forNewestAndOldestKafka(t, func(t *testing.T, k *lab.Kafka) {
 		const wholeGroup, oneOffset, lastOffset = "stopped-group", "stopped-offset", "stopped-last-offset"
 		s := startSidecar(t, k, append([]string{"--cluster", "stopped"}, fastMirrorFlags...)...)
@@ -84,6 +85,7 @@ func TestUpstreamDeletionSurvivesSidecarRestart(t *testing.T) {
 
 // An offset that is deleted through the sidecar is removed upstream, not overwritten with -1.
 func TestDeletedOffsetsAreRemovedUpstream(t *testing.T) {
+	t.Parallel()
 	forNewestAndOldestKafka(t, func(t *testing.T, k *lab.Kafka) {
 		const group = "removed"
 		s := startSidecar(t, k, fastMirrorFlags...)
@@ -92,12 +94,12 @@ func TestDeletedOffsetsAreRemovedUpstream(t *testing.T) {
 		seedOffset(t, upstream, first, 7, group) // imported, and so in the placeholder's first subscription
 		seedOffset(t, local, second, 7, group)
 		waitListedTopics(t, upstream, group, first, second)
-		waitClaimed(t, upstream, group, "default", s)
+		waitClaimed(t, upstream, group, clusterName(t), s)
 
 		check(t, deleteOffset(t, local, group, first))
 		waitListedTopics(t, upstream, group, second)
 		check(t, verifyOffset(t, upstream, group, second, 7))
-		waitClaimed(t, upstream, group, "default", s)
+		waitClaimed(t, upstream, group, clusterName(t), s)
 
 		_, err := local.DeleteGroup(waitContext(t), group)
 		check(t, err)
@@ -107,8 +109,9 @@ func TestDeletedOffsetsAreRemovedUpstream(t *testing.T) {
 
 // Without the Delete ACL the sidecar overwrites a deleted offset with -1, and keeps mirroring the group.
 func TestDeletedOffsetIsOverwrittenWithoutDeleteACL(t *testing.T) {
+	t.Parallel()
 	const name = "read-acl-only"
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	upstream := newAdmin(t, k.Addrs())
 	createTopic(t, k, name, 1)
 	created, err := upstream.CreateACLs(waitContext(t), kadm.NewACLs().Groups(name).
@@ -134,6 +137,7 @@ func TestDeletedOffsetIsOverwrittenWithoutDeleteACL(t *testing.T) {
 // The placeholder member's subscription follows the members', so the upstream cluster refuses to delete the offsets
 // of a topic that is in use. The later topics are empty, so that no commit tells the sidecar about them.
 func TestUpstreamProtectsOffsetsOfSubscribedTopics(t *testing.T) {
+	t.Parallel()
 	forNewestAndOldestKafka(t, func(t *testing.T, k *lab.Kafka) {
 		s := startSidecar(t, k, fastMirrorFlags...)
 		upstream := newAdmin(t, k.Addrs())
@@ -142,7 +146,7 @@ func TestUpstreamProtectsOffsetsOfSubscribedTopics(t *testing.T) {
 			g := newTrackedGroup(t, k, allClients()["franz-go"].withMode(mode), s.Addr(), "subscribed-"+mode)
 			g.a = g.join(t)
 			g.produceAndConsume(t, false)
-			waitClaimed(t, upstream, g.group, "default", s)
+			waitClaimed(t, upstream, g.group, clusterName(t), s)
 			later := createTopic(t, k, g.topic+"-later", 1)
 			g.b = g.client.consume(t, s.Addr(), later, g.group)
 			g.members = append(g.members, g.b)
@@ -155,7 +159,7 @@ func TestUpstreamProtectsOffsetsOfSubscribedTopics(t *testing.T) {
 					return nil
 				})
 			}
-			waitClaimed(t, upstream, g.group, "default", s)
+			waitClaimed(t, upstream, g.group, clusterName(t), s)
 		})
 	})
 }

@@ -65,7 +65,7 @@ func TestFullDiskRejectsCommitsAndLosesNothing(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Fatal("this test mounts a filesystem and must run as root")
 	}
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	name := createTopic(t, k, "full", 1)
 	for _, fsType := range []string{"tmpfs", "ext4"} {
 		t.Run(fsType, func(t *testing.T) {

@@ -239,8 +239,9 @@ func checkExactlyOnce(t *testing.T, addr, topic string, n int) {
 // Every client library copies a topic in transactions that include its offsets, first with one member and then with
 // two. The first member sees no error while it is alone.
 func TestClientsCopyExactlyOnce(t *testing.T) {
+	t.Parallel()
 	const records = 500
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	addr := k.Addrs()
 	if !direct {
 		addr = startSidecar(t, k).Addr()
@@ -289,7 +290,7 @@ func kafkaCopier(t *testing.T, _ string, args ...string) *exec.Cmd {
 func TestEachRecordIsCopiedOnceUnderKills(t *testing.T) {
 	longOnly(t, "TestSoak checks the same with fewer records")
 	const rounds, perRound = 20, 8_500 // perRound is the records per group between kills
-	k := sharedKafka(t, lab.Newest, 3)
+	k := threeBrokers(t)
 	addr, c := k.Addrs(), &lab.Cluster{}
 	if !direct {
 		c = startCluster(t, k, 3, 3)

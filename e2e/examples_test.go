@@ -28,7 +28,7 @@ func startExampleTargets(t *testing.T) (proxied, dev string) {
 	d := newSidecar(t, "")
 	d.Subcommand, d.Args = "dev", nil
 	check(t, d.Up())
-	return startSidecar(t, sharedKafka(t, lab.Newest, 1)).Addr(), d.Addr()
+	return startSidecar(t, sharedKafka(t, lab.Newest)).Addr(), d.Addr()
 }
 
 // exampleCommand returns a command that runs in examples/dir and connects to addr.
@@ -125,7 +125,8 @@ func (c *chatter) heard() []string {
 // Programs in five languages chat in one room. Each is away for a while, after leaving or being killed, and then
 // receives exactly the messages that it missed.
 func TestChatRoomExampleDeliversMissedMessages(t *testing.T) {
-	check(t, lab.Rust())
+	t.Parallel()
+	install(t, "examples")
 	proxied, dev := startExampleTargets(t)
 	leave := func(t *testing.T, c *chatter) {
 		check(t, c.CloseStdin())
@@ -136,14 +137,14 @@ func TestChatRoomExampleDeliversMissedMessages(t *testing.T) {
 		}
 	}
 	die := func(_ *testing.T, c *chatter) { c.Kill() }
-	t.Run("behind a sidecar", func(t *testing.T) {
-		t.Parallel()
-		runChat(t, proxied, leave)
-	})
-	t.Run("dev", func(t *testing.T) {
-		t.Parallel()
-		runChat(t, dev, die)
-	})
+	runPhase(t, "against", map[string]func(*testing.T){
+		"a sidecar": func(t *testing.T) {
+			runChat(t, proxied, leave)
+		},
+		"dev": func(t *testing.T) {
+			runChat(t, dev, die)
+		},
+	}, func(t *testing.T, run func(*testing.T)) { run(t) })
 }
 
 func runChat(t *testing.T, addr string, end func(*testing.T, *chatter)) {
@@ -271,15 +272,16 @@ func waitPrinted(t *testing.T, consumer *lab.Process, adm *kadm.Client, months [
 // printed once with the right totals, because a consumer resumes at the start of the month. Finally a consumer starts
 // from an explicit offset.
 func TestStockMarketExamplePrintsEachMonthOnce(t *testing.T) {
+	t.Parallel()
 	proxied, dev := startExampleTargets(t)
-	t.Run("behind a sidecar", func(t *testing.T) {
-		t.Parallel()
-		runStockMarket(t, stockMarket{proxied, "python"}, stockMarket{proxied, "node"})
-	})
-	t.Run("dev", func(t *testing.T) {
-		t.Parallel()
-		runStockMarket(t, stockMarket{dev, "node"}, stockMarket{dev, "python"})
-	})
+	runPhase(t, "against", map[string]func(*testing.T){
+		"a sidecar": func(t *testing.T) {
+			runStockMarket(t, stockMarket{proxied, "python"}, stockMarket{proxied, "node"})
+		},
+		"dev": func(t *testing.T) {
+			runStockMarket(t, stockMarket{dev, "node"}, stockMarket{dev, "python"})
+		},
+	}, func(t *testing.T, run func(*testing.T)) { run(t) })
 }
 
 func runStockMarket(t *testing.T, one, other stockMarket) {

@@ -15,7 +15,8 @@ import (
 
 // One member stops polling, so that a new member has to wait for the rebalance. Later the new member is killed.
 func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k)
 	name := createTopic(t, k, "explained", partitions)
 	produce(t, s.Addr(), name, 0, 10)
@@ -79,7 +80,8 @@ func waitProblemExplained(t *testing.T, s *lab.Sidecar, name string, wants ...st
 
 // librdkafka leaves the group after max.poll.interval.ms without giving a reason.
 func TestExplainNamesConsumerThatStopsPolling(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--lag-every", "1s")
 	name := createTopic(t, k, "hung", 1)
 	produce(t, s.Addr(), name, 0, 100)

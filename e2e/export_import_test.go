@@ -16,7 +16,8 @@ import (
 // kafka-consumer-groups can read the file that 'groups export' writes, so users can leave without the sidecar.
 // 'groups import' can read the file that Kafka's tool writes.
 func TestExportedOffsetsInteroperateWithKafkasTool(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--upstream-offsets", "off")
 	topic := createTopic(t, k, "exported", 2)
 	produce(t, k.Addrs(), topic, 0, 40)
@@ -67,7 +68,8 @@ func TestExportedOffsetsInteroperateWithKafkasTool(t *testing.T) {
 // Sidecars without volumes have stopped along with their consumers. A backup is imported into the upstream cluster,
 // and the next sidecars start from it (docs/guides/backup-and-recovery.md#restoring-offsets).
 func TestNewSidecarsResumeFromImportedBackup(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	name := createTopic(t, k, "backup", 1)
 	produce(t, k.Addrs(), name, 0, 40)
 	old := startSidecar(t, k, "--cluster", "backup")

@@ -23,8 +23,9 @@ import (
 
 // The cluster hides __consumer_offsets, and its coordinator loads for 50 s. Each library waits, and resumes at 40.
 func TestClientsWaitForASlowImport(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes more than a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	name := createTopic(t, k, "slow-import", 1)
 	produce(t, k.Addrs(), name, 0, 100)
 	var loaded atomic.Bool
@@ -61,6 +62,7 @@ func TestClientsWaitForASlowImport(t *testing.T) {
 
 // One broker cannot create an offsets topic with three replicas. It has no offsets, so groups need not wait for them.
 func TestGroupsWorkOnABrokerWithoutOffsetsTopic(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes a minute")
 	k := dedicatedKafka(t, lab.KafkaConfig{Heap: "256m", Props: map[string]string{"offsets.topic.replication.factor": "3"}})
 	name, s := createTopic(t, k, "no-offsets-topic", 1), startSidecar(t, k)
@@ -72,8 +74,9 @@ func TestGroupsWorkOnABrokerWithoutOffsetsTopic(t *testing.T) {
 // A group at 40 is denied to the sidecars. With --require-import it fails as on Kafka. Without, it runs, and Kafka's
 // offset can be restored after the grant.
 func TestDeniedGroupFailsOrLeavesATrace(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes half a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	name, upstream := createTopic(t, k, "denied-group", 1), newAdmin(t, k.Addrs())
 	produce(t, k.Addrs(), name, 0, 110)
 	required := name + "-required"
@@ -128,6 +131,7 @@ func TestDeniedGroupFailsOrLeavesATrace(t *testing.T) {
 
 // Only the clients have a login. Whichever broker coordinates a group, it is refused if it has offsets there.
 func TestSidecarWithoutLoginRefusesGroupsWithOffsets(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes a minute")
 	port, err := loopback.Reserve(2)
 	check(t, err)

@@ -34,9 +34,8 @@ func startSteadyGroups(t *testing.T, k *lab.Kafka, hosts []*lab.Sidecar, drivers
 	t.Helper()
 	var all []*steadyGroup
 	for _, name := range drivers {
-		l := &testGroup{client: allClients()[name],
-			topic: createTopic(t, k, "calm-"+name+"-"+strings.ToLower(t.Name()), partitions), group: "calm-" + name,
-			adm: newAdmin(t, hosts[0].Addr())}
+		topic := createTopic(t, k, "calm-"+name+"-"+strings.ToLower(t.Name()), partitions)
+		l := &testGroup{client: allClients()[name], topic: topic, group: topic, adm: newAdmin(t, hosts[0].Addr())}
 		t.Cleanup(l.killMembers)
 		all = append(all, &steadyGroup{testGroup: l})
 		l.addr = hosts[0].Addr()
@@ -141,7 +140,8 @@ func recentOutput(m *member) string {
 // The active sidecar is killed repeatedly. Commits through the others resume after a short pause without an error, no
 // acknowledged commit is lost, and no group rebalances, whatever its client library.
 func TestTheActiveSidecarIsKilledWithoutRebalance(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 5, 3)
 	groups := startSteadyGroups(t, k, nonVoters(t, c), "franz-go", "sarama", "java", "kcat")
 	name := createTopic(t, k, "killed-active", 1)
@@ -165,7 +165,8 @@ func TestTheActiveSidecarIsKilledWithoutRebalance(t *testing.T) {
 
 // An active sidecar that hangs (SIGSTOP) is replaced. When it resumes, it finds that it is no longer active.
 func TestTheActiveSidecarIsStoppedAndReplaced(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 5, 3)
 	groups := startSteadyGroups(t, k, nonVoters(t, c), "franz-go")
 	name := createTopic(t, k, "stopped-active", 1)
@@ -197,7 +198,8 @@ func TestTheActiveSidecarIsStoppedAndReplaced(t *testing.T) {
 
 // A follower is killed repeatedly. The active sidecar stays the same and no commit fails.
 func TestKilledFollowerBarelyDelaysCommits(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3)
 	all := startCommitters(t, createTopic(t, k, "killed-follower", 1), c.Sidecars...)
 	var pauses []time.Duration
@@ -223,7 +225,8 @@ func TestKilledFollowerBarelyDelaysCommits(t *testing.T) {
 // On SIGTERM the active sidecar transfers its leadership. Clients of the other sidecars barely notice, its own are
 // served until it exits, and no group rebalances.
 func TestTheActiveSidecarIsAskedToStopAndHandsOver(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c, hosts := startClusterWithClientHosts(t, k)
 	groups := startSteadyGroups(t, k, hosts, "franz-go", "java", "kcat")
 	all := startCommitters(t, createTopic(t, k, "asked-to-stop", 1), c.Sidecars...)
@@ -264,7 +267,8 @@ func terminateUnderLoad(t *testing.T, all []*committer, victim *lab.Sidecar) tim
 
 // All sidecars are restarted in turn under load, with no rebalance, no error and no long pause.
 func TestRollingRestartCausesNoRebalance(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 5, 3)
 	hosts := nonVoters(t, c)
 	groups := startSteadyGroups(t, k, hosts, "franz-go", "sarama", "java", "kcat")
@@ -305,7 +309,8 @@ func TestRollingRestartCausesNoRebalance(t *testing.T) {
 
 // Commits and fetches through all three sidecars are linearizable while sidecars are killed or paused.
 func TestHistoryIsLinearizableUnderKills(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3)
 	h, nextKeys, stop := startHistoryClients(t, createTopic(t, k, "history", 1), 3, c.Sidecars...)
 	for n := range killRounds(4) {

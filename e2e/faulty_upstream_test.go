@@ -15,7 +15,8 @@ import (
 // A group cannot be imported from a broker whose OffsetFetch responses are a byte short, so it waits, and the sidecar
 // says what is wrong. Tansu 0.6.0 has that fault only in a fetch of all topics, which the sidecar can do without.
 func TestGroupWaitsWhileOffsetFetchIsUndecodable(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	const name = "undecodable"
 	var likeTansu atomic.Bool
 	relay := &lab.Relay{OnResponse: func(e *lab.Exchange) error {
@@ -46,7 +47,8 @@ func TestGroupWaitsWhileOffsetFetchIsUndecodable(t *testing.T) {
 }
 
 func TestDoctorRecognizesRedpanda(t *testing.T) {
-	r := startRedpanda(t, sharedKafka(t, lab.Newest, 1))
+	t.Parallel()
+	r := startRedpanda(t, sharedKafka(t, lab.Newest))
 	s := newSidecar(t, r.Addr())
 	check(t, s.Up())
 	out, err := tryCLI(t, "doctor", "--upstream", r.Addr(), "--admin", s.AdminAddr(), "--listen", s.Addr(), "--http", "off",

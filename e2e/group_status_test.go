@@ -17,8 +17,9 @@ import (
 // One consumer stalls after ten records, one never commits, one has left, and one has read everything up to a
 // transaction marker. Each group gets the matching status and reason.
 func TestGroupStatusExplainsLag(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--lag-every", "1s")
 	ctx := waitContext(t)
 	consumeTen := func(name string, commit int) *kgo.Client {

@@ -40,13 +40,14 @@ func fetchViaSidecar(t *testing.T, k *lab.Kafka, s *lab.Sidecar, group, topic st
 	offset, err := dialRaw(t, s.Addr()).committed(group, topic)
 	later := "after-" + group
 	check(t, dialRaw(t, s.Addr()).simpleCommit(later, topic, 1))
-	waitClaimed(t, newAdmin(t, k.Addrs()), later, "default", s)
+	waitClaimed(t, newAdmin(t, k.Addrs()), later, clusterName(t), s)
 	return offset, err
 }
 
 // Fetching the offsets of a non-classic upstream group through a sidecar does not change that group.
 func TestClientThatOnlyLooksAtGroupLeavesItsTypeUnchanged(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	upstream := newClient(t, k.Addrs())
 	name := createTopic(t, k, "looked-at", partitions)
@@ -118,7 +119,8 @@ func nonConsumerGroups(topic string) map[string]func(t *testing.T, cl *kgo.Clien
 // A classic consumer that joins a share or streams group gets the same error as from Kafka, and the log says why. An
 // upstream KIP-848 group stays upstream, and the classic consumer joins it there.
 func TestClassicConsumerCannotJoinGroupOfAnotherType(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	upstream := newClient(t, k.Addrs())
 	name := createTopic(t, k, "other-kinds", partitions)
@@ -203,7 +205,8 @@ func openTransaction(t *testing.T, k *lab.Kafka, group, topic string, offset int
 // earlier commit. Its consumer joins at once, but reads that partition only after the transaction has ended, from the
 // resulting offset. The sidecar is killed in between.
 func TestImportWaitsForOpenTransaction(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	upstream := newAdmin(t, k.Addrs())
 	const older, newer, all = 5, 15, 25
@@ -271,8 +274,9 @@ func TestImportWaitsForOpenTransaction(t *testing.T) {
 
 // Offsets that were committed in many requests are mirrored in requests small enough for Kafka to accept.
 func TestLargeOffsetMetadataIsMirrored(t *testing.T) {
+	t.Parallel()
 	const total, perRequest = 400, 40
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	name := createTopic(t, k, "large-metadata", total)
 	local, upstream := newAdmin(t, s.Addr()), newAdmin(t, k.Addrs())

@@ -75,7 +75,8 @@ func copyFramesReplacing(to, from net.Conn, replacements [][2][]byte) {
 
 // Offsets are imported and mirrored as usual, by a single sidecar and by a cluster.
 func TestImportAndMirrorWorkWhenUpstreamHidesOffsetsTopic(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	addr := hideOffsetsTopic(t, k)
 	upstream, name := newAdmin(t, k.Addrs()), createTopic(t, k, "hidden", 1)
 	seedOffset(t, upstream, name, 7, "hidden-one", "hidden-several")

@@ -205,8 +205,9 @@ func (m *protocolMember) join(r *rawConn) (int32, error) {
 // The active sidecar is killed repeatedly in the middle of a rebalance. No generation is issued twice, and no
 // partition has two owners within a generation.
 func TestGroupInvariantsUnderKills(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes half a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3)
 	g := &generationLog{leaders: map[int32]string{}, members: map[int32]string{},
 		owned: map[int32]map[string]string{}, errors: map[string]int{}}

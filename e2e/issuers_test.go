@@ -34,7 +34,7 @@ func inOfflineNamespace(t *testing.T) bool {
 		}
 		return true
 	}
-	labPaths(t) // installs what the namespace cannot download
+	install(t, "logins") // the namespace cannot download anything
 	bin, err := lab.Binary()
 	check(t, err)
 	for _, variable := range os.Environ() {

@@ -51,6 +51,7 @@ func checkUnusedGroupsAreDescribed(t *testing.T, s *lab.Sidecar, empty string) {
 // mirrors its offsets. The sidecar is killed, then replaced by one with an empty disk, then stopped for good, and the
 // group resumes directly against Kafka. Each record is read once.
 func TestEveryKafkaVersion(t *testing.T) {
+	t.Parallel()
 	for _, variant := range upstreamVariants {
 		t.Run(variant.name, func(t *testing.T) {
 			if !slices.Contains(shortMatrix, variant.name) {
@@ -80,7 +81,7 @@ func TestEveryKafkaVersion(t *testing.T) {
 			groups = runPhase(t, "behind a sidecar", groups, func(t *testing.T, g *testGroup) {
 				g.addr, g.adm = s.Addr(), local
 				resume(t, g)
-				waitClaimed(t, upstream, g.group, "default", s)
+				waitClaimed(t, upstream, g.group, clusterName(t), s)
 				waitCaughtUp(t, upstream, g.group, g.topic)
 				bypassing := allClients()["franz-go"].consume(t, k.Addrs(), g.topic, g.group) // one client is enough: only the broker varies here
 				defer bypassing.Kill()
@@ -98,7 +99,7 @@ func TestEveryKafkaVersion(t *testing.T) {
 			check(t, s.Up())
 			groups = runPhase(t, "the sidecar is killed", groups, func(t *testing.T, g *testGroup) {
 				g.produceAndConsume(t, false)
-				waitClaimed(t, upstream, g.group, "default", s)
+				waitClaimed(t, upstream, g.group, clusterName(t), s)
 			})
 			terminateCleanly(t, s)
 			check(t, s.Wipe())
@@ -112,7 +113,7 @@ func TestEveryKafkaVersion(t *testing.T) {
 					return err
 				})
 				g.produceAndConsume(t, false)
-				waitClaimed(t, upstream, g.group, "default", s)
+				waitClaimed(t, upstream, g.group, clusterName(t), s)
 				g.a.leave(t)
 			})
 			terminateCleanly(t, s)

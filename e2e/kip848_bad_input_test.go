@@ -38,7 +38,8 @@ func joiningHeartbeat(group, member string, topics ...string) *consumerHeartbeat
 // The same invalid KIP-848 heartbeats go to Kafka and to the sidecar. At the sidecar they target a group with a real
 // consumer, which must not be disturbed. The Java client reports an invalid pattern to its user.
 func TestInvalidConsumerHeartbeatsGetKafkasErrorCodes(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--upstream-offsets", "off") // the test uses the same groups upstream
 	g := newTrackedGroup(t, k, kip848Clients()["franz-go"], s.Addr(), "mistaken")
 	g.a = g.join(t)

@@ -28,7 +28,8 @@ func (m *member) waitOwns(t *testing.T, topic string, n int) {
 
 // A topic that matches the pattern is created, gets more partitions and is deleted.
 func TestPatternSubscriptionTracksTopicChanges(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k)
 	runPhase(t, "follow", newTrackedGroups(t, k, kip848Clients(), s.Addr(), "follows"), func(t *testing.T, g *trackedGroup) {
 		g.a = g.joinByPattern(t, g.addr)
@@ -47,7 +48,8 @@ func TestPatternSubscriptionTracksTopicChanges(t *testing.T) {
 
 // A static member is restarted cleanly and then after a kill. The other member is not rebalanced.
 func TestStaticKIP848MemberKeepsItsPartitions(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, longSessionFlags...)
 	runPhase(t, "static", newTrackedGroups(t, k, kip848Clients(), s.Addr(), "consumer-static"), func(t *testing.T, g *trackedGroup) {
 		g.client = g.client.withMode(kip848+":one", "E2E_CLIENT_ID="+g.group)
@@ -69,7 +71,8 @@ func TestStaticKIP848MemberKeepsItsPartitions(t *testing.T) {
 
 // While the upstream cluster is down, the active sidecar is killed too. No member loses a partition.
 func TestKIP848GroupSurvivesUpstreamOutage(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := ownKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3)
 	victim := activeSidecar(t, c)
 	hosts := runningExcept(c, victim)
@@ -99,7 +102,8 @@ func TestKIP848GroupSurvivesUpstreamOutage(t *testing.T) {
 // Both Kafka's tools and the sidecar's commands describe the group. The sidecar stores the group's consumer.* configs
 // and forwards share.* upstream.
 func TestToolsDescribeKIP848Group(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, longSessionFlags...)
 	franzGo := kip848Clients()["franz-go"]
 	g := newTrackedGroup(t, k, franzGo, s.Addr(), "told-of")

@@ -19,7 +19,8 @@ import (
 // A KIP-848 group stays with the upstream cluster while its members switch to a sidecar. It is then adopted, mirrored
 // and handed back. No member exits and no record is skipped.
 func TestKIP848GroupMigratesWhileConsuming(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, slices.Concat(fastMirrorFlags, longSessionFlags)...)
 	upstream := newAdmin(t, k.Addrs())
 	runPhase(t, "migrate", newTrackedGroups(t, k, kip848Clients(), k.Addrs(), "consumer-moves"), func(t *testing.T, g *trackedGroup) {
@@ -41,7 +42,7 @@ func TestKIP848GroupMigratesWhileConsuming(t *testing.T) {
 			g.connectTo(t, s.Addr())
 			g.waitStable(t, "consumer", g.a, g.b)
 		})
-		waitClaimed(t, upstream, g.group, "default", s)
+		waitClaimed(t, upstream, g.group, clusterName(t), s)
 		waitCaughtUp(t, upstream, g.group, g.topic)
 
 		g.produceDuring(t, k, func() {
@@ -54,8 +55,9 @@ func TestKIP848GroupMigratesWhileConsuming(t *testing.T) {
 
 // The group stays in the sidecar, and its member sees no error.
 func TestKIP848MemberCopiesExactlyOnce(t *testing.T) {
+	t.Parallel()
 	const records = 500
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k)
 	runPhase(t, "copy", kip848Clients(), func(t *testing.T, c client) {
 		g := newCopyGroup(t, k, c, s.Addr(), "consumer-copy-"+c.name)
@@ -74,8 +76,9 @@ func TestKIP848MemberCopiesExactlyOnce(t *testing.T) {
 // The sidecar needs only topic ids from the upstream cluster to serve KIP-848. The group cannot be handed over to
 // such a cluster.
 func TestKIP848LifecycleOnOldKafka(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes half a minute")
-	k := sharedKafka(t, lab.Oldest, 1)
+	k := sharedKafka(t, lab.Oldest)
 	s := startSidecar(t, k, slices.Concat(fastMirrorFlags, longSessionFlags)...)
 	runPhase(t, "old", newTrackedGroups(t, k, kip848Clients(), s.Addr(), "consumer-life-old"), func(t *testing.T, g *trackedGroup) {
 		// With a pattern, clients request metadata by topic id, which this Kafka version does not support.
@@ -114,7 +117,8 @@ func advertisesKIP848(t *testing.T, s *lab.Sidecar) (bool, error) {
 
 // Java and librdkafka exit with an error instead of hanging. franz-go falls back to the classic protocol.
 func TestClientsFailFastWhenKIP848IsDisabled(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--group-protocols", "classic")
 	if advertised, err := advertisesKIP848(t, s); advertised || err != nil {
 		t.Errorf("KIP-848 is advertised (%v)", err)
@@ -138,7 +142,8 @@ func TestClientsFailFastWhenKIP848IsDisabled(t *testing.T) {
 // A failover resends a relayed join whose response was lost. Kafka alone would reject a static member's second join with
 // an error that is fatal to clients.
 func TestRelayedStaticJoinCanBeRepeated(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--upstream-offsets", "passthrough")
 	topic := createTopic(t, k, "repeated-join", 1)
 	seedOffset(t, newAdmin(t, k.Addrs()), topic, 0, "repeated-join-first") // creates __consumer_offsets

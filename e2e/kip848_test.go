@@ -16,7 +16,8 @@ import (
 // With every library that supports KIP-848, a group consumes with one and then two members. The sidecar is killed.
 // Then one member is paused past its session timeout and resumes, one leaves, and one is killed.
 func TestKIP848Lifecycle(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--group-consumer-session-timeout", "8s", "--group-consumer-min-session-timeout", "8s")
 	all := newTrackedGroups(t, k, kip848Clients(), s.Addr(), "consumer-life")
 	all = runPhase(t, "a second joins", all, func(t *testing.T, g *trackedGroup) {
@@ -58,7 +59,8 @@ func TestKIP848Lifecycle(t *testing.T) {
 // A classic consumer joins a Java KIP-848 consumer. The active sidecar is killed, and then a second one, so that the
 // Java consumer loses the one it is connected to. Neither member is rebalanced.
 func TestKIP848GroupSurvivesLossOfAnySidecar(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3)
 	first := activeSidecar(t, c)
 	// The classic member's sidecar is never killed, because that client rejoins after losing its coordinator.
@@ -83,8 +85,9 @@ func TestKIP848GroupSurvivesLossOfAnySidecar(t *testing.T) {
 // Three classic members, one per library, are replaced one by one with KIP-848 members, and then back. The group
 // becomes classic again only when the last KIP-848 member leaves.
 func TestGroupSwitchesProtocolWhileConsuming(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes half a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, longSessionFlags...)
 	all := map[string]*trackedGroup{}
 	for _, mode := range []string{"eager", "cooperative"} {
@@ -119,11 +122,12 @@ func TestGroupSwitchesProtocolWhileConsuming(t *testing.T) {
 // The active sidecar is killed repeatedly while a member joins or leaves. The other member revokes no more partitions
 // than it must.
 func TestFailoverDuringRebalanceFencesNoMember(t *testing.T) {
+	t.Parallel()
 	rounds := 6
 	if long {
 		rounds = 20
 	}
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	c, hosts := startClusterWithClientHosts(t, k)
 	all := runPhase(t, "consume", newTrackedGroups(t, k, kip848Clients(), hosts[0].Addr(), "midway"), func(t *testing.T, g *trackedGroup) {
 		g.a = g.join(t)

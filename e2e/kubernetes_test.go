@@ -27,6 +27,7 @@ import (
 // validateManifests validates files against the Kubernetes schemas. Unknown fields are errors.
 func validateManifests(t *testing.T, files ...string) error {
 	t.Helper()
+	install(t, "schemas")
 	cache := labPaths(t).Cache
 	_, err := lab.Run([]string{"PYTHONPATH=" + filepath.Join(cache, "kubernetes")}, filepath.Join(cache, "kubernetes/bin/kubernetes-validate"),
 		append([]string{"--strict"}, files...)...)
@@ -35,6 +36,7 @@ func validateManifests(t *testing.T, files ...string) error {
 
 // The examples and the output of 'manifest' are valid. Deliberately broken files prove that the validator works.
 func TestManifestsMatchKubernetesSchemas(t *testing.T) {
+	t.Parallel()
 	examples := filepath.Join(labPaths(t).Root, "examples/kubernetes")
 	files, err := filepath.Glob(filepath.Join(examples, "*.yaml"))
 	check(t, err)
@@ -245,7 +247,8 @@ func (p *pod) terminate(t *testing.T) {
 // Three pods of the example Deployment are replaced one by one, as in a rollout, while records are produced. Each
 // record is read once, and no application sees an error.
 func TestKubernetesDeploymentIsReplacedWithoutErrors(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := sidecarContainer(t, "deployment.yaml")
 	g := &testGroup{client: allClients()["franz-go"], topic: createTopic(t, k, "kubernetes", partitions), group: "kubernetes"}
 	t.Cleanup(g.killMembers)

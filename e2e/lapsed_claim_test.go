@@ -166,8 +166,9 @@ func expectClaimedBy(t *testing.T, s, holder *lab.Sidecar, group, topic string) 
 // A sidecar and its consumer are paused, as on a sleeping laptop, until the claim has expired. The cases run in
 // parallel because each waits for that. With a long session timeout, only the sidecar can end the membership.
 func TestLapsedClaim(t *testing.T) {
+	t.Parallel()
 	const takenOverAt = 2 * batchSize / partitions
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	franzGo := allClients()["franz-go"]
 	otherLeaves := func(c client, name string) func(*testing.T) {
 		return func(t *testing.T) {
@@ -277,14 +278,15 @@ func TestLapsedClaim(t *testing.T) {
 
 // A claim also lapses while the upstream cluster is down, but then no one else can use the group.
 func TestGroupWorksWhileClaimLapsesInOutage(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "the outage lasts longer than the claim's session")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := ownKafka(t, lab.Newest)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	g := newTrackedGroup(t, k, allClients()["franz-go"], s.Addr(), "lapsed-outage")
 	g.a = g.join(t)
 	g.produceAndConsume(t, false)
 	committers := startCommitters(t, g.topic, s)
-	waitClaimed(t, newAdmin(t, k.Addrs()), g.group, "default", s)
+	waitClaimed(t, newAdmin(t, k.Addrs()), g.group, clusterName(t), s)
 	before := g.waitStable(t, "classic", g.a)
 	k.Brokers[0].Kill()
 	for end := time.Now().Add(claimSession + 10*time.Second); time.Now().Before(end); {
@@ -298,8 +300,9 @@ func TestGroupWorksWhileClaimLapsesInOutage(t *testing.T) {
 // A second sidecar has the same --cluster name but has not joined the first. It serves the group only after the first
 // has exited, and then resumes from the first one's offsets.
 func TestUnjoinedSidecarDoesNotStealClaim(t *testing.T) {
+	t.Parallel()
 	const name = "unjoined"
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	flags := append([]string{"--cluster", name, "--commit-timeout", "1s"}, fastMirrorFlags...)
 	first := startSidecar(t, k, flags...)
 	g := newTrackedGroup(t, k, allClients()["franz-go"], k.Addrs(), name)
@@ -328,8 +331,9 @@ func TestUnjoinedSidecarDoesNotStealClaim(t *testing.T) {
 // Others advance a released group. Its sidecar then starts without ACLs, so a member continues from the old offset.
 // Once they are granted, the member's commits do not rewind the upstream offset.
 func TestCommitsWithoutACLsDoNotRewindReleasedGroup(t *testing.T) {
+	t.Parallel()
 	const name, released, advanced = "released-denied", batchSize / 2, 2 * batchSize
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, append([]string{"--cluster", name}, fastMirrorFlags...)...)
 	topic := createTopic(t, k, name, 1)
 	local, upstream := newAdmin(t, s.Addr()), newAdmin(t, k.Addrs())

@@ -96,7 +96,7 @@ func (a *rawMember) heartbeat() error {
 func TestThousandMembersWithHundredTopicsSurviveFailover(t *testing.T) {
 	longOnly(t, "it takes half a minute")
 	const members = 1000
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3, "--group-initial-rebalance-delay", "10s")
 	var topics []string
 	for i := range 100 {

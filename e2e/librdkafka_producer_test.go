@@ -14,8 +14,9 @@ import (
 // A librdkafka producer keeps committing offsets after its sidecar restarts, which makes it discard its group's
 // coordinator. See expectOffsetCommit in the proxy.
 func TestLibrdkafkaProducerFindsItsCoordinatorAgain(t *testing.T) {
+	t.Parallel()
 	const perStep = 20
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k)
 	g := newCopyGroup(t, k, copiers()["librdkafka"], s.Addr(), "rediscover")
 	member, written := g.join(t, "50"), 0

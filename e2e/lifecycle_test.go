@@ -137,7 +137,8 @@ func (g *testGroup) killMembers() {
 // broker are killed and restarted. All records are committed before each fault, so a duplicate or a gap means that a
 // commit was lost or wrong.
 func TestLifecycle(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := ownKafka(t, lab.Newest)
 	all := allClients()
 	if direct {
 		delete(all, "sarama-1.38") // Kafka 4 rejects its OffsetCommit v1
@@ -147,7 +148,8 @@ func TestLifecycle(t *testing.T) {
 
 // Kafka 4 has no OffsetCommit v1, so the sidecar must convert what it relays to a group that the upstream owns.
 func TestOldSaramaCommitsToUpstreamOwnedGroup(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--upstream-offsets", "passthrough")
 	const name = "old-sarama-upstream"
 	g := &testGroup{client: allClients()["sarama-1.38"], addr: s.Addr(),
@@ -164,8 +166,9 @@ func TestOldSaramaCommitsToUpstreamOwnedGroup(t *testing.T) {
 // kcat exits on an unknown topic, which a ZooKeeper-based broker reports for every topic while it starts. kafka-python
 // 3.0.12 often stops sending heartbeats.
 func TestLifecycleOnOldKafka(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes a minute; TestEveryKafkaVersion is a shorter test of this version")
-	runLifecycle(t, sharedKafka(t, lab.Oldest, 1), allClients(), "kcat", "kafka-python")
+	runLifecycle(t, ownKafka(t, lab.Oldest), allClients(), "kcat", "kafka-python")
 }
 
 // runLifecycle runs all phases. The clients named in skipBrokerKill drop out before the broker is killed.

@@ -68,7 +68,8 @@ func (h *history) waitForCalls(t *testing.T, n int) {
 
 // Commits and fetches are linearizable while a single sidecar is killed and restarted.
 func TestHistoryOfOneSidecarIsLinearizable(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k)
 	h, _, stop := startHistoryClients(t, createTopic(t, k, "history-one", 1), 4, s)
 	for range 4 {

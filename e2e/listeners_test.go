@@ -83,7 +83,7 @@ func restartSidecar(t *testing.T, s *lab.Sidecar, addrs map[string]string) {
 // Every listener serves all group requests whether its broker is up, paused, dead or blackholed, and also after the
 // sidecar restarts in each of these states.
 func TestEveryListenerServesGroupRequests(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 3)
+	k := threeBrokers(t)
 	s := startSidecar(t, k)
 	name := createTopic(t, k, "listeners", 3)
 	wait.NoError(t, func() error {
@@ -197,7 +197,7 @@ func isPaused(b *lab.Broker) bool {
 // A client that knows only the listener of a dead or paused broker learns of the new partition leader within 3s of
 // its election, and can produce to it.
 func TestDeadBrokersListenerReportsNewLeader(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 3)
+	k := threeBrokers(t)
 	s := startSidecar(t, k)
 	name := createTopic(t, k, "leaders", 3)
 	for _, how := range []string{"killed", "stopped"} {
@@ -275,7 +275,7 @@ func TestDeadBrokersListenerReportsNewLeader(t *testing.T) {
 // and producers continue.
 func TestListenerPortsSurviveDataLoss(t *testing.T) {
 	longOnly(t, "it takes half a minute")
-	k := sharedKafka(t, lab.Newest, 3)
+	k := threeBrokers(t)
 	s := startSidecar(t, k)
 	name := createTopic(t, k, "ports", partitions)
 	before := listenerAddrs(t, s)
@@ -312,7 +312,7 @@ func TestListenerPortsSurviveDataLoss(t *testing.T) {
 
 // When a broker joins the upstream cluster, its listener is open before the first response that advertises it.
 func TestNewBrokerHasListenerBeforeItIsAdvertised(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 3)
+	k := threeBrokers(t)
 	s := startSidecar(t, k)
 	advertised := map[int32]bool{}
 	deadline, result := make(chan struct{}), make(chan error, 1)

@@ -40,7 +40,8 @@ var seekPhases = []group.SeekPhase{group.Releasing, group.Written, group.Fetched
 
 // A seek and a pause survive the loss of the active sidecar, of all sidecars, and of the command.
 func TestSeekAndPauseSurviveFailures(t *testing.T) {
-	k := parallelKafka(t)
+	t.Parallel()
+	k := liveKafka(t)
 	cases := []string{"franz-go-cooperative-batch"}
 	if long {
 		cases = append(cases, "franz-go-kip848-batch", "java-eager-auto", "librdkafka-kip848-auto",
@@ -86,8 +87,9 @@ func TestSeekAndPauseSurviveFailures(t *testing.T) {
 // from its offset. A seek of another partition is unaffected, and the seeks complete even though one member dies and
 // another joins.
 func TestConcurrentLiveSeeks(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes half a minute")
-	k := parallelKafka(t)
+	k := liveKafka(t)
 	s := startSidecar(t, k)
 	g, w := newLiveGroup(t, k, s.Addr(), "live-concurrent"), allWorkers()["sarama-eager-batch"]
 	members := g.start(t, w, w)
@@ -113,7 +115,8 @@ func TestConcurrentLiveSeeks(t *testing.T) {
 // A seek or pause that cannot be applied is rejected with the reason, and the group keeps reading from its current
 // position.
 func TestLiveSeekRefusals(t *testing.T) {
-	k := parallelKafka(t)
+	t.Parallel()
+	k := liveKafka(t)
 	s := startSidecar(t, k)
 	franz := allWorkers()["franz-go-cooperative-batch"]
 	refusesBoth := func(t *testing.T, g *liveGroup, reason string) {
@@ -153,7 +156,8 @@ func TestLiveSeekRefusals(t *testing.T) {
 
 // A topic is deleted while a seek waits for a hung member. The command does not report success.
 func TestLiveSeekFailsIfTopicIsDeleted(t *testing.T) {
-	k := parallelKafka(t)
+	t.Parallel()
+	k := liveKafka(t)
 	s := startSidecar(t, k)
 	g, w := newLiveGroup(t, k, s.Addr(), "live-deleted"), allWorkers()["librdkafka-eager-batch"]
 	g.start(t, w, w)
@@ -174,8 +178,9 @@ func TestLiveSeekFailsIfTopicIsDeleted(t *testing.T) {
 // While any voter runs an older release, seek and pause are rejected, regardless of which sidecar receives the request
 // and which one is active.
 func TestLiveSeekNeedsUpgradedVoters(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes a minute")
-	k := parallelKafka(t)
+	k := liveKafka(t)
 	c := releasedCluster(t, k, releaseWithKIP848)
 	g, w := newLiveGroup(t, k, bootstrapAddrs(c), "live-upgraded"), allWorkers()["franz-go-kip848-batch"]
 	members := g.start(t, w)

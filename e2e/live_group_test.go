@@ -5,7 +5,6 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"maps"
 	"math"
 	"os/exec"
 	"slices"
@@ -408,17 +407,4 @@ func allWorkers() map[string]worker {
 	add(python("kafka-python"), "eager")
 	add(python("aiokafka"), "eager")
 	return all
-}
-
-// runEach runs test as a parallel subtest for each case, at most limit at a time.
-func runEach[T any](t *testing.T, cases map[string]T, limit int, test func(t *testing.T, name string, c T)) {
-	running := make(chan struct{}, limit)
-	for _, name := range slices.Sorted(maps.Keys(cases)) {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			running <- struct{}{}
-			t.Cleanup(func() { <-running })
-			test(t, name, cases[name])
-		})
-	}
 }

@@ -24,7 +24,8 @@ var shortLiveMatrix = []string{"franz-go-cooperative-batch", "java-kip848-auto",
 // Two running members follow an undo, seeks in both directions, the undo of a seek, a pause, a seek during the pause
 // and a resume. They neither exit nor skip any other record.
 func TestRunningConsumersFollowSeeksAndPauses(t *testing.T) {
-	k := parallelKafka(t)
+	t.Parallel()
+	k := liveKafka(t)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	workers, cases := allWorkers(), map[string][2]worker{}
 	for name, w := range workers {
@@ -158,7 +159,8 @@ func waitMembers(t *testing.T, g *liveGroup, n int) {
 
 // Kafka Streams is fenced for a seek, and kept out of its group for a pause. It survives both, and waits quietly.
 func TestKafkaStreamsFollowsSeekAndWholePause(t *testing.T) {
-	k := parallelKafka(t)
+	t.Parallel()
+	k := liveKafka(t)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	streams := worker{client{name: "streams", mode: "streams", command: javaWorker}, "auto"}
 	g := newLiveGroup(t, k, s.Addr(), "live-streams")
@@ -198,7 +200,8 @@ func requestCount(t *testing.T, s *lab.Sidecar) float64 {
 
 // One command skips a record on which a consumer retries, crashes or hangs.
 func TestLiveSeekSkipsPoisonRecord(t *testing.T) {
-	k := parallelKafka(t)
+	t.Parallel()
+	k := liveKafka(t)
 	s := startSidecar(t, k, "--lag-every", "1s")
 	cases := []string{"retry-kafkajs-eager-auto", "crash-franz-go-cooperative-batch", "hang-librdkafka-eager-batch"}
 	if long {
@@ -241,8 +244,9 @@ func TestLiveSeekSkipsPoisonRecord(t *testing.T) {
 // These clients rejoin in the background while the application hangs, so they may get the partition back. The command
 // succeeds only if it is read again. The seek takes effect once the application is restarted.
 func TestLiveSeekReportsHungMemberThatRejoins(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "the command waits for a member that never reads")
-	k := parallelKafka(t)
+	k := liveKafka(t)
 	s := startSidecar(t, k)
 	cases := []string{"franz-go-cooperative-batch", "franz-go-kip848-auto", "kafka-go-eager-batch",
 		"aiokafka-eager-auto", "java-kip848-batch"}
@@ -284,8 +288,9 @@ func byName(names []string) map[string]string {
 
 // A pause with --until ends automatically, and a file of offsets can be imported into a running group.
 func TestTimedPauseAndLiveImport(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes a minute")
-	k := parallelKafka(t)
+	k := liveKafka(t)
 	s := startSidecar(t, k)
 	g, w := newLiveGroup(t, k, s.Addr(), "live-timed"), allWorkers()["franz-go-kip848-batch"]
 	members := g.start(t, w, w)
@@ -310,7 +315,8 @@ func TestTimedPauseAndLiveImport(t *testing.T) {
 // A group at the end of its topic replays five records, and commits its old offset once. That looks like a stale
 // commit, but must be stored eventually. A seek to the end succeeds without a commit.
 func TestLiveSeekInIdleTopic(t *testing.T) {
-	k := parallelKafka(t)
+	t.Parallel()
+	k := liveKafka(t)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	cases := []string{"sarama-eager-auto"}
 	if long {

@@ -18,6 +18,7 @@ import (
 // The log, 'status' and 'groups explain' distinguish missing credentials from a wrong password, and both from a
 // missing ACL.
 func TestLoginProblemsAreNamed(t *testing.T) {
+	t.Parallel()
 	dir := tempDir(t, "login-problems")
 	port, err := loopback.Reserve(1)
 	check(t, err)

@@ -30,6 +30,7 @@ func (d *disconnects) OnBrokerDisconnect(kgo.BrokerMetadata, net.Conn) { d.Add(1
 // Plaintext clients keep working while the sidecar has to reauthenticate upstream every two seconds, and their
 // offsets are mirrored. A client can still authenticate with its own credentials.
 func TestUpstreamWithTLSAndSASL(t *testing.T) {
+	t.Parallel()
 	dir := tempDir(t, "secured")
 	ca := newCertAuthority(t)
 	ca.issue(t, dir, "broker", "localhost")

@@ -158,7 +158,8 @@ func (g *lossyGroup) checkEveryPartitionIsRead(t *testing.T) {
 // each direction. The long form tries every k with both faults, until no change takes that many responses. The short
 // form tries one fault per client, and one k per change.
 func TestEveryLostGroupResponseIsSurvived(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, slices.Concat(fastMirrorFlags, longSessionFlags)...)
 	all := map[string]client{}
 	for name, c := range kip848Clients() {
@@ -196,8 +197,9 @@ func TestEveryLostGroupResponseIsSurvived(t *testing.T) {
 // TestLibrdkafkaGetsEveryAssignmentThatItMissed delays the first response with each new assignment until librdkafka
 // has given up on it. No member is fenced, so a join moves one partition and a leave moves it back.
 func TestLibrdkafkaGetsEveryAssignmentThatItMissed(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes half a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, slices.Concat(fastMirrorFlags, longSessionFlags)...)
 	g := newLossyGroup(t, newTrackedGroup(t, k, kip848Clients()["librdkafka"], s.Addr(), "missed-assignments"), s, false)
 	selects := newAssignments()
@@ -217,7 +219,8 @@ func TestLibrdkafkaGetsEveryAssignmentThatItMissed(t *testing.T) {
 // A member that once had a partition and has none now has nothing to acknowledge when the migration revokes its
 // partitions.
 func TestGroupWithIdleLibrdkafkaMemberMigrates(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, slices.Concat(fastMirrorFlags, longSessionFlags)...)
 	name := createTopic(t, k, "idle-member", 1)
 	g := &testGroup{addr: s.Addr(), topic: name, group: name, adm: newAdmin(t, s.Addr())}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"os"
 	"slices"
@@ -21,73 +22,114 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-var (
-	long   = os.Getenv("E2E_LONG") != ""
-	direct = os.Getenv("E2E_DIRECT") != ""
-)
+// long reports whether to run the slowest tests, and the long forms of the others.
+var long = os.Getenv("E2E_LONG") != ""
 
-func TestMain(m *testing.M) {
+// direct reports whether tests that can do without a sidecar should connect their clients to Kafka.
+var direct = os.Getenv("E2E_DIRECT") != ""
+
+// Main runs a package's tests, and then stops the brokers that they share. Call it from TestMain.
+func Main(m *testing.M) {
 	flag.Parse()
-	// Parallel subtests mostly wait for clients, so do not limit them to the number of cores.
-	if err := flag.Set("test.parallel", "32"); err != nil {
-		panic(err)
+	if long { // the long forms are heavy, and check limits on time
+		if err := flag.Set("test.parallel", "1"); err != nil {
+			panic(err)
+		}
 	}
-	code := m.Run()
-	for _, k := range sharedClusters {
+	m.Run()
+	for _, k := range shared.clusters {
 		k.Stop()
 	}
 	lab.Cleanup()
-	os.Exit(code)
 }
 
-// sharedClusters are reused by all tests, because starting Kafka takes ten seconds.
-var sharedClusters = map[string]*lab.Kafka{}
+// shared holds the Kafka clusters that the tests of a package share, because starting one takes ten seconds.
+var shared = struct {
+	sync.Mutex
+	clusters map[string]*lab.Kafka // by configuration
+}{clusters: map[string]*lab.Kafka{}}
 
-// sharedKafka returns the shared cluster of the given version and size, with all brokers running.
-func sharedKafka(t *testing.T, version string, brokers int) *lab.Kafka {
+// usualKafka returns the configuration that most tests use.
+func usualKafka(version string, brokers int) lab.KafkaConfig {
+	// Brokers close idle connections after 5s, so that every test checks that clients are not affected.
+	props := map[string]string{"connections.max.idle.ms": "5000"}
+	if version == lab.Newest && brokers == 1 { // allow everything unless a test creates an ACL
+		props["authorizer.class.name"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+		props["allow.everyone.if.no.acl.found"] = "true"
+		props["group.consumer.session.timeout.ms"] = fmt.Sprint(longSession.Milliseconds())
+		props["group.consumer.max.session.timeout.ms"] = fmt.Sprint(longSession.Milliseconds())
+		if !long { // with the default, each KIP-848 rebalance upstream takes 5s
+			props["group.consumer.heartbeat.interval.ms"] = "1000"
+			props["group.consumer.min.heartbeat.interval.ms"] = "1000"
+		}
+	}
+	return lab.KafkaConfig{Version: version, Brokers: brokers, Props: props}
+}
+
+// sharedKafka returns the package's broker of the given version. A test that stops it needs ownKafka instead.
+func sharedKafka(t *testing.T, version string) *lab.Kafka {
 	t.Helper()
-	name := fmt.Sprintf("%s-%d", version, brokers)
-	k := sharedClusters[name]
+	config := usualKafka(version, 1)
+	// A busy machine must not make the broker look dead.
+	config.Props["broker.session.timeout.ms"], config.Props["zookeeper.session.timeout.ms"] = "60000", "10000"
+	return shareKafka(t, config)
+}
+
+// liveKafka returns the package's broker for live groups. Unlike that of sharedKafka, it keeps idle connections open.
+func liveKafka(t *testing.T) *lab.Kafka {
+	t.Helper()
+	return shareKafka(t, lab.KafkaConfig{Props: map[string]string{"broker.session.timeout.ms": "60000"}})
+}
+
+// threeBrokers returns the package's cluster of three brokers, all running. Its tests stop brokers, so they must not
+// be parallel.
+func threeBrokers(t *testing.T) *lab.Kafka {
+	t.Helper()
+	k := shareKafka(t, usualKafka(lab.Newest, 3))
+	restoreBrokers(t, k)
+	return k
+}
+
+// shareKafka returns the package's cluster with this configuration, and starts it if there is none.
+func shareKafka(t *testing.T, config lab.KafkaConfig) *lab.Kafka {
+	t.Helper()
+	shared.Lock()
+	defer shared.Unlock()
+	key := fmt.Sprint(config)
+	k := shared.clusters[key]
 	if k == nil {
 		var err error
-		// Brokers close idle connections after 5s, so that every test checks that clients are not affected.
-		props := map[string]string{"connections.max.idle.ms": "5000"}
-		if version == lab.Newest && brokers == 1 { // allow everything unless a test creates an ACL
-			props["authorizer.class.name"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-			props["allow.everyone.if.no.acl.found"] = "true"
-			if !long { // with the default, each KIP-848 rebalance upstream takes 5s
-				props["group.consumer.heartbeat.interval.ms"], props["group.consumer.min.heartbeat.interval.ms"] = "1000", "1000"
-			}
-		}
-		if k, err = lab.StartKafka(lab.KafkaConfig{Version: version, Brokers: brokers, Dir: tempDir(t, "kafka"), Props: props}); err != nil {
-			t.Fatal(err)
-		}
-		sharedClusters[name] = k
+		config.Dir = tempDir(t, "kafka")
+		k, err = lab.StartKafka(config)
+		check(t, err)
+		shared.clusters[key] = k
+		loadCoordinator(t, k)
 	}
-	restoreBrokers(t, k)
 	t.Cleanup(func() { logBrokersOnFailure(t, k) })
 	return k
 }
 
-var parallelSetup sync.Mutex
-
-// parallelKafka marks the test as parallel, so that it runs after all sequential tests, and returns the cluster that
-// the parallel tests share. Unlike sharedKafka's brokers, its broker does not close connections or get fenced when it
-// is starved of CPU. With E2E_LONG the tests run sequentially, because they are too heavy to run at once.
-func parallelKafka(t *testing.T) *lab.Kafka {
+// ownKafka starts a broker like that of sharedKafka, which the test may stop or change as it likes.
+func ownKafka(t *testing.T, version string) *lab.Kafka {
 	t.Helper()
-	if !long {
-		t.Parallel()
+	k := dedicatedKafka(t, usualKafka(version, 1))
+	loadCoordinator(t, k)
+	return k
+}
+
+// loadCoordinator makes a new cluster create and load __consumer_offsets, so that no test depends on an earlier one.
+func loadCoordinator(t *testing.T, k *lab.Kafka) {
+	t.Helper()
+	adm := newAdmin(t, k.Addrs())
+	for _, group := range []string{"a", "b", "c", "d", "e"} { // one in each partition
+		wait.NoError(t, func() error { return verifyOffset(t, adm, group, "", -1) })
 	}
-	parallelSetup.Lock()
-	defer parallelSetup.Unlock()
-	if sharedClusters["parallel"] == nil {
-		k, err := lab.StartKafka(lab.KafkaConfig{Dir: tempDir(t, "kafka"),
-			Props: map[string]string{"broker.session.timeout.ms": "60000"}})
-		check(t, err)
-		sharedClusters["parallel"] = k
-	}
-	return sharedClusters["parallel"]
+}
+
+// clusterName returns the default --cluster of a test's sidecars. Tests that share a broker need different names.
+func clusterName(t *testing.T) string {
+	test, _, _ := strings.Cut(t.Name(), "/")
+	return fmt.Sprintf("test-%08x", crc32.ChecksumIEEE([]byte(test)))
 }
 
 // dedicatedKafka starts a cluster that is stopped when the test ends.
@@ -155,7 +197,8 @@ func startSidecar(t *testing.T, k *lab.Kafka, args ...string) *lab.Sidecar {
 func newSidecar(t *testing.T, upstream string, args ...string) *lab.Sidecar {
 	t.Helper()
 	s := &lab.Sidecar{Upstream: upstream, Dir: tempDir(t, "data"),
-		Args: append([]string{"--group-initial-rebalance-delay", "0s", "--max-drain", "2s"}, args...)}
+		Args: append([]string{"--cluster", clusterName(t), "--group-initial-rebalance-delay", "0s",
+			"--max-drain", "2s"}, args...)}
 	t.Cleanup(func() {
 		if s.Process == nil {
 			return
@@ -277,29 +320,34 @@ func caughtUp(t *testing.T, adm *kadm.Client, group, topic string) error {
 	return nil
 }
 
-// runPhase runs f on all cases as parallel subtests, and returns the cases that passed.
-func runPhase[T any](t *testing.T, phase string, cases map[string]T, f func(t *testing.T, c T)) map[string]T {
+// runPhase runs test on all cases at once, as subtests of phase, and returns the cases that passed.
+func runPhase[T any](t *testing.T, phase string, cases map[string]T, test func(t *testing.T, c T)) (passed map[string]T) {
 	t.Helper()
-	var mu sync.Mutex
-	failed := map[string]bool{}
-	start := time.Now()
 	t.Run(phase, func(t *testing.T) {
-		for _, name := range slices.Sorted(maps.Keys(cases)) {
-			t.Run(name, func(t *testing.T) {
-				t.Parallel()
-				t.Cleanup(func() {
-					if t.Failed() {
-						mu.Lock()
-						failed[name] = true
-						mu.Unlock()
-					}
-				})
-				f(t, cases[name])
-			})
-		}
+		passed = runEach(t, cases, len(cases), func(t *testing.T, _ string, c T) { test(t, c) })
 	})
-	t.Logf("%s: %.1f s", phase, time.Since(start).Seconds())
-	passed := maps.Clone(cases)
-	maps.DeleteFunc(passed, func(name string, _ T) bool { return failed[name] })
 	return passed
 }
+
+// runEach runs test as a subtest for each case, up to limit at a time, and returns the cases that passed. It does not
+// use t.Parallel, so that the flag -parallel counts whole tests.
+func runEach[T any](t *testing.T, cases map[string]T, limit int, test func(*testing.T, string, T)) map[string]T {
+	var mu sync.Mutex
+	var subtests sync.WaitGroup
+	passed, running := map[string]T{}, make(chan struct{}, limit)
+	for _, name := range slices.Sorted(maps.Keys(cases)) {
+		running <- struct{}{}
+		subtests.Go(func() {
+			defer func() { <-running }()
+			if t.Run(name, func(t *testing.T) { test(t, name, cases[name]) }) {
+				mu.Lock()
+				defer mu.Unlock()
+				passed[name] = cases[name]
+			}
+		})
+	}
+	subtests.Wait()
+	return passed
+}
+
+func TestMain(m *testing.M) { Main(m) }

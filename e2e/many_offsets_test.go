@@ -27,7 +27,7 @@ func TestTheActiveSidecarIsKilledOrAskedToStopWithManyOffsets(t *testing.T) {
 	if long {
 		groups, rounds = 10_000, 3
 	}
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3)
 	name := createTopic(t, k, "many", perGroup)
 	start := time.Now()

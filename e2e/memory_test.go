@@ -37,10 +37,9 @@ func startMemoryLimitedSidecar(t *testing.T, k *lab.Kafka, args ...string) (*lab
 }
 
 // 100 groups each commit 1,000 partitions every 5s to a sidecar with 256 MiB, for 30s or, in the long form, ten
-// minutes. No commit fails, the process is not OOM-killed, and every acknowledged offset survives a restart. The load
-// needs most of a core, so CI runs this test alone.
+// minutes. No commit fails, the process is not OOM-killed, and every acknowledged offset survives a restart.
 func TestManyOffsetsInLittleMemory(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	name := createTopic(t, k, "little-memory", 1000)
 	// A group's first commit waits for its import. The broker needs several seconds to create 1,000 logs, and loads its
 	// group coordinator only after that.
@@ -77,7 +76,7 @@ func TestManyOffsetsInLittleMemory(t *testing.T) {
 // Three sidecars with 256 MiB each run a similar load while one of them is paused for 20s and then catches up.
 func TestLaggingReplicaInLittleMemory(t *testing.T) {
 	longOnly(t, "it takes a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	name := createTopic(t, k, "lagging-copy", 1000)
 	c := newCluster(t, k.Addrs(), 3)
 	cgroups := make([]*lab.MemoryLimit, len(c.Sidecars))
@@ -110,7 +109,7 @@ func TestLaggingReplicaInLittleMemory(t *testing.T) {
 // The offset's history is requested while commits continue.
 func TestMillionCommitsOfOneOffsetInLittleMemory(t *testing.T) {
 	longOnly(t, "it takes minutes")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	name := createTopic(t, k, "one-offset", 1)
 	s, cgroup := startMemoryLimitedSidecar(t, k)
 	openDashboard(t, s)

@@ -68,6 +68,7 @@ func isMigrating(t *testing.T, cl *kgo.Client, group string) bool {
 // The upstream cluster fails in each phase of a migration that needs it, and 'groups explain' says so. Afterwards the
 // migration finishes or has been cancelled, no record is skipped, and no partition has had two owners.
 func TestUpstreamOutageInEachMigrationPhase(t *testing.T) {
+	t.Parallel()
 	type phase struct {
 		command   string   // starts the migration; empty if there is none
 		begins    kmsg.Key // the outage begins with this request
@@ -77,7 +78,7 @@ func TestUpstreamOutageInEachMigrationPhase(t *testing.T) {
 	waitingIn := func(step string) string {
 		return "(step: " + step + "). The migration is waiting for the upstream cluster to respond"
 	}
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	runPhase(t, "outage", map[string]phase{
 		"relayed":  {"", kmsg.Heartbeat, "The upstream cluster is not responding", "upstream"},
 		"adopting": {"adopt", kmsg.LeaveGroup, waitingIn("adopting"), "here"},
@@ -153,11 +154,12 @@ func denyGroup(t *testing.T, k *lab.Kafka, group string, op kadm.ACLOperation) (
 // A migration that lacks the Read ACL on its group fails, names the ACL and leaves the group where it was. The same
 // command succeeds once the ACL is granted.
 func TestMigrationWithoutReadACLFailsAndCanBeRepeated(t *testing.T) {
+	t.Parallel()
 	type migration struct {
 		command, mode, from, to, fix string
 		explained                    []string
 	}
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	runPhase(t, "denied", map[string]migration{
 		"adopt": {"adopt", "passthrough", "upstream", "here", "need the Read and Describe ACLs",
 			[]string{"last migration failed", "ACL"}},

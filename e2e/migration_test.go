@@ -112,7 +112,8 @@ func (g *testGroup) waitConsumedAtLeastOnce(t *testing.T) {
 // Direct consumers are switched to three sidecars one by one. Their groups are adopted, and then handed back while
 // the active sidecar is killed. No partition ever has two owners, and no record is skipped.
 func TestFleetMigratesWithoutDowntime(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := newCluster(t, k.Addrs(), 3, "--upstream-offsets", "passthrough", "--mirror-every", "300ms")
 	check(t, c.Up(3))
 	victim := activeSidecar(t, c) // killed later, so no client connects to it

@@ -91,7 +91,8 @@ func groupWarnings(s *lab.Sidecar, group string) (all []string) {
 // Consumers first read directly from Kafka and then through a sidecar. They read each record once, and their commits
 // are mirrored.
 func TestGroupResumesFromUpstreamOffsets(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	groups := map[string]*testGroup{}
 	for _, name := range []string{"franz-go", "java", "java-kip848", "kcat"} {
@@ -120,7 +121,8 @@ func TestGroupResumesFromUpstreamOffsets(t *testing.T) {
 
 // Commits, rewinds and deletions through the sidecar reach the upstream cluster, where Kafka's own tool sees them.
 func TestCommitsAreMirrored(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	name := createTopic(t, k, "mirrored", 1)
 	local, upstream := newAdmin(t, s.Addr()), newAdmin(t, k.Addrs())
@@ -156,7 +158,8 @@ func TestCommitsAreMirrored(t *testing.T) {
 // A group's offsets are imported only once, so deleting them in the sidecar is final. In import mode they remain
 // upstream. In off mode they are neither imported nor overwritten.
 func TestDeletedOffsetsAreNotImportedAgain(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	name := createTopic(t, k, "deleted", 1)
 	upstream := newAdmin(t, k.Addrs())
 	deletions := map[string]func(*testing.T, *kadm.Client, string) error{
@@ -219,7 +222,8 @@ func TestDeletedOffsetsAreNotImportedAgain(t *testing.T) {
 // A deletion that was not yet mirrored when the sidecar was killed is mirrored after the restart. Otherwise the
 // offset would come back if the sidecars ever lost their data.
 func TestDeletionIsMirroredAfterCrash(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--mirror-every", "2s")
 	name := createTopic(t, k, "deleted-killed", 1)
 	upstream := newAdmin(t, k.Addrs())
@@ -236,7 +240,8 @@ func TestDeletionIsMirroredAfterCrash(t *testing.T) {
 
 // A commit to the sidecar overrides the imported offset, whichever arrives first.
 func TestCommitDuringImportWins(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	name := createTopic(t, k, "races", 1)
 	upstream := newAdmin(t, k.Addrs())
@@ -265,7 +270,8 @@ func TestCommitDuringImportWins(t *testing.T) {
 // retriable error, never "no offset". They succeed once the upstream cluster is back. Groups that were already
 // imported are not affected.
 func TestNewGroupWaitsForUnavailableUpstream(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := ownKafka(t, lab.Newest)
 	s := startSidecar(t, k, append([]string{"--commit-timeout", "2s"}, fastMirrorFlags...)...)
 	name := createTopic(t, k, "held", 1)
 	upstream := newAdmin(t, k.Addrs())
@@ -355,7 +361,8 @@ func (r rejection) expect(t *testing.T, s *lab.Sidecar) {
 
 // The offsets of a deleted topic do not apply to a new topic of the same name, in the sidecar or upstream.
 func TestRecreatedTopicHasNoOffsets(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, fastMirrorFlags...)
 	name := createTopic(t, k, "recreated", 1)
 	upstream := newAdmin(t, k.Addrs())
@@ -377,11 +384,12 @@ func TestRecreatedTopicHasNoOffsets(t *testing.T) {
 
 // Sidecar clusters with the same name but different upstream clusters do not affect each other.
 func TestFleetsWithSameNameAreIndependent(t *testing.T) {
+	t.Parallel()
 	type fleet struct {
 		kafka  *lab.Kafka
 		offset int64
 	}
-	runPhase(t, "each", map[string]fleet{"one": {sharedKafka(t, lab.Newest, 1), 5}, "other": {sharedKafka(t, lab.Newest, 3), 9}}, func(t *testing.T, f fleet) {
+	runPhase(t, "each", map[string]fleet{"one": {sharedKafka(t, lab.Newest), 5}, "other": {sharedKafka(t, lab.Oldest), 9}}, func(t *testing.T, f fleet) {
 		s := startSidecar(t, f.kafka, append([]string{"--cluster", "namesake"}, fastMirrorFlags...)...)
 		name := createTopic(t, f.kafka, "namesakes", 1)
 		upstream := newAdmin(t, f.kafka.Addrs())

@@ -92,6 +92,7 @@ func partitionCases(c *lab.Cluster, network *lab.Network) []partitionCase {
 // In symmetric and one-way partitions, the majority keeps committing and the minority serves no reads. After the
 // network heals, the sidecars form one cluster again.
 func TestNetworkPartitionsKeepMajorityAvailable(t *testing.T) {
+	t.Parallel()
 	c, network := startNamespacedCluster(t)
 	const topic = "partitions"
 	all := startCommitters(t, topic, c.Sidecars...)

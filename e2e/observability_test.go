@@ -28,11 +28,13 @@ var mayBeEmpty = map[string]string{}
 // Before and after the active sidecar is killed, a real Prometheus has a value for every query of the Grafana
 // dashboard, and it has every metric that the alerts use. A real OpenTelemetry collector receives metrics and traces.
 func TestMetricsAndTracesCoverFailover(t *testing.T) {
-	for _, args := range [][]string{{"check", "rules", "../examples/prometheus/alerts.yaml"}, {"test", "rules", "../examples/prometheus/alerts_test.yaml"}} {
+	t.Parallel()
+	install(t, "telemetry")
+	for _, args := range [][]string{{"check", "rules", "../../examples/prometheus/alerts.yaml"}, {"test", "rules", "../../examples/prometheus/alerts_test.yaml"}} {
 		_, err := lab.Promtool(args...)
 		check(t, err)
 	}
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	collector, err := lab.StartCollector()
 	check(t, err)
 	t.Cleanup(collector.Kill)
@@ -103,7 +105,7 @@ func checkQueries(p *lab.Prometheus, queries []string) (err error) {
 // grafanaQueries returns the queries of the example dashboard, with Grafana's variables substituted.
 func grafanaQueries(t *testing.T) (queries []string) {
 	t.Helper()
-	text, err := os.ReadFile("../examples/grafana/dashboard.json")
+	text, err := os.ReadFile("../../examples/grafana/dashboard.json")
 	check(t, err)
 	var board struct {
 		Panels []struct{ Targets []struct{ Expr string } }
@@ -124,7 +126,7 @@ func grafanaQueries(t *testing.T) (queries []string) {
 // is healthy.
 func alertMetrics(t *testing.T) (names []string) {
 	t.Helper()
-	text, err := os.ReadFile("../examples/prometheus/alerts.yaml")
+	text, err := os.ReadFile("../../examples/prometheus/alerts.yaml")
 	check(t, err)
 	var file struct {
 		Groups []struct{ Rules []struct{ Expr string } }

@@ -135,8 +135,9 @@ func forceCompaction(t *testing.T, c *lab.Cluster, topicName string) {
 // Each reader starts both at 0 and in the middle of a compacted log, and continues across a compaction and a
 // failover, while 1,000 offsets per second are committed.
 func TestReadersFollowOffsetsTopic(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	topicName := createTopic(t, k, "read-log", 100)
 	c := startCluster(t, k, 3, 3, "--upstream-offsets", "off")
 	addr, survivor := bootstrapAddrs(c), runningExcept(c, activeSidecar(t, c))[0]
@@ -196,7 +197,8 @@ func TestReadersFollowOffsetsTopic(t *testing.T) {
 // The tools read __consumer_offsets through a pattern that also matches an upstream topic, and then with the broker
 // down.
 func TestKafkasOwnToolsReadOffsetsTopic(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := ownKafka(t, lab.Newest)
 	topicName, s := createTopic(t, k, "beside-log", 1), startSidecar(t, k)
 	both := consoleConsumer(t, s.Addr(), "--include", topicName+"|"+offsetsTopic,
 		"--from-beginning", "--command-property", "exclude.internal.topics=false", "--formatter-property", "print.key=true")
@@ -209,7 +211,6 @@ func TestKafkasOwnToolsReadOffsetsTopic(t *testing.T) {
 	both.Kill()
 
 	k.Brokers[0].Kill()
-	defer restoreBrokers(t, k)
 	reader := consoleConsumer(t, s.Addr(), "--topic", offsetsTopic,
 		"--from-beginning", "--formatter", consumerTool+"OffsetsMessageFormatter")
 	awaitLine(t, reader, watchedGroup+`.*"offset":41,`)
@@ -227,7 +228,7 @@ func TestKafkasOwnToolsReadOffsetsTopic(t *testing.T) {
 
 // 200 clients each request the whole log 64 times from a sidecar with 256 MiB, and never read the responses.
 func TestReadersThatNeverReadDoNoHarm(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	topicName := createTopic(t, k, "never-read", 100)
 	s, cgroup := startMemoryLimitedSidecar(t, k, "--upstream-offsets", "off", "--upstream-timeout", "4s")
 	load := lab.CommitLoad{Addr: s.Addr(), Topic: topicName, Prefix: "watched", Groups: 500,

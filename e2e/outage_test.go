@@ -19,7 +19,8 @@ var claimsUnknownTopic = regexp.MustCompile(`(?i)unknown.?topic|topic.* (does no
 
 // Clients that start while Kafka hangs, for topics that the sidecar has never seen, wait and then read everything.
 func TestClientsStartedDuringUpstreamHangWaitForIt(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := ownKafka(t, lab.Newest)
 	s := startSidecar(t, k)
 	all := allClients()
 	delete(all, "kafka-python-2.0") // gives up on any broker that is silent for 2 s

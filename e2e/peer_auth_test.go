@@ -48,6 +48,7 @@ func sendUnauthenticated(network, addr string, payload []byte) (response []byte,
 
 // TestAdminPagesDoNotShowTheJoinToken needs a real process, whose command line has the token.
 func TestAdminPagesDoNotShowTheJoinToken(t *testing.T) {
+	t.Parallel()
 	const token = "correct-horse"
 	s := newSidecar(t, "127.0.0.1:1", "--join-token", token, "-join-token="+token)
 	check(t, s.Up())
@@ -66,7 +67,8 @@ func TestAdminPagesDoNotShowTheJoinToken(t *testing.T) {
 // An unauthenticated peer on the gossip or peer port learns nothing and changes nothing. Its connections to the peer
 // port are counted in a metric.
 func TestUnauthenticatedPeersAreRejected(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3, peerAuthFlags(t, "right")...)
 	name := createTopic(t, k, "unauthenticated", 1)
 	all := startCommitters(t, name, c.Sidecars...)
@@ -120,31 +122,26 @@ func TestUnauthenticatedPeersAreRejected(t *testing.T) {
 // neither join c nor read its offsets.
 func checkForeignSidecarsRejected(t *testing.T, k *lab.Kafka, c *lab.Cluster, before lab.Members, group, topic string) {
 	t.Helper()
-	t.Run("foreign sidecars", func(t *testing.T) {
-		for what, args := range map[string][]string{
-			"another cluster":    append([]string{"--cluster", "another"}, peerAuthFlags(t, "right")...),
-			"another gossip key": append([]string{"--cluster", c.Name}, peerAuthFlags(t, "wrong")...),
-			"another token":      {"--cluster", c.Name, "--gossip-key-file", keyFile(c), "--join-token", "wrong"},
-			"no token":           {"--cluster", c.Name, "--gossip-key-file", keyFile(c)},
-			"no secret at all":   {"--cluster", c.Name},
-		} {
-			t.Run(what, func(t *testing.T) {
-				t.Parallel()
-				s := newSidecar(t, k.Addrs(), args...)
-				s.Join = c.Sidecars[0].Gossip
-				check(t, s.Up())
-				deadline := time.Now().Add(5 * time.Second) // the sidecar keeps trying to join
-				for time.Now().Before(deadline) {
-					if offset, err := dialRaw(t, s.Addr()).committed(group, topic); err == nil && offset >= 0 {
-						t.Fatalf("a foreign sidecar returned offset %d", offset)
-					}
-					m, err := s.Members()
-					check(t, err)
-					if m.ClusterID == before.ClusterID {
-						t.Fatalf("a foreign sidecar joined the cluster: %s", m.Summary)
-					}
-				}
-			})
+	runPhase(t, "foreign sidecars", map[string][]string{
+		"another cluster":    append([]string{"--cluster", "another"}, peerAuthFlags(t, "right")...),
+		"another gossip key": append([]string{"--cluster", c.Name}, peerAuthFlags(t, "wrong")...),
+		"another token":      {"--cluster", c.Name, "--gossip-key-file", keyFile(c), "--join-token", "wrong"},
+		"no token":           {"--cluster", c.Name, "--gossip-key-file", keyFile(c)},
+		"no secret at all":   {"--cluster", c.Name},
+	}, func(t *testing.T, args []string) {
+		s := newSidecar(t, k.Addrs(), args...)
+		s.Join = c.Sidecars[0].Gossip
+		check(t, s.Up())
+		deadline := time.Now().Add(5 * time.Second) // the sidecar keeps trying to join
+		for time.Now().Before(deadline) {
+			if offset, err := dialRaw(t, s.Addr()).committed(group, topic); err == nil && offset >= 0 {
+				t.Fatalf("a foreign sidecar returned offset %d", offset)
+			}
+			m, err := s.Members()
+			check(t, err)
+			if m.ClusterID == before.ClusterID {
+				t.Fatalf("a foreign sidecar joined the cluster: %s", m.Summary)
+			}
 		}
 	})
 }
@@ -171,7 +168,8 @@ func voterIDs(m lab.Members) (all []string) {
 // With mutual TLS on the peer port, a certificate from another CA is rejected, and certificates can be rotated
 // without a restart.
 func TestPeerCertificatesAreVerifiedAndReloaded(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := newCluster(t, k.Addrs(), 3)
 	ca, dir := newCertAuthority(t), tempDir(t, "certificates")
 	for i, s := range c.Sidecars {

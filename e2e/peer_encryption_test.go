@@ -83,9 +83,10 @@ func (p *tap) relay(t *testing.T, addr string) {
 // With a join token alone, offsets can be read on the path only while a sidecar runs an earlier release. Gossip never
 // can.
 func TestJoinTokenEncryptsPeerTrafficAfterAnUpgrade(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes a minute")
 	const group = "a-readable-group-name"
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	binary := buildCommit(t, releaseWithKIP848)
 	c := newCluster(t, k.Addrs(), 3, "--join-token", "correct-horse", "--advertise", tapHost)
 	bin, err := lab.Binary()
@@ -136,10 +137,11 @@ func TestJoinTokenEncryptsPeerTrafficAfterAnUpgrade(t *testing.T) {
 // Sidecars with a join token are upgraded and rolled back one at a time, and neither version rejects the other's
 // handshake.
 func TestJoinTokenWorksThroughUpgradeAndRollback(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "twelve restarts")
 	for _, release := range []string{releaseWithKIP848, releaseClassicOnly} {
 		t.Run(release, func(t *testing.T) {
-			k, binary := sharedKafka(t, lab.Newest, 1), buildCommit(t, release)
+			k, binary := sharedKafka(t, lab.Newest), buildCommit(t, release)
 			released := func(cmd *exec.Cmd) { cmd.Path = binary }
 			c := newCluster(t, k.Addrs(), 3, "--join-token", "correct-horse")
 			for _, s := range c.Sidecars {

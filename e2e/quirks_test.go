@@ -14,7 +14,8 @@ import (
 
 // Event Hubs responds to a Produce with acks=0. The relay makes Kafka do so by changing acks to 1.
 func TestNoRecordIsLostIfUpstreamRespondsToAcksZero(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	relay := &lab.Relay{OnRequest: func(e *lab.Exchange) error {
 		if e.Key != kmsg.Produce {
 			return nil
@@ -53,6 +54,7 @@ func TestNoRecordIsLostIfUpstreamRespondsToAcksZero(t *testing.T) {
 // With an old inter-broker protocol, Kafka 2.8 advertises Metadata v11 but its topics have no ids. Each consumer is
 // the first client of its sidecar. franz-go falls back to the classic protocol, and the others report an error.
 func TestFirstKIP848ConsumerWithoutTopicIDsGetsPartitionsOrAnError(t *testing.T) {
+	t.Parallel()
 	k := dedicatedKafka(t, lab.KafkaConfig{Version: lab.Oldest,
 		Props: map[string]string{"inter.broker.protocol.version": "2.7"}})
 	name := createTopic(t, k, "no-ids", partitions)

@@ -17,7 +17,8 @@ import (
 // Two of three voters are killed, leaving a voter and a standby. With --auto-recover, group requests resume within
 // 30s from the same offsets, and the log warns of what may be lost.
 func TestAutoRecoverAfterMajorityLoss(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := newNamedCluster(t, "bereaved", k.Addrs(), 4, 4, "--auto-recover")
 	check(t, c.Up(3))
 	name := createTopic(t, k, "bereaved", 1)
@@ -75,8 +76,9 @@ func TestAutoRecoverAfterMajorityLoss(t *testing.T) {
 // All voters and standbys are killed, leaving one forwarder. With --auto-recover, it bootstraps a new cluster from
 // the mirrored offsets.
 func TestAutoRecoverAfterLosingAllReplicas(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes half a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	c := newNamedCluster(t, "forlorn", k.Addrs(), 6, 6, "--auto-recover", "--mirror-every", "100ms")
 	check(t, c.Up(3))
 	name := createTopic(t, k, "forlorn", 1)
@@ -120,8 +122,9 @@ func TestAutoRecoverAfterLosingAllReplicas(t *testing.T) {
 // An isolated sidecar learns from the upstream cluster that another is still active, so it does not recover alone.
 // Its upstream is one more sidecar, on the bridge, because the network namespaces cannot reach Kafka on loopback.
 func TestAutoRecoverWaitsInIsolatedMinority(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	network, err := lab.NewNetwork(3)
 	check(t, err)
 	t.Cleanup(network.Remove)

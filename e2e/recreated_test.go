@@ -76,12 +76,14 @@ func consumeRange(t *testing.T, addr, name string, from, to int64) {
 
 // A group reads 100 records, and then all 150 of a new topic with the same name.
 func TestRecreatedTopicIsDetectedWithoutTopicIDs(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	recreateInEachMode(t, k, startRedpanda(t, k).Addr())
 }
 
 // Kafka 2.8 with an older inter-broker protocol leaves topic ids empty.
 func TestRecreatedTopicIsDetectedWithOldBrokerProtocol(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it starts a Kafka cluster of its own")
 	k := dedicatedKafka(t, lab.KafkaConfig{Version: lab.Oldest,
 		Props: map[string]string{"inter.broker.protocol.version": "2.7"}})
@@ -131,7 +133,8 @@ func recreateInEachMode(t *testing.T, k *lab.Kafka, upstream string) {
 
 // An existing connection commits to a recreated topic before the sidecar has noticed the recreation.
 func TestCommitRightAfterRecreationIsKept(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	runPhase(t, "each", map[string]string{"ids": k.Addrs(), "no-ids": startRedpanda(t, k).Addr()}, func(t *testing.T, upstream string) {
 		name := createTopic(t, k, "commit-after-"+t.Name()[strings.LastIndex(t.Name(), "/")+1:], 1)
 		s := newSidecar(t, upstream, append([]string{"--cluster", name}, fastMirrorFlags...)...)
@@ -152,8 +155,9 @@ func TestCommitRightAfterRecreationIsKept(t *testing.T) {
 // A Redpanda cluster that replaces its initial placeholder id is still the same cluster. One whose id only shares a
 // prefix is not.
 func TestRedpandaClusterIDChangesAreToldApart(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes half a minute")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	r := startRedpanda(t, k)
 	r.SetClusterID(lab.InitializingRedpanda)
 	name := createTopic(t, k, "redpanda-ids", 1)
@@ -187,6 +191,7 @@ func TestRedpandaClusterIDChangesAreToldApart(t *testing.T) {
 // The broker loses its disk and comes back with another cluster id, as after a "docker compose down" that keeps only
 // the sidecar's volume.
 func TestRecreatedUpstreamClusterIsDetected(t *testing.T) {
+	t.Parallel()
 	k := dedicatedKafka(t, lab.KafkaConfig{})
 	r := startRedpanda(t, k)
 	type scenario struct {
@@ -228,7 +233,8 @@ func TestRecreatedUpstreamClusterIsDetected(t *testing.T) {
 
 // A running member that notices the deletion continues as it would without a sidecar.
 func TestRunningConsumerSeesRecreatedTopic(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := newSidecar(t, startRedpanda(t, k).Addr(), "--cluster", "running-consumer")
 	check(t, s.Up())
 	adm := newAdmin(t, s.Addr())

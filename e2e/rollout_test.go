@@ -97,11 +97,12 @@ func (d *deployment) terminatePods(t *testing.T, pods []*lab.Sidecar) {
 // All pods are replaced, a quarter at a time and regardless of their roles, while the observers' clients commit. No
 // commit fails, no group rebalances, and the new pods have every acknowledged offset.
 func TestRolloutReplacesEveryPodWithoutErrors(t *testing.T) {
+	t.Parallel()
 	size := 8
 	if long {
 		size = 30
 	}
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	d := newDeployment(t, k, size)
 	check(t, d.WaitSettled(3))
 	groups := startSteadyGroups(t, k, d.observers.Sidecars, "franz-go")
@@ -140,8 +141,9 @@ func TestRolloutReplacesEveryPodWithoutErrors(t *testing.T) {
 // The deployment scales from three pods to a hundred and back while the observers' clients commit. No commit fails,
 // and the three remaining pods have every acknowledged offset.
 func TestFleetGrowsAndShrinksWithoutErrors(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it starts a hundred processes")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	d := newDeployment(t, k, 3)
 	check(t, d.WaitSettled(3))
 	groups := startSteadyGroups(t, k, d.observers.Sidecars, "franz-go")
@@ -172,7 +174,8 @@ func TestFleetGrowsAndShrinksWithoutErrors(t *testing.T) {
 // All sidecars get SIGTERM together, as when a Deployment is deleted. All exit cleanly, although none has a successor.
 // After a restart they have every acknowledged offset.
 func TestAllSidecarsAskedToStopAtOnceLoseNothing(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 5, 3, "--max-drain", "500ms")
 	all := startCommitters(t, createTopic(t, k, "all-at-once", 1), c.Sidecars...)
 	for range killRounds(1) {
@@ -195,8 +198,9 @@ func TestAllSidecarsAskedToStopAtOnceLoseNothing(t *testing.T) {
 // All sidecars get SIGTERM within moments of each other, in a random order. Whichever is active last mirrors the offsets
 // and releases the group.
 func TestSidecarsAskedToStopInAnyOrderReleaseTheirGroups(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it needs many rounds to hit a role change")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	topic, upstream := createTopic(t, k, "any-order", 1), newAdmin(t, k.Addrs())
 	layouts := []struct{ sidecars, voters int }{{2, 1}, {3, 3}, {4, 3}, {6, 3}}
 	for round, layout := range slices.Repeat(layouts, 10) {
@@ -229,7 +233,8 @@ func TestSidecarsAskedToStopInAnyOrderReleaseTheirGroups(t *testing.T) {
 // In a cluster of two, losing the standby goes unnoticed. Without the voter, group requests get a retriable error
 // while data traffic continues. Nothing is lost when the voter returns.
 func TestTwoSidecarsLoseNoCommitWhenOneFails(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := newCluster(t, k.Addrs(), 2, "--commit-timeout", "1s")
 	check(t, c.Up(1))
 	name := createTopic(t, k, "two", 1)

@@ -13,6 +13,7 @@ import (
 // The sidecar stops while its placeholder's first join waits for the broker's initial rebalance delay. The other tests
 // turn that delay off.
 func TestFinalOffsetOfShortJobIsMirrored(t *testing.T) {
+	t.Parallel()
 	k := dedicatedKafka(t, lab.KafkaConfig{Props: map[string]string{"group.initial.rebalance.delay.ms": "3000"}})
 	topic, admin := createTopic(t, k, "short", 1), newAdmin(t, k.Brokers[0].Addr())
 	s := startSidecar(t, k, "--max-drain", "25s")

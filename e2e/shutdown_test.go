@@ -18,7 +18,8 @@ import (
 // The consumers and the sidecar get SIGTERM at the same moment, as the containers of a pod do. The consumers' final
 // commits and LeaveGroup requests succeed and are persisted.
 func TestLastCommitIsKeptWhenPodShutsDown(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--max-drain", "1h")
 	names := []string{"franz-go", "java", "kcat"}
 	for _, name := range names {
@@ -112,7 +113,8 @@ func expectExit(t *testing.T, p *lab.Process, want int) {
 
 // With 'run -- COMMAND', the sidecar and its consumer behave like a single process.
 func TestRunSupervisesChildCommand(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	name := createTopic(t, k, "command", 1)
 	produce(t, k.Addrs(), name, 0, batchSize)
 	last := fmt.Sprint("v", batchSize-1)

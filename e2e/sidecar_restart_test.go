@@ -15,7 +15,8 @@ import (
 // given up their partitions. The leader's sidecar is the active one. Each member gets its partitions back, and the
 // other one notices nothing. Partitions that are added while the leader is away are still assigned.
 func TestMemberKeepsItsPartitionsWhenItsSidecarRestarts(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3)
 	first := activeSidecar(t, c)
 	sidecars := []*lab.Sidecar{first, runningExcept(c, first)[0]}

@@ -69,7 +69,8 @@ func (r *rawConn) committed(group, topic string) (int64, error) {
 // The sidecar is killed at random moments while eight clients commit increasing offsets. After each restart, every
 // offset is at least the last one acknowledged and at most the last one sent.
 func TestNothingAcknowledgedIsLost(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k)
 	name := createTopic(t, k, "killed", 1)
 	const clients = 8
@@ -119,7 +120,8 @@ func TestNothingAcknowledgedIsLost(t *testing.T) {
 
 // After SIGTERM a consumer can still read, commit and leave. The sidecar exits when its last client disconnects.
 func TestSidecarServesClientsWhileDraining(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--max-drain", "1h")
 	g := &testGroup{client: allClients()["franz-go"], addr: s.Addr(), topic: createTopic(t, k, "drain", partitions),
 		group: "drain", adm: newAdmin(t, k.Addrs())}
@@ -154,7 +156,8 @@ func TestSidecarServesClientsWhileDraining(t *testing.T) {
 
 // Without clients, the sidecar exits on the first SIGTERM. With clients, it exits on a second signal.
 func TestSignalsStopTheSidecar(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--max-drain", "1h")
 	code, err := s.Terminate()
 	check(t, err)

@@ -18,9 +18,9 @@ const machineStall = 350 * time.Millisecond
 
 // TestStarvedSidecarsKeepTheirLeader limits each sidecar to a tenth of a core while clients commit and a group reads.
 // It passes only after a whole minute (an hour in the long form) without an election. If the machine itself stalls the
-// leader, replacing the leader is correct and the minute starts again, at most twice. CI runs this test alone.
+// leader, replacing the leader is correct and the minute starts again, at most twice.
 func TestStarvedSidecarsKeepTheirLeader(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	c := startCluster(t, k, 3, 3, "--auto-recover") // must not mistake slowness for quorum loss
 	groups := startSteadyGroups(t, k, c.Sidecars, "franz-go")
 	for i, s := range c.Sidecars {

@@ -90,7 +90,7 @@ func staticMemberIDs(t *testing.T, adm *kadm.Client, group string) string {
 
 // franz-go closes connections that are idle for a second, including the one on which it joined.
 func TestStaticMembersSurviveClosedIdleConnections(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 3)
+	k := threeBrokers(t)
 	g := startStaticGroup(t, k, startSidecar(t, k), "franz-go")
 	idleFor := 5 * time.Second
 	if long {
@@ -103,7 +103,7 @@ func TestStaticMembersSurviveClosedIdleConnections(t *testing.T) {
 // the coordinator, is killed and restarted.
 func TestStaticMembersSurviveLossOfTheirBroker(t *testing.T) {
 	longOnly(t, "it takes a minute")
-	k := sharedKafka(t, lab.Newest, 3)
+	k := threeBrokers(t)
 	s := startSidecar(t, k)
 	g := startStaticGroup(t, k, s, "sarama")
 	coordinators := g.adm.FindGroupCoordinators(waitContext(t), g.group)
@@ -126,7 +126,7 @@ func TestStaticMembersSurviveLossOfTheirBroker(t *testing.T) {
 
 // Restarting the sidecar, after a kill or SIGTERM, does not start a new generation.
 func TestStaticMembersSurviveSidecarRestarts(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 3)
+	k := threeBrokers(t)
 	s := startSidecar(t, k)
 	g := startStaticGroup(t, k, s, "franz-go")
 	times := 3

@@ -72,8 +72,9 @@ func (a *atLeastOnceApp) process(t *testing.T, addr string) {
 // Streams decodes the user data of every assignment, including the empty one that revokes its partitions during a
 // migration.
 func TestStreamsSurvivesAdoptAndHandover(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "TestRollingUpdateToSidecars covers automatic adoption")
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--upstream-offsets", "passthrough")
 	a := newAtLeastOnceApp(t, k, "streams-adopted")
 	a.start(t, s.Addr())

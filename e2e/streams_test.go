@@ -33,9 +33,10 @@ type application interface {
 // Kafka Streams applications, with both rebalance protocols, and a share group run through three sidecars while the
 // active one is killed. All counts are correct, and Kafka's own tools show the groups.
 func TestStreamsAndShareGroupsSurviveFailover(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes a minute")
 	const records = 300
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	addr, kill := k.Addrs(), func() {}
 	if !direct {
 		c := startCluster(t, k, 3, 3)

@@ -27,12 +27,14 @@ const groupsTool = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
 
 // kafka-topics, the console producer and consumer, and kafka-consumer-groups work through the sidecar.
 func TestKafkasOwnToolsWork(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	checkKafkaTools(t, startSidecar(t, k).Addr())
 }
 
 // The same tools work against the embedded broker of 'offset-sidecar dev'.
 func TestKafkasOwnToolsWorkInDevMode(t *testing.T) {
+	t.Parallel()
 	longOnly(t, "it takes half a minute")
 	s := newSidecar(t, "")
 	s.Subcommand, s.Args = "dev", nil

@@ -91,7 +91,8 @@ func checkOffsetInRange(t *testing.T, s *lab.Sidecar, cm *committer, lowest int6
 // All sidecars and their disks are lost, and new ones start at other addresses. A group resumes without operator
 // action: exactly where it was after SIGTERM, and from the last mirrored offset after a kill.
 func TestGroupsResumeAfterTotalLoss(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	upstream := newAdmin(t, k.Addrs())
 	const name = "phoenix"
 	c := startFleet(t, k, name)

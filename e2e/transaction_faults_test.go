@@ -25,6 +25,7 @@ const (
 // Each schedule orders requests and failures in a way that would lose or repeat records if the sidecars decided the
 // outcome of a transaction themselves. A group's offset must change if and only if the transaction commits.
 func TestTransactionalOffsetsSurviveFaults(t *testing.T) {
+	t.Parallel()
 	schedules := []struct {
 		name string
 		run  func(*testing.T, *txnGroup)
@@ -45,7 +46,7 @@ func TestTransactionalOffsetsSurviveFaults(t *testing.T) {
 		{"oldest-v1", lab.Oldest, transactionsV1},
 	} {
 		t.Run(upstream.name, func(t *testing.T) {
-			l := startTxnLab(t, sharedKafka(t, upstream.kafka, 1), upstream.version)
+			l := startTxnLab(t, sharedKafka(t, upstream.kafka), upstream.version)
 			for i, schedule := range schedules {
 				t.Run(schedule.name, func(t *testing.T) {
 					schedule.run(t, l.newGroup(t, fmt.Sprint("faults-", upstream.name, "-", i)))

@@ -15,8 +15,9 @@ import (
 // An exactly-once application starts behind a sidecar with an empty data directory, twice. Each time its first
 // transaction succeeds, without a rebalance and without an error in its log, and its group stays in the sidecar.
 func TestFirstTransactionSucceeds(t *testing.T) {
+	t.Parallel()
 	const records = 40
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	addr, s := k.Addrs(), (*lab.Sidecar)(nil)
 	if !direct {
 		s = startSidecar(t, k)
@@ -48,6 +49,7 @@ func TestFirstTransactionSucceeds(t *testing.T) {
 }
 
 func TestFirstTransactionSucceedsInDevMode(t *testing.T) {
+	t.Parallel()
 	const records = 40
 	s := newSidecar(t, "")
 	s.Subcommand, s.Args = "dev", nil
@@ -85,7 +87,8 @@ func checkOwner(t *testing.T, s *lab.Sidecar, group, home, reason string) (repor
 // With --upstream-offsets off, transactions without offsets work. A producer that commits offsets in one fails at once
 // with a clear error. A bystander group is not affected.
 func TestTransactionalCommitFailsFastWithoutUpstreamOffsets(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	s := startSidecar(t, k, "--upstream-offsets", "mirror,*-off=off")
 	bystander := newBystander(t, k, s)
 	// The clients' text for UNSUPPORTED_FOR_MESSAGE_FORMAT.

@@ -23,7 +23,8 @@ const (
 // TestRollingUpgradeFromClassicOnlyRelease checks that clients are offered the consumer protocol only after the last
 // old sidecar is gone, and that a member with that protocol can then join a group that read throughout the upgrade.
 func TestRollingUpgradeFromClassicOnlyRelease(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	c := releasedCluster(t, k, releaseClassicOnly)
 	g := newTrackedGroup(t, k, kip848Clients()["franz-go"].withMode("cooperative", longClassicSessionEnv),
 		bootstrapAddrs(c), "upgraded")
@@ -54,11 +55,12 @@ func TestRollingUpgradeFromClassicOnlyRelease(t *testing.T) {
 
 // That release migrates a transactional group upstream, where it stays.
 func TestRollingUpgradeFromKIP848Release(t *testing.T) {
+	t.Parallel()
 	checkRollingUpgrade(t, releaseWithKIP848, "upstream")
 }
 
 func TestRollingUpgradeFromLatestRelease(t *testing.T) {
-	longOnly(t, "it builds that release, and takes a minute")
+	t.Parallel()
 	checkRollingUpgrade(t, releaseLatest, "here")
 }
 
@@ -66,7 +68,7 @@ func TestRollingUpgradeFromLatestRelease(t *testing.T) {
 // mix of versions each record is read once, a new member can join and leave, and every sidecar serves commits. A
 // transactional group keeps its owner and copies each record once.
 func checkRollingUpgrade(t *testing.T, release, transactionalOwner string) {
-	k := sharedKafka(t, lab.Newest, 1)
+	k := sharedKafka(t, lab.Newest)
 	c := releasedCluster(t, k, release)
 	name := func(suffix string) string { return "upgraded-" + release + "-" + suffix }
 	driver := kip848Clients()["franz-go"]
@@ -110,7 +112,8 @@ func checkRollingUpgrade(t *testing.T, release, transactionalOwner string) {
 // A transactional group copies each record once while its sidecars are rolled back, the active one last. The old
 // release then migrates the group upstream.
 func TestRollbackKeepsCopyingExactlyOnce(t *testing.T) {
-	k := sharedKafka(t, lab.Newest, 1)
+	t.Parallel()
+	k := sharedKafka(t, lab.Newest)
 	binary := buildCommit(t, releaseWithKIP848)
 	c := startCluster(t, k, 3, 3)
 	copier := startContinuousCopy(t, k, c, "rolled-back-copy")
@@ -200,17 +203,10 @@ func restartWith(t *testing.T, c *lab.Cluster, s *lab.Sidecar, command func(*exe
 	check(t, c.WaitSettled(3))
 }
 
-// builtCommits caches the results of buildCommit.
-var builtCommits = map[string]string{}
-
 // buildCommit builds the sidecar from a commit of this repository and returns the binary's path.
 func buildCommit(t *testing.T, commit string) string {
 	t.Helper()
-	if binary, ok := builtCommits[commit]; ok {
-		return binary
-	}
 	binary, err := lab.BuildCommit(commit)
 	check(t, err)
-	builtCommits[commit] = binary
 	return binary
 }

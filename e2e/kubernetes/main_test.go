@@ -89,7 +89,7 @@ func build() error {
 
 // startCluster starts a cluster and sets KUBE_DIR. The cluster stops when stop is called or this process dies.
 func startCluster() (stop func(), err error) {
-	if _, err := lab.KubernetesTools(); err != nil {
+	if _, err := lab.Install("kubernetes"); err != nil {
 		return nil, err
 	}
 	dir, err := os.MkdirTemp("", "kube-")

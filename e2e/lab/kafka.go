@@ -77,7 +77,7 @@ func StartKafka(c KafkaConfig) (*Kafka, error) {
 		c.Version = Newest
 	}
 	if c.Version != Newest && c.Version != Oldest { // Setup has installed these two
-		if _, err := RunSlow(nil, "bash", filepath.Join(paths.Root, "e2e", "setup"), "kafka", c.Version); err != nil {
+		if _, err := Install("kafka-" + c.Version); err != nil {
 			return nil, err
 		}
 	}

@@ -28,7 +28,7 @@ func NewNetwork(n int) (*Network, error) {
 	if os.Geteuid() != 0 {
 		return nil, fmt.Errorf("network namespaces need root: run the tests as root")
 	}
-	if err := requirePrograms("ip", "nft"); err != nil {
+	if _, err := Install("network"); err != nil {
 		return nil, err
 	}
 	id := os.Getpid() % 100_000

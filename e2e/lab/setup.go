@@ -14,41 +14,30 @@ type Paths struct {
 	Cache string // where e2e/setup installs Kafka and the clients
 }
 
-// Setup runs e2e/setup once and returns the paths. The script skips whatever is already installed.
+// Setup installs Kafka and the client libraries, unless they are installed, and returns the paths.
 var Setup = sync.OnceValues(func() (Paths, error) {
 	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
 	if err != nil {
 		return Paths{}, fmt.Errorf("finding the module: %w", err)
 	}
 	p := Paths{Root: strings.TrimSpace(string(root))}
-	out, err := RunSlow(nil, "bash", filepath.Join(p.Root, "e2e", "setup"))
-	if err != nil {
-		return Paths{}, err
-	}
-	lines := strings.Split(out, "\n")
-	p.Cache = lines[len(lines)-1]
-	return p, nil
+	p.Cache, err = p.install("core")
+	return p, err
 })
 
-// Rust waits for the Rust version of the chat-room example, which e2e/setup builds in the background.
-var Rust = sync.OnceValue(func() error {
-	p, err := Setup()
-	if err != nil {
-		return err
-	}
-	_, err = RunSlow(nil, "bash", filepath.Join(p.Root, "e2e", "setup"), "rust")
-	return err
-})
-
-// KubernetesTools installs Kubernetes once, and returns the directory that contains helm and kubectl.
-var KubernetesTools = sync.OnceValues(func() (string, error) {
+// Install installs one of the optional parts that e2e/setup lists, and returns the directory that the script prints.
+func Install(part string) (string, error) {
 	p, err := Setup()
 	if err != nil {
 		return "", err
 	}
-	out, err := RunSlow(nil, "bash", filepath.Join(p.Root, "e2e", "setup"), "kubernetes")
+	return p.install(part)
+}
+
+func (p Paths) install(part string) (string, error) {
+	out, err := RunSlow(nil, "bash", filepath.Join(p.Root, "e2e", "setup"), part)
 	return out[strings.LastIndex(out, "\n")+1:], err
-})
+}
 
 // Jars returns the class path of a Kafka version.
 func (p Paths) Jars(version string) string {
@@ -72,17 +61,4 @@ func (p Paths) java(version, heap string, options, args []string) []string {
 	all = append(all, "-Dlog4j2.configurationFile="+filepath.Join(p.Root, "e2e", "kafka", "log4j2.properties"),
 		"-cp", p.Jars(version)+":"+filepath.Join(p.Cache, "java"))
 	return append(all, args...)
-}
-
-// requirePrograms runs Setup and returns an error if one of the programs is still missing.
-func requirePrograms(programs ...string) error {
-	if _, err := Setup(); err != nil {
-		return err
-	}
-	for _, name := range programs {
-		if _, err := exec.LookPath(name); err != nil {
-			return fmt.Errorf("%s is missing, and e2e/setup did not install it: %w", name, err)
-		}
-	}
-	return nil
 }

@@ -188,14 +188,14 @@ func serve(t *testing.T, overview string, groups func() *report.List) string {
 // browse runs a browser script and decodes its JSON output into result.
 func browse(t *testing.T, result any, script string, args ...string) {
 	t.Helper()
-	p, err := lab.Setup()
+	cache, err := lab.Install("browser")
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "node", append([]string{filepath.Join(p.Root, "e2e/page", script)}, args...)...)
-	cmd.Env = append(os.Environ(), "NODE_PATH="+filepath.Join(p.Cache, "page/node_modules"), "PAGE_GROUP="+longest)
+	cmd := exec.CommandContext(ctx, "node", append([]string{script}, args...)...)
+	cmd.Env = append(os.Environ(), "NODE_PATH="+filepath.Join(cache, "page/node_modules"), "PAGE_GROUP="+longest)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {

@@ -42,8 +42,9 @@ func run(t *testing.T, dir, program string, args ...string) string {
 // clone returns a clone of the last commit, and puts the release tools on the PATH.
 func clone(t *testing.T) string {
 	root := must(lab.Setup())(t).Root
-	tools := strings.Split(run(t, root, "bash", "e2e/setup", "release"), "\n")
-	t.Setenv("PATH", strings.Join([]string{os.Getenv("PATH"), tools[len(tools)-1], must(lab.KubernetesTools())(t)}, ":"))
+	for _, part := range []string{"release", "kubernetes"} {
+		t.Setenv("PATH", os.Getenv("PATH")+":"+must(lab.Install(part))(t))
+	}
 	dir := t.TempDir()
 	run(t, root, "git", "clone", "--quiet", "--no-tags", root, dir)
 	return dir
@@ -122,6 +123,7 @@ func TestUnpackedArchiveServesAConsumerGroup(t *testing.T) {
 func TestCompletionLoadsInZshWithoutAProfile(t *testing.T) {
 	binary := filepath.Join(t.TempDir(), "offset-sidecar")
 	run(t, must(lab.Setup())(t).Root, "go", "build", "-o", binary, "./cmd/offset-sidecar")
+	must(lab.Install("release"))(t)
 	t.Setenv("ZDOTDIR", t.TempDir())
 	got := run(t, ".", "zsh", "-f", "-c", `source <($1 completion zsh); print $_comps[offset-sidecar]`, "zsh", binary)
 	if !strings.HasSuffix(got, "-F _offset_sidecar") || strings.Contains(got, "\n") {
