@@ -1,13 +1,45 @@
 // Package e2e tests the sidecar as a black box, with real Kafka brokers, real clients and real processes.
 //
-// The tests need the build tag e2e (make e2e). Package lab starts and stops the processes. The script e2e/setup
-// installs Kafka and the clients in the user's cache directory, and other Kafka versions when a test asks for them.
-// Tests with network partitions or resource limits need root, for network namespaces and control groups.
+// CONTRIBUTING.md says which command runs which tests. To run one package:
+//
+//	go test -tags e2e ./e2e/groups
+//
+// # Tests
+//
+//	core          the main promises, with one or a few tests for each
+//	groups        group membership in both protocols, and topics that change under a group
+//	ownership     importing, claiming and mirroring groups, on each Kafka version
+//	migration     adopting and handing over running groups
+//	transactions  offsets that are committed in transactions
+//	seek          live seeks and pauses
+//	cluster       failover, network partitions, rollouts, upgrades and recovery
+//	security      ACLs, TLS and peer authentication
+//	proxy         listeners, bad requests, broker outages and __consumer_offsets
+//	limits        little memory, CPU or disk, large loads and short-lived credentials
+//	operations    commands, signals, telemetry, manifests and the examples
+//	page          the dashboard, in Chromium
+//	soak          random faults under load
+//	release       the release files and the workflows
+//	kubernetes    workloads on a real cluster; its build tag is kubernetes
+//	oracle        a program that compares the sidecar's responses with Kafka's
+//	compose       a script that tests the Docker Compose example
+//	bench         a program with the benchmarks
+//
+// Tests with namespaces, mounts or control groups need root. Package core has none.
+//
+// # Support
+//
+//	rig           fixtures and checks that the tests share; start here to write a test
+//	lab           starts and stops brokers, sidecars and other processes
+//	setup         a script that installs Kafka and the other tools; the tests run it themselves
+//	clients       a driver for each client library
+//	kafka, iam    the broker's jars, and its stand-in for MSK's login
+//	collector     an OpenTelemetry collector
 //
 // # Environment
 //
-//	E2E_LONG=1    also run the slowest tests, and the long forms of the others (make long; make faults for the
-//	              failure tests of sidecar clusters)
+//	E2E_LONG=1    also run the slowest tests and the long forms of the others, one at a time, and enforce their
+//	              limits on time
 //	E2E_DIRECT=1  connect the clients of TestLifecycle and of the transaction tests directly to Kafka;
 //	              whatever still fails is a bug in the test or the client
 //	E2E_BINARY    test this sidecar binary instead of building one; build it with CGO_ENABLED=0

@@ -1,0 +1,14 @@
+//go:build e2e
+
+package core
+
+import (
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
+)
+
+func TestRollingUpgradeFromLatestRelease(t *testing.T) {
+	t.Parallel()
+	rig.CheckRollingUpgrade(t, rig.ReleaseLatest, "here")
+}
