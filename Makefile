@@ -1,4 +1,4 @@
-.PHONY: compose test lint cross oracle race fuzz e2e faults bench soak long build release kubernetes kubernetes-bench
+.PHONY: compose test full lint cross oracle race fuzz faults bench soak long build release kubernetes kubernetes-bench
 
 # Go finds the commit itself in a clone, but not in a linked work tree.
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null)
@@ -11,17 +11,23 @@ release:
 	goreleaser release --clean $(if $(shell git tag --points-at HEAD),--skip=publish,--snapshot)
 	mv bin/offset-sidecar-*.tgz dist/
 test:  ; go test ./...
+full:  ; .ci/full
 lint:  ; .ci/lint
 cross: ; .ci/cross
 oracle: ; go run ./e2e/oracle $(ORACLE)
-race:  ; go test -race -count 1 -timeout 2h ./...
+race:  ; go test -tags full -race -count 1 -timeout 2h ./...
 fuzz:  ; .ci/fuzz 600
-e2e:   ; e2e/setup && go test -tags e2e -run ^TestJar ./proxy && go test -tags e2e -run '^TestAFullDisk|^TestADiskThatFills' ./replicate/store && go test -tags e2e -count 1 -timeout 60m -v -skip TestSoak ./e2e/...
-kubernetes: ; go test -tags kubernetes -count 1 -timeout 90m -v ./e2e/kubernetes
-kubernetes-bench: ; go test -tags kubernetes -short -run '^$$' -bench . -benchtime 5x -timeout 60m -v ./e2e/kubernetes
+kubernetes: ; go test -tags kubernetes,long -count 1 -timeout 90m -v ./e2e/kubernetes
+kubernetes-bench: ; go test -tags kubernetes,long -short -run '^$$' -bench . -benchtime 5x -timeout 60m -v ./e2e/kubernetes
 compose: ; e2e/compose/run
 # An hour of faults, with a new seed each time. To repeat a run: make soak SOAK_SEED=N SOAK_TIME=10m
 soak:  ; e2e/setup && SOAK_SEED=$(or $(SOAK_SEED),$(shell date +%s)) SOAK_TIME=$(or $(SOAK_TIME),1h) go test -tags e2e -count 1 -timeout 0 -v ./e2e/soak
-long:  ; e2e/setup && E2E_LONG=1 go test -tags e2e -count 1 -timeout 3h -v -skip TestSoak ./e2e/... && E2E_LONG=1 go test -count 1 -timeout 1h -run Simulation ./coordinator/ownership
-faults: ; e2e/setup && STORE_FILLS=20 go test -tags e2e -count 1 -run FullDisk ./replicate/store && E2E_LONG=1 go test -count 1 -p 1 -timeout 1h -run 'Chaos|HandOver|Hundred|FailoversKeep' ./replicate ./coordinator ./coordinator/mirror ./coordinator/router && E2E_LONG=1 go test -tags e2e -count 1 -timeout 3h -v -run 'Killed|Stopped|AskedToStop|Rolling|Rollout|History|Kills|Partitions|Addresses|Wiped|NothingAck|Clocks|Fleet' ./e2e
+long:
+	e2e/setup all
+	E2E_LONG=1 go test -tags e2e -count 1 -p 1 -timeout 3h -v $$(go list -tags e2e ./e2e/... | grep -v /soak)
+	E2E_LONG=1 go test -tags full -count 1 -timeout 1h -run Simulation ./coordinator/ownership
+faults:
+	STORE_FILLS=20 go test -tags full -count 1 -run FullDisk ./replicate/store
+	E2E_LONG=1 go test -tags full -count 1 -p 1 -timeout 1h -run 'Chaos|HandOver|Hundred|FailoversKeep' ./replicate ./coordinator ./coordinator/mirror ./coordinator/router
+	E2E_LONG=1 go test -tags e2e -count 1 -p 1 -timeout 3h -v -run 'Killed|Stopped|AskedToStop|Rolling|Rollout|History|Kills|Partitions|Addresses|Wiped|NothingAck|Clocks|Fleet' ./e2e/...
 bench: ; go run ./e2e/bench $(BENCH)

@@ -13,6 +13,6 @@
 //	KUBE_DIR       use the cluster that 'kube start' started in this directory, and its Service default/kafka if any
 //	KUBE_BINARIES  use the static binaries offset-sidecar, counter and released in this directory instead of building
 //
-// CI runs one test with -short, which prints the sidecars' warnings without failing, because they depend on the
-// machine's load. It also does not build the previous release, so the upgrade tests cannot run.
+// Without the build tag long there is only one test. 'make full' runs it with -short, which does not build the previous
+// release, and prints the sidecars' warnings without failing, because they depend on the machine's load.
 package kubernetes
