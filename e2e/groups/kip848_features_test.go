@@ -13,6 +13,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // A topic that matches the pattern is created, gets more partitions and is deleted.
@@ -32,6 +33,8 @@ func TestPatternSubscriptionTracksTopicChanges(t *testing.T) {
 			_, err = g.Admin.DeleteTopic(rig.Context(t), later)
 			rig.Check(t, err)
 			g.A.WaitOwns(t, later, 0)
+			// Until Java has applied its new assignment, it commits the deleted topic too, and retries that for a minute.
+			wait.For(t, "the new assignment", func() bool { return len(g.A.Assignment()) <= rig.Partitions })
 			g.ProduceAndConsume(t, false)
 		})
 }
