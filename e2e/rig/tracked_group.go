@@ -21,7 +21,7 @@ const (
 	KIP848 = "kip848" // the driver mode for group.protocol=consumer
 
 	// LongSession is a session timeout that outlasts every test. A group that makes progress did not wait for it.
-	LongSession = 10 * time.Minute
+	LongSession = 5 * time.Minute
 )
 
 var (
