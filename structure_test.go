@@ -100,7 +100,7 @@ var importRules = map[string]importRule{
 	program + "/status":     {allow: []string{"internal/phrase", "coordinator", "coordinator/ownership", "replicate"}, deny: []string{"net", "net/http"}},
 	program + "/settings":   {allow: []string{"internal/certfile", "coordinator/lag", "internal/phrase", "proxy", "coordinator", "coordinator/group", "coordinator/mirror", "coordinator/ownership", "replicate", "upstream/auth", "tracing", yaml}, deny: []string{"net/http"}},
 	program + "/exit":       {deny: []string{"os"}, lowLevel: true},
-	program + "/cmdtest":    {allow: []string{program + "/devkafka", "internal/loopback", kgo, kvers, kmsg, kerr}}, // for tests only, so no rule allows importing it
+	program + "/cmdtest":    {allow: []string{program + "/devkafka", "internal/loopback", "internal/wait", kgo, kvers, kmsg, kerr}}, // for tests only, so no rule allows importing it
 }
 
 // lowLevelForbidden lists what a low-level package must not depend on, directly or transitively.

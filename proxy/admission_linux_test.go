@@ -5,6 +5,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 func (a *admission) queue() (used int64, waiting int) {
@@ -38,9 +40,9 @@ func TestFrameOfDisconnectedClientIsNotAdmitted(t *testing.T) {
 		_, err := c.admit(1)
 		outcome <- err
 	}()
-	eventually(t, "a frame is queued for admission", func() bool { _, waiting := p.admission.queue(); return waiting == 1 })
+	wait.For(t, "a frame is queued for admission", func() bool { _, waiting := p.admission.queue(); return waiting == 1 })
 	far.Close()
-	eventually(t, "the client's disconnect is detected", func() bool { return hungUp(near) })
+	wait.For(t, "the client's disconnect is detected", func() bool { return hungUp(near) })
 	p.admission.release(1)
 	if err := <-outcome; !errors.Is(err, net.ErrClosed) {
 		t.Errorf("got %v, want net.ErrClosed", err)

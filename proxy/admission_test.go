@@ -1,10 +1,12 @@
 package proxy_test
 
 import (
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -29,7 +31,7 @@ func TestDecodedCommitsAreBoundedAcrossClients(t *testing.T) {
 	s := start(t, conf, func(s *testProxy) { s.echo.answer = p.keep })
 	first, second, member := dial(t, s.Addr().String()), dial(t, s.Addr().String()), dial(t, s.Addr().String())
 	first.send(1, oneCommit())
-	until(t, "the first commit reaches the coordinator", func() bool { return p.len() == 1 })
+	wait.For(t, "the first commit reaches the coordinator", func() bool { return p.len() == 1 })
 	begin := time.Now()
 	refused := second.call(oneCommit()).(*kmsg.OffsetCommitResponse)
 	if code := refused.Topics[0].Partitions[0].ErrorCode; code != kerr.CoordinatorNotAvailable.Code || time.Since(begin) < conf.CommitTimeout {
@@ -37,12 +39,12 @@ func TestDecodedCommitsAreBoundedAcrossClients(t *testing.T) {
 	}
 	first.receive() // it has timed out too
 	member.send(1, heartbeat("m"))
-	until(t, "a heartbeat is admitted", func() bool { return p.len() == 2 })
+	wait.For(t, "a heartbeat is admitted", func() bool { return p.len() == 2 })
 	second.send(2, oneCommit())
 	for _, r := range p.take() {
 		r.Done(r.Body.ResponseKind(), nil)
 	}
-	until(t, "another commit is admitted", func() bool { return p.len() == 1 })
+	wait.For(t, "another commit is admitted", func() bool { return p.len() == 1 })
 	r := p.take()[0]
 	r.Done(r.Body.ResponseKind(), nil)
 	second.receive()
@@ -59,23 +61,23 @@ func TestDisconnectReleasesAdmissionForCommits(t *testing.T) {
 	for range 3 {
 		gone := dial(t, s.Addr().String())
 		gone.send(1, oneCommit())
-		until(t, "the commit is queued", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 1 })
+		wait.For(t, "the commit is queued", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 1 })
 		_ = gone.Close()
-		until(t, "the client is disconnected", func() bool { return s.Clients() == 0 })
+		wait.For(t, "the client is disconnected", func() bool { return s.Clients() == 0 })
 	}
 	s.echo.set(true, 2)
 	stays := dial(t, s.Addr().String())
 	stays.send(1, oneCommit())
-	until(t, "the commit reaches the coordinator", func() bool { return p.len() == 1 })
+	wait.For(t, "the commit reaches the coordinator", func() bool { return p.len() == 1 })
 	s.echo.set(false, 2)
 	p.take()[0].Done(nil, coordinator.ErrInactive)
 	s.echo.set(true, 3)
-	until(t, "the commit reaches the next activation", func() bool { return p.len() == 1 })
+	wait.For(t, "the commit reaches the next activation", func() bool { return p.len() == 1 })
 	r := p.take()[0]
 	r.Done(r.Body.ResponseKind(), nil)
 	stays.receive()
 	stays.send(2, oneCommit())
-	until(t, "the next commit is admitted", func() bool { return p.len() == 1 })
+	wait.For(t, "the next commit is admitted", func() bool { return p.len() == 1 })
 	r = p.take()[0]
 	r.Done(r.Body.ResponseKind(), nil)
 	stays.receive()
@@ -99,9 +101,9 @@ func TestDisconnectReleasesAdmissionForForwardedCommits(t *testing.T) {
 	c.locked(func() { c.blocked = true })
 	gone := client.client()
 	gone.send(1, commitOf(0, 1))
-	until(t, "the commit is forwarded", func() bool { return client.metrics.Value(tracing.ForwardedRequests) == 1 })
+	wait.For(t, "the commit is forwarded", func() bool { return client.metrics.Value(tracing.ForwardedRequests) == 1 })
 	_ = gone.Close()
-	until(t, "the client is disconnected", func() bool { return client.Clients() == 0 })
+	wait.For(t, "the client is disconnected", func() bool { return client.Clients() == 0 })
 	c.locked(func() { c.blocked = false })
 	stays := client.client()
 	stays.send(1, commitOf(0, 2))
@@ -122,14 +124,14 @@ func TestForwardedCommitsAreBounded(t *testing.T) {
 	member.call(sync)
 	received := a.metrics.Value(tracing.PeerRequests)
 	other.send(1, joinOf(""))
-	until(t, "the join is parked", func() bool { return a.metrics.Value(tracing.PeerRequests) > received })
+	wait.For(t, "the join is parked", func() bool { return a.metrics.Value(tracing.PeerRequests) > received })
 	member.send(1, commitOf(0, 1))
 	member.committedAs(1, 0)
 
 	c.locked(func() { c.blocked = true })
 	received = a.metrics.Value(tracing.PeerRequests)
 	member.send(2, commitOf(0, 2))
-	until(t, "a commit reaches the coordinator", func() bool { return a.metrics.Value(tracing.PeerRequests) > received })
+	wait.For(t, "a commit reaches the coordinator", func() bool { return a.metrics.Value(tracing.PeerRequests) > received })
 	if r := client.client().call(fetchOf(0)).(*kmsg.OffsetFetchResponse); r.ErrorCode != kerr.CoordinatorLoadInProgress.Code {
 		t.Errorf("a fetch over the admission limit: error %d", r.ErrorCode)
 	}

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/wire"
@@ -67,7 +68,7 @@ func TestRememberedPortInUseIsReportedAndRetried(t *testing.T) {
 		t.Fatalf("%v, %s", s.Addrs(), s.logs)
 	}
 	_ = other.Close()
-	until(t, "the port is taken", func() bool { return portOf(s.Addrs()[0]) == portOf(c.Listen)+1 })
+	wait.For(t, "the port is taken", func() bool { return portOf(s.Addrs()[0]) == portOf(c.Listen)+1 })
 }
 
 // If the broker must be advertised before its remembered port is free, it moves to another port.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
@@ -255,7 +256,7 @@ type gate struct {
 
 func (g *gate) untilBlocked(t testing.TB) {
 	t.Helper()
-	until(t, "bytes wait at the gate", func() bool {
+	wait.For(t, "bytes wait at the gate", func() bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		return g.caught > 0

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/wire"
@@ -107,7 +108,7 @@ func TestStoppedBroker(t *testing.T) {
 	quickly(t, "Metadata on a new connection", func() { dial(t, s.Addrs()[1]).call(metadata()) })
 	before := a.dials.Load()
 	a.deaf.Store(false)
-	until(t, "the broker receives requests again", func() bool {
+	wait.For(t, "the broker receives requests again", func() bool {
 		n := len(a.requests())
 		dial(t, s.Addrs()[1]).call(metadata())
 		return a.dials.Load() > before && len(a.requests()) > n
@@ -246,7 +247,7 @@ func TestRejectedProduceWithoutAcksClosesTheClient(t *testing.T) {
 					}
 					c.sendBytes(produce)
 					c.closed()
-					until(t, "the rejected request is logged", func() bool {
+					wait.For(t, "the rejected request is logged", func() bool {
 						return strings.Contains(
 							s.logs.String(),
 							"broker "+b.addr()+" closed the connection after a Produce request without acks (api key 0, version 8)",
@@ -313,10 +314,10 @@ func TestBrokerShutdownIsNotAClientError(t *testing.T) {
 	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
 	c.sendBytes(frame(1, 4, 1, make([]byte, 30)))
-	until(t, "the request arrives", func() bool { return len(b.requests()) == 1 })
+	wait.For(t, "the request arrives", func() bool { return len(b.requests()) == 1 })
 	b.kill()
 	c.closed()
-	until(t, "the client is disconnected", func() bool { return s.Clients() == 0 })
+	wait.For(t, "the client is disconnected", func() bool { return s.Clients() == 0 })
 	if strings.Contains(s.logs.String(), "after a Fetch") {
 		t.Fatal(s.logs)
 	}
@@ -357,7 +358,7 @@ func TestClientDisconnectIsNotLoggedAsAnError(t *testing.T) {
 				_ = c.Close()
 			}
 			close(gone)
-			until(t, "the clients are disconnected", func() bool { return s.Clients() == 0 })
+			wait.For(t, "the clients are disconnected", func() bool { return s.Clients() == 0 })
 			if log := s.logs.String(); strings.Contains(log, "level=WARN") || b.dials.Load() != connections {
 				t.Errorf("%d dials, and the log says\n%s", b.dials.Load(), log)
 			}

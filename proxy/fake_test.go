@@ -304,16 +304,6 @@ func frame(key, version int16, correlation int32, body []byte) []byte {
 	return append(b, body...)
 }
 
-// until waits for a condition.
-func until(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(15 * time.Second); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 func crc(b []byte) uint32 { return crc32.ChecksumIEEE(b) }
 
 func versioned[R kmsg.Request](req R, version int16) R {

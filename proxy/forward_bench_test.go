@@ -15,6 +15,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -43,7 +44,7 @@ func benchPair(b *testing.B, tracer *tracing.Tracer) (active, forwarding string)
 		cancel()
 		running.Wait()
 	})
-	until(b, "the coordinator is active", func() bool { return coord.Status().Active })
+	wait.For(b, "the coordinator is active", func() bool { return coord.Status().Active })
 	c := &cluster{t: b}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
@@ -71,7 +72,7 @@ func (s *sidecar) client() *client { return dial(s.logs.t, s.Addr().String()) }
 // untilActive waits until the coordinator is active in the newest term.
 func (s *sidecar) untilActive() {
 	s.logs.t.Helper()
-	until(s.logs.t, "the coordinator is active", func() bool {
+	wait.For(s.logs.t, "the coordinator is active", func() bool {
 		s.log.mu.Lock()
 		defer s.log.mu.Unlock()
 		status := s.coord.Status()
@@ -82,12 +83,12 @@ func (s *sidecar) untilActive() {
 // untilWaiting waits until n client requests are outstanding on the sidecar.
 func (s *sidecar) untilWaiting(n int64) {
 	s.logs.t.Helper()
-	until(s.logs.t, fmt.Sprintf("%d requests wait", n), func() bool { return s.metrics.Value(tracing.RequestsInFlight) == n })
+	wait.For(s.logs.t, fmt.Sprintf("%d requests wait", n), func() bool { return s.metrics.Value(tracing.RequestsInFlight) == n })
 }
 
 func untilSame(t testing.TB, what string, got func() []int64, want ...int64) {
 	t.Helper()
-	until(t, what, func() bool { return slices.Equal(got(), want) })
+	wait.For(t, what, func() bool { return slices.Equal(got(), want) })
 }
 
 // A sidecar that is not active forwards its clients' frames to the active one and relays the responses.
@@ -153,7 +154,7 @@ func TestCommitFrozenInASocketNeverOverwritesANewerOne(t *testing.T) {
 	a.peers.gate.thaw()
 	cl.send(4, commitOf(1, 4))
 	cl.committedAs(4, 0)
-	until(t, "the old active sidecar reads the frozen commit", func() bool { return a.metrics.Value(tracing.PeerRequests) > received })
+	wait.For(t, "the old active sidecar reads the frozen commit", func() bool { return a.metrics.Value(tracing.PeerRequests) > received })
 	untilSame(t, "the frozen commit was executed once, by the new active sidecar", func() []int64 { return c.committed(0) }, 1, 2, 3)
 }
 
@@ -174,9 +175,9 @@ func TestPipelinedCommitsOverAFailover(t *testing.T) {
 			cl.send(1, commitOf(0, 1))
 			cl.send(2, commitOf(0, 2))
 			if lost == "entries" {
-				until(t, "both commits reach the coordinator", func() bool { return a.metrics.Value(tracing.PeerRequests) == 2 })
+				wait.For(t, "both commits reach the coordinator", func() bool { return a.metrics.Value(tracing.PeerRequests) == 2 })
 			} else {
-				until(t, "at least one commit is replicated", func() bool { return len(c.committed(0)) >= 1 })
+				wait.For(t, "at least one commit is replicated", func() bool { return len(c.committed(0)) >= 1 })
 			}
 			c.lead(b)
 			c.locked(func() { c.blocked, a.log.deaf = false, false })
@@ -199,7 +200,7 @@ func TestCommitOfAClosedClientIsNotResent(t *testing.T) {
 	old.send(1, commitOf(0, 1))
 	// Wait for the commit, not just the link's first message. As in Kafka, a commit that is read after its client has
 	// disconnected is executed like any other.
-	until(t, "the commit is forwarded", func() bool { return client.metrics.Value(tracing.ForwardedRequests) == 1 })
+	wait.For(t, "the commit is forwarded", func() bool { return client.metrics.Value(tracing.ForwardedRequests) == 1 })
 	a.peers.gate.untilBlocked(t)
 	_ = old.Close()
 	newer := client.client()
@@ -208,7 +209,7 @@ func TestCommitOfAClosedClientIsNotResent(t *testing.T) {
 	newer.committedAs(1, 0)
 	a.log.freeze(false)
 	a.peers.gate.thaw()
-	until(t, "the old client is gone", func() bool { return client.Clients() == 1 })
+	wait.For(t, "the old client is gone", func() bool { return client.Clients() == 1 })
 	newer.send(2, commitOf(0, 3))
 	newer.committedAs(2, 0)
 	untilSame(t, "only the newer commits were executed", func() []int64 { return c.committed(0) }, 2, 3)
@@ -248,7 +249,7 @@ func TestParkedJoinWithACommitBehindItOverAFailover(t *testing.T) {
 	term := c.elect(b)
 	b.untilActive() // otherwise both could be requeued again, and the first member could join ahead of them
 	c.announce(term, b)
-	until(t, "both requests reach the new active sidecar", func() bool { return b.metrics.Value(tracing.PeerRequests) >= 2 })
+	wait.For(t, "both requests reach the new active sidecar", func() bool { return b.metrics.Value(tracing.PeerRequests) >= 2 })
 	again := first.call(joinOf(led.MemberID)).(*kmsg.JoinGroupResponse)
 	id, body := second.receive()
 	joined := decoded[*kmsg.JoinGroupResponse](t, joinOf(""), body)
@@ -317,11 +318,11 @@ func TestParkedRequestsOfAConnectionThatIsCut(t *testing.T) {
 	cut := func() {
 		received := a.metrics.Value(tracing.PeerRequests)
 		client.peers.cut()
-		until(t, "the parked request is sent again", func() bool { return a.metrics.Value(tracing.PeerRequests) > received })
+		wait.For(t, "the parked request is sent again", func() bool { return a.metrics.Value(tracing.PeerRequests) > received })
 	}
 	sent := a.metrics.Value(tracing.PeerRequests)
 	second.send(1, joinOf(""))
-	until(t, "the join is parked", func() bool { return a.metrics.Value(tracing.PeerRequests) > sent })
+	wait.For(t, "the join is parked", func() bool { return a.metrics.Value(tracing.PeerRequests) > sent })
 	cut()
 	cut()
 	again := first.call(joinOf(led.MemberID)).(*kmsg.JoinGroupResponse)
@@ -332,7 +333,7 @@ func TestParkedRequestsOfAConnectionThatIsCut(t *testing.T) {
 	}
 	sent = a.metrics.Value(tracing.PeerRequests)
 	second.send(2, syncOf(joined.MemberID, 2)) // parked until the leader has sent the assignment
-	until(t, "the sync is parked", func() bool { return a.metrics.Value(tracing.PeerRequests) > sent })
+	wait.For(t, "the sync is parked", func() bool { return a.metrics.Value(tracing.PeerRequests) > sent })
 	cut()
 	assign := syncOf(led.MemberID, 2)
 	for _, m := range again.Members {
@@ -354,7 +355,7 @@ func TestQueuedRequestsOfDisconnectedClientAreNotForwarded(t *testing.T) {
 	cl.send(1, commitOf(0, 1))
 	a.untilWaiting(1)
 	_ = cl.Close()
-	until(t, "the client is disconnected", func() bool { return a.Clients() == 0 })
+	wait.For(t, "the client is disconnected", func() bool { return a.Clients() == 0 })
 	c.lead(b)
 	other := a.client()
 	other.send(1, commitOf(1, 1))
@@ -463,9 +464,9 @@ func TestLinkIsRedialedWhileTheOldOneCloses(t *testing.T) {
 	cl.committedAs(1, 0)
 	old.broken.Store(true)
 	cl.send(2, commitOf(0, 2))
-	until(t, "the peer is dialed again", func() bool { return dials.Load() > 1 })
+	wait.For(t, "the peer is dialed again", func() bool { return dials.Load() > 1 })
 	a.client().send(3, commitOf(1, 3))
-	until(t, "the new link is used", func() bool { return len(c.committed(1)) == 1 })
+	wait.For(t, "the new link is used", func() bool { return len(c.committed(1)) == 1 })
 	unblock()
 	cl.committedAs(2, 0)
 }
@@ -536,7 +537,7 @@ func TestForwardedCommitIsAnsweredByItsDeadline(t *testing.T) {
 	}
 	a.peers.cut()
 	b.peers.gate.thaw()
-	until(t, "commits are answered in time again", func() bool {
+	wait.For(t, "commits are answered in time again", func() bool {
 		return cl.call(commitOf(0, 2)).(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode == 0
 	})
 	if got := c.committed(0); got[len(got)-1] != 2 {
@@ -643,17 +644,17 @@ func commitAll(all *sync.WaitGroup, cl *client, partition int32, n int32) {
 
 // Time that a commit spends waiting for an active sidecar counts against it, whether or not it is then forwarded.
 func TestCoordinatorLearnsACommitsDeadline(t *testing.T) {
-	const timeout, wait = 20 * time.Second, 300 * time.Millisecond
+	const timeout, delay = 20 * time.Second, 300 * time.Millisecond
 	for leader := range 2 {
 		c := startCluster(t, 2)
 		cl, sentAt := c.all[0].client(), time.Now()
 		cl.send(1, commitOf(3, 41))
 		c.all[0].untilWaiting(1)
-		time.Sleep(wait)
+		time.Sleep(delay)
 		c.lead(c.all[leader])
 		cl.committedAs(1, 0)
 		deadline := *c.all[leader].lastDeadline.Load()
-		if deadline.Before(sentAt.Add(timeout-time.Millisecond)) || deadline.After(time.Now().Add(timeout-wait)) {
+		if deadline.Before(sentAt.Add(timeout-time.Millisecond)) || deadline.After(time.Now().Add(timeout-delay)) {
 			t.Errorf("sidecar %d: the deadline is %v after the commit was sent, want %v", leader, deadline.Sub(sentAt), timeout)
 		}
 	}

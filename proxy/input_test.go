@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -64,7 +65,7 @@ func TestProtocolErrorClosesOneConnectionAndLogsOnce(t *testing.T) {
 				c.sendBytes(m.sent)
 				c.closed()
 			}
-			until(t, "the rejected clients are disconnected", func() bool { return s.Clients() == 1 })
+			wait.For(t, "the rejected clients are disconnected", func() bool { return s.Clients() == 1 })
 			if n := strings.Count(s.logs.String(), m.wantLog); n != 3 { // one each
 				t.Fatalf("%d lines contain %q, want 3:\n%s", n, m.wantLog, s.logs)
 			}
@@ -147,7 +148,7 @@ func TestRandomBytesDoNotAffectOtherClients(t *testing.T) {
 		_ = c.Close()
 		bystander.call(heartbeat("m"))
 	}
-	until(t, "the other clients are disconnected", func() bool { return s.Clients() == 1 })
+	wait.For(t, "the other clients are disconnected", func() bool { return s.Clients() == 1 })
 	if strings.Contains(s.logs.String(), "panic") {
 		t.Fatal(s.logs)
 	}
@@ -172,7 +173,7 @@ func TestMaxConnections(t *testing.T) {
 		t.Fatalf("%d refused, %s", s.metrics.Value(connectionsRefused), s.logs)
 	}
 	_ = open[0].Close()
-	until(t, "a connection slot is free", func() bool { return s.Clients() == 2 })
+	wait.For(t, "a connection slot is free", func() bool { return s.Clients() == 2 })
 	dial(t, s.Addr().String()).call(heartbeat("m"))
 }
 
@@ -191,7 +192,7 @@ func TestMaxInflightStopsReading(t *testing.T) {
 	for i := range int32(20) {
 		cl.send(1+i, heartbeat("m"))
 	}
-	until(t, "three heartbeats were read", func() bool { return len(s.echo.requests()) == 3 })
+	wait.For(t, "three heartbeats were read", func() bool { return len(s.echo.requests()) == 3 })
 	time.Sleep(20 * time.Millisecond) // give a bug time to show
 	if n := len(s.echo.requests()); n != 3 {
 		t.Fatalf("%d heartbeats were read", n)
@@ -309,7 +310,7 @@ func TestMemoryOfAConnectionIsBounded(t *testing.T) {
 			}
 		}
 	}()
-	until(t, "five requests were read", func() bool { return p.len() == 5 })
+	wait.For(t, "five requests were read", func() bool { return p.len() == 5 })
 	time.Sleep(50 * time.Millisecond) // give a bug time to show
 	if n := p.len(); n != 5 {
 		t.Fatalf("%d requests of 3 MiB were read", n)
@@ -332,9 +333,9 @@ func TestDisconnectIsNoticedWhileQueueIsFull(t *testing.T) {
 	for id := range int32(80) {
 		c.send(id, heartbeat("m"))
 	}
-	until(t, "64 requests are queued", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 64 })
+	wait.For(t, "64 requests are queued", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 64 })
 	_ = c.Close()
-	until(t, "the client is disconnected", func() bool { return s.Clients() == 0 })
+	wait.For(t, "the client is disconnected", func() bool { return s.Clients() == 0 })
 	s.echo.set(true, 2)
 	dial(t, s.Addrs()[1]).call(heartbeat("another"))
 	if got := s.echo.requests(); len(got) != 1 {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -40,7 +41,7 @@ func TestKilledClientIsDetectedInEveryConnectionState(t *testing.T) {
 		{"sending a large body", func(_ *testProxy, c *client) { c.sendBytes(frame(0, 7, 1, make([]byte, 2<<20))[:1<<20]) }, true},
 		{"waiting for records", func(s *testProxy, c *client) {
 			fetch(c, 60_000)
-			until(c.t, "the fetch is in flight", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 1 })
+			wait.For(c.t, "the fetch is in flight", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 1 })
 		}, true},
 		{"only the writer can notice", func(s *testProxy, c *client) { // the reader is blocked on a full queue
 			for range inflight + 1 {
@@ -49,7 +50,7 @@ func TestKilledClientIsDetectedInEveryConnectionState(t *testing.T) {
 			if _, err := c.Read(make([]byte, 1)); err != nil {
 				c.t.Fatal(err)
 			}
-			until(c.t, "all requests are in flight", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == inflight })
+			wait.For(c.t, "all requests are in flight", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == inflight })
 		}, false},
 	} {
 		for _, reset := range []bool{true, false} {
@@ -71,7 +72,7 @@ func TestKilledClientIsDetectedInEveryConnectionState(t *testing.T) {
 				member.call(heartbeat("m"))
 				other.call(versioned(kmsg.NewPtrApiVersionsRequest(), 0))
 				_ = member.Close()
-				until(
+				wait.For(
 					t,
 					"only the second connection is left",
 					func() bool { return s.Clients() == 1 && s.metrics.Value(tracing.RequestsInFlight) == 0 },
@@ -83,9 +84,9 @@ func TestKilledClientIsDetectedInEveryConnectionState(t *testing.T) {
 					_ = other.Conn.(*net.TCPConn).SetLinger(0)
 				}
 				_ = other.Close()
-				until(t, "only the joiner is left", func() bool { return s.Clients() == 1 })
+				wait.For(t, "only the joiner is left", func() bool { return s.Clients() == 1 })
 				want := []group.Session{s.echo.requests()[0].Client.Session}
-				until(t, "the departure is reported to the coordinator", func() bool { return slices.Equal(departedAtNextJoin(t, s), want) })
+				wait.For(t, "the departure is reported to the coordinator", func() bool { return slices.Equal(departedAtNextJoin(t, s), want) })
 			})
 		}
 	}
@@ -102,7 +103,7 @@ func TestCloseBySidecarIsNotADeparture(t *testing.T) {
 		member.sendBytes(ends)
 		member.closed()
 		_ = member.Close()
-		until(t, "the client is disconnected", func() bool { return s.Clients() == 0 })
+		wait.For(t, "the client is disconnected", func() bool { return s.Clients() == 0 })
 		if gone := departedAtNextJoin(t, s); len(gone) > 0 {
 			t.Errorf("%s: sessions %x were reported as departed", what, gone)
 		}
@@ -124,13 +125,13 @@ func TestRestartedConsumerResumesMembershipThroughAnySidecar(t *testing.T) {
 		killed := own.client()
 		old := killed.call(joinOf("")).(*kmsg.JoinGroupResponse)
 		_ = killed.Close()
-		until(t, "the client is disconnected", func() bool { return own.Clients() == 0 })
+		wait.For(t, "the client is disconnected", func() bool { return own.Clients() == 0 })
 		back := own.client()
 		if members(back) != 1 { // ordered after the departure report
 			t.Fatal("a closed connection has removed a member")
 		}
 		other.client().send(1, joinOf(""))
-		until(t, "a client of another sidecar joins as a second member", func() bool { return members(back) == 2 })
+		wait.For(t, "a client of another sidecar joins as a second member", func() bool { return members(back) == 2 })
 		if joined := back.call(joinOf("")).(*kmsg.JoinGroupResponse); joined.ErrorCode != 0 || members(back) != 2 {
 			t.Fatalf("JoinGroup returned %+v, and the group has %d members", joined, members(back))
 		}

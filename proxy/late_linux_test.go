@@ -7,6 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sys/unix"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // A sidecar that was frozen reads requests from clients that have since moved to another sidecar. Relaying their
@@ -51,11 +53,11 @@ func TestOffsetCommitIsDroppedIfClientDisconnectsWhileItWaitsForProduce(t *testi
 	delaysAnother, endProduce := s.StartEndlessProduce("raw", "txn")
 	c := dial(t, s.Addr().String())
 	c.send(1, &kmsg.TxnOffsetCommitRequest{Version: 3, TransactionalID: "txn", Group: "g"})
-	until(t, "the commit waits", delaysAnother)
+	wait.For(t, "the commit waits", delaysAnother)
 	if err := c.Conn.(*net.TCPConn).CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the proxy's end has the FIN", s.AllClientsHungUp)
+	wait.For(t, "the proxy's end has the FIN", s.AllClientsHungUp)
 	endProduce()
 	if _, err := io.Copy(io.Discard, c.Conn); err != nil { // until the proxy closes it
 		t.Fatal(err)

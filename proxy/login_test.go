@@ -7,6 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // checkLogin accepts the mechanism PLAIN with the token "secret". Unlike Kafka it leaves the connection open after a
@@ -63,7 +65,7 @@ func TestFailedLoginClosesTheConnection(t *testing.T) {
 				c.receive() // the client learns why
 			}
 			c.closed()
-			until(t, "the connection is released", func() bool { return s.Clients() == 0 })
+			wait.For(t, "the connection is released", func() bool { return s.Clients() == 0 })
 			if n := len(s.echo.requests()); n > 0 {
 				t.Errorf("%d requests reached the coordinator", n)
 			}

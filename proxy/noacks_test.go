@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 )
 
@@ -58,7 +59,7 @@ func TestLateResponseToProduceWithoutAcksKeepsTheConnection(t *testing.T) {
 	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
 	c.sendBytes(largeProduce(0, 100))
-	until(t, "the broker responds", responded.Load)
+	wait.For(t, "the broker responds", responded.Load)
 	c.call(heartbeat("m"))
 	c.sendBytes(frame(2, 0, 1, nil))
 	if id, _ := c.receive(); id != 1 || b.dials.Load() != 1 {
@@ -79,7 +80,7 @@ func TestProduceWithoutAcksArrivesAfterTheClientHasClosed(t *testing.T) {
 			c.sendBytes(bytes.Repeat(largeProduce(0, 100), count))
 			_ = c.Conn.(*net.TCPConn).CloseWrite()
 			c.closed()
-			until(t, "all requests arrive", func() bool { return len(b.requests()) == count })
+			wait.For(t, "all requests arrive", func() bool { return len(b.requests()) == count })
 		})
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -193,7 +194,7 @@ func TestGroupRequestIsSubmittedAsSoonAsItIsRead(t *testing.T) {
 	c := dial(t, s.Addrs()[1])
 	c.sendBytes(frame(1, 4, 1, make([]byte, 30)))
 	c.send(2, heartbeat("m"))
-	until(t, "the heartbeat reaches the coordinator", func() bool { return len(s.echo.requests()) == 1 })
+	wait.For(t, "the heartbeat reaches the coordinator", func() bool { return len(s.echo.requests()) == 1 })
 	close(release)
 	for want := int32(1); want <= 2; want++ {
 		if id, _ := c.receive(); id != want {
@@ -253,7 +254,7 @@ func TestOutstandingRequestsCompleteAfterHalfClose(t *testing.T) {
 		}
 	}
 	c.closed()
-	until(t, "the upstream connection is closed too", func() bool { return s.metrics.Value(upstreamConnections) == 0 })
+	wait.For(t, "the upstream connection is closed too", func() bool { return s.metrics.Value(upstreamConnections) == 0 })
 }
 
 // A dial is so slow that another broker serves the request. The first broker's late response must not be matched to the

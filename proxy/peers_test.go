@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -63,7 +64,7 @@ func TestGarbageFromAPeerDoesNotAffectOthers(t *testing.T) {
 			if n, err := conn.Read(make([]byte, 1)); n > 0 || isTimeout(err) {
 				t.Fatalf("%d bytes, %v", n, err)
 			}
-			until(t, "the protocol error is counted", func() bool { return b.metrics.Value(tracing.ForwardProtocolErrors) == int64(i+1) })
+			wait.For(t, "the protocol error is counted", func() bool { return b.metrics.Value(tracing.ForwardProtocolErrors) == int64(i+1) })
 		})
 	}
 	cl.send(2, commitOf(0, 2))

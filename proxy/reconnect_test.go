@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -23,7 +24,7 @@ func TestClientIsDisconnectedWhenItsBrokerMoves(t *testing.T) {
 	c.sendBytes(frame(2, 0, 1, nil))
 	c.receive()
 	s.brokers.set(moved.broker())
-	until(t, "new connections use the new address", func() bool {
+	wait.For(t, "new connections use the new address", func() bool {
 		fresh := dial(t, s.Addrs()[1])
 		fresh.sendBytes(frame(2, 0, 1, nil))
 		fresh.receive()
@@ -42,7 +43,7 @@ func TestConnectionReturnsToItsRestartedBroker(t *testing.T) {
 	c.call(metadata())
 	before := len(a.requests())
 	a.listen(t, a.addr())
-	until(t, "the broker gets the connection's requests again", func() bool {
+	wait.For(t, "the broker gets the connection's requests again", func() bool {
 		c.call(metadata())
 		return len(a.requests()) > before
 	})
@@ -63,7 +64,7 @@ func TestProduceDoesNotOvertakeOneThatFailed(t *testing.T) {
 	c := dial(t, s.Addrs()[1])
 	failDial.Store(true)
 	c.send(1, &kmsg.ProduceRequest{Version: 7, Acks: 1})
-	until(t, "the dial has failed and the probe has succeeded", func() bool { return b.dials.Load() > 0 })
+	wait.For(t, "the dial has failed and the probe has succeeded", func() bool { return b.dials.Load() > 0 })
 	c.send(2, &kmsg.ProduceRequest{Version: 7, Acks: 1})
 	c.closed()
 	if n := len(b.requests()); n > 0 {
@@ -111,7 +112,7 @@ func TestRejectedProduceWithoutAcksIsLoggedAfterLogin(t *testing.T) {
 	c.call(authenticate(2, "secret"))
 	c.sendBytes(largeProduce(0, 100))
 	c.closed()
-	until(t, "the rejection is logged", func() bool { return strings.Contains(s.logs.String(), "without acks") })
+	wait.For(t, "the rejection is logged", func() bool { return strings.Contains(s.logs.String(), "without acks") })
 }
 
 // The first response was stored without a node id, because the brokers were not yet known.
@@ -123,7 +124,7 @@ func TestBootstrapListenerFollowsBrokerUpgrade(t *testing.T) {
 			keys := []kmsg.ApiVersionsResponseApiKey{{ApiKey: 0, MaxVersion: newest}}
 			return wire.AppendResponse(nil, r.CorrelationID, &kmsg.ApiVersionsResponse{Version: r.APIVersion, ApiKeys: keys})
 		}))
-		until(t, "Produce v"+itoa(int(newest))+" is advertised", func() bool {
+		wait.For(t, "Produce v"+itoa(int(newest))+" is advertised", func() bool {
 			c := dial(t, s.Addr().String())
 			c.sendBytes(frame(2, 0, 1, nil))
 			c.receive()

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -369,7 +370,7 @@ func TestFranzGoInAShareGroup(t *testing.T) {
 	}
 	defer direct.Close()
 	const records = 60
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
 	for i := range records {
 		if err := direct.ProduceSync(ctx, &kgo.Record{Key: []byte(itoa(i)), Value: make([]byte, 20_000)}).FirstErr(); err != nil {

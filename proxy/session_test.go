@@ -10,6 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
@@ -89,7 +90,7 @@ func TestUnansweredRequestsAreResentInOrder(t *testing.T) {
 	for id := range int32(4) {
 		c.send(id, heartbeat("m"))
 	}
-	until(t, "all requests reach the coordinator", func() bool { return p.len() == 4 })
+	wait.For(t, "all requests reach the coordinator", func() bool { return p.len() == 4 })
 	first := p.take()
 	first[1].Done(first[1].Body.ResponseKind(), nil) // one was answered in time
 	s.echo.set(false, 1)
@@ -101,7 +102,7 @@ func TestUnansweredRequestsAreResentInOrder(t *testing.T) {
 		t.Fatalf("%d requests were resent while one is still pending in the old activation", n)
 	}
 	first[2].Done(nil, coordinator.ErrInactive)
-	until(t, "the requests are resent", func() bool { return p.len() == 4 })
+	wait.For(t, "the requests are resent", func() bool { return p.len() == 4 })
 	second := p.take()
 	if got := ordinals(second); !slices.Equal(got, []uint64{1, 3, 4, 5}) {
 		t.Fatal(got)
@@ -152,9 +153,9 @@ func TestQueuedRequestsOfAClosedClientAreDropped(t *testing.T) {
 	gone, stays := dial(t, s.Addrs()[1]), dial(t, s.Addrs()[1])
 	gone.send(1, heartbeat("gone"))
 	stays.send(1, heartbeat("stays"))
-	until(t, "both requests are queued", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 2 })
+	wait.For(t, "both requests are queued", func() bool { return s.metrics.Value(tracing.RequestsInFlight) == 2 })
 	_ = gone.Close()
-	until(t, "the client is disconnected", func() bool { return s.Clients() == 1 })
+	wait.For(t, "the client is disconnected", func() bool { return s.Clients() == 1 })
 	s.echo.set(true, 2)
 	stays.receive()
 	if got := s.echo.requests(); len(got) != 1 || got[0].Body.(*kmsg.HeartbeatRequest).MemberID != "stays" {

@@ -3,9 +3,10 @@ package proxy
 import (
 	"net"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // socketPair returns both ends of a loopback connection.
@@ -27,16 +28,6 @@ func socketPair(t *testing.T) (near, far *net.TCPConn) {
 	}
 	t.Cleanup(func() { accepted.Close() })
 	return dialed.(*net.TCPConn), accepted.(*net.TCPConn)
-}
-
-// eventually waits until the kernel has delivered the other end's action.
-func eventually(t *testing.T, what string, now func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !now(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal(what, "was not detected")
-		}
-	}
 }
 
 func TestLoopbackConnectionsAreNotPaced(t *testing.T) {
@@ -62,14 +53,14 @@ func TestCloseIsDetectedWithoutReading(t *testing.T) {
 	if _, err := far.Write([]byte("unread bytes")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "unsolicited data", func() bool { return idleConnBroken(near) })
+	wait.For(t, "unsolicited data", func() bool { return idleConnBroken(near) })
 	if hungUp(near) {
 		t.Error("unread bytes count as a disconnect")
 	}
 	if err := far.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a disconnect after unread bytes", func() bool { return hungUp(near) })
+	wait.For(t, "a disconnect after unread bytes", func() bool { return hungUp(near) })
 	if idleConnBroken(far) || hungUp(far) {
 		t.Error("the half that is still open counts as broken")
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -44,7 +45,7 @@ func TestSpansOfUnwrittenResponsesAreEnded(t *testing.T) {
 		select {
 		case body := <-exported:
 			ended += bytes.Count(body, []byte("unwritten"))
-		case <-time.After(time.Minute):
+		case <-time.After(wait.Timeout):
 			t.Fatalf("%d of 3 spans have ended", ended)
 		}
 	}

@@ -1,9 +1,10 @@
 package proxy
 
 import (
-	"runtime"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // Bytes below the low-water mark wake no reader, but their sender has not stalled.
@@ -12,9 +13,7 @@ func TestUnreadBytesAtTheDeadlineAreProgress(t *testing.T) {
 	if _, err := sender.Write([]byte("slow")); err != nil {
 		t.Fatal(err)
 	}
-	for !hasUnread(receiver) {
-		runtime.Gosched()
-	}
+	wait.For(t, "unread bytes", func() bool { return hasUnread(receiver) })
 	_ = receiver.SetReadDeadline(time.Unix(1, 0))
 	records := recordReader{conn: receiver, lowWater: 1}
 	if _, err := records.read(make([]byte, bulkBuffer), 1<<20); err != nil {

@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // Large frames are spliced intact in both directions. At most the first few kilobytes of each are copied.
@@ -40,7 +42,7 @@ func TestLargeFramesAreSpliced(t *testing.T) {
 			t.Fatalf("request %d was corrupted", got)
 		}
 	}
-	until(t, "requests are spliced", func() bool { return s.metrics.Value(splicedBytes) >= spliced+frames*size*95/100 })
+	wait.For(t, "requests are spliced", func() bool { return s.metrics.Value(splicedBytes) >= spliced+frames*size*95/100 })
 }
 
 // All responses are delivered even if more than maxSplices are in transit.

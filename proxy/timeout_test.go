@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/wire"
@@ -152,7 +153,7 @@ func TestUploadToAStoppedBrokerEnds(t *testing.T) {
 				defer close(sent)
 				_, _ = cl.Write(largeProduce(acks, 40<<20)) // more than sockets hold
 			}()
-			until(t, "the connection is closed", func() bool {
+			wait.For(t, "the connection is closed", func() bool {
 				select {
 				case <-sent:
 					return s.Clients() == 0

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
@@ -126,7 +127,7 @@ func TestRepeatedBootstrapAnnouncementIsKept(t *testing.T) {
 func TestPeersPersistBootstrapNode(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.BootstrapExpect = 3 })
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	bootstrapNode := min(f.all[0].n.ID(), f.all[1].n.ID(), f.all[2].n.ID())
 	for _, s := range f.all {
 		if s.n.ID() == bootstrapNode {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
@@ -117,7 +118,7 @@ func (c *chaos) run() {
 	for i := range c.slots {
 		c.start(i)
 	}
-	c.await("three voters", c.healthy)
+	wait.For(c.T, "three voters", c.healthy)
 	stop := make(chan struct{})
 	var clients sync.WaitGroup
 	rest := sync.OnceFunc(func() { close(stop); clients.Wait() })
@@ -130,7 +131,7 @@ func (c *chaos) run() {
 		c.step()
 	}
 	healing := time.Now()
-	c.await("three voters again", c.healthy)
+	wait.For(c.T, "three voters again", c.healthy)
 	t.Logf("seed %d: healed in %v", c.seed, time.Since(healing).Round(time.Millisecond))
 	rest()
 	c.settle()
@@ -252,18 +253,18 @@ func (c *chaos) client(number int, stop <-chan struct{}) {
 // settle performs a final write and reads, then waits until every replica has the active sidecar's data.
 func (c *chaos) settle() {
 	c.Helper()
-	c.await("last write", func() bool {
+	wait.For(c.T, "last write", func() bool {
 		value := fmt.Sprint("v", c.value.Add(1))
 		c.check.write(0, c.active(), c.by, "last", value)
-		c.await("last read", func() bool { return c.check.read(0, c.active(), "last") })
+		wait.For(c.T, "last read", func() bool { return c.check.read(0, c.active(), "last") })
 		return c.active().value("last") == value
 	})
 	for k := range chaosKeys {
-		c.await("last reads", func() bool { return c.check.read(0, c.active(), fmt.Sprint("k", k)) })
+		wait.For(c.T, "last reads", func() bool { return c.check.read(0, c.active(), fmt.Sprint("k", k)) })
 	}
 	last := c.active().value("last")
 	for _, s := range c.liveSidecars() {
-		c.await("record on every replica", func() bool { return s.value("last") == last })
+		wait.For(c.T, "record on every replica", func() bool { return s.value("last") == last })
 	}
 }
 

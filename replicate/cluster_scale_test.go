@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // 100 sidecars (25 without E2E_LONG) settle into three voters and two standbys. The rest are forwarders: they run no
@@ -50,7 +52,7 @@ func TestHundredSidecarsSettleIntoVotersStandbysAndIdleForwarders(t *testing.T) 
 	dead := f.voter()
 	f.stopped(dead, false)
 	f.settled(3, 2, size-6)
-	f.await("everyone to know that it is no voter any more", func() bool {
+	wait.For(t, "everyone to know that it is no voter any more", func() bool {
 		return !slices.ContainsFunc(f.all, func(s *sidecar) bool {
 			return !s.ended() && slices.ContainsFunc(s.n.Members(), func(m MemberInfo) bool { return m.ID == dead.n.ID() && m.Role != RoleForwarder })
 		})
@@ -70,7 +72,7 @@ func TestHundredSidecarsSettleIntoVotersStandbysAndIdleForwarders(t *testing.T) 
 			continue
 		}
 		leaving.Go(func() {
-			ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
+			ctx, cancel := context.WithTimeout(context.Background(), wait.Timeout)
 			defer cancel()
 			if err := s.n.Leave(ctx); err != nil {
 				t.Error(err)
@@ -89,12 +91,12 @@ func TestHundredSidecarsSettleIntoVotersStandbysAndIdleForwarders(t *testing.T) 
 // settled waits until the roles are assigned, only replicas run raft, and all nodes know the active sidecar.
 func (f *fleet) settled(voters, standbys, forwarders int) {
 	f.Helper()
-	f.await("fleet with its roles", func() bool {
+	wait.For(f.T, "fleet with its roles", func() bool {
 		time.Sleep(20 * time.Millisecond) // checking them all takes CPU
 		r := f.roles()
 		return r[RoleVoter] == voters && r[RoleStandby] == standbys && r[RoleForwarder] == forwarders
 	})
-	f.await("everyone to know who is active", func() bool {
+	wait.For(f.T, "everyone to know who is active", func() bool {
 		active := f.active().n.ID()
 		replicas := 0
 		for _, s := range f.all {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
@@ -62,8 +63,23 @@ func startSidecar(t *testing.T, c Config, observe func(*sidecar, Event)) *sideca
 	}
 	s.n = n
 	go s.run()
-	t.Cleanup(s.stop)
+	t.Cleanup(func() {
+		if t.Failed() {
+			s.logStatus()
+		}
+		s.stop()
+	})
 	return s
+}
+
+// logStatus logs the sidecar's status and raft configuration, or the error that stopped it.
+func (s *sidecar) logStatus() {
+	if !s.ended() {
+		latest, index, _ := s.n.store.Membership()
+		s.Logf("%s: %+v; configuration at index %d: %v", s.n.ID(), s.n.Status(), index, latest.Servers)
+	} else if err := s.n.Err(); err != nil {
+		s.Logf("%s has stopped: %v", s.n.ID(), err)
+	}
 }
 
 // stop stops the sidecar. Its peers see a crash, but the store is flushed.
@@ -317,24 +333,6 @@ func (s *sidecar) ended() bool {
 	}
 }
 
-// await waits for a condition, with a generous timeout for slow machines.
-func (f *fleet) await(what string, ok func() bool) {
-	f.Helper()
-	for deadline := time.Now().Add(60 * time.Second); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			for _, s := range f.all {
-				if !s.ended() {
-					latest, index, _ := s.n.store.Membership()
-					f.Logf("%s: %+v; configuration at index %d: %v", s.n.ID(), s.n.Status(), index, latest.Servers)
-				} else if err := s.n.Err(); err != nil {
-					f.Logf("%s has ended: %v", s.n.ID(), err)
-				}
-			}
-			f.Fatalf("no %s after 60 s", what)
-		}
-	}
-}
-
 // roles counts the running sidecars by the role that each reports.
 func (f *fleet) roles() map[string]int {
 	roles := map[string]int{}
@@ -350,7 +348,7 @@ func (f *fleet) roles() map[string]int {
 func (f *fleet) active() *sidecar {
 	f.Helper()
 	var found *sidecar
-	f.await("active sidecar", func() bool {
+	wait.For(f.T, "active sidecar", func() bool {
 		for _, s := range f.all {
 			if !s.ended() && s.active() {
 				found = s
@@ -365,7 +363,7 @@ func (f *fleet) active() *sidecar {
 // put appends through the active sidecar, retrying until it succeeds.
 func (f *fleet) put(key, value string) {
 	f.Helper()
-	f.await("append of "+key, func() bool {
+	wait.For(f.T, "append of "+key, func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		return f.active().append(ctx, key, value) == nil
@@ -376,7 +374,7 @@ func (f *fleet) put(key, value string) {
 func (f *fleet) stopped(s *sidecar, leave bool) {
 	f.Helper()
 	if leave {
-		ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), wait.Timeout)
 		defer cancel()
 		if err := s.n.Leave(ctx); err != nil {
 			f.Fatal(err)
@@ -388,7 +386,7 @@ func (f *fleet) stopped(s *sidecar, leave bool) {
 // awaitRoles waits until the running sidecars have the given role counts.
 func (f *fleet) awaitRoles(voters, standbys, forwarders int) {
 	f.Helper()
-	f.await(fmt.Sprintf("%d voters, %d standbys and %d forwarders", voters, standbys, forwarders), func() bool {
+	wait.For(f.T, fmt.Sprintf("%d voters, %d standbys and %d forwarders", voters, standbys, forwarders), func() bool {
 		r := f.roles()
 		return r[RoleVoter] == voters && r[RoleStandby] == standbys && r[RoleForwarder] == forwarders
 	})
@@ -404,7 +402,7 @@ func (f *fleet) replaced() (victim *sidecar) {
 		}
 	}
 	f.stopped(victim, false)
-	f.await("dead voter to be replaced", func() bool {
+	wait.For(f.T, "dead voter to be replaced", func() bool {
 		return f.roles()[RoleVoter] == voters && f.configuration()[victim.n.ID()] == ""
 	})
 	return victim
@@ -424,19 +422,19 @@ func (f *fleet) configuration() map[string]string {
 func TestThreeSidecarsBecomeVoters(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	for i := range 20 {
 		f.put(fmt.Sprint("key", i), "value")
 	}
 	for _, s := range f.all {
-		f.await("record on every replica", func() bool { return s.value("key19") == "value" })
+		wait.For(t, "record on every replica", func() bool { return s.value("key19") == "value" })
 	}
 }
 
 func TestFailoverLosesNothing(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("before", "1")
 	f.stopped(f.active(), false)
 	f.put("after", "2")
@@ -448,9 +446,9 @@ func TestFailoverLosesNothing(t *testing.T) {
 func TestTwoSidecarsAreAVoterAndAStandby(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2, nil)
-	f.await("voter and standby", func() bool { r := f.roles(); return r[RoleVoter] == 1 && r[RoleStandby] == 1 })
+	wait.For(t, "voter and standby", func() bool { r := f.roles(); return r[RoleVoter] == 1 && r[RoleStandby] == 1 })
 	f.put("key", "value")
-	f.await("record on the standby", func() bool { return f.all[0].value("key") == "value" && f.all[1].value("key") == "value" })
+	wait.For(t, "record on the standby", func() bool { return f.all[0].value("key") == "value" && f.all[1].value("key") == "value" })
 }
 
 // A leaving replica does not wait for nodes with --role client, which cannot replace it.
@@ -463,7 +461,7 @@ func TestClientRoleOnlyForwards(t *testing.T) {
 	})
 	f.awaitRoles(1, 1, 2) // the last to join is the standby
 	f.put("key", "value")
-	f.await("clients to know who is active", func() bool {
+	wait.For(t, "clients to know who is active", func() bool {
 		_, one, _ := f.all[1].n.Active()
 		_, other, _ := f.all[2].n.Active()
 		return one == f.all[0].n.ID() && other == one
@@ -482,7 +480,7 @@ func TestAnchorsReplaceOtherVoters(t *testing.T) {
 	for range 3 {
 		f.add(t.TempDir(), func(_ int, c *Config) { c.Cluster.RequestedRole = RoleAnchor })
 	}
-	f.await("three anchors with a vote", func() bool {
+	wait.For(t, "three anchors with a vote", func() bool {
 		return !slices.ContainsFunc(f.all[3:], func(s *sidecar) bool { return s.n.Status().Role != RoleVoter }) && f.roles()[RoleVoter] == 3
 	})
 	f.put("another", "value")
@@ -496,7 +494,7 @@ func TestSixSidecarsHaveThreeVotersTwoStandbysAndOneForwarder(t *testing.T) {
 	f := newFleet(t, 6, nil)
 	f.awaitRoles(3, 2, 1)
 	f.put("key", "value")
-	f.await("everyone to know who is active", func() bool {
+	wait.For(t, "everyone to know who is active", func() bool {
 		active := f.active().n.ID()
 		for _, s := range f.all {
 			if _, node, _ := s.n.Active(); node != active {
@@ -512,7 +510,7 @@ func TestSixSidecarsHaveThreeVotersTwoStandbysAndOneForwarder(t *testing.T) {
 func TestExactlyOneExpectedNodeBootstraps(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, func(i int, c *Config) { c.Cluster.BootstrapExpect = 3 })
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	id := f.all[0].n.Status().ClusterID
 	for _, s := range f.all {
 		if got := s.n.Status().ClusterID; got != id || id == "" {
@@ -524,7 +522,7 @@ func TestExactlyOneExpectedNodeBootstraps(t *testing.T) {
 func TestClusterShrinksToOneAndReadmitsNodes(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("key", "value")
 	var dirs []string
 	for _, s := range f.all[:2] { // the first is the active one
@@ -533,36 +531,36 @@ func TestClusterShrinksToOneAndReadmitsNodes(t *testing.T) {
 		f.put("key", "value of those who stay")
 	}
 	last := f.all[2]
-	f.await("cluster of one", func() bool { return len(f.configuration()) == 1 && f.configuration()[last.n.ID()] == RoleVoter })
+	wait.For(t, "cluster of one", func() bool { return len(f.configuration()) == 1 && f.configuration()[last.n.ID()] == RoleVoter })
 	for _, dir := range dirs {
 		f.add(dir, nil)
 	}
-	f.await("three voters again", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters again", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("another", "value")
 	for _, s := range f.all[2:] {
-		f.await("record on every replica", func() bool { return s.value("another") == "value" })
+		wait.For(t, "record on every replica", func() bool { return s.value("another") == "value" })
 	}
 }
 
 func TestAWipedMemberComesBackAsANewNode(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("key", "value")
 	old := f.all[1]
 	f.stopped(old, false)
 	fresh := f.add(t.TempDir(), nil)
-	f.await("new voter in the old one's place", func() bool {
+	wait.For(t, "new voter in the old one's place", func() bool {
 		c := f.configuration()
 		return c[fresh.n.ID()] == RoleVoter && c[old.n.ID()] == "" && len(c) == 3
 	})
-	f.await("copy", func() bool { return fresh.value("key") == "value" })
+	wait.For(t, "copy", func() bool { return fresh.value("key") == "value" })
 }
 
 func TestClusterReformsAfterRestartOnNewAddresses(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("key", "value")
 	old := f.all
 	for _, s := range old {
@@ -574,6 +572,6 @@ func TestClusterReformsAfterRestartOnNewAddresses(t *testing.T) {
 	}
 	f.put("another", "value")
 	for _, s := range f.all {
-		f.await("record on every replica", func() bool { return s.value("key") == "value" && s.value("another") == "value" })
+		wait.For(t, "record on every replica", func() bool { return s.value("key") == "value" && s.value("another") == "value" })
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
@@ -246,7 +247,8 @@ func TestAKillDuringTheFirstStartLeavesADirectoryThatOpens(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		for wait := time.Now(); time.Since(wait) < 10*time.Second; { // wait for its first file
+		// Spin until its first file exists: a pause would miss the earliest moments.
+		for start := time.Now(); time.Since(start) < wait.Timeout; {
 			if names, _ := os.ReadDir(dir); len(names) > 0 {
 				break
 			}

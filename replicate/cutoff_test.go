@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 const stableRaftTimeout = 2 * time.Second // so that a busy machine causes no election
@@ -37,7 +39,7 @@ func newFleetWithUpstreams(t *testing.T) (f *fleet, nodes []*sidecar, views []*f
 		c.Cluster.Upstream, c.Cluster.hooks.cutOffCheckInterval = views[len(views)-1], 10*time.Millisecond
 		c.RaftTimeout = stableRaftTimeout
 	})
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(f.T, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("a", "1")
 	nodes = slices.Clone(f.all)
 	i := slices.Index(nodes, f.active())
@@ -49,7 +51,7 @@ func TestLeaderThatIsCutOffTransfersLeadershipToAVoterThatIsNot(t *testing.T) {
 	f, nodes, views := newFleetWithUpstreams(t)
 	views[1].down.Store(true)
 	views[0].down.Store(true)
-	f.await("the voter that reaches the upstream cluster", nodes[2].active)
+	wait.For(t, "the voter that reaches the upstream cluster", nodes[2].active)
 	f.put("a", "2")
 }
 
@@ -58,12 +60,12 @@ func TestLeadershipIsNotTransferredWhenAllNodesAreCutOff(t *testing.T) {
 	for _, view := range slices.Backward(views) {
 		view.down.Store(true)
 	}
-	f.await("several checks", func() bool { return views[1].checks.Load() >= 2 })
+	wait.For(t, "several checks", func() bool { return views[1].checks.Load() >= 2 })
 	views[0].refreshesLeft.Store(cutOffChecks - 1) // the leader is the last to notice the end
 	views[1].down.Store(false)
 	views[2].down.Store(false)
 	r := nodes[0].n.runningReplica.Load()
-	f.await("the end of the checks", func() bool { return !views[0].IsCutOff() && !r.fitnessCheckRunning.Load() })
+	wait.For(t, "the end of the checks", func() bool { return !views[0].IsCutOff() && !r.fitnessCheckRunning.Load() })
 	if f.put("a", "2"); f.active() != nodes[0] {
 		t.Error("leadership was transferred")
 	}
@@ -77,9 +79,9 @@ func TestVoterWithAnotherUpstreamDoesNotReplaceALeaderThatIsCutOff(t *testing.T)
 			c.Cluster.UpstreamSeeds = []string{"staging:9092"}
 		}
 	})
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	first := f.all[0].n.membership // the check is the same whether or not it leads
-	f.await("the voter with the same seeds", func() bool { return first.canReplaceCutOffLeader(f.all[1].n.id) })
+	wait.For(t, "the voter with the same seeds", func() bool { return first.canReplaceCutOffLeader(f.all[1].n.id) })
 	if first.canReplaceCutOffLeader(f.all[2].n.id) {
 		t.Error("the staging sidecar could become active")
 	}

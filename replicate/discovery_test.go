@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
@@ -43,13 +44,13 @@ func TestJoinTokenEncryptsGossip(t *testing.T) {
 	a := startGossip(t, withToken("secret"), "a")
 	b := startGossip(t, withToken("secret", a.Addr()), "b")
 	for _, g := range []*gossip.Pool{a, b} {
-		waitFor(t, "two live members", func() bool {
+		wait.For(t, "two live members", func() bool {
 			m := g.Members()
 			return len(m) == 2 && m[0].State == gossip.Alive && m[1].State == gossip.Alive
 		})
 	}
 	outsider := startGossip(t, withToken("guess", a.Addr()), "c")
-	waitFor(t, "a failed join", func() bool { return outsider.JoinError() != "" })
+	wait.For(t, "a failed join", func() bool { return outsider.JoinError() != "" })
 	if len(outsider.Members()) != 1 {
 		t.Error(outsider.Members())
 	}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // smallDisks gives each sidecar a 10 GiB disk whose free space the test controls.
@@ -31,7 +33,7 @@ const (
 func TestLeaderWithFullDiskTransfersLeadership(t *testing.T) {
 	free, change := smallDisks(3)
 	f := newFleet(t, 3, change)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("a", "1")
 	old := f.active()
 	for i, s := range f.all {
@@ -39,7 +41,7 @@ func TestLeaderWithFullDiskTransfersLeadership(t *testing.T) {
 			free[i].Store(full)
 		}
 	}
-	f.await("another one that is active", func() bool { return !old.active() && f.active() != old })
+	wait.For(t, "another one that is active", func() bool { return !old.active() && f.active() != old })
 	f.put("a", "2")
 }
 
@@ -52,18 +54,18 @@ func TestLeadershipDoesNotBounceBetweenFullDisks(t *testing.T) {
 		change(i, c)
 		c.Logger = slog.New(said)
 	})
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("a", "1")
 	for i := range free {
 		free[i].Store(full)
 	}
-	f.await("a new term of the same leader", func() bool {
+	wait.For(t, "a new term of the same leader", func() bool {
 		if err := f.active().append(t.Context(), "a", "2"); err == nil {
 			t.Error("taken")
 		}
 		return said.some("forcing a new term")
 	})
-	f.await("leader that stays", func() bool { return said.some("keeping leadership") })
+	wait.For(t, "leader that stays", func() bool { return said.some("keeping leadership") })
 	if said.some("transferring leadership") {
 		t.Error("leadership was handed to a full disk")
 	}
@@ -73,7 +75,7 @@ func TestLeadershipDoesNotBounceBetweenFullDisks(t *testing.T) {
 			free[i].Store(roomy)
 		}
 	}
-	f.await("another one that is active", func() bool { return !old.active() && f.active() != old })
+	wait.For(t, "another one that is active", func() bool { return !old.active() && f.active() != old })
 	f.put("a", "3")
 }
 
@@ -81,7 +83,7 @@ func TestLeadershipDoesNotBounceBetweenFullDisks(t *testing.T) {
 func TestLeaderThatCannotReplicateClosesInTime(t *testing.T) {
 	free, change := smallDisks(3)
 	f := newFleet(t, 3, change)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("a", "1")
 	leader := f.active()
 	for i, s := range f.all {

@@ -11,6 +11,8 @@ import (
 
 	"github.com/hashicorp/go-metrics"
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // fakeElector is an elector with a fake raft, for use in a synctest bubble.
@@ -244,7 +246,7 @@ func TestSoleVoterCampaignsImmediately(t *testing.T) {
 		m := c.members[0]
 		before := m.term()
 		m.t.newElector(nil, nil, testLogger()).campaignIfSoleVoter()
-		c.await("the next term", func() bool { return m.leads() && m.term() > before })
+		wait.For(c.T, "the next term", func() bool { return m.leads() && m.term() > before })
 		if took := time.Since(start); took > 10*time.Millisecond {
 			c.Errorf("it took %v", took)
 		}
@@ -328,7 +330,7 @@ func TestAFalseAlarmIsSafe(t *testing.T) {
 		start := time.Now()
 		for range 20 {
 			var leader *raftMember
-			c.await("a leader that all know", func() bool {
+			wait.For(c.T, "a leader that all know", func() bool {
 				for _, m := range c.members {
 					if m.leads() {
 						leader = m
@@ -347,7 +349,7 @@ func TestAFalseAlarmIsSafe(t *testing.T) {
 					o.t.newElector(nil, func(string) bool { return true }, testLogger()).connClosed(string(leader.id))
 				}
 			}
-			c.await("the next leader", func() bool {
+			wait.For(c.T, "the next leader", func() bool {
 				for _, m := range c.members {
 					if m.leads() && m.term() > leader.term()-1 && m != leader && m.log.last() > index {
 						return true
@@ -409,10 +411,10 @@ func TestPromotionIsCommittedInIdleCluster(t *testing.T) {
 	bubble(t, 2, 1, func(c *cluster) {
 		leader, gone, promoted := c.members[0], c.members[1], c.members[2]
 		index := c.apply(leader)
-		c.await("the standby catches up", func() bool { return promoted.log.last() == index })
+		wait.For(c.T, "the standby catches up", func() bool { return promoted.log.last() == index })
 		c.net.partition(true, leader, gone)
 		promotingRaft{leader.raft}.AddVoter(promoted.id, raft.ServerAddress(promoted.id), 0, 0)
-		c.await("the promotion is committed", func() bool { return leader.raft.CommitIndex() > index })
+		wait.For(c.T, "the promotion is committed", func() bool { return leader.raft.CommitIndex() > index })
 	})
 	if !sink.delayed.Load() {
 		t.Error("raft no longer reports the dispatchLog metric, so the leader was not delayed")
@@ -475,11 +477,11 @@ func TestLateTimeoutNowDoesNotBlockElections(t *testing.T) {
 		old, slow, third := c.members[0], c.members[1], c.members[2]
 		c.net.partition(true, slow, old, third)
 		c.apply(old)
-		c.await("a pre-vote", func() bool { return slow.raft.State() == raft.Candidate })
+		wait.For(c.T, "a pre-vote", func() bool { return slow.raft.State() == raft.Candidate })
 		slow.t.campaign(slow.id)
 		heartbeat := &raft.AppendEntriesRequest{RPCHeader: old.t.header(), Term: old.term()}
 		slow.t.consumer <- raft.RPC{Command: heartbeat, RespChan: make(chan raft.RPCResponse, 1)}
-		c.await("a candidate with a leader", func() bool { return slow.raft.State() == raft.Candidate && slow.raft.Leader() != "" })
+		wait.For(c.T, "a candidate with a leader", func() bool { return slow.raft.State() == raft.Candidate && slow.raft.Leader() != "" })
 		c.net.partition(true, old, third)
 		c.net.partition(false, slow, third)
 		c.apply(c.another(old))
@@ -494,14 +496,14 @@ func TestStandbyDoesNotWinElection(t *testing.T) {
 		c.net.partition(true, old, c.members[1], c.members[2])
 		index := old.raft.LastIndex() + 1
 		old.raft.Apply([]byte("entry"), 0)
-		c.await("the standby has the entry", func() bool { return standby.log.last() == index })
+		wait.For(c.T, "the standby has the entry", func() bool { return standby.log.last() == index })
 		c.net.partition(true, old, standby)
 		standby.t.campaign(standby.id)
 		leader := c.another(old)
 		if leader == standby {
 			c.Fatal("the standby is the leader")
 		}
-		c.await("the standby follows", func() bool { return standby.raft.State() == raft.Follower })
+		wait.For(c.T, "the standby follows", func() bool { return standby.raft.State() == raft.Follower })
 	})
 }
 

@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
@@ -77,11 +77,10 @@ func writeFixture(t *testing.T, archive string) {
 	h = openHarness(t, testConfig(dir))
 	h.active()
 	// the journal is created within a second
-	for newest := fmt.Sprintf("store %d\n", store.FormatVersion); ; time.Sleep(time.Millisecond) {
-		if b, err := os.ReadFile(filepath.Join(dir, store.FormatName)); err != nil || strings.HasSuffix(string(b), newest) {
-			break
-		}
-	}
+	wait.For(t, "the newest format", func() bool {
+		b, err := os.ReadFile(filepath.Join(dir, store.FormatName))
+		return err != nil || strings.HasSuffix(string(b), fmt.Sprintf("store %d\n", store.FormatVersion))
+	})
 	h.commit(record(0, "a", "3"), record(-1, "session", "2"), record(49, "replayed", "yes"))
 	pack(t, dir, archive)
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/go-metrics"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/twmb/franz-go/pkg/kfake"
 )
@@ -69,7 +70,7 @@ func TestClientAmongHundredsOfSidecarsCostsLittle(t *testing.T) {
 		}
 		crowd = append(crowd, g)
 		// starting all at once would overload the machine
-		f.await("newcomer to know the others", func() bool { return g.NumNodes() > i })
+		wait.For(t, "newcomer to know the others", func() bool { return g.NumNodes() > i })
 	}
 	kafka, err := kfake.NewCluster(kfake.NumBrokers(1))
 	if err != nil {
@@ -82,7 +83,7 @@ func TestClientAmongHundredsOfSidecarsCostsLittle(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
-	f.await("all members to be known", func() bool { return len(f.all[0].n.Members()) == size })
+	wait.For(t, "all members to be known", func() bool { return len(f.all[0].n.Members()) == size })
 	if rest == time.Minute {
 		time.Sleep(100 * time.Second) // let the join broadcasts die down and the process release its startup memory
 	}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // script drives an insyncSet step by step, with a clock set by the test.
@@ -382,7 +384,7 @@ func TestStoredIndexIsOnEveryInSyncReplica(t *testing.T) {
 func TestAKilledLeaderDoesNotBlockTheNextTerm(t *testing.T) {
 	bubble(t, 3, 0, func(c *cluster) {
 		old, b := c.members[0], c.members[1]
-		c.await("both are in sync", func() bool { return old.insync(b) && old.insync(c.members[2]) })
+		wait.For(c.T, "both are in sync", func() bool { return old.insync(b) && old.insync(c.members[2]) })
 		c.net.partition(true, old, b, c.members[2])
 		b.t.campaign(b.id)
 		leader := c.another(old)
@@ -391,7 +393,7 @@ func TestAKilledLeaderDoesNotBlockTheNextTerm(t *testing.T) {
 			c.Fatalf("stored up to %d only, %d is asked for", stored, index)
 		}
 		rest := c.members[3-map[*raftMember]int{b: 1, c.members[2]: 2}[leader]]
-		c.await("the other is in sync", func() bool { return leader.insync(rest) })
+		wait.For(c.T, "the other is in sync", func() bool { return leader.insync(rest) })
 		if leader.insync(old) {
 			c.Fatal("the killed one is in sync")
 		}
@@ -402,7 +404,7 @@ func TestAKilledLeaderDoesNotBlockTheNextTerm(t *testing.T) {
 func TestSlowReplicaDelaysCommitsByAtMostOneSecond(t *testing.T) {
 	bubble(t, 3, 1, func(c *cluster) {
 		leader, slow := c.members[0], c.members[3]
-		c.await("it is in sync", func() bool { return leader.insync(slow) })
+		wait.For(c.T, "it is in sync", func() bool { return leader.insync(slow) })
 		slow.log.shut()
 		start := time.Now()
 		index := c.apply(leader)
@@ -427,7 +429,7 @@ func TestSlowReplicaDelaysCommitsByAtMostOneSecond(t *testing.T) {
 			c.Error("it is still in sync")
 		}
 		slow.log.open()
-		c.await("it is back", func() bool { return leader.insync(slow) })
+		wait.For(c.T, "it is back", func() bool { return leader.insync(slow) })
 		if took := time.Since(start); took < minRejoinDelay {
 			c.Errorf("it was back after %v", took)
 		}

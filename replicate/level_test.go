@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
@@ -55,9 +56,9 @@ func TestTheLevelRisesWhenTheLastOlderSidecarHasLeft(t *testing.T) {
 			return !slices.ContainsFunc(f.all, func(s *sidecar) bool { return !s.ended() && s.n.Level() != level })
 		}
 	}
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
-	f.await("level 0", all(0))
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "level 0", all(0))
 	f.add(t.TempDir(), func(_ int, c *Config) { c.Cluster.Level = 1 })
 	f.stopped(f.all[0], true)
-	f.await("level 1", all(1))
+	wait.For(t, "level 1", all(1))
 }

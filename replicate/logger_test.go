@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // newWarningFleet returns three voters, and their warnings and errors.
@@ -65,7 +66,7 @@ func TestAVoterThatCrashesCausesAWarning(t *testing.T) {
 	f, warnings := newWarningFleet(t)
 	victim := f.all[2]
 	f.stopped(victim, false)
-	f.await("warning about the voter", func() bool { return strings.Contains(warnings(), victim.n.ID()) })
+	wait.For(t, "warning about the voter", func() bool { return strings.Contains(warnings(), victim.n.ID()) })
 }
 
 func TestARestartedVoterWarnsOnlyIfItsPeersStayAway(t *testing.T) {
@@ -79,7 +80,7 @@ func TestARestartedVoterWarnsOnlyIfItsPeersStayAway(t *testing.T) {
 		c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	})
 	for _, level := range []string{"DEBUG", "ERROR"} {
-		f.await("a failed vote request at level "+level, func() bool {
+		wait.For(t, "a failed vote request at level "+level, func() bool {
 			return strings.Contains(log.String(), level+` msg="raft: failed to make requestVote`)
 		})
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
@@ -33,10 +34,10 @@ func logTo(w io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(w, ni
 func TestRecoverAcceptsSurvivorThatHadLeft(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("key", "value")
 	for _, s := range f.all { // all replicas
-		f.await("copy", func() bool { return s.value("key") == "value" })
+		wait.For(t, "copy", func() bool { return s.value("key") == "value" })
 	}
 	gone := f.all[2]
 	f.stopped(gone, true)
@@ -67,7 +68,7 @@ func TestRecoveredClusterRejectsOldMembers(t *testing.T) {
 			forwarder = s
 			continue
 		}
-		f.await("copy", func() bool { return s.value("key") == "value" })
+		wait.For(t, "copy", func() bool { return s.value("key") == "value" })
 		if !s.active() {
 			survivor = s
 		}
@@ -91,18 +92,18 @@ func TestRecoveredClusterRejectsOldMembers(t *testing.T) {
 	f.all = []*sidecar{forwarder}
 	s := f.add(survivor.dir, nil)
 	f.put("another", "value")
-	f.await("forwarder to know who is active", func() bool { _, node, _ := forwarder.n.Active(); return node == s.n.ID() })
-	f.await("forwarder to be added", func() bool { return forwarder.n.Status().Role != RoleForwarder })
+	wait.For(t, "forwarder to know who is active", func() bool { _, node, _ := forwarder.n.Active(); return node == s.n.ID() })
+	wait.For(t, "forwarder to be added", func() bool { return forwarder.n.Status().Role != RoleForwarder })
 	var log syncbuf.Buffer
 	again := f.add(old.dir, func(_ int, c *Config) { c.Logger = logTo(&log) })
-	f.await("hint in the log", func() bool { return strings.Count(log.String(), old.dir) > 0 })
+	wait.For(t, "hint in the log", func() bool { return strings.Count(log.String(), old.dir) > 0 })
 	if _, node, _ := again.n.Active(); node != "" {
 		t.Fatalf("the old member believes that %s is active", node)
 	}
 	fresh := f.add(t.TempDir(), nil)
-	f.await("newcomer", func() bool { return fresh.value("another") == "value" })
+	wait.For(t, "newcomer", func() bool { return fresh.value("another") == "value" })
 	// The forwarder may still have reported its state before the stop.
-	f.await("the old one to be no member", func() bool {
+	wait.For(t, "the old one to be no member", func() bool {
 		return !slices.ContainsFunc(s.n.Members(), func(m MemberInfo) bool { return m.ID == again.n.ID() && m.State == gossip.Alive.String() })
 	})
 }
@@ -122,8 +123,8 @@ func TestQuarantinedStoreDoesNotBootstrapAgain(t *testing.T) {
 	}
 	for range 2 { // nor on the next start
 		s := f.add(dir, change)
-		f.await("reason", func() bool { return s.n.Status().Waiting != "" || s.active() })
-		f.await("search for other sidecars", func() bool { return strings.Contains(s.n.Status().Waiting, "belonged to a cluster") || s.active() })
+		wait.For(t, "reason", func() bool { return s.n.Status().Waiting != "" || s.active() })
+		wait.For(t, "search for other sidecars", func() bool { return strings.Contains(s.n.Status().Waiting, "belonged to a cluster") || s.active() })
 		if s.active() {
 			t.Fatal("a new cluster was bootstrapped in place of the lost one")
 		}
@@ -164,7 +165,7 @@ func TestAdoptedNodeDoesNotBootstrap(t *testing.T) {
 func TestClosedNodesLeakNothing(t *testing.T) {
 	life := func() {
 		f := newFleet(t, 2, nil)
-		f.await("voter and standby", func() bool { r := f.roles(); return r[RoleVoter] == 1 && r[RoleStandby] == 1 })
+		wait.For(t, "voter and standby", func() bool { r := f.roles(); return r[RoleVoter] == 1 && r[RoleStandby] == 1 })
 		f.put("key", "value")
 		f.stopped(f.active(), true)
 		f.put("key", "another")
@@ -185,21 +186,22 @@ func TestClosedNodesLeakNothing(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // finalizers would close leaked files
 	goroutines, opened := runtime.NumGoroutine(), files()
 	life()
-	deadline := time.Now().Add(20 * time.Second)
-	for runtime.NumGoroutine() > goroutines || files() > opened {
-		if time.Sleep(10 * time.Millisecond); time.Now().After(deadline) {
-			var all bytes.Buffer
-			_ = pprof.Lookup("goroutine").WriteTo(&all, 1)
-			t.Fatalf("%d goroutines, %d before; %d files, %d before\n%s", runtime.NumGoroutine(), goroutines, files(), opened, all.String())
+	wait.NoError(t, func() error {
+		if runtime.NumGoroutine() <= goroutines && files() <= opened {
+			return nil
 		}
-	}
+		var all bytes.Buffer
+		_ = pprof.Lookup("goroutine").WriteTo(&all, 1)
+		return fmt.Errorf("%d goroutines, %d before; %d files, %d before\n%s",
+			runtime.NumGoroutine(), goroutines, files(), opened, all.String())
+	})
 }
 
 // When all stop at once, Leave returns on each, and all data is present after a restart.
 func TestAllLeaveAtOnceAndComeBack(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("key", "value")
 	old := f.all
 	var leaving sync.WaitGroup
@@ -215,14 +217,14 @@ func TestAllLeaveAtOnceAndComeBack(t *testing.T) {
 	if got := f.active().value("key"); got != "value" {
 		t.Fatalf("key is %q", got)
 	}
-	f.await("three voters again", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters again", func() bool { return f.roles()[RoleVoter] == 3 })
 }
 
 // A restarted voter could win an election immediately, but cannot serve until it has loaded its data.
 func TestLeadershipIsNotTransferredToLoadingVoter(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("key", "value")
 	leader := f.active()
 	others := slices.DeleteFunc(slices.Clone(f.all), func(s *sidecar) bool { return s == leader })
@@ -237,7 +239,7 @@ func TestLeadershipIsNotTransferredToLoadingVoter(t *testing.T) {
 		}
 	}
 	f.add(again.dir, nil)
-	f.await("voter that is back", func() bool {
+	wait.For(t, "voter that is back", func() bool {
 		_, infos := leader.n.runningReplica.Load().transport.insync.replicaInfos()
 		return !slices.ContainsFunc(infos, func(i replicaInfo) bool { return i.Match < leader.n.runningReplica.Load().raft.LastIndex() })
 	})
@@ -265,12 +267,12 @@ func TestHandOverFailsIfAnotherVoterWins(t *testing.T) {
 		c.Cluster.hooks.transferWait = time.Minute // the transferee always responds in time
 		c.RaftTimeout = 2 * time.Second            // Close can take twice this, and must stay within closeTimeout
 	})
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	leader := f.active()
 	at := slices.Index(f.all, leader)
 	transferee, third := (at+1)%3, f.all[(at+2)%3].n.runningReplica.Load()
 	heard := f.all[transferee].n.runningReplica.Load()
-	f.await("transferee to finish loading", func() bool { return !f.all[transferee].n.loading() && !third.transport.loading() })
+	wait.For(t, "transferee to finish loading", func() bool { return !f.all[transferee].n.loading() && !third.transport.loading() })
 	mute[transferee].Store(true)
 	go func() {
 		for heard.raft.State() != raft.Candidate && t.Context().Err() == nil {
@@ -289,7 +291,7 @@ func TestHandOverFailsIfAnotherVoterWins(t *testing.T) {
 func TestStandbyReplacesLeavingSoleVoter(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2, nil)
-	f.await("voter and standby", func() bool { r := f.roles(); return r[RoleVoter] == 1 && r[RoleStandby] == 1 })
+	wait.For(t, "voter and standby", func() bool { r := f.roles(); return r[RoleVoter] == 1 && r[RoleStandby] == 1 })
 	f.put("key", "value")
 	f.stopped(f.active(), true)
 	f.put("another", "value")
@@ -297,7 +299,7 @@ func TestStandbyReplacesLeavingSoleVoter(t *testing.T) {
 	if got := last.value("key"); got != "value" {
 		t.Fatalf("key is %q", got)
 	}
-	f.await("cluster of one", func() bool { return len(f.configuration()) == 1 && f.configuration()[last.n.ID()] == RoleVoter })
+	wait.For(t, "cluster of one", func() bool { return len(f.configuration()) == 1 && f.configuration()[last.n.ID()] == RoleVoter })
 }
 
 // The leader may promote a standby that has not yet applied its own addition, or has not even stored it.
@@ -319,11 +321,11 @@ func TestNewStandbyIsRemovedBeforeItExits(t *testing.T) {
 					c.Cluster.hooks.wrapLogStore = func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, hung} }
 				}
 			}).n
-			f.await("standby", func() bool {
+			wait.For(t, "standby", func() bool {
 				r := n.runningReplica.Load()
 				return r != nil && f.configuration()[n.ID()] == RoleStandby && (!stored || roleIn(r.transport.configuration(), n.id) != "")
 			})
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 			defer cancel()
 			if err := n.Leave(ctx); err != nil {
 				t.Fatal(err)
@@ -357,7 +359,7 @@ func newStoppingPair(t *testing.T) (f *fleet, standby *Node, resume func()) {
 	voter.membership.mu.Unlock()
 	<-paused
 	voter.membership.leaver().announce()
-	f.await("voter's announcement", func() bool { return !standby.membership.isStaying(voter.ID()) })
+	wait.For(f.T, "voter's announcement", func() bool { return !standby.membership.isStaying(voter.ID()) })
 	return f, standby, func() { voter.membership.onLeadership(r, term) }
 }
 
@@ -377,7 +379,7 @@ func (c waitObserver) Done() <-chan struct{} {
 func TestLastStandbyBecomesActiveBeforeItExits(t *testing.T) {
 	t.Parallel()
 	_, standby, resume := newStoppingPair(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
 	if err := standby.Leave(ctx); err != nil {
 		t.Fatal(err)
@@ -392,7 +394,7 @@ func TestWaitForPeerShutdownMakesWayForNewcomer(t *testing.T) {
 	t.Parallel()
 	f, standby, resume := newStoppingPair(t)
 	f.put("key", "value")
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
 	if err := standby.Leave(ctx); err != nil {
 		t.Fatal(err)
@@ -400,19 +402,19 @@ func TestWaitForPeerShutdownMakesWayForNewcomer(t *testing.T) {
 	voter, newcomer := f.active().n, f.add(t.TempDir(), withoutFailureTimeouts)
 	active := make(chan bool, 1)
 	go func() { active <- standby.WaitForPeerShutdown(ctx) }()
-	f.await("standby's announcement", func() bool { return !voter.membership.isStaying(standby.ID()) })
+	wait.For(t, "standby's announcement", func() bool { return !voter.membership.isStaying(standby.ID()) })
 	resume()
 	if <-active || ctx.Err() != nil {
 		t.Errorf("the standby was not removed (%v)", ctx.Err())
 	}
-	f.await("newcomer to be active", func() bool { return newcomer.active() && newcomer.value("key") == "value" })
+	wait.For(t, "newcomer to be active", func() bool { return newcomer.active() && newcomer.value("key") == "value" })
 }
 
 // The voter waits in Leave for the standby to replace it. Gossip would take many seconds to notice the standby's exit.
 func TestLeaveReturnsWhenLastReplacementExits(t *testing.T) {
 	t.Parallel()
 	f, standby, _ := newStoppingPair(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
 	if err := standby.Leave(ctx); err != nil {
 		t.Fatal(err)
@@ -434,9 +436,9 @@ func TestWaitForPeerShutdownWaitsForLeadershipTransfer(t *testing.T) {
 	n := f.active().n
 	r := n.runningReplica.Load()
 	term, _ := r.leadership()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
-	f.await("wait during a transfer", func() (waited bool) { // after a stall, the transfer may already be over
+	wait.For(t, "wait during a transfer", func() (waited bool) { // after a stall, the transfer may already be over
 		result := make(chan error, 1)
 		go func() { result <- r.transferLeadership(term, "never catches up") }()
 		for !r.transferring.Load() && len(result) == 0 {
@@ -461,10 +463,10 @@ func TestWaitForPeerShutdownGivesUpWithoutQuorum(t *testing.T) {
 	standby := f.all[1-at].n
 	f.stopped(f.all[at], false)
 	newcomer := f.add(t.TempDir(), nil).n
-	f.await("newcomer, and no active sidecar", func() bool {
+	wait.For(t, "newcomer, and no active sidecar", func() bool {
 		return standby.membership.isStaying(newcomer.ID()) && !standby.HasActive()
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
 	if active := standby.WaitForPeerShutdown(ctx); active || ctx.Err() != nil {
 		t.Errorf("WaitForPeerShutdown returned %v with context error %v, want false and none", active, ctx.Err())
@@ -487,7 +489,7 @@ func TestClusterMemberStartedStandaloneLogsError(t *testing.T) {
 func TestADamagedMemberComesBackAsANewNode(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("key", "value")
 	old := f.all[1]
 	f.stopped(old, false)
@@ -495,11 +497,11 @@ func TestADamagedMemberComesBackAsANewNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	fresh := f.add(old.dir, nil)
-	f.await("new voter in the old one's place", func() bool {
+	wait.For(t, "new voter in the old one's place", func() bool {
 		c := f.configuration()
 		return fresh.n.ID() != old.n.ID() && c[fresh.n.ID()] == RoleVoter && c[old.n.ID()] == "" && len(c) == 3
 	})
-	f.await("copy", func() bool { return fresh.value("key") == "value" })
+	wait.For(t, "copy", func() bool { return fresh.value("key") == "value" })
 }
 
 // All nodes have the same command line, so each is in its own --join. The bootstrap node is killed right after
@@ -532,11 +534,11 @@ func TestIdenticalCommandLinesFormOneCluster(t *testing.T) {
 	f.stopped(bootstrapNode, false)
 	f.all[at] = start(at, dirs[at])
 	f.all = f.all[:3]
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 && len(f.configuration()) == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 && len(f.configuration()) == 3 })
 	f.put("key", "value")
 	id := f.active().n.Status().ClusterID
 	for _, s := range f.all {
-		f.await("copy", func() bool { return s.value("key") == "value" && s.n.Status().ClusterID == id })
+		wait.For(t, "copy", func() bool { return s.value("key") == "value" && s.n.Status().ClusterID == id })
 	}
 }
 
@@ -568,21 +570,21 @@ func TestOpenReportsWhichPortIsInUse(t *testing.T) {
 func TestResigningLeaderSkipsLoadingVoter(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("key", "value")
 	leader := f.active()
 	r := leader.n.runningReplica.Load()
-	f.await("voters in sync", func() bool {
+	wait.For(t, "voters in sync", func() bool {
 		_, infos := r.transport.insync.replicaInfos()
 		return !slices.ContainsFunc(infos, func(i replicaInfo) bool { return i.Match < r.raft.LastIndex() })
 	})
 	transferees := r.transport.transferees()
 	for _, s := range f.all {
 		if s.n.ID() == string(transferees[0]) {
-			f.await("a failed load", func() bool { return s.n.Latest(func(Record) error { return errClosing }) != nil })
+			wait.For(t, "a failed load", func() bool { return s.n.Latest(func(Record) error { return errClosing }) != nil })
 		}
 	}
-	f.await("the other voter to lead", func() bool {
+	wait.For(t, "the other voter to lead", func() bool {
 		if term, leading := r.leadership(); leading {
 			leader.n.Resign(term)
 		}

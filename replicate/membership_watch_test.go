@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 )
@@ -22,7 +23,7 @@ import (
 func TestReaddedNodeIgnoresItsOldRemoval(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	back := f.all[1]
 	f.stopped(back, true)
 	for i := range 200 { // more than raft sends at once
@@ -30,8 +31,8 @@ func TestReaddedNodeIgnoresItsOldRemoval(t *testing.T) {
 	}
 	var log syncbuf.Buffer
 	again := f.add(back.dir, func(_ int, c *Config) { c.Logger = logTo(&log) })
-	f.await("three voters again", func() bool { return f.roles()[RoleVoter] == 3 })
-	f.await("copy", func() bool { return again.value("key199") == "value" })
+	wait.For(t, "three voters again", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "copy", func() bool { return again.value("key199") == "value" })
 	if n := strings.Count(log.String(), "continuing as a forwarder"); n > 0 {
 		t.Fatalf("removed %d times while it was being added", n)
 	}
@@ -56,7 +57,7 @@ func TestOldConfigurationsStopNoReplica(t *testing.T) {
 func TestWronglyStoppedReplicaRestarts(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, nil)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	for range 3 {
 		for _, s := range f.all { // stop both at once, so there is no quorum until one is back
 			if r := s.n.runningReplica.Load(); r != nil && !s.active() {
@@ -64,7 +65,7 @@ func TestWronglyStoppedReplicaRestarts(t *testing.T) {
 			}
 		}
 		f.put("key", "value")
-		f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+		wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	}
 }
 
@@ -77,8 +78,8 @@ func TestNodeRemovedWhileDownLearnsOfRemoval(t *testing.T) {
 	f.awaitRoles(3, 2, 0)
 	for range 2 { // the second time it already knows
 		again := f.add(victim.dir, nil)
-		f.await("forwarder", func() bool { return again.n.runningReplica.Load() == nil && again.n.Status().Role == RoleForwarder })
-		f.await("missing hint in the log", func() bool { return again.n.Status().Waiting == "" })
+		wait.For(t, "forwarder", func() bool { return again.n.runningReplica.Load() == nil && again.n.Status().Role == RoleForwarder })
+		wait.For(t, "missing hint in the log", func() bool { return again.n.Status().Waiting == "" })
 		again.stop()
 	}
 }
@@ -105,15 +106,15 @@ func TestNodeNeverAddedStopsReplicaAfterDial(t *testing.T) {
 func (f *fleet) dialled(s *sidecar) {
 	f.Helper()
 	forwards := func() bool { return s.n.runningReplica.Load() == nil && s.n.Status().Role == RoleForwarder }
-	f.await("forwarder", forwards)
-	f.await("replica", func() bool { // gossip may still have its old address
+	wait.For(f.T, "forwarder", forwards)
+	wait.For(f.T, "replica", func() bool { // gossip may still have its old address
 		conn, _, err := f.active().n.membership.port.Dial(f.Context(), s.n.ID(), peer.KindRaft)
 		if err == nil {
 			f.Cleanup(func() { _ = conn.Close() })
 		}
 		return s.n.runningReplica.Load() != nil
 	})
-	f.await("forwarder again", forwards)
+	wait.For(f.T, "forwarder again", forwards)
 }
 
 // The peers probe the leader only after it has already restarted.
@@ -130,11 +131,11 @@ func TestQuicklyRestartedLeaderIsReplacedImmediately(t *testing.T) {
 		}
 	}
 	f := newFleet(t, 3, patient)
-	f.await("three voters", func() bool { return f.roles()[RoleVoter] == 3 })
+	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	f.put("before", "1")
 	old := f.active()
 	for _, s := range f.all {
-		f.await("copy", func() bool { return s.value("before") == "1" })
+		wait.For(t, "copy", func() bool { return s.value("before") == "1" })
 		if gone := s.n.membership.leaderGone(old.n.ID()); gone {
 			t.Fatal("a running leader is reported as gone")
 		}
@@ -144,7 +145,7 @@ func TestQuicklyRestartedLeaderIsReplacedImmediately(t *testing.T) {
 	f.all = slices.DeleteFunc(f.all, func(s *sidecar) bool { return s == old })
 	again := f.add(old.dir, patient)
 	for _, s := range f.all {
-		f.await("address", func() bool { addr, _ := s.n.membership.resolve(old.n.ID()); return addr == again.n.PeerAddr() })
+		wait.For(t, "address", func() bool { addr, _ := s.n.membership.resolve(old.n.ID()); return addr == again.n.PeerAddr() })
 	}
 	unreachable.Store(false)
 	for _, s := range f.all[:2] {
@@ -164,9 +165,9 @@ func TestAnImpostorInGossipGetsNoRole(t *testing.T) {
 	f := newFleet(t, 1, keyed("correct horse"))
 	leader := f.active()
 	impostor := f.add(t.TempDir(), keyed("battery staple"))
-	f.await("impostor in gossip", func() bool { return leader.n.membership.alive(impostor.n.ID()) })
+	wait.For(t, "impostor in gossip", func() bool { return leader.n.membership.alive(impostor.n.ID()) })
 	other := f.add(t.TempDir(), keyed("correct horse"))
-	f.await("standby", func() bool { return f.configuration()[other.n.ID()] == RoleStandby }) // it joined after the impostor
+	wait.For(t, "standby", func() bool { return f.configuration()[other.n.ID()] == RoleStandby }) // it joined after the impostor
 	if role := f.configuration()[impostor.n.ID()]; role != "" {
 		t.Fatalf("the impostor is a %s", role)
 	}
@@ -179,7 +180,7 @@ func TestLeavingForwarderIsNotReportedAsFailed(t *testing.T) {
 	at := slices.IndexFunc(f.all, func(s *sidecar) bool { return s.n.Status().Role == RoleForwarder })
 	gone := f.all[at]
 	f.stopped(gone, true)
-	f.await("report of its exit", func() bool {
+	wait.For(t, "report of its exit", func() bool {
 		members := f.active().n.Members()
 		i := slices.IndexFunc(members, func(m MemberInfo) bool { return m.ID == gone.n.ID() })
 		if i >= 0 && members[i].State == gossip.Failed.String() {
@@ -196,7 +197,7 @@ func TestEverySidecarReportsReplicaProgress(t *testing.T) {
 	f.awaitRoles(3, 2, 1)
 	f.put("key", "value")
 	for _, s := range f.all {
-		f.await("five replicas in sync, as each sidecar tells it", func() bool {
+		wait.For(t, "five replicas in sync, as each sidecar tells it", func() bool {
 			inSync := 0
 			for _, m := range s.n.TrackedMembers() {
 				if m.Tracked != (m.Role != RoleForwarder) {
@@ -223,14 +224,14 @@ func TestNoForwardingToSidecarWithDifferentUpstream(t *testing.T) {
 		other = f.all[1]
 	}
 	dials := func() (conn net.Conn, err error) {
-		f.await("the peer's upstream ID", func() bool {
+		wait.For(t, "the peer's upstream ID", func() bool {
 			conn, err = other.n.Dial(t.Context(), active.n.ID())
 			return err == nil || errors.Is(err, errOtherUpstream)
 		})
 		return conn, err
 	}
 	active.n.SetUpstreamID("one")
-	f.await("word of it", func() bool {
+	wait.For(t, "word of it", func() bool {
 		return slices.ContainsFunc(other.n.Members(), func(m MemberInfo) bool { return m.ID == active.n.ID() && m.Upstream == "one" })
 	})
 	conn, err := dials() // its own upstream cluster is not known yet

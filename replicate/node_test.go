@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // harness drives a Node as the coordinator's loop does: one goroutine receives events and proposes entries.
@@ -61,7 +62,7 @@ func (h *harness) next() Event {
 		}
 		h.events = append(h.events, e)
 		return e
-	case <-time.After(20 * time.Second):
+	case <-time.After(wait.Timeout):
 		h.Fatal("no event for 20 s")
 	}
 	panic("unreachable")
@@ -95,7 +96,7 @@ func (h *harness) offer(e Entry) {
 				h.Fatalf("events ended: %v", h.n.Err())
 			}
 			h.queue = append(h.queue, ev)
-		case <-time.After(20 * time.Second):
+		case <-time.After(wait.Timeout):
 			h.Fatal("entry not taken for 20 s")
 		}
 	}
@@ -364,7 +365,7 @@ func TestCloseReturnsWhenDiskHangs(t *testing.T) {
 	disk.set(0, true)
 	outcome := make(chan error, 1)
 	go func() { outcome <- s.append(context.Background(), "another", "value") }()
-	f.await("write that hangs", func() bool { return s.n.runningReplica.Load().transport.log.writeStart.Load() != 0 })
+	wait.For(t, "write that hangs", func() bool { return s.n.runningReplica.Load().transport.log.writeStart.Load() != 0 })
 	if err := s.n.Close(); !errors.Is(err, ErrCloseHangs) || !strings.Contains(err.Error(), "pending raft log writes") {
 		t.Fatalf("closed with %v", err)
 	}
@@ -376,7 +377,7 @@ func TestCloseReturnsWhenDiskHangs(t *testing.T) {
 	}
 	disk.set(0, false)
 	c := testConfig(s.dir)
-	f.await("directory that is free again", func() bool {
+	wait.For(t, "directory that is free again", func() bool {
 		n, err := Open(c)
 		if err != nil {
 			return false
@@ -401,7 +402,7 @@ func TestCloseDuringRoleChange(t *testing.T) {
 		r.fsm.sendEvent = func(Event) bool { <-resume; return true }
 		r.raft.Apply(new(Entry).encode(), 0) // blocks the fsm; no worker of the replica waits for this entry
 		f.add(t.TempDir(), nil)
-		f.await("standby's addition to be committed", func() bool {
+		wait.For(t, "standby's addition to be committed", func() bool {
 			return len(r.transport.configuration().Servers) == 2 && r.raft.AppliedIndex() == r.raft.LastIndex()
 		})
 		time.AfterFunc(200*time.Millisecond, func() { close(resume) })
@@ -428,7 +429,7 @@ func TestCloseErrorNamesStuckStep(t *testing.T) {
 		t.Errorf("logged:\n%s", log.String())
 	}
 	close(over)
-	f.await("directory that is free again", func() bool {
+	wait.For(t, "directory that is free again", func() bool {
 		n, err := Open(testConfig(f.all[0].dir))
 		if err != nil {
 			return false

@@ -3,7 +3,6 @@ package replicate
 import (
 	"log/slog"
 	"testing"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
@@ -43,14 +42,4 @@ func openTestPeer(t *testing.T, d *peertest.Directory, change func(*peer.Config,
 	t.Cleanup(func() { _ = p.Close() })
 	d.Set(p.id.Node, p.Addr().String())
 	return p
-}
-
-// waitFor waits up to a minute for a condition.
-func waitFor(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("timed out waiting for: " + what)
-		}
-	}
 }

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // pipeNet is an in-memory network for raft's NetworkTransport. Each member listens on its ID.
@@ -167,14 +169,14 @@ func TestKilledFollowerDoesNotDelayCommits(t *testing.T) {
 			leader.t.insync.mu.Lock()
 			leader.t.insync.logger = slog.New(why)
 			leader.t.insync.mu.Unlock()
-			c.await("all are in sync", func() bool {
+			wait.For(c.T, "all are in sync", func() bool {
 				return leader.insync(c.members[1]) && leader.insync(c.members[2]) && leader.insync(c.members[3])
 			})
 			stored := func(within time.Duration) {
 				c.Helper()
 				start := time.Now()
 				index := c.apply(leader)
-				c.await("all that are there have it", func() bool { return leader.t.insync.allStored(index) })
+				wait.For(c.T, "all that are there have it", func() bool { return leader.t.insync.allStored(index) })
 				if took := time.Since(start); took > within {
 					c.Errorf("an entry took %v", took)
 				}
@@ -216,7 +218,7 @@ func TestClosedLeaderConnectionsTriggerElection(t *testing.T) {
 			if err := c.outcome(leader.readBarrier()); err != nil {
 				c.Error(err)
 			}
-			c.await("the rest is in sync", func() bool {
+			wait.For(c.T, "the rest is in sync", func() bool {
 				n := 0
 				for _, m := range c.members {
 					if leader.insync(m) {
@@ -234,7 +236,7 @@ func TestSteppingDownImposesNoRejoinDelay(t *testing.T) {
 	overPipes(t, 3, 0, 2, func(c *cluster, _ func(*raftMember)) {
 		leader := c.members[0]
 		for range 6 {
-			c.await("both others are in sync", func() bool {
+			wait.For(c.T, "both others are in sync", func() bool {
 				n := 0
 				for _, m := range c.members {
 					if leader.insync(m) {
@@ -249,7 +251,7 @@ func TestSteppingDownImposesNoRejoinDelay(t *testing.T) {
 				c.Fatal(err)
 			}
 			leader = c.another(leader)
-			c.await("both others are in sync", func() bool {
+			wait.For(c.T, "both others are in sync", func() bool {
 				n := 0
 				for _, m := range c.members {
 					if leader.insync(m) {
@@ -269,14 +271,14 @@ func TestSteppingDownImposesNoRejoinDelay(t *testing.T) {
 func TestEntriesAreSentBeforeLeaderWriteFinishes(t *testing.T) {
 	bubble(t, 3, 1, func(c *cluster) {
 		leader := c.members[0]
-		c.await("all are in sync", func() bool {
+		wait.For(c.T, "all are in sync", func() bool {
 			return leader.insync(c.members[1]) && leader.insync(c.members[2]) && leader.insync(c.members[3])
 		})
 		for range 3 {
 			before := c.apply(leader)
 			leader.log.shut()
 			applied := leader.raft.Apply([]byte("entry"), 0)
-			c.await("the others have it", func() bool {
+			wait.For(c.T, "the others have it", func() bool {
 				return c.members[1].log.last() > before && c.members[2].log.last() > before && c.members[3].log.last() > before
 			})
 			synctest.Wait()
@@ -291,7 +293,7 @@ func TestEntriesAreSentBeforeLeaderWriteFinishes(t *testing.T) {
 			if err := applied.Error(); err != nil {
 				c.Fatal(err)
 			}
-			c.await("all replicas are in sync", func() bool { return leader.t.insync.allStored(before + 1) })
+			wait.For(c.T, "all replicas are in sync", func() bool { return leader.t.insync.allStored(before + 1) })
 		}
 	})
 }
@@ -306,7 +308,7 @@ func TestEntrySentAheadSurvivesLeaderLoss(t *testing.T) {
 		before := c.apply(old)
 		old.log.shut()
 		applied := old.raft.Apply([]byte("ahead"), 0)
-		c.await("one other has it", func() bool { return follower.log.last() > before })
+		wait.For(c.T, "one other has it", func() bool { return follower.log.last() > before })
 		c.kill(old)
 		leader := c.another(old)
 		if leader != follower {
@@ -316,7 +318,7 @@ func TestEntrySentAheadSurvivesLeaderLoss(t *testing.T) {
 		old.log.open()
 		c.net.partition(false, old, c.members[1:]...)
 		_ = applied.Error() // committed, or leadership lost
-		c.await("all have the same", func() bool {
+		wait.For(c.T, "all have the same", func() bool {
 			for _, m := range c.members {
 				if m.fsm.index.Load() < index {
 					return false
@@ -379,7 +381,7 @@ func TestEntrySentAheadIsNotResent(t *testing.T) {
 		first := leader.log.last() + 1
 		for range 50 {
 			index := c.apply(leader)
-			c.await("all replicas are in sync", func() bool { return leader.t.insync.allStored(index) })
+			wait.For(c.T, "all replicas are in sync", func() bool { return leader.t.insync.allStored(index) })
 		}
 		counting.mu.Lock()
 		defer counting.mu.Unlock()

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
@@ -69,13 +70,12 @@ func TestRaftLogIsCompactedBySize(t *testing.T) {
 	for i := range 3 * maxLogBytes / EntryBytes {
 		h.commit(record(int32(i%50), fmt.Sprint(i%100), value))
 	}
-	late := time.Now().Add(time.Minute)
-	for first, bytes := size(); first == 1 || bytes > maxLogBytes; first, bytes = size() {
-		if time.Now().After(late) {
-			t.Fatalf("raft's log holds %d bytes from %d on", bytes, first)
+	wait.NoError(t, func() error {
+		if first, bytes := size(); first == 1 || bytes > maxLogBytes {
+			return fmt.Errorf("raft's log holds %d bytes from %d on", bytes, first)
 		}
-		time.Sleep(10 * time.Millisecond)
-	}
+		return nil
+	})
 	want := h.latest()
 	h.close()
 	h = openHarness(t, c)
@@ -154,15 +154,6 @@ func (r *bareReplica) close() {
 	}
 }
 
-func (r *bareReplica) await(what string, ok func() bool) {
-	r.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			r.Fatalf("%s: not within 20 s", what)
-		}
-	}
-}
-
 func (r *bareReplica) latest() map[string]string {
 	m := map[string]string{}
 	if err := r.store.Latest(func(rec Record) error {
@@ -178,7 +169,7 @@ func (r *bareReplica) latest() map[string]string {
 func TestNewNodeReceivesSnapshot(t *testing.T) {
 	a := openReplica(t, t.TempDir(), true)
 	defer a.close()
-	a.await("leadership", func() bool { return a.raft.State() == raft.Leader })
+	wait.For(t, "leadership", func() bool { return a.raft.State() == raft.Leader })
 	sequence := uint64(0)
 	commit := func(key string) {
 		t.Helper()
@@ -212,11 +203,11 @@ func TestNewNodeReceivesSnapshot(t *testing.T) {
 		x, y := a.store.State(), b.store.State()
 		return x.Index == y.Index && x.NextSequence == y.NextSequence && maps.Equal(x.Next, y.Next) && maps.Equal(a.latest(), b.latest())
 	}
-	b.await("the snapshot", same)
+	wait.For(t, "the snapshot", same)
 	for range 20 {
 		commit("later")
 	}
-	b.await("the log", same)
+	wait.For(t, "the log", same)
 	installed := b.store.State().Installed
 	if b.resets != 1 || installed == 0 {
 		t.Fatalf("%d resets; installed %d", b.resets, installed)
@@ -229,7 +220,7 @@ func TestNewNodeReceivesSnapshot(t *testing.T) {
 	defer b.close()
 	a.inner.Connect(b.inner.LocalAddr(), b.inner)
 	b.inner.Connect(a.inner.LocalAddr(), a.inner)
-	b.await("what it missed", same)
+	wait.For(t, "what it missed", same)
 	if b.resets != 0 {
 		t.Fatal("the restarted node needed another snapshot")
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -89,7 +90,7 @@ func TestRaftRunsOverPeerPort(t *testing.T) {
 		if node != string(from) {
 			t.Errorf("close reported for %s", node)
 		}
-	case <-time.After(time.Minute):
+	case <-time.After(wait.Timeout):
 		t.Fatal("the close was not reported")
 	}
 	if len(ends) != 0 {
@@ -140,7 +141,7 @@ func TestPeerCloseIsReportedOnce(t *testing.T) {
 	if _, err := open.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) || len(ends) != 0 {
 		t.Errorf("%v, %d ends", err, len(ends))
 	}
-	waitFor(t, "both forgotten", func() bool {
+	wait.For(t, "both forgotten", func() bool {
 		stream.mu.Lock()
 		defer stream.mu.Unlock()
 		return len(stream.conns) == 3 // accepted by raft and not yet closed
@@ -178,7 +179,7 @@ func TestLocalCloseIsNotReported(t *testing.T) {
 	if _, err := stream.Accept(); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("%v", err)
 	}
-	waitFor(t, "all closed, the one that raft never took as well", func() bool { return b.metrics.Value(tracing.PeerConnections) == 0 })
+	wait.For(t, "all closed, the one that raft never took as well", func() bool { return b.metrics.Value(tracing.PeerConnections) == 0 })
 	if conn, _, err := a.Dial(context.Background(), b.id.Node, peer.KindRaft); err == nil {
 		defer conn.Close()
 		if _, err := conn.Read(make([]byte, 1)); err == nil {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // fakeBarriers is a readBarriers with a fake raft.
@@ -247,7 +249,7 @@ func TestReadBarriersFailOnDeposedLeader(t *testing.T) {
 		old, b := c.members[0], c.members[1]
 		c.net.partition(true, old, b, c.members[2])
 		b.t.campaign(b.id)
-		c.await("a new leader", func() bool { return b.leads() || c.members[2].leads() })
+		wait.For(c.T, "a new leader", func() bool { return b.leads() || c.members[2].leads() })
 		if !old.leads() {
 			c.Fatal("the old leader knows already")
 		}
@@ -352,7 +354,7 @@ func TestReadBarriersUnderLoadNeverConfirmDeposedLeader(t *testing.T) {
 		to := c.members[(i+1)%3]
 		before := to.term()
 		to.t.campaign(to.id)
-		c.await("a read barrier of a newer leader", func() bool {
+		wait.For(c.T, "a read barrier of a newer leader", func() bool {
 			for _, m := range c.members[:3] { // not always the intended one: votes may be split
 				if m.leads() && m.term() > before && c.outcome(m.readBarrier()) == nil {
 					return true

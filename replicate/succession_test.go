@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/google/uuid"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 func TestSuccessorClusterIsRecognizedByID(t *testing.T) {
@@ -67,7 +69,7 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	f.put("key", "value")
 	lost := f.all[0].n.Status().ClusterID
 	for _, s := range f.all {
-		f.await("the active sidecar to be known", s.n.HasActive)
+		wait.For(t, "the active sidecar to be known", s.n.HasActive)
 		if h := s.n.ChooseSuccessor(context.Background(), true); s.n.Status().Role != RoleForwarder && h.Reason == "" {
 			t.Errorf("%+v was chosen although a majority is reachable", h)
 		}
@@ -78,7 +80,7 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	orphaned := func() bool {
 		return !slices.ContainsFunc(f.liveSidecars(""), func(s *sidecar) bool { return s.n.HasActive() })
 	}
-	f.await("notice of the loss", orphaned)
+	wait.For(t, "notice of the loss", orphaned)
 	for _, s := range f.liveSidecars("") { // gossip may consider them alive for a long time
 		if slices.ContainsFunc(s.n.Members(), func(m MemberInfo) bool { return m.Active }) {
 			t.Errorf("a dead sidecar is active: %+v", s.n.Members())
@@ -86,7 +88,7 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	}
 	copies, forwarders := f.liveSidecars(RoleStandby), f.liveSidecars(RoleForwarder)
 	var chosen string
-	f.await("successor", func() bool {
+	wait.For(t, "successor", func() bool {
 		chosen = copies[0].n.ChooseSuccessor(context.Background(), false).Node
 		return chosen != ""
 	})
@@ -96,7 +98,7 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 		}
 	}
 	for _, s := range forwarders { // until gossip reports the replicas, they defer to a lower ID
-		f.await("forwarder to defer to a replica", func() bool { return s.n.ChooseSuccessor(context.Background(), false).HasReplica })
+		wait.For(t, "forwarder to defer to a replica", func() bool { return s.n.ChooseSuccessor(context.Background(), false).HasReplica })
 	}
 	if copies[0].n.ID() != chosen {
 		slices.Reverse(copies)
@@ -126,14 +128,14 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	if last.n.Status().Role != RoleForwarder {
 		last, other = other, last
 	}
-	f.await("the active sidecar to be known", last.n.HasActive)
+	wait.For(t, "the active sidecar to be known", last.n.HasActive)
 	for _, s := range f.liveSidecars("") {
 		if s != last {
 			s.stop()
 		}
 	}
-	f.await("notice of the loss", orphaned)
-	f.await("successor", func() bool {
+	wait.For(t, "notice of the loss", orphaned)
+	wait.For(t, "successor", func() bool {
 		return last.n.ChooseSuccessor(context.Background(), false) == Successor{Node: last.n.ID()}
 	})
 	bystander := f.add(t.TempDir(), nil)
@@ -146,7 +148,7 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	}
 	bootstrapNode := f.add(last.dir, nil)
 	f.put("key", "newest")
-	f.await("the active sidecar to be known", func() bool {
+	wait.For(t, "the active sidecar to be known", func() bool {
 		newer, active, _ := bystander.n.Active()
 		return active == bootstrapNode.n.ID() && newer > term
 	})
@@ -163,7 +165,7 @@ func TestSurvivorsFollowReplacementCluster(t *testing.T) {
 	lost, holders := f.active().n.Status().ClusterID, f.liveSidecars("")
 	forwarder := f.add(t.TempDir(), nil)
 	client := f.add(t.TempDir(), func(_ int, c *Config) { c.Cluster.RequestedRole = RoleClient })
-	f.await("the active sidecar to be known", func() bool { return forwarder.n.HasActive() && client.n.HasActive() })
+	wait.For(t, "the active sidecar to be known", func() bool { return forwarder.n.HasActive() && client.n.HasActive() })
 	for _, s := range holders {
 		s.stop()
 	}
@@ -175,15 +177,15 @@ func TestSurvivorsFollowReplacementCluster(t *testing.T) {
 	replacement := f.add(empty.dir, nil)
 	f.put("key", "value")
 	for _, s := range []*sidecar{forwarder, client} {
-		f.await("survivor to follow the replacement", func() bool {
+		wait.For(t, "survivor to follow the replacement", func() bool {
 			_, active, _ := s.n.Active()
 			return active == replacement.n.ID() && s.n.LogID() == replacement.n.LogID()
 		})
 	}
-	f.await("forwarder to get a replica", func() bool {
+	wait.For(t, "forwarder to get a replica", func() bool {
 		return forwarder.n.Status().Role == RoleStandby && forwarder.value("key") == "value"
 	})
-	f.await("configuration of the replacement", func() bool {
+	wait.For(t, "configuration of the replacement", func() bool {
 		_, _, members, _ := forwarder.n.membership.status.configuration()
 		return slices.Contains(members, forwarder.n.ID())
 	})

@@ -15,6 +15,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -118,7 +119,7 @@ func startCoordinatorCluster(t *testing.T, lost *atomic.Int64) *coordinatorClust
 		ks.all = append(ks.all, k)
 		join = append(join, k.node.GossipAddr())
 	}
-	ks.await("three voters", func() bool {
+	wait.For(ks.T, "three voters", func() bool {
 		for _, k := range ks.all {
 			if k.node.Status().Role != replicate.RoleVoter {
 				return false
@@ -127,15 +128,6 @@ func startCoordinatorCluster(t *testing.T, lost *atomic.Int64) *coordinatorClust
 		return true
 	})
 	return ks
-}
-
-func (ks *coordinatorCluster) await(what string, ok func() bool) {
-	ks.Helper()
-	for late := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(late) {
-			ks.Fatalf("no %s within a minute", what)
-		}
-	}
 }
 
 // client commits like a client of a sidecar: a request requeued at the end of an activation goes to the next one.
@@ -239,7 +231,7 @@ func (ks *coordinatorCluster) fill(keys int) {
 
 func (ks *coordinatorCluster) active() (active *coordinatorNode) {
 	ks.Helper()
-	ks.await("active coordinator", func() bool {
+	wait.For(ks.T, "active coordinator", func() bool {
 		for _, k := range ks.all {
 			if k.coordinator.Status().Active {
 				active = k
@@ -284,7 +276,7 @@ func TestFailedHandOverOnlyDelaysCommits(t *testing.T) {
 	}
 	lost.Store(0)
 	slowest := ks.slowest(func() {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 		defer cancel()
 		if err := ks.active().node.Leave(ctx); err != nil {
 			t.Error(err)

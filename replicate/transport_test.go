@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // cluster is an in-process raft cluster whose members use our transport on top of raft's in-memory one.
@@ -180,7 +182,7 @@ func startCluster(t *testing.T, voters, standbys int, connect func(*cluster, *ra
 	}
 	c.members[0].t.campaign(c.members[0].id)
 	first := c.members[0]
-	c.await("the first leader, followed by all", func() bool {
+	wait.For(c.T, "the first leader, followed by all", func() bool {
 		last := first.log.last()
 		for _, m := range c.members {
 			if _, leader := m.raft.LeaderWithID(); leader != first.id || m.log.last() != last {
@@ -201,22 +203,12 @@ func (c *cluster) close() {
 	}
 }
 
-// await waits for a condition, with a generous timeout for busy machines.
-func (c *cluster) await(what string, ok func() bool) {
-	c.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.Fatalf("%s: not within 30 s", what)
-		}
-	}
-}
-
 func (m *raftMember) leads() bool { return m.raft.State() == raft.Leader }
 
 // another waits for a leader other than the given one.
 func (c *cluster) another(than *raftMember) (leader *raftMember) {
 	c.Helper()
-	c.await("another leader", func() bool {
+	wait.For(c.T, "another leader", func() bool {
 		for _, m := range c.members {
 			if m != than && m.leads() {
 				leader = m
@@ -283,7 +275,7 @@ func TestTheTransportLearnsWhatEachReplicaHasStored(t *testing.T) {
 		leader := c.members[0]
 		for range 20 {
 			index := c.apply(leader)
-			c.await("all have it", func() bool {
+			wait.For(c.T, "all have it", func() bool {
 				_, infos := leader.t.insync.replicaInfos()
 				for _, i := range infos {
 					if i.Match > index {
@@ -338,9 +330,9 @@ func TestAnInstalledSnapshotCountsAsStored(t *testing.T) {
 		if err := leader.raft.AddNonvoter(m.id, "late", 0, 0).Error(); err != nil {
 			c.Fatal(err)
 		}
-		c.await("it is in sync", func() bool { return leader.insync(m) })
+		wait.For(c.T, "it is in sync", func() bool { return leader.insync(m) })
 		index := c.apply(leader)
-		c.await("it has all", func() bool {
+		wait.For(c.T, "it has all", func() bool {
 			_, stored := leader.t.insync.storedIndex()
 			return stored >= index && m.log.last() >= index
 		})
@@ -378,7 +370,7 @@ func TestDuplicatesAndDelaysAreHarmless(t *testing.T) {
 			if err := c.outcome(leader.readBarrier()); err != nil {
 				c.Fatal(err)
 			}
-			c.await("all have it", func() bool {
+			wait.For(c.T, "all have it", func() bool {
 				return c.members[1].fsm.index.Load() == index && c.members[2].fsm.index.Load() == index
 			})
 		}
@@ -393,14 +385,14 @@ func TestUnresponsiveReplicaLeavesInSyncSet(t *testing.T) {
 	bubble(t, 3, 0, func(c *cluster) {
 		leader, b := c.members[0], c.members[2]
 		c.apply(leader)
-		c.await("both are in sync", func() bool { return leader.insync(b) && leader.insync(c.members[1]) })
+		wait.For(c.T, "both are in sync", func() bool { return leader.insync(b) && leader.insync(c.members[1]) })
 		c.net.set(c.net.deaf, true, link{leader.id, b.id})
 		index := c.apply(leader)
-		c.await("it has it", func() bool { return b.log.last() >= index })
+		wait.For(c.T, "it has it", func() bool { return b.log.last() >= index })
 		if _, stored := leader.t.insync.storedIndex(); stored >= index {
 			c.Fatalf("%d is stored, though nobody can know", stored)
 		}
-		c.await("it left", func() bool { return !leader.insync(b) })
+		wait.For(c.T, "it left", func() bool { return !leader.insync(b) })
 		if _, stored := leader.t.insync.storedIndex(); stored < index {
 			c.Fatalf("stored up to %d only", stored)
 		}

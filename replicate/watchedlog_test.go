@@ -7,13 +7,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // A leader whose disk hangs steps down, although raft alone would keep sending heartbeats.
 func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 	bubble(t, 3, 1, func(c *cluster) {
 		old := c.members[0]
-		c.await("all are in sync", func() bool { return old.insync(c.members[1]) && old.insync(c.members[2]) })
+		wait.For(c.T, "all are in sync", func() bool { return old.insync(c.members[1]) && old.insync(c.members[2]) })
 		term := old.term()
 		start := time.Now()
 		old.log.shut()
@@ -39,7 +41,7 @@ func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 			c.Error("the stuck entry was committed")
 		}
 		index := c.apply(leader)
-		c.await("the old leader follows", func() bool { return !old.leads() && old.fsm.index.Load() == index })
+		wait.For(c.T, "the old leader follows", func() bool { return !old.leads() && old.fsm.index.Load() == index })
 	})
 }
 
@@ -60,7 +62,7 @@ func TestAFollowerWhoseDiskHangsChangesNothing(t *testing.T) {
 			c.Errorf("term %d after %d; in sync: %v", leader.term(), term, leader.insync(slow))
 		}
 		slow.log.open()
-		c.await("it follows", func() bool { return slow.log.last() == leader.log.last() })
+		wait.For(c.T, "it follows", func() bool { return slow.log.last() == leader.log.last() })
 	})
 }
 
@@ -103,11 +105,11 @@ func TestHungLeaderTriesMostUpToDateVoterFirst(t *testing.T) {
 		defer c.close()
 		old, behind, ahead := c.members[0], c.members[1], c.members[2]
 		before := c.apply(old)
-		c.await("all have it", func() bool { return behind.log.last() == before && ahead.log.last() == before })
+		wait.For(c.T, "all have it", func() bool { return behind.log.last() == before && ahead.log.last() == before })
 		old.log.shut()
 		c.net.set(c.net.cut, true, link{old.id, behind.id})
 		stuck := old.raft.Apply([]byte("ahead"), 0)
-		c.await("one other has it", func() bool { return ahead.log.last() > before })
+		wait.For(c.T, "one other has it", func() bool { return ahead.log.last() > before })
 		c.net.set(c.net.cut, false, link{old.id, behind.id})
 		if got := behind.log.last(); got != before {
 			c.Fatalf("the other has %d entries, too", got)

@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -63,7 +64,7 @@ func TestAdoptNamesRefusedGroupsAndMigratesTheRest(t *testing.T) {
 	commit(t, kafka.Addrs()[0], "t", 5, "orders")
 	queue := cmdtest.Client(t, kafka.Addrs()[0], kgo.ShareGroup("queue"), kgo.ConsumeTopics("t"))
 	go queue.PollFetches(t.Context())
-	cmdtest.Eventually(t, "the share group", func() bool {
+	wait.For(t, "the share group", func() bool {
 		groups, _ := kadm.NewClient(queue).ListGroups(t.Context())
 		return groups["queue"].ProtocolType == "share"
 	})
@@ -113,7 +114,7 @@ func commitInTransaction(t *testing.T, addr, topic, group string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(client.Close)
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
 	for committed := false; !committed; {
 		if err := client.PollFetches(ctx).Err0(); err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // invocation is one in-process run of the program.
@@ -87,7 +88,7 @@ func (i *invocation) wait(t *testing.T) int {
 	select {
 	case code := <-i.code:
 		return code
-	case <-time.After(30 * time.Second):
+	case <-time.After(wait.Timeout):
 		t.Fatalf("still running\n%s%s", i.stdout.String(), i.stderr.String())
 		return -1
 	}
@@ -102,7 +103,7 @@ func (i *invocation) sidecar(t *testing.T) *daemon.Sidecar {
 		return s
 	case code := <-i.code:
 		t.Fatalf("exited with %d before it was ready\n%s", code, i.stderr.String())
-	case <-time.After(30 * time.Second):
+	case <-time.After(wait.Timeout):
 		t.Fatalf("not ready\n%s", i.stderr.String())
 	}
 	return nil

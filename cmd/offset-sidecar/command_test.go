@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // standaloneArgs returns the arguments of a sidecar whose upstream cluster is unreachable.
@@ -70,7 +71,7 @@ func TestChildStartFailureStopsSidecar(t *testing.T) {
 
 func TestChildIsSignaledAndAwaited(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `trap 'echo signaled; exit 0' TERM; echo runs; while :; do sleep 0.01; done`)...)
-	cmdtest.Eventually(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
+	wait.For(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
 	i.terminate()
 	if code := i.wait(t); code != 0 || i.stdout.String() != "runs\nsignaled\n" {
 		t.Errorf("exit code %d, output %q\n%s", code, i.stdout.String(), i.stderr.String())
@@ -79,7 +80,7 @@ func TestChildIsSignaledAndAwaited(t *testing.T) {
 
 func TestChildIgnoringSignalIsKilledAfterMaxDrain(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t, "--max-drain", "50ms", "--", "sh", "-c", `trap '' TERM; echo runs; while :; do sleep 0.01; done`)...)
-	cmdtest.Eventually(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
+	wait.For(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
 	i.terminate()
 	if code, log := i.wait(t), i.stderr.String(); code != 128+int(syscall.SIGKILL) || strings.Count(log, "command did not exit") != 1 {
 		t.Errorf("exit code %d\n%s", code, log)
@@ -88,9 +89,9 @@ func TestChildIgnoringSignalIsKilledAfterMaxDrain(t *testing.T) {
 
 func TestSecondSignalKillsChild(t *testing.T) {
 	i := start(t, nil, standaloneArgs(t, "--", "sh", "-c", `trap 'echo signaled' TERM; echo runs; while :; do sleep 0.01; done`)...)
-	cmdtest.Eventually(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
+	wait.For(t, "the child starts", func() bool { return i.stdout.String() == "runs\n" })
 	i.terminate()
-	cmdtest.Eventually(t, "the first signal", func() bool { return i.stdout.String() == "runs\nsignaled\n" })
+	wait.For(t, "the first signal", func() bool { return i.stdout.String() == "runs\nsignaled\n" })
 	time.Sleep(daemon.DuplicateSignalWindow)
 	i.signals <- syscall.SIGTERM
 	if code := i.wait(t); code != exit.Failed {

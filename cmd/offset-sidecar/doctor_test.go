@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -65,7 +66,7 @@ func TestDoctorUsesSettingsOfRunningSidecar(t *testing.T) {
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "orders", "--join-token", "secret", "--join", first.Status().Gossip)
 	var code int
 	var out, stderr string
-	cmdtest.Eventually(t, "doctor passes", func() bool {
+	wait.For(t, "doctor passes", func() bool {
 		code, out, stderr = call(t, nil, "doctor", "--admin", s.Status().Admin)
 		return code == 0
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -29,7 +30,7 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 		kgo.HeartbeatInterval(100*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	expectRecord := func() {
 		t.Helper()
-		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), wait.Timeout)
 		defer cancel()
 		if got := consumer.PollRecords(ctx, 1); got.NumRecords() != 1 || consumer.CommitUncommittedOffsets(ctx) != nil {
 			t.Errorf("the consumer stopped reading: %v", got.Errors())
@@ -80,7 +81,7 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 		"the migration continues in the background": func(i *invocation) { i.signals <- syscall.SIGINT },
 	} {
 		adopting := start(t, []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr()}, "adopt", "busy", "--execute")
-		cmdtest.Eventually(t, "the migration starts", func() bool {
+		wait.For(t, "the migration starts", func() bool {
 			return strings.Contains(adopting.stdout.String(), "busy: migrating to the sidecars")
 		})
 		end(adopting)

@@ -16,6 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -52,7 +53,7 @@ func hasMetric(t *testing.T, s *daemon.Sidecar, line string) bool {
 func servesData(t *testing.T, s *daemon.Sidecar) {
 	t.Helper()
 	cmdtest.Produce(t, s.Addr(), "data", 7, 1)
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Timeout)
 	defer cancel()
 	client := cmdtest.Client(t, s.Addr(), kgo.ConsumeTopics("data"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	defer client.Close()
@@ -79,7 +80,7 @@ func TestSidecarWithoutPeersServesData(t *testing.T) {
 		t.Error("offset_sidecar_ready does not match /readyz")
 	}
 	_, strict := run(t, t.TempDir(), kafka.Addrs(), append(noPeers, "--strict-ready")...)
-	cmdtest.Eventually(t, "the upstream", func() bool {
+	wait.For(t, "the upstream", func() bool {
 		_, failing := getHealth(t, strict, "/readyz")
 		return !slices.Contains(failing, "upstream")
 	})
@@ -94,12 +95,12 @@ func TestSidecarWithoutPeersServesData(t *testing.T) {
 func TestLostUpstreamIsReported(t *testing.T) {
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--strict-ready")
-	cmdtest.Eventually(t, "ready", func() bool { code, _ := getHealth(t, s, "/readyz"); return code == 200 })
+	wait.For(t, "ready", func() bool { code, _ := getHealth(t, s, "/readyz"); return code == 200 })
 	kafka.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // let a client notice the outage first
 	defer cancel()
 	_, _ = kadm.NewClient(cmdtest.Client(t, s.Addr())).ListTopics(ctx)
-	cmdtest.Eventually(t, "not ready", func() bool {
+	wait.For(t, "not ready", func() bool {
 		code, failing := getHealth(t, s, "/readyz")
 		return code == 503 && slices.Equal(failing, []string{"upstream"})
 	})

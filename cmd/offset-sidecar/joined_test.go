@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // getJoined returns the status code of /readyz?joined and the detail of its last check.
@@ -21,7 +22,7 @@ func getJoined(t *testing.T, s *daemon.Sidecar) (code int, detail string) {
 
 func awaitJoined(t *testing.T, s *daemon.Sidecar) {
 	t.Helper()
-	cmdtest.Eventually(t, "/readyz?joined", func() bool { code, _ := getJoined(t, s); return code == 200 })
+	wait.For(t, "/readyz?joined", func() bool { code, _ := getJoined(t, s); return code == 200 })
 }
 
 func TestASidecarThatCannotJoinNamesTheCauseAndTheFix(t *testing.T) {
@@ -45,7 +46,7 @@ func TestASidecarThatCannotJoinNamesTheCauseAndTheFix(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			process, s := run(t, t.TempDir(), c.upstream, append(c.args, "--cluster", "c")...)
 			explains := func(text string) bool { return strings.Contains(text, c.cause) && strings.Contains(text, c.fix) }
-			cmdtest.Eventually(t, "the cause in the response and in the log", func() bool {
+			wait.For(t, "the cause in the response and in the log", func() bool {
 				code, detail := getJoined(t, s)
 				if code != 503 {
 					t.Fatalf("/readyz?joined returned %d", code)
@@ -75,7 +76,7 @@ func TestAnOutageDoesNotMakeAJoinedSidecarUnready(t *testing.T) {
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
 	}
-	cmdtest.Eventually(t, "the outage", func() bool { return client.Status().ActiveNode == "" })
+	wait.For(t, "the outage", func() bool { return client.Status().ActiveNode == "" })
 	if code, detail := getJoined(t, client); code != 200 {
 		t.Errorf("during the outage: %d, %s", code, detail)
 	}

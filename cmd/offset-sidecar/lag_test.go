@@ -2,15 +2,16 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
@@ -56,20 +57,15 @@ func TestEachGroupIsExportedByOneSidecar(t *testing.T) {
 		`offset_sidecar_group_commits_total{group="readers"} 1`,
 		`offset_sidecar_groups 1`,
 	}
-	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(50 * time.Millisecond) {
-		text, missing := scrape(t, first)+scrape(t, second), ""
+	wait.NoError(t, func() error {
+		text := scrape(t, first) + scrape(t, second)
 		for _, line := range wanted {
-			if n := strings.Count(text, "\n"+line+"\n"); n != 1 {
-				missing = line
+			if strings.Count(text, "\n"+line+"\n") != 1 {
+				return fmt.Errorf("want exactly one line %s\n%s", line, text)
 			}
 		}
-		if missing == "" {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("want exactly one line %s\n%s", missing, text)
-		}
-	}
+		return nil
+	})
 }
 
 func TestUnknownMetricFamilyListsValidOnes(t *testing.T) {

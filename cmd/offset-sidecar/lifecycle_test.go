@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 func TestWaitReturnsWhenTheSidecarIsReady(t *testing.T) {
@@ -42,9 +42,9 @@ func TestShutdownReturnsWhenTheSidecarHasStopped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmdtest.Eventually(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
+	wait.For(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
 	shutdown := start(t, nil, "shutdown", "--admin", s.Status().Admin)
-	cmdtest.Eventually(t, "draining", func() bool { return s.Status().Draining })
+	wait.For(t, "draining", func() bool { return s.Status().Draining })
 	select {
 	case code := <-shutdown.code:
 		t.Errorf("shutdown exited with %d while a client was connected", code)

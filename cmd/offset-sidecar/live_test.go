@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -61,7 +62,7 @@ func startLiveGroup(t *testing.T, options ...kgo.Opt) *liveGroup {
 
 func (g *liveGroup) awaitReads(want [4]int) {
 	g.t.Helper()
-	cmdtest.Eventually(g.t, "the consumer reads the records", func() bool {
+	wait.For(g.t, "the consumer reads the records", func() bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		return g.reads == want
@@ -83,7 +84,7 @@ func (g *liveGroup) start(args string) *invocation {
 func (g *liveGroup) startSeek(args string) *invocation {
 	g.t.Helper()
 	i := g.start("seek g --live --execute " + args)
-	cmdtest.Eventually(g.t, "the offset is fetched", func() bool {
+	wait.For(g.t, "the offset is fetched", func() bool {
 		return strings.Contains(i.stdout.String(), "fetched")
 	})
 	return i
@@ -108,7 +109,7 @@ func (g *liveGroup) expectExit(i *invocation, args string, wantCode int, pattern
 func startCommittingGroup(t *testing.T) *liveGroup {
 	t.Helper()
 	g := startLiveGroup(t, kgo.AutoCommitInterval(100*time.Millisecond))
-	cmdtest.Eventually(t, "the consumer commits", func() bool {
+	wait.For(t, "the consumer commits", func() bool {
 		_, out, _ := call(t, g.env, "groups", "export")
 		return strings.Count(out, ",10\n") == 4
 	})
@@ -164,7 +165,7 @@ func TestLiveSeekOutlastsRestartOfSidecar(t *testing.T) {
 	seek := g.startSeek("--topic t:0 --to 4")
 	g.awaitReads([4]int{16, 10, 10, 10})
 	g.restartSidecar()
-	cmdtest.Eventually(t, "the consumer commits", func() bool {
+	wait.For(t, "the consumer commits", func() bool {
 		return g.consumer.CommitRecords(t.Context(), &kgo.Record{Topic: "t", Offset: 9, LeaderEpoch: -1}) == nil
 	})
 	g.expectExit(seek, "restarted", exit.OK, "1 of 1 partition followed")

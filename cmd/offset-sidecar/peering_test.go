@@ -1,11 +1,11 @@
 package main
 
 import (
+	"fmt"
 	"net"
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"gopkg.in/yaml.v3"
 )
 
@@ -79,17 +80,13 @@ func TestJoinedSidecarsFormOneCluster(t *testing.T) {
 	for i, s := range all {
 		cmdtest.CommitAndFetch(t, s.Addr(), "readers", "numbers", int64(i+1))
 	}
-	deadline := time.Now().Add(30 * time.Second)
-	for i := 0; i < len(all); {
-		m := all[i].Members()
-		if strings.HasPrefix(m.Summary, "3 voters") && strings.Contains(m.Summary, "active is") {
-			i++
-			continue
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("sidecar %d: %+v", i, m)
-		}
-		time.Sleep(10 * time.Millisecond)
+	for i, s := range all {
+		wait.NoError(t, func() error {
+			if m := s.Members(); !strings.HasPrefix(m.Summary, "3 voters") || !strings.Contains(m.Summary, "active is") {
+				return fmt.Errorf("sidecar %d: %+v", i, m)
+			}
+			return nil
+		})
 	}
 	status := all[1].Status()
 	if status.ClusterID == "" || status.ClusterID != all[2].Members().ClusterID || status.ActiveNode == "" ||

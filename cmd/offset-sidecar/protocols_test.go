@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -40,7 +41,7 @@ func TestConsumerProtocolGroupIsVisibleEverywhere(t *testing.T) {
 	beat := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	beat.Group, beat.MemberID, beat.RebalanceTimeoutMillis, beat.SubscribedTopicRegex = "readers", "m", 60_000, new("num.*")
 	beat.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
-	cmdtest.Eventually(t, "the member gets partitions", func() bool {
+	wait.For(t, "the member gets partitions", func() bool {
 		resp, err := beat.RequestWith(context.Background(), client)
 		if err != nil || resp.ErrorCode != 0 {
 			return false
@@ -48,7 +49,7 @@ func TestConsumerProtocolGroupIsVisibleEverywhere(t *testing.T) {
 		beat.MemberEpoch = resp.MemberEpoch
 		return resp.Assignment != nil && len(resp.Assignment.Topics) == 1
 	})
-	cmdtest.Eventually(t, "the group type is exported", func() bool {
+	wait.For(t, "the group type is exported", func() bool {
 		return strings.Contains(scrape(t, first)+scrape(t, second), `offset_sidecar_group_type{group="readers",type="consumer"} 1`)
 	})
 	for command, want := range map[string][]string{

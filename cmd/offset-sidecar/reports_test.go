@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -28,7 +29,7 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 	client := cmdtest.Client(t, second.Addr(), kgo.ConsumerGroup("readers"), kgo.ConsumeTopics("numbers"),
 		kgo.ClientID("reader"), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
 	client.PollFetches(ctx)
 	if err := client.CommitUncommittedOffsets(ctx); err != nil {
@@ -96,7 +97,7 @@ func TestExplainNamesMembersThatBypassTheSidecars(t *testing.T) {
 	join := func(addr, id string) {
 		consumer := cmdtest.Client(t, addr, kgo.ConsumerGroup("orders"), kgo.ConsumeTopics("t"), kgo.ClientID(id),
 			kgo.HeartbeatInterval(100*time.Millisecond), kgo.FetchMaxWait(50*time.Millisecond))
-		cmdtest.Eventually(t, id+" joins", func() bool {
+		wait.For(t, id+" joins", func() bool {
 			_, generation := consumer.GroupMetadata()
 			return generation > 0
 		})

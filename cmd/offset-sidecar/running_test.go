@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -93,7 +94,7 @@ func TestExplainReportsUnreachableUpstream(t *testing.T) {
 		t.Error(out)
 	}
 	kafka.Close()
-	cmdtest.Eventually(t, "explain reports the outage", func() bool {
+	wait.For(t, "explain reports the outage", func() bool {
 		return strings.HasPrefix(explained(), "invoices: "+unreachable)
 	})
 }
@@ -146,7 +147,7 @@ func TestAdoptOfMigratingGroupFailsFastWhenUpstreamHangs(t *testing.T) {
 	kafka := fakeKafka(t)
 	_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "passthrough")
 	direct := cmdtest.Client(t, kafka.ListenAddrs()[0], kgo.ConsumerGroup("orders"), kgo.ConsumeTopics("t"))
-	cmdtest.Eventually(t, "a direct member joins, for which the migration will wait", func() bool {
+	wait.For(t, "a direct member joins, for which the migration will wait", func() bool {
 		_, generation := direct.GroupMetadata()
 		return generation > 0
 	})
@@ -225,7 +226,7 @@ func TestGroupsListOmitsAnUpstreamGroupOnlyIfItWasDeleted(t *testing.T) {
 	if status, out, stderr := call(t, env, "handover", "--execute", "orders"); status != exit.OK {
 		t.Fatalf("%d %s%s", status, out, stderr)
 	}
-	cmdtest.Eventually(t, "the deleted group to be omitted", func() bool { // a slow upstream listing keeps it
+	wait.For(t, "the deleted group to be omitted", func() bool { // a slow upstream listing keeps it
 		status, out, _ := call(t, env, "groups", "list")
 		return status == exit.OK && !strings.Contains(out, "orders")
 	})

@@ -22,6 +22,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -169,7 +170,7 @@ func TestDrainServesClientsUntilTheyDisconnect(t *testing.T) {
 		n += fetches.NumRecords()
 	}
 	i.terminate()
-	cmdtest.Eventually(t, "draining", func() bool { return s.Status().Draining })
+	wait.For(t, "draining", func() bool { return s.Status().Draining })
 	var got struct{ Status string }
 	if code := cmdtest.GetJSON(t, "http://"+s.Status().HTTP+"/readyz", &got); code != 503 {
 		t.Errorf("/readyz while stopping: %d", code)
@@ -195,7 +196,7 @@ func TestStoppingSidecarCutsClientsOffAfterMaxDrain(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	cmdtest.Eventually(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
+	wait.For(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
 	i.stop(t)
 	if !strings.Contains(i.stderr.String(), "--max-drain expired") {
 		t.Errorf("the log does not report the closed connections\n%s", i.stderr.String())
@@ -209,9 +210,9 @@ func TestSecondSignalExitsImmediately(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	cmdtest.Eventually(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
+	wait.For(t, "the connection", func() bool { return s.Status().Metrics["offset_sidecar_connections"] == 1 })
 	i.terminate()
-	cmdtest.Eventually(t, "draining", func() bool { return s.Status().Draining })
+	wait.For(t, "draining", func() bool { return s.Status().Draining })
 	i.signals <- syscall.SIGTERM // a duplicate, as timeout(1) sends
 	time.Sleep(daemon.DuplicateSignalWindow)
 	i.signals <- syscall.SIGTERM
@@ -285,7 +286,7 @@ func TestDevIsAnUpstreamForOtherSidecars(t *testing.T) {
 		client := cmdtest.Client(t, s.Addr())
 		defer client.Close()
 		var all kadm.OffsetResponses
-		cmdtest.Eventually(t, "the sidecar responds", func() (responded bool) { // this client does not retry while the sidecar has no broker metadata yet
+		wait.For(t, "the sidecar responds", func() (responded bool) { // this client does not retry while the sidecar has no broker metadata yet
 			var err error
 			all, err = kadm.NewClient(client).FetchOffsets(t.Context(), "g")
 			return err == nil

@@ -9,10 +9,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // TestMain lets the test binary act as the program, for tests that need real signals.
@@ -27,7 +26,7 @@ func TestMain(m *testing.M) {
 // it ended.
 func terminateProcess(t *testing.T, waitUntilBusy func(stdin *os.File, stderr *syncbuf.Buffer), args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Args[0], args...)
 	cmd.Env = []string{"TEST_RUN_MAIN=1"}
@@ -81,7 +80,7 @@ func TestSignalStopsACommandThatWaitsForASidecar(t *testing.T) {
 			}))
 			defer server.Close()
 			requested := func(*os.File, *syncbuf.Buffer) {
-				cmdtest.Eventually(t, "a request", func() bool { return requests.String() != "" })
+				wait.For(t, "a request", func() bool { return requests.String() != "" })
 			}
 			args := append(strings.Fields(command), "--admin", server.Listener.Addr().String())
 			if got := terminateProcess(t, requested, args...); got != want {
@@ -93,7 +92,7 @@ func TestSignalStopsACommandThatWaitsForASidecar(t *testing.T) {
 
 func TestSignalStopsASidecarProcessCleanly(t *testing.T) {
 	ready := func(_ *os.File, log *syncbuf.Buffer) {
-		cmdtest.Eventually(t, "ready", func() bool { return strings.Contains(log.String(), `"msg":"ready"`) })
+		wait.For(t, "ready", func() bool { return strings.Contains(log.String(), `"msg":"ready"`) })
 	}
 	for _, args := range [][]string{standaloneArgs(t), ephemeral("dev")} {
 		if got := terminateProcess(t, ready, args...); got != "exit status 0" {

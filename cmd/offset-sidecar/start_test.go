@@ -8,6 +8,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
@@ -39,7 +40,7 @@ func TestStartRulesApplyToGroupsWithoutOffsets(t *testing.T) {
 	}
 	for group, want := range map[string]string{"first": "t 0", "last": "t 10", "quiet": "t 10"} {
 		member := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup(group), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
-		cmdtest.Eventually(t, group+" commits "+want, func() bool { return positions(t, s.Addr(), group) == want })
+		wait.For(t, group+" commits "+want, func() bool { return positions(t, s.Addr(), group) == want })
 		fetch := &kmsg.OffsetFetchRequest{Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "unread", Partitions: []int32{0}}}}
 		if resp, err := fetch.RequestWith(t.Context(), cmdtest.Client(t, s.Addr(), kgo.MaxVersions(kversion.V2_8_0()))); err != nil ||
 			resp.Topics[0].Partitions[0].Offset != -1 {

@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -53,7 +54,7 @@ func formatRecord(r *kgo.Record) string {
 // received.
 func awaitRecords(t *testing.T, reader *kgo.Client, want ...string) (received []string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
 	for len(want) > 0 {
 		fetches := reader.PollFetches(ctx)
@@ -182,7 +183,7 @@ func TestCommitsForOffsetsTopicAreNotMirrored(t *testing.T) {
 			_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", mode, "--mirror-every", "10ms")
 			has := func(addr, want string) {
 				t.Helper()
-				cmdtest.Eventually(t, want, func() bool { return positions(t, addr, "g") == want })
+				wait.For(t, want, func() bool { return positions(t, addr, "g") == want })
 			}
 			cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 1)
 			has(s.Addr(), "t 1")

@@ -12,12 +12,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 	common "go.opentelemetry.io/proto/otlp/common/v1"
 	tracepb "go.opentelemetry.io/proto/otlp/trace/v1"
@@ -92,15 +92,17 @@ func (c *collector) find(match func(*span) bool) []*span {
 // await waits for at least n matching spans.
 func (c *collector) await(t *testing.T, what string, n int, match func(*span) bool) (found []*span) {
 	t.Helper()
-	deadline := time.Now().Add(30 * time.Second)
-	for found = c.find(match); len(found) < n; found = c.find(match) {
-		if time.Now().After(deadline) {
-			for _, s := range c.find(func(*span) bool { return true }) {
-				t.Logf("%x %x in %x: %s at %s %v", s.TraceId[:4], s.SpanId, s.ParentSpanId, s.Name, status.ShortID(s.node), s.Attributes)
-			}
-			t.Fatalf("%d of %d spans: %s", len(found), n, what)
+	err := wait.Until(func() error {
+		if found = c.find(match); len(found) < n {
+			return fmt.Errorf("%d of %d spans: %s", len(found), n, what)
 		}
-		time.Sleep(10 * time.Millisecond)
+		return nil
+	})
+	if err != nil {
+		for _, s := range c.find(func(*span) bool { return true }) {
+			t.Logf("%x %x in %x: %s at %s %v", s.TraceId[:4], s.SpanId, s.ParentSpanId, s.Name, status.ShortID(s.node), s.Attributes)
+		}
+		t.Fatal(err)
 	}
 	return found
 }
@@ -120,7 +122,7 @@ func cluster(t *testing.T, kafka []string, more ...string) (all []*daemon.Sideca
 		_, s := run(t, t.TempDir(), kafka, append(more, "--join", first.Status().Gossip, "--max-drain", "100ms")...)
 		all = append(all, s)
 	}
-	cmdtest.Eventually(t, "three voters and an active sidecar", func() bool {
+	wait.For(t, "three voters and an active sidecar", func() bool {
 		return !slices.ContainsFunc(all, func(s *daemon.Sidecar) bool {
 			m := s.Members()
 			return !strings.HasPrefix(m.Summary, "3 voters") || !strings.Contains(m.Summary, "active is")
@@ -233,7 +235,7 @@ func TestTraceRaisesTheRatioOfOneGroup(t *testing.T) {
 	// This works whichever sidecar the group's clients use.
 	for _, s := range all {
 		node := s.Status().NodeID
-		cmdtest.Eventually(t, "every sidecar traces the group", func() bool {
+		wait.For(t, "every sidecar traces the group", func() bool {
 			cmdtest.CommitAndFetch(t, s.Addr(), "orders", "numbers", 1)
 			return len(c.find(func(s *span) bool { return s.Name == "commit numbers" && len(s.ParentSpanId) == 0 && s.node == node })) > 0
 		})
@@ -306,7 +308,7 @@ func TestARebalanceIsASpanLinkedToItsMembers(t *testing.T) {
 			return s.Name == name && slices.ContainsFunc(r.Links, func(l *tracepb.Span_Link) bool { return bytes.Equal(l.SpanId, s.SpanId) })
 		})) > 0
 	}
-	cmdtest.Eventually(t, "the members' requests", func() bool { return linked("join_group") && linked("sync_group") })
+	wait.For(t, "the members' requests", func() bool { return linked("join_group") && linked("sync_group") })
 	if line := fmt.Sprintf(`"trace_id":"%x","span_id":"%x"`, r.TraceId, r.SpanId); !strings.Contains(i.stderr.String(), line) {
 		t.Errorf("no %s in\n%s", line, i.stderr.String())
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -33,7 +34,7 @@ func fakeKafka(t *testing.T, opts ...kfake.Opt) *kfake.Cluster {
 func awaitOutput(t *testing.T, want string, args ...string) (text string) {
 	t.Helper()
 	defer func() { t.Logf("%v:\n%s", args, text) }()
-	cmdtest.Eventually(t, want, func() bool {
+	wait.For(t, want, func() bool {
 		_, stdout, stderr := call(t, nil, args...)
 		text = stdout + stderr
 		return strings.Contains(text, want)
@@ -44,7 +45,7 @@ func awaitOutput(t *testing.T, want string, args ...string) (text string) {
 func (i *invocation) awaitLog(t *testing.T, want string) {
 	t.Helper()
 	defer func() { t.Log(i.stderr.String()) }()
-	cmdtest.Eventually(t, want, func() bool { return strings.Contains(i.stderr.String(), want) })
+	wait.For(t, want, func() bool { return strings.Contains(i.stderr.String(), want) })
 }
 
 // Fragments of the messages for each diagnosis, for tests in which that diagnosis would be wrong.
@@ -178,7 +179,7 @@ func TestOffsetsAreImportedWhenFetchOfAllTopicsIsUndecodable(t *testing.T) {
 	awaitOutput(t, "cannot decode the upstream response for OffsetFetch", "status", "--admin", s.Status().Admin)
 	upstream.rule.Store(nil)
 	direct := kadm.NewClient(cmdtest.Client(t, addrs[0]))
-	cmdtest.Eventually(t, "the commit is mirrored", func() bool {
+	wait.For(t, "the commit is mirrored", func() bool {
 		offsets, _ := direct.FetchOffsets(t.Context(), "g")
 		return offsets["t"][0].At == 10
 	})

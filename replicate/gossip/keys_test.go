@@ -7,9 +7,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // This rotates keys without restarts. At one point the key file is temporarily missing.
@@ -35,29 +35,26 @@ func TestGossipKeysRotateWithoutRestart(t *testing.T) {
 		c.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		return start(t, c, node)
 	}
-	waitFor := func(what string, ok func() bool) {
-		t.Helper()
-		for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatalf("no %s; the log:\n%s", what, log.String())
-			}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(log.String())
 		}
-	}
+	})
 	a := startReloading("a")
 	b := startReloading("b", a.Addr())
 	awaitAlive(t, "a b", a, b)
 	for i, keys := range [][][]byte{{old, next}, {next, old}, nil, {next}} {
 		if keys == nil {
 			file.Store(nil)
-			waitFor("warning from both", func() bool { return logged("cannot reload the gossip keys") == 2 })
+			wait.For(t, "warning from both", func() bool { return logged("cannot reload the gossip keys") == 2 })
 			continue
 		}
 		file.Store(&keys)
-		waitFor("reload by both", func() bool { return logged("gossip keys reloaded") == 2*min(i+1, 3) })
+		wait.For(t, "reload by both", func() bool { return logged("gossip keys reloaded") == 2*min(i+1, 3) })
 	}
 	awaitAlive(t, "a b c", a, b, start(t, secured([][]byte{next}, a.Addr()), "c"))
 	outsider := start(t, secured([][]byte{old}, a.Addr()), "d")
-	waitFor("rejection of the old key", func() bool { return outsider.JoinError() != "" })
+	wait.For(t, "rejection of the old key", func() bool { return outsider.JoinError() != "" })
 	if n := logged("cannot reload the gossip keys"); n != 2 || slices.ContainsFunc(a.Members(), func(m Member) bool { return m.ID == "d" }) {
 		t.Errorf("%d warnings, members %v", n, a.Members())
 	}

@@ -16,6 +16,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // fastTiming is short but still safe on a busy machine: a member fails after five probes at the earliest.
@@ -58,10 +60,10 @@ func start(t *testing.T, c Config, node string) *Pool {
 	return g
 }
 
-// await waits until the view satisfies done.
+// await waits until the view satisfies done. It does not poll, so it fails if Changed misses a change.
 func await(t *testing.T, g *Pool, what string, done func(map[string]Member) bool) {
 	t.Helper()
-	deadline := time.After(time.Minute)
+	deadline := time.After(wait.Timeout)
 	for {
 		changed := g.Changed()
 		view := map[string]Member{}
@@ -167,13 +169,8 @@ func TestWrongClusterNameOrKeyIsRejectedAndCounted(t *testing.T) {
 		c.Join = []string{a.Addr()}
 		before := rejected.Load()
 		b := start(t, c, fmt.Sprint("b", i))
-		deadline := time.Now().Add(time.Minute)
-		for rejected.Load() == before || b.JoinError() == "" {
-			if time.Now().After(deadline) {
-				t.Fatalf("%d: rejected %d, b reports %q", i, rejected.Load(), b.JoinError())
-			}
-			time.Sleep(5 * time.Millisecond)
-		}
+		wait.For(t, "a counts the rejection of "+b.nodeID, func() bool { return rejected.Load() > before })
+		wait.For(t, b.nodeID+" reports its rejection", func() bool { return b.JoinError() != "" })
 		if len(a.Members()) != 1 || len(b.Members()) != 1 {
 			t.Errorf("%d: %v and %v", i, a.Members(), b.Members())
 		}
@@ -220,13 +217,7 @@ func TestMembersOfAnotherClusterIDAreNotMerged(t *testing.T) {
 	defer b.Close()
 	fresh := start(t, testConfig(a.Addr()), "c")
 	awaitAlive(t, "a c", a)
-	deadline := time.Now().Add(time.Minute)
-	for rejected.Load() == 0 {
-		if time.Now().After(deadline) {
-			t.Fatal("nothing was rejected")
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
+	wait.For(t, "a rejection", func() bool { return rejected.Load() > 0 })
 	// A member that joined without a cluster ID and later reports a different one is dropped too.
 	if err := fresh.SetTags(map[string]string{TagClusterID: "two"}); err != nil {
 		t.Fatal(err)
@@ -407,7 +398,7 @@ func TestTwoProcessesWithOneIdentityAreReported(t *testing.T) {
 	awaitAlive(t, "a b", first, second)
 	select {
 	case <-reported:
-	case <-time.After(time.Minute):
+	case <-time.After(wait.Timeout):
 		t.Error("no error was logged")
 	}
 }
@@ -465,9 +456,7 @@ func TestAFailedJoinIsClassified(t *testing.T) {
 		c := testConfig(seed)
 		c.Lookup = func(context.Context, string) ([]string, error) { return nil, &net.DNSError{IsNotFound: true} }
 		g := start(t, c, "c")
-		for g.LastJoin().Outcome == Pending {
-			time.Sleep(time.Millisecond)
-		}
+		wait.For(t, "the outcome of the join", func() bool { return g.LastJoin().Outcome != Pending })
 		if got := g.LastJoin(); got.Outcome != want {
 			t.Errorf("%s: got %v, want outcome %d", seed, got, want)
 		}

@@ -25,6 +25,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
@@ -153,8 +154,8 @@ func TestWithoutTheRightCertificateNothingIsExchanged(t *testing.T) {
 			if _, _, err := outsider.Dial(context.Background(), p.id.Node, KindForward); err == nil || strings.Contains(err.Error(), "orders") {
 				t.Errorf("dial from the invalid peer: %v", err)
 			}
-			waitFor(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedTLS) == 1 })
-			waitFor(t, "logged", func() bool { return strings.Contains(p.log.String(), "--peer-cert") })
+			wait.For(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedTLS) == 1 })
+			wait.For(t, "logged", func() bool { return strings.Contains(p.log.String(), "--peer-cert") })
 			if _, _, err := p.Dial(context.Background(), outsider.id.Node, KindForward); err == nil {
 				t.Error("connected to the invalid peer")
 			}
@@ -195,7 +196,7 @@ func TestUnauthenticatedTLSClientGetsNoData(t *testing.T) {
 		if err == nil {
 			t.Errorf("%d: no error", i)
 		}
-		waitFor(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedTLS) == int64(i+1) })
+		wait.For(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedTLS) == int64(i+1) })
 	}
 	if got := sendRaw(t, p, []byte("OSP1\x00\x02\x01\x01")); len(got) > 16 { // at most an alert
 		t.Errorf("got %q", got)
@@ -424,7 +425,7 @@ func TestAJoinTokenCannotBeReplayed(t *testing.T) {
 	if got := sendRaw(t, p, written.Bytes()); len(got) != 32 {
 		t.Errorf("%d bytes", len(got))
 	}
-	waitFor(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedToken) == 1 })
+	wait.For(t, "counted", func() bool { return p.metrics.PeerRejections(tracing.PeerRejectedToken) == 1 })
 	if len(p.accepted) != 0 {
 		t.Error("a connection was accepted")
 	}

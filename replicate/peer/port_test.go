@@ -16,6 +16,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/peer/peertest"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
@@ -66,32 +67,22 @@ func (p *testPeer) nextConn() acceptedConn {
 	case c := <-p.accepted:
 		p.t.Cleanup(func() { _ = c.conn.Close() })
 		return c
-	case <-time.After(time.Minute):
+	case <-time.After(wait.Timeout):
 		p.t.Fatal("no connection was accepted")
 		return acceptedConn{}
-	}
-}
-
-// waitFor waits up to a minute for a condition.
-func waitFor(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("timed out waiting for: " + what)
-		}
 	}
 }
 
 // rejectedFor waits until a connection has been rejected for that reason only, with a log message containing words.
 func (p *testPeer) rejectedFor(why tracing.PeerRejection, words ...string) {
 	p.t.Helper()
-	waitFor(p.t, fmt.Sprintf("refused for reason %d", why), func() bool { return p.metrics.PeerRejections(why) == 1 })
+	wait.For(p.t, fmt.Sprintf("refused for reason %d", why), func() bool { return p.metrics.PeerRejections(why) == 1 })
 	for other := range tracing.PeerRejection(20) {
 		if n := p.metrics.PeerRejections(other); n != 0 && other != why {
 			p.t.Errorf("reason %d was counted %d times as well", other, n)
 		}
 	}
-	waitFor(p.t, "a line in the log", func() bool { return strings.Contains(p.log.String(), "peer port") })
+	wait.For(p.t, "a line in the log", func() bool { return strings.Contains(p.log.String(), "peer port") })
 	for _, word := range words {
 		if !strings.Contains(p.log.String(), word) {
 			p.t.Errorf("no %q in the log:\n%s", word, p.log)
@@ -210,7 +201,7 @@ func TestRejectedPeerGetsReason(t *testing.T) {
 					b.rejectedFor(test.why, test.words, a.id.Node, a.id.Cluster, "127.0.0.1")
 				}
 			}
-			waitFor(t, "counted again", func() bool { return b.metrics.PeerRejections(test.why) == 2 })
+			wait.For(t, "counted again", func() bool { return b.metrics.PeerRejections(test.why) == 2 })
 			_ = b.Close() // flushes its log output
 			if n := strings.Count(b.log.String(), "\n"); n != 1 {
 				t.Errorf("%d lines:\n%s", n, b.log)
@@ -278,7 +269,7 @@ func TestInvalidHelloGetsNoResponse(t *testing.T) {
 				t.Errorf("got %q", got)
 			}
 			p.rejectedFor(test.why, "127.0.0.1")
-			waitFor(t, "closed", func() bool { return p.metrics.Value(tracing.PeerConnections) == 0 })
+			wait.For(t, "closed", func() bool { return p.metrics.Value(tracing.PeerConnections) == 0 })
 		})
 	}
 }
@@ -326,7 +317,7 @@ func TestProbeDetectsStoppedNode(t *testing.T) {
 	if b.metrics.PeerRejections(tracing.PeerRejectedKind) != 0 || len(b.accepted) != 0 {
 		t.Error("a probe was rejected or passed to a handler")
 	}
-	waitFor(t, "the probe closed", func() bool { return b.metrics.Value(tracing.PeerConnections) == 0 })
+	wait.For(t, "the probe closed", func() bool { return b.metrics.Value(tracing.PeerConnections) == 0 })
 	_ = b.Close()
 	if !a.IsDown(b.id.Node) {
 		t.Error("a stopped node is not reported as down")

@@ -20,6 +20,7 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
@@ -185,7 +186,7 @@ func freeze(t *testing.T, pid int, dir, progress, image string) ackedState {
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil(t, "a stopped child", func() bool { return allStopped(pid) })
+	wait.For(t, "a stopped child", func() bool { return allStopped(pid) })
 	copySparse(t, dir, image)
 	return readAcked(progress)
 }

@@ -19,6 +19,7 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
@@ -69,7 +70,7 @@ func populate(t *testing.T, r *testStore) *expectedState {
 		t.Fatal(err)
 	}
 	// Badger flushes full memtables in the background. A copy taken during a flush is not a valid crash state.
-	waitUntil(t, "a quiet database", func() bool {
+	wait.For(t, "a quiet database", func() bool {
 		logs, err := filepath.Glob(filepath.Join(r.opt.Dir, databaseName, "*"+badgerdb.WALSuffix))
 		return err == nil && len(logs) == 1
 	})
@@ -121,15 +122,6 @@ func (w *expectedState) check(t *testing.T, r *testStore) error {
 		return fmt.Errorf("%d keys, want %d", len(got), len(w.latest))
 	}
 	return nil
-}
-
-func waitUntil(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for late := time.Now().Add(30 * time.Second); !is(); time.Sleep(time.Millisecond) {
-		if time.Now().After(late) {
-			t.Fatal("timed out waiting for " + what)
-		}
-	}
 }
 
 // copySparse copies a directory, and leaves holes for pages of zeros.
@@ -385,7 +377,7 @@ func TestTornManifestOpensUnlessReplacedFilesAreGone(t *testing.T) {
 	}
 	copySparse(t, dir, many)
 	r.open()
-	waitUntil(t, "a compaction", func() bool {
+	wait.For(t, "a compaction", func() bool {
 		named := len(r.db.Tables()) // badger updates the MANIFEST first
 		return named < badgerdb.LevelZeroTables && named == countTables(t, dir)
 	})

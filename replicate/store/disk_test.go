@@ -17,6 +17,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // A child process writes to a store while the parent fills the filesystem. It is a separate process because a full disk
@@ -159,7 +161,7 @@ func (p *diskProcess) first() string {
 	select {
 	case line := <-p.lines:
 		return line
-	case <-time.After(60 * time.Second):
+	case <-time.After(wait.Timeout):
 		p.Fatal("no output for 60s")
 	}
 	panic("unreachable")
@@ -168,7 +170,7 @@ func (p *diskProcess) first() string {
 // await returns the next line of output that starts with one of the prefixes.
 func (p *diskProcess) await(prefixes ...string) string {
 	p.Helper()
-	late := time.After(60 * time.Second)
+	late := time.After(wait.Timeout)
 	for {
 		select {
 		case line, ok := <-p.lines:
@@ -329,7 +331,7 @@ func TestADiskThatFillsAtOnceLosesNothing(t *testing.T) {
 						t.Fatal(err)
 					}
 					enough := 200 + rand.Uint64N(3000) // a few memtables
-					waitUntil(t, "some entries", func() bool { return readAcked(progress).last > enough })
+					wait.For(t, "some entries", func() bool { return readAcked(progress).last > enough })
 					free := fill(t, mount, nil)
 					late := time.AfterFunc(300*time.Millisecond, func() { _ = cmd.Process.Kill() }) // the child should still be running
 					_ = cmd.Wait()

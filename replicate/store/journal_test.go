@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // openWithJournal returns a store with one entry and journal files of the given size, or the default size if it is 0.
@@ -28,7 +30,7 @@ func openWithJournal(t *testing.T, size int) *testStore {
 func openCrashCopy(t *testing.T, r *testStore) *testStore {
 	t.Helper()
 	c := &testStore{t: t, opt: r.opt}
-	waitUntil(t, "a consistent copy", func() bool {
+	wait.For(t, "a consistent copy", func() bool {
 		c.opt.Dir = t.TempDir()
 		err := tryCopy(r.opt.Dir, c.opt.Dir)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -150,7 +152,7 @@ func TestTruncatedJournalIsDamage(t *testing.T) {
 		r.mustStore(entries(1, i, i, 200))
 	}
 	j := r.RaftLog().journal.Load()
-	waitUntil(t, "the full file's entries in the database", func() bool {
+	wait.For(t, "the full file's entries in the database", func() bool {
 		first, ok := j.firstIndex()
 		return ok && first == j.files[0].firstIndex
 	})
@@ -339,7 +341,7 @@ func TestPrefixDeletionDuringAppends(t *testing.T) {
 	})
 	first := uint64(1)
 	for first < last-200 {
-		waitUntil(t, "entries to delete", func() bool { _, end := l.bounds(); return end > first+100 })
+		wait.For(t, "entries to delete", func() bool { _, end := l.bounds(); return end > first+100 })
 		_, to := l.bounds()
 		to -= 50
 		for i := first; i <= to; i++ {

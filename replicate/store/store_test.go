@@ -11,12 +11,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/options"
 	"github.com/hashicorp/raft"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
@@ -370,11 +370,7 @@ func TestDatabaseWithManyTablesIsNotIdle(t *testing.T) {
 	}
 	r.open()
 	defer r.close()
-	for deadline := time.Now().Add(30 * time.Second); tables() >= badgerdb.LevelZeroTables; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("there are still %d tables", tables())
-		}
-	}
+	wait.For(t, "a compaction", func() bool { return tables() < badgerdb.LevelZeroTables })
 }
 
 // Without enough space to reopen the database, it stays idle and usable.

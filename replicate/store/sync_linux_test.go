@@ -8,6 +8,7 @@ import (
 
 	badger "github.com/dgraph-io/badger/v4"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
@@ -45,7 +46,7 @@ func TestWALKeptByReaderIsNotReportedAsGap(t *testing.T) {
 		return all
 	}
 	last := uint64(1)
-	waitUntil(t, "a gap", func() bool {
+	wait.For(t, "a gap", func() bool {
 		r.mustStore(entries(1, last+1, last+1, 900<<10))
 		last++
 		all := numbers()

@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 	"strconv"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -42,16 +42,6 @@ func Client(t *testing.T, addr string, options ...kgo.Opt) *kgo.Client {
 	return c
 }
 
-// Eventually polls condition and fails the test if it is not true within 20 s.
-func Eventually(t *testing.T, what string, condition func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !condition(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out after 20 s waiting for: " + what)
-		}
-	}
-}
-
 // Produce writes count numbered records, the first with number from.
 func Produce(t *testing.T, addr, topic string, from, count int) {
 	t.Helper()
@@ -68,7 +58,7 @@ func Produce(t *testing.T, addr, topic string, from, count int) {
 // Consume reads count records in a group, commits them and leaves.
 func Consume(t *testing.T, addr, topic, group string, count int) (values []string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Timeout)
 	defer cancel()
 	client := Client(t, addr, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
@@ -92,7 +82,7 @@ func Consume(t *testing.T, addr, topic, group string, count int) (values []strin
 // CommitAndFetch commits an offset without joining the group, and checks that it can be fetched.
 func CommitAndFetch(t *testing.T, addr, group, topic string, offset int64) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Timeout)
 	defer cancel()
 	client := Client(t, addr, kgo.MaxVersions(kversion.V3_0_0())) // topics by name
 	defer client.Close()

@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -69,7 +70,7 @@ func startPod(t *testing.T, kafka *devkafka.Kafka, name, join string, extra ...s
 // awaitLease waits until the pod holds the lease in the given group.
 func (p *testPod) awaitLease(group string) {
 	p.t.Helper()
-	cmdtest.Eventually(p.t, p.identity.Pod+" holds the lease in "+group, func() bool {
+	wait.For(p.t, p.identity.Pod+" holds the lease in "+group, func() bool {
 		m, err := p.mirror.Marker(p.t.Context())
 		return err == nil && m.Active && m.Group == group && m.Holder.Pod == p.identity.Pod
 	})
@@ -79,7 +80,7 @@ func (p *testPod) awaitLease(group string) {
 func (p *testPod) awaitSummary(texts ...string) {
 	p.t.Helper()
 	for _, text := range texts {
-		cmdtest.Eventually(p.t, "the status says: "+text, func() bool { return strings.Contains(p.Status().Summary, text) })
+		wait.For(p.t, "the status says: "+text, func() bool { return strings.Contains(p.Status().Summary, text) })
 	}
 }
 
@@ -121,7 +122,7 @@ func TestUpgradeKeepsUnscopedLease(t *testing.T) {
 	cutOff.stop()
 
 	upgraded := startPod(t, kafka, "new", old.node.GossipAddr(), "namespace=default")
-	cmdtest.Eventually(t, "the new pod has a replica", func() bool { return upgraded.node.Status().ClusterID != "" })
+	wait.For(t, "the new pod has a replica", func() bool { return upgraded.node.Status().ClusterID != "" })
 	old.stop()
 	upgraded.awaitLease("__offset_sidecar.shop")
 }
@@ -132,7 +133,7 @@ func TestScopeOutlivesRotatedCA(t *testing.T) {
 	before := startPod(t, kafka, "before", cmdtest.ClosedAddr, "namespace=default", "kubernetes-ca=one")
 	before.awaitLease(scopedGroup(before))
 	after := startPod(t, kafka, "after", before.node.GossipAddr(), "namespace=default", "kubernetes-ca=two")
-	cmdtest.Eventually(t, "the new pod has a replica", func() bool { return after.node.Status().ClusterID != "" })
+	wait.For(t, "the new pod has a replica", func() bool { return after.node.Status().ClusterID != "" })
 	before.stop()
 	after.awaitLease(scopedGroup(before))
 }
@@ -142,7 +143,7 @@ func TestLosersJoinWinnerWithoutDNS(t *testing.T) {
 	kafka := startKafka(t)
 	a := startPod(t, kafka, "a", cmdtest.ClosedAddr, "namespace=default")
 	b := startPod(t, kafka, "b", cmdtest.ClosedAddr, "namespace=default")
-	cmdtest.Eventually(t, "both are in one cluster", func() bool {
+	wait.For(t, "both are in one cluster", func() bool {
 		id := a.node.Status().ClusterID
 		return id != "" && id == b.node.Status().ClusterID
 	})
@@ -204,7 +205,7 @@ func TestLeaseConflictNamesHolder(t *testing.T) {
 	startPod(t, kafka, "shop-0", cmdtest.ClosedAddr, alone...).awaitLease("__offset_sidecar.shop.default")
 	second := startPod(t, kafka, "shop-1", cmdtest.ClosedAddr, alone...)
 	holder := mirror.Identity{Pod: "shop-0", Namespace: "default", Address: "127.0.0.1"}.String()
-	cmdtest.Eventually(t, "the status and the log name the holder", func() bool {
+	wait.For(t, "the status and the log name the holder", func() bool {
 		up := second.Status().Upstream
 		return strings.Contains(up.Warning, holder) && strings.Contains(up.Hint, "different --cluster") &&
 			strings.Contains(second.log.String(), holder)

@@ -17,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -481,7 +482,7 @@ func TestSurvivorRestartsOnSameAddresses(t *testing.T) {
 		if c.lost { // the embedded broker reports that no group has ever committed
 			break
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 		defer cancel()
 		adm := kadm.NewClient(cmdtest.Client(t, s.Addr()))
 		offsets, err := adm.FetchOffsets(ctx, "readers")

@@ -18,6 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -51,18 +52,18 @@ func TestSidecarHandsOverToPeerThatJoinsDuringDrain(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	cmdtest.Eventually(t, "the client is connected", func() bool { return old.proxy.Clients() == 1 })
+	wait.For(t, "the client is connected", func() bool { return old.proxy.Clients() == 1 })
 	var stopping sync.WaitGroup
 	stopping.Go(func() { process.stop(t) })
-	cmdtest.Eventually(t, "the sidecar drains", old.draining.Load)
+	wait.For(t, "the sidecar drains", old.draining.Load)
 
 	next := serve(t, t.TempDir(), kafka.Addrs(), old.node.GossipAddr()).sidecar(t)
-	cmdtest.Eventually(t, "the replacement has a replica", func() bool {
+	wait.For(t, "the replacement has a replica", func() bool {
 		return next.node.Status().Role != replicate.RoleForwarder
 	})
 	_ = client.Close()
 	stopping.Wait()
-	cmdtest.Eventually(t, "the replacement is active", func() bool { return next.coordinator.Status().Active })
+	wait.For(t, "the replacement is active", func() bool { return next.coordinator.Status().Active })
 }
 
 // A peer that gets a leadership transfer late starts an election, perhaps while the leader is releasing its groups.
@@ -82,7 +83,7 @@ func testElectionDuringStop(t *testing.T, size int) {
 		processes, sidecars = append(processes, p), append(sidecars, p.sidecar(t))
 		join = []string{sidecars[0].node.GossipAddr()}
 	}
-	cmdtest.Eventually(t, "all are voters", func() bool {
+	wait.For(t, "all are voters", func() bool {
 		return !slices.ContainsFunc(sidecars, func(s *Sidecar) bool { return s.node.Status().Role != replicate.RoleVoter })
 	})
 	upstream := cmdtest.Client(t, kafka.Addrs()[0])
@@ -94,7 +95,7 @@ func testElectionDuringStop(t *testing.T, size int) {
 		return len(described.Groups[0].Members) > 0
 	}
 	cmdtest.CommitAndFetch(t, sidecars[0].Addr(), "billing", "orders", 1)
-	cmdtest.Eventually(t, "the group is claimed", claimed)
+	wait.For(t, "the group is claimed", claimed)
 
 	var interrupted atomic.Bool
 	kafka.Cluster.ControlKey(kmsg.LeaveGroup.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -50,7 +51,7 @@ func (r remains) create(t *testing.T, kafka *devkafka.Kafka, name string) {
 		return
 	}
 	holder := cmdtest.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup(name), kgo.ConsumeTopics("idle"), kgo.DisableAutoCommit())
-	cmdtest.Eventually(t, "the lease is held", func() bool { _, generation := holder.GroupMetadata(); return generation > 0 })
+	wait.For(t, "the lease is held", func() bool { _, generation := holder.GroupMetadata(); return generation > 0 })
 	if r.lease == "expired" {
 		holder.Close()
 	}
@@ -95,10 +96,10 @@ func TestOneSidecarBootstrapsAfterEverythingExpired(t *testing.T) {
 	for _, name := range []string{"a", "b", "c"} { // they cannot find each other
 		pods = append(pods, startPod(t, kafka, name, cmdtest.ClosedAddr))
 	}
-	cmdtest.Eventually(t, "one is active", func() bool {
+	wait.For(t, "one is active", func() bool {
 		return slices.ContainsFunc(pods, func(p *testPod) bool { return p.Status().Active })
 	})
-	cmdtest.Eventually(t, "one is active and the others wait for it", func() bool {
+	wait.For(t, "one is active and the others wait for it", func() bool {
 		active, waiting := 0, 0
 		for _, p := range pods {
 			if status := p.Status(); status.Active {

@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // testProcess runs a sidecar as 'offset-sidecar run' does.
@@ -51,7 +52,7 @@ func (s *testProcess) sidecar(t *testing.T) *Sidecar {
 		return now
 	case err := <-s.exited:
 		t.Fatalf("exited before it was ready: %v", err)
-	case <-time.After(30 * time.Second):
+	case <-time.After(wait.Timeout):
 		t.Fatalf("not ready\n%s", s.log.String())
 	}
 	return nil
@@ -66,7 +67,7 @@ func (s *testProcess) stop(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-		case <-time.After(30 * time.Second):
+		case <-time.After(wait.Timeout):
 			t.Errorf("still running\n%s", s.log.String())
 		}
 	})

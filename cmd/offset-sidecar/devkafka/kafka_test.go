@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -28,7 +29,7 @@ func TestEmbeddedKafkaDeletesItsOldestRecordsAtItsLimit(t *testing.T) {
 			if err := client.Flush(context.Background()); err != nil {
 				t.Fatal(err)
 			}
-			cmdtest.Eventually(t, "data below the limit", func() bool {
+			wait.For(t, "data below the limit", func() bool {
 				total, err := k.Size(context.Background())
 				return err == nil && total <= limit
 			})
