@@ -25,11 +25,10 @@ type Log struct {
 	ReplicaLags  atomic.Bool  // an in-sync replica does not store a Sidecar's entries
 	events       chan replicate.Event
 
-	Mutex          sync.Mutex         // guards the fields below
-	History        []replicate.Record // returned by Read
-	DiscardHistory bool               // keeps History empty
-	resigned       []uint64
-	barriers       []func(error) // pending read barriers
+	Mutex    sync.Mutex         // guards the fields below
+	History  []replicate.Record // returned by Read
+	resigned []uint64
+	barriers []func(error) // pending read barriers
 }
 
 // NewLog returns an empty log.
@@ -84,9 +83,7 @@ func (l *Log) Read(_ int32, _ int64, f func(replicate.StoredRecord) bool) error 
 func (l *Log) addToHistory(records []replicate.Record) {
 	l.Mutex.Lock()
 	defer l.Mutex.Unlock()
-	if !l.DiscardHistory {
-		l.History = append(l.History, records...)
-	}
+	l.History = append(l.History, records...)
 }
 
 // ReadBarrier succeeds immediately, unless HoldBarriers is set.
