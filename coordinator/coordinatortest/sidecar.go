@@ -26,6 +26,9 @@ const (
 	ElectionTimeout = 500 * time.Millisecond
 )
 
+// MirrorEvery is the default of --mirror-every, with which a Sidecar's mirror is configured.
+const MirrorEvery = 5 * time.Second
+
 // Modes that apply to every group.
 var (
 	Mirroring = ownership.Modes{Other: ownership.MirrorOffsets}
@@ -76,7 +79,7 @@ func NewSidecar(t *testing.T) *Sidecar {
 func (s *Sidecar) MirrorConfig(modes ownership.Modes) mirror.Config {
 	return mirror.Config{
 		Modes:        modes,
-		Every:        5 * time.Second,
+		Every:        MirrorEvery,
 		Cluster:      "shop",
 		ClusterID:    func() string { return "0f5a3c1e-90a4-4e5b-8f53-1c7a1b2d3e4f" },
 		KafkaID:      func() string { return *s.UpstreamID.Load() },

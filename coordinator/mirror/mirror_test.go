@@ -85,6 +85,24 @@ func TestLocalDeletionIsNotReimported(t *testing.T) {
 	})
 }
 
+// The pauses put the commits at different points of the interval between two writes.
+func TestCommitIsMirroredWithinFiveSeconds(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		for i, pause := range []time.Duration{0, 0, time.Millisecond, time.Second, 4999 * time.Millisecond, time.Minute, 0} {
+			time.Sleep(pause)
+			offset := int64(i + 1)
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", offset), time.Second), "NONE")
+			for committed := time.Now(); w.Upstream.Offset(t) != offset; synctest.Wait() {
+				if time.Since(committed) >= 5*time.Second {
+					w.T.Errorf("commit %d was not mirrored within 5 s", offset)
+					return
+				}
+				time.Sleep(10 * time.Millisecond)
+			}
+		}
+	})
+}
+
 func TestCommitsAreMirroredUpstream(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		for _, offset := range []int64{5, 9, 3} { // seeks back, too

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
@@ -38,6 +39,17 @@ func TestDefaultDataDirectory(t *testing.T) {
 	}
 	if _, err := DefaultDataDir("c", env(nil), false, false); err == nil || !strings.Contains(err.Error(), "--data-dir") {
 		t.Errorf("without a home directory: %v", err)
+	}
+}
+
+// TestCommitIsMirroredWithinFiveSeconds in package mirror relies on this.
+func TestMirrorIsTestedWithTheDefaultInterval(t *testing.T) {
+	c, err := Load("run", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c.Mirror.Every != coordinatortest.MirrorEvery {
+		t.Errorf("the default is %v, but the tests use %v", c.Mirror.Every, coordinatortest.MirrorEvery)
 	}
 }
 
