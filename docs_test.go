@@ -1,3 +1,5 @@
+//go:build !race
+
 package offsetsidecar_test
 
 import (
