@@ -1,7 +1,6 @@
 package proxy_test
 
 import (
-	"sync"
 	"testing"
 	"time"
 
@@ -94,6 +93,7 @@ func bounded(node string) func(*proxy.Config) {
 
 // A forwarded commit whose client disconnects is never answered, but still releases its memory.
 func TestDisconnectReleasesAdmissionForForwardedCommits(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 2, bounded("b"))
 	client := c.all[1]
 	c.lead(c.all[0])

@@ -57,6 +57,7 @@ func TestPortOfAnotherProcessIsNotAdvertised(t *testing.T) {
 
 // A port that clients may remember from the previous run is retried until it is free.
 func TestRememberedPortInUseIsReportedAndRetried(t *testing.T) {
+	t.Parallel()
 	c := config("127.0.0.1:1")
 	c.Listen = "127.0.0.1:" + freePorts(t)
 	store := &memory{}

@@ -3,6 +3,7 @@ package proxy_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -105,11 +106,12 @@ func inBubble(t *testing.T, f func(*testing.T, *kfake.VirtualNetwork, proxy.Conf
 		c := config("127.0.0.1:9001")
 		c.Listen = "127.0.0.1:19092"
 		c.Listener, c.Dial = network.Listen, network.DialContext
+		c.UpstreamTimeout = 30 * time.Second
 		f(t, network, c)
 	})
 }
 
-func dialIn(t *testing.T, network *kfake.VirtualNetwork, addr string) *client {
+func dialIn(t testing.TB, network *kfake.VirtualNetwork, addr string) *client {
 	t.Helper()
 	c, err := network.DialContext(t.Context(), "tcp", addr)
 	if err != nil {
@@ -117,4 +119,43 @@ func dialIn(t *testing.T, network *kfake.VirtualNetwork, addr string) *client {
 	}
 	t.Cleanup(func() { _ = c.Close() })
 	return &client{Conn: c, t: t}
+}
+
+// testNet creates brokers, proxy configurations and clients on one kind of network.
+type testNet struct {
+	newBroker func(t testing.TB, id int32, handle func(request) []byte) *fakeBroker
+	config    func(upstreams ...string) proxy.Config
+	dial      func(t testing.TB, addr string) *client
+}
+
+// sockets is the loopback network.
+var sockets = testNet{newBroker, config, dial}
+
+// withFakeClock runs a test in a synctest bubble, on a virtual network.
+func withFakeClock(t *testing.T, test func(*testing.T, testNet)) {
+	inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, c proxy.Config) {
+		t.Cleanup(func() { time.Sleep(time.Second) }) // a hung broker polls for its end
+		test(t, testNet{
+			newBroker: func(t testing.TB, id int32, handle func(request) []byte) *fakeBroker {
+				ln, err := network.Listen("tcp", fmt.Sprint("127.0.0.1:", 9000+id))
+				if err != nil {
+					t.Fatal(err)
+				}
+				b := &fakeBroker{id: id, conns: map[net.Conn]struct{}{}}
+				b.handle.Store(&handle)
+				b.accept(ln)
+				t.Cleanup(b.kill)
+				return b
+			},
+			config: func(upstreams ...string) proxy.Config {
+				c.Upstream = upstreams
+				return c
+			},
+			dial: func(t testing.TB, addr string) *client {
+				cl := dialIn(t, network, addr)
+				cl.timeout = clientTimeout
+				return cl
+			},
+		})
+	})
 }

@@ -19,10 +19,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// sendGroupRequests sends one group request of each kind on a new connection.
-func sendGroupRequests(t *testing.T, addr string) {
+// sendGroupRequests sends one group request of each kind on c.
+func sendGroupRequests(t *testing.T, c *client) {
 	t.Helper()
-	c := dial(t, addr)
 	v := c.call(versioned(kmsg.NewPtrApiVersionsRequest(), 2)).(*kmsg.ApiVersionsResponse)
 	if v.ErrorCode != 0 || len(v.ApiKeys) < 20 {
 		t.Fatalf("ApiVersions: error %d, %d keys", v.ErrorCode, len(v.ApiKeys))
@@ -43,7 +42,7 @@ func sendGroupRequests(t *testing.T, addr string) {
 	}
 }
 
-// quickly fails the test if f takes as long as a dial timeout.
+// quickly fails the test if f takes as long as a dial timeout. It needs a fake clock.
 func quickly(t *testing.T, what string, f func()) {
 	t.Helper()
 	begin := time.Now()
@@ -56,7 +55,7 @@ func quickly(t *testing.T, what string, f func()) {
 func namesLeader(m *kmsg.MetadataResponse) bool { return m.ControllerID == 2 }
 
 // twoBrokers starts a proxy in front of two brokers. The second reports itself as the controller in Metadata.
-func twoBrokers(t *testing.T) (a, b *fakeBroker, s *testProxy) {
+func twoBrokers(t *testing.T, n testNet) (a, b *fakeBroker, s *testProxy) {
 	var all []*fakeBroker
 	handle := decodingHandler(func(req kmsg.Request) kmsg.Response {
 		resp := req.ResponseKind()
@@ -70,48 +69,63 @@ func twoBrokers(t *testing.T) (a, b *fakeBroker, s *testProxy) {
 		}
 		return resp
 	})
-	a, b = newBroker(t, 1, handle), newBroker(t, 2, handle)
+	a, b = n.newBroker(t, 1, handle), n.newBroker(t, 2, handle)
 	all = []*fakeBroker{a, b}
-	s = start(t, config(a.addr(), b.addr()), func(s *testProxy) { s.brokers.set(a.broker(), b.broker()) })
+	s = start(t, n.config(a.addr(), b.addr()), func(s *testProxy) { s.brokers.set(a.broker(), b.broker()) })
 	for _, addr := range s.Addrs() { // so that each was reached once
-		dial(t, addr).call(metadata())
+		n.dial(t, addr).call(metadata())
 	}
 	return a, b, s
 }
 
 // A killed broker's listener serves all group requests, and gets Metadata from another broker.
 func TestKilledBroker(t *testing.T) {
-	a, _, s := twoBrokers(t)
-	a.kill()
-	quickly(t, "group requests", func() { sendGroupRequests(t, s.Addrs()[1]) })
-	quickly(t, "Metadata", func() {
-		m := dial(t, s.Addrs()[1]).call(metadata()).(*kmsg.MetadataResponse)
-		if !namesLeader(m) || len(m.Brokers) != 2 || m.Brokers[0].Host != "127.0.0.1" {
-			t.Fatalf("%+v", m)
-		}
-		for _, x := range m.Brokers {
-			if x.Port != int32(portOf(s.Addrs()[x.NodeID])) {
-				t.Fatalf("broker %d is advertised with port %d", x.NodeID, x.Port)
+	withFakeClock(t, func(t *testing.T, n testNet) {
+		a, _, s := twoBrokers(t, n)
+		a.kill()
+		quickly(t, "group requests", func() { sendGroupRequests(t, n.dial(t, s.Addrs()[1])) })
+		quickly(t, "Metadata", func() {
+			m := n.dial(t, s.Addrs()[1]).call(metadata()).(*kmsg.MetadataResponse)
+			if !namesLeader(m) || len(m.Brokers) != 2 || m.Brokers[0].Host != "127.0.0.1" {
+				t.Fatalf("%+v", m)
 			}
-		}
+			for _, x := range m.Brokers {
+				if x.Port != int32(portOf(s.Addrs()[x.NodeID])) {
+					t.Fatalf("broker %d is advertised with port %d", x.NodeID, x.Port)
+				}
+			}
+		})
 	})
 }
 
 // The same holds for a broker that accepts connections but never responds (SIGSTOP). Only the first request is delayed.
 func TestStoppedBroker(t *testing.T) {
-	a, _, s := twoBrokers(t)
+	withFakeClock(t, func(t *testing.T, n testNet) {
+		a, _, s := twoBrokers(t, n)
+		open := n.dial(t, s.Addrs()[1])
+		open.call(metadata())
+		a.deaf.Store(true)
+		quickly(t, "group requests", func() { sendGroupRequests(t, n.dial(t, s.Addrs()[1])) })
+		quickly(t, "Metadata on an open connection", func() { open.call(metadata()) })
+		quickly(t, "Metadata on a new connection", func() { n.dial(t, s.Addrs()[1]).call(metadata()) })
+	})
+}
+
+// This needs sockets, whose buffers hold the late response.
+func TestStoppedBrokerIsUsedAgainWhenItResumes(t *testing.T) {
+	t.Parallel()
+	a, _, s := twoBrokers(t, sockets)
 	open := dial(t, s.Addrs()[1])
 	open.call(metadata())
 	a.deaf.Store(true)
-	quickly(t, "group requests", func() { sendGroupRequests(t, s.Addrs()[1]) })
-	quickly(t, "Metadata on an open connection", func() { open.call(metadata()) })
-	quickly(t, "Metadata on a new connection", func() { dial(t, s.Addrs()[1]).call(metadata()) })
+	open.call(metadata())
+	dial(t, s.Addrs()[1]).call(metadata())
 	before := a.dials.Load()
 	a.deaf.Store(false)
 	wait.For(t, "the broker receives requests again", func() bool {
-		n := len(a.requests())
+		seen := len(a.requests())
 		dial(t, s.Addrs()[1]).call(metadata())
-		return a.dials.Load() > before && len(a.requests()) > n
+		return a.dials.Load() > before && len(a.requests()) > seen
 	})
 	// The late response is not matched to another request.
 	for range 3 {
@@ -123,42 +137,43 @@ func TestStoppedBroker(t *testing.T) {
 // brokers.
 func TestRestartWhileUpstreamIsDown(t *testing.T) {
 	for _, stopped := range []bool{false, true} {
-		a, b := newBroker(t, 1, echoBody), newBroker(t, 2, echoBody)
-		store := &memory{}
-		c := config(a.addr(), b.addr())
-		c.Listen = net.JoinHostPort("127.0.0.1", freePorts(t))
-		first := start(t, c, func(s *testProxy) { s.store = store; s.brokers.set(a.broker(), b.broker()) })
-		for _, addr := range first.Addrs() {
-			cl := dial(t, addr)
-			cl.sendBytes(frame(2, 0, 1, nil))
-			cl.receive() // the broker's versions are known, and saved, before any request
-		}
-		addrs := first.Addrs()
-		first.stop()
-		for _, x := range []*fakeBroker{a, b} {
-			x.deaf.Store(stopped)
-			if !stopped {
-				x.kill()
+		withFakeClock(t, func(t *testing.T, n testNet) {
+			a, b := n.newBroker(t, 1, echoBody), n.newBroker(t, 2, echoBody)
+			store := &memory{}
+			c := n.config(a.addr(), b.addr())
+			first := start(t, c, func(s *testProxy) { s.store = store; s.brokers.set(a.broker(), b.broker()) })
+			for _, addr := range first.Addrs() {
+				cl := n.dial(t, addr)
+				cl.sendBytes(frame(2, 0, 1, nil))
+				cl.receive() // the broker's versions are known, and saved, before any request
 			}
-		}
-		second := start(t, c, func(s *testProxy) { s.store = store })
-		for id, addr := range addrs {
-			if second.Addrs()[id] != addr {
-				t.Fatalf("broker %d was at %s and is at %s", id, addr, second.Addrs()[id])
+			addrs := first.Addrs()
+			first.stop()
+			for _, x := range []*fakeBroker{a, b} {
+				x.deaf.Store(stopped)
+				if !stopped {
+					x.kill()
+				}
 			}
-			quickly(t, "group requests", func() { sendGroupRequests(t, addr) })
-		}
-		if m := dial(t, addrs[1]).call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 2 {
-			t.Fatalf("%+v", m)
-		}
-		second.stop()
+			second := start(t, c, func(s *testProxy) { s.store = store })
+			for id, addr := range addrs {
+				if second.Addrs()[id] != addr {
+					t.Fatalf("broker %d was at %s and is at %s", id, addr, second.Addrs()[id])
+				}
+				quickly(t, "group requests", func() { sendGroupRequests(t, n.dial(t, addr)) })
+			}
+			if m := n.dial(t, addrs[1]).call(metadata()).(*kmsg.MetadataResponse); len(m.Brokers) != 2 {
+				t.Fatalf("%+v", m)
+			}
+			second.stop()
+		})
 	}
 }
 
 // A group leader assigns the partitions listed in Metadata, so a rebalance during an outage must not make members lose
 // theirs.
 func TestTopicsThatClientsUseKeepTheirPartitionsWhileUpstreamIsDown(t *testing.T) {
-	a, b, s := twoBrokers(t)
+	a, b, s := twoBrokers(t, sockets)
 	req := metadata()
 	topic := kmsg.NewMetadataRequestTopic()
 	topic.Topic = kmsg.StringPtr("orders")
@@ -187,28 +202,31 @@ func freePorts(t testing.TB) string {
 
 // Earlier requests still get their responses.
 func TestPinnedRequestToDeadBrokerClosesAfterDelay(t *testing.T) {
-	a, _, s := twoBrokers(t)
-	a.kill()
-	c := dial(t, s.Addrs()[1])
-	begin := time.Now()
-	c.send(1, heartbeat("m"))
-	c.sendBytes(frame(2, 0, 2, nil))
-	c.send(3, heartbeat("m"))
-	if id, _ := c.receive(); id != 1 {
-		t.Fatalf("correlation id %d", id)
-	}
-	c.closed()
-	if d := time.Since(begin); d < 200*time.Millisecond || d > 3*time.Second {
-		t.Fatalf("closed after %v", d)
-	}
-	if n := len(s.echo.requests()); n != 2 {
-		t.Fatalf("%d heartbeats reached the coordinator, not 2", n)
-	}
+	withFakeClock(t, func(t *testing.T, n testNet) {
+		a, _, s := twoBrokers(t, n)
+		a.kill()
+		c := n.dial(t, s.Addrs()[1])
+		begin := time.Now()
+		c.send(1, heartbeat("m"))
+		c.sendBytes(frame(2, 0, 2, nil))
+		c.send(3, heartbeat("m"))
+		if id, _ := c.receive(); id != 1 {
+			t.Fatalf("correlation id %d", id)
+		}
+		c.closed()
+		if d := time.Since(begin); d < 200*time.Millisecond || d > 3*time.Second {
+			t.Fatalf("closed after %v", d)
+		}
+		if n := len(s.echo.requests()); n != 2 {
+			t.Fatalf("%d heartbeats reached the coordinator, not 2", n)
+		}
+	})
 }
 
 // If the broker closes an idle connection (connections.max.idle.ms), the client stays connected, whether it sent only
 // group requests or keeps sending upstream requests.
 func TestIdleUpstreamConnectionIsReplaced(t *testing.T) {
+	t.Parallel()
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])
@@ -368,28 +386,31 @@ func TestClientDisconnectIsNotLoggedAsAnError(t *testing.T) {
 
 // The connection closes if the upstream makes no progress for --upstream-timeout beyond the request's own wait.
 func TestStalledUpstreamClosesTheConnection(t *testing.T) {
-	b := newBroker(t, 1, func(request) []byte { return nil })
-	c := config(b.addr())
-	c.UpstreamTimeout = 300 * time.Millisecond
-	s := start(t, c, func(s *testProxy) { s.brokers.set(b.broker()) })
-	begin := time.Now()
-	plain := dial(t, s.Addrs()[1])
-	plain.sendBytes(frame(2, 0, 1, nil))
-	plain.closed()
-	if d := time.Since(begin); d > 2*time.Second {
-		t.Fatalf("closed after %v", d)
-	}
-	begin = time.Now()
-	fetch := dial(t, s.Addrs()[1])
-	fetch.sendBytes(frame(1, 4, 1, append([]byte{255, 255, 255, 255, 0, 0, 3, 232}, make([]byte, 20)...))) // waits 1 s
-	fetch.closed()
-	if d := time.Since(begin); d < time.Second {
-		t.Fatalf("a fetch with a max wait of 1 s was closed after %v", d)
-	}
+	withFakeClock(t, func(t *testing.T, n testNet) {
+		b := n.newBroker(t, 1, func(request) []byte { return nil })
+		c := n.config(b.addr())
+		c.UpstreamTimeout = 300 * time.Millisecond
+		s := start(t, c, func(s *testProxy) { s.brokers.set(b.broker()) })
+		begin := time.Now()
+		plain := n.dial(t, s.Addrs()[1])
+		plain.sendBytes(frame(2, 0, 1, nil))
+		plain.closed()
+		if d := time.Since(begin); d > 2*time.Second {
+			t.Fatalf("closed after %v", d)
+		}
+		begin = time.Now()
+		fetch := n.dial(t, s.Addrs()[1])
+		fetch.sendBytes(frame(1, 4, 1, append([]byte{255, 255, 255, 255, 0, 0, 3, 232}, make([]byte, 20)...))) // waits 1 s
+		fetch.closed()
+		if d := time.Since(begin); d < time.Second {
+			t.Fatalf("a fetch with a max wait of 1 s was closed after %v", d)
+		}
+	})
 }
 
 // A client may stop reading for longer than any timeout.
 func TestPausedClientIsNotDisconnected(t *testing.T) {
+	t.Parallel()
 	const size = 32 << 20
 	large := request{RequestHeader: wire.RequestHeader{CorrelationID: 1}}.reply(make([]byte, size))
 	b := newBroker(t, 1, func(request) []byte { return large })
@@ -561,20 +582,22 @@ func TestNonLoopbackListenRequiresAdvertisedHost(t *testing.T) {
 // The delay before a disconnect grows with each failed dial of the broker. Responses from other brokers do not reset
 // it.
 func TestFailureDelayGrows(t *testing.T) {
-	a, _, s := twoBrokers(t)
-	a.kill()
-	var took time.Duration
-	for range 3 {
-		dial(t, s.Addrs()[1]).call(metadata())
-		c := dial(t, s.Addrs()[1])
-		begin := time.Now()
-		c.sendBytes(frame(2, 0, 1, nil))
-		c.closed()
-		took = time.Since(begin)
-	}
-	if took < 900*time.Millisecond {
-		t.Fatalf("closed after %v", took)
-	}
+	withFakeClock(t, func(t *testing.T, n testNet) {
+		a, _, s := twoBrokers(t, n)
+		a.kill()
+		var took time.Duration
+		for range 3 {
+			n.dial(t, s.Addrs()[1]).call(metadata())
+			c := n.dial(t, s.Addrs()[1])
+			begin := time.Now()
+			c.sendBytes(frame(2, 0, 1, nil))
+			c.closed()
+			took = time.Since(begin)
+		}
+		if took < 900*time.Millisecond {
+			t.Fatalf("closed after %v", took)
+		}
+	})
 }
 
 func saslHandshake(correlation int32) []byte {
@@ -583,6 +606,7 @@ func saslHandshake(correlation int32) []byte {
 
 // The failure delay also applies to clients that log in themselves.
 func TestClientsWithSASLDoNotStormWhileUpstreamIsDown(t *testing.T) {
+	t.Parallel()
 	s := start(t, config("127.0.0.1:1"))
 	c := dial(t, s.Addr().String())
 	c.call(versioned(kmsg.NewPtrApiVersionsRequest(), 2))
@@ -597,6 +621,7 @@ func TestClientsWithSASLDoNotStormWhileUpstreamIsDown(t *testing.T) {
 // Requests from a client with its own login cannot go to another broker. Its broker gets the full timeout, after which
 // the client is disconnected.
 func TestSASLClientsUseOnlyTheirOwnBroker(t *testing.T) {
+	t.Parallel()
 	var all atomic.Pointer[[]*fakeBroker]
 	other := newBroker(t, 2, func(r request) []byte { return metadataOf(*all.Load()...)(r) })
 	b := newBroker(t, 1, func(r request) []byte {

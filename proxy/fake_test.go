@@ -84,7 +84,10 @@ func (b *fakeBroker) accept(ln net.Listener) {
 func (b *fakeBroker) addr() string { return b.ln.Addr().String() }
 
 func (b *fakeBroker) broker() upstream.Broker {
-	a := b.ln.Addr().(*net.TCPAddr)
+	a, ok := b.ln.Addr().(*net.TCPAddr)
+	if !ok { // on a virtual network
+		a = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: portOf(b.addr())}
+	}
 	return upstream.Broker{ID: b.id, Host: a.IP.String(), Port: int32(a.Port)}
 }
 
@@ -212,6 +215,10 @@ func metadataOf(all ...*fakeBroker) func(request) []byte {
 	})
 }
 
+// clientTimeout limits each step of a client. It is no longer than the proxy's request timeouts, so that a response or a
+// disconnect which only they cause fails the test.
+const clientTimeout = 20 * time.Second
+
 // client sends and receives raw frames.
 type client struct {
 	net.Conn
@@ -226,7 +233,7 @@ func dial(t testing.TB, addr string) *client {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
-	cl := &client{c, t, 20 * time.Second}
+	cl := &client{c, t, clientTimeout}
 	cl.resetDeadline()
 	return cl
 }

@@ -644,6 +644,7 @@ func commitAll(all *sync.WaitGroup, cl *client, partition int32, n int32) {
 
 // Time that a commit spends waiting for an active sidecar counts against it, whether or not it is then forwarded.
 func TestCoordinatorLearnsACommitsDeadline(t *testing.T) {
+	t.Parallel()
 	const timeout, delay = 20 * time.Second, 300 * time.Millisecond
 	for leader := range 2 {
 		c := startCluster(t, 2)

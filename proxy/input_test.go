@@ -328,6 +328,7 @@ func TestMemoryOfAConnectionIsBounded(t *testing.T) {
 }
 
 func TestDisconnectIsNoticedWhileQueueIsFull(t *testing.T) {
+	t.Parallel()
 	s := alone(t, func(s *testProxy) { s.echo = newEcho(false) })
 	c := dial(t, s.Addrs()[1])
 	for id := range int32(80) {

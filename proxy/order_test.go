@@ -260,6 +260,7 @@ func TestOutstandingRequestsCompleteAfterHalfClose(t *testing.T) {
 // A dial is so slow that another broker serves the request. The first broker's late response must not be matched to the
 // next request.
 func TestLateResponseAfterSlowDialIsNotMismatched(t *testing.T) {
+	t.Parallel()
 	var all []*fakeBroker
 	handle := func(r request) []byte {
 		if r.APIKey == 3 {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
@@ -212,7 +213,8 @@ type testProxy struct {
 func config(upstreams ...string) proxy.Config {
 	return proxy.Config{
 		Listen: ":0", Upstream: upstreams, MaxFrame: 100 << 20, MaxGroupFrame: 8 << 20, MaxInflight: 64,
-		MaxConnections: 4096, UpstreamTimeout: 30 * time.Second, CommitTimeout: 5 * time.Second,
+		MaxConnections: 4096, CommitTimeout: 5 * time.Second,
+		UpstreamTimeout: 2 * wait.Timeout, // so that it cannot end a wait for a disconnect
 	}
 }
 

@@ -36,7 +36,8 @@ func TestClientIsDisconnectedWhenItsBrokerMoves(t *testing.T) {
 
 // With ZooKeeper, only the controller accepts admin requests, so it matters which broker gets them.
 func TestConnectionReturnsToItsRestartedBroker(t *testing.T) {
-	a, _, s := twoBrokers(t)
+	t.Parallel()
+	a, _, s := twoBrokers(t, sockets)
 	c := dial(t, s.Addrs()[1])
 	c.call(metadata())
 	a.kill()
@@ -74,6 +75,7 @@ func TestProduceDoesNotOvertakeOneThatFailed(t *testing.T) {
 
 // Group requests do not keep the upstream connection alive, so the broker closes it as idle.
 func TestClientLogsInAgainAfterIdleUpstreamConnectionIsClosed(t *testing.T) {
+	t.Parallel()
 	b := newBroker(t, 1, checkLogin)
 	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	c := dial(t, s.Addrs()[1])

@@ -134,6 +134,7 @@ func TestLongAddOffsetsToTxn(t *testing.T) {
 
 // No other broker is tried. The client gets NOT_COORDINATOR and stays connected.
 func TestATransactionWhoseCoordinatorIsDown(t *testing.T) {
+	t.Parallel()
 	first := newBroker(t, 1, echoBody)
 	second := newBroker(t, 2, echoBody)
 	s := start(t, config(second.addr()), func(s *testProxy) { s.brokers.set(first.broker(), second.broker()) })
@@ -217,6 +218,7 @@ func TestOffsetFetchThatAnOverloadedPeerRefusesIsRetriable(t *testing.T) {
 }
 
 func TestClientsRetryIfActiveSidecarIsTooOld(t *testing.T) {
+	t.Parallel()
 	older := refusingPeer{t, kerr.UnknownServerError, "ShareGroupHeartbeat version 1 is not for the coordinator"}
 	s := start(t, config("127.0.0.1:1"), func(s *testProxy) { s.echo, s.peers = newEcho(false), older })
 	c := dial(t, s.Addr().String())

@@ -122,6 +122,7 @@ func TestUnansweredRequestsAreResentInOrder(t *testing.T) {
 
 // Each gets an error that clients retry.
 func TestQueuedRequestsAreAnsweredByTheirDeadline(t *testing.T) {
+	t.Parallel()
 	b := newBroker(t, 1, echoBody)
 	conf := config(b.addr())
 	conf.CommitTimeout = 200 * time.Millisecond

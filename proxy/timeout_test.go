@@ -18,6 +18,7 @@ const retryTimeout = 1500 * time.Millisecond // the proxy's own
 
 // --upstream-timeout applies on top of the request's own wait.
 func TestRequestWaitExtendsUpstreamTimeout(t *testing.T) {
+	t.Parallel()
 	b := newBroker(t, 1, func(r request) []byte {
 		time.Sleep(700 * time.Millisecond)
 		if r.APIKey == 78 {
@@ -88,12 +89,14 @@ func splicedAndCopied(t *testing.T, c proxy.Config, f func(*testing.T, proxy.Con
 // A client may send a large request arbitrarily slowly, in small parts or with a pause longer than any timeout, without
 // its broker becoming a suspect.
 func TestSlowUpload(t *testing.T) {
+	t.Parallel()
 	b := newBroker(t, 1, func(r request) []byte {
 		return r.reply(binary.BigEndian.AppendUint32(nil, uint32(len(r.frame))))
 	})
 	c := config(b.addr())
 	c.UpstreamTimeout = 600 * time.Millisecond
 	splicedAndCopied(t, c, func(t *testing.T, c proxy.Config) {
+		t.Parallel()
 		s := start(t, c, func(s *testProxy) { s.brokers.set(b.broker()) })
 		cl := dial(t, s.Addrs()[1])
 		all := largeProduce(1, 400<<10)
@@ -121,6 +124,7 @@ func TestSlowUpload(t *testing.T) {
 
 // If a broker stops reading a large request, the client is disconnected, even with acks=0.
 func TestUploadToAStoppedBrokerEnds(t *testing.T) {
+	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
