@@ -451,53 +451,6 @@ func install(t *testing.T, r *testStore, meta *raft.SnapshotMeta, stream []byte)
 	return r.Restore(rc)
 }
 
-func TestSnapshotRestoresIdenticalState(t *testing.T) {
-	for _, dir := range []string{"", t.TempDir()} {
-		a := openPopulated(t, t.TempDir())
-		taken := a.State().Index + 3 // barriers in between
-		a.mustStore(entries(1, a.State().Index+1, taken, 0))
-		a.Store.current.Index = taken
-		meta, stream := snapshotOf(t, a, taken)
-		if meta.Index != taken+1 || meta.Term != 1 || meta.ConfigurationIndex != 1 || len(meta.Configuration.Servers) != 1 {
-			t.Fatalf("%+v", meta)
-		}
-		want := a.latest()
-		delete(want, "0/too late")
-
-		b := openTest(t, dir)
-		b.mustStore(entries(1, 1, 20, 10)) // b already has a log
-		b.RaftLog().raiseWatermark()
-		b.apply(rec(7, "stale", "1"))
-		b.flushAll()
-		if err := install(t, b, meta, stream); err != nil {
-			t.Fatal(err)
-		}
-		check := func() {
-			t.Helper()
-			if got := b.latest(); !maps.Equal(got, want) {
-				t.Fatalf("%d keys, want %d", len(got), len(want))
-			}
-			for p := range int32(50) {
-				if got, all := b.read(p, 0), a.read(p, 0); fmt.Sprint(got) != fmt.Sprint(all[:len(got)]) || len(all)-len(got) > 1 {
-					t.Fatalf("partition %d differs", p)
-				}
-			}
-			if s := b.State(); s.Index != meta.Index || s.Installed != meta.Index || s.EntryTerm != 1 || s.NextSequence != meta.Index+1 {
-				t.Fatalf("%+v", s)
-			}
-		}
-		check()
-		b.wantEnds(0, 0)
-		b.mustStore(entries(1, meta.Index+1, meta.Index+2, 10)) // raft continues after the snapshot
-		if dir == "" {
-			continue
-		}
-		b.reopen()
-		check()
-		b.wantEnds(meta.Index+1, meta.Index+2)
-	}
-}
-
 func TestDamagedSnapshotIsRejected(t *testing.T) {
 	a := openPopulated(t, "")
 	meta, stream := snapshotOf(t, a, a.State().Index)

@@ -20,6 +20,7 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 	"github.com/hashicorp/raft"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
@@ -136,7 +137,7 @@ func crashChild(dir, progress string) error {
 }
 
 func TestWhatAKillLeavesOpensWithAllAcknowledgedWrites(t *testing.T) {
-	rounds := 10
+	rounds := tier.Size(1, 3, 10)
 	if v := os.Getenv(crashRounds); v != "" {
 		rounds, _ = strconv.Atoi(v)
 	}

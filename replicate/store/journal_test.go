@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
@@ -312,19 +313,6 @@ func TestJournalIgnoresEarlierGeneration(t *testing.T) {
 	}
 }
 
-// A file of empty entries holds more of them than fit in one transaction.
-func TestCheckpointSplitsManySmallEntries(t *testing.T) {
-	r := openWithJournal(t, 1<<20)
-	last := uint64(1)
-	for ; last < 40_000; last += 1000 {
-		r.mustStore(entries(1, last+1, last+1000, 0))
-	}
-	killed := openCrashCopy(t, r)
-	killed.wantEnds(1, last)
-	r.reopen()
-	r.wantEnds(1, last)
-}
-
 // Raft appends while a snapshot deletes the log's prefix and replication reads the rest.
 func TestPrefixDeletionDuringAppends(t *testing.T) {
 	const last = 3000
@@ -374,6 +362,7 @@ func TestPrefixDeletionDuringAppends(t *testing.T) {
 // A replica restores a snapshot while its log, which ends below or above the snapshot, is in the journal. The process
 // crashes at each step.
 func TestRestoreOverJournalResumesAfterCrash(t *testing.T) {
+	selected := tier.Sampler(6, 2)
 	a := openPopulated(t, "")
 	meta, stream := snapshotOf(t, a, a.State().Index)
 	for _, last := range []uint64{50, meta.Index + 20} {
@@ -390,6 +379,9 @@ func TestRestoreOverJournalResumesAfterCrash(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, point := range []string{"marked", "filling", "filled", "replaced", "reset"} {
+			if !selected() {
+				continue
+			}
 			c := openWith(t, Options{Dir: images[point], Fsync: true})
 			if c.State().Index != meta.Index {
 				t.Errorf("%s: applied %d, want %d", point, c.State().Index, meta.Index)

@@ -1,18 +1,17 @@
+//go:build full
+
 package store
+
+// These tests need a kernel and a filesystem that support MADV_PAGEOUT.
 
 import (
 	"bytes"
 	"fmt"
 	"os"
-	"path/filepath"
-	"slices"
-	"strconv"
-	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
+	"golang.org/x/sys/unix"
 )
 
 func TestPagedOutTablesStayReadable(t *testing.T) {
@@ -48,39 +47,6 @@ func TestPagedOutTablesStayReadable(t *testing.T) {
 	if before < 6<<10 || after > before/2 {
 		t.Errorf("%d KiB of tables were resident, and %d still are", before, after)
 	}
-}
-
-// mappedKiB sums the given fields of /proc/self/smaps over the mapped files under dir whose names have the suffix.
-func mappedKiB(t *testing.T, dir, suffix string, fields ...string) (kib int) {
-	t.Helper()
-	dir, err := filepath.EvalSymlinks(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	smaps, err := os.ReadFile("/proc/self/smaps")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ours := false
-	for line := range strings.Lines(string(smaps)) {
-		switch f := strings.Fields(line); {
-		case !strings.HasSuffix(f[0], ":"):
-			ours = strings.Contains(line, dir+"/") && strings.HasSuffix(line, suffix+"\n")
-		case ours && slices.Contains(fields, f[0]):
-			n, _ := strconv.Atoi(f[1])
-			kib += n
-		}
-	}
-	return kib
-}
-
-func isTmpfs(t *testing.T, dir string) bool {
-	t.Helper()
-	var st unix.Statfs_t
-	if err := unix.Statfs(dir, &st); err != nil {
-		t.Fatal(err)
-	}
-	return st.Type == unix.TMPFS_MAGIC
 }
 
 // unsupported skips a test whose prerequisite this machine lacks. In CI it fails the test instead.

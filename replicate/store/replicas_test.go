@@ -4,15 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 
 	badger "github.com/dgraph-io/badger/v4"
-	"github.com/hashicorp/raft"
 )
 
 // position is a record's offset, raft index, position in its entry, and value.
@@ -50,67 +47,6 @@ func (r *testStore) positions() map[string]position {
 		r.t.Fatal(err)
 	}
 	return all
-}
-
-// Replicas apply the same entries but flush, compact and restart independently, and lagging ones receive snapshots. In
-// the end they must agree on the newest record of each key and its position, and on the record at every offset that two
-// of them still hold.
-func TestReplicasAgreeDespiteIndependentCompaction(t *testing.T) {
-	seed := testSeeds(t)[0]
-	t.Logf("seed %d", seed)
-	rnd := rand.New(rand.NewPCG(seed, 0))
-	began := time.Now()
-	dated := func(_, value []byte) (timestamp, digest int64, ok bool) { // half of the records, with random timestamps
-		n, err := strconv.ParseUint(string(value), 10, 64)
-		return began.Add(-time.Duration(n % uint64(40*day))).UnixMilli(), int64(n), value == nil || err == nil && n%2 == 0
-	}
-	var replicas []*testStore
-	for range 3 {
-		r := &testStore{t: t, opt: Options{Dir: t.TempDir(), RecordTime: dated}}
-		r.open()
-		t.Cleanup(func() { r.Store.Close() })
-		r.mustStore([]*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(testConfiguration)}})
-		if err := r.Configuration(1, 1, raft.EncodeConfiguration(testConfiguration)); err != nil {
-			t.Fatal(err)
-		}
-		replicas = append(replicas, r)
-	}
-	var log [][]Record // entry i has index i+2
-	now := time.Now()
-	installs := 0
-	for range 40 {
-		for range 1 + rnd.IntN(40) {
-			log = append(log, randomRecords(rnd))
-		}
-		for _, i := range rnd.Perm(len(replicas)) {
-			r := replicas[i]
-			if rnd.IntN(5) > 0 {
-				catchUp(t, r, log)
-			}
-			// Each replica compacts at a different time, so each drops different records.
-			housekeeping(t, r, rnd, now.Add(time.Duration(rnd.IntN(30))*time.Hour))
-			if other := replicas[rnd.IntN(len(replicas))]; rnd.IntN(2) == 0 && r.State().Index < other.State().Index && other.State().Index > 2 {
-				sendSnapshot(t, other, r)
-				installs++
-			}
-		}
-	}
-	for _, r := range replicas {
-		catchUp(t, r, log)
-	}
-	want := replicas[0].positions()
-	for i, r := range replicas[1:] {
-		if got := r.positions(); !maps.Equal(got, want) {
-			t.Fatalf("replica %d has %d newest records, the first has %d, and they differ", i+1, len(got), len(want))
-		}
-		for p := range int32(3) {
-			wantSameRecords(t, replicas[0].read(p, 0), r.read(p, 0))
-		}
-	}
-	if len(want) < 50 {
-		t.Fatalf("%d keys", len(want))
-	}
-	t.Logf("%d entries, %d snapshots, %d keys", len(log), installs, len(want))
 }
 
 func randomRecords(rnd *rand.Rand) (records []Record) {

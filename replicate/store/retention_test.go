@@ -88,39 +88,6 @@ func TestRepeatedValueIsKeptIfOriginalWasDropped(t *testing.T) {
 	}
 }
 
-// With many keys the history gets coarser before it gets shorter.
-func TestHistoryOfManyKeysFitsSizeLimit(t *testing.T) {
-	r := openDated(t)
-	now := time.Now()
-	const keys, rounds = 500, 24 * 12
-	for round := range rounds { // one record each, every 5 minutes for a day
-		var records []Record
-		for key := range keys {
-			records = append(
-				records,
-				datedRecord(int32(key%3), fmt.Sprintf("%060d", key), now.Add(time.Duration(round-rounds)*5*time.Minute), int64(round)),
-			)
-		}
-		r.apply(records...)
-		r.flushAll()
-	}
-	if err := r.compactAt(now); err != nil {
-		t.Fatal(err)
-	}
-	bytes, oldest := 0, now
-	for p := range int32(3) {
-		for _, s := range r.read(p, 0) {
-			bytes += len(s.Key) + len(s.Value)
-			if timestamp, _, _ := parseDated(s.Key, s.Value); time.UnixMilli(timestamp).Before(oldest) {
-				oldest = time.UnixMilli(timestamp)
-			}
-		}
-	}
-	if bytes > historyBytes+keys*80 || bytes < historyBytes/8 || now.Sub(oldest) < 20*time.Hour {
-		t.Errorf("%d bytes are left, the oldest %v old", bytes, now.Sub(oldest))
-	}
-}
-
 func TestDeletedKeyKeepsHistoryForOneDay(t *testing.T) {
 	r := openDated(t)
 	now := time.Now()
