@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
@@ -470,7 +471,7 @@ func TestArbiterReplacesLostWinner(t *testing.T) {
 
 // Gossip spreads in random order, so each node has a partial view for a while. Fewer than 2N nodes start.
 func TestBootstrapCreatesOneClusterInAnyGossipOrder(t *testing.T) {
-	for seed := range 200 {
+	for seed := range tier.Size(30, 100, 200) {
 		withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 			random := rand.New(rand.NewPCG(uint64(seed), 7))
 			count := 2 + random.IntN(3)
@@ -500,7 +501,7 @@ func TestBootstrapCreatesOneClusterInAnyGossipOrder(t *testing.T) {
 // Gossip, queries, responses and disks are randomly slow, and nodes are killed at any point and restart with their
 // data. Fewer than 2N nodes start.
 func TestBootstrapCreatesOneClusterDespiteDelaysAndRestarts(t *testing.T) {
-	for seed := range 300 {
+	for seed := range tier.Size(20, 60, 300) {
 		withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
 			w := &churnNet{bootstrapNet: n, random: rand.New(rand.NewPCG(uint64(seed), 11)), died: map[string]time.Time{}}
 			count := 2 + w.below(3)

@@ -3,19 +3,18 @@ package replicate
 import (
 	"bufio"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
@@ -42,9 +41,7 @@ func TestMain(m *testing.M) {
 		os.Exit(0)
 	}
 	// Parallel tests mostly wait, each for its cluster.
-	if err := flag.Set("test.parallel", strconv.Itoa(max(4, runtime.GOMAXPROCS(0)))); err != nil {
-		panic(err)
-	}
+	tier.RaiseParallel(8)
 	os.Exit(m.Run())
 }
 
@@ -111,10 +108,7 @@ func crashChild(dir string, first int, out io.Writer) error {
 
 func TestAKillLosesNothingAcknowledged(t *testing.T) {
 	t.Parallel()
-	kills := 8
-	if testing.Short() {
-		kills = 3
-	}
+	kills := tier.Size(3, 3, 8)
 	if v := os.Getenv(crashKills); v != "" {
 		var err error
 		if kills, err = strconv.Atoi(v); err != nil {

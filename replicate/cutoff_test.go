@@ -48,6 +48,7 @@ func newFleetWithUpstreams(t *testing.T) (f *fleet, nodes []*sidecar, views []*f
 }
 
 func TestLeaderThatIsCutOffTransfersLeadershipToAVoterThatIsNot(t *testing.T) {
+	t.Parallel()
 	f, nodes, views := newFleetWithUpstreams(t)
 	views[1].down.Store(true)
 	views[0].down.Store(true)
@@ -56,6 +57,7 @@ func TestLeaderThatIsCutOffTransfersLeadershipToAVoterThatIsNot(t *testing.T) {
 }
 
 func TestLeadershipIsNotTransferredWhenAllNodesAreCutOff(t *testing.T) {
+	t.Parallel()
 	f, nodes, views := newFleetWithUpstreams(t)
 	for _, view := range slices.Backward(views) {
 		view.down.Store(true)
@@ -72,6 +74,7 @@ func TestLeadershipIsNotTransferredWhenAllNodesAreCutOff(t *testing.T) {
 }
 
 func TestVoterWithAnotherUpstreamDoesNotReplaceALeaderThatIsCutOff(t *testing.T) {
+	t.Parallel()
 	f := newFleet(t, 3, func(i int, c *Config) {
 		c.Cluster.Upstream, c.Cluster.UpstreamSeeds = new(fakeUpstream), []string{"production:9092"}
 		c.RaftTimeout = stableRaftTimeout

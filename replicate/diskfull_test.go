@@ -31,6 +31,7 @@ const (
 
 // A leader with a full disk transfers leadership to a voter that has space.
 func TestLeaderWithFullDiskTransfersLeadership(t *testing.T) {
+	t.Parallel()
 	free, change := smallDisks(3)
 	f := newFleet(t, 3, change)
 	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
@@ -48,6 +49,7 @@ func TestLeaderWithFullDiskTransfersLeadership(t *testing.T) {
 // While a majority of the disks is full, no leader could commit, so leadership stays put even after a failed entry.
 // Once a majority has space, one of those voters takes over.
 func TestLeadershipDoesNotBounceBetweenFullDisks(t *testing.T) {
+	t.Parallel()
 	free, change := smallDisks(3)
 	said := &messages{said: map[string]bool{}}
 	f := newFleet(t, 3, func(i int, c *Config) {
@@ -81,6 +83,7 @@ func TestLeadershipDoesNotBounceBetweenFullDisks(t *testing.T) {
 
 // A leader whose followers have no space must step down in order to close, or its pending entries would never complete.
 func TestLeaderThatCannotReplicateClosesInTime(t *testing.T) {
+	t.Parallel()
 	free, change := smallDisks(3)
 	f := newFleet(t, 3, change)
 	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })

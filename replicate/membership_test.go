@@ -307,6 +307,7 @@ func TestNewStandbyIsRemovedBeforeItExits(t *testing.T) {
 	t.Parallel()
 	for _, stored := range []bool{true, false} {
 		t.Run(fmt.Sprint("stored=", stored), func(t *testing.T) {
+			t.Parallel()
 			f := newFleet(t, 1, nil)
 			for i := range 2 * cap(f.active().n.events) {
 				f.put(fmt.Sprint("key", i), "value")

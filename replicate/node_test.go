@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
@@ -183,7 +184,7 @@ func TestRecordsSurviveAStop(t *testing.T) {
 // The clock is fake, so only timers count: a first start must not wait for an election timeout. The benchmark
 // (e2e/bench -only start) measures the real time.
 func TestReadyWithin300Milliseconds(t *testing.T) {
-	for range 20 {
+	for range tier.Size(3, 10, 20) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
 			h := openHarness(t, testConfig(t.TempDir()))

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
@@ -290,7 +291,7 @@ func simCommand(t *testing.T, s *roleSim, command, id string, args map[string]st
 
 // Under random events, no change loses an existing quorum, and the roles settle to the expected counts.
 func TestPlanNeverLosesQuorum(t *testing.T) {
-	rounds := 60
+	rounds := tier.Size(2, 15, 60)
 	if os.Getenv("ROLES_SOAK") != "" {
 		rounds *= 50
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -246,11 +247,9 @@ func (ks *coordinatorCluster) active() (active *coordinatorNode) {
 // reloaded however many offsets there are. A successful transfer costs less.
 func TestFailedHandOverOnlyDelaysCommits(t *testing.T) {
 	t.Parallel()
-	keys, rounds := 20_000, 1
+	keys, rounds := tier.Size(1000, 1000, 20_000), 1
 	if os.Getenv("E2E_LONG") != "" {
 		keys, rounds = 1_000_000, 5
-	} else if testing.Short() {
-		keys = 1000
 	}
 	lost := new(atomic.Int64)
 	ks := startCoordinatorCluster(t, lost)

@@ -442,6 +442,7 @@ func TestAPodNameThatDoesNotFitIsOmitted(t *testing.T) {
 }
 
 func TestAFailedJoinIsClassified(t *testing.T) {
+	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // never accepts
 	if err != nil {
 		t.Fatal(err)
