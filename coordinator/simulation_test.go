@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -39,11 +40,9 @@ import (
 //
 // A failure prints the seed, which is also the subtest's name, and a trace of events.
 func TestFailoversKeepGuarantees(t *testing.T) {
-	seeds, steps := 100, 4000
+	seeds, steps := tier.Size(8, 25, 100), 4000
 	if os.Getenv("E2E_LONG") != "" {
 		seeds, steps = 2000, 5000
-	} else if testing.Short() {
-		seeds = 20
 	}
 	t.Cleanup(func() { uuid.SetRand(nil) })
 	for seed := range uint64(seeds) {

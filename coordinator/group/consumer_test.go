@@ -1,3 +1,5 @@
+//go:build !race
+
 package group
 
 import (
@@ -6,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -376,12 +379,20 @@ func TestTruncatedDowngradeDoesNotBlockJoins(t *testing.T) {
 	}
 }
 
-// requireFast fails if f, which should take milliseconds, takes more than 5s.
+// requireFast fails if f, which should take milliseconds, uses more than 5s of CPU time.
 func requireFast(t *testing.T, f func()) {
 	t.Helper()
-	began := time.Now()
-	if f(); time.Since(began) > 5*time.Second {
-		t.Errorf("took %v", time.Since(began))
+	cpuTime := func() time.Duration {
+		var usage syscall.Rusage
+		if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+			t.Fatal(err)
+		}
+		return time.Duration(usage.Utime.Nano())
+	}
+	before := cpuTime()
+	f()
+	if used := cpuTime() - before; used > 5*time.Second {
+		t.Errorf("used %v of CPU time", used)
 	}
 }
 

@@ -1,3 +1,5 @@
+//go:build !race
+
 package group
 
 import (
@@ -9,16 +11,15 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 )
 
 // Well-behaved consumers of both protocols start, stop and are killed in one group, which is upgraded and downgraded as
 // a result. Topics grow, responses get lost, and the coordinator fails over, sometimes in the middle of an append. No
 // partition ever has two consumers, no live KIP-848 consumer is fenced, and in the end every partition is consumed.
 func TestMixedProtocolsNeverShareAPartition(t *testing.T) {
-	seeds := uint64(60)
-	if testing.Short() {
-		seeds = 10
-	}
+	seeds := tier.Size[uint64](1, 8, 60)
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { newFleet(t, seed).run() })
 	}

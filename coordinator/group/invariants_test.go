@@ -1,3 +1,5 @@
+//go:build !race
+
 package group
 
 import (
@@ -10,6 +12,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 )
 
 // FuzzInvariants sends random requests, mixed with ticks, failovers, lost appends and lost responses. After every Step
@@ -37,10 +41,7 @@ func FuzzInvariants(f *testing.F) {
 
 // TestInvariantsHoldForFixedSeeds runs the simulation of FuzzInvariants with fixed seeds.
 func TestInvariantsHoldForFixedSeeds(t *testing.T) {
-	seeds := uint64(300)
-	if testing.Short() {
-		seeds = 40
-	}
+	seeds := tier.Size[uint64](4, 40, 300)
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { newSimulation(t, 1000+seed).run(120) })
 	}

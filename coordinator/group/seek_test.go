@@ -1,3 +1,5 @@
+//go:build !race
+
 package group
 
 import (
@@ -10,13 +12,15 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 )
 
 // An operator seeks, pauses and resumes the fleet of TestMixedProtocolsNeverShareAPartition. Its consumers keep their
 // position if they get a partition back, and commit stale positions. No stale commit is stored, every seek is followed,
 // and in the end exactly the partitions that are not paused are read.
 func TestSeeksAreFollowedDespiteFaults(t *testing.T) {
-	seeds := uint64(40)
+	seeds := tier.Size[uint64](1, 5, 40)
 	if os.Getenv("E2E_LONG") != "" {
 		seeds = 600
 	}

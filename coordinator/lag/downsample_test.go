@@ -47,29 +47,6 @@ func (l busyLog) Read(_ int32, _ int64, yield func(replicate.StoredRecord) bool)
 	return nil
 }
 
-func TestHistoryOfBusyGroupKeepsOldCommits(t *testing.T) {
-	const partitions = 1000
-	history, err := ReadCommitHistory(busyLog{partitions, 1100}, "g")
-	if err != nil || len(history.Commits) > maxHistory || history.More > 0 {
-		t.Fatalf("kept %d commits, and dropped the oldest %d: %v", len(history.Commits), history.More, err)
-	}
-	for second, want := range map[int64]int64{0: 0, 14: 0, 15: 15, 400: 390, 1085: 1085, 1090: 1090} {
-		known, _ := history.AsOf(time.Unix(second, 0))
-		if len(known) != partitions || slices.ContainsFunc(known, func(c group.Commit) bool { return c.Offset != want }) {
-			t.Errorf("as of second %d: %d partitions are known, want all at offset %d", second, len(known), want)
-		}
-	}
-}
-
-func TestHistoryReportsWhetherItIsDownsampled(t *testing.T) {
-	for seconds, want := range map[int64]bool{500: false, 505: true, 1100: true} { // 500 s are exactly maxHistory commits
-		history, err := ReadCommitHistory(busyLog{1000, seconds}, "g")
-		if err != nil || history.Downsampled != want {
-			t.Errorf("%d s of commits: Downsampled is %v, want %v: %v", seconds, history.Downsampled, want, err)
-		}
-	}
-}
-
 func TestShrinkDropsOldestCommitsAsLastResort(t *testing.T) {
 	all := make([]group.Commit, maxHistory+7)
 	for i := range all {

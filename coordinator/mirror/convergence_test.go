@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -21,13 +22,11 @@ import (
 // transaction that ends later. Once things are quiet, both sides must have the last acknowledged offsets. MIRROR_SEED=N
 // repeats a failed run, and MIRROR_SEEDS=N sets the number of runs.
 func TestLocalAndUpstreamOffsetsConverge(t *testing.T) {
-	from, to := uint64(0), uint64(24)
+	from, to := uint64(0), tier.Size[uint64](3, 6, 24)
 	if seed, err := strconv.ParseUint(os.Getenv("MIRROR_SEED"), 10, 64); err == nil {
 		from, to = seed, seed+1
 	} else if n, err := strconv.ParseUint(os.Getenv("MIRROR_SEEDS"), 10, 64); err == nil {
 		to = n
-	} else if testing.Short() {
-		to = 6
 	}
 	for seed := from; seed < to; seed++ {
 		var log []string

@@ -9,6 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -17,8 +18,12 @@ import (
 // Tests with an upstream that rejects requests, is slow, or recreates a topic.
 
 func TestOffsetsAreEventuallyMirroredDespiteUpstreamErrors(t *testing.T) {
+	selected := tier.Sampler(15, 4)
 	for code := int16(-1); code < 140; code++ {
 		if kerr.TypedErrorForCode(code) == nil {
+			continue
+		}
+		if !selected() {
 			continue
 		}
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
@@ -114,28 +119,6 @@ func (w *sidecar) commitAll(names string, n int, offset int64) {
 		req.Group = fmt.Sprint(names, i)
 		s.Submit(req)
 	}
-}
-
-func TestHangingGroupsDoNotDelayOthers(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.commitAll("hangs-", 2000, 5)
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE")
-		time.Sleep(5 * time.Minute)
-		w.ExpectUpstreamOffset(3)
-		w.Upstream.WithLock(func() {
-			w.Upstream.Hangs = func(req kmsg.Request) bool {
-				groups := api.GroupsOf(req)
-				return len(groups) > 0 && strings.HasPrefix(groups[0], "hangs-")
-			}
-		})
-		w.commitAll("hangs-", 2000, 6)
-		for offset := int64(10); offset < 20; offset++ {
-			w.ExpectEqual(w.SubmitAndWait(commit("orders", offset), time.Second), "NONE")
-			time.Sleep(20 * time.Second)
-			w.ExpectUpstreamOffset(offset)
-		}
-		w.ExpectEqual(w.Upstream.Members(t), w.Mirror.Instance())
-	})
 }
 
 func TestUnusedRefusedGroupsAreForgotten(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -104,9 +105,13 @@ func TestGroupThatChangedTypeIsNotClaimed(t *testing.T) {
 // Whatever error the upstream cluster keeps returning, a group never starts without its offsets. The log and the status
 // name the error. The group starts as soon as its offsets can be read.
 func TestGroupKeepsItsOffsetsWhateverUpstreamResponds(t *testing.T) {
+	selected := tier.Sampler(50, 7)
 	for code := int16(-1); code < 200; code++ {
 		// GROUP_ID_NOT_FOUND is how some clusters say that there are no offsets.
 		if code == 0 || code == kerr.GroupIDNotFound.Code || ownership.IsDenied(kerr.ErrorForCode(code)) {
+			continue
+		}
+		if !selected() {
 			continue
 		}
 		for what, says := range map[string]func(e *coordinatortest.Upstream){

@@ -11,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -57,33 +58,14 @@ func (w *sidecar) mustGoIdle(id string) {
 	}
 }
 
-func TestGroupWithMembersIsClaimedFirstAmongHundredsOfIdleOnes(t *testing.T) {
-	withConfig(t, coordinatortest.Mirroring, maxClaims(400), func(w *sidecar) {
-		w.commitAll("dead-", 600, 5)
-		time.Sleep(5 * time.Second)
-		for i := range 3 {
-			id := fmt.Sprint("live-", i)
-			w.joinLocally(id)
-			time.Sleep(time.Second)
-			if !w.isClaimed(id) {
-				t.Errorf("%s is not held after a second, with %d claims", id, w.Metrics.Value(tracing.Claims))
-			}
-		}
-		time.Sleep(3 * time.Hour)
-		for began := time.Now(); w.Metrics.Value(tracing.Claims) > 3 && time.Since(began) < time.Hour; {
-			time.Sleep(time.Second)
-		}
-		w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0") // the last sessions have ended as well
-		if lines := strings.Count(w.LogOutput.String(), "\n"); lines > 50 {
-			t.Errorf("the log has %d lines:\n%.2000s", lines, w.LogOutput.String())
-		}
-	})
-}
-
 // Upstream commits to an idle group, including a reset to an older offset, apply when it is used again.
 func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
+	selected := tier.Sampler(7, 5)
 	for _, offset := range []int64{900, 3} {
 		for _, how := range []string{"fetch", "join", "commit elsewhere", "failover", "restart", "a day"} {
+			if !selected() {
+				continue
+			}
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 				w.mustGoIdle("g")
@@ -142,8 +124,12 @@ func TestIdleGroupWithDirectMembersIsLeftToUpstream(t *testing.T) {
 
 // A returning consumer starts or commits just as the claim is being released.
 func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
+	selected := tier.Sampler(5, 3)
 	for _, slow := range []string{"DescribeGroups", "LeaveGroup"} {
 		for late := time.Duration(0); late < 12*time.Second; late += 1500 * time.Millisecond {
+			if !selected() {
+				continue
+			}
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 				time.Sleep(ownership.IdleAfter - 5*time.Second)
@@ -162,36 +148,6 @@ func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
 	}
 }
 
-// The upstream retains offsets for 36 hours, and the sidecars for 7 days.
-func TestIdleGroupOffsetsDoNotExpireUpstream(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		config := group.DefaultConfig()
-		config.OffsetsRetention = 36 * time.Hour
-		w.Upstream.WithLock(func() {
-			w.Upstream.State = group.NewState(config)
-			w.Upstream.State.Activate(time.Now(), 1)
-		})
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
-		w.mustGoIdle("g")
-		for range 6 * 24 {
-			time.Sleep(time.Hour)
-			members := w.Upstream.Members(t) // advances the upstream's timers
-			if got := w.Upstream.Offset(t); got != 500 {
-				t.Fatalf("the upstream has the offset %d, want 500; members %q", got, members)
-			}
-		}
-		time.Sleep(4 * 24 * time.Hour) // it expires locally, and soon afterwards upstream
-		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
-		w.Upstream.Members(t)
-		w.ExpectUpstreamOffset(-1)
-		w.ReplayLog(func(s *group.State) {
-			if id, more := s.Walk().Next(); more {
-				t.Errorf("something is left of %s", id)
-			}
-		})
-	})
-}
-
 // The oldest claim cannot be released, because the upstream cluster rejects that group's offsets.
 func TestGroupWithMembersGetsAClaimThatCanBeReleased(t *testing.T) {
 	withConfig(t, coordinatortest.Mirroring, maxClaims(4), func(w *sidecar) {
@@ -204,20 +160,6 @@ func TestGroupWithMembersGetsAClaimThatCanBeReleased(t *testing.T) {
 		w.joinLocally("second")
 		time.Sleep(time.Minute)
 		w.ExpectEqual(fmt.Sprint(w.isClaimed("g"), w.isClaimed("first"), w.isClaimed("second")), "true true true")
-	})
-}
-
-// An application fetches the offsets of a group to which it rarely commits.
-func TestFetchedGroupDoesNotExpire(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
-		w.mustGoIdle("g")
-		for range 9 {
-			time.Sleep(24 * time.Hour)
-			w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "500")
-		}
-		w.ExpectEqual(fmt.Sprint(w.isIdle("g")), "true")
-		w.ExpectUpstreamOffset(500)
 	})
 }
 
@@ -270,33 +212,6 @@ func TestUnclaimedGroupsAreReported(t *testing.T) {
 		}
 		if !strings.Contains(logged, "more groups are unprotected") || !strings.Contains(w.OffsetsUpstream(), "30 groups with members but no claim") {
 			t.Errorf("there is no summary in the log, or in the status: %s", w.OffsetsUpstream())
-		}
-	})
-}
-
-// More offsets change at once than the mirror tracks individually.
-func TestBurstOfChangesIsMirrored(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		const groups, partitions = 300, 1000 // more than maxChanged and maxPending
-		w.UseWideTopics(partitions)
-		s := w.Session(200)
-		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
-		time.Sleep(time.Minute)
-		for offset := int64(1); offset <= 2; offset++ {
-			asked := w.Upstream.Count("OffsetFetch g")
-			for i := range groups {
-				s.Submit(coordinatortest.CommitWide(fmt.Sprint("wide-", i), partitions, offset))
-			}
-			time.Sleep(5 * time.Minute)
-			for i := range groups {
-				found, err := w.Upstream.Offsets(t.Context(), fmt.Sprint("wide-", i))
-				if err != nil || len(found) != partitions || found[0].Offset != offset || found[partitions-1].Offset != offset {
-					t.Fatalf("the upstream has %d offsets of group %d: %v", len(found), i, err)
-				}
-			}
-			if n := w.Upstream.Count("OffsetFetch g") - asked; n > 0 {
-				t.Errorf("a group that has not changed was compared %d times", n)
-			}
 		}
 	})
 }

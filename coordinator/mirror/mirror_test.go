@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -339,10 +340,14 @@ func TestClaimIsRenewedSoonAfterDisconnect(t *testing.T) {
 
 // Clients never notice an upstream error, and the newest offsets are mirrored once the upstream accepts them.
 func TestNoUpstreamErrorHarmsGroup(t *testing.T) {
+	selected := tier.Sampler(40, 5)
 	for _, request := range []string{"OffsetCommit", "JoinGroup", "SyncGroup", "Heartbeat"} {
 		for code := int16(-1); code < 140; code++ {
 			if kerr.TypedErrorForCode(code) == nil || request != "OffsetCommit" && code > kerr.RebalanceInProgress.Code+5 {
 				continue // only OffsetCommit is tested with every code
+			}
+			if !selected() {
+				continue
 			}
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 				w.Upstream.WithLock(func() { w.Upstream.ErrorCodes[request] = code })

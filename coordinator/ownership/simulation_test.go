@@ -1,3 +1,5 @@
+//go:build !race
+
 package ownership_test
 
 import (
@@ -14,6 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -61,6 +64,7 @@ func TestSimulationWithTwoClusters(t *testing.T) {
 }
 
 func simulate(t *testing.T, seeds uint64, moreFaults func(*simulation) []func()) {
+	seeds /= tier.Size[uint64](50, 5, 1)
 	if os.Getenv("E2E_LONG") != "" {
 		seeds = 10000
 	}

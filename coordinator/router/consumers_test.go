@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -96,8 +97,12 @@ func (f *fleet) loseResponse(k int, twice bool) {
 
 // Whichever coordinator owns the group, and whichever response is lost, each partition ends up with one reader.
 func TestLostHeartbeatResponseLeavesNoPartitionUnread(t *testing.T) {
+	selected := tier.Sampler(13, 3)
 	for from, to := range map[string]string{"here": "upstream", "upstream": "here"} {
 		for k := range 28 {
+			if !selected() {
+				continue
+			}
 			t.Run(fmt.Sprint(from, " ", k), func(t *testing.T) {
 				modes := map[string]ownership.Modes{"here": coordinatortest.Mirroring, "upstream": passthrough}[from]
 				withFleetOf(t, consumerKinds[:2], modes, func(f *fleet) {
@@ -236,7 +241,11 @@ func TestImportedGroupWithUpstreamConsumersIsNotJoined(t *testing.T) {
 }
 
 func TestKIP848MigrationResumesAfterFailover(t *testing.T) {
+	selected := tier.Sampler(4, 1)
 	for at := time.Duration(0); at < 3*time.Second; at += 350 * time.Millisecond {
+		if !selected() {
+			continue
+		}
 		withFleetOf(t, consumerKinds, passthrough, func(f *fleet) {
 			for _, name := range []string{"a", "b", "c", "d"} { // one has no partition
 				f.start(name, false)
@@ -255,9 +264,13 @@ func TestKIP848MigrationResumesAfterFailover(t *testing.T) {
 
 // Evicted members get partitions again, even from a sidecar other than the one that evicted them.
 func TestKIP848MigrationCanBeCanceled(t *testing.T) {
+	selected := tier.Sampler(4, 1)
 	for from, to := range map[string]string{"here": "upstream", "upstream": "here"} {
 		for _, fails := range []bool{false, true} {
 			for at := time.Duration(0); at < 1500*time.Millisecond; at += 230 * time.Millisecond {
+				if !selected() {
+					continue
+				}
 				t.Run(fmt.Sprint(from, " after ", at, " fails ", fails), func(t *testing.T) {
 					withFleetOf(t, consumerKinds, map[string]ownership.Modes{"here": coordinatortest.Mirroring, "upstream": passthrough}[from], func(f *fleet) {
 						f.start("a", false)

@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -30,7 +31,11 @@ func (f *fleet) failover(after time.Duration) {
 
 // The failover may happen at any step of the migration.
 func TestMigrationResumesAfterFailover(t *testing.T) {
+	selected := tier.Sampler(4, 1)
 	for at := time.Duration(0); at < 12*time.Second; at += 700 * time.Millisecond {
+		if !selected() {
+			continue
+		}
 		withFleet(t, passthrough, func(f *fleet) {
 			f.start("a", false)
 			f.start("b", false)
@@ -207,7 +212,11 @@ func TestImpossibleMigrationIsReported(t *testing.T) {
 
 // While the sidecars still have all offsets, a handover can be canceled, and evicted members get partitions again.
 func TestHandOverCanBeCanceled(t *testing.T) {
+	selected := tier.Sampler(4, 1)
 	for at := time.Duration(0); at < 3*time.Second; at += 300 * time.Millisecond {
+		if !selected() {
+			continue
+		}
 		withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
 			f.start("a", false)
 			f.start("b", false)

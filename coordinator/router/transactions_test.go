@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -127,7 +128,11 @@ func TestFirstTransactionSucceeds(t *testing.T) {
 
 // The failover may happen at any step of the first transactions.
 func TestNothingIsWrittenTwiceDuringFailover(t *testing.T) {
+	selected := tier.Sampler(4, 1)
 	for at := time.Duration(0); at < 18*time.Second; at += 600 * time.Millisecond {
+		if !selected() {
+			continue
+		}
 		withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
 			f.transactional, f.omitsMemberID = true, at >= 9*time.Second
 			f.start("a", false)
@@ -146,7 +151,11 @@ func TestNothingIsWrittenTwiceDuringFailover(t *testing.T) {
 
 // A consumer dies in the middle of a transaction, without leaving the group, together with the active sidecar.
 func TestConsumerAndActiveSidecarStopTogether(t *testing.T) {
+	selected := tier.Sampler(4, 1)
 	for at := time.Second; at < 12*time.Second; at += time.Second {
+		if !selected() {
+			continue
+		}
 		withFleet(t, coordinatortest.Mirroring, func(f *fleet) {
 			f.transactional = true
 			f.start("a", false)
