@@ -59,6 +59,7 @@ func TestAdoptCheckHasNoSideEffects(t *testing.T) {
 }
 
 func TestAdoptNamesRefusedGroupsAndMigratesTheRest(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	commit(t, kafka.Addrs()[0], "t", 5, "orders")

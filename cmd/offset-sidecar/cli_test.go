@@ -19,6 +19,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/urfave/cli/v2"
 )
 
 // invocation is one in-process run of the program.
@@ -44,6 +45,9 @@ func baseEnv(t *testing.T, args []string) map[string]string {
 	return vars
 }
 
+// parsing is locked while an invocation parses its arguments, because the CLI library writes to global flag definitions.
+var parsing sync.Mutex
+
 // start calls the program with an environment that holds only baseEnv and env ("NAME=value").
 func start(t *testing.T, env []string, args ...string) *invocation {
 	t.Helper()
@@ -58,12 +62,28 @@ func start(t *testing.T, env []string, args ...string) *invocation {
 		Exit:    func(code int) { i.code <- code },
 		OnReady: func(s *daemon.Sidecar) { i.ready <- s },
 	}}
+	lock, unlock := sync.OnceFunc(parsing.Lock), sync.OnceFunc(parsing.Unlock)
+	commands := func(p *subcommand.Program) []*cli.Command {
+		defer lock() // parsing comes next
+		return l.commands(p)
+	}
+	lookup := func(name string) (string, bool) {
+		// A subcommand checks TZ as soon as its arguments are parsed. Only two use the definitions after that.
+		if name == "TZ" && args[0] != "help" && args[0] != "completion" {
+			unlock()
+		}
+		v, ok := vars[name]
+		return v, ok
+	}
 	p := &subcommand.Program{
-		Version: versionText(), Subcommands: l.commands, Stdout: &i.stdout, Stderr: &i.stderr, Signals: i.signals,
-		Lookup:  func(name string) (string, bool) { v, ok := vars[name]; return v, ok },
+		Version: versionText(), Subcommands: commands, Stdout: &i.stdout, Stderr: &i.stderr, Signals: i.signals,
+		Lookup:  lookup,
 		Environ: func() []string { return env },
 	}
-	go func() { i.code <- p.Run(append([]string{"offset-sidecar"}, args...)) }()
+	go func() {
+		defer unlock()
+		i.code <- p.Run(append([]string{"offset-sidecar"}, args...))
+	}()
 	return i
 }
 

@@ -35,6 +35,7 @@ func runDoctor(t *testing.T, upstream string, more ...string) (code int, d ctl.D
 }
 
 func TestDoctorIdentifiesNonKafkaServers(t *testing.T) {
+	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -52,6 +53,7 @@ func TestDoctorIdentifiesNonKafkaServers(t *testing.T) {
 		"kafka.invalid:9092":            "host kafka.invalid",
 	} {
 		t.Run(want, func(t *testing.T) {
+			t.Parallel()
 			if code, d, text := runDoctor(t, addr); code != exit.Failed || d.OK || !strings.Contains(text, want) {
 				t.Errorf("%s: no %q: %d %s", addr, want, code, text)
 			}
@@ -61,6 +63,7 @@ func TestDoctorIdentifiesNonKafkaServers(t *testing.T) {
 
 // A shell in the sidecar's container does not know the sidecar's flags.
 func TestDoctorUsesSettingsOfRunningSidecar(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	other, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "orders", "--join-token", "secret")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "orders", "--join-token", "secret", "--join", first.Status().Gossip)

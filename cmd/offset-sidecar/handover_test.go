@@ -23,6 +23,7 @@ import (
 
 // A group starts upstream, is adopted, and is handed back, while its consumer keeps reading.
 func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "passthrough")
@@ -114,6 +115,7 @@ func TestMigrationsDoNotCallAHiddenGroupUnused(t *testing.T) {
 
 // If the upstream cluster rejects the offsets, the sidecars keep the group and the command reports why.
 func TestFailedHandoverIsReported(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	kafka.Cluster.ControlKey(int16(kmsg.OffsetCommit), func(req kmsg.Request) (kmsg.Response, error, bool) {

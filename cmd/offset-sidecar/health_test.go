@@ -69,6 +69,7 @@ func servesData(t *testing.T, s *daemon.Sidecar) {
 }
 
 func TestSidecarWithoutPeersServesData(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	noPeers := []string{"--cluster", "c", "--join", cmdtest.ClosedAddr}
 	_, s := run(t, t.TempDir(), kafka.Addrs(), noPeers...)
@@ -93,6 +94,7 @@ func TestSidecarWithoutPeersServesData(t *testing.T) {
 }
 
 func TestLostUpstreamIsReported(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--strict-ready")
 	wait.For(t, "ready", func() bool { code, _ := getHealth(t, s, "/readyz"); return code == 200 })

@@ -26,6 +26,7 @@ func awaitJoined(t *testing.T, s *daemon.Sidecar) {
 }
 
 func TestASidecarThatCannotJoinNamesTheCauseAndTheFix(t *testing.T) {
+	t.Parallel()
 	kafka, token := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs(), strings.Repeat("t", 32)
 	_, first := run(t, t.TempDir(), kafka, "--cluster", "c", "--join-token", token)
 	gossip, wrong := first.Status().Gossip, []string{cmdtest.ClosedAddr}
@@ -61,6 +62,7 @@ func TestASidecarThatCannotJoinNamesTheCauseAndTheFix(t *testing.T) {
 }
 
 func TestAnOutageDoesNotMakeAJoinedSidecarUnready(t *testing.T) {
+	t.Parallel()
 	kafka, dir := cmdtest.Kafka(t, "", devkafka.DataLimit), t.TempDir()
 	upstream := kafka.Addrs()
 	first := open(t, upstream, "")

@@ -32,6 +32,7 @@ func scrape(t *testing.T, s *daemon.Sidecar) string {
 
 // Summing the metrics of all sidecars must not count a group's lag twice.
 func TestEachGroupIsExportedByOneSidecar(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	flags := []string{"--cluster", "seen", "--lag-every", "100ms", "--metrics-compat", "kafka_exporter,kminion,burrow,lag_exporter"}
 	_, first := run(t, t.TempDir(), kafka.Addrs(), flags...)

@@ -117,6 +117,7 @@ func startCommittingGroup(t *testing.T) *liveGroup {
 }
 
 func TestLiveSeekMovesRunningConsumer(t *testing.T) {
+	t.Parallel()
 	g := startCommittingGroup(t)
 	g.expect("seek g --topic t:1 --to 4 --execute", exit.Failed, "add --live")
 	g.expect("seek g --topic t --to -3 --live", exit.OK,
@@ -139,6 +140,7 @@ func TestLiveSeekMovesRunningConsumer(t *testing.T) {
 }
 
 func TestLiveSeekReportsWhatDoesNotFollow(t *testing.T) {
+	t.Parallel()
 	g := startLiveGroup(t, kgo.DisableAutoCommit())
 	file := cmdtest.File(t, "offsets.csv", "g,t,0,8\ng,t,1,10\n")
 	g.expect("import "+file+" --live --execute --wait 3s", exit.Partial, "1 of 2 partitions followed",
@@ -160,6 +162,7 @@ func TestLiveSeekReportsWhatDoesNotFollow(t *testing.T) {
 }
 
 func TestLiveSeekOutlastsRestartOfSidecar(t *testing.T) {
+	t.Parallel()
 	g := startLiveGroup(t, kgo.DisableAutoCommit(), kgo.MetadataMinAge(50*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }))
 	seek := g.startSeek("--topic t:0 --to 4")
@@ -172,6 +175,7 @@ func TestLiveSeekOutlastsRestartOfSidecar(t *testing.T) {
 }
 
 func TestLiveCommandsNameUnresponsiveMember(t *testing.T) {
+	t.Parallel()
 	g := startCommittingGroup(t)
 	addKilledMember(t, g.sidecar, "hung", time.Minute)
 	g.expect("pause hung --topic t:0 --execute --wait 300ms", exit.Failed, "still waits for static member i ")
@@ -220,9 +224,17 @@ func TestLiveCommandsRejectBadInput(t *testing.T) {
 }
 
 func TestPauseAndResume(t *testing.T) {
+	t.Parallel()
 	g := startCommittingGroup(t)
 	g.expect("resume g --execute", exit.OK, "Not paused: group g")
-	g.expect("pause g --topic t:1,2 --until 10m", exit.OK, `t-1, t-2 in group g until .* \(in 10m0s\)`, "worker-7")
+	began, until := time.Now(), regexp.MustCompile(`t-1, t-2 in group g until .* \(in (\w+)\)`)
+	out := g.expect("pause g --topic t:1,2 --until 10m", exit.OK, until.String(), "worker-7")
+	if found := until.FindStringSubmatch(out); found != nil {
+		least := (10*time.Minute - time.Since(began)).Round(time.Second) // time passes before the command prints it
+		if left, _ := time.ParseDuration(found[1]); left < least || left > 10*time.Minute {
+			t.Errorf("the pause ends in %s, want %v to 10m", found[1], least)
+		}
+	}
 	g.expect("pause g --topic t:1,2 --topic t:3 --execute", exit.OK, "Paused t-1, t-2, t-3 in group g")
 	fillTopic(t, g.upstream, "t")
 	g.awaitReads([4]int{20, 10, 10, 10})
@@ -234,6 +246,7 @@ func TestPauseAndResume(t *testing.T) {
 }
 
 func TestResetOfStoppedGroupDiscardsDeferredCommit(t *testing.T) {
+	t.Parallel()
 	for _, args := range []string{
 		"seek g --topic t:1 --to 4", "seek g --topic t --to 4", "undo g --to 0s", "clone blue g", "import FILE",
 	} {

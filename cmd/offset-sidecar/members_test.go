@@ -39,6 +39,7 @@ func TestStatusAndMembersCommands(t *testing.T) {
 }
 
 func TestCommandsNameThePod(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit).Addrs()[0]
 	args := ephemeral("run", "--upstream", kafka, "--data-dir", t.TempDir(), "--group-initial-rebalance-delay", "0s")
 	s := start(t, []string{"POD_NAME=orders-0"}, args...).sidecar(t)

@@ -15,6 +15,7 @@ import (
 // The sidecar has no login, so it asks over the client's connection. There are three brokers, of which only a group's
 // coordinator can tell.
 func TestClientWithOwnLoginSkipsNoRecords(t *testing.T) {
+	t.Parallel()
 	kafka, err := kfake.NewCluster(kfake.NumBrokers(3), kfake.SeedTopics(1, "t"), kfake.EnableSASL(),
 		kfake.Superuser("PLAIN", "app", "secret"))
 	if err != nil {

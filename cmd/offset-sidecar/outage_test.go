@@ -9,10 +9,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -50,15 +52,17 @@ func (c blackHoleConn) Read(p []byte) (int, error) {
 
 // The commands that only show what the sidecars know work without the upstream cluster. Those that check it fail.
 func TestReadOnlyCommandsWorkDuringOutage(t *testing.T) {
+	t.Parallel()
 	for _, outage := range []string{"refused", "black hole"} {
 		t.Run(outage, func(t *testing.T) {
+			t.Parallel()
 			hole, dir := &blackHole{}, t.TempDir()
 			kafka := fakeKafka(t, kfake.SeedTopics(2, "a", "b"), kfake.ListenFn(hole.listen))
-			// call allows 30 s, so the export fails if each group waits for a second.
+			// call allows wait.Timeout, so the export fails if each group waits for a second.
 			var used []string
 			exported := ""
-			for i := range 35 {
-				used = append(used, fmt.Sprintf("g%02d", i))
+			for i := range int(wait.Timeout/time.Second) + 5 {
+				used = append(used, fmt.Sprintf("g%03d", i))
 				exported += strings.ReplaceAll("G,a,0,5\nG,a,1,5\nG,b,0,7\nG,b,1,7\n", "G", used[i])
 			}
 			exported += "released,a,0,3\nreleased,a,1,3\n"
@@ -86,18 +90,18 @@ func TestReadOnlyCommandsWorkDuringOutage(t *testing.T) {
 				"groups history released":  {0, "COMMITTED"},
 			}
 			if outage == "refused" { // behind a black hole, each of these waits for seconds
-				commands["groups undo g00 --to 1ms"] = result{0, "Nothing was changed"}
-				commands["groups delete g00"] = result{0, "4 offsets would be deleted"}
+				commands["groups undo g000 --to 1ms"] = result{0, "Nothing was changed"}
+				commands["groups delete g000"] = result{0, "4 offsets would be deleted"}
 				commands["groups explain released"] = result{0, "released: "}
 				commands["adopt released"] = result{0, "Nothing was changed"}
 				commands["handover released"] = result{0, "Nothing was changed"}
 				commands["doctor"] = result{exit.Failed, "connection refused"}
-				commands["adopt --check g00"] = result{exit.Failed, "connection refused"}
+				commands["adopt --check g000"] = result{exit.Failed, "connection refused"}
 			}
 			env := []string{
 				"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin, "OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_HTTP=" + s.Status().HTTP,
 			}
-			for _, command := range slices.Sorted(maps.Keys(commands)) { // not in parallel: they share flag definitions
+			for _, command := range slices.Sorted(maps.Keys(commands)) {
 				code, stdout, stderr := call(t, env, strings.Fields(command)...)
 				if want := commands[command]; code != want.code || !strings.Contains(stdout+stderr, want.text) {
 					t.Errorf("%s: exit code %d, want %d and %.80q:\n%s%s", command, code, want.code, want.text, stdout, stderr)

@@ -69,6 +69,7 @@ func occupyUDPOnly(t *testing.T) string {
 }
 
 func TestJoinedSidecarsFormOneCluster(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one")
 	cmdtest.Produce(t, first.Addr(), "numbers", 0, 1)

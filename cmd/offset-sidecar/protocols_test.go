@@ -30,6 +30,7 @@ func TestConsumerProtocolIsAdvertisedUnlessDisabled(t *testing.T) {
 
 // The member subscribes by pattern and connects through a sidecar that is not active.
 func TestConsumerProtocolGroupIsVisibleEverywhere(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	flags := []string{"--cluster", "next", "--lag-every", "100ms", "--max-drain", "100ms"}
 	_, first := run(t, t.TempDir(), kafka.Addrs(), flags...)

@@ -22,6 +22,7 @@ import (
 
 // Every sidecar returns the active sidecar's reports.
 func TestEachSidecarExplainsTheGroups(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one", "--group-initial-rebalance-delay", "0s")
 	_, second := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "one", "--join", first.Status().Gossip, "--max-drain", "100ms")
@@ -91,6 +92,7 @@ func TestEachSidecarExplainsTheGroups(t *testing.T) {
 }
 
 func TestExplainNamesMembersThatBypassTheSidecars(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs())

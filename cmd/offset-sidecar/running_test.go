@@ -21,6 +21,7 @@ import (
 
 // Commands take the upstream address from the running sidecar, and report what exists upstream.
 func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	upstream := kafka.Addrs()[0]
 	fillTopic(t, upstream, "t")
@@ -81,6 +82,7 @@ func TestMissingFlagsComeFromRunningSidecar(t *testing.T) {
 }
 
 func TestExplainReportsUnreachableUpstream(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
@@ -111,6 +113,7 @@ func hangOn(t *testing.T, kafka *kfake.Cluster, keys ...kmsg.Key) {
 }
 
 func TestExplainReportsHangingPartitionLeader(t *testing.T) {
+	t.Parallel()
 	kafka := fakeKafka(t, kfake.SeedTopics(2, "kept", "deleted"))
 	_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "off")
 	commit(t, s.Addr(), "kept", 0, "orders")
@@ -129,6 +132,7 @@ func TestExplainReportsHangingPartitionLeader(t *testing.T) {
 }
 
 func TestAdoptFailsFastWhenUpstreamHangs(t *testing.T) {
+	t.Parallel()
 	kafka := fakeKafka(t, kfake.SeedTopics(2, "kept"))
 	_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "passthrough")
 	commit(t, s.Addr(), "kept", 0, "orders")
@@ -144,6 +148,7 @@ func TestAdoptFailsFastWhenUpstreamHangs(t *testing.T) {
 }
 
 func TestAdoptOfMigratingGroupFailsFastWhenUpstreamHangs(t *testing.T) {
+	t.Parallel()
 	kafka := fakeKafka(t)
 	_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "passthrough")
 	direct := cmdtest.Client(t, kafka.ListenAddrs()[0], kgo.ConsumerGroup("orders"), kgo.ConsumeTopics("t"))
@@ -163,6 +168,7 @@ func TestAdoptOfMigratingGroupFailsFastWhenUpstreamHangs(t *testing.T) {
 
 // Once there is a transactional group, a sidecar passes every ListGroups request on to the upstream cluster.
 func TestAdoptOfLocalGroupDoesNotWaitForUpstream(t *testing.T) {
+	t.Parallel()
 	kafka := fakeKafka(t, kfake.SeedTopics(4, "input"))
 	fillTopic(t, kafka.ListenAddrs()[0], "input")
 	_, s := run(t, t.TempDir(), kafka.ListenAddrs())
@@ -215,6 +221,7 @@ func TestMigrationListsGroupsOnlyToFindAnUnknownOne(t *testing.T) {
 }
 
 func TestGroupsListOmitsAnUpstreamGroupOnlyIfItWasDeleted(t *testing.T) {
+	t.Parallel()
 	kafka := fakeKafka(t, kfake.SeedTopics(2, "kept"))
 	_, s := run(t, t.TempDir(), kafka.ListenAddrs())
 	env := []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}

@@ -14,6 +14,7 @@ import (
 
 // Each case runs as a dry run and then with --execute, and checks the groups' offsets afterwards.
 func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")
@@ -107,6 +108,7 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 
 // The commit, the printed time and the deletion are often less than a millisecond apart.
 func TestUndoCommandPrintedByDeleteRestoresGroup(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	fillTopic(t, kafka.Addrs()[0], "t")
 	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off")

@@ -52,6 +52,7 @@ func run(t *testing.T, dir string, upstreams []string, more ...string) (*invocat
 }
 
 func TestConsumerResumesAtItsCommitAfterARestartOfTheSidecar(t *testing.T) {
+	t.Parallel()
 	kafka, dir := cmdtest.Kafka(t, "", devkafka.DataLimit), t.TempDir()
 	i, s := run(t, dir, kafka.Addrs(), "--upstream-offsets", "off")
 	cmdtest.Produce(t, s.Addr(), "numbers", 0, 20)
@@ -71,6 +72,7 @@ func TestConsumerResumesAtItsCommitAfterARestartOfTheSidecar(t *testing.T) {
 
 // Once the broker ids are known, groups and offsets work without a broker, even after the sidecar restarts.
 func TestGroupsWorkWhileEveryBrokerIsDown(t *testing.T) {
+	t.Parallel()
 	kafka, dir := cmdtest.Kafka(t, "", devkafka.DataLimit), t.TempDir()
 	i, s := run(t, dir, kafka.Addrs(), "--max-drain", "100ms") // limits the wait for the final mirror write
 	cmdtest.Produce(t, s.Addr(), "t", 0, 10)
@@ -102,7 +104,11 @@ func TestReadyWaitsForNeitherUpstreamNorElectionTimeout(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
+	began := time.Now()
 	i, _ := run(t, t.TempDir(), []string{silent.Addr().String()}, "--raft-timeout", "1m", "--max-drain", "100ms")
+	if took := time.Since(began); took >= 30*time.Second { // --raft-timeout cannot be set above wait.Timeout
+		t.Errorf("ready after %v, so it waited for a timeout", took)
+	}
 	i.stop(t)
 }
 
@@ -156,6 +162,7 @@ func TestHealthAndStatusWithoutAnUpstream(t *testing.T) {
 
 // The last commit and LeaveGroup of a consumer come after SIGTERM.
 func TestDrainServesClientsUntilTheyDisconnect(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	i, s := run(t, t.TempDir(), kafka.Addrs())
 	cmdtest.Produce(t, s.Addr(), "t", 0, 3)
@@ -258,6 +265,7 @@ func TestUnusableDataDirectoriesAreReported(t *testing.T) {
 
 // dev --data-dir keeps topics and offsets.
 func TestDevKeepsItsTopicsAndOffsets(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	i := start(t, nil, ephemeral("dev", "--data-dir", dir)...)
 	s := i.sidecar(t)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
@@ -19,6 +20,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv("TEST_RUN_MAIN") != "" {
 		main()
 	}
+	tier.RaiseParallel(8)
 	m.Run()
 }
 

@@ -15,6 +15,7 @@ import (
 )
 
 func TestStartRulesApplyToGroupsWithoutOffsets(t *testing.T) {
+	t.Parallel()
 	kafka, now := cmdtest.Kafka(t, "", devkafka.DataLimit), time.Now()
 	if err := kafka.Cluster.CreateTopic("t", 1, nil); err != nil {
 		t.Fatal(err)

@@ -130,6 +130,7 @@ func TestOffsetsTopicSettingExposesUpstreamTopic(t *testing.T) {
 
 // The reader's group is new, and no broker can be asked for its offsets.
 func TestOffsetsTopicIsReadableWhileBrokersAreDown(t *testing.T) {
+	t.Parallel()
 	kafka, dir := kafkaWithOffsets(t), t.TempDir()
 	i, s := run(t, dir, kafka.Addrs(), "--max-drain", "100ms")
 	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 3)
@@ -150,6 +151,7 @@ func TestOffsetsTopicIsReadableWhileBrokersAreDown(t *testing.T) {
 }
 
 func TestEverySidecarServesTheSameOffsetsTopic(t *testing.T) {
+	t.Parallel()
 	kafka := kafkaWithOffsets(t)
 	_, first := run(t, t.TempDir(), kafka.Addrs(), "--cluster", "log", "--upstream-offsets", "off")
 	all := []*daemon.Sidecar{first}
@@ -175,6 +177,7 @@ func TestEverySidecarServesTheSameOffsetsTopic(t *testing.T) {
 }
 
 func TestCommitsForOffsetsTopicAreNotMirrored(t *testing.T) {
+	t.Parallel()
 	for _, mode := range []string{"mirror", "passthrough"} {
 		t.Run(mode, func(t *testing.T) {
 			kafka := kafkaWithOffsets(t)
@@ -229,6 +232,7 @@ func TestUpstreamGroupStoresOnlyOffsetsTopicCommitsLocally(t *testing.T) {
 }
 
 func TestInspectingOffsetsTopicReaderImportsNothing(t *testing.T) {
+	t.Parallel()
 	kafka := kafkaWithOffsets(t)
 	_, s := run(t, t.TempDir(), kafka.Addrs())
 	cmdtest.CommitAndFetch(t, s.Addr(), "g", topic.Name, 4)

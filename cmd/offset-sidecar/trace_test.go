@@ -17,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
 	common "go.opentelemetry.io/proto/otlp/common/v1"
@@ -261,6 +262,7 @@ func TestFailingCollectorIsLoggedOnce(t *testing.T) {
 	}))
 	defer broken.Close()
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "1")
+	t.Setenv("OTEL_BSP_EXPORT_TIMEOUT", tier.Size("500", "500", "30000")) // the retries take 7 s
 	for name, endpoint := range map[string]string{"down": "http://127.0.0.1:1", "garbage": broken.URL} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint)

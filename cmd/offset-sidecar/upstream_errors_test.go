@@ -100,6 +100,7 @@ func TestRejectedPasswordIsNamed(t *testing.T) {
 }
 
 func TestUpstreamTimeoutIsReportedAsTimeout(t *testing.T) {
+	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -165,6 +166,7 @@ func (c *truncatingConn) Write(p []byte) (int, error) {
 
 // Tansu 0.6.0 truncates its response to an OffsetFetch for all topics.
 func TestOffsetsAreImportedWhenFetchOfAllTopicsIsUndecodable(t *testing.T) {
+	t.Parallel()
 	var upstream truncator
 	addrs := fakeKafka(t, kfake.ListenFn(upstream.listen)).ListenAddrs()
 	cmdtest.Produce(t, addrs[0], "t", 0, 10)
@@ -186,6 +188,7 @@ func TestOffsetsAreImportedWhenFetchOfAllTopicsIsUndecodable(t *testing.T) {
 }
 
 func TestUndecodableResponseBlocksNewGroupsOnlyIfItHidesTheirOffsets(t *testing.T) {
+	t.Parallel()
 	for _, broken := range []kmsg.Key{kmsg.FindCoordinator, kmsg.DescribeGroups, kmsg.ConsumerGroupDescribe,
 		kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.OffsetCommit} {
 		var upstream truncator

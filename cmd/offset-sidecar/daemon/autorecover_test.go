@@ -17,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -169,7 +170,7 @@ func simulateLoss(t *testing.T, lease time.Duration, survivors []*survivor, duri
 
 // Exactly one survivor recovers, however they are partitioned, using a replica if there is one. The others join it.
 func TestExactlyOneSurvivorRecovers(t *testing.T) {
-	for seed := range 200 {
+	for seed := range tier.Size(15, 50, 200) {
 		random := rand.New(rand.NewPCG(uint64(seed), 3))
 		var all []*survivor
 		replicas := 0

@@ -44,6 +44,7 @@ func TestStoppingStaysWithinTheGracePeriod(t *testing.T) {
 
 // The only sidecar has no successor when SIGTERM arrives. Its replacement joins while a client is still connected.
 func TestSidecarHandsOverToPeerThatJoinsDuringDrain(t *testing.T) {
+	t.Parallel()
 	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
 	process := serve(t, t.TempDir(), kafka.Addrs())
 	old := process.sidecar(t)
@@ -68,6 +69,7 @@ func TestSidecarHandsOverToPeerThatJoinsDuringDrain(t *testing.T) {
 
 // A peer that gets a leadership transfer late starts an election, perhaps while the leader is releasing its groups.
 func TestElectionDuringStopLeavesNoGroupClaimed(t *testing.T) {
+	t.Parallel()
 	t.Run("one sidecar", func(t *testing.T) { testElectionDuringStop(t, 1) })
 	t.Run("three sidecars", func(t *testing.T) { testElectionDuringStop(t, 3) })
 }
