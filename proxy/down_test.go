@@ -410,7 +410,6 @@ func TestStalledUpstreamClosesTheConnection(t *testing.T) {
 
 // A client may stop reading for longer than any timeout.
 func TestPausedClientIsNotDisconnected(t *testing.T) {
-	t.Parallel()
 	const size = 32 << 20
 	large := request{RequestHeader: wire.RequestHeader{CorrelationID: 1}}.reply(make([]byte, size))
 	b := newBroker(t, 1, func(request) []byte { return large })

@@ -17,7 +17,6 @@ func respondsToAll(n int) func(request) []byte {
 }
 
 func TestResponseToProduceWithoutAcksIsDiscarded(t *testing.T) {
-	t.Parallel()
 	splicedAndCopied(t, config(), func(t *testing.T, conf proxy.Config) {
 		for name, c := range map[string]struct{ request, response, count int }{
 			"small":                        {100, 50, 300},

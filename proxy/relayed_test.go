@@ -218,7 +218,6 @@ func TestOffsetFetchThatAnOverloadedPeerRefusesIsRetriable(t *testing.T) {
 }
 
 func TestClientsRetryIfActiveSidecarIsTooOld(t *testing.T) {
-	t.Parallel()
 	older := refusingPeer{t, kerr.UnknownServerError, "ShareGroupHeartbeat version 1 is not for the coordinator"}
 	s := start(t, config("127.0.0.1:1"), func(s *testProxy) { s.echo, s.peers = newEcho(false), older })
 	c := dial(t, s.Addr().String())

@@ -18,7 +18,6 @@ const retryTimeout = 1500 * time.Millisecond // the proxy's own
 
 // --upstream-timeout applies on top of the request's own wait.
 func TestRequestWaitExtendsUpstreamTimeout(t *testing.T) {
-	t.Parallel()
 	b := newBroker(t, 1, func(r request) []byte {
 		time.Sleep(700 * time.Millisecond)
 		if r.APIKey == 78 {
@@ -89,7 +88,6 @@ func splicedAndCopied(t *testing.T, c proxy.Config, f func(*testing.T, proxy.Con
 // A client may send a large request arbitrarily slowly, in small parts or with a pause longer than any timeout, without
 // its broker becoming a suspect.
 func TestSlowUpload(t *testing.T) {
-	t.Parallel()
 	b := newBroker(t, 1, func(r request) []byte {
 		return r.reply(binary.BigEndian.AppendUint32(nil, uint32(len(r.frame))))
 	})
@@ -124,7 +122,6 @@ func TestSlowUpload(t *testing.T) {
 
 // If a broker stops reading a large request, the client is disconnected, even with acks=0.
 func TestUploadToAStoppedBrokerEnds(t *testing.T) {
-	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
