@@ -9,8 +9,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -36,54 +34,6 @@ type Sidecar struct {
 	*Process
 
 	ready map[string]any
-}
-
-// Binary builds the sidecar once and returns its path. If E2E_BINARY is set, it returns that instead.
-var Binary = sync.OnceValues(func() (string, error) {
-	if prebuilt := os.Getenv("E2E_BINARY"); prebuilt != "" {
-		return prebuilt, nil
-	}
-	paths, err := Setup()
-	if err != nil {
-		return "", err
-	}
-	dir, err := TempDir("bin")
-	if err != nil {
-		return "", err
-	}
-	binary := filepath.Join(dir, "offset-sidecar")
-	return binary, build(paths.Root, binary)
-})
-
-// build compiles the sidecar as a release does. With -trimpath, the build cache also serves copies of the source in
-// other directories.
-func build(source, binary string, flags ...string) error {
-	args := slices.Concat([]string{"-C", source, "build", "-trimpath", "-o", binary}, flags, []string{"./cmd/offset-sidecar"})
-	if _, err := RunSlow([]string{"CGO_ENABLED=0"}, "go", args...); err != nil {
-		return fmt.Errorf("building the sidecar: %w", err)
-	}
-	return nil
-}
-
-// BuildCommit builds the sidecar from a commit of this repository, and returns the binary's path.
-func BuildCommit(commit string) (string, error) {
-	paths, err := Setup()
-	if err != nil {
-		return "", err
-	}
-	source, err := TempDir(commit)
-	if err != nil {
-		return "", err
-	}
-	archive, binary := filepath.Join(source, "source.tar"), filepath.Join(source, "offset-sidecar")
-	if _, err := Run(nil, "git", "-C", paths.Root, "archive", "-o", archive, commit); err != nil {
-		return "", fmt.Errorf("commit %s must be in the git history; in a shallow clone run 'git fetch --unshallow': %w",
-			commit, err)
-	}
-	if _, err := Run(nil, "tar", "-C", source, "-xf", archive); err != nil {
-		return "", err
-	}
-	return binary, build(source, binary, "-buildvcs=false")
 }
 
 var tempRoot = sync.OnceValues(func() (string, error) {

@@ -45,9 +45,9 @@ func exampleCommand(t *testing.T, dir, addr, program string, args ...string) *ex
 // chatPrograms are the chat-room example's programs, by language. The language is also the user name.
 var chatPrograms = map[string]func(t *testing.T, addr string) *exec.Cmd{
 	"go": func(t *testing.T, addr string) *exec.Cmd {
-		bin, err := rig.BuiltDrivers()
+		bin, err := lab.Build("./examples/chat-room/go")
 		rig.Check(t, err)
-		return exampleCommand(t, "chat-room/go", addr, filepath.Join(bin, "go"), "go")
+		return exampleCommand(t, "chat-room/go", addr, bin, "go")
 	},
 	"java": func(t *testing.T, addr string) *exec.Cmd {
 		return exampleCommand(t, "chat-room/java", addr, "java", "-Xmx96m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",

@@ -43,8 +43,9 @@ func TestClientsStartedDuringUpstreamHangWaitForIt(t *testing.T) {
 		defer g.KillMembers()
 		groups[name] = g
 	}
-	_, err := rig.BuiltDrivers() // not during the outage
-	rig.Check(t, err)
+	for _, c := range all {
+		c.Command(t, "consume", "", "", "") // builds the driver now, not during the outage
+	}
 	known := rig.CreateTopic(t, k, "hang-known", 1)
 	wait.NoError(t, func() error {
 		return rig.DialRaw(t, s.Addr()).SimpleCommit("hang-known", known, 1)

@@ -121,8 +121,7 @@ func TestUnpackedArchiveServesAConsumerGroup(t *testing.T) {
 
 // A new zsh profile, as on macOS, has not started the completion system.
 func TestCompletionLoadsInZshWithoutAProfile(t *testing.T) {
-	binary := filepath.Join(t.TempDir(), "offset-sidecar")
-	run(t, must(lab.Setup())(t).Root, "go", "build", "-o", binary, "./cmd/offset-sidecar")
+	binary := must(lab.Binary())(t)
 	must(lab.Install("release"))(t)
 	t.Setenv("ZDOTDIR", t.TempDir())
 	got := run(t, ".", "zsh", "-f", "-c", `source <($1 completion zsh); print $_comps[offset-sidecar]`, "zsh", binary)

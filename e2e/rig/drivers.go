@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 
@@ -46,30 +45,11 @@ func AllClients() map[string]Client {
 	return all
 }
 
-// BuiltDrivers builds the two Go drivers and the chat-room example once, and returns their directory.
-var BuiltDrivers = sync.OnceValues(func() (string, error) {
-	bin, err := lab.TempDir("drivers")
-	if err != nil {
-		return "", err
-	}
-	p, err := lab.Setup()
-	if err != nil {
-		return "", err
-	}
-	cmd := exec.Command("go", "build", "-o", bin+"/", "./e2e/clients/franz", "./e2e/clients/sarama",
-		"./examples/chat-room/go")
-	cmd.Dir = p.Root
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building the drivers: %w\n%s", err, out)
-	}
-	return bin, nil
-})
-
 func goDriver(t *testing.T, name, subcommand string, args []string) *exec.Cmd {
 	t.Helper()
-	bin, err := BuiltDrivers()
+	bin, err := lab.Build("./e2e/clients/" + name)
 	Check(t, err)
-	return exec.Command(filepath.Join(bin, name), append([]string{subcommand}, args...)...)
+	return exec.Command(bin, append([]string{subcommand}, args...)...)
 }
 
 func franzDriver(t *testing.T, subcommand string, args ...string) *exec.Cmd {

@@ -1,0 +1,67 @@
+package lab
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+)
+
+const sidecarPackage = "./cmd/offset-sidecar"
+
+// Binary builds the sidecar once and returns its path. If E2E_BINARY is set, it returns that instead.
+func Binary() (string, error) {
+	if prebuilt := os.Getenv("E2E_BINARY"); prebuilt != "" {
+		return prebuilt, nil
+	}
+	return Build(sidecarPackage)
+}
+
+// builds maps a package to the function that builds it once.
+var builds sync.Map
+
+// Build builds a main package of this module once, and returns the binary's path.
+func Build(pkg string) (string, error) {
+	once, _ := builds.LoadOrStore(pkg, sync.OnceValues(func() (string, error) {
+		paths, err := Setup()
+		if err != nil {
+			return "", err
+		}
+		return build(paths.Root, pkg)
+	}))
+	return once.(func() (string, error))()
+}
+
+// BuildCommit builds the sidecar from a commit of this repository, and returns the binary's path.
+func BuildCommit(commit string) (string, error) {
+	paths, err := Setup()
+	if err != nil {
+		return "", err
+	}
+	source, err := TempDir(commit)
+	if err != nil {
+		return "", err
+	}
+	archive := filepath.Join(source, "source.tar")
+	if _, err := Run(nil, "git", "-C", paths.Root, "archive", "-o", archive, commit); err != nil {
+		return "", fmt.Errorf("commit %s must be in the git history; in a shallow clone run 'git fetch --unshallow': %w",
+			commit, err)
+	}
+	if _, err := Run(nil, "tar", "-C", source, "-xf", archive); err != nil {
+		return "", err
+	}
+	return build(source, sidecarPackage)
+}
+
+// build compiles a package as a release does. With -trimpath, the build cache also serves copies of the source in
+// other directories.
+func build(source, pkg string) (string, error) {
+	dir, err := TempDir("bin")
+	if err != nil {
+		return "", err
+	}
+	binary := filepath.Join(dir, filepath.Base(pkg))
+	_, err = RunSlow([]string{"CGO_ENABLED=0"}, "go", "-C", source, "build", "-trimpath", "-buildvcs=false",
+		"-ldflags=-s -w", "-o", binary, pkg)
+	return binary, err
+}
