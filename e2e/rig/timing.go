@@ -2,6 +2,7 @@ package rig
 
 import (
 	"context"
+	"flag"
 	"slices"
 	"testing"
 	"time"
@@ -30,13 +31,13 @@ func CheckLatency(t *testing.T, what string, times []time.Duration, goalP50, goa
 	CheckTime(t, what, worst, limit)
 }
 
-// CheckTime logs how long something took. The limit applies only with E2E_LONG, where the test is a benchmark that has
-// the machine to itself.
+// CheckTime logs how long something took. The limit applies only with -parallel 1, which E2E_LONG implies. The test
+// is then a benchmark that has the machine to itself.
 func CheckTime(t *testing.T, what string, took, limit time.Duration) {
 	t.Helper()
 	t.Logf("%s: %s (limit %s)", what, took.Round(time.Millisecond), limit)
-	if Long && took > limit {
-		t.Fail()
+	if alone := flag.Lookup("test.parallel").Value.String() == "1"; alone && took > limit {
+		t.Errorf("%s took too long", what)
 	}
 }
 
