@@ -15,7 +15,7 @@ full:  ; .ci/full
 lint:  ; .ci/lint
 cross: ; .ci/cross
 oracle: ; go run ./e2e/oracle $(ORACLE)
-race:  ; go test -tags full -race -count 1 -timeout 2h ./...
+race:  ; e2e/setup && go test -tags full -race -count 1 -timeout 2h ./...
 fuzz:  ; .ci/fuzz 600
 kubernetes: ; go test -tags kubernetes,long -count 1 -timeout 90m -v ./e2e/kubernetes
 kubernetes-bench: ; go test -tags kubernetes,long -short -run '^$$' -bench . -benchtime 5x -timeout 60m -v ./e2e/kubernetes

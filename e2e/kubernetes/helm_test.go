@@ -28,7 +28,7 @@ func (a *app) addLabel() {
 	a.waitForRollout("deployment/" + a.name)
 }
 
-// This is the short form that CI runs.
+// This is the short form that 'make full' runs.
 func TestHelmAddsSidecarsToRunningDeployment(t *testing.T) {
 	a := newApp(t)
 	a.installDirect()

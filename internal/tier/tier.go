@@ -4,8 +4,8 @@
 //	go test             samples of the simulations and of the exhaustive cases
 //	go test -tags full  everything
 //
-// A test that cannot be sampled, or that needs more than Go, belongs in a file with the build tag full. Slow tests
-// of code that starts no goroutine have the constraint !race, because the race detector can find nothing in them.
+// A test that cannot be sampled, or that needs more than Go, belongs in a file with the build tag full. One that is
+// too slow only with the race detector has the constraint "!race || full".
 package tier
 
 import (
