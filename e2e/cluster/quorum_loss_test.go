@@ -123,14 +123,12 @@ func TestAutoRecoverAfterLosingAllReplicas(t *testing.T) {
 // An isolated sidecar learns from the upstream cluster that another is still active, so it does not recover alone.
 // Its upstream is one more sidecar, on the bridge, because the network namespaces cannot reach Kafka on loopback.
 func TestAutoRecoverWaitsInIsolatedMinority(t *testing.T) {
-	t.Parallel()
 	rig.LongOnly(t, "it takes a minute")
 	k := rig.SharedKafka(t, lab.Newest)
 	network, err := lab.NewNetwork(3)
 	rig.Check(t, err)
 	t.Cleanup(network.Remove)
 	bridge := network.Namespaces[0].Host[:strings.LastIndex(network.Namespaces[0].Host, ".")] + ".254"
-	rig.SeedOffset(t, rig.NewAdmin(t, k.Addrs()), rig.CreateTopic(t, k, "isolated-before", 1), 1, "isolated-before") // creates __consumer_offsets
 	front := rig.NewSidecar(t, k.Addrs(), "--cluster", "front")
 	front.Host = bridge
 	rig.Check(t, front.Up())

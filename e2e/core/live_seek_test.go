@@ -21,7 +21,7 @@ var shortLiveMatrix = []string{"franz-go-cooperative-batch", "java-kip848-auto",
 // and a resume. They neither exit nor skip any other record.
 func TestRunningConsumersFollowSeeksAndPauses(t *testing.T) {
 	t.Parallel()
-	k := rig.LiveKafka(t)
+	k := rig.SharedLiveKafka(t)
 	s := rig.StartSidecar(t, k, rig.FastMirrorFlags...)
 	workers, cases := rig.AllWorkers(), map[string][2]rig.Worker{}
 	for name, w := range workers {

@@ -174,7 +174,7 @@ func TestClientsFailFastWhenKIP848IsDisabled(t *testing.T) {
 // the first client of its sidecar. franz-go falls back to the classic protocol, and the others report an error.
 func TestFirstKIP848ConsumerWithoutTopicIDsGetsPartitionsOrAnError(t *testing.T) {
 	t.Parallel()
-	k := rig.DedicatedKafka(t, lab.KafkaConfig{Version: lab.Oldest,
+	k := rig.OwnKafkaWith(t, lab.KafkaConfig{Version: lab.Oldest,
 		Props: map[string]string{"inter.broker.protocol.version": "2.7"}})
 	name := rig.CreateTopic(t, k, "no-ids", rig.Partitions)
 	rig.Produce(t, k.Addrs(), name, 0, rig.BatchSize)

@@ -25,7 +25,7 @@ func TestRecreatedTopicIsDetectedWithoutTopicIDs(t *testing.T) {
 func TestRecreatedTopicIsDetectedWithOldBrokerProtocol(t *testing.T) {
 	t.Parallel()
 	rig.LongOnly(t, "it starts a Kafka cluster of its own")
-	k := rig.DedicatedKafka(t, lab.KafkaConfig{Version: lab.Oldest,
+	k := rig.OwnKafkaWith(t, lab.KafkaConfig{Version: lab.Oldest,
 		Props: map[string]string{"inter.broker.protocol.version": "2.7"}})
 	recreateInEachMode(t, k, k.Addrs())
 }
@@ -135,7 +135,7 @@ func TestRedpandaClusterIDChangesAreToldApart(t *testing.T) {
 // the sidecar's volume.
 func TestRecreatedUpstreamClusterIsDetected(t *testing.T) {
 	t.Parallel()
-	k := rig.DedicatedKafka(t, lab.KafkaConfig{})
+	k := rig.OwnKafkaWith(t, lab.KafkaConfig{})
 	r := rig.StartRedpanda(t, k)
 	type scenario struct {
 		name    string

@@ -23,7 +23,7 @@ type Namespace struct {
 	name, veth string
 }
 
-// NewNetwork makes a network of n namespaces.
+// NewNetwork makes a network of n namespaces. A process can have only one at a time.
 func NewNetwork(n int) (*Network, error) {
 	if os.Geteuid() != 0 {
 		return nil, fmt.Errorf("network namespaces need root: run the tests as root")

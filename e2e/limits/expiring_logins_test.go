@@ -79,7 +79,7 @@ func TestLoginsWithExpiringCredentials(t *testing.T) {
 	t.Setenv("KRB5_CONFIG", l.kdc.dir+"/krb5.conf")
 	t.Setenv("JAVA_TOOL_OPTIONS", "-Djava.security.krb5.conf="+l.kdc.dir+"/krb5.conf")
 	listeners := fmt.Sprintf("PLAINTEXT://127.0.0.1:%d,SASL://%s", plain, l.secured)
-	l.kafka = rig.DedicatedKafka(t, lab.KafkaConfig{
+	l.kafka = rig.OwnKafkaWith(t, lab.KafkaConfig{
 		Listen:    netip.MustParseAddrPort(fmt.Sprint("127.0.0.1:", plain)),
 		ClassPath: rig.Paths(t).Cache + "/iam",
 		Props: map[string]string{

@@ -79,7 +79,7 @@ func TestThousandMembersWithHundredTopicsSurviveFailover(t *testing.T) {
 func TestPatternSubscriptionToTenThousandTopics(t *testing.T) {
 	var s *lab.Sidecar
 	if rig.Long {
-		s = rig.StartSidecar(t, rig.DedicatedKafka(t, lab.KafkaConfig{Heap: "2g",
+		s = rig.StartSidecar(t, rig.OwnKafkaWith(t, lab.KafkaConfig{Heap: "2g",
 			Props: map[string]string{"log.index.size.max.bytes": "4096"}}))
 	} else {
 		s = rig.NewSidecar(t, "")

@@ -21,7 +21,7 @@ import (
 // retriable errors, but it must not crash or return a wrong offset.
 func TestOverloadInLittleMemoryIsSurvived(t *testing.T) {
 	rig.LongOnly(t, "it takes a quarter of an hour")
-	k := rig.DedicatedKafka(t, lab.KafkaConfig{Heap: "2g"}) // all offsets are mirrored to it
+	k := rig.OwnKafkaWith(t, lab.KafkaConfig{Heap: "2g"}) // all offsets are mirrored to it
 	name := rig.CreateTopic(t, k, "worst-loads", 5000)
 	grown, err := rig.NewAdmin(t, k.Addrs()).UpdatePartitions(t.Context(), 10000, name) // Kafka limits the partitions per request
 	rig.Check(t, err)

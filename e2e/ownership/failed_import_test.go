@@ -65,7 +65,7 @@ func TestClientsWaitForASlowImport(t *testing.T) {
 func TestGroupsWorkOnABrokerWithoutOffsetsTopic(t *testing.T) {
 	t.Parallel()
 	rig.LongOnly(t, "it takes a minute")
-	k := rig.DedicatedKafka(t, lab.KafkaConfig{Heap: "256m",
+	k := rig.OwnKafkaWith(t, lab.KafkaConfig{Heap: "256m",
 		Props: map[string]string{"offsets.topic.replication.factor": "3"}})
 	name, s := rig.CreateTopic(t, k, "no-offsets-topic", 1), rig.StartSidecar(t, k)
 	rig.Produce(t, k.Addrs(), name, 0, 10)
@@ -139,7 +139,7 @@ func TestSidecarWithoutLoginRefusesGroupsWithOffsets(t *testing.T) {
 	rig.LongOnly(t, "it takes a minute")
 	port, err := loopback.Reserve(2)
 	rig.Check(t, err)
-	k := rig.DedicatedKafka(t, lab.KafkaConfig{Brokers: 2, Heap: "256m", SASLPort: port, Props: map[string]string{
+	k := rig.OwnKafkaWith(t, lab.KafkaConfig{Brokers: 2, Heap: "256m", SASLPort: port, Props: map[string]string{
 		"offsets.topic.num.partitions": "4", "sasl.enabled.mechanisms": "PLAIN",
 		"listener.name.sasl_plaintext.plain.sasl.jaas.config": `org.apache.kafka.common.security.plain.PlainLoginModule required user_app="secret";`,
 	}})

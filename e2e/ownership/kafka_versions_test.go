@@ -59,7 +59,7 @@ func TestEveryKafkaVersion(t *testing.T) {
 			if !slices.Contains(shortMatrix, variant.name) {
 				rig.LongOnly(t, "it starts a Kafka cluster of its own")
 			}
-			k := rig.DedicatedKafka(t, variant.kafka)
+			k := rig.OwnKafkaWith(t, variant.kafka)
 			upstream := rig.NewAdmin(t, k.Addrs())
 			groups := map[string]*rig.Group{}
 			for _, name := range []string{"java", "franz-go", "kcat"} {

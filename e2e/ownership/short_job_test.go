@@ -15,7 +15,7 @@ import (
 // turn that delay off.
 func TestFinalOffsetOfShortJobIsMirrored(t *testing.T) {
 	t.Parallel()
-	k := rig.DedicatedKafka(t, lab.KafkaConfig{Props: map[string]string{"group.initial.rebalance.delay.ms": "3000"}})
+	k := rig.OwnKafkaWith(t, lab.KafkaConfig{Props: map[string]string{"group.initial.rebalance.delay.ms": "3000"}})
 	topic, admin := rig.CreateTopic(t, k, "short", 1), rig.NewAdmin(t, k.Brokers[0].Addr())
 	s := rig.StartSidecar(t, k, "--max-drain", "25s")
 	conn := rig.DialRaw(t, s.Addr())

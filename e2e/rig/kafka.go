@@ -41,8 +41,8 @@ func SharedKafka(t *testing.T, version string) *lab.Kafka {
 	return shareKafka(t, config)
 }
 
-// LiveKafka returns the package's broker for live groups. Unlike that of SharedKafka, it keeps idle connections open.
-func LiveKafka(t *testing.T) *lab.Kafka {
+// SharedLiveKafka returns the package's broker for live groups. It keeps idle connections open.
+func SharedLiveKafka(t *testing.T) *lab.Kafka {
 	t.Helper()
 	return shareKafka(t, lab.KafkaConfig{Props: map[string]string{"broker.session.timeout.ms": "60000"}})
 }
@@ -78,7 +78,7 @@ func shareKafka(t *testing.T, config lab.KafkaConfig) *lab.Kafka {
 // OwnKafka starts a broker like that of SharedKafka, which the test may stop or change as it likes.
 func OwnKafka(t *testing.T, version string) *lab.Kafka {
 	t.Helper()
-	k := DedicatedKafka(t, usualKafka(version, 1))
+	k := OwnKafkaWith(t, usualKafka(version, 1))
 	loadCoordinator(t, k)
 	return k
 }
@@ -92,8 +92,8 @@ func loadCoordinator(t *testing.T, k *lab.Kafka) {
 	}
 }
 
-// DedicatedKafka starts a cluster that is stopped when the test ends.
-func DedicatedKafka(t *testing.T, config lab.KafkaConfig) *lab.Kafka {
+// OwnKafkaWith starts a cluster that is stopped when the test ends.
+func OwnKafkaWith(t *testing.T, config lab.KafkaConfig) *lab.Kafka {
 	t.Helper()
 	config.Dir = TempDir(t, "kafka")
 	k, err := lab.StartKafka(config)

@@ -60,7 +60,7 @@ func TestClientACLsOnOldestKafka(t *testing.T) {
 	port, err := loopback.Reserve(1)
 	rig.Check(t, err)
 	l := &aclLab{saslPort: port, dir: rig.TempDir(t, "logins")}
-	l.kafka = rig.DedicatedKafka(t, lab.KafkaConfig{Version: lab.Oldest, SASLPort: port, Props: map[string]string{
+	l.kafka = rig.OwnKafkaWith(t, lab.KafkaConfig{Version: lab.Oldest, SASLPort: port, Props: map[string]string{
 		"authorizer.class.name": "kafka.security.authorizer.AclAuthorizer", "super.users": "User:ANONYMOUS;User:root",
 		"sasl.enabled.mechanisms": "PLAIN",
 		"listener.name.sasl_plaintext.plain.sasl.jaas.config": "org.apache.kafka.common.security.plain.PlainLoginModule " +
@@ -89,7 +89,7 @@ func startACLLab(t *testing.T) *aclLab {
 		passwords += fmt.Sprintf(` user_%s="%[1]s-secret"`, user)
 	}
 	l := &aclLab{saslPort: port, dir: rig.TempDir(t, "logins"), ids: map[string][16]byte{}}
-	l.kafka = rig.DedicatedKafka(t, lab.KafkaConfig{Brokers: 2, SASLPort: port, Props: map[string]string{
+	l.kafka = rig.OwnKafkaWith(t, lab.KafkaConfig{Brokers: 2, SASLPort: port, Props: map[string]string{
 		"authorizer.class.name":   "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"super.users":             "User:ANONYMOUS;User:sidecar;User:root",
 		"sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256",

@@ -19,7 +19,7 @@ var seekPhases = []group.SeekPhase{group.Releasing, group.Written, group.Fetched
 // A seek and a pause survive the loss of the active sidecar, of all sidecars, and of the command.
 func TestSeekAndPauseSurviveFailures(t *testing.T) {
 	t.Parallel()
-	k := rig.LiveKafka(t)
+	k := rig.SharedLiveKafka(t)
 	cases := []string{"franz-go-cooperative-batch"}
 	if rig.Long {
 		cases = append(cases, "franz-go-kip848-batch", "java-eager-auto", "librdkafka-kip848-auto",
@@ -67,7 +67,7 @@ func TestSeekAndPauseSurviveFailures(t *testing.T) {
 func TestConcurrentLiveSeeks(t *testing.T) {
 	t.Parallel()
 	rig.LongOnly(t, "it takes half a minute")
-	k := rig.LiveKafka(t)
+	k := rig.SharedLiveKafka(t)
 	s := rig.StartSidecar(t, k)
 	g, w := rig.NewLiveGroup(t, k, s.Addr(), "live-concurrent"), rig.AllWorkers()["sarama-eager-batch"]
 	members := g.Start(t, w, w)
@@ -94,7 +94,7 @@ func TestConcurrentLiveSeeks(t *testing.T) {
 // position.
 func TestLiveSeekRefusals(t *testing.T) {
 	t.Parallel()
-	k := rig.LiveKafka(t)
+	k := rig.SharedLiveKafka(t)
 	s := rig.StartSidecar(t, k)
 	franz := rig.AllWorkers()["franz-go-cooperative-batch"]
 	refusesBoth := func(t *testing.T, g *rig.LiveGroup, reason string) {
@@ -137,7 +137,7 @@ func TestLiveSeekRefusals(t *testing.T) {
 // A topic is deleted while a seek waits for a hung member. The command does not report success.
 func TestLiveSeekFailsIfTopicIsDeleted(t *testing.T) {
 	t.Parallel()
-	k := rig.LiveKafka(t)
+	k := rig.SharedLiveKafka(t)
 	s := rig.StartSidecar(t, k)
 	g, w := rig.NewLiveGroup(t, k, s.Addr(), "live-deleted"), rig.AllWorkers()["librdkafka-eager-batch"]
 	g.Start(t, w, w)
@@ -160,7 +160,7 @@ func TestLiveSeekFailsIfTopicIsDeleted(t *testing.T) {
 func TestLiveSeekNeedsUpgradedVoters(t *testing.T) {
 	t.Parallel()
 	rig.LongOnly(t, "it takes a minute")
-	k := rig.LiveKafka(t)
+	k := rig.SharedLiveKafka(t)
 	c := rig.ReleasedCluster(t, k, rig.ReleaseWithKIP848)
 	g, w := rig.NewLiveGroup(t, k, rig.BootstrapAddrs(c), "live-upgraded"), rig.AllWorkers()["franz-go-kip848-batch"]
 	members := g.Start(t, w)

@@ -18,7 +18,7 @@ import (
 // Kafka Streams is fenced for a seek, and kept out of its group for a pause. It survives both, and waits quietly.
 func TestKafkaStreamsFollowsSeekAndWholePause(t *testing.T) {
 	t.Parallel()
-	k := rig.LiveKafka(t)
+	k := rig.SharedLiveKafka(t)
 	s := rig.StartSidecar(t, k, rig.FastMirrorFlags...)
 	streams := rig.Worker{Client: rig.Client{Name: "streams", Mode: "streams", Command: rig.JavaWorker}, Commits: "auto"}
 	g := rig.NewLiveGroup(t, k, s.Addr(), "live-streams")
@@ -59,7 +59,7 @@ func requestCount(t *testing.T, s *lab.Sidecar) float64 {
 // One command skips a record on which a consumer retries, crashes or hangs.
 func TestLiveSeekSkipsPoisonRecord(t *testing.T) {
 	t.Parallel()
-	k := rig.LiveKafka(t)
+	k := rig.SharedLiveKafka(t)
 	s := rig.StartSidecar(t, k, "--lag-every", "1s")
 	cases := []string{"retry-kafkajs-eager-auto", "crash-franz-go-cooperative-batch", "hang-librdkafka-eager-batch"}
 	if rig.Long {
@@ -104,7 +104,7 @@ func TestLiveSeekSkipsPoisonRecord(t *testing.T) {
 func TestLiveSeekReportsHungMemberThatRejoins(t *testing.T) {
 	t.Parallel()
 	rig.LongOnly(t, "the command waits for a member that never reads")
-	k := rig.LiveKafka(t)
+	k := rig.SharedLiveKafka(t)
 	s := rig.StartSidecar(t, k)
 	cases := []string{"franz-go-cooperative-batch", "franz-go-kip848-auto", "kafka-go-eager-batch",
 		"aiokafka-eager-auto", "java-kip848-batch"}
@@ -136,7 +136,7 @@ func byName(names []string) map[string]string {
 func TestTimedPauseAndLiveImport(t *testing.T) {
 	t.Parallel()
 	rig.LongOnly(t, "it takes a minute")
-	k := rig.LiveKafka(t)
+	k := rig.SharedLiveKafka(t)
 	s := rig.StartSidecar(t, k)
 	g, w := rig.NewLiveGroup(t, k, s.Addr(), "live-timed"), rig.AllWorkers()["franz-go-kip848-batch"]
 	members := g.Start(t, w, w)
@@ -162,7 +162,7 @@ func TestTimedPauseAndLiveImport(t *testing.T) {
 // commit, but must be stored eventually. A seek to the end succeeds without a commit.
 func TestLiveSeekInIdleTopic(t *testing.T) {
 	t.Parallel()
-	k := rig.LiveKafka(t)
+	k := rig.SharedLiveKafka(t)
 	s := rig.StartSidecar(t, k, rig.FastMirrorFlags...)
 	cases := []string{"sarama-eager-auto"}
 	if rig.Long {
