@@ -90,12 +90,16 @@ func TestUpstreamOutageInEachMigrationPhase(t *testing.T) {
 		if p.command == "handover" {
 			mode = "mirror"
 		}
-		s := rig.NewSidecar(t, o.Addr(), "--cluster", path.Base(t.Name()), "--upstream-offsets", mode)
+		s := rig.NewSidecar(t, o.Addr(), "--cluster", path.Base(t.Name()), "--upstream-offsets", mode,
+			"--mirror-every", "1h")
 		rig.Check(t, s.Up())
 		// As on plain Kafka, a member whose session expired in the outage could overlap with its successor.
 		client := rig.AllClients()["franz-go"].WithMode("eager", rig.LongClassicSessionEnv)
 		g := startRollingGroup(t, k, client, s.Addr(), name)
 		g.ConnectTo(t, s.Addr())
+		for range 2 { // so that a handover has offsets to write; the first commits may be mirrored at once
+			g.ProduceAndConsume(t, false)
+		}
 		g.ProduceDuring(t, k, func() {
 			g.WaitStable(t, "classic", g.A, g.B)
 			cl := rig.NewClient(t, s.Addr())
@@ -135,6 +139,7 @@ func TestMigrationWithoutReadACLFailsAndCanBeRepeated(t *testing.T) {
 		s := rig.StartSidecar(t, k, "--cluster", "without-read-"+m.mode, "--upstream-offsets", m.mode)
 		g := startRollingGroup(t, k, rig.AllClients()["franz-go"], s.Addr(), name)
 		g.ConnectTo(t, s.Addr())
+		g.ProduceAndConsume(t, false) // so that the group has offsets
 		g.ProduceDuring(t, k, func() {
 			g.WaitStable(t, "classic", g.A, g.B)
 			grant := rig.DenyGroup(t, k, name, kadm.OpRead)
