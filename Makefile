@@ -1,7 +1,8 @@
-.PHONY: compose test full lint cross oracle race fuzz faults bench soak long build release kubernetes kubernetes-bench
+.PHONY: compose test full lint cross oracle race fuzz e2e faults bench soak long build release kubernetes kubernetes-bench
 
 # Go finds the commit itself in a clone, but not in a linked work tree.
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null)
+E2E = $(filter-out %/soak,$(shell go list -tags e2e ./e2e/...))
 
 # -s -w drops the debug information, which is a quarter of the binary.
 build: ; CGO_ENABLED=0 go build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o bin/offset-sidecar ./cmd/offset-sidecar
@@ -17,6 +18,7 @@ cross: ; .ci/cross
 oracle: ; go run ./e2e/oracle $(ORACLE)
 race:  ; e2e/setup && go test -tags full -race -count 1 -timeout 2h ./...
 fuzz:  ; .ci/fuzz 600
+e2e:   ; e2e/setup all && go test -tags e2e -count 1 -p 1 -timeout 30m -v $(E2E)
 kubernetes: ; go test -tags kubernetes,long -count 1 -timeout 90m -v ./e2e/kubernetes
 kubernetes-bench: ; go test -tags kubernetes,long -short -run '^$$' -bench . -benchtime 5x -timeout 60m -v ./e2e/kubernetes
 compose: ; e2e/compose/run
@@ -24,7 +26,7 @@ compose: ; e2e/compose/run
 soak:  ; e2e/setup && SOAK_SEED=$(or $(SOAK_SEED),$(shell date +%s)) SOAK_TIME=$(or $(SOAK_TIME),1h) go test -tags e2e -count 1 -timeout 0 -v ./e2e/soak
 long:
 	e2e/setup all
-	E2E_LONG=1 go test -tags e2e -count 1 -p 1 -timeout 3h -v $$(go list -tags e2e ./e2e/... | grep -v /soak)
+	E2E_LONG=1 go test -tags e2e -count 1 -p 1 -timeout 3h -v $(E2E)
 	E2E_LONG=1 go test -tags full -count 1 -timeout 1h -run Simulation ./coordinator/ownership
 faults:
 	STORE_FILLS=20 go test -tags full -count 1 -run FullDisk ./replicate/store
