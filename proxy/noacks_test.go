@@ -71,6 +71,10 @@ func TestProduceWithoutAcksArrivesAfterTheClientHasClosed(t *testing.T) {
 	for name, handle := range map[string]func(request) []byte{
 		"silent broker":     func(request) []byte { return nil },
 		"responding broker": respondsToAll(50),
+		"slow responding broker": func(r request) []byte { // takes longer than closeGrace in all
+			time.Sleep(10 * time.Millisecond)
+			return r.reply(nil)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			const count = 300

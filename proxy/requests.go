@@ -39,6 +39,9 @@ func (c *conn) readRequests() {
 	}
 	c.inflight.end()
 	c.pause(closeGrace)
+	if l := c.noAckConn.Load(); l != nil && l.hasUnconfirmedNoAck() && !l.failed() {
+		c.pause(c.proxy.config.UpstreamTimeout) // for drainUnconfirmed
+	}
 	c.close()
 }
 

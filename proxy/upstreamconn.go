@@ -304,7 +304,7 @@ func (l *upstreamConn) retire() {
 // drainUnconfirmed).
 func (l *upstreamConn) closeWhenDelivered() {
 	if l.noAckMayFail() && !l.failed() {
-		time.AfterFunc(closeGrace, l.close)
+		time.AfterFunc(l.proxy.config.UpstreamTimeout, l.close)
 		return
 	}
 	l.close()
