@@ -2,8 +2,8 @@ package coordinator
 
 import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/router"
 )
 
 // Request is a decoded group or offset request from a client.

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 )
 
 // errInvalidName rejects a name that cannot be part of a topic name.

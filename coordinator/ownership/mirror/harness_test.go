@@ -1,4 +1,4 @@
-package router_test
+package mirror_test
 
 import (
 	"testing"
@@ -6,9 +6,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 )
 
 // Short names for the most used helpers.
@@ -28,22 +27,21 @@ type sidecar struct {
 // withSidecar runs a test with a coordinator that is active in term 1.
 func withSidecar(t *testing.T, modes ownership.Modes, test func(w *sidecar)) {
 	t.Helper()
-	withConfig(t, modes, func(*group.Config, *mirror.Config) {}, test)
+	withConfig(t, modes, func(*mirror.Config) {}, test)
 }
 
-// withConfig is like withSidecar, but lets configure change the configuration first.
-func withConfig(t *testing.T, modes ownership.Modes, configure func(*group.Config, *mirror.Config),
-	test func(w *sidecar)) {
+// withConfig is like withSidecar, but lets configure change the mirror's config first.
+func withConfig(t *testing.T, modes ownership.Modes, configure func(*mirror.Config), test func(w *sidecar)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := coordinatortest.NewSidecar(t)
-		groups, config := coordinatortest.GroupConfig(), s.MirrorConfig(modes)
-		configure(&groups, &config)
 		c := coordinator.New(coordinator.Config{
-			Group:         groups,
+			Group:         coordinatortest.GroupConfig(),
 			CommitTimeout: coordinatortest.CommitTimeout, ElectionTimeout: coordinatortest.ElectionTimeout,
 		}, s.Log, s.Topics, s.Logger, s.Metrics)
 		w := &sidecar{c, s}
+		config := s.MirrorConfig(modes)
+		configure(&config)
 		s.RunTest(w, coordinator.NewMirror(c, config, s.Upstream), func() { test(w) })
 	})
 }
