@@ -3,11 +3,9 @@ package coordinator
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
@@ -144,12 +142,6 @@ func (l mirrorLoop) Abort(cause error) { l.c.abort(cause) }
 
 func (l mirrorLoop) Barrier(term uint64) error { return l.c.changeState(term, nil) }
 
-func (l mirrorLoop) Commits(id string) (commits []group.Commit, downsampled bool, err error) {
-	history, err := lag.ReadCommitHistory(l.c.log, id)
-	slices.Reverse(history.Commits) // to oldest first
-	return history.Commits, history.Downsampled, err
-}
-
 func (l mirrorLoop) Topics() group.Topics { return l.c.topics }
 
 func (l mirrorLoop) Refresh(ctx context.Context, names []string, ids [][16]byte) error {
@@ -203,7 +195,7 @@ func (l routerLoop) Term() uint64 {
 	return l.c.activation.term
 }
 
-func (l routerLoop) LeadsUntil(ctx context.Context, term uint64) (time.Time, error) {
+func (l routerLoop) SendDeadline(ctx context.Context, term uint64) (time.Time, error) {
 	for {
 		began, done := time.Now(), make(chan error, 1)
 		l.c.leadership.ReadBarrier(term, func(err error) { done <- err })

@@ -116,6 +116,8 @@ func (s *State) Record(key []byte) []byte {
 		return nil
 	case keyOwner, keyLapse, keyRemoval, keyConfig, keyControl, keyEvents:
 		return s.table(RecordKind(k.keyType))[string(k.group)]
+	case keyBase:
+		return s.bases[string(k.group)][Partition{string(k.topic), k.partition}]
 	}
 	g := s.groups[string(k.group)]
 	if g == nil {
@@ -147,6 +149,8 @@ func (s *State) swap(key, value []byte) (previous []byte) {
 		previous = s.sessions.swap(k.session, value)
 	case keyOwner, keyLapse, keyRemoval, keyConfig, keyControl, keyEvents:
 		previous = swapIn(s.table(RecordKind(k.keyType)), string(k.group), value)
+	case keyBase:
+		previous = s.bases.swap(k, value)
 	default:
 		previous = s.swapGroupRecord(k, value)
 	}

@@ -14,7 +14,6 @@ type Commit struct {
 	Offset    int64     `json:"offset"` // -1 if the offset was deleted
 	At        time.Time `json:"at"`
 	Metadata  string    `json:"metadata,omitempty"`
-	Imported  bool      `json:"-"` // it is a copy of the upstream offset
 }
 
 // ReadCommit decodes an offset record of the group. It returns false for any other record. A deletion has no time.
@@ -29,7 +28,6 @@ func ReadCommit(id string, r Record) (c Commit, ok bool) {
 	}
 	o, ok := decodeOffset(r.Value)
 	c.Offset, c.At, c.Metadata = o.offset, time.UnixMilli(o.committedAt), string(o.metadata)
-	c.Imported = o.imported
 	if o.topicID != [16]byte{} {
 		c.TopicID = bytes.Clone(o.topicID[:])
 	}

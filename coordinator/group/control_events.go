@@ -28,7 +28,7 @@ type Event struct {
 	Targets []Target  `json:"targets,omitempty"` // of a pause or resume
 	Moves   []Move    `json:"moves,omitempty"`   // the offsets that a seek or an overwrite has written
 
-	// MaybeOwn is set for an overwrite of offsets that the sidecars have probably written themselves.
+	// MaybeOwn is set only by 440e1a71, for an overwrite of offsets that it had probably written itself.
 	MaybeOwn bool `json:"maybe_own,omitempty"`
 }
 
@@ -53,7 +53,7 @@ func NewMove(from Offset, to int64, now time.Time) Move {
 
 // Overwrite records that local commits replace upstream offsets, as many as fit into a record. It reports false if the
 // group's last event has recently recorded the same.
-func (e Editor) Overwrite(id string, moves []Move, maybeOwn bool) bool {
+func (e Editor) Overwrite(id string, moves []Move) bool {
 	for size := len(encodeJSON(moves)); size > maxOverwriteBytes; size = len(encodeJSON(moves)) {
 		moves = moves[:len(moves)*9/10]
 	}
@@ -63,7 +63,7 @@ func (e Editor) Overwrite(id string, moves []Move, maybeOwn bool) bool {
 	}
 	at := s.now.Truncate(time.Millisecond)
 	s.putEvents(id, append(events, Event{
-		ID: fmt.Sprint(OverwriteAction, "-", at.UnixMilli()), Action: OverwriteAction, At: at, Moves: moves, MaybeOwn: maybeOwn,
+		ID: fmt.Sprint(OverwriteAction, "-", at.UnixMilli()), Action: OverwriteAction, At: at, Moves: moves,
 	}))
 	return true
 }

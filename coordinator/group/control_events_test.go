@@ -13,7 +13,7 @@ func TestOverwriteFitsARecordAndIsNotRepeated(t *testing.T) {
 		moves = append(moves, NewMove(Offset{Partition: Partition{strings.Repeat("t", 100), i}, Offset: 40}, 110, now))
 	}
 	overwrite := func(at time.Time) (isNew bool) {
-		s.Edit(at, func(e Editor) { isNew = e.Overwrite("g", moves, false) })
+		s.Edit(at, func(e Editor) { isNew = e.Overwrite("g", moves) })
 		return isNew
 	}
 	if !overwrite(now) || overwrite(now.Add(time.Minute)) || !overwrite(now.Add(OverwriteShownFor)) {

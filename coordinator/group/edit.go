@@ -2,6 +2,7 @@ package group
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"iter"
 	"maps"
@@ -112,6 +113,13 @@ type Partition struct {
 	Index int32
 }
 
+// Compare orders partitions by topic and index.
+func (p Partition) Compare(other Partition) int {
+	return cmp.Or(cmp.Compare(p.Topic, other.Topic), cmp.Compare(p.Index, other.Index))
+}
+
+func (p Partition) isValid() bool { return p.Index >= 0 && len(p.Topic) <= maxTopicNameLength }
+
 // Offset is a committed offset, either in the sidecars or in the upstream cluster.
 type Offset struct {
 	Partition
@@ -200,7 +208,7 @@ func (e Editor) Put(kind RecordKind, name string, value []byte) {
 
 // Import stores a copy of an upstream offset, and reports whether it is valid.
 func (e Editor) Import(id string, o Offset) bool {
-	if o.Index < 0 || len(o.Topic) > maxTopicNameLength {
+	if !o.isValid() {
 		return false
 	}
 	c := &committedOffset{

@@ -30,6 +30,7 @@ const (
 	keyRemoval      int16 = 1014
 	keyControl      int16 = 1015
 	keyEvents       int16 = 1016
+	keyBase         int16 = 1017
 )
 
 // Versions of the values that are written.
@@ -40,6 +41,7 @@ const (
 	roundVersion    int16 = 1
 	lastUsedVersion int16 = 1
 	departedVersion int16 = 1
+	baseVersion     int16 = 1
 )
 
 // Tagged fields of an OffsetCommitValue. Tag 0 is Kafka's. The private tags are far above any that Kafka is likely to
@@ -93,7 +95,7 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 	r := kbin.Reader{Src: key}
 	k.keyType = r.Int16()
 	switch k.keyType {
-	case keyOffset:
+	case keyOffset, keyBase:
 		k.group, k.topic, k.partition = shortBytes(&r), shortBytes(&r), r.Int32()
 	case keyLastUsed, keyImported, keyOwner, keyConfig, keyControl, keyEvents:
 		k.group = shortBytes(&r)

@@ -50,6 +50,7 @@ type State struct {
 	sessions          sessionTable
 	groupsWithRecords map[string]bool // groups that have type-specific records, unlike the many simple groups
 	tables            recordTables
+	bases             baseRecords
 	catalog           Catalog
 	snapshots         Snapshots // if nil, topics are identified only by id
 	deleteHook        func(time.Time, Editor, Deletion)
@@ -83,6 +84,7 @@ func NewState(cfg Config) *State {
 		cfg:               cfg,
 		groups:            map[string]*group{},
 		groupsWithRecords: map[string]bool{},
+		bases:             baseRecords{},
 		sessions:          sessionTable{byID: map[Session]*sessionEntry{}},
 		catalog:           cmp.Or(cfg.Catalog, Catalog(noCatalog{})),
 	}

@@ -17,7 +17,6 @@ type CommitHistory struct {
 	More    int            `json:"more"`             // number of older commits omitted
 	Events  []group.Event  `json:"events,omitempty"` // seeks, pauses and resumes, newest first
 
-	Downsampled bool `json:"-"` // the log has commits that are not listed
 }
 
 // Log reads the records of one partition of the replicated log (replicate.Node).
@@ -29,7 +28,6 @@ type Log interface {
 func ReadCommitHistory(log Log, id string) (*CommitHistory, error) {
 	p := &CommitHistory{Group: id, Now: time.Now(), Commits: []group.Commit{}}
 	fit := func() {
-		p.Downsampled = p.Downsampled || len(p.Commits) > maxHistory
 		kept, dropped := shrink(p.Commits)
 		p.Commits, p.More = kept, p.More+dropped
 	}

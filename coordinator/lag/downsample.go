@@ -63,5 +63,5 @@ func downsample(commits []group.Commit, interval time.Duration) []group.Commit {
 
 // advances reports whether commit b is ordinary progress from commit a.
 func advances(a, b *group.Commit) bool {
-	return a.Offset >= 0 && b.Offset >= a.Offset && a.Imported == b.Imported && bytes.Equal(a.TopicID, b.TopicID)
+	return a.Offset >= 0 && b.Offset >= a.Offset && bytes.Equal(a.TopicID, b.TopicID)
 }

@@ -12,15 +12,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-func TestHistoryReportsWhetherItIsDownsampled(t *testing.T) {
-	for seconds, want := range map[int64]bool{500: false, 505: true, 1100: true} { // 500 s are exactly maxHistory commits
-		history, err := ReadCommitHistory(busyLog{1000, seconds}, "g")
-		if err != nil || history.Downsampled != want {
-			t.Errorf("%d s of commits: Downsampled is %v, want %v: %v", seconds, history.Downsampled, want, err)
-		}
-	}
-}
-
 func TestHistoryOfBusyGroupKeepsOldCommits(t *testing.T) {
 	const partitions = 1000
 	history, err := ReadCommitHistory(busyLog{partitions, 1100}, "g")

@@ -19,8 +19,8 @@ const (
 	Describe      ActionKind = iota // get the group's type and members
 	Read                            // Describe, then get its offsets unless others are in it
 	ReadPending                     // get its offsets, and which of them are in open transactions
-	Check                           // refresh topic metadata, read back offsets and send a heartbeat, as requested
-	Join                            // add the placeholder, fence or replace an old one, or change its subscription
+	Check                           // send the placeholder's heartbeat, or refresh topic metadata
+	Join                            // add the placeholder, take an old one over, or change its subscription
 	Write                           // commit offsets
 	Leave                           // remove the placeholder
 	DeleteOffsets                   // delete offsets
@@ -54,18 +54,12 @@ type Action struct {
 	Topics     []string           // to subscribe to, to refresh, or to get pending offsets for
 	TopicIDs   [][16]byte         // further topics to get pending offsets for
 	Offsets    []group.Offset     // to commit; -1 stands for none
-	Partitions []group.Partition  // to delete, or to read back
+	Partitions []group.Partition  // to delete
 	Config     map[string]*string // the entries that are set
 
-	// Replace makes a Join exchange the leftover placeholder for a new one. A plain Join fences it but keeps its
-	// client id, which names the previous active sidecar. A second member, the bridge, keeps others out meanwhile.
-	Replace bool
-
 	// Options of Read.
-	Lenient          bool // ignore error codes other than those of the plain OffsetFetch
 	OnlyIfUnclaimed  bool // skip the pending offsets if the placeholder is in the group
 	Fenced           bool // someone has taken the placeholder over, so one without a cluster id is theirs
-	WithHistory      bool // add the group's local commit history
 	WithConfig       bool // add the group's consumer.* configuration
 	ProbeProtocol    bool // if the group has members, find out whether the cluster supports KIP-848
 	ProbeOffsetTopic bool // if there is no coordinator, find out whether __consumer_offsets cannot be created
@@ -80,8 +74,8 @@ type Action struct {
 type Result struct {
 	// Err is an error code for the whole group, as a kerr error, or the reason why there was no response.
 	Err error
-	// These errors do not fail the action. DescribeErr and PendingErr are set only if it is Lenient.
-	DescribeErr, PendingErr, ConfigErr error
+	// ConfigErr does not fail the action.
+	ConfigErr error
 
 	Group   UpstreamGroup
 	Offsets []group.Offset
@@ -89,12 +83,11 @@ type Result struct {
 	Hidden  []string                  // topics in Checked that the sidecars may not describe, so Offsets may lack theirs
 	Pending []group.Partition         // whose newest offset is in an open transaction
 	Absent  map[group.Partition]bool  // that certainly have no offset
-	History []group.Commit            // oldest first
 	Config  map[string]*string        // the entries that are set for this group
 	Claim   Claim                     // after a Join
 	Codes   map[group.Partition]int16 // the error codes of a Write, except 0
 
-	HistoryDownsampled bool // History omits some commits because there were too many
+	TookOver           bool // a Join has fenced a placeholder that was still in the group
 	NotDeleted         bool // a DeleteOffsets or DeleteGroup lacked the DELETE ACL
 	NoConsumerProtocol bool // see Action.ProbeProtocol
 	NoOffsetsTopic     bool // see Action.ProbeOffsetTopic
@@ -142,8 +135,6 @@ type UpstreamGroup struct {
 	Holder       string   // the client id and host of this cluster's placeholder; "" if it is not in the group
 	HolderID     string   // that placeholder's member id
 	Inherited    bool     // a lost cluster of this name left that placeholder, so it has not kept that cluster out
-	HasBridge    bool     // a replacement was interrupted, and has left its bridge in the group
-	Subscription []string // that placeholder's topics, if the group is Stable
 }
 
 // ExcludesClassic reports whether a consumer with the classic protocol, such as the placeholder, must not join.

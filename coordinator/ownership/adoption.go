@@ -52,7 +52,7 @@ func (m *Machine) postponeAdoption(e *entry, err error) {
 		m.log(slog.LevelWarn, "upstream denies access to the group, adoption postponed", e.id,
 			"err", err, "hint", HintFor(err))
 	}
-	e.move.allRelayedSince, e.move.logged = time.Time{}, true
+	e.move.allRelayed, e.move.logged = period{}, true
 }
 
 // mayAdopt reports whether a group with the reason DirectMembers is a candidate for automatic adoption.
@@ -68,10 +68,10 @@ func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 	e.move.logged = false
 	switch {
 	case !m.allMembersRelayed(e, g) || !g.Stable:
-		e.move.allRelayedSince = time.Time{}
-	case e.move.allRelayedSince.IsZero():
-		e.move.allRelayedSince = m.now
-	case m.now.Sub(e.move.allRelayedSince) >= AdoptAfter && !e.move.hasSilentMember():
+		e.move.allRelayed.end()
+	case !e.move.allRelayed.holds:
+		e.move.allRelayed.begin(m.now)
+	case e.move.allRelayed.length(m.now) >= AdoptAfter && !e.move.hasSilentMember():
 		if m.setOwner(e, Owner{Adopting, DirectMembers}) {
 			m.log(slog.LevelInfo, "all members connect through sidecars, adopting the group", e.id)
 		}
@@ -82,7 +82,7 @@ func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 // That member may be dead, and adopting would leave all partitions unread until its session expires. A member that dies
 // after that point is not detected.
 func (mv *migration) hasSilentMember() bool {
-	since := mv.allRelayedSince.Add(AdoptAfter - DirectMemberGrace)
+	since := mv.allRelayed.since.Add(AdoptAfter - DirectMemberGrace)
 	for _, heardAt := range mv.relayed {
 		if heardAt.Before(since) {
 			return true
@@ -100,14 +100,14 @@ func (m *Machine) allMembersRelayed(e *entry, g *UpstreamGroup) bool {
 	maps.DeleteFunc(mv.relayed, func(id string, _ time.Time) bool { return !current[id] })
 	all := len(mv.relayed) == len(g.Members)
 	if all {
-		mv.directSince = time.Time{}
-	} else if mv.directSince.IsZero() {
-		mv.directSince = m.now
+		mv.someDirect.end()
+	} else {
+		mv.someDirect.begin(m.now)
 	}
 	return all
 }
 
 // hasDirectMember reports whether some member has had time to come through a sidecar, and has not.
 func (m *Machine) hasDirectMember(e *entry, g *UpstreamGroup) bool {
-	return !m.allMembersRelayed(e, g) && m.now.Sub(e.move.directSince) >= DirectMemberGrace
+	return !m.allMembersRelayed(e, g) && e.move.someDirect.length(m.now) >= DirectMemberGrace
 }

@@ -16,9 +16,8 @@ const (
 
 	heartbeatInterval = ClaimSession / 3
 	heartbeatRetry    = 2 * time.Second
-	slowJoin          = 5 * time.Second // from sending a Read to the end of the Join; others may have come and gone
-	maxJoining        = 128             // each Join takes a connection, for 3 s if the group is empty
-	readFreshFor      = time.Second     // how old a Read may be when the claim is made or released
+	maxJoining        = 128         // each Join takes a connection, for 3 s if the group is empty
+	readFreshFor      = time.Second // how old a Read may be when the claim is made or released
 )
 
 // claimPhase is how far a group's claim has come.
@@ -36,23 +35,22 @@ type claim struct {
 	phase claimPhase
 	Claim // set only while held
 	// leftover means that a placeholder of this cluster may be in the group although the claim is not held. Kafka
-	// accepts commits from no one until it is fenced, replaced or removed.
+	// accepts commits from no one until it is taken over or removed.
 	leftover    bool
-	joined      bool      // this activation has had the claim before, so a leftover placeholder has its client id
-	hasBridge   bool      // the bridge is still in the group, and fencing the placeholder would leave it there
-	joinedLate  bool      // others may have come and gone between the last Read and the Join
+	joined      bool      // this activation has had the claim before
+	hadGap      bool      // the group may have been without a placeholder at some time since the last Read began
 	fenced      bool      // someone else took the placeholder over, and may still have it
 	topics      []string  // the placeholder's subscription
 	since       time.Time // when the phase began
-	exclusiveAt time.Time // when it was last certain that no one else had the group
+	confirmedAt time.Time // when it was last certain that no one else had the group
 	heartbeatAt time.Time
 	readsAfter  uint64 // a Read with a lower sequence number predates a lapse or the deletion of the group
 	inUse       bool   // while queued: it is in the queue of groups with members
 
-	err          error     // why the upstream cluster rejected the last join
-	retryAt      time.Time // when to try again after that
-	missingSince time.Time // since when the group has had members but no claim
-	unprotected  string    // why, once that is reported
+	err         error     // why the upstream cluster rejected the last join
+	retryAt     time.Time // when to try again after that
+	missing     period    // the group has members but no claim
+	unprotected string    // why, once that is reported
 }
 
 func (c *claim) isHeld() bool { return c.phase == held }
@@ -60,7 +58,7 @@ func (c *claim) isHeld() bool { return c.phase == held }
 // hasFreshClaim reports whether a group's claim is held and cannot have lapsed unnoticed, as while a machine sleeps.
 func (m *Machine) hasFreshClaim(id string) bool {
 	e := m.entries[id]
-	return e != nil && e.claim.isHeld() && m.elapsed(e.claim.exclusiveAt) < ClaimSession
+	return e != nil && e.claim.isHeld() && m.elapsed(e.claim.confirmedAt) < ClaimSession
 }
 
 // canTakeOver reports whether the leftover placeholder is this activation's own, so that a Join returns at once.
@@ -164,13 +162,8 @@ func (m *Machine) nextClaim(e *entry) *Action {
 
 func leaveAction(e *entry) *Action { return &Action{Kind: Leave, Claim: e.claim.Claim} }
 
-// joinAction returns the Join for a group. A placeholder left by the previous active sidecar is replaced. It is only
-// fenced, which is faster, if the group is transactional or migrating or the last Join was rejected. A leftover bridge
-// always forces a replacement.
 func (m *Machine) joinAction(e *entry) *Action {
-	c := &e.claim
-	replace := c.leftover && (c.hasBridge || !c.joined && c.err == nil && m.Owner(e.id) == Owner{})
-	return &Action{Kind: Join, Claim: c.Claim, Topics: m.subscription(e), Replace: replace}
+	return &Action{Kind: Join, Claim: e.claim.Claim, Topics: m.subscription(e)}
 }
 
 // subscription returns the topics that the placeholder should subscribe to. Kafka neither expires nor deletes their
@@ -187,13 +180,10 @@ func (m *Machine) subscription(e *entry) []string {
 }
 
 func (m *Machine) finishJoin(e *entry, a *Action, c Claim) {
-	if !m.finishLapseCheck(e, c.Generation) {
-		m.loseClaim(e)
-		return
+	if e.claim.hadGap { // only a Read under the claim is final
+		m.invalidate(e)
 	}
-	if !e.claim.leftover || a.Replace { // Kafka ignores the subscription of a static member that only fences another
-		e.claim.topics = a.Topics
-	}
+	e.claim.topics = a.Topics
 	m.setClaimPhase(e, held)
 	e.claim.Claim, e.claim.joined, e.claim.leftover, e.claim.err = c, true, false, nil
 	m.confirmClaim(e, a)
@@ -206,7 +196,17 @@ func (m *Machine) finishJoin(e *entry, a *Action, c Claim) {
 // confirmClaim notes that the upstream cluster has accepted a request from the placeholder.
 func (m *Machine) confirmClaim(e *entry, a *Action) {
 	if e.claim.isHeld() {
-		e.claim.exclusiveAt, e.claim.heartbeatAt = a.startedAt, m.now.Add(heartbeatInterval)
+		e.claim.confirmedAt, e.claim.heartbeatAt = a.startedAt, m.now.Add(heartbeatInterval)
+	}
+}
+
+func (m *Machine) finishCheck(e *entry, a *Action) {
+	if a.Claim == (Claim{}) || a.Claim != e.claim.Claim {
+		return
+	}
+	m.confirmClaim(e, a)
+	if m.failing[e] {
+		m.succeed(e)
 	}
 }
 
@@ -230,7 +230,6 @@ func (m *Machine) loseClaim(e *entry) {
 
 // joinRejected handles an error code that is unlikely to pass soon. Offsets are written without a claim meanwhile.
 func (m *Machine) joinRejected(e *entry, err error) {
-	m.failLapseCheck(e)
 	wait := MaxRetry
 	if e.claim.err == nil { // a consumer may have been faster, which the next Read shows
 		wait = FirstRetry
@@ -240,21 +239,21 @@ func (m *Machine) joinRejected(e *entry, err error) {
 	e.claim.err, e.claim.retryAt = err, m.now.Add(wait)
 }
 
-// isNotMember reports whether an error means that the placeholder's member id or generation is no longer valid.
-func isNotMember(err error) bool {
+// IsNotMember reports whether an error means that the placeholder's member id or generation is no longer valid.
+func IsNotMember(err error) bool {
 	return slices.ContainsFunc([]*kerr.Error{
 		kerr.UnknownMemberID, kerr.FencedInstanceID, kerr.IllegalGeneration, kerr.RebalanceInProgress,
 		kerr.GroupIDNotFound, kerr.StaleMemberEpoch,
 	}, func(code *kerr.Error) bool { return errors.Is(err, code) })
 }
 
-// claimRejected handles an error for which isNotMember is true.
+// claimRejected handles an error for which IsNotMember is true.
 func (m *Machine) claimRejected(e *entry, err error) {
 	if errors.Is(err, kerr.UnknownMemberID) {
 		m.status.ClaimsLost++
 	}
 	e.claim.fenced = errors.Is(err, kerr.FencedInstanceID)
-	if m.now.Sub(e.claim.since) < FirstRetry && m.now.Sub(e.claim.exclusiveAt) < FirstRetry {
+	if m.now.Sub(e.claim.since) < FirstRetry && m.now.Sub(e.claim.confirmedAt) < FirstRetry {
 		m.fail(e, &Action{Kind: Join, startedAt: m.now}, err) // it may reject the next one too
 	}
 	m.lapse(e)
@@ -265,7 +264,7 @@ func (m *Machine) claimRejected(e *entry, err error) {
 func (m *Machine) checkLapse(e *entry) {
 	c := &e.claim
 	reliedOn := c.phase >= granted || c.leftover && e.obstacle.kind != denied
-	if !reliedOn || m.elapsed(c.exclusiveAt) < ClaimSession {
+	if !reliedOn || m.elapsed(c.confirmedAt) < ClaimSession {
 		return
 	}
 	if c.phase == granted && !c.leftover && m.elapsed(c.since) < ClaimSession {
@@ -295,7 +294,6 @@ func (m *Machine) checkClaim(id string) *entry {
 		e = m.entryOf(id)
 	}
 	if e != nil {
-		m.saveLapseCheck(e)
 		m.checkLapse(e)
 	}
 	return e
@@ -307,29 +305,12 @@ func (m *Machine) elapsed(then time.Time) time.Duration {
 	return max(m.now.Sub(then), m.now.Round(0).Sub(then))
 }
 
-// noteLateJoin makes the group be read again if the placeholder may have joined long after the last Read.
-func (m *Machine) noteLateJoin(e *entry, a *Action, err error) {
-	if a.Claim != (Claim{}) || m.Owner(e.id).Phase.IsUpstream() {
-		return
-	}
-	_, responded := ErrorDeadline(err)
-	late := err != nil && !responded || m.now.Sub(e.sync.vacantAt) > slowJoin // a lost request may still arrive
-	if late || err != nil {
-		e.claim.joinedLate = e.claim.joinedLate || late
-		m.invalidate(e)
-	}
-	// Mark it stale, so that the next active sidecar reads it again too. Not for a transactional group, whose own
-	// commits would then look like another client's.
-	if record := m.importOf(e.id); late && err == nil && record.isImported() && !m.Owner(e.id).Transactional() {
-		m.markStale(e, record)
-	}
-}
-
 // lapse records that others may have used the group, and has it read again. Its requests wait for that, unless a
 // deletion is pending or the disk is full.
 func (m *Machine) lapse(e *entry) {
 	m.loseClaim(e)
-	e.demand.importedAt, e.claim.exclusiveAt, e.claim.readsAfter = time.Time{}, m.now, m.nextSequence()
+	e.demand.imported.end()
+	e.claim.confirmedAt, e.claim.readsAfter = m.now, m.nextSequence()
 	if record := m.importOf(e.id); record.isImported() {
 		m.markStale(e, record)
 	}

@@ -82,20 +82,21 @@ func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
 
 // awaitsOutcome reports whether the outcome of a transaction has yet to be read.
 func (m *Machine) awaitsOutcome(e *entry) bool {
-	return !e.sync.copyAt.IsZero() || e.pending.offsets != nil && m.now.Before(e.pending.keepUntil())
+	return e.sync.transacting || e.pending.offsets != nil && m.now.Before(e.pending.keepUntil())
 }
 
 // mayRelease reports whether the upstream cluster is known to have all of a group's offsets. At its next use, one that
 // is missing upstream counts as deleted.
 func (m *Machine) mayRelease(e *entry, record importRecord) bool {
-	return record.state != deleting && e.sync.rejected == nil && !e.sync.hasUnconfirmedWitness()
+	return record.state != deleting && e.sync.rejected == nil
 }
 
 // release records that the upstream offsets apply at the group's next use. The placeholder leaves afterwards.
 func (m *Machine) release(e *entry, record importRecord, state importState) {
-	at := m.now.UnixMilli()
+	at := max(m.now.UnixMilli(), m.lastCommit(e.id)) // a sidecar whose clock is ahead may have stamped that commit
 	if !m.editOrRetry(e, func(ed group.Editor) {
 		m.putImport(ed, e.id, record.with(state, at))
+		ed.DeleteBases(e.id) // they equal the local offsets
 		if m.lifecycle != releasing && m.Owner(e.id) == (Owner{Local, Transactions}) {
 			putOwner(ed, e.id, Owner{})
 		}
@@ -105,11 +106,22 @@ func (m *Machine) release(e *entry, record importRecord, state importState) {
 	if state == idle {
 		m.scan.idle = append(m.scan.idle, idleGroup{e.id, at})
 	}
-	e.demand.importedAt = time.Time{}
+	e.demand.imported.end()
 	if m.lifecycle != releasing {
 		e.pending, e.use.phase = pending{action: e.pending.action}, inUse
 	}
 	m.advanceAt(e, m.now)
+}
+
+// unrelease lets a released group accept commits without an import. Its local offsets become the base.
+func (m *Machine) unrelease(e *entry, record importRecord) {
+	offsets := slices.DeleteFunc(slices.Collect(m.state.Offsets(e.id, m.cfg.Topics)),
+		func(o group.Offset) bool { return !record.covers(o) })
+	m.edit(func(ed group.Editor) {
+		ed.DeleteBases(e.id)
+		ed.RecordStored(e.id, offsets)
+	})
+	m.markStale(e, record)
 }
 
 // finishExistenceCheck deletes a released group that the upstream cluster no longer has. The
@@ -159,11 +171,11 @@ func (m *Machine) ReleaseAll(now time.Time) {
 	m.now, m.lifecycle = now, releasing
 	for _, e := range m.entries {
 		if e.obstacle.kind == denied {
-			e.obstacle.last = time.Time{} // try once more
+			e.obstacle.denial = probation // once more
 		}
 		e.retry = retry{}
-		if !e.sync.copyAt.IsZero() {
-			e.sync.copyAt = time.Time{}
+		if e.sync.transacting {
+			e.sync.transacting = false
 			m.invalidate(e)
 		}
 	}
@@ -193,7 +205,7 @@ func (m *Machine) nextRelease(e *entry, record importRecord) *Action {
 	}
 	upToDate := e.sync.phase == known && !e.sync.isBehind() && m.isCurrent(e.id, record)
 	// The delay lets the request that has caused an import be served first.
-	if upToDate && m.isMirrored(e.id) && m.mayRelease(e, record) && m.isDue(e, e.demand.importedAt.Add(changeDelay)) {
+	if upToDate && m.isMirrored(e.id) && m.mayRelease(e, record) && m.isDue(e, e.demand.imported.since.Add(changeDelay)) {
 		m.release(e, record, released)
 	}
 	return nil
@@ -202,7 +214,7 @@ func (m *Machine) nextRelease(e *entry, record importRecord) *Action {
 // keepsClaim reports whether the last sidecar leaves the placeholder to expire, because a member is in the middle of a
 // transaction. After a restart, only the placeholder can show that the outcome is not another consumer's commit.
 func (m *Machine) keepsClaim(e *entry) bool {
-	return m.lifecycle == releasing && !e.sync.copyAt.IsZero() && m.state.Info(e.id).Members > 0
+	return m.lifecycle == releasing && e.sync.transacting && m.state.Info(e.id).Members > 0
 }
 
 // hasGivenUp reports whether the last sidecar has tried to release a group, and further attempts would fail too.

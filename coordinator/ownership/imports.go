@@ -1,7 +1,6 @@
 package ownership
 
 import (
-	"cmp"
 	"iter"
 	"time"
 
@@ -11,7 +10,7 @@ import (
 )
 
 const (
-	// ImportValidFor is how long a read is reused: for a group that does not exist yet, an OffsetDelete, a new member
+	// ImportValidFor is how long a read is reused: for a group that does not exist yet, a new member
 	// of a transactional group, or a topic that was unknown or had pending offsets.
 	ImportValidFor = 5 * time.Second
 
@@ -54,25 +53,23 @@ type demand struct {
 	topics   []string
 	topicIDs [][16]byte
 
-	importedAt   time.Time
+	imported     period    // the last import may be reused
 	readSequence uint64    // when the last successful Read ended
 	upstreamType GroupType // according to that Read
-	servedFetch  bool      // a fetch got the local offsets because the upstream ones could not be read
-	needsHistory bool      // the next Read must include the commit history
 }
 
 // importOf returns a group's import record, as stale if the lapse record applies to it.
 func (m *Machine) importOf(id string) importRecord {
 	r := decodeImport(m.state.Lookup(group.ImportRecord, id))
-	lapsed := m.scan.lapsedAt != 0 && r.isImported() && !m.scan.reimported[id]
+	lapsed := m.scan.lapse.holds && r.isImported() && !m.scan.reimported[id]
 	if lapsed && m.state.Info(id).Exists && m.isMirrored(id) {
-		return r.with(stale, m.scan.lapsedAt)
+		return r.with(stale, m.scan.lapse.since.UnixMilli())
 	}
 	return r
 }
 
 func (m *Machine) putImport(ed group.Editor, id string, r importRecord) {
-	if m.scan.lapsedAt != 0 && r.isImported() {
+	if m.scan.lapse.holds && r.isImported() {
 		m.scan.reimported[id] = true
 	}
 	ed.Put(group.ImportRecord, id, r.encode())
@@ -86,17 +83,15 @@ func (m *Machine) isCurrent(id string, r importRecord) bool {
 
 // wasJustImported reports whether the last import is less than ImportValidFor old. The entry may be nil.
 func (m *Machine) wasJustImported(e *entry) bool {
-	return e != nil && m.now.Sub(e.demand.importedAt) < ImportValidFor
+	return e != nil && e.demand.imported.holds && e.demand.imported.length(m.now) < ImportValidFor
 }
 
 // hasNewestOffsets reports whether a group's local offsets are, as far as is known, at least as new as those upstream.
 // It is not enough that the group exists: a consumer of the local offsets topic creates one without an import.
 func (m *Machine) hasNewestOffsets(id string, r importRecord) bool {
 	switch {
-	case !m.state.Info(id).Exists:
+	case !m.state.Info(id).Exists, r.isReleased():
 		return false
-	case r.isReleased():
-		return m.committedSince(id, r.at)
 	case r.state == notImported && m.cfg.LocalOffsetsTopic:
 		committed, _ := m.state.GroupTopics(id)
 		return len(committed) > 0
@@ -125,14 +120,11 @@ func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record impo
 		return outdated && (traits.Heartbeat || traits.Waits) && m.state.Info(id).Members > 0 &&
 			!m.isDenied(e) && m.modeOf(id) != Off
 	}
-	// After a deletion, every upstream offset without a local one counts as deleted. So those are imported first.
-	deletes := req.Key() == int16(kmsg.OffsetDelete) && record.isImported() &&
-		(m.isMirrored(id) || m.hasFreshClaim(id))
 	awaitsRead := m.addsTransactionalMember(id, req) && (e == nil || m.now.Sub(e.sync.readAt) >= ImportValidFor)
-	if m.isCurrent(id, record) && !e.isBlocked() && !deletes && !awaitsRead {
+	if m.isCurrent(id, record) && !e.isBlocked() && !awaitsRead {
 		return false
 	}
-	if m.isDenied(e) && (wanted == toCommit || !m.isRechecking(e)) || m.wasJustImported(e) {
+	if m.isDenied(e) || m.wasJustImported(e) {
 		return false
 	}
 	return m.mayImport(id) && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
@@ -166,9 +158,8 @@ var importRequired = group.Problem{
 // or repeat records, so the request waits and then gets an error that clients retry.
 func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	wanted, newest := intentOf(r.Body), m.hasNewestOffsets(r.Group, record)
-	topics, topicIDs := group.TopicsOf(r.Body, m.cfg.Topics), group.UnnamedTopics(r.Body, m.cfg.Topics)
-	if wanted == toFetch && record.state == idle && !newest {
-		if len(topics)+len(topicIDs) > 0 {
+	if wanted == toFetch && record.state == idle {
+		if m.startsConsuming(r.Body) {
 			m.edit(func(ed group.Editor) { ed.Touch(r.Group, "") })
 		}
 		return Decision{Verdict: RelayOnce}
@@ -184,23 +175,15 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 		}
 	}
 	until := m.waitUntil(r)
-	if m.isRechecking(e) {
-		until = earlier(until, e.obstacle.recheckAt.Add(recheckWait))
-	}
 	if wanted == toJoinConsumer && e.obstacle.hasClassicReaders() { // librdkafka times out a rejoin after one heartbeat interval
 		until = earlier(until, r.Wait.Since.Add(maxHeartbeatWait))
 	}
 	mayGoAhead := newest && !e.isBlocked() && !m.addsTransactionalMember(e.id, r.Body) && !m.startsWithoutOffset(r)
 	if since, silent := m.silentSince(e); mayGoAhead {
-		// Only an OffsetDelete gets here with a current group. It waits at most silentAfter, even behind a Join.
-		if m.isCurrent(e.id, record) {
-			since, silent = earlier(since, r.Wait.Since), true
-		}
 		if silent && m.now.Sub(since) >= silentAfter {
 			if !m.state.Info(e.id).InUse { // groups with members are retried often anyway
 				e.retry.failures = min(e.retry.failures, 1)
 			}
-			e.demand.servedFetch = e.demand.servedFetch || wanted == toFetch
 			m.advanceSoon(e)
 			return Decision{Verdict: Serve}
 		}
@@ -210,11 +193,18 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 		m.advanceSoon(e)
 		return m.importTimedOut(e, r, wanted)
 	}
+	return m.awaitImport(e, r, until)
+}
+
+// awaitImport is like await, and has the group read.
+func (m *Machine) awaitImport(e *entry, r *Request, until time.Time) Decision {
+	d := &e.demand
 	if !m.isAwaited(e) {
-		e.demand.intent = noIntent
+		d.intent = noIntent
 	}
-	if wanted >= e.demand.intent {
-		e.demand.intent, e.demand.topics, e.demand.topicIDs = max(wanted, toFetch), topics, topicIDs
+	if wanted := intentOf(r.Body); wanted >= d.intent {
+		d.intent = max(wanted, toFetch)
+		d.topics, d.topicIDs = group.TopicsOf(r.Body, m.cfg.Topics), group.UnnamedTopics(r.Body, m.cfg.Topics)
 	}
 	return m.await(e, r, until)
 }
@@ -323,10 +313,10 @@ func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action
 	case e.claim.isHeld() && (info.Exists || m.lifecycle == releasing || m.isDue(e, e.use.at.Add(unusedImportFor))):
 		return leaveAction(e)
 	case !info.Exists && record.state != notImported && m.lifecycle != releasing && m.Mode(e.id) != Passthrough:
-		if m.isDue(e, later(e.use.at, e.demand.importedAt).Add(unusedImportFor)) {
+		if m.isDue(e, later(e.use.at, e.demand.imported.since).Add(unusedImportFor)) {
 			m.editOrRetry(e, func(ed group.Editor) { m.forgetImport(ed, e.id) })
 		} else if m.wasJustImported(e) {
-			m.revisitAt(e, m.now.Add(changeDelay+m.now.Sub(e.demand.importedAt))) // a first join has no record yet
+			m.revisitAt(e, m.now.Add(changeDelay+m.now.Sub(e.demand.imported.since))) // a first join has no record yet
 		}
 	case e.use.phase == checkingExistence && m.lifecycle == running:
 		return m.nextDescribe(e, 0)
@@ -341,7 +331,7 @@ func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool 
 	switch {
 	case (owner.Phase != Local || e.use.phase == refreshing) && m.lifecycle != releasing:
 		return true
-	case m.isRechecking(e):
+	case m.isRechecking(e) && m.lifecycle != releasing:
 		return true
 	case !m.mayImport(e.id):
 		return false
@@ -352,8 +342,7 @@ func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool 
 	case m.lifecycle == releasing:
 		return record.state == stale || e.sync.isBehind()
 	}
-	committedWhileDenied := e.obstacle.kind == denied && m.committedSince(e.id, record.at)
-	return record.state == stale || e.sync.isBehind() || m.state.Info(e.id).InUse || committedWhileDenied
+	return record.state == stale || e.sync.isBehind() || m.state.Info(e.id).InUse || e.obstacle.kind == denied
 }
 
 // isConsuming reports whether a group has local members that subscribe to upstream topics.
@@ -365,6 +354,7 @@ func (m *Machine) isConsuming(id string) bool {
 // forgetImport deletes the records of a group that no longer exists.
 func (m *Machine) forgetImport(ed group.Editor, id string) {
 	ed.Put(group.ImportRecord, id, nil)
+	ed.DeleteBases(id)
 	if StoredOwner(m.state, id).Phase == Local {
 		putOwner(ed, id, Owner{})
 	}
@@ -375,11 +365,9 @@ func (m *Machine) readAction(e *entry, record importRecord) *Action {
 	a := &Action{
 		Kind:             Read,
 		Topics:           append(committed, subscribed...),
-		Lenient:          m.hasFailedFor(e, RejectionTimeout/2),
 		ProbeOffsetTopic: m.hasFailedFor(e, NoOffsetsTopicTimeout),
 		Fenced:           e.claim.fenced,
-		WithHistory:      e.demand.needsHistory,
-		OnlyIfUnclaimed:  m.isCurrent(e.id, record) && !m.Owner(e.id).Transactional(),
+		OnlyIfUnclaimed:  m.isCurrent(e.id, record) && !e.claim.hadGap && !m.Owner(e.id).Transactional(),
 	}
 	if m.wantsImport(e) {
 		a.Topics, a.TopicIDs = append(a.Topics, e.demand.topics...), e.demand.topicIDs
@@ -398,7 +386,7 @@ func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 		m.finishAdoptionRead(e, a, r)
 		return
 	}
-	m.noteClaim(e, r)
+	m.noteClaim(e, &r.Group)
 	record := m.importOf(e.id)
 	if r.Group.ExcludesClassic() || len(r.Group.Members) > 0 {
 		m.foundOthers(e, a, r)
@@ -417,7 +405,7 @@ func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 	case !m.importOffsets(e, a, r, record, wanted != noIntent):
 		return
 	}
-	m.clearObstacle(e, cmp.Or(r.DescribeErr, r.PendingErr))
+	m.clearObstacle(e)
 	if m.failing[e] || e.retry.kind == Read {
 		m.succeed(e)
 	}
@@ -425,24 +413,13 @@ func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 }
 
 // noteClaim updates the claim from a description of the upstream group.
-func (m *Machine) noteClaim(e *entry, r *Result) {
-	g := &r.Group
-	if r.DescribeErr != nil {
-		if e.claim.isHeld() {
-			g.Holder = e.claim.MemberID
-		} else { // a join could end the members of a KIP-848 group
-			m.failLapseCheck(e)
-			m.setClaimPhase(e, unclaimed)
-			e.claim.leftover, e.claim.err, e.claim.retryAt = false, r.DescribeErr, m.now.Add(MaxRetry)
-		}
-		return
-	}
+func (m *Machine) noteClaim(e *entry, g *UpstreamGroup) {
 	if e.claim.isHeld() && g.Holder == "" {
 		m.status.ClaimsLost++
 		m.lapse(e)
 	}
-	if e.claim.leftover = g.Holder != "" && !e.claim.isHeld(); e.claim.leftover {
-		e.claim.topics, e.claim.exclusiveAt = g.Subscription, m.now
+	if !e.claim.isHeld() {
+		e.claim.leftover, e.claim.confirmedAt = g.Holder != "", m.now
 	}
-	e.claim.fenced, e.claim.hasBridge = e.claim.fenced && g.OtherClaims > 0, g.HasBridge
+	e.claim.fenced = e.claim.fenced && g.OtherClaims > 0
 }

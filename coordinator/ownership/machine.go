@@ -107,16 +107,14 @@ type entry struct {
 	id     string
 	action *Action // in flight; nil if there is none
 
-	claim    claim      // claim.go
-	sync     syncState  // sync.go
-	early    earlyWrite // earlywrite.go
-	obstacle obstacle   // obstacle.go
-	retry    retry      // retry.go
-	demand   demand     // imports.go
-	pending  pending    // pending.go
-	lapse    lapseCheck // lapsecheck.go
-	move     migration  // migration.go
-	use      usage      // idle.go
+	claim    claim     // claim.go
+	sync     syncState // sync.go
+	obstacle obstacle  // obstacle.go
+	retry    retry     // retry.go
+	demand   demand    // imports.go
+	pending  pending   // pending.go
+	move     migration // migration.go
+	use      usage     // idle.go
 
 	dueAt     time.Time // when to advance it again; zero if only an event can
 	heapIndex int       // in timers; -1 if it has no timer
@@ -257,14 +255,10 @@ func (m *Machine) Finish(now time.Time, a *Action, r *Result) {
 	case e.pending.action == a:
 		m.finishReadPending(e, r)
 		return
-	case e.early.action == a:
-		m.finishEarlyAction(e, a, r)
-		return
 	case e.action != a:
 		return
 	}
 	e.action = nil
-	e.endEarlyWrite()
 	m.finish(e, a, r)
 	if m.isAwaited(e) {
 		m.wake(e.id)
@@ -274,11 +268,11 @@ func (m *Machine) Finish(now time.Time, a *Action, r *Result) {
 }
 
 func (m *Machine) finish(e *entry, a *Action, r *Result) {
-	if a.Kind == Join {
-		m.noteLateJoin(e, a, r.Err)
+	if a.Kind == Join && a.Claim == (Claim{}) && !r.TookOver && !IsCoordinatorMoving(r.Err) {
+		e.claim.hadGap = true
 	}
 	sessionExpired := a.Kind != Describe && m.elapsed(a.startedAt) >= ClaimSession
-	expiredDuringJoin := a.Claim == Claim{} && isNotMember(r.Err) // suspended between JoinGroup and SyncGroup
+	expiredDuringJoin := a.Claim == Claim{} && IsNotMember(r.Err) // suspended between JoinGroup and SyncGroup
 	switch {
 	case a.Kind == Describe && e.use.phase == checkingExistence:
 		m.finishExistenceCheck(e, a, r)
@@ -302,7 +296,7 @@ func (m *Machine) actionSucceeded(e *entry, a *Action, r *Result) {
 	case Read:
 		m.finishRead(e, a, r)
 	case Check:
-		m.finishCheck(e, a, r)
+		m.finishCheck(e, a)
 	case Join:
 		m.finishJoin(e, a, r.Claim)
 	case Write:
@@ -318,19 +312,19 @@ func (m *Machine) actionSucceeded(e *entry, a *Action, r *Result) {
 
 // actionFailed handles an error for a whole action.
 func (m *Machine) actionFailed(e *entry, a *Action, r *Result) {
-	if a.Claim != (Claim{}) && a.Kind != Read && isNotMember(r.Err) {
+	if a.Claim != (Claim{}) && a.Kind != Read && IsNotMember(r.Err) {
 		m.claimRejected(e, r.Err)
 		return
 	}
 	switch {
-	case a.Kind == Join, a.Kind == Write, a.Kind == Check && IsRejection(r.Err):
+	case a.Kind == Join, a.Kind == Write, (a.Kind == Check || a.Kind == Leave) && IsRejection(r.Err):
 		m.loseClaim(e) // the request may still arrive; the next Join fences it
 	case a.Kind == Check:
 		e.claim.heartbeatAt = m.now.Add(heartbeatRetry)
 	case a.Kind == DeleteGroup, a.Kind == DeleteOffsets:
 		m.invalidate(e) // others may use the group before the next attempt
 	}
-	joinRejected := a.Kind == Join && IsRejection(r.Err) && !IsDenied(r.Err) && !isNotMember(r.Err)
+	joinRejected := a.Kind == Join && IsRejection(r.Err) && !IsDenied(r.Err) && !IsNotMember(r.Err)
 	switch {
 	case errors.Is(r.Err, context.Canceled):
 	case joinRejected && m.Owner(e.id).Phase == Local:
@@ -355,7 +349,6 @@ func (m *Machine) advance(e *entry) {
 			m.releaseSlot(e)
 		}
 	}
-	m.advanceEarlyWrite(e)
 	if e.action == nil && e.dueAt.IsZero() && e.slot.queuedIn == nil && !m.isNeeded(e) {
 		if m.hasGivenUp(e) && m.isMirrored(e.id) && m.hasUnwrittenOffsets(e) {
 			m.log(slog.LevelWarn, "could not mirror the final offsets", e.id,
@@ -393,13 +386,10 @@ func (m *Machine) next(e *entry) *Action {
 // nextLocal is next for a group whose members, if it has any, are in the sidecars.
 func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
 	if e.claim.isHeld() && m.isDue(e, e.claim.heartbeatAt) {
-		return m.checkAction(e, nil, true)
+		return &Action{Kind: Check, Claim: e.claim.Claim}
 	}
 	record := m.importOf(e.id)
-	recentlyDeleted := record.state == deleting && m.now.Sub(time.UnixMilli(record.at)) < forgetAfter
-	if m.isDenied(e) && (m.state.Info(e.id).Exists || recentlyDeleted) {
-		m.scheduleRecheck(e)
-	}
+	m.scheduleRecheck(e, record)
 	if m.isDenied(e) && !m.isRechecking(e) || !m.mayRetry(e) {
 		return nil
 	}
@@ -444,10 +434,10 @@ func (m *Machine) nextSequence() uint64 {
 func (m *Machine) entryOf(id string) *entry {
 	e := m.entries[id]
 	if e == nil {
-		e = &entry{id: id, heapIndex: -1, lapse: savedLapseCheck(m.state, id)}
-		e.claim.exclusiveAt, e.use.at, e.move.since = m.startedAt, m.now, m.now
+		e = &entry{id: id, heapIndex: -1}
+		e.claim.confirmedAt, e.use.at, e.move.since = m.startedAt, m.now, m.now
 		if m.hasInheritedClaim(id) { // so that checkLapse notices if it expires before the first Read
-			e.claim.leftover, e.claim.exclusiveAt = true, m.startedAt.Add(-heartbeatInterval)
+			e.claim.leftover, e.claim.confirmedAt = true, m.startedAt.Add(-heartbeatInterval)
 		}
 		m.entries[id] = e
 		delete(m.scan.untracked, id)

@@ -28,12 +28,12 @@ const (
 
 // migration is the state of a group's migration that is not replicated.
 type migration struct {
-	since     time.Time // when the current phase began, this activation first saw it, or an adoption's outage ended
-	drainedAt time.Time // when a handover's last member left; zero before that
-	polledAt  time.Time
-	awaited   string // the members that it waits for
-	mixed     bool   // the upstream KIP-848 group has classic members
-	logged    bool   // a warning about the delay has been logged
+	since    time.Time // when the current phase began, this activation first saw it, or an adoption's outage ended
+	drained  period    // a handover's last member has left
+	polledAt time.Time
+	awaited  string // the members that it waits for
+	mixed    bool   // the upstream KIP-848 group has classic members
+	logged   bool   // a warning about the delay has been logged
 
 	failure   error // why the last migration was cancelled
 	failedAt  time.Time
@@ -41,20 +41,22 @@ type migration struct {
 	// configWarning is why the last migration did not copy all of the group's configuration, and how to fix that.
 	configWarning  string
 	configWarnedAt time.Time
-	// abandonedAt is when a denied adoption gave up on a placeholder that may have joined.
-	abandonedAt time.Time
 
 	// For a group with the reason DirectMembers.
-	relayed         map[string]time.Time // by member id: when it last came through the sidecars
-	relayedAt       time.Time            // the latest of those
-	allRelayedSince time.Time            // since when all members have
-	directSince     time.Time            // since when some member has not
+	relayed    map[string]time.Time // by member id: when it last came through the sidecars
+	relayedAt  time.Time            // the latest of those
+	allRelayed period               // all members have
+	someDirect period               // some member has not
 }
 
 // setOwner records the next phase of a migration. It reports false if the disk is full.
 func (m *Machine) setOwner(e *entry, owner Owner) bool {
-	generation := m.generationBeforeLapse(e.id)
-	if !m.editOrRetry(e, func(ed group.Editor) { putOwnerWithCheck(ed, e.id, owner, generation, lapseCheck{}) }) {
+	if !m.editOrRetry(e, func(ed group.Editor) {
+		putOwner(ed, e.id, owner)
+		if owner.Phase.IsUpstream() {
+			ed.DeleteBases(e.id)
+		}
+	}) {
 		return false
 	}
 	m.enterPhase(e, owner)
@@ -63,9 +65,9 @@ func (m *Machine) setOwner(e *entry, owner Owner) bool {
 
 func (m *Machine) enterPhase(e *entry, owner Owner) {
 	mv := &e.move
-	mv.since, mv.polledAt, mv.awaited, mv.logged, mv.allRelayedSince = m.now, time.Time{}, "", false, time.Time{}
+	mv.since, mv.polledAt, mv.awaited, mv.logged, mv.allRelayed = m.now, time.Time{}, "", false, period{}
 	if owner.Phase != Writing {
-		mv.drainedAt = time.Time{}
+		mv.drained.end()
 	}
 	if owner.Phase != Returning {
 		m.invalidate(e)
@@ -261,8 +263,8 @@ func (m *Machine) checkHandoverTimeout(e *entry) {
 	if drained := phase == Writing || phase == Returning && m.state.Info(e.id).Members == 0; !drained {
 		return
 	}
-	e.move.drainedAt = earlier(e.move.drainedAt, m.now)
-	if m.lifecycle == releasing || !m.isDue(e, e.move.drainedAt.Add(HandoverTimeout)) {
+	e.move.drained.begin(m.now)
+	if m.lifecycle == releasing || !m.isDue(e, e.move.drained.since.Add(HandoverTimeout)) {
 		return
 	}
 	why := "no response"
@@ -333,8 +335,11 @@ func (m *Machine) startVacating(e *entry) {
 	m.setOwner(e, next)
 }
 
+// nextVacating removes the placeholder. If the upstream cluster refuses that, it waits for it to expire.
 func (m *Machine) nextVacating(e *entry) *Action {
-	if m.mayRetry(e) && m.acquireSlot(e) {
+	if IsRejection(e.retry.err) && m.now.Sub(e.retry.since) >= ClaimSession {
+		m.finishLeave(e)
+	} else if m.mayRetry(e) && m.acquireSlot(e) {
 		return leaveAction(e)
 	}
 	return nil
@@ -453,22 +458,11 @@ func (m *Machine) adoptionFailed(e *entry, err error) {
 		err = fmt.Errorf("the sidecars need the Read and Describe ACLs on the group: %w", err)
 	}
 	m.log(slog.LevelError, "adoption failed, the group stays upstream", e.id, "err", err)
-	if IsDenied(err) && e.claim.leftover { // without the ACL, the placeholder cannot be removed
-		e.claim.leftover, e.move.abandonedAt = false, m.now
+	if IsDenied(err) { // without the ACL, the placeholder is left to expire
+		e.claim.leftover = false
 	}
 	m.cancelAdoption(e)
 	e.move.failure, e.move.failedAt = err, m.now
-}
-
-// removeAbandonedPlaceholder is called when a placeholder has blocked a relayed join. It reports whether that is the one
-// from a denied adoption, which then leaves. Any other may belong to running sidecars of an older release.
-func (m *Machine) removeAbandonedPlaceholder(id string, g *UpstreamGroup) bool {
-	e := m.entries[id]
-	if e == nil || g.Holder == "" || m.now.Sub(e.move.abandonedAt) >= ClaimSession {
-		return false
-	}
-	e.move.abandonedAt = time.Time{}
-	return m.setOwner(e, Owner{Vacating, m.Owner(id).Reason})
 }
 
 // nextClaiming is next for a group in the phase Claiming. Once the placeholder is in it, Kafka rejects all other joins
@@ -481,8 +475,7 @@ func (m *Machine) nextClaiming(e *entry) *Action {
 	case e.sync.phase == known && !e.claim.isHeld():
 		return m.joinAction(e)
 	}
-	lenient := e.claim.isHeld() && m.hasFailedFor(e, RejectionTimeout/2)
-	return &Action{Kind: Read, Claim: e.claim.Claim, WithConfig: e.claim.isHeld(), Lenient: lenient}
+	return &Action{Kind: Read, Claim: e.claim.Claim, WithConfig: e.claim.isHeld()}
 }
 
 func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
@@ -491,7 +484,7 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 		return
 	}
 	delete(m.failing, e)
-	m.noteClaim(e, r)
+	m.noteClaim(e, &r.Group)
 	if !m.mayContinueAdoption(e, owner, &r.Group) {
 		e.move.polledAt = m.now
 		return
@@ -513,7 +506,8 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 		return
 	}
 	m.enterPhase(e, next)
-	e.move, e.retry, e.obstacle, e.demand.importedAt = migration{adoptedAt: m.now}, retry{}, obstacle{}, m.now
+	e.move, e.retry, e.obstacle, e.claim.hadGap = migration{adoptedAt: m.now}, retry{}, obstacle{}, false
+	e.demand.imported.restart(m.now)
 	if configErr != nil {
 		hint := "set the missing consumer.* entries again through a sidecar"
 		if IsDenied(configErr) {
@@ -538,6 +532,8 @@ func (m *Machine) replaceOffsets(ed group.Editor, id, cluster string, offsets []
 			record.found++
 		}
 	}
+	ed.DeleteBases(id)
+	ed.RecordStored(id, offsets)
 	m.putImport(ed, id, record)
 }
 
@@ -570,7 +566,7 @@ func (m *Machine) forgetGroup(id string) bool {
 	}
 	return m.edit(func(ed group.Editor) {
 		ed.DeleteGroup(id)
-		ed.Put(group.ImportRecord, id, nil)
+		m.forgetImport(ed, id)
 		putOwner(ed, id, Owner{})
 	})
 }

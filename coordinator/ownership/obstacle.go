@@ -22,11 +22,8 @@ const (
 	LoadTimeout           = 10 * time.Minute // likewise, if the coordinator is loading or moving
 	NoOffsetsTopicTimeout = 30 * time.Second // a broker that is starting may not know all topics and brokers yet
 
-	DeniedFor    = 10 * time.Minute // until a denied group is tried again
-	recheckEvery = 5 * time.Second  // minimum interval between early retries of a denied group
-	recheckWait  = 2 * time.Second  // how long requests wait for an early retry
-	ErrorGap     = time.Minute      // a longer pause between attempts restarts the timeouts above
-	forgetAfter  = time.Hour        // without a request, until an obstacle is no longer reported
+	ErrorGap    = time.Minute // a longer pause between attempts restarts the timeouts above
+	forgetAfter = time.Hour   // without a request, until an obstacle is no longer reported
 	// A consumer exits when it is refused because of the group's type, so that is reported for a shorter time.
 	forgetTypeAfter = 5 * time.Minute
 	troubleAfter    = 4 // failures in a row
@@ -89,7 +86,7 @@ type obstacle struct {
 	group       *UpstreamGroup // for the kinds that block
 	since, last time.Time      // when it was first and last seen
 	askedAt     time.Time      // when a client last asked for the group
-	recheckAt   time.Time      // when the last recheck of the denial began; zero once it is denied again
+	denial      denialPhase    // if the kind is denied
 	deniedAt    uint64         // the sequence number of the last denial
 	reported    bool           // it was logged, and is shown in the status
 
@@ -127,67 +124,6 @@ func (o *obstacle) set(kind obstacleKind, now time.Time) {
 		*o = obstacle{kind: kind, since: now, askedAt: o.askedAt, trouble: o.trouble, reported: reported}
 	}
 	o.last = now
-}
-
-// isDenied reports whether the group is served without its upstream offsets for now. The entry may be nil.
-func (m *Machine) isDenied(e *entry) bool {
-	return e != nil && e.obstacle.kind == denied && m.now.Sub(e.obstacle.last) < DeniedFor
-}
-
-// recheckDenial reads a denied group again, in case the cause has been fixed. The denial stands unless that succeeds.
-func (m *Machine) recheckDenial(e *entry) {
-	if o := &e.obstacle; m.isDenied(e) && m.now.Sub(o.recheckAt) >= recheckEvery {
-		o.recheckAt = m.now
-		m.advanceSoon(e)
-	}
-}
-
-// scheduleRecheck retries a denied group after DeniedFor. While it has members and lacks an ACL, it is retried sooner,
-// at doubling intervals, so that a short gap in its ACLs does not let the claim expire.
-func (m *Machine) scheduleRecheck(e *entry) {
-	o := &e.obstacle
-	m.revisitAt(e, o.last.Add(DeniedFor))
-	if m.lacksACL(e) && m.state.Info(e.id).InUse && m.isDue(e, o.last.Add(max(recheckEvery, o.last.Sub(o.since)))) {
-		m.recheckDenial(e)
-		m.revisitAt(e, m.now.Add(recheckEvery)) // in case it gets no response
-	}
-}
-
-// AwaitRecheck retries a group that was denied before the request arrived, in case its ACL has been granted since. It
-// returns Wait until the result is known, for at most recheckWait, and Serve otherwise. Serve does not mean that access
-// was restored.
-func (m *Machine) AwaitRecheck(now time.Time, r *Request) Decision {
-	m.now = now
-	e := m.entries[r.Group]
-	// A Read needs only the Describe ACL, so its success does not prove that the Read ACL was granted. A request that is
-	// already waiting continues to wait for a Join or Write.
-	if !m.isDenied(e) && (e == nil || e.obstacle.kind != denied || r.Wait.Since.IsZero()) {
-		return Decision{Verdict: Serve}
-	}
-	if e.obstacle.deniedAt < m.ticket(r) && !m.failedRecently(e) {
-		m.recheckDenial(e)
-	}
-	until := e.obstacle.recheckAt.Add(recheckWait)
-	if !now.Before(until) || !now.Before(m.waitUntil(r)) {
-		return Decision{Verdict: Serve}
-	}
-	if !m.isAwaited(e) {
-		e.demand.intent = noIntent // left by an earlier request
-	}
-	if m.isDenied(e) && !m.state.Info(e.id).Exists { // such a group is read only for a request
-		e.demand.intent = max(e.demand.intent, toFetch)
-	}
-	return m.await(e, r, until)
-}
-
-// isRechecking reports whether a denied group waits for the result of recheckDenial.
-func (m *Machine) isRechecking(e *entry) bool {
-	return m.isDenied(e) && m.now.Sub(e.obstacle.recheckAt) < recheckWait
-}
-
-// lacksACL reports whether the group is denied because of a missing ACL. The entry may be nil.
-func (m *Machine) lacksACL(e *entry) bool {
-	return m.isDenied(e) && errors.Is(e.obstacle.err, kerr.GroupAuthorizationFailed)
 }
 
 // hasFailedFor reports whether the upstream cluster has been rejecting the group's actions for at least d.
@@ -236,7 +172,7 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 		// After a cancelled join, Kafka rejects DeleteGroups and commits without a member until its initial rebalance
 		// delay ends.
 		mayBeTransient := (a.Kind == Write || a.Kind == DeleteGroup) && m.now.Sub(e.retry.since) < RejectionTimeout
-		if IsRejection(err) && a.Kind == Write && !isNotMember(err) {
+		if IsRejection(err) && a.Kind == Write && !IsNotMember(err) {
 			m.setTrouble(e, "the upstream cluster rejects the group's offsets: "+err.Error())
 		} else if IsRejection(err) && e.retry.failures > troubleAfter && !mayBeTransient {
 			m.setTrouble(e, "mirroring the group's offsets keeps failing: "+err.Error())
@@ -249,55 +185,11 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 	}
 }
 
-// deny stops using a group upstream for a while. It is served without its upstream offsets, unless it requires them.
-func (m *Machine) deny(e *entry, err error) {
-	o := &e.obstacle
-	logged := o.kind == denied && IsDenied(o.err) == IsDenied(err) && NeedsLogin(o.err) == NeedsLogin(err)
-	o.set(denied, m.now)
-	o.err, o.trouble, o.recheckAt, e.retry = err, "", time.Time{}, retry{}
-	o.deniedAt = m.nextSequence()
-	m.loseClaim(e)
-	e.sync.changedAt = time.Time{}
-	if e.sync.noTransactionYet && m.Owner(e.id) == (Owner{Local, Transactions}) { // it can still be served locally
-		m.edit(func(ed group.Editor) { putOwner(ed, e.id, Owner{}) })
-	}
-	switch {
-	case logged:
-	case NeedsLogin(err):
-		m.log(slog.LevelWarn,
-			"upstream requires a login and the sidecar has none: the group's offsets are neither imported nor mirrored", e.id,
-			"err", err, "hint", LoginHint)
-	case IsDenied(err) && m.requiresImport(e.id):
-		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
-			"hint", ACLHint+"; until then its clients get GROUP_AUTHORIZATION_FAILED, because --require-import is set")
-	case IsDenied(err):
-		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
-			"hint", HintFor(err)+"; until then its offsets are neither imported "+
-				"nor mirrored, so its consumers can skip records; --require-import prevents that")
-	default:
-		m.log(slog.LevelError, "serving the group without its upstream offsets", e.id,
-			"err", err, "asked_again_in", DeniedFor.String(), "hint", unmirroredHint(err))
-	}
-}
-
-// accessRestored is called when the upstream cluster has accepted a request that needs the READ ACL.
-func (m *Machine) accessRestored(e *entry) {
-	if e.obstacle.kind == denied {
-		m.log(slog.LevelInfo, "upstream access to the group restored", e.id)
-		e.obstacle.set(noObstacle, m.now)
-	}
-}
-
-// clearObstacle is called after a successful Read. ignored is an error that it tolerated.
-func (m *Machine) clearObstacle(e *entry, ignored error) {
+// clearObstacle is called after a successful Read.
+func (m *Machine) clearObstacle(e *entry) {
 	switch o := &e.obstacle; {
 	case o.kind == denied && IsDenied(o.err): // a Read needs only the DESCRIBE ACL
-		o.last = time.Time{} // expire the denial, so that a Join or Write tests the READ ACL
-	case o.kind == rejecting && ignored != nil: // the next Read must tolerate it too
-		if !o.reported {
-			m.log(slog.LevelWarn, "importing the group's offsets despite an upstream error", e.id, "err", ignored)
-		}
-		o.err, o.last, o.reported = nil, m.now, true
+		o.denial = probation
 	default:
 		m.accessRestored(e)
 		if o.isReportedAsBlocked() {
@@ -355,12 +247,12 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	m.invalidate(e)
 	m.fail(e, a, errOthers)
 	delete(m.failing, e)
-	e.demand.readSequence, e.demand.importedAt = m.nextSequence(), time.Time{}
+	e.demand.readSequence, e.demand.imported, e.claim.hadGap = m.nextSequence(), period{}, true
 	if record.state == deleting && !info.Exists {
 		m.abandonDeletion(e)
 		current = false
 	} else if current && (len(g.Members) == 0 || g.Type == ShareGroup) { // they read no partition for this group
-		e.demand.importedAt = m.now
+		e.demand.imported.restart(m.now)
 		m.setTrouble(e, g.conflict()+"; mirroring is paused until that changes")
 		return
 	}
@@ -473,7 +365,7 @@ func (m *Machine) keepUntil(e *entry) time.Time {
 	if m.lifecycle == releasing {
 		return e.demand.until
 	}
-	at := later(later(e.demand.until, e.demand.importedAt.Add(ImportValidFor)), e.pending.keepUntil())
+	at := later(later(e.demand.until, e.demand.imported.since.Add(ImportValidFor)), e.pending.keepUntil())
 	at = later(at, later(later(e.move.failedAt, e.move.configWarnedAt).Add(DeniedFor), e.move.relayedAt.Add(ClaimSession)))
 	switch o := &e.obstacle; {
 	case o.kind == noObstacle, o.blocks() && !o.isReportedAsBlocked():

@@ -130,7 +130,8 @@ func (m *Machine) needsPendingCheck(e *entry, id string, req *kmsg.OffsetFetchRe
 func (m *Machine) fetchesUnchecked(p *pending, id string, req *kmsg.OffsetFetchRequest, record importRecord) bool {
 	recent := m.now.Sub(time.UnixMilli(record.at)) <= PendingWindow // a transaction from before the import may still end
 	// A check makes an unused group count as used, so a lag monitor must not cause one.
-	if !record.isImported() || m.modeOf(id) == Off || !recent && !m.hasFreshClaim(id) && !m.state.Info(id).InUse {
+	current := record.isImported() || record.state == deleting && !m.isMirrored(id)
+	if !current || m.modeOf(id) == Off || !recent && !m.hasFreshClaim(id) && !m.state.Info(id).InUse {
 		return false
 	}
 	isChecked := func(topic string) bool {
@@ -232,15 +233,22 @@ func (m *Machine) finishReadPending(e *entry, r *Result) {
 		m.deny(e, r.Err)
 		m.wake(e.id)
 	}
-	record := m.importOf(e.id)
+	record, bases := m.importOf(e.id), m.state.Bases(e.id)
+	// In import mode a deletion stays pending, and only the base shows which offsets it covers.
+	wasDeleted := func(p group.Partition) bool {
+		_, known := bases[p]
+		return !record.isImported() && (known || len(bases) == 0 || m.isMirrored(e.id))
+	}
 	importOutcomes := func(ed group.Editor) {
+		var outcomes []group.Offset
 		for _, o := range r.Offsets {
 			local, ok := m.state.Offset(e.id, o.Partition, m.cfg.Topics)
-			// In the state deleting, an upstream offset without a local one may have been deleted.
-			if o.Offset >= 0 && (!ok && record.isImported() || ok && local.Imported && !sameOffset(local, o)) {
+			if o.Offset >= 0 && (!ok && !wasDeleted(o.Partition) || ok && local.Imported && !sameOffset(local, o)) {
 				ed.Import(e.id, o)
+				outcomes = append(outcomes, o)
 			}
 		}
+		ed.RecordStored(e.id, outcomes)
 	}
 	if r.Err != nil || m.Owner(e.id).Phase.IsUpstream() || !m.edit(importOutcomes) {
 		return // the request tries again

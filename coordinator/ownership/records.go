@@ -3,12 +3,9 @@ package ownership
 import (
 	"bytes"
 	"encoding/binary"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // This file defines the replicated state. See docs/internals/formats.md for the layouts.
@@ -113,60 +110,6 @@ func (o Owner) Encode() []byte {
 // putOwner writes a group's owner record, or deletes it if o is the zero value.
 func putOwner(ed group.Editor, id string, o Owner) { ed.Put(group.OwnerRecord, id, o.Encode()) }
 
-// putOwnerWithCheck is like putOwner, but ends a transactional group's record with the generation before the lapse and
-// the sent offsets in c, if there are any.
-func putOwnerWithCheck(ed group.Editor, id string, o Owner, beforeLapse int32, c lapseCheck) {
-	value := o.Encode()
-	if o.Transactional() && (beforeLapse != 0 || len(c.sent) > 0) {
-		value = kbin.AppendInt32(value, beforeLapse)
-	}
-	if o.Transactional() && len(c.sent) > 0 {
-		value = kbin.AppendArrayLen(kbin.AppendInt32(value, c.generation), len(c.sent))
-		for _, p := range slices.SortedFunc(maps.Keys(c.sent), comparePartitions) {
-			value = kbin.AppendInt32(kbin.AppendString(value, p.Topic), p.Index)
-			value = kbin.AppendInt64(kbin.AppendInt64(value, c.sent[p][0]), c.sent[p][1])
-		}
-	}
-	ed.Put(group.OwnerRecord, id, value)
-}
-
-// lapseFields returns a reader of the optional fields that follow the phase and reason in a group's owner record.
-func lapseFields(s *group.State, id string) kbin.Reader {
-	if fields, ok := fieldsOf(s.Lookup(group.OwnerRecord, id), ownerSize); ok {
-		return kbin.Reader{Src: fields[ownerSize:]}
-	}
-	return kbin.Reader{}
-}
-
-// generationBeforeLapse returns the generation in a group's owner record, or 0. See lapsecheck.go.
-func (m *Machine) generationBeforeLapse(id string) int32 {
-	r := lapseFields(m.state, id)
-	return r.Int32()
-}
-
-func hasSavedLapseCheck(s *group.State, id string) bool {
-	r := lapseFields(s, id)
-	r.Int32() // the generation before the lapse
-	return len(r.Src) > 0
-}
-
-// savedLapseCheck returns the lapseCheck in a group's owner record, or the zero value.
-func savedLapseCheck(s *group.State, id string) lapseCheck {
-	r := lapseFields(s, id)
-	if r.Int32(); len(r.Src) == 0 { // skip the generation before the lapse
-		return lapseCheck{}
-	}
-	c := lapseCheck{generation: r.Int32(), sent: map[group.Partition][2]int64{}}
-	for range r.ArrayLen() {
-		p := group.Partition{Topic: r.String(), Index: r.Int32()}
-		c.sent[p] = [2]int64{r.Int64(), r.Int64()}
-	}
-	if !r.Ok() {
-		return lapseCheck{}
-	}
-	return c
-}
-
 // importState describes how a group's local offsets relate to its upstream offsets.
 type importState uint8
 
@@ -174,7 +117,7 @@ const (
 	notImported importState = iota // there is no record
 	imported                       // the local offsets are the newest
 	deleting                       // likewise, but the upstream cluster may not know of a deletion yet
-	stale                          // the claim has lapsed: others may have committed higher offsets
+	stale                          // the claim has lapsed: others may have changed the upstream offsets
 	released                       // the last sidecar gave up the claim: the upstream offsets are the newest
 	idle                           // like released, for an unused group whose upstream offsets are kept from expiring
 )
@@ -196,6 +139,10 @@ type importRecord struct {
 
 func (r importRecord) isImported() bool { return r.state == imported }
 func (r importRecord) isReleased() bool { return r.state == released || r.state == idle }
+
+// covers reports whether a released group had a local offset at its release. Releases up to 440e1a71 accepted later
+// commits while access was denied.
+func (r importRecord) covers(o group.Offset) bool { return o.Imported || o.CommittedAt <= r.at }
 
 // isFrom reports whether the offsets were imported from this cluster, as far as is known.
 func (r importRecord) isFrom(cluster string) bool {

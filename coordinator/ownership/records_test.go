@@ -2,14 +2,12 @@ package ownership
 
 import (
 	"encoding/hex"
-	"maps"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
 // The bytes in this file are those of earlier releases, which share a cluster with this one during an upgrade.
@@ -113,47 +111,13 @@ func TestOwnerRecordEncodingIsStable(t *testing.T) {
 	}
 }
 
-func TestSavedLapseCheckEncodingIsStable(t *testing.T) {
-	const value = "0001 0003 0006 00000000 00000007 00000002" +
-		"0001 61 00000001 0000000000000009 0000000000000008 0001 62 00000000 0000000000000005 0000000000000005"
-	want := lapseCheck{generation: 7, sent: map[group.Partition][2]int64{
-		{Topic: "b", Index: 0}: {5, 5}, {Topic: "a", Index: 1}: {9, 8},
-	}}
-	s, owner := group.NewState(group.DefaultConfig()), Owner{Local, Transactions}
-	put := s.Edit(scriptEpoch, func(e group.Editor) { putOwnerWithCheck(e, "g", owner, 0, want) })
-	expectRecord(t, put.Records, "03ee 0001 67", value)
-	got := savedLapseCheck(s, "g")
-	if got.generation != want.generation || !maps.Equal(got.sent, want.sent) || StoredOwner(s, "g") != owner {
-		t.Errorf("it decodes to %v and %v", StoredOwner(s, "g"), got)
-	}
-	for whole, n := unhex(t, value), 0; n < len(whole); n++ {
-		putRecord(s, group.OwnerRecord, "g", whole[:n])
-		if got := savedLapseCheck(s, "g"); got.generation != 0 || len(got.sent) > 0 {
-			t.Errorf("its first %d bytes decode to %v", n, got)
-		}
-	}
-}
-
-func TestLargestSavedLapseCheckFitsInARecord(t *testing.T) {
-	c, topic := lapseCheck{sent: map[group.Partition][2]int64{}}, strings.Repeat("t", 249)
-	for i := range int32(maxSavedPartitions) {
-		c.sent[group.Partition{Topic: topic, Index: i}] = [2]int64{}
-	}
-	r := group.NewState(group.DefaultConfig()).Edit(scriptEpoch, func(e group.Editor) {
-		putOwnerWithCheck(e, strings.Repeat("g", maxImportedID), Owner{Local, Transactions}, 1, c)
-	}).Records[0]
-	if size := len(r.Key) + len(r.Value); size > replicate.MaxRecordBytes {
-		t.Errorf("the record has %d bytes, more than %d", size, replicate.MaxRecordBytes)
-	}
-}
-
 func TestLapseRecordEncodingIsStable(t *testing.T) {
 	s := newScript(t, MirrorOffsets)
 	s.machine.Activate(time.UnixMilli(9), true)
 	expectRecord(t, s.machine.Drain().Records, "03ef", "0001 0000000000000009")
 	s.machine.Activate(time.UnixMilli(20), false)
-	if s.machine.scan.lapsedAt != 9 {
-		t.Errorf("the next activation reads %d", s.machine.scan.lapsedAt)
+	if s.machine.scan.lapse.since.UnixMilli() != 9 {
+		t.Errorf("the next activation reads %d", s.machine.scan.lapse.since.UnixMilli())
 	}
 }
 
@@ -171,5 +135,30 @@ func TestRemovalRecordEncodingIsStable(t *testing.T) {
 	}
 	if expectRecord(t, s.Edit(scriptEpoch, r.Delete).Records, key, ""); len(Removals(s)) > 0 {
 		t.Errorf("removals are still %x", Removals(s))
+	}
+}
+
+// 440e1a71 appended the offsets of recent transactions during an outage.
+func TestOwnerRecordMayHaveTrailingFields(t *testing.T) {
+	s := group.NewState(group.DefaultConfig())
+	putRecord(s, group.OwnerRecord, "g",
+		unhex(t, "0001 0003 0006 00000000 00000007 00000001 0001 61 00000001 0000000000000009 0000000000000008"))
+	if got := StoredOwner(s, "g"); got != (Owner{Local, Transactions}) {
+		t.Errorf("it decodes to %v", got)
+	}
+}
+
+func TestBaseRecordEncodingIsStable(t *testing.T) {
+	s, p := group.NewState(group.DefaultConfig()), group.Partition{Topic: "a", Index: 65}
+	put := s.Edit(scriptEpoch, func(e group.Editor) { e.RecordStored("g", []group.Offset{{Partition: p, Offset: 8}}) })
+	expectRecord(t, put.Records, "03f9 0001 67 0001 61 00000040", "0001 01 00 10 00")
+	put = s.Edit(scriptEpoch, func(e group.Editor) { e.RecordSent("g", []group.Offset{{Partition: p, Offset: 5}}) })
+	expectRecord(t, put.Records, "03f9 0001 67 0001 61 00000040", "0001 01 00 10 05")
+	if got := s.Bases("g"); len(got) != 1 || got[p] != (group.Base{Stored: 8, Sent: 5}) {
+		t.Errorf("it decodes to %v", got)
+	}
+	s.Edit(scriptEpoch, func(e group.Editor) { e.DeleteBases("g") })
+	if size := s.Size(); size != (group.Size{}) {
+		t.Errorf("after the deletion the state has %+v", size)
 	}
 }

@@ -25,9 +25,8 @@ type Request struct {
 
 // WaitState is the Machine's note on a request that has waited.
 type WaitState struct {
-	Since    time.Time // zero if it has not
-	Ticket   uint64    // its place among commits and actions
-	VacantAt time.Time // when the upstream group was last seen without other members, as of relaying it
+	Since  time.Time // zero if it has not
+	Ticket uint64    // its place among commits and actions
 
 	SilentSince time.Time // since when it has waited for a ReadPending without any response from upstream
 }
@@ -55,7 +54,7 @@ func (v Verdict) String() string {
 type Decision struct {
 	Verdict Verdict
 	Until   time.Time // for Wait
-	Claim   Claim     // for RelayOffsets: the member to commit as, if any
+	Claim   Claim     // for RelayOffsets: the member to commit as
 
 	// For Reject. Reason and Problem are set if the error lasts until an operator acts.
 	Code      int16
@@ -88,12 +87,17 @@ func (m *Machine) IsLocal(now time.Time, id string, req kmsg.Request) bool {
 func (m *Machine) Route(now time.Time, r *Request) Decision {
 	m.now = now
 	owner := m.Owner(r.Group)
-	m.checkClaim(r.Group)
+	e := m.checkClaim(r.Group)
 	if r.ClientID == api.StoredOffsetsClientID && r.Body.Key() == int16(kmsg.OffsetFetch) {
 		if owner.Phase.IsUpstream() || owner.Transactional() { // its offsets are upstream; clients do not retry this code
 			return Decision{Verdict: Reject, Code: kerr.OperationNotAttempted.Code}
 		}
 		return Decision{Verdict: Serve}
+	}
+	if m.isDenied(e) && m.needsUpstream(e, r.Body, owner) {
+		if d := m.AwaitRecheck(now, r); d.Verdict == Wait {
+			return d
+		}
 	}
 	switch api.TraitsOf(r.Body).Strategy {
 	case api.Transaction:
@@ -140,22 +144,14 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	if fetches && owner.Transactional() {
 		return m.routeUpstreamOffsets(r, record)
 	}
-	if m.addsTransactionalMember(r.Group, r.Body) {
-		if m.retryDenied(e, r); m.isDenied(e) {
-			return m.awaitOrTimeout(e, r)
-		}
+	if m.isDenied(e) && m.addsTransactionalMember(r.Group, r.Body) {
+		return m.awaitOrTimeout(e, r)
 	}
 	if m.isRefused(e, r.Body) {
-		if m.retryDenied(e, r); m.isDenied(e) {
-			e.obstacle.askedAt = m.now
-			return Decision{
-				Verdict: Reject, Code: kerr.GroupAuthorizationFailed.Code, Reason: group.RejectOther, Problem: importRequired,
-			}
+		e.obstacle.askedAt = m.now
+		return Decision{
+			Verdict: Reject, Code: kerr.GroupAuthorizationFailed.Code, Reason: group.RejectOther, Problem: importRequired,
 		}
-	}
-	if m.isDenied(e) && !NeedsLogin(e.obstacle.err) && r.Wait.Since.IsZero() && m.startsConsuming(r.Body) &&
-		!m.failedRecently(e) && m.now.Sub(e.obstacle.last) >= recheckEvery {
-		m.recheckDenial(e) // so that it starts from the upstream offsets if the cause has been fixed
 	}
 	if e != nil && e.obstacle.endsMembership(r.Body) && m.readsUpstreamTopics(r.Group) {
 		// The members are normally removed by now, but that takes a record, and the disk may be full.
@@ -172,9 +168,6 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	}
 	if fetches && m.needsPendingCheck(e, r.Group, fetch, record) {
 		return m.routePendingCheck(r, fetch, record)
-	}
-	if fetches && m.isDenied(e) && !m.isCurrent(r.Group, record) && m.startsConsuming(r.Body) {
-		e.demand.servedFetch = true
 	}
 	if intentOf(r.Body).joins() && (e == nil || !e.claim.isHeld()) {
 		m.track(r.Group) // Observe does not see a join until it completes
@@ -324,8 +317,6 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 		// upstream group only when the client joins with the id.
 		joins && code != 0 && code != kerr.MemberIDRequired.Code && owner.Phase != Upstream:
 		return Decision{Verdict: Wait, Until: now} // the group was imported or adopted meanwhile, or is about to be
-	case g != nil && m.removeAbandonedPlaceholder(r.Group, g):
-		return m.routeAgain(r)
 	case g != nil && (g.OtherClaims > 0 || g.Holder != ""):
 		if g.Holder != "" {
 			g.Members = append(g.Members, g.Holder)
@@ -359,7 +350,7 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 // relayedJoinSucceeded notes that no placeholder is in the group any more.
 func (m *Machine) relayedJoinSucceeded(id string) {
 	if e := m.entries[id]; e != nil && e.obstacle.kind == otherSidecars {
-		m.clearObstacle(e, nil)
+		m.clearObstacle(e)
 		m.advanceSoon(e)
 	}
 }

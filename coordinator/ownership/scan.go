@@ -29,7 +29,7 @@ type scan struct {
 	walk     *group.Walk // nil between walks
 	complete bool
 
-	lapsedAt   int64           // Unix milliseconds in the lapse record; 0 if there is none
+	lapse      period          // there is a lapse record
 	reimported map[string]bool // groups to which it no longer applies
 
 	backlog               []string        // unused groups that have yet to be compared and released
@@ -51,7 +51,8 @@ func (m *Machine) startScan(lapsed bool) {
 	}
 	m.scan = scan{dueAt: m.now, rewriteAt: m.now.Add(scanDelay + RefreshEvery), untracked: map[string]bool{}}
 	if fields, ok := fieldsOf(m.state.Lookup(group.LapseRecord, ""), 8); ok {
-		m.scan.lapsedAt, m.scan.reimported = int64(binary.BigEndian.Uint64(fields)), map[string]bool{}
+		m.scan.lapse.restart(time.UnixMilli(int64(binary.BigEndian.Uint64(fields))))
+		m.scan.reimported = map[string]bool{}
 	}
 	for id := range m.state.Names(group.OwnerRecord) {
 		if phase := m.Owner(id).Phase; phase != Local && phase != Upstream {
@@ -68,13 +69,13 @@ func (m *Machine) tickScan() {
 	}
 	s.dueAt = s.periodicAt
 	switch {
-	case s.lapsedAt != 0 && !m.cfg.DiskFull():
+	case s.lapse.holds && !m.cfg.DiskFull():
 		s.dueAt = m.now.Add(scanBusyPause)
 		if !m.cfg.LogBusy() {
 			s.dueAt = m.now.Add(scanPause)
 			m.edit(m.markSomeStale)
 		}
-	case s.lapsedAt != 0 && m.lifecycle != releasing, s.complete && len(s.backlog) == 0:
+	case s.lapse.holds && m.lifecycle != releasing, s.complete && len(s.backlog) == 0:
 	case s.complete:
 		if m.lifecycle == releasing {
 			s.dueAt = m.now.Add(changeDelay)
@@ -114,7 +115,7 @@ func (m *Machine) markSomeStale(ed group.Editor) {
 	})
 	if done {
 		ed.Put(group.LapseRecord, "", nil)
-		m.scan.lapsedAt, m.scan.reimported = 0, nil
+		m.scan.lapse, m.scan.reimported = period{}, nil
 	}
 }
 

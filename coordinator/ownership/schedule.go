@@ -208,6 +208,30 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
+// period is a condition, and since when it has held.
+type period struct {
+	holds bool
+	since time.Time
+}
+
+func (p *period) restart(now time.Time) { *p = period{true, now} }
+func (p *period) end()                  { *p = period{} }
+
+// begin is like restart, unless the condition already holds.
+func (p *period) begin(now time.Time) {
+	if !p.holds {
+		p.restart(now)
+	}
+}
+
+// length returns for how long the condition has held, or 0.
+func (p *period) length(now time.Time) time.Duration {
+	if !p.holds {
+		return 0
+	}
+	return now.Sub(p.since)
+}
+
 // timers is a heap of the entries that have a dueAt.
 type timers []*entry
 

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
@@ -20,16 +19,13 @@ import (
 // directives are:
 //
 //	reset [mode=import]          start from scratch; the argument require-import sets that option
-//	step                         send one request per line (see scriptClient.request)
+//	step                         send one request per line (see scriptClient.request and awaitClaim)
 //	upstream                     act on the upstream cluster, one command per line (see scriptUpstream.command)
 //	tick D [heartbeats=(c1,c2)]  advance the clock; those clients send heartbeats, which are shown if they fail
 //	pause D                      advance the clock while the process is stopped
 //	finish [ERROR]               deliver the results of held actions and relayed commits, or this error instead
 //	failover [after=D] [mode=M]  activate another replica, after a time without an active sidecar
-//	outdate-topics               make the topics' metadata too old for a write, until the next failover
-//	compact offset=N             drop the commits of that offset from the commit history
-//	downsample offset=N          likewise, and report that in the results
-//	history commits=N            add that many commits in another topic to the commit history
+//	forget-bases                 leave only the records that 440e1a71 writes
 //	release-all                  stop the last sidecar cleanly
 //	handover, adopt              start a migration
 //	configure NAME=VALUE         set the group's local configuration
@@ -151,6 +147,7 @@ func (s *script) directive(d *datadriven.TestData) {
 		for line := range strings.SplitSeq(d.Input, "\n") {
 			s.send(line, false)
 			s.advance(0)
+			s.awaitClaim()
 		}
 	case "upstream":
 		for line := range strings.SplitSeq(d.Input, "\n") {
@@ -169,15 +166,6 @@ func (s *script) directive(d *datadriven.TestData) {
 			}
 		}
 		s.advance(0)
-	case "history":
-		var n int
-		d.ScanArgs(s.t, "commits", &n)
-		s.upstream.history = append(s.upstream.history, slices.Repeat([]group.Commit{{Topic: "other", At: s.now}}, n)...)
-	case "compact", "downsample":
-		s.upstream.downsampled = d.Cmd == "downsample"
-		var offset int64
-		d.ScanArgs(s.t, "offset", &offset)
-		s.upstream.history = slices.DeleteFunc(s.upstream.history, func(c group.Commit) bool { return c.Offset == offset })
 	case "failover":
 		if d.HasArg("mode") {
 			s.mode = scriptMode(s.t, d)
@@ -186,8 +174,8 @@ func (s *script) directive(d *datadriven.TestData) {
 		d.MaybeScanArgs(s.t, "after", &after)
 		s.now = s.now.Add(s.duration(after))
 		s.activate(s.duration(after) >= ClaimSession)
-	case "outdate-topics":
-		s.state.UseSnapshots(outdatedSnapshots{})
+	case "forget-bases":
+		s.apply(s.state.Edit(s.now, func(e group.Editor) { e.DeleteBases(scriptGroup) }))
 	case "release-all":
 		s.machine.ReleaseAll(s.now)
 		s.advance(time.Second)
@@ -208,6 +196,14 @@ func (s *script) directive(d *datadriven.TestData) {
 		s.printState()
 	default:
 		d.Fatalf(s.t, "unknown directive %s", d.Cmd)
+	}
+}
+
+// awaitClaim advances the clock while a transactional group's request waits for the placeholder to join.
+func (s *script) awaitClaim() {
+	e := s.machine.entries[scriptGroup]
+	if len(s.waiting) > 0 && s.machine.Owner(scriptGroup).Transactional() && e.isRunning(Join) {
+		s.advance(max(0, s.upstream.heardAt.Sub(s.now)))
 	}
 }
 
@@ -296,7 +292,7 @@ func (s *script) drain() {
 
 // start executes an action upstream, and schedules its result.
 func (s *script) start(a *Action) {
-	slices.SortFunc(a.Offsets, func(a, b group.Offset) int { return comparePartitions(a.Partition, b.Partition) })
+	slices.SortFunc(a.Offsets, func(a, b group.Offset) int { return a.Compare(b.Partition) })
 	var result *Result
 	var at time.Time
 	if s.upstream.takeHold("request " + a.Kind.String()) {
@@ -346,7 +342,7 @@ func (s *script) store(records []group.Record) {
 			events := group.DecodeEvents(r.Value)
 			e := events[len(events)-1]
 			for _, m := range e.Moves {
-				s.printf("+ %s %s/%d: %d to %d, maybe own: %v", e.Action, m.Topic, m.Partition, m.From, m.To, e.MaybeOwn)
+				s.printf("+ %s %s/%d: %d to %d", e.Action, m.Topic, m.Partition, m.From, m.To)
 			}
 		case kind == group.LapseRecord:
 			s.printf("+ lapse %v", r.Value != nil)
@@ -355,8 +351,6 @@ func (s *script) store(records []group.Record) {
 			p := group.Partition{Topic: string(c.Topic), Index: c.Partition}
 			if o, ok := one.Offset(scriptGroup, p, scriptTopics{}); ok {
 				s.printf("+ offset %s", showScriptOffsets([]group.Offset{o}))
-				s.upstream.history = append(s.upstream.history,
-					group.Commit{Topic: p.Topic, Partition: p.Index, Offset: o.Offset, At: s.now, Imported: o.Imported})
 			} else {
 				s.printf("+ offset %s/%d deleted", p.Topic, p.Index)
 			}
@@ -468,9 +462,6 @@ func showScriptAction(a *Action) string {
 	text := a.Kind.String()
 	switch a.Kind {
 	case Join:
-		if a.Replace {
-			text = "replace"
-		}
 		text += fmt.Sprint(" ", a.Topics)
 	case Check:
 		if len(a.Topics) > 0 {
@@ -534,8 +525,3 @@ func (scriptTopics) TopicName(id [16]byte) (string, bool) {
 func (scriptTopics) Fresh(string, time.Duration) bool { return true }
 
 func (scriptTopics) IsHidden(string, [16]byte) bool { return false }
-
-type outdatedSnapshots struct{}
-
-func (outdatedSnapshots) Snapshot(string) *api.TopicSnapshot { return &api.TopicSnapshot{} }
-func (outdatedSnapshots) ClusterHash() uint32                { return 0 }

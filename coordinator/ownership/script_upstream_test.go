@@ -23,14 +23,11 @@ type scriptUpstream struct {
 	members          []string // other than the placeholder
 	offsets, pending map[group.Partition]int64
 	config           map[string]*string
-	history          []group.Commit // of the sidecars, which a Read can ask for
-	downsampled      bool           // the history omits commits
 
 	claim        Claim
 	generation   int32 // it increases when the placeholder or another member joins or leaves
 	subscription []string
 	heardAt      time.Time
-	joinEndsAt   time.Time // until then, the previous generation applies
 	placeholders int
 
 	failures map[string]error // by kind of action, "relay" or "all"
@@ -157,8 +154,6 @@ func (u *scriptUpstream) authenticate(as Claim) *kerr.Error {
 		return kerr.UnknownMemberID
 	case u.claim.MemberID != as.MemberID:
 		return kerr.FencedInstanceID
-	case u.s.now.Before(u.joinEndsAt) && as.Generation == u.generation-1:
-		return nil
 	case u.claim != as:
 		return kerr.IllegalGeneration
 	}
@@ -179,7 +174,7 @@ func (u *scriptUpstream) describe() UpstreamGroup {
 		}
 	}
 	if u.claim != (Claim{}) {
-		g.Holder, g.HolderID, g.Subscription = u.claim.MemberID, u.claim.MemberID, u.subscription
+		g.Holder, g.HolderID = u.claim.MemberID, u.claim.MemberID
 	}
 	return g
 }
@@ -207,7 +202,7 @@ func (u *scriptUpstream) execute(a *Action) (*Result, time.Duration) {
 		return r, 0
 	case (a.Kind == DeleteGroup || a.Kind == DeleteOffsets) && IsDenied(r.Err):
 		return &Result{NotDeleted: true}, 0
-	case (a.Kind == DeleteOffsets || a.Kind == Leave) && IsRejection(r.Err):
+	case a.Kind == DeleteOffsets && IsRejection(r.Err):
 		return &Result{}, 0 // package mirror ignores it
 	case r.Err != nil:
 		return r, 0
@@ -251,25 +246,21 @@ func (u *scriptUpstream) join(a *Action) (r *Result, takes time.Duration) {
 	if u.isEmpty() {
 		takes = 3 * time.Second // group.initial.rebalance.delay.ms
 	}
-	if u.isEmpty() || a.Claim != (Claim{}) || a.Replace { // a takeover changes neither
-		u.generation++
-		u.claim.Generation, u.subscription = u.generation, a.Topics
-	}
+	tookOver := !u.isEmpty() && a.Claim == Claim{}
+	u.generation++
+	u.claim.Generation, u.subscription = u.generation, a.Topics
 	if a.Claim == (Claim{}) {
 		u.placeholders++
 		u.claim.MemberID = fmt.Sprint("p", u.placeholders)
 	}
-	u.kind, u.heardAt, u.joinEndsAt = ClassicGroup, u.s.now.Add(takes), u.s.now.Add(takes)
-	return &Result{Claim: u.claim}, takes
+	u.kind, u.heardAt = ClassicGroup, u.s.now.Add(takes)
+	return &Result{Claim: u.claim, TookOver: tookOver}, takes
 }
 
 func (u *scriptUpstream) read(a *Action, r *Result, withPending bool) {
 	r.Offsets = scriptOffsetList(u.offsets)
 	if a.WithConfig {
 		r.Config = u.config
-	}
-	if a.WithHistory {
-		r.History, r.HistoryDownsampled = u.history, u.downsampled
 	}
 	if !withPending {
 		return
@@ -370,7 +361,7 @@ func scriptPut(to map[group.Partition]int64, offsets []group.Offset) {
 }
 
 func scriptOffsetList(offsets map[group.Partition]int64) (list []group.Offset) {
-	for _, p := range slices.SortedFunc(maps.Keys(offsets), comparePartitions) {
+	for _, p := range slices.SortedFunc(maps.Keys(offsets), group.Partition.Compare) {
 		id, _, _ := scriptTopics{}.Topic(p.Topic)
 		list = append(list, group.Offset{Partition: p, Offset: offsets[p], LeaderEpoch: -1, TopicID: id})
 	}

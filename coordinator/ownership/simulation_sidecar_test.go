@@ -18,7 +18,7 @@ var errSimNoResponse = errors.New("no response")
 type simSidecar struct {
 	*simulation
 	simCoordinator
-	name, bridge      string             // the instance ids of its placeholders
+	name              string             // the instance id of its placeholder
 	machine           *ownership.Machine // nil while none is active
 	term              uint64
 	serving, released bool
@@ -33,6 +33,9 @@ type simSidecar struct {
 	replicated int
 	barrierAt  time.Time // when the last barrier passes
 
+	// unmirrored has the partitions with a commit whose write the sidecar has not seen confirmed.
+	unmirrored [simPartitions]bool
+
 	requests []*simRequest // that have no response yet
 	draining map[string]bool
 	inFlight int // requests on their way to the upstream cluster
@@ -46,7 +49,7 @@ type simRequest struct {
 }
 
 func (s *simulation) startCluster(name string) *simSidecar {
-	c := &simSidecar{simulation: s, name: name, bridge: name + "+bridge"}
+	c := &simSidecar{simulation: s, name: name}
 	s.clusters = append(s.clusters, c)
 	c.activate(true)
 	return c
@@ -248,6 +251,11 @@ func (c *simSidecar) tickMachine() {
 
 func (c *simSidecar) apply(effects group.Effects) {
 	c.machine.Observe(c.now, effects.Records)
+	for _, r := range effects.Records {
+		if change, ok := group.ChangeOf(r); ok && change.Topic != nil {
+			c.unmirrored[change.Partition] = true
+		}
+	}
 	c.append(effects)
 }
 
@@ -302,7 +310,7 @@ func (c *simSidecar) drain() {
 
 // send passes the upstream cluster's response to done, or nil if there is none. The request may arrive after that.
 func (c *simSidecar) send(client string, req kmsg.Request, done func(kmsg.Response)) {
-	term, ended := c.term, false
+	term, ended, unmirrored := c.term, false, c.unmirrored
 	end := func(d time.Duration, resp kmsg.Response) {
 		if !ended && c.term == term {
 			ended = true
@@ -337,7 +345,11 @@ func (c *simSidecar) send(client string, req kmsg.Request, done func(kmsg.Respon
 				end(c.latency(), api.ErrorResponse(req, kerr.GroupAuthorizationFailed.Code))
 				return
 			}
+			before := c.upstreamOffsets()
 			c.upstream.handle(client, req, func(resp kmsg.Response) {
+				if client == c.name && req.Key() == int16(kmsg.OffsetCommit) {
+					c.checkOnlyChangesAreWritten(before, unmirrored)
+				}
 				d, _ := delay()
 				end(d, resp)
 			})
@@ -345,23 +357,36 @@ func (c *simSidecar) send(client string, req kmsg.Request, done func(kmsg.Respon
 	}
 }
 
+func (s *simulation) upstreamOffsets() (all [simPartitions]int64) {
+	for p := range all {
+		all[p] = s.offset(s.upstream.state, p)
+	}
+	return all
+}
+
+// checkOnlyChangesAreWritten fails if a write has changed an upstream offset that had not changed in the sidecar.
+func (c *simSidecar) checkOnlyChangesAreWritten(before [simPartitions]int64, unmirrored [simPartitions]bool) {
+	for p, offset := range c.upstreamOffsets() {
+		if offset != before[p] && !unmirrored[p] && offset >= 0 {
+			c.fatalf("partition %d had changed only upstream, but the sidecar writes %d over %d", p, offset, before[p])
+		}
+	}
+}
+
 // execute carries out an action as package mirror does.
 func (c *simSidecar) execute(a *ownership.Action) {
 	r := &ownership.Result{}
-	finished := false // a replacement has two requests in flight
 	finish := func() {
-		finished = true
 		c.logf("  result %v: %v %v %+v %v pending %v", a.Kind, r.Err, r.Claim, r.Group, r.Offsets, r.Pending)
 		c.then(0, func() { c.machine.Finish(c.now, a, r) })
 	}
 	send := func(req kmsg.Request, next func(kmsg.Response)) {
 		c.send(c.name, req, func(resp kmsg.Response) {
 			switch {
-			case finished:
 			case resp == nil:
 				r.Err = errSimNoResponse
 				finish()
-			case api.HasError(resp, kerr.GroupAuthorizationFailed.Code) && (a.Kind == ownership.Join || !a.Kind.Mutates()):
+			case api.HasError(resp, kerr.GroupAuthorizationFailed.Code) && (a.Kind == ownership.Join || a.Kind == ownership.Leave || !a.Kind.Mutates()):
 				r.Err = kerr.GroupAuthorizationFailed
 				finish()
 			default:
@@ -371,40 +396,14 @@ func (c *simSidecar) execute(a *ownership.Action) {
 	}
 	last := func(resp kmsg.Response) { r.Err = kerr.ErrorForCode(api.FirstError(resp)); finish() }
 	ignore := func(kmsg.Response) { finish() }
-	join := func(instance string, next func(*kmsg.JoinGroupResponse)) {
-		send(simJoin(a.Claim.MemberID, &instance, c.name, a.Topics, ownership.ClaimSession), func(j kmsg.Response) {
+	join := func(member string, next func(*kmsg.JoinGroupResponse)) {
+		send(simJoin(member, &c.name, c.name, a.Topics, ownership.ClaimSession), func(j kmsg.Response) {
 			if joined := j.(*kmsg.JoinGroupResponse); joined.ErrorCode != 0 {
 				last(j)
 			} else {
 				next(joined)
 			}
 		})
-	}
-	swap := func(prev, instance string, next func(*kmsg.JoinGroupResponse)) {
-		var joined *kmsg.JoinGroupResponse
-		var poll func()
-		removed := false
-		proceed := func() {
-			if joined != nil && removed {
-				next(joined)
-			}
-		}
-		join(instance, func(j *kmsg.JoinGroupResponse) { joined = j; proceed() })
-		poll = func() {
-			ended := joined != nil
-			send(simDescribe, func(resp kmsg.Response) {
-				switch members := simStaticMembers(resp); {
-				case members[instance] == "" && !ended:
-					poll()
-				case members[prev] == "":
-					removed = true
-					proceed()
-				default:
-					send(simLeave(members[prev], &prev), func(kmsg.Response) { removed = true; proceed() })
-				}
-			})
-		}
-		poll()
 	}
 	readOffsets := func(withPending bool) {
 		send(&kmsg.OffsetFetchRequest{Version: 7, Group: simGroup}, func(resp kmsg.Response) {
@@ -427,9 +426,6 @@ func (c *simSidecar) execute(a *ownership.Action) {
 				finish()
 				return
 			}
-			if a.WithHistory {
-				r.History = c.history()
-			}
 			readOffsets(!a.OnlyIfUnclaimed || r.Group.Holder == "")
 		})
 	case ownership.ReadPending:
@@ -445,11 +441,13 @@ func (c *simSidecar) execute(a *ownership.Action) {
 			r.Claim = ownership.Claim{MemberID: joined.MemberID, Generation: joined.Generation}
 			send(simSync(joined, &c.name, 0), last)
 		}
-		if a.Replace {
-			swap(c.name, c.bridge, func(*kmsg.JoinGroupResponse) { swap(c.bridge, c.name, sync) })
-		} else {
-			join(c.name, sync)
-		}
+		join(a.Claim.MemberID, func(joined *kmsg.JoinGroupResponse) {
+			if r.TookOver = joined.LeaderID != joined.MemberID; r.TookOver {
+				join(joined.MemberID, sync)
+			} else {
+				sync(joined)
+			}
+		})
 	case ownership.Write:
 		as, instance := c.sender(a.Claim)
 		send(simCommit(as, instance, a.Offsets), func(resp kmsg.Response) {
@@ -460,13 +458,12 @@ func (c *simSidecar) execute(a *ownership.Action) {
 				}
 			}
 			finish()
+			if len(r.Codes) == 0 {
+				c.then(0, func() { c.barrier(func() { c.noteMirrored(a.Offsets) }) })
+			}
 		})
 	case ownership.Leave:
-		leave := simLeave(a.Claim.MemberID, &c.name).(*kmsg.LeaveGroupRequest)
-		if a.Claim.MemberID == "" {
-			leave.Members = append(leave.Members, kmsg.LeaveGroupRequestMember{InstanceID: &c.bridge})
-		}
-		send(leave, ignore)
+		send(simLeave(a.Claim.MemberID, &c.name), ignore)
 	case ownership.DeleteOffsets:
 		send(simDelete(a.Partitions), ignore)
 	case ownership.DeleteGroup:
@@ -476,13 +473,12 @@ func (c *simSidecar) execute(a *ownership.Action) {
 	}
 }
 
-func (c *simSidecar) history() (commits []group.Commit) {
-	for _, record := range slices.Concat(c.log[:c.replicated]...) {
-		if commit, ok := group.ReadCommit(simGroup, record); ok {
-			commits = append(commits, commit)
+func (c *simSidecar) noteMirrored(offsets []group.Offset) {
+	for _, o := range offsets {
+		if c.offset(c.state, int(o.Index)) == o.Offset {
+			c.unmirrored[o.Index] = false
 		}
 	}
-	return commits
 }
 
 // sender returns the member that a commit names.
@@ -497,7 +493,6 @@ var simDescribe = &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{simGr
 
 func (c *simSidecar) described(resp kmsg.Response) (g ownership.UpstreamGroup) {
 	described := resp.(*kmsg.DescribeGroupsResponse).Groups[0]
-	g.HolderID = simStaticMembers(resp)[c.name]
 	if described.State != "Dead" {
 		g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable"
 		g.ReadDenied = c.during(c.deniedUntil)
@@ -510,23 +505,9 @@ func (c *simSidecar) described(resp kmsg.Response) (g ownership.UpstreamGroup) {
 			}
 			continue
 		}
-		var subscription kmsg.ConsumerMemberMetadata
-		_ = subscription.ReadFrom(m.ProtocolMetadata) // there is none during a rebalance
-		g.Holder, g.Subscription = m.ClientID, subscription.Topics
-		g.HasBridge = g.HasBridge || *m.InstanceID == c.bridge
+		g.Holder, g.HolderID = m.ClientID, m.MemberID
 	}
 	return g
-}
-
-// simStaticMembers returns the member ids in a description, by instance id.
-func simStaticMembers(resp kmsg.Response) map[string]string {
-	members := map[string]string{}
-	for _, m := range resp.(*kmsg.DescribeGroupsResponse).Groups[0].Members {
-		if m.InstanceID != nil {
-			members[*m.InstanceID] = m.MemberID
-		}
-	}
-	return members
 }
 
 func simNoteOffsets(resp kmsg.Response, r *ownership.Result) {

@@ -39,6 +39,7 @@ const (
 //   - No committed offset, local or upstream, is ahead of what was processed, and no consumer skips a record.
 //   - If all consumers use transactions, each record is in the output exactly once.
 //   - The sidecar does not write an offset over a higher one that others have committed.
+//   - An offset that has changed only upstream is never overwritten.
 //   - The Machine does not spin.
 //
 // After the faults, every migration ends and every partition is read to its end. Once the group is deleted, nothing
@@ -100,7 +101,7 @@ type simulation struct {
 	end            int64                // of every partition
 	highest        [simPartitions]int64 // the offset after the last record that was ever processed
 	next           [simPartitions]int64 // like highest, but a tool can rewind it
-	rewound        bool                 // one has, so others' commits may look like old ones of the sidecar
+	rewound        bool                 // one has, and a rewind may win against a higher offset
 	overwritten    bool                 // a missing ACL has made local offsets take precedence over newer upstream ones
 	adoptionFailed bool                 // an automatic adoption is then retried only after DeniedFor
 	sharedSince    [simPartitions]time.Time
@@ -252,8 +253,10 @@ func (s *simulation) injectFault() {
 	}
 	before := s.disturbedUntil
 	s.faults[s.IntN(len(s.faults))]()
-	if s.disturbedUntil.Sub(simLater(before, s.now)) > 20*time.Second && s.chance(50) {
-		s.at(s.disturbedUntil.Add(-s.upTo(20*time.Second)), func() { s.startConsumer(nil) }) // as the claim lapses
+	if s.disturbedUntil.Sub(simLater(before, s.now)) > 20*time.Second { // the claim may lapse
+		for _, bypass := range s.someOf(func() { s.startConsumer(nil) }, s.runTool) {
+			s.at(s.disturbedUntil.Add(-s.upTo(20*time.Second)), bypass)
+		}
 	}
 }
 

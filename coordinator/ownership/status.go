@@ -73,7 +73,7 @@ func (m *Machine) updateStatus() (dormant int) {
 		switch o := &e.obstacle; {
 		case o.isReportedAsBlocked():
 			h.Blocked++
-		case o.kind == denied && o.last.IsZero() && !m.isUsed(e.id): // a Read succeeded, and no Write will follow
+		case o.kind == denied && o.denial == probation && !m.isUsed(e.id): // a Read succeeded, and no Write will follow
 		case o.kind == denied && NeedsLogin(o.err):
 			h.NoLogin++
 		case o.kind == denied && IsDenied(o.err):
@@ -90,9 +90,7 @@ func (m *Machine) updateStatus() (dormant int) {
 		} else if m.now.Sub(e.use.at) >= IdleAfter && e.obstacle.kind < denied {
 			dormant++
 		}
-		if e.sync.isBehind() {
-			h.Lag = max(h.Lag, m.now.Sub(e.sync.changedAt))
-		}
+		h.Lag = max(h.Lag, e.sync.behind.length(m.now))
 		if e.claim.unprotected = m.whyUnprotected(e); e.claim.unprotected != "" {
 			unprotected = append(unprotected, Unprotected{e.id, e.claim.unprotected})
 		}
@@ -119,16 +117,16 @@ func (m *Machine) canServeFromLocalOffsets(id string) bool {
 func (m *Machine) whyUnprotected(e *entry) string {
 	c := &e.claim
 	if c.isHeld() || m.lifecycle == releasing || !m.state.Info(e.id).InUse || m.Owner(e.id).Phase.IsUpstream() {
-		c.missingSince = time.Time{}
+		c.missing.end()
 		return ""
 	}
-	c.missingSince = earlier(c.missingSince, m.now)
+	c.missing.begin(m.now)
 	switch err := cmp.Or(c.err, e.retry.err); {
 	case e.obstacle.kind == denied:
 		return "the upstream cluster denies the sidecars access: " + e.obstacle.err.Error()
 	case c.phase == queued && m.atClaimLimit(true):
 		return ClaimLimitReached
-	case m.now.Sub(c.missingSince) < unprotectedAfter:
+	case c.missing.length(m.now) < unprotectedAfter:
 		return ""
 	case e.obstacle.trouble != "":
 		return e.obstacle.trouble
@@ -209,7 +207,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 				o.err, HintFor(o.err))
 		}
 	}
-	switch unwritten := now.Sub(e.sync.changedAt); {
+	switch unwritten := e.sync.behind.length(now); {
 	case o.kind == denied && IsDenied(o.err) && (m.isDenied(e) || m.state.Info(id).InUse): // also during a retry
 		c.Denied, c.NoLogin = true, NeedsLogin(o.err)
 		if !c.NoLogin && m.requiresImport(id) {
@@ -233,7 +231,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 		if !c.Occupied && owner.Phase == Local {
 			c.Trouble = c.Refused + ", which consumers cannot join: choose another group.id"
 		}
-	case c.Trouble == "" && e.sync.isBehind() && unwritten >= m.cfg.MirrorEvery+unwrittenAfter:
+	case c.Trouble == "" && unwritten >= m.cfg.MirrorEvery+unwrittenAfter:
 		c.Trouble = fmt.Sprintf("its commits have not been mirrored for %v", unwritten.Round(time.Second))
 		if e.retry.err != nil {
 			c.Trouble += ": " + e.retry.err.Error()

@@ -68,17 +68,16 @@ type syncState struct {
 
 	readAt, wroteAt time.Time
 	vacantAt        time.Time // when the last Read that found no other members was sent
-	copyAt          time.Time // when to copy the outcome of transactions; zero if there are none
+	transacting     bool      // the outcome of transactions has yet to be copied
+	copyAt          time.Time // when to do that
 	transactedAt    time.Time // of the last transactional commit
-	changedAt       time.Time // of the oldest unwritten change; zero if there is none
+	behind          period    // changes have yet to be written
 
-	deletedAt int64             // the deletion that the last comparison covered
-	toDelete  []group.Partition // upstream offsets that it found to be deleted
-	witnesses map[string]witness
+	toDelete []group.Partition // upstream offsets that the last comparison found to be deleted
 }
 
 // isBehind reports whether commits have yet to be written.
-func (s *syncState) isBehind() bool { return !s.changedAt.IsZero() }
+func (s *syncState) isBehind() bool { return s.behind.holds }
 
 // invalidate makes the next action a comparison.
 func (m *Machine) invalidate(e *entry) {
@@ -134,12 +133,12 @@ func (m *Machine) dropChanges(e *entry) {
 // skipChanges is dropChanges for changes that will not be written, so that the group no longer counts as behind.
 func (m *Machine) skipChanges(e *entry) {
 	m.dropChanges(e)
-	e.sync.changedAt = time.Time{}
+	e.sync.behind.end()
 }
 
 func (m *Machine) markBehind(e *entry) {
 	m.status.ChangedAt = m.now
-	e.sync.changedAt = earlier(e.sync.changedAt, m.now)
+	e.sync.behind.begin(m.now)
 }
 
 // Flush writes all changes without delay, for at most FlushTimeout.
@@ -164,7 +163,7 @@ func (m *Machine) Flushed() bool {
 }
 
 func (m *Machine) isFlushing(e *entry) bool {
-	return e.sync.isBehind() && !e.sync.changedAt.After(m.flushedAt) && m.now.Sub(m.flushedAt) < FlushTimeout
+	return e.sync.isBehind() && !e.sync.behind.since.After(m.flushedAt) && m.now.Sub(m.flushedAt) < FlushTimeout
 }
 
 // nextSync returns the action that brings the upstream offsets up to date. busy is true if there is one, or if it only
@@ -174,10 +173,7 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 	if !mirrored {
 		m.skipChanges(e)
 	}
-	if mirrored && record.state == deleting && record.at != s.deletedAt && s.phase == known {
-		m.invalidate(e)
-	}
-	copyDue := func() bool { return s.batch == nil && !s.copyAt.IsZero() && m.isDue(e, s.copyAt) }
+	copyDue := func() bool { return s.batch == nil && s.transacting && m.isDue(e, s.copyAt) }
 	writeDue := func() bool { return s.overdue || m.isUrgent(e) || m.isDue(e, s.wroteAt.Add(m.cfg.MirrorEvery)) }
 	switch {
 	case !mirrored && (s.phase == known || e.claim.phase != granted):
@@ -200,7 +196,7 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 				m.advanceAt(e, m.now)
 			}
 		}
-	case record.state == deleting && record.at == s.deletedAt && !e.hasChangesBefore(s.invalidatedAt+1):
+	case record.state == deleting && !e.hasChangesBefore(s.invalidatedAt+1):
 		if m.acquireSlot(e) {
 			a = m.nextDeletion(e)
 		}
@@ -222,47 +218,32 @@ func (e *entry) hasChangesBefore(sequence uint64) bool {
 	return false
 }
 
-// compare finds the offsets that the upstream cluster lacks, and updates the local copies of upstream offsets. It
-// reports false if the disk is full.
-func (m *Machine) compare(e *entry, a *Action, r *Result) bool {
+// findChanges follows a merge. It finds the offsets that the upstream cluster lacks.
+func (m *Machine) findChanges(e *entry, a *Action, r *Result) {
 	s, transactional := &e.sync, m.Owner(e.id).Transactional()
 	if m.isMirrored(e.id) {
-		copies := m.findChanges(e, r, transactional)
-		importCopies := func(ed group.Editor) {
-			for _, o := range copies {
-				ed.Import(e.id, o)
-			}
-		}
-		if len(copies) > 0 && !m.editOrRetry(e, importCopies) {
-			return false
-		}
+		m.addDifferences(e, r, transactional)
 	}
-	m.discardSavedLapseCheck(e)
-	s.readAt, s.vacantAt, s.copyAt = m.now, a.startedAt, time.Time{}
-	if transactional && (len(r.Pending) > 0 || m.lifecycle != releasing && !s.transactedAt.Before(a.startedAt)) {
-		s.copyAt = m.now.Add(m.cfg.MirrorEvery)
-	} else {
-		e.lapse.sent = nil
-	}
+	s.readAt, s.vacantAt, s.copyAt = m.now, a.startedAt, m.now.Add(m.cfg.MirrorEvery)
+	transactedMeanwhile := m.lifecycle != releasing && !s.transactedAt.Before(a.startedAt)
+	s.transacting = transactional && (len(r.Pending) > 0 || transactedMeanwhile)
 	if a.sequence < s.invalidatedAt {
-		return true
+		return
 	}
 	if len(s.changes) > 0 {
 		m.markBehind(e)
-		s.overdue = s.overdue || s.phase != known
+		s.overdue = s.overdue || s.phase != known && !e.claim.isHeld() || m.importOf(e.id).state == deleting
 	} else if s.batch == nil {
-		e.sync.changedAt = time.Time{}
+		s.behind.end()
 		s.rejected = nil
-		if e.claim.isHeld() && s.deletedAt == 0 {
+		if e.claim.isHeld() && m.importOf(e.id).state != deleting {
 			m.mirrorSucceeded(e)
 		}
 	}
 	s.phase = known
-	return true
 }
 
-// findChanges adds the offsets that differ upstream to the entry's changes. It returns those that are newer upstream.
-func (m *Machine) findChanges(e *entry, r *Result, transactional bool) (copies []group.Offset) {
+func (m *Machine) addDifferences(e *entry, r *Result, transactional bool) {
 	upstream := make(map[group.Partition]group.Offset, len(r.Offsets))
 	for _, o := range r.Offsets {
 		upstream[o.Partition] = o
@@ -274,16 +255,11 @@ func (m *Machine) findChanges(e *entry, r *Result, transactional bool) (copies [
 		found = found && o.Offset >= 0
 		delete(upstream, local.Partition)
 		switch {
-		case local.Replaced && found && transactional:
-			copies = append(copies, o)
 		case local.Replaced: // the upstream offset is ours too, and was written just after the topic was recreated
 			if found {
 				write(local.Partition)
 			}
 		case local.Imported && found: // writing it back would undo a transaction
-			if !sameOffset(local, o) {
-				copies = append(copies, o)
-			}
 		case transactional:
 			if !local.Imported && e.sync.phase != known {
 				write(local.Partition)
@@ -294,31 +270,19 @@ func (m *Machine) findChanges(e *entry, r *Result, transactional bool) (copies [
 			write(local.Partition)
 		}
 	}
-	record := m.importOf(e.id)
-	e.sync.deletedAt, e.sync.toDelete = 0, nil
-	if record.state == deleting {
-		e.sync.deletedAt = record.at
+	e.sync.toDelete = nil
+	if m.importOf(e.id).state == deleting {
+		e.sync.toDelete = slices.SortedFunc(maps.Keys(upstream), group.Partition.Compare)
 	}
-	for _, p := range slices.SortedFunc(maps.Keys(upstream), comparePartitions) {
-		switch o := upstream[p]; {
-		case record.state == deleting:
-			e.sync.toDelete = append(e.sync.toDelete, p)
-			if o.Offset >= 0 {
-				write(p) // as -1, which needs no DELETE ACL
-			}
-		case transactional && o.Offset >= 0:
-			copies = append(copies, o)
+	for _, p := range e.sync.toDelete {
+		if upstream[p].Offset >= 0 {
+			write(p) // as -1, which needs no DELETE ACL
 		}
 	}
-	return copies
 }
 
 // omitsMetadata reports whether an upstream offset has no metadata because a batch just had to leave it out.
 func (s *syncState) omitsMetadata(o group.Offset) bool { return o.Metadata == "" && s.phase == known }
-
-func comparePartitions(a, b group.Partition) int {
-	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
-}
 
 // nextWrite returns the next action of the current batch, starting one if needed. It returns nil when it is written.
 func (m *Machine) nextWrite(e *entry, owner Owner) *Action {
@@ -338,8 +302,8 @@ func (m *Machine) nextWrite(e *entry, owner Owner) *Action {
 			topics[p.Topic] = true
 		}
 		old := m.state.StaleTopics(slices.Collect(maps.Keys(topics)), m.now.Add(-TopicsFreshFor))
-		if len(old)+len(s.witnesses) > 0 {
-			return m.checkAction(e, old, false)
+		if len(old) > 0 {
+			return &Action{Kind: Check, Topics: old}
 		}
 	}
 	a, size := &Action{Kind: Write, Claim: e.claim.Claim}, 0
@@ -364,6 +328,8 @@ func (m *Machine) nextWrite(e *entry, owner Owner) *Action {
 	if len(a.Offsets) == 0 {
 		return nil
 	}
+	// On a full disk it is written without the record, because that disk may be about to be lost.
+	m.edit(func(ed group.Editor) { ed.RecordSent(e.id, a.Offsets) })
 	return a
 }
 
@@ -388,7 +354,6 @@ func (m *Machine) finishWrite(e *entry, a *Action, r *Result) {
 		switch {
 		case code == 0:
 			written = append(written, o)
-			m.noteWitness(e, o, a.startedAt)
 		case code == kerr.TopicAuthorizationFailed.Code:
 			topics, _ := errors.AsType[deniedTopics](s.rejected)
 			if i, found := slices.BinarySearch(topics, o.Topic); !found {
@@ -413,6 +378,7 @@ func (m *Machine) finishWrite(e *entry, a *Action, r *Result) {
 		}
 		delete(s.batch, o.Partition)
 	}
+	m.edit(func(ed group.Editor) { ed.RecordStored(e.id, written) })
 	m.status.MirroredOffsets += int64(len(written))
 	m.accessRestored(e)
 	if m.Owner(e.id).Transactional() && !m.markWritten(e, written) {
@@ -439,12 +405,9 @@ func (m *Machine) markWritten(e *entry, written []group.Offset) bool {
 func (m *Machine) finishBatch(e *entry) {
 	s := &e.sync
 	s.batch, s.wroteAt = nil, m.now
-	e.sync.changedAt = time.Time{}
+	e.sync.behind.end()
 	if len(s.changes) > 0 || s.phase != known {
 		m.markBehind(e)
-	}
-	if e.claim.isHeld() && s.hasUnconfirmedWitness() {
-		e.claim.heartbeatAt = m.now // which reads the witnesses back
 	}
 	if s.rejected == nil {
 		m.mirrorSucceeded(e)

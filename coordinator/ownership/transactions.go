@@ -13,7 +13,7 @@ import (
 )
 
 // Only the upstream cluster knows how a transaction ends. From its first transactional commit, a group's offsets
-// therefore live upstream, while its members stay in the sidecars. Four rules keep delivery exactly once:
+// therefore live upstream, while its members stay in the sidecars. Delivery stays exactly once:
 //
 //  1. The member is checked before its commit is relayed, and again, under a read barrier, before it is told that the
 //     commit succeeded. A producer cannot commit its transaction without that. So the partition's next owner
@@ -24,17 +24,8 @@ import (
 //  4. The commit is sent as the placeholder. After a failover or a lost response the placeholder gets a new member
 //     id before the next one is sent, so a request still in flight cannot join the producer's next transaction.
 //
-// Kafka makes the first member of an empty group wait for 3 s. To spare the first transaction that wait, a commit is
-// sent without a member as soon as a Describe shows the joining placeholder, which already keeps others from joining
-// (see earlywrite.go). It is also sent that way if the placeholder cannot join. Rule 4 does not cover such a commit,
-// nor one that package upstream sends again because a pooled connection broke, as a producer would.
-
-// unclaimedCommitsFor is how long after the group was seen empty a commit may be sent without a claim. A direct
-// consumer that joins just then gets no partitions for 3 s.
-const (
-	unclaimedCommitsFor   = initialRebalanceDelay - 500*time.Millisecond
-	initialRebalanceDelay = 3 * time.Second // Kafka's default
-)
+// The last point does not cover a commit that package upstream sends again because a pooled connection broke, as a
+// producer would.
 
 // NoTransactions is the error code for a commit that can never succeed. It ends the producer, which would retry other
 // errors or abort over and over.
@@ -87,7 +78,7 @@ func (m *Machine) isActiveTransactional(id string) bool {
 		return false
 	}
 	record := m.importOf(id)
-	return !record.isReleased() || m.state.Info(id).InUse || m.hasNewestOffsets(id, record)
+	return !record.isReleased() || m.state.Info(id).InUse
 }
 
 // relaysTransactions reports whether a transactional commit is relayed as it is.
@@ -98,13 +89,6 @@ func (m *Machine) relaysTransactions(id string, owner Owner) bool {
 func (m *Machine) routeTransaction(r *Request, owner Owner) Decision {
 	req := r.Body.(*kmsg.TxnOffsetCommitRequest)
 	isLocal := func(t kmsg.TxnOffsetCommitRequestTopic) bool { return m.isLocalTopic(m.topicName(t.Topic, t.TopicID)) }
-	// Recheck only for members. If the import changes the offsets, a member can be forced to rejoin, but a consumer
-	// that uses assign() cannot.
-	if owner == (Owner{}) && req.MemberID != "" && m.cfg.WhyPrivate(r.Group) == nil {
-		if d := m.AwaitRecheck(m.now, r); d.Verdict == Wait {
-			return d
-		}
-	}
 	switch {
 	case r.Group == "":
 		return Decision{Verdict: Reject, Code: kerr.InvalidGroupID.Code}
@@ -169,13 +153,12 @@ func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool
 func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision {
 	e, commits := m.entryOf(r.Group), api.TraitsOf(r.Body).Commits
 	current := m.isCurrent(e.id, record) || m.wasJustImported(e)
-	m.retryDenied(e, r)
 	switch {
 	case m.isDenied(e) && IsDenied(e.obstacle.err):
 		return Decision{Verdict: Reject, Code: kerr.GroupAuthorizationFailed.Code}
 	case m.isDenied(e):
 		return timeout(r.Body)
-	case !commits && record.isReleased() && !m.hasNewestOffsets(e.id, record): // a fetch needs no import
+	case !commits && record.isReleased(): // a fetch needs no import
 	case e.isBlocked() && e.demand.readSequence > m.ticket(r):
 		m.advanceSoon(e)
 		if e.obstacle.kind != otherSidecars {
@@ -185,7 +168,12 @@ func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision
 	case !current:
 		e.demand.intent = max(e.demand.intent, toCommit)
 		return m.awaitOrTimeout(e, r)
-	case !m.isFlushed(e, m.ticket(r)) || commits && !m.mayCommit(e):
+	case !m.isFlushed(e, m.ticket(r)), e.claim.hadGap && e.claim.phase == granted:
+		return m.awaitOrTimeout(e, r)
+	case commits && !m.mayCommit(e):
+		if !m.state.Info(e.id).Exists { // only a group that exists is claimed
+			m.addMissingOffsets(e, api.ErrorResponse(r.Body, 0).(*kmsg.TxnOffsetCommitResponse))
+		}
 		return m.awaitOrTimeout(e, r)
 	}
 	if e.dueAt.IsZero() && e.action == nil {
@@ -194,20 +182,7 @@ func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision
 	if code := m.state.CheckMember(r.Body, m.cfg.Topics); code != 0 {
 		return Decision{Verdict: Reject, Code: code, NotMember: true}
 	}
-	r.Wait.VacantAt = e.sync.vacantAt
 	return Decision{Verdict: RelayOffsets, Claim: e.claim.Claim}
-}
-
-// retryDenied ends the denial of a group that cannot do without the upstream cluster, so that it is
-// read again. It does so at most once per FirstRetry, because clients repeat requests at once. If the group was denied
-// for a missing ACL, every new commit checks again.
-func (m *Machine) retryDenied(e *entry, r *Request) {
-	if !m.isDenied(e) || e.obstacle.deniedAt >= m.ticket(r) {
-		return
-	}
-	if o := &e.obstacle; api.TraitsOf(r.Body).Commits && IsDenied(o.err) || m.now.Sub(o.last) >= FirstRetry {
-		o.last = time.Time{}
-	}
 }
 
 // addsTransactionalMember reports whether req is a join, without a member id or epoch, for a transactional group. It
@@ -232,29 +207,12 @@ func (m *Machine) isFlushed(e *entry, sequence uint64) bool {
 
 // hasCurrentCopies is like isFlushed, but also requires the outcome of all transactions to be known locally.
 func (m *Machine) hasCurrentCopies(e *entry, sequence uint64) bool {
-	return m.isFlushed(e, sequence) && e.sync.copyAt.IsZero()
+	return m.isFlushed(e, sequence) && !e.sync.transacting
 }
 
 // mayCommit reports whether a transactional commit may be sent now.
 func (m *Machine) mayCommit(e *entry) bool {
-	switch c := &e.claim; {
-	case c.isHeld():
-		return !e.isRunning(Join) && !e.isRunning(Leave)
-	case c.leftover, m.generationBeforeLapse(e.id) != 0:
-		return false
-	case e.early.memberID == "" && m.expectsClaim(e): // another sidecar cluster may claim the group first
-		return false
-	case m.now.Sub(e.sync.vacantAt) < unclaimedCommitsFor:
-		return true
-	case e.action == nil && e.sync.phase == known:
-		m.invalidate(e)
-	}
-	return false
-}
-
-// expectsClaim reports whether a transactional group's placeholder is joining, or is about to.
-func (m *Machine) expectsClaim(e *entry) bool {
-	return e.claim.phase == granted || e.claim.err == nil && m.lifecycle != releasing && m.state.Info(e.id).Exists
+	return e.claim.isHeld() && !e.claim.hadGap && !e.isRunning(Join) && !e.isRunning(Leave)
 }
 
 // Committed reports the outcome of a transactional commit with the verdict RelayOffsets. resp is nil if there was no
@@ -266,34 +224,34 @@ func (m *Machine) Committed(now time.Time, r *Request, as Claim, resp *kmsg.TxnO
 	if e.dueAt.IsZero() && e.action == nil {
 		m.advanceSoon(e)
 	}
-	sameClaim := as != Claim{} && as == e.claim.Claim && !e.isRunning(Join)
+	sameClaim := as == e.claim.Claim && !e.isRunning(Join)
 	if resp == nil || api.HasError(resp, 0) {
 		e.sync.noTransactionYet = false
 	}
 	if resp == nil {
-		m.noteSentOffsets(e, req, false)
-		if as.MemberID != "" && as.MemberID == e.claim.MemberID {
+		if as.MemberID == e.claim.MemberID {
 			m.loseClaim(e)
 			m.advanceSoon(e)
 		}
 		return timeout(req)
 	}
-	if err := kerr.ErrorForCode(api.FirstError(resp)); as != (Claim{}) && isNotMember(err) {
+	if err := kerr.ErrorForCode(api.FirstError(resp)); IsNotMember(err) {
 		if sameClaim {
 			m.claimRejected(e, err)
 		}
 		return m.routeAgain(r)
 	}
-	// Without a claim, a direct consumer may have fetched its offsets before a slow commit arrived.
-	tooSlow := as == (Claim{}) && m.elapsed(r.Wait.VacantAt) >= initialRebalanceDelay
-	if api.HasError(resp, 0) && (tooSlow || m.Owner(e.id) == Owner{}) {
+	if api.HasError(resp, 0) && m.Owner(e.id) == (Owner{}) {
 		return m.routeAgain(r)
 	}
 	if code := m.state.CheckMember(req, m.cfg.Topics); code != 0 {
 		return Decision{Verdict: Reject, Code: code, NotMember: true}
 	}
-	if m.Owner(e.id).Transactional() && !m.noteTransaction(e, req, resp) {
-		return timeout(req)
+	if m.Owner(e.id).Transactional() {
+		m.noteTransaction(e, req.MemberID)
+		if !m.addMissingOffsets(e, resp) {
+			return timeout(req)
+		}
 	}
 	return Decision{Verdict: Serve}
 }
@@ -306,9 +264,21 @@ func (m *Machine) routeAgain(r *Request) Decision {
 	return Decision{Verdict: Wait, Until: m.now}
 }
 
-// noteTransaction schedules a copy of a transaction's outcome. Each partition gets a local record at once, with the
-// offset -1, because an upstream offset without one would be taken for a deleted offset.
-func (m *Machine) noteTransaction(e *entry, req *kmsg.TxnOffsetCommitRequest, resp *kmsg.TxnOffsetCommitResponse) bool {
+// noteTransaction schedules a copy of a transaction's outcome.
+func (m *Machine) noteTransaction(e *entry, member string) {
+	s := &e.sync
+	e.use.touch(m.now)
+	if !s.transacting && m.lifecycle != releasing {
+		s.transacting, s.copyAt = true, later(s.copyAt, m.now.Add(min(m.cfg.MirrorEvery, time.Second)))
+		m.advanceAt(e, s.copyAt)
+	}
+	s.transactedAt = m.now
+	m.edit(func(ed group.Editor) { ed.Touch(e.id, member) })
+}
+
+// addMissingOffsets gives each partition of a transaction a local record, with the offset -1, so that its outcome is
+// not taken for a deleted offset. It reports false if the disk is full.
+func (m *Machine) addMissingOffsets(e *entry, resp *kmsg.TxnOffsetCommitResponse) bool {
 	var missing []group.Offset
 	for _, t := range resp.Topics {
 		name := m.topicName(t.Topic, t.TopicID)
@@ -320,20 +290,9 @@ func (m *Machine) noteTransaction(e *entry, req *kmsg.TxnOffsetCommitRequest, re
 			}
 		}
 	}
-	e.use.touch(m.now)
-	if e.sync.copyAt.IsZero() && m.lifecycle != releasing {
-		e.sync.copyAt = m.now.Add(min(m.cfg.MirrorEvery, max(time.Second, m.cfg.MirrorEvery-m.now.Sub(e.sync.readAt))))
-		m.advanceAt(e, e.sync.copyAt)
-	}
-	e.sync.transactedAt = m.now
-	if api.FirstError(resp) == 0 {
-		m.discardSavedLapseCheck(e)
-		m.noteSentOffsets(e, req, true)
-	}
-	return m.edit(func(ed group.Editor) {
+	return len(missing) == 0 || m.edit(func(ed group.Editor) {
 		for _, o := range missing {
 			ed.Import(e.id, o)
 		}
-		ed.Touch(e.id, req.MemberID)
-	}) || len(missing) == 0
+	})
 }

@@ -38,13 +38,9 @@ func (m *Mirror) execute(ctx context.Context, a *ownership.Action, r *ownership.
 	case ownership.ReadPending:
 		err = m.readOffsets(ctx, a, r, true)
 	case ownership.Check:
-		err = m.check(ctx, a, r)
+		err = m.check(ctx, a)
 	case ownership.Join:
-		if a.Replace {
-			r.Claim, err = m.replace(ctx, a.Group, a.Topics)
-		} else {
-			r.Claim, err = m.join(ctx, a.Group, a.Claim.MemberID, a.Topics, ownership.ClaimSession)
-		}
+		err = m.claim(ctx, a, r)
 	case ownership.Write:
 		r.Codes, err = m.commit(ctx, a.Group, a.Claim, a.Offsets)
 	case ownership.Leave:
@@ -68,17 +64,10 @@ func request[R kmsg.Response](ctx context.Context, upstream Upstream, req kmsg.R
 	return response.(R), kerr.ErrorForCode(api.FirstError(response))
 }
 
-// tolerates reports whether an action continues after one of its optional requests has failed with err.
-func tolerates(a *ownership.Action, err error) bool {
-	return a.Lenient && ownership.IsRejection(err) && !ownership.IsDenied(err)
-}
-
 // read describes a group and, if the sidecars could claim it, gets its offsets and whatever else the action asks for.
 func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Result) (err error) {
 	r.Group, err = m.describe(ctx, a.Group, a.Fenced)
 	switch g := &r.Group; {
-	case tolerates(a, err):
-		r.DescribeErr = err
 	case err != nil:
 		return err
 	case g.ExcludesClassic() || len(g.Members) > 0:
@@ -91,10 +80,7 @@ func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Res
 	if a.WithConfig {
 		r.Config, r.ConfigErr = m.readConfig(ctx, a.Group)
 	}
-	if a.WithHistory {
-		r.History, r.HistoryDownsampled, err = m.loop.Commits(a.Group)
-	}
-	return err
+	return nil
 }
 
 // readOffsets gets all of a group's offsets, and refreshes their topics: a group must not start in the middle of a
@@ -131,9 +117,7 @@ func (m *Mirror) readOffsets(ctx context.Context, a *ownership.Action, r *owners
 			r.Checked = append(r.Checked, name)
 		}
 		r.Checked = slices.Compact(slices.Sorted(slices.Values(r.Checked)))
-		if err = m.readPending(ctx, a.Group, r); tolerates(a, err) {
-			r.PendingErr, err = err, nil
-		}
+		err = m.readPending(ctx, a.Group, r)
 	}
 	for i := range r.Offsets {
 		r.Offsets[i].TopicID, _, _ = topics.Topic(r.Offsets[i].Topic)
@@ -245,39 +229,14 @@ func fetch(ctx context.Context, upstream Upstream, req *kmsg.OffsetFetchRequest,
 	return nil
 }
 
-// check looks up a.Partitions, sends the placeholder's heartbeat, and refreshes a.Topics. It reports a partition as
-// absent only if its topic could be refreshed too.
-func (m *Mirror) check(ctx context.Context, a *ownership.Action, r *ownership.Result) error {
-	var missing []string
-	if len(a.Partitions) > 0 {
-		req := kmsg.NewPtrOffsetFetchRequest()
-		req.Group, r.Absent = a.Group, map[group.Partition]bool{}
-		for _, p := range a.Partitions { // by name, because a response for all topics omits those without an ACL
-			req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: p.Topic, Partitions: []int32{p.Index}})
-		}
-		// After an error, no partition counts as present or absent.
-		_ = fetch(ctx, m.upstream, req, func(o group.Offset, code int16) {
-			if code == 0 && o.Offset >= 0 {
-				r.Offsets = append(r.Offsets, o)
-			} else if code == 0 {
-				r.Absent[o.Partition] = true
-				missing = append(missing, o.Topic)
-			}
-		})
-	}
+// check sends the placeholder's heartbeat, or refreshes a.Topics.
+func (m *Mirror) check(ctx context.Context, a *ownership.Action) error {
 	if a.Claim.MemberID != "" {
-		if err := m.heartbeat(ctx, a.Group, a.Claim); err != nil {
-			return err
-		}
+		return m.heartbeat(ctx, a.Group, a.Claim)
 	}
-	if len(missing) > 0 && m.loop.Refresh(ctx, missing, nil) != nil {
-		r.Absent = nil
-	}
-	if len(a.Topics) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
-		defer cancel()
-		_ = m.loop.Refresh(ctx, a.Topics, nil)
-	}
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	_ = m.loop.Refresh(ctx, a.Topics, nil)
 	return nil
 }
 

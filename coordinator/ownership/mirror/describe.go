@@ -94,17 +94,12 @@ func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 		name := member.ClientID + member.ClientHost
 		if IsPlaceholder(member.InstanceID) {
 			holder := ParseIdentity(member.ClientID, member.ClientHost)
-			holder.ClusterID = cmp.Or(holder.ClusterID, bridgeClusterID(described))
 			if holder.Pod != "" || holder.Namespace != "" {
 				name = self.describe(holder)
 			}
-			topics, clusterID := parseSubscription(member.ProtocolMetadata)
-			instance, isBridge := strings.CutSuffix(*member.InstanceID, bridgeSuffix)
-			if isOurs(instance, clusterID, holder) {
-				g.Holder, g.Subscription, g.HasBridge = cmp.Or(name, "1 member"), topics, g.HasBridge || isBridge
-				if !isBridge {
-					g.HolderID = member.MemberID
-				}
+			instance := strings.TrimSuffix(*member.InstanceID, bridgeSuffix)
+			if isOurs(instance, clusterIDOf(member.ProtocolMetadata), holder) {
+				g.Holder, g.HolderID = cmp.Or(name, "1 member"), member.MemberID
 				continue
 			}
 			g.OtherClaims++
@@ -113,17 +108,6 @@ func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 		g.Members, g.MemberIDs = append(g.Members, name), append(g.MemberIDs, member.MemberID)
 	}
 	return g, nil
-}
-
-// bridgeClusterID returns the cluster id in the client id of a group's bridge, or "". While a bridge joins, the
-// group rebalances and DescribeGroups omits subscriptions, so nothing else shows which cluster owns the placeholder.
-func bridgeClusterID(g kmsg.DescribeGroupsResponseGroup) string {
-	for _, member := range g.Members {
-		if member.InstanceID != nil && strings.HasSuffix(*member.InstanceID, bridgeSuffix) {
-			return ParseIdentity(member.ClientID, member.ClientHost).ClusterID
-		}
-	}
-	return ""
 }
 
 // DescribeClassic describes a classic group. The state of any other group is "Dead".

@@ -139,7 +139,8 @@ func TestGroupKeepsItsOffsetsWhateverUpstreamResponds(t *testing.T) {
 				if logged := w.LogOutput.String(); time.Since(began) > time.Second && !strings.Contains(logged, errorName(code)) && !strings.Contains(logged, fmt.Sprint(code)) {
 					t.Errorf("%s: error %d is not in the log:\n%s", what, code, logged)
 				}
-				if what == "offsets" || moving {
+				// Two codes are answers to the question whether the group is of another type.
+				if what != "another kind" || code != kerr.UnsupportedVersion.Code && code != kerr.TopicAuthorizationFailed.Code {
 					if status := w.OffsetsUpstream(); !strings.Contains(status, "1 group waiting") {
 						t.Errorf("%s: error %d: the join got %s, and the status is %q", what, code, got, status)
 					}

@@ -123,11 +123,7 @@ func (l *lease) step(ctx context.Context) (err error) {
 		if l.stopping.Load() {
 			return nil
 		}
-		// Leave first: joining in place of the previous placeholder would keep its client id.
-		if err = l.leave(ctx, l.group, l.claim); err != nil {
-			return err
-		}
-		l.claim, err = l.join(ctx, l.group, "", []string{group.OffsetsTopic}, l.session)
+		err = l.take(ctx)
 		l.marked = time.Time{}
 	} else {
 		err = l.heartbeat(ctx, l.group, l.claim)
@@ -145,6 +141,18 @@ func (l *lease) step(ctx context.Context) (err error) {
 	l.fenced = errors.Is(err, kerr.FencedInstanceID)
 	if ownership.IsRejection(err) {
 		l.claim = ownership.Claim{}
+	}
+	return err
+}
+
+// take joins the group. It leaves first, because taking the previous placeholder over would keep its client id.
+func (l *lease) take(ctx context.Context) error {
+	if err := l.leave(ctx, l.group, l.claim); err != nil && !ownership.IsRejection(err) {
+		return err
+	}
+	joined, err := l.join(ctx, l.group, "", []string{group.OffsetsTopic}, l.session)
+	if err == nil {
+		l.claim, err = l.sync(ctx, l.group, joined)
 	}
 	return err
 }

@@ -114,7 +114,7 @@ func (m *Mirror) readMarker(ctx context.Context, id string) (Marker, error) {
 	if marker.Active {
 		member := described.Members[0]
 		marker.Holder = ParseIdentity(member.ClientID, member.ClientHost)
-		if _, id := parseSubscription(member.ProtocolMetadata); id != "" { // the client id may be inherited
+		if id := clusterIDOf(member.ProtocolMetadata); id != "" { // the client id may be inherited
 			marker.Holder.ClusterID = id
 		}
 	}

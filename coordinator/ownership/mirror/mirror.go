@@ -44,8 +44,6 @@ type Loop interface {
 	Barrier(term uint64) error
 	// Abort restarts the coordinator after another goroutine has panicked.
 	Abort(cause error)
-	// Commits returns the commits of a group that the log still has, oldest first, or a sample if there are too many.
-	Commits(id string) (commits []group.Commit, downsampled bool, err error)
 	// Topics returns the cache of upstream topics, and Refresh updates some of them.
 	Topics() group.Topics
 	Refresh(ctx context.Context, names []string, ids [][16]byte) error

@@ -9,8 +9,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -22,8 +20,8 @@ import (
 // placeholderPrefix starts the group.instance.id of every placeholder.
 const placeholderPrefix = "offset-sidecar."
 
-// bridgeSuffix ends the group.instance.id of the bridge: a second placeholder that keeps the group from being empty
-// while the first is replaced.
+// bridgeSuffix ends the group.instance.id of a second placeholder, which 440e1a71 adds for a moment after a failover.
+// If one is left over, the next join waits for it to expire.
 const bridgeSuffix = "+bridge"
 
 const protocolType = "consumer"
@@ -36,8 +34,6 @@ func IsPlaceholder(instance *string) bool {
 	return instance != nil && strings.HasPrefix(*instance, placeholderPrefix)
 }
 
-func (m *Mirror) bridge() string { return m.Instance() + bridgeSuffix }
-
 // Subscription returns the placeholder's join metadata. Its user data is the id of its sidecar cluster.
 //
 // The header promises a field of version 1 that is missing. Kafka reads only the topics while the group is classic
@@ -49,95 +45,39 @@ func Subscription(topics []string, clusterID string) []byte {
 	return b
 }
 
-// parseSubscription is the inverse of Subscription. The placeholders of older releases have no cluster id.
-func parseSubscription(b []byte) (topics []string, clusterID string) {
+// clusterIDOf returns the cluster id in a Subscription. The placeholders of older releases have none.
+func clusterIDOf(subscription []byte) string {
 	var s kmsg.ConsumerMemberMetadata
-	if len(b) < 2 || s.ReadFrom(append([]byte{0, 0}, b[2:]...)) != nil {
-		return nil, ""
+	if len(subscription) < 2 || s.ReadFrom(append([]byte{0, 0}, subscription[2:]...)) != nil {
+		return ""
 	}
-	return s.Topics, string(s.UserData)
+	return string(s.UserData)
 }
 
-// join adds the placeholder to a group, or takes it over. With a member id, it changes its subscription.
-func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
-	session time.Duration) (ownership.Claim, error) {
-	joined, err := m.joinAs(ctx, id, m.Instance(), member, topics, session)
+// claim adds the placeholder to a group, or takes it over. With a member id, it changes its subscription.
+func (m *Mirror) claim(ctx context.Context, a *ownership.Action, r *ownership.Result) error {
+	joined, err := m.join(ctx, a.Group, a.Claim.MemberID, a.Topics, ownership.ClaimSession)
 	if err != nil {
-		return ownership.Claim{}, err
+		return err
 	}
-	return m.sync(ctx, id, joined)
+	if r.TookOver = joined.SkipAssignment || joined.LeaderID != joined.MemberID; r.TookOver { // which keeps the subscription
+		if joined, err = m.join(ctx, a.Group, joined.MemberID, a.Topics, ownership.ClaimSession); err != nil {
+			return err
+		}
+	}
+	r.Claim, err = m.sync(ctx, a.Group, joined)
+	return err
 }
 
-// replace exchanges the placeholder for one with this sidecar's client id. A takeover would keep the old client id
-// (ClassicGroup.replaceStaticMember), and leaving first would let a direct consumer in.
-func (m *Mirror) replace(ctx context.Context, id string, topics []string) (ownership.Claim, error) {
-	if _, err := m.swap(ctx, id, topics, m.Instance(), m.bridge()); err != nil {
-		return ownership.Claim{}, err
-	}
-	joined, err := m.swap(ctx, id, topics, m.bridge(), m.Instance())
-	if err != nil {
-		return ownership.Claim{}, err
-	}
-	return m.sync(ctx, id, joined)
-}
-
-// swap adds the static member next, and then removes prev. Kafka delays next's JoinGroup response until prev has left,
-// so swap polls DescribeGroups to see when next is a member.
-func (m *Mirror) swap(ctx context.Context, id string, topics []string,
-	prev, next string) (*kmsg.JoinGroupResponse, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	joining, endJoin := context.WithCancel(ctx)
-	var joined *kmsg.JoinGroupResponse
-	var join panics.WaitGroup
-	join.Go(func() {
-		defer endJoin()
-		var err error
-		if joined, err = m.joinAs(ctx, id, next, "", topics, ownership.ClaimSession); err != nil {
-			cancel(err)
-		}
-	})
-	for wait := time.Millisecond; ; wait = min(2*wait, time.Second) {
-		ended := !sleep(joining, wait)
-		members, err := m.staticMembers(ctx, id)
-		if members[next] != "" && members[prev] != "" { // by member id, so that a late request cannot remove its successor
-			err = m.remove(ctx, id, kmsg.LeaveGroupRequestMember{MemberID: members[prev], InstanceID: &prev})
-			ended = ended || err == nil && !sleep(joining, time.Second)
-		}
-		if err != nil {
-			cancel(err)
-		}
-		if ended || err != nil {
-			join.Wait()
-			return joined, context.Cause(ctx)
-		}
-	}
-}
-
-// staticMembers returns the member ids of a group's static members, by instance id.
-func (m *Mirror) staticMembers(ctx context.Context, id string) (map[string]string, error) {
-	described, err := DescribeClassic(ctx, m.upstream, id)
-	if err != nil {
-		return nil, err
-	}
-	members := map[string]string{}
-	for _, member := range described.Members {
-		if member.InstanceID != nil {
-			members[*member.InstanceID] = member.MemberID
-		}
-	}
-	return members, nil
-}
-
-// joinAs sends the JoinGroup request of the placeholder or the bridge.
+// join sends the placeholder's JoinGroup request.
 //
 // Kafka hides the subscription until the join ends, so the cluster id is also added to the client id: in the sidecars'
 // own group, and in all groups while another cluster has our name.
-func (m *Mirror) joinAs(ctx context.Context, id, instance, member string, topics []string,
+func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
 	session time.Duration) (*kmsg.JoinGroupResponse, error) {
 	millis := int32(session / time.Millisecond)
 	join := kmsg.NewPtrJoinGroupRequest()
-	join.Group, join.MemberID, join.InstanceID, join.ProtocolType = id, member, &instance, protocolType
+	join.Group, join.MemberID, join.InstanceID, join.ProtocolType = id, member, new(m.Instance()), protocolType
 	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = millis, millis
 	subscription := Subscription(topics, m.Config.ClusterID())
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: m.Instance(), Metadata: subscription}}
@@ -179,27 +119,16 @@ func (m *Mirror) heartbeat(ctx context.Context, id string, c ownership.Claim) er
 	return err
 }
 
-// leave removes the placeholder. If c is zero, the placeholder and the bridge are removed by instance id.
+// leave removes the placeholder, by its instance id if c is zero. It may be gone already.
 func (m *Mirror) leave(ctx context.Context, id string, c ownership.Claim) error {
-	members := []kmsg.LeaveGroupRequestMember{{MemberID: c.MemberID, InstanceID: new(m.Instance())}}
-	if c == (ownership.Claim{}) && !strings.HasPrefix(id, m.OwnGroup()) {
-		members = append(members, kmsg.LeaveGroupRequestMember{InstanceID: new(m.bridge())})
-	}
-	return m.remove(ctx, id, members...)
-}
-
-// remove removes members from a group. They may be gone already.
-func (m *Mirror) remove(ctx context.Context, id string, members ...kmsg.LeaveGroupRequestMember) error {
 	req := kmsg.NewPtrLeaveGroupRequest()
-	req.Group, req.MemberID, req.Members = id, members[0].MemberID, members
-	response, err := m.upstream.Request(ctx, req)
-	if err != nil {
-		return err
+	req.Group, req.MemberID = id, c.MemberID
+	req.Members = []kmsg.LeaveGroupRequestMember{{MemberID: c.MemberID, InstanceID: new(m.Instance())}}
+	_, err := request[*kmsg.LeaveGroupResponse](ctx, m.upstream, req)
+	if ownership.IsNotMember(err) {
+		return nil
 	}
-	if err = kerr.ErrorForCode(response.(*kmsg.LeaveGroupResponse).ErrorCode); ownership.IsCoordinatorMoving(err) {
-		return err
-	}
-	return nil
+	return err
 }
 
 // commit writes offsets, as the placeholder unless c is zero. It returns the error codes other than 0.

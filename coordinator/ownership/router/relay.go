@@ -127,7 +127,7 @@ func (rt *Router) relayTimeout(r *queue.Request) (time.Duration, error) {
 
 // exchange does the part of relaying that must not block the event loop.
 func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string, how *relaying, out *relayed) {
-	// A write without the placeholder is sent only while no other sidecar can be active. Otherwise that sidecar could
+	// A write without the placeholder cannot be fenced, so it is not sent after a pause. Another sidecar could
 	// have answered the client's retry, and the write could land in the client's next transaction. A late KIP-848
 	// heartbeat could likewise fetch an assignment that the other sidecar never sees.
 	beat, isHeartbeat := how.body.(*kmsg.ConsumerGroupHeartbeatRequest)
@@ -172,13 +172,13 @@ func mayBeClaimed(req kmsg.Request, response kmsg.Response) bool {
 	return code == kerr.InconsistentGroupProtocol.Code || code == kerr.GroupIDNotFound.Code
 }
 
-// send relays one request. With onlyIfActive, it first makes sure that no other sidecar can be active.
+// send relays one request. With onlyIfActive, it first confirms that this sidecar is still active.
 func (rt *Router) send(ctx context.Context, term uint64, clientID, id string, req kmsg.Request,
 	onlyIfActive bool) (resp kmsg.Response, err error) {
 	for retried := false; ; {
 		var sendBy time.Time
 		if onlyIfActive {
-			if sendBy, err = rt.loop.LeadsUntil(ctx, term); err != nil {
+			if sendBy, err = rt.loop.SendDeadline(ctx, term); err != nil {
 				return nil, err
 			}
 		}

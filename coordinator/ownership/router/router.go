@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Loop is the coordinator's event loop. Other goroutines may call only Change, Wake, Abort, LeadsUntil and Refused.
+// Loop is the coordinator's event loop. Other goroutines may call only Change, Wake, Abort, SendDeadline and Refused.
 type Loop interface {
 	// State and Machine are for reading. Edit and Update change them.
 	State() *group.State
@@ -35,9 +35,10 @@ type Loop interface {
 	DiskIsFull(now time.Time) bool
 	// Term returns the term of the activation, or 0 if it has ended.
 	Term() uint64
-	// LeadsUntil confirms that this sidecar is active in term, and returns until when no other can be.
-	// It returns queue.ErrInactive if the term has ended.
-	LeadsUntil(ctx context.Context, term uint64) (time.Time, error)
+	// SendDeadline confirms that this sidecar is active in term, and returns how long a request may rely on that: until
+	// the others could have noticed a pause of this process. It is not a lease. A leadership transfer activates a
+	// successor sooner, and then ends the term and its requests. SendDeadline then returns queue.ErrInactive.
+	SendDeadline(ctx context.Context, term uint64) (time.Time, error)
 
 	// Step executes a request locally.
 	Step(r *queue.Request)

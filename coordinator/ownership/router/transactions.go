@@ -16,18 +16,14 @@ import (
 const minTxnMemberVersion = 3
 
 // relayOffsets relays a fetch or a transactional commit of a group whose members the upstream cluster does not know.
-// The commit names the placeholder instead, or no member if claim is zero.
+// The commit names the placeholder instead.
 func (rt *Router) relayOffsets(r *queue.Request, id string, claim ownership.Claim) {
 	how := relaying{verdict: ownership.RelayOffsets}
 	switch req := r.Body.(type) {
 	case *kmsg.TxnOffsetCommitRequest:
 		commit := *req
-		commit.MemberID, commit.Generation, commit.InstanceID = "", -1, nil
-		if claim.MemberID != "" {
-			commit.MemberID, commit.Generation = claim.MemberID, claim.Generation
-			commit.InstanceID = new(rt.mirror.Instance())
-			commit.Version = max(commit.Version, minTxnMemberVersion)
-		}
+		commit.MemberID, commit.Generation, commit.InstanceID = claim.MemberID, claim.Generation, new(rt.mirror.Instance())
+		commit.Version = max(commit.Version, minTxnMemberVersion)
 		how.body, how.claim = &commit, claim
 		how.rewrite = func(resp kmsg.Response) {
 			if req.Version < 2 && api.HasError(resp, kerr.CoordinatorLoadInProgress.Code) { // as Kafka does: KAFKA-7296
