@@ -33,6 +33,7 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.
 		Modes:             config.Modes,
 		Transactions:      config.Transactions,
 		RequireImport:     config.RequireImport,
+		RejectDirect:      config.RejectDirect,
 		MirrorEvery:       config.Every,
 		RequestTimeout:    c.config.CommitTimeout,
 		ReservedGroup:     c.mirror.OwnGroup(),

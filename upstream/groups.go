@@ -143,7 +143,8 @@ func withDummyTopicIDs(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchRequest {
 
 // join sends a JoinGroup on a dedicated connection. Its response can take seconds and would delay other requests.
 func (c *Client) join(ctx context.Context, req *kmsg.JoinGroupRequest) (kmsg.Response, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(req.RebalanceTimeoutMillis)*time.Millisecond+requestTimeout)
+	wait := time.Duration(max(req.RebalanceTimeoutMillis, req.SessionTimeoutMillis)) * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, wait+requestTimeout)
 	defer cancel()
 	req.Version = joinVersion
 	return c.requestCoordinator(ctx, cmp.Or(api.ClientIDOf(ctx), c.config.ClientID), req)

@@ -107,6 +107,15 @@ func (s *State) GroupTopics(id string) (committed, subscribed []string) {
 	return slices.DeleteFunc(committed, s.isLocalTopic), slices.DeleteFunc(subscribed, s.isLocalTopic)
 }
 
+// Protocols returns the protocol type of a classic group, and the protocols that its members support, sorted.
+func (s *State) Protocols(id string) (protocolType string, names []string) {
+	c, isClassic := s.groups[id].machine().(*classicGroup)
+	if !isClassic {
+		return "", nil
+	}
+	return c.protocolTypeName(), slices.Sorted(maps.Keys(c.protocolCounts))
+}
+
 // Partition identifies a partition by topic name.
 type Partition struct {
 	Topic string

@@ -20,7 +20,7 @@ const (
 	Read                            // Describe, then get its offsets unless others are in it
 	ReadPending                     // get its offsets, and which of them are in open transactions
 	Check                           // send the placeholder's heartbeat, or refresh topic metadata
-	Join                            // add the placeholder, take an old one over, or change its subscription
+	Join                            // add the placeholder, take an old one over, or rejoin
 	Write                           // commit offsets
 	Leave                           // remove the placeholder
 	DeleteOffsets                   // delete offsets
@@ -51,11 +51,15 @@ type Action struct {
 	Group string
 	Claim Claim // the member to act as
 
-	Topics     []string           // to subscribe to, to refresh, or to get pending offsets for
+	Topics     []string           // to refresh, or to get pending offsets for
 	TopicIDs   [][16]byte         // further topics to get pending offsets for
 	Offsets    []group.Offset     // to commit; -1 stands for none
 	Partitions []group.Partition  // to delete
 	Config     map[string]*string // the entries that are set
+
+	// Options of Join.
+	Offer       Offer
+	Predecessor string // the member id of a placeholder to take over, as of the last Read
 
 	// Options of Read.
 	OnlyIfUnclaimed  bool // skip the pending offsets if the placeholder is in the group
@@ -88,6 +92,7 @@ type Result struct {
 	Codes   map[group.Partition]int16 // the error codes of a Write, except 0
 
 	TookOver           bool // a Join has fenced a placeholder that was still in the group
+	Shared             bool // a Join has found other members in the group
 	NotDeleted         bool // a DeleteOffsets or DeleteGroup lacked the DELETE ACL
 	NoConsumerProtocol bool // see Action.ProbeProtocol
 	NoOffsetsTopic     bool // see Action.ProbeOffsetTopic
@@ -123,11 +128,12 @@ const (
 type UpstreamGroup struct {
 	Type    GroupType
 	Members []string // the client id and host of each member other than this cluster's placeholder
+	Waiting []string // replaces Members if that placeholder keeps them from reading; omits other placeholders
 
 	HasClassicMembers bool // set only for a ConsumerGroup
 	ReadDenied        bool // the sidecars may describe it, but lack the READ ACL; not set for share and streams groups
 
-	// These are set only for classic groups.
+	// These are not set for share and streams groups.
 	MemberIDs    []string // in the order of Members
 	OtherClaims  int      // how many of Members are placeholders of other sidecar clusters
 	OtherCluster string   // the name of one of those clusters

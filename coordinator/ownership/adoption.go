@@ -67,7 +67,7 @@ func (m *Machine) mayAdopt(e *entry) bool {
 func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 	e.move.logged = false
 	switch {
-	case !m.allMembersRelayed(e, g) || !g.Stable:
+	case !m.allMembersRelayed(e, g) || !g.Stable || g.Holder != "":
 		e.move.allRelayed.end()
 	case !e.move.allRelayed.holds:
 		e.move.allRelayed.begin(m.now)
@@ -91,7 +91,7 @@ func (mv *migration) hasSilentMember() bool {
 	return false
 }
 
-// allMembersRelayed reports whether every member of a classic group is known to use a sidecar.
+// allMembersRelayed reports whether every member of a group is known to use a sidecar.
 func (m *Machine) allMembersRelayed(e *entry, g *UpstreamGroup) bool {
 	mv, current := &e.move, map[string]bool{}
 	for _, id := range g.MemberIDs {

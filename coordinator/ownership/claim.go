@@ -40,12 +40,19 @@ type claim struct {
 	joined      bool      // this activation has had the claim before
 	hadGap      bool      // the group may have been without a placeholder at some time since the last Read began
 	fenced      bool      // someone else took the placeholder over, and may still have it
-	topics      []string  // the placeholder's subscription
+	offer       Offer     // as of the last Join
 	since       time.Time // when the phase began
 	confirmedAt time.Time // when it was last certain that no one else had the group
 	heartbeatAt time.Time
 	readsAfter  uint64 // a Read with a lower sequence number predates a lapse or the deletion of the group
 	inUse       bool   // while queued: it is in the queue of groups with members
+
+	rebalancing bool // the upstream group waits for the placeholder to rejoin
+
+	// As of the last Read.
+	holderID    string   // the placeholder's member id
+	waiting     []string // the direct consumers that it keeps from reading
+	classicOnly bool     // the upstream cluster lacks KIP-848; known only if any are waiting
 
 	err         error     // why the upstream cluster rejected the last join
 	retryAt     time.Time // when to try again after that
@@ -97,11 +104,11 @@ func (m *Machine) requestClaim(e *entry, owner Owner) {
 	info := m.state.Info(e.id)
 	switch {
 	case e.claim.phase == held:
-	case !info.Exists || m.lifecycle == releasing || m.isUnusedImport(e, info):
+	case !info.Exists || m.lifecycle == releasing && len(e.claim.waiting) == 0 || m.isUnusedImport(e, info):
 		m.setClaimPhase(e, unclaimed)
 	case e.claim.phase == granted:
 	case owner.Phase == Local && !m.isDue(e, e.claim.retryAt):
-	case owner != Owner{} || e.use.phase == refreshing,
+	case owner != Owner{} || e.use.phase == refreshing || len(e.claim.waiting) > 0,
 		e.claim.canTakeOver() && e.sync.phase == known && !m.atClaimLimit(info.InUse):
 		m.grant(e)
 	case info.InUse && !e.claim.inUse:
@@ -151,10 +158,12 @@ func (m *Machine) grantQueued(e *entry) {
 	}
 }
 
-// nextClaim returns the action that makes the claim or updates its subscription, if one is needed.
-func (m *Machine) nextClaim(e *entry) *Action {
+// nextClaim returns the Join that makes the claim, updates its offer or ends a rebalance, if one is needed. During a
+// handover the placeholder does not rejoin, so that Kafka keeps direct consumers parked.
+func (m *Machine) nextClaim(e *entry, owner Owner) *Action {
 	c := &e.claim
-	if c.phase == granted || c.isHeld() && m.lifecycle == running && !slices.Equal(c.topics, m.subscription(e)) {
+	mayRejoin := c.isHeld() && m.lifecycle == running && owner.Phase == Local
+	if c.phase == granted || mayRejoin && (c.rebalancing || !c.offer.equal(m.offer(e))) {
 		return m.joinAction(e)
 	}
 	return nil
@@ -163,11 +172,10 @@ func (m *Machine) nextClaim(e *entry) *Action {
 func leaveAction(e *entry) *Action { return &Action{Kind: Leave, Claim: e.claim.Claim} }
 
 func (m *Machine) joinAction(e *entry) *Action {
-	return &Action{Kind: Join, Claim: e.claim.Claim, Topics: m.subscription(e)}
+	return &Action{Kind: Join, Claim: e.claim.Claim, Offer: m.offer(e), Predecessor: e.claim.holderID}
 }
 
-// subscription returns the topics that the placeholder should subscribe to. Kafka neither expires nor deletes their
-// offsets.
+// subscription returns the topics that the placeholder should subscribe to.
 func (m *Machine) subscription(e *entry) []string {
 	committed, subscribed := m.state.GroupTopics(e.id)
 	topics := slices.Compact(slices.Sorted(slices.Values(append(committed, subscribed...))))
@@ -179,13 +187,13 @@ func (m *Machine) subscription(e *entry) []string {
 	return topics
 }
 
-func (m *Machine) finishJoin(e *entry, a *Action, c Claim) {
-	if e.claim.hadGap { // only a Read under the claim is final
+func (m *Machine) finishJoin(e *entry, a *Action, r *Result) {
+	if e.claim.hadGap || r.Shared { // only a Read under the claim is final
 		m.invalidate(e)
 	}
-	e.claim.topics = a.Topics
+	e.claim.offer, e.claim.rebalancing = a.Offer, false
 	m.setClaimPhase(e, held)
-	e.claim.Claim, e.claim.joined, e.claim.leftover, e.claim.err = c, true, false, nil
+	e.claim.Claim, e.claim.joined, e.claim.leftover, e.claim.err = r.Claim, true, false, nil
 	m.confirmClaim(e, a)
 	m.accessRestored(e)
 	if e.sync.rejected == nil && e.sync.phase == known && !e.sync.isBehind() {
@@ -196,7 +204,7 @@ func (m *Machine) finishJoin(e *entry, a *Action, c Claim) {
 // confirmClaim notes that the upstream cluster has accepted a request from the placeholder.
 func (m *Machine) confirmClaim(e *entry, a *Action) {
 	if e.claim.isHeld() {
-		e.claim.confirmedAt, e.claim.heartbeatAt = a.startedAt, m.now.Add(heartbeatInterval)
+		e.claim.confirmedAt, e.claim.heartbeatAt = a.startedAt, m.now.Add(m.heartbeatIntervalOf(e))
 	}
 }
 
@@ -211,7 +219,7 @@ func (m *Machine) finishCheck(e *entry, a *Action) {
 }
 
 func (m *Machine) finishLeave(e *entry) {
-	e.claim.leftover = false
+	e.claim.leftover, e.claim.holderID, e.claim.waiting = false, "", nil
 	if e.claim.isHeld() {
 		m.setClaimPhase(e, unclaimed)
 	}

@@ -56,7 +56,7 @@ func (m *Machine) nextDeletion(e *entry) *Action {
 		return leaveAction(e)
 	case !exists:
 		return &Action{Kind: DeleteGroup}
-	case e.claim.isHeld() && !slices.Equal(e.claim.topics, m.subscription(e)):
+	case e.claim.isHeld() && !slices.Equal(e.claim.offer.Topics, m.subscription(e)):
 		return m.joinAction(e) // Kafka does not delete offsets in subscribed topics
 	}
 	return &Action{Kind: DeleteOffsets, Partitions: s.toDelete}

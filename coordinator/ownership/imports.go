@@ -364,6 +364,8 @@ func (m *Machine) readAction(e *entry, record importRecord) *Action {
 	committed, subscribed := m.state.GroupTopics(e.id)
 	a := &Action{
 		Kind:             Read,
+		Claim:            e.claim.Claim,
+		ProbeProtocol:    m.state.Info(e.id).ConsumerProtocol,
 		Topics:           append(committed, subscribed...),
 		ProbeOffsetTopic: m.hasFailedFor(e, NoOffsetsTopicTimeout),
 		Fenced:           e.claim.fenced,
@@ -371,7 +373,7 @@ func (m *Machine) readAction(e *entry, record importRecord) *Action {
 	}
 	if m.wantsImport(e) {
 		a.Topics, a.TopicIDs = append(a.Topics, e.demand.topics...), e.demand.topicIDs
-		a.ProbeProtocol, a.OnlyIfUnclaimed = e.demand.intent == toJoinConsumer, false
+		a.ProbeProtocol, a.OnlyIfUnclaimed = a.ProbeProtocol || e.demand.intent == toJoinConsumer, false
 	}
 	return a
 }
@@ -387,6 +389,7 @@ func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 		return
 	}
 	m.noteClaim(e, &r.Group)
+	e.claim.classicOnly = r.NoConsumerProtocol
 	record := m.importOf(e.id)
 	if r.Group.ExcludesClassic() || len(r.Group.Members) > 0 {
 		m.foundOthers(e, a, r)
@@ -398,7 +401,7 @@ func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 	}
 	newest := m.hasNewestOffsets(e.id, record)
 	switch {
-	case wanted.joins() && r.Group.Type == ConsumerGroup && !newest && m.mayRelay(e.id):
+	case wanted.joins() && r.Group.Type == ConsumerGroup && r.Group.Holder == "" && !newest && m.mayRelay(e.id):
 		m.relayFromNowOn(e, ConsumerProtocol, &r.Group)
 	case !newest && m.servesUpstream(e.id, wanted, r.Group.Type) && !owner.Transactional() &&
 		!(m.state.Info(e.id).Exists && m.needsOffsets(e, owner, record)): // the request is relayed without an import
@@ -422,4 +425,5 @@ func (m *Machine) noteClaim(e *entry, g *UpstreamGroup) {
 		e.claim.leftover, e.claim.confirmedAt = g.Holder != "", m.now
 	}
 	e.claim.fenced = e.claim.fenced && g.OtherClaims > 0
+	e.claim.holderID, e.claim.waiting = g.HolderID, g.Waiting
 }

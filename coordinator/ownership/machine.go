@@ -22,6 +22,8 @@ type Config struct {
 	Transactions bool
 	// RequireImport rejects the clients of a denied group that has no local offsets, instead of serving them.
 	RequireImport bool
+	// RejectDirect makes every claim exclusive.
+	RejectDirect bool
 	// MirrorEvery is the interval between writes of a group's offsets.
 	MirrorEvery time.Duration
 	// RequestTimeout limits how long a request waits.
@@ -282,6 +284,8 @@ func (m *Machine) finish(e *entry, a *Action, r *Result) {
 		m.actionFailed(e, a, &Result{Err: kerr.GroupAuthorizationFailed}) // the Read itself needed only the Describe ACL
 	case sessionExpired && (r.Err == nil || expiredDuringJoin):
 		m.lapse(e)
+	case a.Kind == Check && errors.Is(r.Err, kerr.RebalanceInProgress):
+		m.noteRebalance(e, a)
 	case r.Err != nil:
 		m.actionFailed(e, a, r)
 	default:
@@ -298,7 +302,7 @@ func (m *Machine) actionSucceeded(e *entry, a *Action, r *Result) {
 	case Check:
 		m.finishCheck(e, a)
 	case Join:
-		m.finishJoin(e, a, r.Claim)
+		m.finishJoin(e, a, r)
 	case Write:
 		m.finishWrite(e, a, r)
 	case Leave:
@@ -377,6 +381,8 @@ func (m *Machine) next(e *entry) *Action {
 		return m.nextDescribe(e, pollInterval)
 	case Claiming:
 		return m.nextClaiming(e)
+	case Local:
+		owner = m.handOverIfAwaited(e, owner)
 	case Returning, Writing:
 		owner = m.advanceHandover(e, owner)
 	}
@@ -404,7 +410,7 @@ func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
 	if a, busy := m.nextSync(e, owner, record); busy {
 		return a
 	}
-	if a := m.nextClaim(e); a != nil {
+	if a := m.nextClaim(e, owner); a != nil {
 		return a
 	}
 	switch {

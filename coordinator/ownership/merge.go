@@ -188,7 +188,6 @@ func (mg *merge) baseOf(local, upstream group.Offset) group.Base {
 // upstreamWins reports whether the local offset is replaced by a copy of the upstream one, or deleted like it.
 func (mg *merge) upstreamWins(base group.Base, local group.Offset, exists bool, o group.Offset) bool {
 	transactional := mg.m.Owner(mg.e.id).Transactional()
-	_, unwritten := mg.e.sync.changes[o.Partition]
 	switch {
 	case !exists:
 		return mg.record.state != deleting || changedUpstream(base, o.Offset)
@@ -202,7 +201,7 @@ func (mg *merge) upstreamWins(base group.Base, local group.Offset, exists bool, 
 		return mg.record.isReleased()
 	case !mg.wasShared() && !mg.record.isReleased(): // a group that was private keeps its own offsets
 		return false
-	case o.Offset == none && unwritten: // the commit may repeat the base's number in a recreated topic
+	case o.Offset == none && mg.e.sync.changes[o.Partition].committed: // it may repeat the base in a recreated topic
 		return false
 	}
 	return resolve(base, local.Offset, o.Offset) == o.Offset

@@ -78,6 +78,7 @@ func (m *Machine) enterPhase(e *entry, owner Owner) {
 	}
 	if owner.Phase == Upstream {
 		m.setClaimPhase(e, unclaimed)
+		e.claim.waiting = nil
 	}
 	m.wake(e.id)
 	m.advanceAt(e, m.now)
@@ -130,7 +131,9 @@ func (m *Machine) Migrate(now time.Time, id string, to Phase, client string) err
 	m.now = now
 	from := m.Owner(id)
 	next := Owner{to, from.Reason}
-	if from.Reason == DirectMembers || to == Local && from.Reason != Transactions {
+	if from.Transactional() {
+		next.Reason = Transactions
+	} else if from.Reason == DirectMembers || to == Local && from.Reason != Transactions {
 		next.Reason = Requested // which also ends automatic adoption
 	}
 	if next == from {
@@ -329,8 +332,11 @@ func (m *Machine) finishWriteConfig(e *entry, rejected error) {
 
 func (m *Machine) startVacating(e *entry) {
 	next := Owner{Vacating, m.Owner(e.id).Reason}
-	if next.Reason == Transactions { // transactions do not force a handover, so an operator asked for it
+	switch next.Reason {
+	case Transactions: // they do not force a handover, so an operator asked for it
 		next.Reason = Requested
+	case TransactionsAndMembers:
+		next.Reason = DirectMembers
 	}
 	m.setOwner(e, next)
 }
@@ -359,8 +365,12 @@ func (m *Machine) mayRelay(id string) bool {
 	return m.Mode(id) >= MirrorOffsets && m.Owner(id).Phase == Local && info.Members == 0 && !info.Controlled
 }
 
-// relayFromNowOn leaves a group to the upstream cluster because a join has found it in use there.
+// relayFromNowOn leaves a group to the upstream cluster because a join has found it in use there. A KIP-848
+// group returns by itself only if the sidecars have owned it before.
 func (m *Machine) relayFromNowOn(e *entry, reason Reason, g *UpstreamGroup) {
+	if m.isUsed(e.id) && !m.cfg.RejectDirect {
+		reason = DirectMembers
+	}
 	switch {
 	case !m.setOwner(e, Owner{Upstream, reason}):
 	case g.Type == StreamsGroup:
@@ -370,7 +380,7 @@ func (m *Machine) relayFromNowOn(e *entry, reason Reason, g *UpstreamGroup) {
 		m.log(slog.LevelInfo, "group has members upstream, relaying its requests", e.id,
 			"members", phrase.ShortList(g.Members, ", "),
 			"hint", "the sidecars adopt the group once all its members connect through them")
-	default: // a placeholder would make Java consumers that still bypass the sidecars exit
+	default:
 		m.log(slog.LevelInfo, "group uses the consumer protocol upstream and stays there", e.id,
 			"members", phrase.ShortList(g.Members, ", "),
 			"hint", "once all its members connect through sidecars, migrate it with 'offset-sidecar adopt'")
@@ -418,7 +428,7 @@ func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 		if !g.ExcludesClassic() { // it was deleted, and its id is free
 			m.forgetGroup(e.id)
 		}
-	case owner.Reason == DirectMembers && g.Type == ConsumerGroup:
+	case owner.Reason == DirectMembers && g.Type == ConsumerGroup && m.cfg.RejectDirect:
 		m.relayFromNowOn(e, ConsumerProtocol, g)
 	case owner.Reason == DirectMembers:
 		m.watchMembers(e, g)

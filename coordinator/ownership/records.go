@@ -48,12 +48,15 @@ const (
 	ShareProtocol                  // it is a share group (KIP-932)
 	StreamsProtocol                // it is a streams group (KIP-1071)
 	ConsumerProtocol               // it used KIP-848 upstream, and has not been adopted
-	DirectMembers                  // it had members upstream when the first one came through a sidecar
+	DirectMembers                  // some of its members have connected directly
 
-	// storedTransactional stands for the phase Local with the reason Transactions. It is stored with the phase
-	// Vacating, so that an older release, which cannot serve such a group, hands it to the upstream cluster.
-	storedTransactional
+	// TransactionsAndMembers is Transactions during a handover to direct consumers, which ends with DirectMembers.
+	TransactionsAndMembers
 )
+
+// storedTransactional is how Owner{Local, Transactions} is stored, so that f95a1aa, which cannot serve such a group,
+// hands it to the upstream cluster.
+var storedTransactional = Owner{Vacating, TransactionsAndMembers}
 
 // upstreamOnly reports whether the sidecars cannot coordinate such a group.
 func (r Reason) upstreamOnly() bool { return r == ShareProtocol || r == StreamsProtocol }
@@ -65,7 +68,9 @@ type Owner struct {
 }
 
 // Transactional reports whether the group's members are in the sidecars while its offsets live upstream.
-func (o Owner) Transactional() bool { return o.Reason == Transactions && !o.Phase.IsUpstream() }
+func (o Owner) Transactional() bool {
+	return (o.Reason == Transactions || o.Reason == TransactionsAndMembers) && !o.Phase.IsUpstream()
+}
 
 // StoredOwner returns a group's owner record. An unreadable one means Upstream: two coordinators are worse than none.
 func StoredOwner(s *group.State, id string) Owner {
@@ -84,9 +89,9 @@ func StoredOwner(s *group.State, id string) Owner {
 	switch {
 	case o.Phase <= Local || o.Phase > Claiming:
 		return Owner{Phase: Upstream}
-	case o == Owner{Vacating, storedTransactional}:
+	case o == storedTransactional:
 		return Owner{Local, Transactions}
-	case o.Reason == storedTransactional:
+	case o.Reason == TransactionsAndMembers && o.Phase.IsUpstream():
 		o.Reason = Transactions
 	}
 	return o
@@ -98,7 +103,7 @@ func (o Owner) Encode() []byte {
 		if o.Reason != Transactions {
 			return nil
 		}
-		o = Owner{Vacating, storedTransactional}
+		o = storedTransactional
 	}
 	value := binary.BigEndian.AppendUint16(newValue(), uint16(o.Phase))
 	if o.Reason != Requested {

@@ -109,7 +109,7 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 	case api.Relay:
 		return Decision{Verdict: RelayOnce}
 	}
-	if member := api.MemberOf(r.Body); owner.Reason == DirectMembers && member != "" {
+	if member := api.MemberOf(r.Body); owner.Reason == DirectMembers && owner.Phase.IsUpstream() && member != "" {
 		m.noteRelayedMember(r.Group, member)
 	}
 	traits := api.TraitsOf(r.Body)

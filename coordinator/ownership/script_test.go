@@ -18,7 +18,7 @@ import (
 // TestScripts runs the scripts in testdata against a Machine, its State and a model of one upstream group, "g". The
 // directives are:
 //
-//	reset [mode=import]          start from scratch; the argument require-import sets that option
+//	reset [mode=import]          start from scratch; require-import and reject-direct set those options
 //	step                         send one request per line (see scriptClient.request and awaitClaim)
 //	upstream                     act on the upstream cluster, one command per line (see scriptUpstream.command)
 //	tick D [heartbeats=(c1,c2)]  advance the clock; those clients send heartbeats, which are shown if they fail
@@ -41,8 +41,8 @@ func TestScripts(t *testing.T) {
 			s.t, s.lines = t, nil
 			if d.Cmd == "reset" {
 				s = newScript(t, scriptMode(t, d))
-				s.requireImport = d.HasArg("require-import")
-				s.machine.cfg.RequireImport = s.requireImport
+				s.requireImport, s.rejectDirect = d.HasArg("require-import"), d.HasArg("reject-direct")
+				s.machine.cfg.RequireImport, s.machine.cfg.RejectDirect = s.requireImport, s.rejectDirect
 			} else {
 				s.directive(d)
 			}
@@ -88,7 +88,7 @@ type script struct {
 	records  map[string]group.Record // the latest for each key
 	upstream *scriptUpstream
 
-	requireImport bool
+	requireImport, rejectDirect bool
 
 	clients  map[string]*scriptClient
 	calls    []*scriptCall // indexed by group.Input.Call - 1
@@ -129,6 +129,7 @@ func (s *script) activate(lapsed bool) {
 	s.machine = New(Config{
 		Modes: Modes{Other: s.mode}, MirrorEvery: 5 * time.Second, RequestTimeout: 5 * time.Second,
 		RequireImport: s.requireImport,
+		RejectDirect:  s.rejectDirect,
 		Topics:        scriptTopics{},
 		UpstreamID:    func() string { return "kafka" },
 		DiskFull:      func() bool { return false },
@@ -442,7 +443,8 @@ var scriptImportStates = [...]string{
 
 func showScriptOwner(o Owner) string {
 	phase := [...]string{"local", "returning", "writing", "vacating", "upstream", "adopting", "claiming"}[o.Phase]
-	return phase + [...]string{"", " (transactions)", " (share)", " (streams)", " (KIP-848)", " (members)"}[o.Reason]
+	return phase + [...]string{"", " (transactions)", " (share)", " (streams)", " (KIP-848)", " (members)",
+		" (transactions, members)"}[o.Reason]
 }
 
 // showScriptOffsets marks copies of upstream offsets with "*".
@@ -462,7 +464,10 @@ func showScriptAction(a *Action) string {
 	text := a.Kind.String()
 	switch a.Kind {
 	case Join:
-		text += fmt.Sprint(" ", a.Topics)
+		text += fmt.Sprint(" ", a.Offer.Topics)
+		if !a.Offer.IsOpen() {
+			text += " exclusively"
+		}
 	case Check:
 		if len(a.Topics) > 0 {
 			text += fmt.Sprint(" ", a.Topics)
@@ -474,7 +479,7 @@ func showScriptAction(a *Action) string {
 			text += fmt.Sprintf(" %s/%d", p.Topic, p.Index)
 		}
 	}
-	if a.Claim != (Claim{}) {
+	if a.Claim != (Claim{}) && a.Kind != Read {
 		text += " as " + a.Claim.MemberID
 	}
 	return text
@@ -501,6 +506,9 @@ func showScriptResult(a *Action, r *Result) string {
 	}
 	if r.Group.Holder != "" {
 		text += ", claimed"
+	}
+	if len(r.Group.Waiting) > 0 {
+		text += fmt.Sprint(", waiting ", r.Group.Waiting)
 	}
 	return text
 }

@@ -25,8 +25,10 @@ type scriptUpstream struct {
 	config           map[string]*string
 
 	claim        Claim
-	generation   int32 // it increases when the placeholder or another member joins or leaves
+	generation   int32 // it increases when the placeholder joins or leaves
 	subscription []string
+	open         bool // others can join, and then wait
+	rebalancing  bool
 	heardAt      time.Time
 	placeholders int
 
@@ -61,17 +63,17 @@ func newScriptUpstream(s *script) *scriptUpstream {
 func (u *scriptUpstream) command(words []string) {
 	u.expire()
 	verb, args := words[0], words[1:]
-	if u.claim != (Claim{}) && (verb == "join" || verb == "commit" || verb == "delete") {
+	if u.claim != (Claim{}) && (verb == "join" && !u.open || verb == "commit" || verb == "delete") {
 		u.s.printf("%s: refused because of the placeholder", verb)
 		return
 	}
 	switch verb {
 	case "join":
 		u.members = append(u.members, args[0])
-		u.generation++
+		u.rebalancing = true
 	case "leave":
 		u.remove(args[0])
-		u.generation++
+		u.rebalancing = true
 	case "commit":
 		scriptPut(u.offsets, u.s.offsets(args))
 	case "txn":
@@ -175,6 +177,7 @@ func (u *scriptUpstream) describe() UpstreamGroup {
 	}
 	if u.claim != (Claim{}) {
 		g.Holder, g.HolderID = u.claim.MemberID, u.claim.MemberID
+		g.Waiting, g.Members, g.MemberIDs = g.Members, nil, nil
 	}
 	return g
 }
@@ -211,11 +214,15 @@ func (u *scriptUpstream) execute(a *Action) (*Result, time.Duration) {
 	case Describe:
 		r.Group = u.describe()
 	case Read:
-		if r.Group = u.describe(); len(u.members) == 0 && !r.Group.ExcludesClassic() {
+		if r.Group = u.describe(); len(r.Group.Members) == 0 && !r.Group.ExcludesClassic() {
 			u.read(a, r, !a.OnlyIfUnclaimed || r.Group.Holder == "")
 		}
 	case ReadPending:
 		u.read(a, r, true)
+	case Check:
+		if u.rebalancing {
+			r.Err = kerr.RebalanceInProgress
+		}
 	case Join:
 		return u.join(a)
 	case Write:
@@ -240,7 +247,7 @@ func (u *scriptUpstream) execute(a *Action) (*Result, time.Duration) {
 }
 
 func (u *scriptUpstream) join(a *Action) (r *Result, takes time.Duration) {
-	if len(u.members) > 0 {
+	if len(u.members) > 0 && (u.claim == Claim{} || !a.Offer.IsOpen()) {
 		return &Result{Err: kerr.InconsistentGroupProtocol}, 0
 	}
 	if u.isEmpty() {
@@ -248,13 +255,13 @@ func (u *scriptUpstream) join(a *Action) (r *Result, takes time.Duration) {
 	}
 	tookOver := !u.isEmpty() && a.Claim == Claim{}
 	u.generation++
-	u.claim.Generation, u.subscription = u.generation, a.Topics
+	u.claim.Generation, u.subscription, u.open, u.rebalancing = u.generation, a.Offer.Topics, a.Offer.IsOpen(), false
 	if a.Claim == (Claim{}) {
 		u.placeholders++
 		u.claim.MemberID = fmt.Sprint("p", u.placeholders)
 	}
 	u.kind, u.heardAt = ClassicGroup, u.s.now.Add(takes)
-	return &Result{Claim: u.claim, TookOver: tookOver}, takes
+	return &Result{Claim: u.claim, TookOver: tookOver, Shared: len(u.members) > 0}, takes
 }
 
 func (u *scriptUpstream) read(a *Action, r *Result, withPending bool) {

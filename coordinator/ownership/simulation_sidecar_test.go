@@ -69,6 +69,7 @@ func (c *simSidecar) activate(lapsed bool) {
 	c.machine = ownership.New(ownership.Config{
 		Modes: ownership.Modes{Other: ownership.MirrorOffsets}, MirrorEvery: time.Second, RequestTimeout: simTimeout,
 		Topics: simTopics{}, UpstreamID: func() string { return "upstream" }, DiskFull: never, LogBusy: never,
+		RejectDirect: c.rejectDirect,
 	}, c.state)
 	c.serving, c.released = true, false
 	c.apply(c.state.Activate(c.now, c.term))
@@ -397,7 +398,15 @@ func (c *simSidecar) execute(a *ownership.Action) {
 	last := func(resp kmsg.Response) { r.Err = kerr.ErrorForCode(api.FirstError(resp)); finish() }
 	ignore := func(kmsg.Response) { finish() }
 	join := func(member string, next func(*kmsg.JoinGroupResponse)) {
-		send(simJoin(member, &c.name, c.name, a.Topics, ownership.ClaimSession), func(j kmsg.Response) {
+		req := simJoin(member, &c.name, c.name, a.Offer.Topics, ownership.ClaimSession)
+		for _, name := range a.Offer.Protocols {
+			req.Protocols = append(req.Protocols, kmsg.JoinGroupRequestProtocol{Name: name, Metadata: req.Protocols[0].Metadata})
+			req.RebalanceTimeoutMillis = 600_000
+			if member == "" && a.Predecessor == "" {
+				req.RebalanceTimeoutMillis = 3000
+			}
+		}
+		send(req, func(j kmsg.Response) {
 			if joined := j.(*kmsg.JoinGroupResponse); joined.ErrorCode != 0 {
 				last(j)
 			} else {
@@ -439,10 +448,24 @@ func (c *simSidecar) execute(a *ownership.Action) {
 	case ownership.Join:
 		sync := func(joined *kmsg.JoinGroupResponse) {
 			r.Claim = ownership.Claim{MemberID: joined.MemberID, Generation: joined.Generation}
-			send(simSync(joined, &c.name, 0), last)
+			r.Shared = *joined.Protocol != c.name
+			send(simSync(joined, &c.name, 0), func(resp kmsg.Response) {
+				if api.HasError(resp, kerr.RebalanceInProgress.Code) {
+					finish()
+				} else {
+					last(resp)
+				}
+			})
 		}
 		join(a.Claim.MemberID, func(joined *kmsg.JoinGroupResponse) {
-			if r.TookOver = joined.LeaderID != joined.MemberID; r.TookOver {
+			if a.Offer.IsOpen() && joined.LeaderID != joined.MemberID && joined.LeaderID != a.Predecessor {
+				r.Err = kerr.InconsistentGroupProtocol
+				send(simLeave(joined.MemberID, &c.name), ignore)
+				return
+			}
+			shared := *joined.Protocol != c.name
+			r.TookOver = a.Predecessor != "" && (joined.LeaderID == a.Predecessor || shared)
+			if a.Claim.MemberID == "" && !shared && (a.Offer.IsOpen() || joined.LeaderID != joined.MemberID) {
 				join(joined.MemberID, sync)
 			} else {
 				sync(joined)
@@ -506,6 +529,12 @@ func (c *simSidecar) described(resp kmsg.Response) (g ownership.UpstreamGroup) {
 			continue
 		}
 		g.Holder, g.HolderID = m.ClientID, m.MemberID
+	}
+	if g.Holder != "" {
+		g.Waiting = slices.DeleteFunc(g.Members, func(name string) bool {
+			return slices.ContainsFunc(c.clusters, func(other *simSidecar) bool { return other.name == name })
+		})
+		g.Members, g.MemberIDs = nil, nil
 	}
 	return g
 }

@@ -71,7 +71,7 @@ func simulate(t *testing.T, seeds uint64, moreFaults func(*simulation) []func())
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			s := &simulation{t: t, Rand: rand.New(rand.NewPCG(seed, 1)), now: time.Unix(1e9, 0), end: 1 << 40}
 			s.start, s.transactional = s.now, []int{0, 100, 100, 50}[s.IntN(4)]
-			s.upstream = simNewUpstream(s)
+			s.upstream, s.rejectDirect = simNewUpstream(s), s.chance(30)
 			s.sidecar = s.startCluster("main")
 			s.injectFaults(5*time.Minute, moreFaults(s))
 			s.settle()
@@ -93,6 +93,7 @@ type simulation struct {
 	clusters      []*simSidecar
 	sidecar       *simSidecar // the first cluster, which alone remains after the faults
 	consumers     []*simConsumer
+	rejectDirect  bool
 	transactional int // the percentage of consumers that use transactions
 
 	// When each kind of fault ends, and when the last effect of any does.

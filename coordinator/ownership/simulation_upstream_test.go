@@ -182,7 +182,7 @@ func simMustRejoin(code int16) bool {
 	return code == simUnknownMember || code == kerr.IllegalGeneration.Code || code == kerr.RebalanceInProgress.Code
 }
 
-func simJoin(member string, instance *string, protocol string, topics []string, session time.Duration) kmsg.Request {
+func simJoin(member string, instance *string, protocol string, topics []string, session time.Duration) *kmsg.JoinGroupRequest {
 	millis, metadata := int32(session.Milliseconds()), (&kmsg.ConsumerMemberMetadata{Topics: topics}).AppendTo(nil)
 	return &kmsg.JoinGroupRequest{Version: 5, Group: simGroup, MemberID: member, InstanceID: instance,
 		SessionTimeoutMillis: millis, RebalanceTimeoutMillis: millis, ProtocolType: "consumer",

@@ -181,6 +181,9 @@ type Conflict struct {
 	UsedBy      string    `json:"used_by,omitempty"`     // its members upstream that bypass the sidecars
 	SeenAt      time.Time `json:"seen_at,omitzero"`      // when those members, or the other sidecars, were last seen
 
+	Exclusive string `json:"exclusive,omitempty"` // why its claim keeps direct consumers out
+	Parked    string `json:"parked,omitempty"`    // the direct consumers that wait for a handover
+
 	Deleting       bool   `json:"deleting,omitempty"`        // it is deleted, but not yet upstream
 	MigrationError string `json:"migration_error,omitempty"` // why its last migration failed, if that was recent
 }
@@ -196,6 +199,12 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	c := Conflict{Occupied: o.isReportedAsBlocked(), Trouble: o.trouble, Unprotected: e.claim.unprotected}
 	if e.move.failure != nil && now.Sub(e.move.failedAt) < DeniedFor {
 		c.MigrationError = e.move.failure.Error()
+	}
+	if e.claim.isHeld() && owner.Phase == Local && m.Mode(id) != Off {
+		c.Exclusive = m.whyExclusive(id)
+		if len(e.claim.waiting) > 0 {
+			c.Exclusive, c.Parked = m.whyNoHandover(e), phrase.ShortList(e.claim.waiting, ", ")
+		}
 	}
 	c.Deleting = m.importOf(id).state == deleting && m.isMirrored(id) && !m.state.Info(id).Exists
 	if o.hasReaders() {

@@ -48,6 +48,7 @@ const (
 // change is a partition whose offset must be written. The offset itself is read from the State at that time.
 type change struct {
 	sequence   uint64 // of its oldest unwritten commit
+	committed  bool   // a client has committed it since it was last written
 	force      bool   // write it even if it is a copy, or write -1 if there is none
 	noMetadata bool   // the upstream cluster rejects its metadata
 }
@@ -107,7 +108,8 @@ func (m *Machine) noteCommit(e *entry, c group.Change) {
 	}
 	switch {
 	case m.changedOffsets < maxChangedOffsets:
-		m.addChange(e, group.Partition{Topic: string(c.Topic), Index: c.Partition}, change{sequence: m.nextSequence()})
+		p := group.Partition{Topic: string(c.Topic), Index: c.Partition}
+		m.addChange(e, p, change{sequence: m.nextSequence(), committed: true})
 	case s.phase == known:
 		s.phase = overflowed
 	}
@@ -118,7 +120,7 @@ func (m *Machine) addChange(e *entry, p group.Partition, c change) {
 		e.sync.changes = map[group.Partition]change{}
 	}
 	if old, seen := e.sync.changes[p]; seen {
-		c.sequence = min(c.sequence, old.sequence)
+		c.sequence, c.committed = min(c.sequence, old.sequence), old.committed
 	} else {
 		m.changedOffsets++
 	}
@@ -187,7 +189,8 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 	case e.claim.phase == granted &&
 		(owner != Owner{} || e.claim.leftover || s.batch == nil && !s.wroteAt.Before(e.claim.since)):
 		return nil, false // the claim comes first: to fence late writes, or because a busy group always has changes
-	case e.claim.phase == queued && e.claim.leftover && !m.atClaimLimit(e.claim.inUse):
+	case e.claim.leftover && e.claim.phase == queued && !m.atClaimLimit(e.claim.inUse),
+		e.claim.leftover && len(e.claim.waiting) > 0:
 		m.revisitAt(e, m.now.Add(FirstRetry)) // a write would remove the placeholder, and let others in
 	case s.batch != nil, len(s.changes) > 0 && writeDue():
 		if m.acquireSlot(e) {

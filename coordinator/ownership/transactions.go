@@ -130,7 +130,11 @@ func (m *Machine) topicName(name string, id [16]byte) string {
 // becomeTransactional moves a group's offsets upstream. It reports false if the disk is full.
 func (m *Machine) becomeTransactional(e *entry, owner Owner, client string) bool {
 	upToDate := m.isMirrored(e.id) && e.sync.phase == known && !e.sync.isBehind()
-	owner.Reason = Transactions
+	if owner.Reason == DirectMembers {
+		owner.Reason = TransactionsAndMembers
+	} else {
+		owner.Reason = Transactions
+	}
 	m.advanceSoon(e)
 	if !m.edit(func(ed group.Editor) { putOwner(ed, e.id, owner) }) {
 		return false

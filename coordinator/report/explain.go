@@ -188,11 +188,10 @@ var ownerReasonText = map[string]string{
 	ReasonPassthrough: "--upstream-offsets passthrough applies to it",
 	ReasonTransactions: "it committed offsets in transactions (exactly-once) without members in the sidecars, " +
 		"or under an older release",
-	ReasonMembers: "it had members upstream, or was a streams group, when a consumer joined through a sidecar",
-	ReasonShare:   "it is a share group, which the sidecars cannot coordinate",
-	ReasonStreams: "it is a streams group, which the sidecars cannot coordinate",
-	ReasonConsumer: "it used group.protocol=consumer upstream, and migrating it automatically would break any " +
-		"consumers that bypass the sidecars",
+	ReasonMembers:  "consumers have joined it directly, or it was a streams group",
+	ReasonShare:    "it is a share group, which the sidecars cannot coordinate",
+	ReasonStreams:  "it is a streams group, which the sidecars cannot coordinate",
+	ReasonConsumer: "it used group.protocol=consumer upstream before a consumer joined through a sidecar",
 }
 
 // upstreamSummary returns the summary of a group owned by the upstream cluster.
@@ -232,6 +231,15 @@ func (r *Report) upstreamSummary() string {
 		text += " To migrate it to the sidecars, run '" + command + "' once all its members connect through them."
 	}
 	return text
+}
+
+// exclusiveSummary returns the sentences for a group whose claim keeps direct consumers out, or "".
+func (r *Report) exclusiveSummary() string {
+	if r.Exclusive == "" {
+		return ""
+	}
+	return fmt.Sprintf("Its claim is exclusive because %s: direct consumers are kept out until that changes, or "+
+		"'offset-sidecar handover %s --execute' succeeds.", r.Exclusive, phrase.ShellQuote(r.Group))
 }
 
 // joiningSummary returns the summary of a classic group that is waiting for its members to join.

@@ -64,6 +64,9 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 	// The group is consuming, but needs attention.
 	r.checkOverwrite(&p)
 	r.checkMirroring(&p)
+	if r.Parked != "" {
+		p.add("Consumers that bypass the sidecars are waiting for partitions: " + r.Parked + ".")
+	}
 	if r.MigrationError != "" {
 		add := p.add("The group's last migration failed: " + strings.TrimSuffix(r.MigrationError, ".") + ".")
 		if r.Reason == ReasonMembers {
@@ -215,6 +218,7 @@ func (r *Report) summarize(all problems) string {
 	for _, p := range all {
 		sentences = append(sentences, p.summary)
 	}
-	sentences = append(sentences, r.stateSummary(len(all) == 0), r.notStartedSummary(), r.seekSummary())
+	sentences = append(sentences, r.stateSummary(len(all) == 0), r.notStartedSummary(), r.seekSummary(),
+		r.exclusiveSummary())
 	return strings.Join(slices.DeleteFunc(sentences, func(s string) bool { return s == "" }), " ")
 }

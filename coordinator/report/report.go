@@ -85,7 +85,7 @@ const (
 	ReasonHandover     = "handover"     // an operator migrated it
 	ReasonPassthrough  = "passthrough"  // its mode is passthrough
 	ReasonTransactions = "transactions" // it commits offsets in transactions
-	ReasonMembers      = "members"      // it had members upstream when the first one came through a sidecar
+	ReasonMembers      = "members"      // some of its members have connected directly
 	ReasonShare        = "share"        // it is a share group
 	ReasonStreams      = "streams"      // it is a streams group
 	ReasonConsumer     = "consumer"     // it used the KIP-848 protocol upstream
@@ -95,7 +95,7 @@ const (
 // local group or if the reason is unknown. stored is the group's owner record.
 func OwnerReason(owner, stored ownership.Owner) string {
 	switch {
-	case owner.Reason == ownership.Transactions:
+	case owner.Reason == ownership.Transactions, owner.Transactional():
 		return ReasonTransactions
 	case owner.Phase == ownership.Local:
 		return ""

@@ -83,6 +83,7 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 			err = nil
 		}
 		if err != nil || r.Known {
+			r.findDirectMembers()
 			return err
 		}
 	}

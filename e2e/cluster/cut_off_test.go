@@ -42,7 +42,7 @@ func TestActiveSidecarThatIsCutOffFromUpstreamIsReplaced(t *testing.T) {
 	})
 	g.ProduceAndConsume(t, false)
 	rig.WaitCaughtUp(t, upstream, g.GroupID, g.Topic)
-	rig.WaitClaimed(t, upstream, g.GroupID, c.Name, active)
+	rig.WaitClaimed(t, upstream, "__offset_sidecar."+c.Name, c.Name, active)
 	if after := rig.MemberIdentity(t, g.A); after != before {
 		t.Errorf("the member changed from %s to %s", before, after)
 	}

@@ -136,7 +136,7 @@ func TestGroupsResumeAfterTotalLoss(t *testing.T) {
 		first := rig.ActiveSidecar(t, c)
 		rig.WaitClaimed(t, upstream, g.GroupID, name, first)
 		first.Kill()
-		rig.WaitClaimed(t, upstream, g.GroupID, name, rig.ActiveSidecar(t, c)) // the claim follows the active sidecar
+		rig.WaitClaimed(t, upstream, "__offset_sidecar."+name, name, rig.ActiveSidecar(t, c)) // the lease follows the active sidecar
 
 		last := rig.StartCommitters(t, g.Topic, rig.RunningExcept(c, nil)[0])[0]
 		last.Mu.Lock()

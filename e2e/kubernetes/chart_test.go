@@ -9,9 +9,11 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"gopkg.in/yaml.v3"
 )
 
@@ -192,5 +194,20 @@ func TestHelmPostRenderer(t *testing.T) {
 		a.helm("upgrade", a.name, chart, "--post-renderer", "offset-sidecar",
 			"--post-renderer-args", "--upstream="+upstream, "--post-renderer-args", "--image="+current.image)
 		a.waitForRollout("deployment/" + a.name)
+	})
+}
+
+func TestHelmUninstallNeedsNoHandover(t *testing.T) {
+	a := newApp(t)
+	a.installDirect()
+	a.installChart()
+	a.orderly("add the label", 3, a.addLabel)
+	a.scale(0, 3) // so that the sidecars own the group
+	a.helm("uninstall", a.name, "--wait")
+	a.rollBack("restart without the chart", func() {
+		wait.For(t, "new pods get no sidecar", func() bool {
+			a.restart()
+			return !slices.ContainsFunc(a.pods(), func(p pod) bool { return p.brokers() != upstream })
+		})
 	})
 }

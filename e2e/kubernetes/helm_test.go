@@ -28,6 +28,21 @@ func (a *app) addLabel() {
 	a.waitForRollout("deployment/" + a.name)
 }
 
+// rollBack is a step that replaces the pods by direct consumers, without a handover. None of them may restart.
+func (a *app) rollBack(name string, action func()) {
+	a.t.Helper()
+	a.direct = true
+	a.lossless(name, 3, func() {
+		action()
+		a.waitForRollout("deployment/" + a.name)
+	})
+	for _, p := range a.pods() {
+		if n := p.container("app").RestartCount; n > 0 {
+			a.t.Errorf("%s: the application in %s has restarted %d times", name, p.Metadata.Name, n)
+		}
+	}
+}
+
 // This is the short form that 'make full' runs.
 func TestHelmAddsSidecarsToRunningDeployment(t *testing.T) {
 	a := newApp(t)
@@ -38,4 +53,5 @@ func TestHelmAddsSidecarsToRunningDeployment(t *testing.T) {
 	a.orderly("rollout restart", 3, a.restart)
 	a.scale(0, 3)
 	a.abrupt("kill the active sidecar", 3, a.killActiveSidecar)
+	a.rollBack("rollout undo", func() { a.kubectl("rollout", "undo", "deployment/"+a.name, "--to-revision=1") })
 }

@@ -31,13 +31,13 @@ func directConsumers() map[string]rig.Client {
 	return all
 }
 
-// Kafka refuses a consumer that bypasses the sidecars, whatever its client library, because it would get partitions
-// that others are reading. Read-only tools keep working and the group is not disturbed. After the last sidecar has
+// With --direct-consumers reject, Kafka refuses a consumer that bypasses the sidecars, whatever its client
+// library. Read-only tools keep working and the group is not disturbed. After the last sidecar has
 // exited, a direct consumer can resume from the group's offsets.
 func TestDirectConsumerOfClaimedGroupIsRefused(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)
-	s := rig.StartSidecar(t, k, append([]string{"--cluster", "claims"}, rig.FastMirrorFlags...)...)
+	s := rig.StartSidecar(t, k, append([]string{"--cluster", "claims", "--direct-consumers", "reject"}, rig.FastMirrorFlags...)...)
 	upstream := rig.NewAdmin(t, k.Addrs())
 	g := &rig.Group{Client: rig.AllClients()["franz-go"], Addr: s.Addr(),
 		Topic: rig.CreateTopic(t, k, "claimed-topic", rig.Partitions), GroupID: "claimed", Admin: rig.NewAdmin(t, s.Addr())}
@@ -57,6 +57,7 @@ func TestDirectConsumerOfClaimedGroupIsRefused(t *testing.T) {
 		defer m.Kill()
 		m.ExpectRefused(t)
 	})
+	rig.WaitExplained(t, s, g.GroupID, "exclusive", "offset-sidecar handover claimed")
 	if err := rig.DialRaw(t, k.Addrs()).SimpleCommit(g.GroupID, g.Topic, 0); !errors.Is(err, kerr.UnknownMemberID) {
 		t.Errorf("a direct commit returned %v, want UNKNOWN_MEMBER_ID", err)
 	}
@@ -87,7 +88,7 @@ func TestDirectConsumerOfClaimedGroupIsRefused(t *testing.T) {
 func TestFailoverKeepsDirectConsumersOut(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)
-	c := rig.StartCluster(t, k, 3, 3)
+	c := rig.StartCluster(t, k, 3, 3, "--direct-consumers", "reject")
 	upstream, topic, group := rig.NewAdmin(t, k.Addrs()), rig.CreateTopic(t, k, c.Name, 1), c.Name
 	rig.Check(t, rig.DialRaw(t, rig.ActiveSidecar(t, c).Addr()).SimpleCommit(group, topic, 1))
 	rig.WaitClaimed(t, upstream, group, c.Name, rig.ActiveSidecar(t, c))
@@ -114,13 +115,17 @@ func TestFailoverKeepsDirectConsumersOut(t *testing.T) {
 		}
 	})
 
+	mirrors := func(offset int64) {
+		rig.CommitEventually(t, rig.ActiveSidecar(t, c), group, topic, offset)
+		rig.WaitOffset(t, upstream, group, topic, offset)
+	}
 	first := rig.ActiveSidecar(t, c)
 	first.Kill()
-	rig.WaitClaimed(t, upstream, group, c.Name, rig.ActiveSidecar(t, c))
+	mirrors(2)
 	rig.Check(t, first.Up())
 	rig.Check(t, c.WaitSettled(3))
 	rig.TerminateCleanly(t, rig.ActiveSidecar(t, c))
-	rig.WaitClaimed(t, upstream, group, c.Name, rig.ActiveSidecar(t, c))
+	mirrors(3)
 }
 
 // A clean exit writes all offsets upstream, however long --mirror-every is.

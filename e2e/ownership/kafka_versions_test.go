@@ -85,9 +85,13 @@ func TestEveryKafkaVersion(t *testing.T) {
 				resume(t, g)
 				rig.WaitClaimed(t, upstream, g.GroupID, rig.ClusterName(t), s)
 				rig.WaitCaughtUp(t, upstream, g.GroupID, g.Topic)
-				bypassing := rig.AllClients()["franz-go"].Consume(t, k.Addrs(), g.Topic, g.GroupID) // one client is enough: only the broker varies here
-				defer bypassing.Kill()
-				bypassing.ExpectRefused(t)
+				direct := g.Client.Consume(t, k.Addrs(), g.Topic, g.GroupID)
+				g.Members = append(g.Members, direct)
+				g.WaitAssigned(t, g.A, direct)
+				g.ProduceAndConsume(t, false)
+				direct.Leave(t)
+				rig.RunCLI(t, []string{"adopt", g.GroupID, "--execute", "--bootstrap", s.Addr()})
+				g.WaitAssigned(t, g.A)
 			})
 			rig.RunPhase(t, "in transactions", map[string]rig.Client{"java": rig.Copiers()["java"],
 				"librdkafka": rig.Copiers()["librdkafka"]}, func(t *testing.T, c rig.Client) {

@@ -3,7 +3,6 @@ package rig
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -54,19 +53,19 @@ func MemberClientIDs(t *testing.T, upstream *kadm.Client, group string) ([]strin
 	return ids, nil
 }
 
-// WaitClaimed waits until the group's only upstream member is the placeholder member of s, whose client id contains
-// the admin address.
+// WaitClaimed waits until the group is stable upstream, and its only member is the cluster's placeholder. Unless s is
+// nil, that must have the client id of s, which contains its admin address. A failover changes only the lease's.
 func WaitClaimed(t *testing.T, upstream *kadm.Client, group, cluster string, s *lab.Sidecar) {
 	t.Helper()
-	want := "offset-sidecar/" + cluster + "@" + s.AdminAddr()
+	want := "offset-sidecar/" + cluster + "@"
+	if s != nil {
+		want += s.AdminAddr()
+	}
 	if err := wait.Until(func() error {
-		ids, err := MemberClientIDs(t, upstream, group)
-		for i := range ids {
-			// The client id has an ";id=" suffix in the lease group, or while another cluster has the same name.
-			ids[i], _, _ = strings.Cut(ids[i], ";id=")
-		}
-		if err == nil && !slices.Equal(ids, []string{want}) {
-			err = fmt.Errorf("the upstream group has the members %q, want only %s", ids, want)
+		described, err := upstream.DescribeGroups(Context(t), group)
+		g := described[group]
+		if err == nil && (g.State != "Stable" || len(g.Members) != 1 || !strings.HasPrefix(g.Members[0].ClientID, want)) {
+			err = fmt.Errorf("the upstream group is %s with the members %+v, want only %s", g.State, g.Members, want)
 		}
 		return err
 	}); err != nil {

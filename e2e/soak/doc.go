@@ -9,8 +9,9 @@
 // delays and drops traffic, and reports group requests to the checks.
 //
 // The test runs in rounds. A round injects up to four overlapping faults: one each for the sidecars, the brokers and
-// the consumers, and an operator's command. It then undoes them, waits for every partition to be read, and runs the
-// checks. The first sidecar never restarts, so that a leak in it can grow.
+// the consumers, and an operator's command or, in every third round, consumers that bypass the sidecars. It then undoes
+// them, waits for every partition to be read, and runs the checks. The first sidecar never restarts, so that a leak in
+// it can grow.
 //
 // # Environment
 //

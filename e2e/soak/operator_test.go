@@ -58,9 +58,8 @@ func (f *injection) localPartition() (p groupPartition, topicFlag string, err er
 	for g.copies {
 		g = pick(f.rand, groups)
 	}
-	if p = (groupPartition{g.name, f.rand.Int32N(partitions)}); f.upstream[g.name] {
-		err = f.migrate(g.name)
-	}
+	p, f.upstream[g.name] = groupPartition{g.name, f.rand.Int32N(partitions)}, false
+	err = f.run("adopt", g.name)
 	return p, fmt.Sprintf("--topic=%s:%d", inputTopic, p.partition), err
 }
 

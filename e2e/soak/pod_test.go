@@ -50,7 +50,7 @@ type member struct {
 	group  group
 	name   string // also its client id
 	client string
-	pod    *pod
+	relay  *lab.Relay // to its sidecar, or to the brokers
 
 	mu      sync.Mutex // held while it starts and stops, and during a fault
 	process *lab.Process
@@ -94,9 +94,9 @@ func (s *system) follow(name string, p *lab.Process, handle func(line string)) c
 }
 
 func (s *system) command(m *member) *exec.Cmd {
-	args := []string{"consume", m.pod.relay.Addr(), inputTopic, m.group.name, m.group.mode}
+	args := []string{"consume", m.relay.Addr(), inputTopic, m.group.name, m.group.mode}
 	if m.group.copies {
-		args = []string{"copy", m.pod.relay.Addr(), inputTopic, m.group.name, m.group.name, m.name, "100", m.group.mode}
+		args = []string{"copy", m.relay.Addr(), inputTopic, m.group.name, m.group.name, m.name, "100", m.group.mode}
 	}
 	cmd := exec.Command(s.franzDriver, args...)
 	switch m.client {

@@ -41,7 +41,7 @@ func TestSoak(t *testing.T) {
 	defer stop() // finish the round, or the namespaces and mounts would stay
 	for end := time.Now().Add(length); len(recoveries) == 0 || time.Now().Before(end) && interrupted.Err() == nil; {
 		s.logf("round %d", len(recoveries)+1)
-		n.round()
+		n.round(len(recoveries)%3 == 0)
 		recoveries = append(recoveries, s.awaitRecovery())
 		s.must(s.cluster.WaitSettled(3))
 		until := time.Now().Add(-time.Second) // the consumers' last lines may still be on their way
@@ -54,6 +54,7 @@ func TestSoak(t *testing.T) {
 		recoveries[len(recoveries)/2], recoveries[len(recoveries)-1])
 	s.logf("checked %d records per group, %d fetched offsets and %d changes of owner",
 		s.records.produced.Load()*partitions, s.fetches.Load(), len(s.owners.changes))
+	s.logf("%d direct consumers got partitions", s.directReaders.Load())
 	if s.fetches.Load() == 0 || len(s.owners.changes) == 0 {
 		s.failf("the checks have seen nothing")
 	}
@@ -72,13 +73,18 @@ type nemesis struct {
 var durations = []time.Duration{time.Second, 3 * time.Second, 6 * time.Second, 12 * time.Second, 12 * time.Second,
 	40 * time.Second}
 
-// round injects overlapping faults, and returns once they are undone and the operator's command has succeeded.
-func (n *nemesis) round() {
+// round injects overlapping faults, and returns once they are undone and the operator's command has succeeded. With
+// direct, consumers that bypass the sidecars take the place of that command.
+func (n *nemesis) round(direct bool) {
+	deck, last, longest := len(faultLists), operations, n.longest
+	if direct {
+		deck, last, longest = deck+1, directFaults, min(longest, longestWithDirect)
+	}
 	var faults sync.WaitGroup
 	for i, list := range faultLists {
-		faults.Go(n.draw(i, list))
+		faults.Go(n.draw(i, list, longest))
 	}
-	operate, operated := n.draw(len(faultLists), operations), make(chan struct{})
+	operate, operated := n.draw(deck, last, longest), make(chan struct{})
 	n.background.Go(func() { defer close(operated); operate() })
 	faults.Wait()
 	n.logf("the faults have ended")
@@ -86,13 +92,13 @@ func (n *nemesis) round() {
 	case <-operated:
 	case <-time.After(slices.Max(durations) + 2*recoveryLimit):
 		n.explain()
-		n.must(errors.New("the operator's command has not succeeded"))
+		n.must(errors.New("the operator's command has not succeeded, or a direct consumer got no partition"))
 	}
 }
 
 // draw returns a function that injects the list's next fault after a short delay. With probability 1/4, it returns a
 // function that does nothing.
-func (n *nemesis) draw(i int, list []fault) func() {
+func (n *nemesis) draw(i int, list []fault, longest time.Duration) func() {
 	if n.rand.IntN(4) == 0 {
 		return func() {}
 	}
@@ -102,7 +108,7 @@ func (n *nemesis) draw(i int, list []fault) func() {
 	next, delay := n.decks[i][0], time.Duration(n.rand.Int64N(int64(4*time.Second)))
 	n.decks[i] = n.decks[i][1:]
 	n.faults++
-	f := &injection{n.system, rand.New(rand.NewPCG(n.rand.Uint64(), 0)), min(pick(n.rand, durations), n.longest)}
+	f := &injection{n.system, rand.New(rand.NewPCG(n.rand.Uint64(), 0)), min(pick(n.rand, durations), longest)}
 	return func() {
 		time.Sleep(delay)
 		n.logf("  %s (%s)", next.name, f.duration)

@@ -39,6 +39,7 @@ type system struct {
 	kafka   *lab.Kafka
 	cluster *lab.Cluster
 	pods    []*pod
+	direct  lab.Relay   // to the brokers
 	members [][]*member // in the order of groups
 
 	interference atomic.Pointer[interference]
@@ -50,6 +51,8 @@ type system struct {
 	owners   *ownerHistory
 	fetches  atomic.Int64 // offsets checked
 	failures atomic.Int64
+
+	directReaders atomic.Int64 // direct consumers that got partitions
 }
 
 func (s *system) logf(format string, args ...any) {
@@ -157,6 +160,9 @@ func (s *system) startKafka(dir string) (flags []string) {
 	for _, b := range s.kafka.Brokers {
 		s.follow(b.Name, b.Process, func(string) {})
 	}
+	s.direct.OnRequest, s.direct.OnResponse = s.onRequest, s.onResponse
+	s.must(s.direct.Start(strings.Split(s.kafka.Addrs(), ",")[0]))
+	s.t.Cleanup(s.direct.Close)
 	return []string{strings.Join(addrs, ","), "--upstream-config", properties}
 }
 
@@ -209,7 +215,7 @@ func (s *system) startLoad() {
 	for i, g := range groups {
 		for j, client := range g.clients {
 			p := s.pods[(i+2*j)%podCount]
-			m := &member{group: g, client: client, pod: p, name: fmt.Sprint(g.name, "-", j, "-", client)}
+			m := &member{group: g, client: client, relay: &p.relay, name: fmt.Sprint(g.name, "-", j, "-", client)}
 			p.members, s.members[i] = append(p.members, m), append(s.members[i], m)
 			s.logf("%s uses %s", m.name, p.name)
 			s.must(s.startMember(m))

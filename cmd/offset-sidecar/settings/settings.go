@@ -271,6 +271,13 @@ var All = []Setting{
 		Usage: "if the upstream cluster denies access to a group that has no offsets in the sidecars, fail its clients " +
 			"with GROUP_AUTHORIZATION_FAILED; otherwise they start from auto.offset.reset and can skip records",
 		set: func(c *Config, v string) error { return parseBool(&c.Mirror.RequireImport, v) }},
+	{Name: "direct-consumers", Default: "handover", Arg: "handover|reject", excludedFrom: []string{"dev"},
+		Usage: "what happens when a consumer joins one of the sidecars' groups directly on the brokers: " +
+			"handover migrates the group upstream until all its members use sidecars again; reject makes Kafka refuse it",
+		set: func(c *Config, v string) error {
+			c.Mirror.RejectDirect = v == "reject"
+			return OneOf(v, "handover", "reject")
+		}},
 	{Name: "mirror-every", Default: "5s", Arg: "TIME", excludedFrom: []string{"dev"},
 		Usage: "target delay for writing committed offsets to the upstream cluster",
 		set: func(c *Config, v string) error {

@@ -66,12 +66,12 @@ func request[R kmsg.Response](ctx context.Context, upstream Upstream, req kmsg.R
 
 // read describes a group and, if the sidecars could claim it, gets its offsets and whatever else the action asks for.
 func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Result) (err error) {
-	r.Group, err = m.describe(ctx, a.Group, a.Fenced)
-	switch g := &r.Group; {
-	case err != nil:
+	if r.Group, err = m.describe(ctx, a); err != nil {
 		return err
-	case g.ExcludesClassic() || len(g.Members) > 0:
-		r.NoConsumerProtocol = a.ProbeProtocol && m.lacksConsumerProtocol(ctx, a.Group)
+	}
+	taken := r.Group.ExcludesClassic() || len(r.Group.Members) > 0
+	r.NoConsumerProtocol = a.ProbeProtocol && (taken || len(r.Group.Waiting) > 0) && m.lacksConsumerProtocol(ctx, a.Group)
+	if taken {
 		return nil
 	}
 	if err = m.readOffsets(ctx, a, r, !a.OnlyIfUnclaimed || r.Group.Holder == ""); err != nil {

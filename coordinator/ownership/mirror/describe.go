@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -21,23 +22,49 @@ const leaseCheckWait = 500 * time.Millisecond
 
 // Describe returns the type and members of an upstream group. This cluster's placeholder is not a member.
 func (m *Mirror) Describe(ctx context.Context, id string) (ownership.UpstreamGroup, error) {
-	return m.describe(ctx, id, false)
+	return m.describe(ctx, &ownership.Action{Group: id})
 }
 
-// describe is Describe with [ownership.Action.Fenced].
-func (m *Mirror) describe(ctx context.Context, id string, fenced bool) (ownership.UpstreamGroup, error) {
-	inherited := false
-	g, err := describe(ctx, m.upstream, id, m.Config.Self, func(instance, clusterID string, holder Identity) bool {
-		// During a rebalance only the client id has the cluster id. A member that fences us inherits our client id.
-		if !fenced {
-			clusterID = cmp.Or(clusterID, holder.ClusterID)
+// describe is Describe with the options of an action.
+func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.UpstreamGroup, error) {
+	d, err := describeAnyType(ctx, m.upstream, a.Group)
+	g, othersRead := d.UpstreamGroup, false
+	var direct []string
+	for _, member := range d.members {
+		name := member.name(m.Config.Self)
+		if ours, inherited := m.owns(ctx, a, member); ours {
+			g.Holder, g.HolderID, g.Inherited = cmp.Or(name, "1 member"), member.id, inherited
+			continue
 		}
-		ours := instance == m.Instance() && (clusterID != "" || !fenced) && m.isOurs(ctx, clusterID, holder)
-		inherited = ours && clusterID != "" && clusterID != m.Config.ClusterID()
-		return ours
-	})
-	g.Inherited = inherited
+		if IsPlaceholder(member.instance) {
+			g.OtherClaims, g.OtherCluster = g.OtherClaims+1, member.cluster()
+		} else {
+			direct = append(direct, name)
+		}
+		g.Members, g.MemberIDs = append(g.Members, name), append(g.MemberIDs, member.id)
+		othersRead = othersRead || member.readsAny(a.Topics)
+	}
+	if g.Holder != "" && !othersRead {
+		g.Waiting, g.Members, g.MemberIDs = direct, nil, nil
+	}
 	return g, err
+}
+
+// owns reports whether a member is this cluster's placeholder, and whether a lost cluster has left it.
+func (m *Mirror) owns(ctx context.Context, a *ownership.Action, member member) (ours, inherited bool) {
+	if !IsPlaceholder(member.instance) || member.cluster() != m.Config.Cluster {
+		return false, false
+	}
+	if member.id == a.Claim.MemberID {
+		return true, false
+	}
+	// During a rebalance only the client id has the cluster id. A member that fences us inherits our client id.
+	clusterID, holder := member.clusterID, ParseIdentity(member.clientID, member.host)
+	if !a.Fenced {
+		clusterID = cmp.Or(clusterID, holder.ClusterID)
+	}
+	ours = (clusterID != "" || !a.Fenced) && m.isOurs(ctx, clusterID, holder)
+	return ours, clusterID != "" && clusterID != m.Config.ClusterID()
 }
 
 // isOurs reports whether this cluster owns a placeholder with its name and the given cluster id. The id is "" if
@@ -74,11 +101,48 @@ func (m *Mirror) isOurs(ctx context.Context, clusterID string, holder Identity) 
 
 // DescribeGroup returns the type and members of an upstream group. All placeholders count as members.
 func DescribeGroup(ctx context.Context, upstream Upstream, id string) (ownership.UpstreamGroup, error) {
-	return describe(ctx, upstream, id, Identity{}, func(_, _ string, _ Identity) bool { return false })
+	d, err := describeAnyType(ctx, upstream, id)
+	for _, member := range d.members {
+		d.Members = append(d.Members, member.name(Identity{}))
+		if IsPlaceholder(member.instance) {
+			d.OtherClaims++
+		}
+	}
+	return d.UpstreamGroup, err
 }
 
-func describe(ctx context.Context, upstream Upstream, id string, self Identity,
-	isOurs func(instance, clusterID string, holder Identity) bool) (g ownership.UpstreamGroup, err error) {
+// description is an upstream group whose members have yet to be told apart.
+type description struct {
+	ownership.UpstreamGroup
+	members []member
+}
+
+type member struct {
+	id, clientID, host string
+	instance           *string
+	clusterID          string   // in a placeholder's subscription, if Kafka shows that
+	reads              []string // the topics in which it has partitions; only in a KIP-848 group
+}
+
+// name describes a member to the operator of self.
+func (m member) name(self Identity) string {
+	if holder := ParseIdentity(m.clientID, m.host); IsPlaceholder(m.instance) && holder.Pod+holder.Namespace != "" {
+		return self.describe(holder)
+	}
+	return m.clientID + m.host
+}
+
+// cluster returns the name of a placeholder's sidecar cluster.
+func (m member) cluster() string {
+	return strings.TrimSuffix(strings.TrimPrefix(*m.instance, placeholderPrefix), bridgeSuffix)
+}
+
+// readsAny reports whether the member has partitions in one of the topics, or in any if none are given.
+func (m member) readsAny(topics []string) bool {
+	return slices.ContainsFunc(m.reads, func(topic string) bool { return len(topics) == 0 || slices.Contains(topics, topic) })
+}
+
+func describeAnyType(ctx context.Context, upstream Upstream, id string) (g description, err error) {
 	described, err := describeClassic(ctx, upstream, id, true)
 	if err != nil {
 		return g, err
@@ -88,26 +152,25 @@ func describe(ctx context.Context, upstream Upstream, id string, self Identity,
 		g.ReadDenied = g.ReadDenied || g.Type == ownership.NoGroup && lacksRead(described.AuthorizedOperations)
 		return g, err
 	}
-	g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable" && described.ProtocolType == "consumer"
+	g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable" && described.ProtocolType == protocolType
 	g.ReadDenied = lacksRead(described.AuthorizedOperations)
-	for _, member := range described.Members {
-		name := member.ClientID + member.ClientHost
-		if IsPlaceholder(member.InstanceID) {
-			holder := ParseIdentity(member.ClientID, member.ClientHost)
-			if holder.Pod != "" || holder.Namespace != "" {
-				name = self.describe(holder)
-			}
-			instance := strings.TrimSuffix(*member.InstanceID, bridgeSuffix)
-			if isOurs(instance, clusterIDOf(member.ProtocolMetadata), holder) {
-				g.Holder, g.HolderID = cmp.Or(name, "1 member"), member.MemberID
-				continue
-			}
-			g.OtherClaims++
-			g.OtherCluster = strings.TrimPrefix(instance, placeholderPrefix)
-		}
-		g.Members, g.MemberIDs = append(g.Members, name), append(g.MemberIDs, member.MemberID)
+	for _, m := range described.Members {
+		g.members = append(g.members, member{
+			id: m.MemberID, clientID: m.ClientID, host: m.ClientHost, instance: m.InstanceID,
+			clusterID: clusterIDOf(m.ProtocolMetadata),
+		})
 	}
 	return g, nil
+}
+
+func consumerMember(m kmsg.ConsumerGroupDescribeResponseGroupMember) member {
+	described := member{id: m.MemberID, clientID: m.ClientID, host: m.ClientHost, instance: m.InstanceID}
+	for _, t := range m.Assignment.TopicPartitions {
+		if len(t.Partitions) > 0 {
+			described.reads = append(described.reads, t.Topic)
+		}
+	}
+	return described
 }
 
 // DescribeClassic describes a classic group. The state of any other group is "Dead".
@@ -139,8 +202,8 @@ func lacksRead(operations int32) bool {
 }
 
 // describeOtherTypes looks for a group that is not classic. A cluster that does not know a type has no such groups.
-func describeOtherTypes(ctx context.Context, upstream Upstream, id string) (ownership.UpstreamGroup, error) {
-	var found [3]ownership.UpstreamGroup
+func describeOtherTypes(ctx context.Context, upstream Upstream, id string) (description, error) {
+	var found [3]description
 	var errs [3]error
 	var requests panics.WaitGroup
 	for i, t := range []ownership.GroupType{ownership.ConsumerGroup, ownership.ShareGroup, ownership.StreamsGroup} {
@@ -156,7 +219,7 @@ func describeOtherTypes(ctx context.Context, upstream Upstream, id string) (owne
 			return g, nil
 		}
 	}
-	return ownership.UpstreamGroup{}, cmp.Or(errs[:]...)
+	return description{}, cmp.Or(errs[:]...)
 }
 
 // CheckConsumerProtocol returns kerr.UnsupportedVersion if the upstream cluster does not support KIP-848. It sends a
@@ -171,7 +234,7 @@ func (m *Mirror) lacksConsumerProtocol(ctx context.Context, id string) bool {
 }
 
 func describeAs(ctx context.Context, upstream Upstream, id string,
-	t ownership.GroupType) (g ownership.UpstreamGroup, err error) {
+	t ownership.GroupType) (g description, err error) {
 	var req kmsg.Request
 	switch t {
 	case ownership.ShareGroup:
@@ -190,8 +253,9 @@ func describeAs(ctx context.Context, upstream Upstream, id string,
 	case *kmsg.ConsumerGroupDescribeResponse:
 		for _, described := range r.Groups {
 			code, g.ReadDenied = described.ErrorCode, lacksRead(described.AuthorizedOperations)
+			g.Stable = described.State == "Stable"
 			for _, member := range described.Members {
-				g.Members = append(g.Members, member.ClientID+member.ClientHost)
+				g.members = append(g.members, consumerMember(member))
 				g.HasClassicMembers = g.HasClassicMembers || member.MemberType == group.ClassicMemberType
 			}
 		}
@@ -215,9 +279,9 @@ func describeAs(ctx context.Context, upstream Upstream, id string,
 	case kerr.TopicAuthorizationFailed.Code:
 		g.Members = append(g.Members, "members whose topics the sidecars may not describe")
 	case kerr.GroupIDNotFound.Code:
-		return ownership.UpstreamGroup{}, nil
+		return description{}, nil
 	default:
-		return ownership.UpstreamGroup{}, kerr.ErrorForCode(code)
+		return description{}, kerr.ErrorForCode(code)
 	}
 	g.Type = t
 	return g, nil

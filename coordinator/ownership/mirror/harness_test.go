@@ -46,5 +46,7 @@ func withConfig(t *testing.T, modes ownership.Modes, configure func(*mirror.Conf
 	})
 }
 
+func rejectDirect(c *mirror.Config) { c.RejectDirect = true }
+
 // Term implements coordinatortest.Coordinator.
 func (w *sidecar) Term() uint64 { return w.Status().Term }

@@ -150,9 +150,12 @@ func (l *lease) take(ctx context.Context) error {
 	if err := l.leave(ctx, l.group, l.claim); err != nil && !ownership.IsRejection(err) {
 		return err
 	}
-	joined, err := l.join(ctx, l.group, "", []string{group.OffsetsTopic}, l.session)
+	offer, millis := ownership.Offer{Topics: []string{group.OffsetsTopic}}, int32(l.session.Milliseconds())
+	req := l.joinRequest(l.group, "", offer)
+	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = millis, millis
+	joined, err := l.join(ctx, req)
 	if err == nil {
-		l.claim, err = l.sync(ctx, l.group, joined)
+		l.claim, err = l.sync(ctx, l.group, joined, offer)
 	}
 	return err
 }

@@ -54,9 +54,9 @@ type Config struct {
 	Modes        ownership.Modes
 	Every        time.Duration // between writes of a group's offsets
 	Transactions bool          // allow transactional commits in every mode
-	// RequireImport, MaxClaims and MaxBacklog are those of [ownership.Config].
-	RequireImport         bool
-	MaxClaims, MaxBacklog int
+	// These are those of [ownership.Config].
+	RequireImport, RejectDirect bool
+	MaxClaims, MaxBacklog       int
 
 	// Cluster is the name of the sidecar cluster.
 	Cluster string

@@ -129,8 +129,8 @@ func TestCommitsAreMirroredUpstream(t *testing.T) {
 	})
 }
 
-func TestUpstreamRejectsDirectConsumerOfClaimedGroup(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+func TestUpstreamRejectsDirectConsumerOfExclusiveClaim(t *testing.T) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		w.ExpectEqual(w.Upstream.Members(t), "offset-sidecar.shop")
@@ -433,7 +433,7 @@ func TestDeposedSidecarLeavesMarker(t *testing.T) {
 // it is gone, the other resumes mirroring, after a delay or when it shuts down.
 func TestGroupClaimedByAnotherSidecarIsLeftAlone(t *testing.T) {
 	for _, soon := range []bool{false, true} {
-		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) { testClaimedByOtherSidecar(t, w, soon) })
+		withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) { testClaimedByOtherSidecar(t, w, soon) })
 	}
 }
 

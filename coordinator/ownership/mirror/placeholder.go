@@ -1,21 +1,31 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // A consumer that joined a group upstream would get the same partitions as the members in the sidecars. So the upstream
-// group has one member, the placeholder, with a protocol that no client offers. Kafka itself then rejects other members
-// (INCONSISTENT_GROUP_PROTOCOL, or GROUP_ID_NOT_FOUND with KIP-848) and their commits. The placeholder is a static
-// member (KIP-345), so the next active sidecar can take it over at once, which fences the previous one.
+// group has a member of ours, the placeholder. It is a static member (KIP-345), so the next active sidecar can take it
+// over at once, which fences the previous one.
+//
+// An exclusive placeholder offers only a protocol that no client has. Kafka then rejects other members
+// (INCONSISTENT_GROUP_PROTOCOL, or GROUP_ID_NOT_FOUND with KIP-848). An open one also offers theirs, and keeps all
+// partitions: Kafka parks a classic member until the placeholder rejoins or leaves, and a KIP-848 member until it
+// gives partitions up. If it does rejoin, it leads the rebalance and assigns the others nothing.
+
+// parkTimeout is the rebalance timeout of an open placeholder. It is twice the time that clients allow between polls.
+const parkTimeout = 10 * time.Minute
 
 // placeholderPrefix starts the group.instance.id of every placeholder.
 const placeholderPrefix = "offset-sidecar."
@@ -34,7 +44,7 @@ func IsPlaceholder(instance *string) bool {
 	return instance != nil && strings.HasPrefix(*instance, placeholderPrefix)
 }
 
-// Subscription returns the placeholder's join metadata. Its user data is the id of its sidecar cluster.
+// Subscription returns an exclusive placeholder's join metadata. Its user data is the id of its sidecar cluster.
 //
 // The header promises a field of version 1 that is missing. Kafka reads only the topics while the group is classic
 // (ClassicGroup.computeSubscribedTopics). But it cannot convert the group to KIP-848, which would let others in
@@ -54,37 +64,93 @@ func clusterIDOf(subscription []byte) string {
 	return string(s.UserData)
 }
 
-// claim adds the placeholder to a group, or takes it over. With a member id, it changes its subscription.
+// claim adds the placeholder to a group, takes it over, or rejoins.
 func (m *Mirror) claim(ctx context.Context, a *ownership.Action, r *ownership.Result) error {
-	joined, err := m.join(ctx, a.Group, a.Claim.MemberID, a.Topics, ownership.ClaimSession)
+	req, rejoins := m.joinRequest(a.Group, a.Claim.MemberID, a.Offer), a.Claim.MemberID != ""
+	if !rejoins && a.Predecessor == "" && a.Offer.IsOpen() {
+		// Until it has the partitions, it keeps KIP-848 members out. Classic ones must not extend Kafka's initial delay.
+		req.Protocols[0].Metadata = Subscription(a.Offer.Topics, m.Config.ClusterID())
+		req.RebalanceTimeoutMillis = int32(initialRebalanceDelay.Milliseconds())
+	}
+	joined, err := m.join(ctx, req)
 	if err != nil {
 		return err
 	}
-	if r.TookOver = joined.SkipAssignment || joined.LeaderID != joined.MemberID; r.TookOver { // which keeps the subscription
-		if joined, err = m.join(ctx, a.Group, joined.MemberID, a.Topics, ownership.ClaimSession); err != nil {
+	converted := joined.LeaderID == "" // a KIP-848 group has no leader
+	if a.Offer.IsOpen() && !converted && joined.LeaderID != joined.MemberID && joined.LeaderID != a.Predecessor {
+		// Others were there first, and the claim fails as an exclusive one would.
+		return cmp.Or(m.leave(ctx, a.Group, ownership.Claim{MemberID: joined.MemberID}), error(kerr.InconsistentGroupProtocol))
+	}
+	isShared := func() bool { return converted || len(joined.Members) > 1 || *joined.Protocol != m.Instance() }
+	r.TookOver = a.Predecessor != "" && (joined.LeaderID == a.Predecessor || isShared())
+	// After a takeover, only a rebalance makes Kafka apply the offer.
+	if !rejoins && !isShared() && (a.Offer.IsOpen() || joined.LeaderID != joined.MemberID) {
+		if joined, err = m.join(ctx, m.joinRequest(a.Group, joined.MemberID, a.Offer)); err != nil {
 			return err
 		}
 	}
-	r.Claim, err = m.sync(ctx, a.Group, joined)
+	r.Shared = isShared()
+	r.Claim, err = m.sync(ctx, a.Group, joined, a.Offer)
 	return err
+}
+
+// joinRequest returns the placeholder's JoinGroup request. Its own protocol comes first, so a group without other
+// members keeps that one.
+func (m *Mirror) joinRequest(id, member string, offer ownership.Offer) *kmsg.JoinGroupRequest {
+	req := kmsg.NewPtrJoinGroupRequest()
+	req.Group, req.MemberID, req.InstanceID, req.ProtocolType = id, member, new(m.Instance()), protocolType
+	req.SessionTimeoutMillis = int32(ownership.ClaimSession.Milliseconds())
+	req.RebalanceTimeoutMillis = req.SessionTimeoutMillis
+	own := Subscription(offer.Topics, m.Config.ClusterID())
+	if offer.IsOpen() {
+		s := kmsg.ConsumerMemberMetadata{Version: 1, Topics: offer.Topics, UserData: []byte(m.Config.ClusterID())}
+		for _, t := range assignment(offer).Topics { // a KIP-848 group takes away those that it does not list
+			s.OwnedPartitions = append(s.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition(t))
+		}
+		own, req.RebalanceTimeoutMillis = s.AppendTo(nil), int32(parkTimeout.Milliseconds())
+	}
+	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: m.Instance(), Metadata: own}}
+	plain := (&kmsg.ConsumerMemberMetadata{Topics: offer.Topics}).AppendTo(nil)
+	for _, name := range offer.Protocols {
+		if name != m.Instance() { // a protocol that is listed twice hangs the group
+			req.Protocols = append(req.Protocols, kmsg.JoinGroupRequestProtocol{Name: name, Metadata: plain})
+		}
+	}
+	return req
+}
+
+// assignment returns the placeholder's own assignment.
+func assignment(offer ownership.Offer) *kmsg.ConsumerMemberAssignment {
+	var all kmsg.ConsumerMemberAssignment
+	for i, n := range offer.Partitions {
+		t := kmsg.ConsumerMemberAssignmentTopic{Topic: offer.Topics[i]}
+		for p := range n {
+			t.Partitions = append(t.Partitions, p)
+		}
+		all.Topics = append(all.Topics, t)
+	}
+	return &all
+}
+
+// EmptyAssignment returns an assignment without partitions that the members of a protocol can decode.
+func EmptyAssignment(protocol string) []byte {
+	var empty kmsg.ConsumerMemberAssignment
+	if protocol == "stream" { // Kafka Streams requires an AssignmentInfo: version 1, no active tasks, no standby tasks
+		empty.UserData = []byte{0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0}
+	}
+	return empty.AppendTo(nil)
 }
 
 // join sends the placeholder's JoinGroup request.
 //
 // Kafka hides the subscription until the join ends, so the cluster id is also added to the client id: in the sidecars'
 // own group, and in all groups while another cluster has our name.
-func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
-	session time.Duration) (*kmsg.JoinGroupResponse, error) {
-	millis := int32(session / time.Millisecond)
-	join := kmsg.NewPtrJoinGroupRequest()
-	join.Group, join.MemberID, join.InstanceID, join.ProtocolType = id, member, new(m.Instance()), protocolType
-	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = millis, millis
-	subscription := Subscription(topics, m.Config.ClusterID())
-	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: m.Instance(), Metadata: subscription}}
+func (m *Mirror) join(ctx context.Context, req *kmsg.JoinGroupRequest) (*kmsg.JoinGroupResponse, error) {
 	m.mu.Lock()
 	rival := m.rival
 	m.mu.Unlock()
-	isLease := strings.HasPrefix(id, m.OwnGroup())
+	session := time.Duration(req.SessionTimeoutMillis) * time.Millisecond
+	isLease := strings.HasPrefix(req.Group, m.OwnGroup())
 	if self := m.Config.Self; rival || isLease {
 		self.ClusterID = m.Config.ClusterID()
 		if isLease && session != leaseSession { // Kafka does not show session timeouts
@@ -92,21 +158,28 @@ func (m *Mirror) join(ctx context.Context, id, member string, topics []string,
 		}
 		ctx = api.WithClientID(ctx, self.ClientID())
 	}
-	return request[*kmsg.JoinGroupResponse](ctx, m.upstream, join)
+	joined, err := request[*kmsg.JoinGroupResponse](ctx, m.upstream, req)
+	if err == nil && joined.Protocol == nil {
+		joined.Protocol = req.InstanceID
+	}
+	return joined, err
 }
 
-// sync completes the placeholder's join with an empty assignment.
-func (m *Mirror) sync(ctx context.Context, id string, joined *kmsg.JoinGroupResponse) (ownership.Claim, error) {
-	instance := m.Instance()
-	sync := kmsg.NewPtrSyncGroupRequest()
-	sync.Group, sync.MemberID, sync.Generation, sync.InstanceID = id, joined.MemberID, joined.Generation, &instance
-	sync.ProtocolType, sync.Protocol = new(protocolType), &instance
-	if joined.LeaderID == joined.MemberID {
-		sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{
-			MemberID: joined.MemberID, MemberAssignment: (&kmsg.ConsumerMemberAssignment{}).AppendTo(nil),
-		}}
+// sync completes the placeholder's join. If another rebalance has begun meanwhile, its next heartbeat shows that.
+func (m *Mirror) sync(ctx context.Context, id string, joined *kmsg.JoinGroupResponse,
+	offer ownership.Offer) (ownership.Claim, error) {
+	req := kmsg.NewPtrSyncGroupRequest()
+	req.Group, req.MemberID, req.Generation, req.InstanceID = id, joined.MemberID, joined.Generation, new(m.Instance())
+	req.ProtocolType, req.Protocol = new(protocolType), joined.Protocol
+	for _, member := range joined.Members {
+		a := kmsg.SyncGroupRequestGroupAssignment{MemberID: member.MemberID, MemberAssignment: EmptyAssignment(*req.Protocol)}
+		if member.MemberID == joined.MemberID {
+			a.MemberAssignment = assignment(offer).AppendTo(nil)
+		}
+		req.GroupAssignment = append(req.GroupAssignment, a)
 	}
-	if _, err := request[*kmsg.SyncGroupResponse](ctx, m.upstream, sync); err != nil {
+	_, err := request[*kmsg.SyncGroupResponse](ctx, m.upstream, req)
+	if err != nil && !errors.Is(err, kerr.RebalanceInProgress) {
 		return ownership.Claim{}, err
 	}
 	return ownership.Claim{MemberID: joined.MemberID, Generation: joined.Generation}, nil

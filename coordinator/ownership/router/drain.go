@@ -2,6 +2,7 @@ package router
 
 import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -30,13 +31,13 @@ func (rt *Router) drain(r *queue.Request, id string, from ownership.Phase) {
 			rt.loop.Fail(r, kerr.RebalanceInProgress.Code)
 			break
 		}
-		r.Done(emptyAssignment(req, member.isStreams), nil)
+		r.Done(emptyAssignment(req, member.protocol), nil)
 	case *kmsg.JoinGroupRequest:
 		switch {
 		case req.MemberID != "" && ownsPartitions(req):
 			joined := rt.joinSameGeneration(req, from)
 			putBounded(&rt.draining, keyOf(id, req.MemberID), drainingMember{
-				generation: joined.Generation, revokes: true, isStreams: *joined.Protocol == "stream",
+				generation: joined.Generation, revokes: true, protocol: *joined.Protocol,
 			})
 			r.Done(joined, nil)
 		case req.MemberID != "" && req.InstanceID == nil: // it waits as a new member
@@ -91,9 +92,9 @@ func (rt *Router) askOwner(r *queue.Request, id string, from ownership.Phase, re
 
 // drainingMember is a classic member that was told to rejoin, for a migration.
 type drainingMember struct {
-	generation int32 // the last one that it knows
-	revokes    bool  // it has rejoined with partitions, which its SyncGroup must revoke
-	isStreams  bool  // that join was from Kafka Streams
+	generation int32  // the last one that it knows
+	revokes    bool   // it has rejoined with partitions, which its SyncGroup must revoke
+	protocol   string // of that join
 }
 
 // isDraining reports whether a classic member was told to rejoin, and has not. It is on the path of every heartbeat.
@@ -125,14 +126,10 @@ func demandRejoin(response kmsg.Response) {
 }
 
 // emptyAssignment returns a SyncGroup response that assigns no partitions.
-func emptyAssignment(req *kmsg.SyncGroupRequest, isStreams bool) kmsg.Response {
-	var assignment kmsg.ConsumerMemberAssignment
-	if isStreams { // Kafka Streams requires an AssignmentInfo: version 1, no active tasks, no standby tasks
-		assignment.UserData = []byte{0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0}
-	}
+func emptyAssignment(req *kmsg.SyncGroupRequest, protocol string) kmsg.Response {
 	resp := req.ResponseKind().(*kmsg.SyncGroupResponse)
 	resp.ProtocolType, resp.Protocol = req.ProtocolType, req.Protocol
-	resp.MemberAssignment = assignment.AppendTo(nil)
+	resp.MemberAssignment = mirror.EmptyAssignment(protocol)
 	return resp
 }
 

@@ -48,5 +48,7 @@ func withConfig(t *testing.T, modes ownership.Modes, configure func(*group.Confi
 	})
 }
 
+func rejectDirect(_ *group.Config, c *mirror.Config) { c.RejectDirect = true }
+
 // Term implements coordinatortest.Coordinator.
 func (w *sidecar) Term() uint64 { return w.Status().Term }

@@ -390,7 +390,7 @@ func TestGroupClaimedByOtherSidecarsIsNotMigrated(t *testing.T) {
 
 // A local member owns its partitions until it returns and is evicted. Until then, no direct consumer may get them.
 func TestSlowHandOverKeepsDirectConsumersOut(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
 		c := &fleetMember{fleet: f, name: "a", session: w.Session(100), owned: map[int32]int64{}}
 		for _, ok := c.join(); !ok; _, ok = c.join() {
@@ -741,7 +741,7 @@ func TestMemberThatMissesMigrationRevokesPartitions(t *testing.T) {
 
 // When everything starts at once, some consumers may join upstream while others join through the sidecars.
 func TestGroupIsClaimedImmediately(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.Upstream.MustRequest(t, commit("orders", 5))
 		time.Sleep(time.Minute + 300*time.Millisecond)
 		c := &fleetMember{fleet: &fleet{sidecar: w, kind: classicKinds[0]}, name: "a", session: w.Session(100), owned: map[int32]int64{}}
@@ -937,7 +937,7 @@ func TestRelayedJoinGetsNoFatalErrorFromAPlaceholder(t *testing.T) {
 			u.Reject("g", kerr.NotCoordinator.Code, func(req kmsg.Request) bool { return req.Key() == kmsg.DescribeGroups.Int16() })
 		},
 	} {
-		withSidecar(t, passthrough, func(w *sidecar) {
+		withConfig(t, passthrough, rejectDirect, func(w *sidecar) {
 			(&fleet{sidecar: w}).migrate("here")
 			w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
 			w.Log.Deliver(replicate.Event{Kind: replicate.Reset})

@@ -691,7 +691,7 @@ func TestFirstTransactionAfterPlainCommitWaitsOnlyForTheClaim(t *testing.T) {
 			c.owned[0] = 7
 			c.commit()
 			w.Upstream.WithLock(func() { epoch = w.Upstream.Txns.Begin(1) })
-			w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 9), delay+3200*time.Millisecond), "NONE")
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.TxnCommit(1, epoch, 9), 2*delay+3200*time.Millisecond), "NONE") // it joins twice
 			w.Upstream.WithLock(func() { w.Upstream.Txns.End(1, epoch, true) })
 			time.Sleep(time.Minute)
 			w.ExpectUpstreamOffset(9)

@@ -10,6 +10,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"log"
 	"os"
@@ -18,6 +19,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -57,7 +59,9 @@ func main() {
 	log.Print("started")
 	for first := true; ctx.Err() == nil; client.AllowRebalance() {
 		fetches := client.PollFetches(ctx)
-		if err := fetches.Err(); err != nil && ctx.Err() == nil {
+		if err := fetches.Err(); errors.Is(err, kerr.InconsistentGroupProtocol) {
+			log.Fatal("join: ", err) // as a Java consumer would
+		} else if err != nil && ctx.Err() == nil {
 			log.Print("fetch: ", err)
 		}
 		if fetches.NumRecords() == 0 {

@@ -1,0 +1,132 @@
+//go:build e2e
+
+package migration
+
+import (
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+)
+
+// waitForPartitions waits until each member has a partition.
+func waitForPartitions(t *testing.T, members ...*rig.Member) {
+	t.Helper()
+	for _, m := range members {
+		wait.For(t, m.Name+" has a partition", func() bool { return len(m.Assignment()) > 0 || !m.Alive() })
+		if !m.Alive() {
+			t.Fatalf("%s exited:\n%s", m.Name, rig.RecentOutput(m))
+		}
+	}
+}
+
+// A consumer that bypasses the sidecars joins their group without a command. Each record is read once, and the group
+// returns to the sidecars after that consumer has left.
+func TestDirectConsumerJoinsAndLeaves(t *testing.T) {
+	t.Parallel()
+	k := rig.SharedKafka(t, lab.Newest)
+	s, upstream := rig.StartSidecar(t, k, "--mirror-every", "1h"), rig.NewAdmin(t, k.Addrs())
+	clients := map[string]rig.Client{}
+	for name, c := range rig.KIP848Clients() {
+		clients[name+"-kip848"], clients[name] = c, c.WithMode("eager")
+	}
+	clients["cooperative"] = clients["librdkafka"].WithMode("cooperative")
+	for _, name := range []string{"sarama", "kafkajs"} {
+		clients[name] = rig.AllClients()[name]
+	}
+	groups, cluster := rig.NewTrackedGroups(t, k, clients, s.Addr(), "direct"), rig.ClusterName(t)
+	rig.RunPhase(t, "join", groups, func(t *testing.T, g *rig.TrackedGroup) {
+		g.A = g.Join(t)
+		g.ProduceAndConsume(t, false)
+		rig.WaitClaimed(t, upstream, g.GroupID, cluster, s)
+		g.ProduceAndConsume(t, false) // only the handover writes these commits upstream
+		started := time.Now()
+		direct := g.JoinAs(t, g.Client, k.Addrs())
+		waitForPartitions(t, direct)
+		t.Logf("the direct consumer had partitions %v after its process started", time.Since(started))
+		g.WaitAssigned(t, g.A, direct)
+		rig.WaitOwner(t, s, g.GroupID, "upstream", "members")
+		g.ProduceAndConsume(t, false)
+		direct.Leave(t)
+	})
+	rig.RunPhase(t, "return", groups, func(t *testing.T, g *rig.TrackedGroup) {
+		rig.WaitOwner(t, s, g.GroupID, "here", "")
+		g.WaitAssigned(t, g.A)
+		g.ProduceAndConsume(t, false)
+	})
+}
+
+// The active sidecar fails while a direct consumer waits for a slow member. Its successor takes the placeholder over
+// without letting that consumer read.
+func TestDirectConsumerWaitsThroughAFailover(t *testing.T) {
+	t.Parallel()
+	k := rig.SharedKafka(t, lab.Newest)
+	c := rig.StartCluster(t, k, 3, 3, append([]string{"--mirror-every", "1h"}, rig.LongSessionFlags...)...)
+	upstream, first := rig.NewAdmin(t, k.Addrs()), rig.ActiveSidecar(t, c)
+	s := rig.RunningExcept(c, first)[0]
+	clients := map[string]rig.Client{}
+	for _, name := range []string{"java", "librdkafka"} {
+		client := rig.KIP848Clients()[name]
+		clients[name+"-kip848"], clients[name] = client, client.WithMode("eager", rig.LongClassicSessionEnv)
+	}
+	groups := rig.NewTrackedGroups(t, k, clients, s.Addr(), "parked")
+	rig.RunPhase(t, "park", groups, func(t *testing.T, g *rig.TrackedGroup) {
+		g.A = g.Join(t)
+		g.ProduceAndConsume(t, false)
+		rig.WaitClaimed(t, upstream, g.GroupID, c.Name, first)
+		g.ProduceAndConsume(t, false)
+		rig.Check(t, g.A.Signal(syscall.SIGSTOP))
+		g.B = g.JoinAs(t, g.Client, k.Addrs())
+		rig.WaitOwner(t, s, g.GroupID, "returning", "members")
+	})
+	first.Kill()
+	wait.For(t, "the successor has all claims", func() bool {
+		claims, _ := rig.ActiveSidecar(t, c).Metric("offset_sidecar_claims")
+		return int(claims) == len(groups)
+	})
+	rig.RunPhase(t, "continue", groups, func(t *testing.T, g *rig.TrackedGroup) {
+		rig.Check(t, rig.VerifyOwner(t, s, g.GroupID, "returning", "members"))
+		rig.Check(t, g.A.Signal(syscall.SIGCONT))
+		waitForPartitions(t, g.B)
+		g.WaitAssigned(t, g.A, g.B)
+		g.ProduceAndConsume(t, false)
+	})
+}
+
+// A transactional group keeps committing while a direct member waits, and copies each record once.
+func TestDirectConsumerJoinsTransactionalGroup(t *testing.T) {
+	t.Parallel()
+	k := rig.SharedKafka(t, lab.Newest)
+	s := rig.StartSidecar(t, k)
+	copiers := map[string]rig.Client{"java-kip848": rig.Copiers()["java"].WithMode(rig.KIP848)}
+	for _, name := range []string{"java", "spring", "quix"} {
+		copiers[name] = rig.Copiers()[name]
+	}
+	rig.RunPhase(t, "copy", copiers, func(t *testing.T, c rig.Client) {
+		g, written := rig.NewCopyGroup(t, k, c, s.Addr(), "direct-copy-"+c.Name+c.Mode), 0
+		feedUntil := func(what string, done func() bool) {
+			wait.For(t, what, func() bool {
+				rig.Produce(t, k.Addrs(), g.From, written, written+rig.Partitions)
+				written += rig.Partitions
+				return done()
+			})
+		}
+		local := g.Join(t, "10")
+		feedUntil("the local member copies", func() bool { return rig.CopiedCount(local) > 0 })
+		g.Addr = k.Addrs()
+		direct := g.Join(t, "10")
+		feedUntil("the direct member copies", func() bool { return rig.CopiedCount(direct) > 0 })
+		rig.WaitOwner(t, s, g.GroupID, "upstream", "members")
+		rig.WaitCaughtUp(t, rig.NewAdmin(t, k.Addrs()), g.GroupID, g.From)
+		if slices.ContainsFunc(local.Lines(), func(line string) bool { return strings.HasPrefix(line, "aborted ") }) {
+			t.Errorf("the handover aborted a transaction:\n%s", local.Tail(30))
+		}
+		g.Leave(t)
+		rig.CheckExactlyOnce(t, k.Addrs(), g.To, written)
+	})
+}
