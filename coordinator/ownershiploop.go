@@ -40,6 +40,7 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.
 		LocalOffsetsTopic: localTopic,
 		MaxClaims:         config.MaxClaims,
 		MaxBacklog:        config.MaxBacklog,
+		IdleAfter:         config.IdleAfter,
 		Topics:            c.topics,
 		UpstreamID:        config.KafkaID,
 		DiskFull:          func() bool { return c.diskIsFull(time.Now()) },

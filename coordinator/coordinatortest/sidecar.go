@@ -29,6 +29,9 @@ const (
 // MirrorEvery is the default of --mirror-every, with which a Sidecar's mirror is configured.
 const MirrorEvery = 5 * time.Second
 
+// IdleAfter is far above the default, so that a test can keep a group claimed without giving it members.
+const IdleAfter = 2 * time.Hour
+
 // Modes that apply to every group.
 var (
 	Mirroring = ownership.Modes{Other: ownership.MirrorOffsets}
@@ -80,6 +83,7 @@ func (s *Sidecar) MirrorConfig(modes ownership.Modes) mirror.Config {
 	return mirror.Config{
 		Modes:        modes,
 		Every:        MirrorEvery,
+		IdleAfter:    IdleAfter,
 		Cluster:      "shop",
 		ClusterID:    func() string { return "0f5a3c1e-90a4-4e5b-8f53-1c7a1b2d3e4f" },
 		KafkaID:      func() string { return *s.UpstreamID.Load() },

@@ -9,15 +9,14 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// Groups without members need no claim, and there may be any number of them: an application that picks a new group id
-// at each start leaves thousands a week. An unused group is therefore released once its offsets are upstream, and the
-// Machine keeps only its id. Its upstream offsets expire some time after the last member has left, so the placeholder
-// joins it once a day.
+// An unused group is released once its offsets are upstream, so that Kafka shows it as Empty and its tools can reset
+// it. The Machine then keeps only its id. Its upstream offsets expire some time after the last member has left, so the
+// placeholder joins it once a day.
 const (
-	IdleAfter    = 2 * time.Hour  // groups that are used every hour stay claimed
-	RefreshEvery = 24 * time.Hour // also the interval at which the offsets of claimed groups are rewritten
+	DefaultIdleAfter = time.Minute    // a consumer that restarts within this time does not need Kafka
+	RefreshEvery     = 24 * time.Hour // also the interval at which the offsets of claimed groups are rewritten
 
-	evictAfter = 10 * time.Second // replaces IdleAfter if claims are short
+	unclaimedIdleAfter = 10 * time.Second // replaces IdleAfter for a group that has no claim because of the limit
 )
 
 // usePhase is how a group without members is being released.
@@ -25,7 +24,7 @@ type usePhase uint8
 
 const (
 	inUse             usePhase = iota // it is released after IdleAfter
-	evicting                          // a group with members needs its claim
+	longUnused                        // that time had passed before this activation
 	refreshing                        // it was idle, and the placeholder joins it to keep its offsets from expiring
 	usedByOthers                      // direct consumers or other sidecars use it, and keep its upstream offsets current
 	checkingExistence                 // it was released before this activation, and may have been deleted upstream
@@ -44,30 +43,30 @@ func (m *Machine) isUnused(e *entry) bool {
 	case e.use.phase != inUse:
 		return true
 	case e.claim.phase == queued && m.atClaimLimit(false):
-		return m.isDue(e, e.use.at.Add(evictAfter))
+		return m.isDue(e, e.use.at.Add(unclaimedIdleAfter))
 	case e.claim.phase == queued:
-		m.revisitAt(e, m.now.Add(evictAfter/2))
+		m.revisitAt(e, m.now.Add(unclaimedIdleAfter/2))
 	}
-	return m.isDue(e, e.use.at.Add(IdleAfter))
+	return m.isDue(e, e.use.at.Add(m.cfg.IdleAfter))
 }
 
 // isUnusedImport reports whether a group whose offsets are not mirrored can do without its claim.
 func (m *Machine) isUnusedImport(e *entry, info group.Info) bool {
-	return !m.isMirrored(e.id) && !info.InUse && m.Owner(e.id).Phase == Local && m.isUnused(e)
+	return !m.isMirrored(e.id) && !info.InUse && !info.Controlled && m.Owner(e.id).Phase == Local && m.isUnused(e)
 }
 
 // nextIdle releases a group that is up to date upstream and no longer used.
 func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
 	info, s := m.state.Info(e.id), &e.sync
 	switch {
-	case info.InUse:
+	case info.InUse, info.Controlled:
 		e.use.touch(m.now)
 	case !m.isMirrored(e.id):
 		if e.claim.isHeld() && (!info.Exists || m.isUnused(e)) {
 			return leaveAction(e)
 		}
 	case !info.Exists, !m.isUnused(e), !m.isDue(e, e.demand.until):
-	case !m.mayRelease(e, record) || len(s.changes) > 0 || m.awaitsOutcome(e):
+	case !m.mayRelease(e, record) || len(s.changes) > 0 || s.transacting:
 		m.revisitAt(e, m.now.Add(MaxRetry))
 	case m.now.Sub(s.readAt) > readFreshFor:
 		m.invalidate(e)
@@ -78,11 +77,6 @@ func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
 		m.release(e, record, idle)
 	}
 	return nil
-}
-
-// awaitsOutcome reports whether the outcome of a transaction has yet to be read.
-func (m *Machine) awaitsOutcome(e *entry) bool {
-	return e.sync.transacting || e.pending.offsets != nil && m.now.Before(e.pending.keepUntil())
 }
 
 // mayRelease reports whether the upstream cluster is known to have all of a group's offsets. At its next use, one that
@@ -104,7 +98,7 @@ func (m *Machine) release(e *entry, record importRecord, state importState) {
 		return
 	}
 	if state == idle {
-		m.scan.idle = append(m.scan.idle, idleGroup{e.id, at})
+		m.addIdle(idleGroup{e.id, at})
 	}
 	e.demand.imported.end()
 	if m.lifecycle != releasing {
@@ -139,30 +133,6 @@ func (m *Machine) finishExistenceCheck(e *entry, a *Action, r *Result) {
 	hasLocalState := info.Controlled || m.hasLocalTopicOffset(e.id) || m.Owner(e.id).Phase != Local
 	if deleted && unused && !hasLocalState && m.forgetGroup(e.id) {
 		m.log(slog.LevelInfo, "deleted a released group that no longer exists upstream", e.id)
-	}
-}
-
-// evictUnused releases the least recently used groups if groups with members are waiting for claims.
-func (m *Machine) evictUnused() {
-	if len(m.claims.inUse) == 0 || !m.atClaimLimit(true) {
-		return
-	}
-	var unused []*entry
-	needed := len(m.claims.inUse)
-	for _, e := range m.entries {
-		switch {
-		case !e.claim.isHeld():
-		case m.isMirrored(e.id) && (!m.mayRelease(e, m.importOf(e.id)) || m.awaitsOutcome(e)): // it keeps its claim
-		case e.use.phase == evicting:
-			needed--
-		case m.now.Sub(e.use.at) >= evictAfter && !m.state.Info(e.id).InUse:
-			unused = append(unused, e)
-		}
-	}
-	slices.SortFunc(unused, func(a, b *entry) int { return a.use.at.Compare(b.use.at) })
-	for _, e := range unused[:max(0, min(needed, len(unused)))] {
-		e.use.phase = evicting
-		m.advanceAt(e, m.now)
 	}
 }
 

@@ -32,8 +32,9 @@ type Config struct {
 	ReservedGroup string
 	// LocalOffsetsTopic is [group.Config.LocalOffsetsTopic].
 	LocalOffsetsTopic bool
-	// MaxClaims and MaxBacklog replace DefaultMaxClaims and DefaultMaxBacklog unless they are 0.
+	// These replace DefaultMaxClaims, DefaultMaxBacklog and DefaultIdleAfter unless they are 0.
 	MaxClaims, MaxBacklog int
+	IdleAfter             time.Duration
 
 	Topics     group.Topics
 	UpstreamID func() string // the upstream cluster id; "" while it is unknown
@@ -132,6 +133,7 @@ func (e *entry) isRunning(kind ActionKind) bool { return e.action != nil && e.ac
 // New returns an inactive Machine for the groups in state.
 func New(cfg Config, state *group.State) *Machine {
 	cfg.MaxClaims, cfg.MaxBacklog = cmp.Or(cfg.MaxClaims, DefaultMaxClaims), cmp.Or(cfg.MaxBacklog, DefaultMaxBacklog)
+	cfg.IdleAfter = cmp.Or(cfg.IdleAfter, DefaultIdleAfter)
 	m := &Machine{cfg: cfg, state: state}
 	state.SetDeleteHook(m.beforeDelete)
 	return m

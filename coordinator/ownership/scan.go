@@ -44,6 +44,21 @@ type idleGroup struct {
 	since int64 // Unix milliseconds
 }
 
+func (m *Machine) wasUsedAgain(g idleGroup) bool {
+	r := m.importOf(g.id)
+	return r.state != idle || r.at != g.since
+}
+
+// addIdle queues a group for its daily refresh. A job that runs every few minutes is released each time.
+func (m *Machine) addIdle(g idleGroup) {
+	s := &m.scan
+	if len(s.idle) == cap(s.idle) {
+		s.idle = slices.DeleteFunc(s.idle, m.wasUsedAgain)
+		s.idle = slices.Grow(s.idle, len(s.idle)/2)
+	}
+	s.idle = append(s.idle, g)
+}
+
 func (m *Machine) startScan(lapsed bool) {
 	if lapsed {
 		value := binary.BigEndian.AppendUint64(newValue(), uint64(m.now.UnixMilli()))
@@ -130,7 +145,7 @@ func (m *Machine) scanGroup(id string) (weight int) {
 	}
 	usedAt := time.UnixMilli(max(info.ChangedAt, m.lastCommit(id)))
 	switch {
-	case info.InUse || record.state == deleting:
+	case info.InUse || info.Controlled && !record.isReleased() || record.state == deleting:
 		m.track(id)
 	case record.state == idle && !m.committedSince(id, record.at):
 		m.scan.idle = append(m.scan.idle, idleGroup{id, record.at})
@@ -139,7 +154,7 @@ func (m *Machine) scanGroup(id string) (weight int) {
 		if m.Mode(id) == MirrorOffsets {
 			m.scan.released = append(m.scan.released, id)
 		}
-	case m.now.Sub(usedAt) < IdleAfter:
+	case m.now.Sub(usedAt) < m.cfg.IdleAfter:
 		if e := m.track(id); e != nil {
 			e.use.at = usedAt
 		}
@@ -154,7 +169,6 @@ func (m *Machine) periodicWork() {
 	s := &m.scan
 	m.checkRecreatedTopics()
 	m.pruneClaimQueues()
-	m.evictUnused()
 	dormant := m.updateStatus()
 	if !m.now.Before(s.rewriteAt) {
 		s.rewriteAt = m.now.Add(RefreshEvery)
@@ -168,14 +182,14 @@ func (m *Machine) periodicWork() {
 	room := m.cfg.MaxBacklog - dormant
 	for ; room > 0 && len(s.backlog) > 0 && !m.lifecycle.awaitsStart(); s.backlog = s.backlog[1:] {
 		if id := s.backlog[0]; m.entries[id] == nil && m.track(id) != nil {
-			m.entries[id].use.at = m.now.Add(-IdleAfter)
+			m.entries[id].use.phase = longUnused
 			room--
 		}
 	}
 	room = min(room, maxJoining/4-m.claims.inPhase[granted])
 	for ; room > 0 && len(s.released) > 0 && m.lifecycle == running && len(m.failing) == 0; s.released = s.released[1:] {
 		if id := s.released[0]; m.importOf(id).isReleased() && m.track(id) != nil {
-			m.entries[id].use = usage{m.now.Add(-IdleAfter), checkingExistence}
+			m.entries[id].use.phase = checkingExistence
 			room--
 		}
 	}
@@ -184,8 +198,8 @@ func (m *Machine) periodicWork() {
 		if m.now.Sub(time.UnixMilli(g.since)) < RefreshEvery {
 			return
 		}
-		if r := m.importOf(g.id); r.state == idle && r.at == g.since && m.track(g.id) != nil {
-			m.entries[g.id].use = usage{m.now.Add(-IdleAfter), refreshing}
+		if !m.wasUsedAgain(g) && m.track(g.id) != nil {
+			m.entries[g.id].use.phase = refreshing
 			room--
 		}
 	}

@@ -130,6 +130,7 @@ func (s *script) activate(lapsed bool) {
 		Modes: Modes{Other: s.mode}, MirrorEvery: 5 * time.Second, RequestTimeout: 5 * time.Second,
 		RequireImport: s.requireImport,
 		RejectDirect:  s.rejectDirect,
+		IdleAfter:     2 * time.Hour, // so that a script can keep a group claimed without giving it members
 		Topics:        scriptTopics{},
 		UpstreamID:    func() string { return "kafka" },
 		DiskFull:      func() bool { return false },

@@ -87,7 +87,7 @@ func (m *Machine) updateStatus() (dormant int) {
 		}
 		if e.obstacle.trouble != "" {
 			h.Troubled++
-		} else if m.now.Sub(e.use.at) >= IdleAfter && e.obstacle.kind < denied {
+		} else if e.use.phase != inUse && e.obstacle.kind < denied {
 			dormant++
 		}
 		h.Lag = max(h.Lag, e.sync.behind.length(m.now))

@@ -217,7 +217,7 @@ func (w *sidecar) runRandomSchedule(t *testing.T, seed uint64, log *[]string) {
 					}
 				})
 			case x < 98 && r.IntN(2) == 0:
-				time.Sleep(ownership.IdleAfter + 2*time.Minute)
+				time.Sleep(coordinatortest.IdleAfter + 2*time.Minute)
 				say("hours go by; %s rests: %v", id, w.isIdle(id))
 				if up(); others && w.isIdle(id) && !begin(id, p) {
 					at := next + 10

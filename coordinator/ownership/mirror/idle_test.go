@@ -48,7 +48,7 @@ func (w *sidecar) isIdle(id string) (yes bool) {
 func (w *sidecar) mustGoIdle(id string) {
 	w.T.Helper()
 	for began := time.Now(); !w.isIdle(id); time.Sleep(time.Second) {
-		if time.Since(began) > 3*ownership.IdleAfter {
+		if time.Since(began) > 3*coordinatortest.IdleAfter {
 			w.T.Fatal(id, "does not come to rest")
 		}
 	}
@@ -132,7 +132,7 @@ func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
 			}
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
-				time.Sleep(ownership.IdleAfter - 5*time.Second)
+				time.Sleep(coordinatortest.IdleAfter - 5*time.Second)
 				w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{slow: 2 * time.Second} })
 				time.Sleep(late)
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", 501), 5*time.Second), "NONE")
@@ -185,7 +185,7 @@ func TestDirectCommitsToNeverClaimedGroupAreImported(t *testing.T) {
 		instance := w.Mirror.Instance()
 		leave.Group, leave.Members = "g", []kmsg.LeaveGroupRequestMember{{InstanceID: &instance}}
 		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
-		time.Sleep(ownership.IdleAfter)
+		time.Sleep(coordinatortest.IdleAfter)
 		w.Upstream.MustRequest(t, leave)
 		w.Upstream.MustRequest(t, commit("orders", 900))
 		w.Mirror.SetGuardedAt(time.Now()) // a sidecar was active throughout
@@ -298,15 +298,15 @@ func TestClaimsAreReleasedWhenOffsetsStayLocal(t *testing.T) {
 		w.Upstream.WithLock(func() { w.Upstream.Down = true }) // for a heartbeat
 		time.Sleep(11 * time.Second)
 		w.Upstream.WithLock(func() { w.Upstream.Down = false })
-		time.Sleep(ownership.IdleAfter + time.Hour)
+		time.Sleep(coordinatortest.IdleAfter + time.Hour)
 		w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
 		w.Failover() // the new activation finds long-unused groups
-		time.Sleep(ownership.IdleAfter + time.Hour)
+		time.Sleep(coordinatortest.IdleAfter + time.Hour)
 		w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
 		w.joinLocally("seldom-3")
 		time.Sleep(10 * time.Second)
 		w.ExpectEqual(fmt.Sprint(w.isClaimed("seldom-3")), "true")
-		time.Sleep(ownership.IdleAfter + time.Hour)
+		time.Sleep(coordinatortest.IdleAfter + time.Hour)
 		w.ExpectEqual(fmt.Sprint(w.Metrics.Value(tracing.Claims)), "0")
 	})
 }

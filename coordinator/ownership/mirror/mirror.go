@@ -57,6 +57,7 @@ type Config struct {
 	// These are those of [ownership.Config].
 	RequireImport, RejectDirect bool
 	MaxClaims, MaxBacklog       int
+	IdleAfter                   time.Duration
 
 	// Cluster is the name of the sidecar cluster.
 	Cluster string

@@ -7,6 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -75,5 +76,33 @@ func TestSeekIsRetriedWhileGroupIsComparedWithUpstream(t *testing.T) {
 		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		time.Sleep(10 * time.Second)
 		expectCommand(w, group.SeekAction, "NONE", `"phase":"releasing"`)
+	})
+}
+
+func TestUnusedGroupIsReleasedAfterAMinuteUnlessPaused(t *testing.T) {
+	defaults := func(_ *group.Config, c *mirror.Config) { c.IdleAfter = 0 }
+	withConfig(t, coordinatortest.Mirroring, defaults, func(w *sidecar) {
+		expectAfter := func(d time.Duration, members string) {
+			w.T.Helper()
+			time.Sleep(d)
+			w.ExpectEqual(w.Upstream.Members(t), members)
+		}
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		expectAfter(55*time.Second, "offset-sidecar.shop")
+		expectAfter(10*time.Second, "")
+		w.Upstream.MustRequest(t, commit("orders", 2))
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "2")
+
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
+		expectCommand(w, group.PauseAction, "NONE", `"pauses"`)
+		expectAfter(10*time.Minute, "offset-sidecar.shop")
+		w.Failover()
+		expectAfter(10*time.Minute, "offset-sidecar.shop")
+		w.ExpectEqual(errorName(w.Upstream.JoinDirectly(t, "").ErrorCode), "INCONSISTENT_GROUP_PROTOCOL")
+		if got := w.Report().Summary; !strings.Contains(got, "exclusive because it is paused") || !strings.Contains(got, "handover g") {
+			t.Errorf("the summary is %q", got)
+		}
+		expectCommand(w, group.ResumeAction, "NONE", "")
+		expectAfter(65*time.Second, "")
 	})
 }
