@@ -35,6 +35,7 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.
 		RequireImport:     config.RequireImport,
 		RejectDirect:      config.RejectDirect,
 		MirrorEvery:       config.Every,
+		MirrorPromptly:    config.Promptly,
 		RequestTimeout:    c.config.CommitTimeout,
 		ReservedGroup:     c.mirror.OwnGroup(),
 		LocalOffsetsTopic: localTopic,

@@ -26,7 +26,7 @@ const (
 	ElectionTimeout = 500 * time.Millisecond
 )
 
-// MirrorEvery is the default of --mirror-every, with which a Sidecar's mirror is configured.
+// MirrorEvery is the longest interval of --mirror-every auto, with which a Sidecar's mirror is configured.
 const MirrorEvery = 5 * time.Second
 
 // IdleAfter is far above the default, so that a test can keep a group claimed without giving it members.

@@ -26,6 +26,8 @@ type Config struct {
 	RejectDirect bool
 	// MirrorEvery is the interval between writes of a group's offsets.
 	MirrorEvery time.Duration
+	// MirrorPromptly shortens that interval as far as the load allows.
+	MirrorPromptly bool
 	// RequestTimeout limits how long a request waits.
 	RequestTimeout time.Duration
 	// ReservedGroup is the sidecars' own upstream group, which never migrates. Nor do its scoped forms.
@@ -93,6 +95,7 @@ type activation struct {
 
 	urgent, background pool // schedule.go
 	pacing             pacing
+	load               load
 	claims             claimBudget         // claim.go
 	rechecks           int                 // ReadPending actions in flight
 	recheckedAt        time.Time           // when the last one succeeded

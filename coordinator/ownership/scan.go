@@ -167,6 +167,7 @@ func (m *Machine) scanGroup(id string) (weight int) {
 // periodicWork does what no single group's timer covers.
 func (m *Machine) periodicWork() {
 	s := &m.scan
+	m.load.nextRound()
 	m.checkRecreatedTopics()
 	m.pruneClaimQueues()
 	dormant := m.updateStatus()

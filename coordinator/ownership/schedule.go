@@ -24,6 +24,37 @@ const (
 	paceBurst     = time.Second // unused time that can be spent later
 )
 
+// With Config.MirrorPromptly, the interval between a group's writes is in proportion to the last second's commits:
+// the shortest up to 50 groups or 2,500 offsets, and 5 s at twenty times that.
+const (
+	minWriteInterval  = 250 * time.Millisecond
+	intervalPerGroup  = 5 * time.Millisecond
+	intervalPerOffset = 100 * time.Microsecond
+)
+
+// load measures the commits between two rounds of the periodic work.
+type load struct {
+	round             uint64
+	current, previous time.Duration // the interval that this round's commits call for, and the last round's
+}
+
+func (l *load) nextRound() { *l = load{round: l.round + 1, previous: l.current} }
+
+func (l *load) addCommit(s *syncState) {
+	l.current += intervalPerOffset
+	if s.loadRound != l.round {
+		s.loadRound, l.current = l.round, l.current+intervalPerGroup
+	}
+}
+
+// writeInterval returns the time from one write of a group's offsets to the next.
+func (m *Machine) writeInterval() time.Duration {
+	if !m.cfg.MirrorPromptly {
+		return m.cfg.MirrorEvery
+	}
+	return min(max(minWriteInterval, m.load.current, m.load.previous), m.cfg.MirrorEvery)
+}
+
 type pool struct {
 	holders map[*entry]bool
 	offsets int      // the sum of their slots' offsets

@@ -69,7 +69,7 @@ func (c *simSidecar) activate(lapsed bool) {
 	c.machine = ownership.New(ownership.Config{
 		Modes: ownership.Modes{Other: ownership.MirrorOffsets}, MirrorEvery: time.Second, RequestTimeout: simTimeout,
 		Topics: simTopics{}, UpstreamID: func() string { return "upstream" }, DiskFull: never, LogBusy: never,
-		RejectDirect: c.rejectDirect,
+		RejectDirect: c.rejectDirect, MirrorPromptly: true,
 	}, c.state)
 	c.serving, c.released = true, false
 	c.apply(c.state.Activate(c.now, c.term))

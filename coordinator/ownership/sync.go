@@ -59,13 +59,14 @@ type syncState struct {
 	invalidatedAt uint64 // the sequence number at which phase last stopped being known
 	changes       map[group.Partition]change
 	batch         map[group.Partition]change // the changes that are being written
-	overdue       bool                       // the changes are written without waiting for Config.MirrorEvery
+	overdue       bool                       // the changes are written without waiting for writeInterval
 	batchSequence uint64                     // when the batch began
 	batchChecked  bool                       // their topics have been refreshed
 	writeBytes    int                        // replaces maxWriteBytes unless it is 0
 	rejected      error                      // why the last batch skipped some offsets
 
-	noTransactionYet bool // the group has just become transactional, and the upstream cluster has accepted no commit
+	loadRound        uint64 // the last in which it has committed
+	noTransactionYet bool   // the group has just become transactional, and the upstream cluster has accepted no commit
 
 	readAt, wroteAt time.Time
 	vacantAt        time.Time // when the last Read that found no other members was sent
@@ -91,6 +92,7 @@ func (m *Machine) invalidate(e *entry) {
 // noteCommit remembers a committed offset. It is on the path of every commit.
 func (m *Machine) noteCommit(e *entry, c group.Change) {
 	s := &e.sync
+	m.load.addCommit(s)
 	if _, seen := s.changes[group.Partition{Topic: string(c.Topic), Index: c.Partition}]; seen {
 		return
 	}
@@ -104,7 +106,7 @@ func (m *Machine) noteCommit(e *entry, c group.Change) {
 		if s.overdue = s.overdue || m.Owner(e.id).Transactional(); s.overdue {
 			m.advanceSoon(e)
 		}
-		m.advanceAt(e, later(s.wroteAt.Add(m.cfg.MirrorEvery), m.now.Add(changeDelay)))
+		m.advanceAt(e, later(s.wroteAt.Add(m.writeInterval()), m.now.Add(changeDelay)))
 	}
 	switch {
 	case m.changedOffsets < maxChangedOffsets:
@@ -176,7 +178,7 @@ func (m *Machine) nextSync(e *entry, owner Owner, record importRecord) (a *Actio
 		m.skipChanges(e)
 	}
 	copyDue := func() bool { return s.batch == nil && s.transacting && m.isDue(e, s.copyAt) }
-	writeDue := func() bool { return s.overdue || m.isUrgent(e) || m.isDue(e, s.wroteAt.Add(m.cfg.MirrorEvery)) }
+	writeDue := func() bool { return s.overdue || m.isUrgent(e) || m.isDue(e, s.wroteAt.Add(m.writeInterval())) }
 	switch {
 	case !mirrored && (s.phase == known || e.claim.phase != granted):
 		return nil, false

@@ -42,14 +42,14 @@ func TestDefaultDataDirectory(t *testing.T) {
 	}
 }
 
-// TestCommitIsMirroredWithinFiveSeconds in package mirror relies on this.
+// TestCommitIsMirroredWithinHalfASecond in package mirror relies on this.
 func TestMirrorIsTestedWithTheDefaultInterval(t *testing.T) {
 	c, err := Load("run", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.Mirror.Every != coordinatortest.MirrorEvery {
-		t.Errorf("the default is %v, but the tests use %v", c.Mirror.Every, coordinatortest.MirrorEvery)
+	if c.Mirror.Every != coordinatortest.MirrorEvery || !c.Mirror.Promptly {
+		t.Errorf("the default is %+v, but the tests use up to %v", c.Mirror, coordinatortest.MirrorEvery)
 	}
 }
 

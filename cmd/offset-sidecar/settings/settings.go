@@ -278,9 +278,13 @@ var All = []Setting{
 			c.Mirror.RejectDirect = v == "reject"
 			return OneOf(v, "handover", "reject")
 		}},
-	{Name: "mirror-every", Default: "5s", Arg: "TIME", excludedFrom: []string{"dev"},
-		Usage: "target delay for writing committed offsets to the upstream cluster",
+	{Name: "mirror-every", Default: "auto", Arg: "TIME|auto", excludedFrom: []string{"dev"},
+		Usage: "target delay for writing committed offsets to the upstream cluster; " +
+			"auto is 250ms, and up to 5s under load",
 		set: func(c *Config, v string) error {
+			if c.Mirror.Promptly = v == "auto"; c.Mirror.Promptly {
+				v = "5s"
+			}
 			return ParseDuration(&c.Mirror.Every, v, 10*time.Millisecond, time.Hour)
 		}},
 	{Name: "offsets-topic", Default: "sidecar", Arg: "sidecar|upstream",

@@ -53,6 +53,7 @@ type Loop interface {
 type Config struct {
 	Modes        ownership.Modes
 	Every        time.Duration // between writes of a group's offsets
+	Promptly     bool          // write sooner than that, as far as the load allows
 	Transactions bool          // allow transactional commits in every mode
 	// These are those of [ownership.Config].
 	RequireImport, RejectDirect bool

@@ -87,7 +87,7 @@ func TestLocalDeletionIsNotReimported(t *testing.T) {
 }
 
 // The pauses put the commits at different points of the interval between two writes.
-func TestCommitIsMirroredWithinFiveSeconds(t *testing.T) {
+func TestCommitIsMirroredWithinMirrorEvery(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		for i, pause := range []time.Duration{0, 0, time.Millisecond, time.Second, 4999 * time.Millisecond, time.Minute, 0} {
 			time.Sleep(pause)
@@ -100,6 +100,51 @@ func TestCommitIsMirroredWithinFiveSeconds(t *testing.T) {
 				}
 				time.Sleep(10 * time.Millisecond)
 			}
+		}
+	})
+}
+
+func promptly(c *mirror.Config) { c.Promptly = true }
+
+func TestCommitIsMirroredWithinHalfASecond(t *testing.T) {
+	withConfig(t, coordinatortest.Mirroring, promptly, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 0), time.Second), "NONE")
+		pauses := []time.Duration{5 * time.Second, 0, 0, 100 * time.Millisecond, time.Second, time.Minute, 0}
+		for i, pause := range pauses {
+			time.Sleep(pause)
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", int64(i+1)), time.Second), "NONE")
+			for committed := time.Now(); w.Upstream.Offset(t) != int64(i+1); time.Sleep(10 * time.Millisecond) {
+				if time.Since(committed) >= 500*time.Millisecond {
+					w.T.Errorf("commit %d was not mirrored in time", i+1)
+					return
+				}
+			}
+		}
+		time.Sleep(time.Minute)
+		if n := w.Upstream.Count("OffsetCommit g"); n > 1+len(pauses) {
+			t.Errorf("%d commits became %d writes", 1+len(pauses), n)
+		}
+	})
+}
+
+func TestPromptMirroringSlowsDownUnderLoad(t *testing.T) {
+	withConfig(t, coordinatortest.Mirroring, promptly, func(w *sidecar) {
+		const partitions = 2000
+		w.UseWideTopics(partitions)
+		req := &kmsg.OffsetCommitRequest{Version: 8, Group: "g", Generation: -1,
+			Topics: []kmsg.OffsetCommitRequestTopic{{Topic: "orders"}}}
+		for p := range int32(partitions) {
+			req.Topics[0].Partitions = append(req.Topics[0].Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: p})
+		}
+		w.SubmitAndWait(req, time.Second)
+		time.Sleep(5 * time.Second)
+		before := w.Upstream.Count("OffsetCommit g")
+		for range 60 {
+			w.SubmitAndWait(req, time.Second)
+			time.Sleep(100 * time.Millisecond)
+		}
+		if n := w.Upstream.Count("OffsetCommit g") - before; n < 2 || n > 4 {
+			t.Errorf("6 s of 20,000 offsets per second became %d writes, want one every 2 s", n)
 		}
 	})
 }
