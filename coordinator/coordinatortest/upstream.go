@@ -32,6 +32,7 @@ type Upstream struct {
 	Topics       group.Topics
 	Txns         *Transactions
 	Requests     map[string]int          // counts by "Name" and "Name group"; "relayed" counts all relayed requests
+	LogEnd       int64                   // of every partition
 	KIP848       bool                    // supports the consumer protocol
 	GroupConfigs map[string]string       // by "resource name"; nil if group configs are not supported
 	OtherType    ownership.UpstreamGroup // the type and members of group g, unless it is a classic group
@@ -134,6 +135,10 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 	}
 	if api.TraitsOf(req).Strategy == api.Config {
 		return u.configure(req), nil
+	}
+	if _, ok := req.(*kmsg.ListOffsetsRequest); ok {
+		partitions := []kmsg.ListOffsetsResponseTopicPartition{{Offset: u.LogEnd}}
+		return &kmsg.ListOffsetsResponse{Topics: []kmsg.ListOffsetsResponseTopic{{Partitions: partitions}}}, nil
 	}
 	if meta, ok := req.(*kmsg.MetadataRequest); ok {
 		resp := kmsg.NewPtrMetadataResponse()

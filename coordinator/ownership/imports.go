@@ -335,7 +335,7 @@ func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool 
 		return true
 	case !m.mayImport(e.id):
 		return false
-	case e.isBlocked() && m.now.Sub(e.use.at) >= forgetAfter && m.lifecycle != releasing: // a stop checks once more
+	case e.isBlocked() && m.now.Sub(e.use.at) >= 2*forgetAfter && m.lifecycle != releasing: // a stop checks once more
 		return false
 	case record.state == notImported && e.obstacle.kind != denied: // access was denied earlier, or its mode was off
 		return m.lifecycle != releasing && m.isConsuming(e.id)

@@ -41,7 +41,7 @@ const (
 	// leaseGrace is how long the lease must be free. It lapses briefly after an upstream pause.
 	leaseGrace        = 3 * time.Second
 	startupGrace      = time.Minute      // after a full restart, peers may be slow to come up
-	staleReplicaAge   = 2 * time.Minute  // mirror.Marker lags by at most a minute
+	staleReplicaAge   = 2 * time.Minute  // mirror.Marker lags by about a minute
 	silentPeerTimeout = 15 * time.Second // the wait for unreachable peers that may have a longer log
 
 	maxRestartBackoff   = 5*time.Minute + 30*time.Second // a kubelet's longest backoff, plus startup

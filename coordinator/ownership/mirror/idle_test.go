@@ -150,12 +150,12 @@ func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
 
 // The oldest claim cannot be released, because the upstream cluster rejects that group's offsets.
 func TestGroupWithMembersGetsAClaimThatCanBeReleased(t *testing.T) {
-	withConfig(t, coordinatortest.Mirroring, maxClaims(4), func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, func(c *mirror.Config) { c.MaxClaims, c.IdleAfter = 4, 0 }, func(w *sidecar) {
 		w.Upstream.Reject("g", kerr.TopicAuthorizationFailed.Code, coordinatortest.IsCommit)
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		w.commitAll("unused-", 2, 5)
-		time.Sleep(time.Minute)
+		time.Sleep(20 * time.Second)
 		w.joinLocally("first")
 		w.joinLocally("second")
 		time.Sleep(time.Minute)

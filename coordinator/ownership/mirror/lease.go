@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // A sidecar cluster has an upstream group of its own. Its offset, the marker, names the cluster and the time of its
@@ -25,8 +25,9 @@ const (
 	// initialRebalanceDelay is how long Kafka makes the first member of an empty group wait, by default.
 	initialRebalanceDelay = 3 * time.Second
 
-	markEvery = time.Minute // while offsets change, and after the upstream cluster has rejected the group
-	markTries = 3           // before the marker is written as an offset of another topic
+	markEvery     = 10 * time.Second // which bounds the lag of the group
+	rejectedRetry = time.Minute      // after the upstream cluster has rejected the group
+	markTries     = 3                // before the marker is written as an offset of another topic
 
 	leaseHint = "offsets are still mirrored, but the upstream cluster cannot show that these sidecars are running: " +
 		"--auto-recover does nothing, and sidecars that return after being replaced do not notice"
@@ -56,12 +57,14 @@ type lease struct {
 
 	claim     ownership.Claim
 	session   time.Duration
-	fenced    bool      // another sidecar has taken the placeholder over
-	rivalAt   time.Time // when another cluster was first seen holding the lease
-	topic     string    // the topic whose offset is the marker
-	unknown   int       // how often the upstream cluster did not know that topic
-	marked    time.Time // the marker's value, if this activation has written it
+	fenced    bool         // another sidecar has taken the placeholder over
+	rivalAt   time.Time    // when another cluster was first seen holding the lease
+	topic     string       // the topic whose offset is the marker
+	unknown   int          // how often the upstream cluster did not know that topic
+	marked    group.Offset // the marker, if it was written under this claim
 	markedAt  time.Time
+	markAt    time.Time     // when to check whether it has changed
+	logEnd    int64         // of its partition, as last seen
 	failingAt time.Time     // since when the upstream cluster has returned errors of the same class
 	deadline  time.Duration // how long that class may last; see ownership.ErrorDeadline
 	denial    error         // the error that was logged
@@ -124,16 +127,12 @@ func (l *lease) step(ctx context.Context) (err error) {
 			return nil
 		}
 		err = l.take(ctx)
-		l.marked = time.Time{}
+		l.marked, l.markAt = group.Offset{}, time.Now()
 	} else {
 		err = l.heartbeat(ctx, l.group, l.claim)
 	}
-	interval := ownership.RefreshEvery // so that the marker does not expire
-	if l.lastChange().After(l.marked) {
-		interval = markEvery
-	}
-	if err == nil && (l.marked.IsZero() || time.Since(l.markedAt) >= interval) {
-		err = l.writeMarker(ctx, -1)
+	if err == nil && !time.Now().Before(l.markAt) {
+		err = l.writeMarker(ctx, epochAt(l.lastChange()))
 	}
 	if errors.Is(err, kerr.InvalidSessionTimeout) {
 		l.session = ownership.ClaimSession
@@ -200,7 +199,7 @@ func (l *lease) pauseAfter(err error) time.Duration {
 	if !l.is(superseded) {
 		l.allowWrites()
 	}
-	return markEvery
+	return rejectedRetry
 }
 
 // allowWrites starts the Machine, unless it has been started.
@@ -281,19 +280,20 @@ func (l *lease) checkMarker(ctx context.Context) error {
 			l.setRival(false, marker.ClusterID)
 		}
 		l.previous = marker
-		level, message := slog.LevelWarn, "previous sidecar cluster was lost, groups resume from its mirrored offsets"
+		logger := l.logger.With("cluster", l.Config.Cluster, "cluster_id", marker.ClusterID)
 		if marker.Stopped {
-			level, message = slog.LevelInfo, "previous sidecar cluster was stopped, groups resume from its final offsets"
+			logger.Info("previous sidecar cluster was stopped, groups resume from its final offsets")
+		} else {
+			logger.Warn("previous sidecar cluster was lost, groups resume from its mirrored offsets",
+				"last_change", marker.Changed.Format(time.RFC3339))
 		}
-		l.logger.Log(ctx, level, message, "cluster", l.Config.Cluster, "cluster_id", marker.ClusterID,
-			"last_change", marker.Changed.Format(time.RFC3339))
 	}
 	l.rivalAt = time.Time{}
 	l.conflict.Store(nil)
 	return nil
 }
 
-// lastChange returns the value of the marker. A replica of the log that does not reach this time is out of date.
+// lastChange returns the time for the marker. A replica of the log that does not reach this time is out of date.
 func (l *lease) lastChange() time.Time {
 	if at := l.Status().ChangedAt; at.After(l.startedAt) {
 		return at
@@ -303,15 +303,19 @@ func (l *lease) lastChange() time.Time {
 
 // writeMarker commits the marker. Where the upstream cluster hides __consumer_offsets, any topic of a group will do.
 func (l *lease) writeMarker(ctx context.Context, epoch int32) error {
-	at, partition := l.lastChange(), group.Partition{Topic: l.topic}
-	codes, err := l.commit(ctx, l.group, l.claim, []group.Offset{{
-		Partition: partition, Offset: at.UnixMilli(), LeaderEpoch: epoch, Metadata: l.Config.ClusterID(),
-	}})
+	l.updateLogEnd(ctx)
+	partition := group.Partition{Topic: l.topic}
+	marker := group.Offset{Partition: partition, Offset: l.logEnd, LeaderEpoch: epoch, Metadata: l.Config.ClusterID()}
+	if marker == l.marked && time.Since(l.markedAt) < ownership.RefreshEvery { // after that it might expire
+		l.markAt = time.Now().Add(markEvery)
+		return nil
+	}
+	codes, err := l.commit(ctx, l.group, l.claim, []group.Offset{marker})
 	switch code := codes[partition]; {
 	case err != nil:
 		return err
 	case code == 0:
-		l.marked, l.markedAt = at, time.Now()
+		l.marked, l.markedAt, l.markAt = marker, time.Now(), time.Now().Add(markEvery)
 	case code != kerr.UnknownTopicOrPartition.Code:
 		return kerr.ErrorForCode(code)
 	case l.unknown+1 < markTries: // a new cluster may have just created it
@@ -320,6 +324,24 @@ func (l *lease) writeMarker(ctx context.Context, epoch int32) error {
 		l.loop.Call(l.term, func(_ time.Time, m *ownership.Machine) { l.topic = cmp.Or(m.AnyTopic(l.topic), l.topic) })
 	}
 	return nil
+}
+
+// updateLogEnd ignores errors, and gives up soon: another broker may lead that partition, and the lease must not lapse.
+func (l *lease) updateLogEnd(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	req, partition := kmsg.NewPtrListOffsetsRequest(), kmsg.NewListOffsetsRequestTopicPartition()
+	req.ReplicaID, partition.Timestamp = -1, -1
+	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: l.topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{partition}}}
+	response, err := l.upstream.Request(ctx, req)
+	if err != nil {
+		return
+	}
+	for _, t := range response.(*kmsg.ListOffsetsResponse).Topics {
+		if len(t.Partitions) == 1 && t.Partitions[0].ErrorCode == 0 {
+			l.logEnd = max(t.Partitions[0].Offset, 0)
+		}
+	}
 }
 
 // release writes the last marker and gives up the lease, so that others need not wait for it to expire.

@@ -14,7 +14,8 @@ import (
 )
 
 // The sidecars have an upstream group of their own. Its member is the active sidecar, which thereby holds the lease.
-// Its committed offset is the marker: the offset is the time of the last change, and the metadata the cluster id.
+// Its committed offset is the marker: the metadata is the cluster id, and the leader epoch the time of the last change.
+// The offset itself is the end of its partition, so that lag monitors see a group that keeps up.
 //
 // A cluster with a scope (see Identity.Scope) appends it to the id of its own group, so that the same name can be used
 // in several namespaces. It uses the unscoped group in two cases:
@@ -23,8 +24,23 @@ import (
 //     any that remain look for the lease there.
 //   - The ACLs cover only that group.
 
-// stoppedEpoch is the leader epoch of a marker that the last sidecar wrote as it stopped. It is otherwise -1.
+// stoppedEpoch is the leader epoch of a marker that the last sidecar wrote as it stopped.
 const stoppedEpoch = 0
+
+// epochAt returns the leader epoch of any other marker: the minutes since 1970.
+func epochAt(changed time.Time) int32 { return int32(changed.Unix() / 60) }
+
+// changedAt returns the time in a marker, or the zero time if it has none.
+func changedAt(marker group.Offset) time.Time {
+	const year2000 = 946684800000
+	switch {
+	case marker.LeaderEpoch > stoppedEpoch:
+		return time.Unix(int64(marker.LeaderEpoch)*60, 0)
+	case marker.Offset >= year2000: // up to 440e1a71, the offset is the time in milliseconds
+		return time.UnixMilli(marker.Offset)
+	}
+	return time.Time{}
+}
 
 // ErrNoMarker is returned if the sidecars' own group has no marker.
 var ErrNoMarker = errors.New("no sidecar of this cluster has written to the upstream cluster, or its marker has expired")
@@ -39,7 +55,7 @@ type Marker struct {
 	Active    bool      // a sidecar holds the lease
 	Holder    Identity  // that sidecar, if Active
 	Stopped   bool      // the cluster's last sidecar wrote its final offsets and exited
-	Changed   time.Time // when its offsets last changed, by its own clock; up to a minute too early
+	Changed   time.Time // when its offsets last changed, by its own clock; up to 70 s too early; zero if unknown
 
 	topic       string // whose offset is the marker; "" if there is no marker
 	deniedGroup string // the scoped group, if Group is used because the ACLs for it are missing
@@ -103,13 +119,13 @@ func (m *Mirror) readMarker(ctx context.Context, id string) (Marker, error) {
 	}
 	var newest group.Offset
 	for _, o := range offsets {
-		if o.Offset >= 0 && o.Offset >= newest.Offset {
+		if o.Offset >= 0 && !changedAt(o).Before(changedAt(newest)) {
 			newest = o
 		}
 	}
 	marker := Marker{
 		Group: id, ClusterID: newest.Metadata, Active: len(described.Members) > 0, topic: newest.Topic,
-		Stopped: newest.Topic != "" && newest.LeaderEpoch == stoppedEpoch, Changed: time.UnixMilli(newest.Offset),
+		Stopped: newest.Topic != "" && newest.LeaderEpoch == stoppedEpoch, Changed: changedAt(newest),
 	}
 	if marker.Active {
 		member := described.Members[0]

@@ -126,3 +126,16 @@ func TestLongLeaseOfALostClusterIsNoConflict(t *testing.T) {
 		}
 	})
 }
+
+func TestMarkerFollowsTheEndOfItsPartition(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		for _, end := range []int64{7, 5000} {
+			w.Upstream.WithLock(func() { w.Upstream.LogEnd = end })
+			time.Sleep(15 * time.Second)
+			got, err := w.Upstream.Offsets(t.Context(), w.Mirror.OwnGroup())
+			if err != nil || len(got) != 1 || got[0].Offset != end {
+				t.Errorf("the partition ends at %d, and the group has %+v: %v", end, got, err)
+			}
+		}
+	})
+}

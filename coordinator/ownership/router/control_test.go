@@ -94,6 +94,7 @@ func TestUnusedGroupIsReleasedAfterAMinuteUnlessPaused(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "2")
 
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 6), time.Second), "NONE")
+		time.Sleep(40 * time.Second) // a group with recent commits from outside cannot be paused
 		expectCommand(w, group.PauseAction, "NONE", `"pauses"`)
 		expectAfter(10*time.Minute, "offset-sidecar.shop")
 		w.Failover()
