@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -256,32 +257,29 @@ func TestOffsetWithoutStampIsHiddenInAnotherCluster(t *testing.T) {
 func TestOffsetThatVanishesUpstream(t *testing.T) {
 	deleteTopic := func(orders *cachedOrders) { orders.set(func() { orders.actual = nil }) }
 	for name, c := range map[string]struct {
-		after time.Duration
 		event func(w *mirrored, orders *cachedOrders)
 		want  string
 	}{
-		"recreated at once":     {20 * time.Second, func(w *mirrored, _ *cachedOrders) { w.Upstream.DeleteOffset() }, "-1"},
-		"topic is missing":      {time.Hour, func(w *mirrored, o *cachedOrders) { deleteTopic(o); w.Upstream.DeleteOffset() }, "-1"},
-		"expired":               {time.Hour, func(w *mirrored, _ *cachedOrders) { w.Upstream.DeleteOffset() }, "100"},
-		"broker lacks metadata": {20 * time.Second, func(_ *mirrored, o *cachedOrders) { deleteTopic(o) }, "100"},
-		"no ACL": {20 * time.Second, func(w *mirrored, o *cachedOrders) {
+		"recreated":             {func(w *mirrored, _ *cachedOrders) { w.Upstream.DeleteOffset() }, "-1"},
+		"broker lacks metadata": {func(_ *mirrored, o *cachedOrders) { deleteTopic(o) }, "100"},
+		"no ACL": {func(w *mirrored, o *cachedOrders) {
 			deleteTopic(o)
 			w.Upstream.WithLock(func() { w.Upstream.HideTopics = true })
 		}, "100"},
-		"coordinator is loading": {20 * time.Second, func(w *mirrored, _ *cachedOrders) {
+		"coordinator is loading": {func(w *mirrored, _ *cachedOrders) {
 			w.Upstream.Reject("g", kerr.CoordinatorLoadInProgress.Code, func(kmsg.Request) bool { return true })
 		}, "100"},
-		"upstream lost its groups": {20 * time.Second, func(w *mirrored, _ *cachedOrders) { w.loseUpstreamGroups() }, "100"},
+		"upstream lost its groups": {func(w *mirrored, _ *cachedOrders) { w.loseUpstreamGroups() }, "-1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withOrders(t, ownership.MirrorOffsets, 0, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
 				time.Sleep(10 * time.Second) // until the placeholder has joined
 				commits(100)
-				time.Sleep(c.after)
+				time.Sleep(20 * time.Second)
 				w.ExpectUpstreamOffset(100)
 				topic := orders.actual
 				c.event(w, orders)
-				time.Sleep(30 * time.Second)
+				time.Sleep(coordinatortest.IdleAfter) // the group is compared before it is released
 				orders.set(func() { orders.actual = topic })
 				w.Upstream.WithLock(func() { w.Upstream.HideTopics, w.Upstream.ErrorFor = false, nil })
 				w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), c.want)

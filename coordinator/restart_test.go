@@ -247,15 +247,16 @@ func TestPanicInStartLookupFailsOnlyTheFetch(t *testing.T) {
 func TestLagPollerResumesAfterPanic(t *testing.T) {
 	withFaults(t, func(f *faulty) {
 		f.expect(commit("orders", 5), "NONE")
-		f.upstream.panicsOn.Store("ListOffsets")
+		upstream := &faultyUpstream{Upstream: f.upstream} // the mirror lists offsets too
+		upstream.panicsOn.Store("ListOffsets")
 		ctx, stop := context.WithCancel(f.T.Context())
 		defer stop()
-		go NewLag(f.Coordinator, lag.Config{Every: time.Second}, f.upstream).Run(ctx)
+		go NewLag(f.Coordinator, lag.Config{Every: time.Second}, upstream).Run(ctx)
 		time.Sleep(30 * time.Second)
 		if n := strings.Count(f.LogOutput.String(), "level=ERROR"); n != 1 {
 			f.T.Errorf("logged %d errors:\n%s", n, &f.LogOutput)
 		}
-		f.upstream.panicsOn.Store("")
+		upstream.panicsOn.Store("")
 		time.Sleep(time.Minute)
 		if f.Metrics.Groups() == nil || !f.Status().Active {
 			f.T.Errorf("group metrics: %v, active: %v", f.Metrics.Groups(), f.Status().Active)

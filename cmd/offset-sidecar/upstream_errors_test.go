@@ -187,7 +187,7 @@ func TestOffsetsAreImportedWhenFetchOfAllTopicsIsUndecodable(t *testing.T) {
 	})
 }
 
-func TestUndecodableResponseBlocksNewGroupsOnlyIfItHidesTheirOffsets(t *testing.T) {
+func TestUndecodableResponseBlocksNewGroupsOnlyIfTheyCannotBeRead(t *testing.T) {
 	t.Parallel()
 	for _, broken := range []kmsg.Key{kmsg.FindCoordinator, kmsg.DescribeGroups, kmsg.ConsumerGroupDescribe,
 		kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.OffsetCommit} {
@@ -200,7 +200,7 @@ func TestUndecodableResponseBlocksNewGroupsOnlyIfItHidesTheirOffsets(t *testing.
 		// The groups of all cases start now, so that their waits of 5 s overlap.
 		client := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"))
 		defer t.Run(broken.Name(), func(t *testing.T) {
-			if broken == kmsg.FindCoordinator || broken == kmsg.OffsetFetch {
+			if broken != kmsg.JoinGroup && broken != kmsg.OffsetCommit {
 				awaitOutput(t, "cannot serve this group yet", "groups", "explain", "g", "--admin", s.Status().Admin)
 				upstream.rule.Store(nil)
 			}

@@ -62,7 +62,7 @@ type Action struct {
 	Predecessor string // the member id of a placeholder to take over, as of the last Read
 
 	// Options of Read.
-	OnlyIfUnclaimed  bool // skip the pending offsets if the placeholder is in the group
+	OnlyIfUnclaimed  bool // skip the pending and absent offsets if the placeholder is in the group
 	Fenced           bool // someone has taken the placeholder over, so one without a cluster id is theirs
 	WithConfig       bool // add the group's consumer.* configuration
 	ProbeProtocol    bool // if the group has members, find out whether the cluster supports KIP-848

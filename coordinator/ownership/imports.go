@@ -362,6 +362,7 @@ func (m *Machine) forgetImport(ed group.Editor, id string) {
 
 func (m *Machine) readAction(e *entry, record importRecord) *Action {
 	committed, subscribed := m.state.GroupTopics(e.id)
+	beforeRelease := m.now.Sub(e.use.at) >= m.cfg.IdleAfter
 	a := &Action{
 		Kind:             Read,
 		Claim:            e.claim.Claim,
@@ -369,7 +370,7 @@ func (m *Machine) readAction(e *entry, record importRecord) *Action {
 		Topics:           append(committed, subscribed...),
 		ProbeOffsetTopic: m.hasFailedFor(e, NoOffsetsTopicTimeout),
 		Fenced:           e.claim.fenced,
-		OnlyIfUnclaimed:  m.isCurrent(e.id, record) && !e.claim.hadGap && !m.Owner(e.id).Transactional(),
+		OnlyIfUnclaimed:  m.isCurrent(e.id, record) && !e.claim.hadGap && !m.Owner(e.id).Transactional() && !beforeRelease,
 	}
 	if m.wantsImport(e) {
 		a.Topics, a.TopicIDs = append(a.Topics, e.demand.topics...), e.demand.topicIDs

@@ -179,6 +179,8 @@ func (mg *merge) baseOf(local, upstream group.Offset) group.Base {
 		return group.BaseAt(local.Offset)
 	case mg.hasBases() && (mg.onlyOwnTransactions() || mg.keptOut && fromOlderRelease):
 		return group.BaseAt(upstream.Offset)
+	case mg.keptOut && mg.e.demand.readSequence != 0 && none < upstream.Offset && upstream.Offset < base.Stored:
+		return group.BaseAt(upstream.Offset) // no one can reset a claimed group, so the broker is out of date
 	case known:
 		return base
 	}

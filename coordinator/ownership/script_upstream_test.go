@@ -49,6 +49,7 @@ func newScriptUpstream(s *script) *scriptUpstream {
 //
 //	join NAME, leave NAME            a member that bypasses the sidecars
 //	commit orders/0:5…               by such a member or a tool
+//	revert orders/0:5…               the broker loses later commits
 //	txn orders/0:5…                  likewise, in a transaction
 //	commit-txn, abort-txn            end the open transaction
 //	delete, delete-offsets orders/0… as kafka-consumer-groups.sh does
@@ -74,7 +75,7 @@ func (u *scriptUpstream) command(words []string) {
 	case "leave":
 		u.remove(args[0])
 		u.rebalancing = true
-	case "commit":
+	case "commit", "revert":
 		scriptPut(u.offsets, u.s.offsets(args))
 	case "txn":
 		scriptPut(u.pending, u.s.offsets(args))

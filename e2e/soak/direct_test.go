@@ -5,7 +5,6 @@ package soak
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 )
@@ -20,20 +19,19 @@ var directFaults = []fault{
 // a partition is allowed to have two readers.
 const longestWithDirect = 12 * time.Second
 
-// joinDirectly runs a direct consumer in two of the groups. With mustRead, its time starts at its first partition.
+// joinDirectly runs a direct consumer in two of the groups. With mustRead, its time starts at its first record.
 func (f *injection) joinDirectly(mustRead bool) error {
 	var running sync.WaitGroup
 	for _, g := range shuffled(f.rand, groups)[:2] {
 		client := pick(f.rand, g.clients)
 		m := &member{group: g, client: client, relay: &f.direct, name: fmt.Sprint(g.name, "-direct-", client)}
 		running.Go(func() {
-			started := time.Now()
 			if f.check(f.startMember(m)) != nil {
 				return
 			}
 			ctx, cancel := context.WithCancel(f.t.Context())
 			running.Go(func() { f.supervise(ctx, m) })
-			for mustRead && !f.owners.hasGained(m.name, started) && ctx.Err() == nil { // the round has a time limit
+			for mustRead && !m.hasRead.Load() && ctx.Err() == nil { // the round has a time limit
 				sleep(ctx, 200*time.Millisecond)
 			}
 			f.wait()
@@ -41,17 +39,11 @@ func (f *injection) joinDirectly(mustRead bool) error {
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			f.stopMember(m, 15*time.Second)
-			if f.owners.hasGained(m.name, started) {
+			if m.hasRead.Load() {
 				f.directReaders.Add(1)
 			}
 		})
 	}
 	running.Wait()
 	return nil
-}
-
-func (h *ownerHistory) hasGained(member string, since time.Time) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return slices.ContainsFunc(h.changes, func(c ownerChange) bool { return c.member == member && c.gained && c.at.After(since) })
 }

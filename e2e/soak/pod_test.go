@@ -47,10 +47,11 @@ type pod struct {
 
 // member is a consumer, which is restarted when it exits, as in a pod.
 type member struct {
-	group  group
-	name   string // also its client id
-	client string
-	relay  *lab.Relay // to its sidecar, or to the brokers
+	group   group
+	name    string // also its client id
+	client  string
+	relay   *lab.Relay // to its sidecar, or to the brokers
+	hasRead atomic.Bool
 
 	mu      sync.Mutex // held while it starts and stops, and during a fault
 	process *lab.Process
@@ -124,6 +125,9 @@ func (s *system) startMember(m *member) error {
 
 func (s *system) handleLine(m *member, line string) {
 	p := groupPartition{group: m.group.name}
+	if strings.HasPrefix(line, "got ") || strings.HasPrefix(line, "copied ") {
+		m.hasRead.Store(true)
+	}
 	var what string
 	var n int64
 	if _, err := fmt.Sscanf(line, "got %d %d", &p.partition, &n); err == nil {

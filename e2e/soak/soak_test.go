@@ -54,7 +54,7 @@ func TestSoak(t *testing.T) {
 		recoveries[len(recoveries)/2], recoveries[len(recoveries)-1])
 	s.logf("checked %d records per group, %d fetched offsets and %d changes of owner",
 		s.records.produced.Load()*partitions, s.fetches.Load(), len(s.owners.changes))
-	s.logf("%d direct consumers got partitions", s.directReaders.Load())
+	s.logf("%d direct consumers have read records", s.directReaders.Load())
 	if s.fetches.Load() == 0 || len(s.owners.changes) == 0 {
 		s.failf("the checks have seen nothing")
 	}
@@ -92,7 +92,7 @@ func (n *nemesis) round(direct bool) {
 	case <-operated:
 	case <-time.After(slices.Max(durations) + 2*recoveryLimit):
 		n.explain()
-		n.must(errors.New("the operator's command has not succeeded, or a direct consumer got no partition"))
+		n.must(errors.New("the operator's command has not succeeded, or a direct consumer has read nothing"))
 	}
 }
 

@@ -52,7 +52,7 @@ type system struct {
 	fetches  atomic.Int64 // offsets checked
 	failures atomic.Int64
 
-	directReaders atomic.Int64 // direct consumers that got partitions
+	directReaders atomic.Int64 // direct consumers that have read records
 }
 
 func (s *system) logf(format string, args ...any) {
