@@ -111,8 +111,9 @@ func (e Editor) updateBases(id string, offsets []Offset, update func(b *Base, of
 	}
 }
 
-// DeleteBases deletes all bases of a group.
+// DeleteBases deletes all bases of a group, and its GapRecord.
 func (e Editor) DeleteBases(id string) {
+	e.Put(GapRecord, id, nil)
 	for _, first := range slices.SortedFunc(maps.Keys(e.s.bases[id]), Partition.Compare) {
 		e.putBases(id, first, nil)
 	}

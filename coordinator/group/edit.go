@@ -23,6 +23,7 @@ type RecordKind int16
 const (
 	ImportRecord  = RecordKind(keyImported) // a group id
 	OwnerRecord   = RecordKind(keyOwner)    // a group id
+	GapRecord     = RecordKind(keyGap)      // a group id
 	LapseRecord   = RecordKind(keyLapse)    // ""
 	RemovalRecord = RecordKind(keyRemoval)  // 32 bytes
 	ConfigRecord  = RecordKind(keyConfig)   // a group id; Configure writes it
@@ -107,13 +108,13 @@ func (s *State) GroupTopics(id string) (committed, subscribed []string) {
 	return slices.DeleteFunc(committed, s.isLocalTopic), slices.DeleteFunc(subscribed, s.isLocalTopic)
 }
 
-// Protocols returns the protocol type of a classic group, and the protocols that its members support, sorted.
-func (s *State) Protocols(id string) (protocolType string, names []string) {
+// Protocols returns a classic group's protocol type, its selected protocol, and all that its members support, sorted.
+func (s *State) Protocols(id string) (protocolType, selected string, supported []string) {
 	c, isClassic := s.groups[id].machine().(*classicGroup)
 	if !isClassic {
-		return "", nil
+		return "", "", nil
 	}
-	return c.protocolTypeName(), slices.Sorted(maps.Keys(c.protocolCounts))
+	return c.protocolTypeName(), c.protocolName(), slices.Sorted(maps.Keys(c.protocolCounts))
 }
 
 // Partition identifies a partition by topic name.

@@ -31,6 +31,7 @@ const (
 	keyControl      int16 = 1015
 	keyEvents       int16 = 1016
 	keyBase         int16 = 1017
+	keyGap          int16 = 1018
 )
 
 // Versions of the values that are written.
@@ -97,7 +98,7 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 	switch k.keyType {
 	case keyOffset, keyBase:
 		k.group, k.topic, k.partition = shortBytes(&r), shortBytes(&r), r.Int32()
-	case keyLastUsed, keyImported, keyOwner, keyConfig, keyControl, keyEvents:
+	case keyLastUsed, keyImported, keyOwner, keyConfig, keyControl, keyEvents, keyGap:
 		k.group = shortBytes(&r)
 	case keySession:
 		k.session = r.Uuid()

@@ -60,6 +60,8 @@ type Action struct {
 	// Options of Join.
 	Offer       Offer
 	Predecessor string // the member id of a placeholder to take over, as of the last Read
+	Protocol    string // the one that the placeholder's group has selected, if known
+	Shared      bool   // direct consumers are waiting in that group
 
 	// Options of Read.
 	OnlyIfUnclaimed  bool // skip the pending and absent offsets if the placeholder is in the group
@@ -91,11 +93,12 @@ type Result struct {
 	Claim   Claim                     // after a Join
 	Codes   map[group.Partition]int16 // the error codes of a Write, except 0
 
-	TookOver           bool // a Join has fenced a placeholder that was still in the group
-	Shared             bool // a Join has found other members in the group
-	NotDeleted         bool // a DeleteOffsets or DeleteGroup lacked the DELETE ACL
-	NoConsumerProtocol bool // see Action.ProbeProtocol
-	NoOffsetsTopic     bool // see Action.ProbeOffsetTopic
+	TookOver           bool   // a Join has fenced a placeholder that was still in the group
+	Protocol           string // the one that a Join has selected
+	Shared             bool   // a Join has found other members in the group
+	NotDeleted         bool   // a DeleteOffsets or DeleteGroup lacked the DELETE ACL
+	NoConsumerProtocol bool   // see Action.ProbeProtocol
+	NoOffsetsTopic     bool   // see Action.ProbeOffsetTopic
 }
 
 // onlyPending returns the partitions that have an offset in an open transaction, but no committed one.
@@ -138,6 +141,7 @@ type UpstreamGroup struct {
 	OtherClaims  int      // how many of Members are placeholders of other sidecar clusters
 	OtherCluster string   // the name of one of those clusters
 	Stable       bool     // the group has the protocol type "consumer" and is not rebalancing
+	Protocol     string   // the selected one; "" during a rebalance
 	Holder       string   // the client id and host of this cluster's placeholder; "" if it is not in the group
 	HolderID     string   // that placeholder's member id
 	Inherited    bool     // a lost cluster of this name left that placeholder, so it has not kept that cluster out

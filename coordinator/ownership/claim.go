@@ -12,7 +12,7 @@ import (
 
 const (
 	ClaimSession     = 30 * time.Second // the placeholder's session timeout
-	DefaultMaxClaims = 4096             // each takes a heartbeat every 10 s
+	DefaultMaxClaims = 4096             // together they take 400 heartbeats a second
 
 	heartbeatInterval = ClaimSession / 3
 	heartbeatRetry    = 2 * time.Second
@@ -35,10 +35,10 @@ type claim struct {
 	phase claimPhase
 	Claim // set only while held
 	// leftover means that a placeholder of this cluster may be in the group although the claim is not held. Kafka
-	// accepts commits from no one until it is taken over or removed.
+	// accepts no write of ours until it is taken over or removed.
 	leftover    bool
 	joined      bool      // this activation has had the claim before
-	hadGap      bool      // the group may have been without a placeholder at some time since the last Read began
+	hadGap      bool      // the group may have been without a placeholder since the last Read began; see putGap
 	fenced      bool      // someone else took the placeholder over, and may still have it
 	offer       Offer     // as of the last Join
 	since       time.Time // when the phase began
@@ -47,7 +47,8 @@ type claim struct {
 	readsAfter  uint64 // a Read with a lower sequence number predates a lapse or the deletion of the group
 	inUse       bool   // while queued: it is in the queue of groups with members
 
-	rebalancing bool // the upstream group waits for the placeholder to rejoin
+	protocol    string // that the upstream group has selected
+	rebalancing bool   // the upstream group waits for the placeholder to rejoin
 
 	// As of the last Read.
 	holderID    string   // the placeholder's member id
@@ -172,7 +173,10 @@ func (m *Machine) nextClaim(e *entry, owner Owner) *Action {
 func leaveAction(e *entry) *Action { return &Action{Kind: Leave, Claim: e.claim.Claim} }
 
 func (m *Machine) joinAction(e *entry) *Action {
-	return &Action{Kind: Join, Claim: e.claim.Claim, Offer: m.offer(e), Predecessor: e.claim.holderID}
+	c := &e.claim
+	return &Action{
+		Kind: Join, Claim: c.Claim, Offer: m.offer(e), Predecessor: c.holderID, Protocol: c.protocol, Shared: len(c.waiting) > 0,
+	}
 }
 
 // subscription returns the topics that the placeholder should subscribe to.
@@ -191,7 +195,7 @@ func (m *Machine) finishJoin(e *entry, a *Action, r *Result) {
 	if e.claim.hadGap || r.Shared { // only a Read under the claim is final
 		m.invalidate(e)
 	}
-	e.claim.offer, e.claim.rebalancing = a.Offer, false
+	e.claim.offer, e.claim.protocol, e.claim.rebalancing = a.Offer, r.Protocol, false
 	m.setClaimPhase(e, held)
 	e.claim.Claim, e.claim.joined, e.claim.leftover, e.claim.err = r.Claim, true, false, nil
 	m.confirmClaim(e, a)
@@ -236,7 +240,7 @@ func (m *Machine) loseClaim(e *entry) {
 	m.dropChanges(e) // the comparison finds them again; keeping them through an outage would double their memory
 }
 
-// joinRejected handles an error code that is unlikely to pass soon. Offsets are written without a claim meanwhile.
+// joinRejected handles an error code that is unlikely to pass soon. Plain commits are mirrored without a claim.
 func (m *Machine) joinRejected(e *entry, err error) {
 	wait := MaxRetry
 	if e.claim.err == nil { // a consumer may have been faster, which the next Read shows

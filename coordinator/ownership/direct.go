@@ -9,7 +9,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// An open claim lets direct consumers join the group upstream. They get no partitions while the placeholder is there.
+// An open claim lets direct consumers join the group upstream. They get none of the placeholder's partitions.
 // Its next heartbeat shows the rebalance, a Read shows who is waiting, and the sidecars hand the group over. An
 // exclusive claim makes Kafka reject them instead.
 
@@ -30,7 +30,7 @@ type Offer struct {
 
 	// These are nil for an exclusive claim.
 	Partitions []int32  // how many of each topic it assigns to itself
-	Protocols  []string // that it supports besides its own
+	Protocols  []string // that it supports besides its own; it prefers the first
 }
 
 // IsOpen reports whether direct consumers can join.
@@ -51,9 +51,10 @@ func (m *Machine) offer(e *entry) Offer {
 		_, partitions, _ := m.cfg.Topics.Topic(topic)
 		o.Partitions = append(o.Partitions, partitions)
 	}
-	_, local := m.state.Protocols(e.id)
-	for _, name := range slices.Concat(commonProtocols, e.claim.offer.Protocols, local) {
-		if !slices.Contains(o.Protocols, name) && len(o.Protocols) < maxProtocols {
+	// A broker that takes the group over knows only the selected protocol, so that should be the members' own.
+	_, selected, supported := m.state.Protocols(e.id)
+	for _, name := range slices.Concat([]string{selected}, e.claim.offer.Protocols, commonProtocols, supported) {
+		if name != "" && !slices.Contains(o.Protocols, name) && len(o.Protocols) < maxProtocols {
 			o.Protocols = append(o.Protocols, name)
 		}
 	}
@@ -62,7 +63,7 @@ func (m *Machine) offer(e *entry) Offer {
 
 // whyExclusive returns why a group is not handed over to direct consumers, or "".
 func (m *Machine) whyExclusive(id string) string {
-	switch protocolType, _ := m.state.Protocols(id); {
+	switch protocolType, _, _ := m.state.Protocols(id); {
 	case m.cfg.RejectDirect:
 		return "--direct-consumers is reject"
 	case m.Mode(id) < MirrorOffsets:

@@ -91,7 +91,8 @@ func (m *Machine) release(e *entry, record importRecord, state importState) {
 	if !m.editOrRetry(e, func(ed group.Editor) {
 		m.putImport(ed, e.id, record.with(state, at))
 		ed.DeleteBases(e.id) // they equal the local offsets
-		if m.lifecycle != releasing && m.Owner(e.id) == (Owner{Local, Transactions}) {
+		// In other modes, only that record makes its next reset or deletion reach the upstream cluster.
+		if m.lifecycle != releasing && m.Owner(e.id) == (Owner{Local, Transactions}) && m.Mode(e.id) >= MirrorOffsets {
 			putOwner(ed, e.id, Owner{})
 		}
 	}) {

@@ -1,6 +1,7 @@
 package ownership
 
 import (
+	"cmp"
 	"iter"
 	"time"
 
@@ -328,6 +329,7 @@ func (m *Machine) nextImport(e *entry, owner Owner, record importRecord) *Action
 
 // needsOffsets reports whether a group that exists but is not current must be imported without waiting for a request.
 func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool {
+	abandoned := e.use.phase == longUnused || m.now.Sub(e.use.at) >= forgetAfter
 	switch {
 	case (owner.Phase != Local || e.use.phase == refreshing) && m.lifecycle != releasing:
 		return true
@@ -335,7 +337,7 @@ func (m *Machine) needsOffsets(e *entry, owner Owner, record importRecord) bool 
 		return true
 	case !m.mayImport(e.id):
 		return false
-	case e.isBlocked() && m.now.Sub(e.use.at) >= 2*forgetAfter && m.lifecycle != releasing: // a stop checks once more
+	case e.isBlocked() && abandoned && m.lifecycle != releasing: // a stop checks once more
 		return false
 	case record.state == notImported && e.obstacle.kind != denied: // access was denied earlier, or its mode was off
 		return m.lifecycle != releasing && m.isConsuming(e.id)
@@ -426,5 +428,5 @@ func (m *Machine) noteClaim(e *entry, g *UpstreamGroup) {
 		e.claim.leftover, e.claim.confirmedAt = g.Holder != "", m.now
 	}
 	e.claim.fenced = e.claim.fenced && g.OtherClaims > 0
-	e.claim.holderID, e.claim.waiting = g.HolderID, g.Waiting
+	e.claim.holderID, e.claim.waiting, e.claim.protocol = g.HolderID, g.Waiting, cmp.Or(g.Protocol, e.claim.protocol)
 }

@@ -447,6 +447,7 @@ func (m *Machine) entryOf(id string) *entry {
 	if e == nil {
 		e = &entry{id: id, heapIndex: -1}
 		e.claim.confirmedAt, e.use.at, e.move.since = m.startedAt, m.now, m.now
+		e.claim.hadGap = m.state.Lookup(group.GapRecord, id) != nil
 		if m.hasInheritedClaim(id) { // so that checkLapse notices if it expires before the first Read
 			e.claim.leftover, e.claim.confirmedAt = true, m.startedAt.Add(-heartbeatInterval)
 		}

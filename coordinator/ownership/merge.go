@@ -41,13 +41,14 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	current, transactional := m.isCurrent(e.id, record), m.Owner(e.id).Transactional()
 	claimed := r.Group.Holder != "" && !r.Group.Inherited
 	mg := merge{m: m, e: e, result: r, record: record, keptOut: claimed && !e.claim.hadGap}
+	mg.gap = !claimed || !m.isMirrored(e.id)
 	if m.isMirrored(e.id) || !current { // other groups are imported only once
 		mg.compare()
 	}
 	if current && !m.state.Info(e.id).Exists && len(mg.imports) > 0 {
 		return m.abandonDeletion(e)
 	}
-	lapsed := !claimed && !e.claim.hadGap && !record.isReleased()
+	lapsed := !claimed && !e.claim.hadGap && mg.hasBases()
 	mg.rejoin = mg.rejoin || transactional && lapsed // rule 5
 	apply := func(ed group.Editor) { mg.apply(ed, a.cluster, current) }
 	if current && !mg.rejoin && len(mg.imports)+len(mg.deletions)+len(mg.overwritten) == 0 {
@@ -72,24 +73,26 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	if e.use.phase == refreshing && len(mg.imports) > 0 {
 		e.use.phase = usedByOthers
 	}
-	e.claim.hadGap = !claimed
+	e.claim.hadGap = mg.gap
 	m.findChanges(e, a, r)
 	return true
 }
 
 // merge is the outcome of comparing a group's upstream offsets with its local ones.
 type merge struct {
-	m       *Machine
-	e       *entry
-	result  *Result
-	record  importRecord // before the merge
-	keptOut bool         // the placeholder has been in the group since the previous Read
-	bases   map[group.Partition]group.Base
+	m          *Machine
+	e          *entry
+	result     *Result
+	record     importRecord // before the merge
+	keptOut    bool         // the placeholder has been in the group since the previous Read
+	bases      map[group.Partition]group.Base
+	subscribed []string
 
 	imports     []group.Offset
 	deletions   []group.Partition
 	stored      []group.Offset // new bases
 	overwritten []group.Move   // upstream offsets that others have written, and that lose
+	gap         bool           // the group must still be compared under its claim
 	rejoin      bool           // the members' positions may be outdated
 }
 
@@ -106,6 +109,7 @@ func (mg *merge) compare() {
 	if mg.hasBases() {
 		mg.bases = m.state.Bases(id)
 	}
+	_, mg.subscribed = m.state.GroupTopics(id)
 	upstream := map[group.Partition]group.Offset{}
 	for p := range mg.bases {
 		if _, exists := m.state.Offset(id, p, m.cfg.Topics); !exists {
@@ -165,22 +169,23 @@ func (mg *merge) comparePartition(o group.Offset) {
 // onlyOwnTransactions reports whether nothing but the group's own transactions can have changed its upstream offsets.
 func (mg *merge) onlyOwnTransactions() bool { return mg.keptOut && mg.m.Owner(mg.e.id).Transactional() }
 
-// mayHaveFetched reports whether members may have a partition's offset. They do not get one that is pending.
+// mayHaveFetched reports whether members may have a partition's offset: they read its topic, and it was not pending.
 func (mg *merge) mayHaveFetched(p group.Partition) bool {
 	_, withheld := mg.e.pending.offsets[p]
-	return !withheld
+	return !withheld && slices.Contains(mg.subscribed, p.Topic)
 }
 
 func (mg *merge) baseOf(local, upstream group.Offset) group.Base {
 	base, known := mg.bases[local.Partition]
-	fromOlderRelease := len(mg.bases) == 0 && mg.record.state != stale
+	// No one else changes a claimed group's offsets. One that differs from its base is a transaction's outcome, was
+	// mirrored by an older release, or comes from a broker that is out of date.
+	accounted := known || local.Offset != none || len(mg.bases) == 0 && mg.e.pending.offsets == nil
+	ours := mg.onlyOwnTransactions() || mg.keptOut && accounted && upstream.Offset != none
 	switch {
 	case mg.record.isReleased() && mg.record.covers(local):
 		return group.BaseAt(local.Offset)
-	case mg.hasBases() && (mg.onlyOwnTransactions() || mg.keptOut && fromOlderRelease):
+	case mg.hasBases() && ours:
 		return group.BaseAt(upstream.Offset)
-	case mg.keptOut && mg.e.demand.readSequence != 0 && none < upstream.Offset && upstream.Offset < base.Stored:
-		return group.BaseAt(upstream.Offset) // no one can reset a claimed group, so the broker is out of date
 	case known:
 		return base
 	}
@@ -234,6 +239,7 @@ func (mg *merge) apply(ed group.Editor, cluster string, current bool) {
 		ed.DeleteBases(id)
 	}
 	ed.RecordStored(id, mg.stored)
+	putGap(ed, id, mg.gap)
 	if !current {
 		found := max(mg.record.found, int32(len(mg.result.Offsets)))
 		m.putImport(ed, id, importRecord{state: imported, at: m.now.UnixMilli(), found: found, cluster: []byte(cluster)})

@@ -235,8 +235,8 @@ func (m *Machine) warnIfSlow(e *entry) {
 	e.move.logged = true
 	if m.Owner(e.id).Phase == Returning {
 		m.log(slog.LevelWarn, "handover is waiting for members to give up their partitions", e.id, "members", awaited,
-			"hint", "members do that when they poll; stop any that are stuck, or cancel the handover with "+
-				"'offset-sidecar adopt --execute GROUP'")
+			"hint", "members do that when they poll; stop any that are stuck, or, if no direct consumer is waiting, "+
+				"cancel the handover with 'offset-sidecar adopt --execute GROUP'")
 		return
 	}
 	m.log(slog.LevelWarn, "migration is waiting for members to rejoin through a sidecar", e.id, "members", awaited,
@@ -475,8 +475,8 @@ func (m *Machine) adoptionFailed(e *entry, err error) {
 	e.move.failure, e.move.failedAt = err, m.now
 }
 
-// nextClaiming is next for a group in the phase Claiming. Once the placeholder is in it, Kafka rejects all other joins
-// and commits, so the offsets that are read then are final.
+// nextClaiming is next for a group in the phase Claiming. Once the placeholder is in it, no one else gets
+// partitions, so the offsets that are read then are final.
 func (m *Machine) nextClaiming(e *entry) *Action {
 	m.warnIfSlow(e)
 	switch {

@@ -115,6 +115,16 @@ func (o Owner) Encode() []byte {
 // putOwner writes a group's owner record, or deletes it if o is the zero value.
 func putOwner(ed group.Editor, id string, o Owner) { ed.Put(group.OwnerRecord, id, o.Encode()) }
 
+// putGap records whether a group has yet to be compared under its claim. A placeholder that the next active sidecar
+// finds does not then show that others were kept out.
+func putGap(ed group.Editor, id string, gap bool) {
+	var value []byte
+	if gap {
+		value = newValue()
+	}
+	ed.Put(group.GapRecord, id, value)
+}
+
 // importState describes how a group's local offsets relate to its upstream offsets.
 type importState uint8
 
@@ -123,7 +133,7 @@ const (
 	imported                       // the local offsets are the newest
 	deleting                       // likewise, but the upstream cluster may not know of a deletion yet
 	stale                          // the claim has lapsed: others may have changed the upstream offsets
-	released                       // the last sidecar gave up the claim: the upstream offsets are the newest
+	released                       // the claim was given up: the upstream offsets are the newest
 	idle                           // like released, for an unused group whose upstream offsets are kept from expiring
 )
 

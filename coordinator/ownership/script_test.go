@@ -18,7 +18,7 @@ import (
 // TestScripts runs the scripts in testdata against a Machine, its State and a model of one upstream group, "g". The
 // directives are:
 //
-//	reset [mode=import]          start from scratch; require-import and reject-direct set those options
+//	reset [mode=import]          start from scratch; require-import, reject-direct and dev set those options
 //	step                         send one request per line (see scriptClient.request and awaitClaim)
 //	upstream                     act on the upstream cluster, one command per line (see scriptUpstream.command)
 //	tick D [heartbeats=(c1,c2)]  advance the clock; those clients send heartbeats, which are shown if they fail
@@ -42,6 +42,7 @@ func TestScripts(t *testing.T) {
 			if d.Cmd == "reset" {
 				s = newScript(t, scriptMode(t, d))
 				s.requireImport, s.rejectDirect = d.HasArg("require-import"), d.HasArg("reject-direct")
+				s.machine.cfg.Transactions = d.HasArg("dev")
 				s.machine.cfg.RequireImport, s.machine.cfg.RejectDirect = s.requireImport, s.rejectDirect
 			} else {
 				s.directive(d)

@@ -49,7 +49,7 @@ func newScriptUpstream(s *script) *scriptUpstream {
 //
 //	join NAME, leave NAME            a member that bypasses the sidecars
 //	commit orders/0:5…               by such a member or a tool
-//	revert orders/0:5…               the broker loses later commits
+//	revert orders/0:5…               set offsets despite the placeholder
 //	txn orders/0:5…                  likewise, in a transaction
 //	commit-txn, abort-txn            end the open transaction
 //	delete, delete-offsets orders/0… as kafka-consumer-groups.sh does

@@ -429,7 +429,7 @@ func (m *Machine) mirrorSucceeded(e *entry) {
 	}
 }
 
-// watchTopic remembers a topic's id, so that recreatedTopics notices a change.
+// watchTopic remembers a topic's id, so that checkRecreatedTopics notices a change.
 func (m *Machine) watchTopic(name string) {
 	if _, watched := m.topicIDs[name]; !watched {
 		if id, _, exists := m.cfg.Topics.Topic(name); exists && id != [16]byte{} {

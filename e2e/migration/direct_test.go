@@ -98,6 +98,40 @@ func TestDirectConsumerWaitsThroughAFailover(t *testing.T) {
 	})
 }
 
+// A restarted broker knows only the protocol that the group had selected. The claim can still be made exclusive for
+// a pause, and still admits a direct consumer.
+func TestDirectConsumerJoinsAfterABrokerRestart(t *testing.T) {
+	t.Parallel()
+	k := rig.OwnKafka(t, lab.Newest)
+	s, upstream := rig.StartSidecar(t, k), rig.NewAdmin(t, k.Addrs())
+	clients := map[string]rig.Client{"running": rig.AllClients()["franz-go"], "paused": rig.AllClients()["franz-go"]}
+	groups := rig.NewTrackedGroups(t, k, clients, s.Addr(), "restart")
+	waitForProtocol := func(t *testing.T, group, want string) {
+		wait.For(t, "the upstream group has the protocol "+want, func() bool {
+			described, _ := upstream.DescribeGroups(rig.Context(t), group)
+			return described[group].Protocol == want
+		})
+	}
+	rig.RunPhase(t, "claim", groups, func(t *testing.T, g *rig.TrackedGroup) {
+		g.A = g.Join(t)
+		g.ProduceAndConsume(t, false)
+		local, err := g.Admin.DescribeGroups(rig.Context(t), g.GroupID)
+		rig.Check(t, err)
+		waitForProtocol(t, g.GroupID, local[g.GroupID].Protocol)
+	})
+	k.Brokers[0].Kill()
+	rig.RestoreBrokers(t, k)
+
+	rig.RunCLI(t, []string{"groups", "pause", "restart-paused", "--execute", "--bootstrap", s.Addr()})
+	waitForProtocol(t, "restart-paused", "offset-sidecar."+rig.ClusterName(t))
+	if log := s.Tail(1000); strings.Contains(log, "rejects the group's claim") {
+		t.Errorf("the claim was lost:\n%s", log)
+	}
+	g := groups["running"]
+	g.WaitAssigned(t, g.A, g.JoinAs(t, g.Client, k.Addrs()))
+	g.ProduceAndConsume(t, false)
+}
+
 // A transactional group keeps committing while a direct member waits, and copies each record once.
 func TestDirectConsumerJoinsTransactionalGroup(t *testing.T) {
 	t.Parallel()

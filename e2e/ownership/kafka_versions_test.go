@@ -106,7 +106,8 @@ func TestEveryKafkaVersion(t *testing.T) {
 			rig.Check(t, s.Up())
 			groups = rig.RunPhase(t, "the sidecar is killed", groups, func(t *testing.T, g *rig.Group) {
 				g.ProduceAndConsume(t, false)
-				rig.WaitClaimed(t, upstream, g.GroupID, rig.ClusterName(t), s)
+				rig.WaitCaughtUp(t, upstream, g.GroupID, g.Topic)
+				rig.WaitClaimed(t, upstream, g.GroupID, rig.ClusterName(t), nil)
 			})
 			rig.TerminateCleanly(t, s)
 			rig.Check(t, s.Wipe())

@@ -258,9 +258,9 @@ func TestLapsedClaim(t *testing.T) {
 			waitClaimExpired(t, adm, g.GroupID)
 			rig.Check(t, errors.Join(s.Signal(syscall.SIGCONT), member.Signal(syscall.SIGCONT)))
 			rig.Produce(t, k.Addrs(), g.From, records, 2*records)
-			rig.WaitCopiedCleanly(t, member, 2*records)
-			if after := rig.CheckOwner(t, s, g.GroupID, "here", "transactions"); after != before {
-				t.Errorf("the group has rebalanced from generation %d to %d", before.Generation, after.Generation)
+			rig.WaitCaughtUp(t, adm, g.GroupID, g.From)
+			if after := rig.CheckOwner(t, s, g.GroupID, "here", "transactions"); after == before {
+				t.Errorf("the member has not rejoined: the group is still in generation %d", after.Generation)
 			}
 			rig.CheckExactlyOnce(t, k.Addrs(), g.To, 2*records)
 		},

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -28,12 +27,13 @@ func (m *Mirror) Describe(ctx context.Context, id string) (ownership.UpstreamGro
 // describe is Describe with the options of an action.
 func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.UpstreamGroup, error) {
 	d, err := describeAnyType(ctx, m.upstream, a.Group)
-	g, othersRead := d.UpstreamGroup, false
+	g, weOwn, othersOwn := d.UpstreamGroup, false, false
 	var direct []string
 	for _, member := range d.members {
 		name := member.name(m.Config.Self)
 		if ours, inherited := m.owns(ctx, a, member); ours {
 			g.Holder, g.HolderID, g.Inherited = cmp.Or(name, "1 member"), member.id, inherited
+			weOwn = member.hasPartitions
 			continue
 		}
 		if IsPlaceholder(member.instance) {
@@ -42,9 +42,9 @@ func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.U
 			direct = append(direct, name)
 		}
 		g.Members, g.MemberIDs = append(g.Members, name), append(g.MemberIDs, member.id)
-		othersRead = othersRead || member.readsAny(a.Topics)
+		othersOwn = othersOwn || member.hasPartitions
 	}
-	if g.Holder != "" && !othersRead {
+	if g.Holder != "" && (weOwn || !othersOwn) { // otherwise they were there first
 		g.Waiting, g.Members, g.MemberIDs = direct, nil, nil
 	}
 	return g, err
@@ -120,8 +120,8 @@ type description struct {
 type member struct {
 	id, clientID, host string
 	instance           *string
-	clusterID          string   // in a placeholder's subscription, if Kafka shows that
-	reads              []string // the topics in which it has partitions; only in a KIP-848 group
+	clusterID          string // in a placeholder's subscription, if Kafka shows that
+	hasPartitions      bool   // set only in a KIP-848 group
 }
 
 // name describes a member to the operator of self.
@@ -137,11 +137,6 @@ func (m member) cluster() string {
 	return strings.TrimSuffix(strings.TrimPrefix(*m.instance, placeholderPrefix), bridgeSuffix)
 }
 
-// readsAny reports whether the member has partitions in one of the topics, or in any if none are given.
-func (m member) readsAny(topics []string) bool {
-	return slices.ContainsFunc(m.reads, func(topic string) bool { return len(topics) == 0 || slices.Contains(topics, topic) })
-}
-
 func describeAnyType(ctx context.Context, upstream Upstream, id string) (g description, err error) {
 	described, err := describeClassic(ctx, upstream, id, true)
 	if err != nil {
@@ -153,7 +148,7 @@ func describeAnyType(ctx context.Context, upstream Upstream, id string) (g descr
 		return g, err
 	}
 	g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable" && described.ProtocolType == protocolType
-	g.ReadDenied = lacksRead(described.AuthorizedOperations)
+	g.Protocol, g.ReadDenied = described.Protocol, lacksRead(described.AuthorizedOperations)
 	for _, m := range described.Members {
 		g.members = append(g.members, member{
 			id: m.MemberID, clientID: m.ClientID, host: m.ClientHost, instance: m.InstanceID,
@@ -161,16 +156,6 @@ func describeAnyType(ctx context.Context, upstream Upstream, id string) (g descr
 		})
 	}
 	return g, nil
-}
-
-func consumerMember(m kmsg.ConsumerGroupDescribeResponseGroupMember) member {
-	described := member{id: m.MemberID, clientID: m.ClientID, host: m.ClientHost, instance: m.InstanceID}
-	for _, t := range m.Assignment.TopicPartitions {
-		if len(t.Partitions) > 0 {
-			described.reads = append(described.reads, t.Topic)
-		}
-	}
-	return described
 }
 
 // DescribeClassic describes a classic group. The state of any other group is "Dead".
@@ -254,9 +239,12 @@ func describeAs(ctx context.Context, upstream Upstream, id string,
 		for _, described := range r.Groups {
 			code, g.ReadDenied = described.ErrorCode, lacksRead(described.AuthorizedOperations)
 			g.Stable = described.State == "Stable"
-			for _, member := range described.Members {
-				g.members = append(g.members, consumerMember(member))
-				g.HasClassicMembers = g.HasClassicMembers || member.MemberType == group.ClassicMemberType
+			for _, m := range described.Members {
+				g.members = append(g.members, member{
+					id: m.MemberID, clientID: m.ClientID, host: m.ClientHost, instance: m.InstanceID,
+					hasPartitions: len(m.Assignment.TopicPartitions) > 0,
+				})
+				g.HasClassicMembers = g.HasClassicMembers || m.MemberType == group.ClassicMemberType
 			}
 		}
 	case *kmsg.ShareGroupDescribeResponse:

@@ -150,7 +150,7 @@ func (l *lease) take(ctx context.Context) error {
 		return err
 	}
 	offer, millis := ownership.Offer{Topics: []string{group.OffsetsTopic}}, int32(l.session.Milliseconds())
-	req := l.joinRequest(l.group, "", offer)
+	req := l.firstJoinRequest(l.group, offer)
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = millis, millis
 	joined, err := l.join(ctx, req)
 	if err == nil {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -64,39 +65,53 @@ func clusterIDOf(subscription []byte) string {
 	return string(s.UserData)
 }
 
-// claim adds the placeholder to a group, takes it over, or rejoins.
+// claim adds the placeholder to a group, takes it over, or rejoins. That can take two joins: one that the group
+// accepts as it is, and one with the offer alone.
 func (m *Mirror) claim(ctx context.Context, a *ownership.Action, r *ownership.Result) error {
-	req, rejoins := m.joinRequest(a.Group, a.Claim.MemberID, a.Offer), a.Claim.MemberID != ""
-	if !rejoins && a.Predecessor == "" && a.Offer.IsOpen() {
-		// Until it has the partitions, it keeps KIP-848 members out. Classic ones must not extend Kafka's initial delay.
-		req.Protocols[0].Metadata = Subscription(a.Offer.Topics, m.Config.ClusterID())
-		req.RebalanceTimeoutMillis = int32(initialRebalanceDelay.Milliseconds())
+	preferred, rejoins := m.Instance(), a.Claim.MemberID != ""
+	if a.Offer.IsOpen() {
+		preferred = a.Offer.Protocols[0]
+	}
+	req := m.joinRequest(a.Group, a.Claim.MemberID, a.Offer, cmp.Or(a.Protocol, preferred))
+	if !rejoins && a.Predecessor == "" {
+		req = m.firstJoinRequest(a.Group, a.Offer)
 	}
 	joined, err := m.join(ctx, req)
 	if err != nil {
 		return err
 	}
 	converted := joined.LeaderID == "" // a KIP-848 group has no leader
-	if a.Offer.IsOpen() && !converted && joined.LeaderID != joined.MemberID && joined.LeaderID != a.Predecessor {
+	if len(req.Protocols) > 1 && !converted && joined.LeaderID != joined.MemberID && joined.LeaderID != a.Predecessor {
 		// Others were there first, and the claim fails as an exclusive one would.
 		return cmp.Or(m.leave(ctx, a.Group, ownership.Claim{MemberID: joined.MemberID}), error(kerr.InconsistentGroupProtocol))
 	}
-	isShared := func() bool { return converted || len(joined.Members) > 1 || *joined.Protocol != m.Instance() }
-	r.TookOver = a.Predecessor != "" && (joined.LeaderID == a.Predecessor || isShared())
-	// After a takeover, only a rebalance makes Kafka apply the offer.
-	if !rejoins && !isShared() && (a.Offer.IsOpen() || joined.LeaderID != joined.MemberID) {
-		if joined, err = m.join(ctx, m.joinRequest(a.Group, joined.MemberID, a.Offer)); err != nil {
+	rebalanced := len(joined.Members) > 0 // otherwise Kafka has kept the old subscription and assignment
+	r.Shared = a.Shared && !rebalanced || converted || len(joined.Members) > 1
+	r.TookOver = a.Predecessor != "" && (!rebalanced || r.Shared)
+	if !r.Shared && (!rebalanced || *joined.Protocol != preferred) {
+		if joined, err = m.join(ctx, m.joinRequest(a.Group, joined.MemberID, a.Offer, preferred)); err != nil {
 			return err
 		}
+		r.Shared = len(joined.Members) != 1
 	}
-	r.Shared = isShared()
+	r.Protocol = *joined.Protocol
 	r.Claim, err = m.sync(ctx, a.Group, joined, a.Offer)
 	return err
 }
 
-// joinRequest returns the placeholder's JoinGroup request. Its own protocol comes first, so a group without other
-// members keeps that one.
-func (m *Mirror) joinRequest(id, member string, offer ownership.Offer) *kmsg.JoinGroupRequest {
+// firstJoinRequest is joinRequest for an empty group. Until the placeholder has the partitions, it keeps KIP-848
+// members out. Classic ones may join, but do not extend Kafka's initial delay.
+func (m *Mirror) firstJoinRequest(id string, offer ownership.Offer) *kmsg.JoinGroupRequest {
+	req := m.joinRequest(id, "", offer, m.Instance())
+	if offer.IsOpen() {
+		req.Protocols[0].Metadata = Subscription(offer.Topics, m.Config.ClusterID())
+		req.RebalanceTimeoutMillis = int32(initialRebalanceDelay.Milliseconds())
+	}
+	return req
+}
+
+// joinRequest returns the placeholder's JoinGroup request. Without other members, Kafka selects the protocol first.
+func (m *Mirror) joinRequest(id, member string, offer ownership.Offer, first string) *kmsg.JoinGroupRequest {
 	req := kmsg.NewPtrJoinGroupRequest()
 	req.Group, req.MemberID, req.InstanceID, req.ProtocolType = id, member, new(m.Instance()), protocolType
 	req.SessionTimeoutMillis = int32(ownership.ClaimSession.Milliseconds())
@@ -109,10 +124,11 @@ func (m *Mirror) joinRequest(id, member string, offer ownership.Offer) *kmsg.Joi
 		}
 		own, req.RebalanceTimeoutMillis = s.AppendTo(nil), int32(parkTimeout.Milliseconds())
 	}
-	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: m.Instance(), Metadata: own}}
+	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: first, Metadata: own}}
 	plain := (&kmsg.ConsumerMemberMetadata{Topics: offer.Topics}).AppendTo(nil)
-	for _, name := range offer.Protocols {
-		if name != m.Instance() { // a protocol that is listed twice hangs the group
+	for _, name := range append([]string{m.Instance()}, offer.Protocols...) {
+		// A protocol that is listed twice hangs the group.
+		if !slices.ContainsFunc(req.Protocols, func(p kmsg.JoinGroupRequestProtocol) bool { return p.Name == name }) {
 			req.Protocols = append(req.Protocols, kmsg.JoinGroupRequestProtocol{Name: name, Metadata: plain})
 		}
 	}
