@@ -66,7 +66,7 @@ func (m *Machine) nextIdle(e *entry, record importRecord) *Action {
 			return leaveAction(e)
 		}
 	case !info.Exists, !m.isUnused(e), !m.isDue(e, e.demand.until):
-	case !m.mayRelease(e, record) || len(s.changes) > 0 || s.transacting:
+	case !m.mayRelease(e, record) || len(s.changes) > 0 || s.transacting || e.obstacle.kind == denied:
 		m.revisitAt(e, m.now.Add(MaxRetry))
 	case m.now.Sub(s.readAt) > readFreshFor:
 		m.invalidate(e)

@@ -278,6 +278,9 @@ func (m *Machine) finish(e *entry, a *Action, r *Result) {
 	if a.Kind == Join && a.Claim == (Claim{}) && !r.TookOver && !IsCoordinatorMoving(r.Err) {
 		e.claim.hadGap = true
 	}
+	if a.Kind == Write && r.Err == nil {
+		m.confirmWrite(e, a, r)
+	}
 	sessionExpired := a.Kind != Describe && m.elapsed(a.startedAt) >= ClaimSession
 	expiredDuringJoin := a.Claim == Claim{} && IsNotMember(r.Err) // suspended between JoinGroup and SyncGroup
 	switch {

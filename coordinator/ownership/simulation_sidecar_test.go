@@ -399,11 +399,12 @@ func (c *simSidecar) execute(a *ownership.Action) {
 	ignore := func(kmsg.Response) { finish() }
 	join := func(member string, next func(*kmsg.JoinGroupResponse)) {
 		req := simJoin(member, &c.name, c.name, a.Offer.Topics, ownership.ClaimSession)
+		metadata := req.Protocols[0].Metadata
 		for _, name := range a.Offer.Protocols {
-			req.Protocols = append(req.Protocols, kmsg.JoinGroupRequestProtocol{Name: name, Metadata: req.Protocols[0].Metadata})
+			req.Protocols = append(req.Protocols, kmsg.JoinGroupRequestProtocol{Name: name, Metadata: metadata})
 			req.RebalanceTimeoutMillis = 600_000
 			if member == "" && a.Predecessor == "" {
-				req.RebalanceTimeoutMillis = 3000
+				req.RebalanceTimeoutMillis, req.Protocols[0].Metadata = 3000, nil
 			}
 		}
 		send(req, func(j kmsg.Response) {
@@ -465,7 +466,7 @@ func (c *simSidecar) execute(a *ownership.Action) {
 			}
 			shared := *joined.Protocol != c.name
 			r.TookOver = a.Predecessor != "" && (joined.LeaderID == a.Predecessor || shared)
-			if a.Claim.MemberID == "" && !shared && (a.Offer.IsOpen() || joined.LeaderID != joined.MemberID) {
+			if a.Claim.MemberID == "" && (!shared || a.Predecessor == "") && (a.Offer.IsOpen() || joined.LeaderID != joined.MemberID) {
 				join(joined.MemberID, sync)
 			} else {
 				sync(joined)

@@ -342,6 +342,12 @@ func writeSize(id string, o group.Offset) int {
 	return offsetOverhead + len(id) + len(o.Topic) + len(o.Metadata)
 }
 
+// confirmWrite records the offsets that the upstream cluster has accepted, even if the claim has lapsed since.
+func (m *Machine) confirmWrite(e *entry, a *Action, r *Result) {
+	stored := slices.DeleteFunc(slices.Clone(a.Offsets), func(o group.Offset) bool { return r.Codes[o.Partition] != 0 })
+	m.edit(func(ed group.Editor) { ed.RecordStored(e.id, stored) })
+}
+
 // finishWrite handles the error codes of single partitions.
 func (m *Machine) finishWrite(e *entry, a *Action, r *Result) {
 	s := &e.sync
@@ -383,7 +389,6 @@ func (m *Machine) finishWrite(e *entry, a *Action, r *Result) {
 		}
 		delete(s.batch, o.Partition)
 	}
-	m.edit(func(ed group.Editor) { ed.RecordStored(e.id, written) })
 	m.status.MirroredOffsets += int64(len(written))
 	m.accessRestored(e)
 	if m.Owner(e.id).Transactional() && !m.markWritten(e, written) {

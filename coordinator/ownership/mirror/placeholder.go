@@ -68,12 +68,12 @@ func clusterIDOf(subscription []byte) string {
 // claim adds the placeholder to a group, takes it over, or rejoins. That can take two joins: one that the group
 // accepts as it is, and one with the offer alone.
 func (m *Mirror) claim(ctx context.Context, a *ownership.Action, r *ownership.Result) error {
-	preferred, rejoins := m.Instance(), a.Claim.MemberID != ""
+	preferred, isFirst := m.Instance(), a.Claim.MemberID == "" && a.Predecessor == ""
 	if a.Offer.IsOpen() {
 		preferred = a.Offer.Protocols[0]
 	}
 	req := m.joinRequest(a.Group, a.Claim.MemberID, a.Offer, cmp.Or(a.Protocol, preferred))
-	if !rejoins && a.Predecessor == "" {
+	if isFirst {
 		req = m.firstJoinRequest(a.Group, a.Offer)
 	}
 	joined, err := m.join(ctx, req)
@@ -88,7 +88,8 @@ func (m *Mirror) claim(ctx context.Context, a *ownership.Action, r *ownership.Re
 	rebalanced := len(joined.Members) > 0 // otherwise Kafka has kept the old subscription and assignment
 	r.Shared = a.Shared && !rebalanced || converted || len(joined.Members) > 1
 	r.TookOver = a.Predecessor != "" && (!rebalanced || r.Shared)
-	if !r.Shared && (!rebalanced || *joined.Protocol != preferred) {
+	outdated := !r.Shared && (!rebalanced || *joined.Protocol != preferred)
+	if outdated || isFirst && a.Offer.IsOpen() {
 		if joined, err = m.join(ctx, m.joinRequest(a.Group, joined.MemberID, a.Offer, preferred)); err != nil {
 			return err
 		}
