@@ -265,6 +265,9 @@ func (m *Machine) claimRejected(e *entry, err error) {
 		m.status.ClaimsLost++
 	}
 	e.claim.fenced = errors.Is(err, kerr.FencedInstanceID)
+	if errors.Is(err, kerr.IllegalGeneration) { // the group has rebalanced without the placeholder
+		e.claim.hadGap = true
+	}
 	if m.now.Sub(e.claim.since) < FirstRetry && m.now.Sub(e.claim.confirmedAt) < FirstRetry {
 		m.fail(e, &Action{Kind: Join, startedAt: m.now}, err) // it may reject the next one too
 	}
