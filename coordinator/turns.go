@@ -154,8 +154,8 @@ func (c *Coordinator) serveInPieces(r *Request) bool {
 			if from > 0 {
 				piece.Client.Ordinal = 0 // reuse the topic metadata fetched for the first piece
 			}
-			if r.Wait.Since.IsZero() {
-				piece.Wait.Since = start // the client's wait covers all pieces
+			if !r.Wait.Waited {
+				piece.Wait.Waited, piece.Wait.Since = true, start // the client's wait covers all pieces
 			}
 			done := make(chan kmsg.Response, 1)
 			piece.Done = func(response kmsg.Response, _ error) { done <- response }

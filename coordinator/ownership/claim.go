@@ -42,7 +42,7 @@ type claim struct {
 	fenced      bool      // someone else took the placeholder over, and may still have it
 	offer       Offer     // as of the last Join
 	since       time.Time // when the phase began
-	confirmedAt time.Time // when it was last certain that no one else had the group
+	confirmedAt time.Time // the last heartbeat, Read or lapse; the next lapse is ClaimSession later
 	heartbeatAt time.Time
 	readsAfter  uint64 // a Read with a lower sequence number predates a lapse or the deletion of the group
 	inUse       bool   // while queued: it is in the queue of groups with members
@@ -266,12 +266,20 @@ func (m *Machine) claimRejected(e *entry, err error) {
 	}
 	e.claim.fenced = errors.Is(err, kerr.FencedInstanceID)
 	if errors.Is(err, kerr.IllegalGeneration) { // the group has rebalanced without the placeholder
-		e.claim.hadGap = true
+		m.noteGap(e)
 	}
 	if m.now.Sub(e.claim.since) < FirstRetry && m.now.Sub(e.claim.confirmedAt) < FirstRetry {
 		m.fail(e, &Action{Kind: Join, startedAt: m.now}, err) // it may reject the next one too
 	}
 	m.lapse(e)
+}
+
+// noteGap records that others may have used the group, even if the next Read finds the placeholder in it.
+func (m *Machine) noteGap(e *entry) {
+	if !e.claim.hadGap && !m.Owner(e.id).Phase.IsUpstream() {
+		m.edit(func(ed group.Editor) { putGap(ed, e.id, true) })
+	}
+	e.claim.hadGap = true
 }
 
 // checkLapse abandons a claim whose session may have expired. That includes a leftover placeholder, and a granted claim

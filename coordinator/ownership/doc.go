@@ -5,8 +5,8 @@
 //
 //  1. A consumer's JoinGroup reaches [Machine.Route]. The group has not been read upstream, so the request waits, and
 //     the Machine starts a Read.
-//  2. The Read finds no members. [Machine.Finish] stores the upstream offsets, and records them as the base. The
-//     request is routed again, and package group serves it.
+//  2. The Read finds no members. [Machine.Finish] stores the upstream offsets, and records them as the base: what
+//     upstream is known to have. The request is routed again, and package group serves it.
 //  3. A Join adds the placeholder to the upstream group. That is the claim. A second Read finds what has changed
 //     since the first, which is normally nothing.
 //  4. [Machine.Observe] sees each commit. A Write copies it upstream, and moves the base.
@@ -30,7 +30,7 @@
 //
 // A group has one action in flight at a time, apart from ReadPending. The next one is derived from its state
 // (Machine.next), so a new activation continues from the records alone (records.go, scan.go). A group's owner, import
-// state and bases are replicated. Its claim is not.
+// state, bases and gap are replicated. Its claim is not.
 //
 // # Owner
 //
@@ -78,5 +78,5 @@
 //
 // A request that got no response may still arrive. So the claim is given up after one, and nothing more is written
 // until the leftover placeholder has been fenced, by a join with the same instance id, or removed. A Read that began
-// before a lapse is discarded, and so is any result but a Describe's that took ClaimSession or longer.
+// before a lapse is discarded, and any action but a Describe that takes ClaimSession counts as a lapse.
 package ownership

@@ -276,7 +276,7 @@ func (m *Machine) Finish(now time.Time, a *Action, r *Result) {
 
 func (m *Machine) finish(e *entry, a *Action, r *Result) {
 	if a.Kind == Join && a.Claim == (Claim{}) && !r.TookOver && !IsCoordinatorMoving(r.Err) {
-		e.claim.hadGap = true
+		m.noteGap(e)
 	}
 	if a.Kind == Write && r.Err == nil {
 		m.confirmWrite(e, a, r)

@@ -25,10 +25,18 @@ type Request struct {
 
 // WaitState is the Machine's note on a request that has waited.
 type WaitState struct {
-	Since  time.Time // zero if it has not
-	Ticket uint64    // its place among commits and actions
+	Waited bool
+	Since  time.Time
+	Ticket uint64 // its place among commits and actions
 
 	SilentSince time.Time // since when it has waited for a ReadPending without any response from upstream
+}
+
+// Begin starts the wait, unless it has begun.
+func (w *WaitState) Begin(now time.Time) {
+	if !w.Waited {
+		w.Waited, w.Since = true, now
+	}
 }
 
 // Verdict identifies who serves a request.
@@ -204,9 +212,7 @@ func (m *Machine) WaitForMigration(now time.Time, r *Request) Decision {
 
 // waitUntil starts a request's wait, if it has not begun, and returns when it ends.
 func (m *Machine) waitUntil(r *Request) time.Time {
-	if r.Wait.Since.IsZero() {
-		r.Wait.Since = m.now
-	}
+	r.Wait.Begin(m.now)
 	limit := m.cfg.RequestTimeout
 	if isMemberHeartbeat(r.Body) {
 		limit = min(limit, maxHeartbeatWait)

@@ -447,9 +447,12 @@ func (c *simSidecar) execute(a *ownership.Action) {
 			send(simBeat(a.Claim, &c.name), last)
 		}
 	case ownership.Join:
+		isShared := func(joined *kmsg.JoinGroupResponse) bool {
+			return a.Shared && len(joined.Members) == 0 || len(joined.Members) > 1
+		}
 		sync := func(joined *kmsg.JoinGroupResponse) {
 			r.Claim = ownership.Claim{MemberID: joined.MemberID, Generation: joined.Generation}
-			r.Shared = *joined.Protocol != c.name
+			r.Shared = isShared(joined)
 			send(simSync(joined, &c.name, 0), func(resp kmsg.Response) {
 				if api.HasError(resp, kerr.RebalanceInProgress.Code) {
 					finish()
@@ -464,9 +467,9 @@ func (c *simSidecar) execute(a *ownership.Action) {
 				send(simLeave(joined.MemberID, &c.name), ignore)
 				return
 			}
-			shared := *joined.Protocol != c.name
-			r.TookOver = a.Predecessor != "" && (joined.LeaderID == a.Predecessor || shared)
-			if a.Claim.MemberID == "" && (!shared || a.Predecessor == "") && (a.Offer.IsOpen() || joined.LeaderID != joined.MemberID) {
+			rebalanced, isFirst := len(joined.Members) > 0, a.Claim.MemberID == "" && a.Predecessor == ""
+			r.TookOver = a.Predecessor != "" && (!rebalanced || isShared(joined))
+			if !rebalanced && !isShared(joined) || isFirst && a.Offer.IsOpen() {
 				join(joined.MemberID, sync)
 			} else {
 				sync(joined)

@@ -86,3 +86,16 @@ func TestStreamsSurvivesAdoptAndHandover(t *testing.T) {
 		a.process(t, s.Addr())
 	}
 }
+
+func TestStreamsRollsBackWithoutHandover(t *testing.T) {
+	t.Parallel()
+	k := rig.SharedKafka(t, lab.Newest)
+	s := rig.StartSidecar(t, k)
+	a := newAtLeastOnceApp(t, k, "streams-rollback")
+	a.start(t, s.Addr())
+	a.process(t, s.Addr())
+	rig.WaitClaimed(t, rig.NewAdmin(t, k.Addrs()), a.id, rig.ClusterName(t), s)
+	a.start(t, k.Addrs())
+	a.process(t, k.Addrs())
+	rig.WaitOwner(t, s, a.id, "upstream", "members")
+}

@@ -58,14 +58,16 @@ type lease struct {
 	claim     ownership.Claim
 	session   time.Duration
 	fenced    bool         // another sidecar has taken the placeholder over
-	rivalAt   time.Time    // when another cluster was first seen holding the lease
+	hasRival  bool         // another cluster holds the lease
+	rivalAt   time.Time    // when that was first seen
 	topic     string       // the topic whose offset is the marker
 	unknown   int          // how often the upstream cluster did not know that topic
 	marked    group.Offset // the marker, if it was written under this claim
 	markedAt  time.Time
 	markAt    time.Time     // when to check whether it has changed
 	logEnd    int64         // of its partition, as last seen
-	failingAt time.Time     // since when the upstream cluster has returned errors of the same class
+	failing   bool          // the upstream cluster has returned an error for the last step
+	failingAt time.Time     // since when it has returned errors of the same class
 	deadline  time.Duration // how long that class may last; see ownership.ErrorDeadline
 	denial    error         // the error that was logged
 	previous  Marker        // the last marker of another cluster that was found without a lease
@@ -166,11 +168,10 @@ func (l *lease) pauseAfter(err error) time.Duration {
 	if l.unreachable.Swap(unreachable) && !unreachable {
 		l.loop.Call(l.term, func(now time.Time, m *ownership.Machine) { m.RetryNow(now) })
 	}
-	if !responded {
-		l.failingAt = time.Time{}
-	} else if l.failingAt.IsZero() || deadline != l.deadline {
+	if !l.failing || deadline != l.deadline {
 		l.failingAt, l.deadline = time.Now(), deadline
 	}
+	l.failing = responded
 	denied := ownership.IsDenied(err) || errors.Is(err, kerr.TopicAuthorizationFailed)
 	transient := !denied && (!responded || time.Since(l.failingAt) < deadline)
 	switch {
@@ -204,7 +205,7 @@ func (l *lease) pauseAfter(err error) time.Duration {
 
 // allowWrites starts the Machine, unless it has been started.
 func (l *lease) allowWrites() {
-	l.setRival(!l.rivalAt.IsZero(), "")
+	l.setRival(l.hasRival, "")
 	if l.setStanding(current) != current && !l.stopping.Load() {
 		l.loop.Call(l.term, func(now time.Time, m *ownership.Machine) { m.Start(now) })
 	}
@@ -257,8 +258,8 @@ func (l *lease) checkMarker(ctx context.Context) error {
 		l.Config.Superseded()
 		return errors.New("the sidecar cluster has recovered without this sidecar")
 	case marker.Active && (isOther(holder) || l.fenced):
-		if l.rivalAt.IsZero() {
-			l.rivalAt = time.Now()
+		if !l.hasRival {
+			l.hasRival, l.rivalAt = true, time.Now()
 		}
 		// The groups that it has claimed are left alone.
 		l.allowWrites()
@@ -288,7 +289,7 @@ func (l *lease) checkMarker(ctx context.Context) error {
 				"last_change", marker.Changed.Format(time.RFC3339))
 		}
 	}
-	l.rivalAt = time.Time{}
+	l.hasRival = false
 	l.conflict.Store(nil)
 	return nil
 }
@@ -352,7 +353,7 @@ func (l *lease) release() {
 	if !l.is(current) && l.Config.Peers && !l.unreachable.Load() && l.checkMarker(ctx) == nil {
 		l.allowWrites()
 	}
-	if !l.is(current) || l.denial != nil || !l.rivalAt.IsZero() {
+	if !l.is(current) || l.denial != nil || l.hasRival {
 		return
 	}
 	if l.claim.MemberID != "" {

@@ -111,7 +111,7 @@ func (m *Mirror) firstJoinRequest(id string, offer ownership.Offer) *kmsg.JoinGr
 	return req
 }
 
-// joinRequest returns the placeholder's JoinGroup request. Without other members, Kafka selects the protocol first.
+// joinRequest returns the placeholder's JoinGroup request. Without other members, Kafka selects first as the protocol.
 func (m *Mirror) joinRequest(id, member string, offer ownership.Offer, first string) *kmsg.JoinGroupRequest {
 	req := kmsg.NewPtrJoinGroupRequest()
 	req.Group, req.MemberID, req.InstanceID, req.ProtocolType = id, member, new(m.Instance()), protocolType

@@ -25,7 +25,7 @@ func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbe
 			}, nil)
 		})
 	case req.MemberEpoch == 0:
-		if firstAttempt := r.Wait.Since.IsZero(); firstAttempt {
+		if firstAttempt := !r.Wait.Waited; firstAttempt {
 			rt.removeConsumer(r, req, from, nil)
 		}
 		rt.wait(r, req.Group)

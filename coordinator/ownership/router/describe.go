@@ -16,7 +16,7 @@ import (
 // that the caller must execute the request.
 func (rt *Router) describeUnimported(r *queue.Request, id string) (serve bool) {
 	// A large request is served in pieces, one after another. They must not all wait for a broker that hangs.
-	queuedBehindTimeout := !r.Wait.Since.IsZero() && r.Wait.Since.Before(rt.describeTimedOutAt)
+	queuedBehindTimeout := r.Wait.Waited && r.Wait.Since.Before(rt.describeTimedOutAt)
 	if queuedBehindTimeout || rt.relayed >= maxRelayed {
 		return true
 	}

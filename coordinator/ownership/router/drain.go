@@ -48,7 +48,7 @@ func (rt *Router) drain(r *queue.Request, id string, from ownership.Phase) {
 		case req.MemberID != "": // a static member would be fenced if it came back after its replacement
 			rt.removeMember(r, id, req.MemberID, req.InstanceID, from, func() { rt.loop.Fail(r, kerr.UnknownMemberID.Code) })
 		default:
-			if req.InstanceID != nil && r.Wait.Since.IsZero() { // it was restarted: its old member is gone
+			if req.InstanceID != nil && !r.Wait.Waited { // it was restarted: its old member is gone
 				rt.removeMember(r, id, req.MemberID, req.InstanceID, from, nil)
 			}
 			rt.wait(r, id)

@@ -110,7 +110,7 @@ func (rt *Router) relayTimeout(r *queue.Request) (time.Duration, error) {
 	timeout, traits := rt.config.RequestTimeout, api.TraitsOf(r.Body)
 	if traits.Waits {
 		timeout = relayJoinTimeout
-	} else if !r.Wait.Since.IsZero() { // the timeout covers the earlier wait too
+	} else if r.Wait.Waited { // the timeout covers the earlier wait too
 		timeout -= time.Since(r.Wait.Since)
 	}
 	if traits.WritesOffsets && !r.Deadline.IsZero() {

@@ -27,8 +27,8 @@ func (rt *Router) split(r *queue.Request, local, others []string) {
 			part.Client.Ordinal = 0 // only the local part is deduplicated, or this one would look like a repeat
 			if i < maxConcurrentParts {
 				part.Client.Session = group.Session(uuid.New())
-			} else if part.Wait.Since.IsZero() {
-				part.Wait.Since = time.Now()
+			} else {
+				part.Wait.Begin(time.Now())
 			}
 		}
 		rt.sessions.Submit(part)
