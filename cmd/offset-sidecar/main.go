@@ -24,7 +24,7 @@ func main() {
 	subcommand.SetLocalZone(os.LookupEnv)
 	memory := daemon.ApplyMemoryLimit(os.LookupEnv)
 	signals := make(chan os.Signal, 2)
-	l := &launcher{daemon.Process{Signals: signals, Exit: os.Exit, MemoryLimit: memory, OnOpen: daemon.TuneGC}}
+	l := &launcher{daemon.Process{Signals: signals, Exit: os.Exit, MemoryLimit: memory}}
 	p := subcommand.Program{
 		Version:     versionText(),
 		Subcommands: l.commands,

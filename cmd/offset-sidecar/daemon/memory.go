@@ -1,15 +1,12 @@
 package daemon
 
 import (
-	"context"
 	"math"
 	"os"
 	"path"
 	"runtime/debug"
-	"runtime/metrics"
 	"strconv"
 	"strings"
-	"time"
 )
 
 // The part of the cgroup limit that is reserved for memory outside Go: socket buffers, kernel stacks and dirty file
@@ -18,56 +15,6 @@ const (
 	nonGoMemoryDivisor = 8 // one eighth
 	minNonGoMemory     = 24 << 20
 )
-
-// GOGC values under load and when idle. An idle process can collect more often at almost no cost.
-const (
-	gcPercentBusy, gcPercentIdle = 50, 20
-
-	gcTuneInterval         = 10 * time.Second
-	scanBytesPerCoreSecond = 1e9   // estimated scan rate of the collector
-	gcCheapCores           = 0.005 // cores used at gcPercentBusy; about three times as much at gcPercentIdle
-	gcCostlyCores          = 0.02
-)
-
-// TuneGC trades collector time for a smaller resident set, unless GOGC or GOMEMLIMIT is set. This is cheap because the
-// live heap is a few MB and bulk data is spliced or pooled.
-//
-// Call it only after the sidecar is open. Badger's first 10 MB memtable is not resident until it is written, unless it
-// reuses memory from an earlier collection, which Go must zero.
-func TuneGC() {
-	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetGCPercent(gcPercentBusy)
-		go tuneGCLoop()
-	}
-}
-
-// tuneGCLoop lowers GOGC while collection is cheap. It estimates the cost from the bytes scanned, because the runtime's
-// CPU metrics grow with unrelated load on the machine.
-func tuneGCLoop() {
-	samples := []metrics.Sample{{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/gc/scan/total:bytes"}}
-	percent, before := gcPercentBusy, uint64(0)
-	for range time.Tick(gcTuneInterval) {
-		metrics.Read(samples)
-		cycles, scanned := samples[0].Value.Uint64(), samples[1].Value.Uint64()
-		cores := float64((cycles-before)*scanned) / scanBytesPerCoreSecond / gcTuneInterval.Seconds()
-		if next := nextGCPercent(percent, cores); next != percent {
-			percent = next
-			debug.SetGCPercent(percent)
-		}
-		before = cycles
-	}
-}
-
-// nextGCPercent returns the GOGC value to use, given the current one and the cores that the collector has used.
-func nextGCPercent(percent int, cores float64) int {
-	switch {
-	case cores < gcCheapCores:
-		return gcPercentIdle
-	case cores > gcCostlyCores:
-		return gcPercentBusy
-	}
-	return percent
-}
 
 // ApplyMemoryLimit sets Go's memory limit from the cgroup limit, unless GOMEMLIMIT is set. It returns the limit in
 // effect, or 0 if there is none. Without a limit, garbage can grow until the kernel kills the process.
@@ -128,23 +75,4 @@ func cgroupMemoryLimit(read func(string) ([]byte, error)) int64 {
 		return 0
 	}
 	return lowest
-}
-
-// The schedule for releasing executable pages that only startup or a burst of load needed. A release takes about 1 ms.
-const (
-	firstReleaseDelay    = 2 * time.Second
-	releaseBackoffFactor = 8 // the second release follows joining the cluster and the first clients
-	maxReleaseInterval   = time.Minute
-)
-
-// releaseMemoryLoop releases unused executable pages until ctx is done.
-func releaseMemoryLoop(ctx context.Context) {
-	for wait := firstReleaseDelay; ; wait = min(wait*releaseBackoffFactor, maxReleaseInterval) {
-		select {
-		case <-time.After(wait):
-			releaseExecutablePages()
-		case <-ctx.Done():
-			return
-		}
-	}
 }

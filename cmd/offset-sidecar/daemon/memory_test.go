@@ -69,15 +69,3 @@ func TestFilesAreSharedBetweenTheDatabaseAndClients(t *testing.T) {
 		}
 	}
 }
-
-func TestGOGCIsLoweredOnlyWhileCollectionIsCheap(t *testing.T) {
-	percent := gcPercentBusy
-	for _, c := range []struct {
-		cores float64
-		want  int
-	}{{gcCostlyCores / 2, gcPercentBusy}, {gcCheapCores / 2, gcPercentIdle}, {3 * gcCheapCores, gcPercentIdle}, {2 * gcCostlyCores, gcPercentBusy}} {
-		if percent = nextGCPercent(percent, c.cores); percent != c.want {
-			t.Errorf("collector used %v cores: GOGC = %d, want %d", c.cores, percent, c.want)
-		}
-	}
-}

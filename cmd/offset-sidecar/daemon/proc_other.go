@@ -2,8 +2,6 @@
 
 package daemon
 
-func releaseExecutablePages() {}
-
 // openFileLimit assumes that there is no limit on this platform.
 func openFileLimit() int { return 1 << 30 }
 

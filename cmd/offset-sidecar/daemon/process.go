@@ -19,7 +19,6 @@ type Process struct {
 	Signals     <-chan os.Signal
 	Exit        func(code int) // exits immediately
 	MemoryLimit int64          // bytes available to Go; 0 means unlimited
-	OnOpen      func()         // called once a sidecar is open, before it is ready; may be nil
 	OnReady     func(*Sidecar) // called each time the sidecar becomes ready; may be nil
 	Command     *Command       // the child process; may be nil
 }
@@ -35,12 +34,8 @@ func (p *Process) Serve(config *settings.Config, logger *slog.Logger) error {
 		return err
 	}
 	defer func() { s.Close() }()
-	if p.OnOpen != nil {
-		p.OnOpen()
-	}
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	go releaseMemoryLoop(ctx)
 	ready := make(chan error, 1)
 	go func() { ready <- s.WaitActive(ctx) }()
 	for {
