@@ -282,7 +282,7 @@ func (c *conn) receiveProbeResponse(s *slot) error {
 		return c.cannotCheck(l, err)
 	}
 	l.noAckConfirmed.Store(s.noAckSentBefore)
-	l.readDeadline.setTimeout(c.proxy.config.UpstreamTimeout)
+	l.setReadTimeout(c.proxy.config.UpstreamTimeout)
 	frame, err := l.in.readWhole(4 + size)
 	if err != nil {
 		return c.cannotCheck(l, err)

@@ -53,8 +53,6 @@ type conn struct {
 	readsOffsetsTopic bool // has fetched from the local offsets topic
 	out               []byte
 	timer             *time.Timer
-	lastUpstream      *upstreamConn // used by the latest slot, if any
-	upstreamStreak    int           // consecutive slots that used lastUpstream
 }
 
 // protocolError is a protocol violation that closes the connection. Its text is logged.

@@ -71,9 +71,8 @@
 // as they stream by, because they end with broker addresses (relayShareFetch). A response to a Produce with acks=0 is
 // discarded (noacks.go).
 //
-// An idle writer blocks reading the upstream connection, instead of waiting for the reader's signal, in four cases:
+// An idle writer blocks reading the upstream connection, instead of waiting for the reader's signal, in three cases:
 //
-//   - All recent requests went to that broker, so the next response is the cheapest wakeup.
 //   - A Produce with acks=0 was just sent. A broker reports its failure by closing the connection, so the client is
 //     disconnected too. A close that comes seconds later is an idle timeout, and is hidden from the client.
 //   - The connection carries a share session (KIP-932). If it closes, the broker reassigns the session's records, so

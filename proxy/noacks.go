@@ -52,7 +52,7 @@ func (c *conn) drainUnconfirmed() {
 		return
 	}
 	if conn, ok := l.conn.(interface{ CloseWrite() error }); ok && conn.CloseWrite() == nil {
-		l.readDeadline.setAt(time.Time{})
+		_ = l.conn.SetReadDeadline(time.Time{})
 		_, _ = io.Copy(io.Discard, l.conn)
 	}
 }

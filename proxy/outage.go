@@ -90,7 +90,7 @@ func (c *conn) pollLateResponse(l *upstreamConn) bool {
 		c.pause(outagePoll)
 		return false
 	}
-	l.readDeadline.setAt(time.Now().Add(outagePoll))
+	l.setReadTimeout(outagePoll)
 	err := l.in.fill(8)
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		l.broken.Store(true)

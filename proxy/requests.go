@@ -589,26 +589,23 @@ func (c *conn) relayLarge(s slot, total int, noAck bool) error {
 // --upstream-timeout to accept each chunk. A short read deadline ends each chunk at a point where no data is between
 // the two sockets, so that the write deadline can be renewed.
 type upload struct {
-	conn         *conn
-	upstream     *upstreamConn
-	readDeadline deadline
+	conn          *conn
+	upstream      *upstreamConn
+	writeDeadline time.Time
 }
 
 func (u *upload) begin() {
-	if u.readDeadline.set == nil {
-		u.readDeadline.set = u.conn.client.SetReadDeadline
-	}
-	timeout := u.conn.proxy.config.UpstreamTimeout
-	u.readDeadline.setTimeout(timeout / 4)
-	u.upstream.writeDeadline.setTimeout(timeout + timeout/2)
+	now, timeout := time.Now(), u.conn.proxy.config.UpstreamTimeout
+	u.writeDeadline = now.Add(timeout + timeout/2)
+	_ = u.conn.client.SetReadDeadline(now.Add(timeout / 4))
+	_ = u.upstream.conn.SetWriteDeadline(u.writeDeadline)
 }
 
 func (u *upload) moved(n int, err error) error {
 	now := time.Now()
-	late := u.upstream.writeDeadline.at.Add(-u.conn.proxy.config.UpstreamTimeout / 8) // deadlines may fire a bit early
+	late := u.writeDeadline.Add(-u.conn.proxy.config.UpstreamTimeout / 8) // deadlines may fire a bit early
 	if errors.Is(err, os.ErrDeadlineExceeded) && now.Before(late) {
 		err = nil // it was the client's read deadline
-		u.readDeadline.at = time.Time{}
 	}
 	if err == nil {
 		u.upstream.lastSend.Store(now.UnixNano())

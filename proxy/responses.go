@@ -21,8 +21,6 @@ const (
 
 	shareScanBytes = 32 << 10 // bytes of a large ShareFetch response scanned at a time
 
-	watchAfterStreak = 4 // consecutive slots on an upstream connection before the writer watches it
-
 	// A broker that takes longer than retryTimeout for an idempotent request becomes a suspect, and another is tried.
 	// If no other broker is healthy, the limit is retryTimeoutAlone, or retryTimeoutDown if this one is already a
 	// suspect.
@@ -72,10 +70,6 @@ func (c *conn) write() error {
 			}
 			continue
 		}
-		if s.upstream == nil || s.upstream != c.lastUpstream {
-			c.lastUpstream, c.upstreamStreak = s.upstream, 0
-		}
-		c.upstreamStreak++
 		if err := c.respond(s); err != nil {
 			return err
 		}
@@ -137,21 +131,13 @@ func (c *conn) waitForWork(s *slot, ready <-chan struct{}, until time.Time) erro
 }
 
 // upstreamToWatch returns the upstream connection that the idle writer should read from, or nil. A connection is
-// watched if its close would signal a failed Produce with acks=0, or end a share session or a login. It is also watched
-// if it carried all recent requests, because the next response then wakes the writer without a signal from the reader.
+// watched if its close would signal a failed Produce with acks=0, or end a share session or a login.
 func (c *conn) upstreamToWatch() *upstreamConn {
 	l := c.noAckConn.Load()
 	if l == nil || !l.noAckMayFail() {
 		l = c.boundUpstream()
 	}
-	if l == nil {
-		if c.upstreamStreak < watchAfterStreak {
-			return nil
-		}
-		l = c.lastUpstream
-	}
-	if !l.dialSucceeded.Load() || l.broken.Load() {
-		c.upstreamStreak = 0
+	if l == nil || !l.dialSucceeded.Load() || l.broken.Load() {
 		return nil
 	}
 	return l
@@ -163,10 +149,10 @@ func (c *conn) boundUpstream() *upstreamConn { return cmp.Or(c.shareConn.Load(),
 // watchUpstream blocks reading from l while no response is outstanding. A slot for any other destination interrupts it.
 func (c *conn) watchUpstream(l *upstreamConn) error {
 	timeout, bound := c.proxy.config.UpstreamTimeout, l == c.boundUpstream()
-	if c.upstreamStreak < watchAfterStreak && !bound {
+	if !bound {
 		timeout = noAckRejectWindow
 	}
-	l.readDeadline.setTimeout(timeout)
+	l.setReadTimeout(timeout)
 	c.inflight.watchedUpstream.Store(l)
 	var err error
 	if c.inflight.oldest() == nil && !c.inflight.ended.Load() {
@@ -174,10 +160,7 @@ func (c *conn) watchUpstream(l *upstreamConn) error {
 	}
 	l.mu.Lock() // wait for an interrupt in progress
 	c.inflight.watchedUpstream.Store(nil)
-	if l.interrupted {
-		l.interrupted = false
-		l.readDeadline.at = time.Time{}
-	}
+	l.interrupted = false
 	l.mu.Unlock()
 	switch {
 	case c.ctx.Err() != nil:
@@ -185,7 +168,6 @@ func (c *conn) watchUpstream(l *upstreamConn) error {
 	case c.inflight.oldest() != nil:
 		return nil // a read error will recur when the slot is handled
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		c.upstreamStreak = 0
 		return nil
 	case err == nil && len(l.in.buffered()) == 0:
 		return nil
@@ -196,7 +178,6 @@ func (c *conn) watchUpstream(l *upstreamConn) error {
 	}
 	// The broker has closed the connection or sent unsolicited data.
 	l.broken.Store(true)
-	c.upstreamStreak = 0
 	switch {
 	case err != nil && l.noAckMayFail() && !l.isClosed():
 		c.close()
@@ -400,7 +381,7 @@ type download struct {
 	upstream *upstreamConn
 }
 
-func (r download) begin() { r.upstream.readDeadline.setTimeout(r.conn.proxy.config.UpstreamTimeout) }
+func (r download) begin() { r.upstream.setReadTimeout(r.conn.proxy.config.UpstreamTimeout) }
 
 func (r download) moved(n int, err error) error {
 	if n > 0 && errors.Is(err, os.ErrDeadlineExceeded) {
@@ -480,8 +461,8 @@ func (c *conn) fillResponse(l *upstreamConn, n int, timeout time.Duration) error
 	if l.outstanding.Load() == 1 {
 		since = time.Unix(0, l.lastSend.Load())
 	}
+	l.setReadTimeout(timeout)
 	for have := len(l.in.buffered()); ; {
-		l.readDeadline.setTimeout(timeout)
 		err := l.in.fill(n)
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
@@ -496,7 +477,7 @@ func (c *conn) fillResponse(l *upstreamConn, n int, timeout time.Duration) error
 		if left <= 0 {
 			return errStalled
 		}
-		l.readDeadline.setAt(time.Now().Add(left))
+		l.setReadTimeout(left)
 	}
 }
 
@@ -509,7 +490,7 @@ func (c *conn) relayRewritten(s *slot, total int) error {
 			"upstream %s response of %d bytes exceeds --max-frame (%d)",
 			kmsg.NameForKey(s.apiKey), total-4, c.proxy.config.MaxFrame)
 	}
-	l.readDeadline.setTimeout(c.proxy.config.UpstreamTimeout)
+	l.setReadTimeout(c.proxy.config.UpstreamTimeout)
 	var frame []byte
 	var err error
 	if total <= largeBuffer {

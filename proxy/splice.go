@@ -6,7 +6,6 @@ import (
 	"net"
 	"os"
 	"sync"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
@@ -288,23 +287,4 @@ func (r *recordReader) setLowWater(n int) {
 		r.lowWater = n
 		setLowWater(r.conn, n)
 	}
-}
-
-// deadline caches a connection's deadline and updates it only if it moves by more than a quarter of the timeout.
-// Setting a deadline costs as much as relaying a small frame.
-type deadline struct {
-	set func(time.Time) error
-	at  time.Time
-}
-
-func (d *deadline) setTimeout(timeout time.Duration) {
-	at := time.Now().Add(timeout)
-	if ahead := d.at.Sub(at); ahead < -timeout/4 || ahead > timeout/4 {
-		d.setAt(at)
-	}
-}
-
-func (d *deadline) setAt(at time.Time) {
-	d.at = at
-	_ = d.set(at) // fails only on a closed connection, and then so do later calls
 }

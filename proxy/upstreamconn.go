@@ -74,13 +74,11 @@ type upstreamConn struct {
 	lastSend       atomic.Int64 // time of the last send progress, in Unix nanoseconds
 
 	// Owned by the reader goroutine.
-	writeDeadline  deadline
 	lastUsed       time.Time
 	carriedProduce bool
 
 	// Owned by the writer goroutine.
 	in                 frameReader
-	readDeadline       deadline
 	responsesToDiscard int // responses still to arrive that must be discarded
 }
 
@@ -146,7 +144,6 @@ func (l *upstreamConn) tryDial() (err error) {
 	}
 	l.conn = conn
 	l.in.conn = conn
-	l.writeDeadline.set, l.readDeadline.set = conn.SetWriteDeadline, conn.SetReadDeadline
 	l.lastSend.Store(time.Now().UnixNano())
 	l.proxy.metrics.Add(tracing.UpstreamConnections, 1)
 	return nil
@@ -194,10 +191,15 @@ func (l *upstreamConn) send(frame []byte, done <-chan struct{}) error {
 		}
 	}
 	l.lastUsed = time.Now()
-	l.writeDeadline.setTimeout(l.proxy.config.UpstreamTimeout)
+	_ = l.conn.SetWriteDeadline(l.lastUsed.Add(l.proxy.config.UpstreamTimeout))
 	_, err := l.conn.Write(frame)
 	l.lastSend.Store(l.lastUsed.UnixNano())
 	return err
+}
+
+// setReadTimeout makes reads fail after timeout.
+func (l *upstreamConn) setReadTimeout(timeout time.Duration) {
+	_ = l.conn.SetReadDeadline(time.Now().Add(timeout)) // fails only on a closed connection, and then so does the read
 }
 
 // awaitWritable waits until the reader may write directly. It returns false if the connection failed or done is closed.
