@@ -112,7 +112,6 @@ func Open(c Config) (*Node, error) {
 	if c.Cluster != nil {
 		opt.Space = c.Cluster.hooks.diskSpace
 		opt.LocalOnly = c.Cluster.RequestedRole == RoleClient
-		opt.Idle = len(c.Cluster.Join) > 0
 	}
 	s, err := store.Open(opt)
 	if err != nil {

@@ -63,9 +63,6 @@ type replica struct {
 // startReplica starts raft on the store, using the transport inner. m, which may be nil, is notified of configuration
 // and leadership changes.
 func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, error) {
-	if err := n.store.Wake(); err != nil {
-		return nil, err
-	}
 	r := &replica{
 		log: n.log, store: n.store, id: n.id, electionTimeout: n.config.RaftTimeout, sendEvent: n.send, entries: n.entries,
 		inFlight:      make(chan pendingEntry, EntriesInFlight),

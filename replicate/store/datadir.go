@@ -231,12 +231,6 @@ func (f *dataDir) close(abandoned bool) error {
 	return errors.Join(err, f.lock.Truncate(0), unlockFile(f.lock), f.lock.Close())
 }
 
-// canIdle reports whether badger can run without compactors: there are few tables and no restore to resume.
-func (f *dataDir) canIdle() bool {
-	_, err := os.Stat(f.path(incomingSnapshotName))
-	return badgerdb.FewTables(f.databasePath()) && errors.Is(err, fs.ErrNotExist)
-}
-
 // checkDatabase verifies the database against the watermark before badger opens and modifies it.
 func (s *Store) checkDatabase() error {
 	if s.dir == nil {

@@ -58,7 +58,7 @@
 //
 // Badger uses at least three memtables of 10 MiB each, and about a dozen table builders of 5 MiB each. With an
 // Options.Memory below 512 MiB there are fewer memtables and the tail is shorter. After a burst of writes, the store
-// returns free heap to the operating system and pages out badger's tables.
+// returns free heap to the operating system.
 //
 // # Concurrency
 //

@@ -22,17 +22,6 @@ func (u *dbGate) enter() error {
 
 func (u *dbGate) leave() { u.active.Done() }
 
-// exclusive waits for the current users to leave and runs f. New users block until it returns.
-func (u *dbGate) exclusive(f func() error) error {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.closed {
-		return ErrClosing
-	}
-	u.active.Wait()
-	return f()
-}
-
 // close rejects new users.
 func (u *dbGate) close() {
 	u.mu.Lock()

@@ -3,18 +3,13 @@ package store
 import (
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	badger "github.com/dgraph-io/badger/v4"
-
-	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
 )
 
 // Local stores small values that belong to this node. They are neither replicated nor included in snapshots.
 type Local struct {
 	s *Store
-
-	bytesWritten atomic.Int64 // bytes written since Open
 
 	mu       sync.Mutex
 	inMemory map[string][]byte // replaces the database if Options.LocalOnly is set
@@ -44,12 +39,6 @@ func (l *Local) Put(name string, value []byte) error {
 	}
 	if err := l.s.checkSpace(); err != nil {
 		return err
-	}
-	// without compactors, writes would eventually stall
-	if l.bytesWritten.Add(int64(len(value))) > badgerdb.MemTableBytes {
-		if err := l.s.Wake(); err != nil {
-			return err
-		}
 	}
 	return l.s.update(func(txn *badger.Txn) error { return setOrDelete(txn, localKey(name), value) })
 }

@@ -38,15 +38,6 @@ func dupDescriptors(t *testing.T, dir string) {
 	}
 }
 
-// A sidecar starts the command of `run --` at about the same time as it becomes a replica.
-func TestWakeSucceedsDuringFork(t *testing.T) {
-	r := openWith(t, Options{Dir: t.TempDir(), Idle: true})
-	dupDescriptors(t, r.opt.Dir)
-	if err := r.Wake(); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestReopenSucceedsDuringFork(t *testing.T) {
 	r := openTest(t, t.TempDir())
 	id := r.ID()

@@ -6,7 +6,6 @@ const (
 	releaseAfterBytes  = 2 << 20 // also counts as load, because slow writes leave as much garbage as fast ones
 	firstReleaseTicks  = 5       // seconds after the load ends
 	secondReleaseTicks = 20      // badger has finished compacting by then
-	pageOutTicks       = 10      // repeated, because startup and compaction read tables even when idle
 )
 
 // loadTracker detects the end of a burst of writes. Badger's memtables and table builders are heap objects of several
@@ -18,7 +17,6 @@ type loadTracker struct {
 	peakPerTick    int64 // highest bytes per tick since then
 	quietTicks     int   // ticks since the load ended
 	releasePending bool
-	idleTicks      int // ticks since the last one with busyBytes or more
 }
 
 // tick takes the total bytes written, once a second, and reports whether to release memory now. It returns true twice
@@ -26,9 +24,6 @@ type loadTracker struct {
 func (c *loadTracker) tick(stored int64) bool {
 	now := stored - c.lastTotal
 	c.lastTotal, c.peakPerTick = stored, max(c.peakPerTick, now)
-	if c.idleTicks++; now >= busyBytes {
-		c.idleTicks = 0
-	}
 	if now >= min(max(c.peakPerTick/8, quietBytes), busyBytes) {
 		c.quietTicks = 0
 		c.releasePending = c.releasePending || now >= busyBytes || stored-c.totalAtRelease >= releaseAfterBytes
@@ -43,7 +38,3 @@ func (c *loadTracker) tick(stored int64) bool {
 	}
 	return c.quietTicks == firstReleaseTicks
 }
-
-// shouldPageOut reports, after tick, whether to page out badger's tables now. Under load they would be read back
-// immediately.
-func (c *loadTracker) shouldPageOut() bool { return c.idleTicks > 0 && c.idleTicks%pageOutTicks == 0 }

@@ -36,16 +36,3 @@ func TestMemoryIsReleasedTwiceAfterLoad(t *testing.T) {
 		t.Fatal("after a slow load", at)
 	}
 }
-
-func TestTablesArePagedOutOnlyWhenIdle(t *testing.T) {
-	var c loadTracker
-	var at []int
-	for second := 1; second <= 125; second++ {
-		if c.tick(int64(min(second, 100)) * busyBytes); c.shouldPageOut() {
-			at = append(at, second)
-		}
-	}
-	if len(at) != 2 || at[0] != 110 || at[1] != 120 {
-		t.Errorf("after a load of 100 s: at %v", at)
-	}
-}

@@ -15,9 +15,6 @@ type Options struct {
 	Fsync bool
 	// LocalOnly is for a node that never becomes a replica and uses only Local. Dir must be empty.
 	LocalOnly bool
-	// Idle is for a node that may never become a replica. An almost empty database then runs without compactors until
-	// Wake. They wake up 40 times a second, which is two thirds of an idle sidecar's CPU use.
-	Idle bool
 	// MinFree is the free space, in bytes, below which appends fail. 0 disables the check.
 	MinFree int64
 	// Memory is the memory limit of the process in bytes. 0 means no limit.
@@ -70,13 +67,12 @@ func (o *Options) tailLimits() (flushAt, limit int) {
 
 func (s *Store) badgerConfig() badgerdb.Config {
 	c := badgerdb.Config{
-		Fsync:        s.opt.Fsync,
-		BypassLock:   useOwnLock,
-		LowMemory:    s.opt.lowMemory(),
-		MaxFiles:     s.opt.Files,
-		Minimal:      s.opt.LocalOnly,
-		NoCompaction: s.idle.Load(),
-		Logger:       s.log,
+		Fsync:      s.opt.Fsync,
+		BypassLock: useOwnLock,
+		LowMemory:  s.opt.lowMemory(),
+		MaxFiles:   s.opt.Files,
+		Minimal:    s.opt.LocalOnly,
+		Logger:     s.log,
 	}
 	if s.dir != nil {
 		c.Dir = s.dir.databasePath()

@@ -46,12 +46,11 @@ func (s *Store) testHook(point string) {
 
 // Store is an open data directory, or its in-memory equivalent.
 type Store struct {
-	opt  Options
-	log  *slog.Logger
-	db   *badger.DB
-	dir  *dataDir // nil for an in-memory store
-	id   string
-	idle atomic.Bool // badger runs without compactors until Wake
+	opt Options
+	log *slog.Logger
+	db  *badger.DB
+	dir *dataDir // nil for an in-memory store
+	id  string
 	// nearFileLimit is set while a compaction could exceed Options.Files.
 	nearFileLimit atomic.Bool
 	gate          dbGate // tracks the users of db
@@ -138,10 +137,11 @@ func (s *Store) open() error {
 	if err := s.checkDatabase(); err != nil {
 		return err
 	}
-	s.idle.Store(s.opt.Idle && s.dir != nil && s.dir.watermark.index == 0 && s.dir.canIdle())
-	if err := s.openDatabase(); err != nil {
+	db, err := badgerdb.Open(s.badgerConfig())
+	if err != nil {
 		return s.openError(err)
 	}
+	s.db = db
 	if err := s.load(); err != nil {
 		if cerr := s.closeDatabase(); cerr != nil {
 			s.log.Warn("failed to close the database", "dir", s.opt.Dir, "err", cerr)
@@ -150,58 +150,6 @@ func (s *Store) open() error {
 		return err
 	}
 	return nil
-}
-
-func (s *Store) openDatabase() error {
-	db, err := badgerdb.Open(s.badgerConfig())
-	if err != nil {
-		return err
-	}
-	s.db = db
-	return nil
-}
-
-// Wake reopens an idle database with its compactors running. Call it before starting raft on the store. It does nothing
-// if the database is not idle; see Options.Idle.
-func (s *Store) Wake() error {
-	if !s.idle.Load() {
-		return nil
-	}
-	s.compactor.passMu.Lock() // a compaction writes while it reads, which would deadlock with exclusive
-	defer s.compactor.passMu.Unlock()
-	s.flushMu.Lock()
-	defer s.flushMu.Unlock()
-	return s.gate.exclusive(func() error {
-		if !s.idle.Load() {
-			return nil
-		}
-		if err := errors.Join(s.Err(), s.dir.guard.checkClose()); err != nil {
-			return err
-		}
-		s.idle.Store(false)
-		err := s.reopen()
-		if err != nil { // the old database is closed and there is no new one
-			s.gate.closed = true
-			err = fmt.Errorf("reopen database in %s: %w", s.opt.Dir, err)
-			s.fatal(err)
-		}
-		return err
-	})
-}
-
-func (s *Store) reopen() error {
-	err := s.closeDatabase()
-	if err == nil && s.Abandoned() {
-		err = ErrNoSpace
-	}
-	if err == nil {
-		err = s.openDatabase()
-	}
-	if err != nil {
-		return err
-	}
-	s.txnVersion.Store(0) // badger's versions may restart lower after any open
-	return s.raftLog.initWatermark()
 }
 
 // load replays the journal, reads the in-memory state from the database, and checks that no acknowledged write is
@@ -421,9 +369,6 @@ func (s *Store) maintenanceLoop() {
 			}
 			if load.tick(s.raftLog.totalBytesWritten()) {
 				debug.FreeOSMemory()
-			}
-			if load.shouldPageOut() && s.dir != nil {
-				badgerdb.PageOutTables(s.dir.databasePath())
 			}
 			if time.Since(last) < flushInterval {
 				continue

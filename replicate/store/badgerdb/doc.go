@@ -45,13 +45,6 @@
 //
 // Test: TestTableBuildersAreReleased.
 //
-// # Paging out tables
-//
-// Badger maps every table, and its pages then stay resident. [PageOutTables] finds the mappings in /proc/self/maps and
-// evicts them.
-//
-// Test (store): TestPagedOutTablesStayReadable.
-//
 // # Staying below the open-file limit
 //
 // A compaction that cannot create a table loses its records. Tables are larger when the limit is low, and

@@ -41,9 +41,3 @@ func baseLevelSize(o badger.Options) int64 {
 	}
 	return baseLevelBytes
 }
-
-// FewTables reports whether the database in dir has so few tables that its compactors would have nothing to do.
-func FewTables(dir string) bool {
-	tables, err := filepath.Glob(filepath.Join(dir, "*"+TableSuffix))
-	return err == nil && len(tables) < LevelZeroTables
-}

@@ -23,14 +23,13 @@ const (
 
 // Config describes a database to Open.
 type Config struct {
-	Dir          string // empty for an in-memory database
-	Fsync        bool   // sync each transaction before Commit returns
-	BypassLock   bool   // the caller has locked the directory, so badger need not
-	LowMemory    bool   // use fewer memtables
-	MaxFiles     int    // limit on open files; 0 means no limit
-	Minimal      bool   // the database will stay almost empty: use a small memtable and no compactors
-	NoCompaction bool   // start no compactors; writes stall once level 0 is full
-	Logger       *slog.Logger
+	Dir        string // empty for an in-memory database
+	Fsync      bool   // sync each transaction before Commit returns
+	BypassLock bool   // the caller has locked the directory, so badger need not
+	LowMemory  bool   // use fewer memtables
+	MaxFiles   int    // limit on open files; 0 means no limit
+	Minimal    bool   // the database will stay almost empty: use a small memtable and no compactors
+	Logger     *slog.Logger
 }
 
 // Open opens or creates a database. Call Verify first. A panic or memory fault inside badger is returned as an error.
@@ -92,9 +91,6 @@ func (c Config) options() badger.Options {
 		WithLogger(badgerLogger{c.Logger})
 	if c.Minimal { // compactors would wake up 40 times a second for nothing
 		o = o.WithMemTableSize(1 << 20).WithValueThreshold(64 << 10).WithNumCompactors(0)
-	}
-	if c.NoCompaction {
-		o = o.WithNumCompactors(0)
 	}
 	// Up to this size, the tree has only level 0 and the last level. With badger's default of 10 MiB, each byte was
 	// written once more for level 5, and with large commits again for level 4.

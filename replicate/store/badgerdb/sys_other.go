@@ -4,6 +4,3 @@ package badgerdb
 
 // SyncWALs does nothing: only Linux is known to flush writes to a mapping when its file is synced.
 func SyncWALs(string) error { return nil }
-
-// PageOutTables does nothing on this platform.
-func PageOutTables(string) {}
