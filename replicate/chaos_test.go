@@ -155,7 +155,7 @@ func (c *chaos) start(slot int) {
 		}
 		config.RaftTimeout = 300 * time.Millisecond
 		hooks := testHooks{
-			dial: c.net.dialer(slot), faults: chaosFaults{c.net, slot},
+			dial: c.net.dialer(slot), wrapTransport: withFaults(chaosFaults{c.net, slot}),
 			wrapLogStore: func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, c.disks[slot]} },
 		}
 		if !c.real {

@@ -88,7 +88,7 @@ func (r WaitReason) Error() string { return string(r) }
 // testHooks lets tests inject faults and shorten timeouts. It is zero in production.
 type testHooks struct {
 	dial            func(ctx context.Context, network, addr string) (net.Conn, error) // dials peer ports
-	faults          faultInjector                                                     // applied to raft RPCs
+	wrapTransport   func(raft.Transport) raft.Transport                               // wraps the raft transport
 	wrapLogStore    func(raft.LogStore) raft.LogStore                                 // wraps the raft log
 	gossipTiming    *gossip.Timing
 	bootstrapTiming *bootstrapTiming

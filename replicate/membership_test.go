@@ -263,7 +263,7 @@ func TestHandOverFailsIfAnotherVoterWins(t *testing.T) {
 	t.Parallel()
 	mute := make([]muted, 3)
 	f := newFleet(t, 3, func(i int, c *Config) {
-		c.Cluster.hooks.faults = &mute[i]
+		c.Cluster.hooks.wrapTransport = withFaults(&mute[i])
 		c.Cluster.hooks.transferWait = time.Minute // the transferee always responds in time
 		c.RaftTimeout = 2 * time.Second            // Close can take twice this, and must stay within closeTimeout
 	})

@@ -83,12 +83,6 @@ func (p *pipeline) AppendEntries(
 	defer func() { <-p.sendLock }()
 	rest := p.unsent(args)
 	c.sentAhead = rest == nil
-	times := 1
-	if p.transport.faults != nil && !c.sentAhead {
-		if times = p.transport.faults.request(p.id); times == 0 {
-			return nil, errDropped
-		}
-	}
 	p.mu.Lock()
 	p.calls = append(p.calls, c)
 	p.mu.Unlock()
@@ -96,15 +90,7 @@ func (p *pipeline) AppendEntries(
 		p.wake()
 		return c, nil
 	}
-	err := p.send(rest, resp, c)
-	for range times - 1 {
-		if err != nil {
-			break
-		}
-		duplicate := *rest // copy, because requests are identified by pointer
-		err = p.send(&duplicate, new(raft.AppendEntriesResponse), nil)
-	}
-	if err != nil {
+	if err := p.send(rest, resp, c); err != nil {
 		p.handleError(args.Term, err)
 		return nil, err
 	}
@@ -154,8 +140,7 @@ func (p *pipeline) sendAheadLoop() {
 		select {
 		case args := <-p.aheadQueue:
 			p.sendLock <- struct{}{}
-			if args.Term == p.term && args.PrevLogEntry == p.lastSent &&
-				(p.transport.faults == nil || p.transport.faults.request(p.id) > 0) {
+			if args.Term == p.term && args.PrevLogEntry == p.lastSent {
 				if err := p.send(args, new(raft.AppendEntriesResponse), nil); err != nil {
 					p.rejectAhead(new(raft.AppendEntriesResponse)) // there will be no response
 					p.handleError(args.Term, err)
@@ -209,12 +194,9 @@ func (p *pipeline) handleResponse(f raft.AppendFuture) {
 	}
 	// Raft never checks the error. It treats a response without Success as a failure.
 	err, resp := f.Error(), f.Response()
-	switch {
-	case err != nil:
+	if err != nil {
 		p.handleError(s.args.Term, err)
-	case p.transport.faults != nil && !p.transport.faults.response(p.id):
-		*resp = raft.AppendEntriesResponse{} // a lost response ends the pipeline
-	default:
+	} else {
 		p.transport.handleResult(p.id, s, resp, nil)
 	}
 	accepted := err == nil && resp.Success

@@ -80,6 +80,9 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	if !n.send(Event{Kind: Reset}) {
 		return nil, errClosing
 	}
+	if m != nil && m.config.hooks.wrapTransport != nil {
+		inner = m.config.hooks.wrapTransport(inner)
+	}
 	r.transport = newTransport(inner)
 	r.transport.loading, r.transport.tracer = n.loading, n.config.Tracer
 	r.transport.insync.logger, r.transport.insync.leaderLease = n.log, raftConfig(n.config, n.id).LeaderLeaseTimeout
@@ -88,7 +91,7 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	}
 	var logStore raft.LogStore = n.store.RaftLog()
 	if m != nil {
-		r.transport.faults, r.transferWait = m.config.hooks.faults, m.config.hooks.transferWait
+		r.transferWait = m.config.hooks.transferWait
 		if m.config.hooks.wrapLogStore != nil {
 			logStore = m.config.hooks.wrapLogStore(logStore)
 		}

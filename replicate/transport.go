@@ -32,7 +32,6 @@ type transport struct {
 	log      *watchedLog               // nil until watchLog
 	tracer   *tracing.Tracer           // set before raft starts
 	stopping atomic.Bool               // the replica is shutting down; send nothing that would keep us leader
-	faults   faultInjector             // set by tests before raft starts; otherwise nil
 	// loading reports whether the coordinator is still loading its state, in which case other voters campaign first. It
 	// is set before raft starts.
 	loading func() bool
@@ -51,14 +50,6 @@ type transport struct {
 	workers sync.WaitGroup // goroutines started by spawn
 }
 
-// faultInjector lets tests drop, duplicate and delay RPCs. A method delays an RPC by sleeping.
-type faultInjector interface {
-	// request returns how many times to send a request. If it returns 0, the request fails with errDropped.
-	request(to raft.ServerID) (times int)
-	// response reports whether to deliver a response.
-	response(from raft.ServerID) bool
-}
-
 // peerState is the transport's state for one peer.
 type peerState struct {
 	pinging           atomic.Bool // pingOne is running
@@ -74,15 +65,6 @@ var (
 // errHung is returned instead of sending when a local log write has exceeded hungWriteTimeout or the replica is
 // shutting down.
 var errHung = errors.New("local raft log write is stuck, or the sidecar is shutting down")
-
-// errDropped is the error of a request dropped by a faultInjector. It counts as a timeout, not as a closed connection.
-var errDropped error = droppedError{}
-
-type droppedError struct{}
-
-func (droppedError) Error() string   { return "dropped by a test" }
-func (droppedError) Timeout() bool   { return true }
-func (droppedError) Temporary() bool { return true }
 
 // errLoading is returned by a node that declines to campaign because it is still loading. Its text is a wire constant:
 // raft's transport carries only the text, and released peers compare it.
@@ -259,23 +241,8 @@ func (t *transport) AppendEntries(
 		return err
 	}
 	s := t.beginRequest(id, args)
-	err := t.withFaults(id, func() error { return t.Transport.AppendEntries(id, target, args, resp) })
+	err := t.Transport.AppendEntries(id, target, args, resp)
 	t.handleResult(id, s, resp, err)
-	return err
-}
-
-// withFaults runs call, subject to the fault injector.
-func (t *transport) withFaults(id raft.ServerID, call func() error) error {
-	if t.faults == nil {
-		return call()
-	}
-	err := errDropped
-	for range t.faults.request(id) {
-		err = call()
-	}
-	if err == nil && !t.faults.response(id) {
-		return errDropped
-	}
 	return err
 }
 
@@ -340,14 +307,7 @@ func (t *transport) InstallSnapshot(
 		return errHung
 	}
 	s := sentRequest{barrierStamp: t.barriers.lastStamp.Load(), prevLastIndex: noIndex}
-	if t.faults != nil && t.faults.request(id) == 0 { // never duplicated, because data can be read only once
-		return errDropped
-	}
-	err := t.Transport.InstallSnapshot(id, target, args, resp, data)
-	if err == nil && t.faults != nil && !t.faults.response(id) {
-		err = errDropped
-	}
-	if err != nil {
+	if err := t.Transport.InstallSnapshot(id, target, args, resp, data); err != nil {
 		t.handleError(id, args.Term, err)
 		return err
 	}
@@ -358,9 +318,9 @@ func (t *transport) InstallSnapshot(
 // retryOnStaleConn repeats call while it fails on a closed pooled connection, as happens after the peer restarts. Raft
 // asks each voter only once per election, so a lost vote could cost a whole election timeout. Vote requests are
 // idempotent.
-func (t *transport) retryOnStaleConn(id raft.ServerID, call func() error) (err error) {
+func retryOnStaleConn(call func() error) (err error) {
 	for range raftPoolSize + 1 {
-		err = t.withFaults(id, call)
+		err = call()
 		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
 			break
 		}
@@ -376,7 +336,7 @@ func (t *transport) RequestVote(
 	if c := t.configuration(); len(c.Servers) > 0 && roleIn(c, t.id) != RoleVoter {
 		return raft.ErrNotVoter
 	}
-	return t.retryOnStaleConn(id, func() error { return t.Transport.RequestVote(id, target, args, resp) })
+	return retryOnStaleConn(func() error { return t.Transport.RequestVote(id, target, args, resp) })
 }
 
 // RequestPreVote implements raft.WithPreVote. A loading node sends no pre-votes until the leader has been missing for
@@ -393,14 +353,7 @@ func (t *transport) RequestPreVote(
 		time.Since(r.LastContact()) < loadingGraceTimeouts*r.ReloadableConfig().ElectionTimeout {
 		return errLoading
 	}
-	return t.retryOnStaleConn(id, func() error { return p.RequestPreVote(id, target, args, resp) })
-}
-
-// TimeoutNow asks another voter to campaign.
-func (t *transport) TimeoutNow(
-	id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
-) error {
-	return t.withFaults(id, func() error { return t.Transport.TimeoutNow(id, target, args, resp) })
+	return retryOnStaleConn(func() error { return p.RequestPreVote(id, target, args, resp) })
 }
 
 // SetHeartbeatHandler does nothing, so heartbeats take the normal path. Raft's fast path runs concurrently with its

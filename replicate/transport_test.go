@@ -158,8 +158,8 @@ func startCluster(t *testing.T, voters, standbys int, connect func(*cluster, *ra
 	var all raft.Configuration
 	for i := range voters + standbys {
 		m := &raftMember{id: raft.ServerID(fmt.Sprintf("node-%d", i)), log: newGatedLog(), fsm: &countFSM{}}
-		m.t = newTransport(connect(c, m))
-		m.t.faults, m.t.loading = memberFaults{c.net, m.id}, m.loading.Load
+		m.t = newTransport(faultyTransport{connect(c, m), memberFaults{c.net, m.id}})
+		m.t.loading = m.loading.Load
 		m.t.insync.logger = testLogger().With("at", m.id)
 		s := raft.Server{ID: m.id, Address: raft.ServerAddress(m.id)}
 		if i >= voters {
