@@ -67,6 +67,12 @@ func Reserve(n int) (int, error) {
 }
 
 func portsFree(base, n int) bool {
+	// A child that is forked during a probe would keep the listener open until its exec. Elsewhere, net.Listen takes
+	// this lock itself, and taking it twice could deadlock.
+	if runtime.GOOS == "linux" {
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
 	for p := base; p < base+n; p++ {
 		for _, host := range []string{"127.0.0.1", "[::1]"} {
 			l, err := net.Listen("tcp", fmt.Sprintf("%s:%d", host, p))
