@@ -228,6 +228,8 @@ func (s *session) finishAttempt(c *call, result outcome, returned bool) {
 	}
 	s.targetInactive = true
 	// The next active sidecar repeats a KIP-848 assignment, but does not track those of share or streams groups.
+	// Unlike Kafka: their heartbeats get COORDINATOR_LOAD_IN_PROGRESS instead of a broken connection. Clients then send
+	// a full heartbeat.
 	if api.TraitsOf(c.request).UpstreamOnly() && api.IsIncrementalHeartbeat(c.request) {
 		s.complete(c, outcome{response: api.ErrorResponse(c.request, api.TimeoutCode(c.request))})
 		return

@@ -41,7 +41,7 @@ func (s *State) serveConsumer(in *Input) bool {
 type consumerGroup struct {
 	machineBase
 	epoch           int32 // bumped when members, subscriptions or topics change
-	assignmentEpoch int32 // the epoch for which the target assignment was computed
+	assignmentEpoch int32 // the epoch for which the target assignment was computed; lags while empty, as in Kafka 4.3
 	stateTimestamp  int64 // Unix milliseconds at which the last rebalance started or ended
 	removalEpoch    int32 // the epoch at which RemoveMembers last emptied the group; not replicated
 

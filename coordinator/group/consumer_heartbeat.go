@@ -389,6 +389,7 @@ func (n *consumerGroup) updateMember(
 		m = &consumerMember{profile: p}
 		n.addAndStore(s, m)
 	case m.id != p.id:
+		// Only a restarted member's new assignor starts a rebalance. From Kafka 4.4, any member's can.
 		assignor := n.assignorName(&s.cfg.Consumer)
 		m = n.replaceMember(s, m, p.id)
 		if n.setProfile(s, m, p); n.epoch == before && assignor != n.assignorName(&s.cfg.Consumer) { // as in Kafka 4.4

@@ -69,6 +69,7 @@ func (n *consumerGroup) committed(s *State, id string) {
 //
 // Unlike Kafka: a member that RemoveMembers has removed may still fetch. An application whose transaction was rejected
 // calls committed() to rewind, and the Java client throws the error instead of rejoining.
+// The error remains after a failover, or if direct KIP-848 consumers are in the group.
 func (n *consumerGroup) validateFetch(id *string, epoch int32) int16 {
 	if id == nil && epoch < 0 || epoch > 0 && epoch <= n.removalEpoch {
 		return 0

@@ -131,6 +131,7 @@ func (s *State) expireGroupOffsets(g *group, checks int) (checked int, finished 
 		o, ok := decodeOffset(p.value)
 		// Unlike Kafka: any use of the group counts, so offsets that are read but rarely committed do not expire.
 		// A commit or import after the group became empty also restarts the retention period.
+		// After a clean stop has released the group, fetches do not count until its next join or commit.
 		if expired := o.expiresAt != -1 && now >= o.expiresAt ||
 			o.expiresAt == -1 && now-max(o.committedAt, base, lastUsed) >= retention; ok && expired {
 			keys = append(keys, appendOffsetKey(nil, g.id, t.name(), p.partition))

@@ -112,6 +112,8 @@ func (s *State) rewriteOffsets(g *group, topics []string, change func(c *committ
 
 // A commit does not wait for the upstream cluster, so it is stamped from a snapshot that may predate a recreation of
 // the topic. It is unverified until a later snapshot confirms or corrects the stamp.
+// If the active sidecar fails first, the stamp is never corrected: an offset committed just after a recreation stays
+// hidden, and one committed during an upstream outage is checked only by cluster id.
 
 // minRecreateTime is too short to delete and recreate a topic. Whatever the upstream cluster reports this soon after a
 // commit was already true at the commit.

@@ -44,6 +44,7 @@ func (s *State) UsesOnlyLocalTopic(req kmsg.Request, topics Topics) bool {
 
 // SplitLocal splits a single-group request that is bound for the upstream cluster into the part for the local offsets
 // topic and the rest. Either may be nil. The local part carries no member, because the members are upstream.
+// So a commit for only the local topic is not checked against the membership.
 func (s *State) SplitLocal(req kmsg.Request, topics Topics) (own, rest kmsg.Request) {
 	switch req := req.(type) {
 	case *kmsg.OffsetCommitRequest:

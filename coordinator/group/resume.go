@@ -64,7 +64,8 @@ func (s *State) mayResume(c *classicGroup, m *member, j *joinRequest) bool {
 		s.now.Sub(time.UnixMilli(started)).Abs() > m.sessionTimeout {
 		return false
 	}
-	// Java's enforceRebalance and franz-go's ForceRebalance send these reasons.
+	// Java's enforceRebalance and franz-go's ForceRebalance send these reasons, but only on the first attempt to join.
+	// Java does so only from 3.2, and without a custom reason.
 	reason := stringOrEmpty(j.Reason)
 	forced := strings.Contains(reason, "enforced by user") || strings.Contains(reason, "ForceRebalance")
 	sameSettings := m.sessionTimeout == j.sessionTimeout && m.rebalanceTimeout == j.rebalanceTimeout &&

@@ -27,6 +27,8 @@ func resolve(base group.Base, local, upstream int64) int64 {
 	case local == none, upstream == none: // a deletion never wins against a commit
 		return max(local, upstream)
 	case local < max(base.Stored, base.Sent), upstream < base.Stored: // a rewind
+		// An upstream reset counts as a rewind only if it is below the last confirmed write. One that is only below an
+		// unconfirmed write looks like progress, so the higher offset wins.
 		return min(local, upstream)
 	}
 	return max(local, upstream)

@@ -95,6 +95,9 @@ type obstacle struct {
 }
 
 // blocks reports whether others have the group, so that the sidecars must not serve it.
+//
+// Obstacles are not replicated. After a failover or forgetAfter, a group that cannot be read because access is denied
+// can be served again, even if the others are still reading it.
 func (o *obstacle) blocks() bool { return o.kind >= otherMembers }
 
 // isReportedAsBlocked reports whether others have the group, and it counts as blocked in the status. It does not if its

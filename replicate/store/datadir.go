@@ -18,6 +18,7 @@ import (
 
 const (
 	// FormatVersion is the newest data directory format that this release can read.
+	// A new format needs a test archive like replicate/testdata/store-1.tar.gz.
 	FormatVersion = 2
 	// formatWithoutJournal is the format of a new or cleanly closed directory.
 	formatWithoutJournal = 1
