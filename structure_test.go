@@ -41,6 +41,7 @@ const (
 	hclog = "github.com/hashicorp/go-hclog"
 	uuid  = "github.com/google/uuid"
 	sys   = "golang.org/x/sys"
+	xtext = "golang.org/x/text"
 	cli   = "github.com/urfave/cli/v2"
 	yaml  = "gopkg.in/yaml.v3"
 
@@ -77,12 +78,12 @@ var importRules = map[string]importRule{
 	"replicate/peer":           {allow: []string{"internal/certfile", "tracing", uuid, sys}},
 	"replicate/peer/peertest":  {}, // for tests only, so no rule allows importing it
 	"replicate/store/decode":   {deny: []string{"net", "os"}, lowLevel: true},
-	"replicate/store":          {allow: []string{"github.com/dgraph-io/badger/v4", "replicate/store/badgerdb", "replicate/store/decode", raft}, deny: []string{"net"}, lowLevel: true},
+	"replicate/store":          {allow: []string{"github.com/dgraph-io/badger/v4", "replicate/store/badgerdb", "replicate/store/decode", raft, uuid}, deny: []string{"net"}, lowLevel: true},
 	"replicate/store/badgerdb": {allow: []string{"github.com/dgraph-io/badger/v4", "github.com/dgraph-io/ristretto/v2", "replicate/store/decode", sys}, deny: []string{"net"}, lowLevel: true},
 	"upstream":                 {allow: []string{"wire", "coordinator/api", "upstream/auth", "tracing", kgo, kvers, kadm, kmsg, kerr, kbin}},
 	"upstream/auth": {allow: []string{"wire", kgo, kmsg, kerr, "github.com/twmb/franz-go/pkg/sasl",
 		"github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go", "github.com/jcmturner/gokrb5/v8",
-		"github.com/pavlo-v-chernykh/keystore-go", "software.sslmate.com/src/go-pkcs12", "github.com/youmark/pkcs8"}},
+		"github.com/pavlo-v-chernykh/keystore-go", "software.sslmate.com/src/go-pkcs12", "github.com/youmark/pkcs8", xtext}},
 	"internal/certfile": {},
 	"internal/loopback": {},
 	"internal/peek":     {allow: []string{"internal/phrase", kgo, kadm, kmsg, kerr}},
@@ -97,13 +98,13 @@ var importRules = map[string]importRule{
 		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/ownership/mirror", "coordinator/ownership", "coordinator/ownership/router", "coordinator/topic", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
 	program + "/ctl": {allow: []string{"internal/peek", "coordinator/lag", "coordinator/report", program + "/subcommand", program + "/identify", program + "/status", program + "/settings", "internal/phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/api", "coordinator/group", "coordinator/ownership/mirror", "coordinator/ownership", "coordinator/ownership/router", "replicate", "replicate/store", "upstream", "upstream/auth", kgo, kvers, kadm, kmsg, kerr,
-		"github.com/hashicorp/memberlist", "golang.org/x/text", cli, yaml}},
+		"github.com/hashicorp/memberlist", xtext, cli, yaml}},
 	program + "/manifest":   {allow: []string{program + "/subcommand", program + "/settings", program + "/exit", "replicate", cli, yaml}, deny: []string{"net/http"}},
 	program + "/devkafka":   {allow: []string{"github.com/twmb/franz-go/pkg/kfake", kgo, kvers, kmsg}},
 	program + "/subcommand": {allow: []string{program + "/settings", "internal/phrase", program + "/exit", "coordinator", "replicate", cli}, deny: []string{"net", "net/http"}},
 	program + "/identify":   {allow: []string{"admin", "upstream", "upstream/auth", "wire", kmsg, kerr}},
 	program + "/status":     {allow: []string{"internal/phrase", "coordinator", "coordinator/ownership", "replicate"}, deny: []string{"net", "net/http"}},
-	program + "/settings":   {allow: []string{"internal/certfile", "coordinator/lag", "internal/phrase", "proxy", "coordinator", "coordinator/group", "coordinator/ownership/mirror", "coordinator/ownership", "replicate", "upstream/auth", "tracing", yaml}, deny: []string{"net/http"}},
+	program + "/settings":   {allow: []string{"internal/certfile", "coordinator/lag", "internal/phrase", "proxy", "coordinator", "coordinator/group", "coordinator/ownership/mirror", "coordinator/ownership", "replicate", "upstream/auth", "tracing", xtext, yaml}, deny: []string{"net/http"}},
 	program + "/exit":       {deny: []string{"os"}, lowLevel: true},
 	program + "/cmdtest":    {allow: []string{program + "/devkafka", "internal/loopback", "internal/wait", kgo, kvers, kmsg, kerr}}, // for tests only, so no rule allows importing it
 }

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	badger "github.com/dgraph-io/badger/v4"
+	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
 	"github.com/offset-sidecar/offset-sidecar/replicate/store/badgerdb"
@@ -191,7 +191,7 @@ func (s *Store) load() error {
 		return err
 	}
 	if id == nil {
-		id = []byte(newUUID())
+		id = []byte(uuid.NewString())
 		if err := s.local.Put(nodeIDKey, id); err != nil {
 			return fmt.Errorf("write node ID: %w", err)
 		}
@@ -201,14 +201,6 @@ func (s *Store) load() error {
 }
 
 const nodeIDKey = "node-id"
-
-func newUUID() string {
-	var u [16]byte
-	_, _ = rand.Read(u[:]) // never fails (crypto/rand since Go 1.24)
-	u[6] = u[6]&0x0f | 0x40
-	u[8] = u[8]&0x3f | 0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", u[:4], u[4:6], u[6:8], u[8:10], u[10:])
-}
 
 // ID returns the node ID, a UUID generated with the database. It is never derived from a host or pod name, because a
 // name can return with an empty disk.

@@ -2,12 +2,14 @@ package auth
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"strconv"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // parseProperties parses a file like java.util.Properties, with the same comments, escapes, continuation lines and line
@@ -39,18 +41,7 @@ func parseProperties(file []byte) (map[string]string, error) {
 // decodeText converts a file to a string. Each line is read as UTF-8 if it is valid, and otherwise as Latin-1, which
 // Java uses for all properties files. A byte order mark, as Windows tools write, selects the encoding and is removed.
 func decodeText(file []byte) string {
-	for bom, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
-		if rest, wide := bytes.CutPrefix(file, []byte(bom)); wide {
-			units := make([]uint16, len(rest)/2)
-			for i := range units {
-				units[i] = order.Uint16(rest[2*i:])
-			}
-			return string(utf16.Decode(units))
-		}
-	}
-	if file = bytes.TrimPrefix(file, []byte("\ufeff")); utf8.Valid(file) {
-		return string(file)
-	}
+	file, _, _ = transform.Bytes(unicode.BOMOverride(transform.Nop), file) // never fails
 	var text strings.Builder
 	for line := range bytes.Lines(file) {
 		if utf8.Valid(line) {

@@ -1,8 +1,6 @@
 package settings
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -10,9 +8,10 @@ import (
 	"slices"
 	"strings"
 	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
 
+	unicodes "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 	"gopkg.in/yaml.v3"
 )
 
@@ -20,8 +19,10 @@ import (
 // The parser would report a misleading line and cause, or silently read different keys and values. CheckYAML returns
 // nil for all other syntax errors.
 func CheckYAML(content []byte) error {
-	text := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(decodeUTF16(content))
-	lines := strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n")
+	// Like the parser, accept UTF-16 after a byte order mark. Decoding never fails.
+	content, _, _ = transform.Bytes(unicodes.BOMOverride(transform.Nop), content)
+	text := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(content))
+	lines := strings.Split(text, "\n")
 	for i, line := range lines {
 		if !utf8.ValidString(line) {
 			return fmt.Errorf("line %d: the text is not UTF-8 "+
@@ -32,24 +33,6 @@ func CheckYAML(content []byte) error {
 		return err
 	}
 	return checkSpaces(lines)
-}
-
-// decodeUTF16 converts content that starts with a UTF-16 byte order mark, as the parser does.
-func decodeUTF16(content []byte) string {
-	var order binary.ByteOrder
-	switch {
-	case bytes.HasPrefix(content, []byte{0xff, 0xfe}):
-		order = binary.LittleEndian
-	case bytes.HasPrefix(content, []byte{0xfe, 0xff}):
-		order = binary.BigEndian
-	default:
-		return string(content)
-	}
-	units := make([]uint16, len(content)/2)
-	for i := range units {
-		units[i] = order.Uint16(content[2*i:])
-	}
-	return string(utf16.Decode(units))
 }
 
 var markdownFence = regexp.MustCompile("^\\s*(```|~~~)")
