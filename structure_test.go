@@ -42,6 +42,7 @@ const (
 	uuid  = "github.com/google/uuid"
 	sys   = "golang.org/x/sys"
 	xtext = "golang.org/x/text"
+	btree = "github.com/google/btree"
 	cli   = "github.com/urfave/cli/v2"
 	yaml  = "gopkg.in/yaml.v3"
 
@@ -57,10 +58,10 @@ var importRules = map[string]importRule{
 	"coordinator/coordinatortest": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/ownership/mirror", "coordinator/ownership",
 		"coordinator/report", "internal/syncbuf", "replicate", "tracing", kmsg, kerr, uuid}}, // for tests only, so no rule allows importing it
 	"coordinator/api": {allow: []string{kmsg, kerr}, deny: []string{"net", "sync", "time"}, lowLevel: true},
-	"coordinator/group": {allow: []string{"coordinator/api", kmsg, kerr, kbin, "github.com/klauspost/compress/s2"}, lowLevel: true,
+	"coordinator/group": {allow: []string{"coordinator/api", kmsg, kerr, kbin, btree, "github.com/klauspost/compress/s2"}, lowLevel: true,
 		deny: []string{"net", "os", "log", "log/slog", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand", "context"}},
 	// It uses log/slog only for levels, and context only for its errors.
-	"coordinator/ownership": {allow: []string{"coordinator/api", "coordinator/group", "internal/phrase", kmsg, kerr, kbin}, lowLevel: true,
+	"coordinator/ownership": {allow: []string{"coordinator/api", "coordinator/group", "internal/phrase", kmsg, kerr, kbin, btree}, lowLevel: true,
 		deny: []string{"net", "os", "log", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand"}},
 	"coordinator/panics": {},
 	"coordinator/queue":  {allow: []string{"coordinator/panics", "coordinator/group", "coordinator/ownership", "tracing", kmsg}, deny: []string{"net", "sync"}},

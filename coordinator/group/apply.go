@@ -2,7 +2,6 @@ package group
 
 import (
 	"bytes"
-	"cmp"
 	"iter"
 	"math"
 	"unique"
@@ -13,11 +12,11 @@ import (
 type group struct {
 	id            string
 	partition     int32
-	commitCount   uint32                   // offsets committed since activation
-	records       *records                 // nil for most groups, which only have offsets
-	lastUsedValue []byte                   // the record of when the group was last used, at a coarse resolution
-	importRecord  []byte                   // the record of the offset import from upstream; outlives the group
-	offsets       sortedList[topicOffsets] // by topic
+	commitCount   uint32   // offsets committed since activation
+	records       *records // nil for most groups, which only have offsets
+	lastUsedValue []byte   // the record of when the group was last used, at a coarse resolution
+	importRecord  []byte   // the record of the offset import from upstream; outlives the group
+	offsets       sortedList[string, topicOffsets]
 
 	runtime  *machineBase
 	lastUsed int64 // Unix milliseconds of the last use since activation; 0 if none
@@ -27,23 +26,26 @@ type group struct {
 // are kept in lists rather than maps. Names are interned, because a million keys may share a few hundred topics.
 type topicOffsets struct {
 	topic unique.Handle[string]
-	list  sortedList[partitionOffset]
+	list  sortedList[int32, partitionOffset]
 }
 
 func (t *topicOffsets) name() string { return t.topic.Value() }
+func (t topicOffsets) key() string   { return t.topic.Value() }
 
-// searchTopic returns the position of a topic's offsets, or the position at which to insert them.
-func (g *group) searchTopic(name string) (position, bool) {
-	return g.offsets.search(func(t *topicOffsets) int { return cmp.Compare(t.name(), name) })
+func (t *topicOffsets) all() iter.Seq[*partitionOffset] { return t.list.from(math.MinInt32) }
+
+func (t *topicOffsets) clone() []partitionOffset {
+	list := make([]partitionOffset, 0, t.list.len())
+	for p := range t.all() {
+		list = append(list, *p)
+	}
+	return list
 }
+
+func (g *group) allTopics() iter.Seq[*topicOffsets] { return g.offsets.from("") }
 
 // topic returns the offsets of a topic, or nil if there are none. The result is valid until the next record is applied.
-func (g *group) topic(name string) *topicOffsets {
-	if p, ok := g.searchTopic(name); ok {
-		return g.offsets.at(p)
-	}
-	return nil
-}
+func (g *group) topic(name string) *topicOffsets { return g.offsets.get(name) }
 
 // allOffsets iterates over the group's offsets, ordered by topic and partition.
 func (g *group) allOffsets() iter.Seq2[*topicOffsets, *partitionOffset] {
@@ -53,11 +55,10 @@ func (g *group) allOffsets() iter.Seq2[*topicOffsets, *partitionOffset] {
 // offsetsFrom is like allOffsets, but starts at the given topic and partition.
 func (g *group) offsetsFrom(name string, partition int32) iter.Seq2[*topicOffsets, *partitionOffset] {
 	return func(yield func(*topicOffsets, *partitionOffset) bool) {
-		at, _ := g.searchTopic(name)
-		for t := range g.offsets.from(at) {
-			first := position{}
+		for t := range g.offsets.from(name) {
+			first := int32(math.MinInt32)
 			if t.name() == name {
-				first, _ = t.find(partition)
+				first = partition
 			}
 			for p := range t.list.from(first) {
 				if !yield(t, p) {
@@ -73,17 +74,12 @@ type partitionOffset struct {
 	value     []byte // OffsetCommitValue
 }
 
-func (t *topicOffsets) find(partition int32) (position, bool) {
-	if i := int(partition); i >= 0 && i < len(t.list.head) && t.list.head[i].partition == partition {
-		return position{0, i}, true // usually all partitions from 0 on have an offset
-	}
-	return t.list.search(func(p *partitionOffset) int { return cmp.Compare(p.partition, partition) })
-}
+func (p partitionOffset) key() int32 { return p.partition }
 
 // value returns the OffsetCommitValue of a partition, or nil if there is none.
 func (t *topicOffsets) value(partition int32) []byte {
-	if p, ok := t.find(partition); ok {
-		return t.list.at(p).value
+	if p := t.list.get(partition); p != nil {
+		return p.value
 	}
 	return nil
 }
@@ -209,28 +205,21 @@ func (s *State) swapProtocolRecord(g *group, k recordKey, value []byte) (previou
 }
 
 func (g *group) swapOffset(k recordKey, value []byte) (previous []byte) {
-	at, found := g.searchTopic(string(k.topic))
-	if !found {
-		if value != nil {
-			t := topicOffsets{topic: unique.Make(string(k.topic))}
-			t.list.head = []partitionOffset{{k.partition, value}}
-			g.offsets.insert(at, t)
-		}
-		return nil
+	name := unique.Make(string(k.topic))
+	t := g.topic(name.Value())
+	if t == nil {
+		g.offsets.insert(topicOffsets{topic: name})
+		t = g.topic(name.Value())
 	}
-	t := g.offsets.at(at)
-	p, found := t.find(k.partition)
-	switch {
-	case found && value != nil:
-		o := t.list.at(p)
-		previous, o.value = o.value, value
-	case found:
-		previous = t.list.at(p).value
-		if t.list.remove(p); t.list.empty() {
-			g.offsets.remove(at)
+	if p := t.list.get(k.partition); p != nil {
+		previous, p.value = p.value, value
+	} else if value != nil {
+		t.list.insert(partitionOffset{k.partition, value})
+	}
+	if value == nil {
+		if t.list.remove(k.partition); t.list.empty() {
+			g.offsets.remove(name.Value())
 		}
-	case value != nil:
-		t.list.insert(p, partitionOffset{k.partition, value})
 	}
 	return previous
 }

@@ -242,7 +242,7 @@ func (s *State) Summary(id string) (sum Summary, ok bool) {
 
 // offsetCount returns the number of partitions in which the group has an offset.
 func (g *group) offsetCount() (n int) {
-	for t := range g.offsets.all() {
+	for t := range g.allTopics() {
 		n += t.list.len()
 	}
 	return n

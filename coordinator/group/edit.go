@@ -101,7 +101,7 @@ func (s *State) GroupTopics(id string) (committed, subscribed []string) {
 	if g == nil {
 		return nil, nil
 	}
-	for t := range g.offsets.all() {
+	for t := range g.allTopics() {
 		committed = append(committed, t.name())
 	}
 	subscribed = slices.Compact(slices.Sorted(g.machine().subscription()))
@@ -152,12 +152,12 @@ func (s *State) Offsets(id string, topics Topics) iter.Seq[Offset] {
 		if g == nil {
 			return
 		}
-		for t := range g.offsets.all() {
+		for t := range g.allTopics() {
 			if s.isLocalTopic(t.name()) {
 				continue
 			}
 			current := s.lookUpIncarnation(t.name(), topics)
-			for p := range t.list.all() {
+			for p := range t.all() {
 				if o, ok := current.export(Partition{t.name(), p.partition}, p.value); ok && !yield(o) {
 					return
 				}

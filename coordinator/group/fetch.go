@@ -142,7 +142,7 @@ func (s *State) fetchAll(
 	if !cached {
 		all.topics = []kmsg.OffsetFetchResponseGroupTopic{}
 		if g != nil {
-			for offsets := range g.offsets.all() {
+			for offsets := range g.allTopics() {
 				if t, ok := f.topicOffsets(offsets); ok {
 					all.topics = append(all.topics, t)
 					all.size += topicSize(&t)
@@ -175,7 +175,7 @@ func (f *offsetFetch) topicOffsets(offsets *topicOffsets) (t kmsg.OffsetFetchRes
 		}
 	}
 	t.Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, 0, offsets.list.len())
-	for o := range offsets.list.all() {
+	for o := range offsets.all() {
 		p := kmsg.OffsetFetchResponseGroupTopicPartition{Partition: o.partition}
 		if f.fill(&p, o.value, [16]byte{}, current) {
 			t.Partitions = append(t.Partitions, p)
@@ -196,7 +196,7 @@ func topicSize(t *kmsg.OffsetFetchResponseGroupTopic) int {
 // storedID returns the topic id of the latest commit that has one, or zero.
 func (t *topicOffsets) storedID() (id [16]byte) {
 	newest := int64(math.MinInt64)
-	for o := range t.list.all() {
+	for o := range t.all() {
 		if c, ok := decodeOffset(o.value); ok && c.topicID != [16]byte{} && c.committedAt > newest {
 			id, newest = c.topicID, c.committedAt
 		}

@@ -80,9 +80,12 @@ func (s *State) deleteGroups(in *Input, req *kmsg.DeleteGroupsRequest) {
 // deleteGroup emits tombstones for an Empty group and all of its offsets.
 func (s *State) deleteGroup(g *group) {
 	s.beforeDelete(g, false)
-	for !g.offsets.empty() {
-		t := &g.offsets.head[0]
-		s.put(g.partition, appendOffsetKey(nil, g.id, t.name(), t.list.head[0].partition), nil)
+	var keys [][]byte
+	for t, p := range g.allOffsets() {
+		keys = append(keys, appendOffsetKey(nil, g.id, t.name(), p.partition))
+	}
+	for _, key := range keys {
+		s.put(g.partition, key, nil)
 	}
 	s.deleteEmptyGroup(g)
 }

@@ -102,7 +102,7 @@ func (s *State) rewriteOffsets(g *group, topics []string, change func(c *committ
 		if offsets == nil || s.isLocalTopic(name) {
 			continue
 		}
-		for _, p := range offsets.list.clone() {
+		for _, p := range offsets.clone() {
 			if c, ok := decodeOffset(p.value); ok && change(&c, p.partition) {
 				s.put(g.partition, appendOffsetKey(nil, g.id, name, p.partition), c.encode())
 			}

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A sortedList stays sorted after any insertion or removal, and none of its chunks is empty or oversized.
+// A sortedList stays sorted after any insertion or removal, and its slice stays short.
 func TestSortedListStaysSorted(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for _, next := range []func(i int) int32{
@@ -20,24 +20,26 @@ func TestSortedListStaysSorted(t *testing.T) {
 		func(i int) int32 { return int32(-i) },
 		func(i int) int32 { return int32(i*7919) % 5003 },
 		func(int) int32 { return int32(r.IntN(4000)) },
+		func(int) int32 { return int32(r.IntN(maxShortList)) },
 	} {
 		var list topicOffsets
 		model := map[int32]byte{}
 		for i := range 12_000 {
 			n := next(i % 5000)
-			p, found := list.find(n)
+			p := list.list.get(n)
+			found := p != nil
 			if _, exists := model[n]; exists != found {
 				t.Fatalf("%d: found %v", n, found)
 			}
 			switch {
 			case found && (i >= 5000 || i%3 == 0):
-				list.list.remove(p)
+				list.list.remove(n)
 				delete(model, n)
 			case found:
-				list.list.at(p).value = []byte{byte(i)}
+				p.value = []byte{byte(i)}
 				model[n] = byte(i)
 			default:
-				list.list.insert(p, partitionOffset{n, []byte{byte(i)}})
+				list.list.insert(partitionOffset{n, []byte{byte(i)}})
 				model[n] = byte(i)
 			}
 			if i%500 == 0 || len(model) < 3 {
@@ -47,10 +49,10 @@ func TestSortedListStaysSorted(t *testing.T) {
 	}
 }
 
-func checkSorted(t *testing.T, l *sortedList[partitionOffset], model map[int32]byte) {
+func checkSorted(t *testing.T, l *sortedList[int32, partitionOffset], model map[int32]byte) {
 	t.Helper()
 	n, last := 0, int64(math.MinInt64)
-	for e := range l.all() {
+	for e := range l.from(math.MinInt32) {
 		if v, exists := model[e.partition]; !exists || v != e.value[0] || int64(e.partition) <= last {
 			t.Fatalf("%d: %d after %d", e.partition, e.value, last)
 		}
@@ -59,12 +61,8 @@ func checkSorted(t *testing.T, l *sortedList[partitionOffset], model map[int32]b
 	if n != len(model) || l.empty() != (n == 0) {
 		t.Fatalf("%d elements, want %d", n, len(model))
 	}
-	if l.rest != nil {
-		for _, c := range append(*l.rest, l.head) {
-			if len(c) == 0 || len(c) > maxChunk {
-				t.Fatalf("a chunk of %d", len(c))
-			}
-		}
+	if len(l.short) > maxShortList {
+		t.Fatalf("a slice of %d", len(l.short))
 	}
 }
 
@@ -103,8 +101,8 @@ func TestPendingMemberIDsAreBounded(t *testing.T) {
 		}
 	}
 	c := classicIn(s.groups["g"])
-	if n := len(c.pending); n > maxPending || n < maxPending/2 || len(c.idByJoinRequest) != n || len(s.timers.heap) != n+1 {
-		t.Errorf("%d ids are pending, of %d requests, with %d timers", n, len(c.idByJoinRequest), len(s.timers.heap))
+	if n := len(c.pending); n > maxPending || n < maxPending/2 || len(c.idByJoinRequest) != n || s.timers.queue.Len() != n+1 {
+		t.Errorf("%d ids are pending, of %d requests, with %d timers", n, len(c.idByJoinRequest), s.timers.queue.Len())
 	}
 	if c.pending["c-0"] != nil || c.pending[fmt.Sprint("c-", 3*maxPending-1)] == nil {
 		t.Error("the pending ids that were kept are not the newest")

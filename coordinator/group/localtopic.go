@@ -95,7 +95,7 @@ func (s *State) localTopicFetch(version int16, id string, topics Topics) kmsg.Re
 	}
 	t := kmsg.OffsetFetchRequestGroupTopic{Topic: OffsetsTopic}
 	t.TopicID, _, _ = topics.Topic(OffsetsTopic)
-	for p := range s.groups[id].topic(OffsetsTopic).list.all() {
+	for p := range s.groups[id].topic(OffsetsTopic).all() {
 		t.Partitions = append(t.Partitions, p.partition)
 	}
 	if version < 8 {

@@ -109,8 +109,8 @@ type capturedTopic struct {
 }
 
 func (s *State) captureOffsets(g *group, topics Topics) (captured []capturedTopic) {
-	for t := range g.offsets.all() {
-		k := capturedTopic{name: t.name(), offsets: t.list.clone()}
+	for t := range g.allTopics() {
+		k := capturedTopic{name: t.name(), offsets: t.clone()}
 		k.current = s.lookUpIncarnation(k.name, topics)
 		captured = append(captured, k)
 	}

@@ -4,9 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
-	"maps"
-	"slices"
 
+	"github.com/google/btree"
 	"github.com/twmb/franz-go/pkg/kbin"
 )
 
@@ -16,17 +15,15 @@ import (
 
 // sessionEntry holds the latest record value of one session.
 type sessionEntry struct {
-	id         Session
-	value      []byte
-	prev, next *sessionEntry
+	id    Session
+	value []byte
+	state sessionState // decoded from value
 }
 
-// sessionTable indexes sessions by id and orders them by when they were written. Live traffic keeps that order, but
-// records can be applied in any order, in which case unsorted is set.
+// sessionTable indexes sessions by id, and by when they were written.
 type sessionTable struct {
-	byID     map[Session]*sessionEntry
-	ring     sessionEntry // not a session: next is the least recently written one, and prev the most recently
-	unsorted bool
+	byID  map[Session]*sessionEntry
+	byAge *btree.BTreeG[*sessionEntry]
 }
 
 // sessionState is a session's decoded value.
@@ -75,10 +72,11 @@ func (v sessionState) with(ordinal uint64) sessionState {
 	return v
 }
 
-// compareSessions orders sessions by when they were written.
-func compareSessions(a, b *sessionEntry) int {
-	va, vb := decodeSession(a.value), decodeSession(b.value)
-	return cmp.Or(cmp.Compare(va.term, vb.term), cmp.Compare(va.seq, vb.seq), bytes.Compare(a.id[:], b.id[:]))
+func writtenBefore(a, b *sessionEntry) bool {
+	if order := cmp.Or(cmp.Compare(a.state.term, b.state.term), cmp.Compare(a.state.seq, b.state.seq)); order != 0 {
+		return order < 0
+	}
+	return bytes.Compare(a.id[:], b.id[:]) < 0
 }
 
 // swap sets the session's value and returns the previous one.
@@ -88,33 +86,15 @@ func (t *sessionTable) swap(id Session, value []byte) (previous []byte) {
 		e = &sessionEntry{id: id}
 		t.byID[id] = e
 	} else {
-		e.prev.next, e.next.prev = e.next, e.prev
+		t.byAge.Delete(e)
 	}
 	if previous, e.value = e.value, value; value == nil {
 		delete(t.byID, id)
 		return previous
 	}
-	t.unsorted = t.unsorted || compareSessions(e, t.ring.prev) < 0
-	t.pushBack(e)
+	e.state = decodeSession(value)
+	t.byAge.ReplaceOrInsert(e)
 	return previous
-}
-
-func (t *sessionTable) clearRing() { t.ring.prev, t.ring.next, t.unsorted = &t.ring, &t.ring, false }
-
-func (t *sessionTable) pushBack(e *sessionEntry) {
-	e.prev, e.next = t.ring.prev, &t.ring
-	e.prev.next, t.ring.prev = e, e
-}
-
-// oldest returns the least recently written session. The table must not be empty.
-func (t *sessionTable) oldest() *sessionEntry {
-	if t.unsorted {
-		t.clearRing()
-		for _, e := range slices.SortedFunc(maps.Values(t.byID), compareSessions) {
-			t.pushBack(e)
-		}
-	}
-	return t.ring.next
 }
 
 // checkDuplicate looks up a request in its session's record. The first result is true if the request has already
@@ -126,9 +106,8 @@ func (s *State) checkDuplicate(c *Client) (duplicate, superseded bool) {
 	if e == nil || c.Ordinal == 0 {
 		return false, false
 	}
-	v := decodeSession(e.value)
-	duplicate = v.has(c.Ordinal)
-	return duplicate, c.Ordinal < v.highestOrdinal && !duplicate
+	duplicate = e.state.has(c.Ordinal)
+	return duplicate, c.Ordinal < e.state.highestOrdinal && !duplicate
 }
 
 // recordSession emits the session's record if the current request emitted any records.
@@ -138,10 +117,11 @@ func (s *State) recordSession(c *Client) {
 	}
 	var v sessionState
 	if e := s.sessions.byID[c.Session]; e != nil {
-		v = decodeSession(e.value)
+		v = e.state
 	} else {
 		for len(s.sessions.byID) >= s.cfg.MaxSessions {
-			s.put(privatePartition, appendSessionKey(nil, s.sessions.oldest().id), nil)
+			oldest, _ := s.sessions.byAge.Min()
+			s.put(privatePartition, appendSessionKey(nil, oldest.id), nil)
 		}
 	}
 	v = v.with(c.Ordinal)

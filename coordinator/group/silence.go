@@ -3,6 +3,7 @@ package group
 import (
 	"hash/fnv"
 	"iter"
+	"slices"
 	"time"
 )
 
@@ -41,7 +42,7 @@ func (m memberSession) hash() MemberHash { return HashMember(m.group, m.member) 
 // memberSessions iterates over the sessions of all members, except those that wait for a response.
 func (s *State) memberSessions() iter.Seq[memberSession] {
 	return func(yield func(memberSession) bool) {
-		for _, t := range s.timers.heap {
+		for t := range s.timers.all {
 			switch m := t.handler.(type) {
 			case *member:
 				parked := m.join.call != 0 || m.sync.call != 0
@@ -74,14 +75,13 @@ func (s *State) SilentMembers(now time.Time) Silences {
 // Clients back off while there is no coordinator, so every member gets at least as long as the failover took.
 func (s *State) InheritSessions(now time.Time, silent Silences, reportedAt, lostAt time.Time) {
 	least := max(0, now.Sub(lostAt)) + failoverMargin
-	for m := range s.memberSessions() {
+	for _, m := range slices.Collect(s.memberSessions()) {
 		silence := now.Sub(lostAt)
 		if d, listed := silent[m.hash()]; listed {
 			silence = now.Sub(reportedAt) + d
 		}
-		m.at = now.Add(min(max(m.timeout-silence, least), m.timeout))
+		s.timers.move(m.timer, now.Add(min(max(m.timeout-silence, least), m.timeout)))
 	}
-	s.timers.sort()
 }
 
 // ExtendSessions counts the members' sessions from when their own sidecar last heard from them, if that is later.

@@ -1,120 +1,85 @@
 package group
 
 import (
+	"cmp"
 	"iter"
 	"slices"
-	"sort"
+
+	"github.com/google/btree"
 )
 
-// maxChunk bounds the number of elements that an insertion or removal has to move.
-const maxChunk = 256
+const (
+	treeDegree   = 32 // with 16, nodes that are filled in order waste twice as much memory
+	maxShortList = 256
+)
 
-// sortedList is a sorted list with cheap insertion and removal at any position. One request, or the replay of its
-// records, can insert 100,000 offsets in reverse order. A short list is a single slice, and a long one has additional
-// chunks. No chunk is empty, except the head of an empty list.
-type sortedList[T any] struct {
-	head []T
-	rest *[][]T // additional chunks, or nil
+// sortedList holds elements in the order of their keys. A short list is a slice, because most have a few elements and
+// a B-tree's own overhead would exceed them. A long list is a B-tree, because one request can insert 100,000 offsets in
+// reverse order. Pointers to elements are valid until the list changes.
+type sortedList[K cmp.Ordered, T interface{ key() K }] struct {
+	short []T
+	long  *btree.BTreeG[treeItem[K, T]] // replaces short if it is not nil
 }
 
-// position locates an element or an insertion point. Chunk 0 is head, and chunk n is rest[n-1].
-type position struct{ chunk, index int }
+type treeItem[K, T any] struct {
+	key     K
+	element *T
+}
 
-func (l *sortedList[T]) chunk(n int) *[]T {
-	if n == 0 {
-		return &l.head
+func (l *sortedList[K, T]) search(key K) (int, bool) {
+	return slices.BinarySearchFunc(l.short, key, func(e T, key K) int { return cmp.Compare(e.key(), key) })
+}
+
+// get returns the element with this key, or nil.
+func (l *sortedList[K, T]) get(key K) *T {
+	if l.long != nil {
+		item, _ := l.long.Get(treeItem[K, T]{key: key})
+		return item.element
 	}
-	return &(*l.rest)[n-1]
+	if i, found := l.search(key); found {
+		return &l.short[i]
+	}
+	return nil
 }
 
-// search returns the position of the element for which compare returns 0, or the insertion point. compare must return a
-// negative number for earlier elements.
-func (l *sortedList[T]) search(compare func(*T) int) (p position, found bool) {
-	if l.rest != nil { // find the last chunk that starts at or before the element
-		i, equal := slices.BinarySearchFunc(*l.rest, 0, func(c []T, _ int) int { return compare(&c[0]) })
-		if p.chunk = i; equal {
-			p.chunk++
+// insert adds an element whose key is not in the list.
+func (l *sortedList[K, T]) insert(element T) {
+	i, _ := l.search(element.key())
+	if l.short = slices.Insert(l.short, i, element); len(l.short) > maxShortList {
+		l.long = btree.NewG(treeDegree, func(a, b treeItem[K, T]) bool { return a.key < b.key })
+	}
+	if l.long != nil {
+		for _, e := range l.short {
+			l.long.ReplaceOrInsert(treeItem[K, T]{e.key(), &e})
 		}
-	}
-	list := *l.chunk(p.chunk)
-	p.index, found = sort.Find(len(list), func(i int) int { return -compare(&list[i]) })
-	return p, found
-}
-
-// at returns the element at p. The pointer is valid until the list changes.
-func (l *sortedList[T]) at(p position) *T { return &(*l.chunk(p.chunk))[p.index] }
-
-func (l *sortedList[T]) empty() bool { return len(l.head) == 0 }
-
-func (l *sortedList[T]) len() int {
-	n := len(l.head)
-	if l.rest != nil {
-		for _, c := range *l.rest {
-			n += len(c)
-		}
-	}
-	return n
-}
-
-// clone returns the elements in a new slice.
-func (l *sortedList[T]) clone() []T {
-	if l.rest == nil {
-		return slices.Clone(l.head)
-	}
-	return slices.Concat(append([][]T{l.head}, *l.rest...)...)
-}
-
-func (l *sortedList[T]) insert(p position, element T) {
-	c := l.chunk(p.chunk)
-	if *c = slices.Insert(*c, p.index, element); len(*c) <= maxChunk {
-		return
-	}
-	cut := maxChunk / 2
-	if p.index == maxChunk {
-		cut = maxChunk // keep chunks full when appending in order, as replay does
-	}
-	second := slices.Clone((*c)[cut:])
-	clear((*c)[cut:])
-	*c = (*c)[:cut]
-	if l.rest == nil {
-		l.rest = &[][]T{}
-	}
-	*l.rest = slices.Insert(*l.rest, p.chunk, second)
-}
-
-func (l *sortedList[T]) remove(p position) {
-	c := l.chunk(p.chunk)
-	if *c = slices.Delete(*c, p.index, p.index+1); len(*c) > 0 {
-		return
-	}
-	switch {
-	case p.chunk > 0:
-		*l.rest = slices.Delete(*l.rest, p.chunk-1, p.chunk)
-	case l.rest != nil:
-		l.head = (*l.rest)[0]
-		*l.rest = slices.Delete(*l.rest, 0, 1)
-	}
-	if l.rest != nil && len(*l.rest) == 0 {
-		l.rest = nil
+		l.short = nil
 	}
 }
 
-// from iterates over the elements in order, starting at p. The list must not change during the iteration.
-func (l *sortedList[T]) from(p position) iter.Seq[*T] {
+func (l *sortedList[K, T]) remove(key K) {
+	if l.long != nil {
+		l.long.Delete(treeItem[K, T]{key: key})
+	} else if i, found := l.search(key); found {
+		l.short = slices.Delete(l.short, i, i+1)
+	}
+}
+
+func (l *sortedList[K, T]) len() int {
+	if l.long != nil {
+		return l.long.Len()
+	}
+	return len(l.short)
+}
+
+func (l *sortedList[K, T]) empty() bool { return l.len() == 0 }
+
+// from iterates over the elements whose key is at least first. The list must not change during the iteration.
+func (l *sortedList[K, T]) from(first K) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
-		chunks := 1
-		if l.rest != nil {
-			chunks += len(*l.rest)
+		if l.long != nil {
+			l.long.AscendGreaterOrEqual(treeItem[K, T]{key: first}, func(i treeItem[K, T]) bool { return yield(i.element) })
 		}
-		for ; p.chunk < chunks; p = (position{p.chunk + 1, 0}) {
-			list := *l.chunk(p.chunk)
-			for i := p.index; i < len(list); i++ {
-				if !yield(&list[i]) {
-					return
-				}
-			}
+		for i, _ := l.search(first); i < len(l.short) && yield(&l.short[i]); i++ {
 		}
 	}
 }
-
-func (l *sortedList[T]) all() iter.Seq[*T] { return l.from(position{}) }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 	"unicode/utf16"
+
+	"github.com/google/btree"
 )
 
 // LogPartitions is the number of partitions of __consumer_offsets.
@@ -85,13 +87,13 @@ func NewState(cfg Config) *State {
 		groups:            map[string]*group{},
 		groupsWithRecords: map[string]bool{},
 		bases:             baseRecords{},
-		sessions:          sessionTable{byID: map[Session]*sessionEntry{}},
+		sessions:          sessionTable{map[Session]*sessionEntry{}, btree.NewG(treeDegree, writtenBefore)},
+		timers:            newTimers(),
 		catalog:           cmp.Or(cfg.Catalog, Catalog(noCatalog{})),
 	}
 	for i := range s.tables {
 		s.tables[i] = map[string][]byte{}
 	}
-	s.sessions.clearRing()
 	s.sweepTimer.handler = &s.sweep
 	return s
 }
@@ -106,8 +108,8 @@ func (s *State) Activate(now time.Time, term uint64) Effects {
 	s.begin(now)
 	s.active, s.term = true, term
 	for _, e := range s.sessions.byID {
-		if v := decodeSession(e.value); v.term == term {
-			s.seq = max(s.seq, v.seq)
+		if e.state.term == term {
+			s.seq = max(s.seq, e.state.seq)
 		}
 	}
 	s.timers.arm(&s.sweepTimer, now, s.cfg.OffsetsRetentionCheck)
@@ -127,7 +129,7 @@ func (s *State) Rearm(now time.Time) { s.timers.rearm(now) }
 // remains is equal to a replay of the records.
 func (s *State) Deactivate() {
 	s.active, s.term, s.seq = false, 0, 0
-	s.timers = timers{}
+	s.timers = newTimers()
 	s.sweepTimer = timer{handler: &s.sweep}
 	s.sweep, s.closedSessions = sweep{}, closedSessions{}
 	s.unverified, s.controls, s.changedControls = nil, nil, nil

@@ -78,7 +78,7 @@ func (s *State) UnknownTopics(req kmsg.Request, c Client, t Topics) (names []str
 	}
 	addAllOf := func(g *group, highest int32) {
 		if g != nil {
-			for t := range g.offsets.all() {
+			for t := range g.allTopics() {
 				addName(t.name(), highest)
 			}
 		}

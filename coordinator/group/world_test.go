@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/hex"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -344,17 +345,17 @@ func dumpDurableState(s *State) string {
 			}
 		}
 		if !g.offsets.empty() {
-			b.WriteString(checkList(&g.offsets, func(t *topicOffsets) string { return t.name() }))
+			b.WriteString(checkList(g.allTopics(), func(t *topicOffsets) string { return t.name() }))
 		}
-		for t := range g.offsets.all() {
-			b.WriteString(checkList(&t.list, func(p *partitionOffset) int32 { return p.partition }))
-			for p := range t.list.all() {
+		for t := range g.allTopics() {
+			b.WriteString(checkList(t.all(), func(p *partitionOffset) int32 { return p.partition }))
+			for p := range t.all() {
 				fmt.Fprintf(&b, "  %s/%d %x\n", t.name(), p.partition, p.value)
 			}
 		}
 	}
 	var sessions []string
-	for e := s.sessions.ring.next; e != &s.sessions.ring; e = e.next {
+	for e := range s.sessions.byAge.Ascend {
 		sessions = append(sessions, hex.EncodeToString(e.id[:])+" "+hex.EncodeToString(e.value))
 	}
 	slices.Sort(sessions)
@@ -364,19 +365,14 @@ func dumpDurableState(s *State) string {
 	return b.String() + strings.Join(sessions, "\n")
 }
 
-// checkList returns a marker if the list is unsorted, empty or has empty chunks, and otherwise "".
-func checkList[T any, K cmp.Ordered](l *sortedList[T], key func(*T) K) string {
+// checkList returns a marker if the list is unsorted or empty, and otherwise "".
+func checkList[T any, K cmp.Ordered](list iter.Seq[*T], key func(*T) K) string {
 	var keys []K
-	for e := range l.all() {
+	for e := range list {
 		keys = append(keys, key(e))
 	}
-	if len(keys) == 0 || !slices.IsSorted(keys) || l.rest != nil && len(*l.rest) == 0 {
+	if len(keys) == 0 || !slices.IsSorted(keys) {
 		return "  BROKEN\n"
-	}
-	for i := range 1 + len(keys)/maxChunk {
-		if l.rest != nil && i < len(*l.rest) && len((*l.rest)[i]) == 0 {
-			return "  BROKEN chunk\n"
-		}
 	}
 	return ""
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/btree"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -86,12 +87,13 @@ type Machine struct {
 
 // activation is the state that lasts while this sidecar is active.
 type activation struct {
-	lifecycle lifecycle
-	startedAt time.Time
-	sequence  uint64 // orders requests, commits and actions
-	entries   map[string]*entry
-	timers    timers
-	last      *entry // the entry that Observe last used
+	lifecycle  lifecycle
+	startedAt  time.Time
+	sequence   uint64 // orders requests, commits and actions
+	entries    map[string]*entry
+	timers     *btree.BTreeG[*entry] // the entries that have a dueAt
+	timerCount uint64
+	last       *entry // the entry that Observe last used
 
 	urgent, background pool // schedule.go
 	pacing             pacing
@@ -123,9 +125,9 @@ type entry struct {
 	use      usage     // idle.go
 	pauses   pauseCopy // pauses.go
 
-	dueAt     time.Time // when to advance it again; zero if only an event can
-	heapIndex int       // in timers; -1 if it has no timer
-	slot      slot      // schedule.go
+	dueAt    time.Time // when to advance it again; zero if only an event can
+	dueOrder uint64    // orders the entries that have the same dueAt
+	slot     slot      // schedule.go
 }
 
 // isBlocked reports whether others have the group upstream. The entry may be nil.
@@ -138,7 +140,7 @@ func (e *entry) isRunning(kind ActionKind) bool { return e.action != nil && e.ac
 func New(cfg Config, state *group.State) *Machine {
 	cfg.MaxClaims, cfg.MaxBacklog = cmp.Or(cfg.MaxClaims, DefaultMaxClaims), cmp.Or(cfg.MaxBacklog, DefaultMaxBacklog)
 	cfg.IdleAfter = cmp.Or(cfg.IdleAfter, DefaultIdleAfter)
-	m := &Machine{cfg: cfg, state: state}
+	m := &Machine{cfg: cfg, state: state, activation: activation{timers: newTimers()}}
 	state.SetDeleteHook(m.beforeDelete)
 	return m
 }
@@ -150,6 +152,7 @@ func (m *Machine) Activate(now time.Time, lapsed bool) {
 	m.activation = activation{
 		lifecycle: starting,
 		startedAt: now,
+		timers:    newTimers(),
 		entries:   map[string]*entry{},
 		failing:   map[*entry]bool{},
 		topicIDs:  map[string][16]byte{},
@@ -177,7 +180,7 @@ func (m *Machine) Suspend() {
 }
 
 // Deactivate drops all state that is not replicated. The results of actions in flight must be discarded.
-func (m *Machine) Deactivate() { m.activation, m.out = activation{}, Output{} }
+func (m *Machine) Deactivate() { m.activation, m.out = activation{timers: newTimers()}, Output{} }
 
 // HasOutput reports whether Drain would return anything.
 func (m *Machine) HasOutput() bool {
@@ -195,8 +198,8 @@ func (m *Machine) Drain() Output {
 // Deadline returns when Tick is due, or the zero time.
 func (m *Machine) Deadline() time.Time {
 	at := earlier(m.scan.dueAt, m.pacing.dueAt)
-	if len(m.timers) > 0 {
-		at = earlier(at, m.timers[0].dueAt)
+	if e, ok := m.timers.Min(); ok {
+		at = earlier(at, e.dueAt)
 	}
 	return at
 }
@@ -207,8 +210,11 @@ const maxTickEntries = 256
 // Tick does the work that is due.
 func (m *Machine) Tick(now time.Time) {
 	m.now = now
-	for n := 0; n < maxTickEntries && len(m.timers) > 0 && !m.timers[0].dueAt.After(now); n++ {
-		e := m.timers[0]
+	for range maxTickEntries {
+		e, ok := m.timers.Min()
+		if !ok || e.dueAt.After(now) {
+			break
+		}
 		m.advance(e)
 		if e.action == nil && m.isAwaited(e) {
 			m.wake(e.id)
@@ -354,8 +360,7 @@ func (m *Machine) actionFailed(e *entry, a *Action, r *Result) {
 // advance starts the entry's next action if one is due, and otherwise sets its timer or forgets it. It derives what to
 // do from the state alone, so calling it too often does no harm.
 func (m *Machine) advance(e *entry) {
-	e.dueAt = time.Time{}
-	m.timers.update(e)
+	m.setTimer(e, time.Time{})
 	m.checkLapse(e)
 	m.checkHandoverTimeout(e)
 	if e.action == nil {
@@ -452,7 +457,7 @@ func (m *Machine) nextSequence() uint64 {
 func (m *Machine) entryOf(id string) *entry {
 	e := m.entries[id]
 	if e == nil {
-		e = &entry{id: id, heapIndex: -1}
+		e = &entry{id: id}
 		e.claim.confirmedAt, e.use.at, e.move.since = m.startedAt, m.now, m.now
 		e.claim.hadGap = m.state.Lookup(group.GapRecord, id) != nil
 		if m.hasInheritedClaim(id) { // so that checkLapse notices if it expires before the first Read

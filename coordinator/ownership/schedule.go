@@ -1,8 +1,10 @@
 package ownership
 
 import (
-	"container/heap"
+	"cmp"
 	"time"
+
+	"github.com/google/btree"
 )
 
 // Thousands of groups become due together after a failover. Pools limit how many are worked on at a time, which bounds
@@ -211,8 +213,7 @@ func (m *Machine) revisitAt(e *entry, at time.Time) {
 // advanceAt makes sure that the entry is advanced by the given time.
 func (m *Machine) advanceAt(e *entry, at time.Time) {
 	if e.dueAt.IsZero() || at.Before(e.dueAt) {
-		e.dueAt = at
-		m.timers.update(e)
+		m.setTimer(e, at)
 	}
 }
 
@@ -263,37 +264,19 @@ func (p *period) length(now time.Time) time.Duration {
 	return now.Sub(p.since)
 }
 
-// timers is a heap of the entries that have a dueAt.
-type timers []*entry
-
-func (t timers) Len() int           { return len(t) }
-func (t timers) Less(i, j int) bool { return t[i].dueAt.Before(t[j].dueAt) }
-
-func (t timers) Swap(i, j int) {
-	t[i], t[j] = t[j], t[i]
-	t[i].heapIndex, t[j].heapIndex = i, j
+func newTimers() *btree.BTreeG[*entry] {
+	return btree.NewG(16, func(a, b *entry) bool {
+		return cmp.Or(a.dueAt.Compare(b.dueAt), cmp.Compare(a.dueOrder, b.dueOrder)) < 0
+	})
 }
 
-func (t *timers) Push(x any) {
-	x.(*entry).heapIndex = len(*t)
-	*t = append(*t, x.(*entry))
-}
-
-func (t *timers) Pop() any {
-	n := len(*t) - 1
-	e := (*t)[n]
-	(*t)[n], *t, e.heapIndex = nil, (*t)[:n], -1
-	return e
-}
-
-// update moves an entry to its place after its dueAt has changed.
-func (t *timers) update(e *entry) {
-	switch {
-	case e.heapIndex >= 0 && e.dueAt.IsZero():
-		heap.Remove(t, e.heapIndex)
-	case e.heapIndex >= 0:
-		heap.Fix(t, e.heapIndex)
-	case !e.dueAt.IsZero():
-		heap.Push(t, e)
+// setTimer sets when the entry is advanced. The zero time means never.
+func (m *Machine) setTimer(e *entry, at time.Time) {
+	m.timers.Delete(e)
+	if e.dueAt = at; !at.IsZero() {
+		m.timerCount++
+		// A time from a record has no monotonic reading. It gets one, or a change of the clock would break the order.
+		e.dueAt, e.dueOrder = m.now.Add(at.Sub(m.now)), m.timerCount
+		m.timers.ReplaceOrInsert(e)
 	}
 }
