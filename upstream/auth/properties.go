@@ -41,6 +41,9 @@ func parseProperties(file []byte) (map[string]string, error) {
 // decodeText converts a file to a string. Each line is read as UTF-8 if it is valid, and otherwise as Latin-1, which
 // Java uses for all properties files. A byte order mark, as Windows tools write, selects the encoding and is removed.
 func decodeText(file []byte) string {
+	if len(file)%2 == 1 && (bytes.HasPrefix(file, []byte("\xff\xfe")) || bytes.HasPrefix(file, []byte("\xfe\xff"))) {
+		file = file[:len(file)-1] // a newline appended to UTF-16 must not become part of the last value
+	}
 	file, _, _ = transform.Bytes(unicode.BOMOverride(transform.Nop), file) // never fails
 	var text strings.Builder
 	for line := range bytes.Lines(file) {
