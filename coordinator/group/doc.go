@@ -5,6 +5,29 @@
 // Behavior and the order of checks follow Kafka 4.3, and comments name the corresponding class. Deliberate differences
 // are marked "Unlike Kafka:" and explained in docs/reference/compatibility.md.
 //
+// # Files
+//
+// Kafka's rules:
+//
+//	classic groups   classic, classic_{describe,join,offsets,rebalance,static,sync}
+//	consumer groups  consumer, consumer_{classic,config,describe,heartbeat,migrate,offsets,reconcile,target}
+//	assignors        assignor, assignor_{range,uniform}
+//	all groups       offsets, fetch, expiry, groups, checkmember
+//
+// Our rules:
+//
+//	restarts and retries  restart, resume, silence, session, consumer_delivery
+//	seeks and pauses      control, control_events, pause, seek, seek_guard
+//	topics                topics, incarnation, localtopic, consumer_{patterns,topics}
+//	ownership             edit, base, start
+//	diagnostics           activity, cause, classic_cause, commithistory, describe, overview, rejection
+//
+// Plumbing:
+//
+//	state machine    state, step, apply, types, grouptype, errors, requesttopics, size
+//	record formats   record, recordtypes, classic_record, consumer_record, public
+//	data structures  sorted, timer, classic_metadata
+//
 // # Durable state and runtime state
 //
 // The durable state is a table of the latest value for each record key. It changes only by applying records
@@ -65,7 +88,7 @@
 //  1. A change in members, subscriptions or topics bumps the group epoch (consumer_heartbeat.go, consumer_topics.go).
 //  2. An assignor computes the target assignment for that epoch (consumer_target.go, assignor*.go).
 //  3. A member revokes the partitions that are not in its target, and moves to the new epoch (consumer_reconcile.go).
-//  4. The member gets each partition of its target once the previous owner has released it.
+//  4. The member gets each partition of its target once the previous owner has revoked it.
 //
 // Every step is a record, so a rebalance resumes after a failover. Timers are not stored. Topic metadata comes from a
 // [Catalog], and the group stores its own copy.
