@@ -46,33 +46,34 @@ const (
 	cli   = "github.com/urfave/cli/v2"
 	yaml  = "gopkg.in/yaml.v3"
 
+	quirks  = "internal/quirks"
 	program = "cmd/offset-sidecar"
 )
 
 var importRules = map[string]importRule{
 	"admin":       {allow: []string{"coordinator/lag", "coordinator/report", "coordinator", "coordinator/group", "coordinator/ownership", "replicate", "tracing", "internal/phrase"}},
 	"proxy/acl":   {allow: []string{"coordinator/api", "coordinator/group", "coordinator/report", "coordinator/ownership/router", kmsg, kerr}, deny: []string{"net", "os", "sync", "context"}},
-	"proxy":       {allow: []string{"proxy/acl", "coordinator/report", "wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/ownership/router", "coordinator/ownership/mirror", "coordinator/ownership", "coordinator/topic", "upstream", "upstream/auth", "tracing", kmsg, kerr, uuid, sys}},
+	"proxy":       {allow: []string{quirks, "proxy/acl", "coordinator/report", "wire", "coordinator", "coordinator/api", "coordinator/group", "coordinator/ownership/router", "coordinator/ownership/mirror", "coordinator/ownership", "coordinator/topic", "upstream", "upstream/auth", "tracing", kmsg, kerr, uuid, sys}},
 	"wire":        {allow: []string{kmsg, kerr}, deny: []string{"net"}, lowLevel: true},
 	"coordinator": {allow: []string{"coordinator/panics", "coordinator/lag", "coordinator/report", "coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/ownership/mirror", "coordinator/ownership", "coordinator/ownership/router", "replicate", "internal/phrase", "tracing", kmsg, kerr, uuid}, deny: []string{"net"}},
 	"coordinator/coordinatortest": {allow: []string{"coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/ownership/mirror", "coordinator/ownership",
 		"coordinator/report", "internal/syncbuf", "replicate", "tracing", kmsg, kerr, uuid}}, // for tests only, so no rule allows importing it
-	"coordinator/api": {allow: []string{kmsg, kerr}, deny: []string{"net", "sync", "time"}, lowLevel: true},
-	"coordinator/group": {allow: []string{"coordinator/api", kmsg, kerr, kbin, btree, "github.com/klauspost/compress/s2"}, lowLevel: true,
+	"coordinator/api": {allow: []string{quirks, kmsg, kerr}, deny: []string{"net", "sync", "time"}, lowLevel: true},
+	"coordinator/group": {allow: []string{quirks, "coordinator/api", kmsg, kerr, kbin, btree, "github.com/klauspost/compress/s2"}, lowLevel: true,
 		deny: []string{"net", "os", "log", "log/slog", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand", "context"}},
 	// It uses log/slog only for levels, and context only for its errors.
-	"coordinator/ownership": {allow: []string{"coordinator/api", "coordinator/group", "internal/phrase", kmsg, kerr, kbin, btree}, lowLevel: true,
+	"coordinator/ownership": {allow: []string{quirks, "coordinator/api", "coordinator/group", "internal/phrase", kmsg, kerr, kbin, btree}, lowLevel: true,
 		deny: []string{"net", "os", "log", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand"}},
 	"coordinator/panics": {},
 	"coordinator/queue":  {allow: []string{"coordinator/panics", "coordinator/group", "coordinator/ownership", "tracing", kmsg}, deny: []string{"net", "sync"}},
-	"coordinator/ownership/router": {allow: []string{"coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/ownership/mirror", "coordinator/ownership", "replicate", "internal/phrase", "tracing", kmsg, kerr, uuid},
+	"coordinator/ownership/router": {allow: []string{quirks, "coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/ownership/mirror", "coordinator/ownership", "replicate", "internal/phrase", "tracing", kmsg, kerr, uuid},
 		deny: []string{"net", "sync"}},
 	"coordinator/liveness": {allow: []string{"coordinator/group", "coordinator/lag", "coordinator/ownership", "coordinator/report", "internal/phrase", "tracing", kmsg}, deny: []string{"net"}},
-	"coordinator/lag":      {allow: []string{"coordinator/panics", "coordinator/group", "replicate", "tracing", kmsg, kerr}, deny: []string{"net"}},
-	"coordinator/report": {allow: []string{"coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/lag", "coordinator/ownership/mirror", "coordinator/ownership", "internal/phrase", "tracing", kmsg, kerr},
+	"coordinator/lag":      {allow: []string{quirks, "coordinator/panics", "coordinator/group", "replicate", "tracing", kmsg, kerr}, deny: []string{"net"}},
+	"coordinator/report": {allow: []string{quirks, "coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/lag", "coordinator/ownership/mirror", "coordinator/ownership", "internal/phrase", "tracing", kmsg, kerr},
 		deny: []string{"net"}},
 	"coordinator/topic": {allow: []string{"coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/ownership/router", "replicate", "tracing", kmsg, kerr}, deny: []string{"net"}},
-	"coordinator/ownership/mirror": {allow: []string{"coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/ownership", "replicate", "internal/phrase", "tracing", kmsg, kerr},
+	"coordinator/ownership/mirror": {allow: []string{quirks, "coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/ownership", "replicate", "internal/phrase", "tracing", kmsg, kerr},
 		deny: []string{"net"}},
 	"replicate":                {allow: []string{"replicate/gossip", "replicate/peer", "replicate/store", "replicate/store/decode", "tracing", raft, "github.com/klauspost/compress", "github.com/hashicorp/raft-autopilot", hclog, uuid}},
 	"replicate/gossip":         {allow: []string{"github.com/hashicorp/serf", "github.com/hashicorp/memberlist"}},
@@ -88,6 +89,7 @@ var importRules = map[string]importRule{
 	"internal/certfile": {},
 	"internal/loopback": {},
 	"internal/peek":     {allow: []string{"internal/phrase", kgo, kadm, kmsg, kerr}},
+	quirks:              {allow: []string{kmsg, kbin}, deny: []string{"net", "os", "sync"}, lowLevel: true},
 	"internal/syncbuf":  {},
 	"internal/tier":     {},
 	"internal/wait":     {},
@@ -97,7 +99,7 @@ var importRules = map[string]importRule{
 	program: {allow: []string{program + "/ctl", program + "/daemon", program + "/devkafka", program + "/manifest", program + "/subcommand", program + "/settings", program + "/exit", cli, kerr}},
 	program + "/daemon": {allow: []string{"internal/peek", "coordinator/liveness", "internal/certfile", "coordinator/lag", "coordinator/report", program + "/identify", program + "/status", program + "/settings", "internal/phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/ownership/mirror", "coordinator/ownership", "coordinator/ownership/router", "coordinator/topic", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
-	program + "/ctl": {allow: []string{"internal/peek", "coordinator/lag", "coordinator/report", program + "/subcommand", program + "/identify", program + "/status", program + "/settings", "internal/phrase", program + "/exit",
+	program + "/ctl": {allow: []string{quirks, "internal/peek", "coordinator/lag", "coordinator/report", program + "/subcommand", program + "/identify", program + "/status", program + "/settings", "internal/phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/api", "coordinator/group", "coordinator/ownership/mirror", "coordinator/ownership", "coordinator/ownership/router", "replicate", "replicate/store", "upstream", "upstream/auth", kgo, kvers, kadm, kmsg, kerr,
 		"github.com/hashicorp/memberlist", xtext, cli, yaml}},
 	program + "/manifest":   {allow: []string{program + "/subcommand", program + "/settings", program + "/exit", "replicate", cli, yaml}, deny: []string{"net/http"}},

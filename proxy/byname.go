@@ -5,6 +5,7 @@ import (
 	"net"
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -29,7 +30,7 @@ func (c *conn) downgradeMetadata(h wire.RequestHeader, frame []byte) ([]byte, er
 	lookupErr, cache := c.resolveTopicIDs(req.Topics), topicCache{table: &c.proxy.table}
 	for i := range req.Topics {
 		t := &req.Topics[i]
-		if asksByID(t) {
+		if quirks.AsksByID(t) {
 			t.Topic = nil
 			if name, known := c.proxy.upstream.TopicName(t.TopicID); known {
 				t.Topic = &name
@@ -52,16 +53,11 @@ func (c *conn) downgradeMetadata(h wire.RequestHeader, frame []byte) ([]byte, er
 	return downgraded, nil
 }
 
-// asksByID reports whether t is requested by id. With an id, Java sends an empty name and other clients send null.
-func asksByID(t *kmsg.MetadataRequestTopic) bool {
-	return t.Topic == nil || *t.Topic == "" && t.TopicID != [16]byte{}
-}
-
 // resolveTopicIDs makes the upstream client look up the ids it does not know, and waits for the result.
 func (c *conn) resolveTopicIDs(topics []kmsg.MetadataRequestTopic) error {
 	var unknown [][16]byte
 	for _, t := range topics {
-		if _, known := c.proxy.upstream.TopicName(t.TopicID); asksByID(&t) && !known {
+		if _, known := c.proxy.upstream.TopicName(t.TopicID); quirks.AsksByID(&t) && !known {
 			unknown = append(unknown, t.TopicID)
 		}
 	}

@@ -5,15 +5,12 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// joinBackoff is the minimum delay before a joining KIP-848, share or streams member gets
-// COORDINATOR_LOAD_IN_PROGRESS. Java clients resend that heartbeat at once, about a thousand times a second.
-const joinBackoff = 250 * time.Millisecond
-
-// delayRejectedJoin blocks until joinBackoff has passed since began, if result is such an error.
+// delayRejectedJoin blocks until quirks.JoinBackoff has passed since began, if result is such an error.
 func (c *conn) delayRejectedJoin(s *slot, result outcome, began time.Time) error {
 	if !api.IsJoinHeartbeat(s.call.request) {
 		return nil
@@ -29,7 +26,7 @@ func (c *conn) delayRejectedJoin(s *slot, result outcome, began time.Time) error
 		return err
 	}
 	select { // not waitForWork, which returns at once for a request that has its response
-	case <-time.After(time.Until(began.Add(joinBackoff))):
+	case <-time.After(time.Until(began.Add(quirks.JoinBackoff))):
 		return nil
 	case <-c.ctx.Done():
 		return net.ErrClosed

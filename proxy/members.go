@@ -2,10 +2,10 @@ package proxy
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -36,7 +36,7 @@ func (r *clientRegistry) noteMember(client clientKey, session core.Session, req 
 	m := ownMember{client: client, session: session}
 	switch req := req.(type) {
 	case *kmsg.JoinGroupRequest:
-		isStreams := func(p kmsg.JoinGroupRequestProtocol) bool { return p.Name == core.StreamsProtocol }
+		isStreams := func(p kmsg.JoinGroupRequestProtocol) bool { return p.Name == quirks.StreamsAssignor }
 		key = memberKey{req.Group, req.MemberID}
 		m.stays = req.InstanceID != nil || slices.ContainsFunc(req.Protocols, isStreams)
 	case *kmsg.SyncGroupRequest:
@@ -53,7 +53,7 @@ func (r *clientRegistry) noteMember(client clientKey, session core.Session, req 
 	defer r.mu.Unlock()
 	old, known := r.members[key]
 	// After a restart of the sidecar, only the client id shows Kafka Streams.
-	m.heardAt, m.stays = time.Now(), m.stays || old.stays || strings.Contains(client.id, "-StreamThread-")
+	m.heardAt, m.stays = time.Now(), m.stays || old.stays || quirks.IsStreamsClient(client.id)
 	if !known && len(r.members) == maxOwnMembers {
 		for other := range r.members {
 			delete(r.members, other)

@@ -1,8 +1,6 @@
 package proxy
 
 import (
-	"strings"
-
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -25,12 +23,6 @@ func isConsumerProtocolKey(key int16) bool {
 // servesConsumers reports whether the consumer protocol is currently served. It requires topic ids.
 func (p *Proxy) servesConsumers(topicIDs bool) bool {
 	return topicIDs && p.config.ConsumerProtocol != nil && p.config.ConsumerProtocol()
-}
-
-// isLibrdkafka reports whether the client's software name is that of librdkafka or one of its bindings.
-func isLibrdkafka(req *kmsg.ApiVersionsRequest) bool {
-	name := strings.ToLower(req.ClientSoftwareName)
-	return strings.Contains(name, "rdkafka") || strings.HasPrefix(name, "confluent-kafka")
 }
 
 // versionInfo returns the input for this connection's ApiVersions responses.

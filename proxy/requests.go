@@ -11,6 +11,7 @@ import (
 	"time"
 
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/proxy/acl"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
@@ -338,7 +339,7 @@ func (c *conn) submit(h wire.RequestHeader, req kmsg.Request, frame []byte, admi
 
 func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) error {
 	if req, ok := (request{RequestHeader: h, frame: frame[4:]}).decode().(*kmsg.ApiVersionsRequest); ok {
-		if first := !c.librdkafka.Swap(isLibrdkafka(req)); first && isLibrdkafka(req) {
+		if first := !c.librdkafka.Swap(quirks.IsLibrdkafka(req)); first && quirks.IsLibrdkafka(req) {
 			c.unusedBy.Store(new(c.registration.key))
 		}
 	}

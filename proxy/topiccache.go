@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -36,7 +37,7 @@ func (p *Proxy) rememberTopics(frame []byte) {
 		switch found, ok := p.describedTopic(t); {
 		case ok:
 			known = append(known, found.Name)
-		case asksByID(&t):
+		case quirks.AsksByID(&t):
 			ids = append(ids, t.TopicID)
 		default:
 			names = append(names, *t.Topic)
@@ -62,7 +63,7 @@ func (p *Proxy) rememberTopics(frame []byte) {
 
 // describedTopic looks up a topic in the upstream client's metadata.
 func (p *Proxy) describedTopic(requested kmsg.MetadataRequestTopic) (t wire.ListedTopic, known bool) {
-	if !asksByID(&requested) {
+	if !quirks.AsksByID(&requested) {
 		t.Name = *requested.Topic
 	} else if t.Name, known = p.upstream.TopicName(requested.TopicID); !known {
 		return t, false
@@ -169,7 +170,7 @@ func (c *topicCache) find(requested kmsg.MetadataRequestTopic) (t wire.ListedTop
 	if t, known = c.table.proxy.describedTopic(requested); known {
 		return t, true
 	}
-	if c.load(); asksByID(&requested) {
+	if c.load(); quirks.AsksByID(&requested) {
 		t, known = c.byID[requested.TopicID]
 	} else {
 		t, known = c.byName[*requested.Topic]

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 )
 
@@ -71,9 +72,7 @@ func apiVersions(h wire.RequestHeader, frame []byte, info versionInfo) (*kmsg.Ap
 	if resp.ErrorCode = validateAPIVersions(req, info); resp.ErrorCode != 0 {
 		return resp, nil
 	}
-	// librdkafka reports a rejected ConsumerGroupHeartbeat at once, but would wait forever, in silence, for a hidden
-	// one.
-	info.advertiseHeartbeat = info.advertiseHeartbeat || isLibrdkafka(req)
+	info.advertiseHeartbeat = info.advertiseHeartbeat || quirks.IsLibrdkafka(req)
 	resp.ApiKeys = apiKeys(info)
 	if info.upstream != nil && req.Version >= 3 {
 		copyFeatures(resp, info)
@@ -142,11 +141,8 @@ func apiKeys(info versionInfo) []kmsg.ApiVersionsResponseApiKey {
 		if key == keyMetadata && info.consumerProtocol && info.noLookupByID {
 			v.max = max(v.max, firstMetadataByID)
 		}
-		if key == keyProduce {
-			v.min = 0 // else old librdkafka turns compression off (KAFKA-18659)
-		}
-		if key == keySaslHandshake {
-			v.min = 0 // v0 is rejected, but librdkafka up to 2.11 sends v1 only if v0 is advertised
+		if quirks.AdvertisesVersion0(key) {
+			v.min = 0
 		}
 		if v.min <= v.max {
 			keys = append(keys, apiKeyEntry(key, v))
@@ -185,8 +181,8 @@ func copyFeatures(resp *kmsg.ApiVersionsResponse, info versionInfo) {
 		if hidden(f.Name) {
 			continue
 		}
-		if f.MinVersion == 0 && resp.Version < 4 {
-			continue // older Java clients fail on a minimum of 0 (KAFKA-17011)
+		if quirks.HidesFeature(f, resp.Version) {
+			continue
 		}
 		resp.SupportedFeatures = append(resp.SupportedFeatures, f)
 	}

@@ -5,6 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
 
 // Strategy is the strategy with which the coordinator serves a request.
@@ -258,24 +260,20 @@ func ErrorResponse(req kmsg.Request, code int16) kmsg.Response {
 
 // TimeoutCode returns the error code for a request that timed out: normally COORDINATOR_NOT_AVAILABLE, as in Kafka.
 //
-// Unlike Kafka: OffsetFetch gets COORDINATOR_LOAD_IN_PROGRESS, because after NOT_COORDINATOR librdkafka's consumer never
-// starts the partitions and its admin client crashes (rd_kafka_handle_OffsetFetch). Fetches before v7 that name their
-// topics get NOT_COORDINATOR, for older clients (GroupCoordinatorService.fetchOffsets).
+// Unlike Kafka: most offset fetches get COORDINATOR_LOAD_IN_PROGRESS.
 //
 // Members of consumer, share and streams groups would retry COORDINATOR_NOT_AVAILABLE immediately, so they get
-// COORDINATOR_LOAD_IN_PROGRESS, which makes them back off. For one exception, see proxy.joinBackoff.
+// COORDINATOR_LOAD_IN_PROGRESS, which makes them back off. For one exception, see quirks.JoinBackoff.
 func TimeoutCode(req kmsg.Request) int16 {
-	if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && (fetch.Version >= 7 || fetch.Version >= 2 && fetch.Topics == nil) {
+	if quirks.TimesOutAsLoading(req) {
 		return kerr.CoordinatorLoadInProgress.Code
 	}
 	return rowFor(req.Key()).timeoutCode
 }
 
-// WaitCode is TimeoutCode for a request that has waited for the upstream cluster, which may take minutes. JoinGroup then
-// gets NOT_COORDINATOR, the only error that all clients retry silently: sarama up to 1.60 returns
-// COORDINATOR_NOT_AVAILABLE to the application, and librdkafka reports COORDINATOR_LOAD_IN_PROGRESS.
+// WaitCode is TimeoutCode for a request that has waited for the upstream cluster, which may take minutes.
 func WaitCode(req kmsg.Request) int16 {
-	if req.Key() == int16(kmsg.JoinGroup) {
+	if quirks.RetriesOnlyNotCoordinator(req) {
 		return kerr.NotCoordinator.Code
 	}
 	return TimeoutCode(req)

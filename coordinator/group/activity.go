@@ -3,11 +3,9 @@ package group
 import (
 	"strings"
 	"time"
-)
 
-// autoCommitDelay is how long librdkafka takes to commit what the application has polled: auto.commit.interval.ms plus
-// a margin.
-const autoCommitDelay = 6 * time.Second
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
+)
 
 // consumerActivity tracks a member's commits since activation. It is used only for reports.
 type consumerActivity struct {
@@ -34,5 +32,5 @@ func (a *consumerActivity) exceededPollInterval(now time.Time, interval time.Dur
 	if reason != "" {
 		return strings.Contains(reason, "poll timeout") // AbstractCoordinator.HeartbeatThread
 	}
-	return now.Sub(a.lastPoll) >= max(interval-autoCommitDelay, interval/2)
+	return now.Sub(a.lastPoll) >= max(interval-quirks.AutoCommitDelay, interval/2)
 }

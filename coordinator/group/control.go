@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -20,12 +21,6 @@ import (
 const (
 	// DefaultSeekDeadline is how long a member gets to respond to a seek before it is removed.
 	DefaultSeekDeadline = 15 * time.Second
-
-	// StreamsProtocol is the name of Kafka Streams' assignor.
-	StreamsProtocol = "stream"
-	// streamsRejoinWait is how long a Kafka Streams group assigns no partitions after a command has removed its members.
-	// Each keeps reading until its next heartbeat, by default within 3 s.
-	streamsRejoinWait = 4 * time.Second
 
 	outsideCommitWindow = 30 * time.Second   // how long a non-member's commit suggests that assign() is in use
 	maxSeekBytes        = maxRecordBytes / 2 // for a new command; the record grows as its seeks progress
@@ -81,7 +76,7 @@ type Control struct {
 	Reassign       bool         `json:"reassign,omitempty"`
 	DeadlineMillis int32        `json:"deadline_ms,omitempty"` // of the last seek
 	Removed        []MemberName `json:"removed,omitempty"`     // members that missed that deadline
-	// AssignAfter is the earliest time at which the group assigns partitions again, or zero. See streamsRejoinWait.
+	// AssignAfter is the earliest time at which the group assigns partitions again, or zero. See quirks.StreamsRejoinWait.
 	AssignAfter time.Time `json:"assign_after,omitzero"`
 	// Holding lists the members that may still be reading a withheld partition. Only a Description has it.
 	Holding []MemberName `json:"holding,omitempty"`
@@ -130,7 +125,7 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	if (isStreams(g.machine()) || maybeRemoved) && cmd.Action != ResumeAction {
 		// Streams exits if its partitions differ from the tasks in its user data, whose format is private.
 		e.RemoveMembers(id, fmt.Sprintf("an operator's %s removes the members of a Kafka Streams group", cmd.Action))
-		c.AssignAfter = s.now.Add(streamsRejoinWait)
+		c.AssignAfter = s.now.Add(quirks.StreamsRejoinWait)
 	}
 	if cmd.Action == SeekAction {
 		c.DeadlineMillis, c.Removed = cmd.DeadlineMillis, nil
@@ -223,7 +218,7 @@ func (s *State) hasOutsideCommit(g *group) bool {
 
 func isStreams(m machine) bool {
 	c, ok := m.(*classicGroup)
-	return ok && c.protocolCounts[StreamsProtocol] > 0
+	return ok && c.protocolCounts[quirks.StreamsAssignor] > 0
 }
 
 // start registers the control, and indexes its seeks.
@@ -252,7 +247,7 @@ func (s *State) loadControls() {
 			c.startRelease(s, true)
 		}
 		if !c.AssignAfter.IsZero() { // the removed members had no coordinator during the failover
-			c.AssignAfter = s.now.Add(streamsRejoinWait)
+			c.AssignAfter = s.now.Add(quirks.StreamsRejoinWait)
 		}
 		c.expire(s)
 	}

@@ -4,8 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kbin"
-	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
 
 // groupInfo is the basic state of a group of any type. Every listing and description starts from it.
@@ -201,16 +200,10 @@ func (d *Description) Decode() {
 	d.captured = nil
 }
 
-// DecodeAssignment decodes a ConsumerProtocolAssignment, including one that ends before its user data, as pykafka's do.
-func DecodeAssignment(b []byte) (a kmsg.ConsumerMemberAssignment, ok bool) {
-	ok = a.ReadFrom(b) == nil || a.ReadFrom(kbin.AppendNullableBytes(slices.Clip(b), nil)) == nil
-	return a, ok
-}
-
 // Assignment returns the partitions in a ConsumerProtocolAssignment. It returns an empty list if b is malformed.
 func Assignment(b []byte) []TopicPartitions {
 	all := []TopicPartitions{}
-	if a, ok := DecodeAssignment(b); ok {
+	if a, ok := quirks.DecodeAssignment(b); ok {
 		for _, t := range a.Topics {
 			if len(t.Partitions) > 0 { // kafka-python lists every subscribed topic
 				all = append(all, TopicPartitions{t.Topic, t.Partitions})

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
 
 // Pause is a rule that pauses a group, a topic or a partition, or exempts one from a wider pause.
@@ -116,7 +118,7 @@ func (c *control) filterAssignments(s *State, g *classicGroup) {
 		return
 	}
 	for _, m := range g.members {
-		a, ok := DecodeAssignment(m.assignment)
+		a, ok := quirks.DecodeAssignment(m.assignment)
 		if !ok {
 			continue
 		}
@@ -163,5 +165,5 @@ func (n *consumerGroup) named(p partitionID) Partition {
 // are kept out while the group has any pause. c may be nil.
 func (c *control) refusesJoin(j *joinRequest) bool {
 	return c != nil && len(c.Pauses) > 0 &&
-		slices.ContainsFunc(j.protocols, func(p protocol) bool { return p.name == StreamsProtocol })
+		slices.ContainsFunc(j.protocols, func(p protocol) bool { return p.name == quirks.StreamsAssignor })
 }

@@ -4,10 +4,11 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
 
 // Several clients rejoin their classic group when their sidecar has restarted, although nothing has changed.
@@ -64,10 +65,7 @@ func (s *State) mayResume(c *classicGroup, m *member, j *joinRequest) bool {
 		s.now.Sub(time.UnixMilli(started)).Abs() > m.sessionTimeout {
 		return false
 	}
-	// Java's enforceRebalance and franz-go's ForceRebalance send these reasons, but only on the first attempt to join.
-	// Java does so only from 3.2, and without a custom reason.
-	reason := stringOrEmpty(j.Reason)
-	forced := strings.Contains(reason, "enforced by user") || strings.Contains(reason, "ForceRebalance")
+	forced := quirks.ForcesRebalance(stringOrEmpty(j.Reason))
 	sameSettings := m.sessionTimeout == j.sessionTimeout && m.rebalanceTimeout == j.rebalanceTimeout &&
 		slices.EqualFunc(m.protocols, j.protocols, func(a, b protocol) bool { return a.name == b.name })
 	claimsMore := (&member{protocols: j.protocols, assignment: m.assignment}).isRevoking()

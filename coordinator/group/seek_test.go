@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 )
 
@@ -45,10 +46,10 @@ func TestRepeatedSeekWaitsForRemovedStreamsMembers(t *testing.T) {
 	if _, err := s.run("seek", args); err != nil {
 		t.Fatal(err)
 	}
-	if wait := s.state.controls["g"].assignmentDelay(s.state); wait != streamsRejoinWait || !s.state.Info("g").Controlled {
+	if wait := s.state.controls["g"].assignmentDelay(s.state); wait != quirks.StreamsRejoinWait || !s.state.Info("g").Controlled {
 		t.Errorf("the group waits %v, and is controlled: %v", wait, s.state.Info("g").Controlled)
 	}
-	if s.advance(streamsRejoinWait, func(Effects) {}); s.state.Info("g").Controlled {
+	if s.advance(quirks.StreamsRejoinWait, func(Effects) {}); s.state.Info("g").Controlled {
 		t.Error("the group is still controlled after the wait")
 	}
 }

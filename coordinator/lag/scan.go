@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -311,7 +312,7 @@ func (r *scan) partitionOwners(o *group.Overview, g *tracing.Group) map[string][
 			g.Idle++
 			continue
 		}
-		a, ok := group.DecodeAssignment(m.Assignment)
+		a, ok := quirks.DecodeAssignment(m.Assignment)
 		if o.ProtocolType != "consumer" || !ok {
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -176,8 +177,8 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 		}
 	}
 	until := m.waitUntil(r)
-	if wanted == toJoinConsumer && e.obstacle.hasClassicReaders() { // librdkafka times out a rejoin after one heartbeat interval
-		until = earlier(until, r.Wait.Since.Add(maxHeartbeatWait))
+	if wanted == toJoinConsumer && e.obstacle.hasClassicReaders() {
+		until = earlier(until, r.Wait.Since.Add(quirks.MaxHeartbeatWait))
 	}
 	mayGoAhead := newest && !e.isBlocked() && !m.addsTransactionalMember(e.id, r.Body) && !m.startsWithoutOffset(r)
 	if since, silent := m.silentSince(e); mayGoAhead {

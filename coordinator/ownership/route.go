@@ -8,12 +8,10 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-// maxHeartbeatWait limits how long a heartbeat waits: librdkafka drops its connection after one KIP-848 interval.
-const maxHeartbeatWait = time.Second
 
 // Request is a client's request for one group.
 type Request struct {
@@ -199,7 +197,7 @@ func (m *Machine) WaitForMigration(now time.Time, r *Request) Decision {
 	m.now = now
 	until := m.waitUntil(r)
 	if _, is := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); is {
-		if until = earlier(until, r.Wait.Since.Add(maxHeartbeatWait)); !now.Before(until) {
+		if until = earlier(until, r.Wait.Since.Add(quirks.MaxHeartbeatWait)); !now.Before(until) {
 			// After COORDINATOR_LOAD_IN_PROGRESS librdkafka would retry within the first attempt's timeout.
 			return Decision{Verdict: Reject, Code: kerr.CoordinatorNotAvailable.Code}
 		}
@@ -215,7 +213,7 @@ func (m *Machine) waitUntil(r *Request) time.Time {
 	r.Wait.Begin(m.now)
 	limit := m.cfg.RequestTimeout
 	if isMemberHeartbeat(r.Body) {
-		limit = min(limit, maxHeartbeatWait)
+		limit = min(limit, quirks.MaxHeartbeatWait)
 	}
 	return r.Wait.Since.Add(limit)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -174,7 +175,7 @@ func (r *Report) adviseOnBadRecord(suspects []*group.OffsetDescription, add advi
 	if r.followsLiveSeeks() {
 		stop, live = "", " --live"
 	}
-	if r.followsLiveSeeks() && r.Protocol != group.StreamsProtocol {
+	if r.followsLiveSeeks() && r.Protocol != quirks.StreamsAssignor {
 		add("pause its partition, which loses nothing; if its consumer hangs, restart it meanwhile: "+
 			"'offset-sidecar groups pause --topic %s --execute %s'", topic, id)
 	}

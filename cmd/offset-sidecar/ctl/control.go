@@ -23,7 +23,6 @@ import (
 
 const (
 	defaultControlWait = 2 * time.Minute
-	streamsProtocol    = "stream" // Kafka Streams' assignor
 )
 
 // errNoControl is wrapped by the error for a response that does not come from a sidecar of this version.

@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
 )
@@ -178,7 +179,7 @@ func (s *liveSeek) printPlan(ctx context.Context, kafka *kafkaClient) {
 	switch {
 	case len(s.state.Members) == 0:
 		phrase.Fprintf(out, "The group has no members.\n")
-	case s.state.Protocol == streamsProtocol:
+	case s.state.Protocol == quirks.StreamsAssignor:
 		phrase.Fprintf(s.c.Stderr, "warning: %s is a Kafka Streams group: all its members are removed and rejoin, "+
 			"and its state stores are not rewound\n", phrase.Group(s.group))
 	case len(owners) == 0:

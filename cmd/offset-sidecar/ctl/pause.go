@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
 )
@@ -132,7 +133,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 			affected = append(affected, m.MemberName)
 		}
 	}
-	if d.Protocol == streamsProtocol {
+	if d.Protocol == quirks.StreamsAssignor {
 		phrase.Fprintf(p.c.Stderr, "warning: %s is a Kafka Streams group: its members stop at their next heartbeat, "+
 			"are kept out until it is resumed, and then repeat the work that they had not committed\n",
 			phrase.Group(p.group))

@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -149,15 +150,6 @@ func assignment(offer ownership.Offer) *kmsg.ConsumerMemberAssignment {
 	return &all
 }
 
-// EmptyAssignment returns an assignment without partitions that the members of a protocol can decode.
-func EmptyAssignment(protocol string) []byte {
-	var empty kmsg.ConsumerMemberAssignment
-	if protocol == "stream" { // Kafka Streams requires an AssignmentInfo: version 1, no active tasks, no standby tasks
-		empty.UserData = []byte{0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0}
-	}
-	return empty.AppendTo(nil)
-}
-
 // join sends the placeholder's JoinGroup request.
 //
 // Kafka hides the subscription until the join ends, so the cluster id is also added to the client id: in the sidecars'
@@ -189,7 +181,8 @@ func (m *Mirror) sync(ctx context.Context, id string, joined *kmsg.JoinGroupResp
 	req.Group, req.MemberID, req.Generation, req.InstanceID = id, joined.MemberID, joined.Generation, new(m.Instance())
 	req.ProtocolType, req.Protocol = new(protocolType), joined.Protocol
 	for _, member := range joined.Members {
-		a := kmsg.SyncGroupRequestGroupAssignment{MemberID: member.MemberID, MemberAssignment: EmptyAssignment(*req.Protocol)}
+		a := kmsg.SyncGroupRequestGroupAssignment{MemberID: member.MemberID}
+		a.MemberAssignment = quirks.EmptyAssignment(*req.Protocol)
 		if member.MemberID == joined.MemberID {
 			a.MemberAssignment = assignment(offer).AppendTo(nil)
 		}

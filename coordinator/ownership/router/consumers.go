@@ -5,6 +5,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -89,15 +90,12 @@ func reportsPartitions(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
 	return false
 }
 
-// drainingIntervalMillis is the longest heartbeat interval during a migration. librdkafka also uses it as its timeout.
-const drainingIntervalMillis = 2000
-
 // assignNothing rewrites a heartbeat response so that the member revokes all its partitions.
 func assignNothing(response kmsg.Response) {
 	beat := response.(*kmsg.ConsumerGroupHeartbeatResponse)
 	if rejoinIfGroupMissing(beat); beat.ErrorCode == 0 {
 		beat.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
-		beat.HeartbeatIntervalMillis = min(beat.HeartbeatIntervalMillis, drainingIntervalMillis)
+		beat.HeartbeatIntervalMillis = min(beat.HeartbeatIntervalMillis, quirks.MigrationIntervalMillis)
 	}
 }
 

@@ -2,8 +2,8 @@ package router
 
 import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -129,7 +129,7 @@ func demandRejoin(response kmsg.Response) {
 func emptyAssignment(req *kmsg.SyncGroupRequest, protocol string) kmsg.Response {
 	resp := req.ResponseKind().(*kmsg.SyncGroupResponse)
 	resp.ProtocolType, resp.Protocol = req.ProtocolType, req.Protocol
-	resp.MemberAssignment = mirror.EmptyAssignment(protocol)
+	resp.MemberAssignment = quirks.EmptyAssignment(protocol)
 	return resp
 }
 

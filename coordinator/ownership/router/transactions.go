@@ -8,6 +8,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -26,7 +27,7 @@ func (rt *Router) relayOffsets(r *queue.Request, id string, claim ownership.Clai
 		commit.Version = max(commit.Version, minTxnMemberVersion)
 		how.body, how.claim = &commit, claim
 		how.rewrite = func(resp kmsg.Response) {
-			if req.Version < 2 && api.HasError(resp, kerr.CoordinatorLoadInProgress.Code) { // as Kafka does: KAFKA-7296
+			if quirks.ExitsOnLoading(req) && api.HasError(resp, kerr.CoordinatorLoadInProgress.Code) {
 				failed := api.ErrorResponse(req, kerr.CoordinatorNotAvailable.Code).(*kmsg.TxnOffsetCommitResponse)
 				*resp.(*kmsg.TxnOffsetCommitResponse) = *failed
 			}
