@@ -65,13 +65,14 @@ func (t *timers) cancel(x *timer) {
 
 // next returns the timer that fires first, or nil if none is armed.
 func (t *timers) next() *timer {
-	for {
+	for t.queue != nil {
 		x, ok := t.queue.Min()
 		if !ok || x.queued == x.timerKey {
 			return x
 		}
 		t.requeue(x)
 	}
+	return nil
 }
 
 // due removes and returns the next timer if it has expired and its order is at most last. Otherwise it returns nil.

@@ -197,6 +197,9 @@ func (m *Machine) Drain() Output {
 
 // Deadline returns when Tick is due, or the zero time.
 func (m *Machine) Deadline() time.Time {
+	if m.timers == nil {
+		return time.Time{}
+	}
 	at := earlier(m.scan.dueAt, m.pacing.dueAt)
 	if e, ok := m.timers.Min(); ok {
 		at = earlier(at, e.dueAt)
