@@ -1,8 +1,9 @@
 // Package tracing implements the sidecar's metrics and traces. It defines the name of every metric, span and attribute,
 // serves metrics in the Prometheus text format, and exports metrics and spans to an OpenTelemetry collector.
 //
-// Counters are plain atomics, because the data path updates them for every frame. OpenTelemetry reads them on each
-// scrape. A nil *Metrics is valid and counts nothing, so other packages and their tests need no nil checks.
+// Counters and gauges are plain atomics, because the data path updates them for every frame. OpenTelemetry reads them
+// through observable instruments (instruments.go). Histograms are the SDK's own. A nil *Metrics is valid and counts
+// nothing, so other packages and their tests need no nil checks.
 //
 // Consumer group metrics can be very numerous. They are published as one snapshot ([Groups]) and rendered by groups.go,
 // both under our own names and under the names that dashboards for other tools expect (groupnames.go).

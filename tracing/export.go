@@ -5,9 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/url"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -34,7 +32,7 @@ type tracerPair struct {
 // NewTracer returns a Tracer configured by the standard OTEL_ variables. It returns nil if they do not enable tracing,
 // or if the collector settings are invalid, which it logs. The Tracer creates no spans until Open is called.
 func NewTracer(c TracerConfig) *Tracer {
-	env := environment{os.Getenv, c.Logger}
+	env := environment{c.Logger}
 	exporter, to, err := newExporter(env)
 	if err != nil {
 		c.Logger.Error("invalid trace export settings, tracing is disabled", "err", err)
@@ -48,8 +46,6 @@ func NewTracer(c TracerConfig) *Tracer {
 	propagators := env.choices("OTEL_PROPAGATORS",
 		"tracecontext", "baggage", "b3", "b3multi", "jaeger", "xray", "ottrace", "none")
 	t.noPropagation = len(propagators) > 0 && !slices.Contains(propagators, "tracecontext")
-	env.checkSampler()
-	t.batching = env.batching()
 	t.untraced = &Span{tracer: t}
 	for key := range t.spanNames {
 		t.spanNames[key] = spanName(requestSpan(nameOf(c.APIName, key, apiKeys, "unknown")), trace.SpanKindServer)
@@ -65,7 +61,7 @@ func newExporter(env environment) (sdktrace.SpanExporter, string, error) {
 		return nil, "", nil
 	}
 	kinds := env.choices("OTEL_TRACES_EXPORTER", "otlp", "console", "none")
-	if len(kinds) == 0 && env.text("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")+env.text("OTEL_EXPORTER_OTLP_ENDPOINT") != "" {
+	if len(kinds) == 0 && getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")+getenv("OTEL_EXPORTER_OTLP_ENDPOINT") != "" {
 		kinds = []string{"otlp"}
 	}
 	var all multiExporter
@@ -113,44 +109,22 @@ func (all multiExporter) Shutdown(ctx context.Context) (err error) {
 	return err
 }
 
-// checkSampler logs invalid sampler settings. The SDK reads these variables itself, and traces everything if they are
-// invalid.
-func (e environment) checkSampler() {
-	known := []string{
-		"always_on", "always_off", "traceidratio",
-		"parentbased_always_on", "parentbased_always_off", "parentbased_traceidratio",
+// checkBatching replaces the OTEL_BSP_ values with which the SDK would panic or spin.
+func (e environment) checkBatching(o *sdktrace.BatchSpanProcessorOptions) {
+	positive := func(name string, value, fallback int) int {
+		if value > 0 {
+			return value
+		}
+		if getenv(name) != "" { // otherwise the SDK derived the value from another variable
+			e.ignore(name, getenv(name), "a positive integer")
+		}
+		return fallback
 	}
-	name, arg := e.choice([]string{"OTEL_TRACES_SAMPLER"}, known...), e.text("OTEL_TRACES_SAMPLER_ARG")
-	ratio, err := strconv.ParseFloat(arg, 64)
-	if strings.HasSuffix(name, "ratio") && arg != "" && (err != nil || !(ratio >= 0 && ratio <= 1)) {
-		e.ignore("OTEL_TRACES_SAMPLER_ARG", arg, "a number from 0 to 1")
-	}
-}
-
-// batching returns the span queue options from the OTEL_BSP_ variables. They are validated here because the SDK, which
-// also reads them, panics on a negative queue size.
-func (e environment) batching() []sdktrace.BatchSpanProcessorOption {
-	for _, limit := range []string{
-		"OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT", "OTEL_ATTRIBUTE_COUNT_LIMIT",
-		"OTEL_SPAN_ATTRIBUTE_VALUE_LENGTH_LIMIT", "OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT",
-		"OTEL_SPAN_EVENT_COUNT_LIMIT", "OTEL_SPAN_LINK_COUNT_LIMIT",
-		"OTEL_EVENT_ATTRIBUTE_COUNT_LIMIT", "OTEL_LINK_ATTRIBUTE_COUNT_LIMIT",
-	} {
-		e.number([]string{limit}, -1, -1) // only to log invalid values, which the SDK ignores silently
-	}
-	number := func(name string, minimum, fallback int) int {
-		return e.number([]string{"OTEL_BSP_" + name}, minimum, fallback)
-	}
-	queue := number("MAX_QUEUE_SIZE", 1, sdktrace.DefaultMaxQueueSize)
-	batch := number("MAX_EXPORT_BATCH_SIZE", 1, sdktrace.DefaultMaxExportBatchSize)
-	delayMillis := number("SCHEDULE_DELAY", 1, sdktrace.DefaultScheduleDelay)
-	timeoutMillis := number("EXPORT_TIMEOUT", 0, sdktrace.DefaultExportTimeout)
-	return []sdktrace.BatchSpanProcessorOption{
-		sdktrace.WithMaxQueueSize(queue),
-		sdktrace.WithMaxExportBatchSize(min(queue, batch)),
-		sdktrace.WithBatchTimeout(time.Duration(delayMillis) * time.Millisecond),
-		sdktrace.WithExportTimeout(time.Duration(timeoutMillis) * time.Millisecond),
-	}
+	o.MaxQueueSize = positive("OTEL_BSP_MAX_QUEUE_SIZE", o.MaxQueueSize, sdktrace.DefaultMaxQueueSize)
+	o.MaxExportBatchSize = positive("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", o.MaxExportBatchSize,
+		sdktrace.DefaultMaxExportBatchSize)
+	delay := positive("OTEL_BSP_SCHEDULE_DELAY", int(o.BatchTimeout.Milliseconds()), sdktrace.DefaultScheduleDelay)
+	o.BatchTimeout = time.Duration(delay) * time.Millisecond
 }
 
 // Open enables span creation. node identifies this sidecar in the spans.
@@ -162,7 +136,7 @@ func (t *Tracer) Open(node string) {
 	if err != nil {
 		t.config.Logger.Warn("ignoring invalid entries in OTEL_RESOURCE_ATTRIBUTES", "err", err)
 	}
-	t.processor = sdktrace.NewBatchSpanProcessor(t.exporter, t.batching...)
+	t.processor = sdktrace.NewBatchSpanProcessor(t.exporter, environment{t.config.Logger}.checkBatching)
 	tracer := func(options ...sdktrace.TracerProviderOption) trace.Tracer {
 		options = append(options, sdktrace.WithResource(res), sdktrace.WithSpanProcessor(t.processor))
 		return sdktrace.NewTracerProvider(options...).Tracer(scope, trace.WithInstrumentationVersion(t.config.Version))

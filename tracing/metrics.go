@@ -1,6 +1,7 @@
 package tracing
 
 import (
+	"context"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -28,8 +29,7 @@ type Metrics struct {
 	peerRejections [peerRejectionCount]atomic.Int64
 	refusals       [len(refusalLabels)]atomic.Int64
 	groups         atomic.Pointer[Groups]
-	latencies      [apiKeys + 1]histogram
-	timings        [timingCount]histogram
+	histograms     atomic.Pointer[histograms] // nil until a Telemetry exports them
 }
 
 // Add adds n to a counter or gauge.
@@ -63,15 +63,21 @@ func (m *Metrics) Request(apiKey int16) {
 
 // ObserveLatency records how long a client waited for a response.
 func (m *Metrics) ObserveLatency(apiKey int16, took time.Duration) {
-	if m != nil {
-		m.latencies[apiKeyIndex(apiKey)].observe(took)
+	if m == nil {
+		return
+	}
+	for h := m.histograms.Load(); h != nil; h = h.next {
+		h.latency.Record(context.Background(), took.Seconds(), h.byAPI[apiKeyIndex(apiKey)]...)
 	}
 }
 
 // Observe adds a duration to a histogram.
 func (m *Metrics) Observe(t Timing, took time.Duration) {
-	if m != nil {
-		m.timings[t].observe(took)
+	if m == nil {
+		return
+	}
+	for h := m.histograms.Load(); h != nil; h = h.next {
+		h.timings[t].Record(context.Background(), took.Seconds())
 	}
 }
 

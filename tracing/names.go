@@ -93,14 +93,14 @@ var series = [seriesCount]struct {
 	ResentRequests:        {"offset_sidecar_resent_requests_total", counter, "Group requests retried because the coordinator was inactive."},
 	ForwardedRequests:     {"offset_sidecar_forwarded_requests_total", counter, "Group requests forwarded to the active sidecar."},
 	ForwardLinks:          {"offset_sidecar_forward_links", gauge, "Open connections for forwarding group requests to the active sidecar."},
-	TopicFetches:          {"offset_sidecar_offsets_topic_fetches", gauge, "Fetches of __consumer_offsets that are waiting for records or for the client to read the response."},
+	TopicFetches:          {"offset_sidecar_offsets_topic_fetches", gauge, "Fetches of __consumer_offsets in progress."},
 	PeerRequests:          {"offset_sidecar_peer_requests_total", counter, "Group requests forwarded to this sidecar by other sidecars."},
 	ForwardPeers:          {"offset_sidecar_forward_peers", gauge, "Open connections on which other sidecars forward group requests to this one."},
 	ForwardProtocolErrors: {"offset_sidecar_forward_mistakes_total", counter, "Forwarding connections from other sidecars closed because of a protocol error."},
 	Active:                {"offset_sidecar_active", gauge, "1 if this is the active sidecar, otherwise 0."},
 	Activations:           {"offset_sidecar_activations_total", counter, "Times this sidecar became active."},
 	Term:                  {"offset_sidecar_term", gauge, "Raft term in which this sidecar last became active."},
-	ParkedResponses:       {"offset_sidecar_parked_replies", gauge, "Group responses that the coordinator is holding until they can be sent."},
+	ParkedResponses:       {"offset_sidecar_parked_replies", gauge, "Group responses waiting to be sent."},
 	GroupRequests:         {"offset_sidecar_group_requests_total", counter, "Group and offset requests executed."},
 	ReadBarriers:          {"offset_sidecar_fences_total", counter, "Read barriers, in which the voters confirm that this sidecar is still active."},
 	Commits:               {"offset_sidecar_commits_total", counter, "Offsets committed, counted per partition."},
@@ -115,7 +115,7 @@ var series = [seriesCount]struct {
 	PeerDialsFailed:       {"offset_sidecar_peer_dials_failed_total", counter, "Connection attempts to other sidecars that failed or were rejected."},
 	MirrorLag:             {"offset_sidecar_mirror_lag_seconds", durationGauge, "Age of the oldest commit not yet mirrored to the upstream cluster."},
 	MirroredOffsets:       {"offset_sidecar_mirrored_offsets_total", counter, "Offsets mirrored to the upstream cluster."},
-	MirrorConflicts:       {"offset_sidecar_mirror_conflicts", gauge, "Groups whose offsets cannot be mirrored because the upstream cluster rejects them, or others use the group there."},
+	MirrorConflicts:       {"offset_sidecar_mirror_conflicts", gauge, "Groups whose offsets cannot be mirrored because the upstream cluster rejects them or has other consumers in the group."},
 	GroupsDenied:          {"offset_sidecar_groups_denied", gauge, "Groups whose upstream offsets are inaccessible because the sidecar lacks ACLs."},
 	GroupsRefused:         {"offset_sidecar_groups_refused", gauge, "Groups not served because they have members in the upstream cluster."},
 	ImportedGroups:        {"offset_sidecar_imported_groups_total", counter, "Groups whose offsets were imported from the upstream cluster."},
@@ -154,7 +154,7 @@ const (
 // timings holds the exported name and help text of each Timing.
 var timings = [timingCount]struct{ name, help string }{
 	ReplicateTime:   {"offset_sidecar_replicate_duration_seconds", "Time until a majority of the voters has a Raft log entry on disk."},
-	ReadBarrierTime: {"offset_sidecar_fence_duration_seconds", "Duration of a read barrier: the time until a majority of the voters confirms that this sidecar is active. Responses wait for it."},
+	ReadBarrierTime: {"offset_sidecar_fence_duration_seconds", "Time until a majority of the voters confirms that this sidecar is active (a read barrier)."},
 	RebalanceTime:   {"offset_sidecar_rebalance_duration_seconds", "Duration of a rebalance, from its trigger until the members have their assignments."},
 	FsyncTime:       {"offset_sidecar_fsync_duration_seconds", "Time to write to this sidecar's log and sync it to disk."},
 	CompactionTime:  {"offset_sidecar_compaction_duration_seconds", "Duration of a store compaction."},
@@ -179,7 +179,7 @@ const (
 	labelProtocolError = "mistake"
 
 	namePeerRejections = "offset_sidecar_peers_refused_total"
-	helpPeerRejections = "Peer connections rejected during the handshake and gossip messages rejected, by reason."
+	helpPeerRejections = "Rejected peer connections and gossip messages, by reason."
 	labelReason        = "reason"
 
 	nameRefusals = "offset_sidecar_refusals_total"

@@ -26,54 +26,36 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 )
 
-// An export to an unreachable collector is retried, first after initialBackoff. After maxRetryTime the data is dropped
+// A failed export of spans is retried, first after initialBackoff. After maxRetryTime the spans are dropped
 // and the failure is logged.
 const (
 	initialBackoff = time.Second
 	maxRetryTime   = 10 * time.Second
 )
 
-// collector is the destination for spans or metrics that the OTEL_EXPORTER_OTLP_ variables describe. The SDK's
-// exporters read the same variables but only log problems. Parsing them here lets us fail when exporting would be
-// futile or unintended.
+// collector is the destination for spans or metrics. The SDK's exporters read the OTEL_EXPORTER_OTLP_ variables, but
+// we pass them the endpoint: they replace one that they cannot parse, such as 10.0.0.5:4317, with localhost, and let
+// the INSECURE variable turn off TLS for an https URL.
 type collector struct {
 	grpc         bool
-	url          string
-	isGRPCTarget bool // url is a gRPC target such as dns:///collector:4317
-	insecure     bool // no TLS; for a URL, the scheme decides instead
-	gzip         bool
-	timeout      time.Duration // per export; 0 means no limit
+	url          string // without credentials or query, so it can be logged
+	isGRPCTarget bool   // url is a gRPC target such as dns:///collector:4317
+	insecure     bool   // no TLS; for a URL, the scheme decides instead
 }
 
-// defaultExportTimeoutMillis is the default of OTEL_EXPORTER_OTLP_TIMEOUT.
-const defaultExportTimeoutMillis = 10000
-
-// newCollector reads the variables for a signal, "traces" or "metrics". Signal-specific variables take precedence.
+// newCollector returns the collector for a signal, "traces" or "metrics". Its errors do not quote the endpoint or the
+// headers, which can hold secrets.
 func newCollector(env environment, signal string) (c collector, err error) {
 	signalPrefix := "OTEL_EXPORTER_OTLP_" + strings.ToUpper(signal) + "_"
-	names := func(name string) []string { return []string{signalPrefix + name, "OTEL_EXPORTER_OTLP_" + name} }
-	get := func(name string) (value, from string) {
-		for _, from = range names(name) {
-			if value = env.text(from); value != "" {
-				break
-			}
+	variable := func(suffix string) string {
+		if getenv(signalPrefix+suffix) != "" {
+			return signalPrefix + suffix
 		}
-		return value, from
+		return "OTEL_EXPORTER_OTLP_" + suffix
 	}
-	c.timeout = time.Duration(env.number(names("TIMEOUT"), 0, defaultExportTimeoutMillis)) * time.Millisecond
-	c.gzip = env.choice(names("COMPRESSION"), "gzip", "none") == "gzip"
-	c.grpc = env.choice(names("PROTOCOL"), "http/protobuf", "grpc") == "grpc"
-	headers, from := get("HEADERS")
-	for _, h := range strings.Split(headers, ",") {
-		_, value, found := strings.Cut(h, "=")
-		if _, err := url.PathUnescape(value); strings.TrimSpace(h) != "" && (!found || err != nil) {
-			return c, fmt.Errorf("%s must be NAME=VALUE[,…]", from) // do not quote the value, which holds secrets
-		}
-	}
-	if err := checkCertificates(get); err != nil {
-		return c, err
-	}
-	endpoint, from := get("ENDPOINT")
+	c.grpc = slices.Contains(env.choices(variable("PROTOCOL"), "http/protobuf", "grpc"), "grpc")
+	from := variable("ENDPOINT")
+	endpoint := getenv(from)
 	u, err := url.Parse(endpoint)
 	switch hasScheme := err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https"); {
 	case endpoint == "" && c.grpc:
@@ -81,18 +63,19 @@ func newCollector(env environment, signal string) (c collector, err error) {
 	case endpoint == "":
 		c.url = "http://localhost:4318/v1/" + signal
 	case c.grpc && !hasScheme:
-		c.insecure = env.boolean(names("INSECURE")...)
+		c.insecure = env.boolean(variable("INSECURE"))
 		if !c.setGRPCEndpoint(endpoint) {
-			return c, fmt.Errorf("%s is %q: must be HOST:PORT or a URL such as http://collector:4317", from, endpoint)
+			return c, fmt.Errorf("%s must be HOST:PORT or a URL such as http://collector:4317", from)
 		}
 	case !hasScheme:
-		return c, fmt.Errorf("%s is %q: must be a URL such as http://collector:4318", from, endpoint)
-	case !c.grpc && !strings.HasPrefix(from, signalPrefix): // a signal-specific endpoint is used as is
-		c.url = u.JoinPath("v1", signal).String()
+		return c, fmt.Errorf("%s must be a URL such as http://collector:4318", from)
 	default:
-		c.url = u.String()
+		if !c.grpc && !strings.HasPrefix(from, signalPrefix) { // a signal-specific endpoint is used as is
+			u = u.JoinPath("v1", signal)
+		}
+		c.url = (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String() // all that the exporters use
 	}
-	return c, nil
+	return c, checkCredentials(variable)
 }
 
 // setGRPCEndpoint sets the destination from HOST[:PORT], where the port defaults to 443, or from a gRPC target with a
@@ -109,71 +92,66 @@ func (c *collector) setGRPCEndpoint(endpoint string) bool {
 	}
 	host, port, err := net.SplitHostPort(endpoint)
 	_, portErr := strconv.ParseUint(port, 10, 16)
-	if err != nil || portErr != nil || host == "" || strings.ContainsAny(host, "/ ") {
+	if err != nil || portErr != nil || host == "" || strings.ContainsAny(host, "/@ ") {
 		return false
 	}
 	c.url = map[bool]string{true: "http://", false: "https://"}[c.insecure] + endpoint
 	return true
 }
 
-// checkCertificates checks that the configured CA file and client key pair can be loaded.
-func checkCertificates(get func(string) (value, from string)) error {
-	if file, from := get("CERTIFICATE"); file != "" {
+// checkCredentials returns an error for invalid headers or certificates. The SDK would export without them.
+func checkCredentials(variable func(suffix string) string) error {
+	for _, h := range strings.Split(getenv(variable("HEADERS")), ",") {
+		_, value, found := strings.Cut(h, "=")
+		if _, err := url.PathUnescape(value); strings.TrimSpace(h) != "" && (!found || err != nil) {
+			return fmt.Errorf("%s must be NAME=VALUE[,…]", variable("HEADERS"))
+		}
+	}
+	if file := getenv(variable("CERTIFICATE")); file != "" {
 		pem, err := os.ReadFile(file)
 		if err == nil && !x509.NewCertPool().AppendCertsFromPEM(pem) {
 			err = errors.New("no certificate in " + file)
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w", from, err)
+			return fmt.Errorf("%s: %w", variable("CERTIFICATE"), err)
 		}
 	}
-	key, _ := get("CLIENT_KEY")
-	if file, from := get("CLIENT_CERTIFICATE"); file != "" || key != "" {
+	if file, key := getenv(variable("CLIENT_CERTIFICATE")), getenv(variable("CLIENT_KEY")); file != "" || key != "" {
 		if _, err := tls.LoadX509KeyPair(file, key); err != nil {
-			return fmt.Errorf("%s: %w", from, err)
+			return fmt.Errorf("%s: %w", variable("CLIENT_CERTIFICATE"), err)
 		}
 	}
 	return nil
 }
 
-// LogTo routes OpenTelemetry's process-wide log output and errors to logger.
+// LogTo routes OpenTelemetry's process-wide warnings and errors to logger.
 func LogTo(logger *slog.Logger) {
-	otel.SetLogger(logr.FromSlogHandler(filteringHandler{logger.Handler()}))
+	log := sdkLog{&Warnings{Logger: logger}}
+	otel.SetLogger(logr.New(log))
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
-		if !isRedundant(err.Error()) {
-			logger.Warn("OpenTelemetry", "err", truncateError(err))
+		if !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) { // Close stopped waiting
+			log.Info(0, truncateError(err))
 		}
 	}))
 }
 
-// isRedundant reports whether an OpenTelemetry message is about a variable that we have already reported by name, or
-// one that only we can parse, such as the endpoint 10.0.0.5:4317.
-func isRedundant(text string) bool {
-	prefixes := []string{
-		"parse url",
-		"parse duration",
-		"unsupported sampler: ",
-		"parsing sampler argument: ",
-		"invalid trace ID ratio: ",
+// sdkLog is a logr.LogSink. It drops the fields of the SDK's messages, which quote headers and URLs.
+type sdkLog struct{ warnings *Warnings }
+
+func (l sdkLog) Init(logr.RuntimeInfo)          {}
+func (l sdkLog) Enabled(level int) bool         { return level <= 1 } // the SDK's warnings
+func (l sdkLog) WithValues(...any) logr.LogSink { return l }
+func (l sdkLog) WithName(string) logr.LogSink   { return l }
+
+func (l sdkLog) Info(_ int, text string, _ ...any) {
+	l.warnings.WarnLimited(text, 1, "OpenTelemetry", "err", text, "hint", "check the OTEL_ variables")
+}
+
+func (l sdkLog) Error(err error, text string, _ ...any) {
+	// These errors quote the endpoint or a header, which newCollector checks.
+	if !errors.As(err, new(*url.Error)) && !errors.As(err, new(url.EscapeError)) {
+		l.Info(0, fmt.Sprintf("%s: %v", text, err))
 	}
-	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(text, prefix) })
-}
-
-// filteringHandler drops the messages for which isRedundant is true.
-type filteringHandler struct{ slog.Handler }
-
-func (u filteringHandler) Handle(ctx context.Context, r slog.Record) error {
-	if isRedundant(r.Message) {
-		return nil
-	}
-	return u.Handler.Handle(ctx, r)
-}
-
-func (u filteringHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return filteringHandler{u.Handler.WithAttrs(attrs)}
-}
-func (u filteringHandler) WithGroup(name string) slog.Handler {
-	return filteringHandler{u.Handler.WithGroup(name)}
 }
 
 // truncateError shortens an error for logging. Exporter errors include the whole response body of an unexpected server.
@@ -203,66 +181,29 @@ func sanitizeUTF8(text string) string {
 }
 
 func (c collector) newSpanExporter(ctx context.Context) (sdktrace.SpanExporter, error) {
+	retry := otlptracehttp.RetryConfig{
+		Enabled: true, InitialInterval: initialBackoff, MaxInterval: maxRetryTime, MaxElapsedTime: maxRetryTime,
+	}
 	if !c.grpc {
-		options := []otlptracehttp.Option{
-			otlptracehttp.WithEndpointURL(c.url),
-			otlptracehttp.WithTimeout(c.timeout),
-			otlptracehttp.WithRetry(otlptracehttp.RetryConfig{
-				Enabled:         true,
-				InitialInterval: initialBackoff,
-				MaxInterval:     maxRetryTime,
-				MaxElapsedTime:  maxRetryTime,
-			}),
-		}
-		if c.gzip {
-			options = append(options, otlptracehttp.WithCompression(otlptracehttp.GzipCompression))
-		}
-		return otlptracehttp.New(ctx, options...)
+		return otlptracehttp.New(ctx, otlptracehttp.WithEndpointURL(c.url), otlptracehttp.WithRetry(retry))
 	}
-	options := []otlptracegrpc.Option{
-		otlptracegrpc.WithTimeout(c.timeout),
-		otlptracegrpc.WithRetry(otlptracegrpc.RetryConfig{
-			Enabled:         true,
-			InitialInterval: initialBackoff,
-			MaxInterval:     maxRetryTime,
-			MaxElapsedTime:  maxRetryTime,
-		}),
-	}
+	options := []otlptracegrpc.Option{otlptracegrpc.WithRetry(otlptracegrpc.RetryConfig(retry))}
 	if !c.isGRPCTarget {
 		options = append(options, otlptracegrpc.WithEndpointURL(c.url))
 	} else if options = append(options, otlptracegrpc.WithEndpoint(c.url)); c.insecure {
 		options = append(options, otlptracegrpc.WithInsecure())
 	}
-	if c.gzip {
-		options = append(options, otlptracegrpc.WithCompressor("gzip"))
-	}
 	return otlptracegrpc.New(ctx, options...)
 }
 
-// newMetricExporter returns an exporter that does not retry, because the next push follows soon.
 func (c collector) newMetricExporter(ctx context.Context) (sdkmetric.Exporter, error) {
-	if !c.grpc {
-		options := []otlpmetrichttp.Option{
-			otlpmetrichttp.WithEndpointURL(c.url),
-			otlpmetrichttp.WithTimeout(c.timeout),
-			otlpmetrichttp.WithRetry(otlpmetrichttp.RetryConfig{}),
-		}
-		if c.gzip {
-			options = append(options, otlpmetrichttp.WithCompression(otlpmetrichttp.GzipCompression))
-		}
-		return otlpmetrichttp.New(ctx, options...)
+	switch {
+	case !c.grpc:
+		return otlpmetrichttp.New(ctx, otlpmetrichttp.WithEndpointURL(c.url))
+	case !c.isGRPCTarget:
+		return otlpmetricgrpc.New(ctx, otlpmetricgrpc.WithEndpointURL(c.url))
+	case c.insecure:
+		return otlpmetricgrpc.New(ctx, otlpmetricgrpc.WithEndpoint(c.url), otlpmetricgrpc.WithInsecure())
 	}
-	options := []otlpmetricgrpc.Option{
-		otlpmetricgrpc.WithTimeout(c.timeout),
-		otlpmetricgrpc.WithRetry(otlpmetricgrpc.RetryConfig{}),
-	}
-	if !c.isGRPCTarget {
-		options = append(options, otlpmetricgrpc.WithEndpointURL(c.url))
-	} else if options = append(options, otlpmetricgrpc.WithEndpoint(c.url)); c.insecure {
-		options = append(options, otlpmetricgrpc.WithInsecure())
-	}
-	if c.gzip {
-		options = append(options, otlpmetricgrpc.WithCompressor("gzip"))
-	}
-	return otlpmetricgrpc.New(ctx, options...)
+	return otlpmetricgrpc.New(ctx, otlpmetricgrpc.WithEndpoint(c.url))
 }

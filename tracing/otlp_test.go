@@ -2,13 +2,13 @@ package tracing
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -45,7 +45,7 @@ func TestEndpointErrorSuggestsProtocolPort(t *testing.T) {
 	for protocol, port := range map[string]string{"grpc": "4317", "http/protobuf": "4318"} {
 		t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)
 		t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "ftp://collector")
-		if _, err := newCollector(environment{os.Getenv, slog.New(slog.DiscardHandler)}, "traces"); err == nil ||
+		if _, err := newCollector(environment{slog.New(slog.DiscardHandler)}, "traces"); err == nil ||
 			!strings.HasSuffix(err.Error(), ":"+port) {
 			t.Errorf("%s: %v", protocol, err)
 		}
@@ -71,12 +71,10 @@ func TestGRPCEndpointNeedsNoScheme(t *testing.T) {
 		{"collector:4317/v1/traces", "", "", false},
 		{":4317", "", "", false},
 	} {
-		env := map[string]string{
-			"OTEL_EXPORTER_OTLP_PROTOCOL": "grpc",
-			"OTEL_EXPORTER_OTLP_ENDPOINT": c.endpoint,
-			"OTEL_EXPORTER_OTLP_INSECURE": c.insecure,
-		}
-		got, err := newCollector(environment{func(name string) string { return env[name] }, slog.New(slog.DiscardHandler)}, "metrics")
+		t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc")
+		t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", c.endpoint)
+		t.Setenv("OTEL_EXPORTER_OTLP_INSECURE", c.insecure)
+		got, err := newCollector(environment{slog.New(slog.DiscardHandler)}, "metrics")
 		if got.url != c.want || got.insecure != c.plain || (err != nil) != (c.want == "") {
 			t.Errorf("%s, insecure %q: %+v, %v", c.endpoint, c.insecure, got, err)
 		}
@@ -103,7 +101,7 @@ func TestExportToGRPCEndpointWithoutScheme(t *testing.T) {
 	t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc")
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", l.Addr().String())
 	t.Setenv("OTEL_EXPORTER_OTLP_INSECURE", "true")
-	to, err := newCollector(environment{os.Getenv, slog.Default()}, "traces")
+	to, err := newCollector(environment{slog.Default()}, "traces")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,15 +133,48 @@ func TestOpenTelemetryWritesToOurLog(t *testing.T) {
 	LogTo(slog.New(slog.NewJSONHandler(&log, nil)))
 	defer LogTo(slog.New(slog.DiscardHandler))
 	otel.Handle(errors.New("one"))
-	t.Setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "invalid") // newCollector reports it
+	t.Setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "invalid")
 	t.Setenv("OTEL_EXPORTER_OTLP_CERTIFICATE", "two")
 	if _, err := (collector{url: "http://localhost"}).newSpanExporter(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	for _, word := range []string{"one", "two"} {
+	for _, word := range []string{"one", "two", "invalid"} {
 		line, _ := log.ReadBytes('\n')
 		if !json.Valid(line) || !bytes.Contains(line, []byte(word)) {
 			t.Errorf("%s", line)
 		}
+	}
+}
+
+func TestSecretsAreNotLogged(t *testing.T) {
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	host := server.Listener.Addr().String()
+	for _, env := range []string{
+		"ENDPOINT=http://user:secret@" + host + "?key=secret", "ENDPOINT=http://user:secret%@" + host,
+		"ENDPOINT=secret@" + host + " PROTOCOL=grpc",
+		"HEADERS=key=secret", "HEADERS=secret", "HEADERS=key=secret%", "HEADERS=key:secret==", "HEADERS=key=secret%0a1",
+		"HEADERS=secret TRACES_HEADERS=a=b METRICS_HEADERS=a=b",
+	} {
+		t.Run(env, func(t *testing.T) {
+			t.Setenv("OTEL_METRICS_EXPORTER", "otlp")
+			for _, v := range strings.Fields("ENDPOINT=" + server.URL + " " + env) {
+				name, value, _ := strings.Cut(v, "=")
+				t.Setenv("OTEL_EXPORTER_OTLP_"+name, value)
+			}
+			var log bytes.Buffer
+			c := config(&log)
+			LogTo(c.Logger)
+			defer LogTo(slog.New(slog.DiscardHandler))
+			if tracer := NewTracer(c); tracer != nil {
+				log.WriteString(tracer.Destination())
+			}
+			ctx, stop := context.WithCancel(t.Context())
+			stop()
+			newTelemetry(t, Config{}, new(Metrics)).Push(ctx, "n", c.Logger)
+			if !strings.Contains(log.String(), "metrics export") || strings.Contains(log.String(), "secret") {
+				t.Error(&log)
+			}
+		})
 	}
 }

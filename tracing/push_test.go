@@ -3,43 +3,110 @@ package tracing
 import (
 	"bytes"
 	"context"
-	"errors"
+	"fmt"
 	"io"
 	"log/slog"
-	"math"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
-	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 	metricspb "go.opentelemetry.io/proto/otlp/metrics/v1"
 	"google.golang.org/protobuf/proto"
 )
 
-// pushTo pushes m to a collector until stop is called. ended is closed when Push has returned.
-func pushTo(t *testing.T, collector http.HandlerFunc, config Config, m *Metrics, log io.Writer) (stop func(), ended chan struct{}) {
+func newTelemetry(t *testing.T, config Config, m *Metrics) *Telemetry {
 	t.Helper()
-	server := httptest.NewServer(collector)
-	t.Cleanup(server.Close)
-	t.Setenv("OTEL_METRICS_EXPORTER", "otlp")
-	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", server.URL)
-	t.Setenv("OTEL_METRIC_EXPORT_INTERVAL", "10")
 	telemetry, err := New(config, m)
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, stop := context.WithCancel(t.Context())
-	ended = make(chan struct{})
-	go func() {
-		telemetry.Push(ctx, "a-node", slog.New(slog.NewTextHandler(log, nil)))
-		_ = telemetry.Close()
-		close(ended)
-	}()
-	return stop, ended
+	t.Cleanup(func() { _ = telemetry.Close() })
+	return telemetry
+}
+
+// pushTest is a sidecar that pushes metrics on a fake clock, and its collector.
+type pushTest struct {
+	*Metrics
+	log    bytes.Buffer
+	stop   func()       // returns when Push has returned
+	reject atomic.Value // the name of a metric whose messages the collector rejects
+
+	mu       sync.Mutex
+	accepted []*metricspb.ResourceMetrics
+}
+
+// runPush runs test with the given NAME=VALUE variables.
+func runPush(t *testing.T, test func(*testing.T, *pushTest), env ...string) {
+	p := &pushTest{Metrics: new(Metrics)}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Connection", "close") // leave no goroutine in the synctest bubble
+		message := decodeExport(t, r).ResourceMetrics[0]
+		if name, _ := p.reject.Load().(string); byName(message)[name] != nil {
+			w.WriteHeader(http.StatusRequestEntityTooLarge)
+			return
+		}
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.accepted = append(p.accepted, message)
+	}))
+	defer server.Close()
+	for _, v := range append([]string{"OTEL_METRICS_EXPORTER=otlp", "OTEL_EXPORTER_OTLP_ENDPOINT=" + server.URL}, env...) {
+		name, value, _ := strings.Cut(v, "=")
+		t.Setenv(name, value)
+	}
+	logger := slog.New(slog.NewTextHandler(&p.log, nil))
+	LogTo(logger)
+	defer LogTo(slog.New(slog.DiscardHandler))
+	synctest.Test(t, func(t *testing.T) {
+		telemetry := newTelemetry(t, Config{APIName: func(int16) string { return "OffsetCommit" }}, p.Metrics)
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		wg.Go(func() { telemetry.Push(ctx, "a-node", logger) })
+		p.stop = func() { cancel(); wg.Wait() }
+		defer p.stop()
+		synctest.Wait()
+		p.Set(Active, 1)
+		test(t, p)
+	})
+}
+
+// next waits a minute and returns the messages accepted since the last call.
+func (p *pushTest) next() (messages []*metricspb.ResourceMetrics) {
+	time.Sleep(time.Minute)
+	synctest.Wait()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	messages, p.accepted = p.accepted, nil
+	return messages
+}
+
+// byName returns the metrics of messages, each with all its points.
+func byName(messages ...*metricspb.ResourceMetrics) map[string]*metricspb.Metric {
+	all := map[string]*metricspb.Metric{}
+	for _, message := range messages {
+		for _, scope := range message.ScopeMetrics {
+			for _, m := range scope.Metrics {
+				if all[m.Name] == nil {
+					all[m.Name] = new(metricspb.Metric)
+				}
+				proto.Merge(all[m.Name], m)
+			}
+		}
+	}
+	return all
+}
+
+func manyGroups(n int) *Groups {
+	g := new(Groups)
+	for i := range n {
+		g.Groups = append(g.Groups, Group{Name: fmt.Sprint("group-", i)})
+	}
+	return g
 }
 
 // decodeExport decodes an export request. It returns nil if the sender aborted it.
@@ -57,294 +124,157 @@ func decodeExport(t *testing.T, r *http.Request) *metricspb.MetricsData {
 
 // The collector receives exactly the names in names.go, including histograms and group metrics.
 func TestPushedMetricsUseOTLPFormat(t *testing.T) {
-	got := make(chan *metricspb.MetricsData, 16)
-	collector := func(_ http.ResponseWriter, r *http.Request) {
-		data := decodeExport(t, r)
-		if data == nil {
-			return
+	runPush(t, func(t *testing.T, p *pushTest) {
+		p.Add(Commits, 7)
+		p.ObserveLatency(8, 2*time.Millisecond)
+		p.PublishGroups(&Groups{Groups: []Group{{Name: "orders", Members: 3}}})
+		of := p.next()[0]
+		res := map[string]string{}
+		for _, a := range of.Resource.Attributes {
+			res[a.Key] = a.Value.GetStringValue()
 		}
-		select {
-		case got <- data:
-		default: // the next push repeats them
+		if res["service.name"] != "offset-sidecar" || res["service.instance.id"] != "a-node" {
+			t.Errorf("from %v", res)
 		}
-	}
-	m := new(Metrics)
-	m.Add(Commits, 7)
-	m.Set(Active, 1)
-	m.ObserveLatency(8, 2*time.Millisecond)
-	m.PublishGroups(&Groups{Groups: []Group{{Name: "orders", Members: 3}}})
-	stop, _ := pushTo(t, collector, Config{Version: "1.2.3", APIName: func(int16) string { return "OffsetCommit" }}, m, io.Discard)
-	defer stop()
+		metrics := byName(of)
+		commits := metrics["offset_sidecar_commits_total"].GetSum()
+		if !commits.GetIsMonotonic() || commits.AggregationTemporality != metricspb.AggregationTemporality_AGGREGATION_TEMPORALITY_CUMULATIVE ||
+			commits.DataPoints[0].GetAsDouble() != 7 {
+			t.Errorf("commits: %v", commits)
+		}
+		took := metrics[nameLatency].GetHistogram().GetDataPoints()
+		if len(took) != 1 || took[0].Count != 1 || len(took[0].BucketCounts) != len(took[0].ExplicitBounds)+1 || took[0].BucketCounts[3] != 1 ||
+			took[0].Attributes[0].Value.GetStringValue() != "OffsetCommit" {
+			t.Errorf("requests: %v", took)
+		}
+		members := metrics["kafka.consumer_group.members"].GetGauge().GetDataPoints()
+		if len(members) != 1 || members[0].GetAsDouble() != 3 || members[0].Attributes[0].Value.GetStringValue() != "orders" {
+			t.Errorf("members: %v", members)
+		}
+		if !metrics["offset_sidecar_group_commits_total"].GetSum().GetIsMonotonic() {
+			t.Error("a group's commits are not exported as a counter")
+		}
+	})
+}
 
-	of := (<-got).ResourceMetrics[0]
-	res := map[string]string{}
-	for _, a := range of.Resource.Attributes {
-		res[a.Key] = a.Value.GetStringValue()
-	}
-	if res["service.name"] != "offset-sidecar" || res["service.instance.id"] != "a-node" {
-		t.Errorf("from %v", res)
-	}
-	metrics := map[string]*metricspb.Metric{}
-	for metrics["kafka.consumer_group.members"] == nil || metrics["offset_sidecar_group_commits_total"] == nil {
-		for _, metric := range of.ScopeMetrics[0].Metrics {
-			metrics[metric.Name] = metric
+// A collector may reject one message for its size or for a bad value. Later messages are still sent.
+func TestRejectedMessageIsLoggedOnceAndDoesNotBlockOthers(t *testing.T) {
+	runPush(t, func(t *testing.T, p *pushTest) {
+		p.PublishGroups(manyGroups(maxPointsPerExport / 2))
+		p.reject.Store("offset_sidecar_group_state")
+		for range 3 {
+			if byName(p.next()...)["kafka.consumer_group.members"] == nil {
+				t.Error("the other messages are missing")
+			}
 		}
-		of = (<-got).ResourceMetrics[0] // each group metric has its own message
-	}
-	commits := metrics["offset_sidecar_commits_total"].GetSum()
-	if !commits.GetIsMonotonic() || commits.AggregationTemporality != metricspb.AggregationTemporality_AGGREGATION_TEMPORALITY_CUMULATIVE ||
-		commits.DataPoints[0].GetAsDouble() != 7 {
-		t.Errorf("commits: %v", commits)
-	}
-	took := metrics[nameLatency].GetHistogram().GetDataPoints()
-	if len(took) != 1 || took[0].Count != 1 || len(took[0].BucketCounts) != len(took[0].ExplicitBounds)+1 || took[0].BucketCounts[3] != 1 ||
-		took[0].Attributes[0].Value.GetStringValue() != "OffsetCommit" {
-		t.Errorf("requests: %v", took)
-	}
-	members := metrics["kafka.consumer_group.members"].GetGauge().GetDataPoints()
-	if len(members) != 1 || members[0].GetAsDouble() != 3 || members[0].Attributes[0].Value.GetStringValue() != "orders" {
-		t.Errorf("members: %v", members)
-	}
-	if !metrics["offset_sidecar_group_commits_total"].GetSum().GetIsMonotonic() {
-		t.Error("a group's commits are not exported as a counter")
-	}
+		p.reject.Store("")
+		p.next()
+		p.stop()
+		log := lines(p.log.String())
+		if len(log) != 2 || !strings.Contains(log[0], "413") || !strings.Contains(log[1], "metrics export resumed") {
+			t.Error(&p.log)
+		}
+	})
 }
 
 func TestFailingCollectorIsLoggedOnce(t *testing.T) {
-	asked := make(chan struct{})
-	collector := func(w http.ResponseWriter, _ *http.Request) {
-		asked <- struct{}{}
-		w.WriteHeader(http.StatusInternalServerError)
-	}
-	var log bytes.Buffer
-	stop, ended := pushTo(t, collector, Config{}, new(Metrics), &log)
-	for range 3 {
-		<-asked
-	}
-	stop()
-	for {
-		select {
-		case <-asked: // one more may have been in flight
-			continue
-		case <-ended:
+	runPush(t, func(t *testing.T, p *pushTest) {
+		p.reject.Store(nameBuild)
+		time.Sleep(3 * time.Minute)
+		p.next()
+		p.stop()
+		if log := lines(p.log.String()); len(log) != 1 || !strings.Contains(log[0], "metrics export failed") {
+			t.Error(&p.log)
 		}
-		break
-	}
-	if n := strings.Count(log.String(), "metrics export failed"); n != 1 {
-		t.Errorf("%d times in\n%s", n, log.String())
-	}
+	})
+}
+
+func TestMetricsArePushedAtShutdown(t *testing.T) {
+	runPush(t, func(t *testing.T, p *pushTest) {
+		p.Add(Commits, 7)
+		p.stop()
+		if got := byName(p.next()...)["offset_sidecar_commits_total"]; got.GetSum().DataPoints[0].GetAsDouble() != 7 {
+			t.Error(got)
+		}
+	})
 }
 
 // Invalid values are reported, and ignored.
 func TestEnvironmentConfiguresMetricsExport(t *testing.T) {
 	for _, c := range []struct {
 		exporter, interval string
-		every              time.Duration // 0 if the export is disabled
-		ignored            string
+		perMinute          int
+		logged             string
 	}{
-		{"", "", 0, ""}, {"none", "", 0, ""}, {"prometheus", "", 0, ""}, {"otlp", "", time.Minute, ""}, {"OTLP", "500", 500 * time.Millisecond, ""},
-		{"prometheus, otlp", "", time.Minute, ""}, {"statsd", "", 0, "OTEL_METRICS_EXPORTER"}, {"statsd,otlp", "", time.Minute, "OTEL_METRICS_EXPORTER"},
-		{"otlp", "1m", time.Minute, "OTEL_METRIC_EXPORT_INTERVAL"}, {"otlp", "0", time.Minute, "OTEL_METRIC_EXPORT_INTERVAL"},
+		{"", "", 0, ""}, {"none", "", 0, ""}, {"prometheus", "", 0, ""}, {"otlp", "", 1, ""}, {"OTLP", "20000", 3, ""},
+		{"prometheus, otlp", "", 1, ""},
+		{"statsd", "", 0, "OTEL_METRICS_EXPORTER"}, {"statsd,otlp", "", 1, "OTEL_METRICS_EXPORTER"},
+		{"otlp", "1m", 1, "1m"}, {"otlp", "0", 1, "duration"},
 	} {
-		var log strings.Builder
-		env := map[string]string{
-			"OTEL_METRICS_EXPORTER":       c.exporter,
-			"OTEL_METRIC_EXPORT_INTERVAL": c.interval,
-			"OTEL_EXPORTER_OTLP_ENDPOINT": "http://collector:4318",
-		}
-		p, err := newPusher(environment{func(name string) string { return env[name] }, slog.New(slog.NewTextHandler(&log, nil))})
-		if err != nil || (p != nil) != (c.every != 0) || p != nil && p.interval != c.every {
-			t.Errorf("%+v: %+v, %v", c, p, err)
-		}
-		if decided := log.String(); strings.Count(decided, "\n") != min(1, len(c.ignored)) || !strings.Contains(decided, c.ignored) {
-			t.Errorf("%+v: %s", c, decided)
-		}
+		runPush(t, func(t *testing.T, p *pushTest) {
+			if n := len(p.next()); n != c.perMinute {
+				t.Errorf("%+v: %d messages", c, n)
+			}
+			if log := p.log.String(); strings.Count(log, "\n") != min(1, len(c.logged)) || !strings.Contains(log, c.logged) {
+				t.Errorf("%+v: %s", c, log)
+			}
+		}, "OTEL_METRICS_EXPORTER="+c.exporter, "OTEL_METRIC_EXPORT_INTERVAL="+c.interval)
 	}
 }
 
-// The deltas add up to our counters, even if the collector rejects messages, accepts them in part or is down.
-func TestDeltaTemporalityLosesNoCounts(t *testing.T) {
-	for preference, want := range map[string]struct{ own, ofGroups metricdata.Temporality }{
-		"Delta":      {metricdata.DeltaTemporality, metricdata.DeltaTemporality},
-		"lowmemory":  {metricdata.DeltaTemporality, metricdata.CumulativeTemporality},
-		"CUMULATIVE": {metricdata.CumulativeTemporality, metricdata.CumulativeTemporality},
-		"sometimes":  {metricdata.CumulativeTemporality, metricdata.CumulativeTemporality},
+func TestTemporalityFollowsPreference(t *testing.T) {
+	const delta = metricspb.AggregationTemporality_AGGREGATION_TEMPORALITY_DELTA
+	for preference, want := range map[string][3]bool{ // deltas for histograms, counters and the groups' counters
+		"Delta": {true, true, true}, "lowmemory": {true, true, false}, "CUMULATIVE": {}, "sometimes": {},
 	} {
-		env := map[string]string{"OTEL_METRICS_EXPORTER": "otlp", "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE": preference}
-		p, err := newPusher(environment{func(name string) string { return env[name] }, slog.New(slog.DiscardHandler)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		sum := &summingExporter{t: t, sums: map[string]float64{}, until: map[string]time.Time{}, of: map[string]metricdata.Temporality{}}
-		p.exporter = sum
-		m := new(Metrics)
-		telemetry, err := New(Config{}, m)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer telemetry.Close()
-		m.Set(Active, 1)
-		commits := []uint32{3, 0, 4, 9, 2, 5} // one group, deleted before the fifth push
-		activations := []int64{1, 1, 1, 1, 1, 2}
-		for round, err := range []error{
-			nil,
-			errors.New("collector is down"),
-			errors.New("collector is down"),
-			nil,
-			errors.New("OTLP partial success: bad (1 metric data points rejected)"),
-			nil,
-		} {
-			m.Add(Commits, int64(round+1))
-			m.ObserveLatency(8, time.Second)
-			m.ObserveLatency(8, time.Microsecond)
-			m.Set(Activations, activations[round])
-			m.PublishGroups(&Groups{Groups: []Group{{Name: "orders", Commits: commits[round]}}})
-			sum.err = err
-			_, _ = telemetry.push(t.Context(), p)
-		}
-		ofGroup := 5.0
-		if want.ofGroups == metricdata.DeltaTemporality {
-			ofGroup = 9 + 2 + 5 // a lower value or a new activation signals a reset
-		}
-		for name, value := range map[string]float64{
-			"offset_sidecar_commits_total":       1 + 2 + 3 + 4 + 5 + 6,
-			nameLatency:                          12,
-			nameLatency + " slow":                6,
-			nameLatency + " sum":                 6.000006,
-			"offset_sidecar_group_commits_total": ofGroup,
-		} {
-			if math.Abs(sum.sums[name]-value) > 1e-9 {
-				t.Errorf("%s: %s totals %v, want %v", preference, name, sum.sums[name], value)
+		runPush(t, func(t *testing.T, p *pushTest) {
+			p.ObserveLatency(8, time.Second)
+			p.PublishGroups(manyGroups(1))
+			all := byName(p.next()...)
+			if got := [3]bool{
+				all[nameLatency].GetHistogram().AggregationTemporality == delta,
+				all["offset_sidecar_commits_total"].GetSum().AggregationTemporality == delta,
+				all["offset_sidecar_group_commits_total"].GetSum().AggregationTemporality == delta,
+			}; got != want {
+				t.Errorf("%s: %v, want %v", preference, got, want)
 			}
-		}
-		if sum.of["offset_sidecar_commits_total"] != want.own || sum.of[nameLatency] != want.own ||
-			sum.of["offset_sidecar_group_commits_total"] != want.ofGroups {
-			t.Errorf("%s: %v", preference, sum.of)
-		}
+		}, "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE="+preference)
 	}
 }
 
-// summingExporter is a fake collector that adds up deltas.
-type summingExporter struct {
-	t     *testing.T
-	err   error // returned by Export
-	sums  map[string]float64
-	until map[string]time.Time
-	of    map[string]metricdata.Temporality
+func TestDeltasAddUpAcrossCounterResets(t *testing.T) {
+	runPush(t, func(t *testing.T, p *pushTest) {
+		sum, activations := 0.0, []int64{1, 1, 1, 1, 2, 2}
+		for round, commits := range []uint32{3, 9, 1, 2, 4, 5} { // the group is recreated before the third push
+			p.Set(Activations, activations[round])
+			p.PublishGroups(&Groups{Groups: []Group{{Name: "orders", Commits: commits}}})
+			for _, point := range byName(p.next()...)["offset_sidecar_group_commits_total"].GetSum().GetDataPoints() {
+				sum += point.GetAsDouble()
+			}
+		}
+		if sum != 9+2+5 {
+			t.Errorf("the deltas total %v", sum)
+		}
+	}, "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=delta")
 }
 
-func (a *summingExporter) Export(_ context.Context, all *metricdata.ResourceMetrics) error {
-	if a.err != nil && !strings.HasPrefix(a.err.Error(), partialSuccessPrefix) {
-		return a.err
-	}
-	for _, m := range all.ScopeMetrics[0].Metrics {
-		add := func(name string, of metricdata.Temporality, value float64) {
-			if of == metricdata.CumulativeTemporality {
-				a.sums[name] = 0
-			}
-			a.sums[name] += value
-		}
-		follows := func(of metricdata.Temporality, start, end time.Time) {
-			if last := a.until[m.Name]; of == metricdata.DeltaTemporality && !last.IsZero() &&
-				m.Name != "offset_sidecar_group_commits_total" && !start.Equal(last) {
-				a.t.Errorf("%s: starts at %v, but the previous export ended at %v", m.Name, start, last)
-			}
-			a.until[m.Name], a.of[m.Name] = end, of
-		}
-		switch data := m.Data.(type) {
-		case metricdata.Sum[float64]:
-			if len(data.DataPoints) == 1 {
-				add(m.Name, data.Temporality, data.DataPoints[0].Value)
-				follows(data.Temporality, data.DataPoints[0].StartTime, data.DataPoints[0].Time)
-			}
-		case metricdata.Histogram[float64]:
-			p := data.DataPoints[0]
-			if m.Name == nameLatency {
-				add(m.Name, data.Temporality, float64(p.Count))
-				add(m.Name+" slow", data.Temporality, float64(p.BucketCounts[8]))
-				add(m.Name+" sum", data.Temporality, p.Sum)
-				follows(data.Temporality, p.StartTime, p.Time)
-			}
-		}
-	}
-	return a.err
-}
-
-func (*summingExporter) Temporality(sdkmetric.InstrumentKind) metricdata.Temporality { return 0 }
-func (*summingExporter) Aggregation(sdkmetric.InstrumentKind) sdkmetric.Aggregation  { return nil }
-func (*summingExporter) ForceFlush(context.Context) error                            { return nil }
-func (*summingExporter) Shutdown(context.Context) error                              { return nil }
-
-// A collector may reject one message for its size or for a bad value. Later messages are still sent, even at shutdown.
-func TestRejectedMessageDoesNotBlockOthers(t *testing.T) {
-	defer func(d time.Duration) { finalPushTimeout = d }(finalPushTimeout)
-	finalPushTimeout = time.Minute
-	var mu sync.Mutex
-	got, commits := map[string]bool{}, 0.0
-	collector := func(w http.ResponseWriter, r *http.Request) {
-		data := decodeExport(t, r)
-		if data == nil {
-			return
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		for _, m := range data.ResourceMetrics[0].ScopeMetrics[0].Metrics {
-			if m.Name == "offset_sidecar_group_state" {
-				w.WriteHeader(http.StatusRequestEntityTooLarge)
-				return
-			}
-			if got[m.Name] = true; m.Name == "offset_sidecar_commits_total" {
-				commits = m.GetSum().DataPoints[0].GetAsDouble()
-			}
-		}
-	}
-	m := new(Metrics)
-	m.Set(Active, 1)
-	m.PublishGroups(&Groups{Groups: []Group{{Name: "orders", Members: 3}}})
-	log := make(logChan, 16)
-	stop, ended := pushTo(t, collector, Config{}, m, log)
-	if line := <-log; !strings.Contains(line, "metrics export partly failed") || !strings.Contains(line, "413") {
-		t.Error(line)
-	}
-	m.Add(Commits, 7)
-	stop()
-	<-ended
-	mu.Lock()
-	defer mu.Unlock()
-	if !got["kafka.consumer_group.members"] || commits != 7 {
-		t.Errorf("%v commits in the last of %v", commits, got)
-	}
-}
-
-// logChan sends each log line to a channel.
-type logChan chan string
-
-func (l logChan) Write(line []byte) (int, error) {
-	l <- string(line)
-	return len(line), nil
-}
-
-// With 100,000 groups, every message stays within the size limit.
+// Each group has its own series until it is deleted, and every message stays within the size limit.
 func TestMetricsOfManyGroupsAreSentInParts(t *testing.T) {
-	m := new(Metrics)
-	m.Set(Active, 1)
-	m.PublishGroups(&Groups{Groups: make([]Group, 2*maxPointsPerExport+1)})
-	telemetry, err := New(Config{}, m)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer telemetry.Close()
-	members := 0
-	for _, part := range telemetry.groupMetrics() {
-		if part.Name != "kafka.consumer_group.members" {
-			continue
+	runPush(t, func(t *testing.T, p *pushTest) {
+		for _, groups := range []int{2*maxPointsPerExport + 1, 1, 0} {
+			p.PublishGroups(manyGroups(groups))
+			members, commits := 0, 0
+			for _, message := range p.next() {
+				all := byName(message)
+				n := len(all["kafka.consumer_group.members"].GetGauge().GetDataPoints())
+				if members += n; n > maxPointsPerExport {
+					t.Errorf("%d points in one message", n)
+				}
+				commits += len(all["offset_sidecar_group_commits_total"].GetSum().GetDataPoints())
+			}
+			if members != groups || commits != groups {
+				t.Errorf("%d gauges and %d counters for %d groups", members, commits, groups)
+			}
 		}
-		points := part.Data.(metricdata.Gauge[float64]).DataPoints
-		if members += len(points); len(points) > maxPointsPerExport {
-			t.Errorf("%d points in one message", len(points))
-		}
-	}
-	if members != 2*maxPointsPerExport+1 {
-		t.Errorf("%d groups", members)
-	}
+	})
 }

@@ -37,7 +37,6 @@ type Tracer struct {
 	config        TracerConfig
 	exporter      *retryingExporter
 	processor     sdktrace.SpanProcessor
-	batching      []sdktrace.BatchSpanProcessorOption
 	noPropagation bool // OTEL_PROPAGATORS disables sending and accepting trace context
 	untraced      *Span
 	spanNames     [apiKeys + 1]SpanName // by API key

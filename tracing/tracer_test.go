@@ -98,7 +98,8 @@ func TestSpansReachACollector(t *testing.T) {
 }
 
 // Tracing is off by default. An invalid value is logged once with the variable's name and ignored (+). If ignoring it
-// would change where or how spans are sent, tracing is disabled instead (!).
+// would change where or how spans are sent, tracing is disabled instead (!). The SDK reports the variables that
+// it reads in its own words (~), or not at all.
 func TestEnvironmentConfiguresTracing(t *testing.T) {
 	const local = "http://localhost:4318/v1/traces"
 	for env, want := range map[string]string{
@@ -117,18 +118,18 @@ func TestEnvironmentConfiguresTracing(t *testing.T) {
 		"OTEL_EXPORTER_OTLP_ENDPOINT=http://c:4317 OTEL_EXPORTER_OTLP_TRACES_PROTOCOL=grpc":       "http://c:4317",
 		"OTEL_TRACES_EXPORTER=otlp OTEL_EXPORTER_OTLP_PROTOCOL=http/json":                         "+ OTEL_EXPORTER_OTLP_PROTOCOL " + local,
 		"OTEL_TRACES_EXPORTER=otlp OTEL_EXPORTER_OTLP_HEADERS=a=b,secret":                         "! OTEL_EXPORTER_OTLP_HEADERS",
-		"OTEL_TRACES_EXPORTER=otlp OTEL_EXPORTER_OTLP_TRACES_COMPRESSION=zstd":                    "+ OTEL_EXPORTER_OTLP_TRACES_COMPRESSION " + local,
-		"OTEL_TRACES_EXPORTER=otlp OTEL_EXPORTER_OTLP_TIMEOUT=10s":                                "+ OTEL_EXPORTER_OTLP_TIMEOUT " + local,
+		"OTEL_TRACES_EXPORTER=otlp OTEL_EXPORTER_OTLP_TRACES_COMPRESSION=zstd":                    local,
+		"OTEL_TRACES_EXPORTER=otlp OTEL_EXPORTER_OTLP_TIMEOUT=10s":                                "~ 10s " + local,
 		"OTEL_TRACES_EXPORTER=otlp OTEL_EXPORTER_OTLP_CERTIFICATE=spans.go":                       "! OTEL_EXPORTER_OTLP_CERTIFICATE",
 		"OTEL_TRACES_EXPORTER=otlp OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE=nowhere":                 "! OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE",
-		"OTEL_TRACES_EXPORTER=otlp OTEL_TRACES_SAMPLER=sometimes":                                 "+ OTEL_TRACES_SAMPLER " + local,
-		"OTEL_TRACES_EXPORTER=otlp OTEL_TRACES_SAMPLER=jaeger_remote OTEL_TRACES_SAMPLER_ARG=a=b": "+ OTEL_TRACES_SAMPLER " + local,
-		"OTEL_TRACES_EXPORTER=otlp OTEL_TRACES_SAMPLER=traceidratio OTEL_TRACES_SAMPLER_ARG=2":    "+ OTEL_TRACES_SAMPLER_ARG " + local,
+		"OTEL_TRACES_EXPORTER=otlp OTEL_TRACES_SAMPLER=sometimes":                                 "~ sampler " + local,
+		"OTEL_TRACES_EXPORTER=otlp OTEL_TRACES_SAMPLER=jaeger_remote OTEL_TRACES_SAMPLER_ARG=a=b": "~ sampler " + local,
+		"OTEL_TRACES_EXPORTER=otlp OTEL_TRACES_SAMPLER=traceidratio OTEL_TRACES_SAMPLER_ARG=2":    "~ ratio " + local,
 		"OTEL_TRACES_EXPORTER=otlp OTEL_TRACES_SAMPLER=TraceIDRatio OTEL_TRACES_SAMPLER_ARG=0.5":  local,
 		"OTEL_TRACES_EXPORTER=otlp OTEL_PROPAGATORS=tracecontxt":                                  "+ OTEL_PROPAGATORS " + local,
 		"OTEL_TRACES_EXPORTER=otlp OTEL_BSP_MAX_QUEUE_SIZE=-1":                                    "+ OTEL_BSP_MAX_QUEUE_SIZE " + local,
 		"OTEL_TRACES_EXPORTER=otlp OTEL_BSP_MAX_QUEUE_SIZE=9":                                     local,
-		"OTEL_TRACES_EXPORTER=otlp OTEL_SPAN_LINK_COUNT_LIMIT=few":                                "+ OTEL_SPAN_LINK_COUNT_LIMIT " + local,
+		"OTEL_TRACES_EXPORTER=otlp OTEL_SPAN_LINK_COUNT_LIMIT=few":                                local,
 	} {
 		t.Run(env, func(t *testing.T) {
 			for _, v := range strings.Fields(env) {
@@ -159,6 +160,11 @@ func TestEnvironmentConfiguresTracing(t *testing.T) {
 				var variable string
 				if variable, want, _ = strings.Cut(rest, " "); lines != 1 || !strings.Contains(log.String(), "variable="+variable+" ") {
 					t.Errorf("%s is not logged exactly once:\n%s", variable, log.String())
+				}
+			} else if rest, ignored := strings.CutPrefix(want, "~ "); ignored {
+				var word string
+				if word, want, _ = strings.Cut(rest, " "); lines != 1 || !strings.Contains(log.String(), word) {
+					t.Errorf("%s is not logged exactly once:\n%s", word, log.String())
 				}
 			} else if lines > 0 {
 				t.Error(log.String())
@@ -238,10 +244,10 @@ func TestAttributesMatchSemanticConventions(t *testing.T) {
 	}
 }
 
-// docs/guides/tracing.md must explain every span, attribute and event name.
+// docs/reference/spans.md must explain every span, attribute and event name.
 func TestEveryNameIsDocumented(t *testing.T) {
 	names, err := os.ReadFile("spans.go")
-	page, pageErr := os.ReadFile("../docs/guides/tracing.md")
+	page, pageErr := os.ReadFile("../docs/reference/spans.md")
 	if err != nil || pageErr != nil {
 		t.Fatal(err, pageErr)
 	}
@@ -328,7 +334,7 @@ func BenchmarkSpan(b *testing.B) {
 	_ = tracer.processor.ForceFlush(b.Context())
 	url, _ := receive(b)
 	b.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", url)
-	exporter, _, err := newExporter(environment{os.Getenv, slog.New(slog.DiscardHandler)})
+	exporter, _, err := newExporter(environment{slog.New(slog.DiscardHandler)})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"strings"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -39,7 +38,6 @@ type Config struct {
 type Telemetry struct {
 	metrics  *Metrics
 	config   Config
-	start    time.Time
 	provider *sdkmetric.MeterProvider
 	handler  http.Handler
 }
@@ -51,9 +49,8 @@ func New(config Config, m *Metrics) (*Telemetry, error) {
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
-	t := &Telemetry{metrics: m, config: config, start: time.Now()}
+	t := &Telemetry{metrics: m, config: config}
 	exporter, err := prometheusexporter.New(
-		prometheusexporter.WithProducer(t),
 		prometheusexporter.WithRegisterer(registry),
 		// Export the names in names.go unchanged.
 		prometheusexporter.WithTranslationStrategy(otlptranslator.NoTranslation),
@@ -63,8 +60,12 @@ func New(config Config, m *Metrics) (*Telemetry, error) {
 	if err != nil {
 		return nil, fmt.Errorf("set up metrics: %w", err)
 	}
-	t.provider = sdkmetric.NewMeterProvider(sdkmetric.WithReader(exporter))
-	t.handler = promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
+	meter := t.sidecarMeter(sdkmetric.WithReader(exporter))
+	if meter.err != nil {
+		return nil, fmt.Errorf("set up metrics: %w", meter.err)
+	}
+	t.provider = meter.provider
+	t.handler = promhttp.HandlerFor(withEmptyTimings(registry), promhttp.HandlerOpts{})
 	return t, nil
 }
 

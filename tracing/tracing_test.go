@@ -100,3 +100,20 @@ func TestNilMetricsCountNothing(t *testing.T) {
 		t.Error("a nil *Metrics counts")
 	}
 }
+
+// BenchmarkRequest measures what the metrics add to each client request.
+func BenchmarkRequest(b *testing.B) {
+	m := new(Metrics)
+	telemetry, err := New(Config{}, m)
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer telemetry.Close()
+	b.ReportAllocs()
+	b.RunParallel(func(pb *testing.PB) {
+		for pb.Next() {
+			m.Request(8)
+			m.ObserveLatency(8, 2*time.Millisecond)
+		}
+	})
+}
