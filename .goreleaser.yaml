@@ -3,6 +3,9 @@
 version: 2
 project_name: offset-sidecar
 
+snapshot:
+  version_template: 0.4.0
+
 before:
   hooks:
     - helm package examples/kubernetes/chart --destination bin --version {{ .Version }} --app-version {{ .Version }}
@@ -12,7 +15,7 @@ builds:
     targets: [linux_amd64, linux_arm64, darwin_amd64, darwin_arm64]
     env: [CGO_ENABLED=0]
     flags: [-trimpath]
-    ldflags: ["-s -w -X main.version=v{{ .Version }}"]
+    ldflags: ["-s -w -X main.version={{ .Version }}"]
     mod_timestamp: "{{ .CommitTimestamp }}"
 
 archives:

@@ -7,9 +7,11 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
+# Both are optional. VERSION replaces the source's number, and 'offset-sidecar version' adds COMMIT.
 ARG VERSION
+ARG COMMIT
 ARG TARGETARCH
-RUN GOARCH=$TARGETARCH make build VERSION=$VERSION
+RUN GOARCH=$TARGETARCH make build VERSION=$VERSION COMMIT=$COMMIT
 
 WORKDIR /image
 RUN install -D -m 644 -t etc/ssl/certs /etc/ssl/certs/ca-certificates.crt && mv /src/bin/offset-sidecar .

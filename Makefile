@@ -1,11 +1,11 @@
 .PHONY: compose test full lint cross oracle race fuzz e2e faults bench soak long build release kubernetes kubernetes-bench
 
 # Go finds the commit itself in a clone, but not in a linked work tree.
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null)
+COMMIT ?= $(shell git describe --always --dirty --abbrev=12 --exclude '*' 2>/dev/null)
 E2E = $(filter-out %/soak,$(shell go list -tags e2e ./e2e/...))
 
-# -s -w drops the debug information, which is a quarter of the binary.
-build: ; CGO_ENABLED=0 go build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o bin/offset-sidecar ./cmd/offset-sidecar
+# -s -w drops the debug information, which is a quarter of the binary. VERSION, if set, replaces the number.
+build: ; CGO_ENABLED=0 go build -trimpath -ldflags '-s -w -X main.version=$(VERSION) -X main.revision=$(COMMIT)' -o bin/offset-sidecar ./cmd/offset-sidecar
 # Builds the archives and the Helm chart in dist/, and publishes nothing. Needs goreleaser and helm.
 release:
 	rm -f bin/offset-sidecar-*.tgz

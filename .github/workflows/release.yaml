@@ -52,4 +52,5 @@ jobs:
           REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD || secrets.GITHUB_TOKEN }}
       - run: >-
           docker buildx build --push --platform linux/amd64,linux/arm64
-          --build-arg "VERSION=$GITHUB_REF_NAME" --tag "$IMAGE:$GITHUB_REF_NAME" .
+          --build-arg "VERSION=${GITHUB_REF_NAME#v}" --build-arg "COMMIT=${GITHUB_SHA:0:12}"
+          --tag "$IMAGE:$GITHUB_REF_NAME" .

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"runtime/debug"
 	"syscall"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl"
@@ -16,9 +15,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/urfave/cli/v2"
 )
-
-// version is set by the linker in release builds.
-var version = ""
 
 func main() {
 	subcommand.SetLocalZone(os.LookupEnv)
@@ -90,29 +86,4 @@ func configPrint(c *subcommand.Invocation) error {
 		return exit.UsageError(err)
 	}
 	return nil
-}
-
-func printVersion(c *subcommand.Invocation) error {
-	fmt.Fprintln(c.Stdout, "offset-sidecar", c.Version)
-	return nil
-}
-
-// versionText returns the version set by the linker, or else the module version or the VCS revision.
-func versionText() string {
-	if version != "" {
-		return version
-	}
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return "unknown"
-	}
-	if v := info.Main.Version; v != "" && v != "(devel)" {
-		return v
-	}
-	for _, s := range info.Settings {
-		if s.Key == "vcs.revision" {
-			return "devel-" + s.Value[:min(12, len(s.Value))]
-		}
-	}
-	return "devel"
 }

@@ -56,19 +56,26 @@ func TestWorkflowsPassActionlint(t *testing.T) {
 	}
 }
 
-func TestPlainBuildReportsItsCommitOrTag(t *testing.T) {
+// commitSuffix returns what 'version' prints after the number.
+func commitSuffix(t *testing.T, source string) string {
+	return " (commit " + run(t, source, "git", "rev-parse", "--short=12", "HEAD") + ")"
+}
+
+func TestEveryBuildReportsTheVersion(t *testing.T) {
 	source := clone(t)
 	t.Setenv("CGO_ENABLED", "0") // like -trimpath, this shares the build cache with the other test
-	version := func() string {
-		run(t, source, "go", "build", "-trimpath", "-o", "bin/", "./cmd/offset-sidecar")
-		return run(t, source, "bin/offset-sidecar", "version")
-	}
-	if got, commit := version(), run(t, source, "git", "rev-parse", "--short=12", "HEAD"); !strings.HasSuffix(got, commit) {
-		t.Errorf("%q does not name the commit %s", got, commit)
-	}
-	run(t, source, "git", "tag", "v1.2.3")
-	if got := version(); got != "offset-sidecar v1.2.3" {
-		t.Errorf("%q does not name the tag", got)
+	number := run(t, source, "sed", "-n", "s/^appVersion: //p", "examples/kubernetes/chart/Chart.yaml")
+	commit := commitSuffix(t, source)
+	for build, want := range map[string]string{
+		"go build -trimpath -o bin/ ./cmd/offset-sidecar":                 number + commit,
+		"go build -trimpath -buildvcs=false -o bin/ ./cmd/offset-sidecar": number,
+		"make build":                           number + commit,
+		"make build VERSION=v1.2.3 COMMIT=abc": "v1.2.3 (commit abc)",
+	} {
+		run(t, source, "sh", "-c", build)
+		if got := run(t, source, "bin/offset-sidecar", "version"); got != "offset-sidecar "+want {
+			t.Errorf("%s: %q, want %q", build, got, want)
+		}
 	}
 }
 
@@ -98,11 +105,11 @@ func TestUnpackedArchiveServesAConsumerGroup(t *testing.T) {
 		t.Errorf("the chart does not have the tag's version:\n%s", got)
 	}
 
-	unpacked := t.TempDir()
+	unpacked, commit := t.TempDir(), commitSuffix(t, source)
 	run(t, unpacked, "tar", "-xzf", archive)
 	must(0, os.RemoveAll(source))(t)
 	binary := filepath.Join(unpacked, "offset-sidecar")
-	if got := run(t, unpacked, binary, "version"); got != "offset-sidecar v1.2.3" {
+	if got := run(t, unpacked, binary, "version"); got != "offset-sidecar 1.2.3"+commit {
 		t.Errorf("%q does not name the tag", got)
 	}
 	t.Setenv("E2E_BINARY", binary)
