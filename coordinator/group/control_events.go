@@ -28,7 +28,7 @@ type Event struct {
 	Targets []Target  `json:"targets,omitempty"` // of a pause or resume
 	Moves   []Move    `json:"moves,omitempty"`   // the offsets that a seek or an overwrite has written
 
-	// MaybeOwn is set only by 440e1a71, for an overwrite of offsets that it had probably written itself.
+	// MaybeOwn is set only by 0.3.0, for an overwrite of offsets that it had probably written itself.
 	MaybeOwn bool `json:"maybe_own,omitempty"`
 }
 

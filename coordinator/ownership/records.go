@@ -54,7 +54,7 @@ const (
 	TransactionsAndMembers
 )
 
-// storedTransactional is how Owner{Local, Transactions} is stored, so that f95a1aa, which cannot serve such a group,
+// storedTransactional is how Owner{Local, Transactions} is stored, so that 0.2.0, which cannot serve such a group,
 // hands it to the upstream cluster.
 var storedTransactional = Owner{Vacating, TransactionsAndMembers}
 
@@ -155,7 +155,7 @@ type importRecord struct {
 func (r importRecord) isImported() bool { return r.state == imported }
 func (r importRecord) isReleased() bool { return r.state == released || r.state == idle }
 
-// covers reports whether a released group had a local offset at its release. Releases up to 440e1a71 accepted later
+// covers reports whether a released group had a local offset at its release. Versions up to 0.3.0 accepted later
 // commits while access was denied.
 func (r importRecord) covers(o group.Offset) bool { return o.Imported || o.CommittedAt <= r.at }
 

@@ -138,7 +138,7 @@ func TestRemovalRecordEncodingIsStable(t *testing.T) {
 	}
 }
 
-// 440e1a71 appended the offsets of recent transactions during an outage.
+// 0.3.0 appended the offsets of recent transactions during an outage.
 func TestOwnerRecordMayHaveTrailingFields(t *testing.T) {
 	s := group.NewState(group.DefaultConfig())
 	putRecord(s, group.OwnerRecord, "g",

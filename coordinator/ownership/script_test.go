@@ -25,7 +25,7 @@ import (
 //	pause D                      advance the clock while the process is stopped
 //	finish [ERROR]               deliver the results of held actions and relayed commits, or this error instead
 //	failover [after=D] [mode=M]  activate another replica, after a time without an active sidecar
-//	forget-bases                 leave only the records that 440e1a71 writes
+//	forget-bases                 leave only the records that 0.3.0 writes
 //	release-all                  stop the last sidecar cleanly
 //	handover, adopt              start a migration
 //	configure NAME=VALUE         set the group's local configuration

@@ -56,7 +56,7 @@ func TestRollingUpgradeFromKIP848Release(t *testing.T) {
 func TestRollbackKeepsCopyingExactlyOnce(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)
-	binary := rig.BuildCommit(t, rig.ReleaseWithKIP848)
+	binary := rig.BuildVersion(t, rig.ReleaseWithKIP848)
 	c := rig.StartCluster(t, k, 3, 3)
 	copier := rig.StartContinuousCopy(t, k, c, "rolled-back-copy")
 	active := rig.ActiveSidecar(t, c)

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	release  = "f95a1aa" // the commit that the upgrade tests start from
+	release  = "0.2.0" // the version that the upgrade tests start from
 	upstream = "kafka.default:9092"
 	examples = "../../examples/kubernetes"
 )
@@ -76,7 +76,7 @@ func build() error {
 		return err
 	}
 	if !testing.Short() {
-		binary, err := lab.BuildCommit(release)
+		binary, err := lab.BuildVersion(release)
 		if err != nil {
 			return err
 		}

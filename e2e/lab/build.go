@@ -32,8 +32,15 @@ func Build(pkg string) (string, error) {
 	return once.(func() (string, error))()
 }
 
-// BuildCommit builds the sidecar from a commit of this repository, and returns the binary's path.
-func BuildCommit(commit string) (string, error) {
+// versionCommits maps each earlier version to its commit in this repository.
+var versionCommits = map[string]string{"0.1.0": "9e45027", "0.2.0": "f95a1aa", "0.3.0": "440e1a71"}
+
+// BuildVersion builds the sidecar of an earlier version, and returns the binary's path.
+func BuildVersion(version string) (string, error) {
+	commit, ok := versionCommits[version]
+	if !ok {
+		return "", fmt.Errorf("unknown version %q", version)
+	}
 	paths, err := Setup()
 	if err != nil {
 		return "", err

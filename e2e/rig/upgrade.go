@@ -10,11 +10,11 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
-// Released commits that a cluster can be upgraded from.
+// Versions that a cluster can be upgraded from.
 const (
-	ReleaseClassicOnly = "9e45027" // the last commit without the consumer protocol
-	ReleaseWithKIP848  = "f95a1aa"
-	ReleaseLatest      = "440e1a71"
+	ReleaseClassicOnly = "0.1.0" // the last version without the consumer protocol
+	ReleaseWithKIP848  = "0.2.0"
+	ReleaseLatest      = "0.3.0"
 )
 
 // CheckRollingUpgrade upgrades a cluster, on the same data directories, while a group of each protocol reads. In every
@@ -113,10 +113,10 @@ func (g *ContinuousCopy) Finish(t *testing.T) {
 	CheckExactlyOnce(t, g.kafka.Addrs(), g.To, g.written)
 }
 
-// ReleasedCluster starts three voters that run the given commit.
-func ReleasedCluster(t *testing.T, k *lab.Kafka, commit string) *lab.Cluster {
+// ReleasedCluster starts three voters that run the given version.
+func ReleasedCluster(t *testing.T, k *lab.Kafka, version string) *lab.Cluster {
 	t.Helper()
-	binary := BuildCommit(t, commit)
+	binary := BuildVersion(t, version)
 	c := NewCluster(t, k.Addrs(), 3)
 	for _, s := range c.Sidecars {
 		s.Command = func(cmd *exec.Cmd) { cmd.Path = binary }
@@ -140,10 +140,10 @@ func RestartWith(t *testing.T, c *lab.Cluster, s *lab.Sidecar, command func(*exe
 	Check(t, c.WaitSettled(3))
 }
 
-// BuildCommit builds the sidecar from a commit of this repository and returns the binary's path.
-func BuildCommit(t *testing.T, commit string) string {
+// BuildVersion builds the sidecar of an earlier version and returns the binary's path.
+func BuildVersion(t *testing.T, version string) string {
 	t.Helper()
-	binary, err := lab.BuildCommit(commit)
+	binary, err := lab.BuildVersion(version)
 	Check(t, err)
 	return binary
 }

@@ -88,7 +88,7 @@ func TestJoinTokenEncryptsPeerTrafficAfterAnUpgrade(t *testing.T) {
 	rig.LongOnly(t, "it takes a minute")
 	const group = "a-readable-group-name"
 	k := rig.SharedKafka(t, lab.Newest)
-	binary := rig.BuildCommit(t, rig.ReleaseWithKIP848)
+	binary := rig.BuildVersion(t, rig.ReleaseWithKIP848)
 	c := rig.NewCluster(t, k.Addrs(), 3, "--join-token", "correct-horse", "--advertise", tapHost)
 	bin, err := lab.Binary()
 	rig.Check(t, err)
@@ -142,7 +142,7 @@ func TestJoinTokenWorksThroughUpgradeAndRollback(t *testing.T) {
 	rig.LongOnly(t, "twelve restarts")
 	for _, release := range []string{rig.ReleaseWithKIP848, rig.ReleaseClassicOnly} {
 		t.Run(release, func(t *testing.T) {
-			k, binary := rig.SharedKafka(t, lab.Newest), rig.BuildCommit(t, release)
+			k, binary := rig.SharedKafka(t, lab.Newest), rig.BuildVersion(t, release)
 			released := func(cmd *exec.Cmd) { cmd.Path = binary }
 			c := rig.NewCluster(t, k.Addrs(), 3, "--join-token", "correct-horse")
 			for _, s := range c.Sidecars {

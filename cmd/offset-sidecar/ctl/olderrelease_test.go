@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Release f95a1aa refuses even a dry run of adopt for a group that it could not read upstream.
+// Version 0.2.0 refuses even a dry run of adopt for a group that it could not read upstream.
 func TestOlderSidecarThatRefusesAMigrationIsNotMistakenForKafka(t *testing.T) {
 	var code atomic.Int32
 	older, err := kfake.NewCluster(kfake.NumBrokers(1))

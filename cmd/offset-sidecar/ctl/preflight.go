@@ -164,7 +164,7 @@ func upstreamOnlyReason(groupType string) string {
 		"its members can still connect through a sidecar"
 }
 
-// transactionalWarning describes the effect of adopting a transactional group in release f95a1aa. Later sidecars keep
+// transactionalWarning describes the effect of adopting a transactional group in version 0.2.0. Later sidecars keep
 // such a group, and never report it as transactional.
 const transactionalWarning = "If it is adopted, its next transaction migrates it back to the upstream cluster; " +
 	"each migration causes a rebalance and aborts any open transaction"

@@ -36,7 +36,7 @@ func changedAt(marker group.Offset) time.Time {
 	switch {
 	case marker.LeaderEpoch > stoppedEpoch:
 		return time.Unix(int64(marker.LeaderEpoch)*60, 0)
-	case marker.Offset >= year2000: // up to 440e1a71, the offset is the time in milliseconds
+	case marker.Offset >= year2000: // up to 0.3.0, the offset is the time in milliseconds
 		return time.UnixMilli(marker.Offset)
 	}
 	return time.Time{}

@@ -32,7 +32,7 @@ const parkTimeout = 10 * time.Minute
 // placeholderPrefix starts the group.instance.id of every placeholder.
 const placeholderPrefix = "offset-sidecar."
 
-// bridgeSuffix ends the group.instance.id of a second placeholder, which 440e1a71 adds for a moment after a failover.
+// bridgeSuffix ends the group.instance.id of a second placeholder, which 0.3.0 adds for a moment after a failover.
 // If one is left over, the next join waits for it to expire.
 const bridgeSuffix = "+bridge"
 

@@ -28,7 +28,7 @@ func TestIdentitySurvivesClientID(t *testing.T) {
 }
 
 // placeUnscoped adds the placeholder of a cluster without a scope to an upstream group. The placeholders of
-// f95a1aa have no cluster id.
+// 0.2.0 have no cluster id.
 func placeUnscoped(w *sidecar, id string, session time.Duration, withID bool) {
 	instance, clusterID := w.Mirror.Instance(), "6a1f2c3d-90a4-4e5b-8f53-1c7a1b2d3e4f"
 	if id == w.Mirror.OwnGroup() {
