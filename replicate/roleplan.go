@@ -659,7 +659,11 @@ func boolCompare(a, b bool) int {
 }
 
 // compareVersions compares versions part by part: numerically where both parts are numbers, and otherwise as text.
+// Builds before 0.4.0 report a commit or "devel" instead, which has no dot and counts as older.
 func compareVersions(a, b string) int {
+	if c := boolCompare(strings.Contains(a, "."), strings.Contains(b, ".")); c != 0 {
+		return c
+	}
 	return slices.CompareFunc(strings.FieldsFunc(a, isDot), strings.FieldsFunc(b, isDot), func(a, b string) int {
 		x, errX := strconv.Atoi(strings.TrimPrefix(a, "v"))
 		y, errY := strconv.Atoi(strings.TrimPrefix(b, "v"))

@@ -425,3 +425,11 @@ func BenchmarkPlan(b *testing.B) {
 		v.plan()
 	}
 }
+
+func TestNumberedVersionIsNewerThanCommit(t *testing.T) {
+	for _, older := range []string{"devel", "f00dcafe", "1234567-dirty", "v0.3.9"} {
+		if compareVersions(older, "0.4.0") >= 0 || compareVersions("0.4.0", older) <= 0 {
+			t.Errorf("%s does not count as older than 0.4.0", older)
+		}
+	}
+}
