@@ -47,5 +47,5 @@
 //	group.judgeCommit                  kafka-go 0.4.51 and aiokafka 0.14 commit for partitions that they have lost
 //	group/seek.go                      kafka-python 3.0 may discard a SyncGroup response
 //	group.Assignment                   kafka-python 3.0 lists topics without partitions
-//	lag.evaluate                       Faust (versions unknown) commits no offsets for its changelogs
+//	lag.evaluate                       faust-streaming 0.15 commits no offsets for its changelogs
 package quirks

@@ -106,7 +106,7 @@ func EmptyAssignment(protocol string) []byte {
 }
 
 // DecodeAssignment decodes a ConsumerProtocolAssignment, including one that ends before its user data, as pykafka's do
-// (versions unknown). Test: TestAssignmentWithoutUserDataIsDecoded.
+// (seen in 2.8). Test: TestAssignmentWithoutUserDataIsDecoded.
 func DecodeAssignment(b []byte) (a kmsg.ConsumerMemberAssignment, ok bool) {
 	ok = a.ReadFrom(b) == nil || a.ReadFrom(kbin.AppendNullableBytes(slices.Clip(b), nil)) == nil
 	return a, ok
