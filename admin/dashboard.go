@@ -67,7 +67,7 @@ func serveEmbedded(kind, file string) http.Handler {
 		h := w.Header()
 		h.Set("Content-Type", kind+"; charset=utf-8")
 		h.Set("Content-Length", strconv.Itoa(len(text)))
-		h.Set("Cache-Control", "no-cache") // assets change with each release
+		h.Set("Cache-Control", "no-cache") // assets change with each version
 		h.Set("Content-Security-Policy", contentSecurityPolicy)
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Referrer-Policy", "no-referrer")
@@ -167,7 +167,7 @@ func (s *Server) prefetch() {
 	time.AfterFunc(maxPollInterval, s.dropCachedFeeds) // in case no viewer connects
 }
 
-// removeViewer releases a viewer slot.
+// removeViewer frees a viewer slot.
 func (s *Server) removeViewer() {
 	<-s.viewerSlots
 	s.dropCachedFeeds()

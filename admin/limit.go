@@ -18,15 +18,15 @@ func (l *limitListener) Accept() (net.Conn, error) {
 		<-l.slots
 		return nil, err
 	}
-	return &limitedConn{Conn: c, release: sync.OnceFunc(func() { <-l.slots })}, nil
+	return &limitedConn{Conn: c, free: sync.OnceFunc(func() { <-l.slots })}, nil
 }
 
 type limitedConn struct {
 	net.Conn
-	release func()
+	free func()
 }
 
 func (c *limitedConn) Close() error {
-	defer c.release()
+	defer c.free()
 	return c.Conn.Close()
 }

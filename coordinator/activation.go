@@ -242,7 +242,7 @@ func (c *Coordinator) rejectEntry(sequence uint64) {
 }
 
 // handleApplied processes an entry that raft has committed. If it is our oldest entry in flight, it can no longer be
-// undone, and its replies are released or left waiting for the in-sync replicas. Any other entry is applied to the
+// undone, and its replies are sent or left waiting for the in-sync replicas. Any other entry is applied to the
 // state. Receiving such an entry while active means that the state has diverged from the log, so the activation ends.
 func (c *Coordinator) handleApplied(event replicate.Event) {
 	if a := c.activation; a != nil {
@@ -259,7 +259,7 @@ func (c *Coordinator) handleApplied(event replicate.Event) {
 				a.staleSequence = 0
 			}
 			e.endSpan(event)
-			c.releaseReplies(e, event)
+			c.sendReplies(e, event)
 			now := time.Now()
 			c.metrics.Observe(tracing.ReplicateTime, now.Sub(e.takenAt))
 			a.startLinger(e, now)
@@ -276,8 +276,8 @@ func (c *Coordinator) handleApplied(event replicate.Event) {
 	}
 }
 
-// releaseReplies releases the replies of a replicated entry, except those that must wait for the in-sync replicas.
-func (c *Coordinator) releaseReplies(e *entry, event replicate.Event) {
+// sendReplies sends the replies of a replicated entry, except those that must wait for the in-sync replicas.
+func (c *Coordinator) sendReplies(e *entry, event replicate.Event) {
 	a := c.activation
 	if event.Stored {
 		c.handleStored(event.Index)
@@ -296,7 +296,7 @@ func (c *Coordinator) releaseReplies(e *entry, event replicate.Event) {
 	}
 }
 
-// handleStored releases the replies of all entries up to the raft index that every in-sync replica has now stored.
+// handleStored sends the replies of all entries up to the raft index that every in-sync replica has now stored.
 func (c *Coordinator) handleStored(index uint64) {
 	a := c.activation
 	a.storedIndex = max(a.storedIndex, index)

@@ -27,8 +27,8 @@ func flood(offset int64) kmsg.Request {
 	return r
 }
 
-// drain replicates all offered entries.
-func drain(h *manualLog) (entries int) {
+// flush replicates all offered entries.
+func flush(h *manualLog) (entries int) {
 	for e, more := h.Take(); more; e, more = h.Take() {
 		h.Applied(e)
 		entries++
@@ -60,7 +60,7 @@ func TestCommitsWaitWhileBacklogIsFull(t *testing.T) {
 		if now := len(c.activationOf(t).inflight); now != records {
 			t.Errorf("%d entries are kept, after %d", now, records)
 		}
-		drain(h)
+		flush(h)
 		for _, a := range []*answer{flooded, first, then, beat, mine, after} {
 			a.Expect(t, "NONE")
 		}
@@ -116,7 +116,7 @@ func TestNewOffsetsAreRejectedWhenMemoryIsFull(t *testing.T) {
 	bubble(t, unreachableTopics(), func(c *Coordinator, h *manualLog) {
 		s := newSession(c, 1)
 		answer := s.Submit(flood(1))
-		drain(h)
+		flush(h)
 		answer.Expect(t, "NONE")
 		c.onLoop(func() { c.config.Memory = stateMemoryDivisor * c.state.Size().Bytes })
 		s.Submit(commit("orders", 1)).Expect(t, "COORDINATOR_NOT_AVAILABLE")
@@ -125,15 +125,15 @@ func TestNewOffsetsAreRejectedWhenMemoryIsFull(t *testing.T) {
 		further.Group = "many"
 		s.Submit(further).Expect(t, "COORDINATOR_NOT_AVAILABLE")
 		again := s.Submit(flood(2))
-		drain(h)
+		flush(h)
 		again.Expect(t, "NONE")
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Version, remove.Groups = 2, []string{"many"}
 		removed := s.Submit(remove)
-		drain(h)
+		flush(h)
 		removed.Expect(t, "NONE")
 		taken := s.Submit(commit("orders", 1))
-		drain(h)
+		flush(h)
 		taken.Expect(t, "NONE")
 	})
 }

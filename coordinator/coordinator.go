@@ -185,7 +185,7 @@ func (c *Coordinator) Submit(r *Request) {
 		return
 	}
 	select {
-	case <-c.stopped: // the loop may have drained the queue before r was added
+	case <-c.stopped: // the loop may have emptied the queue before r was added
 		c.requeueInputs()
 	default:
 	}

@@ -42,7 +42,7 @@
 // # The upstream coordinator
 //
 // The event loop also drives an ownership.Machine, which decides whether the sidecars or the upstream cluster own each
-// group (ownershiploop.go). Package router asks it about every request, and relays, drains or parks those that are not
+// group (ownershiploop.go). Package router asks it about every request, and relays, rejects or parks those that are not
 // served locally. Package mirror carries out its actions, such as imports, claims and offset writes, on other
 // goroutines. Groups without an offset can get an initial position from --start (startrules.go).
 //

@@ -101,12 +101,12 @@ func (c *Coordinator) updateOwnership(f func(now time.Time, m *ownership.Machine
 	}
 	now := time.Now()
 	f(now, c.ownership)
-	c.drainOwnership(now)
+	c.applyOwnershipOutput(now)
 	return true
 }
 
-func (c *Coordinator) drainOwnership(now time.Time) {
-	out := c.ownership.Drain()
+func (c *Coordinator) applyOwnershipOutput(now time.Time) {
+	out := c.ownership.TakeOutput()
 	c.queueEffects(now, 0, out.Effects)
 	if len(out.Replies) > 0 {
 		c.startBarrier(now)
@@ -175,7 +175,7 @@ func (l routerLoop) Route(r *ownership.Request) ownership.Decision {
 	c, now := l.c, time.Now()
 	d := c.ownership.Route(now, r)
 	if c.ownership.HasOutput() || d.Verdict != ownership.Serve {
-		c.drainOwnership(now)
+		c.applyOwnershipOutput(now)
 	}
 	return d
 }

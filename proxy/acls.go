@@ -109,7 +109,7 @@ func (c *conn) serveChecked(
 		return c.refresh(h, &check)
 	}
 	if !check.Complete() || plan.Allowed == nil || r.action != coordinate {
-		c.proxy.admission.release(int64(admitted)) // a slow broker or client must not hold up the other clients
+		c.proxy.admission.free(int64(admitted)) // a slow broker or client must not hold up the other clients
 		admitted = 0
 	}
 	var err error
@@ -152,7 +152,7 @@ func (c *conn) execute(
 			own.frame = wire.AppendResponse(nil, 0, found)[4:]
 		default:
 			if api.TraitsOf(req).WritesOffsets && hungUp(c.client) { // it may have sent a newer commit since
-				c.proxy.admission.release(int64(admitted))
+				c.proxy.admission.free(int64(admitted))
 				return nil, net.ErrClosed
 			}
 			withheld := *s

@@ -44,8 +44,8 @@ func (a *admission) acquire(n int64) *admissionWaiter {
 
 func (a *admission) fits(n int64) bool { return a.limit == 0 || a.used == 0 || a.used+n <= a.limit }
 
-// release frees n bytes and admits the waiters that now fit.
-func (a *admission) release(n int64) {
+// free returns n bytes and admits the waiters that now fit.
+func (a *admission) free(n int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.used -= n
@@ -97,7 +97,7 @@ func (c *conn) admit(n int) (admitted bool, err error) {
 		return admitted, nil
 	}
 	if admitted {
-		c.proxy.admission.release(int64(n))
+		c.proxy.admission.free(int64(n))
 	}
 	return false, net.ErrClosed
 }

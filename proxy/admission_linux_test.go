@@ -43,7 +43,7 @@ func TestFrameOfDisconnectedClientIsNotAdmitted(t *testing.T) {
 	wait.For(t, "a frame is queued for admission", func() bool { _, waiting := p.admission.queue(); return waiting == 1 })
 	far.Close()
 	wait.For(t, "the client's disconnect is detected", func() bool { return hungUp(near) })
-	p.admission.release(1)
+	p.admission.free(1)
 	if err := <-outcome; !errors.Is(err, net.ErrClosed) {
 		t.Errorf("got %v, want net.ErrClosed", err)
 	}

@@ -50,8 +50,8 @@ func TestDecodedCommitsAreBoundedAcrossClients(t *testing.T) {
 	member.receive()
 }
 
-// A disconnected client's commits release their memory, whether they are queued or returned by a coordinator.
-func TestDisconnectReleasesAdmissionForCommits(t *testing.T) {
+// A disconnected client's commits free their memory, whether they are queued or returned by a coordinator.
+func TestDisconnectFreesAdmissionForCommits(t *testing.T) {
 	p := &park{}
 	b := newBroker(t, 1, echoBody)
 	conf := config(b.addr())
@@ -91,8 +91,8 @@ func bounded(node string) func(*proxy.Config) {
 	}
 }
 
-// A forwarded commit whose client disconnects is never answered, but still releases its memory.
-func TestDisconnectReleasesAdmissionForForwardedCommits(t *testing.T) {
+// A forwarded commit whose client disconnects is never answered, but still frees its memory.
+func TestDisconnectFreesAdmissionForForwardedCommits(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 2, bounded("b"))
 	client := c.all[1]

@@ -504,7 +504,7 @@ func (t *brokerTable) nodeOf(addr string) int32 {
 	return anyNode
 }
 
-// maintain retries failed binds and releases the ports of expired brokers. It returns the delay until the next call.
+// maintain retries failed binds and frees the ports of expired brokers. It returns the delay until the next call.
 func (t *brokerTable) maintain(now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -543,7 +543,7 @@ func (t *brokerTable) forget(b *broker) {
 	if b.listener == nil {
 		return
 	}
-	t.proxy.logger.Info("released the port of an upstream broker not seen for a day", "node", b.id, "port", b.port)
+	t.proxy.logger.Info("freed the port of an upstream broker not seen for a day", "node", b.id, "port", b.port)
 	t.proxy.metrics.Add(tracing.BrokerListeners, -1)
 	b.listener.close()
 	t.localAddrs = slices.DeleteFunc(t.localAddrs, func(a *net.TCPAddr) bool { return a.Port == b.port })

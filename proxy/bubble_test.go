@@ -70,8 +70,8 @@ func TestFranzGoUnderSynctest(t *testing.T) {
 	})
 }
 
-// A broker's port is released a day after it left the cluster, but not if the broker is only down.
-func TestPortOfExpiredBrokerIsReleased(t *testing.T) {
+// A broker's port is freed a day after it left the cluster, but not if the broker is only down.
+func TestPortOfExpiredBrokerIsFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := &kfake.VirtualNetwork{}
 		c := config("127.0.0.1:9001")
@@ -85,7 +85,7 @@ func TestPortOfExpiredBrokerIsReleased(t *testing.T) {
 		s.brokers.set(broker(1), broker(258))
 		time.Sleep(23 * time.Hour)
 		if got := s.Addrs(); got[2] != "127.0.0.1:19095" {
-			t.Fatalf("the broker's port was released too early: %v", got)
+			t.Fatalf("the broker's port was freed too early: %v", got)
 		}
 		time.Sleep(3 * time.Hour)
 		if got := s.Addrs(); len(got) != 2 || got[1] == "" || got[258] != "127.0.0.1:19096" {

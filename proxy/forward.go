@@ -112,7 +112,7 @@ func (f *forwarder) switchTo(to activePeer) {
 	to.generation = old.generation + 1
 	f.active.Store(&to)
 	if to.node != "" {
-		f.proxy.coordinator.SetSilence(nil) // an older release sends no reports
+		f.proxy.coordinator.SetSilence(nil) // an older version sends no reports
 		var ctx context.Context
 		ctx, f.stop = context.WithCancel(f.proxy.ctx)
 		f.proxy.running.Add(1)

@@ -419,7 +419,7 @@ func TestForwardedListGroupsShowsEachGroupOnItsNode(t *testing.T) {
 }
 
 // slowToClose is a connection whose writes fail once it is broken. Its Close unblocks the reader immediately, but does
-// not return until the test releases it.
+// not return until the test frees it.
 type slowToClose struct {
 	net.Conn
 	broken  atomic.Bool

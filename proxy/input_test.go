@@ -179,9 +179,9 @@ func TestMaxConnections(t *testing.T) {
 
 // A client may have --max-inflight requests outstanding; further ones wait in its socket and are answered later.
 func TestMaxInflightStopsReading(t *testing.T) {
-	release := make(chan struct{})
+	unblock := make(chan struct{})
 	b := newBroker(t, 1, func(r request) []byte {
-		<-release
+		<-unblock
 		return echoBody(r)
 	})
 	c := config(b.addr())
@@ -197,7 +197,7 @@ func TestMaxInflightStopsReading(t *testing.T) {
 	if n := len(s.echo.requests()); n != 3 {
 		t.Fatalf("%d heartbeats were read", n)
 	}
-	close(release)
+	close(unblock)
 	for want := range int32(21) {
 		if id, _ := cl.receive(); id != want {
 			t.Fatalf("correlation id %d, want %d", id, want)

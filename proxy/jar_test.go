@@ -3,7 +3,7 @@
 package proxy
 
 // These tests compare the proxy's tables with Kafka's message definitions, the JSON files in the kafka-clients jar.
-// They are the first to fail when a Kafka release adds a key, a version or an address field.
+// They are the first to fail when a Kafka version adds a key, a version or an address field.
 
 import (
 	"archive/zip"

@@ -31,7 +31,7 @@ func (c *conn) startLogin() (err error) {
 }
 
 // awaitLogin blocks the reader until the upstream has accepted the SASL request just sent. After a rejection the slot
-// is never released, and the connection closes.
+// is never freed, and the connection closes.
 func (c *conn) awaitLogin() error {
 	c.saslPassthrough = true
 	if !c.awaitWriter(func() bool { return c.inflight.len() == 0 }) {

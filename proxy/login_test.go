@@ -65,7 +65,7 @@ func TestFailedLoginClosesTheConnection(t *testing.T) {
 				c.receive() // the client learns why
 			}
 			c.closed()
-			wait.For(t, "the connection is released", func() bool { return s.Clients() == 0 })
+			wait.For(t, "the connection is freed", func() bool { return s.Clients() == 0 })
 			if n := len(s.echo.requests()); n > 0 {
 				t.Errorf("%d requests reached the coordinator", n)
 			}

@@ -43,10 +43,10 @@ func (c *conn) discardResponse(l *upstreamConn, timeout time.Duration) error {
 	return nil
 }
 
-// drainUnconfirmed lets the last requests with acks=0 reach the upstream after the client has closed. Closing at once
+// deliverUnconfirmed lets the last requests with acks=0 reach the upstream after the client has closed. Closing at once
 // would lose those that wait for the dial, and a response to a closed socket resets the connection while others are in
 // transit. It returns when the upstream closes, or after UpstreamTimeout.
-func (c *conn) drainUnconfirmed() {
+func (c *conn) deliverUnconfirmed() {
 	l := c.noAckConn.Load()
 	if l == nil || !l.hasUnconfirmedNoAck() || !l.awaitWritable(c.ctx.Done()) || l.failed() {
 		return

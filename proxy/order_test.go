@@ -185,9 +185,9 @@ func randomRequest(rng *rand.Rand, id int32) ([]byte, *expected) {
 // A heartbeat behind a stuck Fetch reaches the coordinator immediately; only its response waits. sarama and kafkajs
 // send both on one connection.
 func TestGroupRequestIsSubmittedAsSoonAsItIsRead(t *testing.T) {
-	release := make(chan struct{})
+	free := make(chan struct{})
 	b := newBroker(t, 1, func(r request) []byte {
-		<-release
+		<-free
 		return echoBody(r)
 	})
 	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
@@ -195,7 +195,7 @@ func TestGroupRequestIsSubmittedAsSoonAsItIsRead(t *testing.T) {
 	c.sendBytes(frame(1, 4, 1, make([]byte, 30)))
 	c.send(2, heartbeat("m"))
 	wait.For(t, "the heartbeat reaches the coordinator", func() bool { return len(s.echo.requests()) == 1 })
-	close(release)
+	close(free)
 	for want := int32(1); want <= 2; want++ {
 		if id, _ := c.receive(); id != want {
 			t.Fatalf("correlation id %d, want %d", id, want)

@@ -65,11 +65,11 @@ func TestConsumerProtocolStaysAvailableOnceAdvertised(t *testing.T) {
 }
 
 func TestTheConsumerProtocolNeedsTopicIDs(t *testing.T) {
-	for want, release := range map[bool]*kversion.Versions{false: kversion.V2_7_0(), true: kversion.V2_8_0()} {
+	for want, free := range map[bool]*kversion.Versions{false: kversion.V2_7_0(), true: kversion.V2_8_0()} {
 		b := newBroker(t, 1, echoBody)
 		b.versions.Store(new(func(r request) []byte {
 			resp := &kmsg.ApiVersionsResponse{Version: r.APIVersion}
-			release.EachMaxKeyVersion(func(key, newest int16) {
+			free.EachMaxKeyVersion(func(key, newest int16) {
 				resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key, MaxVersion: newest})
 			})
 			return wire.AppendResponse(nil, r.CorrelationID, resp)
@@ -78,7 +78,7 @@ func TestTheConsumerProtocolNeedsTopicIDs(t *testing.T) {
 		conf.ConsumerProtocol = func() bool { return true }
 		c := dial(t, start(t, conf, func(s *testProxy) { s.brokers.set(b.broker()) }).Addr().String())
 		if shown, served := c.seesConsumerProtocol("kgo"), c.usesConsumerProtocol(); shown != want || served != want {
-			t.Errorf("with upstream Kafka %s: advertised %v, served %v", release.VersionGuess(), shown, served)
+			t.Errorf("with upstream Kafka %s: advertised %v, served %v", free.VersionGuess(), shown, served)
 		}
 	}
 }

@@ -411,7 +411,7 @@ func (p *Proxy) removeConn(c *conn) {
 	}
 }
 
-// maintainListeners retries failed binds and releases the ports of expired brokers until the proxy stops.
+// maintainListeners retries failed binds and frees the ports of expired brokers until the proxy stops.
 func (p *Proxy) maintainListeners() {
 	defer p.running.Done()
 	delay := time.Second

@@ -30,7 +30,7 @@ const (
 // requests then have closeGrace to complete.
 func (c *conn) readRequests() {
 	defer c.onExit("readRequests")
-	defer c.in.release()
+	defer c.in.free()
 	err := c.read()
 	c.logProtocolError(err)
 	c.session.drop()
@@ -41,7 +41,7 @@ func (c *conn) readRequests() {
 	c.inflight.end()
 	c.pause(closeGrace)
 	if l := c.noAckConn.Load(); l != nil && l.hasUnconfirmedNoAck() && !l.failed() {
-		c.pause(c.proxy.config.UpstreamTimeout) // for drainUnconfirmed
+		c.pause(c.proxy.config.UpstreamTimeout) // for deliverUnconfirmed
 	}
 	c.close()
 }
@@ -175,7 +175,7 @@ func (c *conn) reserve(bytes int) bool {
 	return c.inflight.hasCapacity(bytes) || c.awaitWriter(func() bool { return c.inflight.hasCapacity(bytes) })
 }
 
-// awaitWriter waits until the writer has released enough slots for ready to return true, and returns false if the
+// awaitWriter waits until the writer has freed enough slots for ready to return true, and returns false if the
 // connection closes first. A disconnect is hidden behind unread requests, so it polls for one. It then drops the
 // session's queued requests and allows the usual closeGrace.
 func (c *conn) awaitWriter(ready func() bool) bool {
@@ -286,7 +286,7 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 	}
 	req, err := wire.DecodeRequest(h, frame[4:])
 	if err != nil {
-		c.proxy.admission.release(int64(admitted))
+		c.proxy.admission.free(int64(admitted))
 		return protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
 	}
 	if commit, ok := req.(*kmsg.TxnOffsetCommitRequest); ok {
@@ -298,7 +298,7 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 	if refused {
 		s.response = c.overloadResponse(req)
 	} else if ids := c.uncheckedGroups(req); len(ids) > 0 && r.action == coordinate {
-		c.proxy.admission.release(int64(admitted)) // a slow broker must not hold up the other clients
+		c.proxy.admission.free(int64(admitted)) // a slow broker must not hold up the other clients
 		admitted = 0
 		s.response, err = c.checkGroups(h, req, ids)
 	} else if r.action == local && c.checksGroups() {

@@ -44,7 +44,7 @@ func (c *conn) writeResponses() {
 		err = flushErr
 	}
 	if err == nil {
-		c.drainUnconfirmed()
+		c.deliverUnconfirmed()
 	}
 	if !c.logProtocolError(err) && err != nil && c.ctx.Err() == nil {
 		c.proxy.logger.Debug("client connection closed",

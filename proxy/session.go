@@ -234,7 +234,7 @@ func (s *session) finishAttempt(c *call, result outcome, returned bool) {
 		s.complete(c, outcome{response: api.ErrorResponse(c.request, api.TimeoutCode(c.request))})
 		return
 	}
-	s.releaseAdmission(c)
+	s.freeAdmission(c)
 	if c.deadlineOnlyIfQueued { // time spent at the coordinator does not count
 		c.deadline = time.Now().Add(c.timeout)
 	}
@@ -257,22 +257,22 @@ func (s *session) park() {
 // complete stores a call's outcome, unless it already has one. The caller holds mu.
 func (s *session) complete(c *call, result outcome) {
 	if c.answered {
-		s.releaseAdmission(c)
+		s.freeAdmission(c)
 		return
 	}
 	c.answered = true
 	c.outcome = result
-	s.releaseAdmission(c)
+	s.freeAdmission(c)
 	if i := slices.Index(s.pending, c); i >= 0 {
 		s.pending = slices.Delete(s.pending, i, i+1)
 	}
 }
 
-// releaseAdmission frees a call's admission bytes once nothing references its request. That can be later than the
+// freeAdmission frees a call's admission bytes once nothing references its request. That can be later than the
 // response: a commit that has timed out is still at the coordinator. The caller holds mu.
-func (s *session) releaseAdmission(c *call) {
+func (s *session) freeAdmission(c *call) {
 	if c.admittedBytes > 0 && !c.inFlight && (c.answered || s.closed) {
-		s.proxy.admission.release(int64(c.admittedBytes))
+		s.proxy.admission.free(int64(c.admittedBytes))
 		c.admittedBytes = 0
 	}
 }
@@ -313,7 +313,7 @@ func (s *session) drop() {
 	s.mu.Lock()
 	s.closed = true
 	for _, c := range s.pending {
-		s.releaseAdmission(c)
+		s.freeAdmission(c)
 	}
 	s.pending = nil
 	var stale *stream
@@ -326,7 +326,7 @@ func (s *session) drop() {
 	s.wake()
 }
 
-// end releases the session after its connection has closed. No other method may be called afterwards.
+// end frees the session after its connection has closed. No other method may be called afterwards.
 func (s *session) end() {
 	s.drop()
 	s.mu.Lock()
@@ -336,7 +336,7 @@ func (s *session) end() {
 		for _, c := range stale.calls { // their responses are ignored from now on
 			s.inFlight--
 			c.inFlight = false
-			s.releaseAdmission(c)
+			s.freeAdmission(c)
 		}
 		stale.calls = nil
 	}

@@ -92,7 +92,7 @@ func (f *frameReader) ensureCapacity(n int) {
 		}
 		if f.pooled != nil || len(f.buf) != smallBuffer {
 			f.end = copy(f.smallBuf, rest)
-			f.release()
+			f.free()
 			f.buf = f.smallBuf
 		} else {
 			f.end = copy(f.buf, rest)
@@ -107,14 +107,14 @@ func (f *frameReader) ensureCapacity(n int) {
 	default:
 		buf := make([]byte, n)
 		f.end = copy(buf, rest)
-		f.release()
+		f.free()
 		f.buf = buf
 	}
 	f.start = 0
 }
 
-// release returns a pooled buffer; its bytes may not be used afterwards.
-func (f *frameReader) release() {
+// free returns a pooled buffer; its bytes may not be used afterwards.
+func (f *frameReader) free() {
 	if f.pooled != nil {
 		largeBuffers.Put(f.pooled)
 		f.pooled = nil

@@ -76,7 +76,7 @@ func (p olderPeer) Dial(context.Context, string) (net.Conn, error) {
 	return near, nil
 }
 
-// Earlier releases of the sidecar reject OffsetCommit v1 and DeleteGroups v3.
+// Earlier versions of the sidecar reject OffsetCommit v1 and DeleteGroups v3.
 func TestOlderActiveSidecarReceivesVersionsThatItServes(t *testing.T) {
 	peer := make(olderPeer, 1)
 	s := start(t, config("127.0.0.1:1"), func(s *testProxy) { s.peers, s.echo = peer, newEcho(false) })

@@ -303,7 +303,7 @@ func (l *upstreamConn) retire() {
 }
 
 // closeWhenDelivered closes the connection, after a delay if requests with acks=0 may be in transit (see
-// drainUnconfirmed).
+// deliverUnconfirmed).
 func (l *upstreamConn) closeWhenDelivered() {
 	if l.noAckMayFail() && !l.failed() {
 		time.AfterFunc(l.proxy.config.UpstreamTimeout, l.close)

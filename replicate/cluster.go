@@ -47,7 +47,7 @@ type ClusterConfig struct {
 	UpstreamSeeds []string
 	// Upstream, if set, lets a leader that cannot reach the upstream cluster transfer leadership to a voter that can.
 	Upstream Upstream
-	// Level is the feature level. It increases with each release that adds a coordinator feature which older releases
+	// Level is the feature level. It increases with each version that adds a coordinator feature which older versions
 	// cannot serve.
 	Level int
 	// RequestedRole is the value of --role, or "" to let the leader decide.

@@ -20,14 +20,14 @@ import (
 // log, and spanning several terms. The current version must open them all. After a format change (store.FormatVersion,
 // or the version of an entry or block), add an archive with:
 //
-//	go test ./replicate -run TestDirectoriesOfEveryReleasedFormatOpen -update
+//	go test ./replicate -run TestDirectoriesOfEveryFormatOpen -update
 //
 // This writes only the newest archive, and only if it is missing. Released archives are never rewritten.
 var update = flag.Bool("update", false, "write the archive of the newest format if it is missing")
 
 const fixtureWant = "map[-1/session:2 0/a:3 0/b:1 49/replayed:yes 7/big:65536]"
 
-func TestDirectoriesOfEveryReleasedFormatOpen(t *testing.T) {
+func TestDirectoriesOfEveryFormatOpen(t *testing.T) {
 	newest := filepath.Join("testdata", fmt.Sprintf("store-%d.tar.gz", store.FormatVersion))
 	if _, err := os.Stat(newest); *update && errors.Is(err, os.ErrNotExist) {
 		writeFixture(t, newest)

@@ -37,7 +37,7 @@ type insyncSet struct {
 	configuration func() raft.Configuration          // read at the start of a term
 	leadership    func() (term uint64, leading bool) // checked before evicting a lagging replica
 	logger        *slog.Logger
-	leaderLease   time.Duration // raft's leader lease timeout
+	leaderTimeout time.Duration // raft's LeaderLeaseTimeout
 	advanced      chan struct{} // signaled when the result of storedIndex increases
 
 	mu            sync.Mutex
@@ -69,7 +69,7 @@ type replicaProgress struct {
 	rejoinDelay     time.Duration // delay imposed at its last removal
 	rejoinAt        time.Time     // earliest time at which it may rejoin
 	lastContact     time.Time     // time of its last response, in any term that this process led
-	steadySince     time.Time     // since this time, no gap between responses has exceeded the lease
+	steadySince     time.Time     // since this time, no gap between responses has exceeded the leader timeout
 }
 
 // replicaInfo is a snapshot of a replica's progress.
@@ -78,7 +78,7 @@ type replicaInfo struct {
 	Match   uint64 // may exceed our last index, because entries are sent before the local write finishes
 	InSync  bool
 	Contact time.Time // zero if it never responded
-	// Steady is how long the replica has kept responding within the leader lease.
+	// Steady is how long the replica has kept responding within the leader timeout.
 	Steady time.Duration
 }
 
@@ -234,7 +234,7 @@ func (s *insyncSet) recordAck(id raft.ServerID, term, index, previous uint64, no
 	if term != s.term || r == nil {
 		return
 	}
-	if now.Sub(r.lastContact) > s.leaderLease {
+	if now.Sub(r.lastContact) > s.leaderTimeout {
 		r.steadySince = now
 	}
 	r.lastContact = now

@@ -158,9 +158,9 @@ func TestHeartbeatDoesNotAdvanceMatchIndex(t *testing.T) {
 	}
 }
 
-func TestResponseLaterThanLeaseResetsSteadyTime(t *testing.T) {
+func TestResponseLaterThanLeaderTimeoutResetsSteadyTime(t *testing.T) {
 	s := newScript(t, "b")
-	s.leaderLease = 250 * time.Millisecond
+	s.leaderTimeout = 250 * time.Millisecond
 	s.write(5)
 	s.send("b")
 	steady := func(want time.Duration) {
@@ -172,13 +172,13 @@ func TestResponseLaterThanLeaseResetsSteadyTime(t *testing.T) {
 	}
 	steady(0)
 	for i := range time.Duration(10) {
-		s.sleep(s.leaderLease)
-		steady((i + 1) * s.leaderLease)
+		s.sleep(s.leaderTimeout)
+		steady((i + 1) * s.leaderTimeout)
 	}
-	s.sleep(s.leaderLease + 1)
+	s.sleep(s.leaderTimeout + 1)
 	steady(0)
-	s.sleep(s.leaderLease)
-	steady(s.leaderLease)
+	s.sleep(s.leaderTimeout)
+	steady(s.leaderTimeout)
 }
 
 func TestClosedConnectionRemovesReplicaImmediately(t *testing.T) {

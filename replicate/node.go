@@ -350,7 +350,7 @@ func (n *Node) setCloseStep(step string) { n.closeStep.Store(&step) }
 
 // teardown stops the replica, the membership and the store, in that order.
 func (n *Node) teardown() (err error) {
-	n.store.Release()
+	n.store.BeginClose()
 	if n.membership != nil {
 		n.setCloseStep("the replica to finish starting or stopping")
 		n.membership.beginClose()

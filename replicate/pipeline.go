@@ -157,7 +157,7 @@ func (p *pipeline) sendAheadLoop() {
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.completed }
 
 // responseLoop processes responses and returns completed calls to raft in order. It keeps reading responses even when
-// raft is not consuming, because raft may be blocked in AppendEntries until the pipeline drains.
+// raft is not consuming, because raft may be blocked in AppendEntries until the pipeline has space.
 func (p *pipeline) responseLoop() {
 	for {
 		c := p.nextComplete()

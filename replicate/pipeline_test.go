@@ -408,7 +408,7 @@ func (n narrowPipeline) Consumer() <-chan raft.AppendFuture { return n.answers }
 func (n narrowPipeline) Close() error                       { return nil }
 
 // Raft stops consuming responses after one that it rejects, while its sender may be blocked on a full pipeline.
-func TestPipelineDrainsResponsesRaftDoesNotConsume(t *testing.T) {
+func TestPipelineReadsResponsesRaftDoesNotConsume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		transport := newTransport(&nullTransport{})
 		defer transport.Close()
@@ -505,7 +505,7 @@ func TestRejectedEntrySentAheadFailsRaftRequest(t *testing.T) {
 	}
 }
 
-// This is why reads must not rely on the lease: raft treats an old response as if it had just arrived.
+// This is why reads must not rely on the leader timeout: raft treats an old response as if it had just arrived.
 func TestResponseToEntrySentAheadCanBeStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, wire := aheadOnce(t, nil)

@@ -16,7 +16,7 @@ const barrierCheckInterval = 100 * time.Millisecond
 // started.
 //
 // raft.VerifyLeader is not enough, because it counts responses to older requests and responses from non-voters. Neither
-// is the leader lease: see raftConfig.
+// is the leader timeout: see raftConfig.
 //
 // A logical clock orders barriers and requests. Each barrier increments it, and each request is stamped with its value
 // just before being sent.
@@ -188,7 +188,7 @@ func (b *readBarriers) endTerm(term uint64) {
 	}
 }
 
-// checkStalled resolves barriers that no response will resolve. It fails them if raft stepped down because its lease
+// checkStalled resolves barriers that no response will resolve. It fails them if raft stepped down because its leader timeout
 // expired, or if the local log write is stuck, in which case another leader is being elected. It completes them if
 // removing an unresponsive voter has left a quorum among the rest.
 func (b *readBarriers) checkStalled() {

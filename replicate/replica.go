@@ -85,7 +85,7 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	}
 	r.transport = newTransport(inner)
 	r.transport.loading, r.transport.tracer = n.loading, n.config.Tracer
-	r.transport.insync.logger, r.transport.insync.leaderLease = n.log, raftConfig(n.config, n.id).LeaderLeaseTimeout
+	r.transport.insync.logger, r.transport.insync.leaderTimeout = n.log, raftConfig(n.config, n.id).LeaderLeaseTimeout
 	if n.config.Acks == AcksAll {
 		r.fsm.isStored = r.transport.insync.allStored
 	}
@@ -146,10 +146,10 @@ func raftConfig(c Config, id raft.ServerID) *raft.Config {
 	rc.LocalID = id
 	rc.HeartbeatTimeout = c.RaftTimeout
 	rc.ElectionTimeout = c.RaftTimeout
-	// The lease equals the election timeout. A shorter one would depose a leader with slow responses: a CPU quota of
+	// The leader timeout equals the election timeout. A shorter one would depose a leader with slow responses: a CPU quota of
 	// 0.1 cores delays each process on the path by 90 ms.
 	//
-	// Reads must use a read barrier and never rely on the lease, for three reasons. Voters ignore it when a candidate
+	// Reads must use a read barrier and never rely on the leader timeout, for three reasons. Voters ignore it when a candidate
 	// was told to campaign (by a leadership transfer or by elector). Raft measures it from when a response arrives, not
 	// from when the request was sent. And for entries sent ahead (see pipeline), raft sees the response only after its
 	// own write, so the response may be older than raft thinks.

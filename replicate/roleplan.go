@@ -34,7 +34,7 @@ type roleNode struct {
 	ready        bool          // healthy according to autopilot: in contact, in our term and not far behind
 	readySince   time.Time     // when ready last changed
 	match        uint64        // match index
-	steadyFor    time.Duration // how long it has kept responding within the leader lease
+	steadyFor    time.Duration // how long it has kept responding within the leader timeout
 
 	anchor, spot                     bool   // --role anchor, --spot
 	revision, zone, machine, version string // from its gossip tags
@@ -64,7 +64,7 @@ type roleView struct {
 type roleTiming struct {
 	// how long a standby must be ready before it replaces a live voter or grows the voters past three
 	minReady          time.Duration
-	minSteady         time.Duration // how long standbys must respond within the lease before the voters grow by two
+	minSteady         time.Duration // how long standbys must respond within the leader timeout before the voters grow by two
 	minReadyToReplace time.Duration // how long a standby must be ready before it replaces a dead voter
 	deadTimeout       time.Duration // how long a voter must be dead to be replaced, or a standby to be removed
 	// the same for a voter with no replacement; also how long a slow standby waits for promotion
@@ -195,7 +195,7 @@ func votersFor(n, maxVoters int) int {
 //   - A crashed voter is demoted when a standby is ready, and then the standby is promoted. The opposite order, which
 //     raft-autopilot uses, would raise the quorum while a voter is down. Without a replacement the crashed voter
 //     stays, unless three voters would remain: a crash alone never shrinks the cluster.
-//   - Voters are added in pairs, once both candidates have caught up and respond within the lease. A single voter
+//   - Voters are added in pairs, once both candidates have caught up and respond within the leader timeout. A single voter
 //     keeps leading however slow the cluster is, but with three the leader needs timely responses, and elections slow
 //     the cluster further.
 //   - The leader must use the same upstream cluster as most voters. The offsets belong to one upstream cluster, and

@@ -20,7 +20,7 @@ import (
 type peerProgress struct {
 	match       uint64        // match index
 	lastContact time.Time     // time of its last response; zero if none in this term
-	steadyFor   time.Duration // how long it has kept responding within the leader lease
+	steadyFor   time.Duration // how long it has kept responding within the leader timeout
 }
 
 // roleManagerConfig holds the dependencies of a roleManager.

@@ -67,7 +67,7 @@ var (
 var errHung = errors.New("local raft log write is stuck, or the sidecar is shutting down")
 
 // errLoading is returned by a node that declines to campaign because it is still loading. Its text is a wire constant:
-// raft's transport carries only the text, and released peers compare it.
+// raft's transport carries only the text, and older peers compare it.
 var errLoading = errors.New("this sidecar still loads its state, and leaves the lead to others")
 
 // loadingGraceTimeouts is the number of election timeouts for which a loading node lets others replace a lost leader.

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// leaseHeader is the record header that holds a decision's lease: the milliseconds during which it cannot be replaced.
-const leaseHeader = "stands_ms"
+// tenureHeader is the record header that holds a decision's tenure: the milliseconds during which it cannot be replaced.
+const tenureHeader = "stands_ms"
 
 // noteHeader is the record header that describes the proposer.
 const noteHeader = "sidecar"
@@ -39,7 +39,7 @@ type Decision struct {
 //
 // The topic has one partition and unlimited retention, so every caller reads the same records. The first record wins. A
 // later record replaces the current decision if its key is that decision's offset and it was appended after that
-// decision's lease expired. At most one of several concurrent proposals can therefore win. The lease gives the winner
+// decision's tenure expired. At most one of several concurrent proposals can therefore win. The tenure gives the winner
 // time to start and to become visible upstream. Once it has expired, another caller may be about to replace the winner,
 // so a winner that calls Decide again may lose.
 //
@@ -48,7 +48,7 @@ type Decision struct {
 // Decide needs the Describe, Read and Write ACLs on the topic, and Create on first use. After an error the outcome is
 // unknown.
 func (c *Client) Decide(
-	ctx context.Context, topic string, proposal Proposal, lease time.Duration, replace bool,
+	ctx context.Context, topic string, proposal Proposal, tenure time.Duration, replace bool,
 ) (Decision, error) {
 	// Use a separate client, because this one consumes and must keep retrying until ctx is done.
 	kafka, err := kgo.NewClient(append(c.opts[:len(c.opts):len(c.opts)],
@@ -63,7 +63,7 @@ func (c *Client) Decide(
 		return Decision{}, fmt.Errorf("configure upstream client: %w", err)
 	}
 	defer kafka.Close()
-	decision, err := decide(ctx, kafka, topic, proposal, lease, replace)
+	decision, err := decide(ctx, kafka, topic, proposal, tenure, replace)
 	if err != nil {
 		return Decision{}, fmt.Errorf("upstream election topic %s: %w", topic, err)
 	}
@@ -71,14 +71,14 @@ func (c *Client) Decide(
 }
 
 func decide(
-	ctx context.Context, kafka *kgo.Client, topic string, proposal Proposal, lease time.Duration, replace bool,
+	ctx context.Context, kafka *kgo.Client, topic string, proposal Proposal, tenure time.Duration, replace bool,
 ) (Decision, error) {
 	start, end, err := prepareDecisionTopic(ctx, kafka, topic)
 	if err != nil {
 		return Decision{}, err
 	}
 	proposed := &kgo.Record{Topic: topic, Value: []byte(proposal.Value), Headers: []kgo.RecordHeader{
-		{Key: leaseHeader, Value: strconv.AppendInt(nil, lease.Milliseconds(), 10)},
+		{Key: tenureHeader, Value: strconv.AppendInt(nil, tenure.Milliseconds(), 10)},
 		{Key: noteHeader, Value: []byte(proposal.Note)},
 	}}
 	e := election{decisions: map[string]bool{}}
@@ -119,7 +119,7 @@ func decisionOf(winner *kgo.Record, isNew bool) Decision {
 type election struct {
 	winner    *kgo.Record     // nil before the first record
 	decisions map[string]bool // the keyToReplace of every winner so far
-	// disputedUntil is the latest lease expiry of a record whose key names none of the decisions. Its proposer may have
+	// disputedUntil is the latest tenure expiry of a record whose key names none of the decisions. Its proposer may have
 	// read from another start offset, and so have won in its own view.
 	disputedUntil time.Time
 }
@@ -129,10 +129,10 @@ func keyToReplace(decision *kgo.Record) string { return strconv.FormatInt(decisi
 
 func (e *election) add(record *kgo.Record) {
 	switch key := string(record.Key); {
-	case e.winner == nil, key == keyToReplace(e.winner) && !record.Timestamp.Before(leaseExpiry(e.winner)):
+	case e.winner == nil, key == keyToReplace(e.winner) && !record.Timestamp.Before(tenureExpiry(e.winner)):
 		e.winner, e.decisions[keyToReplace(record)] = record, true
-	case !e.decisions[key] && leaseExpiry(record).After(e.disputedUntil):
-		e.disputedUntil = leaseExpiry(record)
+	case !e.decisions[key] && tenureExpiry(record).After(e.disputedUntil):
+		e.disputedUntil = tenureExpiry(record)
 	}
 }
 
@@ -153,9 +153,9 @@ func (e *election) readThrough(ctx context.Context, kafka *kgo.Client, last int6
 	}
 }
 
-func leaseExpiry(decision *kgo.Record) time.Time {
+func tenureExpiry(decision *kgo.Record) time.Time {
 	for _, h := range decision.Headers {
-		if ms, err := strconv.ParseInt(string(h.Value), 10, 32); h.Key == leaseHeader && err == nil {
+		if ms, err := strconv.ParseInt(string(h.Value), 10, 32); h.Key == tenureHeader && err == nil {
 			return decision.Timestamp.Add(time.Duration(ms) * time.Millisecond)
 		}
 	}

@@ -16,13 +16,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-const decisionLease = 15 * time.Second
+const decisionTenure = 15 * time.Second
 
 // decide calls Decide with a deadline of a few seconds.
 func (w *fixture) decide(proposal string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	decision, err := w.client.Decide(ctx, "elections", upstream.Proposal{Value: proposal}, decisionLease, false)
+	decision, err := w.client.Decide(ctx, "elections", upstream.Proposal{Value: proposal}, decisionTenure, false)
 	return decision.Winner, err
 }
 
@@ -52,7 +52,7 @@ func TestFirstProposalWins(t *testing.T) {
 	})
 }
 
-// When the winner's state is lost, exactly one of the sidecars that notice replaces it, and only after its lease
+// When the winner's state is lost, exactly one of the sidecars that notice replaces it, and only after its tenure
 // expires.
 func TestExactlyOneProposalReplacesDecision(t *testing.T) {
 	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
@@ -62,12 +62,12 @@ func TestExactlyOneProposalReplacesDecision(t *testing.T) {
 			t.Fatal(err)
 		}
 		for round := range 3 {
-			for at := range 2 { // during the lease, then after it
+			for at := range 2 { // during the tenure, then after it
 				const candidates = 5
 				decisions := make(chan upstream.Decision, candidates)
 				for i := range candidates {
 					go func() {
-						d, err := w.client.Decide(context.Background(), "elections", upstream.Proposal{Value: fmt.Sprint("node-", round, at, i)}, decisionLease, true)
+						d, err := w.client.Decide(context.Background(), "elections", upstream.Proposal{Value: fmt.Sprint("node-", round, at, i)}, decisionTenure, true)
 						if err != nil {
 							t.Error(err)
 						}
@@ -89,7 +89,7 @@ func TestExactlyOneProposalReplacesDecision(t *testing.T) {
 					t.Fatalf("%s %v, not %v", last, err, winners)
 				}
 				if at == 0 {
-					time.Sleep(decisionLease)
+					time.Sleep(decisionTenure)
 				}
 			}
 		}
@@ -101,7 +101,7 @@ func TestExpiredDecisionIsContestedAgain(t *testing.T) {
 	runFixture(t, nil, []string{"127.0.0.1:9092"}, func(w *fixture) {
 		w.startCluster(3)
 		ask := func(who string, replace bool) upstream.Decision {
-			d, err := w.client.Decide(context.Background(), "elections", upstream.Proposal{Value: who, Note: "from " + who}, decisionLease, replace)
+			d, err := w.client.Decide(context.Background(), "elections", upstream.Proposal{Value: who, Note: "from " + who}, decisionTenure, replace)
 			if err != nil {
 				t.Error(err)
 			}
@@ -114,7 +114,7 @@ func TestExpiredDecisionIsContestedAgain(t *testing.T) {
 			t.Errorf("won again during the lease: %+v", d)
 		}
 		for range 20 {
-			time.Sleep(decisionLease)
+			time.Sleep(decisionTenure)
 			other := make(chan upstream.Decision)
 			go func() { other <- ask("other", true) }()
 			one, two := ask("first", false), <-other
@@ -122,7 +122,7 @@ func TestExpiredDecisionIsContestedAgain(t *testing.T) {
 				t.Fatalf("%+v, %+v", one, two)
 			}
 			if one.Winner == "other" { // restore the initial state
-				time.Sleep(decisionLease)
+				time.Sleep(decisionTenure)
 				ask("first", true)
 			}
 		}
@@ -138,14 +138,14 @@ func TestDecideRejectsMultiPartitionTopic(t *testing.T) {
 	})
 }
 
-// Retention may delete any number of records, also between two callers' reads. Two proposals never win within a lease,
+// Retention may delete any number of records, also between two callers' reads. Two proposals never win within a tenure,
 // and one wins afterwards.
 func TestDeletedRecordsNeverYieldTwoWinners(t *testing.T) {
 	for deleted := range int64(4) {
 		runFixture(t, nil, []string{seed}, func(w *fixture) {
 			w.startCluster(1)
 			wins := func(who string) bool {
-				d, err := w.client.Decide(context.Background(), "elections", upstream.Proposal{Value: who}, decisionLease, true)
+				d, err := w.client.Decide(context.Background(), "elections", upstream.Proposal{Value: who}, decisionTenure, true)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -154,7 +154,7 @@ func TestDeletedRecordsNeverYieldTwoWinners(t *testing.T) {
 			wins("first")
 			wins("loser")
 			wins("another loser")
-			time.Sleep(decisionLease)
+			time.Sleep(decisionTenure)
 			if !wins("second") {
 				t.Fatal("the first winner was not replaced")
 			}
@@ -164,7 +164,7 @@ func TestDeletedRecordsNeverYieldTwoWinners(t *testing.T) {
 			if wins("third") {
 				t.Errorf("%d records deleted: two winners within a lease", deleted)
 			}
-			time.Sleep(decisionLease)
+			time.Sleep(decisionTenure)
 			if !wins("fourth") {
 				t.Errorf("%d records deleted: no winner after the lease", deleted)
 			}

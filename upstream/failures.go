@@ -276,7 +276,7 @@ func (c *Client) recordFailure(ctx context.Context, err error) {
 		return
 	}
 	c.loggedAt[reason] = now
-	// Other lines use the key "err". This one was released with "error", which log filters may match.
+	// Other lines use the key "err". This one has always had "error", which log filters may match.
 	c.log.Warn(reason.message, "upstream", strings.Join(c.seeds, ","), "since", c.failingSince.Format(time.RFC3339),
 		"error", err, "hint", reason.hint)
 	if reason == causeOther && c.config.Identify != nil {

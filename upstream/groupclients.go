@@ -17,7 +17,7 @@ import (
 // Some applications use a new group id on every start, so the client is replaced after maxCoordinatorLookups lookups.
 const (
 	maxCoordinatorLookups = 1 << 13
-	drainTimeout          = time.Minute      // time for a replaced client to finish its requests
+	retireTimeout         = time.Minute      // time for a replaced client to finish its requests
 	renewEvery            = 10 * time.Second // at most; some brokers limit logins
 )
 
@@ -67,7 +67,7 @@ func (g *groupClients) rotate() error {
 	g.coordinatorLookups.Store(0)
 	if old != nil {
 		g.retired = append(g.retired, old)
-		time.AfterFunc(drainTimeout, func() { g.closeRetired(old) })
+		time.AfterFunc(retireTimeout, func() { g.closeRetired(old) })
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func TestGroupClientIsReplacedAfterManyLookups(t *testing.T) {
 		if second == first || g.get() != second || closed.Load() != 0 {
 			t.Errorf("after many lookups: replaced %v, %d clients closed", second != first, closed.Load())
 		}
-		time.Sleep(drainTimeout + time.Second)
+		time.Sleep(retireTimeout + time.Second)
 		if synctest.Wait(); closed.Load() != 1 {
 			t.Errorf("%d clients are closed, want 1", closed.Load())
 		}

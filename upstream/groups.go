@@ -151,7 +151,7 @@ func (c *Client) join(ctx context.Context, req *kmsg.JoinGroupRequest) (kmsg.Res
 }
 
 // requestCoordinator sends a single-group request to that group's coordinator. API versions are negotiated per
-// connection, because brokers may run different releases.
+// connection, because brokers may run different versions.
 func (c *Client) requestCoordinator(ctx context.Context, clientID string, req kmsg.Request) (kmsg.Response, error) {
 	return c.Relay(ctx, clientID, api.GroupsOf(req)[0], req, time.Time{})
 }

@@ -42,7 +42,7 @@ function checkUpstream({ error, warning, brokers }) {
   return brokers.length ? ['good', 'Kafka connected'] : ['warn', 'Connecting to Kafka']
 }
 
-// checkMirroring reads the active sidecar's summary, which is all that other sidecars know of it in every release.
+// checkMirroring reads the active sidecar's summary, which is all that other sidecars know of it in every version.
 function checkMirroring(upstream, summary, list) {
   if (summary.includes('--upstream-offsets off')) return ['muted', 'Mirroring off']
   const groups = list?.groups?.filter(g => g.unmirrored).length

@@ -11,7 +11,7 @@ const CommandClientID = "offset-sidecar-cli"
 const StoredOffsetsClientID = "offset-sidecar-cli-stored"
 
 // SidecarClientIDPrefix starts the client id of a sidecar's upstream client, "offset-sidecar/CLUSTER@ADMIN", and so that
-// of every placeholder member. Released sidecars send it, so it must not change.
+// of every placeholder member. Older sidecars send it, so it must not change.
 const SidecarClientIDPrefix = "offset-sidecar/"
 
 type clientIDKey struct{}

@@ -170,7 +170,7 @@ func (c *classicGroup) indexMember(m *member, n int) {
 		if n > 0 {
 			p.metadata = c.metadata.intern(p.metadata)
 		} else {
-			c.metadata.release(p.metadata)
+			c.metadata.unref(p.metadata)
 		}
 	}
 	size := m.size()

@@ -48,8 +48,8 @@ func (s *metadataPool) intern(data []byte) []byte {
 	return entry.data
 }
 
-// release drops a reference to a value that intern returned.
-func (s *metadataPool) release(data []byte) {
+// unref drops a reference to a value that intern returned.
+func (s *metadataPool) unref(data []byte) {
 	if len(data) == 0 {
 		return
 	}

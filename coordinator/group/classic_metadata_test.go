@@ -135,9 +135,9 @@ func TestLargeGroupSurvivesFailover(t *testing.T) {
 	}
 }
 
-// The previous release cannot read packed metadata. It must still be able to read the rest of the round record, and the
+// The previous version cannot read packed metadata. It must still be able to read the rest of the round record, and the
 // assignments in the group record. It then treats a rejoining member as changed.
-func TestPreviousReleaseCanReadLargeGroups(t *testing.T) {
+func TestPreviousVersionCanReadLargeGroups(t *testing.T) {
 	a := newLargeGroup(t, 1000, 100)
 	a.joinAll(0)
 	leader := a.joinAll(10)
@@ -224,7 +224,7 @@ func TestMetadataIsDeduplicated(t *testing.T) {
 	var held [][]byte
 	for range 10_000 {
 		if i := r.IntN(40); i < len(held) && r.IntN(2) == 0 {
-			s.release(held[i])
+			s.unref(held[i])
 			held = append(held[:i], held[i+1:]...)
 			continue
 		}
@@ -246,7 +246,7 @@ func TestMetadataIsDeduplicated(t *testing.T) {
 		if kept := s.intern(other); &kept[0] != &other[0] || s.bytes != want+len(other) {
 			t.Error("metadata with a colliding checksum was not stored separately")
 		}
-		s.release(other)
+		s.unref(other)
 		if s.bytes != want {
 			t.Errorf("%d bytes, want %d", s.bytes, want)
 		}

@@ -68,7 +68,7 @@ type memberState uint8
 const (
 	memberStable         memberState = iota // has the full target assignment for its epoch
 	unrevokedPartitions                     // must revoke partitions before it can advance
-	unreleasedPartitions                    // waits for other members to release partitions
+	unreleasedPartitions                    // waits for other members to revoke partitions
 )
 
 // Member epochs with a special meaning in a heartbeat.

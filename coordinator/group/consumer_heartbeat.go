@@ -207,7 +207,7 @@ func (n *consumerGroup) handleHeartbeat(
 	n.assignIfDue(s, false)
 	reported := reportedByHeartbeat(hb.Topics)
 	assignmentChanged := n.reconcile(s, m, reported, resubscribed, hb.MemberEpoch)
-	if control := s.controls[hb.Group]; control.isBusy() { // a partition that it has just released need not wait
+	if control := s.controls[hb.Group]; control.isBusy() { // a partition that it has just revoked need not wait
 		control.advance(s)
 		n.assignIfDue(s, false)
 		assignmentChanged = n.reconcile(s, m, reported, false, hb.MemberEpoch) || assignmentChanged

@@ -85,12 +85,12 @@ type Control struct {
 // control is the runtime state of a Control.
 type control struct {
 	Control
-	group   *group
-	seekOf  map[Partition]*Seek // indexes Seeks
-	changed bool                // the record must be written at the end of this Step or Tick
-	unsaved bool                // the record must be written at the next tick
-	timer   timer
-	release // seek.go
+	group      *group
+	seekOf     map[Partition]*Seek // indexes Seeks
+	changed    bool                // the record must be written at the end of this Step or Tick
+	unsaved    bool                // the record must be written at the next tick
+	timer      timer
+	revocation // seek.go
 }
 
 // Run executes a command. With dryRun it only validates it. An error is a *Problem.
@@ -129,7 +129,7 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 	}
 	if cmd.Action == SeekAction {
 		c.DeadlineMillis, c.Removed = cmd.DeadlineMillis, nil
-		c.startRelease(s, false)
+		c.startRevocation(s, false)
 	} else {
 		c.Reassign = true
 	}
@@ -145,7 +145,7 @@ func (c *control) after(s *State, cmd *Command, topics Topics) (Control, *Proble
 		next.Seeks = withSeeks(c.Seeks, s.newSeeks(c.group, cmd, topics))
 		if len(encodeJSON(next.Seeks)) > maxSeekBytes { // make space by forgetting those that have ended
 			next.Seeks = slices.DeleteFunc(next.Seeks, func(seek Seek) bool {
-				return seek.Phase != Releasing && seek.Deferred == 0 && !seek.isGuarded(s.now)
+				return seek.Phase != Withheld && seek.Deferred == 0 && !seek.isGuarded(s.now)
 			})
 		}
 		if len(encodeJSON(next.Seeks)) > maxSeekBytes {
@@ -243,8 +243,8 @@ func (s *State) loadControls() {
 		decodeJSON(s.table(ControlRecord)[id], &c.Control)
 		c.start(s)
 		c.dropOldSeeks(s)
-		if c.isReleasing() {
-			c.startRelease(s, true)
+		if c.isRevoking() {
+			c.startRevocation(s, true)
 		}
 		if !c.AssignAfter.IsZero() { // the removed members had no coordinator during the failover
 			c.AssignAfter = s.now.Add(quirks.StreamsRejoinWait)
@@ -272,7 +272,7 @@ func (c *control) seekIn(p Partition) *Seek {
 }
 
 // withholds reports whether a partition must not be assigned.
-func (c *control) withholds(p Partition) bool { return c.releases(p) || c.Pauses.Has(p) }
+func (c *control) withholds(p Partition) bool { return c.revokes(p) || c.Pauses.Has(p) }
 
 // assignmentDelay returns how much longer a classic group must stay in its join phase, or 0. c may be nil.
 func (c *control) assignmentDelay(s *State) time.Duration {
@@ -283,13 +283,13 @@ func (c *control) assignmentDelay(s *State) time.Duration {
 }
 
 // isBusy reports whether the control waits for members. c may be nil.
-func (c *control) isBusy() bool { return c != nil && (c.Reassign || c.isReleasing()) }
+func (c *control) isBusy() bool { return c != nil && (c.Reassign || c.isRevoking()) }
 
 // isPending reports whether there is a pause, an unwritten seek, a deferred commit, or a wait for removed
 // members. c may be nil.
 func (c *control) isPending() bool {
 	return c != nil && (len(c.Pauses) > 0 || !c.AssignAfter.IsZero() ||
-		slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Phase == Releasing || seek.Deferred != 0 }))
+		slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Phase == Withheld || seek.Deferred != 0 }))
 }
 
 // controlsMayWrite reports whether a request may make a seek or pause progress.
@@ -310,13 +310,13 @@ func (s *State) advanceControl(req kmsg.Request) {
 	}
 }
 
-// advance writes the offsets of released partitions, and starts a rebalance if one is needed.
+// advance writes the offsets of revoked partitions, and starts a rebalance if one is needed.
 func (c *control) advance(s *State) {
 	switch m := c.group.machine().(type) {
 	case *classicGroup:
 		c.advanceClassic(s, m)
 	case *consumerGroup:
-		c.writeReleased(s, m)
+		c.writeRevoked(s, m)
 		if c.Reassign && len(m.byID) > 0 {
 			m.addCause(s, SeekOrPause, nil, 0, nil)
 			m.bumpEpoch(s)

@@ -41,7 +41,7 @@ const (
 	// Consumer protocol only:
 	NotNotified Activity = "not_told"  // will learn of a change at its next heartbeat
 	Revoking    Activity = "revoking"  // must revoke partitions
-	Expecting   Activity = "expecting" // is waiting for others to release partitions
+	Expecting   Activity = "expecting" // is waiting for others to revoke partitions
 	Away        Activity = "away"      // is a static member that left; its assignment is kept
 )
 

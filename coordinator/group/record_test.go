@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// These are the released encodings of each record type. Changing one needs a new format version
+// These are the published encodings of each record type. Changing one needs a new format version
 // (docs/internals/formats.md).
 func TestRecordEncodingsAreStable(t *testing.T) {
 	c := committedOffset{offset: 5, leaderEpoch: 2, metadata: []byte("é"), committedAt: 3, topicID: [16]byte{1, 15: 2}, idConfirmedAt: 4, expiresAt: 6}

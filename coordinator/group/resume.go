@@ -33,7 +33,7 @@ func (id Session) WithStart(started time.Time) Session {
 	return id
 }
 
-// started returns when the session's sidecar started, in Unix milliseconds, or 0 if its release predates WithStart.
+// started returns when the session's sidecar started, in Unix milliseconds, or 0 if its version predates WithStart.
 func (id Session) started() int64 {
 	if id[6]>>4 != startedUUIDVersion {
 		return 0

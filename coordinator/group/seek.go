@@ -23,13 +23,13 @@ import (
 // A classic group rebalances until a join phase ends without holders. That usually takes two rounds.
 
 const (
-	maxReleaseRounds  = 4 // after these, and after the deadline, holders are removed even though they respond
-	maxRemovedMembers = 20
+	maxRevocationRounds = 4 // after these, and after the deadline, holders are removed even though they respond
+	maxRemovedMembers   = 20
 
 	abandonSeekAfter = time.Hour        // an unfinished seek, as after a rollback and another upgrade
 	reportSeekFor    = 10 * time.Minute // how long a finished seek stays visible
 
-	lateReason = "it did not release its partitions in time for a seek"
+	lateReason = "it did not revoke its partitions in time for a seek"
 )
 
 // SeekPhase is how far a seek has come in one partition. The values are stable.
@@ -37,7 +37,7 @@ type SeekPhase string
 
 // The phases of a seek. It passes through the first four in order.
 const (
-	Releasing SeekPhase = "releasing" // the partition is withheld until no member has it
+	Withheld  SeekPhase = "releasing" // the partition is withheld until no member has it
 	Written   SeekPhase = "written"   // the offset is stored
 	Fetched   SeekPhase = "fetched"   // the partition's owner has fetched it
 	Committed SeekPhase = "committed" // and has then committed a higher one
@@ -62,8 +62,8 @@ type Seek struct {
 	guard // seek_guard.go
 }
 
-// release is the state of waiting for members to release partitions. It starts again after a failover.
-type release struct {
+// revocation is the state of waiting for members to revoke partitions. It starts again after a failover.
+type revocation struct {
 	holders   map[string]holderState // by member id; only members that use the classic protocol
 	startedAt time.Time
 	rounds    int
@@ -79,7 +79,7 @@ const (
 
 func (s *State) newSeeks(g *group, cmd *Command, topics Topics) (seeks []Seek) {
 	for _, t := range cmd.Targets {
-		seek := Seek{Target: t, Command: cmd.ID, Phase: Releasing, From: -1, Since: s.now.UnixMilli()}
+		seek := Seek{Target: t, Command: cmd.ID, Phase: Withheld, From: -1, Since: s.now.UnixMilli()}
 		if o, ok := s.Offset(g.id, t.partition(), topics); ok && !o.Replaced {
 			seek.From = o.Offset
 		}
@@ -108,26 +108,26 @@ func withSeeks(older, newer []Seek) []Seek {
 	})
 }
 
-func (c *control) isReleasing() bool {
-	return slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Phase == Releasing })
+func (c *control) isRevoking() bool {
+	return slices.ContainsFunc(c.Seeks, func(seek Seek) bool { return seek.Phase == Withheld })
 }
 
-// releases reports whether a seek waits for a partition to be released.
-func (c *control) releases(p Partition) bool {
+// revokes reports whether a seek waits for a partition to be revoked.
+func (c *control) revokes(p Partition) bool {
 	seek := c.seekOf[p]
-	return seek != nil && seek.Phase == Releasing
+	return seek != nil && seek.Phase == Withheld
 }
 
-// startRelease finds the holders. If no member can have a position, it writes the offsets at once. After a failover it
+// startRevocation finds the holders. If no member can have a position, it writes the offsets at once. After a failover it
 // is not known which assignments the members have received, so all are holders.
-func (c *control) startRelease(s *State, afterFailover bool) {
+func (c *control) startRevocation(s *State, afterFailover bool) {
 	unsettled := afterFailover || c.Reassign || len(c.holders) > 0
-	c.release = release{holders: map[string]holderState{}, startedAt: s.now}
+	c.revocation = revocation{holders: map[string]holderState{}, startedAt: s.now}
 	switch g := c.group.machine().(type) {
 	case *classicGroup:
 		for _, m := range g.members {
 			known := !unsettled && g.state == stable && !m.awaitsSync
-			if !known || c.mayOwn(m.id, c.releases) || reportsOwned(m.protocols, c.releases) {
+			if !known || c.mayOwn(m.id, c.revokes) || reportsOwned(m.protocols, c.revokes) {
 				c.holders[m.id] = holding
 			}
 		}
@@ -138,7 +138,7 @@ func (c *control) startRelease(s *State, afterFailover bool) {
 		}
 	case *consumerGroup:
 		for id, m := range g.byID {
-			if m.isClassic() && (unsettled || c.mayOwn(id, c.releases)) {
+			if m.isClassic() && (unsettled || c.mayOwn(id, c.revokes)) {
 				c.holders[id] = holding
 			}
 		}
@@ -180,7 +180,7 @@ func (c *control) noteJoin(member string, protocols []protocol) {
 		return
 	}
 	switch state, holds := c.holders[member]; {
-	case reportsOwned(protocols, c.releases):
+	case reportsOwned(protocols, c.revokes):
 		c.holders[member] = reporting
 	case state == reporting:
 		delete(c.holders, member)
@@ -194,7 +194,7 @@ func (c *control) noteSync(member string) {
 	if c == nil {
 		return
 	}
-	if state, holds := c.holders[member]; holds && state == holding && !c.mayOwn(member, c.releases) {
+	if state, holds := c.holders[member]; holds && state == holding && !c.mayOwn(member, c.revokes) {
 		c.holders[member] = notified
 	}
 }
@@ -216,7 +216,7 @@ func (c *control) advanceClassic(s *State, g *classicGroup) {
 	case g.state == empty:
 		c.writeAll(s)
 		c.reassigned(s)
-	case g.state == stable && (c.Reassign || c.isReleasing() && !g.awaitsSync()):
+	case g.state == stable && (c.Reassign || c.isRevoking() && !g.awaitsSync()):
 		g.addCause(s, SeekOrPause, nil, 0, nil)
 		s.prepareRebalance(g)
 	}
@@ -225,11 +225,11 @@ func (c *control) advanceClassic(s *State, g *classicGroup) {
 // endJoinPhase writes the offsets if a classic group has no holders left. The assignment that follows then includes
 // the partitions. c may be nil.
 func (c *control) endJoinPhase(s *State, g *classicGroup) {
-	if c == nil || !c.isReleasing() {
+	if c == nil || !c.isRevoking() {
 		return
 	}
 	c.rounds++
-	overdue := c.rounds >= maxReleaseRounds && s.now.Sub(c.startedAt) >= c.deadline()
+	overdue := c.rounds >= maxRevocationRounds && s.now.Sub(c.startedAt) >= c.deadline()
 	for _, m := range slices.Clone(g.members) {
 		if m.join.call != 0 {
 			c.noteJoin(m.id, m.protocols)
@@ -246,8 +246,8 @@ func (c *control) endJoinPhase(s *State, g *classicGroup) {
 	}
 }
 
-// writeReleased writes the offsets of the partitions that no member of a KIP-848 group has.
-func (c *control) writeReleased(s *State, g *consumerGroup) {
+// writeRevoked writes the offsets of the partitions that no member of a KIP-848 group has.
+func (c *control) writeRevoked(s *State, g *consumerGroup) {
 	maps.DeleteFunc(c.holders, func(id string, _ holderState) bool { return g.byID[id] == nil })
 	if len(c.holders) > 0 || c.isLarge() && s.in.Request != nil { // the next tick writes them together
 		return
@@ -260,12 +260,12 @@ func (c *control) writeReleased(s *State, g *consumerGroup) {
 
 func (c *control) writeAll(s *State) { c.write(s, func(Partition) bool { return true }) }
 
-// write stores the offsets of the released partitions, and adds the offsets that they replace to the group's events.
-func (c *control) write(s *State, released func(Partition) bool) {
+// write stores the offsets of the revoked partitions, and adds the offsets that they replace to the group's events.
+func (c *control) write(s *State, revoked func(Partition) bool) {
 	var written []*Seek
 	for i := range c.Seeks {
 		seek := &c.Seeks[i]
-		if seek.Phase != Releasing || !released(seek.partition()) {
+		if seek.Phase != Withheld || !revoked(seek.partition()) {
 			continue
 		}
 		// Keep From if the new offset is already stored: a failover may have lost only the control record.
@@ -281,7 +281,7 @@ func (c *control) write(s *State, released func(Partition) bool) {
 		s.addMoves(c.group.id, written)
 		c.markChanged(s)
 	}
-	if !c.isReleasing() {
+	if !c.isRevoking() {
 		c.holders = nil
 	}
 }
@@ -312,7 +312,7 @@ func (s *State) storeOffset(id string, p Partition, topic incarnation, offset in
 // removeLateMembers removes the members that have kept a seek waiting for its deadline. In a classic group the deadline
 // applies to each phase of a rebalance, and to any member, because one that does not rejoin holds up all others.
 func (c *control) removeLateMembers(s *State) {
-	if !c.isReleasing() || s.now.Sub(c.startedAt) < c.deadline() {
+	if !c.isRevoking() || s.now.Sub(c.startedAt) < c.deadline() {
 		return
 	}
 	var late []kmsg.LeaveGroupRequestMember
@@ -333,7 +333,7 @@ func (c *control) isLate(s *State, member string) bool {
 	g, classic := c.group.machine().(*classicGroup)
 	if !classic {
 		_, holds := c.holders[member]
-		return holds || c.mayOwn(member, c.releases)
+		return holds || c.mayOwn(member, c.revokes)
 	}
 	m := g.byID[member]
 	return s.now.Sub(time.UnixMilli(g.stateTimestamp)) >= c.deadline() &&
@@ -356,7 +356,7 @@ func (c *control) dropOldSeeks(s *State) {
 	n := len(c.Seeks)
 	c.Seeks = slices.DeleteFunc(c.Seeks, func(seek Seek) bool {
 		age := s.now.Sub(time.UnixMilli(seek.Since))
-		if seek.Phase == Releasing {
+		if seek.Phase == Withheld {
 			c.Reassign = c.Reassign || age >= abandonSeekAfter
 			return age >= abandonSeekAfter
 		}

@@ -128,7 +128,7 @@ func (c *control) judgeCommit(s *State, seek *Seek, member string, p *kmsg.Offse
 	guarded, recent := seek.isGuarded(s.now), s.now.Sub(time.UnixMilli(seek.Since)) < guardFor
 	wasRemoved := func(m MemberName) bool { return m.Client == displayName(s.in.Client.ID) }
 	switch {
-	case seek.Phase == Releasing, seek.Phase == Ignored, seek.Phase == Replaced:
+	case seek.Phase == Withheld, seek.Phase == Ignored, seek.Phase == Replaced:
 		return true
 	case recent && c.group.machine().info().empty && slices.ContainsFunc(c.Removed, wasRemoved):
 		return false // a removed aiokafka consumer commits without a generation, which an empty group accepts
@@ -177,7 +177,7 @@ func (c *control) judgeCommit(s *State, seek *Seek, member string, p *kmsg.Offse
 func (c *control) endGuards(s *State) {
 	for i := range c.Seeks {
 		seek := &c.Seeks[i]
-		if seek.Deferred == 0 || seek.Phase == Releasing || seek.isGuarded(s.now) {
+		if seek.Deferred == 0 || seek.Phase == Withheld || seek.isGuarded(s.now) {
 			continue
 		}
 		if o, ok := c.stored(s, seek); ok && !o.imported && o.offset < seek.Deferred {

@@ -190,7 +190,7 @@ func (f *seekingFleet) checkOffsets() {
 	for p, target := range f.sought {
 		seek := f.state.controls["g"].seekIn(Partition{"orders", p})
 		o, _ := f.state.Offset("g", Partition{"orders", p}, f.topics)
-		if (seek == nil || seek.Phase != Releasing) && o.Offset/seekStride != target/seekStride {
+		if (seek == nil || seek.Phase != Withheld) && o.Offset/seekStride != target/seekStride {
 			f.t.Fatalf("partition %d is at %d after a seek to %d: %+v", p, o.Offset, target, seek)
 		}
 	}
@@ -211,7 +211,7 @@ func (f *seekingFleet) checkProgress() {
 			f.t.Fatalf("partition %d: read is %v, and so is paused: %s", p, read, f.state.Lookup(ControlRecord, "g"))
 		case read && position/seekStride != f.sought[p]/seekStride:
 			f.t.Fatalf("partition %d is read at %d after a seek to %d", p, position, f.sought[p])
-		case seek != nil && seek.Phase != Committed && (!paused || seek.Phase == Releasing):
+		case seek != nil && seek.Phase != Committed && (!paused || seek.Phase == Withheld):
 			f.t.Fatalf("the seek in partition %d has ended as %s", p, seek.Phase)
 		}
 	}
@@ -275,7 +275,7 @@ func (s *scriptRunner) showControl(out *strings.Builder, id string) {
 	}
 }
 
-// The members of a large group release, fetch and commit one after the other. Writing the control record for each would
+// The members of a large group revoke, fetch and commit one after the other. Writing the control record for each would
 // flood the log. Later commands must leave the seek's old offsets in the history.
 func TestLargeSeekWritesLittleAndStaysUndoable(t *testing.T) {
 	const members, partitions = 20, 800

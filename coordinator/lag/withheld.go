@@ -10,7 +10,7 @@ import (
 // them from the members, or defers their commits.
 func Seeking(seeks []group.Seek) (all map[TopicPartition]bool) {
 	for i := range seeks {
-		if seek := &seeks[i]; seek.Phase == group.Releasing || seek.Deferred != 0 {
+		if seek := &seeks[i]; seek.Phase == group.Withheld || seek.Deferred != 0 {
 			if all == nil {
 				all = map[TopicPartition]bool{}
 			}

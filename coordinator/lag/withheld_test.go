@@ -56,7 +56,7 @@ func TestGroupIsPausedOnlyWhileARuleApplies(t *testing.T) {
 }
 
 func TestSeekingPartitionIsNotStalled(t *testing.T) {
-	for _, seek := range []group.Seek{{Phase: group.Releasing}, {Phase: group.Committed, Deferred: 9}} {
+	for _, seek := range []group.Seek{{Phase: group.Withheld}, {Phase: group.Committed, Deferred: 9}} {
 		o := consumers(1, 5)
 		seek.Topic = "t"
 		o.Seeks = []group.Seek{seek}

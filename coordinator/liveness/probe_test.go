@@ -94,7 +94,7 @@ func TestProbePassesWhenUnsure(t *testing.T) {
 		"leader down":          func(w *incident) { w.leaderErr = errors.New("connection refused") },
 		"open transaction":     func(w *incident) { w.stableEnd = 7 },
 		"pause":                func(w *incident) { w.Control = &group.Control{Pauses: group.Pauses{{}}} },
-		"seek":                 func(w *incident) { w.Control = &group.Control{Seeks: []group.Seek{{Phase: group.Releasing}}} },
+		"seek":                 func(w *incident) { w.Control = &group.Control{Seeks: []group.Seek{{Phase: group.Withheld}}} },
 		"migration":            func(w *incident) { w.Home = ownership.Returning.String() },
 		"rebalance":            func(w *incident) { w.State = "PreparingRebalance" },
 		"recent rebalance":     func(w *incident) { w.Since = w.Now },

@@ -24,7 +24,7 @@
 //
 // Like package group, this is a pure state machine: the caller supplies the time and does all I/O. The coordinator's
 // event loop calls [Machine.Activate] when its sidecar becomes active, and then reports events. After each,
-// [Machine.Drain] returns the [Output]: records to replicate, actions to start, groups whose waiting requests must be
+// [Machine.TakeOutput] returns the [Output]: records to replicate, actions to start, groups whose waiting requests must be
 // routed again, and log messages. Package router carries out the decisions (route.go), and package mirror the actions
 // (action.go).
 //
@@ -40,11 +40,11 @@
 //	Phase      Invariant                                       Next       When
 //	Local      members are in the sidecars                     Returning  handover; a direct or streams member joins
 //	                                                           Upstream   a join finds others reading upstream
-//	Returning  local members are drained, and may commit       Writing    none are left
+//	Returning  local members are evicted, and may commit       Writing    none are left
 //	Writing    requests wait                                   Vacating   the offsets are written under a claim
 //	Vacating   upstream has the offsets; requests wait         Upstream   the placeholder has left or expired
 //	Upstream   requests are relayed                            Adopting   adopt, or AdoptAfter (DirectMembers)
-//	Adopting   upstream members are drained, and may commit    Claiming   none are left
+//	Adopting   upstream members are evicted, and may commit    Claiming   none are left
 //	Claiming   the placeholder joins; offset writes wait       Local      the offsets are read under the claim
 //
 // A handover that fails or is cancelled in Returning or Writing goes back to Local. An adoption goes back to Upstream,

@@ -182,14 +182,14 @@ func (m *Machine) Suspend() {
 // Deactivate drops all state that is not replicated. The results of actions in flight must be discarded.
 func (m *Machine) Deactivate() { m.activation, m.out = activation{timers: newTimers()}, Output{} }
 
-// HasOutput reports whether Drain would return anything.
+// HasOutput reports whether TakeOutput would return anything.
 func (m *Machine) HasOutput() bool {
 	o := &m.out
 	return len(o.Records)+len(o.Replies)+len(o.Actions)+len(o.Wake)+len(o.Logs) > 0
 }
 
-// Drain returns the output of all calls since the last one. The State must not change between those calls and Drain.
-func (m *Machine) Drain() Output {
+// TakeOutput returns the output of all calls since the last one. The State must not change between those calls and TakeOutput.
+func (m *Machine) TakeOutput() Output {
 	out := m.out
 	m.out = Output{}
 	return out
@@ -370,7 +370,7 @@ func (m *Machine) advance(e *entry) {
 		if a := m.next(e); a != nil {
 			e.action = m.start(e, a)
 		} else {
-			m.releaseSlot(e)
+			m.freeSlot(e)
 		}
 	}
 	if e.action == nil && e.dueAt.IsZero() && e.slot.queuedIn == nil && !m.isNeeded(e) {

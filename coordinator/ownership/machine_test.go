@@ -93,7 +93,7 @@ func TestLapseRecordAppliesToAllMirroredGroups(t *testing.T) {
 
 	s.now = s.now.Add(time.Hour)
 	m.Activate(s.now, true)
-	lapse := m.Drain()
+	lapse := m.TakeOutput()
 	expectStale("after the lapse", "g", "waiting")
 
 	s.upstream.command([]string{"commit", "orders/0:9"})
@@ -134,7 +134,7 @@ func TestInterruptedAdoptionEndsWithTheSameOffsets(t *testing.T) {
 	s.machine.Start(s.now)
 	s.machine.Tick(s.now)
 	for s.machine.HasOutput() {
-		out := s.machine.Drain()
+		out := s.machine.TakeOutput()
 		records = append(records, out.Records...)
 		for _, a := range out.Actions {
 			result, _ := s.upstream.execute(a)

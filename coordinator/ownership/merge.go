@@ -106,7 +106,7 @@ func (mg *merge) wasShared() bool {
 	return mg.record.state != notImported && mg.record.isFrom(mg.m.cfg.UpstreamID())
 }
 
-// hasBases reports whether the group's base records apply. An older release does not delete them.
+// hasBases reports whether the group's base records apply. An older version does not delete them.
 func (mg *merge) hasBases() bool { return mg.wasShared() && !mg.record.isReleased() }
 
 func (mg *merge) compare() {
@@ -183,7 +183,7 @@ func (mg *merge) mayHaveFetched(p group.Partition) bool {
 func (mg *merge) baseOf(local, upstream group.Offset) group.Base {
 	base, known := mg.bases[local.Partition]
 	// No one else changes a claimed group's offsets. One that differs from its base is a transaction's outcome, was
-	// mirrored by an older release, or comes from a broker that is out of date.
+	// mirrored by an older version, or comes from a broker that is out of date.
 	accounted := known || local.Offset != none || len(mg.bases) == 0 && mg.e.pending.offsets == nil
 	ours := mg.onlyOwnTransactions() || mg.keptOut && accounted && upstream.Offset != none
 	switch {

@@ -29,7 +29,7 @@ const (
 // migration is the state of a group's migration that is not replicated.
 type migration struct {
 	since    time.Time // when the current phase began, this activation first saw it, or an adoption's outage ended
-	drained  period    // a handover's last member has left
+	evicted  period    // a handover's last member has left
 	polledAt time.Time
 	awaited  string // the members that it waits for
 	mixed    bool   // the upstream KIP-848 group has classic members
@@ -67,7 +67,7 @@ func (m *Machine) enterPhase(e *entry, owner Owner) {
 	mv := &e.move
 	mv.since, mv.polledAt, mv.awaited, mv.logged, mv.allRelayed = m.now, time.Time{}, "", false, period{}
 	if owner.Phase != Writing {
-		mv.drained.end()
+		mv.evicted.end()
 	}
 	if owner.Phase != Returning {
 		m.invalidate(e)
@@ -212,10 +212,10 @@ func (m *Machine) isUpstreamHung(e *entry) bool {
 	return e.action != nil && m.now.Sub(e.action.waitingSince) >= hungAfter
 }
 
-// drainsLater reports whether a request is the heartbeat of a KIP-848 member that keeps working until the classic
+// evictsLater reports whether a request is the heartbeat of a KIP-848 member that keeps working until the classic
 // members of its migrating group have left. Otherwise the group would become classic, and its new generation would
 // invalidate their last commits.
-func (m *Machine) drainsLater(r *Request, phase Phase) bool {
+func (m *Machine) evictsLater(r *Request, phase Phase) bool {
 	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); !ok || beat.MemberEpoch <= 0 {
 		return false
 	}
@@ -263,11 +263,11 @@ func (m *Machine) advanceHandover(e *entry, owner Owner) Owner {
 // member left. It does not wait for the action in flight.
 func (m *Machine) checkHandoverTimeout(e *entry) {
 	phase := m.Owner(e.id).Phase
-	if drained := phase == Writing || phase == Returning && m.state.Info(e.id).Members == 0; !drained {
+	if evicted := phase == Writing || phase == Returning && m.state.Info(e.id).Members == 0; !evicted {
 		return
 	}
-	e.move.drained.begin(m.now)
-	if m.lifecycle == releasing || !m.isDue(e, e.move.drained.since.Add(HandoverTimeout)) {
+	e.move.evicted.begin(m.now)
+	if m.lifecycle == releasing || !m.isDue(e, e.move.evicted.since.Add(HandoverTimeout)) {
 		return
 	}
 	why := "no response"

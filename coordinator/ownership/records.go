@@ -22,15 +22,15 @@ type Phase int16
 // The phases, in the order of a handover followed by an adoption.
 const (
 	Local     Phase = iota // the sidecars own the group
-	Returning              // local members are being drained
+	Returning              // local members are being evicted
 	Writing                // none are left, and the offsets are being written upstream
 	Vacating               // the placeholder member is leaving
 	Upstream               // the upstream cluster owns the group
-	Adopting               // upstream members are being drained
+	Adopting               // upstream members are being evicted
 	Claiming               // none are left; the placeholder joins, and the offsets are imported
 )
 
-// String returns the released name of the phase. Users see the last two as one.
+// String returns the public name of the phase. Users see the last two as one.
 func (p Phase) String() string {
 	return [...]string{"here", "returning", "writing", "vacating", "upstream", "adopting", "adopting"}[p]
 }
@@ -41,7 +41,7 @@ func (p Phase) IsUpstream() bool { return p >= Vacating }
 // Reason is why the upstream cluster has a group, or its offsets.
 type Reason int16
 
-// The reasons. A release treats one that it does not know like Requested.
+// The reasons. A version treats one that it does not know like Requested.
 const (
 	Requested        Reason = iota // by an operator
 	Transactions                   // the group commits offsets in transactions
@@ -137,11 +137,11 @@ const (
 	idle                           // like released, for an unused group whose upstream offsets are kept from expiring
 )
 
-// storedStates are the values that a record has in place of the number of offsets found upstream. Older releases also
+// storedStates are the values that a record has in place of the number of offsets found upstream. Older versions also
 // wrote -3, which is read as imported.
 var storedStates = [...]int32{released: -1, idle: -1, deleting: -2, stale: -4}
 
-// idleSuffix follows the cluster id of an idle group. A release that does not know it sees a released group.
+// idleSuffix follows the cluster id of an idle group. A version that does not know it sees a released group.
 const idleSuffix = "\x00"
 
 // importRecord is the value of a group's import record.

@@ -10,7 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
-// The bytes in this file are those of earlier releases, which share a cluster with this one during an upgrade.
+// The bytes in this file are those of earlier versions, which share a cluster with this one during an upgrade.
 
 func unhex(t *testing.T, text string) []byte {
 	t.Helper()
@@ -53,7 +53,7 @@ func TestImportRecordEncodingIsStable(t *testing.T) {
 			t.Errorf("%s decodes to %+v, want %+v", value, got, want)
 		}
 	}
-	// Older releases wrote this if some topics were not visible. They may have imported offsets in others.
+	// Older versions wrote this if some topics were not visible. They may have imported offsets in others.
 	if got := decodeImport(unhex(t, "0001 0000000000000009 fffffffd")); got.state != imported || got.found == 0 {
 		t.Errorf("the state -3 decodes to %+v", got)
 	}
@@ -61,7 +61,7 @@ func TestImportRecordEncodingIsStable(t *testing.T) {
 		"":                               notImported,
 		"0001 0000000000000009 0000":     notImported,
 		"0002 0000000000000009 00000000": notImported,
-		"0001 0000000000000009 fffffff0": imported, // a state of a newer release
+		"0001 0000000000000009 fffffff0": imported, // a state of a newer version
 	} {
 		if got := decodeImport(unhex(t, value)).state; got != want {
 			t.Errorf("%q has state %d, want %d", value, got, want)
@@ -83,7 +83,7 @@ func TestOwnerRecordEncodingIsStable(t *testing.T) {
 		"0001 0004 0002": {Upstream, ShareProtocol},
 		"0001 0004 0003": {Upstream, StreamsProtocol},
 		"0001 0004 0004": {Upstream, ConsumerProtocol},
-		// Earlier releases do not know these reasons, and go by the phase.
+		// Earlier versions do not know these reasons, and go by the phase.
 		"0001 0004 0005": {Upstream, DirectMembers},
 		"0001 0003 0006": {Local, Transactions},
 	} {
@@ -97,7 +97,7 @@ func TestOwnerRecordEncodingIsStable(t *testing.T) {
 		t.Errorf("a plain local group has the record %x", value)
 	}
 	for value, want := range map[string]Owner{
-		"0001 0004 0006":          {Upstream, Transactions}, // an earlier release has finished the handover and kept the reason
+		"0001 0004 0006":          {Upstream, Transactions}, // an earlier version has finished the handover and kept the reason
 		"0001 0003 0006 00000007": {Local, Transactions},    // with the generation before a lapse
 		"0001":                    {Phase: Upstream},
 		"0001 0000":               {Phase: Upstream},
@@ -114,7 +114,7 @@ func TestOwnerRecordEncodingIsStable(t *testing.T) {
 func TestLapseRecordEncodingIsStable(t *testing.T) {
 	s := newScript(t, MirrorOffsets)
 	s.machine.Activate(time.UnixMilli(9), true)
-	expectRecord(t, s.machine.Drain().Records, "03ef", "0001 0000000000000009")
+	expectRecord(t, s.machine.TakeOutput().Records, "03ef", "0001 0000000000000009")
 	s.machine.Activate(time.UnixMilli(20), false)
 	if s.machine.scan.lapse.since.UnixMilli() != 9 {
 		t.Errorf("the next activation reads %d", s.machine.scan.lapse.since.UnixMilli())

@@ -46,14 +46,14 @@ const (
 	Relay                       // the upstream cluster owns the group
 	RelayOnce                   // the upstream cluster serves this request, although it does not own the group
 	RelayOffsets                // the group is transactional: check the member locally, and relay it without the member
-	Drain                       // a member's request during a migration: make it revoke its partitions and leave
+	Evict                       // a member's request during a migration: make it revoke its partitions and leave
 	Wait                        // route it again when its group is woken, or at Until
 	Reject                      // respond with Code
 	TryUpstream                 // a DescribeGroups request: relay it, but serve it if that fails
 )
 
 func (v Verdict) String() string {
-	return [...]string{"serve", "relay", "relay-once", "relay-offsets", "drain", "wait", "reject", "try-upstream"}[v]
+	return [...]string{"serve", "relay", "relay-once", "relay-offsets", "evict", "wait", "reject", "try-upstream"}[v]
 }
 
 // Decision is the result of Route.
@@ -126,8 +126,8 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 		return Decision{Verdict: Relay}
 	case phase == Writing, phase == Vacating:
 		return m.WaitForMigration(now, r)
-	case phase != Local && (traits.Heartbeat || traits.Waits) && !m.drainsLater(r, phase):
-		return Decision{Verdict: Drain}
+	case phase != Local && (traits.Heartbeat || traits.Waits) && !m.evictsLater(r, phase):
+		return Decision{Verdict: Evict}
 	case phase == Claiming && traits.WritesOffsets: // the placeholder would block it, or the import would miss it
 		return m.WaitForMigration(now, r)
 	case phase.IsUpstream():

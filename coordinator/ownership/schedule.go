@@ -170,7 +170,7 @@ func (m *Machine) isStalled(p *pool) bool {
 	return false
 }
 
-func (m *Machine) releaseSlot(e *entry) {
+func (m *Machine) freeSlot(e *entry) {
 	if p := e.slot.heldIn; p != nil {
 		delete(p.holders, e)
 		p.offsets -= e.slot.offsets

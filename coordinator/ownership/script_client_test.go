@@ -116,7 +116,7 @@ func (c *scriptClient) request(s *script, verb string, args []string) kmsg.Reque
 
 func (s *script) route(c *scriptCall) {
 	d := s.machine.Route(s.now, &c.Request)
-	s.drain()
+	s.applyOutput()
 	switch d.Verdict {
 	case Serve:
 		c.verdict = Serve
@@ -129,7 +129,7 @@ func (s *script) route(c *scriptCall) {
 	}
 }
 
-// decline handles the verdicts Wait, Reject and Drain.
+// decline handles the verdicts Wait, Reject and Evict.
 func (s *script) decline(c *scriptCall, d Decision) {
 	switch {
 	case d.Verdict == Wait:
@@ -137,8 +137,8 @@ func (s *script) decline(c *scriptCall, d Decision) {
 		if c.verdict != Wait {
 			s.printf("%s: wait", c.label)
 		}
-	case d.Verdict == Drain:
-		s.printf("%s: drain", c.label)
+	case d.Verdict == Evict:
+		s.printf("%s: evict", c.label)
 	case d.Problem.Cause != "":
 		cause, _, _ := strings.Cut(d.Problem.Cause, " (")
 		s.printf("%s: reject %s: %s", c.label, scriptCodeName(d.Code), cause)
@@ -199,7 +199,7 @@ func (s *script) relay(c *scriptCall, as Claim) {
 				d = s.machine.Relayed(s.now, &c.Request, c.verdict, resp, nil)
 			}
 		}
-		switch s.drain(); {
+		switch s.applyOutput(); {
 		case d.Verdict == Serve:
 			s.respond(c, resp, how)
 			return

@@ -227,7 +227,7 @@ func (s *script) tick(d *datadriven.TestData) {
 // advance moves the clock forward and does everything that becomes due.
 func (s *script) advance(d time.Duration) {
 	for until, rounds := s.now.Add(d), 0; ; rounds++ {
-		s.drain()
+		s.applyOutput()
 		at := earlier(s.state.Deadline(), s.machine.Deadline())
 		for _, r := range s.inFlight {
 			at = earlier(at, r.at)
@@ -266,9 +266,9 @@ func (s *script) runDue() {
 	}
 }
 
-// drain carries out the Machine's output.
-func (s *script) drain() {
-	out := s.machine.Drain()
+// applyOutput carries out the Machine's output.
+func (s *script) applyOutput() {
+	out := s.machine.TakeOutput()
 	s.store(out.Records)
 	for _, l := range out.Logs {
 		text := l.Level.String() + " " + l.Message

@@ -37,7 +37,7 @@ type simSidecar struct {
 	unmirrored [simPartitions]bool
 
 	requests []*simRequest // that have no response yet
-	draining map[string]bool
+	evicting map[string]bool
 	inFlight int // requests on their way to the upstream cluster
 	actions  int // started in the last second
 }
@@ -61,7 +61,7 @@ func (c *simSidecar) logf(format string, args ...any) {
 
 func (c *simSidecar) activate(lapsed bool) {
 	c.logf("activating, lapsed: %v", lapsed)
-	c.simCoordinator, c.draining = simNewCoordinator(0), map[string]bool{}
+	c.simCoordinator, c.evicting = simNewCoordinator(0), map[string]bool{}
 	for _, r := range slices.Concat(c.log...) {
 		c.state.Apply(r)
 	}
@@ -74,7 +74,7 @@ func (c *simSidecar) activate(lapsed bool) {
 	c.serving, c.released = true, false
 	c.apply(c.state.Activate(c.now, c.term))
 	c.machine.Activate(c.now, lapsed)
-	c.drain()
+	c.applyOutput()
 	c.then(c.upTo(200*time.Millisecond), func() { c.machine.Start(c.now) })
 }
 
@@ -217,7 +217,7 @@ func (c *simSidecar) migrate() {
 		err = c.machine.Migrate(c.now, simGroup, to, "operator")
 	}
 	c.logf("FAULT migrate to %v: %v", to, err)
-	c.drain()
+	c.applyOutput()
 }
 
 // then runs do on the event loop after d, unless the activation has ended.
@@ -228,7 +228,7 @@ func (c *simSidecar) then(d time.Duration, do func()) {
 			c.then(c.pausedUntil.Sub(c.now), do)
 		} else if c.term == term {
 			do()
-			c.drain()
+			c.applyOutput()
 		}
 	})
 }
@@ -247,7 +247,7 @@ func (c *simSidecar) tickState() { c.apply(c.state.Tick(c.now)) }
 
 func (c *simSidecar) tickMachine() {
 	c.machine.Tick(c.now)
-	c.drain()
+	c.applyOutput()
 }
 
 func (c *simSidecar) apply(effects group.Effects) {
@@ -271,11 +271,11 @@ func (c *simSidecar) append(effects group.Effects) {
 	}
 }
 
-func (c *simSidecar) drain() {
+func (c *simSidecar) applyOutput() {
 	if c.machine == nil || !c.machine.HasOutput() {
 		return
 	}
-	out := c.machine.Drain()
+	out := c.machine.TakeOutput()
 	c.append(out.Effects)
 	for _, l := range out.Logs {
 		c.logf("  log: %s %v", l.Message, l.Fields[2:])
@@ -587,7 +587,7 @@ func (c *simSidecar) resume(r *simRequest, d time.Duration) {
 func (c *simSidecar) finish(r *simRequest, resp kmsg.Response) {
 	if i := slices.Index(c.requests, r); i >= 0 {
 		if beat, ok := resp.(*kmsg.HeartbeatResponse); ok && beat.ErrorCode == 0 &&
-			c.draining[r.Body.(*kmsg.HeartbeatRequest).MemberID] {
+			c.evicting[r.Body.(*kmsg.HeartbeatRequest).MemberID] {
 			beat.ErrorCode = kerr.RebalanceInProgress.Code
 		}
 		c.requests = slices.Delete(c.requests, i, i+1)
@@ -598,9 +598,9 @@ func (c *simSidecar) finish(r *simRequest, resp kmsg.Response) {
 // carryOut acts on a decision as package router does.
 func (c *simSidecar) carryOut(r *simRequest, d ownership.Decision) {
 	c.logf("  %v from %s: %v %v", r.Body, r.ClientID, d.Verdict, d.Code)
-	c.drain()
+	c.applyOutput()
 	if join, ok := r.Body.(*kmsg.JoinGroupRequest); ok {
-		delete(c.draining, join.MemberID)
+		delete(c.evicting, join.MemberID)
 	}
 	switch d.Verdict {
 	case ownership.Serve:
@@ -619,20 +619,20 @@ func (c *simSidecar) carryOut(r *simRequest, d ownership.Decision) {
 		c.resume(r, d.Until.Sub(c.now))
 	case ownership.Reject:
 		c.barrier(func() { c.finish(r, api.ErrorResponse(r.Body, d.Code)) })
-	case ownership.Drain:
-		c.drainMember(r, c.machine.Owner(simGroup).Phase == ownership.Returning)
+	case ownership.Evict:
+		c.evictMember(r, c.machine.Owner(simGroup).Phase == ownership.Returning)
 	default:
 		c.relay(r, d)
 	}
 }
 
-func (c *simSidecar) drainMember(r *simRequest, local bool) {
+func (c *simSidecar) evictMember(r *simRequest, local bool) {
 	switch req := r.Body.(type) {
 	case *kmsg.HeartbeatRequest:
-		c.draining[req.MemberID] = true
+		c.evicting[req.MemberID] = true
 		c.carryOut(r, ownership.Decision{Verdict: map[bool]ownership.Verdict{false: ownership.Relay}[local]})
 	case *kmsg.SyncGroupRequest:
-		c.draining[req.MemberID] = true
+		c.evicting[req.MemberID] = true
 		c.carryOut(r, ownership.Decision{Verdict: ownership.Reject, Code: kerr.RebalanceInProgress.Code})
 	case *kmsg.JoinGroupRequest:
 		if leave := simLeave(req.MemberID, nil); req.MemberID != "" && local {
@@ -656,7 +656,7 @@ func (c *simSidecar) relay(r *simRequest, d ownership.Decision) {
 	}
 	c.send(r.ClientID, body, func(resp kmsg.Response) {
 		then := func(d ownership.Decision) {
-			c.drain()
+			c.applyOutput()
 			if d.Verdict == ownership.Serve {
 				c.barrier(func() { c.finish(r, resp) })
 			} else {

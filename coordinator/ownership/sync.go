@@ -102,7 +102,7 @@ func (m *Machine) noteCommit(e *entry, c group.Change) {
 			return
 		}
 		m.markBehind(e)
-		// An older release that became active would hand a transactional group upstream without its changes.
+		// An older version that became active would hand a transactional group upstream without its changes.
 		if s.overdue = s.overdue || m.Owner(e.id).Transactional(); s.overdue {
 			m.advanceSoon(e)
 		}

@@ -41,7 +41,7 @@ func (r *Report) isPaused() bool {
 
 // withholdsPartitions reports whether a pause or seek may leave members without partitions.
 func (r *Report) withholdsPartitions() bool {
-	return r.isPaused() || r.control().Reassign || len(r.seeksIn(group.Releasing)) > 0
+	return r.isPaused() || r.control().Reassign || len(r.seeksIn(group.Withheld)) > 0
 }
 
 // followsLiveSeeks reports whether the group can be moved with --live.
@@ -81,7 +81,7 @@ func (r *Report) checkPauses(p *problems) {
 		sentences = append(sentences, fmt.Sprintf("An operator paused %s at %s (%s ago), until %s.",
 			what, rule.Since.Format(timeOfDay), r.formatSince(rule.Since), until))
 	}
-	if holding := r.Control.Holding; len(holding) > 0 && len(r.seeksIn(group.Releasing)) == 0 {
+	if holding := r.Control.Holding; len(holding) > 0 && len(r.seeksIn(group.Withheld)) == 0 {
 		sentences = append(sentences, "The pause has not reached "+memberNames(holding)+" yet.")
 	}
 	if len(r.Members) == 0 {
@@ -98,10 +98,10 @@ func (r *Report) checkPauses(p *problems) {
 
 // checkSeeks reports seeks that wait for members, and those that the members did not follow.
 func (r *Report) checkSeeks(p *problems) {
-	if seeks := r.seeksIn(group.Releasing); len(seeks) > 0 {
+	if seeks := r.seeksIn(group.Withheld); len(seeks) > 0 {
 		waitsFor := "the group to rebalance"
 		if len(r.Control.Holding) > 0 {
-			waitsFor = memberNames(r.Control.Holding) + " to release the partitions"
+			waitsFor = memberNames(r.Control.Holding) + " to revoke the partitions"
 		}
 		deadline := group.DefaultSeekDeadline
 		if r.Control.DeadlineMillis > 0 {
@@ -135,7 +135,7 @@ func (r *Report) seekSummary() string {
 	}
 	if len(c.Seeks) > 0 && len(c.Removed) > 0 {
 		sentences = append(sentences, "The last seek removed "+memberNames(c.Removed)+
-			" for not releasing partitions in time.")
+			" for not revoking partitions in time.")
 	}
 	return strings.Join(sentences, " ")
 }

@@ -51,7 +51,7 @@ func TestPausesAndSeeksAreExplained(t *testing.T) {
 					Since: now.Add(-4 * time.Second).UnixMilli()}},
 				Holding: []group.MemberName{{Client: "a"}}, Removed: []group.MemberName{{Client: "z"}},
 			}
-			if phase == group.Releasing || deferred != 0 {
+			if phase == group.Withheld || deferred != 0 {
 				r.Offsets[0].Status = "stalled"
 			}
 		}
@@ -76,8 +76,8 @@ func TestPausesAndSeeksAreExplained(t *testing.T) {
 			r.Offsets[0].Status = "paused"
 			r.Control = &group.Control{Pauses: group.Pauses{all, {Topic: "t", Partition: -1, Resumed: true}}}
 		}, "moving", []string{"is healthy"}, []string{"paused"}},
-		"releasing": {seek(group.Releasing, 0), "moving", []string{
-			"A seek of t-0 to offset 8 has been waiting 4 seconds for a to release", "The last seek removed z",
+		"releasing": {seek(group.Withheld, 0), "moving", []string{
+			"A seek of t-0 to offset 8 has been waiting 4 seconds for a to revoke", "The last seek removed z",
 		}, []string{"stalled"}},
 		"written":  {seek(group.Written, 0), "moving", []string{"waits for a at 10.0.0.1 to fetch"}, nil},
 		"deferred": {seek(group.Committed, 50), "moving", []string{"is healthy", "lag is overstated"}, nil},

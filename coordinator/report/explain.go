@@ -200,10 +200,10 @@ func (r *Report) committedCount() (n int) {
 
 // ownerReasonText explains each reason why the upstream cluster may own a group. The text follows "because".
 var ownerReasonText = map[string]string{
-	ReasonHandover:    "it was handed over (by an operator or an older release), or an 'adopt' failed",
+	ReasonHandover:    "it was handed over (by an operator or an older version), or an 'adopt' failed",
 	ReasonPassthrough: "--upstream-offsets passthrough applies to it",
 	ReasonTransactions: "it committed offsets in transactions (exactly-once) without members in the sidecars, " +
-		"or under an older release",
+		"or under an older version",
 	ReasonMembers:  "consumers have joined it directly, or it was a streams group",
 	ReasonShare:    "it is a share group, which the sidecars cannot coordinate",
 	ReasonStreams:  "it is a streams group, which the sidecars cannot coordinate",

@@ -114,7 +114,7 @@ func (r *Report) addMember(id, client, host string, instance *string, partitions
 
 func (r *Report) describeShare(ctx context.Context, upstream Upstream) error {
 	req := kmsg.NewPtrShareGroupDescribeRequest()
-	req.Version, req.GroupIDs = 1, []string{r.Group} // version 0 was only in a preview release
+	req.Version, req.GroupIDs = 1, []string{r.Group} // version 0 was only in a preview version
 	response, err := upstream.Request(ctx, req)
 	if err != nil {
 		return err

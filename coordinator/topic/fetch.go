@@ -133,7 +133,7 @@ func fetch(a *call, req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	f.openCursors()
 	f.run(time.Now().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond))
 	t, bytes := a.Topic, int64(f.bytes)
-	a.release = func() {
+	a.free = func() {
 		t.activeFetches.Add(-1)
 		t.bufferedBytes.Add(-bytes)
 		t.metrics.Add(tracing.TopicFetches, -1)

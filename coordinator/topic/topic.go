@@ -123,10 +123,10 @@ type call struct {
 	ctx      context.Context
 	leader   Leader
 	fromPeer bool   // the request came from another sidecar and must not be forwarded again
-	release  func() // releases the response's share of the memory budget
+	free     func() // frees the response's share of the memory budget
 }
 
-// Answer serves the local part of a request. The caller must call done once it has released the response.
+// Answer serves the local part of a request. The caller must call done once it has freed the response.
 func (t *Topic) Answer(ctx context.Context, ours kmsg.Request, leader Leader) (_ kmsg.Response, done func()) {
 	return (&call{Topic: t, ctx: ctx, leader: leader}).answer(ours)
 }
@@ -140,9 +140,9 @@ func (t *Topic) AnswerPeer(ctx context.Context, ours kmsg.Request) (_ kmsg.Respo
 }
 
 func (a *call) answer(req kmsg.Request) (kmsg.Response, func()) {
-	a.release = func() {}
+	a.free = func() {}
 	response := rows[req.Key()].answer(a, req)
-	return response, a.release
+	return response, a.free
 }
 
 // Join merges the local and upstream responses, dropping the upstream's own __consumer_offsets.

@@ -50,7 +50,7 @@ func (b *bench) copies() error {
 	if err := b.waitIdle(active.Cmd.Process.Pid); err != nil {
 		return err
 	}
-	time.Sleep(memoryReleaseDelay)
+	time.Sleep(memoryFreeDelay)
 	if err := memoryRow("  RSS when idle", residentMB); err != nil {
 		return err
 	}

@@ -12,12 +12,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
-// TestRollingUpgradeFromClassicOnlyRelease checks that clients are offered the consumer protocol only after the last
+// TestRollingUpgradeFromClassicOnlyVersion checks that clients are offered the consumer protocol only after the last
 // old sidecar is gone, and that a member with that protocol can then join a group that read throughout the upgrade.
-func TestRollingUpgradeFromClassicOnlyRelease(t *testing.T) {
+func TestRollingUpgradeFromClassicOnlyVersion(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)
-	c := rig.ReleasedCluster(t, k, rig.ReleaseClassicOnly)
+	c := rig.OlderCluster(t, k, rig.VersionClassicOnly)
 	g := rig.NewTrackedGroup(t, k, rig.KIP848Clients()["franz-go"].WithMode("cooperative", rig.LongClassicSessionEnv),
 		rig.BootstrapAddrs(c), "upgraded")
 	g.A = g.Join(t)
@@ -45,10 +45,10 @@ func TestRollingUpgradeFromClassicOnlyRelease(t *testing.T) {
 	g.ProduceAndConsume(t, false)
 }
 
-// That release migrates a transactional group upstream, where it stays.
-func TestRollingUpgradeFromKIP848Release(t *testing.T) {
+// That version migrates a transactional group upstream, where it stays.
+func TestRollingUpgradeFromKIP848Version(t *testing.T) {
 	t.Parallel()
-	rig.CheckRollingUpgrade(t, rig.ReleaseWithKIP848, "upstream")
+	rig.CheckRollingUpgrade(t, rig.VersionWithKIP848, "upstream")
 }
 
 // A transactional group copies each record once while its sidecars are rolled back, the active one last. The old
@@ -56,7 +56,7 @@ func TestRollingUpgradeFromKIP848Release(t *testing.T) {
 func TestRollbackKeepsCopyingExactlyOnce(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)
-	binary := rig.BuildVersion(t, rig.ReleaseWithKIP848)
+	binary := rig.BuildVersion(t, rig.VersionWithKIP848)
 	c := rig.StartCluster(t, k, 3, 3)
 	copier := rig.StartContinuousCopy(t, k, c, "rolled-back-copy")
 	active := rig.ActiveSidecar(t, c)
@@ -64,6 +64,6 @@ func TestRollbackKeepsCopyingExactlyOnce(t *testing.T) {
 	for _, s := range append(rig.RunningExcept(c, active), active) {
 		copier.During(t, func() { rig.RestartWith(t, c, s, func(cmd *exec.Cmd) { cmd.Path = binary }) })
 	}
-	rig.CheckOwner(t, active, copier.GroupID, "upstream", "handover") // what the old release calls any reason it does not know
+	rig.CheckOwner(t, active, copier.GroupID, "upstream", "handover") // what the old version calls any reason it does not know
 	copier.Finish(t)
 }

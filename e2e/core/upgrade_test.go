@@ -8,7 +8,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 )
 
-func TestRollingUpgradeFromLatestRelease(t *testing.T) {
+func TestRollingUpgradeFromLatestVersion(t *testing.T) {
 	t.Parallel()
-	rig.CheckRollingUpgrade(t, rig.ReleaseLatest, "here")
+	rig.CheckRollingUpgrade(t, rig.VersionLatest, "here")
 }

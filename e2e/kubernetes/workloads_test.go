@@ -117,7 +117,7 @@ func TestOverlappingCronJobRunsSharePartitions(t *testing.T) {
 	start("run-4", 1)
 }
 
-func TestUpgradeFromRelease(t *testing.T) {
+func TestUpgradeFromOlderVersion(t *testing.T) {
 	for _, input := range []string{"patched", "original"} {
 		t.Run(input+" file", func(t *testing.T) {
 			a := newApp(t)

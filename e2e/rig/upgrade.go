@@ -12,18 +12,18 @@ import (
 
 // Versions that a cluster can be upgraded from.
 const (
-	ReleaseClassicOnly = "0.1.0" // the last version without the consumer protocol
-	ReleaseWithKIP848  = "0.2.0"
-	ReleaseLatest      = "0.3.0"
+	VersionClassicOnly = "0.1.0" // the last version without the consumer protocol
+	VersionWithKIP848  = "0.2.0"
+	VersionLatest      = "0.3.0"
 )
 
 // CheckRollingUpgrade upgrades a cluster, on the same data directories, while a group of each protocol reads. In every
 // mix of versions each record is read once, a new member can join and leave, and every sidecar serves commits. A
 // transactional group keeps its owner and copies each record once.
-func CheckRollingUpgrade(t *testing.T, release, transactionalOwner string) {
+func CheckRollingUpgrade(t *testing.T, version, transactionalOwner string) {
 	k := SharedKafka(t, lab.Newest)
-	c := ReleasedCluster(t, k, release)
-	name := func(suffix string) string { return "upgraded-" + release + "-" + suffix }
+	c := OlderCluster(t, k, version)
+	name := func(suffix string) string { return "upgraded-" + version + "-" + suffix }
 	driver := KIP848Clients()["franz-go"]
 	groups := map[string]*TrackedGroup{
 		"classic": NewTrackedGroup(t, k, driver.WithMode("cooperative", LongClassicSessionEnv),
@@ -113,8 +113,8 @@ func (g *ContinuousCopy) Finish(t *testing.T) {
 	CheckExactlyOnce(t, g.kafka.Addrs(), g.To, g.written)
 }
 
-// ReleasedCluster starts three voters that run the given version.
-func ReleasedCluster(t *testing.T, k *lab.Kafka, version string) *lab.Cluster {
+// OlderCluster starts three voters that run the given version.
+func OlderCluster(t *testing.T, k *lab.Kafka, version string) *lab.Cluster {
 	t.Helper()
 	binary := BuildVersion(t, version)
 	c := NewCluster(t, k.Addrs(), 3)

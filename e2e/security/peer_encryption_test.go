@@ -81,14 +81,14 @@ func (p *tap) relay(t *testing.T, addr string) {
 	}()
 }
 
-// With a join token alone, offsets can be read on the path only while a sidecar runs an earlier release. Gossip never
+// With a join token alone, offsets can be read on the path only while a sidecar runs an earlier version. Gossip never
 // can.
 func TestJoinTokenEncryptsPeerTrafficAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
 	rig.LongOnly(t, "it takes a minute")
 	const group = "a-readable-group-name"
 	k := rig.SharedKafka(t, lab.Newest)
-	binary := rig.BuildVersion(t, rig.ReleaseWithKIP848)
+	binary := rig.BuildVersion(t, rig.VersionWithKIP848)
 	c := rig.NewCluster(t, k.Addrs(), 3, "--join-token", "correct-horse", "--advertise", tapHost)
 	bin, err := lab.Binary()
 	rig.Check(t, err)
@@ -140,16 +140,16 @@ func TestJoinTokenEncryptsPeerTrafficAfterAnUpgrade(t *testing.T) {
 func TestJoinTokenWorksThroughUpgradeAndRollback(t *testing.T) {
 	t.Parallel()
 	rig.LongOnly(t, "twelve restarts")
-	for _, release := range []string{rig.ReleaseWithKIP848, rig.ReleaseClassicOnly} {
-		t.Run(release, func(t *testing.T) {
-			k, binary := rig.SharedKafka(t, lab.Newest), rig.BuildVersion(t, release)
+	for _, version := range []string{rig.VersionWithKIP848, rig.VersionClassicOnly} {
+		t.Run(version, func(t *testing.T) {
+			k, binary := rig.SharedKafka(t, lab.Newest), rig.BuildVersion(t, version)
 			released := func(cmd *exec.Cmd) { cmd.Path = binary }
 			c := rig.NewCluster(t, k.Addrs(), 3, "--join-token", "correct-horse")
 			for _, s := range c.Sidecars {
 				s.Command = released
 			}
 			rig.Check(t, c.Up(3))
-			topic, offset := rig.CreateTopic(t, k, "token-"+release, 1), int64(0)
+			topic, offset := rig.CreateTopic(t, k, "token-"+version, 1), int64(0)
 			processes := []*lab.Process{c.Sidecars[0].Process, c.Sidecars[1].Process, c.Sidecars[2].Process}
 			for _, command := range []func(*exec.Cmd){nil, released} {
 				for _, s := range c.Sidecars {

@@ -14,7 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
-var seekPhases = []group.SeekPhase{group.Releasing, group.Written, group.Fetched, group.Committed}
+var seekPhases = []group.SeekPhase{group.Withheld, group.Written, group.Fetched, group.Committed}
 
 // A seek and a pause survive the loss of the active sidecar, of all sidecars, and of the command.
 func TestSeekAndPauseSurviveFailures(t *testing.T) {
@@ -146,7 +146,7 @@ func TestLiveSeekFailsIfTopicIsDeleted(t *testing.T) {
 	t.Cleanup(g.Feeding.Unlock)
 	began := time.Now()
 	command := g.Background(t, "seek", append(g.SeekFlags(3, 1), "--wait", "1m")...)
-	g.WaitPhase(t, 3, began, group.Releasing)
+	g.WaitPhase(t, 3, began, group.Withheld)
 	deleted, err := rig.NewAdmin(t, k.Addrs()).DeleteTopic(t.Context(), g.Name)
 	rig.Check(t, errors.Join(err, deleted.Err))
 	out, code := rig.WaitCommand(t, command)
@@ -155,13 +155,13 @@ func TestLiveSeekFailsIfTopicIsDeleted(t *testing.T) {
 	}
 }
 
-// While any voter runs an older release, seek and pause are rejected, regardless of which sidecar receives the request
+// While any voter runs an older version, seek and pause are rejected, regardless of which sidecar receives the request
 // and which one is active.
 func TestLiveSeekNeedsUpgradedVoters(t *testing.T) {
 	t.Parallel()
 	rig.LongOnly(t, "it takes a minute")
 	k := rig.SharedLiveKafka(t)
-	c := rig.ReleasedCluster(t, k, rig.ReleaseWithKIP848)
+	c := rig.OlderCluster(t, k, rig.VersionWithKIP848)
 	g, w := rig.NewLiveGroup(t, k, rig.BootstrapAddrs(c), "live-upgraded"), rig.AllWorkers()["franz-go-kip848-batch"]
 	members := g.Start(t, w)
 	began := time.Now()

@@ -24,5 +24,5 @@
 //
 // # Goroutines
 //
-// drainEvents, watch, joinLoop and reloadKeysLoop run until Close. All others belong to serf.
+// readEvents, watch, joinLoop and reloadKeysLoop run until Close. All others belong to serf.
 package gossip

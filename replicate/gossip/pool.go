@@ -74,7 +74,7 @@ func Open(c Config) (*Pool, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.workers.Go(g.drainEvents)
+	g.workers.Go(g.readEvents)
 	if g.serf, err = serf.Create(config); err != nil {
 		close(g.stop)
 		return nil, errors.Join(fmt.Errorf("start gossip: %w", err), g.transport.Shutdown())
@@ -214,8 +214,8 @@ func (g *Pool) resolveOne(host string) (string, error) {
 	return found[0], nil
 }
 
-// drainEvents consumes serf's events promptly, because serf holds its lock while sending them.
-func (g *Pool) drainEvents() {
+// readEvents consumes serf's events promptly, because serf holds its lock while sending them.
+func (g *Pool) readEvents() {
 	for {
 		select {
 		case <-g.events:

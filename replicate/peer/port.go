@@ -210,7 +210,7 @@ func (p *Port) acquireSlot() bool {
 		default:
 		}
 		p.mu.Lock()
-		if len(p.handshaking) == 0 { // all slots were just released
+		if len(p.handshaking) == 0 { // all slots were just freed
 			p.mu.Unlock()
 			continue
 		}
@@ -222,7 +222,7 @@ func (p *Port) acquireSlot() bool {
 			timer.Stop()
 			return true
 		case <-timer.C:
-			if p.releaseSlot(oldest) {
+			if p.freeSlot(oldest) {
 				_ = oldest.raw.Close()
 			}
 		case <-p.ctx.Done():
@@ -232,8 +232,8 @@ func (p *Port) acquireSlot() bool {
 	return false
 }
 
-// releaseSlot releases the handshake slot of conn. It returns false if the slot was already released.
-func (p *Port) releaseSlot(conn *incomingConn) bool {
+// freeSlot frees the handshake slot of conn. It returns false if the slot was already freed.
+func (p *Port) freeSlot(conn *incomingConn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	i := slices.Index(p.handshaking, conn)
@@ -299,7 +299,7 @@ func Closed(conn net.Conn) <-chan struct{} {
 // serveConn performs the handshake and passes conn to its handler.
 func (p *Port) serveConn(conn *incomingConn) {
 	from, handler, err := p.serverHandshake(conn)
-	if !p.releaseSlot(conn) {
+	if !p.freeSlot(conn) {
 		err = failHandshakef(tracing.PeerRejectedSilent, "handshake took over %v while other connections were waiting",
 			handshakeEvictAfter).withHint(floodHint)
 	}

@@ -41,7 +41,7 @@ func (c *compactor) due(now time.Time) bool {
 		since >= tombstoneAge/4
 }
 
-// compactLoop runs compaction passes as they become due, until Release.
+// compactLoop runs compaction passes as they become due, until BeginClose.
 func (s *Store) compactLoop() {
 	tick := time.NewTicker(compactCheckInterval)
 	defer tick.Stop()

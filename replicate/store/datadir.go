@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// FormatVersion is the newest data directory format that this release can read.
+	// FormatVersion is the newest data directory format that this version can read.
 	// A new format needs a test archive like replicate/testdata/store-1.tar.gz.
 	FormatVersion = 2
 	// formatWithoutJournal is the format of a new or cleanly closed directory.
@@ -61,7 +61,7 @@ func openDataDir(opt Options, log *slog.Logger) (*dataDir, error) {
 		return nil, fmt.Errorf("data directory %s cannot be created: %w; choose another data directory", opt.Dir, err)
 	}
 	f := &dataDir{root: opt.Dir, log: log, guard: newSpaceGuard(opt, log)}
-	// Check the format first, because a newer release may lock its directory differently.
+	// Check the format first, because a newer version may lock its directory differently.
 	var damaged *DamagedError
 	if err := f.checkFormat(); err != nil && !errors.As(err, &damaged) {
 		return nil, err
@@ -215,7 +215,7 @@ func writeSynced(path string, b []byte) error {
 }
 
 // abandonedLocks keeps the lock files of abandoned databases reachable. Otherwise the garbage collector would close
-// them, and release the lock while the database can still write.
+// them, and drop the lock while the database can still write.
 var abandonedLocks sync.Map
 
 // close unlocks the directory, unless its database was abandoned.

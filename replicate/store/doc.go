@@ -62,7 +62,7 @@
 //
 // # Concurrency
 //
-// Open starts maintenanceLoop and compactLoop, and each journal rotation starts a checkpoint. Release stops the loops,
+// Open starts maintenanceLoop and compactLoop, and each journal rotation starts a checkpoint. BeginClose stops the loops,
 // and Close waits for all of them before it closes badger. Only raft's main goroutine may append to RaftLog or write to
 // Stable, and only its FSM goroutine may call Append, Configuration and Restore. All other methods are safe for
 // concurrent use.

@@ -23,7 +23,7 @@ func (e *LockedError) Error() string {
 		e.Dir, who)
 }
 
-// NewerFormatError reports that a newer release wrote the data directory.
+// NewerFormatError reports that a newer version wrote the data directory.
 type NewerFormatError struct {
 	Dir     string
 	Version int

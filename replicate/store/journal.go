@@ -257,7 +257,7 @@ func (j *journal) valueBytes(lo, hi uint64) (size int64) {
 	return size
 }
 
-// closeJournal checkpoints and removes the journal, which returns the directory to format 1 so that older releases can
+// closeJournal checkpoints and removes the journal, which returns the directory to format 1 so that older versions can
 // open it. If the disk is too full for that, the next Open does it.
 func (s *Store) closeJournal() {
 	j := s.raftLog.journal.Load()

@@ -326,7 +326,7 @@ func TestLowSpaceFailsAppendsAndBlocksStableWrites(t *testing.T) {
 	r.wantEnds(1, 5)
 }
 
-func TestReleaseUnblocksWritersWaitingForSpace(t *testing.T) {
+func TestBeginCloseUnblocksWritersWaitingForSpace(t *testing.T) {
 	var free atomic.Int64
 	free.Store(300 << 20)
 	r := &testStore{t: t, opt: Options{Dir: t.TempDir(), MinFree: 64 << 20}}
@@ -345,7 +345,7 @@ func TestReleaseUnblocksWritersWaitingForSpace(t *testing.T) {
 		}
 	}()
 	time.Sleep(50 * time.Millisecond) // both calls are blocked, or will be
-	r.Release()
+	r.BeginClose()
 	if err := <-appended; !errors.Is(err, ErrClosing) {
 		t.Fatal(err)
 	}
@@ -380,7 +380,7 @@ func TestUnpersistedVoteReturnsError(t *testing.T) {
 	full.opt.Space = func(string) (int64, int64, error) { return free.Load(), 10 << 30, nil }
 	full.open()
 	free.Store(1 << 20)
-	full.Release()
+	full.BeginClose()
 	if err := full.Stable().SetUint64(vote, 3); !errors.Is(err, ErrClosing) {
 		t.Error("a vote was accepted on a full disk", err)
 	}

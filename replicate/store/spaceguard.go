@@ -167,7 +167,7 @@ func (g *spaceGuard) waitFor(stop <-chan struct{}, size int64) bool {
 		if err == nil && free >= max(g.floor(total)/8, min(size, g.floor(total))) {
 			return true
 		}
-		g.releaseBallast("a write is waiting for space")
+		g.deleteBallast("a write is waiting for space")
 		select {
 		case <-stop:
 			return false
@@ -190,7 +190,7 @@ func (g *spaceGuard) checkClose() error {
 		if err != nil || free >= openCloseBytes {
 			return err
 		}
-		if !g.releaseBallast("closing the database") {
+		if !g.deleteBallast("closing the database") {
 			return fmt.Errorf("%w: %d MiB free in %s", ErrNoSpace, free>>20, g.dir)
 		}
 	}
@@ -234,7 +234,7 @@ func (g *spaceGuard) retryAllocate(allocateBlocks func() error) error {
 	}
 	g.mu.Unlock()
 	for ; err != nil; err = allocateBlocks() {
-		if !g.releaseBallast("the disk is full") {
+		if !g.deleteBallast("the disk is full") {
 			time.Sleep(allocateRetryInterval)
 		}
 	}
@@ -253,8 +253,8 @@ func (g *spaceGuard) blockedTooLong() bool {
 	return g.blockedCount > 0 && time.Since(g.blockedSince) > maxBlockedTime
 }
 
-// releaseBallast deletes the ballast and reports whether there was one.
-func (g *spaceGuard) releaseBallast(reason string) bool {
+// deleteBallast deletes the ballast and reports whether there was one.
+func (g *spaceGuard) deleteBallast(reason string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if os.Remove(g.ballastPath) != nil {

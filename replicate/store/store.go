@@ -334,8 +334,8 @@ func (s *Store) fatal(err error) {
 	})
 }
 
-// maintenanceLoop does the periodic work until Release: it flushes the tail, updates the watermark, creates the ballast
-// and the journal, checks the open-file limit, and releases memory after a burst of writes.
+// maintenanceLoop does the periodic work until BeginClose: it flushes the tail, updates the watermark, creates the ballast
+// and the journal, checks the open-file limit, and frees memory after a burst of writes.
 func (s *Store) maintenanceLoop() {
 	tick := time.NewTicker(maintenanceInterval)
 	defer tick.Stop()
@@ -376,7 +376,7 @@ func (s *Store) maintenanceLoop() {
 
 // Close flushes the tail, writes the watermark and closes the database. Raft must have stopped.
 func (s *Store) Close() error {
-	s.Release()
+	s.BeginClose()
 	s.workers.Wait()
 	var err error
 	if s.Err() == nil {
@@ -391,9 +391,9 @@ func (s *Store) Close() error {
 	return errors.Join(err, s.shutdown())
 }
 
-// Release starts the shutdown: calls that wait for disk space return, Append fails with ErrClosing, and the background
+// BeginClose starts the shutdown: calls that wait for disk space return, Append fails with ErrClosing, and the background
 // goroutines stop. Call it before stopping raft, which may be blocked in the store, and call Close afterwards.
-func (s *Store) Release() {
+func (s *Store) BeginClose() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.closing {

@@ -6,7 +6,7 @@ import (
 	"syscall"
 )
 
-// useOwnLock makes the store lock its own LOCK file and bypass badger's lock, which badger releases only by closing the
+// useOwnLock makes the store lock its own LOCK file and bypass badger's lock, which badger drops only by closing the
 // file; see unlockFile.
 const useOwnLock = true
 
@@ -14,7 +14,7 @@ func lockFile(f *os.File) error {
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 }
 
-// unlockFile releases the lock explicitly. After only a close, a child process between fork and exec would still hold
+// unlockFile drops the lock explicitly. After only a close, a child process between fork and exec would still hold
 // it.
 func unlockFile(f *os.File) error {
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_UN)

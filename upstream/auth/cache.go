@@ -36,15 +36,15 @@ func (e *CredentialsError) Error() string { return e.Source + ": " + e.Problem }
 // Is reports whether target is ErrNoCredentials.
 func (e *CredentialsError) Is(target error) bool { return target == ErrNoCredentials }
 
-// A lease describes credentials that were obtained from a server or a token file.
-type lease struct {
+// A validity describes credentials that were obtained from a server or a token file.
+type validity struct {
 	what, source string
 	expiry       time.Time // zero if unknown
 }
 
-func (l lease) expired() bool { return !l.expiry.IsZero() && !time.Now().Before(l.expiry) }
+func (l validity) expired() bool { return !l.expiry.IsZero() && !time.Now().Before(l.expiry) }
 
-func (l lease) String() string {
+func (l validity) String() string {
 	text := "got " + l.what + " from " + l.source
 	if !l.expiry.IsZero() {
 		text += fmt.Sprintf(", valid for %v", time.Until(l.expiry).Round(time.Second))
@@ -60,14 +60,14 @@ type credentialCache[T any] struct {
 	// fetch must return within a bounded time. Its error must not contain secrets.
 	fetch func(broker string) (value T, expiry time.Time, err error)
 
-	mu      sync.Mutex
-	source  string // the server that was asked last
-	value   T
-	lease   *lease // of value; nil before the first success
-	renewAt time.Time
-	started time.Time         // of the last request
-	pending chan struct{}     // closed when the running request ends; nil if there is none
-	err     *CredentialsError // of the last request
+	mu       sync.Mutex
+	source   string // the server that was asked last
+	value    T
+	validity *validity // of value; nil before the first success
+	renewAt  time.Time
+	started  time.Time         // of the last request
+	pending  chan struct{}     // closed when the running request ends; nil if there is none
+	err      *CredentialsError // of the last request
 }
 
 // setSource records which server fetch is about to ask.
@@ -81,7 +81,7 @@ func (c *credentialCache[T]) setSource(source string) {
 // maxWait, counted from the start of the request.
 func (c *credentialCache[T]) get(
 	ctx context.Context, broker string, maxWait time.Duration,
-) (value T, _ lease, _ error) {
+) (value T, _ validity, _ error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.pending == nil && !time.Now().Before(c.renewAt) {
@@ -89,7 +89,7 @@ func (c *credentialCache[T]) get(
 		go c.renew(broker)
 	}
 	if pending := c.pending; pending != nil {
-		if c.lease != nil && !c.lease.expired() {
+		if c.validity != nil && !c.validity.expired() {
 			maxWait = renewalWait
 		}
 		until := c.started.Add(maxWait)
@@ -107,20 +107,20 @@ func (c *credentialCache[T]) get(
 	}
 	failure := &CredentialsError{Source: c.source}
 	switch {
-	case c.lease != nil && !c.lease.expired():
-		return c.value, *c.lease, nil
+	case c.validity != nil && !c.validity.expired():
+		return c.value, *c.validity, nil
 	case ctx.Err() != nil:
-		return value, lease{}, ctx.Err()
+		return value, validity{}, ctx.Err()
 	case c.pending != nil:
 		failure.Problem = fmt.Sprintf("no response within %v", time.Since(c.started).Round(100*time.Millisecond))
 		failure.Fix = noResponseFix
 	case c.err != nil:
 		failure = c.err
 	default:
-		failure.Problem = fmt.Sprintf("it issued %s that expired at %s", c.what, formatTime(c.lease.expiry))
+		failure.Problem = fmt.Sprintf("it issued %s that expired at %s", c.what, formatTime(c.validity.expiry))
 		failure.Fix = "check its clock and the local one"
 	}
-	return value, lease{}, failure
+	return value, validity{}, failure
 }
 
 func (c *credentialCache[T]) renew(broker string) {
@@ -135,7 +135,7 @@ func (c *credentialCache[T]) renew(broker string) {
 		}
 	}
 	if err == nil {
-		c.value, c.lease = value, &lease{c.what, c.source, expiry}
+		c.value, c.validity = value, &validity{c.what, c.source, expiry}
 		if next = max(time.Until(expiry)/2, retryInterval); expiry.IsZero() {
 			next = reloadInterval
 		}
@@ -146,9 +146,9 @@ func (c *credentialCache[T]) renew(broker string) {
 }
 
 // check is a [credentials.check] that waits for the outcome of the request.
-func (c *credentialCache[T]) check(ctx context.Context, broker string) (lease, error) {
-	_, lease, err := c.get(ctx, broker, checkWait)
-	return lease, err
+func (c *credentialCache[T]) check(ctx context.Context, broker string) (validity, error) {
+	_, validity, err := c.get(ctx, broker, checkWait)
+	return validity, err
 }
 
 const (

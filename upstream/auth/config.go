@@ -65,7 +65,7 @@ type credentials struct {
 	files      []string
 
 	// The rest is unset for a login with a password.
-	check        func(ctx context.Context, broker string) (lease, error) // obtains a token, a ticket or AWS credentials
+	check        func(ctx context.Context, broker string) (validity, error) // obtains a token, a ticket or AWS credentials
 	rejectionFix string
 }
 
@@ -190,11 +190,11 @@ func (c *Config) CheckCredentials(ctx context.Context, addr string) (string, err
 	if creds.check == nil {
 		return "", nil
 	}
-	lease, err := creds.check(ctx, addr)
+	validity, err := creds.check(ctx, addr)
 	if err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("%s as %s: %v", creds.mechanism.Name(), creds.user, lease), nil
+	return fmt.Sprintf("%s as %s: %v", creds.mechanism.Name(), creds.user, validity), nil
 }
 
 // RejectionFix returns what to check when a broker rejects the login, or "" if that is the password.

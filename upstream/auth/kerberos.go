@@ -79,7 +79,7 @@ func (c *clientConfig) loadKerberos(creds *credentials, jaas map[string]string) 
 		return err
 	}
 	creds.mechanism, creds.user = m, m.user+"@"+m.realm
-	creds.check = func(ctx context.Context, broker string) (lease, error) {
+	creds.check = func(ctx context.Context, broker string) (validity, error) {
 		return m.ticketCache(broker).check(ctx, broker)
 	}
 	creds.rejectionFix = "check that the broker's keytab has the current key of " + m.service + "/HOST, " +

@@ -45,9 +45,9 @@ func (c *clientConfig) loadOAuth(creds *credentials, jaas map[string]string) (er
 		m.tokens, err = c.kafkaTokens(jaas)
 	}
 	creds.mechanism, creds.user = m, "the OAuth client"
-	creds.check = func(ctx context.Context, broker string) (lease, error) {
-		_, lease, err := m.tokens.get(ctx, broker, checkWait)
-		return lease, err
+	creds.check = func(ctx context.Context, broker string) (validity, error) {
+		_, validity, err := m.tokens.get(ctx, broker, checkWait)
+		return validity, err
 	}
 	creds.rejectionFix = "check that the broker trusts the token's issuer and audience, and check the scope and the " +
 		"extensions in the --upstream-config file"

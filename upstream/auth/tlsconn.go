@@ -32,9 +32,9 @@ func batches(n int) *sync.Pool {
 	return &largeBatches
 }
 
-// errDrained stops a read of crypto/tls when no ciphertext is buffered. Like any timeout, it leaves the connection
+// errNothingBuffered stops a read of crypto/tls when no ciphertext is buffered. Like any timeout, it leaves the connection
 // usable.
-var errDrained net.Error = &net.OpError{Op: "read ahead", Err: os.ErrDeadlineExceeded}
+var errNothingBuffered net.Error = &net.OpError{Op: "read ahead", Err: os.ErrDeadlineExceeded}
 
 // TLSConn is a TLS connection that reads many records per system call, where a [tls.Conn] makes one call for each. Only
 // reads larger than a record are batched, in pooled buffers. Read returns what has arrived without waiting for more. A
@@ -118,7 +118,7 @@ type batchedConn struct {
 	net.Conn
 
 	readAhead    int  // bytes to ask the socket for; 0 reads without a buffer
-	bufferedOnly bool // return errDrained instead of reading the socket
+	bufferedOnly bool // return errNothingBuffered instead of reading the socket
 	in           *[]byte
 	unread       []byte // part of in
 }
@@ -126,7 +126,7 @@ type batchedConn struct {
 func (b *batchedConn) Read(p []byte) (n int, err error) {
 	if b.in == nil {
 		if b.bufferedOnly {
-			return 0, errDrained
+			return 0, errNothingBuffered
 		}
 		if b.readAhead <= len(p) {
 			return b.Conn.Read(p)

@@ -24,13 +24,13 @@ const (
 
 // A tokenSource supplies OAUTHBEARER tokens. See [credentialCache.get] for maxWait.
 type tokenSource interface {
-	get(ctx context.Context, broker string, maxWait time.Duration) (string, lease, error)
+	get(ctx context.Context, broker string, maxWait time.Duration) (string, validity, error)
 }
 
 // fixedToken is a token in the properties file.
 type fixedToken string
 
-func (t fixedToken) get(context.Context, string, time.Duration) (string, lease, error) {
+func (t fixedToken) get(context.Context, string, time.Duration) (string, validity, error) {
 	return checkToken(string(t), "the option oauth.access.token")
 }
 
@@ -40,7 +40,7 @@ type tokenFile struct {
 	last atomic.Pointer[string] // used until it expires, while the file is missing or half written
 }
 
-func (f *tokenFile) get(context.Context, string, time.Duration) (string, lease, error) {
+func (f *tokenFile) get(context.Context, string, time.Duration) (string, validity, error) {
 	source := "the token file " + f.path
 	text, err := os.ReadFile(f.path)
 	token := strings.TrimSpace(decodeText(text))
@@ -48,16 +48,16 @@ func (f *tokenFile) get(context.Context, string, time.Duration) (string, lease, 
 		return checkToken(*last, source)
 	}
 	if token == "" {
-		return "", lease{}, &CredentialsError{source, cmp.Or(errors.Unwrap(err), errors.New("it is empty")).Error(),
+		return "", validity{}, &CredentialsError{source, cmp.Or(errors.Unwrap(err), errors.New("it is empty")).Error(),
 			"check that the file is mounted into the sidecar's container, and that its user may read it"}
 	}
 	f.last.Store(&token)
 	return checkToken(token, source)
 }
 
-// checkToken returns a token with its lease, unless it is a JWT that has expired.
-func checkToken(token, source string) (string, lease, error) {
-	l := lease{"a token", source, jwtExpiry(token)}
+// checkToken returns a token with its validity, unless it is a JWT that has expired.
+func checkToken(token, source string) (string, validity, error) {
+	l := validity{"a token", source, jwtExpiry(token)}
 	if l.expired() {
 		return "", l, &CredentialsError{source, "the token expired at " + formatTime(l.expiry),
 			"check the process that renews it, and the local clock; Kubernetes does not update subPath mounts"}

@@ -165,7 +165,7 @@ func hasSubscriber(d *group.Description, topic string) bool {
 }
 
 // blockers returns the members for which a command waits: those that hold up a rebalance, or those that have not
-// released a withheld partition. With KIP-848 the latter matter more, because members do not wait for each other.
+// revoked a withheld partition. With KIP-848 the latter matter more, because members do not wait for each other.
 func blockers(d *group.Description) []group.MemberName {
 	var late []group.MemberName
 	for _, m := range d.Members {

@@ -85,7 +85,7 @@ func (s *liveSeek) start(ctx context.Context, kafka *kafkaClient, deadline time.
 	// The history uses the sidecar's clock. In the first two phases, Since is no later than the write.
 	var times []time.Time
 	for _, p := range s.partitions {
-		if p.Phase == group.Releasing || p.Phase == group.Written {
+		if p.Phase == group.Withheld || p.Phase == group.Written {
 			times = append(times, time.UnixMilli(p.Since-1))
 		} else {
 			times = append(times, before)
@@ -124,7 +124,7 @@ func (s *liveSeek) observe(d *group.Description) bool {
 	for _, seek := range d.Control.Seeks {
 		seeks[group.Partition{Topic: seek.Topic, Index: seek.Partition}] = seek
 	}
-	phases := []group.SeekPhase{group.Releasing, group.Written, group.Fetched, group.Committed}
+	phases := []group.SeekPhase{group.Withheld, group.Written, group.Fetched, group.Committed}
 	for _, p := range s.pending() {
 		seek, exists := seeks[p.id()]
 		switch {
@@ -147,7 +147,7 @@ func (s *liveSeek) observe(d *group.Description) bool {
 			s.update("phase", phrase.ShortList(names, " and ")+" "+text)
 		}
 	}
-	if slices.ContainsFunc(s.pending(), func(p *partitionSeek) bool { return p.Phase == group.Releasing }) {
+	if slices.ContainsFunc(s.pending(), func(p *partitionSeek) bool { return p.Phase == group.Withheld }) {
 		s.members(d)
 	}
 	return len(reached) > 0

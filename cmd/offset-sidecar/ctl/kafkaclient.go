@@ -152,7 +152,7 @@ func bootstrap(ctx context.Context, c *subcommand.Invocation) (*kafkaClient, err
 	return k, err
 }
 
-// connectBootstrap is like bootstrap, and also returns a context that the first signal cancels. done releases both.
+// connectBootstrap is like bootstrap, and also returns a context that the first signal cancels. done frees both.
 func connectBootstrap(c *subcommand.Invocation) (ctx context.Context, k *kafkaClient, done func(), err error) {
 	ctx, stop := c.Interruptible()
 	if k, err = bootstrap(ctx, c); err != nil {

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	minReleaseTimeout = time.Second
-	maxReleaseTimeout = 30 * time.Minute // the sidecars abandon a seek after an hour
+	minRevokeTimeout = time.Second
+	maxRevokeTimeout = 30 * time.Minute // the sidecars abandon a seek after an hour
 )
 
 // liveFlags replace waitFlag in the subcommands that can change a running group.
@@ -34,7 +34,7 @@ func liveFlags() []cli.Flag {
 		},
 		&cli.DurationFlag{
 			Name: "release-timeout", Value: group.DefaultSeekDeadline,
-			Usage: "with --live, remove members that have not released their partitions after `TIME`",
+			Usage: "with --live, remove members that have not revoked their partitions after `TIME`",
 		},
 		&cli.DurationFlag{
 			Name: "wait", DefaultText: "2m with --live, otherwise 0s",
@@ -48,7 +48,7 @@ func checkLiveFlags(c *subcommand.Invocation) error {
 	switch timeout := c.Duration("release-timeout"); {
 	case c.IsSet("release-timeout") && !c.Bool("live"):
 		return usageError(c, "--release-timeout requires --live")
-	case timeout < minReleaseTimeout || timeout > maxReleaseTimeout:
+	case timeout < minRevokeTimeout || timeout > maxRevokeTimeout:
 		return exit.UsageError(fmt.Errorf("--release-timeout %v: must be between 1s and 30m", timeout))
 	}
 	return nil
@@ -171,7 +171,7 @@ func (s *liveSeek) printPlan(ctx context.Context, kafka *kafkaClient) {
 		phrase.Quantity(int(replayed), "record"), skippedRecords)
 	if slices.ContainsFunc(s.state.Control.Seeks, func(o group.Seek) bool {
 		replaces := func(t group.Target) bool { return covers(t, o.Topic, o.Partition) }
-		return (o.Deferred != 0 || o.Phase == group.Releasing) && slices.ContainsFunc(s.cmd.Targets, replaces)
+		return (o.Deferred != 0 || o.Phase == group.Withheld) && slices.ContainsFunc(s.cmd.Targets, replaces)
 	}) {
 		phrase.Fprintf(s.c.Stderr, "warning: this replaces a recent seek, so FROM may not be where the consumers are\n")
 	}

@@ -196,7 +196,7 @@ func newMigrationOutput(c *subcommand.Invocation) migrationOutput {
 	case "json":
 		out.progress = c.Stderr
 	case "table", "": // 'handover' has no --output
-	default: // not an error, because released versions accept any value
+	default: // not an error, because older versions accept any value
 		phrase.Fprintf(c.Stderr, "warning: ignoring --output %q: expected table or json\n", out.format)
 	}
 	return out

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Values of brokerInfo.versions besides Kafka releases.
+// Values of brokerInfo.versions besides Kafka versions.
 const (
 	redpanda       = "Redpanda"
 	unknownVersion = "unknown"
@@ -19,9 +19,9 @@ const (
 // redpandaClusterIDPrefix starts the cluster id that Redpanda reports.
 const redpandaClusterIDPrefix = "redpanda."
 
-// kafkaRelease matches the guesses of kversion that identify a release, or one newer than it knows. Its other guesses,
+// kafkaVersion matches the guesses of kversion that identify a version, or one newer than it knows. Its other guesses,
 // such as "between v0.11.0 and v1.0", only mean that the broker lacks some old request.
-var kafkaRelease = regexp.MustCompile(`^(v\d|at least v([4-9]|\d\d))`)
+var kafkaVersion = regexp.MustCompile(`^(v\d|at least v([4-9]|\d\d))`)
 
 // brokerInfo is what a cluster's API versions and id reveal.
 type brokerInfo struct {
@@ -50,7 +50,7 @@ func (k *kafkaClient) brokerInfo(ctx context.Context) (info brokerInfo, err erro
 		switch guess := b.VersionGuess(); {
 		case strings.HasPrefix(cluster.Cluster, redpandaClusterIDPrefix):
 			versions[redpanda] = true
-		case kafkaRelease.MatchString(guess):
+		case kafkaVersion.MatchString(guess):
 			versions[guess] = true
 		default:
 			versions[unknownVersion] = true

@@ -163,7 +163,7 @@ func TestRestartAfterCleanStopLogsNoWarning(t *testing.T) {
 	}
 }
 
-// denyScopedNames makes the broker act as if the ACLs had only the names that releases without a scope use.
+// denyScopedNames makes the broker act as if the ACLs had only the names that versions without a scope use.
 func denyScopedNames(kafka *devkafka.Kafka) {
 	const prefix = "__offset_sidecar.shop."
 	kafka.Cluster.Control(func(req kmsg.Request) (kmsg.Response, error, bool) {

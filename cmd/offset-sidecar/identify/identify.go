@@ -283,7 +283,7 @@ func SidecarHTTPFlag(ctx context.Context, addr string) string {
 	if err != nil {
 		return ""
 	}
-	// Both listeners serve an index page, in every release, with the program's name and the listener's routes.
+	// Both listeners serve an index page, in every version, with the program's name and the listener's routes.
 	switch index, _ := admin.ReadResponse(resp); {
 	case bytes.Contains(index, []byte("offset-sidecar")) && bytes.Contains(index, []byte("/readyz")):
 		return "--http"

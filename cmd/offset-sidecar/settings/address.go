@@ -48,7 +48,7 @@ func BindError(flag, addr string, err error) error {
 	return fmt.Errorf("%s %s: %w", flag, addr, err)
 }
 
-// CheckBind binds addr and releases it again. network is "tcp" or "udp".
+// CheckBind binds addr and frees it again. network is "tcp" or "udp".
 func CheckBind(network, addr string) error {
 	if network == "udp" {
 		l, err := net.ListenPacket(network, addr)

@@ -345,8 +345,8 @@ func (l *lease) updateLogEnd(ctx context.Context) {
 	}
 }
 
-// release writes the last marker and gives up the lease, so that others need not wait for it to expire.
-func (l *lease) release() {
+// resign writes the last marker and gives up the lease, so that others need not wait for it to expire.
+func (l *lease) resign() {
 	ctx, cancel := context.WithTimeout(context.Background(), releaseStall)
 	defer cancel()
 	// When all sidecars stop at once, the last one may have only just become active. The lease is then its peer's.

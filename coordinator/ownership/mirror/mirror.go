@@ -214,20 +214,20 @@ func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan st
 		defer panics.Recover(m.loop.Abort)
 		l.run(leaseCtx)
 	})
-	releaseLease := false
+	resignLease := false
 	select {
 	case <-ended:
 	case <-ctx.Done():
 	}
 	if ctx.Err() != nil {
-		releaseLease = m.releaseAll(l)
-		confirming.Go(func() { releaseErr = m.confirmRelease(l) }) // concurrently with l.release, so the timeouts overlap
+		resignLease = m.releaseAll(l)
+		confirming.Go(func() { releaseErr = m.confirmRelease(l) }) // concurrently with l.resign, so the timeouts overlap
 	}
 	stopLease()
 	running.Wait()
 	m.conflict.Store(nil)
-	if releaseLease {
-		l.release()
+	if resignLease {
+		l.resign()
 	}
 	confirming.Wait()
 	return releaseErr
@@ -259,7 +259,7 @@ func (m *Mirror) confirmRelease(l *lease) error {
 // the group was found empty, and leave a placeholder behind until its session expires.
 const joinGrace = 250 * time.Millisecond
 
-// releaseAll releases all groups, and reports whether the lease should be released too. It continues until Config.Until
+// releaseAll releases all groups, and reports whether the lease should be given up too. It continues until Config.Until
 // while it makes progress, or while offsets are unwritten: those are lost if the disk goes with the sidecar.
 func (m *Mirror) releaseAll(l *lease) bool {
 	start, until := time.Now(), m.Config.Until()

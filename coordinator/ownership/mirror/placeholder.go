@@ -57,7 +57,7 @@ func Subscription(topics []string, clusterID string) []byte {
 	return b
 }
 
-// clusterIDOf returns the cluster id in a Subscription. The placeholders of older releases have none.
+// clusterIDOf returns the cluster id in a Subscription. The placeholders of older versions have none.
 func clusterIDOf(subscription []byte) string {
 	var s kmsg.ConsumerMemberMetadata
 	if len(subscription) < 2 || s.ReadFrom(append([]byte{0, 0}, subscription[2:]...)) != nil {

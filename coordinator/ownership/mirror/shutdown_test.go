@@ -102,7 +102,7 @@ func TestFinalOffsetIsMirroredIfOwnGroupIsRejected(t *testing.T) {
 	})
 }
 
-func TestLeaseIsReleasedIfAPlaceholderCannotLeave(t *testing.T) {
+func TestLeaseIsGivenUpIfAPlaceholderCannotLeave(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)

@@ -40,7 +40,7 @@ func (m *Mirror) Status() ownership.Status {
 
 func (m *Mirror) isBehind() bool { return m.Status().Lag >= m.Config.Every+time.Second }
 
-// hasProblems reports whether doctor should warn. Released versions do so only if the Summary has summaryDegraded.
+// hasProblems reports whether doctor should warn. Older versions do so only if the Summary has summaryDegraded.
 func hasProblems(s ownership.Status) bool {
 	return s.Blocked+s.Troubled+s.Waiting+s.ServedWithoutImport+s.Kept+s.Denied+s.NoLogin+s.Unprotected > 0
 }
@@ -48,7 +48,7 @@ func hasProblems(s ownership.Status) bool {
 // Degraded reports whether Summary names a problem that an operator should look at.
 func (m *Mirror) Degraded() bool { return m.isBehind() || hasProblems(m.Status()) }
 
-// summaryDegraded is a wire constant: the doctor command of released versions warns if a Summary contains it.
+// summaryDegraded is a wire constant: the doctor command of older versions warns if a Summary contains it.
 const summaryDegraded = "behind"
 
 // Summary describes the state of the groups' upstream offsets.

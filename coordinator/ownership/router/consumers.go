@@ -15,8 +15,8 @@ import (
 // and fenced. It rejoins, and waits until the migration has finished. If the migration is cancelled, the coordinator
 // repeats the real assignment (group.Delivery, heartbeats.go).
 
-// drainConsumer is drain for a KIP-848 heartbeat.
-func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from ownership.Phase) {
+// evictConsumer is evict for a KIP-848 heartbeat.
+func (rt *Router) evictConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbeatRequest, from ownership.Phase) {
 	key := keyOf(req.Group, req.MemberID)
 	switch m := rt.members[key]; {
 	case req.MemberEpoch < 0: // it is leaving; even a static member is removed
@@ -37,9 +37,9 @@ func (rt *Router) drainConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbe
 		}
 		m.epoch = req.MemberEpoch // demand it only once
 		rt.demandFullHeartbeat(r)
-	case m == nil || !m.draining:
+	case m == nil || !m.evicting:
 		m = rt.trackMember(key)
-		m.draining = true
+		m.evicting = true
 		rt.askToRevoke(r, req.Group, m, from)
 	case req.Topics != nil && !reportsPartitions(req):
 		rt.removeConsumer(r, req, from, nil)

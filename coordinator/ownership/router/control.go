@@ -25,7 +25,7 @@ const ControlConfig = "offset-sidecar.control"
 // In the response, the resource's ErrorMessage is the group's [group.Description] as JSON if there is no error, and
 // otherwise the reason. The codes are INVALID_REQUEST if the command is refused, GROUP_ID_NOT_FOUND if the sidecars do
 // not use the group at present, and COORDINATOR_NOT_AVAILABLE if the request may be repeated. Any other code comes
-// from the upstream cluster, to which older releases forward the request.
+// from the upstream cluster, to which older versions forward the request.
 func ControlRequest(id string, cmd *group.Command, validateOnly bool) *kmsg.IncrementalAlterConfigsRequest {
 	value, _ := json.Marshal(cmd)
 	return commandRequest(ControlConfig, string(value), []string{id}, validateOnly)

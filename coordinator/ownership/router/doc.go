@@ -1,6 +1,6 @@
 // Package router decides for each request whether the coordinator executes it, and serves it if not.
 //
-// [Router.Route] asks the ownership.Machine for a verdict: serve, relay, try upstream, drain, wait or reject. A request
+// [Router.Route] asks the ownership.Machine for a verdict: serve, relay, try upstream, evict, wait or reject. A request
 // that waits is parked in queue.Sessions, which submits it again when its group is woken or its time is up.
 //
 //	router.go        Route
@@ -13,10 +13,10 @@
 //	pending.go       errors in place of offsets that are in open upstream transactions, or that ACLs hide
 //	migrate.go       an operator's requests to migrate groups
 //	control.go       an operator's requests to seek, pause and resume
-//	drain.go         classic members leave the old coordinator of a migrating group
+//	evict.go         classic members leave the old coordinator of a migrating group
 //	consumers.go     the same for KIP-848 members
 //	heartbeats.go    relayed KIP-848 assignments are repeated until the member has reported them
-//	leave.go         drained members are removed from the old coordinator
+//	leave.go         evicted members are removed from the old coordinator
 //	configs.go       a group's configuration, part of which the sidecars store
 //
 // The Machine tracks groups; the Router tracks only members and requests. It belongs to the event loop and never blocks

@@ -31,7 +31,7 @@ func keyOf(groupID, memberID string) memberKey {
 
 // consumerMember is a KIP-848 member of a group that is migrating or owned by the upstream cluster.
 type consumerMember struct {
-	draining   bool        // it was told to revoke everything, for a migration
+	evicting   bool        // it was told to revoke everything, for a migration
 	assignment *assignment // the last one from the upstream; nil if unknown
 	delivery   group.Delivery
 	// epoch is the one expected in its next heartbeat, or 0 if that is unknown. A member with another epoch may have
@@ -73,7 +73,7 @@ func (rt *Router) relayHeartbeat(r *queue.Request, req *kmsg.ConsumerGroupHeartb
 		return
 	}
 	m := rt.members[key]
-	if m == nil || m.draining {
+	if m == nil || m.evicting {
 		m = rt.trackMember(key)
 	}
 	if req.MemberEpoch > 0 && !group.IsFullHeartbeat(req) && m.needsFullHeartbeat(req) {

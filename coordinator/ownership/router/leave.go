@@ -60,7 +60,7 @@ func removalsOf(groupID, member string, instance *string) (removals []ownership.
 // the proxy resend r. If the local removal fails, removeMember fails r instead.
 func (rt *Router) removeMember(r *queue.Request, id, member string, instance *string, from ownership.Phase,
 	respond func()) {
-	delete(rt.draining, keyOf(id, member))
+	delete(rt.evicting, keyOf(id, member))
 	leave := kmsg.NewPtrLeaveGroupRequest()
 	leave.Version, leave.Group, leave.MemberID = 3, id, member
 	leave.Members = []kmsg.LeaveGroupRequestMember{
@@ -210,7 +210,7 @@ func (rt *Router) isLeaving(body kmsg.Request, id string) bool {
 		removals = removalsOf(req.Group, req.MemberID, req.InstanceID)
 	case *kmsg.JoinGroupRequest:
 		removals = removalsOf(req.Group, req.MemberID, req.InstanceID)
-		// A member with partitions has rejoined under an older release.
+		// A member with partitions has rejoined under an older version.
 		checkInherited = checkInherited && !ownsPartitions(req)
 	}
 	return slices.ContainsFunc(removals, func(r ownership.Removal) bool {
@@ -237,7 +237,7 @@ func (rt *Router) checkInheritedLeaves(id string) error {
 }
 
 // waitForLeave handles a request for which isLeaving is true. A KIP-848 member that still has an epoch is fenced first,
-// so that it cannot be reading while it waits: an older release ignores the records, and may have let it rejoin.
+// so that it cannot be reading while it waits: an older version ignores the records, and may have let it rejoin.
 func (rt *Router) waitForLeave(r *queue.Request, id string) {
 	if beat, ok := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest); ok && beat.MemberEpoch > 0 {
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)

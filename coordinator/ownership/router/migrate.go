@@ -20,7 +20,7 @@ import (
 const HomeConfig = "offset-sidecar.home"
 
 // WarningQuery is a further value of HomeConfig, which changes nothing. The response reports
-// [ownership.Machine.ConfigWarning] instead. Older releases reject it.
+// [ownership.Machine.ConfigWarning] instead. Older versions reject it.
 const WarningQuery = "warning"
 
 // probeTimeout limits how long the router waits for the upstream cluster to describe a group.

@@ -43,10 +43,10 @@ func commandRequest(name, value string, groups []string, validateOnly bool) *kms
 type Ownership struct {
 	Home          string // the name of a [ownership.Phase]
 	WaitsFor      string // what its migration waits for, if anything
-	Transactional bool   // only from older releases: if it were adopted, its next transaction would migrate it back
+	Transactional bool   // only from older versions: if it were adopted, its next transaction would migrate it back
 }
 
-// Wire format: released sidecars write these strings, and released CLIs parse them. Do not reword them.
+// Wire format: older sidecars write these strings, and older CLIs parse them. Do not reword them.
 const (
 	wireWaitsFor      = ", waits for "
 	wireTransactional = ", as it commits in transactions"

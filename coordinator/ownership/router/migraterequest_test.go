@@ -2,7 +2,7 @@ package router
 
 import "testing"
 
-func TestOwnershipKeepsTheReleasedWireFormat(t *testing.T) {
+func TestOwnershipKeepsItsWireFormat(t *testing.T) {
 	for text, want := range map[string]Ownership{
 		"here": {Home: "here"},
 		"upstream, as it commits in transactions":    {Home: "upstream", Transactional: true},

@@ -55,7 +55,7 @@ func (rt *Router) relayForOwner(r *queue.Request, id string) {
 		return
 	case *kmsg.HeartbeatRequest:
 		putBounded(&rt.generations, keyOf(id, req.MemberID), req.Generation)
-		if rt.isDraining(id, req.MemberID) { // its migration was cancelled, and it may own less than Kafka believes
+		if rt.isEvicting(id, req.MemberID) { // its migration was cancelled, and it may own less than Kafka believes
 			how.rewrite = demandRejoin
 		}
 	case *kmsg.SyncGroupRequest:
@@ -64,7 +64,7 @@ func (rt *Router) relayForOwner(r *queue.Request, id string) {
 		if req.MemberID != "" && ownsPartitions(req) {
 			how.rewrite = rt.revokeIfUnknown(req)
 		}
-		delete(rt.draining, keyOf(id, req.MemberID))
+		delete(rt.evicting, keyOf(id, req.MemberID))
 	}
 	rt.relayAs(r, id, how)
 }

@@ -93,7 +93,7 @@ type Router struct {
 // activation is the part of a Router that ends with an activation.
 type activation struct {
 	relayed  int                           // requests in flight to the upstream cluster
-	draining map[memberKey]drainingMember  // drain.go
+	evicting map[memberKey]evictingMember  // evict.go
 	members  map[memberKey]*consumerMember // heartbeats.go
 	commits  map[int64][]*queue.Request    // unanswered transactional commits by producer, oldest first
 
@@ -182,7 +182,7 @@ func (rt *Router) routeEach(r *queue.Request, ids []string) (serve bool) {
 func (rt *Router) carryOut(r *queue.Request, id string, d ownership.Decision) (serve bool) {
 	switch d.Verdict {
 	case ownership.Serve:
-		return rt.undoDrain(r, id)
+		return rt.undoEviction(r, id)
 	case ownership.Relay:
 		rt.relayForOwner(r, id)
 	case ownership.RelayOnce:
@@ -191,8 +191,8 @@ func (rt *Router) carryOut(r *queue.Request, id string, d ownership.Decision) (s
 		return rt.describeUnimported(r, id)
 	case ownership.RelayOffsets:
 		rt.relayOffsets(r, id, d.Claim)
-	case ownership.Drain:
-		rt.drain(r, id, rt.phaseOf(id))
+	case ownership.Evict:
+		rt.evict(r, id, rt.phaseOf(id))
 	case ownership.Wait:
 		rt.sessions.Park(r, id, d.Until)
 	case ownership.Reject:

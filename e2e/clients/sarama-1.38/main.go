@@ -1,5 +1,5 @@
 // Command sarama-1.38 drives the last Shopify release of sarama with the line protocol of e2e/doc.go. It commits with
-// OffsetCommit v1 and does not report failed commits. It is a separate module to keep that release out of the sidecar's
+// OffsetCommit v1 and does not report failed commits. It is a separate module to keep that version out of the sidecar's
 // go.mod.
 package main
 

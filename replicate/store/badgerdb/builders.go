@@ -12,8 +12,8 @@ import (
 // and a compaction only 2 MiB, but any builder takes any buffer. Under load they all soon become large, a dozen at a
 // time, and are never freed.
 
-// drainBuilderPool frees each buffer that is returned to the pool of db. Its goroutine exits when db is closed.
-func drainBuilderPool(db *badger.DB) {
+// emptyBuilderPool frees each buffer that is returned to the pool of db. Its goroutine exits when db is closed.
+func emptyBuilderPool(db *badger.DB) {
 	if returned := builderPool(db); returned != nil {
 		go func() {
 			for a := range returned {

@@ -9,7 +9,7 @@ import (
 
 // If this fails after an upgrade, find out where badger now pools its builders. They can make a sidecar exceed its
 // memory limit.
-func TestTableBuildersAreReleased(t *testing.T) {
+func TestTableBuildersAreFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, err := Open(Config{Logger: discard})
 		if err != nil {

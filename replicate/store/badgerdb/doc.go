@@ -37,13 +37,13 @@
 //
 // Tests (store): TestCommitsAreSyncedAcrossWALRotations, TestSyncWALsSyncsEveryLog.
 //
-// # Releasing table builders (reflection)
+// # Freeing table builders (reflection)
 //
 // Badger pools the buffers of its table builders, up to 14 MiB each, and no option limits the pool. That is enough to
 // exceed a small container's memory, so [Open] reaches the private pool through reflection and keeps it empty. If the
 // field is missing, only memory use suffers.
 //
-// Test: TestTableBuildersAreReleased.
+// Test: TestTableBuildersAreFreed.
 //
 // # Staying below the open-file limit
 //
@@ -54,7 +54,7 @@
 //
 // # Level sizes
 //
-// The level 0 limits avoid a compaction that allocates 256 MiB. A database from an earlier release keeps its smaller
+// The level 0 limits avoid a compaction that allocates 256 MiB. A database from an earlier version keeps its smaller
 // base level size, or it would retain up to 1 GiB of deleted data.
 //
 // Test: TestLegacyDatabaseKeepsBaseLevelSize.

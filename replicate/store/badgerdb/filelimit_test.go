@@ -2,7 +2,7 @@ package badgerdb
 
 import "testing"
 
-// Earlier releases wrote small tables whatever the limit, and their directories must keep working.
+// Earlier versions wrote small tables whatever the limit, and their directories must keep working.
 func TestSmallTablesFromOlderVersionsFitFileLimit(t *testing.T) {
 	opt := Config{MaxFiles: 512} // the database's share of a limit of 1,024
 	for _, c := range []struct {

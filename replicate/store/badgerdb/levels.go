@@ -14,7 +14,7 @@ const (
 	// compacted, badger would merge them in a 256 MiB buffer (fillTablesL0ToL0).
 	levelZeroStallTables = LevelZeroTables + 3
 
-	// legacyBaseLevelBytes is the base level size of earlier releases. A database that outgrew it has tables in an
+	// legacyBaseLevelBytes is the base level size of earlier versions. A database that outgrew it has tables in an
 	// intermediate level. Badger keeps filling that level up to the base size, and cannot drop deleted data there,
 	// because the last level may still have it. So such a database keeps the smaller size.
 	legacyBaseLevelBytes = 128 << 20

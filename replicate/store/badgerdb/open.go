@@ -38,7 +38,7 @@ func Open(c Config) (*badger.DB, error) {
 	if err != nil {
 		return nil, err
 	}
-	drainBuilderPool(db)
+	emptyBuilderPool(db)
 	if c.Fsync && c.Dir != "" {
 		// The previous process may have left unsynced transactions, and new ones must not become durable before them.
 		if err := SyncWALs(c.Dir); err != nil {

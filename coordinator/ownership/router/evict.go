@@ -8,26 +8,26 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A migration first drains the group: all members leave the old coordinator before the new one serves any. A classic
+// A migration first evicts the members: they all leave the old coordinator before the new one serves any. A classic
 // member's heartbeat tells it to rejoin. If it rejoins with partitions, it gets an empty assignment and revokes them as
 // in any rebalance. If it rejoins with none, it is removed from the old coordinator and waits as a new member until the
 // migration has finished. So no partition is assigned before its owner has revoked it, however the client handles
 // errors: franz-go keeps its partitions when a JoinGroup fails with UNKNOWN_MEMBER_ID.
 
-// drain handles a request for a group whose members are leaving its old coordinator.
-func (rt *Router) drain(r *queue.Request, id string, from ownership.Phase) {
+// evict handles a request for a group whose members are leaving its old coordinator.
+func (rt *Router) evict(r *queue.Request, id string, from ownership.Phase) {
 	switch req := r.Body.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
-		rt.drainConsumer(r, req, from)
+		rt.evictConsumer(r, req, from)
 	case *kmsg.HeartbeatRequest:
-		putBounded(&rt.draining, keyOf(id, req.MemberID), drainingMember{generation: req.Generation})
+		putBounded(&rt.evicting, keyOf(id, req.MemberID), evictingMember{generation: req.Generation})
 		rt.askOwner(r, id, from, demandRejoin)
 	case *kmsg.SyncGroupRequest:
 		// Only a member that rejoined with partitions gets an empty assignment: it rejoins after revoking them.
 		// Any other would stay idle if the migration were cancelled and the next active sidecar did not know of it.
 		key := keyOf(id, req.MemberID)
-		member := rt.draining[key]
-		if putBounded(&rt.draining, key, drainingMember{generation: req.Generation}); !member.revokes {
+		member := rt.evicting[key]
+		if putBounded(&rt.evicting, key, evictingMember{generation: req.Generation}); !member.revokes {
 			rt.loop.Fail(r, kerr.RebalanceInProgress.Code)
 			break
 		}
@@ -36,7 +36,7 @@ func (rt *Router) drain(r *queue.Request, id string, from ownership.Phase) {
 		switch {
 		case req.MemberID != "" && ownsPartitions(req):
 			joined := rt.joinSameGeneration(req, from)
-			putBounded(&rt.draining, keyOf(id, req.MemberID), drainingMember{
+			putBounded(&rt.evicting, keyOf(id, req.MemberID), evictingMember{
 				generation: joined.Generation, revokes: true, protocol: *joined.Protocol,
 			})
 			r.Done(joined, nil)
@@ -56,17 +56,17 @@ func (rt *Router) drain(r *queue.Request, id string, from ownership.Phase) {
 	}
 }
 
-// undoDrain is called for a request that is served locally. A member that was being drained when its migration was
-// cancelled must still rejoin. undoDrain reports false if it has taken the request.
-func (rt *Router) undoDrain(r *queue.Request, id string) (serve bool) {
+// undoEviction is called for a request that is served locally. A member that was being evicted when its migration was
+// cancelled must still rejoin. undoEviction reports false if it has taken the request.
+func (rt *Router) undoEviction(r *queue.Request, id string) (serve bool) {
 	switch req := r.Body.(type) {
 	case *kmsg.HeartbeatRequest:
-		if rt.isDraining(id, req.MemberID) {
+		if rt.isEvicting(id, req.MemberID) {
 			rt.askOwner(r, id, ownership.Returning, demandRejoin)
 			return false
 		}
 	case *kmsg.JoinGroupRequest:
-		delete(rt.draining, keyOf(id, req.MemberID))
+		delete(rt.evicting, keyOf(id, req.MemberID))
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		if len(rt.members) > 0 {
 			delete(rt.members, keyOf(id, req.MemberID))
@@ -90,20 +90,20 @@ func (rt *Router) askOwner(r *queue.Request, id string, from ownership.Phase, re
 	})
 }
 
-// drainingMember is a classic member that was told to rejoin, for a migration.
-type drainingMember struct {
+// evictingMember is a classic member that was told to rejoin, for a migration.
+type evictingMember struct {
 	generation int32  // the last one that it knows
 	revokes    bool   // it has rejoined with partitions, which its SyncGroup must revoke
 	protocol   string // of that join
 }
 
-// isDraining reports whether a classic member was told to rejoin, and has not. It is on the path of every heartbeat.
-func (rt *Router) isDraining(id, member string) bool {
-	if len(rt.draining) == 0 {
+// isEvicting reports whether a classic member was told to rejoin, and has not. It is on the path of every heartbeat.
+func (rt *Router) isEvicting(id, member string) bool {
+	if len(rt.evicting) == 0 {
 		return false
 	}
-	_, draining := rt.draining[keyOf(id, member)]
-	return draining
+	_, evicting := rt.evicting[keyOf(id, member)]
+	return evicting
 }
 
 // revokeIfUnknown returns a rewrite for the join of a member that still owns partitions and may have missed a
@@ -137,11 +137,11 @@ func emptyAssignment(req *kmsg.SyncGroupRequest, protocol string) kmsg.Response 
 // member keeps its generation, so its commits remain valid until then.
 func (rt *Router) joinSameGeneration(req *kmsg.JoinGroupRequest, from ownership.Phase) *kmsg.JoinGroupResponse {
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
-	known, draining := rt.draining[keyOf(req.Group, req.MemberID)]
+	known, evicting := rt.evicting[keyOf(req.Group, req.MemberID)]
 	switch {
-	case !draining && from == ownership.Returning: // another sidecar has told it to rejoin
+	case !evicting && from == ownership.Returning: // another sidecar has told it to rejoin
 		known.generation = rt.state().GenerationOf(req.Group, req.MemberID)
-	case !draining && from != ownership.Upstream: // this is its first request since the adoption began
+	case !evicting && from != ownership.Upstream: // this is its first request since the adoption began
 		known.generation = max(subscriptionWithPartitions(req).Generation,
 			rt.generations[keyOf(req.Group, req.MemberID)])
 	}
