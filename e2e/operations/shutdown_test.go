@@ -141,16 +141,6 @@ func TestRunSupervisesChildCommand(t *testing.T) {
 		rig.Check(t, s.Signal(syscall.SIGUSR1))
 		rig.ExpectExit(t, s.Process, 5)
 	})
-	t.Run("does not pass on the sidecar's timer slack", func(t *testing.T) {
-		// The thread that starts the child lowers its own slack for a moment, so report the highest of all threads.
-		s := startWithChild(t, k, "sh", "-c", `echo slack \
-			$(for id in $(ls /proc/$PPID/task); do cat /proc/$id/timerslack_ns; done | sort -n | tail -1) \
-			$(cat /proc/self/timerslack_ns)`)
-		rig.ExpectExit(t, s.Process, 0)
-		if !slices.Contains(s.Lines(), "slack 500000 50000") {
-			t.Errorf("want 500 µs for the sidecar and 50 µs for the child:\n%s", s.Tail(20))
-		}
-	})
 	t.Run("reaps orphans as PID 1", func(t *testing.T) { // as in a container
 		s := rig.NewSidecar(t, k.Addrs(), "--", "sh",
 			"-c", `(sleep 0 &); until [ "$(ps -e -o ppid=,stat= | grep -c '^ *1 *Z')" = 0 ]; do sleep 0.02; done; echo "I am $$, child of $PPID"`)

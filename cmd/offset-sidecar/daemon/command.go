@@ -80,7 +80,7 @@ func (c *Command) start(s *Sidecar) error {
 			signal.Notify(signals, sig)
 		}
 	}
-	if err := withKernelTimerSlack(c.Start); err != nil {
+	if err := c.Start(); err != nil {
 		return startError(c.Args[0], err)
 	}
 	c.exited = make(chan struct{})

@@ -28,7 +28,6 @@ type Process struct {
 func (p *Process) Serve(config *settings.Config, logger *slog.Logger) error {
 	tracing.LogTo(logger)
 	config.Memory = p.MemoryLimit
-	raiseTimerSlack()
 	s, err := p.openInterruptibly(config, logger, func() (*Sidecar, error) { return Open(config, logger) })
 	if err != nil {
 		return err

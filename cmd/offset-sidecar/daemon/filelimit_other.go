@@ -4,7 +4,3 @@ package daemon
 
 // openFileLimit assumes that there is no limit on this platform.
 func openFileLimit() int { return 1 << 30 }
-
-func raiseTimerSlack() {}
-
-func withKernelTimerSlack(start func() error) error { return start() }
