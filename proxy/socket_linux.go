@@ -1,9 +1,7 @@
 package proxy
 
 import (
-	"fmt"
 	"net"
-	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -54,28 +52,4 @@ func disablePacing(conn net.Conn) {
 	}
 	// Reno is in every kernel and needs no privileges. A failure only costs performance.
 	_ = control(conn, func(fd int) { _ = unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") })
-}
-
-// lowWaterIsSafe reports whether the kernel ends a wait for SO_RCVLOWAT bytes when the receive buffer is full. In
-// old kernels, the reader and the sender can wait for each other.
-var lowWaterIsSafe = sync.OnceValue(func() bool {
-	var name unix.Utsname
-	var major, minor int
-	_ = unix.Uname(&name)
-	_, _ = fmt.Sscanf(unix.ByteSliceToString(name.Release[:]), "%d.%d", &major, &minor)
-	return major > 5 || major == 5 && minor >= 10
-})
-
-// setLowWater makes a blocked read wait until n bytes have arrived or the connection has closed.
-func setLowWater(conn net.Conn, n int) {
-	if lowWaterIsSafe() {
-		_ = control(conn, func(fd int) { _ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVLOWAT, n) })
-	}
-}
-
-// hasUnread reports whether the socket has received bytes that have not been read.
-func hasUnread(conn net.Conn) bool {
-	n := 0
-	_ = control(conn, func(fd int) { n, _ = unix.IoctlGetInt(fd, unix.SIOCINQ) })
-	return n > 0
 }

@@ -13,9 +13,3 @@ func hungUp(net.Conn) bool { return false }
 
 // disablePacing does nothing on this platform.
 func disablePacing(net.Conn) {}
-
-// setLowWater does nothing on this platform.
-func setLowWater(net.Conn, int) {}
-
-// hasUnread always returns false on this platform, where a blocked read returns as soon as bytes arrive.
-func hasUnread(net.Conn) bool { return false }

@@ -1,24 +1,20 @@
 package proxy
 
 import (
-	"errors"
 	"io"
 	"net"
-	"os"
 	"sync"
 
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 const (
-	smallBuffer     = 4 << 10    // per connection; holds the bytes that arrive with a large frame's header
-	largeBuffer     = 64 << 10   // pooled, for larger frames
-	bulkBuffer      = 256 << 10  // pooled, for frames that would be spliced but for TLS
-	maxLowWater     = 512 << 10  // most bytes of a frame that collect in a TLS socket before they are read
-	maxTLSRecord    = 5 + 18<<10 // header and ciphertext (RFC 5246, section 6.2.3)
-	spliceThreshold = 64 << 10   // below this frame size, splice costs more than copying
-	spliceChunk     = 1 << 20    // capacity of Go's splice pipes; each chunk has its own deadline
-	maxSplices      = 32         // concurrent bulk buffers and 1 MiB pipes; past pipe-user-pages-soft, pipes shrink
+	smallBuffer     = 4 << 10   // per connection; holds the bytes that arrive with a large frame's header
+	largeBuffer     = 64 << 10  // pooled, for larger frames
+	bulkBuffer      = 256 << 10 // pooled, for frames that would be spliced but for TLS
+	spliceThreshold = 64 << 10  // below this frame size, splice costs more than copying
+	spliceChunk     = 1 << 20   // capacity of Go's splice pipes; each chunk has its own deadline
+	maxSplices      = 32        // concurrent bulk buffers and 1 MiB pipes; past pipe-user-pages-soft, pipes shrink
 )
 
 var (
@@ -231,14 +227,12 @@ func (m *frameMover) copyBulk(dst, src net.Conn, n int, t transfer) error {
 
 func (m *frameMover) copy(dst, src net.Conn, buf []byte, n int, t transfer) error {
 	_, secured := src.(wrappedConn)
-	records := recordReader{conn: src, lowWater: 1}
-	defer records.setLowWater(1)
 	for n > 0 {
 		t.begin()
 		var got int
 		var err error
 		if chunk := buf[:min(n, len(buf))]; secured {
-			got, err = records.read(chunk, n)
+			got, err = io.ReadFull(src, chunk) // one read may return only one TLS record
 		} else {
 			got, err = src.Read(chunk)
 		}
@@ -257,34 +251,4 @@ func (m *frameMover) copy(dst, src net.Conn, buf []byte, n int, t transfer) erro
 		}
 	}
 	return nil
-}
-
-// recordReader reads a large frame from a TLS connection. Java sends one record at a time, and waking up for each costs
-// more than decrypting it, so the socket stays quiet until many have arrived.
-type recordReader struct {
-	conn     net.Conn
-	lowWater int
-}
-
-// read fills p from a frame that has left bytes to go. If the deadline passes while the sender makes progress, it
-// returns what it has, possibly nothing, without an error.
-func (r *recordReader) read(p []byte, left int) (n int, err error) {
-	for n < len(p) && err == nil {
-		// A read blocks only with less than one record buffered above the socket, so this many bytes are sure to come.
-		r.setLowWater(max(1, min(left-n-maxTLSRecord, maxLowWater)))
-		var got int
-		got, err = r.conn.Read(p[n:])
-		n += got
-	}
-	if errors.Is(err, os.ErrDeadlineExceeded) && hasUnread(r.conn) {
-		err = nil
-	}
-	return n, err
-}
-
-func (r *recordReader) setLowWater(n int) {
-	if n != r.lowWater {
-		r.lowWater = n
-		setLowWater(r.conn, n)
-	}
 }

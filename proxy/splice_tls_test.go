@@ -64,7 +64,7 @@ func TestFramesFromTLSAreMovedWithoutWaitingForMore(t *testing.T) {
 		sender, receiver := tlsOverLoopback(t)
 		_ = receiver.SetReadDeadline(time.Now().Add(time.Minute))
 		mover, in := frameMover{splices: make(chan struct{}, capacity)}, frameReader{conn: receiver}
-		for _, size := range []int{spliceThreshold, 9, bulkBuffer + 1, 9, maxLowWater + maxTLSRecord, 3 << 20, 9} {
+		for _, size := range []int{spliceThreshold, 9, bulkBuffer + 1, 9, 2 * bulkBuffer, 3 << 20, 9} {
 			frame, dst := make([]byte, size), &recorder{}
 			_, _ = rand.Read(frame)
 			go func() { _, _ = sender.Write(frame) }()
@@ -84,20 +84,19 @@ func TestFramesFromTLSAreMovedWithoutWaitingForMore(t *testing.T) {
 
 func TestTLSSenderThatStopsWithinAFrame(t *testing.T) {
 	sender, receiver := tlsOverLoopback(t)
-	records, buf := recordReader{conn: receiver, lowWater: 1}, make([]byte, bulkBuffer)
+	dst := &recorder{}
+	move := func(timeout time.Duration) error {
+		_ = receiver.SetReadDeadline(time.Now().Add(timeout))
+		return new(frameMover).move(dst, &frameReader{conn: receiver}, 1<<20, untimed{})
+	}
 	_, _ = sender.Write([]byte("slow"))
-	for got := 0; got < len("slow"); { // too few bytes to end a wait, but they count as progress
-		_ = receiver.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
-		n, _ := records.read(buf, 1<<20)
-		got += n
+	for dst.written.String() != "slow" { // too few bytes to fill a chunk, but they are passed on
+		if err := move(10 * time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("got %v from a silent sender, want a timeout", err)
+		}
 	}
-	_ = receiver.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
-	if _, err := records.read(buf, 1<<20); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatalf("got %v from a silent sender, want a timeout", err)
-	}
-	_ = receiver.SetReadDeadline(time.Now().Add(time.Minute))
 	go func() { _ = sender.Close() }()
-	if _, err := records.read(buf, 1<<20); err != io.EOF {
-		t.Fatalf("got %v from a closed sender, want EOF", err)
+	if err := move(time.Minute); err != io.ErrUnexpectedEOF {
+		t.Fatalf("got %v from a closed sender, want an unexpected EOF", err)
 	}
 }
