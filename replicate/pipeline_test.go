@@ -267,139 +267,23 @@ func TestSteppingDownImposesNoRejoinDelay(t *testing.T) {
 	})
 }
 
-// The leader and followers write in parallel. The entry commits once the leader has written it too.
-func TestEntriesAreSentBeforeLeaderWriteFinishes(t *testing.T) {
-	bubble(t, 3, 1, func(c *cluster) {
-		leader := c.members[0]
-		wait.For(c.T, "all are in sync", func() bool {
-			return leader.insync(c.members[1]) && leader.insync(c.members[2]) && leader.insync(c.members[3])
-		})
-		for range 3 {
-			before := c.apply(leader)
-			leader.log.shut()
-			applied := leader.raft.Apply([]byte("entry"), 0)
-			wait.For(c.T, "the others have it", func() bool {
-				return c.members[1].log.last() > before && c.members[2].log.last() > before && c.members[3].log.last() > before
-			})
-			synctest.Wait()
-			if leader.log.last() != before || leader.fsm.index.Load() != before ||
-				leader.raft.CommitIndex() != before || leader.t.insync.allStored(before+1) {
-				c.Error("the leader counts an entry that it has not written")
-			}
-			if last, infos := leader.t.insync.replicaInfos(); last != before || infos[0].Match != before+1 || infos[0].lag(last) != 0 {
-				c.Errorf("%s is shown at %d, %d behind, and the leader is at %d", infos[0].ID, infos[0].Match, infos[0].lag(last), last)
-			}
-			leader.log.open()
-			if err := applied.Error(); err != nil {
-				c.Fatal(err)
-			}
-			wait.For(c.T, "all replicas are in sync", func() bool { return leader.t.insync.allStored(before + 1) })
-		}
-	})
+// answered is a request that has its response.
+type answered struct {
+	args *raft.AppendEntriesRequest
+	resp *raft.AppendEntriesResponse
 }
 
-// The leader is partitioned after sending an entry ahead but before writing it. Another replica has the entry, so no
-// node without it can be elected, and it is committed by the next leader or by both.
-func TestEntrySentAheadSurvivesLeaderLoss(t *testing.T) {
-	bubble(t, 3, 0, func(c *cluster) {
-		old, follower := c.members[0], c.members[1]
-		c.net.set(c.net.cut, true, link{old.id, c.members[2].id})
-		time.Sleep(lostAfter)
-		before := c.apply(old)
-		old.log.shut()
-		applied := old.raft.Apply([]byte("ahead"), 0)
-		wait.For(c.T, "one other has it", func() bool { return follower.log.last() > before })
-		c.kill(old)
-		leader := c.another(old)
-		if leader != follower {
-			c.Errorf("%s leads, and lacks what was stored elsewhere", leader.id)
-		}
-		index := c.apply(leader)
-		old.log.open()
-		c.net.partition(false, old, c.members[1:]...)
-		_ = applied.Error() // committed, or leadership lost
-		wait.For(c.T, "all have the same", func() bool {
-			for _, m := range c.members {
-				if m.fsm.index.Load() < index {
-					return false
-				}
-			}
-			return true
-		})
-		for _, m := range c.members {
-			var entry raft.Log
-			if err := m.log.GetLog(before+1, &entry); err != nil || string(entry.Data) != "ahead" {
-				c.Errorf("%s has %q at %d (%v)", m.id, entry.Data, before+1, err)
-			}
-		}
-	})
-}
-
-// countingTransport counts the entries sent through raft's pipelines.
-type countingTransport struct {
-	*raft.InmemTransport
-	mu   sync.Mutex
-	sent map[uint64]int // by entry index
-}
-
-func (n *countingTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	p, err := n.InmemTransport.AppendEntriesPipeline(id, target)
-	return countingPipeline{p, n}, err
-}
-
-type countingPipeline struct {
-	raft.AppendPipeline
-	n *countingTransport
-}
-
-func (p countingPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	p.n.mu.Lock()
-	for _, e := range args.Entries {
-		p.n.sent[e.Index]++
-	}
-	p.n.mu.Unlock()
-	return p.AppendPipeline.AppendEntries(args, resp)
-}
-
-func TestEntrySentAheadIsNotResent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		counting := &countingTransport{sent: map[uint64]int{}} // the leader's
-		c := startCluster(t, 3, 0, func(c *cluster, m *raftMember) raft.Transport {
-			inner := inMemory(c, m)
-			if len(c.members) > 0 {
-				return inner
-			}
-			counting.InmemTransport = m.inner
-			return counting
-		})
-		defer c.close()
-		leader := c.members[0]
-		for range 20 { // raft opens its pipelines when it has sent something
-			c.apply(leader)
-			time.Sleep(10 * time.Millisecond)
-		}
-		first := leader.log.last() + 1
-		for range 50 {
-			index := c.apply(leader)
-			wait.For(c.T, "all replicas are in sync", func() bool { return leader.t.insync.allStored(index) })
-		}
-		counting.mu.Lock()
-		defer counting.mu.Unlock()
-		for index := first; index < first+50; index++ {
-			if counting.sent[index] != 2 {
-				c.Errorf("entry %d was sent %d times to two replicas", index, counting.sent[index])
-			}
-		}
-	})
-}
+func (a answered) Error() error                          { return nil }
+func (a answered) Start() time.Time                      { return time.Time{} }
+func (a answered) Request() *raft.AppendEntriesRequest   { return a.args }
+func (a answered) Response() *raft.AppendEntriesResponse { return a.resp }
 
 // narrowPipeline accepts a request only after the previous response has been consumed.
 type narrowPipeline struct{ answers chan raft.AppendFuture }
 
 func (n narrowPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	c := &pipelineCall{args: args, resp: resp, complete: make(chan struct{})}
+	c := answered{args, resp}
 	resp.Success = true
-	close(c.complete)
 	n.answers <- c
 	return c, nil
 }
@@ -413,7 +297,6 @@ func TestPipelineReadsResponsesRaftDoesNotConsume(t *testing.T) {
 		transport := newTransport(&nullTransport{})
 		defer transport.Close()
 		p := newPipeline(narrowPipeline{make(chan raft.AppendFuture)}, transport, "other")
-		go p.responseLoop()
 		defer p.Close()
 		for i := range uint64(5) {
 			args := &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: i, Entries: []*raft.Log{{Index: i + 1, Term: 1}}}
@@ -425,96 +308,6 @@ func TestPipelineReadsResponsesRaftDoesNotConsume(t *testing.T) {
 			if f := <-p.Consumer(); f.Request().PrevLogEntry != i || !f.Response().Success || f.Error() != nil {
 				t.Fatalf("answer %d: %+v, %+v", i, f.Request(), f.Response())
 			}
-		}
-	})
-}
-
-// manualPipeline is a pipeline whose remote end is the test.
-type manualPipeline struct {
-	requests chan *pipelineCall
-	answers  chan raft.AppendFuture
-	broken   error // returned for the next request
-}
-
-func (h *manualPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	c := &pipelineCall{args: args, resp: resp, complete: make(chan struct{})}
-	close(c.complete)
-	h.requests <- c
-	return c, h.broken
-}
-
-func (h *manualPipeline) Consumer() <-chan raft.AppendFuture { return h.answers }
-func (h *manualPipeline) Close() error                       { return nil }
-
-// aheadOnce returns a pipeline on which entry 1 was accepted and entry 2 was sent ahead.
-func aheadOnce(t *testing.T, broken error) (p *pipeline, wire *manualPipeline) {
-	t.Helper()
-	transport := newTransport(&nullTransport{})
-	t.Cleanup(func() { _ = transport.Close() })
-	wire = &manualPipeline{requests: make(chan *pipelineCall, 2), answers: make(chan raft.AppendFuture)}
-	p = newPipeline(wire, transport, "other")
-	t.Cleanup(func() { _ = p.Close() })
-	go p.responseLoop()
-	go p.sendAheadLoop()
-	p.ask(t, 1)
-	wire.answer(true)
-	<-p.Consumer()
-	wire.broken = broken
-	p.queueAhead(requestFor(2))
-	synctest.Wait()
-	return p, wire
-}
-
-func requestFor(index uint64) *raft.AppendEntriesRequest {
-	return &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: index - 1, Entries: []*raft.Log{{Index: index, Term: 1}}}
-}
-
-// ask makes raft's request for one entry.
-func (p *pipeline) ask(t *testing.T, index uint64) {
-	t.Helper()
-	if _, err := p.AppendEntries(requestFor(index), new(raft.AppendEntriesResponse)); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func (h *manualPipeline) answer(accepted bool) {
-	c := <-h.requests
-	*c.resp = raft.AppendEntriesResponse{Term: 1, Success: accepted}
-	h.answers <- c
-}
-
-// Raft waits for the result of entries sent ahead, so it must get one even if they were rejected or no response will
-// come.
-func TestRejectedEntrySentAheadFailsRaftRequest(t *testing.T) {
-	for _, broken := range []error{nil, errors.New("the connection is gone")} {
-		synctest.Test(t, func(t *testing.T) {
-			p, wire := aheadOnce(t, broken)
-			p.ask(t, 2)
-			if broken == nil {
-				wire.answer(false)
-			}
-			select {
-			case f := <-p.Consumer():
-				if f.Request().Entries[0].Index != 2 || f.Response().Success {
-					t.Fatalf("%+v got the response %+v", f.Request(), f.Response())
-				}
-			case <-time.After(time.Hour):
-				t.Fatal("raft got no response")
-			}
-		})
-	}
-}
-
-// This is why reads must not rely on the leader timeout: raft treats an old response as if it had just arrived.
-func TestResponseToEntrySentAheadCanBeStale(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p, wire := aheadOnce(t, nil)
-		wire.answer(true)
-		time.Sleep(hungWriteTimeout) // the follower is silent while the local write continues
-		asked := time.Now()
-		p.ask(t, 2)
-		if f := <-p.Consumer(); !f.Response().Success || !f.Start().Equal(asked) || time.Since(asked) > 0 || len(wire.requests) > 0 {
-			t.Errorf("raft has waited for %v: %+v", time.Since(f.Start()), f.Response())
 		}
 	})
 }

@@ -146,13 +146,11 @@ func raftConfig(c Config, id raft.ServerID) *raft.Config {
 	rc.LocalID = id
 	rc.HeartbeatTimeout = c.RaftTimeout
 	rc.ElectionTimeout = c.RaftTimeout
-	// The leader timeout equals the election timeout. A shorter one would depose a leader with slow responses: a CPU quota of
-	// 0.1 cores delays each process on the path by 90 ms.
+	// A leader steps down if it has not heard from a majority for the election timeout. A shorter time would depose one
+	// with slow responses: a CPU quota of 0.1 cores delays each process on the path by 90 ms.
 	//
-	// Reads must use a read barrier and never rely on the leader timeout, for three reasons. Voters ignore it when a candidate
-	// was told to campaign (by a leadership transfer or by elector). Raft measures it from when a response arrives, not
-	// from when the request was sent. And for entries sent ahead (see pipeline), raft sees the response only after its
-	// own write, so the response may be older than raft thinks.
+	// Reads must use a read barrier and never rely on this timeout. Voters ignore it when a candidate was told to
+	// campaign, and raft measures it from when a response arrives, not from when the request was sent.
 	rc.LeaderLeaseTimeout = c.RaftTimeout
 	rc.CommitTimeout = min(rc.CommitTimeout, c.RaftTimeout/4)
 	rc.MaxAppendEntries = 64

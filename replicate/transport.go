@@ -37,8 +37,7 @@ type transport struct {
 	loading func() bool
 	peers   sync.Map // raft.ServerID → *peerState
 
-	pipelines sync.Map                 // set of open *pipeline
-	demotion  atomic.Pointer[demotion] // the latest configuration entry, if it demotes a voter
+	demotion atomic.Pointer[demotion] // the latest configuration entry, if it demotes a voter
 
 	onVoteRefused atomic.Pointer[func(*raft.RequestVoteRequest)] // called when the local raft refuses a vote
 	consumer      chan raft.RPC
@@ -106,10 +105,7 @@ func (t *transport) spawn(f func()) {
 // before starting raft, and give raft the result.
 func (t *transport) watchLog(log raft.LogStore) raft.LogStore {
 	t.log = &watchedLog{LogStore: log, insync: t.insync, tracer: t.tracer, clockBase: time.Now()}
-	t.log.beforeWrite = func(previous raft.Log, entries []*raft.Log) {
-		t.sendAhead(previous, entries)
-		t.trackDemotion(entries)
-	}
+	t.log.beforeWrite = t.trackDemotion
 	return t.log
 }
 
@@ -163,7 +159,6 @@ type sentRequest struct {
 	barrierStamp  uint64 // value of readBarriers.lastStamp
 	prevLastIndex uint64 // our last index when the previous request to this replica was sent, or noIndex
 	sentAt        time.Time
-	call          *pipelineCall // the pipelined call to complete; nil if raft must not see the response
 }
 
 // beginRequest records that a request is about to be sent.
@@ -258,41 +253,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 		}
 		return nil, err
 	}
-	p := newPipeline(inner, t, id)
-	t.pipelines.Store(p, nil)
-	go p.responseLoop()
-	go p.sendAheadLoop()
-	return p, nil
-}
-
-// sendAhead sends entries that the leader is about to write to all replicas that are caught up, so that the disks write
-// in parallel. Configuration entries are left to raft, which processes its own copy first. sendAhead runs on raft's
-// main goroutine, so leadership cannot change during the call.
-func (t *transport) sendAhead(previous raft.Log, entries []*raft.Log) {
-	term, leading := t.leadership()
-	if !leading || previous.Index+1 != entries[0].Index {
-		return
-	}
-	for _, e := range entries {
-		if e.Type != raft.LogCommand || e.Term != term {
-			return
-		}
-	}
-	var args *raft.AppendEntriesRequest
-	t.pipelines.Range(func(p, _ any) bool {
-		if args == nil {
-			args = &raft.AppendEntriesRequest{
-				RPCHeader:         t.header(),
-				Term:              term,
-				PrevLogEntry:      previous.Index,
-				PrevLogTerm:       previous.Term,
-				Entries:           entries,
-				LeaderCommitIndex: t.raft.Load().CommitIndex(),
-			}
-		}
-		p.(*pipeline).queueAhead(args)
-		return true
-	})
+	return newPipeline(inner, t, id), nil
 }
 
 // InstallSnapshot implements raft.Transport. A replica that accepts a snapshot has everything up to its last index.

@@ -17,11 +17,9 @@ type watchedLog struct {
 	raft.LogStore
 	insync      *insyncSet
 	tracer      *tracing.Tracer
-	beforeWrite func(previous raft.Log, entries []*raft.Log) // may be nil
-	metrics     *tracing.Metrics                             // records write latency
-	// index and term of the last entry written; zero if that write failed
-	lastWritten raft.Log
-	clockBase   time.Time // reference point for writeStart, on the monotonic clock
+	beforeWrite func(entries []*raft.Log) // may be nil
+	metrics     *tracing.Metrics          // records write latency
+	clockBase   time.Time                 // reference point for writeStart, on the monotonic clock
 	// start of the current write, in nanoseconds after clockBase; 0 if idle
 	writeStart atomic.Int64
 
@@ -36,9 +34,8 @@ func (l *watchedLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raf
 // StoreLogs stores entries. Raft calls it from one goroutine at a time.
 func (l *watchedLog) StoreLogs(entries []*raft.Log) error {
 	if l.beforeWrite != nil && len(entries) > 0 {
-		l.beforeWrite(l.lastWritten, entries)
+		l.beforeWrite(entries)
 	}
-	l.lastWritten = raft.Log{}
 	startTime := time.Since(l.clockBase)
 	l.writeStart.Store(max(1, int64(startTime)))
 	err := l.LogStore.StoreLogs(entries)
@@ -51,7 +48,6 @@ func (l *watchedLog) StoreLogs(entries []*raft.Log) error {
 	}
 	now, last := time.Now(), entries[len(entries)-1]
 	l.metrics.Observe(tracing.FsyncTime, now.Sub(l.clockBase)-startTime)
-	l.lastWritten = raft.Log{Index: last.Index, Term: last.Term}
 	l.insync.recordAppend(entries[0].Index, last.Index, now)
 	for _, e := range entries {
 		if e.Type == raft.LogConfiguration {

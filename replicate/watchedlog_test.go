@@ -95,7 +95,7 @@ func (h timeoutNowRecorder) TimeoutNow(id raft.ServerID, target raft.ServerAddre
 	return h.InmemTransport.TimeoutNow(id, target, args, resp)
 }
 
-// One follower has the entries that the leader is still writing. The other cannot be elected without its vote.
+// A follower that lacks the last entry could not get the vote of the one that has it.
 func TestHungLeaderTriesMostUpToDateVoterFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		offered := make(chan raft.ServerID, 2)
@@ -106,17 +106,14 @@ func TestHungLeaderTriesMostUpToDateVoterFirst(t *testing.T) {
 		old, behind, ahead := c.members[0], c.members[1], c.members[2]
 		before := c.apply(old)
 		wait.For(c.T, "all have it", func() bool { return behind.log.last() == before && ahead.log.last() == before })
+		behind.log.shut()
+		c.apply(old)
 		old.log.shut()
-		c.net.set(c.net.cut, true, link{old.id, behind.id})
-		stuck := old.raft.Apply([]byte("ahead"), 0)
-		wait.For(c.T, "one other has it", func() bool { return ahead.log.last() > before })
-		c.net.set(c.net.cut, false, link{old.id, behind.id})
-		if got := behind.log.last(); got != before {
-			c.Fatalf("the other has %d entries, too", got)
-		}
+		stuck := old.raft.Apply([]byte("stuck"), 0)
 		if first := <-offered; first != ahead.id {
 			c.Errorf("%s was asked first", first)
 		}
+		behind.log.open()
 		if leader := c.another(old); leader != ahead {
 			c.Errorf("%s leads", leader.id)
 		}
