@@ -78,11 +78,11 @@ func (b *bench) compare(sidecars int) error {
 		row(fmt.Sprintf("%d sidecars, %d connections: CPU per commit", sidecars, connections),
 			fmt.Sprintf("%.0f µs", median(both[0].cost)),
 			fmt.Sprintf("%.0f µs", median(both[1].cost)),
-			fmt.Sprintf("× %.2f", median(both[1].cost)/median(both[0].cost)), "")
+			fmt.Sprintf("× %.2f", median(both[1].cost)/median(both[0].cost)))
 		for _, q := range []float64{0.5, 0.99, 0.999} {
 			before, now := quantile(both[0].latencies, q), quantile(both[1].latencies, q)
 			row(fmt.Sprintf("  p%g", 100*q), before.Round(time.Microsecond).String(),
-				now.Round(time.Microsecond).String(), fmt.Sprintf("× %.2f", now.Seconds()/before.Seconds()), "")
+				now.Round(time.Microsecond).String(), fmt.Sprintf("× %.2f", now.Seconds()/before.Seconds()))
 		}
 		both[0].cost, both[0].latencies, both[1].cost, both[1].latencies = nil, nil, nil, nil
 	}
@@ -115,10 +115,10 @@ func (b *bench) compareData(both ...*lab.Sidecar) error {
 		}
 	}
 	row("RSS, idle", fmt.Sprintf("%.1f MB", resident[0]), fmt.Sprintf("%.1f MB", resident[1]),
-		fmt.Sprintf("× %.2f", resident[1]/resident[0]), "")
+		fmt.Sprintf("× %.2f", resident[1]/resident[0]))
 	before, now := median(speeds[0]), median(speeds[1])
 	row("consume throughput", fmt.Sprintf("%.0f MB/s", before), fmt.Sprintf("%.0f MB/s", now),
-		fmt.Sprintf("× %.2f", now/before), "")
+		fmt.Sprintf("× %.2f", now/before))
 	return nil
 }
 

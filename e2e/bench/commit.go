@@ -52,15 +52,12 @@ func (b *bench) commitOver(connections int) error {
 		rate[i] = float64(len(latencies[i])) / b.duration.Seconds()
 		cost = float64((after - before).Microseconds()) / float64(len(latencies[i]))
 	}
-	label, target := fmt.Sprintf("OffsetCommit, %d connections", connections), ""
-	if connections > 1 {
-		target = "≥ 1"
-	}
-	row(label, fmt.Sprintf("%.0f/s", rate[0]), fmt.Sprintf("%.0f/s", rate[1]), fmt.Sprintf("× %.2f", rate[1]/rate[0]), target)
+	label := fmt.Sprintf("OffsetCommit, %d connections", connections)
+	row(label, fmt.Sprintf("%.0f/s", rate[0]), fmt.Sprintf("%.0f/s", rate[1]), fmt.Sprintf("× %.2f", rate[1]/rate[0]))
 	for _, q := range []float64{0.5, 0.99, 0.999} {
-		row(fmt.Sprintf("  p%g", 100*q), quantile(latencies[0], q).String(), quantile(latencies[1], q).String(), "", "")
+		row(fmt.Sprintf("  p%g", 100*q), quantile(latencies[0], q).String(), quantile(latencies[1], q).String(), "")
 	}
-	row("  sidecar CPU per commit", "", fmt.Sprintf("%.1f µs", cost), "", "")
+	row("  sidecar CPU per commit", "", fmt.Sprintf("%.1f µs", cost), "")
 	return nil
 }
 

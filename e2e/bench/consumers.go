@@ -29,14 +29,13 @@ func (b *bench) consumers() error {
 	}
 	for i, c := range []struct {
 		what    []string
-		target  string
 		measure func(addr, group string) ([]time.Duration, error)
 	}{
-		{nil, "", joinAndLeave}, // warm-up: Kafka creates __consumer_offsets
-		{[]string{"10 members start", "  one joins", "  one leaves"}, "≤ 2 heartbeat intervals", joinAndLeave},
-		{[]string{"1,000 members form a group"}, "≤ 10 s", formLargeGroup},
-		{[]string{"kill, restart after 1 s, KIP-848"}, "≤ 3 s", killAndRestart(kgo.ServerSideBalancer())},
-		{[]string{"kill, restart after 1 s, classic"}, "≤ 3 s", killAndRestart()},
+		{nil, joinAndLeave}, // warm-up: Kafka creates __consumer_offsets
+		{[]string{"10 members start", "  one joins", "  one leaves"}, joinAndLeave},
+		{[]string{"1,000 members form a group"}, formLargeGroup},
+		{[]string{"kill, restart after 1 s, KIP-848"}, killAndRestart(kgo.ServerSideBalancer())},
+		{[]string{"kill, restart after 1 s, classic"}, killAndRestart()},
 	} {
 		var took [2][]time.Duration
 		for side, addr := range []string{b.kafka.Addrs(), b.sidecar.Addr()} {
@@ -46,7 +45,7 @@ func (b *bench) consumers() error {
 			}
 		}
 		for j, what := range c.what {
-			row(what, fmt.Sprintf("%.2f s", took[0][j].Seconds()), fmt.Sprintf("%.2f s", took[1][j].Seconds()), "", c.target)
+			row(what, fmt.Sprintf("%.2f s", took[0][j].Seconds()), fmt.Sprintf("%.2f s", took[1][j].Seconds()), "")
 		}
 	}
 	return b.commitsNextToWideGroup()
@@ -70,7 +69,7 @@ func (b *bench) commitsNextToWideGroup() error {
 			slices.Sort(all)
 			return fmt.Sprintf("%.1f / %.0f ms", all[len(all)*99/100].Seconds()*1000, all[len(all)-1].Seconds()*1000)
 		}
-		row(what, show(took[0][i]), show(took[1][i]), "", "≤ 50 ms")
+		row(what, show(took[0][i]), show(took[1][i]), "")
 	}
 	return nil
 }

@@ -32,10 +32,10 @@ func (b *bench) copies() error {
 			}
 			all = append(all, mb)
 		}
-		row(what, "", fmt.Sprintf("%.0f MB", slices.Min(all)), fmt.Sprintf("%.0f MB", slices.Max(all)), "")
+		row(what, "", fmt.Sprintf("%.0f MB", slices.Min(all)), fmt.Sprintf("%.0f MB", slices.Max(all)))
 		return nil
 	}
-	row("three sidecars", "", "min", "max", "")
+	row("three sidecars", "", "min", "max")
 	active, err := c.Active()
 	if err != nil {
 		return err

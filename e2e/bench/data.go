@@ -70,8 +70,8 @@ func (b *bench) latency() error {
 		return err
 	}
 	direct, proxied := quantile(latencies[0], 0.5), quantile(latencies[1], 0.5)
-	row("produce of 100 bytes, p50", direct.String(), proxied.String(), "+"+(proxied-direct).String(), "≤ +60 µs")
-	row("produce of 100 bytes, p99", quantile(latencies[0], 0.99).String(), quantile(latencies[1], 0.99).String(), "", "")
+	row("produce of 100 bytes, p50", direct.String(), proxied.String(), "+"+(proxied-direct).String())
+	row("produce of 100 bytes, p99", quantile(latencies[0], 0.99).String(), quantile(latencies[1], 0.99).String(), "")
 	return nil
 }
 
@@ -128,16 +128,16 @@ func (b *bench) data() error {
 			}
 		}
 	}
-	ratio := func(what string, all [2][]float64, target string) {
+	ratio := func(what string, all [2][]float64) {
 		direct, proxied := median(all[0]), median(all[1])
 		row(what, fmt.Sprintf("%.0f MB/s", direct), fmt.Sprintf("%.0f MB/s", proxied),
-			fmt.Sprintf("× %.2f", proxied/direct), target)
+			fmt.Sprintf("× %.2f", proxied/direct))
 	}
-	ratio("consume throughput", read, "≥ 0.80")
-	ratio("produce throughput", write, "≥ 0.95")
-	row("sidecar CPU per GB consumed", "", fmt.Sprintf("%.2f s", median(readCPU)), "", "≤ 0.5 s")
-	row("sidecar CPU per GB produced", "", fmt.Sprintf("%.2f s", median(writeCPU)), "", "≤ 0.5 s")
-	row("bytes of 1 MiB fetches spliced", "", percent(median(spliced)), "", "≥ 95 %")
+	ratio("consume throughput", read)
+	ratio("produce throughput", write)
+	row("sidecar CPU per GB consumed", "", fmt.Sprintf("%.2f s", median(readCPU)), "")
+	row("sidecar CPU per GB produced", "", fmt.Sprintf("%.2f s", median(writeCPU)), "")
+	row("bytes of 1 MiB fetches spliced", "", percent(median(spliced)), "")
 	return nil
 }
 

@@ -29,7 +29,7 @@ func (b *bench) failover() error {
 	for i, label := range []string{"coordinator killed, shortest pause", "  p50", "  longest"} {
 		q := float64(i) / 2
 		row(label, quantile(direct, q).Round(time.Millisecond).String(),
-			quantile(proxied, q).Round(time.Millisecond).String(), "", "")
+			quantile(proxied, q).Round(time.Millisecond).String(), "")
 	}
 	return nil
 }

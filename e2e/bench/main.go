@@ -1,5 +1,5 @@
 // Command bench runs the same load against a real Kafka broker and against a sidecar in front of it, and prints the
-// results next to the project's targets. Ratios come from a single run. Absolute numbers depend on the machine.
+// results. Ratios come from a single run. Absolute numbers depend on the machine.
 //
 //	go run ./e2e/bench                  the default benchmarks, about four minutes
 //	go run ./e2e/bench -only commit     one benchmark
@@ -119,7 +119,7 @@ func run(only, other, mode string, duration time.Duration) error {
 	}
 	defer func() { b.sidecar.Kill() }()
 	if only != "tls" { // it has its own columns
-		row("", "Kafka", "sidecar", "result", "target")
+		row("", "Kafka", "sidecar", "result")
 	}
 	for _, p := range parts {
 		if only != "" && p.name != only || only == "" && p.long {
@@ -133,8 +133,8 @@ func run(only, other, mode string, duration time.Duration) error {
 }
 
 // row prints one line of the table.
-func row(label, direct, proxied, result, target string) {
-	fmt.Printf("%-44s %14s %14s %16s  %s\n", label, direct, proxied, result, target)
+func row(label, direct, proxied, result string) {
+	fmt.Printf("%-44s %14s %14s %16s\n", label, direct, proxied, result)
 }
 
 func quantile(all []time.Duration, q float64) time.Duration {
@@ -157,7 +157,7 @@ func (b *bench) idle() error {
 	if err != nil {
 		return err
 	}
-	row("RSS, idle", "", fmt.Sprintf("%.1f MB", mb), "", "≤ 40 MB")
+	row("RSS, idle", "", fmt.Sprintf("%.1f MB", mb), "")
 	return nil
 }
 
@@ -181,7 +181,7 @@ func (b *bench) start() error {
 		s.Kill()
 	}
 	row("ready with an empty store, worst of 20 starts", "", quantile(all, 1).Round(time.Millisecond).String(),
-		"p50 "+quantile(all, 0.5).Round(time.Millisecond).String(), "≤ 300 ms")
+		"p50 "+quantile(all, 0.5).Round(time.Millisecond).String())
 	return nil
 }
 

@@ -78,12 +78,12 @@ func (b *bench) runWithMemoryLimit(name, mode string, load lab.CommitLoad) error
 	lasted := time.Since(start)
 	peak, _ := cgroup.Peak()
 	row(name+", 256 MiB", "", fmt.Sprintf("%d commits", result.Commits),
-		fmt.Sprintf("%d failed", result.Failures()), "0 failed")
-	row("  p50, p99, slowest", "", quantile(result.Latencies, 0.5).Round(time.Millisecond).String(),
+		fmt.Sprintf("%d failed", result.Failures()))
+	row("  p50, p99, slowest", quantile(result.Latencies, 0.5).Round(time.Millisecond).String(),
 		quantile(result.Latencies, 0.99).Round(time.Millisecond).String(),
 		quantile(result.Latencies, 1).Round(time.Millisecond).String())
 	if killed, _ := cgroup.OOMKills(); killed > 0 || !s.Alive() {
-		row("  sidecar died after", "", lasted.Round(time.Second).String(), fmt.Sprintf("%d killed", killed), "")
+		row("  sidecar died after", "", lasted.Round(time.Second).String(), fmt.Sprintf("%d killed", killed))
 		return nil
 	}
 	used, err := cpuTime(s.Cmd.Process.Pid)
@@ -94,18 +94,18 @@ func (b *bench) runWithMemoryLimit(name, mode string, load lab.CommitLoad) error
 	if err != nil {
 		return err
 	}
-	row("  peak memory with page cache; RSS", "", fmt.Sprintf("%.0f MB", float64(peak)/1e6), fmt.Sprintf("%.0f MB", mb), "")
+	row("  peak memory with page cache; RSS", "", fmt.Sprintf("%.0f MB", float64(peak)/1e6), fmt.Sprintf("%.0f MB", mb))
 	row("  CPU", "", fmt.Sprintf("%.2f cores", used.Seconds()/lasted.Seconds()),
-		fmt.Sprintf("%.0f µs/offset", float64(used.Microseconds())/float64(max(1, result.Commits*load.Partitions))), "")
+		fmt.Sprintf("%.0f µs/offset", float64(used.Microseconds())/float64(max(1, result.Commits*load.Partitions))))
 	if err := load.Verify(result); err != nil {
-		row("  offsets", "", "WRONG", err.Error(), "")
+		row("  offsets", "", "WRONG", err.Error())
 	}
 	start = time.Now()
 	if _, err := s.Terminate(); err != nil {
-		row("  SIGTERM", "", "no exit", err.Error(), "")
+		row("  SIGTERM", "", "no exit", err.Error())
 		return nil
 	}
-	row("  SIGTERM to exit", "", time.Since(start).Round(time.Millisecond).String(), "", "")
+	row("  SIGTERM to exit", "", time.Since(start).Round(time.Millisecond).String(), "")
 	return nil
 }
 
@@ -157,10 +157,10 @@ func (b *bench) keys() error {
 			return err
 		}
 		row(fmt.Sprintf("%d offsets: CPU per OffsetCommit, p99", groups*manyOffsets), "",
-			fmt.Sprintf("%.1f µs", cost[len(cost)-1]), quantile(all, 0.99).String(), "")
-		row("  RSS; time to commit them all", "", fmt.Sprintf("%.0f MB", mb), took.Round(10*time.Millisecond).String(), "")
+			fmt.Sprintf("%.1f µs", cost[len(cost)-1]), quantile(all, 0.99).String())
+		row("  RSS; time to commit them all", "", fmt.Sprintf("%.0f MB", mb), took.Round(10*time.Millisecond).String())
 	}
-	row("  CPU ratio, 1M to 10,000 offsets", "", "", fmt.Sprintf("× %.2f", cost[1]/cost[0]), "≤ 1.5")
+	row("  CPU ratio, 1M to 10,000 offsets", "", "", fmt.Sprintf("× %.2f", cost[1]/cost[0]))
 	if status, err := s.Terminate(); err != nil || status != 0 {
 		return errors.Join(err, fmt.Errorf("the sidecar exited with status %d", status))
 	}
@@ -184,8 +184,8 @@ func (b *bench) keys() error {
 		return err
 	}
 	row("ready with 1M offsets: after SIGTERM; kill", "", starts[0].Round(10*time.Millisecond).String(),
-		slices.Max(starts[1:]).Round(10*time.Millisecond).String(), "≤ 3 s")
-	row("  RSS after the restart", "", fmt.Sprintf("%.0f MB", mb), "", "≤ 300 MB")
+		slices.Max(starts[1:]).Round(10*time.Millisecond).String())
+	row("  RSS after the restart", "", fmt.Sprintf("%.0f MB", mb), "")
 	return nil
 }
 
@@ -214,13 +214,13 @@ func (b *bench) groups() error {
 	start := time.Now()
 	result := load.Run(context.Background(), 0)
 	row("10,000 groups that are used once", "", time.Since(start).Round(time.Second).String(),
-		fmt.Sprintf("%d failed", result.Failures()), "")
+		fmt.Sprintf("%d failed", result.Failures()))
 	time.Sleep(2 * time.Minute)
 	after, err := residentMB(s.Cmd.Process.Pid)
 	if err != nil {
 		return err
 	}
-	row("  RSS before, and two minutes later", "", fmt.Sprintf("%.0f MB", before), fmt.Sprintf("%.0f MB", after), "+ 30 MB")
+	row("  RSS before, and two minutes later", "", fmt.Sprintf("%.0f MB", before), fmt.Sprintf("%.0f MB", after))
 	return nil
 }
 

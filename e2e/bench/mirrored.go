@@ -49,14 +49,14 @@ func (b *bench) mirrorMillion(build string, command func(*exec.Cmd)) error {
 		return fmt.Errorf("verify the mirrored offsets: %w", err)
 	}
 	row(build+" build: commit and mirror 1M offsets", "", time.Since(start).Round(time.Second).String(),
-		fmt.Sprintf("%d failed", result.Failures()), "")
+		fmt.Sprintf("%d failed", result.Failures()))
 	time.Sleep(memoryFreeDelay)
-	for _, stat := range [][3]string{{"peak RSS", "VmHWM:"}, {"RSS when idle", "VmRSS:", "≤ 300 MB"}, {"of which file-backed", "RssFile:"}} {
+	for _, stat := range [][2]string{{"peak RSS", "VmHWM:"}, {"RSS when idle", "VmRSS:"}, {"of which file-backed", "RssFile:"}} {
 		mb, err := statusMB(s.Cmd.Process.Pid, stat[1])
 		if err != nil {
 			return err
 		}
-		row("  "+stat[0], "", fmt.Sprintf("%.0f MB", mb), "", stat[2])
+		row("  "+stat[0], "", fmt.Sprintf("%.0f MB", mb), "")
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func (b *bench) pipeline() error {
 		}
 		p50 = append(p50, quantile(took, 0.5))
 	}
-	row(fmt.Sprintf("%d pipelined requests, p50", count), p50[0].String(), p50[1].String(), "", "")
+	row(fmt.Sprintf("%d pipelined requests, p50", count), p50[0].String(), p50[1].String(), "")
 	return nil
 }
 

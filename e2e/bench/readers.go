@@ -77,7 +77,7 @@ func (b *bench) readerDelays() error {
 		}
 		where := map[bool]string{true: "the active sidecar", false: "a follower"}[s == active]
 		row("commit to reader at "+where+", p50, p99", "", quantile(took, 0.5).String(),
-			quantile(took, 0.99).String(), "≤ 5 ms")
+			quantile(took, 0.99).String())
 	}
 	return nil
 }
@@ -139,8 +139,8 @@ func (b *bench) readersCost(addr string) error {
 	}
 	without, with := median(rates[0]), median(rates[1])
 	row("commits without readers, and with 20", fmt.Sprintf("%.0f/s", without),
-		fmt.Sprintf("%.0f/s", with), fmt.Sprintf("× %.2f", with/without), "≥ 0.9")
-	row("  share of commits that readers received", "", percent(float64(read.Load())/float64(expected)), "", "")
+		fmt.Sprintf("%.0f/s", with), fmt.Sprintf("× %.2f", with/without))
+	row("  share of commits that readers received", "", percent(float64(read.Load())/float64(expected)), "")
 	return nil
 }
 
@@ -170,6 +170,6 @@ func readWholeLog(addr string) error {
 			}
 		})
 	}
-	row("a million keys read from offset 0", "", time.Since(start).Round(10*time.Millisecond).String(), "", "≤ 10 s")
+	row("a million keys read from offset 0", "", time.Since(start).Round(10*time.Millisecond).String(), "")
 	return nil
 }

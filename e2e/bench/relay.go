@@ -10,10 +10,7 @@ import (
 	"syscall"
 )
 
-const (
-	relayChunk = 256 << 10
-	maxRecord  = 5 + 18<<10
-)
+const relayChunk = 256 << 10
 
 // runRelay runs the minimal TLS relay that is the tls benchmark's baseline. It accepts plaintext on loopback, prints
 // its address, and copies frames to and from a broker's TLS listener. Unlike the sidecar, it keeps 1 MiB of buffers
@@ -42,8 +39,8 @@ func runRelay(broker string) error {
 		}
 		out := bufio.NewWriterSize(conn, relayChunk+4096)
 		socket.out = out
-		go copyFrames(secured, client, func(int) {}, out.Flush)
-		go copyFrames(client, secured, lowWaterOf(conn), func() error { return nil })
+		go copyFrames(secured, client, out.Flush)
+		go copyFrames(client, secured, func() error { return nil })
 	}
 }
 
@@ -56,20 +53,15 @@ type bufferedConn struct {
 func (c *bufferedConn) Read(p []byte) (int, error)  { return c.in.Read(p) }
 func (c *bufferedConn) Write(p []byte) (int, error) { return c.out.Write(p) }
 
-// copyFrames copies frames in full chunks until either connection fails. Before each read, it tells
-// expect how many bytes the frame has left.
-func copyFrames(dst, src net.Conn, expect func(left int), flush func() error) {
+// copyFrames copies frames in full chunks until either connection fails.
+func copyFrames(dst, src net.Conn, flush func() error) {
 	defer func() { _ = dst.Close() }()
 	buf := make([]byte, relayChunk)
 	for {
-		expect(4)
 		have, err := io.ReadFull(src, buf[:4])
 		for left := 4 + int(binary.BigEndian.Uint32(buf)); err == nil && left > 0; have = 0 {
 			chunk := buf[:min(left, len(buf))]
-			for n := 0; err == nil && have < len(chunk); have += n {
-				expect(left - have)
-				n, err = src.Read(chunk[have:])
-			}
+			_, err = io.ReadFull(src, chunk[have:])
 			if err == nil {
 				_, err = dst.Write(chunk)
 			}
@@ -80,18 +72,6 @@ func copyFrames(dst, src net.Conn, expect func(left int), flush func() error) {
 		}
 		if err != nil {
 			return
-		}
-	}
-}
-
-// lowWaterOf returns a function that keeps reads of conn blocked until two chunks have arrived, or all but the frame's
-// last record.
-func lowWaterOf(conn net.Conn) func(left int) {
-	current := 1
-	return func(left int) {
-		if n := max(1, min(left-maxRecord, 2*relayChunk)); n != current {
-			current = n
-			control(conn, func(fd int) { _ = syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_RCVLOWAT, n) })
 		}
 	}
 }

@@ -31,14 +31,14 @@ func (b *bench) replicated() error {
 	if _, err := runCommitters(b.kafka.Addrs(), 64, 3*b.duration); err != nil { // warm up Kafka's JIT
 		return err
 	}
-	if err := b.replicatedOver(cluster, 64, "≥ 0.8", ""); err != nil {
+	if err := b.replicatedOver(cluster, 64); err != nil {
 		return err
 	}
-	return b.replicatedOver(cluster, 1, "", "≤ 400 µs")
+	return b.replicatedOver(cluster, 1)
 }
 
 // replicatedOver prints the medians of the rounds.
-func (b *bench) replicatedOver(cluster *lab.Cluster, connections int, rateTarget, costTarget string) error {
+func (b *bench) replicatedOver(cluster *lab.Cluster, connections int) error {
 	turn := b.duration / 5
 	sidecars := &candidate{Cluster: cluster}
 	if err := sidecars.measure(connections, turn); err != nil { // create the groups
@@ -62,11 +62,11 @@ func (b *bench) replicatedOver(cluster *lab.Cluster, connections int, rateTarget
 	}
 	kafkaRate, rate := median(kafkaRates), median(rates)
 	row(fmt.Sprintf("OffsetCommit, 3 sidecars, %d connections", connections), fmt.Sprintf("%.0f/s", kafkaRate),
-		fmt.Sprintf("%.0f/s", rate), fmt.Sprintf("× %.2f", rate/kafkaRate), rateTarget)
+		fmt.Sprintf("%.0f/s", rate), fmt.Sprintf("× %.2f", rate/kafkaRate))
 	for _, q := range []float64{0.5, 0.99} {
 		row(fmt.Sprintf("  p%g", 100*q), quantile(kafka, q).Round(time.Microsecond).String(),
-			quantile(sidecars.latencies, q).Round(time.Microsecond).String(), "", "")
+			quantile(sidecars.latencies, q).Round(time.Microsecond).String(), "")
 	}
-	row("  CPU of all sidecars per commit", "", fmt.Sprintf("%.0f µs", median(sidecars.cost)), "", costTarget)
+	row("  CPU of all sidecars per commit", "", fmt.Sprintf("%.0f µs", median(sidecars.cost)), "")
 	return nil
 }

@@ -21,13 +21,13 @@ const (
 // of two franz-go members with default settings. The groups are mostly idle, so they run at the same time.
 func (b *bench) seek() error {
 	cases := []struct {
-		name, target, gapTarget string
-		opts                    []kgo.Opt
+		name string
+		opts []kgo.Opt
 		seekTimes
 	}{
-		{name: "KIP-848", target: "≤ 3 s", gapTarget: "no stop", opts: []kgo.Opt{kgo.ServerSideBalancer()}},
-		{name: "cooperative", target: "≤ 10 s"},
-		{name: "eager", target: "≤ 10 s", opts: []kgo.Opt{kgo.Balancers(kgo.RangeBalancer())}},
+		{name: "KIP-848", opts: []kgo.Opt{kgo.ServerSideBalancer()}},
+		{name: "cooperative"},
+		{name: "eager", opts: []kgo.Opt{kgo.Balancers(kgo.RangeBalancer())}},
 	}
 	var running sync.WaitGroup
 	errs := make([]error, len(cases))
@@ -43,9 +43,9 @@ func (b *bench) seek() error {
 		return fmt.Sprintf("%.2f / %.2f s", quantile(all, 0.5).Seconds(), quantile(all, 1).Seconds())
 	}
 	for _, c := range cases {
-		row(c.name+": seek to first record, p50 / max", "", show(c.seeks), "", c.target)
-		row("  longest gap in the other partitions", "", show(c.gaps), "", c.gapTarget)
-		row("  resume to first record", "", show(c.resumes), "", c.target)
+		row(c.name+": seek to first record, p50 / max", "", show(c.seeks), "")
+		row("  longest gap in the other partitions", "", show(c.gaps), "")
+		row("  resume to first record", "", show(c.resumes), "")
 	}
 	return nil
 }

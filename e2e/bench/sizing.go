@@ -60,7 +60,7 @@ func (b *bench) idleCluster() error {
 		case s == diskless:
 			label += ", --role client"
 		}
-		row(label, "", fmt.Sprintf("%.4f cores", cores[i]), fmt.Sprintf("%.0f MB", mb), "")
+		row(label, "", fmt.Sprintf("%.4f cores", cores[i]), fmt.Sprintf("%.0f MB", mb))
 	}
 	return nil
 }
@@ -93,7 +93,7 @@ func (b *bench) steadyCommits(mode string) error {
 	}
 	cancel()
 	row("10,000 offsets every 5 s, "+mode, "", fmt.Sprintf("%.4f cores", cores[0]),
-		fmt.Sprintf("%d failed", (<-done).Failures()), "0 failed")
+		fmt.Sprintf("%d failed", (<-done).Failures()))
 	return nil
 }
 

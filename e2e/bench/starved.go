@@ -49,10 +49,10 @@ func (b *bench) starved() error {
 		return err
 	}
 	row("three sidecars with 0.1 cores each", "", fmt.Sprintf("%d commits", result.Commits),
-		fmt.Sprintf("%d failed", result.Failures()), "0 failed")
-	row("  p50, p99, slowest", "", quantile(result.Latencies, 0.5).Round(time.Millisecond).String(),
+		fmt.Sprintf("%d failed", result.Failures()))
+	row("  p50, p99, slowest", quantile(result.Latencies, 0.5).Round(time.Millisecond).String(),
 		quantile(result.Latencies, 0.99).Round(time.Millisecond).String(),
 		quantile(result.Latencies, 1).Round(time.Millisecond).String())
-	row("  elections", "", fmt.Sprint(after.Term-before.Term), "", "0")
+	row("  elections", "", fmt.Sprint(after.Term-before.Term), "")
 	return nil
 }

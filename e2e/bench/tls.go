@@ -98,7 +98,6 @@ func (b *bench) tls() error {
 		fmt.Printf("  %d µs, %d µs\n",
 			quantile(h.latencies, 0.5).Microseconds(), quantile(h.latencies, 0.99).Microseconds())
 	}
-	fmt.Println("target with TLS upstream: ≤ 1.0 ms/MB")
 	return nil
 }
 

@@ -42,14 +42,14 @@ func (b *bench) transactions() error {
 	}
 	direct, proxied := median(rates[0]), median(rates[1])
 	row("transactions of 100 records with an offset", fmt.Sprintf("%.0f/s", direct),
-		fmt.Sprintf("%.0f/s", proxied), fmt.Sprintf("× %.2f", proxied/direct), "≥ 0.9")
+		fmt.Sprintf("%.0f/s", proxied), fmt.Sprintf("× %.2f", proxied/direct))
 	round := func(d time.Duration) string { return d.Round(100 * time.Microsecond).String() }
 	p50 := [2]time.Duration{quantile(runs[0].later, 0.5), quantile(runs[1].later, 0.5)}
 	row("later transactions, p50", round(p50[0]), round(p50[1]),
-		fmt.Sprintf("× %.2f", float64(p50[1])/float64(p50[0])), "")
+		fmt.Sprintf("× %.2f", float64(p50[1])/float64(p50[0])))
 	row("a group's first transaction, slowest", round(runs[0].first), round(runs[1].first),
-		"p50 + "+round(runs[1].first-p50[1]), "≤ p50 + 1 s")
-	row("aborted transactions", fmt.Sprint(runs[0].aborted), fmt.Sprint(runs[1].aborted), "", "0")
+		"p50 + "+round(runs[1].first-p50[1]))
+	row("aborted transactions", fmt.Sprint(runs[0].aborted), fmt.Sprint(runs[1].aborted), "")
 	return nil
 }
 
