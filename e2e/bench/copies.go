@@ -50,7 +50,7 @@ func (b *bench) copies() error {
 	if err := b.waitIdle(active.Cmd.Process.Pid); err != nil {
 		return err
 	}
-	time.Sleep(memoryFreeDelay)
+	time.Sleep(settleTime)
 	if err := memoryRow("  RSS when idle", residentMB); err != nil {
 		return err
 	}

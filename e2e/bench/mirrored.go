@@ -10,8 +10,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
-// memoryFreeDelay is how long a sidecar takes to return memory to the OS after a load.
-const memoryFreeDelay = 30 * time.Second
+// settleTime is how long a sidecar is left idle before its memory is measured.
+const settleTime = 30 * time.Second
 
 // mirrored measures a sidecar's memory while a million offsets are committed and mirrored, and afterwards. With
 // -against, it measures the other build first.
@@ -50,7 +50,7 @@ func (b *bench) mirrorMillion(build string, command func(*exec.Cmd)) error {
 	}
 	row(build+" build: commit and mirror 1M offsets", "", time.Since(start).Round(time.Second).String(),
 		fmt.Sprintf("%d failed", result.Failures()))
-	time.Sleep(memoryFreeDelay)
+	time.Sleep(settleTime)
 	for _, stat := range [][2]string{{"peak RSS", "VmHWM:"}, {"RSS when idle", "VmRSS:"}, {"of which file-backed", "RssFile:"}} {
 		mb, err := statusMB(s.Cmd.Process.Pid, stat[1])
 		if err != nil {

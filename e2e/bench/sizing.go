@@ -38,7 +38,7 @@ func (b *bench) idleCluster() error {
 	if err := c.Up(3); err != nil {
 		return err
 	}
-	time.Sleep(memoryFreeDelay)
+	time.Sleep(settleTime)
 	cores, err := b.coresUsed(c.Sidecars...)
 	if err != nil {
 		return err

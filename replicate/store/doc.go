@@ -57,8 +57,7 @@
 // # Memory
 //
 // Badger uses at least three memtables of 10 MiB each, and about a dozen table builders of 5 MiB each. With an
-// Options.Memory below 512 MiB there are fewer memtables and the tail is shorter. After a burst of writes, the store
-// returns free heap to the operating system.
+// Options.Memory below 512 MiB there are fewer memtables and the tail is shorter.
 //
 // # Concurrency
 //

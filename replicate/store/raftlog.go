@@ -42,7 +42,6 @@ type RaftLog struct {
 	maxFailedIndex uint64 // highest index that a failed StoreLogs may have written
 	suffixDeleted  bool   // a suffix was deleted and not yet replaced
 	bytes          int64  // encoded size of the entries from first to last
-	bytesWritten   int64  // encoded size of all entries stored since Open
 	cache          logCache
 }
 
@@ -70,13 +69,6 @@ func (l *RaftLog) Size() (entries uint64, bytes int64) {
 		return 0, 0
 	}
 	return l.last - l.first + 1, l.bytes
-}
-
-// totalBytesWritten returns the size of all entries stored since Open, including those deleted since.
-func (l *RaftLog) totalBytesWritten() int64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.bytesWritten
 }
 
 // GetLog reads the entry at index into out and verifies its checksum.
@@ -261,7 +253,6 @@ func (l *RaftLog) recordAppend(entries []*raft.Log, size int, oldLast uint64) {
 	}
 	l.last, l.lastStored, l.maxFailedIndex, l.suffixDeleted = last, last, last, false
 	l.bytes += int64(size)
-	l.bytesWritten += int64(size)
 	for _, e := range entries {
 		l.cache.put(e)
 	}

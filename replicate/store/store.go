@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -335,12 +334,11 @@ func (s *Store) fatal(err error) {
 }
 
 // maintenanceLoop does the periodic work until BeginClose: it flushes the tail, updates the watermark, creates the ballast
-// and the journal, checks the open-file limit, and frees memory after a burst of writes.
+// and the journal, and checks the open-file limit.
 func (s *Store) maintenanceLoop() {
 	tick := time.NewTicker(maintenanceInterval)
 	defer tick.Stop()
 	last := time.Now()
-	var load loadTracker
 	var marks watermarkUpdater
 	ticks := 0
 	for {
@@ -358,9 +356,6 @@ func (s *Store) maintenanceLoop() {
 			if err := s.openJournal(); err != nil {
 				s.log.Info("failed to create the journal", "err", err,
 					"hint", "commits are slower until the sidecar is restarted")
-			}
-			if load.tick(s.raftLog.totalBytesWritten()) {
-				debug.FreeOSMemory()
 			}
 			if time.Since(last) < flushInterval {
 				continue
