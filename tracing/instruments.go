@@ -12,6 +12,7 @@ import (
 	"go.opentelemetry.io/otel/metric"
 	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
 	"go.opentelemetry.io/otel/sdk/metric/exemplar"
+	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 )
 
 // meter creates the instruments of one provider.
@@ -73,7 +74,7 @@ func (t *Telemetry) addSeries(m *meter) {
 
 // addGroups adds the consumer group metrics, without the emulated families. Metrics that the OpenTelemetry Collector's
 // Kafka receiver also has use its names.
-func (t *Telemetry) addGroups(m *meter) {
+func (t *Telemetry) addGroups(m *meter, counters metricdata.Temporality) {
 	for _, s := range groupSeries {
 		if s.family != "" {
 			continue
@@ -89,7 +90,7 @@ func (t *Telemetry) addGroups(m *meter) {
 				}
 			})
 		}
-		if kindOf(s.name) == counter {
+		if kindOf(s.name) == counter && counters == metricdata.DeltaTemporality {
 			read = t.skipResets(read)
 		}
 		m.observe(kindOf(s.name), strings.Replace(s.name, "kafka_consumer_group_", "kafka.consumer_group.", 1), s.help, read)
@@ -97,7 +98,8 @@ func (t *Telemetry) addGroups(m *meter) {
 }
 
 // skipResets omits a group's counter from one collection when it has restarted from zero, after an activation or a
-// deletion. The SDK then forgets its last value, and does not export a negative delta.
+// deletion. The SDK then forgets its last value, and does not export a negative delta. For the same reason, a
+// group that returns to the metrics within one activation exports its whole count again.
 func (t *Telemetry) skipResets(read func(emitFunc)) func(emitFunc) {
 	var last map[attribute.KeyValue]float64 // by the group label
 	var lastActivation int64

@@ -147,7 +147,10 @@ func (l sdkLog) Info(_ int, text string, _ ...any) {
 	l.warnings.WarnLimited(text, 1, "OpenTelemetry", "err", text, "hint", "check the OTEL_ variables")
 }
 
-func (l sdkLog) Error(err error, text string, _ ...any) {
+func (l sdkLog) Error(err error, text string, fields ...any) {
+	if len(fields) > 1 && fields[0] == "environment variable" {
+		text = fmt.Sprintf("%v: %s", fields[1], text)
+	}
 	// These errors quote the endpoint or a header, which newCollector checks.
 	if !errors.As(err, new(*url.Error)) && !errors.As(err, new(url.EscapeError)) {
 		l.Info(0, fmt.Sprintf("%s: %v", text, err))

@@ -37,7 +37,7 @@ func (t *Telemetry) Push(ctx context.Context, node string, logger *slog.Logger) 
 	}
 	exporter.groups = sdkmetric.NewManualReader(sdkmetric.WithTemporalitySelector(exporter.Exporter.Temporality))
 	groups := t.newMeter(sdkmetric.WithReader(exporter.groups))
-	t.addGroups(groups)
+	t.addGroups(groups, exporter.Exporter.Temporality(sdkmetric.InstrumentKindObservableCounter))
 	// The provider of /metrics cannot be shared, because it is created before the node id is known.
 	res, _ := newResource(t.config.Version, node) // Tracer.Open logs this error
 	m := t.sidecarMeter(sdkmetric.WithResource(res), sdkmetric.WithReader(sdkmetric.NewPeriodicReader(exporter,

@@ -209,7 +209,7 @@ func TestEnvironmentConfiguresMetricsExport(t *testing.T) {
 		{"", "", 0, ""}, {"none", "", 0, ""}, {"prometheus", "", 0, ""}, {"otlp", "", 1, ""}, {"OTLP", "20000", 3, ""},
 		{"prometheus, otlp", "", 1, ""},
 		{"statsd", "", 0, "OTEL_METRICS_EXPORTER"}, {"statsd,otlp", "", 1, "OTEL_METRICS_EXPORTER"},
-		{"otlp", "1m", 1, "1m"}, {"otlp", "0", 1, "duration"},
+		{"otlp", "1m", 1, "OTEL_METRIC_EXPORT_INTERVAL"}, {"otlp", "0", 1, "OTEL_METRIC_EXPORT_INTERVAL"},
 	} {
 		runPush(t, func(t *testing.T, p *pushTest) {
 			if n := len(p.next()); n != c.perMinute {
@@ -256,6 +256,18 @@ func TestDeltasAddUpAcrossCounterResets(t *testing.T) {
 			t.Errorf("the deltas total %v", sum)
 		}
 	}, "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=delta")
+}
+
+func TestCumulativeCounterHasNoGapAtReset(t *testing.T) {
+	runPush(t, func(t *testing.T, p *pushTest) {
+		for _, commits := range []uint32{9, 1} {
+			p.PublishGroups(&Groups{Groups: []Group{{Name: "orders", Commits: commits}}})
+			points := byName(p.next()...)["offset_sidecar_group_commits_total"].GetSum().GetDataPoints()
+			if len(points) != 1 || points[0].GetAsDouble() != float64(commits) {
+				t.Errorf("got %v, want %d", points, commits)
+			}
+		}
+	})
 }
 
 // Each group has its own series until it is deleted, and every message stays within the size limit.
