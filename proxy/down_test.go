@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
@@ -15,7 +14,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/wire"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -299,30 +297,16 @@ func TestIdleCloseAfterProduceWithoutAcksKeepsTheClient(t *testing.T) {
 		c.receive()
 	})
 	t.Run("much later", func(t *testing.T) {
-		inBubble(t, func(t *testing.T, network *kfake.VirtualNetwork, config proxy.Config) {
-			ln, err := network.Listen("tcp", config.Upstream[0])
-			if err != nil {
-				t.Fatal(err)
-			}
-			b := &fakeBroker{id: 1, conns: map[net.Conn]struct{}{}}
-			b.handle.Store(&handle)
-			b.accept(ln)
-			defer b.kill()
-			s := start(t, config)
-			c := dialIn(t, network, config.Listen)
-			for id := range int32(10) {
-				c.sendBytes(frame(2, 0, id, nil))
-				c.receive()
-			}
-			c.sendBytes(largeProduce(0, 100))
-			time.Sleep(5 * time.Second)
-			b.closeConns()
-			synctest.Wait()
-			c.call(heartbeat("m"))
-			c.sendBytes(frame(2, 0, 11, nil))
-			c.receive()
-			s.stop()
-		})
+		b := newBroker(t, 1, handle)
+		s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
+		c := dial(t, s.Addrs()[1])
+		c.sendBytes(largeProduce(0, 100))
+		wait.For(t, "the request arrives", func() bool { return len(b.requests()) == 1 })
+		time.Sleep(4 * time.Second) // longer than noAckRejectWindow; only a real socket can be checked for a close
+		b.closeConns()
+		c.call(heartbeat("m"))
+		c.sendBytes(frame(2, 0, 11, nil))
+		c.receive()
 	})
 }
 

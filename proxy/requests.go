@@ -604,8 +604,7 @@ func (u *upload) begin() {
 
 func (u *upload) moved(n int, err error) error {
 	now := time.Now()
-	late := u.writeDeadline.Add(-u.conn.proxy.config.UpstreamTimeout / 8) // deadlines may fire a bit early
-	if errors.Is(err, os.ErrDeadlineExceeded) && now.Before(late) {
+	if errors.Is(err, os.ErrDeadlineExceeded) && now.Before(u.writeDeadline) {
 		err = nil // it was the client's read deadline
 	}
 	if err == nil {
