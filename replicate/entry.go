@@ -120,7 +120,7 @@ func decodeEntry(b []byte) (Entry, error) {
 		}
 		body = plain
 	default:
-		return Entry{}, fmt.Errorf("entry has format version %d, but this version supports up to %d; "+
+		return Entry{}, fmt.Errorf("entry has format version %d, but this sidecar supports up to %d; "+
 			"run the version that wrote it", version, entryCompressed)
 	}
 	d := decode.Reader{Rest: body}

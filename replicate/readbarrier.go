@@ -188,8 +188,8 @@ func (b *readBarriers) endTerm(term uint64) {
 	}
 }
 
-// checkStalled resolves barriers that no response will resolve. It fails them if raft stepped down because its leader timeout
-// expired, or if the local log write is stuck, in which case another leader is being elected. It completes them if
+// checkStalled resolves barriers that no response will resolve. It fails them if raft has stepped down for lack of a
+// quorum, or if the local log write is stuck, in which case another leader is being elected. It completes them if
 // removing an unresponsive voter has left a quorum among the rest.
 func (b *readBarriers) checkStalled() {
 	term, leading := b.leadership()

@@ -411,6 +411,27 @@ func (n *nullTransport) AppendEntries(_ raft.ServerID, _ raft.ServerAddress, arg
 	return nil
 }
 
+// fastPathSpy records whether it is given a heartbeat handler.
+type fastPathSpy struct {
+	*raft.InmemTransport
+	enabled *atomic.Bool
+}
+
+func (s fastPathSpy) SetHeartbeatHandler(func(raft.RPC)) { s.enabled.Store(true) }
+
+func TestHeartbeatFastPathIsOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var enabled atomic.Bool
+		c := startCluster(t, 3, 0, func(c *cluster, m *raftMember) raft.Transport {
+			return fastPathSpy{inMemory(c, m).(*raft.InmemTransport), &enabled}
+		})
+		defer c.close()
+		if enabled.Load() {
+			t.Error("raft has installed its heartbeat handler")
+		}
+	})
+}
+
 // This measures the transport's overhead per AppendEntries.
 func BenchmarkAppendEntriesThroughTheTransport(b *testing.B) {
 	inner := &nullTransport{consumer: make(chan raft.RPC)}

@@ -126,7 +126,7 @@ type call struct {
 	free     func() // frees the response's share of the memory budget
 }
 
-// Answer serves the local part of a request. The caller must call done once it has freed the response.
+// Answer serves the local part of a request. The caller must call done once it no longer uses the response.
 func (t *Topic) Answer(ctx context.Context, ours kmsg.Request, leader Leader) (_ kmsg.Response, done func()) {
 	return (&call{Topic: t, ctx: ctx, leader: leader}).answer(ours)
 }
