@@ -14,7 +14,7 @@ builds:
   - main: ./cmd/offset-sidecar
     targets: [linux_amd64, linux_arm64, darwin_amd64, darwin_arm64]
     env: [CGO_ENABLED=0]
-    flags: [-trimpath, -tags=grpcnotrace]
+    flags: [-trimpath, '-tags=grpcnotrace,urfave_cli_no_docs']
     ldflags: ["-s -w -X main.version={{ .Version }}"]
     mod_timestamp: "{{ .CommitTimestamp }}"
 

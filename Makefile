@@ -5,8 +5,8 @@ COMMIT ?= $(shell git describe --always --dirty --abbrev=12 --exclude '*' 2>/dev
 E2E = $(filter-out %/soak,$(shell go list -tags e2e ./e2e/...))
 
 # -s -w drops the debug information, which is a quarter of the binary. VERSION, if set, replaces the number.
-# grpcnotrace drops the debug pages of gRPC, which the sidecar does not serve.
-build: ; CGO_ENABLED=0 go build -trimpath -tags grpcnotrace -ldflags '-s -w -X main.version=$(VERSION) -X main.revision=$(COMMIT)' -o bin/offset-sidecar ./cmd/offset-sidecar
+# The tags drop the debug pages of gRPC and the man page generator, which the sidecar does not use.
+build: ; CGO_ENABLED=0 go build -trimpath -tags grpcnotrace,urfave_cli_no_docs -ldflags '-s -w -X main.version=$(VERSION) -X main.revision=$(COMMIT)' -o bin/offset-sidecar ./cmd/offset-sidecar
 # Builds the archives and the Helm chart in dist/, and publishes nothing. Needs goreleaser and helm.
 release:
 	rm -f bin/offset-sidecar-*.tgz
