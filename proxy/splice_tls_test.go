@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 )
 
@@ -90,11 +91,12 @@ func TestTLSSenderThatStopsWithinAFrame(t *testing.T) {
 		return new(frameMover).move(dst, &frameReader{conn: receiver}, 1<<20, untimed{})
 	}
 	_, _ = sender.Write([]byte("slow"))
-	for dst.written.String() != "slow" { // too few bytes to fill a chunk, but they are passed on
+	wait.For(t, "an incomplete chunk is passed on", func() bool {
 		if err := move(10 * time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatalf("got %v from a silent sender, want a timeout", err)
 		}
-	}
+		return dst.written.String() == "slow"
+	})
 	go func() { _ = sender.Close() }()
 	if err := move(time.Minute); err != io.ErrUnexpectedEOF {
 		t.Fatalf("got %v from a closed sender, want an unexpected EOF", err)

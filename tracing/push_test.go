@@ -45,7 +45,11 @@ func runPush(t *testing.T, test func(*testing.T, *pushTest), env ...string) {
 	p := &pushTest{Metrics: new(Metrics)}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Connection", "close") // leave no goroutine in the synctest bubble
-		message := decodeExport(t, r).ResourceMetrics[0]
+		data := decodeExport(t, r)
+		if data == nil {
+			return
+		}
+		message := data.ResourceMetrics[0]
 		if name, _ := p.reject.Load().(string); byName(message)[name] != nil {
 			w.WriteHeader(http.StatusRequestEntityTooLarge)
 			return
@@ -278,8 +282,12 @@ func TestMetricsOfManyGroupsAreSentInParts(t *testing.T) {
 			members, commits := 0, 0
 			for _, message := range p.next() {
 				all := byName(message)
-				n := len(all["kafka.consumer_group.members"].GetGauge().GetDataPoints())
-				if members += n; n > maxPointsPerExport {
+				members += len(all["kafka.consumer_group.members"].GetGauge().GetDataPoints())
+				n := 0
+				for _, m := range all {
+					n += len(m.GetGauge().GetDataPoints()) + len(m.GetSum().GetDataPoints()) + len(m.GetHistogram().GetDataPoints())
+				}
+				if n > maxPointsPerExport {
 					t.Errorf("%d points in one message", n)
 				}
 				commits += len(all["offset_sidecar_group_commits_total"].GetSum().GetDataPoints())
