@@ -98,8 +98,9 @@ func (t *Telemetry) addGroups(m *meter, counters metricdata.Temporality) {
 }
 
 // skipResets omits a group's counter from one collection when it has restarted from zero, after an activation or a
-// deletion. The SDK then forgets its last value, and does not export a negative delta. For the same reason, a
-// group that returns to the metrics within one activation exports its whole count again.
+// deletion. The SDK then forgets its last value, and does not export a negative delta.
+//
+// The SDK also forgets a group that is missing from one collection. If it returns, its earlier count is exported twice.
 func (t *Telemetry) skipResets(read func(emitFunc)) func(emitFunc) {
 	var last map[attribute.KeyValue]float64 // by the group label
 	var lastActivation int64

@@ -22,8 +22,8 @@ const (
 const AutoCommitDelay = 6 * time.Second
 
 // IsLibrdkafka reports whether the client is librdkafka or one of its bindings. It is always offered
-// ConsumerGroupHeartbeat: it reports a rejected one at once, but waits forever for a hidden one. Seen in 2.16.
-// Test: TestRejectedHeartbeatIsAdvertisedToLibrdkafka.
+// ConsumerGroupHeartbeat: it reports an error response at once, but waits forever if the request is not advertised.
+// Seen in 2.16. Test: TestRejectedHeartbeatIsAdvertisedToLibrdkafka.
 func IsLibrdkafka(req *kmsg.ApiVersionsRequest) bool {
 	name := strings.ToLower(req.ClientSoftwareName)
 	return strings.Contains(name, "rdkafka") || strings.HasPrefix(name, "confluent-kafka")
