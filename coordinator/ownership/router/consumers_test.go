@@ -149,9 +149,7 @@ func TestKIP848FleetMigratesToSidecars(t *testing.T) {
 			f.awaitOwner("here", migrationTimeout)
 			f.expectProgress()
 			f.ExpectEqual(f.Upstream.Members(f.T), "offset-sidecar.shop")
-			f.mu.Lock()
-			committed := f.acknowledged[0]
-			f.mu.Unlock()
+			committed := f.lastAcknowledged(0)
 			time.Sleep(10 * time.Second)
 			if at := f.Upstream.Offset(f.T); at < committed {
 				f.T.Errorf("the upstream is at %d, and %d was committed", at, committed)
@@ -753,7 +751,7 @@ func TestKIP848GroupIsNotMigratedToUpstreamWithoutSupport(t *testing.T) {
 			f.expectProgress()
 			c.stop()
 			f.migrate("upstream")
-			w.ExpectUpstreamOffset(f.acknowledged[0])
+			w.ExpectUpstreamOffset(f.lastAcknowledged(0))
 			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "UNSUPPORTED_VERSION")
 		})
 	}

@@ -386,6 +386,31 @@ func (k clientKind) computeAssignment(members []kmsg.JoinGroupResponseMember) (a
 	return all
 }
 
+// currentOwners returns the name of each partition's owner, or "" for a partition without one.
+func (f *fleet) currentOwners() []string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.owners[:])
+}
+
+// disown lets other members acquire the partitions of a member that is cut off.
+func (f *fleet) disown(member string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for p, owner := range f.owners {
+		if owner == member {
+			f.owners[p] = ""
+		}
+	}
+}
+
+// lastAcknowledged returns the offset of a partition's newest acknowledged commit.
+func (f *fleet) lastAcknowledged(partition int) int64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.acknowledged[partition]
+}
+
 // expectProgress checks that every partition is being consumed.
 func (f *fleet) expectProgress() {
 	f.T.Helper()
@@ -478,9 +503,7 @@ func TestFleetMigratesToSidecars(t *testing.T) {
 			f.migrate("here")
 			f.expectProgress()
 			f.ExpectEqual(f.Upstream.Members(t), "offset-sidecar.shop")
-			f.mu.Lock()
-			committed := f.acknowledged[0]
-			f.mu.Unlock()
+			committed := f.lastAcknowledged(0)
 			time.Sleep(10 * time.Second)
 			if at := f.Upstream.Offset(t); at < committed {
 				t.Errorf("the upstream is at %d, and %d was committed", at, committed)

@@ -89,10 +89,7 @@ func TestAdoptionShortensInitialRebalanceDelay(t *testing.T) {
 // timeUntilAssigned waits up to a minute for every partition to have an owner. It rounds the time to seconds.
 func (f *fleet) timeUntilAssigned() time.Duration {
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		f.mu.Lock()
-		assigned := !slices.Contains(f.owners[:], "")
-		f.mu.Unlock()
-		if assigned || time.Since(start) >= time.Minute {
+		if !slices.Contains(f.currentOwners(), "") || time.Since(start) >= time.Minute {
 			return time.Since(start).Round(time.Second)
 		}
 	}
@@ -131,13 +128,7 @@ func TestCutOffMemberKeepsNoPartitions(t *testing.T) {
 			}
 			lost.disconnected <- struct{}{} // it processes nothing either, so others may get its partitions
 			time.Sleep(2 * time.Second)
-			f.mu.Lock()
-			for p, name := range f.owners {
-				if name == "lost" {
-					f.owners[p] = ""
-				}
-			}
-			f.mu.Unlock()
+			f.disown("lost")
 			f.migrate(to)
 			f.expectProgress()
 			<-lost.disconnected
@@ -378,7 +369,7 @@ func TestGroupClaimedByOtherSidecarsIsNotMigrated(t *testing.T) {
 		f.requestOwner("upstream", false)
 		holds()
 		f.ExpectEqual(f.requestOwner("upstream", true), "upstream")
-		for p, owner := range f.owners {
+		for p, owner := range f.currentOwners() {
 			if owner != "" {
 				t.Errorf("partition %d is %s's", p, owner)
 			}

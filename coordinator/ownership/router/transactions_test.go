@@ -163,13 +163,7 @@ func TestConsumerAndActiveSidecarStopTogether(t *testing.T) {
 			time.Sleep(at)
 			lost.disconnected <- struct{}{}
 			time.Sleep(time.Second) // it may have just been assigned a partition
-			f.mu.Lock()
-			for p, name := range f.owners {
-				if name == "lost" {
-					f.owners[p] = ""
-				}
-			}
-			f.mu.Unlock()
+			f.disown("lost")
 			f.failover(time.Second)
 			f.Upstream.WithLock(func() { f.Upstream.Txns.Begin(lost.producer) }) // fenced by its successor or by a timeout
 			time.Sleep(30 * time.Second)
