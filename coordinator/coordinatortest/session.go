@@ -180,7 +180,9 @@ func (s *Session) Report(t *testing.T, id string, r any) {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
+	res.Mutex.Lock()
 	described, ok := res.Response.(*kmsg.DescribeConfigsResponse)
+	res.Mutex.Unlock()
 	if !ok {
 		t.Fatalf("no report: %s", res)
 	}

@@ -205,8 +205,7 @@ func TestPermanentlyRejectedOffsetsAreLoggedOnce(t *testing.T) {
 
 // If __consumer_offsets is hidden, offsets are still imported, and the marker is committed for another topic.
 func TestUpstreamThatHidesOffsetsTopicIsMirrored(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Mirror.Config.Peers = true
+	withConfig(t, coordinatortest.Mirroring, func(c *mirror.Config) { c.Peers = true }, func(w *sidecar) {
 		w.Upstream.WithLock(func() {
 			w.Upstream.ErrorFor = func(req kmsg.Request) int16 {
 				if c, ok := req.(*kmsg.OffsetCommitRequest); ok && c.Topics[0].Topic == group.OffsetsTopic {

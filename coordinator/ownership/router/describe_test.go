@@ -41,7 +41,7 @@ func TestUnimportedGroupIsDescribedUpstream(t *testing.T) {
 		"direct":              "[g CompletingRebalance 1]",
 	} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-			w.Upstream.SetOffset(0, 10)
+			w.Upstream.WithLock(func() { w.Upstream.SetOffset(0, 10) })
 			if member != "" {
 				join := coordinatortest.JoinOrders()
 				join.Version, join.InstanceID, join.RebalanceTimeoutMillis = 5, new("static"), 60_000
@@ -66,7 +66,7 @@ func TestUnimportedGroupIsDeadUnlessUpstreamDescribesIt(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-				w.Upstream.SetOffset(0, 10)
+				w.Upstream.WithLock(func() { w.Upstream.SetOffset(0, 10) })
 				w.Upstream.WithLock(func() { fault(w.Upstream) })
 				w.ExpectEqual(w.describe("app", "g"), "[g Dead 0]")
 			})
@@ -83,7 +83,7 @@ func manyGroups() (ids []string) {
 
 func TestLargeDescriptionIsRelayedToTheEnd(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.SetOffset(0, 10)
+		w.Upstream.WithLock(func() { w.Upstream.SetOffset(0, 10) })
 		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed": time.Second} })
 		got := w.describeWithin(time.Minute, "app", append(manyGroups(), "g")...)
 		if !strings.HasSuffix(got, "[g Empty 0]") {

@@ -168,8 +168,8 @@ func TestConsumerAndActiveSidecarStopTogether(t *testing.T) {
 			f.Upstream.WithLock(func() { f.Upstream.Txns.Begin(lost.producer) }) // fenced by its successor or by a timeout
 			time.Sleep(30 * time.Second)
 			f.expectProgress()
-			<-lost.disconnected
 			f.Upstream.WithLock(func() { lost.epoch = f.Upstream.Txns.Epochs[lost.producer] })
+			<-lost.disconnected
 			f.expectProgress()
 			f.expectExactlyOnce(20)
 		})
