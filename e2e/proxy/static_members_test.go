@@ -32,23 +32,30 @@ func startStaticGroup(t *testing.T, k *lab.Kafka, s *lab.Sidecar, driver string)
 	return g
 }
 
-// checkMembershipUnchanged runs action and checks that the member ids and the generation stay the same.
+// checkUndisturbed is like checkMembershipUnchanged, and also checks that no member runs a rebalance callback.
+func checkUndisturbed(t *testing.T, g *rig.Group, action func()) {
+	t.Helper()
+	callbacks := func() int { return rig.CountAssignments(g.A) + rig.CountAssignments(g.B) }
+	before := callbacks()
+	checkMembershipUnchanged(t, g, action)
+	if n := callbacks() - before; n != 0 {
+		t.Errorf("the members ran %d rebalance callbacks", n)
+	}
+}
+
+// checkMembershipUnchanged runs action and checks that the member ids, the generation and the partitions stay the same.
 func checkMembershipUnchanged(t *testing.T, g *rig.Group, action func()) {
 	t.Helper()
-	type snapshot struct {
-		a, b                       string
-		assignmentsA, assignmentsB int
-		members                    string
-	}
-	take := func() snapshot {
-		return snapshot{rig.MemberIdentity(t, g.A), rig.MemberIdentity(t, g.B), rig.CountAssignments(g.A),
-			rig.CountAssignments(g.B), staticMemberIDs(t, g.Admin, g.GroupID)}
+	take := func() string {
+		g.WaitAssigned(t, g.A, g.B)
+		return fmt.Sprintln(g.A.Assignment(), g.B.Assignment(), rig.MemberIdentity(t, g.A), rig.MemberIdentity(t, g.B),
+			staticMemberIDs(t, g.Admin, g.GroupID))
 	}
 	before := take()
 	action()
 	g.ProduceAndConsume(t, false)
 	if after := take(); after != before {
-		t.Errorf("before: %+v\nafter:  %+v", before, after)
+		t.Errorf("before: %safter:  %s", before, after)
 	}
 }
 
@@ -76,7 +83,7 @@ func TestStaticMembersSurviveClosedIdleConnections(t *testing.T) {
 	if rig.Long {
 		idleFor = 2 * time.Minute
 	}
-	checkMembershipUnchanged(t, g, func() { time.Sleep(idleFor) })
+	checkUndisturbed(t, g, func() { time.Sleep(idleFor) })
 }
 
 // Sarama uses one connection for fetches and group requests. The broker behind it, which the client believes to be
@@ -89,7 +96,7 @@ func TestStaticMembersSurviveLossOfTheirBroker(t *testing.T) {
 	coordinators := g.Admin.FindGroupCoordinators(rig.Context(t), g.GroupID)
 	rig.Check(t, coordinators.Error())
 	victim := k.Brokers[coordinators[g.GroupID].NodeID-1]
-	checkMembershipUnchanged(t, g, func() {
+	checkUndisturbed(t, g, func() {
 		victim.Kill()
 		wait.NoError(t, func() error {
 			for p := range int32(rig.Partitions) {
@@ -104,7 +111,8 @@ func TestStaticMembersSurviveLossOfTheirBroker(t *testing.T) {
 	})
 }
 
-// Restarting the sidecar, after a kill or SIGTERM, does not start a new generation.
+// Restarting the sidecar, after a kill or SIGTERM, does not start a new generation. If a heartbeat finds the sidecar
+// down, franz-go reports its partitions as lost and rejoins, so its callbacks may run.
 func TestStaticMembersSurviveSidecarRestarts(t *testing.T) {
 	k := rig.ThreeBrokers(t)
 	s := rig.StartSidecar(t, k)
