@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -309,8 +310,9 @@ func (f *fleet) add(dir string, change func(i int, c *Config)) *sidecar {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.NewTextHandler(&f.log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("sidecar", len(f.all))
 	}
-	// Use a unique cluster name, because another fleet may reuse these ports.
-	c.Cluster = &ClusterConfig{Name: f.Name(), Gossip: "127.0.0.1:0", Peer: "127.0.0.1:0", MaxVoters: 3, hooks: fastHooks}
+	// Use a unique cluster name, because another fleet, in any process, may reuse these ports.
+	name := fmt.Sprint(f.Name(), "-", os.Getpid())
+	c.Cluster = &ClusterConfig{Name: name, Gossip: "127.0.0.1:0", Peer: "127.0.0.1:0", MaxVoters: 3, hooks: fastHooks}
 	for _, s := range f.all {
 		if !s.ended() {
 			c.Cluster.Join = append(c.Cluster.Join, s.n.GossipAddr())

@@ -64,7 +64,8 @@ func startCoordinatorNode(t *testing.T, lost *atomic.Int64, join ...string) *coo
 	if os.Getenv("REPLICATE_LOG") != "" {
 		c.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}
-	c.Cluster = &replicate.ClusterConfig{Name: t.Name(), Gossip: "127.0.0.1:0", Peer: "127.0.0.1:0", MaxVoters: 3, Join: join}
+	name := fmt.Sprint(t.Name(), "-", os.Getpid()) // another process may reuse these ports
+	c.Cluster = &replicate.ClusterConfig{Name: name, Gossip: "127.0.0.1:0", Peer: "127.0.0.1:0", MaxVoters: 3, Join: join}
 	c.Cluster.DialBy(func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 		return lossyConn{conn, lost}, err
