@@ -50,9 +50,9 @@ func formatRecord(r *kgo.Record) string {
 	return "unreadable"
 }
 
-// awaitRecords polls until all wanted records have arrived, and returns the positions and timestamps of all records
-// received.
-func awaitRecords(t *testing.T, reader *kgo.Client, want ...string) (received []string) {
+// awaitRecords polls until all wanted records have arrived. It returns the position and timestamp of each record
+// received, and its content.
+func awaitRecords(t *testing.T, reader *kgo.Client, want ...string) (received, contents []string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
@@ -64,9 +64,10 @@ func awaitRecords(t *testing.T, reader *kgo.Client, want ...string) (received []
 		fetches.EachRecord(func(r *kgo.Record) {
 			want = slices.DeleteFunc(want, func(w string) bool { return w == formatRecord(r) })
 			received = append(received, fmt.Sprintf("%d/%d at %d", r.Partition, r.Offset, r.Timestamp.UnixMilli()))
+			contents = append(contents, formatRecord(r))
 		})
 	}
-	return received
+	return received, contents
 }
 
 func topicsAt(t *testing.T, addr string, names ...string) kadm.TopicDetails {
@@ -164,13 +165,19 @@ func TestEverySidecarServesTheSameOffsetsTopic(t *testing.T) {
 	if _, err := kadm.NewClient(cmdtest.Client(t, first.Addr())).DeleteGroup(t.Context(), "my-group"); err != nil {
 		t.Fatal(err)
 	}
+	const last = "group my-group, deleted true"
+	written := []string{"my-group commits t at 1", "my-group commits t at 2", "my-group deletes t", last}
 	var want []string
 	for i, s := range all {
-		got := awaitRecords(t, cmdtest.Client(t, s.Addr(), kgo.ConsumeTopics(topic.Name)), "group my-group, deleted true")
+		got, contents := awaitRecords(t, cmdtest.Client(t, s.Addr(), kgo.ConsumeTopics(topic.Name)), last)
+		// A commit is written again if the client retries it after a timeout.
+		if contents = slices.Compact(contents); !slices.Equal(contents, written) {
+			t.Errorf("sidecar %d shows %q, want %q", i, contents, written)
+		}
 		if got = append(got, topicsAt(t, s.Addr())[topic.Name].ID.String()); i == 0 {
 			want = got
 		}
-		if len(got) != 5 || !strings.HasPrefix(got[0], "12/0 ") || !slices.Equal(got, want) {
+		if !strings.HasPrefix(got[0], "12/0 ") || !slices.Equal(got, want) {
 			t.Errorf("sidecar %d shows %v, the first %v", i, got, want)
 		}
 	}
