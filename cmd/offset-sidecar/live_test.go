@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"regexp"
 	"strings"
 	"sync"
@@ -146,16 +145,16 @@ func TestLiveSeekReportsWhatDoesNotFollow(t *testing.T) {
 	t.Parallel()
 	g := startLiveGroup(t, kgo.DisableAutoCommit())
 	file := cmdtest.File(t, "offsets.csv", "g,t,0,8\ng,t,1,10\n")
-	limit := time.Second
+	limit := 2 * time.Second
 	wait.NoError(t, func() error { // double --wait until it outlasts the rebalance
 		limit *= 2
 		code, out, stderr := call(t, g.env, "groups", "import", file, "--live", "--execute", "--wait", limit.String())
-		if code != exit.Partial {
-			return fmt.Errorf("got exit code %d, want %d:\n%s%s", code, exit.Partial, out, stderr)
+		if code == exit.Failed && strings.Contains(stderr, "after --wait") {
+			return errors.New(stderr)
 		}
 		why := "g in t-0: after --wait " + limit.String() + ", worker-7 at 127.0.0.1 has fetched the offset but not committed"
-		if !strings.Contains(out, "0 of 2 partitions followed") || !strings.Contains(stderr, why) {
-			t.Errorf("want no partition followed and %q, got:\n%s%s", why, out, stderr)
+		if code != exit.Partial || !strings.Contains(out, "0 of 2 partitions followed") || !strings.Contains(stderr, why) {
+			t.Errorf("want exit code %d and %q, got %d:\n%s%s", exit.Partial, why, code, out, stderr)
 		}
 		return nil
 	})

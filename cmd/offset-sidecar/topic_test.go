@@ -52,7 +52,7 @@ func formatRecord(r *kgo.Record) string {
 
 // awaitRecords polls until all wanted records have arrived. It returns the position and timestamp of each record
 // received, and its content.
-func awaitRecords(t *testing.T, reader *kgo.Client, want ...string) (received, contents []string) {
+func awaitRecords(t *testing.T, reader *kgo.Client, want ...string) (stamps, contents []string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
@@ -63,11 +63,11 @@ func awaitRecords(t *testing.T, reader *kgo.Client, want ...string) (received, c
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			want = slices.DeleteFunc(want, func(w string) bool { return w == formatRecord(r) })
-			received = append(received, fmt.Sprintf("%d/%d at %d", r.Partition, r.Offset, r.Timestamp.UnixMilli()))
+			stamps = append(stamps, fmt.Sprintf("%d/%d at %d", r.Partition, r.Offset, r.Timestamp.UnixMilli()))
 			contents = append(contents, formatRecord(r))
 		})
 	}
-	return received, contents
+	return stamps, contents
 }
 
 func topicsAt(t *testing.T, addr string, names ...string) kadm.TopicDetails {

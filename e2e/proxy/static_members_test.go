@@ -32,8 +32,8 @@ func startStaticGroup(t *testing.T, k *lab.Kafka, s *lab.Sidecar, driver string)
 	return g
 }
 
-// checkUndisturbed is like checkMembershipUnchanged, and also checks that no member runs a rebalance callback.
-func checkUndisturbed(t *testing.T, g *rig.Group, action func()) {
+// checkNoCallbacks is like checkMembershipUnchanged, and also checks that no member runs a rebalance callback.
+func checkNoCallbacks(t *testing.T, g *rig.Group, action func()) {
 	t.Helper()
 	callbacks := func() int { return rig.CountAssignments(g.A) + rig.CountAssignments(g.B) }
 	before := callbacks()
@@ -83,7 +83,7 @@ func TestStaticMembersSurviveClosedIdleConnections(t *testing.T) {
 	if rig.Long {
 		idleFor = 2 * time.Minute
 	}
-	checkUndisturbed(t, g, func() { time.Sleep(idleFor) })
+	checkNoCallbacks(t, g, func() { time.Sleep(idleFor) })
 }
 
 // Sarama uses one connection for fetches and group requests. The broker behind it, which the client believes to be
@@ -96,7 +96,7 @@ func TestStaticMembersSurviveLossOfTheirBroker(t *testing.T) {
 	coordinators := g.Admin.FindGroupCoordinators(rig.Context(t), g.GroupID)
 	rig.Check(t, coordinators.Error())
 	victim := k.Brokers[coordinators[g.GroupID].NodeID-1]
-	checkUndisturbed(t, g, func() {
+	checkNoCallbacks(t, g, func() {
 		victim.Kill()
 		wait.NoError(t, func() error {
 			for p := range int32(rig.Partitions) {

@@ -66,8 +66,10 @@ func TestUnimportedGroupIsDeadUnlessUpstreamDescribesIt(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-				w.Upstream.WithLock(func() { w.Upstream.SetOffset(0, 10) })
-				w.Upstream.WithLock(func() { fault(w.Upstream) })
+				w.Upstream.WithLock(func() {
+					w.Upstream.SetOffset(0, 10)
+					fault(w.Upstream)
+				})
 				w.ExpectEqual(w.describe("app", "g"), "[g Dead 0]")
 			})
 		})
@@ -83,8 +85,10 @@ func manyGroups() (ids []string) {
 
 func TestLargeDescriptionIsRelayedToTheEnd(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
-		w.Upstream.WithLock(func() { w.Upstream.SetOffset(0, 10) })
-		w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{"relayed": time.Second} })
+		w.Upstream.WithLock(func() {
+			w.Upstream.SetOffset(0, 10)
+			w.Upstream.RequestDelay = map[string]time.Duration{"relayed": time.Second}
+		})
 		got := w.describeWithin(time.Minute, "app", append(manyGroups(), "g")...)
 		if !strings.HasSuffix(got, "[g Empty 0]") {
 			t.Error(got)
