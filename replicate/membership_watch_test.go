@@ -148,9 +148,13 @@ func TestQuicklyRestartedLeaderIsReplacedImmediately(t *testing.T) {
 		wait.For(t, "address", func() bool { addr, _ := s.n.membership.resolve(old.n.ID()); return addr == again.n.PeerAddr() })
 	}
 	unreachable.Store(false)
-	for _, s := range f.all[:2] {
-		s.n.membership.raftConnClosed(old.n.ID())
-	}
+	// A probe can time out on a busy machine. Raft's own timeout would cover that, but it is off here, so probe again.
+	wait.For(t, "a new leader", func() bool {
+		for _, s := range f.all[:2] {
+			s.n.membership.raftConnClosed(old.n.ID())
+		}
+		return slices.ContainsFunc(f.all, (*sidecar).active)
+	})
 	f.put("after", "2")
 }
 
