@@ -294,9 +294,9 @@ func TestPinnedVersions(t *testing.T) {
 		path, version string
 		optional      bool // only needed for clustering
 	}{
-		{raft, "v1.8.0", false},
+		{raft, "v1.7.3", false},
 		{"github.com/hashicorp/raft-autopilot", "v0.3.0", true},
-		{"github.com/hashicorp/serf", "v0.11.0", true},
+		{"github.com/hashicorp/serf", "v0.10.4", true},
 		{"github.com/dgraph-io/badger/v4", "v4.9.6", false},
 		{kmsg, "v1.15.0", false},
 		{"github.com/twmb/franz-go/pkg/kfake", "v0.0.0-20260918054303-01f206a7e32c", false},

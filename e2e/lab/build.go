@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 )
 
@@ -33,7 +34,9 @@ func Build(pkg string) (string, error) {
 }
 
 // versionCommits maps each earlier version to its commit in this repository.
-var versionCommits = map[string]string{"0.1.0": "9e45027", "0.2.0": "f95a1aa", "0.3.0": "440e1a71"}
+var versionCommits = map[string]string{
+	"0.1.0": "9e45027", "0.2.0": "f95a1aa", "0.3.0": "440e1a71", "0.4.0": "62f6f312",
+}
 
 // BuildVersion builds the sidecar of an earlier version, and returns the binary's path.
 func BuildVersion(version string) (string, error) {
@@ -57,18 +60,33 @@ func BuildVersion(version string) (string, error) {
 	if _, err := Run(nil, "tar", "-C", source, "-xf", archive); err != nil {
 		return "", err
 	}
-	return build(source, sidecarPackage)
+	if err := useCurrentRaft(paths.Root, source); err != nil {
+		return "", err
+	}
+	return build(source, sidecarPackage, "-mod=mod") // go.sum lacks those versions
+}
+
+// useCurrentRaft gives the module in source the versions of raft, and of the modules that must match it, that the
+// module in root has. Earlier releases name raft 1.8.0, which is not approved for our builds.
+func useCurrentRaft(root, source string) error {
+	edits, err := Run(nil, "go", "-C", root, "list", "-m", "-f", "-require={{.Path}}@{{.Version}}",
+		"github.com/hashicorp/raft", "github.com/hashicorp/serf", "github.com/hashicorp/memberlist",
+		"github.com/hashicorp/go-metrics", "github.com/armon/go-metrics")
+	if err == nil {
+		_, err = Run(nil, "go", append([]string{"-C", source, "mod", "edit"}, strings.Fields(edits)...)...)
+	}
+	return err
 }
 
 // build compiles a package as a release does. With -trimpath, the build cache also serves copies of the source in
 // other directories.
-func build(source, pkg string) (string, error) {
+func build(source, pkg string, flags ...string) (string, error) {
 	dir, err := TempDir("bin")
 	if err != nil {
 		return "", err
 	}
 	binary := filepath.Join(dir, filepath.Base(pkg))
-	_, err = RunSlow([]string{"CGO_ENABLED=0"}, "go", "-C", source, "build", "-trimpath", "-buildvcs=false",
-		"-ldflags=-s -w", "-o", binary, pkg)
+	args := []string{"-C", source, "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", binary}
+	_, err = RunSlow([]string{"CGO_ENABLED=0"}, "go", append(append(args, flags...), pkg)...)
 	return binary, err
 }
