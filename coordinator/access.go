@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
 // Only the event loop touches group state. Other goroutines read it with readState and modify it with changeState,
@@ -75,4 +77,18 @@ func (c *Coordinator) confirmAndReply(now time.Time, r *Request, reply group.Rep
 // contains all earlier records.
 func (c *Coordinator) Barrier() error {
 	return c.changeState(c.Status().Term, func(time.Time, *group.State) group.Effects { return group.Effects{} })
+}
+
+// Holdings describes the offsets in this sidecar's replica. unapplied are the records that the log has not delivered.
+func (c *Coordinator) Holdings(unapplied []replicate.Record) (h ownership.Holdings, err error) {
+	err = errors.New("the coordinator has not loaded the replica")
+	c.onLoop(func() {
+		if !c.discarded || c.rebuild() == nil {
+			h, err = c.ownership.Holdings(), nil
+			for _, r := range unapplied {
+				c.ownership.AddUnapplied(&h, group.Record(r))
+			}
+		}
+	})
+	return h, err
 }

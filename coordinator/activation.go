@@ -323,18 +323,26 @@ func (c *Coordinator) activate(term uint64) error {
 	c.watchdogAt = now.Add(watchdogInterval)
 	c.diskFull, c.diskCheckedAt = false, time.Time{} // discard the previous activation's result
 	c.applyEffects(now, 0, c.state.Activate(now, term))
-	if r := c.Silence(); r != nil {
-		c.state.InheritSessions(time.Now(), r.Members, r.At, r.At.Add(SilenceInterval)) // loading may have been slow
-	}
 	c.router.Activate()
 	lapsed := c.mirror.MayHaveLapsed(now)
 	c.updateOwnership(func(now time.Time, m *ownership.Machine) { m.Activate(now, lapsed) })
 	if a.staleSequence = 0; lapsed {
 		a.staleSequence = a.sequence
 	}
-	c.logger.Info("coordinator is active", "term", term)
-	c.publishStatus(true, term)
+	c.activationStatus.set(true, term)
+	if !c.mirror.AwaitsLease() {
+		c.serve()
+	}
 	return nil
+}
+
+// serve opens the activation to requests.
+func (c *Coordinator) serve() {
+	if r := c.Silence(); r != nil {
+		c.state.InheritSessions(time.Now(), r.Members, r.At, r.At.Add(SilenceInterval))
+	}
+	c.logger.Info("coordinator is active", "term", c.activation.term)
+	c.publishStatus(true, c.activation.term)
 }
 
 // endActivation ends the activation while this sidecar may still be the raft leader, and resigns so that the term is
@@ -368,6 +376,7 @@ func (c *Coordinator) deactivate(why string) {
 		return
 	}
 	c.activation = nil
+	c.activationStatus.set(false, a.term)
 	c.publishStatus(false, a.term)
 	if a.staleSequence == 0 { // otherwise the next activation must mark the groups as stale
 		c.mirror.SetGuardedAt(c.guardedAt(a))

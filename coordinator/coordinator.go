@@ -79,8 +79,6 @@ type Config struct {
 	Memory int64
 	// Starts sets the initial position of groups that have no committed offset (see startrules.go).
 	Starts []StartRule
-	// Silence is the last report that an earlier Coordinator in this process has stored. It may be nil.
-	Silence *SilenceReport
 }
 
 // Coordinator is this sidecar's group coordinator. It serves requests only while it is active.
@@ -100,13 +98,14 @@ type Coordinator struct {
 	refusals   report.RefusalHistory // recently rejected clients
 	lagResults lag.Results           // published by the lag poller
 
-	unanswered  unansweredRequests
-	inputs      chan *Request
-	barrierDone chan barrierResult
-	tasks       chan func()
-	stopped     chan struct{} // closed when Run has returned
-	status      atomic.Pointer[publishedStatus]
-	silence     atomic.Pointer[SilenceReport]
+	unanswered       unansweredRequests
+	inputs           chan *Request
+	barrierDone      chan barrierResult
+	tasks            chan func()
+	stopped          chan struct{}   // closed when Run has returned
+	status           publishedStatus // whether it serves requests
+	activationStatus publishedStatus // whether there is an activation, which may be waiting for the lease
+	silence          atomic.Pointer[SilenceReport]
 
 	// The remaining fields belong to the event loop.
 	state                *group.State
@@ -138,11 +137,6 @@ type Coordinator struct {
 	wakeAt time.Time // when timer fires; zero once it has
 }
 
-type publishedStatus struct {
-	Status
-	changed chan struct{}
-}
-
 type barrierResult struct {
 	term uint64
 	err  error
@@ -166,8 +160,8 @@ func New(config Config, log interface {
 	c.sessions = queue.New(c.post, c.dispatch)
 	c.postponed = c.sessions.NewQueue(config.CommitTimeout, slowLogWarning)
 	c.RelayTo(nil)
-	c.SetSilence(config.Silence)
-	c.status.Store(&publishedStatus{changed: make(chan struct{})})
+	c.status.set(false, 0)
+	c.activationStatus.set(false, 0)
 	return c
 }
 
@@ -213,14 +207,10 @@ func (c *Coordinator) requeueInputs() {
 }
 
 // Status returns whether this coordinator is active, and in which term.
-func (c *Coordinator) Status() Status {
-	p := c.status.Load()
-	return Status{Active: p.Active, Term: p.Term, Changed: p.changed}
-}
+func (c *Coordinator) Status() Status { return c.status.get() }
 
 func (c *Coordinator) publishStatus(active bool, term uint64) {
-	old := c.status.Swap(&publishedStatus{Status: Status{Active: active, Term: term}, changed: make(chan struct{})})
-	close(old.changed)
+	c.status.set(active, term)
 	if !active {
 		c.metrics.Set(tracing.Active, 0)
 		return
@@ -280,6 +270,7 @@ func (c *Coordinator) stop() {
 	if cause := panics.Catch(func() { c.deactivate("the sidecar is stopping") }); cause != nil {
 		c.restart(cause)
 	}
+	c.resetState() // after a recovery, there may not be memory for both this one and the next
 	close(c.stopped)
 	c.requeueInputs()
 }
@@ -454,7 +445,7 @@ func (c *Coordinator) setTimer() {
 		}
 	}
 	if c.activation != nil {
-		if !c.diskFull && !c.backlogFull() {
+		if !c.diskFull && !c.backlogFull() && c.Status().Active {
 			earliest(c.state.Deadline())
 		}
 		earliest(c.sessions.Deadline())
@@ -504,8 +495,8 @@ func (c *Coordinator) handleTimer() {
 	if c.activation == nil { // a resumed request ended the activation
 		return
 	}
-	c.startBarrier(now)                       // retry if the last one failed
-	if c.diskIsFull(now) || c.backlogFull() { // do not expire members whose requests are held up
+	c.startBarrier(now)                                             // retry if the last one failed
+	if c.diskIsFull(now) || c.backlogFull() || !c.Status().Active { // do not expire members whose requests are held up
 		return
 	}
 	deadline := c.state.Deadline()

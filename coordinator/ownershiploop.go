@@ -30,22 +30,23 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.
 	}
 	c.upstream, c.mirror = upstream, mirror.New(config, localTopic, mirrorLoop{c}, upstream, c.logger, c.metrics)
 	c.ownershipConfig = ownership.Config{
-		Modes:             config.Modes,
-		Transactions:      config.Transactions,
-		RequireImport:     config.RequireImport,
-		RejectDirect:      config.RejectDirect,
-		MirrorEvery:       config.Every,
-		MirrorPromptly:    config.Promptly,
-		RequestTimeout:    c.config.CommitTimeout,
-		ReservedGroup:     c.mirror.OwnGroup(),
-		LocalOffsetsTopic: localTopic,
-		MaxClaims:         config.MaxClaims,
-		MaxBacklog:        config.MaxBacklog,
-		IdleAfter:         config.IdleAfter,
-		Topics:            c.topics,
-		UpstreamID:        config.KafkaID,
-		DiskFull:          func() bool { return c.diskIsFull(time.Now()) },
-		LogBusy:           func() bool { return len(c.activation.inflight) > 0 },
+		Modes:                 config.Modes,
+		Transactions:          config.Transactions,
+		RequireImport:         config.RequireImport,
+		RejectDirect:          config.RejectDirect,
+		MirrorEvery:           config.Every,
+		MirrorPromptly:        config.Promptly,
+		RequestTimeout:        c.config.CommitTimeout,
+		InitialRebalanceDelay: c.config.Group.InitialRebalanceDelay,
+		ReservedGroup:         c.mirror.OwnGroup(),
+		LocalOffsetsTopic:     localTopic,
+		MaxClaims:             config.MaxClaims,
+		MaxBacklog:            config.MaxBacklog,
+		IdleAfter:             config.IdleAfter,
+		Topics:                c.topics,
+		UpstreamID:            config.KafkaID,
+		DiskFull:              func() bool { return c.diskIsFull(time.Now()) },
+		LogBusy:               func() bool { return len(c.activation.inflight) > 0 },
 	}
 	c.router = router.New(router.Config{
 		Loop:          routerLoop{c},
@@ -130,11 +131,18 @@ func (c *Coordinator) groupOwner(id string) ownership.Phase { return c.ownership
 type mirrorLoop struct{ c *Coordinator }
 
 func (l mirrorLoop) Activation() (term uint64, changed <-chan struct{}) {
-	status := l.c.Status()
+	status := l.c.activationStatus.get()
 	if !status.Active {
 		return 0, status.Changed
 	}
 	return status.Term, status.Changed
+}
+
+func (l mirrorLoop) Serve(term uint64) {
+	l.Call(term, func(now time.Time, _ *ownership.Machine) {
+		l.c.state.Rearm(now) // no member could be heard until now
+		l.c.serve()
+	})
 }
 
 func (l mirrorLoop) Call(term uint64, f func(now time.Time, m *ownership.Machine)) (ok bool) {

@@ -1,6 +1,8 @@
 package coordinator
 
 import (
+	"sync/atomic"
+
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
@@ -17,6 +19,23 @@ type Status struct {
 	Active  bool
 	Term    uint64
 	Changed <-chan struct{} // closed when the status changes
+}
+
+// publishedStatus is a Status that one goroutine sets and any may get.
+type publishedStatus struct {
+	current atomic.Pointer[Status]
+	changed chan struct{}
+}
+
+func (p *publishedStatus) get() Status { return *p.current.Load() }
+
+func (p *publishedStatus) set(active bool, term uint64) {
+	old := p.changed
+	p.changed = make(chan struct{})
+	p.current.Store(&Status{Active: active, Term: term, Changed: p.changed})
+	if old != nil {
+		close(old)
+	}
 }
 
 // Topics is the coordinator's cache of upstream topic metadata.

@@ -103,7 +103,7 @@ func (t *brokerTable) init(p *Proxy) {
 
 // load restores the table from the previous run and binds the same ports, because clients still connect to them.
 func (t *brokerTable) load() {
-	raw, err := t.proxy.store.Get(brokersKey)
+	raw, err := t.proxy.backend().Store.Get(brokersKey)
 	if err != nil || raw == nil {
 		return
 	}
@@ -114,8 +114,8 @@ func (t *brokerTable) load() {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.topicList, _ = t.proxy.store.Get(topicListKey)
-	used, _ := t.proxy.store.Get(usedTopicsKey)
+	t.topicList, _ = t.proxy.backend().Store.Get(topicListKey)
+	used, _ := t.proxy.backend().Store.Get(usedTopicsKey)
 	t.usedTopics, _ = parseTopics(used)
 	t.clusterID, t.controller, t.currentIDs = s.Cluster, s.Control, s.Current
 	for _, b := range s.Brokers {
@@ -162,6 +162,19 @@ func (t *brokerTable) saveBrokers() {
 	}
 }
 
+// saveAll queues everything that the table keeps in the store.
+func (t *brokerTable) saveAll() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.lastSavedBrokers = nil
+	t.saveBrokers()
+	t.saveUsed()
+	t.save(topicListKey, t.topicList)
+	for node, versions := range t.versions {
+		t.save(versionsKey(node), encodeVersions(versions))
+	}
+}
+
 // save queues a write; a nil value deletes the key. The caller holds mu. Client requests need mu too, so the disk is
 // written in the background.
 func (t *brokerTable) save(key string, value []byte) {
@@ -191,7 +204,7 @@ func (t *brokerTable) flush() {
 	t.pendingWrites = map[string][]byte{}
 	t.mu.Unlock()
 	for key, value := range unsaved {
-		if err := t.proxy.store.Put(key, value); err != nil {
+		if err := t.proxy.backend().Store.Put(key, value); err != nil {
 			t.proxy.warnings.WarnLimited("save "+key, 1, "cannot save the broker table", "key", key, "err", err)
 		}
 	}

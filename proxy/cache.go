@@ -33,7 +33,7 @@ func (t *brokerTable) loadVersions(node int32) {
 	if t.versions[node] != nil {
 		return
 	}
-	raw, err := t.proxy.store.Get(versionsKey(node))
+	raw, err := t.proxy.backend().Store.Get(versionsKey(node))
 	if err != nil || len(raw) < 2 {
 		return
 	}

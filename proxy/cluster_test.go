@@ -188,6 +188,7 @@ type fakePeers struct {
 	own     string
 
 	mu      sync.Mutex
+	logID   [16]byte
 	term    uint64
 	node    string
 	changed chan struct{}
@@ -200,6 +201,18 @@ func (b *fakePeers) Active() (uint64, string, <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.term, b.node, b.changed
+}
+
+func (b *fakePeers) LogID() [16]byte {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.logID
+}
+
+func (b *fakePeers) setLogID(id byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.logID = [16]byte{id}
 }
 
 // announce delivers a status update. The highest term wins, and within a term an active node wins over none.

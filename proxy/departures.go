@@ -103,7 +103,7 @@ func (p *Proxy) reportGone(sessions []core.Session) {
 		case to.link != nil:
 			to.link.post(wire.PeerGone, wire.AppendPeer(nil, &wire.PeerMessage{Kind: wire.PeerGone, Session: session}))
 		case to.term != 0:
-			p.coordinator.Closed(session)
+			p.backend().Coordinator.Closed(session)
 		}
 	}
 }

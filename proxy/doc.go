@@ -14,6 +14,7 @@
 //   - The coordinator is told about members whose process has exited (clients.go, departures.go). A sidecar
 //     that is stopping leaves the group for them (members.go, leave.go).
 //   - Sidecars tell each other when they last heard from members, so a failover restarts no session (silence.go).
+//   - A recovery closes no client connection, and resubmits no request to the new cluster (backend.go).
 //   - A librdkafka producer that waits for a coordinator that it has discarded is woken up (transactions.go).
 //   - A producer's Produce and TxnOffsetCommit requests wait up to 500 ms for each other (txnturns.go).
 //   - After a suspension or a long upstream outage, Fetch responses wait until consumers have had time to heartbeat

@@ -84,16 +84,25 @@ func (f *forwarder) followActive() {
 	p := f.proxy
 	defer p.running.Done()
 	defer func() { f.switchTo(activePeer{}) }()
-	for {
-		status := p.coordinator.Status()
-		term, node, changed := p.peers.Active()
-		if node == p.config.Node || status.Active && status.Term >= term {
+	for cluster := ([16]byte{}); ; {
+		b := p.backend()
+		status := b.Coordinator.Status()
+		term, node, changed := b.Peers.Active()
+		if id := b.Peers.LogID(); id != cluster { // a sidecar without a replica changes clusters without a Replace
+			if cluster != [16]byte{} {
+				p.epoch.Add(1)
+			}
+			cluster = id
+		}
+		if node == b.Node || status.Active && status.Term >= term {
 			node = ""
 		}
 		f.switchTo(activePeer{term: term, node: node})
 		select {
 		case <-status.Changed:
 		case <-changed:
+		case <-b.replaced:
+			cluster = [16]byte{}
 		case <-p.ctx.Done():
 			return
 		}
@@ -112,7 +121,7 @@ func (f *forwarder) switchTo(to activePeer) {
 	to.generation = old.generation + 1
 	f.active.Store(&to)
 	if to.node != "" {
-		f.proxy.coordinator.SetSilence(nil) // an older version sends no reports
+		f.proxy.backend().Coordinator.SetSilence(nil) // an older version sends no reports
 		var ctx context.Context
 		ctx, f.stop = context.WithCancel(f.proxy.ctx)
 		f.proxy.running.Add(1)
@@ -160,7 +169,7 @@ func (f *forwarder) maintainLink(ctx context.Context, to activePeer) {
 		delay = max(next, linkBackoffMin)
 		next = min(2*delay, linkBackoffMax)
 		dialCtx, cancel := context.WithTimeout(ctx, linkDialTimeout)
-		conn, err := p.peers.Dial(dialCtx, to.node)
+		conn, err := p.backend().Peers.Dial(dialCtx, to.node)
 		cancel()
 		if err != nil {
 			if ctx.Err() == nil && time.Since(lost) > linkWarnAfter {
@@ -464,7 +473,7 @@ func (l *link) read() error {
 		}
 		if m.Kind == wire.PeerSilence { // it is sent unasked, so it does not show that requests arrive
 			report := coordinator.SilenceReport{Members: parseSilences(m.Frame), At: time.Now()}
-			l.forwarder.proxy.coordinator.SetSilence(&report)
+			l.forwarder.proxy.backend().Coordinator.SetSilence(&report)
 		} else if !l.receivedSinceTick.Load() {
 			l.receivedSinceTick.Store(true)
 		}

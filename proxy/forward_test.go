@@ -477,6 +477,7 @@ type silentPeer struct {
 	dials atomic.Int32
 }
 
+func (w *silentPeer) LogID() [16]byte                           { return [16]byte{} }
 func (w *silentPeer) Active() (uint64, string, <-chan struct{}) { return 1, "wall", nil }
 
 func (w *silentPeer) Dial(context.Context, string) (net.Conn, error) {
@@ -659,4 +660,25 @@ func TestCoordinatorLearnsACommitsDeadline(t *testing.T) {
 			t.Errorf("sidecar %d: the deadline is %v after the commit was sent, want %v", leader, deadline.Sub(sentAt), timeout)
 		}
 	}
+}
+
+// The new cluster has no record of the session, and may have been rewound.
+func TestRequestIsNotResubmittedToAnotherCluster(t *testing.T) {
+	c := startCluster(t, 3)
+	lost, successor, client := c.all[0], c.all[1], c.all[2]
+	client.peers.setLogID(1)
+	c.lead(lost)
+	cl := client.client()
+	cl.send(1, commitOf(0, 1))
+	cl.committedAs(1, 0)
+	lost.peers.gate.shut()
+	defer lost.peers.gate.thaw()
+	cl.send(2, commitOf(0, 2))
+	lost.peers.gate.untilBlocked(t)
+	client.peers.setLogID(2)
+	c.lead(successor)
+	cl.committedAs(2, kerr.CoordinatorNotAvailable.Code)
+	cl.send(3, commitOf(0, 3))
+	cl.committedAs(3, 0)
+	untilSame(t, "the pending commit was dropped", func() []int64 { return c.committed(0) }, 1, 3)
 }

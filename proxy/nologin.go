@@ -64,7 +64,7 @@ func (c *conn) checkGroups(h wire.RequestHeader, req kmsg.Request, ids []string)
 			}
 			rejection := core.NewRejection(req, &sender, code, core.RejectOther)
 			rejection.Group, rejection.Why, rejection.Hint = id, why, ownership.LoginHint
-			c.proxy.coordinator.Refused(rejection)
+			c.proxy.backend().Coordinator.Refused(rejection)
 			c.pause(refusalDelay)
 			if errors.Is(cause, kerr.NotCoordinator) { // the only signal after which every client finds the coordinator again
 				return nil, errUpstreamClosed

@@ -273,9 +273,9 @@ func (c *peerConn) handle(m *wire.PeerMessage) error {
 			c.dropStream(st)
 		}
 	case wire.PeerGone:
-		c.proxy.coordinator.Closed(m.Session)
+		c.proxy.backend().Coordinator.Closed(m.Session)
 	case wire.PeerSilence:
-		if silent, active := c.proxy.coordinator.ReportSilence(parseSilences(m.Frame)); active {
+		if silent, active := c.proxy.backend().Coordinator.ReportSilence(parseSilences(m.Frame)); active {
 			c.respond(peerResponse{message: silenceMessage(silent)})
 		}
 	case wire.PeerPing:
@@ -331,7 +331,7 @@ func (c *peerConn) handleRequest(m *wire.PeerMessage) error {
 	}
 	p.metrics.Add(tracing.PeerRequests, 1)
 	resp := peerResponse{stream: st, ordinal: m.Ordinal}
-	if status := p.coordinator.Status(); st.endCode == 0 && (!status.Active || status.Term != st.term) {
+	if status := p.backend().Coordinator.Status(); st.endCode == 0 && (!status.Active || status.Term != st.term) {
 		// This is final even if that term is about to start, or later requests would overtake this one.
 		st.endCode = wire.PeerInactive
 	}
@@ -521,7 +521,7 @@ func (c *peerConn) append(out []byte, resp *peerResponse) []byte {
 		Code:    resp.code,
 		Error:   resp.errorCode,
 	}
-	m.Term = c.proxy.coordinator.Status().Term
+	m.Term = c.proxy.backend().Coordinator.Status().Term
 	out, start := wire.BeginPeer(out, &m)
 	if resp.response == nil {
 		return wire.EndPeer(append(out, resp.errorText...), start)

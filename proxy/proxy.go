@@ -90,6 +90,8 @@ type Peers interface {
 	// Active returns the sidecar believed to be active, which may be this one, or "" if there is none. If this
 	// disagrees with the local coordinator, the higher term wins. changed is closed when the result becomes stale.
 	Active() (term uint64, node string, changed <-chan struct{})
+	// LogID returns the id of the cluster that Active refers to, or zero if it is not known.
+	LogID() [16]byte
 	// Dial opens a connection for forwarded requests to a peer's ServePeer.
 	Dial(ctx context.Context, node string) (net.Conn, error)
 }
@@ -109,14 +111,13 @@ type Upstream interface {
 
 // Proxy serves Kafka clients. Its methods may be called from any goroutine.
 type Proxy struct {
-	config      Config
-	coordinator Coordinator
-	upstream    Upstream
-	store       Store
-	peers       Peers // nil for a standalone sidecar
-	metrics     *tracing.Metrics
-	logger      *slog.Logger
-	warnings    tracing.Warnings
+	config   Config
+	current  atomic.Pointer[Backend]
+	epoch    atomic.Uint64 // how often the sidecar has changed clusters
+	upstream Upstream
+	metrics  *tracing.Metrics
+	logger   *slog.Logger
+	warnings tracing.Warnings
 
 	listenHost    string
 	advertiseHost string
@@ -176,19 +177,17 @@ func New(config Config, c Coordinator, u Upstream, store Store, peers Peers, met
 	}
 	config.MaxInflight = min(max(config.MaxInflight, 1), maxInflightLimit)
 	p := &Proxy{
-		config:      config,
-		coordinator: c,
-		upstream:    u,
-		store:       store,
-		peers:       peers,
-		metrics:     metrics,
-		logger:      config.Logger,
-		warnings:    tracing.Warnings{Logger: config.Logger},
-		conns:       map[*conn]struct{}{},
-		connClosed:  make(chan struct{}, 1),
-		rebind:      make(chan struct{}, 1),
-		mover:       frameMover{splices: make(chan struct{}, maxSplices), metrics: metrics},
+		config:     config,
+		upstream:   u,
+		metrics:    metrics,
+		logger:     config.Logger,
+		warnings:   tracing.Warnings{Logger: config.Logger},
+		conns:      map[*conn]struct{}{},
+		connClosed: make(chan struct{}, 1),
+		rebind:     make(chan struct{}, 1),
+		mover:      frameMover{splices: make(chan struct{}, maxSplices), metrics: metrics},
 	}
+	p.current.Store(&Backend{config.Node, c, store, peers, make(chan struct{})})
 	p.admission.limit = config.MaxDecoded
 	if config.Tracer != nil && config.RecordLinks {
 		p.recordTraces = &recordTraces{tracer: config.Tracer}
@@ -228,7 +227,7 @@ func (p *Proxy) Start() error {
 	go p.maintainListeners()
 	go p.resumeSessions()
 	p.running.Go(p.watchForSuspension)
-	if p.peers != nil {
+	if p.backend().Peers != nil {
 		p.running.Add(1)
 		go p.forwarder.followActive()
 		p.running.Go(p.reportSilence)

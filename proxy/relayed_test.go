@@ -176,6 +176,7 @@ type refusingPeer struct {
 	reason string
 }
 
+func (refusingPeer) LogID() [16]byte                           { return [16]byte{} }
 func (refusingPeer) Active() (uint64, string, <-chan struct{}) { return 1, "peer", nil }
 
 func (o refusingPeer) Dial(context.Context, string) (net.Conn, error) {

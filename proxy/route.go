@@ -375,7 +375,7 @@ func inspectAddOffsetsToTxn(p *Proxy, q request) (*route, error) {
 	switch {
 	case err != nil:
 		return nil, protocolErrorf(tracing.ProtocolErrorRequest, "malformed request: %v", err)
-	case !p.coordinator.AllowsTransactions(req.(*kmsg.AddOffsetsToTxnRequest).Group, q.client):
+	case !p.backend().Coordinator.AllowsTransactions(req.(*kmsg.AddOffsetsToTxnRequest).Group, q.client):
 		return new(refused(reasonTransaction)), nil
 	}
 	return nil, nil

@@ -61,6 +61,7 @@ type call struct {
 	request              kmsg.Request
 	frame                []byte // without the size prefix; set only if there are peers
 	ordinal              uint64
+	epoch                uint64 // Proxy.epoch when it arrived
 	timeout              time.Duration
 	deadline             time.Time
 	deadlineOnlyIfQueued bool // the deadline applies only while queued: a parked join may last the whole rebalance
@@ -94,13 +95,14 @@ func (s *session) submit(req kmsg.Request, frame []byte, clientID *string, admit
 	c := &call{
 		session:              s,
 		request:              req,
+		epoch:                s.proxy.epoch.Load(),
 		admittedBytes:        admitted,
 		timeout:              timeout,
 		deadline:             time.Now().Add(timeout),
 		deadlineOnlyIfQueued: onlyWhileQueued,
 		span:                 span,
 	}
-	if s.proxy.peers != nil {
+	if s.proxy.backend().Peers != nil {
 		c.frame = frame
 	}
 	s.sendMu.Lock()
@@ -151,6 +153,9 @@ func (s *session) sendQueued() {
 		s.mu.Unlock() // the last call to return triggers another attempt
 		return
 	}
+	if s.failOutdated() {
+		defer s.wake()
+	}
 	var stale *stream
 	if s.targetInactive || s.sentTo != to { // the previous target is no longer active
 		stale, s.stream = s.stream, nil
@@ -191,6 +196,25 @@ func (s *session) sendQueued() {
 			Body: c.request, Client: client, Term: to.term, Deadline: c.fixedDeadline(), Span: c.span, Done: c.onResponse,
 		})
 	}
+}
+
+// failOutdated fails the queued requests that were meant for another cluster, and reports whether there were any. This
+// one could not detect duplicates, and an old commit could undo a rewind. The caller holds mu.
+func (s *session) failOutdated() (failed bool) {
+	for i := len(s.pending) - 1; i >= 0; i-- {
+		if c := s.pending[i]; !c.inFlight && c.epoch != s.proxy.epoch.Load() {
+			s.failRetriable(c)
+			failed = true
+		}
+	}
+	return failed
+}
+
+// failRetriable completes a call with Kafka's timeout error. The caller holds mu.
+func (s *session) failRetriable(c *call) {
+	code := api.TimeoutCode(c.request)
+	s.proxy.metrics.Error(code)
+	s.complete(c, outcome{response: api.ErrorResponse(c.request, code)})
 }
 
 // fixedDeadline returns the call's deadline, or zero if that can change. It does not need the session's lock.
@@ -302,9 +326,7 @@ func (c *call) result(now time.Time) (outcome, time.Time, error) {
 	case now.Before(c.deadline):
 		return outcome{}, c.deadline, nil
 	}
-	code := api.TimeoutCode(c.request)
-	s.proxy.metrics.Error(code)
-	s.complete(c, outcome{response: api.ErrorResponse(c.request, code)})
+	s.failRetriable(c)
 	return c.outcome, time.Time{}, nil
 }
 
@@ -387,7 +409,8 @@ func (h *parkedSessions) takeAll() map[*session]struct{} {
 func (p *Proxy) resumeSessions() {
 	defer p.running.Done()
 	for {
-		status := p.coordinator.Status()
+		b := p.backend()
+		status := b.Coordinator.Status()
 		if p.target() != (target{}) {
 			for s := range p.parked.takeAll() {
 				s.resume()
@@ -395,6 +418,7 @@ func (p *Proxy) resumeSessions() {
 		}
 		select {
 		case <-status.Changed:
+		case <-b.replaced:
 		case <-p.parked.wake:
 		case <-p.ctx.Done():
 			return
@@ -417,8 +441,8 @@ func (s *session) resume() {
 // target returns the current destination of group requests. If the local coordinator and the peers disagree, the higher
 // term wins.
 func (p *Proxy) target() target {
-	status := p.coordinator.Status()
-	if p.peers == nil {
+	status := p.backend().Coordinator.Status()
+	if p.backend().Peers == nil {
 		if status.Active {
 			return target{term: status.Term}
 		}

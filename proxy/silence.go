@@ -17,14 +17,15 @@ import (
 func (p *Proxy) reportSilence() {
 	var term uint64 // the last one whose coordinator knows about this sidecar's members
 	for {
-		status := p.coordinator.Status()
+		b := p.backend()
+		status := b.Coordinator.Status()
 		var next <-chan time.Time
 		if status.Active {
 			var heard core.Silences
 			if status.Term != term {
 				heard, term = p.clients.silences(time.Now()), status.Term
 			}
-			if silent, active := p.coordinator.ReportSilence(heard); active {
+			if silent, active := b.Coordinator.ReportSilence(heard); active {
 				p.peerConns.broadcast(silenceMessage(silent))
 			}
 			next = time.After(coordinator.SilenceInterval)
@@ -32,6 +33,8 @@ func (p *Proxy) reportSilence() {
 		select {
 		case <-next:
 		case <-status.Changed:
+		case <-b.replaced:
+			term = 0
 		case <-p.ctx.Done():
 			return
 		}

@@ -233,7 +233,7 @@ func (c *conn) deliverMetadata(s *slot, frame []byte) error {
 func (p *Proxy) submit(r *coordinator.Request) {
 	if !topic.ReadsLog(r.Body.Key()) {
 		p.rejectWithoutTopicIDs(r)
-		p.coordinator.Submit(r)
+		p.backend().Coordinator.Submit(r)
 		return
 	}
 	p.running.Go(func() {

@@ -36,7 +36,7 @@ func (c *conn) observeAddOffsets(s *slot, frame []byte) {
 	case kerr.GroupAuthorizationFailed.Code, kerr.TransactionalIDAuthorizationFailed.Code:
 		// The client cannot commit offsets at all, and only the coordinator knows how its group is configured.
 		if c.acls == nil { // otherwise the client lacks the ACL, not the sidecar
-			c.proxy.coordinator.TransactionDenied(req.Group, c.clientOf(h), req.TransactionalID, code)
+			c.proxy.backend().Coordinator.TransactionDenied(req.Group, c.clientOf(h), req.TransactionalID, code)
 		}
 	}
 }

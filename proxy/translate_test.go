@@ -46,6 +46,7 @@ func TestOffsetCommitV1AndDeleteGroupsV3AreServedByEverySidecar(t *testing.T) {
 // olderPeer is an active sidecar that reports the requests it receives and responds without an error.
 type olderPeer chan kmsg.Request
 
+func (olderPeer) LogID() [16]byte                           { return [16]byte{} }
 func (olderPeer) Active() (uint64, string, <-chan struct{}) { return 1, "older", nil }
 
 func (p olderPeer) Dial(context.Context, string) (net.Conn, error) {

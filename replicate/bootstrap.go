@@ -3,7 +3,6 @@ package replicate
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -18,8 +17,8 @@ import (
 
 // bootstrapper decides whether a node without raft state creates a new cluster or waits for a leader to add it.
 //
-// Without --join, --bootstrap-expect and --bootstrap-arbiter, the node bootstraps immediately. Otherwise it looks for
-// peers first, and never bootstraps if there is evidence of an existing cluster: a member, alive or not, that has raft
+// Without --join and --bootstrap-expect, the node bootstraps immediately. Otherwise it looks for peers
+// first, and never bootstraps if there is evidence of an existing cluster: a member, alive or not, that has raft
 // state or a cluster ID in its tags. A member that does not respond may have state.
 //
 // The flags select the bootstrap node:
@@ -28,24 +27,20 @@ import (
 //     before it writes anything, announces the bootstrap: each member saves the announcement to disk and endorses no
 //     other node until the announcer withdraws. The members therefore know about the cluster even if the bootstrap
 //     node is lost, and two clusters can form only if 2N or more nodes start at once.
-//   - --bootstrap-arbiter: the node whose proposal reaches the arbiter first. The arbiter remembers the winner, and
-//     decides again only if the winner is missing and no sidecar of its cluster is active.
 //   - --join alone: the node never bootstraps.
+//
+// With ClusterConfig.Arbitrated, the bootstrapper does not run.
 type bootstrapper struct {
 	node          string
 	hasSeeds      bool // --join has at least one address
 	expectedNodes int
-	arbiter       Arbiter
 	// wasMember is set if this node used to belong to a cluster but no longer has usable state.
 	wasMember bool
 	// removed is set if this node left that cluster. Its log may have diverged from the others'.
 	removed bool
 
-	members   func() []gossip.Member
-	joinError func() string // returns why joining failed, or ""; may be nil
-	// joinAttempted, if set, reports whether the first attempt to reach the --join addresses has ended. Discovery then
-	// ends with that attempt: a Kubernetes Service lists all running pods, and the arbiter orders those that start now.
-	joinAttempted  func() bool
+	members        func() []gossip.Member
+	joinError      func() string // returns why joining failed, or ""; may be nil
 	membersChanged func() <-chan struct{}
 	queryPeer      func(ctx context.Context, node string) (nodeInfo, error)
 	// createCluster turns the store into a single-voter cluster. It calls agreed once our queries carry the new cluster
@@ -57,11 +52,6 @@ type bootstrapper struct {
 	log               *slog.Logger
 	timing            bootstrapTiming
 
-	arbiterWinner     string    // the arbiter's choice, if it is another node
-	decidedAt         time.Time // when the arbiter last responded
-	reportedMissingAt time.Time // when we last reported the winner missing
-	arbiterErr        error     // from its last response
-
 	mu sync.Mutex
 	// bootstrapNode is the node that announced a bootstrap or belongs to a cluster. While it is set, no other node is
 	// endorsed.
@@ -72,18 +62,16 @@ type bootstrapper struct {
 
 // bootstrapTiming holds the bootstrapper's delays and timeouts.
 type bootstrapTiming struct {
-	discoveryWait         time.Duration // time for peers to appear before asking the arbiter or bootstrapping alone
-	debounce              time.Duration // delay after a gossip change
-	retryInterval         time.Duration // interval between attempts when nothing changes
-	queryTimeout          time.Duration // timeout for querying peers
-	reportInterval        time.Duration // interval between log messages, and between arbiter queries
-	missingWinnerInterval time.Duration // interval between reports to the arbiter that its winner is missing
+	discoveryWait  time.Duration // time for peers to appear before bootstrapping alone
+	debounce       time.Duration // delay after a gossip change
+	retryInterval  time.Duration // interval between attempts when nothing changes
+	queryTimeout   time.Duration // timeout for querying peers
+	reportInterval time.Duration // interval between log messages
 }
 
 var defaultBootstrapTiming = bootstrapTiming{
 	discoveryWait: 3 * time.Second, debounce: 50 * time.Millisecond, retryInterval: time.Second,
-	queryTimeout:   2 * time.Second,
-	reportInterval: 30 * time.Second, missingWinnerInterval: 500 * time.Millisecond,
+	queryTimeout: 2 * time.Second, reportInterval: 30 * time.Second,
 }
 
 const maxConcurrentQueries = 8
@@ -94,15 +82,12 @@ const endorseNone = "nobody"
 // run returns when the node has bootstrapped a cluster or ctx is done. The context is canceled when the node is added
 // to a cluster or closed.
 func (b *bootstrapper) run(ctx context.Context) error {
-	if !b.hasSeeds && b.expectedNodes <= 1 && b.arbiter == nil && !b.wasMember {
+	if !b.hasSeeds && b.expectedNodes <= 1 && !b.wasMember {
 		_, _, err := b.createCluster(noAgreementNeeded)
 		return err
 	}
 	startTime := time.Now()
 	discoveryEnd := startTime.Add(b.timing.discoveryWait + rand.N(b.timing.discoveryWait/3+1))
-	if b.joinAttempted != nil {
-		discoveryEnd = b.awaitJoinAttempt(ctx)
-	}
 	var reported time.Time
 	var lastWhy string
 	for {
@@ -147,19 +132,6 @@ func (b *bootstrapper) run(ctx context.Context) error {
 	}
 }
 
-// awaitJoinAttempt waits until the first attempt to join has ended, or retryInterval has passed. It returns the time.
-func (b *bootstrapper) awaitJoinAttempt(ctx context.Context) time.Time {
-	for start, done := time.Now(), false; !done; {
-		done = b.joinAttempted() || time.Since(start) >= b.timing.retryInterval
-		select {
-		case <-time.After(b.timing.debounce): // also lets the member list catch up
-		case <-ctx.Done():
-			done = true
-		}
-	}
-	return time.Now()
-}
-
 // otherMembers returns all gossip members except this node.
 func (b *bootstrapper) otherMembers() []gossip.Member {
 	return slices.DeleteFunc(slices.Clone(b.members()), func(m gossip.Member) bool { return m.ID == b.node })
@@ -171,11 +143,6 @@ func (b *bootstrapper) attemptBootstrap(ctx context.Context, discoveryDone bool)
 	switch {
 	case b.isCreating():
 		return b.createCluster(noAgreementNeeded) // already created, but not yet started
-	case b.arbiter != nil:
-		if !discoveryDone {
-			return false, "looking for other sidecars", nil
-		}
-		return b.bootstrapByArbiter(ctx, others)
 	case b.expectedNodes > 0:
 		return b.bootstrapByCount(ctx, others, discoveryDone)
 	case len(others) == 0:
@@ -331,7 +298,7 @@ func noAgreementNeeded() (why string) { return "" }
 // process starts over, because the peers may have chosen another node.
 func (b *bootstrapper) tryCreate(agreed func() (why string)) (created bool, why string, err error) {
 	b.mu.Lock()
-	b.creating = b.bootstrapNode == "" || b.expectedNodes == 0
+	b.creating = b.bootstrapNode == ""
 	creating := b.creating
 	b.mu.Unlock()
 	if !creating {
@@ -435,55 +402,4 @@ func (b *bootstrapper) endorsement(bootstrapNode string) string {
 		}
 	}
 	return b.endorseLocked(others)
-}
-
-// bootstrapByArbiter implements --bootstrap-arbiter.
-func (b *bootstrapper) bootstrapByArbiter(
-	ctx context.Context, others []gossip.Member,
-) (created bool, why string, err error) {
-	if why := b.findPeerWithState(b.queryAll(ctx, others)); why != "" {
-		return false, why, nil
-	}
-	present := func(id string) bool {
-		byID := func(m gossip.Member, id string) int { return cmp.Compare(m.ID, id) }
-		at, found := slices.BinarySearchFunc(others, id, byID)
-		return found && others[at].Alive()
-	}
-	ask := func(missing string) error {
-		winner, err := b.arbiter(ctx, b.node, missing)
-		if err == nil {
-			b.arbiterWinner, b.decidedAt = winner, time.Now()
-		}
-		b.arbiterErr = err
-		return err
-	}
-	if b.arbiterWinner == "" || time.Since(b.decidedAt) >= b.timing.reportInterval {
-		err = ask("")
-	}
-	if err == nil && b.arbiterWinner != b.node && !present(b.arbiterWinner) &&
-		time.Since(b.reportedMissingAt) >= b.timing.missingWinnerInterval {
-		b.reportedMissingAt = time.Now()
-		err = ask(b.arbiterWinner)
-	}
-	if ctx.Err() != nil {
-		return false, "", nil
-	}
-	if !present(b.arbiterWinner) {
-		err = b.arbiterErr // still the reason, if it was too soon to ask again
-	}
-	if reason := WaitReason(""); errors.As(err, &reason) {
-		return false, string(reason), nil
-	} else if err != nil {
-		return false, fmt.Sprintf("--bootstrap-arbiter has not chosen a sidecar yet: %v", err), nil
-	}
-	switch {
-	case b.arbiterWinner == b.node:
-		b.arbiterWinner = "" // ask the arbiter again if this attempt fails
-		b.log.Info("bootstrapping a new cluster", "chosen_by", "arbiter")
-		return b.tryCreate(noAgreementNeeded)
-	case present(b.arbiterWinner):
-		return false, fmt.Sprintf("the arbiter chose %s to bootstrap the cluster", b.arbiterWinner), nil
-	}
-	return false, fmt.Sprintf("the arbiter chose %s to bootstrap the cluster, but it cannot be found; "+
-		"start it or another member of its cluster", b.arbiterWinner), nil
 }

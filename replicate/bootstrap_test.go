@@ -26,7 +26,6 @@ type bootstrapNet struct {
 	t            *testing.T
 	mu           sync.Mutex
 	peers        map[string]*bootstrapPeer
-	chosen       string // the arbiter's winner
 	bootstrapped []string
 	workers      sync.WaitGroup
 	delay        func() time.Duration // applied to each query, response and write
@@ -375,97 +374,6 @@ func TestNoSecondBootstrapWhileFirstClusterIsKnown(t *testing.T) {
 		time.Sleep(time.Hour)
 		n.expect()
 		n.waits(a, "b belongs to a cluster")
-	})
-}
-
-func TestArbiterChoosesOneBootstrapNode(t *testing.T) {
-	arbiter := func(i *bootstrapPeer) {
-		i.hasSeeds = true
-		i.arbiter = func(_ context.Context, proposal, _ string) (string, error) {
-			time.Sleep(time.Duration(rand.IntN(50)) * time.Millisecond)
-			i.n.mu.Lock()
-			defer i.n.mu.Unlock()
-			if i.n.chosen == "" {
-				i.n.chosen = proposal
-			}
-			return i.n.chosen, nil
-		}
-	}
-	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
-		for id := range 5 { // none knows of any other
-			n.start(fmt.Sprint("n", id), arbiter)
-		}
-		time.Sleep(2 * time.Second)
-		n.expect() // they wait for discovery first
-		time.Sleep(time.Hour)
-		n.expect(n.chosen)
-		for id, i := range n.peers {
-			if id != n.chosen {
-				n.waits(i, "but it cannot be found")
-			}
-		}
-	})
-	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
-		failing := 3
-		n.start("a", arbiter, func(i *bootstrapPeer) {
-			inner := i.arbiter
-			i.arbiter = func(ctx context.Context, proposal, missing string) (string, error) {
-				if failing--; failing >= 0 {
-					return "", errors.New("no broker")
-				}
-				return inner(ctx, proposal, missing)
-			}
-		})
-		time.Sleep(time.Minute)
-		n.expect("a")
-	})
-	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) { // a node has state, so the arbiter is not asked
-		n.start("a", arbiter)
-		n.start("b", joining, func(i *bootstrapPeer) { i.state = true })
-		n.allMeet()
-		time.Sleep(time.Hour)
-		n.expect()
-		if n.chosen != "" {
-			t.Error("asked")
-		}
-	})
-}
-
-// A winner that is merely unreachable is not replaced. It is replaced once the arbiter knows that nothing is left of
-// its cluster.
-func TestArbiterReplacesLostWinner(t *testing.T) {
-	withBootstrapNet(t, func(t *testing.T, n *bootstrapNet) {
-		n.chosen = "lost"
-		alive := true
-		arbiter := func(i *bootstrapPeer) {
-			i.hasSeeds = true
-			i.arbiter = func(_ context.Context, proposal, missing string) (string, error) {
-				n.mu.Lock()
-				defer n.mu.Unlock()
-				if missing == n.chosen && !alive {
-					n.chosen = proposal
-				}
-				return n.chosen, nil
-			}
-		}
-		for id := range 5 {
-			n.start(fmt.Sprint("n", id), arbiter)
-		}
-		n.allMeet()
-		time.Sleep(time.Minute)
-		n.expect()
-		n.waits(n.peers["n0"], "chose lost to bootstrap the cluster, but it cannot be found")
-		n.mu.Lock()
-		alive = false
-		n.mu.Unlock()
-		time.Sleep(3 * time.Second)
-		n.mu.Lock()
-		chosen := n.chosen
-		n.mu.Unlock()
-		n.expect(chosen)
-		if chosen == "lost" {
-			t.Error("no successor was chosen")
-		}
 	})
 }
 

@@ -30,9 +30,11 @@ type ClusterConfig struct {
 	// BootstrapExpect is the number of sidecars without state that must find each other before one of them bootstraps
 	// the cluster. Zero disables bootstrapping by count.
 	BootstrapExpect int
-	// Arbiter, if set, chooses the node that bootstraps the cluster.
-	Arbiter   Arbiter
-	MaxVoters int // 3 or 5
+	// Arbitrated means that the caller decides when to create a cluster, and then calls Node.Bootstrap.
+	Arbitrated bool
+	// KnownPeers lists more gossip addresses to try while no other sidecar is known.
+	KnownPeers []string
+	MaxVoters  int // 3 or 5
 	// Superseded, if set, reports whether the stored cluster with the given ID has been replaced by another. If so,
 	// Open returns ErrSuperseded, so that a lost majority that comes back cannot elect a leader.
 	Superseded func(clusterID string) bool
@@ -74,16 +76,6 @@ type PortError struct {
 
 func (e *PortError) Error() string { return e.Flag + " " + e.Addr + ": " + e.Err.Error() }
 func (e *PortError) Unwrap() error { return e.Err }
-
-// Arbiter chooses the bootstrap node: it returns the first node ID ever proposed to it. missing is a previous winner
-// that cannot be found, or "". In that case the arbiter may decide again if it knows that nothing is left of the
-// cluster.
-type Arbiter func(ctx context.Context, proposal, missing string) (winner string, err error)
-
-// WaitReason is an error of an Arbiter that is shown to the operator as it is.
-type WaitReason string
-
-func (r WaitReason) Error() string { return string(r) }
 
 // testHooks lets tests inject faults and shorten timeouts. It is zero in production.
 type testHooks struct {

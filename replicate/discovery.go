@@ -19,9 +19,10 @@ func (m *membership) openGossip() (*gossip.Pool, error) {
 	n := m.node
 	c := m.config.gossipConfig(n.ID(), m.peerAddr(), n.log)
 	saved := &savedAddresses{local: n.store.Local(), log: n.log}
-	c.Tags, c.LoadAddresses, c.SaveAddresses = m.tags(), saved.load, saved.save
+	c.Tags, c.SaveAddresses = m.tags(), saved.save
+	c.LoadAddresses = func() []string { return append(saved.load(), m.config.KnownPeers...) }
 	c.OnReject = func() { n.config.Metrics.PeerRejected(tracing.PeerRejectedGossip) }
-	c.SplitHint = func(ours, theirs string) string { return m.config.splitHint(n.config.Dir, ours, theirs) }
+	c.SplitHint = m.config.splitHint(n.config.Dir)
 	return gossip.Open(c)
 }
 
@@ -70,10 +71,9 @@ func (c ClusterConfig) seedsHash() string {
 }
 
 // splitHint returns advice for the operator about another cluster that has our name. dir is our data directory.
-func (c ClusterConfig) splitHint(dir, ourID, theirID string) string {
-	if c.Superseded != nil && (Supersedes(ourID, theirID) || Supersedes(theirID, ourID)) {
-		return "no action needed: one cluster was recovered from the other, whose remaining sidecars will rejoin " +
-			"automatically"
+func (c ClusterConfig) splitHint(dir string) string {
+	if c.Superseded != nil {
+		return "--auto-recover normally merges the two; if this lasts, 'offset-sidecar status' on each says why"
 	}
 	return fmt.Sprintf("to join the other cluster (for example, after a recovery), stop this sidecar, "+
 		"empty its data directory %s and restart it", dir)

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
@@ -58,22 +57,10 @@ func TestJoinTokenEncryptsGossip(t *testing.T) {
 
 // When --auto-recover will heal a split, the operator must not be told to empty the surviving data directory.
 func TestSupersededClusterNeedsNoOperatorAction(t *testing.T) {
-	lost := uuid.New()
-	recovered, autoRecover := nextClusterID(lost).String(), func(string) bool { return false }
-	for _, c := range []struct {
-		ours, theirs string
-		superseded   func(string) bool
-		want         string
-	}{
-		{recovered, lost.String(), autoRecover, "no action needed"},
-		{lost.String(), recovered, autoRecover, "no action needed"},
-		{recovered, lost.String(), nil, "empty its data directory /data"},
-		{recovered, uuid.NewString(), autoRecover, "empty its data directory /data"},
-	} {
-		got := ClusterConfig{Superseded: c.superseded}.splitHint("/data", c.ours, c.theirs)
-		if !strings.Contains(got, c.want) {
-			t.Errorf("%+v: %s", c, got)
-		}
+	const advice = "empty its data directory /data"
+	manual, automatic := ClusterConfig{}, ClusterConfig{Superseded: func(string) bool { return false }}
+	if a, b := manual.splitHint("/data"), automatic.splitHint("/data"); !strings.Contains(a, advice) || strings.Contains(b, advice) {
+		t.Errorf("the hints are %q and, with --auto-recover, %q", a, b)
 	}
 }
 

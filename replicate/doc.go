@@ -36,6 +36,7 @@
 //	membership.go        starts and stops the replica (replica.go) as the node's role changes
 //	membership_watch.go  tracks the other members and publishes this node's tags
 //	bootstrap.go         creates a new cluster
+//	survey.go            what a caller needs to know to bootstrap or recover a cluster
 //	scope.go             the name under which the members agree to be known upstream
 //	roles.go             the leader's choice of voters and standbys (raft-autopilot)
 //	transport.go         wraps raft's transport for insync.go, readbarrier.go and fast elections (election.go)

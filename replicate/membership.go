@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -55,6 +56,7 @@ type membership struct {
 	reconfigured  chan struct{} // signaled when the configuration changes
 	graceExpired  chan *replica // receives a replica joinGraceTimeouts after its start
 	opened        chan struct{} // closed once the fields above are set; peers may connect earlier
+	created       atomic.Bool   // this node has bootstrapped its cluster since it was opened
 
 	raftMu sync.Mutex // held while starting or stopping a replica
 	stream *raftStream
@@ -113,15 +115,12 @@ func (n *Node) openClustered(c ClusterConfig) error {
 		return &PortError{Flag: "--gossip", Addr: c.Gossip, Err: err}
 	}
 	m.bootstrap = &bootstrapper{
-		node: string(n.id), hasSeeds: len(c.Join) > 0, expectedNodes: c.BootstrapExpect, arbiter: c.Arbiter,
+		node: string(n.id), hasSeeds: len(c.Join) > 0, expectedNodes: c.BootstrapExpect,
 		wasMember: m.clusterID != (uuid.UUID{}) || n.store.Quarantined(), removed: removed,
 		members: m.gossip.Members, joinError: m.gossip.JoinError, membersChanged: m.gossip.Changed,
 		queryPeer:     m.status.query,
 		createCluster: m.createCluster, saveBootstrapNode: m.saveBootstrapNode, setWaitReason: m.setWaitReason,
 		log: n.log, timing: defaultBootstrapTiming,
-	}
-	if c.Scope != "" && c.Arbiter != nil {
-		m.bootstrap.joinAttempted = func() bool { return m.gossip.LastJoin().Outcome != gossip.Pending }
 	}
 	bootstrapNode, err := n.store.Local().Get(bootstrapNodeKey)
 	if err != nil {
@@ -146,7 +145,10 @@ func (n *Node) openClustered(c ClusterConfig) error {
 // joinOrBootstrap returns.
 func (m *membership) joinOrBootstrap() error {
 	c := m.config
-	if alone := len(c.Join) == 0 && c.BootstrapExpect <= 1 && c.Arbiter == nil; alone && !m.bootstrap.wasMember {
+	if c.Arbitrated {
+		return nil
+	}
+	if alone := len(c.Join) == 0 && c.BootstrapExpect <= 1; alone && !m.bootstrap.wasMember {
 		_, _, err := m.createCluster(noAgreementNeeded)
 		return err
 	}
@@ -254,6 +256,7 @@ func (m *membership) initStore(agreed func() (why string)) (created bool, why st
 		err = m.node.bootstrap(map[string][]byte{clusterIDKey: []byte(id.String())})
 	}
 	created = why == "" && err == nil
+	m.created.Store(created)
 	if !created {
 		m.setClusterID(uuid.Nil)
 	}

@@ -47,7 +47,6 @@ type replica struct {
 	// pendingCount is the number of entries in flight.
 	pendingCount atomic.Int32
 
-	startIndex          uint64        // last log index when the replica started
 	failedTerm          atomic.Uint64 // latest term in which an entry failed
 	resignTerm          atomic.Uint64 // latest term passed to resign
 	resignSignal        chan struct{} // signaled when resignTerm changes
@@ -110,7 +109,6 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start raft: %w", err), r.transport.Close())
 	}
-	r.startIndex = r.raft.LastIndex()
 	r.transport.attach(r.raft)
 	if m != nil {
 		r.elector = r.transport.newElector(m.alive, m.leaderGone, n.log)

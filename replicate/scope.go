@@ -57,7 +57,7 @@ func (n *Node) KnownClusterID() string {
 	return m.gossipedID
 }
 
-// JoinPeer makes one attempt, in the background, to join the sidecar at a gossip address. Only the Arbiter may call it.
+// JoinPeer makes one attempt, in the background, to join the sidecar at a gossip address.
 func (n *Node) JoinPeer(address string) {
 	m := n.membership
 	m.workers.Go(func() {

@@ -1,17 +1,13 @@
 package replicate
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
-	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
-	"github.com/offset-sidecar/offset-sidecar/replicate/peer"
 	"github.com/offset-sidecar/offset-sidecar/replicate/store"
 )
 
@@ -61,109 +57,16 @@ func (n *Node) HasActive() bool {
 	return s.activeConnected()
 }
 
-// LogAdvanced reports whether the replica's log has grown since the replica started.
-func (n *Node) LogAdvanced() bool {
-	r := n.runningReplica.Load()
-	return r != nil && r.raft.LastIndex() > r.startIndex
-}
-
-// Successor is the node chosen to recover a cluster that has lost its quorum.
-type Successor struct {
-	Node       string // node ID; "" if none was chosen
-	HasReplica bool   // the node has a replica
-	Reason     string // why none was chosen
-}
-
-// ChooseSuccessor chooses the node that should recover the cluster: the reachable sidecar with the most up-to-date log,
-// or the lowest ID if none has a log. Nodes that can reach each other make the same choice. No node is chosen while a
-// majority of the voters responds or, unless ignoreUnreachable is set, while an unresponsive node might have a longer
-// log.
-//
-// It queries the peer ports directly, because gossip can take a minute to detect that most members have failed.
-func (n *Node) ChooseSuccessor(ctx context.Context, ignoreUnreachable bool) Successor {
-	m := n.membership
-	own := m.info(peer.Identity{})
-	var servers []raft.Server
-	if r := n.runningReplica.Load(); r != nil {
-		newest := r.raft.GetConfiguration()
-		servers = newest.Configuration().Servers
-	}
-	others := slices.DeleteFunc(slices.Clone(m.gossip.Members()), func(other gossip.Member) bool {
-		return other.ID == n.ID() || other.State != gossip.Alive || other.Tags[gossip.TagRequestedRole] == RoleClient
-	})
-	hasReplica := func(other gossip.Member) bool {
-		return other.Tags[gossip.TagRole] == RoleVoter || other.Tags[gossip.TagRole] == RoleStandby
-	}
-	if own.LastIndex == 0 { // defer to sidecars with a replica, then to lower IDs
-		for _, other := range others {
-			if hasReplica(other) && !m.port.IsDown(other.ID) {
-				return Successor{Node: other.ID, HasReplica: true}
-			}
-		}
-		for _, other := range others {
-			if other.ID < n.ID() && !m.port.IsDown(other.ID) {
-				return Successor{Node: other.ID}
-			}
-		}
-	} else {
-		others = slices.DeleteFunc(others, func(other gossip.Member) bool {
-			isOther := func(s raft.Server) bool { return string(s.ID) == other.ID }
-			return !hasReplica(other) && !slices.ContainsFunc(servers, isOther)
-		})
-	}
-	isDown := func(a queryResult) bool { return a.info == nil && m.port.IsDown(a.id) }
-	results := slices.DeleteFunc(m.bootstrap.queryAll(ctx, others), isDown)
-	voters, reachable := 0, 0
-	for _, s := range servers {
-		if s.Suffrage != raft.Voter {
-			continue
-		}
-		voters++
-		responded := func(a queryResult) bool { return a.info != nil && a.id == string(s.ID) }
-		if s.ID == n.id || slices.ContainsFunc(results, responded) {
-			reachable++
-		}
-	}
-	if reachable > voters/2 {
-		return Successor{Reason: fmt.Sprintf("%d of %d voters are reachable and can elect a leader", reachable, voters)}
-	}
-	return pickSuccessor(queryResult{n.ID(), &own}, results, ignoreUnreachable)
-}
-
-// pickSuccessor returns the node with the most up-to-date log among own and results. Ties go to the lowest ID.
-func pickSuccessor(own queryResult, results []queryResult, ignoreUnreachable bool) Successor {
-	best := own
-	for _, a := range results {
-		if a.info == nil {
-			if !ignoreUnreachable {
-				reason := fmt.Sprintf("%s is unreachable on its peer port and may have a newer log", a.id)
-				return Successor{Reason: reason}
-			}
-			continue
-		}
-		if less := compareLogs(best, a); less < 0 || less == 0 && a.id < best.id {
-			best = a
-		}
-	}
-	return Successor{Node: best.id, HasReplica: best.info.LastIndex > 0}
-}
-
-// compareLogs returns a negative number if b's log is more up to date than a's, a positive one if a's is, and otherwise
-// 0.
-func compareLogs(a, b queryResult) int {
-	if c := int64(a.info.LastTerm) - int64(b.info.LastTerm); c != 0 {
-		return int(c)
-	}
-	return int(int64(a.info.LastIndex) - int64(b.info.LastIndex))
-}
-
 // BootstrapSuccessor bootstraps a successor to the cluster with ID lostID, in a data directory without a usable
 // replica. It is for when no replica has survived. The new cluster's terms start above term, the last one that had an
-// active sidecar.
-func BootstrapSuccessor(dir, lostID string, term uint64) error {
-	lost, err := uuid.Parse(lostID)
-	if err != nil {
-		return fmt.Errorf("parse ID of the lost cluster: %w", err)
+// active sidecar. If lostID is "", the new cluster supersedes none.
+func BootstrapSuccessor(dir, lostID string, term uint64) (err error) {
+	id := uuid.New()
+	if lostID != "" {
+		if id, err = uuid.Parse(lostID); err != nil {
+			return fmt.Errorf("parse ID of the lost cluster: %w", err)
+		}
+		id = nextClusterID(id)
 	}
 	var fresh bool
 	err = withOfflineStore(dir, func(s *store.Store) (err error) {
@@ -182,7 +85,7 @@ func BootstrapSuccessor(dir, lostID string, term uint64) error {
 	if err != nil {
 		return err
 	}
-	local := map[string][]byte{clusterIDKey: []byte(nextClusterID(lost).String())}
+	local := map[string][]byte{clusterIDKey: []byte(id.String())}
 	err = s.Bootstrap(singleVoter(raft.ServerID(s.ID())), term+1, local)
 	return errors.Join(err, s.Close())
 }

@@ -1,7 +1,6 @@
 package replicate
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"testing"
@@ -33,33 +32,6 @@ func TestSuccessorClusterIsRecognizedByID(t *testing.T) {
 	}
 }
 
-func TestMostUpToDateNodeIsSuccessor(t *testing.T) {
-	has := func(id string, term, index uint64) queryResult {
-		return queryResult{id, &nodeInfo{LastTerm: term, LastIndex: index}}
-	}
-	for name, c := range map[string]struct {
-		all       []queryResult
-		impatient bool
-		want      Successor
-	}{
-		"the highest term": {all: []queryResult{has("a", 2, 90), has("b", 3, 10), has("c", 3, 9)}, want: Successor{Node: "b", HasReplica: true}},
-		"the lowest id":    {all: []queryResult{has("c", 3, 9), has("b", 3, 9), has("d", 3, 9)}, want: Successor{Node: "b", HasReplica: true}},
-		"nobody has any":   {all: []queryResult{has("c", 0, 0), has("b", 0, 0)}, want: Successor{Node: "b"}},
-		"one is silent": {all: []queryResult{has("c", 3, 9), {id: "b"}},
-			want: Successor{Reason: "b is unreachable on its peer port and may have a newer log"}},
-		"one is silent for long": {all: []queryResult{has("c", 3, 9), {id: "b"}}, impatient: true, want: Successor{Node: "c", HasReplica: true}},
-	} {
-		for i, own := range c.all { // every node makes the same choice
-			if own.info == nil {
-				continue
-			}
-			if got := pickSuccessor(own, slices.Delete(slices.Clone(c.all), i, i+1), c.impatient); got != c.want {
-				t.Errorf("%s, asked by %s: %+v, not %+v", name, own.id, got, c.want)
-			}
-		}
-	}
-}
-
 // First the voters are lost: a remaining replica recovers the cluster, and the others join it empty. Then all replicas
 // are lost: a forwarder bootstraps a successor, which the last forwarder discovers.
 func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
@@ -70,9 +42,6 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 	lost := f.all[0].n.Status().ClusterID
 	for _, s := range f.all {
 		wait.For(t, "the active sidecar to be known", s.n.HasActive)
-		if h := s.n.ChooseSuccessor(context.Background(), true); s.n.Status().Role != RoleForwarder && h.Reason == "" {
-			t.Errorf("%+v was chosen although a majority is reachable", h)
-		}
 	}
 	for _, s := range f.liveSidecars(RoleVoter) {
 		s.stop()
@@ -87,21 +56,15 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 		}
 	}
 	copies, forwarders := f.liveSidecars(RoleStandby), f.liveSidecars(RoleForwarder)
-	var chosen string
-	wait.For(t, "successor", func() bool {
-		chosen = copies[0].n.ChooseSuccessor(context.Background(), false).Node
-		return chosen != ""
-	})
-	for _, s := range copies {
-		if h := s.n.ChooseSuccessor(context.Background(), false); h != (Successor{Node: chosen, HasReplica: true}) {
-			t.Errorf("%+v, not %s", h, chosen)
-		}
+	for i, s := range copies {
+		wait.For(t, "the survey to show the other standby and three voters", func() bool {
+			got := s.n.Survey(t.Context())
+			return got.Own.LastIndex > 0 && len(got.Voters) == 3 &&
+				slices.Equal(got.Replicas, []Position{copies[1-i].n.Survey(t.Context()).Own})
+		})
 	}
-	for _, s := range forwarders { // until gossip reports the replicas, they defer to a lower ID
-		wait.For(t, "forwarder to defer to a replica", func() bool { return s.n.ChooseSuccessor(context.Background(), false).HasReplica })
-	}
-	if copies[0].n.ID() != chosen {
-		slices.Reverse(copies)
+	for _, s := range forwarders {
+		wait.For(t, "a forwarder to find both replicas", func() bool { return len(s.n.Survey(t.Context()).Replicas) == 2 })
 	}
 	copies[0].stop()
 	if err := Recover(copies[0].dir, func(Survivor) error { return nil }); err != nil {
@@ -135,9 +98,9 @@ func TestStandbyOrForwarderRecoversAfterVotersAreLost(t *testing.T) {
 		}
 	}
 	wait.For(t, "notice of the loss", orphaned)
-	wait.For(t, "successor", func() bool {
-		return last.n.ChooseSuccessor(context.Background(), false) == Successor{Node: last.n.ID()}
-	})
+	if got := last.n.Survey(t.Context()); got.Own.LastIndex > 0 || len(got.Replicas) > 0 {
+		t.Errorf("the survey shows a replica: %+v", got)
+	}
 	bystander := f.add(t.TempDir(), nil)
 	last.stop()
 	if err := BootstrapSuccessor(last.dir, lost, term); err != nil {

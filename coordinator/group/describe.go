@@ -65,9 +65,25 @@ type Description struct {
 	Pending []Pending           `json:"pending"`
 	Offsets []OffsetDescription `json:"offsets"`
 	Control *Control            `json:"control,omitempty"` // its pauses and recent seeks
-	// PauseCopy is set in the response to a command.
-	PauseCopy *PauseCopy `json:"pause_copy,omitempty"`
-	captured  []capturedTopic
+	// PauseCopy and OffsetCopy are set in the response to a command.
+	PauseCopy  *PauseCopy  `json:"pause_copy,omitempty"`
+	OffsetCopy *OffsetCopy `json:"offset_copy,omitempty"`
+	captured   []capturedTopic
+}
+
+// OffsetCopy is the state of the upstream copy of a group's offsets. It is empty if the group is not mirrored.
+type OffsetCopy struct {
+	Pending []UnmirroredOffset `json:"pending,omitempty"`
+	Problem string             `json:"problem,omitempty"` // why waiting for them is useless
+}
+
+// UnmirroredOffset is an offset that the upstream cluster has not confirmed.
+type UnmirroredOffset struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Local     int64  `json:"local"`
+	Stored    int64  `json:"stored"` // see Base
+	Sent      int64  `json:"sent"`
 }
 
 // PauseCopy is the state of the upstream copy of a group's pauses.

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -84,24 +85,49 @@ func (s *State) ExportPauses(id string) string {
 	return string(text)
 }
 
-// ImportPauses applies a result of ExportPauses to a group without pauses or seeks, which it creates if necessary. It
-// reports whether anything is paused.
+// union returns rules that pause whatever either all or other pauses.
+func (all Pauses) union(other Pauses) (both Pauses) {
+	rules := slices.Concat(all, other)
+	slices.SortStableFunc(rules, func(a, b Pause) int { // wider rules first
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	for _, r := range rules {
+		target := Partition{r.Topic, r.Partition}
+		if pause := cmp.Or(other.Of(target), all.Of(target)); pause != nil {
+			r = Pause{Topic: r.Topic, Partition: r.Partition, Since: pause.Since, Until: pause.Until}
+		}
+		both = both.add(r)
+	}
+	return both
+}
+
+// ImportPauses adds a result of ExportPauses to the pauses of a group, which it creates if necessary. It reports
+// whether there was anything to add.
 func (e Editor) ImportPauses(id, exported string) bool {
 	var saved Control
 	s := e.s
-	if s.controls[id] != nil || json.Unmarshal([]byte(exported), &saved) != nil {
+	if exported == s.ExportPauses(id) || json.Unmarshal([]byte(exported), &saved) != nil {
 		return false
 	}
 	pauses, _ := saved.Pauses.expire(s.now)
 	if len(pauses) == 0 {
 		return false
 	}
-	c := &control{group: s.addGroup(id), Control: Control{Pauses: pauses, Streams: saved.Streams, Reassign: true}}
+	c := s.controls[id]
+	if c == nil {
+		c = &control{group: s.addGroup(id)}
+	} else {
+		pauses = c.Pauses.union(pauses)
+	}
+	c.Pauses, c.Streams, c.Reassign = pauses, c.Streams || saved.Streams, true
 	if s.findAndLoad(id) == nil {
 		s.putGroupRecord(c.group, keyGroup, encodeEmptyGroup(s.now.UnixMilli()))
 		s.loadClassic(c.group)
 	}
 	c.start(s)
+	if isStreams(c.group.machine()) {
+		e.RemoveMembers(id, "a pause removes the members of a Kafka Streams group")
+	}
 	c.markChanged(s)
 	c.advance(s)
 	return true

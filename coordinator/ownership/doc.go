@@ -20,6 +20,8 @@
 //	4  compare with the base          merge.go
 //	5  transactions stay upstream     transactions.go
 //
+// recovery.go has what matters when a sidecar cluster is lost.
+//
 // # Driving a Machine
 //
 // Like package group, this is a pure state machine: the caller supplies the time and does all I/O. The coordinator's

@@ -31,6 +31,8 @@ type Config struct {
 	MirrorPromptly bool
 	// RequestTimeout limits how long a request waits.
 	RequestTimeout time.Duration
+	// InitialRebalanceDelay is [group.Config.InitialRebalanceDelay].
+	InitialRebalanceDelay time.Duration
 	// ReservedGroup is the sidecars' own upstream group, which never migrates. Nor do its scoped forms.
 	ReservedGroup string
 	// LocalOffsetsTopic is [group.Config.LocalOffsetsTopic].
@@ -105,8 +107,9 @@ type activation struct {
 	failing            map[*entry]bool     // entries whose last action did not reach the group's coordinator
 	topicIDs           map[string][16]byte // of the topics with mirrored offsets
 	flushedAt          time.Time
-	scan               scan   // scan.go
-	status             Status // status.go
+	succession         succession // recovery.go
+	scan               scan       // scan.go
+	status             Status     // status.go
 	overLimit          overLimit
 }
 

@@ -216,7 +216,7 @@ func (mg *merge) upstreamWins(base group.Base, local group.Offset, exists bool, 
 	case o.Offset == none && mg.e.sync.changes[o.Partition].committed: // it may repeat the base in a recreated topic
 		return false
 	}
-	return resolve(base, local.Offset, o.Offset) == o.Offset
+	return resolve(base, local.Offset, o.Offset) == o.Offset || mg.mayHaveMissedRewind(base, local.Offset, o.Offset)
 }
 
 // sameOffset reports whether an upstream offset equals a local one. The metadata may have been too long for upstream.

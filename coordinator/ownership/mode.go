@@ -44,6 +44,11 @@ func (m *Modes) Of(id string) Mode {
 // Any reports whether any group may have a mode other than Off.
 func (m *Modes) Any() bool { return m.atLeast(ImportOffsets) }
 
+// AnyPrivate reports whether any group may have a mode that does not mirror.
+func (m *Modes) AnyPrivate() bool {
+	return m.Other < MirrorOffsets || slices.ContainsFunc(m.Rules, func(r ModeRule) bool { return r.Mode < MirrorOffsets })
+}
+
 func (m *Modes) atLeast(mode Mode) bool {
 	return m.Other >= mode || slices.ContainsFunc(m.Rules, func(r ModeRule) bool { return r.Mode >= mode })
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // A mirrored group's pauses are copied to its upstream group, and come back with its first import. So they survive the
-// loss of every disk. Otherwise the local pauses always win.
+// loss of every disk. A recovery keeps the pauses of both sides. Otherwise the local pauses always win.
 
 // pauseRewriteEvery is how often the copy is written again, so that it does not expire and a rejection is retried.
 const pauseRewriteEvery = time.Minute
@@ -29,7 +29,7 @@ var (
 	ErrPausesPending = errors.New("the upstream cluster has not confirmed it yet")
 
 	errPausesNotMirrored = errors.New("the group's offsets are not mirrored (--upstream-offsets)")
-	errPausesDenied      = errors.New("the sidecars lack a login, or the Read ACL on the group")
+	errCopyDenied        = errors.New("the sidecars lack a login, or the Read ACL on the group")
 	errPausesOccupied    = errors.New("the group consumes " + group.OffsetsTopic + " upstream")
 )
 
@@ -43,7 +43,7 @@ func (m *Machine) CopyPauses(now time.Time, id string) error {
 	case !m.isMirrored(id):
 		return errPausesNotMirrored
 	case e == nil || m.isDenied(e):
-		return errPausesDenied
+		return errCopyDenied
 	case local == e.pauses.stored && e.sync.phase != unknown && !e.isRunning(WritePauses):
 		return nil
 	case m.usesPauseOffset(e):
@@ -78,10 +78,11 @@ func (m *Machine) finishWritePauses(e *entry, a *Action, rejected error) {
 	c.sent, c.sentAt, c.rejected = a.Pauses, m.now, rejected
 }
 
-// importPauses restores the pauses of a group that the sidecars have not had before. record predates the import.
+// importPauses restores the pauses of a group that this sidecar cluster has not read before. record predates the import.
 func (m *Machine) importPauses(ed group.Editor, id string, record importRecord, pauses string) {
 	isNew := record.state == notImported || record.state != deleting && !m.state.Info(id).Exists
-	if isNew && m.isMirrored(id) && m.Owner(id) == (Owner{}) && ed.ImportPauses(id, pauses) {
+	isNew = isNew && m.state.Lookup(group.ControlRecord, id) == nil
+	if (isNew || m.isFromLostCluster(record)) && m.isMirrored(id) && m.Owner(id) == (Owner{}) && ed.ImportPauses(id, pauses) {
 		m.log(slog.LevelInfo, "group is still paused, according to the upstream cluster", id)
 	}
 }

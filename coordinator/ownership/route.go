@@ -178,6 +178,11 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	if intentOf(r.Body).joins() && (e == nil || !e.claim.isHeld()) {
 		m.track(r.Group) // Observe does not see a join until it completes
 	}
+	if until := m.joinsWaitUntil(r.Body); m.now.Before(until) {
+		d := m.WaitForMigration(m.now, r)
+		d.Until = earlier(d.Until, until)
+		return d
+	}
 	return Decision{Verdict: Serve}
 }
 

@@ -95,6 +95,24 @@ func (h *head) stopIfUnused() {
 	h.clear()
 }
 
+// ReplaceLog calls replace, after which the Topic's Log is that of another cluster. The old log must have stopped.
+// t may be nil.
+func (t *Topic) ReplaceLog(replace func()) {
+	if t == nil {
+		replace()
+		return
+	}
+	h := &t.head
+	h.followMu.Lock()
+	defer h.followMu.Unlock()
+	h.publishMu.Lock()
+	h.clear()
+	h.publishMu.Unlock()
+	if replace(); h.following {
+		h.log.Follow(h.feed)
+	}
+}
+
 // clear empties the cache, so that readers use the store. The caller must hold publishMu.
 func (h *head) clear() {
 	h.mu.Lock()

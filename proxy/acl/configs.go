@@ -127,6 +127,9 @@ func (k *Check) hideInDescription(text string) *string {
 		c.Pauses = slices.DeleteFunc(c.Pauses, func(p group.Pause) bool { return hidden(p.Topic) })
 		c.Seeks = slices.DeleteFunc(c.Seeks, func(s group.Seek) bool { return hidden(s.Topic) })
 	}
+	if c := d.OffsetCopy; c != nil {
+		c.Pending = slices.DeleteFunc(c.Pending, func(o group.UnmirroredOffset) bool { return hidden(o.Topic) })
+	}
 	visible, _ := json.Marshal(d)
 	return new(string(visible))
 }

@@ -41,8 +41,8 @@ type Config struct {
 	SaveAddresses func(addresses []string)
 	// OnReject is called when traffic with the wrong key or cluster is rejected.
 	OnReject func()
-	// SplitHint returns advice for the operator when a cluster with a different ID has our name.
-	SplitHint func(ourID, theirID string) string
+	// SplitHint is advice for the operator when a cluster with a different ID has our name.
+	SplitHint string
 }
 
 // Timing holds the gossip intervals. Tests shorten them.

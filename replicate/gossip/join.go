@@ -62,6 +62,8 @@ func (g *Pool) joinLoop() {
 			select {
 			case <-timer.C:
 				break waiting
+			case <-g.joinNow:
+				break waiting
 			case <-changed: // retry soon if we are suddenly alone
 				changed = g.Changed()
 				if alone, _ := g.connectivity(); alone && g.hasSeeds() && wait > g.timing.MaxJoinRetry {
@@ -73,6 +75,14 @@ func (g *Pool) joinLoop() {
 				return
 			}
 		}
+	}
+}
+
+// JoinSoon starts the next attempt to join without waiting for its turn. It does not block.
+func (g *Pool) JoinSoon() {
+	select {
+	case g.joinNow <- struct{}{}:
+	default:
 	}
 }
 
@@ -162,7 +172,8 @@ func (g *Pool) Join(address string) error {
 // isMember reports whether a live member has the address. It asks serf directly, because views lag slightly behind.
 func (g *Pool) isMember(address string) bool {
 	for _, m := range g.serf.Members() {
-		if member, ok := g.convertMember(m); ok && member.Alive() && member.GossipAddr == address {
+		if member, ok := g.convertMember(m); ok && member.Alive() && member.GossipAddr == address &&
+			!g.isOtherCluster(member.Tags) {
 			return true
 		}
 	}

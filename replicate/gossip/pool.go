@@ -34,6 +34,7 @@ type Pool struct {
 	brokenConns atomic.Uint64          // connections that timed out or were closed early
 	rejections  atomic.Uint64          // counted by reject
 	lastJoin    atomic.Pointer[JoinResult]
+	outsiders   outsiders
 
 	tagsMu   sync.Mutex
 	sentTags map[string]string
@@ -41,6 +42,7 @@ type Pool struct {
 	warnedDuplicates map[string]bool // duplicates already logged; owned by updateViewLoop
 	events           chan serf.Event
 	viewStale        chan struct{}
+	joinNow          chan struct{}
 	stop             chan struct{}
 	workers          sync.WaitGroup
 	closeOnce        sync.Once
@@ -65,6 +67,7 @@ func Open(c Config) (*Pool, error) {
 		nodeID: c.Node, serfName: c.Node + "." + strconv.FormatInt(time.Now().UnixMicro(), 36),
 		log: c.Logger, config: c, timing: cmp.Or(c.Timing, DefaultTiming), warnedDuplicates: map[string]bool{},
 		events: make(chan serf.Event, 64), viewStale: make(chan struct{}, 1), stop: make(chan struct{}),
+		joinNow: make(chan struct{}, 1),
 	}
 	g.sentTags = g.allTags(c.Tags)
 	g.lastJoin.Store(&JoinResult{})

@@ -27,18 +27,13 @@ func (m mergeDelegate) NotifyMerge(members []*serf.Member) error {
 	if m.pool.isOtherCluster(member.Tags) {
 		id := member.Tags[TagClusterID]
 		m.pool.reject(fmt.Sprintf("%s at %s belongs to a different cluster with the same name (cluster ID %s)",
-			member.Name, member.Tags[TagPeer], id), m.pool.splitHint(id))
+			member.Name, member.Tags[TagPeer], id), m.pool.config.SplitHint)
+		if other, ok := m.pool.convertMember(*member); ok {
+			m.pool.outsiders.add(other)
+		}
 		return errors.New("different cluster ID")
 	}
 	return nil
-}
-
-// splitHint returns advice for the operator about another cluster that has our name.
-func (g *Pool) splitHint(theirs string) string {
-	if g.config.SplitHint == nil {
-		return ""
-	}
-	return g.config.SplitHint(*g.clusterID.Load(), theirs)
 }
 
 // reject counts a rejected peer. It logs when the count is a power of two.

@@ -71,7 +71,7 @@ func startPod(t *testing.T, kafka *devkafka.Kafka, name, join string, extra ...s
 func (p *testPod) awaitLease(group string) {
 	p.t.Helper()
 	wait.For(p.t, p.identity.Pod+" holds the lease in "+group, func() bool {
-		m, err := p.mirror.Marker(p.t.Context())
+		m, err := p.mirror().Marker(p.t.Context())
 		return err == nil && m.Active && m.Group == group && m.Holder.Pod == p.identity.Pod
 	})
 }
@@ -121,8 +121,8 @@ func TestUpgradeKeepsUnscopedLease(t *testing.T) {
 	cutOff.awaitSummary("the cluster name shop is in use by pod old at 127.0.0.1", "check that --join resolves to it")
 	cutOff.stop()
 
-	upgraded := startPod(t, kafka, "new", old.node.GossipAddr(), "namespace=default")
-	wait.For(t, "the new pod has a replica", func() bool { return upgraded.node.Status().ClusterID != "" })
+	upgraded := startPod(t, kafka, "new", old.node().GossipAddr(), "namespace=default")
+	wait.For(t, "the new pod has a replica", func() bool { return upgraded.node().Status().ClusterID != "" })
 	old.stop()
 	upgraded.awaitLease("__offset_sidecar.shop")
 }
@@ -132,8 +132,8 @@ func TestScopeOutlivesRotatedCA(t *testing.T) {
 	kafka := startKafka(t)
 	before := startPod(t, kafka, "before", cmdtest.ClosedAddr, "namespace=default", "kubernetes-ca=one")
 	before.awaitLease(scopedGroup(before))
-	after := startPod(t, kafka, "after", before.node.GossipAddr(), "namespace=default", "kubernetes-ca=two")
-	wait.For(t, "the new pod has a replica", func() bool { return after.node.Status().ClusterID != "" })
+	after := startPod(t, kafka, "after", before.node().GossipAddr(), "namespace=default", "kubernetes-ca=two")
+	wait.For(t, "the new pod has a replica", func() bool { return after.node().Status().ClusterID != "" })
 	before.stop()
 	after.awaitLease(scopedGroup(before))
 }
@@ -144,8 +144,8 @@ func TestLosersJoinWinnerWithoutDNS(t *testing.T) {
 	a := startPod(t, kafka, "a", cmdtest.ClosedAddr, "namespace=default")
 	b := startPod(t, kafka, "b", cmdtest.ClosedAddr, "namespace=default")
 	wait.For(t, "both are in one cluster", func() bool {
-		id := a.node.Status().ClusterID
-		return id != "" && id == b.node.Status().ClusterID
+		id := a.node().Status().ClusterID
+		return id != "" && id == b.node().Status().ClusterID
 	})
 }
 

@@ -3,8 +3,8 @@
 //
 // [Open] starts the components in dependency order and [Sidecar.Close] stops them in reverse. One process may hold
 // several sidecars. [Process.Serve] runs a sidecar as a process: it waits for a signal, a shutdown request or the exit
-// of the child command, and then drains the clients. With --auto-recover it reopens the sidecar after a lost quorum
-// (autorecover.go).
+// of the child command, and then drains the clients. With --auto-recover a sidecar replaces its core, the
+// part that belongs to one cluster, behind the running proxy (core.go, recover.go).
 //
 // The package also adapts to the process's memory and open file limits (memory.go, proc_linux.go), and serves the
 // socket that the container image's health check uses (container.go).

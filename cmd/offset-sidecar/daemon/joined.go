@@ -54,7 +54,7 @@ type joinState struct {
 	members   []replicate.MemberInfo
 	hasActive bool
 	attempt   replicate.JoinResult // the last attempt to reach the --join addresses
-	waiting   string               // replicate.NodeStatus.Waiting
+	waiting   string               // see Sidecar.whyNotInCluster
 	arbiter   bool                 // the upstream cluster elects the sidecar that bootstraps
 
 	upstreamReached bool
@@ -145,8 +145,8 @@ func (s *Sidecar) joinProblem() *joinProblem {
 	}
 	err := s.upstream.Err()
 	problem := joinState{
-		self: s.node.ID(), members: s.node.Members(), hasActive: s.node.HasActive() || s.coordinator.Status().Active,
-		attempt: s.node.LastJoin(), waiting: s.node.Status().Waiting, arbiter: s.config.Peers.Arbiter,
+		self: s.node().ID(), members: s.node().Members(), hasActive: s.node().HasActive() || s.coordinator().Status().Active,
+		attempt: s.node().LastJoin(), waiting: s.whyNotInCluster(), arbiter: s.config.Peers.Arbiter,
 		// Clients with a login of their own can use an upstream cluster that the sidecar cannot log in to.
 		upstreamReached: !s.upstream.Brokers().At.IsZero() || errors.Is(err, upstream.ErrLoginRequired),
 		upstreamErr:     err,
@@ -163,7 +163,7 @@ func (s *Sidecar) joinedValue() string { return "revision " + s.config.Peers.Rev
 // setJoined records that the sidecar has joined, so that a restart during an outage does not make it unready.
 func (s *Sidecar) setJoined() {
 	if len(s.config.Peers.Join) > 0 {
-		if err := s.node.Local().Put(joinedKey, []byte(s.joinedValue())); err != nil {
+		if err := s.node().Local().Put(joinedKey, []byte(s.joinedValue())); err != nil {
 			s.logger.Debug("cannot record that the sidecar has joined its cluster", "err", err)
 		}
 	}
@@ -172,7 +172,7 @@ func (s *Sidecar) setJoined() {
 
 // openJoined restores the state of /readyz?joined.
 func (s *Sidecar) openJoined() error {
-	value, _ := s.node.Local().Get(joinedKey) // after an error, the sidecar only has to join again
+	value, _ := s.node().Local().Get(joinedKey) // after an error, the sidecar only has to join again
 	s.joined.Store(string(value) == s.joinedValue())
 	if len(s.config.Peers.Join) > 0 && !s.joined.Load() {
 		s.start(s.logJoining)

@@ -21,14 +21,14 @@ func (s *Sidecar) updateGauges() {
 		return
 	}
 	var alive, voters, votersAlive, inSync int64
-	for _, m := range s.node.Members() {
+	for _, m := range s.node().Members() {
 		voter, up := m.Role == replicate.RoleVoter, m.State == "alive"
 		alive += boolToInt(up)
 		voters += boolToInt(voter)
 		votersAlive += boolToInt(voter && up)
 		inSync += boolToInt(m.Tracked && m.InSync)
 	}
-	f := s.node.Stats()
+	f := s.node().Stats()
 	for series, value := range map[tracing.Series]int64{
 		tracing.UpstreamBrokers: int64(len(s.upstream.Brokers().Brokers)),
 		tracing.Sidecars:        alive,

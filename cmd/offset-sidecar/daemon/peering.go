@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -40,17 +39,7 @@ func (s *Sidecar) clusterConfig() (*replicate.ClusterConfig, error) {
 		s.logger.Warn("gossip is not encrypted", "gossip", p.Gossip,
 			"hint", "anyone who can reach --gossip can read and change the list of sidecars; set --gossip-key-file")
 	}
-	if p.Arbiter {
-		cluster.Arbiter = s.arbitrate
-	}
-	cluster.Forwarded = func(conn net.Conn, from string) {
-		select {
-		case <-s.serving:
-			s.proxy.ServePeer(conn, from)
-		case <-s.closing:
-			_ = conn.Close()
-		}
-	}
+	cluster.Arbitrated = p.Arbiter
 	return cluster, nil
 }
 
@@ -65,17 +54,4 @@ func (s *Sidecar) wrapOpenError(err error) error {
 		return err
 	}
 	return fmt.Errorf("--data-dir: %w%s", err, ownershipHint(s.config, err))
-}
-
-// announceActive notifies the peers whenever the local coordinator becomes active or inactive.
-func (s *Sidecar) announceActive(ctx context.Context) {
-	for {
-		status := s.coordinator.Status()
-		s.node.Announce(status.Active, status.Term)
-		select {
-		case <-status.Changed:
-		case <-ctx.Done():
-			return
-		}
-	}
 }

@@ -44,5 +44,5 @@ func (s *Sidecar) addPods(d *group.Description) {
 		d.Control.Removed = slices.Clone(d.Control.Removed) // it is shared with the event loop
 	}
 	r := report.Report{Description: group.Description{Members: d.Members, Control: d.Control}, Now: time.Now()}
-	r.AddPods(podNamer(s.node.Members()))
+	r.AddPods(podNamer(s.node().Members()))
 }

@@ -19,7 +19,7 @@ type Process struct {
 	Signals     <-chan os.Signal
 	Exit        func(code int) // exits immediately
 	MemoryLimit int64          // bytes available to Go; 0 means unlimited
-	OnReady     func(*Sidecar) // called each time the sidecar becomes ready; may be nil
+	OnReady     func(*Sidecar) // called when the sidecar becomes ready; may be nil
 	Command     *Command       // the child process; may be nil
 }
 
@@ -28,11 +28,11 @@ type Process struct {
 func (p *Process) Serve(config *settings.Config, logger *slog.Logger) error {
 	tracing.LogTo(logger)
 	config.Memory = p.MemoryLimit
-	s, err := p.openInterruptibly(config, logger, func() (*Sidecar, error) { return Open(config, logger) })
+	s, err := p.openInterruptibly(logger, func() (*Sidecar, error) { return Open(config, logger) })
 	if err != nil {
 		return err
 	}
-	defer func() { s.Close() }()
+	defer s.Close()
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	ready := make(chan error, 1)
@@ -50,17 +50,9 @@ func (p *Process) Serve(config *settings.Config, logger *slog.Logger) error {
 			if err != nil && p.Command != nil {
 				return err
 			}
-		case plan := <-s.restarts:
-			next, err := p.openInterruptibly(config, logger, func() (*Sidecar, error) { return s.restart(plan) })
-			if err != nil {
-				p.Command.stop(config.MaxDrain)
-				return err
-			}
-			if len(s.stopRequested) > 0 {
-				next.requestStop()
-			}
-			s = next
-			p.logReady(s)
+		case err := <-s.failed:
+			p.Command.stop(config.MaxDrain)
+			return err
 		case <-p.Command.done():
 			return p.drain(s, "command exited", nil)
 		case <-s.stopRequested:
@@ -74,37 +66,28 @@ func (p *Process) Serve(config *settings.Config, logger *slog.Logger) error {
 }
 
 // openInterruptibly calls open, and exits the process if a signal arrives and open hangs.
-func (p *Process) openInterruptibly(
-	config *settings.Config, logger *slog.Logger, open func() (*Sidecar, error),
-) (*Sidecar, error) {
+func (p *Process) openInterruptibly(logger *slog.Logger, open func() (*Sidecar, error)) (*Sidecar, error) {
 	opened := make(chan struct{})
 	defer close(opened)
-	go p.exitIfOpenHangs(config, logger, opened, p.Command.handlesSignal(syscall.SIGINT))
+	go p.exitIfOpenHangs(logger, opened)
 	return open()
 }
 
 // exitIfOpenHangs exits the process if a signal has been pending for five seconds and the sidecar is still not open.
-// This happens on a full disk, where the database waits for space. Signals are ignored if the child handles Ctrl-C.
-func (p *Process) exitIfOpenHangs(
-	config *settings.Config, logger *slog.Logger, opened <-chan struct{}, commandHandlesSIGINT bool,
-) {
+// This happens on a full disk, where the database waits for space.
+func (p *Process) exitIfOpenHangs(logger *slog.Logger, opened <-chan struct{}) {
 	for pendingSeconds := 0; pendingSeconds < 5; {
 		select {
 		case <-opened:
 			return
 		case <-time.After(time.Second):
-			if len(p.Signals) > 0 && !commandHandlesSIGINT {
+			if len(p.Signals) > 0 {
 				pendingSeconds++
 			}
 		}
 	}
 	logger.Error("signal received while startup is blocked, exiting")
-	p.Command.stop(config.MaxDrain) // the child is running if this is a restart
-	select {
-	case <-opened: // it opened in the meantime and will drain normally
-	default:
-		p.Exit(exit.Failed)
-	}
+	p.Exit(exit.Failed)
 }
 
 // logReady writes the "ready" log line that scripts wait for.
@@ -115,9 +98,9 @@ func (p *Process) logReady(s *Sidecar) {
 	}
 	s.logger.Info("ready", "listen", s.Addr(), "http", addrOf(s.healthListener), "admin", addrOf(s.adminListener),
 		"upstream", strings.Join(s.config.Upstream.Seeds, ","),
-		"gossip", cmp.Or(s.node.GossipAddr(), "off"), "peer", cmp.Or(s.node.PeerAddr(), "off"),
-		"node", s.node.ID(), "cluster", s.config.Cluster, "data_dir", data,
-		"term", s.coordinator.Status().Term, "version", s.config.Version)
+		"gossip", cmp.Or(s.node().GossipAddr(), "off"), "peer", cmp.Or(s.node().PeerAddr(), "off"),
+		"node", s.node().ID(), "cluster", s.config.Cluster, "data_dir", data,
+		"term", s.coordinator().Status().Term, "version", s.config.Version)
 	if p.OnReady != nil {
 		p.OnReady(s)
 	}
@@ -137,6 +120,13 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	defer cancel()
 	go s.proxy.WatchExits(ctx) // during the handover, because SIGKILL may be a second away
 	p.Command.sendSignal(sig)
+	blocked := time.AfterFunc(maxLeaveTimeout, func() { // on a full disk, the database waits for space
+		s.logger.Error("recovery is blocked, exiting")
+		p.Command.kill()
+		p.Exit(exit.Failed)
+	})
+	s.stopWatcher()
+	blocked.Stop()
 	leaveErr := s.Leave()
 	warnIfHandoverFailed(s.logger, leaveErr)
 	if p.Command.waitOrKill(ctx) {

@@ -17,7 +17,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -58,13 +57,13 @@ func TestSidecarHandsOverToPeerThatJoinsDuringDrain(t *testing.T) {
 	stopping.Go(func() { process.stop(t) })
 	wait.For(t, "the sidecar drains", old.draining.Load)
 
-	next := serve(t, t.TempDir(), kafka.Addrs(), old.node.GossipAddr()).sidecar(t)
+	next := serve(t, t.TempDir(), kafka.Addrs(), old.node().GossipAddr()).sidecar(t)
 	wait.For(t, "the replacement has a replica", func() bool {
-		return next.node.Status().Role != replicate.RoleForwarder
+		return next.node().Status().Role != replicate.RoleForwarder
 	})
 	_ = client.Close()
 	stopping.Wait()
-	wait.For(t, "the replacement is active", func() bool { return next.coordinator.Status().Active })
+	wait.For(t, "the replacement is active", func() bool { return next.coordinator().Status().Active })
 }
 
 // A peer that gets a leadership transfer late starts an election, perhaps while the leader is releasing its groups.
@@ -83,10 +82,10 @@ func testElectionDuringStop(t *testing.T, size int) {
 	for range size {
 		p := serve(t, t.TempDir(), kafka.Addrs(), join...)
 		processes, sidecars = append(processes, p), append(sidecars, p.sidecar(t))
-		join = []string{sidecars[0].node.GossipAddr()}
+		join = []string{sidecars[0].node().GossipAddr()}
 	}
 	wait.For(t, "all are voters", func() bool {
-		return !slices.ContainsFunc(sidecars, func(s *Sidecar) bool { return s.node.Status().Role != replicate.RoleVoter })
+		return !slices.ContainsFunc(sidecars, func(s *Sidecar) bool { return s.node().Status().Role != replicate.RoleVoter })
 	})
 	upstream := cmdtest.Client(t, kafka.Addrs()[0])
 	claimed := func() bool {
@@ -102,9 +101,9 @@ func testElectionDuringStop(t *testing.T, size int) {
 	var interrupted atomic.Bool
 	kafka.Cluster.ControlKey(kmsg.LeaveGroup.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		for _, s := range sidecars {
-			if status := s.coordinator.Status(); status.Active && req.(*kmsg.LeaveGroupRequest).Group == "billing" {
+			if status := s.coordinator().Status(); status.Active && req.(*kmsg.LeaveGroupRequest).Group == "billing" {
 				interrupted.Store(true)
-				s.node.Resign(status.Term)
+				s.node().Resign(status.Term)
 				select {
 				case <-status.Changed:
 				case <-t.Context().Done():
@@ -128,14 +127,14 @@ func testElectionDuringStop(t *testing.T, size int) {
 	}
 }
 
-// On a full disk the database waits for space, both at startup and during auto-recovery.
+// On a full disk the database waits for space.
 func TestSignalInterruptsHangingOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		signals, exited := make(chan os.Signal, 1), make(chan int, 1)
 		p := &Process{Signals: signals, Exit: func(code int) { exited <- code }}
 		signals <- syscall.SIGTERM
 		code := exit.OK
-		_, _ = p.openInterruptibly(new(settings.Config), slog.New(slog.DiscardHandler), func() (*Sidecar, error) {
+		_, _ = p.openInterruptibly(slog.New(slog.DiscardHandler), func() (*Sidecar, error) {
 			code = <-exited
 			return nil, nil
 		})

@@ -7,10 +7,10 @@ const (
 	currentLevel          = controlLevel
 )
 
-func (s *Sidecar) allowsControl() bool { return s.node.Level() >= controlLevel }
+func (s *Sidecar) allowsControl() bool { return s.node().Level() >= controlLevel }
 
 // offersConsumerProtocol reports whether to advertise KIP-848 to clients. The proxy also requires an upstream Metadata
 // version that can carry topic ids.
 func (s *Sidecar) offersConsumerProtocol() bool {
-	return s.config.Proxy.ConsumerProtocol && s.node.Level() >= consumerProtocolLevel && !s.upstream.LacksTopicIDs()
+	return s.config.Proxy.ConsumerProtocol && s.node().Level() >= consumerProtocolLevel && !s.upstream.LacksTopicIDs()
 }

@@ -46,14 +46,14 @@ func (s *Sidecar) groupReports(ctx context.Context) (*report.List, error) {
 	if err := s.fetchReport(ctx, report.ConfigName, "", all); err != nil {
 		return nil, err
 	}
-	if !s.coordinator.Status().Active {
+	if !s.coordinator().Status().Active {
 		// Refusals are also recorded by a producer's own sidecar, and by a formerly active one.
-		s.coordinator.AddRefused(all)
+		s.coordinator().AddRefused(all)
 	}
 	if all.Elsewhere {
 		s.addMigrationStates(ctx, all, s.addUpstreamGroups(ctx, all))
 	}
-	all.AddPods(podNamer(s.node.Members()))
+	all.AddPods(podNamer(s.node().Members()))
 	return all, nil
 }
 
@@ -156,9 +156,9 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 	if err := s.fetchReport(ctx, config, id, r); err != nil {
 		return nil, err
 	}
-	if !s.coordinator.Status().Active {
+	if !s.coordinator().Status().Active {
 		// Refusals are also recorded by a producer's own sidecar, and by a formerly active one.
-		r.AddRefusals(s.coordinator.Refusals(id))
+		r.AddRefusals(s.coordinator().Refusals(id))
 	}
 	hasProblem := r.Occupied || r.Denied || r.Deleting || r.Refused != "" || r.Trouble != "" || len(r.Refusals) > 0
 	if !r.Known && !hasProblem && r.Home == ownership.Local.String() {
@@ -171,7 +171,7 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 		r.Outage = "The upstream cluster did not return the end offsets of some partitions in time. " +
 			"Their lag is unknown, and the group may receive no records from them."
 	}
-	r.AddPods(podNamer(s.node.Members()))
+	r.AddPods(podNamer(s.node().Members()))
 	r.Explain()
 	r.Summary, r.Evidence = s.withAddressFlags(r.Summary), s.withAddressFlags(r.Evidence)
 	for _, list := range [][]string{r.Advice, r.NextSteps} {
@@ -198,7 +198,7 @@ func (s *Sidecar) consumerProbe() *liveness.Probe {
 func (s *Sidecar) unknownGroupError(ctx context.Context, id string, activeSince time.Time) error {
 	check := s.withAddressFlags(fmt.Sprintf("'offset-sidecar adopt --check %s'", phrase.ShellQuote(id)))
 	unused := fmt.Sprintf("the sidecars have no record of group %q", id)
-	if state := s.coordinator.DescribeUpstreamGroup(ctx, id); state != "" {
+	if state := s.coordinator().DescribeUpstreamGroup(ctx, id); state != "" {
 		return noGroupDataError(fmt.Sprintf("%s; in the upstream cluster it is %s. "+
 			"Run %s to see whether it can be migrated", unused, state, check))
 	}

@@ -81,7 +81,7 @@ func TestOnlyTheLeasePreventsBootstrap(t *testing.T) {
 	for r, p := range pods {
 		if r.lease == "held" {
 			p.awaitSummary("the cluster name " + p.config.Cluster + " is in use")
-			if p.node.Status().ClusterID != "" {
+			if p.node().Status().ClusterID != "" {
 				t.Errorf("%v: a second cluster was bootstrapped", r)
 			}
 		}

@@ -18,7 +18,7 @@ import (
 // testProcess runs a sidecar as 'offset-sidecar run' does.
 type testProcess struct {
 	log     syncbuf.Buffer
-	ready   chan *Sidecar // receives the sidecar whenever it becomes ready, including after a restart
+	ready   chan *Sidecar // receives the sidecar once it is ready
 	signals chan os.Signal
 	exited  chan error
 	once    sync.Once

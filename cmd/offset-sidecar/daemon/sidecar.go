@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,9 +12,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/identify"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/recovery"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/offset-sidecar/offset-sidecar/coordinator"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
@@ -52,6 +50,7 @@ const (
 
 // Sidecar is a running sidecar. One process may hold several.
 type Sidecar struct {
+	cleanups
 	config  *settings.Config
 	logger  *slog.Logger
 	metrics *tracing.Metrics
@@ -59,9 +58,8 @@ type Sidecar struct {
 	identity          mirror.Identity
 	telemetry         *tracing.Telemetry
 	tracer            *tracing.Tracer // nil if tracing is off
-	node              *replicate.Node
-	coordinator       *coordinator.Coordinator
-	mirror            *mirror.Mirror // nil if upstream offsets are neither imported nor mirrored
+	current           atomic.Pointer[core]
+	watcher           recovery.Watcher
 	upstream          *upstream.Client
 	offsetsTopic      *topic.Topic   // nil if clients see the upstream __consumer_offsets
 	topicUpstream     topic.Upstream // the upstream client, wrapped by topic if that is set
@@ -71,24 +69,19 @@ type Sidecar struct {
 	containerListener net.Listener // nil outside the container image
 	admin             *admin.Server
 
-	hasPeers       bool          // whether peers can join
-	serving        chan struct{} // closed once the proxy has started
-	closing        chan struct{} // closed when shutdown starts
-	restarts       chan restartPlan
-	stopRequested  chan struct{} // receives a value when a stop is requested
-	unscopedSeenAt time.Time     // when the arbiter last waited for a cluster without a scope
-	closeOnce      sync.Once
-	openedAt       time.Time
-	draining       atomic.Bool
-	stopsLast      atomic.Bool  // it was still active after the drain; never set with --gossip off
-	joined         atomic.Bool  // it has been part of its cluster
-	lastHandover   atomic.Int64 // time of the last handover request, in Unix nanoseconds
-	drainDeadline  atomic.Int64 // end of --max-drain, in Unix nanoseconds
-	closers        []func()     // cleanup functions, in opening order
-	closeErr       error        // error from closing the store
-
-	mu                 sync.Mutex
-	coordinatorExitErr error // set if the coordinator loop exited unexpectedly
+	serving       chan struct{} // closed once the proxy has started
+	closing       chan struct{} // closed when shutdown starts
+	failed        chan error    // receives the error of a recovery that has left the sidecar without a core
+	stopWatcher   func()        // waits for a recovery in progress
+	stopRequested chan struct{} // receives a value when a stop is requested
+	closeOnce     sync.Once
+	openedAt      time.Time
+	draining      atomic.Bool
+	stopsLast     atomic.Bool  // it was still active after the drain; never set with --gossip off
+	joined        atomic.Bool  // it has been part of its cluster
+	lastHandover  atomic.Int64 // time of the last handover request, in Unix nanoseconds
+	drainDeadline atomic.Int64 // end of --max-drain, in Unix nanoseconds
+	closeErr      error        // error from closing the store
 }
 
 // Open starts a sidecar. When it returns the client listener is bound; the coordinator may not be active yet.
@@ -96,11 +89,11 @@ func Open(config *settings.Config, logger *slog.Logger) (*Sidecar, error) {
 	s := &Sidecar{
 		config: config, logger: logger, metrics: new(tracing.Metrics), openedAt: time.Now(),
 		serving: make(chan struct{}), closing: make(chan struct{}),
-		restarts: make(chan restartPlan, 1), stopRequested: make(chan struct{}, 1),
+		failed: make(chan error, 1), stopWatcher: func() {}, stopRequested: make(chan struct{}, 1),
 	}
 	for _, open := range []func() error{
-		s.openTelemetry, s.bindAdmin, s.bindContainerSocket, s.openUpstream, s.openStore, s.openTopic,
-		s.openCoordinator, s.openProxy, s.openLag, s.openJoined, s.openAdmin, s.serveContainerSocket,
+		s.openTelemetry, s.bindAdmin, s.bindContainerSocket, s.openUpstream, s.openUpstreamLoop, s.openTopic,
+		s.openFirstCore, s.openProxy, s.openJoined, s.openWatcher, s.openAdmin, s.serveContainerSocket,
 	} {
 		if err := open(); err != nil {
 			return nil, errors.Join(err, s.closeAll())
@@ -109,15 +102,9 @@ func Open(config *settings.Config, logger *slog.Logger) (*Sidecar, error) {
 	return s, nil
 }
 
-// onClose registers a cleanup function. Cleanups run in reverse order.
-func (s *Sidecar) onClose(f func()) { s.closers = append(s.closers, f) }
-
 func (s *Sidecar) closeAll() error {
 	s.closeOnce.Do(func() { close(s.closing) })
-	for i := len(s.closers) - 1; i >= 0; i-- {
-		s.closers[i]()
-	}
-	s.closers = nil
+	s.cleanUp()
 	if s.admin != nil {
 		s.admin.FinishShutdown(s.closeErr)
 	}
@@ -172,85 +159,9 @@ func (s *Sidecar) openUpstream() (err error) {
 	return nil
 }
 
-// openStore opens the replicated log and the peer listeners.
-func (s *Sidecar) openStore() error {
-	cluster, err := s.clusterConfig()
-	if err != nil {
-		return err
-	}
-	acks := replicate.AcksAll
-	if s.config.Peers.Quorum {
-		acks = replicate.AcksQuorum
-	}
-	files, _ := splitFileLimit(openFileLimit(), s.config.Proxy.MaxConnections)
-	s.node, err = s.openNode(replicate.Config{
-		Dir:         s.config.DataDir,
-		Fsync:       s.config.Replicate.Fsync,
-		RaftTimeout: s.config.Replicate.RaftTimeout,
-		MinFree:     settings.MinFreeBytes,
-		Acks:        acks,
-		Memory:      s.config.Memory,
-		Files:       files,
-		Cluster:     cluster,
-		Logger:      s.logger,
-		Metrics:     s.metrics,
-		Tracer:      s.tracer,
-		RecordTime:  group.DecodeOffsetRecord,
-	})
-	if err != nil {
-		return s.wrapOpenError(err)
-	}
-	s.tracer.Open(s.node.ID())
-	s.onClose(func() {
-		if err := s.node.Close(); err != nil {
-			s.closeErr = fmt.Errorf("closing the store: %w", err)
-		}
-	})
-	s.hasPeers = cluster != nil
-	return nil
-}
-
-// noClusterID stands in for the cluster id of an upstream that reports none, as some Kafka-compatible brokers do.
-const noClusterID = "-"
-
-// openCoordinator starts the coordinator.
-func (s *Sidecar) openCoordinator() error {
-	config := s.config.Coordinator
-	config.ElectionTimeout, config.Tracer = s.config.Replicate.RaftTimeout, s.tracer
-	config.AllowsControl, config.AddPods = s.allowsControl, s.addPods
-	config.Memory, config.Group.Catalog = s.config.Memory, s.topicUpstream
-	s.coordinator = coordinator.New(config, s.node, s.topicUpstream, s.logger, s.metrics)
-	s.coordinator.RelayTo(s.topicUpstream)
-	if s.config.Mirror.Modes.Any() || s.config.Mirror.Transactions {
-		mirror := s.config.Mirror
-		mirror.Cluster, mirror.Peers = s.config.Cluster, len(s.config.Peers.Join) > 0
-		mirror.Self, mirror.Scope = s.identity, s.scope
-		mirror.ClusterID = func() string { return cmp.Or(s.node.KnownClusterID(), s.node.ID()) }
-		mirror.KafkaID = func() string {
-			metadata := s.upstream.Brokers()
-			if metadata.ClusterID == "" && !metadata.At.IsZero() {
-				return noClusterID
-			}
-			return metadata.ClusterID
-		}
-		mirror.PeerIsActive = func() bool {
-			_, active, _ := s.node.Active()
-			return active != s.node.ID() && s.node.HasActive()
-		}
-		mirror.Superseded = s.onSuperseded
-		mirror.Until = func() time.Time { return time.Unix(0, s.drainDeadline.Load()) }
-		mirror.WaitForElection = func() uint64 {
-			if s.stopsLast.Load() {
-				s.waitForPeers()
-			}
-			term, _, _ := s.node.Active()
-			return term
-		}
-		s.mirror = coordinator.NewMirror(s.coordinator, mirror, s.topicUpstream)
-	}
-	s.start(s.runCoordinator)
-	// The upstream client waits for the proxy, which must see every broker update. It is started before the mirror so
-	// that it stops after the mirror's final writes.
+// openUpstreamLoop keeps the upstream client running until the mirror has made its final writes. It waits for the
+// proxy, which must see every broker update.
+func (s *Sidecar) openUpstreamLoop() error {
 	s.start(func(ctx context.Context) {
 		select {
 		case <-s.serving:
@@ -258,45 +169,7 @@ func (s *Sidecar) openCoordinator() error {
 		case <-ctx.Done():
 		}
 	})
-	if s.hasPeers {
-		s.start(s.announceActive)
-		s.start(s.watchPeerUpstreams)
-	}
-	if s.mirror != nil {
-		s.start(s.mirror.Run) // started after what it depends on, so that it stops first
-	}
-	// A client has no data to recover from.
-	if s.config.Peers.AutoRecover && s.config.Peers.Role != replicate.RoleClient {
-		s.start(s.runAutoRecover)
-	}
 	return nil
-}
-
-// start calls run in a goroutine. Closing the sidecar cancels its context and waits for it.
-func (s *Sidecar) start(run func(context.Context)) {
-	ctx, stop := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		run(ctx)
-	}()
-	s.onClose(func() { stop(); <-done })
-}
-
-// runCoordinator runs the coordinator loop. If the loop fails, the data path keeps running.
-func (s *Sidecar) runCoordinator(ctx context.Context) {
-	err := s.coordinator.Run(ctx)
-	if ctx.Err() != nil {
-		return
-	}
-	if err == nil {
-		err = errors.New("event loop exited unexpectedly")
-	}
-	s.mu.Lock()
-	s.coordinatorExitErr = err
-	s.mu.Unlock()
-	s.logger.Error("coordinator stopped", "err", err,
-		"hint", "restart the sidecar; until then it proxies data but cannot serve group requests")
 }
 
 // openProxy binds the listeners.
@@ -308,9 +181,9 @@ func (s *Sidecar) openProxy() error {
 	c := s.config.Proxy
 	var peers proxy.Peers
 	host := ""
-	if s.hasPeers {
-		peers = s.node
-		host, _, _ = net.SplitHostPort(s.node.PeerAddr())
+	if s.core().cluster != nil {
+		peers = s.node()
+		host, _, _ = net.SplitHostPort(s.node().PeerAddr())
 	}
 	security := s.config.Upstream.Security
 	login := security.Authenticate
@@ -319,12 +192,12 @@ func (s *Sidecar) openProxy() error {
 	}
 	var lastOutage func() time.Time
 	var imports func(group string) bool
-	if s.mirror != nil {
+	if s.mirror() != nil {
 		lastOutage = s.upstream.LastOutage
 		imports = func(group string) bool { return s.config.Mirror.Modes.Of(group) != ownership.Off }
 	}
 	s.proxy = proxy.New(proxy.Config{
-		Node:             s.node.ID(),
+		Node:             s.node().ID(),
 		Host:             host,
 		Topic:            s.offsetsTopic,
 		ConsumerProtocol: s.offersConsumerProtocol,
@@ -348,7 +221,7 @@ func (s *Sidecar) openProxy() error {
 		Logger:           s.logger,
 		Tracer:           s.tracer,
 		RecordLinks:      s.config.Tracing.RecordLinks,
-	}, s.coordinator, s.upstream, s.node.Local(), peers, s.metrics)
+	}, s.coordinator(), s.upstream, s.node().Local(), peers, s.metrics)
 	if err := s.proxy.Start(); err != nil {
 		return settings.BindError("--listen", c.Listen, err)
 	}
@@ -363,16 +236,8 @@ func (s *Sidecar) openProxy() error {
 	})
 	s.upstream.OnBrokers(func(metadata upstream.Brokers) { go s.recordUpstreamID(metadata) })
 	close(s.serving)
-	s.start(func(ctx context.Context) { s.telemetry.Push(ctx, s.node.ID(), s.logger) })
-	return nil
-}
-
-// openLag starts measuring consumer lag.
-func (s *Sidecar) openLag() error {
-	config := s.config.Lag
-	config.Node, config.Unreachable = s.proxy.Node, s.upstream.Unreachable
-	config.Tails, config.BurrowStatus = s.topicUpstream.Tails, tracing.NeedsVerdicts(s.config.MetricFamilies)
-	s.start(coordinator.NewLag(s.coordinator, config, s.topicUpstream).Run)
+	s.attach(s.core())
+	s.start(func(ctx context.Context) { s.telemetry.Push(ctx, s.node().ID(), s.logger) })
 	return nil
 }
 
@@ -439,8 +304,8 @@ func (s *Sidecar) WaitActive(ctx context.Context) error {
 	warning := time.NewTicker(inactiveWarnInterval)
 	defer warning.Stop()
 	for {
-		status := s.coordinator.Status()
-		_, active, changed := s.node.Active()
+		status := s.coordinator().Status()
+		_, active, changed := s.node().Active()
 		if status.Active || active != "" || len(s.config.Peers.Join) > 0 {
 			return nil
 		}
@@ -453,16 +318,10 @@ func (s *Sidecar) WaitActive(ctx context.Context) error {
 			s.logger.Warn("waiting for an active coordinator", "since", time.Since(s.openedAt).Round(time.Second),
 				"hint", "group requests wait; data is still proxied")
 		}
-		if err := s.coordinatorErr(); err != nil {
+		if err := s.core().coordinatorErr(); err != nil {
 			return err
 		}
 	}
-}
-
-func (s *Sidecar) coordinatorErr() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.coordinatorExitErr
 }
 
 // requestStop asks the process to stop the sidecar, as SIGTERM does.
@@ -476,6 +335,7 @@ func (s *Sidecar) requestStop() {
 // Leave marks the sidecar as not ready and calls Handover. It is the first step of a shutdown.
 func (s *Sidecar) Leave() error {
 	s.draining.Store(true)
+	s.stopWatcher()
 	timeout := min(max(s.drainTimeout(), minLeaveTimeout), maxLeaveTimeout)
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -498,10 +358,10 @@ func drainTimeout(maxDrain, sinceHook time.Duration) time.Duration {
 // Handover permanently transfers this sidecar's role to its peers. It keeps serving its clients by forwarding their
 // group requests.
 func (s *Sidecar) Handover(ctx context.Context) error {
-	if s.mirror != nil && len(s.node.Members()) > 1 { // a single sidecar flushes when it closes
-		s.mirror.Flush(ctx)
+	if s.mirror() != nil && len(s.node().Members()) > 1 { // a single sidecar flushes when it closes
+		s.mirror().Flush(ctx)
 	}
-	return s.node.Leave(ctx)
+	return s.node().Leave(ctx)
 }
 
 // handover implements 'offset-sidecar handover' and returns the message to print.
@@ -517,7 +377,7 @@ func (s *Sidecar) handover(ctx context.Context) (string, error) {
 	if err := s.Handover(ctx); err != nil {
 		return "", err
 	}
-	if role := s.node.Status().Role; role != replicate.RoleForwarder {
+	if role := s.node().Status().Role; role != replicate.RoleForwarder {
 		return "There is no other sidecar to hand over to, so this one keeps its role.", nil
 	}
 	return "Handed over. This sidecar keeps serving its clients and forwards their group requests.", nil
@@ -542,7 +402,7 @@ func (s *Sidecar) Drain(ctx context.Context) error {
 func (s *Sidecar) waitForPeers() (active bool) {
 	ctx, cancel := context.WithDeadline(context.Background(), s.lingerDeadline())
 	defer cancel()
-	return s.node.WaitForPeerShutdown(ctx)
+	return s.node().WaitForPeerShutdown(ctx)
 }
 
 func (s *Sidecar) lingerDeadline() time.Time {

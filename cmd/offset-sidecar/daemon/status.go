@@ -80,11 +80,11 @@ func (s *Sidecar) checkDraining() admin.Check {
 }
 
 func (s *Sidecar) checkCoordinator() admin.Check {
-	if status := s.coordinator.Status(); status.Active {
+	if status := s.coordinator().Status(); status.Active {
 		detail := fmt.Sprintf("this sidecar is active (term %d)", status.Term)
 		return admin.Check{Name: "coordinator", OK: true, Detail: detail}
 	}
-	for _, m := range status.MembersOf(s.node.Members(), s.node.ID()) {
+	for _, m := range status.MembersOf(s.node().Members(), s.node().ID()) {
 		if m.Active && !m.Self {
 			return admin.Check{Name: "coordinator", OK: true, Detail: "sidecar " + m.Name() + " is active"}
 		}
@@ -124,11 +124,11 @@ func (s *Sidecar) checkBrokerListeners() admin.Check {
 // never occurs, so the result depends on neither leadership nor the disk. Only a restart revives a loop that has
 // exited.
 func (s *Sidecar) coordinatorAlive() error {
-	if err := s.coordinatorErr(); err != nil {
+	if err := s.core().coordinatorErr(); err != nil {
 		return errors.New("the coordinator has stopped: " + err.Error())
 	}
 	done := make(chan struct{})
-	s.coordinator.Submit(&coordinator.Request{
+	s.coordinator().Submit(&coordinator.Request{
 		Body: kmsg.NewPtrHeartbeatRequest(), Done: func(kmsg.Response, error) { close(done) },
 	})
 	<-done
@@ -137,10 +137,10 @@ func (s *Sidecar) coordinatorAlive() error {
 
 // Status returns the sidecar's current status.
 func (s *Sidecar) Status() status.Sidecar {
-	active, metadata := s.coordinator.Status(), s.upstream.Brokers()
+	active, metadata := s.coordinator().Status(), s.upstream.Brokers()
 	up := status.Upstream{
 		Seeds:     s.config.Upstream.Seeds,
-		Offsets:   s.coordinator.OffsetsUpstream(),
+		Offsets:   s.coordinator().OffsetsUpstream(),
 		ClusterID: metadata.ClusterID,
 		Brokers:   []status.Broker{},
 		Listeners: map[string]string{},
@@ -149,8 +149,8 @@ func (s *Sidecar) Status() status.Sidecar {
 		up.AskedAt = &metadata.At
 	}
 	up.Unprotected = []ownership.Unprotected{}
-	if s.mirror != nil {
-		groups := s.mirror.Status()
+	if s.mirror() != nil {
+		groups := s.mirror().Status()
 		up.Unprotected, up.UnprotectedCount = append(up.Unprotected, groups.SomeUnprotected...), groups.Unprotected
 	}
 	s.addUpstreamProblems(&up, active.Active)
@@ -165,9 +165,9 @@ func (s *Sidecar) Status() status.Sidecar {
 	for name, o := range s.config.RedactedOrigins() {
 		values[name] = o.Value
 	}
-	node, members := s.node.Status(), s.trackedMembers()
+	node, members := s.node().Status(), s.trackedMembers()
 	return status.Sidecar{
-		Summary:       status.Summarize(members, node.Waiting, s.config.Peers.AutoRecover),
+		Summary:       s.summarize(members),
 		ClusterID:     node.ClusterID,
 		Pod:           s.config.Peers.Pod,
 		Role:          node.Role,
@@ -177,7 +177,7 @@ func (s *Sidecar) Status() status.Sidecar {
 		Version:       s.config.Version,
 		Cluster:       s.config.Cluster,
 		Scope:         s.scope(),
-		NodeID:        s.node.ID(),
+		NodeID:        s.node().ID(),
 		UptimeSeconds: int64(time.Since(s.openedAt).Seconds()),
 		DataDir:       s.config.DataDir,
 		Active:        active.Active,
@@ -195,10 +195,10 @@ func (s *Sidecar) Status() status.Sidecar {
 
 // addUpstreamProblems adds what is wrong with the upstream cluster, the consequence for offsets, and the fix.
 func (s *Sidecar) addUpstreamProblems(up *status.Upstream, active bool) {
-	mirrors := active && s.mirror != nil && s.config.Mirror.Modes.Any()
-	up.OffsetsDegraded = mirrors && s.mirror.Degraded()
-	if s.mirror != nil {
-		if conflict := s.mirror.Conflict(); conflict != nil {
+	mirrors := active && s.mirror() != nil && s.config.Mirror.Modes.Any()
+	up.OffsetsDegraded = mirrors && s.mirror().Degraded()
+	if s.mirror() != nil {
+		if conflict := s.mirror().Conflict(); conflict != nil {
 			up.Warning, up.Hint = conflict.Problem(), conflict.Hint
 		}
 	}
@@ -244,9 +244,9 @@ func (s *Sidecar) dashboardStatus() overview {
 
 // Members returns this sidecar's current view of the cluster.
 func (s *Sidecar) Members() status.Members {
-	node, members := s.node.Status(), s.trackedMembers()
+	node, members := s.node().Status(), s.trackedMembers()
 	return status.Members{
-		Summary:   status.Summarize(members, node.Waiting, s.config.Peers.AutoRecover),
+		Summary:   s.summarize(members),
 		Cluster:   s.config.Cluster,
 		ClusterID: node.ClusterID,
 		Term:      node.Term,
@@ -256,11 +256,30 @@ func (s *Sidecar) Members() status.Members {
 
 // trackedMembers returns the cluster's sidecars for display.
 func (s *Sidecar) trackedMembers() []status.Member {
-	members := status.MembersOf(s.node.TrackedMembers(), s.node.ID())
+	members := status.MembersOf(s.node().TrackedMembers(), s.node().ID())
 	for i, m := range members {
-		if encrypted, connected := s.node.Encrypted(m.ID); connected {
+		if encrypted, connected := s.node().Encrypted(m.ID); connected {
 			members[i].Encrypted = &encrypted
 		}
 	}
 	return members
+}
+
+// summarize describes the cluster's health in one sentence.
+func (s *Sidecar) summarize(members []status.Member) string {
+	waiting := s.whyNotInCluster()
+	summary := status.Summarize(members, waiting, s.config.Peers.AutoRecover)
+	if reason := s.watcher.Reason(); reason != "" && waiting == "" {
+		summary += "; recovery: " + reason
+	}
+	return summary
+}
+
+// whyNotInCluster returns what a sidecar without a replica is waiting for, or "".
+func (s *Sidecar) whyNotInCluster() string {
+	node := s.node()
+	if node.HasReplica() || node.HasActive() {
+		return ""
+	}
+	return cmp.Or(s.watcher.Reason(), node.Status().Waiting)
 }

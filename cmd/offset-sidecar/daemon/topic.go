@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -11,7 +12,7 @@ import (
 func (s *Sidecar) openTopic() error {
 	s.topicUpstream = s.upstream
 	if s.config.Coordinator.Group.LocalOffsetsTopic {
-		s.offsetsTopic = topic.New(s.node, activeSidecar{s}, s.logger, s.metrics)
+		s.offsetsTopic = topic.New(currentLog{s}, activeSidecar{s}, s.logger, s.metrics)
 		s.topicUpstream = s.offsetsTopic.Overlay(s.upstream)
 	}
 	return nil
@@ -21,9 +22,20 @@ func (s *Sidecar) openTopic() error {
 // first request.
 type activeSidecar struct{ *Sidecar }
 
-func (s activeSidecar) IsHere() bool   { return s.coordinator.Status().Active }
-func (s activeSidecar) Barrier() error { return s.coordinator.Barrier() }
+func (s activeSidecar) IsHere() bool   { return s.coordinator().Status().Active }
+func (s activeSidecar) Barrier() error { return s.coordinator().Barrier() }
 
 func (s activeSidecar) Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	return s.proxy.AskOther(ctx, req)
+}
+
+// currentLog is the log of whichever core the sidecar has.
+type currentLog struct{ s *Sidecar }
+
+func (l currentLog) LogID() [16]byte                       { return l.s.node().LogID() }
+func (l currentLog) Ends(ends []int64) bool                { return l.s.node().Ends(ends) }
+func (l currentLog) Follow(f func(replicate.StoredRecord)) { l.s.node().Follow(f) }
+
+func (l currentLog) Read(partition int32, offset int64, yield func(replicate.StoredRecord) bool) error {
+	return l.s.node().Read(partition, offset, yield)
 }

@@ -19,7 +19,7 @@ func (s *Sidecar) traceGroup(group string, d time.Duration) (string, error) {
 	where := "on this sidecar, which is active, and on all sidecars connected to it"
 	if active := s.proxy.TraceGroup(group, min(d, admin.MaxTraceDuration)); active != "" {
 		where = "on this sidecar, the active sidecar " + status.ShortID(active) + " and all sidecars connected to it"
-	} else if !s.coordinator.Status().Active {
+	} else if !s.coordinator().Status().Active {
 		where = "on this sidecar only, because no active sidecar is known"
 	}
 	return fmt.Sprintf("Tracing every request of group %s until %s, %s. This sidecar sends its spans to %s.",

@@ -21,9 +21,9 @@ const upstreamIDKey = "upstream cluster id"
 func (s *Sidecar) recordUpstreamID(metadata upstream.Brokers) {
 	id := metadata.ClusterID
 	if id != "" {
-		s.node.SetUpstreamID(id)
+		s.node().SetUpstreamID(id)
 	}
-	before, err := s.node.Local().Get(upstreamIDKey)
+	before, err := s.node().Local().Get(upstreamIDKey)
 	if err != nil || id == "" || id == upstream.InitializingClusterID || id == string(before) {
 		return
 	}
@@ -33,7 +33,7 @@ func (s *Sidecar) recordUpstreamID(metadata upstream.Brokers) {
 			"hint", "groups resume from their offsets in the new cluster, or from auto.offset.reset "+
 				"if they have none; if this is unintended, correct --upstream")
 	}
-	if err := s.node.Local().Put(upstreamIDKey, []byte(id)); err != nil {
+	if err := s.node().Local().Put(upstreamIDKey, []byte(id)); err != nil {
 		s.logger.Warn("cannot store the upstream cluster id", "err", err)
 	}
 }
@@ -51,7 +51,7 @@ func (s *Sidecar) watchPeerUpstreams(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		own, other := findUpstreamMismatch(s.node.ID(), s.node.Members())
+		own, other := findUpstreamMismatch(s.node().ID(), s.node().Members())
 		if other.Upstream != "" {
 			s.upstream.RequestRefresh() // our own id may be the outdated one
 		}

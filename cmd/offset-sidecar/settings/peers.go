@@ -29,8 +29,9 @@ const LookupTimeout = 3 * time.Second
 type PeersConfig struct {
 	Join            []string // host:port
 	BootstrapExpect int
-	Arbiter         bool // --bootstrap-arbiter upstream
-	AutoRecover     bool // --auto-recover
+	Arbiter         bool          // --bootstrap-arbiter upstream
+	AutoRecover     bool          // --auto-recover
+	RecoverWait     time.Duration // --auto-recover-wait
 	Gossip, Peer    string
 	Advertise       string // "" = the bound address
 	MaxVoters       int

@@ -166,6 +166,10 @@ var All = []Setting{
 		Usage: "with --join, recover automatically from a lost quorum once the upstream cluster confirms that no " +
 			"sidecar is active; set it on every sidecar",
 		set: func(c *Config, v string) error { return parseBool(&c.Peers.AutoRecover, v) }},
+	{Name: "auto-recover-wait", Default: "0s", Arg: "TIME", excludedFrom: []string{"dev"},
+		Usage: "with --auto-recover, how long a survivor that may lack commits waits for the lost sidecars; " +
+			"at least 5m30s if offsets may be private",
+		set: func(c *Config, v string) error { return ParseDuration(&c.Peers.RecoverWait, v, 0, 24*time.Hour) }},
 	{Name: "gossip", Default: defaultGossip, Arg: "ADDR:PORT", excludedFrom: []string{"dev"},
 		Usage: "listen address for peer discovery (TCP and UDP)",
 		set:   func(c *Config, v string) error { return parseListenAddr(&c.Peers.Gossip, v, false) }},

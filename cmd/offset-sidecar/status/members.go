@@ -192,7 +192,7 @@ func ClientACLsNote(members []Member) string {
 func failoverNote(eligible, voters, dead int, active, autoRecover bool) string {
 	switch lost := "; quorum lost: "; {
 	case 2*dead >= voters && dead > 0 && autoRecover:
-		return lost + "unless a voter returns soon, the remaining sidecars recover automatically (--auto-recover)"
+		return "; quorum lost, and --auto-recover is on" // the caller adds what it waits for
 	case 2*dead >= voters && dead > 0:
 		return lost + "restart a voter with its data, or see 'offset-sidecar recover'"
 	case dead > 0 && !active: // an election is in progress

@@ -75,7 +75,7 @@ func TestSummaryDescribesClusterHealth(t *testing.T) {
 
 func TestSummaryMentionsAutoRecover(t *testing.T) {
 	lost := voters(3, func(m []replicate.MemberInfo) { m[0].Active, m[1].State, m[2].State = false, "failed", "failed" })
-	if got := Summarize(MembersOf(lost, ""), "", true); !strings.HasSuffix(got, "recover automatically (--auto-recover)") {
+	if got := Summarize(MembersOf(lost, ""), "", true); !strings.HasSuffix(got, "quorum lost, and --auto-recover is on") {
 		t.Error(got)
 	}
 }

@@ -11,6 +11,6 @@ const (
 
 // Alone reports whether the upstream cluster shows that no sidecar of this cluster is active.
 func (m *Mirror) Alone(ctx context.Context) (bool, error) {
-	marker, err := m.ConfirmedMarker(ctx)
+	marker, err := confirmed(ctx, m.Marker)
 	return err == nil && !marker.Active, err
 }

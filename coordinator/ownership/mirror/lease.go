@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -33,7 +34,10 @@ const (
 		"--auto-recover does nothing, and sidecars that return after being replaced do not notice"
 )
 
-var errLeaseHeld = errors.New("other sidecars hold the lease")
+var (
+	errLeaseHeld = errors.New("other sidecars hold the lease")
+	errOvertaken = fmt.Errorf("%w: they took it at the same time", errLeaseHeld)
+)
 
 // standing is whether a newer cluster has replaced this one.
 type standing int32
@@ -55,22 +59,24 @@ type lease struct {
 	stopping    atomic.Bool  // the last sidecar is releasing its groups
 	unreachable atomic.Bool  // the last attempt got no response
 
-	claim     ownership.Claim
-	session   time.Duration
-	fenced    bool         // another sidecar has taken the placeholder over
-	hasRival  bool         // another cluster holds the lease
-	rivalAt   time.Time    // when that was first seen
-	topic     string       // the topic whose offset is the marker
-	unknown   int          // how often the upstream cluster did not know that topic
-	marked    group.Offset // the marker, if it was written under this claim
-	markedAt  time.Time
-	markAt    time.Time     // when to check whether it has changed
-	logEnd    int64         // of its partition, as last seen
-	failing   bool          // the upstream cluster has returned an error for the last step
-	failingAt time.Time     // since when it has returned errors of the same class
-	deadline  time.Duration // how long that class may last; see ownership.ErrorDeadline
-	denial    error         // the error that was logged
-	previous  Marker        // the last marker of another cluster that was found without a lease
+	claim       ownership.Claim
+	session     time.Duration
+	fenced      bool         // another sidecar has taken the placeholder over
+	hasRival    bool         // another cluster holds the lease
+	rivalAt     time.Time    // when that was first seen
+	topic       string       // the topic whose offset is the marker
+	unknown     int          // how often the upstream cluster did not know that topic
+	marked      group.Offset // the marker, if it was written under this claim
+	markedAt    time.Time
+	markAt      time.Time     // when to check whether it has changed
+	logEnd      int64         // of its partition, as last seen
+	failing     bool          // the upstream cluster has returned an error for the last step
+	failingAt   time.Time     // since when it has returned errors of the same class
+	deadline    time.Duration // how long that class may last; see ownership.ErrorDeadline
+	denial      error         // the error that was logged
+	found       Marker        // what checkMarker read last
+	ungrantedAt time.Time     // since when a new cluster has failed to get a free lease
+	previous    Marker        // the last marker of another cluster that was found without a lease
 }
 
 func (l *lease) is(s standing) bool { return standing(l.standing.Load()) == s }
@@ -85,12 +91,20 @@ func newLease(m *Mirror, term uint64) *lease {
 }
 
 func (l *lease) run(ctx context.Context) {
-	if !l.waitUntilNeeded(ctx) {
+	if !l.AwaitsLease() && !l.waitUntilNeeded(ctx) {
 		return
 	}
 	for {
 		err := l.step(ctx)
-		if ctx.Err() != nil || !sleep(ctx, l.pauseAfter(err)) {
+		if ctx.Err() != nil {
+			return
+		}
+		pause := l.pauseAfter(err)
+		l.contested.Store(errors.Is(err, errLeaseHeld) || l.is(superseded))
+		if l.AwaitsLease() && l.mayServe(err) {
+			l.serve(err)
+		}
+		if !sleep(ctx, pause) {
 			return
 		}
 	}
@@ -158,6 +172,18 @@ func (l *lease) take(ctx context.Context) error {
 	if err == nil {
 		l.claim, err = l.sync(ctx, l.group, joined, offer)
 	}
+	if err != nil {
+		return err
+	}
+	// A join evicts any holder, so another cluster may have got the lease since checkMarker.
+	marker, err := l.readMarker(ctx, l.group)
+	if err == nil && marker.ClusterID != l.found.ClusterID && marker.ClusterID != l.Config.ClusterID() {
+		_ = l.leave(ctx, l.group, l.claim) // otherwise it expires
+		err = errOvertaken
+	}
+	if err != nil {
+		l.claim = ownership.Claim{}
+	}
 	return err
 }
 
@@ -181,6 +207,8 @@ func (l *lease) pauseAfter(err error) time.Duration {
 		}
 		l.denial = nil
 		return l.session / 3
+	case errors.Is(err, errOvertaken):
+		return l.session // for them to take it back
 	case errors.Is(err, errLeaseHeld) && l.Conflict() == nil, transient && l.stopping.Load():
 		return leaseRetry / 4 // groups may be waiting
 	case transient:
@@ -203,10 +231,10 @@ func (l *lease) pauseAfter(err error) time.Duration {
 	return rejectedRetry
 }
 
-// allowWrites starts the Machine, unless it has been started.
+// allowWrites starts the Machine, unless it has been started or the cluster does not serve groups yet.
 func (l *lease) allowWrites() {
 	l.setRival(l.hasRival, "")
-	if l.setStanding(current) != current && !l.stopping.Load() {
+	if l.setStanding(current) != current && !l.stopping.Load() && !l.AwaitsLease() {
 		l.loop.Call(l.term, func(now time.Time, m *ownership.Machine) { m.Start(now) })
 	}
 }
@@ -238,6 +266,7 @@ func (l *lease) checkMarker(ctx context.Context) error {
 		return err
 	}
 	own := l.Config.ClusterID()
+	l.found = marker
 	l.topic = cmp.Or(marker.topic, l.topic) // overwrite it: with two markers, only clocks could tell which is newer
 	l.mu.Lock()
 	l.scoped = l.group != l.OwnGroup()
@@ -248,6 +277,7 @@ func (l *lease) checkMarker(ctx context.Context) error {
 	if holder != marker.ClusterID {
 		expiresWithin += initialRebalanceDelay
 	}
+	isSibling := replicate.Supersedes(holder, own) // it was recovered from the same cluster, and came first
 	switch {
 	// Use the marker's id, not the holder's: clusters that recovered equally often supersede each other, so both
 	// could step down.
@@ -257,7 +287,7 @@ func (l *lease) checkMarker(ctx context.Context) error {
 		}
 		l.Config.Superseded()
 		return errors.New("the sidecar cluster has recovered without this sidecar")
-	case marker.Active && (isOther(holder) || l.fenced):
+	case marker.Active && (isOther(holder) || isSibling || l.fenced):
 		if !l.hasRival {
 			l.hasRival, l.rivalAt = true, time.Now()
 		}
@@ -362,7 +392,7 @@ func (l *lease) resign() {
 		return
 	}
 	err := l.leave(ctx, l.group, l.claim)
-	if err != nil || l.claim.MemberID != "" || l.Status().ChangedAt.IsZero() && !l.Config.Peers {
+	if err != nil || l.claim.MemberID != "" || l.AwaitsLease() || l.Status().ChangedAt.IsZero() && !l.Config.Peers {
 		return
 	}
 	// If its join was cut short, Kafka accepts a commit without a member once it has noticed that the group is empty.

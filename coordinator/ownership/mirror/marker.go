@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -167,24 +168,33 @@ func (m *Mirror) Lease(ctx context.Context) (Marker, error) {
 // CheckLeaseACLs returns [ErrLeaseDenied], with the fix, if the login may not hold the lease and write the marker in
 // the group id. It changes nothing.
 func CheckLeaseACLs(ctx context.Context, upstream Upstream, id string) error {
+	denied, err := LacksReadACL(ctx, upstream, id, group.OffsetsTopic)
+	if denied {
+		return leaseDenied(id)
+	}
+	return err
+}
+
+// LacksReadACL reports whether ACLs keep the login from committing a group's offsets in any of the topics.
+func LacksReadACL(ctx context.Context, upstream Upstream, id string, topics ...string) (bool, error) {
 	described, err := describeClassic(ctx, upstream, id, true)
 	if errors.Is(err, kerr.GroupAuthorizationFailed) || lacksRead(described.AuthorizedOperations) {
-		return leaseDenied(id)
+		return true, nil
 	} else if err != nil {
-		return err
+		return false, err
 	}
 	req := kmsg.NewPtrMetadataRequest()
-	req.Topics, req.IncludeTopicAuthorizedOperations = []kmsg.MetadataRequestTopic{{Topic: new(group.OffsetsTopic)}}, true
+	req.IncludeTopicAuthorizedOperations = true
+	for _, topic := range topics {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &topic})
+	}
 	response, err := upstream.Request(ctx, req)
 	if err != nil {
-		return err
+		return false, err
 	}
-	for _, t := range response.(*kmsg.MetadataResponse).Topics {
-		if t.ErrorCode == kerr.TopicAuthorizationFailed.Code || t.ErrorCode == 0 && lacksRead(t.AuthorizedOperations) {
-			return leaseDenied(id)
-		}
-	}
-	return nil
+	return slices.ContainsFunc(response.(*kmsg.MetadataResponse).Topics, func(t kmsg.MetadataResponseTopic) bool {
+		return t.ErrorCode == kerr.TopicAuthorizationFailed.Code || t.ErrorCode == 0 && lacksRead(t.AuthorizedOperations)
+	}), nil
 }
 
 func leaseDenied(id string) error {
@@ -196,11 +206,6 @@ func (m *Mirror) UnscopedLease(ctx context.Context) (Marker, error) {
 	marker, err := m.readMarker(ctx, m.OwnGroup())
 	marker.Active = marker.Active && !m.isOtherScope(marker.Holder)
 	return marker, err
-}
-
-// ConfirmedMarker is like Marker, but makes sure that a free lease is not merely changing hands.
-func (m *Mirror) ConfirmedMarker(ctx context.Context) (Marker, error) {
-	return confirmed(ctx, m.Marker)
 }
 
 // confirmed calls read again if the lease is free and the cluster has not stopped, because a new active sidecar

@@ -40,6 +40,8 @@ type Loop interface {
 	Activation() (term uint64, changed <-chan struct{})
 	// Call runs f on the event loop and carries out the Machine's output. It reports false if the term is over.
 	Call(term uint64, f func(now time.Time, m *ownership.Machine)) bool
+	// Serve opens an activation that has waited for the lease to requests. See [Mirror.AwaitsLease].
+	Serve(term uint64)
 	// Barrier waits until all earlier records are replicated and a read barrier has passed.
 	Barrier(term uint64) error
 	// Abort restarts the coordinator after another goroutine has panicked.
@@ -74,6 +76,10 @@ type Config struct {
 	Peers bool
 	// PeerIsActive reports whether another sidecar of this cluster is active.
 	PeerIsActive func() bool
+	// IsNew, if set, reports whether this sidecar has created its cluster, which must then get the lease first.
+	IsNew func() bool
+	// MayLag, if set, reports whether it has created it from a replica that was not known to be in sync.
+	MayLag func() bool
 	// Superseded is called, perhaps more than once, when another cluster has replaced this one.
 	Superseded func()
 	// Until returns the time by which the last sidecar must have released its groups when it stops.
@@ -96,6 +102,8 @@ type Mirror struct {
 	guardedAt atomic.Int64                 // Unix milliseconds when a sidecar was last known to keep the claims
 	hasWork   chan struct{}                // signals that the Machine is tracking groups
 	conflict  atomic.Pointer[NameConflict] // set while another cluster of this name keeps the lease
+	contested atomic.Bool                  // see Contested
+	served    atomic.Bool                  // the wait of a new cluster is over
 
 	largeReads chan struct{} // one token for each large readPending in flight
 
@@ -170,6 +178,7 @@ func (m *Mirror) Run(ctx context.Context) {
 		peerIsActive, wait := m.Config.PeerIsActive(), peerSettledAfter
 		if peerIsActive && peerWasActive {
 			m.SetGuardedAt(time.Now())
+			m.served.Store(true)
 			wait = peerCheckInterval
 		}
 		peerWasActive = peerIsActive
@@ -219,13 +228,16 @@ func (m *Mirror) runActivation(ctx context.Context, term uint64, ended <-chan st
 	case <-ended:
 	case <-ctx.Done():
 	}
-	if ctx.Err() != nil {
+	if ctx.Err() != nil && m.AwaitsLease() { // it has no groups to release
+		resignLease = true
+	} else if ctx.Err() != nil {
 		resignLease = m.releaseAll(l)
 		confirming.Go(func() { releaseErr = m.confirmRelease(l) }) // concurrently with l.resign, so the timeouts overlap
 	}
 	stopLease()
 	running.Wait()
 	m.conflict.Store(nil)
+	m.contested.Store(false)
 	if resignLease {
 		l.resign()
 	}

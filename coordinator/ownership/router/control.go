@@ -79,6 +79,7 @@ func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 	}
 	described.PauseCopy = &group.PauseCopy{}
 	rt.loop.Update(func(now time.Time, m *ownership.Machine) {
+		described.OffsetCopy = m.CopyOffsets(now, id)
 		if err := m.CopyPauses(now, id); err != nil {
 			described.PauseCopy = &group.PauseCopy{Problem: err.Error(), Pending: errors.Is(err, ownership.ErrPausesPending)}
 		}

@@ -1,0 +1,71 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
+	"github.com/offset-sidecar/offset-sidecar/replicate"
+)
+
+// startupCheckTimeout limits the check in OpenNode. If it expires, the data directory is assumed to be current.
+const startupCheckTimeout = 3 * time.Second
+
+var errStaleReplica = errors.New("the local replica is older than the upstream offsets")
+
+// OpenNode is replicate.Open, but first sets the data aside if the cluster has recovered without it. Otherwise a lost
+// majority that returns would elect a leader.
+func OpenNode(c replicate.Config, kafka mirror.Upstream, self mirror.Identity) (*replicate.Node, error) {
+	c.Cluster.Superseded = func(own string) bool {
+		ctx, cancel := context.WithTimeout(context.Background(), startupCheckTimeout)
+		defer cancel()
+		last, err := mirror.FindMarker(ctx, kafka, self, own)
+		return err == nil && replicate.Supersedes(last.ClusterID, own)
+	}
+	n, err := replicate.Open(c)
+	if !errors.Is(err, replicate.ErrSuperseded) {
+		return n, err
+	}
+	if err := setAside(c.Dir, c.Logger); err != nil {
+		return nil, err
+	}
+	return replicate.Open(c)
+}
+
+func setAside(dir string, log *slog.Logger) error {
+	aside, err := replicate.SetAside(dir)
+	if err == nil {
+		log.Warn("cluster was recovered without this sidecar; rejoining with an empty log", "aside", aside,
+			"hint", "commits that only this sidecar had are lost, so those records are redelivered")
+	}
+	return err
+}
+
+// Rewrite carries out a Rejoin or a recovery in a data directory that is not open. term is the last one in which a
+// sidecar is known to have been active.
+func (o Order) Rewrite(dir string, term uint64, log *slog.Logger) error {
+	switch {
+	case o.Action == Rejoin:
+		return setAside(dir, log)
+	case time.Now().After(o.Deadline):
+		return errors.New("the election expired while the replica was closing")
+	case o.Action == RecoverReplica:
+		err := replicate.Recover(dir, func(found replicate.Survivor) error {
+			if found.Appended.Before(o.StaleBefore) && found.Newest.Before(o.StaleBefore) {
+				return errStaleReplica
+			}
+			log.Warn("quorum lost, recovering from the local replica", "newest", found.Newest.Format(time.RFC3339),
+				"last_term", found.LastTerm, "last_index", found.LastIndex,
+				"hint", "commits that this replica lacks are lost, so those records are redelivered")
+			return nil
+		})
+		if !errors.Is(err, errStaleReplica) {
+			return err
+		}
+	}
+	log.Warn("no up-to-date replica left, recovering from the upstream offsets",
+		"hint", "commits that were not yet mirrored are lost, so those records are redelivered")
+	return replicate.BootstrapSuccessor(dir, o.Ancestor, term)
+}
