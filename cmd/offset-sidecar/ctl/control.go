@@ -102,14 +102,18 @@ func (k *kafkaClient) execute(
 	return d, err
 }
 
+// predatesControl reports whether the server lacks the request that carries commands.
+func (k *kafkaClient) predatesControl(ctx context.Context) bool {
+	versions, _ := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, k.raw)
+	return versions != nil && !slices.ContainsFunc(versions.ApiKeys, func(key kmsg.ApiVersionsResponseApiKey) bool {
+		return key.ApiKey == kmsg.IncrementalAlterConfigs.Int16()
+	})
+}
+
 // checkControl returns an error unless --bootstrap is a sidecar whose cluster knows live seeks and pauses. what names
 // the flag or subcommand that needs them.
 func (k *kafkaClient) checkControl(ctx context.Context, id, what string) error {
-	versions, _ := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, k.raw)
-	tooOld := versions != nil && !slices.ContainsFunc(versions.ApiKeys, func(key kmsg.ApiVersionsResponseApiKey) bool {
-		return key.ApiKey == kmsg.IncrementalAlterConfigs.Int16()
-	})
-	if tooOld {
+	if k.predatesControl(ctx) {
 		return fmt.Errorf("%s is a Kafka broker before 2.3, or an older sidecar in front of one; "+
 			"%s needs the --listen address of a sidecar of this version", k.label, what)
 	}

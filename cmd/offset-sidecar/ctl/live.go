@@ -232,9 +232,14 @@ func runLiveSeeks(
 			}
 		}
 	}
+	var changed []position
 	for _, s := range seeks {
 		succeeded = s.finish(ctx.Err() != nil, skips) || succeeded
+		for _, t := range s.cmd.Targets {
+			changed = append(changed, position{Group: s.group, Topic: t.Topic, Partition: t.Partition, Offset: t.Offset})
+		}
 	}
+	kafka.awaitMirrored(ctx, c, changed)
 	switch {
 	case len(*skips) == 0, len(seeks) == 0 && !unconfirmed:
 		return skips.err(succeeded)

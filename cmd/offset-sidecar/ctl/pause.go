@@ -231,12 +231,9 @@ func (p *pauseChange) run(ctx context.Context) error {
 	}
 }
 
-// pauseCopyWait covers the 3 s that a new claim takes.
-const pauseCopyWait = 8 * time.Second
-
 // awaitCopy waits until the upstream cluster has the group's pauses, or prints a warning. It returns the latest state.
 func (p *pauseChange) awaitCopy(ctx context.Context, d *group.Description) *group.Description {
-	ctx, cancel := context.WithTimeout(ctx, min(pauseCopyWait, controlWait(p.c)))
+	ctx, cancel := context.WithTimeout(ctx, min(copyWait, controlWait(p.c)))
 	defer cancel()
 	for d.PauseCopy != nil && d.PauseCopy.Pending && nextPoll(ctx) {
 		next, _ := p.poll(ctx, p.kafka) // the caller's next poll reports a lasting error
