@@ -12,13 +12,14 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
-// The only surviving sidecar has a stale replica. The two with the newest commits restart after 90 seconds, as under
-// a kubelet's crash backoff. --auto-recover must wait for them and lose none of their commits.
+// The only surviving sidecar has a stale replica. The two with the newest commits restart after 45 seconds, as under
+// a kubelet's crash backoff. With --auto-recover-wait, it must wait for them and lose none of their commits.
 func TestAutoRecoverWaitsForCrashedMajority(t *testing.T) {
 	t.Parallel()
-	rig.LongOnly(t, "it takes two minutes")
+	rig.LongOnly(t, "it takes a minute")
 	k := rig.SharedKafka(t, lab.Newest)
-	c := rig.NewNamedCluster(t, "crashed", k.Addrs(), 3, 3, "--auto-recover", "--mirror-every", "1h")
+	c := rig.NewNamedCluster(t, "crashed", k.Addrs(), 3, 3, "--auto-recover", "--auto-recover-wait", "5m30s",
+		"--mirror-every", "1h")
 	rig.Check(t, c.Up(3))
 	name := rig.CreateTopic(t, k, "crashed", 1)
 	rig.CommitEventually(t, c.Sidecars[0], "crashed", name, 1)
@@ -33,8 +34,8 @@ func TestAutoRecoverWaitsForCrashedMajority(t *testing.T) {
 		s.Kill()
 	}
 	rig.Check(t, stale.Up())
-	wait.NoError(t, func() error { // logged once a minute
-		if n := strings.Count(strings.Join(stale.Lines(), "\n"), "newer offsets; waiting until"); n < 2 {
+	wait.NoError(t, func() error { // logged twice a minute
+		if n := strings.Count(strings.Join(stale.Lines(), "\n"), "newer offsets; waiting for"); n < 2 {
 			return fmt.Errorf("the sidecar logged %d times that it is waiting for its peers, want 2", n)
 		}
 		return nil

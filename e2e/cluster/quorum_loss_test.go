@@ -5,7 +5,6 @@ package cluster
 import (
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -16,7 +15,7 @@ import (
 )
 
 // Two of three voters are killed, leaving a voter and a standby. With --auto-recover, group requests resume within
-// 30s from the same offsets, and the log warns of what may be lost.
+// 30s from the same offsets and on the same connections, and the log warns of what may be lost.
 func TestAutoRecoverAfterMajorityLoss(t *testing.T) {
 	t.Parallel()
 	k := rig.SharedKafka(t, lab.Newest)
@@ -35,18 +34,18 @@ func TestAutoRecoverAfterMajorityLoss(t *testing.T) {
 			other = s
 		}
 	}
+	conns := map[*lab.Sidecar]*rig.RawConn{}
+	for _, s := range c.Sidecars {
+		conns[s] = rig.DialRaw(t, s.Addr())
+	}
 	first.Kill()
 	other.Kill()
 	killedAt := time.Now()
+	rig.ActiveSidecar(t, c)
 	survivors := rig.RunningExcept(c, nil)
 	for i, s := range survivors {
 		wait.NoError(t, func() error {
-			conn, err := net.DialTimeout("tcp", s.Addr(), time.Second)
-			if err != nil { // the sidecar is reopening
-				return err
-			}
-			defer conn.Close()
-			got, err := (&rig.RawConn{Conn: conn}).Committed("bereaved", name)
+			got, err := conns[s].Committed("bereaved", name)
 			if err == nil && got != int64(i+1) {
 				t.Errorf("survivor %d has offset %d, want %d", i, got, i+1)
 			}
@@ -78,9 +77,8 @@ func TestAutoRecoverAfterMajorityLoss(t *testing.T) {
 // the mirrored offsets.
 func TestAutoRecoverAfterLosingAllReplicas(t *testing.T) {
 	t.Parallel()
-	rig.LongOnly(t, "it takes half a minute")
 	k := rig.SharedKafka(t, lab.Newest)
-	c := rig.NewNamedCluster(t, "forlorn", k.Addrs(), 6, 6, "--auto-recover", "--mirror-every", "100ms")
+	c := rig.NewNamedCluster(t, "forlorn", k.Addrs(), 6, 6, "--auto-recover")
 	rig.Check(t, c.Up(3))
 	name := rig.CreateTopic(t, k, "forlorn", 1)
 	rig.CommitEventually(t, c.Sidecars[0], "forlorn", name, 7)
@@ -101,17 +99,14 @@ func TestAutoRecoverAfterLosingAllReplicas(t *testing.T) {
 		}
 		return nil
 	})
+	conn := rig.DialRaw(t, last.Addr())
 	for _, s := range rig.RunningExcept(c, last) {
 		s.Kill()
 	}
 	killedAt := time.Now()
+	rig.ActiveSidecar(t, c)
 	wait.NoError(t, func() error {
-		conn, err := net.DialTimeout("tcp", last.Addr(), time.Second)
-		if err != nil { // the sidecar is reopening
-			return err
-		}
-		defer conn.Close()
-		got, err := (&rig.RawConn{Conn: conn}).Committed("forlorn", name)
+		got, err := conn.Committed("forlorn", name)
 		if err == nil && got != 7 {
 			t.Errorf("the last sidecar has offset %d, want 7", got)
 		}

@@ -39,11 +39,27 @@ func (a *app) victim() pod {
 // vanish removes a pod whose containers get no chance to react.
 func (a *app) vanish() {
 	p := a.victim()
-	a.signal(p, "app", "STOP")
-	if !a.direct {
-		a.signal(p, "offset-sidecar", "STOP")
+	a.signalPods("STOP", p)
+	a.forceDelete(p)
+}
+
+// signalPods sends a signal to all containers of the pods. The sidecars come first, so that they cannot react.
+func (a *app) signalPods(signal string, pods ...pod) {
+	for _, container := range []string{"offset-sidecar", "app"} {
+		for _, p := range pods {
+			if container == "app" || !a.direct {
+				a.signal(p, container, signal)
+			}
+		}
 	}
-	a.kubectl("delete", "pod", p.Metadata.Name, "--force", "--grace-period=0")
+}
+
+func (a *app) forceDelete(pods ...pod) {
+	args := []string{"delete", "pod", "--force", "--grace-period=0"}
+	for _, p := range pods {
+		args = append(args, p.Metadata.Name)
+	}
+	a.kubectl(args...)
 }
 
 // hang makes a consumer hang, and waits until the kubelet starts to restart it.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
 // fault injects a fault, and undoes it before it returns.
@@ -30,12 +31,19 @@ type injection struct {
 	duration time.Duration
 }
 
-// A round takes at most one fault from each list. It therefore never wipes a disk while another sidecar fault threatens
-// the quorum, a combination in which the sidecars are allowed to lose commits.
+// quorumLosses last until the cluster has been recovered. Every run starts with them.
+var quorumLosses = []fault{
+	{"lose a majority, whose disks return late", func(f *injection) error { return f.loseMajority(false) }},
+	{"lose a majority with its disks", func(f *injection) error { return f.loseMajority(true) }},
+}
+
+// A round takes at most one fault from each list.
 var faultLists = [][]fault{
 	{
 		{"kill the active sidecar", func(f *injection) error { return f.killSidecars(f.restartableActive()) }},
 		{"kill a majority of the sidecars", func(f *injection) error { return f.killSidecars(f.pods[1:]...) }},
+		quorumLosses[0],
+		quorumLosses[1],
 		{"pause the active sidecar", func(f *injection) error { return f.pause(f.active().Process) }},
 		{"isolate the active sidecar", func(f *injection) error { return f.isolatePods(true, f.active()) }},
 		{"isolate two sidecars", func(f *injection) error { return f.isolatePods(true, f.somePods(2)...) }},
@@ -106,6 +114,30 @@ func (f *injection) killSidecars(pods ...*pod) error {
 	}
 	f.wait()
 	return f.startSidecars(pods...)
+}
+
+func (f *injection) loseMajority(withDisks bool) (err error) {
+	before := f.newClusters.Load()
+	for _, p := range f.pods[1:] {
+		p.Kill()
+	}
+	if withDisks { // the replacements may arrive before the recovery
+		f.wait()
+		for _, p := range f.pods[1:] {
+			err = errors.Join(err, p.Wipe(), f.startSidecars(p))
+		}
+	}
+	err = errors.Join(err, wait.Until(func() error {
+		if f.newClusters.Load() == before {
+			return errors.New("no sidecar has recovered the cluster")
+		}
+		return nil
+	}))
+	if !withDisks {
+		f.wait()
+		err = errors.Join(err, f.startSidecars(f.pods[1:]...))
+	}
+	return err
 }
 
 func (f *injection) loseSidecar() error {

@@ -14,6 +14,7 @@ type offsetHistory struct {
 	mu         sync.Mutex
 	clock      int // counts events
 	partitions map[groupPartition]*partitionHistory
+	rounds     [2]int // when the previous round and this one started
 }
 
 type groupPartition struct {
@@ -88,6 +89,27 @@ func (h *offsetHistory) reject(c *commit) {
 	c.of.latest = slices.Insert(c.of.latest, 0, c) // checkFetch names the last element as the last acknowledged commit
 }
 
+func (h *offsetHistory) startRound() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.rounds = [2]int{h.rounds[1], h.clock}
+}
+
+// recover allows the loss of the commits that may not have reached Kafka: those since the previous round started.
+func (h *offsetHistory) recover() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, p := range h.partitions {
+		for _, commits := range p.commits {
+			for _, c := range commits {
+				if c.replaced > h.rounds[0] {
+					c.replaced, p.latest = 0, slices.Insert(p.latest, 0, c)
+				}
+			}
+		}
+	}
+}
+
 // checkFetch returns an error if a fetch that was sent at the given time must not return offset.
 func (h *offsetHistory) checkFetch(p groupPartition, sent int, offset int64) error {
 	h.mu.Lock()
@@ -131,4 +153,12 @@ func TestOffsetHistoryFindsLostCommits(t *testing.T) {
 	want(h.now(), 0, 4, 5)
 	h.acknowledge(h.send(p, 1))
 	want(h.now(), 1, 4)
+
+	h.startRound()
+	h.acknowledge(h.send(p, 2))
+	h.startRound()
+	h.recover()
+	want(h.now(), 1, 2, 4)
+	h.acknowledge(h.send(p, 3))
+	want(h.now(), 3, 4)
 }

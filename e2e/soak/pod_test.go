@@ -71,6 +71,9 @@ func (s *system) startSidecar(p *pod) error {
 			s.failf("%s: %s", p.name, line)
 		} else if strings.Contains(line, `"listening for clients"`) {
 			s.check(p.relay.Accept())
+		} else if strings.Contains(line, "recovering from the") || strings.Contains(line, "bootstrapping a new cluster") {
+			s.newClusters.Add(1)
+			s.offsets.recover()
 		}
 	})
 	p.running.Go(func() {

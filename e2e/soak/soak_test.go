@@ -33,7 +33,8 @@ func TestSoak(t *testing.T) {
 	s.must(wait.Until(s.caughtUp()))
 	s.must(s.cluster.WaitSettled(3))
 
-	n := nemesis{system: s, rand: rand.New(rand.NewPCG(seed, 0)), longest: length / 10, decks: map[int][]fault{}}
+	n := nemesis{system: s, rand: rand.New(rand.NewPCG(seed, 0)), longest: length / 10,
+		decks: map[int][]fault{0: quorumLosses}}
 	usage := [][]resources{s.measure()}
 	var recoveries []time.Duration
 	var checked time.Time
@@ -41,6 +42,7 @@ func TestSoak(t *testing.T) {
 	defer stop() // finish the round, or the namespaces and mounts would stay
 	for end := time.Now().Add(length); len(recoveries) == 0 || time.Now().Before(end) && interrupted.Err() == nil; {
 		s.logf("round %d", len(recoveries)+1)
+		s.offsets.startRound()
 		n.round(len(recoveries)%3 == 0)
 		recoveries = append(recoveries, s.awaitRecovery())
 		s.must(s.cluster.WaitSettled(3))
@@ -54,7 +56,8 @@ func TestSoak(t *testing.T) {
 		recoveries[len(recoveries)/2], recoveries[len(recoveries)-1])
 	s.logf("checked %d records per group, %d fetched offsets and %d changes of owner",
 		s.records.produced.Load()*partitions, s.fetches.Load(), len(s.owners.changes))
-	s.logf("%d direct consumers have read records", s.directReaders.Load())
+	s.logf("%d direct consumers have read records; the quorum was recovered %d times", s.directReaders.Load(),
+		s.newClusters.Load()-1)
 	if s.fetches.Load() == 0 || len(s.owners.changes) == 0 {
 		s.failf("the checks have seen nothing")
 	}

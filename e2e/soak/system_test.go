@@ -52,6 +52,7 @@ type system struct {
 	fetches  atomic.Int64 // offsets checked
 	failures atomic.Int64
 
+	newClusters   atomic.Int64 // bootstrapped or recovered
 	directReaders atomic.Int64 // direct consumers that have read records
 }
 
@@ -168,8 +169,8 @@ func (s *system) startKafka(dir string) (flags []string) {
 
 func (s *system) startPods(dir string, upstream []string) {
 	var err error
-	s.cluster, err = lab.NewCluster("soak", upstream[0], podCount, podCount, append(upstream[1:],
-		"--join-token", "soak", "--max-drain", "1s",
+	s.cluster, err = lab.NewCluster("soak", upstream[0], podCount, 0, append(upstream[1:],
+		"--bootstrap-arbiter", "upstream", "--auto-recover", "--join-token", "soak", "--max-drain", "1s",
 		"--group-consumer-session-timeout", sessionTimeout.String(),
 		"--group-consumer-min-session-timeout", sessionTimeout.String())...)
 	s.must(err)

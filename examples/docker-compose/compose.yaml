@@ -12,7 +12,8 @@ x-sidecar: &sidecar
     - --listen=0.0.0.0:19092 # clients run in other containers; each service sets its advertised name below
     - --cluster=shop
     - --join=sidecar-1,sidecar-2,sidecar-3
-    - --bootstrap-expect=3
+    - --bootstrap-arbiter=upstream
+    - --auto-recover
     - --gossip=0.0.0.0:7946
     - --peer=0.0.0.0:7947
     - --http=0.0.0.0:19090
