@@ -45,6 +45,9 @@ func Supersedes(id, other string) bool {
 	return a.Version() == 8 && sameOrigin && recoveryCount(a) >= recoveryCount(b)
 }
 
+// Descends is like Supersedes, but false for two independent recoveries of one cluster.
+func Descends(id, other string) bool { return Supersedes(id, other) && !Supersedes(other, id) }
+
 // HasActive reports whether an active sidecar is known and reachable. It uses the status stream, because gossip takes
 // about ten seconds to declare a node dead.
 func (n *Node) HasActive() bool {

@@ -163,7 +163,9 @@ func (mg *merge) comparePartition(o group.Offset) {
 		}
 	case o.Offset != none:
 		mg.imports = append(mg.imports, o)
-		if differs && !mg.onlyOwnTransactions() && (exists && !local.Imported || mg.mayHaveFetched(o.Partition)) {
+		// If nothing shows a rewind, the members stay. Their next commit restores the offset.
+		precaution := mg.mayHaveMissedRewind(base, local.Offset, o.Offset) && !changedUpstream(base, o.Offset)
+		if differs && !precaution && !mg.onlyOwnTransactions() && (exists && !local.Imported || mg.mayHaveFetched(o.Partition)) {
 			mg.rejoin = true
 		}
 	case differs:

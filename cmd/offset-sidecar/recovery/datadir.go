@@ -22,7 +22,7 @@ func OpenNode(c replicate.Config, kafka mirror.Upstream, self mirror.Identity) (
 		ctx, cancel := context.WithTimeout(context.Background(), startupCheckTimeout)
 		defer cancel()
 		last, err := mirror.FindMarker(ctx, kafka, self, own)
-		return err == nil && replicate.Supersedes(last.ClusterID, own)
+		return err == nil && Lease{Marker: last.ClusterID, Holder: last.Holder.ClusterID}.supersedes(own)
 	}
 	n, err := replicate.Open(c)
 	if !errors.Is(err, replicate.ErrSuperseded) {

@@ -57,6 +57,12 @@ func (l Lease) isHeld() bool { return l.HeldBy != "" }
 // named returns the cluster that holds the lease or, failing that, was last active.
 func (l Lease) named() string { return cmp.Or(l.Holder, l.Marker) }
 
+// supersedes reports whether a cluster has been recovered without its remaining members. The holder counts too, because
+// it writes the marker only as it starts to serve, and by then the old cluster must have stopped.
+func (l Lease) supersedes(cluster string) bool {
+	return replicate.Supersedes(l.Marker, cluster) || replicate.Descends(l.Holder, cluster)
+}
+
 // Offsets is what would be lost with a sidecar's data.
 type Offsets uint8
 
@@ -117,7 +123,7 @@ func wait(format string, args ...any) Plan { return Plan{Reason: fmt.Sprintf(for
 // Decide returns what a sidecar must do. It has no side effects.
 func Decide(v View) Plan {
 	switch hasRival := v.Cluster != "" && v.Lease.isHeld() && v.Lease.named() != v.Cluster; {
-	case v.Recover && replicate.Supersedes(v.Lease.Marker, v.Cluster):
+	case v.Recover && v.Lease.supersedes(v.Cluster):
 		return Plan{Action: Rejoin}
 	case v.Recover && hasRival:
 		return decideRival(v)

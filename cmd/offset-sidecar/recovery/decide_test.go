@@ -65,6 +65,7 @@ func TestDecide(t *testing.T) {
 		"the lease alone is not enough":    {[]change{heldBy(other), marker(""), leads}, Plan{Reason: "taking over"}},
 		"unless nothing was served":        {[]change{heldBy(other), marker(""), leads, unused, active}, Plan{Action: Rejoin}},
 		"a descendant needs just a marker": {[]change{marker(child), private, active}, Plan{Action: Rejoin}},
+		"or just the lease":                {[]change{heldBy(child), marker(own), active}, Plan{Action: Rejoin}},
 		"and does not yield to its ancestor": {
 			[]change{heldBy(own), leads, active, func(v *View) { v.Cluster = child }}, Plan{},
 		},

@@ -91,7 +91,7 @@ type watch struct {
 	env Environment
 
 	at        time.Time // of the last round
-	wasActive bool      // the last round found an active sidecar
+	wasActive bool      // the last State had an active sidecar
 	wasFree   bool      // the last round found the lease free
 	renewedAt time.Time
 
@@ -115,6 +115,9 @@ func (w *watch) round(ctx context.Context) Order {
 	v.State = w.state()
 	w.record(v.Active, &v.Lease)
 	v.History = w.History
+	if v.Recover && v.Lease.supersedes(v.Cluster) { // nothing else matters, and two clusters may be serving
+		return Order{Plan: Decide(v)}
+	}
 	if named := v.Lease.named(); v.Cluster != "" && named != "" && named != v.Cluster {
 		v.JoinLeads = w.env.JoinLeadsTo(ctx, named)
 	}
@@ -135,6 +138,10 @@ func (w *watch) round(ctx context.Context) Order {
 
 func (w *watch) state() State {
 	s := w.env.State()
+	if w.wasActive && time.Since(w.at) > maxRound { // the others may have committed during a suspension
+		w.InSync = false
+	}
+	w.wasActive = s.Active
 	if w.Config.Recover {
 		for _, id := range s.Met {
 			if !slices.Contains(w.met, id) {
@@ -148,12 +155,9 @@ func (w *watch) state() State {
 
 // record adds a round to the History. lease is nil if it was not read.
 func (w *watch) record(active bool, lease *Lease) {
-	elapsed := time.Since(w.at)
-	if w.at = time.Now(); elapsed > maxRound {
-		elapsed = maxRound
-		w.InSync = w.InSync && !w.wasActive // the others may have committed during a suspension
-	}
-	if w.wasActive = active; active {
+	elapsed := min(time.Since(w.at), maxRound)
+	w.at = time.Now()
+	if active {
 		w.Leaderless, w.Lost = 0, 0
 		w.checkSync()
 	} else {

@@ -230,7 +230,7 @@ func (w *world) leaseIsHeld() bool { return time.Now().Before(w.expires) }
 
 // stepLease follows mirror's lease.step. A join takes 3 s.
 func (p *pod) stepLease() {
-	isAncestor := replicate.Supersedes(p.cluster, p.holderCluster) && !replicate.Supersedes(p.holderCluster, p.cluster)
+	isAncestor := replicate.Descends(p.cluster, p.holderCluster)
 	switch now := time.Now(); {
 	case !p.leads, p.kafkaDown, p.cutOff, replicate.Supersedes(p.marker, p.cluster):
 	case p.noLeases:

@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -88,6 +89,7 @@ func TestRecoveryKeepsARewindThatOnlyKafkaHas(t *testing.T) {
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", offset), time.Second), "NONE")
 				time.Sleep(time.Minute)
 			}
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 0), time.Second), "NONE epoch 2 [0 1 2]")
 			w.Crash(time.Minute, func() {
 				w.ExpectUpstreamOffset(5)
 				w.Upstream.WithLock(func() { w.Upstream.SetOffset(0, c.upstream) })
@@ -95,6 +97,9 @@ func TestRecoveryKeepsARewindThatOnlyKafkaHas(t *testing.T) {
 			})
 			time.Sleep(time.Minute)
 			w.ExpectUpstreamOffset(c.want)
+			if removed := strings.Contains(w.LogOutput.String(), "removing the group's members"); removed != (c.upstream != 5) {
+				t.Errorf("%+v: members removed: %v", c, removed)
+			}
 		})
 	}
 }
