@@ -165,7 +165,8 @@ func (mg *merge) comparePartition(o group.Offset) {
 		mg.imports = append(mg.imports, o)
 		// If nothing shows a rewind, the members stay. Their next commit restores the offset.
 		precaution := mg.mayHaveMissedRewind(base, local.Offset, o.Offset) && !changedUpstream(base, o.Offset)
-		if differs && !precaution && !mg.onlyOwnTransactions() && (exists && !local.Imported || mg.mayHaveFetched(o.Partition)) {
+		inUse := exists && !local.Imported || mg.mayHaveFetched(o.Partition)
+		if differs && inUse && !precaution && !mg.onlyOwnTransactions() {
 			mg.rejoin = true
 		}
 	case differs:

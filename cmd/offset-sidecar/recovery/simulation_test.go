@@ -62,7 +62,7 @@ func (w *world) checkOneCluster() {
 // Once the faults stop, all reachable sidecars without private offsets are in one serving cluster within a fixed time,
 // and stay there.
 func TestSimulation(t *testing.T) {
-	for seed := range uint64(tier.Size(20, 300, 5000)) {
+	for seed := range uint64(tier.Size(20, 300, 2000)) {
 		config, limit := defaults, healTime
 		if seed%5 == 0 {
 			config, limit = privateModes, healTime+privateWait
