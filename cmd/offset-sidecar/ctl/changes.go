@@ -81,7 +81,15 @@ func commitPositions(
 		return false, err
 	}
 	printNewGroups(ctx, c, kafka, plan.newGroups)
+	var done []change
 	if c.Bool("execute") {
+		defer func() { // also for offsets that were already correct: an earlier run may have ended with a warning
+			var all []position
+			for _, c := range slices.Concat(append(slices.Collect(maps.Values(plan.recommits)), done)...) {
+				all = append(all, c.position)
+			}
+			kafka.awaitMirrored(ctx, c, all)
+		}()
 		if err := kafka.recommit(ctx, plan.recommits, c.Stderr, c.Progress("unchanged groups committed")); err != nil {
 			return false, err
 		}
@@ -97,20 +105,12 @@ func commitPositions(
 		}
 		phrase.Fprintf(c.Stdout, "%s to change%s, %d already correct. %s\n",
 			phrase.Quantity(len(possible), "offset"), blocked, same, dryRunNotice(len(possible) > 0))
-		if c.Bool("execute") && same > 0 && len(changes) == 0 { // an earlier run may have ended with a warning
-			kafka.awaitMirrored(ctx, c, wanted)
-		}
 		return len(possible)+same > 0, nil
 	}
-	done, err := kafka.commit(ctx, possible, byGroup(wanted), skips, c.Progress("groups committed"))
+	done, err = kafka.commit(ctx, possible, byGroup(wanted), skips, c.Progress("groups committed"))
 	writeChanges(c.Stdout, done)
 	phrase.Fprintf(c.Stdout, "%s changed and verified, %d already correct.\n",
 		phrase.Quantity(len(done), "offset"), same)
-	var changed []position
-	for _, c := range done {
-		changed = append(changed, c.position)
-	}
-	kafka.awaitMirrored(ctx, c, changed)
 	if err != nil {
 		err = fmt.Errorf("stopped after %d of %s: %w", len(done), phrase.Quantity(len(possible), "offset"), err)
 	}

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,7 +42,7 @@ func (k *kafkaClient) awaitMirrored(ctx context.Context, c *subcommand.Invocatio
 }
 
 func (k *kafkaClient) awaitGroupMirrored(ctx context.Context, deadline time.Time, changed []position) error {
-	ctx, cancel := context.WithDeadline(ctx, deadline)
+	ctx, cancel := context.WithTimeout(ctx, max(time.Until(deadline), time.Second)) // every group is asked once
 	defer cancel()
 	targets := map[group.Partition]int64{}
 	for _, p := range changed {
@@ -54,7 +55,11 @@ func (k *kafkaClient) awaitGroupMirrored(ctx context.Context, deadline time.Time
 	}
 	for {
 		switch d, err := k.control(ctx, changed[0].Group, nil, true); {
-		case isRefusal(err): // the upstream cluster owns the group, so the offsets were committed there
+		case isRefusal(err): // either Kafka has served the commit, or the sidecars have just lost the group
+			committed, err := k.committedOffsets(ctx, changed[0].Group)
+			if slices.ContainsFunc(changed, func(p position) bool { _, differs := p.differs(committed); return differs }) {
+				return cmp.Or(err, errors.New("they have changed again"))
+			}
 			return nil
 		case errors.Is(err, errNoControl), err != nil && k.predatesControl(ctx):
 			return errNoControl
@@ -66,7 +71,7 @@ func (k *kafkaClient) awaitGroupMirrored(ctx context.Context, deadline time.Time
 		case d.OffsetCopy.Problem != "":
 			return errors.New(phrase.Escape(d.OffsetCopy.Problem))
 		}
-		if !nextPoll(ctx) {
+		if time.Now().After(deadline) || !nextPoll(ctx) {
 			return errUnconfirmed
 		}
 	}
