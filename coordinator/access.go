@@ -79,12 +79,12 @@ func (c *Coordinator) Barrier() error {
 	return c.changeState(c.Status().Term, func(time.Time, *group.State) group.Effects { return group.Effects{} })
 }
 
-// Holdings describes the offsets in this sidecar's replica. unapplied are the records that the log has not delivered.
-func (c *Coordinator) Holdings(unapplied []replicate.Record) (h ownership.Holdings, err error) {
+// Inventory describes the offsets in this sidecar's replica. unapplied are the records that the log has not delivered.
+func (c *Coordinator) Inventory(unapplied []replicate.Record) (h ownership.Inventory, err error) {
 	err = errors.New("the coordinator has not loaded the replica")
 	c.onLoop(func() {
 		if !c.discarded || c.rebuild() == nil {
-			h, err = c.ownership.Holdings(), nil
+			h, err = c.ownership.Inventory(), nil
 			for _, r := range unapplied {
 				c.ownership.AddUnapplied(&h, group.Record(r))
 			}

@@ -44,6 +44,7 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.
 		MaxBacklog:            config.MaxBacklog,
 		IdleAfter:             config.IdleAfter,
 		Topics:                c.topics,
+		Recovery:              config.Recovery,
 		UpstreamID:            config.KafkaID,
 		DiskFull:              func() bool { return c.diskIsFull(time.Now()) },
 		LogBusy:               func() bool { return len(c.activation.inflight) > 0 },

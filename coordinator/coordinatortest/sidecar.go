@@ -255,3 +255,13 @@ func (s *Sidecar) ReplayLog(f func(*group.State)) {
 	}
 	f(state)
 }
+
+// RecoverWhile makes the sidecar the one that has just recovered its cluster, whenever recovered returns true.
+func RecoverWhile(c *mirror.Config, recovered func() bool, mayLag bool) {
+	c.IsNew, c.Recovery = recovered, func() ownership.Recovery {
+		if !recovered() {
+			return ownership.Recovery{}
+		}
+		return ownership.Recovery{Cluster: "recovered", MayLag: mayLag}
+	}
+}

@@ -21,18 +21,19 @@ type RecordKind int16
 
 // The kinds of record, and what identifies each.
 const (
-	ImportRecord  = RecordKind(keyImported) // a group id
-	OwnerRecord   = RecordKind(keyOwner)    // a group id
-	GapRecord     = RecordKind(keyGap)      // a group id
-	LapseRecord   = RecordKind(keyLapse)    // ""
-	RemovalRecord = RecordKind(keyRemoval)  // 32 bytes
-	ConfigRecord  = RecordKind(keyConfig)   // a group id; Configure writes it
-	ControlRecord = RecordKind(keyControl)  // a group id; Run writes it
-	EventsRecord  = RecordKind(keyEvents)   // likewise
+	ImportRecord   = RecordKind(keyImported) // a group id
+	OwnerRecord    = RecordKind(keyOwner)    // a group id
+	GapRecord      = RecordKind(keyGap)      // a group id
+	LapseRecord    = RecordKind(keyLapse)    // ""
+	RecoveryRecord = RecordKind(keyRecovery) // ""
+	RemovalRecord  = RecordKind(keyRemoval)  // 32 bytes
+	ConfigRecord   = RecordKind(keyConfig)   // a group id; Configure writes it
+	ControlRecord  = RecordKind(keyControl)  // a group id; Run writes it
+	EventsRecord   = RecordKind(keyEvents)   // likewise
 )
 
 func (k RecordKind) key(name string) []byte {
-	if k != LapseRecord && k != RemovalRecord {
+	if k != LapseRecord && k != RecoveryRecord && k != RemovalRecord {
 		return groupKey(int16(k), name)
 	}
 	return append(binary.BigEndian.AppendUint16(nil, uint16(k)), name...)

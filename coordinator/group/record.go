@@ -32,6 +32,7 @@ const (
 	keyEvents       int16 = 1016
 	keyBase         int16 = 1017
 	keyGap          int16 = 1018
+	keyRecovery     int16 = 1019
 )
 
 // Versions of the values that are written.
@@ -104,7 +105,7 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 		k.session = r.Uuid()
 	case keyRemoval:
 		k.group = r.Span(32)
-	case keyLapse: // a singleton, with no further fields
+	case keyLapse, keyRecovery: // singletons, with no further fields
 	default:
 		if k.recordType = recordTypes[k.keyType]; k.recordType == nil {
 			return k, false

@@ -42,9 +42,10 @@ type Config struct {
 	IdleAfter             time.Duration
 
 	Topics     group.Topics
-	UpstreamID func() string // the upstream cluster id; "" while it is unknown
-	DiskFull   func() bool   // whether no record may be written
-	LogBusy    func() bool   // whether bulk changes should wait for the log
+	UpstreamID func() string   // the upstream cluster id; "" while it is unknown
+	Recovery   func() Recovery // may be nil
+	DiskFull   func() bool     // whether no record may be written
+	LogBusy    func() bool     // whether bulk changes should wait for the log
 }
 
 // Enabled reports whether any group may have offsets in both coordinators.
@@ -107,9 +108,9 @@ type activation struct {
 	failing            map[*entry]bool     // entries whose last action did not reach the group's coordinator
 	topicIDs           map[string][16]byte // of the topics with mirrored offsets
 	flushedAt          time.Time
-	succession         succession // recovery.go
-	scan               scan       // scan.go
-	status             Status     // status.go
+	assignAfter        time.Time // recovery.go
+	scan               scan      // scan.go
+	status             Status    // status.go
 	overLimit          overLimit
 }
 
@@ -162,6 +163,7 @@ func (m *Machine) Activate(now time.Time, lapsed bool) {
 	}
 	if m.cfg.Enabled() {
 		m.startScan(lapsed)
+		m.recordRecovery()
 	}
 }
 

@@ -163,10 +163,7 @@ func (mg *merge) comparePartition(o group.Offset) {
 		}
 	case o.Offset != none:
 		mg.imports = append(mg.imports, o)
-		// If nothing shows a rewind, the members stay. Their next commit restores the offset.
-		precaution := mg.mayHaveMissedRewind(base, local.Offset, o.Offset) && !changedUpstream(base, o.Offset)
-		inUse := exists && !local.Imported || mg.mayHaveFetched(o.Partition)
-		if differs && inUse && !precaution && !mg.onlyOwnTransactions() {
+		if differs && !mg.onlyOwnTransactions() && (exists && !local.Imported || mg.mayHaveFetched(o.Partition)) {
 			mg.rejoin = true
 		}
 	case differs:

@@ -82,7 +82,7 @@ func (m *Machine) finishWritePauses(e *entry, a *Action, rejected error) {
 func (m *Machine) importPauses(ed group.Editor, id string, record importRecord, pauses string) {
 	isNew := record.state == notImported || record.state != deleting && !m.state.Info(id).Exists
 	isNew = isNew && m.state.Lookup(group.ControlRecord, id) == nil
-	if (isNew || m.isFromLostCluster(record)) && m.isMirrored(id) && m.Owner(id) == (Owner{}) && ed.ImportPauses(id, pauses) {
+	if (isNew || record.isUnreadSince(m.lastRecovery().at)) && m.isMirrored(id) && m.Owner(id) == (Owner{}) && ed.ImportPauses(id, pauses) {
 		m.log(slog.LevelInfo, "group is still paused, according to the upstream cluster", id)
 	}
 }

@@ -1,6 +1,7 @@
 package ownership
 
 import (
+	"encoding/binary"
 	"slices"
 	"time"
 
@@ -14,43 +15,72 @@ import (
 // The default intervals are 3 s and, with KIP-848, 5 s.
 const lostMembersWait = 6 * time.Second
 
-// succession describes the activation in which a cluster has replaced another. Otherwise it is zero.
-type succession struct {
-	at          time.Time
-	assignAfter time.Time
-	mayLag      bool
+// DelayJoins is called if this cluster has just replaced a lost one, whose members it may not know.
+func (m *Machine) DelayJoins(now time.Time) { m.assignAfter = now.Add(lostMembersWait) }
+
+// Recovery describes how this sidecar's replica became its cluster. It is zero if the cluster started in another way.
+type Recovery struct {
+	Cluster string // the new cluster's id
+	MayLag  bool   // the replica was not known to be in sync
 }
 
-// TakeOver is called before Start if this cluster has just replaced another. lost means that the other did not stop in
-// order, so it may have had members that this one does not know. mayLag means that the State may lack its last changes.
-func (m *Machine) TakeOver(now time.Time, lost, mayLag bool) {
-	if m.succession = (succession{at: now, mayLag: mayLag}); lost {
-		m.succession.assignAfter = now.Add(lostMembersWait)
+// recoveryRecord is the replicated record of recoveries. The times are Unix milliseconds, or 0.
+type recoveryRecord struct {
+	at       int64 // of the last one
+	laggedAt int64 // of the last one with MayLag
+	cluster  string
+}
+
+func (m *Machine) lastRecovery() recoveryRecord {
+	f, ok := fieldsOf(m.state.Lookup(group.RecoveryRecord, ""), 16)
+	if !ok {
+		return recoveryRecord{}
 	}
+	return recoveryRecord{int64(binary.BigEndian.Uint64(f)), int64(binary.BigEndian.Uint64(f[8:])), string(f[16:])}
 }
 
-// isFromLostCluster reports whether a group has not been read since this cluster replaced another.
-func (m *Machine) isFromLostCluster(r importRecord) bool {
-	return (r.state == stale || r.isReleased()) && r.at <= m.succession.at.UnixMilli()
+// recordRecovery replicates Config.Recovery once, so that a failover does not forget it.
+func (m *Machine) recordRecovery() {
+	if m.cfg.Recovery == nil {
+		return
+	}
+	r, last := m.cfg.Recovery(), m.lastRecovery()
+	if r.Cluster == "" || r.Cluster == last.cluster {
+		return
+	}
+	if r.MayLag {
+		last.laggedAt = m.now.UnixMilli()
+	}
+	value := binary.BigEndian.AppendUint64(newValue(), uint64(m.now.UnixMilli()))
+	value = append(binary.BigEndian.AppendUint64(value, uint64(last.laggedAt)), r.Cluster...)
+	m.emit(m.state.Edit(m.now, func(ed group.Editor) { ed.Put(group.RecoveryRecord, "", value) }))
+}
+
+// isUnreadSince reports whether a group has not been read upstream since a recovery at the given time.
+func (r importRecord) isUnreadSince(at int64) bool {
+	return at != 0 && (r.state == stale || r.isReleased()) && r.at <= at
 }
 
 // mayHaveMissedRewind reports whether the lost cluster may have rewound a partition after this replica's last commit.
-// That includes a rewind to the base itself, which leaves no trace.
+// A rewind to the base itself leaves no trace, so a replica that may lag assumes one.
 func (mg *merge) mayHaveMissedRewind(base group.Base, local, upstream int64) bool {
-	return mg.m.isFromLostCluster(mg.record) && upstream != none && upstream < local &&
-		(mg.m.succession.mayLag || changedUpstream(base, upstream))
+	last := mg.m.lastRecovery()
+	if changedUpstream(base, upstream) {
+		last.laggedAt = last.at
+	}
+	return upstream != none && upstream < local && mg.record.isUnreadSince(last.laggedAt)
 }
 
 // joinsWaitUntil returns when a request may be served without giving a partition a second consumer.
 func (m *Machine) joinsWaitUntil(req kmsg.Request) time.Time {
-	if !m.now.Before(m.succession.assignAfter) {
+	if !m.now.Before(m.assignAfter) {
 		return time.Time{}
 	}
 	switch intentOf(req) {
 	case toJoinClassic:
-		return m.succession.assignAfter.Add(-m.cfg.InitialRebalanceDelay)
+		return m.assignAfter.Add(-m.cfg.InitialRebalanceDelay)
 	case toJoinConsumer:
-		return m.succession.assignAfter
+		return m.assignAfter
 	}
 	return time.Time{}
 }
@@ -90,22 +120,22 @@ func (m *Machine) CopyOffsets(now time.Time, id string) *group.OffsetCopy {
 	return c
 }
 
-// Holdings describes what would be lost with a replica.
-type Holdings struct {
+// Inventory describes what would be lost with a replica.
+type Inventory struct {
 	AnyOffsets bool
 	// Unmirrored lists, for each group, the topics with offsets that the upstream cluster is not known to have.
 	Unmirrored map[string][]string
 }
 
-func (h *Holdings) add(id, topic string) {
+func (h *Inventory) add(id, topic string) {
 	if h.AnyOffsets = true; !slices.Contains(h.Unmirrored[id], topic) {
 		h.Unmirrored[id] = append(h.Unmirrored[id], topic)
 	}
 }
 
-// Holdings returns those of the State. The Machine need not be active.
-func (m *Machine) Holdings() Holdings {
-	h, walk := Holdings{Unmirrored: map[string][]string{}}, m.state.Walk()
+// Inventory walks through all groups. The Machine need not be active.
+func (m *Machine) Inventory() Inventory {
+	h, walk := Inventory{Unmirrored: map[string][]string{}}, m.state.Walk()
 	for id, more := walk.Next(); more; id, more = walk.Next() {
 		committed, _ := m.state.GroupTopics(id)
 		h.AnyOffsets = h.AnyOffsets || len(committed) > 0
@@ -117,7 +147,7 @@ func (m *Machine) Holdings() Holdings {
 }
 
 // AddUnapplied adds a record to h that is in the log, but not in the State.
-func (m *Machine) AddUnapplied(h *Holdings, r group.Record) {
+func (m *Machine) AddUnapplied(h *Inventory, r group.Record) {
 	if c, ok := group.ChangeOf(r); ok && c.Topic != nil && !m.isLocalTopic(string(c.Topic)) {
 		h.add(string(c.Group), string(c.Topic))
 	}

@@ -60,7 +60,7 @@ func (m *Machine) addIdle(g idleGroup) {
 }
 
 func (m *Machine) startScan(lapsed bool) {
-	if lapsed {
+	if lapsed && m.state.Lookup(group.LapseRecord, "") == nil { // an earlier one keeps its time, for isUnreadSince
 		value := binary.BigEndian.AppendUint64(newValue(), uint64(m.now.UnixMilli()))
 		m.emit(m.state.Edit(m.now, func(ed group.Editor) { ed.Put(group.LapseRecord, "", value) }))
 	}

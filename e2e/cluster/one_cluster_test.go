@@ -139,7 +139,7 @@ func TestPrivateOffsetsStayApart(t *testing.T) {
 }
 
 // The others contact the sidecar, and it has saved their addresses, but its own --join does not lead to them.
-func TestStrangersWithTheSameNameStayApart(t *testing.T) {
+func TestUnrelatedClustersWithTheSameNameStayApart(t *testing.T) {
 	t.Parallel()
 	p := newPods(t, rig.SharedKafka(t, lab.Newest))
 	old := p.returnAfterReplacements(func(old *lab.Sidecar) { old.Join = old.Gossip })

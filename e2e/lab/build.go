@@ -66,8 +66,8 @@ func BuildVersion(version string) (string, error) {
 	return build(source, sidecarPackage, "-mod=mod") // go.sum lacks those versions
 }
 
-// useCurrentRaft gives the module in source the versions of raft, and of the modules that must match it, that the
-// module in root has. Earlier releases name raft 1.8.0, which is not approved for our builds.
+// useCurrentRaft makes the module in source require root's versions of raft and of the modules that must
+// match it. Earlier releases name raft 1.8.0, which is not approved for our builds.
 func useCurrentRaft(root, source string) error {
 	edits, err := Run(nil, "go", "-C", root, "list", "-m", "-f", "-require={{.Path}}@{{.Version}}",
 		"github.com/hashicorp/raft", "github.com/hashicorp/serf", "github.com/hashicorp/memberlist",

@@ -13,6 +13,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -28,7 +29,6 @@ type core struct {
 	mirror      *mirror.Mirror // nil if upstream offsets are neither imported nor mirrored
 
 	recovered bool                  // a recovery has just created its cluster
-	mayLag    bool                  // see recovery.Plan
 	attached  chan struct{}         // closed once the proxy uses this core
 	exitErr   atomic.Pointer[error] // set if the coordinator loop exited unexpectedly
 }
@@ -79,6 +79,10 @@ func (s *Sidecar) openCore(cluster *replicate.ClusterConfig) (c *core, err error
 	if c.node, err = s.openNode(cluster); err != nil {
 		return nil, s.wrapOpenError(err)
 	}
+	lastRecovery, err := recovery.Last(c.node)
+	if err != nil {
+		return nil, errors.Join(s.wrapOpenError(err), c.node.Close())
+	}
 	config := s.config.Coordinator
 	config.ElectionTimeout, config.Tracer = s.config.Replicate.RaftTimeout, s.tracer
 	config.AllowsControl, config.AddPods = s.allowsControl, s.addPods
@@ -86,7 +90,7 @@ func (s *Sidecar) openCore(cluster *replicate.ClusterConfig) (c *core, err error
 	c.coordinator = coordinator.New(config, c.node, s.topicUpstream, s.logger, s.metrics)
 	c.coordinator.RelayTo(s.topicUpstream)
 	if s.config.Mirror.Modes.Any() || s.config.Mirror.Transactions {
-		c.mirror = coordinator.NewMirror(c.coordinator, s.mirrorConfig(c), s.topicUpstream)
+		c.mirror = coordinator.NewMirror(c.coordinator, s.mirrorConfig(c, lastRecovery), s.topicUpstream)
 	}
 	return c, nil
 }
@@ -118,7 +122,7 @@ func (s *Sidecar) openNode(cluster *replicate.ClusterConfig) (*replicate.Node, e
 // noClusterID stands in for the cluster id of an upstream that reports none, as some Kafka-compatible brokers do.
 const noClusterID = "-"
 
-func (s *Sidecar) mirrorConfig(c *core) mirror.Config {
+func (s *Sidecar) mirrorConfig(c *core, last ownership.Recovery) mirror.Config {
 	config := s.config.Mirror
 	config.Cluster, config.Peers = s.config.Cluster, len(s.config.Peers.Join) > 0
 	config.Self, config.Scope = s.identity, s.scope
@@ -135,7 +139,7 @@ func (s *Sidecar) mirrorConfig(c *core) mirror.Config {
 		return active != c.node.ID() && c.node.HasActive()
 	}
 	config.IsNew = func() bool { return s.config.Peers.AutoRecover && (c.recovered || c.node.Bootstrapped()) }
-	config.MayLag = func() bool { return c.mayLag }
+	config.Recovery = func() ownership.Recovery { return last }
 	config.Superseded = func() {
 		if !s.config.Peers.AutoRecover {
 			s.logger.Error("cluster was recovered without this sidecar; mirroring stopped",

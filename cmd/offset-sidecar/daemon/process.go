@@ -149,6 +149,9 @@ func (p *Process) drain(s *Sidecar, reason string, sig os.Signal) error {
 	}
 	s.stopsLast.Store(active)
 	err := s.Close()
+	if len(s.failed) > 0 {
+		err = <-s.failed
+	}
 	if err == nil {
 		s.logger.Info("stopped")
 	}

@@ -71,7 +71,6 @@ func (s *Sidecar) replaceCore(order recovery.Order) error {
 		return err
 	}
 	if c.recovered = rewriteErr == nil && order.Action != recovery.Rejoin; c.recovered {
-		c.mayLag = order.MayLag
 		c.coordinator.SetSilence(silenceAtLoss(old.coordinator.Silence(), s.openedAt, order.RenewedAt))
 	}
 	s.offsetsTopic.ReplaceLog(func() { s.current.Store(c) })

@@ -45,7 +45,8 @@ func TestRecoveryKeepsConnectionsAndAddresses(t *testing.T) {
 		}
 	}
 	use()
-	for source, staleBefore := range map[string]time.Time{"local replica": {}, "upstream offsets": time.Now().Add(time.Hour)} {
+	for i, source := range []string{"local replica", "upstream offsets"} {
+		staleBefore := []time.Time{{}, time.Now().Add(time.Hour)}[i]
 		before, topicID := p.node().Status(), p.offsetsTopic.ID()
 		plan := recovery.Plan{Action: recovery.RecoverReplica, Ancestor: before.ClusterID, StaleBefore: staleBefore}
 		if err := p.replaceCore(recovery.Order{Plan: plan, Deadline: time.Now().Add(time.Hour)}); err != nil {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
@@ -37,10 +38,22 @@ func OpenNode(c replicate.Config, kafka mirror.Upstream, self mirror.Identity) (
 func setAside(dir string, log *slog.Logger) error {
 	aside, err := replicate.SetAside(dir)
 	if err == nil {
-		log.Warn("cluster was recovered without this sidecar; rejoining with an empty log", "aside", aside,
+		log.Warn("another cluster has replaced this one; rejoining with an empty log", "aside", aside,
 			"hint", "commits that only this sidecar had are lost, so those records are redelivered")
 	}
 	return err
+}
+
+// The values of replicate.RecoveryNoteKey.
+const inSyncNote, mayLagNote = "in sync", "may lag"
+
+// Last returns the automatic recovery that made a node's replica its cluster, or the zero value.
+func Last(n *replicate.Node) (ownership.Recovery, error) {
+	note, err := n.Local().Get(replicate.RecoveryNoteKey)
+	if note == nil {
+		return ownership.Recovery{}, err
+	}
+	return ownership.Recovery{Cluster: n.KnownClusterID(), MayLag: string(note) == mayLagNote}, nil
 }
 
 // Rewrite carries out a Rejoin or a recovery in a data directory that is not open. term is the last one in which a
@@ -52,7 +65,11 @@ func (o Order) Rewrite(dir string, term uint64, log *slog.Logger) error {
 	case time.Now().After(o.Deadline):
 		return errors.New("the election expired while the replica was closing")
 	case o.Action == RecoverReplica:
-		err := replicate.Recover(dir, func(found replicate.Survivor) error {
+		note := inSyncNote
+		if o.MayLag {
+			note = mayLagNote
+		}
+		err := replicate.RecoverWithNote(dir, []byte(note), func(found replicate.Survivor) error {
 			if found.Appended.Before(o.StaleBefore) && found.Newest.Before(o.StaleBefore) {
 				return errStaleReplica
 			}

@@ -28,12 +28,12 @@ type Config struct {
 
 // State is what a sidecar knows without asking anyone.
 type State struct {
-	Cluster   string   // the id in its data directory; "" if it has never had a replica
-	Met       []string // the clusters whose members it has met
-	WasMember bool     // its data directory has been part of a cluster
-	Active    bool     // it is active, or connected to the active sidecar
-	Contested bool     // there are signs of another cluster with the same name
-	Listed    bool     // it has tried --join, which lists all running sidecars, as a Kubernetes Service does
+	Cluster     string   // the id in its data directory; "" if it has never had a replica
+	Met         []string // the clusters whose members it has met
+	WasMember   bool     // its data directory has been part of a cluster
+	Active      bool     // it is active, or connected to the active sidecar
+	Contested   bool     // there are signs of another cluster with the same name
+	PeersListed bool     // it has tried --join, which lists all running sidecars, as a Kubernetes Service does
 }
 
 func (s State) isNew() bool { return s.Cluster == "" && len(s.Met) == 0 && !s.WasMember }
@@ -106,6 +106,8 @@ const (
 	RecoverEmpty          // create a successor that imports Kafka's offsets
 )
 
+func (a Action) recovers() bool { return a == RecoverReplica || a == RecoverEmpty }
+
 // Plan is the result of Decide.
 type Plan struct {
 	Action Action
@@ -148,8 +150,6 @@ func decideRival(v View) Plan {
 	switch {
 	case replicate.Supersedes(v.Cluster, rival) && !lost: // this cluster is about to take the lease
 		return Plan{}
-	case unused && lost && v.Bootstrap: // it waits like a new sidecar, which the others can find
-		return Plan{Action: Rejoin}
 	case !v.JoinLeads && v.Active: // package mirror reports the conflict
 		return Plan{}
 	case !v.JoinLeads:
@@ -170,7 +170,7 @@ func decideBootstrap(v View) Plan {
 		return Plan{}
 	case v.Lease.isHeld():
 		return wait("%s", v.Lease.HeldBy)
-	case !v.Listed && v.Leaderless < searchTime:
+	case !v.PeersListed && v.Leaderless < searchTime:
 		return wait("looking for other sidecars")
 	case v.Free >= leaseGrace, v.Lease.Stopped && !v.SawHolder:
 		return Plan{Action: Bootstrap, Reason: lostElection}
@@ -214,8 +214,7 @@ func decideRecovery(v View) Plan {
 	}
 	plan := Plan{Action: RecoverEmpty, Reason: lostElection, Ancestor: ancestor(v)}
 	if best.LastIndex > 0 {
-		lacksACLs := v.Offsets == Private && !v.PrivateModes // Kafka's offsets may then be very old
-		plan.Action, plan.MayLag = RecoverReplica, !v.InSync && !lacksACLs
+		plan.Action, plan.MayLag = RecoverReplica, !v.InSync
 	}
 	if v.Offsets != Private && !v.Lease.Changed.IsZero() {
 		plan.StaleBefore = v.Lease.Changed.Add(-staleReplicaAge)
@@ -245,7 +244,7 @@ func respondingVoters(s replicate.Survey) (n int) {
 }
 
 // ancestor returns the cluster from which a recovery derives its id. The members of that cluster then give up their
-// data, so it must not be a stranger with the same name.
+// data, so it must not be an unrelated cluster with the same name.
 func ancestor(v View) string {
 	marked := func(id string) bool { return id == v.Lease.Marker || replicate.Supersedes(v.Lease.Marker, id) }
 	if v.Cluster == "" && slices.ContainsFunc(v.Met, marked) {

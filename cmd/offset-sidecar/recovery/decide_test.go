@@ -52,7 +52,7 @@ func TestDecide(t *testing.T) {
 
 		"a forwarder defers to a replica": {[]change{forwarder, peer("s", 1, 1)}, Plan{Reason: "peer s"}},
 		"and succeeds what it has met":    {[]change{forwarder, marker(child)}, Plan{Action: RecoverEmpty, Ancestor: child}},
-		"but never a stranger":            {[]change{forwarder, marker(other)}, Plan{Action: RecoverEmpty}},
+		"but no unrelated cluster":        {[]change{forwarder, marker(other)}, Plan{Action: RecoverEmpty}},
 		"it never bootstraps":             {[]change{forwarder, manual}, Plan{Reason: "offset-sidecar recover"}},
 		"a set-aside directory recovers": {
 			[]change{newcomer, func(v *View) { v.WasMember = true }}, Plan{Action: RecoverEmpty},
@@ -60,7 +60,7 @@ func TestDecide(t *testing.T) {
 
 		"Kafka names the cluster":          {[]change{heldBy(other), leads, active}, Plan{Action: Rejoin}},
 		"only with --auto-recover":         {[]change{heldBy(other), leads, active, manual}, Plan{}},
-		"strangers stay apart":             {[]change{heldBy(other)}, Plan{Reason: "pod x"}},
+		"unrelated clusters stay apart":    {[]change{heldBy(other)}, Plan{Reason: "pod x"}},
 		"so do private offsets":            {[]change{heldBy(other), leads, private}, Plan{Reason: "private offsets"}},
 		"the lease alone is not enough":    {[]change{heldBy(other), marker(""), leads}, Plan{Reason: "taking over"}},
 		"unless nothing was served":        {[]change{heldBy(other), marker(""), leads, unused, active}, Plan{Action: Rejoin}},
@@ -104,7 +104,7 @@ func TestPrivateOffsetsAreNeverStale(t *testing.T) {
 			History: History{Leaderless: time.Hour, Lost: time.Hour, Free: time.Hour},
 			Survey:  replicate.Survey{Own: replicate.Position{LastIndex: 1}},
 		})
-		if got.Action != RecoverReplica || !got.StaleBefore.Equal(want) || got.MayLag != (offsets == Mirrored) {
+		if got.Action != RecoverReplica || !got.StaleBefore.Equal(want) || !got.MayLag {
 			t.Errorf("offsets of kind %d: %+v", offsets, got)
 		}
 	}

@@ -23,7 +23,6 @@ const (
 	// winnerAddressTTL is how long after an election the losers join the winner at the address in its proposal. This
 	// bypasses DNS, which may cache an empty answer for --join that long. Later, another pod may have the address.
 	winnerAddressTTL = 30 * time.Second
-	maxCheckedGroups = 100 // whose ACLs Offsets looks up
 )
 
 var (
@@ -49,8 +48,8 @@ func (l *Local) State() State {
 	own := l.Status().ClusterID
 	return State{
 		Cluster: own, Met: l.ClustersMet(), WasMember: l.WasMember(), Active: l.HasActive(),
-		Contested: own != "" && (l.SeesOtherCluster() || l.Mirror != nil && l.Mirror.Contested()),
-		Listed:    l.Scope() != "" && l.LastJoin().Outcome != replicate.JoinPending,
+		Contested:   own != "" && (l.SeesOtherCluster() || l.Mirror != nil && l.Mirror.Contested()),
+		PeersListed: l.Scope() != "" && l.LastJoin().Outcome != replicate.JoinPending,
 	}
 }
 
@@ -63,18 +62,18 @@ func (l *Local) Offsets(ctx context.Context) Offsets {
 	if err != nil {
 		return Private
 	}
-	held, err := l.Coordinator.Holdings(unapplied)
+	held, err := l.Coordinator.Inventory(unapplied)
 	groups := slices.Sorted(maps.Keys(held.Unmirrored))
-	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
-	defer cancel()
 	hasPrivateMode := func(id string) bool { return l.Mirror.Config.Modes.Of(id) < ownership.MirrorOffsets }
 	mayLackACLs := func(id string) bool {
+		ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
+		defer cancel()
 		denied, err := mirror.LacksReadACL(ctx, l.Upstream, id, held.Unmirrored[id]...)
 		return denied || err != nil
 	}
 	switch {
 	case err != nil, slices.ContainsFunc(groups, hasPrivateMode),
-		slices.ContainsFunc(groups[:min(len(groups), maxCheckedGroups)], mayLackACLs):
+		slices.ContainsFunc(groups, mayLackACLs):
 		return Private
 	case held.AnyOffsets:
 		return Mirrored
@@ -146,7 +145,7 @@ func (l *Local) Search(ctx context.Context, lease Lease) {
 		l.followed = lease.HeldBy
 		ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 		defer cancel()
-		_, _ = l.Elect(ctx, Wait, lease) // --join leads there too, only later
+		_, _ = l.Elect(ctx, Wait, lease) // only to join the winner, which --join also finds, but later
 	}
 }
 
@@ -156,7 +155,7 @@ func (l *Local) Elect(ctx context.Context, action Action, lease Lease) (stoodAt 
 	defer cancel()
 	unscoped, scope := settings.InternalGroupPrefix+l.Identity.Cluster, l.Scope()
 	topic := unscoped
-	if action >= RecoverReplica {
+	if action.recovers() {
 		topic = lease.Group
 	} else if scope != "" {
 		topic += "." + scope
@@ -169,9 +168,10 @@ func (l *Local) Elect(ctx context.Context, action Action, lease Lease) (stoodAt 
 		}
 		return nil
 	}}
-	decision, err := l.Upstream.Decide(ctx, topic, proposal, tenure, action >= Bootstrap)
+	replace := action == Bootstrap || action.recovers()
+	decision, err := l.Upstream.Decide(ctx, topic, proposal, tenure, replace)
 	if upstream.IsTopicRefused(err) && topic != unscoped {
-		decision, err = l.Upstream.Decide(ctx, unscoped, proposal, tenure, action >= Bootstrap)
+		decision, err = l.Upstream.Decide(ctx, unscoped, proposal, tenure, replace)
 	}
 	switch winner := mirror.ParseIdentity(decision.Note, ""); {
 	case decision.New:

@@ -29,7 +29,7 @@ type Environment interface {
 	Survey(context.Context) replicate.Survey
 	// JoinLeadsTo reports whether --join has the address of a running member of another cluster.
 	JoinLeadsTo(ctx context.Context, cluster string) bool
-	// Offsets returns Private if in doubt.
+	// Offsets returns Private if it cannot find out.
 	Offsets(context.Context) Offsets
 	Lease(context.Context) Lease
 	// TryLease takes a free lease, and gives it up again.
@@ -95,10 +95,10 @@ type watch struct {
 	wasFree   bool      // the last round found the lease free
 	renewedAt time.Time
 
-	leaseTried bool  // with success; a slow attempt outlasts its election
-	leaseErr   error // of the last attempt
+	leaseGranted bool  // TryLease has succeeded, and need not delay the next election
+	leaseErr     error // of the last attempt
 
-	syncedAt, warnedAt, notFirstAt time.Time
+	syncedAt, warnedAt, privateAt, lostElectionAt time.Time
 }
 
 // round observes and decides once. While all is well, it does not involve Kafka.
@@ -123,7 +123,7 @@ func (w *watch) round(ctx context.Context) Order {
 	}
 	plan := Decide(v)
 	if plan.Action != Wait { // only now, because it reads the whole replica
-		v.Offsets = w.env.Offsets(ctx)
+		v.Offsets = w.offsets(ctx)
 		plan = Decide(v)
 	}
 	switch plan.Action {
@@ -134,6 +134,18 @@ func (w *watch) round(ctx context.Context) Order {
 		return Order{Plan: plan}
 	}
 	return w.elect(ctx, plan, v.Lease)
+}
+
+// offsets is Environment.Offsets. It remembers Private for a while, because that wait can be long.
+func (w *watch) offsets(ctx context.Context) Offsets {
+	if time.Since(w.privateAt) < lossTimeout {
+		return Private
+	}
+	found := w.env.Offsets(ctx)
+	if found == Private {
+		w.privateAt = time.Now()
+	}
+	return found
 }
 
 func (w *watch) state() State {
@@ -186,14 +198,14 @@ func (w *watch) checkSync() {
 // elect returns an Order to carry out the plan if this sidecar wins the election, and otherwise to wait.
 func (w *watch) elect(ctx context.Context, plan Plan, lease Lease) Order {
 	lost := Order{Plan: Plan{Reason: plan.Reason}}
-	if plan.Action == BootstrapFirst && time.Since(w.notFirstAt) < repeatInterval {
+	if plan.Action == BootstrapFirst && time.Since(w.lostElectionAt) < repeatInterval {
 		return lost
 	}
 	stoodAt, err := w.env.Elect(ctx, plan.Action, lease)
 	// If Kafka rejects the lease altogether, it is free while a sidecar is active. There is then no marker either.
-	if !stoodAt.IsZero() && plan.Action >= RecoverReplica && lease.Marker == "" && !w.leaseTried {
+	if !stoodAt.IsZero() && plan.Action.recovers() && lease.Marker == "" && !w.leaseGranted {
 		w.leaseErr = w.env.TryLease(ctx, lease)
-		w.leaseTried = w.leaseErr == nil
+		w.leaseGranted = w.leaseErr == nil
 	}
 	switch deadline := stoodAt.Add(tenure * 2 / 3); {
 	case err != nil:
@@ -201,7 +213,7 @@ func (w *watch) elect(ctx context.Context, plan Plan, lease Lease) Order {
 	case w.leaseErr != nil && lease.Marker == "":
 		return Order{Plan: wait("the upstream cluster grants no lease, so it cannot show an active sidecar: %v", w.leaseErr)}
 	case stoodAt.IsZero():
-		w.notFirstAt = time.Now()
+		w.lostElectionAt = time.Now()
 	case time.Now().Before(deadline) && !w.env.State().Active:
 		return Order{Plan: plan, Deadline: deadline, RenewedAt: w.renewedAt}
 	}

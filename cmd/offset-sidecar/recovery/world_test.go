@@ -19,15 +19,16 @@ import (
 // world runs real Watchers against a model of raft, the mirror and Kafka, on a fake clock.
 type world struct {
 	*testing.T
-	mu      sync.Mutex // held except while sleeping
-	random  *rand.Rand
-	config  Config
-	pods    []*pod
-	running sync.WaitGroup
-	trace   []string
-	nextID  int
-	created int // clusters
-	orders  int
+	mu       sync.Mutex // held except while sleeping
+	random   *rand.Rand
+	config   Config
+	pods     []*pod
+	running  sync.WaitGroup
+	trace    []string
+	nextID   int
+	created  int // clusters
+	orders   int
+	clusters []string
 
 	kafkaDown, noLeases bool
 	session             time.Duration
@@ -43,6 +44,7 @@ type disk struct {
 	cluster   string
 	voters    []string
 	offsets   Offsets
+	judged    Offsets // what the watcher was last told
 	wasMember bool
 }
 
@@ -154,6 +156,10 @@ func (p *pod) call(delay time.Duration) (unlock func()) {
 func (p *pod) carryOut(order Order) {
 	p.note("action %d in cluster %q; the marker is %q", order.Action, p.cluster, p.marker)
 	p.orders++
+	replaced := func(id string) bool { return replicate.Supersedes(id, p.cluster) }
+	if order.Action == Rejoin && p.judged == Private && !slices.ContainsFunc(p.clusters, replaced) {
+		p.Errorf("pod %d gives up private offsets for an unrelated cluster", p.index)
+	}
 	switch order.Action {
 	case Bootstrap, BootstrapFirst:
 		if p.cluster != "" {
@@ -167,6 +173,7 @@ func (p *pod) carryOut(order Order) {
 		p.created++
 		p.cluster, p.voters = clusterID(order.Ancestor, p.created), []string{p.Node}
 		p.LastIndex++
+		p.clusters = append(p.clusters, p.cluster)
 	}
 }
 
@@ -246,7 +253,7 @@ func (p *pod) stepLease() {
 
 func (p *pod) State() State {
 	defer p.call(time.Millisecond)()
-	s := State{Cluster: p.cluster, WasMember: p.wasMember, Active: p.hasActive(), Listed: true}
+	s := State{Cluster: p.cluster, WasMember: p.wasMember, Active: p.hasActive(), PeersListed: true}
 	s.Contested = p.leads && (p.leaseIsHeld() && p.holderCluster != p.cluster || replicate.Supersedes(p.marker, p.cluster))
 	for _, o := range p.reachable(func(o *pod) bool { return o.cluster != "" }) {
 		if p.accepts(o) {
@@ -279,6 +286,7 @@ func (p *pod) JoinLeadsTo(_ context.Context, cluster string) bool {
 
 func (p *pod) Offsets(context.Context) Offsets {
 	defer p.call(100 * time.Millisecond)()
+	p.judged = p.offsets
 	return p.offsets
 }
 

@@ -78,8 +78,8 @@ type Config struct {
 	PeerIsActive func() bool
 	// IsNew, if set, reports whether this sidecar has created its cluster, which must then get the lease first.
 	IsNew func() bool
-	// MayLag, if set, reports whether it has created it from a replica that was not known to be in sync.
-	MayLag func() bool
+	// Recovery is that of [ownership.Config].
+	Recovery func() ownership.Recovery
 	// Superseded is called, perhaps more than once, when another cluster has replaced this one.
 	Superseded func()
 	// Until returns the time by which the last sidecar must have released its groups when it stops.

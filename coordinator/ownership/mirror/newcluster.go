@@ -44,8 +44,9 @@ func (l *lease) serve(err error) {
 	}
 	l.loop.Call(l.term, func(now time.Time, m *ownership.Machine) {
 		l.served.Store(true)
-		lost := l.found.ClusterID != "" && !l.found.Stopped
-		m.TakeOver(now, lost, l.Config.MayLag != nil && l.Config.MayLag())
+		if l.found.ClusterID != "" && !l.found.Stopped {
+			m.DelayJoins(now)
+		}
 		if l.is(current) {
 			m.Start(now)
 		}

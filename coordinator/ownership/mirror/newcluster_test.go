@@ -82,7 +82,8 @@ func TestRecoveryKeepsARewindThatOnlyKafkaHas(t *testing.T) {
 	}{{true, 2, 2}, {true, 5, 5}, {true, 7, 7}, {true, 20, 20}, {false, 5, 9}, {false, 7, 7}} {
 		var isNew atomic.Bool
 		configure := func(config *mirror.Config) {
-			config.Every, config.IsNew, config.MayLag = time.Hour, isNew.Load, func() bool { return c.mayLag }
+			config.Every = time.Hour
+			coordinatortest.RecoverWhile(config, isNew.Load, c.mayLag)
 		}
 		withConfig(t, coordinatortest.Mirroring, configure, func(w *sidecar) {
 			for _, offset := range []int64{5, 9} {
@@ -93,11 +94,14 @@ func TestRecoveryKeepsARewindThatOnlyKafkaHas(t *testing.T) {
 			w.Crash(time.Minute, func() {
 				w.ExpectUpstreamOffset(5)
 				w.Upstream.WithLock(func() { w.Upstream.SetOffset(0, c.upstream) })
+				w.Upstream.WithLock(func() { w.Upstream.Down = true })
 				isNew.Store(true)
 			})
+			w.expectServing(20*time.Second, true)
+			w.Crash(time.Minute, func() { isNew.Store(false) }) // before the group is compared; a peer becomes active
 			time.Sleep(time.Minute)
 			w.ExpectUpstreamOffset(c.want)
-			if removed := strings.Contains(w.LogOutput.String(), "removing the group's members"); removed != (c.upstream != 5) {
+			if removed := strings.Contains(w.LogOutput.String(), "removing the group's members"); removed != (c.want != 9) {
 				t.Errorf("%+v: members removed: %v", c, removed)
 			}
 		})

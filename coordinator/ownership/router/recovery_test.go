@@ -15,7 +15,8 @@ import (
 // afterRecovery runs before, loses the cluster, calls meanwhile, and runs test as soon as its successor serves groups.
 func afterRecovery(t *testing.T, before, meanwhile, test func(w *sidecar)) {
 	var recovered atomic.Bool
-	withConfig(t, coordinatortest.Mirroring, func(_ *group.Config, c *mirror.Config) { c.IsNew = recovered.Load },
+	withConfig(t, coordinatortest.Mirroring,
+		func(_ *group.Config, c *mirror.Config) { coordinatortest.RecoverWhile(c, recovered.Load, true) },
 		func(w *sidecar) {
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			time.Sleep(time.Minute)
