@@ -149,6 +149,7 @@ func New(c Config) (*Client, error) {
 		c.Security.SetLogger(log)
 	}
 	client := &Client{
+		relays:       relayPool{pacing: make(chan struct{}, 1)},
 		log:          log,
 		config:       c,
 		seeds:        slices.Clone(c.Seeds),

@@ -22,6 +22,10 @@ const (
 	relayIdleTimeout  = 30 * time.Second // how long an unused connection is kept
 	maxIdleRelayConns = 256
 
+	// pacedDialInterval spaces the connections that claims open. Confluent Cloud's smallest clusters allow five a second,
+	// and the application needs some of them.
+	pacedDialInterval = time.Second / 3
+
 	// coordinatorCacheTTL is how long a group's coordinator is cached. A broker that is cut off from its cluster still
 	// names itself as the coordinator and serves old offsets, but cannot write. So only a successful commit or
 	// rebalance renews the entry.
@@ -38,6 +42,9 @@ type relayPool struct {
 	idle         []*relayConn                 // most recently used last
 	coordinators map[string]cachedCoordinator // by group
 	closed       bool
+
+	pacing      chan struct{} // held by the first request that waits in getPaced
+	pacedDialAt time.Time     // when the next one may dial
 }
 
 // cachedCoordinator is the address of a group's coordinator, with its expiry time.
@@ -200,6 +207,26 @@ func (r *relayPool) get(addr string) *relayConn {
 	return nil
 }
 
+// getPaced is like get, but returns nil at most once per pacedDialInterval, or when ctx is done.
+func (r *relayPool) getPaced(ctx context.Context, addr string) *relayConn {
+	select {
+	case r.pacing <- struct{}{}:
+		defer func() { <-r.pacing }()
+	case <-ctx.Done():
+		return nil
+	}
+	for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+		if conn := r.get(addr); conn != nil {
+			return conn
+		}
+		if now := time.Now(); !now.Before(r.pacedDialAt) {
+			r.pacedDialAt = now.Add(pacedDialInterval)
+			break
+		}
+	}
+	return nil
+}
+
 func (r *relayPool) close() {
 	r.mu.Lock()
 	r.closed = true
@@ -218,7 +245,12 @@ func (r *relayPool) closeIdle() {
 
 // relayConnTo returns a connection to addr for the caller's exclusive use. fresh reports whether it was newly dialed.
 func (c *Client) relayConnTo(ctx context.Context, addr string) (conn *relayConn, fresh bool, err error) {
-	if conn = c.relays.get(addr); conn != nil {
+	if api.IsPaced(ctx) {
+		conn = c.relays.getPaced(ctx, addr)
+	} else {
+		conn = c.relays.get(addr)
+	}
+	if conn != nil {
 		return conn, false, nil
 	}
 	raw, err := c.dial(ctx, "tcp", addr)

@@ -274,3 +274,35 @@ func TestRelayDoesNotResendAnIncrementalHeartbeat(t *testing.T) {
 		}
 	})
 }
+
+// Each join waits 3 s, as in an empty group. Confluent Cloud's smallest clusters allow five new connections a second.
+func TestManyClaimsOpenFewConnectionsPerSecond(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(1, "orders"), kfake.SleepOutOfOrder())
+		cluster := w.kafka
+		w.runUntilReady()
+		connections := map[int64]int{} // by second; each begins with this request
+		cluster.ControlKey(int16(kmsg.ApiVersions), func(kmsg.Request) (kmsg.Response, error, bool) {
+			second := time.Now().Unix()
+			if connections[second]++; connections[second] == 6 {
+				t.Error("more than five connections in one second")
+			}
+			return nil, nil, false
+		})
+		cluster.ControlKey(int16(kmsg.JoinGroup), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			cluster.KeepControl()
+			cluster.SleepControl(func() { time.Sleep(3 * time.Second) })
+			return req.ResponseKind(), nil, true
+		})
+		var claims sync.WaitGroup
+		for range 128 {
+			claims.Go(func() {
+				join := &kmsg.JoinGroupRequest{Group: "g", SessionTimeoutMillis: 30_000}
+				if _, err := w.client.Request(api.WithPacing(t.Context()), join); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		claims.Wait()
+	})
+}

@@ -26,3 +26,13 @@ func ClientIDOf(ctx context.Context) string {
 	id, _ := ctx.Value(clientIDKey{}).(string)
 	return id
 }
+
+type pacingKey struct{}
+
+// WithPacing marks a JoinGroup request as one of many, which must not all open a connection at once.
+func WithPacing(ctx context.Context) context.Context {
+	return context.WithValue(ctx, pacingKey{}, true)
+}
+
+// IsPaced reports whether ctx comes from WithPacing.
+func IsPaced(ctx context.Context) bool { return ctx.Value(pacingKey{}) != nil }
