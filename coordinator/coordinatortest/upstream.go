@@ -38,6 +38,8 @@ type Upstream struct {
 	OtherType    ownership.UpstreamGroup // the type and members of group g, unless it is a classic group
 	Pending      map[int32]bool          // partitions of orders whose offset is part of an open transaction
 
+	ListsMembersToLeader bool // like Redpanda, also when a static leader is replaced without a rebalance
+
 	// Faults. Requests are identified by name, such as "JoinGroup".
 	Down              bool                     // every request fails
 	DownError         error                    // returned while Down; the default is ErrDown
@@ -179,6 +181,9 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 	response, err := u.step(ctx, group.Input{
 		Request: req, NewID: uuid.NewString(), Client: group.Client{ID: api.ClientIDOf(ctx)},
 	})
+	if j, ok := response.(*kmsg.JoinGroupResponse); ok && u.ListsMembersToLeader && len(j.Members) == 0 {
+		j.LeaderID, j.Members = j.MemberID, []kmsg.JoinGroupResponseMember{{MemberID: j.MemberID}}
+	}
 	if u.LacksRead {
 		omitRead(response)
 	}

@@ -104,6 +104,7 @@ type consumerMember struct {
 	lastChangeRequest    requestID           // the last request that changed its epoch or partitions
 	changedAt            time.Time           // when its epoch or state last changed, at the earliest the activation
 	delivery             Delivery
+	reportedNone         bool // its last list of owned partitions, after it joined, was empty
 
 	sessionTimer, deadlineTimer timer
 	deadlineCause               RebalanceReason // the cause to report if the deadline expires

@@ -214,6 +214,7 @@ func (n *consumerGroup) handleHeartbeat(
 	}
 	if reported != nil {
 		m.delivery.Reported(reported.equals(m.assigned))
+		m.reportedNone = hb.MemberEpoch != joinEpoch && reported.equals(nil)
 	}
 	withAssignment := assignmentChanged || IsFullHeartbeat(hb.ConsumerGroupHeartbeatRequest) || !m.delivery.Confirmed()
 	n.fillResponse(s, m, resp, withAssignment)

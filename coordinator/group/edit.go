@@ -60,8 +60,10 @@ func (s *State) table(kind RecordKind) map[string][]byte { return s.tables[kind-
 type Info struct {
 	Exists           bool
 	InUse            bool // it has members, or clients are joining it
+	HadMembers       bool // it is in use, or has been
 	ConsumerProtocol bool // some members use KIP-848
 	MixedProtocols   bool // it has both KIP-848 and classic members
+	Paused           bool
 	Controlled       bool // it is paused, or a seek has yet to store an offset or waits for removed members
 	Members          int
 	ChangedAt        int64 // Unix milliseconds of the last change in membership; unknown unless positive
@@ -73,16 +75,31 @@ func (s *State) Info(id string) Info {
 	if g == nil || !g.exists() {
 		return Info{}
 	}
-	info := g.machine().info()
+	info, control := g.machine().info(), s.controls[id]
 	n, isConsumer := g.machine().(*consumerGroup)
 	return Info{
 		Exists:           true,
 		InUse:            !info.idle,
+		HadMembers:       !info.idle || info.protocolType != "",
+		Paused:           control != nil && len(control.Pauses) > 0,
 		ConsumerProtocol: isConsumer && len(n.byID) > n.classicMembers,
 		MixedProtocols:   isConsumer && len(n.byID) > n.classicMembers && n.classicMembers > 0,
-		Controlled:       s.controls[id].isPending(),
+		Controlled:       control.isPending(),
 		Members:          info.members,
 		ChangedAt:        info.stateTimestamp,
+	}
+}
+
+// Readers iterates over the members of a KIP-848 group, except those that last reported having no partitions.
+func (s *State) Readers(id string) iter.Seq[MemberName] {
+	return func(yield func(MemberName) bool) {
+		if n, ok := s.groups[id].machine().(*consumerGroup); ok {
+			for _, m := range n.byID {
+				if !m.reportedNone && !yield(m.name()) {
+					return
+				}
+			}
+		}
 	}
 }
 

@@ -138,6 +138,7 @@ type UpstreamGroup struct {
 	Members []string // the client id and host of each member other than this cluster's placeholder
 	Waiting []string // replaces Members if that placeholder keeps them from reading; omits other placeholders
 
+	HadMembers        bool // set only for a ClassicGroup
 	HasClassicMembers bool // set only for a ConsumerGroup
 	ReadDenied        bool // the sidecars may describe it, but lack the READ ACL; not set for share and streams groups
 

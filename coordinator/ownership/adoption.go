@@ -5,9 +5,15 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// A group with the reason DirectMembers is adopted without an operator once all its members use the sidecars.
+// A group with the reason DirectMembers is adopted without an operator once all its members use the sidecars, or when
+// a consumer joins it and it is empty.
 const (
 	// AdoptAfter is how long all members of a group must have come through the sidecars before it is adopted. It spans
 	// the gaps in a rolling update, and the restart of a direct consumer.
@@ -20,8 +26,12 @@ const (
 )
 
 // noteRelayedMember records that a member of a group with the reason DirectMembers uses a sidecar.
-func (m *Machine) noteRelayedMember(id, member string) {
-	e := m.entryOf(id)
+func (m *Machine) noteRelayedMember(r *Request, owner Owner) {
+	member := api.MemberOf(r.Body)
+	if owner.Reason != DirectMembers || !owner.Phase.IsUpstream() || member == "" {
+		return
+	}
+	e := m.entryOf(r.Group)
 	if e.move.relayed == nil {
 		e.move.relayed = map[string]time.Time{}
 	}
@@ -57,10 +67,49 @@ func (m *Machine) postponeAdoption(e *entry, err error) {
 
 // mayAdopt reports whether a group with the reason DirectMembers is a candidate for automatic adoption.
 func (m *Machine) mayAdopt(e *entry) bool {
-	if m.lifecycle != running || m.Mode(e.id) != MirrorOffsets || m.now.Sub(e.move.relayedAt) >= ClaimSession {
+	if m.lifecycle != running || m.Mode(e.id) != MirrorOffsets {
 		return false
 	}
 	return e.move.failure == nil || m.isDue(e, e.move.failedAt.Add(DeniedFor))
+}
+
+// mayAdoptEmpty reports whether a join may adopt the group if it is empty. Waiting AdoptAfter keeps a crashing direct
+// consumer from moving the group back and forth.
+func (m *Machine) mayAdoptEmpty(e *entry, owner Owner) bool {
+	quietSince := later(later(e.move.relayedAt, e.move.upstreamAt), m.startedAt)
+	return owner.Reason == DirectMembers && m.now.Sub(quietSince) >= AdoptAfter && m.mayAdopt(e)
+}
+
+// routeRelayedJoin has the group described before a join is relayed, if that could adopt it.
+func (m *Machine) routeRelayedJoin(r *Request, owner Owner) Decision {
+	if e := m.entryOf(r.Group); m.mayAdoptEmpty(e, owner) && e.demand.readSequence < m.ticket(r) {
+		r.Wait.Begin(m.now)
+		if until := r.Wait.Since.Add(silentAfter); m.now.Before(until) {
+			e.demand.intent = intentOf(r.Body)
+			return m.await(e, r, until)
+		}
+	}
+	return Decision{Verdict: Relay}
+}
+
+// adoptIfEmpty handles that description. The adoption replaces the local offsets, which predate the handover.
+func (m *Machine) adoptIfEmpty(e *entry, g *UpstreamGroup) {
+	e.demand.intent, e.demand.readSequence = noIntent, m.nextSequence()
+	if len(g.Members) == 0 && g.Holder == "" && !g.ExcludesClassic() && m.setOwner(e, Owner{Claiming, DirectMembers}) {
+		m.log(slog.LevelInfo, "group has no members upstream, adopting it", e.id)
+	}
+}
+
+// rejectUntilAdopted returns a retriable error for a KIP-848 join that only the sidecars could serve.
+func rejectUntilAdopted(id string, owner Owner) Decision {
+	p := group.Problem{
+		Cause: "the upstream cluster owns the group, and does not support group.protocol=consumer",
+		Hint:  "run 'offset-sidecar adopt --execute " + phrase.ShellQuote(id) + "', or set group.protocol=classic",
+	}
+	if owner.Reason == DirectMembers {
+		p.Hint = "stop the consumers that connect directly; the sidecars then adopt the group"
+	}
+	return Decision{Verdict: Reject, Code: kerr.CoordinatorNotAvailable.Code, Reason: group.RejectOther, Problem: p}
 }
 
 // watchMembers starts an automatic adoption once all members have come through the sidecars for AdoptAfter.

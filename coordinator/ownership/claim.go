@@ -47,6 +47,10 @@ type claim struct {
 	readsAfter  uint64 // a Read with a lower sequence number predates a lapse or the deletion of the group
 	inUse       bool   // while queued: it is in the queue of groups with members
 
+	// Reasons to claim a group that has never had a member (memberless.go).
+	wantedUntil time.Time // members are about to join
+	renews      bool      // its upstream offsets would expire
+
 	protocol    string // that the upstream group has selected
 	rebalancing bool   // the upstream group waits for the placeholder to rejoin
 
@@ -105,7 +109,8 @@ func (m *Machine) requestClaim(e *entry, owner Owner) {
 	info := m.state.Info(e.id)
 	switch {
 	case e.claim.phase == held:
-	case !info.Exists || m.lifecycle == releasing && len(e.claim.waiting) == 0 || m.isUnusedImport(e, info):
+	case !info.Exists || m.lifecycle == releasing && len(e.claim.waiting) == 0 || m.isUnusedImport(e, info),
+		m.goesUnclaimed(e):
 		m.setClaimPhase(e, unclaimed)
 	case e.claim.phase == granted:
 	case owner.Phase == Local && !m.isDue(e, e.claim.retryAt):
@@ -160,9 +165,14 @@ func (m *Machine) grantQueued(e *entry) {
 }
 
 // nextClaim returns the Join that makes the claim, updates its offer or ends a rebalance, if one is needed. During a
-// handover the placeholder does not rejoin, so that Kafka keeps direct consumers parked.
+// handover the placeholder does not rejoin, so that Kafka keeps direct consumers parked. For a group that should
+// have no placeholder, it returns a Leave.
 func (m *Machine) nextClaim(e *entry, owner Owner) *Action {
 	c := &e.claim
+	if (c.isHeld() || c.leftover) && m.goesUnclaimed(e) {
+		m.noteGap(e)
+		return leaveAction(e)
+	}
 	mayRejoin := c.isHeld() && m.lifecycle == running && owner.Phase == Local
 	if c.phase == granted || mayRejoin && (c.rebalancing || !c.offer.equal(m.offer(e))) {
 		return m.joinAction(e)
@@ -195,7 +205,7 @@ func (m *Machine) finishJoin(e *entry, a *Action, r *Result) {
 	if e.claim.hadGap || r.Shared { // only a Read under the claim is final
 		m.invalidate(e)
 	}
-	e.claim.offer, e.claim.protocol, e.claim.rebalancing = a.Offer, r.Protocol, false
+	e.claim.offer, e.claim.protocol, e.claim.rebalancing, e.claim.renews = a.Offer, r.Protocol, false, false
 	m.setClaimPhase(e, held)
 	e.claim.Claim, e.claim.joined, e.claim.leftover, e.claim.err = r.Claim, true, false, nil
 	m.confirmClaim(e, a)

@@ -68,8 +68,8 @@ func (m *Machine) whyExclusive(id string) string {
 		return "--direct-consumers is reject"
 	case m.Mode(id) < MirrorOffsets:
 		return fmt.Sprintf("its offsets are not mirrored (--upstream-offsets %s)", m.Mode(id))
-	case m.state.Info(id).Controlled:
-		return "it is paused or following a seek"
+	case m.state.Info(id).Paused:
+		return "it is paused"
 	case protocolType != "" && protocolType != "consumer":
 		return "its members are not consumers"
 	}
@@ -78,11 +78,15 @@ func (m *Machine) whyExclusive(id string) string {
 
 // whyNoHandover returns why the direct consumers that have joined a group must keep waiting, or "".
 func (m *Machine) whyNoHandover(e *entry) string {
-	switch {
-	case e.claim.classicOnly && m.state.Info(e.id).ConsumerProtocol:
+	switch info := m.state.Info(e.id); {
+	case e.claim.classicOnly && info.ConsumerProtocol:
 		return "its members use group.protocol=consumer, which the upstream cluster does not support"
 	case e.obstacle.trouble != "":
 		return e.obstacle.trouble
+	case info.Controlled && !info.Paused:
+		return "it is following a seek"
+	case info.Members > 0 && m.now.Before(e.move.late.retryAt):
+		return "these members did not give up their partitions in time: " + e.move.late.members
 	}
 	return m.whyExclusive(e.id)
 }
@@ -106,6 +110,9 @@ func (m *Machine) noteRebalance(e *entry, a *Action) {
 // handOverIfAwaited starts the handover of a Local group that direct consumers have joined. It returns the new owner.
 func (m *Machine) handOverIfAwaited(e *entry, owner Owner) Owner {
 	c := &e.claim
+	if len(c.waiting) == 0 {
+		e.move.late.attempts = 0
+	}
 	if len(c.waiting) == 0 || !c.isHeld() || e.sync.phase != known || m.lifecycle != running || m.whyNoHandover(e) != "" {
 		return owner
 	}
@@ -120,4 +127,42 @@ func (m *Machine) handOverIfAwaited(e *entry, owner Owner) Owner {
 			"hint", "the sidecars adopt the group again once all its members connect through them")
 	}
 	return m.Owner(e.id)
+}
+
+// A KIP-848 member that hangs must not stop the others, which it would not do on Kafka. So an automatic handover that
+// waits too long for it is cancelled, and tried again later with twice the time. The member is never removed early,
+// because it may only be slow. In a classic group, any rebalance would wait for the same member.
+const (
+	firstHandoverWait = 15 * time.Second
+	handoverRetry     = time.Minute
+)
+
+// lateMembers describes the handovers that were cancelled for that reason.
+type lateMembers struct {
+	attempts int
+	members  string // that the last one waited for
+	retryAt  time.Time
+}
+
+// IsAutomaticHandover reports whether local members are being evicted because direct consumers have joined.
+func (o Owner) IsAutomaticHandover() bool {
+	return o.Phase == Returning && (o.Reason == DirectMembers || o.Reason == TransactionsAndMembers)
+}
+
+// postponeIfLate cancels the automatic handover of a KIP-848 group once its time is up.
+func (m *Machine) postponeIfLate(e *entry) {
+	late := &e.move.late
+	wait := firstHandoverWait << min(late.attempts, 10)
+	if !m.isDue(e, e.move.since.Add(wait)) || !m.keepLocal(e) {
+		return
+	}
+	var names []string
+	for member := range m.state.Readers(e.id) {
+		names = append(names, member.String())
+	}
+	slices.Sort(names)
+	*late = lateMembers{late.attempts + 1, phrase.ShortList(names, ", "), m.now.Add(handoverRetry)}
+	m.log(slog.LevelWarn, "members have not given up their partitions, handover postponed", e.id,
+		"members", late.members, "waited", wait, "retry_in", handoverRetry,
+		"hint", "stop any that are stuck; until then, direct consumers get no partitions")
 }

@@ -56,7 +56,8 @@ type demand struct {
 	topicIDs [][16]byte
 
 	imported     period    // the last import may be reused
-	readSequence uint64    // when the last successful Read ended
+	readStart    uint64    // when the last successful Read began
+	readSequence uint64    // when it ended
 	upstreamType GroupType // according to that Read
 }
 
@@ -204,7 +205,11 @@ func (m *Machine) awaitImport(e *entry, r *Request, until time.Time) Decision {
 	if !m.isAwaited(e) {
 		d.intent = noIntent
 	}
-	if wanted := intentOf(r.Body); wanted >= d.intent {
+	wanted := intentOf(r.Body)
+	if wanted.joins() || api.MemberOf(r.Body) != "" {
+		e.claim.wantedUntil = m.now.Add(membersExpectedFor)
+	}
+	if wanted >= d.intent {
 		d.intent = max(wanted, toFetch)
 		d.topics, d.topicIDs = group.TopicsOf(r.Body, m.cfg.Topics), group.UnnamedTopics(r.Body, m.cfg.Topics)
 	}
@@ -417,7 +422,8 @@ func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 	if m.failing[e] || e.retry.kind == Read {
 		m.succeed(e)
 	}
-	e.demand.intent, e.demand.readSequence, e.demand.upstreamType = noIntent, m.nextSequence(), r.Group.Type
+	e.demand.intent, e.demand.upstreamType = noIntent, r.Group.Type
+	e.demand.readStart, e.demand.readSequence = a.sequence, m.nextSequence()
 }
 
 // noteClaim updates the claim from a description of the upstream group.

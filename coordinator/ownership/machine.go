@@ -419,6 +419,7 @@ func (m *Machine) nextLocal(e *entry, owner Owner) *Action {
 	if e.claim.isHeld() && m.isDue(e, e.claim.heartbeatAt) {
 		return &Action{Kind: Check, Claim: e.claim.Claim}
 	}
+	m.reimportDaily(e)
 	record := m.importOf(e.id)
 	m.scheduleRecheck(e, record)
 	if m.isDenied(e) && !m.isRechecking(e) || !m.mayRetry(e) {

@@ -159,7 +159,7 @@ func TestInterruptedAdoptionEndsWithTheSameOffsets(t *testing.T) {
 
 func TestFlushIncludesOffsetsThatWaitBehindAHeartbeat(t *testing.T) {
 	s := newScript(t, MirrorOffsets)
-	s.machine.cfg.MirrorEvery = time.Minute
+	s.machine.cfg.MirrorEvery, s.hadMembers = time.Minute, true
 	s.send("c1 commit orders/0:1", false)
 	s.advance(5 * time.Second)
 	s.upstream.command([]string{"hold", "check"})
@@ -209,6 +209,7 @@ func TestWaitForSlotContinuesInUrgentQueue(t *testing.T) {
 // After a long sleep, local offsets may expire before the Machine has noticed that its claim has lapsed.
 func TestExpiryAfterSleepKeepsUpstreamOffsets(t *testing.T) {
 	s := newScript(t, MirrorOffsets)
+	s.hadMembers = true
 	s.send("c1 commit orders/0:10", true)
 	s.advance(6 * time.Second)
 	if !s.machine.hasFreshClaim(scriptGroup) {

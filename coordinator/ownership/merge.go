@@ -78,6 +78,9 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	if e.use.phase == refreshing && len(mg.imports) > 0 {
 		e.use.phase = usedByOthers
 	}
+	if !current && (m.isMemberless(e.id) || !m.state.Info(e.id).Exists) {
+		m.renewOffsets(e, &r.Group)
+	}
 	e.claim.hadGap, e.pauses.stored, e.pauses.occupied = mg.gap, r.Pauses, r.PauseOffsetInUse
 	m.findChanges(e, a, r)
 	return true

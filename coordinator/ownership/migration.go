@@ -35,6 +35,8 @@ type migration struct {
 	mixed    bool   // the upstream KIP-848 group has classic members
 	logged   bool   // a warning about the delay has been logged
 
+	late lateMembers // direct.go
+
 	failure   error // why the last migration was cancelled
 	failedAt  time.Time
 	adoptedAt time.Time
@@ -43,6 +45,7 @@ type migration struct {
 	configWarnedAt time.Time
 
 	// For a group with the reason DirectMembers.
+	upstreamAt time.Time            // when this activation left it to the upstream cluster
 	relayed    map[string]time.Time // by member id: when it last came through the sidecars
 	relayedAt  time.Time            // the latest of those
 	allRelayed period               // all members have
@@ -79,6 +82,9 @@ func (m *Machine) enterPhase(e *entry, owner Owner) {
 	if owner.Phase == Upstream {
 		m.setClaimPhase(e, unclaimed)
 		e.claim.waiting = nil
+	}
+	if owner == (Owner{Upstream, DirectMembers}) {
+		mv.upstreamAt = m.now
 	}
 	m.wake(e.id)
 	m.advanceAt(e, m.now)
@@ -250,6 +256,8 @@ func (m *Machine) advanceHandover(e *entry, owner Owner) Owner {
 	case m.lifecycle == releasing:
 	case m.isDenied(e):
 		m.cancelHandover(e, errCannotRead(e))
+	case owner.IsAutomaticHandover() && m.state.Info(e.id).ConsumerProtocol:
+		m.postponeIfLate(e)
 	case owner.Phase == Returning && m.state.Info(e.id).Members > 0:
 		m.warnIfSlow(e)
 		m.revisitAt(e, m.now.Add(slowMigration)) // keeps the entry
@@ -284,12 +292,17 @@ func (m *Machine) checkHandoverTimeout(e *entry) {
 		"offsets within %v: %s", HandoverTimeout, why))
 }
 
-func (m *Machine) cancelHandover(e *entry, why error) {
+// keepLocal ends a handover. It reports false if the disk is full.
+func (m *Machine) keepLocal(e *entry) bool {
 	next := Owner{}
 	if m.Owner(e.id).Transactional() {
 		next.Reason = Transactions
 	}
-	if m.setOwner(e, next) {
+	return m.setOwner(e, next)
+}
+
+func (m *Machine) cancelHandover(e *entry, why error) {
+	if m.keepLocal(e) {
 		e.move.failure, e.move.failedAt = why, m.now
 		m.log(slog.LevelError, "handover failed, the group stays in the sidecars", e.id, "err", why)
 	}
@@ -390,9 +403,9 @@ func (m *Machine) relayFromNowOn(e *entry, reason Reason, g *UpstreamGroup) {
 // nextRelayed is next for a group that the upstream cluster owns.
 func (m *Machine) nextRelayed(e *entry, owner Owner) *Action {
 	switch {
-	case owner.Reason.upstreamOnly() && m.wantsImport(e):
+	case (owner.Reason.upstreamOnly() || m.mayAdoptEmpty(e, owner)) && m.wantsImport(e):
 		return m.nextDescribe(e, 0)
-	case owner.Reason == DirectMembers && m.mayAdopt(e):
+	case owner.Reason == DirectMembers && m.now.Sub(e.move.relayedAt) < ClaimSession && m.mayAdopt(e):
 		return m.nextDescribe(e, watchInterval)
 	}
 	return nil
@@ -430,6 +443,8 @@ func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 		}
 	case owner.Reason == DirectMembers && g.Type == ConsumerGroup && m.cfg.RejectDirect:
 		m.relayFromNowOn(e, ConsumerProtocol, g)
+	case m.mayAdoptEmpty(e, owner) && m.wantsImport(e):
+		m.adoptIfEmpty(e, g)
 	case owner.Reason == DirectMembers:
 		m.watchMembers(e, g)
 	}
@@ -517,6 +532,7 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 	}
 	m.enterPhase(e, next)
 	e.move, e.retry, e.obstacle, e.claim.hadGap = migration{adoptedAt: m.now}, retry{}, obstacle{}, false
+	e.claim.wantedUntil = m.now.Add(membersExpectedFor)
 	e.demand.imported.restart(m.now)
 	if configErr != nil {
 		hint := "set the missing consumer.* entries again through a sidecar"

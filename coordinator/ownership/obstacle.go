@@ -250,7 +250,8 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	m.invalidate(e)
 	m.fail(e, a, errOthers)
 	delete(m.failing, e)
-	e.demand.readSequence, e.demand.imported, e.claim.hadGap = m.nextSequence(), period{}, true
+	e.demand.readStart, e.demand.readSequence = a.sequence, m.nextSequence()
+	e.demand.imported, e.claim.hadGap = period{}, true
 	if record.state == deleting && !info.Exists {
 		m.abandonDeletion(e)
 		current = false
@@ -370,6 +371,7 @@ func (m *Machine) keepUntil(e *entry) time.Time {
 	}
 	at := later(later(e.demand.until, e.demand.imported.since.Add(ImportValidFor)), e.pending.keepUntil())
 	at = later(at, later(later(e.move.failedAt, e.move.configWarnedAt).Add(DeniedFor), e.move.relayedAt.Add(ClaimSession)))
+	at = later(at, e.move.upstreamAt.Add(AdoptAfter))
 	switch o := &e.obstacle; {
 	case o.kind == noObstacle, o.blocks() && !o.isReportedAsBlocked():
 	case o.kind < denied:

@@ -85,7 +85,8 @@ func (m *Machine) IsLocal(now time.Time, id string, req kmsg.Request) bool {
 	e := m.checkClaim(id)
 	record := m.importOf(id)
 	fetch, fetches := req.(*kmsg.OffsetFetchRequest)
-	return !m.isRefused(e, req) && !m.needsImport(e, id, req, record) && !m.describesUnimported(id, req, record) &&
+	return !m.isRefused(e, req) && !m.needsImport(e, id, req, record) && !m.needsComparison(e, id, req) &&
+		!m.describesUnimported(id, req, record) &&
 		!(fetches && (owner.Transactional() || m.needsPendingCheck(e, id, fetch, record)))
 }
 
@@ -115,13 +116,15 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 	case api.Relay:
 		return Decision{Verdict: RelayOnce}
 	}
-	if member := api.MemberOf(r.Body); owner.Reason == DirectMembers && owner.Phase.IsUpstream() && member != "" {
-		m.noteRelayedMember(r.Group, member)
+	if intentOf(r.Body) != toJoinConsumer { // upstream may not support that, so it counts only once it has succeeded
+		m.noteRelayedMember(r, owner)
 	}
 	traits := api.TraitsOf(r.Body)
 	switch phase := owner.Phase; {
 	case phase == Upstream && owner.Reason.upstreamOnly() && usesAsConsumerGroup(r.Body):
 		return m.routeAfterDescribe(r)
+	case owner == Owner{Upstream, DirectMembers} && intentOf(r.Body).joins():
+		return m.routeRelayedJoin(r, owner)
 	case phase == Upstream:
 		return Decision{Verdict: Relay}
 	case phase == Writing, phase == Vacating:
@@ -163,7 +166,7 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 		// The members are normally removed by now, but that takes a record, and the disk may be full.
 		return Decision{Verdict: Reject, Code: kerr.UnknownMemberID.Code, NotMember: true}
 	}
-	if m.needsImport(e, r.Group, r.Body, record) {
+	if m.needsImport(e, r.Group, r.Body, record) || m.needsComparison(e, r.Group, r.Body) && !e.wasReadFor(r) {
 		return m.routeImport(r, record)
 	}
 	if m.describesUnimported(r.Group, r.Body, record) && r.ClientID != api.CommandClientID {
@@ -339,7 +342,10 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 		m.reportOthers(e)
 		m.advanceSoon(e)
 		return rejectForOthers(otherSidecars, g, r.Body)
+	case code == kerr.UnsupportedVersion.Code && intentOf(r.Body) == toJoinConsumer && m.Mode(r.Group) == MirrorOffsets:
+		return rejectUntilAdopted(r.Group, owner)
 	case joins && code == 0:
+		m.noteRelayedMember(r, owner)
 		m.relayedJoinSucceeded(r.Group)
 	case strategy == api.Transaction && code == 0 && owner.Phase == Local && !m.isUsed(r.Group):
 		m.recordUpstream(r.Group, Transactions)

@@ -121,6 +121,13 @@ func (s *script) route(c *scriptCall) {
 	case Serve:
 		c.verdict = Serve
 		s.execute(c)
+		if s.hadMembers && api.TraitsOf(c.Body).Commits && !s.state.Info(scriptGroup).HadMembers {
+			visitor := &scriptClient{name: "visitor"}
+			for _, verb := range []string{"join", "leave"} {
+				s.execute(&scriptCall{client: visitor, silent: true, Request: Request{Body: visitor.request(s, verb, nil)}})
+				s.apply(s.state.Tick(s.now))
+			}
+		}
 	case Relay, RelayOnce, RelayOffsets:
 		c.verdict = d.Verdict
 		s.relay(c, d.Claim)

@@ -18,13 +18,16 @@ import (
 // TestScripts runs the scripts in testdata against a Machine, its State and a model of one upstream group, "g". The
 // directives are:
 //
-//	reset [mode=import]          start from scratch; require-import, reject-direct and dev set those options
+//	reset [mode=import]          start from scratch; require-import, reject-direct and dev set those options, and with
+//	                             had-members a member comes and goes after the first commit, so the group is claimed
 //	step                         send one request per line (see scriptClient.request and awaitClaim)
 //	upstream                     act on the upstream cluster, one command per line (see scriptUpstream.command)
 //	tick D [heartbeats=(c1,c2)]  advance the clock; those clients send heartbeats, which are shown if they fail
+//	tick D commits=c1            likewise; that client commits every hour
 //	pause D                      advance the clock while the process is stopped
 //	finish [ERROR]               deliver the results of held actions and relayed commits, or this error instead
-//	failover [after=D] [mode=M]  activate another replica, after a time without an active sidecar
+//	failover [after=D] [mode=M]  activate another replica, after a time without an active sidecar; allow-direct
+//	                             ends reject-direct
 //	forget-bases                 leave only the records that 0.3.0 writes
 //	release-all                  stop the last sidecar cleanly
 //	handover, adopt              start a migration
@@ -42,7 +45,7 @@ func TestScripts(t *testing.T) {
 			if d.Cmd == "reset" {
 				s = newScript(t, scriptMode(t, d))
 				s.requireImport, s.rejectDirect = d.HasArg("require-import"), d.HasArg("reject-direct")
-				s.machine.cfg.Transactions = d.HasArg("dev")
+				s.machine.cfg.Transactions, s.hadMembers = d.HasArg("dev"), d.HasArg("had-members")
 				s.machine.cfg.RequireImport, s.machine.cfg.RejectDirect = s.requireImport, s.rejectDirect
 			} else {
 				s.directive(d)
@@ -89,7 +92,7 @@ type script struct {
 	records  map[string]group.Record // the latest for each key
 	upstream *scriptUpstream
 
-	requireImport, rejectDirect bool
+	requireImport, rejectDirect, hadMembers bool
 
 	clients  map[string]*scriptClient
 	calls    []*scriptCall // indexed by group.Input.Call - 1
@@ -170,6 +173,7 @@ func (s *script) directive(d *datadriven.TestData) {
 		}
 		s.advance(0)
 	case "failover":
+		s.rejectDirect = s.rejectDirect && !d.HasArg("allow-direct")
 		if d.HasArg("mode") {
 			s.mode = scriptMode(s.t, d)
 		}
@@ -213,8 +217,14 @@ func (s *script) awaitClaim() {
 func (s *script) tick(d *datadriven.TestData) {
 	const interval = 3 * time.Second
 	var clients []string
+	var committer string
+	d.MaybeScanArgs(s.t, "commits", &committer)
 	d.MaybeScanArgs(s.t, "heartbeats", &clients)
 	left := s.duration(d.CmdArgs[0].Key)
+	for ; committer != "" && left >= time.Hour; left -= time.Hour {
+		s.send(committer+" commit orders/0:10", true)
+		s.advance(time.Hour)
+	}
 	for ; len(clients) > 0 && left >= interval; left -= interval {
 		for _, name := range clients {
 			s.send(name+" heartbeat", true)

@@ -35,7 +35,7 @@ type scriptUpstream struct {
 	failures map[string]error // by kind of action, "relay" or "all"
 	holds    map[string]bool
 
-	readDenied bool
+	readDenied, hadMembers bool
 }
 
 func newScriptUpstream(s *script) *scriptUpstream {
@@ -55,6 +55,7 @@ func newScriptUpstream(s *script) *scriptUpstream {
 //	delete, delete-offsets orders/0… as kafka-consumer-groups.sh does
 //	type consumer                    change the group's type
 //	configure NAME=VALUE
+//	count-joins                      print how many placeholders there have been
 //	evict                            remove the placeholder
 //	fail ERROR KIND…                 fail these actions; the error "timeout" is the lack of a response
 //	delay KIND                       execute the next such action only at "finish"
@@ -71,7 +72,7 @@ func (u *scriptUpstream) command(words []string) {
 	switch verb {
 	case "join":
 		u.members = append(u.members, args[0])
-		u.rebalancing = true
+		u.rebalancing, u.hadMembers = true, true
 	case "leave":
 		u.remove(args[0])
 		u.rebalancing = true
@@ -98,6 +99,8 @@ func (u *scriptUpstream) command(words []string) {
 	case "configure":
 		name, value, _ := strings.Cut(args[0], "=")
 		u.config = map[string]*string{name: &value}
+	case "count-joins":
+		u.s.printf("%d placeholders have joined", u.placeholders)
 	case "evict":
 		u.removePlaceholder()
 	case "fail":
@@ -169,7 +172,7 @@ func (u *scriptUpstream) describe() UpstreamGroup {
 	if g.Type == NoGroup && (!u.isEmpty() || len(u.offsets) > 0) {
 		g.Type = ClassicGroup
 	}
-	g.ReadDenied = u.readDenied
+	g.ReadDenied, g.HadMembers = u.readDenied, g.Type == ClassicGroup && (u.hadMembers || u.generation > 0)
 	g.Stable = g.Type == ClassicGroup && !u.isEmpty()
 	for _, name := range u.members {
 		if strings.HasPrefix(name, "sidecar") {

@@ -8,6 +8,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -209,7 +210,7 @@ func (c *simSidecar) pause() {
 }
 
 func (c *simSidecar) migrate() {
-	if !c.isRunning() {
+	if !c.isRunning() || c.oldUpstream { // package router refuses to hand over a group that upstream cannot serve
 		return
 	}
 	to, err := c.machine.Plan(c.now, simGroup, c.chance(50))
@@ -399,12 +400,15 @@ func (c *simSidecar) execute(a *ownership.Action) {
 	ignore := func(kmsg.Response) { finish() }
 	join := func(member string, next func(*kmsg.JoinGroupResponse)) {
 		req := simJoin(member, &c.name, c.name, a.Offer.Topics, ownership.ClaimSession)
-		metadata := req.Protocols[0].Metadata
+		metadata := (&kmsg.ConsumerMemberMetadata{Version: 1, Topics: a.Offer.Topics,
+			OwnedPartitions: []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: simTopic, Partitions: []int32{0, 1, 2}}},
+		}).AppendTo(nil)
+		req.Protocols[0].Metadata = mirror.Subscription(a.Offer.Topics, "")
 		for _, name := range a.Offer.Protocols {
 			req.Protocols = append(req.Protocols, kmsg.JoinGroupRequestProtocol{Name: name, Metadata: metadata})
-			req.RebalanceTimeoutMillis = 600_000
-			if member == "" && a.Predecessor == "" {
-				req.RebalanceTimeoutMillis, req.Protocols[0].Metadata = 3000, nil
+			req.RebalanceTimeoutMillis = 3000
+			if member != "" || a.Predecessor != "" {
+				req.RebalanceTimeoutMillis, req.Protocols[0].Metadata = 600_000, metadata
 			}
 		}
 		send(req, func(j kmsg.Response) {
@@ -432,6 +436,7 @@ func (c *simSidecar) execute(a *ownership.Action) {
 	switch a.Kind {
 	case ownership.Describe, ownership.Read:
 		send(simDescribe, func(resp kmsg.Response) {
+			r.NoConsumerProtocol = a.ProbeProtocol && c.oldUpstream
 			if r.Group = c.described(resp); a.Kind == ownership.Describe || len(r.Group.Members) > 0 {
 				finish()
 				return
@@ -448,7 +453,7 @@ func (c *simSidecar) execute(a *ownership.Action) {
 		}
 	case ownership.Join:
 		isShared := func(joined *kmsg.JoinGroupResponse) bool {
-			return a.Shared && len(joined.Members) == 0 || len(joined.Members) > 1
+			return a.Shared && len(joined.Members) == 0 || len(joined.Members) > 1 || joined.LeaderID == ""
 		}
 		sync := func(joined *kmsg.JoinGroupResponse) {
 			r.Claim = ownership.Claim{MemberID: joined.MemberID, Generation: joined.Generation}
@@ -462,7 +467,7 @@ func (c *simSidecar) execute(a *ownership.Action) {
 			})
 		}
 		join(a.Claim.MemberID, func(joined *kmsg.JoinGroupResponse) {
-			if a.Offer.IsOpen() && joined.LeaderID != joined.MemberID && joined.LeaderID != a.Predecessor {
+			if a.Offer.IsOpen() && !slices.Contains([]string{"", joined.MemberID, a.Predecessor}, joined.LeaderID) {
 				r.Err = kerr.InconsistentGroupProtocol
 				send(simLeave(joined.MemberID, &c.name), ignore)
 				return
@@ -519,10 +524,13 @@ func (c *simSidecar) sender(claim ownership.Claim) (ownership.Claim, *string) {
 var simDescribe = &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{simGroup}}
 
 func (c *simSidecar) described(resp kmsg.Response) (g ownership.UpstreamGroup) {
+	if consumers, ok := resp.(*kmsg.ConsumerGroupDescribeResponse); ok {
+		return c.describedConsumers(consumers.Groups[0])
+	}
 	described := resp.(*kmsg.DescribeGroupsResponse).Groups[0]
 	if described.State != "Dead" {
 		g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable"
-		g.ReadDenied = c.during(c.deniedUntil)
+		g.ReadDenied, g.HadMembers = c.during(c.deniedUntil), described.ProtocolType != ""
 	}
 	for _, m := range described.Members {
 		if m.ClientID != c.name {
@@ -628,6 +636,8 @@ func (c *simSidecar) carryOut(r *simRequest, d ownership.Decision) {
 
 func (c *simSidecar) evictMember(r *simRequest, local bool) {
 	switch req := r.Body.(type) {
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		c.evictConsumer(r, req, local)
 	case *kmsg.HeartbeatRequest:
 		c.evicting[req.MemberID] = true
 		c.carryOut(r, ownership.Decision{Verdict: map[bool]ownership.Verdict{false: ownership.Relay}[local]})
@@ -635,14 +645,18 @@ func (c *simSidecar) evictMember(r *simRequest, local bool) {
 		c.evicting[req.MemberID] = true
 		c.carryOut(r, ownership.Decision{Verdict: ownership.Reject, Code: kerr.RebalanceInProgress.Code})
 	case *kmsg.JoinGroupRequest:
-		if leave := simLeave(req.MemberID, nil); req.MemberID != "" && local {
-			c.apply(c.step(c.simulation, r.ClientID, leave, func(kmsg.Response) {}))
-		} else if req.MemberID != "" {
-			c.barrier(func() { c.send(r.ClientID, leave, func(kmsg.Response) {}) })
-		}
+		c.removeMember(r, req.MemberID, local)
 		fresh := *req
 		fresh.MemberID, r.Body = "", &fresh
 		c.carryOut(r, c.machine.WaitForMigration(c.now, &r.Request))
+	}
+}
+
+func (c *simSidecar) removeMember(r *simRequest, member string, local bool) {
+	if leave := simLeave(member, nil); member != "" && local {
+		c.apply(c.step(c.simulation, r.ClientID, leave, func(kmsg.Response) {}))
+	} else if member != "" {
+		c.barrier(func() { c.send(r.ClientID, leave, func(kmsg.Response) {}) })
 	}
 }
 

@@ -42,8 +42,10 @@ const (
 //   - An offset that has changed only upstream is never overwritten.
 //   - The Machine does not spin.
 //
-// After the faults, every migration ends and every partition is read to its end. Once the group is deleted, nothing
-// is left of it. A failure prints a trace of events. The subtest's name is the seed; E2E_LONG adds more.
+// After the faults, every waiting consumer is served, every migration ends and every partition is read to its end.
+// Once the group is deleted, nothing is left of it.
+//
+// A failure prints a trace of events. The subtest's name is the seed; E2E_LONG adds more.
 func TestSimulation(t *testing.T) { simulate(t, 300, func(*simulation) []func() { return nil }) }
 
 // TestSimulationWithMissingACLs is TestSimulation with gaps in the sidecar's ACLs on the group. See noteWarning for the
@@ -89,12 +91,14 @@ type simulation struct {
 	ids        uint64
 	faults     []func() // nil once they have stopped
 
-	upstream      *simUpstream
-	clusters      []*simSidecar
-	sidecar       *simSidecar // the first cluster, which alone remains after the faults
-	consumers     []*simConsumer
-	rejectDirect  bool
-	transactional int // the percentage of consumers that use transactions
+	upstream        *simUpstream
+	clusters        []*simSidecar
+	sidecar         *simSidecar // the first cluster, which alone remains after the faults
+	consumers       []*simConsumer
+	rejectDirect    bool
+	assigns, kip848 bool // the kind of consumers, if they are not classic members
+	oldUpstream     bool // it lacks KIP-848
+	transactional   int  // the percentage of consumers that use transactions
 
 	// When each kind of fault ends, and when the last effect of any does.
 	lossyUntil, downUntil, disturbedUntil time.Time
@@ -296,12 +300,9 @@ func (s *simulation) runTool() {
 // settle checks that the group recovers once the faults stop and all consumers use the sidecar.
 func (s *simulation) settle() {
 	s.logf("the faults stop")
-	for _, c := range slices.Clone(s.consumers) {
-		if c.via != s.sidecar {
-			c.stop()
-		}
-	}
-	s.run(2 * time.Minute) // by then the other consumers have ended too
+	s.checkEveryoneIsServed()
+	s.assigns = false
+	s.run(s.upTo(2 * time.Minute))
 	for _, c := range s.clusters[1:] {
 		c.shutDown(c.deactivate)
 	}
@@ -376,7 +377,8 @@ func (s *simulation) fatalf(format string, args ...any) {
 		fmt.Sprintf(format, args...), s.now.Sub(s.start), s.transactional, &trace)
 }
 
-// simConsumer is an eager member of a classic group. It has one request in flight at a time.
+// simConsumer is an eager member of a classic group, unless the simulation has another kind. It
+// has one request in flight at a time.
 type simConsumer struct {
 	*simulation
 	name     string
@@ -389,6 +391,8 @@ type simConsumer struct {
 	owned     []int32
 	positions [simPartitions]int64
 	beatAt    time.Time // when it sent the last request that confirmed its membership
+
+	committedAt, hungUntil time.Time
 }
 
 func (s *simulation) newConsumer(via *simSidecar) *simConsumer {
@@ -408,7 +412,11 @@ func (s *simulation) startConsumer(via *simSidecar) {
 	if len(s.consumers) < 4 && s.faults != nil {
 		c := s.newConsumer(via)
 		c.then(0, c.join)
-		s.after(s.upTo(map[bool]time.Duration{false: 2 * time.Minute, true: 40 * time.Second}[via == nil]), c.stop)
+		s.after(s.upTo(map[bool]time.Duration{false: 2 * time.Minute, true: 40 * time.Second}[via == nil]), func() {
+			if s.faults != nil {
+				c.stop()
+			}
+		})
 	}
 }
 
@@ -448,6 +456,9 @@ func (c *simConsumer) send(req kmsg.Request, done func(code int16, resp kmsg.Res
 		}
 		c.then(c.latency(), func() { done(api.FirstError(resp), resp) })
 	}
+	if req.Key() == int16(kmsg.OffsetCommit) && c.usesKIP848() {
+		req.SetVersion(9)
+	}
 	if c.via != nil {
 		c.via.handle(c.name, req, respond)
 	} else if c.isConnected() {
@@ -469,7 +480,15 @@ func (c *simConsumer) retry(code int16, again func()) {
 }
 
 func (c *simConsumer) join() {
-	c.owned = nil
+	switch c.owned = nil; {
+	case c.assigns:
+		c.assign()
+		return
+	case c.usesKIP848():
+		c.member.Generation = 0
+		c.consumerHeartbeat(c.poll)
+		return
+	}
 	c.send(simJoin(c.member.MemberID, nil, "range", []string{simTopic}, simSession), func(code int16, r kmsg.Response) {
 		joined := r.(*kmsg.JoinGroupResponse)
 		if joined.MemberID != "" {
@@ -495,6 +514,7 @@ func (c *simConsumer) join() {
 }
 
 func (c *simConsumer) fetch() {
+	upstream := c.upstreamOffsets()
 	c.send(simFetch(c.owned, true), func(code int16, r kmsg.Response) {
 		var result ownership.Result
 		simNoteOffsets(r, &result)
@@ -506,7 +526,9 @@ func (c *simConsumer) fetch() {
 		for _, t := range r.(*kmsg.OffsetFetchResponse).Topics {
 			for _, p := range t.Partitions {
 				c.positions[p.Partition] = max(p.Offset, 0)
-				if p.Offset < 0 {
+				if p.Offset < 0 && c.assigns && min(upstream[p.Partition], c.upstreamOffsets()[p.Partition]) >= 0 {
+					c.fatalf("%s gets no offset for partition %d, although upstream has one", c.name, p.Partition)
+				} else if p.Offset < 0 {
 					missing = append(missing, group.Offset{Partition: c.partition(int(p.Partition))})
 				}
 				if next := c.next[p.Partition]; p.Offset > next {
@@ -530,6 +552,15 @@ func (c *simConsumer) fetch() {
 }
 
 func (c *simConsumer) heartbeat(next func()) {
+	switch {
+	case c.assigns:
+		c.beatAt = c.now
+		next()
+		return
+	case c.usesKIP848():
+		c.consumerHeartbeat(next)
+		return
+	}
 	sentAt := c.now
 	c.send(simBeat(c.member, nil), func(code int16, _ kmsg.Response) {
 		if code == 0 {
@@ -594,6 +625,7 @@ func (c *simConsumer) poll() {
 			if code != 0 {
 				c.retry(code, func() { c.heartbeat(c.poll) })
 			} else {
+				c.committedAt = c.now
 				again()
 			}
 		})
@@ -631,6 +663,7 @@ func (c *simConsumer) transact(epoch int16, offsets []group.Offset, next func())
 			if !c.isConnected() {
 				c.then(simHeartbeat, end)
 			} else if c.upstream.end(c.producer, epoch, code == 0) {
+				c.committedAt = c.now
 				c.process(offsets)
 				c.checkOffsets()
 				next()

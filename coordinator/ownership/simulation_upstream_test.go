@@ -32,6 +32,7 @@ type simCoordinator struct {
 func simNewCoordinator(initialDelay time.Duration) simCoordinator {
 	cfg := group.DefaultConfig()
 	cfg.MinSessionTimeout, cfg.InitialRebalanceDelay, cfg.LocalOffsetsTopic = simSession, initialDelay, false
+	cfg.Catalog, cfg.Consumer.SessionTimeout = simTopics{}, simSession
 	return simCoordinator{group.NewState(cfg), map[uint64]func(kmsg.Response){}}
 }
 
@@ -88,6 +89,13 @@ func (u *simUpstream) handle(client string, req kmsg.Request, respond func(kmsg.
 	done := func(resp kmsg.Response) {
 		u.logf("    upstream: %v from %s: %v", req, client, resp)
 		respond(resp)
+	}
+	switch {
+	case req == kmsg.Request(simDescribe):
+		req = u.describe()
+	case req.Key() == int16(kmsg.ConsumerGroupHeartbeat) && u.oldUpstream:
+		done(api.ErrorResponse(req, kerr.UnsupportedVersion.Code))
+		return
 	}
 	if txn, ok := req.(*kmsg.TxnOffsetCommitRequest); ok {
 		done(api.ErrorResponse(req, u.addOffsets(txn)))
@@ -189,7 +197,7 @@ func simJoin(member string, instance *string, protocol string, topics []string, 
 		Protocols: []kmsg.JoinGroupRequestProtocol{{Name: protocol, Metadata: metadata}}}
 }
 
-// simSync assigns the partitions round robin, starting with the given member.
+// simSync assigns the partitions round robin, starting with the given member. A placeholder keeps them all.
 func simSync(joined *kmsg.JoinGroupResponse, instance *string, first int) kmsg.Request {
 	req := &kmsg.SyncGroupRequest{
 		Version: 3, Group: simGroup, MemberID: joined.MemberID, Generation: joined.Generation, InstanceID: instance,
@@ -197,7 +205,7 @@ func simSync(joined *kmsg.JoinGroupResponse, instance *string, first int) kmsg.R
 	for i, member := range joined.Members {
 		a := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: simTopic}}}
 		for p := range simPartitions {
-			if (first+p)%len(joined.Members) == i && instance == nil {
+			if (first+p)%len(joined.Members) == i && instance == nil || instance != nil && member.MemberID == joined.MemberID {
 				a.Topics[0].Partitions = append(a.Topics[0].Partitions, int32(p))
 			}
 		}

@@ -254,6 +254,9 @@ func (r *Report) exclusiveSummary() string {
 	if r.Exclusive == "" {
 		return ""
 	}
+	if r.Parked != "" {
+		return fmt.Sprintf("It is not handed over to its direct consumers yet, because %s.", r.Exclusive)
+	}
 	return fmt.Sprintf("Its claim is exclusive because %s: direct consumers are kept out until that changes, or "+
 		"'offset-sidecar handover %s --execute' succeeds.", r.Exclusive, phrase.ShellQuote(r.Group))
 }

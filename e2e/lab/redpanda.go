@@ -3,6 +3,7 @@ package lab
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -10,7 +11,8 @@ import (
 )
 
 // Redpanda is a stand-in for Redpanda 24.3: a relay in front of Apache Kafka that reports Redpanda's API versions and
-// cluster ids, and therefore no topic ids and no KIP-848. All other behavior is Kafka's.
+// cluster ids, and therefore no topic ids and no KIP-848. It also responds to a replaced placeholder as Redpanda does.
+// All other behavior is Kafka's.
 type Redpanda struct {
 	relay     Relay
 	clusterID atomic.Pointer[string]
@@ -67,6 +69,8 @@ func (r *Redpanda) editResponse(e *Exchange) error {
 	switch e.Key {
 	case kmsg.Metadata:
 		return e.EditResponse(func(resp kmsg.Response) { resp.(*kmsg.MetadataResponse).ClusterID = r.clusterID.Load() })
+	case kmsg.JoinGroup:
+		return e.EditResponse(func(resp kmsg.Response) { listReplacedLeader(resp.(*kmsg.JoinGroupResponse)) })
 	case kmsg.ApiVersions:
 		errorCode := int16(0)
 		if e.Version > redpandaMaxVersions[e.Key] {
@@ -75,6 +79,15 @@ func (r *Redpanda) editResponse(e *Exchange) error {
 		return e.EditResponse(func(resp kmsg.Response) { showRedpandaVersions(resp.(*kmsg.ApiVersionsResponse), errorCode) })
 	}
 	return nil
+}
+
+// listReplacedLeader tells a placeholder that has replaced the leader of a stable group that it leads, and lists it as
+// a member (update_static_member_and_rebalance). Kafka names the old leader and lists nobody.
+func listReplacedLeader(resp *kmsg.JoinGroupResponse) {
+	const placeholder = "offset-sidecar."
+	if len(resp.Members) == 0 && strings.HasPrefix(resp.MemberID, placeholder) && strings.HasPrefix(resp.LeaderID, placeholder) {
+		resp.LeaderID, resp.Members = resp.MemberID, []kmsg.JoinGroupResponseMember{{MemberID: resp.MemberID}}
+	}
 }
 
 func showRedpandaVersions(resp *kmsg.ApiVersionsResponse, errorCode int16) {

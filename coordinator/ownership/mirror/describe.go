@@ -149,6 +149,7 @@ func describeAnyType(ctx context.Context, upstream Upstream, id string) (g descr
 	}
 	g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable" && described.ProtocolType == protocolType
 	g.Protocol, g.ReadDenied = described.Protocol, lacksRead(described.AuthorizedOperations)
+	g.HadMembers = described.ProtocolType != ""
 	for _, m := range described.Members {
 		g.members = append(g.members, member{
 			id: m.MemberID, clientID: m.ClientID, host: m.ClientHost, instance: m.InstanceID,

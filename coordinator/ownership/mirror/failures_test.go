@@ -259,7 +259,7 @@ func TestGroupsWithoutACLDoNotDelayShutdown(t *testing.T) {
 }
 
 func TestClaimsAreCountedWhenACLIsRevoked(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		for range 3 {
@@ -278,7 +278,7 @@ func TestClaimsAreCountedWhenACLIsRevoked(t *testing.T) {
 
 // The group always has offsets to mirror.
 func TestBusyGroupIsClaimed(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		commits := func(d time.Duration) {
 			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", time.Now().Unix()), time.Second), "NONE")
@@ -330,7 +330,7 @@ func TestAllGroupsAreMirroredSoonAfterOutage(t *testing.T) {
 
 // A group that commits continuously is mirrored and claimed again after an outage.
 func TestBusyGroupSurvivesOutage(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		offset, client := int64(0), w.Session(201)
 		works := func(d time.Duration) {
 			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(300 * time.Millisecond) {

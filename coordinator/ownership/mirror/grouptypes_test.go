@@ -87,7 +87,7 @@ func TestGroupOfAnotherTypeIsJoinedOnlyIfKafkaAllows(t *testing.T) {
 
 // A local group that changed its upstream type while unclaimed is left to its upstream members.
 func TestGroupThatChangedTypeIsNotClaimed(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.Upstream.Reject("g", kerr.CoordinatorNotAvailable.Code, func(req kmsg.Request) bool { _, join := req.(*kmsg.JoinGroupRequest); return join })
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)

@@ -46,6 +46,7 @@ func withConfig(t *testing.T, modes ownership.Modes, configure func(*mirror.Conf
 	})
 }
 
+// rejectDirect makes claims exclusive. It also lets a test get a claim with a plain commit, without members.
 func rejectDirect(c *mirror.Config) { c.RejectDirect = true }
 
 // Term implements coordinatortest.Coordinator.

@@ -20,8 +20,10 @@ import (
 
 // Idle groups release their upstream claims, without losing a commit on either side.
 
-// maxClaims lowers the limit on claims.
-func maxClaims(n int) func(*mirror.Config) { return func(c *mirror.Config) { c.MaxClaims = n } }
+// maxClaims lowers the limit on claims, and has groups claimed without members.
+func maxClaims(n int) func(*mirror.Config) {
+	return func(c *mirror.Config) { c.MaxClaims, c.RejectDirect = n, true }
+}
 
 // joinLocally joins a group through the sidecar, as a consumer that then stays silent.
 func (w *sidecar) joinLocally(id string) {
@@ -66,7 +68,7 @@ func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 			if !selected() {
 				continue
 			}
-			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 				w.mustGoIdle("g")
 				w.ExpectUpstreamOffset(500)
@@ -106,7 +108,7 @@ func TestDirectCommitsToIdleGroupAreImported(t *testing.T) {
 }
 
 func TestIdleGroupWithDirectMembersIsLeftToUpstream(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		w.mustGoIdle("g")
 		member := w.Upstream.JoinDirectly(t, "").MemberID
@@ -130,7 +132,7 @@ func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
 			if !selected() {
 				continue
 			}
-			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 				time.Sleep(coordinatortest.IdleAfter - 5*time.Second)
 				w.Upstream.WithLock(func() { w.Upstream.RequestDelay = map[string]time.Duration{slow: 2 * time.Second} })
@@ -150,7 +152,7 @@ func TestNothingIsLostWhenGroupIsUsedWhileGoingIdle(t *testing.T) {
 
 // The oldest claim cannot be released, because the upstream cluster rejects that group's offsets.
 func TestGroupWithMembersGetsAClaimThatCanBeReleased(t *testing.T) {
-	withConfig(t, coordinatortest.Mirroring, func(c *mirror.Config) { c.MaxClaims, c.IdleAfter = 4, 0 }, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, func(c *mirror.Config) { c.MaxClaims, c.IdleAfter, c.RejectDirect = 4, 0, true }, func(w *sidecar) {
 		w.Upstream.Reject("g", kerr.TopicAuthorizationFailed.Code, coordinatortest.IsCommit)
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
@@ -315,7 +317,7 @@ func TestClaimsAreReleasedWhenOffsetsStayLocal(t *testing.T) {
 func TestBusyGroupsDoNotBlockOthersFromGoingIdle(t *testing.T) {
 	modes := coordinatortest.Mirroring
 	modes.Rules = []ownership.ModeRule{{Pattern: "kept-*", Mode: ownership.ImportOffsets}}
-	withConfig(t, modes, func(c *mirror.Config) { c.MaxBacklog = 8 }, func(w *sidecar) {
+	withConfig(t, modes, func(c *mirror.Config) { c.MaxBacklog, c.RejectDirect = 8, true }, func(w *sidecar) {
 		w.Upstream.WithLock(func() {
 			w.Upstream.ErrorFor = func(req kmsg.Request) int16 {
 				if c, ok := req.(*kmsg.OffsetCommitRequest); ok && strings.HasPrefix(c.Group, "refused-") {

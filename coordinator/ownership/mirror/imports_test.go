@@ -192,7 +192,7 @@ func TestMembersFetchInHiddenTopicIsRetriable(t *testing.T) {
 // The group coordinator applies the grant after the group's offsets were fetched, and the metadata shows it later
 // still. Partition 0 has no offset, so a check of that partition alone would find neither an error nor an offset.
 func TestTopicThatBecomesVisibleDuringAnImportKeepsItsOffsets(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		second, fetchSecond := commit("orders", 7).(*kmsg.OffsetCommitRequest), fetch().(*kmsg.OffsetFetchRequest)
 		second.Topics[0].Partitions[0].Partition, fetchSecond.Groups[0].Topics[0].Partitions = 1, []int32{1}
 		w.Upstream.MustRequest(t, second)
@@ -271,7 +271,7 @@ func TestOffsetsInANewClusterApplyAfterALapse(t *testing.T) {
 
 // The checks of other groups succeed meanwhile.
 func TestFetchIsServedWhileOnlyItsCoordinatorIsDown(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.Topics.ExtraTopics = map[string]bool{"other": true}
 		fetchOther := func(id string) kmsg.Request {
 			req := fetch().(*kmsg.OffsetFetchRequest)
@@ -396,7 +396,7 @@ func TestImportWaitsWhileUpstreamIsStarting(t *testing.T) {
 
 // A mirrored commit that got no response may arrive late, after the group has rewound.
 func TestLateMirroredOffsetIsNotImported(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		var late *kmsg.OffsetCommitRequest
@@ -423,7 +423,7 @@ func TestLateMirroredOffsetIsNotImported(t *testing.T) {
 
 // While no sidecar runs, nothing keeps direct consumers out, so their progress must be imported.
 func TestDirectProgressWhileNoSidecarRanIsImported(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		goes := func(what string, down time.Duration, between func(), want string) {
 			t.Helper()
 			w.Crash(down, between)

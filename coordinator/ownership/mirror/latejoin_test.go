@@ -43,7 +43,9 @@ func TestStopDuringJoinLeavesNoPlaceholder(t *testing.T) {
 		config := coordinator.Config{Group: coordinatortest.GroupConfig(), CommitTimeout: coordinatortest.CommitTimeout}
 		c := coordinator.New(config, s.Log, s.Topics, s.Logger, s.Metrics)
 		upstream := slowJoins{s.Upstream, func() { s.StopMirror() }}
-		s.RunTest(&sidecar{c, s}, coordinator.NewMirror(c, s.MirrorConfig(coordinatortest.Mirroring), upstream), func() {
+		mirroring := s.MirrorConfig(coordinatortest.Mirroring)
+		rejectDirect(&mirroring)
+		s.RunTest(&sidecar{c, s}, coordinator.NewMirror(c, mirroring, upstream), func() {
 			s.ExpectEqual(s.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			<-s.MirrorDone
 			time.Sleep(time.Second)

@@ -192,7 +192,7 @@ func TestUpstreamRejectsDirectConsumerOfExclusiveClaim(t *testing.T) {
 
 // Otherwise every mistyped name would create an upstream group.
 func TestFetchAloneDoesNotClaimGroup(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "-1")
 		time.Sleep(5 * time.Minute)
 		w.ExpectEqual(w.Upstream.Members(t), "")
@@ -237,7 +237,7 @@ func TestLastSidecarMirrorsLastCommitBeforeExit(t *testing.T) {
 }
 
 func TestNewActivationMirrorsRemainingOffsets(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
 		w.Upstream.WithLock(func() { w.Upstream.Down = true })
@@ -345,7 +345,7 @@ func TestACLIsRevokedAndRestored(t *testing.T) {
 func TestGroupsAreMirroredWithoutMarkerACL(t *testing.T) {
 	for _, code := range []int16{kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code} {
 		for _, life := range []time.Duration{0, 20 * time.Second} {
-			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 				w.Upstream.WithLock(func() {
 					w.Upstream.ErrorFor = func(req kmsg.Request) int16 {
 						_, commits := req.(*kmsg.OffsetCommitRequest)
@@ -375,7 +375,7 @@ func TestGroupsAreMirroredWithoutMarkerACL(t *testing.T) {
 
 // A broker may stop while the placeholder's first join is waiting. Until it joins again, direct consumers could get in.
 func TestClaimIsRenewedSoonAfterDisconnect(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.Upstream.WithLock(func() { w.Upstream.DropJoins = 1 })
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(10 * time.Second)

@@ -82,7 +82,7 @@ func TestRecoveryKeepsARewindThatOnlyKafkaHas(t *testing.T) {
 	}{{true, 2, 2}, {true, 5, 5}, {true, 7, 7}, {true, 20, 20}, {false, 5, 9}, {false, 7, 7}} {
 		var isNew atomic.Bool
 		configure := func(config *mirror.Config) {
-			config.Every = time.Hour
+			config.Every, config.RejectDirect = time.Hour, true
 			coordinatortest.RecoverWhile(config, isNew.Load, c.mayLag)
 		}
 		withConfig(t, coordinatortest.Mirroring, configure, func(w *sidecar) {

@@ -87,6 +87,14 @@ func (m *Mirror) claim(ctx context.Context, a *ownership.Action, r *ownership.Re
 		return cmp.Or(m.leave(ctx, a.Group, ownership.Claim{MemberID: joined.MemberID}), error(kerr.InconsistentGroupProtocol))
 	}
 	rebalanced := len(joined.Members) > 0 // otherwise Kafka has kept the old subscription and assignment
+	if rebalanced && a.Claim.MemberID == "" && a.Predecessor != "" {
+		// Redpanda always lists the members to a leader. After a rebalance, the group would not be stable before our sync.
+		g, err := DescribeClassic(ctx, m.upstream, a.Group)
+		if err != nil {
+			return err
+		}
+		rebalanced = g.State != "Stable"
+	}
 	r.Shared = a.Shared && !rebalanced || converted || len(joined.Members) > 1
 	r.TookOver = a.Predecessor != "" && (!rebalanced || r.Shared)
 	outdated := !r.Shared && (!rebalanced || *joined.Protocol != preferred)
@@ -166,6 +174,9 @@ func (m *Mirror) join(ctx context.Context, req *kmsg.JoinGroupRequest) (*kmsg.Jo
 			self.SessionTimeout = session.String()
 		}
 		ctx = api.WithClientID(ctx, self.ClientID())
+	}
+	if !isLease && req.MemberID == "" { // Kafka would not wait long for a member that must rejoin
+		ctx = api.WithPacing(ctx)
 	}
 	joined, err := request[*kmsg.JoinGroupResponse](ctx, m.upstream, req)
 	if err == nil && joined.Protocol == nil {

@@ -38,7 +38,7 @@ func TestTemporarilyHiddenTopicIsNotForgotten(t *testing.T) {
 }
 
 func TestRecreatedGroupIsMirrored(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		remove := kmsg.NewPtrDeleteGroupsRequest()
 		remove.Groups = []string{"g"}
@@ -124,7 +124,7 @@ func TestDeletionBeforeCrashKeepsOtherClientsOffsets(t *testing.T) {
 }
 
 func TestHighLatencyUpstreamIsMirroredAfterCrash(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 500), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		w.Upstream.WithLock(func() {

@@ -163,7 +163,7 @@ func TestStopWarnsIfAGroupIsNotReleased(t *testing.T) {
 		"outage":        func(w *sidecar) { w.Upstream.WithLock(func() { w.Upstream.Down = true }) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+			withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 				w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 				time.Sleep(20 * time.Second)
 				fault(w)
@@ -210,7 +210,7 @@ func TestStopKeepsReleasingGroupsWhileItMakesProgress(t *testing.T) {
 
 // The last of several stopping sidecars may be stopped as soon as it is active, before Run has noticed the activation.
 func TestStopRightAfterActivationReleasesGroups(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		w.Log.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})

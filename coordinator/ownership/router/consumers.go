@@ -41,7 +41,11 @@ func (rt *Router) evictConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbe
 		m = rt.trackMember(key)
 		m.evicting = true
 		rt.askToRevoke(r, req.Group, m, from)
-	case req.Topics != nil && !reportsPartitions(req):
+	case (m.revoked || req.Topics != nil) && !reportsPartitions(req):
+		if m.revoked = true; rt.waitsForOthers(req) {
+			rt.askToRevoke(r, req.Group, m, from)
+			break
+		}
 		rt.removeConsumer(r, req, from, nil)
 		rt.loop.Fail(r, kerr.FencedMemberEpoch.Code)
 	case req.Topics == nil && m.delivery.DemandReport(time.Now()):
@@ -49,10 +53,25 @@ func (rt *Router) evictConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbe
 		rt.demandFullHeartbeat(r)
 	default:
 		if req.Topics != nil {
+			m.revoked = false
 			m.delivery.Reported(false)
 		}
 		rt.askToRevoke(r, req.Group, m, from)
 	}
+}
+
+// waitsForOthers reports whether a member that has revoked its partitions stays in its group for now. An automatic
+// handover removes no member until all have revoked theirs. Otherwise a hung member would be assigned the partitions of
+// those that have left, and keep them when the handover is cancelled.
+func (rt *Router) waitsForOthers(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
+	if rt.loop.Machine().Owner(req.Group).IsAutomaticHandover() {
+		for reader := range rt.state().Readers(req.Group) {
+			if reader.ID != req.MemberID {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // askToRevoke has the old coordinator handle a member's heartbeat, and responds with an empty assignment.

@@ -38,7 +38,9 @@ func (c *fleetMember) runConsumer() {
 	c.memberID = "id-" + c.name
 	var target, said []int32
 	for full := true; !c.quitting(); {
-		c.assign(target)
+		if !c.hangs.Load() {
+			c.assign(target)
+		}
 		req := coordinatortest.ShortHeartbeat(c.memberID, c.generation)
 		if full {
 			req = coordinatortest.ConsumerHeartbeat(c.memberID, c.generation, c.ownedPartitions()...)
@@ -752,7 +754,10 @@ func TestKIP848GroupIsNotMigratedToUpstreamWithoutSupport(t *testing.T) {
 			c.stop()
 			f.migrate("upstream")
 			w.ExpectUpstreamOffset(f.lastAcknowledged(0))
-			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "UNSUPPORTED_VERSION")
+			w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("m", 0), time.Second), "COORDINATOR_NOT_AVAILABLE")
+			if log := w.LogOutput.String(); !strings.Contains(log, "adopt --execute g") {
+				t.Errorf("the log does not name the fix:\n%s", log)
+			}
 		})
 	}
 }

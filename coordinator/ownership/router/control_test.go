@@ -88,6 +88,8 @@ func TestUnusedGroupIsReleasedAfterAMinuteUnlessPaused(t *testing.T) {
 			w.ExpectEqual(w.Upstream.Members(t), members)
 		}
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("a", 0), time.Second)
+		w.SubmitAndWait(coordinatortest.ShortHeartbeat("a", -1), time.Second)
 		expectAfter(55*time.Second, "offset-sidecar.shop")
 		expectAfter(10*time.Second, "")
 		w.Upstream.MustRequest(t, commit("orders", 2))

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -69,6 +70,7 @@ type fleetMember struct {
 	transactions int // started so far
 	quit         chan struct{}
 	stopped      chan struct{}
+	hangs        atomic.Bool   // a KIP-848 member ignores new assignments
 	disconnected chan struct{} // full while the member is disconnected
 }
 

@@ -32,6 +32,7 @@ func keyOf(groupID, memberID string) memberKey {
 // consumerMember is a KIP-848 member of a group that is migrating or owned by the upstream cluster.
 type consumerMember struct {
 	evicting   bool        // it was told to revoke everything, for a migration
+	revoked    bool        // it has done so
 	assignment *assignment // the last one from the upstream; nil if unknown
 	delivery   group.Delivery
 	// epoch is the one expected in its next heartbeat, or 0 if that is unknown. A member with another epoch may have

@@ -253,7 +253,7 @@ func TestMemberWithoutAssignmentRejoinsAfterCanceledMigration(t *testing.T) {
 
 // The last sidecar releases all groups when it stops, including one in a handover. The upstream offsets then apply.
 func TestHandOverInterruptedByRestart(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		f := &fleet{sidecar: w, kind: classicKinds[0]}
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(10 * time.Second)

@@ -202,6 +202,8 @@ func (rt *Router) finishRelay(r *queue.Request, id string, how *relaying, out *r
 	case errors.Is(out.err, queue.ErrInactive): // the proxy resends it to the next active sidecar
 		r.Done(nil, queue.ErrInactive)
 		return
+	case errors.Is(out.err, kerr.UnsupportedVersion) && r.Body.Key() == int16(kmsg.ConsumerGroupHeartbeat):
+		out.response = api.ErrorResponse(r.Body, kerr.UnsupportedVersion.Code) // as from Kafka 3.7 to 3.9
 	case errors.Is(out.err, kerr.UnsupportedVersion):
 		rt.loop.Fail(r, kerr.UnsupportedVersion.Code)
 		return

@@ -716,7 +716,7 @@ func TestCommitIsNotRelayedAfterTheProxyHasFailedIt(t *testing.T) {
 
 // The original waits behind another request of its connection, which the client has given up.
 func TestRetriedCommitDoesNotOvertakeTheOriginal(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
 		epoch := int16(0)
@@ -737,7 +737,7 @@ func TestRetriedCommitDoesNotOvertakeTheOriginal(t *testing.T) {
 
 // Java producers up to 2.0 exit on COORDINATOR_LOAD_IN_PROGRESS, so Kafka does not send it to them (KAFKA-7296).
 func TestOldProducerIsNotToldThatTheCoordinatorIsLoading(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 1), time.Second), "NONE")
 		time.Sleep(10 * time.Second)
 		w.Upstream.WithLock(func() { w.Upstream.ErrorCodes["relayed"] = kerr.CoordinatorLoadInProgress.Code })
