@@ -18,6 +18,7 @@
 //	limits        little memory, CPU or disk, large loads and short-lived credentials
 //	operations    commands, signals, telemetry, manifests and the examples
 //	page          the dashboard, in Chromium
+//	twin          an application's life, with sidecars and without at the same time
 //	soak          random faults under load
 //	release       the release files and the workflows
 //	kubernetes    workloads on a real cluster; its build tag is kubernetes
@@ -73,6 +74,10 @@
 // is killed. It prints "read MICROS P OFFSET" for each record and then takes 10 ms. COMMITS is auto, or batch to commit
 // 300 ms after each batch of up to 50 records; the Python drivers also have record. A record with the value crash, hang
 // or retry makes it do that, if the driver supports it. The kafka-go driver has only this subcommand.
+//
+// "app BOOTSTRAP FROM TO GROUP KIND ID PARTITION..." (Java, librdkafka and franz-go) is the application of package twin.
+// It prints "read MICROS P OFFSET" for each record, writes "P OFFSET" to the topic TO, and commits each batch. Only the
+// kind assign uses the partitions. A number on stdin makes it hang for that many seconds, and "leave" stops it.
 //
 // "hang BOOTSTRAP TOPIC GROUP" (librdkafka only) joins the group, reads a few records, prints "hangs" and stops
 // polling.

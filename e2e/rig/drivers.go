@@ -148,7 +148,7 @@ func Copiers() map[string]Client {
 		"librdkafka": {Name: "librdkafka", Command: PythonScript("librdkafka.py")},
 		"aiokafka":   {Name: "aiokafka", Command: PythonScript("aio.py")},
 		"quix":       {Name: "quix", Command: quixCopier},
-		"spring":     {Name: "spring", Command: springDriver("SpringCopier")},
+		"spring":     {Name: "spring", Command: javaProgram("spring", "SpringCopier")},
 		"java-2.4": {Name: "java-2.4", Command: func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 			old := filepath.Join(Paths(t).Cache, "java-2.4")
 			return exec.Command("java", append([]string{"-Xmx64m", "-cp", old + ":" + old + "/*:" + Paths(t).Jars(lab.Oldest), "Copier", subcommand}, args...)...)
@@ -158,6 +158,15 @@ func Copiers() map[string]Client {
 		all[name] = AllClients()[name]
 	}
 	return all
+}
+
+// Apps returns the client libraries that have the subcommand "app", by name.
+func Apps() map[string]Client {
+	return map[string]Client{
+		"librdkafka": {Command: PythonScript("app.py")},
+		"franz-go":   {Command: franzDriver},
+		"java":       {Command: javaProgram("java-app", "App")},
+	}
 }
 
 // PythonScript returns a driver that runs a file in e2e/clients/python.
@@ -176,11 +185,12 @@ func quixCopier(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-func springDriver(class string) func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
+// javaProgram returns a driver that runs a class from a directory of the cache.
+func javaProgram(name, class string) func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 	return func(t *testing.T, subcommand string, args ...string) *exec.Cmd {
 		p := Paths(t)
-		spring := filepath.Join(p.Cache, "spring")
-		classPath := p.Jars(lab.Newest) + ":" + spring + ":" + spring + "/*" // replaces the default one
+		dir := filepath.Join(p.Cache, name)
+		classPath := p.Jars(lab.Newest) + ":" + dir + ":" + dir + "/*" // replaces the default one
 		java := p.Java(lab.Newest, "96m", "-cp", classPath, class, subcommand)
 		return exec.Command("java", append(java, args...)...)
 	}
@@ -198,7 +208,7 @@ func AllWorkers() map[string]Worker {
 		return Client{Name: library, Command: PythonScript("worker.py"), Env: []string{"E2E_LIBRARY=" + library}}
 	}
 	all := map[string]Worker{
-		"spring-eager-batch": {Client{Name: "spring", Command: springDriver("SpringWorker")}, "batch"},
+		"spring-eager-batch": {Client{Name: "spring", Command: javaProgram("spring", "SpringWorker")}, "batch"},
 	}
 	add := func(c Client, modes ...string) {
 		for _, c.Mode = range modes {

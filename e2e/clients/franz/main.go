@@ -31,6 +31,11 @@ func main() {
 		err = consume(bootstrap, topic, rest[0], rest[1])
 	case "work":
 		err = work(bootstrap, topic, rest[0], rest[1], rest[2] == "auto")
+	case "app":
+		a := application{
+			bootstrap: bootstrap, source: topic, target: rest[0], group: rest[1], kind: rest[2], id: rest[3], partitions: rest[4:],
+		}
+		err = a.run(context.Background())
 	case "transact":
 		err = transact(bootstrap, topic, rest[0])
 	case "copy":

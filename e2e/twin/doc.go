@@ -1,0 +1,26 @@
+// Package twin checks that an application is never worse off with sidecars than on Kafka alone.
+//
+// It runs each story twice, at the same time and against the same broker. One copy of the application has sidecars,
+// with the flags that the command manifest gives them. Both copy the same topic, with their library's default timeouts
+// and auto.offset.reset=latest. verdict_test.go has the checks and the accepted differences.
+//
+//	go test -tags e2e ./e2e/twin                                      the stories in twin_test.go
+//	go test -tags e2e ./e2e/twin -timeout 2h -run Seeded -seeds 100   stories drawn from the seeds 0 to 99
+//	go test -tags e2e ./e2e/twin -run Seeded/^42$ -seeds 100          one of those again
+//
+// # Stories
+//
+// A story is a list of steps, separated by semicolons or newlines. The first is "LIBRARY KIND N", for an application
+// of N pods, numbered from 0. A step that names no pod applies to those N. It does nothing to a pod in the wrong state.
+//
+//	start PODS      start new pods; with "direct" after the verb, they get no sidecar on either side
+//	stop PODS       stop pods gracefully, all at once
+//	roll PODS       replace pods one after the other; "roll direct" is a rollback
+//	lose PODS       kill pods, and keep their disks
+//	return PODS     start lost pods again, with their disks
+//	crash PODS      kill only the application, which restarts a second later
+//	hang PODS       make the application stop polling for 40 s
+//	restart-broker
+//	wait SECONDS
+//	settle          wait until every pod reads, and every partition is read to its end; each story ends with this
+package twin

@@ -1,0 +1,223 @@
+//go:build e2e
+
+package twin
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+)
+
+// side is one of the two copies of the application.
+type side struct {
+	t *testing.T
+	story
+	name      string // of its group, its output topic and its sidecar cluster
+	broker    string
+	source    *source
+	templates []*lab.Sidecar // two addresses for each pod; nil on Kafka alone
+	current   [maxPods]*pod
+
+	mu        sync.Mutex
+	processes []*lab.Process
+	reads     []read
+	fatal     []string
+	stuck     error // the first wait that did not end
+}
+
+// read is an application's report that it has got a record.
+type read struct {
+	rig.Position
+	by *lab.Process
+	at time.Time
+}
+
+const deployment = `{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "app"}, "spec": {
+	"selector": {"matchLabels": {"app": "a"}},
+	"template": {"metadata": {"labels": {"app": "a"}}, "spec": {"containers": [{"name": "a", "image": "a"}]}}}}`
+
+// manifestOf returns what a binary adds to a Deployment.
+func manifestOf(t *testing.T, binary string) string {
+	cmd := exec.Command(binary, "manifest", "--image", "sidecar", "--upstream", "kafka:9092")
+	cmd.Stdin = strings.NewReader(deployment)
+	out, err := cmd.Output()
+	rig.Check(t, err)
+	return string(out)
+}
+
+// addSidecars configures the sidecars as the binary's manifest does, except for their addresses and directories.
+func (s *side) addSidecars(binary string) {
+	manifest, env := manifestOf(s.t, binary), []string{"OFFSET_SIDECAR_JOIN_TOKEN=" + strings.Repeat("t", 32)}
+	args := []string{"--cluster", s.name}
+	for _, m := range regexp.MustCompile(`(?m)- (--([a-z-]+)\S*)$`).FindAllStringSubmatch(manifest, -1) {
+		if !slices.Contains([]string{"upstream", "data-dir", "cluster", "join", "http"}, m[2]) {
+			args = append(args, m[1])
+		}
+	}
+	if !slices.Contains(args, "--auto-recover") {
+		s.t.Fatalf("found only %v in the manifest:\n%s", args, manifest)
+	}
+	for _, m := range regexp.MustCompile(`name: (\w+).*\n +value: (\S+)`).FindAllStringSubmatch(manifest, -1) {
+		env = append(env, m[1]+"="+m[2])
+	}
+	var join []string
+	for range 2 * s.pods {
+		sidecar := &lab.Sidecar{Upstream: s.broker, Args: args, Command: func(cmd *exec.Cmd) {
+			cmd.Path, cmd.Args[0], cmd.Env = binary, binary, append(cmd.Environ(), env...)
+		}}
+		rig.Check(s.t, sidecar.AssignPeerPorts())
+		s.templates, join = append(s.templates, sidecar), append(join, sidecar.Gossip)
+	}
+	for _, sidecar := range s.templates {
+		sidecar.Join = strings.Join(join, ",")
+	}
+}
+
+func (s *side) do(next step) {
+	var pods sync.WaitGroup
+	defer pods.Wait()
+	switch next.verb {
+	case "wait":
+		time.Sleep(time.Duration(next.numbers[0]) * time.Second)
+	case "settle":
+		s.settle()
+	case "roll":
+		for _, n := range next.numbers {
+			s.replace(n, next.direct)
+		}
+	default:
+		for _, n := range next.numbers {
+			pods.Go(func() { s.doToPod(next, n) })
+		}
+	}
+}
+
+func (s *side) doToPod(next step, n int) {
+	p := s.current[n]
+	switch app := p.process(); {
+	case next.verb == "start" || next.verb == "return":
+		if app != nil {
+			return
+		}
+		if p == nil || next.verb == "start" {
+			s.current[n] = s.newPod(n, next.direct)
+		}
+		s.current[n].start()
+	case app == nil:
+	case next.verb == "stop":
+		p.stop()
+		s.current[n] = nil
+	case next.verb == "lose":
+		p.lose()
+	case next.verb == "crash":
+		p.expectExit(true).Kill()
+	case next.verb == "hang":
+		_ = app.WriteLine("40")
+	default:
+		s.t.Errorf("unknown step %q", next.verb)
+	}
+}
+
+func (s *side) replace(n int, direct bool) {
+	old := s.current[n]
+	if old.process() == nil {
+		return
+	}
+	if s.hasStableNames() {
+		old.stop()
+	} else {
+		defer old.stop()
+	}
+	s.current[n] = s.newPod(n, direct)
+	s.current[n].start()
+	s.current[n].awaitReady()
+}
+
+// settle waits until every partition and every pod has had three of the records that are written from now on.
+func (s *side) settle() {
+	from := s.source.end()
+	s.await(func() error {
+		byPartition, byApp := map[int]int{}, map[*lab.Process]int{}
+		for _, r := range s.allReads() {
+			if r.Offset >= from {
+				byPartition[r.Partition]++
+				byApp[r.by]++
+			}
+		}
+		for p := range partitions {
+			if byPartition[p] < 3 {
+				return fmt.Errorf("partition %d is not read", p)
+			}
+		}
+		for n, p := range s.current {
+			if app := p.process(); app != nil && byApp[app] < 3 {
+				return fmt.Errorf("pod %d is idle", n)
+			}
+		}
+		return nil
+	})
+}
+
+func (s *side) await(condition func() error) {
+	if s.stuck == nil {
+		s.stuck = wait.Until(condition)
+	}
+}
+
+func (s *side) allReads() []read {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.reads)
+}
+
+func (s *side) noteLine(app *lab.Process, line string) {
+	r, micros := read{by: app}, int64(0)
+	if n, _ := fmt.Sscanf(line, "read %d %d %d", &micros, &r.Partition, &r.Offset); n == 3 {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		r.at = time.UnixMicro(micros)
+		s.reads = append(s.reads, r)
+	}
+}
+
+func (s *side) noteFatal(app *lab.Process) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.fatal = append(s.fatal, app.Tail(2))
+}
+
+// keep remembers a process for close.
+func (s *side) keep(p *lab.Process, name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p.Name, s.processes = time.Now().Format("15:04:05.000 ")+name, append(s.processes, p)
+}
+
+// close ends all processes. After a failure it saves their output, which is too long for the test's log.
+func (s *side) close() {
+	for _, p := range s.current {
+		if p != nil {
+			p.expectExit(false)
+		}
+	}
+	var all strings.Builder
+	for _, p := range s.processes {
+		p.Kill()
+		fmt.Fprintf(&all, "=== %s\n%s\n", p.Name, strings.Join(p.Lines(), "\n"))
+	}
+	if path := filepath.Join(os.TempDir(), s.name+".log"); s.t.Failed() {
+		rig.Check(s.t, os.WriteFile(path, []byte(all.String()), 0o600))
+		s.t.Log("output:", path)
+	}
+}

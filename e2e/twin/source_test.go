@@ -1,0 +1,50 @@
+//go:build e2e
+
+package twin
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
+	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// source is the topic that both sides read. Each partition gets one record a second.
+type source struct {
+	topic string
+
+	mu        sync.Mutex
+	writtenAt []time.Time // by offset
+}
+
+func startSource(t *testing.T, k *lab.Kafka, topic string) *source {
+	s := &source{topic: rig.CreateTopic(t, k, topic, partitions)}
+	client := rig.NewClient(t, k.Addrs(), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.UnknownTopicRetries(-1))
+	go func() {
+		for tick := time.Tick(time.Second); t.Context().Err() == nil; <-tick {
+			s.mu.Lock()
+			s.writtenAt = append(s.writtenAt, time.Now())
+			s.mu.Unlock()
+			for p := range int32(partitions) {
+				client.Produce(t.Context(), &kgo.Record{Topic: topic, Partition: p}, nil) // it retries without limit
+			}
+		}
+	}()
+	return s
+}
+
+func (s *source) end() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return int64(len(s.writtenAt))
+}
+
+// delayOf returns how old a record was when it was read.
+func (s *source) delayOf(r read) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return r.at.Sub(s.writtenAt[r.Offset])
+}
