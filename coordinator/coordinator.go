@@ -68,7 +68,7 @@ type Config struct {
 	// CommitTimeout is how long a reply waits for its records to be replicated (offsets.commit.timeout.ms). After that
 	// the client gets COORDINATOR_NOT_AVAILABLE and the outcome is unknown.
 	CommitTimeout time.Duration
-	// ElectionTimeout is raft's election timeout. A read barrier covers heartbeats for this long after it started. If
+	// ElectionTimeout is at most raft's. A read barrier covers heartbeats for this long after it started. If
 	// it is 0, every heartbeat needs a new barrier.
 	ElectionTimeout time.Duration
 	// AllowsControl reports whether every sidecar that can become active knows seeks and pauses. It may be nil.

@@ -298,7 +298,7 @@ func TestManyClaimsOpenFewConnectionsPerSecond(t *testing.T) {
 		for range 128 {
 			claims.Go(func() {
 				join := &kmsg.JoinGroupRequest{Group: "g", SessionTimeoutMillis: 30_000}
-				if _, err := w.client.Request(api.WithPacing(t.Context()), join); err != nil {
+				if _, err := w.client.Request(api.WithPacing(w.t.Context()), join); err != nil {
 					t.Error(err)
 				}
 			})

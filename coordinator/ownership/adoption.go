@@ -101,7 +101,11 @@ func (m *Machine) adoptIfEmpty(e *entry, g *UpstreamGroup) {
 }
 
 // rejectUntilAdopted returns a retriable error for a KIP-848 join that only the sidecars could serve.
-func rejectUntilAdopted(id string, owner Owner) Decision {
+func (m *Machine) rejectUntilAdopted(id string, owner Owner) Decision {
+	if owner == (Owner{Upstream, ConsumerProtocol}) { // the Read did not show that, and its members are classic ones
+		owner.Reason = DirectMembers
+		m.setOwner(m.entryOf(id), owner)
+	}
 	p := group.Problem{
 		Cause: "the upstream cluster owns the group, and does not support group.protocol=consumer",
 		Hint:  "run 'offset-sidecar adopt --execute " + phrase.ShellQuote(id) + "', or set group.protocol=classic",

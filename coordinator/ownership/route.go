@@ -343,7 +343,7 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 		m.advanceSoon(e)
 		return rejectForOthers(otherSidecars, g, r.Body)
 	case code == kerr.UnsupportedVersion.Code && intentOf(r.Body) == toJoinConsumer && m.Mode(r.Group) == MirrorOffsets:
-		return rejectUntilAdopted(r.Group, owner)
+		return m.rejectUntilAdopted(r.Group, owner)
 	case joins && code == 0:
 		m.noteRelayedMember(r, owner)
 		m.relayedJoinSucceeded(r.Group)

@@ -28,6 +28,7 @@ type fleet struct {
 	nextRecord   [fleetPartitions]int64 // the first unprocessed record
 	owners       [fleetPartitions]string
 	acknowledged [fleetPartitions]int64 // the newest acknowledged commits
+	rewound      bool                   // an operator has moved an offset back
 	members      []*fleetMember
 
 	illegalGenerations int // responses to classic members, which then lose their partitions without a commit
@@ -319,7 +320,7 @@ func (c *fleetMember) acquire(p int32) {
 	if at := c.owned[p]; at > c.nextRecord[p] {
 		c.T.Errorf("partition %d: %s starts at %d, and %d has not been processed", p, c.name, at, c.nextRecord[p])
 	}
-	if at := c.owned[p]; at < c.acknowledged[p] && !c.transactional { // a transactional client may have been fenced
+	if at := c.owned[p]; at < c.acknowledged[p] && !c.rewound && !c.transactional { // a transactional client may have been fenced
 		c.T.Errorf("partition %d: %s starts at %d, and the commit of %d was acknowledged", p, c.name, at, c.acknowledged[p])
 	}
 }

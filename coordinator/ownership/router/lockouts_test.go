@@ -1,6 +1,7 @@
 package router_test
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -28,7 +29,7 @@ func TestHungMemberDoesNotStopTheOthers(t *testing.T) {
 			f.ExpectEqual(strings.Join(f.currentOwners(), ""), "hung")
 			time.Sleep(5 * time.Second)
 			f.ExpectEqual(strings.Join(f.currentOwners(), " "), before)
-			if summary := f.Report().Summary; !strings.Contains(summary, "in time: hung") {
+			if summary := f.Report().Summary; !regexp.MustCompile(`in time: [^,]*hung[^,]*$`).MatchString(summary) {
 				f.T.Errorf("the summary does not name the member: %s", summary)
 			}
 		}
@@ -73,6 +74,9 @@ func TestSeekDelaysHandoverWithoutRefusingDirectConsumers(t *testing.T) {
 		if r := f.Report(); r.Home != "here" || r.Parked == "" {
 			f.T.Errorf("during the seek, the group is %s and %q waits", r.Home, r.Parked)
 		}
+		f.mu.Lock()
+		f.rewound = true
+		f.mu.Unlock()
 		<-member.disconnected
 		f.awaitOwner("upstream", 90*time.Second)
 	})
