@@ -75,7 +75,7 @@ var importRules = map[string]importRule{
 	"coordinator/topic": {allow: []string{"coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/ownership/router", "replicate", "tracing", kmsg, kerr}, deny: []string{"net"}},
 	"coordinator/ownership/mirror": {allow: []string{quirks, "coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/ownership", "replicate", "internal/phrase", "tracing", kmsg, kerr},
 		deny: []string{"net"}},
-	"replicate":                {allow: []string{"replicate/gossip", "replicate/peer", "replicate/store", "replicate/store/decode", "tracing", raft, "github.com/klauspost/compress", "github.com/hashicorp/raft-autopilot", hclog, uuid}},
+	"replicate":                {allow: []string{"replicate/gossip", "replicate/peer", "replicate/store", "replicate/store/decode", "tracing", raft, "github.com/klauspost/compress", hclog, uuid}},
 	"replicate/gossip":         {allow: []string{"github.com/hashicorp/serf", "github.com/hashicorp/memberlist"}},
 	"replicate/peer":           {allow: []string{"internal/certfile", "tracing", uuid, sys}},
 	"replicate/peer/peertest":  {}, // for tests only, so no rule allows importing it
@@ -296,7 +296,6 @@ func TestPinnedVersions(t *testing.T) {
 		optional      bool // only needed for clustering
 	}{
 		{raft, "v1.7.3", false},
-		{"github.com/hashicorp/raft-autopilot", "v0.3.0", true},
 		{"github.com/hashicorp/serf", "v0.10.4", true},
 		{"github.com/dgraph-io/badger/v4", "v4.9.6", false},
 		{kmsg, "v1.15.0", false},

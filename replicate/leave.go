@@ -23,14 +23,11 @@ type leaver struct {
 }
 
 const (
-	leavePoll        = 10 * time.Millisecond
-	peerStopTimeouts = 3 // election timeouts without an active sidecar
+	leavePoll = 10 * time.Millisecond
 	// refuteWindow is how long a node that gossip has declared failed is given to refute that.
 	refuteWindow = 5 * time.Second
 	// departureWindow is how long a departure explains lost connections. It covers Kubernetes' default grace period.
 	departureWindow = 30 * time.Second
-	// arrivalWindow is how long a start explains failed connections. Raft retries, so lasting failures are logged later.
-	arrivalWindow = 10 * time.Second
 )
 
 // leaver returns the leaver of this node. The node leaves gossip later, in close, so that its exit is not seen as a
@@ -73,7 +70,7 @@ func (l leaver) leave(ctx context.Context) error {
 // WaitForPeerShutdown keeps this replica available if Leave did not get it removed: the active sidecar needs the
 // voters for its quorum, and may be promoting a standby. If a replacement appears, this node asks to be removed.
 //
-// It returns when this node is active or has been removed, when no sidecar has been active for a few election timeouts,
+// It returns when this node is active or has been removed, when no sidecar has been active for 1.5 election timeouts,
 // or when ctx is done. It reports whether this node is active. Before it returns, it sets the leaving tag if a peer may be
 // waiting for this node to replace it, so call it only while shutting down.
 func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
@@ -86,7 +83,7 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 			l.announce() // also makes close leave gossip, in case the tag is not sent in time
 		}
 	}()
-	wait := cmp.Or(n.membership.config.hooks.peerStopWait, peerStopTimeouts*n.config.RaftTimeout)
+	wait := cmp.Or(n.membership.config.hooks.peerStopWait, n.config.RaftTimeout*3/2)
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
 	for lastActive := time.Now(); l.hasReplica() && time.Since(lastActive) < wait; {
@@ -124,22 +121,19 @@ func (m *membership) hasLeavingReplica() bool {
 }
 
 // departing reports whether node or this node has recently announced that it leaves, so that a lost connection between
-// them is no failure. If node is "", any member counts.
+// them is no failure.
 func (m *membership) departing(node string) bool {
 	return slices.ContainsFunc(m.gossip.Members(), func(other gossip.Member) bool {
 		announced := other.State == gossip.Leaving || other.State == gossip.Left || other.Tags[gossip.TagLeaving] != ""
-		return (node == "" || other.ID == node || other.ID == m.node.ID()) &&
+		return (other.ID == node || other.ID == m.node.ID()) &&
 			announced && time.Since(other.Since) < departureWindow
 	})
 }
 
-// arriving reports whether node or this node has just started. After a restart with its data, a node runs raft before
-// gossip has found its peers, and they still have pooled connections to its previous process.
-func (m *membership) arriving(node string) bool {
-	return slices.ContainsFunc(m.gossip.Members(), func(other gossip.Member) bool {
-		return (other.ID == node || other.ID == m.node.ID()) &&
-			other.State == gossip.Alive && time.Since(other.Since) < arrivalWindow
-	})
+func (m *membership) isLeaving() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.leaving
 }
 
 // hasReplacement reports whether another node that can hold a replica is staying. If all nodes leave at once, the

@@ -11,136 +11,61 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
 )
 
-// raftLogRepeatInterval limits how often a raft message about one peer is logged. Raft logs every failed attempt to
-// reach a peer.
+// raftLogRepeatInterval limits how often one of raft's errors is logged.
 const raftLogRepeatInterval = time.Minute
 
-// routineRaftWarnings are logged by raft whenever a replica catches up or leadership is transferred.
-var routineRaftWarnings = []string{
-	"appendEntries rejected, sending older logs",
-	"failed to get previous log",
-	"clearing log suffix", // the previous leader had appended entries that were never committed
-	"peer has newer term, stopping replication",
-	"skipping application of old log", // the leader has committed entries that this replica has yet to receive
-	// A new replica has yet to receive the configuration that includes it.
-	"no known peers, aborting election",
-	"not part of stable configuration, aborting election",
-}
-
-// departureMessages start raft's messages about lost connections and elections, which are expected while a sidecar
-// leaves.
-var departureMessages = []string{
+// peerErrors start raft's errors about other servers. They occur whenever a sidecar starts or stops, and the role
+// manager reports a peer that stays away.
+var peerErrors = []string{
 	"failed to appendEntries", "failed to heartbeat", "failed to pipeline", "failed to start pipeline",
-	"failed to contact", "failed to make requestVote", "failed to decode incoming command", "failed to flush response",
-	"heartbeat timeout reached", "Election timeout reached", "rejecting vote request", "rejecting pre-vote request",
-	"new leader elected",
+	"failed to make requestVote", "failed to decode incoming command", "failed to flush response",
+	"failed to send snapshot", "peer has newer term",
 }
 
-// raftLogger adapts slog to hclog.Logger. Raft's info messages, and its routine, expected or repeated warnings and
-// errors, are logged at debug level.
+// raftLogger adapts slog to hclog.Logger. It logs raft's local errors, such as those of the disk, as errors, and all
+// other messages at debug level.
 type raftLogger struct {
-	log     *slog.Logger
-	name    string
-	args    []any
-	limiter *logLimiter
-	// departing, if set, reports whether a planned departure or a start explains a failure to reach peer. peer is ""
-	// if the message names none.
-	departing func(peer string) bool
+	log        *slog.Logger
+	name       string
+	args       []any
+	lastLogged *sync.Map // message → time.Time
 }
 
-// logLimiter records when each message was last logged. Its size is bounded by raft's distinct messages times the
-// number of peers.
-type logLimiter struct {
-	mu         sync.Mutex
-	lastLogged map[string]time.Time
-}
-
-func newRaftLogger(log *slog.Logger, departing func(peer string) bool) *raftLogger {
-	return &raftLogger{log: log, departing: departing, limiter: &logLimiter{lastLogged: map[string]time.Time{}}}
-}
-
-// suppress reports whether the same message about the same peer was logged recently.
-func (r *logLimiter) suppress(msg string, args []any) bool {
-	if r == nil {
-		return false
-	}
-	key := msg + " " + peerIn(args)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	now := time.Now()
-	if now.Sub(r.lastLogged[key]) < raftLogRepeatInterval {
-		return true
-	}
-	r.lastLogged[key] = now
-	return false
-}
-
-// peerIn returns the ID of the peer that a message is about, or "" if it names none.
-func peerIn(args []any) string {
-	for i := 0; i+1 < len(args); i += 2 {
-		switch args[i] {
-		case "peer", "server-id", "target", "last-leader-id":
-			if server, ok := args[i+1].(raft.Server); ok {
-				return string(server.ID)
-			}
-			return fmt.Sprint(args[i+1]) // an ID, or an address, which is the same
-		}
-	}
-	return ""
+func newRaftLogger(log *slog.Logger) *raftLogger {
+	return &raftLogger{log: log, lastLogged: new(sync.Map)}
 }
 
 var _ hclog.Logger = (*raftLogger)(nil)
 
-func slogLevel(level hclog.Level) slog.Level {
-	switch level {
-	case hclog.Error:
-		return slog.LevelError
-	case hclog.Warn:
-		return slog.LevelWarn
-	}
-	return slog.LevelDebug
-}
-
-// isRoutineError reports whether arg is the error of a locally closed connection, which occurs in every graceful
-// shutdown, or of a request that the transport has postponed.
-func isRoutineError(arg any) bool {
-	err, _ := arg.(error)
-	return errors.Is(err, net.ErrClosed) || errors.Is(err, errDemotionUncommitted)
-}
-
-func isConnReset(arg any) bool {
-	err, _ := arg.(error)
-	return errors.Is(err, syscall.ECONNRESET)
-}
-
-// isRoutine reports whether a raft warning or error also occurs in normal operation.
-func isRoutine(msg string, args []any) bool {
-	// A peer that exits resets its connections. If it has crashed, the side that dials it reports that.
-	if msg == "failed to decode incoming command" && slices.ContainsFunc(args, isConnReset) {
-		return true
-	}
-	return slices.Contains(routineRaftWarnings, msg) || slices.ContainsFunc(args, isRoutineError)
-}
-
-// isExpected reports whether a raft warning or error is caused by a sidecar that starts, or leaves on purpose.
-func (l *raftLogger) isExpected(msg string, args []any) bool {
+// isNewLocalError reports whether an error is not about a peer or a connection, and has not been logged recently.
+func (l *raftLogger) isNewLocalError(msg string, args []any) bool {
 	starts := func(prefix string) bool { return strings.HasPrefix(msg, prefix) }
-	return l.departing != nil && slices.ContainsFunc(departureMessages, starts) && l.departing(peerIn(args))
+	if slices.ContainsFunc(peerErrors, starts) || slices.ContainsFunc(args, isConnectionError) {
+		return false
+	}
+	if at, ok := l.lastLogged.Load(msg); ok && time.Since(at.(time.Time)) < raftLogRepeatInterval {
+		return false
+	}
+	l.lastLogged.Store(msg, time.Now())
+	return true
+}
+
+func isConnectionError(arg any) bool {
+	err, _ := arg.(error)
+	return errors.Is(err, net.ErrClosed) || errors.Is(err, io.EOF) || errors.As(err, new(*net.OpError))
 }
 
 // Log implements hclog.Logger. Info, Warn and Error call it.
 func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	ctx := context.Background()
-	at := slogLevel(level)
-	if at > slog.LevelDebug && (isRoutine(msg, args) || l.isExpected(msg, args) || l.limiter.suppress(msg, args)) {
-		at = slog.LevelDebug
+	at := slog.LevelDebug
+	if level == hclog.Error && l.isNewLocalError(msg, args) {
+		at = slog.LevelError
 	}
 	if level > hclog.Debug && l.log.Enabled(ctx, at) {
 		for i, a := range args {

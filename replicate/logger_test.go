@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -69,45 +68,16 @@ func TestAVoterThatCrashesCausesAWarning(t *testing.T) {
 	wait.For(t, "warning about the voter", func() bool { return strings.Contains(warnings(), victim.n.ID()) })
 }
 
-func TestARestartedVoterWarnsOnlyIfItsPeersStayAway(t *testing.T) {
-	t.Parallel()
-	f, _ := newWarningFleet(t)
-	for _, s := range f.all {
-		f.stopped(s, false)
-	}
-	var log syncbuf.Buffer
-	f.add(f.all[0].config.Dir, func(_ int, c *Config) {
-		c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	})
-	for _, level := range []string{"DEBUG", "ERROR"} {
-		wait.For(t, "a failed vote request at level "+level, func() bool {
-			return strings.Contains(log.String(), level+` msg="raft: failed to make requestVote`)
-		})
-	}
-}
-
-func TestADepartureHidesOnlyWhatItExplains(t *testing.T) {
+func TestOnlyLocalRaftErrorsAreLogged(t *testing.T) {
 	var out strings.Builder
-	logger := newRaftLogger(slog.New(slog.NewTextHandler(&out, nil)), func(peer string) bool { return peer != "crashed" })
-	logger.Error("failed to appendEntries to", "peer", raft.Server{ID: "leaving"}, "error", io.EOF)
+	logger := newRaftLogger(slog.New(slog.NewTextHandler(&out, nil)))
+	logger.Error("failed to appendEntries to", "peer", raft.Server{ID: "leaving"}, "error", errHung)
+	logger.Error("failed to install snapshot", "error", io.EOF)
 	logger.Warn("Election timeout reached, restarting election")
-	if out.Len() > 0 {
-		t.Errorf("logged %s", &out)
+	for range 2 {
+		logger.Error("failed to commit logs", "error", errors.New("disk error"))
 	}
-	logger.Error("failed to appendEntries to", "peer", raft.Server{ID: "crashed"}, "error", io.EOF)
-	logger.Warn("failed to contact", "server-id", raft.ServerID("crashed"))
-	logger.Error("failed to commit logs", "error", errors.New("disk error"))
-	if got := strings.Count(out.String(), "\n"); got != 3 {
-		t.Errorf("logged %d of 3 failures:\n%s", got, &out)
-	}
-}
-
-func TestAResetOfAnIncomingConnectionIsRoutine(t *testing.T) {
-	var out strings.Builder
-	logger := newRaftLogger(slog.New(slog.NewTextHandler(&out, nil)), nil)
-	logger.Error("failed to decode incoming command", "error", syscall.ECONNRESET)
-	logger.Error("failed to decode incoming command", "error", errors.New("unknown rpc type 9"))
-	if got := out.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "unknown rpc type") {
-		t.Errorf("logged %s", got)
+	if got := out.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "ERROR") || !strings.Contains(got, "disk error") {
+		t.Errorf("logged:\n%s", got)
 	}
 }

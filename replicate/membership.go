@@ -30,7 +30,7 @@ const (
 	raftPoolSize = 3
 	// joinGraceTimeouts is the number of election timeouts within which a new replica must learn that it is in the
 	// configuration.
-	joinGraceTimeouts = 4
+	joinGraceTimeouts = 2
 )
 
 // membership manages a node's place in the cluster: peer discovery, and starting and stopping the replica as the raft
@@ -310,7 +310,7 @@ func (m *membership) ensureReplicaStream() (*raftStream, error) {
 		Stream:                  stream,
 		MaxPool:                 raftPoolSize,
 		Timeout:                 rpcTimeout,
-		Logger:                  newRaftLogger(n.log, m.departing),
+		Logger:                  newRaftLogger(n.log),
 		MsgpackUseNewTimeFormat: true,
 	})
 	r, err := n.startReplica(inner, m)

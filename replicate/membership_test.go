@@ -265,7 +265,7 @@ func TestHandOverFailsIfAnotherVoterWins(t *testing.T) {
 	f := newFleet(t, 3, func(i int, c *Config) {
 		c.Cluster.hooks.wrapTransport = withFaults(&mute[i])
 		c.Cluster.hooks.transferWait = time.Minute // the transferee always responds in time
-		c.RaftTimeout = 2 * time.Second            // Close can take twice this, and must stay within closeTimeout
+		c.RaftTimeout = 2 * time.Second            // Close can take this long, and must stay within closeTimeout
 	})
 	wait.For(t, "three voters", func() bool { return f.roles()[RoleVoter] == 3 })
 	leader := f.active()
@@ -318,7 +318,7 @@ func TestNewStandbyIsRemovedBeforeItExits(t *testing.T) {
 			hung := &chaosDisk{hung: resume}
 			n := f.add(t.TempDir(), func(_ int, c *Config) {
 				if !stored {
-					c.RaftTimeout = 2 * time.Second // lengthens the grace period in which it must learn of its addition
+					c.RaftTimeout = 4 * time.Second // lengthens the grace period in which it must learn of its addition
 					c.Cluster.hooks.wrapLogStore = func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, hung} }
 				}
 			}).n

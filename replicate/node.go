@@ -49,7 +49,7 @@ type Config struct {
 
 // DefaultConfig returns the default configuration for the data directory dir.
 func DefaultConfig(dir string) Config {
-	return Config{Dir: dir, Fsync: true, RaftTimeout: 500 * time.Millisecond, MinFree: 64 << 20}
+	return Config{Dir: dir, Fsync: true, RaftTimeout: time.Second, MinFree: 64 << 20}
 }
 
 // Node is one sidecar's member of the cluster. It owns the store, the connections to peers and, while it is in the raft

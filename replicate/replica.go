@@ -90,7 +90,7 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	}
 	var logStore raft.LogStore = n.store.RaftLog()
 	if m != nil {
-		r.transferWait = m.config.hooks.transferWait
+		r.transport.leaving, r.transferWait = m.isLeaving, m.config.hooks.transferWait
 		if m.config.hooks.wrapLogStore != nil {
 			logStore = m.config.hooks.wrapLogStore(logStore)
 		}
@@ -98,14 +98,7 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 	log := r.transport.watchLog(logStore)
 	r.transport.log.metrics = n.config.Metrics
 	var err error
-	config := raftConfig(n.config, n.id)
-	if m != nil {
-		config.Logger = newRaftLogger(n.log, func(peer string) bool {
-			removed := peer != "" && roleIn(r.transport.configuration(), raft.ServerID(peer)) == ""
-			return removed || m.departing(peer) || m.arriving(peer)
-		})
-	}
-	r.raft, err = raft.NewRaft(config, r.fsm, log, n.store.Stable(), n.store.Snapshots(), r.transport)
+	r.raft, err = raft.NewRaft(raftConfig(n.config, n.id), r.fsm, log, n.store.Stable(), n.store.Snapshots(), r.transport)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start raft: %w", err), r.transport.Close())
 	}
@@ -130,7 +123,7 @@ func (n *Node) startReplica(inner raft.Transport, m *membership) (*replica, erro
 func (r *replica) shutdown(setStep func(step string)) error {
 	setStep("pending raft log writes")
 	close(r.stop)
-	resign := time.AfterFunc(2*r.electionTimeout, func() { r.transport.stopping.Store(true) })
+	resign := time.AfterFunc(r.electionTimeout, func() { r.transport.stopping.Store(true) })
 	r.workers.Wait()
 	resign.Stop()
 	setStep("raft to finish its disk I/O and stop")
@@ -150,7 +143,7 @@ func raftConfig(c Config, id raft.ServerID) *raft.Config {
 	// Reads must use a read barrier and never rely on this timeout. Voters ignore it when a candidate was told to
 	// campaign, and raft measures it from when a response arrives, not from when the request was sent.
 	rc.LeaderLeaseTimeout = c.RaftTimeout
-	rc.CommitTimeout = min(rc.CommitTimeout, c.RaftTimeout/4)
+	rc.CommitTimeout = min(c.RaftTimeout, time.Second) / 4 // an idle leader sends an empty request after each
 	rc.MaxAppendEntries = 64
 	// A lagging replica has three requests in flight, with up to 128 KiB per entry.
 	if c.Memory > 0 && c.Memory < store.LowMemoryLimit {
@@ -164,7 +157,7 @@ func raftConfig(c Config, id raft.ServerID) *raft.Config {
 	// With BatchApplyCh, buffered entries never get a result after shutdown. It would not improve batching either:
 	// appendLoop is the only proposer, has at most EntriesInFlight in flight, and blocks in Apply while raft writes.
 	rc.BatchApplyCh = false
-	rc.Logger = newRaftLogger(c.Logger, nil)
+	rc.Logger = newRaftLogger(c.Logger)
 	return rc
 }
 

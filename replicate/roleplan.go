@@ -21,7 +21,7 @@ const (
 
 func (r nodeRole) String() string { return [...]string{RoleForwarder, RoleStandby, RoleVoter}[r] }
 
-// roleNode combines what the raft configuration, gossip and autopilot know about one node.
+// roleNode combines what the raft configuration, gossip and replication show about one node.
 type roleNode struct {
 	id         string
 	serfName   string // serf name of the node's current process
@@ -31,7 +31,7 @@ type roleNode struct {
 
 	inContact    bool          // it responded to raft within contactTimeout
 	contactSince time.Time     // when inContact last changed
-	ready        bool          // healthy according to autopilot: in contact, in our term and not far behind
+	ready        bool          // running, in contact and not far behind
 	readySince   time.Time     // when ready last changed
 	match        uint64        // match index
 	steadyFor    time.Duration // how long it has kept responding within the leader timeout
@@ -71,6 +71,7 @@ type roleTiming struct {
 	deadUnreplacedTimeout time.Duration
 	absentTimeout         time.Duration // how long a standby must be unknown to gossip to be removed
 	leaveGrace            time.Duration // how long a leaving voter is kept while its replacement catches up
+	leaveTogether         time.Duration // how long a leaving leader waits for further departures, up to leaveGrace in all
 	unreachableTimeout    time.Duration // how long a server that is alive in gossip may be out of raft contact
 	maxExclusion          time.Duration // how long an unreachable standby is excluded
 	minExclusion          time.Duration // first exclusion after a failed verification; doubles up to maxExclusion
@@ -86,6 +87,7 @@ var defaultRoleTiming = roleTiming{
 	deadUnreplacedTimeout: 30 * time.Second,
 	absentTimeout:         2 * time.Second,
 	leaveGrace:            2 * time.Second,
+	leaveTogether:         500 * time.Millisecond,
 	unreachableTimeout:    15 * time.Second,
 	maxExclusion:          time.Minute,
 	minExclusion:          5 * time.Second,
@@ -98,7 +100,7 @@ const (
 	maxTransferAttempts = 2           // for an optional leadership transfer; each attempt blocks commits
 	maxBackoffDoublings = 3           // of transferBackoff, so that a leaving leader keeps trying until it exits
 	maxTrailingLogs     = 250         // a standby this far behind may still become a voter
-	contactTimeout      = time.Second // autopilot's default of 200 ms is too tight under a CPU quota
+	contactTimeout      = time.Second // without a response, until a server is out of contact
 )
 
 // changeKind is a kind of change to one server.
@@ -192,8 +194,8 @@ func votersFor(n, maxVoters int) int {
 // The rules are:
 //   - A leaving node is removed right away, after its replacement, if there is one, has been promoted. The voters
 //     shrink with the cluster, down to one.
-//   - A crashed voter is demoted when a standby is ready, and then the standby is promoted. The opposite order, which
-//     raft-autopilot uses, would raise the quorum while a voter is down. Without a replacement the crashed voter
+//   - A crashed voter is demoted when a standby is ready, and then the standby is promoted. The opposite order
+//     would raise the quorum while a voter is down. Without a replacement the crashed voter
 //     stays, unless three voters would remain: a crash alone never shrinks the cluster.
 //   - Voters are added in pairs, once both candidates have caught up and respond within the leader timeout. A single voter
 //     keeps leading however slow the cluster is, but with three the leader needs timely responses, and elections slow
@@ -318,7 +320,7 @@ func (v *roleView) planLeaderExit() roleChange {
 		if v.failedTransfers >= maxTransferAttempts && len(others) > len(v.filter(voter, nil))/2 {
 			return roleChange{kind: demote, id: v.self, why: "leader is leaving and leadership transfers failed"}
 		}
-		if v.now.Before(v.nextTransfer) {
+		if v.now.Before(v.nextTransfer) || v.expectsDepartures() {
 			return roleChange{}
 		}
 		return roleChange{kind: transferLeadership, id: v.pickTransferee(transferees), why: "leader is leaving"}
@@ -327,6 +329,15 @@ func (v *roleView) planLeaderExit() roleChange {
 		return roleChange{kind: promote, id: ready[0].id, why: "only voter is leaving"}
 	}
 	return v.planStandbys()
+}
+
+// expectsDepartures reports whether a leaving leader should keep serving for a moment. Pods that stop together announce
+// that at slightly different times, and the leadership should go to one that stays.
+func (v *roleView) expectsDepartures() bool {
+	self, _ := v.find(v.self)
+	return v.age(self.stateSince) < v.timing.leaveGrace && slices.ContainsFunc(v.nodes, func(n *roleNode) bool {
+		return n.state == gossip.Leaving && v.age(n.stateSince) < v.timing.leaveTogether
+	})
 }
 
 // pickTransferee returns the voter that can become leader soonest, preferring those with the leader's upstream cluster,

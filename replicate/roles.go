@@ -5,14 +5,9 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
-	"strconv"
-	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	autopilot "github.com/hashicorp/raft-autopilot"
 	"github.com/offset-sidecar/offset-sidecar/replicate/gossip"
 )
 
@@ -23,11 +18,21 @@ type peerProgress struct {
 	steadyFor   time.Duration // how long it has kept responding within the leader timeout
 }
 
+// roleChanger is the part of raft that changes roles.
+type roleChanger interface {
+	AddNonvoter(raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture
+	AddVoter(raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture
+	DemoteVoter(raft.ServerID, uint64, time.Duration) raft.IndexFuture
+	RemoveServer(raft.ServerID, uint64, time.Duration) raft.IndexFuture
+	LeadershipTransferToServer(raft.ServerID, raft.ServerAddress) raft.Future
+	LastIndex() uint64
+}
+
 // roleManagerConfig holds the dependencies of a roleManager.
 type roleManagerConfig struct {
 	node      string
 	maxVoters int
-	raft      autopilot.Raft // implemented by *raft.Raft
+	raft      roleChanger
 	// configuration returns the latest committed configuration and its index. Changes are conditional on that index,
 	// unless it is 0 (unknown).
 	configuration  func() (index uint64, c raft.Configuration)
@@ -42,24 +47,21 @@ type roleManagerConfig struct {
 
 // Intervals and timeouts of the role manager.
 const (
-	healthInterval  = 250 * time.Millisecond
-	promoteInterval = 200 * time.Millisecond
-	rolesTick       = time.Second
-	enqueueTimeout  = 2 * time.Second // for a change queued behind another
-	verifyTimeout   = 2 * time.Second // for a node to respond before it is given a role
+	// Some rules wait for time to pass, or for a standby to catch up. They are checked often only after a change.
+	busyRolesInterval = 100 * time.Millisecond
+	busyRolesFor      = 5 * time.Second
+	idleRolesInterval = time.Second
+
+	pauseAfterChange = 10 * time.Millisecond // for the replicas outside the quorum to acknowledge it
+	enqueueTimeout   = 2 * time.Second       // for a change queued behind another
+	verifyTimeout    = 2 * time.Second       // for a node to respond before it is given a role
 )
 
 // roleManager maintains the voters and standbys while this node is the leader.
-//
-// raft-autopilot tracks server health and performs promotions, demotions and leadership transfers, as directed by
-// promoter. It leaves adding and removing servers to the application, so reconcileRoles does that. Both go through
-// apply, which permits only the change that plan returns, one at a time.
+// It makes one change at a time.
 type roleManager struct {
 	roleManagerConfig
-	health atomic.Pointer[autopilot.State]
-	wake   chan struct{}
 
-	mu              sync.Mutex // held from planning a change until raft has committed it
 	contacts        map[string]contactState
 	exclusions      map[string]exclusion
 	started         time.Time
@@ -71,6 +73,9 @@ type roleManager struct {
 type contactState struct {
 	inContact   bool
 	since       time.Time // when inContact last changed
+	warned      bool      // that it is out of contact
+	ready       bool
+	readySince  time.Time // when ready last changed
 	absentSince time.Time // when it disappeared from gossip; zero if it is present
 }
 
@@ -89,44 +94,34 @@ func newRoleManager(c roleManagerConfig) *roleManager {
 	} else {
 		c.maxVoters = 5
 	}
-	return &roleManager{roleManagerConfig: c, wake: make(chan struct{}, 1)}
+	return &roleManager{roleManagerConfig: c}
 }
 
 // reconcileRoles manages roles until ctx is done. It should run only on the leader. On any other node raft rejects its
 // changes, which is harmless.
 func (r *roleManager) reconcileRoles(ctx context.Context) {
-	r.mu.Lock()
 	r.contacts, r.exclusions = map[string]contactState{}, map[string]exclusion{}
 	r.started, r.failedTransfers = time.Now(), 0
-	r.mu.Unlock()
-	r.health.Store(nil)
-	pilot := autopilot.New(autopilotRaft{r}, autopilotDelegate{r},
-		autopilot.WithPromoter(promoter{r}), autopilot.WithLogger(hclog.NewNullLogger()),
-		autopilot.WithUpdateInterval(healthInterval), autopilot.WithReconcileInterval(promoteInterval))
-	pilot.Start(ctx)
-	defer func() { <-pilot.Stop() }()
-	tick := time.NewTicker(rolesTick)
-	defer tick.Stop()
-	for {
+	for changedAt := r.started; ctx.Err() == nil; {
 		changed := r.membersChanged()
-		for ctx.Err() == nil {
-			c := r.nextChange()
-			if c.kind != addStandby && c.kind != removeServer {
-				break
-			}
+		interval := idleRolesInterval
+		if time.Since(changedAt) < busyRolesFor {
+			interval = busyRolesInterval
+		}
+		if c := r.nextChange(); c.kind != noChange {
+			changedAt = time.Now()
 			if c.newcomer != nil && !r.verifyNewcomer(ctx, c.newcomer) {
 				continue // plan again without it
 			}
-			if err := r.apply(c.kind, c.id); err != nil {
-				break // retry on the next tick
+			if r.apply(c.kind, c.id) == nil {
+				interval = pauseAfterChange
 			}
 		}
 		select {
 		case <-changed:
-		case <-r.wake:
-		case <-tick.C:
+			changedAt = time.Now()
+		case <-time.After(interval):
 		case <-ctx.Done():
-			return
 		}
 	}
 }
@@ -138,8 +133,6 @@ func (r *roleManager) verifyNewcomer(ctx context.Context, n *roleNode) bool {
 	verifyCtx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
 	err := r.verifyPeer(verifyCtx, n.id)
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	if err == nil {
 		delete(r.exclusions, n.id)
 	} else if ctx.Err() == nil {
@@ -152,16 +145,12 @@ func (r *roleManager) verifyNewcomer(ctx context.Context, n *roleNode) bool {
 
 // nextChange returns the change that is planned now.
 func (r *roleManager) nextChange() roleChange {
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	_, v := r.buildView(time.Now())
 	return v.plan()
 }
 
 // apply makes a change and waits until it is committed. It returns errNotPlanned if the plan has changed.
 func (r *roleManager) apply(kind changeKind, id string) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	now := time.Now()
 	index, v := r.buildView(now)
 	c := v.plan()
@@ -195,6 +184,8 @@ func (r *roleManager) apply(kind changeKind, id string) error {
 	}
 	r.log.Info("roles changed", "change", kind.String(), "node", id, "why", c.why)
 	switch kind {
+	case transferLeadership: // this manager is about to be stopped
+		r.nextTransfer = time.Now().Add(r.timing.transferBackoff)
 	case addStandby:
 		r.contacts[id] = contactState{since: now}
 	case removeServer:
@@ -202,17 +193,13 @@ func (r *roleManager) apply(kind changeKind, id string) error {
 			r.exclusions[id] = exclusion{serfName: n.serfName, until: now.Add(r.timing.maxExclusion)}
 		}
 	}
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
 	return nil
 }
 
-// buildView builds a roleView from the raft configuration, gossip and server health. The caller must hold mu.
+// buildView builds a roleView from the raft configuration, gossip and replication progress.
 func (r *roleManager) buildView(now time.Time) (index uint64, v roleView) {
 	index, configuration := r.configuration()
-	progress, health := r.progress(), r.health.Load()
+	progress := r.progress()
 	v = roleView{
 		self:            r.node,
 		maxVoters:       r.maxVoters,
@@ -257,14 +244,14 @@ func (r *roleManager) buildView(now time.Time) (index uint64, v roleView) {
 			n.excluded, n.lastExclusion = now.Before(b.until), b.backoff
 		}
 		if suffrage, ok := servers[m.ID]; ok {
-			r.observeServer(n, suffrage, progress[m.ID], health, now)
+			r.observeServer(n, suffrage, progress[m.ID], now)
 			delete(servers, m.ID)
 		}
 		v.nodes = append(v.nodes, n)
 	}
 	for id, suffrage := range servers {
 		n := &roleNode{id: id}
-		r.observeServer(n, suffrage, progress[id], health, now)
+		r.observeServer(n, suffrage, progress[id], now)
 		v.nodes = append(v.nodes, n)
 	}
 	v.prepare()
@@ -272,23 +259,31 @@ func (r *roleManager) buildView(now time.Time) (index uint64, v roleView) {
 }
 
 // observeServer fills in the fields of n that apply to servers in the configuration.
-func (r *roleManager) observeServer(
-	n *roleNode, suffrage raft.ServerSuffrage, p peerProgress, health *autopilot.State, now time.Time,
-) {
+func (r *roleManager) observeServer(n *roleNode, suffrage raft.ServerSuffrage, p peerProgress, now time.Time) {
 	n.role = standby
 	if suffrage == raft.Voter {
 		n.role = voter
 	}
 	s, ok := r.contacts[n.id]
 	if contact := !p.lastContact.IsZero() && now.Sub(p.lastContact) <= contactTimeout; !ok || contact != s.inContact {
-		s.inContact, s.since = contact, now
+		s.inContact, s.since, s.warned = contact, now, false
+	}
+	expected := n.id == r.node || n.state == gossip.Leaving || n.state == gossip.Left
+	if !s.inContact && !expected && !s.warned && now.Sub(s.since) >= r.timing.deadTimeout {
+		s.warned = true
+		r.log.Warn("replica does not respond", "node", n.id, "hint", "if it is running, check that its peer port is reachable")
 	}
 	if n.state != 0 {
 		s.absentSince = time.Time{}
 	} else if s.absentSince.IsZero() {
 		s.absentSince = now
 	}
-	r.contacts[n.id] = s
+	running := n.state == gossip.Alive || n.state == gossip.Leaving
+	caughtUp := p.match > 0 && p.match+maxTrailingLogs >= r.raft.LastIndex()
+	if ready := running && s.inContact && caughtUp; ready != s.ready {
+		s.ready, s.readySince = ready, now
+	}
+	r.contacts[n.id], n.ready, n.readySince = s, s.ready, s.readySince
 	n.inContact, n.contactSince, n.match, n.steadyFor = s.inContact, s.since, p.match, p.steadyFor
 	if n.state == 0 {
 		n.stateSince = s.absentSince
@@ -296,155 +291,4 @@ func (r *roleManager) observeServer(
 	if n.stateSince.Before(r.started) {
 		n.stateSince = r.started // a new leader restarts all timers
 	}
-	if health == nil {
-		return
-	}
-	if state := health.Servers[raft.ServerID(n.id)]; state != nil {
-		n.ready, n.readySince = state.Health.Healthy && n.inContact, state.Health.StableSince
-	}
 }
-
-// autopilotRaft restricts autopilot to planned changes.
-type autopilotRaft struct{ manager *roleManager }
-
-var _ autopilot.Raft = autopilotRaft{}
-
-func (p autopilotRaft) AddVoter(id raft.ServerID, _ raft.ServerAddress, _ uint64, _ time.Duration) raft.IndexFuture {
-	return doneFuture{p.manager.apply(promote, string(id))}
-}
-
-// DemoteVoter may be called twice in one round, the second time based on stale state.
-func (p autopilotRaft) DemoteVoter(id raft.ServerID, _ uint64, _ time.Duration) raft.IndexFuture {
-	return doneFuture{p.manager.apply(demote, string(id))}
-}
-
-func (p autopilotRaft) LeadershipTransferToServer(id raft.ServerID, _ raft.ServerAddress) raft.Future {
-	return doneFuture{p.manager.apply(transferLeadership, string(id))}
-}
-
-// AddNonvoter always fails, as does RemoveServer: reconcileRoles makes those changes.
-func (p autopilotRaft) AddNonvoter(raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture {
-	return doneFuture{errNotPlanned}
-}
-
-func (p autopilotRaft) RemoveServer(raft.ServerID, uint64, time.Duration) raft.IndexFuture {
-	return doneFuture{errNotPlanned}
-}
-
-func (p autopilotRaft) LastIndex() uint64          { return p.manager.raft.LastIndex() }
-func (p autopilotRaft) Leader() raft.ServerAddress { return p.manager.raft.Leader() }
-func (p autopilotRaft) GetConfiguration() raft.ConfigurationFuture {
-	return p.manager.raft.GetConfiguration()
-}
-func (p autopilotRaft) Stats() map[string]string { return p.manager.raft.Stats() }
-func (p autopilotRaft) State() raft.RaftState    { return p.manager.raft.State() }
-
-// doneFuture is a raft future that has already completed.
-type doneFuture struct{ err error }
-
-func (d doneFuture) Error() error  { return d.err }
-func (d doneFuture) Index() uint64 { return 0 }
-
-// autopilotDelegate implements autopilot.ApplicationIntegration.
-type autopilotDelegate struct{ manager *roleManager }
-
-var _ autopilot.ApplicationIntegration = autopilotDelegate{}
-
-func (h autopilotDelegate) AutopilotConfig() *autopilot.Config {
-	return &autopilot.Config{
-		LastContactThreshold: contactTimeout, MaxTrailingLogs: maxTrailingLogs,
-		ServerStabilizationTime: h.manager.timing.minReady, MinQuorum: uint(min(3, h.manager.maxVoters)),
-		CleanupDeadServers: false, // plan decides on removals
-	}
-}
-
-func (h autopilotDelegate) NotifyState(s *autopilot.State) { h.manager.health.Store(s) }
-
-// FetchServerStats derives the stats from replication progress, without contacting the servers.
-func (h autopilotDelegate) FetchServerStats(
-	_ context.Context, servers map[raft.ServerID]*autopilot.Server,
-) map[raft.ServerID]*autopilot.ServerStats {
-	last := h.manager.raft.LastIndex()
-	term, _ := strconv.ParseUint(h.manager.raft.Stats()["last_log_term"], 10, 64)
-	progress, now := h.manager.progress(), time.Now()
-	stats := map[raft.ServerID]*autopilot.ServerStats{}
-	for id := range servers {
-		if string(id) == h.manager.node {
-			stats[id] = &autopilot.ServerStats{LastTerm: term, LastIndex: last}
-			continue
-		}
-		p := progress[string(id)]
-		s := &autopilot.ServerStats{LastContact: now.Sub(p.lastContact), LastIndex: p.match}
-		// Its log equals ours up to match. This close to the end, treat its last term as ours.
-		if p.match > 0 && p.match+maxTrailingLogs >= last {
-			s.LastTerm = term
-		}
-		stats[id] = s
-	}
-	return stats
-}
-
-func (h autopilotDelegate) KnownServers() map[raft.ServerID]*autopilot.Server {
-	known := map[raft.ServerID]*autopilot.Server{}
-	for _, m := range h.manager.members() {
-		status := autopilot.NodeAlive
-		switch m.State {
-		case gossip.Left:
-			status = autopilot.NodeLeft
-		case gossip.Failed:
-			status = autopilot.NodeFailed
-		}
-		known[raft.ServerID(m.ID)] = &autopilot.Server{
-			ID:          raft.ServerID(m.ID),
-			Name:        m.Name,
-			Address:     raft.ServerAddress(m.ID),
-			NodeStatus:  status,
-			Version:     m.Tags[gossip.TagVersion],
-			Meta:        m.Tags,
-			RaftVersion: int(raft.ProtocolVersionMax),
-			IsLeader:    m.ID == h.manager.node,
-		}
-	}
-	return known
-}
-
-func (h autopilotDelegate) RemoveFailedServer(*autopilot.Server) {}
-
-// promoter is an autopilot.Promoter that returns the planned change.
-type promoter struct{ manager *roleManager }
-
-var _ autopilot.Promoter = promoter{}
-
-func (p promoter) CalculatePromotionsAndDemotions(*autopilot.Config, *autopilot.State) (changes autopilot.RaftChanges) {
-	switch c := p.manager.nextChange(); c.kind {
-	case promote:
-		changes.Promotions = []raft.ServerID{raft.ServerID(c.id)}
-	case demote:
-		changes.Demotions = []raft.ServerID{raft.ServerID(c.id)}
-	case transferLeadership:
-		changes.Leader = raft.ServerID(c.id)
-	}
-	return changes
-}
-
-func (p promoter) GetServerExt(*autopilot.Config, *autopilot.ServerState) any { return nil }
-func (p promoter) GetStateExt(*autopilot.Config, *autopilot.State) any        { return nil }
-
-func (p promoter) GetNodeTypes(_ *autopilot.Config, s *autopilot.State) map[raft.ServerID]autopilot.NodeType {
-	types := map[raft.ServerID]autopilot.NodeType{}
-	for id, server := range s.Servers {
-		types[id] = RoleStandby
-		if server.HasVotingRights() {
-			types[id] = autopilot.NodeVoter
-		}
-	}
-	return types
-}
-
-func (p promoter) FilterFailedServerRemovals(
-	*autopilot.Config, *autopilot.State, *autopilot.FailedServers,
-) *autopilot.FailedServers {
-	return &autopilot.FailedServers{}
-}
-
-func (p promoter) IsPotentialVoter(autopilot.NodeType) bool { return true }

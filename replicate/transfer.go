@@ -161,7 +161,7 @@ type rolesRaft struct {
 	isStaying func(node string) bool // reports whether node is running and not leaving
 }
 
-// LeadershipTransferToServer blocks until the transfer has finished. If the transferee is still loading, it tries the
+// LeadershipTransferToServer blocks until the transfer has finished. If the transferee declines, it tries the
 // other voters that are not leaving.
 func (r rolesRaft) LeadershipTransferToServer(id raft.ServerID, _ raft.ServerAddress) raft.Future {
 	err := r.replica.transferLeadership(r.term, id)
@@ -172,6 +172,11 @@ func (r rolesRaft) LeadershipTransferToServer(id raft.ServerID, _ raft.ServerAdd
 	}
 	return doneFuture{err}
 }
+
+// doneFuture is a raft future that has already completed.
+type doneFuture struct{ err error }
+
+func (d doneFuture) Error() error { return d.err }
 
 // transferees returns the other voters, highest match index first.
 func (t *transport) transferees() (transferees []raft.ServerID) {

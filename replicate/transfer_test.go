@@ -60,6 +60,7 @@ func startCoordinatorNode(t *testing.T, lost *atomic.Int64, join ...string) *coo
 	t.Helper()
 	c := replicate.DefaultConfig(t.TempDir())
 	c.MinFree = 0
+	c.Fsync = os.Getenv("E2E_LONG") != "" // an election takes six syncs in a row, too many while other tests fill the disk
 	c.Logger = slog.New(slog.DiscardHandler)
 	if os.Getenv("REPLICATE_LOG") != "" {
 		c.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
@@ -157,7 +158,7 @@ func (c *client) commit(name string, partitions int32, offset int64) (time.Durat
 	r.Topics = append(r.Topics, rt)
 	c.Ordinal++
 	startTime := time.Now()
-	for time.Since(startTime) < 30*time.Second {
+	for time.Since(startTime) < wait.Timeout {
 		for _, k := range c.all {
 			status := k.coordinator.Status()
 			if !status.Active {
@@ -181,7 +182,7 @@ func (c *client) commit(name string, partitions int32, offset int64) (time.Durat
 		}
 		time.Sleep(100 * time.Microsecond)
 	}
-	return 0, errors.New("not committed within 30 s")
+	return 0, errors.New("no coordinator has accepted the commit")
 }
 
 // slowest calls happens and commits continuously until shortly after it returns. It returns the longest latency.

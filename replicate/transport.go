@@ -35,7 +35,8 @@ type transport struct {
 	// loading reports whether the coordinator is still loading its state, in which case other voters campaign first. It
 	// is set before raft starts.
 	loading func() bool
-	peers   sync.Map // raft.ServerID → *peerState
+	leaving func() bool // whether this node has announced that it leaves; also set before raft starts
+	peers   sync.Map    // raft.ServerID → *peerState
 
 	demotion atomic.Pointer[demotion] // the latest configuration entry, if it demotes a voter
 
@@ -65,16 +66,18 @@ var (
 // shutting down.
 var errHung = errors.New("local raft log write is stuck, or the sidecar is shutting down")
 
-// errLoading is returned by a node that declines to campaign because it is still loading. Its text is a wire constant:
+// errLoading is returned by a node that declines to campaign because it is loading or leaving. Its text is a wire constant:
 // raft's transport carries only the text, and older peers compare it.
 var errLoading = errors.New("this sidecar still loads its state, and leaves the lead to others")
 
 // loadingGraceTimeouts is the number of election timeouts for which a loading node lets others replace a lost leader.
+// They take up to three to notice the loss.
 const loadingGraceTimeouts = 4
 
 func newTransport(inner raft.Transport) *transport {
 	t := &transport{
 		loading:   func() bool { return false },
+		leaving:   func() bool { return false },
 		Transport: inner,
 		id:        raft.ServerID(inner.LocalAddr()),
 		consumer:  make(chan raft.RPC),
@@ -360,7 +363,8 @@ func (t *transport) header() raft.RPCHeader {
 // Consumer implements raft.Transport.
 func (t *transport) Consumer() <-chan raft.RPC { return t.consumer }
 
-// relayRPCs passes incoming RPCs to raft. It declines TimeoutNow while the node is loading.
+// relayRPCs passes incoming RPCs to raft. It declines TimeoutNow while the node is loading or leaving, which the
+// leader may not have heard yet.
 func (t *transport) relayRPCs() {
 	for {
 		select {
@@ -377,7 +381,7 @@ func (t *transport) relayRPCs() {
 				vote.ID = t.candidateID(vote.ID, vote.LastLogTerm, vote.LastLogIndex)
 				rpc.Command = &vote
 			case *raft.TimeoutNowRequest:
-				if t.loading() {
+				if t.loading() || t.leaving() {
 					rpc.Respond(&raft.TimeoutNowResponse{}, errLoading)
 					continue
 				}

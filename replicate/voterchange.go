@@ -54,7 +54,7 @@ type demotion struct {
 	index uint64
 }
 
-// errDemotionUncommitted makes raft try again with the next entry, or within 100 ms. It does not retry a removed voter,
+// errDemotionUncommitted makes raft try again with the next entry, or within 500 ms. It does not retry a removed voter,
 // which learns of its removal from pushConfiguration.
 var errDemotionUncommitted = errors.New("the recipient's demotion is not committed yet")
 

@@ -48,6 +48,7 @@ var parts = []struct {
 	{"pipeline", (*bench).pipeline, false},
 	{"transactions", (*bench).transactions, false},
 	{"data", (*bench).data, false},
+	{"rest", (*bench).rest, true},
 	{"sizing", (*bench).sizing, true},
 	{"memory", (*bench).memory, true},
 	{"starved", (*bench).starved, true},

@@ -3,18 +3,13 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// sizing measures what docs/performance.md needs for resource requests: idle sidecars in each role, and mirroring.
-// Each measurement lasts twelve times -time.
+// sizing measures the cost of storing and mirroring offsets. Each measurement lasts twelve times -time.
 func (b *bench) sizing() error {
-	if err := b.idleCluster(); err != nil {
-		return err
-	}
 	if err := b.createTopic("wide", manyOffsets); err != nil {
 		return err
 	}
@@ -22,45 +17,6 @@ func (b *bench) sizing() error {
 		if err := b.steadyCommits(mode); err != nil {
 			return err
 		}
-	}
-	return nil
-}
-
-// idleCluster prints the CPU and memory use of six idle sidecars, of which the last has --role client.
-func (b *bench) idleCluster() error {
-	c, err := lab.NewCluster("sizing", b.kafka.Addrs(), 6, 3)
-	if err != nil {
-		return err
-	}
-	defer c.Kill()
-	diskless := c.Sidecars[5]
-	diskless.Dir, diskless.Args = "", []string{"--cluster", c.Name, "--role", "client"}
-	if err := c.Up(3); err != nil {
-		return err
-	}
-	time.Sleep(settleTime)
-	cores, err := b.coresUsed(c.Sidecars...)
-	if err != nil {
-		return err
-	}
-	for i, s := range c.Sidecars {
-		view, err := s.Members()
-		if err != nil {
-			return err
-		}
-		mb, err := residentMB(s.Cmd.Process.Pid)
-		if err != nil {
-			return err
-		}
-		self := view.Members[slices.IndexFunc(view.Members, func(m lab.Member) bool { return m.Self })]
-		label := "idle " + self.Role
-		switch {
-		case self.Active:
-			label += ", active"
-		case s == diskless:
-			label += ", --role client"
-		}
-		row(label, "", fmt.Sprintf("%.4f cores", cores[i]), fmt.Sprintf("%.0f MB", mb))
 	}
 	return nil
 }

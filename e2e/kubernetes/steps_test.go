@@ -93,7 +93,7 @@ func (a *app) lossless(name string, n int, action func()) []logLine {
 func (a *app) orderly(name string, n int, action func()) {
 	a.t.Helper()
 	report := a.t.Errorf
-	if testing.Short() { // on a busy CI machine, a sidecar that gets no CPU for 500ms is right to warn
+	if testing.Short() { // on a busy CI machine, a sidecar that gets no CPU for a second is right to warn
 		report = a.t.Logf
 	}
 	if warnings := a.lossless(name, n, action); len(warnings) > 0 {

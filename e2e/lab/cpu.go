@@ -26,6 +26,14 @@ func NewCPULimit(name string, millicores int) (*CPULimit, error) {
 	return &CPULimit{g}, err
 }
 
+// NewCPUShare creates a control group without a quota, and with the weight that Kubernetes gives a CPU request.
+func NewCPUShare(name string, millicores int) (*CPULimit, error) {
+	shares := millicores * 1024 / 1000
+	g, err := newCgroup("cpu", name, [][2]string{{"cpu.shares", strconv.Itoa(shares)}},
+		[][2]string{{"cpu.weight", strconv.Itoa(max(1, shares*100/1024))}})
+	return &CPULimit{g}, err
+}
+
 // Throttled returns the number of periods in which the group was throttled.
 func (g *CPULimit) Throttled() (int64, error) { return g.readInt("cpu.stat", "nr_throttled") }
 

@@ -14,7 +14,7 @@ import (
 )
 
 // machineStall is the shortest stall that the CPU quota cannot explain. The quota throttles a process for one or two
-// periods of 100ms; raft's election timeout is 500ms.
+// periods of 100ms; raft's election timeout is 1s.
 const machineStall = 350 * time.Millisecond
 
 // TestStarvedSidecarsKeepTheirLeader limits each sidecar to a tenth of a core while clients commit and a group reads.

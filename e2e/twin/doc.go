@@ -15,6 +15,8 @@
 //
 //	start PODS      start new pods; with "direct" after the verb, they get no sidecar on either side
 //	stop PODS       stop pods gracefully, all at once
+//	terminate PODS  likewise, but continue with the story meanwhile
+//	surge PODS      replace pods all at once
 //	roll PODS       replace pods one after the other; "roll direct" is a rollback
 //	lose PODS       kill pods, and keep their disks
 //	return PODS     start lost pods again, with their disks

@@ -36,6 +36,9 @@ func (p *pod) start() {
 		err := p.sidecar.Up()
 		p.side.keep(p.sidecar.Process, fmt.Sprint("sidecar ", p.number))
 		rig.Check(p.side.t, err)
+		if p.side.shares != nil {
+			rig.Check(p.side.t, p.side.shares[p.number].AddProcess(p.sidecar.Process))
+		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

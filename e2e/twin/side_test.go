@@ -26,8 +26,10 @@ type side struct {
 	name      string // of its group, its output topic and its sidecar cluster
 	broker    string
 	source    *source
-	templates []*lab.Sidecar // two addresses for each pod; nil on Kafka alone
+	templates []*lab.Sidecar  // two addresses for each pod; nil on Kafka alone
+	shares    []*lab.CPULimit // for each pod's sidecar; may be nil
 	current   [maxPods]*pod
+	stopping  sync.WaitGroup
 
 	mu        sync.Mutex
 	processes []*lab.Process
@@ -118,6 +120,11 @@ func (s *side) doToPod(next step, n int) {
 	case next.verb == "stop":
 		p.stop()
 		s.current[n] = nil
+	case next.verb == "terminate":
+		s.stopping.Go(p.stop)
+		s.current[n] = nil
+	case next.verb == "surge":
+		s.replace(n, next.direct)
 	case next.verb == "lose":
 		p.lose()
 	case next.verb == "crash":
@@ -146,6 +153,7 @@ func (s *side) replace(n int, direct bool) {
 
 // settle waits until every partition and every pod has had three of the records that are written from now on.
 func (s *side) settle() {
+	s.stopping.Wait()
 	from := s.source.end()
 	s.await(func() error {
 		byPartition, byApp := map[int]int{}, map[*lab.Process]int{}

@@ -47,14 +47,14 @@ func TestSeededStories(t *testing.T) {
 }
 
 func expectNoWorse(t *testing.T, stories map[string]string) {
+	binary, k := currentBinary(t), startKafka(t)
+	rig.RunEach(t, stories, *atOnce, func(t *testing.T, _, text string) { newTwin(t, k, binary, text).expectNoWorse() })
+}
+
+func currentBinary(t *testing.T) string {
 	binary, err := lab.Binary()
 	rig.Check(t, err)
-	k := startKafka(t)
-	rig.RunEach(t, stories, *atOnce, func(t *testing.T, _, text string) {
-		for _, problem := range newTwin(t, k, binary, text).run() {
-			t.Error("with sidecars,", problem)
-		}
-	})
+	return binary
 }
 
 // The checks can fail: 0.4.0 was worse than Kafka in these stories.
@@ -66,7 +66,9 @@ func TestKnownFaultsAreFound(t *testing.T) {
 		"disk-returns-first": "does not settle", "disk-returns-last": "does not settle",
 	}
 	rig.RunEach(t, faults, *atOnce, func(t *testing.T, name, want string) {
-		problems := strings.Join(newTwin(t, k, binary, stories[name]).run(), "; ")
+		w := newTwin(t, k, binary, stories[name])
+		w.play()
+		problems := strings.Join(w.compare(w.outcomes()), "; ")
 		t.Log(problems)
 		rig.CheckContains(t, problems, want)
 	})
@@ -83,6 +85,8 @@ func TestManualListsAcceptedDifferences(t *testing.T) {
 // startKafka starts a broker with Kafka's default group settings.
 func startKafka(t *testing.T) *lab.Kafka {
 	props := map[string]string{"group.initial.rebalance.delay.ms": "3000", "broker.session.timeout.ms": "60000"}
+	_, err := lab.Build("./e2e/clients/franz") // now, so that no story waits for it
+	rig.Check(t, err)
 	return rig.OwnKafkaWith(t, lab.KafkaConfig{Props: props})
 }
 
@@ -111,9 +115,16 @@ func newTwin(t *testing.T, k *lab.Kafka, binary, text string) *twin {
 	return w
 }
 
-// run returns the ways in which the side with sidecars was worse off. The sides wait for each other only before a
-// broker restart, so that one's delay does not hide in the other's.
-func (w *twin) run() (problems []string) {
+func (w *twin) expectNoWorse() {
+	w.play()
+	for _, problem := range w.compare(w.outcomes()) {
+		w.t.Error("with sidecars,", problem)
+	}
+}
+
+// play runs the steps. The sides wait for each other only before a broker restart, so that one's delay does not hide in
+// the other's.
+func (w *twin) play() {
 	for steps := w.steps; len(steps) > 0; {
 		n := slices.IndexFunc(steps, func(s step) bool { return s.verb == "restart-broker" })
 		if n < 0 {
@@ -133,12 +144,15 @@ func (w *twin) run() (problems []string) {
 			steps = steps[1:]
 		}
 	}
-	alone, sidecars := w.alone.outcome(), w.sidecars.outcome()
-	w.t.Logf("\nKafka alone:   %v\nwith sidecars: %v", alone, sidecars)
+}
+
+func (w *twin) outcomes() (alone, sidecars outcome) {
+	alone, sidecars = w.alone.outcome(), w.sidecars.outcome()
+	w.t.Logf("%s\nKafka alone:   %v\nwith sidecars: %v", w.t.Name(), alone, sidecars)
 	if alone.stuck != nil {
 		w.t.Fatalf("the story does not settle on Kafka alone: %v", alone.stuck)
 	}
-	return w.compare(alone, sidecars)
+	return alone, sidecars
 }
 
 func (w *twin) restartBroker() {

@@ -71,7 +71,7 @@ spec:
             preStop: # hands over to the peers immediately, while the application is still committing
               exec: {command: [/offset-sidecar, handover]}
           resources:
-            requests: {cpu: 20m, memory: 64Mi}
+            requests: {cpu: 50m, memory: 64Mi}
             limits: {memory: 256Mi} # enough for 100 groups of 1,000 partitions; see docs/performance.md
           securityContext:
             runAsNonRoot: true

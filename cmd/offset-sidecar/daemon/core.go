@@ -84,7 +84,7 @@ func (s *Sidecar) openCore(cluster *replicate.ClusterConfig) (c *core, err error
 		return nil, errors.Join(s.wrapOpenError(err), c.node.Close())
 	}
 	config := s.config.Coordinator
-	config.ElectionTimeout, config.Tracer = s.config.Replicate.RaftTimeout, s.tracer
+	config.ElectionTimeout, config.Tracer = s.config.Replicate.RaftTimeout/2, s.tracer
 	config.AllowsControl, config.AddPods = s.allowsControl, s.addPods
 	config.Memory, config.Group.Catalog = s.config.Memory, s.topicUpstream
 	c.coordinator = coordinator.New(config, c.node, s.topicUpstream, s.logger, s.metrics)

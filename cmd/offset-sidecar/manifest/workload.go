@@ -69,7 +69,7 @@ func (w *workload) readFlags(c *subcommand.Invocation, config *settings.Config) 
 	for _, seed := range config.Upstream.Seeds {
 		w.UpstreamPorts = append(w.UpstreamPorts, settings.PortOf(seed))
 	}
-	w.Requests, w.Limits = map[string]string{"cpu": "20m", "memory": "64Mi"}, map[string]string{"memory": "256Mi"}
+	w.Requests, w.Limits = map[string]string{"cpu": "50m", "memory": "64Mi"}, map[string]string{"memory": "256Mi"}
 	if config.Peers.Role == replicate.RoleClient {
 		w.Requests["memory"], w.Limits["memory"] = "48Mi", "128Mi"
 	}

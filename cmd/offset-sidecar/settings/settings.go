@@ -322,7 +322,7 @@ var All = []Setting{
 			c.Replicate.Fsync = v == "always"
 			return OneOf(v, "always", "never")
 		}},
-	{Name: "raft-timeout", Default: "500ms", Arg: "TIME",
+	{Name: "raft-timeout", Default: "1s", Arg: "TIME",
 		Usage: "Raft election timeout",
 		set: func(c *Config, v string) error {
 			return ParseDuration(&c.Replicate.RaftTimeout, v, 20*time.Millisecond, time.Minute)

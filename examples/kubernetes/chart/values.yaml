@@ -61,7 +61,7 @@ extraVolumeMounts: [] # [{name: token, mountPath: /var/run/secrets/kafka, readOn
 
 # See docs/performance.md#sizing. Set limits.cpu if a ResourceQuota requires it.
 resources:
-  requests: {cpu: 20m, memory: 64Mi}
+  requests: {cpu: 50m, memory: 64Mi}
   limits: {memory: 256Mi}
 
 # Change the ports that the application uses itself. Each broker gets one of the ports that follow listen.
