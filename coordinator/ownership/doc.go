@@ -17,7 +17,7 @@
 //	1  one owner at a time            migration.go, adoption.go, direct.go
 //	2  read before serving            imports.go, pending.go, denial.go, obstacle.go
 //	3  claim, write and remember      claim.go, sync.go, deletion.go, idle.go, pauses.go
-//	4  compare with the base          merge.go
+//	4  compare with the base          merge.go, memberless.go
 //	5  transactions stay upstream     transactions.go
 //
 // recovery.go has what matters when a sidecar cluster is lost.
@@ -46,6 +46,7 @@
 //	Writing    requests wait                                   Vacating   the offsets are written under a claim
 //	Vacating   upstream has the offsets; requests wait         Upstream   the placeholder has left or expired
 //	Upstream   requests are relayed                            Adopting   adopt, or AdoptAfter (DirectMembers)
+//	                                                           Claiming   a join finds it empty (DirectMembers)
 //	Adopting   upstream members are evicted, and may commit    Claiming   none are left
 //	Claiming   the placeholder joins; offset writes wait       Local      the offsets are read under the claim
 //
@@ -72,7 +73,7 @@
 // # Claim
 //
 //	Phase      Invariant                                       Next       When
-//	unclaimed  others may use the group                        queued     it is imported and exists locally
+//	unclaimed  others may use the group                        queued     it is imported, and not memberless
 //	queued     it waits for the claim budget                   granted    a claim is free
 //	granted    the placeholder may join                        held       the Join succeeds
 //	                                                           unclaimed  it fails, or does not end in ClaimSession

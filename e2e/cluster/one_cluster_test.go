@@ -196,3 +196,23 @@ func TestRecoveryInMixedCluster(t *testing.T) {
 		p.waitForOneCluster(int64(3 + i))
 	}
 }
+
+// All sidecars are killed, and the one that restarts recovers the cluster. Its consumer has run throughout.
+func TestRecoveryKeepsLiveMemberAndExpiresDeadOne(t *testing.T) {
+	t.Parallel()
+	p := newPods(t, rig.SharedKafka(t, lab.Newest))
+	rig.Check(t, p.Up(3))
+	client := rig.AllClients()["franz-go"].WithMode("cooperative", "E2E_SESSION_MS=45000")
+	g := rig.NewTrackedGroup(t, p.kafka, client, p.Sidecars[0].Addr(), p.name+"-members")
+	g.A, g.B = g.Join(t), g.JoinAs(t, client, p.Sidecars[1].Addr())
+	g.WaitAssigned(t, g.A, g.B)
+	member, killedAt := strings.Fields(rig.MemberIdentity(t, g.A))[1], time.Now()
+	p.Kill()
+	g.Interrupt(t, g.B, syscall.SIGKILL)
+	rig.Check(t, p.Sidecars[0].Up())
+	g.WaitAssigned(t, g.A)
+	t.Logf("the dead member's partitions moved after %v", time.Since(killedAt))
+	if now := strings.Fields(rig.MemberIdentity(t, g.A))[1]; now != member {
+		t.Errorf("the live member was %s, and is now %s", member, now)
+	}
+}

@@ -206,7 +206,8 @@ func TestSidecarsAskedToStopInAnyOrderReleaseTheirGroups(t *testing.T) {
 	layouts := []struct{ sidecars, voters int }{{2, 1}, {3, 3}, {4, 3}, {6, 3}}
 	for round, layout := range slices.Repeat(layouts, 10) {
 		t.Run(fmt.Sprint(layout.sidecars, " sidecars"), func(t *testing.T) {
-			c := rig.NewCluster(t, k.Addrs(), layout.sidecars, "--mirror-every", "1h", "--max-drain", "10s")
+			c := rig.NewCluster(t, k.Addrs(), layout.sidecars, "--mirror-every", "1h", "--max-drain", "10s",
+				"--direct-consumers", "reject") // which claims groups without members too
 			rig.Check(t, c.Up(layout.voters))
 			group, conn := fmt.Sprint("any-order-", round), rig.DialRaw(t, c.Sidecars[0].Addr())
 			wait.NoError(t, func() error { return conn.SimpleCommit(group, topic, 1) })

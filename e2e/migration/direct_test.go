@@ -164,3 +164,41 @@ func TestDirectConsumerJoinsTransactionalGroup(t *testing.T) {
 		rig.CheckExactlyOnce(t, k.Addrs(), g.To, written)
 	})
 }
+
+// Kafka gets the group once the application has stopped, and cannot serve that application's next start.
+func TestKIP848ApplicationRestartsAfterDirectConsumerOnOldKafka(t *testing.T) {
+	t.Parallel()
+	k := rig.OwnKafkaWith(t, lab.KafkaConfig{Version: "3.9.1"})
+	s := rig.StartSidecar(t, k)
+	cluster, upstream := rig.ClusterName(t), rig.NewAdmin(t, k.Addrs())
+	rig.RunPhase(t, "restart", rig.NewTrackedGroups(t, k, rig.KIP848Clients(), s.Addr(), "old"), func(t *testing.T, g *rig.TrackedGroup) {
+		g.A = g.Join(t)
+		g.ProduceAndConsume(t, false)
+		rig.WaitClaimed(t, upstream, g.GroupID, cluster, s)
+		direct := g.JoinAs(t, rig.KIP848Clients()["librdkafka"].WithMode("eager"), k.Addrs())
+		g.A.Leave(t)
+		waitForPartitions(t, direct)
+		g.ProduceAndConsume(t, false)
+		direct.Leave(t)
+		g.A = g.Join(t)
+		waitForPartitions(t, g.A)
+		g.ProduceAndConsume(t, false)
+		rig.WaitOwner(t, s, g.GroupID, "here", "")
+	})
+}
+
+// On a quiet topic, a seek that has finished still defers a commit for up to a minute.
+func TestDirectConsumerJoinsAfterLiveSeek(t *testing.T) {
+	t.Parallel()
+	k := rig.SharedKafka(t, lab.Newest)
+	s, client := rig.StartSidecar(t, k), rig.KIP848Clients()["librdkafka"].WithMode("eager")
+	g := rig.NewTrackedGroup(t, k, client, s.Addr(), "after-seek")
+	g.A = g.Join(t)
+	g.ProduceAndConsume(t, false)
+	rig.RunCLI(t, []string{"groups", "seek", g.GroupID, "--to", "earliest", "--live", "--execute", "--bootstrap", s.Addr()})
+	direct := g.JoinAs(t, client, k.Addrs())
+	waitForPartitions(t, direct)
+	if out := rig.RecentOutput(direct); strings.Contains(out, "INCONSISTENT") {
+		t.Errorf("the direct consumer was refused:\n%s", out)
+	}
+}

@@ -89,7 +89,7 @@ func TestDeletedOffsetsAreRemovedUpstream(t *testing.T) {
 	t.Parallel()
 	forNewestAndOldestKafka(t, func(t *testing.T, k *lab.Kafka) {
 		const group = "removed"
-		s := rig.StartSidecar(t, k, rig.FastMirrorFlags...)
+		s := rig.StartSidecar(t, k, "--direct-consumers", "reject") // which claims groups without members too
 		first, second := rig.CreateTopic(t, k, "removed-1", 1), rig.CreateTopic(t, k, "removed-2", 1)
 		local, upstream := rig.NewAdmin(t, s.Addr()), rig.NewAdmin(t, k.Addrs())
 		rig.SeedOffset(t, upstream, first, 7, group) // imported, and so in the placeholder's first subscription

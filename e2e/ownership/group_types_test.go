@@ -20,13 +20,13 @@ import (
 )
 
 // fetchViaSidecar fetches a group's offset through a sidecar. To be sure that any background work on that group has
-// finished, it then waits until the sidecar has claimed a newer group.
+// finished, it then waits until the sidecar has mirrored a newer group.
 func fetchViaSidecar(t *testing.T, k *lab.Kafka, s *lab.Sidecar, group, topic string) (int64, error) {
 	t.Helper()
 	offset, err := rig.DialRaw(t, s.Addr()).Committed(group, topic)
 	later := "after-" + group
 	rig.Check(t, rig.DialRaw(t, s.Addr()).SimpleCommit(later, topic, 1))
-	rig.WaitClaimed(t, rig.NewAdmin(t, k.Addrs()), later, rig.ClusterName(t), s)
+	rig.WaitOffset(t, rig.NewAdmin(t, k.Addrs()), later, topic, 1)
 	return offset, err
 }
 

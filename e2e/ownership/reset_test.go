@@ -20,7 +20,7 @@ func TestResetInKafkaIsKept(t *testing.T) {
 	rig.Produce(t, k.Addrs(), topic, 0, 50)
 	rig.RunEach(t, map[string]bool{"released": false, "lapsed": true}, 2, func(t *testing.T, name string, kill bool) {
 		group := "reset-" + name
-		s := rig.StartSidecar(t, k, "--cluster", group)
+		s := rig.StartSidecar(t, k, "--cluster", group, "--direct-consumers", "reject") // which claims groups without members too
 		for _, offset := range []int64{10, 40} {
 			rig.CommitEventually(t, s, group, topic, offset)
 			rig.WaitOffset(t, upstream, group, topic, offset)

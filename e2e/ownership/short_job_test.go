@@ -17,7 +17,7 @@ func TestFinalOffsetOfShortJobIsMirrored(t *testing.T) {
 	t.Parallel()
 	k := rig.OwnKafkaWith(t, lab.KafkaConfig{Props: map[string]string{"group.initial.rebalance.delay.ms": "3000"}})
 	topic, admin := rig.CreateTopic(t, k, "short", 1), rig.NewAdmin(t, k.Brokers[0].Addr())
-	s := rig.StartSidecar(t, k, "--max-drain", "25s")
+	s := rig.StartSidecar(t, k, "--max-drain", "25s", "--direct-consumers", "reject") // which claims groups without members too
 	conn := rig.DialRaw(t, s.Addr())
 	// A new Kafka first creates __consumer_offsets.
 	wait.NoError(t, func() error { return conn.SimpleCommit("first", topic, 1) })

@@ -175,6 +175,9 @@ func (s *side) settle() {
 		}
 		return nil
 	})
+	if s.stuck == nil { // until its first commit is in Kafka, a lost group starts at the end on either side
+		rig.WaitAnyOffset(s.t, rig.NewAdmin(s.t, s.broker), s.name)
+	}
 }
 
 func (s *side) await(condition func() error) {

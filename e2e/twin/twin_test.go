@@ -87,7 +87,9 @@ func startKafka(t *testing.T) *lab.Kafka {
 	props := map[string]string{"group.initial.rebalance.delay.ms": "3000", "broker.session.timeout.ms": "60000"}
 	_, err := lab.Build("./e2e/clients/franz") // now, so that no story waits for it
 	rig.Check(t, err)
-	return rig.OwnKafkaWith(t, lab.KafkaConfig{Props: props})
+	k := rig.OwnKafkaWith(t, lab.KafkaConfig{Props: props})
+	rig.WaitOffset(t, rig.NewAdmin(t, k.Addrs()), "none", "", -1) // creates __consumer_offsets
+	return k
 }
 
 type twin struct {
