@@ -273,7 +273,7 @@ func TestOffsetThatVanishesUpstream(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withOrders(t, ownership.MirrorOffsets, 0, func(w *mirrored, orders *cachedOrders, commits func(int64)) {
-				time.Sleep(10 * time.Second) // until the placeholder has joined
+				time.Sleep(10 * time.Second) // until the import has ended
 				commits(100)
 				time.Sleep(20 * time.Second)
 				w.ExpectUpstreamOffset(100)

@@ -71,7 +71,7 @@ type roleTiming struct {
 	deadUnreplacedTimeout time.Duration
 	absentTimeout         time.Duration // how long a standby must be unknown to gossip to be removed
 	leaveGrace            time.Duration // how long a leaving voter is kept while its replacement catches up
-	leaveTogether         time.Duration // how long a leaving leader waits for further departures, up to leaveGrace in all
+	leaveTogether         time.Duration // how long a leaving leader waits for further departures, or twice that in all
 	unreachableTimeout    time.Duration // how long a server that is alive in gossip may be out of raft contact
 	maxExclusion          time.Duration // how long an unreachable standby is excluded
 	minExclusion          time.Duration // first exclusion after a failed verification; doubles up to maxExclusion
@@ -335,7 +335,7 @@ func (v *roleView) planLeaderExit() roleChange {
 // that at slightly different times, and the leadership should go to one that stays.
 func (v *roleView) expectsDepartures() bool {
 	self, _ := v.find(v.self)
-	return v.age(self.stateSince) < v.timing.leaveGrace && slices.ContainsFunc(v.nodes, func(n *roleNode) bool {
+	return v.age(self.stateSince) < 2*v.timing.leaveTogether && slices.ContainsFunc(v.nodes, func(n *roleNode) bool {
 		return n.state == gossip.Leaving && v.age(n.stateSince) < v.timing.leaveTogether
 	})
 }

@@ -205,6 +205,9 @@ func (m *Machine) finishJoin(e *entry, a *Action, r *Result) {
 	if e.claim.hadGap || r.Shared { // only a Read under the claim is final
 		m.invalidate(e)
 	}
+	if e.claim.renews && m.isMemberless(e.id) {
+		m.scan.renewedAt[e.id] = m.now
+	}
 	e.claim.offer, e.claim.protocol, e.claim.rebalancing, e.claim.renews = a.Offer, r.Protocol, false, false
 	m.setClaimPhase(e, held)
 	e.claim.Claim, e.claim.joined, e.claim.leftover, e.claim.err = r.Claim, true, false, nil

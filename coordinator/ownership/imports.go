@@ -228,10 +228,12 @@ func (m *Machine) startsWithoutOffset(r *Request) bool {
 }
 
 // partitionsOf iterates over the partitions that a fetch names or a join subscribes to. An unknown topic has one.
+// If a consumer of a memberless group fetches all offsets, that counts as all partitions of the group's topics.
 func (m *Machine) partitionsOf(r *Request) iter.Seq[group.Partition] {
 	return func(yield func(group.Partition) bool) {
+		wholeTopics := group.TopicsOf(r.Body, m.cfg.Topics)
 		if fetch, ok := r.Body.(*kmsg.OffsetFetchRequest); ok {
-			topics, _ := fetchedTopics(fetch, r.Group)
+			topics, all := fetchedTopics(fetch, r.Group)
 			for _, t := range topics {
 				for _, i := range t.Partitions {
 					if !yield(group.Partition{Topic: m.topicName(t.Topic, t.TopicID), Index: i}) {
@@ -239,9 +241,12 @@ func (m *Machine) partitionsOf(r *Request) iter.Seq[group.Partition] {
 					}
 				}
 			}
-			return
+			if !all || r.ClientID == api.CommandClientID || !m.isMemberless(r.Group) {
+				return
+			}
+			wholeTopics, _ = m.state.GroupTopics(r.Group)
 		}
-		for _, topic := range group.TopicsOf(r.Body, m.cfg.Topics) {
+		for _, topic := range wholeTopics {
 			_, partitions, _ := m.cfg.Topics.Topic(topic)
 			for i := range max(partitions, 1) {
 				if !yield(group.Partition{Topic: topic, Index: i}) {

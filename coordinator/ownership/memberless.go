@@ -44,9 +44,10 @@ func (e *entry) wasReadFor(r *Request) bool {
 
 // renewOffsets is called at each import of a memberless group, which is at least once a day. If the group has ever had
 // a member upstream, Kafka expires its offsets a week after the last one left, however recent they are. So the
-// placeholder joins for a moment. In other groups, it is enough to write the offsets again.
+// placeholder joins for a moment, unless it has done so recently. In other
+// groups, it is enough to write the offsets again.
 func (m *Machine) renewOffsets(e *entry, g *UpstreamGroup) {
-	e.claim.renews = g.HadMembers && g.Holder == ""
+	e.claim.renews = g.HadMembers && g.Holder == "" && m.now.Sub(m.scan.renewedAt[e.id]) >= RefreshEvery/2
 	if e.use.phase == refreshing && !g.HadMembers {
 		e.sync.phase = rewrite
 	}
@@ -57,5 +58,6 @@ func (m *Machine) renewOffsets(e *entry, g *UpstreamGroup) {
 func (m *Machine) reimportDaily(e *entry) {
 	if r := m.importOf(e.id); r.isImported() && m.now.Sub(time.UnixMilli(r.at)) >= RefreshEvery && m.isMemberless(e.id) {
 		m.markStale(e, r)
+		e.sync.phase = rewrite
 	}
 }

@@ -32,10 +32,11 @@ type scan struct {
 	lapse      period          // there is a lapse record
 	reimported map[string]bool // groups to which it no longer applies
 
-	backlog               []string        // unused groups that have yet to be compared and released
-	released              []string        // groups that may have been deleted upstream while no sidecar ran
-	idle                  []idleGroup     // oldest first
-	untracked             map[string]bool // stale groups that others had when their entries were dropped; for ReleaseAll
+	backlog               []string             // unused groups that have yet to be compared and released
+	released              []string             // groups that may have been deleted upstream while no sidecar ran
+	idle                  []idleGroup          // oldest first
+	untracked             map[string]bool      // stale groups that others had when their entries were dropped; for ReleaseAll
+	renewedAt             map[string]time.Time // when the placeholder joined each memberless group; cleared daily
 	periodicAt, rewriteAt time.Time
 }
 
@@ -64,7 +65,10 @@ func (m *Machine) startScan(lapsed bool) {
 		value := binary.BigEndian.AppendUint64(newValue(), uint64(m.now.UnixMilli()))
 		m.emit(m.state.Edit(m.now, func(ed group.Editor) { ed.Put(group.LapseRecord, "", value) }))
 	}
-	m.scan = scan{dueAt: m.now, rewriteAt: m.now.Add(scanDelay + RefreshEvery), untracked: map[string]bool{}}
+	m.scan = scan{
+		dueAt: m.now, rewriteAt: m.now.Add(scanDelay + RefreshEvery),
+		untracked: map[string]bool{}, renewedAt: map[string]time.Time{},
+	}
 	if fields, ok := fieldsOf(m.state.Lookup(group.LapseRecord, ""), 8); ok {
 		m.scan.lapse.restart(time.UnixMilli(int64(binary.BigEndian.Uint64(fields))))
 		m.scan.reimported = map[string]bool{}
@@ -173,6 +177,7 @@ func (m *Machine) periodicWork() {
 	dormant := m.updateStatus()
 	if !m.now.Before(s.rewriteAt) {
 		s.rewriteAt = m.now.Add(RefreshEvery)
+		clear(s.renewedAt)
 		maps.DeleteFunc(m.topicIDs, func(name string, _ [16]byte) bool { return m.isUnknownTopic(name) })
 		for _, e := range m.entries {
 			m.invalidate(e)

@@ -54,6 +54,7 @@ func (s *script) send(line string, silent bool) {
 //	commit orders/0:5…             OffsetCommit
 //	txn orders/0:5…                TxnOffsetCommit
 //	fetch [TOPIC…]                 OffsetFetch for stable offsets, by default in orders
+//	fetch-all                      OffsetFetch without topics
 //	delete-offsets orders/0…       OffsetDelete
 //	delete                         DeleteGroups
 func (c *scriptClient) request(s *script, verb string, args []string) kmsg.Request {
@@ -100,6 +101,8 @@ func (c *scriptClient) request(s *script, verb string, args []string) kmsg.Reque
 			req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: topic, Partitions: []int32{0, 1}})
 		}
 		return req
+	case "fetch-all":
+		return &kmsg.OffsetFetchRequest{Version: 7, Group: scriptGroup}
 	case "delete-offsets":
 		req := &kmsg.OffsetDeleteRequest{Group: scriptGroup}
 		for _, o := range s.offsets(args) {

@@ -42,7 +42,7 @@ func (b *bench) steadyCommits(mode string) error {
 		Interval: commitInterval}
 	done := make(chan *lab.LoadResult, 1)
 	go func() { done <- load.Run(ctx, 0) }()
-	time.Sleep(3 * commitInterval) // until the groups are claimed
+	time.Sleep(3 * commitInterval) // until the groups are imported
 	cores, err := b.coresUsed(s)
 	if err != nil {
 		return err

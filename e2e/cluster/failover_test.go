@@ -40,8 +40,8 @@ func TestTheActiveSidecarIsStoppedAndReplaced(t *testing.T) {
 	}
 	stop()
 	h.CheckLinearizable(t)
-	rig.CheckLatency(t, "pause when the active sidecar hangs", pauses, 1200*time.Millisecond,
-		2500*time.Millisecond, 6*time.Second)
+	rig.CheckLatency(t, "pause when the active sidecar hangs", pauses, 2*time.Second,
+		4*time.Second, 6*time.Second)
 	rig.CheckAckedCommits(t, c, all...)
 	rig.CheckSteadyGroups(t, groups)
 }

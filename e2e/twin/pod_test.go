@@ -144,7 +144,7 @@ func (s *side) newPod(number int, direct bool) *pod {
 	pair := s.templates[2*number:][:2]
 	slices.Reverse(pair)
 	sidecar := *pair[0]
-	sidecar.Dir = rig.TempDir(s.t, "data")
+	sidecar.Dir = s.t.TempDir()
 	p.sidecar = &sidecar
 	return p
 }

@@ -107,6 +107,7 @@ func newTwin(t *testing.T, k *lab.Kafka, binary, text string) *twin {
 	}
 	name := "twin-" + strings.ToLower(filepath.Base(t.Name()))
 	source := startSource(t, k, name)
+	t.TempDir() // the first call registers the removal, which must come after the sides have closed
 	newSide := func(suffix string) *side {
 		s := &side{t: t, story: story, name: rig.CreateTopic(t, k, name+suffix, 1), broker: k.Addrs(), source: source}
 		t.Cleanup(s.close)

@@ -31,6 +31,7 @@ func serve(t *testing.T, dir string, upstreams []string, join ...string) *testPr
 	config, err := settings.Load("run", []settings.Source{settings.MapSource(map[string]string{
 		"upstream": strings.Join(upstreams, ","), "data-dir": dir, "cluster": "one", "group-initial-rebalance-delay": "0s",
 		"listen": addr, "http": addr, "admin": addr, "gossip": addr, "peer": addr,
+		"direct-consumers": "reject", // so that a plain commit makes a claim
 	})})
 	if err != nil {
 		t.Fatal(err)
