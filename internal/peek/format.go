@@ -74,7 +74,7 @@ func textOrHex(data []byte, width int) string {
 		return "(null)"
 	case len(data) == 0:
 		return "(empty)"
-	case isText(start):
+	case isMostlyText(start):
 		return phrase.Escape(string(start)) + more
 	case len(data) > width/2:
 		return fmt.Sprintf("0x%x…", data[:width/2])
@@ -96,10 +96,20 @@ func cut(data []byte, width int) (start []byte, more string) {
 }
 
 // isText reports whether data is UTF-8 without the control characters that suggest a binary format.
-func isText(data []byte) bool {
-	return utf8.Valid(data) && !bytes.ContainsFunc(data, func(r rune) bool {
-		return r < ' ' && !strings.ContainsRune("\t\n\r\x1b", r)
-	})
+func isText(data []byte) bool { return utf8.Valid(data) && !bytes.ContainsFunc(data, isBinary) }
+
+func isBinary(r rune) bool { return r < ' ' && !strings.ContainsRune("\t\n\r\x1b", r) }
+
+// isMostlyText is like isText, but allows a third of such characters. A short value that starts with a zero is a number.
+func isMostlyText(data []byte) bool {
+	controls := 0
+	for _, b := range data {
+		if isBinary(rune(b)) {
+			controls++
+		}
+	}
+	isNumber := len(data) <= 8 && bytes.HasPrefix(data, []byte{0})
+	return utf8.Valid(data) && 3*controls <= utf8.RuneCount(data) && !isNumber
 }
 
 // schemaPrefixBytes is the length of Confluent's framing: a zero byte and a schema id.
@@ -108,6 +118,10 @@ const schemaPrefixBytes = 5
 // schemaID returns the schema id if data appears to have Confluent's framing, or else 0.
 func schemaID(data []byte) uint32 {
 	if len(data) <= schemaPrefixBytes || data[0] != 0 || data[1] != 0 { // registries do not reach id 2^24
+		return 0
+	}
+	// A long starts with zeros too, as does a pair of numbers.
+	if n := len(data); n == 8 || (n == 12 || n == 16) && !isMostlyText(data[schemaPrefixBytes:]) {
 		return 0
 	}
 	return binary.BigEndian.Uint32(data[1:])

@@ -7,6 +7,11 @@ func TestDisplayIsShortAndPrintable(t *testing.T) {
 		"":                                 "(empty)",
 		"a\tb\n\x1b[\u202e":                `a\tb\n\x1b[\u202e`,
 		"ééééééééé":                        "éééééééé…",
+		"\x00\x00\x00\x00\x01\x00\x00\x00": "0x00000000…", // 16777216
+		"\x00\x00\x01\x9b\x76\x41\x42\x43": "0x0000019b…", // a time in milliseconds
+		"\x00\x00\x01\x9b\x76\xda\xa8\x00\x00\x00\x00\x07": "0x0000019b…",
+		"\x00ABC":                          "0x00414243",
+		"8=F\x019=5\x00":                   `8=F\x019=5\x00`,
 		"\xff\x00":                         "0xff00",
 		"\x00\x00\x00\x00\x00\x00\x00\x07": "0x00000000…", // a long, not schema 0
 		"\x00\x00\x00\x00\x2a\x02a":        "schema 42: 0x0261",
