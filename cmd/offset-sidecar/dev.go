@@ -42,6 +42,7 @@ func (l *launcher) dev(c *subcommand.Invocation) error {
 	if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
 		return fmt.Errorf("starting the embedded Kafka: %w", err)
 	}
+	config.FreePorts = child != nil // it finds the addresses in its environment
 	config.Upstream.Seeds = kafka.Addrs()
 	// Nothing else uses the embedded broker's groups.
 	config.Mirror.Transactions, config.Mirror.Every = true, time.Second

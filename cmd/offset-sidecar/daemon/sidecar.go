@@ -8,6 +8,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
@@ -223,6 +224,10 @@ func (s *Sidecar) openProxy() error {
 		RecordLinks:      s.config.Tracing.RecordLinks,
 	}, s.coordinator(), s.upstream, s.node().Local(), peers, s.metrics)
 	if err := s.proxy.Start(); err != nil {
+		if free := s.fallbackAddr("listen", c.Listen, err); free != "" {
+			s.config.Proxy.Listen = free
+			return s.openProxy()
+		}
 		return settings.BindError("--listen", c.Listen, err)
 	}
 	if s.config.ExposesLogin() {
@@ -261,10 +266,10 @@ func (s *Sidecar) maxConnections() int {
 // bindAdmin binds the listeners that openAdmin serves. It runs early because the admin address is part of the client id
 // that the sidecar uses upstream.
 func (s *Sidecar) bindAdmin() (err error) {
-	if s.healthListener, err = listen("--http", s.config.Admin.HTTP); err != nil {
+	if s.healthListener, err = s.listen("http", s.config.Admin.HTTP); err != nil {
 		return err
 	}
-	if s.adminListener, err = listen("--admin", s.config.Admin.Admin); err != nil && s.healthListener != nil {
+	if s.adminListener, err = s.listen("admin", s.config.Admin.Admin); err != nil && s.healthListener != nil {
 		_ = s.healthListener.Close()
 	}
 	if err == nil {
@@ -287,15 +292,27 @@ func (s *Sidecar) openAdmin() error {
 }
 
 // listen binds addr. It returns a nil listener if addr is empty.
-func listen(flag, addr string) (net.Listener, error) {
+func (s *Sidecar) listen(setting, addr string) (net.Listener, error) {
 	if addr == "" {
 		return nil, nil
 	}
 	l, err := net.Listen("tcp", addr)
+	if free := s.fallbackAddr(setting, addr, err); free != "" {
+		l, err = net.Listen("tcp", free)
+	}
 	if err != nil {
-		return nil, settings.BindError(flag, addr, err)
+		return nil, settings.BindError("--"+setting, addr, err)
 	}
 	return l, nil
+}
+
+// fallbackAddr returns the address to try after binding a setting's address has returned err, or "".
+func (s *Sidecar) fallbackAddr(setting, addr string, err error) string {
+	host, port, _ := net.SplitHostPort(addr)
+	if !s.config.FreePorts || s.config.IsSet(setting) || port == "0" || !errors.Is(err, syscall.EADDRINUSE) {
+		return ""
+	}
+	return net.JoinHostPort(host, "0")
 }
 
 // WaitActive blocks until this sidecar or a peer is active. It returns an error if the coordinator has stopped or ctx

@@ -26,11 +26,12 @@ import (
 // Config holds all settings, grouped by component. Each value comes from a flag, the environment, the file or the
 // default in [All], in that order of precedence.
 type Config struct {
-	Version  string        // of this program
-	Cluster  string        // name of the sidecar cluster
-	DataDir  string        // empty means in memory, as in dev and with --role client
-	MaxDrain time.Duration // how long clients may stay after SIGTERM
-	Memory   int64         // memory limit in bytes, or 0; has no flag, see daemon.ApplyMemoryLimit
+	Version   string        // of this program
+	Cluster   string        // name of the sidecar cluster
+	DataDir   string        // empty means in memory, as in dev and with --role client
+	MaxDrain  time.Duration // how long clients may stay after SIGTERM
+	Memory    int64         // memory limit in bytes, or 0; has no flag, see daemon.ApplyMemoryLimit
+	FreePorts bool          // a free port replaces a default one that is in use; has no flag
 
 	Namespace  string
 	Kubernetes string // hash of --kubernetes-ca, or ""
