@@ -23,6 +23,10 @@ const (
 	boundsIntervalPerPartition = 10 * time.Millisecond
 	maxBoundsInterval          = 5 * time.Second
 
+	// A topic is recreated as a whole, so between full lookups one first record per leader shows that it is the same.
+	fullLookupInterval = 30 * time.Second
+	sampleTimeout      = 150 * time.Millisecond // leaves time for a full lookup before an OffsetFetch stops waiting
+
 	latestTimestamp = -1
 )
 
@@ -45,7 +49,7 @@ func (c *Client) snapshots(
 	ctx context.Context, cluster uint32, topics []*kmsg.MetadataResponseTopic, requested time.Time,
 ) []*api.TopicSnapshot {
 	all := make([]*api.TopicSnapshot, len(topics))
-	byLeader := map[int32]boundsQuery{}
+	var lookups []topicLookup
 	for i, t := range topics {
 		next := &api.TopicSnapshot{Cluster: cluster, ID: t.TopicID, Time: requested.UnixMilli()}
 		all[i] = next
@@ -65,25 +69,101 @@ func (c *Client) snapshots(
 		next.Logs = make([]*api.LogBounds, len(t.Partitions))
 		if same {
 			copy(next.Logs, last.Logs) // keep the old bounds of partitions whose lookup fails
+			next.ConfirmedAt = last.ConfirmedAt
 		}
-		for _, p := range t.Partitions {
-			if p.Leader < 0 || p.Partition < 0 || int(p.Partition) >= len(next.Logs) {
-				continue
-			}
-			if byLeader[p.Leader] == nil {
-				byLeader[p.Leader] = boundsQuery{}
-			}
-			byLeader[p.Leader][topicPartition{*t.Topic, p.Partition}] = &next.Logs[p.Partition]
-		}
+		lookups = append(lookups, topicLookup{t, next, slices.Clone(next.Logs)})
 	}
-	ctx, cancel := context.WithTimeout(ctx, boundsTimeout)
+	c.lookUpBounds(ctx, c.dropUnchanged(ctx, lookups))
+	return all
+}
+
+// topicLookup is a topic whose next snapshot needs its log bounds.
+type topicLookup struct {
+	*kmsg.MetadataResponseTopic
+	next   *api.TopicSnapshot
+	before []*api.LogBounds
+}
+
+// boundsQueries holds a query for each leader.
+type boundsQueries map[int32]boundsQuery
+
+// add adds a partition, and reports false if it cannot be looked up.
+func (q boundsQueries) add(t topicLookup, p kmsg.MetadataResponseTopicPartition) bool {
+	if p.Leader < 0 || p.Partition < 0 || int(p.Partition) >= len(t.next.Logs) {
+		return false
+	}
+	if q[p.Leader] == nil {
+		q[p.Leader] = boundsQuery{}
+	}
+	q[p.Leader][topicPartition{*t.Topic, p.Partition}] = &t.next.Logs[p.Partition]
+	return true
+}
+
+// each calls f for all leaders at once, and waits.
+func (q boundsQueries) each(ctx context.Context, timeout time.Duration, f func(context.Context, int32, boundsQuery)) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var leaders sync.WaitGroup
-	for leader, query := range byLeader {
-		leaders.Go(func() { c.fillBounds(ctx, leader, query) })
+	for leader, query := range q {
+		leaders.Go(func() { f(ctx, leader, query) })
 	}
 	leaders.Wait()
-	return all
+}
+
+// dropUnchanged removes the topics for which a sample confirms the last bounds: each leader still has the same first
+// record in one partition, and the empty partitions are still empty.
+func (c *Client) dropUnchanged(ctx context.Context, lookups []topicLookup) []topicLookup {
+	samples, unchanged := boundsQueries{}, map[string]bool{}
+	for _, t := range lookups {
+		if age := t.next.Time - t.next.ConfirmedAt; age < 0 || age >= fullLookupInterval.Milliseconds() {
+			continue
+		}
+		sampled, complete := map[int32]bool{}, true
+		for _, p := range t.Partitions {
+			if log := t.next.Log(p.Partition); log == nil {
+				complete = false
+			} else if log.First.Timestamp < 0 {
+				complete = samples.add(t, p) && complete
+			} else if !sampled[p.Leader] {
+				sampled[p.Leader], complete = true, samples.add(t, p) && complete
+			}
+		}
+		unchanged[*t.Topic] = complete && len(sampled) > 0
+	}
+	var mu sync.Mutex
+	samples.each(ctx, sampleTimeout, func(ctx context.Context, leader int32, query boundsQuery) {
+		firsts, _ := c.listOffsets(ctx, leader, query, 0)
+		mu.Lock()
+		defer mu.Unlock()
+		for tp, log := range query {
+			first, responded := firsts[tp]
+			stillEmpty := first.Offset < 0 && (*log).First.Timestamp < 0
+			if !responded || first != (*log).First && !stillEmpty {
+				unchanged[tp.topic] = false
+			}
+		}
+	})
+	return slices.DeleteFunc(lookups, func(t topicLookup) bool { return unchanged[*t.Topic] })
+}
+
+// lookUpBounds looks up all partitions of the topics. A topic may be recreated meanwhile, so its bounds count as
+// confirmed only if they have the same first records as before.
+func (c *Client) lookUpBounds(ctx context.Context, lookups []topicLookup) {
+	queries := boundsQueries{}
+	for _, t := range lookups {
+		for _, p := range t.Partitions {
+			queries.add(t, p)
+		}
+	}
+	queries.each(ctx, boundsTimeout, c.fillBounds)
+	confirms := func(next, before *api.LogBounds) bool {
+		return before != nil && next != before && next.First == before.First
+	}
+	for _, t := range lookups {
+		if t.next.ConfirmedAt = 0; slices.EqualFunc(t.next.Logs, t.before, confirms) {
+			t.next.ConfirmedAt = t.next.Time
+		}
+	}
 }
 
 type topicPartition struct {
@@ -145,6 +225,9 @@ func (c *Client) listOffsets(
 	// kgo can outlast the context while it connects.
 	responses := make(chan kmsg.Response, 1)
 	go func() {
+		// Abandoning a slow sample must not close the connection that the full lookup needs.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), boundsTimeout)
+		defer cancel()
 		response, err := c.kafka.Broker(int(leader)).RetriableRequest(ctx, req)
 		if err != nil {
 			// A broker rejects this client while its ApiVersions v5 request carries another cluster's id. The group

@@ -1,6 +1,7 @@
 package upstream_test
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,14 +21,16 @@ func (w *fixture) runUntilIdle() {
 }
 
 // produce appends a record to partition 0 of orders.
-func (w *fixture) produce(timestamp int64) {
+func (w *fixture) produce(timestamp int64) { w.produceTo(0, timestamp) }
+
+func (w *fixture) produceTo(partition int32, timestamp int64) {
 	w.t.Helper()
 	cl, err := kgo.NewClient(kgo.SeedBrokers(seed), kgo.Dialer(w.network.DialContext), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	defer cl.Close()
-	if err := cl.ProduceSync(w.t.Context(), &kgo.Record{Topic: "orders", Timestamp: time.UnixMilli(timestamp)}).FirstErr(); err != nil {
+	if err := cl.ProduceSync(w.t.Context(), &kgo.Record{Topic: "orders", Partition: partition, Timestamp: time.UnixMilli(timestamp)}).FirstErr(); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -132,5 +135,48 @@ func TestHangingLeaderDoesNotFailARefresh(t *testing.T) {
 		if _, _, known := w.client.Topic("orders"); !known {
 			t.Error("the topic is unknown")
 		}
+	})
+}
+
+// A busy mirrored group refreshes its topic six times a second.
+func TestBusyTopicWithoutIDIsSampled(t *testing.T) {
+	runFixture(t, nil, []string{seed}, func(w *fixture) {
+		w.startCluster(1, kfake.SeedTopics(16, "orders"), kfake.MaxVersions(kversion.V2_7_0()))
+		var lookups atomic.Int64
+		w.kafka.ControlKey(int16(kmsg.ListOffsets), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			lookups.Add(int64(len(req.(*kmsg.ListOffsetsRequest).Topics[0].Partitions)))
+			return nil, nil, false
+		})
+		w.runUntilIdle()
+		fill := func(from, to int32, timestamp int64) {
+			for p := from; p < to; p++ {
+				w.produceTo(p, timestamp)
+			}
+			for range 3 { // the first must notice, and the last is a sample
+				w.firstLog()
+				for p := from; p < to; p++ {
+					if log := w.client.Snapshot("orders").Log(p); log.First.Timestamp != timestamp {
+						t.Errorf("partition %d is %+v, want the timestamp %d", p, log, timestamp)
+					}
+				}
+			}
+		}
+		fill(0, 15, 1000)
+		fill(15, 16, 2000)
+		lookups.Store(0)
+		for range 6 * 60 {
+			time.Sleep(time.Second / 6)
+			w.firstLog()
+		}
+		if n := lookups.Load(); n < 6*60 || n > 8*60 {
+			t.Errorf("%d partition lookups in a minute", n)
+		}
+		w.recreate(16)
+		fill(0, 16, 3000)
+		w.recreate(16)
+		fill(5, 6, 4000) // not the sampled partition
+		w.recreate(16)
+		w.failListOffsets(1, kerr.KafkaStorageError.Code)
+		fill(5, 6, 5000)
 	})
 }

@@ -25,6 +25,9 @@ type TopicSnapshot struct {
 	// Logs is indexed by partition, and nil where the broker did not answer. A topic with an id has them only after
 	// the id has changed, as they were at that time.
 	Logs []*LogBounds
+	// ConfirmedAt is the Time at which a lookup of all Logs found their first records unchanged, or 0. If it is earlier
+	// than Time, Logs are from that lookup, and a sample has shown that the topic is still the same.
+	ConfirmedAt int64
 }
 
 // Log returns the bounds of a partition's log, or nil if they are unknown. t may be nil.
