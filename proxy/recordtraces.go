@@ -1,6 +1,8 @@
 package proxy
 
 import (
+	"cmp"
+	"slices"
 	"sync"
 
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -11,18 +13,18 @@ import (
 
 // Limits on the state kept for record links, about 10 MB in total.
 const (
-	maxTracedPartitions   = 256  // all records are dropped when this is exceeded
-	maxTracedPerPartition = 512  // most recent traced records
-	maxTracedPositions    = 4096 // all positions are dropped when this is exceeded
-	maxCommitLinks        = 32   // links per commit span, newest first
+	maxTracedRecords   = 200_000 // twice what librdkafka prefetches
+	maxTracedPositions = 4096    // partitions, and positions of groups; all are dropped when this is exceeded
+	maxCommitLinks     = 32      // links per commit span, newest first
 )
 
 // recordTraces remembers the trace contexts of fetched records (--trace-record-links), so that a commit's span can link
-// to the records it covers.
+// to the records it covers. A lagging consumer fetches them long before it commits.
 type recordTraces struct {
 	tracer    *tracing.Tracer
 	mu        sync.Mutex
-	records   map[topicPartition]*tracedRecords
+	records   map[topicPartition][]tracedRecord // sorted by offset
+	count     int                               // of all records
 	committed map[groupPartition]int64
 }
 
@@ -36,88 +38,96 @@ type groupPartition struct {
 	topicPartition
 }
 
-// tracedRecords is a ring buffer of one partition's traced records.
-type tracedRecords struct {
-	ring       []tracedRecord
-	writeIndex int
+type tracedRecord struct {
+	offset    int64
+	origin    tracing.Origin
+	committed bool // by some group, since it was last fetched
 }
 
-type tracedRecord struct {
-	offset int64
-	origin tracing.Origin
+// indexOfOffset returns the index of the first record at or after offset.
+func indexOfOffset(records []tracedRecord, offset int64) int {
+	i, _ := slices.BinarySearchFunc(records, offset, func(r tracedRecord, o int64) int { return cmp.Compare(r.offset, o) })
+	return i
 }
 
 // addFromFetch records the trace contexts found in a Fetch response.
 func (l *recordTraces) addFromFetch(response *kmsg.FetchResponse, topicName func([16]byte) (string, bool)) {
+	var fetched []tracedRecord
 	for i := range response.Topics {
 		t := &response.Topics[i]
 		if t.Topic == "" {
 			t.Topic, _ = topicName(t.TopicID)
 		}
 		for j := range t.Partitions {
+			fetched = fetched[:0]
 			upstream.VisitHeaders(&t.Partitions[j], tracing.Traceparent, func(offset int64, value []byte) {
 				if origin, ok := l.tracer.ParseOrigin(value); ok {
-					l.add(topicPartition{t.Topic, t.Partitions[j].Partition}, tracedRecord{offset, origin})
+					fetched = append(fetched, tracedRecord{offset: offset, origin: origin})
 				}
 			})
-		}
-	}
-}
-
-func (l *recordTraces) add(p topicPartition, r tracedRecord) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	traced := l.records[p]
-	if traced == nil {
-		if l.records == nil || len(l.records) >= maxTracedPartitions {
-			l.records = map[topicPartition]*tracedRecords{}
-		}
-		traced = new(tracedRecords)
-		l.records[p] = traced
-	}
-	if len(traced.ring) < maxTracedPerPartition {
-		traced.ring = append(traced.ring, r)
-		return
-	}
-	traced.ring[traced.writeIndex] = r
-	traced.writeIndex = (traced.writeIndex + 1) % maxTracedPerPartition
-}
-
-// linkCommit links span to the records between the group's previous commit through this sidecar and r.
-func (l *recordTraces) linkCommit(
-	span *tracing.Span, r *kmsg.OffsetCommitRequest, topicName func([16]byte) (string, bool),
-) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	seen := map[tracing.Origin]bool{}
-	for i := range r.Topics {
-		topic := r.Topics[i].Topic
-		if topic == "" {
-			topic, _ = topicName(r.Topics[i].TopicID)
-		}
-		for _, p := range r.Topics[i].Partitions {
-			at := groupPartition{r.Group, topicPartition{topic, p.Partition}}
-			from := l.committed[at]
-			if _, known := l.committed[at]; !known && len(l.committed) >= maxTracedPositions || l.committed == nil {
-				l.committed = map[groupPartition]int64{}
-			}
-			l.committed[at] = p.Offset
-			if traced := l.records[at.topicPartition]; traced != nil {
-				traced.linkTo(span, from, p.Offset, seen)
+			if len(fetched) > 0 {
+				l.add(topicPartition{t.Topic, t.Partitions[j].Partition}, fetched)
 			}
 		}
 	}
 }
 
-// linkTo links span to the records with offsets in [from, to), newest first.
-func (t *tracedRecords) linkTo(span *tracing.Span, from, to int64, seen map[tracing.Origin]bool) {
-	for i := len(t.ring) - 1; i >= 0 && len(seen) < maxCommitLinks; i-- {
-		r := t.ring[(t.writeIndex+i)%len(t.ring)]
-		if r.offset >= from && r.offset < to && !seen[r.origin] {
-			seen[r.origin] = true
-			span.LinkTo(r.origin)
+// add stores a copy of consecutive records.
+func (l *recordTraces) add(p topicPartition, fetched []tracedRecord) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	known := l.records[p]
+	if l.records == nil || known == nil && len(l.records) >= maxTracedPositions {
+		l.records, l.count = map[topicPartition][]tracedRecord{}, 0
+	}
+	from, to := indexOfOffset(known, fetched[0].offset), indexOfOffset(known, fetched[len(fetched)-1].offset+1)
+	l.records[p] = slices.Replace(known, from, to, fetched...)
+	if l.count += len(fetched) - (to - from); l.count > maxTracedRecords {
+		l.shrink()
+	}
+}
+
+// shrink drops the committed records. If that is not enough, it drops every other record of the largest partitions.
+func (l *recordTraces) shrink() {
+	drop := func(p topicPartition, unwanted func(tracedRecord) bool) {
+		kept := slices.Clone(slices.DeleteFunc(l.records[p], unwanted)) // frees the capacity
+		l.count -= len(l.records[p]) - len(kept)
+		if l.records[p] = kept; len(kept) == 0 {
+			delete(l.records, p)
 		}
 	}
+	for p := range l.records {
+		drop(p, func(r tracedRecord) bool { return r.committed })
+	}
+	for l.count > maxTracedRecords*3/4 {
+		average, i := l.count/len(l.records), 0
+		for p, records := range l.records {
+			if len(records) >= average {
+				drop(p, func(tracedRecord) bool { i++; return i%2 == 0 })
+			}
+		}
+	}
+}
+
+// commit records a group's offsets. It returns the origins of the records since its last commit through this sidecar.
+func (l *recordTraces) commit(group string, offsets []committedOffset) (links []tracing.Origin) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, o := range offsets {
+		at := groupPartition{group, o.topicPartition}
+		from, known := l.committed[at]
+		if l.committed == nil || !known && len(l.committed) >= maxTracedPositions {
+			l.committed = map[groupPartition]int64{}
+		}
+		l.committed[at] = o.offset
+		records := l.records[o.topicPartition]
+		for i := indexOfOffset(records, o.offset) - 1; i >= 0 && records[i].offset >= from; i-- {
+			if records[i].committed = true; len(links) < maxCommitLinks && !slices.Contains(links, records[i].origin) {
+				links = append(links, records[i].origin)
+			}
+		}
+	}
+	return links
 }
 
 // wantsRecords reports whether the slot's response must be decoded for trace contexts.

@@ -378,10 +378,12 @@ func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 	if err != nil {
 		return err
 	}
-	if have := c.in.buffered(); h.APIKey == keyProduce && !noAck { // readWait has read past the transactional id
-		s.turn = c.awaitTxnTurn(h, have[4+h.Length:min(len(have), total)])
+	have := c.in.buffered()
+	body := have[4+h.Length : min(len(have), total)]
+	if h.APIKey == keyProduce && !noAck { // readWait has read past the transactional id
+		s.turn = c.awaitTxnTurn(h, body)
 	}
-	if s.span = c.proxy.traceData(h); noAck {
+	if s.span = c.proxy.traceData(h, body); noAck {
 		s.span.End()
 	}
 	if total > maxRetryBytes || total >= spliceThreshold && r.pinnedToBroker && !r.txn {

@@ -24,6 +24,11 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 	}
 	forced := p.config.Tracer.HasForcedGroups() && slices.ContainsFunc(api.GroupsOf(req), p.config.Tracer.IsForced)
 	span := p.config.Tracer.Request(h.APIKey, parent, api.TraitsOf(req).Heartbeat || topic.ReadsLog(h.APIKey), forced)
+	if p.recordTraces != nil && parent == nil { // also if it is not sampled, so that the next one links only its own
+		for _, origin := range p.recordTraces.commit(p.offsetsOf(req)) {
+			span.LinkTo(origin)
+		}
+	}
 	if !span.Traced() {
 		return span
 	}
@@ -50,9 +55,9 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 	case *kmsg.OffsetCommitRequest:
 		member(r.MemberID, r.Generation)
 		attributes = p.describeCommit(span, attributes, r)
-		if p.recordTraces != nil && parent == nil {
-			p.recordTraces.linkCommit(span, r, p.upstream.TopicName)
-		}
+	case *kmsg.TxnOffsetCommitRequest:
+		member(r.MemberID, r.Generation)
+		attributes = p.describeCommit(span, attributes, r)
 	case *kmsg.SyncGroupRequest:
 		member(r.MemberID, r.Generation)
 	case *kmsg.HeartbeatRequest:
@@ -68,42 +73,82 @@ func (p *Proxy) trace(h wire.RequestHeader, req kmsg.Request, host string, paren
 	return span
 }
 
-// traceData starts the span of a request relayed upstream.
-func (p *Proxy) traceData(h wire.RequestHeader) *tracing.Span {
+// operationTypes are OpenTelemetry's names for the data requests.
+var operationTypes = map[int16]string{
+	keyProduce: "send", keyFetch: "receive", keyShareFetch: "receive", keyShareAcknowledge: "settle",
+}
+
+// traceData starts the span of a request relayed upstream. body is the part of its body that has been read.
+func (p *Proxy) traceData(h wire.RequestHeader, body []byte) *tracing.Span {
 	span := p.config.Tracer.Request(h.APIKey, nil, true, false)
-	if span.Traced() {
-		span.Set(tracing.AttrSystem.String("kafka"), tracing.AttrOperation.String(span.Operation()),
-			tracing.AttrAPIVersion.Int(int(h.APIVersion)), tracing.AttrCorrelation.Int(int(h.CorrelationID)))
-		if h.ClientID != nil {
-			span.Set(tracing.AttrClient.String(*h.ClientID))
+	if !span.Traced() {
+		return span
+	}
+	span.Set(tracing.AttrSystem.String("kafka"), tracing.AttrOperation.String(span.Operation()),
+		tracing.AttrAPIVersion.Int(int(h.APIVersion)), tracing.AttrCorrelation.Int(int(h.CorrelationID)))
+	if h.ClientID != nil {
+		span.Set(tracing.AttrClient.String(*h.ClientID))
+	}
+	if kind := operationTypes[h.APIKey]; kind != "" {
+		span.Set(tracing.AttrOperationType.String(kind))
+		if name := p.nameOfTopic(wire.SoleTopic(h.APIKey, h.APIVersion, body)); name != "" {
+			span.Set(tracing.AttrTopic.String(name))
 		}
 	}
 	return span
 }
 
-// describeCommit appends a commit's attributes. The topic, partition and offset are included only if there is just one.
-func (p *Proxy) describeCommit(
-	span *tracing.Span, attributes []tracing.Attr, r *kmsg.OffsetCommitRequest,
-) []tracing.Attr {
-	partitions := 0
-	for i := range r.Topics {
-		partitions += len(r.Topics[i].Partitions)
+// nameOfTopic returns the name of a topic that a request identifies either way, or "" if it is unknown.
+func (p *Proxy) nameOfTopic(name string, id [16]byte) string {
+	if name == "" {
+		name, _ = p.upstream.TopicName(id)
 	}
-	attributes = append(attributes, tracing.AttrOperationType.String("settle"), tracing.AttrPartitions.Int(partitions))
-	if len(r.Topics) != 1 {
+	return name
+}
+
+type committedOffset struct {
+	topicPartition
+	offset int64
+}
+
+// offsetsOf returns the group and offsets of a plain or transactional commit, and nothing for other requests.
+func (p *Proxy) offsetsOf(req kmsg.Request) (group string, offsets []committedOffset) {
+	switch r := req.(type) {
+	case *kmsg.OffsetCommitRequest:
+		group = r.Group
+		for _, t := range r.Topics {
+			name := p.nameOfTopic(t.Topic, t.TopicID)
+			for _, o := range t.Partitions {
+				offsets = append(offsets, committedOffset{topicPartition{name, o.Partition}, o.Offset})
+			}
+		}
+	case *kmsg.TxnOffsetCommitRequest:
+		group = r.Group
+		for _, t := range r.Topics {
+			name := p.nameOfTopic(t.Topic, t.TopicID)
+			for _, o := range t.Partitions {
+				offsets = append(offsets, committedOffset{topicPartition{name, o.Partition}, o.Offset})
+			}
+		}
+	}
+	return group, offsets
+}
+
+// describeCommit appends a commit's attributes. The topic, partition and offset are included only if there is just one.
+func (p *Proxy) describeCommit(span *tracing.Span, attributes []tracing.Attr, req kmsg.Request) []tracing.Attr {
+	_, offsets := p.offsetsOf(req)
+	attributes = append(attributes, tracing.AttrOperationType.String("settle"), tracing.AttrPartitions.Int(len(offsets)))
+	inOtherTopic := func(o committedOffset) bool { return o.topic != offsets[0].topic }
+	if len(offsets) == 0 || slices.ContainsFunc(offsets, inOtherTopic) {
 		return attributes
 	}
-	topic := r.Topics[0].Topic
-	if topic == "" { // v10 and later use topic ids
-		topic, _ = p.upstream.TopicName(r.Topics[0].TopicID)
+	if req.Key() == int16(kmsg.OffsetCommit) {
+		span.Detail(offsets[0].topic)
 	}
-	span.Detail(topic)
-	attributes = append(attributes, tracing.AttrTopic.String(topic))
-	if partitions == 1 {
-		partition := &r.Topics[0].Partitions[0]
+	attributes = append(attributes, tracing.AttrTopic.String(offsets[0].topic))
+	if len(offsets) == 1 {
 		attributes = append(attributes,
-			tracing.AttrPartition.String(strconv.Itoa(int(partition.Partition))),
-			tracing.AttrOffset.Int64(partition.Offset))
+			tracing.AttrPartition.String(strconv.Itoa(int(offsets[0].id))), tracing.AttrOffset.Int64(offsets[0].offset))
 	}
 	return attributes
 }

@@ -76,7 +76,7 @@ func (c *conn) split(h wire.RequestHeader, r *route, total int) (bool, error) {
 	if !c.reserve(s.retainedBytes) {
 		return true, net.ErrClosed
 	}
-	if s.span = c.proxy.traceData(h); remote == nil {
+	if s.span = c.proxy.traceData(h, nil); remote == nil {
 		if topic.ReadsLog(s.apiKey) {
 			c.markServedLocally()
 		}

@@ -53,7 +53,11 @@ func newCollector(env environment, signal string) (c collector, err error) {
 		}
 		return "OTEL_EXPORTER_OTLP_" + suffix
 	}
-	c.grpc = slices.Contains(env.choices(variable("PROTOCOL"), "http/protobuf", "grpc"), "grpc")
+	protocols := []string{"http/protobuf", "grpc"}
+	if signal == "traces" { // the SDK reads the variable too, but has no JSON for metrics
+		protocols = append(protocols, "http/json")
+	}
+	c.grpc = slices.Contains(environment{env.log.With("signal", signal)}.choices(variable("PROTOCOL"), protocols...), "grpc")
 	from := variable("ENDPOINT")
 	endpoint := getenv(from)
 	u, err := url.Parse(endpoint)

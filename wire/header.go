@@ -99,6 +99,36 @@ func FetchWait(version int16, body []byte) (int32, error) {
 	return r.int32(), r.err
 }
 
+// SoleTopic returns the name or id of the topic from a prefix of a Produce or Fetch request body. Both are zero unless
+// the request lists exactly one topic.
+func SoleTopic(key, version int16, body []byte) (name string, id [16]byte) {
+	const firstWithIDs, lastProduce, lastFetch = 13, 13, 18
+	r := reader{b: body, flexible: flexible(key, version)}
+	switch k := kmsg.Key(key); {
+	case k == kmsg.Produce && version >= 3 && version <= lastProduce:
+		r.skipString(true) // the transactional id
+		r.skip(2 + 4)      // acks and timeout
+	case k == kmsg.Fetch && version >= 4 && version <= lastFetch:
+		if version < 15 {
+			r.skip(4) // the replica id
+		}
+		r.skip(3*4 + 1) // the wait, two sizes and the isolation level
+		if version >= 7 {
+			r.skip(2 * 4) // the session
+		}
+	default:
+		return "", id
+	}
+	switch {
+	case r.partialArrayLen() != 1:
+	case version >= firstWithIDs:
+		copy(id[:], r.bytes(len(id)))
+	default:
+		name = string(r.string(false))
+	}
+	return name, id
+}
+
 // ShareFetchWait returns the maximum wait in milliseconds from a prefix of a ShareFetch request body.
 func ShareFetchWait(version int16, body []byte) (int32, error) {
 	r := reader{b: body, flexible: flexible(78, version)}

@@ -469,3 +469,27 @@ func TestWaitsAreReadFromAPrefix(t *testing.T) {
 		t.Errorf("ShareFetch: %d, %v", wait, err)
 	}
 }
+
+func TestSoleTopicInEveryVersion(t *testing.T) {
+	id := [16]byte{7, 15: 7}
+	for topics := range 3 {
+		produce, fetch := &kmsg.ProduceRequest{TransactionID: new("txn")}, kmsg.NewPtrFetchRequest()
+		for range topics {
+			produce.Topics = append(produce.Topics, kmsg.ProduceRequestTopic{Topic: "t", TopicID: id})
+			fetch.Topics = append(fetch.Topics, kmsg.FetchRequestTopic{Topic: "t", TopicID: id})
+		}
+		for _, req := range []kmsg.Request{produce, fetch} {
+			for version := int16(4); version <= req.MaxVersion(); version++ {
+				req.SetVersion(version)
+				body := req.AppendTo(nil)
+				for n := range len(body) + 1 {
+					name, got := wire.SoleTopic(req.Key(), version, body[:n])
+					found, none := name == "t" || got == id, name == "" && got == [16]byte{}
+					if !found && !none || n == len(body) && found != (topics == 1) {
+						t.Errorf("%d bytes of %T v%d with %d topics: got %q, %x", n, req, version, topics, name, got)
+					}
+				}
+			}
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
@@ -220,6 +222,40 @@ func TestACommitIsLinkedToTheTracesOfItsRecords(t *testing.T) {
 		t.Errorf("linked to %v", traces)
 	}
 	c.await(t, "a fetch", 1, func(s *span) bool { return s.Name == "fetch" })
+}
+
+func TestTransactionalCommitInABacklogIsLinked(t *testing.T) {
+	c := startCollector(t)
+	s := start(t, nil, ephemeral("dev", "--trace-record-links", "--trace-data-ratio", "1")...).sidecar(t)
+	cmdtest.Produce(t, s.Addr(), "orders", 0, 1)
+	cmdtest.CommitAndFetch(t, s.Addr(), "other", "orders", 1) // the sidecar now knows the topic's id
+	var records []*kgo.Record
+	for i := range 8000 {
+		header := kgo.RecordHeader{Key: "traceparent", Value: fmt.Appendf(nil, "00-%032x-%016x-01", i+1, i+1)}
+		records = append(records, &kgo.Record{Topic: "orders", Key: fmt.Append(nil, i), Headers: []kgo.RecordHeader{header}})
+	}
+	if err := cmdtest.Client(t, s.Addr(), kgo.ProducerLinger(100*time.Millisecond)).ProduceSync(t.Context(), records...).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(s.Addr()), kgo.TransactionalID("copier"),
+		kgo.ConsumerGroup("copier"), kgo.ConsumeTopics("orders"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer session.Close()
+	wait.NoError(t, func() error {
+		err := errors.Join(session.PollRecords(t.Context(), 5).Err(), session.Begin())
+		if committed, endErr := session.End(t.Context(), kgo.TryCommit); !committed {
+			return fmt.Errorf("not committed: %v, %v", err, endErr)
+		}
+		return nil
+	})
+	for name, kind := range map[string]string{"produce": "send", "fetch": "receive", "txn_offset_commit": "settle"} {
+		c.await(t, name, 1, func(s *span) bool {
+			return s.Name == name && s.get("messaging.operation.type") == kind &&
+				s.get("messaging.destination.name") == "orders" && (len(s.Links) > 0) == (kind == "settle")
+		})
+	}
 }
 
 func TestTraceRaisesTheRatioOfOneGroup(t *testing.T) {
