@@ -68,7 +68,7 @@ var importRules = map[string]importRule{
 	"coordinator/queue":  {allow: []string{"coordinator/panics", "coordinator/group", "coordinator/ownership", "tracing", kmsg}, deny: []string{"net", "sync"}},
 	"coordinator/ownership/router": {allow: []string{quirks, "coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/queue", "coordinator/ownership/mirror", "coordinator/ownership", "replicate", "internal/phrase", "tracing", kmsg, kerr, uuid},
 		deny: []string{"net", "sync"}},
-	"coordinator/liveness": {allow: []string{"coordinator/group", "coordinator/lag", "coordinator/ownership", "coordinator/report", "internal/phrase", "tracing", kmsg}, deny: []string{"net"}},
+	"coordinator/liveness": {allow: []string{"coordinator/group", "coordinator/lag", "coordinator/ownership", "coordinator/report", "internal/phrase"}, deny: []string{"net"}},
 	"coordinator/lag":      {allow: []string{quirks, "coordinator/panics", "coordinator/group", "replicate", "tracing", kmsg, kerr}, deny: []string{"net"}},
 	"coordinator/report": {allow: []string{quirks, "coordinator/panics", "coordinator/api", "coordinator/group", "coordinator/lag", "coordinator/ownership/mirror", "coordinator/ownership", "internal/phrase", "tracing", kmsg, kerr},
 		deny: []string{"net"}},

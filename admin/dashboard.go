@@ -125,32 +125,17 @@ type groupsPreview struct {
 	Counts map[string]int `json:"counts"`
 }
 
-const crashingSeverity = report.MaxSeverity + 1
-
-// displayedStatus returns a group's status as statusOf in status.js does, and its severity.
-func displayedStatus(g *report.GroupSummary) (string, int) {
-	switch a := g.Activity; {
-	case g.Refused != nil || a == nil || a.Blocked == nil:
-	case a.Blocked.CrashLoop:
-		return "crashing", crashingSeverity
-	case g.Members != 0 && g.Status == "":
-		g = &report.GroupSummary{Status: "stalled"}
-	}
-	return g.Trouble(), g.Severity()
-}
-
 // newGroupsPreview selects the previewRows least healthy groups, in the dashboard's order.
 func newGroupsPreview(all *report.List) groupsPreview {
 	preview := groupsPreview{*all, map[string]int{}}
 	preview.Groups = make([]report.GroupSummary, 0, previewRows)
 	for i := range all.Groups {
-		status, _ := displayedStatus(&all.Groups[i])
-		preview.Counts[status]++
+		preview.Counts[all.Groups[i].Trouble()]++
 	}
 	// The loop ends because there are more than previewRows groups.
-	for severity := crashingSeverity; len(preview.Groups) < previewRows; severity-- {
+	for severity := report.MaxSeverity; len(preview.Groups) < previewRows; severity-- {
 		for i := range all.Groups {
-			if _, s := displayedStatus(&all.Groups[i]); s == severity && len(preview.Groups) < previewRows {
+			if all.Groups[i].Severity() == severity && len(preview.Groups) < previewRows {
 				preview.Groups = append(preview.Groups, all.Groups[i])
 			}
 		}

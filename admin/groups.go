@@ -109,8 +109,8 @@ func WriteGroups(w io.Writer, all *report.List) error {
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprint(t, "GROUP\tSTATE\tSTATUS\tMEMBERS\tPARTITIONS\tLAG\tBEHIND\tHOME\tLAST REBALANCE")
-	groups := worstFirst(all.Groups)
-	if len(groups) > 0 && groups[0].Refused != nil {
+	groups, partial := worstFirst(all.Groups), false
+	if slices.ContainsFunc(groups, func(g report.GroupSummary) bool { return g.Refused != nil }) {
 		fmt.Fprint(t, "\tREFUSED")
 	}
 	fmt.Fprintln(t)
@@ -122,10 +122,14 @@ func WriteGroups(w io.Writer, all *report.List) error {
 		if g.Kind == group.ConsumerType {
 			state += "/consumer"
 		}
-		members, partitions := int64(g.Members), int64(g.Offsets)
+		members, partitions, lag := int64(g.Members), int64(g.Offsets), formatOptional(g.Lag)
+		if report.LagNote(g.Activity) != "" {
+			lag, partial = lag+"+", true
+		}
 		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s",
-			abbreviate(g.Group), state, cmp.Or(g.Status, "-"), formatOptional(&members), formatOptional(&partitions),
-			formatOptional(g.Lag), formatSeconds(g.Behind), formatOwner(g.Home, g.Reason), FormatTime(g.LastRebalance))
+			abbreviate(g.Group), state, cmp.Or(g.Trouble(), report.NotKnown), formatOptional(&members),
+			formatOptional(&partitions), lag, formatSeconds(g.Behind), formatOwner(g.Home, g.Reason),
+			FormatTime(g.LastRebalance))
 		if g.Refused != nil {
 			phrase.Fprintf(t, "\t%s", g.Refused.Summary())
 		}
@@ -133,6 +137,9 @@ func WriteGroups(w io.Writer, all *report.List) error {
 	}
 	if all.More > 0 {
 		phrase.Fprintf(t, "and %d more\n", all.More)
+	}
+	if partial {
+		fmt.Fprintln(t, "\nA lag with + leaves out partitions without a commit.")
 	}
 	writeUnmirrored(t, groups)
 	return t.Flush()
@@ -259,7 +266,7 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 	if !r.Since.IsZero() {
 		state += " since " + FormatTime(r.Since)
 	}
-	status := cmp.Or(r.Status, "not known yet")
+	status := cmp.Or((&report.GroupSummary{Status: r.Status, Activity: r.Activity}).Trouble(), report.NotKnown)
 	if !r.StatusSince.IsZero() {
 		status += " since " + FormatTime(r.StatusSince)
 	}

@@ -97,6 +97,7 @@ type Coordinator struct {
 	upstream   Upstream              // nil if no group can be owned by the upstream cluster
 	refusals   report.RefusalHistory // recently rejected clients
 	lagResults lag.Results           // published by the lag poller
+	groupAdded chan struct{}         // closed to wake that poller; belongs to the event loop
 
 	unanswered       unansweredRequests
 	inputs           chan *Request
@@ -239,6 +240,7 @@ func (c *Coordinator) loop(ctx context.Context) error {
 	for {
 		entries, next := c.nextEntry()
 		c.setTimer()
+		c.wakeLagPoller()
 		select {
 		case <-ctx.Done():
 			return nil

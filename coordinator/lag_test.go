@@ -201,3 +201,15 @@ func TestDeletedTopicIsReportedUntilRecreated(t *testing.T) {
 		}
 	})
 }
+
+func TestPollerSleepsUntilThereIsAGroup(t *testing.T) {
+	withLag(t, lag.Config{MaxPartitions: 100}, func(m *lagHarness) {
+		time.Sleep(time.Minute)
+		last := m.metrics.Groups()
+		if time.Sleep(time.Hour); m.metrics.Groups() != last {
+			m.t.Error("the poller has scanned again")
+		}
+		m.commits(3500)
+		m.first(2 * time.Second)
+	})
+}

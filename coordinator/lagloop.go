@@ -37,3 +37,21 @@ func (l lagLoop) CommitsUpstream(id string) bool {
 func (l lagLoop) FetchUpstreamGroup(ctx context.Context, id string) (group.Overview, bool) {
 	return report.UpstreamOverview(ctx, l.upstream, id)
 }
+
+func (l lagLoop) GroupAdded() (added <-chan struct{}) {
+	l.c.onLoop(func() {
+		if !l.c.state.HasGroups() {
+			l.c.groupAdded = make(chan struct{})
+			added = l.c.groupAdded
+		}
+	})
+	return added
+}
+
+// wakeLagPoller notifies a poller that is waiting for the first group, if there is one now.
+func (c *Coordinator) wakeLagPoller() {
+	if c.groupAdded != nil && c.state.HasGroups() {
+		close(c.groupAdded)
+		c.groupAdded = nil
+	}
+}

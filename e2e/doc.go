@@ -71,8 +71,9 @@
 //
 // "work BOOTSTRAP TOPIC GROUP MODE COMMITS" imitates an application, with the library's default heartbeats, until it
 // is killed. It prints "read MICROS P OFFSET" for each record and then takes 10 ms. COMMITS is auto, or batch to commit
-// 300 ms after each batch of up to 50 records; the Python drivers also have record. A record with the value crash, hang
-// or retry makes it do that, if the driver supports it. The kafka-go driver has only this subcommand.
+// 300 ms after each batch of up to 50 records; the Python drivers also have record. A record with the value crash, hang,
+// retry or unsubscribe makes it do that, if the driver supports it. librdkafka reads E2E_MAX_POLL_MS. The kafka-go
+// driver has only this subcommand.
 //
 // "hang BOOTSTRAP TOPIC GROUP" (librdkafka only) joins the group, reads a few records, prints "hangs" and stops
 // polling.

@@ -25,6 +25,8 @@ type clientRegistry struct {
 type clientState struct {
 	memberConns, otherConns int // open connections with and without member requests
 	closes                  recentCloses
+	pollInterval            time.Duration // of its last join without a member id
+	librdkafka              bool
 	sawConsumers            bool // the consumer protocol was advertised on one of its connections
 }
 
@@ -49,6 +51,15 @@ func (r *clientRegistry) opened(reg *registration, key clientKey, now time.Time)
 	}
 	reg.key, reg.since, reg.registered = key, now, true
 	r.clients[key].otherConns++
+}
+
+// update changes the state of a client, if it is connected.
+func (r *clientRegistry) update(key clientKey, change func(*clientState)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if client := r.clients[key]; client != nil {
+		change(client)
+	}
 }
 
 // observe records a group request. For a join, it returns the sessions of the group's members that departed before this

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -28,14 +29,19 @@ type ownMember struct {
 	cutOff  bool      // since heardAt, the sidecar has closed one of its client's connections
 	stays   bool      // it is static or part of Kafka Streams, and so means to keep its place when it exits
 	kip848  bool
+	*memberProgress
 }
 
 // noteMember updates the list of members from a group request.
 func (r *clientRegistry) noteMember(client clientKey, session core.Session, req kmsg.Request) {
 	var key memberKey
 	m := ownMember{client: client, session: session}
+	var pollInterval time.Duration
 	switch req := req.(type) {
+	case *kmsg.OffsetCommitRequest:
+		r.noteCommit(req)
 	case *kmsg.JoinGroupRequest:
+		pollInterval = millis(req.RebalanceTimeoutMillis)
 		isStreams := func(p kmsg.JoinGroupRequestProtocol) bool { return p.Name == quirks.StreamsAssignor }
 		key = memberKey{req.Group, req.MemberID}
 		m.stays = req.InstanceID != nil || slices.ContainsFunc(req.Protocols, isStreams)
@@ -45,6 +51,10 @@ func (r *clientRegistry) noteMember(client clientKey, session core.Session, req 
 		key, m.stays = memberKey{req.Group, req.MemberID}, req.InstanceID != nil
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		key, m.stays, m.kip848 = memberKey{req.Group, req.MemberID}, req.InstanceID != nil, true
+		pollInterval = millis(req.RebalanceTimeoutMillis)
+	}
+	if key.id == "" && pollInterval > 0 { // a static member sends no other join
+		r.update(client, func(s *clientState) { s.pollInterval = pollInterval })
 	}
 	if key.id == "" || len(key.group)+len(key.id)+len(client.id) > maxMemberBytes {
 		return
@@ -54,6 +64,14 @@ func (r *clientRegistry) noteMember(client clientKey, session core.Session, req 
 	old, known := r.members[key]
 	// After a restart of the sidecar, only the client id shows Kafka Streams.
 	m.heardAt, m.stays = time.Now(), m.stays || old.stays || quirks.IsStreamsClient(client.id)
+	if m.memberProgress = old.memberProgress; !known {
+		m.memberProgress = r.newProgress(key.group, client, session)
+	}
+	if joins, _ := api.Joins(req); joins {
+		m.pollInterval, m.polledAt, m.exit = pollInterval, m.heardAt, noExit
+	} else if m.exit == superseded {
+		m.exit = noExit
+	}
 	if !known && len(r.members) == maxOwnMembers {
 		for other := range r.members {
 			delete(r.members, other)
@@ -63,18 +81,27 @@ func (r *clientRegistry) noteMember(client clientKey, session core.Session, req 
 	r.members[key] = m
 }
 
-// noteResponse forgets the members that an answered request has removed. An unanswered one is dropped with its client.
+// noteResponse marks the members that an answered request has removed. An unanswered one is dropped with its client.
 func (r *clientRegistry) noteResponse(req kmsg.Request) {
 	switch req := req.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		if req.MemberEpoch < 0 {
-			r.forgetMember(memberKey{req.Group, req.MemberID})
+			r.noteLeave(memberKey{req.Group, req.MemberID}, nil)
 		}
 	case *kmsg.LeaveGroupRequest:
-		r.forgetMember(memberKey{req.Group, req.MemberID})
+		r.noteLeave(memberKey{req.Group, req.MemberID}, nil)
 		for _, leaving := range req.Members {
-			r.forgetMember(memberKey{req.Group, leaving.MemberID})
+			r.noteLeave(memberKey{req.Group, leaving.MemberID}, leaving.Reason)
 		}
+	}
+}
+
+func (r *clientRegistry) noteLeave(key memberKey, reason *string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if m, known := r.members[key]; known && !m.hasLeft() {
+		m.exit, m.heardAt = exitFor(reason), time.Now()
+		r.members[key] = m
 	}
 }
 
@@ -87,7 +114,7 @@ func (r *clientRegistry) forgetMember(key memberKey) {
 // disconnectMembers updates the list of members after a connection has closed. The caller holds mu.
 func (r *clientRegistry) disconnectMembers(client clientKey, session core.Session, byClient bool, now time.Time) {
 	for key, m := range r.members {
-		if m.isOutdated(now) {
+		if m.isOutdated(now) || m.hasLeft() && m.session == session {
 			delete(r.members, key)
 		} else if m.client == client {
 			if m.session == session {
@@ -112,7 +139,7 @@ func (r *clientRegistry) abandonedMembers(now time.Time) map[memberKey]ownMember
 	defer r.mu.Unlock()
 	abandoned := map[memberKey]ownMember{}
 	for key, m := range r.members {
-		if r.clients[m.client] == nil && !m.cutOff && !m.stays && !m.isOutdated(now) {
+		if r.clients[m.client] == nil && !m.cutOff && !m.stays && !m.hasLeft() && !m.isOutdated(now) {
 			abandoned[key] = m
 		}
 	}
@@ -125,20 +152,9 @@ func (r *clientRegistry) silences(now time.Time) core.Silences {
 	defer r.mu.Unlock()
 	silences := core.Silences{}
 	for key, m := range r.members {
-		silences[core.HashMember(key.group, key.id)] = now.Sub(m.heardAt)
-	}
-	return silences
-}
-
-// Members returns the ids of the members that are connected to this sidecar, by group. It may include former ids.
-func (p *Proxy) Members() map[string][]string {
-	p.clients.mu.Lock()
-	defer p.clients.mu.Unlock()
-	ids := map[string][]string{}
-	for key, m := range p.clients.members {
-		if m.session != (core.Session{}) {
-			ids[key.group] = append(ids[key.group], key.id)
+		if !m.hasLeft() {
+			silences[core.HashMember(key.group, key.id)] = now.Sub(m.heardAt)
 		}
 	}
-	return ids
+	return silences
 }

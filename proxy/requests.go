@@ -341,6 +341,7 @@ func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) err
 	if req, ok := (request{RequestHeader: h, frame: frame[4:]}).decode().(*kmsg.ApiVersionsRequest); ok {
 		if first := !c.librdkafka.Swap(quirks.IsLibrdkafka(req)); first && quirks.IsLibrdkafka(req) {
 			c.unusedBy.Store(new(c.registration.key))
+			c.proxy.clients.update(c.registration.key, func(s *clientState) { s.librdkafka = true })
 		}
 	}
 	info := c.versionInfo()

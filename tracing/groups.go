@@ -45,9 +45,26 @@ type GroupActivity struct {
 	Blocked  *Blocked `json:"blocked,omitempty"`
 	// Losses are the times, in Unix milliseconds, of the last scans that found a member replaced at a stuck offset.
 	Losses []int64 `json:"losses_ms,omitempty"`
+
+	Uncommitted    Uncommitted `json:"uncommitted,omitzero"`
+	Backlog        bool        `json:"backlog,omitempty"`          // the group's commits leave old records unread
+	CatchUpSeconds float64     `json:"catch_up_seconds,omitempty"` // until that ends, at the current rates
 }
 
-// Rates says how fast a group's committed offsets and the ends of the same partitions advance, per second.
+// Uncommitted counts what a total lag leaves out: the partitions that have records but no committed offset.
+type Uncommitted struct {
+	Partitions int   `json:"partitions"`
+	Records    int64 `json:"records"`
+}
+
+// Add counts a partition n times, unless it has no records.
+func (u *Uncommitted) Add(n int, records int64) {
+	if records > 0 {
+		u.Partitions, u.Records = u.Partitions+n, u.Records+int64(n)*records
+	}
+}
+
+// Rates says how fast a group's committed offsets and the ends of its partitions advance, per second.
 type Rates struct {
 	Consumed float64 `json:"consumed"`
 	Produced float64 `json:"produced"`

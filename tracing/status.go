@@ -13,7 +13,7 @@ const (
 	StatusMoving                    // consuming, with steady or shrinking lag
 	StatusPaused                    // paused by an operator
 	StatusBehind                    // consuming, with growing lag
-	StatusUncommitted               // assigned to a member that has never committed in it
+	StatusUncommitted               // assigned to a member that has committed no progress
 	StatusUnread                    // has records, but no assigned member and no commits
 	StatusStalled                   // assigned and has records, but the offset does not advance
 )

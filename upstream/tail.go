@@ -4,24 +4,28 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Fetch limits for Tails. A transaction control record takes 78 bytes, so a longer tail contains data records.
+// Fetch limits for Tails. A broker exceeds them for one batch in each response.
 const (
-	maxTailPartitionBytes = 16 << 10 // per partition
+	maxTailPartitionBytes = 64 << 10 // per partition
 	maxTailFetchBytes     = 4 << 20
 )
 
-// Tails reads partitions of a topic from the given offsets to their ends. For each, it calls yield with the end offset
-// and the offset after the last record that a read-committed consumer would receive, which is the starting offset if
-// there is none. The two differ when a log ends in control records or aborted records. Partitions that are unknown, or
-// whose tail is too long to read, are skipped.
+// Tails fetches once from partitions of a topic. For each, it calls yield with the offsets and timestamps of the records
+// that a read_committed consumer would receive, and with the offset at which to continue. That is the starting offset at
+// the end of the log or at an open transaction. Partitions that fail or do not fit into the response are skipped.
+//
+// If the sidecar may not read the topic, or cannot decode it, every offset is assumed to hold a record.
 func (c *Client) Tails(
-	ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64),
+	ctx context.Context, topic string, from map[int32]int64,
+	yield func(partition int32, records iter.Seq2[int64, time.Time], next int64),
 ) error {
 	metadataReq := kmsg.NewPtrMetadataRequest()
 	metadataReq.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
@@ -59,8 +63,8 @@ func (c *Client) Tails(
 		for _, t := range response.(*kmsg.FetchResponse).Topics {
 			for i := range t.Partitions {
 				p := &t.Partitions[i]
-				if after, reachedEnd := parseTail(p, from[p.Partition]); reachedEnd {
-					yield(p.Partition, after, p.HighWatermark)
+				if records, next, ok := parseTail(p, from[p.Partition]); ok {
+					yield(p.Partition, records, next)
 				}
 			}
 		}
@@ -68,16 +72,21 @@ func (c *Client) Tails(
 	return err
 }
 
-// parseTail returns the offset after the last committed record at or after from, and whether the fetch reached the end
-// of the log.
-func parseTail(p *kmsg.FetchResponseTopicPartition, from int64) (after int64, reachedEnd bool) {
-	if kerr.ErrorForCode(p.ErrorCode) != nil {
-		return 0, false
+// parseTail returns the result of Tails for one partition, or false if there is none.
+func parseTail(p *kmsg.FetchResponseTopicPartition, from int64) (_ iter.Seq2[int64, time.Time], next int64, ok bool) {
+	if p.ErrorCode != 0 && p.ErrorCode != kerr.TopicAuthorizationFailed.Code {
+		return nil, 0, false
 	}
 	options := kgo.ProcessFetchPartitionOpts{Partition: p.Partition, Offset: from, IsolationLevel: kgo.ReadCommitted()}
 	fetched, next := kgo.ProcessFetchPartition(options, p, decompressor, nil)
-	if after = from; len(fetched.Records) > 0 {
-		after = fetched.Records[len(fetched.Records)-1].Offset + 1
+	if fetched.Err != nil {
+		fetched.Records, next = []*kgo.Record{{Offset: from}}, from+1
 	}
-	return after, fetched.Err == nil && next >= p.HighWatermark
+	return func(yield func(int64, time.Time) bool) {
+		for _, r := range fetched.Records {
+			if !yield(r.Offset, r.Timestamp) {
+				return
+			}
+		}
+	}, next, next > from || p.LastStableOffset >= 0 && from >= p.LastStableOffset
 }

@@ -4,11 +4,10 @@ import { withCommands } from '/dashboard/command.js'
 import { rebalanceItems, rejectionItems } from '/dashboard/events.js'
 import { barWidth, count, duration, number, sum, time } from '/dashboard/format.js'
 import { recordsButton, recordsPanel } from '/dashboard/records.js'
-import { badge, rank, worst } from '/dashboard/status.js'
+import { badge, rank, totalLag, worst } from '/dashboard/status.js'
 
 const maxPartitions = 1000 // per topic
 const minBarScale = 100 // records, so that a lag of 1 does not fill its bar
-const minStuckSeconds = 30
 
 const section = (title, ...children) => [el('h3', {}, title), ...children]
 // fold renders a collapsed list. An empty one is hidden but keeps its place, so that the others stay expanded.
@@ -18,10 +17,10 @@ const listItems = lines => lines?.map(line => el('li', {}, line))
 // swatch renders the colour of the member with index i, or an empty box for no member.
 const swatch = i => el('i', { className: i == null ? 'unassigned' : 'colour' + i % 12 })
 
-// isStuck reports whether a partition is stalled, or has been failing for too short a time to have that status.
+// isStuck reports whether a partition is stalled, or its next record may be the reason why it is not advancing.
 const isStuck = (g, o) => o.status === 'stalled' || g.stuck?.some(s =>
   s.topic === o.topic && s.partition === o.partition && s.offset === o.offset &&
-  (s.lost_owners > 0 || o.status !== 'unread' && Date.parse(g.now) - Date.parse(s.since) >= minStuckSeconds * 1000))
+  (s.lost_owners > 0 || ['overdue', 'last_record'].includes(s.cause) || o.status === 'uncommitted'))
 
 // groupSections renders a report. It calls render when a partition is expanded or collapsed.
 export function groupSections(g, render) {
@@ -85,9 +84,9 @@ function topicSection(g, name, offsets, owners, maxLag, render) {
   const order = o => Math.min(rank(o.status), rank(expandable.has(o) ? 'uncommitted' : 'behind'))
   const rows = offsets.toSorted((a, b) => order(a) - order(b)).slice(0, maxPartitions).flatMap(row)
   const headings = columns.map(([text, className]) => el('th', { scope: 'col', role: 'columnheader', className }, text))
-  const lag = sum(offsets.map(o => o.lag))
+  const lag = sum(offsets.map(o => o.lag)), omitted = offsets.filter(o => o.offset < 0 && o.end > (o.start ?? 0)).length
   const out = section(
-    el('span', {}, name, ' ', lag == null ? '' : el('span', { className: 'muted' }, `lag\u00a0${number(lag)}`)),
+    el('span', {}, name, ' ', lag == null ? '' : el('span', { className: 'muted' }, 'lag\u00a0', totalLag(lag, omitted))),
     el('table', { className: 'partitions', role: 'table', ariaLabel: 'Partitions of ' + name },
       el('thead', { role: 'rowgroup' }, el('tr', { role: 'row' }, ...headings)),
       el('tbody', { role: 'rowgroup' }, ...rows)))

@@ -2,7 +2,7 @@
 import { $, el, setChildren, setText } from '/dashboard/dom.js'
 import { command } from '/dashboard/command.js'
 import { duration, number, rate, sum, time } from '/dashboard/format.js'
-import { badge, causeOf, rank, statuses, statusOf } from '/dashboard/status.js'
+import { badge, causeOf, label, rank, statuses, statusOf, totalLag } from '/dashboard/status.js'
 import { sparkline } from '/dashboard/trend.js'
 
 const pageSize = 25
@@ -22,7 +22,7 @@ export function showGroups(newGroups, newOverview) {
 }
 
 // headline summarizes the worst problem. counts holds the number of groups per status.
-function headline(counts, total) {
+function headline(counts, total, backlogs) {
   if (overview.upstream.error) return 'Upstream cluster is unreachable'
   const problem = statuses.find((status, i) => status.singular && counts[i])
   if (problem) {
@@ -32,10 +32,12 @@ function headline(counts, total) {
     if (unhealthy > n) return `${number(unhealthy)} of ${number(total)} groups need attention`
     return `${number(n)} of ${number(total)} groups ${n === 1 ? problem.singular : problem.plural}`
   }
+  if (backlogs && total === 1) return 'The only group has a backlog'
+  if (backlogs) return `${number(backlogs)} of ${number(total)} groups ${backlogs === 1 ? 'has' : 'have'} a backlog`
   const known = total - counts[statuses.length - 1]
   if (!total) return 'No groups yet'
   if (!known) return total === 1 ? '1 group' : `${number(total)} groups`
-  if (known < total) return `${number(known)} of ${number(total)} groups healthy, ${number(total - known)} unknown`
+  if (known < total) return `${number(known)} of ${number(total)} groups healthy, ${number(total - known)} ${label('')}`
   return total === 1 ? 'The only group is healthy' : `All ${number(total)} groups are healthy`
 }
 
@@ -54,7 +56,7 @@ function updateRow(g) {
     cell('health', badge(statusOf(g))),
     cell('cause', cause && el('div', { title: cause }, cause, ' ', el('small', {}, since))),
     cell('trend', sparkline(g.activity)),
-    cell('num total', number(g.lag)),
+    cell('num total', totalLag(g.lag, g.activity?.uncommitted?.partitions)),
     cell('num wide', duration(g.behind_seconds && Math.round(g.behind_seconds))),
     cell('num consumed', rate(g.activity?.rates?.consumed)),
     cell('num produced', rate(g.activity?.rates?.produced)),
@@ -80,14 +82,14 @@ function filterAndSort(all, query) {
 }
 
 function filterButton(i, n) {
-  const label = statuses[i].name || 'unknown'
+  const { name } = statuses[i]
   const onclick = () => {
     statusFilter = statusFilter === i ? null : i
     rowLimit = pageSize
     render()
   }
-  const props = { type: 'button', className: 'status ' + label, title: statuses[i].help }
-  return el('button', { ...props, ariaPressed: statusFilter === i, onclick }, `${number(n)} ${label}`)
+  const props = { type: 'button', className: 'status ' + (name || 'unknown'), title: statuses[i].help }
+  return el('button', { ...props, ariaPressed: statusFilter === i, onclick }, `${number(n)} ${label(name)}`)
 }
 
 function renderRows(all, matches) {
@@ -105,7 +107,7 @@ function render() {
   const all = groups.groups ?? [], query = $('filter').value.trim().toLowerCase(), total = all.length + groups.more
   const counts = statuses.map(s => groups.counts?.[s.name] ?? 0) // present in a preview, which has only some groups
   if (!groups.counts) for (const g of all) counts[rank(statusOf(g))]++
-  setText($('headline'), headline(counts, total))
+  setText($('headline'), headline(counts, total, all.filter(g => g.activity?.backlog).length))
   $('headline').className = overview.upstream.error ? 'stalled' : statuses.find((_, i) => counts[i])?.name ?? ''
   if (statusFilter != null && !counts[statusFilter]) statusFilter = null
   const anyKnown = counts.slice(0, -1).some(n => n)

@@ -1,6 +1,6 @@
 // The statuses of groups and partitions, and their causes.
 import { el } from '/dashboard/dom.js'
-import { count } from '/dashboard/format.js'
+import { count, duration, number } from '/dashboard/format.js'
 
 // Group statuses, worst first. Only the unhealthy ones have wording for the headline.
 export const statuses = [
@@ -9,11 +9,11 @@ export const statuses = [
   { name: 'refused', singular: 'is rejecting clients', plural: 'are rejecting clients',
     help: "A client's requests to join, commit or fetch offsets keep being rejected." },
   { name: 'stalled', singular: 'is stalled', plural: 'are stalled',
-    help: 'A member is assigned and there are unread records, but the committed offset is not advancing.' },
+    help: 'A member was making progress, but records are waiting and the committed offset is not advancing.' },
   { name: 'unread', singular: 'has lag but no consumer', plural: 'have lag but no consumer',
     help: 'There are unread records, and no member is consuming them.' },
-  { name: 'uncommitted', singular: 'has never committed', plural: 'have never committed',
-    help: 'A member is assigned but has never committed an offset.' },
+  { name: 'uncommitted', singular: 'commits no progress', plural: 'commit no progress',
+    help: 'A member is assigned but has not committed any progress.' },
   { name: 'behind', singular: 'is falling behind', plural: 'are falling behind',
     help: 'Records arrive faster than they are consumed.' },
   { name: 'unmirrored', singular: 'is not mirrored', plural: 'are not mirrored',
@@ -28,18 +28,23 @@ const ranks = new Map(statuses.map((status, i) => [status.name, i]))
 // rank returns the index of a status in statuses. Lower is worse.
 export const rank = name => ranks.get(name ?? '') ?? statuses.length - 1
 export const worst = names => statuses[names.reduce((r, name) => Math.min(r, rank(name)), statuses.length - 1)].name
-// statusOf returns the status to display for a group.
+// statusOf returns the status to display for a group, as GroupSummary.Trouble does for the commands.
 export function statusOf(group) {
   if (group.refused) return 'refused'
   if (group.activity?.blocked?.crash_loop) return 'crashing'
-  if (group.activity?.blocked && group.members && !group.status) return 'stalled'
   return group.unmirrored ? worst([group.status, 'unmirrored']) : group.status
 }
 
+export const label = name => name || 'not known yet'
+
 export function badge(name) {
-  const status = statuses[rank(name)], label = status.name || 'unknown'
-  return el('span', { className: 'status ' + label, title: status.help }, label)
+  const status = statuses[rank(name)]
+  return el('span', { className: 'status ' + (status.name || 'unknown'), title: status.help }, label(status.name))
 }
+
+// totalLag renders a total, and marks one that leaves out some partitions without a commit.
+export const totalLag = (lag, omitted) => lag == null || !omitted ? number(lag)
+  : el('span', { title: `Leaves out ${count(omitted, 'partition')} without a commit` }, number(lag) + '+')
 
 const where = b => b.partitions > 1 ? count(b.partitions, 'partition') : `${b.topic}-${b.partition}`
 
@@ -51,10 +56,13 @@ export function causeOf(g) {
     case 'refused': return `A client failed ${g.refused.asked}: ${g.refused.why}`
     case 'stalled': return blocked ? `No progress on ${where(blocked)}` : 'No progress'
     case 'unread': return g.members ? 'Partitions have no consumer' : 'No consumer running'
-    case 'uncommitted': return 'Nothing was ever committed'
+    case 'uncommitted': return 'No progress was committed'
     case 'behind': return 'Slower than producers'
     case 'unmirrored': return `Not mirrored: ${g.unmirrored}`
     case 'paused': return 'Paused by an operator'
-    default: return /Rebalance|Reconciling|Assigning/.test(g.state) ? 'Rebalancing' : ''
   }
+  if (/Rebalance|Reconciling|Assigning/.test(g.state)) return 'Rebalancing'
+  if (blocked) return `No progress on ${where(blocked)}`
+  if (g.activity?.catch_up_seconds) return `Catching up, in about ${duration(g.activity.catch_up_seconds)}`
+  return g.activity?.backlog ? 'Has a backlog' : ''
 }

@@ -2,12 +2,12 @@
 import { el } from '/dashboard/dom.js'
 import { withCommands } from '/dashboard/command.js'
 import { duration, number, rate, sum, time } from '/dashboard/format.js'
-import { badge, statusOf } from '/dashboard/status.js'
+import { badge, statusOf, totalLag } from '/dashboard/status.js'
 
 // groupStatus renders a report's status and how long it has lasted.
 export function groupStatus(g) {
-  const status = statusOf({ activity: g.activity, members: g.members?.length, status: g.status_outdated ? '' : g.status })
-  return status ? [badge(status), ' ', g.status_since && time(g.status_since, true)] : []
+  const status = statusOf({ activity: g.activity, status: g.status_outdated ? '' : g.status })
+  return status || !g.status_outdated ? [badge(status), ' ', g.status_since && time(g.status_since, true)] : []
 }
 
 export const verdict = g => [el('p', { className: 'verdict' }, g.verdict || g.summary), el('p', {}, g.evidence)]
@@ -25,7 +25,7 @@ export function nextSteps(g) {
 export function keyNumbers(g) {
   const offsets = g.offsets ?? [], ages = offsets.map(o => o.behind_seconds).filter(age => age != null)
   return Object.entries({
-    Lag: number(sum(offsets.map(o => o.lag))),
+    Lag: totalLag(sum(offsets.map(o => o.lag)), g.activity?.uncommitted?.partitions),
     Behind: duration(ages.length ? Math.round(Math.max(...ages)) : null),
     Consumed: rate(g.activity?.rates?.consumed),
     Produced: rate(g.activity?.rates?.produced),

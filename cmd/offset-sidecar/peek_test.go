@@ -10,6 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -88,6 +89,29 @@ func TestPlanDoesNotWaitForRecords(t *testing.T) {
 	})
 	(&liveGroup{t: t}).expect("seek g --topic t:0 --to 7 --bootstrap "+kafka.Addrs()[0], exit.OK,
 		"Cannot show the records to skip in t-0", "1 offset to change")
+}
+
+func TestDeletedRecordsAreNeitherLagNorPeeked(t *testing.T) {
+	t.Parallel()
+	kafka := cmdtest.Kafka(t, "", devkafka.DataLimit)
+	err := kafka.Cluster.CreateTopic("t", 12, nil)
+	producer := cmdtest.Client(t, kafka.Addrs()[0], kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
+	for p := int32(0); p < 12 && err == nil; p++ {
+		err = producer.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Partition: p}).FirstErr()
+		if err == nil && p < 11 {
+			err = kafka.Cluster.DeleteRecords("t", p, 1)
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, s := run(t, t.TempDir(), kafka.Addrs(), "--upstream-offsets", "off", "--lag-every", "100ms")
+	commit(t, s.Addr(), "t", 0, "g")
+	g := &liveGroup{t: t, env: []string{"OFFSET_SIDECAR_LISTEN=" + s.Addr(), "OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}}
+	assertLacks(t, g.expect("peek g", exit.OK, "t-11: "), "t-0")
+	g.expect("describe g", exit.OK, `t +0 +0 +1 +0 `)
+	want := regexp.MustCompile(`(?s) 0\+ .*leaves out partitions without a commit`)
+	wait.For(t, "the total is marked", func() bool { return want.MatchString(g.expect("list", exit.OK)) })
 }
 
 func TestPeekPrefersPartitionsThatHaveJustStopped(t *testing.T) {

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
@@ -30,7 +29,18 @@ func (a *consumerActivity) addTo(d *MemberDescription) {
 // about that long.
 func (a *consumerActivity) exceededPollInterval(now time.Time, interval time.Duration, reason string) bool {
 	if reason != "" {
-		return strings.Contains(reason, "poll timeout") // AbstractCoordinator.HeartbeatThread
+		return quirks.IsPollTimeout(reason)
 	}
 	return now.Sub(a.lastPoll) >= max(interval-quirks.AutoCommitDelay, interval/2)
+}
+
+// ConnectedMember is what a sidecar has seen of a current or former group member whose connection is still open.
+type ConnectedMember struct {
+	ID        string
+	PolledAt  time.Time // its last join or commit
+	Committed bool      // it has committed offsets
+	Advanced  bool      // one of them was higher than an earlier one
+	// DoubtfulAfter is set if the member may have stopped on purpose. It has hung only if records were waiting by then.
+	DoubtfulAfter time.Time
+	Finished      bool // if it is no longer in the group, it has left in order or rejoined with another id
 }

@@ -104,7 +104,7 @@ func (c *classicGroup) info() groupInfo {
 func (c *classicGroup) eachMember() iter.Seq[memberInfo] {
 	return func(yield func(memberInfo) bool) {
 		for _, m := range c.members {
-			if !yield(memberInfo{&m.identity, m.metadata(c.protocolName()), m.assignment}) {
+			if !yield(memberInfo{&m.identity, m.metadata(c.protocolName()), m.assignment, m.firstCommit}) {
 				return
 			}
 		}

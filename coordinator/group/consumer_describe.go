@@ -44,7 +44,7 @@ func (n *consumerGroup) info() groupInfo {
 func (n *consumerGroup) eachMember() iter.Seq[memberInfo] {
 	return func(yield func(memberInfo) bool) {
 		for _, m := range n.sortedMembers() {
-			if !yield(memberInfo{identity: &m.identity, assignment: n.classicAssignment(m, m.owned())}) {
+			if !yield(memberInfo{&m.identity, nil, n.classicAssignment(m, m.owned()), m.firstCommit}) {
 				return
 			}
 		}

@@ -23,8 +23,9 @@ type groupInfo struct {
 // memberInfo is the basic state of a member of any group type.
 type memberInfo struct {
 	*identity
-	metadata   []byte // its join metadata for the selected protocol
-	assignment []byte // for consumers, a ConsumerProtocolAssignment
+	metadata    []byte // its join metadata for the selected protocol
+	assignment  []byte // for consumers, a ConsumerProtocolAssignment
+	firstCommit time.Time
 }
 
 // Activity is a member's current activity.
@@ -141,7 +142,7 @@ type OffsetDescription struct {
 	Behind *float64 `json:"behind_seconds"`
 	// NothingUntil is a log end offset up to which there is nothing to consume, for example because only transaction
 	// markers follow the committed offset. Without a committed offset, it means that no record has arrived since the
-	// first poll. It applies only while the log still ends there.
+	// first poll, if the log still ends there.
 	NothingUntil int64 `json:"nothing_until,omitempty"`
 	// Status is the group's progress in this partition (a tracing.Status), or empty if not known yet. StatusSince is
 	// set if the status is worse than moving.

@@ -13,6 +13,7 @@ type Overview struct {
 	State, ProtocolType, Protocol string
 	Commits                       uint32 // offsets committed since activation
 	Unprotected                   bool   // it lacks its upstream claim; set by the caller
+	ChangedAt                     int64  // Unix milliseconds of the last change of state; unknown unless positive
 	Pauses                        Pauses
 	Seeks                         []Seek // sorted by partition
 	Members                       []OverviewMember
@@ -24,6 +25,7 @@ type Overview struct {
 type OverviewMember struct {
 	ID, ClientID, ClientHost string
 	Assignment               []byte // as encoded by the leader; must not be modified
+	FirstCommit              int64  // Unix milliseconds of its first commit since activation; none unless positive
 }
 
 // OverviewOffset is a committed offset.
@@ -50,6 +52,9 @@ func (s *State) Walk() *Walk {
 	w.idValue = reflect.ValueOf(&w.id).Elem()
 	return w
 }
+
+// HasGroups reports whether a Walk would return any id.
+func (s *State) HasGroups() bool { return len(s.groups)+len(s.table(OwnerRecord)) > 0 }
 
 // Next returns the next id, in no particular order. ok is false when there are no more.
 func (w *Walk) Next() (id string, ok bool) {
@@ -82,13 +87,15 @@ func (s *State) Overview(id string, topics Topics) (o Overview, ok bool) {
 		ProtocolType: info.protocolType,
 		Protocol:     info.protocol,
 		Commits:      g.commitCount,
+		ChangedAt:    info.stateTimestamp,
 		captured:     s.captureOffsets(g, topics),
 	}
 	if c := s.controls[id]; c != nil {
 		o.Pauses, o.Seeks = c.Pauses, slices.Clone(c.Seeks)
 	}
 	for member := range m.eachMember() {
-		o.Members = append(o.Members, OverviewMember{member.id, member.clientID, member.clientHost, member.assignment})
+		o.Members = append(o.Members, OverviewMember{member.id, member.clientID, member.clientHost, member.assignment,
+			member.firstCommit.UnixMilli()})
 	}
 	return o, true
 }

@@ -31,20 +31,23 @@ type activity struct {
 	scannedAt time.Time
 	trend     []int64
 	losses    []int64
-	totals    []totals  // of consecutive scans that can be compared, oldest first
-	movedAt   time.Time // when the offsets last advanced without members
+	totals    []totals       // of consecutive scans that can be compared, oldest first
+	rates     *tracing.Rates // nil if unknown
+	movedAt   time.Time      // when the offsets last advanced without members
 }
 
-// totals sums a group's committed offsets, and the end offsets of the same partitions, in one scan.
+// totals sums a group's committed offsets, and the end offsets of its partitions, in one scan.
 type totals struct {
 	position
-	partitions uint64 // hash of the set of partitions; 0 if it is empty
+	partitions uint64 // hash of the partitions whose offsets are summed; 0 if there are none
+	logs       uint64 // the same for the end offsets
 	soughtAt   int64  // when a live seek last made progress
+	commitGap  int64  // the longest of the partitions in which records wait
 	hasMembers bool
 }
 
 // recordActivity adds this scan to a group's activity and returns the result, or nil if there is nothing to report.
-func (r *scan) recordActivity(o *group.Overview, g *tracing.Group) *tracing.GroupActivity {
+func (r *scan) recordActivity(o *group.Overview, g *tracing.Group) *activity {
 	lag, known := int64(0), false
 	for i := range g.Topics {
 		lag, known = lag+g.Topics[i].Lag, known || g.Topics[i].LagKnown
@@ -59,13 +62,35 @@ func (r *scan) recordActivity(o *group.Overview, g *tracing.Group) *tracing.Grou
 	}
 	a.addLag(lag, r.now)
 	a.addTotals(r.totalsOf(o), r.now)
+	a.scannedAt = r.now
+	return a
+}
+
+// summarize returns the activity of a group that has been judged.
+func (r *scan) summarize(a *activity, o *group.Overview, g *tracing.Group) *tracing.GroupActivity {
 	if r.lostOwner(o.ID) {
 		a.losses = appendBounded(a.losses, r.now.UnixMilli(), maxLosses)
 	}
-	a.scannedAt = r.now
-	out := &tracing.GroupActivity{LagTrend: a.trend, Rates: a.rates(), Losses: a.losses}
+	out := &tracing.GroupActivity{LagTrend: a.trend, Rates: a.rates, Losses: a.losses}
 	lostRecently := len(a.losses) > 0 && r.now.Sub(time.UnixMilli(a.losses[len(a.losses)-1])) < maxRestartDelay
 	out.Blocked = findBlocked(r.progress[o.ID], lostRecently)
+	for i := range g.Topics {
+		stored := r.stored[g.Topics[i].Name]
+		out.Uncommitted.Partitions += stored.Partitions
+		out.Uncommitted.Records += stored.Records
+	}
+	for i := range r.observations {
+		if s := &r.observations[i]; s.offset >= 0 {
+			out.Uncommitted.Add(-1, Unread(-1, s.log.start, s.log.end))
+		}
+	}
+	out.Backlog = slices.ContainsFunc(r.progress[o.ID], func(c partitionProgress) bool {
+		return c.cause == Queued || c.advancedAt > 0 && c.hasBacklog(r.timing) && c.status != tracing.StatusPaused
+	})
+	if out.Backlog && g.Status == tracing.StatusMoving && a.rates != nil && a.rates.Consumed > a.rates.Produced {
+		left := a.trend[len(a.trend)-1] + out.Uncommitted.Records
+		out.CatchUpSeconds = math.Ceil(float64(left) / (a.rates.Consumed - a.rates.Produced))
+	}
 	return out
 }
 
@@ -87,7 +112,7 @@ func (a *activity) addLag(lag int64, now time.Time) {
 	a.trend = appendBounded(a.trend, lag, trendPoints)
 }
 
-// totalsOf sums the partitions whose end offset is current. It omits those whose committed offset is about to jump,
+// totalsOf sums the partitions whose end offset is current. It omits a committed offset that is about to jump,
 // because it is before the start of the log.
 func (r *scan) totalsOf(o *group.Overview) totals {
 	sum := totals{position: position{at: r.now.UnixMilli()}, hasMembers: len(o.Members) > 0}
@@ -95,27 +120,37 @@ func (r *scan) totalsOf(o *group.Overview) totals {
 		sum.soughtAt = max(sum.soughtAt, o.Seeks[i].Since)
 	}
 	staleBefore := r.now.Add(-pollTimeout).UnixMilli()
-	for _, c := range o.Offsets {
-		logs := r.logs[c.Topic]
-		if int(c.Partition) >= len(logs) {
+	for i := range r.observed {
+		c, log := &r.observed[i], r.observations[i].log
+		if log.endAt < staleBefore || c.offset < max(0, log.start) && !c.assigned {
 			continue
 		}
-		if log := &logs[c.Partition]; log.endAt >= staleBefore && c.Offset >= max(0, log.start) {
-			sum.offset, sum.end = sum.offset+c.Offset, sum.end+log.end
-			sum.partitions += maphash.Comparable(partitionSeed, TopicPartition{c.Topic, c.Partition})
+		hash := maphash.Comparable(partitionSeed, TopicPartition{c.topic, c.partition})
+		if sum.end, sum.logs = sum.end+log.end, sum.logs+hash; c.offset >= max(0, log.start) {
+			sum.offset, sum.partitions = sum.offset+c.offset, sum.partitions+hash
+		}
+		if c.waitingSince > 0 && c.withheldAt < sum.at {
+			sum.commitGap = max(sum.commitGap, c.commitGap)
 		}
 	}
 	return sum
 }
 
-// addTotals appends next. It starts from scratch if consuming and producing do not explain the change.
+// addTotals appends next and updates the rates. It starts from scratch if consuming and producing do not explain the
+// change.
 func (a *activity) addTotals(next totals, now time.Time) {
 	keep := min(len(a.totals), rateScans)
 	if keep > 0 {
 		last := a.totals[len(a.totals)-1]
 		wentBack := next.offset < last.offset || next.end < last.end
-		if wentBack || next.partitions != last.partitions || next.soughtAt > last.soughtAt {
+		switch {
+		case wentBack || next.logs != last.logs || next.soughtAt > last.soughtAt:
 			keep = 0
+		case next.partitions != last.partitions: // a first commit, from an unknown position
+			a.totals = append(a.totals[:0], next)
+			return
+		case next.offset == last.offset && next.hasMembers == last.hasMembers && next.at-last.at < 2*next.commitGap:
+			return // rates are measured from commit to commit
 		}
 		// Without members, a single advance is a reset. Consumers with manual assignment advance repeatedly.
 		if !last.hasMembers && next.offset > last.offset {
@@ -129,11 +164,11 @@ func (a *activity) addTotals(next totals, now time.Time) {
 		a.movedAt = time.Time{}
 	}
 	a.totals = append(slices.Delete(a.totals, 0, len(a.totals)-keep), next)
+	a.rates = ratesBetween(a.totals[0], next)
 }
 
-// rates returns the average rates, or nil if they are unknown.
-func (a *activity) rates() *tracing.Rates {
-	first, last := a.totals[0], a.totals[len(a.totals)-1]
+// ratesBetween returns the average rates, or nil if they are unknown.
+func ratesBetween(first, last totals) *tracing.Rates {
 	seconds := float64(last.at-first.at) / 1000
 	if last.partitions == 0 || seconds < 1 {
 		return nil
@@ -161,8 +196,7 @@ func findBlocked(all []partitionProgress, lostRecently bool) *tracing.Blocked {
 	crashLoop := slices.ContainsFunc(all, isCrashing)
 	var b *tracing.Blocked
 	for _, c := range all {
-		overdue := c.status == tracing.StatusMoving && c.assigned && c.ownerStalled && c.stalledFor >= 2*c.commitGap
-		if stalled := !crashLoop && (overdue || c.status == tracing.StatusStalled); !stalled && !isCrashing(c) {
+		if stalled := !crashLoop && (c.cause == Overdue || c.status == tracing.StatusStalled); !stalled && !isCrashing(c) {
 			continue
 		}
 		if b == nil {

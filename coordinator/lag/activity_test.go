@@ -120,7 +120,7 @@ func TestGroupIsBlockedBeforeItIsStalled(t *testing.T) {
 			w.poll(o)
 			blocked = blocked || i > 10 && w.shown.Groups[0].Activity.Blocked != nil
 		}
-		if blocked != want || w.status() != "moving" {
+		if blocked != want || w.status() != map[bool]string{false: "moving"}[want] {
 			t.Errorf("a commit every %d scans: blocked is %v, and the status %s", commitEvery, blocked, w.status())
 		}
 	}

@@ -11,10 +11,15 @@
 //
 // # Status
 //
-// Each partition is idle, moving, paused, behind, uncommitted, unread or stalled, and a group has the status of its
-// worst partition. progress.go has the rules, as a pure function of the previous state and one observation.
-// evaluator.go applies them to a group. verdict.go separately computes Burrow's status, for the metrics that imitate
-// Burrow.
+// This package alone decides what lag and a stall are. Reports, the dashboard and the liveness probe use its results.
+//
+// Lag is what can still be read ([Unread]). Once an offset stops moving, the poller reads the log after it, to skip
+// transaction markers and aborted records (unread.go).
+//
+// Each partition is idle, moving, paused, behind, uncommitted, unread or stalled, or has no status until there is
+// evidence. It is stalled if a readable record has waited unusually long for a member that was making progress and is
+// not busy with another backlog. progress.go has the rules, and evaluator.go applies them to a group. verdict.go
+// separately computes Burrow's status, for the metrics that imitate Burrow.
 //
 // activity.go remembers a few scans of each group, for its lag trend, its rates and its crashes.
 //

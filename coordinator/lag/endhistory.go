@@ -66,6 +66,15 @@ func (h endHistory) isIdle() bool {
 	return n > 1 && h[n-1].end == h[n-2].end
 }
 
+// endAt returns an upper bound for the end offset at a time, in Unix milliseconds.
+func (h endHistory) endAt(at int64) int64 {
+	end := int64(math.MaxInt64)
+	for i := len(h) - 1; i >= 0 && h[i].at > at; i-- {
+		end = h[i].end
+	}
+	return end
+}
+
 // trimBefore drops the samples that only cover offsets before start.
 func (h *endHistory) trimBefore(start int64) {
 	drop := 0

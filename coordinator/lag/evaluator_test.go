@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"iter"
 	"testing"
 	"time"
 
@@ -20,7 +21,20 @@ type scanHarness struct {
 	shown   *tracing.Groups
 }
 
+// withMarkers returns a Config whose logs have a record at every offset but those for which isMarker is true.
+func withMarkers(isMarker func(offset int64) bool) Config {
+	return Config{Tails: func(_ context.Context, _ string, from map[int32]int64, yield func(int32, iter.Seq2[int64, time.Time], int64)) error {
+		for p, offset := range from {
+			yield(p, func(record func(int64, time.Time) bool) { _ = isMarker(offset) || record(offset, time.Time{}) }, offset+1)
+		}
+		return nil
+	}}
+}
+
 func newScanHarness(partitions int, config Config) *scanHarness {
+	if config.Tails == nil {
+		config.Tails = withMarkers(func(int64) bool { return false }).Tails
+	}
 	config.Every, config.MaxPartitions = 10*time.Second, 1000
 	w := &scanHarness{Poller: newTestPoller(config, io.Discard), ends: make([]int64, partitions)}
 	w.logs = map[string][]partitionLog{"t": make([]partitionLog, partitions)}
@@ -32,16 +46,15 @@ func (w *scanHarness) poll(groups ...group.Overview) {
 	for i := range w.ends {
 		log := &w.logs["t"][i]
 		log.end, log.endAt = w.ends[i], after(w.seconds).UnixMilli()
-		log.pollCount++
 		log.ends.add(after(w.seconds), log.end)
 	}
-	w.pollTails(context.Background())
+	w.pollTails(context.Background(), after(w.seconds))
 	r := w.newScan(after(w.seconds))
 	for i := range groups {
 		r.add(&groups[i])
 	}
 	w.shown = r.finish(time.Now())
-	w.topics, w.commits, w.progress, w.tailQueries = r.topics, r.commits, r.progress, r.tailQueries
+	w.topics, w.commits, w.progress, w.tails = r.topics, r.commits, r.progress, r.tails
 	w.results.progress.Store(&r.progress)
 }
 
@@ -52,7 +65,7 @@ func consumers(members int, offsets ...int64) group.Overview {
 	o := group.Overview{ID: "g", State: "Stable", ProtocolType: "consumer"}
 	for i := range int32(members) {
 		a := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "t", Partitions: []int32{i}}}}
-		o.Members = append(o.Members, group.OverviewMember{ID: fmt.Sprint(i), Assignment: a.AppendTo(nil)})
+		o.Members = append(o.Members, group.OverviewMember{ID: fmt.Sprint(i), Assignment: a.AppendTo(nil), FirstCommit: 1})
 	}
 	for i, offset := range offsets {
 		if offset >= 0 {
@@ -148,20 +161,17 @@ func TestGroupWithUnreadRecordsIsNeverIdle(t *testing.T) {
 // about it when a group has stopped advancing.
 func TestTransactionMarkerIsNotLag(t *testing.T) {
 	asked := 0
-	config := Config{Tails: func(_ context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error {
+	config := withMarkers(func(offset int64) bool {
 		asked++
-		if topic == "t" && from[0] == 100 {
-			yield(0, 100, 101)
-		}
-		return nil
-	}}
+		return offset == 100
+	})
 	w := newScanHarness(2, config)
 	w.ends[0], w.ends[1] = 101, 9000
 	for range 30 {
 		w.poll(consumers(2, 100, 8950))
 	}
 	g := w.shown.Groups[0].Topics[0]
-	if p := g.Partitions[0]; p.Lag != 0 || p.Seconds != 0 || asked != 1 {
+	if p := g.Partitions[0]; p.Lag != 0 || p.Seconds != 0 || asked != 3 { // the marker, and two records in the other partition
 		t.Errorf("%+v, asked %d times", p, asked)
 	}
 	if p := g.Partitions[1]; p.Lag != 50 || w.status() != "stalled" {
@@ -174,19 +184,14 @@ func TestTransactionMarkerIsNotLag(t *testing.T) {
 	}
 	w.ends[0] = 105
 	w.poll(consumers(2, 100, 8950))
-	if lag := w.shown.Groups[0].Topics[0].Partitions[0].Lag; lag != 5 {
+	if lag := w.shown.Groups[0].Topics[0].Partitions[0].Lag; lag != 4 {
 		t.Errorf("lag with records after the marker: %d", lag)
 	}
 }
 
 // A group that waits before a marker is only behind from the time the next record arrives.
 func TestLagIsNotDatedFromTransactionMarker(t *testing.T) {
-	var w *scanHarness
-	w = newScanHarness(1, Config{Tails: func(_ context.Context, _ string, _ map[int32]int64,
-		yield func(partition int32, after, end int64)) error {
-		yield(0, w.ends[0]-1, w.ends[0]) // the log always ends in a marker
-		return nil
-	}})
+	w := newScanHarness(1, withMarkers(func(offset int64) bool { return offset%4 == 0 }))
 	w.ends[0] = 101
 	for range 360 {
 		w.poll(consumers(1, 100))
@@ -197,6 +202,9 @@ func TestLagIsNotDatedFromTransactionMarker(t *testing.T) {
 		}
 		w.poll(consumers(1, 100))
 		want := map[bool]string{true: "moving", false: "stalled"}[waited < 100]
+		if waited >= 30 && waited < 100 {
+			want = ""
+		}
 		if p := w.shown.Groups[0].Topics[0].Partitions[0]; p.Seconds != float64(waited) || w.status() != want {
 			t.Errorf("%ds after a record arrived: %s, %vs behind", waited, w.status(), p.Seconds)
 		}

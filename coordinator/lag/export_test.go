@@ -5,7 +5,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// These are exported for report_test.go, which is in package lag_test because package report imports this one.
+// These are exported for the tests in package lag_test, which use packages that import this one.
 var (
 	NewScanHarness = newScanHarness
 	Consumers      = consumers
@@ -16,3 +16,7 @@ func (w *scanHarness) Ends() []int64         { return w.ends }
 func (w *scanHarness) Scan(o group.Overview) { w.poll(o) }
 func (w *scanHarness) First() tracing.Group  { return w.shown.Groups[0] }
 func (w *scanHarness) Results() *Results     { return w.results }
+
+type ScanHarness = scanHarness
+
+func (w *scanHarness) SetLog(p int, start, end int64) { w.logs["t"][p].start, w.ends[p] = start, end }

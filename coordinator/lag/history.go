@@ -52,7 +52,7 @@ type PartitionHistory struct {
 	Lag       []*int64 `json:"lag"`     // measured at the last commit, if there was one since the previous sample
 
 	lookupTimes           []time.Time // per sample, the time at which to look up the log end; zero for none
-	emptyFrom, emptyUntil int64       // there are only transaction markers between these offsets
+	emptyFrom, emptyUntil int64       // there is nothing to read between these offsets
 }
 
 // Sample samples the group's offsets every step, or less often where fewer commits were retained. current holds the
@@ -84,7 +84,7 @@ func (p *CommitHistory) Sample(since, until time.Time, step time.Duration, curre
 	for at, commits := range byPartition {
 		one := samplePartition(at, commits, h.Moments, since)
 		if now := currentByPartition[at]; now != nil && now.Offset >= 0 {
-			one.emptyFrom, one.emptyUntil = now.Offset, now.NothingUntil
+			one.emptyFrom, one.emptyUntil = now.Offset, max(now.NothingUntil, *cmp.Or(now.Start, new(int64)))
 		}
 		h.Partitions = append(h.Partitions, one)
 	}
@@ -211,11 +211,11 @@ func (h *History) findLagAt(ctx context.Context, upstream Upstream, i int, start
 		if start, known := starts[at]; known && *p.Offsets[i] < start && end <= start {
 			continue // the records were deleted, so their number is unknown
 		}
-		lag := max(0, end-*p.Offsets[i])
-		if *p.Offsets[i] == p.emptyFrom && end <= p.emptyUntil {
-			lag = 0
+		first := int64(0)
+		if *p.Offsets[i] == p.emptyFrom {
+			first = p.emptyUntil
 		}
-		p.Lag[i] = &lag
+		p.Lag[i] = new(Unread(*p.Offsets[i], first, end))
 	}
 }
 

@@ -133,7 +133,7 @@ func TestLagIsUnknownWithoutUpstreamData(t *testing.T) {
 	}{
 		"records were deleted":     {&steadyUpstream{start: 150}, nil, "t/0 at 10 10 10 10 10 lag - - 170 230 290\nall - - 170 230 290"},
 		"upstream is down":         {&steadyUpstream{down: errors.New("no broker answers")}, nil, "t/0 at 10 10 10 10 10 lag - - - - -\nall - - - - -"},
-		"only transaction markers": {&steadyUpstream{}, []group.OffsetDescription{{Topic: "t", Offset: 10, NothingUntil: 200}}, "t/0 at 10 10 10 10 10 lag 0 0 0 230 290\nall 0 0 0 230 290"},
+		"only transaction markers": {&steadyUpstream{}, []group.OffsetDescription{{Topic: "t", Offset: 10, NothingUntil: 200}}, "t/0 at 10 10 10 10 10 lag 0 0 0 40 100\nall 0 0 0 40 100"},
 	} {
 		of.upstream.began, of.upstream.now = began, past.Now
 		c := past.Sample(began, past.Now, time.Minute, of.now)

@@ -3,6 +3,7 @@ package lag
 import (
 	"cmp"
 	"context"
+	"iter"
 	"log/slog"
 	"math"
 	"regexp"
@@ -36,13 +37,14 @@ var randomName = regexp.MustCompile(`[0-9a-fA-F]{8}-([0-9a-fA-F]{4}-){3}[0-9a-fA
 // Config configures the lag poller.
 type Config struct {
 	Every         time.Duration // interval between scans; 0 disables them
+	MaxStall      time.Duration // if set, limits the time without progress before a partition is stalled
 	MaxPartitions int           // above this many partitions, only per-topic sums are exported
 	BurrowStatus  bool          // also report Burrow's status of each partition
 	// Node returns the ID of the broker that clients see as a group's coordinator.
 	Node func(group string) int32
-	// Tails finds the last readable offsets in a topic's partitions (see upstream.Client). It may be nil.
+	// Tails finds readable records in a topic's partitions (see upstream.Client). Without it, none is stalled.
 	Tails func(ctx context.Context, topic string, from map[int32]int64,
-		yield func(partition int32, after, end int64)) error
+		yield func(partition int32, records iter.Seq2[int64, time.Time], next int64)) error
 	// Unreachable reports whether the upstream cluster is unreachable, which is logged elsewhere. It may be nil.
 	Unreachable func() bool
 }
@@ -54,6 +56,8 @@ type Loop interface {
 	// EachGroup calls visit on the event loop for every group, a few groups per turn, and afterTurn on the caller's
 	// goroutine after each turn. It reports false if it could not finish.
 	EachGroup(ctx context.Context, visit func(s *group.State, id string), afterTurn func()) bool
+	// GroupAdded returns a channel that is closed once there is a group, or nil if there already is one.
+	GroupAdded() <-chan struct{}
 	// Topics returns the cached topic metadata, and RefreshTopics updates it.
 	Topics() group.Topics
 	RefreshTopics(ctx context.Context, names []string) error
@@ -89,31 +93,22 @@ type Poller struct {
 	logs           map[string][]partitionLog // by topic and partition
 	commits        map[groupPartition]commitWindow
 	progress       progressByGroup
-	activity       map[string]*activity       // by group
-	tailQueries    map[string]map[int32]int64 // committed offsets near a log's end, for pollTails
-	upstreamGroups []string                   // groups owned by the upstream cluster
-	polledAt       time.Time                  // time of the last successful poll
-	failureLogged  bool                       // a polling failure has been logged
-	loggedOverflow overflow                   // the cardinality state that was last logged
-	lastGroupCount int                        // groups exported by the last scan
-	failures       pollFailures               // topics whose log offsets could not be fetched
+	activity       map[string]*activity // by group
+	tails          []*tail              // unfinished searches
+	activeSince    time.Time
+	upstreamGroups []string     // groups owned by the upstream cluster
+	polledAt       time.Time    // time of the last successful poll
+	failureLogged  bool         // a polling failure has been logged
+	loggedOverflow overflow     // the cardinality state that was last logged
+	lastGroupCount int          // groups exported by the last scan
+	failures       pollFailures // topics whose log offsets could not be fetched
 }
 
 // partitionLog is what the poller knows about one partition's log.
 type partitionLog struct {
 	start, end int64 // -1 if unknown
 	endAt      int64 // when end was fetched, in Unix milliseconds
-	pollCount  int   // number of polls that returned the end offset
 	ends       endHistory
-	emptyTail  struct{ after, end int64 } // while the log ends at end, there is nothing to read from after on
-}
-
-// lag returns the number of records from offset to the end of the log, or 0 if none of them is readable.
-func (p *partitionLog) lag(offset int64) int64 {
-	if from := max(offset, p.start); from >= p.end || p.emptyTail.end == p.end && from >= p.emptyTail.after {
-		return 0
-	}
-	return p.end - max(0, offset)
 }
 
 // NewPoller returns a Poller that publishes to results and metrics.
@@ -149,10 +144,9 @@ func (l *Poller) Run(ctx context.Context) {
 // runWhileActive updates the group metrics periodically until the activation ends.
 func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
 	metrics := l.metrics
-	l.topics, l.commits, l.progress, l.tailQueries, l.upstreamGroups = nil, nil, nil, nil, nil
-	l.logs, l.polledAt = map[string][]partitionLog{}, time.Time{}
+	l.logs, l.activeSince, l.polledAt = map[string][]partitionLog{}, time.Now(), time.Time{}
 	defer func() {
-		l.topics, l.logs, l.commits, l.progress, l.tailQueries, l.upstreamGroups = nil, nil, nil, nil, nil, nil
+		l.topics, l.logs, l.commits, l.progress, l.tails, l.upstreamGroups = nil, nil, nil, nil, nil, nil
 		l.activity = map[string]*activity{}
 		l.results.progress.Store(nil)
 		l.results.missingTopics.Store(nil)
@@ -164,12 +158,17 @@ func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
 	}()
 	next := time.NewTimer(min(firstScanDelay, l.config.Every))
 	defer next.Stop()
+	var added <-chan struct{} // set instead of the timer while there are no groups
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-changed:
 			return
+		case <-added:
+			added = nil
+			next.Reset(min(firstScanDelay, l.config.Every))
+			continue
 		case <-next.C:
 		}
 		began := time.Now()
@@ -188,10 +187,15 @@ func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
 				wait = newTopicDelay // poll the new topics right away
 			}
 			l.topics, l.commits, l.progress = r.topics, r.commits, r.progress
-			l.tailQueries, l.upstreamGroups = r.tailQueries, r.upstreamGroups
-			l.results.progress.Store(&r.progress)
+			l.tails, l.upstreamGroups = r.tails, r.upstreamGroups
+			l.results.progress.Store(new(r.progress))
+			if r.groupCount+len(remote)+len(l.logs) == 0 {
+				added = l.loop.GroupAdded()
+			}
 		}
-		next.Reset(wait)
+		if added == nil {
+			next.Reset(wait)
+		}
 	}
 }
 
@@ -242,7 +246,6 @@ func (l *Poller) pollLogOffsets(ctx context.Context) error {
 	now := time.Now()
 	err = cmp.Or(err, l.listOffsets(ctx, all, latest, func(p *partitionLog, listed listedOffset) {
 		p.end, p.endAt = listed.Offset, now.UnixMilli()
-		p.pollCount++
 		p.ends.add(now, listed.Offset)
 	}))
 	err = cmp.Or(err, l.listOffsets(ctx, all, earliest, func(p *partitionLog, listed listedOffset) {
@@ -252,7 +255,9 @@ func (l *Poller) pollLogOffsets(ctx context.Context) error {
 	if err == nil {
 		l.polledAt = now
 	}
-	l.pollTails(ctx)
+	ctx, cancel = context.WithTimeout(ctx, listOffsetsTimeout)
+	defer cancel()
+	l.pollTails(ctx, now)
 	return cmp.Or(err, missing)
 }
 
@@ -271,31 +276,6 @@ func (l *Poller) oldestEndOffset() time.Time {
 		return l.polledAt
 	}
 	return time.UnixMilli(oldest)
-}
-
-// pollTails checks whether groups just short of a log's end have anything left to read; often only a transaction marker
-// remains. Until that is known, the remaining offsets count as lag.
-func (l *Poller) pollTails(ctx context.Context) {
-	if l.config.Tails == nil {
-		return
-	}
-	for topic, from := range l.tailQueries {
-		logs := l.logs[topic]
-		found := func(partition int32, after, end int64) {
-			if int(partition) < len(logs) {
-				logs[partition].emptyTail.after, logs[partition].emptyTail.end = after, end
-			}
-		}
-		if l.config.Tails(ctx, topic, from, found) != nil {
-			continue
-		}
-		for partition := range from {
-			// Tails skips a partition whose tail is too large to read, so that tail must contain records.
-			if int(partition) < len(logs) && logs[partition].emptyTail.end != logs[partition].end {
-				found(partition, logs[partition].end, logs[partition].end)
-			}
-		}
-	}
 }
 
 // backfill seeds the end offset history of newly seen logs, using ListOffsets by timestamp.

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
@@ -21,26 +20,28 @@ type scenario struct {
 
 // statuses scans every 10s and returns each status change with the second at which it was seen.
 func (s scenario) statuses(until int) string {
-	var c partitionProgress
-	var changes []string
-	ago := func(now int, since func(at int) bool) int64 { // seconds since the condition became true
-		at := now
-		for at > -7200 && since(at-1) {
-			at--
-		}
-		return int64(now - at)
+	w := newScanHarness(1, Config{})
+	for at := -7200; at < 0; at += max(10, -at/100*10) {
+		w.logs["t"][0].ends.add(after(at), s.end(at))
 	}
+	changes, last := []string{}, "none"
 	for now := 0; now <= until; now += 10 {
-		offset, end := s.offset(now), s.end(now)
-		seen := observation{now: after(now).UnixMilli(), offset: offset, end: end, lag: end - max(0, offset),
-			assigned: !s.alone && (now < s.absent[0] || now >= s.absent[1]) && (s.crashes == 0 || now/s.crashes%2 == 0)}
-		seen.lagAge = 1000 * ago(now, func(at int) bool { return s.end(at) > max(0, offset) })
-		if seen.committedAt = seen.now; !s.again {
-			seen.committedAt -= 1000 * ago(now, func(at int) bool { return s.offset(at) == offset })
+		o, committed := consumers(1, s.offset(now)), now
+		for !s.again && committed > -7200 && s.offset(committed-1) == s.offset(now) {
+			committed--
 		}
-		before := c.status
-		if c = c.update(seen, 100*time.Second); c.status != before || now == 0 {
-			changes = append(changes, strings.TrimSpace(fmt.Sprint(now, " ", c.status)))
+		for i := range o.Offsets {
+			o.Offsets[i].Committed = after(committed).UnixMilli()
+		}
+		if s.crashes > 0 {
+			o.Members[0].ID = fmt.Sprint(now / s.crashes)
+		}
+		if s.alone || now >= s.absent[0] && now < s.absent[1] || s.crashes > 0 && now/s.crashes%2 == 1 {
+			o.Members = nil
+		}
+		w.seconds, w.ends[0] = now-10, s.end(now)
+		if w.poll(o); w.status() != last {
+			changes, last = append(changes, strings.TrimSpace(fmt.Sprint(now, " ", w.status()))), w.status()
 		}
 	}
 	return strings.Join(changes, ", ")
@@ -57,32 +58,32 @@ func TestPartitionStatusOverTime(t *testing.T) {
 		scenario
 		want string
 	}{
-		"keeps up":                           {scenario{end: steadily, offset: commits}, "0 moving"},
+		"keeps up":                           {scenario{end: steadily, offset: commits}, "0, 10 moving"},
 		"has read everything":                {scenario{end: always(50), offset: always(50)}, "0 idle"},
-		"hangs":                              {scenario{end: steadily, offset: until(300, commits)}, "0 moving, 400 stalled"},
+		"hangs":                              {scenario{end: steadily, offset: until(300, commits)}, "0, 10 moving, 330, 400 stalled"},
 		"hung long before":                   {scenario{end: steadily, offset: always(1200)}, "0, 100 stalled"},
-		"hangs, then resumes":                {scenario{end: steadily, offset: func(at int) int64 { return commits(map[bool]int{true: 300, false: at}[at > 300 && at < 900]) }}, "0 moving, 400 stalled, 900 moving"},
-		"fails at the same record":           {scenario{end: steadily, offset: until(300, commits), again: true}, "0 moving, 400 stalled"},
-		"stuck on the last record":           {scenario{end: always(50), offset: always(49)}, "0, 100 stalled"},
-		"takes four minutes for each batch":  {scenario{end: steadily, offset: func(at int) int64 { return steadily((at+7200)/240*240 - 7200 - 240) }}, "0 moving, 100 stalled, 240 moving"},
-		"a record from time to time":         {scenario{end: func(at int) int64 { return int64(at+7200) / 300 }, offset: func(at int) int64 { return int64(at+7200-5) / 300 }}, "0, 10 idle, 300 moving, 310 idle, 600 moving, 610 idle, 900 moving, 910 idle, 1200 moving, 1210 idle, 1500 moving, 1510 idle, 1800 moving"},
-		"half as fast as its log":            {scenario{end: steadily, offset: func(at int) int64 { return 72000 + commits(at)/2 - 36000 }}, "0 moving, 290 behind"},
-		"five percent slower":                {scenario{end: steadily, offset: func(at int) int64 { return commits(at) - 6000 - int64(at)/2 }}, "0 moving, 210 behind"},
-		"ten minutes behind, and no more":    {scenario{end: steadily, offset: func(at int) int64 { return commits(at - 600) }}, "0 moving"},
-		"catches up":                         {scenario{end: steadily, offset: func(at int) int64 { return min(steadily(at), 10000+30*int64(at+10)) }}, "0 moving"},
-		"rewinds and reads everything again": {scenario{end: always(72000), offset: func(at int) int64 { return map[bool]int64{true: 72000, false: int64(at-300) * 40}[at < 300] }}, "0 idle, 300 moving"},
-		"its member is gone":                 {scenario{end: steadily, offset: until(300, commits), absent: [2]int{300, 9999}}, "0 moving, 340, 400 unread"},
-		"its member was frozen, and is back": {scenario{end: steadily, offset: func(at int) int64 { return commits(map[bool]int{true: 300, false: at}[at > 300 && at < 485]) }, absent: [2]int{345, 480}}, "0 moving, 350, 450 unread, 480, 490 moving"},
-		"its member hangs, and is replaced by one that does too": {scenario{end: steadily, offset: until(300, commits), absent: [2]int{600, 640}}, "0 moving, 400 stalled"},
-		"repeatedly crashes on one record":                       {scenario{end: steadily, offset: until(5, commits), crashes: 20}, "0 moving, 60, 80 moving, 100, 120 stalled"},
+		"hangs, then resumes":                {scenario{end: steadily, offset: func(at int) int64 { return commits(map[bool]int{true: 300, false: at}[at > 300 && at < 900]) }}, "0, 10 moving, 330, 400 stalled, 900 moving"},
+		"fails at the same record":           {scenario{end: steadily, offset: until(300, commits), again: true}, "0, 10 moving, 330, 400 stalled"},
+		"stuck on the last two records":      {scenario{end: always(50), offset: always(48)}, "0, 100 stalled"},
+		"only the last record is left":       {scenario{end: always(50), offset: always(49)}, "0 idle"},
+		"takes four minutes for each batch":  {scenario{end: steadily, offset: func(at int) int64 { return steadily((at+7200)/240*240 - 7200 - 240) }}, "0, 100 stalled, 240 moving"},
+		"a record from time to time":         {scenario{end: func(at int) int64 { return int64(at+7200) / 300 }, offset: func(at int) int64 { return int64(at+7200-5) / 300 }}, "0, 10 moving, 70 idle, 300 moving, 370 idle, 600 moving, 670 idle, 900 moving, 970 idle, 1200 moving, 1270 idle, 1500 moving, 1570 idle, 1800 moving"},
+		"half as fast as its log":            {scenario{end: steadily, offset: func(at int) int64 { return 72000 + commits(at)/2 - 36000 }}, "0, 10 moving, 70 behind"},
+		"five percent slower":                {scenario{end: steadily, offset: func(at int) int64 { return commits(at) - 6000 - int64(at)/2 }}, "0, 100 moving, 210 behind"},
+		"ten minutes behind, and no more":    {scenario{end: steadily, offset: func(at int) int64 { return commits(at - 600) }}, "0, 100 moving"},
+		"catches up":                         {scenario{end: steadily, offset: func(at int) int64 { return min(steadily(at), 10000+30*int64(at+10)) }}, "0, 30 moving"},
+		"rewinds and reads everything again": {scenario{end: always(72000), offset: func(at int) int64 { return map[bool]int64{true: 72000, false: int64(at-300) * 40}[at < 300] }}, "0 idle, 300, 330 moving"},
+		"its member is gone":                 {scenario{end: steadily, offset: until(300, commits), absent: [2]int{300, 9999}}, "0, 10 moving, 340, 400 unread"},
+		"its member was frozen, and is back": {scenario{end: steadily, offset: func(at int) int64 { return commits(map[bool]int{true: 300, false: at}[at > 300 && at < 485]) }, absent: [2]int{345, 480}}, "0, 10 moving, 330, 450 unread, 480, 490 moving"},
+		"its member hangs, and is replaced by one that does too": {scenario{end: steadily, offset: until(300, commits), absent: [2]int{600, 640}}, "0, 10 moving, 330, 400 stalled"},
+		"repeatedly crashes on one record":                       {scenario{end: steadily, offset: until(5, commits), crashes: 20}, "0, 10 moving, 40, 120 stalled"},
 		"a consumer without membership":                          {scenario{end: steadily, offset: commits, alone: true}, "0, 10 moving"},
 		"such a consumer that has stopped":                       {scenario{end: steadily, offset: until(300, commits), alone: true}, "0, 10 moving, 340, 400 unread"},
 		"never commits":                                          {scenario{end: steadily, offset: always(-1)}, "0, 100 uncommitted"},
 		"never commits, and nothing more comes":                  {scenario{end: always(50), offset: always(-1)}, "0"},
-		"starts at the end, and commits with the first record":   {scenario{end: func(at int) int64 { return map[bool]int64{true: 51, false: 50}[at >= 297] }, offset: func(at int) int64 { return map[bool]int64{true: 51, false: -1}[at >= 302] }}, "0, 310 idle"},
+		"starts at the end, and commits with the first record":   {scenario{end: func(at int) int64 { return map[bool]int64{true: 51, false: 50}[at >= 297] }, offset: func(at int) int64 { return map[bool]int64{true: 51, false: -1}[at >= 302] }}, "0, 310 moving, 370 idle"},
 		"never commits, and is gone":                             {scenario{end: steadily, offset: always(-1), absent: [2]int{300, 9999}}, "0, 100 uncommitted, 400 unread"},
-		"commits with the first record":                          {scenario{end: func(at int) int64 { return map[bool]int64{true: 1}[at >= 297] }, offset: func(at int) int64 { return map[bool]int64{true: 1, false: -1}[at >= 302] }}, "0 idle, 300, 310 idle"},
-		"unassigned partition":                                   {scenario{end: always(50), offset: always(-1), alone: true}, "0, 100 unread"},
+		"commits with the first record":                          {scenario{end: func(at int) int64 { return map[bool]int64{true: 1}[at >= 297] }, offset: func(at int) int64 { return map[bool]int64{true: 1, false: -1}[at >= 302] }}, "0 idle, 300, 310 moving, 370 idle"},
 	} {
 		if got := test.statuses(1800); got != test.want {
 			t.Errorf("%s: %s\nnot %s", name, got, test.want)
@@ -92,19 +93,25 @@ func TestPartitionStatusOverTime(t *testing.T) {
 
 // A stalled group is reported with the time it stalled, even by a sidecar that became active later.
 func TestStalledStatusReportsItsStart(t *testing.T) {
-	var c partitionProgress
-	for now := 0; now <= 100; now += 10 {
-		c = c.update(observation{
-			now:         after(now).UnixMilli(),
-			offset:      1200,
-			committedAt: after(-1260).UnixMilli(),
-			end:         17200,
-			lag:         16000,
-			lagAge:      1_250_000,
-			assigned:    true,
-		}, 100*time.Second)
+	w, o := newScanHarness(1, Config{}), consumers(1, 1200)
+	w.logs["t"][0].ends.add(after(-1150), 17200)
+	w.ends[0], w.activeSince = 17200, after(0)
+	o.ChangedAt, o.Offsets[0].Committed, o.Members[0].FirstCommit = after(-2000).UnixMilli(), after(-1260).UnixMilli(), 0
+	for range 11 {
+		w.poll(o)
 	}
-	if since := time.UnixMilli(c.statusSince); c.status != tracing.StatusStalled || !since.Equal(after(-1150)) {
-		t.Errorf("%v since %v", c.status, since)
+	if g := w.shown.Groups[0]; g.Status != tracing.StatusStalled || !g.StatusSince.Equal(after(-1150)) {
+		t.Errorf("%v since %v", g.Status, g.StatusSince)
+	}
+}
+
+func TestNewPartitionWithoutMemberIsUnread(t *testing.T) {
+	w := newScanHarness(2, Config{})
+	w.ends[1] = 50
+	for range 11 {
+		w.poll(consumers(1, 0))
+	}
+	if w.status() != "unread" {
+		t.Errorf("the status is %q", w.status())
 	}
 }

@@ -28,12 +28,14 @@ func TestGroupStatusIsWorstPartitionStatus(t *testing.T) {
 	}
 	w.Results().AddStatus(&r.Description)
 	r.Explain()
-	for i, want := range []string{"moving", "stalled", "idle"} {
+	for i, want := range []string{"moving", "stalled", "moving"} {
 		if r.Offsets[i].Status != want {
 			t.Errorf("partition %d: %q, not %q", i, r.Offsets[i].Status, want)
 		}
 	}
-	w.Scan(lag.Consumers(3, w.Ends()[0], w.Ends()[1], w.Ends()[2]))
+	for range 7 {
+		w.Scan(lag.Consumers(3, w.Ends()[0], w.Ends()[1], w.Ends()[2]))
+	}
 	if w.First().Status.String() != "idle" {
 		t.Error(w.First().Status.String())
 	}

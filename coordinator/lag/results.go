@@ -37,14 +37,16 @@ func (r *Results) AddStatus(d *group.Description) {
 		o := &committed[i]
 		c := findProgress(known, o.Topic, o.Partition)
 		if c == nil {
-			o.Status = tracing.StatusIdle.String()
 			continue
 		}
-		if o.Offset >= c.offset {
-			o.NothingUntil = c.emptyUntil
+		if o.Offset >= c.offset && c.firstUnread > o.Offset {
+			o.NothingUntil = c.firstUnread
 		}
-		if o.Status = tracing.StatusMoving.String(); o.Offset == c.offset {
+		switch {
+		case o.Offset == c.offset, o.Offset > c.offset && c.isConsuming():
 			c.setStatus(o)
+		case o.Offset > c.offset && o.Offset+1 >= c.baseline.end:
+			o.Status = tracing.StatusMoving.String()
 		}
 	}
 	for i := range known {
@@ -60,7 +62,19 @@ func (r *Results) AddStatus(d *group.Description) {
 	}
 }
 
-// Stuck is a committed offset that has not advanced for some time, although records are waiting.
+// Cause is what is known about an offset that has lag. It is empty until the log has been read.
+type Cause string
+
+// The values of Cause.
+const (
+	Waiting         Cause = "waiting"          // a record can be read
+	Overdue         Cause = "overdue"          // and its member, which commits its progress, has taken unusually long
+	Queued          Cause = "queued"           // its member is working through a backlog in another partition
+	LastRecord      Cause = "last_record"      // only the record at the offset is left, and it may have been processed
+	OpenTransaction Cause = "open_transaction" // the next record is in or behind one
+)
+
+// Stuck is a committed offset that has not advanced for some time, although it has lag.
 type Stuck struct {
 	Topic      string    `json:"topic"`
 	Partition  int32     `json:"partition"`
@@ -71,28 +85,45 @@ type Stuck struct {
 	OwnedSince time.Time `json:"owned_since,omitzero"`    // since when Owner has been stuck
 	Repeated   bool      `json:"repeated,omitempty"`      // an earlier member was stuck there for MinStallWindow
 	CommitGap  int64     `json:"commit_gap_ms,omitempty"` // how long the offset has recently taken to advance
-}
-
-// Exceeds reports whether the offset has been stuck for at least limit, and for twice as long as usual.
-func (s Stuck) Exceeds(now time.Time, limit time.Duration) bool {
-	return now.Sub(s.Since) >= max(limit, 2*time.Duration(s.CommitGap)*time.Millisecond)
+	Cause      Cause     `json:"cause,omitempty"`
+	AdvancedAt time.Time `json:"advanced_at,omitzero"` // when Owner was last seen to advance any offset
+	// StoppedAt is since when Owner has advanced no offset while a record waits at this one. It is zero until that has
+	// lasted twice as long as usual, and if Owner has continued without this partition.
+	StoppedAt time.Time `json:"stopped_at,omitzero"`
 }
 
 // Stuck returns a group's stuck offsets as of the last scan.
-func (r *Results) Stuck(id string) (stuck []Stuck) {
-	if all := r.progress.Load(); all != nil {
-		for _, c := range (*all)[id] {
-			if c.stalledFor > 0 {
-				s := Stuck{
-					Topic: c.topic, Partition: c.partition, Offset: c.offset, Since: time.UnixMilli(c.stuckSince),
-					LostOwners: int(c.lostOwners), Owner: c.owner, Repeated: c.repeated, CommitGap: c.commitGap,
-				}
-				if c.owner != "" {
-					s.OwnedSince = time.UnixMilli(c.ownedSince)
-				}
-				stuck = append(stuck, s)
-			}
+func (r *Results) Stuck(id string, now time.Time) (stuck []Stuck) {
+	all, members := r.progress.Load(), map[string]member{}
+	if all == nil {
+		return nil
+	}
+	addMembers(members, (*all)[id])
+	for _, c := range (*all)[id] {
+		keepsUp := c.status == tracing.StatusMoving && c.tail == nil && c.lostOwners == 0 && c.cause == ""
+		if c.stuckSince == 0 || keepsUp || c.status == tracing.StatusPaused {
+			continue
 		}
+		m, s := members[c.owner], Stuck{
+			Topic: c.topic, Partition: c.partition, Offset: c.offset, Since: time.UnixMilli(c.stuckSince),
+			LostOwners: int(c.lostOwners), Owner: c.owner, Repeated: c.repeated, CommitGap: c.commitGap, Cause: c.cause,
+		}
+		if c.owner != "" {
+			s.OwnedSince = time.UnixMilli(max(c.ownedSince, c.stuckSince))
+		}
+		if m.advancedAt > 0 {
+			s.AdvancedAt = time.UnixMilli(m.advancedAt)
+		}
+		due := max(c.waitingSince, m.busyAt)
+		if c.assigned {
+			due = max(due, c.ownedSince)
+		}
+		stopped, passedOver := max(due, m.advancedAt), m.advancedAt-due >= MinStallWindow.Milliseconds()
+		late := now.UnixMilli()-stopped >= max(MinStallWindow.Milliseconds(), 2*c.commitGap, 2*m.commitGap)
+		if (c.cause == Waiting || c.cause == Overdue) && late && !passedOver {
+			s.StoppedAt = time.UnixMilli(stopped)
+		}
+		stuck = append(stuck, s)
 	}
 	return stuck
 }

@@ -26,10 +26,16 @@ type scan struct {
 	topics            map[string]struct{} // topics in which groups have committed offsets
 	commits           map[groupPartition]commitWindow
 	progress          progressByGroup
-	tailQueries       map[string]map[int32]int64
+	tails             []*tail
 	trackedPartitions int // number of partitions in progress
-	tailQueryCount    int // number of partitions in tailQueries
 	upstreamGroups    []string
+	timing            timing
+	stored            map[string]tracing.Uncommitted // by topic, for a group without offsets
+
+	// These are reused for each group.
+	observed     []partitionProgress
+	observations []observation
+	members      map[string]member
 
 	groups                    tracing.Groups
 	groupCount, omittedGroups int // groups seen, and groups omitted from the metrics
@@ -39,16 +45,19 @@ type scan struct {
 
 func (l *Poller) newScan(now time.Time) *scan {
 	r := &scan{Poller: l, now: now, topics: map[string]struct{}{}, commits: map[groupPartition]commitWindow{},
-		progress: progressByGroup{}, tailQueries: map[string]map[int32]int64{}}
+		progress: progressByGroup{}, members: map[string]member{}, stored: map[string]tracing.Uncommitted{},
+		timing: l.config.timing(now)}
 	// Growing by append would allocate twice as much.
 	r.groups.Groups = make([]tracing.Group, 0, l.lastGroupCount+l.lastGroupCount/16)
 	for _, name := range slices.Sorted(maps.Keys(l.logs)) {
 		logs := l.logs[name]
 		t := tracing.TopicLog{Name: name, Count: len(logs), Partitions: make([]tracing.PartitionLog, len(logs))}
+		var stored tracing.Uncommitted
 		for i := range logs {
+			stored.Add(1, Unread(-1, logs[i].start, logs[i].end))
 			t.Partitions[i] = tracing.PartitionLog{Start: logs[i].start, End: logs[i].end}
 		}
-		r.partitionSeries += len(logs)
+		r.stored[name], r.partitionSeries = stored, r.partitionSeries+len(logs)
 		r.groups.Logs = append(r.groups.Logs, t)
 	}
 	return r
@@ -220,12 +229,16 @@ func (r *scan) groupMetrics(o *group.Overview) tracing.Group {
 		r.fillTopic(&g.Topics[i], e, rest[:n])
 		rest = rest[n:]
 	}
-	g.Status, g.StatusSince = e.result(&g)
-	g.Activity = r.recordActivity(o, &g)
+	if a := r.recordActivity(o, &g); a == nil {
+		e.judge(&g, nil)
+	} else {
+		e.judge(&g, a.rates)
+		g.Activity = r.summarize(a, o, &g)
+	}
 	return g
 }
 
-// fillTopic computes a group's lag and status in one topic from its committed offsets. Partitions without an offset are
+// fillTopic computes a group's lag in one topic from its committed offsets. Partitions without an offset are
 // included once the upstream has reported them.
 func (r *scan) fillTopic(t *tracing.GroupTopic, e *evaluator, offsets []group.OverviewOffset) {
 	r.topics[t.Name] = struct{}{}
@@ -250,15 +263,15 @@ func (r *scan) fillTopic(t *tracing.GroupTopic, e *evaluator, offsets []group.Ov
 		var committed int64
 		if len(offsets) > 0 && (next >= len(logs) || next == int(offsets[0].Partition)) {
 			next = int(offsets[0].Partition)
-			p, committed = r.partitionMetrics(t, e, &offsets[0]), offsets[0].Committed
-			offsets = offsets[1:]
+			p.Partition, p.Offset, committed = offsets[0].Partition, offsets[0].Offset, offsets[0].Committed
+			t.Offset, offsets = t.Offset+p.Offset, offsets[1:]
 		}
 		if p.Owner = -1; next < len(owners) {
 			p.Owner = owners[next] - 1
 		}
 		if next < len(logs) && logs[next].end >= 0 {
-			t.Status = max(t.Status, e.evaluate(t, &p, committed, &logs[next]))
-		} else if e.pauses.Has(group.Partition{Topic: t.Name, Index: p.Partition}) {
+			e.observe(t, &p, committed, &logs[next])
+		} else if e.group.Pauses.Has(group.Partition{Topic: t.Name, Index: p.Partition}) {
 			t.Status = max(t.Status, tracing.StatusPaused)
 		}
 		t.Verdict = max(t.Verdict, min(p.Verdict, tracing.VerdictFailing))
@@ -269,33 +282,6 @@ func (r *scan) fillTopic(t *tracing.GroupTopic, e *evaluator, offsets []group.Ov
 			t.Partitions = append(t.Partitions, p)
 		}
 	}
-}
-
-// partitionMetrics returns a group's lag in one partition and adds it to the topic's totals.
-func (r *scan) partitionMetrics(t *tracing.GroupTopic, e *evaluator, o *group.OverviewOffset) tracing.GroupPartition {
-	p := tracing.GroupPartition{Partition: o.Partition, Offset: o.Offset, Lag: -1, Seconds: math.NaN()}
-	t.Offset += o.Offset
-	logs := r.logs[t.Name]
-	if int(o.Partition) >= len(logs) || logs[o.Partition].end < 0 {
-		return p
-	}
-	log := &logs[o.Partition]
-	behind := time.Duration(0)
-	if p.Lag = log.lag(o.Offset); p.Lag > 0 {
-		behind = log.ends.age(e.firstUnread(o, log), r.now)
-	}
-	p.Seconds = behind.Seconds()
-	t.LagKnown = true
-	t.Lag += p.Lag
-	t.LagMax, t.SecondsMax = max(t.LagMax, p.Lag), max(t.SecondsMax, p.Seconds)
-	if r.config.BurrowStatus {
-		at := groupPartition{e.groupID, TopicPartition{t.Name, o.Partition}}
-		seen := r.Poller.commits[at]
-		seen = seen.with(commitSample{seen.commitTime(o, r.now), o.Offset, p.Lag})
-		r.commits[at] = seen
-		p.Verdict = seen.verdict(p.Lag, behind, commitWindowSize*r.config.Every, r.now)
-	}
-	return p
 }
 
 // partitionOwners returns, by topic and partition, the 1-based index of the assigned member, or 0. Only the assignments

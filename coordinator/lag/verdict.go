@@ -3,7 +3,6 @@ package lag
 import (
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -22,18 +21,6 @@ type commitSample struct {
 type groupPartition struct {
 	group string
 	TopicPartition
-}
-
-// commitTime returns when an offset was committed. If that is unknown, as in groups owned by the upstream cluster, it
-// returns the time of the scan that first saw the offset.
-func (c commitWindow) commitTime(o *group.OverviewOffset, now time.Time) int64 {
-	switch n := len(c); {
-	case o.Committed != 0:
-		return o.Committed
-	case n > 0 && c[n-1].offset == o.Offset:
-		return c[n-1].at
-	}
-	return now.UnixMilli()
 }
 
 // with returns the window with the commit appended, unless it is already the last one.

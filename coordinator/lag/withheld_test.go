@@ -29,8 +29,9 @@ func withPauses(o group.Overview, pauses ...group.Pause) group.Overview {
 var pauseAll = group.Pause{Partition: group.AllPartitions}
 
 func TestTimeSpentPausedDoesNotCount(t *testing.T) {
-	for members, want := range map[int][2]string{0: {"", "unread"}, 1: {"moving", "stalled"}} {
+	for members, want := range map[int][2]string{0: {"", "unread"}, 1: {"", "stalled"}} {
 		w := newScanHarness(1, Config{BurrowStatus: true})
+		w.poll(consumers(members, 5))
 		w.expectStatus(t, 50, withPauses(consumers(0, 5), pauseAll), "paused")
 		w.expectStatus(t, 9, consumers(members, 5), want[0])
 		if verdict := w.shown.Groups[0].Topics[0].Verdict; verdict != tracing.VerdictOK {
@@ -52,7 +53,7 @@ func TestGroupIsPausedOnlyWhileARuleApplies(t *testing.T) {
 	w := newScanHarness(1, Config{})
 	w.expectStatus(t, 2, withPauses(consumers(0), pauseAll), "paused")
 	resumed := group.Pause{Topic: "t", Partition: group.AllPartitions, Resumed: true}
-	w.expectStatus(t, 2, withPauses(consumers(1, 5), pauseAll, resumed), "moving")
+	w.expectStatus(t, 2, withPauses(consumers(1, 5), pauseAll, resumed), "")
 }
 
 func TestSeekingPartitionIsNotStalled(t *testing.T) {
@@ -70,7 +71,7 @@ func TestOwnersLostAtOneOffsetAreCounted(t *testing.T) {
 		o := consumers(1, offset)
 		o.Members[0].ID, w.ends[0] = fmt.Sprint(w.seconds), w.ends[0]+200
 		w.poll(o)
-		return w.results.Stuck("g")
+		return w.results.Stuck("g", after(w.seconds))
 	}
 	for range 3 {
 		restart(5)
@@ -90,13 +91,13 @@ func TestSecondStallAtOneOffsetIsRepeated(t *testing.T) {
 		offset   int64
 		polls    int
 		repeated bool
-	}{{"brief", 5, 3, false}, {"first", 5, 6, false}, {"second", 5, 2, true}, {"third", 5, 2, true}, {"third", 6, 6, false}} {
+	}{{"brief", 4, 3, false}, {"first", 5, 6, false}, {"second", 5, 2, true}, {"third", 5, 2, true}, {"third", 6, 6, false}} {
 		for range step.polls {
 			o := consumers(1, step.offset)
 			o.Members[0].ID, w.ends[0] = step.member, w.ends[0]+200
 			w.poll(o)
 		}
-		if stuck := w.results.Stuck("g"); len(stuck) != 1 || stuck[0].Repeated != step.repeated || stuck[0].OwnedSince.IsZero() {
+		if stuck := w.results.Stuck("g", after(w.seconds)); len(stuck) != 1 || stuck[0].Repeated != step.repeated || stuck[0].OwnedSince.IsZero() {
 			t.Errorf("%+v: got %+v", step, stuck)
 		}
 	}

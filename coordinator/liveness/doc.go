@@ -1,13 +1,13 @@
 // Package liveness decides whether a consumer behind this sidecar hangs, so that restarting it would help.
 //
-// A [Probe] works from the active sidecar's report on each group. It fails for a member that has had a stalled
-// partition for the minimum time, until that member is gone or the offset moves. A needless restart does harm, so it
-// passes in these cases:
+// A [Probe] works from the active sidecar's report on each group, in which package lag says where members have stopped.
+// It fails for a consumer that was making progress, and has made none for the minimum time while a record waits. That
+// includes one that has dropped out of its group but is still connected, while no member has its partitions. A needless
+// restart does harm, so it passes in these cases:
 //
 //   - There is no active sidecar, or the upstream cluster has been down within the minimum time.
 //   - The group is paused, seeking, migrating or rebalancing.
-//   - Another member has stalled at the same offset, which suggests a bad record.
-//   - Most members of a group of three or more are stalled, which suggests an outage downstream.
-//   - The member is working through a backlog in another partition.
-//   - The next record is in an open transaction.
+//   - The member soon stopped at an offset at which another has stalled, which suggests a bad record.
+//   - Most members of a group of three or more have stopped, which suggests an outage downstream.
+//   - The partition's leader does not respond, or the next record is in an open transaction.
 package liveness

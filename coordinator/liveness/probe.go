@@ -13,19 +13,19 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
 	timeout     = 800 * time.Millisecond // by default, the kubelet counts a second without a response as a failure
 	largeGroup  = 3                      // members with partitions
+	minWork     = 15 * time.Second       // a restart has helped if the consumer then made progress for this long
 	maxFailures = 4096                   // remembered
 )
 
 // Probe checks the members behind one sidecar. It is safe for concurrent use. All exported fields are required.
 type Probe struct {
 	MinStall   time.Duration
-	Members    func() map[string][]string // the ids of the connected members, by group
+	Members    func() map[string][]group.ConnectedMember // by group
 	Report     func(ctx context.Context, group string) (*report.Report, error)
 	Upstream   lag.Upstream
 	LastOutage func() time.Time // of the upstream cluster
@@ -39,7 +39,7 @@ type Probe struct {
 
 type position struct {
 	group string
-	group.Partition
+	lag.TopicPartition
 	offset int64
 }
 
@@ -56,7 +56,7 @@ func (p *Probe) Check(ctx context.Context) error {
 		if ctx.Err() != nil {
 			break
 		}
-		if r, err := p.Report(ctx, id); err == nil && isSteady(r) {
+		if r, err := p.Report(ctx, id); err == nil && p.isSteady(r) {
 			if err := p.checkGroup(ctx, r, members); err != nil {
 				return err
 			}
@@ -66,110 +66,113 @@ func (p *Probe) Check(ctx context.Context) error {
 }
 
 // isSteady reports whether nothing that the sidecars know of keeps the group's members from committing.
-func isSteady(r *report.Report) bool {
+func (p *Probe) isSteady(r *report.Report) bool {
 	controlled := r.Control != nil && len(r.Control.Pauses)+len(lag.Seeking(r.Control.Seeks)) > 0
 	migrating := r.Home != ownership.Local.String() && r.Home != ownership.Upstream.String()
-	return r.State == "Stable" && !controlled && !migrating && !r.DiskFull
+	settled := r.State == "Stable" && r.Now.Sub(r.Since) >= p.MinStall || r.State == "Empty"
+	return settled && !controlled && !migrating && !r.DiskFull && r.UsedBy == "" && !r.Held
 }
 
-func (p *Probe) checkGroup(ctx context.Context, r *report.Report, own []string) error {
-	all, stalled := p.progressOf(r), 0
-	for _, m := range all {
-		stalled += min(len(m.stalls), 1)
-	}
-	if len(all) >= largeGroup && stalled > len(all)/2 || r.Now.Sub(r.Since) < p.MinStall {
+func (p *Probe) checkGroup(ctx context.Context, r *report.Report, own []group.ConnectedMember) error {
+	if mostHaveStopped(r) {
 		return nil
 	}
-	for _, id := range own {
+	for _, m := range own {
 		// A consumer that hangs on a bad record also stops in its other partitions, at new offsets each time.
-		repeated := func(s stall) bool { return s.repeated || p.failed[s.position] != "" && p.failed[s.position] != id }
-		m := all[id]
-		if m == nil || m.busy || slices.ContainsFunc(m.stalls, repeated) {
+		isBadRecord := func(s lag.Stuck) bool {
+			other := p.failed[positionOf(r, s)]
+			worked := s.Owner == m.ID && s.AdvancedAt.Sub(s.OwnedSince) >= minWork
+			return (s.Repeated || other != "" && other != m.ID) && !worked
+		}
+		stalls := p.stallsOf(r, m)
+		if slices.ContainsFunc(stalls, isBadRecord) {
 			continue
 		}
-		for _, s := range m.stalls {
-			if s.length >= p.MinStall && p.hasRecordAt(ctx, s.position) {
-				return p.fail(id, s, m.stalls)
+		for _, s := range stalls {
+			if r.Now.Sub(s.StoppedAt) >= p.MinStall && p.hasRecordAt(ctx, positionOf(r, s)) {
+				return p.fail(r, m.ID, s, stalls)
 			}
 		}
 	}
 	return nil
 }
 
+func positionOf(r *report.Report, s lag.Stuck) position {
+	return position{r.Group, lag.TopicPartition{Topic: s.Topic, Partition: s.Partition}, s.Offset}
+}
+
+// mostHaveStopped reports whether most members of a large group have stopped, counting those that have dropped out.
+func mostHaveStopped(r *report.Report) bool {
+	all, stopped := map[string]bool{}, map[string]bool{}
+	for _, m := range r.Members {
+		if len(m.Partitions) > 0 {
+			all[m.ID] = true
+		}
+	}
+	for _, s := range r.Stuck {
+		if s.Owner != "" && !s.StoppedAt.IsZero() && (all[s.Owner] || len(r.Members) == 0) {
+			all[s.Owner], stopped[s.Owner] = true, true
+		}
+	}
+	return len(all) >= largeGroup && len(stopped) > len(all)/2
+}
+
+// stallsOf returns the offsets at which a consumer that was making progress has stopped.
+func (p *Probe) stallsOf(r *report.Report, m group.ConnectedMember) (stalls []lag.Stuck) {
+	owners, current, isMember := map[lag.TopicPartition]string{}, map[lag.TopicPartition]int64{}, false
+	for _, member := range r.Members {
+		isMember = isMember || member.ID == m.ID
+		for _, t := range member.Partitions {
+			for _, index := range t.Partitions {
+				owners[lag.TopicPartition{Topic: t.Topic, Partition: index}] = member.ID
+			}
+		}
+	}
+	for _, o := range r.Offsets {
+		current[lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = o.Offset
+	}
+	for _, s := range r.Stuck {
+		at, wasOwner := positionOf(r, s).TopicPartition, s.Owner == m.ID
+		if current[at] != s.Offset && wasOwner {
+			return nil // it has moved since the last scan
+		}
+		advanced := m.Advanced || wasOwner && !s.AdvancedAt.IsZero()
+		hangs := wasOwner && owners[at] == m.ID && advanced
+		if !isMember && !m.Finished && r.Now.Sub(m.PolledAt) >= p.MinStall {
+			if s.Cause == lag.LastRecord && m.DoubtfulAfter.IsZero() {
+				s.StoppedAt = s.Since // dropping out shows that it has not finished that record
+			}
+			abandoned := owners[at] == "" && (wasOwner || len(r.Members) == 0) && current[at] == s.Offset
+			unintended := m.DoubtfulAfter.IsZero() || s.StoppedAt.Before(m.DoubtfulAfter)
+			hangs = abandoned && unintended && (advanced || m.Committed)
+		}
+		if hangs && !s.StoppedAt.IsZero() {
+			stalls = append(stalls, s)
+		}
+	}
+	return stalls
+}
+
 // fail remembers all of a member's stalls, and returns the error for one of them.
-func (p *Probe) fail(member string, s stall, all []stall) error {
-	partition, length := phrase.Partition(s.Topic, s.Index), s.length.Round(time.Second)
-	if p.failed[s.position] == "" { // the kubelet reports only the status code
+func (p *Probe) fail(r *report.Report, member string, s lag.Stuck, all []lag.Stuck) error {
+	partition, length := phrase.Partition(s.Topic, s.Partition), r.Now.Sub(s.StoppedAt).Round(time.Second)
+	if p.failed[positionOf(r, s)] != member { // the kubelet reports only the status code
 		p.Logger.Warn("consumer is stalled, failing its liveness probe",
-			"group", s.group, "member", member, "partition", partition, "offset", s.offset, "for", length)
+			"group", r.Group, "member", member, "partition", partition, "offset", s.Offset, "for", length)
 	}
 	if p.failed == nil || len(p.failed) >= maxFailures {
 		p.failed = map[position]string{}
 	}
 	for _, s := range all {
-		p.failed[s.position] = member
+		p.failed[positionOf(r, s)] = member
 	}
 	return fmt.Errorf("member %s of group %s has been stalled at offset %d of %s for %v",
-		member, phrase.Group(s.group), s.offset, partition, length)
+		member, phrase.Group(r.Group), s.Offset, partition, length)
 }
 
 // hasRecordAt reports whether a partition's leader responds, and has a record that any consumer could read.
 func (p *Probe) hasRecordAt(ctx context.Context, at position) bool {
-	const readCommitted, latest = 1, -1
-	req, partition := kmsg.NewPtrListOffsetsRequest(), kmsg.NewListOffsetsRequestTopicPartition()
-	req.ReplicaID, req.IsolationLevel, partition.Partition, partition.Timestamp = -1, readCommitted, at.Index, latest
-	req.Topics = []kmsg.ListOffsetsRequestTopic{
-		{Topic: at.Topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{partition}},
-	}
-	resp, err := p.Upstream.Request(ctx, req)
-	if err != nil {
-		return false
-	}
-	return slices.ContainsFunc(resp.(*kmsg.ListOffsetsResponse).Topics, func(t kmsg.ListOffsetsResponseTopic) bool {
-		return len(t.Partitions) == 1 && t.Partitions[0].ErrorCode == 0 && t.Partitions[0].Offset > at.offset
-	})
-}
-
-// progress is the state of one member's partitions.
-type progress struct {
-	stalls []stall
-	busy   bool // it is working through a backlog, so its other partitions may only be waiting for their turn
-}
-
-type stall struct {
-	position
-	length   time.Duration // for this member
-	repeated bool
-}
-
-// progressOf returns the progress of each member that has partitions, by id.
-func (p *Probe) progressOf(r *report.Report) map[string]*progress {
-	all, owners, stuck := map[string]*progress{}, map[group.Partition]string{}, map[group.Partition]lag.Stuck{}
-	for _, m := range r.Members {
-		for _, t := range m.Partitions {
-			all[m.ID] = &progress{}
-			for _, index := range t.Partitions {
-				owners[group.Partition{Topic: t.Topic, Index: index}] = m.ID
-			}
-		}
-	}
-	for _, s := range r.Stuck {
-		stuck[group.Partition{Topic: s.Topic, Index: s.Partition}] = s
-	}
-	for _, o := range r.Offsets {
-		at := group.Partition{Topic: o.Topic, Index: o.Partition}
-		m, s := all[owners[at]], stuck[at]
-		if m == nil || o.Offset < 0 {
-			continue
-		}
-		if s.Offset != o.Offset || s.Owner != owners[at] || s.OwnedSince.IsZero() { // older sidecars omit that time
-			s = lag.Stuck{Since: r.Now}
-		}
-		mayHaveBacklog := o.Behind == nil || *o.Behind >= (r.Now.Sub(s.Since)+lag.MinStallWindow).Seconds()
-		m.busy = m.busy || mayHaveBacklog && !s.Exceeds(r.Now, p.MinStall)
-		if s.Exceeds(r.Now, lag.MinStallWindow) {
-			m.stalls = append(m.stalls, stall{position{r.Group, at, o.Offset}, r.Now.Sub(s.OwnedSince), s.Repeated})
-		}
-	}
-	return all
+	const latest = -1
+	ends, err := lag.ListOffsets(ctx, p.Upstream, map[lag.TopicPartition]int64{at.TopicPartition: latest}, lag.ReadCommitted)
+	return err == nil && ends[at.TopicPartition] > at.offset
 }

@@ -22,12 +22,13 @@ import (
 type incident struct {
 	report.Report
 	probe     Probe
+	own       group.ConnectedMember
 	stableEnd int64
 	leaderErr error
 }
 
 func newIncident() *incident {
-	w := &incident{stableEnd: 100}
+	w := &incident{stableEnd: 100, own: group.ConnectedMember{ID: "m0"}}
 	w.Group, w.State, w.Home, w.Now = "g", "Stable", ownership.Local.String(), time.Now()
 	for i := range int32(3) {
 		w.Members = append(w.Members, group.MemberDescription{
@@ -36,12 +37,14 @@ func newIncident() *incident {
 		})
 	}
 	for i := range int32(6) {
-		w.Offsets = append(w.Offsets, group.OffsetDescription{Topic: "orders", Partition: i, Offset: 7, Behind: new(0.0)})
+		w.Offsets = append(w.Offsets, group.OffsetDescription{Topic: "orders", Partition: i, Offset: 7})
 	}
 	w.stall(0)
 	w.probe = Probe{
 		MinStall: time.Minute, Upstream: w, Logger: slog.New(slog.DiscardHandler),
-		Members:    func() map[string][]string { return map[string][]string{"g": {"former", w.Members[0].ID}} },
+		Members: func() map[string][]group.ConnectedMember {
+			return map[string][]group.ConnectedMember{"g": {{ID: "former", Committed: true}, w.own}}
+		},
 		Report:     func(context.Context, string) (*report.Report, error) { return &w.Report, nil },
 		LastOutage: func() time.Time { return time.Time{} },
 	}
@@ -52,6 +55,7 @@ func (w *incident) stall(partition int32) {
 	since := w.Now.Add(-2 * time.Minute)
 	w.Stuck = append(w.Stuck, lag.Stuck{
 		Topic: "orders", Partition: partition, Owner: w.Members[partition/2].ID, Offset: 7, Since: since, OwnedSince: since,
+		AdvancedAt: since, StoppedAt: since,
 	})
 }
 
@@ -60,17 +64,17 @@ func (w *incident) Request(_ context.Context, req kmsg.Request) (kmsg.Response, 
 	if req.(*kmsg.ListOffsetsRequest).IsolationLevel == 1 {
 		end[0].Offset = w.stableEnd
 	}
-	return &kmsg.ListOffsetsResponse{Topics: []kmsg.ListOffsetsResponseTopic{{Partitions: end}}}, w.leaderErr
+	return &kmsg.ListOffsetsResponse{Topics: []kmsg.ListOffsetsResponseTopic{{Topic: "orders", Partitions: end}}}, w.leaderErr
 }
 
 func TestProbeFails(t *testing.T) {
 	for name, change := range map[string]func(*incident){
-		"local group":           func(*incident) {},
-		"relayed group":         func(w *incident) { w.Home = ownership.Upstream.String() },
-		"both of two members":   func(w *incident) { w.stall(2); w.Members = w.Members[:2] },
-		"keeps up in the other": func(w *incident) { w.Offsets[1].Behind = new(2.0) },
-		"hangs in a backlog":    func(w *incident) { w.Offsets[0].Behind = new(600.0) },
-		"finished seek":         func(w *incident) { w.Control = &group.Control{Seeks: []group.Seek{{Phase: group.Committed}}} },
+		"local group":                func(*incident) {},
+		"relayed group":              func(w *incident) { w.Home = ownership.Upstream.String() },
+		"both of two members":        func(w *incident) { w.stall(2); w.Members = w.Members[:2] },
+		"progress before a failover": func(w *incident) { w.Stuck[0].AdvancedAt, w.own.Advanced = time.Time{}, true },
+		"dropped out":                func(w *incident) { w.Members = w.Members[1:] },
+		"finished seek":              func(w *incident) { w.Control = &group.Control{Seeks: []group.Seek{{Phase: group.Committed}}} },
 	} {
 		w := newIncident()
 		change(w)
@@ -84,25 +88,25 @@ func TestProbeFails(t *testing.T) {
 
 func TestProbePassesWhenUnsure(t *testing.T) {
 	for name, change := range map[string]func(*incident){
-		"short stall":          func(w *incident) { w.probe.MinStall = 3 * time.Minute },
-		"another pod's member": func(w *incident) { w.Stuck = nil; w.stall(2) },
-		"commits rarely":       func(w *incident) { w.Stuck[0].CommitGap = 70_000 },
-		"has just moved":       func(w *incident) { w.Offsets[0].Offset++ },
-		"new owner":            func(w *incident) { w.Stuck[0].Owner = "m1" },
-		"older active sidecar": func(w *incident) { w.Stuck[0].OwnedSince = time.Time{} },
-		"recent outage":        func(w *incident) { w.probe.LastOutage = time.Now },
-		"leader down":          func(w *incident) { w.leaderErr = errors.New("connection refused") },
-		"open transaction":     func(w *incident) { w.stableEnd = 7 },
-		"pause":                func(w *incident) { w.Control = &group.Control{Pauses: group.Pauses{{}}} },
-		"seek":                 func(w *incident) { w.Control = &group.Control{Seeks: []group.Seek{{Phase: group.Withheld}}} },
-		"migration":            func(w *incident) { w.Home = ownership.Returning.String() },
-		"rebalance":            func(w *incident) { w.State = "PreparingRebalance" },
-		"recent rebalance":     func(w *incident) { w.Since = w.Now },
-		"unknown backlog":      func(w *incident) { w.Offsets[1].Behind = nil },
-		"full disk":            func(w *incident) { w.DiskFull = true },
-		"most members":         func(w *incident) { w.stall(2) },
-		"backlog elsewhere":    func(w *incident) { w.Offsets[1].Behind = new(600.0) },
-		"bad record elsewhere": func(w *incident) { w.stall(1); w.Stuck[1].Repeated = true },
+		"short stall":              func(w *incident) { w.probe.MinStall = 3 * time.Minute },
+		"another pod's member":     func(w *incident) { w.Stuck = nil; w.stall(2) },
+		"never made progress":      func(w *incident) { w.Stuck[0].AdvancedAt, w.own.Committed = time.Time{}, true },
+		"has just moved":           func(w *incident) { w.Offsets[0].Offset++ },
+		"new owner":                func(w *incident) { w.Stuck[0].Owner = "m1" },
+		"older active sidecar":     func(w *incident) { w.Stuck[0].StoppedAt = time.Time{} },
+		"recent outage":            func(w *incident) { w.probe.LastOutage = time.Now },
+		"leader down":              func(w *incident) { w.leaderErr = errors.New("connection refused") },
+		"open transaction":         func(w *incident) { w.stableEnd = 7 },
+		"pause":                    func(w *incident) { w.Control = &group.Control{Pauses: group.Pauses{{}}} },
+		"seek":                     func(w *incident) { w.Control = &group.Control{Seeks: []group.Seek{{Phase: group.Withheld}}} },
+		"migration":                func(w *incident) { w.Home = ownership.Returning.String() },
+		"rebalance":                func(w *incident) { w.State = "PreparingRebalance" },
+		"recent rebalance":         func(w *incident) { w.Since = w.Now },
+		"closed in order":          func(w *incident) { w.Members, w.own.Finished = w.Members[1:], true },
+		"full disk":                func(w *incident) { w.DiskFull = true },
+		"most members":             func(w *incident) { w.stall(2) },
+		"another member took over": func(w *incident) { w.Members[0].ID = "next" },
+		"bad record elsewhere":     func(w *incident) { w.stall(1); w.Stuck[1].Repeated = true },
 		"no active sidecar": func(w *incident) {
 			w.probe.Report = func(ctx context.Context, _ string) (*report.Report, error) {
 				<-ctx.Done()
@@ -128,6 +132,7 @@ func TestProbeFailsOncePerOffset(t *testing.T) {
 		fails  bool
 	}{{7, true}, {7, false}, {8, true}} {
 		id := fmt.Sprint("restart-", i)
+		w.own.ID = id
 		w.Members[0].ID, w.Stuck[0].Owner, w.Offsets[0].Offset, w.Stuck[0].Offset = id, id, step.offset, step.offset
 		if err := w.probe.Check(t.Context()); (err != nil) != step.fails {
 			t.Errorf("member %d at offset %d: got %v", i, step.offset, err)

@@ -9,7 +9,7 @@
 //  1. The coordinator's event loop copies the group's state into it.
 //  2. [Report.Complete], still on the active sidecar but off the loop, adds the results of package lag and asks the
 //     upstream cluster about groups that it owns (upstream.go) and about open transactions (opentxns.go).
-//  3. The sidecar that serves the operator adds the current log end offsets and its own refusals, then calls
+//  3. The sidecar that serves the operator adds the current log offsets and its own refusals, then calls
 //     [Report.Explain].
 //
 // A [List] summarizes all groups. [List.Fill] visits a few groups at a time, so that it never delays a commit.
@@ -18,8 +18,8 @@
 //
 // Explain only reads the report, so it is tested without a coordinator. problems.go runs a check for each kind of
 // problem, worst first. The first problem is the verdict. The summary names them all and then describes the group's
-// state (explain.go). It calls the group healthy only if there are none. Advice can only be added to a problem, and never
-// has --execute in a command that skips or deletes.
+// state (explain.go). It calls the group healthy only if there are none and its status is known. Advice can only be
+// added to a problem, and never has --execute in a command that skips or deletes.
 //
 // The summary consists of full sentences. Notes, the status reason and advice start in lower case and have no final
 // period, because they are printed as list items.

@@ -51,6 +51,7 @@ func (r *Report) Explain() {
 	for i, p := range problems {
 		if verdict, evidence := cutSentence(p.summary); i == 0 {
 			r.Evidence, r.NextSteps = cmp.Or(evidence, p.evidence), append(r.NextSteps, p.advice...)
+			r.Evidence = strings.TrimSpace(r.Evidence + " " + LagNote(r.Activity))
 		} else {
 			r.Also = append(r.Also, verdict)
 		}
@@ -121,7 +122,12 @@ func (r *Report) stateSummary(healthy bool) string {
 		return r.emptySummary()
 	}
 	subject := "The group"
-	if healthy {
+	mayHaveBacklog := func(o group.OffsetDescription) bool {
+		return r.Status == "" || o.Status == "" && o.Offset < 0 && o.NothingUntil > 0
+	}
+	if healthy && slices.ContainsFunc(r.Offsets, mayHaveBacklog) {
+		subject = "Whether the group keeps up is " + NotKnown + ". It"
+	} else if healthy {
 		subject = "The group is healthy. It"
 	}
 	return fmt.Sprintf("%s has %s and has been stable for %s.",

@@ -40,7 +40,7 @@ func (r *Report) checkStall(p *problems) {
 	if len(stalled) == 0 {
 		verdict, since = "The group has stopped advancing in %d of %s.", r.Now
 		for o, s := range r.stuckOffsets() {
-			if s.Exceeds(r.Now, lag.MinStallWindow) && r.ago(r.Since) >= lag.MinStallWindow && r.ownerOf(o) != nil {
+			if s.Cause == lag.Overdue && r.ago(r.Since) >= lag.MinStallWindow && r.ownerOf(o) != nil {
 				stalled, since = append(stalled, o), s.Since
 			}
 		}
@@ -61,6 +61,24 @@ func (r *Report) checkStall(p *problems) {
 	} else if !r.hasRejectedCommit(stalled[0]) && r.PendingOffsets == nil { // a member may wait for a transaction
 		r.adviseOnBadRecord(stalled, add)
 	}
+}
+
+// checkOpenTransactions reports partitions in which a producer keeps the group from reading.
+func (r *Report) checkOpenTransactions(p *problems) {
+	if all := r.stuckWith(lag.OpenTransaction); len(all) > 0 {
+		p.add("The group is waiting for a producer's open transaction, at or after "+offsetNames(all)+".")(
+			"if it does not end, find it with kafka-transactions.sh find-hanging --topic %s", all[0].Topic)
+	}
+}
+
+// stuckWith returns the stuck offsets that have a cause.
+func (r *Report) stuckWith(cause lag.Cause) (all []*group.OffsetDescription) {
+	for o, s := range r.stuckOffsets() {
+		if s.Cause == cause {
+			all = append(all, o)
+		}
+	}
+	return all
 }
 
 func offsetNames(all []*group.OffsetDescription) string {

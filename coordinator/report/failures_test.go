@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 )
 
 // withCauses adds one rebalance for each reason, a second apart and ending a second ago, and then applies change.
@@ -81,8 +82,8 @@ func TestSkippingIsSuggestedWhenConsumersKeepFailing(t *testing.T) {
 func TestExplanationSaysOnlyWhatIsKnown(t *testing.T) {
 	const left, joined, expired = group.Left, group.Joined, group.SessionExpired
 	healthy := []string{"is healthy"}
-	stuckFor := func(d time.Duration, usual int64) func(*Report, time.Time) {
-		return func(r *Report, now time.Time) { r.Stuck[0].Since, r.Stuck[0].CommitGap = now.Add(-d), usual }
+	stuck := func(cause lag.Cause, status string) func(*Report, time.Time) {
+		return func(r *Report, _ time.Time) { r.Stuck[0].Cause, r.Offsets[0].Status = cause, status }
 	}
 	stableFor := func(d time.Duration) func(*Report) {
 		return func(r *Report) { r.Stuck, r.Since, r.Offsets[0].Committed = nil, r.Now.Add(-d), r.Now }
@@ -96,8 +97,8 @@ func TestExplanationSaysOnlyWhatIsKnown(t *testing.T) {
 		"one process of three is killed": {withCauses(stableFor(0), expired, expired, expired), "moving", healthy, nil},
 		"crashes with progress":          {withCauses(stableFor(0), crashLoop...), "moving", []string{"disappeared several times"}, healthy},
 		"a minute after the fix":         {withCauses(stableFor(time.Minute), crashLoop...), "moving", healthy, nil},
-		"no commit for 32 seconds":       {stuckFor(32*time.Second, 0), "", []string{"stopped advancing"}, healthy},
-		"it always takes that long":      {stuckFor(32*time.Second, 30_000), "moving", healthy, nil},
+		"no commit for 32 seconds":       {stuck(lag.Overdue, ""), "", []string{"stopped advancing"}, healthy},
+		"it always takes that long":      {stuck(lag.Waiting, "moving"), "moving", healthy, nil},
 		"was moving until it emptied":    {emptied("moving"), "", nil, healthy},
 		"was stalled until it emptied":   {emptied("stalled"), "unread", []string{"groups delete"}, []string{"--execute"}},
 	})

@@ -45,14 +45,19 @@ type GroupSummary struct {
 
 // troubles lists the results of Trouble, worst last. The dashboard has the same list.
 var troubles = [...]string{
-	"", "idle", "moving", "paused", "unmirrored", "behind", "uncommitted", "unread", "stalled", "refused",
+	"", "idle", "moving", "paused", "unmirrored", "behind", "uncommitted", "unread", "stalled", "refused", "crashing",
 }
 
-// Trouble returns the worst of the group's status, "refused" if its clients are being rejected, and "unmirrored".
+// NotKnown is how the commands and the dashboard show an empty status.
+const NotKnown = "not known yet"
+
+// Trouble returns the status to show to people: the group's own, or "refused", "crashing" or "unmirrored".
 func (e *GroupSummary) Trouble() string {
 	switch {
 	case e.Refused != nil:
 		return "refused"
+	case e.Activity != nil && e.Activity.Blocked != nil && e.Activity.Blocked.CrashLoop:
+		return "crashing"
 	case e.Unmirrored != "" && tracing.StatusOf(e.Status) < tracing.StatusBehind:
 		return "unmirrored"
 	}
@@ -134,7 +139,7 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 	for i := range all.Groups {
 		all.Groups[i].addLag(findGroupMetrics(groupMetrics, all.Groups[i].Group))
 		all.Groups[i].addPauses()
-		all.Groups[i].Status = statusIn(all.Groups[i].State, all.Groups[i].Type, all.Groups[i].Status)
+		all.Groups[i].Status = statusIn(all.Groups[i].State, all.Groups[i].Type, all.Groups[i].Status, all.Groups[i].Lag)
 	}
 	explainRebalances(all.Rebalances)
 	return true
@@ -210,9 +215,6 @@ func (e *GroupSummary) addLag(g *tracing.Group) {
 		e.Lag, e.Behind = &lag, &behind
 	}
 	e.Status, e.StatusSince, e.Activity = g.Status.String(), g.StatusSince, g.Activity
-	if g.Status == tracing.StatusMoving && g.Activity != nil && g.Activity.Blocked != nil {
-		e.Status = "" // it is not stalled yet
-	}
 }
 
 // addPauses corrects the status for a pause or resume since the last scan, as far as the rules alone show it.

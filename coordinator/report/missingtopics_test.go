@@ -32,13 +32,13 @@ recreate topic gone if it is still needed; if it exists, grant the sidecars' use
 2 of the group's topics do not exist upstream, or ACLs hide them from the sidecars: gone, old. The group has 3 members and has been stable for 5 minutes.
 create the missing topics (gone, old) if they are still needed; if they exist, grant the sidecars' user the Describe and Read ACLs on them`},
 		"topic was recreated": {true, all, []group.OffsetDescription{at("gone", 5, &end)}, `
-The group is healthy. It has 3 members and has been stable for 5 minutes.
+Whether the group keeps up is not known yet. It has 3 members and has been stable for 5 minutes.
 `},
 		"no committed offset": {true, all, []group.OffsetDescription{at("gone", -1, nil)}, `
-The group is healthy. It has 3 members and has been stable for 5 minutes.
+Whether the group keeps up is not known yet. It has 3 members and has been stable for 5 minutes.
 `},
 		"not polled yet": {true, nil, []group.OffsetDescription{at("gone", 5, nil)}, `
-The group is healthy. It has 3 members and has been stable for 5 minutes.
+Whether the group keeps up is not known yet. It has 3 members and has been stable for 5 minutes.
 `},
 	} {
 		var r *Report

@@ -3,34 +3,14 @@ package report
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 // A committed offset may be outside the log: already deleted, or past the end. Consumers then start at the position set
 // by auto.offset.reset.
-
-// addLogStarts adds each partition's log start offset.
-func (r *Report) addLogStarts(groupMetrics *tracing.Groups) {
-	if groupMetrics == nil {
-		return
-	}
-	for i := range r.Offsets {
-		o := &r.Offsets[i]
-		at, found := slices.BinarySearchFunc(groupMetrics.Logs, o.Topic, func(t tracing.TopicLog, name string) int {
-			return strings.Compare(t.Name, name)
-		})
-		if found && int(o.Partition) < len(groupMetrics.Logs[at].Partitions) &&
-			groupMetrics.Logs[at].Partitions[o.Partition].Start >= 0 {
-			start := groupMetrics.Logs[at].Partitions[o.Partition].Start
-			o.Start = &start
-		}
-	}
-}
 
 func isBeforeLogStart(o *group.OffsetDescription) bool {
 	return o.Start != nil && o.Offset >= 0 && o.Offset < *o.Start

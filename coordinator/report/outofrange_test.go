@@ -6,11 +6,9 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 func TestOutOfRangeOffsetsAreReported(t *testing.T) {
-	groupMetrics := &tracing.Groups{Logs: []tracing.TopicLog{{Name: "t", Partitions: []tracing.PartitionLog{{Start: 500, End: 900}, {Start: -1, End: -1}}}}}
 	for name, test := range map[string]struct {
 		partition   int32
 		offset, end int64
@@ -24,7 +22,9 @@ func TestOutOfRangeOffsetsAreReported(t *testing.T) {
 	} {
 		got := reported(func(r *Report, _ time.Time) {
 			r.Offsets = []group.OffsetDescription{{Topic: "t", Partition: test.partition, Offset: test.offset, End: &test.end}}
-			r.addLogStarts(groupMetrics)
+			if test.partition == 0 {
+				r.Offsets[0].Start = new(int64(500))
+			}
 		})
 		for _, want := range test.want {
 			if !strings.Contains(got, want) {

@@ -58,12 +58,14 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 	if r.UsedBy == "" && !r.Held { // otherwise the offsets in the report are not the group's position
 		r.checkStall(&p)
 		r.checkStatus(&p)
+		r.checkOpenTransactions(&p)
 		r.checkOutOfRange(&p)
 	}
 	r.checkRefusals(&p, func(f Refusal) bool { return !r.blocksTransactions(f) })
 	r.checkPauses(&p)
 	impaired = len(p) > 0
 	// The group is consuming, but needs attention.
+	r.checkBacklog(&p)
 	r.checkOverwrite(&p)
 	r.checkMirroring(&p)
 	if r.Parked != "" {
@@ -221,6 +223,6 @@ func (r *Report) summarize(all problems) string {
 		sentences = append(sentences, p.summary)
 	}
 	sentences = append(sentences, r.stateSummary(len(all) == 0), r.notStartedSummary(), r.seekSummary(),
-		r.exclusiveSummary())
+		r.lastRecordSummary(), LagNote(r.Activity), r.exclusiveSummary())
 	return strings.Join(slices.DeleteFunc(sentences, func(s string) bool { return s == "" }), " ")
 }

@@ -53,8 +53,8 @@ var problemCases = []problemCase{
 	}},
 	{"stalled", "The group is stalled", withStatus("stalled")},
 	{"unread", "The group is unhealthy: it is not consuming", withStatus("unread")},
-	{"uncommitted", "The group is unhealthy: it has never committed", withStatus("uncommitted")},
-	{"behind", "The group is unhealthy: it is falling behind", withStatus("behind")},
+	{"uncommitted", "The group's progress in 1 of", withStatus("uncommitted")},
+	{"behind", "The group is too slow: it is falling behind", withStatus("behind")},
 	{"deleted records", "Records in u-0 were deleted", func(r *Report, _ time.Time) {
 		start := int64(9)
 		r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: "u", Offset: 1, Start: &start})

@@ -144,11 +144,10 @@ func (r *Report) Complete(ctx context.Context, upstream Upstream, topics Topics,
 	}
 	r.addMissingSubscriptions(ctx, topics)
 	r.addMissing(results.MissingTopics())
-	r.addLogStarts(metrics.Groups())
 	if groupMetrics := findGroupMetrics(metrics.Groups(), r.Group); groupMetrics != nil {
 		r.addAge(groupMetrics)
 		results.AddStatus(&r.Description)
-		r.Stuck, r.Activity = results.Stuck(r.Group), groupMetrics.Activity
+		r.Stuck, r.Activity = results.Stuck(r.Group, r.Now), groupMetrics.Activity
 	}
 }
 
@@ -168,9 +167,6 @@ func findGroupMetrics(all *tracing.Groups, id string) *tracing.Group {
 
 // addAge adds the age of the first unread record in each partition.
 func (r *Report) addAge(g *tracing.Group) {
-	if g == nil {
-		return
-	}
 	ages := map[partitionKey]float64{}
 	for _, t := range g.Topics {
 		for _, p := range t.Partitions {

@@ -12,47 +12,38 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// computeStatus corrects each partition's status for its current lag, then sets the group's status to the worst of
-// them.
+// computeStatus corrects each partition's status for what has changed since the last scan, then sets the group's.
 func (r *Report) computeStatus() {
-	worst, lagging, seeking := tracing.StatusUnknown, false, lag.Seeking(r.control().Seeks)
-	overdue := false
-	for o, s := range r.stuckOffsets() {
-		if o.Status == tracing.StatusMoving.String() && s.Exceeds(r.Now, lag.MinStallWindow) {
-			o.Status, overdue = "", true // it is not stalled yet
-		}
-	}
+	combined, seeking, isNew := lag.Worst{}, lag.Seeking(r.control().Seeks), r.committedCount() == 0
+	lastRecords := r.stuckWith(lag.LastRecord)
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
-		at := lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}
-		if o.Status == tracing.StatusPaused.String() || seeking[at] {
-			if o.Status, o.StatusSince = "", (time.Time{}); o.Offset >= 0 { // the last scan may be out of date
-				o.Status = tracing.StatusIdle.String()
-			}
-		}
-		idle := o.Status == tracing.StatusIdle.String()
+		status := tracing.StatusOf(o.Status)
+		withheld := status == tracing.StatusPaused || seeking[lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}]
+		isEmpty := o.Offset < 0 && o.End != nil && *o.End == 0
 		switch pause := r.pauseOf(o); {
 		case pause != nil:
-			o.Status, o.StatusSince = tracing.StatusPaused.String(), pause.Since
-		case o.Offset < 0:
-		case o.Lag != nil && *o.Lag == 0:
-			o.Status, o.StatusSince = tracing.StatusIdle.String(), time.Time{}
-		case idle && o.Lag != nil:
-			o.Status = tracing.StatusMoving.String()
-		case idle:
-			o.Status = "" // the log end offset is unknown
+			status, o.StatusSince = tracing.StatusPaused, pause.Since
+		case isEmpty, o.Lag != nil && *o.Lag == 0:
+			if status != tracing.StatusMoving {
+				status = tracing.StatusIdle
+			}
+		case status != tracing.StatusIdle && !withheld:
+		case o.Lag == nil && (withheld || o.Offset >= 0 || o.End != nil && *o.End > o.NothingUntil):
+			status = tracing.StatusUnknown
+		case o.Lag != nil && (withheld || o.NothingUntil == 0 && !slices.Contains(lastRecords, o)):
+			status = tracing.StatusMoving
 		}
-		o.Status = statusIn(r.State, r.ProtocolType, o.Status)
-		worst = max(worst, tracing.StatusOf(o.Status))
-		lagging = lagging || o.Offset >= 0 && totalLag(o) > 0
+		if o.Status = statusIn(r.State, r.ProtocolType, status.String(), o.Lag); status <= tracing.StatusMoving {
+			o.StatusSince = time.Time{}
+		}
+		combined.Add(tracing.StatusOf(o.Status), totalLag(o) > 0 || isNew)
 	}
+	worst := combined.Status()
 	if worst < tracing.StatusPaused && r.isPaused() {
 		r.Status, r.StatusSince = tracing.StatusPaused.String(), r.Control.Pauses[0].Since
 		r.StatusWhy = "the group has no offsets in what is paused"
 		return
-	}
-	if worst == tracing.StatusIdle && lagging || worst == tracing.StatusMoving && overdue { // the lagging partitions have no status yet
-		worst = tracing.StatusUnknown
 	}
 	r.Status, r.StatusSince, r.StatusWhy = worst.String(), time.Time{}, ""
 	if worst == tracing.StatusUnknown {
@@ -69,10 +60,12 @@ func (r *Report) computeStatus() {
 
 // statusIn corrects a status for members that have left since. A group of manually assigned consumers is always Empty,
 // and has no protocol type.
-func statusIn(state, protocolType, status string) string {
+func statusIn(state, protocolType, status string, lag *int64) string {
 	switch left := state == "Empty" && protocolType != ""; {
 	case left && status == tracing.StatusStalled.String():
 		return tracing.StatusUnread.String()
+	case left && status == tracing.StatusMoving.String() && lag != nil && *lag == 0:
+		return tracing.StatusIdle.String()
 	case left && status == tracing.StatusMoving.String():
 		return ""
 	}
@@ -127,19 +120,24 @@ func (r *Report) statusReason(status tracing.Status, all []*group.OffsetDescript
 		return fmt.Sprintf("the group has %s in %s, but it has no members and has not committed for %s",
 			unreadRecords(all...), phrase.Quantity(len(all), "partition"), r.formatSince(lastCommit(all)))
 	case tracing.StatusUncommitted:
-		if len(r.Members) == 0 {
+		if len(r.Members) == 0 && first.Offset < 0 {
 			return neverCommitted + others
 		}
 		who := "a member"
 		if owner != nil {
 			who = owner.String()
 		}
+		if first.Offset >= 0 {
+			return fmt.Sprintf("%s has had %s for %s without committing progress: it may keep its position elsewhere, "+
+				"be filling its first batch, or be stuck at or after %s",
+				who, name, r.formatSince(first.StatusSince), offsetNames(all))
+		}
 		return fmt.Sprintf("%s has records and has been assigned to %s for %s, but no offset was ever committed%s",
 			name, who, r.formatSince(first.StatusSince), others)
 	case tracing.StatusBehind:
 		text := "records arrive in " + name + " faster than the group consumes them: it has " + unreadRecords(first)
 		if first.Behind != nil {
-			text += ", the oldest written " + formatDuration(time.Duration(*first.Behind*float64(time.Second))) + " ago"
+			text += ", the oldest written " + formatSeconds(*first.Behind) + " ago"
 		}
 		return text + others
 	case tracing.StatusPaused:
@@ -149,6 +147,9 @@ func (r *Report) statusReason(status tracing.Status, all []*group.OffsetDescript
 		}
 		return text
 	case tracing.StatusMoving:
+		if totalLag(all...) == 0 {
+			return "the group reads records as they arrive"
+		}
 		return "the group has " + unreadRecords(all...)
 	}
 	return "there is nothing left to read"
@@ -168,18 +169,26 @@ func lastCommit(all []*group.OffsetDescription) (last time.Time) {
 
 // checkStatus reports the worst status of the partitions, if it is a problem other than a stall.
 func (r *Report) checkStatus(p *problems) {
-	status := tracing.StatusOf(r.Status)
-	symptom := map[tracing.Status]string{
-
-		tracing.StatusUnread:      "it is not consuming",
-		tracing.StatusUncommitted: "it has never committed an offset for",
-		tracing.StatusBehind:      "it is falling behind on",
-	}[status]
-	if symptom != "" {
-		r.adviseOnStatus(p.add(fmt.Sprintf("The group is unhealthy: %s %d of %s.",
-			symptom, len(r.partitionsWithStatus(status)), phrase.Quantity(len(r.Offsets), "partition"))))
-		(*p)[len(*p)-1].evidence = "At present, " + r.StatusWhy + "."
+	status, evidence := tracing.StatusOf(r.Status), "At present, "+r.StatusWhy+"."
+	all, verdict := r.partitionsWithStatus(status), ""
+	switch {
+	case status == tracing.StatusUnread:
+		verdict = "The group is unhealthy: it is not consuming %d of %s."
+	case status == tracing.StatusUncommitted && all[0].Offset < 0:
+		verdict = "The group is unhealthy: it has never committed an offset for %d of %s."
+	case status == tracing.StatusUncommitted:
+		verdict = "The group's progress in %d of %s is not known yet, because its members have committed none."
+	case status == tracing.StatusBehind && len(all) > len(r.stuckWith(lag.OpenTransaction)):
+		verdict, evidence = "The group is too slow: it is falling behind on %d of %s.", ""
+	default:
+		return
 	}
+	summary := fmt.Sprintf(verdict, len(all), phrase.Quantity(len(r.Offsets), "partition"))
+	if status == tracing.StatusBehind {
+		summary += " " + r.paceSummary(all[0])
+	}
+	r.adviseOnStatus(p.add(summary))
+	(*p)[len(*p)-1].evidence = evidence
 }
 
 // adviseOnStatus adds advice for partitions that are unread, uncommitted or falling behind.
@@ -196,17 +205,19 @@ func (r *Report) adviseOnStatus(add adviceFunc) {
 			who = owner.String()
 		}
 		add("check whether %s fails on one of its first records: 'offset-sidecar groups peek %s'", who, phrase.GroupArgs(r.Group))
-		add("if not, make %s commit its offsets, with enable.auto.commit or in its code: "+
-			"otherwise every restart falls back to auto.offset.reset", who)
+		if uncommitted[0].Offset < 0 {
+			add("if not, make %s commit its offsets, with enable.auto.commit or in its code: "+
+				"otherwise every restart falls back to auto.offset.reset", who)
+		}
 	}
 	behind := r.partitionsWithStatus(tracing.StatusBehind)
 	if len(behind) > 0 && len(r.Members) > 0 && !r.hadPollTimeout() {
-		if members := len(r.Members); members < len(r.Offsets) {
+		if r.sharesItsMember(behind[0]) {
 			add("add consumers (the group has %d for %s), or process each record faster",
-				members, phrase.Quantity(len(r.Offsets), "partition"))
+				len(r.Members), phrase.Quantity(len(r.Offsets), "partition"))
 		} else {
 			add("process each record faster, or add partitions to %s and then more consumers: "+
-				"the group already has a consumer for each partition", behind[0].Topic)
+				"%s already has a consumer to itself", behind[0].Topic, partitionName(behind[0]))
 		}
 	}
 }

@@ -64,7 +64,7 @@ The group is unhealthy: it is not consuming 1 of 2 partitions. The group has 1 m
 unread: orders-1 has unread records, but is not assigned to any member and receives no commits
 orders-1 is probably a new partition: consumers discover it within metadata.max.age.ms (librdkafka: topic.metadata.refresh.interval.ms), or when they restart`},
 		"falls behind": {1, []group.OffsetDescription{behind, at(1, "moving", 70, 3, 1)}, `
-The group is unhealthy: it is falling behind on 1 of 2 partitions. The group has 1 member and has been stable for 5 minutes.
+The group is too slow: it is falling behind on 1 of 2 partitions. Its rates are not known yet. It is 12 minutes behind. More consumers could help, up to one for each partition. The group has 1 member and has been stable for 5 minutes.
 behind: records arrive in orders-0 faster than the group consumes them: it has 16,000 unread records, the oldest written 12 minutes ago
 add consumers (the group has 1 for 2 partitions), or process each record faster`},
 		"healthy": {1, []group.OffsetDescription{at(0, "moving", 50, 7, 1), at(1, "idle", 70, 0, 0)}, `
@@ -78,10 +78,10 @@ The group is healthy. It has 1 member and has been stable for 5 minutes.
 moving: the group has 1 unread record`},
 		"only the caught-up partition has a status": {1, []group.OffsetDescription{
 			at(0, "idle", 50, 0, 1), at(1, "", 70, 1999, 1)}, `
-The group is healthy. It has 1 member and has been stable for 5 minutes.
+Whether the group keeps up is not known yet. It has 1 member and has been stable for 5 minutes.
 `},
 		"not scanned yet": {1, []group.OffsetDescription{at(0, "", 50, 1, 1)}, `
-The group is healthy. It has 1 member and has been stable for 5 minutes.
+Whether the group keeps up is not known yet. It has 1 member and has been stable for 5 minutes.
 `},
 	} {
 		r := &Report{Now: now, Known: true, Home: "here"}

@@ -2,6 +2,7 @@ package topic
 
 import (
 	"context"
+	"iter"
 	"slices"
 	"time"
 
@@ -18,7 +19,8 @@ type Upstream interface {
 	group.Catalog
 	group.Snapshots
 	Refresh(names []string, ids [][16]byte, done func(error))
-	Tails(ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64)) error
+	Tails(ctx context.Context, topic string, from map[int32]int64,
+		yield func(partition int32, records iter.Seq2[int64, time.Time], next int64)) error
 }
 
 // Overlay wraps u so that __consumer_offsets has this topic's ID and offsets, for the groups that consume it. Other
@@ -71,9 +73,13 @@ func (o overlay) Refresh(names []string, ids [][16]byte, done func(error)) {
 }
 
 func (o overlay) Tails(
-	ctx context.Context, topic string, from map[int32]int64, yield func(partition int32, after, end int64),
+	ctx context.Context, topic string, from map[int32]int64,
+	yield func(partition int32, records iter.Seq2[int64, time.Time], next int64),
 ) error {
 	if topic == Name { // it has no transaction markers
+		for partition, offset := range from {
+			yield(partition, func(record func(int64, time.Time) bool) { record(offset, time.Time{}) }, offset+1)
+		}
 		return nil
 	}
 	return o.Upstream.Tails(ctx, topic, from, yield)

@@ -35,6 +35,8 @@ func TestLivenessProbeFailsOnlyBehindHungConsumer(t *testing.T) {
 		workers = append(workers, g.Start(t, rig.AllWorkers()[variant])...)
 		if i == 1 {
 			rig.RunCLI(t, []string{"handover", g.Name, "--bootstrap", g.Addr, "--execute"})
+			g.WaitFlowing(t, 3) // the probe fails only after progress
+			g.WaitCommitted(t)
 		}
 		g.Poison(t, 3, "hang")
 	}

@@ -21,6 +21,10 @@ const (
 // a margin. It gives no reason when it leaves, so a poll timeout is inferred from its commits. Seen in 2.16.
 const AutoCommitDelay = 6 * time.Second
 
+// IsPollTimeout reports whether the Java client gives this reason for leaving when its application has exceeded
+// max.poll.interval.ms (AbstractCoordinator.HeartbeatThread). Seen in 4.3.
+func IsPollTimeout(reason string) bool { return strings.Contains(reason, "poll timeout") }
+
 // IsLibrdkafka reports whether the client is librdkafka or one of its bindings. It is always offered
 // ConsumerGroupHeartbeat: it reports an error response at once, but waits forever if the request is not advertised.
 // Seen in 2.16. Test: TestRejectedHeartbeatIsAdvertisedToLibrdkafka.

@@ -58,8 +58,9 @@ type peekedPartition struct {
 	Error     string            `json:"error,omitempty"`
 	Full      []peek.FullRecord `json:"records"` // replaces Page.Records
 
-	wanted   int64 // the offset to start at
-	stuckFor time.Duration
+	wanted       int64 // the offset to start at
+	nothingUntil int64 // see group.OffsetDescription
+	stuckFor     time.Duration
 }
 
 func (p *peekedPartition) topicFlag() string { return fmt.Sprintf("%s:%d", p.Topic, p.Partition) }

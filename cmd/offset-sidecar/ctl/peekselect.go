@@ -114,12 +114,19 @@ func optionalReport(c *subcommand.Invocation, id string) *report.Report {
 // assess sets Status if the partition is paused or not advancing, and stuckFor if it is known for how long.
 func (p *peekedPartition) assess(r *report.Report) {
 	if i := slices.IndexFunc(r.Stuck, func(s lag.Stuck) bool {
-		return s.Topic == p.Topic && s.Partition == p.Partition && s.Offset == p.Committed
+		return s.Topic == p.Topic && s.Partition == p.Partition && s.Offset == p.Committed &&
+			(s.Cause != lag.LastRecord || s.LostOwners > 0)
 	}); i >= 0 {
 		p.Status, p.stuckFor = "waiting", r.Now.Sub(r.Stuck[i].Since) // perhaps only for the next automatic commit
 	}
 	for _, o := range r.Offsets {
-		if o.Topic == p.Topic && o.Partition == p.Partition && (o.Status == "stalled" || o.Status == "uncommitted") {
+		if o.Topic != p.Topic || o.Partition != p.Partition {
+			continue
+		}
+		if o.Offset == p.Committed && o.Offset >= 0 {
+			p.nothingUntil = o.NothingUntil
+		}
+		if o.Status == "stalled" || o.Status == "uncommitted" {
 			p.Status = o.Status
 		}
 	}
@@ -137,19 +144,29 @@ func (k *kafkaClient) keepSuspects(ctx context.Context, result *peekResult) erro
 	for _, p := range all {
 		topics = append(topics, p.Topic)
 	}
-	endOf, err := k.offsetLookup(ctx, (*kadm.Client).ListEndOffsets, slices.Compact(topics)...)
+	topics = slices.Compact(topics)
+	startOf, err := k.offsetLookup(ctx, (*kadm.Client).ListStartOffsets, topics...)
+	if err != nil {
+		return err
+	}
+	endOf, err := k.offsetLookup(ctx, (*kadm.Client).ListEndOffsets, topics...)
 	if err != nil {
 		return err
 	}
 	slices.SortStableFunc(all, func(a, b *peekedPartition) int { return cmp.Compare(b.stuckFor, a.stuckFor) })
 	hasLag := func(p *peekedPartition) bool {
 		end, err := endOf(p.Topic, p.Partition)
-		return err != nil || end != max(0, p.Committed) // reading it reports the error
+		start, _ := startOf(p.Topic, p.Partition)
+		invalid := err != nil || p.Committed > end // reading it reports the error
+		return invalid || lag.Unread(p.Committed, max(start, p.nothingUntil), end) > 0
 	}
+	// A paused partition is shown even if it has no lag, but never instead of one that does.
+	all = slices.Concat(slices.DeleteFunc(slices.Clone(all), func(p *peekedPartition) bool { return !hasLag(p) }),
+		slices.DeleteFunc(slices.Clone(all), hasLag))
 	hasSuspects := slices.ContainsFunc(all, func(p *peekedPartition) bool { return p.Status != "" && hasLag(p) })
 	result.Partitions = []*peekedPartition{}
 	for _, p := range all {
-		selected := p.Status != "" || !hasSuspects && hasLag(p)
+		selected := hasLag(p) && (p.Status != "" || !hasSuspects) || p.Status == "paused"
 		if selected && len(result.Partitions) < maxPeekPartitions {
 			result.Partitions = append(result.Partitions, p)
 		} else if hasLag(p) {

@@ -172,6 +172,7 @@ func (s *Sidecar) startCore(c *core) {
 // attach starts the parts of a core that need the proxy.
 func (s *Sidecar) attach(c *core) {
 	config := s.config.Lag
+	config.MaxStall = s.config.Admin.LivenessStall
 	config.Node, config.Unreachable = s.proxy.Node, s.upstream.Unreachable
 	config.Tails, config.BurrowStatus = s.topicUpstream.Tails, tracing.NeedsVerdicts(s.config.MetricFamilies)
 	c.start(coordinator.NewLag(c.coordinator, config, s.topicUpstream).Run)

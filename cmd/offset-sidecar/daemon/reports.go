@@ -6,12 +6,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/coordinator"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/liveness"
@@ -165,7 +168,7 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 		return nil, s.unknownGroupError(ctx, id, r.ActiveSince)
 	}
 	r.AddUncommittedPartitions()
-	timedOut := s.addEndOffsets(ctx, r)
+	timedOut := s.addLogOffsets(ctx, r)
 	r.Sidecars = s.Members().Summary
 	if r.Outage = upstreamNote(s.upstream.Err()); r.Outage == "" && timedOut {
 		r.Outage = "The upstream cluster did not return the end offsets of some partitions in time. " +
@@ -264,61 +267,48 @@ func (s *Sidecar) fetchReport(ctx context.Context, config, id string, into any) 
 	return json.Unmarshal([]byte(*resources[0].Configs[0].Value), into)
 }
 
-// addEndOffsets adds the end offset and lag of each partition for which the upstream cluster responds.
+// addLogOffsets adds the log offsets and the lag of each partition for which the upstream cluster responds.
 // It reports whether some are missing because the request timed out.
-func (s *Sidecar) addEndOffsets(ctx context.Context, r *report.Report) (timedOut bool) {
-	req := kmsg.NewPtrListOffsetsRequest()
-	req.ReplicaID = -1
-	for _, o := range r.Offsets { // sorted by topic
-		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != o.Topic {
-			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: o.Topic})
-		}
-		p := kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition, p.Timestamp, p.CurrentLeaderEpoch = o.Partition, -1, -1
-		t := &req.Topics[len(req.Topics)-1]
-		t.Partitions = append(t.Partitions, p)
-	}
-	if len(req.Topics) == 0 {
-		return false
-	}
-	ends := map[string]int64{}
-	s.listEndOffsets(ctx, req, ends)
-	if len(ends) < len(r.Offsets) { // a hanging broker may have been asked first and blocked the other responses
-		timedOut = s.listEndOffsets(ctx, req, ends) && len(ends) < len(r.Offsets)
-	}
+func (s *Sidecar) addLogOffsets(ctx context.Context, r *report.Report) (timedOut bool) {
+	var starts map[lag.TopicPartition]int64
+	var listing sync.WaitGroup
+	listing.Go(func() { starts, _ = s.listOffsets(ctx, r.Offsets, coordinator.Earliest) })
+	ends, timedOut := s.listOffsets(ctx, r.Offsets, coordinator.Latest)
+	listing.Wait()
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
-		if end, known := ends[phrase.Partition(o.Topic, o.Partition)]; known {
-			o.End = &end
-			lag := max(0, end-o.Offset)
-			if end <= o.NothingUntil {
-				lag = 0
-			}
+		at := lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}
+		if start, known := starts[at]; known {
+			o.Start = &start
+		}
+		if end, known := ends[at]; known {
 			// A share group has already consumed some of those records.
-			if o.Offset >= 0 && r.Reason != report.ReasonShare {
-				o.Lag = &lag
-				o.Behind = reconcileTimeLag(o.Behind, lag)
+			if o.End = &end; o.Offset >= 0 && r.Reason != report.ReasonShare {
+				o.Lag = new(lag.Unread(o.Offset, max(starts[at], o.NothingUntil), end))
+				o.Behind = reconcileTimeLag(o.Behind, *o.Lag)
 			}
 		}
 	}
 	return timedOut
 }
 
-// listEndOffsets adds the end offsets that could be listed to ends, by partition name. It reports whether it timed out.
-func (s *Sidecar) listEndOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest, ends map[string]int64) bool {
-	ctx, cancel := context.WithTimeout(ctx, endOffsetsTimeout)
-	defer cancel()
-	response, _ := s.topicUpstream.Request(ctx, req) // keep partial results if one broker fails or a topic is deleted
-	if listed, _ := response.(*kmsg.ListOffsetsResponse); listed != nil {
-		for _, t := range listed.Topics {
-			for _, p := range t.Partitions {
-				if p.ErrorCode == 0 {
-					ends[phrase.Partition(t.Topic, p.Partition)] = p.Offset
-				}
-			}
-		}
+// listOffsets returns the log offsets that could be listed, and reports whether the others timed out.
+func (s *Sidecar) listOffsets(
+	ctx context.Context, offsets []group.OffsetDescription, timestamp int64,
+) (found map[lag.TopicPartition]int64, timedOut bool) {
+	wanted, found := map[lag.TopicPartition]int64{}, map[lag.TopicPartition]int64{}
+	for _, o := range offsets {
+		wanted[lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = timestamp
 	}
-	return ctx.Err() != nil
+	// A hanging broker may have been asked first and blocked the other responses.
+	for try := 0; try < 2 && len(found) < len(wanted); try++ {
+		ctx, cancel := context.WithTimeout(ctx, endOffsetsTimeout)
+		listed, _ := lag.ListOffsets(ctx, s.topicUpstream, wanted, 0) // keep partial results
+		maps.Copy(found, listed)
+		timedOut = ctx.Err() != nil && len(found) < len(wanted)
+		cancel()
+	}
+	return found, timedOut
 }
 
 // reconcileTimeLag makes the time lag from the last periodic measurement consistent with the current offset lag.

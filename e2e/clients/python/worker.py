@@ -24,12 +24,19 @@ def librdkafka(bootstrap, topic, group, mode, auto):
     config = member(bootstrap, group, mode)
     for name in "session.timeout.ms", "heartbeat.interval.ms":
         config.pop(name, None)
+    if "E2E_MAX_POLL_MS" in os.environ:
+        config["max.poll.interval.ms"] = int(os.environ["E2E_MAX_POLL_MS"])
+        if not mode.startswith("kip848"):
+            config["session.timeout.ms"] = config["max.poll.interval.ms"]
     consumer = Consumer({**config, "enable.auto.commit": auto})
     consumer.subscribe([topic])
     while True:
         records = [r for r in consumer.consume(1 if auto else BATCH_SIZE, 0.2) if not r.error()]
         for r in records:
             time.sleep(process(r.partition(), r.offset(), r.value()))
+        if any(r.value() == b"unsubscribe" for r in records):
+            consumer.unsubscribe()
+            time.sleep(0 if auto else 3600)  # without another poll, it goes silent instead of leaving
         if len(records) == 1 and records[0].value() == b"retry":
             consumer.seek(TopicPartition(topic, records[0].partition(), records[0].offset()))
             continue

@@ -1,0 +1,98 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+// checkBacklog reports a group that is far behind, but is not known to be losing ground.
+func (r *Report) checkBacklog(p *problems) {
+	if r.Activity == nil || !r.Activity.Backlog || r.Activity.Blocked != nil || len(r.Offsets) == 0 {
+		return
+	}
+	worst := slices.MaxFunc(r.Offsets, func(a, b group.OffsetDescription) int {
+		return cmp.Compare(totalLag(&a), totalLag(&b))
+	})
+	switch status := tracing.StatusOf(r.Status); {
+	case totalLag(&worst) == 0:
+	case status == tracing.StatusMoving && r.Activity.CatchUpSeconds > 0:
+		p.add("The group has a backlog, and is catching up. " + r.paceSummary(&worst))
+	case status == tracing.StatusMoving:
+		p.add("The group has a backlog, and is not catching up. " + r.paceSummary(&worst))
+	case status == tracing.StatusUnknown && r.State == "Stable":
+		p.add("The group has a backlog, and whether it will catch up is " + NotKnown + ". " + r.paceSummary(&worst))
+	}
+}
+
+// paceSummary returns a group's rates, and either the time to catch up or whether more consumers could help with o.
+func (r *Report) paceSummary(o *group.OffsetDescription) string {
+	a, text := cmp.Or(r.Activity, &tracing.GroupActivity{}), "Its rates are "+NotKnown+"."
+	if a.Rates != nil {
+		text = fmt.Sprintf("It consumes %s records a second, while %s arrive.",
+			formatRate(a.Rates.Consumed), formatRate(a.Rates.Produced))
+	}
+	behind := 0.0
+	for i := range r.Offsets {
+		behind = max(behind, *cmp.Or(r.Offsets[i].Behind, &behind))
+	}
+	if behind > 0 {
+		text += " It is " + formatSeconds(behind) + " behind."
+	}
+	switch {
+	case a.CatchUpSeconds > 0:
+		return text + " At these rates, it will catch up in about " + formatSeconds(a.CatchUpSeconds) + "."
+	case r.ownerOf(o) == nil:
+		return text
+	case r.sharesItsMember(o):
+		return text + " More consumers could help, up to one for each partition."
+	}
+	return text + " More consumers would not help, because only one can read each partition."
+}
+
+// sharesItsMember reports whether the member that has a partition also has work in another.
+func (r *Report) sharesItsMember(o *group.OffsetDescription) bool {
+	owner := r.ownerOf(o)
+	return slices.ContainsFunc(r.Offsets, func(other group.OffsetDescription) bool {
+		isOther := other.Topic != o.Topic || other.Partition != o.Partition
+		return isOther && other.Status != tracing.StatusIdle.String() && cmp.Or(r.ownerOf(&other), owner) == owner
+	})
+}
+
+// lastRecordSummary explains a lag of one that does not count as a stall, or returns "".
+func (r *Report) lastRecordSummary() string {
+	all := slices.DeleteFunc(r.stuckWith(lag.LastRecord), func(o *group.OffsetDescription) bool {
+		return o.Status != tracing.StatusIdle.String()
+	})
+	if len(all) == 0 {
+		return ""
+	}
+	return "Only the record at " + offsetNames(all) + " is left: its consumer probably commits the last record's " +
+		"offset instead of the next, but could be stuck on it."
+}
+
+// LagNote returns a sentence that says what a group's total lag leaves out, or "". a may be nil.
+func LagNote(a *tracing.GroupActivity) string {
+	if a == nil || a.Uncommitted.Partitions == 0 {
+		return ""
+	}
+	return fmt.Sprintf("The lag leaves out %s without a commit, with up to %s more to read.",
+		phrase.Quantity(a.Uncommitted.Partitions, "partition"), formatThousands(a.Uncommitted.Records))
+}
+
+func formatRate(perSecond float64) string {
+	if perSecond < 10 {
+		return fmt.Sprintf("%.2g", perSecond)
+	}
+	return formatThousands(int64(perSecond + 0.5))
+}
+
+func formatSeconds(n float64) string {
+	return formatDuration(time.Duration(min(n, 1e9) * float64(time.Second)))
+}
