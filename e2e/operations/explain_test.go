@@ -43,7 +43,7 @@ func TestExplainNamesSlowAndKilledMembers(t *testing.T) {
 	})
 	killed.Kill()
 	rig.WaitExplained(t, s, name,
-		"sarama at 127.0.0.1 sent no heartbeat for 6s", "The group is healthy. It has 1 member")
+		"sarama at 127.0.0.1 sent no heartbeat for 6s", "Whether the group keeps up is not known yet. It has 1 member")
 
 	binary, err := lab.Binary()
 	rig.Check(t, err)
