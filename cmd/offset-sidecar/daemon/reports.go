@@ -9,7 +9,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
@@ -270,11 +269,10 @@ func (s *Sidecar) fetchReport(ctx context.Context, config, id string, into any) 
 // addLogOffsets adds the log offsets and the lag of each partition for which the upstream cluster responds.
 // It reports whether some are missing because the request timed out.
 func (s *Sidecar) addLogOffsets(ctx context.Context, r *report.Report) (timedOut bool) {
-	var starts map[lag.TopicPartition]int64
-	var listing sync.WaitGroup
-	listing.Go(func() { starts, _ = s.listOffsets(ctx, r.Offsets, coordinator.Earliest) })
 	ends, timedOut := s.listOffsets(ctx, r.Offsets, coordinator.Latest)
-	listing.Wait()
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // without the starts, the last scan's NothingUntil applies
+	defer cancel()
+	starts, _ := s.listOffsets(ctx, r.Offsets, coordinator.Earliest)
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
 		at := lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}
