@@ -341,6 +341,7 @@ func (c *conn) handleAPIVersions(h wire.RequestHeader, s slot, frame []byte) err
 	if req, ok := (request{RequestHeader: h, frame: frame[4:]}).decode().(*kmsg.ApiVersionsRequest); ok {
 		if first := !c.librdkafka.Swap(quirks.IsLibrdkafka(req)); first && quirks.IsLibrdkafka(req) {
 			c.unusedBy.Store(new(c.registration.key))
+			c.proxy.clients.update(c.registration.key, func(s *clientState) { s.librdkafka = true })
 		}
 	}
 	info := c.versionInfo()
@@ -378,10 +379,12 @@ func (c *conn) relayRequest(h wire.RequestHeader, r *route, total int) error {
 	if err != nil {
 		return err
 	}
-	if have := c.in.buffered(); h.APIKey == keyProduce && !noAck { // readWait has read past the transactional id
-		s.turn = c.awaitTxnTurn(h, have[4+h.Length:min(len(have), total)])
+	have := c.in.buffered()
+	body := have[4+h.Length : min(len(have), total)]
+	if h.APIKey == keyProduce && !noAck { // readWait has read past the transactional id
+		s.turn = c.awaitTxnTurn(h, body)
 	}
-	if s.span = c.proxy.traceData(h); noAck {
+	if s.span = c.proxy.traceData(h, body); noAck {
 		s.span.End()
 	}
 	if total > maxRetryBytes || total >= spliceThreshold && r.pinnedToBroker && !r.txn {
