@@ -96,13 +96,15 @@ var importRules = map[string]importRule{
 	"internal/phrase":   {deny: []string{"net", "os"}, lowLevel: true},
 	"tracing":           {allow: []string{"go.opentelemetry.io/otel", "github.com/prometheus", "github.com/go-logr/logr"}},
 
+	"internal/offsetslog": {allow: []string{"coordinator/group", kgo, kmsg, kerr}},
+
 	program:               {allow: []string{program + "/ctl", program + "/daemon", program + "/devkafka", program + "/manifest", program + "/subcommand", program + "/settings", program + "/exit", cli, kerr}},
 	program + "/recovery": {allow: []string{program + "/settings", "coordinator", "coordinator/ownership", "coordinator/ownership/mirror", "replicate", "upstream"}, deny: []string{"net"}},
 	program + "/daemon": {allow: []string{program + "/recovery", "internal/peek", "coordinator/liveness", "internal/certfile", "coordinator/lag", "coordinator/report", program + "/identify", program + "/status", program + "/settings", "internal/phrase", program + "/exit",
-		"admin", "proxy", "coordinator", "coordinator/group", "coordinator/ownership/mirror", "coordinator/ownership", "coordinator/ownership/router", "coordinator/topic", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
+		"admin", "proxy", "coordinator", "coordinator/api", "coordinator/group", "coordinator/ownership/mirror", "coordinator/ownership", "coordinator/ownership/router", "coordinator/topic", "replicate", "upstream", "tracing", kadm, kmsg, kerr, sys}},
 	program + "/ctl": {allow: []string{quirks, "internal/peek", "coordinator/lag", "coordinator/report", program + "/subcommand", program + "/identify", program + "/status", program + "/settings", "internal/phrase", program + "/exit",
 		"admin", "proxy", "coordinator", "coordinator/api", "coordinator/group", "coordinator/ownership/mirror", "coordinator/ownership", "coordinator/ownership/router", "replicate", "replicate/store", "upstream", "upstream/auth", kgo, kvers, kadm, kmsg, kerr,
-		"github.com/hashicorp/memberlist", xtext, cli, yaml}},
+		"internal/offsetslog", "github.com/hashicorp/memberlist", xtext, cli, yaml}},
 	program + "/manifest":   {allow: []string{program + "/subcommand", program + "/settings", program + "/exit", "replicate", cli, yaml}, deny: []string{"net/http"}},
 	program + "/devkafka":   {allow: []string{"github.com/twmb/franz-go/pkg/kfake", kgo, kvers, kmsg}},
 	program + "/subcommand": {allow: []string{program + "/settings", "internal/phrase", program + "/exit", "coordinator", "replicate", cli}, deny: []string{"net", "net/http"}},

@@ -42,9 +42,12 @@ func (c *Coordinator) serveReport(r *Request) {
 	req, activeCtx := r.Body.(*kmsg.DescribeConfigsRequest), c.sessions.Context()
 	var one *report.Report
 	var all *report.List
+	keptUpstream := false
 	events := c.state.Lookup(group.EventsRecord, req.Resources[0].ResourceName) // decoded off the loop
 	switch resource := &req.Resources[0]; {
 	case resource.ConfigNames[0] == report.HistoryConfigName: // read below
+		owner := c.ownership.Owner(resource.ResourceName)
+		keptUpstream = owner.Phase != ownership.Local || owner.Transactional()
 	case resource.ResourceName == "" && resource.ConfigNames[0] == report.ConfigName:
 		all = c.newReportList()
 	default:
@@ -70,6 +73,7 @@ func (c *Coordinator) serveReport(r *Request) {
 			var history *lag.CommitHistory
 			history, err = lag.ReadCommitHistory(c.log, resource.ResourceName)
 			history.AddEvents(group.DecodeEvents(events))
+			history.Upstream = keptUpstream
 			value = history
 		}
 		result := kmsg.DescribeConfigsResponseResource{ResourceType: resource.ResourceType,

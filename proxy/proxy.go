@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -51,6 +52,8 @@ type Config struct {
 	Tracer          *tracing.Tracer // nil disables tracing
 	RecordLinks     bool            // link commit spans to the traces of fetched records; requires Tracer
 	CheckACLs       bool            // clients must log in, and have only their own upstream permissions (acls.go)
+	// View builds a report for a client (view.go). If it is nil, none is served.
+	View func(ctx context.Context, view api.View, group string, mayDescribe api.ViewACL) api.ViewResult
 	// Imports reports whether a group must start from its upstream offsets (nologin.go). If it is nil, none must.
 	Imports func(group string) bool
 	// RequireImport refuses such a group even if the upstream cluster denies access to it.

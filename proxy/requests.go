@@ -297,6 +297,8 @@ func (c *conn) dispatch(h wire.RequestHeader, r *route, frame []byte) error {
 	}
 	if refused {
 		s.response = c.overloadResponse(req)
+	} else if r == &viewRoute {
+		s.response, err = c.serveView(h, req.(*kmsg.IncrementalAlterConfigsRequest))
 	} else if ids := c.uncheckedGroups(req); len(ids) > 0 && r.action == coordinate {
 		c.proxy.admission.free(int64(admitted)) // a slow broker must not hold up the other clients
 		admitted = 0

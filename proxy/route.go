@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
@@ -279,6 +280,7 @@ var routesByKey = func() []*route {
 var (
 	unknownKey     = toThisBroker("unknown api key")
 	hiddenProtocol = refused(reasonHiddenProtocol)
+	viewRoute      = route{action: local, reason: "a report for one of our commands (view.go)"}
 )
 
 // routeOf returns the route of an API key. Unknown keys are relayed unchanged to the listener's broker.
@@ -318,7 +320,11 @@ func (r *route) toUpstream() bool { return r.action == pass || r.action == rewri
 // mayInvolveOffsetsTopic reports whether an upstream request must first be checked for the local __consumer_offsets
 // (topic.go).
 func (p *Proxy) mayInvolveOffsetsTopic(h wire.RequestHeader, size int) bool {
-	return p.config.Topic != nil && topic.Concerns(h.APIKey) && size <= wire.MaxDecoded
+	if p.config.Topic == nil || !topic.Concerns(h.APIKey) || size > wire.MaxDecoded {
+		return false
+	}
+	reads := h.APIKey == keyMetadata || topic.ReadsLog(h.APIKey)
+	return !reads || h.ClientID == nil || *h.ClientID != api.KafkaHistoryClientID
 }
 
 // routeForwarded returns the route of a request that another sidecar has forwarded.
@@ -405,6 +411,9 @@ func inspectConfigs(p *Proxy, q request) (*route, error) {
 			classify(r.ResourceType, r.ResourceName)
 		}
 	case *kmsg.IncrementalAlterConfigsRequest:
+		if api.ViewOf(req) != "" && p.config.View != nil && !q.fromPeer {
+			return &viewRoute, nil
+		}
 		forCoordinator = router.IsCommand(req)
 		for _, r := range req.Resources {
 			classify(r.ResourceType, r.ResourceName)

@@ -257,7 +257,7 @@ func TestConfigurationErrorsNameSourceAndFix(t *testing.T) {
 		"argument":                {args: []string{"run", "kafka:9092"}, want: []string{`unexpected argument "kafka:9092": did you mean --upstream kafka:9092?`}},
 		"unknown command":         {args: []string{"rum"}, want: []string{`unknown command "rum": did you mean 'offset-sidecar run'?`}},
 		"subcommand alone":        {args: []string{"describe", "g"}, want: []string{"did you mean 'offset-sidecar groups describe'?"}},
-		"Kafka flag name":         {args: []string{"groups", "export", "--bootstrap-server", "a:1"}, want: []string{"did you mean --bootstrap?"}},
+		"Kafka flag name":         {args: []string{"groups", "export", "--bootstrap.servers", "a:1"}, want: []string{"did you mean --bootstrap?"}},
 		"command synonym":         {args: []string{"start"}, want: []string{"did you mean 'offset-sidecar run'?"}},
 		"upstream synonym":        {args: []string{"run", "--bootstrap-servers", "a:1"}, want: []string{"did you mean --upstream?"}},
 		"no similar command":      {args: []string{"frobnicate"}, want: []string{`unknown command "frobnicate" (see`}},

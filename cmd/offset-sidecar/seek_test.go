@@ -65,13 +65,13 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 		"undo g --to 2000-01-02":           "commits are kept for 30 days at most",
 		"undo g --to 1h":                   "The history's earliest time is 20",
 		"undo g --to 2h":                   "begins again if they all lose their disks",
-		"undo g --to 2000-01-03":           "\n  offset-sidecar groups seek --to 2000-01-03T00:00:00.000",
-		"undo g --to 1h --live":            " --live g\n",
-		"undo g --to 1h --topic t:0":       " --topic t:0 ",
-		"undo nobody --to 1h":              " --topic TOPIC ",
+		"undo g --to 2000-01-03":           "offset-sidecar groups history --since 2000-01-03T00:00:00",
+		"undo g --to 1h --live":            "the group is not mirrored",
+		"undo g --to 1h --topic t:0":       "no offsets for --topic t:0 ",
+		"undo g --to 1h --source disk":     "--source",
 		"undo g":                           "and --to TIME",
 		"undo nobody --to 1m":              "no such group",
-		"undo g --to 1m --admin :1":        "--admin needs --bootstrap",
+		"undo g --to 1m --admin :1":        "cannot reach a sidecar at --admin",
 		"seek g --topic t --to 11":         "past the end",
 		"seek g --topic t --to 1700000000": "as an offset; for a Unix timestamp, use @1700000000",
 		"seek g --topic t:9 --to 1":        "partition t-9 does not exist",
@@ -82,7 +82,7 @@ func TestGroupsUndoSeekCloneAndDelete(t *testing.T) {
 		"delete nobody":                    "has no group nobody",
 	} {
 		if code, _, stderr := call(t, env, append([]string{"groups"}, strings.Fields(args)...)...); code == exit.OK ||
-			!strings.Contains(stderr, want) {
+			!strings.Contains(stderr, want) || strings.Contains(stderr, "groups seek --to") {
 			t.Errorf("%s: %d %s", args, code, stderr)
 		}
 	}

@@ -10,6 +10,10 @@ const CommandClientID = "offset-sidecar-cli"
 // the sidecars have stored, without a check for newer ones upstream. Older sidecars treat it like any other.
 const StoredOffsetsClientID = "offset-sidecar-cli-stored"
 
+// KafkaHistoryClientID is the client id with which commands read Kafka's own __consumer_offsets through a sidecar, instead
+// of the sidecars' topic of that name. Older sidecars treat it like any other.
+const KafkaHistoryClientID = "offset-sidecar-cli-kafka-history"
+
 // SidecarClientIDPrefix starts the client id of a sidecar's upstream client, "offset-sidecar/CLUSTER@ADMIN", and so that
 // of every placeholder member. Older sidecars send it, so it must not change.
 const SidecarClientIDPrefix = "offset-sidecar/"

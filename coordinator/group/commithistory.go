@@ -16,6 +16,9 @@ type Commit struct {
 	Metadata  string    `json:"metadata,omitempty"`
 }
 
+// TopicPartition returns the partition that the commit is for.
+func (c *Commit) TopicPartition() Partition { return Partition{Topic: c.Topic, Index: c.Partition} }
+
 // ReadCommit decodes an offset record of the group. It returns false for any other record. A deletion has no time.
 func ReadCommit(id string, r Record) (c Commit, ok bool) {
 	key, ok := parseKey(r.Key)

@@ -17,6 +17,8 @@ type CommitHistory struct {
 	More    int            `json:"more"`             // number of older commits omitted
 	Events  []group.Event  `json:"events,omitempty"` // seeks, pauses and resumes, newest first
 
+	// Upstream is set if the upstream cluster now keeps the group's offsets, so that recent commits may be missing.
+	Upstream bool `json:"offsets_upstream,omitempty"`
 }
 
 // Log reads the records of one partition of the replicated log (replicate.Node).

@@ -359,6 +359,27 @@ func (l *aclLab) testCommands(t *testing.T) {
 
 	fails(as("viewer", "groups seek --topic open --to 3 --execute "+group), "AUTHORIZATION_FAILED")
 	rig.RunCLI(t, as("reader", "groups seek --topic open --to 3 --execute "+group))
+	rig.SeedOffset(t, rig.NewAdmin(t, l.follower.Addr(), kgo.SASL(plain.Auth{User: "root", Pass: "root-secret"}.AsMechanism())),
+		"visible", 0, group, "foreign")
+	for _, command := range []string{"list --output json", "describe --output json " + group, "history --output json " + group} {
+		out, err := rig.TryCLI(t, as("owner", "groups "+command)...)
+		if err != nil || !strings.Contains(out, group) || strings.Contains(out, "visible") || strings.Contains(out, "foreign") {
+			t.Errorf("%s must show only what the login may describe: %v\n%s", command, err, out)
+		}
+	}
+	rig.RunCLI(t, as("viewer", "groups explain --verbose "+group), group)
+	fails(as("owner", "groups explain --verbose "+group), "not authorized")
+	fails(as("nobody", "groups history --since 1h "+group), "DESCRIBE on GROUP")
+	fails(as("nobody", "groups describe --output json "+group), "AUTHORIZATION_FAILED")
+	for _, user := range []string{"viewer", "reader"} { // the sidecar's own login may read the topic
+		fails(as(user, "groups history --source kafka "+group), "__consumer_offsets: access is denied")
+	}
+	rig.WaitAnyOffset(t, l.admin, group)
+	rig.RunCLI(t, as("owner", "groups history --source kafka "+group), "COMMITTED")
+	direct := []string{"--bootstrap", l.brokerAddr(1), "--command-config", l.properties(t, "reader", "reader-secret")}
+	rig.RunCLI(t, append([]string{"groups", "list"}, direct...), "app.")
+	fails(append([]string{"groups", "undo", "--to", "0s", group}, direct...), "__consumer_offsets: access is denied")
+	fails(append([]string{"groups", "pause", group}, direct...), "needs a sidecar")
 	fails(as("reader", "groups delete --execute "+group), "AUTHORIZATION_FAILED")
 	fails(as("viewer", "handover --execute "+group), `READ on GROUP "`+group+`"`)
 	l.awaitAssignment(t, loginRaw(t, l.follower.Addr(), "root"), "app.live", []string{"open", "visible"}, nil)

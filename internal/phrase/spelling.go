@@ -48,7 +48,7 @@ func editDistance(a, b string, limit int) int {
 
 // commonAliases maps command and flag names that other tools use to ours.
 var commonAliases = map[string]string{
-	"start": "run", "serve": "run", "stop": "shutdown", "lag": "groups list",
+	"start": "run", "serve": "run", "stop": "shutdown",
 	"broker": "upstream", "brokers": "upstream", "bootstrap-server": "upstream", "bootstrap-servers": "upstream",
 }
 

@@ -142,6 +142,9 @@ func (k *Check) Record(results Results) {
 	}
 }
 
+// Permission checks a single permission.
+func (k *Check) Permission(p Permission) bool { return k.allows(p) }
+
 // allows reports whether the client has a permission, or true if that is not known yet.
 func (k *Check) allows(p Permission) bool {
 	if p.Operation == 0 || !isName(p.Name) || !isName(p.group) {

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 	"syscall"
@@ -20,14 +19,21 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"gopkg.in/yaml.v3"
 )
 
-// showAdminResource fetches route from the admin API and prints it in the --output format. For a table or CSV, it
-// decodes the response into into and calls table or rows. A nil rows means that CSV is not supported.
-func showAdminResource(
-	c *subcommand.Invocation, route string, into any, table func(io.Writer) error, rows func(*csv.Writer),
+// showAdminResource is showResponse for a route of the admin API.
+func showAdminResource(c *subcommand.Invocation, route string, into any, table func(io.Writer) error) error {
+	return showResponse(c, func() (adminResponse, error) { return adminGet(c, route) }, into, table, nil)
+}
+
+// showResponse prints the result of fetch in the --output format. For a table or CSV, it decodes the response into into
+// and calls table or rows. A nil rows means that CSV is not supported.
+func showResponse(
+	c *subcommand.Invocation, fetch func() (adminResponse, error),
+	into any, table func(io.Writer) error, rows func(*csv.Writer),
 ) error {
 	formats := []string{"table", "json", "yaml"}
 	if rows != nil {
@@ -37,7 +43,7 @@ func showAdminResource(
 	if err != nil {
 		return err
 	}
-	resp, err := adminGet(c, route)
+	resp, err := fetch()
 	if err != nil {
 		return err
 	}
@@ -64,10 +70,10 @@ func showAdminResource(
 	return table(c.Stdout)
 }
 
-// adminResponse is a JSON response of the admin API.
+// adminResponse is a JSON response of the admin API, or its equivalent from --bootstrap.
 type adminResponse struct {
-	addr string // --admin
-	body []byte
+	label string // the flag and address that it came from
+	body  []byte
 }
 
 // adminGet fetches route from the sidecar at --admin.
@@ -80,12 +86,12 @@ func adminGet(c *subcommand.Invocation, route string) (adminResponse, error) {
 	if err != nil {
 		return adminResponse{}, adminError(addr, err)
 	}
-	return adminResponse{addr, body}, nil
+	return adminResponse{"--admin " + addr, body}, nil
 }
 
 func (a adminResponse) decode(into any) error {
 	if err := json.Unmarshal(a.body, into); err != nil {
-		return fmt.Errorf("invalid response from --admin %s; is it a sidecar of this version? (%w)", a.addr, err)
+		return fmt.Errorf("invalid response from %s; is it a sidecar of this version? (%w)", a.label, err)
 	}
 	return nil
 }
@@ -158,20 +164,21 @@ func notFound(err error) *admin.StatusError {
 // Members implements 'members'.
 func Members(c *subcommand.Invocation) error {
 	var s status.Members
-	return showAdminResource(c, "/members", &s, func(w io.Writer) error { return status.WriteMembers(w, &s) }, nil)
+	return showAdminResource(c, "/members", &s, func(w io.Writer) error { return status.WriteMembers(w, &s) })
 }
 
 // Status implements 'status'.
 func Status(c *subcommand.Invocation) error {
 	var s status.Sidecar
-	return showAdminResource(c, "/status", &s, func(w io.Writer) error { return status.WriteSidecar(w, &s) }, nil)
+	return showAdminResource(c, "/status", &s, func(w io.Writer) error { return status.WriteSidecar(w, &s) })
 }
 
 // groupsList implements 'groups list'.
 func groupsList(c *subcommand.Invocation) error {
 	var all report.List
 	table := func(w io.Writer) error { return admin.WriteGroups(w, &all) }
-	return showAdminResource(c, "/groups?format=json", &all, table, func(w *csv.Writer) {
+	fetch := reportFetcher(c, api.ListView, (*kafkaClient).listFromBroker)
+	return showResponse(c, fetch, &all, table, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "state", "members", "partitions", "lag", "home", "status"})
 		for _, g := range all.Groups {
 			if g.State == report.DeadState { // not a real group, so it would mislead scripts
@@ -188,7 +195,8 @@ func groupsList(c *subcommand.Invocation) error {
 // groupsDescribe implements 'groups describe'.
 func groupsDescribe(c *subcommand.Invocation) error {
 	var r report.Report
-	return showGroup(c, &r, func(w io.Writer) error { return admin.WriteGroup(w, &r) }, func(w *csv.Writer) {
+	table := func(w io.Writer) error { return admin.WriteGroup(w, &r) }
+	return showGroup(c, (*kafkaClient).describeFromBroker, &r, table, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "topic", "partition", "offset", "end", "lag", "status"})
 		for _, o := range r.Offsets {
 			partition := strconv.Itoa(int(o.Partition))
@@ -210,7 +218,7 @@ func csvInt(n *int64) string {
 // groupsExplain implements 'groups explain'.
 func groupsExplain(c *subcommand.Invocation) error {
 	var r report.Report
-	return showGroup(c, &r, func(w io.Writer) error {
+	return showGroup(c, nil, &r, func(w io.Writer) error {
 		if c.Bool("verbose") || r.Verdict == "" { // older sidecars give no verdict
 			admin.WriteExplanation(w, &r)
 		} else {
@@ -221,13 +229,13 @@ func groupsExplain(c *subcommand.Invocation) error {
 }
 
 func showGroup(
-	c *subcommand.Invocation, into *report.Report, table func(io.Writer) error, rows func(*csv.Writer),
+	c *subcommand.Invocation, fallback brokerReport,
+	into *report.Report, table func(io.Writer) error, rows func(*csv.Writer),
 ) error {
-	group, err := groupArg(c)
-	if err != nil {
+	if _, err := groupArg(c); err != nil {
 		return err
 	}
-	return showAdminResource(c, "/groups/?format=json&group="+url.QueryEscape(group), into, table, rows)
+	return showResponse(c, reportFetcher(c, api.GroupView, fallback), into, table, rows)
 }
 
 // wrongPortError returns an explanation if addr, given for flag, is a different port of a sidecar or a Kafka port.

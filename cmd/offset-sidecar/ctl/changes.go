@@ -76,7 +76,7 @@ func applyPositions(
 func commitPositions(
 	ctx context.Context, c *subcommand.Invocation, kafka *kafkaClient, wanted []position, skips *skipped,
 ) (bool, error) {
-	plan, err := kafka.planChanges(ctx, wanted, skips, c.Stderr, c.Progress("groups compared"))
+	plan, err := kafka.planChanges(ctx, c, wanted, skips)
 	if err != nil {
 		return false, err
 	}
@@ -107,10 +107,12 @@ func commitPositions(
 			phrase.Quantity(len(possible), "offset"), blocked, same, dryRunNotice(len(possible) > 0))
 		return len(possible)+same > 0, nil
 	}
+	before := undoPoint()
 	done, err = kafka.commit(ctx, possible, byGroup(wanted), skips, c.Progress("groups committed"))
 	writeChanges(c.Stdout, done)
 	phrase.Fprintf(c.Stdout, "%s changed and verified, %d already correct.\n",
 		phrase.Quantity(len(done), "offset"), same)
+	kafka.printUndo(ctx, c, done, plan.newGroups, before)
 	if err != nil {
 		err = fmt.Errorf("stopped after %d of %s: %w", len(done), phrase.Quantity(len(possible), "offset"), err)
 	}
@@ -290,8 +292,9 @@ type changePlan struct {
 // planChanges returns what it takes to reach the wanted positions. Like Kafka, it refuses to change a group that has
 // members.
 func (k *kafkaClient) planChanges(
-	ctx context.Context, wanted []position, skips *skipped, notices io.Writer, progress func(done, of int),
+	ctx context.Context, c *subcommand.Invocation, wanted []position, skips *skipped,
 ) (plan changePlan, err error) {
+	notices, progress := c.Stderr, c.Progress("groups compared")
 	listed, complete, err := k.listGroups(ctx, &skipped{})
 	if err != nil {
 		return plan, err
@@ -341,7 +344,7 @@ func (k *kafkaClient) planChanges(
 			}
 		}
 		if len(members) > 0 && len(plan.changes) > before {
-			skips.add(phrase.Group(name), k.inUseError(name, members))
+			skips.add(phrase.Group(name), k.inUseError(ctx, c, name, members, k.liveHint(ctx, c, groups[name][0])))
 		}
 		return nil
 	})

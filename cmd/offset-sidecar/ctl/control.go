@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -24,6 +25,9 @@ import (
 const (
 	defaultControlWait = 2 * time.Minute
 )
+
+// sidecarDenialPrefix starts the message with which a sidecar denies a command. A broker uses the same error code.
+const sidecarDenialPrefix = "not authorized: "
 
 // errNoControl is wrapped by the error for a response that does not come from a sidecar of this version.
 var errNoControl = errors.New("unexpected response")
@@ -118,6 +122,8 @@ func (k *kafkaClient) checkControl(ctx context.Context, id, what string) error {
 			"%s needs the --listen address of a sidecar of this version", k.label, what)
 	}
 	switch _, err := k.validate(ctx, id, nil); {
+	case errors.Is(err, kerr.GroupAuthorizationFailed) && !strings.HasPrefix(err.Error(), sidecarDenialPrefix):
+		return k.needsSidecarError(what)
 	case err == nil || isRefusal(err):
 		return nil
 	case !errors.Is(err, errNoControl):
@@ -131,6 +137,10 @@ func (k *kafkaClient) checkControl(ctx context.Context, id, what string) error {
 	if refused != nil && !errors.Is(refused, errKafkaBroker) {
 		return refused
 	}
+	return k.needsSidecarError(what)
+}
+
+func (k *kafkaClient) needsSidecarError(what string) error {
 	return fmt.Errorf("%s is a Kafka broker, and %s needs a sidecar; set --bootstrap to a sidecar's --listen address",
 		k.label, what)
 }

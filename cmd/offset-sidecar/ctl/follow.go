@@ -301,20 +301,20 @@ func (s *liveSeek) finish(interrupted bool, skips *skipped) bool {
 	if slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return p.Deferred != 0 }) {
 		phrase.Fprintf(out, "After a backward seek, the stored offsets can lag for up to a minute.\n")
 	}
-	if slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return p.From >= 0 }) {
-		phrase.Fprintf(out, "To undo: %s\n", s.undoCommand())
-	}
+	s.printUndo()
 	return succeeded > 0
 }
 
-// undoCommand returns the command that restores the offsets from before the seek, in as few other partitions as it can.
-func (s *liveSeek) undoCommand() string {
-	text, first := "offset-sidecar groups undo --to "+s.undoTo.Format(millisecondLayout), s.partitions[0]
-	if len(s.partitions) == 1 {
-		text += fmt.Sprintf(" --topic %s:%d", first.Topic, first.Partition)
-	} else if !slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return p.Topic != first.Topic }) {
-		text += " --topic " + first.Topic
+// printUndo says how to restore the offsets from before the seek, which the sidecars have recorded with it.
+func (s *liveSeek) printUndo() {
+	var replaced []change
+	for _, p := range s.partitions {
+		if p.From >= 0 {
+			replaced = append(replaced, change{position: position{Group: s.group, Topic: p.Topic, Partition: p.Partition}})
+		}
 	}
-	text += repeatFlags(s.c, "admin", "bootstrap", "command-config")
-	return text + " --live --execute " + phrase.GroupArgs(s.group)
+	if len(replaced) > 0 {
+		phrase.Fprintf(s.c.Stdout, "To undo: %s\n", undoCommand(s.c, queryOf(replaced), s.undoTo))
+	}
+	printUndoOfFirstOffsets(s.c, len(s.partitions)-len(replaced))
 }

@@ -26,8 +26,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Groups returns the 'groups' subcommands. Those that inspect groups use the admin API of any sidecar in the cluster.
-// Those that export or change offsets use the Kafka protocol, so they work with a sidecar or a plain broker.
+// Groups returns the 'groups' subcommands. Each needs one address: a sidecar's admin or client port, or a broker.
 func Groups(p *subcommand.Program) *cli.Command {
 	patterns := &cli.StringSliceFlag{
 		Name:  "group",
@@ -60,25 +59,27 @@ func Groups(p *subcommand.Program) *cli.Command {
 		Usage: "Kafka client properties `FILE` with the TLS and SASL settings for --from",
 	}
 	return subcommand.CommandGroup("groups", "inspect groups, pause them, and reset, export or import their offsets",
-		p.NewCommand("list", "list groups and their states", groupsList, subcommand.ViewFlags()),
+		p.NewCommand("list", "list groups and their states", groupsList, subcommand.ViewFlags(), BootstrapFlag),
 		p.NewCommand("describe GROUP",
-			"show a group's members, partitions, offsets and lag", groupsDescribe, subcommand.ViewFlags()),
+			"show a group's members, partitions, offsets and lag", groupsDescribe, subcommand.ViewFlags(), BootstrapFlag),
 		p.NewCommand("explain GROUP",
 			"diagnose a group: its worst problem, the evidence and the next steps",
-			groupsExplain, subcommand.ViewFlags(), []cli.Flag{&cli.BoolFlag{
+			groupsExplain, subcommand.ViewFlags(), BootstrapFlag, []cli.Flag{&cli.BoolFlag{
 				Name: "verbose", Aliases: []string{"v"}, Usage: "show all problems, the members and recent events",
 			}}),
 		p.NewCommand("history GROUP",
-			"show a group's commit history, newest first", groupsHistory, topicFlag, since, subcommand.ViewFlags()),
+			"show a group's commit history, newest first",
+			groupsHistory, topicFlag, since, sourceFlag, subcommand.ViewFlags(), BootstrapFlag),
 		peekCommand(p),
 		withPartialSuccessHelp(p.NewCommand("undo GROUP",
 			"restore a group's offsets as of an earlier time (dry run without --execute)",
 			groupsUndo, topicFlag, to("`TIME` to restore: "+phrase.TimeHelp),
-			subcommand.Flags("run", "admin"), BootstrapFlag, ExecuteFlag, liveFlags())),
+			sourceFlag, addressFlags(), ExecuteFlag, liveFlags())),
 		withPartialSuccessHelp(p.NewCommand("seek GROUP",
 			"reset a group's offsets in the given --topic (dry run without --execute)",
-			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest, latest, +N or -N from the current offset, "+
-				"or the first record at or after a time: "+phrase.TimeHelp), BootstrapFlag, ExecuteFlag, liveFlags())),
+			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest (or start), latest (or end), "+
+				"+N or -N from the current offset, "+
+				"or the first record at or after a time: "+phrase.TimeHelp), addressFlags(), ExecuteFlag, liveFlags())),
 		p.NewCommand("pause GROUP",
 			"stop a running group from consuming all or some partitions (dry run without --execute)",
 			groupsPause(group.PauseAction), pauseFlags(), untilFlag),
@@ -87,17 +88,17 @@ func Groups(p *subcommand.Program) *cli.Command {
 			groupsPause(group.ResumeAction), pauseFlags()),
 		withPartialSuccessHelp(p.NewCommand("clone FROM TO",
 			"copy the offsets of group FROM to group TO, as for a blue/green deployment (dry run without --execute)",
-			groupsClone, BootstrapFlag, ExecuteFlag, waitFlag)),
+			groupsClone, addressFlags(), ExecuteFlag, waitFlag)),
 		p.NewCommand("delete GROUP",
 			"delete a group and its offsets (dry run without --execute)",
-			groupsDelete, BootstrapFlag, ExecuteFlag, waitFlag),
+			groupsDelete, addressFlags(), ExecuteFlag, waitFlag),
 		withPartialSuccessHelp(p.NewCommand("export",
 			"export committed offsets to a file or stdout",
-			groupsExport, []cli.Flag{patterns, file, format}, BootstrapFlag)),
+			groupsExport, []cli.Flag{patterns, file, format}, addressFlags())),
 		withPartialSuccessHelp(p.NewCommand("import [FILE|-]",
 			"import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
 			groupsImport, []cli.Flag{patterns, from, fromConfig, inputFormat},
-			BootstrapFlag, ExecuteFlag, liveFlags())),
+			addressFlags(), ExecuteFlag, liveFlags())),
 	)
 }
 
@@ -114,7 +115,7 @@ func groupsExport(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
-	ctx, kafka, done, err := connectBootstrap(c)
+	ctx, kafka, done, err := connectGroups(c)
 	if err != nil {
 		return err
 	}
@@ -226,13 +227,11 @@ func groupsImport(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
-	ctx, stop := c.Interruptible()
-	defer stop()
-	kafka, err := bootstrap(ctx, c)
+	ctx, kafka, done, err := connectGroups(c)
 	if err != nil {
 		return err
 	}
-	defer kafka.Close()
+	defer done()
 	if c.String("from") != "" {
 		if wanted, err = kafka.dropMissingPartitions(ctx, wanted, &skips); err != nil {
 			return err

@@ -2,9 +2,9 @@ package ctl
 
 import (
 	"encoding/csv"
+	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"regexp"
 	"strconv"
 	"strings"
@@ -13,44 +13,56 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/urfave/cli/v2"
 )
 
 var topicFlag = []cli.Flag{&cli.StringFlag{Name: "topic", Usage: "limit the command to `TOPIC[:PARTITION]`"}}
 
+// sourcedHistory is the output of 'groups history'.
+type sourcedHistory struct {
+	lag.CommitHistory
+	Source string `json:"source"`
+}
+
 // groupsHistory implements 'groups history'.
 func groupsHistory(c *subcommand.Invocation) error {
-	query := url.Values{"format": {"json"}}
-	topic, partition, err := parseTopicFlag(c)
+	q, err := parseHistoryQuery(c)
 	if err != nil {
 		return err
-	}
-	if topic != "" {
-		query.Set("topic", topic)
-	}
-	if partition >= 0 {
-		query.Set("partition", strconv.Itoa(int(partition)))
 	}
 	var since time.Time
 	if text := c.String("since"); text != "" {
 		if since, err = phrase.ParseTime(text, time.Now()); err != nil {
 			return exit.UsageError(fmt.Errorf("--since: %w", err))
 		}
-		query.Set("since", since.Format(time.RFC3339))
 	}
-	var history lag.CommitHistory
-	defer warnIfTruncated(c, &history)
-	return showHistory(c, query, &history, func(w io.Writer) error {
+	fetch := func() (adminResponse, error) {
+		found, err := readHistory(c, &q, since.Truncate(time.Second))
+		if err != nil {
+			return adminResponse{}, err
+		}
+		return responseOf("the history", found)
+	}
+	var history sourcedHistory
+	defer warnIfTruncated(c, &history.CommitHistory)
+	return showResponse(c, fetch, &history, func(w io.Writer) error {
+		// On stderr, because scripts may parse the table.
+		if history.Source == sourceKafka {
+			fmt.Fprintln(c.Stderr, "source: Kafka's history in __consumer_offsets, as far as it is not compacted")
+		} else {
+			fmt.Fprintln(c.Stderr, "source: the sidecars' history; for a mirrored group, --source kafka shows Kafka's")
+		}
 		if !since.IsZero() {
-			// On stderr, because scripts may parse the table.
 			phrase.Fprintf(c.Stderr, "since %s:\n", admin.FormatTime(since))
 		}
-		if hint := partitionHint(topic); hint != "" && len(history.Commits) == 0 {
+		if hint := partitionHint(q.target.Topic); hint != "" && len(history.Commits) == 0 {
 			phrase.Fprintf(c.Stderr, "%s\n", hint)
 		}
-		return admin.WriteHistory(w, &history)
+		return admin.WriteHistory(w, &history.CommitHistory)
 	}, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "committed", "topic", "partition", "offset"})
 		for _, o := range history.Commits {
@@ -60,7 +72,7 @@ func groupsHistory(c *subcommand.Invocation) error {
 	})
 }
 
-// warnIfTruncated prints a warning if the sidecar has left the oldest commits out of a history.
+// warnIfTruncated prints a warning if the oldest commits were left out of a history.
 func warnIfTruncated(c *subcommand.Invocation, history *lag.CommitHistory) {
 	if history.More > 0 {
 		phrase.Fprintf(c.Stderr, "warning: the group's history is too large; ignoring its oldest %s\n",
@@ -68,16 +80,67 @@ func warnIfTruncated(c *subcommand.Invocation, history *lag.CommitHistory) {
 	}
 }
 
-func showHistory(
-	c *subcommand.Invocation, query url.Values, into *lag.CommitHistory,
-	table func(io.Writer) error, rows func(*csv.Writer),
-) error {
-	group, err := groupArg(c)
-	if err != nil {
-		return err
+// readHistory returns the sidecars' history, unless it does not cover the period and Kafka's covers more of it.
+func readHistory(c *subcommand.Invocation, q *historyQuery, since time.Time) (*sourcedHistory, error) {
+	ctx, stop := c.Interruptible()
+	defer stop()
+	var k *kafkaClient
+	var local *lag.CommitHistory
+	var err, localErr error
+	if c.IsSet("bootstrap") {
+		if k, err = bootstrapGroups(ctx, c); err != nil {
+			return nil, err
+		}
+		defer k.Close()
+		local, localErr = k.sidecarHistory(ctx, c, q)
+	} else if q.source != sourceKafka { // the client port may need a login, so it is used only for Kafka's history
+		local, localErr = decodeHistory(adminView(c, api.HistoryView, q.group))
 	}
-	query.Set("group", group)
-	return showAdminResource(c, "/history/?"+query.Encode(), into, table, rows)
+	if localErr != nil && (q.source == sourceSidecars || !errors.As(localErr, new(noGroupError))) {
+		return nil, localErr
+	}
+	var localStart time.Time
+	if local != nil {
+		localStart = startOf(local)
+		local.Filter(q.target.Topic, q.target.Partition, since)
+		reaches := since.IsZero() || !localStart.After(since)
+		if q.source == sourceSidecars || reaches && !local.Upstream {
+			return &sourcedHistory{*local, sourceSidecars}, nil
+		}
+	}
+	if k == nil {
+		if k, err = bootstrapByAdmin(ctx, c); err == nil {
+			defer k.Close()
+		}
+	}
+	kafka := lag.CommitHistory{Group: q.group, Now: time.Now()}
+	if err == nil {
+		err = k.readKafkaHistory(ctx, c, q, local, func(log *offsetslog.Log) (err error) {
+			kafka.Commits, kafka.More, err = log.Since(ctx, since, q.selects)
+			return err
+		})
+	}
+	switch found, filtered := err == nil && len(kafka.Commits) > 0, !since.IsZero() || q.target.Topic != ""; {
+	case found && (local == nil || local.Upstream || startOf(&kafka).Before(localStart)):
+	case local != nil:
+		if err != nil && !errors.Is(err, errNotMirrored) {
+			fmt.Fprintln(c.Stderr, "warning: Kafka may have more commits:", err)
+		}
+		return &sourcedHistory{*local, sourceSidecars}, ctx.Err()
+	case err != nil || localErr != nil:
+		return nil, errors.Join(localErr, err)
+	case !filtered:
+		return nil, k.noKafkaHistoryError(ctx, q.group)
+	}
+	return &sourcedHistory{kafka, sourceKafka}, nil
+}
+
+// startOf returns the time of a history's oldest commit, or else the present.
+func startOf(history *lag.CommitHistory) time.Time {
+	if n := len(history.Commits); n > 0 {
+		return history.Commits[n-1].At
+	}
+	return history.Now
 }
 
 // partitionName matches TOPIC-N, the form in which partitions are printed.

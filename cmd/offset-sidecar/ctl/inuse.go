@@ -2,14 +2,14 @@ package ctl
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
-	"net/url"
 	"strings"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/urfave/cli/v2"
@@ -60,16 +60,33 @@ func waitUntilEmpty(ctx context.Context, c *subcommand.Invocation, k *kafkaClien
 	return nil
 }
 
+// liveHint returns the advice to add --live, if the subcommand has that flag and the sidecars would accept the seek.
+func (k *kafkaClient) liveHint(ctx context.Context, c *subcommand.Invocation, p position) string {
+	if c.Value("live") != false {
+		return ""
+	}
+	seek := &group.Command{
+		ID: rand.Text(), Action: group.SeekAction, DeadlineMillis: int32(group.DefaultSeekDeadline.Milliseconds()),
+		Targets: []group.Target{{Topic: p.Topic, Partition: p.Partition, Offset: p.Offset}},
+	}
+	if _, err := k.control(ctx, p.Group, seek, true); err != nil {
+		return ""
+	}
+	return "add --live to keep them running, or "
+}
+
 // inUseError returns an error that names a group's members and, if they may have been killed, when they will expire.
-func (k *kafkaClient) inUseError(id string, members []member) error {
+func (k *kafkaClient) inUseError(
+	ctx context.Context, c *subcommand.Invocation, id string, members []member, hint string,
+) error {
 	if claimants := claimingClusters(members); len(claimants) == len(members) {
 		return fmt.Errorf("the group is claimed by sidecar cluster %s, "+
 			"which mirrors its offsets to this Kafka cluster; set --bootstrap to one of those sidecars instead",
 			phrase.Escape(claimants[0]))
 	}
-	alive, expiresIn := k.memberLiveness(id, members)
+	alive, expiresIn := k.memberLiveness(k.optionalReport(ctx, c, id), members)
 	text := fmt.Sprintf("the group has %s, %s; %sstop its consumers first",
-		phrase.Quantity(len(members), "member"), formatMembers(members), k.liveHint)
+		phrase.Quantity(len(members), "member"), formatMembers(members), hint)
 	switch {
 	case alive:
 	case expiresIn == 0:
@@ -85,14 +102,10 @@ func (k *kafkaClient) inUseError(id string, members []member) error {
 	return errors.New(text)
 }
 
-// memberLiveness asks the local sidecar's admin API for the members' last heartbeats, which the Kafka protocol does not
+// memberLiveness takes the members' last heartbeats from the sidecars' report, which the Kafka protocol does not
 // expose, and sets their heartbeatNote. It reports whether any member was heard from during --wait, and how long it
 // takes until all of them expire if they stay silent.
-func (k *kafkaClient) memberLiveness(id string, members []member) (alive bool, expiresIn time.Duration) {
-	r := report.Report{}
-	if admin.FetchJSON(k.adminAddr, "/groups/?format=json&group="+url.QueryEscape(id), &r) != nil {
-		return false, 0
-	}
+func (k *kafkaClient) memberLiveness(r *report.Report, members []member) (alive bool, expiresIn time.Duration) {
 	for i := range members {
 		for _, m := range r.Members {
 			if m.ID != members[i].id || m.LastSeen.IsZero() {

@@ -35,7 +35,7 @@ const (
 var BootstrapFlag = []cli.Flag{&cli.StringFlag{
 	Name:        "bootstrap",
 	Usage:       "`HOST:PORT` of a sidecar or a Kafka broker",
-	DefaultText: "the --listen address",
+	DefaultText: "the sidecar's --listen address",
 }, &cli.StringFlag{
 	Name:  "command-config",
 	Usage: "Kafka client properties `FILE` with the TLS and SASL settings for --bootstrap",
@@ -57,7 +57,9 @@ type kafkaClient struct {
 
 	adminAddr string        // admin address of the local sidecar, which may not be the one connected to
 	waitLimit time.Duration // the effective --wait
-	liveHint  string        // how the subcommand can change a group that has members, or ""
+
+	server       *server // nil until identify has run
+	adminMatches bool    // adminAddr belongs to the same cluster, and serves the reports
 }
 
 // connect returns a client after checking that a broker responds at addrs. A nil security means no TLS and no SASL.
@@ -129,11 +131,15 @@ func connectWithFile(ctx context.Context, c *subcommand.Invocation, flag, addrs 
 
 // bootstrap connects to --bootstrap, which defaults to the local sidecar's --listen.
 func bootstrap(ctx context.Context, c *subcommand.Invocation) (*kafkaClient, error) {
+	return bootstrapAt(ctx, c, c.String("bootstrap"))
+}
+
+// bootstrapAt is bootstrap with another value for the flag.
+func bootstrapAt(ctx context.Context, c *subcommand.Invocation, addrs string) (*kafkaClient, error) {
 	config, err := c.Config("run")
 	if err != nil {
 		return nil, err
 	}
-	addrs := c.String("bootstrap")
 	if addrs == "" {
 		host, port, _ := net.SplitHostPort(config.Proxy.Listen)
 		if port == "0" {
@@ -145,17 +151,20 @@ func bootstrap(ctx context.Context, c *subcommand.Invocation) (*kafkaClient, err
 	k, err := connectWithFile(ctx, c, "--bootstrap", addrs)
 	if err == nil {
 		k.adminAddr = config.Admin.Admin
-		if c.Value("live") == false { // the subcommand has the flag, and it is not set
-			k.liveHint = "add --live to keep them running, or "
-		}
 	}
 	return k, err
 }
 
 // connectBootstrap is like bootstrap, and also returns a context that the first signal cancels. done frees both.
 func connectBootstrap(c *subcommand.Invocation) (ctx context.Context, k *kafkaClient, done func(), err error) {
+	return connectUsing(c, bootstrap)
+}
+
+func connectUsing(
+	c *subcommand.Invocation, open func(context.Context, *subcommand.Invocation) (*kafkaClient, error),
+) (ctx context.Context, k *kafkaClient, done func(), err error) {
 	ctx, stop := c.Interruptible()
-	if k, err = bootstrap(ctx, c); err != nil {
+	if k, err = open(ctx, c); err != nil {
 		stop()
 		return nil, nil, nil, err
 	}

@@ -133,6 +133,7 @@ func (m *migration) follow(ctx context.Context) error {
 			phrase.Fprintf(out.progress, "%s\n", dryRunNotice(len(pending) > 0))
 		} else if len(pending) == 0 {
 			m.printWarnings(ctx)
+			m.printUndo()
 		}
 		if !m.c.Bool("execute") || len(pending) == 0 {
 			return cmp.Or(out.finish(m.groups, m.owners), exit.PartialError(m.refused))
@@ -160,6 +161,13 @@ func (m *migration) follow(ctx context.Context) error {
 		}
 	}
 	return m.refused
+}
+
+// printUndo prints the command for the opposite migration.
+func (m *migration) printUndo() {
+	opposite := map[string]string{ownerSidecars: "handover", ownerUpstream: "adopt"}[m.to]
+	phrase.Fprintf(m.c.Stderr, "To undo: offset-sidecar %s%s %s\n",
+		opposite, executeFlags(m.c), phrase.GroupArgs(m.groups...))
 }
 
 // printWarnings names the groups whose last migration did not copy all of their configuration. It ignores errors, which

@@ -46,7 +46,7 @@ func (f *targetsFlag) Set(text string) error {
 }
 
 func pauseFlags() []cli.Flag {
-	return slices.Concat(BootstrapFlag, ExecuteFlag, []cli.Flag{
+	return slices.Concat(addressFlags(), ExecuteFlag, []cli.Flag{
 		&cli.GenericFlag{
 			Name: "topic", Value: &targetsFlag{}, DefaultText: "the whole group",
 			Usage: "limit the command to `TOPIC[:PARTITION,…]`; may be repeated",
@@ -68,6 +68,7 @@ type pauseChange struct {
 	kafka   *kafkaClient
 	cmd     group.Command
 	resumed []group.Partition // the partitions that the members should get back
+	before  group.Pauses
 }
 
 // groupsPause returns the implementation of 'groups pause' or 'groups resume'.
@@ -87,7 +88,7 @@ func groupsPause(action group.Action) func(*subcommand.Invocation) error {
 				return exit.UsageError(fmt.Errorf("--until: %w", err))
 			}
 		}
-		ctx, kafka, done, err := connectBootstrap(c)
+		ctx, kafka, done, err := connectGroups(c)
 		if err != nil {
 			return err
 		}
@@ -121,7 +122,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	if err := p.checkTargets(ctx, d); err != nil {
 		return false, err
 	}
-	if p.cmd.Action == group.ResumeAction {
+	if p.before = d.Control.Pauses; p.cmd.Action == group.ResumeAction {
 		return p.planResume(ctx, d)
 	}
 	phrase.Fprintf(out, "Pausing %s %s.\n", p.describe(p.cmd.Targets), p.until())
@@ -202,6 +203,7 @@ func (p *pauseChange) run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("cannot %s group %s: %w", action, name, err)
 	}
+	defer p.printUndo()
 	d = p.awaitCopy(ctx, d)
 	for {
 		switch {
@@ -276,6 +278,36 @@ func (p *pauseChange) printResult(d *group.Description) {
 	default:
 		phrase.Fprintf(p.c.Stdout, "Resumed %s. The members have their partitions again.\n", what)
 	}
+}
+
+// printUndo prints the commands that bring back the earlier pauses.
+func (p *pauseChange) printUndo() {
+	var commands []string
+	add := func(action group.Action, flags string) {
+		commands = append(commands,
+			fmt.Sprintf("offset-sidecar groups %s%s%s %s", action, flags, executeFlags(p.c), phrase.GroupArgs(p.group)))
+	}
+	if p.cmd.Action == group.PauseAction {
+		add(group.ResumeAction, topicArgs(p.cmd.Targets...))
+	}
+	overlaps := func(r group.Pause) bool {
+		return p.covers(r.Topic, r.Partition) || slices.ContainsFunc(p.cmd.Targets, func(t group.Target) bool {
+			return covers(group.Target{Topic: r.Topic, Partition: r.Partition}, t.Topic, t.Partition)
+		})
+	}
+	if first := slices.IndexFunc(p.before, overlaps); first >= 0 {
+		for _, r := range p.before[first:] { // later rules override earlier ones
+			switch flags := topicArgs(group.Target{Topic: r.Topic, Partition: r.Partition}); {
+			case r.Resumed:
+				add(group.ResumeAction, flags)
+			case r.Until.IsZero():
+				add(group.PauseAction, flags)
+			default:
+				add(group.PauseAction, flags+" --until "+r.Until.Format(time.RFC3339))
+			}
+		}
+	}
+	phrase.Fprintf(p.c.Stdout, "To undo: %s\n", strings.Join(commands, " && "))
 }
 
 func (p *pauseChange) until() string {

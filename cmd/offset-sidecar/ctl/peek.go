@@ -35,11 +35,11 @@ func peekCommand(p *subcommand.Program) *cli.Command {
 				Name:  "value-file",
 				Usage: "write the raw value of the record at --topic TOPIC:PARTITION and --offset to `FILE`",
 			},
-		}, subcommand.OutputFlag, subcommand.Flags("run", "admin"), BootstrapFlag)
+		}, subcommand.OutputFlag, addressFlags())
 	cmd.Description = "The table shows the start of each key and value, as text or hex. " +
 		"JSON has all of it, as text or base64.\n" +
 		"Records that only read_uncommitted consumers receive are marked aborted or open.\n" +
-		"Records come from --bootstrap. --admin is optional, and reports which partitions are stuck or paused.\n" +
+		"Only a sidecar knows which partitions are stuck or paused.\n" +
 		"Exit codes: 0 success, 1 failure, 2 invalid usage, 3 partial success."
 	return cmd
 }
@@ -91,7 +91,7 @@ func groupsPeek(c *subcommand.Invocation) error {
 	if err = cmp.Or(argErr, outputErr, err); err != nil {
 		return err
 	}
-	ctx, kafka, done, err := connectBootstrap(c)
+	ctx, kafka, done, err := connectGroups(c)
 	if err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func writeValueFile(c *subcommand.Invocation, p *peekedPartition) error {
 // peekHint returns the command that shows count records from an offset.
 func peekHint(c *subcommand.Invocation, id, topic string, offset, count int64) string {
 	return fmt.Sprintf("offset-sidecar groups peek --topic %s --offset %d --count %d%s %s",
-		topic, offset, count, repeatFlags(c, "bootstrap", "command-config"), phrase.GroupArgs(id))
+		topic, offset, count, repeatAddress(c), phrase.GroupArgs(id))
 }
 
 // maxHintCount is the largest --count in a hint, and Java's default max.poll.records.

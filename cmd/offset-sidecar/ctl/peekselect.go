@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/url"
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
@@ -35,7 +34,7 @@ func (k *kafkaClient) selectPartitions(
 			phrase.Fprintf(c.Stderr, "warning: %v\n", err)
 		}
 	}
-	r := optionalReport(c, id)
+	r := k.optionalReport(ctx, c, id)
 	names := topicsToPeek(targets, committed, r)
 	if len(names) == 0 {
 		return nil, fmt.Errorf("group %s has no committed offsets; name its topic with --topic", phrase.Group(id))
@@ -97,18 +96,6 @@ func topicsToPeek(targets targetsFlag, committed kadm.OffsetResponses, r *report
 		}
 	}
 	return slices.Compact(slices.Sorted(slices.Values(names)))
-}
-
-// optionalReport returns the report on a group from --admin, or an empty one. If only --bootstrap is set, the default
-// --admin may belong to another cluster.
-func optionalReport(c *subcommand.Invocation, id string) *report.Report {
-	r := &report.Report{}
-	if c.IsSet("admin") || !c.IsSet("bootstrap") {
-		if resp, err := adminGet(c, "/groups/?format=json&group="+url.QueryEscape(id)); err == nil {
-			_ = resp.decode(r)
-		}
-	}
-	return r
 }
 
 // assess sets Status if the partition is paused or not advancing, and stuckFor if it is known for how long.

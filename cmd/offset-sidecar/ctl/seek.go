@@ -179,7 +179,7 @@ func resetGroup(
 	c *subcommand.Invocation, group string, from origin,
 	find func(context.Context, *kafkaClient, *skipped) ([]position, error),
 ) error {
-	ctx, kafka, done, err := connectBootstrap(c)
+	ctx, kafka, done, err := connectGroups(c)
 	if err != nil {
 		return err
 	}
@@ -216,7 +216,7 @@ func groupsDelete(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
-	ctx, kafka, done, err := connectBootstrap(c)
+	ctx, kafka, done, err := connectGroups(c)
 	if err != nil {
 		return err
 	}
@@ -233,7 +233,7 @@ func groupsDelete(c *subcommand.Invocation) error {
 		return err
 	}
 	if len(members) > 0 {
-		return fmt.Errorf("cannot delete %s: %w", phrase.Group(name), kafka.inUseError(name, members))
+		return fmt.Errorf("cannot delete %s: %w", phrase.Group(name), kafka.inUseError(ctx, c, name, members, ""))
 	}
 	committed, err := kafka.committedOffsets(ctx, name)
 	if err != nil {
@@ -261,10 +261,13 @@ func groupsDelete(c *subcommand.Invocation) error {
 	if _, exists := listed[name]; exists {
 		return fmt.Errorf("group %s was deleted, but a client has recreated it", phrase.Group(name))
 	}
-	phrase.Fprintf(c.Stdout, "Deleted group %s.\n"+
-		"If --bootstrap is a sidecar, 'offset-sidecar groups undo --to %s --execute %s' restores it within a day.\n"+
-		"Where the history is thinned, undo may restore an earlier value or none; "+
-		"the table above has the exact values.\n",
-		phrase.Group(name), before.Format(millisecondLayout), phrase.GroupArgs(name))
+	phrase.Fprintf(c.Stdout, "Deleted group %s.\n", phrase.Group(name))
+	if len(changes) > 0 && kafka.undoRestores(ctx, c, changes, before) {
+		phrase.Fprintf(c.Stdout, "To undo, run '%s' within a day.\n"+
+			"Once the history is thinned or compacted, only the table above has the exact values.\n",
+			undoCommand(c, queryOf(changes), before))
+	} else if len(changes) > 0 {
+		phrase.Fprintf(c.Stdout, "To undo: %s\n", restoreCommand(c, changes))
+	}
 	return nil
 }

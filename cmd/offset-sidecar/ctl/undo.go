@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -13,7 +13,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -22,127 +21,165 @@ func groupsUndo(c *subcommand.Invocation) error {
 	if len(c.Args) != 1 || c.String("to") == "" {
 		return usageError(c, "expected one GROUP argument and --to TIME")
 	}
-	if c.IsSet("admin") && !c.IsSet("bootstrap") {
-		return exit.UsageError(errors.New("--admin needs --bootstrap: the history is read from --admin, " +
-			"and the offsets are committed to --bootstrap"))
-	}
 	then, err := phrase.ParseTime(c.String("to"), time.Now())
 	if err != nil {
+		if _, invalid := parseTarget(c.String("to"), time.Now()); invalid == nil {
+			err = fmt.Errorf("%w; for an offset or an end of the log, use 'offset-sidecar groups seek'", err)
+		}
 		return exit.UsageError(fmt.Errorf("--to: %w", err))
 	}
-	topic, partition, err := parseTopicFlag(c)
+	q, err := parseHistoryQuery(c)
 	if err = cmp.Or(err, checkLiveFlags(c)); err != nil {
 		return err
 	}
-	resp, err := adminGet(c, "/history/?format=json&group="+url.QueryEscape(c.Args[0]))
-	if errors.As(err, new(noGroupError)) {
-		return fmt.Errorf("%w.\n%s", err, seekInstead(c, then, nil))
-	} else if err != nil {
-		return err
-	}
-	var history lag.CommitHistory
-	if err := resp.decode(&history); err != nil {
-		return err
-	}
-	warnIfTruncated(c, &history)
-	history.Filter(topic, partition, time.Time{})
-	known, unknown := history.AsOf(then)
-	var wanted []position
-	for _, o := range known {
-		if o.Offset < 0 {
-			unknown = append(unknown, o)
-			continue
+	return resetGroup(c, q.group, fromTarget, func(ctx context.Context, k *kafkaClient, skips *skipped) ([]position, error) {
+		plan, err := k.planUndo(ctx, c, &q, then)
+		if err != nil {
+			return nil, err
 		}
-		wanted = append(wanted, position{
-			Group: history.Group, Topic: o.Topic, Partition: o.Partition, Offset: o.Offset,
-			Metadata: o.Metadata, topicID: o.TopicID,
-		})
-	}
-	if len(wanted) == 0 {
-		where := ""
-		if topic != "" {
-			where = " for --topic " + phrase.Escape(c.String("topic"))
+		if plan.local != nil {
+			warnIfTruncated(c, plan.local)
+		} else if len(plan.Commits)+len(plan.Missing) == 0 && q.target.Topic == "" {
+			return nil, k.noKafkaHistoryError(ctx, q.group)
 		}
-		return fmt.Errorf("the history of group %s has no offsets%s as of %s. %s\n%s",
-			phrase.Group(history.Group), where, then.Format(time.RFC3339),
-			whyNoHistory(&history, then, unknown), seekInstead(c, then, topicFlags(unknown, partition < 0)))
-	}
-	phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n\n",
-		phrase.Group(history.Group), then.Format(time.RFC3339))
-	if len(unknown) > 0 {
-		phrase.Fprintf(c.Stderr, "no offset is recorded for that time, leaving unchanged: %s\n",
-			partitionNames(unknown))
-		fmt.Fprintf(c.Stderr, "%s\n%s\n\n", whyNoHistory(&history, then, unknown),
-			seekInstead(c, then, topicFlags(unknown, false)))
-	}
-	positions := func(context.Context, *kafkaClient, *skipped) ([]position, error) { return wanted, nil }
-	return resetGroup(c, history.Group, fromTarget, positions)
+		wanted, unknown := plan.positions(q.group)
+		if len(wanted) == 0 {
+			where := ""
+			if q.target.Topic != "" {
+				where = " for --topic " + phrase.Escape(c.String("topic"))
+			}
+			return nil, fmt.Errorf("the history of group %s has no offsets%s as of %s%s. %s",
+				phrase.Group(q.group), where, then.Format(time.RFC3339), inPartitions(unknown), plan.whyUnknown(c))
+		}
+		phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n", phrase.Group(q.group), then.Format(time.RFC3339))
+		plan.printSource(c, k.server)
+		plan.warnOfRecreatedTopics(c, wanted)
+		if len(unknown) > 0 {
+			fmt.Fprintf(c.Stderr, "no offset is recorded for that time, leaving unchanged: %s\n%s\n\n",
+				strings.Join(unknown, ", "), plan.whyUnknown(c))
+		}
+		for _, p := range slices.SortedFunc(maps.Keys(plan.Missing), comparePartitions) {
+			if plan.Compacted {
+				skips.addPartition(position{Group: q.group, Topic: p.Topic, Partition: p.Index},
+					"compaction has removed the commit, if there was one")
+			}
+		}
+		return wanted, nil
+	})
 }
 
-func partitionNames(all []group.Commit) string {
-	var names []string
-	for _, o := range all {
-		names = append(names, phrase.Partition(o.Topic, o.Partition))
+func comparePartitions(a, b group.Partition) int {
+	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
+}
+
+func inPartitions(names []string) string {
+	if len(names) == 0 {
+		return ""
 	}
-	return strings.Join(names, ", ")
+	return " in " + phrase.ShortList(names, " and ")
+}
+
+// positions returns the offsets to restore, and the names of the partitions without one.
+func (p *undoPlan) positions(id string) (wanted []position, unknown []string) {
+	all := slices.AppendSeq(slices.Collect(maps.Keys(p.Commits)), maps.Keys(p.Missing))
+	slices.SortFunc(all, comparePartitions)
+	for _, at := range all {
+		if o, found := p.Commits[at]; found && o.Offset >= 0 {
+			wanted = append(wanted, position{
+				Group: id, Topic: o.Topic, Partition: o.Partition, Offset: o.Offset, Metadata: o.Metadata, topicID: o.TopicID,
+			})
+		} else {
+			unknown = append(unknown, phrase.Partition(at.Topic, at.Index))
+		}
+	}
+	return wanted, unknown
+}
+
+// printSource says where the plan comes from, and how exact it is.
+func (p *undoPlan) printSource(c *subcommand.Invocation, s *server) {
+	const precision = 100 * time.Millisecond
+	newest, oldest := p.ages()
+	age := fmt.Sprintf("The commits are up to %v older than that time", oldest.Truncate(precision)+precision)
+	if oldest-newest > time.Minute { // one idle partition would hide how exact the others are
+		age += fmt.Sprintf(" (the newest: %v)", newest.Round(precision))
+	}
+	switch source := "Source: Kafka's history (" + phrase.Partition(group.OffsetsTopic, p.partition) + ")"; {
+	case p.local != nil:
+		fmt.Fprintf(c.Stdout, "Source: the sidecars' history. %s.\n"+
+			"If it has dropped later ones, their records are repeated too.\n\n", age)
+	case s.kind == currentSidecar:
+		fmt.Fprintf(c.Stdout, "%s. %s.\nThey are the last that Kafka had received; "+
+			"the sidecars normally copy a commit within %s.\n\n", source, age, phrase.Escape(s.MirrorEvery))
+	default:
+		fmt.Fprintf(c.Stdout, "%s. %s.\nThey are the last that Kafka had received.\n\n", source, age)
+	}
+	switch {
+	case p.kafkaErr == nil || errors.Is(p.kafkaErr, errNotMirrored) || len(p.Missing) > 0:
+	case errors.Is(p.kafkaErr, context.DeadlineExceeded):
+		fmt.Fprint(c.Stderr, "Kafka may have later commits, but reading them takes longer; add --source kafka.\n\n")
+	case p.local.Upstream || oldest > time.Minute:
+		fmt.Fprintf(c.Stderr, "warning: Kafka may have later commits: %v\n\n", p.kafkaErr)
+	}
+}
+
+// warnOfRecreatedTopics names the topics whose commits in Kafka's history have no topic id. dropInvalid checks the rest.
+func (p *undoPlan) warnOfRecreatedTopics(c *subcommand.Invocation, wanted []position) {
+	var unverified, deleted []string
+	for _, w := range wanted {
+		switch {
+		case p.local != nil || w.topicID != nil:
+		case p.Deleted[w.Topic]:
+			deleted = append(deleted, w.Topic)
+		default:
+			unverified = append(unverified, w.Topic)
+		}
+	}
+	if len(deleted) > 0 {
+		phrase.Fprintf(c.Stderr, "warning: %s may have been recreated: the group's offsets there were deleted after that "+
+			"time. In a recreated topic, this plan can skip records.\n\n", strings.Join(slices.Compact(deleted), ", "))
+	}
+	if len(unverified) > 0 {
+		phrase.Fprintf(c.Stderr, "warning: these commits have no topic id; check that %s has not been recreated since.\n\n",
+			strings.Join(slices.Compact(unverified), ", "))
+	}
 }
 
 // historyAge is how long the sidecars keep old commits, at most.
 const historyAge = 30 * 24 * time.Hour
 
-// whyNoHistory explains why a history has no offsets as of then in the given partitions.
-func whyNoHistory(history *lag.CommitHistory, then time.Time, missing []group.Commit) string {
-	isMissing := map[group.Partition]bool{}
-	for _, o := range missing {
-		isMissing[group.Partition{Topic: o.Topic, Index: o.Partition}] = true
-	}
-	var earliest time.Time
-	for _, c := range history.Commits { // newest first
-		if c.Offset >= 0 && isMissing[group.Partition{Topic: c.Topic, Index: c.Partition}] {
-			earliest = c.At
-		}
-	}
-	why := "it begins with the first commit through the sidecars, begins again if they all lose their disks, " +
+// whyUnknown explains why the plan has no offset in some partitions.
+func (p *undoPlan) whyUnknown(c *subcommand.Invocation) string {
+	text := "it begins with the first commit through the sidecars, begins again if they all lose their disks, " +
 		"and is thinned out when it is full"
 	switch {
-	case earliest.IsZero():
-		return "It has no commits there; see 'offset-sidecar groups history " + phrase.GroupArgs(history.Group) + "'."
-	case earliest.Before(then):
-		why = "the offsets had been deleted by the time you asked for"
-	case history.More > 0:
-		why = "it is too large to read in full"
-	case history.Now.Sub(then) > historyAge:
-		why = "commits are kept for 30 days at most"
+	case p.local == nil && p.Compacted:
+		text = "Kafka has compacted " + group.OffsetsTopic + ", which removes older commits"
+	case p.local == nil:
+		text = "Kafka has no earlier commit of the group there"
+	case p.local.More > 0:
+		text = "it is too large to read in full"
+	case p.local.Now.Sub(p.then) > historyAge:
+		text = "commits are kept for 30 days at most"
 	}
-	return fmt.Sprintf("The history's earliest time is %s: %s.", earliest.Local().Format(millisecondLayout), why)
-}
-
-// seekInstead returns the commands that rewind a group by record timestamps, one for each value of --topic.
-func seekInstead(c *subcommand.Invocation, then time.Time, topics []string) string {
-	text, flags := "To go to the records that were written at that time instead:", repeatFlags(c, "bootstrap", "command-config")
-	if c.Bool("live") {
-		flags += " --live"
+	switch times := slices.DeleteFunc(slices.Collect(maps.Values(p.Missing)), time.Time.IsZero); {
+	case len(times) > 0:
+		text = "The history's earliest time is " +
+			slices.MinFunc(times, time.Time.Compare).Local().Format(millisecondLayout) + ": " + text + "."
+	case len(p.Missing) > 0:
+		text += "."
+	case len(p.Commits) > 0:
+		return "The offsets had been deleted by the time you asked for."
+	default:
+		text = "It has no commits there."
 	}
-	if len(topics) == 0 {
-		topics = []string{cmp.Or(c.String("topic"), "TOPIC")}
+	flags := repeatFlags(c, "source")
+	if p.kafkaErr != nil {
+		text += "\n" + p.kafkaErr.Error()
+	} else if flags == "" && p.local != nil {
+		text += " Kafka's history is no more complete."
 	}
-	for _, topic := range topics {
-		text += fmt.Sprintf("\n  offset-sidecar groups seek --to %s --topic %s%s %s",
-			then.Format(millisecondLayout), phrase.ShellQuote(topic), flags, phrase.GroupArgs(c.Args[0]))
-	}
-	return text
-}
-
-// topicFlags returns the values of --topic that cover partitions: their topics if whole is set, or else each one.
-func topicFlags(partitions []group.Commit, whole bool) (values []string) {
-	for _, o := range partitions {
-		if whole {
-			values = append(values, o.Topic)
-		} else {
-			values = append(values, fmt.Sprintf("%s:%d", o.Topic, o.Partition))
-		}
-	}
-	return slices.Compact(slices.Sorted(slices.Values(values)))
+	return text + "\nTo list the commits that are left: offset-sidecar groups history --since " +
+		p.then.Format(time.RFC3339) + flags + repeatAddress(c) + " " + phrase.GroupArgs(c.Args[0])
 }
 
 // repeatFlags returns those of the named flags that are set, for a suggested command. Each starts with a space.

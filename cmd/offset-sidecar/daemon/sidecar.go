@@ -64,6 +64,7 @@ type Sidecar struct {
 	offsetsTopic      *topic.Topic   // nil if clients see the upstream __consumer_offsets
 	topicUpstream     topic.Upstream // the upstream client, wrapped by topic if that is set
 	proxy             *proxy.Proxy
+	viewSlots         chan struct{}
 	healthListener    net.Listener
 	adminListener     net.Listener
 	containerListener net.Listener // nil outside the container image
@@ -196,6 +197,7 @@ func (s *Sidecar) openProxy() error {
 		lastOutage = s.upstream.LastOutage
 		imports = func(group string) bool { return s.config.Mirror.Modes.Of(group) != ownership.Off }
 	}
+	s.viewSlots = make(chan struct{}, maxViews)
 	s.proxy = proxy.New(proxy.Config{
 		Node:             s.node().ID(),
 		Host:             host,
@@ -209,6 +211,7 @@ func (s *Sidecar) openProxy() error {
 		Dial:             security.Dialer(new(net.Dialer).DialContext),
 		Authenticate:     login,
 		CheckACLs:        c.CheckACLs,
+		View:             s.view,
 		Imports:          imports,
 		RequireImport:    s.config.Mirror.RequireImport,
 		MaxFrame:         int32(c.MaxFrame),

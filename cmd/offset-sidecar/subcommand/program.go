@@ -34,8 +34,12 @@ type Program struct {
 
 // Run executes the command line and returns the exit code.
 func (p *Program) Run(args []string) int {
-	p.args = truncateAfterHelp(DefaultToRunInContainer(args, p.Lookup))
-	code, err := exit.Code(p.Application().RunContext(context.Background(), p.args))
+	var err error
+	app := p.Application()
+	if p.args, err = translateHabits(app, truncateAfterHelp(DefaultToRunInContainer(args, p.Lookup))); err == nil {
+		err = app.RunContext(context.Background(), p.args)
+	}
+	code, err := exit.Code(err)
 	if err != nil {
 		fmt.Fprintln(p.Stderr, "offset-sidecar:", phrase.EscapeLines(settings.RedactError(err.Error(), args)))
 	}

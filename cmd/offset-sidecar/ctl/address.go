@@ -1,0 +1,178 @@
+package ctl
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/status"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/urfave/cli/v2"
+)
+
+// addressFlags are the two ways to name a cluster. A 'groups' subcommand needs only one of them.
+func addressFlags() []cli.Flag { return slices.Concat(BootstrapFlag, subcommand.Flags("run", "admin")) }
+
+// repeatAddress returns the flags that make a suggested command reach the same cluster.
+func repeatAddress(c *subcommand.Invocation) string {
+	return repeatFlags(c, "config", "admin", "bootstrap", "command-config")
+}
+
+// server is what responds at --bootstrap.
+type server struct {
+	kind serverKind
+	api.SidecarInfo
+}
+
+type serverKind int
+
+const (
+	plainBroker  serverKind = iota
+	olderSidecar            // it serves reports only on its admin port, and hides Kafka's offsets topic
+	currentSidecar
+)
+
+// identify returns what k is connected to. id is the command's group, which the login may be limited to.
+func (k *kafkaClient) identify(ctx context.Context, id string) (*server, error) {
+	if k.server != nil {
+		return k.server, nil
+	}
+	s := &server{}
+	if result, _ := k.requestView(ctx, api.SidecarView, id); result != nil {
+		s.kind, k.server = currentSidecar, s
+		return s, json.Unmarshal(result.Body, &s.SidecarInfo)
+	}
+	if !k.predatesControl(ctx) {
+		switch _, err := k.validate(ctx, id, nil); {
+		case err == nil || errors.Is(err, kerr.GroupIDNotFound) || strings.HasPrefix(err.Error(), sidecarDenialPrefix):
+			s.kind = olderSidecar
+		case errors.Is(err, errNoControl):
+			if owners, _ := k.requestOwners(ctx, ownerSidecars, []string{id}, true); owners[id] != "" {
+				s.kind = olderSidecar
+			}
+		case !isRefusal(err):
+			return nil, err
+		}
+	}
+	k.server = s
+	return s, nil
+}
+
+// connectGroups is connectBootstrap for the 'groups' subcommands, which also accept --admin.
+func connectGroups(c *subcommand.Invocation) (ctx context.Context, k *kafkaClient, done func(), err error) {
+	return connectUsing(c, bootstrapGroups)
+}
+
+func bootstrapGroups(ctx context.Context, c *subcommand.Invocation) (*kafkaClient, error) {
+	config, err := c.LoadSettings("run")
+	if err != nil {
+		return nil, err
+	}
+	if c.IsSet("admin") {
+		return bootstrapByAdmin(ctx, c)
+	}
+	k, err := bootstrap(ctx, c)
+	// The environment or --config may name only the admin port. The default client port then still comes first.
+	onlyAdmin := !c.IsSet("bootstrap") && config.Proxy.Listen == settings.DefaultOf("listen") &&
+		config.Admin.Admin != settings.DefaultOf("admin")
+	var sidecar status.Sidecar
+	switch {
+	case !onlyAdmin || admin.FetchJSON(config.Admin.Admin, "/status", &sidecar) != nil:
+	case err != nil:
+		return bootstrapByAdmin(ctx, c)
+	case c.Command.Name == "undo": // it must act on the group that 'history' shows
+		if err = k.useAdmin(ctx, c, &sidecar, false); err != nil {
+			k.Close()
+		}
+	}
+	return k, err
+}
+
+// bootstrapByAdmin connects to the cluster of the sidecar at --admin: at --bootstrap, or else at its client port.
+func bootstrapByAdmin(ctx context.Context, c *subcommand.Invocation) (*kafkaClient, error) {
+	var sidecar status.Sidecar
+	resp, err := adminGet(c, "/status")
+	if err == nil {
+		err = resp.decode(&sidecar)
+	}
+	if err != nil && c.Command.Name == "peek" { // it changes nothing, and its --admin is optional
+		phrase.Fprintf(c.Stderr, "warning: ignoring --admin: %v\n", err)
+		return bootstrap(ctx, c)
+	} else if err != nil {
+		return nil, err
+	}
+	host, port, _ := net.SplitHostPort(sidecar.Listen)
+	if net.ParseIP(host).IsUnspecified() {
+		host = "127.0.0.1"
+	}
+	k, err := bootstrapAt(ctx, c, cmp.Or(c.String("bootstrap"), net.JoinHostPort(host, port)))
+	if err != nil && !c.IsSet("bootstrap") && c.Command.Name == "peek" { // the port may be forwarded under another number
+		k, err = bootstrap(ctx, c)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := k.useAdmin(ctx, c, &sidecar, c.IsSet("bootstrap")); err != nil {
+		k.Close()
+		return nil, err
+	}
+	return k, nil
+}
+
+// useAdmin makes k read reports from the admin port, if that sidecar belongs to k's cluster. If the user has chosen both
+// addresses, a broker or an older sidecar only needs to have the same Kafka cluster.
+func (k *kafkaClient) useAdmin(ctx context.Context, c *subcommand.Invocation, sidecar *status.Sidecar, chosen bool) error {
+	s, err := k.identify(ctx, commandGroup(c))
+	if err != nil {
+		return err
+	}
+	if s.kind == currentSidecar {
+		k.adminMatches = s.NodeID == sidecar.NodeID || s.ClusterID != "" && s.ClusterID == sidecar.ClusterID
+	} else {
+		metadata, err := k.BrokerMetadata(ctx)
+		if err != nil {
+			return k.wrapErr("listing brokers", err)
+		}
+		samePorts := slices.ContainsFunc(metadata.Brokers, func(b kadm.BrokerDetail) bool {
+			return settings.PortOf(sidecar.Upstream.Listeners[strconv.Itoa(int(b.NodeID))]) == strconv.Itoa(int(b.Port))
+		})
+		sameKafka := sidecar.Upstream.ClusterID == "" || sidecar.Upstream.ClusterID == metadata.Cluster
+		k.adminMatches = sameKafka && (chosen || samePorts)
+	}
+	if !k.adminMatches {
+		return exit.UsageError(fmt.Errorf("--admin %s and %s belong to different clusters; "+
+			"set only --bootstrap, to the one that you mean", k.adminAddr, k.label))
+	}
+	return nil
+}
+
+// findAdmin looks for an older sidecar's admin port at the configured address.
+func (k *kafkaClient) findAdmin(ctx context.Context, c *subcommand.Invocation) error {
+	var sidecar status.Sidecar
+	if admin.FetchJSON(k.adminAddr, "/status", &sidecar) != nil || k.useAdmin(ctx, c, &sidecar, false) != nil {
+		return fmt.Errorf("the sidecar at %s runs an older version, and --admin %s is not its admin port; "+
+			"set --admin, or upgrade it", k.label, k.adminAddr)
+	}
+	return nil
+}
+
+// commandGroup returns the command's group, or any valid id if it has none.
+func commandGroup(c *subcommand.Invocation) string {
+	if len(c.Args) == 0 {
+		return api.CommandClientID
+	}
+	return c.Args[0]
+}

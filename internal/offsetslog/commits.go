@@ -1,0 +1,169 @@
+package offsetslog
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const (
+	// AsOf reads backward in steps that double between these numbers of offsets.
+	minStep, maxStep = 10_000, 640_000
+
+	// The limits of the result of Since.
+	maxCommits       = 100_000
+	maxMetadataBytes = 16 << 20
+)
+
+// Snapshot is a group's offsets at some time.
+type Snapshot struct {
+	// Commits has each partition's last commit or deletion up to that time, if the log still has it.
+	Commits map[group.Partition]group.Commit
+	// Missing has the group's other partitions, each with the time of its earliest commit, if any.
+	Missing map[group.Partition]time.Time
+	// Deleted has the topics in which offsets were deleted afterwards, as happens when the topic is deleted.
+	Deleted map[string]bool
+	// Compacted is set if records were removed. Otherwise the Missing partitions had no offset at that time.
+	Compacted bool
+}
+
+// AsOf returns the group's offsets at a time, in the selected partitions. current are those that have an offset now. It
+// reads from that time to the end, which reveals the deleted ones, and then backward until none is missing.
+func (l *Log) AsOf(
+	ctx context.Context, then time.Time, current []group.Partition, selected func(group.Partition) bool,
+) (*Snapshot, error) {
+	s := &Snapshot{Missing: map[group.Partition]time.Time{}, Deleted: map[string]bool{}, Compacted: l.start > 0}
+	for _, p := range current {
+		if selected(p) {
+			s.Missing[p] = time.Time{}
+		}
+	}
+	from, err := l.listOffset(ctx, max(0, then.UnixMilli()))
+	if err != nil {
+		return nil, err
+	}
+	for to, step := l.end, int64(minStep); ; to, step = from, min(2*step, maxStep) {
+		from = max(l.start, min(from, to)-step)
+		found := map[group.Partition]group.Commit{}
+		gaps, err := l.scan(ctx, from, to, func(c group.Commit) {
+			switch p := c.TopicPartition(); {
+			case !selected(p):
+			case !c.At.After(then):
+				found[p] = c
+			case c.Offset < 0:
+				s.Deleted[c.Topic] = true
+				if _, listed := s.Missing[p]; !listed {
+					s.Missing[p] = time.Time{}
+				}
+			case s.Missing[p].IsZero() || c.At.Before(s.Missing[p]):
+				s.Missing[p] = c.At
+			}
+		})
+		maps.Copy(found, s.Commits) // those are later in the log
+		s.Commits, s.Compacted = found, s.Compacted || gaps
+		for p := range found {
+			delete(s.Missing, p)
+		}
+		if err != nil || len(s.Missing) == 0 || from == l.start {
+			return s, err
+		}
+	}
+}
+
+// Since returns the commits and deletions from a time on, newest first, and the number of older ones that do not fit.
+func (l *Log) Since(
+	ctx context.Context, since time.Time, selected func(group.Partition) bool,
+) (commits []group.Commit, omitted int, err error) {
+	from, err := l.listOffset(ctx, max(0, since.UnixMilli()))
+	if err != nil {
+		return nil, 0, err
+	}
+	commits = []group.Commit{}
+	metadataBytes := 0
+	from = max(l.start, from-minStep) // for the transactions that were open at that time
+	_, err = l.scan(ctx, from, l.end, func(c group.Commit) {
+		if selected(c.TopicPartition()) && !c.At.Before(since) {
+			commits, metadataBytes = append(commits, c), metadataBytes+len(c.Metadata)
+		}
+		for ; len(commits) > maxCommits || metadataBytes > maxMetadataBytes; omitted++ {
+			commits, metadataBytes = commits[1:], metadataBytes-len(commits[0].Metadata)
+		}
+	})
+	slices.Reverse(commits)
+	return commits, omitted, err
+}
+
+// scan yields the group's commits at the offsets from to to-1, as they take effect. It reads further while one of them
+// is in an open transaction. It reports whether records have been removed from that range.
+func (l *Log) scan(ctx context.Context, from, to int64, yield func(group.Commit)) (gaps bool, err error) {
+	replay := replay{yield: yield, open: map[int64][]entry{}, newest: map[group.Partition]int64{}}
+	absent := to - from
+	for from < to || len(replay.open) > 0 && from < l.end {
+		records, next, err := l.fetch(ctx, from)
+		if err != nil {
+			return false, err
+		}
+		for _, r := range records {
+			if r.Offset < to {
+				absent--
+			}
+			if r.Attrs.IsControl() {
+				replay.endTransaction(r)
+			} else if r.Offset < to {
+				replay.add(l.group, r)
+			}
+		}
+		l.done += max(0, min(next, to)-from)
+		if from = next; l.Progress != nil {
+			l.Progress(int(l.done), int(l.end-l.start))
+		}
+	}
+	return absent > 0, nil
+}
+
+// replay turns records into commits, as a coordinator does when it loads the partition.
+type replay struct {
+	yield  func(group.Commit)
+	open   map[int64][]entry         // by producer id
+	newest map[group.Partition]int64 // the position of the commit that is in effect
+}
+
+// entry is a commit and its position in the log.
+type entry struct {
+	group.Commit
+	position int64
+}
+
+func (p *replay) add(id string, r *kgo.Record) {
+	c, ok := group.ReadCommit(id, group.Record{Key: r.Key, Value: r.Value})
+	switch isPause := c.Topic == group.OffsetsTopic && c.Offset < 0; {
+	case !ok || isPause:
+	case r.Attrs.IsTransactional():
+		p.open[r.ProducerID] = append(p.open[r.ProducerID], entry{c, r.Offset})
+	default:
+		p.apply(entry{c, r.Offset}, r.Timestamp)
+	}
+}
+
+func (p *replay) endTransaction(marker *kgo.Record) {
+	var key kmsg.ControlRecordKey
+	if key.ReadFrom(marker.Key) == nil && key.Type == kmsg.ControlRecordKeyTypeCommit {
+		for _, e := range p.open[marker.ProducerID] {
+			p.apply(e, marker.Timestamp)
+		}
+	}
+	delete(p.open, marker.ProducerID)
+}
+
+// apply yields a commit, unless a later record has replaced it before its transaction ended.
+func (p *replay) apply(e entry, at time.Time) {
+	if key := e.TopicPartition(); e.position >= p.newest[key] {
+		p.newest[key], e.At = e.position, at
+		p.yield(e.Commit)
+	}
+}

@@ -1,0 +1,138 @@
+package offsetslog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const (
+	fetchBytes     = 1 << 20
+	requestTimeout = 15 * time.Second // including retries
+	retryInterval  = 250 * time.Millisecond
+
+	latest, earliest = -1, -2 // timestamps of ListOffsets
+)
+
+// ErrHidden means that the cluster has no offsets topic, or does not show it to clients.
+var ErrHidden = errors.New("the topic is hidden or does not exist")
+
+// Log is a group's partition of the offsets topic, up to where it ended when it was opened.
+type Log struct {
+	Partition int32
+	// Progress, if set, is called after each fetch with the offsets read so far, and the most that may be needed.
+	Progress func(done, total int)
+
+	client           *kgo.Client
+	group            string
+	topicID          [16]byte
+	leader           *kgo.Broker // nil if it must be looked up
+	start, end, done int64
+}
+
+// Open finds the partition that holds a group's commits.
+func Open(ctx context.Context, client *kgo.Client, id string) (l *Log, err error) {
+	l = &Log{client: client, group: id}
+	if l.start, err = l.listOffset(ctx, earliest); err == nil {
+		l.end, err = l.listOffset(ctx, latest)
+	}
+	return l, err
+}
+
+func (l *Log) findLeader(ctx context.Context) error {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{{Topic: new(group.OffsetsTopic)}}
+	resp, err := req.RequestWith(ctx, l.client)
+	if err != nil || len(resp.Topics) != 1 || resp.Topics[0].ErrorCode == kerr.UnknownTopicOrPartition.Code {
+		return cmp.Or(err, ErrHidden)
+	}
+	topic := &resp.Topics[0]
+	if topic.ErrorCode != 0 || len(topic.Partitions) == 0 {
+		return cmp.Or(kerr.ErrorForCode(topic.ErrorCode), ErrHidden)
+	}
+	l.topicID, l.Partition = topic.TopicID, group.PartitionIn(l.group, int32(len(topic.Partitions)))
+	for _, p := range topic.Partitions {
+		if p.Partition == l.Partition && p.Leader >= 0 {
+			l.leader = l.client.Broker(int(p.Leader))
+			return nil
+		}
+	}
+	return kerr.LeaderNotAvailable
+}
+
+// withLeader repeats request through broken connections and changes of the leader.
+func (l *Log) withLeader(ctx context.Context, request func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	for ; ; l.leader = nil {
+		var err error
+		if l.leader == nil {
+			err = l.findLeader(ctx)
+		}
+		if err == nil {
+			err = request(ctx)
+		}
+		refused := errors.As(err, new(*kerr.Error)) && !kerr.IsRetriable(err)
+		if err == nil || refused || errors.Is(err, ErrHidden) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(retryInterval):
+		}
+	}
+}
+
+// listOffset returns the first offset with at least this timestamp, or else the end.
+func (l *Log) listOffset(ctx context.Context, timestamp int64) (offset int64, err error) {
+	err = l.withLeader(ctx, func(ctx context.Context) error {
+		req, p := kmsg.NewPtrListOffsetsRequest(), kmsg.NewListOffsetsRequestTopicPartition()
+		p.Partition, p.Timestamp = l.Partition, timestamp
+		req.Topics = []kmsg.ListOffsetsRequestTopic{
+			{Topic: group.OffsetsTopic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}},
+		}
+		resp, err := req.RequestWith(ctx, l.leader)
+		if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+			return cmp.Or[error](err, kerr.UnknownServerError)
+		}
+		if offset = resp.Topics[0].Partitions[0].Offset; offset < 0 {
+			offset = l.end
+		}
+		return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
+	})
+	return offset, err
+}
+
+// fetch returns records and markers from offset on, and the offset at which to continue.
+func (l *Log) fetch(ctx context.Context, offset int64) (records []*kgo.Record, next int64, err error) {
+	err = l.withLeader(ctx, func(ctx context.Context) error {
+		req, p := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
+		p.Partition, p.FetchOffset, p.PartitionMaxBytes = l.Partition, offset, fetchBytes
+		req.ReplicaID, req.SessionEpoch = -1, -1
+		req.Topics = []kmsg.FetchRequestTopic{
+			{Topic: group.OffsetsTopic, TopicID: l.topicID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
+		}
+		resp, err := req.RequestWith(ctx, l.leader)
+		if err != nil {
+			return err
+		}
+		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+			return cmp.Or(kerr.ErrorForCode(resp.ErrorCode), errors.New("the broker is throttling this client"))
+		}
+		var decoded kgo.FetchPartition
+		decoded, next = kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: offset, KeepControlRecords: true},
+			&resp.Topics[0].Partitions[0], l.client.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil)
+		if records = decoded.Records; decoded.Err == nil && next <= offset {
+			return errors.New("the broker returned no records")
+		}
+		return decoded.Err
+	})
+	return records, next, err
+}
