@@ -7,6 +7,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 )
 
 func TestGroupsCommandsNeedOneAddress(t *testing.T) {
@@ -50,6 +53,19 @@ func TestGroupsCommandsWorkWithPlainBroker(t *testing.T) {
 	g.undo(g.expect("seek orders --topic t:0 --to end --execute"+at, exit.OK, "orders +t +0 +4 +10\n"))
 	g.expect("seek orders --topic t --to 1 --execute"+at, exit.OK,
 		`To undo: printf '%s\\n' orders,t,0,4 orders,t,1,4 \| offset-sidecar groups import`, "2 partitions had no offset")
+}
+
+// Such a cluster lacks the request that carries reports.
+func TestUndoUsesAdminPortInFrontOfOldKafka(t *testing.T) {
+	t.Parallel()
+	versions := kversion.V2_8_0()
+	versions.SetMaxKeyVersion(kmsg.IncrementalAlterConfigs.Int16(), -1)
+	kafka := fakeKafka(t, kfake.MaxVersions(versions), kfake.SeedTopics(2, "t"))
+	_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "off")
+	commit(t, s.Addr(), "t", 0, "g")
+	g := &liveGroup{t: t, env: []string{"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}}
+	g.expect("undo g --to 0s --bootstrap "+s.Addr(), exit.OK, "the sidecars' history")
+	g.expect("undo g --to 0s --bootstrap "+kafka.ListenAddrs()[0], exit.Failed, "cannot read Kafka's history")
 }
 
 // undo runs the commands that an executed change has printed.

@@ -60,7 +60,7 @@ func (l *Log) AsOf(
 				if _, listed := s.Missing[p]; !listed {
 					s.Missing[p] = time.Time{}
 				}
-			case s.Missing[p].IsZero() || c.At.Before(s.Missing[p]):
+			case s.Missing[p].IsZero():
 				s.Missing[p] = c.At
 			}
 		})
@@ -130,7 +130,7 @@ func (l *Log) scan(ctx context.Context, from, to int64, yield func(group.Commit)
 type replay struct {
 	yield  func(group.Commit)
 	open   map[int64][]entry         // by producer id
-	newest map[group.Partition]int64 // the position of the commit that is in effect
+	newest map[group.Partition]int64 // the position of the last commit while a transaction was open
 }
 
 // entry is a commit and its position in the log.
@@ -145,6 +145,9 @@ func (p *replay) add(id string, r *kgo.Record) {
 	case !ok || isPause:
 	case r.Attrs.IsTransactional():
 		p.open[r.ProducerID] = append(p.open[r.ProducerID], entry{c, r.Offset})
+	case len(p.open) == 0: // it cannot overtake a transaction
+		c.At = r.Timestamp
+		p.yield(c)
 	default:
 		p.apply(entry{c, r.Offset}, r.Timestamp)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -34,7 +35,21 @@ type Log struct {
 	topicID          [16]byte
 	leader           *kgo.Broker // nil if it must be looked up
 	start, end, done int64
+	buffer           recordBuffer
 }
+
+// recordBuffer is a kgo.PoolRecords that each fetch reuses. A kgo.Record is larger than the commit in it.
+type recordBuffer []kgo.Record
+
+func (b *recordBuffer) GetRecords(n int) []kgo.Record {
+	if cap(*b)-len(*b) < n {
+		*b = make(recordBuffer, 0, 2*cap(*b)+n)
+	}
+	*b = (*b)[:len(*b)+n]
+	return slices.Clip((*b)[len(*b)-n:])
+}
+
+func (b *recordBuffer) PutRecords([]kgo.Record) {}
 
 // Open finds the partition that holds a group's commits.
 func Open(ctx context.Context, client *kgo.Client, id string) (l *Log, err error) {
@@ -110,7 +125,7 @@ func (l *Log) listOffset(ctx context.Context, timestamp int64) (offset int64, er
 	return offset, err
 }
 
-// fetch returns records and markers from offset on, and the offset at which to continue.
+// fetch returns records and markers from offset on, which are valid until its next call, and where to continue.
 func (l *Log) fetch(ctx context.Context, offset int64) (records []*kgo.Record, next int64, err error) {
 	err = l.withLeader(ctx, func(ctx context.Context) error {
 		req, p := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
@@ -127,7 +142,10 @@ func (l *Log) fetch(ctx context.Context, offset int64) (records []*kgo.Record, n
 			return cmp.Or(kerr.ErrorForCode(resp.ErrorCode), errors.New("the broker is throttling this client"))
 		}
 		var decoded kgo.FetchPartition
-		decoded, next = kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: offset, KeepControlRecords: true},
+		clear(l.buffer)
+		l.buffer = l.buffer[:0]
+		decoded, next = kgo.ProcessFetchPartition(
+			kgo.ProcessFetchPartitionOpts{Offset: offset, KeepControlRecords: true, Pools: []kgo.Pool{&l.buffer}},
 			&resp.Topics[0].Partitions[0], l.client.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil)
 		if records = decoded.Records; decoded.Err == nil && next <= offset {
 			return errors.New("the broker returned no records")

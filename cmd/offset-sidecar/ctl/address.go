@@ -55,7 +55,13 @@ func (k *kafkaClient) identify(ctx context.Context, id string) (*server, error) 
 		s.kind, k.server = currentSidecar, s
 		return s, json.Unmarshal(result.Body, &s.SidecarInfo)
 	}
-	if !k.predatesControl(ctx) {
+	if k.predatesControl(ctx) { // in front of such a broker, only a sidecar's ports give it away
+		var sidecar status.Sidecar
+		metadata, _ := k.BrokerMetadata(ctx)
+		if admin.FetchJSON(k.adminAddr, "/status", &sidecar) == nil && servesPorts(&sidecar, metadata.Brokers) {
+			s.kind = olderSidecar
+		}
+	} else {
 		switch _, err := k.validate(ctx, id, nil); {
 		case err == nil || errors.Is(err, kerr.GroupIDNotFound) || strings.HasPrefix(err.Error(), sidecarDenialPrefix):
 			s.kind = olderSidecar
@@ -146,17 +152,21 @@ func (k *kafkaClient) useAdmin(ctx context.Context, c *subcommand.Invocation, si
 		if err != nil {
 			return k.wrapErr("listing brokers", err)
 		}
-		samePorts := slices.ContainsFunc(metadata.Brokers, func(b kadm.BrokerDetail) bool {
-			return settings.PortOf(sidecar.Upstream.Listeners[strconv.Itoa(int(b.NodeID))]) == strconv.Itoa(int(b.Port))
-		})
 		sameKafka := sidecar.Upstream.ClusterID == "" || sidecar.Upstream.ClusterID == metadata.Cluster
-		k.adminMatches = sameKafka && (chosen || samePorts)
+		k.adminMatches = sameKafka && (chosen || servesPorts(sidecar, metadata.Brokers))
 	}
 	if !k.adminMatches {
 		return exit.UsageError(fmt.Errorf("--admin %s and %s belong to different clusters; "+
 			"set only --bootstrap, to the one that you mean", k.adminAddr, k.label))
 	}
 	return nil
+}
+
+// servesPorts reports whether the advertised brokers are ports of this sidecar.
+func servesPorts(sidecar *status.Sidecar, brokers kadm.BrokerDetails) bool {
+	return slices.ContainsFunc(brokers, func(b kadm.BrokerDetail) bool {
+		return settings.PortOf(sidecar.Upstream.Listeners[strconv.Itoa(int(b.NodeID))]) == strconv.Itoa(int(b.Port))
+	})
 }
 
 // findAdmin looks for an older sidecar's admin port at the configured address.

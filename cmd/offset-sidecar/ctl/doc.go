@@ -5,6 +5,10 @@
 // at --bootstrap, which may also be a plain broker (kafkaclient.go), or the data directory of a stopped sidecar
 // (recover.go).
 //
+// A 'groups' subcommand needs only one of the two addresses, and never mixes two clusters (address.go). Its reports come
+// from either port of a sidecar (view.go), or from ordinary Kafka requests (brokerreport.go). An undo takes its offsets
+// from the sidecars' history or from Kafka's, never from both (undoplan.go).
+//
 // A subcommand that changes groups or data is a dry run unless --execute is set. If one group or partition fails, it is
 // reported and the others are still processed (skipped.go).
 //

@@ -44,7 +44,9 @@ func (k *kafkaClient) planUndo(
 		return plan, nil
 	}
 	local := planFromSidecars(history, q, then)
-	if _, oldest := local.ages(); q.source == sourceSidecars || local.isComplete() && oldest <= copyDelay {
+	_, oldest := local.ages()
+	refinable := oldest > copyDelay && k.server.kind == currentSidecar // only that says whether the group is mirrored
+	if q.source == sourceSidecars || local.isComplete() && !refinable {
 		return local, nil
 	}
 	if local.isComplete() {
