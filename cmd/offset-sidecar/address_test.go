@@ -41,7 +41,7 @@ func TestGroupsCommandsWorkWithPlainBroker(t *testing.T) {
 	fillTopic(t, broker, "t")
 	commit(t, broker, "t", 4, "orders")
 	g, at := &liveGroup{t: t}, " --bootstrap "+broker
-	g.expect("list --bootstrap-server "+broker, exit.OK, `orders +Empty +- +0 +2 +12 `)
+	g.expect("list -o csv --bootstrap-server "+broker, exit.OK, "orders,Empty,0,2,12,")
 	g.expect("describe --group orders -o csv --brokers="+broker, exit.OK, "orders,t,1,4,10,6,")
 	g.expect("seek --group=orders --topic t:0 --to start --dry-run"+at, exit.OK, "orders +t +0 +4 +0\n")
 	g.expect("export --group orders"+at, exit.OK, "orders,t,0,4")
@@ -58,7 +58,7 @@ func TestGroupsCommandsWorkWithPlainBroker(t *testing.T) {
 // Such a cluster lacks the request that carries reports.
 func TestUndoUsesAdminPortInFrontOfOldKafka(t *testing.T) {
 	t.Parallel()
-	versions := kversion.V2_8_0()
+	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(kmsg.IncrementalAlterConfigs.Int16(), -1)
 	kafka := fakeKafka(t, kfake.MaxVersions(versions), kfake.SeedTopics(2, "t"))
 	_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "off")
