@@ -60,9 +60,9 @@ func TestUndoUsesAdminPortInFrontOfOldKafka(t *testing.T) {
 	t.Parallel()
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(kmsg.IncrementalAlterConfigs.Int16(), -1)
-	kafka := fakeKafka(t, kfake.MaxVersions(versions), kfake.SeedTopics(2, "t"))
+	kafka := fakeKafka(t, kfake.MaxVersions(versions), kfake.SeedTopics(2, "a"))
 	_, s := run(t, t.TempDir(), kafka.ListenAddrs(), "--upstream-offsets", "off")
-	commit(t, s.Addr(), "t", 0, "g")
+	commit(t, s.Addr(), "a", 0, "g")
 	g := &liveGroup{t: t, env: []string{"OFFSET_SIDECAR_ADMIN=" + s.Status().Admin}}
 	g.expect("undo g --to 0s --bootstrap "+s.Addr(), exit.OK, "the sidecars' history")
 	g.expect("undo g --to 0s --bootstrap "+kafka.ListenAddrs()[0], exit.Failed, "cannot read Kafka's history")

@@ -305,7 +305,7 @@ func (s *liveSeek) finish(interrupted bool, skips *skipped) bool {
 	return succeeded > 0
 }
 
-// printUndo says how to restore the offsets from before the seek, which the sidecars have recorded with it.
+// printUndo prints how to restore the offsets from before the seek, which the sidecars have recorded with it.
 func (s *liveSeek) printUndo() {
 	var replaced []change
 	for _, p := range s.partitions {

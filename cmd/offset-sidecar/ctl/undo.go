@@ -95,7 +95,7 @@ func (p *undoPlan) positions(id string) (wanted []position, unknown []string) {
 	return wanted, unknown
 }
 
-// printSource says where the plan comes from, and how exact it is.
+// printSource prints where the plan comes from, and how exact it is.
 func (p *undoPlan) printSource(c *subcommand.Invocation, s *server) {
 	const precision = 100 * time.Millisecond
 	newest, oldest := p.ages()

@@ -50,7 +50,7 @@ func queryOf(changes []change) *historyQuery {
 	return q
 }
 
-// printUndo says how to revert changes that were made after the given time, and have created newGroups.
+// printUndo prints how to revert changes that were made after the given time, and have created newGroups.
 func (k *kafkaClient) printUndo(
 	ctx context.Context, c *subcommand.Invocation, changes []change, newGroups []string, before time.Time,
 ) {
