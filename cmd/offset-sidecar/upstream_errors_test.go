@@ -205,8 +205,11 @@ func TestUndecodableResponseBlocksNewGroupsOnlyIfTheyCannotBeRead(t *testing.T) 
 				upstream.rule.Store(nil)
 			}
 			awaitOutput(t, "Stable", "groups", "describe", "g", "--admin", s.Status().Admin)
-			if err := client.PollRecords(t.Context(), 1).Err(); err != nil {
-				t.Fatal(err)
+			// The client may first report a retriable error from the time when its group was blocked.
+			for fetches := (kgo.Fetches{}); fetches.NumRecords() == 0; {
+				if fetches = client.PollRecords(t.Context(), 1); fetches.Err() != nil && !kerr.IsRetriable(fetches.Err()) {
+					t.Fatal(fetches.Err())
+				}
 			}
 			if err := client.CommitUncommittedOffsets(t.Context()); err != nil {
 				t.Fatal(err)

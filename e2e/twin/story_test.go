@@ -62,6 +62,15 @@ func (s story) hasDirectPods() bool {
 	return slices.ContainsFunc(s.steps, func(s step) bool { return s.direct })
 }
 
+func (s story) endsAllPods(verb string) bool {
+	return slices.ContainsFunc(s.steps, func(next step) bool { return next.verb == verb && len(next.numbers) == s.pods })
+}
+
+// startsFirstSidecar reports whether a sidecar starts without peers after the application has begun to read.
+func (s story) startsFirstSidecar() bool {
+	return s.steps[0].direct || s.endsAllPods("stop") || s.pods == 1 && s.hasStableNames() && s.has("roll")
+}
+
 // hasStableNames reports whether a pod must stop before its replacement starts, as in a StatefulSet.
 func (s story) hasStableNames() bool {
 	return s.kind == "static" || s.kind == "assign" || s.kind == "transactional"

@@ -29,6 +29,7 @@ var stories = map[string]string{
 	"hung-and-stray":     `librdkafka kip848 3; start; settle; hang 0; wait 1; start direct 3; wait 40`,
 	"disk-returns-first": `franz-go cooperative 3; start; settle; wait 5; lose; return 0; wait 5; start 1 2`,
 	"disk-returns-last":  `franz-go eager 3; start; settle; wait 5; lose; start 1 2; wait 40; return 0`,
+	"disk-meets-one-pod": `librdkafka assign 2; start; settle; lose; start 1; wait 25; return 0`,
 	"add-and-roll-back":  `java cooperative 2; start direct; settle; roll; wait 25; settle; roll direct`,
 	"rollout":            `librdkafka transactional 3; start; settle; roll`,
 	"recreate":           `librdkafka static 3; start; settle; stop; start`,

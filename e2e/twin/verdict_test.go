@@ -22,9 +22,16 @@ var acceptedDifferences = []struct {
 	margin  time.Duration
 	applies func(story) bool
 }{
+	{"The first sidecar starts", 20 * time.Second, story.startsFirstSidecar},
 	{"A majority of the voters is lost", 25 * time.Second, func(s story) bool { return s.has("lose") }},
 	{"A KIP-848 member hangs or dies while the group migrates", 25 * time.Second, func(s story) bool {
 		return s.kind == "kip848" && s.has("hang", "lose", "crash") && s.hasDirectPods()
+	}},
+	{"A static member stops while the group migrates", 55 * time.Second, func(s story) bool {
+		return s.kind == "static" && s.has("stop", "lose") && s.hasDirectPods()
+	}},
+	{"All pods are lost, and one returns with its disk", 55 * time.Second, func(s story) bool {
+		return s.endsAllPods("lose") && s.has("return")
 	}},
 }
 

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"time"
 )
@@ -58,9 +59,12 @@ func (g *Pool) SeesOtherCluster() bool {
 func (g *Pool) JoinLeadsTo(ctx context.Context, matches func(Member) bool) bool {
 	addresses, _ := g.seeds(ctx)
 	for _, address := range addresses {
-		// If it is still there, the join is rejected and records it again.
-		if ctx.Err() == nil && g.outsiders.take(address, matches) && g.Join(address) == nil &&
-			g.outsiders.has(address, matches) {
+		if ctx.Err() != nil || !g.outsiders.take(address, matches) {
+			continue
+		}
+		// If it is still there, the join records it again. The join itself fails only if that member is alone.
+		err := g.Join(address)
+		if (err == nil || strings.Contains(err.Error(), errOtherCluster.Error())) && g.outsiders.has(address, matches) {
 			return true
 		}
 	}

@@ -13,6 +13,8 @@ import (
 // mergeDelegate is a serf.MergeDelegate that rejects members of other clusters.
 type mergeDelegate struct{ pool *Pool }
 
+var errOtherCluster = errors.New("different cluster ID")
+
 // NotifyMerge is called once with the whole list of a push/pull, and then for each member. Only single members are
 // checked, so that one bad entry does not reject the rest. memberlist holds its lock during the call.
 func (m mergeDelegate) NotifyMerge(members []*serf.Member) error {
@@ -31,7 +33,7 @@ func (m mergeDelegate) NotifyMerge(members []*serf.Member) error {
 		if other, ok := m.pool.convertMember(*member); ok {
 			m.pool.outsiders.add(other)
 		}
-		return errors.New("different cluster ID")
+		return errOtherCluster
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -142,7 +143,7 @@ func (k *kafkaClient) addLag(ctx context.Context, reports ...*report.Report) err
 			start, _ := startOf(o.Topic, o.Partition)
 			if end, err := endOf(o.Topic, o.Partition); err == nil {
 				if o.End = &end; o.Offset >= 0 && r.Reason != report.ReasonShare {
-					o.Lag = new(max(0, end-max(o.Offset, start)))
+					o.Lag = new(lag.Unread(o.Offset, start, end))
 				}
 			}
 		}

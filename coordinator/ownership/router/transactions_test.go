@@ -165,6 +165,7 @@ func TestConsumerAndActiveSidecarStopTogether(t *testing.T) {
 			time.Sleep(time.Second) // it may have just been assigned a partition
 			f.disown("lost")
 			f.failover(time.Second)
+			time.Sleep(2 * coordinatortest.CommitTimeout)                        // a commit still in flight would rightly get a fatal error
 			f.Upstream.WithLock(func() { f.Upstream.Txns.Begin(lost.producer) }) // fenced by its successor or by a timeout
 			time.Sleep(30 * time.Second)
 			f.expectProgress()

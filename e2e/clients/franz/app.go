@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -87,6 +88,9 @@ func (a *application) assign(ctx context.Context, opts []kgo.Opt) (err error) {
 		return err
 	}
 	committed, err := kadm.NewClient(a.client).FetchOffsets(ctx, a.group)
+	for kerr.IsRetriable(err) { // they keep trying too
+		committed, err = kadm.NewClient(a.client).FetchOffsets(ctx, a.group)
+	}
 	starts := map[int32]kgo.Offset{}
 	for _, text := range a.partitions {
 		p, _ := strconv.Atoi(text)
