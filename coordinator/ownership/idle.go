@@ -139,7 +139,7 @@ func (m *Machine) finishExistenceCheck(e *entry, a *Action, r *Result) {
 
 // ReleaseAll starts releasing every group, because the last sidecar is stopping.
 func (m *Machine) ReleaseAll(now time.Time) {
-	m.now, m.lifecycle = now, releasing
+	m.now, m.lifecycle, m.releaseStart = now, releasing, m.nextSequence()
 	for _, e := range m.entries {
 		if e.obstacle.kind == denied {
 			e.obstacle.denial = probation // once more
@@ -175,6 +175,13 @@ func (m *Machine) nextRelease(e *entry, record importRecord) *Action {
 		return leaveAction(e)
 	}
 	upToDate := e.sync.phase == known && !e.sync.isBehind() && m.isCurrent(e.id, record)
+	// A released group cannot be served during an outage. Without a placeholder to remove, a Read shows that there is none.
+	if upToDate && m.isMemberless(e.id) && e.demand.readStart < m.releaseStart {
+		if !m.acquireSlot(e) {
+			return nil
+		}
+		return m.readAction(e, record)
+	}
 	// The delay lets the request that has caused an import be served first.
 	if upToDate && m.isMirrored(e.id) && m.mayRelease(e, record) && m.isDue(e, e.demand.imported.since.Add(changeDelay)) {
 		m.release(e, record, released)

@@ -108,6 +108,7 @@ type activation struct {
 	failing            map[*entry]bool     // entries whose last action did not reach the group's coordinator
 	topicIDs           map[string][16]byte // of the topics with mirrored offsets
 	flushedAt          time.Time
+	releaseStart       uint64    // the sequence number of ReleaseAll
 	assignAfter        time.Time // recovery.go
 	scan               scan      // scan.go
 	status             Status    // status.go

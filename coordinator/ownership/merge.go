@@ -218,7 +218,8 @@ func (mg *merge) upstreamWins(base group.Base, local group.Offset, exists bool, 
 		return false
 	case o.Offset == none && mg.e.sync.changes[o.Partition].committed: // it may repeat the base in a recreated topic
 		return false
-	case local.Offset < o.Offset && mg.e.sync.changes[o.Partition].committed && mg.m.isMemberless(mg.e.id):
+	case local.Offset < o.Offset && mg.e.sync.changes[o.Partition].committed && mg.record.isImported() &&
+		mg.m.isMemberless(mg.e.id):
 		return false // it may be a rewind of progress that the base does not show
 	}
 	return resolve(base, local.Offset, o.Offset) == o.Offset || mg.mayHaveMissedRewind(base, local.Offset, o.Offset)

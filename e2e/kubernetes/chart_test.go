@@ -87,7 +87,7 @@ func TestChartManifestAndExamplesHaveTheSameContainer(t *testing.T) {
 	a.installChart("--set", "bootstrapExpect=3")
 	same(inject("controller-revision-hash"), "statefulset.yaml", example("statefulset.yaml"), "StatefulSet")
 
-	a.installChart("--set", "anchors.enabled=true,resources.requests.memory=48Mi,resources.limits.memory=128Mi")
+	a.installChart("--set", "anchors.enabled=true,resources.requests.cpu=20m,resources.requests.memory=48Mi,resources.limits.memory=128Mi")
 	same(inject("pod-template-hash"), "anchors.yaml", example("anchors.yaml"), "Deployment")
 	anchor := a.admitWorkload(a.kubectl("get", "statefulset/orders-anchor", "-o", "yaml"), "StatefulSet")
 	same(anchor, "anchors.yaml", example("anchors.yaml"), "StatefulSet")

@@ -71,7 +71,7 @@ func (w *workload) readFlags(c *subcommand.Invocation, config *settings.Config) 
 	}
 	w.Requests, w.Limits = map[string]string{"cpu": "50m", "memory": "64Mi"}, map[string]string{"memory": "256Mi"}
 	if config.Peers.Role == replicate.RoleClient {
-		w.Requests["memory"], w.Limits["memory"] = "48Mi", "128Mi"
+		w.Requests["cpu"], w.Requests["memory"], w.Limits["memory"] = "20m", "48Mi", "128Mi"
 	}
 	for flag, amounts := range map[string]map[string]string{"requests": w.Requests, "limits": w.Limits} {
 		for pair := range strings.FieldsSeq(strings.ReplaceAll(c.String(flag), ",", " ")) {
