@@ -195,7 +195,8 @@ func TestDirectConsumerJoinsAfterLiveSeek(t *testing.T) {
 	g := rig.NewTrackedGroup(t, k, client, s.Addr(), "after-seek")
 	g.A = g.Join(t)
 	g.ProduceAndConsume(t, false)
-	rig.RunCLI(t, []string{"groups", "seek", g.GroupID, "--to", "earliest", "--live", "--execute", "--bootstrap", s.Addr()})
+	rig.RunCLI(t, []string{"groups", "seek", g.GroupID, "--topic", g.Topic, "--to", "earliest", "--live",
+		"--execute", "--bootstrap", s.Addr()})
 	direct := g.JoinAs(t, client, k.Addrs())
 	waitForPartitions(t, direct)
 	if out := rig.RecentOutput(direct); strings.Contains(out, "INCONSISTENT") {

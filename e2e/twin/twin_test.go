@@ -19,7 +19,7 @@ import (
 
 var (
 	seeds  = flag.Uint64("seeds", 0, "how many stories TestSeededStories draws")
-	atOnce = flag.Int("stories", 6, "how many stories run at a time")
+	atOnce = flag.Int("stories", 10, "how many stories run at a time")
 )
 
 func TestMain(m *testing.M) { rig.Main(m) }
