@@ -65,6 +65,7 @@ type roleManager struct {
 	contacts        map[string]contactState
 	exclusions      map[string]exclusion
 	started         time.Time
+	leaving         bool      // this node; a peer that stops with it may exit without announcing that
 	failedTransfers int       // number of failed leadership transfers
 	nextTransfer    time.Time // earliest time for the next transfer
 }
@@ -220,7 +221,7 @@ func (r *roleManager) buildView(now time.Time) (index uint64, v roleView) {
 	members := r.members()
 	var ownTags map[string]string
 	if i := slices.IndexFunc(members, func(m gossip.Member) bool { return m.ID == r.node }); i >= 0 {
-		ownTags = members[i].Tags
+		ownTags, r.leaving = members[i].Tags, members[i].State != gossip.Alive
 	}
 	for _, m := range members {
 		if m.Tags[gossip.TagRequestedRole] == RoleClient {
@@ -268,7 +269,7 @@ func (r *roleManager) observeServer(n *roleNode, suffrage raft.ServerSuffrage, p
 	if contact := !p.lastContact.IsZero() && now.Sub(p.lastContact) <= contactTimeout; !ok || contact != s.inContact {
 		s.inContact, s.since, s.warned = contact, now, false
 	}
-	expected := n.id == r.node || n.state == gossip.Leaving || n.state == gossip.Left
+	expected := r.leaving || n.id == r.node || n.state == gossip.Leaving || n.state == gossip.Left
 	if !s.inContact && !expected && !s.warned && now.Sub(s.since) >= r.timing.deadTimeout {
 		s.warned = true
 		r.log.Warn("replica does not respond", "node", n.id, "hint", "if it is running, check that its peer port is reachable")
