@@ -52,6 +52,7 @@ const (
 	busyRolesFor      = 5 * time.Second
 	idleRolesInterval = time.Second
 
+	warnAfter        = 10 * time.Second      // out of contact; a new replica on a busy machine takes seconds to start
 	pauseAfterChange = 10 * time.Millisecond // for the replicas outside the quorum to acknowledge it
 	enqueueTimeout   = 2 * time.Second       // for a change queued behind another
 	verifyTimeout    = 2 * time.Second       // for a node to respond before it is given a role
@@ -270,7 +271,7 @@ func (r *roleManager) observeServer(n *roleNode, suffrage raft.ServerSuffrage, p
 		s.inContact, s.since, s.warned = contact, now, false
 	}
 	expected := r.leaving || n.id == r.node || n.state == gossip.Leaving || n.state == gossip.Left
-	if !s.inContact && !expected && !s.warned && now.Sub(s.since) >= r.timing.deadTimeout {
+	if !s.inContact && !expected && !s.warned && now.Sub(s.since) >= warnAfter {
 		s.warned = true
 		r.log.Warn("replica does not respond", "node", n.id, "hint", "if it is running, check that its peer port is reachable")
 	}
