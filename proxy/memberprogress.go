@@ -26,7 +26,7 @@ type committedPartition struct {
 	topicID [16]byte
 }
 
-// memberExit says how a member id has gone out of use.
+// memberExit is how a member id has gone out of use.
 type memberExit uint8
 
 const (

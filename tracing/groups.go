@@ -64,7 +64,7 @@ func (u *Uncommitted) Add(n int, records int64) {
 	}
 }
 
-// Rates says how fast a group's committed offsets and the ends of its partitions advance, per second.
+// Rates is how fast a group's committed offsets and the ends of its partitions advance, per second.
 type Rates struct {
 	Consumed float64 `json:"consumed"`
 	Produced float64 `json:"produced"`

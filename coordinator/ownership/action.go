@@ -61,7 +61,7 @@ type Action struct {
 
 	// Options of Join.
 	Offer       Offer
-	Predecessor string // the member id of a placeholder to take over, as of the last Read
+	Predecessor string // the member id of a placeholder to replace, as of the last Read
 	Protocol    string // the one that the placeholder's group has selected, if known
 	Shared      bool   // direct consumers are waiting in that group
 

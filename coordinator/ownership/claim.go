@@ -35,7 +35,7 @@ type claim struct {
 	phase claimPhase
 	Claim // set only while held
 	// leftover means that a placeholder of this cluster may be in the group although the claim is not held. Kafka
-	// accepts no write of ours until it is taken over or removed.
+	// accepts no write of ours until it is replaced or removed.
 	leftover    bool
 	joined      bool      // this activation has had the claim before
 	hadGap      bool      // the group may have been without a placeholder since the last Read began; see putGap

@@ -81,7 +81,7 @@ func (r *Redpanda) editResponse(e *Exchange) error {
 	return nil
 }
 
-// listReplacedLeader tells a placeholder that has replaced the leader of a stable group that it leads, and lists it as
+// listReplacedLeader names a placeholder that has replaced the leader of a stable group as its leader, and lists it as
 // a member (update_static_member_and_rebalance). Kafka names the old leader and lists nobody.
 func listReplacedLeader(resp *kmsg.JoinGroupResponse) {
 	const placeholder = "offset-sidecar."

@@ -199,7 +199,7 @@ var probedConsumers = map[string]func(p probed){
 
 func TestStatusVerdictAndProbeOfConsumers(t *testing.T) {
 	t.Parallel()
-	rig.LongOnly(t, "each consumer takes over a minute")
+	rig.LongOnly(t, "each consumer needs more than a minute")
 	k := rig.SharedLiveKafka(t)
 	rig.RunEach(t, probedConsumers, len(probedConsumers), func(t *testing.T, name string, test func(probed)) {
 		s := rig.StartSidecar(t, k, "--liveness-stall", livenessStall.String(), "--lag-every", "3s")
