@@ -44,7 +44,7 @@ const (
 	xtext = "golang.org/x/text"
 	btree = "github.com/google/btree"
 	cli   = "github.com/urfave/cli/v2"
-	yaml  = "gopkg.in/yaml.v3"
+	yaml  = "go.yaml.in/yaml/v3"
 
 	quirks  = "internal/quirks"
 	program = "cmd/offset-sidecar"

@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 )
 
 // podSpec is the part of a pod that the tests of this file compare.

@@ -22,7 +22,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 )
 
 // validateManifests validates files against the Kubernetes schemas. Unknown fields are errors.

@@ -17,7 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 )
 
 // clientTrace is the trace id in the header of a record that a client produces.

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 )
 
 // This file inspects the application's containers. The sidecar must avoid their ports, and any broker addresses in them
