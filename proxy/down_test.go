@@ -503,11 +503,11 @@ func TestSelfLoopIsRefused(t *testing.T) {
 
 // Clients on ::1 are served as well, where there is IPv6.
 func TestBothLoopbackAddresses(t *testing.T) {
-	if ln, err := net.Listen("tcp", "[::1]:0"); err != nil {
-		return // IPv6 is unavailable
-	} else {
-		_ = ln.Close()
+	ln, err := net.Listen("tcp", "[::1]:0")
+	if err != nil {
+		t.Skip("IPv6 is unavailable:", err)
 	}
+	_ = ln.Close()
 	b := newBroker(t, 1, echoBody)
 	s := start(t, config(b.addr()), func(s *testProxy) { s.brokers.set(b.broker()) })
 	for _, addr := range []string{s.Addr().String(), s.Addrs()[1]} {

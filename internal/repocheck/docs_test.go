@@ -1,6 +1,6 @@
 //go:build !race
 
-package offsetsidecar_test
+package repocheck
 
 import (
 	"fmt"

@@ -1,0 +1,198 @@
+//go:build !race
+
+package repocheck
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"log"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestMain(m *testing.M) {
+	if err := os.Chdir("../.."); err != nil {
+		log.Fatal(err)
+	}
+	m.Run()
+}
+
+const module = "github.com/offset-sidecar/offset-sidecar"
+
+// stateMachines get the time, ids and topics as input, so that scripts and simulations can replay them.
+const stateMachines = "./coordinator/group ./coordinator/ownership ./proxy/acl"
+
+// prohibitions lists direct imports that would break the architecture. The patterns are those of the go command.
+var prohibitions = []struct{ rule, packages, except, imports string }{
+	{
+		rule:     "state machines have no I/O, locks or randomness",
+		packages: stateMachines,
+		imports:  "net/... os/... log sync/... math/rand/... crypto/rand ./replicate/... ./upstream/... ./tracing",
+	},
+	{
+		rule:     "the coordinator and the parsers open no sockets",
+		packages: "./coordinator/... ./wire",
+		imports:  "net net/http ./proxy/... ./upstream/... github.com/twmb/franz-go/pkg/kgo",
+	},
+	{
+		rule:     "the proxy and the offsets topic do not know how groups are owned or reported",
+		packages: "./proxy/... ./coordinator/topic",
+		imports:  "./coordinator/ownership/... ./coordinator/report",
+	},
+	{
+		rule:     "the proxy reaches the log only through the coordinator",
+		packages: "./proxy/...",
+		imports:  "./replicate/...",
+	},
+	{
+		rule:     "replication knows nothing of Kafka",
+		packages: "./replicate/...",
+		imports:  "github.com/twmb/... ./coordinator/... ./proxy/... ./upstream/... ./wire",
+	},
+	{
+		rule:     "only replicate uses raft and serf",
+		packages: "./...",
+		except:   "./replicate/...",
+		imports:  "github.com/hashicorp/raft github.com/hashicorp/serf/...",
+	},
+	{
+		rule:     "only the store uses badger",
+		packages: "./...",
+		except:   "./replicate/store/...",
+		imports:  "github.com/dgraph-io/...",
+	},
+	{
+		rule:     "tracing defines every span and metric",
+		packages: "./...",
+		except:   "./tracing",
+		imports:  "go.opentelemetry.io/... github.com/prometheus/...",
+	},
+	{
+		rule:     "only the program knows the command line",
+		packages: "./...",
+		except:   "./cmd/...",
+		imports:  "./cmd/... github.com/urfave/...",
+	},
+	{
+		rule:     "commands reach a sidecar as any client does",
+		packages: "./cmd/offset-sidecar/...",
+		except:   "./cmd/offset-sidecar",
+		imports:  "./cmd/offset-sidecar/daemon",
+	},
+}
+
+// matches reports whether one of the space-separated patterns matches the package.
+func matches(patterns, pkg string) bool {
+	return slices.ContainsFunc(strings.Fields(patterns), func(pattern string) bool {
+		root, tree := strings.CutSuffix(pattern, "/...")
+		return pkg == root || tree && strings.HasPrefix(pkg, root+"/")
+	})
+}
+
+// productFiles parses the matching packages, without tests and examples.
+func productFiles(t *testing.T, set *token.FileSet, patterns string, mode parser.Mode) (files []*ast.File) {
+	t.Helper()
+	unused := strings.Fields(patterns)
+	for name, text := range textFiles(t) {
+		pkg := "./" + filepath.Dir(name)
+		if filepath.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") ||
+			!matches(patterns, pkg) || matches("./e2e/... ./examples/...", pkg) {
+			continue
+		}
+		file, err := parser.ParseFile(set, name, text, mode)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files = append(files, file)
+		unused = slices.DeleteFunc(unused, func(pattern string) bool { return matches(pattern, pkg) })
+	}
+	if len(unused) > 0 {
+		t.Fatalf("no package matches %v", unused)
+	}
+	return files
+}
+
+func TestImportsFollowTheArchitecture(t *testing.T) {
+	set := token.NewFileSet()
+	for _, p := range prohibitions {
+		for _, file := range productFiles(t, set, p.packages, parser.ImportsOnly) {
+			for _, spec := range file.Imports {
+				at := set.Position(spec.Pos())
+				imported := strings.Replace(strings.Trim(spec.Path.Value, `"`), module, ".", 1)
+				if matches(p.imports, imported) && !matches(p.except, "./"+filepath.Dir(at.Filename)) {
+					t.Errorf("%s: imports %s, but %s", at, imported, p.rule)
+				}
+			}
+		}
+	}
+}
+
+func TestStateMachinesHaveNoClockGoroutineOrChannel(t *testing.T) {
+	clock := []string{"Now", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick", "Sleep", "Since", "Until"}
+	set := token.NewFileSet()
+	for _, file := range productFiles(t, set, stateMachines, 0) {
+		ast.Inspect(file, func(n ast.Node) bool {
+			what := ""
+			switch n := n.(type) {
+			case *ast.GoStmt:
+				what = "a goroutine"
+			case *ast.ChanType, *ast.SelectStmt, *ast.SendStmt:
+				what = "a channel"
+			case *ast.UnaryExpr:
+				if n.Op == token.ARROW {
+					what = "a channel"
+				}
+			case *ast.SelectorExpr:
+				if x, ok := n.X.(*ast.Ident); ok && x.Name == "time" && x.Obj == nil && slices.Contains(clock, n.Sel.Name) {
+					what = "time." + n.Sel.Name
+				} else if ok && x.Name == "slog" && !strings.HasPrefix(n.Sel.Name, "Level") {
+					what = "slog." + n.Sel.Name
+				} else if ok && x.Name == "context" && x.Obj == nil && n.Sel.Name != "Canceled" {
+					what = "context." + n.Sel.Name
+				}
+			}
+			if what != "" {
+				t.Errorf("%s: %s", set.Position(n.Pos()), what)
+			}
+			return true
+		})
+	}
+}
+
+// A metric that nothing updates would export a misleading zero.
+func TestEveryMetricIsUsed(t *testing.T) {
+	names, err := os.ReadFile("tracing/names.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var source strings.Builder
+	err = filepath.WalkDir(".", func(path string, d os.DirEntry, err error) error {
+		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || filepath.Dir(path) == "tracing" {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		source.Write(text)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	used := map[string]bool{}
+	for _, name := range regexp.MustCompile(`tracing\.\w+`).FindAllString(source.String(), -1) {
+		used[name] = true
+	}
+	checked := 0
+	for _, found := range regexp.MustCompile(`(?m)^\t([A-Z]\w+)\s.*//`).FindAllSubmatch(names, -1) {
+		if checked++; !used["tracing."+string(found[1])] {
+			t.Errorf("tracing.%s is not used by any other package", found[1])
+		}
+	}
+	if checked < 20 {
+		t.Errorf("only %d names were found in names.go", checked)
+	}
+}
