@@ -1,4 +1,4 @@
-.PHONY: compose test full lint cross oracle race fuzz e2e faults bench soak long build release kubernetes kubernetes-bench
+.PHONY: compose test full lint vulncheck cross oracle race fuzz e2e faults bench soak long build release kubernetes kubernetes-bench
 
 # Go finds the commit itself in a clone, but not in a linked work tree.
 COMMIT ?= $(shell git describe --always --dirty --abbrev=12 --exclude '*' 2>/dev/null)
@@ -15,6 +15,8 @@ release:
 test:  ; go test ./...
 full:  ; .ci/full
 lint:  ; .ci/lint
+# Needs the network, for the Go vulnerability database.
+vulncheck: ; go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(VULNCHECK) ./...
 cross: ; .ci/cross
 oracle: ; go run ./e2e/oracle $(ORACLE)
 race:  ; e2e/setup && go test -tags full -race -count 1 -timeout 2h ./...

@@ -17,15 +17,15 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v7
         with:
           go-version: "1.26" # the newest patch release; go.mod names the oldest
           check-latest: true
-      - uses: azure/setup-helm@v4
-      - uses: goreleaser/goreleaser-action@v6
+      - uses: azure/setup-helm@v5
+      - uses: goreleaser/goreleaser-action@v7
         with:
           version: "~> v2"
           args: release --clean
@@ -44,8 +44,8 @@ jobs:
     env:
       IMAGE: ${{ vars.IMAGE }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: docker/setup-buildx-action@v3
+      - uses: actions/checkout@v7
+      - uses: docker/setup-buildx-action@v4
       - run: docker login "${IMAGE%%/*}" --username "$REGISTRY_USER" --password-stdin <<<"$REGISTRY_PASSWORD"
         env:
           REGISTRY_USER: ${{ secrets.REGISTRY_USER || github.actor }}
@@ -53,4 +53,4 @@ jobs:
       - run: >-
           docker buildx build --push --platform linux/amd64,linux/arm64
           --build-arg "VERSION=${GITHUB_REF_NAME#v}" --build-arg "COMMIT=${GITHUB_SHA:0:12}"
-          --tag "$IMAGE:$GITHUB_REF_NAME" .
+          --tag "$IMAGE:${GITHUB_REF_NAME#v}" .

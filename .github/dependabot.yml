@@ -1,0 +1,26 @@
+version: 2
+updates:
+  - package-ecosystem: gomod
+    directory: /
+    schedule:
+      interval: weekly
+    ignore:
+      - dependency-name: github.com/hashicorp/raft # stays at 1.7.3
+    groups:
+      libraries:
+        patterns: ["*"]
+        # Data on disk or on the wire depends on these, so each gets a pull request of its own.
+        exclude-patterns: ["github.com/dgraph-io/*", "github.com/hashicorp/*", "github.com/twmb/*"]
+
+  - package-ecosystem: github-actions
+    directory: /
+    schedule:
+      interval: weekly
+    groups:
+      actions:
+        patterns: ["*"]
+
+  - package-ecosystem: docker
+    directory: /
+    schedule:
+      interval: weekly

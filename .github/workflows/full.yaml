@@ -1,0 +1,31 @@
+# These tests need root and cgroup v1, which GitHub's own runners lack. They run only if the repository variable
+# FULL_RUNNER has the label of a self-hosted runner (CONTRIBUTING.md). A release does not wait for them.
+name: Full tests
+
+on:
+  push:
+    branches: [main]
+  schedule:
+    - cron: "17 3 * * 0"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  full:
+    if: vars.FULL_RUNNER != ''
+    runs-on: ${{ vars.FULL_RUNNER }}
+    timeout-minutes: 420
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          fetch-depth: 0 # the upgrade tests build earlier releases
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache: false # the runner keeps its own
+      - run: make full
+      - run: make long
+        if: github.event_name == 'schedule'
