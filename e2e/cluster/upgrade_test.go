@@ -51,6 +51,11 @@ func TestRollingUpgradeFromKIP848Version(t *testing.T) {
 	rig.CheckRollingUpgrade(t, rig.VersionWithKIP848, "upstream")
 }
 
+func TestRollingUpgradeFromVersionWithSeeks(t *testing.T) {
+	t.Parallel()
+	rig.CheckRollingUpgrade(t, rig.VersionWithSeeks, "here")
+}
+
 // A transactional group copies each record once while its sidecars are rolled back, the active one last. The old
 // release then migrates the group upstream.
 func TestRollbackKeepsCopyingExactlyOnce(t *testing.T) {

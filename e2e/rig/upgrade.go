@@ -14,7 +14,8 @@ import (
 const (
 	VersionClassicOnly = "0.1.0" // the last version without the consumer protocol
 	VersionWithKIP848  = "0.2.0"
-	VersionLatest      = "0.3.0"
+	VersionWithSeeks   = "0.3.0"
+	VersionLatest      = "0.4.0"
 )
 
 // CheckRollingUpgrade upgrades a cluster, on the same data directories, while a group of each protocol reads. In every
