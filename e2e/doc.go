@@ -39,8 +39,7 @@
 //
 // # Environment
 //
-//	E2E_LONG=1    also run the slowest tests and the long forms of the others, one at a time, and enforce their
-//	              limits on time
+//	E2E_LONG=1    also run the slowest tests and the long forms of the others, one at a time
 //	E2E_DIRECT=1  connect the clients of TestLifecycle and of the transaction tests directly to Kafka;
 //	              whatever still fails is a bug in the test or the client
 //	E2E_BINARY    test this sidecar binary instead of building one; build it with CGO_ENABLED=0

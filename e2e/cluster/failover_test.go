@@ -40,8 +40,7 @@ func TestTheActiveSidecarIsStoppedAndReplaced(t *testing.T) {
 	}
 	stop()
 	h.CheckLinearizable(t)
-	rig.CheckLatency(t, "pause when the active sidecar hangs", pauses, 2*time.Second,
-		4*time.Second, 6*time.Second)
+	rig.CheckTime(t, "pause when the active sidecar hangs", slices.Max(pauses), 6*time.Second)
 	rig.CheckAckedCommits(t, c, all...)
 	rig.CheckSteadyGroups(t, groups)
 }
@@ -67,8 +66,7 @@ func TestKilledFollowerBarelyDelaysCommits(t *testing.T) {
 		rig.Check(t, victim.Up())
 	}
 	rig.Check(t, c.WaitSettled(3))
-	rig.CheckLatency(t, "slowest commit when a follower is killed", pauses, 100*time.Millisecond,
-		100*time.Millisecond, 3*time.Second)
+	rig.CheckTime(t, "slowest commit when a follower is killed", slices.Max(pauses), 3*time.Second)
 	rig.CheckAckedCommits(t, c, all...)
 }
 
@@ -88,8 +86,7 @@ func TestTheActiveSidecarIsAskedToStopAndHandsOver(t *testing.T) {
 		rig.Check(t, victim.Up())
 	}
 	rig.Check(t, c.WaitSettled(3))
-	rig.CheckLatency(t, "slowest commit when the active sidecar hands over", pauses, 200*time.Millisecond,
-		200*time.Millisecond, 3*time.Second)
+	rig.CheckTime(t, "slowest commit when the active sidecar hands over", slices.Max(pauses), 3*time.Second)
 	rig.CheckAckedCommits(t, c, all...)
 	rig.CheckSteadyGroups(t, groups)
 }
@@ -153,8 +150,7 @@ func TestRollingRestartCausesNoRebalance(t *testing.T) {
 	}
 	stop()
 	h.CheckLinearizable(t)
-	rig.CheckLatency(t, "slowest commit in a rolling restart", pauses, 500*time.Millisecond, 500*time.Millisecond,
-		4*time.Second)
+	rig.CheckTime(t, "slowest commit in a rolling restart", slices.Max(pauses), 4*time.Second)
 	rig.CheckAckedCommits(t, c, all...)
 }
 

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
@@ -53,17 +52,10 @@ func TestCommitsAreMirrored(t *testing.T) {
 	name := rig.CreateTopic(t, k, "mirrored", 1)
 	local, upstream := rig.NewAdmin(t, s.Addr()), rig.NewAdmin(t, k.Addrs())
 	r := rig.DialRaw(t, s.Addr())
-	var took []time.Duration
-	commit := func(offset int64) {
-		t.Helper()
+	for _, offset := range []int64{10, 20, 5} { // the last one is a seek back
 		rig.Check(t, r.SimpleCommit("mirrored", name, offset))
-		took = append(took, rig.WaitOffset(t, upstream, "mirrored", name, offset))
+		rig.WaitOffset(t, upstream, "mirrored", name, offset)
 	}
-	commit(10)
-	commit(20)
-	commit(5) // a seek back
-	rig.CheckLatency(t, "mirroring a commit", took, rig.MirrorEvery, rig.MirrorEvery+100*time.Millisecond,
-		rig.MirrorEvery+3*time.Second)
 
 	out := rig.KafkaTool(t, "", rig.GroupsTool, "--bootstrap-server", k.Addrs(), "--describe", "--group", "mirrored")
 	if !slices.ContainsFunc(strings.Split(out, "\n"), func(l string) bool {

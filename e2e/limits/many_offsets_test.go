@@ -45,10 +45,8 @@ func TestTheActiveSidecarIsKilledOrAskedToStopWithManyOffsets(t *testing.T) {
 			}
 		}))
 	}
-	rig.CheckLatency(t, "pause when the active sidecar is killed", killed, 100*time.Millisecond,
-		300*time.Millisecond, 5*time.Second)
-	rig.CheckLatency(t, "slowest commit when the active sidecar hands over", stopped, 200*time.Millisecond,
-		200*time.Millisecond, 3*time.Second)
+	rig.CheckTime(t, "pause when the active sidecar is killed", slices.Max(killed), 5*time.Second)
+	rig.CheckTime(t, "slowest commit when the active sidecar hands over", slices.Max(stopped), 3*time.Second)
 	rig.CheckAckedCommits(t, c, all...)
 	for _, g := range []int{0, groups / 2, groups - 1} {
 		rig.CheckOffsetEverywhere(t, c, manyGroup(g), name, int64(g))

@@ -21,7 +21,7 @@ var Direct = os.Getenv("E2E_DIRECT") != ""
 // Main runs a package's tests, and then stops the brokers that they share. Call it from TestMain.
 func Main(m *testing.M) {
 	flag.Parse()
-	if Long { // the long forms are heavy, and check limits on time
+	if Long { // the long forms are heavy
 		if err := flag.Set("test.parallel", "1"); err != nil {
 			panic(err)
 		}

@@ -63,12 +63,10 @@ func VerifyOffset(t *testing.T, adm *kadm.Client, group, topic string, offset in
 	return nil
 }
 
-// WaitOffset waits until the group has the offset, and returns the time taken.
-func WaitOffset(t *testing.T, adm *kadm.Client, group, topic string, offset int64) time.Duration {
+// WaitOffset waits until the group has the offset.
+func WaitOffset(t *testing.T, adm *kadm.Client, group, topic string, offset int64) {
 	t.Helper()
-	start := time.Now()
 	wait.NoError(t, func() error { return VerifyOffset(t, adm, group, topic, offset) })
-	return time.Since(start)
 }
 
 // WaitAnyOffset waits until the group has at least one committed offset.

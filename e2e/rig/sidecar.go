@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -96,11 +95,8 @@ func NewSidecar(t *testing.T, upstream string, args ...string) *lab.Sidecar {
 	return s
 }
 
-// MirrorEvery is a short --mirror-every, for tests that wait for mirrored offsets.
-const MirrorEvery = 300 * time.Millisecond
-
-// FastMirrorFlags sets --mirror-every to MirrorEvery.
-var FastMirrorFlags = []string{"--mirror-every", MirrorEvery.String()}
+// FastMirrorFlags sets a short --mirror-every, for tests that wait for mirrored offsets.
+var FastMirrorFlags = []string{"--mirror-every", "300ms"}
 
 // GroupWarnings returns the message, cause and hint of each warning or error that a sidecar has logged about a group.
 func GroupWarnings(s *lab.Sidecar, group string) (all []string) {

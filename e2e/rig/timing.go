@@ -2,8 +2,6 @@ package rig
 
 import (
 	"context"
-	"flag"
-	"slices"
 	"testing"
 	"time"
 
@@ -20,23 +18,12 @@ func Await(t *testing.T, what string, happened <-chan struct{}) {
 	}
 }
 
-// CheckLatency logs the measured latencies next to their goals. It passes the worst to CheckTime, with a limit that
-// leaves room for a slower machine.
-func CheckLatency(t *testing.T, what string, times []time.Duration, goalP50, goalWorst, limit time.Duration) {
-	t.Helper()
-	sorted := slices.Sorted(slices.Values(times))
-	p50, worst := sorted[len(sorted)/2], sorted[len(sorted)-1]
-	t.Logf("%s: p50 %s (goal %s), worst of %d %s (goal %s)", what, p50.Round(100*time.Microsecond),
-		goalP50, len(sorted), worst.Round(100*time.Microsecond), goalWorst)
-	CheckTime(t, what, worst, limit)
-}
-
-// CheckTime logs how long something took. The limit applies only with -parallel 1, which E2E_LONG implies. The test
-// is then a benchmark that has the machine to itself.
+// CheckTime fails the test if something took longer than limit. It is for stalls, such as a wait for a timeout, so the
+// limit must hold on a busy machine. Package bench measures speed.
 func CheckTime(t *testing.T, what string, took, limit time.Duration) {
 	t.Helper()
 	t.Logf("%s: %s (limit %s)", what, took.Round(time.Millisecond), limit)
-	if alone := flag.Lookup("test.parallel").Value.String() == "1"; alone && took > limit {
+	if took > limit {
 		t.Errorf("%s took too long", what)
 	}
 }
