@@ -9,7 +9,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No sidecar of {{ $labels.cluster }} is active. Consumers keep reading, but cannot commit or rebalance.
-          do: Restart the sidecars that are down until a majority of the voters is up. If they are permanently lost, see `offset-sidecar recover`.
+          do: With --auto-recover, `offset-sidecar status` says what the recovery waits for. Otherwise, restart the sidecars that are down until a majority of the voters is up. If they are permanently lost, see `offset-sidecar recover`.
 
       - alert: OffsetSidecarAllGone
         expr: group by (job, cluster) (last_over_time(offset_sidecar_build_info[1h])) unless on (job, cluster) group by (job, cluster) (offset_sidecar_build_info)
