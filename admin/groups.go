@@ -108,7 +108,7 @@ func WriteGroups(w io.Writer, all *report.List) error {
 		return err
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprint(t, "GROUP\tSTATE\tSTATUS\tMEMBERS\tPARTITIONS\tLAG\tBEHIND\tHOME\tLAST REBALANCE")
+	fmt.Fprint(t, "GROUP\tSTATE\tSTATUS\tMEMBERS\tPARTITIONS\tLAG\tBEHIND\tOWNER\tLAST REBALANCE")
 	groups, partial := worstFirst(all.Groups), false
 	if slices.ContainsFunc(groups, func(g report.GroupSummary) bool { return g.Refused != nil }) {
 		fmt.Fprint(t, "\tREFUSED")
@@ -270,7 +270,7 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 	if !r.StatusSince.IsZero() {
 		status += " since " + FormatTime(r.StatusSince)
 	}
-	phrase.Fprintf(w, "group       %s\nstatus      %s\nstate       %s\n%-11s %d\nprotocol    %s\nhome        %s\n",
+	phrase.Fprintf(w, "group       %s\nstatus      %s\nstate       %s\n%-11s %d\nprotocol    %s\nowner       %s\n",
 		phrase.Group(r.Group), status, state, generationLabel(r.Type), r.Generation,
 		cmp.Or(strings.TrimSpace(r.ProtocolType+" "+r.Protocol), "none"), formatOwner(r.Home, r.Reason))
 	if r.Type == group.ConsumerType {
@@ -336,10 +336,17 @@ func writeMembers(t io.Writer, members []group.MemberDescription) {
 
 // formatOwner formats a group's owner, followed by the reason if there is one.
 func formatOwner(home, reason string) string {
-	if reason == "" {
-		return home
+	owner := "migrating"
+	switch home {
+	case ownership.Local.String():
+		owner = "sidecars"
+	case ownership.Upstream.String(), "": // empty if the owner is unknown
+		owner = home
 	}
-	return home + " (" + reason + ")"
+	if reason == "" {
+		return owner
+	}
+	return owner + " (" + reason + ")"
 }
 
 func formatSeconds(n *float64) string {

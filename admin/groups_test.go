@@ -216,7 +216,7 @@ func TestUnhealthyGroupsAreListedFirst(t *testing.T) {
 		names.WriteString(strings.Fields(line)[0] + " ")
 	}
 	if text := strings.Join(strings.Fields(out.String()), " "); names.String() != "GROUP f c e b d " ||
-		!strings.Contains(text, "f - refused 0 0 - - here - app at 10.0.0.1, 7 times: session.timeout.ms is 1s c Stable") {
+		!strings.Contains(text, "f - refused 0 0 - - sidecars - app at 10.0.0.1, 7 times: session.timeout.ms is 1s c Stable") {
 		t.Error(out.String())
 	}
 }

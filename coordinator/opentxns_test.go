@@ -169,7 +169,7 @@ func TestReportExplainsUpstreamOwnership(t *testing.T) {
 			long  string
 		}{
 			{ownership.Upstream, ownership.Transactions, report.ReasonTransactions, "committed offsets in transactions (exactly-once)"},
-			{ownership.Returning, ownership.Transactions, report.ReasonTransactions, "migrating to the upstream cluster (step: returning)"},
+			{ownership.Returning, ownership.Transactions, report.ReasonTransactions, "migrating to the upstream cluster (step: revoking partitions)"},
 			{ownership.Adopting, ownership.Transactions, report.ReasonTransactions, "migrating to the sidecars"},
 			{ownership.Upstream, ownership.ShareProtocol, report.ReasonShare, "a share group"},
 			{ownership.Upstream, ownership.StreamsProtocol, report.ReasonStreams, "a streams group"},

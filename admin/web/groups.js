@@ -41,8 +41,10 @@ function headline(counts, total, backlogs) {
   return total === 1 ? 'The only group is healthy' : `All ${number(total)} groups are healthy`
 }
 
-// ownerText returns a group's owner or migration step, unless the sidecars own it.
-const ownerText = g => g.home === 'here' ? '' : g.home + (g.home_reason ? ` (${g.home_reason})` : '')
+const ownerOf = g => ({ here: 'sidecars', upstream: 'upstream', '': '' })[g.home] ?? 'migrating'
+
+// ownerText returns a group's owner and the reason for it, unless the sidecars own it.
+const ownerText = g => g.home === 'here' ? '' : ownerOf(g) + (g.home_reason ? ` (${g.home_reason})` : '')
 
 // updateRow returns the up-to-date row of a group, creating it if needed.
 function updateRow(g) {
@@ -68,7 +70,7 @@ function updateRow(g) {
 // filterAndSort returns the groups to list. Ties stay in name order, so rows do not move needlessly.
 function filterAndSort(all, query) {
   const matches = all.filter(g => (statusFilter == null || rank(statusOf(g)) === statusFilter) &&
-    (!query || [g.group, g.state, g.home].some(text => text.toLowerCase().includes(query))))
+    (!query || [g.group, g.state, ownerOf(g)].some(text => text.toLowerCase().includes(query))))
   if (sortKey === 'group') return descending ? matches.reverse() : matches
   if (sortKey === 'status') {
     const buckets = statuses.map(() => [])

@@ -142,8 +142,8 @@ func TestTransactionalGroupStaysInTheSidecars(t *testing.T) {
 		err  string
 	}{
 		{[]string{"adopt", "copiers"}, "copiers: owned by the sidecars", ""},
-		{[]string{"groups", "describe", "copiers"}, "here (transactions)", ""},
-		{[]string{"groups", "list"}, "here (transactions)", ""},
+		{[]string{"groups", "describe", "copiers"}, "sidecars (transactions)", ""},
+		{[]string{"groups", "list"}, "sidecars (transactions)", ""},
 	} {
 		if code, out, stderr := call(t, env, c.args...); code != exit.OK || !strings.Contains(out, c.out) || !strings.Contains(stderr, c.err) {
 			t.Errorf("%v: %d %s%s", c.args, code, out, stderr)

@@ -169,13 +169,26 @@ func (r *Report) emptySummary() string {
 	return text + ". It still has committed offsets for " + partitions + "."
 }
 
+// MigrationStep returns the text to show for a step of a migration, given its name in Report.Home.
+func MigrationStep(name string) string {
+	switch name {
+	case ownership.Returning.String():
+		return "revoking partitions"
+	case ownership.Writing.String():
+		return "writing offsets"
+	case ownership.Vacating.String():
+		return "releasing the claim"
+	}
+	return name
+}
+
 // migrationSummary returns the summary of a group whose owner is changing.
 func (r *Report) migrationSummary() string {
 	adopting, target := r.Home == ownership.Adopting.String(), "the upstream cluster"
 	if adopting {
 		target = "the sidecars"
 	}
-	text := fmt.Sprintf("The group is migrating to %s (step: %s)", target, r.Home)
+	text := fmt.Sprintf("The group is migrating to %s (step: %s)", target, MigrationStep(r.Home))
 	why := ownerReasonText[r.Reason]
 	switch {
 	case adopting, r.Reason == ReasonTransactions:

@@ -82,7 +82,7 @@ func TestUpstreamOutageInEachMigrationPhase(t *testing.T) {
 		"adopting": {"adopt", kmsg.LeaveGroup, waitingIn("adopting"), "here"},
 		"claiming": {"adopt", kmsg.JoinGroup, waitingIn("adopting"), "here"}, // reports show both phases as one step
 		"writing":  {"handover", kmsg.OffsetCommit, "last migration failed", "here"},
-		"vacating": {"handover", kmsg.LeaveGroup, waitingIn("vacating"), "upstream"},
+		"vacating": {"handover", kmsg.LeaveGroup, waitingIn("releasing the claim"), "upstream"},
 	}, func(t *testing.T, p phase) {
 		name := "outage-" + path.Base(t.Name())
 		o := newOutage(t, k)
