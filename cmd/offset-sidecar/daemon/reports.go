@@ -174,6 +174,12 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 			"Their lag is unknown, and the group may receive no records from them."
 	}
 	r.AddPods(podNamer(s.node().Members()))
+	s.explain(r)
+	return r, nil
+}
+
+// explain writes a report's sentences, with commands that reach this sidecar.
+func (s *Sidecar) explain(r *report.Report) {
 	r.Explain()
 	r.Summary, r.Evidence = s.withAddressFlags(r.Summary), s.withAddressFlags(r.Evidence)
 	for _, list := range [][]string{r.Advice, r.NextSteps} {
@@ -181,7 +187,6 @@ func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, e
 			list[i] = s.withAddressFlags(list[i])
 		}
 	}
-	return r, nil
 }
 
 // consumerProbe returns the probe behind /livez?consumers.

@@ -99,7 +99,24 @@ func (s *Sidecar) buildCheckedView(ctx context.Context, view api.View, id string
 		return nil, fmt.Errorf("%w: the report on group %q names open transactions, rejected requests or topics "+
 			"that your login may not see; use 'offset-sidecar groups describe', or --admin", errViewDenied, id)
 	}
+	hideJoinReasons(r)
+	s.explain(r)
 	return r, nil
+}
+
+// hideJoinReasons removes what the members said when they joined. The Java client lists topics there.
+func hideJoinReasons(r *report.Report) {
+	causes := slices.Clone(r.Causes)
+	for _, rebalance := range r.Rebalances {
+		causes = append(causes, rebalance.Causes...)
+	}
+	for _, c := range causes {
+		for i := range c.Members {
+			if c.Why != group.Left {
+				c.Members[i].Reason = ""
+			}
+		}
+	}
 }
 
 // namesTopic reports whether any topic in the JSON form of value matches. That also covers fields added later.
