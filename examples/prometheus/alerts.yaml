@@ -121,3 +121,12 @@ groups:
         annotations:
           summary: Group {{ $labels.group }} has unread records and is not making progress. A consumer is stuck or has stopped.
           do: "`offset-sidecar groups explain {{ $labels.group }}` shows the partition, its consumer and the fix."
+
+      - alert: OffsetSidecarGroupDoesNotCommit
+        # This also fires for a group that has old commits, and now keeps its position outside Kafka.
+        expr: offset_sidecar_group_status == 4 and ignoring (topic) offset_sidecar_group_lag_sum > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Group {{ $labels.group }} has unread records, and a consumer has made no progress since it started.
+          do: "`offset-sidecar groups explain {{ $labels.group }}` shows the consumer. Check whether it hangs, or roll back its last deploy."

@@ -66,6 +66,8 @@ tests:
       - {series: 'offset_sidecar_group_lag_sum{job="few", instance="1", group="g", topic="t"}', values: 0+10x30}
       - {series: 'offset_sidecar_group_lag_seconds_max{job="few", instance="1", group="g", topic="t"}', values: 400x30}
       - {series: 'offset_sidecar_group_status{job="few", instance="1", group="g"}', values: 6x30}
+      - {series: 'offset_sidecar_group_lag_sum{job="few", instance="1", group="hung", topic="t"}', values: 10x30}
+      - {series: 'offset_sidecar_group_status{job="few", instance="1", group="hung"}', values: 4x30}
     promql_expr_test:
       - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
         eval_time: 30m
@@ -85,3 +87,4 @@ tests:
           - {labels: '{alertname="OffsetSidecarClientsRefused"}', value: 1}
           - {labels: '{alertname="OffsetSidecarLagGrows"}', value: 1}
           - {labels: '{alertname="OffsetSidecarGroupDoesNotGetOn"}', value: 1}
+          - {labels: '{alertname="OffsetSidecarGroupDoesNotCommit"}', value: 1}
