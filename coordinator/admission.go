@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -37,7 +36,7 @@ func (c *Coordinator) serveOffLoop(r *Request) bool {
 	case api.List:
 		return c.serveListGroups(r)
 	case api.Config:
-		if req, _ := r.Body.(*kmsg.DescribeConfigsRequest); req == nil || !report.IsRequest(req) {
+		if req, _ := r.Body.(*kmsg.DescribeConfigsRequest); req == nil || !api.IsReportRequest(req) {
 			return false
 		}
 		c.serveReport(r)

@@ -94,7 +94,7 @@ type Coordinator struct {
 
 	ownershipConfig ownership.Config
 
-	upstream   Upstream              // nil if no group can be owned by the upstream cluster
+	upstream   api.Upstream          // nil if no group can be owned by the upstream cluster
 	refusals   report.RefusalHistory // recently rejected clients
 	lagResults lag.Results           // published by the lag poller
 	groupAdded chan struct{}         // closed to wake that poller; belongs to the event loop

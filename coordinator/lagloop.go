@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
@@ -10,7 +11,7 @@ import (
 )
 
 // NewLag returns a lag poller for the groups of c.
-func NewLag(c *Coordinator, config lag.Config, upstream Upstream) *lag.Poller {
+func NewLag(c *Coordinator, config lag.Config, upstream api.Upstream) *lag.Poller {
 	loop := lagLoop{reportLoop{c}, hostCorrector{upstream, c}}
 	return lag.NewPoller(config, loop, upstream, &c.lagResults, c.logger, c.metrics)
 }
@@ -18,7 +19,7 @@ func NewLag(c *Coordinator, config lag.Config, upstream Upstream) *lag.Poller {
 // lagLoop adapts the Coordinator to the interface that package lag needs.
 type lagLoop struct {
 	reportLoop
-	upstream Upstream
+	upstream api.Upstream
 }
 
 func (l lagLoop) Active() (active bool, changed <-chan struct{}) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
@@ -17,13 +18,13 @@ import (
 // mirror carries out its actions.
 
 // RelayTo allows groups to be owned by the upstream cluster, without sharing offsets. It must be called before Run.
-func (c *Coordinator) RelayTo(u Upstream) {
+func (c *Coordinator) RelayTo(u api.Upstream) {
 	none := func() string { return "" }
 	NewMirror(c, mirror.Config{ClusterID: none, KafkaID: none}, u)
 }
 
 // NewMirror connects c to the upstream coordinator. It must be called before Run.
-func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.Mirror {
+func NewMirror(c *Coordinator, config mirror.Config, upstream api.Upstream) *mirror.Mirror {
 	localTopic := c.config.Group.LocalOffsetsTopic
 	if upstream != nil {
 		upstream = hostCorrector{upstream, c}
@@ -66,7 +67,7 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream Upstream) *mirror.
 
 // hostCorrector is an Upstream whose descriptions of groups show relayed members with their own hosts.
 type hostCorrector struct {
-	Upstream
+	api.Upstream
 	c *Coordinator
 }
 

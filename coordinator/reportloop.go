@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
@@ -45,10 +46,10 @@ func (c *Coordinator) serveReport(r *Request) {
 	keptUpstream := false
 	events := c.state.Lookup(group.EventsRecord, req.Resources[0].ResourceName) // decoded off the loop
 	switch resource := &req.Resources[0]; {
-	case resource.ConfigNames[0] == report.HistoryConfigName: // read below
+	case resource.ConfigNames[0] == api.HistoryConfig: // read below
 		owner := c.ownership.Owner(resource.ResourceName)
 		keptUpstream = owner.Phase != ownership.Local || owner.Transactional()
-	case resource.ResourceName == "" && resource.ConfigNames[0] == report.ConfigName:
+	case resource.ResourceName == "" && resource.ConfigNames[0] == api.ReportConfig:
 		all = c.newReportList()
 	default:
 		one = c.newReport(resource.ResourceName)

@@ -11,11 +11,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -46,7 +46,7 @@ func (s *faultyStore) Read(partition int32, offset int64, yield func(replicate.S
 }
 
 type faultyUpstream struct {
-	Upstream
+	api.Upstream
 	panicsOn atomic.Value // the name of a request
 }
 
@@ -224,7 +224,7 @@ func TestPanicInReportFailsOnlyTheReport(t *testing.T) {
 		f.store.panics.Store(true)
 		res := f.Session(100).Submit(&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{
 			{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "g",
-				ConfigNames: []string{report.HistoryConfigName}},
+				ConfigNames: []string{api.HistoryConfig}},
 		}})
 		res.Expect(f.T, fmt.Sprintf("%T", &kmsg.DescribeConfigsResponse{}))
 		if code := res.Response.(*kmsg.DescribeConfigsResponse).Resources[0].ErrorCode; code != kerr.UnknownServerError.Code {

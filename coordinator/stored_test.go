@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -119,7 +119,7 @@ func TestHandoverIsAnsweredOnceEveryInSyncReplicaStoresIt(t *testing.T) {
 	withMirror(t, always, func(w *mirrored) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		w.Log.ReplicaLags.Store(true)
-		started := w.Session(100).Submit(router.HomesRequest("upstream", []string{"g"}, false))
+		started := w.Session(100).Submit(command.HomesRequest("upstream", []string{"g"}, false))
 		time.Sleep(time.Second)
 		started.Expect(t, "parked")
 		w.Log.StoredUpTo(1, math.MaxUint64)
@@ -131,7 +131,7 @@ func TestOperatorsChangeIsAnsweredOnceEveryInSyncReplicaStoresIt(t *testing.T) {
 	pause := &group.Command{ID: "1", Action: group.PauseAction, Targets: []group.Target{{Topic: "orders"}}}
 	for name, req := range map[string]kmsg.Request{
 		"configuration": altering("g " + sessionConfig + "=50000"),
-		"pause":         router.ControlRequest("g", pause, false),
+		"pause":         command.ControlRequest("g", pause, false),
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {

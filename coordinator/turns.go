@@ -10,7 +10,6 @@ import (
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -210,6 +209,6 @@ func listsUpstreamOnlyTypes(list *kmsg.ListGroupsRequest) bool {
 }
 
 func isUpstreamOnlyType(name string) bool {
-	return strings.EqualFold(name, string(ownership.ShareGroup)) ||
-		strings.EqualFold(name, string(ownership.StreamsGroup))
+	return strings.EqualFold(name, string(api.ShareGroup)) ||
+		strings.EqualFold(name, string(api.StreamsGroup))
 }

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -50,7 +50,7 @@ func BenchmarkLooks(b *testing.B) {
 	list, describe, fetch := kmsg.NewPtrListGroupsRequest(), kmsg.NewPtrDescribeGroupsRequest(), kmsg.NewPtrOffsetFetchRequest()
 	list.Version, describe.Version, fetch.Version = 4, 5, 8
 	configs := kmsg.NewPtrDescribeConfigsRequest()
-	configs.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: 32, ConfigNames: []string{report.ConfigName}}}
+	configs.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: 32, ConfigNames: []string{api.ReportConfig}}}
 	for _, n := range []int{100_000, 1_000_000} {
 		c, stop := fill(b, n)
 		thread := 0

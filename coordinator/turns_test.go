@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
@@ -60,7 +61,7 @@ var aboutAll = map[string]struct {
 }{
 	"report": {func([]string) kmsg.Request {
 		r := kmsg.NewPtrDescribeConfigsRequest()
-		r.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: 32, ConfigNames: []string{report.ConfigName}}}
+		r.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: 32, ConfigNames: []string{api.ReportConfig}}}
 		return r
 	}, func(r kmsg.Response) (ids []string) {
 		all := report.List{}

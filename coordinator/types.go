@@ -4,7 +4,6 @@ import (
 	"sync/atomic"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 )
 
@@ -45,6 +44,3 @@ type Topics interface {
 	// updated, and non-nil if the upstream did not respond in time.
 	Refresh(names []string, ids [][16]byte, done func(error))
 }
-
-// Upstream is the upstream cluster (upstream.Client).
-type Upstream = router.Upstream

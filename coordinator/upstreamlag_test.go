@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -45,7 +46,7 @@ func TestUpstreamOwnedGroupGetsStatus(t *testing.T) {
 
 // growingLogs is an upstream that takes its log offsets from a steadyUpstream.
 type growingLogs struct {
-	Upstream
+	api.Upstream
 	logs *steadyUpstream
 }
 

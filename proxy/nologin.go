@@ -12,8 +12,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -59,11 +58,11 @@ func (c *conn) checkGroups(h wire.RequestHeader, req kmsg.Request, ids []string)
 			return nil, upstream.broken
 		case why != "":
 			code, sender := api.WaitCode(req), c.clientOf(h)
-			if ownership.IsDenied(cause) {
+			if api.IsDenied(cause) {
 				code = kerr.GroupAuthorizationFailed.Code
 			}
 			rejection := core.NewRejection(req, &sender, code, core.RejectOther)
-			rejection.Group, rejection.Why, rejection.Hint = id, why, ownership.LoginHint
+			rejection.Group, rejection.Why, rejection.Hint = id, why, api.LoginHint
 			c.proxy.backend().Coordinator.Refused(rejection)
 			c.pause(refusalDelay)
 			if errors.Is(cause, kerr.NotCoordinator) { // the only signal after which every client finds the coordinator again
@@ -84,21 +83,21 @@ func (c *conn) checkGroups(h wire.RequestHeader, req kmsg.Request, ids []string)
 // whyNotServed returns why the sidecars must not serve a group, or "". cause is the error of the lookup, if any.
 func (c *conn) whyNotServed(upstream *asClient, id string) (why string, cause error) {
 	const noLogin = ", and the sidecar has no login of its own"
-	g, err := mirror.DescribeGroup(c.ctx, upstream, id)
-	offsets, fetchErr := mirror.FetchOffsets(c.ctx, upstream, id)
+	g, err := lookup.Describe(c.ctx, upstream, id)
+	offsets, fetchErr := lookup.FetchOffsets(c.ctx, upstream, id)
 	switch err = cmp.Or(fetchErr, err); {
-	case len(g.Members) > g.OtherClaims:
+	case g.HasConsumers():
 		why = "the group has members in the upstream cluster" + noLogin
-	case g.OtherClaims > 0 || slices.ContainsFunc(offsets, hasOffset):
+	case len(g.Members) > 0 || slices.ContainsFunc(offsets, hasOffset): // the members are placeholders
 		why = "the group has offsets in the upstream cluster" + noLogin
-	case err == nil, ownership.IsDenied(err) && !c.proxy.config.RequireImport:
+	case err == nil, api.IsDenied(err) && !c.proxy.config.RequireImport:
 		return "", nil
 	default:
 		why = fmt.Sprintf("the group's upstream offsets cannot be read with the client's login (%v)%s", err, noLogin)
 	}
 	// This fetch also shows the active sidecar that the group needs a login, for its status and reports.
-	local, _ := mirror.FetchOffsets(c.ctx, asSidecar{c.proxy}, id)
-	if len(g.Members) == g.OtherClaims && slices.ContainsFunc(local, hasOffset) {
+	local, _ := lookup.FetchOffsets(c.ctx, asSidecar{c.proxy}, id)
+	if !g.HasConsumers() && slices.ContainsFunc(local, hasOffset) {
 		return "", nil
 	}
 	return why, err
@@ -137,7 +136,7 @@ func (c *conn) findUpstreamCoordinator(h wire.RequestHeader, req *kmsg.FindCoord
 // maxFetchOfOneGroup is the last OffsetFetch version without a list of groups.
 const maxFetchOfOneGroup = 7
 
-// asClient is a mirror.Upstream that uses a client's upstream connection. The reader must wait for its requests.
+// asClient is an api.Requester that uses a client's upstream connection. The reader must wait for its requests.
 type asClient struct {
 	conn   *conn
 	header wire.RequestHeader
@@ -161,7 +160,7 @@ func (u *asClient) Request(_ context.Context, req kmsg.Request) (response kmsg.R
 	return response, u.broken
 }
 
-// asSidecar is a mirror.Upstream that asks the active sidecar instead.
+// asSidecar is an api.Requester that asks the active sidecar instead.
 type asSidecar struct{ proxy *Proxy }
 
 func (s asSidecar) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {

@@ -4,15 +4,13 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // This file holds all routing decisions. A request is routed by its API key's entry in routes as soon as its header is
@@ -393,7 +391,7 @@ func inspectAddOffsetsToTxn(p *Proxy, q request) (*route, error) {
 func inspectConfigs(p *Proxy, q request) (*route, error) {
 	forCoordinator, hasGroup, needsThisBroker := false, false, false
 	classify := func(t kmsg.ConfigResourceType, name string) {
-		hasGroup = hasGroup || router.IsGroup(t)
+		hasGroup = hasGroup || api.IsGroupConfig(t)
 		needsThisBroker = needsThisBroker || isBrokerResource(t, name)
 	}
 	switch req := q.decode().(type) {
@@ -403,7 +401,7 @@ func inspectConfigs(p *Proxy, q request) (*route, error) {
 		for _, r := range req.Resources {
 			classify(r.ResourceType, r.ResourceName)
 		}
-		if report.IsRequest(req) {
+		if api.IsReportRequest(req) {
 			forCoordinator, hasGroup = q.fromPeer, false
 		}
 	case *kmsg.AlterConfigsRequest:
@@ -414,7 +412,7 @@ func inspectConfigs(p *Proxy, q request) (*route, error) {
 		if api.ViewOf(req) != "" && p.config.View != nil && !q.fromPeer {
 			return &viewRoute, nil
 		}
-		forCoordinator = router.IsCommand(req)
+		forCoordinator = command.Is(req)
 		for _, r := range req.Resources {
 			classify(r.ResourceType, r.ResourceName)
 		}

@@ -3,12 +3,10 @@ package proxy
 import (
 	"testing"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/wire"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestUnknownKeysPassToTheirOwnBroker(t *testing.T) {
@@ -70,7 +68,7 @@ func TestRouteDependsOnRequestBody(t *testing.T) {
 	}
 	migration := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	migration.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "g",
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: router.HomeConfig}}}}
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: command.HomeConfig}}}}
 	for _, c := range []struct {
 		what    string
 		req     kmsg.Request
@@ -91,7 +89,7 @@ func TestRouteDependsOnRequestBody(t *testing.T) {
 	}
 	forReport := kmsg.NewPtrDescribeConfigsRequest()
 	forReport.Resources = []kmsg.DescribeConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{report.ConfigName},
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{api.ReportConfig},
 	}}
 	h, frame := frameOf(t, forReport, 4)
 	for peer, want := range map[bool]action{false: pass, true: coordinate} {
@@ -113,7 +111,7 @@ func TestGroupConfigsGoToCoordinatorIfConsumerProtocolIsServed(t *testing.T) {
 		}
 	}
 	report := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{report.ConfigName},
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ConfigNames: []string{api.ReportConfig},
 	}}}
 	groups := requestsFor(kmsg.ConfigResourceTypeGroupConfig)
 	for _, c := range []struct {

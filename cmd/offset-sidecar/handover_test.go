@@ -12,7 +12,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -57,7 +57,7 @@ func TestAdoptAndHandoverMigrateGroup(t *testing.T) {
 
 	// 'groups list' agrees with 'groups describe'.
 	cmdtest.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t")).PollRecords(t.Context(), 1)
-	resp, err := router.HomesRequest("here", []string{"busy"}, false).RequestWith(t.Context(), cmdtest.Client(t, s.Addr()))
+	resp, err := command.HomesRequest("here", []string{"busy"}, false).RequestWith(t.Context(), cmdtest.Client(t, s.Addr()))
 	if err != nil || resp.Resources[0].ErrorCode != 0 {
 		t.Fatal(resp, err)
 	}

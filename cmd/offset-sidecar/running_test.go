@@ -10,7 +10,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -156,7 +156,7 @@ func TestAdoptOfMigratingGroupFailsFastWhenUpstreamHangs(t *testing.T) {
 		_, generation := direct.GroupMetadata()
 		return generation > 0
 	})
-	adopt := router.HomesRequest("here", []string{"orders"}, false)
+	adopt := command.HomesRequest("here", []string{"orders"}, false)
 	if _, err := adopt.RequestWith(t.Context(), cmdtest.Client(t, s.Addr())); err != nil {
 		t.Fatal(err)
 	}

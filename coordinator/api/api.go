@@ -374,3 +374,6 @@ func NoOffsets(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchResponse {
 	}
 	return resp
 }
+
+// IsGroupConfig reports whether t is Kafka's resource type GROUP.
+func IsGroupConfig(t kmsg.ConfigResourceType) bool { return t == kmsg.ConfigResourceTypeGroupConfig }

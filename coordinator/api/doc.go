@@ -4,7 +4,8 @@
 // Package group executes the requests.
 //
 // rows.go is the table of requests, api.go has the functions that query it, and list.go splits requests that list
-// several groups. snapshot.go has the topic data that the upstream client passes to the coordinator.
+// several groups. snapshot.go has the topic data that the upstream client passes to the coordinator, and upstream.go
+// that client's interface and errors. view.go has the requests for reports.
 //
 // ARCHITECTURE.md lists the steps for adding a request.
 package api

@@ -60,3 +60,19 @@ func ViewOf(req *kmsg.IncrementalAlterConfigsRequest) View {
 	}
 	return ""
 }
+
+// The group configurations through which a sidecar requests reports from the active one. Their values are JSON.
+const (
+	ReportConfig    = "offset-sidecar.report"        // a report.Report, or for the group "" a report.List
+	OneReportConfig = "offset-sidecar.report-on-one" // a report.Report, even for the group ""
+	HistoryConfig   = "offset-sidecar.past"          // a lag.CommitHistory
+)
+
+// IsReportRequest reports whether a DescribeConfigs request asks only for a report or a commit history.
+func IsReportRequest(req *kmsg.DescribeConfigsRequest) bool {
+	if len(req.Resources) != 1 || len(req.Resources[0].ConfigNames) != 1 {
+		return false
+	}
+	name := req.Resources[0].ConfigNames[0]
+	return name == ReportConfig || name == OneReportConfig || name == HistoryConfig
+}

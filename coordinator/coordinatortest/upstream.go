@@ -16,8 +16,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -230,10 +230,10 @@ func (u *Upstream) withhold(req *kmsg.OffsetFetchRequest, f *kmsg.OffsetFetchRes
 
 // describeOtherType handles describe requests that involve a non-classic group. It returns nil for all others.
 func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
-	as, id := ownership.NoGroup, ""
+	as, id := api.NoGroup, ""
 	switch r := req.(type) {
 	case *kmsg.DescribeGroupsRequest:
-		if u.OtherType.Type == ownership.NoGroup || r.Groups[0] != "g" {
+		if u.OtherType.Type == api.NoGroup || r.Groups[0] != "g" {
 			return nil, nil
 		}
 		return &kmsg.DescribeGroupsResponse{
@@ -243,11 +243,11 @@ func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
 		if u.KIP848 {
 			return nil, nil
 		}
-		as, id = ownership.ConsumerGroup, r.Groups[0]
+		as, id = api.ConsumerGroup, r.Groups[0]
 	case *kmsg.ShareGroupDescribeRequest:
-		as, id = ownership.ShareGroup, r.GroupIDs[0]
+		as, id = api.ShareGroup, r.GroupIDs[0]
 	case *kmsg.StreamsGroupDescribeRequest:
-		as, id = ownership.StreamsGroup, r.Groups[0]
+		as, id = api.StreamsGroup, r.Groups[0]
 	default:
 		return nil, nil
 	}
@@ -256,7 +256,7 @@ func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
 		if refused, ok := u.DescribeError(req); ok {
 			code = refused
 		}
-	} else if u.OtherType.Type == ownership.NoGroup {
+	} else if u.OtherType.Type == api.NoGroup {
 		return nil, kerr.UnsupportedVersion
 	}
 	var names []string
@@ -264,13 +264,13 @@ func (u *Upstream) describeOtherType(req kmsg.Request) (kmsg.Response, error) {
 		code, names = 0, u.OtherType.Members
 	}
 	switch as {
-	case ownership.ConsumerGroup:
+	case api.ConsumerGroup:
 		g := kmsg.ConsumerGroupDescribeResponseGroup{Group: id, ErrorCode: code}
 		for _, name := range names {
 			g.Members = append(g.Members, kmsg.ConsumerGroupDescribeResponseGroupMember{ClientID: name})
 		}
 		return &kmsg.ConsumerGroupDescribeResponse{Groups: []kmsg.ConsumerGroupDescribeResponseGroup{g}}, nil
-	case ownership.ShareGroup:
+	case api.ShareGroup:
 		return &kmsg.ShareGroupDescribeResponse{
 			Groups: []kmsg.ShareGroupDescribeResponseGroup{{GroupID: id, ErrorCode: code}},
 		}, nil
@@ -319,19 +319,19 @@ func (u *Upstream) step(ctx context.Context, in group.Input) (kmsg.Response, err
 // heartbeatOtherType handles heartbeats for, and deletion of, a share or streams group. It returns nil for other
 // requests.
 func (u *Upstream) heartbeatOtherType(req kmsg.Request) kmsg.Response {
-	as := ownership.NoGroup
+	as := api.NoGroup
 	switch r := req.(type) {
 	case *kmsg.ShareGroupHeartbeatRequest:
-		as = ownership.ShareGroup
+		as = api.ShareGroup
 	case *kmsg.StreamsGroupHeartbeatRequest:
-		as = ownership.StreamsGroup
+		as = api.StreamsGroup
 	case *kmsg.JoinGroupRequest: // Kafka turns an empty streams group into a classic one
-		if r.Group == "g" && u.OtherType.Type == ownership.StreamsGroup && len(u.OtherType.Members) == 0 {
+		if r.Group == "g" && u.OtherType.Type == api.StreamsGroup && len(u.OtherType.Members) == 0 {
 			u.OtherType = ownership.UpstreamGroup{}
 		}
 		return nil
 	case *kmsg.DeleteGroupsRequest:
-		if u.OtherType.Type != ownership.NoGroup {
+		if u.OtherType.Type != api.NoGroup {
 			u.OtherType = ownership.UpstreamGroup{}
 			return api.ErrorResponse(r, 0)
 		}
@@ -340,7 +340,7 @@ func (u *Upstream) heartbeatOtherType(req kmsg.Request) kmsg.Response {
 		return nil
 	}
 	info := u.State.Info("g")
-	inUse := u.OtherType.Type != ownership.NoGroup || info.Exists && as == ownership.ShareGroup || info.Members > 0
+	inUse := u.OtherType.Type != api.NoGroup || info.Exists && as == api.ShareGroup || info.Members > 0
 	if u.OtherType.Type != as && inUse {
 		return api.ErrorResponse(req, kerr.GroupIDNotFound.Code)
 	}
@@ -567,7 +567,7 @@ func (u *Upstream) Relay(ctx context.Context, client, _ string, req kmsg.Request
 		if !u.KIP848 {
 			return nil, kerr.UnsupportedVersion
 		}
-		if u.OtherType.Type != ownership.NoGroup {
+		if u.OtherType.Type != api.NoGroup {
 			return api.ErrorResponse(req, kerr.GroupIDNotFound.Code), nil
 		}
 	}
@@ -614,7 +614,7 @@ func (u *Upstream) fetchGroup(ctx context.Context, in group.Input, f *kmsg.Offse
 
 // Offsets returns all committed offsets of a group.
 func (u *Upstream) Offsets(ctx context.Context, id string) ([]group.Offset, error) {
-	return mirror.FetchOffsets(ctx, u, id)
+	return lookup.FetchOffsets(ctx, u, id)
 }
 
 // SetOffset sets an offset of group g in orders, whatever its members. The caller holds the lock.

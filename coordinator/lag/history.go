@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 )
@@ -162,7 +163,7 @@ func samplePartition(at TopicPartition, commits []group.Commit, times []time.Tim
 
 // FindLag fills in the lag. The log end at a given time is the offset of the first later record. The lag stays unknown
 // where the records were deleted or the upstream did not respond.
-func (h *History) FindLag(ctx context.Context, upstream Upstream) {
+func (h *History) FindLag(ctx context.Context, upstream api.Requester) {
 	starts, _ := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return earliest })
 	ends, err := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return latest })
 	if h.setError(err); len(ends) > 0 {
@@ -190,7 +191,7 @@ func (h *History) FindLag(ctx context.Context, upstream Upstream) {
 	}
 }
 
-func (h *History) findLagAt(ctx context.Context, upstream Upstream, i int, starts, ends map[TopicPartition]int64) {
+func (h *History) findLagAt(ctx context.Context, upstream api.Requester, i int, starts, ends map[TopicPartition]int64) {
 	found, err := h.listOffsets(ctx, upstream, func(p *PartitionHistory) int64 {
 		if p.lookupTimes[i].IsZero() {
 			return latest // the result is ignored
@@ -229,7 +230,7 @@ func (h *History) setError(err error) {
 }
 
 // listOffsets returns, for each partition, the offset at the ListOffsets timestamp that when returns for it.
-func (h *History) listOffsets(ctx context.Context, upstream Upstream,
+func (h *History) listOffsets(ctx context.Context, upstream api.Requester,
 	when func(*PartitionHistory) int64) (map[TopicPartition]int64, error) {
 	timestamps := map[TopicPartition]int64{}
 	for i := range h.Partitions {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -17,7 +18,7 @@ import (
 // steadyUpstream is an upstream whose logs all receive one record per second from began on. Records before start are
 // deleted.
 type steadyUpstream struct {
-	Upstream
+	api.Requester
 	began      time.Time
 	now        time.Time
 	start      int64

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -25,7 +26,7 @@ const (
 
 // ListOffsets returns the offset at the given timestamp in each partition. Partitions that fail are omitted, and the
 // first error is returned.
-func ListOffsets(ctx context.Context, upstream Upstream, timestamps map[TopicPartition]int64,
+func ListOffsets(ctx context.Context, upstream api.Requester, timestamps map[TopicPartition]int64,
 	isolation int8) (map[TopicPartition]int64, error) {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.ReplicaID, req.IsolationLevel = -1, isolation

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -72,18 +73,13 @@ type Loop interface {
 	FetchUpstreamGroup(ctx context.Context, id string) (group.Overview, bool)
 }
 
-// Upstream sends requests to the upstream cluster (upstream.Client).
-type Upstream interface {
-	Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error)
-}
-
 // Poller periodically computes the lag of all groups and publishes it as [tracing.Groups]. It runs only while the
 // coordinator is active, so each group is reported by one sidecar. It requests the log offsets of all partitions at
 // once with the sidecar's own client, and keeps the previous values if that fails. No client request waits for it.
 type Poller struct {
 	config   Config
 	loop     Loop
-	upstream Upstream
+	upstream api.Requester
 	results  *Results
 	logger   *slog.Logger
 	metrics  *tracing.Metrics
@@ -112,7 +108,7 @@ type partitionLog struct {
 }
 
 // NewPoller returns a Poller that publishes to results and metrics.
-func NewPoller(config Config, loop Loop, upstream Upstream, results *Results, logger *slog.Logger,
+func NewPoller(config Config, loop Loop, upstream api.Requester, results *Results, logger *slog.Logger,
 	metrics *tracing.Metrics) *Poller {
 	return &Poller{config: config, loop: loop, upstream: upstream, results: results, logger: logger, metrics: metrics,
 		activity: map[string]*activity{}}

@@ -12,13 +12,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // partialUpstream is an upstream that reports nothing for one partition, as if its broker were down.
 type partialUpstream struct {
-	Upstream
+	api.Requester
 	silent TopicPartition
 }
 

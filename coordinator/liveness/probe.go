@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
@@ -27,7 +28,7 @@ type Probe struct {
 	MinStall   time.Duration
 	Members    func() map[string][]group.ConnectedMember // by group
 	Report     func(ctx context.Context, group string) (*report.Report, error)
-	Upstream   lag.Upstream
+	Upstream   api.Requester
 	LastOutage func() time.Time // of the upstream cluster
 	Logger     *slog.Logger
 

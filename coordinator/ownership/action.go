@@ -1,14 +1,12 @@
 package ownership
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // ActionKind identifies what an Action does in the upstream cluster.
@@ -120,26 +118,14 @@ func (r *Result) onlyPending() map[group.Partition]bool {
 	return partitions
 }
 
-// GroupType is the type of an upstream group, named as in Kafka's tools.
-type GroupType string
-
-// The group types.
-const (
-	NoGroup       GroupType = ""
-	ClassicGroup  GroupType = group.ClassicType
-	ConsumerGroup GroupType = group.ConsumerType // KIP-848
-	ShareGroup    GroupType = "share"            // KIP-932
-	StreamsGroup  GroupType = "streams"          // KIP-1071
-)
-
 // UpstreamGroup describes a group in the upstream cluster.
 type UpstreamGroup struct {
-	Type    GroupType
+	Type    api.GroupType
 	Members []string // the client id and host of each member other than this cluster's placeholder
 	Waiting []string // replaces Members if that placeholder keeps them from reading; omits other placeholders
 
-	HadMembers        bool // set only for a ClassicGroup
-	HasClassicMembers bool // set only for a ConsumerGroup
+	HadMembers        bool // set only for a classic group
+	HasClassicMembers bool // set only for a KIP-848 group
 	ReadDenied        bool // the sidecars may describe it, but lack the READ ACL; not set for share and streams groups
 
 	// These are not set for share and streams groups.
@@ -155,48 +141,28 @@ type UpstreamGroup struct {
 
 // ExcludesClassic reports whether a consumer with the classic protocol, such as the placeholder, must not join.
 func (g *UpstreamGroup) ExcludesClassic() bool {
-	return g.Type == ShareGroup || g.Type == StreamsGroup || g.Type == ConsumerGroup && len(g.Members) > 0
+	return g.Type == api.ShareGroup || g.Type == api.StreamsGroup || g.Type == api.ConsumerGroup && len(g.Members) > 0
 }
 
 // isEmptyStreamsGroup reports whether Kafka would make the group a classic one if a classic member joined it. Only a
 // client's own join may do that, never the placeholder.
 func (g *UpstreamGroup) isEmptyStreamsGroup() bool {
-	return g.Type == StreamsGroup && len(g.Members) == 0
+	return g.Type == api.StreamsGroup && len(g.Members) == 0
 }
 
 // conflict describes a group for which ExcludesClassic is true.
 func (g *UpstreamGroup) conflict() string {
-	if g.Type != ConsumerGroup {
+	if g.Type != api.ConsumerGroup {
 		return fmt.Sprintf("the group is a %s group in the upstream cluster", g.Type)
 	}
 	return "the group has upstream members with group.protocol=consumer: " + phrase.ShortList(g.Members, ", ")
 }
 
-// IsDenied reports whether an error means that the sidecars lack an ACL on the group, or a login.
-func IsDenied(err error) bool {
-	return errors.Is(err, kerr.GroupAuthorizationFailed) || NeedsLogin(err)
-}
-
-// NeedsLogin reports whether the upstream cluster requires a login and the sidecar has none.
-func NeedsLogin(err error) bool { return errors.Is(err, kerr.SaslAuthenticationFailed) }
-
-// IsCoordinatorMoving reports whether an error means that the group has no upstream coordinator at the moment.
-func IsCoordinatorMoving(err error) bool {
-	return errors.Is(err, kerr.NotCoordinator) || errors.Is(err, kerr.CoordinatorNotAvailable) ||
-		errors.Is(err, kerr.CoordinatorLoadInProgress)
-}
-
-// IsRejection reports whether an error is the coordinator's response, rather than the lack of one.
-func IsRejection(err error) bool {
-	var code *kerr.Error
-	return errors.As(err, &code) && !IsCoordinatorMoving(err) || errors.Is(err, api.ErrUndecodable)
-}
-
 // ErrorDeadline returns how long the upstream cluster must keep returning an error before it counts as permanent.
 // There is no such time for an error that is not a response.
 func ErrorDeadline(err error) (time.Duration, bool) {
-	if IsCoordinatorMoving(err) {
+	if api.IsCoordinatorMoving(err) {
 		return LoadTimeout, true
 	}
-	return RejectionTimeout, IsRejection(err)
+	return RejectionTimeout, api.IsRejection(err)
 }

@@ -65,7 +65,7 @@ func (m *Machine) needsUpstream(e *entry, req kmsg.Request, owner Owner) bool {
 func (m *Machine) AwaitRecheck(now time.Time, r *Request) Decision {
 	m.now = now
 	e := m.entries[r.Group]
-	if e == nil || e.obstacle.kind != denied || NeedsLogin(e.obstacle.err) || e.obstacle.deniedAt > m.ticket(r) {
+	if e == nil || e.obstacle.kind != denied || api.NeedsLogin(e.obstacle.err) || e.obstacle.deniedAt > m.ticket(r) {
 		return Decision{Verdict: Serve}
 	}
 	until := m.waitUntil(r)
@@ -87,7 +87,7 @@ func (m *Machine) lacksACL(e *entry) bool {
 // deny stops using a group upstream for a while. It is served without its upstream offsets, unless it requires them.
 func (m *Machine) deny(e *entry, err error) {
 	o := &e.obstacle
-	logged := o.kind == denied && IsDenied(o.err) == IsDenied(err) && NeedsLogin(o.err) == NeedsLogin(err)
+	logged := o.kind == denied && api.IsDenied(o.err) == api.IsDenied(err) && api.NeedsLogin(o.err) == api.NeedsLogin(err)
 	o.set(denied, m.now)
 	o.err, o.trouble, o.denial, e.retry = err, "", standing, retry{}
 	o.deniedAt, e.demand.intent = m.nextSequence(), noIntent
@@ -101,14 +101,14 @@ func (m *Machine) deny(e *entry, err error) {
 	}
 	switch {
 	case logged:
-	case NeedsLogin(err):
+	case api.NeedsLogin(err):
 		m.log(slog.LevelWarn,
 			"upstream requires a login and the sidecar has none: the group's offsets are neither imported nor mirrored", e.id,
-			"err", err, "hint", LoginHint)
-	case IsDenied(err) && m.requiresImport(e.id):
+			"err", err, "hint", api.LoginHint)
+	case api.IsDenied(err) && m.requiresImport(e.id):
 		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
 			"hint", ACLHint+"; until then its clients get GROUP_AUTHORIZATION_FAILED, because --require-import is set")
-	case IsDenied(err):
+	case api.IsDenied(err):
 		m.log(slog.LevelWarn, "missing upstream ACLs for the group", e.id,
 			"hint", HintFor(err)+"; until then its offsets are neither imported "+
 				"nor mirrored, so its consumers can skip records; --require-import prevents that")

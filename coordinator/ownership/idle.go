@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
@@ -122,14 +123,14 @@ func (m *Machine) unrelease(e *entry, record importRecord) {
 // finishExistenceCheck deletes a released group that the upstream cluster no longer has. The
 // group stays if it has been used since, or has state that only the sidecars keep.
 func (m *Machine) finishExistenceCheck(e *entry, a *Action, r *Result) {
-	if r.Err != nil && !IsRejection(r.Err) {
+	if r.Err != nil && !api.IsRejection(r.Err) {
 		m.fail(e, a, r.Err)
 		return
 	}
 	m.succeed(e)
 	e.use.phase = inUse
 	record, info := m.importOf(e.id), m.state.Info(e.id)
-	deleted := r.Err == nil && r.Group.Type == NoGroup && a.cluster != "" && a.cluster == string(record.cluster)
+	deleted := r.Err == nil && r.Group.Type == api.NoGroup && a.cluster != "" && a.cluster == string(record.cluster)
 	unused := record.isReleased() && !info.InUse && !m.committedSince(e.id, record.at) && !m.isAwaited(e)
 	hasLocalState := info.Controlled || m.hasLocalTopicOffset(e.id) || m.Owner(e.id).Phase != Local
 	if deleted && unused && !hasLocalState && m.forgetGroup(e.id) {
@@ -201,7 +202,7 @@ func (m *Machine) hasGivenUp(e *entry) bool {
 		return false
 	}
 	rejected := e.sync.rejected != nil || errors.Is(e.retry.err, errOthers) ||
-		IsRejection(e.retry.err) && m.now.Sub(e.retry.since) >= RejectionTimeout
+		api.IsRejection(e.retry.err) && m.now.Sub(e.retry.since) >= RejectionTimeout
 	return m.isDenied(e) || e.retry.failures > 0 && (e.obstacle.trouble != "" && rejected || e.isBlocked())
 }
 

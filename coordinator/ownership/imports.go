@@ -55,10 +55,10 @@ type demand struct {
 	topics   []string
 	topicIDs [][16]byte
 
-	imported     period    // the last import may be reused
-	readStart    uint64    // when the last successful Read began
-	readSequence uint64    // when it ended
-	upstreamType GroupType // according to that Read
+	imported     period        // the last import may be reused
+	readStart    uint64        // when the last successful Read began
+	readSequence uint64        // when it ended
+	upstreamType api.GroupType // according to that Read
 }
 
 // importOf returns a group's import record, as stale if the lapse record applies to it.
@@ -264,7 +264,7 @@ func (m *Machine) routeAfterRead(e *entry, wanted intent, newest bool) (Decision
 		return Decision{Verdict: Serve}, true
 	case kind == otherType && wanted.joins():
 		return m.rejectOtherType(e, wanted == toJoinClassic, e.obstacle.group), true
-	case kind == otherType && (wanted == toFetch || m.isMirrored(e.id) || e.obstacle.group.Type != ConsumerGroup),
+	case kind == otherType && (wanted == toFetch || m.isMirrored(e.id) || e.obstacle.group.Type != api.ConsumerGroup),
 		kind == otherMembers && !wanted.joins() && m.isMirrored(e.id):
 		return Decision{Verdict: RelayOnce}, true
 	case !e.isBlocked() && !newest && m.servesUpstream(e.id, wanted, e.demand.upstreamType):
@@ -274,8 +274,8 @@ func (m *Machine) routeAfterRead(e *entry, wanted intent, newest bool) (Decision
 }
 
 // servesUpstream reports whether a request for a group that the sidecars do not use is left to the upstream cluster.
-func (m *Machine) servesUpstream(id string, wanted intent, upstream GroupType) bool {
-	return wanted == toFetch || wanted == toCommit && upstream == ConsumerGroup && m.isMirrored(id)
+func (m *Machine) servesUpstream(id string, wanted intent, upstream api.GroupType) bool {
+	return wanted == toFetch || wanted == toCommit && upstream == api.ConsumerGroup && m.isMirrored(id)
 }
 
 // silentSince returns since when attempts to reach the upstream cluster have been failing or outstanding. If there are
@@ -416,7 +416,7 @@ func (m *Machine) finishRead(e *entry, a *Action, r *Result) {
 	}
 	newest := m.hasNewestOffsets(e.id, record)
 	switch {
-	case wanted.joins() && r.Group.Type == ConsumerGroup && r.Group.Holder == "" && !newest && m.mayRelay(e.id):
+	case wanted.joins() && r.Group.Type == api.ConsumerGroup && r.Group.Holder == "" && !newest && m.mayRelay(e.id):
 		m.relayFromNowOn(e, ConsumerProtocol, &r.Group)
 	case !newest && m.servesUpstream(e.id, wanted, r.Group.Type) && !owner.Transactional() &&
 		!(m.state.Info(e.id).Exists && m.needsOffsets(e, owner, record)): // the request is relayed without an import

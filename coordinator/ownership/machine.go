@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/google/btree"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -291,7 +292,7 @@ func (m *Machine) Finish(now time.Time, a *Action, r *Result) {
 }
 
 func (m *Machine) finish(e *entry, a *Action, r *Result) {
-	if a.Kind == Join && a.Claim == (Claim{}) && !r.TookOver && !IsCoordinatorMoving(r.Err) {
+	if a.Kind == Join && a.Claim == (Claim{}) && !r.TookOver && !api.IsCoordinatorMoving(r.Err) {
 		m.noteGap(e)
 	}
 	if a.Kind == Write && r.Err == nil {
@@ -348,14 +349,14 @@ func (m *Machine) actionFailed(e *entry, a *Action, r *Result) {
 	}
 	switch {
 	case a.Kind == Join, a.Kind == Write, a.Kind == WritePauses,
-		(a.Kind == Check || a.Kind == Leave) && IsRejection(r.Err):
+		(a.Kind == Check || a.Kind == Leave) && api.IsRejection(r.Err):
 		m.loseClaim(e) // the request may still arrive; the next Join fences it
 	case a.Kind == Check:
 		e.claim.heartbeatAt = m.now.Add(heartbeatRetry)
 	case a.Kind == DeleteGroup, a.Kind == DeleteOffsets:
 		m.invalidate(e) // others may use the group before the next attempt
 	}
-	joinRejected := a.Kind == Join && IsRejection(r.Err) && !IsDenied(r.Err) && !IsNotMember(r.Err)
+	joinRejected := a.Kind == Join && api.IsRejection(r.Err) && !api.IsDenied(r.Err) && !IsNotMember(r.Err)
 	switch {
 	case errors.Is(r.Err, context.Canceled):
 	case joinRejected && m.Owner(e.id).Phase == Local:

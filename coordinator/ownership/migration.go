@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -356,7 +357,7 @@ func (m *Machine) startVacating(e *entry) {
 
 // nextVacating removes the placeholder. If the upstream cluster refuses that, it waits for it to expire.
 func (m *Machine) nextVacating(e *entry) *Action {
-	if IsRejection(e.retry.err) && m.now.Sub(e.retry.since) >= ClaimSession {
+	if api.IsRejection(e.retry.err) && m.now.Sub(e.retry.since) >= ClaimSession {
 		m.finishLeave(e)
 	} else if m.mayRetry(e) && m.acquireSlot(e) {
 		return leaveAction(e)
@@ -386,7 +387,7 @@ func (m *Machine) relayFromNowOn(e *entry, reason Reason, g *UpstreamGroup) {
 	}
 	switch {
 	case !m.setOwner(e, Owner{Upstream, reason}):
-	case g.Type == StreamsGroup:
+	case g.Type == api.StreamsGroup:
 		m.log(slog.LevelInfo, "classic consumer is joining an empty streams group, relaying its requests", e.id)
 	case reason == DirectMembers:
 		e.move.failure = nil
@@ -441,7 +442,7 @@ func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 		if !g.ExcludesClassic() { // it was deleted, and its id is free
 			m.forgetGroup(e.id)
 		}
-	case owner.Reason == DirectMembers && g.Type == ConsumerGroup && m.cfg.RejectDirect:
+	case owner.Reason == DirectMembers && g.Type == api.ConsumerGroup && m.cfg.RejectDirect:
 		m.relayFromNowOn(e, ConsumerProtocol, g)
 	case m.mayAdoptEmpty(e, owner) && m.wantsImport(e):
 		m.adoptIfEmpty(e, g)
@@ -455,7 +456,7 @@ func (m *Machine) finishDescribe(e *entry, g *UpstreamGroup) {
 func (m *Machine) mayContinueAdoption(e *entry, owner Owner, g *UpstreamGroup) bool {
 	e.move.awaited, e.move.mixed = strings.Join(g.Members, ", "), g.HasClassicMembers
 	switch {
-	case g.Type == ShareGroup || g.Type == StreamsGroup:
+	case g.Type == api.ShareGroup || g.Type == api.StreamsGroup:
 		m.adoptionFailed(e, errors.New(g.conflict()))
 	case len(g.Members) == 0:
 		return true
@@ -483,7 +484,7 @@ func (m *Machine) adoptionFailed(e *entry, err error) {
 		err = fmt.Errorf("the sidecars need the Read and Describe ACLs on the group: %w", err)
 	}
 	m.log(slog.LevelError, "adoption failed, the group stays upstream", e.id, "err", err)
-	if IsDenied(err) { // without the ACL, the placeholder is left to expire
+	if api.IsDenied(err) { // without the ACL, the placeholder is left to expire
 		e.claim.leftover = false
 	}
 	m.cancelAdoption(e)
@@ -536,7 +537,7 @@ func (m *Machine) finishAdoptionRead(e *entry, a *Action, r *Result) {
 	e.demand.imported.restart(m.now)
 	if configErr != nil {
 		hint := "set the missing consumer.* entries again through a sidecar"
-		if IsDenied(configErr) {
+		if api.IsDenied(configErr) {
 			hint += "; reading them needs DESCRIBE_CONFIGS on the group"
 		}
 		m.warnOfConfig(e, "cannot copy the group's configuration from the upstream cluster", configErr, hint)

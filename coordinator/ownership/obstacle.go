@@ -29,13 +29,10 @@ const (
 	troubleAfter    = 4 // failures in a row
 )
 
-// LoginHint is the fix for an error for which NeedsLogin is true.
-const LoginHint = "set --upstream-config to a client properties file with a login"
-
 // ACLHint is the fix for GROUP_AUTHORIZATION_FAILED from the upstream cluster.
 const ACLHint = "grant the sidecars' user the Read ACL on the group, and do not deny Describe"
 
-// unmirroredHint returns the advice for a group that is denied, with an error for which IsDenied is false.
+// unmirroredHint returns the advice for a group that is denied, with an error for which api.IsDenied is false.
 func unmirroredHint(err error) string {
 	if errors.Is(err, kerr.TopicAuthorizationFailed) {
 		return "offsets are not mirrored: grant the sidecars' user the Read ACL on the group's topics"
@@ -47,9 +44,9 @@ func unmirroredHint(err error) string {
 // HintFor returns the advice for a lasting upstream error in a request about a group.
 func HintFor(err error) string {
 	switch {
-	case NeedsLogin(err):
-		return LoginHint
-	case IsDenied(err):
+	case api.NeedsLogin(err):
+		return api.LoginHint
+	case api.IsDenied(err):
 		return ACLHint
 	}
 	return "run 'offset-sidecar doctor'"
@@ -109,7 +106,7 @@ func (o *obstacle) hasClassicReaders() bool { return o.kind == otherMembers || o
 
 // hasReaders reports whether others read the group's partitions, with either protocol.
 func (o *obstacle) hasReaders() bool {
-	return o.hasClassicReaders() || o.kind == otherType && o.group.Type == ConsumerGroup && len(o.group.Members) > 0
+	return o.hasClassicReaders() || o.kind == otherType && o.group.Type == api.ConsumerGroup && len(o.group.Members) > 0
 }
 
 // endsMembership reports whether req must fail at once, so that its sender gives up its partitions. A commit that waited
@@ -139,7 +136,7 @@ func (m *Machine) hasFailedFor(e *entry, d time.Duration) bool {
 func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 	o, err := &e.obstacle, r.Err
 	_, responded := ErrorDeadline(err)
-	permanent := IsDenied(err) || errors.Is(err, kerr.TopicAuthorizationFailed) && a.Kind != Read ||
+	permanent := api.IsDenied(err) || errors.Is(err, kerr.TopicAuthorizationFailed) && a.Kind != Read ||
 		o.kind == denied && responded && a.Kind == Read
 	// An error does not show that the others have gone.
 	staysBlocked := o.hasReaders() || o.blocks() && (!responded || m.hasNewestOffsets(e.id, m.importOf(e.id)))
@@ -151,7 +148,7 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 		}
 		o.err = err
 	}
-	rejectedForGood := o.kind == rejecting && IsRejection(err) && m.now.Sub(o.since) >= RejectionTimeout
+	rejectedForGood := o.kind == rejecting && api.IsRejection(err) && m.now.Sub(o.since) >= RejectionTimeout
 	failingFor := m.now.Sub(later(o.last, e.retry.since)) // a Read that finds others counts as a failure too
 	switch phase, record := m.Owner(e.id).Phase, m.importOf(e.id); {
 	case phase.IsUpstream():
@@ -167,7 +164,7 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 				"hint", HintFor(err)+"; until then the sidecars do not serve the group")
 		}
 		o.err = err
-	case permanent && o.kind == denied && a.Kind == Read && !IsDenied(err): // only a successful Read ends a denial
+	case permanent && o.kind == denied && a.Kind == Read && !api.IsDenied(err): // only a successful Read ends a denial
 		m.deny(e, o.err)
 	case permanent:
 		m.deny(e, err)
@@ -175,9 +172,9 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 		// After a cancelled join, Kafka rejects DeleteGroups and commits without a member until its initial rebalance
 		// delay ends.
 		mayBeTransient := (a.Kind == Write || a.Kind == DeleteGroup) && m.now.Sub(e.retry.since) < RejectionTimeout
-		if IsRejection(err) && a.Kind == Write && !IsNotMember(err) {
+		if api.IsRejection(err) && a.Kind == Write && !IsNotMember(err) {
 			m.setTrouble(e, "the upstream cluster rejects the group's offsets: "+err.Error())
-		} else if IsRejection(err) && e.retry.failures > troubleAfter && !mayBeTransient {
+		} else if api.IsRejection(err) && e.retry.failures > troubleAfter && !mayBeTransient {
 			m.setTrouble(e, "mirroring the group's offsets keeps failing: "+err.Error())
 		}
 	case r.NoOffsetsTopic && o.kind == rejecting:
@@ -191,7 +188,7 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 // clearObstacle is called after a successful Read.
 func (m *Machine) clearObstacle(e *entry) {
 	switch o := &e.obstacle; {
-	case o.kind == denied && IsDenied(o.err): // a Read needs only the DESCRIBE ACL
+	case o.kind == denied && api.IsDenied(o.err): // a Read needs only the DESCRIBE ACL
 		o.denial = probation
 	default:
 		m.accessRestored(e)
@@ -241,7 +238,7 @@ func (m *Machine) retryRejected(e *entry) {
 func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	g, record := &r.Group, m.importOf(e.id)
 	current, info := m.isCurrent(e.id, record), m.state.Info(e.id)
-	if g.Type == StreamsGroup && m.Owner(e.id) == (Owner{Writing, StreamsProtocol}) {
+	if g.Type == api.StreamsGroup && m.Owner(e.id) == (Owner{Writing, StreamsProtocol}) {
 		m.setOwner(e, Owner{Upstream, StreamsProtocol}) // it became a streams group on direct connections
 		return
 	}
@@ -255,12 +252,12 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	if record.state == deleting && !info.Exists {
 		m.abandonDeletion(e)
 		current = false
-	} else if current && (len(g.Members) == 0 || g.Type == ShareGroup) { // they read no partition for this group
+	} else if current && (len(g.Members) == 0 || g.Type == api.ShareGroup) { // they read no partition for this group
 		e.demand.imported.restart(m.now)
 		m.setTrouble(e, g.conflict()+"; mirroring is paused until that changes")
 		return
 	}
-	if len(g.Members) > 0 && g.Type != ShareGroup && m.readsUpstreamTopics(e.id) {
+	if len(g.Members) > 0 && g.Type != api.ShareGroup && m.readsUpstreamTopics(e.id) {
 		m.edit(func(ed group.Editor) { m.removeMembers(ed, e.id, "others use the group in the upstream cluster") })
 	}
 	if record.state == idle && e.use.phase == refreshing { // they keep its offsets from expiring
@@ -283,7 +280,7 @@ func (m *Machine) foundOthers(e *entry, a *Action, r *Result) {
 	joins := m.wantsImport(e) && e.demand.intent.joins()
 	becomesConsumerGroup := kind == otherMembers && e.demand.intent == toJoinConsumer && !r.NoConsumerProtocol
 	switch relay := joins && m.mayRelay(e.id); {
-	case relay && (g.Type == ConsumerGroup || becomesConsumerGroup):
+	case relay && (g.Type == api.ConsumerGroup || becomesConsumerGroup):
 		m.relayFromNowOn(e, ConsumerProtocol, g)
 	case relay && e.demand.intent == toJoinClassic && (kind == otherMembers || g.isEmptyStreamsGroup()):
 		m.relayFromNowOn(e, DirectMembers, g)
@@ -357,7 +354,7 @@ func (m *Machine) rejectOtherType(e *entry, classic bool, g *UpstreamGroup) Deci
 	if classic {
 		d.Code = kerr.InconsistentGroupProtocol.Code
 	}
-	if g.Type == ConsumerGroup {
+	if g.Type == api.ConsumerGroup {
 		d.Problem.Hint = "stop them first, or choose another group.id; to migrate them one at a time, see " +
 			"'offset-sidecar adopt --check " + phrase.ShellQuote(e.id) + "'"
 	}

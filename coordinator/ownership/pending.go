@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -228,7 +229,7 @@ func (m *Machine) routePendingCheck(r *Request, req *kmsg.OffsetFetchRequest, re
 func (m *Machine) finishReadPending(e *entry, r *Result) {
 	e.pending.action = nil
 	m.advanceSoon(e)
-	if IsDenied(r.Err) {
+	if api.IsDenied(r.Err) {
 		e.pending = pending{}
 		m.deny(e, r.Err)
 		m.wake(e.id)

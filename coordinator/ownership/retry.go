@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 )
 
@@ -32,7 +33,7 @@ func (m *Machine) fail(e *entry, a *Action, err error) {
 	}
 	e.retry.failures++
 	e.retry.last, e.retry.kind, e.retry.err = m.now, a.Kind, err
-	if _, responded := ErrorDeadline(err); !responded || IsCoordinatorMoving(err) {
+	if _, responded := ErrorDeadline(err); !responded || api.IsCoordinatorMoving(err) {
 		m.failing[e] = true
 	}
 	m.log(slog.LevelDebug, "upstream action failed", e.id, "action", a.Kind.String(), "err", err)

@@ -19,7 +19,7 @@ import (
 // and so on. A member whose name starts with "sidecar" is the placeholder of another sidecar cluster.
 type scriptUpstream struct {
 	s                *script
-	kind             GroupType
+	kind             api.GroupType
 	members          []string // other than the placeholder
 	offsets, pending map[group.Partition]int64
 	config           map[string]*string
@@ -87,7 +87,7 @@ func (u *scriptUpstream) command(words []string) {
 		clear(u.pending)
 	case "delete":
 		clear(u.offsets)
-		u.kind = NoGroup
+		u.kind = api.NoGroup
 	case "delete-offsets":
 		for _, o := range u.s.offsets(args) {
 			if !u.deleteOffset(o.Partition) {
@@ -95,7 +95,7 @@ func (u *scriptUpstream) command(words []string) {
 			}
 		}
 	case "type":
-		u.kind = GroupType(args[0])
+		u.kind = api.GroupType(args[0])
 	case "configure":
 		name, value, _ := strings.Cut(args[0], "=")
 		u.config = map[string]*string{name: &value}
@@ -169,11 +169,11 @@ func (u *scriptUpstream) authenticate(as Claim) *kerr.Error {
 
 func (u *scriptUpstream) describe() UpstreamGroup {
 	g := UpstreamGroup{Type: u.kind, Members: slices.Clone(u.members), MemberIDs: slices.Clone(u.members)}
-	if g.Type == NoGroup && (!u.isEmpty() || len(u.offsets) > 0) {
-		g.Type = ClassicGroup
+	if g.Type == api.NoGroup && (!u.isEmpty() || len(u.offsets) > 0) {
+		g.Type = api.ClassicGroup
 	}
-	g.ReadDenied, g.HadMembers = u.readDenied, g.Type == ClassicGroup && (u.hadMembers || u.generation > 0)
-	g.Stable = g.Type == ClassicGroup && !u.isEmpty()
+	g.ReadDenied, g.HadMembers = u.readDenied, g.Type == api.ClassicGroup && (u.hadMembers || u.generation > 0)
+	g.Stable = g.Type == api.ClassicGroup && !u.isEmpty()
 	for _, name := range u.members {
 		if strings.HasPrefix(name, "sidecar") {
 			g.OtherClaims++
@@ -207,9 +207,9 @@ func (u *scriptUpstream) execute(a *Action) (*Result, time.Duration) {
 			r.Codes[o.Partition] = code.Code
 		}
 		return r, 0
-	case (a.Kind == DeleteGroup || a.Kind == DeleteOffsets) && IsDenied(r.Err):
+	case (a.Kind == DeleteGroup || a.Kind == DeleteOffsets) && api.IsDenied(r.Err):
 		return &Result{NotDeleted: true}, 0
-	case a.Kind == DeleteOffsets && IsRejection(r.Err):
+	case a.Kind == DeleteOffsets && api.IsRejection(r.Err):
 		return &Result{}, 0 // package mirror ignores it
 	case r.Err != nil:
 		return r, 0
@@ -264,7 +264,7 @@ func (u *scriptUpstream) join(a *Action) (r *Result, takes time.Duration) {
 		u.placeholders++
 		u.claim.MemberID = fmt.Sprint("p", u.placeholders)
 	}
-	u.kind, u.heardAt = ClassicGroup, u.s.now.Add(takes)
+	u.kind, u.heardAt = api.ClassicGroup, u.s.now.Add(takes)
 	return &Result{Claim: u.claim, TookOver: tookOver, Shared: len(u.members) > 0}, takes
 }
 
@@ -353,7 +353,7 @@ func (u *scriptUpstream) serve(c *scriptCall, as Claim) (kmsg.Response, error) {
 	case *kmsg.DeleteGroupsRequest:
 		refusal = kerr.NonEmptyGroup
 		if u.isEmpty() {
-			refusal, u.kind = nil, NoGroup
+			refusal, u.kind = nil, api.NoGroup
 			clear(u.offsets)
 		}
 	default:

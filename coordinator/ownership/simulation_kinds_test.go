@@ -137,7 +137,7 @@ func (u *simUpstream) describe() kmsg.Request {
 }
 
 func (c *simSidecar) describedConsumers(described kmsg.ConsumerGroupDescribeResponseGroup) ownership.UpstreamGroup {
-	g, othersOwn := ownership.UpstreamGroup{Type: ownership.ConsumerGroup, Stable: described.State == "Stable"}, false
+	g, othersOwn := ownership.UpstreamGroup{Type: api.ConsumerGroup, Stable: described.State == "Stable"}, false
 	for _, m := range described.Members {
 		if m.ClientID == c.name {
 			g.Holder, g.HolderID = m.ClientID, m.MemberID

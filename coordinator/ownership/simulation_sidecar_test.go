@@ -529,7 +529,7 @@ func (c *simSidecar) described(resp kmsg.Response) (g ownership.UpstreamGroup) {
 	}
 	described := resp.(*kmsg.DescribeGroupsResponse).Groups[0]
 	if described.State != "Dead" {
-		g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable"
+		g.Type, g.Stable = api.ClassicGroup, described.State == "Stable"
 		g.ReadDenied, g.HadMembers = c.during(c.deniedUntil), described.ProtocolType != ""
 	}
 	for _, m := range described.Members {

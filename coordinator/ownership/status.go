@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
@@ -74,9 +75,9 @@ func (m *Machine) updateStatus() (dormant int) {
 		case o.isReportedAsBlocked():
 			h.Blocked++
 		case o.kind == denied && o.denial == probation && !m.isUsed(e.id): // a Read succeeded, and no Write will follow
-		case o.kind == denied && NeedsLogin(o.err):
+		case o.kind == denied && api.NeedsLogin(o.err):
 			h.NoLogin++
-		case o.kind == denied && IsDenied(o.err):
+		case o.kind == denied && api.IsDenied(o.err):
 			h.Denied++
 		case o.kind == denied:
 			h.Kept++
@@ -217,8 +218,8 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 		}
 	}
 	switch unwritten := e.sync.behind.length(now); {
-	case o.kind == denied && IsDenied(o.err) && (m.isDenied(e) || m.state.Info(id).InUse): // also during a retry
-		c.Denied, c.NoLogin = true, NeedsLogin(o.err)
+	case o.kind == denied && api.IsDenied(o.err) && (m.isDenied(e) || m.state.Info(id).InUse): // also during a retry
+		c.Denied, c.NoLogin = true, api.NeedsLogin(o.err)
 		if !c.NoLogin && m.requiresImport(id) {
 			c.Waiting, c.Trouble = true, importRequired.Error()
 		}
@@ -236,7 +237,7 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	case c.Occupied && o.kind == otherSidecars:
 		c.Held, c.HeldBy, c.HeldHint = true, strings.Join(o.group.Members, ", "), o.group.shareHint()
 	case c.Occupied && o.kind == otherType:
-		c.Refused, c.Occupied = o.group.conflict(), o.group.Type == ConsumerGroup // else members are not the obstacle
+		c.Refused, c.Occupied = o.group.conflict(), o.group.Type == api.ConsumerGroup // else members are not the obstacle
 		if !c.Occupied && owner.Phase == Local {
 			c.Trouble = c.Refused + ", which consumers cannot join: choose another group.id"
 		}

@@ -158,7 +158,7 @@ func (m *Machine) routeUpstreamOffsets(r *Request, record importRecord) Decision
 	e, commits := m.entryOf(r.Group), api.TraitsOf(r.Body).Commits
 	current := m.isCurrent(e.id, record) || m.wasJustImported(e)
 	switch {
-	case m.isDenied(e) && IsDenied(e.obstacle.err):
+	case m.isDenied(e) && api.IsDenied(e.obstacle.err):
 		return Decision{Verdict: Reject, Code: kerr.GroupAuthorizationFailed.Code}
 	case m.isDenied(e):
 		return timeout(r.Body)

@@ -4,11 +4,12 @@ import (
 	"context"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 )
 
 // FromBroker returns what the Kafka protocol alone reveals about a group: its state, members and offsets.
-func FromBroker(ctx context.Context, broker Upstream, id string) (*Report, error) {
+func FromBroker(ctx context.Context, broker api.Upstream, id string) (*Report, error) {
 	r := &Report{Now: time.Now(), Home: ownership.Upstream.String()}
 	r.Group = id
 	switch err := r.describeUpstream(ctx, broker); {

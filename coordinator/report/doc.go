@@ -3,8 +3,8 @@
 //
 // # Building a report
 //
-// A report travels as the value of a group config ([ConfigName]), so any sidecar can request it from the active one. A
-// [Report] on one group is built in three steps:
+// A report travels as the value of a group config ([api.ReportConfig]), so any sidecar can request it from the active
+// one. A [Report] on one group is built in three steps:
 //
 //  1. The coordinator's event loop copies the group's state into it.
 //  2. [Report.Complete], still on the active sidecar but off the loop, adds the results of package lag and asks the

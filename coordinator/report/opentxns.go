@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -48,7 +49,7 @@ const (
 )
 
 // unstablePartitions returns those of the given partitions in which the group has a pending transactional offset.
-func unstablePartitions(ctx context.Context, upstream Upstream, id string,
+func unstablePartitions(ctx context.Context, upstream api.Upstream, id string,
 	partitions map[string][]int32) (pending []group.TopicPartitions, err error) {
 	if len(partitions) == 0 {
 		return nil, nil
@@ -82,7 +83,7 @@ func unstablePartitions(ctx context.Context, upstream Upstream, id string,
 
 // addPendingOffsets checks the given partitions for pending offsets, and adds them and their transactions to the
 // report.
-func (r *Report) addPendingOffsets(ctx context.Context, upstream Upstream, partitions map[string][]int32) error {
+func (r *Report) addPendingOffsets(ctx context.Context, upstream api.Upstream, partitions map[string][]int32) error {
 	pending, err := unstablePartitions(ctx, upstream, r.Group, partitions)
 	if err != nil || len(pending) == 0 {
 		return err
@@ -98,7 +99,7 @@ func (r *Report) addPendingOffsets(ctx context.Context, upstream Upstream, parti
 
 // findTransactions looks for the transactions that may hold the offsets. The transaction coordinators know their IDs.
 // The partition leader knows which are really open, even if a coordinator has lost track of one.
-func (u *PendingOffsets) findTransactions(ctx context.Context, upstream Upstream) {
+func (u *PendingOffsets) findTransactions(ctx context.Context, upstream api.Upstream) {
 	var named, open []Transaction
 	var namesErr, producersErr error
 	var wg panics.WaitGroup
@@ -130,7 +131,7 @@ func (u *PendingOffsets) findTransactions(ctx context.Context, upstream Upstream
 }
 
 // offsetsPartitions returns the partition count of the upstream's __consumer_offsets.
-func offsetsPartitions(ctx context.Context, upstream Upstream) (int32, error) {
+func offsetsPartitions(ctx context.Context, upstream api.Upstream) (int32, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	topic, name := kmsg.NewMetadataRequestTopic(), group.OffsetsTopic
 	topic.Topic = &name
@@ -147,7 +148,7 @@ func offsetsPartitions(ctx context.Context, upstream Upstream) (int32, error) {
 
 // describeOpenTxns asks the transaction coordinators for the open transactions in a partition of __consumer_offsets. It
 // requires Kafka 3.0 and the Describe ACL on the transactional IDs.
-func describeOpenTxns(ctx context.Context, upstream Upstream, partition int32) ([]Transaction, error) {
+func describeOpenTxns(ctx context.Context, upstream api.Upstream, partition int32) ([]Transaction, error) {
 	list := kmsg.NewPtrListTransactionsRequest()
 	list.StateFilters = []string{"Ongoing", "PrepareCommit", "PrepareAbort"}
 	response, err := upstream.Request(ctx, list)
@@ -183,7 +184,7 @@ func describeOpenTxns(ctx context.Context, upstream Upstream, partition int32) (
 
 // describeActiveProducers asks the leader of a partition of __consumer_offsets for its open transactions. It requires
 // Kafka 2.8.
-func describeActiveProducers(ctx context.Context, upstream Upstream, partition int32) ([]Transaction, error) {
+func describeActiveProducers(ctx context.Context, upstream api.Upstream, partition int32) ([]Transaction, error) {
 	req := kmsg.NewPtrDescribeProducersRequest()
 	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: group.OffsetsTopic, Partitions: []int32{partition}}}
 	response, err := upstream.Request(ctx, req)

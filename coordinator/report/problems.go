@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
@@ -182,7 +183,7 @@ func (r *Report) checkTransactionalAccess(p *problems) {
 	add := p.add("The group's transactional commits and offset fetches are rejected, because its offsets are in the " +
 		"upstream cluster, which denies the sidecar access.")
 	if r.NoLogin {
-		add(ownership.LoginHint)
+		add(api.LoginHint)
 	} else {
 		add(missingACL + ": " + ownership.ACLHint)
 	}
@@ -207,7 +208,7 @@ func (r *Report) checkMirroring(p *problems) {
 	if r.NoLogin {
 		add := p.add("The group's offsets are not mirrored, because the sidecar has no upstream login.")
 		add("the upstream cluster requires a login and the sidecar has none, so " +
-			"the group's offsets are neither imported nor mirrored: " + ownership.LoginHint)
+			"the group's offsets are neither imported nor mirrored: " + api.LoginHint)
 	} else if r.Denied {
 		add := p.add("The group's offsets are not mirrored, because the sidecar lacks an upstream ACL.")
 		add(missingACL + ", so its offsets are stored only in the sidecars: " + ownership.ACLHint +

@@ -7,23 +7,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-// ConfigName is the name of a config (of resource type GROUP) whose value is the group's [Report] as JSON. For the
-// group "", the value is the [List] on all groups.
-const ConfigName = "offset-sidecar.report"
-
-// OneConfigName is like ConfigName, but treats "" as an ordinary group name.
-const OneConfigName = "offset-sidecar.report-on-one"
-
-// HistoryConfigName is the name of a group config whose value is the group's [lag.CommitHistory] as JSON. See also
-// [ConfigName].
-const HistoryConfigName = "offset-sidecar.past"
 
 // UnknownState is Kafka's state name used for upstream-owned groups about which nothing is known locally.
 const UnknownState = "Unknown"
@@ -117,15 +106,6 @@ func OwnerReason(owner, stored ownership.Owner) string {
 	return ReasonHandover
 }
 
-// IsRequest reports whether a DescribeConfigs request asks only for a report or a commit history.
-func IsRequest(req *kmsg.DescribeConfigsRequest) bool {
-	if len(req.Resources) != 1 || len(req.Resources[0].ConfigNames) != 1 {
-		return false
-	}
-	name := req.Resources[0].ConfigNames[0]
-	return name == ConfigName || name == OneConfigName || name == HistoryConfigName
-}
-
 // Topics is the coordinator's cache of topic metadata.
 type Topics interface {
 	Topics() group.Topics
@@ -134,7 +114,7 @@ type Topics interface {
 
 // Complete adds what is too slow for the event loop: details from the upstream cluster and the results of the lag
 // poller. upstream is nil if the upstream cluster can own no group.
-func (r *Report) Complete(ctx context.Context, upstream Upstream, topics Topics, results *lag.Results,
+func (r *Report) Complete(ctx context.Context, upstream api.Upstream, topics Topics, results *lag.Results,
 	metrics *tracing.Metrics) {
 	r.Decode()
 	ctx, cancel := context.WithTimeout(ctx, upstreamReportTimeout)

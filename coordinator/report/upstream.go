@@ -9,7 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -17,19 +19,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Upstream sends requests to the upstream cluster (upstream.Client).
-type Upstream interface {
-	Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error)
-	// Relay sends a request to a group's coordinator.
-	Relay(ctx context.Context, clientID, group string, req kmsg.Request, by time.Time) (kmsg.Response, error)
-}
-
 // upstreamReportTimeout limits all upstream requests for one report. Clients wait 5s for the report.
 const upstreamReportTimeout = 3 * time.Second
 
 // addUpstreamDetails adds what the upstream cluster knows about a group that it owns, or about a local group that may
 // have pending offsets there. Failures are noted in the report.
-func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
+func (r *Report) addUpstreamDetails(ctx context.Context, upstream api.Upstream) {
 	if !r.describesUpstream() {
 		if r.Reason == ReasonTransactions {
 			r.PendingPartitions = r.partitionsInUse()
@@ -55,11 +50,11 @@ func (r *Report) addUpstreamDetails(ctx context.Context, upstream Upstream) {
 }
 
 // describeUpstream replaces the local description of the group, which predates its migration, with the upstream's.
-func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error {
+func (r *Report) describeUpstream(ctx context.Context, upstream api.Upstream) error {
 	r.Description = group.Description{
 		Group: r.Group, State: UnknownState, Members: []group.MemberDescription{}, Offsets: []group.OffsetDescription{},
 	}
-	found, err := mirror.DescribeClassic(ctx, upstream, r.Group)
+	found, err := lookup.DescribeClassic(ctx, upstream, r.Group, false)
 	if err != nil {
 		return err
 	}
@@ -69,14 +64,14 @@ func (r *Report) describeUpstream(ctx context.Context, upstream Upstream) error 
 		migrating := r.describesUpstream() && !r.isUpstream()
 		for _, m := range found.Members {
 			// During a migration, placeholders are not listed as members. r.Awaits names another cluster's.
-			if !migrating || !mirror.IsPlaceholder(m.InstanceID) {
+			if !migrating || !lookup.IsPlaceholder(m.InstanceID) {
 				r.addMember(m.MemberID, m.ClientID, m.ClientHost, m.InstanceID, group.Assignment(m.MemberAssignment))
 			}
 		}
 		r.findDirectMembers()
 		return nil
 	}
-	otherTypes := []func(context.Context, Upstream) error{r.describeShare, r.describeStreams, r.describeConsumer}
+	otherTypes := []func(context.Context, api.Upstream) error{r.describeShare, r.describeStreams, r.describeConsumer}
 	for _, describe := range otherTypes {
 		err = describe(ctx, upstream)
 		if errors.Is(err, kerr.GroupIDNotFound) || errors.Is(err, kerr.UnsupportedVersion) {
@@ -112,7 +107,7 @@ func (r *Report) addMember(id, client, host string, instance *string, partitions
 	r.Members = append(r.Members, m)
 }
 
-func (r *Report) describeShare(ctx context.Context, upstream Upstream) error {
+func (r *Report) describeShare(ctx context.Context, upstream api.Upstream) error {
 	req := kmsg.NewPtrShareGroupDescribeRequest()
 	req.Version, req.GroupIDs = 1, []string{r.Group} // version 0 was only in a preview version
 	response, err := upstream.Request(ctx, req)
@@ -136,7 +131,7 @@ func (r *Report) describeShare(ctx context.Context, upstream Upstream) error {
 }
 
 // describeStreams describes a streams group, showing each member's tasks as partitions of their source topics.
-func (r *Report) describeStreams(ctx context.Context, upstream Upstream) error {
+func (r *Report) describeStreams(ctx context.Context, upstream api.Upstream) error {
 	req := kmsg.NewPtrStreamsGroupDescribeRequest()
 	req.Groups = []string{r.Group}
 	response, err := upstream.Request(ctx, req)
@@ -170,7 +165,7 @@ func (r *Report) describeStreams(ctx context.Context, upstream Upstream) error {
 	return nil
 }
 
-func (r *Report) describeConsumer(ctx context.Context, upstream Upstream) error {
+func (r *Report) describeConsumer(ctx context.Context, upstream api.Upstream) error {
 	req := kmsg.NewPtrConsumerGroupDescribeRequest()
 	req.Groups = []string{r.Group}
 	response, err := upstream.Request(ctx, req)
@@ -195,7 +190,7 @@ func (r *Report) describeConsumer(ctx context.Context, upstream Upstream) error 
 }
 
 // fetchShareOffsets adds a share group's start offsets. All records before them have been processed.
-func (r *Report) fetchShareOffsets(ctx context.Context, upstream Upstream) error {
+func (r *Report) fetchShareOffsets(ctx context.Context, upstream api.Upstream) error {
 	req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
 	req.Version, req.Groups = 1, []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: r.Group}}
 	response, err := upstream.Relay(ctx, "", r.Group, req, time.Time{})
@@ -221,7 +216,7 @@ func (r *Report) fetchShareOffsets(ctx context.Context, upstream Upstream) error
 
 // fetchUpstreamOffsets adds the group's committed and pending offsets. A fetch for all topics omits partitions that
 // only have a pending offset (OffsetMetadataManager.fetchAllOffsets), so the assigned partitions are requested by name.
-func (r *Report) fetchUpstreamOffsets(ctx context.Context, upstream Upstream) error {
+func (r *Report) fetchUpstreamOffsets(ctx context.Context, upstream api.Upstream) error {
 	if err := r.fetchCommitted(ctx, upstream); err != nil {
 		return err
 	}
@@ -242,8 +237,8 @@ func (r *Report) partitionsInUse() map[string][]int32 {
 	return byName
 }
 
-func (r *Report) fetchCommitted(ctx context.Context, upstream Upstream) error {
-	committed, err := mirror.FetchOffsets(ctx, upstream, r.Group)
+func (r *Report) fetchCommitted(ctx context.Context, upstream api.Upstream) error {
+	committed, err := lookup.FetchOffsets(ctx, upstream, r.Group)
 	for _, o := range committed {
 		if o.Topic == group.OffsetsTopic && o.Offset < 0 { // the copy of a past pause
 			continue
@@ -256,21 +251,22 @@ func (r *Report) fetchCommitted(ctx context.Context, upstream Upstream) error {
 
 // DescribeUpstreamGroup returns a short description of the upstream group with this ID, or "" if there is none or the
 // lookup fails.
-func DescribeUpstreamGroup(ctx context.Context, upstream Upstream, id string) string {
-	who, err := mirror.DescribeGroup(ctx, upstream, id)
+func DescribeUpstreamGroup(ctx context.Context, upstream api.Upstream, id string) string {
+	who, err := lookup.Describe(ctx, upstream, id)
+	members := mirror.MemberNames(who)
 	switch {
-	case err != nil || who.Type == ownership.NoGroup:
+	case err != nil || who.Type == api.NoGroup:
 		return ""
-	case len(who.Members) == 0:
+	case len(members) == 0:
 		return fmt.Sprintf("a %s group without members", who.Type)
 	}
-	return fmt.Sprintf("a %s group with %s, %s", who.Type, phrase.Quantity(len(who.Members), "member"),
-		phrase.ShortList(who.Members, ", "))
+	return fmt.Sprintf("a %s group with %s, %s", who.Type, phrase.Quantity(len(members), "member"),
+		phrase.ShortList(members, ", "))
 }
 
 // UpstreamOverview returns the members and committed offsets of a group that the upstream cluster owns. It reports
 // false if a request fails, or if the group does not exist or is a share group.
-func UpstreamOverview(ctx context.Context, upstream Upstream, id string) (group.Overview, bool) {
+func UpstreamOverview(ctx context.Context, upstream api.Upstream, id string) (group.Overview, bool) {
 	r := &Report{}
 	r.Group = id
 	if r.describeUpstream(ctx, upstream) != nil || !r.Known || r.Reason == ReasonShare ||

@@ -8,13 +8,12 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // Upstream is the sidecar's own Kafka client (upstream.Client).
 type Upstream interface {
-	router.Upstream
+	api.Upstream
 	group.Topics
 	group.Catalog
 	group.Snapshots

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -52,13 +52,13 @@ func (o *outage) beginAt(trigger func(*lab.Exchange) bool) { o.trigger.Store(&tr
 // request.
 func isMigrating(t *testing.T, cl *kgo.Client, group string) bool {
 	t.Helper()
-	req := router.HomesRequest("here", []string{group}, true)
+	req := command.HomesRequest("here", []string{group}, true)
 	resp, err := req.RequestWith(rig.Context(t), cl.SeedBrokers()[0])
 	if err != nil {
 		t.Errorf("ask for the owner of %s: %v", group, err)
 		return false
 	}
-	home := router.ParseOwnership(resp.Resources[0].ErrorMessage).Home
+	home := command.ParseOwnership(resp.Resources[0].ErrorMessage).Home
 	vacating := strings.Contains(home, "last step of a handover") // that phase refuses an adoption
 	return vacating || slices.Contains([]string{"returning", "writing", "adopting"}, home)
 }

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
@@ -19,7 +19,7 @@ func (g *LiveGroup) WaitPhase(t *testing.T, p int, after time.Time, phases ...gr
 	t.Helper()
 	cl := NewClient(t, g.Addr)
 	wait.NoError(t, func() error {
-		resp, err := router.ControlRequest(g.Name, nil, false).RequestWith(t.Context(), cl)
+		resp, err := command.ControlRequest(g.Name, nil, false).RequestWith(t.Context(), cl)
 		if err != nil || resp.Resources[0].ErrorCode != 0 {
 			return errors.Join(err, errors.New("the group's state is not available"))
 		}

@@ -9,9 +9,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/topic"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -71,22 +70,22 @@ func TestEveryRequestForTheOffsetsTopicRequiresAPermission(t *testing.T) {
 func TestCommandsRequirePermissions(t *testing.T) {
 	targets := []group.Target{{Topic: "t"}}
 	control := func(action group.Action) kmsg.Request {
-		return router.ControlRequest("g", &group.Command{Action: action, Targets: targets}, false)
+		return command.ControlRequest("g", &group.Command{Action: action, Targets: targets}, false)
 	}
-	asTopic := router.HomesRequest("here", []string{"g"}, false)
+	asTopic := command.HomesRequest("here", []string{"g"}, false)
 	asTopic.Resources[0].ResourceType = kmsg.ConfigResourceTypeTopic
-	malformed := router.ControlRequest("g", nil, true)
+	malformed := command.ControlRequest("g", nil, true)
 	malformed.Resources[0].Configs[0].Value = new("{")
 	readGroup, describeGroup := onGroup(read, "g"), onGroup(describe, "g")
 	for _, c := range []struct {
 		req   kmsg.Request
 		needs []Permission
 	}{
-		{router.HomesRequest("here", []string{"g"}, true), []Permission{describeGroup}},
-		{router.HomesRequest("here", []string{"g"}, false), []Permission{readGroup}},
-		{router.HomesRequest("upstream", []string{"g"}, false), []Permission{readGroup}},
+		{command.HomesRequest("here", []string{"g"}, true), []Permission{describeGroup}},
+		{command.HomesRequest("here", []string{"g"}, false), []Permission{readGroup}},
+		{command.HomesRequest("upstream", []string{"g"}, false), []Permission{readGroup}},
 		{asTopic, []Permission{readGroup}},
-		{router.ControlRequest("g", nil, true), []Permission{describeGroup}},
+		{command.ControlRequest("g", nil, true), []Permission{describeGroup}},
 		{malformed, []Permission{readGroup}},
 		{control(group.PauseAction), []Permission{readGroup}},
 		{control(group.ResumeAction), []Permission{readGroup}},
@@ -106,7 +105,7 @@ func TestCommandsRequirePermissions(t *testing.T) {
 
 // Reports and histories are for other sidecars. Removing a denied resource must not turn a request into one.
 func TestClientsGetNoReports(t *testing.T) {
-	for _, name := range []string{report.ConfigName, report.OneConfigName, report.HistoryConfigName} {
+	for _, name := range []string{api.ReportConfig, api.OneReportConfig, api.HistoryConfig} {
 		req := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{
 			{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "g", ConfigNames: []string{name}},
 			{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "denied"},
@@ -191,7 +190,7 @@ func TestControlResponseHidesTopics(t *testing.T) {
 			Seeks:  []group.Seek{{Target: group.Target{Topic: "open"}}, {Target: group.Target{Topic: "secret"}}},
 		},
 	})
-	req := router.ControlRequest("g", nil, true)
+	req := command.ControlRequest("g", nil, true)
 	if !planFor(req, onGroup(describe, "g")).FilterResponse {
 		t.Error("the response is not filtered")
 	}

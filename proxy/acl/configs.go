@@ -4,9 +4,9 @@ import (
 	"encoding/json"
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -43,9 +43,9 @@ func (k *Check) planDescribeConfigs(req *kmsg.DescribeConfigsRequest, op kmsg.AC
 	local.Resources, upstream.Resources = nil, nil
 	for i, r := range req.Resources {
 		// Only sidecars may request reports. Removing the other resources must not turn this into such a request.
-		isReport := report.IsRequest(&kmsg.DescribeConfigsRequest{Resources: req.Resources[i : i+1]})
+		isReport := api.IsReportRequest(&kmsg.DescribeConfigsRequest{Resources: req.Resources[i : i+1]})
 		switch {
-		case !router.IsGroup(r.ResourceType) || isReport:
+		case !api.IsGroupConfig(r.ResourceType) || isReport:
 			upstream.Resources = append(upstream.Resources, r)
 		case k.allows(onGroup(op, r.ResourceName)):
 			local.Resources = append(local.Resources, r)
@@ -64,7 +64,7 @@ func (k *Check) planAlterConfigs(req *kmsg.AlterConfigsRequest, op kmsg.ACLOpera
 	local.Resources, upstream.Resources = nil, nil
 	for _, r := range req.Resources {
 		switch {
-		case !router.IsGroup(r.ResourceType):
+		case !api.IsGroupConfig(r.ResourceType):
 			upstream.Resources = append(upstream.Resources, r)
 		case k.allows(onGroup(op, r.ResourceName)):
 			local.Resources = append(local.Resources, r)
@@ -85,10 +85,10 @@ func (k *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, o
 		var code int16
 		text := message(errGroupDenied)
 		switch {
-		case router.IsCommand(&kmsg.IncrementalAlterConfigsRequest{Resources: req.Resources[i : i+1]}):
+		case command.Is(&kmsg.IncrementalAlterConfigsRequest{Resources: req.Resources[i : i+1]}):
 			// The coordinator treats the resource as a group, whatever its type.
 			code, text = k.commandError(&r, req.ValidateOnly)
-		case !router.IsGroup(r.ResourceType):
+		case !api.IsGroupConfig(r.ResourceType):
 			upstream.Resources = append(upstream.Resources, r)
 			continue
 		case !k.allows(onGroup(op, r.ResourceName)):
@@ -103,11 +103,11 @@ func (k *Check) planIncrementalAlter(req *kmsg.IncrementalAlterConfigsRequest, o
 		})
 	}
 	plan := planOf(&local, &upstream, denied, len(local.Resources), len(upstream.Resources), len(denied.Resources))
-	plan.FilterResponse = router.IsControl(&local)
+	plan.FilterResponse = command.IsControl(&local)
 	return plan
 }
 
-// hideInDescription removes the topics that the client may not describe from the response to a [router.ControlRequest].
+// hideInDescription removes the topics that the client may not describe from the response to a [command.ControlRequest].
 func (k *Check) hideInDescription(text string) *string {
 	var d group.Description
 	if json.Unmarshal([]byte(text), &d) != nil {
@@ -142,8 +142,8 @@ func (k *Check) commandError(r *kmsg.IncrementalAlterConfigsRequestResource, val
 	for _, c := range r.Configs {
 		var cmd *group.Command
 		switch {
-		case c.Name == router.HomeConfig && validateOnly:
-		case c.Name != router.ControlConfig || c.Value == nil || json.Unmarshal([]byte(*c.Value), &cmd) != nil:
+		case c.Name == command.HomeConfig && validateOnly:
+		case c.Name != command.ControlConfig || c.Value == nil || json.Unmarshal([]byte(*c.Value), &cmd) != nil:
 			op = read
 		case cmd == nil:
 		case cmd.Action == group.PauseAction || cmd.Action == group.ResumeAction:

@@ -13,9 +13,10 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -207,7 +208,7 @@ func (s *AdoptionStatus) checkGroupACLs(ctx context.Context, upstreamClient *kaf
 		return nil, upstreamClient.wrapErr("describing group "+s.Group, err)
 	}
 	group := described[s.Group]
-	s.Protocol = string(ownership.ClassicGroup)
+	s.Protocol = string(api.ClassicGroup)
 	if group.State == "Dead" || errors.Is(group.Err, kerr.GroupIDNotFound) {
 		s.Protocol = "consumer"
 	}
@@ -280,7 +281,7 @@ func (s *AdoptionStatus) verdict(mode ownership.Mode) (ok bool, text string) {
 		return true, fmt.Sprintf("yes: sidecar cluster %s has already claimed the group", claimants[0])
 	case s.Group == "" && upstream > 0 && differing > 0:
 		return false, "no: offsets of the empty group id are not imported automatically; " + s.importHint()
-	case router.ParseOwnership(&s.Owner).Home == ownership.Adopting.String():
+	case command.ParseOwnership(&s.Owner).Home == ownership.Adopting.String():
 		return true, "yes: the migration is already in progress: " + describeOwner(s.Owner)
 	case isUpstreamOnly(s.Protocol):
 		return false, "no: " + upstreamOnlyReason(s.Protocol)

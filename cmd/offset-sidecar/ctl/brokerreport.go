@@ -11,9 +11,9 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -26,7 +26,7 @@ const describeConcurrency = 16 // groups
 // brokerReport builds the result of 'groups list' or 'groups describe' from ordinary Kafka requests. It has no status.
 type brokerReport func(*kafkaClient, context.Context, *subcommand.Invocation) (any, error)
 
-// directUpstream is a report.Upstream without a sidecar.
+// directUpstream is an api.Upstream without a sidecar.
 type directUpstream struct{ *kgo.Client }
 
 func (u directUpstream) Relay(ctx context.Context, _, _ string, req kmsg.Request, _ time.Time) (kmsg.Response, error) {
@@ -41,7 +41,7 @@ func (k *kafkaClient) describeGroup(ctx context.Context, id string) (*report.Rep
 	if k.server.kind != plainBroker {
 		owners, _ := k.requestOwners(ctx, ownerSidecars, []string{id}, true)
 		if r.Home = ownerSidecars; owners[id] != "" { // a group that cannot migrate is refused
-			r.Home = router.ParseOwnership(new(owners[id])).Home
+			r.Home = command.ParseOwnership(new(owners[id])).Home
 		}
 	}
 	return r, nil

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -47,7 +47,7 @@ func (k *kafkaClient) control(
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
 	seeds := k.raw.SeedBrokers() // any sidecar will do, and the callers retry sooner than the client would
-	resp, err := router.ControlRequest(id, cmd, dryRun || cmd == nil).RequestWith(ctx, seeds[rand.IntN(len(seeds))])
+	resp, err := command.ControlRequest(id, cmd, dryRun || cmd == nil).RequestWith(ctx, seeds[rand.IntN(len(seeds))])
 	if err != nil {
 		return nil, k.wrapErr("group "+phrase.Group(id), err)
 	}

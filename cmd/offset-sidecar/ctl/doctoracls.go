@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -45,7 +46,7 @@ func (d *doctor) checkGroups(ctx context.Context) {
 	running := d.runningGroups()
 	if err := d.checkGroupACLs(ctx, slices.Collect(maps.Keys(running)), listed.Groups()); err != nil {
 		fix := "check the broker's log"
-		if ownership.IsCoordinatorMoving(err) {
+		if api.IsCoordinatorMoving(err) {
 			fix = "if the broker has just started, wait a minute; otherwise check its log: " +
 				"offsets.topic.replication.factor may exceed the number of brokers"
 		}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -101,7 +101,7 @@ func (m *migration) update(owners map[string]string, refused error) {
 
 // waitsForMembers reports whether a group's migration is held up by members, rather than by the upstream cluster.
 func (m *migration) waitsForMembers(id string) bool {
-	awaited := router.ParseOwnership(new(m.owners[id])).WaitsFor
+	awaited := command.ParseOwnership(new(m.owners[id])).WaitsFor
 	return awaited != "" && awaited != ownership.AwaitsUpstream
 }
 
@@ -173,7 +173,7 @@ func (m *migration) printUndo() {
 // printWarnings names the groups whose last migration did not copy all of their configuration. It ignores errors, which
 // older sidecars return.
 func (m *migration) printWarnings(ctx context.Context) {
-	resp, err := router.HomesRequest(router.WarningQuery, m.groups, true).RequestWith(ctx, m.kafka.raw)
+	resp, err := command.HomesRequest(command.WarningQuery, m.groups, true).RequestWith(ctx, m.kafka.raw)
 	if err != nil {
 		return
 	}
@@ -215,7 +215,7 @@ func (out migrationOutput) finish(groups []string, owners map[string]string) err
 	var all []GroupOwner
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(groups))) {
 		state := owners[id]
-		o := router.ParseOwnership(&state)
+		o := command.ParseOwnership(&state)
 		all = append(all, GroupOwner{Group: id, Owner: o.Home, WaitsFor: o.WaitsFor})
 	}
 	return out.c.Show(out.format, all, func(io.Writer) error { return nil })
@@ -234,7 +234,7 @@ func (m *migration) describe(id string) string {
 
 // describeOwner returns the text to print for an owner or migration state from requestOwners.
 func describeOwner(state string) string {
-	o := router.ParseOwnership(&state)
+	o := command.ParseOwnership(&state)
 	var text string
 	switch o.Home {
 	case ownerSidecars:
@@ -278,7 +278,7 @@ func (e sidecarError) Unwrap() error { return e.code }
 func (k *kafkaClient) requestOwners(
 	ctx context.Context, to string, groups []string, queryOnly bool,
 ) (owners map[string]string, refused error) {
-	resp, err := router.HomesRequest(to, groups, queryOnly).RequestWith(ctx, k.raw)
+	resp, err := command.HomesRequest(to, groups, queryOnly).RequestWith(ctx, k.raw)
 	if err != nil && queryOnly {
 		return nil, k.wrapErr("looking up the owners of groups", err)
 	} else if err != nil {
@@ -297,7 +297,7 @@ func (k *kafkaClient) requestOwners(
 			refused = errors.Join(refused, k.wrapErr("group "+r.ResourceName, sidecarError{phrase.Escape(text), err}))
 			continue
 		}
-		if owner := router.ParseOwnership(r.ErrorMessage).Home; owner == ownerSidecars || owner == ownerUpstream {
+		if owner := command.ParseOwnership(r.ErrorMessage).Home; owner == ownerSidecars || owner == ownerUpstream {
 			text = owner // drop any leftover details of the migration
 		}
 		owners[r.ResourceName] = text

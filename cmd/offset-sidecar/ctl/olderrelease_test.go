@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -22,7 +22,7 @@ func TestOlderSidecarThatRefusesAMigrationIsNotMistakenForKafka(t *testing.T) {
 	older.ControlKey(int16(kmsg.IncrementalAlterConfigs), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		older.KeepControl()
 		result := kmsg.IncrementalAlterConfigsResponseResource{ResourceName: "g", ErrorCode: kerr.InvalidConfig.Code}
-		if req.(*kmsg.IncrementalAlterConfigsRequest).Resources[0].Configs[0].Name == router.HomeConfig {
+		if req.(*kmsg.IncrementalAlterConfigsRequest).Resources[0].Configs[0].Name == command.HomeConfig {
 			result.ErrorCode, result.ErrorMessage = int16(code.Load()), new("no answer from upstream")
 		}
 		resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)

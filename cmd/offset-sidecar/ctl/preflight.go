@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -171,6 +171,6 @@ const transactionalWarning = "If it is adopted, its next transaction migrates it
 
 // isTransactional reports whether the upstream cluster owns the group because it commits offsets in transactions.
 func (k *kafkaClient) isTransactional(ctx context.Context, id string) bool {
-	resp, err := router.HomesRequest(ownerSidecars, []string{id}, true).RequestWith(ctx, k.raw)
-	return err == nil && len(resp.Resources) == 1 && router.ParseOwnership(resp.Resources[0].ErrorMessage).Transactional
+	resp, err := command.HomesRequest(ownerSidecars, []string{id}, true).RequestWith(ctx, k.raw)
+	return err == nil && len(resp.Resources) == 1 && command.ParseOwnership(resp.Resources[0].ErrorMessage).Transactional
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -23,7 +24,7 @@ func (s *Sidecar) lagHistory(
 		return nil, err
 	}
 	current := &report.Report{}
-	_ = s.fetchReport(ctx, report.ConfigName, id, current) // optional: the logs' end offsets are enough without it
+	_ = s.fetchReport(ctx, api.ReportConfig, id, current) // optional: the logs' end offsets are enough without it
 	sampled := history.Sample(since, until, step, current.Offsets)
 	sampled.FindLag(ctx, s.topicUpstream)
 	sampled.Undo = undoCommand(id, s.Addr(), addrOf(s.adminListener))

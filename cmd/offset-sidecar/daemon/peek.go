@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
@@ -22,7 +23,7 @@ func (s *Sidecar) peek(ctx context.Context, id, topic string, partition int32) (
 		return nil, admin.ErrPeekForbidden
 	}
 	r := &report.Report{}
-	if err := s.fetchReport(ctx, report.OneConfigName, id, r); err != nil {
+	if err := s.fetchReport(ctx, api.OneReportConfig, id, r); err != nil {
 		return nil, err
 	}
 	r.AddUncommittedPartitions()

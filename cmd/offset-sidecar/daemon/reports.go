@@ -14,11 +14,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/admin"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/liveness"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
@@ -45,7 +46,7 @@ func (s *Sidecar) noCoordinatorError() error {
 // groupReports returns the active sidecar's summary of every group.
 func (s *Sidecar) groupReports(ctx context.Context) (*report.List, error) {
 	all := &report.List{}
-	if err := s.fetchReport(ctx, report.ConfigName, "", all); err != nil {
+	if err := s.fetchReport(ctx, api.ReportConfig, "", all); err != nil {
 		return nil, err
 	}
 	if !s.coordinator().Status().Active {
@@ -138,22 +139,22 @@ func (s *Sidecar) addMigrationStates(ctx context.Context, all *report.List, ids 
 		return
 	}
 	ids = ids[:min(len(ids), maxOwnerLookups)]
-	response, err := s.proxy.Ask(ctx, router.HomesRequest(ownership.Local.String(), ids, true))
+	response, err := s.proxy.Ask(ctx, command.HomesRequest(ownership.Local.String(), ids, true))
 	if err != nil {
 		return
 	}
 	for _, r := range response.(*kmsg.IncrementalAlterConfigsResponse).Resources {
 		if at, known := findGroup(all, r.ResourceName); known && r.ErrorCode == 0 && r.ErrorMessage != nil {
-			all.Groups[at].Home = router.ParseOwnership(r.ErrorMessage).Home
+			all.Groups[at].Home = command.ParseOwnership(r.ErrorMessage).Home
 		}
 	}
 }
 
 // groupReport returns the detailed report on one group.
 func (s *Sidecar) groupReport(ctx context.Context, id string) (*report.Report, error) {
-	r, config := &report.Report{}, report.ConfigName
+	r, config := &report.Report{}, api.ReportConfig
 	if id == "" {
-		config = report.OneConfigName
+		config = api.OneReportConfig
 	}
 	if err := s.fetchReport(ctx, config, id, r); err != nil {
 		return nil, err
@@ -196,7 +197,7 @@ func (s *Sidecar) consumerProbe() *liveness.Probe {
 		Upstream: s.topicUpstream, LastOutage: s.upstream.LastOutage,
 		Report: func(ctx context.Context, id string) (*report.Report, error) {
 			r := &report.Report{}
-			return r, s.fetchReport(ctx, report.OneConfigName, id, r)
+			return r, s.fetchReport(ctx, api.OneReportConfig, id, r)
 		},
 	}
 }
@@ -328,7 +329,7 @@ func reconcileTimeLag(behind *float64, lag int64) *float64 {
 // commitHistory returns a group's commit history from the active sidecar.
 func (s *Sidecar) commitHistory(ctx context.Context, id string) (*lag.CommitHistory, error) {
 	history := &lag.CommitHistory{}
-	if err := s.fetchReport(ctx, report.HistoryConfigName, id, history); err != nil {
+	if err := s.fetchReport(ctx, api.HistoryConfig, id, history); err != nil {
 		return nil, err
 	}
 	if len(history.Commits) == 0 {

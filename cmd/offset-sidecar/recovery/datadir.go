@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
@@ -18,7 +19,7 @@ var errStaleReplica = errors.New("the local replica is older than the upstream o
 
 // OpenNode is replicate.Open, but first sets the data aside if the cluster has recovered without it. Otherwise a lost
 // majority that returns would elect a leader.
-func OpenNode(c replicate.Config, kafka mirror.Upstream, self mirror.Identity) (*replicate.Node, error) {
+func OpenNode(c replicate.Config, kafka api.Requester, self mirror.Identity) (*replicate.Node, error) {
 	c.Cluster.Superseded = func(own string) bool {
 		ctx, cancel := context.WithTimeout(context.Background(), startupCheckTimeout)
 		defer cancel()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
@@ -121,7 +122,7 @@ func (l *Local) unscopedHolder(ctx context.Context) string {
 		return l.Mirror.ConflictWith(lease).Error()
 	case err == nil || foundAllPeers:
 		return ""
-	case l.Mirror == nil || ownership.IsDenied(err):
+	case l.Mirror == nil || api.IsDenied(err):
 		return "waiting until all --join addresses respond, because the upstream cluster cannot show whether other " +
 			"sidecars are running"
 	}

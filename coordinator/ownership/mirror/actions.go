@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -58,7 +59,7 @@ func (m *Mirror) execute(ctx context.Context, a *ownership.Action, r *ownership.
 }
 
 // request sends a group request, and returns the response's first error code as an error.
-func request[R kmsg.Response](ctx context.Context, upstream Upstream, req kmsg.Request) (r R, err error) {
+func request[R kmsg.Response](ctx context.Context, upstream api.Requester, req kmsg.Request) (r R, err error) {
 	response, err := upstream.Request(ctx, req)
 	if err != nil {
 		return r, err
@@ -89,7 +90,7 @@ func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Res
 // recreated topic. With pending, it also asks for every partition of those topics by name, because a response for all
 // topics omits partitions that have only a pending offset (OffsetMetadataManager.fetchAllOffsets).
 func (m *Mirror) readOffsets(ctx context.Context, a *ownership.Action, r *ownership.Result, pending bool) (err error) {
-	if r.Offsets, err = FetchOffsets(ctx, m.upstream, a.Group); err != nil {
+	if r.Offsets, err = lookup.FetchOffsets(ctx, m.upstream, a.Group); err != nil {
 		return err
 	}
 	extractPauses(r)
@@ -171,7 +172,7 @@ func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result
 		at[o.Partition] = i
 	}
 	r.Absent = map[group.Partition]bool{}
-	return fetch(ctx, m.upstream, req, func(o group.Offset, code int16) {
+	return lookup.FetchEach(ctx, m.upstream, req, func(o group.Offset, code int16) {
 		switch i, listed := at[o.Partition]; {
 		case code == kerr.UnstableOffsetCommit.Code:
 			r.Pending = append(r.Pending, o.Partition)
@@ -186,50 +187,6 @@ func (m *Mirror) readPending(ctx context.Context, id string, r *ownership.Result
 			r.Offsets = append(r.Offsets, o)
 		}
 	})
-}
-
-// FetchOffsets returns all offsets that a group has committed upstream, without those pending in a transaction.
-func FetchOffsets(ctx context.Context, upstream Upstream, id string) (offsets []group.Offset, err error) {
-	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Group = id
-	var partitionErr error
-	err = fetch(ctx, upstream, req, func(o group.Offset, code int16) {
-		offsets = append(offsets, o)
-		if code != 0 && partitionErr == nil {
-			partitionErr = fmt.Errorf("%s-%d: %w", o.Topic, o.Index, kerr.ErrorForCode(code))
-		}
-	})
-	if err != nil {
-		return nil, err
-	}
-	return offsets, partitionErr
-}
-
-// fetch calls each for every partition in the response to an OffsetFetch.
-func fetch(ctx context.Context, upstream Upstream, req *kmsg.OffsetFetchRequest,
-	each func(o group.Offset, code int16)) error {
-	response, err := upstream.Request(ctx, req)
-	if err != nil {
-		return err
-	}
-	resp := response.(*kmsg.OffsetFetchResponse)
-	if resp.ErrorCode == kerr.GroupIDNotFound.Code { // some clusters say so instead of returning no offsets
-		resp = api.NoOffsets(req)
-	}
-	if resp.ErrorCode != 0 {
-		return kerr.ErrorForCode(resp.ErrorCode)
-	}
-	for _, t := range resp.Topics {
-		for _, p := range t.Partitions {
-			o := group.Offset{Partition: group.Partition{Topic: t.Topic, Index: p.Partition}}
-			o.Offset, o.LeaderEpoch = p.Offset, p.LeaderEpoch
-			if p.Metadata != nil {
-				o.Metadata = *p.Metadata
-			}
-			each(o, p.ErrorCode)
-		}
-	}
-	return nil
 }
 
 // check sends the placeholder's heartbeat, or refreshes a.Topics.
@@ -256,7 +213,7 @@ func (m *Mirror) deleteOffsets(ctx context.Context, a *ownership.Action, r *owne
 		t.Partitions = append(t.Partitions, kmsg.OffsetDeleteRequestTopicPartition{Partition: p.Index})
 	}
 	_, err := request[*kmsg.OffsetDeleteResponse](ctx, m.upstream, req)
-	if ownership.IsRejection(err) {
+	if api.IsRejection(err) {
 		r.NotDeleted = errors.Is(err, kerr.GroupAuthorizationFailed)
 		m.logger.Debug("failed to delete upstream offsets", "group", a.Group, "err", err)
 		return nil
@@ -345,7 +302,7 @@ func (m *Mirror) alterConfig(ctx context.Context, id string, changes []configCha
 	}
 	for _, result := range response.(*kmsg.IncrementalAlterConfigsResponse).Resources {
 		err = kerr.ErrorForCode(result.ErrorCode)
-		if err != nil && !ownership.IsDenied(err) && result.ErrorMessage != nil { // a denial's message only repeats the code
+		if err != nil && !api.IsDenied(err) && result.ErrorMessage != nil { // a denial's message only repeats the code
 			err = fmt.Errorf("%w: %s", err, *result.ErrorMessage)
 		}
 	}

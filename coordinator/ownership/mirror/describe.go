@@ -4,13 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -26,23 +28,27 @@ func (m *Mirror) Describe(ctx context.Context, id string) (ownership.UpstreamGro
 
 // describe is Describe with the options of an action.
 func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.UpstreamGroup, error) {
-	d, err := describeAnyType(ctx, m.upstream, a.Group)
-	g, weOwn, othersOwn := d.UpstreamGroup, false, false
+	d, err := lookup.Describe(ctx, m.upstream, a.Group)
+	g := ownership.UpstreamGroup{
+		Type: d.Type, Members: d.Others, Stable: d.Stable, Protocol: d.Protocol,
+		HadMembers: d.HadMembers, HasClassicMembers: d.HasClassicMembers, ReadDenied: d.ReadDenied,
+	}
+	var weOwn, othersOwn bool
 	var direct []string
-	for _, member := range d.members {
-		name := member.name(m.Config.Self)
+	for _, member := range d.Members {
+		name := memberName(member, m.Config.Self)
 		if ours, inherited := m.owns(ctx, a, member); ours {
-			g.Holder, g.HolderID, g.Inherited = cmp.Or(name, "1 member"), member.id, inherited
-			weOwn = member.hasPartitions
+			g.Holder, g.HolderID, g.Inherited = cmp.Or(name, "1 member"), member.ID, inherited
+			weOwn = member.HasPartitions
 			continue
 		}
-		if IsPlaceholder(member.instance) {
-			g.OtherClaims, g.OtherCluster = g.OtherClaims+1, member.cluster()
+		if lookup.IsPlaceholder(member.Instance) {
+			g.OtherClaims, g.OtherCluster = g.OtherClaims+1, clusterOf(member)
 		} else {
 			direct = append(direct, name)
 		}
-		g.Members, g.MemberIDs = append(g.Members, name), append(g.MemberIDs, member.id)
-		othersOwn = othersOwn || member.hasPartitions
+		g.Members, g.MemberIDs = append(g.Members, name), append(g.MemberIDs, member.ID)
+		othersOwn = othersOwn || member.HasPartitions
 	}
 	if g.Holder != "" && (weOwn || !othersOwn) { // otherwise they were there first
 		g.Waiting, g.Members, g.MemberIDs = direct, nil, nil
@@ -51,15 +57,15 @@ func (m *Mirror) describe(ctx context.Context, a *ownership.Action) (ownership.U
 }
 
 // owns reports whether a member is this cluster's placeholder, and whether a lost cluster has left it.
-func (m *Mirror) owns(ctx context.Context, a *ownership.Action, member member) (ours, inherited bool) {
-	if !IsPlaceholder(member.instance) || member.cluster() != m.Config.Cluster {
+func (m *Mirror) owns(ctx context.Context, a *ownership.Action, member lookup.Member) (ours, inherited bool) {
+	if !lookup.IsPlaceholder(member.Instance) || clusterOf(member) != m.Config.Cluster {
 		return false, false
 	}
-	if member.id == a.Claim.MemberID {
+	if member.ID == a.Claim.MemberID {
 		return true, false
 	}
 	// During a rebalance only the client id has the cluster id. A member that fences us inherits our client id.
-	clusterID, holder := member.clusterID, ParseIdentity(member.clientID, member.host)
+	clusterID, holder := clusterIDOf(member.Subscription), ParseIdentity(member.ClientID, member.Host)
 	if !a.Fenced {
 		clusterID = cmp.Or(clusterID, holder.ClusterID)
 	}
@@ -91,7 +97,7 @@ func (m *Mirror) isOurs(ctx context.Context, clusterID string, holder Identity) 
 			return false
 		default: // its cluster may have its lease in the unscoped group
 			last, err := confirmed(ctx, m.UnscopedLease)
-			if ownership.IsDenied(err) {
+			if api.IsDenied(err) {
 				return clusterID == ""
 			}
 			return err == nil && !last.Active && (clusterID == "" || clusterID == last.ClusterID)
@@ -99,181 +105,38 @@ func (m *Mirror) isOurs(ctx context.Context, clusterID string, holder Identity) 
 	}
 }
 
-// DescribeGroup returns the type and members of an upstream group. All placeholders count as members.
-func DescribeGroup(ctx context.Context, upstream Upstream, id string) (ownership.UpstreamGroup, error) {
-	d, err := describeAnyType(ctx, upstream, id)
-	for _, member := range d.members {
-		d.Members = append(d.Members, member.name(Identity{}))
-		if IsPlaceholder(member.instance) {
-			d.OtherClaims++
-		}
+// MemberNames describes all members of a group to an operator, including placeholders.
+func MemberNames(g lookup.Group) []string {
+	names := slices.Clone(g.Others)
+	for _, member := range g.Members {
+		names = append(names, memberName(member, Identity{}))
 	}
-	return d.UpstreamGroup, err
+	return names
 }
 
-// description is an upstream group whose members have yet to be told apart.
-type description struct {
-	ownership.UpstreamGroup
-	members []member
-}
-
-type member struct {
-	id, clientID, host string
-	instance           *string
-	clusterID          string // in a placeholder's subscription, if Kafka shows that
-	hasPartitions      bool   // set only in a KIP-848 group
-}
-
-// name describes a member to the operator of self.
-func (m member) name(self Identity) string {
-	if holder := ParseIdentity(m.clientID, m.host); IsPlaceholder(m.instance) && holder.Pod+holder.Namespace != "" {
+// memberName describes a member to the operator of self.
+func memberName(m lookup.Member, self Identity) string {
+	holder := ParseIdentity(m.ClientID, m.Host)
+	if lookup.IsPlaceholder(m.Instance) && holder.Pod+holder.Namespace != "" {
 		return self.describe(holder)
 	}
-	return m.clientID + m.host
+	return m.ClientID + m.Host
 }
 
-// cluster returns the name of a placeholder's sidecar cluster.
-func (m member) cluster() string {
-	return strings.TrimSuffix(strings.TrimPrefix(*m.instance, placeholderPrefix), bridgeSuffix)
-}
-
-func describeAnyType(ctx context.Context, upstream Upstream, id string) (g description, err error) {
-	described, err := describeClassic(ctx, upstream, id, true)
-	if err != nil {
-		return g, err
-	}
-	if described.State == "Dead" {
-		g, err = describeOtherTypes(ctx, upstream, id)
-		g.ReadDenied = g.ReadDenied || g.Type == ownership.NoGroup && lacksRead(described.AuthorizedOperations)
-		return g, err
-	}
-	g.Type, g.Stable = ownership.ClassicGroup, described.State == "Stable" && described.ProtocolType == protocolType
-	g.Protocol, g.ReadDenied = described.Protocol, lacksRead(described.AuthorizedOperations)
-	g.HadMembers = described.ProtocolType != ""
-	for _, m := range described.Members {
-		g.members = append(g.members, member{
-			id: m.MemberID, clientID: m.ClientID, host: m.ClientHost, instance: m.InstanceID,
-			clusterID: clusterIDOf(m.ProtocolMetadata),
-		})
-	}
-	return g, nil
-}
-
-// DescribeClassic describes a classic group. The state of any other group is "Dead".
-func DescribeClassic(ctx context.Context, upstream Upstream, id string) (kmsg.DescribeGroupsResponseGroup, error) {
-	return describeClassic(ctx, upstream, id, false)
-}
-
-func describeClassic(ctx context.Context, upstream Upstream, id string,
-	withOperations bool) (g kmsg.DescribeGroupsResponseGroup, err error) {
-	req := kmsg.NewPtrDescribeGroupsRequest()
-	req.Groups, req.IncludeAuthorizedOperations = []string{id}, withOperations
-	response, err := upstream.Request(ctx, req)
-	if err != nil {
-		return g, err
-	}
-	groups := response.(*kmsg.DescribeGroupsResponse).Groups
-	if len(groups) != 1 {
-		return g, errors.New("the upstream DescribeGroups response does not match the request")
-	}
-	if g = groups[0]; g.ErrorCode == kerr.GroupIDNotFound.Code { // since version 6
-		g.ErrorCode, g.State = 0, "Dead"
-	}
-	return g, kerr.ErrorForCode(g.ErrorCode)
-}
-
-// lacksRead reports whether a broker has listed the authorized operations on a group, and Read is not among them.
-func lacksRead(operations int32) bool {
-	return operations > 0 && operations&(1<<kmsg.ACLOperationRead) == 0
-}
-
-// describeOtherTypes looks for a group that is not classic. A cluster that does not know a type has no such groups.
-func describeOtherTypes(ctx context.Context, upstream Upstream, id string) (description, error) {
-	var found [3]description
-	var errs [3]error
-	var requests panics.WaitGroup
-	for i, t := range []ownership.GroupType{ownership.ConsumerGroup, ownership.ShareGroup, ownership.StreamsGroup} {
-		requests.Go(func() {
-			if found[i], errs[i] = describeAs(ctx, upstream, id, t); errors.Is(errs[i], kerr.UnsupportedVersion) {
-				errs[i] = nil
-			}
-		})
-	}
-	requests.Wait()
-	for _, g := range found {
-		if g.Type != ownership.NoGroup {
-			return g, nil
-		}
-	}
-	return description{}, cmp.Or(errs[:]...)
+// clusterOf returns the name of a placeholder's sidecar cluster.
+func clusterOf(m lookup.Member) string {
+	return strings.TrimSuffix(strings.TrimPrefix(*m.Instance, lookup.PlaceholderPrefix), bridgeSuffix)
 }
 
 // CheckConsumerProtocol returns kerr.UnsupportedVersion if the upstream cluster does not support KIP-848. It sends a
 // request, because Kafka 3.7 to 3.9 advertise the APIs but reject them.
 func (m *Mirror) CheckConsumerProtocol(ctx context.Context, id string) error {
-	_, err := describeAs(ctx, m.upstream, id, ownership.ConsumerGroup)
+	_, err := lookup.DescribeAs(ctx, m.upstream, id, api.ConsumerGroup)
 	return err
 }
 
 func (m *Mirror) lacksConsumerProtocol(ctx context.Context, id string) bool {
 	return errors.Is(m.CheckConsumerProtocol(ctx, id), kerr.UnsupportedVersion)
-}
-
-func describeAs(ctx context.Context, upstream Upstream, id string,
-	t ownership.GroupType) (g description, err error) {
-	var req kmsg.Request
-	switch t {
-	case ownership.ShareGroup:
-		req = &kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: []string{id}} // version 0 was a preview
-	case ownership.StreamsGroup:
-		req = &kmsg.StreamsGroupDescribeRequest{Groups: []string{id}}
-	default:
-		req = &kmsg.ConsumerGroupDescribeRequest{Version: 1, Groups: []string{id}, IncludeAuthorizedOperations: true}
-	}
-	response, err := upstream.Request(ctx, req)
-	if err != nil {
-		return g, err
-	}
-	code := kerr.GroupIDNotFound.Code
-	switch r := response.(type) {
-	case *kmsg.ConsumerGroupDescribeResponse:
-		for _, described := range r.Groups {
-			code, g.ReadDenied = described.ErrorCode, lacksRead(described.AuthorizedOperations)
-			g.Stable = described.State == "Stable"
-			for _, m := range described.Members {
-				g.members = append(g.members, member{
-					id: m.MemberID, clientID: m.ClientID, host: m.ClientHost, instance: m.InstanceID,
-					hasPartitions: len(m.Assignment.TopicPartitions) > 0,
-				})
-				g.HasClassicMembers = g.HasClassicMembers || m.MemberType == group.ClassicMemberType
-			}
-		}
-	case *kmsg.ShareGroupDescribeResponse:
-		for _, described := range r.Groups {
-			code = described.ErrorCode
-			for _, member := range described.Members {
-				g.Members = append(g.Members, member.ClientID+member.ClientHost)
-			}
-		}
-	case *kmsg.StreamsGroupDescribeResponse:
-		for _, described := range r.Groups {
-			code = described.ErrorCode
-			for _, member := range described.Members {
-				g.Members = append(g.Members, member.ClientID+member.ClientHost)
-			}
-		}
-	}
-	switch code {
-	case 0:
-	case kerr.TopicAuthorizationFailed.Code:
-		g.Members = append(g.Members, "members whose topics the sidecars may not describe")
-	case kerr.GroupIDNotFound.Code:
-		return description{}, nil
-	default:
-		return description{}, kerr.ErrorForCode(code)
-	}
-	g.Type = t
-	return g, nil
 }
 
 // lacksOffsetsTopic reports whether the upstream cluster has no __consumer_offsets, or hides it as managed services do.

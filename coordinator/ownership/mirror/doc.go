@@ -5,7 +5,7 @@
 //
 //	mirror.go       the Mirror's lifecycle: activations, flushing, and the last sidecar's shutdown
 //	actions.go      one function for each kind of action
-//	describe.go     the type and members of an upstream group
+//	describe.go     which member of an upstream group is this cluster's placeholder
 //	placeholder.go  the requests of the placeholder member
 //	lease.go        the sidecars' own group
 //	marker.go       reading that group, and its id in a namespace

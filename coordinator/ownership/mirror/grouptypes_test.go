@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
@@ -30,7 +31,7 @@ func TestPerGroupErrorMeansGroupDoesNotExist(t *testing.T) {
 }
 
 func TestGroupTypeMismatchReportsActualType(t *testing.T) {
-	for _, other := range []ownership.UpstreamGroup{{Type: ownership.ConsumerGroup, Members: nil}, {Type: ownership.ConsumerGroup, Members: []string{"a"}}, {Type: ownership.ShareGroup, Members: nil}, {Type: ownership.StreamsGroup, Members: []string{"a"}}} {
+	for _, other := range []ownership.UpstreamGroup{{Type: api.ConsumerGroup, Members: nil}, {Type: api.ConsumerGroup, Members: []string{"a"}}, {Type: api.ShareGroup, Members: nil}, {Type: api.StreamsGroup, Members: []string{"a"}}} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			w.Upstream.MustRequest(t, commit("orders", 7))
 			w.Upstream.WithLock(func() { w.Upstream.OtherType = other })
@@ -54,11 +55,11 @@ func TestGroupOfAnotherTypeIsJoinedOnlyIfKafkaAllows(t *testing.T) {
 		other ownership.UpstreamGroup
 		want  string
 	}{
-		{coordinatortest.Importing, ownership.UpstreamGroup{Type: ownership.ConsumerGroup, Members: nil}, "NONE generation 1"},
-		{coordinatortest.Importing, ownership.UpstreamGroup{Type: ownership.ConsumerGroup, Members: []string{"a"}}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
-		{coordinatortest.Importing, ownership.UpstreamGroup{Type: ownership.StreamsGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
-		{coordinatortest.Mirroring, ownership.UpstreamGroup{Type: ownership.ShareGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
-		{coordinatortest.Mirroring, ownership.UpstreamGroup{Type: ownership.StreamsGroup, Members: []string{"a"}}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+		{coordinatortest.Importing, ownership.UpstreamGroup{Type: api.ConsumerGroup, Members: nil}, "NONE generation 1"},
+		{coordinatortest.Importing, ownership.UpstreamGroup{Type: api.ConsumerGroup, Members: []string{"a"}}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+		{coordinatortest.Importing, ownership.UpstreamGroup{Type: api.StreamsGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+		{coordinatortest.Mirroring, ownership.UpstreamGroup{Type: api.ShareGroup, Members: nil}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
+		{coordinatortest.Mirroring, ownership.UpstreamGroup{Type: api.StreamsGroup, Members: []string{"a"}}, "INCONSISTENT_GROUP_PROTOCOL generation -1"},
 	} {
 		withSidecar(t, c.modes, func(w *sidecar) {
 			w.Upstream.MustRequest(t, commit("orders", 7))
@@ -92,7 +93,7 @@ func TestGroupThatChangedTypeIsNotClaimed(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(time.Minute)
 		w.Upstream.WithLock(func() {
-			w.Upstream.ErrorFor, w.Upstream.OtherType = nil, ownership.UpstreamGroup{Type: ownership.StreamsGroup, Members: []string{"a"}}
+			w.Upstream.ErrorFor, w.Upstream.OtherType = nil, ownership.UpstreamGroup{Type: api.StreamsGroup, Members: []string{"a"}}
 		})
 		joined := w.Upstream.Count("JoinGroup g")
 		time.Sleep(10 * time.Minute)
@@ -108,7 +109,7 @@ func TestGroupKeepsItsOffsetsWhateverUpstreamResponds(t *testing.T) {
 	selected := tier.Sampler(50, 7)
 	for code := int16(-1); code < 200; code++ {
 		// GROUP_ID_NOT_FOUND is how some clusters say that there are no offsets.
-		if code == 0 || code == kerr.GroupIDNotFound.Code || ownership.IsDenied(kerr.ErrorForCode(code)) {
+		if code == 0 || code == kerr.GroupIDNotFound.Code || api.IsDenied(kerr.ErrorForCode(code)) {
 			continue
 		}
 		if !selected() {
@@ -128,7 +129,7 @@ func TestGroupKeepsItsOffsetsWhateverUpstreamResponds(t *testing.T) {
 					want = "40"
 				}
 				w.Upstream.WithLock(func() { says(w.Upstream) })
-				limit, moving := 2*ownership.RejectionTimeout, ownership.IsCoordinatorMoving(kerr.ErrorForCode(code))
+				limit, moving := 2*ownership.RejectionTimeout, api.IsCoordinatorMoving(kerr.ErrorForCode(code))
 				if moving {
 					limit += ownership.LoadTimeout
 				}
@@ -301,7 +302,7 @@ func TestTransactionThatEndsLaterIsImported(t *testing.T) {
 
 // The group was served by the sidecars earlier, and then released.
 func TestGroupRecreatedAsAnotherTypeIsOwnedByUpstream(t *testing.T) {
-	for _, other := range []ownership.UpstreamGroup{{Type: ownership.ConsumerGroup, Members: nil}, {Type: ownership.ConsumerGroup, Members: []string{"a"}}, {Type: ownership.ShareGroup, Members: nil}} {
+	for _, other := range []ownership.UpstreamGroup{{Type: api.ConsumerGroup, Members: nil}, {Type: api.ConsumerGroup, Members: []string{"a"}}, {Type: api.ShareGroup, Members: nil}} {
 		withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 			time.Sleep(time.Minute)
@@ -328,7 +329,7 @@ func TestLocalGroupIsServedWhateverItsUpstreamType(t *testing.T) {
 		w.Upstream.Reject("g", kerr.CoordinatorNotAvailable.Code, func(req kmsg.Request) bool { _, join := req.(*kmsg.JoinGroupRequest); return join })
 		w.ExpectEqual(w.SubmitAndWait(joinOrders(), time.Second), "NONE generation 1")
 		w.Upstream.WithLock(func() {
-			w.Upstream.ErrorFor, w.Upstream.OtherType = nil, ownership.UpstreamGroup{Type: ownership.ConsumerGroup, Members: []string{"a"}}
+			w.Upstream.ErrorFor, w.Upstream.OtherType = nil, ownership.UpstreamGroup{Type: api.ConsumerGroup, Members: []string{"a"}}
 		})
 		w.Failover()
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "7")
@@ -353,10 +354,10 @@ func TestReportNamesWhatIsMissing(t *testing.T) {
 		"UNKNOWN_SERVER_ERROR": func(e *coordinatortest.Upstream) { e.ErrorCodes["OffsetFetch"] = kerr.UnknownServerError.Code },
 		"Read ACL":             func(e *coordinatortest.Upstream) { e.ErrorCodes["OffsetFetch"] = kerr.GroupAuthorizationFailed.Code },
 		"is a share group": func(e *coordinatortest.Upstream) {
-			e.OtherType = ownership.UpstreamGroup{Type: ownership.ShareGroup, Members: nil}
+			e.OtherType = ownership.UpstreamGroup{Type: api.ShareGroup, Members: nil}
 		},
 		"stop the consumers that connect to": func(e *coordinatortest.Upstream) {
-			e.OtherType = ownership.UpstreamGroup{Type: ownership.ConsumerGroup, Members: []string{"a"}}
+			e.OtherType = ownership.UpstreamGroup{Type: api.ConsumerGroup, Members: []string{"a"}}
 		},
 	} {
 		modes := coordinatortest.Mirroring

@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
@@ -37,7 +38,7 @@ func (w *sidecar) joinLocally(id string) {
 
 // isClaimed reports whether the placeholder member is in the upstream group.
 func (w *sidecar) isClaimed(id string) bool {
-	described, err := mirror.DescribeClassic(w.T.Context(), w.Upstream, id)
+	described, err := lookup.DescribeClassic(w.T.Context(), w.Upstream, id, false)
 	return err == nil && len(described.Members) == 1 && described.Members[0].InstanceID != nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
@@ -154,7 +155,7 @@ func (l *lease) step(ctx context.Context) (err error) {
 		l.session = ownership.ClaimSession
 	}
 	l.fenced = errors.Is(err, kerr.FencedInstanceID)
-	if ownership.IsRejection(err) {
+	if api.IsRejection(err) {
 		l.claim = ownership.Claim{}
 	}
 	return err
@@ -162,7 +163,7 @@ func (l *lease) step(ctx context.Context) (err error) {
 
 // take joins the group. It leaves first, because taking the previous placeholder over would keep its client id.
 func (l *lease) take(ctx context.Context) error {
-	if err := l.leave(ctx, l.group, l.claim); err != nil && !ownership.IsRejection(err) {
+	if err := l.leave(ctx, l.group, l.claim); err != nil && !api.IsRejection(err) {
 		return err
 	}
 	offer, millis := ownership.Offer{Topics: []string{group.OffsetsTopic}}, int32(l.session.Milliseconds())
@@ -190,7 +191,7 @@ func (l *lease) take(ctx context.Context) error {
 // pauseAfter logs a lasting error of a step, and returns the time until the next one.
 func (l *lease) pauseAfter(err error) time.Duration {
 	deadline, responded := ownership.ErrorDeadline(err)
-	unreachable := err != nil && !ownership.IsRejection(err) && !errors.Is(err, errLeaseHeld)
+	unreachable := err != nil && !api.IsRejection(err) && !errors.Is(err, errLeaseHeld)
 	if l.unreachable.Swap(unreachable) && !unreachable {
 		l.loop.Call(l.term, func(now time.Time, m *ownership.Machine) { m.RetryNow(now) })
 	}
@@ -198,7 +199,7 @@ func (l *lease) pauseAfter(err error) time.Duration {
 		l.failingAt, l.deadline = time.Now(), deadline
 	}
 	l.failing = responded
-	denied := ownership.IsDenied(err) || errors.Is(err, kerr.TopicAuthorizationFailed)
+	denied := api.IsDenied(err) || errors.Is(err, kerr.TopicAuthorizationFailed)
 	transient := !denied && (!responded || time.Since(l.failingAt) < deadline)
 	switch {
 	case err == nil:
@@ -214,9 +215,9 @@ func (l *lease) pauseAfter(err error) time.Duration {
 	case transient:
 		l.logger.Debug("failed to renew the upstream lease", "err", err)
 		return leaseRetry
-	case l.denial != nil && ownership.IsDenied(l.denial) == ownership.IsDenied(err), ownership.NeedsLogin(err):
+	case l.denial != nil && api.IsDenied(l.denial) == api.IsDenied(err), api.NeedsLogin(err):
 		// Do not repeat a warning, and do not blame ACLs for a missing login.
-	case ownership.IsDenied(err):
+	case api.IsDenied(err):
 		l.logger.Warn("missing upstream ACLs for the sidecars' own group", "group", l.group,
 			"hint", "grant READ on the group and on the topic "+group.OffsetsTopic+"; until then "+leaseHint)
 	default:

@@ -7,8 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -89,7 +90,7 @@ func (m *Mirror) isOtherScope(other Identity) bool {
 func (m *Mirror) findMarker(ctx context.Context) (Marker, error) {
 	unscoped, err := m.readMarker(ctx, m.OwnGroup())
 	scope := m.scope()
-	if scope == "" || err != nil && !ownership.IsDenied(err) {
+	if scope == "" || err != nil && !api.IsDenied(err) {
 		return unscoped, err
 	}
 	if own, last := m.Config.ClusterID(), unscoped.ClusterID; own == last ||
@@ -97,7 +98,7 @@ func (m *Mirror) findMarker(ctx context.Context) (Marker, error) {
 		return unscoped, err
 	}
 	scoped, scopedErr := m.readMarker(ctx, m.OwnGroup()+"."+scope)
-	if ownership.IsDenied(scopedErr) && err == nil {
+	if api.IsDenied(scopedErr) && err == nil {
 		unscoped.deniedGroup = scoped.Group
 		return unscoped, nil
 	}
@@ -106,13 +107,13 @@ func (m *Mirror) findMarker(ctx context.Context) (Marker, error) {
 
 // readMarker returns the newest marker in a group, and the holder of its lease.
 func (m *Mirror) readMarker(ctx context.Context, id string) (Marker, error) {
-	offsets, err := FetchOffsets(ctx, m.upstream, id)
+	offsets, err := lookup.FetchOffsets(ctx, m.upstream, id)
 	if err != nil {
 		return Marker{Group: id}, err
 	}
 	// A scoped group may be covered by a Describe ACL on all groups, but not by the Read ACL that the lease needs.
-	described, err := describeClassic(ctx, m.upstream, id, id != m.OwnGroup())
-	if lacksRead(described.AuthorizedOperations) {
+	described, err := lookup.DescribeClassic(ctx, m.upstream, id, id != m.OwnGroup())
+	if lookup.LacksRead(described.AuthorizedOperations) {
 		err = kerr.GroupAuthorizationFailed
 	}
 	if err != nil {
@@ -139,7 +140,7 @@ func (m *Mirror) readMarker(ctx context.Context, id string) (Marker, error) {
 }
 
 // FindMarker is Mirror.Marker for a member of the cluster clusterID that has no Mirror yet.
-func FindMarker(ctx context.Context, upstream Upstream, self Identity, clusterID string) (Marker, error) {
+func FindMarker(ctx context.Context, upstream api.Requester, self Identity, clusterID string) (Marker, error) {
 	config := Config{Cluster: self.Cluster, Scope: self.Scope, ClusterID: func() string { return clusterID }}
 	return (&Mirror{Config: config, upstream: upstream}).Marker(ctx)
 }
@@ -157,7 +158,7 @@ func (m *Mirror) Marker(ctx context.Context) (Marker, error) {
 // the ACLs for the marker do not keep their lease either, so in that case it returns [ErrLeaseDenied].
 func (m *Mirror) Lease(ctx context.Context) (Marker, error) {
 	marker, err := m.findMarker(ctx)
-	if ownership.IsDenied(err) && !ownership.NeedsLogin(err) {
+	if api.IsDenied(err) && !api.NeedsLogin(err) {
 		err = leaseDenied(marker.Group)
 	} else if err == nil && marker.topic == "" && !marker.Active {
 		err = CheckLeaseACLs(ctx, m.upstream, marker.Group)
@@ -167,7 +168,7 @@ func (m *Mirror) Lease(ctx context.Context) (Marker, error) {
 
 // CheckLeaseACLs returns [ErrLeaseDenied], with the fix, if the login may not hold the lease and write the marker in
 // the group id. It changes nothing.
-func CheckLeaseACLs(ctx context.Context, upstream Upstream, id string) error {
+func CheckLeaseACLs(ctx context.Context, upstream api.Requester, id string) error {
 	denied, err := LacksReadACL(ctx, upstream, id, group.OffsetsTopic)
 	if denied {
 		return leaseDenied(id)
@@ -176,9 +177,9 @@ func CheckLeaseACLs(ctx context.Context, upstream Upstream, id string) error {
 }
 
 // LacksReadACL reports whether ACLs keep the login from committing a group's offsets in any of the topics.
-func LacksReadACL(ctx context.Context, upstream Upstream, id string, topics ...string) (bool, error) {
-	described, err := describeClassic(ctx, upstream, id, true)
-	if errors.Is(err, kerr.GroupAuthorizationFailed) || lacksRead(described.AuthorizedOperations) {
+func LacksReadACL(ctx context.Context, upstream api.Requester, id string, topics ...string) (bool, error) {
+	described, err := lookup.DescribeClassic(ctx, upstream, id, true)
+	if errors.Is(err, kerr.GroupAuthorizationFailed) || lookup.LacksRead(described.AuthorizedOperations) {
 		return true, nil
 	} else if err != nil {
 		return false, err
@@ -193,7 +194,8 @@ func LacksReadACL(ctx context.Context, upstream Upstream, id string, topics ...s
 		return false, err
 	}
 	return slices.ContainsFunc(response.(*kmsg.MetadataResponse).Topics, func(t kmsg.MetadataResponseTopic) bool {
-		return t.ErrorCode == kerr.TopicAuthorizationFailed.Code || t.ErrorCode == 0 && lacksRead(t.AuthorizedOperations)
+		return t.ErrorCode == kerr.TopicAuthorizationFailed.Code ||
+			t.ErrorCode == 0 && lookup.LacksRead(t.AuthorizedOperations)
 	}), nil
 }
 

@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
@@ -25,13 +25,6 @@ const (
 
 	maxReleaseRetries = 2 // of the final release, after elections
 )
-
-// Upstream is the upstream cluster (upstream.Client).
-type Upstream interface {
-	// Request sends a request to the right broker and returns the response, including its error codes. It returns an
-	// error if there was no response, or no coordinator.
-	Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error)
-}
 
 // Loop is the coordinator's event loop. Its methods block, so only other goroutines may call them.
 type Loop interface {
@@ -94,7 +87,7 @@ type Config struct {
 type Mirror struct {
 	Config     Config
 	loop       Loop
-	upstream   Upstream
+	upstream   api.Requester
 	logger     *slog.Logger
 	metrics    *tracing.Metrics
 	localTopic bool // the sidecars serve __consumer_offsets themselves
@@ -119,7 +112,7 @@ type Mirror struct {
 }
 
 // New returns a Mirror. localTopic is [group.Config.LocalOffsetsTopic].
-func New(config Config, localTopic bool, loop Loop, upstream Upstream, logger *slog.Logger,
+func New(config Config, localTopic bool, loop Loop, upstream api.Requester, logger *slog.Logger,
 	metrics *tracing.Metrics) *Mirror {
 	return &Mirror{
 		Config: config, loop: loop, upstream: upstream, logger: logger, metrics: metrics, localTopic: localTopic,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -42,7 +43,7 @@ func (m *Mirror) writePauses(ctx context.Context, a *ownership.Action, r *owners
 		r.ConfigErr = errors.New("the upstream cluster hides the topic " + group.OffsetsTopic)
 	case errors.Is(err, kerr.OffsetMetadataTooLarge):
 		r.ConfigErr = errors.New("the pauses exceed the brokers' offset.metadata.max.bytes; name whole topics instead")
-	case ownership.IsRejection(err) && !ownership.IsNotMember(err):
+	case api.IsRejection(err) && !ownership.IsNotMember(err):
 		r.ConfigErr = err
 	default:
 		return err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -29,9 +30,6 @@ import (
 // parkTimeout is the rebalance timeout of an open placeholder. It is twice the time that clients allow between polls.
 const parkTimeout = 10 * time.Minute
 
-// placeholderPrefix starts the group.instance.id of every placeholder.
-const placeholderPrefix = "offset-sidecar."
-
 // bridgeSuffix ends the group.instance.id of a second placeholder, which 0.3.0 adds for a moment after a failover.
 // If one is left over, the next join waits for it to expire.
 const bridgeSuffix = "+bridge"
@@ -39,12 +37,7 @@ const bridgeSuffix = "+bridge"
 const protocolType = "consumer"
 
 // Instance returns the placeholder's group.instance.id, which is also the name of its protocol.
-func (m *Mirror) Instance() string { return placeholderPrefix + m.Config.Cluster }
-
-// IsPlaceholder reports whether a member's instance id, which may be nil, is that of some cluster's placeholder.
-func IsPlaceholder(instance *string) bool {
-	return instance != nil && strings.HasPrefix(*instance, placeholderPrefix)
-}
+func (m *Mirror) Instance() string { return lookup.PlaceholderPrefix + m.Config.Cluster }
 
 // Subscription returns an exclusive placeholder's join metadata. Its user data is the id of its sidecar cluster.
 //
@@ -89,7 +82,7 @@ func (m *Mirror) claim(ctx context.Context, a *ownership.Action, r *ownership.Re
 	rebalanced := len(joined.Members) > 0 // otherwise Kafka has kept the old subscription and assignment
 	if rebalanced && a.Claim.MemberID == "" && a.Predecessor != "" {
 		// Redpanda always lists the members to a leader. After a rebalance, the group would not be stable before our sync.
-		g, err := DescribeClassic(ctx, m.upstream, a.Group)
+		g, err := lookup.DescribeClassic(ctx, m.upstream, a.Group, false)
 		if err != nil {
 			return err
 		}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -118,7 +117,7 @@ func TestStopDoesNotWaitForGroupThatIsAShareGroupUpstream(t *testing.T) {
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
 		time.Sleep(20 * time.Second)
-		w.Upstream.WithLock(func() { w.Upstream.OtherType.Type = ownership.ShareGroup })
+		w.Upstream.WithLock(func() { w.Upstream.OtherType.Type = api.ShareGroup })
 		w.Failover()
 		time.Sleep(20 * time.Second)
 		start := time.Now()

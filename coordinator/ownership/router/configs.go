@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
@@ -18,20 +19,17 @@ import (
 // Groups have their own configuration (Kafka's resource type GROUP). The sidecars store the consumer.* entries of the
 // groups that they own. All other entries, such as share.* and streams.*, and all other resources go to the upstream.
 
-// IsGroup reports whether t is Kafka's resource type GROUP.
-func IsGroup(t kmsg.ConfigResourceType) bool { return t == kmsg.ConfigResourceTypeGroupConfig }
-
 // serveConfigs handles a request that describes or alters configurations. Reports do not reach it.
 func (rt *Router) serveConfigs(r *queue.Request) {
 	switch req := r.Body.(type) {
 	case *kmsg.DescribeConfigsRequest:
 		rt.describeConfigs(r, req)
 	case *kmsg.IncrementalAlterConfigsRequest:
-		if namesConfig(req, HomeConfig) {
+		if command.IsMigration(req) {
 			rt.migrate(r, req)
 			return
 		}
-		if IsControl(req) {
+		if command.IsControl(req) {
 			rt.control(r, req)
 			return
 		}
@@ -45,7 +43,7 @@ func (rt *Router) serveConfigs(r *queue.Request) {
 
 // hasLocalConfig reports whether the sidecars store part of a resource's configuration.
 func (rt *Router) hasLocalConfig(t kmsg.ConfigResourceType, id string) bool {
-	return IsGroup(t) && !rt.phaseOf(id).IsUpstream()
+	return api.IsGroupConfig(t) && !rt.phaseOf(id).IsUpstream()
 }
 
 // forwardConfigs makes r wait while remote is sent to the upstream, and calls then with the result. If remote is nil,
@@ -187,7 +185,7 @@ func (rt *Router) alterConfigs(r *queue.Request, alterations []*alteration, remo
 func (rt *Router) repeatAfterMigration(r *queue.Request, alterations []*alteration) bool {
 	for _, a := range alterations {
 		switch phase := rt.phaseOf(a.name); {
-		case !IsGroup(a.kind):
+		case !api.IsGroupConfig(a.kind):
 		case phase == ownership.Writing, phase == ownership.Claiming:
 			rt.wait(r, a.name)
 			return true

@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
@@ -409,7 +410,7 @@ func TestHandoverIsRefusedWhileAMemberCouldNotRejoinUpstream(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(join, 5*time.Second), "NONE generation 1")
 
 		handOver := func() kmsg.IncrementalAlterConfigsResponseResource {
-			return w.send(router.HomesRequest("upstream", []string{"g"}, false)).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
+			return w.send(command.HomesRequest("upstream", []string{"g"}, false)).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
 		}
 		if got := handOver(); got.ErrorCode == 0 || !strings.Contains(*got.ErrorMessage, "static member pod-0") {
 			t.Fatalf("the handover got %s: %s", errorName(got.ErrorCode), *got.ErrorMessage)
@@ -729,7 +730,7 @@ func TestConsumerIsEvictedOnlyAfterRevokingPartitions(t *testing.T) {
 func TestConsumerThatMissesMigrationRejoins(t *testing.T) {
 	withSidecar(t, passthrough, func(w *sidecar) {
 		w.Upstream.WithLock(func() {
-			w.Upstream.KIP848, w.Upstream.OtherType.Type = true, ownership.ClassicGroup
+			w.Upstream.KIP848, w.Upstream.OtherType.Type = true, api.ClassicGroup
 		})
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("away", 7), time.Second), "UNKNOWN_MEMBER_ID")
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.ConsumerHeartbeat("new", 0), time.Second), "GROUP_ID_NOT_FOUND")

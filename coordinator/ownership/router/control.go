@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
@@ -16,30 +17,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ControlConfig is the name of the group configuration through which operators seek, pause and resume a group. Its
-// value is a [group.Command] as JSON, or null to only ask for the group's state.
-const ControlConfig = "offset-sidecar.control"
-
-// ControlRequest returns a request that runs a command, or only validates it. cmd may be nil.
-//
-// In the response, the resource's ErrorMessage is the group's [group.Description] as JSON if there is no error, and
-// otherwise the reason. The codes are INVALID_REQUEST if the command is refused, GROUP_ID_NOT_FOUND if the sidecars do
-// not use the group at present, and COORDINATOR_NOT_AVAILABLE if the request may be repeated. Any other code comes
-// from the upstream cluster, to which older versions forward the request.
-func ControlRequest(id string, cmd *group.Command, validateOnly bool) *kmsg.IncrementalAlterConfigsRequest {
-	value, _ := json.Marshal(cmd)
-	return commandRequest(ControlConfig, string(value), []string{id}, validateOnly)
-}
-
-// IsControl reports whether req is meant as a [ControlRequest].
-func IsControl(req *kmsg.IncrementalAlterConfigsRequest) bool { return namesConfig(req, ControlConfig) }
-
 var (
 	errUnusedGroup = errors.New("no consumer has used the group through the sidecars recently; start one first")
 	errImporting   = errors.New("the sidecars are comparing the group with the upstream cluster after losing contact")
 )
 
-// control serves a ControlRequest.
+// control serves a command.ControlRequest.
 func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsRequest) {
 	now, resource := time.Now(), &req.Resources[0]
 	id, resp := resource.ResourceName, req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
@@ -97,10 +80,10 @@ func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 func parseCommand(req *kmsg.IncrementalAlterConfigsRequest) (cmd *group.Command, err error) {
 	configs := req.Resources[0].Configs
 	if len(req.Resources) != 1 || len(configs) != 1 || configs[0].Value == nil {
-		return nil, fmt.Errorf("a request for %s must name one group and set nothing else", ControlConfig)
+		return nil, fmt.Errorf("a request for %s must name one group and set nothing else", command.ControlConfig)
 	}
 	if err := json.Unmarshal([]byte(*configs[0].Value), &cmd); err != nil {
-		return nil, fmt.Errorf("%s: %w", ControlConfig, err)
+		return nil, fmt.Errorf("%s: %w", command.ControlConfig, err)
 	}
 	return cmd, nil
 }

@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -17,7 +17,7 @@ func expectCommand(w *sidecar, action group.Action, code, text string) {
 	w.T.Helper()
 	cmd := &group.Command{ID: time.Now().String() + string(action), Action: action, Targets: []group.Target{{Topic: "orders", Offset: 2}}}
 	operator := &fleetMember{fleet: &fleet{sidecar: w}, session: w.Session(201)}
-	result := operator.send(router.ControlRequest("g", cmd, false)).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
+	result := operator.send(command.ControlRequest("g", cmd, false)).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
 	if errorName(result.ErrorCode) != code || !strings.Contains(*result.ErrorMessage, text) {
 		w.T.Errorf("%s: got %s with %q, want %s with %q", action, errorName(result.ErrorCode), *result.ErrorMessage, code, text)
 	}
@@ -43,7 +43,7 @@ func TestPausedGroupIsNotHandedOver(t *testing.T) {
 		expectCommand(w, group.PauseAction, "NONE", `"pauses"`)
 		w.Failover()
 		operator := &fleetMember{fleet: f, session: w.Session(202)}
-		resp := operator.send(router.HomesRequest("upstream", []string{"g"}, false)).(*kmsg.IncrementalAlterConfigsResponse)
+		resp := operator.send(command.HomesRequest("upstream", []string{"g"}, false)).(*kmsg.IncrementalAlterConfigsResponse)
 		if got := *resp.Resources[0].ErrorMessage; !strings.Contains(got, "paused") {
 			t.Errorf("the handover returned %q", got)
 		}

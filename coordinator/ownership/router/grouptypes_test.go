@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
@@ -112,7 +113,7 @@ func TestStreamsApplicationReturnsToSidecarsThatHaveItsOldOffsets(t *testing.T) 
 		time.Sleep(10 * time.Second)
 		w.Restart(func() {
 			w.Upstream.MustRequest(t, commit("orders", 9))
-			w.Upstream.WithLock(func() { w.Upstream.OtherType.Type = ownership.StreamsGroup })
+			w.Upstream.WithLock(func() { w.Upstream.OtherType.Type = api.StreamsGroup })
 		})
 		w.ExpectEqual(w.SubmitAndWait(coordinatortest.StreamsHeartbeat(), 10*time.Second), "NONE")
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "9")

@@ -117,7 +117,7 @@ func (rt *Router) startLeave(clientID string, leave *kmsg.LeaveGroupRequest, rem
 			}
 			if err == nil {
 				err = rt.leaveUpstream(ctx, clientID, leave, sendBy)
-				if err != nil && !ownership.IsRejection(err) && time.Since(began) < maxLeaveOutage {
+				if err != nil && !api.IsRejection(err) && time.Since(began) < maxLeaveOutage {
 					sendBy = time.Now().Add(leaveSendWindow) // isLeaving keeps the member from rejoining meanwhile
 					lost.Reset(leaveTimeout)
 				}

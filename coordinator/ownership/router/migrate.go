@@ -7,21 +7,15 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/queue"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-// HomeConfig is the name of the group configuration through which operators migrate a group. Its value is "here" or
-// "upstream". Each response, also to a mere validation, reports the group's [Ownership].
-const HomeConfig = "offset-sidecar.home"
-
-// WarningQuery is a further value of HomeConfig, which changes nothing. The response reports
-// [ownership.Machine.ConfigWarning] instead. Older versions reject it.
-const WarningQuery = "warning"
 
 // probeTimeout limits how long the router waits for the upstream cluster to describe a group.
 const probeTimeout = 3 * time.Second
@@ -65,11 +59,11 @@ func (rt *Router) migrate(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 		func() { rt.startMigrations(r, req, err) })
 }
 
-// isWarningQuery reports whether req sets only WarningQuery.
+// isWarningQuery reports whether req sets only command.WarningQuery.
 func isWarningQuery(req *kmsg.IncrementalAlterConfigsRequest) bool {
 	return !slices.ContainsFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
-		return len(r.Configs) != 1 || r.Configs[0].Name != HomeConfig || r.Configs[0].Value == nil ||
-			*r.Configs[0].Value != WarningQuery
+		return len(r.Configs) != 1 || r.Configs[0].Name != command.HomeConfig || r.Configs[0].Value == nil ||
+			*r.Configs[0].Value != command.WarningQuery
 	})
 }
 
@@ -110,14 +104,14 @@ func (rt *Router) startsAdoption(id string, to ownership.Phase) bool {
 func (rt *Router) probe(ctx context.Context, id string, consumerProtocol bool) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	_, err := mirror.DescribeClassic(ctx, rt.upstream, id)
+	_, err := lookup.DescribeClassic(ctx, rt.upstream, id, false)
 	if err == nil && consumerProtocol {
 		if err = rt.mirror.CheckConsumerProtocol(ctx, id); errors.Is(err, kerr.UnsupportedVersion) {
 			return errNoConsumerProtocol
 		}
 	}
 	switch {
-	case err == nil, ownership.IsRejection(err):
+	case err == nil, api.IsRejection(err):
 		return nil
 	case ctx.Err() != nil:
 		return fmt.Errorf("no response within %v", probeTimeout)
@@ -147,7 +141,9 @@ func (rt *Router) startMigrations(r *queue.Request, req *kmsg.IncrementalAlterCo
 			result := kmsg.IncrementalAlterConfigsResponseResource{
 				ResourceType: resource.ResourceType,
 				ResourceName: id,
-				ErrorMessage: new(Ownership{Home: m.Owner(id).Phase.String(), WaitsFor: m.Awaited(now, id)}.String()),
+				ErrorMessage: new(command.Ownership{
+					Home: m.Owner(id).Phase.String(), WaitsFor: m.Awaited(now, id),
+				}.String()),
 			}
 			if err != nil {
 				result.ErrorCode, result.ErrorMessage = kerr.InvalidRequest.Code, new(err.Error())
@@ -175,12 +171,13 @@ func (rt *Router) checkHandover(id string, probeErr error) error {
 // plan returns the phase that one resource of a migration request leads to.
 func plan(now time.Time, m *ownership.Machine,
 	r *kmsg.IncrementalAlterConfigsRequestResource) (ownership.Phase, error) {
-	if len(r.Configs) != 1 || r.Configs[0].Name != HomeConfig || r.Configs[0].Value == nil || r.ResourceName == "" {
-		return 0, fmt.Errorf("a migration request must name a group and set only %s", HomeConfig)
+	if len(r.Configs) != 1 || r.Configs[0].Name != command.HomeConfig || r.Configs[0].Value == nil ||
+		r.ResourceName == "" {
+		return 0, fmt.Errorf("a migration request must name a group and set only %s", command.HomeConfig)
 	}
 	switch to := *r.Configs[0].Value; to {
 	case "here", "upstream":
 		return m.Plan(now, r.ResourceName, to == "here")
 	}
-	return 0, fmt.Errorf(`%s must be "here" or "upstream"`, HomeConfig)
+	return 0, fmt.Errorf(`%s must be "here" or "upstream"`, command.HomeConfig)
 }

@@ -9,11 +9,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -195,7 +195,7 @@ func TestImpossibleMigrationIsReported(t *testing.T) {
 	})
 	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
 		f := &fleet{sidecar: w}
-		w.ExpectEqual(f.requestOwner("elsewhere", false), "INVALID_REQUEST "+router.HomeConfig+` must be "here" or "upstream"`)
+		w.ExpectEqual(f.requestOwner("elsewhere", false), "INVALID_REQUEST "+command.HomeConfig+` must be "here" or "upstream"`)
 		w.ExpectEqual(f.requestOwner("upstream", false), "upstream") // it was never local
 		w.ExpectEqual(f.requestOwner("upstream", false), "upstream")
 	})

@@ -152,7 +152,7 @@ func (rt *Router) exchange(ctx context.Context, term uint64, clientID, id string
 			out.response, out.err = attempt()
 		case err == nil:
 			out.group = &g
-		case !ownership.IsRejection(err):
+		case !api.IsRejection(err):
 			out.err = err
 		}
 	}
@@ -275,11 +275,11 @@ func (rt *Router) recordUpstreamRejection(r *queue.Request, response kmsg.Respon
 
 // recordDenial records why a request could not be relayed, if the sidecar lacks an ACL or a login.
 func (rt *Router) recordDenial(r *queue.Request, err error) {
-	if !ownership.IsDenied(err) || api.TraitsOf(r.Body).Intent == "" {
+	if !api.IsDenied(err) || api.TraitsOf(r.Body).Intent == "" {
 		return
 	}
 	p := group.Problem{Cause: missingACL, Hint: ownership.HintFor(err)}
-	if ownership.NeedsLogin(err) {
+	if api.NeedsLogin(err) {
 		p.Cause = "the sidecar cannot log in to the upstream cluster"
 	}
 	rt.recordRejection(r.Body, &r.Client,

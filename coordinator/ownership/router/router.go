@@ -51,22 +51,13 @@ type Loop interface {
 	Refused(group.Rejection)
 }
 
-// Upstream is the upstream cluster (upstream.Client).
-type Upstream interface {
-	mirror.Upstream
-	// Relay sends a client's request to its group's coordinator, and waits as long as ctx allows. A request that is not
-	// sent by sendBy fails with os.ErrDeadlineExceeded. The zero time means no limit. After NOT_COORDINATOR, the next
-	// request looks up the coordinator again.
-	Relay(ctx context.Context, clientID, group string, req kmsg.Request, sendBy time.Time) (kmsg.Response, error)
-}
-
 // Config configures a Router.
 type Config struct {
 	Loop      Loop
 	Sessions  *queue.Sessions
 	Ownership ownership.Config
 	Mirror    *mirror.Mirror
-	Upstream  Upstream // if nil, all groups are local
+	Upstream  api.Upstream // if nil, all groups are local
 	Logger    *slog.Logger
 	Metrics   *tracing.Metrics
 	// AllowsControl and AddPods are those of coordinator.Config.
@@ -80,7 +71,7 @@ type Router struct {
 	sessions      *queue.Sessions
 	config        ownership.Config
 	mirror        *mirror.Mirror
-	upstream      Upstream
+	upstream      api.Upstream
 	logger        *slog.Logger
 	metrics       *tracing.Metrics
 	allowsControl func() bool

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/router"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -470,7 +470,7 @@ func TestSidecarsOwnGroupCannotBeMigrated(t *testing.T) {
 		move.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
 			ResourceType: 32,
 			ResourceName: own.Group,
-			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: router.HomeConfig, Value: &to}},
+			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: command.HomeConfig, Value: &to}},
 		}}
 		asker := &fleetMember{fleet: &fleet{sidecar: w}, session: w.Session(200)}
 		w.ExpectEqual(errorName(asker.send(move).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode), "INVALID_REQUEST")
