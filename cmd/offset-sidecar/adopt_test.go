@@ -8,7 +8,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/checks"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/migrate"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -23,7 +24,7 @@ func TestAdoptCheckHasNoSideEffects(t *testing.T) {
 	fillTopic(t, upstream, "t")
 	commit(t, upstream, "t", 5, "idle")
 	_, s := run(t, t.TempDir(), kafka.Addrs())
-	check := func(group string) (code int, status ctl.AdoptionStatus) {
+	check := func(group string) (code int, status checks.AdoptionStatus) {
 		t.Helper()
 		code, out, stderr := call(t, nil, "adopt", "--check", group, "--upstream", upstream, "--bootstrap", s.Addr(), "-o", "json")
 		if err := json.Unmarshal([]byte(out), &status); err != nil {
@@ -92,9 +93,9 @@ func TestAdoptHonorsOutputFormat(t *testing.T) {
 	commit(t, s.Addr(), "t", 5, "orders")
 	for _, execute := range []string{"--execute=false", "--execute"} {
 		code, out, stderr := call(t, nil, "adopt", "orders", execute, "--bootstrap", s.Addr(), "-o", "json")
-		var got []ctl.GroupOwner
+		var got []migrate.GroupOwner
 		err := json.Unmarshal([]byte(out), &got)
-		if code != 0 || err != nil || len(got) != 1 || got[0] != (ctl.GroupOwner{Group: "orders", Owner: "here"}) {
+		if code != 0 || err != nil || len(got) != 1 || got[0] != (migrate.GroupOwner{Group: "orders", Owner: "here"}) {
 			t.Errorf("%s: %d %v %s%s", execute, code, err, out, stderr)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/checks"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
@@ -23,7 +23,7 @@ import (
 )
 
 // runDoctor runs 'doctor' against upstream, using free ports.
-func runDoctor(t *testing.T, upstream string, more ...string) (code int, d ctl.Diagnosis, text string) {
+func runDoctor(t *testing.T, upstream string, more ...string) (code int, d checks.Diagnosis, text string) {
 	t.Helper()
 	args := append(ephemeral("run", "--upstream", upstream, "--data-dir", t.TempDir()), more...)
 	args[0] = "doctor"
@@ -119,7 +119,9 @@ func TestDoctorQuotesNamesForTheShell(t *testing.T) {
 	cmdtest.Client(t, kafka.Addrs()[0], kgo.ConsumerGroup("two words"), kgo.ConsumeTopics("t"),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())).PollRecords(t.Context(), 1)
 	_, d, text := runDoctor(t, kafka.Addrs()[0])
-	if !slices.ContainsFunc(d.Findings, func(f ctl.Finding) bool { return strings.Contains(f.Fix, "'offset-sidecar adopt --check 'two words''") }) {
+	if !slices.ContainsFunc(d.Findings, func(f checks.Finding) bool {
+		return strings.Contains(f.Fix, "'offset-sidecar adopt --check 'two words''")
+	}) {
 		t.Error(text)
 	}
 }

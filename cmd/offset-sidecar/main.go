@@ -8,7 +8,11 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/checks"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/groups"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/local"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/migrate"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/daemon"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/manifest"
@@ -49,24 +53,24 @@ func (l *launcher) commands(p *subcommand.Program) []*cli.Command {
 				configPrint, subcommand.Flags("run"))),
 		p.NewCommand("status",
 			"show the status of the local sidecar and its cluster",
-			ctl.Status, subcommand.ViewFlags()),
+			local.Status, subcommand.ViewFlags()),
 		p.NewCommand("members",
 			"list the cluster's sidecars with their roles, replication lag and addresses",
-			ctl.Members, subcommand.ViewFlags()),
-		ctl.Groups(p),
+			local.Members, subcommand.ViewFlags()),
+		groups.Command(p),
 		p.NewCommand("doctor",
 			"check the settings and environment of a sidecar, running or not; exits with 0 if it finds no problem",
-			ctl.Doctor, subcommand.Flags("run"), ctl.DoctorFlags, subcommand.OutputFlag),
+			checks.Doctor, subcommand.Flags("run"), checks.DoctorFlags, subcommand.OutputFlag),
 		p.NewCommand("adopt GROUP…",
 			"migrate groups to the sidecars without stopping their consumers; without --execute, show their owners",
-			ctl.Adopt, ctl.CheckFlag, ctl.ExecuteFlag, ctl.BootstrapFlag, subcommand.OutputFlag,
+			migrate.Adopt, checks.AdoptFlag, subcommand.ExecuteFlag, remote.BootstrapFlag, subcommand.OutputFlag,
 			subcommand.Flags("run", "upstream", "upstream-config", "upstream-offsets", "admin")),
 		p.NewCommand("trace GROUP [TIME]",
 			"trace every request of a group for a limited time, regardless of sampling",
-			ctl.Trace, subcommand.Flags("run", "admin")),
-		ctl.Wait(p), ctl.Handover(p), ctl.Shutdown(p),
+			local.Trace, subcommand.Flags("run", "admin")),
+		local.Wait(p), local.Handover(p), local.Shutdown(p),
 		p.NewCommand("recover", "recover from a lost quorum using one sidecar's data directory",
-			ctl.Recover, subcommand.Flags("run", "data-dir", "cluster"), ctl.ExecuteFlag, subcommand.OutputFlag),
+			local.Recover, subcommand.Flags("run", "data-dir", "cluster"), subcommand.ExecuteFlag, subcommand.OutputFlag),
 		manifest.Command(p),
 		p.NewCommand("completion SHELL",
 			"print a script that makes bash, zsh or fish complete commands and flags",

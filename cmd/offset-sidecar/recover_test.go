@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/cmdtest"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/local"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/devkafka"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 )
@@ -29,7 +29,7 @@ func TestRecoverReportsPossibleLossFirst(t *testing.T) {
 	i.stop(t)
 
 	code, out, stderr := call(t, nil, "recover", "--data-dir", dir, "-o", "json")
-	var found ctl.SurvivorStatus
+	var found local.SurvivorStatus
 	if err := json.Unmarshal([]byte(out), &found); code != 0 || err != nil {
 		t.Fatalf("%d %v %s%s", code, err, out, stderr)
 	}

@@ -24,6 +24,11 @@ type Invocation struct {
 // CommandPath returns the program name followed by the subcommand.
 func (c *Invocation) CommandPath() string { return c.Command.HelpName }
 
+// UsageError returns a usage error that points to the subcommand's help.
+func (c *Invocation) UsageError(message string) error {
+	return exit.UsageError(fmt.Errorf("%s (see '%s --help')", message, c.CommandPath()))
+}
+
 // NewCommand returns a subcommand. use is its name followed by a synopsis of its arguments. Without a synopsis, it
 // accepts no arguments.
 func (p *Program) NewCommand(use, short string, do func(*Invocation) error, flags ...[]cli.Flag) *cli.Command {

@@ -64,3 +64,14 @@ func (e escaper) Write(p []byte) (int, error) {
 	_, err := io.WriteString(e.Writer, phrase.EscapeLines(string(p)))
 	return len(p), err
 }
+
+// ExecuteFlag is --execute, for subcommands that default to a dry run.
+var ExecuteFlag = []cli.Flag{&cli.BoolFlag{Name: "execute", Usage: "apply the change; the default is a dry run"}}
+
+// DryRunNotice returns the last sentence of a dry run. pending means that --execute would change something.
+func DryRunNotice(pending bool) string {
+	if pending {
+		return "Nothing was changed; add --execute to apply."
+	}
+	return "Nothing was changed."
+}

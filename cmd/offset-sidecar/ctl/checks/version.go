@@ -1,0 +1,76 @@
+package checks
+
+import (
+	"context"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Values of brokerInfo.versions besides Kafka versions.
+const (
+	redpanda       = "Redpanda"
+	unknownVersion = "unknown"
+)
+
+// redpandaClusterIDPrefix starts the cluster id that Redpanda reports.
+const redpandaClusterIDPrefix = "redpanda."
+
+// kafkaVersion matches the guesses of kversion that identify a version, or one newer than it knows. Its other guesses,
+// such as "between v0.11.0 and v1.0", only mean that the broker lacks some old request.
+var kafkaVersion = regexp.MustCompile(`^(v\d|at least v([4-9]|\d\d))`)
+
+// brokerInfo is what a cluster's API versions and id reveal.
+type brokerInfo struct {
+	versions         []string // distinct and sorted: "v4.3", redpanda or unknownVersion
+	consumerProtocol bool     // it serves KIP-848
+	topicIDs         bool     // its Metadata responses can carry topic ids (KIP-516)
+}
+
+func (b brokerInfo) version() string { return strings.Join(b.versions, ", ") }
+
+// fetchBrokerInfo requests the API versions of all brokers.
+func fetchBrokerInfo(ctx context.Context, k *remote.Kafka) (info brokerInfo, err error) {
+	cluster, err := k.BrokerMetadata(ctx)
+	if err != nil {
+		return info, k.WrapErr("listing brokers", err)
+	}
+	brokers, err := k.ApiVersions(ctx)
+	if err != nil {
+		return info, k.WrapErr("requesting API versions", err)
+	}
+	versions := map[string]bool{}
+	for _, b := range brokers {
+		if b.Err != nil {
+			continue
+		}
+		switch guess := b.VersionGuess(); {
+		case strings.HasPrefix(cluster.Cluster, redpandaClusterIDPrefix):
+			versions[redpanda] = true
+		case kafkaVersion.MatchString(guess):
+			versions[guess] = true
+		default:
+			versions[unknownVersion] = true
+		}
+		_, info.consumerProtocol = b.KeyMaxVersion(int16(kmsg.ConsumerGroupHeartbeat))
+		metadata, _ := b.KeyMaxVersion(int16(kmsg.Metadata))
+		info.topicIDs = metadata >= 10
+	}
+	info.versions = slices.Sorted(maps.Keys(versions))
+	return info, nil
+}
+
+// productName turns the result of brokerInfo.version into a name for a sentence.
+func productName(version string) string {
+	switch version {
+	case redpanda:
+		return version
+	case unknownVersion, "":
+		return "a Kafka-compatible broker of unknown version"
+	}
+	return "Kafka " + strings.ReplaceAll(version, "v", "")
+}

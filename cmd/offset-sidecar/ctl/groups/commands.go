@@ -1,0 +1,103 @@
+package groups
+
+import (
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/urfave/cli/v2"
+)
+
+// Command returns the 'groups' subcommands. Each needs one address: a sidecar's admin or client port, or a broker.
+func Command(p *subcommand.Program) *cli.Command {
+	patterns := &cli.StringSliceFlag{
+		Name:  "group",
+		Usage: "select groups that match `PATTERN`, where * matches any text and ? one character; may be repeated",
+	}
+	format := &cli.StringFlag{
+		Name: "format",
+		Usage: "output `FORMAT`: csv, which kafka-consumer-groups can read, or json, " +
+			"which includes commit metadata",
+		DefaultText: "json for FILE.json, otherwise csv",
+	}
+	inputFormat := &cli.StringFlag{
+		Name: "format",
+		Usage: "input `FORMAT`: csv (any table of group, topic, partition and offset, as written by " +
+			"Kafka's tools, rpk or a spreadsheet), json, or bytes (csv with names that are not UTF-8)",
+		DefaultText: "detected from the content",
+	}
+	file := &cli.StringFlag{Name: "output", Usage: "write to `FILE`", DefaultText: "stdout"}
+	from := &cli.StringFlag{
+		Name:  "from",
+		Usage: "read offsets from the Kafka cluster or sidecar at `HOST:PORT` instead of FILE",
+	}
+	since := []cli.Flag{&cli.StringFlag{
+		Name:  "since",
+		Usage: "show only commits at or after `TIME`: " + phrase.TimeHelp,
+	}}
+	to := func(usage string) []cli.Flag { return []cli.Flag{&cli.StringFlag{Name: "to", Usage: usage}} }
+	fromConfig := &cli.StringFlag{
+		Name:  "from-config",
+		Usage: "Kafka client properties `FILE` with the TLS and SASL settings for --from",
+	}
+	return subcommand.CommandGroup("groups", "inspect groups, pause them, and reset, export or import their offsets",
+		p.NewCommand("list", "list groups and their states", groupsList, subcommand.ViewFlags(), remote.BootstrapFlag),
+		p.NewCommand("describe GROUP",
+			"show a group's members, partitions, offsets and lag",
+			groupsDescribe, subcommand.ViewFlags(), remote.BootstrapFlag),
+		p.NewCommand("explain GROUP",
+			"diagnose a group: its worst problem, the evidence and the next steps",
+			groupsExplain, subcommand.ViewFlags(), remote.BootstrapFlag, []cli.Flag{&cli.BoolFlag{
+				Name: "verbose", Aliases: []string{"v"}, Usage: "show all problems, the members and recent events",
+			}}),
+		p.NewCommand("history GROUP",
+			"show a group's commit history, newest first",
+			groupsHistory, topicFlag, since, sourceFlag, subcommand.ViewFlags(), remote.BootstrapFlag),
+		peekCommand(p),
+		withPartialSuccessHelp(p.NewCommand("undo GROUP",
+			"restore a group's offsets as of an earlier time (dry run without --execute)",
+			groupsUndo, topicFlag, to("`TIME` to restore: "+phrase.TimeHelp),
+			sourceFlag, addressFlags(), subcommand.ExecuteFlag, liveFlags())),
+		withPartialSuccessHelp(p.NewCommand("seek GROUP",
+			"reset a group's offsets in the given --topic (dry run without --execute)",
+			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest (or start), latest (or end), "+
+				"+N or -N from the current offset, "+
+				"or the first record at or after a time: "+phrase.TimeHelp),
+			addressFlags(), subcommand.ExecuteFlag, liveFlags())),
+		p.NewCommand("pause GROUP",
+			"stop a running group from consuming all or some partitions (dry run without --execute)",
+			groupsPause(group.PauseAction), pauseFlags(), untilFlag),
+		p.NewCommand("resume GROUP",
+			"let a paused group consume again (dry run without --execute)",
+			groupsPause(group.ResumeAction), pauseFlags()),
+		withPartialSuccessHelp(p.NewCommand("clone FROM TO",
+			"copy the offsets of group FROM to group TO, as for a blue/green deployment (dry run without --execute)",
+			groupsClone, addressFlags(), subcommand.ExecuteFlag, waitFlag)),
+		p.NewCommand("delete GROUP",
+			"delete a group and its offsets (dry run without --execute)",
+			groupsDelete, addressFlags(), subcommand.ExecuteFlag, waitFlag),
+		withPartialSuccessHelp(p.NewCommand("export",
+			"export committed offsets to a file or stdout",
+			groupsExport, []cli.Flag{patterns, file, format}, addressFlags())),
+		withPartialSuccessHelp(p.NewCommand("import [FILE|-]",
+			"import offsets from a file, stdin or another Kafka cluster (dry run without --execute)",
+			groupsImport, []cli.Flag{patterns, from, fromConfig, inputFormat},
+			addressFlags(), subcommand.ExecuteFlag, liveFlags())),
+	)
+}
+
+// withPartialSuccessHelp adds a description of partial success to a subcommand's help.
+func withPartialSuccessHelp(cmd *cli.Command) *cli.Command {
+	cmd.Description = "Groups and partitions that fail are skipped and listed with the reason; " +
+		"the rest are processed.\n" +
+		"Exit codes: 0 success, 1 failure, 2 invalid usage, 3 partial success."
+	return cmd
+}
+
+// groupArg returns the subcommand's single GROUP argument.
+func groupArg(c *subcommand.Invocation) (string, error) {
+	if len(c.Args) != 1 {
+		return "", c.UsageError("expected one GROUP argument")
+	}
+	return c.Args[0], nil
+}

@@ -1,0 +1,128 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+)
+
+// The values of --source.
+const (
+	sourceAuto     = "auto"
+	sourceSidecars = "sidecars"
+	sourceKafka    = "kafka"
+)
+
+var sourceFlag = []cli.Flag{&cli.StringFlag{
+	Name: "source", Value: sourceAuto,
+	Usage: "the `HISTORY` to read: sidecars, kafka (its __consumer_offsets), " +
+		"or auto, which takes Kafka's if it has commits that the sidecars lack",
+}}
+
+// historyQuery selects the commits that 'groups undo' or 'groups history' reads.
+type historyQuery struct {
+	group  string
+	target group.Target // --topic
+	source string
+}
+
+func parseHistoryQuery(c *subcommand.Invocation) (q historyQuery, err error) {
+	q.source = c.String("source")
+	if err := settings.OneOf(q.source, sourceAuto, sourceSidecars, sourceKafka); err != nil {
+		return q, exit.UsageError(fmt.Errorf("--source %q: %w", q.source, err))
+	}
+	if q.target.Topic, q.target.Partition, err = parseTopicFlag(c); err == nil {
+		q.group, err = groupArg(c)
+	}
+	return q, err
+}
+
+func (q *historyQuery) selects(p group.Partition) bool { return covers(q.target, p.Topic, p.Index) }
+
+// sidecarHistory returns the sidecars' history, or nil if Kafka's is the only one to read.
+func (k *kafkaClient) sidecarHistory(
+	ctx context.Context, c *subcommand.Invocation, q *historyQuery,
+) (*lag.CommitHistory, error) {
+	s, err := k.identify(ctx, q.group)
+	switch {
+	case err != nil || q.source == sourceKafka:
+		return nil, err
+	case s.kind != plainBroker || k.adminMatches:
+		return decodeHistory(k.view(ctx, c, api.HistoryView, q.group))
+	case q.source == sourceSidecars:
+		return nil, k.needsSidecarError("--source sidecars")
+	}
+	return nil, nil
+}
+
+func decodeHistory(resp remote.Response, err error) (history *lag.CommitHistory, _ error) {
+	if err == nil {
+		err = resp.Decode(&history)
+	}
+	return history, err
+}
+
+// errNotMirrored rules out Kafka's history: a group of the same name there may belong to another application.
+var errNotMirrored = errors.New("the group is not mirrored (--upstream-offsets), so Kafka does not have its history")
+
+// readKafkaHistory calls read with a group's partition of Kafka's own offsets topic. local is the sidecars'
+// history, or nil.
+func (k *kafkaClient) readKafkaHistory(
+	ctx context.Context, c *subcommand.Invocation, q *historyQuery, local *lag.CommitHistory,
+	read func(*offsetslog.Log) error,
+) error {
+	s, err := k.identify(ctx, q.group)
+	if err != nil {
+		return err
+	}
+	private := s.Mode == ownership.Off.String() || s.Mode == ownership.ImportOffsets.String()
+	switch {
+	case s.kind == olderSidecar:
+		return fmt.Errorf("the sidecar at %s runs an older version, which cannot read Kafka's history; "+
+			"upgrade it, or set --bootstrap to a broker", k.Label)
+	case private && (local == nil || !local.Upstream):
+		return errNotMirrored
+	case s.Outage && local != nil:
+		return errors.New("cannot read Kafka's history: the upstream cluster is unreachable; check 'offset-sidecar status'")
+	}
+	client, err := kgo.NewClient(append(k.Raw.Opts(), kgo.ClientID(api.KafkaHistoryClientID))...)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	log, err := offsetslog.Open(ctx, client, q.group)
+	if err == nil {
+		log.Progress = c.Progress("records of " + phrase.Partition(group.OffsetsTopic, log.Partition) + " read")
+		err = read(log)
+	}
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, kerr.TopicAuthorizationFailed):
+		err = errors.New("access is denied; grant Read on that topic to the login in --command-config, " +
+			"or to the sidecar's login if you use none")
+	case errors.Is(err, offsetslog.ErrHidden):
+		err = fmt.Errorf("%w; on such a cluster, only sidecars can keep a history", err)
+	}
+	return k.WrapErr("cannot read Kafka's history in "+group.OffsetsTopic, err)
+}
+
+func (k *kafkaClient) noKafkaHistoryError(ctx context.Context, id string) error {
+	listed, _ := k.ListGroups(ctx)
+	return fmt.Errorf("%s: group %s has no commits in Kafka's history%s",
+		k.Label, phrase.Group(id), phrase.DidYouMean(id, listed.Groups()))
+}

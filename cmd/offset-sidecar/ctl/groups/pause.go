@@ -1,0 +1,345 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/urfave/cli/v2"
+)
+
+// targetsFlag is the value of a repeatable --topic TOPIC[:PARTITION,…].
+type targetsFlag []group.Target
+
+func (f *targetsFlag) String() string { return "" }
+
+// Set adds one occurrence of the flag.
+func (f *targetsFlag) Set(text string) error {
+	topic, numbers, hasPartitions := strings.Cut(text, ":")
+	if topic == "" || strings.ContainsAny(topic, ", *?") {
+		return errors.New("must name a single topic; repeat the flag for more")
+	}
+	if !hasPartitions {
+		*f = append(*f, group.Target{Topic: topic, Partition: group.AllPartitions})
+		return nil
+	}
+	for number := range strings.SplitSeq(numbers, ",") {
+		n, err := strconv.ParseUint(number, 10, 31)
+		if err != nil {
+			return errors.New("must be TOPIC or TOPIC:PARTITION, with commas between partitions")
+		}
+		*f = append(*f, group.Target{Topic: topic, Partition: int32(n)})
+	}
+	return nil
+}
+
+func pauseFlags() []cli.Flag {
+	return slices.Concat(addressFlags(), subcommand.ExecuteFlag, []cli.Flag{
+		&cli.GenericFlag{
+			Name: "topic", Value: &targetsFlag{}, DefaultText: "the whole group",
+			Usage: "limit the command to `TOPIC[:PARTITION,…]`; may be repeated",
+		},
+		&cli.DurationFlag{
+			Name: "wait", Value: defaultControlWait,
+			Usage: "with --execute, wait up to `TIME` for the consumers to follow",
+		},
+	})
+}
+
+var untilFlag = []cli.Flag{&cli.StringFlag{
+	Name: "until", Usage: "resume automatically at `TIME`: " + phrase.FutureTimeHelp, DefaultText: "never",
+}}
+
+// pauseChange is a pause or resume of one group.
+type pauseChange struct {
+	progress
+	kafka   *kafkaClient
+	cmd     group.Command
+	resumed []group.Partition // the partitions that the members should get back
+	before  group.Pauses
+}
+
+// groupsPause returns the implementation of 'groups pause' or 'groups resume'.
+func groupsPause(action group.Action) func(*subcommand.Invocation) error {
+	return func(c *subcommand.Invocation) error {
+		id, err := groupArg(c)
+		if err != nil {
+			return err
+		}
+		p := &pauseChange{progress: progress{c: c, group: id}}
+		p.cmd = group.Command{ID: rand.Text(), Action: action, Targets: *c.Generic("topic").(*targetsFlag)}
+		if len(p.cmd.Targets) == 0 {
+			p.cmd.Targets = []group.Target{{Partition: group.AllPartitions}}
+		}
+		if c.IsSet("until") {
+			if p.cmd.Until, err = phrase.ParseFutureTime(c.String("until"), time.Now()); err != nil {
+				return exit.UsageError(fmt.Errorf("--until: %w", err))
+			}
+		}
+		ctx, kafka, done, err := connectGroups(c)
+		if err != nil {
+			return err
+		}
+		defer done()
+		p.kafka = kafka
+		if pending, err := p.plan(ctx); err != nil {
+			return err
+		} else if !pending || !c.Bool("execute") {
+			phrase.Fprintf(c.Stdout, "%s\n", subcommand.DryRunNotice(pending))
+			return nil
+		}
+		return p.run(ctx)
+	}
+}
+
+// plan validates the command and prints its effect. It reports whether there is one.
+func (p *pauseChange) plan(ctx context.Context) (bool, error) {
+	action, out := string(p.cmd.Action), p.c.Stdout
+	if err := p.kafka.checkControl(ctx, p.group, "'groups "+action+"'"); err != nil {
+		return false, err
+	}
+	d, err := p.kafka.validate(ctx, p.group, &p.cmd)
+	if errors.Is(err, kerr.GroupIDNotFound) {
+		if known, _ := p.kafka.ListGroups(ctx); known[p.group].Group == "" {
+			err = fmt.Errorf("%w%s", err, phrase.DidYouMean(p.group, known.Groups()))
+		}
+	}
+	if err != nil {
+		return false, fmt.Errorf("cannot %s group %s: %w", action, phrase.Group(p.group), err)
+	}
+	if err := p.checkTargets(ctx, d); err != nil {
+		return false, err
+	}
+	if p.before = d.Control.Pauses; p.cmd.Action == group.ResumeAction {
+		return p.planResume(ctx, d)
+	}
+	phrase.Fprintf(out, "Pausing %s %s.\n", p.describe(p.cmd.Targets), p.until())
+	var affected []group.MemberName
+	for _, m := range d.Members {
+		if slices.ContainsFunc(m.Partitions, func(t group.TopicPartitions) bool {
+			return slices.ContainsFunc(t.Partitions, func(index int32) bool { return p.covers(t.Topic, index) })
+		}) {
+			affected = append(affected, m.MemberName)
+		}
+	}
+	if d.Protocol == quirks.StreamsAssignor {
+		phrase.Fprintf(p.c.Stderr, "warning: %s is a Kafka Streams group: its members stop at their next heartbeat, "+
+			"are kept out until it is resumed, and then repeat the work that they had not committed\n",
+			phrase.Group(p.group))
+	} else if len(affected) > 0 {
+		phrase.Fprintf(out, "This affects %d of %s: %s.\n",
+			len(affected), phrase.Quantity(len(d.Members), "member"), memberNames(affected))
+	}
+	return true, nil
+}
+
+// checkTargets returns an error if a topic or partition does not exist, unless it was deleted while paused.
+func (p *pauseChange) checkTargets(ctx context.Context, d *group.Description) error {
+	for _, t := range p.cmd.Targets {
+		isRule := func(r group.Pause) bool { return r.Topic == t.Topic && covers(t, r.Topic, r.Partition) }
+		if t.Topic == "" || p.cmd.Action == group.ResumeAction && slices.ContainsFunc(d.Control.Pauses, isRule) {
+			continue
+		}
+		topics, err := p.kafka.DescribeTopics(ctx, []string{t.Topic})
+		if err == nil {
+			err = p.kafka.checkTarget(ctx, t, topics[t.Topic])
+		}
+		if err != nil {
+			return err
+		}
+		if p.cmd.Action == group.PauseAction && len(d.Members) > 0 && !hasSubscriber(d, t.Topic) {
+			p.update(t.Topic, "warning: no member subscribes to topic "+t.Topic)
+		}
+	}
+	return nil
+}
+
+// planResume drops the targets that are not paused, and finds the partitions for which to wait.
+func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (bool, error) {
+	pauses := d.Control.Pauses
+	p.cmd.Targets = slices.DeleteFunc(p.cmd.Targets, func(t group.Target) bool {
+		within := func(r group.Pause) bool { return !r.Resumed && covers(t, r.Topic, r.Partition) }
+		paused := pauses.Has(group.Partition{Topic: t.Topic, Index: t.Partition}) || slices.ContainsFunc(pauses, within)
+		if !paused {
+			phrase.Fprintf(p.c.Stdout, "Not paused: %s.\n", p.describe([]group.Target{t}))
+		}
+		return !paused
+	})
+	if len(p.cmd.Targets) == 0 {
+		return false, nil
+	}
+	phrase.Fprintf(p.c.Stdout, "Resuming %s.\n", p.describe(p.cmd.Targets))
+	var subscribed []string
+	for _, m := range d.Members {
+		subscribed = append(subscribed, m.Topics...)
+	}
+	topics, err := p.kafka.DescribeTopics(ctx, slices.Compact(slices.Sorted(slices.Values(subscribed))))
+	for name, topic := range topics {
+		for index := range topic.Partitions {
+			if at := (group.Partition{Topic: name, Index: index}); pauses.Has(at) && p.covers(name, index) {
+				p.resumed = append(p.resumed, at)
+			}
+		}
+	}
+	return true, err
+}
+
+// run executes the command and waits until the members have followed.
+func (p *pauseChange) run(ctx context.Context) error {
+	action, name, deadline := p.cmd.Action, phrase.Group(p.group), time.Now().Add(controlWait(p.c))
+	d, err := p.kafka.execute(ctx, deadline, p.group, &p.cmd)
+	if err != nil {
+		return fmt.Errorf("cannot %s group %s: %w", action, name, err)
+	}
+	defer p.printUndo()
+	d = p.awaitCopy(ctx, d)
+	for {
+		switch {
+		case p.isReplaced(d):
+			return fmt.Errorf("group %s: --until or a newer command has ended the %s before the members followed it",
+				name, action)
+		case p.hasTakenEffect(d):
+			p.printResult(d)
+			return nil
+		case time.Now().After(deadline):
+			why := "the rebalance has not finished"
+			if waiting := blockers(d); len(waiting) > 0 {
+				why = "the group still waits for " + memberNames(waiting) + "; restart any that is blocked"
+			}
+			return fmt.Errorf("group %s: the %s is stored and stays in force, but after --wait %v %s "+
+				"(see 'offset-sidecar groups explain %s')",
+				name, action, controlWait(p.c), why, phrase.GroupArgs(p.group))
+		}
+		if p.members(d); !nextPoll(ctx) {
+			return fmt.Errorf("interrupted, which does not cancel the %s", action)
+		}
+		next, err := p.poll(ctx, p.kafka)
+		if err != nil {
+			return err
+		}
+		d = cmp.Or(next, d)
+	}
+}
+
+// awaitCopy waits until the upstream cluster has the group's pauses, or prints a warning. It returns the latest state.
+func (p *pauseChange) awaitCopy(ctx context.Context, d *group.Description) *group.Description {
+	ctx, cancel := context.WithTimeout(ctx, min(copyWait, controlWait(p.c)))
+	defer cancel()
+	for d.PauseCopy != nil && d.PauseCopy.Pending && nextPoll(ctx) {
+		next, _ := p.poll(ctx, p.kafka) // the caller's next poll reports a lasting error
+		d = cmp.Or(next, d)
+	}
+	problem := cmp.Or(d.PauseCopy, &group.PauseCopy{Problem: "the active sidecar runs an older version"}).Problem
+	if problem != "" {
+		phrase.Fprintf(p.c.Stderr, "warning: the %s is stored only in the sidecars, and is lost if they all lose "+
+			"their disks: %s\n", p.cmd.Action, problem)
+	}
+	return d
+}
+
+// isReplaced reports whether a target is no longer in the state that the command has put it in.
+func (p *pauseChange) isReplaced(d *group.Description) bool {
+	return slices.ContainsFunc(p.resumed, d.Control.Pauses.Has) ||
+		slices.ContainsFunc(p.cmd.Targets, func(t group.Target) bool {
+			return d.Control.Pauses.Has(group.Partition{Topic: t.Topic, Index: t.Partition}) !=
+				(p.cmd.Action == group.PauseAction)
+		})
+}
+
+func (p *pauseChange) hasTakenEffect(d *group.Description) bool {
+	if p.cmd.Action == group.PauseAction {
+		return !d.Control.Reassign && len(d.Control.Holding) == 0
+	}
+	return !d.Control.Reassign && !slices.ContainsFunc(p.resumed, func(at group.Partition) bool {
+		return hasSubscriber(d, at.Topic) && ownerOf(d, at) == nil
+	})
+}
+
+func (p *pauseChange) printResult(d *group.Description) {
+	switch what := p.describe(p.cmd.Targets); {
+	case p.cmd.Action == group.PauseAction:
+		phrase.Fprintf(p.c.Stdout, "Paused %s. Its lag will grow, which can trigger an autoscaler.\n", what)
+	case len(d.Members) == 0:
+		phrase.Fprintf(p.c.Stdout, "Resumed %s. The group has no members at present.\n", what)
+	case len(p.resumed) == 0:
+		phrase.Fprintf(p.c.Stdout, "Resumed %s.\n", what)
+	default:
+		phrase.Fprintf(p.c.Stdout, "Resumed %s. The members have their partitions again.\n", what)
+	}
+}
+
+// printUndo prints the commands that bring back the earlier pauses.
+func (p *pauseChange) printUndo() {
+	var commands []string
+	add := func(action group.Action, flags string) {
+		commands = append(commands,
+			fmt.Sprintf("offset-sidecar groups %s%s%s %s",
+				action, flags, remote.ExecuteFlags(p.c), phrase.GroupArgs(p.group)))
+	}
+	if p.cmd.Action == group.PauseAction {
+		add(group.ResumeAction, topicArgs(p.cmd.Targets...))
+	}
+	overlaps := func(r group.Pause) bool {
+		return p.covers(r.Topic, r.Partition) || slices.ContainsFunc(p.cmd.Targets, func(t group.Target) bool {
+			return covers(group.Target{Topic: r.Topic, Partition: r.Partition}, t.Topic, t.Partition)
+		})
+	}
+	if first := slices.IndexFunc(p.before, overlaps); first >= 0 {
+		for _, r := range p.before[first:] { // later rules override earlier ones
+			switch flags := topicArgs(group.Target{Topic: r.Topic, Partition: r.Partition}); {
+			case r.Resumed:
+				add(group.ResumeAction, flags)
+			case r.Until.IsZero():
+				add(group.PauseAction, flags)
+			default:
+				add(group.PauseAction, flags+" --until "+r.Until.Format(time.RFC3339))
+			}
+		}
+	}
+	phrase.Fprintf(p.c.Stdout, "To undo: %s\n", strings.Join(commands, " && "))
+}
+
+func (p *pauseChange) until() string {
+	if p.cmd.Until.IsZero() {
+		return "until 'offset-sidecar groups resume'"
+	}
+	return fmt.Sprintf("until %s (in %v)", p.cmd.Until.Format(time.RFC3339), time.Until(p.cmd.Until).Round(time.Second))
+}
+
+// describe names targets for a message.
+func (p *pauseChange) describe(targets []group.Target) string {
+	var names []string
+	for _, t := range targets {
+		switch {
+		case t.Topic == "":
+			return "group " + phrase.Group(p.group)
+		case t.Partition == group.AllPartitions:
+			names = append(names, "topic "+t.Topic)
+		default:
+			names = append(names, phrase.Partition(t.Topic, t.Partition))
+		}
+	}
+	return phrase.ShortList(names, " and ") + " in group " + phrase.Group(p.group)
+}
+
+// covers reports whether one of the command's targets includes a partition.
+func (p *pauseChange) covers(topic string, partition int32) bool {
+	return slices.ContainsFunc(p.cmd.Targets, func(t group.Target) bool { return covers(t, topic, partition) })
+}
+
+func covers(t group.Target, topic string, partition int32) bool {
+	return t.Topic == "" || t.Topic == topic && (t.Partition == group.AllPartitions || t.Partition == partition)
+}

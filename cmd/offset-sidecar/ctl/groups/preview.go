@@ -1,0 +1,72 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/peek"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// Limits of the records in a plan.
+const (
+	previewPartitions = 5
+	previewRecords    = 3 // per partition
+	previewTimeout    = time.Second
+)
+
+// previewSkipped prints the first records that the changes of 'groups seek' or 'groups undo' skip, if it can read them.
+// It does so only in a dry run, which keeps record contents out of the logs of scripts.
+func (k *kafkaClient) previewSkipped(ctx context.Context, c *subcommand.Invocation, changes []change) {
+	if !c.IsSet("to") || c.Bool("execute") {
+		return
+	}
+	forward := slices.DeleteFunc(slices.Clone(changes), func(c change) bool {
+		return c.oldOffset < 0 || c.Offset <= c.oldOffset
+	})
+	var shown []*peekedPartition
+	for _, f := range forward[:min(len(forward), previewPartitions)] {
+		page := peek.Page{Topic: f.Topic, Partition: f.Partition}
+		shown = append(shown, &peekedPartition{Page: page, wanted: f.oldOffset})
+	}
+	ctx, cancel := context.WithTimeout(ctx, previewTimeout)
+	defer cancel()
+	k.readPartitions(ctx, shown, previewRecords, false)
+	for i, p := range shown {
+		name, to := phrase.Partition(p.Topic, p.Partition), forward[i].Offset
+		switch records := slices.DeleteFunc(p.Records, func(r peek.Record) bool { return r.Offset >= to }); {
+		case len(records) > 0:
+			phrase.Fprintf(c.Stdout, "Records to skip in %s:\n", name)
+			_ = peek.WriteTable(c.Stdout, records)
+		case p.Error != "":
+			phrase.Fprintf(c.Stdout, "Cannot show the records to skip in %s: %s\n", name, p.Error)
+		default:
+			phrase.Fprintf(c.Stdout, "No records to skip in %s, only transaction markers or deleted offsets.\n", name)
+		}
+		if more := to - p.Next; more > 0 {
+			phrase.Fprintf(c.Stdout, "Up to %d more: %s\n",
+				more, peekHint(c, forward[i].Group, p.topicFlag(), p.Next, min(more, maxHintCount)))
+		}
+		fmt.Fprintln(c.Stdout)
+	}
+	if len(forward) == 1 && forward[0].Offset > forward[0].oldOffset+1 {
+		k.previewLast(ctx, c, forward[0])
+	}
+	if more := len(forward) - len(shown); more > 0 {
+		phrase.Fprintf(c.Stdout, "This also skips records in %s.\n\n", phrase.Quantity(more, "other partition"))
+	}
+}
+
+// previewLast prints the last of several records that a change skips. An operator who skips a bad record expects it there.
+func (k *kafkaClient) previewLast(ctx context.Context, c *subcommand.Invocation, f change) {
+	page, _ := peek.Read(ctx, k.Raw, peek.Query{Topic: f.Topic, Partition: f.Partition, Offset: f.Offset - 1, Count: 1})
+	if len(page.Records) == 1 && page.Records[0].Offset < f.Offset {
+		fmt.Fprintln(c.Stdout, "The last record to skip:")
+		_ = peek.WriteTable(c.Stdout, page.Records)
+		fmt.Fprint(c.Stdout, "A consumer that fails on it has processed the earlier ones only if it handles "+
+			"one record at a time.\n\n")
+	}
+}

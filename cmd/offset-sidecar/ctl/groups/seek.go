@@ -1,0 +1,273 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// millisecondLayout formats a time for 'groups undo' as precisely as the history stores it.
+const millisecondLayout = "2006-01-02T15:04:05.000Z07:00"
+
+// undoPoint returns a time for 'groups undo' that includes every earlier commit and no later change. The history has
+// millisecond precision and undo includes the given millisecond, so undoPoint waits for the next one.
+func undoPoint() time.Time {
+	at := time.Now().Truncate(time.Millisecond)
+	time.Sleep(time.Millisecond)
+	return at
+}
+
+// groupsClone implements 'groups clone'.
+func groupsClone(c *subcommand.Invocation) error {
+	if len(c.Args) != 2 || c.Args[0] == c.Args[1] {
+		return c.UsageError("expected two different groups, FROM and TO")
+	}
+	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) (wanted []position, err error) {
+		if _, err := kafka.findGroup(ctx, c.Args[0]); err != nil {
+			return nil, err
+		}
+		committed, err := kafka.CommittedOffsets(ctx, c.Args[0])
+		if err != nil {
+			return nil, err
+		}
+		for _, o := range committed.Sorted() {
+			wanted = append(wanted, position{
+				Group: c.Args[1], Topic: o.Topic, Partition: o.Partition, Offset: o.At, Metadata: o.Metadata,
+			})
+		}
+		if len(wanted) == 0 {
+			return nil, fmt.Errorf("group %s has no committed offsets", phrase.Group(c.Args[0]))
+		}
+		return wanted, nil
+	}
+	return resetGroup(c, c.Args[1], fromGroup, positions)
+}
+
+// groupsSeek implements 'groups seek'.
+func groupsSeek(c *subcommand.Invocation) error {
+	topic, partition, err := parseTopicFlag(c)
+	if err = cmp.Or(err, checkLiveFlags(c)); err != nil {
+		return err
+	}
+	if len(c.Args) != 1 || topic == "" || c.String("to") == "" {
+		return c.UsageError("expected one GROUP argument, --topic and --to")
+	}
+	target, err := parseTarget(c.String("to"), time.Now())
+	if err != nil {
+		return exit.UsageError(fmt.Errorf("--to: %w", err))
+	}
+	if text := c.String("to"); target.listOffsets == nil && !target.relative && phrase.IsUnixTime(text) {
+		phrase.Fprintf(c.Stderr, "treating %s as an offset; for a Unix timestamp, use @%s\n", text, text)
+	}
+	if !target.timestamp.IsZero() {
+		phrase.Fprintf(c.Stdout, "Seeking group %s to the first records at or after %s:\n\n",
+			phrase.Group(c.Args[0]), target.timestamp.Format(time.RFC3339))
+	}
+	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) (wanted []position, err error) {
+		topics, err := kafka.DescribeTopics(ctx, []string{topic})
+		if err != nil {
+			return nil, err
+		}
+		committed := kadm.OffsetResponses{}
+		if target.relative {
+			if _, err := kafka.findGroup(ctx, c.Args[0]); err != nil {
+				return nil, err
+			}
+			if committed, err = kafka.CommittedOffsets(ctx, c.Args[0]); err != nil {
+				return nil, err
+			}
+		}
+		if topic := topics[topic]; topic.Err != nil && !errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
+			return nil, kafka.WrapErr("describing topic "+c.String("topic"), topic.Err)
+		}
+		find := func(string, int32) (int64, error) { return target.offset, nil }
+		if target.listOffsets != nil {
+			if find, err = kafka.offsetLookup(ctx, target.listOffsets, topic); err != nil {
+				return nil, err
+			}
+		}
+		for _, at := range topics[topic].Partitions.Sorted() {
+			if partition >= 0 && at.Partition != partition {
+				continue
+			}
+			w := position{Group: c.Args[0], Topic: topic, Partition: at.Partition}
+			now, exists := committed.Lookup(topic, at.Partition)
+			if w.Offset, err = find(topic, at.Partition); err == nil && target.relative && !exists {
+				err = errors.New("no committed offset to shift")
+			}
+			if err != nil {
+				skips.addPartition(w, "%v", err)
+				continue
+			}
+			if target.relative {
+				w.Offset += now.At
+			}
+			wanted = append(wanted, w)
+		}
+		if len(wanted) == 0 && len(*skips) == 0 {
+			return nil, kafka.notFoundError(ctx, topic, partition, topics[topic])
+		}
+		if target.relative && target.offset > 0 && len(wanted) > 1 {
+			phrase.Fprintf(c.Stderr, "warning: --to %s skips records in each of %d partitions; "+
+				"to skip one bad record, use --topic %s:PARTITION\n", c.String("to"), len(wanted), topic)
+		}
+		return wanted, nil
+	}
+	return resetGroup(c, c.Args[0], fromTarget, positions)
+}
+
+// notFoundError returns the error for a --topic whose topic or partition does not exist.
+func (k *kafkaClient) notFoundError(ctx context.Context, topic string, partition int32, found kadm.TopicDetail) error {
+	if partition >= 0 && found.Err == nil {
+		return fmt.Errorf("partition %s does not exist at %s: the topic has %s",
+			phrase.Partition(topic, partition), k.Label, phrase.Quantity(len(found.Partitions), "partition"))
+	}
+	hint := partitionHint(topic)
+	if hint != "" {
+		hint = "; " + hint
+	}
+	return fmt.Errorf("topic %s does not exist at %s%s",
+		phrase.Escape(topic), k.Label, cmp.Or(hint, k.suggestTopic(ctx, topic)))
+}
+
+// suggestTopic returns a "did you mean" hint for a mistyped topic, or "" if no name is similar.
+func (k *kafkaClient) suggestTopic(ctx context.Context, typed string) string {
+	topics, _ := k.ListTopics(ctx)
+	return phrase.DidYouMean(typed, topics.Names())
+}
+
+// seekTarget is the value of --to: an absolute offset, a relative one, or one that list looks up.
+type seekTarget struct {
+	offset      int64
+	relative    bool
+	timestamp   time.Time // zero unless seeking by timestamp
+	listOffsets offsetLister
+}
+
+func parseTarget(text string, now time.Time) (t seekTarget, err error) {
+	switch text {
+	case "earliest":
+		return seekTarget{listOffsets: (*kadm.Client).ListStartOffsets}, nil
+	case "latest":
+		return seekTarget{listOffsets: (*kadm.Client).ListEndOffsets}, nil
+	}
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
+		return seekTarget{offset: n, relative: text[0] == '+' || text[0] == '-'}, nil
+	}
+	at, err := phrase.ParseTime(text, now)
+	if err != nil {
+		return t, fmt.Errorf("%w; also accepted: earliest, latest, an offset, +N or -N", err)
+	}
+	list := func(k *kadm.Client, ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
+		return k.ListOffsetsAfterMilli(ctx, at.UnixMilli(), topics...)
+	}
+	return seekTarget{timestamp: at, listOffsets: list}, nil
+}
+
+// resetGroup commits the positions that find returns. It calls find only after waiting for the group to become empty,
+// because members can still commit until then.
+func resetGroup(
+	c *subcommand.Invocation, group string, from origin,
+	find func(context.Context, *kafkaClient, *skipped) ([]position, error),
+) error {
+	ctx, kafka, done, err := connectGroups(c)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if err := waitUntilEmpty(ctx, c, kafka, group); err != nil {
+		return err
+	}
+	var skips skipped
+	wanted, err := find(ctx, kafka, &skips)
+	if err != nil {
+		return err
+	}
+	return applyPositions(ctx, c, kafka, wanted, from, &skips)
+}
+
+// findGroup returns the listing of the named group, or an error if it does not exist.
+func (k *kafkaClient) findGroup(ctx context.Context, name string) (kadm.ListedGroup, error) {
+	all, complete, err := k.Groups(ctx, nil)
+	if err != nil {
+		return kadm.ListedGroup{}, err
+	}
+	found, exists := all[name]
+	if found.Group = name; !exists && complete {
+		return found, fmt.Errorf("%s has no group %s%s A sidecar lists only groups that have been used through the "+
+			"sidecars; for other groups, set --bootstrap to the upstream cluster",
+			k.Label, phrase.Group(name), cmp.Or(phrase.DidYouMean(name, all.Groups()), "."))
+	}
+	return found, nil
+}
+
+// groupsDelete implements 'groups delete'.
+func groupsDelete(c *subcommand.Invocation) error {
+	name, err := groupArg(c)
+	if err != nil {
+		return err
+	}
+	ctx, kafka, done, err := connectGroups(c)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if err := waitUntilEmpty(ctx, c, kafka, name); err != nil {
+		return err
+	}
+	known, err := kafka.findGroup(ctx, name)
+	if err != nil {
+		return err
+	}
+	members, err := kafka.Members(ctx, known)
+	if err != nil {
+		return err
+	}
+	if len(members) > 0 {
+		return fmt.Errorf("cannot delete %s: %w", phrase.Group(name), kafka.inUseError(ctx, c, name, members, ""))
+	}
+	committed, err := kafka.CommittedOffsets(ctx, name)
+	if err != nil {
+		return err
+	}
+	var changes []change
+	for _, o := range committed.Sorted() {
+		deleted := position{Group: name, Topic: o.Topic, Partition: o.Partition, Offset: -1}
+		changes = append(changes, change{position: deleted, oldOffset: o.At})
+	}
+	writeChanges(c.Stdout, changes)
+	if !c.Bool("execute") {
+		phrase.Fprintf(c.Stdout, "Group %s and its %s would be deleted. %s\n",
+			phrase.Group(name), phrase.Quantity(len(changes), "offset"), subcommand.DryRunNotice(true))
+		return nil
+	}
+	before := undoPoint()
+	if _, err := kafka.DeleteGroup(ctx, name); err != nil {
+		return kafka.WrapErr("deleting group "+phrase.Group(name), err)
+	}
+	listed, _, err := kafka.Groups(ctx, nil)
+	if err != nil {
+		return err
+	}
+	if _, exists := listed[name]; exists {
+		return fmt.Errorf("group %s was deleted, but a client has recreated it", phrase.Group(name))
+	}
+	phrase.Fprintf(c.Stdout, "Deleted group %s.\n", phrase.Group(name))
+	if len(changes) > 0 && kafka.undoRestores(ctx, c, changes, before) {
+		phrase.Fprintf(c.Stdout, "To undo, run '%s' within a day.\n"+
+			"Once the history is thinned or compacted, only the table above has the exact values.\n",
+			undoCommand(c, queryOf(changes), before))
+	} else if len(changes) > 0 {
+		phrase.Fprintf(c.Stdout, "To undo: %s\n", restoreCommand(c, changes))
+	}
+	return nil
+}

@@ -1,0 +1,157 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
+)
+
+const (
+	// copyDelay is how far apart the times of a commit and of Kafka's copy of it may be, including clock skew.
+	copyDelay = time.Second
+	// refineTimeout limits the search for later commits in Kafka's history, if the sidecars have a complete plan.
+	refineTimeout = 5 * time.Second
+)
+
+// undoPlan is a group's offsets at some time, from one history. A mix of two could miss a rewind.
+type undoPlan struct {
+	offsetslog.Snapshot
+	then      time.Time
+	local     *lag.CommitHistory // the source, or nil if that is Kafka's history
+	partition int32              // of Kafka's offsets topic
+	kafkaErr  error              // why Kafka's history could not be read, if the sidecars' is the source
+}
+
+// planUndo takes the sidecars' history, unless Kafka's has commits that they lack.
+func (k *kafkaClient) planUndo(
+	ctx context.Context, c *subcommand.Invocation, q *historyQuery, then time.Time,
+) (*undoPlan, error) {
+	history, localErr := k.sidecarHistory(ctx, c, q)
+	if localErr != nil && (q.source == sourceSidecars || !errors.As(localErr, new(remote.NoGroupError))) {
+		return nil, localErr
+	}
+	if history == nil {
+		plan, err := k.planFromKafka(ctx, c, q, then, nil)
+		if err != nil || localErr != nil && len(plan.Commits)+len(plan.Missing) == 0 {
+			return nil, errors.Join(localErr, err)
+		}
+		return plan, nil
+	}
+	local := planFromSidecars(history, q, then)
+	_, oldest := local.ages()
+	refinable := oldest > copyDelay && k.server.kind == currentSidecar // only that says whether the group is mirrored
+	if q.source == sourceSidecars || local.isComplete() && !refinable {
+		return local, nil
+	}
+	if local.isComplete() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, refineTimeout)
+		defer cancel()
+	}
+	kafka, err := k.planFromKafka(ctx, c, q, then, history)
+	if local.kafkaErr = err; err == nil && kafka.improvesOn(local) {
+		return kafka, nil
+	}
+	return local, nil
+}
+
+func planFromSidecars(history *lag.CommitHistory, q *historyQuery, then time.Time) *undoPlan {
+	p := &undoPlan{then: then, local: history}
+	p.Commits, p.Missing = map[group.Partition]group.Commit{}, map[group.Partition]time.Time{}
+	history.Filter(q.target.Topic, q.target.Partition, time.Time{})
+	known, _ := history.AsOf(then)
+	for _, c := range known {
+		p.Commits[c.TopicPartition()] = c
+	}
+	for _, c := range history.Commits { // newest first
+		if _, found := p.Commits[c.TopicPartition()]; !found {
+			p.Missing[c.TopicPartition()] = c.At
+		}
+	}
+	return p
+}
+
+func (k *kafkaClient) planFromKafka(
+	ctx context.Context, c *subcommand.Invocation, q *historyQuery, then time.Time, local *lag.CommitHistory,
+) (plan *undoPlan, err error) {
+	err = k.readKafkaHistory(ctx, c, q, local, func(log *offsetslog.Log) error {
+		committed, err := k.CommittedOffsets(ctx, q.group)
+		if err != nil {
+			return err
+		}
+		var current []group.Partition
+		for _, o := range committed.Sorted() {
+			current = append(current, group.Partition{Topic: o.Topic, Index: o.Partition})
+		}
+		snapshot, err := log.AsOf(ctx, then, current, func(p group.Partition) bool {
+			// Through a sidecar, that name means the sidecars' own log, whose offsets are never mirrored.
+			return q.selects(p) && (p.Topic != group.OffsetsTopic || k.server.kind == plainBroker)
+		})
+		if err == nil {
+			plan = &undoPlan{Snapshot: *snapshot, then: then, partition: log.Partition}
+		}
+		return err
+	})
+	return plan, err
+}
+
+// isComplete reports whether the sidecars' history covers the time in every partition.
+func (p *undoPlan) isComplete() bool {
+	return len(p.Commits) > 0 && len(p.Missing) == 0 && !p.local.Upstream
+}
+
+// hasEnded reports whether Kafka keeps the group's offsets, and the sidecars have seen no commit since the time.
+func (p *undoPlan) hasEnded() bool {
+	return p.local.Upstream && !slices.ContainsFunc(p.local.Commits, func(c group.Commit) bool { return c.At.After(p.then) })
+}
+
+// improvesOn reports whether Kafka's plan has a commit that the sidecars lack, and lacks no partition or rewind of theirs.
+func (p *undoPlan) improvesOn(sidecars *undoPlan) bool {
+	if sidecars.hasEnded() || len(sidecars.Commits) == 0 && p.Compacted {
+		return true
+	}
+	copied := map[group.Partition]bool{}
+	for _, c := range sidecars.local.Commits {
+		if own := p.Commits[c.TopicPartition()]; own.Offset == c.Offset && own.At.Sub(c.At).Abs() <= copyDelay {
+			copied[c.TopicPartition()] = true
+		}
+	}
+	improves := sidecars.local.Upstream
+	for at, own := range p.Commits {
+		_, known := sidecars.Commits[at]
+		improves = improves || !known && own.Offset >= 0
+	}
+	for at, theirs := range sidecars.Commits {
+		own, found := p.Commits[at]
+		if !found && theirs.Offset < 0 { // Kafka drops tombstones
+			continue
+		}
+		if lacksRewind := own.Offset > theirs.Offset && !own.At.After(theirs.At); !found || lacksRewind {
+			return false
+		}
+		isLater := own.Offset != theirs.Offset && own.At.Sub(theirs.At) > copyDelay
+		improves = improves || isLater && !copied[at]
+	}
+	return improves
+}
+
+// ages returns how much older than the time the plan's newest and oldest offsets are.
+func (p *undoPlan) ages() (newest, oldest time.Duration) {
+	var all []time.Duration
+	for _, c := range p.Commits {
+		if c.Offset >= 0 {
+			all = append(all, p.then.Sub(c.At))
+		}
+	}
+	if len(all) == 0 {
+		return 0, 0
+	}
+	return slices.Min(all), slices.Max(all)
+}

@@ -1,0 +1,180 @@
+package groups
+
+import (
+	"context"
+	"encoding/csv"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"strconv"
+
+	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// noViewError means that --bootstrap does not serve a view, at least to this login.
+type noViewError struct{ error }
+
+// adminView fetches a view from --admin.
+func adminView(c *subcommand.Invocation, view api.View, id string) (remote.Response, error) {
+	query := "/?format=json&group=" + url.QueryEscape(id)
+	return remote.Get(c, map[api.View]string{
+		api.ListView: "/groups?format=json", api.GroupView: "/groups" + query, api.HistoryView: "/history" + query,
+	}[view])
+}
+
+// view fetches a view from the cluster that k is connected to.
+func (k *kafkaClient) view(
+	ctx context.Context, c *subcommand.Invocation, view api.View, id string,
+) (remote.Response, error) {
+	switch s, err := k.identify(ctx, id); {
+	case err != nil:
+		return remote.Response{}, err
+	case k.adminMatches:
+		return adminView(c, view, id)
+	case s.kind == plainBroker:
+		return remote.Response{}, noViewError{k.needsSidecarError("'groups " + c.Command.Name + "'")}
+	case s.kind == olderSidecar:
+		if err := k.findAdmin(ctx, c); err != nil {
+			return remote.Response{}, noViewError{err}
+		}
+		return adminView(c, view, id)
+	}
+	switch result, err := k.requestView(ctx, view, id); {
+	case err != nil:
+		return remote.Response{}, k.WrapErr("requesting a report", err)
+	case result.NoGroup:
+		return remote.Response{}, remote.NoGroupError(k.Label + ": " + phrase.Escape(result.Error))
+	case result.Denied:
+		return remote.Response{}, noViewError{fmt.Errorf("%s: %s", k.Label, phrase.Escape(result.Error))}
+	case result.Error != "":
+		return remote.Response{}, fmt.Errorf("%s: %s", k.Label, phrase.Escape(result.Error))
+	default:
+		return remote.ResponseOf(k.Label, result.Body)
+	}
+}
+
+// optionalReport returns the sidecars' report on a group, or an empty one.
+func (k *kafkaClient) optionalReport(ctx context.Context, c *subcommand.Invocation, id string) *report.Report {
+	r := &report.Report{}
+	if resp, err := k.view(ctx, c, api.GroupView, id); err == nil {
+		_ = resp.Decode(r)
+	}
+	return r
+}
+
+// requestView asks the first seed that responds.
+func (k *kafkaClient) requestView(ctx context.Context, view api.View, id string) (result *api.ViewResult, err error) {
+	ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
+	defer cancel()
+	for _, seed := range k.Raw.SeedBrokers() {
+		var resp *kmsg.IncrementalAlterConfigsResponse
+		if resp, err = api.ViewRequest(view, id).RequestWith(ctx, seed); err != nil {
+			continue
+		}
+		for _, r := range resp.Resources {
+			if r.ErrorCode == 0 && r.ErrorMessage != nil && json.Unmarshal([]byte(*r.ErrorMessage), &result) == nil {
+				return result, nil
+			}
+		}
+		return nil, errNoControl
+	}
+	return nil, err
+}
+
+// reportFetcher returns the function that fetches a view from --bootstrap if that is set, and otherwise from --admin. If
+// --bootstrap does not serve the view, it calls fallback unless that is nil.
+func reportFetcher(c *subcommand.Invocation, view api.View, fallback brokerReport) func() (remote.Response, error) {
+	return func() (remote.Response, error) {
+		id := commandGroup(c)
+		if !c.IsSet("bootstrap") {
+			return adminView(c, view, id)
+		}
+		ctx, k, done, err := connectGroups(c)
+		if err != nil {
+			return remote.Response{}, err
+		}
+		defer done()
+		resp, err := k.view(ctx, c, view, id)
+		if fallback == nil || !errors.As(err, new(noViewError)) {
+			return resp, err
+		}
+		value, err := fallback(k, ctx, c)
+		if err != nil {
+			return resp, err
+		}
+		return remote.ResponseOf(k.Label, value)
+	}
+}
+
+// groupsList implements 'groups list'.
+func groupsList(c *subcommand.Invocation) error {
+	var all report.List
+	table := func(w io.Writer) error { return admin.WriteGroups(w, &all) }
+	fetch := reportFetcher(c, api.ListView, (*kafkaClient).listFromBroker)
+	return remote.Show(c, fetch, &all, table, func(w *csv.Writer) {
+		_ = w.Write([]string{"group", "state", "members", "partitions", "lag", "home", "status"})
+		for _, g := range all.Groups {
+			if g.State == report.DeadState { // not a real group, so it would mislead scripts
+				continue
+			}
+			members, partitions := int64(g.Members), int64(g.Offsets)
+			_ = w.Write([]string{
+				g.Group, g.State, csvInt(&members), csvInt(&partitions), csvInt(g.Lag), g.Home, g.Status,
+			})
+		}
+	})
+}
+
+// groupsDescribe implements 'groups describe'.
+func groupsDescribe(c *subcommand.Invocation) error {
+	var r report.Report
+	table := func(w io.Writer) error { return admin.WriteGroup(w, &r) }
+	return showGroup(c, (*kafkaClient).describeFromBroker, &r, table, func(w *csv.Writer) {
+		_ = w.Write([]string{"group", "topic", "partition", "offset", "end", "lag", "status"})
+		for _, o := range r.Offsets {
+			partition := strconv.Itoa(int(o.Partition))
+			_ = w.Write([]string{
+				r.Group, o.Topic, partition, csvInt(&o.Offset), csvInt(o.End), csvInt(o.Lag), o.Status,
+			})
+		}
+	})
+}
+
+// csvInt formats n for CSV. An unknown value, nil or negative, is empty.
+func csvInt(n *int64) string {
+	if n == nil || *n < 0 {
+		return ""
+	}
+	return strconv.FormatInt(*n, 10)
+}
+
+// groupsExplain implements 'groups explain'.
+func groupsExplain(c *subcommand.Invocation) error {
+	var r report.Report
+	return showGroup(c, nil, &r, func(w io.Writer) error {
+		if c.Bool("verbose") || r.Verdict == "" { // older sidecars give no verdict
+			admin.WriteExplanation(w, &r)
+		} else {
+			admin.WriteVerdict(w, &r)
+		}
+		return nil
+	}, nil)
+}
+
+func showGroup(
+	c *subcommand.Invocation, fallback brokerReport,
+	into *report.Report, table func(io.Writer) error, rows func(*csv.Writer),
+) error {
+	if _, err := groupArg(c); err != nil {
+		return err
+	}
+	return remote.Show(c, reportFetcher(c, api.GroupView, fallback), into, table, rows)
+}

@@ -1,0 +1,232 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/checks"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+const (
+	migrationPollInterval = 250 * time.Millisecond
+	slowMigrationAfter    = 10 * time.Second // when to print a hint
+)
+
+// errEmptyGroupID rejects the migration of the group "". Kafka lets clients commit to that group but not join it.
+var errEmptyGroupID = errors.New(`group "": the empty group id cannot be migrated because consumers cannot join it; ` +
+	"to copy its offsets, see 'offset-sidecar groups import --help'")
+
+// Adopt implements 'adopt'.
+func Adopt(c *subcommand.Invocation) error {
+	if c.IsSet("check") {
+		return checks.AdoptCheck(c)
+	}
+	return To(c, remote.OwnerSidecars)
+}
+
+// To migrates the groups in the arguments to remote.OwnerSidecars or remote.OwnerUpstream, and waits for the result.
+// It works through any sidecar of the cluster.
+func To(c *subcommand.Invocation, to string) error {
+	if len(c.Args) == 0 {
+		return c.UsageError("expected at least one GROUP argument")
+	}
+	m := &migration{c: c, to: to}
+	m.groups = slices.DeleteFunc(slices.Clone(c.Args), func(id string) bool { return id == "" })
+	if len(m.groups) < len(c.Args) {
+		m.refused = errEmptyGroupID
+	}
+	if len(m.groups) == 0 {
+		return m.refused
+	}
+	ctx, stop := c.Interruptible()
+	defer stop()
+	kafka, err := remote.Bootstrap(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer kafka.Close()
+	m.kafka = kafka
+	var notices map[string]string
+	if to == remote.OwnerSidecars {
+		if notices, err = m.checkAdoptable(ctx); err != nil {
+			return err
+		}
+	}
+	if len(m.groups) > 0 {
+		m.update(kafka.RequestOwners(ctx, to, m.groups, !c.Bool("execute")))
+	}
+	if to == remote.OwnerUpstream { // only now, so that a hanging broker cannot delay cancelling an adoption
+		notices = m.findUnusedGroups(ctx)
+	}
+	for _, id := range m.groups {
+		if notices[id] != "" {
+			phrase.Fprintf(c.Stderr, "%s\n", notices[id])
+		}
+	}
+	return m.follow(ctx)
+}
+
+// migration is a run of 'adopt' or 'handover'.
+type migration struct {
+	c       *subcommand.Invocation
+	kafka   *remote.Kafka
+	to      string            // remote.OwnerSidecars or remote.OwnerUpstream
+	groups  []string          // those that have not been refused
+	owners  map[string]string // each one's owner or migration state
+	unused  map[string]bool   // groups of a handover that the sidecars do not know
+	refused error             // why groups were refused; the remaining ones still migrate
+}
+
+// update applies a result of RequestOwners, which omits the groups that it refuses.
+func (m *migration) update(owners map[string]string, refused error) {
+	m.owners, m.refused = owners, errors.Join(m.refused, refused)
+	m.groups = slices.DeleteFunc(m.groups, func(id string) bool {
+		_, accepted := owners[id]
+		return !accepted
+	})
+}
+
+// waitsForMembers reports whether a group's migration is held up by members, rather than by the upstream cluster.
+func (m *migration) waitsForMembers(id string) bool {
+	awaited := command.ParseOwnership(new(m.owners[id])).WaitsFor
+	return awaited != "" && awaited != ownership.AwaitsUpstream
+}
+
+// follow prints the groups' states as they change, until all have their new owner. A dry run prints them once.
+func (m *migration) follow(ctx context.Context) error {
+	if len(m.groups) == 0 {
+		return m.refused
+	}
+	origin, originName := remote.OwnerUpstream, "the upstream cluster"
+	if m.to == remote.OwnerUpstream {
+		origin, originName = remote.OwnerSidecars, "the sidecars"
+	}
+	out := newMigrationOutput(m.c)
+	reported, heldUpSince, hinted := map[string]string{}, time.Now(), false
+	for len(m.groups) > 0 {
+		for _, id := range slices.Sorted(slices.Values(m.groups)) {
+			if reported[id] == m.owners[id] {
+				continue
+			}
+			if m.owners[id] == origin && reported[id] != "" {
+				return fmt.Errorf("group %s: the migration was canceled; the group is owned by %s again",
+					phrase.Group(id), originName)
+			}
+			reported[id] = m.owners[id]
+			phrase.Fprintf(out.progress, "%s: %s\n", id, m.describe(id))
+		}
+		pending := slices.DeleteFunc(slices.Clone(m.groups), func(id string) bool { return m.owners[id] == m.to })
+		if !m.c.Bool("execute") {
+			phrase.Fprintf(out.progress, "%s\n", subcommand.DryRunNotice(len(pending) > 0))
+		} else if len(pending) == 0 {
+			m.printWarnings(ctx)
+			m.printUndo()
+		}
+		if !m.c.Bool("execute") || len(pending) == 0 {
+			return cmp.Or(out.finish(m.groups, m.owners), exit.PartialError(m.refused))
+		}
+		if !slices.ContainsFunc(pending, m.waitsForMembers) {
+			heldUpSince = time.Now()
+		} else if !hinted && time.Since(heldUpSince) >= slowMigrationAfter && m.to == remote.OwnerSidecars {
+			hinted = true
+			phrase.Fprintf(m.c.Stderr,
+				"Consumers that use the sidecars get no partitions until the migration finishes. "+
+					"Stop any member that connects directly, or reconnect it through a sidecar. "+
+					"'offset-sidecar groups explain GROUP' shows other causes, such as a missing ACL. "+
+					"To cancel, run 'offset-sidecar handover --execute %s'.\n", phrase.GroupArgs(pending...))
+		}
+		select {
+		case <-ctx.Done():
+			return errors.New("interrupted; the migration continues in the background")
+		case <-time.After(migrationPollInterval):
+		}
+		switch owners, err := m.kafka.RequestOwners(ctx, m.to, m.groups, true); {
+		case err == nil, errors.Is(err, kerr.InvalidRequest): // if a precondition has failed, the group keeps its owner
+			m.update(owners, err)
+		case ctx.Err() == nil:
+			phrase.Fprintf(m.c.Stderr, "%v; retrying while the migration continues\n", err)
+		}
+	}
+	return m.refused
+}
+
+// printUndo prints the command for the opposite migration.
+func (m *migration) printUndo() {
+	opposite := map[string]string{remote.OwnerSidecars: "handover", remote.OwnerUpstream: "adopt"}[m.to]
+	phrase.Fprintf(m.c.Stderr, "To undo: offset-sidecar %s%s %s\n",
+		opposite, remote.ExecuteFlags(m.c), phrase.GroupArgs(m.groups...))
+}
+
+// printWarnings names the groups whose last migration did not copy all of their configuration. It ignores errors, which
+// older sidecars return.
+func (m *migration) printWarnings(ctx context.Context) {
+	resp, err := command.HomesRequest(command.WarningQuery, m.groups, true).RequestWith(ctx, m.kafka.Raw)
+	if err != nil {
+		return
+	}
+	for _, r := range resp.Resources {
+		if r.ErrorCode == 0 && r.ErrorMessage != nil && *r.ErrorMessage != "" {
+			phrase.Fprintf(m.c.Stderr, "warning: group %s: %s\n", phrase.Group(r.ResourceName), *r.ErrorMessage)
+		}
+	}
+}
+
+// GroupOwner is an element of the JSON output of 'adopt'. The keys mean the same as in a group's report.
+type GroupOwner struct {
+	Group    string `json:"group"`
+	Owner    string `json:"home"`
+	WaitsFor string `json:"awaits,omitempty"`
+}
+
+// migrationOutput prints a migration in the format that --output selects.
+type migrationOutput struct {
+	c        *subcommand.Invocation
+	format   string
+	progress io.Writer // stderr if stdout is reserved for JSON
+}
+
+func newMigrationOutput(c *subcommand.Invocation) migrationOutput {
+	out := migrationOutput{c: c, format: c.String("output"), progress: c.Stdout}
+	switch out.format {
+	case "json":
+		out.progress = c.Stderr
+	case "table", "": // 'handover' has no --output
+	default: // not an error, because older versions accept any value
+		phrase.Fprintf(c.Stderr, "warning: ignoring --output %q: expected table or json\n", out.format)
+	}
+	return out
+}
+
+// finish prints the groups' final owners if the format is JSON. Otherwise the progress already shows them.
+func (out migrationOutput) finish(groups []string, owners map[string]string) error {
+	var all []GroupOwner
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(groups))) {
+		state := owners[id]
+		o := command.ParseOwnership(&state)
+		all = append(all, GroupOwner{Group: id, Owner: o.Home, WaitsFor: o.WaitsFor})
+	}
+	return out.c.Show(out.format, all, func(io.Writer) error { return nil })
+}
+
+// describe returns the text to print for a group. An unknown group may be mistyped, so it must not look migrated.
+func (m *migration) describe(id string) string {
+	switch owner := m.owners[id]; {
+	case m.unused[id] && owner == remote.OwnerUpstream:
+		return "unknown group, so nothing was migrated; any future consumers will be relayed upstream"
+	case m.unused[id] && owner == remote.OwnerSidecars:
+		return "unknown group, so there is nothing to migrate"
+	}
+	return remote.DescribeOwner(m.owners[id])
+}

@@ -1,0 +1,23 @@
+package remote
+
+import "testing"
+
+func TestDescribeOwner(t *testing.T) {
+	for _, c := range []struct{ state, want string }{
+		{"here", "owned by the sidecars"},
+		{"upstream", "owned by the upstream cluster"},
+		{"adopting", "migrating to the sidecars"},
+		{"adopting, waits for worker-7", "migrating to the sidecars, waiting for worker-7"},
+		{"writing", "migrating to the upstream cluster (step: writing)"},
+		{"vacating", "migrating to the upstream cluster (step: vacating)"},
+		{
+			"returning, as it commits in transactions",
+			"migrating to the upstream cluster (step: returning) because it commits offsets in transactions",
+		},
+		{"some future state", "some future state"},
+	} {
+		if got := DescribeOwner(c.state); got != c.want {
+			t.Errorf("describeOwner(%q) = %q, want %q", c.state, got, c.want)
+		}
+	}
+}

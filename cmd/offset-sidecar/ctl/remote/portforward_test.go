@@ -1,0 +1,49 @@
+package remote
+
+import (
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/internal/loopback"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+func TestRefusedConnectionsNameThePortsToForward(t *testing.T) {
+	closed, err := loopback.Reserve(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	expect := func(err error, ports string) {
+		t.Helper()
+		if want := "'kubectl port-forward POD " + ports + "'"; !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+	expect(adminError("127.0.0.1:19091", syscall.ECONNREFUSED), "19091")
+	_, err = Connect(t.Context(), "--bootstrap", fmt.Sprint("127.0.0.1:", closed), nil)
+	expect(err, fmt.Sprint(closed))
+
+	sidecar := kfake.MustCluster(kfake.NumBrokers(1))
+	defer sidecar.Close()
+	sidecar.ControlKey(int16(kmsg.Metadata), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		sidecar.KeepControl()
+		resp := req.ResponseKind().(*kmsg.MetadataResponse)
+		resp.Brokers = []kmsg.MetadataResponseBroker{
+			{NodeID: 1, Host: "127.0.0.1", Port: int32(closed + 1)}, {Host: "127.0.0.1", Port: int32(closed)},
+		}
+		return resp, nil, true
+	})
+	addr := sidecar.ListenAddrs()[0]
+	k, err := Connect(t.Context(), "--bootstrap", addr, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer k.Close()
+	k.AdminAddr = "127.0.0.1:19091"
+	_, err = k.ListGroups(t.Context())
+	expect(err, fmt.Sprintf("19091 %s %d %d", settings.PortOf(addr), closed, closed+1))
+}
