@@ -197,23 +197,31 @@ func (s *AdoptionStatus) collect(ctx context.Context, upstreamClient, sidecarCli
 
 // checkGroupACLs records missing ACLs on the group, and returns the topics that its members subscribe to.
 func (s *AdoptionStatus) checkGroupACLs(ctx context.Context, upstreamClient *remote.Kafka) (topics []string, err error) {
-	described, err := upstreamClient.DescribeGroups(ctx, s.Group)
-	if errors.Is(err, kerr.GroupAuthorizationFailed) {
-		s.DescribeDenied = true
-		s.MissingACLs = append(s.MissingACLs, "to describe the group")
+	access := checkGroupAccess(ctx, upstreamClient, s.Group)
+	switch {
+	case access.requestErr != nil:
+		return nil, upstreamClient.WrapErr("describing group "+s.Group, access.requestErr)
+	case len(access.denied) > 0 && len(access.described) == 0:
+		s.MissingACLs, s.DescribeDenied = append(s.MissingACLs, "to describe the group"), true
 		return nil, nil
-	} else if err != nil {
-		return nil, upstreamClient.WrapErr("describing group "+s.Group, err)
-	}
-	group := described[s.Group]
-	s.Protocol = string(api.ClassicGroup)
-	if group.State == "Dead" || errors.Is(group.Err, kerr.GroupIDNotFound) {
-		s.Protocol = "consumer"
-	}
-	if lacksRead(group.AuthorizedOperations) {
+	case len(access.denied) > 0:
 		s.MissingACLs, s.relayDenied = append(s.MissingACLs, "to read the group"), true
 	}
-	return group.JoinTopics(), nil
+	s.Protocol = string(api.ClassicGroup)
+	for _, g := range access.described {
+		if g.State == "Dead" || g.ErrorCode == kerr.GroupIDNotFound.Code {
+			s.Protocol = string(api.ConsumerGroup)
+		}
+		if g.ProtocolType != "consumer" {
+			continue
+		}
+		for _, m := range g.Members {
+			var subscription kmsg.ConsumerMemberMetadata
+			_ = subscription.ReadFrom(m.ProtocolMetadata) // a placeholder's is truncated after the topics
+			topics = append(topics, subscription.Topics...)
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(topics))), nil
 }
 
 // checkTopicACLs records the topics that lack a Read ACL.
@@ -224,11 +232,9 @@ func (s *AdoptionStatus) checkTopicACLs(
 	if err != nil {
 		return err
 	}
-	for _, topic := range found.Sorted() {
-		if errors.Is(topic.Err, kerr.TopicAuthorizationFailed) || lacksRead(topic.AuthorizedOperations) {
-			s.MissingACLs = append(s.MissingACLs, "to read the topic "+topic.Topic)
-			s.relayDenied = s.relayDenied || slices.Contains(subscribed, topic.Topic)
-		}
+	for _, topic := range unreadableTopics(found) {
+		s.MissingACLs = append(s.MissingACLs, "to read the topic "+topic)
+		s.relayDenied = s.relayDenied || slices.Contains(subscribed, topic)
 	}
 	return nil
 }

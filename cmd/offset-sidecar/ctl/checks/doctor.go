@@ -258,13 +258,11 @@ func (d *doctor) checkUpstream(ctx context.Context) {
 			reachable[0], strings.Join(slices.Compact(sasl), ", "))
 		return
 	}
-	kafka, err := remote.Connect(ctx, "--upstream", strings.Join(reachable, ","), d.config.Upstream.Security)
-	if err != nil {
-		d.fail("upstream", "check the broker's log", "%v", err)
-		return
+	var err error
+	d.kafka, err = remote.Connect(ctx, "--upstream", strings.Join(reachable, ","), d.config.Upstream.Security)
+	if err == nil {
+		d.brokers, err = fetchBrokerInfo(ctx, d.kafka)
 	}
-	d.kafka = kafka
-	d.brokers, err = fetchBrokerInfo(ctx, kafka)
 	if err != nil {
 		d.fail("upstream", "check the broker's log", "%v", err)
 		return
@@ -306,17 +304,8 @@ func (d *doctor) checkTopics(ctx context.Context) {
 		return
 	}
 	d.checkTopicIDs(meta.Topics)
-	var denied []string
-	seen := 0
-	for _, t := range meta.Topics.Sorted() {
-		if t.IsInternal {
-			continue
-		}
-		seen++
-		if lacksRead(t.AuthorizedOperations) {
-			denied = append(denied, t.Topic)
-		}
-	}
+	meta.Topics.FilterInternal()
+	seen, denied := len(meta.Topics), unreadableTopics(meta.Topics)
 	switch {
 	case seen == 0:
 		d.warn("topics", "if topics exist, grant Describe on them; an unauthenticated client is User:ANONYMOUS",
@@ -328,11 +317,6 @@ func (d *doctor) checkTopics(ctx context.Context) {
 	default:
 		d.ok("topics", "%s, all readable", phrase.Quantity(seen, "topic"))
 	}
-}
-
-// lacksRead reports whether a broker has listed the authorized operations on a resource, and Read is not among them.
-func lacksRead(authorized []kmsg.ACLOperation) bool {
-	return len(authorized) > 0 && !slices.Contains(authorized, kmsg.ACLOperationRead)
 }
 
 // checkTopicIDs warns of an upstream without topic ids. Kafka with an old inter-broker protocol has the field but

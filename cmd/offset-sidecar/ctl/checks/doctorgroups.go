@@ -17,8 +17,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 )
 
@@ -76,56 +74,27 @@ func (d *doctor) checkGroupACLs(ctx context.Context, running, listed []string) e
 	}
 	known, guessed = slices.DeleteFunc(known, needsNoACL), slices.DeleteFunc(guessed, needsNoACL)
 	if len(known) > 0 {
-		readable, denied, err := readableGroups(ctx, d.kafka, known)
-		if len(denied) > 0 {
+		access := checkGroupAccess(ctx, d.kafka, known...)
+		if len(access.denied) > 0 {
 			d.fail("groups", grantGroupRead, "the sidecar has no Read ACL on %s: %s",
-				phrase.ShortList(denied, " and "), deniedGroupEffect)
-		} else if err == nil {
-			d.ok("groups", "the sidecar may read %s", phrase.ShortList(readable, " and "))
+				phrase.ShortList(access.denied, " and "), deniedGroupEffect)
+		} else if access.err == nil {
+			d.ok("groups", "the sidecar may read %s", phrase.ShortList(access.readable, " and "))
 		}
-		return err
+		return access.err
 	}
-	readable, _, err := readableGroups(ctx, d.kafka, guessed)
-	if len(readable) > 0 {
-		d.ok("groups", "the sidecar may read groups such as %s; check particular ones with --group", readable[0])
-	} else if err == nil {
+	access := checkGroupAccess(ctx, d.kafka, guessed...)
+	if len(access.readable) > 0 {
+		d.ok("groups", "the sidecar may read groups such as %s; check particular ones with --group", access.readable[0])
+	} else if access.err == nil {
 		d.fail("groups", grantGroupRead+"; if the ACLs are for groups that do not exist yet, name them with --group",
 			"found no group on which the sidecar has the Read ACL; without it, %s", deniedGroupEffect)
 	}
-	return err
+	return access.err
 }
 
 const deniedGroupEffect = "a group starts without its upstream offsets and may skip records, " +
 	"or with --require-import does not start"
-
-// readableGroups sorts groups by whether the login has the Read ACL on them. They need not exist.
-func readableGroups(ctx context.Context, k *remote.Kafka, ids []string) (readable, denied []string, err error) {
-	req := kmsg.NewPtrDescribeGroupsRequest()
-	req.Groups, req.IncludeAuthorizedOperations = slices.Compact(slices.Sorted(slices.Values(ids))), true
-	for _, shard := range k.Raw.RequestSharded(ctx, req) {
-		if errors.Is(shard.Err, kerr.GroupAuthorizationFailed) { // by FindCoordinator
-			denied = append(denied, shard.Req.(*kmsg.DescribeGroupsRequest).Groups...)
-			continue
-		} else if shard.Err != nil {
-			err = shard.Err
-			continue
-		}
-		for _, g := range shard.Resp.(*kmsg.DescribeGroupsResponse).Groups {
-			switch code := kerr.ErrorForCode(g.ErrorCode); {
-			case errors.Is(code, kerr.GroupAuthorizationFailed),
-				g.AuthorizedOperations > 0 && g.AuthorizedOperations&(1<<kmsg.ACLOperationRead) == 0:
-				denied = append(denied, g.Group)
-			case code == nil, errors.Is(code, kerr.GroupIDNotFound):
-				readable = append(readable, g.Group)
-			default:
-				err = code
-			}
-		}
-	}
-	slices.Sort(readable)
-	slices.Sort(denied)
-	return readable, denied, err
-}
 
 // checkUpstreamMembers looks for upstream groups that have direct consumers or are claimed by a sidecar cluster.
 func (d *doctor) checkUpstreamMembers(ctx context.Context, listed kadm.ListedGroups, relayed map[string]bool) {
