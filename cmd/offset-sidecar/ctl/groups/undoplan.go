@@ -57,6 +57,7 @@ func (k *kafkaClient) planUndo(
 	}
 	kafka, err := k.planFromKafka(ctx, c, q, then, history)
 	if local.kafkaErr = err; err == nil && kafka.improvesOn(local) {
+		kafka.learnFrom(local)
 		return kafka, nil
 	}
 	return local, nil
@@ -112,7 +113,8 @@ func (p *undoPlan) hasEnded() bool {
 	return p.local.Upstream && !slices.ContainsFunc(p.local.Commits, func(c group.Commit) bool { return c.At.After(p.then) })
 }
 
-// improvesOn reports whether Kafka's plan has a commit that the sidecars lack, and lacks no partition or rewind of theirs.
+// improvesOn reports whether Kafka's plan has a commit that the sidecars lack, and lacks no rewind of theirs. It
+// may lack a partition only if that commit is a rewind, because the sidecars' plan would then skip records.
 func (p *undoPlan) improvesOn(sidecars *undoPlan) bool {
 	if sidecars.hasEnded() || len(sidecars.Commits) == 0 && p.Compacted {
 		return true
@@ -128,18 +130,33 @@ func (p *undoPlan) improvesOn(sidecars *undoPlan) bool {
 		_, known := sidecars.Commits[at]
 		improves = improves || !known && own.Offset >= 0
 	}
+	var lacksPartition, hasRewind bool
+	for at, theirs := range sidecars.Commits {
+		switch own, found := p.Commits[at]; {
+		case !found:
+			lacksPartition = lacksPartition || theirs.Offset >= 0 // Kafka drops tombstones
+		case own.Offset > theirs.Offset && !own.At.After(theirs.At):
+			return false
+		case own.Offset != theirs.Offset && own.At.Sub(theirs.At) > copyDelay && !copied[at]:
+			improves, hasRewind = true, hasRewind || own.Offset < theirs.Offset
+		}
+	}
+	return hasRewind || improves && !lacksPartition
+}
+
+// learnFrom adds to Kafka's plan what only the sidecars know: the topic ids, and which partitions are newer than the time.
+func (p *undoPlan) learnFrom(sidecars *undoPlan) {
+	lost := false
 	for at, theirs := range sidecars.Commits {
 		own, found := p.Commits[at]
-		if !found && theirs.Offset < 0 { // Kafka drops tombstones
-			continue
+		if lost = lost || !found; found && own.TopicID == nil {
+			own.TopicID = theirs.TopicID
+			p.Commits[at] = own
 		}
-		if lacksRewind := own.Offset > theirs.Offset && !own.At.After(theirs.At); !found || lacksRewind {
-			return false
-		}
-		isLater := own.Offset != theirs.Offset && own.At.Sub(theirs.At) > copyDelay
-		improves = improves || isLater && !copied[at]
 	}
-	return improves
+	if !lost && len(sidecars.Commits) > 0 && !sidecars.local.Upstream {
+		p.Compacted = false
+	}
 }
 
 // ages returns how much older than the time the plan's newest and oldest offsets are.

@@ -8,16 +8,18 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 )
 
-func TestUndoTakesKafkasHistoryOnlyIfItKnowsMore(t *testing.T) {
-	type commits [][3]int64 // partition, offset and Unix time, newest first; the plan is for time 100
-	plan := func(all commits, upstream bool) *undoPlan {
-		history := &lag.CommitHistory{Upstream: upstream}
-		for _, c := range all {
-			history.Commits = append(history.Commits,
-				group.Commit{Topic: "t", Partition: int32(c[0]), Offset: c[1], At: time.Unix(c[2], 0)})
-		}
-		return planFromSidecars(history, &historyQuery{target: group.Target{Partition: -1}}, time.Unix(100, 0))
+type commits [][3]int64 // partition, offset and Unix time, newest first; the plan is for time 100
+
+func planOf(all commits, upstream bool) *undoPlan {
+	history := &lag.CommitHistory{Upstream: upstream}
+	for _, c := range all {
+		history.Commits = append(history.Commits,
+			group.Commit{Topic: "t", Partition: int32(c[0]), Offset: c[1], At: time.Unix(c[2], 0)})
 	}
+	return planFromSidecars(history, &historyQuery{target: group.Target{Partition: -1}}, time.Unix(100, 0))
+}
+
+func TestUndoTakesKafkasHistoryOnlyIfItKnowsMore(t *testing.T) {
 	for name, c := range map[string]struct {
 		sidecars, kafka commits
 		upstream, want  bool
@@ -31,11 +33,33 @@ func TestUndoTakesKafkasHistoryOnlyIfItKnowsMore(t *testing.T) {
 		"Kafka's clock is behind":  {commits{{0, 9, 101}, {0, 5, 50}}, commits{{0, 9, 100}}, false, false},
 		"rewind was not mirrored":  {commits{{0, 1, 90}}, commits{{0, 5, 50}, {1, 5, 50}}, false, false},
 		"one partition compacted":  {commits{{0, 2, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, false, false},
+		"and another rewound":      {commits{{0, 9, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, false, true},
 		"compacted after handover": {commits{{0, 2, 20}}, commits{{0, 9, 150}}, true, true},
 		"before the handover":      {commits{{0, 5, 120}, {0, 2, 20}}, commits{{0, 9, 150}}, true, false},
 	} {
-		if got := plan(c.kafka, false).improvesOn(plan(c.sidecars, c.upstream)); got != c.want {
+		if got := planOf(c.kafka, false).improvesOn(planOf(c.sidecars, c.upstream)); got != c.want {
 			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}
+
+// Without its id, an offset would be restored in a recreated topic.
+func TestKafkasPlanKeepsTheSidecarsTopicIDs(t *testing.T) {
+	kafka, sidecars, at := planOf(commits{{0, 5, 90}}, false), planOf(nil, false), group.Partition{Topic: "t"}
+	sidecars.Commits[at] = group.Commit{Topic: "t", Offset: 2, TopicID: []byte("old")}
+	kafka.learnFrom(sidecars)
+	if got := kafka.Commits[at]; got.Offset != 5 || string(got.TopicID) != "old" {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestNewPartitionIsNotTakenForACompactedOne(t *testing.T) {
+	for firstCommit, want := range map[int64]bool{20: true, 150: false} {
+		kafka := planOf(commits{{1, 7, 150}, {0, 5, 90}}, false)
+		kafka.Compacted = true
+		kafka.learnFrom(planOf(commits{{1, 2, firstCommit}, {0, 2, 20}}, false))
+		if kafka.Compacted != want {
+			t.Errorf("with a first commit at %d, compacted is %v", firstCommit, kafka.Compacted)
 		}
 	}
 }
