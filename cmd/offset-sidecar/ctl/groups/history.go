@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
@@ -52,9 +54,12 @@ func groupsHistory(c *subcommand.Invocation) error {
 	defer warnIfTruncated(c, &history.CommitHistory)
 	return remote.Show(c, fetch, &history, func(w io.Writer) error {
 		// On stderr, because scripts may parse the table.
-		if history.Source == sourceKafka {
+		switch history.Source {
+		case sourceBoth:
+			fmt.Fprintln(c.Stderr, "source: the sidecars' history, and Kafka's as far as it is not compacted")
+		case sourceKafka:
 			fmt.Fprintln(c.Stderr, "source: Kafka's history in __consumer_offsets, as far as it is not compacted")
-		} else {
+		default:
 			fmt.Fprintln(c.Stderr, "source: the sidecars' history; for a mirrored group, --source kafka shows Kafka's")
 		}
 		if !since.IsZero() {
@@ -81,7 +86,7 @@ func warnIfTruncated(c *subcommand.Invocation, history *lag.CommitHistory) {
 	}
 }
 
-// readHistory returns the sidecars' history, unless it does not cover the period and Kafka's covers more of it.
+// readHistory returns the sidecars' history. If that does not cover the period, it adds Kafka's.
 func readHistory(c *subcommand.Invocation, q *historyQuery, since time.Time) (*sourcedHistory, error) {
 	ctx, stop := c.Interruptible()
 	defer stop()
@@ -122,7 +127,10 @@ func readHistory(c *subcommand.Invocation, q *historyQuery, since time.Time) (*s
 		})
 	}
 	switch found, filtered := err == nil && len(kafka.Commits) > 0, !since.IsZero() || q.target.Topic != ""; {
-	case found && (local == nil || local.Upstream || startOf(&kafka).Before(localStart)):
+	case found && local == nil:
+	case found && (local.Upstream || startOf(&kafka).Before(localStart)):
+		addMissingCommits(local, &kafka)
+		return &sourcedHistory{*local, sourceBoth}, nil
 	case local != nil:
 		if err != nil && !errors.Is(err, errNotMirrored) {
 			fmt.Fprintln(c.Stderr, "warning: Kafka may have more commits:", err)
@@ -134,6 +142,27 @@ func readHistory(c *subcommand.Invocation, q *historyQuery, since time.Time) (*s
 		return nil, k.noKafkaHistoryError(ctx, q.group)
 	}
 	return &sourcedHistory{kafka, sourceKafka}, nil
+}
+
+// addMissingCommits adds Kafka's commits to the sidecars' history, except for its copies of theirs.
+func addMissingCommits(local, kafka *lag.CommitHistory) {
+	type position struct {
+		partition group.Partition
+		offset    int64
+	}
+	known := map[position][]time.Time{}
+	for _, c := range local.Commits {
+		at := position{c.TopicPartition(), c.Offset}
+		known[at] = append(known[at], c.At)
+	}
+	for _, c := range kafka.Commits {
+		isOriginal := func(at time.Time) bool { return c.At.Sub(at).Abs() <= copyDelay }
+		if !slices.ContainsFunc(known[position{c.TopicPartition(), c.Offset}], isOriginal) {
+			local.Commits = append(local.Commits, c)
+		}
+	}
+	slices.SortStableFunc(local.Commits, func(a, b group.Commit) int { return b.At.Compare(a.At) })
+	local.More += kafka.More
 }
 
 // startOf returns the time of a history's oldest commit, or else the present.

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"reflect"
 	"testing"
 	"time"
 
@@ -13,5 +14,14 @@ func TestPrintedTimeIsValidInput(t *testing.T) {
 	at := time.Now().Truncate(time.Second)
 	if got, err := phrase.ParseTime(admin.FormatTime(at), at); err != nil || !got.Equal(at) {
 		t.Errorf("ParseTime(%q) = %s, %v; want %s", admin.FormatTime(at), got, err, at)
+	}
+}
+
+func TestHistoryKeepsCommitsThatKafkaHasCompacted(t *testing.T) {
+	local := planOf(commits{{0, 9, 90}, {0, 5, 50}}, false).local
+	addMissingCommits(local, planOf(commits{{0, 5, 95}, {0, 9, 91}, {1, 2, 10}}, false).local)
+	want := planOf(commits{{0, 5, 95}, {0, 9, 90}, {0, 5, 50}, {1, 2, 10}}, false).local
+	if !reflect.DeepEqual(local, want) {
+		t.Errorf("got %+v", local.Commits)
 	}
 }

@@ -25,6 +25,7 @@ const (
 	sourceAuto     = "auto"
 	sourceSidecars = "sidecars"
 	sourceKafka    = "kafka"
+	sourceBoth     = "both" // only in the output of 'groups history'
 )
 
 var sourceFlag = []cli.Flag{&cli.StringFlag{
