@@ -17,6 +17,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -39,6 +40,7 @@ func (k *kafkaClient) describeGroup(ctx context.Context, id string) (*report.Rep
 	if err != nil {
 		return r, k.WrapErr("describing group "+phrase.Group(id), err)
 	}
+	r.AddUncommittedPartitions()
 	if k.server.kind != plainBroker {
 		owners, _ := k.RequestOwners(ctx, remote.OwnerSidecars, []string{id}, true)
 		if r.Home = remote.OwnerSidecars; owners[id] != "" { // a group that cannot migrate is refused
@@ -55,7 +57,6 @@ func (k *kafkaClient) describeFromBroker(ctx context.Context, c *subcommand.Invo
 	} else if err != nil {
 		return nil, err
 	}
-	r.AddUncommittedPartitions()
 	return r, k.addLag(ctx, r)
 }
 
@@ -87,9 +88,7 @@ func (k *kafkaClient) listFromBroker(ctx context.Context, c *subcommand.Invocati
 	}
 	all := &report.List{Groups: []report.GroupSummary{}, Rebalances: []group.Rebalance{}, Refusals: []report.Refusal{}}
 	for i, r := range reports {
-		g := report.GroupSummary{Home: r.Home, Reason: r.Reason, Lag: totalLag(r), Summary: group.Summary{
-			Group: r.Group, State: r.State, Type: r.ProtocolType, Kind: r.Type, Members: len(r.Members), Offsets: len(r.Offsets),
-		}}
+		g := summarize(r)
 		if errs[i] != nil {
 			g.Members, g.Offsets, g.Lag = -1, -1, nil
 			skips.add(phrase.Group(r.Group), errs[i])
@@ -102,19 +101,31 @@ func (k *kafkaClient) listFromBroker(ctx context.Context, c *subcommand.Invocati
 	return all, ctx.Err()
 }
 
-// totalLag returns the sum of a group's lag, or nil unless it is known in every partition.
-func totalLag(r *report.Report) *int64 {
-	if len(r.Offsets) == 0 {
-		return nil
-	}
-	var total int64
+// summarize returns a group's row in the list. Its lag is nil unless it is known in every partition that has a commit.
+func summarize(r *report.Report) report.GroupSummary {
+	g := report.GroupSummary{Home: r.Home, Reason: r.Reason, Summary: group.Summary{
+		Group: r.Group, State: r.State, Type: r.ProtocolType, Kind: r.Type, Members: len(r.Members),
+	}}
+	var uncommitted tracing.Uncommitted
+	total, known := int64(0), true
 	for _, o := range r.Offsets {
-		if o.Lag == nil {
-			return nil
+		switch {
+		case o.Offset >= 0:
+			g.Offsets++
+			if known = known && o.Lag != nil; known {
+				total += *o.Lag
+			}
+		case o.End != nil:
+			uncommitted.Add(1, *o.End-*o.Start)
 		}
-		total += *o.Lag
 	}
-	return &total
+	if known && g.Offsets > 0 {
+		g.Lag = &total
+	}
+	if known && uncommitted.Partitions > 0 {
+		g.Activity = &tracing.GroupActivity{LagTrend: []int64{}, Uncommitted: uncommitted}
+	}
+	return g
 }
 
 // addLag sets each partition's end offset and lag, if its leader responds.
@@ -143,7 +154,7 @@ func (k *kafkaClient) addLag(ctx context.Context, reports ...*report.Report) err
 			o := &r.Offsets[i]
 			start, _ := startOf(o.Topic, o.Partition)
 			if end, err := endOf(o.Topic, o.Partition); err == nil {
-				if o.End = &end; o.Offset >= 0 && r.Reason != report.ReasonShare {
+				if o.Start, o.End = &start, &end; o.Offset >= 0 && r.Reason != report.ReasonShare {
 					o.Lag = new(lag.Unread(o.Offset, start, end))
 				}
 			}
