@@ -80,7 +80,7 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, value any, err 
 }
 
 // maxNameWidth limits the characters of a name in a table, because one long name would widen every row.
-const maxNameWidth = 80
+const maxNameWidth = 72
 
 // abbreviate shortens a long name, keeping its start and end, which tend to distinguish it. An empty name becomes "" in
 // quotes.

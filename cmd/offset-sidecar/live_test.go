@@ -124,7 +124,7 @@ func TestLiveSeekMovesRunningConsumer(t *testing.T) {
 		`g +t +1 +10 +7 +worker-7 .* replay 3\n`, "12 records to replay and 0 to skip",
 		"1 of 1 member", "add --execute")
 	out := g.expect("seek g --topic t:1 --to 4 --live --execute", exit.OK,
-		"(?s)t-1 released and written.*t-1 fetched.*t-1 committed", "1 of 1 partition followed", "up to a minute")
+		"(?s)t-1 revoked and written.*t-1 fetched.*t-1 committed", "1 of 1 partition followed", "up to a minute")
 	g.awaitReads([4]int{10, 16, 10, 10})
 
 	_, undo, _ := strings.Cut(out, "To undo: offset-sidecar groups ")

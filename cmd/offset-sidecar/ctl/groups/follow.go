@@ -142,7 +142,7 @@ func (s *liveSeek) observe(d *group.Description) bool {
 			s.judge(p, rejoinGrace)
 		}
 	}
-	for i, text := range []string{"releasing", "released and written", "fetched", "committed"} {
+	for i, text := range []string{"revoking", "revoked and written", "fetched", "committed"} {
 		if names := reached[phases[i]]; len(names) > 0 {
 			s.update("phase", phrase.ShortList(names, " and ")+" "+text)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -93,7 +94,7 @@ func DescribeOwner(state string) string {
 	case ownership.Adopting.String():
 		text = "migrating to the sidecars"
 	case ownership.Returning.String(), ownership.Writing.String(), ownership.Vacating.String():
-		text = "migrating to the upstream cluster (step: " + o.Home + ")"
+		text = "migrating to the upstream cluster (step: " + report.MigrationStep(o.Home) + ")"
 	default: // a state that a newer sidecar has added
 		return state
 	}

@@ -8,11 +8,11 @@ func TestDescribeOwner(t *testing.T) {
 		{"upstream", "owned by the upstream cluster"},
 		{"adopting", "migrating to the sidecars"},
 		{"adopting, waits for worker-7", "migrating to the sidecars, waiting for worker-7"},
-		{"writing", "migrating to the upstream cluster (step: writing)"},
-		{"vacating", "migrating to the upstream cluster (step: vacating)"},
+		{"writing", "migrating to the upstream cluster (step: writing offsets)"},
+		{"vacating", "migrating to the upstream cluster (step: releasing the claim)"},
 		{
 			"returning, as it commits in transactions",
-			"migrating to the upstream cluster (step: returning) because it commits offsets in transactions",
+			"migrating to the upstream cluster (step: revoking partitions) because it commits offsets in transactions",
 		},
 		{"some future state", "some future state"},
 	} {
