@@ -112,7 +112,7 @@ func TestGroupWithMembersIsClaimedFirstAmongHundredsOfIdleOnes(t *testing.T) {
 }
 
 func TestHangingGroupsDoNotDelayOthers(t *testing.T) {
-	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
 		w.commitAll("hangs-", 2000, 5)
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 3), time.Second), "NONE")
 		time.Sleep(5 * time.Minute)
