@@ -7,6 +7,8 @@ updates:
     ignore:
       - dependency-name: github.com/hashicorp/raft # stays at 1.7.3
     groups:
+      x: # the store has a workaround that depends on x/sys, and the others raise its version
+        patterns: ["golang.org/x/*"]
       libraries:
         patterns: ["*"]
         # Data on disk or on the wire depends on these, so each gets a pull request of its own.
