@@ -52,10 +52,14 @@ func TestCommitsAreMirrored(t *testing.T) {
 	name := rig.CreateTopic(t, k, "mirrored", 1)
 	local, upstream := rig.NewAdmin(t, s.Addr()), rig.NewAdmin(t, k.Addrs())
 	r := rig.DialRaw(t, s.Addr())
-	for _, offset := range []int64{10, 20, 5} { // the last one is a seek back
+	commit := func(offset int64) {
+		t.Helper()
 		rig.Check(t, r.SimpleCommit("mirrored", name, offset))
 		rig.WaitOffset(t, upstream, "mirrored", name, offset)
 	}
+	commit(10)
+	commit(20)
+	commit(5) // a seek back
 
 	out := rig.KafkaTool(t, "", rig.GroupsTool, "--bootstrap-server", k.Addrs(), "--describe", "--group", "mirrored")
 	if !slices.ContainsFunc(strings.Split(out, "\n"), func(l string) bool {
