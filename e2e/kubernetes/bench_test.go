@@ -95,3 +95,39 @@ func measure(b *testing.B, variant string) map[string]time.Duration {
 	scaleToZero()
 	return times
 }
+
+// BenchmarkWorkingSet reports the least and the most memory that the kubelet counts for the sidecars of ten pods.
+func BenchmarkWorkingSet(b *testing.B) {
+	a := newApp(b)
+	a.install()
+	a.setReplicas(10)
+	node := strings.TrimSpace(a.kubectl("get", "nodes", "-o", "jsonpath={.items[0].metadata.name}"))
+	a.waitForRollout("deployment/" + a.name)
+	var sizes []float64
+	for b.Loop() {
+		time.Sleep(time.Minute)
+		var summary struct {
+			Pods []struct {
+				PodRef     struct{ Namespace string }
+				Containers []struct {
+					Name   string
+					Memory struct{ WorkingSetBytes float64 }
+				}
+			}
+		}
+		check(b, get("/api/v1/nodes/"+node+"/proxy/stats/summary", &summary))
+		for _, p := range summary.Pods {
+			for _, c := range p.Containers {
+				if p.PodRef.Namespace == a.namespace && c.Name == "offset-sidecar" {
+					sizes = append(sizes, c.Memory.WorkingSetBytes/(1<<20))
+				}
+			}
+		}
+	}
+	if b.Logf("%.1f", sizes); len(sizes) < 10 {
+		b.Fatal("the kubelet reports fewer than ten sidecars")
+	}
+	b.ReportMetric(slices.Min(sizes), "MiB/least")
+	b.ReportMetric(slices.Max(sizes), "MiB/most")
+	b.ReportMetric(0, "ns/op")
+}
