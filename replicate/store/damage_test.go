@@ -124,12 +124,25 @@ func (w *expectedState) check(t *testing.T, r *testStore) error {
 	return nil
 }
 
-// copySparse copies a directory, and leaves holes for pages of zeros.
+// copySparse copies a directory, and leaves holes for pages of zeros. An open store creates and removes files in the
+// background, so it starts over if the list of files has changed meanwhile.
 func copySparse(t *testing.T, from, to string) {
 	t.Helper()
-	if err := tryCopy(from, to); err != nil {
-		t.Fatal(err)
+	list := func() (paths []string) {
+		_ = filepath.WalkDir(from, func(path string, _ fs.DirEntry, err error) error {
+			paths = append(paths, path)
+			return err
+		})
+		return paths
 	}
+	wait.NoError(t, func() error {
+		before := list()
+		err := tryCopy(from, to)
+		if err == nil && slices.Equal(before, list()) {
+			return nil
+		}
+		return errors.Join(errors.New("the copy is incomplete"), err, os.RemoveAll(to))
+	})
 }
 
 // tryCopy is like copySparse but returns errors, for example when a file is deleted during the copy.
