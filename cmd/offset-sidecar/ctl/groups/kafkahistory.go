@@ -31,7 +31,7 @@ const (
 var sourceFlag = []cli.Flag{&cli.StringFlag{
 	Name: "source", Value: sourceAuto,
 	Usage: "the `HISTORY` to read: sidecars, kafka (its __consumer_offsets), " +
-		"or auto, which takes Kafka's if it has commits that the sidecars lack",
+		"or auto, which also reads Kafka's if it has commits that the sidecars lack",
 }}
 
 // historyQuery selects the commits that 'groups undo' or 'groups history' reads.

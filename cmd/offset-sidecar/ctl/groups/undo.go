@@ -65,7 +65,13 @@ func groupsUndo(c *subcommand.Invocation) error {
 					"compaction has removed the commit, if there was one")
 			}
 		}
-		return wanted, nil
+		return slices.DeleteFunc(wanted, func(p position) bool {
+			rewound := slices.Contains(plan.rewound, group.Partition{Topic: p.Topic, Index: p.Partition})
+			if rewound {
+				skips.addPartition(p, "the other history has a later rewind; choose it with --source")
+			}
+			return rewound
+		}), nil
 	})
 }
 

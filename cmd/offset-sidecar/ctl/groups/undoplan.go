@@ -27,6 +27,7 @@ type undoPlan struct {
 	local     *lag.CommitHistory // the source, or nil if that is Kafka's history
 	partition int32              // of Kafka's offsets topic
 	kafkaErr  error              // why Kafka's history could not be read, if the sidecars' is the source
+	rewound   []group.Partition  // left out, because the other history has a rewind that this one lacks
 }
 
 // planUndo takes the sidecars' history, unless Kafka's has commits that they lack.
@@ -56,11 +57,29 @@ func (k *kafkaClient) planUndo(
 		defer cancel()
 	}
 	kafka, err := k.planFromKafka(ctx, c, q, then, history)
-	if local.kafkaErr = err; err == nil && kafka.improvesOn(local) {
-		kafka.learnFrom(local)
-		return kafka, nil
+	if local.kafkaErr = err; err != nil {
+		return local, nil
 	}
-	return local, nil
+	return choosePlan(local, kafka), nil
+}
+
+func choosePlan(sidecars, kafka *undoPlan) *undoPlan {
+	if !kafka.improvesOn(sidecars) {
+		sidecars.findRewinds(kafka, copyDelay)
+		return sidecars
+	}
+	kafka.learnFrom(sidecars)
+	kafka.findRewinds(sidecars, 0)
+	return kafka
+}
+
+// findRewinds notes the partitions in which the other plan has a lower commit that is more than margin later.
+func (p *undoPlan) findRewinds(other *undoPlan, margin time.Duration) {
+	for at, theirs := range other.Commits {
+		if own := p.Commits[at]; theirs.Offset >= 0 && theirs.Offset < own.Offset && theirs.At.Sub(own.At) > margin {
+			p.rewound = append(p.rewound, at)
+		}
+	}
 }
 
 func planFromSidecars(history *lag.CommitHistory, q *historyQuery, then time.Time) *undoPlan {
@@ -113,8 +132,7 @@ func (p *undoPlan) hasEnded() bool {
 	return p.local.Upstream && !slices.ContainsFunc(p.local.Commits, func(c group.Commit) bool { return c.At.After(p.then) })
 }
 
-// improvesOn reports whether Kafka's plan has a commit that the sidecars lack, and lacks no rewind of theirs. It
-// may lack a partition only if that commit is a rewind, because the sidecars' plan would then skip records.
+// improvesOn reports whether Kafka's plan has a commit that the sidecars lack, and lacks no partition or rewind of theirs.
 func (p *undoPlan) improvesOn(sidecars *undoPlan) bool {
 	if sidecars.hasEnded() || len(sidecars.Commits) == 0 && p.Compacted {
 		return true
@@ -130,31 +148,35 @@ func (p *undoPlan) improvesOn(sidecars *undoPlan) bool {
 		_, known := sidecars.Commits[at]
 		improves = improves || !known && own.Offset >= 0
 	}
-	var lacksPartition, hasRewind bool
-	for at, theirs := range sidecars.Commits {
-		switch own, found := p.Commits[at]; {
-		case !found:
-			lacksPartition = lacksPartition || theirs.Offset >= 0 // Kafka drops tombstones
-		case own.Offset > theirs.Offset && !own.At.After(theirs.At):
-			return false
-		case own.Offset != theirs.Offset && own.At.Sub(theirs.At) > copyDelay && !copied[at]:
-			improves, hasRewind = true, hasRewind || own.Offset < theirs.Offset
-		}
-	}
-	return hasRewind || improves && !lacksPartition
-}
-
-// learnFrom adds to Kafka's plan what only the sidecars know: the topic ids, and which partitions are newer than the time.
-func (p *undoPlan) learnFrom(sidecars *undoPlan) {
-	lost := false
 	for at, theirs := range sidecars.Commits {
 		own, found := p.Commits[at]
-		if lost = lost || !found; found && own.TopicID == nil {
-			own.TopicID = theirs.TopicID
+		if !found && theirs.Offset < 0 { // Kafka drops tombstones
+			continue
+		}
+		if lacksRewind := own.Offset > theirs.Offset && !own.At.After(theirs.At); !found || lacksRewind {
+			return false
+		}
+		isLater := own.Offset != theirs.Offset && own.At.Sub(theirs.At) > copyDelay
+		improves = improves || isLater && !copied[at]
+	}
+	return improves
+}
+
+// learnFrom adds to Kafka's plan what only the sidecars know: the topic ids, and that compaction has cost no partition.
+func (p *undoPlan) learnFrom(sidecars *undoPlan) {
+	ids := map[string][]byte{}
+	for _, c := range slices.Backward(sidecars.local.Commits) {
+		if c.TopicID != nil && !c.At.After(p.then) {
+			ids[c.Topic] = c.TopicID
+		}
+	}
+	for at, own := range p.Commits {
+		if own.TopicID == nil {
+			own.TopicID = ids[at.Topic]
 			p.Commits[at] = own
 		}
 	}
-	if !lost && len(sidecars.Commits) > 0 && !sidecars.local.Upstream {
+	if n := len(sidecars.Commits); n > 0 && n == len(p.Commits) && sidecars.local.More == 0 && !sidecars.local.Upstream {
 		p.Compacted = false
 	}
 }

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -33,7 +34,6 @@ func TestUndoTakesKafkasHistoryOnlyIfItKnowsMore(t *testing.T) {
 		"Kafka's clock is behind":  {commits{{0, 9, 101}, {0, 5, 50}}, commits{{0, 9, 100}}, false, false},
 		"rewind was not mirrored":  {commits{{0, 1, 90}}, commits{{0, 5, 50}, {1, 5, 50}}, false, false},
 		"one partition compacted":  {commits{{0, 2, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, false, false},
-		"and another rewound":      {commits{{0, 9, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, false, true},
 		"compacted after handover": {commits{{0, 2, 20}}, commits{{0, 9, 150}}, true, true},
 		"before the handover":      {commits{{0, 5, 120}, {0, 2, 20}}, commits{{0, 9, 150}}, true, false},
 	} {
@@ -43,23 +43,41 @@ func TestUndoTakesKafkasHistoryOnlyIfItKnowsMore(t *testing.T) {
 	}
 }
 
+func TestUndoLeavesOutPartitionsThatTheOtherHistoryHasRewound(t *testing.T) {
+	for name, c := range map[string]struct {
+		sidecars, kafka commits
+		upstream        bool
+		want            []group.Partition
+	}{
+		"mirror lags":             {commits{{0, 9, 90}}, commits{{0, 5, 91}}, false, nil},
+		"Kafka lacks a partition": {commits{{0, 9, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, false, []group.Partition{{Topic: "t"}}},
+		"each has a rewind":       {commits{{1, 1, 90}, {0, 9, 20}}, commits{{0, 5, 90}, {1, 5, 50}}, false, []group.Partition{{Topic: "t"}}},
+		"before a handover":       {commits{{0, 1, 90}}, commits{{0, 1, 110}, {0, 5, 50}}, true, []group.Partition{{Topic: "t"}}},
+	} {
+		if got := choosePlan(planOf(c.sidecars, c.upstream), planOf(c.kafka, false)).rewound; !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}
+
 // Without its id, an offset would be restored in a recreated topic.
 func TestKafkasPlanKeepsTheSidecarsTopicIDs(t *testing.T) {
-	kafka, sidecars, at := planOf(commits{{0, 5, 90}}, false), planOf(nil, false), group.Partition{Topic: "t"}
-	sidecars.Commits[at] = group.Commit{Topic: "t", Offset: 2, TopicID: []byte("old")}
-	kafka.learnFrom(sidecars)
-	if got := kafka.Commits[at]; got.Offset != 5 || string(got.TopicID) != "old" {
-		t.Errorf("got %+v", got)
+	sidecars := planOf(commits{{0, 1, 150}, {0, 2, 20}}, false)
+	sidecars.local.Commits[0].TopicID, sidecars.local.Commits[1].TopicID = []byte("new"), []byte("old")
+	plan := choosePlan(sidecars, planOf(commits{{0, 5, 90}, {1, 5, 90}}, false))
+	for i := range int32(2) {
+		if got := plan.Commits[group.Partition{Topic: "t", Index: i}]; got.Offset != 5 || string(got.TopicID) != "old" {
+			t.Errorf("got %+v", got)
+		}
 	}
 }
 
 func TestNewPartitionIsNotTakenForACompactedOne(t *testing.T) {
-	for firstCommit, want := range map[int64]bool{20: true, 150: false} {
+	for historyStart, want := range map[int64]bool{20: false, 120: true} {
 		kafka := planOf(commits{{1, 7, 150}, {0, 5, 90}}, false)
 		kafka.Compacted = true
-		kafka.learnFrom(planOf(commits{{1, 2, firstCommit}, {0, 2, 20}}, false))
-		if kafka.Compacted != want {
-			t.Errorf("with a first commit at %d, compacted is %v", firstCommit, kafka.Compacted)
+		if got := choosePlan(planOf(commits{{1, 7, 150}, {0, 2, historyStart}}, false), kafka); got != kafka || got.Compacted != want {
+			t.Errorf("with a history from %d, got %+v", historyStart, got)
 		}
 	}
 }
