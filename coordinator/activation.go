@@ -208,8 +208,10 @@ func (c *Coordinator) handleEvent(event replicate.Event) error {
 		}
 	case replicate.Failed:
 		if a := c.activation; a != nil && a.term == event.Term {
-			c.logger.Warn("cannot append to the replicated log",
-				"term", event.Term, "sequence", event.Sequence, "err", event.Err)
+			if !errors.Is(event.Err, replicate.ErrNotLeader) { // that is normal in a handover
+				c.logger.Warn("cannot append to the replicated log",
+					"term", event.Term, "sequence", event.Sequence, "err", event.Err)
+			}
 			if errors.Is(event.Err, replicate.ErrEntryTooLarge) {
 				c.rejectEntry(event.Sequence)
 			}

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/syncbuf"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -197,6 +199,21 @@ func TestDeactivationUndoesUnreplicatedRecords(t *testing.T) {
 		again.Expect(t, "5")
 		// The next leader replicates the in-flight entry after all, so it is applied as on any other replica.
 	})
+}
+
+func TestAppendThatMeetsAHandoverIsNoWarning(t *testing.T) {
+	for err, want := range map[error]bool{replicate.ErrNotLeader: false, errors.New("disk full"): true} {
+		bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
+			var logged syncbuf.Buffer
+			c.post(func() { c.logger = slog.New(slog.NewTextHandler(&logged, nil)) })
+			committed := newSession(c, 1).Submit(commit("orders", 5))
+			h.Deliver(replicate.Event{Kind: replicate.Failed, Term: 1, Sequence: h.MustTake().Sequence, Err: err})
+			committed.Expect(t, ErrInactive.Error())
+			if strings.Contains(logged.String(), "WARN") != want {
+				t.Errorf("%v: %s", err, logged.String())
+			}
+		})
+	}
 }
 
 func TestFailedAppendEndsTerm(t *testing.T) {
