@@ -70,9 +70,9 @@ func (l leaver) leave(ctx context.Context) error {
 // WaitForPeerShutdown keeps this replica available if Leave did not get it removed: the active sidecar needs the
 // voters for its quorum, and may be promoting a standby. If a replacement appears, this node asks to be removed.
 //
-// It returns when this node is active or has been removed, when no sidecar has been active for 1.5 election timeouts,
-// or when ctx is done. It reports whether this node is active. Before it returns, it sets the leaving tag if a peer may be
-// waiting for this node to replace it, so call it only while shutting down.
+// It returns when this node is active or has been removed, after 1.5 election timeouts with neither an active sidecar
+// nor a new term, or when ctx is done. It reports whether this node is active. Before it returns, it sets the leaving
+// tag if a peer may be waiting for this node to replace it, so call it only while shutting down.
 func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 	if n.membership == nil {
 		return false
@@ -86,12 +86,19 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 	wait := cmp.Or(n.membership.config.hooks.peerStopWait, n.config.RaftTimeout*3/2)
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
-	for lastActive := time.Now(); l.hasReplica() && time.Since(lastActive) < wait; {
+	var lastTerm uint64
+	for deadline := time.Now().Add(wait); ; {
+		r := n.runningReplica.Load()
+		if r == nil {
+			return false
+		}
 		if term, node, _ := n.Active(); node == n.ID() && n.keepsLeadership(term) {
 			return true
 		}
-		if n.HasActive() {
-			lastActive = time.Now()
+		if term := r.raft.CurrentTerm(); term != lastTerm || n.HasActive() {
+			lastTerm, deadline = term, time.Now().Add(wait)
+		} else if time.Now().After(deadline) {
+			return false
 		}
 		if l.hasReplacement(0) { // count only running nodes: the leaving tag cannot be withdrawn
 			l.announce()
@@ -102,7 +109,6 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 			return false
 		}
 	}
-	return false
 }
 
 // keepsLeadership reports whether this node is the leader in term and is not transferring leadership.

@@ -474,6 +474,32 @@ func TestWaitForPeerShutdownGivesUpWithoutQuorum(t *testing.T) {
 	}
 }
 
+// The winner of a late election needs this voter for its quorum.
+func TestWaitForPeerShutdownRestartsAtNewTerm(t *testing.T) {
+	t.Parallel()
+	const stopWait = time.Second
+	f := newFleet(t, 3, func(_ int, c *Config) { c.Cluster.hooks.peerStopWait = stopWait })
+	f.awaitRoles(3, 0, 0)
+	survivor := f.all[0].n
+	f.stopped(f.all[1], false)
+	f.stopped(f.all[2], false)
+	r := survivor.runningReplica.Load()
+	wait.For(t, "no active sidecar", func() bool { return r.raft.State() == raft.Candidate && !survivor.HasActive() })
+	var votedAt time.Time
+	survivor.WaitForPeerShutdown(waitObserver{t.Context(), sync.OnceFunc(func() {
+		time.Sleep(stopWait / 2)
+		votedAt = time.Now()
+		response := make(chan raft.RPCResponse, 1)
+		r.transport.consumer <- raft.RPC{RespChan: response, Command: &raft.RequestVoteRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raftProtocol}, Term: r.raft.CurrentTerm() + 1, LeadershipTransfer: true,
+		}}
+		<-response
+	})})
+	if waited := time.Since(votedAt); votedAt.IsZero() || waited < stopWait {
+		t.Errorf("WaitForPeerShutdown returned %v after the new term, want at least %v", waited, stopWait)
+	}
+}
+
 func TestClusterMemberStartedStandaloneLogsError(t *testing.T) {
 	t.Parallel()
 	dir, _ := survivorDir(t)
