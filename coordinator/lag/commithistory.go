@@ -1,7 +1,6 @@
 package lag
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -136,29 +135,14 @@ func (p *CommitHistory) Filter(topic string, partition int32, since time.Time) {
 }
 
 // AsOf returns the group's offsets at the given time: the newest commit up to then in each partition, sorted by topic
-// and partition. unknown lists the partitions for which only later commits are available.
-func (p *CommitHistory) AsOf(then time.Time) (known, unknown []group.Commit) {
-	found := map[TopicPartition]bool{} // whether a commit at or before then was found
+// and partition.
+func (p *CommitHistory) AsOf(then time.Time) (known []group.Commit) {
+	found := map[group.Partition]bool{}
 	for _, c := range p.Commits {
-		at := TopicPartition{c.Topic, c.Partition}
-		if !found[at] {
-			if found[at] = !c.At.After(then); found[at] {
-				known = append(known, c)
-			}
+		if at := c.TopicPartition(); !found[at] && !c.At.After(then) {
+			found[at], known = true, append(known, c)
 		}
 	}
-	for at, ok := range found {
-		if !ok {
-			unknown = append(unknown, group.Commit{Topic: at.Topic, Partition: at.Partition, Offset: -1})
-		}
-	}
-	sortByPartition(known)
-	sortByPartition(unknown)
-	return known, unknown
-}
-
-func sortByPartition(all []group.Commit) {
-	slices.SortFunc(all, func(a, b group.Commit) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
-	})
+	slices.SortFunc(known, func(a, b group.Commit) int { return a.TopicPartition().Compare(b.TopicPartition()) })
+	return known
 }

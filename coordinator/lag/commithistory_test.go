@@ -26,14 +26,13 @@ func TestAsOfReturnsOffsetsAtGivenTime(t *testing.T) {
 		return text
 	}
 	for minute, want := range map[int]string{
-		1: "| s/3:-1 t/1:-1 t/2:-1 ",
-		2: "t/2:20 | s/3:-1 t/1:-1 ",
-		5: "s/3:30 t/1:50 t/2:20 | ",
-		7: "s/3:30 t/1:50 t/2:-1 | ",
-		9: "s/3:30 t/1:90 t/2:80 | ",
+		1: "",
+		2: "t/2:20 ",
+		5: "s/3:30 t/1:50 t/2:20 ",
+		7: "s/3:30 t/1:50 t/2:-1 ",
+		9: "s/3:30 t/1:90 t/2:80 ",
 	} {
-		known, unknown := past.AsOf(at(minute))
-		if got := text(known) + "| " + text(unknown); got != want {
+		if got := text(past.AsOf(at(minute))); got != want {
 			t.Errorf("minute %d: %s, want %s", minute, got, want)
 		}
 	}
@@ -63,12 +62,12 @@ func TestSeekCanBeUndoneExactlyEvenIfItsCommitsWereThinnedOut(t *testing.T) {
 		past := &CommitHistory{Commits: test.logged}
 		past.AddEvents([]group.Event{seek})
 		for then, want := range map[time.Time]int64{after(19): 100, BeforeSeek(&seek): 120, after(23): 5, after(60): 30} {
-			if known, _ := past.AsOf(then); known[0].Offset != want {
+			if known := past.AsOf(then); known[0].Offset != want {
 				t.Errorf("%s: %d as of %v, want %d", name, known[0].Offset, then, want)
 			}
 		}
-		known, unknown := past.AsOf(BeforeSeek(&seek))
-		if len(past.Commits) != test.commits || known[0].Metadata != test.metadata || len(unknown) != 1 {
+		known := past.AsOf(BeforeSeek(&seek))
+		if len(past.Commits) != test.commits || known[0].Metadata != test.metadata || len(known) != 1 {
 			t.Errorf("%s: %+v", name, past.Commits)
 		}
 	}

@@ -19,7 +19,7 @@ func TestHistoryOfBusyGroupKeepsOldCommits(t *testing.T) {
 		t.Fatalf("kept %d commits, and dropped the oldest %d: %v", len(history.Commits), history.More, err)
 	}
 	for second, want := range map[int64]int64{0: 0, 14: 0, 15: 15, 400: 390, 1085: 1085, 1090: 1090} {
-		known, _ := history.AsOf(time.Unix(second, 0))
+		known := history.AsOf(time.Unix(second, 0))
 		if len(known) != partitions || slices.ContainsFunc(known, func(c group.Commit) bool { return c.Offset != want }) {
 			t.Errorf("as of second %d: %d partitions are known, want all at offset %d", second, len(known), want)
 		}

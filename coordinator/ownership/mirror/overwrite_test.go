@@ -35,7 +35,7 @@ func TestOverwrittenUpstreamOffsetCanBeRestored(t *testing.T) {
 			history, err := lag.ReadCommitHistory(w.Log, "g")
 			history.AddEvents(r.Events)
 			then, _ := time.Parse(time.RFC3339, undo[1])
-			if restored, _ := history.AsOf(then); err != nil || len(restored) != 1 || restored[0].Offset != 40 {
+			if restored := history.AsOf(then); err != nil || len(restored) != 1 || restored[0].Offset != 40 {
 				t.Errorf("undo would restore %v (%v), want 40", restored, err)
 			}
 			time.Sleep(group.OverwriteShownFor)

@@ -152,8 +152,8 @@ func (k *kafkaClient) addLag(ctx context.Context, reports ...*report.Report) err
 	for _, r := range reports {
 		for i := range r.Offsets {
 			o := &r.Offsets[i]
-			start, _ := startOf(o.Topic, o.Partition)
-			if end, err := endOf(o.Topic, o.Partition); err == nil {
+			start, startErr := startOf(o.Topic, o.Partition)
+			if end, err := endOf(o.Topic, o.Partition); err == nil && startErr == nil {
 				if o.Start, o.End = &start, &end; o.Offset >= 0 && r.Reason != report.ReasonShare {
 					o.Lag = new(lag.Unread(o.Offset, start, end))
 				}

@@ -146,7 +146,6 @@ func readHistory(c *subcommand.Invocation, q *historyQuery, since time.Time) (*s
 
 // addMissingCommits adds Kafka's commits to the sidecars' history, except for its copies of theirs.
 func addMissingCommits(local, kafka *lag.CommitHistory) {
-	const maxCopyDelay = 5*time.Second + copyDelay // with the default --mirror-every
 	type position struct {
 		partition group.Partition
 		offset    int64
@@ -157,7 +156,7 @@ func addMissingCommits(local, kafka *lag.CommitHistory) {
 		known[at] = append(known[at], c.At)
 	}
 	for _, c := range kafka.Commits {
-		isOriginal := func(at time.Time) bool { return c.At.Sub(at) >= -copyDelay && c.At.Sub(at) <= maxCopyDelay }
+		isOriginal := func(at time.Time) bool { return withinCopyDelay(at, c.At) }
 		if !slices.ContainsFunc(known[position{c.TopicPartition(), c.Offset}], isOriginal) {
 			local.Commits = append(local.Commits, c)
 		}

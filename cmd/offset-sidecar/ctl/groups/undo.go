@@ -43,8 +43,8 @@ func groupsUndo(c *subcommand.Invocation) error {
 		} else if len(plan.Commits)+len(plan.Missing) == 0 && q.target.Topic == "" {
 			return nil, k.noKafkaHistoryError(ctx, q.group)
 		}
-		wanted, unknown := plan.positions(q.group)
-		if len(wanted) == 0 {
+		wanted, unknown := plan.positions(q.group, skips)
+		if len(wanted) == 0 && len(plan.leftOut) == 0 {
 			where := ""
 			if q.target.Topic != "" {
 				where = " for --topic " + phrase.Escape(c.String("topic"))
@@ -59,24 +59,8 @@ func groupsUndo(c *subcommand.Invocation) error {
 			fmt.Fprintf(c.Stderr, "no offset is recorded for that time, leaving unchanged: %s\n%s\n\n",
 				strings.Join(unknown, ", "), plan.whyUnknown(c))
 		}
-		for _, p := range slices.SortedFunc(maps.Keys(plan.Missing), comparePartitions) {
-			if plan.Compacted {
-				skips.addPartition(position{Group: q.group, Topic: p.Topic, Partition: p.Index},
-					"compaction has removed the commit, if there was one")
-			}
-		}
-		return slices.DeleteFunc(wanted, func(p position) bool {
-			rewound := slices.Contains(plan.rewound, group.Partition{Topic: p.Topic, Index: p.Partition})
-			if rewound {
-				skips.addPartition(p, "the other history has a later rewind; choose it with --source")
-			}
-			return rewound
-		}), nil
+		return wanted, nil
 	})
-}
-
-func comparePartitions(a, b group.Partition) int {
-	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
 }
 
 func inPartitions(names []string) string {
@@ -86,17 +70,26 @@ func inPartitions(names []string) string {
 	return " in " + phrase.ShortList(names, " and ")
 }
 
-// positions returns the offsets to restore, and the names of the partitions without one.
-func (p *undoPlan) positions(id string) (wanted []position, unknown []string) {
-	all := slices.AppendSeq(slices.Collect(maps.Keys(p.Commits)), maps.Keys(p.Missing))
-	slices.SortFunc(all, comparePartitions)
-	for _, at := range all {
-		if o, found := p.Commits[at]; found && o.Offset >= 0 {
-			wanted = append(wanted, position{
-				Group: id, Topic: o.Topic, Partition: o.Partition, Offset: o.Offset, Metadata: o.Metadata, topicID: o.TopicID,
-			})
-		} else {
+// positions returns the offsets to restore, and the names of the partitions without one. It adds to skips the partitions
+// that may have had an offset which the plan cannot restore.
+func (p *undoPlan) positions(id string, skips *skipped) (wanted []position, unknown []string) {
+	all := slices.Concat(slices.Collect(maps.Keys(p.Commits)), slices.Collect(maps.Keys(p.Missing)), p.leftOut)
+	slices.SortFunc(all, group.Partition.Compare)
+	for _, at := range slices.Compact(all) {
+		o, found := p.Commits[at]
+		target := position{
+			Group: id, Topic: at.Topic, Partition: at.Index, Offset: o.Offset, Metadata: o.Metadata, topicID: o.TopicID,
+		}
+		switch {
+		case slices.Contains(p.leftOut, at):
+			skips.addPartition(target, "the other history has a commit that this one lacks; choose it with --source")
+		case found && o.Offset >= 0:
+			wanted = append(wanted, target)
+		default:
 			unknown = append(unknown, phrase.Partition(at.Topic, at.Index))
+			if !found && p.Compacted {
+				skips.addPartition(target, "compaction has removed the commit, if there was one")
+			}
 		}
 	}
 	return wanted, unknown

@@ -85,7 +85,7 @@ func (k *kafkaClient) undoRestores(ctx context.Context, c *subcommand.Invocation
 	defer cancel()
 	k.server = nil // it may describe another group, such as the source of a clone
 	plan, err := k.planUndo(ctx, c, queryOf(changes), at)
-	return err == nil && !slices.ContainsFunc(changes, func(c change) bool {
+	return err == nil && len(plan.leftOut) == 0 && !slices.ContainsFunc(changes, func(c change) bool {
 		o, found := plan.Commits[group.Partition{Topic: c.Topic, Index: c.Partition}]
 		return !found || o.Offset != c.oldOffset
 	})

@@ -3,6 +3,7 @@ package groups
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -14,8 +15,10 @@ import (
 )
 
 const (
-	// copyDelay is how far apart the times of a commit and of Kafka's copy of it may be, including clock skew.
-	copyDelay = time.Second
+	// clockSkew is how far apart the clocks of the sidecars and the brokers may be.
+	clockSkew = time.Second
+	// maxCopyDelay is how long a commit takes to reach Kafka, with the default --mirror-every.
+	maxCopyDelay = 5 * time.Second
 	// refineTimeout limits the search for later commits in Kafka's history, if the sidecars have a complete plan.
 	refineTimeout = 5 * time.Second
 )
@@ -27,7 +30,7 @@ type undoPlan struct {
 	local     *lag.CommitHistory // the source, or nil if that is Kafka's history
 	partition int32              // of Kafka's offsets topic
 	kafkaErr  error              // why Kafka's history could not be read, if the sidecars' is the source
-	rewound   []group.Partition  // left out, because the other history has a rewind that this one lacks
+	leftOut   []group.Partition  // the other history has a rewind there that this one lacks, or the only commit
 }
 
 // planUndo takes the sidecars' history, unless Kafka's has commits that they lack.
@@ -47,7 +50,7 @@ func (k *kafkaClient) planUndo(
 	}
 	local := planFromSidecars(history, q, then)
 	_, oldest := local.ages()
-	refinable := oldest > copyDelay && k.server.kind == currentSidecar // only that says whether the group is mirrored
+	refinable := oldest > clockSkew && k.server.kind == currentSidecar // only that says whether the group is mirrored
 	if q.source == sourceSidecars || local.isComplete() && !refinable {
 		return local, nil
 	}
@@ -57,27 +60,60 @@ func (k *kafkaClient) planUndo(
 		defer cancel()
 	}
 	kafka, err := k.planFromKafka(ctx, c, q, then, history)
-	if local.kafkaErr = err; err != nil {
-		return local, nil
+	if err != nil {
+		return local.withoutKafka(err)
 	}
 	return choosePlan(local, kafka), nil
 }
 
+// withoutKafka returns the sidecars' plan when Kafka's history is unreadable, unless theirs ends before the time.
+func (p *undoPlan) withoutKafka(err error) (*undoPlan, error) {
+	if p.hasEnded() && len(p.Commits) > 0 {
+		return nil, fmt.Errorf("%w\nThe sidecars' history ends before that time, so it may lack a rewind. "+
+			"To use it anyway, add --source sidecars", err)
+	}
+	p.kafkaErr = err
+	return p, nil
+}
+
 func choosePlan(sidecars, kafka *undoPlan) *undoPlan {
+	kafka.backdateLateCopies(sidecars)
 	if !kafka.improvesOn(sidecars) {
-		sidecars.findRewinds(kafka, copyDelay)
+		for at, theirs := range kafka.Commits {
+			own, found := sidecars.Commits[at]
+			if !found && theirs.Offset >= 0 || found && rewinds(theirs, own, clockSkew) {
+				sidecars.leftOut = append(sidecars.leftOut, at)
+			}
+		}
 		return sidecars
 	}
 	kafka.learnFrom(sidecars)
-	kafka.findRewinds(sidecars, 0)
+	for at, theirs := range sidecars.Commits {
+		if theirs.Offset >= 0 && rewinds(theirs, kafka.Commits[at], 0) {
+			kafka.leftOut = append(kafka.leftOut, at)
+		}
+	}
 	return kafka
 }
 
-// findRewinds notes the partitions in which the other plan has a lower commit that is more than margin later.
-func (p *undoPlan) findRewinds(other *undoPlan, margin time.Duration) {
-	for at, theirs := range other.Commits {
-		if own := p.Commits[at]; theirs.Offset >= 0 && theirs.Offset < own.Offset && theirs.At.Sub(own.At) > margin {
-			p.rewound = append(p.rewound, at)
+// rewinds reports whether c is lower than previous, and more than margin later.
+func rewinds(c, previous group.Commit, margin time.Duration) bool {
+	return c.Offset < previous.Offset && c.At.Sub(previous.At) > margin
+}
+
+// withinCopyDelay reports whether Kafka, at the time copied, may have received the sidecars' commit of the time original.
+func withinCopyDelay(original, copied time.Time) bool {
+	delay := copied.Sub(original)
+	return delay >= -clockSkew && delay <= maxCopyDelay+clockSkew
+}
+
+// backdateLateCopies gives Kafka's copy of a rewound commit the time of the original, so that it cannot hide the rewind.
+func (p *undoPlan) backdateLateCopies(sidecars *undoPlan) {
+	for _, c := range sidecars.local.Commits {
+		at := c.TopicPartition()
+		if own := p.Commits[at]; own.Offset == c.Offset && withinCopyDelay(c.At, own.At) && rewinds(sidecars.Commits[at], c, 0) {
+			own.At = c.At
+			p.Commits[at] = own
 		}
 	}
 }
@@ -86,8 +122,7 @@ func planFromSidecars(history *lag.CommitHistory, q *historyQuery, then time.Tim
 	p := &undoPlan{then: then, local: history}
 	p.Commits, p.Missing = map[group.Partition]group.Commit{}, map[group.Partition]time.Time{}
 	history.Filter(q.target.Topic, q.target.Partition, time.Time{})
-	known, _ := history.AsOf(then)
-	for _, c := range known {
+	for _, c := range history.AsOf(then) {
 		p.Commits[c.TopicPartition()] = c
 	}
 	for _, c := range history.Commits { // newest first
@@ -139,7 +174,7 @@ func (p *undoPlan) improvesOn(sidecars *undoPlan) bool {
 	}
 	copied := map[group.Partition]bool{}
 	for _, c := range sidecars.local.Commits {
-		if own := p.Commits[c.TopicPartition()]; own.Offset == c.Offset && own.At.Sub(c.At).Abs() <= copyDelay {
+		if own := p.Commits[c.TopicPartition()]; own.Offset == c.Offset && own.At.Sub(c.At).Abs() <= clockSkew {
 			copied[c.TopicPartition()] = true
 		}
 	}
@@ -156,7 +191,7 @@ func (p *undoPlan) improvesOn(sidecars *undoPlan) bool {
 		if lacksRewind := own.Offset > theirs.Offset && !own.At.After(theirs.At); !found || lacksRewind {
 			return false
 		}
-		isLater := own.Offset != theirs.Offset && own.At.Sub(theirs.At) > copyDelay
+		isLater := own.Offset != theirs.Offset && own.At.Sub(theirs.At) > clockSkew
 		improves = improves || isLater && !copied[at]
 	}
 	return improves

@@ -1,7 +1,9 @@
 package groups
 
 import (
-	"slices"
+	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -43,20 +45,43 @@ func TestUndoTakesKafkasHistoryOnlyIfItKnowsMore(t *testing.T) {
 	}
 }
 
-func TestUndoLeavesOutPartitionsThatTheOtherHistoryHasRewound(t *testing.T) {
+func TestUndoNeverRestoresAnOffsetThatHadBeenRewound(t *testing.T) {
 	for name, c := range map[string]struct {
-		sidecars, kafka commits
-		upstream        bool
-		want            []group.Partition
+		sidecars, kafka   commits
+		upstream          bool
+		restored, skipped string
 	}{
-		"mirror lags":             {commits{{0, 9, 90}}, commits{{0, 5, 91}}, false, nil},
-		"Kafka lacks a partition": {commits{{0, 9, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, false, []group.Partition{{Topic: "t"}}},
-		"each has a rewind":       {commits{{1, 1, 90}, {0, 9, 20}}, commits{{0, 5, 90}, {1, 5, 50}}, false, []group.Partition{{Topic: "t"}}},
-		"before a handover":       {commits{{0, 1, 90}}, commits{{0, 1, 110}, {0, 5, 50}}, true, []group.Partition{{Topic: "t"}}},
+		"mirror lags":                 {commits{{0, 9, 90}}, commits{{0, 5, 91}}, false, "0:9", ""},
+		"Kafka lacks a partition":     {commits{{0, 9, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, false, "1:2", "t-0"},
+		"deleted in Kafka":            {commits{{0, 9, 20}, {1, 2, 20}}, commits{{0, -1, 90}}, false, "1:2", "t-0"},
+		"only Kafka has a partition":  {commits{{0, 1, 90}}, commits{{0, 5, 50}, {1, 5, 50}}, false, "0:1", "t-1"},
+		"each has a rewind":           {commits{{1, 1, 90}, {0, 9, 20}}, commits{{0, 5, 90}, {1, 5, 50}}, false, "1:1", "t-0"},
+		"before a handover":           {commits{{0, 1, 90}}, commits{{0, 1, 110}, {0, 5, 50}}, true, "", "t-0"},
+		"late copy":                   {commits{{0, 1, 90}, {0, 9, 89}}, commits{{0, 9, 92}}, false, "0:1", ""},
+		"late copy before a handover": {commits{{0, 1, 90}, {0, 9, 89}}, commits{{0, 9, 92}}, true, "", "t-0"},
 	} {
-		if got := choosePlan(planOf(c.sidecars, c.upstream), planOf(c.kafka, false)).rewound; !slices.Equal(got, c.want) {
-			t.Errorf("%s: got %v", name, got)
+		var skips skipped
+		wanted, _ := choosePlan(planOf(c.sidecars, c.upstream), planOf(c.kafka, false)).positions("g", &skips)
+		var restored, reported string
+		for _, w := range wanted {
+			restored += fmt.Sprint(w.Partition, ":", w.Offset)
 		}
+		for _, s := range skips {
+			reported += strings.Join(s.partitions, " ")
+		}
+		if restored != c.restored || reported != c.skipped {
+			t.Errorf("%s: restored %q and skipped %q", name, restored, reported)
+		}
+	}
+}
+
+func TestUndoNeedsKafkasHistoryForATimeAfterAHandover(t *testing.T) {
+	denied := errors.New("denied")
+	if _, err := planOf(commits{{0, 9, 20}}, true).withoutKafka(denied); !errors.Is(err, denied) {
+		t.Errorf("after the handover: %v", err)
+	}
+	if _, err := planOf(commits{{0, 12, 120}, {0, 9, 20}}, true).withoutKafka(denied); err != nil {
+		t.Errorf("before the handover: %v", err)
 	}
 }
 
