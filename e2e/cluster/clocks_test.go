@@ -63,6 +63,10 @@ func TestClocksAnHourApartDoNoHarm(t *testing.T) {
 		return c
 	}
 	c := startFleet(0)
+	// The member's own sidecar is never killed: franz-go would rejoin, which rebalances if the clocks disagree.
+	host := &lab.Sidecar{Upstream: k.Addrs(), Join: c.Sidecars[0].Join, Args: []string{"--cluster", c.Name, "--role", "client"}}
+	c.Sidecars = append(c.Sidecars, host)
+	rig.Check(t, host.Up())
 	g := &rig.Group{Client: rig.AllClients()["franz-go"], Topic: rig.CreateTopic(t, k, "clocks", rig.Partitions),
 		GroupID: "clocks"}
 	t.Cleanup(g.KillMembers)
@@ -83,7 +87,7 @@ func TestClocksAnHourApartDoNoHarm(t *testing.T) {
 		g.A.Leave(t)
 		g.Admin.Close()
 		rig.WaitCaughtUp(t, rig.NewAdmin(t, k.Addrs()), g.GroupID, g.Topic)
-		destroyCluster(t, c)
+		c.Kill()
 		c = startFleet(fast)
 		resumeOn(t, g, k, c)
 	}

@@ -72,7 +72,8 @@ func waitPreviousClusterLogged(t *testing.T, c *lab.Cluster, how string) {
 func resumeOn(t *testing.T, g *rig.Group, k *lab.Kafka, c *lab.Cluster) {
 	t.Helper()
 	start := time.Now()
-	g.Addr, g.Admin = c.Sidecars[2].Addr(), rig.NewAdmin(t, c.Sidecars[2].Addr())
+	g.Addr = c.Sidecars[len(c.Sidecars)-1].Addr()
+	g.Admin = rig.NewAdmin(t, g.Addr)
 	g.A = g.Join(t)
 	rig.Produce(t, k.Addrs(), g.Topic, g.Produced, g.Produced+rig.BatchSize)
 	g.Produced += rig.BatchSize
