@@ -26,6 +26,7 @@ jobs:
       - run: .ci/run
 
   vulnerabilities:
+    if: github.ref_type != 'tag' # an advisory without a fix must not block a release
     runs-on: ubuntu-latest
     timeout-minutes: 15
     steps:
