@@ -166,29 +166,18 @@ func TestStateMachinesHaveNoClockGoroutineOrChannel(t *testing.T) {
 
 // A metric that nothing updates would export a misleading zero.
 func TestEveryMetricIsUsed(t *testing.T) {
-	names, err := os.ReadFile("tracing/names.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var source strings.Builder
-	err = filepath.WalkDir(".", func(path string, d os.DirEntry, err error) error {
-		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || filepath.Dir(path) == "tracing" {
-			return err
+	files, used := textFiles(t), map[string]bool{}
+	reference := regexp.MustCompile(`tracing\.\w+`)
+	for file, text := range files {
+		if strings.HasSuffix(file, ".go") && !strings.HasSuffix(file, "_test.go") && filepath.Dir(file) != "tracing" {
+			for _, name := range reference.FindAllString(text, -1) {
+				used[name] = true
+			}
 		}
-		text, err := os.ReadFile(path)
-		source.Write(text)
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	used := map[string]bool{}
-	for _, name := range regexp.MustCompile(`tracing\.\w+`).FindAllString(source.String(), -1) {
-		used[name] = true
 	}
 	checked := 0
-	for _, found := range regexp.MustCompile(`(?m)^\t([A-Z]\w+)\s.*//`).FindAllSubmatch(names, -1) {
-		if checked++; !used["tracing."+string(found[1])] {
+	for _, found := range regexp.MustCompile(`(?m)^\t([A-Z]\w+)\s.*//`).FindAllStringSubmatch(files["tracing/names.go"], -1) {
+		if checked++; !used["tracing."+found[1]] {
 			t.Errorf("tracing.%s is not used by any other package", found[1])
 		}
 	}
