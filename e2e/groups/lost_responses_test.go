@@ -72,11 +72,15 @@ func (r *faultyRelay) during(selects func(*lab.Exchange) bool, step func()) []st
 	return r.faults
 }
 
-// kthResponse selects the k-th group response, counting from 1.
+// kthResponse selects the k-th group response, counting from 1. An exchange that repeats an earlier one does not count,
+// or routine heartbeats would use up k while a member starts.
 func kthResponse(k int) func(*lab.Exchange) bool {
-	return func(*lab.Exchange) bool {
-		k--
-		return k == 0
+	seen := map[string]bool{}
+	return func(e *lab.Exchange) bool {
+		exchange := string(e.Request[8:]) + string(e.Response[4:]) // after the correlation ids
+		isNew := !seen[exchange]
+		seen[exchange] = true
+		return isNew && len(seen) == k
 	}
 }
 
@@ -181,7 +185,7 @@ func TestEveryLostGroupResponseIsSurvived(t *testing.T) {
 			for i, change := range lossy.changes(t) {
 				k := first
 				if !rig.Long {
-					k = []int{4, 2, 3, 5}[i] // an arbitrary sample; routine heartbeats count too
+					k = []int{4, 2, 3, 5}[i] // an arbitrary sample
 				}
 				lost := lossy.relay.during(kthResponse(k), change.run)
 				t.Logf("%s, response %d: lost %v", change.name, k, lost)

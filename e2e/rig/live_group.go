@@ -243,7 +243,11 @@ func (g *LiveGroup) Background(t *testing.T, subcommand string, flags ...string)
 	t.Logf("%s %s %s", Clock(time.Now()), subcommand, strings.Join(flags, " "))
 	p, err := lab.StartCommand(subcommand, g.command(t, subcommand, flags...))
 	Check(t, err)
-	t.Cleanup(p.Kill)
+	t.Cleanup(func() {
+		if p.Kill(); t.Failed() {
+			t.Logf("last lines of %s:\n%s", subcommand, p.Tail(5))
+		}
+	})
 	return p
 }
 
