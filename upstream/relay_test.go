@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -37,6 +38,7 @@ func (w *fixture) runUntilReady() {
 	if _, err := w.refresh([]string{"orders"}); err != nil {
 		w.t.Fatal(err)
 	}
+	synctest.Wait() // for the connections that it is still opening
 }
 
 // Clients use the versions that the sidecar advertises, even if the upstream is older.
