@@ -110,8 +110,8 @@ func TestFullDiskRejectsCommitsAndLosesNothing(t *testing.T) {
 					}
 				}
 			}()
-			for round := range 2 {
-				free := fillDisk(t, dir, round%2 == 1)
+			for _, atOnce := range []bool{false, true} {
+				free := fillDisk(t, dir, atOnce)
 				wait.NoError(t, func() error {
 					if err := commit(); err == nil {
 						return fmt.Errorf("commits still succeed")
@@ -125,8 +125,13 @@ func TestFullDiskRejectsCommitsAndLosesNothing(t *testing.T) {
 					t.Fatal("the sidecar exited on the full disk")
 				}
 				for range 3 { // offsets can still be fetched
-					if got, err := rig.DialRaw(t, s.Addr()).Committed(group, name); err != nil || got != offset &&
-						got != offset+1 {
+					got, err := rig.DialRaw(t, s.Addr()).Committed(group, name)
+					active, metricErr := s.Metric("offset_sidecar_active")
+					rig.Check(t, metricErr)
+					if err != nil && atOnce && active == 0 { // a failed append ended the term, and there is no space for a vote
+						break
+					}
+					if err != nil || got != offset && got != offset+1 {
 						t.Fatalf("committed %d on the full disk, acknowledged %d: %v", got, offset, err)
 					}
 				}
