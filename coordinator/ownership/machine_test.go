@@ -206,6 +206,27 @@ func TestWaitForSlotContinuesInUrgentQueue(t *testing.T) {
 	}
 }
 
+type wideTopics struct{ scriptTopics }
+
+func (w wideTopics) Topic(name string) ([16]byte, int32, bool) {
+	id, _, known := w.scriptTopics.Topic(name)
+	return id, 10_000, known
+}
+
+// Only a few Reads of wide topics run at a time, so a client's Read waits behind all that have a slot.
+func TestFewBackgroundReadsOfWideTopicsGetASlot(t *testing.T) {
+	s := newScript(t, MirrorOffsets)
+	m := s.machine
+	m.cfg.Topics = wideTopics{}
+	for i := range 100 {
+		seedImported(s, strconv.Itoa(i))
+		m.acquireSlot(m.entryOf(strconv.Itoa(i)))
+	}
+	if got, want := len(m.background.holders), maxSlotOffsets/10_000; got != want {
+		t.Errorf("%d groups have a slot, want %d", got, want)
+	}
+}
+
 // After a long sleep, local offsets may expire before the Machine has noticed that its claim has lapsed.
 func TestExpiryAfterSleepKeepsUpstreamOffsets(t *testing.T) {
 	s := newScript(t, MirrorOffsets)

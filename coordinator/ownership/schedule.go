@@ -114,11 +114,12 @@ func (m *Machine) admit(p *pool, e *entry) bool {
 			return false
 		}
 	} else {
-		offsets = len(e.sync.changes)
+		stored, requested := len(e.sync.changes), 0
 		if e.sync.phase != known {
-			offsets = m.state.ItemCount(e.id)
+			stored, requested = m.state.ItemCount(e.id), m.partitionCount(e.id)
 		}
-		if !m.hasBackgroundRoom(offsets) {
+		offsets = max(stored, requested)
+		if p.offsets > 0 && p.offsets+offsets > maxSlotOffsets || !m.hasBackgroundRoom(stored) {
 			return false
 		}
 	}
@@ -130,9 +131,19 @@ func (m *Machine) admit(p *pool, e *entry) bool {
 	return true
 }
 
+// partitionCount returns the number of partitions in a group's topics. A Read asks for each, however few have an offset.
+func (m *Machine) partitionCount(id string) (n int) {
+	committed, _ := m.state.GroupTopics(id)
+	for _, topic := range committed {
+		_, partitions, _ := m.cfg.Topics.Topic(topic)
+		n += int(partitions)
+	}
+	return n
+}
+
 func (m *Machine) hasBackgroundRoom(offsets int) bool {
 	p := &m.background
-	if len(p.holders) >= maxWorking || p.offsets > 0 && p.offsets+offsets > maxSlotOffsets {
+	if len(p.holders) >= maxWorking {
 		return false
 	}
 	if m.lifecycle == releasing || m.now.Sub(m.flushedAt) < FlushTimeout {
