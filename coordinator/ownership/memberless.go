@@ -13,17 +13,18 @@ import (
 // membersExpectedFor is how long a group without members keeps its claim after a member's request or an adoption.
 const membersExpectedFor = 15 * time.Second
 
-// isMemberless reports whether a mirrored group has never had a member, and has no other reason to be claimed.
+// isMemberless reports whether a mirrored group has never had a member, and is claimed only for a handover or a renewal.
 func (m *Machine) isMemberless(id string) bool {
-	info := m.state.Info(id)
-	return info.Exists && !info.HadMembers && !info.Controlled && !m.cfg.RejectDirect && m.Owner(id) == Owner{} &&
-		m.isMirrored(id)
+	info, owner := m.state.Info(id), m.Owner(id)
+	return info.Exists && !info.HadMembers && !info.Controlled && !m.cfg.RejectDirect &&
+		!owner.Phase.IsUpstream() && !owner.Transactional() && m.isMirrored(id)
 }
 
 // goesUnclaimed reports whether the placeholder should stay out of a memberless group for now.
 func (m *Machine) goesUnclaimed(e *entry) bool {
 	c := &e.claim
-	return m.isMemberless(e.id) && !c.renews && len(c.waiting) == 0 && m.isDue(e, c.wantedUntil)
+	return m.isMemberless(e.id) && m.Owner(e.id).Phase == Local && !c.renews && len(c.waiting) == 0 &&
+		m.isDue(e, c.wantedUntil)
 }
 
 // needsComparison reports whether a request must wait for a Read because others may have committed upstream.
