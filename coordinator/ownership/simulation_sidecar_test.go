@@ -29,6 +29,7 @@ type simSidecar struct {
 	deniedUntil           time.Time     // it lacks the Read ACL until then
 	describeDenied        bool          // and the Describe ACL too
 	recheckedBy           time.Time     // the deadline for noticing that the ACLs are restored
+	foundOthersAt         time.Time     // when it last saw other members in the upstream group
 
 	log        [][]group.Record
 	replicated int
@@ -185,7 +186,7 @@ func (c *simSidecar) shutDown(exit func()) {
 			return
 		}
 		c.logf("stopping, released: %v", done)
-		hadAccess := !slices.ContainsFunc([]time.Time{c.cutUntil, c.downUntil, c.deniedUntil}, began.Before)
+		hadAccess := !slices.ContainsFunc([]time.Time{c.cutUntil, c.downUntil, c.deniedUntil, c.foundOthersAt}, began.Before)
 		c.released = done && hadAccess && !c.upstream.state.Info(simGroup).InUse
 		c.replicated = len(c.log)
 		exit()
@@ -380,6 +381,9 @@ func (c *simSidecar) execute(a *ownership.Action) {
 	r := &ownership.Result{}
 	finish := func() {
 		c.logf("  result %v: %v %v %+v %v pending %v", a.Kind, r.Err, r.Claim, r.Group, r.Offsets, r.Pending)
+		if len(r.Group.Members) > 0 {
+			c.foundOthersAt = c.now
+		}
 		c.then(0, func() { c.machine.Finish(c.now, a, r) })
 	}
 	send := func(req kmsg.Request, next func(kmsg.Response)) {
