@@ -14,6 +14,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // mountFilesystem mounts a 192 MiB tmpfs, or ext4 on a loop device, and returns the mount point. It needs root.
@@ -128,7 +129,8 @@ func TestFullDiskRejectsCommitsAndLosesNothing(t *testing.T) {
 					got, err := rig.DialRaw(t, s.Addr()).Committed(group, name)
 					active, metricErr := s.Metric("offset_sidecar_active")
 					rig.Check(t, metricErr)
-					if err != nil && atOnce && active == 0 { // a failed append ended the term, and there is no space for a vote
+					if (os.IsTimeout(err) || kerr.IsRetriable(err)) && atOnce && active == 0 {
+						t.Logf("a failed append has ended the term, and there is no space for a vote: %v", err)
 						break
 					}
 					if err != nil || got != offset && got != offset+1 {
