@@ -38,8 +38,7 @@ type expectedState struct {
 
 const entrySize = 1 << 10
 
-// populate gives a store several tables, a write-ahead log, an unflushed tail, and a raft log whose prefix has been
-// deleted.
+// populate creates several tables, a write-ahead log, an unflushed tail, and a raft log whose prefix has been deleted.
 func populate(t *testing.T, r *testStore) *expectedState {
 	t.Helper()
 	r.mustStore([]*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(testConfiguration)}})

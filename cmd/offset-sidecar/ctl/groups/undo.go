@@ -75,6 +75,10 @@ func inPartitions(names []string) string {
 func (p *undoPlan) positions(id string, skips *skipped) (wanted []position, unknown []string) {
 	all := slices.Concat(slices.Collect(maps.Keys(p.Commits)), slices.Collect(maps.Keys(p.Missing)), p.leftOut)
 	slices.SortFunc(all, group.Partition.Compare)
+	other := sourceKafka
+	if p.local == nil {
+		other = sourceSidecars
+	}
 	for _, at := range slices.Compact(all) {
 		o, found := p.Commits[at]
 		target := position{
@@ -82,7 +86,7 @@ func (p *undoPlan) positions(id string, skips *skipped) (wanted []position, unkn
 		}
 		switch {
 		case slices.Contains(p.leftOut, at):
-			skips.addPartition(target, "the other history has a commit that this one lacks; choose it with --source")
+			skips.addPartition(target, "the other history has a commit that this one lacks; choose it with --source %s", other)
 		case found && o.Offset >= 0:
 			wanted = append(wanted, target)
 		default:

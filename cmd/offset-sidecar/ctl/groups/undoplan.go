@@ -30,7 +30,7 @@ type undoPlan struct {
 	local     *lag.CommitHistory // the source, or nil if that is Kafka's history
 	partition int32              // of Kafka's offsets topic
 	kafkaErr  error              // why Kafka's history could not be read, if the sidecars' is the source
-	leftOut   []group.Partition  // the other history has a rewind there that this one lacks, or the only commit
+	leftOut   []group.Partition  // only the other history has a commit there, or a later rewind
 }
 
 // planUndo takes the sidecars' history, unless Kafka's has commits that they lack.
@@ -107,7 +107,7 @@ func withinCopyDelay(original, copied time.Time) bool {
 	return delay >= -clockSkew && delay <= maxCopyDelay+clockSkew
 }
 
-// backdateLateCopies gives Kafka's copy of a rewound commit the time of the original, so that it cannot hide the rewind.
+// backdateLateCopies resets the time of Kafka's copy of a rewound commit to the original's, or it would hide the rewind.
 func (p *undoPlan) backdateLateCopies(sidecars *undoPlan) {
 	for _, c := range sidecars.local.Commits {
 		at := c.TopicPartition()
