@@ -205,7 +205,7 @@ func (m *Machine) finishJoin(e *entry, a *Action, r *Result) {
 	if e.claim.hadGap || r.Shared { // only a Read under the claim is final
 		m.invalidate(e)
 	}
-	if e.claim.renews && m.isMemberless(e.id) {
+	if e.claim.renews && m.needsNoClaim(e.id) {
 		m.scan.renewedAt[e.id] = m.now
 	}
 	e.claim.offer, e.claim.protocol, e.claim.rebalancing, e.claim.renews = a.Offer, r.Protocol, false, false

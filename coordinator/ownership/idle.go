@@ -177,7 +177,7 @@ func (m *Machine) nextRelease(e *entry, record importRecord) *Action {
 	}
 	upToDate := e.sync.phase == known && !e.sync.isBehind() && m.isCurrent(e.id, record)
 	// A released group cannot be served during an outage. Without a placeholder to remove, a Read shows that there is none.
-	if upToDate && m.isMemberless(e.id) && e.demand.readStart < m.releaseStart {
+	if upToDate && m.needsNoClaim(e.id) && e.demand.readStart < m.releaseStart {
 		if !m.acquireSlot(e) {
 			return nil
 		}

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// ImportValidFor is how long a read is reused: for a group that does not exist yet, a new member
+	// ImportValidFor is how long a read is reused: for a group's first join or commit, a new member
 	// of a transactional group, or a topic that was unknown or had pending offsets.
 	ImportValidFor = 5 * time.Second
 
@@ -127,7 +127,8 @@ func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record impo
 	if m.isCurrent(id, record) && !e.isBlocked() && !awaitsRead {
 		return false
 	}
-	if m.isDenied(e) || m.wasJustImported(e) {
+	fetchesUnused := wanted == toFetch && !m.state.Info(id).Exists // others may have made its first commit since
+	if m.isDenied(e) || m.wasJustImported(e) && !fetchesUnused {
 		return false
 	}
 	return m.mayImport(id) && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)

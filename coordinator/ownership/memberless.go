@@ -13,18 +13,21 @@ import (
 // membersExpectedFor is how long a group without members keeps its claim after a member's request or an adoption.
 const membersExpectedFor = 15 * time.Second
 
-// isMemberless reports whether a mirrored group has never had a member, and is claimed only for a handover or a renewal.
+// isMemberless reports whether a mirrored group has never had a member, and commits in the sidecars.
 func (m *Machine) isMemberless(id string) bool {
 	info, owner := m.state.Info(id), m.Owner(id)
-	return info.Exists && !info.HadMembers && !info.Controlled && !m.cfg.RejectDirect &&
-		!owner.Phase.IsUpstream() && !owner.Transactional() && m.isMirrored(id)
+	return info.Exists && !info.HadMembers && !owner.Phase.IsUpstream() && !owner.Transactional() && m.isMirrored(id)
+}
+
+// needsNoClaim reports whether a group is memberless, and has no other reason to be claimed.
+func (m *Machine) needsNoClaim(id string) bool {
+	return m.isMemberless(id) && m.Owner(id).Phase == Local && !m.state.Info(id).Controlled && !m.cfg.RejectDirect
 }
 
 // goesUnclaimed reports whether the placeholder should stay out of a memberless group for now.
 func (m *Machine) goesUnclaimed(e *entry) bool {
 	c := &e.claim
-	return m.isMemberless(e.id) && m.Owner(e.id).Phase == Local && !c.renews && len(c.waiting) == 0 &&
-		m.isDue(e, c.wantedUntil)
+	return m.needsNoClaim(e.id) && !c.renews && len(c.waiting) == 0 && m.isDue(e, c.wantedUntil)
 }
 
 // needsComparison reports whether a request must wait for a Read because others may have committed upstream.
@@ -57,7 +60,7 @@ func (m *Machine) renewOffsets(e *entry, g *UpstreamGroup) {
 // reimportDaily marks a memberless group stale a day after its import. The record has that time, so a failover does not
 // postpone it.
 func (m *Machine) reimportDaily(e *entry) {
-	if r := m.importOf(e.id); r.isImported() && m.now.Sub(time.UnixMilli(r.at)) >= RefreshEvery && m.isMemberless(e.id) {
+	if r := m.importOf(e.id); r.isImported() && m.now.Sub(time.UnixMilli(r.at)) >= RefreshEvery && m.needsNoClaim(e.id) {
 		m.markStale(e, r)
 		e.sync.phase = rewrite
 	}

@@ -78,7 +78,7 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	if e.use.phase == refreshing && len(mg.imports) > 0 {
 		e.use.phase = usedByOthers
 	}
-	if !current && (m.isMemberless(e.id) || !m.state.Info(e.id).Exists) {
+	if !current && (m.needsNoClaim(e.id) || !m.state.Info(e.id).Exists) {
 		m.renewOffsets(e, &r.Group)
 	}
 	e.claim.hadGap, e.pauses.stored, e.pauses.occupied = mg.gap, r.Pauses, r.PauseOffsetInUse

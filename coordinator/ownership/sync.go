@@ -243,7 +243,7 @@ func (m *Machine) findChanges(e *entry, a *Action, r *Result) {
 	} else if s.batch == nil {
 		s.behind.end()
 		s.rejected = nil
-		if (e.claim.isHeld() || m.isMemberless(e.id)) && m.importOf(e.id).state != deleting {
+		if (e.claim.isHeld() || m.needsNoClaim(e.id)) && m.importOf(e.id).state != deleting {
 			m.mirrorSucceeded(e)
 		}
 	}
