@@ -262,7 +262,7 @@ func (n *consumerGroup) removeAndDelete(s *State, m *consumerMember) {
 
 // replaceMember transfers a member's profile and partitions to a new member id, without a rebalance.
 func (n *consumerGroup) replaceMember(s *State, old *consumerMember, id string) *consumerMember {
-	m := &consumerMember{profile: old.profile, assigned: old.assignmentForSuccessor(), target: old.target}
+	m := &consumerMember{profile: old.profile, assigned: forSuccessor(old.owned()), target: old.target}
 	m.id = id
 	kept := n.refSubscription(m.subscription, 1)
 	n.removeAndDelete(s, old)

@@ -163,7 +163,7 @@ func (n *consumerGroup) handleLeave(
 		n.fenceMembers(s, m)
 		return nil
 	}
-	n.setAssignment(s, m, memberAssignment{epoch: StaticLeaveEpoch, assigned: m.assignmentForSuccessor()}, m.epoch)
+	n.setAssignment(s, m, memberAssignment{epoch: StaticLeaveEpoch, assigned: forSuccessor(m.assigned)}, m.epoch)
 	return nil
 }
 

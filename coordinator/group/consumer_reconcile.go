@@ -47,10 +47,10 @@ func (m *consumerMember) assignmentEpochOf(p partitionID) (since int32, own bool
 	return findOwned(m.revoking, p)
 }
 
-// assignmentForSuccessor returns a copy of the member's assignment with the epochs reset, because a replacement member
-// starts again at epoch 0.
-func (m *consumerMember) assignmentForSuccessor() []assignedPartition {
-	list := slices.Clone(m.assigned)
+// forSuccessor returns a copy of an assignment with the epochs reset, because a replacement member starts again at
+// epoch 0.
+func forSuccessor(list []assignedPartition) []assignedPartition {
+	list = slices.Clone(list)
 	for i := range list {
 		list[i].assignedEpoch = 0
 	}
