@@ -39,7 +39,9 @@ func (m *Machine) noteRelayedMember(r *Request, owner Owner) {
 	if len(e.move.relayed) < maxRelayedMembers && len(member) <= maxImportedID {
 		e.move.relayed[member] = m.now
 	}
-	m.advanceAt(e, later(e.move.polledAt.Add(watchInterval), m.now))
+	if !r.Wait.Waited { // advancing wakes the request, which would come here again at once
+		m.advanceAt(e, later(e.move.polledAt.Add(watchInterval), m.now))
+	}
 }
 
 // RelayedMembers returns the ids of the members that have come through a sidecar since the activation began. It only

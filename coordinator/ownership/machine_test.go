@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // seedImported stores a group with one imported offset.
@@ -53,6 +55,28 @@ func TestPlanDependsOnPhase(t *testing.T) {
 		if to, err := m.Plan(scriptEpoch, id, false); err == nil {
 			t.Errorf("group %s goes to %v", id, to)
 		}
+	}
+}
+
+func TestWaitingMemberDoesNotMakeTickDueAgain(t *testing.T) {
+	s := newScript(t, MirrorOffsets)
+	putRecord(s.state, group.OwnerRecord, "g", Owner{Vacating, DirectMembers}.Encode())
+	r := &Request{Group: "g", Body: &kmsg.JoinGroupRequest{Group: "g", MemberID: "m"}, Wait: &WaitState{}}
+	s.machine.Route(s.now, r)
+	s.machine.Tick(s.now) // which may wake the request
+	if d := s.machine.Route(s.now, r); d.Verdict != Wait || s.machine.Deadline().Equal(s.now) {
+		t.Errorf("the verdict is %v, and Tick is due in %v", d.Verdict, s.machine.Deadline().Sub(s.now))
+	}
+}
+
+func TestExpiredMemberRejoinsIfUpstreamLacksItsProtocol(t *testing.T) {
+	s := newScript(t, MirrorOffsets)
+	putRecord(s.state, group.OwnerRecord, "g", Owner{Upstream, DirectMembers}.Encode())
+	beat := &kmsg.ConsumerGroupHeartbeatRequest{Group: "g", MemberID: "m", MemberEpoch: 3}
+	unsupported := &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: kerr.UnsupportedVersion.Code}
+	d := s.machine.Relayed(s.now, &Request{Group: "g", Body: beat, Wait: &WaitState{}}, Relay, unsupported, nil)
+	if d.Verdict != Reject || d.Code != kerr.UnknownMemberID.Code {
+		t.Errorf("the decision is %+v", d)
 	}
 }
 

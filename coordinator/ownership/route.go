@@ -344,6 +344,8 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 		return rejectForOthers(otherSidecars, g, r.Body)
 	case code == kerr.UnsupportedVersion.Code && intentOf(r.Body) == toJoinConsumer && m.Mode(r.Group) == MirrorOffsets:
 		return m.rejectUntilAdopted(r.Group, owner)
+	case code == kerr.UnsupportedVersion.Code && r.Body.Key() == int16(kmsg.ConsumerGroupHeartbeat) && !joins:
+		return Decision{Verdict: Reject, Code: kerr.UnknownMemberID.Code} // it expired in the sidecars, and must rejoin
 	case joins && code == 0:
 		m.noteRelayedMember(r, owner)
 		m.relayedJoinSucceeded(r.Group)
