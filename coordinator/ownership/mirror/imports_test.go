@@ -197,6 +197,7 @@ func TestTopicThatBecomesVisibleDuringAnImportKeepsItsOffsets(t *testing.T) {
 		second.Topics[0].Partitions[0].Partition, fetchSecond.Groups[0].Topics[0].Partitions = 1, []int32{1}
 		w.Upstream.MustRequest(t, second)
 		w.importWithHiddenTopic()
+		time.Sleep(4 * time.Second) // until the group is claimed, or the fetch would wait for a whole Read
 		w.Upstream.WithLock(func() {
 			w.Upstream.ResponseDelay = func(req kmsg.Request) time.Duration {
 				if req.Key() == int16(kmsg.OffsetFetch) {
