@@ -80,6 +80,16 @@ func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Res
 	if err = m.readOffsets(ctx, a, r, !a.OnlyIfUnclaimed || r.Group.Holder == ""); err != nil {
 		return err
 	}
+	if r.Group.Holder != "" && a.Claim == (ownership.Claim{}) { // it may have expired before the offsets were read
+		g, err := m.describe(ctx, a)
+		if err != nil {
+			return err
+		}
+		if g.Holder == "" {
+			*r = ownership.Result{}
+			return m.read(ctx, a, r)
+		}
+	}
 	if a.WithConfig {
 		r.Config, r.ConfigErr = m.readConfig(ctx, a.Group)
 	}

@@ -3,11 +3,13 @@ package mirror_test
 import (
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/coordinatortest"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/internal/tier"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -347,5 +349,26 @@ func TestBusyGroupSurvivesOutage(t *testing.T) {
 			t.Errorf("the upstream is %d commits behind", behind)
 		}
 		w.ExpectEqual(w.Upstream.Members(t), w.Mirror.Instance())
+	})
+}
+
+func TestResetIsKeptIfPlaceholderExpiresDuringRead(t *testing.T) {
+	withConfig(t, coordinatortest.Mirroring, rejectDirect, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 10), time.Second), "NONE")
+		time.Sleep(5 * time.Second)
+		expireAndReset := sync.OnceFunc(func() {
+			w.Upstream.State.Edit(time.Now(), func(ed group.Editor) { ed.RemoveMembers("g", "expired") })
+			w.Upstream.SetOffset(0, 4)
+		})
+		w.Upstream.Reject("g", 0, func(req kmsg.Request) bool {
+			if req.Key() == int16(kmsg.OffsetFetch) { // the group has been described
+				expireAndReset()
+			}
+			return false
+		})
+		w.StartFailover()
+		time.Sleep(20 * time.Second)
+		w.ExpectUpstreamOffset(4)
+		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "4")
 	})
 }
