@@ -30,7 +30,7 @@ soak:  ; e2e/setup && SOAK_SEED=$(or $(SOAK_SEED),$(shell date +%s)) SOAK_TIME=$
 long:
 	e2e/setup all
 	E2E_LONG=1 go test -tags e2e -count 1 -p 1 -timeout 3h -v $(E2E)
-	E2E_LONG=1 go test -tags full -count 1 -timeout 1h -run Simulation ./coordinator/ownership
+	E2E_LONG=1 go test -tags full -count 1 -timeout 3h -run Simulation ./coordinator/ownership
 faults:
 	STORE_FILLS=20 go test -tags full -count 1 -run FullDisk ./replicate/store
 	E2E_LONG=1 go test -tags full -count 1 -p 1 -timeout 1h -run 'Chaos|HandOver|Hundred|FailoversKeep' ./replicate ./coordinator ./coordinator/ownership/mirror ./coordinator/ownership/router

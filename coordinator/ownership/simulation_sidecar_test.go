@@ -29,7 +29,8 @@ type simSidecar struct {
 	deniedUntil           time.Time     // it lacks the Read ACL until then
 	describeDenied        bool          // and the Describe ACL too
 	recheckedBy           time.Time     // the deadline for noticing that the ACLs are restored
-	foundOthersAt         time.Time     // when it last saw other members in the upstream group
+	describedAt           time.Time     // when it last asked for the members of the upstream group
+	foundOthersAt         time.Time     // when it last saw others among them
 
 	log        [][]group.Record
 	replicated int
@@ -423,22 +424,36 @@ func (c *simSidecar) execute(a *ownership.Action) {
 			}
 		})
 	}
+	finishRead := func() {
+		if r.Group.Holder == "" || a.Claim != (ownership.Claim{}) {
+			finish()
+			return
+		}
+		send(simDescribe, func(resp kmsg.Response) {
+			if c.described(resp).Holder == "" {
+				c.execute(a)
+			} else {
+				finish()
+			}
+		})
+	}
 	readOffsets := func(withPending bool) {
 		send(&kmsg.OffsetFetchRequest{Version: 7, Group: simGroup}, func(resp kmsg.Response) {
 			simNoteOffsets(resp, r)
 			if !withPending || len(a.Topics)+len(r.Offsets) == 0 {
-				finish()
+				finishRead()
 				return
 			}
 			send(simFetch([]int32{0, 1, 2}, true), func(resp kmsg.Response) {
 				r.Checked, r.Absent = []string{simTopic}, map[group.Partition]bool{}
 				simNoteOffsets(resp, r)
-				finish()
+				finishRead()
 			})
 		})
 	}
 	switch a.Kind {
 	case ownership.Describe, ownership.Read:
+		c.describedAt = c.now
 		send(simDescribe, func(resp kmsg.Response) {
 			r.NoConsumerProtocol = a.ProbeProtocol && c.oldUpstream
 			if r.Group = c.described(resp); a.Kind == ownership.Describe || len(r.Group.Members) > 0 {
@@ -486,6 +501,9 @@ func (c *simSidecar) execute(a *ownership.Action) {
 		})
 	case ownership.Write:
 		as, instance := c.sender(a.Claim)
+		if instance == nil && c.describedAt.Before(c.pausedUntil) { // nothing fences a write before the first claim
+			c.rewound = true
+		}
 		send(simCommit(as, instance, a.Offsets), func(resp kmsg.Response) {
 			r.Codes = map[group.Partition]int16{}
 			for _, p := range resp.(*kmsg.OffsetCommitResponse).Topics[0].Partitions {

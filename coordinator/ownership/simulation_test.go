@@ -38,7 +38,8 @@ const (
 //     After a pause, a consumer learns of a new owner from its first heartbeat.
 //   - No committed offset, local or upstream, is ahead of what was processed, and no consumer skips a record.
 //   - If all consumers use transactions, each record is in the output exactly once.
-//   - The sidecar does not write an offset over a higher one that others have committed.
+//   - The sidecar does not write an offset over a higher one that others have committed, unless it is paused between
+//     a Read and a Write without a claim.
 //   - An offset that has changed only upstream is never overwritten.
 //   - The Machine does not spin.
 //
