@@ -127,8 +127,8 @@ func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record impo
 	if m.isCurrent(id, record) && !e.isBlocked() && !awaitsRead {
 		return false
 	}
-	fetchesUnused := wanted == toFetch && !m.state.Info(id).Exists // others may have made its first commit since
-	if m.isDenied(e) || m.wasJustImported(e) && !fetchesUnused {
+	fetchesNewGroup := wanted == toFetch && !m.state.Info(id).Exists // others may have made its first commit since
+	if m.isDenied(e) || m.wasJustImported(e) && !fetchesNewGroup {
 		return false
 	}
 	return m.mayImport(id) && !m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)

@@ -187,8 +187,8 @@ func (c *simSidecar) shutDown(exit func()) {
 			return
 		}
 		c.logf("stopping, released: %v", done)
-		hadAccess := !slices.ContainsFunc([]time.Time{c.cutUntil, c.downUntil, c.deniedUntil, c.foundOthersAt}, began.Before)
-		c.released = done && hadAccess && !c.upstream.state.Info(simGroup).InUse
+		unhindered := !slices.ContainsFunc([]time.Time{c.cutUntil, c.downUntil, c.deniedUntil, c.foundOthersAt}, began.Before)
+		c.released = done && unhindered && !c.upstream.state.Info(simGroup).InUse
 		c.replicated = len(c.log)
 		exit()
 	}
@@ -501,8 +501,8 @@ func (c *simSidecar) execute(a *ownership.Action) {
 		})
 	case ownership.Write:
 		as, instance := c.sender(a.Claim)
-		if instance == nil && c.describedAt.Before(c.pausedUntil) { // nothing fences a write before the first claim
-			c.rewound = true
+		if instance == nil && c.describedAt.Before(c.pausedUntil) { // nothing fences a write without a claim
+			clear(c.upstream.floor[:])
 		}
 		send(simCommit(as, instance, a.Offsets), func(resp kmsg.Response) {
 			r.Codes = map[group.Partition]int16{}

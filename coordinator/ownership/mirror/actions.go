@@ -80,7 +80,7 @@ func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Res
 	if err = m.readOffsets(ctx, a, r, !a.OnlyIfUnclaimed || r.Group.Holder == ""); err != nil {
 		return err
 	}
-	if r.Group.Holder != "" && a.Claim == (ownership.Claim{}) { // it may have expired before the offsets were read
+	if r.Group.Holder != "" && a.Claim == (ownership.Claim{}) { // a leftover placeholder may have expired meanwhile
 		g, err := m.describe(ctx, a)
 		if err != nil {
 			return err

@@ -198,6 +198,7 @@ func TestTopicThatBecomesVisibleDuringAnImportKeepsItsOffsets(t *testing.T) {
 		w.Upstream.MustRequest(t, second)
 		w.importWithHiddenTopic()
 		time.Sleep(4 * time.Second) // until the group is claimed, or the fetch would wait for a whole Read
+		w.ExpectEqual(w.Upstream.Members(t), "offset-sidecar.shop")
 		w.Upstream.WithLock(func() {
 			w.Upstream.ResponseDelay = func(req kmsg.Request) time.Duration {
 				if req.Key() == int16(kmsg.OffsetFetch) {
