@@ -16,7 +16,7 @@ jobs:
   full:
     if: vars.FULL_RUNNER != ''
     runs-on: ${{ vars.FULL_RUNNER }}
-    timeout-minutes: 420
+    timeout-minutes: 600
     steps:
       - uses: actions/checkout@v7
         with:
