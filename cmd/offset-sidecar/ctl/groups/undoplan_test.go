@@ -75,6 +75,16 @@ func TestUndoNeverRestoresAnOffsetThatHadBeenRewound(t *testing.T) {
 	}
 }
 
+func TestUndoNamesTheHistoryThatHasALeftOutCommit(t *testing.T) {
+	for other, plan := range map[string]*undoPlan{"kafka": planOf(nil, false), "sidecars": {}} {
+		var skips skipped
+		plan.leftOut = []group.Partition{{Topic: "t"}}
+		if plan.positions("g", &skips); len(skips) != 1 || !strings.HasSuffix(skips[0].why, "--source "+other) {
+			t.Errorf("want a hint at %s, got %v", other, skips)
+		}
+	}
+}
+
 func TestUndoNeedsKafkasHistoryForATimeAfterAHandover(t *testing.T) {
 	denied := errors.New("denied")
 	if _, err := planOf(commits{{0, 9, 20}}, true).withoutKafka(denied); !errors.Is(err, denied) {
