@@ -186,7 +186,7 @@ func (s *simulation) checkOwners() {
 	for p := range simPartitions {
 		owners := 0
 		for _, c := range s.consumers {
-			if slices.Contains(c.owned, int32(p)) && c.mayRead() {
+			if slices.Contains(c.owned, int32(p)) && c.mayRead() && !s.during(c.stalledUntil) {
 				owners++
 			}
 		}
@@ -393,7 +393,7 @@ type simConsumer struct {
 	positions [simPartitions]int64
 	beatAt    time.Time // when it sent the last request that confirmed its membership
 
-	committedAt, hungUntil time.Time
+	committedAt, hungUntil, stalledUntil time.Time
 }
 
 func (s *simulation) newConsumer(via *simSidecar) *simConsumer {
@@ -599,7 +599,8 @@ func (c *simConsumer) checkFirstHeartbeat(sentAt time.Time) {
 // think returns how long the application takes for a step. Now and then it stalls.
 func (c *simConsumer) think() time.Duration {
 	if c.during(c.lossyUntil) && c.chance(10) {
-		return c.upTo(2 * simSession)
+		c.stalledUntil = c.now.Add(c.upTo(2 * simSession))
+		return c.stalledUntil.Sub(c.now)
 	}
 	return c.latency()
 }
