@@ -1,6 +1,7 @@
 package rig
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -131,8 +132,7 @@ func (h *History) operations(operations string) []porcupine.Operation {
 	return ops
 }
 
-// CheckLinearizable fails the test unless every key's history is linearizable. For a key that is not, it writes an
-// HTML visualization.
+// CheckLinearizable fails the test unless every key's history is linearizable.
 func (h *History) CheckLinearizable(t *testing.T) {
 	t.Helper()
 	h.mu.Lock()
@@ -149,24 +149,20 @@ func (h *History) CheckLinearizable(t *testing.T) {
 		if result == porcupine.Ok {
 			continue
 		}
-		visualization := "none"
-		if d, err := lab.TempDir("history"); err == nil {
-			visualization = d + "/" + key + ".html"
-			if err := porcupine.VisualizePath(registerModel, info, visualization); err != nil {
-				visualization = err.Error()
-			}
-		}
-		t.Errorf("the history of %s is not linearizable (%s); visualization: %s\n%s", key, result,
-			visualization, h.tail(key, 40))
+		t.Errorf("the history of %s, which began at %s, is not linearizable (%s):\n%s", key,
+			h.start.Format(time.RFC3339Nano), result, describeViolation(h.operations(key), info))
 	}
 	t.Logf("%d calls on %d keys, %d commits of unknown outcome, errors %v", total, len(keys), unknown, h.Errors)
 }
 
-// tail formats the last n operations on a key.
-func (h *History) tail(key string, n int) (text string) {
-	ops := h.operations(key)
-	slices.SortFunc(ops, func(a, b porcupine.Operation) int { return int(a.Call/1000 - b.Call/1000) })
-	for _, op := range ops[max(0, len(ops)-n):] {
+// describeViolation formats the operations around the end of the longest legal order.
+func describeViolation(ops []porcupine.Operation, info porcupine.LinearizationInfo) (text string) {
+	legal := 0
+	for _, order := range info.PartialLinearizations()[0] {
+		legal = max(legal, len(order))
+	}
+	slices.SortFunc(ops, func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
+	for _, op := range ops[max(0, legal-30):min(len(ops), legal+10)] {
 		end := fmt.Sprintf("%.6f", float64(op.Return)/1e9)
 		if op.Return == math.MaxInt64 {
 			end = "?"
