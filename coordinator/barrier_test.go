@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
@@ -44,6 +45,25 @@ func TestFailingHeartbeatNeedsItsOwnBarrier(t *testing.T) {
 		failed.Expect(t, "parked")
 		h.FinishBarrier(nil)
 		failed.Expect(t, "UNKNOWN_MEMBER_ID")
+	})
+}
+
+// The voters confirmed the first barrier before the process was paused, and have elected another sidecar since.
+func TestWriteDeadlineIgnoresAnOldBarrier(t *testing.T) {
+	bubble(t, &onlyOrders{}, func(c *Coordinator, h *manualLog) {
+		h.HoldBarriers = true
+		result := make(chan error, 1)
+		go func() {
+			_, err := c.WriteDeadline(context.Background())
+			result <- err
+		}()
+		time.Sleep(c.config.ElectionTimeout)
+		h.FinishBarrier(nil)
+		time.Sleep(barrierRetryDelay)
+		h.FinishBarrier(replicate.ErrNotLeader)
+		if err := <-result; !errors.Is(err, ErrInactive) {
+			t.Errorf("got %v, want %v", err, ErrInactive)
+		}
 	})
 }
 

@@ -97,6 +97,16 @@ func (c *Coordinator) TransactionDenied(id string, by group.Client, transactiona
 // Refused records a request that the proxy has rejected. It is safe for concurrent use.
 func (c *Coordinator) Refused(r group.Rejection) { c.recordRejection(r) }
 
+// WriteDeadline confirms that an active sidecar has not been replaced, as it may be during a pause, and returns until when
+// it may change offsets upstream. An inactive one has already canceled its actions. It is safe for concurrent use.
+func (c *Coordinator) WriteDeadline(ctx context.Context) (time.Time, error) {
+	status := c.activationStatus.get()
+	if !status.Active {
+		return time.Time{}, nil
+	}
+	return routerLoop{c}.SendDeadline(ctx, status.Term)
+}
+
 // updateOwnership calls f and carries out the Machine's output. It reports false if there is no activation.
 func (c *Coordinator) updateOwnership(f func(now time.Time, m *ownership.Machine)) bool {
 	if c.activation == nil {
@@ -215,10 +225,10 @@ func (l routerLoop) SendDeadline(ctx context.Context, term uint64) (time.Time, e
 		l.c.leadership.ReadBarrier(term, func(err error) { done <- err })
 		select {
 		case err := <-done:
-			if err == nil && l.c.config.ElectionTimeout > 0 {
-				return began.Add(l.c.config.ElectionTimeout), nil
+			if sendBy := began.Add(l.c.config.ElectionTimeout); err == nil && time.Now().Before(sendBy) {
+				return sendBy, nil
 			}
-			if err == nil {
+			if err == nil && l.c.config.ElectionTimeout == 0 {
 				return time.Time{}, nil
 			}
 			if errors.Is(err, replicate.ErrNotLeader) {

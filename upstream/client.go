@@ -50,6 +50,9 @@ type Config struct {
 	Identify func(ctx context.Context, addr string) Diagnosis
 	// Dialer opens connections. If it is nil, a net.Dialer is used.
 	Dialer auth.DialFunc
+	// WriteDeadline, if set, returns until when [Client.Request] may commit or delete offsets. It is called again for the
+	// first such request after that time, which is sent unless it returns an error.
+	WriteDeadline func(context.Context) (time.Time, error)
 }
 
 // Broker is an upstream broker and its advertised address.
@@ -168,7 +171,11 @@ func New(c Config) (*Client, error) {
 		if err := client.groupClients.checkDial(addr); err != nil {
 			return nil, err
 		}
-		return client.dial(ctx, network, addr)
+		conn, err := client.dial(ctx, network, addr)
+		if err != nil || c.WriteDeadline == nil {
+			return conn, err
+		}
+		return &guardedConn{Conn: conn, renew: c.WriteDeadline}, nil
 	}
 	client.groupClients.opts = append(slices.Clone(opts),
 		kgo.Dialer(dialListed), kgo.MaxVersions(groupVersions()), kgo.WithHooks(&client.groupClients))

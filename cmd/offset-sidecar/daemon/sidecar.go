@@ -153,6 +153,7 @@ func (s *Sidecar) openUpstream() (err error) {
 			server := identify.At(ctx, addr, s.config.Upstream.Security)
 			return upstream.Diagnosis{Cause: server.Problem, Hint: server.Fix, OtherProtocol: server.OtherProtocol}
 		},
+		WriteDeadline: func(ctx context.Context) (time.Time, error) { return s.coordinator().WriteDeadline(ctx) },
 	})
 	if err != nil {
 		return fmt.Errorf("--upstream: %w", err)
