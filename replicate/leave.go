@@ -19,11 +19,13 @@ type leaver struct {
 	members    func() []gossip.Member
 	progress   func() map[string]peerProgress
 	announce   func()      // sets the leaving tag
+	sync       func()      // repairs a lost announcement, of this node or another
 	hasReplica func() bool // false once this node has learned of its removal
 }
 
 const (
 	leavePoll = 10 * time.Millisecond
+	leaveSync = time.Second
 	// refuteWindow is how long a node that gossip has declared failed is given to refute that.
 	refuteWindow = 5 * time.Second
 	// departureWindow is how long a departure explains lost connections. It covers Kubernetes' default grace period.
@@ -34,7 +36,7 @@ const (
 // failure.
 func (m *membership) leaver() leaver {
 	return leaver{
-		node: string(m.node.id), members: m.gossip.Members, progress: m.progress,
+		node: string(m.node.id), members: m.gossip.Members, progress: m.progress, sync: m.gossip.Sync,
 		announce: func() {
 			m.mu.Lock()
 			m.leaving = true
@@ -57,9 +59,13 @@ func (l leaver) leave(ctx context.Context) error {
 	l.announce()
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
+	sync := time.NewTicker(leaveSync)
+	defer sync.Stop()
 	for l.hasReplica() && l.hasReplacement(refuteWindow) {
 		select {
 		case <-poll.C:
+		case <-sync.C:
+			l.sync()
 		case <-ctx.Done():
 			return fmt.Errorf("leave the cluster: no raft leader has removed this sidecar: %w", context.Cause(ctx))
 		}

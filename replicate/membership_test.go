@@ -338,6 +338,24 @@ func TestNewStandbyIsRemovedBeforeItExits(t *testing.T) {
 	}
 }
 
+func TestLeaveSurvivesALostAnnouncement(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 2, withoutFailureTimeouts)
+	f.awaitRoles(1, 1, 0)
+	standby := f.all[1-slices.Index(f.all, f.active())].n
+	m := standby.membership
+	m.gossip.Partition(func(string) bool { return true })
+	m.leaver().announce()
+	wait.NoError(t, func() error { return m.gossip.SetTags(m.tags()) }) // until the last packet is dropped
+	m.gossip.Partition(func(string) bool { return false })
+
+	ctx, cancel := context.WithTimeout(t.Context(), 25*time.Second) // serf repairs the loss after 30 s at the earliest
+	defer cancel()
+	if err := standby.Leave(ctx); err != nil {
+		t.Error(err)
+	}
+}
+
 // withoutFailureTimeouts keeps gossip and WaitForPeerShutdown from giving up on a slow node.
 func withoutFailureTimeouts(_ int, c *Config) {
 	timing := *fastHooks.gossipTiming

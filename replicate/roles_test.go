@@ -220,7 +220,7 @@ func (k *roleCluster) leave(id string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	err := leaver{
-		node: id, members: k.members, progress: k.progress,
+		node: id, members: k.members, progress: k.progress, sync: func() {},
 		announce:   func() { k.gossip(id, gossip.Leaving) },
 		hasReplica: func() bool { return k.inConfiguration(id) },
 	}.leave(ctx)

@@ -24,5 +24,5 @@
 //
 // # Goroutines
 //
-// readEvents, watch, joinLoop and reloadKeysLoop run until Close. All others belong to serf.
+// readEvents, updateViewLoop, joinLoop and reloadKeysLoop run until Close. All others are short-lived or belong to serf.
 package gossip

@@ -169,6 +169,20 @@ func (g *Pool) Join(address string) error {
 	return err
 }
 
+// Sync exchanges member lists with a random member that is not known to be leaving. It does not block.
+//
+// Serf does this only every 30 s, and a broadcast can be lost even on a good network: memberlist 0.6.0 reuses the ids of
+// queued messages, so that one can replace another of the same length (TransmitLimitedQueue.deleteItem).
+func (g *Pool) Sync() {
+	members := g.Members()
+	for _, i := range rand.Perm(len(members)) {
+		if m := members[i]; m.ID != g.nodeID && m.State == Alive {
+			go func() { _ = g.Join(m.GossipAddr) }()
+			return
+		}
+	}
+}
+
 // isMember reports whether a live member has the address. It asks serf directly, because views lag slightly behind.
 func (g *Pool) isMember(address string) bool {
 	for _, m := range g.serf.Members() {
