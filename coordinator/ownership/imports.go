@@ -127,7 +127,7 @@ func (m *Machine) needsImport(e *entry, id string, req kmsg.Request, record impo
 	if m.isCurrent(id, record) && !e.isBlocked() && !awaitsRead {
 		return false
 	}
-	fetchesNewGroup := wanted == toFetch && !m.state.Info(id).Exists // others may have made its first commit since
+	fetchesNewGroup := wanted == toFetch && !m.state.Info(id).Exists // others may have committed since the import
 	if m.isDenied(e) || m.wasJustImported(e) && !fetchesNewGroup {
 		return false
 	}

@@ -13,7 +13,7 @@ import (
 // membersExpectedFor is how long a group without members keeps its claim after a member's request or an adoption.
 const membersExpectedFor = 15 * time.Second
 
-// isMemberless reports whether a mirrored group has never had a member, and commits in the sidecars.
+// isMemberless reports whether a mirrored group has never had a member, and the sidecars store its offsets.
 func (m *Machine) isMemberless(id string) bool {
 	info, owner := m.state.Info(id), m.Owner(id)
 	return info.Exists && !info.HadMembers && !owner.Phase.IsUpstream() && !owner.Transactional() && m.isMirrored(id)

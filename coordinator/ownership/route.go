@@ -345,7 +345,7 @@ func (m *Machine) Relayed(now time.Time, r *Request, v Verdict, resp kmsg.Respon
 	case code == kerr.UnsupportedVersion.Code && intentOf(r.Body) == toJoinConsumer && m.Mode(r.Group) == MirrorOffsets:
 		return m.rejectUntilAdopted(r.Group, owner)
 	case code == kerr.UnsupportedVersion.Code && r.Body.Key() == int16(kmsg.ConsumerGroupHeartbeat) && !joins:
-		return Decision{Verdict: Reject, Code: kerr.UnknownMemberID.Code} // it has expired in the sidecars
+		return Decision{Verdict: Reject, Code: kerr.UnknownMemberID.Code} // the member has expired in the sidecars
 	case joins && code == 0:
 		m.noteRelayedMember(r, owner)
 		m.relayedJoinSucceeded(r.Group)

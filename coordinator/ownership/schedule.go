@@ -118,7 +118,7 @@ func (m *Machine) admit(p *pool, e *entry) bool {
 		if e.sync.phase != known {
 			stored, requested = m.state.ItemCount(e.id), m.partitionCount(e.id)
 		}
-		offsets = max(stored, requested)
+		offsets = max(stored, requested) // for the memory limit; pacing counts only stored offsets
 		if p.offsets > 0 && p.offsets+offsets > maxSlotOffsets || !m.hasBackgroundRoom(stored) {
 			return false
 		}

@@ -502,7 +502,9 @@ func (c *simSidecar) execute(a *ownership.Action) {
 	case ownership.Write:
 		as, instance := c.sender(a.Claim)
 		if instance == nil && c.describedAt.Before(c.pausedUntil) { // nothing fences a write without a claim
-			clear(c.upstream.floor[:])
+			for _, o := range a.Offsets {
+				c.upstream.floor[o.Index] = 0
+			}
 		}
 		send(simCommit(as, instance, a.Offsets), func(resp kmsg.Response) {
 			r.Codes = map[group.Partition]int16{}

@@ -35,7 +35,8 @@ const (
 // it, and an operator migrates the group. Throughout:
 //
 //   - No partition has two owners for longer than simOverlap, counted from the end of the last fault.
-//     After a pause, a consumer learns of a new owner from its first heartbeat.
+//     After a pause, a consumer learns of a new owner from its first heartbeat. A stalled one reads nothing, so it
+//     does not count.
 //   - No committed offset, local or upstream, is ahead of what was processed, and no consumer skips a record.
 //   - If all consumers use transactions, each record is in the output exactly once.
 //   - The sidecar does not write an offset over a higher one that others have committed, unless it is paused between
@@ -393,7 +394,9 @@ type simConsumer struct {
 	positions [simPartitions]int64
 	beatAt    time.Time // when it sent the last request that confirmed its membership
 
-	committedAt, hungUntil, stalledUntil time.Time
+	committedAt  time.Time
+	hungUntil    time.Time // until then it sends heartbeats, but ignores new assignments
+	stalledUntil time.Time // until then it does nothing
 }
 
 func (s *simulation) newConsumer(via *simSidecar) *simConsumer {

@@ -125,24 +125,16 @@ func TestLivenessProbeRestartsOnlyHungConsumer(t *testing.T) {
 	hung.installChart("--set", "livenessProbe.enabled=true")
 	hung.orderly("install", 3, func() { hung.rollOut(hung.deploymentOf(hung.name, "offset-sidecar/cluster: "+hung.name, 3)) })
 	hung.abrupt("hang", 3, hung.hang)
-	wait.NoError(t, func() error { // the kubelet reports a restart after the container has started
-		if hung.restarts() == 0 {
-			return errors.New("the hung consumer was not restarted")
-		}
-		return nil
-	})
+	hung.waitForPods(1, func(p pod) bool { return p.container("app").RestartCount > 0 }) // the kubelet reports it late
 	for a, want := range map[*app]int{slow: 0, paused: 0, hung: 1} {
-		if restarts := a.restarts(); restarts != want {
+		restarts := 0
+		for _, p := range a.pods() {
+			restarts += p.container("app").RestartCount
+		}
+		if restarts != want {
 			t.Errorf("%s: %d restarts, want %d", a.name, restarts, want)
 		}
 	}
-}
-
-func (a *app) restarts() (n int) {
-	for _, p := range a.pods() {
-		n += p.container("app").RestartCount
-	}
-	return n
 }
 
 // BenchmarkPodFaults reports the median of each fault's longest delay in seconds, with and without sidecars.
