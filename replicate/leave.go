@@ -92,6 +92,8 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 	wait := cmp.Or(n.membership.config.hooks.peerStopWait, n.config.RaftTimeout*3/2)
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
+	sync := time.NewTicker(leaveSync)
+	defer sync.Stop()
 	var lastTerm uint64
 	for deadline := time.Now().Add(wait); ; {
 		r := n.runningReplica.Load()
@@ -111,6 +113,8 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 		}
 		select {
 		case <-poll.C:
+		case <-sync.C:
+			l.sync()
 		case <-ctx.Done():
 			return false
 		}
