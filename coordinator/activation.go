@@ -378,7 +378,6 @@ func (c *Coordinator) deactivate(why string) {
 		return
 	}
 	c.activation = nil
-	c.sessions.CancelWork() // first, for WriteDeadline
 	c.activationStatus.set(false, a.term)
 	c.publishStatus(false, a.term)
 	if a.staleSequence == 0 { // otherwise the next activation must mark the groups as stale

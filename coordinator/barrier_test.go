@@ -64,6 +64,10 @@ func TestWriteDeadlineIgnoresAnOldBarrier(t *testing.T) {
 		if err := <-result; !errors.Is(err, ErrInactive) {
 			t.Errorf("got %v, want %v", err, ErrInactive)
 		}
+		h.Deliver(replicate.Event{Kind: replicate.Inactive, Term: 1})
+		if _, err := c.WriteDeadline(context.Background()); !errors.Is(err, ErrInactive) {
+			t.Errorf("once inactive, got %v, want %v", err, ErrInactive)
+		}
 	})
 }
 

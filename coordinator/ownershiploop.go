@@ -97,12 +97,12 @@ func (c *Coordinator) TransactionDenied(id string, by group.Client, transactiona
 // Refused records a request that the proxy has rejected. It is safe for concurrent use.
 func (c *Coordinator) Refused(r group.Rejection) { c.recordRejection(r) }
 
-// WriteDeadline confirms that an active sidecar has not been replaced, as it may be during a pause, and returns until when
-// it may change offsets upstream. An inactive one has already canceled its actions. It is safe for concurrent use.
+// WriteDeadline confirms that this sidecar has not been replaced, as it may be during a pause, and returns until when
+// it may change offsets upstream. It is safe for concurrent use.
 func (c *Coordinator) WriteDeadline(ctx context.Context) (time.Time, error) {
 	status := c.activationStatus.get()
 	if !status.Active {
-		return time.Time{}, nil
+		return time.Time{}, ErrInactive
 	}
 	return routerLoop{c}.SendDeadline(ctx, status.Term)
 }
@@ -225,6 +225,7 @@ func (l routerLoop) SendDeadline(ctx context.Context, term uint64) (time.Time, e
 		l.c.leadership.ReadBarrier(term, func(err error) { done <- err })
 		select {
 		case err := <-done:
+			// After a pause, a successful barrier may be too old, and is repeated.
 			if sendBy := began.Add(l.c.config.ElectionTimeout); err == nil && time.Now().Before(sendBy) {
 				return sendBy, nil
 			}

@@ -50,8 +50,8 @@ type Config struct {
 	Identify func(ctx context.Context, addr string) Diagnosis
 	// Dialer opens connections. If it is nil, a net.Dialer is used.
 	Dialer auth.DialFunc
-	// WriteDeadline, if set, returns until when [Client.Request] may commit or delete offsets. It is called again for the
-	// first such request after that time, which is sent unless it returns an error.
+	// WriteDeadline, if set, returns until when [Client.Request] may delete offsets, or commit them without a
+	// member id. The first such request after that time calls it again, and is sent unless it returns an error.
 	WriteDeadline func(context.Context) (time.Time, error)
 }
 

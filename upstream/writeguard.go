@@ -2,12 +2,12 @@ package upstream
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"net"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -21,7 +21,7 @@ type guardedConn struct {
 
 // Write sends a frame. kgo writes one whole request at a time.
 func (c *guardedConn) Write(frame []byte) (n int, err error) {
-	if writesOffsets(frame) && !time.Now().Before(c.sendBy) {
+	if isUnfenced(frame) && !time.Now().Before(c.sendBy) {
 		ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 		defer cancel()
 		if c.sendBy, err = c.renew(ctx); err != nil {
@@ -31,11 +31,14 @@ func (c *guardedConn) Write(frame []byte) (n int, err error) {
 	return c.Conn.Write(frame)
 }
 
-func writesOffsets(frame []byte) bool {
-	const keyAt = 4 // after the size
-	if len(frame) < keyAt+2 {
+// isUnfenced reports whether a request changes offsets without naming a member, so that Kafka accepts it however late.
+func isUnfenced(frame []byte) bool {
+	frame = frame[min(4, len(frame)):] // the size
+	header, err := wire.ParseRequestHeader(frame)
+	if req := kmsg.RequestForKey(header.APIKey); err != nil || req == nil || !api.TraitsOf(req).WritesOffsets {
 		return false
 	}
-	req := kmsg.RequestForKey(int16(binary.BigEndian.Uint16(frame[keyAt:])))
-	return req != nil && api.TraitsOf(req).WritesOffsets
+	req, err := wire.DecodeRequest(header, frame)
+	commit, commits := req.(*kmsg.OffsetCommitRequest)
+	return err != nil || !commits || commit.MemberID == ""
 }

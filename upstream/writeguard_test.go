@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func TestOffsetsAreNotWrittenAfterTheWriteDeadline(t *testing.T) {
+func TestUnfencedWritesAreNotSentAfterTheWriteDeadline(t *testing.T) {
 	for _, req := range []kmsg.Request{
 		&kmsg.OffsetCommitRequest{Group: "g", Generation: -1},
 		&kmsg.OffsetDeleteRequest{Group: "g"},
@@ -47,8 +47,13 @@ func TestOffsetsAreNotWrittenAfterTheWriteDeadline(t *testing.T) {
 			if _, err := client.Request(w.t.Context(), req); err == nil || arrived.Load() != 2 {
 				w.t.Errorf("%s after the deadline: error %v, and %d requests arrived in all", name, err, arrived.Load())
 			}
-			if _, err := client.Request(w.t.Context(), &kmsg.OffsetFetchRequest{Group: "g"}); err != nil {
-				w.t.Errorf("OffsetFetch after the deadline: %v", err)
+			for _, allowed := range []kmsg.Request{
+				&kmsg.OffsetFetchRequest{Group: "g"},
+				&kmsg.OffsetCommitRequest{Group: "g", Generation: 1, MemberID: "placeholder"},
+			} {
+				if _, err := client.Request(w.t.Context(), allowed); err != nil {
+					w.t.Errorf("%+v after the deadline: %v", allowed, err)
+				}
 			}
 		})
 	}

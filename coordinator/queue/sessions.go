@@ -132,16 +132,11 @@ func (s *Sessions) Context() context.Context {
 	return s.ctx
 }
 
-// CancelWork cancels all background work.
-func (s *Sessions) CancelWork() {
+// RequeueAll cancels all background work and fails all waiting requests with ErrInactive.
+func (s *Sessions) RequeueAll() {
 	if s.cancel != nil {
 		s.cancel()
 	}
-}
-
-// RequeueAll cancels all background work and fails all waiting requests with ErrInactive.
-func (s *Sessions) RequeueAll() {
-	s.CancelWork()
 	sessions := s.bySession
 	s.bySession, s.ctx, s.cancel = map[group.Session]*waitingSession{}, nil, nil
 	s.parked, s.woken = nil, nil

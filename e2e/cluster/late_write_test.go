@@ -41,8 +41,9 @@ func TestSidecarWithoutItsVotersDoesNotRetryACommitUpstream(t *testing.T) {
 	others := rig.RunningExcept(c, active)
 
 	rig.CommitEventually(t, active, "late-group", name, 7)
+	mark := active.Mark()
 	voters <- others
-	_, err := active.WaitLine(0, func(line string) bool { return strings.Contains(line, "coordinator is inactive") })
+	_, err := active.WaitLine(mark, func(line string) bool { return strings.Contains(line, "coordinator is inactive") })
 	rig.Check(t, err)
 	if n := commits.Load(); n != 1 {
 		t.Errorf("Kafka got %d commits, want 1", n)
