@@ -76,7 +76,7 @@ func (l leaver) leave(ctx context.Context) error {
 // WaitForPeerShutdown keeps this replica available if Leave did not get it removed: the active sidecar needs the
 // voters for its quorum, and may be promoting a standby. If a replacement appears, this node asks to be removed.
 //
-// It returns when this node is active or has been removed, after 1.5 election timeouts with neither an active sidecar
+// It returns when this node is active or has been removed, after 2.5 election timeouts with neither an active sidecar
 // nor a new term, or when ctx is done. It reports whether this node is active. Before it returns, it sets the leaving
 // tag if a peer may be waiting for this node to replace it, so call it only while shutting down.
 func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
@@ -89,7 +89,7 @@ func (n *Node) WaitForPeerShutdown(ctx context.Context) (active bool) {
 			l.announce() // also makes close leave gossip, in case the tag is not sent in time
 		}
 	}()
-	wait := cmp.Or(n.membership.config.hooks.peerStopWait, n.config.RaftTimeout*3/2)
+	wait := cmp.Or(n.membership.config.hooks.peerStopWait, n.config.RaftTimeout*5/2) // a split vote takes up to two
 	poll := time.NewTicker(leavePoll)
 	defer poll.Stop()
 	sync := time.NewTicker(leaveSync)

@@ -492,11 +492,11 @@ func TestWaitForPeerShutdownGivesUpWithoutQuorum(t *testing.T) {
 	}
 }
 
-// The winner of a late election needs this voter for its quorum.
+// The winner of a late election needs this voter for its quorum. Raft repeats a split vote after up to two timeouts.
 func TestWaitForPeerShutdownRestartsAtNewTerm(t *testing.T) {
 	t.Parallel()
-	const stopWait = time.Second
-	f := newFleet(t, 3, func(_ int, c *Config) { c.Cluster.hooks.peerStopWait = stopWait })
+	const stopWait = 2 * time.Second
+	f := newFleet(t, 3, func(_ int, c *Config) { c.RaftTimeout = stopWait / 2 })
 	f.awaitRoles(3, 0, 0)
 	survivor := f.all[0].n
 	f.stopped(f.all[1], false)
