@@ -1,11 +1,13 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"log"
 	"os"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -20,6 +22,7 @@ type application struct {
 
 	client  *kgo.Client
 	session *kgo.GroupTransactSession // nil unless it uses transactions
+	slow    atomic.Bool
 }
 
 func (a *application) run(ctx context.Context) error {
@@ -30,11 +33,7 @@ func (a *application) run(ctx context.Context) error {
 	hang := make(chan time.Duration, 1)
 	go func() {
 		defer leave()
-		for seconds := 0; ; hang <- time.Duration(seconds) * time.Second {
-			if _, err := fmt.Scan(&seconds); err != nil {
-				return
-			}
-		}
+		a.readCommands(hang)
 	}()
 	for polling.Err() == nil {
 		poll := a.client.PollFetches
@@ -53,6 +52,17 @@ func (a *application) run(ctx context.Context) error {
 	}
 	a.client.Close()
 	return nil
+}
+
+// readCommands follows the commands on stdin, and returns at "leave".
+func (a *application) readCommands(hang chan<- time.Duration) {
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan() && lines.Text() != "leave"; {
+		if seconds, err := strconv.Atoi(lines.Text()); err == nil {
+			hang <- time.Duration(seconds) * time.Second
+		} else {
+			a.slow.Store(lines.Text() == "slow")
+		}
+	}
 }
 
 func (a *application) connect(ctx context.Context) (err error) {
@@ -113,6 +123,9 @@ func (a *application) process(ctx context.Context, records []*kgo.Record) error 
 		fmt.Println("read", time.Now().UnixMicro(), r.Partition, r.Offset)
 		output = append(output, kgo.StringRecord(fmt.Sprint(r.Partition, r.Offset)))
 		offsets.AddOffset(r.Topic, r.Partition, r.Offset+1, -1)
+	}
+	if a.slow.Load() {
+		time.Sleep(40 * time.Second)
 	}
 	if a.session != nil {
 		if err := a.session.Begin(); err != nil {

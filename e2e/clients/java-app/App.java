@@ -43,8 +43,10 @@ public class App {
     } else {
       consumer.subscribe(List.of(source));
     }
+    boolean slow = false;
     for (String command; !"leave".equals(command = commands.poll()); ) {
-      if (command != null) Thread.sleep(1000 * Long.parseLong(command));
+      if ("slow".equals(command) || "fast".equals(command)) slow = command.equals("slow");
+      else if (command != null) Thread.sleep(1000 * Long.parseLong(command));
       ConsumerRecords<String, String> records = consumer.poll(Duration.ofMillis(500));
       if (records.isEmpty()) continue;
       if (transactional) producer.beginTransaction();
@@ -55,6 +57,7 @@ public class App {
         });
       }
       producer.flush();
+      if (slow) Thread.sleep(40_000);
       if (transactional) endTransaction(producer, consumer, records);
       else commit(consumer);
     }

@@ -58,8 +58,12 @@ def run(bootstrap: str, source: str, target: str, group: str, kind: str, name: s
         consumer.subscribe([source], on_revoke=forget)
     commands: queue.Queue[str] = queue.Queue()
     threading.Thread(target=lambda: [commands.put(line.strip()) for line in sys.stdin], daemon=True).start()
+    slow = False
     while (command := "0" if commands.empty() else commands.get()) != "leave":
-        time.sleep(int(command))
+        if command in ("slow", "fast"):
+            slow = command == "slow"
+        else:
+            time.sleep(int(command))
         records.clear()
         while (r := consumer.poll(0.02 if records else 0.5)) is not None:
             if not r.error():
@@ -76,6 +80,8 @@ def run(bootstrap: str, source: str, target: str, group: str, kind: str, name: s
             say(f"read {time.time_ns() // 1000} {r.partition()} {r.offset()}")
             producer.produce(target, f"{r.partition()} {r.offset()}")
         producer.flush()
+        if slow:
+            time.sleep(40)
         offsets = list({r.partition(): TopicPartition(source, r.partition(), r.offset() + 1) for r in records}.values())
         if transactional:
             end_transaction(consumer, producer, offsets, records)
