@@ -11,6 +11,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/panics"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -44,8 +45,6 @@ const (
 	txnAbortGrace        = time.Minute      // added to the timeout; Kafka checks every 10s
 	maxDescribedTxns     = 1000             // limit for one DescribeTransactions request
 	maxExplainedTxns     = 5                // limit for an Explanation
-	// defaultOffsetsPartitions is Kafka's default number of partitions of __consumer_offsets.
-	defaultOffsetsPartitions = 50
 )
 
 // unstablePartitions returns those of the given partitions in which the group has a pending transactional offset.
@@ -89,9 +88,9 @@ func (r *Report) addPendingOffsets(ctx context.Context, upstream api.Upstream, p
 		return err
 	}
 	r.PendingOffsets = &PendingOffsets{Partitions: pending, Transactions: []Transaction{}, Log: -1}
-	n, err := offsetsPartitions(ctx, upstream)
+	partition, err := offsetsPartition(ctx, upstream, r.Group)
 	if err == nil {
-		r.PendingOffsets.Log = group.PartitionIn(r.Group, n)
+		r.PendingOffsets.Log = partition
 		r.PendingOffsets.findTransactions(ctx, upstream)
 	}
 	return err
@@ -130,8 +129,8 @@ func (u *PendingOffsets) findTransactions(ctx context.Context, upstream api.Upst
 	u.FailedLookups = strings.Join(failed, ", ")
 }
 
-// offsetsPartitions returns the partition count of the upstream's __consumer_offsets.
-func offsetsPartitions(ctx context.Context, upstream api.Upstream) (int32, error) {
+// offsetsPartition returns a group's partition of the upstream's __consumer_offsets.
+func offsetsPartition(ctx context.Context, upstream api.Upstream, id string) (int32, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	topic, name := kmsg.NewMetadataRequestTopic(), group.OffsetsTopic
 	topic.Topic = &name
@@ -140,10 +139,7 @@ func offsetsPartitions(ctx context.Context, upstream api.Upstream) (int32, error
 	if err != nil {
 		return 0, err
 	}
-	for _, t := range response.(*kmsg.MetadataResponse).Topics {
-		return cmp.Or(int32(len(t.Partitions)), defaultOffsetsPartitions), nil
-	}
-	return defaultOffsetsPartitions, nil
+	return lookup.OffsetsPartition(response.(*kmsg.MetadataResponse), id), nil
 }
 
 // describeOpenTxns asks the transaction coordinators for the open transactions in a partition of __consumer_offsets. It

@@ -6,5 +6,8 @@
 // A transactional commit counts from the time of its commit marker. The package reads uncommitted and follows the
 // markers itself, because another group's open transaction would stop a read_committed fetch.
 //
+// Redpanda places groups with another hash, and writes a transaction's offsets as plain records when it commits. It
+// first compacts each segment alone, so for a short time an older commit can outlive a later one.
+//
 // It keeps one fetch response in memory, besides its result, and starts no goroutines.
 package offsetslog

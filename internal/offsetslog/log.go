@@ -8,15 +8,17 @@ import (
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
-	fetchBytes     = 1 << 20
-	requestTimeout = 15 * time.Second // including retries
-	retryInterval  = 250 * time.Millisecond
+	fetchBytes      = 1 << 20
+	fetchWaitMillis = 500
+	requestTimeout  = 15 * time.Second // including retries
+	retryInterval   = 250 * time.Millisecond
 
 	latest, earliest = -1, -2 // timestamps of ListOffsets
 )
@@ -24,18 +26,28 @@ const (
 // ErrHidden means that the cluster has no offsets topic, or does not show it to clients.
 var ErrHidden = errors.New("the topic is hidden or does not exist")
 
+// Client is the part of a [kgo.Client] that a Log uses.
+type Client interface {
+	kmsg.Requestor
+	Broker(id int) *kgo.Broker
+	OptValue(opt any) any
+}
+
 // Log is a group's partition of the offsets topic, up to where it ended when it was opened.
 type Log struct {
 	Partition int32
+	// IsRedpanda is set if transactions leave gaps in the log, so that a gap does not prove compaction.
+	IsRedpanda bool
 	// Progress, if set, is called after each fetch with the offsets read so far, and the most that may be needed.
 	Progress func(done, total int)
 
-	client           *kgo.Client
+	client           Client
 	group            string
 	topicID          [16]byte
 	leader           *kgo.Broker // nil if it must be looked up
 	start, end, done int64
 	buffer           recordBuffer
+	seenGroup        bool
 }
 
 // recordBuffer is a kgo.PoolRecords that each fetch reuses. A kgo.Record is larger than the commit in it.
@@ -52,7 +64,7 @@ func (b *recordBuffer) GetRecords(n int) []kgo.Record {
 func (b *recordBuffer) PutRecords([]kgo.Record) {}
 
 // Open finds the partition that holds a group's commits.
-func Open(ctx context.Context, client *kgo.Client, id string) (l *Log, err error) {
+func Open(ctx context.Context, client Client, id string) (l *Log, err error) {
 	l = &Log{client: client, group: id}
 	if l.start, err = l.listOffset(ctx, earliest); err == nil {
 		l.end, err = l.listOffset(ctx, latest)
@@ -71,7 +83,10 @@ func (l *Log) findLeader(ctx context.Context) error {
 	if topic.ErrorCode != 0 || len(topic.Partitions) == 0 {
 		return cmp.Or(kerr.ErrorForCode(topic.ErrorCode), ErrHidden)
 	}
-	l.topicID, l.Partition = topic.TopicID, group.PartitionIn(l.group, int32(len(topic.Partitions)))
+
+	l.topicID = topic.TopicID
+	l.Partition = lookup.OffsetsPartition(resp, l.group)
+	l.IsRedpanda = lookup.IsRedpanda(resp.ClusterID)
 	for _, p := range topic.Partitions {
 		if p.Partition == l.Partition && p.Leader >= 0 {
 			l.leader = l.client.Broker(int(p.Leader))
@@ -131,6 +146,8 @@ func (l *Log) fetch(ctx context.Context, offset int64) (records []*kgo.Record, n
 		req, p := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
 		p.Partition, p.FetchOffset, p.PartitionMaxBytes = l.Partition, offset, fetchBytes
 		req.ReplicaID, req.SessionEpoch = -1, -1
+		req.MinBytes = 1
+		req.MaxWaitMillis = fetchWaitMillis
 		req.Topics = []kmsg.FetchRequestTopic{
 			{Topic: group.OffsetsTopic, TopicID: l.topicID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
 		}
@@ -147,10 +164,25 @@ func (l *Log) fetch(ctx context.Context, offset int64) (records []*kgo.Record, n
 		decoded, next = kgo.ProcessFetchPartition(
 			kgo.ProcessFetchPartitionOpts{Offset: offset, KeepControlRecords: true, Pools: []kgo.Pool{&l.buffer}},
 			&resp.Topics[0].Partitions[0], l.client.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil)
-		if records = decoded.Records; decoded.Err == nil && next <= offset {
-			return errors.New("the broker returned no records")
+		records = decoded.Records
+		switch {
+		case decoded.Err != nil || next > offset:
+			return decoded.Err
+		case l.isRestHidden(resp):
+			next = l.end
+			return nil
 		}
-		return decoded.Err
+		return errors.New("the broker returned no records")
 	})
+
+	l.seenGroup = l.seenGroup || slices.ContainsFunc(records, l.isCommitOfGroup)
 	return records, next, err
+}
+
+// isRestHidden reports whether a response without records means that the log has no more. Redpanda begins and ends a
+// transaction with batches that take up offsets, but that it never returns.
+func (l *Log) isRestHidden(resp *kmsg.FetchResponse) bool {
+	partition := &resp.Topics[0].Partitions[0]
+	hadNothingToSend := len(partition.RecordBatches) == 0 && resp.ThrottleMillis == 0
+	return l.IsRedpanda && hadNothingToSend && partition.HighWatermark >= l.end
 }

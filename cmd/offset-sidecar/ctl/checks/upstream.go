@@ -21,9 +21,6 @@ const (
 	unknownVersion = "unknown"
 )
 
-// redpandaClusterIDPrefix starts the cluster id that Redpanda reports.
-const redpandaClusterIDPrefix = "redpanda."
-
 // kafkaVersion matches the guesses of kversion that identify a version, or one newer than it knows. Its other guesses,
 // such as "between v0.11.0 and v1.0", only mean that the broker lacks some old request.
 var kafkaVersion = regexp.MustCompile(`^(v\d|at least v([4-9]|\d\d))`)
@@ -53,7 +50,7 @@ func fetchBrokerInfo(ctx context.Context, k *remote.Kafka) (info brokerInfo, err
 			continue
 		}
 		switch guess := b.VersionGuess(); {
-		case strings.HasPrefix(cluster.Cluster, redpandaClusterIDPrefix):
+		case lookup.IsRedpanda(&cluster.Cluster):
 			versions[redpanda] = true
 		case kafkaVersion.MatchString(guess):
 			versions[guess] = true
