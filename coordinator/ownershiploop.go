@@ -49,6 +49,7 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream api.Upstream) *mir
 		UpstreamID:            config.KafkaID,
 		DiskFull:              func() bool { return c.diskIsFull(time.Now()) },
 		LogBusy:               func() bool { return len(c.activation.inflight) > 0 },
+		StalledMembers:        c.stalledMembers,
 	}
 	c.router = router.New(router.Config{
 		Loop:          routerLoop{c},
@@ -63,6 +64,16 @@ func NewMirror(c *Coordinator, config mirror.Config, upstream api.Upstream) *mir
 	})
 	c.resetState()
 	return c.mirror
+}
+
+// stalledMembers returns the ids of a group's members that had stopped at the last lag scan.
+func (c *Coordinator) stalledMembers(id string) (members []string) {
+	for _, stuck := range c.lagResults.Stuck(id, time.Now()) {
+		if !stuck.StoppedAt.IsZero() {
+			members = append(members, stuck.Owner)
+		}
+	}
+	return members
 }
 
 // hostCorrector is an Upstream whose descriptions of groups show relayed members with their own hosts.

@@ -10,7 +10,7 @@
 // Kafka's rules:
 //
 //	classic groups   classic, classic_{describe,join,offsets,rebalance,static,sync}
-//	consumer groups  consumer, consumer_{classic,config,describe,heartbeat,migrate,offsets,reconcile,target}
+//	consumer groups  consumer, consumer_{classic,config,describe,handover,heartbeat,migrate,offsets,reconcile,target}
 //	assignors        assignor, assignor_{range,uniform}
 //	all groups       offsets, fetch, expiry, groups, checkmember
 //

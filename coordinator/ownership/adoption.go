@@ -13,7 +13,8 @@ import (
 )
 
 // A group with the reason DirectMembers is adopted without an operator once all its members use the sidecars, or when
-// a consumer joins it and it is empty.
+// a consumer joins it and it is empty. An adoption stops all members until the last has revoked its partitions, so it
+// waits while one is known to be stalled, unless a join needs it.
 const (
 	// AdoptAfter is how long all members of a group must have come through the sidecars before it is adopted. It spans
 	// the gaps in a rolling update, and the restart of a direct consumer.
@@ -114,6 +115,7 @@ func (m *Machine) rejectUntilAdopted(id string, owner Owner) Decision {
 	}
 	if owner.Reason == DirectMembers {
 		p.Hint = "stop the consumers that connect directly; the sidecars then adopt the group"
+		m.entryOf(id).move.neededAt = m.now
 	}
 	return Decision{Verdict: Reject, Code: kerr.CoordinatorNotAvailable.Code, Reason: group.RejectOther, Problem: p}
 }
@@ -121,15 +123,44 @@ func (m *Machine) rejectUntilAdopted(id string, owner Owner) Decision {
 // watchMembers starts an automatic adoption once all members have come through the sidecars for AdoptAfter.
 func (m *Machine) watchMembers(e *entry, g *UpstreamGroup) {
 	e.move.logged = false
-	switch {
-	case !m.allMembersRelayed(e, g) || !g.Stable || g.Holder != "":
+	if !m.allMembersRelayed(e, g) || !g.Stable || g.Holder != "" {
 		e.move.allRelayed.end()
-	case !e.move.allRelayed.holds:
-		e.move.allRelayed.begin(m.now)
-	case e.move.allRelayed.length(m.now) >= AdoptAfter && !e.move.hasSilentMember():
-		if m.setOwner(e, Owner{Adopting, DirectMembers}) {
-			m.log(slog.LevelInfo, "all members connect through sidecars, adopting the group", e.id)
+		e.move.stalled = ""
+		return
+	}
+
+	e.move.allRelayed.begin(m.now)
+	m.noteStalledMembers(e, g)
+	if e.move.allRelayed.length(m.now) < AdoptAfter || e.move.hasSilentMember() || e.move.stalled != "" {
+		return
+	}
+
+	if m.setOwner(e, Owner{Adopting, DirectMembers}) {
+		m.log(slog.LevelInfo, "all members connect through sidecars, adopting the group", e.id)
+	}
+}
+
+// noteStalledMembers records the stalled members that an automatic adoption waits for.
+func (m *Machine) noteStalledMembers(e *entry, g *UpstreamGroup) {
+	joinNeedsAdoption := m.now.Sub(e.move.neededAt) < AdoptAfter
+	if joinNeedsAdoption || m.cfg.StalledMembers == nil {
+		e.move.stalled = ""
+		return
+	}
+
+	var names []string
+	stalled := m.cfg.StalledMembers(e.id)
+	for i, member := range g.MemberIDs {
+		if slices.Contains(stalled, member) {
+			names = append(names, g.Members[i])
 		}
+	}
+
+	wasWaiting := e.move.stalled != ""
+	e.move.stalled = phrase.ShortList(names, ", ")
+	if len(names) > 0 && !wasWaiting {
+		m.log(slog.LevelWarn, "members are stalled, adoption postponed", e.id, "members", e.move.stalled,
+			"hint", "run 'offset-sidecar groups explain GROUP'")
 	}
 }
 

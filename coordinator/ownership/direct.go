@@ -76,7 +76,16 @@ func (m *Machine) whyExclusive(id string) string {
 	return ""
 }
 
-// whyNoHandover returns why the direct consumers that have joined a group must keep waiting, or "".
+// whyParked returns why the direct consumers that have joined a group must keep waiting, or "".
+func (m *Machine) whyParked(e *entry) string {
+	why := m.whyNoHandover(e)
+	if why == "" && e.move.postponed.hasLateMembers() {
+		return "these members did not give up their partitions in time: " + e.move.postponed.lateNames()
+	}
+	return why
+}
+
+// whyNoHandover returns what prevents an automatic handover, apart from late members, or "".
 func (m *Machine) whyNoHandover(e *entry) string {
 	switch info := m.state.Info(e.id); {
 	case e.claim.classicOnly && info.ConsumerProtocol:
@@ -85,8 +94,6 @@ func (m *Machine) whyNoHandover(e *entry) string {
 		return e.obstacle.trouble
 	case info.Controlled && !info.Paused:
 		return "it is following a seek"
-	case info.Members > 0 && m.now.Before(e.move.late.retryAt):
-		return "these members did not give up their partitions in time: " + e.move.late.members
 	}
 	return m.whyExclusive(e.id)
 }
@@ -107,62 +114,48 @@ func (m *Machine) noteRebalance(e *entry, a *Action) {
 	}
 }
 
+// wantsHandover reports whether direct consumers wait for a Local group, and only late members could prevent its
+// handover.
+func (m *Machine) wantsHandover(e *entry) bool {
+	isAwaited := len(e.claim.waiting) > 0 && e.claim.isHeld()
+	return isAwaited && m.lifecycle == running && m.whyNoHandover(e) == ""
+}
+
 // handOverIfAwaited starts the handover of a Local group that direct consumers have joined. It returns the new owner.
-func (m *Machine) handOverIfAwaited(e *entry, owner Owner) Owner {
-	c := &e.claim
-	if len(c.waiting) == 0 {
-		e.move.late.attempts = 0
+func (m *Machine) handOverIfAwaited(e *entry) Owner {
+	if len(e.claim.waiting) == 0 {
+		e.move.postponed.attempts = 0
 	}
-	if len(c.waiting) == 0 || !c.isHeld() || e.sync.phase != known || m.lifecycle != running || m.whyNoHandover(e) != "" {
-		return owner
-	}
-	next := Owner{Returning, DirectMembers}
-	if owner.Transactional() {
-		next.Reason = TransactionsAndMembers
-	}
-	if m.setOwner(e, next) {
-		e.move.failure = nil
-		m.log(slog.LevelInfo, "direct consumers have joined the group, handing it over", e.id,
-			"members", phrase.ShortList(c.waiting, ", "),
-			"hint", "the sidecars adopt the group again once all its members connect through them")
+
+	switch {
+	case e.move.postponed.hasLateMembers():
+		m.reviewLateMembers(e)
+		m.fenceLateMembers(e)
+	case e.sync.phase == known && m.wantsHandover(e):
+		m.startHandover(e)
 	}
 	return m.Owner(e.id)
 }
 
-// A KIP-848 member that hangs must not stop the others, which it would not do on Kafka. So an automatic handover that
-// waits too long for it is cancelled, and tried again later with twice the time. The member is never removed early,
-// because it may only be slow. In a classic group, any rebalance would wait for the same member.
-const (
-	firstHandoverWait = 15 * time.Second
-	handoverRetry     = time.Minute
-)
+// startHandover starts an automatic handover, unless the disk is full.
+func (m *Machine) startHandover(e *entry) {
+	next := Owner{Returning, DirectMembers}
+	if m.Owner(e.id).Transactional() {
+		next.Reason = TransactionsAndMembers
+	}
 
-// lateMembers describes the handovers that were cancelled for that reason.
-type lateMembers struct {
-	attempts int
-	members  string // that the last one waited for
-	retryAt  time.Time
+	e.move.postponed.asking.end()
+	if !m.setOwner(e, next) {
+		return
+	}
+
+	e.move.failure = nil
+	m.log(slog.LevelInfo, "direct consumers have joined the group, handing it over", e.id,
+		"members", phrase.ShortList(e.claim.waiting, ", "),
+		"hint", "the sidecars adopt the group again once all its members connect through them")
 }
 
 // IsAutomaticHandover reports whether local members are being evicted because direct consumers have joined.
 func (o Owner) IsAutomaticHandover() bool {
 	return o.Phase == Returning && (o.Reason == DirectMembers || o.Reason == TransactionsAndMembers)
-}
-
-// postponeIfLate cancels the automatic handover of a KIP-848 group once its time is up.
-func (m *Machine) postponeIfLate(e *entry) {
-	late := &e.move.late
-	wait := firstHandoverWait << min(late.attempts, 10)
-	if !m.isDue(e, e.move.since.Add(wait)) || !m.keepLocal(e) {
-		return
-	}
-	var names []string
-	for member := range m.state.Readers(e.id) {
-		names = append(names, member.String())
-	}
-	slices.Sort(names)
-	*late = lateMembers{late.attempts + 1, phrase.ShortList(names, ", "), m.now.Add(handoverRetry)}
-	m.log(slog.LevelWarn, "members have not given up their partitions, handover postponed", e.id,
-		"members", late.members, "waited", wait, "retry_in", handoverRetry,
-		"hint", "stop any that are stuck; until then, direct consumers get no partitions")
 }

@@ -14,7 +14,7 @@
 //
 // Everything else follows from the five rules in docs/concepts.md:
 //
-//	1  one owner at a time            migration.go, adoption.go, direct.go
+//	1  one owner at a time            migration.go, adoption.go, direct.go, postponed.go
 //	2  read before serving            imports.go, pending.go, denial.go, obstacle.go
 //	3  claim, write and remember      claim.go, sync.go, deletion.go, idle.go, pauses.go
 //	4  compare with the base          merge.go, memberless.go
@@ -50,7 +50,7 @@
 //	Adopting   upstream members are evicted, and may commit    Claiming   none are left
 //	Claiming   the placeholder joins; offset writes wait       Local      the offsets are read under the claim
 //
-// A handover that fails or is cancelled in Returning or Writing goes back to Local. An adoption goes back to Upstream,
+// A handover that fails, or is cancelled or postponed, goes back to Local. An adoption goes back to Upstream,
 // through Vacating if the placeholder may have joined. The [Reason] says whether a group returns by itself.
 //
 // # Import state

@@ -47,6 +47,8 @@ type Config struct {
 	Recovery   func() Recovery // may be nil
 	DiskFull   func() bool     // whether no record may be written
 	LogBusy    func() bool     // whether bulk changes should wait for the log
+	// StalledMembers returns the ids of a group's members that are known to have stopped. It may be nil.
+	StalledMembers func(group string) []string
 }
 
 // Enabled reports whether any group may have offsets in both coordinators.
@@ -409,7 +411,7 @@ func (m *Machine) next(e *entry) *Action {
 	case Claiming:
 		return m.nextClaiming(e)
 	case Local:
-		owner = m.handOverIfAwaited(e, owner)
+		owner = m.handOverIfAwaited(e)
 	case Returning, Writing:
 		owner = m.advanceHandover(e, owner)
 	}

@@ -36,7 +36,7 @@ type migration struct {
 	mixed    bool   // the upstream KIP-848 group has classic members
 	logged   bool   // a warning about the delay has been logged
 
-	late lateMembers // direct.go
+	postponed postponement // postponed.go
 
 	failure   error // why the last migration was cancelled
 	failedAt  time.Time
@@ -51,6 +51,8 @@ type migration struct {
 	relayedAt  time.Time            // the latest of those
 	allRelayed period               // all members have
 	someDirect period               // some member has not
+	stalled    string               // the stalled members that the adoption waits for
+	neededAt   time.Time            // when a join was last rejected until the group is adopted
 }
 
 // setOwner records the next phase of a migration. It reports false if the disk is full.
@@ -70,6 +72,8 @@ func (m *Machine) setOwner(e *entry, owner Owner) bool {
 func (m *Machine) enterPhase(e *entry, owner Owner) {
 	mv := &e.move
 	mv.since, mv.polledAt, mv.awaited, mv.logged, mv.allRelayed = m.now, time.Time{}, "", false, period{}
+	mv.postponed.late = nil
+	mv.stalled = ""
 	if owner.Phase != Writing {
 		mv.evicted.end()
 	}

@@ -46,7 +46,7 @@ const (
 	Relay                       // the upstream cluster owns the group
 	RelayOnce                   // the upstream cluster serves this request, although it does not own the group
 	RelayOffsets                // the group is transactional: check the member locally, and relay it without the member
-	Evict                       // a member's request during a migration: make it revoke its partitions and leave
+	Evict                       // a migration waits for this member: make it revoke its partitions and leave
 	Wait                        // route it again when its group is woken, or at Until
 	Reject                      // respond with Code
 	TryUpstream                 // a DescribeGroups request: relay it, but serve it if that fails
@@ -93,8 +93,9 @@ func (m *Machine) IsLocal(now time.Time, id string, req kmsg.Request) bool {
 // Route decides who serves a request.
 func (m *Machine) Route(now time.Time, r *Request) Decision {
 	m.now = now
-	owner := m.Owner(r.Group)
 	e := m.checkClaim(r.Group)
+	m.noteLateMember(e, r.Body)
+	owner := m.Owner(r.Group)
 	if r.ClientID == api.StoredOffsetsClientID && r.Body.Key() == int16(kmsg.OffsetFetch) {
 		if owner.Phase.IsUpstream() || owner.Transactional() { // its offsets are upstream; clients do not retry this code
 			return Decision{Verdict: Reject, Code: kerr.OperationNotAttempted.Code}
@@ -130,6 +131,8 @@ func (m *Machine) Route(now time.Time, r *Request) Decision {
 	case phase == Writing, phase == Vacating:
 		return m.WaitForMigration(now, r)
 	case phase != Local && (traits.Heartbeat || traits.Waits) && !m.evictsLater(r, phase):
+		return Decision{Verdict: Evict}
+	case traits.Heartbeat && e.isAskingSender(r.Body):
 		return Decision{Verdict: Evict}
 	case phase == Claiming && traits.WritesOffsets: // the placeholder would block it, or the import would miss it
 		return m.WaitForMigration(now, r)

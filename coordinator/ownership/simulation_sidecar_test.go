@@ -652,7 +652,7 @@ func (c *simSidecar) carryOut(r *simRequest, d ownership.Decision) {
 	case ownership.Reject:
 		c.barrier(func() { c.finish(r, api.ErrorResponse(r.Body, d.Code)) })
 	case ownership.Evict:
-		c.evictMember(r, c.machine.Owner(simGroup).Phase == ownership.Returning)
+		c.evictMember(r, !c.machine.Owner(simGroup).Phase.IsUpstream())
 	default:
 		c.relay(r, d)
 	}

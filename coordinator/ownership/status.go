@@ -185,6 +185,8 @@ type Conflict struct {
 	Exclusive string `json:"exclusive,omitempty"` // why its claim keeps direct consumers out
 	Parked    string `json:"parked,omitempty"`    // the direct consumers that wait for a handover
 
+	AdoptionAwaits string `json:"adoption_awaits,omitempty"` // the stalled members that its adoption waits for
+
 	Deleting       bool   `json:"deleting,omitempty"`        // it is deleted, but not yet upstream
 	MigrationError string `json:"migration_error,omitempty"` // why its last migration failed, if that was recent
 }
@@ -204,9 +206,10 @@ func (m *Machine) Conflict(now time.Time, id string) Conflict {
 	if e.claim.isHeld() && owner.Phase == Local && m.Mode(id) != Off {
 		c.Exclusive = m.whyExclusive(id)
 		if len(e.claim.waiting) > 0 {
-			c.Exclusive, c.Parked = m.whyNoHandover(e), phrase.ShortList(e.claim.waiting, ", ")
+			c.Exclusive, c.Parked = m.whyParked(e), phrase.ShortList(e.claim.waiting, ", ")
 		}
 	}
+	c.AdoptionAwaits = e.move.stalled
 	c.Deleting = m.importOf(id).state == deleting && m.isMirrored(id) && !m.state.Info(id).Exists
 	if o.hasReaders() {
 		if c.SeenAt = o.last; o.kind != otherSidecars {

@@ -69,6 +69,7 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 	r.checkBacklog(&p)
 	r.checkOverwrite(&p)
 	r.checkMirroring(&p)
+	r.checkAdoption(&p)
 	if r.Parked != "" {
 		p.add("Consumers that bypass the sidecars are waiting for partitions: " + r.Parked + ".")
 	}

@@ -41,7 +41,7 @@ func (rt *Router) evictConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartbe
 		m = rt.trackMember(key)
 		m.evicting = true
 		rt.askToRevoke(r, req.Group, m, from)
-	case (m.revoked || req.Topics != nil) && !reportsPartitions(req):
+	case (m.revoked || req.Topics != nil) && !ownership.ReportsPartitions(req):
 		if m.revoked = true; rt.waitsForOthers(req) {
 			rt.askToRevoke(r, req.Group, m, from)
 			break
@@ -98,15 +98,6 @@ func (rt *Router) removeConsumer(r *queue.Request, req *kmsg.ConsumerGroupHeartb
 		member = "" // match by instance id only: a restarted process has a new member id
 	}
 	rt.removeMember(r, req.Group, member, req.InstanceID, from, respond)
-}
-
-func reportsPartitions(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
-	for _, t := range req.Topics {
-		if len(t.Partitions) > 0 {
-			return true
-		}
-	}
-	return false
 }
 
 // assignNothing rewrites a heartbeat response so that the member revokes all its partitions.

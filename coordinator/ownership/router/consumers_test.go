@@ -39,12 +39,13 @@ func (c *fleetMember) runConsumer() {
 	c.memberID = "id-" + c.name
 	var target, said []int32
 	for full := true; !c.quitting(); {
-		if !c.hangs.Load() {
+		if !c.hangs.Load() || c.pollsOnce.Swap(false) {
 			c.assign(target)
 		}
 		req := coordinatortest.ShortHeartbeat(c.memberID, c.generation)
 		if full {
 			req = coordinatortest.ConsumerHeartbeat(c.memberID, c.generation, c.ownedPartitions()...)
+			req.RebalanceTimeoutMillis = c.rebalanceMillis()
 		} else if !slices.Equal(said, c.ownedPartitions()) {
 			req.Topics = coordinatortest.OwnedPartitions(c.ownedPartitions())
 		}

@@ -15,7 +15,13 @@ import (
 // errors: franz-go keeps its partitions when a JoinGroup fails with UNKNOWN_MEMBER_ID.
 
 // evict handles a request for a group whose members are leaving its old coordinator.
-func (rt *Router) evict(r *queue.Request, id string, from ownership.Phase) {
+func (rt *Router) evict(r *queue.Request, id string) {
+	// A postponed handover leaves the group Local, and continues only for its late members.
+	from := rt.phaseOf(id)
+	if from == ownership.Local {
+		from = ownership.Returning
+	}
+
 	switch req := r.Body.(type) {
 	case *kmsg.ConsumerGroupHeartbeatRequest:
 		rt.evictConsumer(r, req, from)

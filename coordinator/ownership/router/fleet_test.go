@@ -1,6 +1,7 @@
 package router_test
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -30,6 +31,8 @@ type fleet struct {
 	acknowledged [fleetPartitions]int64 // the newest acknowledged commits
 	rewound      bool                   // an operator has moved an offset back
 	members      []*fleetMember
+
+	rebalanceTimeout time.Duration // of its members; 20 s if zero
 
 	illegalGenerations int // responses to classic members, which then lose their partitions without a commit
 
@@ -71,7 +74,9 @@ type fleetMember struct {
 	transactions int // started so far
 	quit         chan struct{}
 	stopped      chan struct{}
-	hangs        atomic.Bool   // a KIP-848 member ignores new assignments
+	hangs        atomic.Bool   // it ignores new assignments and rebalances
+	pollsOnce    atomic.Bool   // a KIP-848 member that hangs applies its assignment once
+	stalls       atomic.Bool   // it processes no records
 	disconnected chan struct{} // full while the member is disconnected
 }
 
@@ -87,6 +92,10 @@ func (f *fleet) start(name string, direct bool) *fleetMember {
 	}
 	go c.run()
 	return c
+}
+
+func (f *fleet) rebalanceMillis() int32 {
+	return int32(cmp.Or(f.rebalanceTimeout, 20*time.Second).Milliseconds())
 }
 
 func (c *fleetMember) stop() {
@@ -160,7 +169,7 @@ func (c *fleetMember) instance() *string {
 func (c *fleetMember) join() (assigned []int32, ok bool) {
 	join := kmsg.NewPtrJoinGroupRequest()
 	join.Version, join.Group, join.ProtocolType, join.MemberID = 5, "g", "consumer", c.memberID
-	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis, join.InstanceID = 10000, 20000, c.instance()
+	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis, join.InstanceID = 10000, c.rebalanceMillis(), c.instance()
 	subscription := kmsg.NewConsumerMemberMetadata()
 	subscription.Version, subscription.Topics, subscription.Generation = 2, []string{"orders"}, c.generation
 	if len(c.owned) > 0 {
@@ -244,7 +253,7 @@ func (c *fleetMember) consume() {
 		beat := kmsg.NewPtrHeartbeatRequest()
 		beat.Version, beat.Group, beat.MemberID, beat.Generation, beat.InstanceID = 3, "g", c.memberID, c.generation, c.instance()
 		code := c.send(beat).(*kmsg.HeartbeatResponse).ErrorCode
-		if code == 0 || code == kerr.CoordinatorNotAvailable.Code {
+		if code == 0 || code == kerr.CoordinatorNotAvailable.Code || c.hangs.Load() {
 			if time.Now().Second()%3 == 0 {
 				c.commit()
 			}
@@ -341,6 +350,10 @@ func (c *fleetMember) release(keep []int32) {
 }
 
 func (c *fleetMember) process() {
+	if c.stalls.Load() {
+		return
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for p, at := range c.owned {

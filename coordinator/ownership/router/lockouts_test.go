@@ -1,8 +1,6 @@
 package router_test
 
 import (
-	"regexp"
-	"strings"
 	"testing"
 	"time"
 
@@ -11,33 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-func TestHungMemberDoesNotStopTheOthers(t *testing.T) {
-	withFleetOf(t, consumerKinds[:3], coordinatortest.Mirroring, func(f *fleet) {
-		hung := f.start("hung", false)
-		f.start("b", false)
-		f.start("c", false)
-		f.expectProgress()
-		before := strings.Join(f.currentOwners(), " ")
-		hung.hangs.Store(true)
-		f.start("direct", true)
-		for _, wait := range []time.Duration{15 * time.Second, 30 * time.Second} {
-			for f.Report().Home == "here" {
-				time.Sleep(100 * time.Millisecond)
-			}
-			time.Sleep(wait - time.Second)
-			f.ExpectEqual(strings.Join(f.currentOwners(), ""), "hung")
-			time.Sleep(5 * time.Second)
-			f.ExpectEqual(strings.Join(f.currentOwners(), " "), before)
-			if summary := f.Report().Summary; !regexp.MustCompile(`in time: [^,]*hung[^,]*$`).MatchString(summary) {
-				f.T.Errorf("the summary does not name the member: %s", summary)
-			}
-		}
-		hung.hangs.Store(false)
-		f.awaitOwner("upstream", 90*time.Second)
-		f.expectProgress()
-	})
-}
 
 // Kafka before 3.7 does not know the requests; 3.7 to 3.9 refuse them.
 func TestKIP848ApplicationRestartsAfterDirectConsumerOnOldKafka(t *testing.T) {

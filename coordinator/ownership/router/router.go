@@ -183,7 +183,7 @@ func (rt *Router) carryOut(r *queue.Request, id string, d ownership.Decision) (s
 	case ownership.RelayOffsets:
 		rt.relayOffsets(r, id, d.Claim)
 	case ownership.Evict:
-		rt.evict(r, id, rt.phaseOf(id))
+		rt.evict(r, id)
 	case ownership.Wait:
 		rt.sessions.Park(r, id, d.Until)
 	case ownership.Reject:
