@@ -21,6 +21,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
+// asCommand lets a client fetch the offsets of a group without members during an outage, when a consumer has to wait.
+var asCommand = kgo.ClientID(api.CommandClientID)
+
 // blackHole is a listener whose connections drop all input once dropping is set.
 type blackHole struct {
 	net.Listener

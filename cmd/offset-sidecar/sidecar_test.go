@@ -79,10 +79,10 @@ func TestGroupsWorkWhileEveryBrokerIsDown(t *testing.T) {
 	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 3)
 	addrs := kafka.Addrs()
 	kafka.Close()
-	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 5)
+	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 5, asCommand)
 	i.stop(t)
 	_, s = run(t, dir, addrs, "--max-drain", "100ms")
-	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 7)
+	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 7, asCommand)
 }
 
 func TestThreeSidecarsRunInOneProcess(t *testing.T) {

@@ -144,7 +144,7 @@ func TestOffsetsTopicIsReadableWhileBrokersAreDown(t *testing.T) {
 	}
 	reader := cmdtest.Client(t, s.Addr(), kgo.ConsumerGroup("reader"), kgo.ConsumeTopics(topic.Name))
 	awaitRecords(t, reader, "g commits t at 3", "group reader, deleted false")
-	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 4)
+	cmdtest.CommitAndFetch(t, s.Addr(), "g", "t", 4, asCommand)
 	awaitRecords(t, reader, "g commits t at 4")
 	if err := reader.CommitUncommittedOffsets(t.Context()); err != nil {
 		t.Error(err)

@@ -17,7 +17,7 @@
 //	1  one owner at a time            migration.go, adoption.go, direct.go, postponed.go
 //	2  read before serving            imports.go, pending.go, denial.go, obstacle.go
 //	3  claim, write and remember      claim.go, sync.go, deletion.go, idle.go, pauses.go
-//	4  compare with the base          merge.go, memberless.go
+//	4  compare with the base          merge.go, comparison.go, memberless.go
 //	5  transactions stay upstream     transactions.go
 //
 // recovery.go has what matters when a sidecar cluster is lost.
@@ -55,7 +55,8 @@
 //
 // # Import state
 //
-// A join or commit waits until the group is imported or deleting. A stale group goes ahead if Kafka does not respond.
+// A join or commit waits until the group is imported or deleting. A stale group goes ahead if Kafka does not respond,
+// except for offset fetches while it has no members.
 //
 //	State        Invariant                                     Next      When
 //	notImported  upstream has not been read                    imported  a join or commit, then a Read

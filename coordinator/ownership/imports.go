@@ -16,7 +16,7 @@ const (
 	// of a transactional group, or a topic that was unknown or had pending offsets.
 	ImportValidFor = 5 * time.Second
 
-	silentAfter     = time.Second       // a group with local offsets is then served without the upstream ones
+	silentAfter     = time.Second       // a request may then be served from local offsets; see mayGoAhead
 	maxImportedID   = 1 << 10           // Kafka allows longer group ids, but not in all requests that an import needs
 	unusedImportFor = 100 * time.Second // until the import record of a group that was never created is deleted
 )
@@ -54,6 +54,9 @@ type demand struct {
 	intent   intent    // the highest of those that wait for an import
 	topics   []string
 	topicIDs [][16]byte
+
+	timedOut   timedOutFetches
+	timedOutAt time.Time // when a fetch last did
 
 	imported     period        // the last import may be reused
 	readStart    uint64        // when the last successful Read began
@@ -182,8 +185,8 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 	if wanted == toJoinConsumer && e.obstacle.hasClassicReaders() {
 		until = earlier(until, r.Wait.Since.Add(quirks.MaxHeartbeatWait))
 	}
-	mayGoAhead := newest && !e.isBlocked() && !m.addsTransactionalMember(e.id, r.Body) && !m.startsWithoutOffset(r)
-	if since, silent := m.silentSince(e); mayGoAhead {
+	if newest && m.mayGoAhead(e, r) {
+		since, silent := m.silentSince(e)
 		if silent && m.now.Sub(since) >= silentAfter {
 			if !m.state.Info(e.id).InUse { // groups with members are retried often anyway
 				e.retry.failures = min(e.retry.failures, 1)
@@ -194,10 +197,22 @@ func (m *Machine) routeImport(r *Request, record importRecord) Decision {
 		until = earlier(until, since.Add(silentAfter))
 	}
 	if !m.now.Before(until) {
+		if wanted == toFetch {
+			e.demand.timedOutAt = m.now
+			m.saveTicket(e, r)
+		}
 		m.advanceSoon(e)
 		return m.importTimedOut(e, r, wanted)
 	}
 	return m.awaitImport(e, r, until)
+}
+
+// mayGoAhead reports whether a request may be served from the local offsets if the upstream cluster is silent.
+func (m *Machine) mayGoAhead(e *entry, r *Request) bool {
+	if m.mustBeCompared(r) {
+		return false
+	}
+	return !e.isBlocked() && !m.addsTransactionalMember(e.id, r.Body) && !m.startsWithoutOffset(r)
 }
 
 // awaitImport is like await, and has the group read.
@@ -229,12 +244,10 @@ func (m *Machine) startsWithoutOffset(r *Request) bool {
 }
 
 // partitionsOf iterates over the partitions that a fetch names or a join subscribes to. An unknown topic has one.
-// If a consumer of a memberless group fetches all offsets, that counts as all partitions of the group's topics.
 func (m *Machine) partitionsOf(r *Request) iter.Seq[group.Partition] {
 	return func(yield func(group.Partition) bool) {
-		wholeTopics := group.TopicsOf(r.Body, m.cfg.Topics)
 		if fetch, ok := r.Body.(*kmsg.OffsetFetchRequest); ok {
-			topics, all := fetchedTopics(fetch, r.Group)
+			topics, _ := fetchedTopics(fetch, r.Group)
 			for _, t := range topics {
 				for _, i := range t.Partitions {
 					if !yield(group.Partition{Topic: m.topicName(t.Topic, t.TopicID), Index: i}) {
@@ -242,12 +255,9 @@ func (m *Machine) partitionsOf(r *Request) iter.Seq[group.Partition] {
 					}
 				}
 			}
-			if !all || r.ClientID == api.CommandClientID || !m.isMemberless(r.Group) {
-				return
-			}
-			wholeTopics, _ = m.state.GroupTopics(r.Group)
+			return
 		}
-		for _, topic := range wholeTopics {
+		for _, topic := range group.TopicsOf(r.Body, m.cfg.Topics) {
 			_, partitions, _ := m.cfg.Topics.Topic(topic)
 			for i := range max(partitions, 1) {
 				if !yield(group.Partition{Topic: topic, Index: i}) {

@@ -1,22 +1,23 @@
 package ownership
 
-import (
-	"time"
-
-	"github.com/twmb/franz-go/pkg/kmsg"
-)
+import "time"
 
 // Kafka accepts a commit from an assign() consumer only while the group is empty, so a placeholder would lock out those
 // that connect directly. A mirrored group that has never had a member is therefore not claimed. It is compared with
-// upstream before each offset fetch instead, and before its first join.
+// upstream before each offset fetch instead, and before its first join (comparison.go).
 
 // membersExpectedFor is how long a group without members keeps its claim after a member's request or an adoption.
 const membersExpectedFor = 15 * time.Second
 
 // isMemberless reports whether a mirrored group has never had a member, and the sidecars store its offsets.
 func (m *Machine) isMemberless(id string) bool {
-	info, owner := m.state.Info(id), m.Owner(id)
-	return info.Exists && !info.HadMembers && !owner.Phase.IsUpstream() && !owner.Transactional() && m.isMirrored(id)
+	return !m.state.Info(id).HadMembers && m.mirrorsOwnOffsets(id)
+}
+
+// mirrorsOwnOffsets reports whether the sidecars store a group's offsets, and copy them upstream.
+func (m *Machine) mirrorsOwnOffsets(id string) bool {
+	owner := m.Owner(id)
+	return m.state.Info(id).Exists && !owner.Phase.IsUpstream() && !owner.Transactional() && m.isMirrored(id)
 }
 
 // needsNoClaim reports whether a group is memberless, and has no other reason to be claimed.
@@ -28,22 +29,6 @@ func (m *Machine) needsNoClaim(id string) bool {
 func (m *Machine) goesUnclaimed(e *entry) bool {
 	c := &e.claim
 	return m.needsNoClaim(e.id) && !c.renews && len(c.waiting) == 0 && m.isDue(e, c.wantedUntil)
-}
-
-// needsComparison reports whether a request must wait for a Read because others may have committed upstream.
-func (m *Machine) needsComparison(e *entry, id string, req kmsg.Request) bool {
-	if wanted := intentOf(req); wanted != toFetch && !wanted.joins() { // franz-go's consumers fetch without naming topics
-		return false
-	}
-	keptOut := e != nil && e.claim.isHeld() && !e.claim.hadGap
-	return !keptOut && m.isMemberless(id) && m.mayImport(id) && !m.isDenied(e) &&
-		!m.state.UsesOnlyLocalTopic(req, m.cfg.Topics)
-}
-
-// wasReadFor reports whether a Read has begun and ended since the request arrived. An earlier one does not count,
-// because a partition can move from a direct consumer at any moment. The entry may be nil.
-func (e *entry) wasReadFor(r *Request) bool {
-	return e != nil && r.Wait.Ticket != 0 && e.demand.readStart > r.Wait.Ticket
 }
 
 // renewOffsets is called at each import of a memberless group, which is at least once a day. If the group has ever had

@@ -150,6 +150,7 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 	}
 	rejectedForGood := o.kind == rejecting && api.IsRejection(err) && m.now.Sub(o.since) >= RejectionTimeout
 	failingFor := m.now.Sub(later(o.last, e.retry.since)) // a Read that finds others counts as a failure too
+	delaysFetch := a.Kind == Read && m.fetchesTimeOut(e.id)
 	switch phase, record := m.Owner(e.id).Phase, m.importOf(e.id); {
 	case phase.IsUpstream():
 		if phase >= Adopting && (permanent || rejectedForGood) {
@@ -168,7 +169,7 @@ func (m *Machine) classifyFailure(e *entry, a *Action, r *Result) {
 		m.deny(e, o.err)
 	case permanent:
 		m.deny(e, err)
-	case m.isCurrent(e.id, record):
+	case m.isCurrent(e.id, record) && !delaysFetch:
 		// After a cancelled join, Kafka rejects DeleteGroups and commits without a member until its initial rebalance
 		// delay ends.
 		mayBeTransient := (a.Kind == Write || a.Kind == DeleteGroup) && m.now.Sub(e.retry.since) < RejectionTimeout

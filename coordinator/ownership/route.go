@@ -18,7 +18,8 @@ type Request struct {
 	Group    string
 	Body     kmsg.Request
 	ClientID string
-	Wait     *WaitState // the same value each time that the request is routed
+	Session  group.Session // the client's connection
+	Wait     *WaitState    // the same value each time that the request is routed
 }
 
 // WaitState is the Machine's note on a request that has waited.
@@ -168,6 +169,9 @@ func (m *Machine) routeLocal(r *Request, owner Owner) Decision {
 	if e != nil && e.obstacle.endsMembership(r.Body) && m.readsUpstreamTopics(r.Group) {
 		// The members are normally removed by now, but that takes a record, and the disk may be full.
 		return Decision{Verdict: Reject, Code: kerr.UnknownMemberID.Code, NotMember: true}
+	}
+	if fetches {
+		m.restoreTicket(e, r)
 	}
 	if m.needsImport(e, r.Group, r.Body, record) || m.needsComparison(e, r.Group, r.Body) && !e.wasReadFor(r) {
 		return m.routeImport(r, record)

@@ -40,10 +40,9 @@ func (s *script) send(line string, silent bool) {
 		s.clients[c.name] = c
 	}
 	body := c.request(s, words[1], words[2:])
-	s.route(&scriptCall{
-		Request: Request{Group: scriptGroup, Body: body, ClientID: c.name, Wait: &WaitState{}},
-		client:  c, label: c.name + " " + words[1], silent: silent,
-	})
+	request := Request{Group: scriptGroup, Body: body, ClientID: c.name, Wait: &WaitState{}}
+	copy(request.Session[:], c.name)
+	s.route(&scriptCall{Request: request, client: c, label: c.name + " " + words[1], silent: silent})
 }
 
 // request builds one of:

@@ -16,9 +16,37 @@ import (
 func TestSimulationWithAssign(t *testing.T) {
 	simulate(t, 100, func(s *simulation) []func() {
 		s.assigns, s.transactional = true, 0
-		s.rewound = true // nothing fences a late write, which can put an offset back
-		return nil
+		return s.someOf(s.resetBeforeOutage)
 	})
+}
+
+// resetBeforeOutage stops the consumers, runs a tool, and starts a consumer just as the upstream cluster goes down.
+func (s *simulation) resetBeforeOutage() {
+	for _, c := range slices.Clone(s.consumers) {
+		c.stop()
+	}
+	s.after(s.upTo(5*time.Second), func() {
+		s.runTool()
+		s.upstream.outage()
+		s.startConsumer(s.sidecar)
+	})
+}
+
+// hasDelayedCopy reports whether a commit of an assign() consumer has reached the sidecar, and may yet reach the
+// upstream cluster. Nothing fences it, so it can replace an offset that is committed upstream now.
+func (s *simulation) hasDelayedCopy(partition int) bool {
+	commits := func(req kmsg.Request) bool {
+		commit, ok := req.(*kmsg.OffsetCommitRequest)
+		return ok && slices.ContainsFunc(commit.Topics[0].Partitions, func(p kmsg.OffsetCommitRequestTopicPartition) bool {
+			return int(p.Partition) == partition
+		})
+	}
+	isWaiting := slices.ContainsFunc(s.sidecar.requests, func(r *simRequest) bool { return commits(r.Body) })
+	return isWaiting || s.sidecar.unmirrored[partition] || slices.ContainsFunc(s.sidecar.inFlight, commits)
+}
+
+func (s *simulation) hasConsumer(partition int) bool {
+	return slices.ContainsFunc(s.consumers, func(c *simConsumer) bool { return slices.Contains(c.owned, int32(partition)) })
 }
 
 // TestSimulationWithKIP848 is TestSimulation with KIP-848 members, which may hang. In a third of the runs, the upstream
@@ -57,7 +85,7 @@ func (s *simulation) checkEveryoneIsServed() {
 func (c *simConsumer) assign() {
 	c.member.Generation = -1
 	for _, p := range c.Perm(simPartitions) {
-		if !slices.ContainsFunc(c.consumers, func(o *simConsumer) bool { return slices.Contains(o.owned, int32(p)) }) {
+		if !c.hasConsumer(p) {
 			c.owned, c.beatAt = []int32{int32(p)}, c.now
 			c.fetch()
 			return

@@ -41,8 +41,8 @@ type simSidecar struct {
 
 	requests []*simRequest // that have no response yet
 	evicting map[string]bool
-	inFlight int // requests on their way to the upstream cluster
-	actions  int // started in the last second
+	inFlight []kmsg.Request // on their way to the upstream cluster
+	actions  int            // started in the last second
 }
 
 type simRequest struct {
@@ -338,9 +338,10 @@ func (c *simSidecar) send(client string, req kmsg.Request, done func(kmsg.Respon
 		return d, lost
 	}
 	if d, lost := delay(); !lost {
-		c.inFlight++
+		c.inFlight = append(c.inFlight, req)
 		c.after(d, func() {
-			c.inFlight--
+			i := slices.Index(c.inFlight, req)
+			c.inFlight = slices.Delete(c.inFlight, i, i+1)
 			if c.during(c.downUntil) {
 				end(0, nil)
 				return
@@ -602,6 +603,7 @@ func (c *simSidecar) handle(client string, req kmsg.Request, done func(kmsg.Resp
 	}
 	r := &simRequest{done: done}
 	r.Request = ownership.Request{Group: simGroup, Body: req, ClientID: client, Wait: &ownership.WaitState{}}
+	copy(r.Session[:], client)
 	c.requests = append(c.requests, r)
 	c.resume(r, c.latency())
 }

@@ -267,10 +267,11 @@ func (s *simulation) injectFault() {
 	}
 }
 
-// runTool rewinds or deletes the upstream offsets. That is binding only if the sidecars have released the group.
+// runTool rewinds or deletes the upstream offsets. That is binding if the sidecars have released the group. With
+// assign(), it is binding in each partition that has neither a consumer nor a delayed copy.
 func (s *simulation) runTool() {
 	binding := len(s.upstream.open) == 0 &&
-		!slices.ContainsFunc(s.clusters, func(c *simSidecar) bool { return !c.released || c.inFlight > 0 }) &&
+		!slices.ContainsFunc(s.clusters, func(c *simSidecar) bool { return !c.released || len(c.inFlight) > 0 }) &&
 		!slices.ContainsFunc(s.consumers, func(c *simConsumer) bool { return len(c.owned) > 0 })
 	if !binding && s.transactional == 100 || s.during(s.downUntil) {
 		return
@@ -293,8 +294,11 @@ func (s *simulation) runTool() {
 			return
 		}
 		s.rewound = true
-		if binding {
-			s.next = next
+		for p := range simPartitions {
+			isIdle := s.assigns && !s.hasConsumer(p) && !s.hasDelayedCopy(p)
+			if binding || isIdle {
+				s.next[p] = next[p]
+			}
 		}
 	})
 }

@@ -107,6 +107,9 @@ func (u *simUpstream) handle(client string, req kmsg.Request, respond func(kmsg.
 				u.supersede(p.Partition)
 				if !slices.ContainsFunc(u.clusters, func(c *simSidecar) bool { return c.name == client }) {
 					u.floor[p.Partition] = p.Offset
+					if u.assigns && u.hasDelayedCopy(int(p.Partition)) {
+						u.floor[p.Partition] = 0
+					}
 				} else if p.Offset < u.floor[p.Partition] && !u.rewound && p.Offset >= 0 {
 					u.fatalf("the sidecar rewinds partition %d from %d to %d",
 						p.Partition, u.floor[p.Partition], p.Offset)

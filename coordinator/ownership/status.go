@@ -111,7 +111,7 @@ func (m *Machine) isWaiting(e *entry) bool {
 
 // canServeFromLocalOffsets reports whether a group's requests go ahead while its import is failing.
 func (m *Machine) canServeFromLocalOffsets(id string) bool {
-	return !m.Owner(id).Transactional() && m.hasNewestOffsets(id, m.importOf(id))
+	return !m.Owner(id).Transactional() && m.hasNewestOffsets(id, m.importOf(id)) && !m.fetchesTimeOut(id)
 }
 
 // whyUnprotected returns why a group with members has no claim, or "" if it needs none or is about to get it.

@@ -80,11 +80,11 @@ func Consume(t *testing.T, addr, topic, group string, count int) (values []strin
 }
 
 // CommitAndFetch commits an offset without joining the group, and checks that it can be fetched.
-func CommitAndFetch(t *testing.T, addr, group, topic string, offset int64) {
+func CommitAndFetch(t *testing.T, addr, group, topic string, offset int64, opts ...kgo.Opt) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), wait.Timeout)
 	defer cancel()
-	client := Client(t, addr, kgo.MaxVersions(kversion.V3_0_0())) // topics by name
+	client := Client(t, addr, append(opts, kgo.MaxVersions(kversion.V3_0_0()))...) // topics by name
 	defer client.Close()
 	commit := kmsg.NewPtrOffsetCommitRequest()
 	commit.Group, commit.Generation = group, -1

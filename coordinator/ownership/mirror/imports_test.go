@@ -447,7 +447,7 @@ func TestDirectProgressWhileNoSidecarRanIsImported(t *testing.T) {
 		commits(3)
 		goes("killed after a seek back", time.Hour, nothing, "3")
 		w.Crash(time.Hour, func() { w.Upstream.WithLock(func() { w.Upstream.Down = true }) })
-		w.ExpectEqual(w.SubmitAndWait(fetch(), 2*time.Second), "3") // the upstream is down
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "COORDINATOR_LOAD_IN_PROGRESS") // the upstream is down
 		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		time.Sleep(2 * time.Minute)
 		member := ""

@@ -51,6 +51,8 @@ func TestFetchNeverReportsNoOffsetWhileUpstreamIsDown(t *testing.T) {
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 8), time.Second), "NONE")
 		w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		w.ExpectEqual(w.SubmitAndWait(commit("orders", 9), time.Second), "NONE") // the group now exists locally
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
+		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		w.ExpectEqual(w.SubmitAndWait(fetch(), time.Second), "9")
 	})
 }

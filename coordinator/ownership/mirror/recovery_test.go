@@ -245,7 +245,7 @@ func TestDirectCommitsAreNotOverwrittenLater(t *testing.T) {
 			w.Upstream.MustRequest(t, commit("orders", 900))
 			w.Upstream.WithLock(func() { w.Upstream.Down = true })
 		})
-		w.ExpectEqual(w.SubmitAndWait(fetch(), 3*time.Second), "500")
+		w.ExpectEqual(w.SubmitAndWait(fetch(), 6*time.Second), "COORDINATOR_LOAD_IN_PROGRESS")
 		w.Upstream.WithLock(func() { w.Upstream.Down = false })
 		time.Sleep(2 * time.Minute)
 		w.ExpectUpstreamOffset(900)

@@ -149,7 +149,9 @@ func (rt *Router) Route(r *queue.Request) (serve bool) {
 
 // requestFor returns r as the Machine sees it. The result is valid until the next call.
 func (rt *Router) requestFor(r *queue.Request, id string) *ownership.Request {
-	rt.routing = ownership.Request{Group: id, Body: r.Body, ClientID: r.Client.ID, Wait: &r.Wait}
+	rt.routing = ownership.Request{
+		Group: id, Body: r.Body, ClientID: r.Client.ID, Session: r.Client.Session, Wait: &r.Wait,
+	}
 	return &rt.routing
 }
 
