@@ -83,6 +83,8 @@
 // "hang BOOTSTRAP TOPIC GROUP" (librdkafka only) joins the group, reads a few records, prints "hangs" and stops
 // polling.
 //
+// "assign BOOTSTRAP TOPIC GROUP" (sarama only) prints "read OFFSET" with the group's offset in partition 0.
+//
 // "share BOOTSTRAP TOPIC GROUP" (Java only) joins a share group and prints "acknowledged P OFFSET KEY" for each
 // record.
 //

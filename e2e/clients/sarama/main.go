@@ -31,6 +31,8 @@ func main() {
 		err = produce(config, bootstrap, topic, rest[0], rest[1])
 	case "consume":
 		err = consume(config, bootstrap, topic, rest[0], rest[1])
+	case "assign":
+		err = assign(config, bootstrap, topic, rest[0])
 	case "work":
 		err = work(config, bootstrap, topic, rest[0], rest[1], rest[2] == "auto")
 	case "copy":
