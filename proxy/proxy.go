@@ -18,6 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
@@ -110,6 +111,7 @@ type Upstream interface {
 	TopicNames() []string
 	LacksTopicIDs() bool
 	Refresh(names []string, ids [][16]byte, done func(error))
+	VisitHeaders(p *kmsg.FetchResponseTopicPartition, name string, yield func(offset int64, value []byte))
 }
 
 // Proxy serves Kafka clients. Its methods may be called from any goroutine.

@@ -15,6 +15,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/proxy"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 	"github.com/offset-sidecar/offset-sidecar/upstream"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // echo is a stub coordinator. It responds to each request with an empty response, or as the test directs. It does not
@@ -116,6 +117,8 @@ type brokers struct {
 	withoutIDs bool  // LacksTopicIDs, once a topic has been requested
 	refreshErr error // of Refresh
 }
+
+func (b *brokers) VisitHeaders(*kmsg.FetchResponseTopicPartition, string, func(int64, []byte)) {}
 
 func (b *brokers) LacksTopicIDs() (lacks bool) {
 	for range b.asked.Range {

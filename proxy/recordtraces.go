@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"github.com/offset-sidecar/offset-sidecar/tracing"
-	"github.com/offset-sidecar/offset-sidecar/upstream"
 	"github.com/offset-sidecar/offset-sidecar/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -51,12 +50,12 @@ func indexOfOffset(records []tracedRecord, offset int64) int {
 }
 
 // addFromFetch records the trace contexts found in a Fetch response.
-func (l *recordTraces) addFromFetch(response *kmsg.FetchResponse, topicName func([16]byte) (string, bool)) {
+func (l *recordTraces) addFromFetch(response *kmsg.FetchResponse, upstream Upstream) {
 	var fetched []tracedRecord
 	for i := range response.Topics {
 		t := &response.Topics[i]
 		if t.Topic == "" {
-			t.Topic, _ = topicName(t.TopicID)
+			t.Topic, _ = upstream.TopicName(t.TopicID)
 		}
 		for j := range t.Partitions {
 			fetched = fetched[:0]
@@ -141,6 +140,6 @@ func (p *Proxy) learnRecords(s *slot, frame []byte) {
 		}
 	}()
 	if response, err := wire.DecodeResponse(s.apiKey, s.version, frame); err == nil {
-		p.recordTraces.addFromFetch(response.(*kmsg.FetchResponse), p.upstream.TopicName)
+		p.recordTraces.addFromFetch(response.(*kmsg.FetchResponse), p.upstream)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/batch"
 	"github.com/offset-sidecar/offset-sidecar/upstream/auth"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -78,6 +79,7 @@ type Client struct {
 	seeds        []string
 	kafka        *kgo.Client
 	opts         []kgo.Opt // the options that kafka was created with
+	decoder      *batch.Decoder
 	groupClients groupClients
 	security     *auth.Config
 	dial         auth.DialFunc
@@ -139,6 +141,7 @@ func New(c Config) (*Client, error) {
 		kgo.RetryBackoffFn(func(tries int) time.Duration { return time.Duration(tries) * 10 * time.Millisecond }),
 		kgo.RequestTimeoutOverhead(dialTimeout),
 		kgo.BrokerMaxReadBytes(maxResponseBytes),
+		kgo.MaxDecompressBatchBytes(maxBatchBytes),
 	)
 	kafka, err := kgo.NewClient(opts...)
 	if err != nil {
@@ -158,6 +161,7 @@ func New(c Config) (*Client, error) {
 		seeds:        slices.Clone(c.Seeds),
 		kafka:        kafka,
 		opts:         opts,
+		decoder:      batch.NewDecoder(kafka),
 		security:     c.Security,
 		dial:         c.Security.Dialer(bounded),
 		refreshNow:   make(chan struct{}, 1),

@@ -3,27 +3,35 @@ package upstream
 import (
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/batch"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-var decompressor = kgo.DefaultDecompressor()
+// maxBatchBytes limits a record batch that the sidecar decodes, after decompression.
+const maxBatchBytes = 8 << 20
 
-// VisitHeaders calls yield with the offset and the header value of each record in p that has the named header. Records
-// that cannot be decoded are skipped.
-func VisitHeaders(p *kmsg.FetchResponseTopicPartition, name string, yield func(offset int64, value []byte)) {
-	fetched, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Partition: p.Partition}, p, decompressor, nil)
-	for _, r := range fetched.Records {
-		for _, h := range r.Headers {
-			if h.Key == name {
-				yield(r.Offset, h.Value)
+// VisitHeaders calls yield with the offset and the header value of each record in p that has the named header. It
+// skips batches that are too large or cannot be decoded.
+func (c *Client) VisitHeaders(p *kmsg.FetchResponseTopicPartition, name string, yield func(offset int64, value []byte)) {
+	for b := range batch.Split(p) {
+		records, _ := c.decoder.Records(b, 0)
+		for _, r := range records {
+			for _, h := range r.Headers {
+				if h.Key == name {
+					yield(r.Offset, h.Value)
+				}
 			}
 		}
 	}
 }
 
-// NewReader returns a separate client with the sidecar's login and additional options. The caller closes it.
-func (c *Client) NewReader(opts ...kgo.Opt) (*kgo.Client, error) {
-	seeds := kgo.SeedBrokers(c.seedsWith(c.Brokers().Brokers)...)
-	return kgo.NewClient(slices.Concat(c.opts, []kgo.Opt{seeds}, opts)...)
+// NewReader returns a separate client with the sidecar's login and its limit on batches. The caller closes it.
+func (c *Client) NewReader() (*kgo.Client, error) {
+	opts := []kgo.Opt{
+		kgo.SeedBrokers(c.seedsWith(c.Brokers().Brokers)...),
+		kgo.BrokerMaxReadBytes(maxBatchBytes),
+		kgo.FetchMaxBytes(maxBatchBytes),
+	}
+	return kgo.NewClient(slices.Concat(c.opts, opts)...)
 }

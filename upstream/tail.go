@@ -7,8 +7,8 @@ import (
 	"iter"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/batch"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -18,11 +18,12 @@ const (
 	maxTailFetchBytes     = 4 << 20
 )
 
-// Tails fetches once from partitions of a topic. For each, it calls yield with the offsets and timestamps of the records
-// that a read_committed consumer would receive, and with the offset at which to continue. That is the starting offset at
-// the end of the log or at an open transaction. Partitions that fail or do not fit into the response are skipped.
+// Tails fetches once from partitions of a topic. For each, it calls yield with the records that a read_committed
+// consumer would receive, and with the offset at which to continue. That is the starting offset at the end of the log
+// or at an open transaction. Partitions that fail or do not fit into the response are skipped.
 //
-// If the sidecar may not read the topic, or cannot decode it, every offset is assumed to hold a record.
+// A record is its offset and a timestamp, which may be that of a later record in its batch. If the sidecar may not read
+// the topic, or cannot decode a batch, every offset is assumed to hold a record.
 func (c *Client) Tails(
 	ctx context.Context, topic string, from map[int32]int64,
 	yield func(partition int32, records iter.Seq2[int64, time.Time], next int64),
@@ -63,7 +64,7 @@ func (c *Client) Tails(
 		for _, t := range response.(*kmsg.FetchResponse).Topics {
 			for i := range t.Partitions {
 				p := &t.Partitions[i]
-				if records, next, ok := parseTail(p, from[p.Partition]); ok {
+				if records, next, ok := c.parseTail(p, from[p.Partition]); ok {
 					yield(p.Partition, records, next)
 				}
 			}
@@ -73,20 +74,61 @@ func (c *Client) Tails(
 }
 
 // parseTail returns the result of Tails for one partition, or false if there is none.
-func parseTail(p *kmsg.FetchResponseTopicPartition, from int64) (_ iter.Seq2[int64, time.Time], next int64, ok bool) {
-	if p.ErrorCode != 0 && p.ErrorCode != kerr.TopicAuthorizationFailed.Code {
+func (c *Client) parseTail(
+	p *kmsg.FetchResponseTopicPartition, from int64,
+) (records iter.Seq2[int64, time.Time], next int64, ok bool) {
+	if p.ErrorCode == kerr.TopicAuthorizationFailed.Code {
+		return everyOffset(from, from, time.Time{}), from + 1, true
+	}
+	if p.ErrorCode != 0 {
 		return nil, 0, false
 	}
-	options := kgo.ProcessFetchPartitionOpts{Partition: p.Partition, Offset: from, IsolationLevel: kgo.ReadCommitted()}
-	fetched, next := kgo.ProcessFetchPartition(options, p, decompressor, nil)
-	if fetched.Err != nil {
-		fetched.Records, next = []*kgo.Record{{Offset: from}}, from+1
+
+	next = from
+	for b := range batch.Split(p) {
+		next = max(next, b.Last+1)
+	}
+	records = func(yield func(int64, time.Time) bool) {
+		for b := range batch.Split(p) {
+			if b.IsMarker || b.IsAborted {
+				continue
+			}
+			for offset, at := range c.recordsOf(b, from) {
+				if !yield(offset, at) {
+					return
+				}
+			}
+		}
+	}
+	isAtEnd := p.LastStableOffset >= 0 && from >= p.LastStableOffset
+	return records, next, next > from || isAtEnd
+}
+
+// recordsOf returns a batch's records from an offset on. It decodes the batch only to find the holes of compaction.
+func (c *Client) recordsOf(b batch.Batch, from int64) iter.Seq2[int64, time.Time] {
+	all := everyOffset(max(from, b.First), b.Last, b.Newest)
+	if b.IsContiguous() {
+		return all
+	}
+	records, err := c.decoder.Records(b, from)
+	if err != nil {
+		return all
 	}
 	return func(yield func(int64, time.Time) bool) {
-		for _, r := range fetched.Records {
+		for _, r := range records {
 			if !yield(r.Offset, r.Timestamp) {
 				return
 			}
 		}
-	}, next, next > from || p.LastStableOffset >= 0 && from >= p.LastStableOffset
+	}
+}
+
+func everyOffset(first, last int64, at time.Time) iter.Seq2[int64, time.Time] {
+	return func(yield func(int64, time.Time) bool) {
+		for offset := first; offset <= last; offset++ {
+			if !yield(offset, at) {
+				return
+			}
+		}
+	}
 }

@@ -3,11 +3,10 @@ package peek
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/batch"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -19,7 +18,6 @@ const DefaultCount = 10
 
 const (
 	fetchBytes = 256 << 10 // a broker exceeds it to return at least one batch
-	recordCost = 64        // bytes that a record counts toward the batch limit, at least; decoding it takes about 200
 
 	readUncommitted, readCommitted = 0, 1
 )
@@ -29,8 +27,6 @@ const (
 	Aborted = "aborted"
 	Open    = "open" // in or behind an open transaction
 )
-
-var errTooLarge = errors.New("the record batch is too large")
 
 // Query selects records.
 type Query struct {
@@ -52,15 +48,11 @@ type Page struct {
 	Records   []Record `json:"records"`
 }
 
-// BatchLimit returns the client options that make Read fail on a larger batch, before or after decompression.
-func BatchLimit(bytes int32) []kgo.Opt {
-	return []kgo.Opt{kgo.BrokerMaxReadBytes(bytes), kgo.FetchMaxBytes(bytes), kgo.MaxDecompressBatchBytes(int(bytes))}
-}
-
 // Read returns the selected records without waiting for new ones. With an error, it returns those read so far.
+// It fails at a batch that exceeds the client's option kgo.MaxDecompressBatchBytes.
 func Read(ctx context.Context, client *kgo.Client, q Query) (*Page, error) {
 	page := &Page{Topic: q.Topic, Partition: q.Partition, Offset: q.Offset, Next: q.Offset, Records: []Record{}}
-	r := reader{client: client, query: q, page: page}
+	r := reader{client: client, decoder: batch.NewDecoder(client), query: q, page: page}
 	if err := r.locate(ctx); err != nil {
 		return page, err
 	}
@@ -68,7 +60,7 @@ func Read(ctx context.Context, client *kgo.Client, q Query) (*Page, error) {
 		if err := r.readMore(ctx); err != nil {
 			return page, fmt.Errorf("reading offset %d: %w", page.Next, err)
 		}
-		if len(page.Records) == q.Count || page.Next >= page.End {
+		if r.isFull() || page.Next >= page.End {
 			return page, nil
 		}
 	}
@@ -76,6 +68,7 @@ func Read(ctx context.Context, client *kgo.Client, q Query) (*Page, error) {
 
 type reader struct {
 	client  *kgo.Client
+	decoder *batch.Decoder
 	query   Query
 	page    *Page
 	topicID [16]byte
@@ -150,30 +143,23 @@ func (r *reader) fetch(ctx context.Context, isolation int8) (*kmsg.FetchResponse
 	return fetched, kerr.ErrorForCode(fetched.ErrorCode)
 }
 
-// decode adds records until the page is full. It decompresses one batch at a time, which limits its memory.
+// decode adds records until the page is full.
 func (r *reader) decode(fetched *kmsg.FetchResponseTopicPartition) error {
-	const lengthAt, headerBytes = 8, 12 // in every message format
-	aborted := fetched.AbortedTransactions
-	for rest := fetched.RecordBatches; len(rest) > headerBytes && len(r.page.Records) < r.query.Count; {
-		size := headerBytes + int64(binary.BigEndian.Uint32(rest[lengthAt:]))
-		if size > int64(len(rest)) { // a response may end in a partial batch
-			break
+	for b := range batch.Split(fetched) {
+		if r.isFull() {
+			return nil
 		}
-		records, next, err := r.decodeBatch(rest[:size])
+		records, err := r.decoder.Records(b, r.page.Next)
 		if err != nil {
 			return err
 		}
+
 		for _, raw := range records {
-			contains := func(t kmsg.FetchResponseTopicPartitionAbortedTransaction) bool {
-				return raw.Attrs.IsTransactional() && t.ProducerID == raw.ProducerID && t.FirstOffset <= raw.Offset
-			}
 			switch {
-			case raw.Attrs.IsControl():
-				aborted = slices.DeleteFunc(aborted, contains)
-			case len(r.page.Records) == r.query.Count:
+			case r.isFull():
 				r.page.Next = raw.Offset
 				return nil
-			case slices.ContainsFunc(aborted, contains):
+			case b.IsAborted:
 				r.add(raw, Aborted)
 			case fetched.LastStableOffset >= 0 && raw.Offset >= fetched.LastStableOffset:
 				r.add(raw, Open)
@@ -181,27 +167,12 @@ func (r *reader) decode(fetched *kmsg.FetchResponseTopicPartition) error {
 				r.add(raw, "")
 			}
 		}
-		r.page.Next, rest = next, rest[size:]
+		r.page.Next = max(r.page.Next, b.Last+1)
 	}
 	return nil
 }
 
-// decodeBatch returns a batch's unread records and markers, and the offset that follows it.
-func (r *reader) decodeBatch(batch []byte) ([]*kgo.Record, int64, error) {
-	var header kmsg.RecordBatch
-	maxRecords := r.client.OptValue(kgo.MaxDecompressBatchBytes).(int) / recordCost
-	if header.ReadFrom(batch) == nil && header.Magic == 2 && int(header.NumRecords) > maxRecords {
-		return nil, 0, errTooLarge
-	}
-	decoded, next := kgo.ProcessFetchPartition(
-		kgo.ProcessFetchPartitionOpts{Offset: r.page.Next, KeepControlRecords: true},
-		&kmsg.FetchResponseTopicPartition{RecordBatches: batch},
-		r.client.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil)
-	if errors.Is(decoded.Err, kgo.ErrMaxDecompress) {
-		return nil, 0, errTooLarge
-	}
-	return decoded.Records, next, decoded.Err
-}
+func (r *reader) isFull() bool { return len(r.page.Records) >= r.query.Count }
 
 func (r *reader) add(raw *kgo.Record, transaction string) {
 	if transaction == Aborted && r.query.SkipAborted {

@@ -14,9 +14,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
 
-// maxPeekBatchBytes limits a batch that the sidecar reads for the dashboard.
-const maxPeekBatchBytes = 8 << 20
-
 // peek returns a group's next records in one of its partitions. It reads them with the sidecar's login.
 func (s *Sidecar) peek(ctx context.Context, id, topic string, partition int32) (any, error) {
 	if s.config.Proxy.CheckACLs {
@@ -36,7 +33,7 @@ func (s *Sidecar) peek(ctx context.Context, id, topic string, partition int32) (
 	if topic == "__consumer_offsets" { // the group's offsets may refer to the sidecars' own log
 		return nil, errors.New("use 'offset-sidecar groups peek' for this topic")
 	}
-	client, err := s.upstream.NewReader(peek.BatchLimit(maxPeekBatchBytes)...)
+	client, err := s.upstream.NewReader()
 	if err != nil {
 		return nil, err
 	}
