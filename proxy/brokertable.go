@@ -1,9 +1,7 @@
 package proxy
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -22,21 +20,12 @@ import (
 )
 
 const (
-	maxBrokers        = 1024                // limit on broker listeners
-	maxPortAttempts   = 64                  // ports tried for one broker when they are in use
-	portSpread        = 256                 // a broker's preferred port offset is its id modulo this
-	brokerRetention   = 24 * time.Hour      // how long a removed broker keeps its port
-	brokersKey        = "proxy/brokers"     // value: storedBrokers as JSON
-	versionsKeyPrefix = "proxy/apiversions" // plus "/" and node id; value: 2-byte version, ApiVersions response
-	anyNode           = int32(-1)           // node id of the bootstrap listener and of unidentified brokers
+	maxBrokers      = 1024           // limit on broker listeners
+	maxPortAttempts = 64             // ports tried for one broker when they are in use
+	portSpread      = 256            // a broker's preferred port offset is its id modulo this
+	brokerRetention = 24 * time.Hour // how long a removed broker keeps its port
+	anyNode         = int32(-1)      // node id of the bootstrap listener and of unidentified brokers
 )
-
-// Store persists small values that are local to this sidecar.
-type Store interface {
-	// Get returns nil if the key does not exist.
-	Get(key string) ([]byte, error)
-	Put(key string, value []byte) error
-}
 
 // brokerTable tracks the upstream brokers and the listener for each. A node id keeps its port even if the broker's
 // address changes.
@@ -66,28 +55,12 @@ type brokerTable struct {
 
 type broker struct {
 	id         int32
-	addr       string // upstream host:port
+	addr       string // upstream host:port; "" from a change of --upstream until the cluster lists the broker
 	rack       *string
 	port       int  // listener port; 0 if not chosen yet
 	advertised bool // clients may know the port
 	lastSeen   time.Time
 	listener   *listener // nil while the port is not bound
-}
-
-type storedBrokers struct {
-	Listen  string         `json:"listen"` // base of the port numbers
-	Cluster string         `json:"cluster"`
-	Control int32          `json:"controller"`
-	Current []int32        `json:"current"`
-	Brokers []storedBroker `json:"brokers"`
-}
-
-type storedBroker struct {
-	ID   int32     `json:"id"`
-	Addr string    `json:"upstream"`
-	Rack *string   `json:"rack,omitempty"`
-	Port int       `json:"port"`
-	Seen time.Time `json:"seen"`
 }
 
 func (t *brokerTable) init(p *Proxy) {
@@ -99,115 +72,6 @@ func (t *brokerTable) init(p *Proxy) {
 	t.pendingWrites = map[string][]byte{}
 	t.saveNeeded = make(chan struct{}, 1)
 	t.controller = -1
-}
-
-// load restores the table from the previous run and binds the same ports, because clients still connect to them.
-func (t *brokerTable) load() {
-	raw, err := t.proxy.backend().Store.Get(brokersKey)
-	if err != nil || raw == nil {
-		return
-	}
-	var s storedBrokers
-	if err := json.Unmarshal(raw, &s); err != nil {
-		t.proxy.logger.Warn("cannot read the saved broker table, rebuilding it", "err", err)
-		return
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.topicList, _ = t.proxy.backend().Store.Get(topicListKey)
-	used, _ := t.proxy.backend().Store.Get(usedTopicsKey)
-	t.usedTopics, _ = parseTopics(used)
-	t.clusterID, t.controller, t.currentIDs = s.Cluster, s.Control, s.Current
-	for _, b := range s.Brokers {
-		switch {
-		case slices.Contains(s.Current, b.ID):
-			b.Seen = time.Now() // it was in the cluster when the previous run ended
-		case time.Since(b.Seen) > brokerRetention:
-			t.save(versionsKey(b.ID), nil)
-			continue
-		}
-		kept := &broker{id: b.ID, addr: b.Addr, rack: b.Rack, lastSeen: b.Seen}
-		if s.Listen == t.proxy.config.Listen && t.proxy.basePort != 0 {
-			kept.port, kept.advertised = b.Port, true
-		}
-		t.brokers[b.ID] = kept
-		if kept.port != 0 {
-			t.ports[kept.port] = b.ID
-		}
-	}
-	for _, id := range slices.Sorted(maps.Keys(t.brokers)) {
-		t.loadVersions(id)
-		t.bindBroker(t.brokers[id], false)
-	}
-	t.loadVersions(anyNode)
-	t.updateCommonVersions()
-}
-
-// saveBrokers queues the table for saving if it has changed. The caller holds mu.
-func (t *brokerTable) saveBrokers() {
-	s := storedBrokers{
-		Listen:  t.proxy.config.Listen,
-		Cluster: t.clusterID,
-		Control: t.controller,
-		Current: t.currentIDs,
-	}
-	for _, id := range slices.Sorted(maps.Keys(t.brokers)) {
-		b := t.brokers[id]
-		seen := b.lastSeen.Truncate(time.Hour).Add(time.Hour) // rounded to avoid a write per refresh
-		s.Brokers = append(s.Brokers, storedBroker{ID: b.id, Addr: b.addr, Rack: b.rack, Port: b.port, Seen: seen})
-	}
-	if raw, err := json.Marshal(s); err == nil && !bytes.Equal(raw, t.lastSavedBrokers) {
-		t.lastSavedBrokers = raw
-		t.save(brokersKey, raw)
-	}
-}
-
-// saveAll queues everything that the table keeps in the store.
-func (t *brokerTable) saveAll() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.lastSavedBrokers = nil
-	t.saveBrokers()
-	t.saveUsed()
-	t.save(topicListKey, t.topicList)
-	for node, versions := range t.versions {
-		t.save(versionsKey(node), encodeVersions(versions))
-	}
-}
-
-// save queues a write; a nil value deletes the key. The caller holds mu. Client requests need mu too, so the disk is
-// written in the background.
-func (t *brokerTable) save(key string, value []byte) {
-	t.pendingWrites[key] = value
-	select {
-	case t.saveNeeded <- struct{}{}:
-	default:
-	}
-}
-
-// saveTableLoop writes queued values until the proxy stops. Shutdown writes the remainder.
-func (p *Proxy) saveTableLoop() {
-	defer p.running.Done()
-	for {
-		select {
-		case <-p.table.saveNeeded:
-			p.table.flush()
-		case <-p.ctx.Done():
-			return
-		}
-	}
-}
-
-func (t *brokerTable) flush() {
-	t.mu.Lock()
-	unsaved := t.pendingWrites
-	t.pendingWrites = map[string][]byte{}
-	t.mu.Unlock()
-	for key, value := range unsaved {
-		if err := t.proxy.backend().Store.Put(key, value); err != nil {
-			t.proxy.warnings.WarnLimited("save "+key, 1, "cannot save the broker table", "key", key, "err", err)
-		}
-	}
 }
 
 // setBrokers updates the table from the sidecar's own upstream client, whose broker list is authoritative.
@@ -462,7 +326,7 @@ func (t *brokerTable) fallbackAddrs(avoid string, start int) []string {
 	t.mu.RLock()
 	var all []string
 	for i := range t.currentIDs {
-		if b := t.brokers[t.currentIDs[(i+start)%len(t.currentIDs)]]; b != nil && b.addr != avoid {
+		if b := t.brokers[t.currentIDs[(i+start)%len(t.currentIDs)]]; b != nil && b.addr != "" && b.addr != avoid {
 			all = append(all, b.addr)
 		}
 	}

@@ -134,7 +134,9 @@ func (c *conn) primaryUpstream() (*upstreamConn, error) {
 	case l.expired() && !l.failed():
 		c.awaitResponses(l) // on a second connection the next request could overtake them
 	case !l.dead():
-		if addr := c.listener.upstream.Load(); addr != nil && l.dialSucceeded.Load() && l.addr != *addr {
+		addr := c.listener.upstream.Load()
+		isKnown := addr != nil && *addr != ""
+		if isKnown && l.dialSucceeded.Load() && l.addr != *addr {
 			return nil, errUpstreamClosed // another broker may have the old address
 		}
 		return l, nil
@@ -164,14 +166,13 @@ func (c *conn) awaitResponses(l *upstreamConn) {
 	}
 }
 
+// primaryAddrs returns the address of the listener's broker. Without one, it returns the bootstrap addresses, from
+// which the client learns the brokers.
 func (c *conn) primaryAddrs() []string {
-	if c.listener.node == anyNode {
-		return c.proxy.table.bootstrapAddrs()
-	}
 	if addr := c.proxy.table.addrOf(c.listener.node); addr != "" {
 		return []string{addr}
 	}
-	return nil
+	return c.proxy.table.bootstrapAddrs()
 }
 
 // anyUpstream returns a connection for a request that any broker can serve: the primary while its broker seems healthy,
