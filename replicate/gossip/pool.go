@@ -364,7 +364,7 @@ func (g *Pool) Addr() string {
 }
 
 // SetTags replaces the dynamic tags. It blocks until they have been sent to another member, if there is one, or until
-// gossip is closed. After an error the tags may still propagate, unless they were too large.
+// gossip is closed. After an error the tags propagate through a Sync, unless they were too large.
 func (g *Pool) SetTags(tags map[string]string) error {
 	g.tagsMu.Lock()
 	defer g.tagsMu.Unlock()
@@ -379,6 +379,8 @@ func (g *Pool) SetTags(tags map[string]string) error {
 	select {
 	case err := <-result:
 		if err != nil {
+			// A broadcast that memberlist has dropped ends in a timeout.
+			g.Sync()
 			return fmt.Errorf("set gossip tags: %w", err)
 		}
 	case <-g.stop:

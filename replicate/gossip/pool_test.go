@@ -128,6 +128,33 @@ func TestSidecarsFindEachOtherThroughOneAddress(t *testing.T) {
 	})
 }
 
+func TestTagsArriveIfTheirBroadcastIsNeverSent(t *testing.T) {
+	t.Parallel()
+	a, b := start(t, withoutProbes(), "a"), start(t, withoutProbes(), "b")
+	serfSyncsAt := time.Now().Add(25 * time.Second) // not before 30 s after the start
+	if err := b.Join(a.Addr()); err != nil {
+		t.Fatal(err)
+	}
+	awaitAlive(t, "a b", a, b)
+
+	// Blocking the next packet blocks the goroutine that sends all broadcasts.
+	var isBlocked atomic.Bool
+	a.Partition(func(string) bool {
+		if !isBlocked.Swap(true) {
+			<-t.Context().Done()
+		}
+		return false
+	})
+	if err := a.SetTags(map[string]string{TagRole: "voter"}); err == nil {
+		t.Fatal("the broadcast was sent")
+	}
+
+	await(t, b, "the new tags of a", func(view map[string]Member) bool { return view["a"].Tags[TagRole] == "voter" })
+	if time.Now().After(serfSyncsAt) {
+		t.Error("the tags arrived only with serf's periodic sync")
+	}
+}
+
 // The name has no records at first, then several including our own, and later they change.
 func TestJoinNamesAreResolvedRepeatedly(t *testing.T) {
 	a := start(t, testConfig(), "a")
