@@ -21,7 +21,8 @@
 // not busy with another backlog. progress.go has the rules, and evaluator.go applies them to a group. verdict.go
 // separately computes Burrow's status, for the metrics that imitate Burrow.
 //
-// activity.go remembers a few scans of each group, for its lag trend, its rates and its crashes.
+// activity.go remembers a few scans of each group, for its lag trend, its rates and its crashes. stalls.go remembers
+// stalled members through pauses and rebalances.
 //
 // The poller publishes metrics as tracing.Groups, and the status of each partition as [Results] for package report.
 // None of this is replicated: a sidecar that becomes active starts from scratch.

@@ -117,6 +117,7 @@ func (e *evaluator) judge(g *tracing.Group, rates *tracing.Rates) {
 	if len(kept) > 0 {
 		e.progress[g.Name] = slices.Clone(kept)
 	}
+	e.trackStalls(kept)
 	if pauses := e.group.Pauses; len(pauses) > 0 {
 		var topics []string
 		for i := range g.Topics {

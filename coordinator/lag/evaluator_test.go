@@ -56,6 +56,7 @@ func (w *scanHarness) poll(groups ...group.Overview) {
 	w.shown = r.finish(time.Now())
 	w.topics, w.commits, w.progress, w.tails = r.topics, r.commits, r.progress, r.tails
 	w.results.progress.Store(&r.progress)
+	w.results.stalls.Store(&r.stalls)
 }
 
 func (w *scanHarness) status() string { return w.shown.Groups[0].Status.String() }

@@ -145,6 +145,7 @@ func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
 		l.topics, l.logs, l.commits, l.progress, l.tails, l.upstreamGroups = nil, nil, nil, nil, nil, nil
 		l.activity = map[string]*activity{}
 		l.results.progress.Store(nil)
+		l.results.stalls.Store(nil)
 		l.results.missingTopics.Store(nil)
 		metrics.PublishGroups(nil)
 		for _, s := range []tracing.Series{tracing.GroupCount, tracing.GroupsHidden, tracing.GroupPartitionsHidden,
@@ -185,6 +186,7 @@ func (l *Poller) runWhileActive(ctx context.Context, changed <-chan struct{}) {
 			l.topics, l.commits, l.progress = r.topics, r.commits, r.progress
 			l.tails, l.upstreamGroups = r.tails, r.upstreamGroups
 			l.results.progress.Store(new(r.progress))
+			l.results.stalls.Store(new(r.stalls))
 			if r.groupCount+len(remote)+len(l.logs) == 0 {
 				added = l.loop.GroupAdded()
 			}

@@ -175,7 +175,7 @@ func (c *partitionProgress) judge(s *observation, m member, rates *tracing.Rates
 
 // nextStatus has the rules for all partitions. It also updates the cause and the baseline.
 func (c *partitionProgress) nextStatus(s *observation, m member, rates *tracing.Rates, t timing) tracing.Status {
-	current, usual := position{t.now, s.offset, s.log.end}, 2*max(c.commitGap, m.commitGap)
+	current, usual := position{t.now, s.offset, s.log.end}, c.usualWait(m)
 	crashLoop := c.lostOwners >= minCrashLoopLosses && t.now-c.ownedSince < t.window
 	ownerIsBusy := t.now-m.busyAt < max(MinStallWindow.Milliseconds(), usual, t.every) && (c.assigned || c.owner == "")
 	hasReader := c.assigned && !crashLoop || s.moved
@@ -227,6 +227,11 @@ func (c *partitionProgress) assignedStatus(commits bool, usual int64, t timing) 
 		return max(c.status, tracing.StatusMoving)
 	}
 	return tracing.StatusUnknown
+}
+
+// usualWait returns the longest wait for a commit that is not unusual for this partition and its owner.
+func (c *partitionProgress) usualWait(owner member) int64 {
+	return 2 * max(c.commitGap, owner.commitGap)
 }
 
 func (c *partitionProgress) isConsuming() bool {

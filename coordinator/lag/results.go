@@ -13,6 +13,7 @@ import (
 // is empty, and so is the Results of an inactive sidecar.
 type Results struct {
 	progress      atomic.Pointer[progressByGroup]
+	stalls        atomic.Pointer[stallsByGroup]
 	missingTopics atomic.Pointer[missingTopics]
 }
 
@@ -104,28 +105,43 @@ func (r *Results) Stuck(id string, now time.Time) (stuck []Stuck) {
 		if c.stuckSince == 0 || keepsUp || c.status == tracing.StatusPaused {
 			continue
 		}
-		m, s := members[c.owner], Stuck{
-			Topic: c.topic, Partition: c.partition, Offset: c.offset, Since: time.UnixMilli(c.stuckSince),
-			LostOwners: int(c.lostOwners), Owner: c.owner, Repeated: c.repeated, CommitGap: c.commitGap, Cause: c.cause,
-		}
-		if c.owner != "" {
-			s.OwnedSince = time.UnixMilli(max(c.ownedSince, c.stuckSince))
-		}
-		if m.advancedAt > 0 {
-			s.AdvancedAt = time.UnixMilli(m.advancedAt)
-		}
-		due := max(c.waitingSince, m.busyAt)
-		if c.assigned {
-			due = max(due, c.ownedSince)
-		}
-		stopped, passedOver := max(due, m.advancedAt), m.advancedAt-due >= MinStallWindow.Milliseconds()
-		late := now.UnixMilli()-stopped >= max(MinStallWindow.Milliseconds(), 2*c.commitGap, 2*m.commitGap)
-		if (c.cause == Waiting || c.cause == Overdue) && late && !passedOver {
-			s.StoppedAt = time.UnixMilli(stopped)
+
+		owner := members[c.owner]
+		s := c.describe(owner)
+		stoppedAt, passedOver := c.ownerStoppedAt(owner)
+		hasRecord := c.cause == Waiting || c.cause == Overdue
+		isLate := now.UnixMilli()-stoppedAt >= max(MinStallWindow.Milliseconds(), c.usualWait(owner))
+		if hasRecord && isLate && !passedOver {
+			s.StoppedAt = time.UnixMilli(stoppedAt)
 		}
 		stuck = append(stuck, s)
 	}
 	return stuck
+}
+
+// describe returns a stuck partition's description, without StoppedAt.
+func (c *partitionProgress) describe(owner member) Stuck {
+	s := Stuck{
+		Topic: c.topic, Partition: c.partition, Offset: c.offset, Since: time.UnixMilli(c.stuckSince),
+		LostOwners: int(c.lostOwners), Owner: c.owner, Repeated: c.repeated, CommitGap: c.commitGap, Cause: c.cause,
+	}
+	if c.owner != "" {
+		s.OwnedSince = time.UnixMilli(max(c.ownedSince, c.stuckSince))
+	}
+	if owner.advancedAt > 0 {
+		s.AdvancedAt = time.UnixMilli(owner.advancedAt)
+	}
+	return s
+}
+
+// ownerStoppedAt returns since when the owner has advanced no offset while a record waits in this partition. passedOver
+// reports whether it had first continued without this partition.
+func (c *partitionProgress) ownerStoppedAt(owner member) (at int64, passedOver bool) {
+	due := max(c.waitingSince, owner.busyAt)
+	if c.assigned {
+		due = max(due, c.ownedSince)
+	}
+	return max(due, owner.advancedAt), owner.advancedAt-due >= MinStallWindow.Milliseconds()
 }
 
 func (c *partitionProgress) setStatus(o *group.OffsetDescription) {

@@ -26,6 +26,7 @@ type scan struct {
 	topics            map[string]struct{} // topics in which groups have committed offsets
 	commits           map[groupPartition]commitWindow
 	progress          progressByGroup
+	stalls            stallsByGroup
 	tails             []*tail
 	trackedPartitions int // number of partitions in progress
 	upstreamGroups    []string
@@ -46,7 +47,7 @@ type scan struct {
 func (l *Poller) newScan(now time.Time) *scan {
 	r := &scan{Poller: l, now: now, topics: map[string]struct{}{}, commits: map[groupPartition]commitWindow{},
 		progress: progressByGroup{}, members: map[string]member{}, stored: map[string]tracing.Uncommitted{},
-		timing: l.config.timing(now)}
+		stalls: stallsByGroup{}, timing: l.config.timing(now)}
 	// Growing by append would allocate twice as much.
 	r.groups.Groups = make([]tracing.Group, 0, l.lastGroupCount+l.lastGroupCount/16)
 	for _, name := range slices.Sorted(maps.Keys(l.logs)) {

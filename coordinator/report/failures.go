@@ -89,8 +89,19 @@ func offsetNames(all []*group.OffsetDescription) string {
 	return "offset " + strings.ReplaceAll(phrase.ShortList(names, ", "), ", ", " or ")
 }
 
-// stuckOffsets iterates over the offsets that were stuck at the last scan and still are, for no known reason.
+// stuckOffsets iterates over the unmoved offsets that are known to have lag now.
 func (r *Report) stuckOffsets() iter.Seq2[*group.OffsetDescription, lag.Stuck] {
+	return func(yield func(*group.OffsetDescription, lag.Stuck) bool) {
+		for o, s := range r.unmovedOffsets() {
+			if totalLag(o) > 0 && !yield(o, s) {
+				return
+			}
+		}
+	}
+}
+
+// unmovedOffsets iterates over the offsets that were stuck at the last scan and have not moved, for no known reason.
+func (r *Report) unmovedOffsets() iter.Seq2[*group.OffsetDescription, lag.Stuck] {
 	seeking, stuck := lag.Seeking(r.control().Seeks), map[lag.TopicPartition]lag.Stuck{}
 	for _, s := range r.Stuck {
 		stuck[lag.TopicPartition{Topic: s.Topic, Partition: s.Partition}] = s
@@ -101,7 +112,7 @@ func (r *Report) stuckOffsets() iter.Seq2[*group.OffsetDescription, lag.Stuck] {
 			at := lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}
 			s, known := stuck[at]
 			explained := seeking[at] || r.pauseOf(o) != nil || !r.maySubscribeTo(o.Topic) || r.lackedACLSince(s.Since)
-			if known && s.Offset == o.Offset && totalLag(o) > 0 && !explained && !yield(o, s) {
+			if known && s.Offset == o.Offset && !explained && !yield(o, s) {
 				return
 			}
 		}
@@ -111,22 +122,42 @@ func (r *Report) stuckOffsets() iter.Seq2[*group.OffsetDescription, lag.Stuck] {
 // failures counts the members that were lost while an offset did not advance.
 type failures struct{ total, crashes, timeouts int }
 
+// areRepeated reports whether the failures are more than ordinary restarts.
+func (f failures) areRepeated() bool {
+	return f.total >= repeatThreshold || f.crashes >= minCrashes || f.timeouts > 0
+}
+
 // failingPartitions returns the partitions in which consumers keep failing, and the most failures in any of them.
 func (r *Report) failingPartitions() (failing []*group.OffsetDescription, worst failures) {
 	for o, s := range r.stuckOffsets() {
-		isLastOwner := func(m group.MemberDescription) bool { return m.ID == s.Owner }
-		if s.Owner != "" && !slices.ContainsFunc(r.Members, isLastOwner) && r.ownerOf(o) != nil {
-			s.LostOwners++ // since the last scan
+		f := r.failuresAt(o, s)
+		if !f.areRepeated() {
+			continue
 		}
-		f := r.failuresSince(s.Since)
-		f.total, f.crashes = max(f.total, s.LostOwners), max(f.crashes, s.LostOwners)
-		if f.total >= repeatThreshold || f.crashes >= minCrashes || f.timeouts > 0 {
-			if failing = append(failing, o); f.total > worst.total {
-				worst = f
-			}
+		failing = append(failing, o)
+		if f.total > worst.total {
+			worst = f
 		}
 	}
 	return failing, worst
+}
+
+// failuresAt counts the members that the group has lost since an offset got stuck.
+func (r *Report) failuresAt(o *group.OffsetDescription, s lag.Stuck) failures {
+	lost := r.lostOwners(o, s)
+	f := r.failuresSince(s.Since)
+	f.total = max(f.total, lost)
+	f.crashes = max(f.crashes, lost)
+	return f
+}
+
+// lostOwners returns s.LostOwners, including a member that was replaced after the last scan.
+func (r *Report) lostOwners(o *group.OffsetDescription, s lag.Stuck) int {
+	isLastOwner := func(m group.MemberDescription) bool { return m.ID == s.Owner }
+	if s.Owner != "" && !slices.ContainsFunc(r.Members, isLastOwner) && r.ownerOf(o) != nil {
+		return s.LostOwners + 1
+	}
+	return s.LostOwners
 }
 
 // lackedACLSince reports whether a missing ACL may explain why consumers have failed after then.

@@ -60,6 +60,7 @@ type Report struct {
 	StatusWhy   string    `json:"status_why,omitempty"`
 
 	Stuck  []lag.Stuck   `json:"stuck,omitempty"`
+	Stalls []lag.Stuck   `json:"stalls,omitempty"` // see lag.Results.Stalls
 	Events []group.Event `json:"events,omitempty"` // seeks, pauses and resumes, newest last
 
 	Activity *tracing.GroupActivity `json:"activity,omitempty"`
@@ -127,8 +128,15 @@ func (r *Report) Complete(ctx context.Context, upstream api.Upstream, topics Top
 	if groupMetrics := findGroupMetrics(metrics.Groups(), r.Group); groupMetrics != nil {
 		r.addAge(groupMetrics)
 		results.AddStatus(&r.Description)
-		r.Stuck, r.Activity = results.Stuck(r.Group, r.Now), groupMetrics.Activity
+		r.AddStalls(results)
+		r.Activity = groupMetrics.Activity
 	}
+}
+
+// AddStalls adds the stuck offsets and the stalls from the last scan.
+func (r *Report) AddStalls(results *lag.Results) {
+	r.Stuck = results.Stuck(r.Group, r.Now)
+	r.Stalls = results.Stalls(r.Group)
 }
 
 // findGroupMetrics returns a group's metrics from the last scan, or nil.

@@ -1,0 +1,100 @@
+package lag
+
+import (
+	"slices"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
+)
+
+// A stuck offset is no longer evidence once its partition is paused or reassigned, although its member still hangs. So
+// a member counts as stalled from when a scan finds it overdue in a stable group, until it advances an offset.
+
+const (
+	// minSilence is how long a member with an overdue offset must have advanced no other. It is shorter than
+	// MinStallWindow, because a client commits its other partitions a little after its application has stopped.
+	minSilence = MinStallWindow - 2*quirks.AutoCommitDelay
+
+	// keepStallFor is how long a stall is remembered after the last scan that found it.
+	keepStallFor = 5 * time.Minute
+)
+
+// stall is an offset at which a member has stalled.
+type stall struct {
+	Stuck
+	seenAt time.Time
+}
+
+// stallsByGroup is immutable once its scan has finished.
+type stallsByGroup map[string][]stall
+
+// Stalls returns the offsets at which a group's current and former members have stalled, even if those members no longer
+// have the partitions.
+func (r *Results) Stalls(id string) (all []Stuck) {
+	for _, s := range r.stallsOf(id) {
+		all = append(all, s.Stuck)
+	}
+	return all
+}
+
+func (r *Results) stallsOf(id string) []stall {
+	if all := r.stalls.Load(); all != nil {
+		return (*all)[id]
+	}
+	return nil
+}
+
+// trackStalls saves the group's stalls: those of the last scan that have not ended, and the new ones.
+func (e *evaluator) trackStalls(partitions []partitionProgress) {
+	stalls := slices.DeleteFunc(slices.Clone(e.results.stallsOf(e.group.ID)), func(s stall) bool {
+		lastAdvance := max(0, s.AdvancedAt.UnixMilli())
+		hasAdvanced := e.members[s.Owner].advancedAt > lastAdvance
+		return hasAdvanced || e.now.Sub(s.seenAt) >= keepStallFor
+	})
+
+	type ownedPartition struct {
+		owner string
+		TopicPartition
+	}
+	indexOf := map[ownedPartition]int{}
+	for i, s := range stalls {
+		indexOf[ownedPartition{s.Owner, TopicPartition{s.Topic, s.Partition}}] = i
+	}
+
+	for i := range partitions {
+		c := &partitions[i]
+		stuck, isStalled := e.findStall(c)
+		if !isStalled {
+			continue
+		}
+		if index, known := indexOf[ownedPartition{c.owner, TopicPartition{c.topic, c.partition}}]; known {
+			stalls[index].seenAt = e.now
+		} else {
+			stalls = append(stalls, stall{Stuck: stuck, seenAt: e.now})
+		}
+	}
+	if len(stalls) > 0 {
+		e.stalls[e.group.ID] = stalls
+	}
+}
+
+// findStall reports whether a partition's member has stalled in it. A rebalance stops healthy members too, so only the
+// time since the last one counts.
+func (e *evaluator) findStall(c *partitionProgress) (Stuck, bool) {
+	if c.cause != Overdue || e.ownersUnknown {
+		return Stuck{}, false
+	}
+
+	owner := e.members[c.owner]
+	stoppedAt, passedOver := c.ownerStoppedAt(owner)
+	stoppedAt = max(stoppedAt, e.group.ChangedAt)
+	if e.timing.now-stoppedAt < max(minSilence.Milliseconds(), c.usualWait(owner)) {
+		return Stuck{}, false
+	}
+
+	stuck := c.describe(owner)
+	if !passedOver {
+		stuck.StoppedAt = time.UnixMilli(stoppedAt)
+	}
+	return stuck, true
+}
