@@ -19,6 +19,8 @@ type clientRegistry struct {
 	clients  map[clientKey]*clientState
 	departed departures
 	members  map[memberKey]ownMember // members.go
+
+	lastConsumerID uint64 // see consumerProgress
 }
 
 // clientState is the state of one client. It is dropped when the client's last connection closes.

@@ -5,25 +5,16 @@ import (
 
 	core "github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-const maxFirstOffsets = 32 // per member
 
 // memberProgress is what the liveness probe needs to know about a member. Only its own sidecar sees this in every kind
 // of group, and across failovers.
 type memberProgress struct {
 	pollInterval time.Duration // max.poll.interval.ms, or 0 if unknown
 	polledAt     time.Time     // its last join or commit
-	firstOffsets map[committedPartition]int64
-	advanced     bool // past one of firstOffsets, which is then dropped
+	consumer     *consumerProgress
 	librdkafka   bool
 	exit         memberExit
-}
-
-type committedPartition struct {
-	topicPartition
-	topicID [16]byte
 }
 
 // memberExit is how a member id has gone out of use.
@@ -49,51 +40,38 @@ func exitFor(reason *string) memberExit {
 
 func (m *memberProgress) hasLeft() bool { return m.exit >= leftInOrder }
 
-// noteCommit records a member's commit.
-func (r *clientRegistry) noteCommit(req *kmsg.OffsetCommitRequest) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	m := r.members[memberKey{req.Group, req.MemberID}].memberProgress
-	if m == nil || m.hasLeft() {
-		return
+// newProgress returns the progress of a new member id. The caller holds mu.
+func (r *clientRegistry) newProgress(client clientKey) *memberProgress {
+	r.lastConsumerID++
+	next := &memberProgress{
+		polledAt: time.Now(),
+		consumer: &consumerProgress{id: r.lastConsumerID, offsets: map[uint64]int64{}},
 	}
-	if m.polledAt = time.Now(); m.advanced {
-		return
-	}
-	if m.firstOffsets == nil {
-		m.firstOffsets = map[committedPartition]int64{}
-	}
-	for _, t := range req.Topics {
-		for _, p := range t.Partitions {
-			at := committedPartition{topicPartition{t.Topic, p.Partition}, t.TopicID}
-			if first, known := m.firstOffsets[at]; known && p.Offset > first {
-				m.advanced, m.firstOffsets = true, nil
-				return
-			} else if !known && len(m.firstOffsets) < maxFirstOffsets && len(t.Topic) <= maxMemberBytes/4 {
-				m.firstOffsets[at] = p.Offset
-			}
-		}
-	}
-}
-
-// newProgress returns the progress of a new member id, which continues that of earlier ids on the same connection. The
-// caller holds mu.
-func (r *clientRegistry) newProgress(group string, client clientKey, session core.Session) *memberProgress {
-	next := &memberProgress{polledAt: time.Now()}
 	if c := r.clients[client]; c != nil {
 		next.pollInterval, next.librdkafka = c.pollInterval, c.librdkafka
 	}
-	for key, m := range r.members {
-		if m.session != session || key.group != group {
+	return next
+}
+
+// supersede lets a member id continue the progress of the group's earlier ids on its connection. That need not be its
+// first connection: franz-go joins on one, and sends heartbeats on another. The caller holds mu.
+func (r *clientRegistry) supersede(group string, next *ownMember) {
+	for key, earlier := range r.members {
+		if earlier.session != next.session || key.group != group {
 			continue
 		}
-		if next.advanced = next.advanced || m.advanced; m.hasLeft() {
+
+		if next.consumer.advancedAt.After(earlier.consumer.advancedAt) {
+			earlier.consumer.advancedAt = next.consumer.advancedAt
+		}
+		next.consumer = earlier.consumer
+
+		if earlier.hasLeft() {
 			delete(r.members, key)
 		} else {
-			m.exit = superseded
+			earlier.exit = superseded
 		}
 	}
-	return next
 }
 
 // Members returns the current and former members that are connected to this sidecar, by group.
@@ -107,8 +85,15 @@ func (r *clientRegistry) connectedMembers() map[string][]core.ConnectedMember {
 		if m.session == (core.Session{}) {
 			continue
 		}
-		c := core.ConnectedMember{ID: key.id, Committed: m.advanced || m.firstOffsets != nil, Advanced: m.advanced,
-			PolledAt: m.polledAt, Finished: m.exit == superseded || m.exit == leftInOrder}
+		c := core.ConnectedMember{
+			ID:         key.id,
+			Consumer:   m.consumer.id,
+			PolledAt:   m.polledAt,
+			Committed:  len(m.consumer.offsets) > 0,
+			AdvancedAt: m.consumer.advancedAt,
+			Finished:   m.exit == superseded || m.exit == leftInOrder,
+			Closed:     m.exit == leftInOrder,
+		}
 		// Silence can also be an orderly close: a static member does not leave, and after an unsubscribe librdkafka
 		// leaves only when it is polled again.
 		if m.exit == leftWithoutReason || m.exit == noExit && (m.stays || m.librdkafka) {

@@ -67,7 +67,7 @@ func TestConnectedMembers(t *testing.T) {
 			word := func(text string, applies bool) string { return map[bool]string{true: text + " "}[applies] }
 			for _, m := range r.connectedMembers()[""] {
 				if m.ID == "m" {
-					got = word("committed", m.Committed) + word("advanced", m.Advanced) + word("finished", m.Finished) +
+					got = word("committed", m.Committed) + word("advanced", !m.AdvancedAt.IsZero()) + word("finished", m.Finished) +
 						word("doubtful", !m.Finished && !m.DoubtfulAfter.IsZero())
 				}
 			}
@@ -76,6 +76,60 @@ func TestConnectedMembers(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestConsumerIsFollowedAcrossMemberIDs(t *testing.T) {
+	r := &clientRegistry{}
+	r.opened(&registration{}, clientKey{}, time.Now())
+	heartbeats, joins, restarted := core.Session{1}, core.Session{2}, core.Session{3}
+	r.noteMember(clientKey{}, heartbeats, &kmsg.HeartbeatRequest{MemberID: "first"})
+	r.noteMember(clientKey{}, joins, &kmsg.SyncGroupRequest{MemberID: "rejoined"})
+	r.noteMember(clientKey{}, heartbeats, &kmsg.HeartbeatRequest{MemberID: "rejoined"})
+	r.noteMember(clientKey{}, restarted, &kmsg.HeartbeatRequest{MemberID: "restarted"})
+
+	consumers := map[string]uint64{}
+	for _, m := range r.connectedMembers()[""] {
+		consumers[m.ID] = m.Consumer
+	}
+	if consumers["rejoined"] != consumers["first"] || consumers["restarted"] == consumers["first"] {
+		t.Errorf("the consumers are %v", consumers)
+	}
+}
+
+func TestEveryAdvanceIsNoticed(t *testing.T) {
+	inTransaction := &kmsg.TxnOffsetCommitRequest{MemberID: "m", Topics: []kmsg.TxnOffsetCommitRequestTopic{
+		{Topic: "t", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: 3}}},
+	}}
+	otherPartitions := &kmsg.OffsetCommitRequest{MemberID: "m", Topics: []kmsg.OffsetCommitRequestTopic{{Topic: "u"}}}
+	for i := range int32(2 * maxConsumerOffsets) {
+		topic := &otherPartitions.Topics[0]
+		topic.Partitions = append(topic.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: i})
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		r := &clientRegistry{}
+		r.opened(&registration{}, clientKey{}, time.Now())
+		r.noteMember(clientKey{}, core.Session{1}, &kmsg.HeartbeatRequest{MemberID: "m"})
+		for _, step := range []struct {
+			name     string
+			commit   kmsg.Request
+			advances bool
+		}{
+			{"many other partitions", otherPartitions, false},
+			{"first commit", commitOfMember(7), false},
+			{"higher", commitOfMember(8), true},
+			{"the same", commitOfMember(8), false},
+			{"rewound", commitOfMember(1), false},
+			{"after the rewind", commitOfMember(2), true},
+			{"transaction", inTransaction, true},
+		} {
+			time.Sleep(time.Second)
+			r.noteMember(clientKey{}, core.Session{1}, step.commit)
+			if got := r.connectedMembers()[""][0].AdvancedAt.Equal(time.Now()); got != step.advances {
+				t.Errorf("%s: counts as an advance: %v", step.name, got)
+			}
+		}
+	})
 }
 
 func BenchmarkNoteCommit(b *testing.B) {

@@ -40,6 +40,8 @@ func (r *clientRegistry) noteMember(client clientKey, session core.Session, req 
 	switch req := req.(type) {
 	case *kmsg.OffsetCommitRequest:
 		r.noteCommit(req)
+	case *kmsg.TxnOffsetCommitRequest:
+		r.noteTxnCommit(req)
 	case *kmsg.JoinGroupRequest:
 		pollInterval = millis(req.RebalanceTimeoutMillis)
 		isStreams := func(p kmsg.JoinGroupRequestProtocol) bool { return p.Name == quirks.StreamsAssignor }
@@ -65,7 +67,10 @@ func (r *clientRegistry) noteMember(client clientKey, session core.Session, req 
 	// After a restart of the sidecar, only the client id shows Kafka Streams.
 	m.heardAt, m.stays = time.Now(), m.stays || old.stays || quirks.IsStreamsClient(client.id)
 	if m.memberProgress = old.memberProgress; !known {
-		m.memberProgress = r.newProgress(key.group, client, session)
+		m.memberProgress = r.newProgress(client)
+	}
+	if session != old.session {
+		r.supersede(key.group, &m)
 	}
 	if joins, _ := api.Joins(req); joins {
 		m.pollInterval, m.polledAt, m.exit = pollInterval, m.heardAt, noExit

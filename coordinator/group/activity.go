@@ -36,11 +36,13 @@ func (a *consumerActivity) exceededPollInterval(now time.Time, interval time.Dur
 
 // ConnectedMember is what a sidecar has seen of a current or former group member whose connection is still open.
 type ConnectedMember struct {
-	ID        string
-	PolledAt  time.Time // its last join or commit
-	Committed bool      // it has committed offsets
-	Advanced  bool      // one of them was higher than an earlier one
+	ID         string
+	Consumer   uint64    // the same for all member ids that one consumer has had
+	PolledAt   time.Time // its last join or commit
+	Committed  bool      // it has committed offsets
+	AdvancedAt time.Time // when one of them was last higher than the one before, or zero
 	// DoubtfulAfter is set if the member may have stopped on purpose. It has hung only if records were waiting by then.
 	DoubtfulAfter time.Time
 	Finished      bool // if it is no longer in the group, it has left in order or rejoined with another id
+	Closed        bool // it has left, with a reason that shows that its application meant to
 }

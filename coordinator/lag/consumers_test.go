@@ -26,6 +26,9 @@ type app struct {
 	member      group.ConnectedMember
 	firstCommit int64
 	droppedOut  bool
+	rebalancing bool
+	changedAt   int // the end of the last rebalance
+	pauses      group.Pauses
 }
 
 type partition struct {
@@ -47,6 +50,9 @@ func (a *app) abort(p, n int) {
 }
 
 func (a *app) commit(p int, offset int64) {
+	if a.member.Committed && offset > a.logs[p].offset {
+		a.member.AdvancedAt = lag.After(a.now)
+	}
 	a.logs[p].offset, a.logs[p].committedAt = offset, lag.After(a.now).UnixMilli()
 	if a.member.Committed, a.member.PolledAt = true, lag.After(a.now); a.firstCommit == 0 {
 		a.firstCommit = a.logs[p].committedAt
@@ -72,8 +78,15 @@ func (a *app) backlog(n int) {
 	}
 }
 
+// pauseAt pauses partition 0 in the given second.
+func (a *app) pauseAt(second int) {
+	if a.now == second {
+		a.pauses = group.Pauses{{Topic: "t", Since: lag.After(second)}}
+	}
+}
+
 func (a *app) restart() {
-	a.member, a.firstCommit = group.ConnectedMember{ID: fmt.Sprint("m", a.now)}, 0
+	a.member, a.firstCommit = group.ConnectedMember{ID: fmt.Sprint("m", a.now), Consumer: uint64(a.now)}, 0
 }
 
 // tails returns 16 offsets at a time.
@@ -111,7 +124,13 @@ func (a *app) scan(w *lag.ScanHarness) *report.Report {
 		r.Members = []group.MemberDescription{{MemberName: group.MemberName{ID: a.member.ID}, Activity: group.Consuming,
 			Partitions: []group.TopicPartitions{{Topic: "t", Partitions: all}}}}
 	}
-	r.Group, r.State, r.ProtocolType, r.Since = o.ID, o.State, o.ProtocolType, lag.After(0)
+	if a.rebalancing {
+		o.State = "PreparingRebalance"
+	}
+	o.ChangedAt = lag.After(a.changedAt).UnixMilli()
+	o.Pauses = a.pauses
+	r.Control = &group.Control{Pauses: a.pauses}
+	r.Group, r.State, r.ProtocolType, r.Since = o.ID, o.State, o.ProtocolType, lag.After(a.changedAt)
 	for p, log := range a.logs {
 		if w.SetLog(p, log.start, a.end(p)); log.offset >= 0 {
 			o.Offsets = append(o.Offsets, group.OverviewOffset{Topic: "t", Partition: int32(p), Offset: log.offset, Committed: log.committedAt})
@@ -120,7 +139,8 @@ func (a *app) scan(w *lag.ScanHarness) *report.Report {
 	}
 	w.Scan(o)
 	w.Results().AddStatus(&r.Description)
-	r.Stuck, r.Activity = w.Results().Stuck(o.ID, r.Now), w.First().Activity
+	r.AddStalls(w.Results())
+	r.Activity = w.First().Activity
 	r.AddUncommittedPartitions()
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
@@ -197,6 +217,14 @@ var consumerCases = map[string]struct {
 			a.write(0, 1)
 		}
 	}, "10 moving, 80 idle, 100 moving, 130 ?, 160 stalled!", 1, "is stalled"},
+	"hangs, and is then paused": {func(a *app) {
+		a.flow(0, 19)
+		a.pauseAt(51)
+	}, "10 moving, 50 ?, 60 paused, 80 paused!", 2248, "An operator paused"},
+	"stops because it is paused": {func(a *app) {
+		a.flow(0, 19)
+		a.pauseAt(19)
+	}, "10 moving, 20 paused", 2248, "An operator paused"},
 	"hangs until its session expires": {func(a *app) {
 		a.flow(0, 19)
 		a.droppedOut = a.now >= 49
@@ -303,6 +331,7 @@ func TestStatusVerdictAndProbeOfConsumers(t *testing.T) {
 				}
 				status := cmp.Or(r.Status, "?")
 				synctest.Test(t, func(t *testing.T) { // the probe has a timeout
+					time.Sleep(time.Until(r.Now))
 					if probe.Check(t.Context()) != nil {
 						status += "!"
 					}

@@ -6,8 +6,11 @@
 // restart does harm, so it passes in these cases:
 //
 //   - There is no active sidecar, or the upstream cluster has been down within the minimum time.
-//   - The group is paused, seeking, migrating or rebalancing.
+//   - The consumer stopped while its partitions were paused, or the group was migrating or rebalancing.
 //   - The member soon stopped at an offset at which another has stalled, which suggests a bad record.
 //   - Most members of a group of three or more have stopped, which suggests an outage downstream.
 //   - The partition's leader does not respond, or the next record is in an open transaction.
+//
+// The probe remembers a consumer that has stopped until it advances an offset, closes or disconnects. So no later
+// rebalance, pause, migration or removal makes it pass.
 package liveness

@@ -1,6 +1,7 @@
 package liveness
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -11,7 +12,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 )
@@ -21,6 +21,9 @@ const (
 	largeGroup  = 3                      // members with partitions
 	minWork     = 15 * time.Second       // a restart has helped if the consumer then made progress for this long
 	maxFailures = 4096                   // remembered
+
+	// commitSlack keeps a consumer's last commit, with which its stall begins, from counting as the end of that stall.
+	commitSlack = 10 * time.Second
 )
 
 // Probe checks the members behind one sidecar. It is safe for concurrent use. All exported fields are required.
@@ -36,6 +39,7 @@ type Probe struct {
 	// failed holds the member for which the probe has failed at each position. The active sidecar knows that for all
 	// pods (lag.Stuck.Repeated), but only until a failover.
 	failed map[position]string
+	hangs  map[uint64]*hang // by group.ConnectedMember.Consumer
 }
 
 type position struct {
@@ -44,131 +48,158 @@ type position struct {
 	offset int64
 }
 
+func positionOf(r *report.Report, s lag.Stuck) position {
+	return position{r.Group, lag.TopicPartition{Topic: s.Topic, Partition: s.Partition}, s.Offset}
+}
+
+// hang is what the probe remembers of a consumer that has stopped.
+type hang struct {
+	member     string // its id at that time
+	stalls     []lag.Stuck
+	since      time.Time // by this sidecar's clock
+	hasFailed  bool      // the probe has failed for it
+	unsteadyAt time.Time // when its group was last seen not to be steady
+}
+
+func newHang(r *report.Report, member string, stalls []lag.Stuck) *hang {
+	first := slices.MinFunc(stalls, func(a, b lag.Stuck) int { return a.StoppedAt.Compare(b.StoppedAt) })
+	length := r.Now.Sub(first.StoppedAt)
+	return &hang{member: member, stalls: stalls, since: time.Now().Add(-length)}
+}
+
+// persists reports whether the consumer is known not to have continued. That cannot be known if its commits do not come
+// through this sidecar in its name.
+func (h *hang) persists(m group.ConnectedMember) bool {
+	hasAdvanced := m.AdvancedAt.After(h.since.Add(commitSlack))
+	return m.Committed && !hasAdvanced && !m.Closed
+}
+
 // Check returns an error that names a hung member and its partition, or nil.
 func (p *Probe) Check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
+	groups := p.Members()
+	p.forgetEndedHangs(groups)
 	if time.Since(p.LastOutage()) < p.MinStall {
 		return nil
 	}
-	for id, members := range p.Members() {
+
+	for id, members := range groups {
 		if ctx.Err() != nil {
 			break
 		}
-		if r, err := p.Report(ctx, id); err == nil && p.isSteady(r) {
-			if err := p.checkGroup(ctx, r, members); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// isSteady reports whether nothing that the sidecars know of keeps the group's members from committing.
-func (p *Probe) isSteady(r *report.Report) bool {
-	controlled := r.Control != nil && len(r.Control.Pauses)+len(lag.Seeking(r.Control.Seeks)) > 0
-	migrating := r.Home != ownership.Local.String() && r.Home != ownership.Upstream.String()
-	settled := r.State == "Stable" && r.Now.Sub(r.Since) >= p.MinStall || r.State == "Empty"
-	return settled && !controlled && !migrating && !r.DiskFull && r.UsedBy == "" && !r.Held
-}
-
-func (p *Probe) checkGroup(ctx context.Context, r *report.Report, own []group.ConnectedMember) error {
-	if mostHaveStopped(r) {
-		return nil
-	}
-	for _, m := range own {
-		// A consumer that hangs on a bad record also stops in its other partitions, at new offsets each time.
-		isBadRecord := func(s lag.Stuck) bool {
-			other := p.failed[positionOf(r, s)]
-			worked := s.Owner == m.ID && s.AdvancedAt.Sub(s.OwnedSince) >= minWork
-			return (s.Repeated || other != "" && other != m.ID) && !worked
-		}
-		stalls := p.stallsOf(r, m)
-		if slices.ContainsFunc(stalls, isBadRecord) {
+		r, err := p.Report(ctx, id)
+		if err != nil {
 			continue
 		}
-		for _, s := range stalls {
+		if err := p.checkGroup(ctx, r, members); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// forgetEndedHangs forgets the consumers that have continued or disconnected.
+func (p *Probe) forgetEndedHangs(groups map[string][]group.ConnectedMember) {
+	kept := map[uint64]*hang{}
+	for _, members := range groups {
+		for _, m := range members {
+			if h := p.hangs[m.Consumer]; h != nil && h.persists(m) {
+				kept[m.Consumer] = h
+			}
+		}
+	}
+	p.hangs = kept
+}
+
+// checkGroup returns an error if one of this sidecar's consumers in a group hangs.
+func (p *Probe) checkGroup(ctx context.Context, r *report.Report, own []group.ConnectedMember) error {
+	for _, m := range own {
+		h := p.observe(r, m)
+		if h == nil {
+			continue
+		}
+		if p.suggestsOutage(r, h) || p.suggestsBadRecord(r, h) {
+			delete(p.hangs, m.Consumer)
+			continue
+		}
+
+		for _, s := range h.stalls {
 			if r.Now.Sub(s.StoppedAt) >= p.MinStall && p.hasRecordAt(ctx, positionOf(r, s)) {
-				return p.fail(r, m.ID, s, stalls)
+				return p.fail(r, h, s)
 			}
 		}
 	}
 	return nil
 }
 
-func positionOf(r *report.Report, s lag.Stuck) position {
-	return position{r.Group, lag.TopicPartition{Topic: s.Topic, Partition: s.Partition}, s.Offset}
+// observe updates and returns the hang of a member's consumer, which is nil if it has none. A hang keeps its stalls
+// once the probe has failed for it, or its consumer has another member id.
+func (p *Probe) observe(r *report.Report, m group.ConnectedMember) *hang {
+	h := p.hangs[m.Consumer]
+	isFinal := h != nil && (h.hasFailed || h.member != m.ID)
+	if !isFinal {
+		h = cmp.Or(p.findHang(r, m), h)
+	}
+	if h == nil {
+		return nil
+	}
+
+	if !p.isSteady(r) {
+		h.unsteadyAt = time.Now()
+	}
+	p.hangs[m.Consumer] = h
+	return h
 }
 
-// mostHaveStopped reports whether most members of a large group have stopped, counting those that have dropped out.
-func mostHaveStopped(r *report.Report) bool {
-	all, stopped := map[string]bool{}, map[string]bool{}
-	for _, m := range r.Members {
-		if len(m.Partitions) > 0 {
-			all[m.ID] = true
-		}
+// suggestsOutage reports whether most members have stopped for a cause that they share.
+func (p *Probe) suggestsOutage(r *report.Report, h *hang) bool {
+	if h.hasFailed {
+		// The hung member may itself have stopped the others, by holding up a rebalance or a migration.
+		return time.Since(h.unsteadyAt) >= p.MinStall && mostHaveStopped(r)
 	}
-	for _, s := range r.Stuck {
-		if s.Owner != "" && !s.StoppedAt.IsZero() && (all[s.Owner] || len(r.Members) == 0) {
-			all[s.Owner], stopped[s.Owner] = true, true
-		}
+
+	if p.isSteady(r) && mostHaveStopped(r) {
+		return true
 	}
-	return len(all) >= largeGroup && len(stopped) > len(all)/2
+
+	// A pause or a rebalance hides the members that had stopped before it.
+	isPaused := r.Control != nil && len(r.Control.Pauses) > 0
+	return (isPaused || !p.isSteady(r)) && mostHadStalled(r)
 }
 
-// stallsOf returns the offsets at which a consumer that was making progress has stopped.
-func (p *Probe) stallsOf(r *report.Report, m group.ConnectedMember) (stalls []lag.Stuck) {
-	owners, current, isMember := map[lag.TopicPartition]string{}, map[lag.TopicPartition]int64{}, false
-	for _, member := range r.Members {
-		isMember = isMember || member.ID == m.ID
-		for _, t := range member.Partitions {
-			for _, index := range t.Partitions {
-				owners[lag.TopicPartition{Topic: t.Topic, Partition: index}] = member.ID
-			}
-		}
-	}
-	for _, o := range r.Offsets {
-		current[lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = o.Offset
-	}
-	for _, s := range r.Stuck {
-		at, wasOwner := positionOf(r, s).TopicPartition, s.Owner == m.ID
-		if current[at] != s.Offset && wasOwner {
-			return nil // it has moved since the last scan
-		}
-		advanced := m.Advanced || wasOwner && !s.AdvancedAt.IsZero()
-		hangs := wasOwner && owners[at] == m.ID && advanced
-		if !isMember && !m.Finished && r.Now.Sub(m.PolledAt) >= p.MinStall {
-			if s.Cause == lag.LastRecord && m.DoubtfulAfter.IsZero() {
-				s.StoppedAt = s.Since // dropping out shows that it has not finished that record
-			}
-			abandoned := owners[at] == "" && (wasOwner || len(r.Members) == 0) && current[at] == s.Offset
-			unintended := m.DoubtfulAfter.IsZero() || s.StoppedAt.Before(m.DoubtfulAfter)
-			hangs = abandoned && unintended && (advanced || m.Committed)
-		}
-		if hangs && !s.StoppedAt.IsZero() {
-			stalls = append(stalls, s)
-		}
-	}
-	return stalls
+// suggestsBadRecord reports whether a consumer soon stopped where another had stalled. One such offset is enough,
+// because a consumer that hangs on a bad record also stops in its other partitions, at new offsets each time.
+func (p *Probe) suggestsBadRecord(r *report.Report, h *hang) bool {
+	return slices.ContainsFunc(h.stalls, func(s lag.Stuck) bool {
+		other := p.failed[positionOf(r, s)]
+		failedForOther := other != "" && other != h.member
+		hasWorked := s.Owner == h.member && s.AdvancedAt.Sub(s.OwnedSince) >= minWork
+		return (s.Repeated || failedForOther) && !hasWorked
+	})
 }
 
-// fail remembers all of a member's stalls, and returns the error for one of them.
-func (p *Probe) fail(r *report.Report, member string, s lag.Stuck, all []lag.Stuck) error {
-	partition, length := phrase.Partition(s.Topic, s.Partition), r.Now.Sub(s.StoppedAt).Round(time.Second)
-	if p.failed[positionOf(r, s)] != member { // the kubelet reports only the status code
+// fail remembers all positions of a hang, and returns the error for one of its stalls.
+func (p *Probe) fail(r *report.Report, h *hang, s lag.Stuck) error {
+	partition := phrase.Partition(s.Topic, s.Partition)
+	length := r.Now.Sub(s.StoppedAt).Round(time.Second)
+	if p.failed[positionOf(r, s)] != h.member { // the kubelet reports only the status code
 		p.Logger.Warn("consumer is stalled, failing its liveness probe",
-			"group", r.Group, "member", member, "partition", partition, "offset", s.Offset, "for", length)
+			"group", r.Group, "member", h.member, "partition", partition, "offset", s.Offset, "for", length)
 	}
+
+	h.hasFailed = true
 	if p.failed == nil || len(p.failed) >= maxFailures {
 		p.failed = map[position]string{}
 	}
-	for _, s := range all {
-		p.failed[positionOf(r, s)] = member
+	for _, s := range h.stalls {
+		p.failed[positionOf(r, s)] = h.member
 	}
 	return fmt.Errorf("member %s of group %s has been stalled at offset %d of %s for %v",
-		member, phrase.Group(r.Group), s.Offset, partition, length)
+		h.member, phrase.Group(r.Group), s.Offset, partition, length)
 }
 
 // hasRecordAt reports whether a partition's leader responds, and has a record that any consumer could read.

@@ -28,7 +28,7 @@ type incident struct {
 }
 
 func newIncident() *incident {
-	w := &incident{stableEnd: 100, own: group.ConnectedMember{ID: "m0"}}
+	w := &incident{stableEnd: 100, own: group.ConnectedMember{ID: "m0", Consumer: 1}}
 	w.Group, w.State, w.Home, w.Now = "g", "Stable", ownership.Local.String(), time.Now()
 	for i := range int32(3) {
 		w.Members = append(w.Members, group.MemberDescription{
@@ -72,8 +72,9 @@ func TestProbeFails(t *testing.T) {
 		"local group":                func(*incident) {},
 		"relayed group":              func(w *incident) { w.Home = ownership.Upstream.String() },
 		"both of two members":        func(w *incident) { w.stall(2); w.Members = w.Members[:2] },
-		"progress before a failover": func(w *incident) { w.Stuck[0].AdvancedAt, w.own.Advanced = time.Time{}, true },
+		"progress before a failover": func(w *incident) { w.Stuck[0].AdvancedAt, w.own.AdvancedAt = time.Time{}, w.Stuck[0].Since },
 		"dropped out":                func(w *incident) { w.Members = w.Members[1:] },
+		"another topic is paused":    func(w *incident) { w.Control = &group.Control{Pauses: group.Pauses{{Topic: "u"}}} },
 		"finished seek":              func(w *incident) { w.Control = &group.Control{Seeks: []group.Seek{{Phase: group.Committed}}} },
 	} {
 		w := newIncident()
@@ -97,7 +98,6 @@ func TestProbePassesWhenUnsure(t *testing.T) {
 		"recent outage":             func(w *incident) { w.probe.LastOutage = time.Now },
 		"leader down":               func(w *incident) { w.leaderErr = errors.New("connection refused") },
 		"open transaction":          func(w *incident) { w.stableEnd = 7 },
-		"pause":                     func(w *incident) { w.Control = &group.Control{Pauses: group.Pauses{{}}} },
 		"seek":                      func(w *incident) { w.Control = &group.Control{Seeks: []group.Seek{{Phase: group.Withheld}}} },
 		"migration":                 func(w *incident) { w.Home = ownership.Returning.String() },
 		"rebalance":                 func(w *incident) { w.State = "PreparingRebalance" },
@@ -137,5 +137,127 @@ func TestProbeFailsOncePerOffset(t *testing.T) {
 		if err := w.probe.Check(t.Context()); (err != nil) != step.fails {
 			t.Errorf("member %d at offset %d: got %v", i, step.offset, err)
 		}
+	}
+}
+
+// runHang runs a subtest on a fake clock, with a consumer whose commits came through the probe's sidecar.
+func runHang(t *testing.T, name string, test func(*testing.T, *incident)) {
+	t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			w := newIncident()
+			w.own.Committed = true
+			w.own.AdvancedAt = w.Stuck[0].StoppedAt
+			test(t, w)
+		})
+	})
+}
+
+// expect lets time pass, and then checks the probe.
+func (w *incident) expect(t *testing.T, after time.Duration, fails bool) {
+	t.Helper()
+	time.Sleep(after)
+	w.Now = time.Now()
+	if err := w.probe.Check(t.Context()); (err != nil) != fails {
+		t.Fatalf("the probe should fail: %v; got %v", fails, err)
+	}
+}
+
+func (w *incident) pause() {
+	w.Control = &group.Control{Pauses: group.Pauses{{Topic: "orders"}}}
+	w.Stuck = nil
+}
+
+// remove gives the stalled member's partitions to another.
+func (w *incident) remove() {
+	w.Members[0].ID = "next"
+	w.Stuck = nil
+	w.own.Finished = true // librdkafka's silence looks like an orderly close
+}
+
+var disturbances = map[string]func(*incident){
+	"pause":     (*incident).pause,
+	"removal":   (*incident).remove,
+	"migration": func(w *incident) { w.Home = ownership.Returning.String() },
+	"seek":      func(w *incident) { w.Control = &group.Control{Seeks: []group.Seek{{Phase: group.Withheld}}} },
+	"rebalance that stops the others": func(w *incident) {
+		w.State = "PreparingRebalance"
+		w.stall(2)
+		w.stall(4)
+	},
+	"rejoin in the background": func(w *incident) {
+		w.own.ID = "rejoined"
+		w.Members[0].ID = "rejoined"
+		w.Stuck[0].Owner = "rejoined"
+		w.Stuck[0].Repeated = true
+	},
+}
+
+func TestProbeKeepsFailingUntilConsumerAdvances(t *testing.T) {
+	for name, disturb := range disturbances {
+		runHang(t, name, func(t *testing.T, w *incident) {
+			w.expect(t, 0, true)
+			disturb(w)
+			for range 10 {
+				w.expect(t, 10*time.Second, true)
+			}
+			w.own.AdvancedAt = time.Now()
+			w.expect(t, 0, false)
+		})
+		runHang(t, name+" before the first failure", func(t *testing.T, w *incident) {
+			w.probe.MinStall = 3 * time.Minute
+			w.expect(t, 0, false)
+			disturb(w)
+			w.expect(t, 59*time.Second, false)
+			w.expect(t, time.Second, true)
+		})
+	}
+}
+
+func TestProbeStopsFailing(t *testing.T) {
+	for name, change := range map[string]func(*incident){
+		"restart":         func(w *incident) { w.own = group.ConnectedMember{ID: "new", Consumer: 2, Committed: true} },
+		"orderly close":   func(w *incident) { w.own.Closed = true },
+		"unseen commits":  func(w *incident) { w.own.Committed = false },
+		"upstream outage": func(w *incident) { w.probe.LastOutage = time.Now },
+		"most members":    func(w *incident) { w.stall(2); w.stall(4) },
+	} {
+		runHang(t, name, func(t *testing.T, w *incident) {
+			w.expect(t, 0, true)
+			w.remove()
+			change(w)
+			w.expect(t, time.Second, false)
+		})
+	}
+}
+
+func TestMembersStoppedByMigrationAreNoOutage(t *testing.T) {
+	runHang(t, "postponed handover", func(t *testing.T, w *incident) {
+		w.expect(t, 0, true)
+		w.Home = ownership.Returning.String()
+		w.stall(2)
+		w.expect(t, 30*time.Second, true)
+		w.Home = ownership.Local.String()
+		w.expect(t, 10*time.Second, true)
+	})
+}
+
+func TestProbeJudgesStallsFromBeforeItsFirstCheck(t *testing.T) {
+	for name, test := range map[string]struct {
+		change func(*incident)
+		fails  bool
+	}{
+		"hang":         {func(*incident) {}, true},
+		"recovered":    {func(w *incident) { w.own.AdvancedAt = w.Now }, false},
+		"bad record":   {func(w *incident) { w.Stuck[0].Repeated = true }, false},
+		"most members": {func(w *incident) { w.stall(2); w.stall(4) }, false},
+		"migration":    {func(w *incident) { w.Home = ownership.Returning.String() }, false},
+	} {
+		runHang(t, name, func(t *testing.T, w *incident) {
+			test.change(w)
+			w.Stalls = w.Stuck
+			w.pause()
+			w.remove()
+			w.expect(t, 0, test.fails)
+		})
 	}
 }

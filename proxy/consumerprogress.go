@@ -1,0 +1,88 @@
+package proxy
+
+import (
+	"hash/maphash"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// maxConsumerOffsets limits the offsets kept for one consumer. Beyond that, a new partition replaces an arbitrary one.
+const maxConsumerOffsets = 256
+
+var partitionSeed = maphash.MakeSeed()
+
+// consumerProgress follows the commits of one consumer. Its member id changes when it rejoins, so all ids of a group
+// that have used the same connection share one.
+type consumerProgress struct {
+	id         uint64
+	offsets    map[uint64]int64 // its last commit, by the hash of a committedPartition
+	advancedAt time.Time
+}
+
+type committedPartition struct {
+	topicPartition
+	topicID [16]byte
+}
+
+// noteOffset records the commit of one offset.
+func (c *consumerProgress) noteOffset(at committedPartition, offset int64, now time.Time) {
+	key := maphash.Comparable(partitionSeed, at)
+	last, known := c.offsets[key]
+	if known && offset > last {
+		c.advancedAt = now
+	}
+
+	if !known && len(c.offsets) == maxConsumerOffsets {
+		for other := range c.offsets {
+			delete(c.offsets, other)
+			break
+		}
+	}
+	c.offsets[key] = offset
+}
+
+// noteCommit records a member's commit.
+func (r *clientRegistry) noteCommit(req *kmsg.OffsetCommitRequest) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	m := r.notePoll(memberKey{req.Group, req.MemberID})
+	if m == nil {
+		return
+	}
+
+	for _, t := range req.Topics {
+		for _, p := range t.Partitions {
+			at := committedPartition{topicPartition{t.Topic, p.Partition}, t.TopicID}
+			m.consumer.noteOffset(at, p.Offset, m.polledAt)
+		}
+	}
+}
+
+// noteTxnCommit records a commit that a producer makes in a member's name (KIP-447).
+func (r *clientRegistry) noteTxnCommit(req *kmsg.TxnOffsetCommitRequest) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	m := r.notePoll(memberKey{req.Group, req.MemberID})
+	if m == nil {
+		return
+	}
+
+	for _, t := range req.Topics {
+		for _, p := range t.Partitions {
+			at := committedPartition{topicPartition{t.Topic, p.Partition}, t.TopicID}
+			m.consumer.noteOffset(at, p.Offset, m.polledAt)
+		}
+	}
+}
+
+// notePoll records that a member's application is running, and returns its progress. It returns nil if the member is
+// unknown or has left. The caller holds mu.
+func (r *clientRegistry) notePoll(key memberKey) *memberProgress {
+	m := r.members[key].memberProgress
+	if m == nil || m.hasLeft() {
+		return nil
+	}
+	m.polledAt = time.Now()
+	return m
+}
