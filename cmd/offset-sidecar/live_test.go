@@ -196,6 +196,18 @@ func TestLiveCommandsNameUnresponsiveMember(t *testing.T) {
 		"removed static member i ", "for the consumers to rejoin", "written; the group has no members")
 }
 
+func TestReleaseTimeoutEndsWaitOfPauseAndResume(t *testing.T) {
+	t.Parallel()
+	g := startCommittingGroup(t)
+	for _, command := range []string{"pause", "resume"} {
+		addKilledMember(t, g.sidecar, "hung", time.Minute)
+		args := command + " hung --topic t:0 --execute"
+		g.expect(args+" --wait 300ms", exit.Failed, "repeat the command with --release-timeout 15s")
+		g.expect(args+" --release-timeout 1s --wait 30s", exit.OK,
+			"Any member that keeps the "+command+" waiting for 1s", "no longer in the group: static member i ")
+	}
+}
+
 func TestLiveSeekToTransactionMarkerNeedsNoCommit(t *testing.T) {
 	g := startLiveGroup(t, kgo.DisableAutoCommit())
 	producer := cmdtest.Client(t, g.upstream, kgo.TransactionalID("x"), kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -230,6 +242,7 @@ func TestLiveCommandsRejectBadInput(t *testing.T) {
 		"seek g --topic t --to 1 --release-timeout 0s --live": "between 1s and 30m",
 		"pause g --topic t,u":                                 "must name a single topic",
 		"pause g --topic t:-1":                                "TOPIC:PARTITION",
+		"pause g --release-timeout 0s":                        "between 1s and 30m",
 		"pause g --until 2020-01-01":                          "not in the future",
 	} {
 		g.expect(args+" --execute", exit.Usage, want)

@@ -74,6 +74,18 @@ func (s *State) maybeCompleteJoin(c *classicGroup) {
 	}
 }
 
+// waitsFor reports whether the current phase of a rebalance is waiting for a member's JoinGroup or SyncGroup.
+func (c *classicGroup) waitsFor(member string) bool {
+	m := c.byID[member]
+	hasNotJoined := c.state == preparingRebalance && m.join.call == 0
+	return hasNotJoined || m.awaitsSync
+}
+
+// timeInState returns how long the group has been in its current state.
+func (c *classicGroup) timeInState(s *State) time.Duration {
+	return s.now.Sub(time.UnixMilli(c.stateTimestamp))
+}
+
 // Timer handlers for the two phases of a rebalance.
 type (
 	joinPhase struct{ *classicGroup }

@@ -63,8 +63,10 @@ type Command struct {
 	Action  Action    `json:"action"`
 	Targets []Target  `json:"targets"`
 	Until   time.Time `json:"until,omitzero"` // when a pause ends by itself
-	// DeadlineMillis replaces DefaultSeekDeadline unless it is 0.
+	// DeadlineMillis replaces DefaultSeekDeadline unless it is 0. It also lets a pause or resume remove any late member.
 	DeadlineMillis int32 `json:"deadline_ms,omitempty"`
+	// Stalled has the ids of the members that a pause or resume removes if they are late.
+	Stalled []string `json:"stalled,omitempty"`
 }
 
 // Control is the state of a group's pauses and seeks. It is the value of the control record.
@@ -76,6 +78,7 @@ type Control struct {
 	Reassign       bool         `json:"reassign,omitempty"`
 	DeadlineMillis int32        `json:"deadline_ms,omitempty"` // of the last seek
 	Removed        []MemberName `json:"removed,omitempty"`     // members that missed that deadline
+	Removal        *Removal     `json:"removal,omitempty"`     // of the last pause or resume
 	// AssignAfter is the earliest time at which the group assigns partitions again, or zero. See quirks.StreamsRejoinWait.
 	AssignAfter time.Time `json:"assign_after,omitzero"`
 	// Holding lists the members that may still be reading a withheld partition. Only a Description has it.
@@ -91,6 +94,8 @@ type control struct {
 	unsaved    bool                // the record must be written at the next tick
 	timer      timer
 	revocation // seek.go
+
+	removalSince time.Time // when the deadline of Removal began; it starts again after a failover
 }
 
 // Run executes a command. With dryRun it only validates it. An error is a *Problem.
@@ -132,6 +137,8 @@ func (e Editor) Run(id string, cmd *Command, topics Topics, dryRun bool) error {
 		c.startRevocation(s, false)
 	} else {
 		c.Reassign = true
+		c.Removal = cmd.Removal()
+		c.removalSince = s.now
 	}
 	c.markChanged(s)
 	c.advance(s)
@@ -235,7 +242,7 @@ func (c *control) start(s *State) {
 // loadControls builds the controls from their records. It runs after the groups are loaded.
 func (s *State) loadControls() {
 	for _, id := range slices.Sorted(maps.Keys(s.table(ControlRecord))) {
-		c := &control{group: s.findAndLoad(id)}
+		c := &control{group: s.findAndLoad(id), removalSince: s.now}
 		if c.group == nil { // an older version has deleted it
 			s.deleteControl(id)
 			continue
@@ -347,6 +354,7 @@ func (c *control) expire(s *State) {
 		c.markChanged(s)
 	}
 	c.removeLateMembers(s)
+	c.applyRemoval(s)
 	c.endGuards(s)
 	c.dropOldSeeks(s)
 	c.advance(s)
@@ -355,7 +363,7 @@ func (c *control) expire(s *State) {
 
 func (c *control) arm(s *State) {
 	wait := idleControlTick
-	if c.isBusy() || c.unsaved || !c.AssignAfter.IsZero() {
+	if c.isBusy() || c.Removal != nil || c.unsaved || !c.AssignAfter.IsZero() {
 		wait = busyControlTick
 	}
 	for _, p := range c.Pauses {
@@ -392,7 +400,7 @@ func (s *State) flushControls() {
 	for _, c := range s.changedControls {
 		switch c.changed, c.unsaved = false, false; {
 		case s.controls[c.group.id] != c: // its group was deleted
-		case len(c.Pauses)+len(c.Seeks) == 0 && !c.Reassign && c.AssignAfter.IsZero():
+		case len(c.Pauses)+len(c.Seeks) == 0 && !c.Reassign && c.Removal == nil && c.AssignAfter.IsZero():
 			s.timers.cancel(&c.timer)
 			delete(s.controls, c.group.id)
 			Editor{s}.Put(ControlRecord, c.group.id, nil)

@@ -66,10 +66,16 @@ type Description struct {
 	Pending []Pending           `json:"pending"`
 	Offsets []OffsetDescription `json:"offsets"`
 	Control *Control            `json:"control,omitempty"` // its pauses and recent seeks
-	// PauseCopy and OffsetCopy are set in the response to a command.
+
+	// These are set in the response to a command.
 	PauseCopy  *PauseCopy  `json:"pause_copy,omitempty"`
 	OffsetCopy *OffsetCopy `json:"offset_copy,omitempty"`
-	captured   []capturedTopic
+	// AppliesRemoval is false if the active sidecar is older, and ignores a command's [Removal].
+	AppliesRemoval bool `json:"applies_removal,omitempty"`
+	// Stalled has the ids of the members that hang or keep crashing, if a pause or resume was only validated.
+	Stalled []string `json:"stalled,omitempty"`
+
+	captured []capturedTopic
 }
 
 // OffsetCopy is the state of the upstream copy of a group's offsets. It is empty if the group is not mirrored.
@@ -91,6 +97,8 @@ type UnmirroredOffset struct {
 type PauseCopy struct {
 	Problem string `json:"problem,omitempty"` // why the copy differs from the pauses
 	Pending bool   `json:"pending,omitempty"` // it is being written
+	// Leftover is set if the copy is empty, but the sidecars lack the ACL to delete the offset that held it.
+	Leftover bool `json:"leftover,omitempty"`
 }
 
 // MemberDescription is a snapshot of one member.

@@ -135,7 +135,8 @@ func (s *simulation) run(steps int) {
 
 // command runs a random seek, pause or resume.
 func (s *simulation) command() {
-	line := s.oneOf("seek %s orders/0:7", "seek %s orders/1:900 payments/0:0", "pause %s orders/0", "pause %s for=1m", "resume %s")
+	line := s.oneOf("seek %s orders/0:7", "seek %s orders/1:900 payments/0:0", "pause %s orders/0", "pause %s for=1m", "resume %s",
+		"pause %s orders/1 deadline=1s", "resume %s deadline=1s")
 	line = fmt.Sprintf(line, s.oneOf("g", "h"))
 	fmt.Fprintf(&s.text, "%s\n----\n\n", line)
 	action, args, _ := datadriven.ParseLine(line)

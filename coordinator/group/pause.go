@@ -164,14 +164,14 @@ func (c *control) filterAssignments(s *State, g *classicGroup) {
 
 // keepsPaused reports whether a cooperative member's last join lists a paused partition as owned. Such a member keeps
 // reading until it has seen its new assignment, and then joins again without the partition. Eager members never do.
-//
-// A cooperative assignor is recognized by its name. With a custom one whose name lacks "cooperative", a pause may be
-// reported as complete just before the members have revoked the partitions.
 func (c *control) keepsPaused(member string) bool {
 	g, classic := c.group.machine().(*classicGroup)
-	return classic && strings.Contains(g.protocolName(), "cooperative") &&
-		reportsOwned(g.byID[member].protocols, c.Pauses.Has)
+	return classic && IsCooperative(g.protocolName()) && reportsOwned(g.byID[member].protocols, c.Pauses.Has)
 }
+
+// IsCooperative reports whether a classic assignor is cooperative, going by its name. With a custom one whose name lacks
+// "cooperative", a pause may be reported as complete just before the members have revoked the partitions.
+func IsCooperative(assignor string) bool { return strings.Contains(assignor, "cooperative") }
 
 // filterTarget returns a KIP-848 member's target without the withheld partitions. c may be nil.
 func (c *control) filterTarget(n *consumerGroup, target []partitionID) []partitionID {

@@ -315,18 +315,25 @@ func (c *control) removeLateMembers(s *State) {
 	if !c.isRevoking() || s.now.Sub(c.startedAt) < c.deadline() {
 		return
 	}
-	var late []kmsg.LeaveGroupRequestMember
+	isLate := func(member string) bool { return c.isLate(s, member) }
+	for _, who := range c.removeMembers(s, lateReason, isLate) {
+		c.noteRemoved(s, who)
+	}
+}
+
+// removeMembers removes the members that match, including static ones, and returns them.
+func (c *control) removeMembers(s *State, reason string, matches func(member string) bool) (removed []*identity) {
+	var leaving []kmsg.LeaveGroupRequestMember
 	for m := range c.group.machine().eachMember() {
-		if c.isLate(s, m.id) {
-			c.noteRemoved(s, m.identity)
-			late = append(late, kmsg.LeaveGroupRequestMember{
-				MemberID: m.id, InstanceID: m.instance, Reason: new(lateReason),
-			})
+		if matches(m.id) {
+			removed = append(removed, m.identity)
+			leaving = append(leaving, kmsg.LeaveGroupRequestMember{MemberID: m.id, InstanceID: m.instance, Reason: &reason})
 		}
 	}
-	if len(late) > 0 {
-		c.group.machine().leave(s, late)
+	if len(leaving) > 0 {
+		c.group.machine().leave(s, leaving)
 	}
+	return removed
 }
 
 func (c *control) isLate(s *State, member string) bool {
@@ -335,9 +342,7 @@ func (c *control) isLate(s *State, member string) bool {
 		_, holds := c.holders[member]
 		return holds || c.mayOwn(member, c.revokes)
 	}
-	m := g.byID[member]
-	return s.now.Sub(time.UnixMilli(g.stateTimestamp)) >= c.deadline() &&
-		(m.awaitsSync || g.state == preparingRebalance && m.join.call == 0)
+	return g.timeInState(s) >= c.deadline() && g.waitsFor(member)
 }
 
 func (c *control) noteRemoved(s *State, who *identity) {

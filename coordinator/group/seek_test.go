@@ -235,6 +235,11 @@ func (s *scriptRunner) run(action string, args []datadriven.CmdArg) (_ Effects, 
 		switch a.Key {
 		case "id":
 			cmd.ID = a.Vals[0]
+		case "stalled":
+			cmd.Stalled = a.Vals
+		case "deadline":
+			deadline, _ := time.ParseDuration(a.Vals[0])
+			cmd.DeadlineMillis = millis(deadline)
 		case "for":
 			by, _ := time.ParseDuration(a.Vals[0])
 			cmd.Until = s.now.Add(by)
@@ -269,6 +274,9 @@ func (s *scriptRunner) showControl(out *strings.Builder, id string) {
 	}
 	for _, m := range c.Holding {
 		fmt.Fprintln(out, "waits for", m.ID)
+	}
+	if c.Removal != nil {
+		fmt.Fprintln(out, "removes late members after", c.Removal.Deadline())
 	}
 	for _, m := range c.Removed {
 		fmt.Fprintln(out, "removed", m.ID)

@@ -22,11 +22,15 @@ type pauseCopy struct {
 	sent     string // the last value that got a response
 	sentAt   time.Time
 	rejected error // that response
+	leftover bool  // that write has emptied the copy, but could not delete its offset
 }
 
 var (
 	// ErrPausesPending means that a group's pauses are still being copied upstream.
 	ErrPausesPending = errors.New("the upstream cluster has not confirmed it yet")
+
+	// ErrPauseOffsetKept means that the copy is empty, but the upstream cluster has refused to delete its offset.
+	ErrPauseOffsetKept = errors.New("the sidecars lack the Delete ACL on the group")
 
 	errPausesNotMirrored = errors.New("the group's offsets are not mirrored (--upstream-offsets)")
 	errCopyDenied        = errors.New("the sidecars lack a login, or the Read ACL on the group")
@@ -54,6 +58,12 @@ func (m *Machine) CopyPauses(now time.Time, id string) error {
 	return ErrPausesPending
 }
 
+// HasLeftoverPauseOffset reports whether a resumed group still has the offset of its copy upstream.
+func (m *Machine) HasLeftoverPauseOffset(id string) bool {
+	e := m.entries[id]
+	return e != nil && e.pauses.leftover
+}
+
 func (m *Machine) usesPauseOffset(e *entry) bool {
 	return e.pauses.occupied || slices.Contains(m.subscription(e), group.OffsetsTopic)
 }
@@ -70,6 +80,11 @@ func (m *Machine) pausesAreDue(e *entry) bool {
 
 func (m *Machine) finishWritePauses(e *entry, a *Action, rejected error) {
 	c := &e.pauses
+	c.leftover = errors.Is(rejected, ErrPauseOffsetKept)
+	if c.leftover {
+		rejected = nil
+	}
+
 	if rejected == nil {
 		c.stored = a.Pauses
 	} else if c.rejected == nil {

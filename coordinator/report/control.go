@@ -53,7 +53,7 @@ func (r *Report) followsLiveSeeks() bool {
 func (r *Report) removedByOperator(c *group.Cause, m *group.MemberName) bool {
 	isRemoved := func(other group.MemberName) bool { return other.ID == m.ID }
 	atOnce := func(e group.Event) bool { return e.At.Equal(c.At.Truncate(time.Millisecond)) } // Kafka Streams
-	return c.Why == group.Left && (m.Reason == group.MigrationReason ||
+	return c.Why == group.Left && (m.Reason == group.MigrationReason || m.Reason == group.LateForPauseReason ||
 		slices.ContainsFunc(r.control().Removed, isRemoved) || slices.ContainsFunc(r.Events, atOnce))
 }
 
@@ -88,12 +88,29 @@ func (r *Report) checkPauses(p *problems) {
 		sentences = append(sentences, "Kafka Streams applications wait outside a paused group.")
 	}
 	add := p.add(strings.Join(sentences, " "))
+	if removed := r.removedSince(pauses[0].Since); len(removed) > 0 {
+		add("the pause removed %s for not responding: restart any that still hangs", memberNames(removed))
+	}
 	if pauses[len(pauses)-1].Partition != group.AllPartitions {
 		add("if the pause is for a bad record, check that it is no longer ahead: 'offset-sidecar groups peek %s'",
 			phrase.GroupArgs(r.Group))
 	}
 	add("to end the pause now, run 'offset-sidecar groups resume %s --execute'",
 		phrase.ShellQuote(r.Group))
+}
+
+// removedSince returns the members that a pause or resume has removed after then.
+func (r *Report) removedSince(then time.Time) (removed []group.MemberName) {
+	for i := range r.Rebalances {
+		for _, cause := range r.Rebalances[i].Causes {
+			for _, m := range cause.Members {
+				if m.Reason == group.LateForPauseReason && cause.At.After(then) {
+					removed = append(removed, m)
+				}
+			}
+		}
+	}
+	return removed
 }
 
 // checkSeeks reports seeks that wait for members, and those that the members did not follow.

@@ -36,7 +36,11 @@ func (m *Mirror) writePauses(ctx context.Context, a *ownership.Action, r *owners
 	}
 	switch {
 	case err == nil && a.Pauses == "":
-		return m.deleteOffsets(ctx, &ownership.Action{Group: a.Group, Partitions: []group.Partition{pausePartition}}, r)
+		err = m.deleteOffsets(ctx, &ownership.Action{Group: a.Group, Partitions: []group.Partition{pausePartition}}, r)
+		if r.NotDeleted {
+			r.ConfigErr = ownership.ErrPauseOffsetKept
+		}
+		return err
 	case errors.Is(err, kerr.TopicAuthorizationFailed):
 		r.ConfigErr = errors.New("the sidecars lack the Read ACL on the topic " + group.OffsetsTopic)
 	case errors.Is(err, kerr.UnknownTopicOrPartition):

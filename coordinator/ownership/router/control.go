@@ -60,17 +60,36 @@ func (rt *Router) control(r *queue.Request, req *kmsg.IncrementalAlterConfigsReq
 		rt.loop.Confirm(now, r, reply)
 		return
 	}
-	described.PauseCopy = &group.PauseCopy{}
+
+	plansPause := req.ValidateOnly && cmd != nil && cmd.Action != group.SeekAction
+	rt.respondToControl(r, reply, &described, plansPause)
+}
+
+// respondToControl completes a group's description, and sends it in the reply. The plan of a pause or resume also needs
+// the stalled members.
+func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, described *group.Description, plansPause bool) {
+	id := described.Group
+	result := &reply.Response.(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
+	described.AppliesRemoval = true
 	rt.loop.Update(func(now time.Time, m *ownership.Machine) {
+		described.PauseCopy = &group.PauseCopy{Leftover: m.HasLeftoverPauseOffset(id)}
 		described.OffsetCopy = m.CopyOffsets(now, id)
 		if err := m.CopyPauses(now, id); err != nil {
 			described.PauseCopy = &group.PauseCopy{Problem: err.Error(), Pending: errors.Is(err, ownership.ErrPausesPending)}
 		}
 	})
+
+	var findStalled func() []string
+	if loop, ok := rt.loop.(interface{ Diagnose(string) func() []string }); ok && plansPause {
+		findStalled = loop.Diagnose(id)
+	}
 	rt.sessions.RunAsync(r, func(context.Context) {
 		described.Decode()
+		if findStalled != nil {
+			described.Stalled = findStalled()
+		}
 		if rt.addPods != nil {
-			rt.addPods(&described)
+			rt.addPods(described)
 		}
 		text, _ := json.Marshal(described)
 		result.ErrorMessage = new(string(text))

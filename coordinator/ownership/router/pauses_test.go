@@ -79,3 +79,19 @@ func TestPausesAreImportedWithNewGroup(t *testing.T) {
 		})
 	}
 }
+
+func TestResumeReportsOffsetThatItCannotDelete(t *testing.T) {
+	withSidecar(t, coordinatortest.Mirroring, func(w *sidecar) {
+		w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+		time.Sleep(time.Minute)
+		w.Upstream.Reject("g", kerr.GroupAuthorizationFailed.Code, func(req kmsg.Request) bool {
+			return req.Key() == kmsg.OffsetDelete.Int16()
+		})
+
+		expectCommand(w, group.PauseAction, "NONE", "")
+		expectCopy(w, 5*time.Second, true)
+		expectCommand(w, group.ResumeAction, "NONE", "")
+		expectCopy(w, 5*time.Second, false)
+		expectCommand(w, group.ResumeAction, "NONE", `"pause_copy":{"leftover":true}`)
+	})
+}

@@ -45,10 +45,14 @@ func liveFlags() []cli.Flag {
 }
 
 func checkLiveFlags(c *subcommand.Invocation) error {
-	switch timeout := c.Duration("release-timeout"); {
-	case c.IsSet("release-timeout") && !c.Bool("live"):
+	if c.IsSet("release-timeout") && !c.Bool("live") {
 		return c.UsageError("--release-timeout requires --live")
-	case timeout < minRevokeTimeout || timeout > maxRevokeTimeout:
+	}
+	return checkReleaseTimeout(c)
+}
+
+func checkReleaseTimeout(c *subcommand.Invocation) error {
+	if timeout := c.Duration("release-timeout"); timeout < minRevokeTimeout || timeout > maxRevokeTimeout {
 		return exit.UsageError(fmt.Errorf("--release-timeout %v: must be between 1s and 30m", timeout))
 	}
 	return nil
@@ -147,11 +151,8 @@ func planLiveSeek(
 func (s *liveSeek) printPlan(ctx context.Context, kafka *kafkaClient) {
 	var forward []change
 	var replayed, skippedRecords int64
-	owners, out := map[string]bool{}, s.c.Stdout
+	out := s.c.Stdout
 	s.printTable("RECORDS", func(p *partitionSeek) string {
-		if p.owner != nil {
-			owners[p.owner.ID] = true
-		}
 		switch {
 		case p.From < 0:
 			return "unknown"
@@ -175,19 +176,19 @@ func (s *liveSeek) printPlan(ctx context.Context, kafka *kafkaClient) {
 	}) {
 		phrase.Fprintf(s.c.Stderr, "warning: this replaces a recent seek, so FROM may not be where the consumers are\n")
 	}
-	members := phrase.Quantity(len(s.state.Members), "member")
+
+	isAssigned := slices.ContainsFunc(s.partitions, func(p *partitionSeek) bool { return p.owner != nil })
 	switch {
 	case len(s.state.Members) == 0:
 		phrase.Fprintf(out, "The group has no members.\n")
 	case s.state.Protocol == quirks.StreamsAssignor:
 		phrase.Fprintf(s.c.Stderr, "warning: %s is a Kafka Streams group: all its members are removed and rejoin, "+
 			"and its state stores are not rewound\n", phrase.Group(s.group))
-	case len(owners) == 0:
+	case !isAssigned && s.state.State == "Stable":
 		phrase.Fprintf(out, "None of these partitions is assigned at present.\n")
-	case s.state.Type == group.ConsumerType:
-		phrase.Fprintf(out, "This affects %d of %s; other partitions do not stop.\n", len(owners), members)
 	default:
-		phrase.Fprintf(out, "This affects %d of %s directly, and the whole group rebalances.\n", len(owners), members)
+		printImpact(out, s.state, s.cmd.Targets)
+		printDeadline(out, "Any member", s.cmd.Action, s.c.Duration("release-timeout"))
 	}
 }
 

@@ -53,6 +53,10 @@ func pauseFlags() []cli.Flag {
 			Usage: "limit the command to `TOPIC[:PARTITION,…]`; may be repeated",
 		},
 		&cli.DurationFlag{
+			Name: "release-timeout", DefaultText: "15s, for stalled members only",
+			Usage: "remove any member that keeps the command waiting for `TIME`",
+		},
+		&cli.DurationFlag{
 			Name: "wait", Value: defaultControlWait,
 			Usage: "with --execute, wait up to `TIME` for the consumers to follow",
 		},
@@ -70,6 +74,7 @@ type pauseChange struct {
 	cmd     group.Command
 	resumed []group.Partition // the partitions that the members should get back
 	before  group.Pauses
+	stalled []group.MemberName // those in cmd.Stalled
 }
 
 // groupsPause returns the implementation of 'groups pause' or 'groups resume'.
@@ -88,6 +93,12 @@ func groupsPause(action group.Action) func(*subcommand.Invocation) error {
 			if p.cmd.Until, err = phrase.ParseFutureTime(c.String("until"), time.Now()); err != nil {
 				return exit.UsageError(fmt.Errorf("--until: %w", err))
 			}
+		}
+		if c.IsSet("release-timeout") {
+			if err := checkReleaseTimeout(c); err != nil {
+				return err
+			}
+			p.cmd.DeadlineMillis = int32(c.Duration("release-timeout").Milliseconds())
 		}
 		ctx, kafka, done, err := connectGroups(c)
 		if err != nil {
@@ -123,25 +134,21 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	if err := p.checkTargets(ctx, d); err != nil {
 		return false, err
 	}
-	if p.before = d.Control.Pauses; p.cmd.Action == group.ResumeAction {
+
+	p.before = d.Control.Pauses
+	p.addStalled(d)
+	if p.cmd.Action == group.ResumeAction {
 		return p.planResume(ctx, d)
 	}
+
 	phrase.Fprintf(out, "Pausing %s %s.\n", p.describe(p.cmd.Targets), p.until())
-	var affected []group.MemberName
-	for _, m := range d.Members {
-		if slices.ContainsFunc(m.Partitions, func(t group.TopicPartitions) bool {
-			return slices.ContainsFunc(t.Partitions, func(index int32) bool { return p.covers(t.Topic, index) })
-		}) {
-			affected = append(affected, m.MemberName)
-		}
-	}
 	if d.Protocol == quirks.StreamsAssignor {
 		phrase.Fprintf(p.c.Stderr, "warning: %s is a Kafka Streams group: its members stop at their next heartbeat, "+
 			"are kept out until it is resumed, and then repeat the work that they had not committed\n",
 			phrase.Group(p.group))
-	} else if len(affected) > 0 {
-		phrase.Fprintf(out, "This affects %d of %s: %s.\n",
-			len(affected), phrase.Quantity(len(d.Members), "member"), memberNames(affected))
+	} else if len(d.Members) > 0 {
+		printImpact(out, d, p.cmd.Targets)
+		p.printRemoval(d)
 	}
 	return true, nil
 }
@@ -170,18 +177,27 @@ func (p *pauseChange) checkTargets(ctx context.Context, d *group.Description) er
 // planResume drops the targets that are not paused, and finds the partitions for which to wait.
 func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (bool, error) {
 	pauses := d.Control.Pauses
+
+	// An earlier resume may still be waiting for a member that this one can remove.
+	endsWait := d.Control.Reassign && p.cmd.Removal() != nil
 	p.cmd.Targets = slices.DeleteFunc(p.cmd.Targets, func(t group.Target) bool {
 		within := func(r group.Pause) bool { return !r.Resumed && covers(t, r.Topic, r.Partition) }
 		paused := pauses.Has(group.Partition{Topic: t.Topic, Index: t.Partition}) || slices.ContainsFunc(pauses, within)
-		if !paused {
-			phrase.Fprintf(p.c.Stdout, "Not paused: %s.\n", p.describe([]group.Target{t}))
+		if paused || endsWait {
+			return false
 		}
-		return !paused
+		phrase.Fprintf(p.c.Stdout, "Not paused: %s.\n", p.describe([]group.Target{t}))
+		return true
 	})
 	if len(p.cmd.Targets) == 0 {
 		return false, nil
 	}
 	phrase.Fprintf(p.c.Stdout, "Resuming %s.\n", p.describe(p.cmd.Targets))
+	if len(d.Members) > 0 {
+		printImpact(p.c.Stdout, d, nil)
+		p.printRemoval(d)
+	}
+
 	var subscribed []string
 	for _, m := range d.Members {
 		subscribed = append(subscribed, m.Topics...)
@@ -199,7 +215,9 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (boo
 
 // run executes the command and waits until the members have followed.
 func (p *pauseChange) run(ctx context.Context) error {
-	action, name, deadline := p.cmd.Action, phrase.Group(p.group), time.Now().Add(controlWait(p.c))
+	action, name := p.cmd.Action, phrase.Group(p.group)
+	began := time.Now()
+	deadline := began.Add(controlWait(p.c))
 	d, err := p.kafka.execute(ctx, deadline, p.group, &p.cmd)
 	if err != nil {
 		return fmt.Errorf("cannot %s group %s: %w", action, name, err)
@@ -215,6 +233,7 @@ func (p *pauseChange) run(ctx context.Context) error {
 			p.printResult(d)
 			return nil
 		case time.Now().After(deadline):
+			p.update("hint", p.removalHint(d))
 			why := "the rebalance has not finished"
 			if waiting := blockers(d); len(waiting) > 0 {
 				why = "the group still waits for " + memberNames(waiting) + "; restart any that is blocked"
@@ -223,14 +242,22 @@ func (p *pauseChange) run(ctx context.Context) error {
 				"(see 'offset-sidecar groups explain %s')",
 				name, action, controlWait(p.c), why, phrase.GroupArgs(p.group))
 		}
-		if p.members(d); !nextPoll(ctx) {
+
+		p.members(d)
+		if time.Since(began) >= removalHintAfter {
+			p.update("hint", p.removalHint(d))
+		}
+		if !nextPoll(ctx) {
 			return fmt.Errorf("interrupted, which does not cancel the %s", action)
 		}
 		next, err := p.poll(ctx, p.kafka)
 		if err != nil {
 			return err
 		}
-		d = cmp.Or(next, d)
+		if next != nil {
+			p.printDeparted(d, next)
+			d = next
+		}
 	}
 }
 
@@ -246,6 +273,12 @@ func (p *pauseChange) awaitCopy(ctx context.Context, d *group.Description) *grou
 	if problem != "" {
 		phrase.Fprintf(p.c.Stderr, "warning: the %s is stored only in the sidecars, and is lost if they all lose "+
 			"their disks: %s\n", p.cmd.Action, problem)
+	}
+	if d.PauseCopy != nil && d.PauseCopy.Leftover {
+		phrase.Fprintf(p.c.Stderr, "warning: the sidecars lack the Delete ACL on the group, so it keeps an empty "+
+			"offset in %[1]s, which some tools count as lag. To remove it, run: kafka-consumer-groups.sh "+
+			"--bootstrap-server BROKER --delete-offsets --group %[2]s --topic %[1]s:0\n",
+			group.OffsetsTopic, phrase.ShellQuote(p.group))
 	}
 	return d
 }
@@ -278,6 +311,10 @@ func (p *pauseChange) printResult(d *group.Description) {
 		phrase.Fprintf(p.c.Stdout, "Resumed %s.\n", what)
 	default:
 		phrase.Fprintf(p.c.Stdout, "Resumed %s. The members have their partitions again.\n", what)
+	}
+	if len(p.stalled) > 0 {
+		phrase.Fprintf(p.c.Stdout, "A %s does not unblock a consumer that hangs: check %s, and restart any that does.\n",
+			p.cmd.Action, memberNames(p.stalled))
 	}
 }
 

@@ -1,0 +1,79 @@
+package groups
+
+import (
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+)
+
+// printImpact names every member that stops reading when a command rebalances a group and withholds the given partitions.
+func printImpact(out io.Writer, d *group.Description, withheld []group.Target) {
+	var affected []group.MemberName
+	hasEager := false
+	for i := range d.Members {
+		m := &d.Members[i]
+		hasEager = hasEager || mayBeEager(d, m)
+		if mayBeEager(d, m) || ownsAny(m, withheld) {
+			affected = append(affected, m.MemberName)
+		}
+	}
+	if len(affected) == 0 {
+		phrase.Fprintf(out, "No member has to stop reading.\n")
+		return
+	}
+
+	names := allMemberNames(affected)
+	if len(affected) == len(d.Members) {
+		names = memberNames(affected)
+	}
+	phrase.Fprintf(out, "This affects %d of %s: %s.\n", len(affected), phrase.Quantity(len(d.Members), "member"), names)
+
+	switch {
+	case !hasEager:
+		phrase.Fprintf(out, "Other partitions do not stop.\n")
+	case d.Type == group.ConsumerType:
+		phrase.Fprintf(out, "Members that use the classic protocol may stop reading until they have rejoined.\n")
+	default:
+		phrase.Fprintf(out, "The group rebalances eagerly, so all members stop reading until the slowest has rejoined.\n")
+	}
+}
+
+// printDeadline prints when a command removes members. who begins the sentence.
+func printDeadline(out io.Writer, who string, action group.Action, deadline time.Duration) {
+	phrase.Fprintf(out, "%s that keeps the %s waiting for %v (--release-timeout) is removed, and its uncommitted "+
+		"work is repeated.\n", who, action, deadline)
+}
+
+// mayBeEager reports whether a member may revoke all its partitions in every rebalance. The description of a KIP-848
+// group does not have the assignors of its classic members.
+func mayBeEager(d *group.Description, m *group.MemberDescription) bool {
+	if d.Type == group.ConsumerType {
+		return m.Type == group.ClassicType
+	}
+	return !group.IsCooperative(d.Protocol)
+}
+
+// ownsAny reports whether one of the targets includes a partition of a member.
+func ownsAny(m *group.MemberDescription, targets []group.Target) bool {
+	for _, owned := range m.Partitions {
+		for _, index := range owned.Partitions {
+			if slices.ContainsFunc(targets, func(t group.Target) bool { return covers(t, owned.Topic, index) }) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// allMemberNames is like memberNames, but leaves out no member.
+func allMemberNames(members []group.MemberName) string {
+	var names []string
+	for _, m := range members {
+		names = append(names, m.String())
+	}
+	return strings.Join(names, ", ")
+}

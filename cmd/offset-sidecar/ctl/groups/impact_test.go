@@ -1,0 +1,41 @@
+package groups
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+)
+
+func TestPlanNamesEveryoneWhoStops(t *testing.T) {
+	const classic, consumer = group.ClassicType, group.ConsumerType
+	first := []group.Target{{Topic: "t", Partition: 0}}
+	for _, test := range []struct {
+		groupType, lastMemberType, assignor string
+		withheld                            []group.Target
+		want                                string
+	}{
+		{classic, classic, "range", first, "3 of 3 members: a, b, c.\nThe group rebalances eagerly"},
+		{classic, classic, "range", nil, "3 of 3 members: a, b, c.\nThe group rebalances eagerly"},
+		{classic, classic, "cooperative-sticky", first, "1 of 3 members: a.\nOther partitions do not stop"},
+		{consumer, consumer, "range", first, "1 of 3 members: a.\nOther partitions do not stop"},
+		{consumer, consumer, "uniform", nil, "No member has to stop"},
+		{consumer, classic, "uniform", first, "2 of 3 members: a, c.\nMembers that use the classic protocol"},
+	} {
+		d := &group.Description{Type: test.groupType, Protocol: test.assignor}
+		for i, name := range []string{"a", "b", "c"} {
+			d.Members = append(d.Members, group.MemberDescription{
+				MemberName: group.MemberName{Client: name},
+				Type:       test.groupType,
+				Partitions: []group.TopicPartitions{{Topic: "t", Partitions: []int32{int32(i)}}},
+			})
+		}
+		d.Members[2].Type = test.lastMemberType
+
+		var plan strings.Builder
+		printImpact(&plan, d, test.withheld)
+		if !strings.Contains(plan.String(), test.want) {
+			t.Errorf("%+v: got %q", test, plan.String())
+		}
+	}
+}

@@ -1,0 +1,92 @@
+package group
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// A pause or resume rebalances the group. A member that hangs would hold that up for its rebalance timeout, while eager
+// members read nothing. But removing a member that is only slow would fail the commit of its batch. So a late member is
+// removed only if the command names it as stalled, or has a deadline for all members.
+
+// LateForPauseReason is the reason given for a member that a pause or resume has removed.
+const LateForPauseReason = "it did not respond in time to a pause or resume"
+
+// Removal says which members a pause or resume may remove. It lasts until the members have followed the command.
+type Removal struct {
+	Stalled        []string `json:"stalled,omitempty"`     // member ids
+	DeadlineMillis int32    `json:"deadline_ms,omitempty"` // if set, any member may be removed
+}
+
+// Removal returns which members a pause or resume may remove, or nil if it may remove none.
+func (cmd *Command) Removal() *Removal {
+	if len(cmd.Stalled) == 0 && cmd.DeadlineMillis == 0 {
+		return nil
+	}
+	return &Removal{Stalled: cmd.Stalled, DeadlineMillis: cmd.DeadlineMillis}
+}
+
+// Covers reports whether a member is removed if it is late. r may be nil.
+func (r *Removal) Covers(member string) bool {
+	return r != nil && (r.DeadlineMillis > 0 || slices.Contains(r.Stalled, member))
+}
+
+// Deadline returns how long a member may keep the command waiting.
+func (r *Removal) Deadline() time.Duration {
+	return cmp.Or(duration(r.DeadlineMillis), DefaultSeekDeadline)
+}
+
+// applyRemoval removes the members that are late for a pause or resume, and ends the Removal once it is not needed.
+func (c *control) applyRemoval(s *State) {
+	if c.Removal == nil {
+		return
+	}
+	if c.pausesAreFollowed() {
+		c.Removal = nil
+		c.markChanged(s)
+		return
+	}
+	if s.now.Sub(c.removalSince) < c.Removal.Deadline() {
+		return
+	}
+
+	c.removeMembers(s, LateForPauseReason, func(member string) bool {
+		return c.Removal.Covers(member) && c.isLateForPause(s, member)
+	})
+}
+
+// pausesAreFollowed reports whether the rebalance for a pause or resume has ended, and no member has a paused partition.
+func (c *control) pausesAreFollowed() bool {
+	if c.Reassign {
+		return false
+	}
+	if g, classic := c.group.machine().(*classicGroup); classic {
+		isRebalancing := g.state == preparingRebalance || g.state == completingRebalance
+		if isRebalancing || g.awaitsSync() {
+			return false
+		}
+	}
+
+	for m := range c.group.machine().eachMember() {
+		if c.mayOwn(m.id, c.Pauses.Has) || c.keepsPaused(m.id) {
+			return false
+		}
+	}
+	return true
+}
+
+// isLateForPause reports whether a pause or resume is waiting for a member. As with a seek, each phase of a classic
+// rebalance gets the whole deadline.
+func (c *control) isLateForPause(s *State, member string) bool {
+	g, classic := c.group.machine().(*classicGroup)
+	if !classic {
+		return c.mayOwn(member, c.Pauses.Has)
+	}
+	if g.timeInState(s) < c.Removal.Deadline() {
+		return false
+	}
+
+	hasNotRevoked := g.state == stable && c.keepsPaused(member)
+	return hasNotRevoked || g.waitsFor(member)
+}
