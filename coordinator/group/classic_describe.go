@@ -111,7 +111,7 @@ func (c *classicGroup) eachMember() iter.Seq[memberInfo] {
 	}
 }
 
-func (c *classicGroup) addDetails(_ *State, d *Description) {
+func (c *classicGroup) addDetails(s *State, d *Description) {
 	d.Leader = c.leader
 	switch c.state {
 	case preparingRebalance:
@@ -120,20 +120,22 @@ func (c *classicGroup) addDetails(_ *State, d *Description) {
 		d.Until = c.syncPhase.at
 	}
 	for i, m := range c.members {
-		c.addMemberDetails(m, &d.Members[i])
+		c.addMemberDetails(s, m, &d.Members[i])
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.pending)) {
 		d.Pending = append(d.Pending, Pending{id, c.pending[id].timer.at})
 	}
 }
 
-func (c *classicGroup) addMemberDetails(m *member, d *MemberDescription) {
+func (c *classicGroup) addMemberDetails(s *State, m *member, d *MemberDescription) {
 	d.SessionTimeout, d.RebalanceTimeout = millis(m.sessionTimeout), millis(m.rebalanceTimeout)
 	d.Type, d.Epoch = ClassicType, c.generation
 	m.consumerActivity.addTo(d)
 	switch {
 	case c.state == preparingRebalance && m.join.call != 0:
 		d.Activity, d.Since = Waiting, m.join.parkedAt
+	case c.state == preparingRebalance && s.controls[c.group.id].spares(c, m.id):
+		d.Activity = Consuming
 	case c.state == preparingRebalance:
 		d.Activity, d.Since = Awaited, c.rebalance.Began
 	case m.sync.call != 0:

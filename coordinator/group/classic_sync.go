@@ -159,10 +159,16 @@ func (c *classicGroup) heartbeat(s *State, req *kmsg.HeartbeatRequest) int16 {
 	m := c.byID[req.MemberID]
 	s.resetSession(m)
 	m.recordRequest(s)
-	if c.state == preparingRebalance {
-		return errRebalance
+	if c.state != preparingRebalance {
+		return 0
 	}
-	return 0
+
+	// A spared member must still have the whole rebalance timeout once it is asked to rejoin.
+	if s.controls[c.group.id].spares(c, m.id) {
+		s.timers.arm(&c.joinPhase, s.now, c.rebalanceTimeout())
+		return 0
+	}
+	return errRebalance
 }
 
 // leaveGroup handles LeaveGroup (GroupMetadataManager.classicGroupLeave). Each member in the batch gets its own error

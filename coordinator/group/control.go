@@ -395,12 +395,18 @@ func (c *control) markProgress(s *State) {
 	}
 }
 
+// isFinished reports whether the control has nothing left to do or to report.
+func (c *control) isFinished() bool {
+	waitsForMembers := c.Reassign || c.Removal != nil || !c.AssignAfter.IsZero()
+	return len(c.Pauses) == 0 && len(c.Seeks) == 0 && !waitsForMembers
+}
+
 // flushControls writes the records of the controls that have changed, and drops those that have nothing left to do.
 func (s *State) flushControls() {
 	for _, c := range s.changedControls {
 		switch c.changed, c.unsaved = false, false; {
 		case s.controls[c.group.id] != c: // its group was deleted
-		case len(c.Pauses)+len(c.Seeks) == 0 && !c.Reassign && c.Removal == nil && c.AssignAfter.IsZero():
+		case c.isFinished():
 			s.timers.cancel(&c.timer)
 			delete(s.controls, c.group.id)
 			Editor{s}.Put(ControlRecord, c.group.id, nil)

@@ -17,7 +17,7 @@
 // Our rules:
 //
 //	restarts and retries  restart, resume, silence, session, consumer_delivery
-//	seeks and pauses      control, control_events, pause, seek, seek_guard
+//	seeks and pauses      control, control_events, pause, pause_removal, seek, seek_guard
 //	topics                topics, incarnation, localtopic, consumer_{patterns,topics}
 //	ownership             edit, base, start
 //	diagnostics           activity, cause, classic_cause, commithistory, describe, overview, rejection

@@ -9,11 +9,14 @@ import (
 // A pause or resume rebalances the group. A member that hangs would hold that up for its rebalance timeout, while eager
 // members read nothing. But removing a member that is only slow would fail the commit of its batch. So a late member is
 // removed only if the command names it as stalled, or has a deadline for all members.
+//
+// Healthy members learn of the rebalance only after the stalled ones have rejoined or been removed. Otherwise even a
+// cooperative member would stop, because its next commit waits behind its JoinGroup.
 
 // LateForPauseReason is the reason given for a member that a pause or resume has removed.
 const LateForPauseReason = "it did not respond in time to a pause or resume"
 
-// Removal says which members a pause or resume may remove. It lasts until the members have followed the command.
+// Removal selects which members a pause or resume may remove. It lasts until the members have followed the command.
 type Removal struct {
 	Stalled        []string `json:"stalled,omitempty"`     // member ids
 	DeadlineMillis int32    `json:"deadline_ms,omitempty"` // if set, any member may be removed
@@ -53,6 +56,22 @@ func (c *control) applyRemoval(s *State) {
 
 	c.removeMembers(s, LateForPauseReason, func(member string) bool {
 		return c.Removal.Covers(member) && c.isLateForPause(s, member)
+	})
+}
+
+// spares reports whether a member may keep reading during a join phase, because the group is still waiting for a
+// stalled one. A member that has to meet a deadline or revoke a partition is never spared. c may be nil.
+func (c *control) spares(g *classicGroup, member string) bool {
+	if c == nil || c.Removal == nil {
+		return false
+	}
+	hasDeadline := c.Removal.Covers(member) || c.isRevoking()
+	if hasDeadline || c.mayOwn(member, c.Pauses.Has) {
+		return false
+	}
+
+	return slices.ContainsFunc(c.Removal.Stalled, func(stalled string) bool {
+		return g.byID[stalled] != nil && g.waitsFor(stalled)
 	})
 }
 

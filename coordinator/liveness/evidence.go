@@ -53,7 +53,8 @@ func wasProgressing(m group.ConnectedMember, s lag.Stuck) bool {
 
 // stallsOf returns the offsets at which a consumer that was making progress has stopped.
 func (p *Probe) stallsOf(r *report.Report, m group.ConnectedMember) (stalls []lag.Stuck) {
-	owners, current, isMember := map[lag.TopicPartition]string{}, map[lag.TopicPartition]int64{}, false
+	owners := map[lag.TopicPartition]string{}
+	isMember := false
 	for _, member := range r.Members {
 		isMember = isMember || member.ID == m.ID
 		for _, t := range member.Partitions {
@@ -62,9 +63,12 @@ func (p *Probe) stallsOf(r *report.Report, m group.ConnectedMember) (stalls []la
 			}
 		}
 	}
+
+	current := map[lag.TopicPartition]int64{}
 	for _, o := range r.Offsets {
 		current[lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = o.Offset
 	}
+
 	for _, s := range r.Stuck {
 		at, wasOwner := positionOf(r, s).TopicPartition, s.Owner == m.ID
 		if current[at] != s.Offset && wasOwner {

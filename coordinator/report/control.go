@@ -53,8 +53,9 @@ func (r *Report) followsLiveSeeks() bool {
 func (r *Report) removedByOperator(c *group.Cause, m *group.MemberName) bool {
 	isRemoved := func(other group.MemberName) bool { return other.ID == m.ID }
 	atOnce := func(e group.Event) bool { return e.At.Equal(c.At.Truncate(time.Millisecond)) } // Kafka Streams
-	return c.Why == group.Left && (m.Reason == group.MigrationReason || m.Reason == group.LateForPauseReason ||
-		slices.ContainsFunc(r.control().Removed, isRemoved) || slices.ContainsFunc(r.Events, atOnce))
+	hasOurReason := m.Reason == group.MigrationReason || m.Reason == group.LateForPauseReason
+	byCommand := slices.ContainsFunc(r.control().Removed, isRemoved) || slices.ContainsFunc(r.Events, atOnce)
+	return c.Why == group.Left && (hasOurReason || byCommand)
 }
 
 // checkPauses reports what is paused, and how to resume it.

@@ -291,9 +291,13 @@ func (r *Report) joiningSummary() string {
 			"once for each (--group-initial-rebalance-delay).", r.formatDeadline(r.Until))
 	}
 	var missing []string
+	joined := 0
 	for i := range r.Members {
-		if m := &r.Members[i]; m.Activity == group.Awaited {
+		switch m := &r.Members[i]; m.Activity {
+		case group.Awaited:
 			missing = append(missing, m.String())
+		case group.Waiting:
+			joined++
 		}
 	}
 	for _, p := range r.Pending {
@@ -301,7 +305,7 @@ func (r *Report) joiningSummary() string {
 	}
 	total := len(r.Members) + len(r.Pending)
 	return fmt.Sprintf("%s %d of %s joined so far. It is waiting for %s until %s at the latest, "+
-		"and will then continue with those that have joined.", r.rebalanceSummary(), total-len(missing),
+		"and will then continue with those that have joined.", r.rebalanceSummary(), joined,
 		phrase.Quantity(total, "member"), phrase.ShortList(missing, ", "), r.formatDeadline(r.Until))
 }
 

@@ -3,7 +3,7 @@ package report
 import "github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 
 // StalledMembers returns the ids of the members that may never respond to a rebalance: those that have stalled, and
-// those that have taken over an offset at which consumers keep failing. It does not need the logs' end offsets.
+// those that have inherited an offset at which consumers keep failing. It does not need the logs' end offsets.
 func (r *Report) StalledMembers() (ids []string) {
 	stalled := map[string]bool{}
 	for _, s := range r.Stalls {

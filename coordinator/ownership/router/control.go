@@ -80,8 +80,8 @@ func (rt *Router) respondToControl(r *queue.Request, reply group.Reply, describe
 	})
 
 	var findStalled func() []string
-	if loop, ok := rt.loop.(interface{ Diagnose(string) func() []string }); ok && plansPause {
-		findStalled = loop.Diagnose(id)
+	if plansPause {
+		findStalled = rt.loop.Diagnose(id)
 	}
 	rt.sessions.RunAsync(r, func(context.Context) {
 		described.Decode()

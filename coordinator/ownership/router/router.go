@@ -49,6 +49,8 @@ type Loop interface {
 	Fail(r *queue.Request, code int16)
 	// Refused records a rejected request for the log and reports.
 	Refused(group.Rejection)
+	// Diagnose takes a snapshot of a group. The result finds its stalled members, and may run outside the event loop.
+	Diagnose(id string) (findStalled func() []string)
 }
 
 // Config configures a Router.

@@ -21,25 +21,30 @@ func printImpact(out io.Writer, d *group.Description, withheld []group.Target) {
 			affected = append(affected, m.MemberName)
 		}
 	}
-	if len(affected) == 0 {
-		phrase.Fprintf(out, "No member has to stop reading.\n")
-		return
-	}
 
 	names := allMemberNames(affected)
 	if len(affected) == len(d.Members) {
 		names = memberNames(affected)
 	}
-	phrase.Fprintf(out, "This affects %d of %s: %s.\n", len(affected), phrase.Quantity(len(d.Members), "member"), names)
-
-	switch {
-	case !hasEager:
-		phrase.Fprintf(out, "Other partitions do not stop.\n")
-	case d.Type == group.ConsumerType:
-		phrase.Fprintf(out, "Members that use the classic protocol may stop reading until they have rejoined.\n")
-	default:
-		phrase.Fprintf(out, "The group rebalances eagerly, so all members stop reading until the slowest has rejoined.\n")
+	if len(affected) > 0 {
+		members := phrase.Quantity(len(d.Members), "member")
+		phrase.Fprintf(out, "This affects %d of %s: %s.\n", len(affected), members, names)
 	}
+	phrase.Fprintf(out, "%s\n", rebalanceEffect(d, hasEager))
+}
+
+// rebalanceEffect returns what a rebalance does to the partitions that a command does not name.
+func rebalanceEffect(d *group.Description, hasEager bool) string {
+	switch isKIP848 := d.Type == group.ConsumerType; {
+	case isKIP848 && hasEager:
+		return "Members that use the classic protocol may stop reading until they have rejoined."
+	case isKIP848:
+		return "Other partitions do not stop."
+	case hasEager:
+		return "The group rebalances eagerly, so all members stop reading until the slowest has rejoined."
+	}
+	return "Other partitions stay assigned, but any member that commits synchronously can stop until the slowest " +
+		"has rejoined."
 }
 
 // printDeadline prints when a command removes members. who begins the sentence.

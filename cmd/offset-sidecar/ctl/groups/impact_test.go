@@ -17,9 +17,9 @@ func TestPlanNamesEveryoneWhoStops(t *testing.T) {
 	}{
 		{classic, classic, "range", first, "3 of 3 members: a, b, c.\nThe group rebalances eagerly"},
 		{classic, classic, "range", nil, "3 of 3 members: a, b, c.\nThe group rebalances eagerly"},
-		{classic, classic, "cooperative-sticky", first, "1 of 3 members: a.\nOther partitions do not stop"},
+		{classic, classic, "cooperative-sticky", first, "1 of 3 members: a.\nOther partitions stay assigned"},
 		{consumer, consumer, "range", first, "1 of 3 members: a.\nOther partitions do not stop"},
-		{consumer, consumer, "uniform", nil, "No member has to stop"},
+		{consumer, consumer, "uniform", nil, "Other partitions do not stop"},
 		{consumer, classic, "uniform", first, "2 of 3 members: a, c.\nMembers that use the classic protocol"},
 	} {
 		d := &group.Description{Type: test.groupType, Protocol: test.assignor}

@@ -216,8 +216,8 @@ func (p *pauseChange) planResume(ctx context.Context, d *group.Description) (boo
 // run executes the command and waits until the members have followed.
 func (p *pauseChange) run(ctx context.Context) error {
 	action, name := p.cmd.Action, phrase.Group(p.group)
-	began := time.Now()
-	deadline := began.Add(controlWait(p.c))
+	hintAt := time.Now().Add(removalHintAfter)
+	deadline := time.Now().Add(controlWait(p.c))
 	d, err := p.kafka.execute(ctx, deadline, p.group, &p.cmd)
 	if err != nil {
 		return fmt.Errorf("cannot %s group %s: %w", action, name, err)
@@ -244,7 +244,7 @@ func (p *pauseChange) run(ctx context.Context) error {
 		}
 
 		p.members(d)
-		if time.Since(began) >= removalHintAfter {
+		if time.Now().After(hintAt) {
 			p.update("hint", p.removalHint(d))
 		}
 		if !nextPoll(ctx) {
@@ -254,10 +254,12 @@ func (p *pauseChange) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if next != nil {
-			p.printDeparted(d, next)
-			d = next
+
+		// The other members may be asked to rejoin only now.
+		if next != nil && p.printDeparted(d, next) {
+			hintAt = time.Now().Add(removalHintAfter)
 		}
+		d = cmp.Or(next, d)
 	}
 }
 

@@ -22,7 +22,7 @@ const (
 		"waits for a hung member until its max.poll.interval.ms; restart any member that hangs"
 )
 
-// addStalled names the group's stalled members in the command. The command replaces an unfinished one, so it takes over
+// addStalled names the group's stalled members in the command. The command replaces an unfinished one, so it also names
 // the members that were named there.
 func (p *pauseChange) addStalled(d *group.Description) {
 	stalled := d.Stalled
@@ -74,8 +74,9 @@ func (p *pauseChange) removalHint(d *group.Description) string {
 		"or longer than your slowest batch", group.DefaultSeekDeadline)
 }
 
-// printDeparted prints the members that the command was waiting for, and that are no longer in the group.
-func (p *pauseChange) printDeparted(before, after *group.Description) {
+// printDeparted prints the members that the command was waiting for, and that are no longer in the group. It
+// reports whether there are any.
+func (p *pauseChange) printDeparted(before, after *group.Description) bool {
 	var departed []group.MemberName
 	for _, awaited := range blockers(before) {
 		isSame := func(m group.MemberDescription) bool { return m.ID == awaited.ID }
@@ -86,4 +87,5 @@ func (p *pauseChange) printDeparted(before, after *group.Description) {
 	if len(departed) > 0 {
 		p.update("departed", "no longer in the group: "+memberNames(departed)+"; restart any that hangs")
 	}
+	return len(departed) > 0
 }
