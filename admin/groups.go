@@ -304,7 +304,7 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 	for _, o := range r.Offsets {
 		phrase.Fprintf(t, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
 			o.Topic, o.Partition, formatOptional(&o.Offset), formatOptional(o.End), formatOptional(o.Lag),
-			formatSeconds(o.Behind), FormatTime(o.Committed),
+			formatSeconds(o.Behind), phrase.ExactTime(o.Committed),
 			cmp.Or(owners[fmt.Sprintf("%s/%d", o.Topic, o.Partition)], "-"), cmp.Or(o.Status, "-"))
 	}
 	return t.Flush()

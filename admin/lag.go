@@ -55,7 +55,7 @@ func writeLagHistory(w io.Writer, h *lag.History) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "TIME\tLAG")
 	for i, at := range h.Moments {
-		phrase.Fprintf(t, "%s\t%s\n", FormatTime(at), formatOptional(h.Lag[i]))
+		phrase.Fprintf(t, "%s\t%s\n", phrase.ExactTime(at), formatOptional(h.Lag[i]))
 	}
 	_ = t.Flush()
 	if covered := len(h.Partitions); h.More > 0 {

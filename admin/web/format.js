@@ -8,6 +8,13 @@ export const date = at =>
 export const compact = n =>
   (compactFormat ??= new Intl.NumberFormat('en', { notation: 'compact', maximumFractionDigits: 1 })).format(n)
 
+// exactTime formats a time as the commands accept it: in local time, with milliseconds and the zone offset.
+export function exactTime(at, separator = 'T') {
+  const zone = -new Date(at).getTimezoneOffset(), pad = n => String(Math.trunc(Math.abs(n))).padStart(2, '0')
+  const local = new Date(at + zone * 60e3).toISOString().slice(0, -1).replace('T', separator)
+  return `${local}${zone < 0 ? '-' : '+'}${pad(zone / 60)}:${pad(zone % 60)}`
+}
+
 export const number = n => n == null || n < 0 ? '–' : String(n).replace(/\B(?=(\d{3})+$)/g, ',')
 export const count = (n, noun) => number(n) + ' ' + noun + (n === 1 ? '' : 's')
 export const rate = n => n == null ? '–' : (n < 10 ? +n.toPrecision(2) : n < 1000 ? Math.round(n) : compact(n)) + '/s'
@@ -35,7 +42,7 @@ const elapsed = (at, ongoing) => ongoing ? 'for ' + duration(secondsSince(at)) :
 export const time = (at, ongoing) =>
   at ? el('time', { dateTime: at, className: ongoing ? 'ongoing' : '' }, elapsed(new Date(at), ongoing)) : '–'
 document.addEventListener('pointerover', ({ target }) => {
-  if (target.dateTime) target.title = date(new Date(target.dateTime))
+  if (target.dateTime) target.title = exactTime(Date.parse(target.dateTime), ' ')
 })
 setInterval(() => {
   for (const t of document.querySelectorAll('time')) {

@@ -1,7 +1,7 @@
 // The markers of a group's chart: crashes, rebalances, seeks, pauses and resumes.
 import { markerKinds } from '/dashboard/chart.js'
 import { isCrash } from '/dashboard/events.js'
-import { date, number } from '/dashboard/format.js'
+import { date, exactTime, number } from '/dashboard/format.js'
 
 const maxNames = 5
 const scanDelay = 15e3 // ms within which a lost member is usually noticed
@@ -19,7 +19,7 @@ function eventText(e) {
 
 function marker(time, kind, text) {
   const at = +new Date(time)
-  return { at, kind, text: `${markerKinds[kind].symbol} ${date(at)}: ${text}` }
+  return { at, kind, text: `${markerKinds[kind].symbol} ${exactTime(at, ' ')}: ${text}` }
 }
 
 // restartMarkers marks the lost members that no rebalance explains: a consumer can restart in place without one.

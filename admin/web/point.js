@@ -1,18 +1,11 @@
 // Shows a group's offsets at a point in time, and the command that resets the group to them.
 import { $, el, setChildren } from '/dashboard/dom.js'
 import { command } from '/dashboard/command.js'
-import { ago, count, date, number } from '/dashboard/format.js'
+import { ago, count, exactTime, number } from '/dashboard/format.js'
 
 const maxPartitions = 200
 
 const note = text => el('p', { className: 'muted' }, text)
-
-// cliTime formats a time for the CLI, in local time with the zone offset.
-function cliTime(at) {
-  const zone = -new Date(at).getTimezoneOffset(), pad = n => String(Math.trunc(Math.abs(n))).padStart(2, '0')
-  const local = new Date(at + zone * 60e3).toISOString().slice(0, 19)
-  return `${local}${zone < 0 ? '-' : '+'}${pad(zone / 60)}:${pad(zone % 60)}`
-}
 
 // showPoint renders a point of the lag history: its time, lag and offsets, and the reset command. members is the
 // current member count, followsLive is true if they can follow a live seek, markers are those near that time, and
@@ -24,7 +17,7 @@ export function showPoint(point, { members, followsLive, markers, unpin }) {
   }
   const known = point.partitions.filter(p => p.offset != null)
   const out = [
-    el('p', {}, el('b', {}, date(point.at)), `, ${ago(point.at)}: `,
+    el('p', {}, el('b', {}, exactTime(point.at, ' ')), `, ${ago(point.at)}: `,
       el('b', {}, point.lag == null ? 'lag unknown' : `lag ${number(point.lag)}`), ' · ',
       unpin ? el('button', { type: 'button', className: 'muted', onclick: unpin }, 'unpin (Esc)')
         : el('span', { className: 'muted' }, 'click to pin')),
@@ -33,7 +26,7 @@ export function showPoint(point, { members, followsLive, markers, unpin }) {
   out.push(...markers.map(m => el('p', { className: { rebalance: 'warn', crash: 'bad' }[m.kind] ?? '' }, m.text)))
   if (point.undo && known.length) {
     const [prefix, group] = point.undo, live = members > 0 && followsLive
-    const start = `${prefix} ${cliTime(point.at)}${live ? ' --live' : ''}`
+    const start = `${prefix} ${exactTime(point.at)}${live ? ' --live' : ''}`
     const condition = live ? ' while the consumers keep running'
       : members > 0 ? ` (stop the group's ${count(members, 'member')} first)` : ''
     out.push(note('Preview a reset to this point:'), command(`${start} ${group}`),

@@ -1,7 +1,7 @@
 // The next records of a partition, which are fetched only on request. Their contents only ever become text nodes.
 import { el } from '/dashboard/dom.js'
 import { command, shellQuote } from '/dashboard/command.js'
-import { count, date } from '/dashboard/format.js'
+import { count, exactTime } from '/dashboard/format.js'
 
 const expanded = new Map() // by keyOf: {records} or {message}
 let overview // the latest 'sidecars' event
@@ -49,7 +49,8 @@ const recordItem = r => el('li', {},
   el('b', {}, field('Offset', r.offset)),
   el('pre', {}, r.value),
   el('small', {}, r.key && field('key', r.key), ...(r.headers ?? []).map(h => field('header', `${h.key}=${h.value}`)),
-    el('span', {}, count(r.size, 'byte')), Date.parse(r.time) > 0 ? el('span', {}, date(Date.parse(r.time))) : ''))
+    el('span', {}, count(r.size, 'byte')),
+    Date.parse(r.time) > 0 ? el('span', {}, exactTime(Date.parse(r.time), ' ')) : ''))
 
 // recordsPanel renders a partition's records and the command that prints them. It returns null while collapsed.
 export function recordsPanel(group, o) {

@@ -137,7 +137,7 @@ func WriteTable(w io.Writer, records []Record) error {
 			offset += " (" + r.Transaction + ")"
 		}
 		if !r.Time.IsZero() {
-			at = r.Time.Local().Format("2006-01-02 15:04:05Z07:00")
+			at = phrase.ExactTime(r.Time)
 		}
 		var pairs []string
 		for _, h := range r.Headers {

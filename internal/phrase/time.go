@@ -39,6 +39,18 @@ var (
 	dayMonth     = regexp.MustCompile(`^(\d{1,2})([./-])(\d{1,2})[./-](\d{4})(.*)$`)
 )
 
+// ExactTime formats the time of a commit or record for a table, in local time. It has milliseconds, as Kafka's
+// timestamps do, so that it selects its own row when it is given to ParseTime. The zero time is "-".
+func ExactTime(t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return t.Local().Format("2006-01-02 15:04:05.000Z07:00")
+}
+
+// TimeArg formats a time with milliseconds and in its own zone, as one word for a command line.
+func TimeArg(t time.Time) string { return t.Format("2006-01-02T15:04:05.000Z07:00") }
+
 // ParseTime parses a time in the past. It accepts an absolute time or a duration before now, such as "2h", "-2h" or
 // "2h ago". Times without a zone are in now's location.
 func ParseTime(text string, now time.Time) (time.Time, error) {
@@ -95,6 +107,10 @@ func parseAbsolute(text string, now, latest time.Time, help string) (time.Time, 
 		if t, err := time.Parse(layout, text); err == nil {
 			at, found = lastOccurrence(t, latest), true
 		}
+	}
+	if t, err := time.Parse("15:04:05Z07:00", text); err == nil {
+		_, offset := t.Zone()
+		return lastOccurrence(t, latest.In(time.FixedZone("", offset))), nil
 	}
 	if !found {
 		return at, fmt.Errorf("invalid time %q: use %s", text, help)
@@ -167,7 +183,8 @@ func normalizeDate(text string, now time.Time) (string, error) {
 // lastOccurrence returns the latest instant, no later than now, at which the wall clock showed the given time of day.
 func lastOccurrence(clock, now time.Time) time.Time {
 	for day := now.Day(); ; day-- {
-		date := time.Date(now.Year(), now.Month(), day, clock.Hour(), clock.Minute(), clock.Second(), 0, time.UTC)
+		date := time.Date(now.Year(), now.Month(), day, clock.Hour(), clock.Minute(), clock.Second(),
+			clock.Nanosecond(), time.UTC)
 		for _, at := range slices.Backward(resolveWallClock(date, now.Location())) {
 			if !at.After(now) {
 				return at
