@@ -14,6 +14,12 @@ type Commit struct {
 	Offset    int64     `json:"offset"` // -1 if the offset was deleted
 	At        time.Time `json:"at"`
 	Metadata  string    `json:"metadata,omitempty"`
+
+	// Imported is set if the sidecars found this offset upstream. They do not know what happened there since the
+	// partition's previous commit.
+	Imported bool `json:"imported,omitempty"`
+	// WithoutMembers is set if the commit is one of the group's [Jumps].
+	WithoutMembers bool `json:"without_members,omitempty"`
 }
 
 // TopicPartition returns the partition that the commit is for.
@@ -31,21 +37,24 @@ func ReadCommit(id string, r Record) (c Commit, ok bool) {
 	}
 	o, ok := decodeOffset(r.Value)
 	c.Offset, c.At, c.Metadata = o.offset, time.UnixMilli(o.committedAt), string(o.metadata)
+	c.Imported = o.followsGap()
 	if o.topicID != [16]byte{} {
 		c.TopicID = bytes.Clone(o.topicID[:])
 	}
 	return c, ok
 }
 
-// DecodeOffsetRecord returns the commit time (Unix milliseconds) and offset in an offset record, and false for any
-// other record. Offsets are the only records whose history matters to users, so their history is retained for longer.
-func DecodeOffsetRecord(key, value []byte) (committed, offset int64, ok bool) {
+// DecodeOffsetRecord returns the commit time (Unix milliseconds), the offset and [Commit.Imported] of an offset record.
+// For any other record, ok is false. Only the history of offsets matters to users, so it is retained for longer.
+func DecodeOffsetRecord(key, value []byte) (committed, offset int64, imported, ok bool) {
 	if k, known := parseKey(key); !known || k.keyType != keyOffset {
-		return 0, 0, false
+		return 0, 0, false, false
 	}
 	if value == nil {
-		return 0, -1, true
+		return 0, -1, false, true
 	}
 	o, ok := decodeOffset(value)
-	return o.committedAt, o.offset, ok
+	return o.committedAt, o.offset, o.followsGap(), ok
 }
+
+func (c *committedOffset) followsGap() bool { return c.imported && !c.ownCopy }

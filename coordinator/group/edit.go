@@ -235,7 +235,12 @@ func (e Editor) Put(kind RecordKind, name string, value []byte) {
 }
 
 // Import stores a copy of an upstream offset, and reports whether it is valid.
-func (e Editor) Import(id string, o Offset) bool {
+func (e Editor) Import(id string, o Offset) bool { return e.putCopy(id, o, false) }
+
+// CopyOwnTransaction is Import for the outcome of a claimed group's own transaction. It leaves no gap in the history.
+func (e Editor) CopyOwnTransaction(id string, o Offset) { e.putCopy(id, o, true) }
+
+func (e Editor) putCopy(id string, o Offset, isOwn bool) bool {
 	if !o.isValid() {
 		return false
 	}
@@ -246,6 +251,7 @@ func (e Editor) Import(id string, o Offset) bool {
 		committedAt: e.s.now.UnixMilli(),
 		expiresAt:   -1,
 		imported:    true,
+		ownCopy:     isOwn,
 	}
 	e.s.incarnation(o.Topic, o.TopicID).stamp(c, o.Index)
 	if o.TopicID != [16]byte{} {
@@ -260,20 +266,40 @@ func (e Editor) MarkImported(id string, p Partition) {
 	key := appendOffsetKey(nil, id, p.Topic, p.Index)
 	if c, ok := decodeOffset(e.s.Record(key)); ok && !c.imported {
 		c.imported = true
+		c.ownCopy = true
 		e.s.put(e.s.partitionOf(id), key, c.encode())
 	}
 }
 
-// DeleteOffset deletes an offset without calling the delete hook.
+// DeleteOffset deletes an offset that the upstream cluster has deleted or replaced, without calling the delete hook.
 func (e Editor) DeleteOffset(id string, p Partition) {
+	e.markGap(id, p)
 	e.s.put(e.s.partitionOf(id), appendOffsetKey(nil, id, p.Topic, p.Index), nil)
 }
 
-// DeleteGroup deletes a group and its offsets.
+// DeleteGroup deletes a group that the upstream cluster has deleted, and its offsets.
 func (e Editor) DeleteGroup(id string) {
-	if g := e.s.groups[id]; g != nil {
-		e.s.deleteGroup(g)
+	g := e.s.groups[id]
+	if g == nil {
+		return
 	}
+
+	var partitions []Partition
+	for t := range g.allTopics() {
+		for p := range t.all() {
+			partitions = append(partitions, Partition{t.name(), p.partition})
+		}
+	}
+	for _, p := range partitions {
+		e.markGap(id, p)
+	}
+	e.s.deleteGroup(g)
+}
+
+// markGap imports the offset -1. A tombstone has no value, so only this shows that a deletion comes from upstream,
+// where the offset may have changed first.
+func (e Editor) markGap(id string, p Partition) {
+	e.Import(id, Offset{Partition: p, Offset: -1, LeaderEpoch: -1})
 }
 
 // RemoveMembers removes all members of a group, as an administrator would.

@@ -55,6 +55,7 @@ const (
 	tagImported  = 10003
 	tagCluster   = 10004
 	tagFirst     = 10005
+	tagOwnCopy   = 10006
 )
 
 // maxStringBytes is the longest string a non-flexible Kafka field can hold.
@@ -130,6 +131,7 @@ type committedOffset struct {
 	idConfirmedAt  int64           // when upstream last confirmed the topic id; 0 if unknown
 	expiresAt      int64           // -1 if the retention period applies
 	imported       bool            // imported from upstream and not committed locally since
+	ownCopy        bool            // with imported: no one else can have changed the upstream offset before this copy
 	clusterHash    uint32          // the hash of the upstream's cluster id; 0: unknown
 	firstRecord    api.FirstRecord // of the partition at commit time, if hasFirstRecord; only without a topic id
 	hasFirstRecord bool
@@ -168,6 +170,10 @@ func (c *committedOffset) encode() []byte {
 		t = append(binary.AppendUvarint(t, tagFirst), 16)
 		t = kbin.AppendInt64(t, c.firstRecord.Offset)
 		t = kbin.AppendInt64(t, c.firstRecord.Timestamp)
+	}
+	if c.ownCopy {
+		tags++
+		t = append(binary.AppendUvarint(t, tagOwnCopy), 0)
 	}
 	var length [binary.MaxVarintLen32]byte
 	l := binary.AppendUvarint(length[:0], uint64(len(c.metadata))+1) // a compact string
@@ -214,6 +220,8 @@ func decodeOffset(value []byte) (c committedOffset, ok bool) {
 				c.expiresAt = v.Int64()
 			case tagImported:
 				c.imported = true
+			case tagOwnCopy:
+				c.ownCopy = true
 			case tagCluster:
 				c.clusterHash = uint32(v.Int32())
 			case tagFirst:

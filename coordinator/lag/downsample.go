@@ -34,7 +34,7 @@ func shrink(commits []group.Commit) (kept []group.Commit, dropped int) {
 }
 
 // downsample removes, in place, each commit whose neighbors in its partition are at most interval apart. It keeps both
-// sides of every rewind, deletion and change of topic id, so that an undo never skips a record.
+// sides of every rewind, deletion, import and change of topic id, so that an undo never skips a record.
 func downsample(commits []group.Commit, interval time.Duration) []group.Commit {
 	type tail struct{ kept, last int } // indexes of a partition's two latest remaining commits; equal if it has one
 	tails, removed := map[TopicPartition]tail{}, make([]bool, len(commits))
@@ -63,5 +63,5 @@ func downsample(commits []group.Commit, interval time.Duration) []group.Commit {
 
 // advances reports whether commit b is ordinary progress from commit a.
 func advances(a, b *group.Commit) bool {
-	return a.Offset >= 0 && b.Offset >= a.Offset && bytes.Equal(a.TopicID, b.TopicID)
+	return a.Offset >= 0 && b.Offset >= a.Offset && !b.Imported && bytes.Equal(a.TopicID, b.TopicID)
 }

@@ -56,3 +56,10 @@ func TestShrinkDropsOldestCommitsAsLastResort(t *testing.T) {
 		t.Errorf("kept %d commits from partition %d on, and dropped %d", len(kept), kept[0].Partition, dropped)
 	}
 }
+
+func TestDownsampleKeepsImports(t *testing.T) {
+	kept := downsample([]group.Commit{{Offset: 1}, {Offset: 1, Imported: true}, {Offset: 2}, {Offset: 3}}, time.Minute)
+	if len(kept) != 3 || !kept[1].Imported {
+		t.Errorf("kept %+v", kept)
+	}
+}

@@ -241,7 +241,11 @@ func (mg *merge) apply(ed group.Editor, cluster string, current bool) {
 	}
 	ed.StampCluster(id, string(mg.record.cluster), cluster)
 	for _, o := range mg.imports {
-		ed.Import(id, o)
+		if mg.onlyOwnTransactions() {
+			ed.CopyOwnTransaction(id, o)
+		} else {
+			ed.Import(id, o)
+		}
 	}
 	for _, p := range mg.deletions {
 		ed.DeleteOffset(id, p)

@@ -247,6 +247,7 @@ type compactRun struct {
 
 	// One element for each superseded dated record that levelsKeeping has not reached yet, in offset order.
 	isPeak       []bool  // the key's next record is a rewind
+	precedesGap  []bool  // the key's next record follows a gap
 	supersededAt []int64 // the next record's timestamp, but at least the record's own
 
 	// The batch of blocks that has been read but not written back.

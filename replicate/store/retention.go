@@ -12,8 +12,11 @@ import (
 // offset. A record with the same position as its kept predecessor is dropped. A lower position is a rewind:
 // downsampling keeps that record and its predecessor, up to maxRewinds. For other kinds of record, ok is false.
 //
+// afterGap means that the position is unknown between the key's previous record and this one. Downsampling keeps the
+// last of each run of such records, because an older position would otherwise seem to have lasted through the gap.
+//
 // It is also called for tombstones, with a nil value. Their timestamp is ignored in favor of their entry's.
-type RecordTimeFunc func(key, value []byte) (timestamp, position int64, ok bool)
+type RecordTimeFunc func(key, value []byte) (timestamp, position int64, afterGap, ok bool)
 
 // retentionRule applies to records that were superseded less than maxAge ago. It keeps the first record in each
 // interval, and any record that was its key's newest for a whole interval. An interval of 0 keeps all.
@@ -54,15 +57,15 @@ type keyHistory struct {
 	prevPosition int64    // position of the previous dated record
 }
 
-// recordTime returns the timestamp and position of r. dated reports whether its history is kept long term.
-func (c *compactRun) recordTime(r *Stored, p *keyHistory) (timestamp, position int64, dated bool) {
+// recordTime applies Options.RecordTime to r. dated reports whether its history is kept long term.
+func (c *compactRun) recordTime(r *Stored, p *keyHistory) (timestamp, position int64, afterGap, dated bool) {
 	if c.s.opt.RecordTime != nil && !p.expired {
-		timestamp, position, dated = c.s.opt.RecordTime(r.Key, r.Value)
+		timestamp, position, afterGap, dated = c.s.opt.RecordTime(r.Key, r.Value)
 	}
 	if r.Value == nil {
 		timestamp = r.Time.UnixMilli()
 	}
-	return timestamp, position, dated
+	return timestamp, position, afterGap, dated
 }
 
 // lookAhead reads the partition to find the successor of each superseded dated record, and counts each key's rewinds.
@@ -78,9 +81,10 @@ func (c *compactRun) lookAhead(txn *badger.Txn) error {
 				return true
 			}
 			p := &c.histories[at]
-			timestamp, position, dated := c.recordTime(r, p)
+			timestamp, position, afterGap, dated := c.recordTime(r, p)
 			if i := waiting[at] - 1; i >= 0 && dated {
 				c.supersededAt[i] = max(c.supersededAt[i], timestamp)
+				c.precedesGap[i] = afterGap
 				if position < p.prevPosition {
 					c.isPeak[i] = true
 					p.rewinds++
@@ -90,6 +94,7 @@ func (c *compactRun) lookAhead(txn *badger.Txn) error {
 				waiting[at], p.prevPosition = 0, 0 // levelsKeeping starts from scratch
 			} else if dated {
 				c.isPeak, c.supersededAt = append(c.isPeak, false), append(c.supersededAt, timestamp)
+				c.precedesGap = append(c.precedesGap, false)
 				waiting[at], p.prevPosition = int32(len(c.isPeak)), position
 			}
 			return true
@@ -100,7 +105,7 @@ func (c *compactRun) lookAhead(txn *badger.Txn) error {
 // levelsKeeping returns the retention levels that keep the superseded record r. It updates p and consumes the results
 // of lookAhead, so it must be called once for each superseded record, in offset order.
 func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels levelSet) {
-	timestamp, position, dated := c.recordTime(r, p)
+	timestamp, position, afterGap, dated := c.recordTime(r, p)
 	if !dated {
 		if c.now.Sub(r.Time) < historyAge && !p.expired {
 			levels = 1
@@ -109,6 +114,9 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels levelSet) {
 	}
 	peak, until := c.isPeak[0], c.supersededAt[0]
 	c.isPeak, c.supersededAt = c.isPeak[1:], c.supersededAt[1:]
+	endsGap := afterGap && !c.precedesGap[0]
+	c.precedesGap = c.precedesGap[1:]
+
 	age := c.now.Sub(time.UnixMilli(until))
 	for level, rules := range retentionLevels {
 		limit := int32(maxRewinds >> level)
@@ -117,14 +125,14 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels levelSet) {
 		}
 		exempt := peak && p.rewinds <= limit || position < p.prevPosition && p.rewinds < limit
 		every, ok := intervalAt(rules, age)
-		if ok && (exempt || until-timestamp >= every || timestamp/every != p.prevTime/every) {
+		if ok && (exempt || endsGap || until-timestamp >= every || timestamp/every != p.prevTime/every) {
 			levels |= 1 << level
 		}
 	}
 	if peak {
 		p.rewinds--
 	}
-	if position != p.prevPosition || p.prevTime == 0 {
+	if position != p.prevPosition || p.prevTime == 0 || endsGap {
 		p.prevTime, p.prevPosition, p.prevKept = timestamp, position, 0
 	}
 	levels &^= p.prevKept

@@ -15,11 +15,15 @@ func datedRecord(partition int32, key string, timestamp time.Time, digest int64)
 	return Record{Partition: partition, Key: []byte(key), Value: binary.BigEndian.AppendUint64(value, uint64(digest))}
 }
 
-func parseDated(_, value []byte) (timestamp, digest int64, ok bool) {
+// gapBit is set in the digest of a record that follows a gap.
+const gapBit = 1 << 62
+
+func parseDated(_, value []byte) (timestamp, digest int64, afterGap, ok bool) {
 	if len(value) != 16 {
-		return 0, -1, value == nil
+		return 0, -1, false, value == nil
 	}
-	return int64(binary.BigEndian.Uint64(value)), int64(binary.BigEndian.Uint64(value[8:])), true
+	digest = int64(binary.BigEndian.Uint64(value[8:]))
+	return int64(binary.BigEndian.Uint64(value)), digest &^ gapBit, digest&gapBit != 0, true
 }
 
 // The history has a resolution of one minute for a day and one hour for 30 days, however often the log is compacted.
@@ -42,7 +46,7 @@ func TestHistoryIsDownsampledWithAge(t *testing.T) {
 	}
 	left := map[string][]time.Time{}
 	for _, s := range r.read(0, 0) {
-		timestamp, _, _ := parseDated(s.Key, s.Value)
+		timestamp, _, _, _ := parseDated(s.Key, s.Value)
 		left[string(s.Key)] = append(left[string(s.Key)], time.UnixMilli(timestamp))
 	}
 	if n := len(left["idle"]); n != 2 {
@@ -80,7 +84,7 @@ func TestRepeatedValueIsKeptIfOriginalWasDropped(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, s := range r.read(0, 0) {
-		_, n, _ := parseDated(s.Key, s.Value)
+		_, n, _, _ := parseDated(s.Key, s.Value)
 		digest = append(digest, n)
 	}
 	if !slices.Equal(digest, []int64{5, 7, 9}) {
@@ -133,7 +137,7 @@ func checkHistory(t *testing.T, commits [][2]int64, after time.Duration, want ..
 		}
 		var got []int64
 		for _, s := range r.read(0, 0) {
-			_, digest, _ := parseDated(s.Key, s.Value)
+			_, digest, _, _ := parseDated(s.Key, s.Value)
 			got = append(got, digest)
 		}
 		if !slices.Equal(got, want) {
@@ -147,6 +151,13 @@ func TestHistoryKeepsRewinds(t *testing.T) {
 	checkHistory(t, [][2]int64{{10, 1000}, {40, 0}, {3000, 100}}, time.Hour, 1000, 0, 100)
 	checkHistory(t, [][2]int64{{10, 1000}, {40, 0}, {50, 5}, {3000, 100}}, 2*day, 1000, 0, 100)
 	checkHistory(t, [][2]int64{{10, 1000}, {40, -1}, {3000, 100}}, time.Hour, 1000, -1, 100)
+}
+
+// Otherwise undo would not know that the group could have been rewound upstream.
+func TestHistoryKeepsTheEndOfEachGap(t *testing.T) {
+	checkHistory(t, [][2]int64{{10, 5}, {20, gapBit | 7}, {25, 8}, {3000, 9}}, 2*day, 5, 7, 9)
+	checkHistory(t, [][2]int64{{10, 5}, {900, gapBit | 5}, {3000, 9}}, 2*day, 5, 5, 9)
+	checkHistory(t, [][2]int64{{10, 5}, {20, gapBit | 6}, {25, gapBit | 7}, {30, 9}}, 2*day, 5, 7, 9)
 }
 
 // The offset before a rewind may have been mirrored. Without it, an import would mistake the upstream copy for another
@@ -170,7 +181,8 @@ func TestHistoryAgeCountsFromSupersession(t *testing.T) {
 func TestConstantRewindsFitSizeLimit(t *testing.T) {
 	for name, digest := range map[string]func(int64) int64{
 		"alternating": func(i int64) int64 { return i % 2 },
-		"random":      func(int64) int64 { return rand.Int64() },
+		"random":      func(int64) int64 { return rand.Int64N(gapBit) },
+		"imported":    func(i int64) int64 { return gapBit | i },
 		"falling":     func(i int64) int64 { return 1e6 - i },
 	} {
 		r := openDated(t)

@@ -85,7 +85,7 @@ func TestHistoryOfManyKeysFitsSizeLimit(t *testing.T) {
 	for p := range int32(3) {
 		for _, s := range r.read(p, 0) {
 			bytes += len(s.Key) + len(s.Value)
-			if timestamp, _, _ := parseDated(s.Key, s.Value); time.UnixMilli(timestamp).Before(oldest) {
+			if timestamp, _, _, _ := parseDated(s.Key, s.Value); time.UnixMilli(timestamp).Before(oldest) {
 				oldest = time.UnixMilli(timestamp)
 			}
 		}
@@ -116,9 +116,9 @@ func TestReplicasAgreeDespiteIndependentCompaction(t *testing.T) {
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	began := time.Now()
-	dated := func(_, value []byte) (timestamp, digest int64, ok bool) { // half of the records, with random timestamps
+	dated := func(_, value []byte) (timestamp, digest int64, afterGap, ok bool) { // half of the records, at random times
 		n, err := strconv.ParseUint(string(value), 10, 64)
-		return began.Add(-time.Duration(n % uint64(40*day))).UnixMilli(), int64(n), value == nil || err == nil && n%2 == 0
+		return began.Add(-time.Duration(n % uint64(40*day))).UnixMilli(), int64(n), false, value == nil || err == nil && n%2 == 0
 	}
 	var replicas []*testStore
 	for range 3 {
