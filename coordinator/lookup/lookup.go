@@ -16,7 +16,7 @@ import (
 )
 
 // PlaceholderPrefix starts the group.instance.id of every placeholder.
-const PlaceholderPrefix = "offset-sidecar."
+const PlaceholderPrefix = group.PlaceholderPrefix
 
 // IsPlaceholder reports whether a member's instance id, which may be nil, is that of some cluster's placeholder.
 func IsPlaceholder(instance *string) bool {
