@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"strconv"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -43,7 +44,7 @@ func (s *Server) showHistory(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	history, err := s.probe.History(ctx, id)
 	if err == nil {
-		history.Filter(query.Get("topic"), int32(partition), since)
+		history.Filter(since, group.Target{Topic: query.Get("topic"), Partition: int32(partition)})
 	}
 	s.respond(w, r, history, err, func(w io.Writer) { _ = WriteHistory(w, history) })
 }
@@ -56,7 +57,7 @@ func WriteHistory(w io.Writer, history *lag.CommitHistory) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "\nREQUESTED\tACTION\tDETAILS")
 	for _, e := range history.Events {
-		phrase.Fprintf(t, "%s\t%s\t%s\n", FormatTime(e.At), e.Action, describeEvent(&e))
+		phrase.Fprintf(t, "%s\t%s\t%s\n", phrase.ExactTime(e.At), e.Action, describeEvent(&e))
 	}
 	return t.Flush()
 }
@@ -72,7 +73,7 @@ func describeEvent(e *group.Event) string {
 		from := ""
 		if m.From >= 0 {
 			from = fmt.Sprintf(" from %d", m.From)
-			undo = "; to revert it, undo --to " + lag.BeforeSeek(e).Local().Format("2006-01-02T15:04:05.000Z07:00")
+			undo = "; to revert it, undo --to " + phrase.TimeArg(lag.BeforeSeek(e).Local())
 		}
 		parts = append(parts, fmt.Sprintf("%s%s to %d", phrase.Partition(m.Topic, m.Partition), from, m.To))
 	}
@@ -89,8 +90,9 @@ func writeCommits(w io.Writer, history *lag.CommitHistory) error {
 		return err
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "COMMITTED\tTOPIC\tPARTITION\tOFFSET\tMETADATA")
-	for _, c := range history.Commits[:min(len(history.Commits), maxHistoryRows)] {
+	fmt.Fprintln(t, "COMMITTED\tTOPIC\tPARTITION\tOFFSET\tCHANGE\tNOTE\tMETADATA")
+	changes := history.Changes()
+	for _, c := range changes[:min(len(changes), maxHistoryRows)] {
 		offset, metadata := fmt.Sprint(c.Offset), ""
 		if c.Metadata != "" {
 			metadata = abbreviate(c.Metadata)
@@ -98,10 +100,44 @@ func writeCommits(w io.Writer, history *lag.CommitHistory) error {
 		if c.Offset < 0 {
 			offset = "deleted"
 		}
-		phrase.Fprintf(t, "%s\t%s\t%d\t%s\t%s\n", FormatTime(c.At), c.Topic, c.Partition, offset, metadata)
+		phrase.Fprintf(t, "%s\t%s\t%d\t%s\t%s\t%s\t%s\n",
+			phrase.ExactTime(c.At), c.Topic, c.Partition, offset, formatDistance(&c), noteOn(&c), metadata)
 	}
-	if more := len(history.Commits) - maxHistoryRows + history.More; more > 0 && len(history.Commits) > maxHistoryRows {
-		phrase.Fprintf(t, "and %d more\n", more)
+	if len(changes) > maxHistoryRows {
+		phrase.Fprintf(t, "and %d more\n", len(changes)-maxHistoryRows+history.More)
 	}
 	return t.Flush()
+}
+
+func formatDistance(c *lag.Change) string {
+	distance, known := c.Distance()
+	switch {
+	case !known:
+		return "-"
+	case distance == 0:
+		return "0"
+	}
+	return fmt.Sprintf("%+d", distance)
+}
+
+// noteOn returns what sets a change apart from a consumer's progress, or "".
+func noteOn(c *lag.Change) string {
+	var notes []string
+	distance, known := c.Distance()
+	switch {
+	case c.Recreated:
+		notes = append(notes, "topic recreated")
+	case c.Offset < 0 && c.From >= 0:
+		notes = append(notes, fmt.Sprint("deletion of offset ", c.From))
+	case known && distance < 0:
+		notes = append(notes, "rewind")
+	}
+
+	if c.WithoutMembers {
+		notes = append(notes, "moved without members")
+	}
+	if c.Imported {
+		notes = append(notes, "imported")
+	}
+	return strings.Join(notes, ", ")
 }

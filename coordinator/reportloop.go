@@ -43,12 +43,11 @@ func (c *Coordinator) serveReport(r *Request) {
 	req, activeCtx := r.Body.(*kmsg.DescribeConfigsRequest), c.sessions.Context()
 	var one *report.Report
 	var all *report.List
-	keptUpstream := false
+	var owner ownership.Owner
 	events := c.state.Lookup(group.EventsRecord, req.Resources[0].ResourceName) // decoded off the loop
 	switch resource := &req.Resources[0]; {
 	case resource.ConfigNames[0] == api.HistoryConfig: // read below
-		owner := c.ownership.Owner(resource.ResourceName)
-		keptUpstream = owner.Phase != ownership.Local || owner.Transactional()
+		owner = c.ownership.Owner(resource.ResourceName)
 	case resource.ResourceName == "" && resource.ConfigNames[0] == api.ReportConfig:
 		all = c.newReportList()
 	default:
@@ -74,7 +73,8 @@ func (c *Coordinator) serveReport(r *Request) {
 			var history *lag.CommitHistory
 			history, err = lag.ReadCommitHistory(c.log, resource.ResourceName)
 			history.AddEvents(group.DecodeEvents(events))
-			history.Upstream = keptUpstream
+			history.Upstream = owner.Phase != ownership.Local || owner.Transactional()
+			history.Transactional = owner.Transactional()
 			value = history
 		}
 		result := kmsg.DescribeConfigsResponseResource{ResourceType: resource.ResourceType,

@@ -111,9 +111,10 @@ func TestHabitsOfOtherToolsPrintOurCommand(t *testing.T) {
 		"groups seek g --topic t --shift-by 5 --execute":           "seek --topic t --to +5 --execute g",
 		"groups seek lag --topic rewind --shift-by -5":             "seek --topic rewind --to -5 lag",
 		"group seek g --to start --topics t":                       "seek --to earliest --topic t g",
-		"lag":                                                      "list",
-		"groups lag g":                                             "describe g",
-		"rewind g --to 10m":                                        "undo --to 10m g",
+		"groups --reset-offsets --all-topics --to-latest":          "seek --all-topics --to latest GROUP",
+		"lag":               "list",
+		"groups lag g":      "describe g",
+		"rewind g --to 10m": "undo --to 10m g",
 	} {
 		expectError(t, nil, exit.Usage, "did you mean 'offset-sidecar groups "+want+"'?", strings.Fields(typed)...)
 	}

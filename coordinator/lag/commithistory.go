@@ -18,6 +18,13 @@ type CommitHistory struct {
 
 	// Upstream is set if the upstream cluster now keeps the group's offsets, so that recent commits may be missing.
 	Upstream bool `json:"offsets_upstream,omitempty"`
+	// Transactional is set if that is only because of its transactions, whose outcomes the sidecars copy.
+	Transactional bool `json:"transactional,omitempty"`
+	// MarksImports is false in the histories of versions up to 0.5.0, which never set [group.Commit.Imported].
+	MarksImports bool `json:"marks_imports,omitempty"`
+
+	// Earlier has each partition's last commit before the selected period, if that is known.
+	Earlier map[group.Partition]group.Commit `json:"-"`
 }
 
 // Log reads the records of one partition of the replicated log (replicate.Node).
@@ -27,26 +34,38 @@ type Log interface {
 
 // ReadCommitHistory reads a group's commits from the replicated log. It is safe to call from any goroutine.
 func ReadCommitHistory(log Log, id string) (*CommitHistory, error) {
-	p := &CommitHistory{Group: id, Now: time.Now(), Commits: []group.Commit{}}
+	p := &CommitHistory{Group: id, Now: time.Now(), Commits: []group.Commit{}, MarksImports: true}
+	jumps := group.NewJumps(id)
+	isDeleted := map[group.Partition]bool{}
 	fit := func() {
 		kept, dropped := shrink(p.Commits)
 		p.Commits, p.More = kept, p.More+dropped
 	}
 	err := log.Read(group.PartitionOf(id), 0, func(r replicate.StoredRecord) bool {
+		jumps.AddRecord(r.Offset, group.Record(r.Record))
 		commit, ok := group.ReadCommit(id, group.Record(r.Record))
 		if !ok {
 			return true
 		}
+
+		// An imported deletion has two records: the offset -1, and a tombstone.
+		if r.Value == nil && isDeleted[commit.TopicPartition()] {
+			return true
+		}
+		isDeleted[commit.TopicPartition()] = commit.Offset < 0
+
 		if commit.At.IsZero() { // a deletion
 			commit.At = r.Time
 		}
 		if len(p.Commits) == 2*maxHistory {
 			fit()
 		}
+		jumps.AddCommit(&commit)
 		p.Commits = append(p.Commits, commit)
 		return true
 	})
 	fit()
+	jumps.Mark(p.Commits)
 	slices.Reverse(p.Commits)
 	next := map[TopicPartition]time.Time{}
 	for i := range p.Commits {
@@ -107,6 +126,7 @@ func commitsOfMove(e *group.Event, m *group.Move, logged []*group.Commit) (added
 	}
 	from := to
 	from.Offset, from.At = m.From, BeforeSeek(e)
+	from.Imported = e.Action == group.OverwriteAction
 	replaced := func(c *group.Commit) bool { return c.Offset == m.From && !c.At.After(to.At) }
 	if i := slices.IndexFunc(logged, replaced); i >= 0 {
 		from.Metadata = logged[i].Metadata
@@ -114,20 +134,32 @@ func commitsOfMove(e *group.Event, m *group.Move, logged []*group.Commit) (added
 	return append(added, from)
 }
 
-// Filter removes commits and events that are older than since or belong to another topic or partition. An empty topic
-// or a partition of -1 matches any.
-func (p *CommitHistory) Filter(topic string, partition int32, since time.Time) {
-	other := func(name string, index int32) bool { // a pause may also apply to any
-		return topic != "" && name != "" && name != topic || partition >= 0 && index >= 0 && index != partition
+// Filter removes the commits and events that are older than since, or match none of the targets. An empty topic or a
+// partition of -1 matches any, and so does an empty list.
+func (p *CommitHistory) Filter(since time.Time, targets ...group.Target) {
+	selectsAll := len(targets) == 0 || slices.Contains(targets, group.Target{Partition: group.AllPartitions})
+	other := func(name string, index int32) bool {
+		return !selectsAll && !slices.ContainsFunc(targets, func(t group.Target) bool {
+			// A pause may also apply to any topic or partition.
+			topicMatches := t.Topic == "" || name == "" || t.Topic == name
+			partitionMatches := t.Partition < 0 || index < 0 || t.Partition == index
+			return topicMatches && partitionMatches
+		})
+	}
+
+	p.Earlier = map[group.Partition]group.Commit{}
+	for _, c := range p.AsOf(since.Add(-time.Nanosecond)) {
+		p.Earlier[c.TopicPartition()] = c
 	}
 	p.Commits = slices.DeleteFunc(p.Commits, func(c group.Commit) bool {
 		return other(c.Topic, c.Partition) || c.At.Before(since)
 	})
+
 	kept := p.Events[:0]
 	for _, e := range p.Events {
 		e.Moves = slices.DeleteFunc(e.Moves, func(m group.Move) bool { return other(m.Topic, m.Partition) })
 		e.Targets = slices.DeleteFunc(e.Targets, func(t group.Target) bool { return other(t.Topic, t.Partition) })
-		if !e.At.Before(since) && (len(e.Moves)+len(e.Targets) > 0 || topic == "" && partition < 0) {
+		if !e.At.Before(since) && (len(e.Moves)+len(e.Targets) > 0 || selectsAll) {
 			kept = append(kept, e)
 		}
 	}

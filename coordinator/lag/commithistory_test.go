@@ -36,7 +36,7 @@ func TestAsOfReturnsOffsetsAtGivenTime(t *testing.T) {
 			t.Errorf("minute %d: %s, want %s", minute, got, want)
 		}
 	}
-	past.Filter("t", 2, at(3))
+	past.Filter(at(3), group.Target{Topic: "t", Partition: 2})
 	if got := text(past.Commits); got != "t/2:80 t/2:-1 " {
 		t.Error(got)
 	}
@@ -81,7 +81,7 @@ func TestFilterAppliesToEvents(t *testing.T) {
 		{ID: "other", At: after(3), Targets: []group.Target{{Topic: "u", Partition: group.AllPartitions}}},
 		{ID: "seek", At: after(4), Moves: []group.Move{{Topic: "t"}, {Topic: "t", Partition: 1}}},
 	})
-	past.Filter("t", 1, after(2))
+	past.Filter(after(2), group.Target{Topic: "t", Partition: 1})
 	if e := past.Events; len(e) != 2 || e[0].ID != "seek" || len(e[0].Moves) != 1 || e[1].ID != "group" {
 		t.Errorf("%+v", e)
 	}

@@ -28,6 +28,8 @@ type Snapshot struct {
 	Missing map[group.Partition]time.Time
 	// Deleted has the topics in which offsets were deleted afterwards, as happens when the topic is deleted.
 	Deleted map[string]bool
+	// LastDeletion is the time of the last such deletion.
+	LastDeletion time.Time
 	// Compacted is set if records were removed. Otherwise the Missing partitions had no offset at that time.
 	Compacted bool
 }
@@ -50,13 +52,14 @@ func (l *Log) AsOf(
 	for to, step := l.end, int64(minStep); ; to, step = from, min(2*step, maxStep) {
 		from = max(l.start, min(from, to)-step)
 		found := map[group.Partition]group.Commit{}
-		gaps, err := l.scan(ctx, from, to, func(c group.Commit) {
+		gaps, err := l.scan(ctx, from, to, nil, func(c group.Commit) {
 			switch p := c.TopicPartition(); {
 			case !selected(p):
 			case !c.At.After(then):
 				found[p] = c
 			case c.Offset < 0:
 				s.Deleted[c.Topic] = true
+				s.LastDeletion = c.At
 				if _, listed := s.Missing[p]; !listed {
 					s.Missing[p] = time.Time{}
 				}
@@ -69,38 +72,83 @@ func (l *Log) AsOf(
 		for p := range found {
 			delete(s.Missing, p)
 		}
-		if err != nil || len(s.Missing) == 0 || from == l.start {
+
+		// A group that had been deleted by then has no missing partitions, but the search must reach its deletion.
+		isComplete := len(s.Missing) == 0 && len(s.Commits) > 0
+		if err != nil || isComplete || from == l.start {
 			return s, err
 		}
 	}
 }
 
-// Since returns the commits and deletions from a time on, newest first, and the number of older ones that do not fit.
-func (l *Log) Since(
-	ctx context.Context, since time.Time, selected func(group.Partition) bool,
-) (commits []group.Commit, omitted int, err error) {
-	from, err := l.listOffset(ctx, max(0, since.UnixMilli()))
+// Period is a group's commits and deletions from some time on.
+type Period struct {
+	Commits []group.Commit // newest first
+	Omitted int            // the number of older ones that do not fit
+	// Earlier has each partition's last commit before those, if it was found.
+	Earlier map[group.Partition]group.Commit
+
+	lacksStart bool // earlier records may show what the first commits have changed
+}
+
+// Since returns the period from a time to the end, in the selected partitions.
+func (l *Log) Since(ctx context.Context, since time.Time, selected func(group.Partition) bool) (*Period, error) {
+	first, err := l.listOffset(ctx, max(0, since.UnixMilli()))
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
-	commits = []group.Commit{}
+
+	// The records before that time have the open transactions, the offsets and the members with which it starts.
+	from := max(l.start, first-minStep)
+	period, err := l.readPeriod(ctx, from, since, selected)
+	if err != nil || !period.lacksStart || from == l.start {
+		return period, err
+	}
+	l.done = 0
+	return l.readPeriod(ctx, max(l.start, first-maxStep), since, selected)
+}
+
+func (l *Log) readPeriod(
+	ctx context.Context, from int64, since time.Time, selected func(group.Partition) bool,
+) (*Period, error) {
+	p := &Period{Commits: []group.Commit{}, Earlier: map[group.Partition]group.Commit{}}
+	jumps := group.NewJumps(l.group)
 	metadataBytes := 0
-	from = max(l.start, from-minStep) // for the transactions that were open at that time
-	_, err = l.scan(ctx, from, l.end, func(c group.Commit) {
-		if selected(c.TopicPartition()) && !c.At.Before(since) {
-			commits, metadataBytes = append(commits, c), metadataBytes+len(c.Metadata)
+	_, err := l.scan(ctx, from, l.end, jumps, func(c group.Commit) {
+		if !selected(c.TopicPartition()) {
+			return
 		}
-		for ; len(commits) > maxCommits || metadataBytes > maxMetadataBytes; omitted++ {
-			commits, metadataBytes = commits[1:], metadataBytes-len(commits[0].Metadata)
+		jumps.AddCommit(&c)
+		if c.At.Before(since) {
+			p.Earlier[c.TopicPartition()] = c
+			return
+		}
+
+		p.Commits = append(p.Commits, c)
+		metadataBytes += len(c.Metadata)
+		for len(p.Commits) > maxCommits || metadataBytes > maxMetadataBytes {
+			oldest := p.Commits[0]
+			p.Commits = p.Commits[1:]
+			p.Earlier[oldest.TopicPartition()] = oldest
+			p.Omitted++
+			metadataBytes -= len(oldest.Metadata)
 		}
 	})
-	slices.Reverse(commits)
-	return commits, omitted, err
+
+	jumps.Mark(p.Commits)
+	slices.Reverse(p.Commits)
+	p.lacksStart = jumps.LacksStart || slices.ContainsFunc(p.Commits, func(c group.Commit) bool {
+		_, found := p.Earlier[c.TopicPartition()]
+		return !found
+	})
+	return p, err
 }
 
 // scan yields the group's commits at the offsets from to to-1, as they take effect. It reads further while one of them
-// is in an open transaction. It reports whether records have been removed from that range.
-func (l *Log) scan(ctx context.Context, from, to int64, yield func(group.Commit)) (gaps bool, err error) {
+// is in an open transaction. It reports whether records have been removed from that range. jumps may be nil.
+func (l *Log) scan(
+	ctx context.Context, from, to int64, jumps *group.Jumps, yield func(group.Commit),
+) (gaps bool, err error) {
 	replay := replay{yield: yield, open: map[int64][]entry{}, newest: map[group.Partition]int64{}}
 	absent := to - from
 	for from < to || len(replay.open) > 0 && from < l.end {
@@ -111,6 +159,9 @@ func (l *Log) scan(ctx context.Context, from, to int64, yield func(group.Commit)
 		for _, r := range records {
 			if r.Offset < to {
 				absent--
+			}
+			if jumps != nil {
+				jumps.AddRecord(r.Offset, group.Record{Key: r.Key, Value: r.Value})
 			}
 			if r.Attrs.IsControl() {
 				replay.endTransaction(r)

@@ -90,9 +90,23 @@ func TestAsOfStartsNearTheTime(t *testing.T) {
 
 func TestSinceKeepsTheNewestCommits(t *testing.T) {
 	l, _ := openLog(t, slices.Concat(repeated(3, "g", 10), repeated(maxCommits+5, "g", 20))...)
-	commits, omitted, err := l.Since(t.Context(), time.Unix(20, 0), all)
-	if err != nil || len(commits) != maxCommits || omitted != 5 || commits[0].Offset != maxCommits+4 {
-		t.Errorf("got %d commits and %d omitted: %v", len(commits), omitted, err)
+	p := must(l.Since(t.Context(), time.Unix(20, 0), all))
+	if len(p.Commits) != maxCommits || p.Omitted != 5 || p.Commits[0].Offset != maxCommits+4 {
+		t.Errorf("got %d commits and %d omitted", len(p.Commits), p.Omitted)
+	}
+}
+
+func TestSearchReachesPastTheCommitsOfOtherGroups(t *testing.T) {
+	l, _ := openLog(t, slices.Concat(
+		[]*kgo.Record{commit("g", "t", 41, 10)}, repeated(2*minStep, "other", 20),
+		[]*kgo.Record{commit("g", "t", -2, 30)}, repeated(2*minStep, "other", 40))...)
+	partition := group.Partition{Topic: "t"}
+
+	if p := must(l.Since(t.Context(), time.Unix(30, 0), all)); p.Earlier[partition].Offset != 41 {
+		t.Errorf("the offset before the deletion is missing in %+v", p)
+	}
+	if s := must(l.AsOf(t.Context(), time.Unix(50, 0), nil, all)); s.Commits[partition].At.Unix() != 30 {
+		t.Errorf("the deletion is missing in %+v", s)
 	}
 }
 

@@ -52,6 +52,10 @@ func (p *Program) NewCommand(use, short string, do func(*Invocation) error, flag
 					return p.rerunWithFlagsFirst(c, first)
 				}
 			}
+			// Only the subcommands for groups warn. A sidecar's flags are often overridden on purpose, as in a Helm chart.
+			if findFlag(c.Command, "bootstrap") != nil {
+				c.warnOfReplacedValues(p.args[:len(p.args)-len(c.Args)])
+			}
 			c.Args = slices.Concat(p.leadingArgs, c.Args)
 			if err := p.checkZone(name); err != nil {
 				return err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -30,7 +31,6 @@ var habits = map[string]habit{
 	"--to end":                  {ours: "--to latest", accepted: true},
 
 	"group":               {},
-	"--all-topics":        {},
 	"--members":           {},
 	"--offsets":           {},
 	"--topics VALUE":      {ours: "--topic VALUE"},
@@ -54,6 +54,9 @@ var habits = map[string]habit{
 	"--from-file VALUE":   {command: "import", ours: "VALUE"},
 	"--to-file VALUE":     {command: "import", ours: "VALUE"},
 }
+
+// splitTime matches a flag with a time that was pasted from a table without quotes, so that the shell has split it.
+var splitTime = regexp.MustCompile(`^--(to|since|until) \d{4}-\d\d-\d\d \d\d:\d\d[\d:.Z+-]*$`)
 
 // translation is a command line in our words.
 type translation struct {
@@ -143,6 +146,10 @@ func (t *translation) nextFlag(word string, rest []string) []string {
 		}
 		value, typed, rest = rest[0], append(typed, rest[0]), rest[1:]
 	}
+	if len(rest) > 0 && splitTime.MatchString(name+" "+value+" "+rest[0]) {
+		t.apply(name, habit{ours: name + " VALUE", accepted: true}, value+" "+rest[0])
+		return rest[1:]
+	}
 	if takesValue && own == nil {
 		t.apply(name, withValue, value)
 	} else if h, ok := habits[strings.TrimSpace(name+" "+value)]; ok && !takesValue {
@@ -187,7 +194,9 @@ func (t *translation) suggestion() error {
 	case name == "undo":
 		require("--to", "TIME")
 	case name == "seek":
-		require("--topic", "TOPIC")
+		if !slices.Contains(t.flags, "--all-topics") {
+			require("--topic", "TOPIC")
+		}
 		require("--to", "OFFSET")
 	}
 	if len(t.args) == 0 && t.command.ArgsUsage == "GROUP" {

@@ -52,15 +52,15 @@ func Command(p *subcommand.Program) *cli.Command {
 			}}),
 		p.NewCommand("history GROUP",
 			"show a group's commit history, newest first",
-			groupsHistory, topicFlag, since, sourceFlag, subcommand.ViewFlags(), remote.BootstrapFlag),
+			groupsHistory, limitFlags(), since, sourceFlag, subcommand.ViewFlags(), remote.BootstrapFlag),
 		peekCommand(p),
 		withPartialSuccessHelp(p.NewCommand("undo GROUP",
 			"restore a group's offsets as of an earlier time (dry run without --execute)",
-			groupsUndo, topicFlag, to("`TIME` to restore: "+phrase.TimeHelp),
+			groupsUndo, limitFlags(), to("`TIME` to restore: "+phrase.TimeHelp),
 			sourceFlag, addressFlags(), subcommand.ExecuteFlag, liveFlags())),
 		withPartialSuccessHelp(p.NewCommand("seek GROUP",
-			"reset a group's offsets in the given --topic (dry run without --execute)",
-			groupsSeek, topicFlag, to("target: an `OFFSET`, earliest (or start), latest (or end), "+
+			"reset a group's offsets in each --topic, or in --all-topics (dry run without --execute)",
+			groupsSeek, topicFlags("reset", ""), to("target: an `OFFSET`, earliest (or start), latest (or end), "+
 				"+N or -N from the current offset, "+
 				"or the first record at or after a time: "+phrase.TimeHelp),
 			addressFlags(), subcommand.ExecuteFlag, liveFlags())),

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
@@ -20,10 +18,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/urfave/cli/v2"
 )
-
-var topicFlag = []cli.Flag{&cli.StringFlag{Name: "topic", Usage: "limit the command to `TOPIC[:PARTITION]`"}}
 
 // sourcedHistory is the output of 'groups history'.
 type sourcedHistory struct {
@@ -43,11 +38,15 @@ func groupsHistory(c *subcommand.Invocation) error {
 			return exit.UsageError(fmt.Errorf("--since: %w", err))
 		}
 	}
+
+	// The decoded history lacks what is not part of the JSON output.
+	var found *sourcedHistory
 	fetch := func() (remote.Response, error) {
-		found, err := readHistory(c, &q, since.Truncate(time.Second))
+		found, err = readHistory(c, &q, since.Truncate(time.Millisecond))
 		if err != nil {
 			return remote.Response{}, err
 		}
+		warnOfUnmatchedTopics(c, q.topics, found.Commits)
 		return remote.ResponseOf("the history", found)
 	}
 	var history sourcedHistory
@@ -63,12 +62,13 @@ func groupsHistory(c *subcommand.Invocation) error {
 			fmt.Fprintln(c.Stderr, "source: the sidecars' history; for a mirrored group, --source kafka shows Kafka's")
 		}
 		if !since.IsZero() {
-			phrase.Fprintf(c.Stderr, "since %s:\n", admin.FormatTime(since))
+			phrase.Fprintf(c.Stderr, "since %s:\n", phrase.ExactTime(since))
 		}
-		if hint := partitionHint(q.target.Topic); hint != "" && len(history.Commits) == 0 {
-			phrase.Fprintf(c.Stderr, "%s\n", hint)
+		if err := admin.WriteHistory(w, &found.CommitHistory); err != nil {
+			return err
 		}
-		return admin.WriteHistory(w, &history.CommitHistory)
+		printLastMistake(c, &q, found.Changes())
+		return nil
 	}, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "committed", "topic", "partition", "offset"})
 		for _, o := range history.Commits {
@@ -76,6 +76,22 @@ func groupsHistory(c *subcommand.Invocation) error {
 			_ = w.Write([]string{history.Group, committed, o.Topic, partition, csvInt(&o.Offset)})
 		}
 	})
+}
+
+// warnOfUnmatchedTopics names each --topic that selects none of the commits.
+func warnOfUnmatchedTopics(c *subcommand.Invocation, topics selection, commits []group.Commit) {
+	var partitions []group.Partition
+	for _, commit := range commits {
+		partitions = append(partitions, commit.TopicPartition())
+	}
+
+	for _, t := range topics.unmatched(partitions) {
+		warning := "no commits match" + topicArgs(t)
+		if hint := partitionHint(t.Topic); hint != "" {
+			warning += "; " + hint
+		}
+		phrase.Fprintf(c.Stderr, "warning: %s\n", warning)
+	}
 }
 
 // warnIfTruncated prints a warning if the oldest commits were left out of a history.
@@ -106,11 +122,14 @@ func readHistory(c *subcommand.Invocation, q *historyQuery, since time.Time) (*s
 		return nil, localErr
 	}
 	var localStart time.Time
+	hasGaps := false
 	if local != nil {
 		localStart = startOf(local)
-		local.Filter(q.target.Topic, q.target.Partition, since)
+		local.Filter(since, q.topics...)
+		hasImports := !since.IsZero() && slices.ContainsFunc(local.Commits, func(c group.Commit) bool { return c.Imported })
+		hasGaps = local.Upstream || hasImports
 		reaches := since.IsZero() || !localStart.After(since)
-		if q.source == sourceSidecars || reaches && !local.Upstream {
+		if q.source == sourceSidecars || reaches && !hasGaps {
 			return &sourcedHistory{*local, sourceSidecars}, nil
 		}
 	}
@@ -121,14 +140,19 @@ func readHistory(c *subcommand.Invocation, q *historyQuery, since time.Time) (*s
 	}
 	kafka := lag.CommitHistory{Group: q.group, Now: time.Now()}
 	if err == nil {
-		err = k.readKafkaHistory(ctx, c, q, local, func(log *offsetslog.Log) (err error) {
-			kafka.Commits, kafka.More, err = log.Since(ctx, since, q.selects)
+		err = k.readKafkaHistory(ctx, c, q, local, func(log *offsetslog.Log) error {
+			period, err := log.Since(ctx, since, q.selects)
+			if err == nil {
+				kafka.Commits = period.Commits
+				kafka.More = period.Omitted
+				kafka.Earlier = period.Earlier
+			}
 			return err
 		})
 	}
-	switch found, filtered := err == nil && len(kafka.Commits) > 0, !since.IsZero() || q.target.Topic != ""; {
+	switch found, filtered := err == nil && len(kafka.Commits) > 0, !since.IsZero() || len(q.topics) > 0; {
 	case found && local == nil:
-	case found && (local.Upstream || startOf(&kafka).Before(localStart)):
+	case found && (hasGaps || startOf(&kafka).Before(localStart)):
 		addMissingCommits(local, &kafka)
 		return &sourcedHistory{*local, sourceBoth}, nil
 	case local != nil:
@@ -163,6 +187,12 @@ func addMissingCommits(local, kafka *lag.CommitHistory) {
 	}
 	slices.SortStableFunc(local.Commits, func(a, b group.Commit) int { return b.At.Compare(a.At) })
 	local.More += kafka.More
+
+	for partition, c := range kafka.Earlier {
+		if c.At.After(local.Earlier[partition].At) {
+			local.Earlier[partition] = c
+		}
+	}
 }
 
 // startOf returns the time of a history's oldest commit, or else the present.
@@ -171,32 +201,4 @@ func startOf(history *lag.CommitHistory) time.Time {
 		return history.Commits[n-1].At
 	}
 	return history.Now
-}
-
-// partitionName matches TOPIC-N, the form in which partitions are printed.
-var partitionName = regexp.MustCompile(`^(.+)-(\d+)$`)
-
-// partitionHint returns the --topic syntax for a name that looks like TOPIC-N, and "" for other names.
-func partitionHint(topic string) string {
-	parts := partitionName.FindStringSubmatch(topic)
-	if parts == nil {
-		return ""
-	}
-	return fmt.Sprintf("for partition %s of topic %s, use --topic %s:%s", parts[2], parts[1], parts[1], parts[2])
-}
-
-// parseTopicFlag parses --topic. The partition is -1 if none is given.
-func parseTopicFlag(c *subcommand.Invocation) (topic string, partition int32, err error) {
-	topic, number, hasPartition := strings.Cut(c.String("topic"), ":") // topic names cannot contain a colon
-	if strings.ContainsAny(topic, ", *?") {                            // nor these characters
-		return "", -1, exit.UsageError(fmt.Errorf("--topic %q must name a single topic", topic))
-	}
-	if !hasPartition {
-		return topic, -1, nil
-	}
-	n, err := strconv.ParseInt(number, 10, 32)
-	if err != nil || n < 0 || topic == "" {
-		return "", -1, exit.UsageError(fmt.Errorf("--topic %q must be TOPIC or TOPIC:PARTITION", c.String("topic")))
-	}
-	return topic, int32(n), nil
 }

@@ -18,9 +18,9 @@ func TestPrintedTimeIsValidInput(t *testing.T) {
 }
 
 func TestHistoryKeepsCommitsThatKafkaHasCompacted(t *testing.T) {
-	local := planOf(commits{{0, 9, 90}, {0, 5, 50}}, false).local
-	addMissingCommits(local, planOf(commits{{0, 5, 95}, {0, 9, 91}, {1, 2, 10}}, false).local)
-	want := planOf(commits{{0, 5, 95}, {0, 9, 90}, {0, 5, 50}, {1, 2, 10}}, false).local
+	local := historyOf(commits{{0, 9, 90}, {0, 5, 50}})
+	addMissingCommits(local, historyOf(commits{{0, 5, 95}, {0, 9, 91}, {1, 2, 10}}))
+	want := historyOf(commits{{0, 5, 95}, {0, 9, 90}, {0, 5, 50}, {1, 2, 10}})
 	if !reflect.DeepEqual(local, want) {
 		t.Errorf("got %+v", local.Commits)
 	}

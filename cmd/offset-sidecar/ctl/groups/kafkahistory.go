@@ -37,7 +37,7 @@ var sourceFlag = []cli.Flag{&cli.StringFlag{
 // historyQuery selects the commits that 'groups undo' or 'groups history' reads.
 type historyQuery struct {
 	group  string
-	target group.Target // --topic
+	topics selection
 	source string
 }
 
@@ -46,13 +46,18 @@ func parseHistoryQuery(c *subcommand.Invocation) (q historyQuery, err error) {
 	if err := settings.OneOf(q.source, sourceAuto, sourceSidecars, sourceKafka); err != nil {
 		return q, exit.UsageError(fmt.Errorf("--source %q: %w", q.source, err))
 	}
-	if q.target.Topic, q.target.Partition, err = parseTopicFlag(c); err == nil {
-		q.group, err = groupArg(c)
+	if q.group, err = groupArg(c); err != nil {
+		return q, err
+	}
+
+	// A script may pass an empty --topic for the whole group.
+	if c.String("topic") != "" {
+		q.topics, err = parseSelection(c)
 	}
 	return q, err
 }
 
-func (q *historyQuery) selects(p group.Partition) bool { return covers(q.target, p.Topic, p.Index) }
+func (q *historyQuery) selects(p group.Partition) bool { return q.topics.covers(p.Topic, p.Index) }
 
 // sidecarHistory returns the sidecars' history, or nil if Kafka's is the only one to read.
 func (k *kafkaClient) sidecarHistory(

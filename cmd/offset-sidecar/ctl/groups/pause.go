@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -21,37 +20,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// targetsFlag is the value of a repeatable --topic TOPIC[:PARTITION,…].
-type targetsFlag []group.Target
-
-func (f *targetsFlag) String() string { return "" }
-
-// Set adds one occurrence of the flag.
-func (f *targetsFlag) Set(text string) error {
-	topic, numbers, hasPartitions := strings.Cut(text, ":")
-	if topic == "" || strings.ContainsAny(topic, ", *?") {
-		return errors.New("must name a single topic; repeat the flag for more")
-	}
-	if !hasPartitions {
-		*f = append(*f, group.Target{Topic: topic, Partition: group.AllPartitions})
-		return nil
-	}
-	for number := range strings.SplitSeq(numbers, ",") {
-		n, err := strconv.ParseUint(number, 10, 31)
-		if err != nil {
-			return errors.New("must be TOPIC or TOPIC:PARTITION, with commas between partitions")
-		}
-		*f = append(*f, group.Target{Topic: topic, Partition: int32(n)})
-	}
-	return nil
-}
-
 func pauseFlags() []cli.Flag {
-	return slices.Concat(addressFlags(), subcommand.ExecuteFlag, []cli.Flag{
-		&cli.GenericFlag{
-			Name: "topic", Value: &targetsFlag{}, DefaultText: "the whole group",
-			Usage: "limit the command to `TOPIC[:PARTITION,…]`; may be repeated",
-		},
+	return slices.Concat(addressFlags(), subcommand.ExecuteFlag, limitFlags(), []cli.Flag{
 		&cli.DurationFlag{
 			Name: "release-timeout", DefaultText: "15s, for stalled members only",
 			Usage: "remove any member that keeps the command waiting for `TIME`",
@@ -84,8 +54,12 @@ func groupsPause(action group.Action) func(*subcommand.Invocation) error {
 		if err != nil {
 			return err
 		}
+		targets, err := parseSelection(c)
+		if err != nil {
+			return err
+		}
 		p := &pauseChange{progress: progress{c: c, group: id}}
-		p.cmd = group.Command{ID: rand.Text(), Action: action, Targets: *c.Generic("topic").(*targetsFlag)}
+		p.cmd = group.Command{ID: rand.Text(), Action: action, Targets: targets}
 		if len(p.cmd.Targets) == 0 {
 			p.cmd.Targets = []group.Target{{Partition: group.AllPartitions}}
 		}

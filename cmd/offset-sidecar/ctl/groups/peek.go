@@ -22,11 +22,8 @@ const peekConcurrency = 8 // partitions
 
 func peekCommand(p *subcommand.Program) *cli.Command {
 	cmd := p.NewCommand("peek GROUP", "show a group's next records, without joining it or committing", groupsPeek,
+		topicFlags("read", "up to 10 stuck or paused partitions, or else those with lag"),
 		[]cli.Flag{
-			&cli.GenericFlag{
-				Name: "topic", Value: &targetsFlag{}, Usage: "read `TOPIC[:PARTITION,…]`; may be repeated",
-				DefaultText: "up to 10 stuck or paused partitions, or else those with lag",
-			},
 			&cli.StringFlag{
 				Name: "offset", DefaultText: "the committed offset, or else the start of the log",
 				Usage: "with --topic, start at `OFFSET`, or at +N or -N from the committed offset",
@@ -67,15 +64,15 @@ type peekedPartition struct {
 func (p *peekedPartition) topicFlag() string { return fmt.Sprintf("%s:%d", p.Topic, p.Partition) }
 
 // parsePeekFlags validates the flags, and returns --offset.
-func parsePeekFlags(c *subcommand.Invocation, targets targetsFlag) (seekTarget, error) {
+func parsePeekFlags(c *subcommand.Invocation, targets selection) (seekTarget, error) {
 	text := cmp.Or(c.String("offset"), "+0")
 	offset, err := strconv.ParseInt(text, 10, 63)
 	namesRecord := len(targets) == 1 && targets[0].Partition >= 0 && c.IsSet("offset") && !c.IsSet("count")
 	switch {
 	case err != nil:
 		err = c.UsageError("--offset must be an offset, +N or -N")
-	case c.IsSet("offset") && len(targets) == 0:
-		err = c.UsageError("--offset requires --topic")
+	case c.IsSet("offset") && len(targets) == 0 && !c.Bool("all-topics"):
+		err = c.UsageError("--offset requires --topic or --all-topics")
 	case c.Int("count") < 1:
 		err = c.UsageError("--count must be at least 1")
 	case c.IsSet("value-file") && !namesRecord:
@@ -86,11 +83,11 @@ func parsePeekFlags(c *subcommand.Invocation, targets targetsFlag) (seekTarget, 
 
 // groupsPeek implements 'groups peek'.
 func groupsPeek(c *subcommand.Invocation) error {
-	targets := *c.Generic("topic").(*targetsFlag)
+	targets, topicErr := parseSelection(c)
 	id, argErr := groupArg(c)
 	output, outputErr := subcommand.OutputFormat(c, "table", "json")
 	from, err := parsePeekFlags(c, targets)
-	if err = cmp.Or(argErr, outputErr, err); err != nil {
+	if err = cmp.Or(topicErr, argErr, outputErr, err); err != nil {
 		return err
 	}
 	ctx, kafka, done, err := connectGroups(c)

@@ -21,7 +21,7 @@ const maxPeekPartitions = 10 // without --topic
 
 // selectPartitions returns the partitions that 'groups peek' reads, without their records.
 func (k *kafkaClient) selectPartitions(
-	ctx context.Context, c *subcommand.Invocation, id string, targets targetsFlag,
+	ctx context.Context, c *subcommand.Invocation, id string, targets selection,
 ) (*peekResult, error) {
 	committed, err := k.CommittedOffsets(ctx, id)
 	if err != nil {
@@ -54,8 +54,7 @@ func (k *kafkaClient) selectPartitions(
 			phrase.Fprintf(c.Stderr, "warning: topic %s: %v\n", name, err)
 		}
 		for index := range int32(len(topics[name].Partitions)) {
-			isTarget := slices.ContainsFunc(targets, func(t group.Target) bool { return covers(t, name, index) })
-			if len(targets) > 0 && !isTarget {
+			if !targets.covers(name, index) {
 				continue
 			}
 			p := &peekedPartition{Committed: -1}
@@ -67,7 +66,7 @@ func (k *kafkaClient) selectPartitions(
 			result.Partitions = append(result.Partitions, p)
 		}
 	}
-	if len(targets) == 0 {
+	if len(targets) == 0 && !c.Bool("all-topics") {
 		err = k.keepSuspects(ctx, result)
 	}
 	return result, err
@@ -85,15 +84,14 @@ func (k *kafkaClient) checkTarget(ctx context.Context, t group.Target, topic kad
 }
 
 // topicsToPeek returns the topics of the targets, or else those of the group.
-func topicsToPeek(targets targetsFlag, committed kadm.OffsetResponses, r *report.Report) (names []string) {
-	for _, t := range targets {
-		names = append(names, t.Topic)
+func topicsToPeek(targets selection, committed kadm.OffsetResponses, r *report.Report) []string {
+	if len(targets) > 0 {
+		return targets.topics()
 	}
-	if len(targets) == 0 {
-		names = slices.Collect(maps.Keys(committed))
-		for _, m := range r.Members {
-			names = append(names, m.Topics...)
-		}
+
+	names := slices.Collect(maps.Keys(committed))
+	for _, m := range r.Members {
+		names = append(names, m.Topics...)
 	}
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }

@@ -3,7 +3,6 @@ package groups
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -12,11 +11,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 )
-
-// millisecondLayout formats a time for 'groups undo' as precisely as the history stores it.
-const millisecondLayout = "2006-01-02T15:04:05.000Z07:00"
 
 // undoPoint returns a time for 'groups undo' that includes every earlier commit and no later change. The history has
 // millisecond precision and undo includes the given millisecond, so undoPoint waits for the next one.
@@ -54,12 +49,13 @@ func groupsClone(c *subcommand.Invocation) error {
 
 // groupsSeek implements 'groups seek'.
 func groupsSeek(c *subcommand.Invocation) error {
-	topic, partition, err := parseTopicFlag(c)
+	selected, err := parseSelection(c)
 	if err = cmp.Or(err, checkLiveFlags(c)); err != nil {
 		return err
 	}
-	if len(c.Args) != 1 || topic == "" || c.String("to") == "" {
-		return c.UsageError("expected one GROUP argument, --topic and --to")
+	hasTopics := len(selected) > 0 || c.Bool("all-topics")
+	if len(c.Args) != 1 || !hasTopics || c.String("to") == "" {
+		return c.UsageError("expected one GROUP argument, --topic and --to; --all-topics can replace --topic")
 	}
 	target, err := parseTarget(c.String("to"), time.Now())
 	if err != nil {
@@ -70,59 +66,100 @@ func groupsSeek(c *subcommand.Invocation) error {
 	}
 	if !target.timestamp.IsZero() {
 		phrase.Fprintf(c.Stdout, "Seeking group %s to the first records at or after %s:\n\n",
-			phrase.Group(c.Args[0]), target.timestamp.Format(time.RFC3339))
+			phrase.Group(c.Args[0]), phrase.TimeArg(target.timestamp))
 	}
-	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) (wanted []position, err error) {
-		topics, err := kafka.DescribeTopics(ctx, []string{topic})
-		if err != nil {
-			return nil, err
-		}
-		committed := kadm.OffsetResponses{}
-		if target.relative {
-			if _, err := kafka.findGroup(ctx, c.Args[0]); err != nil {
-				return nil, err
-			}
-			if committed, err = kafka.CommittedOffsets(ctx, c.Args[0]); err != nil {
-				return nil, err
-			}
-		}
-		if topic := topics[topic]; topic.Err != nil && !errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
-			return nil, kafka.WrapErr("describing topic "+c.String("topic"), topic.Err)
-		}
-		find := func(string, int32) (int64, error) { return target.offset, nil }
-		if target.listOffsets != nil {
-			if find, err = kafka.offsetLookup(ctx, target.listOffsets, topic); err != nil {
-				return nil, err
-			}
-		}
-		for _, at := range topics[topic].Partitions.Sorted() {
-			if partition >= 0 && at.Partition != partition {
-				continue
-			}
-			w := position{Group: c.Args[0], Topic: topic, Partition: at.Partition}
-			now, exists := committed.Lookup(topic, at.Partition)
-			if w.Offset, err = find(topic, at.Partition); err == nil && target.relative && !exists {
-				err = errors.New("no committed offset to shift")
-			}
-			if err != nil {
-				skips.addPartition(w, "%v", err)
-				continue
-			}
-			if target.relative {
-				w.Offset += now.At
-			}
-			wanted = append(wanted, w)
-		}
-		if len(wanted) == 0 && len(*skips) == 0 {
-			return nil, kafka.notFoundError(ctx, topic, partition, topics[topic])
-		}
+	positions := func(ctx context.Context, kafka *kafkaClient, skips *skipped) ([]position, error) {
+		wanted, err := kafka.seekPositions(ctx, c.Args[0], selected, target, skips)
 		if target.relative && target.offset > 0 && len(wanted) > 1 {
 			phrase.Fprintf(c.Stderr, "warning: --to %s skips records in each of %d partitions; "+
-				"to skip one bad record, use --topic %s:PARTITION\n", c.String("to"), len(wanted), topic)
+				"to skip one bad record, use --topic %s:PARTITION\n", c.String("to"), len(wanted), wanted[0].Topic)
 		}
-		return wanted, nil
+		return wanted, err
 	}
 	return resetGroup(c, c.Args[0], fromTarget, positions)
+}
+
+// seekPositions returns the target's position in each selected partition.
+func (k *kafkaClient) seekPositions(
+	ctx context.Context, id string, selected selection, target seekTarget, skips *skipped,
+) (wanted []position, err error) {
+	var committed kadm.OffsetResponses
+	if target.relative || len(selected) == 0 {
+		if committed, err = k.CommittedOffsets(ctx, id); err != nil {
+			return nil, err
+		}
+		if len(committed) == 0 {
+			if _, err := k.findGroup(ctx, id); err != nil {
+				return nil, err
+			}
+		}
+	}
+
+	partitions, err := k.partitionsToSeek(ctx, selected, committed)
+	if err != nil {
+		return nil, err
+	}
+	if len(partitions) == 0 {
+		return nil, fmt.Errorf("group %s has no committed offsets; name its topics with --topic", phrase.Group(id))
+	}
+
+	find := func(string, int32) (int64, error) { return target.offset, nil }
+	if target.listOffsets != nil {
+		if find, err = k.offsetLookup(ctx, target.listOffsets, partitions.topics()...); err != nil {
+			return nil, err
+		}
+	}
+
+	for _, p := range partitions {
+		offset, err := find(p.Topic, p.Partition)
+		current, hasOffset := committed.Lookup(p.Topic, p.Partition)
+		if target.relative {
+			offset += current.At
+		}
+
+		w := position{Group: id, Topic: p.Topic, Partition: p.Partition, Offset: offset}
+		switch {
+		case err != nil:
+			skips.addPartition(w, "%v", err)
+		case target.relative && !hasOffset:
+			skips.addPartition(w, "no committed offset to shift")
+		default:
+			wanted = append(wanted, w)
+		}
+	}
+	return wanted, nil
+}
+
+// partitionsToSeek lists each selected partition once, or fails if one does not exist. As in kafka-consumer-groups,
+// --all-topics selects the partitions that have a committed offset.
+func (k *kafkaClient) partitionsToSeek(
+	ctx context.Context, selected selection, committed kadm.OffsetResponses,
+) (partitions selection, err error) {
+	if len(selected) == 0 {
+		for _, o := range committed.Sorted() {
+			partitions.add(o.Topic, o.Partition)
+		}
+		return partitions, nil
+	}
+
+	topics, err := k.DescribeTopics(ctx, selected.topics())
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range selected {
+		if err := k.checkTarget(ctx, t, topics[t.Topic]); err != nil {
+			return nil, err
+		}
+	}
+
+	for _, name := range selected.topics() {
+		for _, p := range topics[name].Partitions.Sorted() {
+			if selected.covers(name, p.Partition) {
+				partitions.add(name, p.Partition)
+			}
+		}
+	}
+	return partitions, nil
 }
 
 // notFoundError returns the error for a --topic whose topic or partition does not exist.
@@ -265,7 +302,7 @@ func groupsDelete(c *subcommand.Invocation) error {
 	if len(changes) > 0 && kafka.undoRestores(ctx, c, changes, before) {
 		phrase.Fprintf(c.Stdout, "To undo, run '%s' within a day.\n"+
 			"Once the history is thinned or compacted, only the table above has the exact values.\n",
-			undoCommand(c, queryOf(changes), before))
+			undoCommand(c, &historyQuery{group: name}, before))
 	} else if len(changes) > 0 {
 		phrase.Fprintf(c.Stdout, "To undo: %s\n", restoreCommand(c, changes))
 	}

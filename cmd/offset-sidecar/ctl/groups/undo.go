@@ -40,21 +40,30 @@ func groupsUndo(c *subcommand.Invocation) error {
 		}
 		if plan.local != nil {
 			warnIfTruncated(c, plan.local)
-		} else if len(plan.Commits)+len(plan.Missing) == 0 && q.target.Topic == "" {
+		} else if len(plan.offsets) == 0 && len(q.topics) == 0 {
 			return nil, k.noKafkaHistoryError(ctx, q.group)
 		}
-		wanted, unknown := plan.positions(q.group, skips)
-		if len(wanted) == 0 && len(plan.leftOut) == 0 {
-			where := ""
-			if q.target.Topic != "" {
-				where = " for --topic " + phrase.Escape(c.String("topic"))
-			}
-			return nil, fmt.Errorf("the history of group %s has no offsets%s as of %s%s. %s",
-				phrase.Group(q.group), where, then.Format(time.RFC3339), inPartitions(unknown), plan.whyUnknown(c))
+		if q.source == sourceSidecars {
+			plan.ignoreGaps(c)
 		}
-		phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n", phrase.Group(q.group), then.Format(time.RFC3339))
+
+		wanted, unknown := plan.positions(&q, skips)
+		if len(plan.partitionsIn(inGap)) > 0 {
+			plan.explainGaps(c)
+		} else if len(wanted) == 0 {
+			return nil, plan.noOffsetsError(c, &q, unknown)
+		}
+		if len(wanted) == 0 {
+			return nil, skips.err(false)
+		}
+
+		if len(plan.current) == 0 && plan.lastDeletion.After(then) {
+			phrase.Fprintf(c.Stdout, "The group's offsets were deleted at %s.\n", phrase.TimeArg(plan.lastDeletion.Local()))
+		}
+		phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n", phrase.Group(q.group), phrase.TimeArg(then))
 		plan.printSource(c, k.server)
-		plan.warnOfRecreatedTopics(c, wanted)
+		plan.warnOfUnreadHistory(c)
+		plan.warnOfRecreatedTopics(c)
 		if len(unknown) > 0 {
 			fmt.Fprintf(c.Stderr, "no offset is recorded for that time, leaving unchanged: %s\n%s\n\n",
 				strings.Join(unknown, ", "), plan.whyUnknown(c))
@@ -63,40 +72,77 @@ func groupsUndo(c *subcommand.Invocation) error {
 	})
 }
 
-func inPartitions(names []string) string {
-	if len(names) == 0 {
-		return ""
+func (p *undoPlan) noOffsetsError(c *subcommand.Invocation, q *historyQuery, unknown []string) error {
+	var selected, where string
+	if len(q.topics) > 0 {
+		selected = " for" + phrase.Escape(topicArgs(q.topics...))
 	}
-	return " in " + phrase.ShortList(names, " and ")
+	if len(unknown) > 0 {
+		where = " in " + phrase.ShortList(unknown, " and ")
+	}
+	return fmt.Errorf("the history of group %s has no offsets%s as of %s%s. %s",
+		phrase.Group(q.group), selected, phrase.TimeArg(p.then), where, p.whyUnknown(c))
 }
 
 // positions returns the offsets to restore, and the names of the partitions without one. It adds to skips the partitions
-// that may have had an offset which the plan cannot restore.
-func (p *undoPlan) positions(id string, skips *skipped) (wanted []position, unknown []string) {
-	all := slices.Concat(slices.Collect(maps.Keys(p.Commits)), slices.Collect(maps.Keys(p.Missing)), p.leftOut)
-	slices.SortFunc(all, group.Partition.Compare)
-	other := sourceKafka
-	if p.local == nil {
-		other = sourceSidecars
-	}
-	for _, at := range slices.Compact(all) {
-		o, found := p.Commits[at]
+// that may have had an offset which the plan cannot restore, and each --topic that matches nothing.
+func (p *undoPlan) positions(q *historyQuery, skips *skipped) (wanted []position, unknown []string) {
+	partitions := slices.SortedFunc(maps.Keys(p.offsets), group.Partition.Compare)
+	for _, at := range partitions {
+		past := p.offsets[at]
 		target := position{
-			Group: id, Topic: at.Topic, Partition: at.Index, Offset: o.Offset, Metadata: o.Metadata, topicID: o.TopicID,
+			Group: q.group, Topic: at.Topic, Partition: at.Index,
+			Offset: past.Offset, Metadata: past.Metadata, topicID: past.TopicID,
 		}
 		switch {
-		case slices.Contains(p.leftOut, at):
-			skips.addPartition(target, "the other history has a commit that this one lacks; choose it with --source %s", other)
-		case found && o.Offset >= 0:
+		case past.isRestorable():
 			wanted = append(wanted, target)
+		case past.state == inGap:
+			skips.addPartition(target, "no history covers that time")
 		default:
 			unknown = append(unknown, phrase.Partition(at.Topic, at.Index))
-			if !found && p.Compacted {
+			if past.state == compacted {
 				skips.addPartition(target, "compaction has removed the commit, if there was one")
 			}
 		}
 	}
+
+	for _, t := range q.topics.unmatched(partitions) {
+		skips.add(strings.TrimSpace(topicArgs(t)), errors.New("the group's history has no commits there"))
+	}
 	return wanted, unknown
+}
+
+// ignoreGaps makes the plan use the sidecars' last entry before each gap, with a warning.
+func (p *undoPlan) ignoreGaps(c *subcommand.Invocation) {
+	gaps := p.partitionsIn(inGap)
+	for _, partition := range gaps {
+		p.offsets[partition] = pastOffset{p.offsets[partition].Commit, inSidecars}
+	}
+	if len(gaps) > 0 {
+		phrase.Fprintf(c.Stderr, "warning: the sidecars' history does not cover that time in %s. "+
+			"If the group had been rewound in Kafka, this plan can skip records.\n\n", listPartitions(gaps))
+	}
+}
+
+func (p *undoPlan) explainGaps(c *subcommand.Invocation) {
+	cause := "Kafka's history does not reach back that far; compaction removes older commits."
+	if p.kafkaErr != nil {
+		cause = p.kafkaErr.Error()
+	}
+	phrase.Fprintf(c.Stderr, "The sidecars' history does not cover that time in %s: "+
+		"the group may have been rewound directly in Kafka.\n%s\n"+
+		"Choose the time of a row in 'offset-sidecar groups history'. "+
+		"To restore the last offsets that the sidecars saw, which can skip records, add --source sidecars.\n\n",
+		listPartitions(p.partitionsIn(inGap)), cause)
+}
+
+func listPartitions(partitions []group.Partition) string {
+	var names []string
+	for _, p := range partitions {
+		names = append(names, phrase.Partition(p.Topic, p.Index))
+	}
+	return phrase.ShortList(names, " and ")
 }
 
 // printSource prints where the plan comes from, and how exact it is.
@@ -107,35 +153,45 @@ func (p *undoPlan) printSource(c *subcommand.Invocation, s *server) {
 	if oldest-newest > time.Minute { // one idle partition would hide how exact the others are
 		age += fmt.Sprintf(" (the newest: %v)", newest.Round(precision))
 	}
-	switch source := "Source: Kafka's history (" + phrase.Partition(group.OffsetsTopic, p.partition) + ")"; {
-	case p.local != nil:
+
+	fromSidecars := p.partitionsIn(inSidecars)
+	source := "Source: Kafka's history (" + phrase.Partition(group.OffsetsTopic, p.partition) + ")"
+	switch {
+	case len(p.partitionsIn(inKafka)) == 0:
 		fmt.Fprintf(c.Stdout, "Source: the sidecars' history. %s.\n"+
 			"If it has dropped later ones, their records are repeated too.\n\n", age)
+	case len(fromSidecars) > 0:
+		phrase.Fprintf(c.Stdout, "%s, and the sidecars' for %s. %s.\n\n", source, listPartitions(fromSidecars), age)
 	case s.kind == currentSidecar:
 		fmt.Fprintf(c.Stdout, "%s. %s.\nThey are the last that Kafka had received; "+
 			"the sidecars normally copy a commit within %s.\n\n", source, age, phrase.Escape(s.MirrorEvery))
 	default:
 		fmt.Fprintf(c.Stdout, "%s. %s.\nThey are the last that Kafka had received.\n\n", source, age)
 	}
+}
+
+// warnOfUnreadHistory warns if Kafka's history could have changed the plan, unless another message has the cause.
+func (p *undoPlan) warnOfUnreadHistory(c *subcommand.Invocation) {
+	_, oldest := p.ages()
 	switch {
-	case p.kafkaErr == nil || errors.Is(p.kafkaErr, errNotMirrored) || len(p.Missing) > 0:
+	case p.kafkaErr == nil || errors.Is(p.kafkaErr, errNotMirrored) || len(p.partitionsIn(unrecorded, inGap)) > 0:
 	case errors.Is(p.kafkaErr, context.DeadlineExceeded):
 		fmt.Fprint(c.Stderr, "Kafka may have later commits, but reading them takes longer; add --source kafka.\n\n")
-	case p.local.Upstream || oldest > time.Minute:
+	case p.local.Upstream || p.hasUnmarkedImports() || oldest > time.Minute:
 		fmt.Fprintf(c.Stderr, "warning: Kafka may have later commits: %v\n\n", p.kafkaErr)
 	}
 }
 
 // warnOfRecreatedTopics names the topics whose commits in Kafka's history have no topic id. dropInvalid checks the rest.
-func (p *undoPlan) warnOfRecreatedTopics(c *subcommand.Invocation, wanted []position) {
+func (p *undoPlan) warnOfRecreatedTopics(c *subcommand.Invocation) {
 	var unverified, deleted []string
-	for _, w := range wanted {
-		switch {
-		case p.local != nil || w.topicID != nil:
-		case p.Deleted[w.Topic]:
-			deleted = append(deleted, w.Topic)
+	for _, partition := range p.partitionsIn(inKafka) {
+		switch past := p.offsets[partition]; {
+		case past.Offset < 0 || past.TopicID != nil:
+		case p.kafka.Deleted[past.Topic]:
+			deleted = append(deleted, past.Topic)
 		default:
-			unverified = append(unverified, w.Topic)
+			unverified = append(unverified, past.Topic)
 		}
 	}
 	if len(deleted) > 0 {
@@ -156,7 +212,7 @@ func (p *undoPlan) whyUnknown(c *subcommand.Invocation) string {
 	text := "it begins with the first commit through the sidecars, begins again if they all lose their disks, " +
 		"and is thinned out when it is full"
 	switch {
-	case p.local == nil && p.Compacted:
+	case len(p.partitionsIn(compacted)) > 0:
 		text = "Kafka has compacted " + group.OffsetsTopic + ", which removes older commits"
 	case p.local == nil:
 		text = "Kafka has no earlier commit of the group there"
@@ -165,23 +221,32 @@ func (p *undoPlan) whyUnknown(c *subcommand.Invocation) string {
 	case p.local.Now.Sub(p.then) > historyAge:
 		text = "commits are kept for 30 days at most"
 	}
-	switch times := slices.DeleteFunc(slices.Collect(maps.Values(p.Missing)), time.Time.IsZero); {
-	case len(times) > 0:
-		text = "The history's earliest time is " +
-			slices.MinFunc(times, time.Time.Compare).Local().Format(millisecondLayout) + ": " + text + "."
-	case len(p.Missing) > 0:
+
+	var starts, deletions []time.Time
+	for _, past := range p.offsets {
+		if past.isMissing() && !past.At.IsZero() {
+			starts = append(starts, past.At.Local())
+		} else if past.isKnown() && past.Offset < 0 {
+			deletions = append(deletions, past.At.Local())
+		}
+	}
+	switch {
+	case len(starts) > 0:
+		text = "The history's earliest time is " + phrase.TimeArg(slices.MinFunc(starts, time.Time.Compare)) + ": " + text + "."
+	case len(p.partitionsIn(unrecorded, compacted)) > 0:
 		text += "."
-	case len(p.Commits) > 0:
-		return "The offsets had been deleted by the time you asked for."
+	case len(deletions) > 0:
+		return "The offsets had been deleted at " + phrase.TimeArg(slices.MaxFunc(deletions, time.Time.Compare)) +
+			"; to restore them, choose a time before that."
 	default:
 		text = "It has no commits there."
 	}
 	flags := remote.RepeatFlags(c, "source")
 	if p.kafkaErr != nil {
 		text += "\n" + p.kafkaErr.Error()
-	} else if flags == "" && p.local != nil {
+	} else if flags == "" && p.local != nil && len(p.partitionsIn(compacted)) == 0 {
 		text += " Kafka's history is no more complete."
 	}
 	return text + "\nTo list the commits that are left: offset-sidecar groups history --since " +
-		p.then.Format(time.RFC3339) + flags + remote.RepeatAddress(c) + " " + phrase.GroupArgs(c.Args[0])
+		phrase.TimeArg(p.then) + flags + remote.RepeatAddress(c) + " " + phrase.GroupArgs(c.Args[0])
 }

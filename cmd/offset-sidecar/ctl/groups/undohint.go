@@ -15,31 +15,16 @@ import (
 
 // undoCommand returns the 'groups undo' that restores the offsets as of a time.
 func undoCommand(c *subcommand.Invocation, q *historyQuery, at time.Time) string {
-	return "offset-sidecar groups undo --to " + at.Format(millisecondLayout) + topicArgs(q.target) +
+	return "offset-sidecar groups undo --to " + phrase.TimeArg(at) + topicArgs(q.topics...) +
 		remote.ExecuteFlags(c) + " " + phrase.GroupArgs(q.group)
 }
 
-// topicArgs returns the --topic flags for targets. Each starts with a space.
-func topicArgs(targets ...group.Target) (text string) {
-	for _, t := range targets {
-		if t.Topic != "" {
-			text += " --topic " + t.Topic
-		}
-		if t.Partition != group.AllPartitions {
-			text += fmt.Sprint(":", t.Partition)
-		}
-	}
-	return text
-}
-
-// queryOf returns the narrowest query that covers the changes of one group.
+// queryOf returns the query for exactly the changed partitions of one group. A wider undo would also rewind those that
+// have moved on since.
 func queryOf(changes []change) *historyQuery {
-	first := changes[0]
-	q := &historyQuery{first.Group, group.Target{Topic: first.Topic, Partition: first.Partition}, sourceAuto}
-	for _, c := range changes[1:] {
-		if q.target.Partition = group.AllPartitions; c.Topic != first.Topic {
-			q.target.Topic = ""
-		}
+	q := &historyQuery{group: changes[0].Group, source: sourceAuto}
+	for _, c := range changes {
+		q.topics.add(c.Topic, c.Partition)
 	}
 	return q
 }
@@ -85,9 +70,9 @@ func (k *kafkaClient) undoRestores(ctx context.Context, c *subcommand.Invocation
 	defer cancel()
 	k.server = nil // it may describe another group, such as the source of a clone
 	plan, err := k.planUndo(ctx, c, queryOf(changes), at)
-	return err == nil && len(plan.leftOut) == 0 && !slices.ContainsFunc(changes, func(c change) bool {
-		o, found := plan.Commits[group.Partition{Topic: c.Topic, Index: c.Partition}]
-		return !found || o.Offset != c.oldOffset
+	return err == nil && !slices.ContainsFunc(changes, func(c change) bool {
+		past := plan.offsets[group.Partition{Topic: c.Topic, Index: c.Partition}]
+		return !past.isRestorable() || past.Offset != c.oldOffset
 	})
 }
 
@@ -95,7 +80,7 @@ func (k *kafkaClient) undoRestores(ctx context.Context, c *subcommand.Invocation
 func restoreCommand(c *subcommand.Invocation, changes []change) string {
 	if len(changes) == 1 {
 		return fmt.Sprintf("offset-sidecar groups seek --to %d%s%s %s", changes[0].oldOffset,
-			topicArgs(queryOf(changes).target), remote.ExecuteFlags(c), phrase.GroupArgs(changes[0].Group))
+			topicArgs(queryOf(changes).topics...), remote.ExecuteFlags(c), phrase.GroupArgs(changes[0].Group))
 	}
 	text := []byte(`printf '%s\n'`)
 	for _, d := range changes {

@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,110 +8,163 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
+	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-type commits [][3]int64 // partition, offset and Unix time, newest first; the plan is for time 100
+// commits lists partition, offset, Unix time and optionally imported, newest first. Plans are for the time 100.
+type commits [][4]int64
 
-func planOf(all commits, upstream bool) *undoPlan {
-	history := &lag.CommitHistory{Upstream: upstream}
+const imported = 1
+
+func historyOf(all commits) *lag.CommitHistory {
+	history := &lag.CommitHistory{MarksImports: true, Now: time.Unix(200, 0)}
 	for _, c := range all {
-		history.Commits = append(history.Commits,
-			group.Commit{Topic: "t", Partition: int32(c[0]), Offset: c[1], At: time.Unix(c[2], 0)})
+		history.Commits = append(history.Commits, group.Commit{
+			Topic: "t", Partition: int32(c[0]), Offset: c[1], At: time.Unix(c[2], 0), Imported: c[3] == imported,
+		})
 	}
-	return planFromSidecars(history, &historyQuery{target: group.Target{Partition: -1}}, time.Unix(100, 0))
+	return history
+}
+
+// planOf returns the plan for a mirrored group. Kafka's history is compacted, or unreadable if it is nil.
+func planOf(sidecars, kafka commits, prepare func(*undoPlan)) *undoPlan {
+	p := &undoPlan{then: time.Unix(100, 0), offsets: map[group.Partition]pastOffset{}, local: historyOf(sidecars)}
+	for _, c := range p.local.AsOf(p.local.Now) {
+		p.current.Add(kadm.OffsetResponse{Offset: kadm.Offset{Topic: c.Topic, Partition: c.Partition, At: c.Offset}})
+	}
+	if prepare != nil {
+		prepare(p)
+	}
+	p.readSidecars("mirror")
+	if kafka == nil {
+		return p
+	}
+
+	snapshot := &offsetslog.Snapshot{
+		Commits: map[group.Partition]group.Commit{}, Missing: map[group.Partition]time.Time{}, Compacted: true,
+	}
+	for _, c := range historyOf(kafka).Commits {
+		snapshot.Missing[c.TopicPartition()] = c.At
+	}
+	for _, c := range historyOf(kafka).AsOf(p.then) {
+		snapshot.Commits[c.TopicPartition()] = c
+		delete(snapshot.Missing, c.TopicPartition())
+	}
+	p.readKafka(snapshot)
+	return p
+}
+
+func handedOver(p *undoPlan)    { p.local.Upstream = true }
+func servedByOlder(p *undoPlan) { p.local.MarksImports = false }
+func anHourLater(p *undoPlan)   { p.local.Now = p.local.Now.Add(time.Hour) }
+func movedInKafka(p *undoPlan) {
+	p.current.Add(kadm.OffsetResponse{Offset: kadm.Offset{Topic: "t", At: 77}})
+}
+
+func transactional(p *undoPlan) {
+	p.local.Upstream = true
+	p.local.Transactional = true
+}
+
+// undoCases has plans by name. want lists the restored PARTITION:OFFSET, and then the skipped partitions.
+type undoCases map[string]struct {
+	sidecars, kafka commits
+	prepare         func(*undoPlan)
+	want            string
+}
+
+func (cases undoCases) check(t *testing.T) {
+	t.Helper()
+	for name, c := range cases {
+		var skips skipped
+		wanted, _ := planOf(c.sidecars, c.kafka, c.prepare).positions(&historyQuery{group: "g"}, &skips)
+
+		var results []string
+		for _, w := range wanted {
+			results = append(results, fmt.Sprint(w.Partition, ":", w.Offset))
+		}
+		for _, s := range skips {
+			results = append(results, s.partitions...)
+		}
+		if got := strings.Join(results, " "); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
 }
 
 func TestUndoTakesKafkasHistoryOnlyIfItKnowsMore(t *testing.T) {
-	for name, c := range map[string]struct {
-		sidecars, kafka commits
-		upstream, want  bool
-	}{
-		"the same":                 {commits{{0, 5, 50}}, commits{{0, 5, 55}}, false, false},
-		"lost disk":                {commits{{0, 9, 150}}, commits{{0, 5, 50}}, false, true},
-		"old tombstone in Kafka":   {commits{{0, 9, 90}}, commits{{0, 5, 50}, {1, -1, 10}}, false, false},
-		"thinned":                  {commits{{0, 9, 150}, {0, 2, 20}}, commits{{0, 5, 90}}, false, true},
-		"rewound directly":         {commits{{0, 9, 20}, {0, 2, 10}}, commits{{0, 2, 90}}, false, true},
-		"mirror lags":              {commits{{0, 9, 90}}, commits{{0, 5, 50}}, false, false},
-		"Kafka's clock is behind":  {commits{{0, 9, 101}, {0, 5, 50}}, commits{{0, 9, 100}}, false, false},
-		"rewind was not mirrored":  {commits{{0, 1, 90}}, commits{{0, 5, 50}, {1, 5, 50}}, false, false},
-		"one partition compacted":  {commits{{0, 2, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, false, false},
-		"compacted after handover": {commits{{0, 2, 20}}, commits{{0, 9, 150}}, true, true},
-		"before the handover":      {commits{{0, 5, 120}, {0, 2, 20}}, commits{{0, 9, 150}}, true, false},
-	} {
-		if got := planOf(c.kafka, false).improvesOn(planOf(c.sidecars, c.upstream)); got != c.want {
-			t.Errorf("%s: got %v", name, got)
-		}
-	}
+	undoCases{
+		"the same":                {commits{{0, 5, 50}}, commits{{0, 5, 55}}, nil, "0:5"},
+		"lost disk":               {commits{{0, 9, 150}}, commits{{0, 5, 50}}, nil, "0:5"},
+		"old tombstone":           {commits{{0, 9, 90}}, commits{{0, 5, 50}, {1, -1, 10}}, nil, "0:9"},
+		"thinned":                 {commits{{0, 9, 150}, {0, 2, 20}}, commits{{0, 5, 90}}, nil, "0:5"},
+		"mirror lags":             {commits{{0, 9, 90}}, commits{{0, 5, 91}}, nil, "0:9"},
+		"Kafka's clock is behind": {commits{{0, 9, 101}, {0, 5, 50}}, commits{{0, 9, 100}}, nil, "0:5"},
+		"one partition compacted": {commits{{0, 2, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, nil, "0:5 1:2"},
+		"before the handover":     {commits{{0, 5, 120}, {0, 2, 20}}, commits{{0, 9, 150}}, handedOver, "0:2"},
+		"transaction not copied":  {commits{{0, 9, 101}, {0, 5, 99}}, commits{{0, 9, 100}}, transactional, "0:9"},
+	}.check(t)
 }
 
 func TestUndoNeverRestoresAnOffsetThatHadBeenRewound(t *testing.T) {
-	for name, c := range map[string]struct {
-		sidecars, kafka   commits
-		upstream          bool
-		restored, skipped string
-	}{
-		"mirror lags":                 {commits{{0, 9, 90}}, commits{{0, 5, 91}}, false, "0:9", ""},
-		"Kafka lacks a partition":     {commits{{0, 9, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, false, "1:2", "t-0"},
-		"deleted in Kafka":            {commits{{0, 9, 20}, {1, 2, 20}}, commits{{0, -1, 90}}, false, "1:2", "t-0"},
-		"only Kafka has a partition":  {commits{{0, 1, 90}}, commits{{0, 5, 50}, {1, 5, 50}}, false, "0:1", "t-1"},
-		"each has a rewind":           {commits{{1, 1, 90}, {0, 9, 20}}, commits{{0, 5, 90}, {1, 5, 50}}, false, "1:1", "t-0"},
-		"before a handover":           {commits{{0, 1, 90}}, commits{{0, 1, 110}, {0, 5, 50}}, true, "", "t-0"},
-		"late copy":                   {commits{{0, 1, 90}, {0, 9, 89}}, commits{{0, 9, 92}}, false, "0:1", ""},
-		"late copy before a handover": {commits{{0, 1, 90}, {0, 9, 89}}, commits{{0, 9, 92}}, true, "", "t-0"},
-	} {
-		var skips skipped
-		wanted, _ := choosePlan(planOf(c.sidecars, c.upstream), planOf(c.kafka, false)).positions("g", &skips)
-		var restored, reported string
-		for _, w := range wanted {
-			restored += fmt.Sprint(w.Partition, ":", w.Offset)
-		}
-		for _, s := range skips {
-			reported += strings.Join(s.partitions, " ")
-		}
-		if restored != c.restored || reported != c.skipped {
-			t.Errorf("%s: restored %q and skipped %q", name, restored, reported)
-		}
-	}
+	undoCases{
+		"rewound directly":        {commits{{0, 9, 20}, {0, 2, 10}}, commits{{0, 2, 90}}, nil, "0:2"},
+		"Kafka lacks a partition": {commits{{0, 9, 20}, {1, 2, 20}}, commits{{0, 5, 90}}, nil, "0:5 1:2"},
+		"deleted in Kafka":        {commits{{0, 9, 20}, {1, 2, 20}}, commits{{0, -1, 90}}, nil, "1:2"},
+		"rewind was not mirrored": {commits{{0, 1, 90}}, commits{{0, 5, 50}, {1, 5, 50}}, nil, "0:1 1:5"},
+		"each has a rewind":       {commits{{1, 1, 90}, {0, 9, 20}}, commits{{0, 5, 90}, {1, 5, 50}}, nil, "0:5 1:1"},
+		"before a handover":       {commits{{0, 1, 90}}, commits{{0, 1, 110}, {0, 5, 50}}, handedOver, "0:1"},
+		"late copy":               {commits{{0, 1, 90}, {0, 9, 89}}, commits{{0, 9, 92}}, nil, "0:1"},
+		"late copy, handover":     {commits{{0, 1, 90}, {0, 9, 89}}, commits{{0, 9, 92}}, handedOver, "0:1"},
+	}.check(t)
 }
 
-func TestUndoNamesTheHistoryThatHasALeftOutCommit(t *testing.T) {
-	for other, plan := range map[string]*undoPlan{"kafka": planOf(nil, false), "sidecars": {}} {
-		var skips skipped
-		plan.leftOut = []group.Partition{{Topic: "t"}}
-		if plan.positions("g", &skips); len(skips) != 1 || !strings.HasSuffix(skips[0].why, "--source "+other) {
-			t.Errorf("want a hint at %s, got %v", other, skips)
-		}
-	}
+func TestUndoNeedsKafkasHistoryInAGap(t *testing.T) {
+	gap := commits{{0, 11, 150, imported}, {0, 10, 20}, {1, 3, 20}}
+	undoCases{
+		"denied":             {gap, nil, nil, "1:3 t-0"},
+		"compacted":          {gap, commits{{0, 11, 140}}, nil, "1:3 t-0"},
+		"readable":           {gap, commits{{0, 11, 140}, {0, 1, 90}}, nil, "0:1 1:3"},
+		"unchanged import":   {commits{{0, 10, 150, imported}, {0, 10, 20}}, nil, nil, "t-0"},
+		"time of the entry":  {commits{{0, 11, 150, imported}, {0, 10, 100}}, nil, nil, "0:10"},
+		"after the import":   {commits{{0, 12, 150}, {0, 11, 50, imported}}, nil, nil, "0:11"},
+		"after a handover":   {commits{{1, 4, 120}, {1, 3, 20}, {0, 9, 20}}, nil, handedOver, "1:3 t-0"},
+		"not imported yet":   {commits{{0, 9, 20}}, nil, movedInKafka, "t-0"},
+		"own transactions":   {commits{{1, 4, 120}, {1, 3, 20}, {0, 9, 20}}, nil, transactional, "0:9 1:3"},
+		"deleted":            {commits{{0, -1, 150}, {0, 9, 20}}, nil, anHourLater, "0:9"},
+		"deleted, then used": {commits{{0, 50, 160}, {0, -1, 150}, {0, 9, 20}}, nil, nil, "0:9"},
+	}.check(t)
 }
 
-func TestUndoNeedsKafkasHistoryForATimeAfterAHandover(t *testing.T) {
-	denied := errors.New("denied")
-	if _, err := planOf(commits{{0, 9, 20}}, true).withoutKafka(denied); !errors.Is(err, denied) {
-		t.Errorf("after the handover: %v", err)
-	}
-	if _, err := planOf(commits{{0, 12, 120}, {0, 9, 20}}, true).withoutKafka(denied); err != nil {
-		t.Errorf("before the handover: %v", err)
-	}
+func TestUndoSuspectsGapsInHistoriesOfOlderVersions(t *testing.T) {
+	undoCases{
+		"adoption":          {commits{{0, 11, 110, imported}, {0, -1, 110}, {0, 10, 90}}, nil, nil, "t-0"},
+		"thinned adoption":  {commits{{0, 12, 180}, {0, -1, 110}, {0, 10, 90}}, nil, anHourLater, "t-0"},
+		"unmarked adoption": {commits{{0, 11, 110}, {0, -1, 110}, {0, 10, 90}}, nil, servedByOlder, "t-0"},
+		"idle group":        {commits{{0, 11, 150}, {0, 10, 20}}, nil, servedByOlder, "t-0"},
+		"running group":     {commits{{0, 11, 103}, {0, 10, 98}}, nil, servedByOlder, "0:10"},
+	}.check(t)
 }
 
 // Without its id, an offset would be restored in a recreated topic.
 func TestKafkasPlanKeepsTheSidecarsTopicIDs(t *testing.T) {
-	sidecars := planOf(commits{{0, 1, 150}, {0, 2, 20}}, false)
-	sidecars.local.Commits[0].TopicID, sidecars.local.Commits[1].TopicID = []byte("new"), []byte("old")
-	plan := choosePlan(sidecars, planOf(commits{{0, 5, 90}, {1, 5, 90}}, false))
+	plan := planOf(commits{{0, 1, 150}, {0, 2, 20}}, commits{{0, 5, 90}, {1, 5, 90}}, func(p *undoPlan) {
+		p.local.Commits[0].TopicID = []byte("new")
+		p.local.Commits[1].TopicID = []byte("old")
+	})
 	for i := range int32(2) {
-		if got := plan.Commits[group.Partition{Topic: "t", Index: i}]; got.Offset != 5 || string(got.TopicID) != "old" {
+		if got := plan.offsets[group.Partition{Topic: "t", Index: i}]; got.Offset != 5 || string(got.TopicID) != "old" {
 			t.Errorf("got %+v", got)
 		}
 	}
 }
 
 func TestNewPartitionIsNotTakenForACompactedOne(t *testing.T) {
-	for historyStart, want := range map[int64]bool{20: false, 120: true} {
-		kafka := planOf(commits{{1, 7, 150}, {0, 5, 90}}, false)
-		kafka.Compacted = true
-		if got := choosePlan(planOf(commits{{1, 7, 150}, {0, 2, historyStart}}, false), kafka); got != kafka || got.Compacted != want {
-			t.Errorf("with a history from %d, got %+v", historyStart, got)
-		}
-	}
+	kafka := commits{{1, 7, 150}, {0, 5, 90}}
+	undoCases{
+		"new":           {commits{{1, 7, 150}, {0, 2, 20}}, kafka, nil, "0:5"},
+		"short history": {commits{{1, 7, 150}, {0, 2, 120}}, kafka, nil, "0:5 t-1"},
+		"imported":      {commits{{1, 7, 150, imported}, {0, 2, 20}}, kafka, nil, "0:5 t-1"},
+	}.check(t)
 }

@@ -1,0 +1,113 @@
+package groups
+
+import (
+	"context"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kadm"
+)
+
+// resetDuration is how far apart the commits of one reset or deletion may be.
+const resetDuration = time.Second
+
+// printLastMistake points out the newest change that could be a mistake, and how to preview its undo if that is safe.
+// The changes are newest first.
+func printLastMistake(c *subcommand.Invocation, q *historyQuery, changes []lag.Change) {
+	mistake := lastMistake(changes)
+	if len(mistake) == 0 {
+		return
+	}
+
+	first := mistake[len(mistake)-1]
+	name := phrase.Partition(first.Topic, first.Partition)
+	what := "the offset of " + name + " was deleted"
+	if distance, moved := first.Distance(); moved {
+		what = name + " moved by " + phrase.Quantity(int(distance), "offset") + " without members"
+	}
+	if len(mistake) > 1 {
+		what += ", and " + phrase.Quantity(len(mistake)-1, "other partition") + " changed with it"
+	}
+	phrase.Fprintf(c.Stderr, "\nAt %s, %s.\n", phrase.ExactTime(first.At), what)
+
+	before := first.At.Add(-time.Millisecond).Local()
+	if safe := safeToUndo(c, *q, mistake, before); len(safe) > 0 {
+		flags := topicArgs(safe...) + remote.RepeatFlags(c, "source") + remote.RepeatAddress(c)
+		phrase.Fprintf(c.Stderr, "If that was a mistake, preview an undo, which replays everything since:\n"+
+			"  offset-sidecar groups undo --to %s%s %s\n", phrase.TimeArg(before), flags, phrase.GroupArgs(q.group))
+	}
+}
+
+// lastMistake returns the changes of the newest deletion, or move forward without members, that no later commit has
+// taken back. Both lists are newest first.
+func lastMistake(changes []lag.Change) (mistake []lag.Change) {
+	lowestSince := map[group.Partition]int64{}
+	for _, c := range changes {
+		if len(mistake) > 0 && mistake[0].At.Sub(c.At) > resetDuration {
+			break
+		}
+
+		lowest, hasLater := lowestSince[c.TopicPartition()]
+		isRepaired := hasLater && lowest <= c.From
+		isJump := c.WithoutMembers && c.Offset > c.From
+		if c.From >= 0 && !isRepaired && (isJump || c.Offset < 0) {
+			mistake = append(mistake, c)
+		}
+
+		if c.Offset >= 0 && (!hasLater || c.Offset < lowest) {
+			lowestSince[c.TopicPartition()] = c.Offset
+		}
+	}
+	return mistake
+}
+
+// safeToUndo returns the partitions in which an undo restores the offset from before the mistake, finds its record
+// still in the log, and skips nothing. It returns none if it cannot check that.
+func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, before time.Time) (safe selection) {
+	ctx, k, done, err := connectGroups(c)
+	if err != nil {
+		return nil
+	}
+	defer done()
+	ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
+	defer cancel()
+
+	q.topics = nil
+	oldOffsets := map[group.Partition]int64{}
+	for _, change := range mistake {
+		q.topics.add(change.Topic, change.Partition)
+		oldOffsets[change.TopicPartition()] = change.From
+	}
+	plan, err := k.planUndo(ctx, c, &q, before)
+	if err != nil {
+		return nil
+	}
+
+	var ignored skipped
+	wanted, _ := plan.positions(&q, &ignored)
+	if wanted, err = k.dropInvalid(ctx, wanted, false, &ignored); err != nil {
+		return nil
+	}
+	logStart, err := k.offsetLookup(ctx, (*kadm.Client).ListStartOffsets, q.topics.topics()...)
+	if err != nil {
+		return nil
+	}
+
+	for _, w := range wanted {
+		start, err := logStart(w.Topic, w.Partition)
+		current, hasOffset := plan.current.Lookup(w.Topic, w.Partition)
+
+		isOldOffset := w.Offset == oldOffsets[group.Partition{Topic: w.Topic, Index: w.Partition}]
+		isReadable := err == nil && w.Offset >= start
+		goesBack := !hasOffset || w.Offset < current.At
+		mayBeRecreated := w.topicID == nil && (!hasOffset || plan.kafka.Deleted[w.Topic])
+		if isOldOffset && isReadable && goesBack && !mayBeRecreated {
+			safe.add(w.Topic, w.Partition)
+		}
+	}
+	return safe
+}

@@ -1,0 +1,123 @@
+package groups
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/urfave/cli/v2"
+)
+
+// selection is the topics and partitions that --topic names. If it is empty, it covers all of them.
+type selection []group.Target
+
+// topicFlags returns --topic and --all-topics. verb starts their help, and defaultText says what applies without them.
+func topicFlags(verb, defaultText string) []cli.Flag {
+	return []cli.Flag{
+		&cli.GenericFlag{
+			Name: "topic", Value: &subcommand.Values{}, DefaultText: defaultText,
+			Usage: verb + " `TOPIC[:PARTITION,…]`; may be repeated",
+		},
+		&cli.BoolFlag{Name: "all-topics", Usage: "select all of the group's topics"},
+	}
+}
+
+// limitFlags returns the topicFlags of a subcommand that applies to the whole group without them.
+func limitFlags() []cli.Flag { return topicFlags("limit the command to", "the whole group") }
+
+// parseSelection parses the topicFlags.
+func parseSelection(c *subcommand.Invocation) (selection, error) {
+	if c.Bool("all-topics") && c.IsSet("topic") {
+		return nil, c.UsageError("--all-topics contradicts --topic; remove one of them")
+	}
+
+	var s selection
+	for _, text := range *c.Generic("topic").(*subcommand.Values) {
+		if err := s.parse(text); err != nil {
+			return nil, c.UsageError(fmt.Sprintf("--topic %q %v", text, err))
+		}
+	}
+	return s, nil
+}
+
+// parse adds one value of --topic. A topic's name cannot contain a colon, comma, space or wildcard.
+func (s *selection) parse(text string) error {
+	topic, numbers, hasPartitions := strings.Cut(text, ":")
+	if topic == "" || strings.ContainsAny(topic, ", *?") {
+		return errors.New("must name a single topic; repeat the flag for more")
+	}
+	if !hasPartitions {
+		s.add(topic, group.AllPartitions)
+		return nil
+	}
+
+	for number := range strings.SplitSeq(numbers, ",") {
+		partition, err := strconv.ParseUint(number, 10, 31)
+		if err != nil {
+			return errors.New("must be TOPIC or TOPIC:PARTITION, with commas between partitions")
+		}
+		s.add(topic, int32(partition))
+	}
+	return nil
+}
+
+func (s *selection) add(topic string, partition int32) {
+	*s = append(*s, group.Target{Topic: topic, Partition: partition})
+}
+
+func (s selection) covers(topic string, partition int32) bool {
+	return len(s) == 0 || slices.ContainsFunc(s, func(t group.Target) bool { return covers(t, topic, partition) })
+}
+
+// topics returns the named topics in order, each once.
+func (s selection) topics() []string {
+	var names []string
+	for _, t := range s {
+		names = append(names, t.Topic)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// unmatched returns the targets that cover none of the partitions.
+func (s selection) unmatched(partitions []group.Partition) selection {
+	return slices.DeleteFunc(slices.Clone(s), func(t group.Target) bool {
+		return slices.ContainsFunc(partitions, func(p group.Partition) bool { return covers(t, p.Topic, p.Index) })
+	})
+}
+
+// topicArgs returns the --topic flags for targets. Each starts with a space.
+func topicArgs(targets ...group.Target) string {
+	var text strings.Builder
+	var previous group.Target
+	for _, t := range targets {
+		switch {
+		case t.Topic == "":
+		case t.Partition == group.AllPartitions:
+			fmt.Fprintf(&text, " --topic %s", t.Topic)
+		case t.Topic == previous.Topic && previous.Partition != group.AllPartitions:
+			fmt.Fprintf(&text, ",%d", t.Partition)
+		default:
+			fmt.Fprintf(&text, " --topic %s:%d", t.Topic, t.Partition)
+		}
+		previous = t
+	}
+	return text.String()
+}
+
+// partitionName matches TOPIC-N, the form in which partitions are printed.
+var partitionName = regexp.MustCompile(`^(.+)-(\d+)$`)
+
+// partitionHint returns the --topic syntax for a name that looks like TOPIC-N, and "" for other names.
+func partitionHint(topic string) string {
+	parts := partitionName.FindStringSubmatch(topic)
+	if parts == nil {
+		return ""
+	}
+	return fmt.Sprintf("for partition %s of topic %s, use --topic %s:%s", parts[2], parts[1], parts[1], parts[2])
+}
