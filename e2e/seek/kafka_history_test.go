@@ -100,8 +100,8 @@ func (h history) testBroker() {
 	h.expect(broker, "delete --execute", "Deleted group")
 	wait.For(h.T, "the tombstone is written", func() bool { return strings.Contains(h.try(broker, "history"), "0 deleted") })
 	h.expect(broker, "describe", "has no group")
-	h.expect(broker, "undo --to "+moment(), "exit status 1", "had been deleted")
-	h.expect(broker, "undo --execute --to "+then, "broker 0 - 20")
+	h.expect(broker, "undo --to "+moment(), "exit status 1", "had been deleted at 20")
+	h.expect(broker, "undo --execute --to "+then, "were deleted at 20", "broker 0 - 20")
 }
 
 func (h history) testLostDisk() {
@@ -175,6 +175,9 @@ func (h history) testTransactions(addr string) {
 	if out := h.expect(addr, "history", "transactions 0 30"); strings.Contains(out, "transactions 0 20") {
 		h.Error("the history has an aborted commit")
 	}
+	if addr != h.kafka.Addrs() {
+		h.checkOwnTransactionsLeaveNoGap(addr)
+	}
 	endFirst(false)
 
 	consumer := rig.NewClient(h.T, addr, kgo.ConsumerGroup(h.name), kgo.ConsumeTopics(h.name), kgo.DisableAutoCommit())
@@ -184,6 +187,17 @@ func (h history) testTransactions(addr string) {
 	}
 	consumer.Close()
 	h.expect(addr, "undo --execute --wait 2m --to "+then, "1 offset changed")
+}
+
+func (h history) checkOwnTransactionsLeaveNoGap(sidecar string) {
+	var out string
+	wait.For(h.T, "the sidecar copies the last transaction", func() bool {
+		out = h.try(sidecar, "history --source sidecars")
+		return strings.Contains(out, "transactions 0 30")
+	})
+	if imports := strings.Count(out, "imported"); imports != 1 {
+		h.Errorf("the history has %d imports, want only the first", imports)
+	}
 }
 
 func (h history) testRecreatedTopic() {
@@ -200,13 +214,7 @@ func (h history) testCompaction() {
 	rig.SeedOffset(h.T, h.admin, idle, 15, h.name)
 	h.commit(90)
 	then := h.commit(10)
-	configure := func(name, value string) {
-		resp, err := h.admin.AlterTopicConfigs(rig.Context(h.T), []kadm.AlterConfig{{Name: name, Value: &value}}, "__consumer_offsets")
-		rig.Check(h.T, err)
-		rig.Check(h.T, resp[0].Err)
-	}
-	configure("min.cleanable.dirty.ratio", "0.001")
-	configure("segment.ms", "500")
+	h.compactEagerly()
 	wait.For(h.T, "compaction removes the commit", func() bool {
 		h.commit(60)
 		return !strings.Contains(h.try(broker, "history"), "compacted 0 10")
@@ -214,4 +222,14 @@ func (h history) testCompaction() {
 	rig.SeedOffset(h.T, h.admin, idle, 70, h.name) // the last record is in the active segment, which the cleaner ignores
 	h.expect(broker, "undo --execute --to "+then, "exit status 3", "idle 0 70 15", "compacted-0: compaction has removed")
 	rig.Check(h.T, rig.VerifyOffset(h.T, h.admin, h.name, h.name, 60))
+}
+
+func (h history) compactEagerly() {
+	configure := func(name, value string) {
+		resp, err := h.admin.AlterTopicConfigs(rig.Context(h.T), []kadm.AlterConfig{{Name: name, Value: &value}}, "__consumer_offsets")
+		rig.Check(h.T, err)
+		rig.Check(h.T, resp[0].Err)
+	}
+	configure("min.cleanable.dirty.ratio", "0.001")
+	configure("segment.ms", "500")
 }
