@@ -125,7 +125,8 @@ func (c *compactRun) levelsKeeping(r *Stored, p *keyHistory) (levels levelSet) {
 		}
 		exempt := peak && p.rewinds <= limit || position < p.prevPosition && p.rewinds < limit
 		every, ok := intervalAt(rules, age)
-		if ok && (exempt || endsGap || until-timestamp >= every || timestamp/every != p.prevTime/every) {
+		isSample := until-timestamp >= every || timestamp/every != p.prevTime/every
+		if ok && (exempt || endsGap || isSample) {
 			levels |= 1 << level
 		}
 	}

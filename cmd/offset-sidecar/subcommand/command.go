@@ -52,7 +52,7 @@ func (p *Program) NewCommand(use, short string, do func(*Invocation) error, flag
 					return p.rerunWithFlagsFirst(c, first)
 				}
 			}
-			// Only the subcommands for groups warn. A sidecar's flags are often overridden on purpose, as in a Helm chart.
+			// Only the subcommands for groups warn. A sidecar's flags are often overridden on purpose.
 			if findFlag(c.Command, "bootstrap") != nil {
 				c.warnOfReplacedValues(p.args[:len(p.args)-len(c.Args)])
 			}

@@ -126,7 +126,8 @@ func readHistory(c *subcommand.Invocation, q *historyQuery, since time.Time) (*s
 	if local != nil {
 		localStart = startOf(local)
 		local.Filter(since, q.topics...)
-		hasImports := !since.IsZero() && slices.ContainsFunc(local.Commits, func(c group.Commit) bool { return c.Imported })
+		isImport := func(c group.Commit) bool { return c.Imported }
+		hasImports := !since.IsZero() && slices.ContainsFunc(local.Commits, isImport)
 		hasGaps = local.Upstream || hasImports
 		reaches := since.IsZero() || !localStart.After(since)
 		if q.source == sourceSidecars || reaches && !hasGaps {

@@ -58,7 +58,8 @@ func groupsUndo(c *subcommand.Invocation) error {
 		}
 
 		if len(plan.current) == 0 && plan.lastDeletion.After(then) {
-			phrase.Fprintf(c.Stdout, "The group's offsets were deleted at %s.\n", phrase.TimeArg(plan.lastDeletion.Local()))
+			phrase.Fprintf(c.Stdout, "The group's offsets were deleted at %s.\n",
+				phrase.TimeArg(plan.lastDeletion.Local()))
 		}
 		phrase.Fprintf(c.Stdout, "Offsets of group %s as of %s:\n", phrase.Group(q.group), phrase.TimeArg(then))
 		plan.printSource(c, k.server)
@@ -232,7 +233,8 @@ func (p *undoPlan) whyUnknown(c *subcommand.Invocation) string {
 	}
 	switch {
 	case len(starts) > 0:
-		text = "The history's earliest time is " + phrase.TimeArg(slices.MinFunc(starts, time.Time.Compare)) + ": " + text + "."
+		earliest := slices.MinFunc(starts, time.Time.Compare)
+		text = "The history's earliest time is " + phrase.TimeArg(earliest) + ": " + text + "."
 	case len(p.partitionsIn(unrecorded, compacted)) > 0:
 		text += "."
 	case len(deletions) > 0:

@@ -133,7 +133,9 @@ func (p *undoPlan) partitionsIn(states ...pastState) (partitions []group.Partiti
 	return partitions
 }
 
-func (k *kafkaClient) addKafkaHistory(ctx context.Context, c *subcommand.Invocation, q *historyQuery, p *undoPlan) error {
+func (k *kafkaClient) addKafkaHistory(
+	ctx context.Context, c *subcommand.Invocation, q *historyQuery, p *undoPlan,
+) error {
 	return k.readKafkaHistory(ctx, c, q, p.local, func(log *offsetslog.Log) error {
 		snapshot, err := log.AsOf(ctx, p.then, p.currentPartitions(q), func(partition group.Partition) bool {
 			// Through a sidecar, that name means the sidecars' own log, whose offsets are never mirrored.
