@@ -342,7 +342,7 @@ func (s *script) apply(e group.Effects) {
 
 // store keeps records, and prints those that concern ownership.
 func (s *script) store(records []group.Record) {
-	for _, r := range records {
+	for i, r := range records {
 		s.records[string(r.Key)] = r
 		one := group.NewState(group.DefaultConfig())
 		one.Apply(r)
@@ -359,6 +359,7 @@ func (s *script) store(records []group.Record) {
 			}
 		case kind == group.LapseRecord:
 			s.printf("+ lapse %v", r.Value != nil)
+		case kind == 1 && startsImportedDeletion(records[i:]): // its tombstone is printed
 		case kind == 1: // Kafka's OffsetCommitKey
 			c, _ := group.ChangeOf(r)
 			p := group.Partition{Topic: string(c.Topic), Index: c.Partition}
@@ -369,6 +370,13 @@ func (s *script) store(records []group.Record) {
 			}
 		}
 	}
+}
+
+// startsImportedDeletion reports whether records start with an import of the offset -1 and its tombstone.
+func startsImportedDeletion(records []group.Record) bool {
+	c, _ := group.ReadCommit(scriptGroup, records[0])
+	tombstoneFollows := len(records) > 1 && records[1].Value == nil && slices.Equal(records[0].Key, records[1].Key)
+	return c.Imported && c.Offset < 0 && tombstoneFollows
 }
 
 // printf adds a line of output, or counts it if it repeats one of the actions or heartbeats just before it.
