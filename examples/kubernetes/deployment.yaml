@@ -16,6 +16,8 @@ spec:
   template:
     metadata:
       labels: {app: orders, offset-sidecar/cluster: orders}
+      annotations: # remove this if --upstream-offsets has the mode off or import
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: offset-sidecar
     spec:
       topologySpreadConstraints: # keeps the pods on different nodes
         - maxSkew: 1
@@ -140,6 +142,7 @@ spec:
         - {port: 7946, protocol: UDP}
         - {port: 7947}
     - ports: # All other ports stay open. If other policies restrict these pods, keep only the metrics port, 19090.
+        # If your network plugin ignores endPort, delete this policy, or it closes the application's own ports.
         - {port: 1, endPort: 7945}
         - {port: 1, endPort: 7945, protocol: UDP}
         - {port: 7948, endPort: 65535}

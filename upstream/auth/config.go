@@ -168,9 +168,6 @@ func (c *credentials) clientCertificate(request *tls.CertificateRequestInfo) (*t
 // UsesSASL reports whether connections authenticate with SASL.
 func (c *Config) UsesSASL() bool { return c != nil && c.current().mechanism != nil }
 
-// UsesKerberos reports whether the sidecar logs in with GSSAPI.
-func (c *Config) UsesKerberos() bool { return c.UsesSASL() && c.current().mechanism.Name() == "GSSAPI" }
-
 // HasCredentials reports whether the sidecar authenticates to the upstream, by SASL or with a client certificate.
 func (c *Config) HasCredentials() bool {
 	if c == nil {

@@ -43,22 +43,28 @@ func readCredentials(path string) (*credentials, error) {
 func parseCredentials(c *clientConfig) (*credentials, error) {
 	creds := new(credentials)
 	protocol := strings.ToUpper(cmp.Or(c.get("security.protocol"), "PLAINTEXT"))
-	var err error
-	switch protocol {
-	case "PLAINTEXT", "SASL_PLAINTEXT":
-	case "SSL", "SASL_SSL":
+	err := checkProtocol(protocol)
+	if err != nil {
+		return nil, err
+	}
+	if strings.HasSuffix(protocol, "SSL") {
 		if creds.tls, err = c.tlsConfig(); err != nil {
 			return nil, err
 		}
 		creds.verifyMode = c.verifyMode()
-	default:
-		return nil, fmt.Errorf("security.protocol is %q: must be one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL",
-			protocol)
 	}
 	if strings.HasPrefix(protocol, "SASL_") {
 		err = c.loadSASL(creds)
 	}
 	return creds, err
+}
+
+func checkProtocol(protocol string) error {
+	protocols := []string{"PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"}
+	if !slices.Contains(protocols, protocol) {
+		return fmt.Errorf("security.protocol is %q: must be one of %s", protocol, strings.Join(protocols, ", "))
+	}
+	return nil
 }
 
 // get returns the value of the first key that is set, with surrounding whitespace removed.

@@ -20,6 +20,7 @@
 //
 //	config.go            Config: reloading, the TLS handshake and the SASL exchange
 //	credentials.go       one read of the properties file and the files that it refers to
+//	outline.go           what a properties file needs from the machine that will use it
 //	properties.go        the syntax of java.util.Properties
 //	providers.go         ${provider:path:key} variables (config.providers)
 //	sasl.go, jaas.go     the SASL mechanism and sasl.jaas.config

@@ -26,14 +26,18 @@ type krb5Conf struct {
 	kdcs     map[string][]string // HOST:PORT by realm
 }
 
-// loadKrb5Conf reads the files in KRB5_CONFIG, or else krb5.conf beside the properties file, or else /etc/krb5.conf.
-func (c *clientConfig) loadKrb5Conf() (*krb5Conf, error) {
-	path := "/etc/krb5.conf"
+// defaultKrb5Conf returns krb5.conf if that exists beside the properties file, and otherwise /etc/krb5.conf.
+func (c *clientConfig) defaultKrb5Conf() string {
 	if _, err := os.Stat(c.resolvePath("krb5.conf")); err == nil {
-		path = c.resolvePath("krb5.conf")
+		return "krb5.conf"
 	}
+	return "/etc/krb5.conf"
+}
+
+// loadKrb5Conf reads the files in KRB5_CONFIG, or else the default one.
+func (c *clientConfig) loadKrb5Conf() (*krb5Conf, error) {
 	conf := &krb5Conf{
-		path:     cmp.Or(os.Getenv("KRB5_CONFIG"), path),
+		path:     cmp.Or(os.Getenv("KRB5_CONFIG"), c.resolvePath(c.defaultKrb5Conf())),
 		defaults: map[string]string{}, domains: map[string]string{}, kdcs: map[string][]string{},
 	}
 	found := false

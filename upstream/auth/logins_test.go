@@ -101,10 +101,12 @@ func TestEveryRecipeInTheGuideLoads(t *testing.T) {
 		write(t, filepath.Join(dir, name), text)
 	}
 	t.Setenv("KRB5_CONFIG", "")
+	t.Setenv("KAFKA_SASL_JAAS_CONFIG", `ScramLoginModule required username="orders" password="secret";`)
 	var mechanisms []string
 	for _, recipe := range regexp.MustCompile("(?s)```properties\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		text := regexp.MustCompile(`url=https?://[^/\s]+`).ReplaceAllString(recipe[1], "url="+endpoint)
 		text = regexp.MustCompile(`/var/run/secrets/[\w./-]+`).ReplaceAllString(text, "token")
+		text = strings.ReplaceAll(text, "/etc/kafka", dir)
 		security, err := auth.Load(write(t, filepath.Join(dir, "client.properties"), text))
 		if err != nil {
 			t.Fatalf("%v:\n%s", err, recipe[1])
@@ -116,7 +118,7 @@ func TestEveryRecipeInTheGuideLoads(t *testing.T) {
 			}
 		}
 	}
-	want := "SCRAM-SHA-512 AWS_MSK_IAM OAUTHBEARER PLAIN OAUTHBEARER OAUTHBEARER OAUTHBEARER GSSAPI"
+	want := "SCRAM-SHA-512 SCRAM-SHA-512 AWS_MSK_IAM OAUTHBEARER PLAIN OAUTHBEARER OAUTHBEARER OAUTHBEARER GSSAPI"
 	if got := strings.Join(mechanisms, " "); got != want {
 		t.Errorf("the recipes use %s, want %s", got, want)
 	}

@@ -37,13 +37,9 @@ var errNoProvider = errors.New("provider is not listed in config.providers")
 
 // lookupVariable returns the value of a variable from the named config provider.
 func (c *clientConfig) lookupVariable(provider, path, key string) (string, error) {
-	named := false
-	for name := range strings.SplitSeq(c.values["config.providers"], ",") {
-		named = named || strings.TrimSpace(name) == provider
-	}
 	settings := "config.providers." + provider
-	class := strings.TrimSpace(c.values[settings+".class"])
-	if !named || class == "" {
+	class := c.providerClass(provider)
+	if class == "" {
 		return "", errNoProvider
 	}
 	switch class[strings.LastIndexByte(class, '.')+1:] {
@@ -59,8 +55,22 @@ func (c *clientConfig) lookupVariable(provider, path, key string) (string, error
 		}
 		return c.readProperty(path, key)
 	}
-	return "", fmt.Errorf("%s.class is %s, which is not supported: "+
-		"use EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider", settings, class)
+	return "", unsupportedProvider(provider, class)
+}
+
+// providerClass returns the class of a provider, or "" if config.providers does not list it.
+func (c *clientConfig) providerClass(provider string) string {
+	for name := range strings.SplitSeq(c.values["config.providers"], ",") {
+		if strings.TrimSpace(name) == provider {
+			return strings.TrimSpace(c.values["config.providers."+provider+".class"])
+		}
+	}
+	return ""
+}
+
+func unsupportedProvider(provider, class string) error {
+	return fmt.Errorf("config.providers.%s.class is %s, which is not supported: "+
+		"use EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider", provider, class)
 }
 
 func lookupEnv(path, name, pattern string) (string, error) {

@@ -1,7 +1,10 @@
 package manifest
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -15,9 +18,7 @@ import (
 )
 
 func TestBrokerAddressesAreFoundInVariablesAndFlags(t *testing.T) {
-	var config settings.Config
-	config.Upstream.Seeds = []string{"kafka:9092", "10.0.0.1:9092"}
-	r := newWiring(&config, "127.0.0.1:19092")
+	login := loginFlag(t, "security.protocol=SSL")
 	for _, c := range []struct{ name, value, want string }{
 		{"KAFKA_BOOTSTRAP_SERVERS", "a:9092, b:9092", "127.0.0.1:19092"},
 		{"spring.kafka.bootstrap-servers", "PLAINTEXT://a:9092", "PLAINTEXT://127.0.0.1:19092"},
@@ -45,9 +46,20 @@ func TestBrokerAddressesAreFoundInVariablesAndFlags(t *testing.T) {
 		{"KAFKA_TOPIC", "orders", ""},
 		{"", "10.0.0.11:9092", ""},
 	} {
-		now, was := r.rewrite(c.name, c.value)
-		if c.want == "" && (now != c.value || was != "") || c.want != "" && (now != c.want || was == "") {
-			t.Errorf("%s=%s: %s (%q)", c.name, c.value, now, was)
+		container := fmt.Sprintf("args: [%q, %q]", c.name, c.value)
+		path := []any{"spec", "containers", 0, "args", 1}
+		if c.name != "" && !strings.HasPrefix(c.name, "-") {
+			container = env(c.name + "=" + c.value)
+			path = []any{"spec", "containers", 0, "env", 0, "value"}
+		}
+
+		// A protocol or a port changes only together with an address.
+		if regexp.MustCompile(`(?i)protocol|_PORT=`).MatchString(c.name + "=" + c.value) {
+			container += ", command: [--kafka-host, kafka]"
+		}
+		result := rewire(t, deployment("web", container), "kafka:9092,10.0.0.1:9092", login).succeeds()
+		if got := result.pod("web", path...); got != cmp.Or(c.want, c.value) {
+			t.Errorf("%s=%s: got %s", c.name, c.value, got)
 		}
 	}
 }
@@ -63,7 +75,8 @@ func TestRewireKeepsALoginOnlyWhereItWorks(t *testing.T) {
 		{kerberos, "off", "SASL_PLAINTEXT", "PLAINTEXT"},
 	} {
 		file := cmdtest.File(t, "job.yaml", "{apiVersion: batch/v1, kind: Job, metadata: {name: j}, spec: {template: {spec: "+
-			"{containers: [{name: c, image: i, env: [{name: SECURITY_PROTOCOL, value: "+c.before+"}]}]}}}}")
+			"{containers: [{name: c, image: i, args: ['kafka:9093'], "+
+			"env: [{name: SECURITY_PROTOCOL, value: "+c.before+"}]}]}}}}")
 		code, out, stderr := call(t, nil, "manifest", file, "--full", "--rewire", "--upstream", "kafka:9093",
 			"--client-acls", c.acls, "--upstream-config", cmdtest.File(t, "client.properties", c.login))
 		if code != 0 {
@@ -100,11 +113,12 @@ func variablesOf(pod object, list string, name string) map[string]any {
 
 func TestManifestRewiresDirectBrokerConnections(t *testing.T) {
 	file := cmdtest.File(t, "web.yaml", wired)
-	code, out, stderr := call(t, nil, "manifest", file, "--full", "--upstream", "kafka:9092")
+	login := loginFlag(t, "security.protocol=SSL")
+	code, out, stderr := call(t, nil, "manifest", file, "--full", "--upstream", "kafka:9092", login)
 	if code != 0 || strings.Count(out, "kafka:9092") != strings.Count(wired, "kafka:9092")+1 {
 		t.Fatalf("the application was changed without --rewire\n%s%s", out, stderr)
 	}
-	for _, want := range []string{"--rewire", "KAFKA_SECURITY_PROTOCOL: SSL → PLAINTEXT\n", "--upstream-config FILE",
+	for _, want := range []string{"--rewire", "KAFKA_SECURITY_PROTOCOL: SSL → PLAINTEXT\n",
 		"container migrate, command line: kafka:9092 → 127.0.0.1:19092\n",
 		"container web, KAFKA_BROKERS: kafka:9092,other-0.kafka:9093 →",
 		"container web, CONSUMER_OPTS: other-0.kafka:9093 → 127.0.0.1:19092\n",
@@ -115,7 +129,7 @@ func TestManifestRewiresDirectBrokerConnections(t *testing.T) {
 		}
 	}
 	for _, full := range []string{"--full=false", "--full"} {
-		code, out, stderr = call(t, nil, "manifest", file, full, "--upstream", "kafka:9092", "--rewire")
+		code, out, stderr = call(t, nil, "manifest", file, full, "--upstream", "kafka:9092", "--rewire", login)
 		if code != 0 {
 			t.Fatal(stderr)
 		}
@@ -221,6 +235,7 @@ spec:
         - name: worker
           image: w
           envFrom: [{configMapRef: {name: here}}]
+          volumeMounts: [{name: files, mountPath: /config}]
         - name: agent
           image: a
           envFrom: [{secretRef: {name: hidden}}]

@@ -1,6 +1,24 @@
 // Package manifest implements 'offset-sidecar manifest', which adds a sidecar to a Kubernetes workload and prints a
 // patch or the whole file.
 //
-// It only transforms YAML and never contacts a cluster. workload.go chooses the sidecar's settings, sidecar.tmpl holds
-// the YAML that is added, and application.go finds the application's broker addresses and ports.
+// It only transforms YAML and never contacts a cluster. Its output is usually applied unread, so if the result is known
+// not to work, it prints nothing and fails with the command that would work. A mere suspicion becomes a note on stderr.
+//
+// # Files
+//
+//	manifest.go      the command, and reading and writing the file
+//	known.go         the table of the names, images and addresses that are recognized
+//	selection.go     which workloads get a sidecar
+//	workload.go      the sidecar's settings
+//	sidecar.tmpl     the YAML that is added, and the user's next steps
+//	application.go   the application's containers and ports, and the sidecar's place among them
+//	setting.go       a container's variables, arguments and mounted files
+//	mention.go       finding addresses and protocols in those settings
+//	clusters.go      which cluster each address and protocol belongs to
+//	rewire.go        pointing those of the upstream cluster at the sidecar
+//	security.go      whether the sidecar needs a login, and a properties file for it
+//	login.go         giving the sidecar the variables and mounts that its login needs
+//	neighbours.go    autoscalers, network policies and other things that the sidecar affects
+//	liveness.go      --liveness-probe
+//	command.go       the corrected command line in a refusal
 package manifest

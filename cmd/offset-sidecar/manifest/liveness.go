@@ -20,32 +20,26 @@ func hasConsumerProbe(c *yaml.Node) bool {
 
 // consumers returns the containers to restart when a consumer stalls: those in consumersAnnotation, or else those that
 // refer to Kafka, or else the first. The chart's injection.yaml has the same rule.
-func (w *workload) consumers(r *wiring, documents []*yaml.Node) []*yaml.Node {
+func (w *workload) consumers() []*yaml.Node {
 	all := items(w.spec(), "containers")
 	if list := text(w.object, w.podPath("metadata", "annotations", consumersAnnotation)...); list != "" {
 		names := strings.Split(strings.ReplaceAll(list, " ", ""), ",")
 		return slices.DeleteFunc(all, func(c *yaml.Node) bool { return !slices.Contains(names, text(c, "name")) })
 	}
-	all = slices.DeleteFunc(all, func(c *yaml.Node) bool {
-		return slices.Contains([]string{"istio-proxy", "linkerd-proxy"}, text(c, "name"))
-	})
-	var clients []*yaml.Node
-	for _, c := range all {
-		commandLine := variable{value: strings.Join(append(scalarsAt(c, "command"), scalarsAt(c, "args")...), " ")}
-		if slices.ContainsFunc(append(variables(c, documents), commandLine), r.refersToKafka) {
-			clients = append(clients, c)
-		}
-	}
+	all = slices.DeleteFunc(all, func(c *yaml.Node) bool { return meshProxy.matches(text(c, "name")) })
+	clients := filter(all, w.refersToKafka)
 	if len(clients) > 0 {
 		return clients
 	}
 	return all[:min(1, len(all))]
 }
 
-// refersToKafka reports whether a variable is for connecting to a broker or to the sidecar.
-func (r *wiring) refersToKafka(v variable) bool {
-	_, replaced := r.rewrite(v.name, v.value)
-	return replaced != "" || r.isSidecar(v.value) || r.valueByName(v.name) != ""
+// refersToKafka reports whether a container's variables or arguments will name the upstream cluster or the sidecar.
+func (w *workload) refersToKafka(container *yaml.Node) bool {
+	return slices.ContainsFunc(w.mentions, func(m *mention) bool {
+		isSet := !m.isInFile() && (w.rewires || !m.isGuess())
+		return m.setting.container == container && m.reachesUpstream() && isSet
+	})
 }
 
 // addProbes adds the liveness probe to the consumers that have none, and returns a report.

@@ -2,11 +2,9 @@ package manifest
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -48,11 +46,12 @@ func Command(p *subcommand.Program) *cli.Command {
 	}
 	own := []cli.Flag{
 		&cli.BoolFlag{Name: "full", Usage: "print all of FILE with the sidecar added, " +
-			"plus the Service for peer discovery, for 'kubectl apply -f -'"},
-		&cli.BoolFlag{Name: "rewire", Usage: "replace broker addresses in the application's environment and " +
+			"plus the Service for peer discovery, for 'kubectl apply'"},
+		&cli.BoolFlag{Name: "rewire", Usage: "replace upstream addresses in the application's environment and " +
 			"arguments with the sidecar's; by default they are only listed"},
 		&cli.StringSliceFlag{Name: "name",
-			Usage: "select the workload in FILE with this `NAME` or KIND/NAME; may be repeated"},
+			Usage: "select the workload in FILE with this `NAME` or KIND/NAME; may be repeated, " +
+				"and is required if FILE has a broker"},
 		&cli.StringFlag{Name: "image", Value: "offset-sidecar", Usage: "container `IMAGE` of the sidecar"},
 		&cli.StringFlag{Name: "share-sidecars",
 			Usage: "use the cluster name, Service and Secrets of the workload `NAME`, as a canary must"},
@@ -83,56 +82,172 @@ func manifest(c *subcommand.Invocation) error {
 				"The input must have both.\n", text(o, "metadata", "name"), ref)
 		}
 	}
-	all, err := findWorkloads(file.documents, c.StringSlice("name"))
+
+	config, loginFile, err := loadSettings(c)
 	if err != nil {
 		return exit.UsageError(err)
 	}
-	config, err := c.Config("run")
+	workloads, err := chooseWorkloads(c, file, config)
 	if err != nil {
-		return err
+		return exit.UsageError(err)
 	}
-	if config.IsSet("cluster") && len(all) > 1 && len(config.Peers.Join) == 0 && !c.IsSet("share-sidecars") {
-		return exit.UsageError(fmt.Errorf("--cluster %s names one application's sidecars, but there are %d workloads: "+
-			"select one with --name, or remove --cluster to name each cluster after its workload",
-			config.Cluster, len(all)))
-	}
-	full, rewire := c.Bool("full"), c.Bool("rewire")
-	var patches []*yaml.Node
-	var notes strings.Builder
-	for _, w := range all {
-		if err := cmp.Or(w.readFlags(c, config), w.configure(config)); err != nil {
+
+	// Nothing is printed until every workload has passed its checks.
+	var output []*yaml.Node
+	for _, w := range workloads {
+		if err := w.prepare(c, config, loginFile); err != nil {
 			return exit.UsageError(err)
 		}
-		brokers := newWiring(config, w.ClientAddr)
-		found, wired := w.findBrokerRefs(brokers, file.documents)
-		patch := w.patch()
-		if full {
-			merge(root(w.object), patch)
-		}
-		if full && w.Peers {
-			file.add(items(w.parse("objects")))
-		}
-		if rewire {
-			w.rewire(found, nodeAt(patch, w.podPath("spec")...))
-		}
-		patches = append(patches, patch)
-		if len(all) > 1 {
-			fmt.Fprintf(&notes, "\n%s %s\n", w.Kind, w.Name)
-		}
-		notes.WriteString(w.render("instructions") + w.wiringReport(found, wired, rewire))
-		if c.Bool("liveness-probe") {
-			notes.WriteString(w.addProbes(w.consumers(brokers, file.documents)))
-		}
-		w.patchProbes(nodeAt(patch, w.podPath("spec")...))
+		output = append(output, w.addSidecar(c.Bool("liveness-probe")))
 	}
-	if full {
-		patches = file.documents
-	} else if len(all) > 1 {
-		notes.WriteString("\n'kubectl patch' takes one patch at a time: " +
+
+	var notes []string
+	for _, w := range workloads {
+		heading := ""
+		if len(workloads) > 1 {
+			heading = w.Kind + " " + w.Name + "\n"
+		}
+		notes = append(notes, heading+w.render("instructions")+w.notes)
+	}
+	if c.Bool("full") {
+		output = file.documents
+	} else if len(workloads) > 1 {
+		notes = append(notes, "'kubectl patch' takes one patch at a time: "+
 			"use --name to print one patch, or --full to print the whole file.\n")
 	}
-	fmt.Fprint(c.Stderr, strings.TrimPrefix(notes.String(), "\n"))
-	return file.write(c.Stdout, patches)
+	fmt.Fprint(c.Stderr, strings.Join(notes, "\n"))
+	return file.write(c.Stdout, output)
+}
+
+// loadSettings returns the sidecar's settings. It returns --upstream-config separately and unread, because that file
+// may name variables and paths that exist only in the pod.
+func loadSettings(c *subcommand.Invocation) (config *settings.Config, loginFile string, err error) {
+	const name = "upstream-config"
+	sources, err := c.Sources("run")
+	if err != nil {
+		return nil, "", err
+	}
+
+	index := slices.IndexFunc(settings.All, func(s settings.Setting) bool { return s.Name == name })
+	for _, source := range sources {
+		if value, isSet := source.Get(&settings.All[index]); isSet {
+			if strings.Contains(value, "PRIVATE KEY-----") {
+				return nil, "", errors.New("--upstream-config takes the path of a file, not its contents")
+			}
+
+			// Docker leaves the quotes in the values of an env_file.
+			loginFile = strings.Trim(value, `"'`)
+			break
+		}
+	}
+
+	withoutLogin := settings.MapSource(map[string]string{name: ""})
+	config, err = settings.Load("run", slices.Insert(sources, 0, withoutLogin))
+	if err != nil {
+		return nil, "", err
+	}
+	delete(config.Origins, name)
+	return config, loginFile, config.ResolvePeers(c.Lookup)
+}
+
+// chooseWorkloads returns the workloads that get a sidecar, with their mentions assigned to clusters.
+func chooseWorkloads(c *subcommand.Invocation, file *manifestFile, config *settings.Config) ([]*workload, error) {
+	all, err := findWorkloads(file)
+	if err != nil {
+		return nil, err
+	}
+	if len(config.Upstream.Seeds) == 0 {
+		return nil, config.Validate(true)
+	}
+	for _, w := range all {
+		w.command = readCommandLine(c)
+		w.rewires = c.Bool("rewire")
+		w.Upstream = config.Upstream.Seeds
+		w.choosePorts(config)
+		w.readApplication()
+	}
+
+	selected, err := selectWorkloads(all, c.StringSlice("name"))
+	if err != nil {
+		return nil, err
+	}
+	if err := assignClusters(selected); err != nil {
+		return nil, err
+	}
+
+	bystanders := filter(selected, (*workload).isBystander)
+	if !c.IsSet("name") && len(bystanders) > 0 && len(bystanders) < len(selected) {
+		fmt.Fprintf(c.Stderr, "These workloads do not seem to use --upstream, and get a sidecar only with --name: %s\n",
+			listWorkloads(bystanders))
+		selected = slices.DeleteFunc(selected, (*workload).isBystander)
+	}
+
+	formOneCluster := len(config.Peers.Join) > 0 || c.IsSet("share-sidecars")
+	if config.IsSet("cluster") && len(selected) > 1 && !formOneCluster {
+		return nil, fmt.Errorf("--cluster %s names one application's sidecars, but there are %d workloads: "+
+			"select one with --name, or remove --cluster to name each cluster after its workload",
+			config.Cluster, len(selected))
+	}
+	return selected, nil
+}
+
+// prepare chooses the sidecar's settings, and returns an error if the result is known not to work.
+func (w *workload) prepare(c *subcommand.Invocation, config *settings.Config, loginFile string) error {
+	if err := w.readFlags(c, config); err != nil {
+		return err
+	}
+	if loginFile != "" {
+		if err := w.readLogin(loginFile); err != nil {
+			return fmt.Errorf("--upstream-config %s: %w", loginFile, err)
+		}
+	}
+	if err := w.configure(config); err != nil {
+		return err
+	}
+
+	if err := w.checkUpstream(); err != nil {
+		return err
+	}
+	if w.rewires {
+		if err := w.checkRewiring(); err != nil {
+			return err
+		}
+	}
+	return w.keepKEDAOnKafka()
+}
+
+// addSidecar returns the workload's patch. With --full, it also makes those changes in the input.
+func (w *workload) addSidecar(withProbe bool) *yaml.Node {
+	w.noteBorrowed()
+	w.noteWiring()
+	w.noteSecurity()
+	w.noteNeighbours()
+
+	patch := w.patch()
+	spec := nodeAt(patch, w.podPath("spec")...)
+	w.Login.addTo(items(spec, "initContainers")[0])
+	early := w.earlyContainers()
+	if w.Full {
+		merge(root(w.object), clone(patch))
+		moveSidecar(w.spec(), len(early))
+	}
+	if w.Full && w.Peers {
+		w.input.add(items(w.parse("objects")))
+	}
+
+	// A patch orders the containers that it names.
+	for i, container := range early {
+		list := listAt(spec, "initContainers")
+		list.Content = slices.Insert(list.Content, i, mapping("name", textNode(text(container, "name"))))
+	}
+	if w.rewires {
+		w.rewire(spec)
+	}
+	if withProbe {
+		w.note("%s", w.addProbes(w.consumers()))
+	}
+	w.patchProbes(spec)
+	return patch
 }
 
 // manifestFile is the parsed input.
@@ -228,71 +343,4 @@ func (f *manifestFile) write(w io.Writer, all []*yaml.Node) error {
 	}
 	_, err := w.Write(content)
 	return err
-}
-
-// findWorkloads returns the workloads with the given names, or all of them if names is empty.
-func findWorkloads(documents []*yaml.Node, names []string) (found []*workload, err error) {
-	var others, all []string
-	for _, o := range documents {
-		w := &workload{Kind: text(o, "kind"), Name: text(o, "metadata", "name"), object: o}
-		kind, known := workloadKinds[w.Kind]
-		switch {
-		case !known && w.Kind == "" && nodeAt(o, "services") != nil:
-			return nil, fmt.Errorf("this is a Docker Compose file, not a Kubernetes manifest: " +
-				"see examples/docker-compose for one with sidecars")
-		case workloadRef(o) != "":
-			others = append(others, "a Rollout without a pod template")
-			continue
-		case w.Kind == "Rollout" && !isArgoRollout(o):
-			others = append(others, "a Rollout that is not Argo's")
-			continue
-		case !known:
-			others = append(others, cmp.Or(w.Kind, "an object without a kind"))
-			continue
-		case w.Name == "" || w.spec() == nil:
-			return nil, fmt.Errorf("the %s at line %d has no name or no pod template", w.Kind, root(o).Line)
-		}
-		w.APIVersion, w.Namespace, w.Revision = text(o, "apiVersion"), text(o, "metadata", "namespace"), kind.revision
-		if slices.ContainsFunc(documents, func(d *yaml.Node) bool { return w.hasName(workloadRef(d)) }) {
-			w.Revision = workloadKinds["Rollout"].revision
-		}
-		all = append(all, w.Kind+"/"+w.Name)
-		if len(names) > 0 && !slices.ContainsFunc(names, w.hasName) {
-			continue
-		}
-		for _, other := range found {
-			if other.Name == w.Name {
-				return nil, fmt.Errorf("two workloads are named %s, so their Services and Secrets would collide: "+
-					"select one with --name %s/%s", w.Name, w.Kind, w.Name)
-			}
-		}
-		found = append(found, w)
-	}
-	if len(all) == 0 {
-		return nil, fmt.Errorf("no workload found, only: %s; the supported kinds are %s",
-			strings.Join(others, ", "), strings.Join(slices.Sorted(maps.Keys(workloadKinds)), ", "))
-	}
-	for _, name := range names {
-		if !slices.ContainsFunc(found, func(w *workload) bool { return w.hasName(name) }) {
-			return nil, fmt.Errorf("--name %s matches no workload; found: %s", name, strings.Join(all, ", "))
-		}
-	}
-	return found, nil
-}
-
-func (w *workload) hasName(name string) bool {
-	return name == w.Name || strings.EqualFold(name, w.Kind+"/"+w.Name)
-}
-
-func isArgoRollout(o *yaml.Node) bool {
-	return text(o, "kind") == "Rollout" && strings.HasPrefix(text(o, "apiVersion"), "argoproj.io/")
-}
-
-// workloadRef returns the KIND/NAME from which an Argo Rollout takes its pod template, or "".
-func workloadRef(o *yaml.Node) string {
-	ref := nodeAt(o, "spec", "workloadRef")
-	if !isArgoRollout(o) || text(ref, "name") == "" {
-		return ""
-	}
-	return text(ref, "kind") + "/" + text(ref, "name")
 }

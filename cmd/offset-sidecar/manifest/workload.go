@@ -23,7 +23,7 @@ const clusterLabel = "offset-sidecar/cluster"
 type workload struct {
 	APIVersion, Kind, Name, Namespace, Image, ClientAddr string
 	Full, Spread, Budget, Policy                         bool
-	Args, UpstreamPorts, LoginExtraFiles                 []string
+	Args, Upstream, UpstreamPorts                        []string
 	Env, Requests, Limits, Selector                      map[string]string
 
 	Shared     string          // workload that names the cluster and the Secrets: this one, or --share-sidecars
@@ -35,11 +35,29 @@ type workload struct {
 	Strict     bool            // --strict-ready, with which a postStart hook would wait for the upstream cluster
 	Revision   string          // label that holds the pod's revision
 	Token      string          // join token for the Secret; "" if the user creates the Secret
-	LoginFile  string          // local path of the --upstream-config file, if any
 	Ports      map[string]int  // the sidecar's ports, by flag name
 	Denied     map[string]bool // whether other policies deny "ingress" and "egress"
 
-	object *yaml.Node
+	Login        login
+	InternalName string // prefix of the sidecars' own group and topic in Kafka
+	HoldsLease   bool   // whether the sidecars use that group
+	Elects       bool   // whether they use that topic
+
+	rewires           bool // --rewire
+	checksACLs        bool // --client-acls upstream
+	requiresImport    bool // whether groups fail if the sidecar cannot read their offsets in Kafka
+	hasPrivateOffsets bool // whether some group's commits are not copied to Kafka
+
+	command  commandLine
+	input    *manifestFile
+	object   *yaml.Node
+	mentions []*mention
+	notes    string // for stderr
+}
+
+// note adds a line or a paragraph to the notes for the user.
+func (w *workload) note(format string, args ...any) {
+	w.notes += strings.TrimSuffix(fmt.Sprintf(format, args...), "\n") + "\n"
 }
 
 // podPath returns the path of the pod template, followed by path.
@@ -60,18 +78,27 @@ func (w *workload) readFlags(c *subcommand.Invocation, config *settings.Config) 
 	deny := c.String("default-deny")
 	w.Denied = map[string]bool{"ingress": deny == "both", "egress": deny == "both", deny: true}
 	w.Shared, w.Peers = cmp.Or(c.String("share-sidecars"), w.Name), c.IsSet("share-sidecars")
-	w.Image, w.Full, w.Policy = c.String("image"), c.Bool("full"), c.Bool("network-policy") || deny != ""
+	w.Image = c.String("image")
+	w.Full = c.Bool("full")
+	w.Policy = c.Bool("network-policy") || deny != ""
 	w.Spread = c.Bool("spread") && nodeAt(w.spec(), "topologySpreadConstraints") == nil
 	hasScale := w.Kind == "Deployment" || w.Kind == "StatefulSet" || w.Kind == "Rollout"
 	w.Budget = c.Bool("disruption-budget") && hasScale
-	w.Token, w.Expect, w.Strict = config.Peers.Token, config.Peers.BootstrapExpect, config.Admin.StrictReady
+
+	w.Token = config.Peers.Token
+	w.Expect = config.Peers.BootstrapExpect
+	w.Strict = config.Admin.StrictReady
 	w.Ordered = w.Expect > 1 && w.Kind == "StatefulSet" && text(w.object, "spec", "podManagementPolicy") != "Parallel"
+	w.StoresData = config.Peers.Role != replicate.RoleClient
+	w.checksACLs = config.Proxy.CheckACLs
+	w.hasPrivateOffsets = config.Mirror.Modes.AnyPrivate()
 	for _, seed := range config.Upstream.Seeds {
 		w.UpstreamPorts = append(w.UpstreamPorts, settings.PortOf(seed))
 	}
 	w.Requests, w.Limits = map[string]string{"cpu": "50m", "memory": "64Mi"}, map[string]string{"memory": "256Mi"}
 	if config.Peers.Role == replicate.RoleClient {
-		w.Requests["cpu"], w.Requests["memory"], w.Limits["memory"] = "20m", "48Mi", "128Mi"
+		w.Requests = map[string]string{"cpu": "20m", "memory": "48Mi"}
+		w.Limits["memory"] = "128Mi"
 	}
 	for flag, amounts := range map[string]map[string]string{"requests": w.Requests, "limits": w.Limits} {
 		for pair := range strings.FieldsSeq(strings.ReplaceAll(c.String(flag), ",", " ")) {
@@ -101,7 +128,7 @@ func (w *workload) configure(config *settings.Config) error {
 			values[name] = o.Value
 		}
 	}
-	if err := w.choosePorts(config, values); err != nil {
+	if err := w.addPortSettings(config, values); err != nil {
 		return err
 	}
 	if values["cluster"] == "" {
@@ -111,11 +138,11 @@ func (w *workload) configure(config *settings.Config) error {
 			return fmt.Errorf("the name of the %s cannot be the cluster name; correct it or set %w", w.Kind, err)
 		}
 	}
-	if w.LoginFile = values["upstream-config"]; w.LoginFile != "" {
-		w.LoginExtraFiles, values["upstream-config"] = config.Upstream.Security.Files(), "/kafka/client.properties"
+	if w.Login.File != "" {
+		values["upstream-config"] = w.MountPath("kafka") + "/client.properties"
 	}
-	if w.StoresData = config.Peers.Role != replicate.RoleClient; w.StoresData {
-		values["data-dir"] = "/data"
+	if w.StoresData {
+		values["data-dir"] = w.MountPath("data")
 	}
 	if config.Mirror.Modes.Any() && !config.IsSet("require-import") {
 		values["require-import"] = "true"
@@ -128,7 +155,8 @@ func (w *workload) configure(config *settings.Config) error {
 	}
 	joins := len(config.Peers.Join) > 0 // the peers are outside this workload
 	w.Peers, w.Selector = w.Peers || joins || w.podsOverlap(), w.selector()
-	if w.Service = w.Peers && w.StoresData && !joins; w.Service {
+	w.Service = w.Peers && w.StoresData && !joins
+	if w.Service {
 		// The shared Service may not select this workload's pods, which then find each other through their own.
 		suffix := "-sidecars" + values["gossip"]
 		values["join"] = strings.Join(slices.Compact([]string{w.Shared + suffix, w.Name + suffix}), ",")
@@ -155,7 +183,7 @@ func (w *workload) configure(config *settings.Config) error {
 			w.Args = append(w.Args, "--"+settings.All[i].Name+"="+value)
 		}
 	}
-	return validateInPod(values)
+	return w.loadAsInPod(values)
 }
 
 // jobField returns a field of a Job's spec, or of the Job template in a CronJob.
@@ -207,8 +235,9 @@ func (w *workload) OtherPorts() [][2]int {
 	return slices.DeleteFunc(all, func(r [2]int) bool { return r[0] > r[1] })
 }
 
-// validateInPod returns the error that a sidecar with these settings would fail with in a pod.
-func validateInPod(values map[string]string) error {
+// loadAsInPod loads settings as the sidecar will, and records what it needs from Kafka. It returns the error that the
+// sidecar would fail with.
+func (w *workload) loadAsInPod(values map[string]string) error {
 	inPod := maps.Clone(values)
 	inPod["gossip"], inPod["peer"] = "192.0.2.1:7946", "192.0.2.1:7947" // any non-loopback address
 	inPod["join-token"] = "placeholder"
@@ -220,6 +249,11 @@ func validateInPod(values map[string]string) error {
 	if err != nil {
 		return err
 	}
+
+	w.InternalName = settings.InternalGroupPrefix + config.Cluster
+	w.HoldsLease = w.StoresData && config.Mirror.Modes.Any()
+	w.Elects = config.Peers.Arbiter || config.Peers.AutoRecover
+	w.requiresImport = w.HoldsLease && config.Mirror.RequireImport
 	return config.Validate(true)
 }
 

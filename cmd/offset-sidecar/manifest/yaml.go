@@ -7,6 +7,7 @@ import (
 	"strings"
 	"text/template"
 
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"go.yaml.in/yaml/v3"
 )
 
@@ -16,7 +17,7 @@ var templateText string
 // render executes a template of sidecar.tmpl. The templates are valid for any workload, so it panics on an error.
 func (w *workload) render(name string) string {
 	var out strings.Builder
-	functions := template.FuncMap{"yaml": inlineYAML, "lower": strings.ToLower}
+	functions := template.FuncMap{"yaml": inlineYAML, "lower": strings.ToLower, "shell": phrase.ShellQuote}
 	templates := template.Must(template.New("").Funcs(functions).Parse(templateText))
 	if err := templates.ExecuteTemplate(&out, name, w); err != nil {
 		panic(err)
@@ -118,6 +119,47 @@ func text(node *yaml.Node, path ...string) string {
 		return ""
 	}
 	return node.Value
+}
+
+// setText changes a scalar to a string, and keeps its comments.
+func setText(node *yaml.Node, value string) {
+	node.Tag = "!!str"
+	node.Value = value
+
+	// kubectl reads YAML 1.1, in which these are booleans.
+	if value == "no" || value == "off" {
+		node.Style = yaml.DoubleQuotedStyle
+	}
+}
+
+// named returns the last of the mappings that has the given name, or nil.
+func named(mappings []*yaml.Node, name string) *yaml.Node {
+	for _, node := range slices.Backward(mappings) {
+		if text(node, "name") == name {
+			return node
+		}
+	}
+	return nil
+}
+
+// deleteKey removes a key from a mapping.
+func deleteKey(node *yaml.Node, key string) {
+	for i := 0; i < len(node.Content); i += 2 {
+		if node.Content[i].Value == key {
+			node.Content = slices.Delete(node.Content, i, i+2)
+			return
+		}
+	}
+}
+
+// clone returns a deep copy of a node.
+func clone(node *yaml.Node) *yaml.Node {
+	copied := *node
+	copied.Content = nil
+	for _, child := range node.Content {
+		copied.Content = append(copied.Content, clone(child))
+	}
+	return &copied
 }
 
 // merge applies patch like 'kubectl patch', except that it prepends new list items, so that the sidecar starts before

@@ -72,9 +72,9 @@ func (p *Program) Application() *cli.App {
 	return app
 }
 
-// LoadSettings loads a subcommand's settings from the flags, afterFlags, the environment and the --config file, in that
-// order of precedence.
-func (c *Invocation) LoadSettings(command string, afterFlags ...settings.Source) (*settings.Config, error) {
+// Sources returns the sources of a subcommand's settings: the flags, afterFlags, the environment and the --config file,
+// in that order of precedence.
+func (c *Invocation) Sources(command string, afterFlags ...settings.Source) ([]settings.Source, error) {
 	sources := append([]settings.Source{flagSource(c)}, afterFlags...)
 	sources = append(sources, settings.EnvSource(c.Lookup))
 	path := c.String("config")
@@ -87,6 +87,15 @@ func (c *Invocation) LoadSettings(command string, afterFlags ...settings.Source)
 			return nil, exit.UsageError(err)
 		}
 		sources = append(sources, file)
+	}
+	return sources, nil
+}
+
+// LoadSettings loads a subcommand's settings from its [Invocation.Sources].
+func (c *Invocation) LoadSettings(command string, afterFlags ...settings.Source) (*settings.Config, error) {
+	sources, err := c.Sources(command, afterFlags...)
+	if err != nil {
+		return nil, err
 	}
 	config, err := settings.Load(command, sources)
 	if err != nil {

@@ -1,0 +1,243 @@
+package manifest
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+const (
+	dataVolume = "offset-sidecar"
+
+	// evictableVolumes lists the emptyDir volumes that do not keep cluster-autoscaler from removing a pod's node.
+	evictableVolumes = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
+)
+
+// Annotations returns the annotations to set on the pods. The data volume is evictable if Kafka has a copy of every
+// offset in it.
+func (w *workload) Annotations() map[string]string {
+	list := text(w.object, w.podPath("metadata", "annotations", evictableVolumes)...)
+	volumes := strings.Fields(strings.ReplaceAll(list, ",", " "))
+	wasEvictable := slices.Contains(volumes, dataVolume)
+	isEvictable := w.StoresData && !w.hasPrivateOffsets
+	if !isEvictable && !wasEvictable {
+		return nil
+	}
+
+	volumes = slices.DeleteFunc(volumes, func(name string) bool { return name == dataVolume })
+	if isEvictable {
+		volumes = append(volumes, dataVolume)
+	}
+	return map[string]string{evictableVolumes: strings.Join(volumes, ",")}
+}
+
+// scalers returns the input's autoscalers of a kind that scale the workload.
+func (w *workload) scalers(kind string) []*yaml.Node {
+	return filter(w.objectsOfKind(kind), func(scaler *yaml.Node) bool {
+		target := nodeAt(scaler, "spec", "scaleTargetRef")
+		return w.hasName(cmp.Or(text(target, "kind"), "Deployment") + "/" + text(target, "name"))
+	})
+}
+
+// keepKEDAOnKafka gives the brokers' address to each KEDA trigger that would read the sidecar's from the application.
+// KEDA runs in another pod, where that loopback address leads nowhere.
+func (w *workload) keepKEDAOnKafka() error {
+	const fromEnv = "bootstrapServersFromEnv"
+	for _, scaler := range w.scalers("ScaledObject") {
+		name := text(scaler, "metadata", "name")
+		container := cmp.Or(
+			named(w.containers(), text(scaler, "spec", "scaleTargetRef", "envSourceContainerName")),
+			items(w.spec(), "containers")[0])
+
+		for _, trigger := range items(scaler, "spec", "triggers") {
+			metadata := nodeAt(trigger, "metadata")
+			brokers := w.brokersBehind(container, text(metadata, fromEnv))
+			switch {
+			case brokers == "":
+			case !w.rewires:
+				w.note("Warning: KEDA cannot reach the sidecar. In the ScaledObject %s, replace %s with "+
+					"bootstrapServers: %s.", name, fromEnv, brokers)
+			case !w.Full:
+				return fmt.Errorf("KEDA would read the sidecar's loopback address through %s in the ScaledObject %s, "+
+					"which a patch cannot change. Replace that with bootstrapServers: %s, or run:\n  %s",
+					fromEnv, name, brokers, w.command.with("full", "true"))
+			default:
+				brokers = cmp.Or(text(metadata, "bootstrapServers"), brokers)
+				deleteKey(metadata, fromEnv)
+				merge(metadata, mapping("bootstrapServers", textNode(brokers)))
+				w.note("Replaced %s in the ScaledObject %s with bootstrapServers: %s, "+
+					"because KEDA cannot reach the sidecar.", fromEnv, name, brokers)
+			}
+		}
+	}
+	return nil
+}
+
+// brokersBehind returns the addresses that another pod can use in place of a container's variable, or "" if rewiring
+// does not point that variable at the sidecar.
+func (w *workload) brokersBehind(container *yaml.Node, name string) string {
+	found := filter(w.mentions, func(m *mention) bool {
+		isVariable := m.setting.container == container && slices.Contains(m.setting.variableNames(), name)
+		return isVariable && m.isAddress() && m.reachesUpstream()
+	})
+	if name == "" || len(found) == 0 {
+		return ""
+	}
+
+	m := found[0]
+	isLiteral := m.addresses != nil && !m.setting.isSecret() && !strings.Contains(m.text(), "$")
+	if m.cluster == upstreamCluster && isLiteral {
+		return m.text()
+	}
+
+	var brokers []string
+	for _, seed := range w.Upstream {
+		host, port, _ := net.SplitHostPort(seed)
+		if !strings.ContainsAny(host, ".:") && w.Namespace != "" {
+			host += "." + w.Namespace
+		}
+		brokers = append(brokers, net.JoinHostPort(host, port))
+	}
+	return strings.Join(brokers, ",")
+}
+
+// noteNeighbours adds a line for each thing in the input that the sidecar affects, or that gets in its way.
+func (w *workload) noteNeighbours() {
+	w.noteNetworkPolicies()
+	w.noteDapr()
+	w.noteCPUScalers()
+
+	if text(w.spec(), "hostNetwork") == "true" {
+		w.note("Warning: with hostNetwork, only one sidecar fits on a node, anything on that node can use it, " +
+			"and it needs dnsPolicy: ClusterFirstWithHostNet to find its peers.")
+	}
+	if w.isGuaranteed() && !requestsEqualLimits(w.Requests, w.Limits) {
+		w.note("Warning: the sidecar makes this Guaranteed pod Burstable. To prevent that, pass " +
+			"--requests cpu=500m,memory=256Mi --limits cpu=500m,memory=256Mi.")
+	}
+}
+
+// noteNetworkPolicies warns if the input's policies restrict traffic that --default-deny does not name.
+func (w *workload) noteNetworkPolicies() {
+	var names []string
+	denied := map[string]bool{}
+	for _, policy := range w.objectsOfKind("NetworkPolicy") {
+		name := text(policy, "metadata", "name")
+		if strings.HasSuffix(name, "-sidecars") || !w.mayBeSelectedBy(nodeAt(policy, "spec", "podSelector")) {
+			continue
+		}
+		names = append(names, name)
+
+		types := scalarsAt(policy, "spec", "policyTypes")
+		if len(types) == 0 {
+			types = []string{"Ingress"}
+			if len(items(policy, "spec", "egress")) > 0 {
+				types = append(types, "Egress")
+			}
+		}
+		for _, direction := range types {
+			denied[strings.ToLower(direction)] = true
+		}
+	}
+
+	directions := filter([]string{"ingress", "egress"}, func(direction string) bool { return denied[direction] })
+	isBlocked := slices.ContainsFunc(directions, func(direction string) bool { return !w.Denied[direction] })
+	if !w.Peers || !isBlocked {
+		return
+	}
+	traffic := directions[0]
+	if len(directions) > 1 {
+		traffic = "both"
+	}
+	w.note("Warning: the NetworkPolicy %s may keep the sidecars from reaching each other. "+
+		"Pass --full --default-deny %s.", strings.Join(names, " or "), traffic)
+}
+
+// mayBeSelectedBy reports whether the pods have a selector's matchLabels. It does not evaluate matchExpressions.
+func (w *workload) mayBeSelectedBy(selector *yaml.Node) bool {
+	for label, value := range pairs(nodeAt(selector, "matchLabels")) {
+		if text(w.object, w.podPath("metadata", "labels", label)...) != value.Value {
+			return false
+		}
+	}
+	return true
+}
+
+// daprComponents returns the input's Dapr Components for Kafka that the workload can use.
+func (w *workload) daprComponents() []*yaml.Node {
+	annotations := nodeAt(w.object, w.podPath("metadata", "annotations")...)
+	if text(annotations, "dapr.io/enabled") != "true" {
+		return nil
+	}
+	return filter(w.objectsOfKind("Component"), func(component *yaml.Node) bool {
+		scopes := scalarsAt(component, "scopes")
+		isInScope := len(scopes) == 0 || slices.Contains(scopes, text(annotations, "dapr.io/app-id"))
+		return isInScope && strings.HasSuffix(text(component, "spec", "type"), ".kafka")
+	})
+}
+
+func (w *workload) noteDapr() {
+	for _, component := range w.daprComponents() {
+		brokers := text(named(items(component, "spec", "metadata"), "brokers"), "value")
+		if !w.overlap([]string{brokers}, []string{w.ClientAddr}) {
+			w.note("Warning: the Dapr Component %s has the brokers' address, so Dapr bypasses the sidecar. "+
+				"Give this application its own Component, with scopes, and with brokers: %s.",
+				text(component, "metadata", "name"), w.ClientAddr)
+		}
+	}
+}
+
+// noteCPUScalers warns about the autoscalers that follow the CPU of the whole pod.
+func (w *workload) noteCPUScalers() {
+	for _, scaler := range w.scalers("HorizontalPodAutoscaler") {
+		// Without metrics, as in autoscaling/v1, it follows the CPU.
+		metrics := items(scaler, "spec", "metrics")
+		isCPU := func(metric *yaml.Node) bool { return text(metric, "resource", "name") == "cpu" }
+		if len(metrics) == 0 || slices.ContainsFunc(metrics, isCPU) {
+			w.note("Warning: the HorizontalPodAutoscaler %s will count the sidecar's CPU and its request too. "+
+				"Use a ContainerResource metric.", text(scaler, "metadata", "name"))
+		}
+	}
+}
+
+// isGuaranteed reports whether the application's containers put the pod in the QoS class Guaranteed.
+func (w *workload) isGuaranteed() bool {
+	for _, container := range w.containers() {
+		var fields struct {
+			Resources struct{ Requests, Limits map[string]string }
+		}
+		err := container.Decode(&fields)
+		if err != nil || !requestsEqualLimits(fields.Resources.Requests, fields.Resources.Limits) {
+			return false
+		}
+	}
+	return true
+}
+
+// requestsEqualLimits reports whether CPU and memory have limits, and requests that equal them or default to them.
+func requestsEqualLimits(requests, limits map[string]string) bool {
+	for _, resource := range []string{"cpu", "memory"} {
+		limit := limits[resource]
+		request := cmp.Or(requests[resource], limit)
+		if limit == "" || thousandths(request) != thousandths(limit) {
+			return false
+		}
+	}
+	return true
+}
+
+// thousandths converts a Kubernetes quantity to thousandths of its unit.
+func thousandths(quantity string) int64 {
+	factors := map[string]float64{
+		"m": 1e-3, "": 1, "k": 1e3, "M": 1e6, "G": 1e9, "T": 1e12,
+		"Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30, "Ti": 1 << 40,
+	}
+	suffix := strings.TrimLeft(quantity, "0123456789.")
+	number, _ := strconv.ParseFloat(strings.TrimSuffix(quantity, suffix), 64)
+	return int64(number*factors[suffix]*1000 + 0.5)
+}

@@ -1,0 +1,240 @@
+package manifest
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"go.yaml.in/yaml/v3"
+)
+
+// replacement returns what a mention must say for a connection to the sidecar.
+func (w *workload) replacement(m *mention) string {
+	host, port, _ := net.SplitHostPort(w.ClientAddr)
+	switch m.kind {
+	case addressList:
+		return w.ClientAddr
+	case hostOnly:
+		if settings.IsLoopback(m.text()) {
+			return m.text()
+		}
+		return host
+	case portOnly:
+		return port
+	case tlsSwitch:
+		return switchedOff[strings.ToLower(m.text())]
+	}
+
+	// A client's own Kerberos ticket would name the sidecar's host. Other logins pass through.
+	dropsLogin := m.usesSASL() && !w.checksACLs && w.Login.Mechanism == "GSSAPI"
+	if !m.usesTLS() && !dropsLogin {
+		return m.text()
+	}
+	keepsLogin := m.usesSASL() && w.checksACLs
+	isDotNet := slices.Contains([]string{"Ssl", "SaslSsl", "SaslPlaintext"}, m.text())
+	switch {
+	case isDotNet && keepsLogin:
+		return "SaslPlaintext"
+	case isDotNet:
+		return "Plaintext"
+	case keepsLogin:
+		return "SASL_PLAINTEXT"
+	}
+	return "PLAINTEXT"
+}
+
+// isOutdated reports whether a mention differs from what a connection to the sidecar needs. A container that starts
+// before the sidecar cannot use it.
+func (w *workload) isOutdated(m *mention) bool {
+	return w.replacement(m) != m.text() && !slices.Contains(w.earlyContainers(), m.setting.container)
+}
+
+// changes returns the mentions that --rewire replaces.
+func (w *workload) changes() []*mention {
+	return filter(w.mentions, func(m *mention) bool {
+		return m.cluster == upstreamCluster && !m.isInFile() && w.isOutdated(m)
+	})
+}
+
+// checkRewiring returns an error if --rewire would reveal a secret, or break the connection to another cluster.
+func (w *workload) checkRewiring() error {
+	for _, m := range w.mentions {
+		if m.cluster == bothClusters && !m.isInFile() && w.isOutdated(m) {
+			return fmt.Errorf("%s uses one setting for --upstream and for another cluster:\n  %s\n"+
+				"The sidecar needs %s there. Give each cluster its own setting, named like its address, "+
+				"or change the application by hand and run:\n  %s", w, m, w.replacement(m), w.command.without("rewire"))
+		}
+	}
+
+	for _, m := range w.changes() {
+		if m.setting.isSecret() && !w.hasOnlyMentions(m.setting) {
+			return fmt.Errorf("--rewire would copy a secret into %s, because this value holds more than an address:\n"+
+				"  %s\nMove the address and any protocol into variables of their own. "+
+				"Or put %s into the Secret, if nothing else uses it, and run:\n  %s",
+				w, m, w.replacement(m), w.command.without("rewire"))
+		}
+	}
+	return nil
+}
+
+// hasOnlyMentions reports whether a setting has nothing but upstream addresses, their protocols and punctuation.
+func (w *workload) hasOnlyMentions(s *setting) bool {
+	rest := replaceMentions(s, filter(w.mentions, (*mention).reachesUpstream), func(*mention) string { return "" })
+	rest = strings.ReplaceAll(rest, "kafka://", "")
+	return strings.Trim(rest, "[]\"',;:/ \r\n") == ""
+}
+
+// replaceMentions returns a setting's value after replacing those of the mentions that are in it.
+func replaceMentions(s *setting, mentions []*mention, replace func(*mention) string) string {
+	value := s.value
+	for _, m := range slices.Backward(mentions) {
+		if m.setting == s {
+			value = value[:m.start] + replace(m) + value[m.end:]
+		}
+	}
+	return value
+}
+
+// containerPatch is the patch for one application container.
+type containerPatch struct {
+	Name    string
+	Env     []map[string]any `yaml:",omitempty"`
+	Command []string         `yaml:",omitempty"`
+	Args    []string         `yaml:",omitempty"`
+}
+
+// rewire points the application at the sidecar, both in the workload and in spec, the pod spec of the patch.
+func (w *workload) rewire(spec *yaml.Node) {
+	changes := w.changes()
+	for _, list := range containerLists {
+		for _, container := range items(w.spec(), list) {
+			own := filter(changes, func(m *mention) bool { return m.setting.container == container })
+			if len(own) == 0 {
+				continue
+			}
+
+			entry := new(yaml.Node)
+			_ = entry.Encode(w.rewireContainer(container, own)) // cannot fail for strings
+			entries := listAt(spec, list)
+			entries.Content = append(entries.Content, entry)
+		}
+	}
+}
+
+// rewireContainer makes the changes in a container, and returns them as a patch.
+func (w *workload) rewireContainer(container *yaml.Node, changes []*mention) containerPatch {
+	var changed []*setting
+	for _, m := range changes {
+		changed = append(changed, m.setting)
+	}
+
+	patch := containerPatch{Name: text(container, "name")}
+	for _, s := range slices.Compact(changed) {
+		value := replaceMentions(s, changes, w.replacement)
+		if s.kind == argument {
+			setText(s.node, value)
+
+			// A patch replaces these lists as a whole.
+			patch.Command = scalarsAt(container, "command")
+			patch.Args = scalarsAt(container, "args")
+			continue
+		}
+
+		for _, name := range s.variableNames() {
+			setVariable(container, name, value)
+			entry := map[string]any{"name": name, "value": value}
+			if s.from.name != "" {
+				entry["valueFrom"] = nil
+			}
+			patch.Env = append(patch.Env, entry)
+		}
+	}
+	return patch
+}
+
+// setVariable sets a container's variable to a literal value, replacing any valueFrom.
+func setVariable(container *yaml.Node, name, value string) {
+	env := listAt(container, "env")
+	entry := named(env.Content, name)
+	if entry == nil {
+		// Kubernetes expands $(NAME) only from the entries before it.
+		position := slices.IndexFunc(env.Content, func(other *yaml.Node) bool {
+			return strings.Contains(text(other, "value"), "$("+name+")")
+		})
+		if position < 0 {
+			position = len(env.Content)
+		}
+		entry = mapping("name", textNode(name))
+		env.Content = slices.Insert(env.Content, position, entry)
+	}
+
+	deleteKey(entry, "valueFrom")
+	if nodeAt(entry, "value") == nil {
+		entry.Content = append(entry.Content, textNode("value"), textNode(""))
+	}
+	setText(nodeAt(entry, "value"), value)
+}
+
+// noteWiring tells the user whether the application connects to the sidecar, and what must change if not.
+func (w *workload) noteWiring() {
+	var changes strings.Builder
+	for _, m := range w.changes() {
+		fmt.Fprintf(&changes, "  %s → %s\n", m, w.replacement(m))
+	}
+	inFiles := filter(w.mentions, func(m *mention) bool {
+		return m.isAddress() && m.isInFile() && m.cluster == upstreamCluster
+	})
+	others := filter(w.mentions, func(m *mention) bool { return m.isAddress() && m.cluster == otherCluster })
+
+	switch {
+	case changes.Len() > 0 && w.rewires:
+		w.note("Changed the application to connect to the sidecar at %s:\n%s", w.ClientAddr, &changes)
+	case changes.Len() > 0:
+		w.note("The application still connects directly to Kafka. Use --rewire to make these changes:\n%s", &changes)
+	case slices.ContainsFunc(w.mentions, func(m *mention) bool { return m.cluster == viaSidecar }):
+		w.note("The application already connects to the sidecar.")
+	case len(inFiles) == 0:
+		w.note("No broker address found in the workload. Configure the application to connect to %s.", w.ClientAddr)
+	}
+
+	if len(inFiles) > 0 {
+		w.note("If the application reads these addresses, change them to %s manually:\n%s",
+			w.ClientAddr, listMentions(inFiles))
+	}
+	if len(others) > 0 {
+		w.note("These addresses do not match --upstream, and are left alone. "+
+			"If one is the same cluster, add it to --upstream:\n%s", listMentions(others))
+	}
+	w.noteUncertainChanges()
+}
+
+// noteUncertainChanges warns about the changes that rest on something that the input does not show.
+func (w *workload) noteUncertainChanges() {
+	changesKind := func(kind mentionKind) bool {
+		return slices.ContainsFunc(w.changes(), func(m *mention) bool { return m.kind == kind })
+	}
+	if changesKind(hostOnly) && !changesKind(portOnly) {
+		w.note("Warning: found the broker's host, but not its port. Change the port to %s by hand.",
+			settings.PortOf(w.ClientAddr))
+	}
+
+	addresses := filter(w.changes(), (*mention).isAddress)
+	hidden := filter(addresses, func(m *mention) bool { return m.setting.hidden && !m.isGuess() })
+	if len(hidden) > 0 && len(addresses) > 1 {
+		w.note("Warning: these values cannot be read. If one is another cluster, add its ConfigMap or Secret "+
+			"to the input:\n%s", listMentions(hidden))
+	}
+}
+
+// listMentions returns an indented line for each mention.
+func listMentions(mentions []*mention) string {
+	var lines []string
+	for _, m := range mentions {
+		if line := "  " + m.String() + "\n"; !slices.Contains(lines, line) {
+			lines = append(lines, line)
+		}
+	}
+	return strings.Join(lines, "")
+}

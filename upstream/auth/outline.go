@@ -1,0 +1,207 @@
+package auth
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Outline describes a properties file that is meant for another machine, such as a pod, and what it needs there.
+type Outline struct {
+	// Protocol, Mechanism and User are empty if the file lacks them, and Unknown if only that machine has their values.
+	Protocol, Mechanism, User string
+
+	Variables []string // the names of environment variables
+	Files     []File
+}
+
+// File is a file or directory that a property names.
+type File struct {
+	Property   string
+	Path       string // resolved against the directory of the properties file, or Unknown
+	IsRelative bool   // whether the property has a relative path, so that the file travels with the properties file
+	IsToken    bool   // whether it is first read at a login, and so need not exist at startup
+}
+
+// Unknown stands for a value that only the other machine has.
+const Unknown = "UNKNOWN_VALUE"
+
+var (
+	securityProperty = regexp.MustCompile(`^(security|sasl|ssl|https|enable\.ssl)\.`)
+	storeProperty    = regexp.MustCompile(`(?i)((store|ca|certificate|key)\.location|keytab)$`)
+	tokenProperty    = regexp.MustCompile(`(token|assertion)\.(location|file)$`)
+)
+
+// ReadOutline reads a properties file without opening the files that it names, and checks what can be checked without
+// them. getenv returns the value of a variable on the other machine, or Unknown.
+func ReadOutline(path string, getenv func(name string) string) (*Outline, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	values, err := parseProperties(text)
+	if err != nil {
+		return nil, err
+	}
+
+	config := &clientConfig{values: values, dir: filepath.Dir(path), digest: sha256.New()}
+	o := &outliner{config: config, getenv: getenv}
+	if err := o.readProperty("security.protocol"); err != nil {
+		return nil, err
+	}
+	o.Protocol = strings.ToUpper(o.config.get("security.protocol"))
+	if o.Protocol != "" && o.Protocol != Unknown {
+		if err := checkProtocol(o.Protocol); err != nil {
+			return nil, err
+		}
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		if err := o.readProperty(key); err != nil {
+			return nil, err
+		}
+	}
+	if strings.HasPrefix(o.Protocol, "SASL_") {
+		if err := o.readLogin(); err != nil {
+			return nil, err
+		}
+	}
+	return &o.Outline, nil
+}
+
+// MayUseTLS reports whether the protocol uses TLS, or is unknown.
+func (o *Outline) MayUseTLS() bool {
+	return o.Protocol == Unknown || strings.HasSuffix(o.Protocol, "SSL")
+}
+
+// MayUseSASL reports whether the protocol uses SASL, or is unknown.
+func (o *Outline) MayUseSASL() bool {
+	return o.Protocol == Unknown || strings.HasPrefix(o.Protocol, "SASL_")
+}
+
+// outliner builds an Outline.
+type outliner struct {
+	Outline
+	config *clientConfig
+	getenv func(name string) string
+}
+
+// readProperty records what a property needs, if the protocol uses it, and replaces the variables in its value.
+func (o *outliner) readProperty(key string) error {
+	isUnusedTLS := strings.HasPrefix(key, "ssl.") && !o.MayUseTLS()
+	isUnusedSASL := strings.HasPrefix(key, "sasl.") && !o.MayUseSASL()
+	if !securityProperty.MatchString(key) || isUnusedTLS || isUnusedSASL {
+		return nil
+	}
+
+	value := o.config.values[key]
+	for _, variable := range variablePattern.FindAllStringSubmatch(value, -1) {
+		expanded, err := o.readVariable(key, variable)
+		if err != nil {
+			return fmt.Errorf("%s: %s: %w", key, variable[0], err)
+		}
+		value = strings.Replace(value, variable[0], expanded, 1)
+	}
+	o.config.values[key] = value
+	o.addIfFile(key, strings.TrimSpace(value))
+	return nil
+}
+
+// usualProviders are the classes of the providers that most files name as Kafka's documentation does.
+var usualProviders = map[string]string{
+	"env": "EnvVarConfigProvider", "file": "FileConfigProvider", "dir": "DirectoryConfigProvider",
+}
+
+// readVariable records a match of variablePattern, and returns its value.
+func (o *outliner) readVariable(property string, variable []string) (string, error) {
+	provider := variable[1]
+	path, key := variable[3], variable[4]
+	switch class := o.config.providerClass(provider); simpleName(class) {
+	case "EnvVarConfigProvider":
+		if !slices.Contains(o.Variables, key) {
+			o.Variables = append(o.Variables, key)
+		}
+		return o.getenv(key), nil
+	case "FileConfigProvider":
+		o.addFile(File{Property: property, Path: path})
+		return Unknown, nil
+	case "DirectoryConfigProvider":
+		o.addFile(File{Property: property, Path: filepath.Join(path, key)})
+		return Unknown, nil
+	case "":
+		if usual := usualProviders[provider]; usual != "" {
+			return "", fmt.Errorf("its provider is not declared: add the lines config.providers=%s and "+
+				"config.providers.%[1]s.class=org.apache.kafka.common.config.provider.%s", provider, usual)
+		}
+		return variable[0], nil
+	default:
+		return "", unsupportedProvider(provider, class)
+	}
+}
+
+// readLogin records the SASL mechanism, the user, and the files that sasl.jaas.config names.
+func (o *outliner) readLogin() error {
+	_, jaas, err := parseJAAS(o.config.getUntrimmed("sasl.jaas.config"))
+	if err != nil {
+		return fmt.Errorf("sasl.jaas.config: %w", err)
+	}
+	for _, option := range slices.Sorted(maps.Keys(jaas)) {
+		o.addIfFile(option, jaas[option])
+	}
+	o.User = cmp.Or(jaas["username"], o.config.get("sasl.username"))
+	if strings.Contains(o.User, Unknown) {
+		o.User = Unknown
+	}
+
+	if strings.Contains(o.config.get("sasl.mechanism", "sasl.mechanisms"), Unknown) {
+		o.Mechanism = Unknown
+		return nil
+	}
+	o.Mechanism, err = o.config.mechanismName(jaas)
+	if err != nil {
+		return err
+	}
+	usesPassword := o.Mechanism == "PLAIN" || strings.HasPrefix(o.Mechanism, "SCRAM-")
+	hidesOptions := len(jaas) == 0 && strings.Contains(o.config.get("sasl.jaas.config"), Unknown)
+	if usesPassword && !hidesOptions {
+		if err := o.config.loadPassword(new(credentials), o.Mechanism, jaas); err != nil {
+			return err
+		}
+	}
+	if o.Mechanism == "GSSAPI" {
+		o.addFile(File{Property: "the Kerberos configuration", Path: o.config.defaultKrb5Conf()})
+	}
+
+	// A class that only the other machine knows may well be supported.
+	maps.DeleteFunc(o.config.values, func(_, value string) bool { return strings.Contains(value, Unknown) })
+	return o.config.rejectCustomLogin(o.Mechanism)
+}
+
+// addIfFile records the value of a property or JAAS option if it is a path.
+func (o *outliner) addIfFile(key, value string) {
+	path, isURL := strings.CutPrefix(value, "file:")
+	isTokenURL := isURL && key == endpointKey
+	switch {
+	case path == "" || path == "probe":
+	case storeProperty.MatchString(key) && key != "useKeyTab":
+		o.addFile(File{Property: key, Path: path})
+	case tokenProperty.MatchString(key) || isTokenURL:
+		o.addFile(File{Property: key, Path: path, IsToken: true})
+	}
+}
+
+func (o *outliner) addFile(file File) {
+	if strings.Contains(file.Path, Unknown) {
+		file.Path = Unknown
+	} else {
+		file.IsRelative = !filepath.IsAbs(file.Path)
+		file.Path = filepath.Clean(o.config.resolvePath(file.Path))
+	}
+	o.Files = append(o.Files, file)
+}
