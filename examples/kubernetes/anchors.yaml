@@ -203,6 +203,7 @@ spec:
         - {port: 7946, protocol: UDP}
         - {port: 7947}
     - ports: # All other ports stay open. If other policies restrict these pods, keep only the metrics port, 19090.
+        # If your network plugin ignores endPort, delete this policy, or it closes the application's own ports.
         - {port: 1, endPort: 7945}
         - {port: 1, endPort: 7945, protocol: UDP}
         - {port: 7948, endPort: 65535}

@@ -29,7 +29,8 @@ rewire:
   # Service. With upstreamSecret, the sidecar logs in for the application, so a security.protocol in those places is
   # replaced too if it uses SSL or SASL. The new protocol uses SSL if extraArgs or extraEnv sets --listen-cert, and SASL
   # if they set --client-acls=upstream. With neither, it is PLAINTEXT. Set the protocol yourself if these settings come
-  # from --config, or if --client-acls comes from valueFrom.
+  # from --config, or if --client-acls comes from valueFrom. The chart cannot tell which cluster a protocol is for: if
+  # the application also uses another secured cluster, turn rewiring off.
   # More broker addresses to replace:
   addresses: []
   # These variables are replaced whatever their value or source, and added to containers that have envFrom.
@@ -81,6 +82,10 @@ networkPolicy:
   #   auto     Chooses from the namespace's policies at each install or upgrade. Without cluster access, as with
   #            'helm template' and Argo CD, it is none, which opens ports that other policies have closed.
   defaultDeny: auto
+  # With none and egress, the policy needs port ranges to keep the application's own ports open. A network plugin that
+  # ignores endPort closes them instead, so a new release leaves ingress unrestricted unless you set this. The join
+  # token still protects the peer ports. Releases that have the ranges keep them, as do renders without cluster access.
+  portRanges: false
   # More ports that egress opens, for the upstream login: 443 for STS or a token endpoint, 80 for Pod Identity, 88 for
   # a KDC.
   loginPorts: []

@@ -241,3 +241,24 @@ clusters do not count.
   {{- if and $all.Ingress $all.Egress }}both{{ else if $all.Ingress }}ingress{{ else if $all.Egress }}egress{{ else }}none{{ end }}
 {{- end }}
 {{- end }}
+
+{{/*
+"true" if the NetworkPolicy keeps the application's ports open with port ranges, which some network plugins ignore. A
+release never gains them by default. It never loses them either, and without cluster access it may already have them.
+*/}}
+{{- define "sidecar.portRanges" -}}
+{{- if and .Values.networkPolicy.enabled (not (has (include "sidecar.defaultDeny" .) (list "ingress" "both"))) }}
+  {{- $old := lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace (print .Release.Name "-sidecars") }}
+  {{- $hasThem := contains "endPort" (toJson $old.spec) }}
+  {{- if or .Values.networkPolicy.portRanges $hasThem (not (include "sidecar.connected" .)) }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* "true" if the injected sidecars have a data volume, and Kafka is known to have a copy of every offset in it. */}}
+{{- define "sidecar.evictable" -}}
+{{- $modes := include "sidecar.setting" (list . "upstream-offsets") }}
+{{- $isPrivate := regexMatch `(?i)(^|[,=])\s*(off|import)\s*(,|$)` $modes }}
+{{- $mayBeInFile := and (not $modes) (include "sidecar.setting" (list . "config")) }}
+{{- $isUnknown := or $mayBeInFile (eq $modes "unknown") (contains "$(" $modes) }}
+{{- if not (or .Values.anchors.enabled $isPrivate $isUnknown) }}true{{ end }}
+{{- end }}

@@ -17,6 +17,10 @@
 {{- $pullSecrets := list }}
 {{- range .Values.imagePullSecrets }}{{ $pullSecrets = append $pullSecrets (dict "name" .) }}{{ end }}
 {{- $noSidecar := "!(object.spec.?initContainers.orValue([]) + object.spec.containers).exists(c, c.name == 'offset-sidecar')" }}
+{{- /* The sidecar's index among the init containers: the first after any mesh proxy, through which it connects. */}}
+{{- $meshProxies := toJson (list "istio-proxy" "linkerd-proxy" "kuma-sidecar" "consul-dataplane") }}
+{{- $index := printf "([0] + object.spec.?initContainers.orValue([]).transformList(k, p, p.name in %s, int(k) + 1)).max()" $meshProxies }}
+{{- $path := printf `"/spec/initContainers/" + string(%s)` $index }}
 apiVersion: {{ $api }}
 kind: MutatingAdmissionPolicy
 metadata:
@@ -38,11 +42,12 @@ spec:
     {{- if .Values.rewire.enabled }}
     {{- $variables := toJson .Values.rewire.variables }}
     {{- range $list := list "initContainers" "containers" }}
+    {{- $startsLater := eq $list "containers" | ternary "" (printf "i >= %s && " $index) }}
     # Point the application's {{ $list }} at the sidecar.
     - patchType: JSONPatch
       jsonPatch:
         expression: |
-          object.spec.?{{ $list }}.orValue([]).transformList(i, c, has(c.env) || has(c.envFrom),
+          object.spec.?{{ $list }}.orValue([]).transformList(i, c, {{ $startsLater }}(has(c.env) || has(c.envFrom)),
             JSONPatch{op: "add", path: "/spec/{{ $list }}/" + string(i) + "/env", value:
               c.?env.orValue([]).map(e,
                 e.name in {{ $variables }} ? dyn({"name": string(e.name), "value": "{{ $sidecar }}"}) :
@@ -51,7 +56,7 @@ spec:
               {{ $variables }}.filter(name, has(c.envFrom) && !c.?env.orValue([]).exists(e, e.name == name))
                 .map(name, dyn({"name": string(name), "value": "{{ $sidecar }}"}))})
           {{- range $field := list "command" "args" }} +
-          object.spec.?{{ $list }}.orValue([]).transformList(i, c, has(c.{{ $field }}),
+          object.spec.?{{ $list }}.orValue([]).transformList(i, c, {{ $startsLater }}has(c.{{ $field }}),
             JSONPatch{op: "add", path: "/spec/{{ $list }}/" + string(i) + "/{{ $field }}", value:
               c.{{ $field }}.transformList(j, arg,
                 {{ include "sidecar.rewire" (list $ (printf `(j > 0 ? c.%s[j - 1] : "")` $field) "arg") }})})
@@ -62,7 +67,7 @@ spec:
     {{- $get := dict "path" "/livez?consumers" "port" (int .Values.ports.http) }}
     {{- $probe := dict "httpGet" $get "periodSeconds" 10 "timeoutSeconds" 5 "failureThreshold" 7 }}
     {{- $address := printf `r'(127\.0\.0\.1|localhost):%d'` (int .Values.ports.listen) }}
-    {{- $applications := `object.spec.containers.filter(a, !(a.name in ["istio-proxy", "linkerd-proxy"]))` }}
+    {{- $applications := printf "object.spec.containers.filter(a, !(a.name in %s))" $meshProxies }}
     {{- $named := `string(object.metadata.?annotations[?"offset-sidecar/consumers"].orValue(""))` }}
     # Add the liveness probe to the containers in the annotation, or else to those that have the sidecar's address, or
     # else to the first.
@@ -81,17 +86,17 @@ spec:
             JSONPatch{op: "add", path: "/spec/containers/" + string(i) + "/livenessProbe", value:
               {{ include "sidecar.cel" $probe }}}))[0]
     {{- end }}
-    # Add the sidecar as the first init container, because the others may use Kafka.
+    # Add the sidecar before the application's init containers, because they may use Kafka.
     - patchType: JSONPatch
       jsonPatch:
         expression: |
           (has(object.spec.initContainers) ? [] : [JSONPatch{op: "add", path: "/spec/initContainers", value: []}]) +
-          [JSONPatch{op: "add", path: "/spec/initContainers/0", value:
+          [JSONPatch{op: "add", path: {{ $path }}, value:
             {{ include "sidecar.container" (dict "anchor" false "Values" .Values "Release" .Release) | fromYaml | include "sidecar.cel" }}}]
           {{- if not .Values.anchors.enabled }} +
           ["pod-template-hash", "rollouts-pod-template-hash", "controller-revision-hash"]
             .filter(label, label in object.metadata.labels).map(label,
-            JSONPatch{op: "add", path: "/spec/initContainers/0/env/-", value: {"name": dyn("OFFSET_SIDECAR_REVISION"),
+            JSONPatch{op: "add", path: {{ $path }} + "/env/-", value: {"name": dyn("OFFSET_SIDECAR_REVISION"),
               "valueFrom": dyn({"fieldRef": {"fieldPath": "metadata.labels['" + label + "']"}})}})
           {{- end }}
     # Keep the image's user if the pod names another, which may be root or unable to read existing data. Users from
@@ -101,7 +106,18 @@ spec:
         expression: |
           has(object.spec.securityContext) && has(object.spec.securityContext.runAsUser) &&
           object.spec.securityContext.runAsUser < 1000000000 ?
-            [JSONPatch{op: "add", path: "/spec/initContainers/0/securityContext/runAsUser", value: 65532}] : []
+            [JSONPatch{op: "add", path: {{ $path }} + "/securityContext/runAsUser", value: 65532}] : []
+    {{- if include "sidecar.evictable" . }}
+    {{- $annotation := "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" }}
+    # Let cluster-autoscaler remove the pod's node in spite of the data volume.
+    - patchType: JSONPatch
+      jsonPatch:
+        expression: |
+          (has(object.metadata.annotations) ? [] : [JSONPatch{op: "add", path: "/metadata/annotations", value: {}}]) +
+          [JSONPatch{op: "add", path: "/metadata/annotations/{{ replace "/" "~1" $annotation }}", value:
+            (string(object.metadata.?annotations[?"{{ $annotation }}"].orValue("")).split(",")
+              .filter(name, name != "" && name != "offset-sidecar") + ["offset-sidecar"]).join(",")}]
+    {{- end }}
     {{- range $list, $items := dict "volumes" $volumes "imagePullSecrets" $pullSecrets }}
     {{- if $items }}
     # Add the {{ $list }} that the pod lacks. A StatefulSet may provide the data volume from a claim template.

@@ -1,10 +1,16 @@
 {{- if .Values.networkPolicy.enabled }}
 {{- $denied := include "sidecar.defaultDeny" . }}
+{{- $ranges := include "sidecar.portRanges" . }}
+{{- $ingress := or $ranges (has $denied (list "ingress" "both")) }}
+{{- $egress := has $denied (list "egress" "both") }}
+{{- if or $ingress $egress }}
 {{- if eq $denied "unknown" }}
 # WARNING: without cluster access, the chart cannot see other policies, so this one opens all ports but the peer ports.
 # In a default-deny namespace, set networkPolicy.defaultDeny to ingress, egress or both.
 {{- end }}
-{{- $egress := has $denied (list "egress" "both") }}
+{{- if $ranges }}
+# WARNING: a network plugin that ignores endPort closes the application's own ports. There, set networkPolicy.enabled=false.
+{{- end }}
 {{- $pods := printf "{matchLabels: {%s}}" (include "sidecar.label" .) }}
 {{- $gossip := int .Values.ports.gossip }}{{ $peer := int .Values.ports.peer }}
 {{- $ports := printf "[{port: %d}, {port: %d, protocol: UDP}, {port: %d}]" $gossip $gossip $peer }}
@@ -15,11 +21,14 @@ metadata:
   {{- include "sidecar.metadata" . | nindent 2 }}
 spec:
   podSelector: {{ $pods }}
+  {{- if not $ingress }}
+  policyTypes: [Egress]
+  {{- else }}
   policyTypes: [Ingress{{ if $egress }}, Egress{{ end }}]
   ingress:
     - from: [{podSelector: {{ $pods }}}]
       ports: {{ $ports }}
-    {{- if has $denied (list "ingress" "both") }}
+    {{- if not $ranges }}
     - ports: [{port: {{ .Values.ports.http }}}] # metrics and health
     {{- else }}
     - ports: # all other ports stay open
@@ -33,6 +42,7 @@ spec:
         {{- end }}
         - {protocol: SCTP}
     {{- end }}
+  {{- end }}
   {{- if $egress }}
   egress:
     - to: [{podSelector: {{ $pods }}}]
@@ -48,4 +58,5 @@ spec:
         - {port: {{ . }}, protocol: UDP}
         {{- end }}
   {{- end }}
+{{- end }}
 {{- end }}
