@@ -32,6 +32,7 @@ type app struct {
 	t         testing.TB
 	namespace string // also the name of the topic and the group
 	name      string // of the workload
+	brokers   string // the address that the pods use without a sidecar
 	direct    bool   // the pods are expected to have no sidecar
 	records   ledger
 	logs      podLogs
@@ -43,9 +44,15 @@ type app struct {
 // newApp creates an application without a workload. When the test ends it is deleted, and described if the test failed.
 func newApp(t testing.TB) *app {
 	t.Helper()
+	return newAppOn(t, upstream, upstream)
+}
+
+// newAppOn is like newApp for another Kafka cluster, which the test and the pods may reach at different addresses.
+func newAppOn(t testing.TB, testBrokers, podBrokers string) *app {
+	t.Helper()
 	name := "kubetest-" + strings.ToLower(rand.Text()[:5])
-	a := &app{t: t, namespace: name, name: name}
-	client, err := kgo.NewClient(kgo.SeedBrokers(upstream), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+	a := &app{t: t, namespace: name, name: name, brokers: podBrokers}
+	client, err := kgo.NewClient(kgo.SeedBrokers(testBrokers), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.UnknownTopicRetries(-1), kgo.MetadataMinAge(time.Second))
 	check(t, err)
 	t.Cleanup(client.Close)
@@ -247,7 +254,7 @@ func (a *app) counterFields(brokers string, args ...string) []string {
 
 // container returns the application's container in YAML's flow style. It connects directly to Kafka.
 func (a *app) container(args ...string) string {
-	return "{name: app, " + strings.Join(a.counterFields(upstream, args...), ", ") + ", " +
+	return "{name: app, " + strings.Join(a.counterFields(a.brokers, args...), ", ") + ", " +
 		"resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {cpu: 1, memory: 128Mi}}, " +
 		"securityContext: {runAsNonRoot: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}, " +
 		"seccompProfile: {type: RuntimeDefault}}}"

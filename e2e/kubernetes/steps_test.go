@@ -27,7 +27,7 @@ func (a *app) settle(n int) (mark int) {
 			if !p.ready() {
 				return fmt.Errorf("pod %s is not ready", p.Metadata.Name)
 			}
-			if direct := p.brokers() == upstream; direct != a.direct {
+			if direct := p.brokers() == a.brokers; direct != a.direct {
 				return fmt.Errorf("pod %s connects to %s", p.Metadata.Name, p.brokers())
 			}
 			names = append(names, p.Metadata.Name)

@@ -202,6 +202,12 @@ func TestQuotaOnCPULimits(t *testing.T) {
 func TestLiveUndoRewindsRunningDeployment(t *testing.T) {
 	a := newApp(t)
 	a.install()
+	a.rewindLive()
+}
+
+// rewindLive is a step that returns the three running pods to a recent time, and checks which records they read again.
+func (a *app) rewindLive() {
+	t := a.t
 	first := a.settle(3)
 	a.settle(3) // the counter commits before it polls again
 	a.settle(3)

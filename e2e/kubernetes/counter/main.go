@@ -40,7 +40,11 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	client, err := kgo.NewClient(
+	login, err := loginOptions()
+	if err != nil {
+		log.Fatal(err)
+	}
+	client, err := kgo.NewClient(append(login,
 		kgo.SeedBrokers(strings.Split(os.Getenv("KAFKA_BOOTSTRAP_SERVERS"), ",")...),
 		kgo.ClientID(pod),
 		kgo.ConsumerGroup(*group),
@@ -52,7 +56,7 @@ func main() {
 		kgo.OnPartitionsAssigned(logPartitions("assigned")),
 		kgo.OnPartitionsRevoked(logPartitions("revoked")),
 		kgo.OnPartitionsLost(logPartitions("lost")),
-	)
+	)...)
 	if err != nil {
 		log.Fatal(err)
 	}
