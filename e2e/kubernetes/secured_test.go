@@ -16,6 +16,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -52,11 +53,34 @@ func TestManifestLeadsThroughSecuredKafka(t *testing.T) {
 			result, steps := user.follow(refusal)
 			user.follow(strings.ReplaceAll(steps, "User:USER", "User:"+a.name))
 
-			a.orderly("add the sidecars", 3, func() { a.rollOut(result) })
+			warnings := a.lossless("add the sidecars", 3, func() {
+				a.rollOut(result)
+				a.waitForAdoption()
+			})
+			for _, warning := range warnings {
+				// Reading a group's consumer.* settings takes an optional ACL, which the user was not told to grant.
+				if !strings.Contains(warning.text, "cannot copy the group's configuration") {
+					t.Error(warning)
+				}
+			}
+
 			a.rewindLive()
 			a.rollBack("apply the original file", func() { a.apply(original) })
 		})
 	}
+}
+
+// waitForAdoption waits until the sidecars own the group, which a live rewind needs.
+func (a *app) waitForAdoption() {
+	a.t.Helper()
+	isOwned := regexp.MustCompile(`(?m)^` + a.namespace + `\s.*\ssidecars(\s|$)`)
+	wait.NoError(a.t, func() error {
+		list, err := a.sidecarCommand(a.pods()[0], "groups", "list")
+		if err == nil && !isOwned.MatchString(list) {
+			return fmt.Errorf("the sidecars do not own the group:\n%s", list)
+		}
+		return err
+	})
 }
 
 // securedKafka is a broker on the node that denies whatever its ACLs do not allow.

@@ -151,7 +151,7 @@ func TestManifestRewiresDirectBrokerConnections(t *testing.T) {
 		}
 	}
 	again := cmdtest.File(t, "again.yaml", out)
-	if code, out, stderr = call(t, nil, "manifest", again, "--upstream", "kafka:9092"); code != 0 || !strings.Contains(stderr, "already connects to the sidecar") {
+	if code, out, stderr = call(t, nil, "manifest", again, "--upstream", "kafka:9092", login); code != 0 || !strings.Contains(stderr, "already connects to the sidecar") {
 		t.Errorf("%d %s%s", code, out, stderr)
 	}
 }
