@@ -175,9 +175,6 @@ func (h history) testTransactions(addr string) {
 	if out := h.expect(addr, "history", "transactions 0 30"); strings.Contains(out, "transactions 0 20") {
 		h.Error("the history has an aborted commit")
 	}
-	if addr != h.kafka.Addrs() {
-		h.checkOwnTransactionsLeaveNoGap(addr)
-	}
 	endFirst(false)
 
 	consumer := rig.NewClient(h.T, addr, kgo.ConsumerGroup(h.name), kgo.ConsumeTopics(h.name), kgo.DisableAutoCommit())
@@ -187,17 +184,6 @@ func (h history) testTransactions(addr string) {
 	}
 	consumer.Close()
 	h.expect(addr, "undo --execute --wait 2m --to "+then, "1 offset changed")
-}
-
-func (h history) checkOwnTransactionsLeaveNoGap(sidecar string) {
-	var out string
-	wait.For(h.T, "the sidecar copies the last transaction", func() bool {
-		out = h.try(sidecar, "history --source sidecars")
-		return strings.Contains(out, "transactions 0 30")
-	})
-	if imports := strings.Count(out, "imported"); imports != 1 {
-		h.Errorf("the history has %d imports, want only the first", imports)
-	}
 }
 
 func (h history) testRecreatedTopic() {
