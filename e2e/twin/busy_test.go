@@ -39,23 +39,15 @@ func newBusyTwin(t *testing.T, k *lab.Kafka, binary, text string) *twin {
 	return w
 }
 
-// logged returns the sidecars' log lines that match a pattern.
-func (w *twin) logged(pattern string) (lines []string) {
-	for _, p := range w.sidecars.processes {
-		lines = append(lines, regexp.MustCompile(`(?m)^\{.*(`+pattern+`).*`).FindAllString(strings.Join(p.Lines(), "\n"), -1)...)
-	}
-	return lines
-}
-
 func TestBusyNodeCausesNoRebalance(t *testing.T) {
 	rig.LongOnly(t, "it keeps all cores busy for ten minutes")
 	w := newBusyTwin(t, startKafka(t), currentBinary(t), "franz-go cooperative 10; start; settle; wait 20")
 	w.play()
 	const changes = "group rebalanced|coordinator is active|roles changed"
-	before := len(w.logged(changes))
+	before := len(w.sidecars.logged(changes))
 	w.steps = []step{{verb: "wait", numbers: []int{600}}, {verb: "settle"}}
 	w.play()
-	if all := w.logged(changes); before == 0 || len(all) > before {
+	if all := w.sidecars.logged(changes); before == 0 || len(all) > before {
 		t.Errorf("%d changes after the start:\n%s", len(all)-before, strings.Join(all, "\n"))
 	}
 }
@@ -74,10 +66,10 @@ func TestPodsThatStopTogetherHandOverOnce(t *testing.T) {
 	rig.RunEach(t, gracefulStops, 1, func(t *testing.T, name, steps string) {
 		w := newTwin(t, k, currentBinary(t), "franz-go cooperative 10; start 1; settle; start; settle; "+steps)
 		w.expectNoWorse()
-		if lines := w.logged(`"level":"ERROR"|"msg":"raft: |"msg":"[^"]*recover`); len(lines) > 0 {
+		if lines := w.sidecars.logged(`"level":"ERROR"|"msg":"raft: |"msg":"[^"]*recover`); len(lines) > 0 {
 			t.Error(strings.Join(lines, "\n"))
 		}
-		if lines := w.logged("coordinator is active"); name == "ten-to-one" && len(lines) != 2 {
+		if lines := w.sidecars.logged("coordinator is active"); name == "ten-to-one" && len(lines) != 2 {
 			t.Errorf("want the first activation and one more, got:\n%s", strings.Join(lines, "\n"))
 		}
 	})
@@ -93,7 +85,7 @@ func TestGracefulStopsOnBusyNode(t *testing.T) {
 				w := newBusyTwin(t, k, binary, "franz-go cooperative 10; start 1; settle; start; settle; "+steps)
 				w.play()
 				_, o := w.outcomes()
-				if recoveries := w.logged(`"msg":"[^"]*recover`); version == "new" && (o.skipped+len(recoveries) > 0 || o.stuck != nil) {
+				if recoveries := w.sidecars.logged(`"msg":"[^"]*recover`); version == "new" && (o.skipped+len(recoveries) > 0 || o.stuck != nil) {
 					t.Error(o, o.stuck, recoveries)
 				}
 			})

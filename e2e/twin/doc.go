@@ -22,7 +22,26 @@
 //	return PODS     start lost pods again, with their disks
 //	crash PODS      kill only the application, which restarts a second later
 //	hang PODS       make the application stop polling for 40 s
-//	restart-broker
+//	freeze PODS     make it stop polling for good
+//	slow PODS       make each of its batches take 40 s, until "fast PODS"
+//	close PODS      stop only the application, until "open PODS"
 //	wait SECONDS
-//	settle          wait until every pod reads, and every partition is read to its end; each story ends with this
+//	settle          wait until every pod and partition is read, unless it is frozen or paused; each story ends with this
+//
+// The sides wait for each other before the following steps. Those from diagnose on do nothing on Kafka alone.
+//
+//	restart-broker
+//	suspend-broker SECONDS   the story continues meanwhile
+//	reset                    rewind the stopped group at the broker
+//	diagnose                 wait until 'groups explain' advises a pause
+//	await-probe POD          wait until the liveness probe has failed often enough for a restart
+//	pause PODS               pause their partitions, until "resume"
+//	undo                     wait 10 s, and rewind the running group by that much
+//	handover, adopt
+//
+// # Verdict
+//
+// Each settle ends an episode. A stall is compared with the longest one on Kafka alone in the same episode, and gets
+// only the margins of what happened there. The partitions of healthy members are also compared on their own, so that a
+// hung member does not hide them.
 package twin

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -16,13 +17,22 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 )
 
-const gracePeriod = 30 * time.Second // Kubernetes' default
+const (
+	gracePeriod = 30 * time.Second // Kubernetes' default
+	longBatch   = 40 * time.Second
+	// The liveness probe, as the manual recommends it.
+	probePeriod      = 10 * time.Second
+	probeTimeout     = 5 * time.Second
+	failureThreshold = 7
+)
 
 // pod does for an application and its sidecar what the kubelet would.
 type pod struct {
 	side    *side
 	number  int
 	sidecar *lab.Sidecar // nil if the application connects directly
+
+	probeFailures atomic.Int32 // in a row
 
 	mu       sync.Mutex
 	app      *lab.Process
@@ -33,13 +43,28 @@ type pod struct {
 // start starts the sidecar, and then the application.
 func (p *pod) start() {
 	if p.sidecar != nil {
-		err := p.sidecar.Up()
-		p.side.keep(p.sidecar.Process, fmt.Sprint("sidecar ", p.number))
-		rig.Check(p.side.t, err)
-		if p.side.shares != nil {
-			rig.Check(p.side.t, p.side.shares[p.number].AddProcess(p.sidecar.Process))
-		}
+		p.startSidecar()
 	}
+	p.openApp()
+}
+
+func (p *pod) startSidecar() {
+	s := p.side
+	if !s.hasSidecars() {
+		s.note(func(j *journal) { j.episode().startedFirstSidecar = true })
+	}
+	err := p.sidecar.Up()
+	s.keep(p.sidecar.Process, fmt.Sprint("sidecar ", p.number))
+	rig.Check(s.t, err)
+	if s.shares != nil {
+		rig.Check(s.t, s.shares[p.number].AddProcess(p.sidecar.Process))
+	}
+}
+
+// hasSidecar reports whether the pod's sidecar is running. p may be nil.
+func (p *pod) hasSidecar() bool { return p != nil && p.sidecar != nil && p.sidecar.Alive() }
+
+func (p *pod) openApp() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.running = true
@@ -52,18 +77,50 @@ func (p *pod) startApp() {
 	rig.Check(p.side.t, err)
 	p.side.keep(app, fmt.Sprint("app ", p.number))
 	p.app, p.expected = app, false
+	if p.sidecar != nil {
+		go p.probe(app, p.sidecar.HTTPAddr())
+	}
 	go func() {
 		app.Follow(func(line string) { p.side.noteLine(app, line) })
+		p.side.note(func(j *journal) { j.endHindrances(app, time.Now(), "freeze", "slow") })
 		time.Sleep(time.Second)
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.running && p.app == app {
 			if !p.expected {
-				p.side.noteFatal(app)
+				p.side.note(func(j *journal) { j.fatal = append(j.fatal, app.Tail(2)) })
 			}
 			p.startApp()
 		}
 	}()
+}
+
+// probe polls the liveness probe until the application exits. It leaves the restart to the story, which makes it on
+// both sides at once.
+func (p *pod) probe(app *lab.Process, addr string) {
+	p.probeFailures.Store(0)
+	for {
+		select {
+		case <-app.Done():
+			return
+		case <-time.After(probePeriod):
+		}
+		if passes(addr, "/livez?consumers") {
+			p.probeFailures.Store(0)
+		} else if p.probeFailures.Add(1) == failureThreshold {
+			p.side.note(func(j *journal) {
+				if _, hung := j.hindered(span{}, "freeze"); !slices.Contains(hung, app) {
+					j.restarted = append(j.restarted, app.Name)
+				}
+			})
+		}
+	}
+}
+
+func passes(addr, path string) bool {
+	client := http.Client{Timeout: probeTimeout}
+	resp, err := client.Get("http://" + addr + path)
+	return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 }
 
 func (p *pod) command() *exec.Cmd {
@@ -113,6 +170,14 @@ func (p *pod) stop() {
 	<-p.sidecar.Done()
 }
 
+// closeApp stops the application, and leaves the sidecar running.
+func (p *pod) closeApp() {
+	app := p.expectExit(false)
+	defer time.AfterFunc(gracePeriod, app.Kill).Stop()
+	_ = app.WriteLine("leave")
+	<-app.Done()
+}
+
 func (p *pod) lose() {
 	if p.sidecar != nil {
 		p.sidecar.Kill()
@@ -127,8 +192,7 @@ func (p *pod) awaitReady() {
 		return
 	}
 	p.side.await(func() error {
-		resp, err := http.Get("http://" + p.sidecar.HTTPAddr() + "/readyz?joined")
-		if err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK {
+		if passes(p.sidecar.HTTPAddr(), "/readyz?joined") {
 			return nil
 		}
 		return fmt.Errorf("pod %d is not ready", p.number)

@@ -31,18 +31,13 @@ type side struct {
 	current   [maxPods]*pod
 	stopping  sync.WaitGroup
 
+	migrations  int   // log lines about migrations in the earlier episodes
+	resetTarget int64 // an offset that the application read at the end of the first episode
+	stuck       error // the first wait that did not end
+
 	mu        sync.Mutex
 	processes []*lab.Process
-	reads     []read
-	fatal     []string
-	stuck     error // the first wait that did not end
-}
-
-// read is an application's report that it has got a record.
-type read struct {
-	rig.Position
-	by *lab.Process
-	at time.Time
+	journal   journal
 }
 
 const deployment = `{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "app"}, "spec": {
@@ -87,6 +82,7 @@ func (s *side) addSidecars(binary string) {
 }
 
 func (s *side) do(next step) {
+	s.noteStep(next)
 	var pods sync.WaitGroup
 	defer pods.Wait()
 	switch next.verb {
@@ -116,6 +112,8 @@ func (s *side) doToPod(next step, n int) {
 			s.current[n] = s.newPod(n, next.direct)
 		}
 		s.current[n].start()
+	case next.verb == "open" && p != nil && app == nil:
+		p.openApp()
 	case app == nil:
 	case next.verb == "stop":
 		p.stop()
@@ -129,11 +127,28 @@ func (s *side) doToPod(next step, n int) {
 		p.lose()
 	case next.verb == "crash":
 		p.expectExit(true).Kill()
+	case next.verb == "close":
+		p.closeApp()
 	case next.verb == "hang":
-		_ = app.WriteLine("40")
+		s.hinder(app, next.verb, "40", time.Now().Add(longBatch))
+	case next.verb == "freeze":
+		s.hinder(app, next.verb, "86400", time.Time{})
+	case next.verb == "slow":
+		s.hinder(app, next.verb, "slow", time.Time{})
+	case next.verb == "fast":
+		_ = app.WriteLine("fast")
+		s.note(func(j *journal) { j.endHindrances(app, time.Now().Add(longBatch), "slow") })
 	default:
 		s.t.Errorf("unknown step %q", next.verb)
 	}
+}
+
+// hinder sends the application a command that keeps it from polling.
+func (s *side) hinder(app *lab.Process, verb, command string, until time.Time) {
+	s.note(func(j *journal) {
+		j.hindrances = append(j.hindrances, hindrance{span{time.Now(), until}, verb, app, j.partitionsOf(app)})
+	})
+	_ = app.WriteLine(command)
 }
 
 func (s *side) replace(n int, direct bool) {
@@ -151,61 +166,44 @@ func (s *side) replace(n int, direct bool) {
 	s.current[n].awaitReady()
 }
 
-// settle waits until every partition and every pod has had three of the records that are written from now on.
-func (s *side) settle() {
-	s.stopping.Wait()
-	from := s.source.end()
-	s.await(func() error {
-		byPartition, byApp := map[int]int{}, map[*lab.Process]int{}
-		for _, r := range s.allReads() {
-			if r.Offset >= from {
-				byPartition[r.Partition]++
-				byApp[r.by]++
-			}
-		}
-		for p := range partitions {
-			if byPartition[p] < 3 {
-				return fmt.Errorf("partition %d is not read", p)
-			}
-		}
-		for n, p := range s.current {
-			if app := p.process(); app != nil && byApp[app] < 3 {
-				return fmt.Errorf("pod %d is idle", n)
-			}
-		}
-		return nil
-	})
-	if s.stuck == nil { // until its first commit is in Kafka, a lost group starts at the end on either side
-		rig.WaitAnyOffset(s.t, rig.NewAdmin(s.t, s.broker), s.name)
-	}
-}
-
 func (s *side) await(condition func() error) {
 	if s.stuck == nil {
 		s.stuck = wait.Until(condition)
 	}
 }
 
-func (s *side) allReads() []read {
+// note calls use with the journal locked.
+func (s *side) note(use func(*journal)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.reads)
+	use(&s.journal)
 }
 
 func (s *side) noteLine(app *lab.Process, line string) {
 	r, micros := read{by: app}, int64(0)
 	if n, _ := fmt.Sscanf(line, "read %d %d %d", &micros, &r.Partition, &r.Offset); n == 3 {
-		s.mu.Lock()
-		defer s.mu.Unlock()
 		r.at = time.UnixMicro(micros)
-		s.reads = append(s.reads, r)
+		r.written = s.source.timeOf(r.Offset)
+		s.note(func(j *journal) { j.addRead(r) })
 	}
 }
 
-func (s *side) noteFatal(app *lab.Process) {
+// logged returns the sidecars' log lines that match a pattern.
+func (s *side) logged(pattern string) (lines []string) {
+	matching := regexp.MustCompile(`(?m)^\{.*(` + pattern + `).*`)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.fatal = append(s.fatal, app.Tail(2))
+	for _, p := range s.processes {
+		lines = append(lines, matching.FindAllString(strings.Join(p.Lines(), "\n"), -1)...)
+	}
+	return lines
+}
+
+// hasSidecars reports whether any sidecar is running.
+func (s *side) hasSidecars() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.processes, func(p *lab.Process) bool { return strings.Contains(p.Name, "sidecar") && p.Alive() })
 }
 
 // keep remembers a process for close.

@@ -42,9 +42,9 @@ func (s *source) end() int64 {
 	return int64(len(s.writtenAt))
 }
 
-// delayOf returns how old a record was when it was read.
-func (s *source) delayOf(r read) time.Duration {
+// timeOf returns when the records at an offset were written.
+func (s *source) timeOf(offset int64) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return r.at.Sub(s.writtenAt[r.Offset])
+	return s.writtenAt[offset]
 }

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
@@ -35,21 +34,36 @@ var stories = map[string]string{
 	"recreate":           `librdkafka static 3; start; settle; stop; start`,
 	"crash-loop":         `librdkafka eager 3; start; settle; crash 0; wait 5; crash 0; wait 5; crash 0`,
 	"majority-lost":      `franz-go kip848 3; start; settle; wait 5; lose 0 1; wait 20; start 0 1`,
+
+	"frozen-and-paused": `librdkafka eager 3; start; settle; wait 15; freeze 0; diagnose; pause 0; settle; await-probe 0
+		crash 0; wait 5; resume`,
+	"frozen-and-stray": `librdkafka kip848 3; start; settle; wait 15; freeze 0; wait 1; start direct 3; wait 60
+		await-probe 0; crash 0`,
+	"reset-and-suspended": `librdkafka assign 2; start; settle; wait 10; close; reset; suspend-broker 8; open`,
+	"reset-transactions":  `franz-go transactional 2; start; settle; wait 10; stop; reset; start`,
+	"slow-and-paused":     `franz-go eager 3; start; settle; slow 0; wait 10; pause 1; fast 0; wait 10; resume`,
+	"undo-and-migrate":    `librdkafka cooperative 2; start; settle; handover; settle; adopt; settle; undo`,
 }
 
-func TestStories(t *testing.T) { expectNoWorse(t, stories) }
+func TestStories(t *testing.T) {
+	binary, k := currentBinary(t), startKafka(t)
+	rig.RunEach(t, stories, *atOnce, func(t *testing.T, _, text string) {
+		w := newTwin(t, k, binary, text)
+		w.expectNoWorse()
+		if w.failedCommands > 0 {
+			t.Errorf("%d of the operator's commands failed", w.failedCommands)
+		}
+	})
+}
 
+// In a drawn story, a command may be refused: there may be no quorum, or Kafka may own the group.
 func TestSeededStories(t *testing.T) {
 	drawn := map[string]string{}
 	for seed := range max(*seeds, 3) {
 		drawn[fmt.Sprint(seed)] = drawStory(seed)
 	}
-	expectNoWorse(t, drawn)
-}
-
-func expectNoWorse(t *testing.T, stories map[string]string) {
 	binary, k := currentBinary(t), startKafka(t)
-	rig.RunEach(t, stories, *atOnce, func(t *testing.T, _, text string) { newTwin(t, k, binary, text).expectNoWorse() })
+	rig.RunEach(t, drawn, *atOnce, func(t *testing.T, _, text string) { newTwin(t, k, binary, text).expectNoWorse() })
 }
 
 func currentBinary(t *testing.T) string {
@@ -58,21 +72,34 @@ func currentBinary(t *testing.T) string {
 	return binary
 }
 
-// The checks can fail: 0.4.0 was worse than Kafka in these stories.
+// The checks can fail: earlier versions were worse than Kafka in these stories.
 func TestKnownFaultsAreFound(t *testing.T) {
 	rig.LongOnly(t, "some stories end only with a timeout")
-	binary, k := rig.BuildVersion(t, "0.4.0"), startKafka(t)
-	faults := map[string]string{
-		"assign-half-direct": "it skips", "hung-and-stray": "all pods stop",
-		"disk-returns-first": "does not settle", "disk-returns-last": "does not settle",
+	k := startKafka(t)
+	for version, faults := range map[string]map[string]string{
+		"0.4.0": {
+			"assign-half-direct": "it skips",
+			"hung-and-stray":     "all pods stop",
+			"disk-returns-first": "does not settle",
+			"disk-returns-last":  "does not settle",
+		},
+		"0.5.0": {
+			"frozen-and-paused":   "a healthy member's partition stops",
+			"frozen-and-stray":    "a healthy member's partition stops",
+			"reset-and-suspended": "a rewind misses",
+		},
+	} {
+		t.Run(version, func(t *testing.T) {
+			binary := rig.BuildVersion(t, version)
+			rig.RunEach(t, faults, *atOnce, func(t *testing.T, name, want string) {
+				w := newTwin(t, k, binary, stories[name])
+				w.play()
+				problems := strings.Join(w.compare(w.outcomes()), "; ")
+				t.Log(problems)
+				rig.CheckContains(t, problems, want)
+			})
+		})
 	}
-	rig.RunEach(t, faults, *atOnce, func(t *testing.T, name, want string) {
-		w := newTwin(t, k, binary, stories[name])
-		w.play()
-		problems := strings.Join(w.compare(w.outcomes()), "; ")
-		t.Log(problems)
-		rig.CheckContains(t, problems, want)
-	})
 }
 
 func TestManualListsAcceptedDifferences(t *testing.T) {
@@ -98,12 +125,13 @@ type twin struct {
 	story
 	kafka           *lab.Kafka
 	alone, sidecars *side
+	failedCommands  int
 }
 
 func newTwin(t *testing.T, k *lab.Kafka, binary, text string) *twin {
 	t.Log(text)
 	story := parseStory(t, text)
-	if story.has("restart-broker") {
+	if story.has("restart-broker", "suspend-broker") {
 		k = startKafka(t)
 	}
 	name := "twin-" + strings.ToLower(filepath.Base(t.Name()))
@@ -111,10 +139,11 @@ func newTwin(t *testing.T, k *lab.Kafka, binary, text string) *twin {
 	t.TempDir() // the first call registers the removal, which must come after the sides have closed
 	newSide := func(suffix string) *side {
 		s := &side{t: t, story: story, name: rig.CreateTopic(t, k, name+suffix, 1), broker: k.Addrs(), source: source}
+		s.journal.episodes = []episode{{kind: story.kind}}
 		t.Cleanup(s.close)
 		return s
 	}
-	w := &twin{t, story, k, newSide("-kafka"), newSide("-sidecars")}
+	w := &twin{t: t, story: story, kafka: k, alone: newSide("-kafka"), sidecars: newSide("-sidecars")}
 	w.sidecars.addSidecars(binary)
 	return w
 }
@@ -126,11 +155,11 @@ func (w *twin) expectNoWorse() {
 	}
 }
 
-// play runs the steps. The sides wait for each other only before a broker restart, so that one's delay does not hide in
+// play runs the steps. The sides wait for each other only before a shared step, so that one's delay does not hide in
 // the other's.
 func (w *twin) play() {
 	for steps := w.steps; len(steps) > 0; {
-		n := slices.IndexFunc(steps, func(s step) bool { return s.verb == "restart-broker" })
+		n := slices.IndexFunc(steps, func(s step) bool { return sharedSteps[s.verb] != nil })
 		if n < 0 {
 			n = len(steps)
 		}
@@ -144,7 +173,8 @@ func (w *twin) play() {
 		}
 		sides.Wait()
 		if steps = steps[n:]; len(steps) > 0 {
-			w.restartBroker()
+			w.sidecars.noteStep(steps[0])
+			sharedSteps[steps[0].verb](w, steps[0])
 			steps = steps[1:]
 		}
 	}
@@ -157,11 +187,4 @@ func (w *twin) outcomes() (alone, sidecars outcome) {
 		w.t.Fatalf("the story does not settle on Kafka alone: %v", alone.stuck)
 	}
 	return alone, sidecars
-}
-
-func (w *twin) restartBroker() {
-	broker := w.kafka.Brokers[0]
-	rig.Check(w.t, broker.Signal(syscall.SIGTERM))
-	<-broker.Done()
-	rig.RestoreBrokers(w.t, w.kafka)
 }

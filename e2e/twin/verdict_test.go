@@ -3,62 +3,56 @@
 package twin
 
 import (
-	"context"
 	"fmt"
-	"maps"
-	"slices"
+	"strings"
+	"testing"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
-	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// margin is how much longer than on Kafka alone a story may stall.
+// margin is how much longer than on Kafka alone a stall may be.
 const margin = 10 * time.Second
 
-// acceptedDifferences are the stories that may stall longer. docs/guarantees.md shows the same list.
+// acceptedDifferences are the episodes that may stall longer. docs/guarantees.md shows the same list.
 var acceptedDifferences = []struct {
 	name    string
 	margin  time.Duration
-	applies func(story) bool
+	applies func(episode) bool
 }{
-	{"The first sidecar starts", 20 * time.Second, story.startsFirstSidecar},
-	{"A majority of the voters is lost", 25 * time.Second, func(s story) bool { return s.has("lose") }},
-	{"A KIP-848 member hangs or dies while the group migrates", 25 * time.Second, func(s story) bool {
-		return s.kind == "kip848" && s.has("hang", "lose", "crash") && s.hasDirectPods()
+	{"The first sidecar starts", 20 * time.Second, func(e episode) bool { return e.startedFirstSidecar }},
+	{"A majority of the voters is lost", 25 * time.Second, func(e episode) bool { return e.lostMajority }},
+	{"A KIP-848 member hangs or dies while the group migrates", 25 * time.Second, func(e episode) bool {
+		memberFailed := e.hadHungMember || e.hadBusyMember || e.has("lose", "crash")
+		return e.kind == "kip848" && memberFailed && e.migrated
 	}},
-	{"A static member stops while the group migrates", 55 * time.Second, func(s story) bool {
-		return s.kind == "static" && s.has("stop", "lose") && s.hasDirectPods()
+	{"You pause or rewind beside a hung member", 25 * time.Second, func(e episode) bool {
+		return e.hadHungMember && e.has("pause", "resume", "undo")
 	}},
-	{"All pods are lost, and one returns with its disk", 55 * time.Second, func(s story) bool {
-		return s.endsAllPods("lose") && s.has("return")
+	{"A pause, rewind or migration meets a 40 s batch", 50 * time.Second, func(e episode) bool {
+		// A KIP-848 group postpones a handover that nobody has asked for.
+		migrationWaits := e.migrated && e.kind != "kip848"
+		return e.hadBusyMember && (migrationWaits || e.has("pause", "resume", "undo", "handover", "adopt"))
+	}},
+	{"A static member stops while the group migrates", 55 * time.Second, func(e episode) bool {
+		return e.kind == "static" && e.has("stop", "lose") && e.migrated
+	}},
+	{"All pods are lost, and one returns with its disk", 55 * time.Second, func(e episode) bool {
+		return e.lostAllPods && e.has("return")
 	}},
 }
 
-func (s story) margin() time.Duration {
+// marginOf returns the margin of a stall, which depends only on what happened in its own episodes.
+func (o outcome) marginOf(s stall) time.Duration {
 	longest := margin
-	for _, d := range acceptedDifferences {
-		if d.applies(s) {
-			longest = max(longest, d.margin)
+	for _, i := range s.episodes {
+		for _, d := range acceptedDifferences {
+			if d.applies(o.episodes[i]) {
+				longest = max(longest, d.margin)
+			}
 		}
 	}
 	return longest
-}
-
-// outcome is how a story went for one side.
-type outcome struct {
-	delay      time.Duration // the longest that a record waited to be read
-	standstill time.Duration // the longest in which no pod read a new record
-	shared     int           // the most consecutive records of a partition that two pods both read at once
-	skipped    int           // records that are missing in the output
-	repeated   int           // further copies of records in the output
-	fatal      []string
-	stuck      error
-}
-
-func (o outcome) String() string {
-	return fmt.Sprintf("delay %.1f s, standstill %.1f s, %d shared, %d skipped, %d repeated, %d fatal",
-		o.delay.Seconds(), o.standstill.Seconds(), o.shared, o.skipped, o.repeated, len(o.fatal))
 }
 
 // compare returns the ways in which the side with sidecars was worse off.
@@ -68,71 +62,84 @@ func (s story) compare(kafka, sidecars outcome) (problems []string) {
 			problems = append(problems, fmt.Sprintf(format, args...))
 		}
 	}
+	compareStalls := func(what string, alone, with stalls) {
+		var worst stall
+		var excess time.Duration
+		for _, s := range with {
+			longer := s.length() - alone.longest(s.episodes...)
+			if longer > sidecars.marginOf(s) && longer > excess {
+				worst = s
+				excess = longer
+			}
+		}
+		failIf(excess > 0, "%s %.1f s longer, from %s", what, excess.Seconds(), worst.from.Format(time.TimeOnly))
+	}
+
 	const heartbeat = 5 // seconds, or records; for that long, a member may not know that it has lost a partition
 	failIf(sidecars.stuck != nil, "it does not settle: %v", sidecars.stuck)
 	failIf(sidecars.skipped > 0, "it skips %d records", sidecars.skipped)
+	failIf(sidecars.notRewound > 0, "a rewind misses %d records", sidecars.notRewound)
+	failIf(sidecars.readInPause > 0, "it reads %d records of paused partitions", sidecars.readInPause)
 	failIf(sidecars.repeated > 0 && s.kind == "transactional", "its transactions repeat %d records", sidecars.repeated)
 	failIf(sidecars.shared > kafka.shared+heartbeat, "a partition has two readers for %d s", sidecars.shared)
 	failIf(len(sidecars.fatal) > 0 && len(kafka.fatal) == 0, "it has fatal errors: %v", sidecars.fatal)
-	failIf(sidecars.delay > kafka.delay+s.margin(), "a record waits %v longer", sidecars.delay-kafka.delay)
-	failIf(sidecars.standstill > kafka.standstill+s.margin(), "all pods stop %v longer", sidecars.standstill-kafka.standstill)
+	failIf(len(sidecars.restarted) > 0, "the probe would restart healthy consumers: %v", sidecars.restarted)
+	compareStalls("a record waits", kafka.delays, sidecars.delays)
+	compareStalls("a healthy member's partition stops", kafka.healthyDelays, sidecars.healthyDelays)
+	compareStalls("all pods stop", kafka.standstills, sidecars.standstills)
 	return problems
 }
 
-func (s *side) outcome() (o outcome) {
-	for _, copies := range s.readOutput() {
-		offsets := slices.Sorted(maps.Keys(copies))
-		for i, offset := range offsets {
-			if o.repeated += copies[offset] - 1; i > 0 {
-				o.skipped += int(offset - offsets[i-1] - 1)
+func second(n int64) time.Time { return time.Unix(n, 0) }
+
+// madeUpOutcome is that of three partitions in two episodes of 100 s. The member of partition 0 hangs through most of
+// the second episode. Partition 1 is not read during stop.
+func madeUpOutcome(stop span, change func(*journal)) outcome {
+	hang := span{second(105), second(195)}
+	j := &journal{
+		episodes:   []episode{{span: span{second(0), second(100)}}, {span: span{from: second(100)}}},
+		hindrances: []hindrance{{span: hang, verb: "freeze", partitions: []int{0}}},
+	}
+	copies := output{}
+	for partition, unread := range []span{hang, stop, {from: second(200)}} {
+		copies[partition] = map[int64][]time.Time{}
+		for offset := range int64(200) {
+			r := read{Position: rig.Position{Partition: partition, Offset: offset}, written: second(offset), at: second(offset)}
+			if unread.contains(r.written) {
+				r.at = unread.to
 			}
+			j.reads = append(j.reads, r)
+			copies[partition][offset] = []time.Time{r.at}
 		}
 	}
-	reads := s.allReads()
-	slices.SortStableFunc(reads, func(a, b read) int { return a.at.Compare(b.at) })
-	first, sharedRun, last := map[rig.Position]read{}, map[rig.Position]int{}, time.Time{}
-	for _, r := range reads {
-		earlier, repeats := first[r.Position]
-		if !repeats {
-			if o.delay = max(o.delay, s.source.delayOf(r)); !last.IsZero() {
-				o.standstill = max(o.standstill, r.at.Sub(last))
-			}
-			first[r.Position], last = r, r.at
-		} else if earlier.by != r.by && s.source.delayOf(r) < 2*time.Second {
-			sharedRun[r.Position] = sharedRun[rig.Position{Partition: r.Partition, Offset: r.Offset - 1}] + 1
-			o.shared = max(o.shared, sharedRun[r.Position])
-		}
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	o.fatal, o.stuck = s.fatal, s.stuck
-	return o
+	change(j)
+	return j.outcome(copies)
 }
 
-// readOutput counts the copies of each record in the output, by partition and offset. It waits for the newest ones.
-func (s *side) readOutput() map[int]map[int64]int {
-	client := rig.NewClient(s.t, s.broker, kgo.ConsumeTopics(s.name), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
-	defer client.Close()
-	copies, complete, end := map[int]map[int64]int{}, map[int]bool{}, s.source.end()
-	s.await(func() error {
-		ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
-		defer cancel()
-		for r := range client.PollFetches(ctx).RecordsAll() {
-			var p rig.Position
-			if _, err := fmt.Sscan(string(r.Value), &p.Partition, &p.Offset); err != nil {
-				return err
-			}
-			if copies[p.Partition] == nil {
-				copies[p.Partition] = map[int64]int{}
-			}
-			if copies[p.Partition][p.Offset]++; p.Offset >= end {
-				complete[p.Partition] = true
-			}
+func TestVerdict(t *testing.T) {
+	never, stop := span{from: second(200)}, span{second(120), second(140)}
+	nothing := func(*journal) {}
+	paused := func(j *journal) {
+		j.pauses = []pause{{span: stop, partitions: []int{1}, silence: &span{second(121), second(139)}}}
+	}
+	const stops = "a healthy member's partition stops 20.0 s longer"
+	for name, test := range map[string]struct {
+		stop   span
+		change func(*journal)
+		want   string
+	}{
+		"no difference":            {never, nothing, ""},
+		"a stop beside a hang":     {stop, nothing, stops},
+		"a lost pod":               {stop, func(j *journal) { j.episodes[1].verbs = []string{"lose"} }, stops},
+		"a lost majority":          {stop, func(j *journal) { j.episodes[1].lostMajority = true }, ""},
+		"an earlier lost majority": {stop, func(j *journal) { j.episodes[0].lostMajority = true }, stops},
+		"a pause":                  {stop, paused, ""},
+		"an ignored pause":         {never, paused, "it reads 19 records of paused partitions"},
+		"a lost rewind":            {never, func(j *journal) { j.rewinds = []rewind{{second(50), 41}} }, "a rewind misses 30 records"},
+	} {
+		problems := story{}.compare(madeUpOutcome(never, nothing), madeUpOutcome(test.stop, test.change))
+		if got, _, _ := strings.Cut(strings.Join(problems, "; "), ", from"); got != test.want {
+			t.Errorf("%s: got %q, want %q", name, problems, test.want)
 		}
-		if len(complete) < partitions {
-			return fmt.Errorf("the output has the newest records of only %d partitions", len(complete))
-		}
-		return nil
-	})
-	return copies
+	}
 }
