@@ -71,15 +71,20 @@ func (r *Report) describeUpstream(ctx context.Context, upstream api.Upstream) er
 		r.findDirectMembers()
 		return nil
 	}
-	otherTypes := []func(context.Context, api.Upstream) error{r.describeShare, r.describeStreams, r.describeConsumer}
+	otherTypes := []func(context.Context, api.Upstream) error{r.describeConsumer, r.describeShare, r.describeStreams}
 	for _, describe := range otherTypes {
 		err = describe(ctx, upstream)
 		if errors.Is(err, kerr.GroupIDNotFound) || errors.Is(err, kerr.UnsupportedVersion) {
 			err = nil
 		}
-		if err != nil || r.Known {
-			r.findDirectMembers()
+		if err != nil {
+			// Dead meant only that it is not a classic group.
+			r.State = UnknownState
 			return err
+		}
+		if r.Known {
+			r.findDirectMembers()
+			return nil
 		}
 	}
 	return nil

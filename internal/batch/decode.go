@@ -22,7 +22,7 @@ type Decoder struct {
 }
 
 // NewDecoder returns a Decoder whose limit is the client's option kgo.MaxDecompressBatchBytes.
-func NewDecoder(client *kgo.Client) *Decoder {
+func NewDecoder(client interface{ OptValue(opt any) any }) *Decoder {
 	maxBytes := client.OptValue(kgo.MaxDecompressBatchBytes).(int)
 	return &Decoder{
 		decompressor: client.OptValue(kgo.WithDecompressor).(kgo.Decompressor),

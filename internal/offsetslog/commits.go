@@ -32,6 +32,8 @@ type Snapshot struct {
 	LastDeletion time.Time
 	// Compacted is set if records were removed. Otherwise the Missing partitions had no offset at that time.
 	Compacted bool
+	// IsRedpanda is set if transactions also leave gaps in the log, so that Compacted is only a possibility.
+	IsRedpanda bool
 }
 
 // AsOf returns the group's offsets at a time, in the selected partitions. current are those that have an offset now. It
@@ -40,6 +42,7 @@ func (l *Log) AsOf(
 	ctx context.Context, then time.Time, current []group.Partition, selected func(group.Partition) bool,
 ) (*Snapshot, error) {
 	s := &Snapshot{Missing: map[group.Partition]time.Time{}, Deleted: map[string]bool{}, Compacted: l.start > 0}
+	s.IsRedpanda = l.isRedpanda
 	for _, p := range current {
 		if selected(p) {
 			s.Missing[p] = time.Time{}

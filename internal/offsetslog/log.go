@@ -36,8 +36,6 @@ type Client interface {
 // Log is a group's partition of the offsets topic, up to where it ended when it was opened.
 type Log struct {
 	Partition int32
-	// IsRedpanda is set if transactions leave gaps in the log, so that a gap does not prove compaction.
-	IsRedpanda bool
 	// Progress, if set, is called after each fetch with the offsets read so far, and the most that may be needed.
 	Progress func(done, total int)
 
@@ -47,6 +45,7 @@ type Log struct {
 	leader           *kgo.Broker // nil if it must be looked up
 	start, end, done int64
 	buffer           recordBuffer
+	isRedpanda       bool
 	seenGroup        bool
 }
 
@@ -86,7 +85,7 @@ func (l *Log) findLeader(ctx context.Context) error {
 
 	l.topicID = topic.TopicID
 	l.Partition = lookup.OffsetsPartition(resp, l.group)
-	l.IsRedpanda = lookup.IsRedpanda(resp.ClusterID)
+	l.isRedpanda = lookup.IsRedpanda(resp.ClusterID)
 	for _, p := range topic.Partitions {
 		if p.Partition == l.Partition && p.Leader >= 0 {
 			l.leader = l.client.Broker(int(p.Leader))
@@ -184,5 +183,5 @@ func (l *Log) fetch(ctx context.Context, offset int64) (records []*kgo.Record, n
 func (l *Log) isRestHidden(resp *kmsg.FetchResponse) bool {
 	partition := &resp.Topics[0].Partitions[0]
 	hadNothingToSend := len(partition.RecordBatches) == 0 && resp.ThrottleMillis == 0
-	return l.IsRedpanda && hadNothingToSend && partition.HighWatermark >= l.end
+	return l.isRedpanda && hadNothingToSend && partition.HighWatermark >= l.end
 }

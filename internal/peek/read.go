@@ -5,9 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/offset-sidecar/offset-sidecar/internal/batch"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -50,7 +50,7 @@ type Page struct {
 
 // Read returns the selected records without waiting for new ones. With an error, it returns those read so far.
 // It fails at a batch that exceeds the client's option kgo.MaxDecompressBatchBytes.
-func Read(ctx context.Context, client *kgo.Client, q Query) (*Page, error) {
+func Read(ctx context.Context, client Client, q Query) (*Page, error) {
 	page := &Page{Topic: q.Topic, Partition: q.Partition, Offset: q.Offset, Next: q.Offset, Records: []Record{}}
 	r := reader{client: client, decoder: batch.NewDecoder(client), query: q, page: page}
 	if err := r.locate(ctx); err != nil {
@@ -66,8 +66,15 @@ func Read(ctx context.Context, client *kgo.Client, q Query) (*Page, error) {
 	}
 }
 
+// Client is the part of a [kgo.Client] that Read uses.
+type Client interface {
+	kmsg.Requestor
+	Broker(id int) *kgo.Broker
+	OptValue(opt any) any
+}
+
 type reader struct {
-	client  *kgo.Client
+	client  Client
 	decoder *batch.Decoder
 	query   Query
 	page    *Page
@@ -75,20 +82,35 @@ type reader struct {
 	leader  *kgo.Broker
 }
 
-// locate finds the partition's leader, and the first offset to read.
-func (r *reader) locate(ctx context.Context) error {
-	metadata, err := kadm.NewClient(r.client).Metadata(ctx, r.query.Topic)
-	topic := metadata.Topics[r.query.Topic]
-	partition, exists := topic.Partitions[r.query.Partition]
-	switch err = cmp.Or(err, topic.Err); {
-	case err != nil:
-		return err
-	case !exists:
+func (r *reader) findLeader(ctx context.Context) error {
+	req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &r.query.Topic}}}
+	resp, err := req.RequestWith(ctx, r.client)
+	if err != nil || len(resp.Topics) != 1 {
+		return cmp.Or[error](err, kerr.UnknownServerError)
+	}
+
+	topic := &resp.Topics[0]
+	i := slices.IndexFunc(topic.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool {
+		return p.Partition == r.query.Partition
+	})
+	switch {
+	case topic.ErrorCode != 0:
+		return kerr.ErrorForCode(topic.ErrorCode)
+	case i < 0:
 		return kerr.UnknownTopicOrPartition
-	case partition.Leader < 0:
+	case topic.Partitions[i].Leader < 0:
 		return kerr.LeaderNotAvailable
 	}
-	r.topicID, r.leader = topic.ID, r.client.Broker(int(partition.Leader))
+	r.topicID = topic.TopicID
+	r.leader = r.client.Broker(int(topic.Partitions[i].Leader))
+	return nil
+}
+
+// locate finds the partition's leader, and the first offset to read.
+func (r *reader) locate(ctx context.Context) error {
+	if err := r.findLeader(ctx); err != nil {
+		return err
+	}
 
 	req, p := kmsg.NewPtrListOffsetsRequest(), kmsg.NewListOffsetsRequestTopicPartition()
 	p.Partition, p.Timestamp = r.query.Partition, -2 // earliest

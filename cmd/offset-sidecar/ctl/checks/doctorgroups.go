@@ -177,7 +177,7 @@ func (d *doctor) checkElections(ctx context.Context) {
 		return name, err
 	}
 	topic, err := check(upstream.IsTopicRefused, func(name string) error {
-		return upstream.CheckDecisionTopic(ctx, d.kafka.Raw, name)
+		return upstream.CheckDecisionTopic(ctx, d.kafka.Raw.Client, name)
 	})
 	if err != nil {
 		report("arbiter", "", "%s: topic %s: %v", effect, topic, err)
@@ -191,7 +191,9 @@ func (d *doctor) checkElections(ctx context.Context) {
 		return
 	}
 	isDenied := func(err error) bool { return errors.Is(err, mirror.ErrLeaseDenied) }
-	group, err := check(isDenied, func(name string) error { return mirror.CheckLeaseACLs(ctx, d.kafka.Raw, name) })
+	group, err := check(isDenied, func(name string) error {
+		return mirror.CheckLeaseACLs(ctx, d.kafka.Raw.Client, name)
+	})
 	switch {
 	case isDenied(err):
 		report("lease", "", "%s: %v", effect, err)

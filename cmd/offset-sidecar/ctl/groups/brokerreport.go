@@ -1,49 +1,37 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
-	"strings"
-	"sync"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
-	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-const describeConcurrency = 16 // groups
 
 // brokerReport builds the result of 'groups list' or 'groups describe' from ordinary Kafka requests. It has no status.
 type brokerReport func(*kafkaClient, context.Context, *subcommand.Invocation) (any, error)
 
-// directUpstream is an api.Upstream without a sidecar.
-type directUpstream struct{ *kgo.Client }
-
-func (u directUpstream) Relay(ctx context.Context, _, _ string, req kmsg.Request, _ time.Time) (kmsg.Response, error) {
-	return u.Request(ctx, req)
-}
-
-func (k *kafkaClient) describeGroup(ctx context.Context, id string) (*report.Report, error) {
-	r, err := report.FromBroker(ctx, directUpstream{k.Raw}, id)
+func (k *kafkaClient) describeGroup(ctx context.Context, coordinator api.Upstream, id string) (*report.Report, error) {
+	r, err := report.FromBroker(ctx, coordinator, id)
 	if err != nil {
-		return r, k.WrapErr("describing group "+phrase.Group(id), err)
+		return r, k.DescribeError(id, err)
 	}
 	r.AddUncommittedPartitions()
 	if k.server.kind != plainBroker {
 		owners, _ := k.RequestOwners(ctx, remote.OwnerSidecars, []string{id}, true)
-		if r.Home = remote.OwnerSidecars; owners[id] != "" { // a group that cannot migrate is refused
+		r.Home = remote.OwnerSidecars
+		if owners[id] != "" { // a group that cannot migrate is refused
 			r.Home = command.ParseOwnership(new(owners[id])).Home
 		}
 	}
@@ -51,54 +39,24 @@ func (k *kafkaClient) describeGroup(ctx context.Context, id string) (*report.Rep
 }
 
 func (k *kafkaClient) describeFromBroker(ctx context.Context, c *subcommand.Invocation) (any, error) {
-	r, err := k.describeGroup(ctx, c.Args[0])
-	if r.State == report.DeadState { // an older broker then fails the requests for the newer types of group
-		return nil, k.unknownGroupError(ctx, r.Group)
-	} else if err != nil {
-		return nil, err
-	}
-	return r, k.addLag(ctx, r)
-}
-
-func (k *kafkaClient) unknownGroupError(ctx context.Context, id string) error {
-	listed, _ := k.ListGroups(ctx)
-	return fmt.Errorf("%s has no group %s%s", k.Label, phrase.Group(id), phrase.DidYouMean(id, listed.Groups()))
-}
-
-func (k *kafkaClient) listFromBroker(ctx context.Context, c *subcommand.Invocation) (any, error) {
-	var skips skipped
-	listed, _, err := k.Groups(ctx, skips.add)
+	r, err := k.describeGroup(ctx, k.Raw, c.Args[0])
 	if err != nil {
 		return nil, err
 	}
-	ids := slices.DeleteFunc(listed.Groups(), func(id string) bool {
-		return strings.HasPrefix(id, settings.InternalGroupPrefix)
-	})
-	reports, errs, progress := make([]*report.Report, len(ids)), make([]error, len(ids)), c.Progress("groups read")
-	for first := 0; first < len(ids); first += describeConcurrency {
-		progress(first, len(ids))
-		var describing sync.WaitGroup
-		for i := first; i < min(first+describeConcurrency, len(ids)); i++ {
-			describing.Go(func() { reports[i], errs[i] = k.describeGroup(ctx, ids[i]) })
-		}
-		describing.Wait()
+	if !r.Known {
+		return nil, k.unknownGroupError(ctx, r.Group)
 	}
-	if err := k.addLag(ctx, reports...); err != nil {
-		return nil, err
-	}
-	all := &report.List{Groups: []report.GroupSummary{}, Rebalances: []group.Rebalance{}, Refusals: []report.Refusal{}}
-	for i, r := range reports {
-		g := summarize(r)
-		if errs[i] != nil {
-			g.Members, g.Offsets, g.Lag = -1, -1, nil
-			skips.add(phrase.Group(r.Group), errs[i])
-		}
-		all.Groups = append(all.Groups, g)
-	}
-	if len(skips) > 0 {
-		fmt.Fprintln(c.Stderr, skips.list("warning: the list is incomplete:"))
-	}
-	return all, ctx.Err()
+	return r, k.addLag(ctx, c.Stderr, r)
+}
+
+func (k *kafkaClient) unknownGroupError(ctx context.Context, id string) error {
+	return remote.NoGroupError(fmt.Sprintf("%s has no group %s%s", k.Label, phrase.Group(id), k.suggestGroup(ctx, id)))
+}
+
+// suggestGroup returns a "did you mean" hint for a mistyped group, or "" if no name is similar.
+func (k *kafkaClient) suggestGroup(ctx context.Context, typed string) string {
+	listed, _, _ := k.FindGroups(ctx, typed)
+	return phrase.DidYouMean(typed, listed.Groups())
 }
 
 // summarize returns a group's row in the list. Its lag is nil unless it is known in every partition that has a commit.
@@ -128,8 +86,8 @@ func summarize(r *report.Report) report.GroupSummary {
 	return g
 }
 
-// addLag sets each partition's end offset and lag, if its leader responds.
-func (k *kafkaClient) addLag(ctx context.Context, reports ...*report.Report) error {
+// addLag sets each partition's end offset and lag, and warns of those whose leader does not provide them.
+func (k *kafkaClient) addLag(ctx context.Context, warnings io.Writer, reports ...*report.Report) error {
 	topics := map[string]bool{}
 	for _, r := range reports {
 		for _, o := range r.Offsets {
@@ -141,24 +99,42 @@ func (k *kafkaClient) addLag(ctx context.Context, reports ...*report.Report) err
 	if len(topics) == 0 {
 		return nil
 	}
-	startOf, err := k.offsetLookup(ctx, (*kadm.Client).ListStartOffsets, slices.Collect(maps.Keys(topics))...)
+	startOf, err := k.ListOffsets(ctx, remote.LogStart, slices.Collect(maps.Keys(topics))...)
 	if err != nil {
 		return err
 	}
-	endOf, err := k.offsetLookup(ctx, (*kadm.Client).ListEndOffsets, slices.Collect(maps.Keys(topics))...)
+	endOf, err := k.ListOffsets(ctx, remote.LogEnd, slices.Collect(maps.Keys(topics))...)
 	if err != nil {
 		return err
 	}
+
+	failed := map[string][]string{} // partitions, by cause
 	for _, r := range reports {
 		for i := range r.Offsets {
 			o := &r.Offsets[i]
 			start, startErr := startOf(o.Topic, o.Partition)
-			if end, err := endOf(o.Topic, o.Partition); err == nil && startErr == nil {
-				if o.Start, o.End = &start, &end; o.Offset >= 0 && r.Reason != report.ReasonShare {
-					o.Lag = new(lag.Unread(o.Offset, start, end))
+			end, endErr := endOf(o.Topic, o.Partition)
+			if err := cmp.Or(startErr, endErr); err != nil {
+				if o.Offset >= 0 {
+					failed[err.Error()] = append(failed[err.Error()], phrase.Partition(o.Topic, o.Partition))
 				}
+				continue
+			}
+
+			o.Start, o.End = &start, &end
+			if o.Offset >= 0 && r.Reason != report.ReasonShare {
+				o.Lag = new(lag.Unread(o.Offset, start, end))
 			}
 		}
+	}
+	if ctx.Err() != nil {
+		return k.WrapErr("listing offsets", ctx.Err())
+	}
+
+	for _, cause := range slices.Sorted(maps.Keys(failed)) {
+		slices.Sort(failed[cause])
+		partitions := phrase.ShortList(slices.Compact(failed[cause]), " and ")
+		phrase.Fprintf(warnings, "warning: the lag in %s is unknown: %s\n", partitions, cause)
 	}
 	return nil
 }

@@ -11,14 +11,12 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
-	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/text/unicode/norm"
 )
 
@@ -26,7 +24,6 @@ const (
 	maxCommitPartitions    = 1000      // per OffsetCommit request
 	maxCommitMetadataBytes = 256 << 10 // per request, because Kafka stores a commit in one batch
 	maxClampNotices        = 20        // per command
-	listOffsetsTimeout     = 8 * time.Second
 )
 
 // position is a group's committed offset in a partition.
@@ -142,49 +139,6 @@ func commitPositions(
 	return len(done)+same > 0, err
 }
 
-// offsetLister lists one offset for each partition of the topics, as [kadm.Client.ListEndOffsets] does.
-type offsetLister func(*kadm.Client, context.Context, ...string) (kadm.ListedOffsets, error)
-
-// offsetLookup calls list and returns a function that looks up one partition's result. A failing partition does not
-// affect the others.
-func (k *kafkaClient) offsetLookup(
-	ctx context.Context, list offsetLister, topics ...string,
-) (func(topic string, partition int32) (int64, error), error) {
-	ctx, cancel := context.WithTimeout(ctx, listOffsetsTimeout)
-	defer cancel()
-	found, err := list(k.Client, ctx, topics...)
-	brokerErrs := map[string]error{}
-	if shards := (*kadm.ShardErrors)(nil); errors.As(err, &shards) {
-		for _, s := range shards.Errs {
-			req, _ := s.Req.(*kmsg.ListOffsetsRequest)
-			if req == nil {
-				continue
-			}
-			for _, t := range req.Topics {
-				for _, p := range t.Partitions {
-					brokerErrs[phrase.Partition(t.Topic, p.Partition)] = s.Err
-				}
-			}
-		}
-	} else if err != nil {
-		return nil, k.WrapErr("listing offsets", err)
-	}
-	return func(topic string, partition int32) (int64, error) {
-		o, exists := found.Lookup(topic, partition)
-		if !exists {
-			brokerErr, topicErr := brokerErrs[phrase.Partition(topic, partition)], found[topic][-1].Err
-			o.Err = cmp.Or(brokerErr, topicErr, error(kerr.UnknownTopicOrPartition))
-		}
-		switch {
-		case errors.Is(o.Err, kerr.LeaderNotAvailable):
-			o.Err = errors.New("the partition has no leader, so its offset range is unknown; is a broker down?")
-		case o.Err != nil && !errors.As(o.Err, new(*kerr.Error)):
-			o.Err = fmt.Errorf("the partition leader is unreachable (%w)", o.Err)
-		}
-		return o.Offset, o.Err
-	}, nil
-}
-
 // dropInvalid removes positions in missing partitions or past the end of the log. If a copied position is past the end,
 // it removes the whole topic, because the offsets may come from a different topic with the same name.
 func (k *kafkaClient) dropInvalid(
@@ -203,7 +157,7 @@ func (k *kafkaClient) dropInvalid(
 	pastEnd := func(position) bool { return false }
 	pastEndReason := map[string]string{} // by topic
 	if len(found) > 0 {
-		end, err := k.offsetLookup(ctx, (*kadm.Client).ListEndOffsets, found...)
+		end, err := k.ListOffsets(ctx, remote.LogEnd, found...)
 		if err != nil {
 			return nil, err
 		}
@@ -271,7 +225,7 @@ func (k *kafkaClient) clampToLogStart(ctx context.Context, all []position, from 
 	if len(names) == 0 {
 		return nil
 	}
-	start, err := k.offsetLookup(ctx, (*kadm.Client).ListStartOffsets, slices.Sorted(maps.Keys(names))...)
+	start, err := k.ListOffsets(ctx, remote.LogStart, slices.Sorted(maps.Keys(names))...)
 	if err != nil {
 		return err
 	}
@@ -310,22 +264,22 @@ func (k *kafkaClient) planChanges(
 	ctx context.Context, c *subcommand.Invocation, wanted []position, skips *skipped,
 ) (plan changePlan, err error) {
 	notices, progress := c.Stderr, c.Progress("groups compared")
-	listed, complete, err := k.Groups(ctx, nil)
+	groups := byGroup(wanted)
+	names := slices.Sorted(maps.Keys(groups))
+	listed, conclusive, err := k.FindGroups(ctx, names...)
 	if err != nil {
 		return plan, err
 	}
 	plan.recommits = map[string][]change{}
-	groups, similar := byGroup(wanted), map[string]string{}
+	similar := map[string]string{}
 	for name := range listed {
 		similar[foldName(name)] = name
 	}
-	err = eachGroup(ctx, slices.Sorted(maps.Keys(groups)), skips, progress, func(name string) error {
+	err = eachGroup(ctx, names, skips, progress, func(name string) error {
 		group, exists := listed[name]
-		if !exists && !complete { // its coordinator may be a broker that did not respond
-			group.Group, exists = name, true
-		}
+		group.Group = name
 		var members []remote.Member
-		if exists {
+		if exists || !conclusive {
 			var err error
 			if members, err = k.Members(ctx, group); err != nil {
 				return err
@@ -334,6 +288,9 @@ func (k *kafkaClient) planChanges(
 		committed, err := k.CommittedOffsets(ctx, name) // for an unlisted group, a sidecar returns the upstream offsets
 		if err != nil {
 			return err
+		}
+		if !exists && !conclusive {
+			exists = len(members) > 0 || len(committed) > 0
 		}
 		switch other := similar[foldName(name)]; {
 		case exists || len(committed) > 0:
@@ -497,7 +454,7 @@ func printNewGroups(ctx context.Context, c *subcommand.Invocation, k *kafkaClien
 	switch len(newGroups) {
 	case 0:
 	case 1:
-		listed, _, _ := k.Groups(ctx, nil) // on error, there is just no suggestion
+		listed, _, _ := k.FindGroups(ctx, newGroups[0]) // on error, there is just no suggestion
 		others := slices.DeleteFunc(listed.Groups(), func(name string) bool { return slices.Contains(c.Args, name) })
 		phrase.Fprintf(c.Stdout, "New group: %s does not exist at %s%s\n\n",
 			phrase.Group(newGroups[0]), k.Label, phrase.DidYouMean(newGroups[0], others))

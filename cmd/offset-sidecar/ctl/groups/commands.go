@@ -41,7 +41,10 @@ func Command(p *subcommand.Program) *cli.Command {
 		Usage: "Kafka client properties `FILE` with the TLS and SASL settings for --from",
 	}
 	return subcommand.CommandGroup("groups", "inspect groups, pause them, and reset, export or import their offsets",
-		p.NewCommand("list", "list groups and their states", groupsList, subcommand.ViewFlags(), remote.BootstrapFlag),
+		withPartialSuccessHelp(p.NewCommand("list",
+			"list groups and their states",
+			groupsList, topicFlags("list only the groups with an offset or an assignment in", "all groups"),
+			subcommand.ViewFlags(), remote.BootstrapFlag)),
 		p.NewCommand("describe GROUP",
 			"show a group's members, partitions, offsets and lag",
 			groupsDescribe, subcommand.ViewFlags(), remote.BootstrapFlag),

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"regexp"
 	"slices"
 	"strings"
@@ -45,11 +44,13 @@ func (k *kafkaClient) control(
 ) (*group.Description, error) {
 	ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
 	defer cancel()
-	seeds := k.Raw.SeedBrokers() // any sidecar will do, and the callers retry sooner than the client would
-	resp, err := command.ControlRequest(id, cmd, dryRun || cmd == nil).RequestWith(ctx, seeds[rand.IntN(len(seeds))])
+
+	// Any sidecar will do, and the callers retry sooner than the client would.
+	response, err := k.Raw.AskSeed(ctx, command.ControlRequest(id, cmd, dryRun || cmd == nil))
 	if err != nil {
 		return nil, k.WrapErr("group "+phrase.Group(id), err)
 	}
+	resp := response.(*kmsg.IncrementalAlterConfigsResponse)
 	if len(resp.Resources) != 1 {
 		return nil, errNoControl
 	}
@@ -107,7 +108,7 @@ func (k *kafkaClient) execute(
 
 // predatesControl reports whether the server lacks the request that carries commands.
 func (k *kafkaClient) predatesControl(ctx context.Context) bool {
-	versions, _ := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, k.Raw)
+	versions, _ := remote.VersionsRequest().RequestWith(ctx, k.Raw)
 	return versions != nil && !slices.ContainsFunc(versions.ApiKeys, func(key kmsg.ApiVersionsResponseApiKey) bool {
 		return key.ApiKey == kmsg.IncrementalAlterConfigs.Int16()
 	})

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/internal/peek"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -184,7 +184,7 @@ func (s *liveSeek) judge(p *partitionSeek, grace time.Duration) {
 // checkLogs ends the seek in partitions whose topic is gone, or that have nothing to read at the fetched offset. After
 // an error, the next check decides.
 func (s *liveSeek) checkLogs(ctx context.Context, kafka *kafkaClient) {
-	ctx, cancel := context.WithTimeout(ctx, listOffsetsTimeout)
+	ctx, cancel := context.WithTimeout(ctx, remote.ListOffsetsTimeout)
 	defer cancel()
 	ids, fetched := map[string][]byte{}, map[string]bool{}
 	for _, p := range s.pending() {
@@ -201,7 +201,7 @@ func (s *liveSeek) checkLogs(ctx context.Context, kafka *kafkaClient) {
 	if len(fetched) == 0 {
 		return
 	}
-	end, err := kafka.offsetLookup(ctx, (*kadm.Client).ListEndOffsets, slices.Sorted(maps.Keys(fetched))...)
+	end, err := kafka.ListOffsets(ctx, remote.LogEnd, slices.Sorted(maps.Keys(fetched))...)
 	for _, p := range s.pending() {
 		if err != nil || p.Phase != group.Fetched {
 			continue

@@ -9,7 +9,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
-	"github.com/twmb/franz-go/pkg/kadm"
 )
 
 // resetDuration is how far apart the commits of one reset or deletion may be.
@@ -92,7 +91,7 @@ func safeToUndo(c *subcommand.Invocation, q historyQuery, mistake []lag.Change, 
 	if wanted, err = k.dropInvalid(ctx, wanted, false, &ignored); err != nil {
 		return nil
 	}
-	logStart, err := k.offsetLookup(ctx, (*kadm.Client).ListStartOffsets, q.topics.topics()...)
+	logStart, err := k.ListOffsets(ctx, remote.LogStart, q.topics.topics()...)
 	if err != nil {
 		return nil
 	}

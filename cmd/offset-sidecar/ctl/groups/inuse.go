@@ -34,7 +34,7 @@ func waitUntilEmpty(ctx context.Context, c *subcommand.Invocation, k *kafkaClien
 		k.waitLimit = 0
 		return nil
 	}
-	listed, _, err := k.Groups(ctx, nil)
+	listed, _, err := k.FindGroups(ctx, groups...)
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/offsetslog"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
 )
 
@@ -105,15 +104,21 @@ func (k *kafkaClient) readKafkaHistory(
 	case s.Outage && local != nil:
 		return errors.New("cannot read Kafka's history: the upstream cluster is unreachable; check 'offset-sidecar status'")
 	}
-	client, err := kgo.NewClient(append(k.Raw.Opts(), kgo.ClientID(api.KafkaHistoryClientID))...)
+	client, err := k.WithClientID(api.KafkaHistoryClientID)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	log, err := offsetslog.Open(ctx, client, q.group)
+	log, err := offsetslog.Open(ctx, client.Raw, q.group)
 	if err == nil {
 		log.Progress = c.Progress("records of " + phrase.Partition(group.OffsetsTopic, log.Partition) + " read")
 		err = read(log)
+	}
+
+	// The sidecars' own offsets may not have been mirrored yet.
+	offsetsAreKafkas := local == nil || local.Upstream
+	if err == nil && offsetsAreKafkas {
+		err = k.checkTrace(ctx, log, q.group)
 	}
 	switch {
 	case err == nil:
@@ -127,8 +132,28 @@ func (k *kafkaClient) readKafkaHistory(
 	return k.WrapErr("cannot read Kafka's history in "+group.OffsetsTopic, err)
 }
 
+// checkTrace returns an error if a group has offsets, but the log has no commit of it. Compaction always keeps the
+// last one, so this cannot be the group's history.
+func (k *kafkaClient) checkTrace(ctx context.Context, log *offsetslog.Log, id string) error {
+	if log.HasSeenGroup() {
+		return nil
+	}
+
+	// A login may read the log without being allowed to fetch the offsets.
+	committed, _ := k.CommittedOffsets(ctx, id)
+	if len(committed) == 0 {
+		return ctx.Err()
+	}
+
+	found, err := log.SearchGroup(ctx)
+	if found || err != nil {
+		return err
+	}
+	return fmt.Errorf("group %s has offsets, but its partition %d has no trace of it; "+
+		"if this cluster stores offsets elsewhere, only sidecars can keep a history", phrase.Group(id), log.Partition)
+}
+
 func (k *kafkaClient) noKafkaHistoryError(ctx context.Context, id string) error {
-	listed, _ := k.ListGroups(ctx)
 	return fmt.Errorf("%s: group %s has no commits in Kafka's history%s",
-		k.Label, phrase.Group(id), phrase.DidYouMean(id, listed.Groups()))
+		k.Label, phrase.Group(id), k.suggestGroup(ctx, id))
 }

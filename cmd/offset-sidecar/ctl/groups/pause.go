@@ -98,7 +98,7 @@ func (p *pauseChange) plan(ctx context.Context) (bool, error) {
 	}
 	d, err := p.kafka.validate(ctx, p.group, &p.cmd)
 	if errors.Is(err, kerr.GroupIDNotFound) {
-		if known, _ := p.kafka.ListGroups(ctx); known[p.group].Group == "" {
+		if known, _, _ := p.kafka.FindGroups(ctx, p.group); known[p.group].Group == "" {
 			err = fmt.Errorf("%w%s", err, phrase.DidYouMean(p.group, known.Groups()))
 		}
 	}

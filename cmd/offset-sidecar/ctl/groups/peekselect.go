@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
@@ -130,11 +131,11 @@ func (k *kafkaClient) keepSuspects(ctx context.Context, result *peekResult) erro
 		topics = append(topics, p.Topic)
 	}
 	topics = slices.Compact(topics)
-	startOf, err := k.offsetLookup(ctx, (*kadm.Client).ListStartOffsets, topics...)
+	startOf, err := k.ListOffsets(ctx, remote.LogStart, topics...)
 	if err != nil {
 		return err
 	}
-	endOf, err := k.offsetLookup(ctx, (*kadm.Client).ListEndOffsets, topics...)
+	endOf, err := k.ListOffsets(ctx, remote.LogEnd, topics...)
 	if err != nil {
 		return err
 	}

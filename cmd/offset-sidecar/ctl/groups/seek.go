@@ -7,8 +7,11 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 )
@@ -61,7 +64,7 @@ func groupsSeek(c *subcommand.Invocation) error {
 	if err != nil {
 		return exit.UsageError(fmt.Errorf("--to: %w", err))
 	}
-	if text := c.String("to"); target.listOffsets == nil && !target.relative && phrase.IsUnixTime(text) {
+	if text := c.String("to"); target.listAt == nil && !target.relative && phrase.IsUnixTime(text) {
 		phrase.Fprintf(c.Stderr, "treating %s as an offset; for a Unix timestamp, use @%s\n", text, text)
 	}
 	if !target.timestamp.IsZero() {
@@ -104,8 +107,8 @@ func (k *kafkaClient) seekPositions(
 	}
 
 	find := func(string, int32) (int64, error) { return target.offset, nil }
-	if target.listOffsets != nil {
-		if find, err = k.offsetLookup(ctx, target.listOffsets, partitions.topics()...); err != nil {
+	if target.listAt != nil {
+		if find, err = k.ListOffsets(ctx, *target.listAt, partitions.topics()...); err != nil {
 			return nil, err
 		}
 	}
@@ -182,20 +185,20 @@ func (k *kafkaClient) suggestTopic(ctx context.Context, typed string) string {
 	return phrase.DidYouMean(typed, topics.Names())
 }
 
-// seekTarget is the value of --to: an absolute offset, a relative one, or one that list looks up.
+// seekTarget is the value of --to: an absolute offset, a relative one, or one that the leader looks up.
 type seekTarget struct {
-	offset      int64
-	relative    bool
-	timestamp   time.Time // zero unless seeking by timestamp
-	listOffsets offsetLister
+	offset    int64
+	relative  bool
+	timestamp time.Time // zero unless seeking by timestamp
+	listAt    *int64    // the timestamp for ListOffsets, if the offset must be looked up
 }
 
 func parseTarget(text string, now time.Time) (t seekTarget, err error) {
 	switch text {
 	case "earliest":
-		return seekTarget{listOffsets: (*kadm.Client).ListStartOffsets}, nil
+		return seekTarget{listAt: new(remote.LogStart)}, nil
 	case "latest":
-		return seekTarget{listOffsets: (*kadm.Client).ListEndOffsets}, nil
+		return seekTarget{listAt: new(remote.LogEnd)}, nil
 	}
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return seekTarget{offset: n, relative: text[0] == '+' || text[0] == '-'}, nil
@@ -204,10 +207,7 @@ func parseTarget(text string, now time.Time) (t seekTarget, err error) {
 	if err != nil {
 		return t, fmt.Errorf("%w; also accepted: earliest, latest, an offset, +N or -N", err)
 	}
-	list := func(k *kadm.Client, ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
-		return k.ListOffsetsAfterMilli(ctx, at.UnixMilli(), topics...)
-	}
-	return seekTarget{timestamp: at, listOffsets: list}, nil
+	return seekTarget{timestamp: at, listAt: new(max(0, at.UnixMilli()))}, nil
 }
 
 // resetGroup commits the positions that find returns. It calls find only after waiting for the group to become empty,
@@ -234,12 +234,21 @@ func resetGroup(
 
 // findGroup returns the listing of the named group, or an error if it does not exist.
 func (k *kafkaClient) findGroup(ctx context.Context, name string) (kadm.ListedGroup, error) {
-	all, complete, err := k.Groups(ctx, nil)
+	all, conclusive, err := k.FindGroups(ctx, name)
 	if err != nil {
 		return kadm.ListedGroup{}, err
 	}
 	found, exists := all[name]
-	if found.Group = name; !exists && complete {
+	found.Group = name
+	if !exists && !conclusive {
+		described, err := lookup.Describe(ctx, k.Raw, name)
+		if err != nil {
+			return found, k.DescribeError(name, err)
+		}
+		exists = described.Type != api.NoGroup
+	}
+
+	if !exists {
 		return found, fmt.Errorf("%s has no group %s%s A sidecar lists only groups that have been used through the "+
 			"sidecars; for other groups, set --bootstrap to the upstream cluster",
 			k.Label, phrase.Group(name), cmp.Or(phrase.DidYouMean(name, all.Groups()), "."))
@@ -288,10 +297,10 @@ func groupsDelete(c *subcommand.Invocation) error {
 		return nil
 	}
 	before := undoPoint()
-	if _, err := kafka.DeleteGroup(ctx, name); err != nil {
+	if err := kafka.DeleteGroup(ctx, name); err != nil {
 		return kafka.WrapErr("deleting group "+phrase.Group(name), err)
 	}
-	listed, _, err := kafka.Groups(ctx, nil)
+	listed, _, err := kafka.FindGroups(ctx, name)
 	if err != nil {
 		return err
 	}

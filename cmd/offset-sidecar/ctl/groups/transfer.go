@@ -23,7 +23,6 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -94,12 +93,11 @@ func (k *kafkaClient) exportPositions(
 	}
 	fmt.Fprintln(c.Stderr, "warning: the upstream cluster is unreachable, so these are the offsets that the sidecars "+
 		"have stored; groups whose offsets are kept upstream, and changes made directly in Kafka, are missing")
-	client, err := kgo.NewClient(append(k.Raw.Opts(), kgo.ClientID(api.StoredOffsetsClientID))...)
+	stored, err := newClient(k.WithClientID(api.StoredOffsetsClientID))
 	if err != nil {
 		return nil, err
 	}
-	defer client.Close()
-	stored := &kafkaClient{Kafka: &remote.Kafka{Client: kadm.NewClient(client), Raw: client, Label: k.Label}}
+	defer stored.Close()
 	return stored.fetchPositions(ctx, patterns, skips, progress)
 }
 
@@ -107,20 +105,8 @@ func (k *kafkaClient) exportPositions(
 func (k *kafkaClient) reachesBroker(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // connect has already opened a connection
 	defer cancel()
-	seeds := k.Raw.SeedBrokers()
-	responded := make(chan bool, len(seeds))
-	for _, seed := range seeds {
-		go func() {
-			_, err := seed.Request(ctx, kmsg.NewPtrListOffsetsRequest())
-			responded <- err == nil
-		}()
-	}
-	for range seeds {
-		if <-responded {
-			return true
-		}
-	}
-	return false
+	_, err := k.Raw.AskSeed(ctx, kmsg.NewPtrListOffsetsRequest())
+	return err == nil
 }
 
 // formatOf returns --format, or else the format that the file name implies.
@@ -196,7 +182,7 @@ func readImportSource(c *subcommand.Invocation, skips *skipped) ([]position, err
 		return nil, err
 	}
 	defaultGroup := ""
-	if len(patterns) == 1 && !strings.ContainsAny(patterns[0], "*?") {
+	if len(patterns) == 1 && !hasWildcard(patterns[0]) {
 		defaultGroup = patterns[0]
 	}
 	rows, uncommittedRows, err := offsetfile.Read(path, content, format, defaultGroup)
@@ -237,6 +223,8 @@ func readImportSource(c *subcommand.Invocation, skips *skipped) ([]position, err
 	return all, nil
 }
 
+func hasWildcard(pattern string) bool { return strings.ContainsAny(pattern, "*?") }
+
 func matchesAny(patterns []string, group string) bool {
 	return len(patterns) == 0 || slices.ContainsFunc(patterns, func(p string) bool { return ownership.Matches(p, group) })
 }
@@ -256,7 +244,7 @@ func unmatchedPatterns(patterns, groups []string, where, hint string) (reported 
 func (k *kafkaClient) fetchPositions(
 	ctx context.Context, patterns []string, skips *skipped, progress func(done, of int),
 ) (all []position, err error) {
-	listed, complete, err := k.Groups(ctx, skips.add)
+	listed, complete, err := k.listCandidates(ctx, patterns, skips)
 	if err != nil {
 		return nil, err
 	}
@@ -272,16 +260,42 @@ func (k *kafkaClient) fetchPositions(
 		*skips = append(*skips, unmatched...)
 	}
 	maps.DeleteFunc(listed, func(name string, _ kadm.ListedGroup) bool { return !matchesAny(patterns, name) })
-	err = eachGroup(ctx, listed.Groups(), skips, progress, func(name string) error {
-		committed, err := k.CommittedOffsets(ctx, name)
-		for _, o := range committed.Sorted() {
+
+	ids := listed.Groups()
+	committed := make([]kadm.OffsetResponses, len(ids))
+	errs := make([]error, len(ids))
+	err = k.ReadGroups(ctx, listed, progress, func(i int, coordinator api.Upstream) {
+		committed[i], errs[i] = k.CommittedOffsetsFrom(ctx, coordinator, ids[i])
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	for i, id := range ids {
+		if errs[i] != nil {
+			skips.add(phrase.Group(id), errs[i])
+		}
+		for _, o := range committed[i].Sorted() {
 			all = append(all, position{
-				Group: name, Topic: o.Topic, Partition: o.Partition, Offset: o.At, Metadata: o.Metadata,
+				Group: id, Topic: o.Topic, Partition: o.Partition, Offset: o.At, Metadata: o.Metadata,
 			})
 		}
-		return err
-	})
-	return all, err
+	}
+	return all, nil
+}
+
+// listCandidates lists at least the groups that match patterns. Groups that are named in full need only their own
+// brokers.
+func (k *kafkaClient) listCandidates(
+	ctx context.Context, patterns []string, skips *skipped,
+) (_ kadm.ListedGroups, complete bool, _ error) {
+	if len(patterns) > 0 && !slices.ContainsFunc(patterns, hasWildcard) {
+		listed, _, err := k.FindGroups(ctx, patterns...)
+		if err != nil || remote.ListsAll(listed, patterns) {
+			return listed, true, err
+		}
+	}
+	return k.allGroups(ctx, skips)
 }
 
 // describeTopicsOf describes the topics of the given positions. A missing topic has its Err set.

@@ -213,6 +213,9 @@ func (p *undoPlan) whyUnknown(c *subcommand.Invocation) string {
 	text := "it begins with the first commit through the sidecars, begins again if they all lose their disks, " +
 		"and is thinned out when it is full"
 	switch {
+	case len(p.partitionsIn(compacted)) > 0 && p.kafka.IsRedpanda:
+		text = "if there were earlier commits, Redpanda may have compacted " + group.OffsetsTopic +
+			" (see its cluster property min_compaction_lag_ms)"
 	case len(p.partitionsIn(compacted)) > 0:
 		text = "Kafka has compacted " + group.OffsetsTopic + ", which removes older commits"
 	case p.local == nil:

@@ -70,23 +70,18 @@ func (k *kafkaClient) optionalReport(ctx context.Context, c *subcommand.Invocati
 	return r
 }
 
-// requestView asks the first seed that responds.
+// requestView asks the sidecar at --bootstrap for a view.
 func (k *kafkaClient) requestView(ctx context.Context, view api.View, id string) (result *api.ViewResult, err error) {
-	ctx, cancel := context.WithTimeout(ctx, remote.RetryTimeout)
-	defer cancel()
-	for _, seed := range k.Raw.SeedBrokers() {
-		var resp *kmsg.IncrementalAlterConfigsResponse
-		if resp, err = api.ViewRequest(view, id).RequestWith(ctx, seed); err != nil {
-			continue
-		}
-		for _, r := range resp.Resources {
-			if r.ErrorCode == 0 && r.ErrorMessage != nil && json.Unmarshal([]byte(*r.ErrorMessage), &result) == nil {
-				return result, nil
-			}
-		}
-		return nil, errNoControl
+	resp, err := k.Raw.AskSeed(ctx, api.ViewRequest(view, id))
+	if err != nil {
+		return nil, err
 	}
-	return nil, err
+	for _, r := range resp.(*kmsg.IncrementalAlterConfigsResponse).Resources {
+		if r.ErrorCode == 0 && r.ErrorMessage != nil && json.Unmarshal([]byte(*r.ErrorMessage), &result) == nil {
+			return result, nil
+		}
+	}
+	return nil, errNoControl
 }
 
 // reportFetcher returns the function that fetches a view from --bootstrap if that is set, and otherwise from --admin. If
@@ -114,30 +109,11 @@ func reportFetcher(c *subcommand.Invocation, view api.View, fallback brokerRepor
 	}
 }
 
-// groupsList implements 'groups list'.
-func groupsList(c *subcommand.Invocation) error {
-	var all report.List
-	table := func(w io.Writer) error { return admin.WriteGroups(w, &all) }
-	fetch := reportFetcher(c, api.ListView, (*kafkaClient).listFromBroker)
-	return remote.Show(c, fetch, &all, table, func(w *csv.Writer) {
-		_ = w.Write([]string{"group", "state", "members", "partitions", "lag", "home", "status"})
-		for _, g := range all.Groups {
-			if g.State == report.DeadState { // not a real group, so it would mislead scripts
-				continue
-			}
-			members, partitions := int64(g.Members), int64(g.Offsets)
-			_ = w.Write([]string{
-				g.Group, g.State, csvInt(&members), csvInt(&partitions), csvInt(g.Lag), g.Home, g.Status,
-			})
-		}
-	})
-}
-
 // groupsDescribe implements 'groups describe'.
 func groupsDescribe(c *subcommand.Invocation) error {
 	var r report.Report
 	table := func(w io.Writer) error { return admin.WriteGroup(w, &r) }
-	return showGroup(c, (*kafkaClient).describeFromBroker, &r, table, func(w *csv.Writer) {
+	err := showGroup(c, (*kafkaClient).describeFromBroker, &r, table, func(w *csv.Writer) {
 		_ = w.Write([]string{"group", "topic", "partition", "offset", "end", "lag", "status"})
 		for _, o := range r.Offsets {
 			partition := strconv.Itoa(int(o.Partition))
@@ -146,6 +122,11 @@ func groupsDescribe(c *subcommand.Invocation) error {
 			})
 		}
 	})
+	if errors.As(err, new(remote.NoGroupError)) {
+		return fmt.Errorf("%w\nIf it was deleted, look for its commits with: offset-sidecar groups history%s %s",
+			err, remote.RepeatAddress(c), phrase.GroupArgs(c.Args[0]))
+	}
+	return err
 }
 
 // csvInt formats n for CSV. An unknown value, nil or negative, is empty.

@@ -128,7 +128,7 @@ func adminError(addr string, err error) error {
 	return fmt.Errorf("request to --admin %s failed: %w", addr, err)
 }
 
-// NoGroupError means that the sidecars have nothing on the requested group.
+// NoGroupError means that the sidecars or the brokers have nothing on the requested group.
 type NoGroupError string
 
 func (e NoGroupError) Error() string { return string(e) }

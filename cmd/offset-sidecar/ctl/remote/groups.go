@@ -8,39 +8,23 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-// Groups lists all groups. If some brokers fail, complete is false, and it calls skip for each unless that is nil.
-func (k *Kafka) Groups(
-	ctx context.Context, skip func(what string, why error),
-) (listed kadm.ListedGroups, complete bool, err error) {
-	listed, err = k.ListGroups(ctx)
-	if shards := (*kadm.ShardErrors)(nil); errors.As(err, &shards) && !shards.AllFailed {
-		for _, s := range shards.Errs {
-			if skip != nil {
-				skip(fmt.Sprintf("groups on broker %d", s.Broker.NodeID), s.Err)
-			}
-		}
-		return listed, false, nil
-	}
-	if err != nil {
-		return nil, false, k.WrapErr("listing groups", err)
-	}
-	return listed, true, nil
-}
 
 // CommittedOffsets returns a group's committed offsets.
 func (k *Kafka) CommittedOffsets(ctx context.Context, group string) (kadm.OffsetResponses, error) {
-	committed, err := k.FetchOffsets(ctx, group)
-	if err == nil {
-		err = committed.Error()
-	}
-	if errors.Is(err, kerr.GroupIDNotFound) {
-		return kadm.OffsetResponses{}, nil
-	}
+	return k.CommittedOffsetsFrom(ctx, k.Raw, group)
+}
+
+// CommittedOffsetsFrom is CommittedOffsets with a coordinator from ReadGroups.
+func (k *Kafka) CommittedOffsetsFrom(
+	ctx context.Context, coordinator api.Requester, group string,
+) (kadm.OffsetResponses, error) {
+	offsets, err := lookup.FetchOffsets(ctx, coordinator, group)
 	if errors.Is(err, kerr.OperationNotAttempted) { // see api.StoredOffsetsClientID
 		return nil, errors.New("its offsets are in the upstream cluster, which is unreachable")
 	}
@@ -50,40 +34,58 @@ func (k *Kafka) CommittedOffsets(ctx context.Context, group string) (kadm.Offset
 	if err != nil {
 		return nil, k.WrapErr("fetching offsets of group "+phrase.Group(group), err)
 	}
-	committed.DeleteFunc(func(o kadm.OffsetResponse) bool { return o.At < 0 })
+
+	committed := kadm.OffsetResponses{}
+	for _, o := range offsets {
+		if o.Offset >= 0 {
+			committed.Add(kadm.OffsetResponse{Offset: kadm.Offset{
+				Topic: o.Topic, Partition: o.Index, At: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata,
+			}})
+		}
+	}
 	return committed, nil
+}
+
+// CommitOffsets commits offsets for a group without members, and returns each partition's result.
+func (k *Kafka) CommitOffsets(ctx context.Context, id string, offsets kadm.Offsets) (kadm.OffsetResponses, error) {
+	req := kmsg.NewPtrOffsetCommitRequest()
+	req.Group = id
+	for name, partitions := range offsets {
+		topic := kmsg.OffsetCommitRequestTopic{Topic: name}
+		for _, o := range partitions {
+			topic.Partitions = append(topic.Partitions, kmsg.OffsetCommitRequestTopicPartition{
+				Partition: o.Partition, Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: &o.Metadata,
+			})
+		}
+		req.Topics = append(req.Topics, topic)
+	}
+	resp, err := req.RequestWith(ctx, k.Raw)
+	if err != nil {
+		return nil, err
+	}
+
+	results := kadm.OffsetResponses{}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			results.Add(kadm.OffsetResponse{Offset: offsets[t.Topic][p.Partition], Err: kerr.ErrorForCode(p.ErrorCode)})
+		}
+	}
+	return results, nil
+}
+
+// DeleteGroup deletes a group and its offsets.
+func (k *Kafka) DeleteGroup(ctx context.Context, id string) error {
+	resp, err := k.Raw.Request(ctx, &kmsg.DeleteGroupsRequest{Groups: []string{id}})
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(api.FirstError(resp))
 }
 
 // WithUpstreamMembersHint adds the likely cause to a coordinator error, which must end in a full stop as kerr's do.
 func WithUpstreamMembersHint(err error, group string) error {
 	return fmt.Errorf("%w A sidecar returns this error while the upstream cluster is unreachable or the group has "+
 		"members upstream; check with 'offset-sidecar adopt --check %s'", err, phrase.ShellQuote(group))
-}
-
-// DescribeTopics describes the named topics. A missing or unauthorized topic has its Err set.
-func (k *Kafka) DescribeTopics(ctx context.Context, names []string) (kadm.TopicDetails, error) {
-	if len(names) == 0 { // an empty list would request all topics
-		return nil, nil
-	}
-	topics, err := k.ListTopics(ctx, names...)
-	if denied := (*kadm.AuthError)(nil); errors.As(err, &denied) {
-		if len(names) == 1 {
-			return kadm.TopicDetails{names[0]: {Topic: names[0], Err: denied.Err}}, nil
-		}
-		topics = kadm.TopicDetails{}
-		for _, name := range names { // the error does not name the topic
-			one, err := k.DescribeTopics(ctx, []string{name})
-			if err != nil {
-				return nil, err
-			}
-			topics[name] = one[name]
-		}
-		return topics, nil
-	}
-	if err != nil {
-		return nil, k.WrapErr("describing topics", err)
-	}
-	return topics, nil
 }
 
 // Member is a member of a consumer group.
@@ -111,25 +113,40 @@ func (k *Kafka) Members(ctx context.Context, group kadm.ListedGroup) (all []Memb
 	if group.State == "Empty" || group.State == "Dead" {
 		return nil, nil
 	}
-	classic, err := k.DescribeGroups(ctx, group.Group)
+	classic, err := lookup.DescribeClassic(ctx, k.Raw, group.Group, false)
 	if err != nil {
-		return nil, k.WrapErr("describing group "+group.Group, err)
+		return nil, k.DescribeError(group.Group, err)
 	}
-	for _, m := range classic[group.Group].Members {
+	for _, m := range classic.Members {
 		all = append(all, Member{ID: m.MemberID, ClientID: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/")})
 	}
-	// Kafka before 2.6 lists no states and has only classic groups.
-	if len(all) > 0 || classic[group.Group].State == "Empty" || group.State == "" {
+	if len(all) > 0 || classic.State == "Empty" {
 		return all, nil
 	}
-	kip848, err := k.DescribeConsumerGroups(ctx, group.Group)
-	if err != nil {
-		return nil, k.WrapErr("describing group "+group.Group, err)
+
+	kip848, err := lookup.DescribeAs(ctx, k.Raw, group.Group, api.ConsumerGroup)
+	if areHidden := len(kip848.Others) > 0; areHidden {
+		err = kerr.TopicAuthorizationFailed
 	}
-	for _, m := range kip848[group.Group].Members {
-		all = append(all, Member{ID: m.MemberID, ClientID: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/")})
+	if err != nil && !errors.Is(err, kerr.UnsupportedVersion) {
+		return nil, k.DescribeError(group.Group, err)
+	}
+	for _, m := range kip848.Members {
+		all = append(all, Member{ID: m.ID, ClientID: m.ClientID, Host: strings.TrimPrefix(m.Host, "/")})
 	}
 	return all, nil
+}
+
+// DescribeError explains why a group could not be described.
+func (k *Kafka) DescribeError(id string, err error) error {
+	switch {
+	case errors.Is(err, kerr.TopicAuthorizationFailed):
+		err = fmt.Errorf("its members read a topic that this login may not describe; "+
+			"grant Describe on all of the group's topics (%w)", err)
+	case errors.Is(err, kerr.CoordinatorNotAvailable):
+		err = fmt.Errorf("it has no coordinator; is a broker down? (%w)", err)
+	}
+	return k.WrapErr("describing group "+phrase.Group(id), err)
 }
 
 // FormatMembers lists the first few members for a message.

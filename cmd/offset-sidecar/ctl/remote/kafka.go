@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
@@ -25,7 +25,14 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-const connectTimeout = 5 * time.Second
+const (
+	connectTimeout  = 5 * time.Second
+	responseTimeout = 10 * time.Second // for one attempt, including a new connection
+	retryInterval   = 250 * time.Millisecond
+
+	softwareName    = "offset-sidecar"
+	softwareVersion = "1"
+)
 
 // RetryTimeout is how long a request is retried while its broker or coordinator is unavailable.
 const RetryTimeout = 15 * time.Second
@@ -48,10 +55,11 @@ var configFlags = map[string]string{
 // LoginError is the failure to connect without credentials to a server that requires them.
 type LoginError struct{ error }
 
-// Kafka is an admin client for a Kafka cluster or a sidecar.
+// Kafka is an admin client for a Kafka cluster or a sidecar. Prefer its own methods and Raw to those of kadm, which
+// can fail because of any broker.
 type Kafka struct {
 	*kadm.Client
-	Raw   *kgo.Client
+	Raw   *Client
 	Label string // "--bootstrap 127.0.0.1:19092"
 
 	AdminAddr string // admin address of the local sidecar, which may not be the one connected to
@@ -66,51 +74,90 @@ func Connect(ctx context.Context, flag, addrs string, security *auth.Config) (*K
 	if len(seeds) == 0 {
 		return nil, exit.UsageError(fmt.Errorf("%s HOST:PORT is missing", flag))
 	}
-	byName := kversion.Stable() // later versions use topic ids, and cannot name a deleted topic's offsets
-	byName.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 9)
-	// From version 8, kgo also requests metadata after every fetch, which waits during an upstream outage.
-	byName.SetMaxKeyVersion(int16(kmsg.OffsetFetch), 7)
-	dialer := &net.Dialer{Timeout: connectTimeout}
+
 	k := &Kafka{Label: flag + " " + addrs}
-	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := dialer.DialContext(ctx, network, addr)
-		if flag == "--bootstrap" && RefusedLocally(addr, err) && !slices.Contains(seeds, addr) {
-			err = fmt.Errorf("%w%s", err, k.brokerForwardHint(ctx, seeds[0], security.Opts(dialer.DialContext)))
-		}
-		return conn, err
+	list := &seedList{addrs: seeds, opts: clientOpts(security, k.dialer(flag, seeds))}
+	seed, err := list.firstToRespond(ctx)
+	if err != nil {
+		return nil, k.connectError(ctx, flag, seed, security, err)
 	}
-	client, err := kgo.NewClient(append(security.Opts(dial),
-		kgo.SeedBrokers(seeds...), kgo.MaxVersions(byName),
-		kgo.ClientID(api.CommandClientID), kgo.SoftwareNameAndVersion("offset-sidecar", "1"),
-		kgo.RetryTimeout(RetryTimeout), kgo.DisableClientMetrics())...)
+	list.current = seed
+
+	k.Raw, err = newClient(list)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", flag, err)
 	}
-	k.Client, k.Raw = kadm.NewClient(client), client
+	k.Client = kadm.NewClient(k.Raw.Client)
+
 	pingCtx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	if err := client.Ping(pingCtx); err != nil {
-		client.Close()
-		server := identify.At(ctx, seeds[0], security)
-		fix := strings.NewReplacer("--upstream-config", configFlags[flag], "--upstream", flag).Replace(server.Fix)
-		if flag == "--bootstrap" && RefusedLocally(seeds[0], err) {
-			fix += ForwardHint("this port", settings.PortOf(seeds[0])) +
-				", adding each broker's port (the pod's --listen port + 1 + broker id mod 256)"
-		}
-		switch {
-		case ctx.Err() != nil:
-		case len(server.SASL) > 0:
-			return nil, LoginError{fmt.Errorf("%s requires SASL authentication (%s); "+
-				"set %s to a client properties file with credentials",
-				k.Label, strings.Join(server.SASL, ", "), configFlags[flag])}
-		case server.LoginFailed:
-			return nil, fmt.Errorf("cannot authenticate to %s: %s; %s", k.Label, server.Problem, fix)
-		case !server.Kafka:
-			return nil, fmt.Errorf("cannot reach a Kafka broker at %s: %s; %s", k.Label, server.Problem, fix)
-		}
-		return nil, k.WrapErr("connecting", err)
+	if err := k.Raw.Ping(pingCtx); err != nil {
+		k.Close()
+		return nil, k.connectError(ctx, flag, seed, security, err)
 	}
 	return k, nil
+}
+
+func clientOpts(security *auth.Config, dial auth.DialFunc) []kgo.Opt {
+	// Later versions use topic ids, and cannot name a deleted topic's offsets.
+	byName := kversion.Stable()
+	byName.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 9)
+	byName.SetMaxKeyVersion(int16(kmsg.OffsetFetch), firstBatchedFetch)
+
+	return append(security.Opts(dial), kgo.MaxVersions(byName),
+		kgo.ClientID(api.CommandClientID), kgo.SoftwareNameAndVersion(softwareName, softwareVersion),
+		kgo.RetryTimeout(RetryTimeout), kgo.DisableClientMetrics())
+}
+
+// dialer returns a function that dials, and adds the likely fix if it cannot reach an advertised address.
+func (k *Kafka) dialer(flag string, seeds []string) auth.DialFunc {
+	dialer := &net.Dialer{Timeout: connectTimeout}
+	forwardHint := sync.OnceValue(k.brokerForwardHint)
+
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := dialer.DialContext(ctx, network, addr)
+		if err == nil || slices.Contains(seeds, addr) {
+			return conn, err
+		}
+
+		hint := "; check that this broker is running, and that its advertised.listeners is reachable from this host"
+		if flag == "--bootstrap" && RefusedLocally(addr, err) {
+			hint = cmp.Or(forwardHint(), hint)
+		}
+		return nil, fmt.Errorf("%w%s", err, hint)
+	}
+}
+
+// connectError probes a seed to explain why connecting to it has failed.
+func (k *Kafka) connectError(ctx context.Context, flag, seed string, security *auth.Config, err error) error {
+	server := identify.At(ctx, seed, security)
+	fix := strings.NewReplacer("--upstream-config", configFlags[flag], "--upstream", flag).Replace(server.Fix)
+	if flag == "--bootstrap" && RefusedLocally(seed, err) {
+		fix += ForwardHint("this port", settings.PortOf(seed)) +
+			", adding each broker's port (the pod's --listen port + 1 + broker id mod 256)"
+	}
+
+	switch {
+	case ctx.Err() != nil:
+	case len(server.SASL) > 0:
+		return LoginError{fmt.Errorf("%s requires SASL authentication (%s); "+
+			"set %s to a client properties file with credentials",
+			k.Label, strings.Join(server.SASL, ", "), configFlags[flag])}
+	case server.LoginFailed:
+		return fmt.Errorf("cannot authenticate to %s: %s; %s", k.Label, server.Problem, fix)
+	case !server.Kafka:
+		return fmt.Errorf("cannot reach a Kafka broker at %s: %s; %s", k.Label, server.Problem, fix)
+	}
+	return k.WrapErr("connecting", err)
+}
+
+// WithClientID returns another client for the same cluster. The caller closes it.
+func (k *Kafka) WithClientID(id string) (*Kafka, error) {
+	client, err := newClient(k.Raw.seeds.clone(), kgo.ClientID(id))
+	if err != nil {
+		return nil, err
+	}
+	return &Kafka{Client: kadm.NewClient(client.Client), Raw: client, Label: k.Label, AdminAddr: k.AdminAddr}, nil
 }
 
 // ConnectWithFile is Connect with the properties file that belongs to flag, if one is set.
@@ -158,7 +205,7 @@ func (k *Kafka) WrapErr(what string, err error) error {
 	switch {
 	case errors.Is(err, context.Canceled):
 		err = errors.New("interrupted")
-	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
+	case isTimeout(err):
 		err = fmt.Errorf("timed out; if this is a sidecar, check 'offset-sidecar status' (%w)", err)
 	}
 	return fmt.Errorf("%s: %s: %w", k.Label, phrase.Escape(what), err)

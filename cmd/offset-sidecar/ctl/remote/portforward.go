@@ -12,7 +12,8 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/identify"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
-	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -28,21 +29,37 @@ func ForwardHint(what string, ports ...string) string {
 		what, strings.Join(ports, " "))
 }
 
-// brokerForwardHint returns the ForwardHint for all ports of the sidecar at seed, or "" if it does not respond.
-func (k *Kafka) brokerForwardHint(ctx context.Context, seed string, opts []kgo.Opt) string {
-	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(seed))...) // k's client is in the middle of a dial
-	if err != nil {
+// isSidecar reports whether the seed accepts a request that only sidecars serve. Older ones serve only the second.
+func (k *Kafka) isSidecar(ctx context.Context) bool {
+	for _, req := range []*kmsg.IncrementalAlterConfigsRequest{
+		api.ViewRequest(api.SidecarView, api.CommandClientID),
+		command.HomesRequest(OwnerSidecars, []string{api.CommandClientID}, true),
+	} {
+		resp, err := req.RequestWith(ctx, k.Raw.SeedBrokers()[0])
+		if err != nil || len(resp.Resources) != 1 {
+			return false
+		}
+		if result := resp.Resources[0]; result.ErrorCode == 0 && result.ErrorMessage != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// brokerForwardHint returns the ForwardHint for all ports of the seed, or "" if that is not a sidecar. It is called in
+// the middle of a dial to a broker, so it must ask only the seed.
+func (k *Kafka) brokerForwardHint() string {
+	if k.Raw == nil {
 		return ""
 	}
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, identify.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), identify.Timeout)
 	defer cancel()
-	req := kmsg.NewPtrMetadataRequest()
-	req.Topics = []kmsg.MetadataRequestTopic{}
-	resp, err := req.RequestWith(ctx, client.SeedBrokers()[0])
-	if err != nil {
+	resp, err := metadataRequest().RequestWith(ctx, k.Raw.SeedBrokers()[0])
+	if err != nil || !k.isSidecar(ctx) {
 		return ""
 	}
+
+	seed := k.Raw.seeds.clone().current
 	local, standard := settings.PortOf(seed), settings.PortOf(settings.DefaultOf("listen"))
 	bootstrap := local
 	var ports []string

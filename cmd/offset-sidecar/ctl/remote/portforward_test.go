@@ -37,6 +37,11 @@ func TestRefusedConnectionsNameThePortsToForward(t *testing.T) {
 		}
 		return resp, nil, true
 	})
+	sidecar.ControlKey(int16(kmsg.IncrementalAlterConfigs), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
+		resp.Resources = []kmsg.IncrementalAlterConfigsResponseResource{{ErrorMessage: new(`{"body": {}}`)}}
+		return resp, nil, true
+	})
 	addr := sidecar.ListenAddrs()[0]
 	k, err := Connect(t.Context(), "--bootstrap", addr, nil)
 	if err != nil {
@@ -44,6 +49,6 @@ func TestRefusedConnectionsNameThePortsToForward(t *testing.T) {
 	}
 	defer k.Close()
 	k.AdminAddr = "127.0.0.1:19091"
-	_, err = k.ListGroups(t.Context())
+	_, _, err = k.Groups(t.Context(), nil)
 	expect(err, fmt.Sprintf("19091 %s %d %d", settings.PortOf(addr), closed, closed+1))
 }

@@ -1,0 +1,232 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"encoding/csv"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
+	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
+	"github.com/twmb/franz-go/pkg/kadm"
+)
+
+// groupsList implements 'groups list'.
+func groupsList(c *subcommand.Invocation) error {
+	topics, err := parseSelection(c)
+	if err != nil {
+		return err
+	}
+	l := &listing{topics: topics}
+	fallback := func(k *kafkaClient, ctx context.Context, c *subcommand.Invocation) (any, error) {
+		return l.fromBroker(ctx, c, k)
+	}
+	fetch := reportFetcher(c, api.ListView, fallback)
+	if len(topics) > 0 {
+		fetch = func() (remote.Response, error) { return l.fetchReaders(c) }
+	}
+
+	var all report.List
+	table := func(w io.Writer) error { return l.writeTable(w, &all) }
+	rows := func(w *csv.Writer) { writeListCSV(w, &all) }
+	if err := remote.Show(c, fetch, &all, table, rows); err != nil {
+		return err
+	}
+	if len(l.missing) > 0 {
+		return exit.PartialError(l.missing.list("the list is incomplete:"))
+	}
+	return nil
+}
+
+// listing is one run of 'groups list'.
+type listing struct {
+	topics  selection
+	missing skipped // the groups that may belong in the list, but are not in it
+}
+
+// fetchReaders lists the groups that read the selected topics. The sidecars' list names no topics, so the groups are
+// always found with Kafka requests. Their rows come from that list if there is one, because it has their status.
+func (l *listing) fetchReaders(c *subcommand.Invocation) (remote.Response, error) {
+	ctx, k, done, err := connectGroups(c)
+	if err != nil {
+		return remote.Response{}, err
+	}
+	defer done()
+
+	resp, viewErr := k.view(ctx, c, api.ListView, commandGroup(c))
+	if viewErr != nil && !errors.As(viewErr, new(noViewError)) {
+		return resp, viewErr
+	}
+	if err := k.checkTopicsExist(ctx, l.topics); err != nil {
+		return resp, err
+	}
+	readers, err := l.fromBroker(ctx, c, k)
+	if err != nil {
+		return resp, err
+	}
+	if viewErr != nil {
+		return remote.ResponseOf(k.Label, readers)
+	}
+
+	var all report.List
+	if err := resp.Decode(&all); err != nil {
+		return resp, err
+	}
+	rows := map[string]report.GroupSummary{}
+	for _, row := range all.Groups {
+		rows[row.Group] = row
+	}
+	for i, reader := range readers.Groups {
+		if row, found := rows[reader.Group]; found {
+			readers.Groups[i] = row
+		}
+	}
+	all.Groups = readers.Groups
+	all.More = 0
+	return remote.ResponseOf(k.Label, all)
+}
+
+// checkTopicsExist rejects a topic that is mistyped or hidden from the login, which would seem to have no readers.
+func (k *kafkaClient) checkTopicsExist(ctx context.Context, targets selection) error {
+	topics, err := k.DescribeTopics(ctx, targets.topics())
+	if err != nil {
+		return err
+	}
+	for _, target := range targets {
+		if err := k.checkTarget(ctx, target, topics[target.Topic]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fromBroker builds the list from ordinary Kafka requests.
+func (l *listing) fromBroker(ctx context.Context, c *subcommand.Invocation, k *kafkaClient) (*report.List, error) {
+	listed, _, err := k.allGroups(ctx, &l.missing)
+	if err != nil {
+		return nil, err
+	}
+
+	ids := listed.Groups()
+	reports := make([]*report.Report, len(ids))
+	errs := make([]error, len(ids))
+	err = k.ReadGroups(ctx, listed, c.Progress("groups read"), func(i int, coordinator api.Upstream) {
+		reports[i], errs[i] = k.describeGroup(ctx, coordinator, ids[i])
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	all := &report.List{Groups: []report.GroupSummary{}, Rebalances: []group.Rebalance{}, Refusals: []report.Refusal{}}
+	var selected []*report.Report
+	var unreadable skipped
+	for i, r := range reports {
+		switch {
+		case errs[i] != nil && len(l.topics) > 0:
+			l.missing.add(phrase.Group(r.Group), errs[i])
+		case errs[i] != nil:
+			unreadable.add(phrase.Group(r.Group), errs[i])
+			all.Groups = append(all.Groups, unreadableRow(r, listed[r.Group]))
+		case r.Known && l.selects(r):
+			selected = append(selected, r)
+		}
+	}
+	if len(unreadable) > 0 {
+		fmt.Fprintln(c.Stderr, unreadable.list("warning: the list is incomplete:"))
+	}
+
+	if err := k.addLag(ctx, c.Stderr, selected...); err != nil {
+		return nil, err
+	}
+	for _, r := range selected {
+		all.Groups = append(all.Groups, summarize(r))
+	}
+	slices.SortFunc(all.Groups, func(a, b report.GroupSummary) int { return cmp.Compare(a.Group, b.Group) })
+	return all, nil
+}
+
+// selects reports whether a group has an offset or an assignment in a selected partition, if there is a selection.
+func (l *listing) selects(r *report.Report) bool {
+	return len(l.topics) == 0 || slices.ContainsFunc(r.Offsets, func(o group.OffsetDescription) bool {
+		return l.topics.covers(o.Topic, o.Partition)
+	})
+}
+
+// unreadableRow returns the row of a group that is listed, but could not be read in full.
+func unreadableRow(r *report.Report, listed kadm.ListedGroup) report.GroupSummary {
+	row := summarize(r)
+	row.State = cmp.Or(listed.State, r.State)
+	row.Members = -1
+	row.Offsets = -1
+	return row
+}
+
+// allGroups lists the applications' groups, and adds to missing those that it cannot list.
+func (k *kafkaClient) allGroups(ctx context.Context, missing *skipped) (_ kadm.ListedGroups, complete bool, _ error) {
+	listed, complete, err := k.Groups(ctx, missing.add)
+	if err != nil {
+		return nil, false, err
+	}
+	k.addUpstreamGroups(ctx, listed)
+	maps.DeleteFunc(listed, func(id string, _ kadm.ListedGroup) bool {
+		return strings.HasPrefix(id, settings.InternalGroupPrefix)
+	})
+	return listed, complete, nil
+}
+
+// addUpstreamGroups adds the groups that the sidecars know to be owned by the upstream cluster. A sidecar lists such a
+// group only if a broker does, and has no way to say that one has failed. Reading the group will tell.
+func (k *kafkaClient) addUpstreamGroups(ctx context.Context, listed kadm.ListedGroups) {
+	if k.server != nil && k.server.kind != currentSidecar {
+		return
+	}
+	var known report.List
+	result, _ := k.requestView(ctx, api.ListView, api.CommandClientID)
+	if result == nil || json.Unmarshal(result.Body, &known) != nil {
+		return
+	}
+
+	for _, g := range known.Groups {
+		_, isListed := listed[g.Group]
+		if !isListed && g.Home == remote.OwnerUpstream && g.Reason != report.ReasonShare {
+			listed[g.Group] = kadm.ListedGroup{Group: g.Group, Coordinator: remote.NoCoordinator}
+		}
+	}
+}
+
+func (l *listing) writeTable(w io.Writer, all *report.List) error {
+	switch {
+	case len(all.Groups) > 0:
+	case len(l.missing) > 0:
+		return nil
+	case len(l.topics) > 0:
+		phrase.Fprintf(w, "No group has an offset or an assignment in%s.\n", topicArgs(l.topics...))
+		return nil
+	}
+	return admin.WriteGroups(w, all)
+}
+
+func writeListCSV(w *csv.Writer, all *report.List) {
+	_ = w.Write([]string{"group", "state", "members", "partitions", "lag", "home", "status"})
+	for _, g := range all.Groups {
+		// A dead group is not a real one, so it would mislead scripts.
+		if g.State == report.DeadState {
+			continue
+		}
+		members, partitions := int64(g.Members), int64(g.Offsets)
+		_ = w.Write([]string{g.Group, g.State, csvInt(&members), csvInt(&partitions), csvInt(g.Lag), g.Home, g.Status})
+	}
+}

@@ -1,0 +1,164 @@
+package remote
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The timestamps that stand for the ends of a log.
+const (
+	LogEnd   int64 = -1
+	LogStart int64 = -2
+)
+
+// ListOffsetsTimeout is how long ListOffsets waits for a partition's leader.
+const ListOffsetsTimeout = 8 * time.Second
+
+// DescribeTopics returns the ids, partitions and leaders of the named topics. A missing or unauthorized topic has its
+// Err set.
+func (k *Kafka) DescribeTopics(ctx context.Context, names []string) (kadm.TopicDetails, error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
+	resp, err := metadataRequest(names...).RequestWith(ctx, k.Raw)
+	if err != nil {
+		return nil, k.WrapErr("describing topics", err)
+	}
+
+	topics := kadm.TopicDetails{}
+	for _, t := range resp.Topics {
+		if t.Topic == nil {
+			continue
+		}
+		name := *t.Topic
+		partitions := kadm.PartitionDetails{}
+		for _, p := range t.Partitions {
+			partitions[p.Partition] = kadm.PartitionDetail{Topic: name, Partition: p.Partition, Leader: p.Leader}
+		}
+		topics[name] = kadm.TopicDetail{
+			Topic: name, ID: t.TopicID, Partitions: partitions, Err: kerr.ErrorForCode(t.ErrorCode),
+		}
+	}
+	return topics, nil
+}
+
+// OffsetLookup returns a partition's offset. It waits only for the leader of that partition.
+type OffsetLookup func(topic string, partition int32) (int64, error)
+
+// ListOffsets asks the leaders of the topics for each partition's first offset at or after a timestamp, or else for its
+// end. The timestamp is in Unix milliseconds, or is LogStart or LogEnd.
+func (k *Kafka) ListOffsets(ctx context.Context, timestamp int64, topics ...string) (OffsetLookup, error) {
+	return k.listOffsetsUntil(ctx, time.Now().Add(ListOffsetsTimeout), timestamp, topics)
+}
+
+func (k *Kafka) listOffsetsUntil(
+	ctx context.Context, deadline time.Time, timestamp int64, names []string,
+) (OffsetLookup, error) {
+	topics, err := k.DescribeTopics(ctx, names)
+	if err != nil {
+		return nil, err
+	}
+
+	byLeader := map[int32]kadm.TopicsSet{}
+	topics.EachPartition(func(p kadm.PartitionDetail) {
+		if p.Leader >= 0 {
+			partitions := byLeader[p.Leader]
+			partitions.Add(p.Topic, p.Partition)
+			byLeader[p.Leader] = partitions
+		}
+	})
+	responses := map[int32]func() OffsetLookup{}
+	for node, partitions := range byLeader {
+		responses[node] = sync.OnceValue(func() OffsetLookup { return k.askLeader(ctx, node, timestamp, partitions) })
+		go responses[node]()
+	}
+
+	// The partitions whose leader has just changed share one more round.
+	nextRound := sync.OnceValues(func() (OffsetLookup, error) {
+		sleep(ctx, retryInterval)
+		return k.listOffsetsUntil(ctx, deadline, timestamp, names)
+	})
+
+	return func(topic string, partition int32) (int64, error) {
+		p, exists := topics[topic].Partitions[partition]
+		if !exists {
+			return 0, cmp.Or[error](topics[topic].Err, kerr.UnknownTopicOrPartition)
+		}
+		if p.Leader < 0 {
+			return 0, errors.New("the partition has no leader, so its offset range is unknown; is a broker down?")
+		}
+
+		offsetOf := responses[p.Leader]()
+		offset, err := offsetOf(topic, partition)
+		if !kerr.IsRetriable(err) || time.Now().After(deadline) {
+			return offset, err
+		}
+		offsetOf, err = nextRound()
+		if err != nil {
+			return 0, err
+		}
+		return offsetOf(topic, partition)
+	}, nil
+}
+
+// askLeader lists the offsets of one broker's partitions.
+func (k *Kafka) askLeader(ctx context.Context, node int32, timestamp int64, partitions kadm.TopicsSet) OffsetLookup {
+	ctx, cancel := context.WithTimeout(ctx, ListOffsetsTimeout)
+	defer cancel()
+
+	// The end comes first, or a seek would skip the records that arrive between the two requests.
+	var endOf OffsetLookup
+	if timestamp >= 0 {
+		endOf = k.askLeader(ctx, node, LogEnd, partitions)
+	}
+
+	response, err := k.Raw.askBroker(ctx, node, listOffsetsRequest(timestamp, partitions))
+	if err != nil {
+		err = fmt.Errorf("the partition leader is unreachable (%w)", err)
+		return func(string, int32) (int64, error) { return 0, err }
+	}
+	listed := map[group.Partition]kmsg.ListOffsetsResponseTopicPartition{}
+	for _, t := range response.(*kmsg.ListOffsetsResponse).Topics {
+		for _, p := range t.Partitions {
+			listed[group.Partition{Topic: t.Topic, Index: p.Partition}] = p
+		}
+	}
+
+	return func(topic string, partition int32) (int64, error) {
+		p, found := listed[group.Partition{Topic: topic, Index: partition}]
+		switch {
+		case !found:
+			return 0, kerr.UnknownTopicOrPartition
+		case p.ErrorCode != 0:
+			return 0, kerr.ErrorForCode(p.ErrorCode)
+		case p.Offset < 0 && endOf != nil:
+			return endOf(topic, partition)
+		}
+		return p.Offset, nil
+	}
+}
+
+func listOffsetsRequest(timestamp int64, partitions kadm.TopicsSet) *kmsg.ListOffsetsRequest {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.TimeoutMillis = int32(ListOffsetsTimeout.Milliseconds())
+	for name, indexes := range partitions {
+		topic := kmsg.ListOffsetsRequestTopic{Topic: name}
+		for index := range indexes {
+			p := kmsg.NewListOffsetsRequestTopicPartition()
+			p.Partition = index
+			p.Timestamp = timestamp
+			topic.Partitions = append(topic.Partitions, p)
+		}
+		req.Topics = append(req.Topics, topic)
+	}
+	return req
+}
