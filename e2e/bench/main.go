@@ -7,8 +7,8 @@
 //
 // The default benchmarks are idle, start, latency, commit, replicated, pipeline, transactions and data. The others take
 // minutes and run only with -only: sizing, memory, starved, keys, mirrored, copies, groups, readers, consumers, seek,
-// failover and tls. Of these, memory and starved need root, for control groups. With -against, tls includes the other
-// binary.
+// commands, failover and tls. Of these, memory and starved need root, for control groups. With -against, tls includes
+// the other binary.
 package main
 
 import (
@@ -59,6 +59,7 @@ var parts = []struct {
 	{"readers", (*bench).readers, true},
 	{"consumers", (*bench).consumers, true},
 	{"seek", (*bench).seek, true},
+	{"commands", (*bench).commands, true},
 	{"failover", (*bench).failover, true},
 	{"tls", (*bench).tls, true},
 	{"against", (*bench).against, true},
