@@ -12,9 +12,10 @@ import (
 
 // Redpanda is a stand-in for Redpanda 24.3: a relay in front of Apache Kafka that reports Redpanda's API versions and
 // cluster ids, and therefore no topic ids and no KIP-848. It also responds to a replaced placeholder as Redpanda does.
-// All other behavior is Kafka's.
+// Its __consumer_offsets is laid out like Redpanda's (redpanda_log.go). All other behavior is Kafka's.
 type Redpanda struct {
 	relay     Relay
+	log       redpandaLog
 	clusterID atomic.Pointer[string]
 }
 
@@ -39,6 +40,7 @@ const lastRedpandaKey = kmsg.AlterClientQuotas
 // StartRedpanda starts the stand-in in front of a broker, with the cluster id RedpandaID.
 func StartRedpanda(broker string) (*Redpanda, error) {
 	r := &Redpanda{}
+	r.log.pending = map[string][]redpandaEntry{}
 	r.SetClusterID(RedpandaID)
 	r.relay.OnRequest, r.relay.OnResponse = checkRedpandaVersion, r.editResponse
 	return r, r.relay.Start(broker)
@@ -66,6 +68,9 @@ func checkRedpandaVersion(e *Exchange) error {
 }
 
 func (r *Redpanda) editResponse(e *Exchange) error {
+	if err := r.log.observe(e); err != nil {
+		return err
+	}
 	switch e.Key {
 	case kmsg.Metadata:
 		return e.EditResponse(func(resp kmsg.Response) { resp.(*kmsg.MetadataResponse).ClusterID = r.clusterID.Load() })
