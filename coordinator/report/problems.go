@@ -64,12 +64,12 @@ func (r *Report) findProblems() (p problems, impaired bool) {
 	}
 	r.checkRefusals(&p, func(f Refusal) bool { return !r.blocksTransactions(f) })
 	r.checkPauses(&p)
+	r.checkAdoption(&p)
 	impaired = len(p) > 0
 	// The group is consuming, but needs attention.
 	r.checkBacklog(&p)
 	r.checkOverwrite(&p)
 	r.checkMirroring(&p)
-	r.checkAdoption(&p)
 	if r.Parked != "" {
 		p.add("Consumers that bypass the sidecars are waiting for partitions: " + r.Parked + ".")
 	}
