@@ -1,6 +1,7 @@
 package soak
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sync"
@@ -27,6 +28,8 @@ func (p groupPartition) String() string { return fmt.Sprintf("%s/%d", p.group, p
 type partitionHistory struct {
 	commits map[int64][]*commit // by offset
 	latest  []*commit           // finished and not replaced
+	// mirrored is when a commit was sent that Kafka is known to have had. No recovery may go back behind that one.
+	mirrored int
 }
 
 // commit has the times of one commit. A time is 0 until it has happened.
@@ -79,8 +82,8 @@ func (h *offsetHistory) acknowledge(c *commit) {
 	c.of.latest = append(slices.DeleteFunc(c.of.latest, func(o *commit) bool { return o.replaced > 0 }), c)
 }
 
-// reject records that c got an error. It may still have been stored, just before a failover, so a fetch may return it
-// until a later commit is acknowledged.
+// reject records that c got an error, or that a seek may have held it back. It may still have been stored, in the first
+// case just before a failover, so a fetch may return it until a later commit is acknowledged.
 func (h *offsetHistory) reject(c *commit) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -95,14 +98,32 @@ func (h *offsetHistory) startRound() {
 	h.rounds = [2]int{h.rounds[1], h.clock}
 }
 
-// recover allows the loss of the commits that may not have reached Kafka: those since the previous round started.
+// seenUpstream records that Kafka has returned an offset. If several commits had it, the first one counts.
+func (h *offsetHistory) seenUpstream(p groupPartition, offset int64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	history := h.partition(p)
+	if commits := history.commits[offset]; len(commits) > 0 {
+		history.mirrored = max(history.mirrored, commits[0].sent)
+	}
+}
+
+// lowestCurrent returns the lowest offset of the finished commits that a fetch may return.
+func (h *offsetHistory) lowestCurrent(p groupPartition) int64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.MinFunc(h.partition(p).latest, func(a, b *commit) int { return cmp.Compare(a.offset, b.offset) }).offset
+}
+
+// recover allows the loss of the commits that were not seen in Kafka. Those from before the previous round must have
+// reached it in any case.
 func (h *offsetHistory) recover() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, p := range h.partitions {
 		for _, commits := range p.commits {
 			for _, c := range commits {
-				if c.replaced > h.rounds[0] {
+				if c.replaced > h.rounds[0] && c.finished >= p.mirrored {
 					c.replaced, p.latest = 0, slices.Insert(p.latest, 0, c)
 				}
 			}
@@ -161,4 +182,21 @@ func TestOffsetHistoryFindsLostCommits(t *testing.T) {
 	want(h.now(), 1, 2, 4)
 	h.acknowledge(h.send(p, 3))
 	want(h.now(), 3, 4)
+}
+
+func TestRecoveryMayLoseOnlyUnmirroredCommits(t *testing.T) {
+	var h offsetHistory
+	p := groupPartition{"g", 0}
+	for offset := range int64(4) {
+		h.acknowledge(h.send(p, offset))
+	}
+	h.seenUpstream(p, 2)
+	h.recover()
+
+	for offset := int64(-1); offset < 4; offset++ {
+		err := h.checkFetch(p, h.now(), offset)
+		if isAllowed := offset >= 2; isAllowed != (err == nil) {
+			t.Errorf("offset %d: got %v", offset, err)
+		}
+	}
 }

@@ -70,12 +70,17 @@ func (f *injection) seek() error {
 	if err != nil {
 		return err
 	}
-	const storedWithin = 90 * time.Second // see "How a live seek works" in the manual
-	f.seeks.Store(p, time.Now().Add(time.Hour))
-	defer func() { f.seeks.Store(p, time.Now().Add(storedWithin)) }()
-	offset := f.records.rewind(p, 20)
-	f.offsets.send(p, int64(offset))
-	return f.run("groups", "seek", p.group, topic, "--to", fmt.Sprint(offset), "--live")
+
+	seek := &rewind{target: int64(f.records.rewind(p, 20)), oldPosition: f.offsets.lowestCurrent(p)}
+	f.seeks.Store(p, seek)
+	newOffset := f.offsets.send(p, seek.target)
+	if err := f.run("groups", "seek", p.group, topic, "--to", fmt.Sprint(seek.target), "--live"); err != nil {
+		return err
+	}
+
+	f.offsets.acknowledge(newOffset)
+	seek.succeed()
+	return nil
 }
 
 func (f *injection) pausePartition() error {

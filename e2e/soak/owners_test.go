@@ -19,7 +19,14 @@ type ownerHistory struct {
 	changes  []ownerChange
 	contacts map[string][]time.Time // by member: when each request that renewed its session was sent
 	assigned map[string][]int32     // by KIP-848 member: its latest assignment
-	denials  []ownerChange          // reports that left out a partition of that assignment
+	denials  []denial
+}
+
+// denial is a KIP-848 member's report that left out a partition of its assignment.
+type denial struct {
+	member      string
+	partition   int32
+	from, until time.Time // when the member may read it without the coordinator's knowledge
 }
 
 func newOwnerHistory() *ownerHistory {
@@ -62,15 +69,29 @@ func (h *ownerHistory) report(member string, owned []int32, sent time.Time) {
 	defer h.mu.Unlock()
 	for _, p := range h.assigned[member] {
 		if !slices.Contains(owned, p) {
-			h.denials = append(h.denials, ownerChange{groupPartition{partition: p}, member, false, sent})
+			h.denials = append(h.denials, denial{member, p, sent, sent.Add(sessionTimeout)})
 		}
 	}
 }
 
+// confirm ends the denials of the partitions that a member has since reported, and that are still assigned to it.
+func (h *ownerHistory) confirm(member string, owned []int32, sent time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i, d := range h.denials {
+		isConfirmed := slices.Contains(owned, d.partition) && slices.Contains(h.assigned[member], d.partition)
+		if d.member == member && d.covers(sent) && isConfirmed {
+			h.denials[i].until = sent
+		}
+	}
+}
+
+func (d denial) covers(at time.Time) bool { return !at.Before(d.from) && at.Before(d.until) }
+
 // excused reports whether the coordinator may have been right to take a partition from the member by the given time.
 func (h *ownerHistory) excused(member string, partition int32, at time.Time) bool {
 	recent := func(t time.Time) bool { return !t.After(at) && at.Sub(t) < sessionTimeout }
-	denied := func(d ownerChange) bool { return d.member == member && d.partition == partition && recent(d.at) }
+	denied := func(d denial) bool { return d.member == member && d.partition == partition && d.covers(at) }
 	return member != pausedOwner && (!slices.ContainsFunc(h.contacts[member], recent) || slices.ContainsFunc(h.denials, denied))
 }
 
@@ -120,7 +141,9 @@ func TestOwnerHistoryFindsSecondOwners(t *testing.T) {
 		h.record(ownerChange{p, c.second, true, at(100)})
 		h.contact("a", at(c.firstHeard))
 		h.assign("a", []int32{0})
+		h.report("a", nil, at(c.firstHeard-1))
 		h.report("a", c.firstReports, at(c.firstHeard))
+		h.confirm("a", c.firstReports, at(c.firstHeard))
 		h.contact("a", at(102))
 		h.contact("b", at(99))
 		if errs := h.check(at(0), at(200)); len(errs) != c.want {

@@ -125,6 +125,9 @@ func (s *system) observeHeartbeat(client string, c *call, r *kmsg.ConsumerGroupH
 		s.owners.assign(client, assigned)
 		details += fmt.Sprint(", is assigned ", assigned)
 	}
+	if r.ErrorCode == 0 {
+		s.owners.confirm(client, owned, c.sent)
+	}
 	return details
 }
 
@@ -134,16 +137,28 @@ func (s *system) observeCommit(c *call, r *kmsg.OffsetCommitResponse) (code int1
 		for _, p := range t.Partitions {
 			commit := c.commits[p.Partition]
 			code, details = max(code, p.ErrorCode), details+fmt.Sprint(groupPartition{name, p.Partition}, "=", commit.offset, " ")
-			// After a live seek, commits that may come from the old position are acknowledged but not stored.
-			until, sought := s.seeks.Load(groupPartition{name, p.Partition})
-			if p.ErrorCode == 0 && (!sought || c.sent.After(until.(time.Time))) {
-				s.offsets.acknowledge(commit)
+			if p.ErrorCode == 0 {
+				s.acknowledge(groupPartition{name, p.Partition}, commit, c.sent)
 			} else if err := kerr.TypedErrorForCode(p.ErrorCode); err != nil && !err.Retriable {
 				s.offsets.reject(commit)
 			}
 		}
 	}
 	return code, details
+}
+
+// acknowledge records a successful commit, which a live seek may have held back.
+func (s *system) acknowledge(p groupPartition, c *commit, sent time.Time) {
+	isStored := true
+	if seek, found := s.seeks.Load(p); found {
+		isStored = seek.(*rewind).noteCommit(c.offset, sent)
+	}
+
+	if isStored {
+		s.offsets.acknowledge(c)
+	} else {
+		s.offsets.reject(c)
+	}
 }
 
 func (s *system) observeFetch(c *call, r *kmsg.OffsetFetchResponse) (code int16, details string) {

@@ -44,7 +44,7 @@ type system struct {
 
 	interference atomic.Pointer[interference]
 	upstream     map[string]bool // the groups that the operator has handed over
-	seeks        sync.Map        // by groupPartition: the time until which a seek may hold back commits
+	seeks        sync.Map        // by groupPartition: its last *rewind
 
 	records  recordLog
 	offsets  offsetHistory
@@ -230,5 +230,24 @@ func (s *system) startLoad() {
 	}
 	for _, p := range s.pods {
 		s.background.Go(func() { s.probe(ctx, p) })
+		s.background.Go(func() { s.watchUpstream(ctx, kadm.NewClient(cl), "probe-"+p.name) })
+	}
+	for _, g := range groups {
+		if !g.copies {
+			s.background.Go(func() { s.watchUpstream(ctx, kadm.NewClient(cl), g.name) })
+		}
+	}
+}
+
+// watchUpstream tells the offset history which of a group's commits have reached Kafka.
+func (s *system) watchUpstream(ctx context.Context, upstream *kadm.Client, group string) {
+	for ; ctx.Err() == nil; sleep(ctx, 500*time.Millisecond) {
+		// This fails during some faults, and then returns no offsets.
+		offsets, _ := upstream.FetchOffsets(ctx, group)
+		for partition, offset := range offsets[inputTopic] {
+			if offset.Err == nil {
+				s.offsets.seenUpstream(groupPartition{group, partition}, offset.At)
+			}
+		}
 	}
 }
