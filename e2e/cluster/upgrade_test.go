@@ -56,19 +56,30 @@ func TestRollingUpgradeFromVersionWithSeeks(t *testing.T) {
 	rig.CheckRollingUpgrade(t, rig.VersionWithSeeks, "here")
 }
 
-// A transactional group copies each record once while its sidecars are rolled back, the active one last. The old
-// release then migrates the group upstream.
+func TestRollingUpgradeFromVersionWithRecovery(t *testing.T) {
+	t.Parallel()
+	rig.CheckRollingUpgrade(t, rig.VersionWithRecovery, "here")
+}
+
+// A transactional group copies each record once while its sidecars are rolled back, the active one last.
 func TestRollbackKeepsCopyingExactlyOnce(t *testing.T) {
 	t.Parallel()
+	t.Run(rig.VersionLatest, func(t *testing.T) { testRollback(t, rig.VersionLatest, "here", "transactions") })
+
+	// That version migrates the group upstream, and calls any reason that it does not know a handover.
+	t.Run(rig.VersionWithKIP848, func(t *testing.T) { testRollback(t, rig.VersionWithKIP848, "upstream", "handover") })
+}
+
+func testRollback(t *testing.T, version, finalOwner, reason string) {
 	k := rig.SharedKafka(t, lab.Newest)
-	binary := rig.BuildVersion(t, rig.VersionWithKIP848)
+	binary := rig.BuildVersion(t, version)
 	c := rig.StartCluster(t, k, 3, 3)
-	copier := rig.StartContinuousCopy(t, k, c, "rolled-back-copy")
+	copier := rig.StartContinuousCopy(t, k, c, "rolled-back-copy-"+version)
 	active := rig.ActiveSidecar(t, c)
 	rig.CheckOwner(t, active, copier.GroupID, "here", "transactions")
 	for _, s := range append(rig.RunningExcept(c, active), active) {
 		copier.During(t, func() { rig.RestartWith(t, c, s, func(cmd *exec.Cmd) { cmd.Path = binary }) })
 	}
-	rig.CheckOwner(t, active, copier.GroupID, "upstream", "handover") // what the old version calls any reason it does not know
+	rig.CheckOwner(t, active, copier.GroupID, finalOwner, reason)
 	copier.Finish(t)
 }

@@ -12,10 +12,11 @@ import (
 
 // Versions that a cluster can be upgraded from.
 const (
-	VersionClassicOnly = "0.1.0" // the last version without the consumer protocol
-	VersionWithKIP848  = "0.2.0"
-	VersionWithSeeks   = "0.3.0"
-	VersionLatest      = "0.4.0"
+	VersionClassicOnly  = "0.1.0" // the last version without the consumer protocol
+	VersionWithKIP848   = "0.2.0"
+	VersionWithSeeks    = "0.3.0"
+	VersionWithRecovery = "0.4.0"
+	VersionLatest       = "0.5.0"
 )
 
 // CheckRollingUpgrade upgrades a cluster, on the same data directories, while a group of each protocol reads. In every
