@@ -24,9 +24,11 @@ type pods struct {
 	name  string
 }
 
+var podFlags = []string{"--bootstrap-arbiter", "upstream", "--auto-recover", "--namespace", "default"}
+
 func newPods(t *testing.T, k *lab.Kafka, args ...string) *pods {
 	name := rig.CreateTopic(t, k, fmt.Sprint("pods-", time.Now().UnixNano()), 1)
-	args = append(args, "--bootstrap-arbiter", "upstream", "--auto-recover", "--namespace", "default")
+	args = append(args, podFlags...)
 	return &pods{rig.NewNamedCluster(t, name, k.Addrs(), 3, 0, args...), t, k, name}
 }
 
@@ -114,6 +116,7 @@ func (p *pods) returnAfterReplacements(meanwhile func(old *lab.Sidecar)) (old *l
 
 func TestDiskReturnsAfterReplacements(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t, podFlags...)
 	p := newPods(t, rig.SharedKafka(t, lab.Newest))
 	p.returnAfterReplacements(func(*lab.Sidecar) {})
 	p.waitForOneCluster(2)
@@ -152,6 +155,7 @@ func TestUnrelatedClustersWithTheSameNameStayApart(t *testing.T) {
 
 func TestSuspendedFirstSidecarJoinsTheOthers(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t, podFlags...)
 	for _, moment := range []string{"bootstrapping a new cluster", "coordinator is active"} {
 		t.Run(moment, func(t *testing.T) {
 			t.Parallel()
@@ -171,14 +175,30 @@ func TestSuspendedFirstSidecarJoinsTheOthers(t *testing.T) {
 // A survivor of either version recovers, and the lost sidecars of the other version return and join it.
 func TestRecoveryInMixedCluster(t *testing.T) {
 	t.Parallel()
-	p, binary := newPods(t, rig.SharedKafka(t, lab.Newest)), rig.BuildVersion(t, "0.4.0")
+	for _, version := range []string{rig.VersionWithRecovery, rig.VersionLatest} {
+		t.Run(version, func(t *testing.T) {
+			t.Parallel()
+			testRecoveryInMixedCluster(t, version)
+		})
+	}
+}
+
+func testRecoveryInMixedCluster(t *testing.T, version string) {
+	p, binary := newPods(t, rig.SharedKafka(t, lab.Newest)), rig.BuildVersion(t, version)
 	older, newer := p.Sidecars[0], p.Sidecars[1]
 	older.Command = func(cmd *exec.Cmd) { cmd.Path = binary }
 	rig.Check(t, older.Up())
 	rig.Produce(t, p.kafka.Addrs(), p.name, 0, 10)
 	p.commit(older, 9)
+
+	// That version cannot confirm that Kafka has the new offset.
+	var warning []string
+	if version == rig.VersionWithRecovery {
+		warning = []string{"stored only in the sidecars", "older version"}
+	}
 	rig.RunCLI(t, []string{"groups", "seek", p.name, "--topic", p.name, "--to", "2", "--execute", "--bootstrap", older.Addr()},
-		"stored only in the sidecars", "older version")
+		warning...)
+
 	p.replace(p.Sidecars[1:]...)
 	p.waitForOneCluster(2)
 	rig.WaitAnyOffset(t, rig.NewAdmin(t, p.kafka.Addrs()), "__offset_sidecar."+p.name+".default")

@@ -236,8 +236,9 @@ func TestSidecarsAskedToStopInAnyOrderReleaseTheirGroups(t *testing.T) {
 // while data traffic continues. Nothing is lost when the voter returns.
 func TestTwoSidecarsLoseNoCommitWhenOneFails(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t)
 	k := rig.SharedKafka(t, lab.Newest)
-	c := rig.NewCluster(t, k.Addrs(), 2, "--commit-timeout", "1s")
+	c := rig.NewCluster(t, k.Addrs(), 2)
 	rig.Check(t, c.Up(1))
 	name := rig.CreateTopic(t, k, "two", 1)
 	voter := rig.ActiveSidecar(t, c)

@@ -17,6 +17,7 @@ import (
 // two. The first member sees no error while it is alone.
 func TestClientsCopyExactlyOnce(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t)
 	const records = 500
 	k := rig.SharedKafka(t, lab.Newest)
 	addr := k.Addrs()

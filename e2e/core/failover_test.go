@@ -21,6 +21,7 @@ import (
 // acknowledged commit is lost, and no group rebalances, whatever its client library.
 func TestTheActiveSidecarIsKilledWithoutRebalance(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t)
 	k := rig.SharedKafka(t, lab.Newest)
 	c := rig.StartCluster(t, k, 5, 3)
 	groups := rig.StartSteadyGroups(t, k, rig.NonVoters(t, c), "franz-go", "sarama", "java", "kcat")
@@ -45,6 +46,7 @@ func TestTheActiveSidecarIsKilledWithoutRebalance(t *testing.T) {
 // Commits and fetches through all three sidecars are linearizable while sidecars are killed or paused.
 func TestHistoryIsLinearizableUnderKills(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t)
 	k := rig.SharedKafka(t, lab.Newest)
 	c := rig.StartCluster(t, k, 3, 3)
 	h, nextKeys, stop := rig.StartHistoryClients(t, rig.CreateTopic(t, k, "history", 1), 3, c.Sidecars...)
@@ -82,6 +84,7 @@ func TestHistoryIsLinearizableUnderKills(t *testing.T) {
 // offset is at least the last one acknowledged and at most the last one sent.
 func TestNothingAcknowledgedIsLost(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t)
 	k := rig.SharedKafka(t, lab.Newest)
 	s := rig.StartSidecar(t, k)
 	name := rig.CreateTopic(t, k, "killed", 1)

@@ -80,8 +80,9 @@ func (g *migratingGroup) stopWatching(t *testing.T) {
 // the active sidecar is killed. No partition ever has two owners, and no record is skipped.
 func TestFleetMigratesWithoutDowntime(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t)
 	k := rig.SharedKafka(t, lab.Newest)
-	c := rig.NewCluster(t, k.Addrs(), 3, "--upstream-offsets", "passthrough", "--mirror-every", "300ms")
+	c := rig.NewCluster(t, k.Addrs(), 3)
 	rig.Check(t, c.Up(3))
 	victim := rig.ActiveSidecar(t, c) // killed later, so no client connects to it
 	migrating, groups := map[string]*migratingGroup{}, []string{}
@@ -125,6 +126,9 @@ func TestFleetMigratesWithoutDowntime(t *testing.T) {
 		g.WaitAssigned(t, g.A, g.B)
 		g.ProduceAndConsume(t, false)
 	})
+
+	// This keeps the sidecars from adopting the groups before the test watches them.
+	migrate("handover")
 	migrating = rig.RunPhase(t, "both members behind the sidecars", migrating, func(t *testing.T, g *migratingGroup) {
 		g.A.Leave(t)
 		g.A = joinVia(g, 1)

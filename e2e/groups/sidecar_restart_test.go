@@ -17,6 +17,7 @@ import (
 // other one notices nothing. Partitions that are added while the leader is away are still assigned.
 func TestMemberKeepsItsPartitionsWhenItsSidecarRestarts(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t)
 	k := rig.SharedKafka(t, lab.Newest)
 	c := rig.StartCluster(t, k, 3, 3)
 	first := rig.ActiveSidecar(t, c)

@@ -63,59 +63,72 @@ func isMigrating(t *testing.T, cl *kgo.Client, group string) bool {
 	return vacating || slices.Contains([]string{"returning", "writing", "adopting"}, home)
 }
 
+// outagePhase is the point in a migration at which the upstream cluster fails.
+type outagePhase struct {
+	command   string   // starts the migration; empty if there is none
+	begins    kmsg.Key // the outage begins with this request
+	explained string
+	owner     string // at the end
+}
+
 // The upstream cluster fails in each phase of a migration that needs it, and 'groups explain' says so. Afterwards the
 // migration finishes or has been cancelled, no record is skipped, and no partition has had two owners.
 func TestUpstreamOutageInEachMigrationPhase(t *testing.T) {
 	t.Parallel()
-	type phase struct {
-		command   string   // starts the migration; empty if there is none
-		begins    kmsg.Key // the outage begins with this request
-		explained string
-		owner     string // at the end
-	}
+	rig.UseDefaults(t)
 	waitingIn := func(step string) string {
 		return "(step: " + step + "). The migration is waiting for the upstream cluster to respond"
 	}
-	k := rig.SharedKafka(t, lab.Newest)
-	rig.RunPhase(t, "outage", map[string]phase{
+	rig.RunPhase(t, "outage", map[string]outagePhase{
 		"relayed":  {"", kmsg.Heartbeat, "The upstream cluster is not responding", "upstream"},
 		"adopting": {"adopt", kmsg.LeaveGroup, waitingIn("adopting"), "here"},
 		"claiming": {"adopt", kmsg.JoinGroup, waitingIn("adopting"), "here"}, // reports show both phases as one step
-		"writing":  {"handover", kmsg.OffsetCommit, "last migration failed", "here"},
+		"writing":  {"handover", kmsg.DescribeGroups, "last migration failed", "here"},
 		"vacating": {"handover", kmsg.LeaveGroup, waitingIn("releasing the claim"), "upstream"},
-	}, func(t *testing.T, p phase) {
-		name := "outage-" + path.Base(t.Name())
-		o := newOutage(t, k)
-		mode := "passthrough"
-		if p.command == "handover" {
-			mode = "mirror"
-		}
-		s := rig.NewSidecar(t, o.Addr(), "--cluster", path.Base(t.Name()), "--upstream-offsets", mode,
-			"--mirror-every", "1h")
-		rig.Check(t, s.Up())
-		// As on plain Kafka, a member whose session expired in the outage could overlap with its successor.
-		client := rig.AllClients()["franz-go"].WithMode("eager", rig.LongClassicSessionEnv)
-		g := startRollingGroup(t, k, client, s.Addr(), name)
-		g.ConnectTo(t, s.Addr())
-		for range 2 { // so that a handover has offsets to write; the first commits may be mirrored at once
-			g.ProduceAndConsume(t, false)
-		}
-		g.ProduceDuring(t, k, func() {
-			g.WaitStable(t, "classic", g.A, g.B)
-			cl := rig.NewClient(t, s.Addr())
-			o.beginAt(func(e *lab.Exchange) bool {
-				return e.Key == p.begins && bytes.Contains(e.Request, []byte(name)) &&
-					(p.command == "" || isMigrating(t, cl, name))
-			})
-			if p.command != "" {
-				startMigration(t, p.command, name, s)
-			}
-			rig.Await(t, "the outage begins", o.began)
-			rig.WaitProblemExplained(t, s, name, p.explained)
-			o.down.Store(false)
-			rig.WaitOwner(t, s, name, p.owner, "")
-			g.WaitStable(t, "classic", g.A, g.B)
+	}, func(t *testing.T, p outagePhase) { testOutageInPhase(t, p) })
+}
+
+// With default settings, a handover often has no offsets left to write.
+func TestUpstreamOutageWhileHandoverWritesOffsets(t *testing.T) {
+	t.Parallel()
+	phase := outagePhase{"handover", kmsg.OffsetCommit, "last migration failed", "here"}
+	t.Run("unmirrored", func(t *testing.T) { testOutageInPhase(t, phase, "--mirror-every", "1h") })
+}
+
+func testOutageInPhase(t *testing.T, p outagePhase, flags ...string) {
+	k := rig.SharedKafka(t, lab.Newest)
+	name := "outage-" + path.Base(t.Name())
+	o := newOutage(t, k)
+	s := rig.NewSidecar(t, o.Addr(), append(flags, "--cluster", path.Base(t.Name()))...)
+	rig.Check(t, s.Up())
+
+	// As on plain Kafka, a member whose session expired in the outage could overlap with its successor.
+	client := rig.AllClients()["franz-go"].WithMode("eager", rig.LongClassicSessionEnv)
+	g := startRollingGroup(t, k, client, s.Addr(), name)
+	g.ConnectTo(t, s.Addr())
+	if p.command != "handover" {
+		rig.RunCLI(t, []string{"handover", name, "--execute", "--bootstrap", s.Addr()})
+		g.WaitStable(t, "classic", g.A, g.B)
+	}
+
+	for range 2 { // so that a handover has offsets to write; the first commits may be mirrored at once
+		g.ProduceAndConsume(t, false)
+	}
+	g.ProduceDuring(t, k, func() {
+		g.WaitStable(t, "classic", g.A, g.B)
+		cl := rig.NewClient(t, s.Addr())
+		o.beginAt(func(e *lab.Exchange) bool {
+			return e.Key == p.begins && bytes.Contains(e.Request, []byte(name)) &&
+				(p.command == "" || isMigrating(t, cl, name))
 		})
+		if p.command != "" {
+			startMigration(t, p.command, name, s)
+		}
+		rig.Await(t, "the outage begins", o.began)
+		rig.WaitProblemExplained(t, s, name, p.explained)
+		o.down.Store(false)
+		rig.WaitOwner(t, s, name, p.owner, "")
+		g.WaitStable(t, "classic", g.A, g.B)
 	})
 }
 

@@ -348,6 +348,7 @@ func TestUnusableDataDirOrPortFailsStartup(t *testing.T) {
 // A sidecar keeps serving its groups when the upstream cluster goes down, and can start without it.
 func TestGroupsAreServedWhileUpstreamIsDown(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t)
 	k := rig.OwnKafka(t, lab.Newest)
 	name := rig.CreateTopic(t, k, "down", 1)
 	s := rig.StartSidecar(t, k)

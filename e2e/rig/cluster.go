@@ -53,8 +53,7 @@ func NewCluster(t *testing.T, upstream string, n int, args ...string) *lab.Clust
 // When the test ends, the sidecars are killed, and their logs are shown if the test failed.
 func NewNamedCluster(t *testing.T, name, upstream string, n, expect int, args ...string) *lab.Cluster {
 	t.Helper()
-	c, err := lab.NewCluster(name, upstream, n, expect,
-		append([]string{"--group-initial-rebalance-delay", "0s", "--max-drain", "2s"}, args...)...)
+	c, err := lab.NewCluster(name, upstream, n, expect, sidecarFlags(t, args)...)
 	Check(t, err)
 	t.Cleanup(func() {
 		for i, s := range c.Sidecars {

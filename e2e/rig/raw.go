@@ -20,6 +20,8 @@ type RawConn struct {
 	net.Conn
 	ClientID string // "e2e" if empty
 	LastID   int32
+
+	joinDelay time.Duration // the sidecars' initial rebalance delay
 }
 
 // DialRaw opens a connection that is closed when the test ends.
@@ -28,7 +30,12 @@ func DialRaw(t *testing.T, addr string) *RawConn {
 	c, err := net.DialTimeout("tcp", addr, 2*time.Second)
 	Check(t, err)
 	t.Cleanup(func() { _ = c.Close() })
-	return &RawConn{Conn: c}
+
+	conn := &RawConn{Conn: c}
+	if usesDefaults(t) {
+		conn.joinDelay = defaultJoinDelay
+	}
+	return conn
 }
 
 // RoundTrip sends req with the version that is set in it, and reads the response.
@@ -85,11 +92,16 @@ func (r *RawConn) ReadFrame() ([]byte, error) {
 }
 
 // ExerciseGroup takes a classic group through every group request on one connection, from FindCoordinator to
-// DeleteGroups. Each request must succeed within 3s.
+// DeleteGroups. Each request must succeed within 3s, not counting the initial rebalance delay.
 func ExerciseGroup(r *RawConn, group, topic string) error {
 	call := func(req kmsg.Request, version int16, code func(kmsg.Response) int16) (kmsg.Response, error) {
+		timeout := 3 * time.Second
+		if req.Key() == int16(kmsg.JoinGroup) {
+			timeout += r.joinDelay
+		}
+
 		req.SetVersion(version)
-		resp, err := r.RoundTrip(req, 3*time.Second)
+		resp, err := r.RoundTrip(req, timeout)
 		if err == nil {
 			err = kerr.ErrorForCode(code(resp))
 		}

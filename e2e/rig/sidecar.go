@@ -57,8 +57,7 @@ func AdvertisesKIP848(t *testing.T, s *lab.Sidecar) (bool, error) {
 
 // ClusterName returns the default --cluster of a test's sidecars. Tests that share a broker need different names.
 func ClusterName(t *testing.T) string {
-	test, _, _ := strings.Cut(t.Name(), "/")
-	return fmt.Sprintf("test-%08x", crc32.ChecksumIEEE([]byte(test)))
+	return fmt.Sprintf("test-%08x", crc32.ChecksumIEEE([]byte(topLevelName(t))))
 }
 
 // StartSidecar starts a sidecar in front of k and waits until it knows all brokers.
@@ -81,8 +80,7 @@ func StartSidecar(t *testing.T, k *lab.Kafka, args ...string) *lab.Sidecar {
 func NewSidecar(t *testing.T, upstream string, args ...string) *lab.Sidecar {
 	t.Helper()
 	s := &lab.Sidecar{Upstream: upstream, Dir: TempDir(t, "data"),
-		Args: append([]string{"--cluster", ClusterName(t), "--group-initial-rebalance-delay", "0s",
-			"--max-drain", "2s"}, args...)}
+		Args: append([]string{"--cluster", ClusterName(t)}, sidecarFlags(t, args)...)}
 	t.Cleanup(func() {
 		if s.Process == nil {
 			return

@@ -19,6 +19,7 @@ var seekPhases = []group.SeekPhase{group.Withheld, group.Written, group.Fetched,
 // A seek and a pause survive the loss of the active sidecar, of all sidecars, and of the command.
 func TestSeekAndPauseSurviveFailures(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t)
 	k := rig.SharedLiveKafka(t)
 	cases := []string{"franz-go-cooperative-batch"}
 	if rig.Long {
@@ -26,7 +27,7 @@ func TestSeekAndPauseSurviveFailures(t *testing.T) {
 			"sarama-eager-batch")
 	}
 	rig.RunEach(t, byName(cases), 5, func(t *testing.T, name, _ string) {
-		c := rig.StartCluster(t, k, 3, 3, rig.FastMirrorFlags...)
+		c := rig.StartCluster(t, k, 3, 3)
 		g, w := rig.NewLiveGroup(t, k, rig.BootstrapAddrs(c), "failing-"+name), rig.AllWorkers()[name]
 		members := g.Start(t, w, w)
 		failOver := func() {

@@ -12,6 +12,7 @@ import (
 
 func TestPauseSurvivesLossOfEveryDisk(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t)
 	k := rig.SharedLiveKafka(t)
 	s := rig.StartSidecar(t, k)
 	g, w := rig.NewLiveGroup(t, k, s.Addr(), "pause-disk-loss"), rig.AllWorkers()["franz-go-eager-batch"]
