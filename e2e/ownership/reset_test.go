@@ -15,6 +15,7 @@ import (
 // even to an offset that the sidecar has mirrored before. A group without members is always Empty.
 func TestResetInKafkaIsKept(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t)
 	k := rig.SharedKafka(t, lab.Newest)
 	upstream, topic := rig.NewAdmin(t, k.Addrs()), rig.CreateTopic(t, k, "reset-in-kafka", 1)
 	rig.Produce(t, k.Addrs(), topic, 0, 50)
