@@ -15,8 +15,9 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/internal/wait"
 )
 
-// maxRecoveryTime is how soon a group must be served after the last replacement sidecar has started.
-const maxRecoveryTime = 10 * time.Second
+// maxRecoveryTime is how soon a group must be served after the last replacement sidecar has started. It includes
+// the initial rebalance delay of 3 s.
+const maxRecoveryTime = 13 * time.Second
 
 // startFleet starts a cluster of three sidecars with new addresses and empty data directories.
 func startFleet(t *testing.T, k *lab.Kafka, name string) *lab.Cluster {
