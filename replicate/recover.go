@@ -57,13 +57,18 @@ func Inspect(dir string) (Survivor, error) {
 // On its next start the sidecar becomes leader, commits its whole log, and accepts new members. The cluster gets a new
 // ID (see nextClusterID), because old members may hold entries that were lost here: they are rejected until they start
 // empty.
-func Recover(dir string, agree func(Survivor) error) error { return RecoverWithNote(dir, nil, agree) }
+func Recover(dir string, agree func(Survivor) error) error {
+	return RecoverWithNote(dir, nil, nil, agree)
+}
 
-// RecoveryNoteKey is the local key that holds the note of the store's last recovery.
-const RecoveryNoteKey = "recovery"
+// The local keys that describe the store's last recovery.
+const (
+	RecoveryNoteKey    = "recovery"
+	RecoveryDetailsKey = "recovery-details"
+)
 
-// RecoverWithNote is like Recover, and stores a note in the same transaction.
-func RecoverWithNote(dir string, note []byte, agree func(Survivor) error) error {
+// RecoverWithNote is like Recover, and stores a note and its details in the same transaction.
+func RecoverWithNote(dir string, note, details []byte, agree func(Survivor) error) error {
 	return withOfflineStore(dir, func(s *store.Store) error {
 		found, err := inspectStore(dir, s)
 		if err != nil {
@@ -82,7 +87,12 @@ func RecoverWithNote(dir string, note []byte, agree func(Survivor) error) error 
 		if err != nil { // the replica never learned the cluster ID
 			lost = uuid.New()
 		}
-		local := map[string][]byte{clusterIDKey: []byte(nextClusterID(lost).String()), removedKey: nil, RecoveryNoteKey: note}
+		local := map[string][]byte{
+			clusterIDKey:       []byte(nextClusterID(lost).String()),
+			removedKey:         nil,
+			RecoveryNoteKey:    note,
+			RecoveryDetailsKey: details,
+		}
 		if _, _, err := s.ForceMembership(singleVoter(id), local); err != nil {
 			return fmt.Errorf("recover data directory %s: %w", dir, err)
 		}

@@ -32,6 +32,7 @@ type Upstream struct {
 	Topics       group.Topics
 	Txns         *Transactions
 	Requests     map[string]int          // counts by "Name" and "Name group"; "relayed" counts all relayed requests
+	LogStart     int64                   // of every partition
 	LogEnd       int64                   // of every partition
 	KIP848       bool                    // supports the consumer protocol
 	GroupConfigs map[string]string       // by "resource name"; nil if group configs are not supported
@@ -138,9 +139,8 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 	if api.TraitsOf(req).Strategy == api.Config {
 		return u.configure(req), nil
 	}
-	if _, ok := req.(*kmsg.ListOffsetsRequest); ok {
-		partitions := []kmsg.ListOffsetsResponseTopicPartition{{Offset: u.LogEnd}}
-		return &kmsg.ListOffsetsResponse{Topics: []kmsg.ListOffsetsResponseTopic{{Partitions: partitions}}}, nil
+	if list, ok := req.(*kmsg.ListOffsetsRequest); ok {
+		return u.listOffsets(list), nil
 	}
 	if meta, ok := req.(*kmsg.MetadataRequest); ok {
 		resp := kmsg.NewPtrMetadataResponse()
@@ -201,6 +201,26 @@ func (u *Upstream) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 		return nil, ErrDown
 	}
 	return response, err
+}
+
+func (u *Upstream) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
+	const earliest = -2
+
+	resp := kmsg.NewPtrListOffsetsResponse()
+	for _, t := range req.Topics {
+		topic := kmsg.ListOffsetsResponseTopic{Topic: t.Topic}
+		for _, p := range t.Partitions {
+			listed := kmsg.ListOffsetsResponseTopicPartition{
+				Partition: p.Partition, Offset: u.LogEnd, ErrorCode: u.ErrorCodes["ListOffsets"],
+			}
+			if p.Timestamp == earliest {
+				listed.Offset = u.LogStart
+			}
+			topic.Partitions = append(topic.Partitions, listed)
+		}
+		resp.Topics = append(resp.Topics, topic)
+	}
+	return resp
 }
 
 func omitRead(response kmsg.Response) {

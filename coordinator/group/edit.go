@@ -24,6 +24,7 @@ const (
 	ImportRecord   = RecordKind(keyImported) // a group id
 	OwnerRecord    = RecordKind(keyOwner)    // a group id
 	GapRecord      = RecordKind(keyGap)      // a group id
+	DenialRecord   = RecordKind(keyDenial)   // a group id
 	LapseRecord    = RecordKind(keyLapse)    // ""
 	RecoveryRecord = RecordKind(keyRecovery) // ""
 	RemovalRecord  = RecordKind(keyRemoval)  // 32 bytes
@@ -235,12 +236,24 @@ func (e Editor) Put(kind RecordKind, name string, value []byte) {
 }
 
 // Import stores a copy of an upstream offset, and reports whether it is valid.
-func (e Editor) Import(id string, o Offset) bool { return e.putCopy(id, o, false) }
+func (e Editor) Import(id string, o Offset) bool { return e.storeOffset(id, o, fromUpstream) }
 
 // CopyOwnTransaction is Import for the outcome of a claimed group's own transaction. It leaves no gap in the history.
-func (e Editor) CopyOwnTransaction(id string, o Offset) { e.putCopy(id, o, true) }
+func (e Editor) CopyOwnTransaction(id string, o Offset) { e.storeOffset(id, o, fromOwnTransaction) }
 
-func (e Editor) putCopy(id string, o Offset, isOwn bool) bool {
+// Store stores an offset that the upstream cluster does not have, like a client's commit.
+func (e Editor) Store(id string, o Offset) { e.storeOffset(id, o, fromSidecars) }
+
+// offsetSource is where an offset that an Editor stores comes from.
+type offsetSource uint8
+
+const (
+	fromSidecars offsetSource = iota
+	fromUpstream
+	fromOwnTransaction
+)
+
+func (e Editor) storeOffset(id string, o Offset, source offsetSource) bool {
 	if !o.isValid() {
 		return false
 	}
@@ -250,8 +263,8 @@ func (e Editor) putCopy(id string, o Offset, isOwn bool) bool {
 		metadata:    []byte(o.Metadata),
 		committedAt: e.s.now.UnixMilli(),
 		expiresAt:   -1,
-		imported:    true,
-		ownCopy:     isOwn,
+		imported:    source != fromSidecars,
+		ownCopy:     source == fromOwnTransaction,
 	}
 	e.s.incarnation(o.Topic, o.TopicID).stamp(c, o.Index)
 	if o.TopicID != [16]byte{} {

@@ -33,6 +33,7 @@ const (
 	keyBase         int16 = 1017
 	keyGap          int16 = 1018
 	keyRecovery     int16 = 1019
+	keyDenial       int16 = 1020
 )
 
 // Versions of the values that are written.
@@ -100,7 +101,7 @@ func parseKey(key []byte) (k recordKey, ok bool) {
 	switch k.keyType {
 	case keyOffset, keyBase:
 		k.group, k.topic, k.partition = shortBytes(&r), shortBytes(&r), r.Int32()
-	case keyLastUsed, keyImported, keyOwner, keyConfig, keyControl, keyEvents, keyGap:
+	case keyLastUsed, keyImported, keyOwner, keyConfig, keyControl, keyEvents, keyGap, keyDenial:
 		k.group = shortBytes(&r)
 	case keySession:
 		k.session = r.Uuid()

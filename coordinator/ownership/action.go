@@ -67,6 +67,7 @@ type Action struct {
 	OnlyIfUnclaimed  bool // skip the pending and absent offsets if the placeholder is in the group
 	Fenced           bool // someone has taken the placeholder over, so one without a cluster id is theirs
 	WithConfig       bool // add the group's consumer.* configuration
+	WithLogStarts    bool // add the start of each partition in which it has an offset
 	ProbeProtocol    bool // if the group has members, find out whether the cluster supports KIP-848
 	ProbeOffsetTopic bool // if there is no coordinator, find out whether __consumer_offsets cannot be created
 
@@ -92,6 +93,8 @@ type Result struct {
 	Config  map[string]*string        // the entries that are set for this group
 	Claim   Claim                     // after a Join
 	Codes   map[group.Partition]int16 // the error codes of a Write, except 0
+
+	LogStarts map[group.Partition]int64 // see Action.WithLogStarts; lacks the partitions whose lookup has failed
 
 	Pauses           string // the copy of the group's pauses
 	PauseOffsetInUse bool   // the group has a real offset in the place of that copy

@@ -82,7 +82,7 @@ func (m *Machine) saveTicket(e *entry, r *Request) {
 	}
 }
 
-// restoreTicket gives a new fetch the ticket of the one that it retries, if any. The entry may be nil.
+// restoreTicket sets a new fetch's ticket to that of the one that it retries, if any. The entry may be nil.
 func (m *Machine) restoreTicket(e *entry, r *Request) {
 	if e == nil || len(e.demand.timedOut) == 0 || r.Wait.Ticket != 0 {
 		return

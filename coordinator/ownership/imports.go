@@ -379,6 +379,7 @@ func (m *Machine) isConsuming(id string) bool {
 // forgetImport deletes the records of a group that no longer exists.
 func (m *Machine) forgetImport(ed group.Editor, id string) {
 	ed.Put(group.ImportRecord, id, nil)
+	ed.Put(group.DenialRecord, id, nil)
 	ed.DeleteBases(id)
 	if StoredOwner(m.state, id).Phase == Local {
 		putOwner(ed, id, Owner{})
@@ -394,6 +395,7 @@ func (m *Machine) readAction(e *entry, record importRecord) *Action {
 		ProbeProtocol:    m.state.Info(e.id).ConsumerProtocol,
 		Topics:           append(committed, subscribed...),
 		ProbeOffsetTopic: m.hasFailedFor(e, NoOffsetsTopicTimeout),
+		WithLogStarts:    record.isUnreadSince(m.lastRecovery().at),
 		Fenced:           e.claim.fenced,
 		OnlyIfUnclaimed:  m.isCurrent(e.id, record) && !e.claim.hadGap && !m.Owner(e.id).Transactional() && !beforeRelease,
 	}

@@ -47,6 +47,10 @@ func (m *Machine) importOffsets(e *entry, a *Action, r *Result, record importRec
 	if m.isMirrored(e.id) || !current { // other groups are imported only once
 		mg.compare()
 	}
+	if mg.err != nil {
+		m.actionFailed(e, a, &Result{Err: mg.err})
+		return false
+	}
 	if current && !m.state.Info(e.id).Exists && len(mg.imports) > 0 {
 		return m.abandonDeletion(e)
 	}
@@ -97,11 +101,13 @@ type merge struct {
 	subscribed []string
 
 	imports     []group.Offset
+	commits     []group.Offset // that neither side has
 	deletions   []group.Partition
 	stored      []group.Offset // new bases
 	overwritten []group.Move   // upstream offsets that others have written, and that lose
 	gap         bool           // the group must still be compared under its claim
 	rejoin      bool           // the members' positions may be outdated
+	err         error          // why the group must be read again
 }
 
 // wasShared reports whether the local offsets have been compared with this upstream cluster before.
@@ -164,6 +170,8 @@ func (mg *merge) comparePartition(o group.Offset) {
 		if differs && exists && o.Offset != none && foreign && mg.m.isMirrored(mg.e.id) {
 			mg.overwritten = append(mg.overwritten, group.NewMove(o, local.Offset, mg.m.now))
 		}
+	case mg.assumesRewind(base, local, o):
+		mg.rewind(local, o)
 	case o.Offset != none:
 		mg.imports = append(mg.imports, o)
 		if differs && !mg.onlyOwnTransactions() && (exists && !local.Imported || mg.mayHaveFetched(o.Partition)) {
@@ -222,7 +230,7 @@ func (mg *merge) upstreamWins(base group.Base, local group.Offset, exists bool, 
 		mg.m.isMemberless(mg.e.id):
 		return false // it may be a rewind of progress that the base does not show
 	}
-	return resolve(base, local.Offset, o.Offset) == o.Offset || mg.mayHaveMissedRewind(base, local.Offset, o.Offset)
+	return resolve(base, local.Offset, o.Offset) == o.Offset || mg.assumesRewind(base, local, o)
 }
 
 // sameOffset reports whether an upstream offset equals a local one. The metadata may have been too long for upstream.
@@ -247,6 +255,9 @@ func (mg *merge) apply(ed group.Editor, cluster string, current bool) {
 			ed.Import(id, o)
 		}
 	}
+	for _, o := range mg.commits {
+		ed.Store(id, o)
+	}
 	for _, p := range mg.deletions {
 		ed.DeleteOffset(id, p)
 	}
@@ -258,6 +269,7 @@ func (mg *merge) apply(ed group.Editor, cluster string, current bool) {
 	if !current {
 		found := max(mg.record.found, int32(len(mg.result.Offsets)))
 		m.putImport(ed, id, importRecord{state: imported, at: m.now.UnixMilli(), found: found, cluster: []byte(cluster)})
+		ed.Put(group.DenialRecord, id, nil)
 	}
 }
 

@@ -2,7 +2,9 @@ package ownership
 
 import (
 	"encoding/binary"
+	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
@@ -22,7 +24,11 @@ func (m *Machine) DelayJoins(now time.Time) { m.assignAfter = now.Add(lostMember
 type Recovery struct {
 	Cluster string // the new cluster's id
 	MayLag  bool   // the replica was not known to be in sync
+	Denied  Denials
 }
+
+// Denials lists, for each group, the topics in which ACLs keep the sidecars from committing upstream.
+type Denials map[string][]string
 
 // recoveryRecord is the replicated record of recoveries. The times are Unix milliseconds, or 0.
 type recoveryRecord struct {
@@ -53,7 +59,31 @@ func (m *Machine) recordRecovery() {
 	}
 	value := binary.BigEndian.AppendUint64(newValue(), uint64(m.now.UnixMilli()))
 	value = append(binary.BigEndian.AppendUint64(value, uint64(last.laggedAt)), r.Cluster...)
-	m.emit(m.state.Edit(m.now, func(ed group.Editor) { ed.Put(group.RecoveryRecord, "", value) }))
+	m.emit(m.state.Edit(m.now, func(ed group.Editor) {
+		if r.MayLag {
+			putDenials(ed, r.Denied, last.laggedAt)
+		}
+		ed.Put(group.RecoveryRecord, "", value)
+	}))
+}
+
+// putDenials records the denials of the recovery at the given time. That time keeps them from applying to a later
+// recovery, which may be made by a version that does not know these records.
+func putDenials(ed group.Editor, denied Denials, at int64) {
+	for id, topics := range denied {
+		value := binary.BigEndian.AppendUint64(newValue(), uint64(at))
+		value = append(value, strings.Join(topics, ",")...)
+		ed.Put(group.DenialRecord, id, value)
+	}
+}
+
+// wasDenied reports whether the recovery at the given time found that a group's topic could not be mirrored.
+func (m *Machine) wasDenied(id, topic string, at int64) bool {
+	fields, ok := fieldsOf(m.state.Lookup(group.DenialRecord, id), 8)
+	if !ok || int64(binary.BigEndian.Uint64(fields)) != at {
+		return false
+	}
+	return slices.Contains(strings.Split(string(fields[8:]), ","), topic)
 }
 
 // isUnreadSince reports whether a group has not been read upstream since a recovery at the given time.
@@ -61,14 +91,42 @@ func (r importRecord) isUnreadSince(at int64) bool {
 	return at != 0 && (r.state == stale || r.isReleased()) && r.at <= at
 }
 
-// mayHaveMissedRewind reports whether the lost cluster may have rewound a partition after this replica's last commit.
-// A rewind to the base itself leaves no trace, so a replica that may lag assumes one.
-func (mg *merge) mayHaveMissedRewind(base group.Base, local, upstream int64) bool {
-	last := mg.m.lastRecovery()
-	if changedUpstream(base, upstream) {
-		last.laggedAt = last.at
+// assumesRewind reports whether a local commit loses only because the lost cluster may have rewound the partition
+// afterwards.
+func (mg *merge) assumesRewind(base group.Base, local, upstream group.Offset) bool {
+	isCommit := !local.Imported && !local.Replaced
+	isAhead := upstream.Offset != none && upstream.Offset < local.Offset
+	if !isCommit || !isAhead || resolve(base, local.Offset, upstream.Offset) != local.Offset {
+		return false
 	}
-	return upstream != none && upstream < local && mg.record.isUnreadSince(last.laggedAt)
+
+	last := mg.m.lastRecovery()
+	if changedUpstream(base, upstream.Offset) {
+		return mg.record.isUnreadSince(last.at)
+	}
+
+	// A rewind to the base itself leaves no trace, so a replica that may lag assumes one. Under a denial, the base is
+	// merely the last offset that could be mirrored.
+	return mg.record.isUnreadSince(last.laggedAt) && !mg.m.wasDenied(mg.e.id, local.Topic, last.laggedAt)
+}
+
+var errNoLogStart = errors.New("the first offset of one of the group's partitions cannot be read; check their leaders")
+
+// rewind carries out an assumed rewind. It stops at the start of the log, because a consumer with a lower offset uses
+// auto.offset.reset, which can skip its whole backlog.
+func (mg *merge) rewind(local, upstream group.Offset) {
+	start, known := mg.result.LogStarts[upstream.Partition]
+	switch {
+	case !known:
+		mg.err = errNoLogStart
+	case start <= upstream.Offset:
+		mg.imports = append(mg.imports, upstream)
+		mg.rejoin = true
+	case start < local.Offset:
+		raised := group.Offset{Partition: upstream.Partition, TopicID: upstream.TopicID, Offset: start, LeaderEpoch: -1}
+		mg.commits = append(mg.commits, raised)
+		mg.rejoin = true
+	}
 }
 
 // joinsWaitUntil returns when a request may be served without giving a partition a second consumer.
@@ -108,7 +166,8 @@ func (m *Machine) unmirrored(id string) (all []group.UnmirroredOffset) {
 
 // CopyOffsets has a mirrored group's offsets written without delay, and returns the state of their copy.
 func (m *Machine) CopyOffsets(now time.Time, id string) *group.OffsetCopy {
-	if m.now = now; !m.isMirrored(id) {
+	m.now = now
+	if !m.isMirrored(id) {
 		return &group.OffsetCopy{}
 	}
 	c := &group.OffsetCopy{Pending: m.unmirrored(id)}
@@ -128,7 +187,8 @@ type Inventory struct {
 }
 
 func (h *Inventory) add(id, topic string) {
-	if h.AnyOffsets = true; !slices.Contains(h.Unmirrored[id], topic) {
+	h.AnyOffsets = true
+	if !slices.Contains(h.Unmirrored[id], topic) {
 		h.Unmirrored[id] = append(h.Unmirrored[id], topic)
 	}
 }

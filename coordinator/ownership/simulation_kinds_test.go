@@ -35,18 +35,17 @@ func (s *simulation) resetBeforeOutage() {
 // hasDelayedCopy reports whether a commit of an assign() consumer has reached the sidecar, and may yet reach the
 // upstream cluster. Nothing fences it, so it can replace an offset that is committed upstream now.
 func (s *simulation) hasDelayedCopy(partition int) bool {
+	isPartition := func(p kmsg.OffsetCommitRequestTopicPartition) bool { return int(p.Partition) == partition }
 	commits := func(req kmsg.Request) bool {
 		commit, ok := req.(*kmsg.OffsetCommitRequest)
-		return ok && slices.ContainsFunc(commit.Topics[0].Partitions, func(p kmsg.OffsetCommitRequestTopicPartition) bool {
-			return int(p.Partition) == partition
-		})
+		return ok && slices.ContainsFunc(commit.Topics[0].Partitions, isPartition)
 	}
 	isWaiting := slices.ContainsFunc(s.sidecar.requests, func(r *simRequest) bool { return commits(r.Body) })
 	return isWaiting || s.sidecar.unmirrored[partition] || slices.ContainsFunc(s.sidecar.inFlight, commits)
 }
 
-func (s *simulation) hasConsumer(partition int) bool {
-	return slices.ContainsFunc(s.consumers, func(c *simConsumer) bool { return slices.Contains(c.owned, int32(partition)) })
+func (s *simulation) hasConsumer(p int) bool {
+	return slices.ContainsFunc(s.consumers, func(c *simConsumer) bool { return slices.Contains(c.owned, int32(p)) })
 }
 
 // TestSimulationWithKIP848 is TestSimulation with KIP-848 members, which may hang. In a third of the runs, the upstream

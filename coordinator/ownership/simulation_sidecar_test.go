@@ -23,6 +23,7 @@ type simSidecar struct {
 	machine           *ownership.Machine // nil while none is active
 	term              uint64
 	serving, released bool
+	recovery          ownership.Recovery
 
 	cutUntil, pausedUntil time.Time
 	pausedFor             time.Duration // the last time
@@ -72,7 +73,7 @@ func (c *simSidecar) activate(lapsed bool) {
 	c.machine = ownership.New(ownership.Config{
 		Modes: ownership.Modes{Other: ownership.MirrorOffsets}, MirrorEvery: time.Second, RequestTimeout: simTimeout,
 		Topics: simTopics{}, UpstreamID: func() string { return "upstream" }, DiskFull: never, LogBusy: never,
-		RejectDirect: c.rejectDirect, MirrorPromptly: true,
+		RejectDirect: c.rejectDirect, MirrorPromptly: true, Recovery: func() ownership.Recovery { return c.recovery },
 	}, c.state)
 	c.serving, c.released = true, false
 	c.apply(c.state.Activate(c.now, c.term))
@@ -455,6 +456,9 @@ func (c *simSidecar) execute(a *ownership.Action) {
 	switch a.Kind {
 	case ownership.Describe, ownership.Read:
 		c.describedAt = c.now
+		if a.WithLogStarts {
+			r.LogStarts = c.upstream.logStarts()
+		}
 		send(simDescribe, func(resp kmsg.Response) {
 			r.NoConsumerProtocol = a.ProbeProtocol && c.oldUpstream
 			if r.Group = c.described(resp); a.Kind == ownership.Describe || len(r.Group.Members) > 0 {

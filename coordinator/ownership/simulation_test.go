@@ -67,6 +67,14 @@ func TestSimulationWithTwoClusters(t *testing.T) {
 }
 
 func simulate(t *testing.T, seeds uint64, moreFaults func(*simulation) []func()) {
+	runSeeds(t, seeds, func(s *simulation) {
+		s.injectFaults(5*time.Minute, moreFaults(s))
+		s.settle()
+		s.deleteGroup()
+	})
+}
+
+func runSeeds(t *testing.T, seeds uint64, story func(*simulation)) {
 	seeds /= tier.Size[uint64](50, 5, 1)
 	if os.Getenv("E2E_LONG") != "" {
 		seeds = 10000
@@ -77,9 +85,7 @@ func simulate(t *testing.T, seeds uint64, moreFaults func(*simulation) []func())
 			s.start, s.transactional = s.now, []int{0, 100, 100, 50}[s.IntN(4)]
 			s.upstream, s.rejectDirect = simNewUpstream(s), s.chance(30)
 			s.sidecar = s.startCluster("main")
-			s.injectFaults(5*time.Minute, moreFaults(s))
-			s.settle()
-			s.deleteGroup()
+			story(s)
 		})
 	}
 }

@@ -59,6 +59,7 @@ type simUpstream struct {
 	producers []*simProducer
 	open      []*simProducer       // in a transaction
 	floor     [simPartitions]int64 // the last offset that someone other than the sidecar has committed
+	logStart  int64                // of every partition
 }
 
 type simProducer struct {
@@ -124,6 +125,17 @@ func (u *simUpstream) handle(client string, req kmsg.Request, respond func(kmsg.
 		}
 		done(resp)
 	}).Replies)
+}
+
+// logStarts returns the start of each partition. Now and then, one has no leader.
+func (u *simUpstream) logStarts() map[group.Partition]int64 {
+	starts := map[group.Partition]int64{}
+	for p := range simPartitions {
+		if u.chance(90) {
+			starts[u.partition(p)] = u.logStart
+		}
+	}
+	return starts
 }
 
 func (u *simUpstream) supersede(p int32) {

@@ -2,7 +2,9 @@ package recovery
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"time"
 
@@ -48,13 +50,30 @@ func setAside(dir string, log *slog.Logger) error {
 // The values of replicate.RecoveryNoteKey.
 const inSyncNote, mayLagNote = "in sync", "may lag"
 
+// details is the value of replicate.RecoveryDetailsKey. It cannot be part of the note, because 0.5.0 takes any note but
+// mayLagNote for "in sync".
+type details struct {
+	Denied ownership.Denials `json:"denied,omitempty"`
+}
+
 // Last returns the automatic recovery that made a node's replica its cluster, or the zero value.
 func Last(n *replicate.Node) (ownership.Recovery, error) {
 	note, err := n.Local().Get(replicate.RecoveryNoteKey)
 	if note == nil {
 		return ownership.Recovery{}, err
 	}
-	return ownership.Recovery{Cluster: n.KnownClusterID(), MayLag: string(note) == mayLagNote}, nil
+	last := ownership.Recovery{Cluster: n.KnownClusterID(), MayLag: string(note) == mayLagNote}
+
+	encoded, err := n.Local().Get(replicate.RecoveryDetailsKey)
+	if encoded == nil {
+		return last, err
+	}
+	var stored details
+	if err := json.Unmarshal(encoded, &stored); err != nil {
+		return last, fmt.Errorf("read the last recovery from the data directory: %w", err)
+	}
+	last.Denied = stored.Denied
+	return last, nil
 }
 
 // Rewrite carries out a Rejoin or a recovery in a data directory that is not open. term is the last one in which a
@@ -70,7 +89,11 @@ func (o Order) Rewrite(dir string, term uint64, log *slog.Logger) error {
 		if o.MayLag {
 			note = mayLagNote
 		}
-		err := replicate.RecoverWithNote(dir, []byte(note), func(found replicate.Survivor) error {
+		encoded, err := json.Marshal(details{Denied: o.Denied})
+		if err != nil {
+			return err
+		}
+		err = replicate.RecoverWithNote(dir, []byte(note), encoded, func(found replicate.Survivor) error {
 			if found.Appended.Before(o.StaleBefore) && found.Newest.Before(o.StaleBefore) {
 				return errStaleReplica
 			}

@@ -73,13 +73,26 @@ const (
 	Private           // offsets that never reach Kafka, because of their group's mode or missing ACLs
 )
 
-// History is what a sidecar has seen over time. The durations exclude any time in which it did not run.
-type History struct {
+// Absence is for how long a sidecar has been without its cluster.
+type Absence struct {
 	Leaderless time.Duration // since it saw an active sidecar
 	Lost       time.Duration // since it saw an active sidecar or a held lease
-	Free       time.Duration // for which every read has shown a free lease
-	SawHolder  bool          // it has ever seen the lease held
-	InSync     bool          // its replica had every commit when the cluster was lost
+}
+
+func (a *Absence) add(elapsed time.Duration) {
+	a.Leaderless += elapsed
+	a.Lost += elapsed
+}
+
+// History is what a sidecar has seen over time. The durations exclude any time in which it did not run.
+type History struct {
+	Absence
+	// Confirmed also excludes the time in which it could not read the lease, because others may have been active then.
+	Confirmed Absence
+
+	Free      time.Duration // for which every read has shown a free lease
+	SawHolder bool          // it has ever seen the lease held
+	InSync    bool          // its replica had every commit when the cluster was lost
 }
 
 // View is the input of Decide.
@@ -117,6 +130,7 @@ type Plan struct {
 	// StaleBefore is the time that the replica must reach to be better than Kafka's offsets.
 	StaleBefore time.Time
 	// MayLag makes Kafka's offset win wherever it is lower, because the replica may have missed a rewind.
+	// Order.Denied has the exceptions.
 	MayLag bool
 }
 
@@ -200,7 +214,7 @@ func decideRecovery(v View) Plan {
 		return wait("cannot check the upstream cluster for an active sidecar: %v", v.Lease.Err)
 	case v.Lease.isHeld() && v.Leaderless >= lossTimeout:
 		return wait("another sidecar is active according to the upstream cluster, but is unreachable: %s", v.Lease.HeldBy)
-	case v.Leaderless < lossTimeout || v.Free < leaseGrace:
+	case v.Confirmed.Leaderless < lossTimeout || v.Free < leaseGrace:
 		return wait(confirming)
 	case voters > len(v.Survey.Voters)/2:
 		return wait("%d of %d voters respond, and can elect a leader", voters, len(v.Survey.Voters))
@@ -208,9 +222,9 @@ func decideRecovery(v View) Plan {
 		return wait("a survivor of cluster %s, which was active later, recovers first", v.Lease.Marker)
 	case best != v.Survey.Own:
 		return wait("peer %s is the best candidate to recover the cluster", best.Node)
-	case !v.InSync && v.Lost < longWait:
+	case !v.InSync && v.Confirmed.Lost < longWait:
 		return wait("a lost peer may come back with newer offsets; waiting for another %v",
-			(longWait - v.Lost).Round(time.Second))
+			(longWait - v.Confirmed.Lost).Round(time.Second))
 	}
 	plan := Plan{Action: RecoverEmpty, Reason: lostElection, Ancestor: ancestor(v)}
 	if best.LastIndex > 0 {

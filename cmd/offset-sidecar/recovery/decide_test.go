@@ -8,6 +8,12 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
+// lostFor returns the History of a sidecar that has seen only a free lease for the given time.
+func lostFor(d time.Duration) History {
+	absence := Absence{Leaderless: d, Lost: d}
+	return History{Absence: absence, Confirmed: absence, Free: d}
+}
+
 func TestDecide(t *testing.T) {
 	own, other := clusterID("", 1), clusterID("", 2)
 	child := clusterID(own, 3)
@@ -81,7 +87,7 @@ func TestDecide(t *testing.T) {
 	} {
 		v := View{
 			Config: defaults, State: State{Cluster: own, Met: []string{own}}, Lease: Lease{Marker: own}, Offsets: Mirrored,
-			History: History{Leaderless: 20 * time.Second, Lost: 20 * time.Second, Free: 20 * time.Second},
+			History: lostFor(20 * time.Second),
 			Survey: replicate.Survey{
 				Own: replicate.Position{Node: "b", LastTerm: 2, LastIndex: 9}, Voters: []string{"b", "c", "d"},
 			},
@@ -101,7 +107,7 @@ func TestPrivateOffsetsAreNeverStale(t *testing.T) {
 	for offsets, want := range map[Offsets]time.Time{Mirrored: changed.Add(-staleReplicaAge), Private: {}} {
 		got := Decide(View{
 			Config: defaults, State: State{Cluster: clusterID("", 1)}, Lease: Lease{Changed: changed}, Offsets: offsets,
-			History: History{Leaderless: time.Hour, Lost: time.Hour, Free: time.Hour},
+			History: lostFor(time.Hour),
 			Survey:  replicate.Survey{Own: replicate.Position{LastIndex: 1}},
 		})
 		if got.Action != RecoverReplica || !got.StaleBefore.Equal(want) || !got.MayLag {

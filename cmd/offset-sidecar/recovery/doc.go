@@ -10,7 +10,11 @@
 //     cluster to which its own --join leads. Any sidecar does so if either names a descendant of its cluster.
 //  2. Wait only for private offsets. After 10 s without an active sidecar, and 3 s with a free lease, the best survivor
 //     that responds recovers. If offsets may be private and it was not in sync, it first waits 5.5 minutes.
+//     These waits stand still while it cannot read the lease.
 //  3. Records never wait. Package daemon carries out a [Plan] behind the running proxy.
+//
+// A replica stays in sync only while it would notice another active sidecar. That ends when it is suspended, or has
+// neither heard the active sidecar nor read the lease for one lease session.
 //
 // Neither the lease nor the election is a lock, because a sidecar can be suspended at any time. So a second cluster
 // can come into being. It serves no groups while the first holds the lease, and rule 1 ends one of the two.

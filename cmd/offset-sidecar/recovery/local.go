@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
@@ -55,31 +53,42 @@ func (l *Local) State() State {
 }
 
 // Offsets implements Environment. The replica does not record missing ACLs, so it asks Kafka.
-func (l *Local) Offsets(ctx context.Context) Offsets {
+func (l *Local) Offsets(ctx context.Context) (Offsets, ownership.Denials) {
 	if !l.HasReplica() {
-		return NoOffsets
+		return NoOffsets, nil
 	}
 	unapplied, err := l.Unapplied()
 	if err != nil {
-		return Private
+		return Private, nil
 	}
 	held, err := l.Coordinator.Inventory(unapplied)
-	groups := slices.Sorted(maps.Keys(held.Unmirrored))
-	hasPrivateMode := func(id string) bool { return l.Mirror.Config.Modes.Of(id) < ownership.MirrorOffsets }
-	mayLackACLs := func(id string) bool {
+	if err != nil {
+		return Private, nil
+	}
+	if !held.AnyOffsets {
+		return NoOffsets, nil
+	}
+
+	// The order is random, so a group whose check keeps failing does not hide the same denials at each call.
+	found, denials := Mirrored, ownership.Denials{}
+	for id, topics := range held.Unmirrored {
+		if l.Mirror.Config.Modes.Of(id) < ownership.MirrorOffsets {
+			found = Private
+			continue
+		}
+
 		ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
-		defer cancel()
-		denied, err := mirror.LacksReadACL(ctx, l.Upstream, id, held.Unmirrored[id]...)
-		return denied || err != nil
+		denied, err := mirror.DeniedTopics(ctx, l.Upstream, id, topics...)
+		cancel()
+		if err != nil {
+			return Private, denials
+		}
+		if len(denied) > 0 {
+			found = Private
+			denials[id] = denied
+		}
 	}
-	switch {
-	case err != nil, slices.ContainsFunc(groups, hasPrivateMode),
-		slices.ContainsFunc(groups, mayLackACLs):
-		return Private
-	case held.AnyOffsets:
-		return Mirrored
-	}
-	return NoOffsets
+	return found, denials
 }
 
 // Lease implements Environment.

@@ -3,10 +3,13 @@ package recovery
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership/mirror"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
@@ -26,11 +29,14 @@ type Environment interface {
 	State() State
 	// InSync reports whether the replica has every commit, and whether the active sidecar has responded.
 	InSync() (inSync, known bool)
+	// WatchSuspensions returns a function that reports whether the process has been suspended since its last call. It
+	// works until the context is done.
+	WatchSuspensions(context.Context) (wasSuspended func() bool)
 	Survey(context.Context) replicate.Survey
 	// JoinLeadsTo reports whether --join has the address of a running member of another cluster.
 	JoinLeadsTo(ctx context.Context, cluster string) bool
-	// Offsets returns Private if it cannot find out.
-	Offsets(context.Context) Offsets
+	// Offsets returns Private if it cannot find out. The denials are those that Kafka has confirmed.
+	Offsets(context.Context) (Offsets, ownership.Denials)
 	Lease(context.Context) Lease
 	// TryLease takes a free lease, and gives it up again.
 	TryLease(context.Context, Lease) error
@@ -45,6 +51,8 @@ type Order struct {
 	Plan
 	Deadline  time.Time // after which another sidecar may be elected; zero for Rejoin
 	RenewedAt time.Time // the lost cluster renewed its lease no earlier than this; zero if that was not seen
+
+	Denied ownership.Denials // seen since the cluster was lost
 }
 
 // Watcher applies the rules to one sidecar.
@@ -67,7 +75,13 @@ func (w *Watcher) Reason() string {
 // Next blocks until the sidecar must act. It returns false if ctx is done first.
 func (w *Watcher) Next(ctx context.Context, env Environment) (Order, bool) {
 	defer w.reason.Store(nil)
-	watch := watch{Watcher: w, env: env, at: time.Now()}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	watch := watch{Watcher: w, env: env, at: time.Now(), denied: ownership.Denials{}}
+	if w.Config.Recover {
+		watch.wasSuspended = env.WatchSuspensions(ctx)
+	}
 	for timer := time.NewTimer(firstPoll); ; {
 		select {
 		case <-timer.C:
@@ -88,12 +102,17 @@ func (w *Watcher) Next(ctx context.Context, env Environment) (Order, bool) {
 type watch struct {
 	*Watcher
 	History
-	env Environment
+	env          Environment
+	wasSuspended func() bool // nil without Config.Recover
 
 	at        time.Time // of the last round
-	wasActive bool      // the last State had an active sidecar
 	wasFree   bool      // the last round found the lease free
 	renewedAt time.Time
+	denied    ownership.Denials
+
+	resumedAt  time.Time     // when it last noticed a suspension
+	informedAt time.Time     // when it last heard the active sidecar or read the lease
+	session    time.Duration // of the last holder of the lease that it has seen
 
 	leaseGranted bool  // TryLease has succeeded, and need not delay the next election
 	leaseErr     error // of the last attempt
@@ -141,19 +160,44 @@ func (w *watch) offsets(ctx context.Context) Offsets {
 	if time.Since(w.privateAt) < lossTimeout {
 		return Private
 	}
-	found := w.env.Offsets(ctx)
+
+	var found Offsets
+	var denied ownership.Denials
+	w.watchLeaseDuring(ctx, func() { found, denied = w.env.Offsets(ctx) })
+
+	// Earlier denials still count, so that neither a failed check nor a grant during the wait rewinds their groups.
+	maps.Copy(w.denied, denied)
 	if found == Private {
 		w.privateAt = time.Now()
 	}
 	return found
 }
 
+// watchLeaseDuring keeps reading the lease while work runs, so that slow work leaves the replica in sync.
+func (w *watch) watchLeaseDuring(ctx context.Context, work func()) {
+	if !w.InSync {
+		work()
+		return
+	}
+
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		work()
+	}()
+	for {
+		select {
+		case <-done:
+			return
+		case <-time.After(pollInterval):
+			lease := w.env.Lease(ctx)
+			w.record(w.state().Active, &lease)
+		}
+	}
+}
+
 func (w *watch) state() State {
 	s := w.env.State()
-	if w.wasActive && time.Since(w.at) > maxRound { // the others may have committed during a suspension
-		w.InSync = false
-	}
-	w.wasActive = s.Active
 	if w.Config.Recover {
 		for _, id := range s.Met {
 			if !slices.Contains(w.met, id) {
@@ -169,25 +213,72 @@ func (w *watch) state() State {
 func (w *watch) record(active bool, lease *Lease) {
 	elapsed := min(time.Since(w.at), maxRound)
 	w.at = time.Now()
-	if active {
-		w.Leaderless, w.Lost = 0, 0
-		w.checkSync()
-	} else {
-		w.Leaderless, w.Lost = w.Leaderless+elapsed, w.Lost+elapsed
+	wasRead := lease != nil && lease.Err == nil
+
+	w.expireSync()
+	if active || wasRead {
+		w.informedAt = w.at
 	}
-	free := lease != nil && lease.Err == nil && !lease.isHeld()
-	if w.Free += elapsed; !free || !w.wasFree {
+
+	w.Absence.add(elapsed)
+	if wasRead {
+		w.Confirmed.add(elapsed)
+	}
+	if active {
+		w.Absence, w.Confirmed = Absence{}, Absence{}
+		clear(w.denied)
+		w.checkSync()
+	}
+
+	isFree := wasRead && !lease.isHeld()
+	if isFree && w.wasFree {
+		w.Free += elapsed
+	} else {
 		w.Free = 0
 	}
-	if w.wasFree = free; lease != nil && lease.isHeld() {
-		w.SawHolder, w.Lost, w.renewedAt = true, 0, w.at.Add(-lease.Session)
-		w.InSync = w.InSync && w.Leaderless < lease.Session+syncInterval // otherwise the holder is alive, and commits
+	w.wasFree = isFree
+
+	if wasRead && lease.isHeld() {
+		w.recordHolder(lease.Session)
+	}
+}
+
+// recordHolder is the part of record for a held lease.
+func (w *watch) recordHolder(session time.Duration) {
+	w.SawHolder = true
+	w.Lost, w.Confirmed.Lost = 0, 0
+	w.session = session
+	w.renewedAt = w.at.Add(-session)
+	clear(w.denied)
+
+	// A holder that outlasts its session is alive, and commits.
+	if w.Leaderless >= session+syncInterval {
+		w.InSync = false
+	}
+}
+
+// expireSync ends InSync once another sidecar could have become active, committed and died without being noticed.
+func (w *watch) expireSync() {
+	if !w.Config.Recover {
+		return
+	}
+
+	if w.wasSuspended() {
+		w.InSync = false
+		w.resumedAt = time.Now()
+	}
+	if timeSince(w.informedAt) >= max(w.session, mirror.MinLeaseSession) {
+		w.InSync = false
 	}
 }
 
 // checkSync updates InSync. Without a response the last one stands, because the active sidecar may just have died.
 func (w *watch) checkSync() {
 	if !w.Config.Recover || w.InSync && time.Since(w.syncedAt) < syncInterval {
+		return
+	}
+	// A leader that has just resumed may not know yet that it was replaced, and would vouch for itself.
+	if time.Since(w.resumedAt) < pollInterval {
 		return
 	}
 	if inSync, known := w.env.InSync(); known {
@@ -201,7 +292,17 @@ func (w *watch) elect(ctx context.Context, plan Plan, lease Lease) Order {
 	if plan.Action == BootstrapFirst && time.Since(w.lostElectionAt) < repeatInterval {
 		return lost
 	}
-	stoodAt, err := w.env.Elect(ctx, plan.Action, lease)
+
+	var stoodAt time.Time
+	var err error
+	w.watchLeaseDuring(ctx, func() { stoodAt, err = w.env.Elect(ctx, plan.Action, lease) })
+
+	// A plan that relies on being in sync is void if that has ended since it was made.
+	w.expireSync()
+	if plan.Action == RecoverReplica && !plan.MayLag && !w.InSync {
+		return Order{Plan: wait(confirming)}
+	}
+
 	// If Kafka rejects the lease altogether, it is free while a sidecar is active. There is then no marker either.
 	if !stoodAt.IsZero() && plan.Action.recovers() && lease.Marker == "" && !w.leaseGranted {
 		w.leaseErr = w.env.TryLease(ctx, lease)
@@ -215,7 +316,7 @@ func (w *watch) elect(ctx context.Context, plan Plan, lease Lease) Order {
 	case stoodAt.IsZero():
 		w.lostElectionAt = time.Now()
 	case time.Now().Before(deadline) && !w.env.State().Active:
-		return Order{Plan: plan, Deadline: deadline, RenewedAt: w.renewedAt}
+		return Order{Plan: plan, Deadline: deadline, RenewedAt: w.renewedAt, Denied: w.denied}
 	}
 	return lost
 }

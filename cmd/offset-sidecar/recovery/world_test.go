@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/replicate"
 )
 
@@ -58,6 +59,11 @@ type pod struct {
 	leads          bool // it is the raft leader
 	awaitsLease    bool
 	watcher        *Watcher
+
+	wasPaused   bool // since the watcher last asked
+	offsetsTake time.Duration
+	denials     ownership.Denials
+	lastOrder   Order
 }
 
 const simTick = 250 * time.Millisecond
@@ -100,6 +106,7 @@ func (w *world) upTo(d time.Duration) time.Duration { return time.Duration(w.ran
 func (w *world) run(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); w.sleep(simTick) {
 		for _, p := range w.pods {
+			p.wasPaused = p.wasPaused || p.paused
 			if p.runs() {
 				p.stepRaft()
 				p.stepLease()
@@ -156,6 +163,7 @@ func (p *pod) call(delay time.Duration) (unlock func()) {
 func (p *pod) carryOut(order Order) {
 	p.note("action %d in cluster %q; the marker is %q", order.Action, p.cluster, p.marker)
 	p.orders++
+	p.lastOrder = order
 	replaced := func(id string) bool { return replicate.Supersedes(id, p.cluster) }
 	if order.Action == Rejoin && p.judged == Private && !slices.ContainsFunc(p.clusters, replaced) {
 		p.Errorf("pod %d gives up private offsets for an unrelated cluster", p.index)
@@ -270,6 +278,16 @@ func (p *pod) InSync() (inSync, known bool) {
 	return p.LastIndex > 0 && p.hasActive(), p.hasActive()
 }
 
+func (p *pod) WatchSuspensions(context.Context) func() bool {
+	return func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		wasPaused := p.wasPaused
+		p.wasPaused = false
+		return wasPaused
+	}
+}
+
 func (p *pod) Survey(context.Context) replicate.Survey {
 	defer p.call(2 * time.Second)()
 	s := replicate.Survey{Own: p.Position, Voters: p.voters}
@@ -284,10 +302,11 @@ func (p *pod) JoinLeadsTo(_ context.Context, cluster string) bool {
 	return len(p.reachable(func(o *pod) bool { return o.cluster == cluster })) > 0
 }
 
-func (p *pod) Offsets(context.Context) Offsets {
+func (p *pod) Offsets(context.Context) (Offsets, ownership.Denials) {
 	defer p.call(100 * time.Millisecond)()
 	p.judged = p.offsets
-	return p.offsets
+	p.sleep(p.offsetsTake)
+	return p.judged, p.denials
 }
 
 func (p *pod) Search(context.Context, Lease) {}

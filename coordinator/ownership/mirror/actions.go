@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lookup"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -16,9 +17,10 @@ import (
 )
 
 const (
-	actionTimeout  = time.Minute
-	refreshTimeout = 500 * time.Millisecond // before a write, which then goes ahead with older topic metadata
-	configTimeout  = 2 * time.Second        // a migration does not depend on its group's configuration
+	actionTimeout   = time.Minute
+	refreshTimeout  = 500 * time.Millisecond // before a write, which then goes ahead with older topic metadata
+	configTimeout   = 2 * time.Second        // a migration does not depend on its group's configuration
+	logStartTimeout = 5 * time.Second        // most reads can do without the partitions that have no leader
 )
 
 // Reading pending offsets takes about 200 bytes for each partition of a group's topics, even if it has few offsets.
@@ -80,6 +82,9 @@ func (m *Mirror) read(ctx context.Context, a *ownership.Action, r *ownership.Res
 	if err = m.readOffsets(ctx, a, r, !a.OnlyIfUnclaimed || r.Group.Holder == ""); err != nil {
 		return err
 	}
+	if a.WithLogStarts {
+		r.LogStarts = m.readLogStarts(ctx, r.Offsets)
+	}
 	if r.Group.Holder != "" && a.Claim == (ownership.Claim{}) { // a leftover placeholder may have expired meanwhile
 		g, err := m.describe(ctx, a)
 		if err != nil {
@@ -137,6 +142,33 @@ func (m *Mirror) readOffsets(ctx context.Context, a *ownership.Action, r *owners
 		r.Offsets[i].TopicID, _, _ = topics.Topic(r.Offsets[i].Topic)
 	}
 	return err
+}
+
+// readLogStarts returns the first offset in the partition of each offset, unless its leader does not respond. It is 0
+// if the partition no longer exists.
+func (m *Mirror) readLogStarts(ctx context.Context, offsets []group.Offset) map[group.Partition]int64 {
+	const earliest = -2
+
+	starts := map[group.Partition]int64{}
+	timestamps := map[lag.TopicPartition]int64{}
+	for _, o := range offsets {
+		if _, partitions, _ := m.loop.Topics().Topic(o.Topic); o.Index < partitions {
+			timestamps[lag.TopicPartition{Topic: o.Topic, Partition: o.Index}] = earliest
+		} else {
+			starts[o.Partition] = 0
+		}
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, logStartTimeout)
+	defer cancel()
+	listed, err := lag.ListOffsets(ctx, m.upstream, timestamps, lag.ReadCommitted)
+	if err != nil {
+		m.logger.Debug("failed to list log start offsets", "err", err)
+	}
+	for p, start := range listed {
+		starts[group.Partition{Topic: p.Topic, Index: p.Partition}] = start
+	}
+	return starts
 }
 
 func (m *Mirror) isLocalTopic(topic string) bool { return m.localTopic && topic == group.OffsetsTopic }

@@ -4,7 +4,7 @@ import "context"
 
 // Intervals that the tests in package mirror_test refer to.
 const (
-	LeaseSession      = leaseSession
+	LeaseSession      = MinLeaseSession
 	PeerCheckInterval = peerCheckInterval
 	MarkEvery         = markEvery
 )

@@ -18,7 +18,7 @@ type Identity struct {
 	Address    string // where peers reach the sidecar
 	ClusterID  string // only for a placeholder or the lease's holder; see Mirror.join
 
-	// SessionTimeout is that of the lease, such as "30s". Only its holder sets it, and only if it is not leaseSession.
+	// SessionTimeout is that of the lease, such as "30s". Only its holder sets it, and only if it is not MinLeaseSession.
 	SessionTimeout string
 }
 

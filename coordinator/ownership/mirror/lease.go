@@ -16,12 +16,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+// MinLeaseSession is the lease's session timeout, unless Kafka demands more. It is the default of
+// group.min.session.timeout.ms.
+const MinLeaseSession = 6 * time.Second
+
 // A sidecar cluster has an upstream group of its own. Its offset, the marker, names the cluster and the time of its
 // last change, so new sidecars can tell that they continue from earlier ones. Its only member, a placeholder, is the
 // lease: it shows that a sidecar is active, so sidecars that are cut off can tell whether they are the last.
 const (
-	leaseSession  = 6 * time.Second // Kafka's default group.min.session.timeout.ms
-	leaseDelay    = time.Second     // after an activation without groups
+	leaseDelay    = time.Second // after an activation without groups
 	leaseRetry    = time.Second
 	leaseHandover = time.Second // is enough for a new active sidecar to replace the placeholder
 	// initialRebalanceDelay is how long Kafka makes the first member of an empty group wait, by default.
@@ -88,7 +91,7 @@ func newLease(m *Mirror, term uint64) *lease {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.checked, m.activeAt = false, time.Now()
-	return &lease{Mirror: m, term: term, startedAt: time.Now(), session: leaseSession, topic: group.OffsetsTopic}
+	return &lease{Mirror: m, term: term, startedAt: time.Now(), session: MinLeaseSession, topic: group.OffsetsTopic}
 }
 
 func (l *lease) run(ctx context.Context) {

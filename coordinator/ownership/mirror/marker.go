@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -67,7 +66,7 @@ type Marker struct {
 // but at least the default, which also applies if it announced none or an invalid one.
 func (m Marker) LeaseSession() time.Duration {
 	session, _ := time.ParseDuration(m.Holder.SessionTimeout)
-	return max(session, leaseSession)
+	return max(session, MinLeaseSession)
 }
 
 // OwnGroup returns the id of the sidecars' own upstream group, without the scope.
@@ -169,20 +168,20 @@ func (m *Mirror) Lease(ctx context.Context) (Marker, error) {
 // CheckLeaseACLs returns [ErrLeaseDenied], with the fix, if the login may not hold the lease and write the marker in
 // the group id. It changes nothing.
 func CheckLeaseACLs(ctx context.Context, upstream api.Requester, id string) error {
-	denied, err := LacksReadACL(ctx, upstream, id, group.OffsetsTopic)
-	if denied {
+	denied, err := DeniedTopics(ctx, upstream, id, group.OffsetsTopic)
+	if len(denied) > 0 {
 		return leaseDenied(id)
 	}
 	return err
 }
 
-// LacksReadACL reports whether ACLs keep the login from committing a group's offsets in any of the topics.
-func LacksReadACL(ctx context.Context, upstream api.Requester, id string, topics ...string) (bool, error) {
+// DeniedTopics returns those of the topics in which ACLs keep the login from committing a group's offsets.
+func DeniedTopics(ctx context.Context, upstream api.Requester, id string, topics ...string) ([]string, error) {
 	described, err := lookup.DescribeClassic(ctx, upstream, id, true)
 	if errors.Is(err, kerr.GroupAuthorizationFailed) || lookup.LacksRead(described.AuthorizedOperations) {
-		return true, nil
+		return topics, nil
 	} else if err != nil {
-		return false, err
+		return nil, err
 	}
 	req := kmsg.NewPtrMetadataRequest()
 	req.IncludeTopicAuthorizedOperations = true
@@ -191,12 +190,18 @@ func LacksReadACL(ctx context.Context, upstream api.Requester, id string, topics
 	}
 	response, err := upstream.Request(ctx, req)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
-	return slices.ContainsFunc(response.(*kmsg.MetadataResponse).Topics, func(t kmsg.MetadataResponseTopic) bool {
-		return t.ErrorCode == kerr.TopicAuthorizationFailed.Code ||
-			t.ErrorCode == 0 && lookup.LacksRead(t.AuthorizedOperations)
-	}), nil
+
+	var denied []string
+	for _, t := range response.(*kmsg.MetadataResponse).Topics {
+		isHidden := t.ErrorCode == kerr.TopicAuthorizationFailed.Code
+		lacksRead := t.ErrorCode == 0 && lookup.LacksRead(t.AuthorizedOperations)
+		if t.Topic != nil && (isHidden || lacksRead) {
+			denied = append(denied, *t.Topic)
+		}
+	}
+	return denied, nil
 }
 
 func leaseDenied(id string) error {

@@ -56,7 +56,7 @@ func (l *lease) serve(err error) {
 
 // TryLease returns an error unless the upstream cluster grants a lease in the group id, which must have no marker.
 func (m *Mirror) TryLease(ctx context.Context, id string) error {
-	l := &lease{Mirror: m, group: id, session: leaseSession}
+	l := &lease{Mirror: m, group: id, session: MinLeaseSession}
 	err := l.take(ctx)
 	if errors.Is(err, kerr.InvalidSessionTimeout) {
 		l.session = ownership.ClaimSession

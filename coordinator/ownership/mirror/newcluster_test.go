@@ -107,3 +107,30 @@ func TestRecoveryKeepsARewindThatOnlyKafkaHas(t *testing.T) {
 		})
 	}
 }
+
+// The replica has committed 9 after mirroring 5, and may lag. The partition has no leader at first.
+func TestAssumedRewindStopsAtTheStartOfTheLog(t *testing.T) {
+	for logStart, want := range map[int64]int64{3: 5, 7: 7, 12: 9} {
+		var isNew atomic.Bool
+		configure := func(config *mirror.Config) { coordinatortest.RecoverWhile(config, isNew.Load, true) }
+		withConfig(t, coordinatortest.Mirroring, configure, func(w *sidecar) {
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 5), time.Second), "NONE")
+			time.Sleep(10 * time.Second)
+			w.Upstream.WithLock(func() { w.Upstream.Down = true })
+			w.ExpectEqual(w.SubmitAndWait(commit("orders", 9), time.Second), "NONE")
+			w.Crash(time.Minute, func() {
+				w.Upstream.WithLock(func() {
+					w.Upstream.LogStart = logStart
+					w.Upstream.ErrorCodes["ListOffsets"] = kerr.LeaderNotAvailable.Code
+				})
+				isNew.Store(true)
+			})
+			w.expectServing(20*time.Second, true)
+			w.ExpectUpstreamOffset(5)
+
+			w.Upstream.WithLock(func() { clear(w.Upstream.ErrorCodes) })
+			time.Sleep(time.Minute)
+			w.ExpectUpstreamOffset(want)
+		})
+	}
+}

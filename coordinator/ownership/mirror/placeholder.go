@@ -163,7 +163,7 @@ func (m *Mirror) join(ctx context.Context, req *kmsg.JoinGroupRequest) (*kmsg.Jo
 	isLease := strings.HasPrefix(req.Group, m.OwnGroup())
 	if self := m.Config.Self; rival || isLease {
 		self.ClusterID = m.Config.ClusterID()
-		if isLease && session != leaseSession { // Kafka does not show session timeouts
+		if isLease && session != MinLeaseSession { // Kafka does not show session timeouts
 			self.SessionTimeout = session.String()
 		}
 		ctx = api.WithClientID(ctx, self.ClientID())
