@@ -1,6 +1,7 @@
 package api
 
 import (
+	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -88,11 +89,13 @@ var rows = map[int16]*row{
 			return t, at, false
 		},
 		// v8 and later have an error per group, v2 to v7 a top-level error, and v1 only per-partition errors.
+		// Unlike Kafka: some clients get a retriable top-level error in each partition too.
 		fillError: func(q *kmsg.OffsetFetchRequest, r *kmsg.OffsetFetchResponse, code int16) {
 			for _, g := range q.Groups {
 				r.Groups = append(r.Groups, kmsg.OffsetFetchResponseGroup{Group: g.Group})
 			}
-			if q.Version >= 2 {
+			repeatsError := quirks.IgnoresGroupError(q) && IsCoordinatorMoving(kerr.ErrorForCode(code))
+			if q.Version >= 2 && !repeatsError {
 				return
 			}
 			for _, t := range q.Topics {

@@ -193,3 +193,20 @@ func TestOffsetFetchTimeoutCodeDependsOnVersionAndTopics(t *testing.T) {
 		}
 	}
 }
+
+func TestOldOffsetFetchGetsItsTimeoutInEachPartition(t *testing.T) {
+	topics := []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0, 1}}}
+	req := &kmsg.OffsetFetchRequest{Version: 3, Topics: topics}
+	code := WaitCode(req)
+	resp := ErrorResponse(req, code).(*kmsg.OffsetFetchResponse)
+
+	failed := 0
+	EachFetched(resp, func(_ FetchedTopic, p *FetchedPartition) {
+		if p.ErrorCode == code {
+			failed++
+		}
+	})
+	if resp.ErrorCode != code || failed != 2 {
+		t.Errorf("got %+v, want the error %d for the group and both partitions", resp, code)
+	}
+}

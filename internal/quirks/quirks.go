@@ -51,6 +51,11 @@ func TimesOutAsLoading(req kmsg.Request) bool {
 	return ok && (fetch.Version >= 7 || fetch.Version >= 2 && fetch.Topics == nil)
 }
 
+// IgnoresGroupError reports whether the sender may be aiokafka, which reads only the errors of partitions. It takes a
+// response without partitions for "no offsets", and uses auto.offset.reset. Seen in 0.14.
+// Test: TestResetInKafkaIsKeptThroughAnOutage.
+func IgnoresGroupError(req *kmsg.OffsetFetchRequest) bool { return req.Version <= 3 }
+
 // RetriesOnlyNotCoordinator reports whether NOT_COORDINATOR is the only error for req that all clients retry silently.
 // sarama up to 1.60 returns COORDINATOR_NOT_AVAILABLE to the application, and librdkafka (seen in 2.16) reports
 // COORDINATOR_LOAD_IN_PROGRESS. Test: TestGroupKeepsItsOffsetsWhateverUpstreamResponds.
