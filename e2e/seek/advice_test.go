@@ -272,6 +272,7 @@ func (in *incident) slow() {
 // An operator runs the commands that 'groups explain' prints, as soon as it prints them.
 func TestFollowingAdviceDoesNoHarm(t *testing.T) {
 	t.Parallel()
+	rig.UseDefaults(t)
 	stories := map[string]func(*incident){"hang": (*incident).hang, "crash": (*incident).crash, "slow": (*incident).slow}
 	var cases []string
 	for _, mode := range []string{"eager", "cooperative", rig.KIP848} {
