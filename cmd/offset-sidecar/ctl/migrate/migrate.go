@@ -75,6 +75,7 @@ func To(c *subcommand.Invocation, to string) error {
 			phrase.Fprintf(c.Stderr, "%s\n", notices[id])
 		}
 	}
+	m.printWhoStops(ctx)
 	return m.follow(ctx)
 }
 
