@@ -91,8 +91,11 @@ func (w *twin) pause(next step) {
 	}
 
 	list := strings.ReplaceAll(strings.Trim(fmt.Sprint(p.partitions), "[]"), " ", ",")
-	if w.execute(append(w.pauseCommand("pause"), "--topic", s.source.topic+":"+list)...) {
+	err := w.execute(append(w.pauseCommand("pause"), "--topic", s.source.topic+":"+list)...)
+	if err == nil {
 		p.silence = &span{from: time.Now()}
+	} else if strings.Contains(err.Error(), "cannot pause") { // after any other error, it may be in force
+		return
 	}
 	s.note(func(j *journal) { j.pauses = append(j.pauses, p) })
 }
@@ -120,7 +123,7 @@ func (w *twin) resume(step) {
 			}
 		}
 	})
-	if !isPaused || !w.execute(w.pauseCommand("resume")...) {
+	if !isPaused || w.execute(w.pauseCommand("resume")...) != nil {
 		return
 	}
 
@@ -140,23 +143,23 @@ func (w *twin) undo(step) {
 	time.Sleep(10 * time.Second)
 
 	promise := rewind{time.Now(), firstUnread}
-	if w.execute("groups", "undo", s.name, "--to", target, "--live") {
+	if w.execute("groups", "undo", s.name, "--to", target, "--live") == nil {
 		s.note(func(j *journal) { j.rewinds = append(j.rewinds, promise) })
 	}
 }
 
-func (w *twin) migrate(next step) { w.execute(next.verb, w.sidecars.name) }
+func (w *twin) migrate(next step) { _ = w.execute(next.verb, w.sidecars.name) }
 
-// execute runs an operator's command, and reports whether it succeeded.
-func (w *twin) execute(args ...string) bool {
+// execute runs an operator's command, and counts a failure.
+func (w *twin) execute(args ...string) error {
 	start := time.Now()
-	_, err := w.sidecars.command(append(args, "--execute")...)
-	w.t.Logf("%s %v took %.0f s", start.Format(time.TimeOnly), args, time.Since(start).Seconds())
+	out, err := w.sidecars.command(append(args, "--execute")...)
+	w.t.Logf("%s %v took %.0f s:\n%s", start.Format(time.TimeOnly), args, time.Since(start).Seconds(), out)
 	if err != nil {
-		w.t.Log("it failed:", err)
+		w.t.Logf("it failed: %.200s", err)
 		w.failedCommands++
 	}
-	return err == nil
+	return err
 }
 
 // command runs a subcommand in the first pod that has a sidecar.

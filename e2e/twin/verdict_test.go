@@ -20,6 +20,7 @@ var acceptedDifferences = []struct {
 	margin  time.Duration
 	applies func(episode) bool
 }{
+	{"You run `handover` or `adopt`", 15 * time.Second, func(e episode) bool { return e.has("handover", "adopt") }},
 	{"The first sidecar starts", 20 * time.Second, func(e episode) bool { return e.startedFirstSidecar }},
 	{"A majority of the voters is lost", 25 * time.Second, func(e episode) bool { return e.lostMajority }},
 	{"A KIP-848 member hangs or dies while the group migrates", 25 * time.Second, func(e episode) bool {
@@ -39,6 +40,9 @@ var acceptedDifferences = []struct {
 	}},
 	{"All pods are lost, and one returns with its disk", 55 * time.Second, func(e episode) bool {
 		return e.lostAllPods && e.has("return")
+	}},
+	{"You migrate a group with a hung member", 300 * time.Second, func(e episode) bool {
+		return e.hadHungMember && e.has("handover", "adopt")
 	}},
 }
 
