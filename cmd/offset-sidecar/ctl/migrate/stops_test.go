@@ -1,7 +1,6 @@
 package migrate
 
 import (
-	"encoding/json"
 	"slices"
 	"testing"
 
@@ -12,9 +11,7 @@ import (
 
 func TestPlanNamesStalledMembers(t *testing.T) {
 	r := &report.Report{}
-	if err := json.Unmarshal([]byte(`{"group": "orders"}`), r); err != nil {
-		t.Fatal(err)
-	}
+	r.Group = "orders"
 	expect := func(want ...string) {
 		t.Helper()
 		if got := whoStops(r); !slices.Equal(got, want) {
