@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"regexp"
@@ -47,18 +48,32 @@ func (w *workload) assignAddresses(upstream []string) {
 		}
 	}
 
+	// A broker's host may run other services too, so a host without a port matches only brokers.
+	withPorts := filter(upstream, func(address string) bool { return !strings.HasSuffix(address, ":") })
+
 	for _, m := range addresses {
-		isLikelyBroker := !m.isInFile() && slices.ContainsFunc(m.addresses, brokerAddress.matches)
+		isUpstreamBroker := m.isBroker && (m.addresses == nil || w.overlap(m.addresses, upstream))
 		switch {
 		case m.isGuess():
 		case len(m.addresses) > 0 && w.overlap(m.addresses[:1], []string{w.ClientAddr}):
 			m.cluster = viaSidecar
-		case w.overlap(m.addresses, upstream), m.isBroker && m.addresses == nil:
+		case isUpstreamBroker || w.overlap(m.addresses, withPorts):
 			m.cluster = upstreamCluster
-		case m.isBroker || isLikelyBroker:
+		case m.isBroker || m.isLikelyBroker():
 			m.cluster = otherCluster
 		}
 	}
+}
+
+// isLikelyBroker reports whether an address has a broker's port, and nothing shows that it is another service.
+func (m *mention) isLikelyBroker() bool {
+	hasOtherScheme := m.scheme != "" && !kafkaScheme.matches(m.scheme)
+	if m.isInFile() || hasOtherScheme {
+		return false
+	}
+	return slices.ContainsFunc(m.addresses, func(address string) bool {
+		return brokerAddress.matches(address) && !otherService.matches(cmp.Or(m.key, m.setting.name)+"="+address)
+	})
 }
 
 // overlap reports whether two lists have an address in common. An empty port matches any.
@@ -144,7 +159,7 @@ func assumeUpstream(workloads []*workload) error {
 
 		// Beside an unreadable address, which is taken for the upstream one, a readable one is another cluster.
 		if !w.namesUpstream() {
-			brokers = append(brokers, filter(w.ownAddresses(), func(m *mention) bool { return m.isBroker })...)
+			brokers = append(brokers, w.possibleBrokers()...)
 		}
 	}
 	candidates := similar
@@ -174,6 +189,17 @@ func assumeUpstream(workloads []*workload) error {
 	return fmt.Errorf("these addresses may be of several clusters, and none matches --upstream:\n%s"+
 		"Pass those of the cluster that the application consumes from. For the first:\n  %s",
 		listMentions(candidates), workloads[0].command.with("upstream", example))
+}
+
+// possibleBrokers returns the addresses that are named as brokers, and any other likely brokers in their containers.
+func (w *workload) possibleBrokers() []*mention {
+	brokers := filter(w.ownAddresses(), func(m *mention) bool { return m.isBroker })
+	return filter(w.ownAddresses(), func(m *mention) bool {
+		isRival := slices.ContainsFunc(brokers, func(broker *mention) bool {
+			return broker.setting.container == m.setting.container && !w.overlap(broker.addresses, m.addresses)
+		})
+		return m.isBroker || (isRival && m.isLikelyBroker())
+	})
 }
 
 // assignGuess assumes that a container's hidden variables have the upstream address, if its other settings have none.

@@ -16,6 +16,7 @@
 //	mention.go       finding addresses and protocols in those settings
 //	clusters.go      which cluster each address and protocol belongs to
 //	rewire.go        pointing those of the upstream cluster at the sidecar
+//	sideeffects.go   other connections that share a rewired protocol or variable
 //	security.go      whether the sidecar needs a login, and a properties file for it
 //	login.go         giving the sidecar the variables and mounts that its login needs
 //	neighbours.go    autoscalers, network policies and other things that the sidecar affects

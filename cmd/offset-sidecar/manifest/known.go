@@ -18,6 +18,8 @@ const (
 	tlsSwitchName                // its value turns TLS to Kafka on or off
 	protectedName                // its value is never changed
 	serverName                   // only a broker has this setting
+	nestedName                   // it may be the last part of a protocolName or tlsSwitchName
+	kafkaName                    // it has a word that ties it to Kafka
 	loginName                    // its value fits the client property in the row's detail
 
 	// These apply to one word of such a name.
@@ -40,6 +42,8 @@ const (
 	brokerCommand // of a command line
 	brokerKind    // of API VERSION/KIND: an operator turns the object into brokers
 	meshProxy     // of a container's name
+	kafkaScheme   // of a URL's scheme: a broker may follow it
+	otherService  // of NAME=HOST:PORT: it is not a broker, even on a broker's port
 	securityHint  // of NAME=VALUE: Kafka may need TLS or a login
 )
 
@@ -66,6 +70,8 @@ var known = []struct {
 	{protectedName, `password$`, ""},
 	{serverName, `^kafka_(cfg_)?(advertised_listeners|advertised_host_name|process_roles)$`, ""},
 	{serverName, `^kafka_(cfg_)?(listener_security_protocol_map|controller_quorum_voters)$`, ""},
+	{nestedName, `(protocol([-_.]config)?|tls|ssl|enabled?)$`, ""},
+	{kafkaName, kafkaWord, ""},
 
 	{loginName, `registry|oauth|^server[_.]`, ""}, // these are for other connections
 	{loginName, `sasl[_.]*mechanisms?$`, "sasl.mechanism"},
@@ -93,6 +99,9 @@ var known = []struct {
 	{roleWord, `^(consumer|producer|admin|streams)$`, ""},
 
 	{brokerAddress, `:\d?909[2-8]$`, ""},
+	{kafkaScheme, `^(kafka.*|tcp|tls|` + protocolSyntax + `)$`, ""},
+	{otherService, `alertmanager|prometheus|pushgateway|kapacitor|grpc`, ""},
+	{otherService, `=(0\.0\.0\.0|127\.0\.0\.1|localhost|\[::1?\]):`, ""},
 	{tlsAddress, `\.confluent\.cloud:\d+$`, "Confluent Cloud"},
 	{tlsAddress, `\.servicebus\.windows\.net:\d+$`, "Azure Event Hubs"},
 	{tlsAddress, `\.kafka(-serverless)?\.[\w-]+\.amazonaws\.com(\.cn)?:9[01]9[468]$`, "a secured port of Amazon MSK"},

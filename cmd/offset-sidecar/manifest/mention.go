@@ -29,6 +29,8 @@ type mention struct {
 
 	addresses []string // as HOST:PORT, where PORT may be empty; nil if they cannot be read
 	isBroker  bool     // whether its name says that the addresses are brokers
+	scheme    string   // of the URL that the addresses are in
+	choice    string   // for a protocol or switch: its value, after expanding variables
 	partOf    *mention // for a protocol that is a URL's scheme: the address after it
 
 	cluster cluster
@@ -47,12 +49,12 @@ func (m *mention) isGuess() bool { return m.setting.kind == hiddenVariables }
 
 // usesTLS reports whether a protocol turns TLS on.
 func (m *mention) usesTLS() bool {
-	value := strings.ToLower(m.text())
+	value := strings.ToLower(m.choice)
 	return strings.HasSuffix(value, "ssl") || switchedOff[value] != ""
 }
 
 // usesSASL reports whether a protocol turns SASL on.
-func (m *mention) usesSASL() bool { return strings.HasPrefix(strings.ToLower(m.text()), "sasl") }
+func (m *mention) usesSASL() bool { return strings.HasPrefix(strings.ToLower(m.choice), "sasl") }
 
 // String says where the mention is and, unless it is in a Secret, what it says.
 func (m *mention) String() string {
@@ -74,17 +76,19 @@ func (m *mention) String() string {
 }
 
 const (
-	keySyntax      = `([\w.-]+)(?:["']?\s*=\s*|["']?:\s+|["']:|\s+)["'\[]*`
+	keySyntax      = `([\w.-]+)(?:["']?\s*=\s*|["']?:\s+|["']\s*:\s*|\s+)["'\[]*`
 	addressSyntax  = `(?:\$[({][\w.-]+[)}]|\[[0-9a-fA-F:]+\]|[A-Za-z0-9][\w.-]*):(?:[0-9]{2,5}\b|\$[({][\w.-]+[)}])`
-	listSyntax     = addressSyntax + `(?:\s*,\s*(?:\w+://)?` + addressSyntax + `)*`
+	listSyntax     = addressSyntax + `(?:\s*,\s*(?:[\w+]+://)?` + addressSyntax + `)*`
 	protocolSyntax = `(?i:(?:sasl[-_]?)?(?:ssl|plaintext))`
+	choiceSyntax   = `(?:` + protocolSyntax + `|(?i:true|yes|on|1))\b|\$[({][\w.-]+[)}]`
 )
 
 var (
 	addressPattern  = regexp.MustCompile(addressSyntax)
 	listPattern     = regexp.MustCompile(`(?:` + keySyntax + `)?(?:([\w+]+)://)?(` + listSyntax + `)`)
 	protocolPattern = regexp.MustCompile(`^` + protocolSyntax + `$`)
-	choicePattern   = regexp.MustCompile(`(?:^|` + keySyntax + `)(` + protocolSyntax + `|(?i:true|yes|on|1))\b`)
+	choicePattern   = regexp.MustCompile(`(?:^|` + keySyntax + `)(` + choiceSyntax + `)`)
+	bracePattern    = regexp.MustCompile(`(?:([\w.-]+)["']?\s*[:=]?\s*)?\{|\}`)
 	arraySeparator  = regexp.MustCompile(`^["']\s*,\s*["']$`)
 )
 
@@ -98,7 +102,7 @@ func (w *workload) findMentions(container *yaml.Node) (all []*mention) {
 		if protectedName.matches(s.name) {
 			continue
 		}
-		found := slices.Concat(findAddresses(s, settings), findProtocols(s))
+		found := slices.Concat(findAddresses(s, settings), findProtocols(s, settings))
 		if len(found) == 0 && s.kind != mountedFile {
 			found = w.mentionByName(s, settings)
 		}
@@ -115,7 +119,7 @@ func findAddresses(s *setting, settings []*setting) (found []*mention) {
 	for _, match := range listPattern.FindAllStringSubmatchIndex(s.value, -1) {
 		key := submatch(s.value, match, 1)
 		scheme := submatch(s.value, match, 2)
-		m := &mention{kind: addressList, setting: s, key: key, start: match[6], end: match[7]}
+		m := &mention{kind: addressList, setting: s, key: key, scheme: scheme, start: match[6], end: match[7]}
 		isUserAndPassword := strings.HasPrefix(s.value[m.end:], "@")
 		if protectedName.matches(key) || isUserAndPassword {
 			continue
@@ -134,8 +138,9 @@ func findAddresses(s *setting, settings []*setting) (found []*mention) {
 		found = append(found, m)
 		previous = m
 
-		if protocolPattern.MatchString(scheme) {
+		if choice := strings.TrimPrefix(scheme, "kafka+"); protocolPattern.MatchString(choice) {
 			protocol := &mention{kind: securityProtocol, setting: s, start: match[4], end: match[5], partOf: m}
+			protocol.choice = choice
 			found = append(found, protocol)
 		}
 	}
@@ -153,26 +158,26 @@ func (m *mention) continues(previous *mention) bool {
 }
 
 // findProtocols returns the security protocols and TLS switches in a setting.
-func findProtocols(s *setting) (found []*mention) {
+func findProtocols(s *setting, settings []*setting) (found []*mention) {
 	for _, match := range choicePattern.FindAllStringSubmatchIndex(s.value, -1) {
 		m := &mention{setting: s, key: submatch(s.value, match, 1), start: match[4], end: match[5]}
+		m.choice = strings.TrimSpace(expandVariables(m.text(), settings))
 		name := m.key
+		if nestedName.matches(name) {
+			name = fullKey(s, name, match[0])
+		}
 		if m.text() == strings.TrimSpace(s.value) {
 			name = s.name
 		}
 
-		// Nested YAML has the first half of security.protocol on the line before.
-		if strings.HasSuffix(strings.TrimSpace(s.value[:match[0]]), "security:") {
-			name = "security." + name
-		}
-
 		// SSL could be the protocol of anything, but SASL_SSL is Kafka's word.
 		isKafkaProtocol := m.usesSASL() && strings.HasSuffix(strings.ToLower(name), "protocol")
-		isProtocol := protocolPattern.MatchString(m.text())
+		isProtocol := protocolPattern.MatchString(m.choice)
+		isSwitchedOn := switchedOff[strings.ToLower(m.choice)] != ""
 		switch {
-		case isKafkaProtocol, isProtocol && protocolName.matches(name):
+		case isProtocol && (isKafkaProtocol || protocolName.matches(name)):
 			m.kind = securityProtocol
-		case !isProtocol && tlsSwitchName.matches(name):
+		case isSwitchedOn && tlsSwitchName.matches(name):
 			m.kind = tlsSwitch
 		default:
 			continue
@@ -180,6 +185,32 @@ func findProtocols(s *setting) (found []*mention) {
 		found = append(found, m)
 	}
 	return found
+}
+
+// fullKey returns the key at a position in a setting, after the keys that it is nested in if those may be Kafka's.
+func fullKey(s *setting, key string, position int) string {
+	before := s.value[:position]
+
+	// Nested YAML has the first half of security.protocol on the line before.
+	if strings.HasSuffix(strings.TrimSpace(before), "security:") {
+		return "security." + key
+	}
+
+	var parents []string
+	for _, brace := range bracePattern.FindAllStringSubmatch(before, -1) {
+		if brace[0] != "}" {
+			parents = append(parents, brace[1])
+		} else if len(parents) > 0 {
+			parents = parents[:len(parents)-1]
+		}
+	}
+
+	path := strings.Join(parents, ".")
+	mayBeKafka := len(scopeOf(path)) == 0 || kafkaName.matches(s.name+" "+path)
+	if path == "" || !mayBeKafka {
+		return key
+	}
+	return path + "." + key
 }
 
 // mentionByName returns a mention of a setting's whole value, if its name alone says what that value is.

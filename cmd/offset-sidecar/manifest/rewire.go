@@ -24,7 +24,7 @@ func (w *workload) replacement(m *mention) string {
 	case portOnly:
 		return port
 	case tlsSwitch:
-		return switchedOff[strings.ToLower(m.text())]
+		return switchedOff[strings.ToLower(m.choice)]
 	}
 
 	// A client's own Kerberos ticket would name the sidecar's host. Other logins pass through.
@@ -33,8 +33,13 @@ func (w *workload) replacement(m *mention) string {
 		return m.text()
 	}
 	keepsLogin := m.usesSASL() && w.checksACLs
-	isDotNet := slices.Contains([]string{"Ssl", "SaslSsl", "SaslPlaintext"}, m.text())
+	isDotNet := slices.Contains([]string{"Ssl", "SaslSsl", "SaslPlaintext"}, m.choice)
+	isKafkaScheme := strings.HasPrefix(m.text(), "kafka+")
 	switch {
+	case isKafkaScheme && keepsLogin:
+		return "kafka+sasl_plaintext"
+	case isKafkaScheme:
+		return "kafka"
 	case isDotNet && keepsLogin:
 		return "SaslPlaintext"
 	case isDotNet:
@@ -58,7 +63,7 @@ func (w *workload) changes() []*mention {
 	})
 }
 
-// checkRewiring returns an error if --rewire would reveal a secret, or break the connection to another cluster.
+// checkRewiring returns an error if --rewire would reveal a secret, or break the connection to another service.
 func (w *workload) checkRewiring() error {
 	for _, m := range w.mentions {
 		if m.cluster == bothClusters && !m.isInFile() && w.isOutdated(m) {
@@ -76,7 +81,7 @@ func (w *workload) checkRewiring() error {
 				w, m, w.replacement(m), w.command.without("rewire"))
 		}
 	}
-	return nil
+	return w.checkSideEffects()
 }
 
 // hasOnlyMentions reports whether a setting has nothing but upstream addresses, their protocols and punctuation.
@@ -208,6 +213,7 @@ func (w *workload) noteWiring() {
 			"If one is the same cluster, add it to --upstream:\n%s", listMentions(others))
 	}
 	w.noteUncertainChanges()
+	w.noteSideEffects()
 }
 
 // noteUncertainChanges warns about the changes that rest on something that the input does not show.

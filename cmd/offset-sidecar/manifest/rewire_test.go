@@ -20,8 +20,22 @@ func TestRewireChangesOnlyTheUpstreamCluster(t *testing.T) {
 		{"a:9092", "KAFKA_HOST=a|KAFKA_PORT=9092|OUT_KAFKA_HOST=b|OUT_KAFKA_PORT=9092", "127.0.0.1 19092 b 9092"},
 		{"a:9092", "KAFKA_BROKERS=a:9092|KAFKA_BROKER_PASSWORD=me:1234", "SIDECAR me:1234"},
 		{"a:9092", "KAFKA_BROKERS=a:9092|KAFKA_ADVERTISED_LISTENERS=SSL://a:9092", "SIDECAR SSL://a:9092"},
+		{"a:9092", "KAFKA_HOST=a|KAFKA_PORT|DB=jdbc:postgresql://a:5432/x",
+			"127.0.0.1 19092 jdbc:postgresql://a:5432/x"},
+		{"alias:9092", "KAFKA_HOST=a|REGISTRY=http://a:8081|ZK=a:2181", "127.0.0.1 http://a:8081 a:2181"},
+		{"alias:9092", "KAFKA_URL=a:9092|API=http://b:9092|BIND=0.0.0.0:9095", "SIDECAR http://b:9092 0.0.0.0:9095"},
+		{"a:9092", "KAFKA_HOST|KAFKA_PORT|IN=$(KAFKA_HOST):$(KAFKA_PORT)|OPTS=-h $(KAFKA_HOST)",
+			"127.0.0.1 19092 $(KAFKA_HOST):$(KAFKA_PORT) -h $(KAFKA_HOST)"},
+		{"a:9092", "KAFKA_URL=a:9092|A=$(B)|B=$(A)", "SIDECAR $(B) $(A)"},
 
 		// Protocols.
+		{"a:9096", "KAFKA_URL=kafka+ssl://a:9096,kafka+ssl://b:9096", "kafka://SIDECAR"},
+		{"a:9093", "KAFKA_URL=a:9093|P=SSL|Q=$(P)|SECURITY_PROTOCOL=$(Q)", "SIDECAR SSL $(P) PLAINTEXT"},
+		{"a:9093", "KAFKA_URL=a:9093|TLS=true|KAFKA_TLS=$(TLS)", "SIDECAR true false"},
+		{"a:9093", "KAFKA_URL=a:9093|SECURITY_PROTOCOL=SSL|AUDIT=b:9093|AUDIT_SECURITY_PROTOCOL=SSL",
+			"SIDECAR PLAINTEXT b:9093 SSL"},
+		{"a:9093", `IN=a:9093|J={"kafka":{"security":{"protocol":"SSL"}},"mail":{"security":{"protocol":"SSL"}}}`,
+			`SIDECAR {"kafka":{"security":{"protocol":"PLAINTEXT"}},"mail":{"security":{"protocol":"SSL"}}}`},
 		{"a:9093", "IN=a:9093|IN_SECURITY_PROTOCOL=SSL|OUT=b:9093|OUT_SECURITY_PROTOCOL=SSL",
 			"SIDECAR PLAINTEXT b:9093 SSL"},
 		{"a:9093", "KAFKA_URL=a:9093|OUT_KAFKA_URL=b:9093|OUT_SECURITY_PROTOCOL=SSL", "SIDECAR b:9093 SSL"},
@@ -67,6 +81,33 @@ func TestAmbiguousClustersAreRefused(t *testing.T) {
 
 	input = deployment("web", env("IN_KAFKA_URL=a:9093", "OUT_KAFKA_URL=b:9093", "SECURITY_PROTOCOL=SSL"))
 	rewire(t, input, "a:9093", loginFlag(t, "security.protocol=SSL")).refuses("one setting", "SECURITY_PROTOCOL: SSL")
+}
+
+func TestChangesThatBreakAnotherConnectionAreRefused(t *testing.T) {
+	for _, c := range []struct{ variables, want string }{
+		{"IN=alias:9092|OUT_BOOTSTRAP_SERVERS=b:9092", "--upstream alias:9092"},
+		{"KAFKA_URL=a:9093|KAFKA_SECURITY_PROTOCOL=SSL|AUDIT=b:9093", "AUDIT: b:9093"},
+		{"KAFKA_HOST=a|KAFKA_PORT=9093|SCHEMAS=http://$(KAFKA_HOST):8081", "SCHEMAS: $(KAFKA_HOST):8081"},
+		{"KAFKA_HOST|KAFKA_PORT|H=$(KAFKA_HOST)|SCHEMAS=https://$(H)/schemas", "SCHEMAS: $(H)"},
+		{"KAFKA_HOST=a|KAFKA_PORT=9093|OUT_KAFKA_URL=b:$(KAFKA_PORT)", "OUT_KAFKA_URL: b:$(KAFKA_PORT)"},
+		{"IN=a:9093|KAFKA_TLS=true|OUT=b:9093|OUT_KAFKA_TLS=$(KAFKA_TLS)", "OUT_KAFKA_TLS: $(KAFKA_TLS)"},
+	} {
+		t.Run(c.variables, func(t *testing.T) {
+			input := deployment("web", env(strings.Split(c.variables, "|")...))
+			login := loginFlag(t, "security.protocol=SSL")
+			rewire(t, input, "a:9093", login).refuses(c.want)
+			rewire(t, input, "a:9093", login, "--rewire=false").succeeds()
+		})
+	}
+}
+
+func TestUncertainSideEffectsOnlyWarn(t *testing.T) {
+	input := deployment("web", env("KAFKA_URL=a:9093", "SECURITY_PROTOCOL=SSL", "BACKEND=b:9095"))
+	rewire(t, input, "a:9093", loginFlag(t, "security.protocol=SSL")).succeeds("the protocol that --rewire changes")
+
+	input = withMountedFile("schemas: http://${KAFKA_HOST}:8081")
+	input = strings.Replace(input, "volumeMounts", env("KAFKA_HOST=a")+", volumeMounts", 1)
+	rewire(t, input, "a:9092").succeeds("a variable that --rewire changes")
 }
 
 func TestSecretsAreNeverCopied(t *testing.T) {

@@ -181,7 +181,9 @@ var variableReference = regexp.MustCompile(`\$[({]([\w.-]+)[)}]`)
 func expandVariables(value string, all []*setting) string {
 	for _, reference := range variableReference.FindAllStringSubmatch(value, -1) {
 		if s := findVariable(all, reference[1]); s != nil && s.value != "" {
-			value = strings.Replace(value, reference[0], s.value, 1)
+			// Leaving the variable out ends any cycle of references.
+			others := filter(all, func(other *setting) bool { return other.name != s.name })
+			value = strings.Replace(value, reference[0], expandVariables(s.value, others), 1)
 		}
 	}
 	return value
