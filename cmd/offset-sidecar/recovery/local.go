@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
@@ -22,6 +25,8 @@ const (
 	// winnerAddressTTL is how long after an election the losers join the winner at the address in its proposal. This
 	// bypasses DNS, which may cache an empty answer for --join that long. Later, another pod may have the address.
 	winnerAddressTTL = 30 * time.Second
+
+	maxDenialChecks = 64 // groups whose ACLs are checked at the same time
 )
 
 var (
@@ -69,26 +74,49 @@ func (l *Local) Offsets(ctx context.Context) (Offsets, ownership.Denials) {
 		return NoOffsets, nil
 	}
 
-	// The order is random, so a group whose check keeps failing does not hide the same denials at each call.
-	found, denials := Mirrored, ownership.Denials{}
-	for id, topics := range held.Unmirrored {
+	found := Mirrored
+	for id := range held.Unmirrored {
 		if l.Mirror.Config.Modes.Of(id) < ownership.MirrorOffsets {
 			found = Private
-			continue
-		}
-
-		ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
-		denied, err := mirror.DeniedTopics(ctx, l.Upstream, id, topics...)
-		cancel()
-		if err != nil {
-			return Private, denials
-		}
-		if len(denied) > 0 {
-			found = Private
-			denials[id] = denied
+			delete(held.Unmirrored, id)
 		}
 	}
+
+	denials, complete := findDenials(ctx, l.Upstream, held.Unmirrored)
+	if !complete || len(denials) > 0 {
+		found = Private
+	}
 	return found, denials
+}
+
+// findDenials checks the topics of each group, and reports whether all checks have succeeded.
+//
+// It stops after a batch with a failure, so that timeouts do not add up. The order is random, so the next call reaches
+// other groups.
+func findDenials(ctx context.Context, kafka api.Requester, topics map[string][]string) (ownership.Denials, bool) {
+	denials := ownership.Denials{}
+	for ids := range slices.Chunk(slices.Collect(maps.Keys(topics)), maxDenialChecks) {
+		denied := make([][]string, len(ids))
+		errs := make([]error, len(ids))
+
+		ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
+		var checks sync.WaitGroup
+		for i, id := range ids {
+			checks.Go(func() { denied[i], errs[i] = mirror.DeniedTopics(ctx, kafka, id, topics[id]...) })
+		}
+		checks.Wait()
+		cancel()
+
+		for i, id := range ids {
+			if len(denied[i]) > 0 {
+				denials[id] = denied[i]
+			}
+		}
+		if errors.Join(errs...) != nil {
+			return denials, false
+		}
+	}
+	return denials, true
 }
 
 // Lease implements Environment.

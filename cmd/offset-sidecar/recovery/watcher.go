@@ -3,7 +3,6 @@ package recovery
 import (
 	"context"
 	"log/slog"
-	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -117,7 +116,7 @@ type watch struct {
 	leaseGranted bool  // TryLease has succeeded, and need not delay the next election
 	leaseErr     error // of the last attempt
 
-	syncedAt, warnedAt, privateAt, lostElectionAt time.Time
+	syncedAt, warnedAt, offsetsAt, privateAt, lostElectionAt time.Time
 }
 
 // round observes and decides once. While all is well, it does not involve Kafka.
@@ -144,6 +143,9 @@ func (w *watch) round(ctx context.Context) Order {
 	if plan.Action != Wait { // only now, because it reads the whole replica
 		v.Offsets = w.offsets(ctx)
 		plan = Decide(v)
+	} else if onlyWaitsForPeers(v) && time.Since(w.offsetsAt) >= lossTimeout {
+		// The denials are collected throughout the wait, because the check before the election may fail.
+		w.offsets(ctx)
 	}
 	switch plan.Action {
 	case Wait:
@@ -153,6 +155,13 @@ func (w *watch) round(ctx context.Context) Order {
 		return Order{Plan: plan}
 	}
 	return w.elect(ctx, plan, v.Lease)
+}
+
+// onlyWaitsForPeers reports whether a waiting sidecar would act if its settings gave lost peers no time to return.
+func onlyWaitsForPeers(v View) bool {
+	v.Wait = 0
+	v.PrivateModes = false
+	return Decide(v).Action != Wait
 }
 
 // offsets is Environment.Offsets. It remembers Private for a while, because that wait can be long.
@@ -166,7 +175,13 @@ func (w *watch) offsets(ctx context.Context) Offsets {
 	w.watchLeaseDuring(ctx, func() { found, denied = w.env.Offsets(ctx) })
 
 	// Earlier denials still count, so that neither a failed check nor a grant during the wait rewinds their groups.
-	maps.Copy(w.denied, denied)
+	for id, topics := range denied {
+		all := slices.Concat(w.denied[id], topics)
+		slices.Sort(all)
+		w.denied[id] = slices.Compact(all)
+	}
+
+	w.offsetsAt = time.Now()
 	if found == Private {
 		w.privateAt = time.Now()
 	}
@@ -253,7 +268,7 @@ func (w *watch) recordHolder(session time.Duration) {
 
 	// A holder that outlasts its session is alive, and commits.
 	if w.Leaderless >= session+syncInterval {
-		w.InSync = false
+		w.endSync("an unreachable sidecar holds the lease")
 	}
 }
 
@@ -264,12 +279,20 @@ func (w *watch) expireSync() {
 	}
 
 	if w.wasSuspended() {
-		w.InSync = false
+		w.endSync("the process was suspended or got no CPU time")
 		w.resumedAt = time.Now()
 	}
 	if timeSince(w.informedAt) >= max(w.session, mirror.MinLeaseSession) {
-		w.InSync = false
+		w.endSync("it could reach neither the active sidecar nor the lease")
 	}
+}
+
+// endSync ends InSync, and logs why.
+func (w *watch) endSync(why string) {
+	if w.InSync {
+		w.Logger.Info("this replica no longer counts as in sync, until an active sidecar confirms it", "why", why)
+	}
+	w.InSync = false
 }
 
 // checkSync updates InSync. Without a response the last one stands, because the active sidecar may just have died.

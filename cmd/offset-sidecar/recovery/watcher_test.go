@@ -1,7 +1,9 @@
 package recovery
 
 import (
+	"log/slog"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
@@ -126,5 +128,45 @@ func TestRecoveryHasTheDenialsSinceTheLoss(t *testing.T) {
 				w.Errorf("got %+v, want the denials %v", got, want)
 			}
 		})
+	}
+}
+
+// The later checks, including the one before the election, fail for one group and find a topic granted in the other.
+func TestDenialsAreCollectedThroughoutTheWait(t *testing.T) {
+	longWait := defaults
+	longWait.Wait = privateWait
+	for name, config := range map[string]Config{"default": defaults, "private": privateModes, "long wait": longWait} {
+		t.Run(name, func(t *testing.T) {
+			settled(t, config, 3, func(w *world) {
+				want := ownership.Denials{"g": {"orders"}, "h": {"orders", "refunds"}}
+				survivor := w.loseMajority()
+				survivor.stop()
+				survivor.offsets, survivor.denials = Private, want
+				survivor.start()
+				w.runExpecting(time.Minute, 0)
+
+				survivor.denials = ownership.Denials{"h": {"refunds"}}
+				w.runExpecting(privateWait, 1)
+				if got := survivor.lastOrder.Denied; !reflect.DeepEqual(got, want) {
+					w.Errorf("got the denials %v, want %v", got, want)
+				}
+			})
+		})
+	}
+}
+
+func TestLogSaysOnceWhyTheReplicaIsNoLongerInSync(t *testing.T) {
+	for why, suspended := range map[string]bool{"suspended": true, "nor the lease": false} {
+		var log strings.Builder
+		w := watch{
+			Watcher:      &Watcher{Config: defaults, Logger: slog.New(slog.NewTextHandler(&log, nil))},
+			History:      History{InSync: true},
+			wasSuspended: func() bool { return suspended },
+		}
+		w.expireSync()
+		w.expireSync()
+		if got := log.String(); !strings.Contains(got, why) || strings.Count(got, "\n") != 1 {
+			t.Errorf("got the log %q, want one line with %q", got, why)
+		}
 	}
 }
