@@ -56,7 +56,7 @@ type demand struct {
 	topicIDs [][16]byte
 
 	timedOut   timedOutFetches
-	timedOutAt time.Time // when a fetch last did
+	timedOutAt time.Time // when a fetch last timed out
 
 	imported     period        // the last import may be reused
 	readStart    uint64        // when the last successful Read began

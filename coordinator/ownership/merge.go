@@ -101,7 +101,7 @@ type merge struct {
 	subscribed []string
 
 	imports     []group.Offset
-	commits     []group.Offset // that neither side has
+	raised      []group.Offset // assumed rewinds that stop at the start of the log
 	deletions   []group.Partition
 	stored      []group.Offset // new bases
 	overwritten []group.Move   // upstream offsets that others have written, and that lose
@@ -255,7 +255,7 @@ func (mg *merge) apply(ed group.Editor, cluster string, current bool) {
 			ed.Import(id, o)
 		}
 	}
-	for _, o := range mg.commits {
+	for _, o := range mg.raised {
 		ed.Store(id, o)
 	}
 	for _, p := range mg.deletions {

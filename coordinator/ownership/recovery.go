@@ -3,6 +3,7 @@ package ownership
 import (
 	"encoding/binary"
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -110,21 +111,29 @@ func (mg *merge) assumesRewind(base group.Base, local, upstream group.Offset) bo
 	return mg.record.isUnreadSince(last.laggedAt) && !mg.m.wasDenied(mg.e.id, local.Topic, last.laggedAt)
 }
 
-var errNoLogStart = errors.New("the first offset of one of the group's partitions cannot be read; check their leaders")
+var errNoLogStart = errors.New("none of the group's partitions reports its first offset; check their leaders")
 
 // rewind carries out an assumed rewind. It stops at the start of the log, because a consumer with a lower offset uses
 // auto.offset.reset, which can skip its whole backlog.
+//
+// If only some partitions have no leader, they get the upstream offset, as after the loss of all replicas. Waiting for
+// them would stop the healthy partitions, and keeping the local offset would lose a real rewind.
 func (mg *merge) rewind(local, upstream group.Offset) {
 	start, known := mg.result.LogStarts[upstream.Partition]
 	switch {
-	case !known:
+	case len(mg.result.LogStarts) == 0:
 		mg.err = errNoLogStart
+	case !known:
+		mg.m.log(slog.LevelWarn, "using the upstream offset of a partition whose first offset cannot be read", mg.e.id,
+			"topic", local.Topic, "partition", local.Index, "local", local.Offset, "upstream", upstream.Offset,
+			"hint", "if Kafka has deleted that record, auto.offset.reset applies; see 'offset-sidecar groups seek'")
+		fallthrough
 	case start <= upstream.Offset:
 		mg.imports = append(mg.imports, upstream)
 		mg.rejoin = true
 	case start < local.Offset:
 		raised := group.Offset{Partition: upstream.Partition, TopicID: upstream.TopicID, Offset: start, LeaderEpoch: -1}
-		mg.commits = append(mg.commits, raised)
+		mg.raised = append(mg.raised, raised)
 		mg.rejoin = true
 	}
 }

@@ -20,7 +20,8 @@ const simOffsets = 8
 //   - So does one whose group was denied, if the upstream offset is still the base.
 //   - Otherwise, a rewind that has reached the upstream cluster is kept, as far back as the log goes.
 //   - No offset goes further back than either side has it, or out of range because of a rewind that is only assumed.
-//   - Both sides end with the same offset.
+//     The range of a partition without a leader is unknown.
+//   - Both sides end with the same offset, even if one partition never gets a leader.
 func TestSimulationOfRecovery(t *testing.T) {
 	runSeeds(t, 5000, func(s *simulation) {
 		c := s.sidecar
@@ -43,6 +44,7 @@ func TestSimulationOfRecovery(t *testing.T) {
 		replica, recovery := c.lose(replicated)
 		upstream := s.upstreamOffsets()
 		s.upstream.logStart = s.Int64N(simOffsets)
+		s.upstream.leaderless[s.IntN(simPartitions)] = s.chance(30)
 		c.recoverAndFailOver(recovery)
 
 		for p := range simPartitions {
@@ -102,6 +104,9 @@ func (c *simSidecar) recoverAndFailOver(recovery ownership.Recovery) {
 func (s *simulation) checkRecovered(p int, replica *group.State, recovery ownership.Recovery, upstream int64) {
 	got, survived := s.offset(s.sidecar.state, p), s.offset(replica, p)
 	logStart := s.upstream.logStart
+	if s.upstream.leaderless[p] {
+		logStart = 0
+	}
 	base := replica.Bases(simGroup)[s.partition(p)]
 	isAtBase := upstream == base.Stored || upstream == base.Sent
 	isPrivate := isAtBase && slices.Contains(recovery.Denied[simGroup], simTopic)

@@ -60,6 +60,8 @@ type simUpstream struct {
 	open      []*simProducer       // in a transaction
 	floor     [simPartitions]int64 // the last offset that someone other than the sidecar has committed
 	logStart  int64                // of every partition
+
+	leaderless [simPartitions]bool
 }
 
 type simProducer struct {
@@ -127,11 +129,15 @@ func (u *simUpstream) handle(client string, req kmsg.Request, respond func(kmsg.
 	}).Replies)
 }
 
-// logStarts returns the start of each partition. Now and then, one has no leader.
+// logStarts returns the start of each partition that has a leader. Now and then, the whole lookup fails.
 func (u *simUpstream) logStarts() map[group.Partition]int64 {
+	if u.chance(10) {
+		return nil
+	}
+
 	starts := map[group.Partition]int64{}
 	for p := range simPartitions {
-		if u.chance(90) {
+		if !u.leaderless[p] {
 			starts[u.partition(p)] = u.logStart
 		}
 	}

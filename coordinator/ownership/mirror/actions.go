@@ -144,18 +144,25 @@ func (m *Mirror) readOffsets(ctx context.Context, a *ownership.Action, r *owners
 	return err
 }
 
-// readLogStarts returns the first offset in the partition of each offset, unless its leader does not respond. It is 0
-// if the partition no longer exists.
+// readLogStarts returns the first offset in each partition of the offsets' topics, unless its leader does not respond.
+// It is 0 if the partition no longer exists.
 func (m *Mirror) readLogStarts(ctx context.Context, offsets []group.Offset) map[group.Partition]int64 {
 	const earliest = -2
 
 	starts := map[group.Partition]int64{}
-	timestamps := map[lag.TopicPartition]int64{}
+	partitionCounts := map[string]int32{}
 	for _, o := range offsets {
-		if _, partitions, _ := m.loop.Topics().Topic(o.Topic); o.Index < partitions {
-			timestamps[lag.TopicPartition{Topic: o.Topic, Partition: o.Index}] = earliest
-		} else {
+		_, count, _ := m.loop.Topics().Topic(o.Topic)
+		partitionCounts[o.Topic] = count
+		if o.Index >= count {
 			starts[o.Partition] = 0
+		}
+	}
+
+	timestamps := map[lag.TopicPartition]int64{}
+	for topic, count := range partitionCounts {
+		for index := range count {
+			timestamps[lag.TopicPartition{Topic: topic, Partition: index}] = earliest
 		}
 	}
 

@@ -108,7 +108,7 @@ func TestRecoveryKeepsARewindThatOnlyKafkaHas(t *testing.T) {
 	}
 }
 
-// The replica has committed 9 after mirroring 5, and may lag. The partition has no leader at first.
+// The replica has committed 9 after mirroring 5, and may lag. No partition has a leader at first.
 func TestAssumedRewindStopsAtTheStartOfTheLog(t *testing.T) {
 	for logStart, want := range map[int64]int64{3: 5, 7: 7, 12: 9} {
 		var isNew atomic.Bool
