@@ -85,7 +85,7 @@ type testHooks struct {
 	gossipTiming    *gossip.Timing
 	bootstrapTiming *bootstrapTiming
 	roleTiming      *roleTiming
-	closeTimeout    time.Duration                                   // overrides the closeTimeout constant
+	closeDeadline   chan time.Time                                  // replaces the timer of closeTimeout
 	diskSpace       func(dir string) (free, total int64, err error) // reports disk space
 
 	transferWait        time.Duration // overrides the transferWait constant

@@ -308,9 +308,9 @@ func (n *Node) Abandoned() bool { return !n.tornDown.Load() || n.store.Abandoned
 func (n *Node) shutdown(cause error) (err error) {
 	n.stopOnce.Do(func() {
 		close(n.stop)
-		timeout := closeTimeout
-		if c := n.config.Cluster; c != nil && c.hooks.closeTimeout > 0 {
-			timeout = c.hooks.closeTimeout
+		deadline := time.After(closeTimeout)
+		if c := n.config.Cluster; c != nil && c.hooks.closeDeadline != nil {
+			deadline = c.hooks.closeDeadline
 		}
 		n.setCloseStep("the store")
 		closed := make(chan error, 1)
@@ -319,7 +319,7 @@ func (n *Node) shutdown(cause error) (err error) {
 			n.tornDown.Store(true)
 			closed <- err
 		}()
-		deadline, ticker := time.After(timeout), time.NewTicker(time.Second)
+		ticker := time.NewTicker(time.Second)
 		defer ticker.Stop()
 		for waiting := true; waiting; {
 			select {
@@ -331,7 +331,7 @@ func (n *Node) shutdown(cause error) (err error) {
 				}
 			case <-deadline:
 				step := *n.closeStep.Load()
-				n.log.Error("shutdown timed out", "waits_for", step, "after", timeout)
+				n.log.Error("shutdown timed out", "waits_for", step, "after", closeTimeout)
 				err, waiting = fmt.Errorf("shutdown: wait for %s: %w", step, ErrCloseHangs), false
 			}
 		}

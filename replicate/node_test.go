@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -353,12 +354,30 @@ func TestCloseWhileEntriesAreInFlight(t *testing.T) {
 	}
 }
 
+// expectCloseToTimeOut closes a node, lets its deadline pass once it has reached a step, and checks the error.
+func expectCloseToTimeOut(t *testing.T, n *Node, step string) {
+	t.Helper()
+	closed := make(chan error, 1)
+	go func() { closed <- n.Close() }()
+	expire := sync.OnceFunc(func() { close(n.config.Cluster.hooks.closeDeadline) })
+	defer expire() // A failed test must not hang in its cleanup.
+
+	wait.For(t, step, func() bool {
+		current := n.closeStep.Load()
+		return current != nil && strings.Contains(*current, step)
+	})
+	expire()
+	if err := <-closed; !errors.Is(err, ErrCloseHangs) || !strings.Contains(err.Error(), step) {
+		t.Fatalf("closed with %v", err)
+	}
+}
+
 // The disk recovers later, so that its data can be checked.
 func TestCloseReturnsWhenDiskHangs(t *testing.T) {
 	t.Parallel()
 	disk := new(chaosDisk)
 	f := newFleet(t, 1, func(_ int, c *Config) {
-		c.Cluster.hooks.closeTimeout = 300 * time.Millisecond
+		c.Cluster.hooks.closeDeadline = make(chan time.Time)
 		c.Cluster.hooks.wrapLogStore = func(inner raft.LogStore) raft.LogStore { return chaosLog{inner, disk} }
 	})
 	f.put("key", "value")
@@ -367,9 +386,7 @@ func TestCloseReturnsWhenDiskHangs(t *testing.T) {
 	outcome := make(chan error, 1)
 	go func() { outcome <- s.append(context.Background(), "another", "value") }()
 	wait.For(t, "write that hangs", func() bool { return s.n.runningReplica.Load().transport.log.writeStart.Load() != 0 })
-	if err := s.n.Close(); !errors.Is(err, ErrCloseHangs) || !strings.Contains(err.Error(), "pending raft log writes") {
-		t.Fatalf("closed with %v", err)
-	}
+	expectCloseToTimeOut(t, s.n, "pending raft log writes")
 	if !s.n.Abandoned() {
 		t.Error("a stuck node is reported as closed")
 	}
@@ -416,16 +433,14 @@ func TestCloseErrorNamesStuckStep(t *testing.T) {
 	t.Parallel()
 	var log syncbuf.Buffer
 	f := newFleet(t, 1, func(_ int, c *Config) {
-		c.Cluster.hooks.closeTimeout = 300 * time.Millisecond
+		c.Cluster.hooks.closeDeadline = make(chan time.Time)
 		c.Logger = logTo(&log)
 	})
 	n := f.active().n
 	over := make(chan struct{})
 	n.membership.workers.Go(func() { <-over })
 	const step = "gossip and raft configuration watchers"
-	if err := n.Close(); !errors.Is(err, ErrCloseHangs) || !strings.Contains(err.Error(), step) {
-		t.Errorf("closed with %v", err)
-	}
+	expectCloseToTimeOut(t, n, step)
 	if strings.Count(log.String(), step) != 1 {
 		t.Errorf("logged:\n%s", log.String())
 	}
