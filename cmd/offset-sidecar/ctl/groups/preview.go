@@ -14,8 +14,8 @@ import (
 // Limits of the records in a plan.
 const (
 	previewPartitions = 5
-	previewRecords    = 3 // per partition
-	previewTimeout    = time.Second
+	previewRecords    = 3               // per partition
+	previewTimeout    = 5 * time.Second // includes connecting and logging in to the leaders
 )
 
 // previewSkipped prints the first records that the changes of 'groups seek' or 'groups undo' skip, if it can read them.
