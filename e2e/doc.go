@@ -78,7 +78,7 @@
 // "app BOOTSTRAP FROM TO GROUP KIND ID PARTITION..." (Java, librdkafka and franz-go) is the application of package twin.
 // It prints "read MICROS P OFFSET" for each record, writes "P OFFSET" to the topic TO, and commits each batch. Only the
 // kind assign uses the partitions. A number on stdin makes it hang for that many seconds, and "leave" stops it.
-// From "slow" until "fast", each batch takes 40 s before its commit.
+// From "slow" until "fast", each batch takes 40 s before its commit. It reads E2E_SESSION_MS, if that is set.
 //
 // "hang BOOTSTRAP TOPIC GROUP" (librdkafka only) joins the group, reads a few records, prints "hangs" and stops
 // polling.

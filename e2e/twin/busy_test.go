@@ -5,9 +5,7 @@ package twin
 import (
 	"fmt"
 	"os/exec"
-	"regexp"
 	"runtime"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -18,25 +16,26 @@ import (
 // newBusyTwin returns a twin on a node whose cores are all requested and used by others. Each sidecar has only the
 // share of its manifest's CPU request.
 func newBusyTwin(t *testing.T, k *lab.Kafka, binary, text string) *twin {
-	newShare := func(name string, millicores int) *lab.CPULimit {
-		share, err := lab.NewCPUShare(name, millicores)
-		rig.Check(t, err)
-		t.Cleanup(share.Remove)
-		return share
-	}
-	request, err := strconv.Atoi(regexp.MustCompile(`cpu: (\d+)m`).FindStringSubmatch(manifestOf(t, binary))[1])
-	rig.Check(t, err)
-	var shares []*lab.CPULimit
-	for i := range maxPods {
-		shares = append(shares, newShare(fmt.Sprint("pod-", i), request))
-	}
-	others := newShare("others", 1000*runtime.NumCPU()-10*request)
-	for range runtime.NumCPU() {
-		rig.Check(t, others.AddProcess(rig.StartBackground(t, "load", exec.Command("sh", "-c", "while :; do :; done"))))
-	}
 	w := newTwin(t, k, binary, text)
-	w.sidecars.shares = shares
+	w.sidecars.isNodeBusy = true
+
+	var others []*lab.Process
+	for range runtime.NumCPU() {
+		others = append(others, rig.StartBackground(t, "load", exec.Command("sh", "-c", "while :; do :; done")))
+	}
+	giveCPUShare(t, 1000*runtime.NumCPU()-w.pods*w.sidecars.spec.millicores, others...)
 	return w
+}
+
+// giveCPUShare moves processes into a new control group with the weight of a CPU request.
+func giveCPUShare(t *testing.T, millicores int, processes ...*lab.Process) {
+	share, err := lab.NewCPUShare(fmt.Sprint("pod-", processes[0].Cmd.Process.Pid), millicores)
+	rig.Check(t, err)
+	t.Cleanup(share.Remove)
+	for _, p := range processes {
+		t.Cleanup(p.Kill) // Only an empty group can be removed.
+		rig.Check(t, share.AddProcess(p))
+	}
 }
 
 func TestBusyNodeCausesNoRebalance(t *testing.T) {
@@ -56,7 +55,7 @@ const allButOne = " 1 2 3 4 5 6 7 8 9"
 
 // gracefulStops follow the start of ten pods.
 var gracefulStops = map[string]string{
-	"half-unavailable": "terminate 0 1 2 3 4; start 0 1 2 3 4; surge 5 6 7 8 9",
+	"half-unavailable": "deploy; terminate 0 1 2 3 4; start 0 1 2 3 4; surge 5 6 7 8 9",
 	"ten-to-one":       "stop" + allButOne,
 	"and-back":         "terminate" + allButOne + "; wait 2; start",
 }
@@ -75,20 +74,14 @@ func TestPodsThatStopTogetherHandOverOnce(t *testing.T) {
 	})
 }
 
-// This prints the figures of docs/performance.md. The delays depend on the load, so it checks only that nothing is lost.
 func TestGracefulStopsOnBusyNode(t *testing.T) {
 	rig.LongOnly(t, "it keeps all cores busy")
 	k := startKafka(t)
-	for version, binary := range map[string]string{"new": currentBinary(t), "old": rig.BuildVersion(t, "0.4.0")} {
-		for name, steps := range gracefulStops {
-			t.Run(version+"-"+name, func(t *testing.T) {
-				w := newBusyTwin(t, k, binary, "franz-go cooperative 10; start 1; settle; start; settle; "+steps)
-				w.play()
-				_, o := w.outcomes()
-				if recoveries := w.sidecars.logged(`"msg":"[^"]*recover`); version == "new" && (o.skipped+len(recoveries) > 0 || o.stuck != nil) {
-					t.Error(o, o.stuck, recoveries)
-				}
-			})
+	rig.RunEach(t, gracefulStops, 1, func(t *testing.T, _, steps string) {
+		w := newBusyTwin(t, k, currentBinary(t), "franz-go cooperative 10; start 1; settle; start; settle; "+steps)
+		w.expectNoWorse()
+		if recoveries := w.sidecars.logged(`"msg":"[^"]*recover`); len(recoveries) > 0 {
+			t.Error(strings.Join(recoveries, "\n"))
 		}
-	}
+	})
 }

@@ -1,7 +1,7 @@
 // Package twin checks that an application is never worse off with sidecars than on Kafka alone.
 //
 // It runs each story twice, at the same time and against the same broker. One copy of the application has sidecars,
-// with the flags that the command manifest gives them. Both copy the same topic, with their library's default timeouts
+// with the settings that the command manifest gives them. Both copy the same topic, with their library's default timeouts
 // and auto.offset.reset=latest. verdict_test.go has the checks and the accepted differences.
 //
 //	go test -tags e2e ./e2e/twin                                      the stories in twin_test.go
@@ -16,11 +16,14 @@
 //	start PODS      start new pods; with "direct" after the verb, they get no sidecar on either side
 //	stop PODS       stop pods gracefully, all at once
 //	terminate PODS  likewise, but continue with the story meanwhile
+//	deploy          give the pods that start from now on a new revision
 //	surge PODS      replace pods all at once
-//	roll PODS       replace pods one after the other; "roll direct" is a rollback
+//	roll PODS       deploy, and replace pods one after the other; "roll direct" is a rollback
 //	lose PODS       kill pods, and keep their disks
 //	return PODS     start lost pods again, with their disks
+//	vanish PODS     lose pods with their node, so that nothing closes their connections
 //	crash PODS      kill only the application, which restarts a second later
+//	crash-sidecar PODS  kill only the sidecar, which restarts after the kubelet's backoff of 10 s
 //	hang PODS       make the application stop polling for 40 s
 //	freeze PODS     make it stop polling for good
 //	slow PODS       make each of its batches take 40 s, until "fast PODS"

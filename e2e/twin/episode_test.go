@@ -77,7 +77,7 @@ func (s *side) verifyReading(from int64) error {
 // noteStep records what a step that is about to run means for the episode.
 func (s *side) noteStep(next step) {
 	var losesMajority, losesAll bool
-	if next.verb == "lose" {
+	if next.verb == "lose" || next.verb == "vanish" {
 		losesMajority, losesAll = s.effectOfLosing(next.numbers)
 	}
 	s.note(func(j *journal) {

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -19,6 +20,7 @@ import (
 
 const (
 	gracePeriod = 30 * time.Second // Kubernetes' default
+	backoff     = 10 * time.Second // before the kubelet restarts a container for the second time
 	longBatch   = 40 * time.Second
 	// The liveness probe, as the manual recommends it.
 	probePeriod      = 10 * time.Second
@@ -32,7 +34,8 @@ type pod struct {
 	number  int
 	sidecar *lab.Sidecar // nil if the application connects directly
 
-	probeFailures atomic.Int32 // in a row
+	httpAddr      atomic.Pointer[string] // changes when the sidecar restarts
+	probeFailures atomic.Int32           // in a row
 
 	mu       sync.Mutex
 	app      *lab.Process
@@ -53,12 +56,14 @@ func (p *pod) startSidecar() {
 	if !s.hasSidecars() {
 		s.note(func(j *journal) { j.episode().startedFirstSidecar = true })
 	}
-	err := p.sidecar.Up()
-	s.keep(p.sidecar.Process, fmt.Sprint("sidecar ", p.number))
-	rig.Check(s.t, err)
-	if s.shares != nil {
-		rig.Check(s.t, s.shares[p.number].AddProcess(p.sidecar.Process))
+	rig.Check(s.t, p.sidecar.Start())
+	process := p.sidecar.Process
+	s.keep(process, fmt.Sprint("sidecar ", p.number))
+	if s.isNodeBusy {
+		giveCPUShare(s.t, s.spec.millicores, process)
 	}
+	rig.Check(s.t, p.sidecar.Ready())
+	p.httpAddr.Store(new(p.sidecar.HTTPAddr()))
 }
 
 // hasSidecar reports whether the pod's sidecar is running. p may be nil.
@@ -78,7 +83,7 @@ func (p *pod) startApp() {
 	p.side.keep(app, fmt.Sprint("app ", p.number))
 	p.app, p.expected = app, false
 	if p.sidecar != nil {
-		go p.probe(app, p.sidecar.HTTPAddr())
+		go p.probe(app)
 	}
 	go func() {
 		app.Follow(func(line string) { p.side.noteLine(app, line) })
@@ -97,7 +102,7 @@ func (p *pod) startApp() {
 
 // probe polls the liveness probe until the application exits. It leaves the restart to the story, which makes it on
 // both sides at once.
-func (p *pod) probe(app *lab.Process, addr string) {
+func (p *pod) probe(app *lab.Process) {
 	p.probeFailures.Store(0)
 	for {
 		select {
@@ -105,7 +110,10 @@ func (p *pod) probe(app *lab.Process, addr string) {
 			return
 		case <-time.After(probePeriod):
 		}
-		if passes(addr, "/livez?consumers") {
+		if p.process() != app {
+			return
+		}
+		if passes(*p.httpAddr.Load(), "/livez?consumers") {
 			p.probeFailures.Store(0)
 		} else if p.probeFailures.Add(1) == failureThreshold {
 			p.side.note(func(j *journal) {
@@ -132,7 +140,11 @@ func (p *pod) command() *exec.Cmd {
 	for i := p.number; i < partitions; i += s.story.pods {
 		args = append(args, strconv.Itoa(i))
 	}
-	return rig.Apps()[s.library].Command(s.t, "app", args...)
+	cmd := rig.Apps()[s.library].Command(s.t, "app", args...)
+	if s.session > 0 {
+		cmd.Env = append(cmd.Environ(), fmt.Sprint("E2E_SESSION_MS=", s.session.Milliseconds()))
+	}
+	return cmd
 }
 
 // process returns the application, or nil if the pod is not running. p may be nil.
@@ -185,6 +197,24 @@ func (p *pod) lose() {
 	p.expectExit(false).Kill()
 }
 
+// vanish suspends the pod for good, so that its connections stay open.
+func (p *pod) vanish() {
+	if p.sidecar != nil {
+		rig.Check(p.side.t, p.sidecar.Signal(syscall.SIGSTOP))
+	}
+	rig.Check(p.side.t, p.expectExit(false).Signal(syscall.SIGSTOP))
+}
+
+func (p *pod) crashSidecar() {
+	if p.sidecar == nil {
+		time.Sleep(backoff)
+		return
+	}
+	p.sidecar.Kill()
+	time.Sleep(backoff)
+	p.startSidecar()
+}
+
 // awaitReady waits as a rollout does: for the application to start, and for the sidecar's readiness probe.
 func (p *pod) awaitReady() {
 	time.Sleep(3 * time.Second)
@@ -202,13 +232,39 @@ func (p *pod) awaitReady() {
 // newPod returns a pod with an empty disk, and another address than its predecessor.
 func (s *side) newPod(number int, direct bool) *pod {
 	p := &pod{side: s, number: number}
-	if direct || s.templates == nil {
+	if direct || s.spec == nil {
 		return p
 	}
-	pair := s.templates[2*number:][:2]
+	pair := s.addresses[2*number:][:2]
 	slices.Reverse(pair)
-	sidecar := *pair[0]
-	sidecar.Dir = s.t.TempDir()
-	p.sidecar = &sidecar
+	p.sidecar = new(pair[0])
+	p.sidecar.Dir = s.t.TempDir()
+	s.spec.configure(s.t, p.sidecar, map[string]string{
+		"join-token":         strings.Repeat("t", 32),
+		"ca.crt":             "the certificate of the twin test",
+		"metadata.name":      fmt.Sprintf("app-%d-%d", s.revision, number),
+		"metadata.namespace": "twin",
+		"status.podIP":       "127.0.0.1",
+		"spec.nodeName":      "node",
+
+		"metadata.labels['pod-template-hash']":           strconv.Itoa(s.revision),
+		"metadata.labels['topology.kubernetes.io/zone']": "zone",
+	})
 	return p
+}
+
+// addSidecars makes the side's pods run a binary as their sidecar.
+func (s *side) addSidecars(binary string) {
+	s.spec = readPodSpec(s.t, binary)
+
+	var join []string
+	for range 2 * s.pods {
+		sidecar := lab.Sidecar{Upstream: s.broker, Args: []string{"--cluster", s.name}}
+		rig.Check(s.t, sidecar.AssignPeerPorts())
+		s.addresses = append(s.addresses, sidecar)
+		join = append(join, sidecar.Gossip)
+	}
+	for i := range s.addresses {
+		s.addresses[i].Join = strings.Join(join, ",")
+	}
 }

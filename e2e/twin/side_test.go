@@ -5,7 +5,6 @@ package twin
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -23,13 +22,15 @@ import (
 type side struct {
 	t *testing.T
 	story
-	name      string // of its group, its output topic and its sidecar cluster
-	broker    string
-	source    *source
-	templates []*lab.Sidecar  // two addresses for each pod; nil on Kafka alone
-	shares    []*lab.CPULimit // for each pod's sidecar; may be nil
-	current   [maxPods]*pod
-	stopping  sync.WaitGroup
+	name       string // of its group, its output topic and its sidecar cluster
+	broker     string
+	source     *source
+	spec       *podSpec      // nil on Kafka alone
+	addresses  []lab.Sidecar // two for each pod
+	isNodeBusy bool          // each sidecar has only the share of its CPU request
+	revision   int
+	current    [maxPods]*pod
+	stopping   sync.WaitGroup
 
 	migrations  int   // log lines about migrations in the earlier episodes
 	resetTarget int64 // an offset that the application read at the end of the first episode
@@ -38,47 +39,6 @@ type side struct {
 	mu        sync.Mutex
 	processes []*lab.Process
 	journal   journal
-}
-
-const deployment = `{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "app"}, "spec": {
-	"selector": {"matchLabels": {"app": "a"}},
-	"template": {"metadata": {"labels": {"app": "a"}}, "spec": {"containers": [{"name": "a", "image": "a"}]}}}}`
-
-// manifestOf returns what a binary adds to a Deployment.
-func manifestOf(t *testing.T, binary string) string {
-	cmd := exec.Command(binary, "manifest", "--image", "sidecar", "--upstream", "kafka:9092")
-	cmd.Stdin = strings.NewReader(deployment)
-	out, err := cmd.Output()
-	rig.Check(t, err)
-	return string(out)
-}
-
-// addSidecars configures the sidecars as the binary's manifest does, except for their addresses and directories.
-func (s *side) addSidecars(binary string) {
-	manifest, env := manifestOf(s.t, binary), []string{"OFFSET_SIDECAR_JOIN_TOKEN=" + strings.Repeat("t", 32)}
-	args := []string{"--cluster", s.name}
-	for _, m := range regexp.MustCompile(`(?m)- (--([a-z-]+)\S*)$`).FindAllStringSubmatch(manifest, -1) {
-		if !slices.Contains([]string{"upstream", "data-dir", "cluster", "join", "http"}, m[2]) {
-			args = append(args, m[1])
-		}
-	}
-	if !slices.Contains(args, "--auto-recover") {
-		s.t.Fatalf("found only %v in the manifest:\n%s", args, manifest)
-	}
-	for _, m := range regexp.MustCompile(`name: (\w+).*\n +value: (\S+)`).FindAllStringSubmatch(manifest, -1) {
-		env = append(env, m[1]+"="+m[2])
-	}
-	var join []string
-	for range 2 * s.pods {
-		sidecar := &lab.Sidecar{Upstream: s.broker, Args: args, Command: func(cmd *exec.Cmd) {
-			cmd.Path, cmd.Args[0], cmd.Env = binary, binary, append(cmd.Environ(), env...)
-		}}
-		rig.Check(s.t, sidecar.AssignPeerPorts())
-		s.templates, join = append(s.templates, sidecar), append(join, sidecar.Gossip)
-	}
-	for _, sidecar := range s.templates {
-		sidecar.Join = strings.Join(join, ",")
-	}
 }
 
 func (s *side) do(next step) {
@@ -90,7 +50,10 @@ func (s *side) do(next step) {
 		time.Sleep(time.Duration(next.numbers[0]) * time.Second)
 	case "settle":
 		s.settle()
+	case "deploy":
+		s.revision++
 	case "roll":
+		s.revision++
 		for _, n := range next.numbers {
 			s.replace(n, next.direct)
 		}
@@ -125,6 +88,11 @@ func (s *side) doToPod(next step, n int) {
 		s.replace(n, next.direct)
 	case next.verb == "lose":
 		p.lose()
+	case next.verb == "vanish":
+		p.vanish()
+		s.current[n] = nil
+	case next.verb == "crash-sidecar":
+		p.crashSidecar()
 	case next.verb == "crash":
 		p.expectExit(true).Kill()
 	case next.verb == "close":
@@ -225,7 +193,7 @@ func (s *side) close() {
 		p.Kill()
 		fmt.Fprintf(&all, "=== %s\n%s\n", p.Name, strings.Join(p.Lines(), "\n"))
 	}
-	if path := filepath.Join(os.TempDir(), s.name+".log"); s.t.Failed() {
+	if path := filepath.Join(os.TempDir(), s.name+".log"); s.t.Failed() || *keepOutput {
 		rig.Check(s.t, os.WriteFile(path, []byte(all.String()), 0o600))
 		s.t.Log("output:", path)
 	}

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 )
@@ -22,6 +23,7 @@ var kinds = []string{"eager", "cooperative", "kip848", "static", "assign", "tran
 type story struct {
 	library, kind string
 	pods          int
+	session       time.Duration // the consumers' session timeout; 0 is the library's default
 	steps         []step
 }
 
@@ -33,11 +35,17 @@ type step struct {
 
 func parseStory(t *testing.T, text string) (s story) {
 	t.Helper()
-	lines := strings.FieldsFunc(text+"; settle", func(r rune) bool { return r == ';' || r == '\n' })
-	if _, err := fmt.Sscan(lines[0], &s.library, &s.kind, &s.pods); err != nil || !slices.Contains(kinds, s.kind) {
-		t.Fatalf("%q is not LIBRARY KIND PODS", lines[0])
+	header, steps, _ := strings.Cut(strings.ReplaceAll(text, "\n", ";"), ";")
+	if _, err := fmt.Sscan(header, &s.library, &s.kind, &s.pods); err != nil || !slices.Contains(kinds, s.kind) {
+		t.Fatalf("%q is not LIBRARY KIND PODS", header)
 	}
-	for _, line := range lines[1:] {
+	s.steps = parseSteps(t, steps, s.pods)
+	return s
+}
+
+// parseSteps parses steps that are separated by semicolons, and adds a last one that settles.
+func parseSteps(t *testing.T, text string, pods int) (steps []step) {
+	for line := range strings.FieldsFuncSeq(text+"; settle", func(r rune) bool { return r == ';' }) {
 		words := strings.Fields(strings.Replace(line, " direct", "", 1))
 		next := step{verb: words[0], direct: strings.Contains(line, " direct")}
 		for _, word := range words[1:] {
@@ -45,12 +53,12 @@ func parseStory(t *testing.T, text string) (s story) {
 			rig.Check(t, err)
 			next.numbers = append(next.numbers, n)
 		}
-		for i := 0; len(words) == 1 && i < s.pods; i++ {
+		for i := 0; len(words) == 1 && i < pods; i++ {
 			next.numbers = append(next.numbers, i)
 		}
-		s.steps = append(s.steps, next)
+		steps = append(steps, next)
 	}
-	return s
+	return steps
 }
 
 func (s story) has(verbs ...string) bool {

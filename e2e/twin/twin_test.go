@@ -17,8 +17,9 @@ import (
 )
 
 var (
-	seeds  = flag.Uint64("seeds", 0, "how many stories TestSeededStories draws")
-	atOnce = flag.Int("stories", 10, "how many stories run at a time")
+	seeds      = flag.Uint64("seeds", 0, "how many stories TestSeededStories draws")
+	keepOutput = flag.Bool("keep-output", false, "save the pods' output also if a story passes")
+	atOnce     = flag.Int("stories", 10, "how many stories run at a time")
 )
 
 func TestMain(m *testing.M) { rig.Main(m) }
@@ -31,7 +32,7 @@ var stories = map[string]string{
 	"disk-meets-one-pod": `librdkafka assign 2; start; settle; lose; start 1; wait 25; return 0`,
 	"add-and-roll-back":  `java cooperative 2; start direct; settle; roll; wait 25; settle; roll direct`,
 	"rollout":            `librdkafka transactional 3; start; settle; roll`,
-	"recreate":           `librdkafka static 3; start; settle; stop; start`,
+	"recreate":           `librdkafka static 3; start; settle; wait 10; stop; start`, // outlasts the election's tenure
 	"crash-loop":         `librdkafka eager 3; start; settle; crash 0; wait 5; crash 0; wait 5; crash 0`,
 	"majority-lost":      `franz-go kip848 3; start; settle; wait 5; lose 0 1; wait 20; start 0 1`,
 

@@ -74,6 +74,9 @@ func (a *application) connect(ctx context.Context) (err error) {
 		return a.assign(ctx, opts)
 	}
 	opts = append(opts, kgo.ConsumerGroup(a.group), kgo.ConsumeTopics(a.source), kgo.DisableAutoCommit())
+	if session, err := time.ParseDuration(os.Getenv("E2E_SESSION_MS") + "ms"); err == nil {
+		opts = append(opts, kgo.SessionTimeout(session))
+	}
 	switch a.kind {
 	case "eager":
 		opts = append(opts, kgo.Balancers(kgo.RangeBalancer()))

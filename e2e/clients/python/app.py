@@ -42,6 +42,8 @@ def run(bootstrap: str, source: str, target: str, group: str, kind: str, name: s
         "kip848": {"group.protocol": "consumer"},
         "static": {"group.instance.id": name},
     }.get(kind, {})
+    if session := os.environ.get("E2E_SESSION_MS"):
+        settings["session.timeout.ms"] = session
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "enable.auto.commit": False, **settings})
     producer = Producer({"bootstrap.servers": bootstrap,
                          **({"transactional.id": name} if transactional else {"on_delivery": check_delivery})})
