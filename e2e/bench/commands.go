@@ -36,8 +36,7 @@ func (b *bench) commands() error {
 	if err != nil {
 		return err
 	}
-	oldest, err := lab.StartKafka(lab.KafkaConfig{Version: lab.Oldest, Dir: dir, Tuned: true,
-		Props: map[string]string{"zookeeper.session.timeout.ms": "10000"}})
+	oldest, err := lab.StartKafka(lab.KafkaConfig{Version: lab.Oldest, Dir: dir, Tuned: true, Defaults: true})
 	if err != nil {
 		return err
 	}

@@ -1,163 +1,172 @@
 package main
 
 import (
-	"encoding/binary"
+	"errors"
 	"fmt"
-	"io"
-	"net"
+	"log"
+	"slices"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
-// commit measures commit throughput and latency over 1 and 64 connections. Each connection commits one offset of its
-// own group in a closed loop. The sidecar syncs its log to disk, and Kafka does not.
+// commitRounds is how many times two candidates alternate, so that both see the same machine conditions.
+const commitRounds = 7
+
+// commit compares one broker with one sidecar. The sidecar syncs each commit to disk, and Kafka does not.
 func (b *bench) commit() error {
+	if err := b.warmUp(); err != nil {
+		return err
+	}
+	direct := candidate{addrs: b.kafka.Addrs()}
+	for _, connections := range []int{64, 1} {
+		if err := b.compareCommits("1 sidecar", connections, direct, through(b.sidecar)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// replicated compares three brokers with three sidecars in front of them. The join token makes the sidecars encrypt
+// their traffic. BenchmarkFloor in package replicate measures the lower bound.
+func (b *bench) replicated() error {
+	dir, err := lab.TempDir("replicated")
+	if err != nil {
+		return err
+	}
+	kafka, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Brokers: 3, Defaults: true, Tuned: true, Heap: "1g"})
+	if err != nil {
+		return err
+	}
+	defer kafka.Stop()
+	three := &bench{kafka: kafka, duration: b.duration}
+	if err := three.warmUp(); err != nil {
+		return err
+	}
+
+	cluster, err := lab.NewCluster("replicated", kafka.Addrs(), 3, 3, "--join-token", "the-join-token-of-the-benchmark")
+	if err != nil {
+		return err
+	}
+	defer cluster.Kill()
+	sidecars, err := startCandidate(cluster)
+	if err != nil {
+		return err
+	}
+	for _, connections := range []int{64, 1} {
+		if err := three.compareCommits("3 sidecars", connections, candidate{addrs: kafka.Addrs()}, sidecars); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// warmUp commits to the brokers until their JIT compilers have brought no gain for five rounds.
+func (b *bench) warmUp() error {
 	if err := b.createTopic("committed", 1); err != nil {
 		return err
 	}
-	for _, connections := range []int{1, 64} {
-		if err := b.commitOver(connections); err != nil {
+	best := 0
+	for roundsWithoutGain := 0; roundsWithoutGain < 5; {
+		commits, err := runCommitters(b.kafka.Addrs(), 64, b.duration)
+		if err != nil {
 			return err
+		}
+		roundsWithoutGain++
+		if len(commits) > best+best/20 {
+			best = len(commits)
+			roundsWithoutGain = 0
+			log.Printf("warming up Kafka: %.0f commits/s", float64(best)/b.duration.Seconds())
 		}
 	}
 	return nil
 }
 
-func (b *bench) commitOver(connections int) error {
-	var rate [2]float64
-	var latencies [2][]time.Duration
-	var cost float64
-	for i, addr := range []string{b.kafka.Addrs(), b.sidecar.Addr()} {
-		pid := b.sidecar.Cmd.Process.Pid
-		if i == 0 {
-			pid = b.kafka.Brokers[0].Cmd.Process.Pid
-		}
-		if _, err := runCommitters(addr, connections, b.duration); err != nil { // warm up Kafka's JIT and create the groups
-			return err
-		}
-		before, err := cpuTime(pid)
-		if err != nil {
-			return err
-		}
-		if latencies[i], err = runCommitters(addr, connections, b.duration); err != nil {
-			return err
-		}
-		after, err := cpuTime(pid)
-		if err != nil {
-			return err
-		}
-		rate[i] = float64(len(latencies[i])) / b.duration.Seconds()
-		cost = float64((after - before).Microseconds()) / float64(len(latencies[i]))
-	}
-	label := fmt.Sprintf("OffsetCommit, %d connections", connections)
-	row(label, fmt.Sprintf("%.0f/s", rate[0]), fmt.Sprintf("%.0f/s", rate[1]), fmt.Sprintf("× %.2f", rate[1]/rate[0]))
-	for _, q := range []float64{0.5, 0.99, 0.999} {
-		row(fmt.Sprintf("  p%g", 100*q), quantile(latencies[0], q).String(), quantile(latencies[1], q).String(), "")
-	}
-	row("  sidecar CPU per commit", "", fmt.Sprintf("%.1f µs", cost), "")
-	return nil
+// candidate is one side of a comparison.
+type candidate struct {
+	addrs    string // separated by commas
+	sidecars []*lab.Process
 }
 
-// runCommitters commits for d and returns the latency of each commit.
-func runCommitters(addr string, connections int, d time.Duration) ([]time.Duration, error) {
-	var mu sync.Mutex
-	var all []time.Duration
-	var lastErr error
-	var wg sync.WaitGroup
-	end := time.Now().Add(d)
-	for i := range connections {
-		wg.Go(func() {
-			// Each address has its own groups, because Kafka rejects commits to a group that a sidecar has claimed.
-			latencies, err := committer(addr, fmt.Sprintf("%s-%d-of-%d", strings.ReplaceAll(addr, ":", "-"), i, connections), end)
-			mu.Lock()
-			defer mu.Unlock()
-			all = append(all, latencies...)
-			if err != nil {
-				lastErr = err
-			}
-		})
+// through returns a candidate whose connections are spread over sidecars. A single connection uses the first.
+func through(sidecars ...*lab.Sidecar) candidate {
+	var addrs []string
+	var processes []*lab.Process
+	for _, s := range sidecars {
+		addrs = append(addrs, s.Addr())
+		processes = append(processes, s.Process)
 	}
-	wg.Wait()
-	return all, lastErr
+	return candidate{addrs: strings.Join(addrs, ","), sidecars: processes}
 }
 
-func committer(addr, group string, end time.Time) ([]time.Duration, error) {
-	c, err := net.Dial("tcp", addr)
+// startCandidate starts a cluster. The active sidecar comes last, because most pods commit through another one.
+func startCandidate(cluster *lab.Cluster) (candidate, error) {
+	if err := cluster.Up(len(cluster.Sidecars)); err != nil {
+		return candidate{}, err
+	}
+	active, err := cluster.Active()
 	if err != nil {
-		return nil, err
+		return candidate{}, err
 	}
-	defer func() { _ = c.Close() }()
-	if err := waitCoordinator(c, group); err != nil {
-		return nil, err
-	}
-	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Version, req.Group, req.Generation = 7, group, -1
-	t := kmsg.NewOffsetCommitRequestTopic()
-	t.Topic = "committed"
-	t.Partitions = append(t.Partitions, kmsg.NewOffsetCommitRequestTopicPartition())
-	req.Topics = append(req.Topics, t)
-	var latencies []time.Duration
-	var frame, response []byte
-	for n := int64(0); time.Now().Before(end); n++ {
-		req.Topics[0].Partitions[0].Offset = n
-		start := time.Now()
-		if frame, response, err = exchange(c, req, frame, response); err != nil {
-			return latencies, err
-		}
-		latencies = append(latencies, time.Since(start))
-		// In this version, the response ends with the error code of the only partition.
-		if code := binary.BigEndian.Uint16(response[len(response)-2:]); code != 0 {
-			return latencies, fmt.Errorf("OffsetCommit returned error code %d", code)
-		}
-	}
-	return latencies, nil
+	others := slices.DeleteFunc(slices.Clone(cluster.Sidecars), func(s *lab.Sidecar) bool { return s == active })
+	return through(append(others, active)...), nil
 }
 
-// waitCoordinator waits until the group's coordinator is available. A new Kafka first has to create
-// __consumer_offsets.
-func waitCoordinator(c net.Conn, group string) error {
-	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Version, req.Group = 3, group
-	find := kmsg.NewPtrFindCoordinatorRequest()
-	find.Version, find.CoordinatorKey = 1, group
-	deadline := time.Now().Add(20 * time.Second)
-	for {
-		if _, _, err := exchange(c, find, nil, nil); err != nil {
-			return err
-		}
-		_, response, err := exchange(c, req, nil, nil)
-		if err != nil {
-			return err
-		}
-		code := int16(binary.BigEndian.Uint16(response[len(response)-2:]))
-		if code == 0 {
-			return nil
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("no coordinator: error %d", code)
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
+// commitSamples has a candidate's results.
+type commitSamples struct {
+	latencies []time.Duration
+
+	// These have a value for each round.
+	rates      []float64
+	sidecarCPU []float64 // in µs per commit
+	brokerCPU  []float64 // in millicores
 }
 
-// exchange writes a request and reads its response. It returns both buffers for reuse.
-func exchange(c net.Conn, req kmsg.Request, frame, response []byte) ([]byte, []byte, error) {
-	frame = kmsg.NewRequestFormatter(kmsg.FormatterClientID("bench")).AppendRequest(frame[:0], req, 1)
-	if _, err := c.Write(frame); err != nil {
-		return frame, response, err
+// compareCommits lets two candidates take turns, and prints the medians of the rounds.
+func (b *bench) compareCommits(label string, connections int, left, right candidate) error {
+	var samples [2]commitSamples
+	for round := range commitRounds + 1 {
+		for i, c := range []candidate{left, right} {
+			if err := b.commitRound(c, connections, &samples[i]); err != nil {
+				return err
+			}
+		}
+		if round == 0 { // This round has created the groups.
+			samples = [2]commitSamples{}
+		}
 	}
-	var size [4]byte
-	if _, err := io.ReadFull(c, size[:]); err != nil {
-		return frame, response, err
+
+	medianRow(fmt.Sprintf("OffsetCommit, %s, %d connections", label, connections), "/s", samples[0].rates, samples[1].rates)
+	for _, q := range []float64{0.5, 0.99} {
+		durationRow(fmt.Sprintf("  p%g", 100*q), quantile(samples[0].latencies, q), quantile(samples[1].latencies, q))
 	}
-	n := int(binary.BigEndian.Uint32(size[:]))
-	if cap(response) < n {
-		response = make([]byte, n)
+	medianRow("  CPU of the sidecars per commit", " µs", samples[0].sidecarCPU, samples[1].sidecarCPU)
+	medianRow("  CPU of the brokers", "m", samples[0].brokerCPU, samples[1].brokerCPU)
+	return nil
+}
+
+// commitRound adds one round to a candidate's samples.
+func (b *bench) commitRound(c candidate, connections int, samples *commitSamples) error {
+	var brokers []*lab.Process
+	for _, broker := range b.kafka.Brokers {
+		brokers = append(brokers, broker.Process)
 	}
-	response = response[:n]
-	_, err := io.ReadFull(c, response)
-	return frame, response, err
+	usedByBrokers := watchCPU(brokers)
+	usedBySidecars := watchCPU(c.sidecars)
+
+	length := b.duration * 2 / 5
+	latencies, err := runCommitters(c.addrs, connections, length)
+	brokerCPU, brokerErr := usedByBrokers()
+	sidecarCPU, sidecarErr := usedBySidecars()
+	if err := errors.Join(err, brokerErr, sidecarErr); err != nil {
+		return err
+	}
+
+	commits := float64(len(latencies))
+	samples.latencies = append(samples.latencies, latencies...)
+	samples.rates = append(samples.rates, commits/length.Seconds())
+	samples.sidecarCPU = append(samples.sidecarCPU, float64(sidecarCPU.Microseconds())/commits)
+	samples.brokerCPU = append(samples.brokerCPU, 1000*brokerCPU.Seconds()/length.Seconds())
+	return nil
 }

@@ -54,7 +54,7 @@ func (b *bench) consumers() error {
 // commitsNextToWideGroup measures another group's commit latency while a group with many partitions is stable, and
 // while members join it one by one.
 func (b *bench) commitsNextToWideGroup() error {
-	if err := b.createTopic("wide", widePartitions); err != nil {
+	if err := b.createTopic("widest", widePartitions); err != nil {
 		return err
 	}
 	var took [2][2][]time.Duration
@@ -75,7 +75,7 @@ func (b *bench) commitsNextToWideGroup() error {
 }
 
 func measureNextToWideGroup(addr, group string) (took [2][]time.Duration, err error) {
-	c := newHeartbeatGroup(addr, group, "wide", widePartitions)
+	c := newHeartbeatGroup(addr, group, "widest", widePartitions)
 	defer func() { err = errors.Join(err, c.stop()) }()
 	if _, err = c.grow(wideMembers); err != nil {
 		return took, err

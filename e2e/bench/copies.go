@@ -15,7 +15,7 @@ func (b *bench) copies() error {
 	if err := b.createTopic("wide", manyOffsets); err != nil {
 		return err
 	}
-	c, err := lab.NewCluster("copies", b.kafka.Addrs(), 3, 3, "--upstream-offsets", "off")
+	c, err := lab.NewCluster("copies", b.kafka.Addrs(), 3, 3)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -17,6 +18,7 @@ const (
 	rounds = 5   // per comparison; the median is reported
 )
 
+// createTopic creates a topic, unless an earlier benchmark has.
 func (b *bench) createTopic(name string, partitions int32) error {
 	cl, err := kgo.NewClient(kgo.SeedBrokers(b.kafka.Brokers[0].Addr()))
 	if err != nil {
@@ -24,6 +26,9 @@ func (b *bench) createTopic(name string, partitions int32) error {
 	}
 	defer cl.Close()
 	_, err = kadm.NewClient(cl).CreateTopic(context.Background(), partitions, 1, nil, name)
+	if errors.Is(err, kerr.TopicAlreadyExists) {
+		return nil
+	}
 	return err
 }
 
@@ -60,19 +65,6 @@ func (b *bench) produceLatencies(options ...[]kgo.Opt) ([][]time.Duration, error
 		}
 	}
 	return latencies, nil
-}
-
-// latency compares the latency of small produce requests to Kafka and through the sidecar.
-func (b *bench) latency() error {
-	latencies, err := b.produceLatencies([]kgo.Opt{kgo.SeedBrokers(b.kafka.Addrs())},
-		[]kgo.Opt{kgo.SeedBrokers(b.sidecar.Addr())})
-	if err != nil {
-		return err
-	}
-	direct, proxied := quantile(latencies[0], 0.5), quantile(latencies[1], 0.5)
-	row("produce of 100 bytes, p50", direct.String(), proxied.String(), "+"+(proxied-direct).String())
-	row("produce of 100 bytes, p99", quantile(latencies[0], 0.99).String(), quantile(latencies[1], 0.99).String(), "")
-	return nil
 }
 
 // data measures franz-go's throughput with large batches, the sidecar's CPU cost, and the share of bytes that it
@@ -128,13 +120,8 @@ func (b *bench) data() error {
 			}
 		}
 	}
-	ratio := func(what string, all [2][]float64) {
-		direct, proxied := median(all[0]), median(all[1])
-		row(what, fmt.Sprintf("%.0f MB/s", direct), fmt.Sprintf("%.0f MB/s", proxied),
-			fmt.Sprintf("× %.2f", proxied/direct))
-	}
-	ratio("consume throughput", read)
-	ratio("produce throughput", write)
+	medianRow("consume throughput", " MB/s", read[0], read[1])
+	medianRow("produce throughput", " MB/s", write[0], write[1])
 	row("sidecar CPU per GB consumed", "", fmt.Sprintf("%.2f s", median(readCPU)), "")
 	row("sidecar CPU per GB produced", "", fmt.Sprintf("%.2f s", median(writeCPU)), "")
 	row("bytes of 1 MiB fetches spliced", "", percent(median(spliced)), "")

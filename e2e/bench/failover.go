@@ -39,9 +39,7 @@ func kafkaFailovers() ([]time.Duration, error) {
 	if err != nil {
 		return nil, err
 	}
-	k, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Brokers: 3, Props: map[string]string{
-		"broker.session.timeout.ms": "9000", "broker.heartbeat.interval.ms": "2000", // package lab shortens both
-	}})
+	k, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Brokers: 3, Defaults: true})
 	if err != nil {
 		return nil, err
 	}

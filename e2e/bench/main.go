@@ -1,7 +1,8 @@
 // Command bench runs the same load against a real Kafka broker and against a sidecar in front of it, and prints the
-// results. Ratios come from a single run. Absolute numbers depend on the machine.
+// results. Both have their default settings, so the sidecar mirrors.
+// Ratios come from a single run. Absolute numbers depend on the machine.
 //
-//	go run ./e2e/bench                  the default benchmarks, about four minutes
+//	go run ./e2e/bench                  the default benchmarks, about six minutes
 //	go run ./e2e/bench -only commit     one benchmark
 //	go run ./e2e/bench -against OTHER   compare this build with another sidecar binary
 //
@@ -71,14 +72,15 @@ func main() {
 	for _, p := range parts {
 		names = append(names, p.name)
 	}
-	only := flag.String("only", "", "run only this benchmark: "+strings.Join(names, ", "))
+	only := flag.String("only", "", "run only these benchmarks, separated by commas: "+strings.Join(names, ", "))
 	other := flag.String("against", "", "path of another sidecar binary to compare this build with")
-	mode := flag.String("upstream-offsets", "off", "mode in which -against compares commits")
+	mode := flag.String("upstream-offsets", "mirror", "mode in which -against compares commits")
 	duration := flag.Duration("time", 5*time.Second, "how long each measurement lasts")
-	relay := flag.String("relay", "", "run only the minimal relay of the tls benchmark, in front of this broker")
+	relay := flag.String("relay", "", "run only a minimal relay, in front of this broker")
+	relayTLS := flag.Bool("relay-tls", false, "connect -relay to its broker with TLS")
 	flag.Parse()
 	if *relay != "" {
-		log.Fatal(runRelay(*relay))
+		log.Fatal(runRelay(*relay, *relayTLS))
 	}
 	if *other != "" && *only == "" {
 		*only = "against"
@@ -96,10 +98,9 @@ func run(only, other, mode string, duration time.Duration) error {
 	if err != nil {
 		return err
 	}
-	config := lab.KafkaConfig{Dir: dir, Tuned: true, Heap: "1g",
-		Props: map[string]string{"log.segment.bytes": "1073741824"}}
+	config := lab.KafkaConfig{Dir: dir, Tuned: true, Heap: "1g", Defaults: true, Props: map[string]string{}}
 	var secured tlsFiles
-	if only == "tls" {
+	if slices.Contains(strings.Split(only, ","), "tls") {
 		if secured, err = addTLSListener(&config); err != nil {
 			return err
 		}
@@ -114,8 +115,7 @@ func run(only, other, mode string, duration time.Duration) error {
 		return err
 	}
 	b := &bench{kafka: k, duration: duration, other: other, mode: mode, secured: secured,
-		sidecar: &lab.Sidecar{Upstream: k.Addrs(), Dir: data,
-			Args: []string{"--group-initial-rebalance-delay", "0s"}}}
+		sidecar: &lab.Sidecar{Upstream: k.Addrs(), Dir: data}}
 	if err := b.sidecar.Up(); err != nil {
 		return err
 	}
@@ -124,7 +124,9 @@ func run(only, other, mode string, duration time.Duration) error {
 		row("", "Kafka", "sidecar", "result")
 	}
 	for _, p := range parts {
-		if only != "" && p.name != only || only == "" && p.long {
+		isNamed := slices.Contains(strings.Split(only, ","), p.name)
+		isDefault := only == "" && !p.long
+		if !isNamed && !isDefault {
 			continue
 		}
 		if err := p.run(b); err != nil {
@@ -137,6 +139,21 @@ func run(only, other, mode string, duration time.Duration) error {
 // row prints one line of the table.
 func row(label, direct, proxied, result string) {
 	fmt.Printf("%-44s %14s %14s %16s\n", label, direct, proxied, result)
+}
+
+// durationRow prints two durations and their ratio.
+func durationRow(label string, left, right time.Duration) {
+	ratio := fmt.Sprintf("× %.2f", right.Seconds()/left.Seconds())
+	row(label, left.Round(time.Microsecond).String(), right.Round(time.Microsecond).String(), ratio)
+}
+
+// medianRow prints the medians of two series and their ratio.
+func medianRow(label, unit string, left, right []float64) {
+	ratio := ""
+	if median(left) > 0 {
+		ratio = fmt.Sprintf("× %.2f", median(right)/median(left))
+	}
+	row(label, fmt.Sprintf("%.0f%s", median(left), unit), fmt.Sprintf("%.0f%s", median(right), unit), ratio)
 }
 
 func quantile(all []time.Duration, q float64) time.Duration {

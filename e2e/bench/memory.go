@@ -25,17 +25,17 @@ func (b *bench) memory() error {
 		return err
 	}
 	for _, load := range []struct {
-		name, mode string
+		name string
 		lab.CommitLoad
 	}{
-		{"100 groups × 1,000 partitions every 5 s", "mirror",
+		{"100 groups × 1,000 partitions every 5 s",
 			lab.CommitLoad{Groups: manyGroups, Partitions: manyOffsets, Interval: commitInterval}},
-		{"300 groups × 1,000 partitions, once each", "mirror",
+		{"300 groups × 1,000 partitions, once each",
 			lab.CommitLoad{Groups: 300, Partitions: manyOffsets, GroupsPerConn: 5, Rounds: 1}},
-		{"4,096 connections every second, not mirrored", "off",
+		{"4,096 connections every second",
 			lab.CommitLoad{Groups: 4096, Partitions: 1, Interval: time.Second}},
 	} {
-		if err := b.runWithMemoryLimit(load.name, load.mode, load.CommitLoad); err != nil {
+		if err := b.runWithMemoryLimit(load.name, load.CommitLoad); err != nil {
 			return err
 		}
 	}
@@ -43,7 +43,7 @@ func (b *bench) memory() error {
 }
 
 // runWithMemoryLimit runs a load against a new sidecar with limitMiB of memory, and prints the results.
-func (b *bench) runWithMemoryLimit(name, mode string, load lab.CommitLoad) error {
+func (b *bench) runWithMemoryLimit(name string, load lab.CommitLoad) error {
 	dir, err := lab.TempDir("cramped")
 	if err != nil {
 		return err
@@ -54,7 +54,7 @@ func (b *bench) runWithMemoryLimit(name, mode string, load lab.CommitLoad) error
 	}
 	defer cgroup.Remove()
 	s := &lab.Sidecar{Upstream: b.kafka.Addrs(), Dir: dir,
-		Args: []string{"--cluster", "cramped", "--upstream-offsets", mode}}
+		Args: []string{"--cluster", "cramped"}}
 	cgroup.Confine(s)
 	if err := s.Up(); err != nil {
 		return err
@@ -122,7 +122,7 @@ func (b *bench) keys() error {
 	if err != nil {
 		return err
 	}
-	s := &lab.Sidecar{Upstream: b.kafka.Addrs(), Dir: dir, Args: []string{"--cluster", "keys", "--upstream-offsets", "off"}}
+	s := &lab.Sidecar{Upstream: b.kafka.Addrs(), Dir: dir, Args: []string{"--cluster", "keys"}}
 	if err := s.Up(); err != nil {
 		return err
 	}

@@ -1,12 +1,15 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
 // residentMB returns a process's resident set size.
@@ -43,4 +46,23 @@ func cpuTime(pid int) (sum time.Duration, err error) {
 		return 0, fmt.Errorf("no schedstat of process %d", pid)
 	}
 	return sum, nil
+}
+
+// watchCPU returns a function that reports how much CPU time some processes have used since this call.
+func watchCPU(processes []*lab.Process) func() (time.Duration, error) {
+	total := func() (sum time.Duration, err error) {
+		for _, p := range processes {
+			used, err := cpuTime(p.Cmd.Process.Pid)
+			if err != nil {
+				return 0, err
+			}
+			sum += used
+		}
+		return sum, nil
+	}
+	before, firstErr := total()
+	return func() (time.Duration, error) {
+		after, err := total()
+		return after - before, errors.Join(firstErr, err)
+	}
 }

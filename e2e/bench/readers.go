@@ -21,7 +21,7 @@ func (b *bench) readers() error {
 	if err := b.readerDelays(); err != nil {
 		return err
 	}
-	c, err := lab.NewCluster("readers", b.kafka.Addrs(), 1, 1, "--upstream-offsets", "off")
+	c, err := lab.NewCluster("readers", b.kafka.Addrs(), 1, 1)
 	if err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func tailOffsetsTopic(addr string, onRecords func(records int)) (stop func(), er
 // readerDelays measures the time from a commit's acknowledgement until a reader receives it, at each of three
 // sidecars.
 func (b *bench) readerDelays() error {
-	c, err := lab.NewCluster("delays", b.kafka.Addrs(), 3, 3, "--upstream-offsets", "off")
+	c, err := lab.NewCluster("delays", b.kafka.Addrs(), 3, 3)
 	if err != nil {
 		return err
 	}

@@ -7,15 +7,36 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"syscall"
+
+	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 )
 
 const relayChunk = 256 << 10
 
-// runRelay runs the minimal TLS relay that is the tls benchmark's baseline. It accepts plaintext on loopback, prints
-// its address, and copies frames to and from a broker's TLS listener. Unlike the sidecar, it keeps 1 MiB of buffers
-// per connection, sets no deadlines, and looks at nothing but the size of a frame.
-func runRelay(broker string) error {
+// startRelay runs this program as a relay, and returns its address.
+func startRelay(args ...string) (*lab.Process, string, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, "", err
+	}
+	relay, err := lab.StartProcess("relay", nil, self, args...)
+	if err != nil {
+		return nil, "", err
+	}
+	addr, err := relay.WaitLine(0, func(string) bool { return true })
+	if err != nil {
+		relay.Kill()
+		return nil, "", err
+	}
+	return relay, addr, nil
+}
+
+// runRelay runs the minimal relay that shows what any proxy costs. It accepts plaintext on loopback, prints its address,
+// and copies to and from a broker. Unlike the sidecar, it keeps up to 1 MiB of buffers per connection, sets no
+// deadlines, and parses nothing but, with TLS, the size of a frame.
+func runRelay(broker string, useTLS bool) error {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
@@ -32,6 +53,12 @@ func runRelay(broker string) error {
 		}
 		disablePacing(client)
 		disablePacing(conn)
+		if !useTLS {
+			go copyBytes(conn, client)
+			go copyBytes(client, conn)
+			continue
+		}
+
 		socket := &bufferedConn{Conn: conn, in: bufio.NewReaderSize(conn, relayChunk), out: conn}
 		secured := tls.Client(socket, &tls.Config{InsecureSkipVerify: true}) // the benchmark's own broker
 		if err := secured.Handshake(); err != nil {
@@ -52,6 +79,13 @@ type bufferedConn struct {
 
 func (c *bufferedConn) Read(p []byte) (int, error)  { return c.in.Read(p) }
 func (c *bufferedConn) Write(p []byte) (int, error) { return c.out.Write(p) }
+
+// copyBytes writes whatever it reads until either connection fails.
+func copyBytes(dst, src net.Conn) {
+	// The wrappers keep io.Copy from splicing, which is slower for small frames.
+	_, _ = io.Copy(struct{ io.Writer }{dst}, struct{ io.Reader }{src})
+	_ = dst.Close()
+}
 
 // copyFrames copies frames in full chunks until either connection fails.
 func copyFrames(dst, src net.Conn, flush func() error) {

@@ -103,18 +103,12 @@ func (b *bench) tls() error {
 
 // startHops returns the hops that it has started, also on error.
 func (b *bench) startHops() (hops []*hop, err error) {
-	self, err := os.Executable()
+	relay := &hop{name: "TLS upstream, minimal relay"}
+	relay.Process, relay.addr, err = startRelay("-relay", b.secured.addr, "-relay-tls")
 	if err != nil {
 		return nil, err
 	}
-	relay := &hop{name: "TLS upstream, minimal relay"}
-	if relay.Process, err = lab.StartProcess("relay", nil, self, "-relay", b.secured.addr); err != nil {
-		return nil, err
-	}
 	hops = append(hops, relay)
-	if relay.addr, err = relay.WaitLine(0, func(string) bool { return true }); err != nil {
-		return hops, err
-	}
 	relay.opts = []kgo.Opt{kgo.Dialer(func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, relay.addr) // the relay does not rewrite Metadata
 	})}

@@ -23,8 +23,7 @@ import (
 // The variant "idle" connects directly, and has a native sidecar that does nothing and has no probes. It shows what the
 // kubelet takes to start any second container.
 //
-// Each iteration measures all variants, so that they see the same load. The broker has
-// group.initial.rebalance.delay.ms=0, so with Kafka's default the direct start and 0to3 would take at least 3s longer.
+// Each iteration measures all variants, so that they see the same load.
 func BenchmarkDeployment(b *testing.B) {
 	samples := map[string][]time.Duration{}
 	for b.Loop() {

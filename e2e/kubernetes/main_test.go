@@ -150,7 +150,8 @@ func startKafka() (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	kafka, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Listen: netip.MustParseAddrPort("10.244.0.1:9092")})
+	addr := netip.MustParseAddrPort("10.244.0.1:9092")
+	kafka, err := lab.StartKafka(lab.KafkaConfig{Dir: dir, Listen: addr, Defaults: true})
 	if err != nil {
 		return nil, err
 	}

@@ -37,6 +37,7 @@ type KafkaConfig struct {
 	ClassPath  string            // added to the brokers' class path
 	Feature    string            // a feature to downgrade, as NAME=LEVEL
 	Heap       string            // defaults to 512m, or 320m each for several brokers
+	Defaults   bool              // keep Kafka's own values for the settings in shortcuts
 	Tuned      bool              // use the full JIT compiler and G1, for benchmarks
 	SecurePort int               // adds a SASL_SSL listener on localhost to a single broker; configure it in Props
 	SASLPort   int               // adds SASL_PLAINTEXT listeners from this port on, one per broker; configure them in Props
@@ -219,6 +220,17 @@ func (b *Broker) Start() error {
 	return err
 }
 
+// shortcuts are the settings that are changed only to make tests faster.
+var shortcuts = []string{
+	"broker.heartbeat.interval.ms",
+	"broker.session.timeout.ms",
+	"group.initial.rebalance.delay.ms",
+	"log.segment.bytes",
+	"offsets.topic.num.partitions",
+	"transaction.state.log.num.partitions",
+	"zookeeper.session.timeout.ms",
+}
+
 func (k *Kafka) properties(b *Broker, dir string) []byte {
 	rf := min(k.config.Brokers, 3)
 	p := map[string]string{
@@ -272,6 +284,11 @@ func (k *Kafka) properties(b *Broker, dir string) []byte {
 		if k.config.Version != Oldest { // with ZooKeeper, the defaults fit
 			p["advertised.listeners"] += sasl
 			p["listener.security.protocol.map"] += ",SASL_PLAINTEXT:SASL_PLAINTEXT"
+		}
+	}
+	if k.config.Defaults {
+		for _, name := range shortcuts {
+			delete(p, name)
 		}
 	}
 	maps.Copy(p, k.config.Props)
