@@ -117,6 +117,15 @@ type TopicLog struct {
 // PartitionLog holds a partition's log start and end offsets. An unknown offset is -1.
 type PartitionLog struct{ Start, End int64 }
 
+// Lag returns the group's total lag, and whether it is known in any partition.
+func (g *Group) Lag() (total int64, isKnown bool) {
+	for i := range g.Topics {
+		total += g.Topics[i].Lag
+		isKnown = isKnown || g.Topics[i].LagKnown
+	}
+	return total, isKnown
+}
+
 // Topic returns the entry for a topic, adding it if needed. The pointer is valid until another topic is added.
 func (g *Group) Topic(name string) *GroupTopic {
 	byName := func(t GroupTopic, name string) int { return strings.Compare(t.Name, name) }

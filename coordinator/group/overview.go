@@ -13,11 +13,13 @@ type Overview struct {
 	State, ProtocolType, Protocol string
 	Commits                       uint32 // offsets committed since activation
 	Unprotected                   bool   // it lacks its upstream claim; set by the caller
+	IsUpstream                    bool   // the upstream cluster owns it; set by the caller
 	ChangedAt                     int64  // Unix milliseconds of the last change of state; unknown unless positive
 	Pauses                        Pauses
 	Seeks                         []Seek // sorted by partition
 	Members                       []OverviewMember
 	Offsets                       []OverviewOffset // by topic and partition; empty until decoded
+	Departures                    []Departure      // oldest first; set by the caller
 	captured                      []capturedTopic
 }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -99,7 +100,7 @@ func TestCrashLoopIsReportedOnlyWhileItLasts(t *testing.T) {
 			}
 			continue
 		}
-		for range maxRestartDelay / w.config.Every {
+		for range diagnosis.MaxRestartDelay / w.config.Every {
 			scan()
 		}
 		if got := *scan().Blocked; got != stalled {

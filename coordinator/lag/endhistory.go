@@ -3,7 +3,10 @@ package lag
 import (
 	"math"
 	"slices"
+	"sort"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 )
 
 // maxEndSamples is the length at which an endHistory is thinned out.
@@ -26,10 +29,12 @@ func (h *endHistory) add(at time.Time, end int64) {
 	switch {
 	case n > 0 && m.at <= (*h)[n-1].at:
 		return
-	case n > 0 && end < (*h)[n-1].end: // the topic was recreated or its log truncated
+	case n > 0 && end < (*h)[n-1].end:
+		// The topic was recreated, or its log truncated.
 		*h = append((*h)[:0], m)
 		return
-	case n > 1 && end == (*h)[n-1].end && end == (*h)[n-2].end: // nothing was written, so move the last sample
+	case n > 1 && end == (*h)[n-1].end && end == (*h)[n-2].end:
+		// Nothing was written, so the last sample moves.
 		(*h)[n-1] = m
 		return
 	case n == maxEndSamples:
@@ -49,7 +54,8 @@ func (h endHistory) leastUseful(now int64) int {
 		}
 		miss := math.Abs(float64(interpolate(h[i-1], h[i+1], h[i].end)-h[i].at)) / float64(now-h[i].at)
 		if miss < least {
-			index, least = i, miss
+			index = i
+			least = miss
 		}
 	}
 	return index
@@ -60,16 +66,16 @@ func interpolate(from, to endSample, offset int64) int64 {
 	return from.at + int64(float64(to.at-from.at)*float64(offset-from.end)/float64(to.end-from.end))
 }
 
-// isIdle reports whether nothing was written between the last two samples.
-func (h endHistory) isIdle() bool {
+// IsIdle reports whether nothing was written between the last two samples.
+func (h endHistory) IsIdle() bool {
 	n := len(h)
 	return n > 1 && h[n-1].end == h[n-2].end
 }
 
-// endAt returns an upper bound for the end offset at a time, in Unix milliseconds.
-func (h endHistory) endAt(at int64) int64 {
+// EndAt returns an upper bound for the end offset at a time.
+func (h endHistory) EndAt(at diagnosis.Time) int64 {
 	end := int64(math.MaxInt64)
-	for i := len(h) - 1; i >= 0 && h[i].at > at; i-- {
+	for i := len(h) - 1; i >= 0 && h[i].at > int64(at); i-- {
 		end = h[i].end
 	}
 	return end
@@ -84,15 +90,10 @@ func (h *endHistory) trimBefore(start int64) {
 	*h = slices.Delete(*h, 0, drop)
 }
 
-// age estimates the age of the record at offset, or returns 0 if it has not been written yet. For a record older than
+// Age estimates the age of the record at offset, or returns 0 if it has not been written yet. For a record older than
 // the first sample, the result is a lower bound.
-func (h endHistory) age(offset int64, now time.Time) time.Duration {
-	after, _ := slices.BinarySearchFunc(h, offset, func(m endSample, offset int64) int {
-		if m.end <= offset {
-			return -1
-		}
-		return 1
-	})
+func (h endHistory) Age(offset int64, now diagnosis.Time) time.Duration {
+	after := sort.Search(len(h), func(i int) bool { return h[i].end > offset })
 	if after == len(h) {
 		return 0
 	}
@@ -100,5 +101,5 @@ func (h endHistory) age(offset int64, now time.Time) time.Duration {
 	if after > 0 {
 		at = interpolate(h[after-1], h[after], offset)
 	}
-	return max(0, now.Sub(time.UnixMilli(at)))
+	return max(0, now.Sub(diagnosis.Time(at)))
 }

@@ -4,6 +4,8 @@ import (
 	"math"
 	"testing"
 	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 )
 
 var noon = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
@@ -31,11 +33,11 @@ func TestRecordAgeIsInterpolated(t *testing.T) {
 		{300, 0}, // not written yet
 		{999, 0},
 	} {
-		if got := h.age(want.offset, after(60)); got != want.behind {
+		if got := h.Age(want.offset, diagnosis.TimeOf(after(60))); got != want.behind {
 			t.Errorf("record %d: %v ago, not %v", want.offset, got, want.behind)
 		}
 	}
-	if got := endHistory(nil).age(5, noon); got != 0 {
+	if got := endHistory(nil).Age(5, diagnosis.TimeOf(noon)); got != 0 {
 		t.Errorf("without a history: %v", got)
 	}
 }
@@ -51,12 +53,12 @@ func TestHistoryIsBoundedAndGoesFarBack(t *testing.T) {
 	}
 	for _, ago := range []int{1, 10, 100, 1000, day - 2} {
 		want := time.Duration(10*ago) * time.Second
-		if got := h.age(int64(1000*(day-1-ago)), after(10*(day-1))); got != want {
+		if got := h.Age(int64(1000*(day-1-ago)), diagnosis.TimeOf(after(10*(day-1)))); got != want {
 			t.Errorf("a record written %v ago is taken for one of %v", want, got)
 		}
 	}
 	h.trimBefore(1000 * (day - 3))
-	if len(h) > 4 || h.age(1000*(day-2), after(10*(day-1))) != 10*time.Second {
+	if len(h) > 4 || h.Age(1000*(day-2), diagnosis.TimeOf(after(10*(day-1)))) != 10*time.Second {
 		t.Errorf("after the log was trimmed: %v", h)
 	}
 }
@@ -92,7 +94,7 @@ func TestRecordAgeSurvivesChangesInTraffic(t *testing.T) {
 		}
 		for _, ago := range test.ages {
 			want := time.Duration(10*ago) * time.Second
-			if got := h.age(ends[test.samples-ago], after(10*test.samples)); (got - want).Abs() > want/10 {
+			if got := h.Age(ends[test.samples-ago], diagnosis.TimeOf(after(10*test.samples))); (got - want).Abs() > want/10 {
 				t.Errorf("%s: a record written %v ago is dated %v ago", name, want, got)
 			}
 		}
@@ -105,7 +107,7 @@ func TestHistoryResetsWhenTopicIsRecreated(t *testing.T) {
 	h.add(after(10), 2000)
 	h.add(after(20), 5)
 	h.add(after(30), 15)
-	if got := h.age(10, after(40)); got != 15*time.Second {
+	if got := h.Age(10, diagnosis.TimeOf(after(40))); got != 15*time.Second {
 		t.Errorf("%v: %v", h, got)
 	}
 }

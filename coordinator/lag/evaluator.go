@@ -1,156 +1,326 @@
 package lag
 
 import (
-	"cmp"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-const maxTrackedPartitions = 100_000 // about 200 bytes each; further partitions have no status while they have lag
-
-// progressByGroup holds each group's partition progress, sorted by topic and partition. Partitions that are idle and
-// have no member are omitted. It is immutable once its scan has finished.
-type progressByGroup map[string][]partitionProgress
-
-// evaluator computes the status of one group's partitions, which must be observed in sorted order.
+// evaluator computes the lag and status of one group at a time. It observes the partitions in sorted order, and then
+// has them judged.
 type evaluator struct {
 	*scan
 	group         *group.Overview
 	previous      []partitionProgress // from the last scan, not yet visited
-	owners        map[string][]int32  // see partitionOwners
-	ownersUnknown bool                // the group is rebalancing, or its members are not consumers
 	seeking       map[TopicPartition]bool
+	owners        map[string][]int32 // by topic and partition, the 1-based index of the assigned member, or 0
+	ownersUnknown bool               // the group is rebalancing, or its members are not consumers
+	departures    []departure
+	hasLostOwner  bool // since the last scan, at an offset that is stuck
+
+	partitions []partitionProgress
+	samples    []sample // one for each of the partitions
+	members    members
+	situation  diagnosis.Situation // a local variable would be allocated for each partition
 }
 
-func (r *scan) newEvaluator(o *group.Overview, owners map[string][]int32) *evaluator {
-	r.observed, r.observations = r.observed[:0], r.observations[:0]
-	return &evaluator{scan: r, group: o, previous: r.Poller.progress[o.ID], owners: owners, seeking: Seeking(o.Seeks),
-		ownersUnknown: len(o.Members) > 0 && (o.ProtocolType != "consumer" || o.State != "Stable")}
+// sample is what is known about a partition only during one scan.
+type sample struct {
+	seen    diagnosis.Observation
+	reading diagnosis.Reading
+	log     *partitionLog
 }
 
-// skipsUncommitted reports whether observe would ignore the topic's partitions that have no offset.
-func (e *evaluator) skipsUncommitted(t *tracing.GroupTopic) bool {
-	return t.Assigned == 0 && !e.ownersUnknown && len(e.group.Pauses) == 0 &&
-		!slices.ContainsFunc(e.previous, func(c partitionProgress) bool { return c.offset < 0 })
-}
+// evaluate returns the metrics of a group, and saves its facts for the next scan.
+func (e *evaluator) evaluate(overview *group.Overview) tracing.Group {
+	e.reset(overview)
+	metrics := tracing.Group{
+		Name:         overview.ID,
+		Type:         overview.Type,
+		State:        overview.State,
+		ProtocolType: overview.ProtocolType,
+		Protocol:     overview.Protocol,
+		Members:      len(overview.Members),
+		Commits:      overview.Commits,
+		Node:         -1,
+		Unprotected:  overview.Unprotected,
+	}
+	if e.config.Node != nil {
+		metrics.Node = e.config.Node(overview.ID)
+	}
 
-// observe records the group's position in a partition whose log offsets are known, and fills in its lag.
-func (e *evaluator) observe(t *tracing.GroupTopic, p *tracing.GroupPartition, committedAt int64, log *partitionLog) {
-	o, c := e.group, partitionProgress{topic: t.Name, partition: p.Partition}
-	for ; len(e.previous) > 0 && e.previous[0].compare(t.Name, p.Partition) <= 0; e.previous = e.previous[1:] {
-		if e.previous[0].compare(t.Name, p.Partition) == 0 {
-			c = e.previous[0]
+	e.findOwners(&metrics)
+	e.findTopics(&metrics)
+	offsets := overview.Offsets
+	for i := range metrics.Topics {
+		topic := &metrics.Topics[i]
+		for topic.Committed < len(offsets) && offsets[topic.Committed].Topic == topic.Name {
+			topic.Committed++
 		}
+		e.observeTopic(topic, offsets[:topic.Committed])
+		offsets = offsets[topic.Committed:]
 	}
-	s := observation{log: log, offset: p.Offset, committedAt: committedAt, rebalancing: e.ownersUnknown,
-		paused:  o.Pauses.Has(group.Partition{Topic: t.Name, Index: p.Partition}),
-		seeking: e.seeking[TopicPartition{t.Name, p.Partition}]}
-	// A consumer with manual assignment may skip a partition on purpose. A group that commits may track some topics
-	// itself, as Faust does its changelogs.
-	skipped := p.Offset < 0 && t.Assigned == 0 && !e.ownersUnknown && (len(o.Members) > 0 || c.offset >= 0)
-	if !s.paused && (skipped || t.Committed == 0 && len(o.Offsets) > 0) {
-		return
+
+	activity := e.recordActivity(&metrics)
+	e.judge(&metrics, activity.pace())
+
+	tracked := e.track(overview.ID, withoutBlank(e.partitions))
+	e.trackStalls(tracked)
+	metrics.StatusSince = e.statusSince(metrics.Status, tracked)
+	if activity != nil {
+		metrics.Activity = e.summarize(activity, &metrics, tracked)
 	}
-	if p.Owner >= 0 {
-		m := &o.Members[p.Owner]
-		s.owner, s.byOwner = m.ID, m.FirstCommit > 0 && m.FirstCommit <= committedAt
-		s.inherited = o.ChangedAt > 0 && o.ChangedAt < committedAt && committedAt < e.activeSince.UnixMilli()
-		s.ownerLost = c.owner != "" && c.owner != m.ID &&
-			!slices.ContainsFunc(o.Members, func(m group.OverviewMember) bool { return m.ID == c.owner })
-	}
-	c.observe(&s, e.timing)
-	e.observed, e.observations = append(e.observed, c), append(e.observations, s)
-	if p.Offset < 0 {
-		return
-	}
-	p.Lag, p.Seconds = s.lag, float64(s.lagAge)/1000
-	t.LagKnown, t.Lag, t.LagMax, t.SecondsMax = true, t.Lag+p.Lag, max(t.LagMax, p.Lag), max(t.SecondsMax, p.Seconds)
-	if e.config.BurrowStatus {
-		at := groupPartition{o.ID, TopicPartition{t.Name, p.Partition}}
-		seen := e.Poller.commits[at].with(commitSample{cmp.Or(committedAt, c.movedAt), p.Offset, p.Lag})
-		if e.commits[at], p.Verdict = seen, tracing.VerdictOK; e.timing.now-c.withheldAt >= e.timing.window {
-			p.Verdict = seen.verdict(p.Lag, time.Duration(s.lagAge)*time.Millisecond, commitWindowSize*e.config.Every, e.now)
-		}
-	}
+	return metrics
 }
 
-// Worst combines the statuses of a group's partitions. The zero value has none.
-type Worst struct {
-	status    tracing.Status
-	undecided bool
-}
+func (e *evaluator) reset(overview *group.Overview) {
+	hasKnownAssignment := overview.ProtocolType == "consumer" && overview.State == "Stable"
+	e.group = overview
+	e.previous = e.progress[overview.ID]
+	e.seeking = Seeking(overview.Seeks)
+	e.ownersUnknown = len(overview.Members) > 0 && !hasKnownAssignment
+	e.departures = departuresSince(overview, e.scannedAt)
+	e.hasLostOwner = false
 
-// Add adds a partition. lagging means that it has lag, or that the group has no offsets at all.
-func (w *Worst) Add(status tracing.Status, lagging bool) {
-	w.status, w.undecided = max(w.status, status), w.undecided || lagging && status == tracing.StatusUnknown
-}
-
-// Status returns the worst status. A group is not idle or moving while a lagging partition has no status.
-func (w Worst) Status() tracing.Status {
-	if w.undecided && w.status <= tracing.StatusMoving {
-		return tracing.StatusUnknown
-	}
-	return w.status
-}
-
-// judge sets the status of the group and its topics, and saves its progress for the next scan.
-func (e *evaluator) judge(g *tracing.Group, rates *tracing.Rates) {
+	e.partitions = e.partitions[:0]
+	e.samples = e.samples[:0]
+	clear(e.owners)
 	clear(e.members)
-	addMembers(e.members, e.observed)
-	worst, kept := Worst{}, e.observed[:0]
-	for i := range e.observed {
-		c, s := &e.observed[i], &e.observations[i]
-		c.judge(s, e.members[c.owner], rates, e.timing)
-		worst.Add(c.status, c.offset >= 0 || len(e.group.Offsets) == 0)
-		t := g.Topic(c.topic)
-		t.Status = max(t.Status, c.status)
-		isBlank := c.status == tracing.StatusIdle && !c.assigned && c.offset >= 0 && c.tail == nil
-		if !isBlank && e.trackedPartitions < maxTrackedPartitions {
-			if kept, e.trackedPartitions = append(kept, *c), e.trackedPartitions+1; c.tail != nil && !c.tail.found {
-				e.tails = append(e.tails, c.tail)
+}
+
+// findTopics adds the topics that are not assigned: those with offsets, and those that former members never committed.
+func (e *evaluator) findTopics(metrics *tracing.Group) {
+	offsets := e.group.Offsets
+	for i := range offsets {
+		if i == 0 || offsets[i].Topic != offsets[i-1].Topic {
+			metrics.Topic(offsets[i].Topic)
+		}
+	}
+
+	if len(e.owners) > 0 {
+		return
+	}
+	for i := range e.previous {
+		if !e.previous[i].hasOffset() {
+			metrics.Topic(e.previous[i].topic)
+		}
+	}
+}
+
+// observeTopic computes the group's lag in one topic from its committed offsets. Partitions without an offset are
+// included once the upstream has reported them.
+func (e *evaluator) observeTopic(topic *tracing.GroupTopic, offsets []group.OverviewOffset) {
+	e.next.topics[topic.Name] = struct{}{}
+	logs := e.logs[topic.Name]
+	owners := e.owners[topic.Name]
+	if topic.Committed > 0 && e.partitionSeries <= e.config.MaxPartitions {
+		topic.Partitions = make([]tracing.GroupPartition, 0, max(len(offsets), len(logs)))
+	}
+
+	// Beyond the limit on series, ignored partitions are only counted, so that a few offsets in a large topic are cheap.
+	isSparse := topic.Committed > 0 && e.ignoresUncommitted(topic)
+	addUncommitted := func(from, to int) {
+		for index := from; index < to; index++ {
+			if isSparse && e.partitionSeries >= e.config.MaxPartitions {
+				e.partitionSeries += to - index
+				return
 			}
+			e.addPartition(topic, group.OverviewOffset{Partition: int32(index), Offset: -1}, logs, owners)
 		}
 	}
-	if len(kept) > 0 {
-		e.progress[g.Name] = slices.Clone(kept)
+
+	next := 0
+	for _, offset := range offsets {
+		addUncommitted(next, min(int(offset.Partition), len(logs)))
+		e.addPartition(topic, offset, logs, owners)
+		topic.Offset += offset.Offset
+		next = max(0, int(offset.Partition)+1)
 	}
-	e.trackStalls(kept)
-	if pauses := e.group.Pauses; len(pauses) > 0 {
+	addUncommitted(next, len(logs))
+}
+
+// ignoresUncommitted reports whether all partitions of a topic that have no offset are ignored.
+func (e *evaluator) ignoresUncommitted(topic *tracing.GroupTopic) bool {
+	if topic.Assigned > 0 || e.ownersUnknown || len(e.group.Pauses) > 0 {
+		return false
+	}
+	return !slices.ContainsFunc(e.previous, func(p partitionProgress) bool { return !p.hasOffset() })
+}
+
+// addPartition adds one partition to the metrics of its topic.
+func (e *evaluator) addPartition(topic *tracing.GroupTopic, offset group.OverviewOffset, logs []partitionLog,
+	owners []int32) {
+	index := offset.Partition
+	exists := index >= 0 && int(index) < len(logs)
+	series := tracing.GroupPartition{Partition: index, Owner: -1, Offset: offset.Offset, Lag: -1, Seconds: math.NaN()}
+	if exists && owners != nil {
+		series.Owner = owners[index] - 1
+	}
+
+	if exists && logs[index].end >= 0 {
+		e.observe(topic, &series, diagnosis.Time(offset.Committed), &logs[index])
+	} else if e.group.Pauses.Has(group.Partition{Topic: topic.Name, Index: index}) {
+		topic.Status = max(topic.Status, tracing.StatusPaused)
+	}
+
+	if series.Lag >= 0 {
+		topic.LagKnown = true
+		topic.Lag += series.Lag
+		topic.LagMax = max(topic.LagMax, series.Lag)
+		topic.SecondsMax = max(topic.SecondsMax, series.Seconds)
+		topic.Verdict = max(topic.Verdict, min(series.Verdict, tracing.VerdictFailing))
+	}
+
+	// A topic without any offset gets no per-partition series.
+	if topic.Committed == 0 {
+		return
+	}
+	e.partitionSeries++
+	if e.partitionSeries <= e.config.MaxPartitions {
+		topic.Partitions = append(topic.Partitions, series)
+	}
+}
+
+// observe updates the facts of a partition whose log offsets are known, and fills in its lag.
+func (e *evaluator) observe(topic *tracing.GroupTopic, series *tracing.GroupPartition, committedAt diagnosis.Time,
+	log *partitionLog) {
+	name := TopicPartition{topic.Name, series.Partition}
+	previous := e.takePrevious(name)
+	isPaused := e.group.Pauses.Has(group.Partition{Topic: name.Topic, Index: name.Partition})
+	if series.Offset < 0 && !isPaused && e.isIgnored(topic, previous) {
+		return
+	}
+
+	if previous == nil {
+		previous = &partitionProgress{topic: name.Topic, partition: name.Partition}
+	}
+	e.partitions = append(e.partitions, *previous)
+	e.samples = append(e.samples, sample{log: log})
+	progress := &e.partitions[len(e.partitions)-1]
+	sample := &e.samples[len(e.samples)-1]
+
+	sample.seen = diagnosis.Observation{
+		Scan:         &e.timing,
+		Offset:       series.Offset,
+		CommittedAt:  committedAt,
+		Paused:       isPaused,
+		Seeking:      e.seeking[name],
+		OwnerUnknown: e.ownersUnknown,
+		Start:        log.start,
+		End:          log.end,
+		Log:          &log.ends,
+		Search:       progress.search,
+	}
+	e.observeOwner(&sample.seen, series.Owner)
+	e.observeLosses(&sample.seen, previous)
+
+	sample.reading = progress.Remember(&sample.seen)
+	progress.search = sample.reading.Search
+	if progress.Trouble.OwnersLost > previous.Trouble.OwnersLost {
+		e.hasLostOwner = true
+	}
+
+	if series.Offset < 0 {
+		return
+	}
+	series.Lag = sample.reading.Lag
+	series.Seconds = float64(sample.reading.Age.Milliseconds()) / 1000
+	if e.config.BurrowStatus {
+		series.Verdict = e.burrowVerdict(progress, sample)
+	}
+}
+
+// takePrevious returns what the last scan kept about a partition, or nil. It drops the partitions up to that one.
+func (e *evaluator) takePrevious(name TopicPartition) *partitionProgress {
+	for len(e.previous) > 0 {
+		first := &e.previous[0]
+		order := first.name().compare(name)
+		if order > 0 {
+			break
+		}
+
+		e.previous = e.previous[1:]
+		if order == 0 {
+			return first
+		}
+	}
+	return nil
+}
+
+// isIgnored reports whether a partition without an offset says nothing about the group. previous may be nil.
+func (e *evaluator) isIgnored(topic *tracing.GroupTopic, previous *partitionProgress) bool {
+	// A group that commits may track some topics itself, as Faust does its changelogs.
+	if topic.Committed == 0 && len(e.group.Offsets) > 0 {
+		return true
+	}
+
+	// A consumer with manual assignment may skip a partition on purpose.
+	mayBeAssigned := topic.Assigned > 0 || e.ownersUnknown
+	wasLeftUncommitted := len(e.group.Members) == 0 && previous != nil && !previous.hasOffset()
+	return !mayBeAssigned && !wasLeftUncommitted
+}
+
+// judge sets the status of the observed partitions, of their topics and of the group.
+func (e *evaluator) judge(metrics *tracing.Group, pace diagnosis.Direction) {
+	e.members.add(e.partitions)
+
+	var worst diagnosis.Worst
+	for i := range e.partitions {
+		progress, sample := &e.partitions[i], &e.samples[i]
+		e.situation = progress.Measure(&sample.seen, &sample.reading, e.members[progress.Owner.ID], pace)
+		verdict := diagnosis.Judge(&e.situation)
+		progress.RememberVerdict(&sample.seen, &e.situation, verdict)
+
+		if verdict.Status != progress.verdict.Status {
+			progress.statusSince = progress.StartOf(verdict.Status, e.timing.Now)
+		}
+		progress.verdict = verdict
+
+		topic := metrics.Topic(progress.topic)
+		topic.Status = max(topic.Status, verdict.Status)
+		worst.Add(verdict.Status, progress.hasOffset() || len(e.group.Offsets) == 0)
+	}
+
+	// A pause also counts where no partition could be observed.
+	if len(e.group.Pauses) > 0 {
 		var topics []string
-		for i := range g.Topics {
-			topics = append(topics, g.Topics[i].Name)
-			worst.Add(g.Topics[i].Status, false)
+		for i := range metrics.Topics {
+			topics = append(topics, metrics.Topics[i].Name)
+			worst.Add(metrics.Topics[i].Status, false)
 		}
-		if PausesUnknownTopic(pauses, topics) {
+		if PausesUnknownTopic(e.group.Pauses, topics) {
 			worst.Add(tracing.StatusPaused, false)
 		}
 	}
-	if g.Status = worst.Status(); g.Status == tracing.StatusPaused {
-		g.StatusSince = e.group.Pauses[0].Since // the oldest rule is never an exemption
+	metrics.Status = worst.Status()
+}
+
+// withoutBlank removes the blank partitions, in place.
+func withoutBlank(all []partitionProgress) []partitionProgress {
+	return slices.DeleteFunc(all, func(p partitionProgress) bool { return p.isBlank() })
+}
+
+// statusSince returns when the group's status began, or the zero time unless it is worse than moving.
+func (e *evaluator) statusSince(status tracing.Status, partitions []partitionProgress) time.Time {
+	if status <= tracing.StatusMoving {
+		return time.Time{}
 	}
-	for i := 0; i < len(kept) && g.Status > tracing.StatusPaused; i++ {
-		since := time.UnixMilli(kept[i].statusSince)
-		if kept[i].status == g.Status && (g.StatusSince.IsZero() || since.Before(g.StatusSince)) {
-			g.StatusSince = since
+	if status == tracing.StatusPaused {
+		// The oldest rule is never an exemption.
+		return e.group.Pauses[0].Since
+	}
+
+	var earliest diagnosis.Time
+	for i := range partitions {
+		p := &partitions[i]
+		isEarlier := earliest == 0 || p.statusSince < earliest
+		if p.verdict.Status == status && isEarlier {
+			earliest = p.statusSince
 		}
 	}
-}
-
-func (c *partitionProgress) compare(topic string, partition int32) int {
-	return cmp.Or(cmp.Compare(c.topic, topic), cmp.Compare(c.partition, partition))
-}
-
-// findProgress returns the entry for a partition, or nil.
-func findProgress(all []partitionProgress, topic string, partition int32) *partitionProgress {
-	want := TopicPartition{topic, partition}
-	i, found := slices.BinarySearchFunc(all, want, func(c partitionProgress, p TopicPartition) int {
-		return c.compare(p.Topic, p.Partition)
-	})
-	if !found {
-		return nil
-	}
-	return &all[i]
+	return earliest.AsTime()
 }

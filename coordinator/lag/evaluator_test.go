@@ -15,7 +15,7 @@ import (
 
 // scanHarness scans groups that read the topic "t", every 10s starting at noon. The test writes to that topic's logs.
 type scanHarness struct {
-	*Poller
+	*Scanner
 	seconds int
 	ends    []int64
 	shown   *tracing.Groups
@@ -36,7 +36,7 @@ func newScanHarness(partitions int, config Config) *scanHarness {
 		config.Tails = withMarkers(func(int64) bool { return false }).Tails
 	}
 	config.Every, config.MaxPartitions = 10*time.Second, 1000
-	w := &scanHarness{Poller: newTestPoller(config, io.Discard), ends: make([]int64, partitions)}
+	w := &scanHarness{Scanner: newTestScanner(config, io.Discard), ends: make([]int64, partitions)}
 	w.logs = map[string][]partitionLog{"t": make([]partitionLog, partitions)}
 	return w
 }
@@ -53,10 +53,7 @@ func (w *scanHarness) poll(groups ...group.Overview) {
 	for i := range groups {
 		r.add(&groups[i])
 	}
-	w.shown = r.finish(time.Now())
-	w.topics, w.commits, w.progress, w.tails = r.topics, r.commits, r.progress, r.tails
-	w.results.progress.Store(&r.progress)
-	w.results.stalls.Store(&r.stalls)
+	w.shown = r.publish(time.Now())
 }
 
 func (w *scanHarness) status() string { return w.shown.Groups[0].Status.String() }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -29,26 +30,29 @@ const (
 func ListOffsets(ctx context.Context, upstream api.Requester, timestamps map[TopicPartition]int64,
 	isolation int8) (map[TopicPartition]int64, error) {
 	req := kmsg.NewPtrListOffsetsRequest()
-	req.ReplicaID, req.IsolationLevel = -1, isolation
-	for _, p := range slices.SortedFunc(maps.Keys(timestamps), func(a, b TopicPartition) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
-	}) {
+	req.ReplicaID = -1
+	req.IsolationLevel = isolation
+	for _, p := range slices.SortedFunc(maps.Keys(timestamps), TopicPartition.compare) {
 		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != p.Topic {
 			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: p.Topic})
 		}
 		one := kmsg.NewListOffsetsRequestTopicPartition()
-		one.Partition, one.Timestamp = p.Partition, timestamps[p]
+		one.Partition = p.Partition
+		one.Timestamp = timestamps[p]
 		t := &req.Topics[len(req.Topics)-1]
 		t.Partitions = append(t.Partitions, one)
 	}
 	if len(req.Topics) == 0 {
 		return nil, nil
 	}
-	response, err := upstream.Request(ctx, req) // an error may come with a partial response
+
+	// An error may come with a partial response.
+	response, err := upstream.Request(ctx, req)
 	listed, ok := response.(*kmsg.ListOffsetsResponse)
 	if !ok || listed == nil {
 		return nil, err
 	}
+
 	found := map[TopicPartition]int64{}
 	for _, t := range listed.Topics {
 		for _, p := range t.Partitions {
@@ -66,4 +70,8 @@ func ListOffsets(ctx context.Context, upstream api.Requester, timestamps map[Top
 type TopicPartition struct {
 	Topic     string
 	Partition int32
+}
+
+func (p TopicPartition) compare(other TopicPartition) int {
+	return cmp.Or(strings.Compare(p.Topic, other.Topic), cmp.Compare(p.Partition, other.Partition))
 }

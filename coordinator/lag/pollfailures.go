@@ -22,41 +22,44 @@ var errNoTopic = errors.New("the topic does not exist upstream, or ACLs hide it 
 // leader, or the topic is gone. The lag of other topics is still updated.
 type pollFailures struct {
 	byTopic map[string]error // errors of the current poll
-	logged  map[string]bool  // topics logged since the last fully successful poll
+	logged  map[string]bool  // topics logged since the last fully successful poll; nil if no failure was
 
 	beganInOutage bool // the current poll began while the upstream cluster was unreachable
 }
 
-func (s *pollFailures) add(topic string, err error) error {
-	if s.byTopic == nil {
-		s.byTopic = map[string]error{}
+func (f *pollFailures) add(topic string, err error) {
+	if f.byTopic == nil {
+		f.byTopic = map[string]error{}
 	}
-	s.byTopic[topic] = cmp.Or(s.byTopic[topic], err)
-	return err
+	f.byTopic[topic] = cmp.Or(f.byTopic[topic], err)
 }
 
 // checkResponse records the partitions that failed or are absent from a response, and returns an error only if none
 // succeeded. err is the request's error, which does not identify the failed broker's partitions.
-func (s *pollFailures) checkResponse(req *kmsg.ListOffsetsRequest, listed *kmsg.ListOffsetsResponse, err error) error {
+func (f *pollFailures) checkResponse(req *kmsg.ListOffsetsRequest, listed *kmsg.ListOffsetsResponse, err error) error {
 	succeeded := map[TopicPartition]struct{}{}
 	if listed != nil {
 		for _, t := range listed.Topics {
 			for _, p := range t.Partitions {
 				if partitionErr := kerr.ErrorForCode(p.ErrorCode); partitionErr != nil {
-					err = cmp.Or(err, s.add(t.Topic, fmt.Errorf("partition %d: %w", p.Partition, partitionErr)))
+					partitionErr = fmt.Errorf("partition %d: %w", p.Partition, partitionErr)
+					f.add(t.Topic, partitionErr)
+					err = cmp.Or(err, partitionErr)
 					continue
 				}
 				succeeded[TopicPartition{t.Topic, p.Partition}] = struct{}{}
 			}
 		}
 	}
+
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
 			if _, ok := succeeded[TopicPartition{t.Topic, p.Partition}]; !ok && err != nil {
-				_ = s.add(t.Topic, fmt.Errorf("partition %d: %w", p.Partition, err))
+				f.add(t.Topic, fmt.Errorf("partition %d: %w", p.Partition, err))
 			}
 		}
 	}
+
 	if len(succeeded) > 0 {
 		return nil
 	}
@@ -64,53 +67,59 @@ func (s *pollFailures) checkResponse(req *kmsg.ListOffsetsRequest, listed *kmsg.
 }
 
 // logFailures logs when polling starts to fail for a topic, and when it has recovered for all topics.
-func (l *Poller) logFailures(err error) {
-	logger, s := l.logger, &l.failures
-	failed := s.byTopic
-	if s.byTopic = nil; errors.Is(err, context.Canceled) {
+func (s *Scanner) logFailures(err error) {
+	failures := &s.failures
+	failed := failures.byTopic
+	failures.byTopic = nil
+
+	// An outage is logged elsewhere. A poll without topics succeeds even then, which is no recovery.
+	if errors.Is(err, context.Canceled) || s.isUnreachable() {
 		return
 	}
-	names := slices.Sorted(maps.Keys(failed))
-	if len(names) == 0 && err == nil {
-		if l.failureLogged && !l.isUnreachable() { // a poll without topics succeeds even in an outage
-			l.failureLogged, s.logged = false, nil
-			logger.Info("upstream log offsets are available again")
+
+	wasLogged := failures.logged != nil
+	if len(failed) == 0 && err == nil {
+		if wasLogged {
+			s.logger.Info("upstream log offsets are available again")
 		}
+		failures.logged = nil
 		return
 	}
-	if s.beganInOutage || l.isUnreachable() {
+
+	names := slices.Sorted(maps.Keys(failed))
+	hasNewTopic := slices.ContainsFunc(names, func(name string) bool { return !failures.logged[name] })
+	isRepeat := wasLogged && !hasNewTopic
+	if isRepeat || failures.beganInOutage {
 		return
 	}
-	if l.failureLogged && !slices.ContainsFunc(names, func(name string) bool { return !s.logged[name] }) {
-		return
+
+	if !wasLogged {
+		failures.logged = map[string]bool{}
 	}
-	if s.logged == nil {
-		s.logged = map[string]bool{}
-	}
-	l.failureLogged = true
 	for _, name := range names {
-		if !s.logged[name] {
+		if !failures.logged[name] {
 			err = cmp.Or(err, failed[name])
 		}
-		s.logged[name] = true
+		failures.logged[name] = true
 	}
+
 	text := strings.Join(names[:min(len(names), maxLoggedTopics)], ", ")
 	if more := len(names) - maxLoggedTopics; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
-	logger.Warn("cannot fetch upstream log offsets; lag is stale or missing", "topics", text, "err", err)
+	s.logger.Warn("cannot fetch upstream log offsets; lag is stale or missing", "topics", text, "err", err)
 }
 
-func (l *Poller) isUnreachable() bool { return l.config.Unreachable != nil && l.config.Unreachable() }
+func (s *Scanner) isUnreachable() bool { return s.config.Unreachable != nil && s.config.Unreachable() }
 
 // missingTopics is the set of topics that do not exist upstream or are hidden by ACLs.
 type missingTopics map[string]bool
 
 // missingTopics returns the topics that the last poll found missing. Topics that failed for other reasons, such as a
 // broker being down, may well exist and are not included.
-func (s *pollFailures) missingTopics() *missingTopics {
+func (f *pollFailures) missingTopics() *missingTopics {
 	all := missingTopics{}
-	for topic, err := range s.byTopic {
+	for topic, err := range f.byTopic {
 		if errors.Is(err, errNoTopic) {
 			all[topic] = true
 		}

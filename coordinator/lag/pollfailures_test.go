@@ -43,7 +43,7 @@ func (p partialUpstream) Request(_ context.Context, req kmsg.Request) (kmsg.Resp
 func TestUnreportedPartitionDoesNotAffectOthers(t *testing.T) {
 	var log bytes.Buffer
 	unknown := partitionLog{start: -1, end: -1}
-	l := &Poller{
+	l := &Scanner{
 		logger:   slog.New(slog.NewTextHandler(&log, nil)),
 		upstream: partialUpstream{silent: TopicPartition{"b", 1}},
 		logs:     map[string][]partitionLog{"a": {unknown, unknown}, "b": {unknown, unknown}},
@@ -74,14 +74,16 @@ func TestUnreportedPartitionDoesNotAffectOthers(t *testing.T) {
 
 func TestLogOffsetsAgeIsThatOfTheOldestEndOffset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestPoller(Config{}, io.Discard)
+		l := newTestScanner(Config{}, io.Discard)
 		l.logs, l.topics = map[string][]partitionLog{}, map[string]struct{}{"orders": {}}
 		poll := func(when string, silent int32, want int64) {
 			t.Helper()
 			time.Sleep(10 * time.Second)
 			l.upstream = partialUpstream{silent: TopicPartition{"orders", silent}}
 			l.logFailures(l.pollLogOffsets(t.Context()))
-			l.newScan(time.Now()).finish(time.Now())
+			scan := l.newScan(time.Now())
+			scan.next.topics = l.topics
+			scan.publish(time.Now())
 			if got := l.metrics.Value(tracing.LogOffsetsAge); got != want {
 				t.Errorf("%s: %ds old, not %ds", when, got, want)
 			}
@@ -102,7 +104,7 @@ func TestLogOffsetsAgeIsThatOfTheOldestEndOffset(t *testing.T) {
 func TestRecoveryIsNotLoggedDuringAnOutage(t *testing.T) {
 	var log bytes.Buffer
 	var outage bool
-	l := newTestPoller(Config{Unreachable: func() bool { return outage }}, &log)
+	l := newTestScanner(Config{Unreachable: func() bool { return outage }}, &log)
 	l.logFailures(io.EOF)
 	for _, outage = range []bool{true, false} {
 		l.logFailures(l.pollLogOffsets(t.Context())) // no topic is in use
@@ -115,7 +117,7 @@ func TestRecoveryIsNotLoggedDuringAnOutage(t *testing.T) {
 func TestFailureIsLoggedOnlyIfItOutlastsAnOutage(t *testing.T) {
 	var log bytes.Buffer
 	var outage bool
-	l := newTestPoller(Config{Unreachable: func() bool { return outage }}, &log)
+	l := newTestScanner(Config{Unreachable: func() bool { return outage }}, &log)
 	l.upstream = partialUpstream{silent: TopicPartition{"orders", 1}}
 	l.logs, l.topics = map[string][]partitionLog{}, map[string]struct{}{"orders": {}}
 	for _, poll := range []struct {

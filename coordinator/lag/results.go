@@ -1,11 +1,11 @@
 package lag
 
 import (
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
@@ -26,40 +26,56 @@ func (r *Results) MissingTopics() map[string]bool {
 	return nil
 }
 
-// AddStatus adds each partition's status from the last scan to d.Offsets, which must be sorted, and appends the
-// partitions that have a status but no offset. A caller that has current log end offsets corrects the status later.
+// AddStatus adds each partition's status from the last scan to d.Offsets, and appends the partitions that have a
+// status but no offset. A caller that has current log end offsets corrects the status later.
 func (r *Results) AddStatus(d *group.Description) {
-	all := r.progress.Load()
-	if all == nil {
-		return
+	partitions := r.progressOf(d.Group)
+	isListed := map[*partitionProgress]bool{}
+	for i := range d.Offsets {
+		offset := &d.Offsets[i]
+		if p := findProgress(partitions, TopicPartition{offset.Topic, offset.Partition}); p != nil {
+			p.addStatus(offset)
+			isListed[p] = true
+		}
 	}
-	known, committed := (*all)[d.Group], d.Offsets
-	for i := range committed {
-		o := &committed[i]
-		c := findProgress(known, o.Topic, o.Partition)
-		if c == nil {
+
+	for i := range partitions {
+		p := &partitions[i]
+		isOfInterest := p.Owner.IsPresent() || p.verdict.Status >= tracing.StatusPaused
+		if isListed[p] || p.hasOffset() || !isOfInterest {
 			continue
 		}
-		if o.Offset >= c.offset && c.firstUnread > o.Offset {
-			o.NothingUntil = c.firstUnread
-		}
-		switch {
-		case o.Offset == c.offset, o.Offset > c.offset && c.isConsuming():
-			c.setStatus(o)
-		case o.Offset > c.offset && o.Offset+1 >= c.baseline.end:
-			o.Status = tracing.StatusMoving.String()
-		}
+
+		offset := group.OffsetDescription{Topic: p.topic, Partition: p.partition, Offset: -1}
+		p.addStatus(&offset)
+		offset.NothingUntil = p.Trend.Baseline.End
+		d.Offsets = append(d.Offsets, offset)
 	}
-	for i := range known {
-		c := &known[i]
-		_, found := slices.BinarySearchFunc(committed, c, func(o group.OffsetDescription, c *partitionProgress) int {
-			return -c.compare(o.Topic, o.Partition)
-		})
-		if !found && c.offset < 0 && (c.assigned || c.status >= tracing.StatusPaused) {
-			d.Offsets = append(d.Offsets, group.OffsetDescription{Topic: c.topic, Partition: c.partition, Offset: -1,
-				NothingUntil: c.baseline.end})
-			c.setStatus(&d.Offsets[len(d.Offsets)-1])
-		}
+}
+
+func (r *Results) progressOf(id string) []partitionProgress {
+	if all := r.progress.Load(); all != nil {
+		return (*all)[id]
+	}
+	return nil
+}
+
+// addStatus adds what the scan found to a current offset, unless that has been rewound since.
+func (p *partitionProgress) addStatus(current *group.OffsetDescription) {
+	if current.Offset < p.Position.Offset {
+		return
+	}
+	if p.Records.First > current.Offset {
+		current.NothingUntil = p.Records.First
+	}
+
+	status := p.verdict.Status
+	if current.Offset > p.Position.Offset {
+		status = diagnosis.ReviseAdvanced(status)
+	}
+	current.Status = status.String()
+	if status > tracing.StatusMoving {
+		current.StatusSince = p.statusSince.AsTime()
 	}
 }
 
@@ -94,58 +110,72 @@ type Stuck struct {
 }
 
 // Stuck returns a group's stuck offsets as of the last scan.
-func (r *Results) Stuck(id string, now time.Time) (stuck []Stuck) {
-	all, members := r.progress.Load(), map[string]member{}
-	if all == nil {
-		return nil
-	}
-	addMembers(members, (*all)[id])
-	for _, c := range (*all)[id] {
-		keepsUp := c.status == tracing.StatusMoving && c.tail == nil && c.lostOwners == 0 && c.cause == ""
-		if c.stuckSince == 0 || keepsUp || c.status == tracing.StatusPaused {
+func (r *Results) Stuck(id string, now time.Time) (all []Stuck) {
+	partitions := r.progressOf(id)
+	owners := members{}
+	owners.add(partitions)
+
+	for i := range partitions {
+		p := &partitions[i]
+		if !p.isStuck() {
 			continue
 		}
 
-		owner := members[c.owner]
-		s := c.describe(owner)
-		stoppedAt, passedOver := c.ownerStoppedAt(owner)
-		hasRecord := c.cause == Waiting || c.cause == Overdue
-		isLate := now.UnixMilli()-stoppedAt >= max(MinStallWindow.Milliseconds(), c.usualWait(owner))
-		if hasRecord && isLate && !passedOver {
-			s.StoppedAt = time.UnixMilli(stoppedAt)
+		owner := owners[p.Owner.ID]
+		stuck := p.describe(owner)
+		stop := p.Stop(owner)
+		hasRecord := stuck.Cause == Waiting || stuck.Cause == Overdue
+		isSilent := now.Sub(stop.SilentSince.AsTime()) >= stop.Patience
+		if hasRecord && isSilent && !stop.PassedOver {
+			stuck.StoppedAt = stop.SilentSince.AsTime()
 		}
-		stuck = append(stuck, s)
+		all = append(all, stuck)
+	}
+	return all
+}
+
+// isStuck reports whether the partition has lag that neither a pause nor the time between two commits explains.
+func (p *partitionProgress) isStuck() bool {
+	if p.Records.StuckSince == 0 || p.verdict.Status == tracing.StatusPaused {
+		return false
+	}
+
+	isSuspect := p.search != nil || p.Trouble.OwnersLost > 0 || p.cause() != ""
+	return isSuspect || p.verdict.Status != tracing.StatusMoving
+}
+
+func (p *partitionProgress) cause() Cause {
+	switch {
+	case p.verdict.Rule == diagnosis.Queued:
+		return Queued
+	case p.verdict.IsOverdue():
+		return Overdue
+	case p.Records.Next == diagnosis.Readable:
+		return Waiting
+	case p.Records.Next == diagnosis.LastRecord:
+		return LastRecord
+	case p.Records.Next == diagnosis.InTransaction:
+		return OpenTransaction
+	}
+	return ""
+}
+
+// describe returns a stuck partition's description, without the time at which its owner stopped.
+func (p *partitionProgress) describe(owner diagnosis.Member) Stuck {
+	stuck := Stuck{
+		Topic:      p.topic,
+		Partition:  p.partition,
+		Offset:     p.Position.Offset,
+		Since:      p.Records.StuckSince.AsTime(),
+		LostOwners: int(p.Trouble.OwnersLost),
+		Owner:      p.Owner.ID,
+		Repeated:   p.Trouble.FollowsOverdue,
+		CommitGap:  p.Position.UsualWait.Milliseconds(),
+		Cause:      p.cause(),
+		AdvancedAt: owner.AdvancedAt.AsTime(),
+	}
+	if p.Owner.ID != "" {
+		stuck.OwnedSince = max(p.Owner.Since, p.Records.StuckSince).AsTime()
 	}
 	return stuck
-}
-
-// describe returns a stuck partition's description, without StoppedAt.
-func (c *partitionProgress) describe(owner member) Stuck {
-	s := Stuck{
-		Topic: c.topic, Partition: c.partition, Offset: c.offset, Since: time.UnixMilli(c.stuckSince),
-		LostOwners: int(c.lostOwners), Owner: c.owner, Repeated: c.repeated, CommitGap: c.commitGap, Cause: c.cause,
-	}
-	if c.owner != "" {
-		s.OwnedSince = time.UnixMilli(max(c.ownedSince, c.stuckSince))
-	}
-	if owner.advancedAt > 0 {
-		s.AdvancedAt = time.UnixMilli(owner.advancedAt)
-	}
-	return s
-}
-
-// ownerStoppedAt returns since when the owner has advanced no offset while a record waits in this partition. passedOver
-// reports whether it had first continued without this partition.
-func (c *partitionProgress) ownerStoppedAt(owner member) (at int64, passedOver bool) {
-	due := max(c.waitingSince, owner.busyAt)
-	if c.assigned {
-		due = max(due, c.ownedSince)
-	}
-	return max(due, owner.advancedAt), owner.advancedAt-due >= MinStallWindow.Milliseconds()
-}
-
-func (c *partitionProgress) setStatus(o *group.OffsetDescription) {
-	if o.Status = c.status.String(); c.status > tracing.StatusMoving {
-		o.StatusSince = time.UnixMilli(c.statusSince)
-	}
 }

@@ -65,18 +65,18 @@ func TestBurrowStatusWithoutCommitTimes(t *testing.T) {
 
 // A group that is deleted and recreated during a scan may be seen twice, but /metrics must not repeat a series.
 func TestGroupIsExportedOnce(t *testing.T) {
-	r := newTestPoller(Config{MaxPartitions: 100}, io.Discard).newScan(time.Now())
+	r := newTestScanner(Config{MaxPartitions: 100}, io.Discard).newScan(time.Now())
 	for _, id := range []string{"b", "a", "b"} {
 		r.add(&group.Overview{ID: id})
 	}
-	if shown := r.finish(time.Now()).Groups; len(shown) != 2 {
+	if shown := r.publish(time.Now()).Groups; len(shown) != 2 {
 		t.Errorf("%+v", shown)
 	}
 }
 
 func TestTooManyGroupsAreOnlyCounted(t *testing.T) {
 	var log bytes.Buffer
-	poller := newTestPoller(Config{MaxPartitions: 100}, &log)
+	poller := newTestScanner(Config{MaxPartitions: 100}, &log)
 	for _, test := range []struct {
 		groups int
 		many   bool
@@ -85,7 +85,7 @@ func TestTooManyGroupsAreOnlyCounted(t *testing.T) {
 		for i := range test.groups {
 			r.add(&group.Overview{ID: fmt.Sprintf("%07d", i)})
 		}
-		shown := r.finish(time.Now())
+		shown := r.publish(time.Now())
 		if hidden := poller.metrics.Value(tracing.GroupsHidden); shown.Many != test.many || (hidden == int64(test.groups)) != test.many {
 			t.Errorf("of %d groups %d are hidden", test.groups, hidden)
 		}

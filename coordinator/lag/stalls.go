@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/internal/quirks"
 )
 
@@ -46,9 +47,8 @@ func (r *Results) stallsOf(id string) []stall {
 
 // trackStalls saves the group's stalls: those of the last scan that have not ended, and the new ones.
 func (e *evaluator) trackStalls(partitions []partitionProgress) {
-	stalls := slices.DeleteFunc(slices.Clone(e.results.stallsOf(e.group.ID)), func(s stall) bool {
-		lastAdvance := max(0, s.AdvancedAt.UnixMilli())
-		hasAdvanced := e.members[s.Owner].advancedAt > lastAdvance
+	stalls := slices.DeleteFunc(slices.Clone(e.stalls[e.group.ID]), func(s stall) bool {
+		hasAdvanced := e.members[s.Owner].AdvancedAt.AsTime().After(s.AdvancedAt)
 		return hasAdvanced || e.now.Sub(s.seenAt) >= keepStallFor
 	})
 
@@ -62,39 +62,39 @@ func (e *evaluator) trackStalls(partitions []partitionProgress) {
 	}
 
 	for i := range partitions {
-		c := &partitions[i]
-		stuck, isStalled := e.findStall(c)
+		p := &partitions[i]
+		stuck, isStalled := e.findStall(p)
 		if !isStalled {
 			continue
 		}
-		if index, known := indexOf[ownedPartition{c.owner, TopicPartition{c.topic, c.partition}}]; known {
+		if index, known := indexOf[ownedPartition{p.Owner.ID, p.name()}]; known {
 			stalls[index].seenAt = e.now
 		} else {
 			stalls = append(stalls, stall{Stuck: stuck, seenAt: e.now})
 		}
 	}
 	if len(stalls) > 0 {
-		e.stalls[e.group.ID] = stalls
+		e.next.stalls[e.group.ID] = stalls
 	}
 }
 
 // findStall reports whether a partition's member has stalled in it. A rebalance stops healthy members too, so only the
 // time since the last one counts.
-func (e *evaluator) findStall(c *partitionProgress) (Stuck, bool) {
-	if c.cause != Overdue || e.ownersUnknown {
+func (e *evaluator) findStall(p *partitionProgress) (Stuck, bool) {
+	if !p.verdict.IsOverdue() || e.ownersUnknown {
 		return Stuck{}, false
 	}
 
-	owner := e.members[c.owner]
-	stoppedAt, passedOver := c.ownerStoppedAt(owner)
-	stoppedAt = max(stoppedAt, e.group.ChangedAt)
-	if e.timing.now-stoppedAt < max(minSilence.Milliseconds(), c.usualWait(owner)) {
+	owner := e.members[p.Owner.ID]
+	stop := p.Stop(owner)
+	stoppedAt := max(stop.SilentSince, diagnosis.Time(e.group.ChangedAt))
+	if e.timing.Now.Sub(stoppedAt) < max(minSilence, 2*p.UsualWait(owner)) {
 		return Stuck{}, false
 	}
 
-	stuck := c.describe(owner)
-	if !passedOver {
-		stuck.StoppedAt = time.UnixMilli(stoppedAt)
+	stuck := p.describe(owner)
+	if !stop.PassedOver {
+		stuck.StoppedAt = stoppedAt.AsTime()
 	}
 	return stuck, true
 }

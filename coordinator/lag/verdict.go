@@ -1,6 +1,7 @@
 package lag
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/offset-sidecar/offset-sidecar/tracing"
@@ -23,6 +24,20 @@ type groupPartition struct {
 	TopicPartition
 }
 
+// burrowVerdict adds a partition's commit to its window, and returns Burrow's status.
+func (e *evaluator) burrowVerdict(progress *partitionProgress, sample *sample) tracing.Verdict {
+	key := groupPartition{e.group.ID, progress.name()}
+	committedAt := cmp.Or(sample.seen.CommittedAt, progress.Position.MovedAt)
+	window := e.commits[key].with(commitSample{int64(committedAt), sample.seen.Offset, sample.reading.Lag})
+	e.next.commits[key] = window
+
+	wasWithheld := e.timing.Now.Sub(progress.Position.WithheldAt) < e.timing.Window
+	if wasWithheld {
+		return tracing.VerdictOK
+	}
+	return window.verdict(sample.reading.Lag, sample.reading.Age, commitWindowSize*e.config.Every, e.now)
+}
+
 // with returns the window with the commit appended, unless it is already the last one.
 func (c commitWindow) with(now commitSample) commitWindow {
 	if n := len(c); n > 0 && c[n-1].at == now.at {
@@ -40,17 +55,23 @@ func (c commitWindow) verdict(lag int64, behind, recently time.Duration, now tim
 	if lag <= 0 || len(c) == 0 {
 		return tracing.VerdictOK
 	}
+
 	first, last := c[0], c[len(c)-1]
-	if now.UnixMilli()-last.at > last.at-first.at && behind > recently {
+	isSilent := now.UnixMilli()-last.at > last.at-first.at
+	if isSilent && behind > recently {
 		return tracing.VerdictStopped
 	}
-	highest, caughtUp, moved, lagShrank := first.offset, first.lag == 0, false, false
+
+	highest := first.offset
+	caughtUp := first.lag == 0
+	var moved, lagShrank bool
 	for i, next := range c[1:] {
 		highest = max(highest, next.offset)
 		caughtUp = caughtUp || next.lag == 0
 		moved = moved || next.offset != c[i].offset
 		lagShrank = lagShrank || next.lag < c[i].lag
 	}
+
 	switch {
 	case last.offset < highest:
 		return tracing.VerdictRewound

@@ -23,7 +23,9 @@ func Seeking(seeks []group.Seek) (all map[TopicPartition]bool) {
 // PausesUnknownTopic reports whether a pause covers none of the topics that a group is known to consume. A paused topic
 // is not assigned, so it is unknown unless it has an offset.
 func PausesUnknownTopic(pauses group.Pauses, known []string) bool {
-	return slices.ContainsFunc(pauses, func(p group.Pause) bool {
-		return !p.Resumed && (len(known) == 0 || p.Topic != "" && !slices.Contains(known, p.Topic))
+	return slices.ContainsFunc(pauses, func(pause group.Pause) bool {
+		namesOtherTopic := pause.Topic != "" && !slices.Contains(known, pause.Topic)
+		coversNoneKnown := len(known) == 0 || namesOtherTopic
+		return coversNoneKnown && !pause.Resumed
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
 type explanationCase struct {
@@ -98,7 +99,7 @@ func TestListShowsPauseBeforeNextScan(t *testing.T) {
 		{"paused", nil, "moving"},
 	} {
 		e := GroupSummary{Status: test.scanned, pauses: test.pauses}
-		if e.addPauses(); e.Status != test.want {
+		if e.addLag(&tracing.Group{Status: tracing.StatusOf(e.Status)}); e.Status != test.want {
 			t.Errorf("%+v: %s", test, e.Status)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/ownership"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
@@ -56,7 +57,7 @@ func (e *GroupSummary) Trouble() string {
 	switch {
 	case e.Refused != nil:
 		return "refused"
-	case e.Activity != nil && e.Activity.Blocked != nil && e.Activity.Blocked.CrashLoop:
+	case isCrashing(e.Activity):
 		return "crashing"
 	case e.Unmirrored != "" && tracing.StatusOf(e.Status) < tracing.StatusBehind:
 		return "unmirrored"
@@ -138,8 +139,6 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 	groupMetrics := metrics.Groups()
 	for i := range all.Groups {
 		all.Groups[i].addLag(findGroupMetrics(groupMetrics, all.Groups[i].Group))
-		all.Groups[i].addPauses()
-		all.Groups[i].Status = statusIn(all.Groups[i].State, all.Groups[i].Type, all.Groups[i].Status, all.Groups[i].Lag)
 	}
 	explainRebalances(all.Rebalances)
 	return true
@@ -203,28 +202,48 @@ func (all *List) truncate() (last string) {
 	return all.Groups[len(all.Groups)-1].Group
 }
 
-func (e *GroupSummary) addLag(g *tracing.Group) {
-	if g == nil {
-		return
+// addLag adds the group's lag and status from the last scan, which is nil if that did not include the group.
+func (e *GroupSummary) addLag(scanned *tracing.Group) {
+	if scanned == nil {
+		scanned = &tracing.Group{}
 	}
-	lag, behind, known := int64(0), 0.0, false
-	for _, t := range g.Topics {
-		lag, behind, known = lag+t.Lag, max(behind, t.SecondsMax), known || t.LagKnown
+
+	total, isKnown := scanned.Lag()
+	if isKnown {
+		behind := 0.0
+		for i := range scanned.Topics {
+			behind = max(behind, scanned.Topics[i].SecondsMax)
+		}
+		e.Lag = &total
+		e.Behind = &behind
 	}
-	if known {
-		e.Lag, e.Behind = &lag, &behind
+	e.Activity = scanned.Activity
+
+	status := diagnosis.ReviseGroup(scanned.Status, diagnosis.GroupNews{
+		Pause:      extentOf(e.pauses),
+		IsCaughtUp: isKnown && total == 0,
+		Members:    membersOf(e.State, e.Type, e.Activity),
+	})
+	e.Status = status.String()
+	if status == tracing.StatusPaused {
+		e.StatusSince = e.pauses[0].Since
+	} else if status > tracing.StatusPaused {
+		e.StatusSince = scanned.StatusSince
 	}
-	e.Status, e.StatusSince, e.Activity = g.Status.String(), g.StatusSince, g.Activity
 }
 
-// addPauses corrects the status for a pause or resume since the last scan, as far as the rules alone show it.
-func (e *GroupSummary) addPauses() {
-	status, n := tracing.StatusOf(e.Status), len(e.pauses)
-	switch {
-	case n == 0 && status == tracing.StatusPaused:
-		e.Status, e.StatusSince = tracing.StatusMoving.String(), time.Time{}
-	case n == 0 || e.pauses[n-1].Resumed:
-	case status < tracing.StatusPaused || e.pauses[n-1].Topic == "":
-		e.Status, e.StatusSince = tracing.StatusPaused.String(), e.pauses[0].Since
+// extentOf returns how much of a group is paused, as far as its newest pause or resume shows that.
+func extentOf(pauses group.Pauses) diagnosis.Pause {
+	if len(pauses) == 0 {
+		return diagnosis.NotPaused
 	}
+
+	newest := pauses[len(pauses)-1]
+	switch {
+	case newest.Resumed:
+		return diagnosis.MayBePaused
+	case newest.Topic == "":
+		return diagnosis.FullyPaused
+	}
+	return diagnosis.PartlyPaused
 }

@@ -8,68 +8,104 @@ import (
 
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
+	"github.com/offset-sidecar/offset-sidecar/coordinator/lag/diagnosis"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// computeStatus corrects each partition's status for what has changed since the last scan, then sets the group's.
+// computeStatus has each partition's status revised for what has changed since the last scan, then sets the group's.
 func (r *Report) computeStatus() {
-	combined, seeking, isNew := lag.Worst{}, lag.Seeking(r.control().Seeks), r.committedCount() == 0
-	lastRecords := r.stuckWith(lag.LastRecord)
-	for i := range r.Offsets {
-		o := &r.Offsets[i]
-		status := tracing.StatusOf(o.Status)
-		withheld := status == tracing.StatusPaused || seeking[lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}]
-		isEmpty := o.Offset < 0 && o.End != nil && *o.End == 0
-		switch pause := r.pauseOf(o); {
-		case pause != nil:
-			status, o.StatusSince = tracing.StatusPaused, pause.Since
-		case isEmpty, o.Lag != nil && *o.Lag == 0:
-			if status != tracing.StatusMoving {
-				status = tracing.StatusIdle
-			}
-		case status != tracing.StatusIdle && !withheld:
-		case o.Lag == nil && (withheld || o.Offset >= 0 || o.End != nil && *o.End > o.NothingUntil):
-			status = tracing.StatusUnknown
-		case o.Lag != nil && (withheld || o.NothingUntil == 0 && !slices.Contains(lastRecords, o)):
-			status = tracing.StatusMoving
-		}
-		if o.Status = statusIn(r.State, r.ProtocolType, status.String(), o.Lag); status <= tracing.StatusMoving {
-			o.StatusSince = time.Time{}
-		}
-		combined.Add(tracing.StatusOf(o.Status), totalLag(o) > 0 || isNew)
+	status := r.revisePartitions()
+	r.Status = status.String()
+	r.StatusSince = time.Time{}
+	r.StatusWhy = ""
+	if status == tracing.StatusUnknown {
+		return
 	}
-	worst := combined.Status()
-	if worst < tracing.StatusPaused && r.isPaused() {
-		r.Status, r.StatusSince = tracing.StatusPaused.String(), r.Control.Pauses[0].Since
+
+	all := r.partitionsWithStatus(status)
+	if len(all) == 0 {
+		r.StatusSince = r.Control.Pauses[0].Since
 		r.StatusWhy = "the group has no offsets in what is paused"
 		return
 	}
-	r.Status, r.StatusSince, r.StatusWhy = worst.String(), time.Time{}, ""
-	if worst == tracing.StatusUnknown {
-		return
-	}
-	all := r.partitionsWithStatus(worst)
+
 	for _, o := range all {
-		if !o.StatusSince.IsZero() && (r.StatusSince.IsZero() || o.StatusSince.Before(r.StatusSince)) {
+		isEarlier := r.StatusSince.IsZero() || o.StatusSince.Before(r.StatusSince)
+		if isEarlier && !o.StatusSince.IsZero() {
 			r.StatusSince = o.StatusSince
 		}
 	}
-	r.StatusWhy = r.statusReason(worst, all)
+	r.StatusWhy = r.statusReason(status, all)
 }
 
-// statusIn corrects a status for members that have left since. A group of manually assigned consumers is always Empty,
-// and has no protocol type.
-func statusIn(state, protocolType, status string, lag *int64) string {
-	switch left := state == "Empty" && protocolType != ""; {
-	case left && status == tracing.StatusStalled.String():
-		return tracing.StatusUnread.String()
-	case left && status == tracing.StatusMoving.String() && lag != nil && *lag == 0:
-		return tracing.StatusIdle.String()
-	case left && status == tracing.StatusMoving.String():
-		return ""
+// revisePartitions updates the status of each partition, and returns the group's.
+func (r *Report) revisePartitions() tracing.Status {
+	seeking := lag.Seeking(r.control().Seeks)
+	lastRecords := r.stuckWith(lag.LastRecord)
+	members := membersOf(r.State, r.ProtocolType, r.Activity)
+	hasNoOffsets := r.committedCount() == 0
+
+	var worst diagnosis.Worst
+	for i := range r.Offsets {
+		o := &r.Offsets[i]
+		pause := r.pauseOf(o)
+		status := diagnosis.Revise(tracing.StatusOf(o.Status), diagnosis.News{
+			Paused:  pause != nil,
+			Seeking: seeking[lag.TopicPartition{Topic: o.Topic, Partition: o.Partition}],
+			Left:    leftToRead(o, slices.Contains(lastRecords, o)),
+			Members: members,
+		})
+
+		o.Status = status.String()
+		if pause != nil {
+			o.StatusSince = pause.Since
+		} else if status <= tracing.StatusMoving {
+			o.StatusSince = time.Time{}
+		}
+		worst.Add(status, totalLag(o) > 0 || hasNoOffsets)
 	}
-	return status
+
+	if r.isPaused() {
+		worst.Add(tracing.StatusPaused, false)
+	}
+	return worst.Status()
+}
+
+// leftToRead describes a partition's current lag.
+func leftToRead(o *group.OffsetDescription, isAtLastRecord bool) diagnosis.Left {
+	isEmptyLog := o.Offset < 0 && o.End != nil && *o.End == 0
+	hasGrown := o.End != nil && *o.End > o.NothingUntil
+
+	switch {
+	case isEmptyLog:
+		return diagnosis.NothingLeft
+	case o.Lag == nil && o.Offset < 0 && !hasGrown:
+		return diagnosis.NothingArrived
+	case o.Lag == nil:
+		return diagnosis.UnknownLeft
+	case *o.Lag == 0:
+		return diagnosis.NothingLeft
+	case o.NothingUntil != 0, isAtLastRecord:
+		return diagnosis.NothingReadable
+	}
+	return diagnosis.RecordsLeft
+}
+
+// membersOf returns whether a group's consumers have left. A group of manually assigned consumers is always Empty, and
+// has no protocol type.
+func membersOf(state, protocolType string, activity *tracing.GroupActivity) diagnosis.Members {
+	switch {
+	case state != "Empty" || protocolType == "":
+		return diagnosis.MayBeRunning
+	case isCrashing(activity):
+		return diagnosis.BetweenCrashes
+	}
+	return diagnosis.AllLeft
+}
+
+func isCrashing(activity *tracing.GroupActivity) bool {
+	return activity != nil && activity.Blocked != nil && activity.Blocked.CrashLoop
 }
 
 // partitionsWithStatus returns the partitions that have a status, highest lag first.

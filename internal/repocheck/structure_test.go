@@ -35,6 +35,11 @@ var prohibitions = []struct{ rule, packages, except, imports string }{
 		imports:  "net/... os/... log sync/... math/rand/... crypto/rand ./replicate/... ./upstream/... ./tracing",
 	},
 	{
+		rule:     "the rules for a group's status make no requests",
+		packages: "./coordinator/lag/diagnosis",
+		imports:  "context os/... sync/... math/rand/... github.com/twmb/... ./coordinator/...",
+	},
+	{
 		rule:     "the coordinator and the parsers open no sockets",
 		packages: "./coordinator/... ./wire",
 		imports:  "net net/http ./proxy/... ./upstream/... github.com/twmb/franz-go/pkg/kgo",

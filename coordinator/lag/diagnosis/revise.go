@@ -1,0 +1,117 @@
+package diagnosis
+
+// News is what a report knows about a partition that may have changed since the last scan.
+type News struct {
+	Paused  bool
+	Seeking bool
+	Left    Left
+	Members Members
+}
+
+// Left is what a partition has left to read, according to its current offsets.
+type Left uint8
+
+// The values of Left.
+const (
+	UnknownLeft     Left = iota // its lag is unknown
+	NothingLeft                 // it has no lag
+	NothingArrived              // it has no offset, and no record is known to have arrived since the scan
+	NothingReadable             // it has lag, but the scan found only markers or a last record there
+	RecordsLeft
+)
+
+// Members says whether a group's consumers have left.
+type Members uint8
+
+// The values of Members.
+const (
+	MayBeRunning Members = iota // the group has members, or uses manual assignment
+	AllLeft
+	BetweenCrashes // they have left, but keep returning
+)
+
+// Revise returns a partition's status in a report, given that of the last scan. It raises no alarm of its own.
+func Revise(scanned Status, news News) Status {
+	return reviseForMembers(reviseForRecords(scanned, news), news.Members, news.Left == NothingLeft)
+}
+
+func reviseForRecords(scanned Status, news News) Status {
+	wasWithheld := scanned == paused || news.Seeking
+	hasLag := news.Left == RecordsLeft || news.Left == NothingReadable
+
+	switch {
+	case news.Paused:
+		return paused
+	case news.Left == NothingLeft && scanned == moving:
+		return moving
+	case news.Left == NothingLeft:
+		return idle
+	case wasWithheld && hasLag:
+		return moving
+	case wasWithheld:
+		return unknown
+	case scanned == idle && news.Left == RecordsLeft:
+		return moving
+	case scanned == idle && news.Left == UnknownLeft:
+		return unknown
+	}
+	return scanned
+}
+
+// reviseForMembers replaces the statuses that imply a consumer, once all have left.
+func reviseForMembers(status Status, members Members, isCaughtUp bool) Status {
+	switch {
+	case members == MayBeRunning:
+		return status
+	case status == stalled && members == AllLeft:
+		return unread
+	case status == moving && isCaughtUp:
+		return idle
+	case status == moving:
+		return unknown
+	}
+	return status
+}
+
+// GroupNews is what a list knows about a group that may have changed since the last scan.
+type GroupNews struct {
+	Pause      Pause
+	IsCaughtUp bool
+	Members    Members
+}
+
+// Pause is how much of a group is paused.
+type Pause uint8
+
+// The values of Pause.
+const (
+	NotPaused   Pause = iota
+	MayBePaused       // some of a pause was resumed, and only a scan can tell whether any remains
+	PartlyPaused
+	FullyPaused
+)
+
+// ReviseGroup is like Revise for a group in a list, which does not know its partitions.
+func ReviseGroup(scanned Status, news GroupNews) Status {
+	status := scanned
+	switch {
+	case news.Pause == FullyPaused:
+		status = paused
+	case news.Pause == PartlyPaused:
+		status = max(scanned, paused)
+	case news.Pause == NotPaused && scanned == paused:
+		status = moving
+	}
+	return reviseForMembers(status, news.Members, news.IsCaughtUp)
+}
+
+// ReviseAdvanced returns the status of a partition whose offset has advanced since the last scan.
+func ReviseAdvanced(scanned Status) Status {
+	switch scanned {
+	case idle, moving:
+		return moving
+	case behind:
+		return behind
+	}
+	return unknown
+}

@@ -1,0 +1,193 @@
+package diagnosis
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+)
+
+const sec = time.Second
+
+// The rules' sentences are enough to predict each row. Unless a row says otherwise, the partition has an offset and lag,
+// no scan has fetched its next record, it has no owner, and neither its trend nor the group's pace is measured.
+var examples = []struct {
+	story     string
+	situation Situation
+	want      Verdict
+}{
+	{"an operator pauses a stalled partition",
+		Situation{Paused: true, Owner: Proven, Next: Readable, Alarm: stalled},
+		Verdict{Paused, paused}},
+	{"an operator pauses a partition without lag",
+		Situation{Paused: true, Next: Nothing},
+		Verdict{Paused, paused}},
+
+	{"a consumer reads records as they arrive",
+		Situation{Owner: Proven, Next: Nothing, ConsumedRecently: true},
+		Verdict{CaughtUp, moving}},
+	{"a stopped group has read everything",
+		Situation{Next: Nothing, Unowned: 900 * sec},
+		Verdict{CaughtUp, idle}},
+	{"a consumer commits the last record's offset",
+		Situation{Owner: Proven, Next: LastRecord, Stuck: 900 * sec},
+		Verdict{CaughtUp, idle}},
+	{"that consumer has stopped",
+		Situation{Next: LastRecord, Stuck: 900 * sec, Unowned: 100 * sec},
+		Verdict{Unread, unread}},
+
+	{"a seek withholds a partition with lag",
+		Situation{Seeking: true},
+		Verdict{Seeking, moving}},
+	{"a seek withholds a partition without lag",
+		Situation{Seeking: true, Next: Nothing},
+		Verdict{CaughtUp, idle}},
+
+	{"a producer leaves its transaction open",
+		Situation{Owner: Proven, Next: InTransaction, Stuck: 900 * sec},
+		Verdict{Transaction, behind}},
+	{"nobody waits for that transaction",
+		Situation{Next: InTransaction, Stuck: 900 * sec, Unowned: 900 * sec},
+		Verdict{Unread, unread}},
+
+	{"a slow consumer commits",
+		Situation{Owner: Proven, Moved: true, Trend: FallingBehind},
+		Verdict{Moved, behind}},
+	{"a consumer with manual assignment commits",
+		Situation{Moved: true, Unowned: 900 * sec, Trend: KeepingUp},
+		Verdict{Moved, moving}},
+	{"a consumer commits in a backlog, just after a failover",
+		Situation{Owner: Proven, Moved: true},
+		Verdict{Moved, unknown}},
+
+	{"a consumer keeps exiting on one record",
+		Situation{Owner: Unproven, OwnersLost: 2, SinceLoss: 10 * sec, Stuck: 60 * sec},
+		Verdict{CrashLoop, stalled}},
+	{"it closes on its way out, so that scans find no owner",
+		Situation{OwnersLost: 12, SinceLoss: 10 * sec, Unowned: 10 * sec, Stuck: 180 * sec},
+		Verdict{CrashLoop, stalled}},
+	{"it crashes on the last record",
+		Situation{Owner: Unproven, Next: LastRecord, OwnersLost: 2, SinceLoss: 10 * sec, Stuck: 60 * sec},
+		Verdict{CrashLoop, stalled}},
+	{"it has only just begun to crash",
+		Situation{Owner: Unproven, OwnersLost: 2, SinceLoss: 10 * sec, Stuck: 59 * sec},
+		Verdict{NoEvidence, unknown}},
+	{"it was restarted only once",
+		Situation{Owner: Unproven, OwnersLost: 1, SinceLoss: 10 * sec, Stuck: 60 * sec},
+		Verdict{NoEvidence, unknown}},
+	{"it is no longer restarted",
+		Situation{OwnersLost: 12, SinceLoss: 100 * sec, Unowned: 100 * sec, Stuck: 300 * sec, Alarm: stalled},
+		Verdict{Unread, unread}},
+
+	{"a fast consumer drains another partition first",
+		Situation{Owner: Proven, Next: Readable, BusyElsewhere: true, Stuck: 900 * sec, Pace: KeepingUp},
+		Verdict{Queued, moving}},
+	{"a slow consumer does so",
+		Situation{Owner: Proven, Next: Readable, BusyElsewhere: true, Stuck: 900 * sec, Pace: FallingBehind},
+		Verdict{Queued, behind}},
+	{"a restarted consumer catches up everywhere but at the bad record",
+		Situation{Owner: Proven, Next: Readable, BusyElsewhere: true, FollowsOverdue: true, Alarm: stalled},
+		Verdict{Stalled, stalled}},
+
+	{"a consumer has not committed for 29 s",
+		Situation{Owner: Proven, Next: Readable, Wait: 29 * sec, Trend: KeepingUp},
+		Verdict{BetweenCommits, moving}},
+	{"it has not for 30 s",
+		Situation{Owner: Proven, Next: Readable, Wait: 30 * sec, Trend: KeepingUp},
+		Verdict{Overdue, unknown}},
+	{"it has not for 60 s",
+		Situation{Owner: Proven, Next: Readable, Wait: 60 * sec},
+		Verdict{Stalled, stalled}},
+	{"its lag may be only transaction markers",
+		Situation{Owner: Proven, Next: Unchecked, Wait: 900 * sec},
+		Verdict{NoEvidence, unknown}},
+
+	{"a consumer that commits every 90 s skips one commit",
+		Situation{Owner: Proven, Next: Readable, Wait: 179 * sec, UsualWait: 90 * sec, Trend: KeepingUp},
+		Verdict{BetweenCommits, moving}},
+	{"it skips two",
+		Situation{Owner: Proven, Next: Readable, Wait: 180 * sec, UsualWait: 90 * sec, Trend: KeepingUp},
+		Verdict{Stalled, stalled}},
+
+	{"a new member fills its first batch",
+		Situation{Owner: Unproven, Next: Readable, Wait: 99 * sec, Trend: KeepingUp},
+		Verdict{NoEvidence, unknown}},
+	{"it takes 100 s",
+		Situation{Owner: Unproven, Next: Readable, Wait: 100 * sec},
+		Verdict{Uncommitted, uncommitted}},
+	{"its predecessor took as long",
+		Situation{Owner: Unproven, Next: Readable, Wait: 100 * sec, UsualWait: 100 * sec},
+		Verdict{NoEvidence, unknown}},
+	{"a member that never commits is restarted",
+		Situation{Owner: Unproven, Next: NoOffset, Alarm: uncommitted},
+		Verdict{Uncommitted, uncommitted}},
+
+	{"a healthy consumer has just left",
+		Situation{Unowned: 10 * sec, Stuck: 10 * sec, Trend: KeepingUp},
+		Verdict{BetweenCommits, moving}},
+	{"it has been gone for 30 s",
+		Situation{Unowned: 30 * sec, Stuck: 30 * sec, Trend: KeepingUp},
+		Verdict{NoEvidence, unknown}},
+	{"it has been gone for 100 s",
+		Situation{Unowned: 100 * sec, Stuck: 100 * sec},
+		Verdict{Unread, unread}},
+	{"it is back",
+		Situation{Owner: Unproven, Next: Readable, Stuck: 900 * sec, Alarm: unread},
+		Verdict{NoEvidence, unknown}},
+	{"a record has just arrived for a stopped group",
+		Situation{Unowned: 900 * sec, Stuck: 40 * sec},
+		Verdict{NoEvidence, unknown}},
+	{"a hung consumer has dropped out",
+		Situation{Unowned: 99 * sec, Stuck: 400 * sec, Alarm: stalled},
+		Verdict{OwnerGone, stalled}},
+	{"a job with manual assignment runs every five minutes",
+		Situation{Unowned: 900 * sec, Stuck: 290 * sec, UsualWait: 300 * sec, Trend: KeepingUp},
+		Verdict{BetweenCommits, moving}},
+}
+
+func TestRules(t *testing.T) {
+	hasExample := map[Rule]bool{}
+	for _, example := range examples {
+		hasExample[example.want.Rule] = true
+		example.situation.Thresholds = Defaults
+
+		before := example.situation
+		got := Judge(&example.situation)
+		if got != example.want {
+			t.Errorf("%s: %q by the rule %q, want %q by %q",
+				example.story, got.Status, Rules[got.Rule].Name, example.want.Status, Rules[example.want.Rule].Name)
+		}
+		if example.situation != before {
+			t.Errorf("%s: judging has changed the situation", example.story)
+		}
+	}
+
+	for i, rule := range Rules {
+		if !hasExample[Rule(i)] {
+			t.Errorf("the rule %q has no example", rule.Name)
+		}
+	}
+}
+
+func TestManualShowsTheRules(t *testing.T) {
+	const page = "docs/guides/monitoring.md"
+	manual, err := os.ReadFile("../../../" + page)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var want strings.Builder
+	for i, rule := range Rules {
+		fmt.Fprintf(&want, "%d. **%s.** %s\n", i+1, rule.Name, rule.Sentence)
+	}
+	want.WriteString("\nThe rules use these terms:\n\n")
+	for _, term := range Terms {
+		fmt.Fprintf(&want, "- %s\n", term)
+	}
+
+	unwrap := func(text string) string { return strings.Join(strings.Fields(text), " ") }
+	if !strings.Contains(unwrap(string(manual)), unwrap(want.String())) {
+		t.Errorf("%s should have this text, wrapped in any way:\n\n%s", page, &want)
+	}
+}
