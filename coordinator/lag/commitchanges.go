@@ -17,10 +17,10 @@ type Change struct {
 
 // Changes returns the history's commits as changes, newest first. It leaves out the deletions with which an adoption
 // makes way for its imports.
-func (p *CommitHistory) Changes() []Change {
+func (h *CommitHistory) Changes() []Change {
 	var changes []Change
 	next := map[group.Partition]group.Commit{}
-	for _, c := range p.Commits {
+	for _, c := range h.Commits {
 		following := next[c.TopicPartition()]
 		isAdoption := c.Offset < 0 && following.Imported && following.At.Equal(c.At)
 		if !isAdoption {
@@ -30,7 +30,7 @@ func (p *CommitHistory) Changes() []Change {
 	}
 
 	last := map[group.Partition]group.Commit{}
-	maps.Copy(last, p.Earlier)
+	maps.Copy(last, h.Earlier)
 	for i := range slices.Backward(changes) {
 		c := &changes[i]
 		previous, found := last[c.TopicPartition()]

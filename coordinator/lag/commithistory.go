@@ -34,13 +34,15 @@ type Log interface {
 
 // ReadCommitHistory reads a group's commits from the replicated log. It is safe to call from any goroutine.
 func ReadCommitHistory(log Log, id string) (*CommitHistory, error) {
-	p := &CommitHistory{Group: id, Now: time.Now(), Commits: []group.Commit{}, MarksImports: true}
+	h := &CommitHistory{Group: id, Now: time.Now(), Commits: []group.Commit{}, MarksImports: true}
 	jumps := group.NewJumps(id)
 	isDeleted := map[group.Partition]bool{}
 	fit := func() {
-		kept, dropped := shrink(p.Commits)
-		p.Commits, p.More = kept, p.More+dropped
+		kept, dropped := shrink(h.Commits)
+		h.Commits = kept
+		h.More += dropped
 	}
+
 	err := log.Read(group.PartitionOf(id), 0, func(r replicate.StoredRecord) bool {
 		jumps.AddRecord(r.Offset, group.Record(r.Record))
 		commit, ok := group.ReadCommit(id, group.Record(r.Record))
@@ -54,61 +56,78 @@ func ReadCommitHistory(log Log, id string) (*CommitHistory, error) {
 		}
 		isDeleted[commit.TopicPartition()] = commit.Offset < 0
 
-		if commit.At.IsZero() { // a deletion
+		// A deletion has no timestamp of its own.
+		if commit.At.IsZero() {
 			commit.At = r.Time
 		}
-		if len(p.Commits) == 2*maxHistory {
+		if len(h.Commits) == 2*maxHistory {
 			fit()
 		}
 		jumps.AddCommit(&commit)
-		p.Commits = append(p.Commits, commit)
+		h.Commits = append(h.Commits, commit)
 		return true
 	})
+
 	fit()
-	jumps.Mark(p.Commits)
-	slices.Reverse(p.Commits)
-	next := map[TopicPartition]time.Time{}
-	for i := range p.Commits {
-		commit := &p.Commits[i]
-		at := TopicPartition{commit.Topic, commit.Partition}
-		if after, ok := next[at]; ok && commit.Offset < 0 && commit.At.After(after) {
-			commit.At = after // a deletion's storage time can be later than the next commit's timestamp
+	jumps.Mark(h.Commits)
+	slices.Reverse(h.Commits)
+	backdateDeletions(h.Commits)
+	return h, err
+}
+
+// backdateDeletions keeps each deletion before the commit that follows it, whose timestamp can be earlier than the
+// deletion's storage time. The commits must be newest first.
+func backdateDeletions(commits []group.Commit) {
+	following := map[group.Partition]time.Time{}
+	for i := range commits {
+		commit := &commits[i]
+		next, hasNext := following[commit.TopicPartition()]
+		if hasNext && commit.Offset < 0 && commit.At.After(next) {
+			commit.At = next
 		}
-		next[at] = commit.At
+		following[commit.TopicPartition()] = commit.At
 	}
-	return p, err
 }
 
 // AddEvents adds a group's events, which must be oldest first. For each offset that a seek has moved, it also adds two
 // commits that the log may have thinned out: the old offset as of BeforeSeek, and the new one.
-func (p *CommitHistory) AddEvents(events []group.Event) {
+func (h *CommitHistory) AddEvents(events []group.Event) {
 	if len(events) == 0 {
 		return
 	}
-	p.Events = slices.Clone(events)
-	slices.Reverse(p.Events)
+
+	h.Events = slices.Clone(events)
+	slices.Reverse(h.Events)
+
 	logged := map[TopicPartition][]*group.Commit{}
-	for i := range p.Commits {
-		at := TopicPartition{p.Commits[i].Topic, p.Commits[i].Partition}
-		logged[at] = append(logged[at], &p.Commits[i])
+	for i := range h.Commits {
+		at := TopicPartition{h.Commits[i].Topic, h.Commits[i].Partition}
+		logged[at] = append(logged[at], &h.Commits[i])
 	}
+
 	var added []group.Commit
-	for _, e := range p.Events {
+	for _, e := range h.Events {
 		for _, m := range e.Moves {
 			added = append(added, commitsOfMove(&e, &m, logged[TopicPartition{m.Topic, m.Partition}])...)
 		}
 	}
 	slices.SortStableFunc(added, func(a, b group.Commit) int { return b.At.Compare(a.At) })
-	merged := make([]group.Commit, 0, len(p.Commits)+len(added))
-	for _, c := range p.Commits { // they stay in log order
+
+	// The logged commits stay in log order.
+	merged := make([]group.Commit, 0, len(h.Commits)+len(added))
+	for _, c := range h.Commits {
 		for len(added) > 0 && !added[0].At.Before(c.At) {
-			merged, added = append(merged, added[0]), added[1:]
+			merged = append(merged, added[0])
+			added = added[1:]
 		}
 		merged = append(merged, c)
 	}
-	if p.Commits = merged; p.More == 0 { // otherwise they would stand in for the omitted commits
-		p.Commits = append(merged, added...)
+
+	// The rest are older than all logged commits, and must not stand in for any that were omitted.
+	if h.More == 0 {
+		merged = append(merged, added...)
 	}
+	h.Commits = merged
 }
 
 // BeforeSeek returns the time as of which a CommitHistory has exactly the offsets that a seek replaced.
@@ -124,8 +143,10 @@ func commitsOfMove(e *group.Event, m *group.Move, logged []*group.Commit) (added
 	if m.From < 0 {
 		return added
 	}
+
 	from := to
-	from.Offset, from.At = m.From, BeforeSeek(e)
+	from.Offset = m.From
+	from.At = BeforeSeek(e)
 	from.Imported = e.Action == group.OverwriteAction
 	replaced := func(c *group.Commit) bool { return c.Offset == m.From && !c.At.After(to.At) }
 	if i := slices.IndexFunc(logged, replaced); i >= 0 {
@@ -136,9 +157,9 @@ func commitsOfMove(e *group.Event, m *group.Move, logged []*group.Commit) (added
 
 // Filter removes the commits and events that are older than since, or match none of the targets. An empty topic or a
 // partition of -1 matches any, and so does an empty list.
-func (p *CommitHistory) Filter(since time.Time, targets ...group.Target) {
+func (h *CommitHistory) Filter(since time.Time, targets ...group.Target) {
 	selectsAll := len(targets) == 0 || slices.Contains(targets, group.Target{Partition: group.AllPartitions})
-	other := func(name string, index int32) bool {
+	isOther := func(name string, index int32) bool {
 		return !selectsAll && !slices.ContainsFunc(targets, func(t group.Target) bool {
 			// A pause may also apply to any topic or partition.
 			topicMatches := t.Topic == "" || name == "" || t.Topic == name
@@ -147,32 +168,34 @@ func (p *CommitHistory) Filter(since time.Time, targets ...group.Target) {
 		})
 	}
 
-	p.Earlier = map[group.Partition]group.Commit{}
-	for _, c := range p.AsOf(since.Add(-time.Nanosecond)) {
-		p.Earlier[c.TopicPartition()] = c
+	h.Earlier = map[group.Partition]group.Commit{}
+	for _, c := range h.AsOf(since.Add(-time.Nanosecond)) {
+		h.Earlier[c.TopicPartition()] = c
 	}
-	p.Commits = slices.DeleteFunc(p.Commits, func(c group.Commit) bool {
-		return other(c.Topic, c.Partition) || c.At.Before(since)
+	h.Commits = slices.DeleteFunc(h.Commits, func(c group.Commit) bool {
+		return isOther(c.Topic, c.Partition) || c.At.Before(since)
 	})
 
-	kept := p.Events[:0]
-	for _, e := range p.Events {
-		e.Moves = slices.DeleteFunc(e.Moves, func(m group.Move) bool { return other(m.Topic, m.Partition) })
-		e.Targets = slices.DeleteFunc(e.Targets, func(t group.Target) bool { return other(t.Topic, t.Partition) })
-		if !e.At.Before(since) && (len(e.Moves)+len(e.Targets) > 0 || selectsAll) {
+	kept := h.Events[:0]
+	for _, e := range h.Events {
+		e.Moves = slices.DeleteFunc(e.Moves, func(m group.Move) bool { return isOther(m.Topic, m.Partition) })
+		e.Targets = slices.DeleteFunc(e.Targets, func(t group.Target) bool { return isOther(t.Topic, t.Partition) })
+		isSelected := selectsAll || len(e.Moves)+len(e.Targets) > 0
+		if isSelected && !e.At.Before(since) {
 			kept = append(kept, e)
 		}
 	}
-	p.Events = kept
+	h.Events = kept
 }
 
 // AsOf returns the group's offsets at the given time: the newest commit up to then in each partition, sorted by topic
 // and partition.
-func (p *CommitHistory) AsOf(then time.Time) (known []group.Commit) {
+func (h *CommitHistory) AsOf(then time.Time) (known []group.Commit) {
 	found := map[group.Partition]bool{}
-	for _, c := range p.Commits {
+	for _, c := range h.Commits {
 		if at := c.TopicPartition(); !found[at] && !c.At.After(then) {
-			found[at], known = true, append(known, c)
+			found[at] = true
+			known = append(known, c)
 		}
 	}
 	slices.SortFunc(known, func(a, b group.Commit) int { return a.TopicPartition().Compare(b.TopicPartition()) })

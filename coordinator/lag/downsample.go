@@ -36,26 +36,33 @@ func shrink(commits []group.Commit) (kept []group.Commit, dropped int) {
 // downsample removes, in place, each commit whose neighbors in its partition are at most interval apart. It keeps both
 // sides of every rewind, deletion, import and change of topic id, so that an undo never skips a record.
 func downsample(commits []group.Commit, interval time.Duration) []group.Commit {
-	type tail struct{ kept, last int } // indexes of a partition's two latest remaining commits; equal if it has one
-	tails, removed := map[TopicPartition]tail{}, make([]bool, len(commits))
+	// These are the indexes of a partition's two latest remaining commits. They are equal if it has only one.
+	type lastTwo struct{ before, last int }
+	byPartition := map[group.Partition]lastTwo{}
+	isRemoved := make([]bool, len(commits))
+
 	for i := range commits {
 		next := &commits[i]
-		p := TopicPartition{next.Topic, next.Partition}
-		t, seen := tails[p]
-		switch kept, last := &commits[t.kept], &commits[t.last]; {
-		case !seen:
-			t.kept = i
-		case kept != last && advances(kept, last) && advances(last, next) && next.At.Sub(kept.At) <= interval:
-			removed[t.last] = true
-		default:
-			t.kept = t.last
+		indexes, found := byPartition[next.TopicPartition()]
+		if !found {
+			indexes = lastTwo{before: i, last: i}
 		}
-		tails[p] = tail{t.kept, i}
+
+		before, last := &commits[indexes.before], &commits[indexes.last]
+		isOrdinary := before != last && advances(before, last) && advances(last, next)
+		if isOrdinary && next.At.Sub(before.At) <= interval {
+			isRemoved[indexes.last] = true
+		} else {
+			indexes.before = indexes.last
+		}
+		indexes.last = i
+		byPartition[next.TopicPartition()] = indexes
 	}
+
 	remaining := commits[:0]
-	for i, c := range commits {
-		if !removed[i] {
-			remaining = append(remaining, c)
+	for i, commit := range commits {
+		if !isRemoved[i] {
+			remaining = append(remaining, commit)
 		}
 	}
 	return remaining

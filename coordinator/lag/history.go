@@ -58,42 +58,52 @@ type PartitionHistory struct {
 
 // Sample samples the group's offsets every step, or less often where fewer commits were retained. current holds the
 // group's current offsets, if known. Call FindLag on the result to add the lag.
-func (p *CommitHistory) Sample(since, until time.Time, step time.Duration, current []group.OffsetDescription) *History {
-	if until.After(p.Now) {
-		until = p.Now
+func (h *CommitHistory) Sample(since, until time.Time, step time.Duration, current []group.OffsetDescription) *History {
+	if until.After(h.Now) {
+		until = h.Now
 	}
+
 	byPartition := map[TopicPartition][]group.Commit{}
-	for _, c := range slices.Backward(p.Commits) {
+	for _, c := range slices.Backward(h.Commits) {
 		at := TopicPartition{c.Topic, c.Partition}
 		byPartition[at] = append(byPartition[at], c)
 	}
-	h := &History{Group: p.Group, Now: p.Now, Moments: []time.Time{}, Partitions: []PartitionHistory{},
+
+	sampled := &History{Group: h.Group, Now: h.Now, Moments: []time.Time{}, Partitions: []PartitionHistory{},
 		More: max(0, len(byPartition)-maxHistoryPartitions)}
-	if n := len(p.Commits); n > 0 {
-		h.Oldest = p.Commits[n-1].At
+	if n := len(h.Commits); n > 0 {
+		sampled.Oldest = h.Commits[n-1].At
 	}
+
 	step = max(step, until.Sub(since)/maxSamples, time.Second)
 	lookups := int(until.Sub(since)/step) * min(len(byPartition), maxHistoryPartitions)
 	if lookups > maxHistoryLookups {
 		step *= time.Duration((lookups + maxHistoryLookups - 1) / maxHistoryLookups)
 	}
-	h.Moments = sampleTimes(since, until, step, max(step, commitSpacing(byPartition, since, until, p.Now)), p.Now)
+	coarseStep := max(step, commitSpacing(byPartition, since, until, h.Now))
+	sampled.Moments = sampleTimes(since, until, step, coarseStep, h.Now)
+
 	currentByPartition := map[TopicPartition]*group.OffsetDescription{}
 	for i := range current {
 		currentByPartition[TopicPartition{current[i].Topic, current[i].Partition}] = &current[i]
 	}
 	for at, commits := range byPartition {
-		one := samplePartition(at, commits, h.Moments, since)
+		one := samplePartition(at, commits, sampled.Moments, since)
 		if now := currentByPartition[at]; now != nil && now.Offset >= 0 {
-			one.emptyFrom, one.emptyUntil = now.Offset, max(now.NothingUntil, *cmp.Or(now.Start, new(int64)))
+			one.emptyFrom = now.Offset
+			one.emptyUntil = now.NothingUntil
+			if now.Start != nil {
+				one.emptyUntil = max(one.emptyUntil, *now.Start)
+			}
 		}
-		h.Partitions = append(h.Partitions, one)
+		sampled.Partitions = append(sampled.Partitions, one)
 	}
-	slices.SortFunc(h.Partitions, func(a, b PartitionHistory) int {
+
+	slices.SortFunc(sampled.Partitions, func(a, b PartitionHistory) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
-	h.Partitions = h.Partitions[:len(h.Partitions)-h.More]
-	return h
+	sampled.Partitions = sampled.Partitions[:len(sampled.Partitions)-sampled.More]
+	return sampled
 }
 
 // sampleTimes returns the multiples of fine in the range, followed by until. Where commits have been thinned out, it
@@ -117,8 +127,10 @@ func commitSpacing(byPartition map[TopicPartition][]group.Commit, since, until, 
 	var gaps []time.Duration
 	for _, commits := range byPartition {
 		for i := 1; i < len(commits); i++ {
-			if from, to := commits[i-1].At, commits[i].At; !from.Before(since) && !to.After(until) &&
-				now.Sub(to) > fullHistoryWindow {
+			from, to := commits[i-1].At, commits[i].At
+			isInRange := !from.Before(since) && !to.After(until)
+			mayBeThinned := now.Sub(to) > fullHistoryWindow
+			if isInRange && mayBeThinned {
 				gaps = append(gaps, to.Sub(from))
 			}
 		}
@@ -126,6 +138,7 @@ func commitSpacing(byPartition map[TopicPartition][]group.Commit, since, until, 
 	if len(gaps) < minCommitGaps {
 		return 0
 	}
+
 	slices.Sort(gaps)
 	median := gaps[len(gaps)/2]
 	for _, span := range thinningIntervals {
@@ -133,7 +146,9 @@ func commitSpacing(byPartition map[TopicPartition][]group.Commit, since, until, 
 			return span
 		}
 	}
-	return 0 // commits this rare were all retained
+
+	// Commits this rare were all retained.
+	return 0
 }
 
 // samplePartition samples one partition's commits, which must be sorted oldest first.
@@ -141,6 +156,7 @@ func samplePartition(at TopicPartition, commits []group.Commit, times []time.Tim
 	n := len(times)
 	p := PartitionHistory{Topic: at.Topic, Partition: at.Partition, Offsets: make([]*int64, n), Lag: make([]*int64, n),
 		lookupTimes: make([]time.Time, n)}
+
 	next := 0
 	for i, sampleTime := range times {
 		for next < len(commits) && !commits[next].At.After(sampleTime) {
@@ -149,12 +165,17 @@ func samplePartition(at TopicPartition, commits []group.Commit, times []time.Tim
 		if next == 0 || commits[next-1].Offset < 0 {
 			continue
 		}
-		last, before := &commits[next-1], since
+
+		last := &commits[next-1]
+		before := since
 		if i > 0 {
 			before = times[i-1]
 		}
-		p.Offsets[i], p.lookupTimes[i] = &last.Offset, sampleTime
-		if last.At.After(before) { // the group is consuming, so ignore records written after its commit
+		p.Offsets[i] = &last.Offset
+		p.lookupTimes[i] = sampleTime
+
+		// While the group is consuming, records written after its commit do not count.
+		if last.At.After(before) {
 			p.lookupTimes[i] = last.At
 		}
 	}
@@ -166,18 +187,21 @@ func samplePartition(at TopicPartition, commits []group.Commit, times []time.Tim
 func (h *History) FindLag(ctx context.Context, upstream api.Requester) {
 	starts, _ := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return earliest })
 	ends, err := h.listOffsets(ctx, upstream, func(*PartitionHistory) int64 { return latest })
-	if h.setError(err); len(ends) > 0 {
+	h.setError(err)
+
+	if len(ends) > 0 {
 		var all panics.WaitGroup
-		sem := make(chan struct{}, maxConcurrentLookups)
+		running := make(chan struct{}, maxConcurrentLookups)
 		for i := range h.Moments {
-			sem <- struct{}{}
+			running <- struct{}{}
 			all.Go(func() {
-				defer func() { <-sem }()
+				defer func() { <-running }()
 				h.findLagAt(ctx, upstream, i, starts, ends)
 			})
 		}
 		all.Wait()
 	}
+
 	h.Lag = make([]*int64, len(h.Moments))
 	for i := range h.Lag {
 		for j := range h.Partitions {
@@ -194,11 +218,13 @@ func (h *History) FindLag(ctx context.Context, upstream api.Requester) {
 func (h *History) findLagAt(ctx context.Context, upstream api.Requester, i int, starts, ends map[TopicPartition]int64) {
 	found, err := h.listOffsets(ctx, upstream, func(p *PartitionHistory) int64 {
 		if p.lookupTimes[i].IsZero() {
-			return latest // the result is ignored
+			// The result is ignored.
+			return latest
 		}
 		return p.lookupTimes[i].UnixMilli()
 	})
 	h.setError(err)
+
 	for j := range h.Partitions {
 		p := &h.Partitions[j]
 		at := TopicPartition{p.Topic, p.Partition}
@@ -206,12 +232,16 @@ func (h *History) findLagAt(ctx context.Context, upstream api.Requester, i int, 
 		if !known || p.Offsets[i] == nil {
 			continue
 		}
-		if end < 0 { // no record was written since
+
+		if end < 0 {
+			// No record has been written since.
 			end = ends[at]
 		}
 		if start, known := starts[at]; known && *p.Offsets[i] < start && end <= start {
-			continue // the records were deleted, so their number is unknown
+			// The records were deleted, so their number is unknown.
+			continue
 		}
+
 		first := int64(0)
 		if *p.Offsets[i] == p.emptyFrom {
 			first = p.emptyUntil
