@@ -107,6 +107,9 @@ type Stuck struct {
 	// StoppedAt is since when Owner has advanced no offset while a record waits at this one. It is zero until that has
 	// lasted twice as long as usual, and if Owner has continued without this partition.
 	StoppedAt time.Time `json:"stopped_at,omitzero"`
+	// PassedOverAt is set instead if Owner has continued: it is since when the record has waited, unusually long, while
+	// Owner had no backlog elsewhere.
+	PassedOverAt time.Time `json:"passed_over_at,omitzero"`
 }
 
 // Stuck returns a group's stuck offsets as of the last scan.
@@ -128,6 +131,9 @@ func (r *Results) Stuck(id string, now time.Time) (all []Stuck) {
 		isSilent := now.Sub(stop.SilentSince.AsTime()) >= stop.Patience
 		if hasRecord && isSilent && !stop.PassedOver {
 			stuck.StoppedAt = stop.SilentSince.AsTime()
+		}
+		if stuck.Cause == Overdue && stop.PassedOver {
+			stuck.PassedOverAt = stop.DueAt.AsTime()
 		}
 		all = append(all, stuck)
 	}

@@ -93,6 +93,11 @@ func (p *Probe) stallsOf(r *report.Report, m group.ConnectedMember) (stalls []la
 
 // mostHaveStopped reports whether most members of a large group have stopped, counting those that have dropped out.
 func mostHaveStopped(r *report.Report) bool {
+	return mostAreAffected(r, func(s lag.Stuck) bool { return !s.StoppedAt.IsZero() })
+}
+
+// mostAreAffected reports whether most members of a large group have a stuck offset that matches.
+func mostAreAffected(r *report.Report, matches func(lag.Stuck) bool) bool {
 	all, stopped := map[string]bool{}, map[string]bool{}
 	for _, m := range r.Members {
 		if len(m.Partitions) > 0 {
@@ -100,8 +105,10 @@ func mostHaveStopped(r *report.Report) bool {
 		}
 	}
 	for _, s := range r.Stuck {
-		if s.Owner != "" && !s.StoppedAt.IsZero() && (all[s.Owner] || len(r.Members) == 0) {
-			all[s.Owner], stopped[s.Owner] = true, true
+		counts := all[s.Owner] || len(r.Members) == 0
+		if s.Owner != "" && counts && matches(s) {
+			all[s.Owner] = true
+			stopped[s.Owner] = true
 		}
 	}
 	return isMost(len(stopped), len(all))

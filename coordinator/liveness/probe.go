@@ -118,19 +118,30 @@ func (p *Probe) forgetEndedHangs(groups map[string][]group.ConnectedMember) {
 // checkGroup returns an error if one of this sidecar's consumers in a group hangs.
 func (p *Probe) checkGroup(ctx context.Context, r *report.Report, own []group.ConnectedMember) error {
 	for _, m := range own {
-		h := p.observe(r, m)
-		if h == nil {
-			continue
-		}
-		if p.suggestsOutage(r, h) || p.suggestsBadRecord(r, h) {
-			delete(p.hangs, m.Consumer)
-			continue
+		if h := p.observe(r, m); h != nil {
+			if p.suggestsOutage(r, h) || p.suggestsBadRecord(r, h) {
+				delete(p.hangs, m.Consumer)
+				continue
+			}
+			if err := p.checkHang(ctx, r, h); err != nil {
+				return err
+			}
 		}
 
-		for _, s := range h.stalls {
-			if r.Now.Sub(s.StoppedAt) >= p.MinStall && p.hasRecordAt(ctx, positionOf(r, s)) {
-				return p.fail(r, h, s)
+		if h := p.findPartialHang(r, m); h != nil {
+			if err := p.checkHang(ctx, r, h); err != nil {
+				return err
 			}
+		}
+	}
+	return nil
+}
+
+// checkHang returns an error if a hang has lasted for the minimum time at a record that can be read.
+func (p *Probe) checkHang(ctx context.Context, r *report.Report, h *hang) error {
+	for _, s := range h.stalls {
+		if r.Now.Sub(s.StoppedAt) >= p.MinStall && p.hasRecordAt(ctx, positionOf(r, s)) {
+			return p.fail(r, h, s)
 		}
 	}
 	return nil
@@ -175,11 +186,16 @@ func (p *Probe) suggestsOutage(r *report.Report, h *hang) bool {
 // because a consumer that hangs on a bad record also stops in its other partitions, at new offsets each time.
 func (p *Probe) suggestsBadRecord(r *report.Report, h *hang) bool {
 	return slices.ContainsFunc(h.stalls, func(s lag.Stuck) bool {
-		other := p.failed[positionOf(r, s)]
-		failedForOther := other != "" && other != h.member
 		hasWorked := s.Owner == h.member && s.AdvancedAt.Sub(s.OwnedSince) >= minWork
-		return (s.Repeated || failedForOther) && !hasWorked
+		return p.isRepeated(r, s, h.member) && !hasWorked
 	})
+}
+
+// isRepeated reports whether another member than the given one has stalled at an offset.
+func (p *Probe) isRepeated(r *report.Report, s lag.Stuck, member string) bool {
+	other := p.failed[positionOf(r, s)]
+	failedForOther := other != "" && other != member
+	return s.Repeated || failedForOther
 }
 
 // fail remembers all positions of a hang, and returns the error for one of its stalls.
