@@ -73,6 +73,7 @@ func (l *lagSource) Each(ctx context.Context, visit func(*group.Overview)) bool 
 		overview, exists := state.Overview(id, l.c.topics)
 		if exists && !l.c.groupOwner(id).IsUpstream() {
 			overview.Unprotected = l.c.ownership.IsUnprotected(id)
+			overview.Departures = state.TakeDepartures(id)
 			turn = append(turn, overview)
 		} else if len(upstreamGroups) <= maxUpstreamGroups && l.commitsUpstream(id) {
 			upstreamGroups = append(upstreamGroups, id)

@@ -234,6 +234,7 @@ func (s *State) removeLeaving(c *classicGroup, l kmsg.LeaveGroupRequestMember) i
 			return code
 		}
 	}
+	c.noteDeparture(s, m.id, m.assignment, l.Reason)
 	c.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, l.Reason)
 	s.removeMember(c, m)
 	return 0

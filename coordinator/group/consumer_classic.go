@@ -211,6 +211,7 @@ func (n *consumerGroup) leave(s *State, leaving []kmsg.LeaveGroupRequestMember) 
 		if s.hasMoved(&m.connectionHistory, l.Reason) {
 			codes = append(codes, errUnknownMember)
 		} else if codes = append(codes, 0); !seen[m] {
+			n.noteDeparture(s, m.id, n.classicAssignment(m, m.owned()), l.Reason)
 			n.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, l.Reason)
 			departing, seen[m] = append(departing, m), true
 		}

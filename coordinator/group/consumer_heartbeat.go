@@ -159,6 +159,7 @@ func (n *consumerGroup) handleLeave(
 	}
 	resp.MemberID, resp.MemberEpoch = &hb.MemberID, hb.MemberEpoch
 	if hb.MemberEpoch == leaveEpoch {
+		n.noteDeparture(s, m.id, n.classicAssignment(m, m.owned()), nil)
 		n.addLeaveCause(s, &m.identity, &m.consumerActivity, m.rebalanceTimeout, nil)
 		n.fenceMembers(s, m)
 		return nil

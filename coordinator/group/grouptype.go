@@ -91,6 +91,8 @@ type machineBase struct {
 	group     *group
 	causes    []Cause    // of the next rebalance
 	rebalance *Rebalance // in progress, or nil
+
+	departures []Departure // see State.TakeDepartures
 }
 
 // identity identifies a member of any group type.

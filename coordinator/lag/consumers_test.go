@@ -29,6 +29,7 @@ type app struct {
 	rebalancing bool
 	changedAt   int // the end of the last rebalance
 	pauses      group.Pauses
+	departures  []group.Departure
 }
 
 type partition struct {
@@ -89,6 +90,17 @@ func (a *app) restart() {
 	a.member, a.firstCommit = group.ConnectedMember{ID: fmt.Sprint("m", a.now), Consumer: uint64(a.now)}, 0
 }
 
+// visit starts a consumer that is assigned a partition, and closes before any scan sees it.
+func (a *app) visit(p int32) {
+	a.restart()
+	a.droppedOut = true
+	a.member.Finished = true
+
+	assignment := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "t", Partitions: []int32{p}}}}
+	departure := group.Departure{At: lag.After(a.now).UnixMilli(), Member: a.member.ID, Assignment: assignment.AppendTo(nil)}
+	a.departures = append(a.departures, departure)
+}
+
 // tails returns 16 offsets at a time.
 func (a *app) tails(_ context.Context, _ string, from map[int32]int64, yield func(int32, iter.Seq2[int64, time.Time], int64)) error {
 	for p, first := range from {
@@ -129,6 +141,7 @@ func (a *app) scan(w *lag.ScanHarness) *report.Report {
 	}
 	o.ChangedAt = lag.After(a.changedAt).UnixMilli()
 	o.Pauses = a.pauses
+	o.Departures = a.departures
 	r.Control = &group.Control{Pauses: a.pauses}
 	r.Group, r.State, r.ProtocolType, r.Since = o.ID, o.State, o.ProtocolType, lag.After(a.changedAt)
 	for p, log := range a.logs {
@@ -246,7 +259,7 @@ var consumerCases = map[string]struct {
 	"is stuck in one partition, then hangs in another": {func(a *app) {
 		a.flow(0, 19)
 		a.flow(1, 199)
-	}, "10 moving, 50 ?, 80 stalled, 260 stalled!", 3056, "stalled on 2 of 3"},
+	}, "10 moving, 50 ?, 80 stalled!", 3056, "stalled on 2 of 3"},
 	"does so after a restart": {func(a *app) {
 		a.flow(0, 19)
 		if a.flow(1, 19); a.now == 95 {
@@ -262,6 +275,37 @@ var consumerCases = map[string]struct {
 			a.read(1, 10)
 		}
 	}, "10 moving, 50 ?, 80 stalled!, 100 stalled", 4486, "stalled on 2 of 3"},
+	"stops in one partition, and keeps up in another": {func(a *app) {
+		a.flow(0, 19)
+		a.flow(1, 300)
+	}, "10 moving, 50 ?, 80 stalled!", 2248, "stalled on 1 of 3"},
+	"does so at the same offset after a restart": {func(a *app) {
+		a.flow(0, 19)
+		a.flow(1, 300)
+		if a.now == 95 {
+			a.restart()
+		}
+	}, "10 moving, 50 ?, 80 stalled!, 100 stalled", 2248, "stalled on 1 of 3"},
+	"stops in one partition, for a backlog in another": {func(a *app) {
+		a.flow(0, 19)
+		if a.now == 1 {
+			a.write(1, 10_000)
+		}
+		a.read(1, 30)
+	}, "10 ?, 40 moving", 3248, "is catching up"},
+	"crashes every 14 s, and closes on its way out": {func(a *app) {
+		a.flow(0, 19)
+		if a.now > 19 && a.now%14 == 7 {
+			a.visit(0)
+		}
+	}, "10 moving, 30 ?, 80 stalled", 2248, "crashed or left 20 times…offset 152 of t-0"},
+	"runs every 14 s, and no longer reads one partition": {func(a *app) {
+		a.flow(0, 19)
+		if a.now > 19 && a.now%14 == 7 {
+			a.visit(1)
+			a.flow(1, 300)
+		}
+	}, "10 moving, 30 ?, 130 unread", 2248, "is not consuming 1 of"},
 
 	"has lost records to retention": {func(a *app) {
 		a.flow(0, 9)
