@@ -99,7 +99,7 @@ func (c *Coordinator) newReport(id string) *report.Report {
 		Refusals: c.Refusals(id), Awaits: c.ownership.Awaited(time.Now(), id),
 		Mode: c.ownership.Mode(id).String(), Conflict: c.ownership.Conflict(time.Now(), id),
 		ActiveSince: c.activation.startedAt, Rebalances: c.rebalances.Of(id), Released: c.ownership.IsReleased(id)}
-	r.RelayedMembers = c.ownership.RelayedMembers(id)
+	r.RelayedMembers, r.WasRelayedBefore = c.ownership.RelayedMembers(id)
 	r.DiskFull = c.groupOwner(id) != ownership.Upstream && c.diskIsFull(r.Now)
 	r.PendingPartitions = map[string][]int32{}
 	for p := range c.ownership.PendingOffsets(r.Now, id) {

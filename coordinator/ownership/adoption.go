@@ -46,12 +46,14 @@ func (m *Machine) noteRelayedMember(r *Request, owner Owner) {
 }
 
 // RelayedMembers returns the ids of the members that have come through a sidecar since the activation began. It only
-// knows those of a group with the reason DirectMembers.
-func (m *Machine) RelayedMembers(id string) []string {
-	if e := m.entries[id]; e != nil {
-		return slices.Collect(maps.Keys(e.move.relayed))
+// knows those of a group with the reason DirectMembers. isInherited means that an earlier activation may have relayed
+// others.
+func (m *Machine) RelayedMembers(id string) (members []string, isInherited bool) {
+	e := m.entries[id]
+	if e == nil {
+		return nil, true
 	}
-	return nil
+	return slices.Collect(maps.Keys(e.move.relayed)), e.move.upstreamAt.IsZero()
 }
 
 // awaitsAdoption reports whether the upstream group is polled for an adoption that is under way or may start by itself.
@@ -181,10 +183,17 @@ func (mv *migration) hasSilentMember() bool {
 func (m *Machine) allMembersRelayed(e *entry, g *UpstreamGroup) bool {
 	mv, current := &e.move, map[string]bool{}
 	for _, id := range g.MemberIDs {
-		current[id] = true
+		if _, isRelayed := mv.relayed[id]; isRelayed {
+			current[id] = true
+		}
 	}
-	maps.DeleteFunc(mv.relayed, func(id string, _ time.Time) bool { return !current[id] })
-	all := len(mv.relayed) == len(g.Members)
+
+	// The description may be older than a member's join, after which it sends nothing for a while.
+	maps.DeleteFunc(mv.relayed, func(id string, heardAt time.Time) bool {
+		return !current[id] && m.now.Sub(heardAt) >= DirectMemberGrace
+	})
+
+	all := len(current) == len(g.Members)
 	if all {
 		mv.someDirect.end()
 	} else {

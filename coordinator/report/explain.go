@@ -254,7 +254,7 @@ func (r *Report) upstreamSummary() string {
 	if len(r.DirectMembers) > 0 {
 		text += " Still bypassing the sidecars: " + memberNames(r.DirectMembers) +
 			". A member that has died may be listed until its session expires."
-		if r.State != "Stable" { // a static member's JoinGroup has no member id
+		if r.State != "Stable" { // a KIP-848 member's first heartbeat may have no member id
 			text += " The group is rebalancing, so this list may include members that are joining through a sidecar."
 		}
 	}

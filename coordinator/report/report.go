@@ -41,6 +41,8 @@ type Report struct {
 	// among the upstream members, given the ids of those that have come through a sidecar.
 	DirectMembers  []group.MemberName `json:"direct_members,omitempty"`
 	RelayedMembers []string           `json:"-"`
+	// WasRelayedBefore is set if members may also have come through a sidecar before this activation.
+	WasRelayedBefore bool `json:"-"`
 	// Mode is the group's --upstream-offsets mode.
 	Mode string `json:"upstream_offsets"`
 	ownership.Conflict

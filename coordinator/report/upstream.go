@@ -90,11 +90,22 @@ func (r *Report) describeUpstream(ctx context.Context, upstream api.Upstream) er
 	return nil
 }
 
-// findDirectMembers sets r.DirectMembers.
+// defaultSessionTimeout is how long Kafka lists a member that has died, with most clients' defaults.
+const defaultSessionTimeout = 45 * time.Second
+
+// findDirectMembers sets r.DirectMembers, unless a member that uses a sidecar may not have shown its id there: because it
+// has died before a failover, or is still waiting for its join to return an id.
 func (r *Report) findDirectMembers() {
-	if r.Reason != ReasonMembers || r.Now.Sub(r.ActiveSince) < ownership.DirectMemberGrace {
+	grace := ownership.DirectMemberGrace
+	if r.WasRelayedBefore {
+		grace += defaultSessionTimeout
+	}
+
+	isJoining := r.State == "PreparingRebalance" || r.State == "CompletingRebalance"
+	if r.Reason != ReasonMembers || isJoining || r.Now.Sub(r.ActiveSince) < grace {
 		return
 	}
+
 	slices.Sort(r.RelayedMembers)
 	for _, m := range r.Members {
 		if _, relayed := slices.BinarySearch(r.RelayedMembers, m.ID); !relayed {
