@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"net/http"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -128,17 +129,16 @@ type groupsPreview struct {
 // newGroupsPreview selects the previewRows least healthy groups, in the dashboard's order.
 func newGroupsPreview(all *report.List) groupsPreview {
 	preview := groupsPreview{*all, map[string]int{}}
-	preview.Groups = make([]report.GroupSummary, 0, previewRows)
+	sorted := make([]*report.GroupSummary, len(all.Groups))
 	for i := range all.Groups {
+		sorted[i] = &all.Groups[i]
 		preview.Counts[all.Groups[i].Trouble()]++
 	}
-	// The loop ends because there are more than previewRows groups.
-	for severity := report.MaxSeverity; len(preview.Groups) < previewRows; severity-- {
-		for i := range all.Groups {
-			if all.Groups[i].Severity() == severity && len(preview.Groups) < previewRows {
-				preview.Groups = append(preview.Groups, all.Groups[i])
-			}
-		}
+	slices.SortStableFunc(sorted, report.WorstFirst)
+
+	preview.Groups = make([]report.GroupSummary, previewRows)
+	for i := range preview.Groups {
+		preview.Groups[i] = *sorted[i]
 	}
 	preview.More += len(all.Groups) - previewRows
 	return preview

@@ -97,7 +97,7 @@ func abbreviate(name string) string {
 // worstFirst returns a copy of all with the least healthy groups first. Ties keep their order, which is by name.
 func worstFirst(all []report.GroupSummary) []report.GroupSummary {
 	sorted := slices.Clone(all)
-	slices.SortStableFunc(sorted, func(a, b report.GroupSummary) int { return cmp.Compare(b.Severity(), a.Severity()) })
+	slices.SortStableFunc(sorted, func(a, b report.GroupSummary) int { return report.WorstFirst(&a, &b) })
 	return sorted
 }
 
@@ -140,6 +140,9 @@ func WriteGroups(w io.Writer, all *report.List) error {
 	}
 	if partial {
 		fmt.Fprintln(t, "\nA lag with + leaves out partitions without a commit.")
+	}
+	if all.Measuring {
+		fmt.Fprintln(t, "\n"+report.MeasuringNote)
 	}
 	writeUnmirrored(t, groups)
 	return t.Flush()

@@ -2,7 +2,7 @@
 import { $, el, setChildren, setText } from '/dashboard/dom.js'
 import { command } from '/dashboard/command.js'
 import { duration, number, rate, sum, time } from '/dashboard/format.js'
-import { badge, causeOf, label, rank, statuses, statusOf, totalLag } from '/dashboard/status.js'
+import { badge, causeOf, hasBacklog, label, rank, statuses, statusOf, totalLag } from '/dashboard/status.js'
 import { sparkline } from '/dashboard/trend.js'
 
 const pageSize = 25
@@ -74,7 +74,14 @@ function filterAndSort(all, query) {
   if (sortKey === 'group') return descending ? matches.reverse() : matches
   if (sortKey === 'status') {
     const buckets = statuses.map(() => [])
-    for (const g of matches) buckets[rank(statusOf(g))].push(g)
+    const healthy = rank('moving'), backlogs = []
+    for (const g of matches) {
+      const severity = rank(statusOf(g))
+      if (severity >= healthy && hasBacklog(g)) backlogs.push(g)
+      else buckets[severity].push(g)
+    }
+    // As in report.WorstFirst, a backlog ranks between the problems and the healthy groups.
+    buckets.splice(healthy, 0, backlogs.sort((a, b) => b.lag - a.lag))
     return (descending ? buckets.reverse() : buckets).flat()
   }
   // Unknown values sort last in both directions.
@@ -109,7 +116,8 @@ function render() {
   const all = groups.groups ?? [], query = $('filter').value.trim().toLowerCase(), total = all.length + groups.more
   const counts = statuses.map(s => groups.counts?.[s.name] ?? 0) // present in a preview, which has only some groups
   if (!groups.counts) for (const g of all) counts[rank(statusOf(g))]++
-  setText($('headline'), headline(counts, total, all.filter(g => g.activity?.backlog).length))
+  const note = groups.measuring ? '; statuses are being measured again' : ''
+  setText($('headline'), headline(counts, total, all.filter(hasBacklog).length) + note)
   $('headline').className = overview.upstream.error ? 'stalled' : statuses.find((_, i) => counts[i])?.name ?? ''
   if (statusFilter != null && !counts[statusFilter]) statusFilter = null
   const anyKnown = counts.slice(0, -1).some(n => n)

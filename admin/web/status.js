@@ -35,6 +35,9 @@ export function statusOf(group) {
   return group.unmirrored ? worst([group.status, 'unmirrored']) : group.status
 }
 
+// hasBacklog reports whether a group is far behind, even if it has no status yet.
+export const hasBacklog = g => g.activity?.backlog || (!g.status && g.behind_seconds >= 30)
+
 export const label = name => name || 'not known yet'
 
 export function badge(name) {
@@ -64,5 +67,5 @@ export function causeOf(g) {
   if (/Rebalance|Reconciling|Assigning/.test(g.state)) return 'Rebalancing'
   if (blocked) return `No progress on ${where(blocked)}`
   if (g.activity?.catch_up_seconds) return `Catching up, in about ${duration(g.activity.catch_up_seconds)}`
-  return g.activity?.backlog ? 'Has a backlog' : ''
+  return hasBacklog(g) ? 'Has a backlog' : ''
 }

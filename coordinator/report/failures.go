@@ -175,13 +175,16 @@ func (r *Report) maySubscribeTo(topic string) bool {
 // recentCauses returns the causes of recent rebalances since the last seek, oldest first, except operators' commands.
 func (r *Report) recentCauses() (causes []group.Cause) {
 	for i := range r.Rebalances {
-		if r.Now.Sub(r.Rebalances[i].Ended) <= recentWindow || i == len(r.Rebalances)-1 && r.emptiedByPollTimeout() {
+		isRecent := r.Now.Sub(r.Rebalances[i].Ended) <= recentWindow
+		stillApplies := i == len(r.Rebalances)-1 && r.emptiedByPollTimeout()
+		if isRecent || stillApplies {
 			causes = append(causes, r.Rebalances[i].Causes...)
 		}
 	}
 	return slices.DeleteFunc(append(causes, r.Causes...), func(c group.Cause) bool {
 		fixes := func(e group.Event) bool { return e.Action == group.SeekAction && e.At.After(c.At) }
-		return slices.ContainsFunc(r.Events, fixes) || len(c.Members) > 0 && r.removedByOperator(&c, &c.Members[0])
+		byOperator := len(c.Members) > 0 && r.removedByOperator(&c, &c.Members[0])
+		return byOperator || slices.ContainsFunc(r.Events, fixes)
 	})
 }
 
@@ -199,9 +202,13 @@ func (r *Report) failuresSince(then time.Time) (f failures) {
 		if timedOut {
 			f.timeouts++
 		}
-		if lost := crashed || timedOut || c.Why == group.Left || c.Why == group.NotRejoined ||
-			c.Why == group.NotRevoked; lost && joined {
-			if f.total, joined = f.total+1, false; c.Why != group.Left {
+
+		wasRemoved := c.Why == group.NotRejoined || c.Why == group.NotRevoked
+		isLost := crashed || timedOut || wasRemoved || c.Why == group.Left
+		if isLost && joined {
+			joined = false
+			f.total++
+			if c.Why != group.Left {
 				f.crashes++
 			}
 		}

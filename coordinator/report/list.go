@@ -21,6 +21,9 @@ type List struct {
 	More        int            `json:"more"`      // number of groups omitted
 	Elsewhere   bool           `json:"elsewhere"` // the upstream cluster may have other groups
 
+	// Measuring is set while a group with a backlog has no status, because the active sidecar has just changed.
+	Measuring bool `json:"measuring,omitempty"`
+
 	Rebalances []group.Rebalance `json:"rebalances"`       // recent ones across all groups, newest last
 	Upstream   string            `json:"upstream_offsets"` // summary of the mirror's state
 	Refusals   []Refusal         `json:"refusals"`         // recent ones, newest last; includes nonexistent groups
@@ -65,11 +68,30 @@ func (e *GroupSummary) Trouble() string {
 	return e.Status
 }
 
-// MaxSeverity is the highest severity that a group can have.
-const MaxSeverity = len(troubles) - 1
-
 // Severity ranks the group for sorting. Higher is worse.
 func (e *GroupSummary) Severity() int { return max(0, slices.Index(troubles[:], e.Trouble())) }
+
+// WorstFirst orders groups by severity. Those with a backlog but no other trouble come before the healthy ones, the
+// largest backlog first. The dashboard has the same order.
+func WorstFirst(a, b *GroupSummary) int {
+	healthy := slices.Index(troubles[:], tracing.StatusMoving.String())
+	severityA, severityB := a.Severity(), b.Severity()
+	bySeverity := cmp.Compare(severityB, severityA)
+	if severityA > healthy || severityB > healthy {
+		return bySeverity
+	}
+	return cmp.Or(cmp.Compare(b.backlog(), a.backlog()), bySeverity)
+}
+
+// backlog returns the group's lag if it is far behind, and otherwise 0.
+func (e *GroupSummary) backlog() int64 {
+	isMeasured := e.Activity != nil && e.Activity.Backlog
+	hasBacklog := isMeasured || isUnjudgedBacklog(e.Status, e.Behind)
+	if !hasBacklog || e.Lag == nil {
+		return 0
+	}
+	return *e.Lag
+}
 
 // Loop is the view of the coordinator's event loop that a List needs.
 type Loop interface {
@@ -105,7 +127,8 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 			}
 			sum = group.Summary{Group: id, State: UnknownState, Members: -1, Offsets: -1}
 		}
-		if known++; last != "" && id > last {
+		known++
+		if last != "" && id > last {
 			return
 		}
 		entry := GroupSummary{Summary: sum, Home: loop.Owner(id).String(), Reason: loop.OwnerReason(id)}
@@ -136,12 +159,20 @@ func (all *List) Fill(ctx context.Context, loop Loop, rebalances *RebalanceHisto
 	})
 	known += all.addRefused(recent, owners)
 	all.More = known - len(all.Groups)
-	groupMetrics := metrics.Groups()
-	for i := range all.Groups {
-		all.Groups[i].addLag(findGroupMetrics(groupMetrics, all.Groups[i].Group))
-	}
+	all.addScan(metrics.Groups(), time.Now())
 	explainRebalances(all.Rebalances)
 	return true
+}
+
+// addScan adds the results of the last scan, which may be nil.
+func (all *List) addScan(scanned *tracing.Groups, now time.Time) {
+	for i := range all.Groups {
+		summary := &all.Groups[i]
+		summary.addLag(findGroupMetrics(scanned, summary.Group))
+		if isMeasuredAgain(summary.Status, summary.Behind, now.Sub(all.ActiveSince)) {
+			all.Measuring = true
+		}
+	}
 }
 
 // lastRebalanceAt returns when a group's last rebalance ended, or the zero time if that is unknown.
@@ -150,7 +181,8 @@ func lastRebalanceAt(s *group.State, g *group.Summary, history []group.Rebalance
 		return b.Ended
 	}
 	// If no rebalance is in progress, the last change of state has ended one.
-	settled := g.State == "Stable" || g.State == "Empty" && g.Type != ""
+	wasEmptied := g.State == "Empty" && g.Type != ""
+	settled := g.State == "Stable" || wasEmptied
 	if at := s.Info(g.Group).ChangedAt; settled && at > 0 {
 		return time.UnixMilli(at)
 	}
@@ -196,7 +228,8 @@ func (all *List) truncate() (last string) {
 	slices.SortFunc(all.Groups, func(a, b GroupSummary) int { return strings.Compare(a.Group, b.Group) })
 	// A group recreated during the scan appears twice.
 	all.Groups = slices.CompactFunc(all.Groups, func(a, b GroupSummary) bool { return a.Group == b.Group })
-	if all.Groups = all.Groups[:min(len(all.Groups), lag.MaxReportedGroups)]; len(all.Groups) == 0 {
+	all.Groups = all.Groups[:min(len(all.Groups), lag.MaxReportedGroups)]
+	if len(all.Groups) == 0 {
 		return ""
 	}
 	return all.Groups[len(all.Groups)-1].Group

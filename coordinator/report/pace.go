@@ -20,15 +20,24 @@ func (r *Report) checkBacklog(p *problems) {
 	worst := slices.MaxFunc(r.Offsets, func(a, b group.OffsetDescription) int {
 		return cmp.Compare(totalLag(&a), totalLag(&b))
 	})
-	switch status := tracing.StatusOf(r.Status); {
-	case totalLag(&worst) == 0:
-	case status == tracing.StatusMoving && r.Activity.CatchUpSeconds > 0:
-		p.add("The group has a backlog, and is catching up. " + r.paceSummary(&worst))
-	case status == tracing.StatusMoving:
-		p.add("The group has a backlog, and is not catching up. " + r.paceSummary(&worst))
-	case status == tracing.StatusUnknown && r.State == "Stable":
-		p.add("The group has a backlog, and whether it will catch up is " + NotKnown + ". " + r.paceSummary(&worst))
+
+	status := tracing.StatusOf(r.Status)
+	isBeingMeasured := status == tracing.StatusUnknown && r.State == "Stable"
+	isConsuming := status == tracing.StatusMoving || isBeingMeasured
+	if !isConsuming || totalLag(&worst) == 0 {
+		return
 	}
+
+	var outlook string
+	switch rates := r.Activity.Rates; {
+	case isBeingMeasured, rates == nil:
+		outlook = "whether it will catch up is " + NotKnown
+	case rates.Consumed > rates.Produced:
+		outlook = "is catching up"
+	default:
+		outlook = "is not catching up"
+	}
+	p.add("The group has a backlog, and " + outlook + ". " + r.paceSummary(&worst))
 }
 
 // paceSummary returns a group's rates, and either the time to catch up or whether more consumers could help with o.

@@ -225,6 +225,6 @@ func (r *Report) summarize(all problems) string {
 		sentences = append(sentences, p.summary)
 	}
 	sentences = append(sentences, r.stateSummary(len(all) == 0), r.notStartedSummary(), r.seekSummary(),
-		r.lastRecordSummary(), LagNote(r.Activity), r.exclusiveSummary())
+		r.lastRecordSummary(), LagNote(r.Activity), r.exclusiveSummary(), r.measuringSummary())
 	return strings.Join(slices.DeleteFunc(sentences, func(s string) bool { return s == "" }), " ")
 }

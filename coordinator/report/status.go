@@ -131,7 +131,9 @@ func totalLag(all ...*group.OffsetDescription) (sum int64) {
 // statusReason explains a status in one sentence, using the first of the partitions as the example.
 func (r *Report) statusReason(status tracing.Status, all []*group.OffsetDescription) string {
 	first := all[0]
-	name, owner, others := partitionName(first), r.ownerOf(first), ""
+	name := partitionName(first)
+	owner := r.ownerOf(first)
+	others := ""
 	if n := len(all) - 1; n > 0 {
 		others = "; the same applies to " + phrase.Quantity(n, "other partition")
 	}
@@ -268,11 +270,7 @@ func (r *Report) adviseOnUnread(o *group.OffsetDescription, add adviceFunc) {
 			add("make the consumers commit their offsets, with enable.auto.commit or in their code: " +
 				"otherwise every restart falls back to auto.offset.reset")
 		}
-		if who := r.expiredMember(); who != "" {
-			add("check whether %s is still running, and restart it if it hangs", who)
-		}
-		add("start the group's consumers, or delete the group if it is no longer needed: "+
-			"'offset-sidecar groups delete %s'", phrase.ShellQuote(r.Group))
+		r.adviseOnMissingConsumers(o, add)
 	case r.State != "Stable" || r.ownerOf(o) != nil: // a member is about to read it
 	case o.Offset < 0:
 		add("%s is probably a new partition: consumers discover it within metadata.max.age.ms "+
@@ -281,6 +279,28 @@ func (r *Report) adviseOnUnread(o *group.OffsetDescription, add adviceFunc) {
 		add("the members do not subscribe to %s, or have not discovered its new partitions yet "+
 			"(metadata.max.age.ms): if the group no longer needs the topic, delete its offsets with "+
 			"kafka-consumer-groups.sh --delete-offsets", o.Topic)
+	}
+}
+
+// adviseOnMissingConsumers adds advice for a group without members. A consumer that hangs drops out of its group, so it
+// does not suggest deleting a group whose consumers may still be running.
+func (r *Report) adviseOnMissingConsumers(o *group.OffsetDescription, add adviceFunc) {
+	const start = "start the group's consumers"
+	expired := r.expiredMember()
+	hadMembers := r.ProtocolType != ""
+	stoppedUnseen := cmp.Or(o.Committed, o.StatusSince).Before(r.ActiveSince)
+
+	switch {
+	case expired != "":
+		add("check whether %s is still running, and restart it if it hangs", expired)
+		add("if it has exited, " + start)
+	case hadMembers && stoppedUnseen:
+		add("check whether the consumers are still running, and restart any that hangs: they stopped before this " +
+			"sidecar became active, so it does not know why")
+		add("if they have exited, " + start)
+	default:
+		add(start+", or delete the group if it is no longer needed: 'offset-sidecar groups delete %s'",
+			phrase.ShellQuote(r.Group))
 	}
 }
 

@@ -1,0 +1,135 @@
+package report
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+// withLag gives the group one partition with a status, whose offset is 11 minutes old.
+func (r *Report) withLag(status string) {
+	since := r.Now.Add(-11 * time.Minute)
+	r.Offsets = []group.OffsetDescription{{
+		Topic: "t", Offset: 100, Committed: since, Lag: new(int64(800)), Behind: new(660.0), Status: status, StatusSince: since,
+	}}
+}
+
+func (r *Report) withoutMembers() {
+	r.withLag("unread")
+	r.State = "Empty"
+	r.Members = nil
+}
+
+// withUnseenMember makes the group a relayed one, whose member c has not shown its id to this activation.
+func (r *Report) withUnseenMember(activeFor time.Duration) {
+	r.Home = "upstream"
+	r.Reason = ReasonMembers
+	r.ActiveSince = r.Now.Add(-activeFor)
+	r.RelayedMembers = []string{"id-a", "id-b"}
+	r.WasRelayedBefore = true
+	r.findDirectMembers()
+}
+
+var verdictCases = map[string]struct {
+	change    func(r *Report)
+	want, not string // "…" in want stands for any text
+}{
+	"a backlog just after a failover": {func(r *Report) {
+		r.withLag("")
+		r.ActiveSince = r.Now.Add(-20 * time.Second)
+	}, "being measured again", "is healthy"},
+	"a backlog long after a failover": {func(r *Report) {
+		r.withLag("")
+		r.ActiveSince = r.Now.Add(-5 * time.Minute)
+	}, "not known yet", "measured again"},
+
+	"the consumers stopped before a failover": {func(r *Report) {
+		r.withoutMembers()
+		r.ActiveSince = r.Now.Add(-2 * time.Minute)
+	}, "restart any that hangs", "delete"},
+	"the last member's session expired": {func(r *Report) {
+		r.withoutMembers()
+		cause := group.Cause{Why: group.SessionExpired, Members: []group.MemberName{{Client: "c"}}}
+		r.Rebalances = []group.Rebalance{{Ended: r.Now, Outcome: group.Emptied, Causes: []group.Cause{cause}}}
+	}, "restart it if it hangs", "delete"},
+	"the consumers were seen to stop": {func(r *Report) {
+		r.withoutMembers()
+		r.ActiveSince = r.Now.Add(-time.Hour)
+	}, "groups delete", "hangs"},
+
+	"a restarted consumer waits in its join": {func(r *Report) {
+		r.State = "PreparingRebalance"
+		r.withUnseenMember(4 * time.Minute)
+	}, "Kafka is waiting for members", "bypass"},
+	"a consumer has crashed just before a failover": {func(r *Report) {
+		r.withUnseenMember(40 * time.Second)
+	}, "The sidecars relay", "bypass"},
+	"a consumer connects directly": {func(r *Report) {
+		r.withUnseenMember(time.Minute)
+	}, "c at 10.0.0.1 (bypasses", "b at 10.0.0.1 (bypasses"},
+
+	"a backlog without rates": {func(r *Report) {
+		r.withLag("moving")
+		r.Activity = &tracing.GroupActivity{Backlog: true}
+	}, "whether it will catch up is not known yet", "not catching up"},
+	"a steady backlog": {func(r *Report) {
+		r.withLag("moving")
+		r.Activity = &tracing.GroupActivity{Backlog: true, Rates: &tracing.Rates{Consumed: 5, Produced: 5}}
+	}, "is not catching up", "not known"},
+
+	"a stopped group's offset is before the log": {func(r *Report) {
+		r.withoutMembers()
+		r.Offsets[0].Start = new(int64(500))
+	}, "auto.offset.reset=latest will skip…seek --topic t:0 --to earliest --execute orders'…start the group's", "--live"},
+	"some offsets of a running group are": {func(r *Report) {
+		start := new(int64(500))
+		r.Offsets = []group.OffsetDescription{
+			{Topic: "t", Partition: 0, Offset: 100, Start: start},
+			{Topic: "t", Partition: 1, Offset: 500, Start: start},
+			{Topic: "t", Partition: 2, Offset: 499, Start: start},
+			{Topic: "u", Partition: 0, Offset: 0, Start: start},
+		}
+	}, "seek --topic t:0,2 --topic u:0 --to earliest --live", "stop the consumers"},
+}
+
+func TestVerdictsClaimOnlyWhatIsKnown(t *testing.T) {
+	for name, test := range verdictCases {
+		got := reported(func(r *Report, _ time.Time) { test.change(r) })
+		want := regexp.MustCompile(strings.ReplaceAll(regexp.QuoteMeta(test.want), "…", "(?s:.*)"))
+		if !want.MatchString(got) || strings.Contains(got, test.not) {
+			t.Errorf("%s: want %q, and not %q, in:\n%s", name, test.want, test.not, got)
+		}
+	}
+}
+
+func TestListAfterFailoverRanksBacklogsAboveHealthyGroups(t *testing.T) {
+	now := time.Date(2030, 1, 2, 15, 4, 5, 0, time.UTC)
+	list := &List{ActiveSince: now.Add(-20 * time.Second)}
+	scanned := &tracing.Groups{}
+	add := func(name string, status tracing.Status, records int64, seconds float64) {
+		topics := []tracing.GroupTopic{{LagKnown: true, Lag: records, SecondsMax: seconds}}
+		scanned.Groups = append(scanned.Groups, tracing.Group{Name: name, Status: status, Topics: topics})
+		list.Groups = append(list.Groups, GroupSummary{Summary: group.Summary{Group: name}})
+	}
+	add("busy", tracing.StatusMoving, 90_000, 2)
+	add("far", tracing.StatusUnknown, 3000, 300)
+	add("further", tracing.StatusUnknown, 6600, 660)
+	add("new", tracing.StatusUnknown, 5, 1)
+	add("slow", tracing.StatusBehind, 10, 40)
+
+	list.addScan(scanned, now)
+	slices.SortFunc(list.Groups, func(a, b GroupSummary) int { return WorstFirst(&a, &b) })
+
+	var names []string
+	for _, g := range list.Groups {
+		names = append(names, g.Group)
+	}
+	if got := strings.Join(names, " "); got != "slow further far busy new" || !list.Measuring {
+		t.Errorf("the order is %q, and Measuring is %v", got, list.Measuring)
+	}
+}
