@@ -223,6 +223,12 @@ func TestHeadlineSummarizesHealth(t *testing.T) {
 	mirroring := func(summary string, groups ...report.GroupSummary) func() *report.List {
 		return func() *report.List { return &report.List{Upstream: summary, Groups: groups} }
 	}
+	afterFailover := func() *report.List {
+		list := healthy()
+		list.Measuring = true
+		list.Groups = append(list.Groups, report.GroupSummary{Summary: group.Summary{Group: "c"}, Behind: new(660.0)})
+		return list
+	}
 	denied := mirroring("up to date", report.GroupSummary{Unmirrored: "no ACL"})
 	cases := []struct {
 		overview                string
@@ -230,6 +236,7 @@ func TestHeadlineSummarizesHealth(t *testing.T) {
 		headline, header, level string
 	}{
 		{overview, healthy, "All 2 groups are healthy", "3 sidecars running|Kafka connected|Offsets mirrored", "good"},
+		{overview, afterFailover, "1 of 3 groups has a backlog; statuses are being measured again", "Kafka connected", "good"},
 		{unreachable, healthy, "Upstream cluster is unreachable", "Offsets not mirrored|Connection refused", "bad"},
 		{split, none, "No groups yet", "different Kafka clusters", "bad"},
 		{oneDown, none, "No groups yet", "1 of 3 sidecars down", "warn"},

@@ -3,9 +3,7 @@
 package seek
 
 import (
-	"encoding/json"
-	"fmt"
-	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -32,24 +30,9 @@ type probed struct {
 // await waits for a status, and for a verdict with the given words.
 func (p probed) await(status string, words ...string) {
 	p.Helper()
-	wait.NoError(p.T, func() error {
-		time.Sleep(time.Second) // each report asks the broker
-		resp, err := http.Get("http://" + p.sidecar.AdminAddr() + "/groups/" + p.name + "?format=json")
-		if err != nil {
-			return err
-		}
-		defer func() { _ = resp.Body.Close() }()
-		var r report.Report
-		if err := json.NewDecoder(resp.Body).Decode(&r); err != nil {
-			return err
-		}
-		for _, want := range append(words, "") {
-			if r.Status != status || !strings.Contains(r.Verdict+r.Evidence, want) {
-				return fmt.Errorf("the status is %q: %s %+v", r.Status, r.Summary, r.Stuck)
-			}
-		}
-		p.Log(r.Status, r.Verdict, r.Evidence)
-		return nil
+	p.awaitReport(func(r *report.Report) bool {
+		isMissing := func(word string) bool { return !strings.Contains(r.Verdict+r.Evidence, word) }
+		return r.Status == status && !slices.ContainsFunc(words, isMissing)
 	})
 }
 
@@ -181,9 +164,10 @@ var probedConsumers = map[string]func(p probed){
 		p.consume(func(r *kgo.Record) bool { return !hung.Load() && (r.Partition > 0 || !stuck.Load()) })
 		g.WaitCommitted(p.T)
 		stuck.Store(true)
-		p.keepsPassing()
 		p.await("stalled", "1 of 4 partitions")
+		p.awaitFailure()
 		hung.Store(true)
+		p.await("stalled", "4 of 4 partitions")
 		p.awaitFailure()
 	},
 	"slow": func(p probed) {

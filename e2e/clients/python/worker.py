@@ -34,6 +34,9 @@ def librdkafka(bootstrap, topic, group, mode, auto):
         records = [r for r in consumer.consume(1 if auto else BATCH_SIZE, 0.2) if not r.error()]
         for r in records:
             time.sleep(process(r.partition(), r.offset(), r.value()))
+        if any(r.value() == b"close" for r in records):
+            consumer.close()
+            sys.exit(1)
         if any(r.value() == b"unsubscribe" for r in records):
             consumer.unsubscribe()
             time.sleep(0 if auto else 3600)  # without another poll, it goes silent instead of leaving
