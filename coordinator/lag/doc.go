@@ -3,7 +3,8 @@
 // # Current lag
 //
 // In each round, a [Scanner] fetches the log offsets of the topics that groups consume (logoffsets.go), and then scans
-// the groups of its [Source] (scan.go). A [Poller] runs one while its sidecar is active. No client request waits for it.
+// the groups of its [Source] (scan.go). A [Poller] runs one while its sidecar is active. No client request waits for
+// it.
 //
 // Lag in seconds is interpolated from the history of each log's end offset (endhistory.go). If a broker does not
 // respond, its partitions keep their previous offsets (pollfailures.go).

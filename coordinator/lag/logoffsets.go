@@ -109,8 +109,8 @@ func (s *Scanner) backfill(ctx context.Context, newTopics []string) error {
 	return firstErr
 }
 
-// syncTopics sizes s.logs to the partition counts of s.topics, and returns the newly seen topics. The error is about one
-// that does not exist or is hidden by ACLs.
+// syncTopics sizes s.logs to the partition counts of s.topics, and returns the newly seen topics. The error is about
+// one that does not exist or is hidden by ACLs.
 func (s *Scanner) syncTopics(ctx context.Context) (newTopics []string, missingErr error) {
 	counts, err := s.source.Partitions(ctx, slices.Collect(maps.Keys(s.topics)))
 	for name := range s.topics {

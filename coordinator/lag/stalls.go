@@ -29,8 +29,8 @@ type stall struct {
 // stallsByGroup is immutable once its scan has finished.
 type stallsByGroup map[string][]stall
 
-// Stalls returns the offsets at which a group's current and former members have stalled, even if those members no longer
-// have the partitions.
+// Stalls returns the offsets at which a group's current and former members have stalled, even if those members no
+// longer have the partitions.
 func (r *Results) Stalls(id string) (all []Stuck) {
 	for _, s := range r.stallsOf(id) {
 		all = append(all, s.Stuck)

@@ -6,8 +6,8 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 )
 
-// Statuses are not replicated. After a failover, a group that keeps up regains its status within two scans, but one with
-// a backlog may take minutes.
+// Statuses are not replicated. After a failover, a group that keeps up regains its status within two scans, but one
+// with a backlog may take minutes.
 
 // MeasuringNote explains why groups with a backlog have no status.
 const MeasuringNote = "Statuses are being measured again, because a sidecar has just become active."

@@ -242,7 +242,8 @@ func (r *Report) adviseOnStatus(add adviceFunc) {
 		if owner := r.ownerOf(uncommitted[0]); owner != nil {
 			who = owner.String()
 		}
-		add("check whether %s fails on one of its first records: 'offset-sidecar groups peek %s'", who, phrase.GroupArgs(r.Group))
+		add("check whether %s fails on one of its first records: 'offset-sidecar groups peek %s'",
+			who, phrase.GroupArgs(r.Group))
 		if uncommitted[0].Offset < 0 {
 			add("if not, make %s commit its offsets, with enable.auto.commit or in its code: "+
 				"otherwise every restart falls back to auto.offset.reset", who)

@@ -93,8 +93,8 @@ func (r *Report) describeUpstream(ctx context.Context, upstream api.Upstream) er
 // defaultSessionTimeout is how long Kafka lists a member that has died, with most clients' defaults.
 const defaultSessionTimeout = 45 * time.Second
 
-// findDirectMembers sets r.DirectMembers, unless a member that uses a sidecar may not have shown its id there: because it
-// has died before a failover, or is still waiting for its join to return an id.
+// findDirectMembers sets r.DirectMembers, unless a member that uses a sidecar may not have shown its id there: because
+// it has died before a failover, or is still waiting for its join to return an id.
 func (r *Report) findDirectMembers() {
 	grace := ownership.DirectMemberGrace
 	if r.WasRelayedBefore {

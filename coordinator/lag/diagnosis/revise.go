@@ -20,7 +20,7 @@ const (
 	RecordsLeft
 )
 
-// Members says whether a group's consumers have left.
+// Members is whether a group's consumers have left.
 type Members uint8
 
 // The values of Members.

@@ -28,7 +28,7 @@ type Situation struct {
 	Alarm Status    // unknown if none stands
 }
 
-// Standing says whether a partition has an owner, and whether that is known to commit its progress.
+// Standing is whether a partition has an owner, and whether that is known to commit its progress.
 type Standing uint8
 
 // The values of Standing.

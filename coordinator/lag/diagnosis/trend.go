@@ -14,7 +14,7 @@ const (
 	minPace = 0.95
 )
 
-// Direction says whether a backlog grows.
+// Direction is whether a backlog grows.
 type Direction uint8
 
 // The values of Direction.
