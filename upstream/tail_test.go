@@ -65,7 +65,7 @@ func TestBatchesAreReadInBoundedMemory(t *testing.T) {
 	var before, after runtime.MemStats
 	var waiting, traced []int64
 	runtime.ReadMemStats(&before)
-	records, next, _ := c.parseTail(p, 1)
+	records, next, _ := c.decoder.Tail(p, 1)
 	for offset := range records {
 		waiting = append(waiting, offset)
 	}
