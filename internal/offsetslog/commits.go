@@ -117,7 +117,8 @@ func (l *Log) readPeriod(
 	p := &Period{Commits: []group.Commit{}, Earlier: map[group.Partition]group.Commit{}}
 	jumps := group.NewJumps(l.group)
 	metadataBytes := 0
-	_, err := l.scan(ctx, from, l.end, jumps, func(c group.Commit) {
+	visit := func(r *kgo.Record) { jumps.AddRecord(r.Offset, group.Record{Key: r.Key, Value: r.Value}) }
+	_, err := l.scan(ctx, from, l.end, visit, func(c group.Commit) {
 		if !selected(c.TopicPartition()) {
 			return
 		}
@@ -148,9 +149,10 @@ func (l *Log) readPeriod(
 }
 
 // scan yields the group's commits at the offsets from to to-1, as they take effect. It reads further while one of them
-// is in an open transaction. It reports whether records have been removed from that range. jumps may be nil.
+// is in an open transaction. It reports whether records have been removed from that range. Unless visit is nil,
+// it is called with the records of all groups.
 func (l *Log) scan(
-	ctx context.Context, from, to int64, jumps *group.Jumps, yield func(group.Commit),
+	ctx context.Context, from, to int64, visit func(*kgo.Record), yield func(group.Commit),
 ) (gaps bool, err error) {
 	replay := replay{yield: yield, open: map[int64][]entry{}, newest: map[group.Partition]int64{}}
 	absent := to - from
@@ -163,8 +165,8 @@ func (l *Log) scan(
 			if r.Offset < to {
 				absent--
 			}
-			if jumps != nil {
-				jumps.AddRecord(r.Offset, group.Record{Key: r.Key, Value: r.Value})
+			if visit != nil {
+				visit(r)
 			}
 			if r.Attrs.IsControl() {
 				replay.endTransaction(r)

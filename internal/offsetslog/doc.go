@@ -1,4 +1,4 @@
-// Package offsetslog reads a group's past commits from Kafka's own __consumer_offsets.
+// Package offsetslog reads a group's past commits and members from Kafka's own __consumer_offsets.
 //
 // Compaction removes a key's records oldest first. So if a commit from before some time is still in the log, every later
 // one is too, and the last of them is exactly what the group had committed at that time.

@@ -44,6 +44,7 @@ type Log struct {
 	topicID          [16]byte
 	leader           *kgo.Broker // nil if it must be looked up
 	start, end, done int64
+	fetchedBytes     int
 	buffer           recordBuffer
 	isRedpanda       bool
 	seenGroup        bool
@@ -157,6 +158,8 @@ func (l *Log) fetch(ctx context.Context, offset int64) (records []*kgo.Record, n
 		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
 			return cmp.Or(kerr.ErrorForCode(resp.ErrorCode), errors.New("the broker is throttling this client"))
 		}
+		l.fetchedBytes += len(resp.Topics[0].Partitions[0].RecordBatches)
+
 		var decoded kgo.FetchPartition
 		clear(l.buffer)
 		l.buffer = l.buffer[:0]
