@@ -33,6 +33,10 @@ func Adopt(c *subcommand.Invocation) error {
 	if c.IsSet("check") {
 		return checks.AdoptCheck(c)
 	}
+	if c.IsSet("admin") {
+		phrase.Fprintf(c.Stderr, "warning: --admin does not choose the sidecars that adopt a group; "+
+			"set --bootstrap to the --listen address of one of them\n")
+	}
 	return To(c, remote.OwnerSidecars)
 }
 
