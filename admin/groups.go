@@ -82,9 +82,9 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, value any, err 
 // maxNameWidth limits the characters of a name in a table, because one long name would widen every row.
 const maxNameWidth = 72
 
-// abbreviate shortens a long name, keeping its start and end, which tend to distinguish it. An empty name becomes "" in
+// Abbreviate shortens a long name, keeping its start and end, which tend to distinguish it. An empty name becomes "" in
 // quotes.
-func abbreviate(name string) string {
+func Abbreviate(name string) string {
 	if name == "" {
 		return `""`
 	}
@@ -127,8 +127,8 @@ func WriteGroups(w io.Writer, all *report.List) error {
 			lag, partial = lag+"+", true
 		}
 		phrase.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s",
-			abbreviate(g.Group), state, cmp.Or(g.Trouble(), report.NotKnown), formatOptional(&members),
-			formatOptional(&partitions), lag, formatSeconds(g.Behind), formatOwner(g.Home, g.Reason),
+			Abbreviate(g.Group), state, cmp.Or(g.Trouble(), report.NotKnown), formatOptional(&members),
+			formatOptional(&partitions), lag, formatSeconds(g.Behind), FormatOwner(g.Home, g.Reason),
 			FormatTime(g.LastRebalance))
 		if g.Refused != nil {
 			phrase.Fprintf(t, "\t%s", g.Refused.Summary())
@@ -153,7 +153,7 @@ func writeUnmirrored(w io.Writer, groups []report.GroupSummary) {
 	byReason := map[string][]string{}
 	for _, g := range groups {
 		if g.Unmirrored != "" {
-			byReason[g.Unmirrored] = append(byReason[g.Unmirrored], abbreviate(g.Group))
+			byReason[g.Unmirrored] = append(byReason[g.Unmirrored], Abbreviate(g.Group))
 		}
 	}
 	for _, why := range slices.Sorted(maps.Keys(byReason)) {
@@ -188,6 +188,13 @@ func WriteVerdict(w io.Writer, r *report.Report) {
 	writeSection(w, "Offsets in open transactions", r.Open)
 	writeSection(w, "What to do", steps)
 	writeSection(w, "Also (add -v for details)", r.Also)
+	writeObservation(w, r)
+}
+
+func writeObservation(w io.Writer, r *report.Report) {
+	if r.Observation != nil {
+		writeSection(w, "Evidence", r.Observation.Sentences(r.Now))
+	}
 }
 
 func writeSection(w io.Writer, title string, lines []string) {
@@ -214,7 +221,8 @@ func WriteExplanation(w io.Writer, r *report.Report) {
 	writeSection(w, "Offsets in open transactions", r.Open)
 	writeSection(w, "Members", r.Notes)
 	writeSection(w, "Committing clients", r.Committers)
-	if r.Home == ownership.Upstream.String() {
+	writeObservation(w, r)
+	if r.Direct || r.Home == ownership.Upstream.String() {
 		return
 	}
 	var rebalances []string
@@ -273,9 +281,16 @@ func WriteGroup(w io.Writer, r *report.Report) error {
 	if !r.StatusSince.IsZero() {
 		status += " since " + FormatTime(r.StatusSince)
 	}
-	phrase.Fprintf(w, "group       %s\nstatus      %s\nstate       %s\n%-11s %d\nprotocol    %s\nowner       %s\n",
-		phrase.Group(r.Group), status, state, generationLabel(r.Type), r.Generation,
-		cmp.Or(strings.TrimSpace(r.ProtocolType+" "+r.Protocol), "none"), formatOwner(r.Home, r.Reason))
+	if r.Direct {
+		status = "see 'groups explain'"
+	}
+	phrase.Fprintf(w, "group       %s\nstatus      %s\nstate       %s\n", phrase.Group(r.Group), status, state)
+	if r.Generation != report.UnknownGeneration {
+		phrase.Fprintf(w, "%-11s %d\n", generationLabel(r.Type), r.Generation)
+	}
+	phrase.Fprintf(w, "protocol    %s\nowner       %s\n",
+		cmp.Or(strings.TrimSpace(r.ProtocolType+" "+r.Protocol), "none"),
+		FormatOwner(r.Home, cmp.Or(r.SidecarCluster, r.Reason)))
 	if r.Type == group.ConsumerType {
 		phrase.Fprintf(w, "type        %s\n", describeConsumerType(r.Members))
 	}
@@ -337,8 +352,8 @@ func writeMembers(t io.Writer, members []group.MemberDescription) {
 	}
 }
 
-// formatOwner formats a group's owner, followed by the reason if there is one.
-func formatOwner(home, reason string) string {
+// FormatOwner formats a group's owner, followed by the reason if there is one.
+func FormatOwner(home, reason string) string {
 	owner := "migrating"
 	switch home {
 	case ownership.Local.String():

@@ -95,7 +95,7 @@ func writeCommits(w io.Writer, history *lag.CommitHistory) error {
 	for _, c := range changes[:min(len(changes), maxHistoryRows)] {
 		offset, metadata := fmt.Sprint(c.Offset), ""
 		if c.Metadata != "" {
-			metadata = abbreviate(c.Metadata)
+			metadata = Abbreviate(c.Metadata)
 		}
 		if c.Offset < 0 {
 			offset = "deleted"

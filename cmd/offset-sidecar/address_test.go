@@ -46,7 +46,8 @@ func TestGroupsCommandsWorkWithPlainBroker(t *testing.T) {
 	g.expect("seek --group=orders --topic t:0 --to start --dry-run"+at, exit.OK, "orders +t +0 +4 +0\n")
 	g.expect("export --group orders"+at, exit.OK, "orders,t,0,4")
 	g.expect("describe ordres"+at, exit.Failed, "did you mean orders")
-	g.expect("explain orders"+at, exit.Failed, "needs a sidecar")
+	g.expect("explain orders --observe 0"+at, exit.OK, "no members.*\n.*a lag of 12", "hides __consumer_offsets")
+	g.expect("explain ordres"+at, exit.Failed, "did you mean orders")
 	g.expect("undo orders --to 1m"+at, exit.Failed, "__consumer_offsets: the topic is hidden")
 
 	// Without a history, the command to undo a change contains the old offsets.

@@ -103,6 +103,8 @@ func (r *Report) ago(then time.Time) time.Duration { return max(0, r.Now.Sub(the
 // one of the group's problems: a conflict, a migration or a rebalance.
 func (r *Report) stateSummary(healthy bool) string {
 	switch {
+	case r.Direct:
+		return r.directSummary(healthy)
 	case r.conflictSummary() != "":
 		return ""
 	case r.isUpstream():

@@ -29,6 +29,9 @@ func (r *Report) checkFailures(p *problems) {
 	if worst.timeouts > 0 {
 		how = "exceeded max.poll.interval.ms"
 	}
+	if r.Direct {
+		how = "been replaced at least " + formatTimes(worst.total) + ", as in a crash loop,"
+	}
 	r.adviseOnBadRecord(failing, p.add(fmt.Sprintf(
 		"Consumers have %s without making progress. The failure is at or after %s.", how, offsetNames(failing))))
 }
@@ -226,7 +229,10 @@ func (r *Report) adviseOnBadRecord(suspects []*group.OffsetDescription, add advi
 	} else if len(suspects) > 1 {
 		topic = suspects[0].Topic + ":PARTITION"
 	}
-	add("find the record, with the consumer's log: 'offset-sidecar groups peek %s'", id)
+	add("find the record, with the consumer's log: '%s'", r.peekCommand(suspects))
+	if r.Direct && !isCrashing(r.Activity) {
+		add("if its consumer hangs, restart it")
+	}
 	stop, live := "stop the consumers and ", ""
 	if r.followsLiveSeeks() {
 		stop, live = "", " --live"

@@ -27,6 +27,9 @@ type List struct {
 	Rebalances []group.Rebalance `json:"rebalances"`       // recent ones across all groups, newest last
 	Upstream   string            `json:"upstream_offsets"` // summary of the mirror's state
 	Refusals   []Refusal         `json:"refusals"`         // recent ones, newest last; includes nonexistent groups
+
+	// Observation is set if the groups were watched at a broker. They are then sorted worst first.
+	Observation *Observation `json:"observation,omitempty"`
 }
 
 // GroupSummary is the summary of one group.
@@ -43,6 +46,8 @@ type GroupSummary struct {
 	Unmirrored    string    `json:"unmirrored,omitempty"` // why its offsets do not reach the upstream cluster
 
 	Activity *tracing.GroupActivity `json:"activity,omitempty"`
+
+	SidecarCluster string `json:"sidecar_cluster,omitempty"` // as in a Report
 
 	pauses group.Pauses
 }

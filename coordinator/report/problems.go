@@ -38,6 +38,10 @@ func (p *problems) add(summary string) adviceFunc {
 // findProblems runs all checks. Their order is the order of severity. impaired reports whether a problem may keep the
 // group from consuming.
 func (r *Report) findProblems() (p problems, impaired bool) {
+	if r.Direct {
+		return r.findDirectProblems()
+	}
+
 	// The whole group may be unable to consume.
 	r.checkConflict(&p)
 	if r.DiskFull {

@@ -71,6 +71,12 @@ type Report struct {
 	Rebalances  []group.Rebalance `json:"rebalances"`   // recent ones, newest last
 	Sidecars    string            `json:"sidecars"`     // cluster state, from the sidecar that serves the report
 
+	// Direct is set if the report was built from a broker's responses. SidecarCluster is then the cluster that
+	// has claimed the group, if any, and Observation is the evidence for the status.
+	Direct         bool         `json:"direct,omitempty"`
+	SidecarCluster string       `json:"sidecar_cluster,omitempty"`
+	Observation    *Observation `json:"observation,omitempty"`
+
 	Explanation
 }
 
@@ -127,7 +133,12 @@ func (r *Report) Complete(ctx context.Context, upstream api.Upstream, topics Top
 	}
 	r.addMissingSubscriptions(ctx, topics)
 	r.addMissing(results.MissingTopics())
-	if groupMetrics := findGroupMetrics(metrics.Groups(), r.Group); groupMetrics != nil {
+	r.addScan(results, metrics.Groups())
+}
+
+// addScan adds the results of the last scan, if it included the group.
+func (r *Report) addScan(results *lag.Results, groups *tracing.Groups) {
+	if groupMetrics := findGroupMetrics(groups, r.Group); groupMetrics != nil {
 		r.addAge(groupMetrics)
 		results.AddStatus(&r.Description)
 		r.AddStalls(results)

@@ -214,6 +214,9 @@ func (r *Report) checkStatus(p *problems) {
 		verdict = "The group is unhealthy: it is not consuming %d of %s."
 	case status == tracing.StatusUncommitted && all[0].Offset < 0:
 		verdict = "The group is unhealthy: it has never committed an offset for %d of %s."
+	case status == tracing.StatusUncommitted && r.Direct:
+		r.reportNoAdvance(all, p)
+		return
 	case status == tracing.StatusUncommitted:
 		verdict = "The group's progress in %d of %s is not known yet, because its members have committed none."
 	case status == tracing.StatusBehind && len(all) > len(r.stuckWith(lag.OpenTransaction)):
@@ -242,8 +245,7 @@ func (r *Report) adviseOnStatus(add adviceFunc) {
 		if owner := r.ownerOf(uncommitted[0]); owner != nil {
 			who = owner.String()
 		}
-		add("check whether %s fails on one of its first records: 'offset-sidecar groups peek %s'",
-			who, phrase.GroupArgs(r.Group))
+		add("check whether %s fails on one of its first records: '%s'", who, r.peekCommand(uncommitted))
 		if uncommitted[0].Offset < 0 {
 			add("if not, make %s commit its offsets, with enable.auto.commit or in its code: "+
 				"otherwise every restart falls back to auto.offset.reset", who)
@@ -263,6 +265,8 @@ func (r *Report) adviseOnStatus(add adviceFunc) {
 
 func (r *Report) adviseOnUnread(o *group.OffsetDescription, add adviceFunc) {
 	switch {
+	case r.Direct && len(r.Members) == 0:
+		r.adviseOnAbsentConsumers(o, add)
 	case r.emptiedByPollTimeout():
 		add("the consumers rejoin the group on their next poll: if they do not, check their logs to find where " +
 			"they hang, and restart them")

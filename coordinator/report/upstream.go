@@ -256,7 +256,8 @@ func (r *Report) partitionsInUse() map[string][]int32 {
 func (r *Report) fetchCommitted(ctx context.Context, upstream api.Upstream) error {
 	committed, err := lookup.FetchOffsets(ctx, upstream, r.Group)
 	for _, o := range committed {
-		if o.Topic == group.OffsetsTopic && o.Offset < 0 { // the copy of a past pause
+		if o.Topic == group.OffsetsTopic && o.Offset < 0 {
+			r.addCopiedPauses(o.Metadata)
 			continue
 		}
 		r.Offsets = append(r.Offsets, group.OffsetDescription{Topic: o.Topic, Partition: o.Index, Offset: o.Offset,
@@ -289,18 +290,24 @@ func UpstreamOverview(ctx context.Context, upstream api.Upstream, id string) (gr
 		r.fetchCommitted(ctx, upstream) != nil {
 		return group.Overview{}, false
 	}
-	return r.overview(), true
+	return r.Overview(), true
 }
 
-func (r *Report) overview() group.Overview {
+// EncodeAssignment returns a consumer's assignment as a group.OverviewMember has it.
+func EncodeAssignment(partitions []group.TopicPartitions) []byte {
+	var a kmsg.ConsumerMemberAssignment
+	for _, t := range partitions {
+		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Topic, Partitions: t.Partitions})
+	}
+	return a.AppendTo(nil)
+}
+
+// Overview returns the members and offsets of a group that a broker has described, for a scan.
+func (r *Report) Overview() group.Overview {
 	o := group.Overview{ID: r.Group, Type: r.Type, State: r.State, ProtocolType: "consumer", Protocol: r.Protocol}
 	for _, m := range r.Members {
-		var a kmsg.ConsumerMemberAssignment
-		for _, t := range m.Partitions {
-			a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Topic, Partitions: t.Partitions})
-		}
 		o.Members = append(o.Members, group.OverviewMember{ID: m.ID, ClientID: m.Client, ClientHost: m.Host,
-			Assignment: a.AppendTo(nil)})
+			Assignment: EncodeAssignment(m.Partitions)})
 	}
 	for _, c := range r.Offsets {
 		if c.Offset < 0 {

@@ -87,7 +87,8 @@ func (h history) testBroker() {
 	h.expect(broker, "describe", "broker 0 90 100 10")
 	h.expect(broker, "peek", "k90")
 	h.expect(broker, "history", "broker 0 50", "broker 0 20", "broker 0 90")
-	for _, command := range []string{"explain", "pause", "resume", "undo --live --to " + then} {
+	h.expect(broker, "explain", "of commits and members from __consumer_offsets")
+	for _, command := range []string{"pause", "resume", "undo --live --to " + then} {
 		h.expect(broker, command, "exit status 1", "needs a sidecar")
 	}
 	h.expect(broker, "undo --to "+tooEarly, "exit status 1", "no earlier commit")

@@ -1,25 +1,22 @@
 package groups
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"io"
-	"maps"
-	"slices"
 
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/command"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
-	"github.com/offset-sidecar/offset-sidecar/coordinator/lag"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/offset-sidecar/offset-sidecar/tracing"
 )
 
-// brokerReport builds the result of 'groups list' or 'groups describe' from ordinary Kafka requests. It has no status.
+// brokerReport builds the result of a subcommand from ordinary Kafka requests. It returns errors.ErrUnsupported if only
+// the sidecars' own report will do.
 type brokerReport func(*kafkaClient, context.Context, *subcommand.Invocation) (any, error)
 
 func (k *kafkaClient) describeGroup(ctx context.Context, coordinator api.Upstream, id string) (*report.Report, error) {
@@ -46,7 +43,7 @@ func (k *kafkaClient) describeFromBroker(ctx context.Context, c *subcommand.Invo
 	if !r.Known {
 		return nil, k.unknownGroupError(ctx, r.Group)
 	}
-	return r, k.addLag(ctx, c.Stderr, r)
+	return r, observe.AddLag(ctx, k.Kafka, c.Stderr, r)
 }
 
 func (k *kafkaClient) unknownGroupError(ctx context.Context, id string) error {
@@ -64,6 +61,12 @@ func summarize(r *report.Report) report.GroupSummary {
 	g := report.GroupSummary{Home: r.Home, Reason: r.Reason, Summary: group.Summary{
 		Group: r.Group, State: r.State, Type: r.ProtocolType, Kind: r.Type, Members: len(r.Members),
 	}}
+	g.Status = r.Status
+	g.SidecarCluster = r.SidecarCluster
+	if g.SidecarCluster != "" {
+		g.Members = -1
+	}
+
 	var uncommitted tracing.Uncommitted
 	total, known := int64(0), true
 	for _, o := range r.Offsets {
@@ -80,61 +83,9 @@ func summarize(r *report.Report) report.GroupSummary {
 	if known && g.Offsets > 0 {
 		g.Lag = &total
 	}
-	if known && uncommitted.Partitions > 0 {
+	g.Activity = r.Activity
+	if g.Activity == nil && known && uncommitted.Partitions > 0 {
 		g.Activity = &tracing.GroupActivity{LagTrend: []int64{}, Uncommitted: uncommitted}
 	}
 	return g
-}
-
-// addLag sets each partition's end offset and lag, and warns of those whose leader does not provide them.
-func (k *kafkaClient) addLag(ctx context.Context, warnings io.Writer, reports ...*report.Report) error {
-	topics := map[string]bool{}
-	for _, r := range reports {
-		for _, o := range r.Offsets {
-			if o.Offset >= 0 { // the login may not be allowed to describe a topic that is only assigned
-				topics[o.Topic] = true
-			}
-		}
-	}
-	if len(topics) == 0 {
-		return nil
-	}
-	startOf, err := k.ListOffsets(ctx, remote.LogStart, slices.Collect(maps.Keys(topics))...)
-	if err != nil {
-		return err
-	}
-	endOf, err := k.ListOffsets(ctx, remote.LogEnd, slices.Collect(maps.Keys(topics))...)
-	if err != nil {
-		return err
-	}
-
-	failed := map[string][]string{} // partitions, by cause
-	for _, r := range reports {
-		for i := range r.Offsets {
-			o := &r.Offsets[i]
-			start, startErr := startOf(o.Topic, o.Partition)
-			end, endErr := endOf(o.Topic, o.Partition)
-			if err := cmp.Or(startErr, endErr); err != nil {
-				if o.Offset >= 0 {
-					failed[err.Error()] = append(failed[err.Error()], phrase.Partition(o.Topic, o.Partition))
-				}
-				continue
-			}
-
-			o.Start, o.End = &start, &end
-			if o.Offset >= 0 && r.Reason != report.ReasonShare {
-				o.Lag = new(lag.Unread(o.Offset, start, end))
-			}
-		}
-	}
-	if ctx.Err() != nil {
-		return k.WrapErr("listing offsets", ctx.Err())
-	}
-
-	for _, cause := range slices.Sorted(maps.Keys(failed)) {
-		slices.Sort(failed[cause])
-		partitions := phrase.ShortList(slices.Compact(failed[cause]), " and ")
-		phrase.Fprintf(warnings, "warning: the lag in %s is unknown: %s\n", partitions, cause)
-	}
-	return nil
 }

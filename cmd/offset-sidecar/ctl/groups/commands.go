@@ -44,6 +44,8 @@ func Command(p *subcommand.Program) *cli.Command {
 		withPartialSuccessHelp(p.NewCommand("list",
 			"list groups and their states",
 			groupsList, topicFlags("list only the groups with an offset or an assignment in", "all groups"),
+			observeFlag("at a broker, watch the groups for `TIME`, then show their statuses, worst first; "+
+				"2m is enough for every status", "no statuses"),
 			subcommand.ViewFlags(), remote.BootstrapFlag)),
 		p.NewCommand("describe GROUP",
 			"show a group's members, partitions, offsets and lag",
@@ -52,7 +54,9 @@ func Command(p *subcommand.Program) *cli.Command {
 			"diagnose a group: its worst problem, the evidence and the next steps",
 			groupsExplain, subcommand.ViewFlags(), remote.BootstrapFlag, []cli.Flag{&cli.BoolFlag{
 				Name: "verbose", Aliases: []string{"v"}, Usage: "show all problems, the members and recent events",
-			}}),
+			}},
+			observeFlag("at a broker, watch the group for up to `TIME`, until its status is clear",
+				"2m if Kafka's history is unavailable")),
 		p.NewCommand("history GROUP",
 			"show a group's commit history, newest first",
 			groupsHistory, limitFlags(), since, sourceFlag, subcommand.ViewFlags(), remote.BootstrapFlag),

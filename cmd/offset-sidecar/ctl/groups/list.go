@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/settings"
@@ -22,6 +23,7 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/coordinator/report"
 	"github.com/offset-sidecar/offset-sidecar/internal/phrase"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // groupsList implements 'groups list'.
@@ -30,7 +32,11 @@ func groupsList(c *subcommand.Invocation) error {
 	if err != nil {
 		return err
 	}
-	l := &listing{topics: topics}
+	watching, err := newWatch(c, 0)
+	if err != nil {
+		return err
+	}
+	l := &listing{topics: topics, watch: watching}
 	fallback := func(k *kafkaClient, ctx context.Context, c *subcommand.Invocation) (any, error) {
 		return l.fromBroker(ctx, c, k)
 	}
@@ -40,21 +46,27 @@ func groupsList(c *subcommand.Invocation) error {
 	}
 
 	var all report.List
-	table := func(w io.Writer) error { return l.writeTable(w, &all) }
+	table := func(w io.Writer) error { return l.writeTable(c, w, &all) }
 	rows := func(w *csv.Writer) { writeListCSV(w, &all) }
 	if err := remote.Show(c, fetch, &all, table, rows); err != nil {
 		return err
 	}
+	if watching.limit > 0 && !l.isAtBroker {
+		fmt.Fprintln(c.Stderr, "warning: ignoring --observe, which is for a broker; sidecars always watch their groups")
+	}
 	if len(l.missing) > 0 {
 		return exit.PartialError(l.missing.list("the list is incomplete:"))
 	}
-	return nil
+	return watching.err()
 }
 
 // listing is one run of 'groups list'.
 type listing struct {
-	topics  selection
-	missing skipped // the groups that may belong in the list, but are not in it
+	topics     selection
+	watch      *watch
+	missing    skipped // the groups that may belong in the list, but are not in it or lack some values
+	denied     skipped // those whose values ACLs hide, which is no failure
+	isAtBroker bool
 }
 
 // fetchReaders lists the groups that read the selected topics. The sidecars' list names no topics, so the groups are
@@ -115,47 +127,89 @@ func (k *kafkaClient) checkTopicsExist(ctx context.Context, targets selection) e
 
 // fromBroker builds the list from ordinary Kafka requests.
 func (l *listing) fromBroker(ctx context.Context, c *subcommand.Invocation, k *kafkaClient) (*report.List, error) {
+	l.isAtBroker = k.server.kind == plainBroker && !k.adminMatches
 	listed, _, err := k.allGroups(ctx, &l.missing)
 	if err != nil {
 		return nil, err
 	}
-
-	ids := listed.Groups()
-	reports := make([]*report.Report, len(ids))
-	errs := make([]error, len(ids))
-	err = k.ReadGroups(ctx, listed, c.Progress("groups read"), func(i int, coordinator api.Upstream) {
-		reports[i], errs[i] = k.describeGroup(ctx, coordinator, ids[i])
-	})
+	results, err := l.readSelected(ctx, c, k, listed)
 	if err != nil {
 		return nil, err
 	}
 
 	all := &report.List{Groups: []report.GroupSummary{}, Rebalances: []group.Rebalance{}, Refusals: []report.Refusal{}}
-	var selected []*report.Report
-	var unreadable skipped
-	for i, r := range reports {
-		switch {
-		case errs[i] != nil && len(l.topics) > 0:
-			l.missing.add(phrase.Group(r.Group), errs[i])
-		case errs[i] != nil:
-			unreadable.add(phrase.Group(r.Group), errs[i])
-			all.Groups = append(all.Groups, unreadableRow(r, listed[r.Group]))
-		case r.Known && l.selects(r):
-			selected = append(selected, r)
+	if l.isAtBroker && l.watch.limit > 0 {
+		selected := kadm.ListedGroups{}
+		for _, result := range results {
+			selected[result.Group] = listed[result.Group]
 		}
+		results, all.Observation, err = observe.List(ctx, k.Kafka, selected, l.watch.options())
+		l.watch.finish(ctx)
+	} else {
+		err = observe.AddLag(ctx, k.Kafka, c.Stderr, observe.CompleteReports(results)...)
 	}
-	if len(unreadable) > 0 {
-		fmt.Fprintln(c.Stderr, unreadable.list("warning: the list is incomplete:"))
-	}
-
-	if err := k.addLag(ctx, c.Stderr, selected...); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	for _, r := range selected {
-		all.Groups = append(all.Groups, summarize(r))
+
+	for _, result := range results {
+		l.addRow(all, result, listed[result.Group])
 	}
-	slices.SortFunc(all.Groups, func(a, b report.GroupSummary) int { return cmp.Compare(a.Group, b.Group) })
+	if len(l.denied) > 0 {
+		fmt.Fprintln(c.Stderr, l.denied.list("warning: this login may not see all of these groups:"))
+	}
+	if all.Observation != nil {
+		slices.SortStableFunc(all.Groups, compareTrouble)
+	}
 	return all, nil
+}
+
+// readSelected returns the groups that belong in the list, sorted by name.
+func (l *listing) readSelected(
+	ctx context.Context, c *subcommand.Invocation, k *kafkaClient, listed kadm.ListedGroups,
+) (selected []observe.Result, err error) {
+	ids := listed.Groups()
+	results := make([]observe.Result, len(ids))
+	err = k.ReadGroups(ctx, listed, c.Progress("groups read"), func(i int, coordinator api.Upstream) {
+		results[i].Report, results[i].Err = k.describeGroup(ctx, coordinator, ids[i])
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	for _, result := range results {
+		switch {
+		case result.Err != nil && len(l.topics) > 0:
+			l.missing.add(phrase.Group(result.Group), result.Err)
+		case l.selects(result.Report):
+			selected = append(selected, result)
+		}
+	}
+	return selected, nil
+}
+
+// addRow adds a group to the list, unless it has just been deleted, and notes what its row lacks.
+func (l *listing) addRow(all *report.List, result observe.Result, listed kadm.ListedGroup) {
+	if result.Err != nil {
+		isDenied := errors.Is(result.Err, kerr.GroupAuthorizationFailed) ||
+			errors.Is(result.Err, kerr.TopicAuthorizationFailed)
+		if isDenied {
+			l.denied.add(phrase.Group(result.Group), result.Err)
+		} else {
+			l.missing.add(phrase.Group(result.Group), result.Err)
+		}
+		all.Groups = append(all.Groups, unreadableRow(result.Report, listed))
+		return
+	}
+	if result.Known {
+		all.Groups = append(all.Groups, summarize(result.Report))
+	}
+
+	// Unlike Kafka, a sidecar keeps the offsets of a deleted topic for a while.
+	lacksLag := func(o group.OffsetDescription) bool { return o.Offset >= 0 && o.End == nil }
+	if l.isAtBroker && slices.ContainsFunc(result.Offsets, lacksLag) {
+		l.missing.add(phrase.Group(result.Group), errors.New("its lag is unknown"))
+	}
 }
 
 // selects reports whether a group has an offset or an assignment in a selected partition, if there is a selection.
@@ -207,7 +261,7 @@ func (k *kafkaClient) addUpstreamGroups(ctx context.Context, listed kadm.ListedG
 	}
 }
 
-func (l *listing) writeTable(w io.Writer, all *report.List) error {
+func (l *listing) writeTable(c *subcommand.Invocation, w io.Writer, all *report.List) error {
 	switch {
 	case len(all.Groups) > 0:
 	case len(l.missing) > 0:
@@ -215,8 +269,19 @@ func (l *listing) writeTable(w io.Writer, all *report.List) error {
 	case len(l.topics) > 0:
 		phrase.Fprintf(w, "No group has an offset or an assignment in%s.\n", topicArgs(l.topics...))
 		return nil
+	case l.isAtBroker:
+		phrase.Fprintf(w, "There are no groups, or this login may describe none.\n")
+		return nil
 	}
-	return admin.WriteGroups(w, all)
+	if !l.isAtBroker {
+		return admin.WriteGroups(w, all)
+	}
+
+	if err := writeBrokerTable(w, all); err != nil {
+		return err
+	}
+	printListHints(c, all)
+	return nil
 }
 
 func writeListCSV(w *csv.Writer, all *report.List) {

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"encoding/csv"
 	"encoding/json"
@@ -11,6 +12,7 @@ import (
 	"strconv"
 
 	"github.com/offset-sidecar/offset-sidecar/admin"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
 	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
 	"github.com/offset-sidecar/offset-sidecar/coordinator/api"
@@ -85,7 +87,7 @@ func (k *kafkaClient) requestView(ctx context.Context, view api.View, id string)
 }
 
 // reportFetcher returns the function that fetches a view from --bootstrap if that is set, and otherwise from --admin. If
-// --bootstrap does not serve the view, it calls fallback unless that is nil.
+// --bootstrap does not serve the view, it calls fallback.
 func reportFetcher(c *subcommand.Invocation, view api.View, fallback brokerReport) func() (remote.Response, error) {
 	return func() (remote.Response, error) {
 		id := commandGroup(c)
@@ -98,12 +100,15 @@ func reportFetcher(c *subcommand.Invocation, view api.View, fallback brokerRepor
 		}
 		defer done()
 		resp, err := k.view(ctx, c, view, id)
-		if fallback == nil || !errors.As(err, new(noViewError)) {
+		if !errors.As(err, new(noViewError)) {
 			return resp, err
 		}
-		value, err := fallback(k, ctx, c)
-		if err != nil {
+		value, fallbackErr := fallback(k, ctx, c)
+		if errors.Is(fallbackErr, errors.ErrUnsupported) {
 			return resp, err
+		}
+		if fallbackErr != nil {
+			return resp, fallbackErr
 		}
 		return remote.ResponseOf(k.Label, value)
 	}
@@ -139,8 +144,13 @@ func csvInt(n *int64) string {
 
 // groupsExplain implements 'groups explain'.
 func groupsExplain(c *subcommand.Invocation) error {
+	watching, err := newWatch(c, observe.DefaultLimit)
+	if err != nil {
+		return err
+	}
+
 	var r report.Report
-	return showGroup(c, nil, &r, func(w io.Writer) error {
+	err = showGroup(c, watching.explain, &r, func(w io.Writer) error {
 		if c.Bool("verbose") || r.Verdict == "" { // older sidecars give no verdict
 			admin.WriteExplanation(w, &r)
 		} else {
@@ -148,6 +158,7 @@ func groupsExplain(c *subcommand.Invocation) error {
 		}
 		return nil
 	}, nil)
+	return cmp.Or(err, watching.err())
 }
 
 func showGroup(

@@ -68,16 +68,8 @@ func (k *Kafka) listOffsetsUntil(
 		return nil, err
 	}
 
-	byLeader := map[int32]kadm.TopicsSet{}
-	topics.EachPartition(func(p kadm.PartitionDetail) {
-		if p.Leader >= 0 {
-			partitions := byLeader[p.Leader]
-			partitions.Add(p.Topic, p.Partition)
-			byLeader[p.Leader] = partitions
-		}
-	})
 	responses := map[int32]func() OffsetLookup{}
-	for node, partitions := range byLeader {
+	for node, partitions := range partitionsByLeader(topics) {
 		responses[node] = sync.OnceValue(func() OffsetLookup { return k.askLeader(ctx, node, timestamp, partitions) })
 		go responses[node]()
 	}
@@ -108,6 +100,18 @@ func (k *Kafka) listOffsetsUntil(
 		}
 		return offsetOf(topic, partition)
 	}, nil
+}
+
+func partitionsByLeader(topics kadm.TopicDetails) map[int32]kadm.TopicsSet {
+	byLeader := map[int32]kadm.TopicsSet{}
+	topics.EachPartition(func(p kadm.PartitionDetail) {
+		if p.Leader >= 0 {
+			partitions := byLeader[p.Leader]
+			partitions.Add(p.Topic, p.Partition)
+			byLeader[p.Leader] = partitions
+		}
+	})
+	return byLeader
 }
 
 // askLeader lists the offsets of one broker's partitions.

@@ -1,0 +1,109 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/observe"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/ctl/remote"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/exit"
+	"github.com/offset-sidecar/offset-sidecar/cmd/offset-sidecar/subcommand"
+	"github.com/urfave/cli/v2"
+)
+
+// progressLineInterval is how often a watch reports its progress if it cannot overwrite the line.
+const progressLineInterval = 10 * time.Second
+
+var errWatchInterrupted = errors.New("interrupted; the result covers only the time until then")
+
+// observeFlag returns --observe for 'groups list' or 'groups explain'.
+func observeFlag(usage, defaultText string) []cli.Flag {
+	return []cli.Flag{&cli.DurationFlag{Name: "observe", Usage: usage, DefaultText: defaultText}}
+}
+
+// watch is a command's wait for the commits of groups at a broker.
+type watch struct {
+	stderr      io.Writer
+	limit       time.Duration
+	isExplicit  bool
+	interrupted bool
+
+	nextLine    time.Duration
+	hasOpenLine bool // a terminal shows the progress, without a newline
+}
+
+func newWatch(c *subcommand.Invocation, defaultLimit time.Duration) (*watch, error) {
+	w := &watch{stderr: c.Stderr, limit: defaultLimit, isExplicit: c.IsSet("observe")}
+	if w.isExplicit {
+		w.limit = c.Duration("observe")
+	}
+	if w.limit < 0 {
+		return nil, c.UsageError("--observe must not be negative; try --observe 2m")
+	}
+	return w, nil
+}
+
+func (w *watch) options() observe.Options {
+	return observe.Options{Limit: w.limit, Insist: w.isExplicit, Progress: w.showProgress, Messages: w}
+}
+
+func (w *watch) showProgress(elapsed time.Duration) {
+	line := fmt.Sprintf("Watched %.0f of at most %.0f seconds; Ctrl-C shows what is known so far",
+		elapsed.Seconds(), w.limit.Seconds())
+	switch {
+	case subcommand.IsTerminal(w.stderr):
+		fmt.Fprint(w.stderr, "\r", line)
+		w.hasOpenLine = true
+	case elapsed >= w.nextLine:
+		fmt.Fprintln(w.stderr, line)
+		w.nextLine += progressLineInterval
+	}
+}
+
+// Write prints a message in place of the progress line.
+func (w *watch) Write(message []byte) (int, error) {
+	w.eraseProgress()
+	return w.stderr.Write(message)
+}
+
+func (w *watch) eraseProgress() {
+	if w.hasOpenLine {
+		fmt.Fprint(w.stderr, "\r\x1b[K")
+		w.hasOpenLine = false
+	}
+}
+
+// finish must be called when the watch has ended.
+func (w *watch) finish(ctx context.Context) {
+	w.eraseProgress()
+	w.interrupted = ctx.Err() != nil
+}
+
+// err returns the error with which the command exits after it has printed its result.
+func (w *watch) err() error {
+	if w.interrupted {
+		return exit.PartialError(errWatchInterrupted)
+	}
+	return nil
+}
+
+// explain is the brokerReport of 'groups explain'.
+func (w *watch) explain(k *kafkaClient, ctx context.Context, c *subcommand.Invocation) (any, error) {
+	if k.server.kind != plainBroker {
+		return nil, errors.ErrUnsupported
+	}
+
+	r, err := observe.Explain(ctx, k.Kafka, c.Args[0], w.options())
+	w.finish(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !r.Known {
+		return nil, k.unknownGroupError(ctx, r.Group)
+	}
+	r.AddFlags(remote.RepeatAddress(c))
+	return r, nil
+}

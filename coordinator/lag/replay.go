@@ -1,0 +1,54 @@
+package lag
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/offset-sidecar/offset-sidecar/coordinator/group"
+	"github.com/offset-sidecar/offset-sidecar/tracing"
+)
+
+// Replay makes scans of groups and logs that its caller provides, at times that may be in the past. It is not safe for
+// concurrent use.
+type Replay struct{ scanner *Scanner }
+
+// NewReplay returns a Replay that has seen nothing yet.
+func NewReplay(config Config) *Replay {
+	return &Replay{NewScanner(config, nil, nil, new(Results), slog.New(slog.DiscardHandler), new(tracing.Metrics))}
+}
+
+// SetLog records a log's offsets at a time. The times of one log must increase.
+func (r *Replay) SetLog(p group.Partition, at time.Time, start, end int64) {
+	logs := r.scanner.logs[p.Topic]
+	for len(logs) <= int(p.Index) {
+		logs = append(logs, partitionLog{start: -1, end: -1})
+	}
+	r.scanner.logs[p.Topic] = logs
+
+	log := &logs[p.Index]
+	log.start = start
+	log.end = end
+	log.endAt = at.UnixMilli()
+	log.ends.add(at, end)
+}
+
+// Scan judges the groups as they were at a time. The groups in failed could not be read, and keep their facts.
+func (r *Replay) Scan(ctx context.Context, at time.Time, groups []group.Overview, failed []string) {
+	r.scanner.pollTails(ctx, at)
+
+	scan := r.scanner.newScan(at)
+	for i := range groups {
+		scan.add(&groups[i])
+	}
+	for _, id := range failed {
+		scan.keep(id)
+	}
+	scan.publish(at)
+}
+
+// Results returns the statuses of the last scan.
+func (r *Replay) Results() *Results { return r.scanner.results }
+
+// Groups returns the lag and the activity of the last scan.
+func (r *Replay) Groups() *tracing.Groups { return r.scanner.metrics.Groups() }
