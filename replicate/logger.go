@@ -22,9 +22,8 @@ const raftLogRepeatInterval = time.Minute
 // peerErrors start raft's errors about other servers. They occur whenever a sidecar starts or stops, and the role
 // manager reports a peer that stays away.
 var peerErrors = []string{
-	"failed to appendEntries", "failed to heartbeat", "failed to pipeline", "failed to start pipeline",
-	"failed to make requestVote", "failed to decode incoming command", "failed to flush response",
-	"failed to send snapshot", "peer has newer term",
+	"failed to appendEntries", "failed to heartbeat", "failed to make requestVote",
+	"failed to decode incoming command", "failed to flush response", "failed to send snapshot", "peer has newer term",
 }
 
 // raftLogger adapts slog to hclog.Logger. It logs raft's local errors, such as those of the disk, as errors, and all

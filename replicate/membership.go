@@ -26,7 +26,8 @@ const (
 	// rpcTimeout limits a raft RPC. Raft's own timeouts detect a stopped peer much sooner. This one bounds how long a
 	// lost request blocks replication to that peer.
 	rpcTimeout = 2 * time.Second
-	// raftPoolSize is the number of idle connections that raft keeps per peer. Replication and heartbeats each use one.
+	// raftPoolSize is the number of idle connections that raft keeps per peer. Replication, heartbeats and read
+	// barriers each use one.
 	raftPoolSize = 3
 	// joinGraceTimeouts is the number of election timeouts within which a new replica must learn that it is in the
 	// configuration.

@@ -22,7 +22,7 @@ const raftProtocol = raft.ProtocolVersionMax
 //   - It sends nothing while the local log write is stuck (watchedLog).
 //   - It can inject RPCs into the local raft instance (campaign).
 //   - It keeps elections possible during a change of voters (voterchange.go).
-//   - It disables the heartbeat fast path.
+//   - It disables pipelining and the heartbeat fast path.
 type transport struct {
 	raft.Transport
 	id       raft.ServerID
@@ -227,7 +227,7 @@ func (t *transport) handleError(id raft.ServerID, term uint64, err error) {
 	}
 }
 
-// AppendEntries implements raft.Transport. Raft uses it for heartbeats and for unpipelined replication.
+// AppendEntries implements raft.Transport.
 func (t *transport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
@@ -244,19 +244,10 @@ func (t *transport) AppendEntries(
 	return err
 }
 
-// AppendEntriesPipeline implements raft.Transport. Raft uses it for replicas that have caught up.
-func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	if t.writeHung() {
-		return nil, errHung
-	}
-	inner, err := t.Transport.AppendEntriesPipeline(id, target)
-	if err != nil {
-		if !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
-			t.peer(id).lastRequestFailed.Store(true)
-		}
-		return nil, err
-	}
-	return newPipeline(inner, t, id), nil
+// AppendEntriesPipeline declines, so that every request passes through AppendEntries. A pipeline would gain little,
+// because the coordinator batches the commits that arrive while an entry is in flight.
+func (t *transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
 // InstallSnapshot implements raft.Transport. A replica that accepts a snapshot has everything up to its last index.

@@ -117,13 +117,13 @@ func (s *pipeStream) refuses(node string) bool {
 }
 
 // overPipes runs a test on a cluster whose connections close when a member is killed, which triggers elections.
-func overPipes(t *testing.T, voters, standbys, maxInFlight int, test func(c *cluster, kill func(*raftMember))) {
+func overPipes(t *testing.T, voters, standbys int, test func(c *cluster, kill func(*raftMember))) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		p := &pipeNet{streams: map[string]*pipeStream{}}
 		c := startCluster(t, voters, standbys, func(_ *cluster, m *raftMember) raft.Transport {
 			return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-				Stream: p.stream(string(m.id)), MaxPool: 3, MaxRPCsInFlight: maxInFlight, Timeout: 2 * time.Second,
+				Stream: p.stream(string(m.id)), MaxPool: 3, Timeout: 2 * time.Second,
 				Logger: &raftLogger{log: testLogger().With("at", m.id)},
 			})
 		})
@@ -162,78 +162,74 @@ func (r *reasons) Handle(_ context.Context, rec slog.Record) error {
 }
 
 func TestKilledFollowerDoesNotDelayCommits(t *testing.T) {
-	for _, inFlight := range []int{1, 2} { // without and with raft's pipeline
-		overPipes(t, 3, 1, inFlight, func(c *cluster, kill func(*raftMember)) {
-			leader := c.members[0]
-			why := &reasons{}
-			leader.t.insync.mu.Lock()
-			leader.t.insync.logger = slog.New(why)
-			leader.t.insync.mu.Unlock()
-			wait.For(c.T, "all are in sync", func() bool {
-				return leader.insync(c.members[1]) && leader.insync(c.members[2]) && leader.insync(c.members[3])
-			})
-			stored := func(within time.Duration) {
-				c.Helper()
-				start := time.Now()
-				index := c.apply(leader)
-				wait.For(c.T, "all that are there have it", func() bool { return leader.t.insync.allStored(index) })
-				if took := time.Since(start); took > within {
-					c.Errorf("an entry took %v", took)
-				}
-			}
-			for range 30 {
-				stored(2 * time.Millisecond)
-			}
-			kill(c.members[3])
-			stored(2 * time.Millisecond)
-			kill(c.members[1])
-			stored(2 * time.Millisecond)
-			if err := c.outcome(leader.readBarrier()); err != nil {
-				c.Error(err)
-			}
-			why.mu.Lock()
-			defer why.mu.Unlock()
-			if len(why.all) != 2 || strings.Join(why.all, "") != strings.Repeat("connection closed", 2) {
-				c.Errorf("left because of %q", why.all)
-			}
+	overPipes(t, 3, 1, func(c *cluster, kill func(*raftMember)) {
+		leader := c.members[0]
+		why := &reasons{}
+		leader.t.insync.mu.Lock()
+		leader.t.insync.logger = slog.New(why)
+		leader.t.insync.mu.Unlock()
+		wait.For(c.T, "all are in sync", func() bool {
+			return leader.insync(c.members[1]) && leader.insync(c.members[2]) && leader.insync(c.members[3])
 		})
-	}
+		stored := func(within time.Duration) {
+			c.Helper()
+			start := time.Now()
+			index := c.apply(leader)
+			wait.For(c.T, "all that are there have it", func() bool { return leader.t.insync.allStored(index) })
+			if took := time.Since(start); took > within {
+				c.Errorf("an entry took %v", took)
+			}
+		}
+		for range 30 {
+			stored(2 * time.Millisecond)
+		}
+		kill(c.members[3])
+		stored(2 * time.Millisecond)
+		kill(c.members[1])
+		stored(2 * time.Millisecond)
+		if err := c.outcome(leader.readBarrier()); err != nil {
+			c.Error(err)
+		}
+		why.mu.Lock()
+		defer why.mu.Unlock()
+		if len(why.all) != 2 || strings.Join(why.all, "") != strings.Repeat("connection closed", 2) {
+			c.Errorf("left because of %q", why.all)
+		}
+	})
 }
 
 func TestClosedLeaderConnectionsTriggerElection(t *testing.T) {
-	for _, inFlight := range []int{1, 2} {
-		overPipes(t, 3, 2, inFlight, func(c *cluster, kill func(*raftMember)) {
-			old := c.members[0]
-			for range 30 {
-				c.apply(old)
-			}
-			start := time.Now()
-			kill(old)
-			leader := c.another(old)
-			took := time.Since(start)
-			c.apply(leader)
-			if took > 3*campaignStagger {
-				c.Errorf("a new leader after %v", took)
-			}
-			if err := c.outcome(leader.readBarrier()); err != nil {
-				c.Error(err)
-			}
-			wait.For(c.T, "the rest is in sync", func() bool {
-				n := 0
-				for _, m := range c.members {
-					if leader.insync(m) {
-						n++
-					}
+	overPipes(t, 3, 2, func(c *cluster, kill func(*raftMember)) {
+		old := c.members[0]
+		for range 30 {
+			c.apply(old)
+		}
+		start := time.Now()
+		kill(old)
+		leader := c.another(old)
+		took := time.Since(start)
+		c.apply(leader)
+		if took > 3*campaignStagger {
+			c.Errorf("a new leader after %v", took)
+		}
+		if err := c.outcome(leader.readBarrier()); err != nil {
+			c.Error(err)
+		}
+		wait.For(c.T, "the rest is in sync", func() bool {
+			n := 0
+			for _, m := range c.members {
+				if leader.insync(m) {
+					n++
 				}
-				return n == 3
-			})
+			}
+			return n == 3
 		})
-	}
+	})
 }
 
 // A leader that steps down closes its own connections, which must not delay any replica's return to the in-sync set.
 func TestSteppingDownImposesNoRejoinDelay(t *testing.T) {
-	overPipes(t, 3, 0, 2, func(c *cluster, _ func(*raftMember)) {
+	overPipes(t, 3, 0, func(c *cluster, _ func(*raftMember)) {
 		leader := c.members[0]
 		for range 6 {
 			wait.For(c.T, "both others are in sync", func() bool {
@@ -262,51 +258,6 @@ func TestSteppingDownImposesNoRejoinDelay(t *testing.T) {
 			})
 			if took := time.Since(start); took > minRejoinDelay/2 {
 				c.Errorf("it took %v", took)
-			}
-		}
-	})
-}
-
-// answered is a request that has its response.
-type answered struct {
-	args *raft.AppendEntriesRequest
-	resp *raft.AppendEntriesResponse
-}
-
-func (a answered) Error() error                          { return nil }
-func (a answered) Start() time.Time                      { return time.Time{} }
-func (a answered) Request() *raft.AppendEntriesRequest   { return a.args }
-func (a answered) Response() *raft.AppendEntriesResponse { return a.resp }
-
-// narrowPipeline accepts a request only after the previous response has been consumed.
-type narrowPipeline struct{ answers chan raft.AppendFuture }
-
-func (n narrowPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	c := answered{args, resp}
-	resp.Success = true
-	n.answers <- c
-	return c, nil
-}
-
-func (n narrowPipeline) Consumer() <-chan raft.AppendFuture { return n.answers }
-func (n narrowPipeline) Close() error                       { return nil }
-
-// Raft stops consuming responses after one that it rejects, while its sender may be blocked on a full pipeline.
-func TestPipelineReadsResponsesRaftDoesNotConsume(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		transport := newTransport(&nullTransport{})
-		defer transport.Close()
-		p := newPipeline(narrowPipeline{make(chan raft.AppendFuture)}, transport, "other")
-		defer p.Close()
-		for i := range uint64(5) {
-			args := &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: i, Entries: []*raft.Log{{Index: i + 1, Term: 1}}}
-			if _, err := p.AppendEntries(args, new(raft.AppendEntriesResponse)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		for i := range uint64(5) {
-			if f := <-p.Consumer(); f.Request().PrevLogEntry != i || !f.Response().Success || f.Error() != nil {
-				t.Fatalf("answer %d: %+v, %+v", i, f.Request(), f.Response())
 			}
 		}
 	})
