@@ -8,8 +8,8 @@
 //
 // The default benchmarks are idle, start, latency, commit, replicated, pipeline, transactions and data. The others take
 // minutes and run only with -only: sizing, memory, starved, keys, mirrored, copies, groups, readers, consumers, seek,
-// commands, failover and tls. Of these, memory and starved need root, for control groups. With -against, tls includes
-// the other binary.
+// commands, failover, tls and tuning. Of these, memory and starved need root, for control groups. With -against, tls
+// includes the other binary.
 package main
 
 import (
@@ -63,6 +63,7 @@ var parts = []struct {
 	{"commands", (*bench).commands, true},
 	{"failover", (*bench).failover, true},
 	{"tls", (*bench).tls, true},
+	{"tuning", (*bench).tuning, true},
 	{"against", (*bench).against, true},
 }
 
