@@ -3,39 +3,72 @@
 package twin
 
 import (
+	"flag"
 	"fmt"
 	"os/exec"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/offset-sidecar/offset-sidecar/e2e/lab"
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 )
 
-// newBusyTwin returns a twin on a node whose cores are all requested and used by others. Each sidecar has only the
-// share of its manifest's CPU request.
-func newBusyTwin(t *testing.T, k *lab.Kafka, binary, text string) *twin {
-	w := newTwin(t, k, binary, text)
-	w.sidecars.isNodeBusy = true
+var appMillicores = flag.Int("app-cpu", 100,
+	"the application's CPU request on a busy node, in millicores; with 0, only the sidecars compete for CPU")
 
-	var others []*lab.Process
+// newBusyTwin returns a twin on a node whose cores are all requested and used by others.
+func newBusyTwin(t *testing.T, k *lab.Kafka, binary, text string) *twin {
+	node := &busyNode{t: t}
+	t.Cleanup(node.close) // This runs after the processes have ended.
+	w := newTwin(t, k, binary, text)
+	w.alone.node = node
+	w.sidecars.node = node
+
+	others := node.newShare(1000*runtime.NumCPU() - w.pods*w.sidecars.spec.millicores)
 	for range runtime.NumCPU() {
-		others = append(others, rig.StartBackground(t, "load", exec.Command("sh", "-c", "while :; do :; done")))
+		rig.Check(t, others.AddProcess(rig.StartBackground(t, "load", exec.Command("sh", "-c", "while :; do :; done"))))
 	}
-	giveCPUShare(t, 1000*runtime.NumCPU()-w.pods*w.sidecars.spec.millicores, others...)
 	return w
 }
 
-// giveCPUShare moves processes into a new control group with the weight of a CPU request.
-func giveCPUShare(t *testing.T, millicores int, processes ...*lab.Process) {
-	share, err := lab.NewCPUShare(fmt.Sprint("pod-", processes[0].Cmd.Process.Pid), millicores)
-	rig.Check(t, err)
-	t.Cleanup(share.Remove)
-	for _, p := range processes {
-		t.Cleanup(p.Kill) // Only an empty group can be removed.
-		rig.Check(t, share.AddProcess(p))
+// busyNode divides the CPU as a kubelet does: each pod is a control group, whose weight is the sum of its requests.
+type busyNode struct {
+	t *testing.T
+
+	mu     sync.Mutex
+	shares []*lab.CPULimit
+}
+
+func (n *busyNode) newShare(millicores int) *lab.CPULimit {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	share, err := lab.NewCPUShare(fmt.Sprint("pod-", len(n.shares)), millicores)
+	rig.Check(n.t, err)
+	n.shares = append(n.shares, share)
+	return share
+}
+
+func (n *busyNode) close() {
+	for _, share := range n.shares {
+		share.Remove()
 	}
+}
+
+// confine moves a container into its pod's control group, if the node is busy.
+func (p *pod) confine(container *lab.Process) {
+	if p.side.node == nil {
+		return
+	}
+	if p.share == nil {
+		millicores := *appMillicores
+		if p.sidecar != nil {
+			millicores += p.side.spec.millicores
+		}
+		p.share = p.side.node.newShare(millicores)
+	}
+	rig.Check(p.side.t, p.share.AddProcess(container))
 }
 
 func TestBusyNodeCausesNoRebalance(t *testing.T) {

@@ -32,7 +32,8 @@ const (
 type pod struct {
 	side    *side
 	number  int
-	sidecar *lab.Sidecar // nil if the application connects directly
+	sidecar *lab.Sidecar  // nil if the application connects directly
+	share   *lab.CPULimit // only on a busy node
 
 	httpAddr      atomic.Pointer[string] // changes when the sidecar restarts
 	probeFailures atomic.Int32           // in a row
@@ -59,9 +60,7 @@ func (p *pod) startSidecar() {
 	rig.Check(s.t, p.sidecar.Start())
 	process := p.sidecar.Process
 	s.keep(process, fmt.Sprint("sidecar ", p.number))
-	if s.isNodeBusy {
-		giveCPUShare(s.t, s.spec.millicores, process)
-	}
+	p.confine(process)
 	rig.Check(s.t, p.sidecar.Ready())
 	p.httpAddr.Store(new(p.sidecar.HTTPAddr()))
 }
@@ -81,6 +80,9 @@ func (p *pod) startApp() {
 	app, err := lab.StartCommand("app", p.command())
 	rig.Check(p.side.t, err)
 	p.side.keep(app, fmt.Sprint("app ", p.number))
+	if *appMillicores > 0 {
+		p.confine(app)
+	}
 	p.app, p.expected = app, false
 	if p.sidecar != nil {
 		go p.probe(app)

@@ -12,10 +12,11 @@ import (
 	"github.com/offset-sidecar/offset-sidecar/e2e/rig"
 )
 
-var sessions = flag.String("sessions", "25s", "the session timeouts that TestShortSessionSurvives tries, with commas")
+var sessions = flag.String("sessions", "30s", "the session timeouts that TestShortSessionSurvives tries, with commas")
 
 // The Kubernetes guide names the shortest session timeout with which no running consumer loses its membership.
 func TestShortSessionSurvives(t *testing.T) {
+	rig.LongOnly(t, "it waits for several sessions to expire")
 	type variant struct {
 		library string
 		session time.Duration

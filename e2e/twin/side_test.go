@@ -22,15 +22,15 @@ import (
 type side struct {
 	t *testing.T
 	story
-	name       string // of its group, its output topic and its sidecar cluster
-	broker     string
-	source     *source
-	spec       *podSpec      // nil on Kafka alone
-	addresses  []lab.Sidecar // two for each pod
-	isNodeBusy bool          // each sidecar has only the share of its CPU request
-	revision   int
-	current    [maxPods]*pod
-	stopping   sync.WaitGroup
+	name      string // of its group, its output topic and its sidecar cluster
+	broker    string
+	source    *source
+	spec      *podSpec      // nil on Kafka alone
+	addresses []lab.Sidecar // two for each pod
+	node      *busyNode     // nil if there is CPU to spare
+	revision  int
+	current   [maxPods]*pod
+	stopping  sync.WaitGroup
 
 	migrations  int   // log lines about migrations in the earlier episodes
 	resetTarget int64 // an offset that the application read at the end of the first episode
