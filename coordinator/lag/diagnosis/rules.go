@@ -166,7 +166,7 @@ var Rules = [...]struct {
 
 	BetweenCommits: {
 		Name:     "Between commits",
-		Sentence: "If it has an offset and a proven owner or none, and is not late, it follows the trend.",
+		Sentence: "If it has an offset, has a proven owner or no owner, and is not late, it follows the trend.",
 		applies:  func(s *Situation) bool { return s.Next != NoOffset && s.Owner != Unproven && !s.isLate() },
 		status:   followTrend,
 	},
@@ -187,13 +187,14 @@ var Terms = [...]string{
 		"the owner got the partition, and since it last worked on a backlog.",
 	"A partition and its owner are *late* once the wait reaches both 30 s and twice the usual wait for a commit. " +
 		"Without an owner, the time stuck counts as the wait.",
+	"The *usual wait* starts at 0. After a move, it is the wait that has just ended, or half its old value if greater.",
 	"A *crash loop* is two or more owners lost and replaced at one offset, the last less than 100 s ago.",
 	"A *reader* is an owner outside a crash loop, or whoever has just moved the offset.",
 	"A record is *readable* once a scan has fetched it. The *last record* is one at the committed offset with none " +
 		"after it: many applications commit that offset instead of the next.",
 	"The *trend* is `behind` if the partition's backlog grows, and `moving` if not. The group's *pace* is `behind` " +
 		"if it consumes under 95% of what arrives, and `moving` if not. Both are `not known yet` until measured.",
-	"An *alarm* stands if the previous scan found the partition `stalled`, `unread` or `uncommitted`.",
+	"The *alarm* `stalled`, `unread` or `uncommitted` stands if the previous scan found that status.",
 }
 
 func (s *Situation) isLate() bool {
